@@ -35,13 +35,19 @@ const MUTANT_SECONDS = { byFile: 8, bySeeds: 32 }
 const MUTANT_PART_SECONDS = 0.75 * PART_MINUTES * 60
 
 const src = (...folders: string[]): string[] => folders.map((folder) => `src/${folder}/`)
-const CLUSTER = src('core/raft', 'core/placement', 'core/server')
+const NODE = src('core/runtime', 'core/cluster', 'core/data', 'core/server')
+const CLUSTER = [...src('core/raft', 'core/placement'), ...NODE]
 const COMMITS = src('core/state', 'core/two-phase-commit', 'client/operations')
-const REQUESTS = [...COMMITS, ...src('core/replication', 'core/server', 'client/routing')]
-const STORAGE = src('core/storage', 'core/migration')
+const REQUESTS = [...COMMITS, ...NODE, ...src('core/replication', 'client/routing')]
+const STORAGE = src('core/data', 'core/storage', 'core/migration')
 const FORMATS = [...STORAGE, ...src('base/protocol', 'core/state')]
 const BACKUP = src('layers/backup', 'cli/backup', 'core/state/backup', 'core/replication/backup')
-const REDIS = src('interfaces/redis', 'client/redis', 'core/state/redis', 'core/replication/redis')
+const REDIS = src(
+  'interfaces/redis',
+  'client/redis',
+  'core/state/redis',
+  'core/replication/sweeping'
+)
 const HISTORY = [
   ...BACKUP,
   ...src('core/state/history', 'client/operations/moments', 'client/operations/changes')
@@ -150,8 +156,10 @@ function simulations(): Part[] {
 
 function seedPart(shard: number): Part {
   const first = SHORT_SEEDS + 1 + (shard - 1) * SEEDS_PER_PART
-  const tests = ['harness', 'workloads', 'checkers'].map((name) => `test/simulation/${name}/`)
-  const paths = [...src('core', 'client', 'testing/simulation'), ...tests]
+  const tests = ['harness', 'faults', 'workloads', 'checkers'].map(
+    (name) => `test/simulation/${name}/`
+  )
+  const paths = [...src('core', 'client', 'testing/simulation'), ...tests, 'test/support/checkers/']
   return { ...seeds(first, SEEDS_PER_PART), name: `seeds:${shard}`, paths }
 }
 

@@ -1,8 +1,5 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { expect, test } from 'vitest'
-import * as bans from './tidy/bans.ts'
-import * as durations from './tidy/durations.ts'
-import * as imports from './tidy/imports.ts'
 import {
   brokenAnchors,
   brokenLinks,
@@ -11,7 +8,10 @@ import {
   missingScriptFiles,
   type Page,
   unlistedPages
-} from './tidy/pages.ts'
+} from './support/pages.ts'
+import * as bans from './tidy/bans.ts'
+import * as durations from './tidy/durations.ts'
+import * as imports from './tidy/imports.ts'
 import { partitionAccessViolations } from './tidy/partition-access.ts'
 import { reasonViolations } from './tidy/reasons.ts'
 import { layersOf, mirrorViolations, nameViolations, sizeViolations } from './tidy/sizes.ts'
@@ -61,7 +61,11 @@ test('the client never reaches storage', () => {
 })
 
 test('no file is dead', () => {
-  expect(imports.deadFiles(src, tests)).toEqual([])
+  expect(imports.deadFiles(src)).toEqual([])
+})
+
+test('suites share code only through test/support', () => {
+  expect(imports.suiteViolations(tests)).toEqual([])
 })
 
 test('imports form no cycle', () => {

@@ -1,8 +1,8 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import { setTimeout as delay } from 'node:timers/promises'
+import { checkTopology } from '../../cluster/local/topology.ts'
 import type { ProcessCluster } from '../../cluster/process-cluster.ts'
 import { runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
-import { checkTopology } from '../../cluster/topology.ts'
 import {
   type ClusterStatus,
   FIRST_ROWS_MS,

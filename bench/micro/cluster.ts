@@ -151,7 +151,10 @@ function compare(clusters: readonly Cluster[], load: Load, rounds: number): stri
 function runRound({ sim, nodes, client, inFlight }: Cluster, load: Load, pair: () => Pair): Cost {
   const calls = CALLS_PER_ROUND[load] * inFlight
   const entries = (): number =>
-    nodes.reduce((sum, { server }) => sum + (server?.host.counts.entryCommands.count ?? 0), 0)
+    nodes.reduce(
+      (sum, { server }) => sum + (server?.nodeReplicas.counts.entryCommands.count ?? 0),
+      0
+    )
   let [started, finished] = [0, 0]
   const next = (): void => {
     if (started++ >= calls) return

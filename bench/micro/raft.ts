@@ -2,7 +2,7 @@ import { assert } from '../../src/base/platform/assert.ts'
 import { seededRandom } from '../../src/base/platform/random.ts'
 import { Raft } from '../../src/core/raft/raft.ts'
 import type { Entry, Message, RaftOptions, SnapshotMetadata } from '../../src/core/raft/types.ts'
-import { NODE_LIMITS } from '../../src/core/server/limits.ts'
+import { NODE_LIMITS } from '../../src/core/runtime/limits.ts'
 import { keep, type Section, timed, type Work } from './measure.ts'
 
 // The cost of Raft alone to commit an entry: three replicas in memory, without disk or network.

@@ -72,7 +72,7 @@ export class LargeCluster {
     const names = new Set(dead.map(({ name }) => name))
     let moved = 0
     for (const node of dead) {
-      moved += [...(node.server?.host.replicas() ?? [])].length
+      moved += [...(node.server?.nodeReplicas.replicas() ?? [])].length
       node.markAbsent('dead')
       node.kill()
     }

@@ -176,8 +176,8 @@ class Holder {
     const grant = this.#grant
     if (grant === undefined) return false
     const { context, timeoutMs } = this.#client
-    const { key, guard, token, ttlMs } = grant
-    const operation = { type: 'renew', entries: [{ key, guard, number: token }] } as const
+    const { key, isInternal, token, ttlMs } = grant
+    const operation = { type: 'renew', entries: [{ key, isInternal, number: token }] } as const
     const options = { timeoutMs: Math.min(timeoutMs, ttlMs / 2), admitted: true }
     const since = context.clock.monotonic()
     const { result } = await toPromise(this.#candidacy.signal, (done: OnOutcome<'mutate-lock'>) =>

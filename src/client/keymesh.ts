@@ -66,8 +66,8 @@ import { Namespace } from './namespace.ts'
 import { type CallContext, createCallContext } from './operations/call-context.ts'
 import type { LockManager } from './operations/locks/lock-manager.ts'
 import type { LockOutcome } from './operations/locks/lock-renewal.ts'
+import { type ReadManyOutcome, readMany } from './operations/transactions/consistent-get.ts'
 import { type FencedOutcome, writeFenced } from './operations/transactions/fenced-write.ts'
-import { type ReadManyOutcome, readMany } from './operations/transactions/snapshot-read.ts'
 import { runTransaction } from './operations/transactions/transaction.ts'
 import type {
   StepResult,
@@ -379,7 +379,7 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
 
   async lockStatus(key: Key, options?: CallOptions): Promise<LockStatus> {
     const checked = this.#checkOptions(options, CALL_OPTIONS)
-    const lock = { key: this.#namespace.fullKey(key), guard: false }
+    const lock = { key: this.#namespace.fullKey(key), isInternal: false }
     return lockStatusOf((await this.#call({ kind: 'lock-view', ...lock }, checked)).view)
   }
 

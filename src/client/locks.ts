@@ -122,7 +122,7 @@ export function checkLockOptions(options: LockOptions = {}): CheckedLockOptions 
     signal: checkSignal(options.signal),
     timeout: checkTimeout(options.timeout),
     request: {
-      guard: false,
+      isInternal: false,
       shared,
       limit,
       ttlMs,
@@ -162,7 +162,7 @@ function checkWithin(options: LockOptions, within: unknown): LockHandle {
  */
 export function lockCheck(namespace: { fullKey(key: Key): Uint8Array }, fence: Fence): LockCheck {
   const key = fence instanceof LockHandle ? fence.fullKey : namespace.fullKey(fence.key)
-  return { type: 'lock', key, guard: false, token: fence.token }
+  return { type: 'lock', key, isInternal: false, token: fence.token }
 }
 
 /** Makes `fence` also lease `key` to its grant. Throws invalid_argument. */

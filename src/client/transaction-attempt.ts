@@ -18,7 +18,7 @@ import type { CallOptions, Codec, Entry, Key, KeyEntry, TxScanOptions } from './
 import { lockCheck } from './locks.ts'
 import type { Namespace } from './namespace.ts'
 import type { StreamEntry, StreamQuery } from './operations/scans/scan.ts'
-import { readAll } from './operations/transactions/snapshot-read.ts'
+import { readAll } from './operations/transactions/consistent-get.ts'
 import type { TransactionRetries } from './operations/transactions/transaction-retries.ts'
 import {
   type Condition,

@@ -11,15 +11,15 @@ import {
 import type { Tx } from './api.ts'
 import type { Namespace } from './namespace.ts'
 import type { CallContext } from './operations/call-context.ts'
-import type { KeyModes, LockMode } from './operations/transactions/key-queues.ts'
-import { verifyRanges } from './operations/transactions/range-verification.ts'
 import {
   asReadFailure,
   hasSameRevisions,
   isUnchanged,
   readAll,
   toReadSet
-} from './operations/transactions/snapshot-read.ts'
+} from './operations/transactions/consistent-get.ts'
+import type { KeyModes, LockMode } from './operations/transactions/key-queues.ts'
+import { verifyRanges } from './operations/transactions/range-verification.ts'
 import { permanentFailureOf, rejectionOf } from './operations/transactions/transaction.ts'
 import { type OnReady, TransactionRetries } from './operations/transactions/transaction-retries.ts'
 import {

@@ -115,7 +115,7 @@ export class HealthLog {
     const led = new Set<GroupId>()
     const leaderless: GroupId[] = []
     let sessionsMax = { group: 0, sessions: 0 }
-    for (const { group, raft, state, clock } of this.#server.host.replicas()) {
+    for (const { group, raft, state, clock } of this.#server.nodeReplicas.replicas()) {
       const { role, leader } = raft.status
       if (role === 'leader') led.add(group)
       if (leader === 0) leaderless.push(group)
@@ -136,13 +136,16 @@ export class HealthLog {
   }
 
   #checkDisk(now: number, previous: number): void {
-    const { host, services, diskMonitor, health, deps } = this.#server
+    const { nodeReplicas, services, diskMonitor, health, deps } = this.#server
     this.#checks.diskSpace.update(now, diskMonitor.level !== 'ok', () => ({
       diskLevel: diskMonitor.level,
       usableBytes: diskMonitor.usableBytes,
       reserveBytes: diskMonitor.reserve.reservedBytes
     }))
-    const syncMs = Math.max(host.syncAgeMs, host.counts.persistSpans.longestFrom(previous))
+    const syncMs = Math.max(
+      nodeReplicas.syncAgeMs,
+      nodeReplicas.counts.persistSpans.longestFrom(previous)
+    )
     this.#checks.sync.update(now, syncMs > SLOW_SYNC_MS, () => ({ syncMs: Math.round(syncMs) }))
     const slowSyncMs = health.slowSyncMsOf(deps.transport.self)
     this.#checks.slowDisk.update(now, slowSyncMs !== undefined, () => ({ syncMs: slowSyncMs }))

@@ -2,9 +2,9 @@ import type { Logger } from '../base/platform/logger.ts'
 import { REPLICAS_MAX, TIMEOUT_MS_MAX } from '../base/protocol/limits.ts'
 import { type ClusterKeys, multiaddrOf, parseClusterKeys } from '../base/transport/transport.ts'
 import type { AuditSettings } from '../core/auth/audit-log.ts'
-import { REMOTE_LISTEN_MS } from '../core/server/cluster/formation.ts'
-import type { FormationOptions } from '../core/server/cluster/membership.ts'
-import { NODE_DEFAULTS, NODE_LIMITS } from '../core/server/limits.ts'
+import { REMOTE_LISTEN_MS } from '../core/cluster/membership/formation.ts'
+import { NODE_DEFAULTS, NODE_LIMITS } from '../core/runtime/limits.ts'
+import type { FormationOptions } from '../core/runtime/ports.ts'
 
 /** The valid option names, including `codec`, which `createNode` accepts in the same object. */
 const OPTION_NAMES: Readonly<Record<keyof NodeOptions | 'codec', true>> = {

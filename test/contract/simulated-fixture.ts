@@ -1,7 +1,7 @@
 import type { PeerId, Transport } from '../../src/base/transport/transport.ts'
 import { SimulatedNetwork } from '../../src/testing/simulation/network.ts'
 import { type Process, Simulator } from '../../src/testing/simulation/simulator.ts'
-import type { TransportFixture } from './transport-harness.ts'
+import type { TransportFixture } from '../support/transport/transport-harness.ts'
 
 const TIMEOUT_MS = 60_000
 

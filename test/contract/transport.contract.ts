@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import { utf8 } from '../../src/base/protocol/bytes.ts'
 import { DRAINED_BYTES, QUEUE_FULL } from '../../src/base/transport/transport.ts'
-import { Recorder, type TransportFixture } from './transport-harness.ts'
+import { Recorder, type TransportFixture } from '../support/transport/transport-harness.ts'
 
 const MIB = 1024 * 1024
 

@@ -1,5 +1,5 @@
 import { readdirSync, readFileSync } from 'node:fs'
-import type { Page } from '../tidy/pages.ts'
+import type { Page } from '../support/pages.ts'
 
 // The info string of a code block decides how test/processes/docs tests it:
 // - `ts` is compiled and run. It must print the `text output` block that follows it, or nothing.

@@ -1,7 +1,7 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { connect } from '../../src/client/index.ts'
-import { launchChromium } from '../processes/console/chromium.ts'
-import { NodeSandbox, READY_MS_MAX } from '../processes/harness.ts'
+import { launchChromium } from '../support/processes/chromium.ts'
+import { NodeSandbox, READY_MS_MAX } from '../support/processes/harness.ts'
 
 // `npm run screenshot` writes the picture for the README. It shows a real cluster under a light
 // load, after one of its nodes has been killed.

@@ -1,10 +1,10 @@
 import fc from 'fast-check'
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { utf8 } from '../../src/base/protocol/bytes.ts'
-import { type Libp2pFixture, libp2pFixture, until } from '../contract/libp2p-fixture.ts'
-import { type TcpProxy, tcpProxy } from '../contract/tcp-proxy.ts'
-import { Recorder } from '../contract/transport-harness.ts'
 import { scaled } from '../scale.ts'
+import { type Libp2pFixture, libp2pFixture, until } from '../support/transport/libp2p-fixture.ts'
+import { type TcpProxy, tcpProxy } from '../support/transport/tcp-proxy.ts'
+import { Recorder } from '../support/transport/transport-harness.ts'
 
 /**
  * Flips one bit between two transports, during or after the handshake. The connection may close,

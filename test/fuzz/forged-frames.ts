@@ -18,7 +18,7 @@ import {
 } from '../../src/base/protocol/node-messages.ts'
 import { encodeRequest, type Request } from '../../src/base/protocol/request.ts'
 import { writeTransactionId } from '../../src/base/protocol/transaction.ts'
-import { transactionOperations } from '../unit/base/protocol/transaction-arbitraries.ts'
+import { transactionOperations } from '../support/state/transaction-arbitraries.ts'
 import { edgeInteger } from './corruption.ts'
 import type { RecordedFrame } from './recorded-traffic.ts'
 

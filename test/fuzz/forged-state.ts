@@ -6,7 +6,7 @@ import { encodeMeta, type Meta } from '../../src/core/state/meta.ts'
 import { hashItem, MultisetHash } from '../../src/core/state/multiset-hash.ts'
 import { recordHash } from '../../src/core/state/record-hash.ts'
 import { META_KEY } from '../../src/core/state/row-keys.ts'
-import { Runner } from '../unit/core/state/fixture.ts'
+import { Runner } from '../support/state/fixture.ts'
 import { byteCorruption, edgeInteger } from './corruption.ts'
 
 const KEY = 'k'.charCodeAt(0)
@@ -34,7 +34,7 @@ function validRecords(): readonly StateEntry[] {
   runner.run({ type: 'create', others: [2, 3], work })
   const writes = [{ type: 'increment', key: utf8('n'), by: 1 }] as const
   runner.run({ type: 'prepare', anchor: 2, anchorKnownApplied: 7, work: { checks: [], writes } })
-  const lock = { guard: false, key: utf8('lock') }
+  const lock = { isInternal: false, key: utf8('lock') }
   const how = { shared: true, wait: true, ttlMs: 1_000, owner: 'somebody' }
   for (const shared of [true, true, false]) runner.run({ type: 'acquire', ...lock, ...how, shared })
   const check = { type: 'lock', ...lock, token: runner.machine.counter - 1 } as const

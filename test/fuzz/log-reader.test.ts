@@ -3,13 +3,13 @@ import { expect, test } from 'vitest'
 import { concatBytes } from '../../src/base/protocol/bytes.ts'
 import { LogCorrupt } from '../../src/core/storage/errors.ts'
 import { checksum, HEADER_BYTES, RecordReader } from '../../src/core/storage/log/log-records.ts'
-import { entries, LogHarness } from '../unit/core/storage/log/log-harness.ts'
+import { entries, LogHarness } from '../support/storage/log-harness.ts'
 import {
   describeLog,
   type ModelState,
   type Operation,
   perform
-} from '../unit/core/storage/log/log-model.ts'
+} from '../support/storage/log-model.ts'
 import { byteCorruption, edgeInteger } from './corruption.ts'
 import { fuzz, isReplay } from './fuzz.ts'
 

@@ -50,7 +50,9 @@ export class SmallCluster {
     this.waitFor(60_000, () =>
       this.nodes.every(({ server }) => {
         if (server === undefined || server.notReadyReasons.length > 0) return false
-        return [...server.host.replicas()].every(({ leaderNode }) => leaderNode !== undefined)
+        return [...server.nodeReplicas.replicas()].every(
+          ({ leaderNode }) => leaderNode !== undefined
+        )
       })
     )
   }

@@ -20,9 +20,9 @@ import { observedTcp } from '../../src/base/transport/libp2p-tcp.ts'
 import { encodeHello } from '../../src/base/transport/link-handshake.ts'
 import { RENEWAL_PROTOCOL } from '../../src/base/transport/link-renewal.ts'
 import { PROTOCOL } from '../../src/base/transport/links.ts'
-import { type Libp2pFixture, libp2pFixture, until } from '../contract/libp2p-fixture.ts'
-import { Recorder } from '../contract/transport-harness.ts'
 import { scaled } from '../scale.ts'
+import { type Libp2pFixture, libp2pFixture, until } from '../support/transport/libp2p-fixture.ts'
+import { Recorder } from '../support/transport/transport-harness.ts'
 
 /**
  * A raw libp2p peer completes the libp2p handshake and then violates the KeyMesh protocol. Only its

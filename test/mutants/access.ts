@@ -119,7 +119,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     description: 'a node joins without admission',
     edits: [
       {
-        file: 'src/core/server/cluster/membership.ts',
+        file: 'src/core/cluster/membership/membership.ts',
         from: 'this.#admitted.includes(nodeId)',
         to: 'true'
       }
@@ -130,7 +130,11 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     detectedBy: 'test/simulation/access/joining.test.ts',
     description: 'a refused node forms its own cluster',
     edits: [
-      { file: 'src/core/server/cluster/formation.ts', from: 'this.#needsAdmission = true', to: '' }
+      {
+        file: 'src/core/cluster/membership/formation.ts',
+        from: 'this.#needsAdmission = true',
+        to: ''
+      }
     ]
   },
   {
@@ -163,7 +167,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     description: "a visitor may release another's lock",
     edits: [
       {
-        file: 'src/core/server/access/lock-owners.ts',
+        file: 'src/core/server/requests/lock-owners.ts',
         from: 'entry.principal === principal',
         to: 'true'
       }
@@ -174,7 +178,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     detectedBy: 'test/processes/node/visitors.test.ts',
     description: 'a visitor may name a grant that does not exist yet',
     edits: [
-      { file: 'src/core/server/access/lock-owners.ts', from: 'id.number <= counter', to: 'true' }
+      { file: 'src/core/server/requests/lock-owners.ts', from: 'id.number <= counter', to: 'true' }
     ]
   },
   {

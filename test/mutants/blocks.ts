@@ -193,7 +193,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     description: 'a write that must record a lost value stops the log',
     edits: [
       {
-        file: 'src/core/replication/lost-rows.ts',
+        file: 'src/core/replication/partition/lost-rows.ts',
         from: '!backups.savesRows && !history.isRecording',
         to: '!backups.savesRows'
       }

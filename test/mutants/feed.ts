@@ -116,7 +116,7 @@ export const FEED_MUTANTS: readonly Mutant[] = [
     detectedBy: 'test/simulation/history/erasure.test.ts',
     edits: [
       {
-        file: 'src/core/server/data/erasure.ts',
+        file: 'src/core/data/erasure.ts',
         from: '!this.#deletions.isDone(replica) || ',
         to: ''
       }

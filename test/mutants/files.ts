@@ -66,7 +66,7 @@ export const FILE_MUTANTS: readonly Mutant[] = [
     description: 'a scan that skips a folder also skips the key after it',
     edits: [
       {
-        file: 'src/core/replication/reads/folder-scan.ts',
+        file: 'src/core/replication/multi-key-reads/folder-scan.ts',
         from: 'compareBytes(entry.key, folderEnd) < 0',
         to: 'compareBytes(entry.key, folderEnd) <= 0'
       }
@@ -74,11 +74,11 @@ export const FILE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2942',
-    detectedBy: 'test/unit/core/replication/folder-scan.test.ts',
+    detectedBy: 'test/unit/core/replication/multi-key-reads/folder-scan.test.ts',
     description: 'a scan skips a folder whose only returned key it then drops',
     edits: [
       {
-        file: 'src/core/replication/reads/folder-scan.ts',
+        file: 'src/core/replication/multi-key-reads/folder-scan.ts',
         from: 'page && !pages.served[i]',
         to: 'false'
       }

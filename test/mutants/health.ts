@@ -12,7 +12,7 @@ export const HEALTH_MUTANTS: readonly Mutant[] = [
     description: 'a leader keeps its logs on a slow disk',
     edits: [
       {
-        file: 'src/core/server/cluster/leadership-transfer.ts',
+        file: 'src/core/server/balancing/leadership-transfer.ts',
         from: 'if (this.#health.isSlow(leaderNode))',
         to: 'if (false)'
       }
@@ -23,7 +23,7 @@ export const HEALTH_MUTANTS: readonly Mutant[] = [
     description: 'leadership returns to a slow disk',
     edits: [
       {
-        file: 'src/core/server/cluster/leadership-transfer.ts',
+        file: 'src/core/server/balancing/leadership-transfer.ts',
         from: 'if (this.#health.isSlow(successor))',
         to: 'if (false)'
       }
@@ -49,7 +49,7 @@ export const HEALTH_MUTANTS: readonly Mutant[] = [
     description: 'a stopping leader hands over to a slow disk',
     edits: [
       {
-        file: 'src/core/server/cluster/leadership-transfer.ts',
+        file: 'src/core/server/balancing/leadership-transfer.ts',
         from: 'this.#health.isSlow(node)',
         to: 'false'
       }
@@ -91,7 +91,7 @@ export const HEALTH_MUTANTS: readonly Mutant[] = [
     id: 'M2648',
     detectedBy: 'test/unit/core/server/health/slow-disk.test.ts',
     description: 'a relapse does not prolong the recovery',
-    edits: [{ file: 'src/core/server/health/probation.ts', from: 'isRelapse ?', to: 'false ?' }]
+    edits: [{ file: 'src/core/cluster/links/probation.ts', from: 'isRelapse ?', to: 'false ?' }]
   },
   {
     id: 'M2649',
@@ -164,7 +164,7 @@ export const HEALTH_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/placement/merge-trial.ts',
-        from: ' + (host.links.roundTripMs(node) ?? 0)',
+        from: ' + (nodeReplicas.links.roundTripMs(node) ?? 0)',
         to: ''
       }
     ]

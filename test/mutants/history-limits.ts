@@ -62,7 +62,7 @@ export const HISTORY_LIMIT_MUTANTS: readonly Mutant[] = [
     detectedBy: DAMAGE,
     edits: [
       {
-        file: 'src/core/replication/backup/rewinds.ts',
+        file: 'src/core/replication/sweeping/rewinds.ts',
         from: 'backups.nextRewind(backup, history)',
         to: '({ ...backup, blocks: 1 })'
       }

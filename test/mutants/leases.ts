@@ -16,7 +16,7 @@ function mutant(id: string, description: string, detectedBy: string, edit: Edit)
 export const LEASE_MUTANTS: readonly Mutant[] = [
   mutant('M1800', 'the end of a grant keeps its keys', STATE_TEST, {
     file: LOCKS,
-    from: 'if (!lock.guard) this.#leases.onGrantEnd(entry.token)',
+    from: 'if (!lock.isInternal) this.#leases.onGrantEnd(entry.token)',
     to: ''
   }),
   mutant('M1801', 'an overwritten key stays with its old grant', STATE_TEST, {
@@ -55,7 +55,7 @@ export const LEASE_MUTANTS: readonly Mutant[] = [
     to: 'undefined'
   }),
   mutant('M1808', 'a scan does not mark a leased key that it reads alone', SCAN_TEST, {
-    file: 'src/core/replication/reads/scans.ts',
+    file: 'src/core/replication/multi-key-reads/scans.ts',
     from: 'mark = markOf(record?.lease, request)',
     to: ''
   }),

@@ -84,18 +84,18 @@ const MUTANTS: readonly Mutant[] = [
         file: COMMANDS,
         from: `      const by = transactions.blockerOfLock(operation)
       return by`,
-        to: `      const by = transactions.blockerOfLock({ ...operation, guard: true })
+        to: `      const by = transactions.blockerOfLock({ ...operation, isInternal: true })
       return by`
       },
       {
         file: COMMANDS,
         from: 'if (transactions.blockerOfLock(entry) === undefined) locks',
-        to: 'if (transactions.blockerOfLock({ ...entry, guard: true }) === undefined) locks'
+        to: 'if (transactions.blockerOfLock({ ...entry, isInternal: true }) === undefined) locks'
       },
       {
-        file: 'src/core/replication/obstacles.ts',
+        file: 'src/core/replication/partition/obstacles.ts',
         from: 'return transactions.blockerOfLock(operation)',
-        to: 'return transactions.blockerOfLock({ ...operation, guard: true })'
+        to: 'return transactions.blockerOfLock({ ...operation, isInternal: true })'
       }
     ]
   },
@@ -141,8 +141,8 @@ const MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/state/transactions.ts',
-        from: 'one.guard && locks.isHeld(one, one.token)',
-        to: 'one.guard && locks.hasLoggedLocks'
+        from: 'one.isInternal && locks.isHeld(one, one.token)',
+        to: 'one.isInternal && locks.hasLoggedLocks'
       }
     ]
   },

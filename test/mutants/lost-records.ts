@@ -69,12 +69,12 @@ export const LOST_RECORD_MUTANTS: readonly Mutant[] = [
     'nextTerm > 0 || follows'
   ]),
   mutant('M4311', 'a restart forgets what the log had lost', NODES, [
-    'server/data/integrity/lost-records/losses',
+    'data/integrity/lost-records/losses',
     '    if (this.#losses.size > 0) this.#save()\n',
     ''
   ]),
   mutant('M4312', 'a recovery does not report lost entries', RECOVERY, [
-    'server/data/recovery/recovery-source',
+    'data/recovery/recovery-source',
     '(isKnown(one) && one.lostRank) || []',
     '[]'
   ]),

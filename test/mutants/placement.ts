@@ -112,7 +112,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
     description: 'the halves of a large log stay apart after a failover',
     edits: [
       {
-        file: 'src/core/server/cluster/leadership-transfer.ts',
+        file: 'src/core/server/balancing/leadership-transfer.ts',
         from: 'this.#leaderOfSibling(group)',
         to: 'undefined'
       }
@@ -136,7 +136,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
     description: 'a leader outside the leader zones waits for the first preferred replica',
     edits: [
       {
-        file: 'src/core/server/cluster/leadership-transfer.ts',
+        file: 'src/core/server/balancing/leadership-transfer.ts',
         from: ': [preferred, ...inZones, ',
         to: ': [preferred, '
       }
@@ -175,7 +175,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
     description: 'the tombstone of a removed replica is ignored at startup',
     edits: [
       {
-        file: 'src/core/server/data/replicas/open-replicas.ts',
+        file: 'src/core/data/replicas/open-replicas.ts',
         from: 'groups.map((group) => [group.group, group])',
         to: 'groups.filter(({ replica }) => replica !== 0).map((group) => [group.group, group])'
       }
@@ -198,12 +198,12 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
     description: 'a node with a wiped disk is admitted under its old id',
     edits: [
       {
-        file: 'src/core/server/cluster/membership.ts',
+        file: 'src/core/cluster/membership/membership.ts',
         from: 'if (record !== undefined && record.storeId !== hello.storeId) {',
         to: 'if (record !== undefined && record.storeId.length < 0) {'
       },
       {
-        file: 'src/core/server/cluster/membership.ts',
+        file: 'src/core/cluster/membership/membership.ts',
         from: 'if (record !== undefined && record.storeId !== storeId) {',
         to: 'if (record !== undefined && record.storeId.length < 0) {'
       },

@@ -76,7 +76,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     description: 'a leader keeps leading while its disk is stalled',
     edits: [
       {
-        file: 'src/core/replication/replica-host.ts',
+        file: 'src/core/replication/node-replicas.ts',
         from: 'const stalled = this.#isSyncStalled',
         to: 'const stalled = this.syncAgeMs < 0'
       }

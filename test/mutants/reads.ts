@@ -90,11 +90,11 @@ export const READ_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M6752',
-    detectedBy: 'test/unit/core/server/message-batching.test.ts',
+    detectedBy: 'test/unit/core/cluster/links/message-batching.test.ts',
     description: 'a node of version 4 gets several index queries in a frame',
     edits: [
       {
-        file: 'src/core/server/message-batching.ts',
+        file: 'src/core/cluster/links/message-batching.ts',
         from: '? INDEX_QUERIES_MAX : 1',
         to: '? INDEX_QUERIES_MAX : 2'
       }
@@ -106,7 +106,7 @@ export const READ_MUTANTS: readonly Mutant[] = [
     description: 'a follower ignores the intent on a key',
     edits: [
       {
-        file: 'src/core/replication/reads/follower-reads.ts',
+        file: 'src/core/replication/follower-reads.ts',
         from: ' || view.pendingSince(key) !== undefined',
         to: ''
       }
@@ -118,7 +118,7 @@ export const READ_MUTANTS: readonly Mutant[] = [
     description: 'a follower decides about an expiry',
     edits: [
       {
-        file: 'src/core/replication/reads/follower-reads.ts',
+        file: 'src/core/replication/follower-reads.ts',
         from: 'now + marginMs >= record.expiresAt',
         to: 'false'
       }
@@ -136,7 +136,7 @@ export const READ_MUTANTS: readonly Mutant[] = [
     description: 'a snapshot within a log ignores intents',
     edits: [
       {
-        file: 'src/core/replication/reads/get-many.ts',
+        file: 'src/core/replication/multi-key-reads/get-many.ts',
         from: 'view?.get(key)',
         to: 'view?.peek(key)'
       }
@@ -148,7 +148,7 @@ export const READ_MUTANTS: readonly Mutant[] = [
     description: 'a snapshot reports an expiry that is not committed',
     edits: [
       {
-        file: 'src/core/replication/reads/get-many.ts',
+        file: 'src/core/replication/multi-key-reads/get-many.ts',
         from: 'record.expiresAt <= now',
         to: 'false'
       }

@@ -80,7 +80,7 @@ export const REDIS_MUTANTS: readonly Mutant[] = [
     to: 'false'
   }),
   mutant('M413', 'the sweep of a flush does not wait for older transactions', DATABASES, {
-    file: 'src/core/replication/redis/database-passes.ts',
+    file: 'src/core/replication/sweeping/database-passes.ts',
     from: '!hasOlderIntents(state, pass)',
     to: 'true'
   }),
@@ -135,7 +135,7 @@ export const REDIS_MUTANTS: readonly Mutant[] = [
     to: 'afterSerial = 0'
   }),
   mutant('M1902', 'keys are readable between two chunks', CHUNKS, {
-    file: 'src/core/replication/reads/read-view.ts',
+    file: 'src/core/replication/partition/read-view.ts',
     from: 'return this.#replica.state.chunks.pending === undefined',
     to: 'return true'
   }),

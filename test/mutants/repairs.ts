@@ -1,6 +1,6 @@
 import type { Mutant } from './mutant.ts'
 
-const FOLDER = 'src/core/server/data'
+const FOLDER = 'src/core/data'
 const ROW_REPAIR = 'test/simulation/storage/row-repair.long.test.ts'
 
 /** A mutant with one edit, which the scenarios of repairs detect. */
@@ -29,7 +29,7 @@ export const REPAIR_MUTANTS: readonly Mutant[] = [
         file: `${FOLDER}/integrity/repair/row-exchange.ts`,
         from: '    const peer = localPeer(cache.flushedRows(group))',
         to:
-          '    if (this.#deps.host.getLog(log)?.damage) return\n' +
+          '    if (this.#deps.nodeReplicas.getLog(log)?.damage) return\n' +
           '    const peer = localPeer(cache.flushedRows(group))'
       }
     ]
@@ -131,7 +131,7 @@ export const REPAIR_MUTANTS: readonly Mutant[] = [
     detectedBy: ROW_REPAIR,
     edits: [
       {
-        file: 'src/core/replication/log/log-truncation.ts',
+        file: 'src/core/replication/maintenance/log-truncation.ts',
         from: 'this.#dispensableIndex(replica) : 0',
         to: 'replica.skippedIndex : 0'
       }

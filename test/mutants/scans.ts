@@ -32,7 +32,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     description: 'a page ignores the intents of a committed transaction',
     edits: [
       {
-        file: 'src/core/replication/reads/scans.ts',
+        file: 'src/core/replication/multi-key-reads/scans.ts',
         from: "if (status === 'pending' || status === 'aborted') uncommitted.add(name)",
         to: "if (status !== 'unknown') uncommitted.add(name)"
       }
@@ -43,7 +43,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     description: 'a scan skips the key at which a page had to end',
     edits: [
       {
-        file: 'src/core/replication/reads/scans.ts',
+        file: 'src/core/replication/multi-key-reads/scans.ts',
         from: '  return reverse ? keyAfter(key) : key\n',
         to: '  return reverse ? key : keyAfter(key)\n'
       }
@@ -127,7 +127,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     description: 'a merged scan goes on beyond the end of the shortest page',
     edits: [
       {
-        file: 'src/core/replication/reads/merged-scan.ts',
+        file: 'src/core/replication/multi-key-reads/merged-scan.ts',
         from: 'this.#order(own, next) < 0',
         to: 'this.#order(own, next) > 0'
       }
@@ -137,7 +137,9 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     id: 'M1622',
     detectedBy: 'test/simulation/requests/unresolved-intents.test.ts',
     description: 'a merged scan skips a group whose only key in the span is an intent',
-    edits: [{ file: 'src/core/replication/reads/merged-scan.ts', from: ' && !hasHolds', to: '' }]
+    edits: [
+      { file: 'src/core/replication/multi-key-reads/merged-scan.ts', from: ' && !hasHolds', to: '' }
+    ]
   },
   {
     id: 'M1950',

@@ -39,11 +39,11 @@ export const SHARE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2843',
-    detectedBy: 'test/unit/core/server/shares/request-shares.test.ts',
+    detectedBy: 'test/unit/core/server/requests/request-shares.test.ts',
     description: 'a retry is refused for its share',
     edits: [
       {
-        file: 'src/core/server/shares/request-shares.ts',
+        file: 'src/core/server/requests/request-shares.ts',
         from: 'lookupResult(replica.state, command) !== undefined',
         to: 'false'
       }
@@ -51,11 +51,11 @@ export const SHARE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2844',
-    detectedBy: 'test/unit/core/server/shares/request-shares.test.ts',
+    detectedBy: 'test/unit/core/server/requests/request-shares.test.ts',
     description: 'requests in flight do not count against a share',
     edits: [
       {
-        file: 'src/core/server/shares/request-shares.ts',
+        file: 'src/core/server/requests/request-shares.ts',
         from: 'refusal(withPending(demand),',
         to: 'refusal(demand.usage,'
       }
@@ -63,7 +63,7 @@ export const SHARE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2845',
-    detectedBy: 'test/unit/core/server/shares/request-shares.test.ts',
+    detectedBy: 'test/unit/core/server/requests/request-shares.test.ts',
     description: 'a restart forgets whose locks fill the table',
     edits: [
       {
@@ -75,7 +75,7 @@ export const SHARE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2846',
-    detectedBy: 'test/unit/core/server/shares/request-shares.test.ts',
+    detectedBy: 'test/unit/core/server/requests/request-shares.test.ts',
     description: 'expired idempotency keys keep users out',
     edits: [
       {
@@ -147,7 +147,7 @@ export const SHARE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2983',
-    detectedBy: 'test/unit/core/server/shares/request-shares.test.ts',
+    detectedBy: 'test/unit/core/server/requests/request-shares.test.ts',
     description: 'entries of an older version fill the large tables',
     edits: [
       {

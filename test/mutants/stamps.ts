@@ -34,7 +34,7 @@ export const STAMP_MUTANTS: readonly Mutant[] = [
     to: 'this.#stamp || state.stamps.applied'
   }),
   mutant('M3105', 'a leader ignores the stamps that it has heard', NODES, {
-    file: 'src/core/replication/log/stamp-clock.ts',
+    file: 'src/core/replication/time/stamp-clock.ts',
     from: 'stampAfter(this.#highest)',
     to: '1'
   }),
@@ -55,7 +55,7 @@ export const STAMP_MUTANTS: readonly Mutant[] = [
   }),
   mutant('M3109', "a client's stamp is forwarded unchecked", NODES, {
     file: 'src/core/server/requests/request-frames.ts',
-    from: 'host.stamps.outgoing || undefined',
+    from: 'nodeReplicas.stamps.outgoing || undefined',
     to: 'request.stamp'
   }),
   mutant('M3110', "a client's stamp has no limit", NODES, {
@@ -64,7 +64,7 @@ export const STAMP_MUTANTS: readonly Mutant[] = [
     to: 'stamps.observe('
   }),
   mutant('M3111', 'an idle node never hears of a stamp that is far ahead', NODES, {
-    file: 'src/core/server/cluster/clock-queries.ts',
+    file: 'src/core/cluster/time/clock-queries.ts',
     from: 'reply.stamp ?? 0',
     to: '0'
   }),
@@ -114,12 +114,12 @@ export const STAMP_MUTANTS: readonly Mutant[] = [
     to: ''
   }),
   mutant('M3121', 'an entry that closes a stamp outdates a large write', NODES, {
-    file: 'src/core/replication/log/stamp-closer.ts',
+    file: 'src/core/replication/time/stamp-closer.ts',
     from: 'writes.needsAdjacentEntries || ',
     to: ''
   }),
   mutant('M3122', 'a reader moves the stamps into the future', NODES, {
-    file: 'src/core/replication/log/stamp-closer.ts',
+    file: 'src/core/replication/time/stamp-closer.ts',
     from: 'if (stamp > stamps.next()) return',
     to: ''
   })

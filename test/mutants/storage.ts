@@ -23,7 +23,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     description: 'the log is truncated to the applied index instead of the durable index',
     edits: [
       {
-        file: 'src/core/replication/log/log-truncation.ts',
+        file: 'src/core/replication/maintenance/log-truncation.ts',
         from: 'const durable = this.#durableIndex(replica)',
         to: 'const durable = replica.states.applied.index'
       }
@@ -104,7 +104,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     description: 'a failed flush of the state is ignored',
     edits: [
       {
-        file: 'src/core/replication/log/flusher.ts',
+        file: 'src/core/replication/maintenance/flusher.ts',
         from: `      if (fault !== undefined) {
         this.#options.fatal(fault)
         return
@@ -204,7 +204,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     description: 'a damaged replica does not hand over its log',
     edits: [
       {
-        file: 'src/core/server/data/integrity/damaged-replicas.ts',
+        file: 'src/core/data/integrity/damaged-replicas.ts',
         from: '      replica.campaign()\n',
         to: ''
       }
@@ -336,7 +336,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     description: 'the rows of a store with intact files are never verified',
     edits: [
       {
-        file: 'src/core/server/data/integrity/state-verifier.ts',
+        file: 'src/core/data/integrity/state-verifier.ts',
         from: '      this.#deferred.push(group)\n',
         to: ''
       }
@@ -392,7 +392,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     description: 'a member omits its records whatever the digest of a boot query',
     edits: [
       {
-        file: 'src/core/server/cluster/boot-filters.ts',
+        file: 'src/core/cluster/membership/boot-filters.ts',
         from: 'equalBytes(filter.digest, digestOf(runningBoots(membership)))',
         to: 'true'
       }
@@ -404,7 +404,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     description: 'a member that holds back its first report is not awaited in a boot check',
     edits: [
       {
-        file: 'src/core/server/cluster/boot-checks.ts',
+        file: 'src/core/cluster/membership/boot-checks.ts',
         from: 'detector.awaitsReportOf(id)',
         to: 'false'
       }

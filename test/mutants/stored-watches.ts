@@ -69,8 +69,8 @@ export const STORED_WATCH_MUTANTS: readonly Mutant[] = [
     to: 'false'
   }),
   mutant('M3232', 'closed-stamps', 'overlapping polls deliver a change twice', {
-    file: `${CLIENT}/watch-feeds.ts`,
-    from: ': position > feed.after',
+    file: `${CLIENT}/watched-partition.ts`,
+    from: ': position > partition.after',
     to: ': true'
   }),
   mutant('M3233', 'options', 'a cursor skips the rest of a split command', {

@@ -110,7 +110,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     description: 'a snapshot read skips its validation round',
     edits: [
       {
-        file: 'src/client/operations/transactions/snapshot-read.ts',
+        file: 'src/client/operations/transactions/consistent-get.ts',
         from: 'if (isAtomic) done(',
         to: 'if (reads.size >= 0) done('
       }
@@ -118,11 +118,11 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M20b',
-    detectedBy: 'test/unit/client/operations/transactions/snapshot-read.test.ts',
+    detectedBy: 'test/unit/client/operations/transactions/consistent-get.test.ts',
     description: 'a key created and deleted between two reads counts as unchanged',
     edits: [
       {
-        file: 'src/client/operations/transactions/snapshot-read.ts',
+        file: 'src/client/operations/transactions/consistent-get.ts',
         from: 'record === undefined && absentSince > applied',
         to: 'record === undefined && absentSince < 0 && applied < 0'
       }
@@ -204,7 +204,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     description: 'a session read at a follower ignores intents',
     edits: [
       {
-        file: 'src/core/replication/reads/follower-reads.ts',
+        file: 'src/core/replication/follower-reads.ts',
         from: 'const record = view.get(key)',
         to: 'const record = replica.isLeader ? view.get(key) : view.peek(key)'
       }
@@ -216,7 +216,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     description: 'the staleness of an eventual read ignores the age of an intent',
     edits: [
       {
-        file: 'src/core/replication/reads/follower-reads.ts',
+        file: 'src/core/replication/follower-reads.ts',
         from: 'this.msSince(pendingSince)',
         to: '0'
       }

@@ -6,8 +6,8 @@ const EVICT_BEFORE_MATCHING: Edit = {
   from: 'for (const replica of replicas) this.#match(replica)',
   to: `for (const replica of replicas) {
       this.#match(replica)
-      if (this.#memory.bytes <= this.#options.limits.nodeHistoryBytesMax) continue
-      for (const { history } of this.#histories.values()) history.shrink(1, 0)
+      if (this.#memory.bytes <= this.#options.limits.nodeRecentBytesMax) continue
+      for (const { recent } of this.#tracked.values()) recent.shrink(1, 0)
     }`
 }
 const IGNORE_GAP: Edit = {
@@ -39,7 +39,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     return true
 `,
         to: `    replica.state.listener = (change) => tracked.history.add(change)
-    this.#histories.set(replica, { ...tracked, state: replica.state })
+    this.#tracked.set(replica, { ...tracked, state: replica.state })
     return true
 `
       }
@@ -63,8 +63,8 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     description: 'a watch that resumes within a transaction repeats its first changes',
     edits: [
       {
-        file: 'src/client/operations/watches/watch-feeds.ts',
-        from: 'ordinal >= feed.skip',
+        file: 'src/client/operations/watches/watched-partition.ts',
+        from: 'ordinal >= partition.skip',
         to: 'ordinal >= 0'
       }
     ]
@@ -112,7 +112,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
       {
         file: 'src/core/replication/watches/watches.ts',
         from: '.read(skipTo)',
-        to: '.read(histories.map((one) => one.matchedUpTo))'
+        to: '.read(tracked.map((one) => one.matchedUpTo))'
       }
     ]
   },
@@ -146,7 +146,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     description: 'a saved history is restored although later changes are missing from it',
     edits: [
       {
-        file: 'src/core/replication/watches/watch-history.ts',
+        file: 'src/core/replication/watches/recent-changes.ts',
         from: 'if (after >= start || upTo < start) return',
         to: 'if (after >= start) return'
       }

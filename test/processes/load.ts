@@ -2,7 +2,7 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { expect } from 'vitest'
 import { countLost } from '../../cluster/readback.ts'
 import { scaled } from '../scale.ts'
-import { put } from './harness.ts'
+import { put } from '../support/processes/harness.ts'
 
 const WRITERS = 8
 /**

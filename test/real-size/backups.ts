@@ -1,6 +1,6 @@
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
-import { runCommand } from '../processes/command.ts'
+import { runCommand } from '../support/processes/command.ts'
 import { TortureCluster } from '../torture/cluster.ts'
 import type { Cluster } from './cluster.ts'
 import type { Load } from './load.ts'

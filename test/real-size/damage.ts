@@ -6,7 +6,7 @@ import { ALL_STATES, groupOfStateKey } from '../../src/core/storage/store-keys.t
 import { decodeReference } from '../../src/core/storage/values/reference.ts'
 import { valueFileName } from '../../src/core/storage/values/value-files.ts'
 import { shuffled } from '../../src/testing/simulation/draws.ts'
-import { blocksOf, type FilePart, flipByte } from '../processes/storage/file-damage.ts'
+import { blocksOf, type FilePart, flipByte } from '../support/storage/file-damage.ts'
 import { openStore } from './replicas.ts'
 
 const FLIPS = 4

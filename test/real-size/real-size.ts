@@ -1,7 +1,7 @@
 import { setTimeout as wait } from 'node:timers/promises'
 import type { Sandbox } from '../../cluster/sandbox.ts'
 import { seededRandom } from '../../src/base/platform/random.ts'
-import { recount } from '../simulation/files/workload.ts'
+import { recount } from '../support/files/workload.ts'
 import { TortureCluster } from '../torture/cluster.ts'
 import { drawLogs } from '../torture/faults/logs.ts'
 import { Backups } from './backups.ts'

@@ -1,6 +1,6 @@
 import { Malformed } from '../../src/base/protocol/bytes.ts'
-import { Group, type Packet } from '../unit/core/raft/group.ts'
-import { InvariantChecker } from '../unit/core/raft/invariants.ts'
+import { Group, type Packet } from '../support/raft/group.ts'
+import { InvariantChecker } from '../support/raft/invariants.ts'
 
 // Each line of a script is a command. Replicas are numbers, and links are `FROM>TO`.
 //

@@ -17,7 +17,7 @@ import {
   missingKeys,
   replicaCounts,
   requestChange
-} from './harness/cluster.ts'
+} from '../support/simulation/cluster.ts'
 import { awaitIntactStores } from './harness/liveness.ts'
 import {
   count,
@@ -73,7 +73,7 @@ function expectServed(cluster: SimulatedCluster, nodes = cluster.nodes): void {
 }
 
 function countParts({ nodes }: SimulatedCluster): number {
-  const replicas = nodes.flatMap(({ server }) => [...(server?.host.replicas() ?? [])])
+  const replicas = nodes.flatMap(({ server }) => [...(server?.nodeReplicas.replicas() ?? [])])
   return replicas.reduce((sum, { state }) => sum + state.transactions.counts.parts, 0)
 }
 
@@ -117,7 +117,9 @@ describe.each(earlier)('the data of version $version', (release) => {
     expect(pair).toHaveLength(2)
     updateAtOnce(cluster, pair)
     cluster.run(5_000)
-    const replicas = cluster.nodes.flatMap(({ server }) => [...(server?.host.replicas() ?? [])])
+    const replicas = cluster.nodes.flatMap(({ server }) => [
+      ...(server?.nodeReplicas.replicas() ?? [])
+    ])
     expect(replicas.length).toBeGreaterThan(2)
     expect(replicas.filter(({ isLeader }) => isLeader).map(({ group }) => group)).toEqual([])
   })
@@ -127,7 +129,8 @@ describe.each(earlier)('the data of version $version', (release) => {
     (ms) => {
       const cluster = start('power cut', release)
       updateAtOnce(cluster)
-      const leads = ({ server }: SimulatedNode) => server?.host.get(SYSTEM_GROUP)?.isLeader === true
+      const leads = ({ server }: SimulatedNode) =>
+        server?.nodeReplicas.get(SYSTEM_GROUP)?.isLeader === true
       expect(cluster.sim.runWhile(cluster.sim.now + 10_000, () => cluster.nodes.some(leads))).toBe(
         true
       )
@@ -187,7 +190,7 @@ describe.each(earlier)('the data of version $version', (release) => {
   test.each(['a learner', 'four voters'])('finishes a move that has %s', (stage) => {
     const cluster = start('move', release, 4)
     const isAtStage = ({ server }: SimulatedNode): boolean =>
-      [...(server?.host.replicas() ?? [])].some(
+      [...(server?.nodeReplicas.replicas() ?? [])].some(
         ({
           raft: {
             configuration: { members }
@@ -257,7 +260,8 @@ describe.skipIf(third === undefined)('nodes of version 4 in a cluster of version
     for (const node of cluster.nodes) restart(cluster, node, latest?.Node)
     expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
     cluster.run(5_000)
-    const rank = ({ server }: SimulatedNode) => (server?.host.get(SYSTEM_GROUP)?.isLeader ? 0 : 1)
+    const rank = ({ server }: SimulatedNode) =>
+      server?.nodeReplicas.get(SYSTEM_GROUP)?.isLeader ? 0 : 1
     return [cluster, cluster.nodes.toSorted((a, b) => rank(a) - rank(b))]
   }
 
@@ -279,9 +283,9 @@ describe.skipIf(third === undefined)('nodes of version 4 in a cluster of version
     restart(cluster, updated)
     cluster.run(8_000)
     expect(updated.server?.notReadyReasons.join()).toMatch(`${down.name} is down`)
-    expect([...(updated.server?.host.replicas() ?? [])].filter(({ isLeader }) => isLeader)).toEqual(
-      []
-    )
+    expect(
+      [...(updated.server?.nodeReplicas.replicas() ?? [])].filter(({ isLeader }) => isLeader)
+    ).toEqual([])
     restart(cluster, down, latest?.Node)
     expectServed(cluster)
   })

@@ -3,7 +3,7 @@ import { utf8 } from '../../src/base/protocol/bytes.ts'
 import { DIGEST_BYTES } from '../../src/base/protocol/idempotency.ts'
 import type { CallOperation, CallOutcome } from '../../src/client/routing/types.ts'
 import type { ReplyContent } from '../../src/core/replication/replies.ts'
-import { CLOCK_KEY } from '../../src/core/server/data/records/node-records.ts'
+import { CLOCK_KEY } from '../../src/core/runtime/node-records.ts'
 import { type ClusterOptions, SimulatedCluster } from '../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../src/testing/simulation/node.ts'
 import { Simulator, UNIX_START } from '../../src/testing/simulation/simulator.ts'
@@ -62,7 +62,7 @@ function has(cluster: SimulatedCluster, key: string): boolean {
 }
 
 function leader({ nodes }: SimulatedCluster): SimulatedNode {
-  const found = nodes.find(({ server }) => server?.host.get(1)?.isLeader)
+  const found = nodes.find(({ server }) => server?.nodeReplicas.get(1)?.isLeader)
   if (found === undefined) throw new Error('there is no leader')
   return found
 }
@@ -183,7 +183,7 @@ test('two nodes that lost their clock record expire nothing early', () => {
 })
 
 const lastIndex = (cluster: SimulatedCluster): number =>
-  leader(cluster).server?.host.get(1)?.raft.status.lastIndex ?? 0
+  leader(cluster).server?.nodeReplicas.get(1)?.raft.status.lastIndex ?? 0
 
 test('a leader whose clock is a year ahead for one write expires nothing', () => {
   const cluster = startCluster('one write')
@@ -329,13 +329,13 @@ test('a thousand reads of one expired key cost a few entries', () => {
 test('an overloaded group rejects a read that has to log an expiry', () => {
   const cluster = startCluster('overloaded', 3, { limits: { uncommittedBytesMax: 100 } })
   put(cluster, 'short', 500)
-  const host = leader(cluster).server?.host
-  const replica = host?.get(1)
-  if (host === undefined || replica === undefined) throw new Error('there is no leader')
+  const nodeReplicas = leader(cluster).server?.nodeReplicas
+  const replica = nodeReplicas?.get(1)
+  if (nodeReplicas === undefined || replica === undefined) throw new Error('there is no leader')
   // Disable the TTL sweep, whose entry would advance the group's time.
   replica.state.expiries.soonest = Number.POSITIVE_INFINITY
   cluster.run(1_000)
-  const followers = cluster.nodes.filter(({ server }) => server?.host !== host)
+  const followers = cluster.nodes.filter(({ server }) => server?.nodeReplicas !== nodeReplicas)
   for (const { disk } of followers) disk.syncDelayMs = 500
   const operation = { type: 'put', key: utf8('large'), value: new Uint8Array(200) } as const
   cluster.clients[0]?.call({ kind: 'mutate', operation }, 4_000, () => {})
@@ -346,7 +346,7 @@ test('an overloaded group rejects a read that has to log an expiry', () => {
   const respond = (answer: ReplyContent): void => void answers.push(answer)
   const isOver = (): boolean => false
   const run = (): void => replica.leaderReads.serve(utf8('short'), { respond, isExpired: isOver })
-  host.readIndex.request(replica, { run, fail: () => {}, isExpired: isOver })
+  nodeReplicas.readIndex.request(replica, { run, fail: () => {}, isExpired: isOver })
   expect(cluster.runTo(100, () => answers.length === 1)).toBe(true)
   expect(answers[0]).toMatchObject({ outcome: 'rejected', code: 'overloaded' })
   // The client also fails at once and leaves the retry to its caller.
@@ -381,10 +381,11 @@ test.each([
 })
 
 function transferTo(cluster: SimulatedCluster, { name }: SimulatedNode): void {
-  const replica = leader(cluster).server?.host.logOf(1)
+  const replica = leader(cluster).server?.nodeReplicas.logOf(1)
   const member = replica?.raft.configuration.members.find(({ node }) => node === name)
   if (member?.replica !== replica?.id) replica?.transfer(member?.replica ?? 0)
-  const leads = ({ server }: SimulatedNode): boolean => server?.host.get(1)?.mayServe === true
+  const leads = ({ server }: SimulatedNode): boolean =>
+    server?.nodeReplicas.get(1)?.mayServe === true
   expect(cluster.runTo(500, () => cluster.nodes.find(leads)?.name === name)).toBe(true)
 }
 

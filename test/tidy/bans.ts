@@ -11,7 +11,7 @@ const NONDETERMINISTIC = new Map([
   ['setImmediate', 'use Timers.soon of platform/clock.ts'],
   ['queueMicrotask', 'use Timers.soon of platform/clock.ts'],
   ['crypto', 'random bits come from platform/random.ts'],
-  ['process', 'settings come from src/core/server/limits.ts, signals are for src/cli'],
+  ['process', 'settings come from src/core/runtime/limits.ts, signals are for src/cli'],
   ['console', 'use the Logger of platform/logger.ts; src/cli may print'],
   ['fetch', 'go through the transport'],
   ['WebSocket', 'go through the transport'],

@@ -9,8 +9,8 @@ import {
   SCENARIOS
 } from '../docs/examples.ts'
 import { GENERATORS, regenerate } from '../docs/reference.ts'
+import { brokenAnchors } from '../support/pages.ts'
 import { FOLDERS, SUBFOLDERS } from './layers.ts'
-import { brokenAnchors } from './pages.ts'
 import { filesUnder } from './source.ts'
 
 // Checks the manual without a cluster. test/processes/docs runs its examples.

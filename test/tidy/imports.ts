@@ -9,7 +9,8 @@ import {
   PURE_FILES,
   PURE_LAYERS,
   PURE_MODULES,
-  SUBFOLDERS
+  SUBFOLDERS,
+  SUITE_IMPORTS
 } from './layers.ts'
 import { layerOf, type Source } from './source.ts'
 
@@ -21,21 +22,24 @@ export function layerViolations(sources: readonly Source[]): string[] {
     const to = layerOf(target)
     if (from === undefined) return undefined
     if (to === undefined) return `${target} is not in a folder of src`
-    if (from === to) return undefined
-    if (to === 'client/browser')
+    if (to === 'client/browser' && from !== to)
       return `${target} is a substitute: import the file that it replaces`
-    const [fromFolder = '', fromSubfolder] = from.split('/')
-    const [toFolder = '', toSubfolder] = to.split('/')
-    const order = SUBFOLDERS[toFolder] ?? []
-    if (rowOf(FOLDERS, toFolder) === -1 || rowOf(order, toSubfolder) === -1)
-      return `${to} is not a known layer: add it to test/tidy/layers.ts`
-    const isLower =
-      fromFolder === toFolder
-        ? rowOf(order, toSubfolder) < rowOf(order, fromSubfolder)
-        : rowOf(FOLDERS, toFolder) < rowOf(FOLDERS, fromFolder)
-    if (isLower) return undefined
-    return `${from} may not import ${to}: see the folders in docs/architecture.md`
+    return orderViolation(source.path.split('/').slice(1), target.split('/').slice(1))
   })
+}
+
+/** Compares two paths in the folder where they part. */
+function orderViolation(from: readonly string[], to: readonly string[]): string | undefined {
+  const depth = from.findIndex((name, i) => name !== to[i])
+  const order = depth === 0 ? FOLDERS : SUBFOLDERS[from.slice(0, depth).join('/')]
+  if (order === undefined) return undefined
+  const fromRow = rowOf(order, from[depth] ?? '')
+  const toRow = rowOf(order, to[depth] ?? '')
+  const nameOf = (path: readonly string[]): string => path.slice(0, depth + 1).join('/')
+  if (fromRow === -1 || toRow === -1)
+    return `${nameOf(toRow === -1 ? to : from)} is not a known layer: add it to test/tidy/layers.ts`
+  if (toRow < fromRow || fromRow === order.length) return undefined
+  return `${nameOf(from)} may not import ${nameOf(to)}: see the folders in docs/architecture.md`
 }
 
 /** Finds import cycles between files. Imports of types and dynamic imports count. */
@@ -108,13 +112,20 @@ export function clientReachViolations(sources: readonly Source[]): string[] {
     .map((path) => `${path} is loaded by the client, which must not reach storage`)
 }
 
-/** Finds files that no entry point imports. Tests are the entry points of `simulation`. */
-export function deadFiles(sources: readonly Source[], tests: readonly Source[]): string[] {
-  const byPath = new Map(sources.map((source) => [source.path, source]))
-  const simulation = tests
-    .flatMap((test) => test.imports.map((i) => i.target ?? ''))
-    .filter((path) => layerOf(path) === 'testing/simulation')
-  const alive = reachable(byPath, [...ENTRIES, ...simulation])
+/** Suites share code through test/support, and import another only to check or run it. */
+export function suiteViolations(tests: readonly Source[]): string[] {
+  const suiteOf = (path: string): string | undefined => /^test\/([^/]+)\//.exec(path)?.[1]
+  return eachImport(tests, (source, target) => {
+    const [from, to] = [suiteOf(source.path), suiteOf(target)]
+    if (from === undefined || to === undefined || from === to) return undefined
+    if (to === 'support' || to === 'report' || SUITE_IMPORTS[from]?.includes(to)) return undefined
+    return `test/${from} may not import ${target}: move it to test/support`
+  })
+}
+
+/** Finds files that no entry point imports. */
+export function deadFiles(sources: readonly Source[]): string[] {
+  const alive = reachable(new Map(sources.map((source) => [source.path, source])), ENTRIES)
   return sources
     .filter(({ path }) => !alive.has(path))
     .map(({ path }) => `${path} is reached from no entry point: use it or remove it`)
@@ -194,8 +205,9 @@ function reachable(byPath: ReadonlyMap<string, Source>, from: readonly string[])
 }
 
 /** A folder's own files have no name, and come after all rows. */
-function rowOf(order: Order, name: string | undefined): number {
-  return name === undefined ? order.length : order.findIndex((row) => row.includes(name))
+function rowOf(order: Order, name: string): number {
+  const row = order.findIndex((names) => names.includes(name))
+  return row === -1 && /\.tsx?$/.test(name) ? order.length : row
 }
 
 export function isPure(path: string): boolean {

@@ -11,7 +11,10 @@ export const FOLDERS: Order = [
   ['cli', 'testing']
 ]
 
-/** The order within a folder. The folder's own files may import all of its subfolders. */
+/**
+ * The order within a folder. Its own files come last and may import each other, except for those
+ * that are listed.
+ */
 export const SUBFOLDERS: Readonly<Record<string, Order>> = {
   base: [['platform'], ['protocol'], ['transport']],
   client: [['routing'], ['operations'], ['auth', 'redis'], ['connectors'], ['browser']],
@@ -22,11 +25,49 @@ export const SUBFOLDERS: Readonly<Record<string, Order>> = {
     ['replication'],
     ['two-phase-commit'],
     ['migration', 'placement'],
+    ['runtime'],
+    ['cluster'],
+    ['data'],
     ['server']
+  ],
+  'core/replication': [
+    ['replies.ts'],
+    ['time'],
+    ['partition'],
+    ['ports.ts'],
+    ['writes'],
+    ['reads'],
+    ['replica.ts'],
+    ['follower-reads.ts', 'log', 'watches'],
+    ['node-replicas.ts'],
+    ['backup', 'maintenance', 'multi-key-reads'],
+    ['snapshots'],
+    ['space'],
+    ['sweeping']
+  ],
+  'core/cluster': [['identity', 'links'], ['membership'], ['time']],
+  'core/server': [
+    ['balancing', 'recording', 'shares'],
+    ['access', 'health'],
+    ['requests'],
+    ['peers'],
+    ['node.ts'],
+    ['metrics']
   ],
   layers: [['aedes', 'files', 'queue', 'tables', 'tokens'], ['backup']],
   interfaces: [['inspection', 'queues', 'redis'], ['backend'], ['http'], ['s3'], ['console']],
   testing: [['simulation']]
+}
+
+/** The folders of test whose programs each other folder checks or runs. */
+export const SUITE_IMPORTS: Readonly<Record<string, readonly string[]>> = {
+  ci: ['mutants'],
+  mutants: ['simulation'],
+  processes: ['docs', 'real-size', 'torture'],
+  'real-size': ['torture'],
+  simulation: ['tidy'],
+  tidy: ['docs', 'mutants'],
+  unit: ['compatibility']
 }
 
 /** These layers are synchronous and import only each other and the interfaces of `platform`. */

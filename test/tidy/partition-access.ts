@@ -5,14 +5,14 @@ import { lineOf, type Source, type Syntax, walk } from './source.ts'
 
 /** These apply entries or copy whole states without a replica, or are the view itself. */
 const EXEMPT = [
-  /^src\/core\/(state|storage|replication\/snapshots|server\/data\/recovery)\//,
+  /^src\/core\/(state|storage|replication\/snapshots|data\/recovery)\//,
   /^src\/core\/two-phase-commit\/recovery\.ts$/,
-  /^src\/core\/replication\/reads\/read-view\.ts$/,
+  /^src\/core\/replication\/partition\/read-view\.ts$/,
   /^src\/testing\/simulation\/invariants\//
 ]
-const OBSTACLES = /^src\/core\/replication\/obstacles\.ts$/
+const OBSTACLES = /^src\/core\/replication\/partition\/obstacles\.ts$/
 const LONG_WRITE =
-  /^src\/(core\/replication\/redis\/chunk-driver|interfaces\/redis\/leader\/long-write)/
+  /^src\/(core\/replication\/writes\/chunk-driver|interfaces\/redis\/leader\/long-write)/
 
 /** Each rule matches `owner.member`, and names the further files that may use that. */
 const RULES: readonly (readonly [use: RegExp, allowed: readonly RegExp[]])[] = [

@@ -1,5 +1,12 @@
 import { describe, expect, test } from 'vitest'
 import {
+  brokenLinks,
+  lockGaps,
+  machinePathViolations,
+  missingScriptFiles,
+  unlistedPages
+} from '../support/pages.ts'
+import {
   type Finding,
   globalFindings,
   languageFindings,
@@ -8,13 +15,6 @@ import {
 } from './bans.ts'
 import { independentDurations, redefinedDurations } from './durations.ts'
 import * as imports from './imports.ts'
-import {
-  brokenLinks,
-  lockGaps,
-  machinePathViolations,
-  missingScriptFiles,
-  unlistedPages
-} from './pages.ts'
 import { partitionAccessViolations as access } from './partition-access.ts'
 import { rewrap } from './rewrap.ts'
 import { mirrorViolations, nameViolations, sizeViolations } from './sizes.ts'
@@ -200,6 +200,20 @@ describe('rules about imports', () => {
     expect(imports.layerViolations(down)).toEqual([])
   })
 
+  test('the subfolders and listed files of a nested folder have an order too', () => {
+    const from = (path: string, ...targets: string[]) =>
+      imports.layerViolations(project({ [`src/core/replication/${path}`]: targets }))
+    expect(from('writes/a.ts', '../reads/b.ts', '../replica.ts', '../new/c.ts')).toHaveLength(3)
+    expect(from('log/a.ts', '../watches/b.ts', '../unlisted.ts')).toHaveLength(2)
+    expect(from('replica.ts', './log/a.ts')).toHaveLength(1)
+    expect(from('log/a.ts', './b.ts', '../replica.ts', '../writes/c.ts')).toEqual([])
+  })
+
+  test('a fixture of another suite is reported', () => {
+    const targets = ['../unit/b.ts', '../support/c.ts', './d.ts', '../scale.ts']
+    expect(imports.suiteViolations(project({ 'test/fuzz/a.ts': targets }))).toHaveLength(1)
+  })
+
   test('pure code may import platform, but not transport', () => {
     const impure = project({ 'src/core/state/a.ts': ['../../base/transport/b.ts'] })
     expect(imports.pureViolations(impure)).toHaveLength(1)
@@ -273,13 +287,7 @@ describe('rules about imports', () => {
 
   test('dead files and barrels', () => {
     const files = { 'src/node/index.ts': ['./a.ts'], 'src/node/a.ts': [], 'src/core/raft/b.ts': [] }
-    expect(imports.deadFiles(project(files), [])).toHaveLength(1)
-    const simulation = project({ 'src/testing/simulation/simulator.ts': [] })
-    const user = project({
-      'test/simulation/a.test.ts': ['../../src/testing/simulation/simulator.ts']
-    })
-    expect(imports.deadFiles(simulation, user)).toEqual([])
-    expect(imports.deadFiles(simulation, [])).toHaveLength(1)
+    expect(imports.deadFiles(project(files))).toHaveLength(1)
     const barrel = [sourceOf('src/core/raft/all.ts', `export { a } from './a.ts'`)]
     expect(imports.barrelViolations(barrel)).toHaveLength(1)
     expect(

@@ -1,9 +1,9 @@
 import { setTimeout as wait } from 'node:timers/promises'
 import type { KeyMesh } from 'keymesh'
 import { HttpConnection, type HttpResponse } from '../../cluster/http-connection.ts'
-import type { ReadGuarantee } from '../simulation/checkers/register/follower-reads.ts'
-import type { Outcome } from '../simulation/checkers/register/linearizable.ts'
-import type { Answer, Call } from '../simulation/checkers/register/register.ts'
+import type { ReadGuarantee } from '../support/checkers/register/follower-reads.ts'
+import type { Outcome } from '../support/checkers/register/linearizable.ts'
+import type { Answer, Call } from '../support/checkers/register/register.ts'
 import { errorOf } from './http-error.ts'
 import { type Client, ClientTransactor, HttpTransactor, type Transactor } from './transactors.ts'
 

@@ -1,5 +1,5 @@
 import { setTimeout as wait } from 'node:timers/promises'
-import { parseMetrics, total } from '../unit/interfaces/http/metrics-parser.ts'
+import { parseMetrics, total } from '../support/http/metrics-parser.ts'
 import type { TortureCluster } from './cluster.ts'
 
 /** A healthy cluster must clean up all transaction state within this time. */

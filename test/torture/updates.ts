@@ -5,11 +5,16 @@ import type { ProcessCluster } from '../../cluster/process-cluster.ts'
 import { runInSandbox } from '../../cluster/sandbox.ts'
 import { PROTOCOL_VERSION } from '../../src/base/protocol/handshake.ts'
 import type * as Client from '../../src/client/index.ts'
-import { ClientLoad } from '../processes/client-load.ts'
-import { BIN, type Run, runCommand } from '../processes/command.ts'
-import { NodeSandbox, READY_MS_MAX } from '../processes/harness.ts'
-import { type Build, CURRENT_BUILD, LATEST_RELEASE, releasedBuild } from '../processes/released.ts'
-import { differences, FoldedFeed, numberAt, stateOf } from '../simulation/history/folded-feed.ts'
+import { differences, FoldedFeed, numberAt, stateOf } from '../support/history/folded-feed.ts'
+import { ClientLoad } from '../support/processes/client-load.ts'
+import { BIN, type Run, runCommand } from '../support/processes/command.ts'
+import { NodeSandbox, READY_MS_MAX } from '../support/processes/harness.ts'
+import {
+  type Build,
+  CURRENT_BUILD,
+  LATEST_RELEASE,
+  releasedBuild
+} from '../support/processes/released.ts'
 
 // `npm test -- rolling-update` updates three released nodes one by one under load from a released
 // client, rolls them back, and finally upgrades the cluster and turns history on. No call may fail.

@@ -11,13 +11,11 @@ import {
 } from './limits.ts'
 import type { Codecs } from './operation-codec.ts'
 
-/**
- * Identifies a lock. Each key has two: one for the lock API, and one for transactions (`guard`).
- */
+/** Identifies a lock. Each key has two: one for the lock API, and an internal one. */
 export interface LockName {
   readonly key: Uint8Array
   /** True for a transaction's pessimistic lock, which blocks other writers of the key. */
-  readonly guard: boolean
+  readonly isInternal: boolean
 }
 
 /**
@@ -91,7 +89,7 @@ export type LockOperation =
   /** Stores remaining TTLs, from which the next leader continues. Proposed by the leader. */
   | { readonly type: 'checkpoint-locks'; readonly entries: readonly LockCheckpoint[] }
 
-const GUARD = 1
+const INTERNAL = 1
 const SHARED = 2
 const WAIT = 4
 const HAS_LIMIT = 8
@@ -189,8 +187,8 @@ export const LOCK_CODECS: Codecs<LockOperation> = {
   acquire: {
     tags: [16],
     size: ({ key, owner }) => key.length + owner.length * 3 + 16,
-    write(writer, { guard, shared, wait, key, ttlMs, owner, limit, principal, endsAt }) {
-      const mode = (guard ? GUARD : 0) | (shared ? SHARED : 0) | (wait ? WAIT : 0)
+    write(writer, { isInternal, shared, wait, key, ttlMs, owner, limit, principal, endsAt }) {
+      const mode = (isInternal ? INTERNAL : 0) | (shared ? SHARED : 0) | (wait ? WAIT : 0)
       const flags = mode | (principal === undefined ? 0 : HAS_PRINCIPAL) | endFlag(endsAt)
       writer.u8(limit === undefined ? flags : flags | HAS_LIMIT)
       writer.bytes(key).varint(ttlMs).text(owner)
@@ -199,17 +197,18 @@ export const LOCK_CODECS: Codecs<LockOperation> = {
       if (limit !== undefined) writer.varint(limit)
     },
     read(reader) {
-      const flags = reader.flags(GUARD | SHARED | WAIT | HAS_LIMIT | HAS_PRINCIPAL | HAS_END)
+      const flags = reader.flags(INTERNAL | SHARED | WAIT | HAS_LIMIT | HAS_PRINCIPAL | HAS_END)
       const is = (flag: number): boolean => (flags & flag) !== 0
       const key = readKey(reader)
       const ttlMs = readTtl(reader)
       const owner = reader.text(LOCK_OWNER_BYTES_MAX)
-      const mode = { guard: is(GUARD), shared: is(SHARED), wait: is(WAIT) }
+      const mode = { isInternal: is(INTERNAL), shared: is(SHARED), wait: is(WAIT) }
       const share = is(HAS_PRINCIPAL) && { principal: reader.text(PRINCIPAL_LENGTH_MAX) }
       const end = is(HAS_END) && { endsAt: reader.varint() }
       const acquire = { type: 'acquire', key, ...mode, ttlMs, owner, ...share, ...end } as const
       if (!is(HAS_LIMIT)) return acquire
-      if (mode.guard || !mode.shared) throw new Malformed('only a shared lock can have a limit')
+      if (mode.isInternal || !mode.shared)
+        throw new Malformed('only a shared lock can have a limit')
       return { ...acquire, limit: readLimit(reader) }
     }
   },
@@ -218,8 +217,8 @@ export const LOCK_CODECS: Codecs<LockOperation> = {
     size: entriesSize,
     write(writer, { entries }) {
       writer.varint(entries.length)
-      for (const { guard, key, number, ttlMs, checksKey, endsAt } of entries) {
-        const flags = (guard ? GUARD : 0) | (checksKey ? CHECKS_KEY : 0) | endFlag(endsAt)
+      for (const { isInternal, key, number, ttlMs, checksKey, endsAt } of entries) {
+        const flags = (isInternal ? INTERNAL : 0) | (checksKey ? CHECKS_KEY : 0) | endFlag(endsAt)
         writer.u8(ttlMs === undefined ? flags : flags | HAS_TTL)
         writer.bytes(key).varint(number)
         if (ttlMs !== undefined) writer.varint(ttlMs)
@@ -270,14 +269,14 @@ export function withEnd(operation: LockOperation, endsAt: number): LockOperation
   return { ...operation, entries: operation.entries.map((entry) => ({ ...entry, endsAt })) }
 }
 
-/** Layout: guard u8 · key with its length. This is the body of a `lock` request. */
-export function writeLockName(writer: ByteWriter, { guard, key }: LockName): void {
-  writer.u8(guard ? GUARD : 0).bytes(key)
+/** Layout: isInternal u8 · key with its length. This is the body of a `lock` request. */
+export function writeLockName(writer: ByteWriter, { isInternal, key }: LockName): void {
+  writer.u8(isInternal ? INTERNAL : 0).bytes(key)
 }
 
 /** Throws Malformed. The key is a view into the input. */
 export function readLockName(reader: ByteReader): LockName {
-  return { guard: reader.flags(GUARD) === GUARD, key: readKey(reader) }
+  return { isInternal: reader.flags(INTERNAL) === INTERNAL, key: readKey(reader) }
 }
 
 /** Layout: LockName · number varint. This is the body of an `await-grant` request. */
@@ -301,9 +300,9 @@ function readExpiry(reader: ByteReader): LockExpiry {
 }
 
 function readRenewal(reader: ByteReader): Renewal {
-  const flags = reader.flags(GUARD | HAS_TTL | CHECKS_KEY | HAS_END)
+  const flags = reader.flags(INTERNAL | HAS_TTL | CHECKS_KEY | HAS_END)
   const key = readKey(reader)
-  const id = { guard: (flags & GUARD) !== 0, key, number: reader.varint() }
+  const id = { isInternal: (flags & INTERNAL) !== 0, key, number: reader.varint() }
   const entry: Renewal = flags & CHECKS_KEY ? { ...id, checksKey: true } : id
   const timed = flags & HAS_TTL ? { ...entry, ttlMs: readTtl(reader) } : entry
   return flags & HAS_END ? { ...timed, endsAt: reader.varint() } : timed

@@ -467,7 +467,7 @@ function readLockCheck(reader: ByteReader): LockCheck {
 function readLeaseCheck(reader: ByteReader): LockCheck {
   const check = readLockCheck(reader)
   const leasedKey = readKey(reader)
-  if (check.guard) throw new Malformed('a pessimistic lock cannot lease a key')
+  if (check.isInternal) throw new Malformed('a pessimistic lock cannot lease a key')
   const problem = leaseProblem(check.key, leasedKey)
   if (problem !== undefined) throw new Malformed(problem)
   return { ...check, leasedKey }

@@ -93,7 +93,7 @@ class LineParser {
       case '=':
         return { type: 'value', key, value: this.#value() }
       case 'lock':
-        return { type: 'lock', key, guard: false, token: this.#token() }
+        return { type: 'lock', key, isInternal: false, token: this.#token() }
       default:
         return this.fail(
           'expected "revision R", "exists", "absent", "= VALUE" or "lock TOKEN" after the key'

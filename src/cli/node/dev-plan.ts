@@ -1,7 +1,7 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { createServer, type Server } from 'node:net'
 import { join } from 'node:path'
-import { NODE_DEFAULTS } from '../../core/server/limits.ts'
+import { NODE_DEFAULTS } from '../../core/runtime/limits.ts'
 import { checkOptions, type HttpAddress, InvalidOptions, isLoopback } from '../../node/options.ts'
 import type { DevNode } from './dev-process.ts'
 

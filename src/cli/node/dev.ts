@@ -1,5 +1,5 @@
 import type { LogLevel } from '../../base/platform/logger.ts'
-import { NODE_DEFAULTS } from '../../core/server/limits.ts'
+import { NODE_DEFAULTS } from '../../core/runtime/limits.ts'
 import { checkOptions } from '../../node/options.ts'
 import type { SettingValues } from '../settings.ts'
 import { planDev } from './dev-plan.ts'

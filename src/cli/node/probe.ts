@@ -1,5 +1,5 @@
 import { errorMessage } from '../../base/platform/errors.ts'
-import { NODE_DEFAULTS } from '../../core/server/limits.ts'
+import { NODE_DEFAULTS } from '../../core/runtime/limits.ts'
 import { checkHostPort, type HttpAddress, InvalidOptions } from '../../node/options.ts'
 import { getText } from '../http-get.ts'
 import { type CommandResult, EXIT } from '../result.ts'

@@ -1,14 +1,10 @@
 import { DiskFault, isDiskDamage } from '../../base/platform/disk.ts'
 import { isError } from '../../base/platform/errors.ts'
 import { formatRoundedDuration } from '../../base/platform/units.ts'
-import { UnusableData } from '../../core/server/data/identity/identity.ts'
-import type { AbsentNode } from '../../core/server/data/recovery/absent-nodes.ts'
-import type {
-  GivenDisk,
-  RecoveredPartition,
-  Recovery
-} from '../../core/server/data/recovery/recovery.ts'
-import { NODE_DEFAULTS } from '../../core/server/limits.ts'
+import type { AbsentNode } from '../../core/data/recovery/absent-nodes.ts'
+import type { GivenDisk, RecoveredPartition, Recovery } from '../../core/data/recovery/recovery.ts'
+import { NODE_DEFAULTS } from '../../core/runtime/limits.ts'
+import { UnusableData } from '../../core/runtime/unusable-data.ts'
 import { LogCorrupt, StoreDamaged, StoreNewer } from '../../core/storage/errors.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { type CommandResult, EXIT } from '../result.ts'

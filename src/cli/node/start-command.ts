@@ -1,4 +1,4 @@
-import { NODE_DEFAULTS } from '../../core/server/limits.ts'
+import { NODE_DEFAULTS } from '../../core/runtime/limits.ts'
 import { checkOptions, type NodeOptions } from '../../node/options.ts'
 import { isMissingFile, type SettingValues, type Sources } from '../settings.ts'
 import { parseProcessCount, processNumbers, WORKER_VARIABLE } from './processes/layout.ts'

@@ -1,5 +1,5 @@
 import type { LogLevel } from '../../base/platform/logger.ts'
-import { NODE_DEFAULTS, NODE_LIMITS } from '../../core/server/limits.ts'
+import { NODE_DEFAULTS, NODE_LIMITS } from '../../core/runtime/limits.ts'
 import { LISTENER_NAMES, type ListenerName } from '../../node/listener-urls.ts'
 import type { NodeOptions } from '../../node/options.ts'
 import {

@@ -5,7 +5,7 @@ import { isTemporaryFault, isUnwritable } from '../../base/platform/disk.ts'
 import { errorMessage, isError } from '../../base/platform/errors.ts'
 import type { Logger, LogLevel } from '../../base/platform/logger.ts'
 import { memoryLimit } from '../../base/platform/memory-limit.ts'
-import { isPermanentFault } from '../../core/server/fault-guard.ts'
+import { isPermanentFault } from '../../core/runtime/fault-guard.ts'
 import { StoreLocked, StoreNeedsRestart } from '../../core/storage/errors.ts'
 import { mapListeners, urlText } from '../../node/listener-urls.ts'
 import { InvalidOptions, type NodeOptions, TemporaryFailure } from '../../node/options.ts'
@@ -112,7 +112,8 @@ async function warmUpNode({ server, ready }: StartedNode, logger: Logger, signal
   if (server === undefined) return
   if (server.membership.isMember) await Promise.allSettled([ready])
   const { warmUp } = await import('../warm-up/warm-up.ts')
-  const realWork = (): number => server.requestLog.finished + server.host.counts.entriesApplied
+  const realWork = (): number =>
+    server.requestLog.finished + server.nodeReplicas.counts.entriesApplied
   await warmUp({ logger, signal, realWork })
 }
 

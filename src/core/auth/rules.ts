@@ -164,14 +164,14 @@ export function rangeAction(call: string, span: KeySpan): Action {
 }
 
 /**
- * A `guard` is a transaction's pessimistic lock on a key. It needs the `read` permission if it is
- * shared, and `write` otherwise. All other locks need `lock`.
+ * An internal lock is a transaction's pessimistic lock on a key. It needs the `read` permission if
+ * it is shared, and `write` otherwise. All other locks need `lock`.
  */
 export function acquireAction(
   lock: LockName & { readonly shared: boolean; readonly ttlMs: number }
 ): Action {
-  const { key, guard, shared, ttlMs: lockTtlMs } = lock
-  if (!guard) return { ...lockAction('acquire', 'write', [{ key, guard }]), lockTtlMs }
+  const { key, isInternal, shared, ttlMs: lockTtlMs } = lock
+  if (!isInternal) return { ...lockAction('acquire', 'write', [{ key, isInternal }]), lockTtlMs }
   const permission = shared ? 'read' : 'write'
   return {
     call: 'transaction',
@@ -227,7 +227,7 @@ function actionOfCommand(operation: Operation): Action {
     }
     case 'release':
     case 'leave':
-      return lockAction(operation.type, operation.guard ? 'other' : 'write', [operation])
+      return lockAction(operation.type, operation.isInternal ? 'other' : 'write', [operation])
     case 'evaluate':
       return redisAction('write', operation.program)
     case 'change-cluster':
@@ -281,8 +281,8 @@ function lockAction(
   return { call, category, needs: locks.map(lockNeed) }
 }
 
-function lockNeed({ key, guard }: LockName): Need {
-  return { permission: guard ? 'read or write' : 'lock', key }
+function lockNeed({ key, isInternal }: LockName): Need {
+  return { permission: isInternal ? 'read or write' : 'lock', key }
 }
 
 function workAction(

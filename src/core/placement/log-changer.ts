@@ -8,8 +8,8 @@ import type { LogChange } from '../../base/protocol/log-change.ts'
 import { groupsByLog } from '../../base/protocol/log-placement.ts'
 import type { Result } from '../../base/protocol/result.ts'
 import { REQUEST_HOLD_MS } from '../../base/protocol/timing.ts'
-import type { Flusher } from '../replication/log/flusher.ts'
 import type { LogReplica } from '../replication/log/log-replica.ts'
+import type { Flusher } from '../replication/maintenance/flusher.ts'
 import type { Release } from '../state/log-layout.ts'
 import { MergeTrial, type MergeTrialDeps } from './merge-trial.ts'
 
@@ -47,9 +47,9 @@ export class LogChanger {
 
   /** Returns whether a change is under way on this node. */
   advance(map: ClusterMap): boolean {
-    const { host } = this.#deps
+    const { nodeReplicas } = this.#deps
     let isActive = false
-    for (const log of host.logs()) {
+    for (const log of nodeReplicas.logs()) {
       const { release } = log.states
       if (release === undefined || log.damage !== undefined) continue
       isActive = true
@@ -57,12 +57,12 @@ export class LogChanger {
     }
     const pending = map.placements.filter(({ change }) => change !== undefined)
     for (const [group, placements] of Map.groupBy(pending, ({ change }) => change?.log ?? 0)) {
-      const log = host.getLog(group)
+      const log = nodeReplicas.getLog(group)
       if (log?.isCurrent) this.#advanceOthers(log, placements, map)
       isActive ||= log !== undefined
     }
     for (const { group, change } of pending) {
-      const log = host.getLog(group)
+      const log = nodeReplicas.getLog(group)
       if (log?.isCurrent && change !== undefined) this.#advanceOwn(log, change)
     }
     return isActive
@@ -111,8 +111,8 @@ export class LogChanger {
   }
 
   #advanceRelease(log: LogReplica, release: Release): void {
-    const { host, flusher, self } = this.#deps
-    const now = host.clock.monotonic()
+    const { nodeReplicas, flusher, self } = this.#deps
+    const now = nodeReplicas.clock.monotonic()
     const progress = this.#releases.get(release) ?? {
       seenAt: now,
       isOffered: false,
@@ -136,7 +136,7 @@ export class LogChanger {
   }
 
   #pauseMsMax({ raft, commitMs }: LogReplica): number {
-    const { links } = this.#deps.host
+    const { links } = this.#deps.nodeReplicas
     const roundTripsMs = raft.configuration.members.map(({ node }) => links.roundTripMs(node) ?? 0)
     const farthestMs = Math.max(...roundTripsMs)
     // A merge that takes longer is refused, so that the source serves again.

@@ -23,7 +23,7 @@ export interface SharingLimits {
   readonly sharedKeysMax: number
 }
 
-interface LogSizesDeps extends Pick<LogChangerDeps, 'host' | 'send'> {
+interface LogSizesDeps extends Pick<LogChangerDeps, 'nodeReplicas' | 'send'> {
   readonly cache: Pick<WriteBackCache, 'estimateBytes'>
   readonly limits: SharingLimits
 }
@@ -43,7 +43,7 @@ export class LogSizes {
   /** Call about once a second. */
   tick(map: ClusterMap, now: number): void {
     if (logsWanted(map) === map.settings.partitions) return
-    for (const log of this.#deps.host.logs()) {
+    for (const log of this.#deps.nodeReplicas.logs()) {
       const { placement } = log.locations
       if (
         !log.isCurrent ||
@@ -61,7 +61,7 @@ export class LogSizes {
       this.#measured.set(log, measured)
       this.#measure(log, (size) => {
         measured.size = size
-        if (!isOff(map, placement, size) || this.#deps.host.isStopped) return
+        if (!isOff(map, placement, size) || this.#deps.nodeReplicas.isStopped) return
         const change = { type: 'log-size', log: log.group, size } as const
         // A report that is lost is repeated after the next measurement.
         this.#deps.send(SYSTEM_GROUP, { type: 'change-cluster', change }, () => {})

@@ -1,7 +1,7 @@
 import type { NodeId } from '../../base/protocol/ids.ts'
 import type { Index, Term } from '../raft/types.ts'
 import type { LogReplica } from '../replication/log/log-replica.ts'
-import type { ReplicaHost } from '../replication/replica-host.ts'
+import type { NodeReplicas } from '../replication/node-replicas.ts'
 
 /** How much longer than its peers a member of a merge may take for a sync, and for a flush. */
 export const MERGE_SYNC_MS_MAX = 100
@@ -11,7 +11,7 @@ const ROUNDS_MAX = 8
 const NO_DATA = new Uint8Array(0)
 
 export interface MergeTrialDeps {
-  readonly host: ReplicaHost
+  readonly nodeReplicas: NodeReplicas
   /** How long the node's latest flush has taken, or 0 if that is unknown. */
   readonly flushMsOf: (node: NodeId) => number
 }
@@ -48,8 +48,8 @@ export class MergeTrial {
 
   advance(): 'running' | 'passed' | 'failed' {
     if (this.#failedRounds === ROUNDS_MAX) return 'failed'
-    const { host } = this.#deps
-    const now = host.clock.monotonic()
+    const { nodeReplicas } = this.#deps
+    const now = nodeReplicas.clock.monotonic()
     this.#round ??= this.#startRound(now)
     const round = this.#round
     if (round === undefined) return 'running'
@@ -62,7 +62,7 @@ export class MergeTrial {
     if (late.length === 0) return 'passed'
     // Even a disk like the others may have to finish another sync first.
     const limitMs = MERGE_SYNC_MS_MAX + 2 * round.commitMs
-    if (late.some((node) => elapsedMs > limitMs + (host.links.roundTripMs(node) ?? 0))) {
+    if (late.some((node) => elapsedMs > limitMs + (nodeReplicas.links.roundTripMs(node) ?? 0))) {
       this.#failedRounds++
       this.#round = undefined
     }
@@ -71,7 +71,7 @@ export class MergeTrial {
 
   #startRound(now: number): Round | undefined {
     const proposed = this.#log.raft.propose(NO_DATA, 'empty')
-    this.#deps.host.markDirty(this.#log)
+    this.#deps.nodeReplicas.markDirty(this.#log)
     return proposed.accepted ? { index: proposed.index, startedAt: now, commitMs: 0 } : undefined
   }
 

@@ -3,9 +3,9 @@ import type { GroupId, LogId } from '../../base/protocol/ids.ts'
 import type { ConfirmGroup } from '../../base/protocol/node-messages.ts'
 import type { Entry, Message, Ready } from '../raft/types.ts'
 import type { AppliedEntry } from '../state/log-state.ts'
-import type { PendingRead } from './reads/apply-waits.ts'
-import type { LogView, ReplicaView } from './replica-view.ts'
-import type { IntentResolver } from './writes/intent-waits.ts'
+import type { PendingRead } from './partition/apply-waits.ts'
+import type { IntentResolver } from './partition/intent-resolver.ts'
+import type { LogPort, ReplicaPort } from './partition/replica-port.ts'
 
 /**
  * A snapshot starts to arrive, the state is deleted to make room for it, it is installed, the
@@ -15,25 +15,25 @@ export type ReplicaEvent = 'receive' | 'discard' | 'install' | 'leave' | 'merge'
 
 /** Hooks for the simulator's invariant checks. An observer must not change anything. */
 export interface ReplicaObserver {
-  onOpened(log: LogView): void
+  onOpened(log: LogPort): void
   /** Called before the event takes effect. */
-  onEvent(log: LogView, event: ReplicaEvent): void
+  onEvent(log: LogPort, event: ReplicaEvent): void
   /** Called before any part of `ready` is handled. */
-  onReady(log: LogView, ready: Ready): void
+  onReady(log: LogPort, ready: Ready): void
   /** Called when a strong read arrives. */
-  wrapRead(replica: ReplicaView, read: PendingRead): PendingRead
+  wrapRead(replica: ReplicaPort, read: PendingRead): PendingRead
   wrapResolver(resolver: IntentResolver): IntentResolver
   /** Called when `log` confirms that it still follows the leader in `request`. */
-  onConfirm(log: LogView, request: ConfirmGroup): void
+  onConfirm(log: LogPort, request: ConfirmGroup): void
   onSend(group: LogId, message: Message): void
   /** Called after each entry, before the logs that it has created are opened. */
-  onExecuted(log: LogView, entry: Entry, applied: AppliedEntry): void
+  onExecuted(log: LogPort, entry: Entry, applied: AppliedEntry): void
   /** Called after each batch of applied entries. */
-  onApplied(log: LogView, entries: readonly Entry[]): void
+  onApplied(log: LogPort, entries: readonly Entry[]): void
 }
 
 /** Counters since the node started. They survive the replacement of a replica or its state. */
-export class HostCounts {
+export class ReplicaCounts {
   elections = 0
   /** The elections that a leader asked for, to transfer its leadership. */
   plannedElections = 0

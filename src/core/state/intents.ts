@@ -91,7 +91,7 @@ const DELETE = 1
 const PUT = 2
 const PUT_EXPIRING = 3
 const LOCK = 4
-const GUARD = 5
+const INTERNAL = 5
 const RANGE = 6
 /** Flags that are combined with PUT or PUT_EXPIRING. */
 const HAS_ATTRIBUTES = 0x80
@@ -399,7 +399,7 @@ function copySpan({ start, end }: KeySpan): KeySpan {
 }
 
 function kindOf(hold: Hold): number {
-  if (hold.type === 'lock') return hold.guard ? GUARD : LOCK
+  if (hold.type === 'lock') return hold.isInternal ? INTERNAL : LOCK
   return hold.type === 'read' ? READ : DELETE
 }
 
@@ -416,11 +416,11 @@ function decodeHold(bytes: Uint8Array): Hold {
   const reader = new ByteReader(bytes)
   const kind = reader.u8()
   const key = reader.bytes(KEY_BYTES_MAX)
-  if (kind === READ || kind === DELETE || kind === LOCK || kind === GUARD) {
+  if (kind === READ || kind === DELETE || kind === LOCK || kind === INTERNAL) {
     reader.end()
     if (kind === READ) return { type: 'read', key }
     if (kind === DELETE) return { type: 'write', key, next: undefined }
-    return { type: 'lock', guard: kind === GUARD, key }
+    return { type: 'lock', isInternal: kind === INTERNAL, key }
   }
   const put = kind & ~(HAS_ATTRIBUTES | HAS_LEASE)
   if (put !== PUT && put !== PUT_EXPIRING) throw new Malformed(`unknown intent type ${kind}`)

@@ -141,7 +141,7 @@ export class Locks {
     for (const lock of locks.sort((a, b) => a.freed - b.freed)) {
       this.#locks.set(lock.name, lock)
       if (lock.freed > 0) this.#free.set(lock.name, lock)
-      if (lock.guard && lock.freed === 0) this.#pessimisticLocks++
+      if (lock.isInternal && lock.freed === 0) this.#pessimisticLocks++
       this.#holders += lock.holders.length
       this.#waiters += lock.queue.length
     }
@@ -201,7 +201,7 @@ export class Locks {
 
   pessimisticLockOn(key: Uint8Array): LockedKey | undefined {
     if (this.#pessimisticLocks === 0) return undefined
-    const lock = this.#find({ guard: true, key })
+    const lock = this.#find({ isInternal: true, key })
     const isLocked = lock?.holders.some(({ token }) => token <= this.#lastToken) ?? false
     return isLocked && lock !== undefined ? { lockedKey: lock.key } : undefined
   }
@@ -343,9 +343,9 @@ export class Locks {
     return this.#locks.size === 0 ? undefined : this.#locks.get(lockText(lock))
   }
 
-  #create({ guard, key }: LockName): LockRecord {
+  #create({ isInternal, key }: LockName): LockRecord {
     // A lock can last for long, so it must not keep a block of a slab alive.
-    const own = { guard, key: new Uint8Array(key) }
+    const own = { isInternal, key: new Uint8Array(key) }
     const name = lockText(own)
     const lock = { ...own, name, token: 0, freed: 0, holders: [], queue: [] }
     this.#locks.set(name, lock)
@@ -386,7 +386,7 @@ export class Locks {
     const token = this.#nextNumber()
     assert(token > lock.token, `token ${token} is not above the previous token ${lock.token}`)
     if (lock.freed > 0) this.#free.delete(lock.name)
-    if (lock.guard && lock.holders.length === 0) this.#pessimisticLocks++
+    if (lock.isInternal && lock.holders.length === 0) this.#pessimisticLocks++
     lock.freed = 0
     lock.token = token
     entry.token = token
@@ -403,8 +403,8 @@ export class Locks {
     if (entry.token > 0) {
       lock.holders.splice(lock.holders.indexOf(entry), 1)
       this.#holders--
-      if (lock.guard && lock.holders.length === 0) this.#pessimisticLocks--
-      if (!lock.guard) this.#leases.onGrantEnd(entry.token)
+      if (lock.isInternal && lock.holders.length === 0) this.#pessimisticLocks--
+      if (!lock.isInternal) this.#leases.onGrantEnd(entry.token)
     } else {
       lock.queue.splice(lock.queue.indexOf(entry), 1)
       this.#waiters--

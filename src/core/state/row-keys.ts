@@ -27,7 +27,7 @@ import type { TransactionId } from '../../base/protocol/transaction.ts'
  *   'b'                    the open backups and past restores (backup/rows.ts)
  *   'b' + u64              the cut of a backup
  *   'b' + u64 + row key    a row as it was at that cut
- *   'l' + guard u8 + key   a lock (locks.ts)
+ *   'l' + isInternal u8 + key   a lock (locks.ts)
  *   'g' + u64              the leased keys of the grant with this token (lease-index.ts)
  *   0xfe                   the head of the history, with its open block (history/rows.ts)
  *   0xfe + u64             a sealed block of the history (history/blocks.ts)
@@ -94,22 +94,22 @@ export function readExpiryKey(row: Uint8Array): {
   return { expiresAt, key }
 }
 
-export function lockKey({ guard, key }: LockName): Uint8Array {
+export function lockKey({ isInternal, key }: LockName): Uint8Array {
   const rowKey = stateSlab.allocate(key.length + 2)
   rowKey[0] = LOCK_PREFIX[0] as number
-  rowKey[1] = guard ? 1 : 0
+  rowKey[1] = isInternal ? 1 : 0
   rowKey.set(key, 2)
   return rowKey
 }
 
 /** The inverse of `lockKey`. Throws Malformed. */
 export function lockNameOf(key: Uint8Array): LockName {
-  const [prefix, guard] = key
-  const isKey = prefix === LOCK_PREFIX[0] && (guard === 0 || guard === 1)
+  const [prefix, isInternal] = key
+  const isKey = prefix === LOCK_PREFIX[0] && (isInternal === 0 || isInternal === 1)
   if (!isKey || key.length < 3 || key.length > KEY_BYTES_MAX + 2) {
     throw new Malformed('invalid row key of a lock')
   }
-  return { guard: guard === 1, key: key.subarray(2) }
+  return { isInternal: isInternal === 1, key: key.subarray(2) }
 }
 
 /** Converts bytes to a string with one character per byte, for use as a Map key. */
@@ -119,8 +119,8 @@ export function keyText(key: Uint8Array): string {
 }
 
 /** A Map key for a lock. Its prefix is above 0xff, so it never collides with a `keyText`. */
-export function lockText({ guard, key }: LockName): string {
-  return (guard ? '\u0101' : '\u0100') + keyText(key)
+export function lockText({ isInternal, key }: LockName): string {
+  return (isInternal ? '\u0101' : '\u0100') + keyText(key)
 }
 
 export const transactionName = ({ session, seq }: TransactionId): string => `${session}-${seq}`

@@ -479,7 +479,8 @@ export class Transactions {
     const prepared = { time, revision: revisionIn(vote) ?? context.number }
     for (const hold of holds) {
       if (hold.type === 'write') this.#keys.applyIntent(hold.key, hold.next, prepared, context)
-      else if (hold.type === 'lock' && hold.guard) this.#locks.releaseAfterCommit(hold, context)
+      else if (hold.type === 'lock' && hold.isInternal)
+        this.#locks.releaseAfterCommit(hold, context)
     }
   }
 
@@ -490,7 +491,7 @@ export class Transactions {
   /** Runs the checks, and a dry run of the writes. */
   evaluate(work: Work, context: CommandContext): Evaluation | Blocked | Aborted {
     const { checks, writes } = work
-    const required = checks.filter(isLockCheck).filter(({ guard }) => !guard)
+    const required = checks.filter(isLockCheck).filter(({ isInternal }) => !isInternal)
     const keyChecks = checks.filter(isKeyCheck)
     // Check fencing tokens first: if a lock is lost, waiting for other transactions is pointless.
     if (!required.every((check) => this.#locks.isHeld(check, check.token))) return aborted('fenced')
@@ -521,8 +522,8 @@ export class Transactions {
       const name = keyText(key)
       if (!written.has(name)) reads.set(name, { type: 'read', key })
     }
-    for (const { guard, key } of [...required, ...ownLocks]) {
-      reads.set(lockText({ guard, key }), { type: 'lock', guard, key })
+    for (const { isInternal, key } of [...required, ...ownLocks]) {
+      reads.set(lockText({ isInternal, key }), { type: 'lock', isInternal, key })
     }
     return { results, holds: [...reads.values(), ...written.values()] }
   }
@@ -571,7 +572,7 @@ export const isLockCheck = (check: WorkCheck): check is LockCheck => check.type 
 /** The pessimistic locks that the transaction still holds. Losing one does not cause an abort. */
 function heldPessimisticLocks(locks: Locks, { checks }: Work): readonly LockCheck[] {
   if (!locks.hasLoggedLocks) return NONE
-  return checks.filter(isLockCheck).filter((one) => one.guard && locks.isHeld(one, one.token))
+  return checks.filter(isLockCheck).filter((one) => one.isInternal && locks.isHeld(one, one.token))
 }
 
 /**

@@ -60,9 +60,9 @@ export function guardBackend(backend: Backend, caller: Caller): Required<Backend
         }
       ),
     lock: (spec, options, done) => {
-      const own = spec.guard ? spec : { ...spec, endsAt: caller.locksEndAt }
+      const own = spec.isInternal ? spec : { ...spec, endsAt: caller.locksEndAt }
       const start = (finish: typeof done) => backend.lock(own, { ...options, principal }, finish)
-      return spec.guard
+      return spec.isInternal
         ? start(done)
         : run({ action: acquireAction(spec), request: spec }, options, start, done)
     },
@@ -220,11 +220,13 @@ function guardWatch<Item>(
 }
 
 /**
- * Whether `call` releases a pessimistic (`guard`) lock. That needs no permission, because HTTP
+ * Whether `call` releases an internal lock. That needs no permission, because HTTP
  * routes take such locks only on the caller's own idempotency key.
  */
 function releasesIdempotencyLock(call: CallOperation): boolean {
-  return call.kind === 'mutate-lock' && call.operation.type === 'release' && call.operation.guard
+  return (
+    call.kind === 'mutate-lock' && call.operation.type === 'release' && call.operation.isInternal
+  )
 }
 
 /**

@@ -4,7 +4,7 @@ import { writeFenced } from '../../client/operations/transactions/fenced-write.t
 import { runTransaction } from '../../client/operations/transactions/transaction.ts'
 import { openWatch } from '../../client/operations/watches/initial-watcher.ts'
 import type { AccessControl } from '../../core/auth/access-control.ts'
-import { createLocalContext } from '../../core/server/local-client.ts'
+import { createLocalContext } from '../../core/runtime/local-client.ts'
 import type { NodeServer } from '../../core/server/node.ts'
 import type { Backend } from './backend.ts'
 

@@ -188,12 +188,12 @@ class IdempotentChange {
 }
 
 /**
- * Describes the lock that makes concurrent retries wait for the first request. `guard` hides it
- * from the lock API.
+ * Describes the lock that makes concurrent retries wait for the first request. `isInternal` hides
+ * it from the lock API.
  */
 function lockSpecOf({ key }: IdempotentRequest, waitMs: number): LockSpec {
   const name = idempotencyLockName(key)
-  return { key: name, guard: true, shared: false, ttlMs: LOCK_TTL_MS, waitMs, owner: '' }
+  return { key: name, isInternal: true, shared: false, ttlMs: LOCK_TTL_MS, waitMs, owner: '' }
 }
 
 /**

@@ -50,7 +50,7 @@ export function checkTransaction({ if: checks, steps }: TransactionRequest): voi
 function checkOf(json: JsonCondition, location: string, encoding: Encoding): Check {
   if (json.token !== undefined) {
     const key = asKey(json.lock, `${location}.lock`, encoding)
-    return { type: 'lock', key, guard: false, token: json.token }
+    return { type: 'lock', key, isInternal: false, token: json.token }
   }
   const key = asKey(json.key, `${location}.key`, encoding)
   if (json.revision !== undefined) return { type: 'revision', key, revision: json.revision }

@@ -1,11 +1,11 @@
 import { errorMessage } from '../../base/platform/errors.ts'
 import { encodeUsageReport } from '../../base/protocol/access/usage-report.ts'
 import { ok, rejected } from '../../core/replication/replies.ts'
-import type { Feature } from '../../core/server/feature.ts'
 import type { NodeServer } from '../../core/server/node.ts'
 import { EventLog } from '../../core/server/recording/events.ts'
 import { TrafficHistory } from '../../core/server/recording/traffic.ts'
 import type { ActiveRequest } from '../../core/server/requests/active-request.ts'
+import type { Feature } from '../../core/server/requests/feature.ts'
 import type { Reporter } from './node/reporter.ts'
 import type { NodeProcess, ReporterDeps } from './ports.ts'
 
@@ -34,7 +34,7 @@ export class InspectionFeature implements Feature {
       self: transport.self,
       clock,
       timers,
-      host: services.host,
+      nodeReplicas: services.nodeReplicas,
       cache: services.cache,
       events: new EventLog(),
       traffic: new TrafficHistory(),
@@ -45,7 +45,7 @@ export class InspectionFeature implements Feature {
       date: (time) => (time === undefined ? node.calendar.now() : time + node.calendar.offsetMs),
       map: () => node.membership.map,
       view: () => node.view(),
-      leaderOf: (group) => node.leaders.leaderOf(group, services.host.get(group)) ?? '',
+      leaderOf: (group) => node.leaders.leaderOf(group, services.nodeReplicas.get(group)) ?? '',
       isLinked: (peer) => node.detector.isReachable(peer),
       mayLead: (peer, group) => peerLinks.mayLead(peer, group) && !node.health.isSlow(peer),
       recentLoad: () => node.health.load.latest,
@@ -100,7 +100,7 @@ export class InspectionFeature implements Feature {
   }
 
   #report(active: ActiveRequest): void {
-    if (this.deps.host.isStopped) return
+    if (this.deps.nodeReplicas.isStopped) return
     const { kind, body } = active.request
     if (kind === 'inspect' && body.length === 0) active.respond(ok(0, body))
     else if (this.#reporter === undefined) this.#loadAndReport(active)

@@ -7,8 +7,8 @@ import type { NodeLoad, NodeStats } from '../../base/protocol/inspection/api.ts'
 import type { QueueReport } from '../../base/protocol/queue.ts'
 import type { DatabaseSize } from '../../client/redis/messages.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
+import type { NodeReplicas } from '../../core/replication/node-replicas.ts'
 import type { Replica } from '../../core/replication/replica.ts'
-import type { ReplicaHost } from '../../core/replication/replica-host.ts'
 import type { EventLog } from '../../core/server/recording/events.ts'
 import type { RequestRecords } from '../../core/server/recording/requests.ts'
 import type { TrafficHistory } from '../../core/server/recording/traffic.ts'
@@ -47,7 +47,7 @@ export interface NodeProcess {
 
 /** What a node needs to answer queries about itself. */
 export interface ReporterDeps extends ClusterDeps {
-  readonly host: ReplicaHost
+  readonly nodeReplicas: NodeReplicas
   readonly cache: Pick<WriteBackCache, 'estimateBytes'>
   readonly requests: RequestRecords
   /** When the node started, on the monotonic clock. */

@@ -3,8 +3,8 @@ import type { Failure } from '../../base/protocol/errors.ts'
 import { encodeJobIds, JOB_KEYS, JOB_POLL_MS } from '../../base/protocol/queue.ts'
 import { type ScanRequest, spanOfPrefix } from '../../base/protocol/scan.ts'
 import type { OnOutcome } from '../../client/routing/types.ts'
-import type { LinkTimes } from '../../core/replication/link-times.ts'
 import { ok, type Responder, rejected } from '../../core/replication/replies.ts'
+import type { LinkTimes } from '../../core/replication/time/link-times.ts'
 import { changedKey, type KeyChange } from '../../core/state/keys.ts'
 import { keyText } from '../../core/state/row-keys.ts'
 import type { StateMachine } from '../../core/state/state-machine.ts'
@@ -185,7 +185,10 @@ export class Dispatcher {
   }
 
   #isLocked(id: string): boolean {
-    return this.#deps.state.locks.hasHolders({ guard: false, key: keyOf(this.#pendingPrefix, id) })
+    return this.#deps.state.locks.hasHolders({
+      isInternal: false,
+      key: keyOf(this.#pendingPrefix, id)
+    })
   }
 }
 

@@ -3,9 +3,9 @@ import { partitionOfGroup } from '../../base/protocol/ids.ts'
 import { decodeJobRequest } from '../../base/protocol/queue.ts'
 import type { Replica } from '../../core/replication/replica.ts'
 import { decodeOrReject, rejected } from '../../core/replication/replies.ts'
-import type { Feature } from '../../core/server/feature.ts'
 import type { NodeServer } from '../../core/server/node.ts'
 import type { ActiveRequest } from '../../core/server/requests/active-request.ts'
+import type { Feature } from '../../core/server/requests/feature.ts'
 import { usageOf } from '../../core/server/shares/shares.ts'
 import { runUnlessDamaged } from '../../core/state/damage.ts'
 import type { KeyChange } from '../../core/state/keys.ts'
@@ -106,18 +106,18 @@ export class QueueFeature implements Feature {
     this.#partitions.set(replica, partition)
     const known = partition.queues.get(keyText(prefix))
     if (known !== undefined) return known
-    const { host, localClient, deps } = this.#node
-    host.watches.listeners.add(this.#onChange)
+    const { nodeReplicas, localClient, deps } = this.#node
+    nodeReplicas.watches.listeners.add(this.#onChange)
     const { group, state } = replica
     const dispatcher = new Dispatcher(prefix, {
       state,
-      links: host.links,
+      links: nodeReplicas.links,
       exists: (key) =>
         (replica.tryPeek()?.lossOf(key) ?? replica.tryPeek()?.peek(key)) !== undefined,
       scan: (scan, done) =>
         localClient.call(
           { kind: 'scan', group, scan, consistency: 'strong' },
-          { timeoutMs: SCAN_TIMEOUT_MS * host.links.slowdown },
+          { timeoutMs: SCAN_TIMEOUT_MS * nodeReplicas.links.slowdown },
           done
         ),
       onScanFailure: ({ code }) => {

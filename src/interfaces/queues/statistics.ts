@@ -58,7 +58,7 @@ export class QueueStatistics {
   constructor(node: NodeServer) {
     this.#node = node
     this.#refreshedAt = node.deps.clock.monotonic()
-    node.host.watches.listeners.add(this.#onChange)
+    node.nodeReplicas.watches.listeners.add(this.#onChange)
   }
 
   onPoll(replica: Replica, prefix: Uint8Array): void {
@@ -119,7 +119,7 @@ export class QueueStatistics {
   }
 
   #ledReplicas(): readonly Replica[] {
-    return [...this.#node.host.replicas()].filter(leads)
+    return [...this.#node.nodeReplicas.replicas()].filter(leads)
   }
 
   /** Only a leader is told of changes, so the counts of an earlier term are wrong. */

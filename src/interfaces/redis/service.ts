@@ -94,20 +94,20 @@ export class RedisService implements RedisExecutor {
   #refreshAt = 0
 
   constructor(node: RedisDeps, platform: RedisPlatform) {
-    const { access, context, host, random, partitions } = node
+    const { access, context, nodeReplicas, random, partitions } = node
     this.#node = node
     const shared = evaluationDeps(node, platform)
     const settings = new SettingsCache(context, partitions)
     const databaseSizes = new DatabaseSizes(node)
     this.databaseSizes = databaseSizes
     this.#fieldExpiries = new FieldExpiries({
-      host,
+      nodeReplicas,
       timers: node.timers,
       run: (database, argv, done) => this.openSession().run(database, argv, done)
     })
     this.leader = new LeaderService({
       ...shared,
-      host,
+      nodeReplicas,
       partitions,
       access,
       databaseSizes,
@@ -148,7 +148,7 @@ export class RedisService implements RedisExecutor {
       }
     }
     this.#pops = new PopQueues(this.#deps)
-    node.host.watches.listeners.add((replica, change) => this.#onChange(replica, change))
+    node.nodeReplicas.watches.listeners.add((replica, change) => this.#onChange(replica, change))
   }
 
   get commands(): ReadonlyMap<string, CommandSpec> {
@@ -177,8 +177,8 @@ export class RedisService implements RedisExecutor {
   }
 
   leaderTerm(database: number): number {
-    const { host, partitions } = this.#node
-    const replica = host.get(new KeyLayout(NO_PLACEMENTS, partitions()).homeGroup(database))
+    const { nodeReplicas, partitions } = this.#node
+    const replica = nodeReplicas.get(new KeyLayout(NO_PLACEMENTS, partitions()).homeGroup(database))
     return replica?.isLeader ? replica.term : 0
   }
 

@@ -36,7 +36,7 @@ export class ClockObserver {
     const { kind, head } = isRead ? decodeFrame(envelope.bytes) : frame
     const reply = kind === FRAME.clockReply ? decodeClockReply(head) : undefined
     if (reply?.isKnown !== true) return
-    const roundTripMs = this.#server.host.clock.monotonic() - reply.queriedAt
+    const roundTripMs = this.#server.nodeReplicas.clock.monotonic() - reply.queriedAt
     this.roundTripMs = Math.max(this.roundTripMs, roundTripMs)
     this.#server = undefined
   }
@@ -48,8 +48,8 @@ export class ClockObserver {
 
   #check(): void {
     if (this.#server === undefined) return
-    const { time, host } = this.#server
-    if (!time.isKnown && ![...host.replicas()].some(({ mayServe }) => mayServe)) return
+    const { time, nodeReplicas } = this.#server
+    if (!time.isKnown && ![...nodeReplicas.replicas()].some(({ mayServe }) => mayServe)) return
     this.unmeasuredErrorsMs.push(time.now() - UNIX_START - this.#sim.now)
     this.#server = undefined
   }

@@ -4,12 +4,12 @@ import type { ClusterSettings } from '../../base/protocol/cluster-map.ts'
 import { PROTOCOL_VERSION } from '../../base/protocol/handshake.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import { SYSTEM_GROUP } from '../../base/protocol/ids.ts'
+import { readMap } from '../../core/cluster/identity/identity.ts'
 import type { ReplicaObserver } from '../../core/replication/ports.ts'
 import type { Replica } from '../../core/replication/replica.ts'
-import type { FormationOptions } from '../../core/server/cluster/membership.ts'
-import { readMap } from '../../core/server/data/identity/identity.ts'
-import { isPermanentFault } from '../../core/server/fault-guard.ts'
-import type { NodeLimits } from '../../core/server/limits.ts'
+import { isPermanentFault } from '../../core/runtime/fault-guard.ts'
+import type { NodeLimits } from '../../core/runtime/limits.ts'
+import type { FormationOptions } from '../../core/runtime/ports.ts'
 import type { NodeServer } from '../../core/server/node.ts'
 import { StateDamaged } from '../../core/state/damage.ts'
 import type { StateLimits } from '../../core/state/state-limits.ts'
@@ -188,13 +188,13 @@ export class SimulatedCluster {
     // damage.
     for (const { name, server, process, absence } of this.nodes) {
       if (absence !== undefined || process?.paused) continue
-      for (const replica of server?.host.replicas() ?? []) {
+      for (const replica of server?.nodeReplicas.replicas() ?? []) {
         if (replica.isLeader && replica.leaderNode === name) leaders.set(replica.group, replica)
       }
     }
     for (const { name, server, process } of this.intactNodes) {
       if (server === undefined || process?.paused) return `${name} is down`
-      for (const { group, id, leaderNode } of server.host.replicas()) {
+      for (const { group, id, leaderNode } of server.nodeReplicas.replicas()) {
         const leader = leaders.get(group)
         // A replica outside the leader's configuration receives no heartbeats.
         const { members = [] } = leader?.raft.configuration ?? {}
@@ -210,7 +210,7 @@ export class SimulatedCluster {
   get isHealthy(): boolean {
     return this.intactNodes.every(({ server, process }) => {
       if (server === undefined || process?.paused || problemOf(server) !== undefined) return false
-      for (const replica of server.host.replicas()) {
+      for (const replica of server.nodeReplicas.replicas()) {
         if (replica.leaderNode === undefined) return false
         const wanted = replica.group === SYSTEM_GROUP ? 0 : server.membership.map?.history?.version
         if (wanted && replica.isLeader && replica.state.history.settings.version < wanted)
@@ -224,7 +224,7 @@ export class SimulatedCluster {
   get divergence(): string | undefined {
     const digests = new Map<number, string>()
     for (const { name, server } of this.intactNodes) {
-      for (const { group, state } of server?.host.replicas() ?? []) {
+      for (const { group, state } of server?.nodeReplicas.replicas() ?? []) {
         const digest = `${state.applied.index} ${state.digest()}`
         const other = digests.get(group)
         if (other === undefined) digests.set(group, digest)
@@ -261,7 +261,7 @@ export class SimulatedCluster {
   /** Describes a replica that has intents or transaction records, if any. */
   get pendingTransaction(): string | undefined {
     for (const { name, server } of this.intactNodes) {
-      for (const { group, state } of server?.host.replicas() ?? []) {
+      for (const { group, state } of server?.nodeReplicas.replicas() ?? []) {
         const { parts, records } = state.transactions.counts
         if (parts + records > 0)
           return (
@@ -346,9 +346,13 @@ function locationOf(index: number, { zones, machines }: ClusterOptions) {
   return machines === undefined ? { zone } : { zone, machine: `node${machine + 1}` }
 }
 
-export function problemOf({ notReadyReasons, diskMonitor, host }: NodeServer): string | undefined {
+export function problemOf({
+  notReadyReasons,
+  diskMonitor,
+  nodeReplicas
+}: NodeServer): string | undefined {
   if (notReadyReasons.length > 0) return notReadyReasons[0]
   if (diskMonitor.level !== 'ok') return `its disk is ${diskMonitor.level}`
-  for (const { damage } of host.replicas()) if (damage !== undefined) return damage
+  for (const { damage } of nodeReplicas.replicas()) if (damage !== undefined) return damage
   return undefined
 }

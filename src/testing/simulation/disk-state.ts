@@ -1,6 +1,6 @@
 import { Malformed, utf8Text } from '../../base/protocol/bytes.ts'
 import type { StoreId } from '../../base/protocol/ids.ts'
-import { LOG_END_KEY, readRecord } from '../../core/server/data/records/node-records.ts'
+import { LOG_END_KEY, readRecord } from '../../core/runtime/node-records.ts'
 import { IntegrityCheck } from '../../core/state/integrity-check.ts'
 import { decodeRecord } from '../../core/state/keys.ts'
 import { logPositionOf } from '../../core/state/meta.ts'
@@ -144,7 +144,7 @@ function* records(bytes: Uint8Array): Generator<readonly [number, RecordHeader]>
  */
 export function storeProblem({ name, server, store, disk }: SimulatedNode): string | undefined {
   if (server === undefined) return `${name} is down`
-  const { host, flusher, log } = server.services
+  const { nodeReplicas, flusher, log } = server.services
   let entries = 0
   const found = new Map<number, number>()
   for (const [key, value] of store.all(POINTERS)) {
@@ -155,7 +155,7 @@ export function storeProblem({ name, server, store, disk }: SimulatedNode): stri
     if (!live) continue
     const check = new IntegrityCheck()
     try {
-      const time = host.get(group)?.clock.peek() ?? 0
+      const time = nodeReplicas.get(group)?.clock.peek() ?? 0
       for (const [stateKey, row] of state) {
         const record = durableValue(disk, stateKey, row)
         const at = subKeyOf(stateKey)
@@ -176,10 +176,10 @@ export function storeProblem({ name, server, store, disk }: SimulatedNode): stri
   }
   const logged = log.groups().flatMap(({ group, replica }) => (replica === 0 ? [] : [group]))
   const left =
-    [...found.keys()].find((group) => host.get(group) === undefined) ??
-    logged.find((group) => host.getLog(group) === undefined)
+    [...found.keys()].find((group) => nodeReplicas.get(group) === undefined) ??
+    logged.find((group) => nodeReplicas.getLog(group) === undefined)
   if (left !== undefined) return `${name} has data of group ${left} but no replica`
-  for (const replica of host.logs()) {
+  for (const replica of nodeReplicas.logs()) {
     const { group } = replica
     const [stored, expected] = [found.get(group) ?? 0, flusher.durableIndex(replica)]
     if (stored !== expected)

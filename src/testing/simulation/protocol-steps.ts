@@ -1,7 +1,7 @@
 import { type Operation, operationTypeOf } from '../../base/protocol/command.ts'
 import type { Ready } from '../../core/raft/types.ts'
+import type { LogPort } from '../../core/replication/partition/replica-port.ts'
 import type { ReplicaEvent } from '../../core/replication/ports.ts'
-import type { LogView } from '../../core/replication/replica-view.ts'
 import { decodeBody } from '../../core/state/log-entry.ts'
 import type { SimulatedNode } from './node.ts'
 
@@ -34,7 +34,7 @@ export class ProtocolSteps {
     }
   }
 
-  onOpened(node: SimulatedNode, { states }: LogView): void {
+  onOpened(node: SimulatedNode, { states }: LogPort): void {
     if (states.applied.index === 0) this.#notify(node, new Set(['blank']))
   }
 
@@ -42,7 +42,7 @@ export class ProtocolSteps {
     this.#notify(node, new Set([event]))
   }
 
-  onReady(node: SimulatedNode, { raft }: Pick<LogView, 'raft'>, ready: Ready): void {
+  onReady(node: SimulatedNode, { raft }: Pick<LogPort, 'raft'>, ready: Ready): void {
     if (this.#subscribers.size === 0) return
     const steps = raft.isLeader ? appended(ready) : new Set<ProtocolStep | undefined>()
     if (ready.entries.length > 0 && ready.hardState !== undefined) steps.add('term')

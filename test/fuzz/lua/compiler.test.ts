@@ -5,10 +5,10 @@ import { parse } from '../../../src/interfaces/redis/lua/parser.ts'
 import { RUNTIME } from '../../../src/interfaces/redis/lua/runtime.ts'
 import { first, LuaError } from '../../../src/interfaces/redis/lua/values.ts'
 import { scaled } from '../../scale.ts'
+import { randomProgram } from '../../support/redis/lua-programs.ts'
 import { fuzz } from '../fuzz.ts'
 import { GLOBALS } from './globals.ts'
 import { interpret } from './interpreter.ts'
-import { randomProgram } from './programs.ts'
 
 const programs = fc.noShrink(fc.noBias(fc.nat())).map((seed) => randomProgram(String(seed)))
 

@@ -2,7 +2,7 @@ import fc from 'fast-check'
 import { test } from 'vitest'
 import { ReplyError } from '../../../src/client/redis/reply.ts'
 import { scaled } from '../../scale.ts'
-import { scriptRunner } from '../../unit/interfaces/redis/scripting/script-runner.ts'
+import { scriptRunner } from '../../support/redis/script-runner.ts'
 import { fuzz } from '../fuzz.ts'
 
 const LIST_FUNCTIONS = `

@@ -6,9 +6,9 @@ import { buffer } from 'node:stream/consumers'
 import { connect, type KeyMesh } from 'keymesh'
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest'
 import { utf8Text } from '../../../src/base/protocol/bytes.ts'
-import { collect, readerOf } from '../../unit/layers/backup/fixture.ts'
-import { type RunOptions, runCommand, spawnCommand } from '../command.ts'
-import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
+import { collect, readerOf } from '../../support/backup/fixture.ts'
+import { type RunOptions, runCommand, spawnCommand } from '../../support/processes/command.ts'
+import { NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
 
 interface Store {
   readonly kv: KeyMesh

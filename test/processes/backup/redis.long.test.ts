@@ -1,8 +1,8 @@
 import { once } from 'node:events'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest'
-import { runCommand, spawnCommand } from '../command.ts'
-import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
+import { runCommand, spawnCommand } from '../../support/processes/command.ts'
+import { NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
 import { RawClient } from '../redis/raw-client.ts'
 
 const sandbox = new NodeSandbox()

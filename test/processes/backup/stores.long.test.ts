@@ -8,8 +8,8 @@ import { z } from 'zod'
 import { connect, type KeyMesh } from '../../../src/client/index.ts'
 import { type Files, openFiles } from '../../../src/layers/files/index.ts'
 import { defineTable, openTables } from '../../../src/layers/tables/index.ts'
-import { runCommand, spawnCommand } from '../command.ts'
-import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
+import { runCommand, spawnCommand } from '../../support/processes/command.ts'
+import { NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
 
 const RELEASED = new URL('../../simulation/backup/released/increment.backup', import.meta.url)
 const schema = z.object({ id: z.number(), email: z.string() })

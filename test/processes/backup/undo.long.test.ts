@@ -6,9 +6,9 @@ import { afterAll, beforeAll, expect, test } from 'vitest'
 import { z } from 'zod'
 import { connect } from '../../../src/client/connect.ts'
 import { defineTable, openTables } from '../../../src/layers/tables/index.ts'
-import { BANK, Bank } from '../../simulation/backup/bank-fixture.ts'
-import { BIN, runCommand } from '../command.ts'
-import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
+import { BANK, Bank } from '../../support/backup/bank-fixture.ts'
+import { BIN, runCommand } from '../../support/processes/command.ts'
+import { NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
 import { RawClient } from '../redis/raw-client.ts'
 
 const sandbox = new NodeSandbox()

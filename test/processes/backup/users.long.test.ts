@@ -3,9 +3,9 @@ import { expect, onTestFinished, test } from 'vitest'
 import { changePolicy } from '../../../src/client/auth/administration.ts'
 import { formatToken } from '../../../src/client/auth/token.ts'
 import { startNode } from '../../../src/node/start-node.ts'
-import { roleOf, tokenOf, USERS, userOf } from '../../unit/core/auth/users.ts'
-import { runCommand } from '../command.ts'
-import { NodeSandbox } from '../harness.ts'
+import { runCommand } from '../../support/processes/command.ts'
+import { NodeSandbox } from '../../support/processes/harness.ts'
+import { roleOf, tokenOf, USERS, userOf } from '../../support/server/users.ts'
 
 const POLICY = {
   ...USERS,

@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
 import { freePorts } from '../../../cluster/ports.ts'
 import { issueToken } from '../../../src/layers/tokens/index.ts'
-import { runCommand } from '../command.ts'
-import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
+import { runCommand } from '../../support/processes/command.ts'
+import { NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
 
 test('an admin sets up an issuer with a rate, and approves a join', async () => {
   await using sandbox = new NodeSandbox()

@@ -7,8 +7,8 @@ import type { Readable } from 'node:stream'
 import { setTimeout as wait } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { expect, onTestFinished, test } from 'vitest'
-import { spawnCommand } from '../command.ts'
-import { NodeSandbox, put, READY_MS_MAX } from '../harness.ts'
+import { spawnCommand } from '../../support/processes/command.ts'
+import { NodeSandbox, put, READY_MS_MAX } from '../../support/processes/harness.ts'
 
 // A stalled or closed output pipe must not block a node, or keep a command from exiting.
 

@@ -15,8 +15,8 @@ import { afterAll, beforeAll, expect, test } from 'vitest'
 import { PROTOCOL_VERSION } from '../../../src/base/protocol/handshake.ts'
 import { COMMANDS } from '../../../src/cli/commands.ts'
 import { scaled } from '../../scale.ts'
-import { type RunOptions, runCommand, spawnCommand } from '../command.ts'
-import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
+import { type RunOptions, runCommand, spawnCommand } from '../../support/processes/command.ts'
+import { NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
 
 // Runs the command against a one-node cluster and checks its output and exit code.
 

@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { join, resolve } from 'node:path'
 import process from 'node:process'
 import { afterAll, expect, test } from 'vitest'
-import { NodeSandbox } from '../harness.ts'
+import { NodeSandbox } from '../../support/processes/harness.ts'
 
 // On a terminal, `keymesh start` logs plain text and ends with the next steps for the user. The
 // `script` command provides the terminal.

@@ -6,7 +6,7 @@ import { waitForLeaders } from '../../../cluster/nodes.ts'
 import type { ProcessCluster } from '../../../cluster/process-cluster.ts'
 import { longTest } from '../../long-test.ts'
 import { scaled } from '../../scale.ts'
-import { get, NodeSandbox, put, READY_MS_MAX } from '../harness.ts'
+import { get, NodeSandbox, put, READY_MS_MAX } from '../../support/processes/harness.ts'
 import { Load } from '../load.ts'
 
 // Kills and restarts the processes of a three-node cluster.

@@ -2,7 +2,7 @@ import { setTimeout as wait } from 'node:timers/promises'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type { ProcessCluster } from '../../../cluster/process-cluster.ts'
 import type * as ClientModule from '../../../src/client/index.ts'
-import { NodeSandbox, put } from '../harness.ts'
+import { NodeSandbox, put } from '../../support/processes/harness.ts'
 
 // Tests session and eventual reads through every node, and without a majority.
 

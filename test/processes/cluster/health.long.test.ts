@@ -1,8 +1,8 @@
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type { NodeProcess } from '../../../cluster/nodes.ts'
 import type { ProcessCluster } from '../../../cluster/process-cluster.ts'
-import { runCommand } from '../command.ts'
-import { NodeSandbox } from '../harness.ts'
+import { runCommand } from '../../support/processes/command.ts'
+import { NodeSandbox } from '../../support/processes/harness.ts'
 
 // Checks the commands with which a script restarts nodes safely.
 

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { fixedPorts } from '../../../cluster/process-cluster.ts'
 import { connect } from '../../../src/client/index.ts'
-import { NodeSandbox } from '../harness.ts'
+import { NodeSandbox } from '../../support/processes/harness.ts'
 
 const [NEW, OLD] = [randomBytes(32).toString('hex'), randomBytes(32).toString('hex')]
 

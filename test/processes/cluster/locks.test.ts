@@ -9,8 +9,8 @@ import { seededRandom } from '../../../src/base/platform/random.ts'
 import type * as ClientModule from '../../../src/client/index.ts'
 import { longTest } from '../../long-test.ts'
 import { IS_LONG, scaled } from '../../scale.ts'
-import { runCommand, spawnCommand, WAITING_NOTICE } from '../command.ts'
-import { NodeSandbox } from '../harness.ts'
+import { runCommand, spawnCommand, WAITING_NOTICE } from '../../support/processes/command.ts'
+import { NodeSandbox } from '../../support/processes/harness.ts'
 
 // Tests locks through the client, HTTP and the command line, while holders and nodes fail.
 

@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type { NodeProcess } from '../../../cluster/nodes.ts'
-import { runCommand } from '../command.ts'
-import { NodeSandbox, put, READY_MS_MAX } from '../harness.ts'
+import { runCommand } from '../../support/processes/command.ts'
+import { NodeSandbox, put, READY_MS_MAX } from '../../support/processes/harness.ts'
 import { Load } from '../load.ts'
 
 // Adds, drains and removes nodes with the command line while clients are writing.

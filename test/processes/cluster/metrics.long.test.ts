@@ -6,8 +6,8 @@ import {
   parseMetrics,
   type Scrape,
   total
-} from '../../unit/interfaces/http/metrics-parser.ts'
-import { get, NodeSandbox, put } from '../harness.ts'
+} from '../../support/http/metrics-parser.ts'
+import { get, NodeSandbox, put } from '../../support/processes/harness.ts'
 
 // Compares the metrics of a running cluster with the requests and faults of the test.
 

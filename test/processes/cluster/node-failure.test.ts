@@ -2,7 +2,7 @@ import { join } from 'node:path'
 import { connect, type Fence, type KeyMesh, type Lock, partitionOf } from 'keymesh'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { scaled } from '../../scale.ts'
-import { NodeSandbox } from '../harness.ts'
+import { NodeSandbox } from '../../support/processes/harness.ts'
 
 // Transactions across logs, a fenced lock, a watch and a backup keep their guarantees together when
 // a node is killed. The tests are the steps of one scenario. Each transaction increments one

@@ -1,8 +1,8 @@
 import process from 'node:process'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type { ProcessCluster } from '../../../cluster/process-cluster.ts'
-import { parseMetrics, total } from '../../unit/interfaces/http/metrics-parser.ts'
-import { NodeSandbox } from '../harness.ts'
+import { parseMetrics, total } from '../../support/http/metrics-parser.ts'
+import { NodeSandbox } from '../../support/processes/harness.ts'
 
 // A slow request can be traced through the logs from the receiving node to the leader.
 

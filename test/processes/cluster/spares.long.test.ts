@@ -1,6 +1,6 @@
 import { afterAll, expect, test } from 'vitest'
-import { runCommand } from '../command.ts'
-import { NodeSandbox, put, READY_MS_MAX } from '../harness.ts'
+import { runCommand } from '../../support/processes/command.ts'
+import { NodeSandbox, put, READY_MS_MAX } from '../../support/processes/harness.ts'
 
 const KEYS = 100
 const VALUE = 'v'.repeat(10_000)

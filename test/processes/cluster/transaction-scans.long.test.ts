@@ -1,6 +1,6 @@
 import { connect, type Tx } from 'keymesh'
 import { expect, test } from 'vitest'
-import { NodeSandbox } from '../harness.ts'
+import { NodeSandbox } from '../../support/processes/harness.ts'
 
 const LONG = { timeout: 100_000 }
 

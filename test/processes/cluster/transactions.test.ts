@@ -2,8 +2,8 @@ import { afterAll, beforeAll, expect, test } from 'vitest'
 import type { ProcessCluster } from '../../../cluster/process-cluster.ts'
 import { longTest } from '../../long-test.ts'
 import { scaled } from '../../scale.ts'
-import { runCommand } from '../command.ts'
-import { NodeSandbox } from '../harness.ts'
+import { runCommand } from '../../support/processes/command.ts'
+import { NodeSandbox } from '../../support/processes/harness.ts'
 
 // Tests transactions over HTTP and the command line on a three-node cluster. With three logs,
 // some commit in one entry and the others in two phases.

@@ -5,9 +5,9 @@ import process from 'node:process'
 import { promisify } from 'node:util'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type { ClusterStatus } from '../../../src/base/protocol/inspection/api.ts'
-import { runCommand } from '../command.ts'
-import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
-import { releasedBuilds } from '../released.ts'
+import { runCommand } from '../../support/processes/command.ts'
+import { NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
+import { releasedBuilds } from '../../support/processes/released.ts'
 
 // Six nodes in three zones. The status, the waits and the metrics must agree on what is wrong.
 

@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type * as ClientModule from '../../../src/client/index.ts'
 import { scaled } from '../../scale.ts'
-import { get, NodeSandbox, put } from '../harness.ts'
+import { get, NodeSandbox, put } from '../../support/processes/harness.ts'
 
 // Watches must not miss, repeat or reorder changes when nodes are killed or the watch moves to
 // another node.

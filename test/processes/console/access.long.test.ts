@@ -6,9 +6,9 @@ import { z } from 'zod'
 import { connect } from '../../../src/client/index.ts'
 import { openFiles } from '../../../src/layers/files/index.ts'
 import { defineTable, openTables } from '../../../src/layers/tables/index.ts'
-import { runCommand } from '../command.ts'
-import { get, NodeSandbox, put, READY_MS_MAX } from '../harness.ts'
-import { FOREIGN_HOST } from './chromium.ts'
+import { FOREIGN_HOST } from '../../support/processes/chromium.ts'
+import { runCommand } from '../../support/processes/command.ts'
+import { get, NodeSandbox, put, READY_MS_MAX } from '../../support/processes/harness.ts'
 import {
   button,
   expectAccessible,

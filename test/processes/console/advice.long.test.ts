@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import { runCommand } from '../command.ts'
-import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
+import { runCommand } from '../../support/processes/command.ts'
+import { NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
 import { expectAccessible, expectText, link, region, useBrowser } from './console-page.ts'
 
 const open = useBrowser()

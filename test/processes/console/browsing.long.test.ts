@@ -19,7 +19,7 @@ import { clientOf } from '../../../src/interfaces/backend/client.ts'
 import { createBackend } from '../../../src/interfaces/backend/node-backend.ts'
 import { defineTable, openTables } from '../../../src/layers/tables/index.ts'
 import { type RunningNode, startNode } from '../../../src/node/start-node.ts'
-import { roleOf, tokenOf, USERS, userOf } from '../../unit/core/auth/users.ts'
+import { roleOf, tokenOf, USERS, userOf } from '../../support/server/users.ts'
 
 // The HTTP calls behind the console's views of tables, Redis and nodes.
 

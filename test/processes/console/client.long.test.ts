@@ -9,12 +9,12 @@ import { policyOf } from '../../../src/base/protocol/access/policy.ts'
 import { changePolicy, fetchFullMap } from '../../../src/client/auth/administration.ts'
 import { formatToken } from '../../../src/client/auth/token.ts'
 import { openClient } from '../../../src/client/connect.ts'
-import { tokenOf, USERS } from '../../unit/core/auth/users.ts'
+import { FOREIGN_HOST, launchChromium } from '../../support/processes/chromium.ts'
+import { NodeSandbox } from '../../support/processes/harness.ts'
+import { tokenOf, USERS } from '../../support/server/users.ts'
 import { Consumer } from '../consumer.ts'
-import { NodeSandbox } from '../harness.ts'
 import { bundle, PROGRAM } from '../installed/runtime-bundle.ts'
 import type * as Program from '../installed/runtime-program.ts'
-import { FOREIGN_HOST, launchChromium } from './chromium.ts'
 
 /** These exist in the page. */
 declare const program: typeof Program

@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { get, NodeSandbox, put, READY_MS_MAX } from '../harness.ts'
+import { get, NodeSandbox, put, READY_MS_MAX } from '../../support/processes/harness.ts'
 import {
   button,
   expectAccessible,

@@ -1,8 +1,8 @@
 import axe from 'axe-core'
 import type { Browser, Locator, Page } from 'playwright-core'
 import { afterAll, beforeAll, expect, onTestFinished } from 'vitest'
-import { READY_MS_MAX } from '../harness.ts'
-import { launchChromium } from './chromium.ts'
+import { launchChromium } from '../../support/processes/chromium.ts'
+import { READY_MS_MAX } from '../../support/processes/harness.ts'
 
 const DESKTOP = { width: 1440, height: 900 }
 const PHONE = { width: 360, height: 740 }

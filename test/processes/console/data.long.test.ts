@@ -7,7 +7,7 @@ import type { NodeProcess } from '../../../cluster/nodes.ts'
 import type { KeyListing } from '../../../src/base/protocol/inspection/api.ts'
 import { connect, msgpack } from '../../../src/client/index.ts'
 import { queue } from '../../../src/layers/queue/queue.ts'
-import { get, NodeSandbox, put, READY_MS_MAX } from '../harness.ts'
+import { get, NodeSandbox, put, READY_MS_MAX } from '../../support/processes/harness.ts'
 import {
   button,
   expectAccessible,

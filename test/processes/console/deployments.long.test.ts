@@ -1,9 +1,9 @@
 import { readFileSync } from 'node:fs'
 import { getCACertificates, setDefaultCACertificates } from 'node:tls'
 import { expect, onTestFinished, test } from 'vitest'
-import { createCertificate } from '../certificates.ts'
-import { runCommand } from '../command.ts'
-import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
+import { runCommand } from '../../support/processes/command.ts'
+import { NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
+import { createCertificate } from '../../support/transport/certificates.ts'
 import { button, expectText, field, link, region, textOf, useBrowser } from './console-page.ts'
 
 const open = useBrowser()

@@ -2,7 +2,7 @@ import { gzipSync } from 'node:zlib'
 import { Redis } from 'ioredis'
 import type { Page } from 'playwright-core'
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest'
-import { get, NodeSandbox, put, READY_MS_MAX } from '../harness.ts'
+import { get, NodeSandbox, put, READY_MS_MAX } from '../../support/processes/harness.ts'
 import {
   button,
   expectAccessible,

@@ -8,7 +8,7 @@ import { connect, type KeyMesh } from '../../../src/client/index.ts'
 import { count } from '../../../src/interfaces/console/text/format.ts'
 import { openFiles } from '../../../src/layers/files/index.ts'
 import { defineTable, openTables } from '../../../src/layers/tables/index.ts'
-import { get, NodeSandbox, READY_MS_MAX } from '../harness.ts'
+import { get, NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
 import {
   button,
   expectAccessible,

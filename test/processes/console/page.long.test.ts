@@ -1,8 +1,8 @@
 import { existsSync } from 'node:fs'
 import { describe, test } from 'vitest'
 import { reportOmitted } from '../../report/facts.ts'
-import { NodeSandbox, put, READY_MS_MAX } from '../harness.ts'
-import { CHROMIUM } from './chromium.ts'
+import { CHROMIUM } from '../../support/processes/chromium.ts'
+import { NodeSandbox, put, READY_MS_MAX } from '../../support/processes/harness.ts'
 import { expectText, link, region, useBrowser } from './console-page.ts'
 
 // One page in a real browser. The long tests of this folder cover all views.

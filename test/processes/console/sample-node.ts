@@ -4,7 +4,7 @@ import { createServer, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { basename } from 'node:path'
 import type { LiveTopics } from '../../../src/base/protocol/inspection/api.ts'
-import { sampleCluster } from '../../unit/interfaces/console/sample-cluster.ts'
+import { sampleCluster } from '../../support/http/sample-cluster.ts'
 
 // A stand-in for a node. It reports states that real nodes cannot hold still, or only at high cost.
 

@@ -1,7 +1,7 @@
 import { Redis } from 'ioredis'
 import { expect, onTestFinished, test } from 'vitest'
 import type { ClusterLoad } from '../../../src/base/protocol/inspection/api.ts'
-import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
+import { NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
 
 test('the size of the data includes large Redis values that were just written', async () => {
   await using sandbox = new NodeSandbox()

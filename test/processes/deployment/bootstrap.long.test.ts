@@ -4,7 +4,7 @@ import { setTimeout as wait } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import type { NodeProcess } from '../../../cluster/nodes.ts'
 import { freePorts } from '../../../cluster/ports.ts'
-import { get, NodeSandbox, put, READY_MS_MAX } from '../harness.ts'
+import { get, NodeSandbox, put, READY_MS_MAX } from '../../support/processes/harness.ts'
 
 // Tests cluster bootstrap, including the restart of a node that lost its disk.
 

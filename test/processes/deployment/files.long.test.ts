@@ -4,10 +4,8 @@ import { dirname, join } from 'node:path'
 import process from 'node:process'
 import { expect, type TestContext, test } from 'vitest'
 import { manageChild } from '../../../cluster/sandbox.ts'
-import { createCertificate } from '../certificates.ts'
-import { BIN, spawnCommand } from '../command.ts'
-import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
-import { Hosts } from './hosts.ts'
+import { BIN, spawnCommand } from '../../support/processes/command.ts'
+import { NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
 import {
   COMPOSE,
   copyFiles,
@@ -18,7 +16,9 @@ import {
   type Platform,
   type Program,
   SYSTEMD
-} from './manifests.ts'
+} from '../../support/processes/manifests.ts'
+import { createCertificate } from '../../support/transport/certificates.ts'
+import { Hosts } from './hosts.ts'
 
 // Runs the commands of cluster/deploy as they stand, with their host names and ports. Only paths
 // are replaced, each by the folder that stands for its volume.

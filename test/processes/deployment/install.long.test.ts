@@ -3,8 +3,8 @@ import { cpSync, existsSync, mkdirSync, writeFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { promisify } from 'node:util'
 import { afterAll, beforeAll, expect, test } from 'vitest'
+import { NodeSandbox } from '../../support/processes/harness.ts'
 import { Consumer } from '../consumer.ts'
-import { NodeSandbox } from '../harness.ts'
 
 // The package builds from a clone without node_modules, as in `npm install git+…` and `npm pack`,
 // and runs on every supported major version of Node.js.

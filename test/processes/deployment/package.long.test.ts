@@ -3,9 +3,9 @@ import { isBuiltin } from 'node:module'
 import { dirname, join, resolve } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type * as NodeModule from '../../../src/node/index.ts'
-import { brokenLinks } from '../../tidy/pages.ts'
+import { brokenLinks } from '../../support/pages.ts'
+import { NodeSandbox } from '../../support/processes/harness.ts'
 import { Consumer } from '../consumer.ts'
-import { NodeSandbox } from '../harness.ts'
 
 // Tests the packed tarball from a separate project: contents, types, imports and bundling.
 

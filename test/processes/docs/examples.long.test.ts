@@ -10,7 +10,7 @@ import {
   readManual,
   type SCENARIOS
 } from '../../docs/examples.ts'
-import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
+import { NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
 import { Terminal } from './terminal.ts'
 
 // Runs the examples that start or change a cluster. A directory and a loopback port stand for each

@@ -6,8 +6,8 @@ import { waitForLeaders } from '../../../cluster/nodes.ts'
 import type { ProcessCluster } from '../../../cluster/process-cluster.ts'
 import { outputPattern, parseExamples, readManual } from '../../docs/examples.ts'
 import { IS_LONG } from '../../scale.ts'
+import { NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
 import { Consumer } from '../consumer.ts'
-import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
 import { substitute, Terminal } from './terminal.ts'
 
 // Runs the examples of the manual against one cluster, and compares the output that they show.

@@ -6,7 +6,7 @@ import { dirname, join, resolve } from 'node:path'
 import process from 'node:process'
 import { expect } from 'vitest'
 import { type Example, outputPattern, parseCommands } from '../../docs/examples.ts'
-import { WAITING_NOTICE } from '../command.ts'
+import { WAITING_NOTICE } from '../../support/processes/command.ts'
 
 /** Commands that run until they are stopped. */
 const ENDLESS = /^(keymesh (start|dev|watch|changes)|curl -N|sh node\.sh)\b/

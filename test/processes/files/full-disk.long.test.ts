@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
 import { connect } from '../../../src/client/connect.ts'
 import { openFiles } from '../../../src/layers/files/files.ts'
-import { contentOf, recount } from '../../simulation/files/workload.ts'
-import { NodeSandbox } from '../harness.ts'
+import { contentOf, recount } from '../../support/files/workload.ts'
+import { NodeSandbox } from '../../support/processes/harness.ts'
 import { SmallDisk } from '../node/small-disk.ts'
 import { S3Node, s3Client } from './s3-node.ts'
 

@@ -11,7 +11,7 @@ import { openFiles } from '../../../src/layers/files/files.ts'
 import type { FileRecord } from '../../../src/layers/files/layout.ts'
 import { scheduleFileCollection } from '../../../src/node/file-collection.ts'
 import { startNode } from '../../../src/node/start-node.ts'
-import { contentOf, toArray } from '../../simulation/files/workload.ts'
+import { contentOf, toArray } from '../../support/files/workload.ts'
 import { S3Node } from './s3-node.ts'
 
 const node = new S3Node()

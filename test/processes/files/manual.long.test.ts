@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
 import { freePorts } from '../../../cluster/ports.ts'
 import { type Example, parseExamples, readManual } from '../../docs/examples.ts'
+import { READY_MS_MAX } from '../../support/processes/harness.ts'
 import { Terminal } from '../docs/terminal.ts'
-import { READY_MS_MAX } from '../harness.ts'
 import { AWS_ISOLATION } from './s3-node.ts'
 
 test('the S3 examples of the manual work', async () => {

@@ -3,7 +3,7 @@ import { mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import process from 'node:process'
 import { promisify } from 'node:util'
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { contentOf } from '../../simulation/files/workload.ts'
+import { contentOf } from '../../support/files/workload.ts'
 import { AWS_ISOLATION, S3Node } from './s3-node.ts'
 
 // Runs Debian's rclone and restic against a node.

@@ -6,8 +6,8 @@ import { promisify } from 'node:util'
 import { GetObjectCommand, type ListMultipartUploadsRequest, type S3 } from '@aws-sdk/client-s3'
 import { getSignedUrl } from '@aws-sdk/s3-request-presigner'
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { contentOf, toArray } from '../../simulation/files/workload.ts'
-import { NodeSandbox } from '../harness.ts'
+import { contentOf, toArray } from '../../support/files/workload.ts'
+import { NodeSandbox } from '../../support/processes/harness.ts'
 import { AWS_ISOLATION, fails, startS3Cluster } from './s3-node.ts'
 
 // Names, times, uploads, tags and `aws s3 sync` on four nodes, as behind a load balancer.

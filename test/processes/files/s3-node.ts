@@ -4,8 +4,8 @@ import process from 'node:process'
 import { S3, type S3ClientConfig } from '@aws-sdk/client-s3'
 import { expect } from 'vitest'
 import type { ClusterOptions } from '../../../cluster/process-cluster.ts'
-import { runCommand } from '../command.ts'
-import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
+import { runCommand } from '../../support/processes/command.ts'
+import { NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
 
 export interface Credentials {
   readonly accessKeyId: string

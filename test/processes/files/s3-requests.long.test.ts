@@ -3,7 +3,7 @@ import { Agent } from 'node:http'
 import type { LookupFunction } from 'node:net'
 import { S3 } from '@aws-sdk/client-s3'
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { contentOf } from '../../simulation/files/workload.ts'
+import { contentOf } from '../../support/files/workload.ts'
 import { type Credentials, fails, S3Node, s3Client } from './s3-node.ts'
 
 // Host names, conditions, listings, forms and version 2 URLs.

@@ -11,7 +11,7 @@ import {
 import { getSignedUrl } from '@aws-sdk/s3-request-presigner'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { connect } from '../../../src/client/connect.ts'
-import { contentOf, recount, toArray } from '../../simulation/files/workload.ts'
+import { contentOf, recount, toArray } from '../../support/files/workload.ts'
 import { type Credentials, fails, S3Node, s3Client } from './s3-node.ts'
 
 const node = new S3Node()

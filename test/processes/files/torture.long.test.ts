@@ -3,9 +3,9 @@ import { expect, test } from 'vitest'
 import { connect } from '../../../src/client/connect.ts'
 import { openFiles } from '../../../src/layers/files/files.ts'
 import { CHUNK_BYTES } from '../../../src/layers/files/layout.ts'
-import { contentOf, FileWorkload, recount, toArray } from '../../simulation/files/workload.ts'
-import { spawnCommand } from '../command.ts'
-import { NodeSandbox } from '../harness.ts'
+import { contentOf, FileWorkload, recount, toArray } from '../../support/files/workload.ts'
+import { spawnCommand } from '../../support/processes/command.ts'
+import { NodeSandbox } from '../../support/processes/harness.ts'
 
 test('files stay whole while each node and a writer are killed', { timeout: 240_000 }, async () => {
   await using sandbox = new NodeSandbox()

@@ -5,8 +5,8 @@ import { afterAll, beforeAll, expect, test } from 'vitest'
 import { freePorts } from '../../../cluster/ports.ts'
 import { connect } from '../../../src/client/connect.ts'
 import { openFiles } from '../../../src/layers/files/files.ts'
-import { contentOf } from '../../simulation/files/workload.ts'
-import { createCertificate } from '../certificates.ts'
+import { contentOf } from '../../support/files/workload.ts'
+import { createCertificate } from '../../support/transport/certificates.ts'
 import { type Credentials, S3Node, s3Client } from './s3-node.ts'
 
 // Permissions, TLS and the audit log, through each interface to files.

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { freePorts } from '../../../cluster/ports.ts'
 import type { ClusterStatus } from '../../../src/base/protocol/inspection/api.ts'
 import type * as Client from '../../../src/client/index.ts'
-import { releasedBuild } from '../released.ts'
+import { releasedBuild } from '../../support/processes/released.ts'
 import { LimitedCluster, MIB, PATIENT_MS } from './limited-cluster.ts'
 import { openResponse, type Pace, receive, slowLink } from './readers.ts'
 

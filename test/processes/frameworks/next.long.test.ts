@@ -10,9 +10,9 @@ import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest'
 import { freePorts } from '../../../cluster/ports.ts'
 import type { ProcessCluster } from '../../../cluster/process-cluster.ts'
 import { connect } from '../../../src/client/index.ts'
-import { runCommand } from '../command.ts'
+import { runCommand } from '../../support/processes/command.ts'
+import { NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
 import { button, useBrowser } from '../console/console-page.ts'
-import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
 import { installPacked } from '../install.ts'
 
 // Goal: the production build of a Next.js shop keeps exact books, and its pages stay current, while

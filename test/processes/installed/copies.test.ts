@@ -11,8 +11,8 @@ import type * as files from '../../../src/layers/files/index.ts'
 import type * as queue from '../../../src/layers/queue/index.ts'
 import * as tables from '../../../src/layers/tables/index.ts'
 import { simulate } from '../../../src/testing/index.ts'
-import { errorOf } from '../../simulation/client/program.ts'
-import { NodeSandbox } from '../harness.ts'
+import { NodeSandbox } from '../../support/processes/harness.ts'
+import { errorOf } from '../../support/simulation/program.ts'
 
 // The clients come from the sources. The other copies are minified bundles that never connect.
 

@@ -1,8 +1,8 @@
 import { cpSync, existsSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { expect, test } from 'vitest'
+import { NodeSandbox } from '../../support/processes/harness.ts'
 import { Consumer } from '../consumer.ts'
-import { NodeSandbox } from '../harness.ts'
 import { bundle } from './runtime-bundle.ts'
 
 const APPLICATION = `

@@ -2,8 +2,8 @@ import { writeFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { createContext, runInContext } from 'node:vm'
 import { afterAll, beforeAll, expect, test } from 'vitest'
+import { NodeSandbox } from '../../support/processes/harness.ts'
 import { Consumer } from '../consumer.ts'
-import { NodeSandbox } from '../harness.ts'
 import { bundle, PROGRAM } from './runtime-bundle.ts'
 
 // Environments that lack or replace globals.

@@ -5,8 +5,8 @@ import { promisify, stripVTControlCharacters } from 'node:util'
 import { afterAll, assert, beforeAll, describe, expect, test } from 'vitest'
 import { waitForLeaders } from '../../../cluster/nodes.ts'
 import { outputPattern, parseExamples } from '../../docs/examples.ts'
+import { NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
 import { substitute } from '../docs/terminal.ts'
-import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
 import { installPacked } from '../install.ts'
 
 // Runs the first example of the README and of each layer's page in a new project outside the

@@ -5,8 +5,8 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { freePorts } from '../../../cluster/ports.ts'
+import { NodeSandbox } from '../../support/processes/harness.ts'
 import { Consumer } from '../consumer.ts'
-import { NodeSandbox } from '../harness.ts'
 import { bundle, PROGRAM } from './runtime-bundle.ts'
 
 /** They take 500 MB, so they are no devDependencies. Set RUNTIMES to a project that has them. */

@@ -5,8 +5,8 @@ import { Redis } from 'ioredis'
 import { expect, test } from 'vitest'
 import { connect } from '../../../src/client/connect.ts'
 import { openFiles } from '../../../src/layers/files/files.ts'
-import { runCommand } from '../command.ts'
-import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
+import { runCommand } from '../../support/processes/command.ts'
+import { NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
 
 /** A file that the node has deleted since the listing holds nothing. */
 function holds(path: string, sample: Buffer): boolean {

@@ -3,8 +3,8 @@ import { afterAll, beforeAll, expect, test } from 'vitest'
 import { z } from 'zod'
 import { connect } from '../../../src/client/connect.ts'
 import { defineTable, dropTable, openTables } from '../../../src/layers/tables/index.ts'
-import { runCommand } from '../command.ts'
-import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
+import { runCommand } from '../../support/processes/command.ts'
+import { NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
 
 // The commands that read a moment of the history with --at.
 

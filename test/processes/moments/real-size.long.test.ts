@@ -5,12 +5,12 @@ import type { ProcessCluster } from '../../../cluster/process-cluster.ts'
 import { connect, type KeyMesh } from '../../../src/client/index.ts'
 import { RedisConnection } from '../../real-size/workloads/redis-connection.ts'
 import { scaled } from '../../scale.ts'
-import { rawOf } from '../../simulation/backup/stores-fixture.ts'
-import { type AuditedMoment, HistoryAudit } from '../../simulation/history/audit.ts'
-import { HistoryLoad, LIVE } from '../../simulation/history/load.ts'
-import { range } from '../../simulation/tables/bank.ts'
+import { rawOf } from '../../support/backup/stores-fixture.ts'
+import { type AuditedMoment, HistoryAudit } from '../../support/history/audit.ts'
+import { HistoryLoad, LIVE } from '../../support/history/load.ts'
+import { NodeSandbox } from '../../support/processes/harness.ts'
+import { range } from '../../support/tables/bank.ts'
 import { countSets, isSettled } from '../../torture/layout.ts'
-import { NodeSandbox } from '../harness.ts'
 
 // Goal: a snapshot, the feed and a restore agree at a size that fills thousands of blocks and the
 // value files. Method: one feed runs while three nodes are killed, and while the cluster grows to

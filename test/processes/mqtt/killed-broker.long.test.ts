@@ -6,7 +6,7 @@ import { promisify } from 'node:util'
 import { connectAsync, connect as connectMqtt, type IClientOptions } from 'mqtt'
 import { expect, onTestFinished, test } from 'vitest'
 import { freePorts } from '../../../cluster/ports.ts'
-import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
+import { NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
 
 const ODD_TOPICS = [
   '/',

@@ -4,8 +4,8 @@ import process from 'node:process'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { freePorts } from '../../../cluster/ports.ts'
 import { connect } from '../../../src/client/index.ts'
-import { checkTraffic, closeBroker, startBroker } from '../../simulation/mqtt/traffic.ts'
-import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
+import { checkTraffic, closeBroker, startBroker } from '../../support/mqtt/traffic.ts'
+import { NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
 
 const sandbox = new NodeSandbox()
 const seeds = (await freePorts(3)).map((port) => `127.0.0.1:${port}`)
@@ -74,7 +74,7 @@ test('brokers deliver each QoS 2 reading once while nodes are killed', async () 
 })
 
 test('the sensors demo stores and counts every acknowledged reading', async () => {
-  const { code, text } = await run('cluster/sensors.ts', '--readings', '2000')
+  const { code, text } = await run('cluster/demos/sensors/main.ts', '--readings', '2000')
   expect(text).toMatch(/1,500 acknowledged, +1,\d+ at the gateway: the link is restored/)
   expect(text).toMatch(/^acknowledged: 2,000\nstored: +2,000\nrolled up: +2,000 in 40 totals/m)
   expect(code).toBe(0)
@@ -82,5 +82,5 @@ test('the sensors demo stores and counts every acknowledged reading', async () =
 
 test('the sensors demo rejects an invalid --readings', async () => {
   const text = '--readings must be an integer from 100 to 1000000; got 1e3\n'
-  expect(await run('cluster/sensors.ts', '--readings', '1e3')).toEqual({ code: 1, text })
+  expect(await run('cluster/demos/sensors/main.ts', '--readings', '1e3')).toEqual({ code: 1, text })
 })

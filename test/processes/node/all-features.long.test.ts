@@ -10,10 +10,10 @@ import { connect } from '../../../src/client/connect.ts'
 import { openFiles } from '../../../src/layers/files/files.ts'
 import { queue } from '../../../src/layers/queue/index.ts'
 import { defineTable, openTables } from '../../../src/layers/tables/index.ts'
-import { Device } from '../../simulation/mqtt/device.ts'
-import { closeBroker, startBroker } from '../../simulation/mqtt/traffic.ts'
+import { Device } from '../../support/mqtt/device.ts'
+import { closeBroker, startBroker } from '../../support/mqtt/traffic.ts'
+import { NodeSandbox } from '../../support/processes/harness.ts'
 import { type Credentials, s3Client } from '../files/s3-node.ts'
-import { NodeSandbox } from '../harness.ts'
 import { createSecrets, SecuredCluster } from './secured-cluster.ts'
 
 // TLS, client certificates, users, the audit log and --processes together. A user without admin

@@ -2,7 +2,7 @@ import { randomBytes } from 'node:crypto'
 import fs from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
+import { NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
 
 const ONE = ['--bootstrap', '--partitions', '2', '--replicas', '1']
 /** Emulates Windows, where the link of an open table cannot be removed. */

@@ -3,7 +3,7 @@ import type * as ClientModule from '../../../src/client/index.ts'
 import type * as NodeModule from '../../../src/node/index.ts'
 import { longTest } from '../../long-test.ts'
 import { scaled } from '../../scale.ts'
-import { NodeSandbox } from '../harness.ts'
+import { NodeSandbox } from '../../support/processes/harness.ts'
 
 // Tests authentication, cancellation and validation of the built client against a real node.
 

@@ -2,7 +2,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, expect, test } from 'vitest'
 import { scaled } from '../../scale.ts'
-import { get, NodeSandbox, READY_MS_MAX } from '../harness.ts'
+import { get, NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
 
 // The node preloads a module that shifts Date.now() by an offset read from a file.
 

@@ -4,8 +4,8 @@ import { Redis } from 'ioredis'
 import { afterAll, expect, test } from 'vitest'
 import { freePorts } from '../../../cluster/ports.ts'
 import { issueToken } from '../../../src/layers/tokens/index.ts'
-import { runCommand } from '../command.ts'
-import { metric, NodeSandbox, READY_MS_MAX } from '../harness.ts'
+import { runCommand } from '../../support/processes/command.ts'
+import { metric, NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
 
 // Each node forms its cluster with a wrong clock, which is then corrected.
 

@@ -5,7 +5,7 @@ import { expect, test } from 'vitest'
 import type { Logger } from '../../../src/base/platform/logger.ts'
 import { queue } from '../../../src/layers/queue/index.ts'
 import type * as NodeModule from '../../../src/node/index.ts'
-import { get, NodeSandbox } from '../harness.ts'
+import { get, NodeSandbox } from '../../support/processes/harness.ts'
 
 const { createNode } = (await import(
   new URL('../../../dist/node/index.js', import.meta.url).href

@@ -6,8 +6,8 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type { ExitStatus, NodeProcess } from '../../../cluster/nodes.ts'
-import { parseMetrics, total } from '../../unit/interfaces/http/metrics-parser.ts'
-import { get, NodeSandbox, put, READY_MS_MAX } from '../harness.ts'
+import { parseMetrics, total } from '../../support/http/metrics-parser.ts'
+import { get, NodeSandbox, put, READY_MS_MAX } from '../../support/processes/harness.ts'
 import { SmallDisk } from './small-disk.ts'
 
 // Emulates unusual file systems with an LD_PRELOAD library that intercepts statfs and fsync.

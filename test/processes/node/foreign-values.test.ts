@@ -2,7 +2,7 @@ import { gunzipSync, gzipSync } from 'node:zlib'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type * as ClientModule from '../../../src/client/index.ts'
 import type * as NodeModule from '../../../src/node/index.ts'
-import { NodeSandbox } from '../harness.ts'
+import { NodeSandbox } from '../../support/processes/harness.ts'
 
 // The client reads values that were stored over HTTP. An undecodable value affects only its key.
 

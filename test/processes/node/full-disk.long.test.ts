@@ -1,8 +1,8 @@
 import { randomBytes } from 'node:crypto'
 import { setTimeout as wait } from 'node:timers/promises'
 import { afterAll, expect, test } from 'vitest'
-import { parseMetrics, total } from '../../unit/interfaces/http/metrics-parser.ts'
-import { NodeSandbox, READY_MS_MAX, type TextResponse } from '../harness.ts'
+import { parseMetrics, total } from '../../support/http/metrics-parser.ts'
+import { NodeSandbox, READY_MS_MAX, type TextResponse } from '../../support/processes/harness.ts'
 import { SmallDisk } from './small-disk.ts'
 
 // On a full disk a node keeps running and rejects writes until space is available again.

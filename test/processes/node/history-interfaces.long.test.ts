@@ -4,8 +4,8 @@ import { Ajv2020 } from 'ajv/dist/2020.js'
 import { beforeEach, expect, onTestFinished, test } from 'vitest'
 import type { KeyHistory } from '../../../src/base/protocol/inspection/api.ts'
 import { KEY_HISTORY } from '../../../src/base/protocol/inspection/browsing.ts'
-import { roleOf } from '../../unit/core/auth/users.ts'
-import { runCommand, spawnCommand } from '../command.ts'
+import { runCommand, spawnCommand } from '../../support/processes/command.ts'
+import { roleOf } from '../../support/server/users.ts'
 import { securedNode, userToken, visitorToken } from './secured-node.ts'
 
 // The history over HTTP and on the command line.

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { connect } from '../../../src/client/connect.ts'
-import { NodeSandbox } from '../harness.ts'
+import { NodeSandbox } from '../../support/processes/harness.ts'
 
 const ACCOUNTS = 20
 const TRANSFERS = 60

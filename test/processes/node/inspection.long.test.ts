@@ -8,8 +8,8 @@ import { changePolicy } from '../../../src/client/auth/administration.ts'
 import { formatToken } from '../../../src/client/auth/token.ts'
 import { INSPECTION_API } from '../../../src/interfaces/http/api/inspection.ts'
 import { type RunningNode, startNode } from '../../../src/node/start-node.ts'
-import { roleOf, tokenOf, USERS } from '../../unit/core/auth/users.ts'
-import { sendRequest } from '../../unit/interfaces/http/http-client.ts'
+import { sendRequest } from '../../support/http/http-client.ts'
+import { roleOf, tokenOf, USERS } from '../../support/server/users.ts'
 
 // A real node with LevelDB. `sendRequest` checks every response against /openapi.json.
 

@@ -1,8 +1,8 @@
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { runCommand } from '../command.ts'
-import { get, NodeSandbox, put } from '../harness.ts'
+import { runCommand } from '../../support/processes/command.ts'
+import { get, NodeSandbox, put } from '../../support/processes/harness.ts'
 
 const TEST_MS_MAX = 120_000
 const VALUES = Array.from({ length: 40 }, (_, i) => `<value ${i}>`.padEnd(3_000, '.'))

@@ -3,7 +3,7 @@ import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { expect, test } from 'vitest'
 import type * as NodeModule from '../../../src/node/index.ts'
-import { NodeSandbox } from '../harness.ts'
+import { NodeSandbox } from '../../support/processes/harness.ts'
 
 const { createNode } = (await import(
   new URL('../../../dist/node/index.js', import.meta.url).href

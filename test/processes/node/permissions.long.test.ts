@@ -11,8 +11,8 @@ import { hold } from '../../../src/client/hold.ts'
 import { mirror } from '../../../src/client/mirror.ts'
 import { queue } from '../../../src/layers/queue/queue.ts'
 import { type RunningNode, startNode } from '../../../src/node/start-node.ts'
-import { roleOf, tokenOf, USERS, userOf } from '../../unit/core/auth/users.ts'
-import { NodeSandbox } from '../harness.ts'
+import { NodeSandbox } from '../../support/processes/harness.ts'
+import { roleOf, tokenOf, USERS, userOf } from '../../support/server/users.ts'
 
 // Leases, semaphores, counters, ranges, mirrors and queues, through the library and over HTTP. A
 // user who lacks one permission is refused exactly if the call needs it, and the audit log says so.

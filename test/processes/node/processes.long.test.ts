@@ -5,9 +5,9 @@ import { expect, test } from 'vitest'
 import type { NodeProcess } from '../../../cluster/nodes.ts'
 import { recover } from '../../../src/cli/node/recover.ts'
 import { fileName } from '../../../src/core/storage/checksums/file-names.ts'
-import { runCommand } from '../command.ts'
-import { get, NodeSandbox, put, READY_MS_MAX } from '../harness.ts'
-import { flipByte, tablesIn } from '../storage/file-damage.ts'
+import { runCommand } from '../../support/processes/command.ts'
+import { get, NodeSandbox, put, READY_MS_MAX } from '../../support/processes/harness.ts'
+import { flipByte, tablesIn } from '../../support/storage/file-damage.ts'
 
 const POLL = { timeout: 60_000, interval: 200 }
 const KEYS = Array.from({ length: 20 }, (_, i) => `key${i}`)

@@ -5,8 +5,8 @@ import { connect } from '../../../src/client/connect.ts'
 import type { Queue } from '../../../src/layers/queue/api.ts'
 import { queue } from '../../../src/layers/queue/queue.ts'
 import { createNode, type Node } from '../../../src/node/index.ts'
-import { runCommand } from '../command.ts'
-import { NodeSandbox } from '../harness.ts'
+import { runCommand } from '../../support/processes/command.ts'
+import { NodeSandbox } from '../../support/processes/harness.ts'
 
 // Queues over HTTP and on the command line, together with the workers of the library.
 

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import { ownerRole } from '../../unit/core/auth/users.ts'
+import { ownerRole } from '../../support/server/users.ts'
 import { RawClient } from '../redis/raw-client.ts'
 import { securedNode, userToken, visitorToken } from './secured-node.ts'
 

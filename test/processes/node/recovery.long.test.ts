@@ -2,10 +2,10 @@ import { cpSync, existsSync, readdirSync, renameSync, rmSync, statSync } from 'n
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type { ProcessCluster } from '../../../cluster/process-cluster.ts'
-import { runCommand } from '../command.ts'
-import { get, NodeSandbox, put, READY_MS_MAX } from '../harness.ts'
+import { runCommand } from '../../support/processes/command.ts'
+import { get, NodeSandbox, put, READY_MS_MAX } from '../../support/processes/harness.ts'
+import { releasedBuild } from '../../support/processes/released.ts'
 import { Load } from '../load.ts'
-import { releasedBuild } from '../released.ts'
 
 // Two of three nodes are lost permanently under load, and `keymesh recover` restores the third.
 

@@ -6,9 +6,9 @@ import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { expect } from 'vitest'
 import type { NodeProcess } from '../../../cluster/nodes.ts'
-import { createCertificate } from '../certificates.ts'
-import { runCommand } from '../command.ts'
-import { type NodeSandbox, READY_MS_MAX } from '../harness.ts'
+import { runCommand } from '../../support/processes/command.ts'
+import { type NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
+import { createCertificate } from '../../support/transport/certificates.ts'
 
 /** The certificates and keys that several clusters share. */
 export function createSecrets({ directory }: NodeSandbox) {

@@ -9,7 +9,7 @@ import { type ConnectOptions, connect } from '../../../src/client/connect.ts'
 import { type IssueOptions, issueToken } from '../../../src/layers/tokens/index.ts'
 import { issuerKeysOf } from '../../../src/layers/tokens/issuer-keys.ts'
 import { startNode } from '../../../src/node/start-node.ts'
-import { tokenOf, USERS, userOf } from '../../unit/core/auth/users.ts'
+import { tokenOf, USERS, userOf } from '../../support/server/users.ts'
 
 const timeout = 60_000
 
@@ -44,7 +44,7 @@ export async function securedNode() {
   const { server, urls } = node
   const change = async (requested: PolicyChange): Promise<void> => {
     await changePolicy(server, requested, timeout)
-    const epoch = server.host.get(0)?.state.clusterMap()?.epoch ?? 0
+    const epoch = server.nodeReplicas.get(0)?.state.clusterMap()?.epoch ?? 0
     await expect.poll(() => server.access.epoch).toBeGreaterThanOrEqual(epoch)
   }
   beforeEach(async () => {

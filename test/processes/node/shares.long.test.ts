@@ -10,8 +10,8 @@ import { formatToken } from '../../../src/client/auth/token.ts'
 import { createBackend } from '../../../src/interfaces/backend/node-backend.ts'
 import { type HttpServer, startHttpServer } from '../../../src/interfaces/http/server.ts'
 import { type RunningNode, startNode } from '../../../src/node/start-node.ts'
-import { tokenOf, USERS } from '../../unit/core/auth/users.ts'
-import { NodeSandbox } from '../harness.ts'
+import { NodeSandbox } from '../../support/processes/harness.ts'
+import { tokenOf, USERS } from '../../support/server/users.ts'
 
 const sandbox = new NodeSandbox()
 let node: RunningNode
@@ -80,7 +80,7 @@ test('a lock that is taken over HTTP counts against its user', async () => {
     headers: headersOf('ada')
   })
   expect(await response.json()).toHaveProperty('token')
-  expect(node.server.host.get(1)?.state.locks.byPrincipal.of('ada')).toBe(1)
+  expect(node.server.nodeReplicas.get(1)?.state.locks.byPrincipal.of('ada')).toBe(1)
 })
 
 test('the HTTP watches of one user leave room for those of another', async () => {

@@ -23,9 +23,9 @@ import type { CallOperation, CallOutcome } from '../../../src/client/routing/typ
 import { queue } from '../../../src/layers/queue/queue.ts'
 import type { NodeOptions } from '../../../src/node/options.ts'
 import { type RunningNode, startNode } from '../../../src/node/start-node.ts'
-import { roleOf, tokenOf, USERS } from '../../unit/core/auth/users.ts'
-import { createCertificate } from '../certificates.ts'
-import { NodeSandbox } from '../harness.ts'
+import { NodeSandbox } from '../../support/processes/harness.ts'
+import { roleOf, tokenOf, USERS } from '../../support/server/users.ts'
+import { createCertificate } from '../../support/transport/certificates.ts'
 
 const CLUSTER_KEY = 'ab'.repeat(32)
 const HTTP_TOKEN = 'the-http-token-of-this-node'
@@ -71,7 +71,7 @@ async function logIn(socket: WebSocket, token = ''): Promise<unknown> {
 
 async function change({ server }: RunningNode, requested: PolicyChange): Promise<void> {
   await changePolicy(server, requested, timeout)
-  const epoch = server.host.get(0)?.state.clusterMap()?.epoch ?? 0
+  const epoch = server.nodeReplicas.get(0)?.state.clusterMap()?.epoch ?? 0
   await expect.poll(() => server.access.epoch).toBeGreaterThanOrEqual(epoch)
 }
 

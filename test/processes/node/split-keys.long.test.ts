@@ -8,8 +8,8 @@ import { splitKeysIn } from '../../../src/core/migration/stores/split-keys.ts'
 import { openVerifiedLevel } from '../../../src/core/storage/checksums/verified-store.ts'
 import { openLevel } from '../../../src/core/storage/leveldb.ts'
 import { closeStore } from '../../../src/node/lifecycle.ts'
-import { compact, fail, temporaryDirectory } from '../../unit/core/storage/workarounds/layouts.ts'
-import { releasedBuild } from '../released.ts'
+import { releasedBuild } from '../../support/processes/released.ts'
+import { compact, fail, temporaryDirectory } from '../../support/storage/layouts.ts'
 
 const released = releasedBuild(2)
 const KEYS = Array.from({ length: 3_000 }, (_, i) => `key ${1_000 + i}`)

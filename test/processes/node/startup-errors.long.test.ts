@@ -5,8 +5,8 @@ import { join } from 'node:path'
 import process from 'node:process'
 import { expect, test } from 'vitest'
 import type { NodeProcess } from '../../../cluster/nodes.ts'
-import { runCommand } from '../command.ts'
-import { NodeSandbox, put, READY_MS_MAX } from '../harness.ts'
+import { runCommand } from '../../support/processes/command.ts'
+import { NodeSandbox, put, READY_MS_MAX } from '../../support/processes/harness.ts'
 
 // `keymesh start` reports a startup error in one line on stderr. The exit code is 2 if an operator
 // must act, and 1 if a later attempt may succeed.

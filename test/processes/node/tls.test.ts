@@ -7,9 +7,9 @@ import { text } from 'node:stream/consumers'
 import { expect, test } from 'vitest'
 import type * as NodeModule from '../../../src/node/index.ts'
 import { longTest } from '../../long-test.ts'
-import { parseMetrics, total } from '../../unit/interfaces/http/metrics-parser.ts'
-import { createCertificate, type TestCertificate } from '../certificates.ts'
-import { get, NodeSandbox } from '../harness.ts'
+import { parseMetrics, total } from '../../support/http/metrics-parser.ts'
+import { get, NodeSandbox } from '../../support/processes/harness.ts'
+import { createCertificate, type TestCertificate } from '../../support/transport/certificates.ts'
 
 const { createNode } = (await import(
   new URL('../../../dist/node/index.js', import.meta.url).href

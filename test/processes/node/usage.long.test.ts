@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import { ownerRole } from '../../unit/core/auth/users.ts'
-import { runCommand } from '../command.ts'
+import { runCommand } from '../../support/processes/command.ts'
+import { ownerRole } from '../../support/server/users.ts'
 import { securedNode, userToken, visitorToken } from './secured-node.ts'
 
 const { change, open, http, seedsFor } = await securedNode()

@@ -19,7 +19,7 @@ import {
   tokenOf,
   USERS,
   userOf
-} from '../../unit/core/auth/users.ts'
+} from '../../support/server/users.ts'
 
 // A real node, used over HTTP and through the client library by users who try their limits.
 
@@ -45,7 +45,7 @@ async function start(name: string, options = {}): Promise<RunningNode> {
 
 async function change(requested: PolicyChange, { server } = node): Promise<void> {
   await changePolicy(server, requested, timeout)
-  const epoch = server.host.get(0)?.state.clusterMap()?.epoch ?? 0
+  const epoch = server.nodeReplicas.get(0)?.state.clusterMap()?.epoch ?? 0
   await expect.poll(() => server.access.epoch).toBeGreaterThanOrEqual(epoch)
 }
 

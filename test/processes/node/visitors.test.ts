@@ -9,8 +9,8 @@ import { Accounts } from '../../../src/core/auth/accounts.ts'
 import { Visitors } from '../../../src/core/auth/visitors.ts'
 import type { IssueOptions } from '../../../src/layers/tokens/index.ts'
 import { issuerKeysOf } from '../../../src/layers/tokens/issuer-keys.ts'
-import { HOUR_MS, setHistory } from '../../simulation/backup/snapshot-fixture.ts'
-import { IDENTITY_KEY, roleOf, tokenOf, userOf } from '../../unit/core/auth/users.ts'
+import { HOUR_MS, setHistory } from '../../support/backup/snapshot-fixture.ts'
+import { IDENTITY_KEY, roleOf, tokenOf, userOf } from '../../support/server/users.ts'
 import { RawClient } from '../redis/raw-client.ts'
 import { issuerOf, securedNode, TRANSPORTS, userToken, visitorToken } from './secured-node.ts'
 
@@ -122,7 +122,7 @@ test("a visitor cannot leave, await or commit with another's lock", async () => 
   const call = (router: typeof ann, operation: CallOperation) =>
     new Promise<CallOutcome>((done) => router.call(operation, { timeoutMs: 5_000 }, done))
   const acquire = async (): Promise<number> => {
-    const mode = { guard: true, shared: false, wait: true, ttlMs: 30_000, owner: '' }
+    const mode = { isInternal: true, shared: false, wait: true, ttlMs: 30_000, owner: '' }
     const operation = { type: 'acquire', key, ...mode } as const
     const { result } = (await call(ann, { kind: 'mutate-lock', operation })) as {
       result: { token?: number; ticket?: number }
@@ -130,10 +130,10 @@ test("a visitor cannot leave, await or commit with another's lock", async () => 
     return result.token ?? result.ticket ?? 0
   }
   const [token, ticket] = [await acquire(), await acquire()]
-  const checks = [{ type: 'lock', key, guard: true, token }] as const
+  const checks = [{ type: 'lock', key, isInternal: true, token }] as const
   const calls: readonly CallOperation[] = [
-    { kind: 'await-grant', key, guard: true, number: ticket },
-    { kind: 'mutate-lock', operation: { type: 'leave', key, guard: true, ticket } },
+    { kind: 'await-grant', key, isInternal: true, number: ticket },
+    { kind: 'mutate-lock', operation: { type: 'leave', key, isInternal: true, ticket } },
     { kind: 'transact', checks, writes: [{ type: 'put', key, value }], inOrder: false }
   ]
   for (const operation of calls)

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import { parseMetrics, total } from '../../unit/interfaces/http/metrics-parser.ts'
-import { get, NodeSandbox, READY_MS_MAX } from '../harness.ts'
+import { parseMetrics, total } from '../../support/http/metrics-parser.ts'
+import { get, NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
 
 test('a warm-up leaves no data or counts in the real node, and can be turned off', async () => {
   await using sandbox = new NodeSandbox()

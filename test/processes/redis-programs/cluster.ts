@@ -1,6 +1,6 @@
 import { freePorts } from '../../../cluster/ports.ts'
 import type { ProcessCluster } from '../../../cluster/process-cluster.ts'
-import type { NodeSandbox } from '../harness.ts'
+import type { NodeSandbox } from '../../support/processes/harness.ts'
 
 export type RedisPorts = readonly [number, number, number]
 

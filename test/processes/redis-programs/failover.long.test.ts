@@ -1,5 +1,5 @@
 import { expect, onTestFinished, test } from 'vitest'
-import { NodeSandbox } from '../harness.ts'
+import { NodeSandbox } from '../../support/processes/harness.ts'
 import {
   DISCOVERING_WORKLOADS,
   FIXED_ADDRESS_WORKLOADS,

@@ -7,7 +7,7 @@ import { Server } from 'socket.io'
 import { io } from 'socket.io-client'
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest'
 import { freePorts } from '../../../cluster/ports.ts'
-import { NodeSandbox } from '../harness.ts'
+import { NodeSandbox } from '../../support/processes/harness.ts'
 import { HOST, openIoredis, openIoredisCluster, openNodeRedis, urlOf } from './clients.ts'
 
 type Open = (port: number) => Promise<{ ping(): Promise<unknown> }> | { ping(): Promise<unknown> }

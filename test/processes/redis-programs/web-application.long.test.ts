@@ -3,7 +3,7 @@ import process from 'node:process'
 import { expect, onTestFinished, test } from 'vitest'
 import { freePorts } from '../../../cluster/ports.ts'
 import { parseExamples, readManual } from '../../docs/examples.ts'
-import { NodeSandbox } from '../harness.ts'
+import { NodeSandbox } from '../../support/processes/harness.ts'
 import { Load } from './load.ts'
 import { Program } from './program.ts'
 

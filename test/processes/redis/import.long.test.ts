@@ -3,8 +3,8 @@ import { type AddressInfo, connect } from 'node:net'
 import { createServer } from 'node:tls'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { freePorts } from '../../../cluster/ports.ts'
-import { createCertificate } from '../certificates.ts'
-import { NodeSandbox } from '../harness.ts'
+import { NodeSandbox } from '../../support/processes/harness.ts'
+import { createCertificate } from '../../support/transport/certificates.ts'
 import { numbered, type SampleNode, startSampleNode, writeSamples } from './sample-node.ts'
 
 // A second cluster stands in for Redis, so that the test needs no other program.

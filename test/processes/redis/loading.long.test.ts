@@ -2,7 +2,7 @@ import { cpSync, readdirSync, rmSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import type * as NodeModule from '../../../src/node/index.ts'
-import { NodeSandbox } from '../harness.ts'
+import { NodeSandbox } from '../../support/processes/harness.ts'
 
 const ROOT = join(import.meta.dirname, '../../..')
 

@@ -3,7 +3,7 @@ import { connect, type Socket } from 'node:net'
 import { join } from 'node:path'
 import { Redis } from 'ioredis'
 import { expect, test } from 'vitest'
-import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
+import { NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
 
 const FILES_MAX = 512
 

@@ -1,7 +1,7 @@
 import { Redis } from 'ioredis'
 import { freePorts } from '../../../cluster/ports.ts'
-import { runCommand } from '../command.ts'
-import { type NodeSandbox, READY_MS_MAX } from '../harness.ts'
+import { runCommand } from '../../support/processes/command.ts'
+import { type NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
 
 export type SampleNode = Awaited<ReturnType<typeof startSampleNode>>
 

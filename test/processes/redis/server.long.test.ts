@@ -6,8 +6,8 @@ import { seededRandom } from '../../../src/base/platform/random.ts'
 import { allCommands } from '../../../src/interfaces/redis/server/redis-server.ts'
 import type * as NodeModule from '../../../src/node/index.ts'
 import { scaled } from '../../scale.ts'
-import { createCertificate } from '../certificates.ts'
-import { NodeSandbox } from '../harness.ts'
+import { NodeSandbox } from '../../support/processes/harness.ts'
+import { createCertificate } from '../../support/transport/certificates.ts'
 import { RawClient } from './raw-client.ts'
 
 const { createNode } = (await import(

@@ -2,8 +2,8 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { freePorts } from '../../../cluster/ports.ts'
-import { runCommand } from '../command.ts'
-import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
+import { runCommand } from '../../support/processes/command.ts'
+import { NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
 import { RawClient } from './raw-client.ts'
 
 const sandbox = new NodeSandbox()

@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { runCommand } from '../command.ts'
-import { NodeSandbox } from '../harness.ts'
-import { ALL_RELEASES, type Build, releasedBuild } from '../released.ts'
+import { runCommand } from '../../support/processes/command.ts'
+import { NodeSandbox } from '../../support/processes/harness.ts'
+import { ALL_RELEASES, type Build, releasedBuild } from '../../support/processes/released.ts'
 
 // The command line of each release operates a cluster of the current version.
 

@@ -1,9 +1,9 @@
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { connect } from '../../../src/client/connect.ts'
-import { runCommand } from '../command.ts'
-import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
-import { CURRENT_BUILD, releasedBuild } from '../released.ts'
+import { runCommand } from '../../support/processes/command.ts'
+import { NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
+import { CURRENT_BUILD, releasedBuild } from '../../support/processes/released.ts'
 
 // Which cluster accepts a cursor: across an update, a restore and a recovery.
 

@@ -3,9 +3,9 @@ import fs from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { fixedPorts } from '../../../cluster/process-cluster.ts'
-import { get, NodeSandbox, put } from '../harness.ts'
-import { CURRENT_BUILD, releasedBuild } from '../released.ts'
-import { changeBytes, type FilePart } from '../storage/file-damage.ts'
+import { get, NodeSandbox, put } from '../../support/processes/harness.ts'
+import { CURRENT_BUILD, releasedBuild } from '../../support/processes/released.ts'
+import { changeBytes, type FilePart } from '../../support/storage/file-damage.ts'
 
 const released = releasedBuild(4)
 const VALUES = Array.from({ length: 60 }, () => randomBytes(300).toString('hex'))

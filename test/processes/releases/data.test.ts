@@ -2,8 +2,8 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { scaled } from '../../scale.ts'
-import { NodeSandbox } from '../harness.ts'
-import { CURRENT_BUILD, type Release, releasedBuild } from '../released.ts'
+import { NodeSandbox } from '../../support/processes/harness.ts'
+import { CURRENT_BUILD, type Release, releasedBuild } from '../../support/processes/released.ts'
 import { withSampleData } from './sample-data.ts'
 
 // The current build opens the data directories and backups of the releases, with all kinds of data.

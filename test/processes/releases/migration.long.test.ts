@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
 import { fixedPorts, type ProcessCluster } from '../../../cluster/process-cluster.ts'
-import { ClientLoad } from '../client-load.ts'
-import { runCommand } from '../command.ts'
-import { metric, NodeSandbox, put } from '../harness.ts'
-import { ALL_RELEASES, CURRENT_BUILD, releasedBuild } from '../released.ts'
+import { ClientLoad } from '../../support/processes/client-load.ts'
+import { runCommand } from '../../support/processes/command.ts'
+import { metric, NodeSandbox, put } from '../../support/processes/harness.ts'
+import { ALL_RELEASES, CURRENT_BUILD, releasedBuild } from '../../support/processes/released.ts'
 
 // The current build takes over the real directories of each release after SIGKILL of all nodes, in
 // the middle of a move and of prepared transactions, with a member down and a further kill at its

@@ -1,9 +1,14 @@
 import { readFileSync } from 'node:fs'
 import { parse } from '@babel/parser'
 import { expect, test } from 'vitest'
-import { runCommand } from '../command.ts'
-import { NodeSandbox } from '../harness.ts'
-import { type Build, CURRENT_BUILD, LATEST_RELEASE, releasedBuild } from '../released.ts'
+import { runCommand } from '../../support/processes/command.ts'
+import { NodeSandbox } from '../../support/processes/harness.ts'
+import {
+  type Build,
+  CURRENT_BUILD,
+  LATEST_RELEASE,
+  releasedBuild
+} from '../../support/processes/released.ts'
 
 // Every public name of the latest release still exists. test/types checks the client's signatures.
 

@@ -2,8 +2,8 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { type Queue, queue } from '../../../src/layers/queue/index.ts'
 import { createNode } from '../../../src/node/index.ts'
-import { NodeSandbox } from '../harness.ts'
-import { releasedBuild } from '../released.ts'
+import { NodeSandbox } from '../../support/processes/harness.ts'
+import { releasedBuild } from '../../support/processes/released.ts'
 
 /** Runs the next job, which fails with `problem` if there is one. Returns its value and attempt. */
 async function runOne(jobs: Queue<string>, problem?: string): Promise<string> {

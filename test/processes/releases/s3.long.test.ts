@@ -2,10 +2,10 @@ import { join } from 'node:path'
 import type { S3 } from '@aws-sdk/client-s3'
 import { expect, test } from 'vitest'
 import { fixedPorts } from '../../../cluster/process-cluster.ts'
-import { runCommand } from '../command.ts'
+import { runCommand } from '../../support/processes/command.ts'
+import { NodeSandbox } from '../../support/processes/harness.ts'
+import { CURRENT_BUILD, LATEST_RELEASE, releasedBuild } from '../../support/processes/released.ts'
 import { startS3Cluster } from '../files/s3-node.ts'
-import { NodeSandbox } from '../harness.ts'
-import { CURRENT_BUILD, LATEST_RELEASE, releasedBuild } from '../released.ts'
 
 const Bucket = 'documents'
 const Body = 'x'.repeat(9_000)

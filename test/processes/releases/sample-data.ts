@@ -6,9 +6,9 @@ import type { NodeProcess } from '../../../cluster/nodes.ts'
 import type * as ClientModule from '../../../src/client/index.ts'
 import type * as FilesModule from '../../../src/layers/files/index.ts'
 import type * as TablesModule from '../../../src/layers/tables/index.ts'
-import { runCommand } from '../command.ts'
-import { READY_MS_MAX } from '../harness.ts'
-import type { Build } from '../released.ts'
+import { runCommand } from '../../support/processes/command.ts'
+import { READY_MS_MAX } from '../../support/processes/harness.ts'
+import type { Build } from '../../support/processes/released.ts'
 
 /** The committed backups must not expire. */
 const TTL_MS = 500 * 365 * 24 * 3_600_000

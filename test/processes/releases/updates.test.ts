@@ -4,10 +4,15 @@ import type { ProcessCluster } from '../../../cluster/process-cluster.ts'
 import type * as ClientModule from '../../../src/client/index.ts'
 import { longTest } from '../../long-test.ts'
 import { scaled } from '../../scale.ts'
-import { ClientLoad } from '../client-load.ts'
-import { BIN, runCommand } from '../command.ts'
-import { NodeSandbox, put, READY_MS_MAX } from '../harness.ts'
-import { CURRENT_BUILD, LATEST_RELEASE, type Release, releasedBuild } from '../released.ts'
+import { ClientLoad } from '../../support/processes/client-load.ts'
+import { BIN, runCommand } from '../../support/processes/command.ts'
+import { NodeSandbox, put, READY_MS_MAX } from '../../support/processes/harness.ts'
+import {
+  CURRENT_BUILD,
+  LATEST_RELEASE,
+  type Release,
+  releasedBuild
+} from '../../support/processes/released.ts'
 
 // Runs nodes, data and clients of the released builds together with the current build. `npm test --
 // rolling-update` tests a complete rolling update, a rollback and the cluster upgrade.

@@ -1,10 +1,10 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, expect, test } from 'vitest'
-import { runCommand } from '../command.ts'
-import { NodeSandbox } from '../harness.ts'
+import { runCommand } from '../../support/processes/command.ts'
+import { NodeSandbox } from '../../support/processes/harness.ts'
+import { releasedBuild } from '../../support/processes/released.ts'
 import { securedNode, userToken } from '../node/secured-node.ts'
-import { releasedBuild } from '../released.ts'
 
 // Users with issuers need a command line of version 4.
 

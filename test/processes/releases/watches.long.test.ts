@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
 import { fixedPorts } from '../../../cluster/process-cluster.ts'
 import { type Change, connect } from '../../../src/client/index.ts'
-import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
-import { releasedBuilds } from '../released.ts'
+import { NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
+import { releasedBuilds } from '../../support/processes/released.ts'
 
 // With history, the watches of released clients continue after all nodes have been killed.
 

@@ -1,8 +1,8 @@
 import { ok } from 'node:assert/strict'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { NodeSandbox } from '../harness.ts'
-import { LATEST_RELEASE, releasedBuild } from '../released.ts'
+import { NodeSandbox } from '../../support/processes/harness.ts'
+import { LATEST_RELEASE, releasedBuild } from '../../support/processes/released.ts'
 import { withSampleData } from './sample-data.ts'
 
 // Has the latest release write the backups that data.test.ts restores. Run it once per release.

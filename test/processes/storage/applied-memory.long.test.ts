@@ -4,9 +4,9 @@ import { Redis } from 'ioredis'
 import { expect, test } from 'vitest'
 import type { NodeProcess } from '../../../cluster/nodes.ts'
 import { connect, type KeyMesh } from '../../../src/client/index.ts'
-import { runCommand } from '../command.ts'
-import { metric, NodeSandbox, READY_MS_MAX } from '../harness.ts'
-import { type Build, CURRENT_BUILD, releasedBuild } from '../released.ts'
+import { runCommand } from '../../support/processes/command.ts'
+import { metric, NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
+import { type Build, CURRENT_BUILD, releasedBuild } from '../../support/processes/released.ts'
 
 // Goal: an entry that copies more than a node's memory neither ends the node nor its next start.
 // Method: let the released build commit such an entry and die of it, or run the current one.

@@ -2,8 +2,8 @@ import { randomBytes } from 'node:crypto'
 import fs from 'node:fs'
 import { basename, join } from 'node:path'
 import { expect, test } from 'vitest'
-import { metric, NodeSandbox, READY_MS_MAX } from '../harness.ts'
-import { type FilePart, flipByte, locate, tablesIn } from './file-damage.ts'
+import { metric, NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
+import { type FilePart, flipByte, locate, tablesIn } from '../../support/storage/file-damage.ts'
 
 /** Those of 16,000 bytes stay in LevelDB's tables. */
 const VALUES = Array.from({ length: 400 }, (_, i) => randomBytes(i === 0 ? 200_000 : 16_000))

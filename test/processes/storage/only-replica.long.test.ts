@@ -11,8 +11,8 @@ import { openLevel } from '../../../src/core/storage/leveldb.ts'
 import { createNode } from '../../../src/node/index.ts'
 import { closeStore } from '../../../src/node/lifecycle.ts'
 import { scaled } from '../../scale.ts'
-import { NodeSandbox } from '../harness.ts'
-import { changeBytes, type FilePart, locate, tablesIn } from './file-damage.ts'
+import { NodeSandbox } from '../../support/processes/harness.ts'
+import { changeBytes, type FilePart, locate, tablesIn } from '../../support/storage/file-damage.ts'
 
 // Goal: a single node loses nothing to a flipped bit. After heavier damage it serves the intact
 // keys, or names a way to get them.

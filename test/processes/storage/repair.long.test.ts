@@ -3,9 +3,15 @@ import { readdirSync, readFileSync, rmSync, statSync, truncateSync } from 'node:
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { fixedPorts, type ProcessCluster } from '../../../cluster/process-cluster.ts'
-import { runCommand } from '../command.ts'
-import { metric, NodeSandbox, READY_MS_MAX } from '../harness.ts'
-import { blocksOf, changeBytes, type FilePart, flipByte, locate } from './file-damage.ts'
+import { runCommand } from '../../support/processes/command.ts'
+import { metric, NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
+import {
+  blocksOf,
+  changeBytes,
+  type FilePart,
+  flipByte,
+  locate
+} from '../../support/storage/file-damage.ts'
 
 // Goal: a cluster in which every node has damaged files repairs itself, and loses no key.
 

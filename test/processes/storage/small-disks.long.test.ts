@@ -4,8 +4,8 @@ import { join } from 'node:path'
 import { expect, type TestContext, test } from 'vitest'
 import type { ProcessCluster } from '../../../cluster/process-cluster.ts'
 import { bytes, connect } from '../../../src/client/index.ts'
-import { parseMetrics, total } from '../../unit/interfaces/http/metrics-parser.ts'
-import { NodeSandbox } from '../harness.ts'
+import { parseMetrics, total } from '../../support/http/metrics-parser.ts'
+import { NodeSandbox } from '../../support/processes/harness.ts'
 import { SmallDisk } from '../node/small-disk.ts'
 
 // Goal: real nodes catch up, and replace a lost node, on disks with little free space.

@@ -2,9 +2,9 @@ import { afterAll, beforeAll, expect, test } from 'vitest'
 import { z } from 'zod'
 import { connect } from '../../../src/client/connect.ts'
 import { defineTable, openTables } from '../../../src/layers/tables/index.ts'
-import { range } from '../../simulation/tables/bank.ts'
-import { runCommand } from '../command.ts'
-import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
+import { runCommand } from '../../support/processes/command.ts'
+import { NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
+import { range } from '../../support/tables/bank.ts'
 
 const orders = defineTable({
   schema: z.object({ id: z.number(), status: z.string(), due: z.date().optional() }),

@@ -4,8 +4,8 @@ import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
 import { freePorts } from '../../../cluster/ports.ts'
 import { type Example, parseExamples, readManual } from '../../docs/examples.ts'
+import { NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
 import { substitute, Terminal } from '../docs/terminal.ts'
-import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
 
 const examples = readManual()
   .filter(({ path }) => path === 'docs/tables.md')

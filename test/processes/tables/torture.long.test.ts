@@ -4,8 +4,8 @@ import process from 'node:process'
 import { createInterface } from 'node:readline'
 import { expect, onTestFinished, test } from 'vitest'
 import { connect } from '../../../src/client/connect.ts'
-import { audit, createBank, openBank, range } from '../../simulation/tables/bank.ts'
-import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
+import { NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
+import { audit, createBank, openBank, range } from '../../support/tables/bank.ts'
 
 const ROUNDS = Number(process.env.TABLES_ROUNDS ?? 3)
 

@@ -1,6 +1,6 @@
 import process from 'node:process'
 import { connect } from '../../../src/client/connect.ts'
-import { changeIndex, openBank, range, runStep } from '../../simulation/tables/bank.ts'
+import { changeIndex, openBank, range, runStep } from '../../support/tables/bank.ts'
 
 // Writes rows and changes indexes until it is killed, and prints a line for each success.
 

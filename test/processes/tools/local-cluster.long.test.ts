@@ -5,11 +5,11 @@ import { join } from 'node:path'
 import process from 'node:process'
 import { fileURLToPath } from 'node:url'
 import { expect, test } from 'vitest'
-import { get, NodeSandbox, put } from '../harness.ts'
+import { get, NodeSandbox, put } from '../../support/processes/harness.ts'
 
 // Tests the program behind `npm run cluster`.
 
-const LOCAL = fileURLToPath(new URL('../../../cluster/local.ts', import.meta.url))
+const LOCAL = fileURLToPath(new URL('../../../cluster/local/main.ts', import.meta.url))
 const PORTS = ['--http-port', '0', '--p2p-port', '0']
 
 function local(...args: readonly string[]): ChildProcess {

@@ -6,7 +6,7 @@ import { stateKey, statePrefix } from '../../../src/core/storage/store-keys.ts'
 import { Content } from '../../real-size/content.ts'
 import { ABSENT, Model } from '../../real-size/model.ts'
 import { compareReplicas } from '../../real-size/replicas.ts'
-import { NodeSandbox } from '../harness.ts'
+import { NodeSandbox } from '../../support/processes/harness.ts'
 
 // The checks of the test at real size must reject planted errors.
 

@@ -5,8 +5,8 @@ import {
   type DeleteRangeOutcome,
   deleteRange
 } from '../../../src/client/operations/scans/delete-range.ts'
-import { IDENTITY_KEY, roleOf, userOf } from '../../unit/core/auth/users.ts'
-import { awaitResult } from '../harness/cluster.ts'
+import { IDENTITY_KEY, roleOf, userOf } from '../../support/server/users.ts'
+import { awaitResult } from '../../support/simulation/cluster.ts'
 import { SecuredCluster } from './secured-cluster.ts'
 
 test('a refused clear says that it changed nothing only if that is so', () => {

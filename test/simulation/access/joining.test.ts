@@ -8,7 +8,7 @@ import { currentPolicyOf } from '../../../src/cli/access/changes.ts'
 import { policyCall } from '../../../src/client/auth/administration.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
 import { SimulatedNode } from '../../../src/testing/simulation/node.ts'
-import { IDENTITY_KEY, USERS } from '../../unit/core/auth/users.ts'
+import { IDENTITY_KEY, USERS } from '../../support/server/users.ts'
 import { RecoveryFixture } from '../harness/recovery-fixture.ts'
 import { SecuredCluster } from './secured-cluster.ts'
 

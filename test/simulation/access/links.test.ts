@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { tokenOf } from '../../unit/core/auth/users.ts'
+import { tokenOf } from '../../support/server/users.ts'
 import { SecuredCluster } from './secured-cluster.ts'
 
 test('the links of one user leave room for another, and its surplus connects later', () => {

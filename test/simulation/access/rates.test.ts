@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import { ownerRole } from '../../unit/core/auth/users.ts'
+import { ownerRole } from '../../support/server/users.ts'
 import { SecuredCluster } from './secured-cluster.ts'
 
 test('a throttled user can renew locks', () => {
@@ -8,7 +8,7 @@ test('a throttled user can renew locks', () => {
   expect(secured.change({ type: 'role set', role: { ...ownerRole('ada'), rate: 1 } })).toBe('')
   secured.cluster.run(500)
   const ada = secured.connect('ada')
-  const name = { key: utf8('ada/lock'), guard: false }
+  const name = { key: utf8('ada/lock'), isInternal: false }
   const mode = { shared: true, wait: false, ttlMs: 10_000, owner: '' }
   const acquire = { kind: 'mutate-lock', operation: { type: 'acquire', ...name, ...mode } } as const
   const granted = secured.call(ada, acquire)

@@ -14,8 +14,8 @@ import { type ClusterOptions, SimulatedCluster } from '../../../src/testing/simu
 import { SimulatedNetwork } from '../../../src/testing/simulation/network.ts'
 import { addressOf, type SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
-import { tokenOf, USERS } from '../../unit/core/auth/users.ts'
-import { awaitResult } from '../harness/cluster.ts'
+import { tokenOf, USERS } from '../../support/server/users.ts'
+import { awaitResult } from '../../support/simulation/cluster.ts'
 
 export const HTTP_TOKEN = 'the-http-token'
 

@@ -2,8 +2,8 @@ import { expect, test } from 'vitest'
 import type { BackupQuery } from '../../../src/base/protocol/backup/query.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { ClusterCut, type CutOutcome } from '../../../src/client/operations/moments/cut.ts'
-import { put } from '../../unit/core/state/partition-fixture.ts'
-import { awaitResult } from '../harness/cluster.ts'
+import { awaitResult } from '../../support/simulation/cluster.ts'
+import { put } from '../../support/state/partition-fixture.ts'
 import { SecuredCluster } from './secured-cluster.ts'
 
 test('a snapshot needs the permission to read its prefix, and shows no other keys', () => {

@@ -15,9 +15,9 @@ import { openWatch } from '../../../src/client/operations/watches/initial-watche
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
-import { IDENTITY_KEY, roleOf, tokenOf, USERS, userOf } from '../../unit/core/auth/users.ts'
+import { IDENTITY_KEY, roleOf, tokenOf, USERS, userOf } from '../../support/server/users.ts'
+import { awaitResult } from '../../support/simulation/cluster.ts'
 import { routerContext } from '../harness/callers.ts'
-import { awaitResult } from '../harness/cluster.ts'
 import { HTTP_TOKEN, SecuredCluster } from './secured-cluster.ts'
 
 const value = utf8('1')
@@ -79,24 +79,39 @@ function callsBelow(prefix: string, node: string): readonly CallOperation[] {
     }),
     {
       ...transact,
-      checks: [{ type: 'lock', key: tagged, guard: false, token: 1, leasedKey: utf8('ada/{t}') }],
+      checks: [
+        { type: 'lock', key: tagged, isInternal: false, token: 1, leasedKey: utf8('ada/{t}') }
+      ],
       writes: [{ ...own, key: utf8('ada/{t}') }]
     },
     {
       ...transact,
-      checks: [{ type: 'lock', key: utf8('ada/{t}'), guard: false, token: 1, leasedKey: tagged }],
+      checks: [
+        { type: 'lock', key: utf8('ada/{t}'), isInternal: false, token: 1, leasedKey: tagged }
+      ],
       writes: [{ ...own, key: tagged }]
     },
     { kind: 'await-jobs', prefix: tagged, countMax: 1 },
-    ...[false, true].flatMap((guard): CallOperation[] => [
-      { ...transact, checks: [{ type: 'lock', key, guard, token: 1 }] },
-      { kind: 'lock-view', key, guard },
-      { kind: 'await-grant', key, guard, number: 1 },
-      { kind: 'mutate-lock', operation: { type: 'renew', entries: [{ key, guard, number: 1 }] } },
-      { kind: 'mutate-lock', operation: { type: 'release', key, guard, token: 1 } },
-      { kind: 'mutate-lock', operation: { type: 'leave', key, guard, ticket: 1 } },
-      { kind: 'mutate-lock', operation: { type: 'acquire', key, guard, ...LOCK } }
-    ])
+    ...[false, true].flatMap((isInternal) => lockCalls(key, isInternal, transact))
+  ]
+}
+
+function lockCalls(
+  key: Uint8Array,
+  isInternal: boolean,
+  transact: Extract<CallOperation, { kind: 'transact' }>
+): CallOperation[] {
+  return [
+    { ...transact, checks: [{ type: 'lock', key, isInternal, token: 1 }] },
+    { kind: 'lock-view', key, isInternal },
+    { kind: 'await-grant', key, isInternal, number: 1 },
+    {
+      kind: 'mutate-lock',
+      operation: { type: 'renew', entries: [{ key, isInternal, number: 1 }] }
+    },
+    { kind: 'mutate-lock', operation: { type: 'release', key, isInternal, token: 1 } },
+    { kind: 'mutate-lock', operation: { type: 'leave', key, isInternal, ticket: 1 } },
+    { kind: 'mutate-lock', operation: { type: 'acquire', key, isInternal, ...LOCK } }
   ]
 }
 
@@ -184,7 +199,7 @@ test('a lock that is no longer allowed is lost, and the others of its partition 
   const { locks } = routerContext(secured.connect('ada'))
   const options = { timeoutMs: 5_000 }
   const held = ['ada/kept{x}', 'ada/lost{x}'].map((key) => {
-    const spec = { ...LOCK, key: utf8(key), guard: false, ttlMs: 3_000, waitMs: 0 }
+    const spec = { ...LOCK, key: utf8(key), isInternal: false, ttlMs: 3_000, waitMs: 0 }
     const outcome = awaitResult<LockOutcome>(secured.cluster, (done) =>
       locks.acquire(spec, options, done)
     )

@@ -4,9 +4,9 @@ import { hasCode, isTemporary } from '../../../src/client/promises.ts'
 import type { Simulation } from '../../../src/testing/api.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 import { scaled, seeds } from '../../scale.ts'
-import { BALANCE, BANK, Bank } from './bank-fixture.ts'
+import { BALANCE, BANK, Bank } from '../../support/backup/bank-fixture.ts'
+import { HOUR_MS } from '../../support/backup/snapshot-fixture.ts'
 import { momentOf, restoreToMoment } from './moment-fixture.ts'
-import { HOUR_MS } from './snapshot-fixture.ts'
 import { undoWindow } from './undo-fixture.ts'
 
 // Goal: neither a restore to a moment nor an undo changes the total of a bank that is in use.

@@ -7,12 +7,19 @@ import { toPromise } from '../../../src/client/promises.ts'
 import type { CallOf, CallOutcome } from '../../../src/client/routing/types.ts'
 import type { Simulation } from '../../../src/testing/api.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
-import { FULL_HISTORY } from '../../../src/testing/simulation/faults/history.ts'
 import { scaled } from '../../scale.ts'
-import { errorOf, keyIn, LOG_COUNTS, ONE_NODE, PARTITIONS, runProgram } from '../client/program.ts'
-import { BANK, Bank } from './bank-fixture.ts'
+import { BANK, Bank } from '../../support/backup/bank-fixture.ts'
+import { HOUR_MS } from '../../support/backup/snapshot-fixture.ts'
+import {
+  errorOf,
+  keyIn,
+  LOG_COUNTS,
+  ONE_NODE,
+  PARTITIONS,
+  runProgram
+} from '../../support/simulation/program.ts'
+import { FULL_HISTORY } from '../faults/history.ts'
 import { momentOf, restoreToMoment } from './moment-fixture.ts'
-import { HOUR_MS } from './snapshot-fixture.ts'
 
 // Goal: a restore to a moment loses no part of a concurrent transaction, and blocks no writer for
 // long once it is interrupted.

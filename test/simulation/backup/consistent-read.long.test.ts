@@ -11,11 +11,11 @@ import {
 } from '../../../src/layers/backup/moments/consistent-read.ts'
 import { WHOLE_SCAN } from '../../../src/layers/backup/scan-batches.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
-import { setFreeBytes } from '../../../src/testing/simulation/disk-space.ts'
-import { fill, requestChange, startCluster } from '../harness/cluster.ts'
+import { HOUR_MS, setHistory } from '../../support/backup/snapshot-fixture.ts'
+import { rawOf } from '../../support/backup/stores-fixture.ts'
+import { fill, requestChange, startCluster } from '../../support/simulation/cluster.ts'
+import { setFreeBytes } from '../faults/disk-space.ts'
 import { finish, routerOf } from './cluster-fixture.ts'
-import { HOUR_MS, setHistory } from './snapshot-fixture.ts'
-import { rawOf } from './stores-fixture.ts'
 
 const partitions = 4
 

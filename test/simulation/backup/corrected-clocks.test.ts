@@ -2,8 +2,8 @@ import { expect, test } from 'vitest'
 import type { KeyMesh } from '../../../src/client/api.ts'
 import type { Simulation } from '../../../src/testing/api.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
+import { HOUR_MS } from '../../support/backup/snapshot-fixture.ts'
 import { momentOf, restoreToMoment } from './moment-fixture.ts'
-import { HOUR_MS } from './snapshot-fixture.ts'
 
 const YEAR_MS = 365 * 24 * HOUR_MS
 const RECORDED_MS = 7_000

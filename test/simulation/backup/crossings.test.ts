@@ -9,10 +9,10 @@ import { defineTable } from '../../../src/layers/tables/definition.ts'
 import { openTables } from '../../../src/layers/tables/open-tables.ts'
 import type { Simulation } from '../../../src/testing/api.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
-import { FULL_HISTORY } from '../../../src/testing/simulation/faults/history.ts'
-import { LOG_COUNTS, ONE_NODE, runProgram } from '../client/program.ts'
+import { HOUR_MS } from '../../support/backup/snapshot-fixture.ts'
+import { LOG_COUNTS, ONE_NODE, runProgram } from '../../support/simulation/program.ts'
+import { FULL_HISTORY } from '../faults/history.ts'
 import { type MomentOptions, momentOf, restoreToMoment } from './moment-fixture.ts'
-import { HOUR_MS } from './snapshot-fixture.ts'
 
 // Goal: a restore to a moment reverts a part of a transaction only if it is asked to.
 

@@ -10,8 +10,15 @@ import { MultipartUpload } from '../../../src/layers/files/multipart.ts'
 import { Store, StoreState } from '../../../src/layers/files/store.ts'
 import type { Simulation } from '../../../src/testing/api.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
-import { contentOf, recount, toArray } from '../files/workload.ts'
-import { copyRawKeys, endUploadLeases, entriesOf, rawOf, restore, save } from './stores-fixture.ts'
+import {
+  copyRawKeys,
+  endUploadLeases,
+  entriesOf,
+  rawOf,
+  restore,
+  save
+} from '../../support/backup/stores-fixture.ts'
+import { contentOf, recount, toArray } from '../../support/files/workload.ts'
 
 const grace = 1_000
 const textOf = (name: string): string => contentOf(name, 3_000).toString('hex')

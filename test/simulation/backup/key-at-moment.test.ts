@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
 import { readKeyAt } from '../../../src/layers/backup/key-at-moment.ts'
+import { cursorOf } from '../../support/backup/snapshot-fixture.ts'
+import { keyIn } from '../../support/simulation/program.ts'
 import { withHistory } from '../changes/fixture.ts'
-import { keyIn } from '../client/program.ts'
 import { logsOn } from '../logs/fixture.ts'
-import { cursorOf } from './snapshot-fixture.ts'
 
 test('reading one key of the past judges its TTL then, and writes to one log only', () =>
   withHistory('key-at', async ({ clients: [kv], cluster, runtime }) => {

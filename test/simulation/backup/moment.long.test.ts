@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
-import { Swarm } from '../../../src/testing/simulation/faults/swarm.ts'
 import { scaled } from '../../scale.ts'
-import { startCluster } from '../harness/cluster.ts'
+import { startCluster } from '../../support/simulation/cluster.ts'
+import { Swarm } from '../faults/swarm.ts'
 import { BackupWorkload } from '../workloads/backups.ts'
 
 const PARTITIONS = 4
@@ -36,7 +36,8 @@ test('a backup begins again if a partition makes its cut after the others have r
   const { cluster, workload } = start('late cut')
   workload.startWrites(20)
   const client = cluster.clients[0]?.name ?? ''
-  const leader = cluster.nodes.find(({ server }) => server?.host.get(1)?.isLeader)?.name ?? ''
+  const leader =
+    cluster.nodes.find(({ server }) => server?.nodeReplicas.get(1)?.isLeader)?.name ?? ''
   let isDelayed = false
   workload.onCall = (call) => {
     const operation = call.kind === 'mutate' ? call.operation : undefined

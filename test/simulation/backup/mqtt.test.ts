@@ -2,8 +2,8 @@ import { expect, test } from 'vitest'
 import { claimPrefix } from '../../../src/client/claim-prefix.ts'
 import { clientKeys, LAYOUT, MESSAGES, SUBSCRIPTIONS } from '../../../src/layers/aedes/layout.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
-import { toArray } from '../files/workload.ts'
-import { restore, save } from './stores-fixture.ts'
+import { restore, save } from '../../support/backup/stores-fixture.ts'
+import { toArray } from '../../support/files/workload.ts'
 
 const { incoming, owner, queued, sent, will, willBroker } = clientKeys('sensor')
 const DATA = ['r/topic', `${SUBSCRIPTIONS}/{sensor}topic`, `${queued}b/1`]

@@ -7,9 +7,9 @@ import { openFiles } from '../../../src/layers/files/files.ts'
 import { defineTable } from '../../../src/layers/tables/definition.ts'
 import { openTables } from '../../../src/layers/tables/open-tables.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
-import { sourceOf } from '../../unit/layers/backup/fixture.ts'
-import { recount } from '../files/workload.ts'
-import { restore } from './stores-fixture.ts'
+import { sourceOf } from '../../support/backup/fixture.ts'
+import { restore } from '../../support/backup/stores-fixture.ts'
+import { recount } from '../../support/files/workload.ts'
 
 // Commit d96e6599 wrote these files. A file was being uploaded during the incremental backup.
 const CHAIN = ['full', 'increment'].map((name) =>

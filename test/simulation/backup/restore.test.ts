@@ -10,15 +10,15 @@ import { type BackupReader, readChain } from '../../../src/layers/backup/file-re
 import { Restorer } from '../../../src/layers/backup/restore.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
-import { add, drop, put, touch } from '../../unit/core/state/partition-fixture.ts'
-import { capture, collect, readerOf } from '../../unit/layers/backup/fixture.ts'
+import { capture, collect, readerOf } from '../../support/backup/fixture.ts'
 import {
   awaitResult,
   fill,
   replicaCounts,
   requestChange,
   startCluster
-} from '../harness/cluster.ts'
+} from '../../support/simulation/cluster.ts'
+import { add, drop, put, touch } from '../../support/state/partition-fixture.ts'
 import { finish, routerOf } from './cluster-fixture.ts'
 
 const DAY_MS = 86_400_000
@@ -67,7 +67,7 @@ test('a chain restored into another shape during a crash equals a full backup', 
   const restorer = new Restorer(routerOf(target), optionsOf(target))
   const readers = await Promise.all(chain.map(readerOf))
   await finish(target, restorer.begin((readers[2] as BackupReader).header))
-  const leader = target.nodes.find(({ server }) => server?.host.get(1)?.isLeader)
+  const leader = target.nodes.find(({ server }) => server?.nodeReplicas.get(1)?.isLeader)
   leader?.killAfterChange(1, true, () => {})
   await finish(target, restorer.write(restorer.withDeletions(readChain(readers))))
   expect(await linesOf([await backUp(target)])).toEqual(expected)
@@ -96,7 +96,7 @@ test('a backup omits leased keys, also one that an earlier backup has', async ()
   const full = await backUp(cluster)
   const call = (operation: CallOperation) =>
     awaitResult<CallOutcome>(cluster, (done) => cluster.clients[0]?.call(operation, 5_000, done))
-  const lock = { key: utf8('leader'), guard: false }
+  const lock = { key: utf8('leader'), isInternal: false }
   const spec = { ...lock, shared: false, wait: false, ttlMs: 60_000, owner: '' }
   const { token } = Object(
     call({ kind: 'mutate-lock', operation: { type: 'acquire', ...spec } })
@@ -173,7 +173,7 @@ function backupRowCount(cluster: SimulatedCluster): number {
   cluster.run(3_000)
   let count = 0
   for (const { server } of cluster.nodes) {
-    for (const { group } of server?.host.replicas() ?? []) {
+    for (const { group } of server?.nodeReplicas.replicas() ?? []) {
       count += awaitResult<number>(cluster, (done) =>
         server?.services.cache.scan(group, BACKUP_PREFIX, (_, rows) => done(rows.length))
       )

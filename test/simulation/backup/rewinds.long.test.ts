@@ -12,9 +12,14 @@ import {
 } from '../../../src/client/operations/moments/moment-reader.ts'
 import type { CallOperation } from '../../../src/client/routing/types.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
-import { put } from '../../unit/core/state/partition-fixture.ts'
-import { awaitResult, replicaCounts, requestChange, startCluster } from '../harness/cluster.ts'
-import { HOUR_MS } from './snapshot-fixture.ts'
+import { HOUR_MS } from '../../support/backup/snapshot-fixture.ts'
+import {
+  awaitResult,
+  replicaCounts,
+  requestChange,
+  startCluster
+} from '../../support/simulation/cluster.ts'
+import { put } from '../../support/state/partition-fixture.ts'
 
 const KEYS = Array.from({ length: 1_000 }, (_, i) => `key${i}`)
 const OPTIONS = { partitions: 2, prefix: utf8(''), timeoutMs: 20_000, isSnapshot: true }
@@ -40,7 +45,7 @@ class Fixture {
 
   get backups() {
     const replicas = this.cluster.nodes.flatMap(({ server }) => [
-      ...(server?.host.replicas() ?? [])
+      ...(server?.nodeReplicas.replicas() ?? [])
     ])
     return replicas.flatMap(({ state }) => state.backups.all)
   }
@@ -93,7 +98,7 @@ test('a rewind survives a power cut of all nodes, and its snapshot a split and a
     expect(requestChange(cluster, { type: 'drain', node })).toBe('')
   const counts = () => Object.values(replicaCounts(cluster)).join()
   expect(cluster.runTo(120_000, () => counts() === '0,0,0,2')).toBe(true)
-  const isSplit = () => cluster.nodes[3]?.server?.host.get(1)?.log.states.size === 1
+  const isSplit = () => cluster.nodes[3]?.server?.nodeReplicas.get(1)?.log.states.size === 1
   expect(cluster.runTo(60_000, isSplit)).toBe(true)
   fixture.write('after the move')
   fixture.expectOldValues()
@@ -102,7 +107,9 @@ test('a rewind survives a power cut of all nodes, and its snapshot a split and a
 test('a new leader continues a rewind, and the snapshot outlasts the history', () => {
   const fixture = new Fixture()
   const { cluster } = fixture
-  fixture.open(() => cluster.nodes.find(({ server }) => server?.host.get(1)?.isLeader)?.kill())
+  fixture.open(() =>
+    cluster.nodes.find(({ server }) => server?.nodeReplicas.get(1)?.isLeader)?.kill()
+  )
   expect(requestChange(cluster, { type: 'set', settings: { historyMs: 0 } })).toBe('')
   cluster.run(2_000)
   fixture.expectOldValues()

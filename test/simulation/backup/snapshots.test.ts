@@ -7,8 +7,8 @@ import type { TxScanOptions } from '../../../src/client/key-api.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
 import type { Simulation } from '../../../src/testing/api.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
-import { toArray } from '../files/workload.ts'
-import { cursorOf, HOUR_MS, setHistory } from './snapshot-fixture.ts'
+import { cursorOf, HOUR_MS, setHistory } from '../../support/backup/snapshot-fixture.ts'
+import { toArray } from '../../support/files/workload.ts'
 
 const KEYS = Array.from({ length: 600 }, (_, i) => `k/${'ab'[i % 2]}/${i}`)
 const SCANS: readonly TxScanOptions[] = [

@@ -10,8 +10,14 @@ import { openTables } from '../../../src/layers/tables/open-tables.ts'
 import { ROW_CODEC } from '../../../src/layers/tables/row.ts'
 import type { Simulation } from '../../../src/testing/api.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
-import { toArray } from '../files/workload.ts'
-import { copyRawKeys, entriesOf, rawOf, restore, save } from './stores-fixture.ts'
+import {
+  copyRawKeys,
+  entriesOf,
+  rawOf,
+  restore,
+  save
+} from '../../support/backup/stores-fixture.ts'
+import { toArray } from '../../support/files/workload.ts'
 
 const schema = z.object({ id: z.number(), email: z.string(), team: z.string().optional() })
 const byEmail = { on: ['email'], unique: true } as const

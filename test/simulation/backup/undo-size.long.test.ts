@@ -3,7 +3,7 @@ import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { TRANSACTION_OPERATIONS_MAX } from '../../../src/base/protocol/limits.ts'
 import { KeyStates } from '../../../src/layers/backup/undo/key-states.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
-import { HOUR_MS } from './snapshot-fixture.ts'
+import { HOUR_MS } from '../../support/backup/snapshot-fixture.ts'
 import { undoWindow, windowOf } from './undo-fixture.ts'
 
 // Goal: an undo handles the largest transactions, and says so where it meets a limit.

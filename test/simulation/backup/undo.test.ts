@@ -17,10 +17,10 @@ import { dropTable } from '../../../src/layers/tables/drop-table.ts'
 import { openTables } from '../../../src/layers/tables/open-tables.ts'
 import type { Simulation } from '../../../src/testing/api.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
-import { contentOf, recount, toArray } from '../files/workload.ts'
+import { HOUR_MS, setHistory } from '../../support/backup/snapshot-fixture.ts'
+import { endUploadLeases } from '../../support/backup/stores-fixture.ts'
+import { contentOf, recount, toArray } from '../../support/files/workload.ts'
 import { type MomentOptions, momentOf, restoreToMoment } from './moment-fixture.ts'
-import { HOUR_MS, setHistory } from './snapshot-fixture.ts'
-import { endUploadLeases } from './stores-fixture.ts'
 
 const unindexed = {
   schema: z.object({ id: z.number(), email: z.string() }),

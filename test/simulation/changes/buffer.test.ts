@@ -5,7 +5,7 @@ import { internalsOf } from '../../../src/client/internals.ts'
 import { ChangeFeed, type FeedSpec } from '../../../src/client/operations/changes/change-feed.ts'
 import type { PollSender } from '../../../src/client/operations/watches/watch-polls.ts'
 import { resolveTarget } from '../../../src/client/watch.ts'
-import { keyIn } from '../client/program.ts'
+import { keyIn } from '../../support/simulation/program.ts'
 import { nextOf, withHistory } from './fixture.ts'
 
 const BUFFER_BYTES = 32 * 1024

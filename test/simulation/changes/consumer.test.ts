@@ -5,8 +5,8 @@ import type { Simulation } from '../../../src/testing/api.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 import { longTest } from '../../long-test.ts'
 import { seeds } from '../../scale.ts'
-import { HOUR_MS, setHistory } from '../backup/snapshot-fixture.ts'
-import { tolerate } from '../tables/bank.ts'
+import { HOUR_MS, setHistory } from '../../support/backup/snapshot-fixture.ts'
+import { tolerate } from '../../support/tables/bank.ts'
 import { contentsOf, repeat, sumOf } from './fixture.ts'
 
 /** The recipe of docs/history.md. Here the feed also covers the consumer's own keys. */

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { UndecodableError } from '../../../src/base/protocol/errors.ts'
 import { json, text } from '../../../src/client/codecs.ts'
-import { errorOf, keyIn, type Program } from '../client/program.ts'
+import { errorOf, keyIn, type Program } from '../../support/simulation/program.ts'
 import { logsOn } from '../logs/fixture.ts'
 import {
   configure,
@@ -75,7 +75,7 @@ test('progress names the partitions that stop a feed, which then goes on', () =>
       const feed = kv.changes()
       await feed.next()
       const groupsOn = (index: number): number[] =>
-        [...(cluster.nodes[index]?.server?.host.replicas() ?? [])].map(({ group }) => group)
+        [...(cluster.nodes[index]?.server?.nodeReplicas.replicas() ?? [])].map(({ group }) => group)
       const victim = groupsOn(0).includes(0) ? 1 : 0
       const lost = groupsOn(victim)
         .map((group) => group - 1)

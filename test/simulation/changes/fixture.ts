@@ -7,8 +7,14 @@ import {
   type PlacementStatusOutcome
 } from '../../../src/client/operations/cluster/cluster-admin.ts'
 import { toPromise } from '../../../src/client/promises.ts'
-import { HOUR_MS } from '../backup/snapshot-fixture.ts'
-import { keyIn, ONE_NODE, PARTITIONS, type Program, runProgram } from '../client/program.ts'
+import { HOUR_MS } from '../../support/backup/snapshot-fixture.ts'
+import {
+  keyIn,
+  ONE_NODE,
+  PARTITIONS,
+  type Program,
+  runProgram
+} from '../../support/simulation/program.ts'
 
 type Feed<V = number> = AsyncIterableIterator<ChangeBatch<V>>
 type Settings = { readonly logs?: number; readonly historyMs?: number }

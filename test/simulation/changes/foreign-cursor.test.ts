@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import { cursorOf } from '../backup/snapshot-fixture.ts'
-import { errorOf } from '../client/program.ts'
+import { cursorOf } from '../../support/backup/snapshot-fixture.ts'
+import { errorOf } from '../../support/simulation/program.ts'
 import { nextOf, withHistory } from './fixture.ts'
 
 /** The same cursor, as a cluster with another id would have written it. */

@@ -2,9 +2,9 @@ import { expect, test } from 'vitest'
 import { mirror } from '../../../src/client/mirror.ts'
 import { longTest } from '../../long-test.ts'
 import { seeds } from '../../scale.ts'
-import type { Program } from '../client/program.ts'
+import type { Program } from '../../support/simulation/program.ts'
+import { tolerate } from '../../support/tables/bank.ts'
 import { logsOn } from '../logs/fixture.ts'
-import { tolerate } from '../tables/bank.ts'
 import { configure, contentsOf, Ledger, repeat, sumOf, transfer, withHistory } from './fixture.ts'
 
 // Goal: splits and merges of logs make a feed lose, repeat or divide no transaction.

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import type { KeyMesh } from '../../../src/client/api.ts'
 import type { ChangesOptions } from '../../../src/client/changes-api.ts'
-import { errorOf, keyIn } from '../client/program.ts'
+import { errorOf, keyIn } from '../../support/simulation/program.ts'
 import { contentsOf, Ledger, nextOf, repeat, transfer, withHistory } from './fixture.ts'
 
 async function cursorOf(kv: KeyMesh): Promise<string> {

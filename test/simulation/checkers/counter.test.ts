@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../src/base/platform/random.ts'
 import { scaled } from '../../scale.ts'
-import { checkCounter, type Increment } from './counter.ts'
+import { checkCounter, type Increment } from '../../support/checkers/counter.ts'
 
 const counted = (value: number, by = 1): Increment => ({
   client: `to-${value}`,

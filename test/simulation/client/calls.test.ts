@@ -4,7 +4,7 @@ import type { TransportHandlers } from '../../../src/base/transport/transport.ts
 import { hold } from '../../../src/client/hold.ts'
 import { type CallTrace, traceConnections } from '../../../src/client/tracing.ts'
 import { queue } from '../../../src/layers/queue/queue.ts'
-import { errorOf, ONE_NODE, runProgram } from './program.ts'
+import { errorOf, ONE_NODE, runProgram } from '../../support/simulation/program.ts'
 
 test('count and clear cover their range, however long that takes', async () => {
   await runProgram('clear', ONE_NODE, async ({ clients: [kv], runtime }) => {

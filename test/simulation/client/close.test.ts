@@ -3,7 +3,7 @@ import { backendOf, openKeyMesh } from '../../../src/client/keymesh.ts'
 import { CLOSED_MS_MIN } from '../../../src/core/state/sessions.ts'
 import { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import { addressOf } from '../../../src/testing/simulation/node.ts'
-import { keyIn, ONE_NODE, runProgram } from './program.ts'
+import { keyIn, ONE_NODE, runProgram } from '../../support/simulation/program.ts'
 
 const SESSIONS_MAX = 10
 

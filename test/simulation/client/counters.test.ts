@@ -1,6 +1,12 @@
 import { expect, test } from 'vitest'
 import { OutOfBoundsError } from '../../../src/base/protocol/errors.ts'
-import { errorOf, keyIn, LOG_COUNTS, ONE_NODE, runProgram } from './program.ts'
+import {
+  errorOf,
+  keyIn,
+  LOG_COUNTS,
+  ONE_NODE,
+  runProgram
+} from '../../support/simulation/program.ts'
 
 const [FIRST, SECOND, THIRD] = [keyIn(0, 'k'), keyIn(1, 'k'), keyIn(2, 'k')]
 

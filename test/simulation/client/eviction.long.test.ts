@@ -2,8 +2,8 @@ import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import type { KeyMesh } from '../../../src/client/api.ts'
 import { CLOSED_MS_MIN } from '../../../src/core/state/sessions.ts'
-import { GROUP, Tables } from '../../unit/core/server/shares/tables-fixture.ts'
-import { keyIn, LOG_COUNTS, runProgram } from './program.ts'
+import { GROUP, Tables } from '../../support/server/tables-fixture.ts'
+import { keyIn, LOG_COUNTS, runProgram } from '../../support/simulation/program.ts'
 
 const TABS = 24
 
@@ -51,7 +51,9 @@ test.each([false, true])('an evicted commit never runs again (in order: %s)', (i
   expect(sendAll()).toEqual(commits.map((_, i) => (i < 9 ? 'ok' : 'session_expired')))
   cluster.run(2_000)
   for (const group of groups) {
-    for (const { state } of cluster.nodes.flatMap(({ server }) => server?.host.get(group) ?? [])) {
+    for (const { state } of cluster.nodes.flatMap(
+      ({ server }) => server?.nodeReplicas.get(group) ?? []
+    )) {
       expect(utf8Text(state.read(keyOf(group))?.value ?? utf8(''))).toBe('12')
       expect(state.transactions.counts.parts).toBe(0)
     }

@@ -5,7 +5,7 @@ import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
 import { decodeRequest } from '../../../src/base/protocol/request.ts'
 import { RequestRouter } from '../../../src/client/routing/request-router.ts'
 import { addressOf } from '../../../src/testing/simulation/node.ts'
-import { awaitResult, startCluster } from '../harness/cluster.ts'
+import { awaitResult, startCluster } from '../../support/simulation/cluster.ts'
 
 // Goal: a new client learns the applied indexes of a whole log in one round trip. Method: record
 // when it sends its requests for them. Requests of the same moment share a round trip.

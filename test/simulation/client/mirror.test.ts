@@ -10,7 +10,7 @@ import {
 import type { Sender } from '../../../src/client/operations/watches/watch-polls.ts'
 import { checkWatch, decodeChange, WatchIterator } from '../../../src/client/watch.ts'
 import type { WatchEvent } from '../../../src/client/watch-api.ts'
-import { errorOf, ONE_NODE, runProgram } from './program.ts'
+import { errorOf, ONE_NODE, runProgram } from '../../support/simulation/program.ts'
 
 /** Two of these fill a page of a scan. */
 const LARGE = 'x'.repeat(140 * 1024)
@@ -82,7 +82,7 @@ test.each(['sendScan', 'sendPoll'] as const)(
 )
 
 test('a watch resumes from a cursor if it can, and otherwise loads again', async () => {
-  const options = { ...ONE_NODE, limits: { historyChangesMax: 2 } }
+  const options = { ...ONE_NODE, limits: { recentChangesMax: 2 } }
   await runProgram('resume', options, async ({ clients: [kv] }) => {
     const { cursor } = (await kv.watch({ key: 'k' }).next()).value
     const watch = (from: string) => kv.watch({ key: 'k', initial: true, from })
@@ -95,7 +95,7 @@ test('a watch resumes from a cursor if it can, and otherwise loads again', async
 })
 
 test('a mirror serves its keys through an outage, and then reports the differences', async () => {
-  const options = { ...ONE_NODE, limits: { historyChangesMax: 1 } }
+  const options = { ...ONE_NODE, limits: { recentChangesMax: 1 } }
   await runProgram('outage', options, async ({ cluster, clients: [kv, other], runtime }) => {
     const writer = other.namespace('{c}')
     await writer.batch(['same', 'changed', 'gone'].map((put) => ({ put, value: 1 })))

@@ -1,17 +1,17 @@
 import { expect, test } from 'vitest'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
-import { Swarm } from '../../../src/testing/simulation/faults/swarm.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { scaled, seeds } from '../../scale.ts'
+import { LOG_COUNTS, PARTITIONS, runProgram } from '../../support/simulation/program.ts'
+import { Swarm } from '../faults/swarm.ts'
 import { drawShape } from '../harness/shape.ts'
-import { LOG_COUNTS, PARTITIONS, runProgram } from './program.ts'
 import { Workload } from './workload.ts'
 
 const SEEDS = seeds(scaled(1, 24), 2)
 const CALM_MS = 500
 const CHAOS_MS = scaled(1_000, 12_000)
 /** With so short a history, a slow or cut-off watch has to load again. */
-const SHORT_HISTORY = { historyChangesMax: 16 }
+const SHORT_HISTORY = { recentChangesMax: 16 }
 
 function runSeed(seed: number): Promise<Workload['counts']> {
   const shape = drawShape(new Simulator(`shape ${seed}`).random)

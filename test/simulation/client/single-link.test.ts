@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { backendOf, openKeyMesh } from '../../../src/client/keymesh.ts'
 import { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import { addressOf } from '../../../src/testing/simulation/node.ts'
-import { keyIn, PARTITIONS, runProgram } from './program.ts'
+import { keyIn, PARTITIONS, runProgram } from '../../support/simulation/program.ts'
 
 test('a client with a single link leaves a node that is cut off or killed', async () => {
   await runProgram('single link', {}, async ({ cluster, clients: [direct], runtime }) => {

@@ -6,7 +6,7 @@ import { openFiles } from '../../../src/layers/files/index.ts'
 import { queue } from '../../../src/layers/queue/index.ts'
 import { defineTable, dropTable, openTables } from '../../../src/layers/tables/index.ts'
 import { simulate } from '../../../src/testing/index.ts'
-import { errorOf } from './program.ts'
+import { errorOf } from '../../support/simulation/program.ts'
 
 type Call = () => unknown
 

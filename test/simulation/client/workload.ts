@@ -5,7 +5,7 @@ import type { KeyMesh } from '../../../src/client/api.ts'
 import { mirror } from '../../../src/client/mirror.ts'
 import type { Mirror } from '../../../src/client/mirror-api.ts'
 import type { WatchEvent } from '../../../src/client/watch-api.ts'
-import type { Program } from './program.ts'
+import type { Program } from '../../support/simulation/program.ts'
 
 const PREFIX = 'app/'
 /** They share a partition, and are so far apart that a scan reads them in different pages. */

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { startCluster } from '../harness/cluster.ts'
+import { startCluster } from '../../support/simulation/cluster.ts'
 
 test('an address that a running node gains reaches the cluster map of every node', () => {
   const cluster = startCluster('addresses', 3, 0, { partitions: 4 })

@@ -70,7 +70,7 @@ test('another node joins through any seed and gets replicas', () => {
   fixture.run(10_000)
   expect(reasons(fourth)).toEqual([])
   expect(clusterOf(fourth)).toBe(clusterOf(fixture.nodes[0] as SimulatedNode))
-  expect([...(fourth.server?.host.replicas() ?? [])].length).toBeGreaterThan(0)
+  expect([...(fourth.server?.nodeReplicas.replicas() ?? [])].length).toBeGreaterThan(0)
   for (const { server } of fixture.nodes) {
     expect(server?.membership.map?.nodes.map(({ id }) => id)).toContain('node4')
   }

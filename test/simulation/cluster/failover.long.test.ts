@@ -38,7 +38,7 @@ function isLedWithout(cluster: SimulatedCluster, gone: SimulatedNode): boolean {
   const led = new Set<number>()
   for (const node of cluster.nodes) {
     if (node === gone) continue
-    for (const { group, isLeader, raft } of node.server?.host.replicas() ?? []) {
+    for (const { group, isLeader, raft } of node.server?.nodeReplicas.replicas() ?? []) {
       if (isLeader && raft.committedInTerm) led.add(group)
     }
   }

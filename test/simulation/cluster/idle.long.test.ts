@@ -1,7 +1,7 @@
 import { assert, expect, test } from 'vitest'
 import { concatBytes } from '../../../src/base/protocol/bytes.ts'
 import { decodeFrame, FRAME } from '../../../src/base/protocol/frame.ts'
-import { startCluster } from '../harness/cluster.ts'
+import { startCluster } from '../../support/simulation/cluster.ts'
 
 // Goal: the work of an idle node grows only with the number of its peers.
 
@@ -11,12 +11,14 @@ const SECONDS = 10
 function start(seed: string, replicas = 3) {
   const cluster = startCluster(seed, NODES, 0, { partitions: 128, replicas })
   cluster.run(10_000)
-  const hosts = cluster.nodes.flatMap(({ server }) => server?.host ?? [])
-  const followers = hosts.flatMap((host) =>
-    [...host.replicas()].filter(({ isLeader }) => !isLeader).map((replica) => ({ host, replica }))
+  const hosts = cluster.nodes.flatMap(({ server }) => server?.nodeReplicas ?? [])
+  const followers = hosts.flatMap((nodeReplicas) =>
+    [...nodeReplicas.replicas()]
+      .filter(({ isLeader }) => !isLeader)
+      .map((replica) => ({ nodeReplicas, replica }))
   )
-  const stalenessOf = ({ host, replica }: (typeof followers)[number]): number =>
-    host.clock.monotonic() - replica.staleness.currentAt
+  const stalenessOf = ({ nodeReplicas, replica }: (typeof followers)[number]): number =>
+    nodeReplicas.clock.monotonic() - replica.staleness.currentAt
   return { cluster, hosts, followers, stalenessOf }
 }
 
@@ -39,7 +41,7 @@ test.each([3, 5])('with %i replicas, idle queries share the writes of heartbeats
   for (const { name, server } of cluster.nodes) {
     assert(server !== undefined)
     const { transport } = server.deps
-    const led = [...server.host.logs()].filter(({ isLeader }) => isLeader)
+    const led = [...server.nodeReplicas.logs()].filter(({ isLeader }) => isLeader)
     const getsHeartbeats = (peer: string): boolean =>
       led.some(({ raft }) => raft.configuration.members.some(({ node }) => node === peer))
     const send = transport.send.bind(transport)
@@ -63,7 +65,9 @@ test.each([3, 5])('with %i replicas, idle queries share the writes of heartbeats
 
 test('followers look active again right after a quorum check', () => {
   const { cluster, hosts } = start('active')
-  const leaders = hosts.flatMap((host) => [...host.replicas()].filter(({ isLeader }) => isLeader))
+  const leaders = hosts.flatMap((nodeReplicas) =>
+    [...nodeReplicas.replicas()].filter(({ isLeader }) => isLeader)
+  )
   const inactive = () =>
     leaders.filter(({ raft }) =>
       raft.configuration.members.some(

@@ -31,7 +31,7 @@ import {
   replicaCounts,
   requestChange,
   startCluster
-} from '../harness/cluster.ts'
+} from '../../support/simulation/cluster.ts'
 import { Connection } from '../redis/connection.ts'
 
 const DISPLAY = { format: (key: string) => key, mayRead: () => true }
@@ -39,13 +39,13 @@ const ALL_KEYS = { prefix: '', start: '', end: '', delimiters: ['1'], limit: 100
 const ALL_LOCKS = { prefixes: [''], isExact: false, sort: 'waiters', offset: 0, limit: 9 } as const
 
 const put = (key: string) => ({ type: 'put', key: utf8(key), value: utf8('v') }) as const
-const acquire = (key: string, owner: string, guard = false): CallOperation => ({
+const acquire = (key: string, owner: string, isInternal = false): CallOperation => ({
   kind: 'mutate-lock',
   operation: {
     type: 'acquire',
     key: utf8(key),
     owner,
-    guard,
+    isInternal,
     shared: false,
     wait: true,
     ttlMs: 60_000
@@ -159,7 +159,7 @@ longTest('a silent node does not take the time that the others need for their lo
   }
   cluster.network.clog(silent, own, 600)
   const { locks, held, missingPartitions } = await inspect(read)
-  const led = [...(cluster.nodes[2]?.server?.host.replicas() ?? [])].filter(
+  const led = [...(cluster.nodes[2]?.server?.nodeReplicas.replicas() ?? [])].filter(
     ({ isLeader, group }) => isLeader && group !== 0
   )
   expect([locks.length, missingPartitions]).toEqual([10, led.length])
@@ -184,7 +184,7 @@ test('inspection does not make a node fetch the map', async () => {
 test('a repeated listing reads only the partitions whose rows may have changed', async () => {
   const { cluster, inspect, call } = await start('cache', 1, {
     replicas: 1,
-    limits: { historyChangesMax: 4 }
+    limits: { recentChangesMax: 4 }
   })
   const list = (partialAfterMs?: number) =>
     inspect((survey) =>
@@ -287,7 +287,7 @@ test('open transactions are listed with the requests that they block', async () 
   for (const { disk } of cluster.nodes) disk.syncDelayMs = 400
   send({ kind: 'transact', checks: [], writes: [put('a'), put('b')], inOrder: false })
   cluster.runTo(2_000, () =>
-    [...server.host.replicas()].some(({ state }) => state.transactions.counts.parts > 0)
+    [...server.nodeReplicas.replicas()].some(({ state }) => state.transactions.counts.parts > 0)
   )
   for (const key of ['a', 'b', 'c']) send({ kind: 'mutate', operation: put(key) })
   cluster.run(50)
@@ -385,7 +385,7 @@ test('clients cannot inspect', async () => {
 
 test('locks are listed with their limits and leased keys', async () => {
   const { inspect, call } = await start('leases', 1, { replicas: 1 })
-  const lock = { key: utf8('s'), guard: false }
+  const lock = { key: utf8('s'), isInternal: false }
   const slot = { ...lock, shared: true, limit: 2, wait: true, ttlMs: 60_000, owner: '' }
   const granted = call({ kind: 'mutate-lock', operation: { type: 'acquire', ...slot } })
   assert(granted.ok && granted.kind === 'mutate-lock' && granted.result.type === 'granted')

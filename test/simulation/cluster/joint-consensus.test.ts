@@ -3,11 +3,11 @@ import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import type { Configuration } from '../../../src/core/raft/types.ts'
 import type { LogReplica } from '../../../src/core/replication/log/log-replica.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
-import { placementProblem } from '../../../src/testing/simulation/invariants/placement.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { scaled } from '../../scale.ts'
-import { fill, missingKeys, requestChange, startCluster } from '../harness/cluster.ts'
+import { fill, missingKeys, requestChange, startCluster } from '../../support/simulation/cluster.ts'
 import { settle } from '../harness/liveness.ts'
+import { placementProblem } from '../invariants/placement.ts'
 
 // Goal: at every step of a move, a group survives the failures that its old and its new placement
 // survive. Method: watch the members that the leader of one group has, and fail nodes for good at
@@ -17,7 +17,9 @@ const PARTITION = 1
 const KEYS = 3
 
 function leaderOf({ nodes }: SimulatedCluster, group: number): LogReplica | undefined {
-  return nodes.map(({ server }) => server?.host.logOf(group)).find((replica) => replica?.isLeader)
+  return nodes
+    .map(({ server }) => server?.nodeReplicas.logOf(group))
+    .find((replica) => replica?.isLeader)
 }
 
 const nodesOf = (cluster: SimulatedCluster, group: number): readonly SimulatedNode[] =>

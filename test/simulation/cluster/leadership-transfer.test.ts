@@ -33,7 +33,7 @@ function startCluster() {
   return { cluster, leader, follower }
 }
 
-const replicaOn = ({ server }: SimulatedNode) => server?.host.logOf(GROUP) as LogReplica
+const replicaOn = ({ server }: SimulatedNode) => server?.nodeReplicas.logOf(GROUP) as LogReplica
 
 /** Makes `count` calls at a steady rate, and returns the longest latency. */
 function slowestOf(cluster: SimulatedCluster, call: CallOperation, count: number): number {

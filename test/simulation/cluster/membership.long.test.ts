@@ -11,7 +11,7 @@ import {
   replicaCounts,
   requestChange,
   startCluster
-} from '../harness/cluster.ts'
+} from '../../support/simulation/cluster.ts'
 
 // Goal: no write is lost when nodes join, leave or die and their replicas move.
 
@@ -72,7 +72,7 @@ test('the cluster and the system group grow from one node to five', () => {
   expect(hasNoMoves(cluster)).toBe(true)
   const shares = Object.values(replicaCounts(cluster)).sort()
   expect([shares[0], shares[4]]).toEqual([4, 6])
-  const replicas = cluster.nodes.filter(({ server }) => server?.host.get(0) !== undefined)
+  const replicas = cluster.nodes.filter(({ server }) => server?.nodeReplicas.get(0) !== undefined)
   expect(replicas.length).toBe(5)
   expect(missingKeys(cluster, 20)).toEqual([])
 })
@@ -128,7 +128,7 @@ test('a replica that missed its removal does not block a move to its node', () =
   cluster.boot()
   expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
   const on = (node: NodeId) =>
-    cluster.nodes.find(({ name }) => name === node)?.server?.host.get(FIRST_PARTITION)
+    cluster.nodes.find(({ name }) => name === node)?.server?.nodeReplicas.get(FIRST_PARTITION)
   const replicas = (node: NodeId): number | undefined => on(node)?.raft.configuration.members.length
   const isPlacedOn = (node: NodeId): boolean => {
     const { placements = [] } = cluster.nodes[0]?.server?.membership.map ?? {}
@@ -163,7 +163,7 @@ test('a replica that missed its removal does not block a move to its node', () =
 test('a replica whose move is cancelled while it opens is removed', () => {
   const cluster = startCluster('cancelled', 4, 0, { partitions: 1 })
   const idle = cluster.nodes.find(
-    ({ server }) => !server?.host.get(FIRST_PARTITION)
+    ({ server }) => !server?.nodeReplicas.get(FIRST_PARTITION)
   ) as SimulatedNode
   const isPlaced = (): boolean =>
     idle.server?.membership.map?.placements
@@ -175,10 +175,10 @@ test('a replica whose move is cancelled while it opens is removed', () => {
   expect(requestChange(cluster, { type: 'set', settings: { replicas: 3 } })).toBe('')
   expect(requestChange(cluster, { type: 'drain', node: idle.name })).toBe('')
   expect(cluster.runTo(10_000, () => !isPlaced())).toBe(true)
-  expect(idle.server?.host.get(FIRST_PARTITION)).toBe(undefined)
+  expect(idle.server?.nodeReplicas.get(FIRST_PARTITION)).toBe(undefined)
   idle.store.delayMs = 0
   cluster.run(8_000)
-  expect(idle.server?.host.get(FIRST_PARTITION)).toBe(undefined)
+  expect(idle.server?.nodeReplicas.get(FIRST_PARTITION)).toBe(undefined)
 })
 
 test('a joining node can be stopped at any moment', () => {

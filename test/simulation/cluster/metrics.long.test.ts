@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type { CallOperation } from '../../../src/client/routing/types.ts'
-import { NODE_METRICS } from '../../../src/core/server/metrics.ts'
+import { NODE_METRICS } from '../../../src/core/server/metrics/node.ts'
 import { DiskCounts } from '../../../src/core/storage/disk-metrics.ts'
 import { metricsText } from '../../../src/interfaces/http/metrics.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
@@ -10,14 +10,14 @@ import {
   parseMetrics,
   type Scrape,
   total
-} from '../../unit/interfaces/http/metrics-parser.ts'
+} from '../../support/http/metrics-parser.ts'
 import {
   awaitResult,
   hasNoMoves,
   replicaCounts,
   requestChange,
   startCluster
-} from '../harness/cluster.ts'
+} from '../../support/simulation/cluster.ts'
 
 // Goal: no counter decreases while the process runs, even when replicas move. Prometheus treats a
 // decrease as a reset and would count the whole value again.
@@ -34,7 +34,7 @@ function load(cluster: SimulatedCluster, round: number): void {
   }
   for (let i = 0; i < 30; i++) {
     const key = utf8(`${round}-${i}`)
-    const how = { guard: false, shared: false, wait: true, ttlMs: 1_000, owner: 'test' }
+    const how = { isInternal: false, shared: false, wait: true, ttlMs: 1_000, owner: 'test' }
     call({ kind: 'mutate-lock', operation: { type: 'acquire', key, ...how } })
     call({ kind: 'mutate', operation: { type: 'put', key, value: key, ttlMs: 500 } })
   }
@@ -85,7 +85,7 @@ test('no counter decreases across moves, leader changes and snapshots', () => {
   expect(scraper.scrape()).toEqual([])
 
   for (const { server } of cluster.nodes) {
-    for (const log of server?.host.logs() ?? []) if (log.isLeader) log.stepDown()
+    for (const log of server?.nodeReplicas.logs() ?? []) if (log.isLeader) log.stepDown()
   }
   load(cluster, 1)
   expect(scraper.scrape()).toEqual([])

@@ -9,28 +9,25 @@ import type { OperatorChange } from '../../../src/base/protocol/cluster-operatio
 import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import { mapFor } from '../../../src/base/protocol/map-downgrade.ts'
 import { computePlan } from '../../../src/core/placement/preview.ts'
-import { NODE_LIMITS } from '../../../src/core/server/limits.ts'
+import { NODE_LIMITS } from '../../../src/core/runtime/limits.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { pick } from '../../../src/testing/simulation/draws.ts'
-import { Swarm } from '../../../src/testing/simulation/faults/swarm.ts'
-import {
-  newestMap,
-  placementProblem
-} from '../../../src/testing/simulation/invariants/placement.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { longTest } from '../../long-test.ts'
 import { scaled, seeds } from '../../scale.ts'
-import { NOTHING_KNOWN } from '../../unit/core/state/cluster-maps.ts'
 import {
   fill,
   missingKeys,
   replicaCounts,
   requestChange,
   startCluster
-} from '../harness/cluster.ts'
+} from '../../support/simulation/cluster.ts'
+import { NOTHING_KNOWN } from '../../support/state/cluster-maps.ts'
+import { Swarm } from '../faults/swarm.ts'
 import { awaitQuiescence, awaitRecovery, settle } from '../harness/liveness.ts'
 import { drawShape } from '../harness/shape.ts'
+import { newestMap, placementProblem } from '../invariants/placement.ts'
 
 const PARTITIONS = 8
 
@@ -45,8 +42,9 @@ const mapOf = (cluster: SimulatedCluster) => newestMap(cluster) as ClusterMap
 function leads({ nodes }: SimulatedCluster): number[] {
   return nodes.map(
     ({ server }) =>
-      [...(server?.host.replicas() ?? [])].filter((it) => it.isLeader && it.group !== SYSTEM_GROUP)
-        .length
+      [...(server?.nodeReplicas.replicas() ?? [])].filter(
+        (it) => it.isLeader && it.group !== SYSTEM_GROUP
+      ).length
   )
 }
 
@@ -67,9 +65,9 @@ test.each(scaled([2], [1, 2, PARTITIONS]))('leaders stay in their zones: %i logs
   expect(requestChange(cluster, setZones('zone9'))).toContain('no node is in the zone "zone9"')
   expect(requestChange(cluster, setZones('zone3'))).toBe('')
   awaitLeads(cluster, [0, 0, PARTITIONS])
-  expect(cluster.runTo(10_000, () => third.server?.host.get(SYSTEM_GROUP)?.isLeader === true)).toBe(
-    true
-  )
+  expect(
+    cluster.runTo(10_000, () => third.server?.nodeReplicas.get(SYSTEM_GROUP)?.isLeader === true)
+  ).toBe(true)
 
   // Without a leader zone the others lead, and a node that has just returned does not.
   third.kill()

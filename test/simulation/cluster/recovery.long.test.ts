@@ -7,8 +7,8 @@ import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
 import { NUMBERS_PER_CLUSTER } from '../../../src/base/protocol/limits.ts'
 import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
 import { encodeWatchQuery } from '../../../src/base/protocol/watch.ts'
-import { saveMap } from '../../../src/core/server/data/identity/identity.ts'
-import type { Recovery } from '../../../src/core/server/data/recovery/recovery.ts'
+import { saveMap } from '../../../src/core/cluster/identity/identity.ts'
+import type { Recovery } from '../../../src/core/data/recovery/recovery.ts'
 import { blockKey, DATA_PREFIX, dataKey, META_KEY } from '../../../src/core/state/row-keys.ts'
 import {
   encodePointer,
@@ -54,7 +54,9 @@ test('the recovered cluster has the data of the survivor and can grow', () => {
   fixture.boot(4, 5)
   fixture.run(60_000)
   for (const number of [2, 4, 5]) {
-    expect(fixture.node(number).server?.host.get(1)?.raft.configuration.members.length).toBe(3)
+    expect(
+      fixture.node(number).server?.nodeReplicas.get(1)?.raft.configuration.members.length
+    ).toBe(3)
   }
   fixture.node(2).kill()
   expect(fixture.get(fixture.client(4, 5), 'k1')).toBe('new')
@@ -155,7 +157,7 @@ test('counters keep their type even if the stored map predates the upgrade', () 
   })
 })
 
-const JOB = { guard: false, key: utf8('job') } as const
+const JOB = { isInternal: false, key: utf8('job') } as const
 
 /** Returns the fencing token, or 0 if the lock is not granted. */
 function lock(fixture: RecoveryFixture, client: SimulatedClient): number {

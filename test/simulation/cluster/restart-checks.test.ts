@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { scaled } from '../../scale.ts'
-import { startCluster } from '../harness/cluster.ts'
+import { startCluster } from '../../support/simulation/cluster.ts'
 import { nodeOf } from '../health/fixture.ts'
 import { link } from '../links/shapes.ts'
 

@@ -9,15 +9,18 @@ import { currentTarget, layoutOf, spareNodes } from '../../../src/core/placement
 import { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { pick } from '../../../src/testing/simulation/draws.ts'
-import {
-  newestMap,
-  placementProblem
-} from '../../../src/testing/simulation/invariants/placement.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { longTest } from '../../long-test.ts'
 import { seeds } from '../../scale.ts'
-import { awaitResult, fill, missingKeys, requestChange, startCluster } from '../harness/cluster.ts'
+import {
+  awaitResult,
+  fill,
+  missingKeys,
+  requestChange,
+  startCluster
+} from '../../support/simulation/cluster.ts'
 import { settle } from '../harness/liveness.ts'
+import { newestMap, placementProblem } from '../invariants/placement.ts'
 import { logsOn } from '../logs/fixture.ts'
 
 const USE_SETS = { type: 'set', settings: { placement: 'sets' } } as const
@@ -128,7 +131,9 @@ for (const seed of seeds(3)) {
     const random = cluster.sim.random.fork('faults')
     const names = cluster.nodes.map(({ name }) => name)
     for (let round = 0; round < 6; round++) {
-      const driver = cluster.nodes.find(({ server }) => server?.host.get(SYSTEM_GROUP)?.isLeader)
+      const driver = cluster.nodes.find(
+        ({ server }) => server?.nodeReplicas.get(SYSTEM_GROUP)?.isLeader
+      )
       const node = (round % 2 === 0 && driver) || pick(random, cluster.nodes)
       fill(cluster, KEYS)
       cluster.run(random.below(1_500))

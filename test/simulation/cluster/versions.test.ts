@@ -18,8 +18,14 @@ import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { SimulatedNetwork } from '../../../src/testing/simulation/network.ts'
 import { addressOf, SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
-import { RecordingLogger } from '../../unit/core/server/recording-logger.ts'
-import { awaitResult, fill, missingKeys, requestChange, startCluster } from '../harness/cluster.ts'
+import { RecordingLogger } from '../../support/server/recording-logger.ts'
+import {
+  awaitResult,
+  fill,
+  missingKeys,
+  requestChange,
+  startCluster
+} from '../../support/simulation/cluster.ts'
 
 // Goal: nodes and clients of different versions work together as far as docs/wire-format.md says.
 
@@ -112,7 +118,7 @@ const UPGRADE = { type: 'upgrade', version: 5 } as const
 
 /** Returns the leader of the system group. */
 const leaderOf = ({ nodes }: SimulatedCluster): SimulatedNode | undefined =>
-  nodes.find(({ server }) => server?.host.get(SYSTEM_GROUP)?.isLeader)
+  nodes.find(({ server }) => server?.nodeReplicas.get(SYSTEM_GROUP)?.isLeader)
 
 /** A raw log entry, which bypasses the version check of the request handler. */
 function upgradeEntry({ sim }: SimulatedCluster): Uint8Array {
@@ -214,7 +220,7 @@ test('an upgrade under an old leader fails and names that node', () => {
   const cluster = startCluster('old leader', 3, 0, { version: 4 })
   const leader = leaderOf(cluster)
   for (const node of cluster.nodes) if (node !== leader) replace(cluster, node, 5)
-  expect(leader?.server?.host.get(SYSTEM_GROUP)?.isLeader).toBe(true)
+  expect(leader?.server?.nodeReplicas.get(SYSTEM_GROUP)?.isLeader).toBe(true)
   const [client] = cluster.clients
   const outcome = awaitResult<PlacementStatusOutcome>(cluster, (done) =>
     changeCluster(client?.router as RequestRouter, UPGRADE, { timeoutMs: 10_000 }, done)
@@ -270,7 +276,7 @@ test('a node that is rolled back during the upgrade is rejected', () => {
   for (const node of cluster.nodes) replace(cluster, node, 5)
   const [, , third] = cluster.nodes as [SimulatedNode, SimulatedNode, SimulatedNode]
   // Simulate a rollback right after the leader has checked the versions.
-  const group = leaderOf(cluster)?.server?.host.get(SYSTEM_GROUP)
+  const group = leaderOf(cluster)?.server?.nodeReplicas.get(SYSTEM_GROUP)
   third.kill(false)
   third.version = 4
   expect(group?.raft.propose(upgradeEntry(cluster)).accepted).toBe(true)
@@ -282,7 +288,9 @@ test('a node that is rolled back during the upgrade is rejected', () => {
 
 test('the simulated network records a new format that is used too early', () => {
   const cluster = startCluster('too early', 3, 0, { version: 4 })
-  leaderOf(cluster)?.server?.host.get(SYSTEM_GROUP)?.raft.propose(upgradeEntry(cluster).with(0, 5))
+  leaderOf(cluster)
+    ?.server?.nodeReplicas.get(SYSTEM_GROUP)
+    ?.raft.propose(upgradeEntry(cluster).with(0, 5))
   cluster.run(1_000)
   expect(cluster.network.malformed.length).toBeGreaterThan(0)
 })

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { longTest } from '../../long-test.ts'
-import { hasNoMoves, replicaCounts, startCluster } from '../harness/cluster.ts'
+import { hasNoMoves, replicaCounts, startCluster } from '../../support/simulation/cluster.ts'
 import { fillInBatches } from './fixture.ts'
 
 // Goal: small moves are quick, and no move delays requests for long.

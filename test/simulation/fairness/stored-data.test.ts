@@ -6,7 +6,7 @@ import type { ScanRequest } from '../../../src/base/protocol/scan.ts'
 import { DATA_PREFIX } from '../../../src/core/state/row-keys.ts'
 import { subKeyOf } from '../../../src/core/storage/store-keys.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
-import { startCluster } from '../harness/cluster.ts'
+import { startCluster } from '../../support/simulation/cluster.ts'
 import { call, fillInBatches, recordPages, sum } from './fixture.ts'
 
 // Goal: expiry, scans and starts do a bounded amount of work at a time, however many keys exist.
@@ -22,7 +22,7 @@ function expiredPerTick(lateMs: number): number[] {
   const { cluster, node } = filledNode(3_000, 8, 5_000)
   node.process?.pause(5_000 + lateMs)
   cluster.run(4_999 + lateMs)
-  const expired = (): number => node.server?.host.counts.keysExpired ?? 0
+  const expired = (): number => node.server?.nodeReplicas.counts.keysExpired ?? 0
   return Array.from({ length: 40 }, () => {
     const before = expired()
     cluster.run(100)

@@ -3,12 +3,12 @@ import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import { spanOfPrefix } from '../../../src/base/protocol/scan.ts'
 import type { WatchContext } from '../../../src/client/operations/watches/watch-context.ts'
 import { Watcher } from '../../../src/client/operations/watches/watcher.ts'
-import type { NodeLimits } from '../../../src/core/server/limits.ts'
+import type { NodeLimits } from '../../../src/core/runtime/limits.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
-import { startCluster } from '../harness/cluster.ts'
+import { startCluster } from '../../support/simulation/cluster.ts'
 import { call } from './fixture.ts'
 
 // Goal: many watches of one client cost few requests and little work per turn, and lose nothing.
@@ -141,7 +141,7 @@ test('a put examines no poll for other keys', () => {
   for (let i = 0; i < 100; i++) {
     const query = { span: spanOfPrefix(utf8(`${i}/`)), bytesMax: 1_000, holdMs: 5_000, positions }
     const get = (_: unknown, name: keyof typeof query): unknown => examined.add(i) && query[name]
-    many.server.host.watches.poll(new Proxy<typeof query>(query, { get }), responder)
+    many.server.nodeReplicas.watches.poll(new Proxy<typeof query>(query, { get }), responder)
   }
   examined.clear()
   many.put('42/key', '42 other')
@@ -155,7 +155,7 @@ test('a change for 300 watches is sent to at most 128 per turn, and to each once
   for (const key of ['a1', 'a2', 'a3']) {
     const operation = { type: 'put', key: utf8(key), value: utf8('value') } as const
     many.cluster.clients[0]?.call({ kind: 'mutate', operation }, 1_000, () => {})
-    const step = many.largestStep(400, () => many.server.host.watches.counts.delivered)
+    const step = many.largestStep(400, () => many.server.nodeReplicas.watches.counts.delivered)
     expect(step).toBeLessThanOrEqual(128)
   }
   expect(many.results()).toEqual(['a1,a2,a3'])
@@ -173,7 +173,7 @@ test.each(['hangs', 'is cut off from the others'])('long polls leave a node that
 })
 
 test.each(['evicted their history', 'restarted'])('long polls move to nodes that %s', (event) => {
-  const many = new ManyWatches(event === 'restarted' ? {} : { historyChangesMax: 4 })
+  const many = new ManyWatches(event === 'restarted' ? {} : { recentChangesMax: 4 })
   many.start(20)
   many.put(...Array.from({ length: 10 }, () => 'other'))
   many.cluster.run(2_000)

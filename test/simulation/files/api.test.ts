@@ -7,7 +7,7 @@ import type { Files } from '../../../src/layers/files/api.ts'
 import { openFiles } from '../../../src/layers/files/files.ts'
 import { CHUNK_BYTES, INLINE_BYTES_MAX } from '../../../src/layers/files/layout.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
-import { contentOf, toArray } from './workload.ts'
+import { contentOf, toArray } from '../../support/files/workload.ts'
 
 function scenario(name: string, run: (files: Files, kv: KeyMesh) => Promise<void>): void {
   test(name, async () => {

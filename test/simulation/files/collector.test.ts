@@ -13,7 +13,7 @@ import { MultipartUpload } from '../../../src/layers/files/multipart.ts'
 import { Store, StoreState } from '../../../src/layers/files/store.ts'
 import type { Simulation } from '../../../src/testing/api.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
-import { contentOf, recount } from './workload.ts'
+import { contentOf, recount } from '../../support/files/workload.ts'
 
 const grace = 1_000
 const CHUNK = contentOf('chunk', CHUNK_BYTES)

@@ -8,7 +8,7 @@ import { type ListQuery, listEntries } from '../../../src/layers/files/listing.t
 import { bestEffort, Store, StoreState } from '../../../src/layers/files/store.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 import { longTest } from '../../long-test.ts'
-import { toArray } from './workload.ts'
+import { toArray } from '../../support/files/workload.ts'
 
 const RECORD = { etag: '', extents: [], size: 0 }
 /** Too large for the caches of a node. */

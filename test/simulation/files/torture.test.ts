@@ -2,7 +2,7 @@ import { test } from 'vitest'
 import { openFiles } from '../../../src/layers/files/files.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 import { scaled, seeds } from '../../scale.ts'
-import { FileWorkload, recount } from './workload.ts'
+import { FileWorkload, recount } from '../../support/files/workload.ts'
 
 /** Faults outlast both times, so uploads lose their leases and commits have unknown outcomes. */
 const OPTIONS = { grace: 1_000, timeout: 1_500 }

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
-import { startCluster } from './cluster.ts'
+import { startCluster } from '../../support/simulation/cluster.ts'
 
 test('a call of a killed client ends once, even if the end of another cancels it', () => {
   const client = startCluster('restart', 1, 0, { replicas: 1 }).clients[0] as SimulatedClient

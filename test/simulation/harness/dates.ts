@@ -13,7 +13,7 @@ import { pick, shuffled } from '../../../src/testing/simulation/draws.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { UNIX_START } from '../../../src/testing/simulation/simulator.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
-import { awaitResult } from './cluster.ts'
+import { awaitResult } from '../../support/simulation/cluster.ts'
 import { findNodeProblem, settle } from './liveness.ts'
 
 const YEAR_MS = 365 * 86_400_000

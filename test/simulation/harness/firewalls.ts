@@ -1,7 +1,7 @@
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { pick } from '../../../src/testing/simulation/draws.ts'
-import { newestMap } from '../../../src/testing/simulation/invariants/placement.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
+import { newestMap } from '../invariants/placement.ts'
 
 const CHECK_MS = 500
 

@@ -1,6 +1,6 @@
 import { expect } from 'vitest'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
-import type { FormationOptions } from '../../../src/core/server/cluster/membership.ts'
+import type { FormationOptions } from '../../../src/core/runtime/ports.ts'
 import { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import { SimulatedNetwork } from '../../../src/testing/simulation/network.ts'
 import { addressOf, SimulatedNode } from '../../../src/testing/simulation/node.ts'

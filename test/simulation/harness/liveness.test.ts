@@ -38,7 +38,7 @@ test('reports an absent leader and an oversized log', () => {
   const cluster = startCluster()
   expect(cluster.leadershipProblem).toBeUndefined()
   for (const node of cluster.nodes) {
-    for (const { group, isLeader } of node.server?.host.replicas() ?? []) {
+    for (const { group, isLeader } of node.server?.nodeReplicas.replicas() ?? []) {
       if (group === 1 && isLeader) node.markAbsent('paused')
     }
   }

@@ -1,7 +1,7 @@
-import { NODE_LIMITS, type NodeLimits } from '../../../src/core/server/limits.ts'
+import { NODE_LIMITS, type NodeLimits } from '../../../src/core/runtime/limits.ts'
 import { problemOf, type SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
-import { placementProblem } from '../../../src/testing/simulation/invariants/placement.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
+import { placementProblem } from '../invariants/placement.ts'
 import { clockDivergence } from './clock-tolerance.ts'
 
 /** Time to finish a bootstrap that faults interrupted. */

@@ -1,9 +1,9 @@
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import { NODE_LIMITS } from '../../../src/core/server/limits.ts'
+import { NODE_LIMITS } from '../../../src/core/runtime/limits.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
-import { breakLinks } from '../../../src/testing/simulation/faults/network.ts'
-import { Swarm } from '../../../src/testing/simulation/faults/swarm.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
+import { breakLinks } from '../faults/network.ts'
+import { Swarm } from '../faults/swarm.ts'
 import { awaitQuiescence, awaitRecovery } from './liveness.ts'
 import { drawShape } from './shape.ts'
 

@@ -3,8 +3,8 @@ import type { Consistency } from '../../../src/base/protocol/request.ts'
 import type { KeyResult } from '../../../src/base/protocol/result.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
-import type { Operation } from '../checkers/register/linearizable.ts'
-import type { Answer, Call } from '../checkers/register/register.ts'
+import type { Operation } from '../../support/checkers/register/linearizable.ts'
+import type { Answer, Call } from '../../support/checkers/register/register.ts'
 
 /** Converts a call of the checker's model to a client operation. */
 export function operationOf(key: string, call: Call, consistency: Consistency): CallOperation {

@@ -1,14 +1,14 @@
 import { assert, expect } from 'vitest'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
-import { readSnapshot } from '../../../src/client/operations/transactions/snapshot-read.ts'
+import { readSnapshot } from '../../../src/client/operations/transactions/consistent-get.ts'
 import type { RequestRouter } from '../../../src/client/routing/request-router.ts'
 import { groupOf } from '../../../src/client/routing/transaction-plan.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
 import type { ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
+import { startCluster } from '../../support/simulation/cluster.ts'
 import { routerContext } from './callers.ts'
-import { startCluster } from './cluster.ts'
 
 export const PARTITIONS = 8
 const OPTIONS = { timeoutMs: 10_000 }
@@ -32,7 +32,7 @@ export class ReadFixture {
   }
 
   replicaOf(node: SimulatedNode, key: string) {
-    return node.server?.host.get(groupOf(utf8(key), PARTITIONS))
+    return node.server?.nodeReplicas.get(groupOf(utf8(key), PARTITIONS))
   }
 
   leaderOf(key: string): SimulatedNode {

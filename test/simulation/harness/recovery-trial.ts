@@ -3,8 +3,8 @@ import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { type GroupId, groupOfPartition } from '../../../src/base/protocol/ids.ts'
 import { logOf } from '../../../src/base/protocol/log-placement.ts'
 import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
-import { readMap } from '../../../src/core/server/data/identity/identity.ts'
-import type { Recovery } from '../../../src/core/server/data/recovery/recovery.ts'
+import { readMap } from '../../../src/core/cluster/identity/identity.ts'
+import type { Recovery } from '../../../src/core/data/recovery/recovery.ts'
 import { openLog } from '../../../src/core/storage/log/log.ts'
 import { readOnlyDisk } from '../../../src/core/storage/log/log-recovery.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
@@ -89,7 +89,7 @@ function faultsIn(
 ): readonly string[] {
   const faults: string[] = []
   for (const { server } of fixture.nodes) {
-    for (const { group, state } of server?.host.replicas() ?? []) {
+    for (const { group, state } of server?.nodeReplicas.replicas() ?? []) {
       const { parts, records } = state.transactions.counts
       if (parts + records > 0) faults.push(`group ${group} has ${parts} parts, ${records} records`)
     }

@@ -1,16 +1,16 @@
 import { expect } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type { RequestRouter } from '../../../src/client/routing/request-router.ts'
+import type { LogPort } from '../../../src/core/replication/partition/replica-port.ts'
 import type { ReplicaObserver } from '../../../src/core/replication/ports.ts'
-import type { LogView } from '../../../src/core/replication/replica-view.ts'
+import type { NodeDeps } from '../../../src/core/runtime/ports.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
-import type { NodeDeps } from '../../../src/core/server/ports.ts'
 import type { ApplyResult, StateMachine } from '../../../src/core/state/state-machine.ts'
 import type { ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { addressOf, type SimulatedNode } from '../../../src/testing/simulation/node.ts'
-import { releasedBuild, withReleasedSource } from '../../processes/released.ts'
 import { IS_LONG } from '../../scale.ts'
-import { awaitResult, startCluster } from './cluster.ts'
+import { releasedBuild, withReleasedSource } from '../../support/processes/released.ts'
+import { awaitResult, startCluster } from '../../support/simulation/cluster.ts'
 
 // Loads the nodes and clients of the releases, so that they run in simulated clusters.
 
@@ -20,8 +20,13 @@ export interface Released {
   readonly Driver: typeof RequestRouter
 }
 
-/** Pairs of a member's current name and its name in version 1. */
+/** Pairs of a member's current name and its name in a release. */
 const RENAMED = [
+  ['nodeReplicas', 'host'],
+  ['recentSize', 'historySize'],
+  ['recentChangesMax', 'historyChangesMax'],
+  ['recentBytesMax', 'historyBytesMax'],
+  ['nodeRecentBytesMax', 'nodeHistoryBytesMax'],
   ['formation', 'forming'],
   ['observer', 'onlooker'],
   ['onRemoved', 'dismissed'],
@@ -63,7 +68,7 @@ function withAliases<T extends object>(object: T): T {
 }
 
 /** A released replica is its own log, with one partition. */
-function addLog(replica: LogView): void {
+function addLog(replica: LogPort): void {
   const { group } = replica
   const states = (): object => {
     const host: StateMachine = Object.assign(Reflect.get(replica, 'state'), { group })
@@ -99,24 +104,31 @@ function adaptNames(observer: ReplicaObserver): ReplicaObserver {
   })
 }
 
-async function loadFirst(module: (file: string) => string): Promise<Released> {
-  const Base: typeof NodeServer = (await import(module('node/machine.js'))).NodeMachine
-  const Node = new Proxy(Base, {
+/** Lets a released node take today's dependencies, and shows its members under today's names. */
+function adaptNode(
+  Base: typeof NodeServer,
+  adapt = (observer: ReplicaObserver): ReplicaObserver => observer
+): typeof NodeServer {
+  return new Proxy(Base, {
     construct: (_, [deps]: [NodeDeps]) => {
-      const observer = deps.observer && adaptNames(adaptLogs(deps.observer))
+      const observer = deps.observer && adapt(deps.observer)
       const limits = withAliases({ ...deps.limits })
-      return withAliases(new Base(withAliases({ ...deps, observer, limits })))
+      const server = withAliases(new Base(withAliases({ ...deps, observer, limits })))
+      withAliases(server.nodeReplicas.watches)
+      if (server.services !== undefined) withAliases(server.services)
+      return server
     }
   })
+}
+
+async function loadFirst(module: (file: string) => string): Promise<Released> {
+  const { NodeMachine } = await import(module('node/machine.js'))
+  const Node = adaptNode(NodeMachine, (observer) => adaptNames(adaptLogs(observer)))
   return { version: 1, Node, Driver: (await import(module('client/driver.js'))).ClientDriver }
 }
 
 async function loadSecond(module: (file: string) => string): Promise<Released> {
-  const Base: typeof NodeServer = (await import(module('server/node.js'))).NodeServer
-  const Node = new Proxy(Base, {
-    construct: (_, [deps]: [NodeDeps]) =>
-      new Base({ ...deps, observer: deps.observer && adaptLogs(deps.observer) })
-  })
+  const Node = adaptNode((await import(module('server/node.js'))).NodeServer, adaptLogs)
   const { RequestRouter: Driver } = await import(module('routing/request-router.js'))
   await (await import(module('protocol/partitioning.js'))).loadHash()
   return { version: 2, Node, Driver }
@@ -124,7 +136,7 @@ async function loadSecond(module: (file: string) => string): Promise<Released> {
 
 /** Loads the store without Redis, inspection and queues, which these tests do not call. */
 async function loadSource(version: number, module: (file: string) => string): Promise<Released> {
-  const { NodeServer: Node } = await import(module('core/server/node.ts'))
+  const Node = adaptNode((await import(module('core/server/node.ts'))).NodeServer)
   const { RequestRouter: Driver } = await import(module('client/routing/request-router.ts'))
   await (await import(module('base/protocol/partitioning.ts'))).loadHash()
   return { version, Node, Driver }

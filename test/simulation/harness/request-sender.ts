@@ -3,7 +3,7 @@ import { encodeCommand, type Operation } from '../../../src/base/protocol/comman
 import type { Request } from '../../../src/base/protocol/request.ts'
 import type { Replica } from '../../../src/core/replication/replica.ts'
 import type { ReplyContent } from '../../../src/core/replication/replies.ts'
-import type { NodeLimits } from '../../../src/core/server/limits.ts'
+import type { NodeLimits } from '../../../src/core/runtime/limits.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
@@ -29,8 +29,8 @@ export function startSinglePartition(
   cluster.boot()
   if (!cluster.runTo(20_000, () => cluster.isHealthy)) throw new Error('the cluster is not formed')
   cluster.run(6_000)
-  const leader = cluster.nodes.find(({ server }) => server?.host.get(GROUP)?.isLeader)
-  const replica = leader?.server?.host.get(GROUP)
+  const leader = cluster.nodes.find(({ server }) => server?.nodeReplicas.get(GROUP)?.isLeader)
+  const replica = leader?.server?.nodeReplicas.get(GROUP)
   if (leader === undefined || replica === undefined) throw new Error('there is no leader')
   const others = cluster.nodes.filter((node) => node !== leader).map(({ name }) => name)
   const isolateLeader = (): void => void cluster.network.partition([leader.name], others, 'both')
@@ -109,7 +109,7 @@ export class Sender {
   /** Reports event-loop lag, so that the handler lowers its concurrency limit. */
   reportLag(): void {
     const { server } = this.#node
-    const now = server?.host.clock.monotonic() ?? 0
+    const now = server?.nodeReplicas.clock.monotonic() ?? 0
     for (let i = 0; i < 30; i++) server?.requestHandler.tick(now, 50)
   }
 

@@ -1,22 +1,22 @@
 import type { Random } from '../../../src/base/platform/random.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type { CallOutcome } from '../../../src/client/routing/types.ts'
-import { NODE_LIMITS } from '../../../src/core/server/limits.ts'
+import { NODE_LIMITS } from '../../../src/core/runtime/limits.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import { type PlacementName, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { pick } from '../../../src/testing/simulation/draws.ts'
-import { drawHistory, type HistoryMode } from '../../../src/testing/simulation/faults/history.ts'
-import { breakLinks } from '../../../src/testing/simulation/faults/network.ts'
-import { Swarm } from '../../../src/testing/simulation/faults/swarm.ts'
 import { type Process, Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
 import {
   checkFollowerReads,
   type ReadGuarantee,
   type SessionOperation
-} from '../checkers/register/follower-reads.ts'
-import { checkLinearizable, type Operation } from '../checkers/register/linearizable.ts'
-import type { Call } from '../checkers/register/register.ts'
+} from '../../support/checkers/register/follower-reads.ts'
+import { checkLinearizable, type Operation } from '../../support/checkers/register/linearizable.ts'
+import type { Call } from '../../support/checkers/register/register.ts'
+import { drawHistory, type HistoryMode } from '../faults/history.ts'
+import { breakLinks } from '../faults/network.ts'
+import { Swarm } from '../faults/swarm.ts'
 import {
   checkDisksRecover,
   checkProgressOnSlowDisks,

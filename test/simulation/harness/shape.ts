@@ -1,6 +1,6 @@
 import type { Random } from '../../../src/base/platform/random.ts'
-import type { FormationOptions } from '../../../src/core/server/cluster/membership.ts'
-import type { NodeLimits } from '../../../src/core/server/limits.ts'
+import type { NodeLimits } from '../../../src/core/runtime/limits.ts'
+import type { FormationOptions } from '../../../src/core/runtime/ports.ts'
 import type { StateLimits } from '../../../src/core/state/state-limits.ts'
 import type { PlacementName } from '../../../src/testing/simulation/cluster.ts'
 import { pick } from '../../../src/testing/simulation/draws.ts'
@@ -182,9 +182,9 @@ function drawTiny(random: Random): Partial<NodeLimits> {
     snapshotPageEntries: 1 + random.below(5),
     logBytesMax: 16_384 + random.below(50_000),
     logAgeMsMax: 3_000,
-    historyChangesMax: 1 + random.below(60),
-    historyBytesMax: 900 + random.below(36_000),
-    nodeHistoryBytesMax: 2_000 + random.below(50_000),
+    recentChangesMax: 1 + random.below(60),
+    recentBytesMax: 900 + random.below(36_000),
+    nodeRecentBytesMax: 2_000 + random.below(50_000),
     largeValueBytes: 12 + random.below(40),
     valueFileBytes: 1_024 + random.below(8_192)
   }

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { decodeClusterMap, encodeClusterMap } from '../../../src/base/protocol/cluster-map.ts'
 import { mapFor } from '../../../src/base/protocol/map-downgrade.ts'
-import { requestChange } from '../harness/cluster.ts'
+import { requestChange } from '../../support/simulation/cluster.ts'
 import { poll, serverOf, startHealthy } from './fixture.ts'
 
 test('the time of the last backup only rises, and never beyond the present', () => {

@@ -10,10 +10,10 @@ import { Majorities } from '../../../src/core/placement/majorities.ts'
 import { computePlan } from '../../../src/core/placement/preview.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
-import { placementProblem } from '../../../src/testing/simulation/invariants/placement.ts'
+import { awaitResult, requestChange, startCluster } from '../../support/simulation/cluster.ts'
 import { routerContext } from '../harness/callers.ts'
 import { clockDivergence } from '../harness/clock-tolerance.ts'
-import { awaitResult, requestChange, startCluster } from '../harness/cluster.ts'
+import { placementProblem } from '../invariants/placement.ts'
 import { Connection } from '../redis/connection.ts'
 import {
   awaitHealthy,
@@ -269,7 +269,7 @@ test('a removal waits for a link that breaks after it has begun', () => {
   cluster.run(4_000)
   nodeOf(cluster, 1).store.delayMs = 0
   cluster.run(20_000)
-  expect([stateOf(), [...serverOf(cluster, 1).host.logs()].length]).toEqual(['removing', 0])
+  expect([stateOf(), [...serverOf(cluster, 1).nodeReplicas.logs()].length]).toEqual(['removing', 0])
   heal()
   expect(cluster.runTo(20_000, () => stateOf() === 'removed')).toBe(true)
 })

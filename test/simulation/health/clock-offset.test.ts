@@ -11,8 +11,8 @@ import {
 } from '../../../src/client/operations/moments/history-range.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { UNIX_START } from '../../../src/testing/simulation/simulator.ts'
+import { awaitResult, requestChange, restartUpdated } from '../../support/simulation/cluster.ts'
 import { routerOf } from '../backup/cluster-fixture.ts'
-import { awaitResult, requestChange, restartUpdated } from '../harness/cluster.ts'
 import { checkDatesFollowClocks } from '../harness/dates.ts'
 import { nodeOf, poll, serverOf, startHealthy, statusAt } from './fixture.ts'
 

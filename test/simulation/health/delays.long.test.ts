@@ -13,12 +13,12 @@ import {
   fetchPlacementStatus,
   type PlacementStatusOutcome
 } from '../../../src/client/operations/cluster/cluster-admin.ts'
-import { NODE_LIMITS } from '../../../src/core/server/limits.ts'
+import { NODE_LIMITS } from '../../../src/core/runtime/limits.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
-import { limitStore } from '../../../src/testing/simulation/disk-space.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
-import { awaitResult, requestChange } from '../harness/cluster.ts'
+import { awaitResult, requestChange } from '../../support/simulation/cluster.ts'
+import { limitStore } from '../faults/disk-space.ts'
 import { startSettled } from '../links/fixture.ts'
 import { nodeOf, poll, statusAt } from './fixture.ts'
 import { ledBy, setSyncMs, writeFor } from './slow-disks.ts'
@@ -127,8 +127,9 @@ test.each(['move', 'catch-up'])('a %s whose snapshot keeps starting over is repo
     expect(requestChange(cluster, { type: 'set', settings })).toBe('')
   const delays = () => summarizeView(poll(cluster)).delays
   const isFollower = ({ server }: SimulatedNode) =>
-    server?.host.get(1)?.isLeader === false && !server.host.get(SYSTEM_GROUP)?.isLeader
-  const isEmpty = ({ server }: SimulatedNode) => server?.host.get(1) === undefined
+    server?.nodeReplicas.get(1)?.isLeader === false &&
+    !server.nodeReplicas.get(SYSTEM_GROUP)?.isLeader
+  const isEmpty = ({ server }: SimulatedNode) => server?.nodeReplicas.get(1) === undefined
   const receiver = cluster.nodes.find(work === 'move' ? isEmpty : isFollower) as SimulatedNode
   receiver.kill()
   putLargeValues(cluster)

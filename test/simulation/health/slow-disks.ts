@@ -2,7 +2,7 @@ import type { Random } from '../../../src/base/platform/random.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import type { LogReplica } from '../../../src/core/replication/log/log-replica.ts'
-import { NODE_LIMITS, type NodeLimits } from '../../../src/core/server/limits.ts'
+import { NODE_LIMITS, type NodeLimits } from '../../../src/core/runtime/limits.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { between, pick } from '../../../src/testing/simulation/draws.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
@@ -22,7 +22,7 @@ export function setSyncMs(nodes: readonly SimulatedNode[], ms: number): void {
 
 /** The logs with partitions that the node leads. */
 export const ledBy = ({ server }: SimulatedNode): readonly LogReplica[] =>
-  [...(server?.host.logs() ?? [])].filter(
+  [...(server?.nodeReplicas.logs() ?? [])].filter(
     ({ group, isLeader }) => isLeader && group !== SYSTEM_GROUP
   )
 

@@ -1,10 +1,10 @@
 import { expect, test } from 'vitest'
 import { clusterStatus } from '../../../src/core/placement/cluster-status.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
-import { placementProblem } from '../../../src/testing/simulation/invariants/placement.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { scaled } from '../../scale.ts'
-import { fill, missingKeys, replicaCounts } from '../harness/cluster.ts'
+import { fill, missingKeys, replicaCounts } from '../../support/simulation/cluster.ts'
+import { placementProblem } from '../invariants/placement.ts'
 import { awaitHealthy, nodeOf, poll, startHealthy, statusAt, stoppable } from './fixture.ts'
 
 // Goal: `healthy` means that every replica is reachable and current now.

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
-import { advanceStamps, FULL_HISTORY } from '../../../src/testing/simulation/faults/history.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
+import { advanceStamps, FULL_HISTORY } from '../faults/history.ts'
 import { settle } from '../harness/liveness.ts'
 import { RedisWorkload } from '../redis/workload.ts'
 import { HistoryWorkload } from '../workloads/history/workload.ts'
@@ -10,7 +10,7 @@ import { WatchWorkload } from '../workloads/watches.ts'
 // The history workload of the seeds, with few faults and many calls. Mutants use it to prove that
 // its checks can fail.
 
-const SHAPE = { nodes: 3, replicas: 3, partitions: 4, clients: 3, limits: { historyChangesMax: 1 } }
+const SHAPE = { nodes: 3, replicas: 3, partitions: 4, clients: 3, limits: { recentChangesMax: 1 } }
 const STEPS_MIN = 80
 const STEPS_MAX = 400
 const PAGES_MIN = 1

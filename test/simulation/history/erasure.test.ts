@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
-import { HOUR_MS, setHistory } from '../backup/snapshot-fixture.ts'
+import { HOUR_MS, setHistory } from '../../support/backup/snapshot-fixture.ts'
+import type { Program } from '../../support/simulation/program.ts'
 import { withHistory } from '../changes/fixture.ts'
-import type { Program } from '../client/program.ts'
 
 const isErasing = ({ cluster }: Program): boolean =>
   cluster.nodes.some(({ server }) => server?.services.erasure.isPending)
@@ -20,7 +20,7 @@ test('a history that is turned on again does not record keys that had expired be
     await setHistory(kv, HOUR_MS)
     await runtime.sleep(10_000)
     expect(isErasing(program)).toBe(false)
-    const replicas = [...(cluster.nodes[0]?.server?.host.replicas() ?? [])]
+    const replicas = [...(cluster.nodes[0]?.server?.nodeReplicas.replicas() ?? [])]
     const states = replicas.filter(({ group }) => group > 0).map(({ state }) => state)
     expect(
       states.map(({ keyCount, history }) => [keyCount, history.isRecording, history.bytes])

@@ -1,15 +1,15 @@
 import { expect, test } from 'vitest'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { pick } from '../../../src/testing/simulation/draws.ts'
-import { FULL_HISTORY } from '../../../src/testing/simulation/faults/history.ts'
-import { Swarm } from '../../../src/testing/simulation/faults/swarm.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { scaled, seeds } from '../../scale.ts'
+import { HistoryAudit } from '../../support/history/audit.ts'
+import { HistoryLoad, LIVE, persist, REDIS } from '../../support/history/load.ts'
+import { PARTITIONS, type Program, runProgram } from '../../support/simulation/program.ts'
 import { restoreToMoment } from '../backup/moment-fixture.ts'
-import { PARTITIONS, type Program, runProgram } from '../client/program.ts'
+import { FULL_HISTORY } from '../faults/history.ts'
+import { Swarm } from '../faults/swarm.ts'
 import { drawShape } from '../harness/shape.ts'
-import { HistoryAudit } from './audit.ts'
-import { HistoryLoad, LIVE, persist, REDIS } from './load.ts'
 
 // Goal: a snapshot, the feed and a restore agree, also on tables, files and Redis collections.
 // Method: the public API under the swarm's faults, first while clients write and then during a

@@ -10,7 +10,7 @@ import { openTables } from '../../../src/layers/tables/open-tables.ts'
 import { StoredTable } from '../../../src/layers/tables/stored-table.ts'
 import { deleteUnusedKeys } from '../../../src/node/unused-keys.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
-import { toArray } from '../files/workload.ts'
+import { toArray } from '../../support/files/workload.ts'
 
 // Goal: the first step of an erasure deletes what killed programs have left, and nothing in use.
 

@@ -40,7 +40,7 @@ function startCluster(seed: string): Formed {
 }
 
 function replicaOf({ server }: SimulatedNode): LogReplica {
-  const replica = server?.host.logOf(1)
+  const replica = server?.nodeReplicas.logOf(1)
   if (replica === undefined) throw new Error('no replica')
   return replica
 }
@@ -101,7 +101,9 @@ test('detects two leaders in one term', () => {
   const { raft, id } = replicaOf(followers[0])
   const { currentTerm: term, leader: to } = raft
   const message: Message = { type: 'heartbeat', from: id, to, term, commit: 0 }
-  expect(() => followers[0].server?.host.send('node1', 1, message)).toThrow(/both lead term/)
+  expect(() => followers[0].server?.nodeReplicas.send('node1', 1, message)).toThrow(
+    /both lead term/
+  )
 })
 
 test('detects an entry that differs between two logs', () => {

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import type { LogReplica } from '../../../src/core/replication/log/log-replica.ts'
 import { longTest } from '../../long-test.ts'
-import { fill } from '../harness/cluster.ts'
+import { fill } from '../../support/simulation/cluster.ts'
 import { KEYS, LogsFixture, logsOn, serverOf } from '../logs/fixture.ts'
 
 // Goal: the invariants notice if a power cut would lose data of partitions that have changed their
@@ -26,9 +26,9 @@ test('detects a merged log that is deleted before the adoption is flushed', () =
   const fixture = new LogsFixture('deleted early', 2)
   const { cluster } = fixture
   for (const node of cluster.nodes) {
-    const { host, log } = serverOf(node).services
-    const close = host.close.bind(host)
-    host.close = (source, reason) => {
+    const { nodeReplicas, log } = serverOf(node).services
+    const close = nodeReplicas.close.bind(nodeReplicas)
+    nodeReplicas.close = (source, reason) => {
       close(source, reason)
       node.store.delayMs = 2_000
       log.tombstone(source.group, source.id + 1)

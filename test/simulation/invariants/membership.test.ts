@@ -27,8 +27,8 @@ function setUp(seed: string): Fixture {
   cluster.boot()
   expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
   cluster.run(1_000)
-  const leader = cluster.nodes.find(({ server }) => server?.host.logOf(1)?.isLeader)
-  const replica = leader?.server?.host.logOf(1)
+  const leader = cluster.nodes.find(({ server }) => server?.nodeReplicas.logOf(1)?.isLeader)
+  const replica = leader?.server?.nodeReplicas.logOf(1)
   if (leader === undefined || replica === undefined) throw new Error('there is no leader')
   return { cluster, leader, replica }
 }

@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
-import { MembershipFaults } from '../../../src/testing/simulation/faults/membership.ts'
-import { Redundancy } from '../../../src/testing/simulation/faults/redundancy.ts'
-import { placementProblem } from '../../../src/testing/simulation/invariants/placement.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { longTest } from '../../long-test.ts'
-import { requestChange } from '../harness/cluster.ts'
+import { requestChange } from '../../support/simulation/cluster.ts'
+import { MembershipFaults } from '../faults/membership.ts'
+import { Redundancy } from '../faults/redundancy.ts'
+import { placementProblem } from './placement.ts'
 
 /** Three nodes with four partitions, and two spare nodes. */
 function startCluster(seed: string): SimulatedCluster {

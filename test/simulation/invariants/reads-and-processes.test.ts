@@ -24,10 +24,10 @@ function startCluster(seed: string): { cluster: SimulatedCluster; leader: Simula
   return { cluster, leader }
 }
 
-const logOf = ({ server }: SimulatedNode) => server?.host.logOf(1) as LogReplica
+const logOf = ({ server }: SimulatedNode) => server?.nodeReplicas.logOf(1) as LogReplica
 
 function replicaOf({ server }: SimulatedNode): Replica {
-  const replica = server?.host.get(1)
+  const replica = server?.nodeReplicas.get(1)
   if (replica === undefined) throw new Error('no replica')
   return replica
 }
@@ -117,11 +117,11 @@ test('detects a strong read by a deposed leader', () => {
 
 test('detects a leader that ignores a hung disk', () => {
   const { cluster, leader } = startCluster('hung')
-  const host = leader.server?.host
-  if (host === undefined) throw new Error('no host')
+  const nodeReplicas = leader.server?.nodeReplicas
+  if (nodeReplicas === undefined) throw new Error('no host')
   leader.disk.hangSyncs()
-  host.tick = () => {
-    for (const log of host.logs()) log.tick()
+  nodeReplicas.tick = () => {
+    for (const log of nodeReplicas.logs()) log.tick()
   }
   const operation = { type: 'put', key: utf8('key'), value: utf8('value') } as const
   cluster.clients[0]?.call({ kind: 'mutate', operation }, 1_000, () => {})

@@ -6,7 +6,7 @@ import { MomentReader } from '../../../src/client/operations/moments/moment-read
 import type { ScanBatch } from '../../../src/client/operations/scans/scan.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import type { LinkShape } from '../../../src/testing/simulation/network-bottleneck.ts'
-import { awaitResult } from '../harness/cluster.ts'
+import { awaitResult } from '../../support/simulation/cluster.ts'
 import { startSettled } from './fixture.ts'
 import { link, shapeNodes } from './shapes.ts'
 

@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest'
 import { type ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
-import { placementProblem } from '../../../src/testing/simulation/invariants/placement.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
-import { toArray } from '../files/workload.ts'
-import { requestChange } from '../harness/cluster.ts'
+import { toArray } from '../../support/files/workload.ts'
+import { requestChange } from '../../support/simulation/cluster.ts'
 import { settle } from '../harness/liveness.ts'
 import { nodeOf, serverOf, statusAt } from '../health/fixture.ts'
+import { placementProblem } from '../invariants/placement.ts'
 import { Connection, numbered, spread } from '../redis/connection.ts'
 import { BackupWorkload } from '../workloads/backups.ts'
 import { runProgram } from './fixture.ts'
@@ -166,5 +166,5 @@ test('logs merge, and a node is drained', () => {
   expect(requestChange(cluster, { type: 'set', settings: { logs: 1 } })).toBe('')
   expect(requestChange(cluster, { type: 'drain', node: 'node1' })).toBe('')
   awaitPlacement(cluster)
-  expect([...serverOf(cluster, 2).host.logs()]).toHaveLength(2)
+  expect([...serverOf(cluster, 2).nodeReplicas.logs()]).toHaveLength(2)
 })

@@ -3,7 +3,7 @@ import { runtimeOf } from '../../../src/client/runtime.ts'
 import { ClusterControl } from '../../../src/testing/cluster.ts'
 import { Scheduler } from '../../../src/testing/scheduler.ts'
 import type { ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
-import { startCluster } from '../harness/cluster.ts'
+import { startCluster } from '../../support/simulation/cluster.ts'
 
 /** Starts a cluster on a fast network, and waits until its leaders are where they belong. */
 export function startSettled(

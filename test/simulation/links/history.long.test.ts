@@ -6,10 +6,10 @@ import { mirror } from '../../../src/client/mirror.ts'
 import { scanTarget } from '../../../src/client/scan.ts'
 import { readConsistently } from '../../../src/layers/backup/moments/consistent-read.ts'
 import { WHOLE_SCAN } from '../../../src/layers/backup/scan-batches.ts'
+import { rawOf } from '../../support/backup/stores-fixture.ts'
+import type { Program } from '../../support/simulation/program.ts'
 import { momentOf, restoreToMoment } from '../backup/moment-fixture.ts'
-import { rawOf } from '../backup/stores-fixture.ts'
 import { configure, contentsOf, Ledger, withHistory } from '../changes/fixture.ts'
-import type { Program } from '../client/program.ts'
 import { link } from './shapes.ts'
 
 // Goal: with the default timeout, a moment can be read over any link that suffices for a scan. A

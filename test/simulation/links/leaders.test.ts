@@ -19,7 +19,8 @@ function start(nodes = 3) {
   const atFollower = new Connection(cluster, follower)
   const ok = atLeader.run('set small 1')
   atFollower.run('set small 1')
-  const hasNewLeader = () => others.some((node) => serverOf(node).host.get(1)?.raft.committedInTerm)
+  const hasNewLeader = () =>
+    others.some((node) => serverOf(node).nodeReplicas.get(1)?.raft.committedInTerm)
   return { cluster, leader, follower, others, atLeader, atFollower, ok, hasNewLeader }
 }
 
@@ -119,7 +120,8 @@ test('a follower that returns is sent a large entry only once', () => {
   shapeNodes(cluster, link(2, 2, 32 * 1024))
   const before = cluster.network.sent.bytes
   follower.boot()
-  const appliedOn = ({ server }: SimulatedNode) => server?.host.get(1)?.log.states.applied.index
+  const appliedOn = ({ server }: SimulatedNode) =>
+    server?.nodeReplicas.get(1)?.log.states.applied.index
   expect(cluster.runTo(10_000, () => appliedOn(follower) === appliedOn(leader))).toBe(true)
   expect(cluster.network.sent.bytes - before).toBeLessThan(1.5 * LARGE.length)
 })

@@ -15,7 +15,7 @@ const LARGE = 'x'.repeat(500_000)
 function start() {
   const cluster = startSettled(3, { replicas: 2, partitions: 1 })
   const { leader, others } = homeLeader(cluster)
-  const follower = others.find(({ server }) => server?.host.get(1)) as SimulatedNode
+  const follower = others.find(({ server }) => server?.nodeReplicas.get(1)) as SimulatedNode
   const relay = others.find((node) => node !== follower) as SimulatedNode
   cluster.network.partition([leader.name], [follower.name])
   cluster.network.reset(leader.name, follower.name)
@@ -51,20 +51,20 @@ test('the round trip of both links may rise to 600 ms at any moment', () => {
 
 test('a follower gives up a frozen leader, although the relay keeps sending data', () => {
   const { cluster, leader, follower, relay } = start()
-  const { links, relays, host } = serverOf(follower)
-  const leaderId = host.get(1)?.raft.leader
+  const { links, relays, nodeReplicas } = serverOf(follower)
+  const leaderId = nodeReplicas.get(1)?.raft.leader
   leader.process?.pause(10_000)
   for (let ms = 0; ms < 4_000; ms += 100) {
     links.onReceiving(relay.name)
     relays.progress.onReceiving(relay.name)
     cluster.run(100)
   }
-  expect(host.get(1)?.raft.leader).not.toBe(leaderId)
+  expect(nodeReplicas.get(1)?.raft.leader).not.toBe(leaderId)
 })
 
 test('a leader that has stepped down is given up, although its node keeps sending data', () => {
   const { cluster, leader, follower, relay, redis } = start()
-  const raft = serverOf(follower).host.get(1)?.raft
+  const raft = serverOf(follower).nodeReplicas.get(1)?.raft
   const leaderId = raft?.leader
   leader.disk.syncDelayMs = 60_000
   redis.send('set small 2')

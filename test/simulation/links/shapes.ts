@@ -1,4 +1,4 @@
-import type { HostCounts } from '../../../src/core/replication/ports.ts'
+import type { ReplicaCounts } from '../../../src/core/replication/ports.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { LinkShape } from '../../../src/testing/simulation/network-bottleneck.ts'
 
@@ -23,8 +23,8 @@ export const countLeaderChanges = (cluster: SimulatedCluster): (() => number) =>
 export const countUnplannedElections = (cluster: SimulatedCluster): (() => number) =>
   countFromNow(cluster, (it) => it.elections - it.plannedElections)
 
-function countFromNow({ nodes }: SimulatedCluster, of: (counts: HostCounts) => number) {
-  const counts = nodes.flatMap(({ server }) => server?.host.counts ?? [])
+function countFromNow({ nodes }: SimulatedCluster, of: (counts: ReplicaCounts) => number) {
+  const counts = nodes.flatMap(({ server }) => server?.nodeReplicas.counts ?? [])
   const total = () => counts.reduce((sum, it) => sum + of(it), 0)
   const before = total()
   return () => total() - before

@@ -18,7 +18,7 @@ test.each([
   const shape = link(links.roundTripMs, links.mbit, links.bufferKib * 1024)
   // With two replicas, the election needs the link that carries the write.
   const cluster = startSettled(3, { replicas: 2, partitions: 1 })
-  const members = cluster.nodes.filter(({ server }) => server?.host.get(1))
+  const members = cluster.nodes.filter(({ server }) => server?.nodeReplicas.get(1))
   const [a, b] = members as [SimulatedNode, SimulatedNode]
   if (links.isRelayed) {
     cluster.network.partition([a.name], [b.name])
@@ -36,5 +36,6 @@ test.each([
       checkCallsOnLinks(cluster, shape, writer)
     }
   }
-  for (const { server } of members) expect(server?.host.counts.plannedElections).toBeGreaterThan(2)
+  for (const { server } of members)
+    expect(server?.nodeReplicas.counts.plannedElections).toBeGreaterThan(2)
 })

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import type { LogReplica } from '../../../src/core/replication/log/log-replica.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
-import { fill, missingKeys, requestChange } from '../harness/cluster.ts'
+import { fill, missingKeys, requestChange } from '../../support/simulation/cluster.ts'
 import { DAMAGE, hasFlushedRelease, LogsFixture, logsOn, releasedOn, serverOf } from './fixture.ts'
 
 // Goal: a split or a merge loses no key and no voter, wherever it is interrupted.

@@ -10,7 +10,7 @@ import type { LogReplica } from '../../../src/core/replication/log/log-replica.t
 import type { NodeServer } from '../../../src/core/server/node.ts'
 import type { ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
-import { awaitResult, fill, missingKeys, startCluster } from '../harness/cluster.ts'
+import { awaitResult, fill, missingKeys, startCluster } from '../../support/simulation/cluster.ts'
 
 const PARTITIONS = 4
 export const KEYS = 12
@@ -22,7 +22,7 @@ export const serverOf = ({ server }: SimulatedNode): NodeServer => server as Nod
 
 /** The node's logs, without that of the system group. */
 export const logsOn = ({ server }: SimulatedNode): readonly LogReplica[] =>
-  [...(server?.host.logs() ?? [])].filter(({ group }) => group !== SYSTEM_GROUP)
+  [...(server?.nodeReplicas.logs() ?? [])].filter(({ group }) => group !== SYSTEM_GROUP)
 
 export const releasedOn = (node: SimulatedNode): LogReplica | undefined =>
   logsOn(node).find(({ states }) => states.release !== undefined)
@@ -67,7 +67,8 @@ export class LogsFixture {
   }
 
   leaderOf(group: GroupId): SimulatedNode {
-    const find = () => this.cluster.nodes.find(({ server }) => server?.host.get(group)?.mayServe)
+    const find = () =>
+      this.cluster.nodes.find(({ server }) => server?.nodeReplicas.get(group)?.mayServe)
     this.stopWhen(() => find() !== undefined)
     return find() as SimulatedNode
   }

@@ -10,7 +10,7 @@ import { dataKey } from '../../../src/core/state/row-keys.ts'
 import { subKeyOf } from '../../../src/core/storage/store-keys.ts'
 import { isValueFile } from '../../../src/core/storage/values/value-files.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
-import { missingKeys } from '../harness/cluster.ts'
+import { missingKeys } from '../../support/simulation/cluster.ts'
 import {
   DAMAGE,
   hasFlushedRelease,
@@ -183,7 +183,7 @@ test('an outdated release does not let a snapshot delete a voter', () => {
   const log = releasedOn(follower) as LogReplica
   log.receive = () => {}
   fixture.stopWhen(() => fixture.probes.has(CROSSES_MERGE))
-  expect(serverOf(follower).host.getLog(source)?.id).toBe(id)
+  expect(serverOf(follower).nodeReplicas.getLog(source)?.id).toBe(id)
   Reflect.deleteProperty(log, 'receive')
   fixture.expectLogs(1)
 })
@@ -191,17 +191,17 @@ test('an outdated release does not let a snapshot delete a voter', () => {
 test('a deferred read is redirected once a snapshot has dropped its partition', () => {
   const fixture = new LogsFixture('deferred read', 1, SHORT_LOG)
   const { follower } = fixture
-  const { host } = serverOf(follower)
-  const replica = host.get(4) as Replica
+  const { nodeReplicas } = serverOf(follower)
+  const replica = nodeReplicas.get(4) as Replica
   const heal = fixture.isolate(follower)
   fixture.setLogs(2)
   fixture.outrun()
   heal()
-  fixture.stopWhen(() => host.get(4) !== replica)
+  fixture.stopWhen(() => nodeReplicas.get(4) !== replica)
   const codes: string[] = []
   const respond = ({ code, body }: ReplyContent) =>
     codes.push(code || `ok: ${utf8Text(decodeRead(body).record?.value ?? utf8('absent'))}`)
-  host.followerReads.readEventual(replica, keyIn(4), { respond, isExpired: () => false })
+  nodeReplicas.followerReads.readEventual(replica, keyIn(4), { respond, isExpired: () => false })
   expect(codes).toEqual(['not_leader'])
 })
 
@@ -224,7 +224,7 @@ function missSplits(seed: string) {
 test('a voter that has missed a split still votes after the map has dropped it', () => {
   const { fixture, follower, driver, third, group } = missSplits('dropped voter')
   // The move cannot finish, so the follower stays one of three voters.
-  const log = serverOf(third).host.getLog(group) as LogReplica
+  const log = serverOf(third).nodeReplicas.getLog(group) as LogReplica
   log.receive = () => {}
   fixture.decide({ type: 'place', targets: [{ group, nodes: [driver.name, third.name] }] })
   third.kill()

@@ -9,13 +9,13 @@ import type { Replica } from '../../../src/core/replication/replica.ts'
 import { readWhole } from '../../../src/core/replication/replies.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
-import { awaitResult } from '../harness/cluster.ts'
+import { awaitResult } from '../../support/simulation/cluster.ts'
 import { keyIn, LogsFixture, releasedOn, serverOf } from './fixture.ts'
 
 // Goal: transactions, backups and strong reads keep their guarantees in a shared log.
 
 const replicaOf = (fixture: LogsFixture, group: GroupId): Replica =>
-  serverOf(fixture.leaderOf(group)).host.get(group) as Replica
+  serverOf(fixture.leaderOf(group)).nodeReplicas.get(group) as Replica
 
 /** A key with the tag of a key in `group`. */
 const counterIn = (group: GroupId): Uint8Array => utf8(`{${utf8Text(keyIn(group))}}n`)
@@ -90,7 +90,7 @@ test('a strong read that is confirmed by a log is not served after its release',
   fixture.stopWhen(() => replica.raft.commit > commit + 1)
   expect(replica.mayServe).toBe(true)
   const ends: string[] = []
-  serverOf(leader).host.readIndex.request(replica, {
+  serverOf(leader).nodeReplicas.readIndex.request(replica, {
     run: () => ends.push('served'),
     fail: () => ends.push('redirected'),
     isExpired: () => false

@@ -12,7 +12,12 @@ import type { NodeServer } from '../../../src/core/server/node.ts'
 import { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { addressOf } from '../../../src/testing/simulation/node.ts'
-import { awaitResult, replicaCounts, requestChange, startCluster } from '../harness/cluster.ts'
+import {
+  awaitResult,
+  replicaCounts,
+  requestChange,
+  startCluster
+} from '../../support/simulation/cluster.ts'
 import { RecoveryFixture } from '../harness/recovery-fixture.ts'
 import { Connection, homeLeader } from '../redis/connection.ts'
 import { keyIn, LogsFixture, releasedOn, serverOf } from './fixture.ts'
@@ -59,8 +64,8 @@ class Fixture {
     const isSpread = () => Object.values(replicaCounts(this.cluster)).every((count) => count === 1)
     expect(this.cluster.runTo(30_000, isSpread)).toBe(true)
     this.cluster.run(1_500)
-    for (const { host } of this.cluster.nodes.map(serverOf))
-      host.watches.listeners.add(({ group, state }) =>
+    for (const { nodeReplicas } of this.cluster.nodes.map(serverOf))
+      nodeReplicas.watches.listeners.add(({ group, state }) =>
         this.changed.set(group, state.stamps.ofChange)
       )
   }
@@ -70,11 +75,13 @@ class Fixture {
   }
 
   server(group: GroupId): NodeServer {
-    return this.cluster.nodes.map(serverOf).find(({ host }) => host.get(group)) as NodeServer
+    return this.cluster.nodes
+      .map(serverOf)
+      .find(({ nodeReplicas }) => nodeReplicas.get(group)) as NodeServer
   }
 
   replica(group: GroupId): Replica {
-    return this.server(group).host.get(group) as Replica
+    return this.server(group).nodeReplicas.get(group) as Replica
   }
 
   /** A client whose requests the node of `group` forwards. */
@@ -86,7 +93,7 @@ class Fixture {
 
   /** Has the effect of a clock that was ahead, and returns the node's new stamp. */
   jump(group: GroupId, ms: number): Stamp {
-    const { stamps } = this.server(group).host
+    const { stamps } = this.server(group).nodeReplicas
     stamps.observe(stamps.next() + stampAt(ms))
     return stamps.highest
   }
@@ -209,14 +216,14 @@ test('a reader that keeps closing a partition does not outdate a large Redis wri
 
 test('one entry closes all partitions of a follower, once the time of the stamp has come', () => {
   const { cluster, follower } = new LogsFixture('close', 1)
-  const { host } = serverOf(follower)
-  const { raft } = host.get(1) as Replica
+  const { nodeReplicas } = serverOf(follower)
+  const { raft } = nodeReplicas.get(1) as Replica
   const { lastIndex } = raft.status
-  const stamp = host.stamps.next() + stampAt(1_000)
+  const stamp = nodeReplicas.stamps.next() + stampAt(1_000)
   const closed: GroupId[] = []
   for (const group of GROUPS) {
     const waiter = { isExpired: () => group === 4, onClosed: () => closed.push(group) }
-    host.get(group)?.closeUpTo(stamp, waiter)
+    nodeReplicas.get(group)?.closeUpTo(stamp, waiter)
   }
   cluster.run(900)
   expect(closed).toEqual([])
@@ -229,17 +236,17 @@ test('a reader waits for a partition that is between two logs', () => {
   const fixture = new LogsFixture('close in a merge', 2)
   const source = fixture.logs[1]?.[0] as GroupId
   const leader = fixture.leaderOf(source)
-  const { host } = serverOf(leader)
-  const replica = host.get(source) as Replica
+  const { nodeReplicas } = serverOf(leader)
+  const replica = nodeReplicas.get(source) as Replica
   fixture.setLogs(1)
   fixture.stopWhen(() => releasedOn(leader) !== undefined)
-  close(fixture.cluster, replica, host.stamps.next())
+  close(fixture.cluster, replica, nodeReplicas.stamps.next())
   expect(replica.log.states.size).toBe(GROUPS.length)
 })
 
 test('after a recovery, all partitions continue above the stamps of the old cluster', () => {
   const fixture = new RecoveryFixture('stamps', 3, 1)
-  const hostOf = (node: number) => serverOf(fixture.node(node)).host
+  const hostOf = (node: number) => serverOf(fixture.node(node)).nodeReplicas
   fixture.boot(1, 2, 3)
   const ahead = hostOf(1).stamps.next() + stampAt(HOUR_MS)
   for (const node of [1, 2, 3]) hostOf(node).stamps.observe(ahead)

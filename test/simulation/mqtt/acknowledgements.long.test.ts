@@ -5,9 +5,9 @@ import { errorOf, failure } from '../../../src/base/protocol/errors.ts'
 import type { KeyMesh } from '../../../src/client/api.ts'
 import { emitter, persistence } from '../../../src/layers/aedes/index.ts'
 import { scaled } from '../../scale.ts'
-import { Device } from './device.ts'
+import { Device } from '../../support/mqtt/device.ts'
+import { closeBroker, startBroker } from '../../support/mqtt/traffic.ts'
 import { scenario, storeOf, subscriber } from './scenario.ts'
-import { closeBroker, startBroker } from './traffic.ts'
 
 /** Starts a broker whose writes fail if `fails` accepts one of the keys that they put. */
 function startFailing(kv: KeyMesh, fails: (key: string) => boolean): Promise<Aedes> {

@@ -3,9 +3,9 @@ import { expect, test } from 'vitest'
 import type { Packet } from '../../../src/layers/aedes/api.ts'
 import { emitter, persistence } from '../../../src/layers/aedes/index.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
-import { Device } from './device.ts'
+import { Device } from '../../support/mqtt/device.ts'
+import { closeBroker, startBroker } from '../../support/mqtt/traffic.ts'
 import { scenario, storeOf, subscriber } from './scenario.ts'
-import { closeBroker, startBroker } from './traffic.ts'
 
 scenario('messages keep their order although only some are stored', async ({ a, b }) => {
   const devices = [await subscriber(a, '#', true), await subscriber(b, '#')]

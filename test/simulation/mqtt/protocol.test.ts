@@ -4,9 +4,9 @@ import { expect } from 'vitest'
 import type { KeyMesh } from '../../../src/client/api.ts'
 import type { WatchOptions } from '../../../src/client/watch-api.ts'
 import type { Packet } from '../../../src/layers/aedes/api.ts'
-import { Device } from './device.ts'
+import { Device } from '../../support/mqtt/device.ts'
+import { closeBroker, startBroker } from '../../support/mqtt/traffic.ts'
 import { scenario, storeOf, subscriber } from './scenario.ts'
-import { closeBroker, startBroker } from './traffic.ts'
 
 // Rules of MQTT that aedes keeps only if its emitter and persistence respond at once.
 

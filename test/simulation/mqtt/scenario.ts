@@ -4,8 +4,8 @@ import type { KeyMesh } from '../../../src/client/api.ts'
 import type { Persistence } from '../../../src/layers/aedes/api.ts'
 import type { Simulation } from '../../../src/testing/api.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
-import { Device } from './device.ts'
-import { closeBroker, startBroker } from './traffic.ts'
+import { Device } from '../../support/mqtt/device.ts'
+import { closeBroker, startBroker } from '../../support/mqtt/traffic.ts'
 
 interface Fixture {
   readonly sim: Simulation

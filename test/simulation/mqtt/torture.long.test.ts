@@ -1,11 +1,11 @@
 import type { Aedes } from 'aedes'
 import { expect, test } from 'vitest'
-import { audit } from '../../../cluster/sensors/audit.ts'
-import { accept, forward, type Reading, rollUp } from '../../../cluster/sensors/pipeline.ts'
+import { audit } from '../../../cluster/demos/sensors/audit.ts'
+import { accept, forward, type Reading, rollUp } from '../../../cluster/demos/sensors/pipeline.ts'
 import { type KeyMesh, KeyMeshError } from '../../../src/client/index.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 import { scaled, seeds } from '../../scale.ts'
-import { checkTraffic, closeBroker, startBroker } from './traffic.ts'
+import { checkTraffic, closeBroker, startBroker } from '../../support/mqtt/traffic.ts'
 
 const SEEDS = seeds(scaled(1, 6))
 const ROUNDS = scaled(2, 6)

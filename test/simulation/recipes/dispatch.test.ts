@@ -6,7 +6,7 @@ import type { ReplyContent } from '../../../src/core/replication/replies.ts'
 import { Dispatcher } from '../../../src/interfaces/queues/dispatcher.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { scaled } from '../../scale.ts'
-import { awaitResult, startCluster } from '../harness/cluster.ts'
+import { awaitResult, startCluster } from '../../support/simulation/cluster.ts'
 
 const PREFIX = 'queue/{q}/'
 const POLL = { kind: 'await-jobs', prefix: utf8(PREFIX), countMax: 100 } as const
@@ -34,7 +34,7 @@ test('a leader finds the jobs that were added while another node was leading', (
   const cluster = startCluster('leaders', 3, 0, { partitions: 1 })
   add(cluster, 'pending', ['a'])
   expect(poll(cluster)).toEqual(['a'])
-  const logs = cluster.nodes.map(({ server }) => server?.host.logOf(1))
+  const logs = cluster.nodes.map(({ server }) => server?.nodeReplicas.logOf(1))
   const [first, second] = [true, false].map((leads) => logs.find((log) => log?.isLeader === leads))
   first?.transfer(second?.id ?? 0)
   expect(cluster.runTo(1_000, () => second?.mayServe === true)).toBe(true)
@@ -65,7 +65,7 @@ test('polls say why the leader cannot read their queue, until it can', () => {
   const scans: OnOutcome<'scan'>[] = []
   const events: string[] = []
   const dispatcher = new Dispatcher(POLL.prefix, {
-    state: server?.host.get(1)?.state ?? expect.unreachable(),
+    state: server?.nodeReplicas.get(1)?.state ?? expect.unreachable(),
     links: { slowdown: 1 },
     exists: () => false,
     scan: (_request, done) => scans.push(done),

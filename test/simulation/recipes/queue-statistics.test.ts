@@ -3,7 +3,7 @@ import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { JobCounter, parseCountedKey } from '../../../src/interfaces/queues/job-counter.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { longTest } from '../../long-test.ts'
-import { awaitResult, startCluster } from '../harness/cluster.ts'
+import { awaitResult, startCluster } from '../../support/simulation/cluster.ts'
 
 const idAt = (time: number): string =>
   Math.floor(time).toString(16).padStart(12, '0').padEnd(32, '0')
@@ -44,7 +44,7 @@ test('the figures follow the keys, also those that another leader has written', 
   write(cluster, 'delete', job(5), job(9), 'é/queue/{s}/dead/x')
   expect(figures()).toEqual(['q,,2,1,0,3', 'r,,0,0,1,0', 's,é/,0,0,0,0'])
   write(cluster, 'put', 'a/queue/{idle}/dead/x', '{z}/queue/{idle}/dead/x')
-  const logs = cluster.nodes.map(({ server }) => server?.host.logOf(1))
+  const logs = cluster.nodes.map(({ server }) => server?.nodeReplicas.logOf(1))
   const [first, second] = [true, false].map((leads) => logs.find((log) => log?.isLeader === leads))
   first?.transfer(second?.id ?? 0)
   expect(cluster.runTo(1_000, () => second?.mayServe === true)).toBe(true)

@@ -233,7 +233,7 @@ test('all dead letters are retried, and leave a key to a newer job', async () =>
 
 /** Releases another holder's lock, as an operator can in the console. */
 function releaseByForce(kv: KeyMesh, key: string, token: number): Promise<unknown> {
-  const operation = { type: 'release', key: utf8(key), guard: false, token } as const
+  const operation = { type: 'release', key: utf8(key), isInternal: false, token } as const
   const { context } = internalsOf(kv, 'releaseByForce')
   return new Promise((resolve) => {
     context.call({ kind: 'mutate-lock', operation }, { timeoutMs: 1_000 }, resolve)

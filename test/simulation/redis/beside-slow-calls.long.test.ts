@@ -4,7 +4,7 @@ import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
 import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
-import { awaitResult, startCluster } from '../harness/cluster.ts'
+import { awaitResult, startCluster } from '../../support/simulation/cluster.ts'
 import { Connection, homeLeader, numbered, type Pending, spread } from './connection.ts'
 
 // A call that reads a key with the value LARGE is too slow for the event loop. Each row that it
@@ -199,7 +199,7 @@ test('a slow script keeps its lock in a spread database', () => {
 
 test('constant renewals do not starve a large write where commits are slow', () => {
   const [cluster, redis] = start('renewals', 0, 3)
-  const lock = { key: utf8('{redis:0}lock'), guard: false }
+  const lock = { key: utf8('{redis:0}lock'), isInternal: false }
   const mode = { shared: false, wait: false, owner: '', ttlMs: 1_000 }
   const operation = { type: 'acquire', ...lock, ...mode } as const
   const grant = call(cluster, { kind: 'mutate-lock', operation })
@@ -227,7 +227,7 @@ test('large writes to many partitions enter their log a few at a time', () => {
   const writes = keys.map((key) =>
     new Connection(cluster, leader).send(['hset', key, 'field', value])
   )
-  const log = [...(leader.server?.host.logs() ?? [])].find((one) => one === replica.log)
+  const log = [...(leader.server?.nodeReplicas.logs() ?? [])].find((one) => one === replica.log)
   let bytesMax = 0
   cluster.sim.runWhile(cluster.sim.now + 5_000, () => {
     bytesMax = Math.max(bytesMax, log?.bytesInFlight ?? 0)

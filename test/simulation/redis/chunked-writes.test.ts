@@ -6,16 +6,16 @@ import { spanOfPrefix } from '../../../src/base/protocol/scan.ts'
 import { encodeWatchQuery } from '../../../src/base/protocol/watch.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
 import type { Replica } from '../../../src/core/replication/replica.ts'
-import type { HistoryCopy } from '../../../src/core/replication/watches/watch-history.ts'
+import type { RecentChangesCopy } from '../../../src/core/replication/watches/recent-changes.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
 import { reportChanges } from '../../../src/interfaces/inspection/node/changes.ts'
 import { CachedListing } from '../../../src/interfaces/inspection/node/listing-cache.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
-import { setFreeBytes } from '../../../src/testing/simulation/disk-space.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { longTest } from '../../long-test.ts'
-import { awaitResult, requestChange, startCluster } from '../harness/cluster.ts'
+import { awaitResult, requestChange, startCluster } from '../../support/simulation/cluster.ts'
+import { setFreeBytes } from '../faults/disk-space.ts'
 import { Connection, homeLeader, numbered, type Pending } from './connection.ts'
 
 // Every call runs in a worker, and each row that it changes is a chunk of its own.
@@ -56,7 +56,9 @@ function begin(cluster: SimulatedCluster, redis: Connection, command: string[]):
   if (command[0] === 'eval') redis.run(['script', 'load', command[1] as string])
   const pending = redis.send(command)
   const hasBegun = (): boolean =>
-    cluster.nodes.every(({ server }) => !server || server.host.get(group)?.state.chunks.pending)
+    cluster.nodes.every(
+      ({ server }) => !server || server.nodeReplicas.get(group)?.state.chunks.pending
+    )
   expect(cluster.runTo(20_000, hasBegun)).toBe(true)
   return pending
 }
@@ -166,13 +168,13 @@ longTest('a saved history that is ahead of the state has each change once', () =
   const before = replica.state.counter
   begin(cluster, redis, mset(KEYS, 'new'))
   cluster.runTo(5_000, () => replica.tryRead() !== undefined)
-  const { host } = follower.server as NodeServer
-  const behind = host.get(replica.group) as Replica
+  const { nodeReplicas } = follower.server as NodeServer
+  const behind = nodeReplicas.get(replica.group) as Replica
   expect(behind.tryRead()).toBeUndefined()
-  host.watches.onOpened(behind)
-  host.watches.restoreHistory(
+  nodeReplicas.watches.onOpened(behind)
+  nodeReplicas.watches.restoreRecent(
     behind,
-    leader.server?.host.watches.copyHistory(replica) as HistoryCopy
+    leader.server?.nodeReplicas.watches.copyRecent(replica) as RecentChangesCopy
   )
   const received = watch(cluster, follower, before)
   cluster.run(1_000)
@@ -182,7 +184,7 @@ longTest('a saved history that is ahead of the state has each change once', () =
 longTest('the console notices the chunks that follow its read', () => {
   const [cluster, redis] = start('console')
   const { replica, leader } = homeLeader(cluster)
-  const { watches } = (leader.server as NodeServer).host
+  const { watches } = (leader.server as NodeServer).nodeReplicas
   const report = (after: number) =>
     reportChanges(watches, [replica], {
       groups: [replica.group],
@@ -232,13 +234,14 @@ const INTERRUPTIONS: Record<string, (cluster: SimulatedCluster) => void> = {
     expect(requestChange(cluster, { type: 'drain', node: homeLeader(cluster).leader.name })).toBe(
       ''
     )
-    const received = () => spare?.server?.host.get(groupOf(stored('')))?.state.chunks.pending
+    const received = () =>
+      spare?.server?.nodeReplicas.get(groupOf(stored('')))?.state.chunks.pending
     expect(cluster.runTo(20_000, () => received() !== undefined)).toBe(true)
   },
   'the log splits and merges': (cluster) => {
     cluster.network.knobs.latencyMs = [10, 11]
     expect(requestChange(cluster, { type: 'set', settings: { logs: 2 } })).toBe('')
-    const replica = cluster.nodes[0]?.server?.host.get(groupOf(stored('')))
+    const replica = cluster.nodes[0]?.server?.nodeReplicas.get(groupOf(stored('')))
     expect(cluster.runTo(9_000, () => replica?.log.states.size === 1)).toBe(true)
     expect(requestChange(cluster, { type: 'set', settings: { logs: 1 } })).toBe('')
     expect(cluster.runTo(20_000, () => replica?.log.states.size === 2)).toBe(true)

@@ -5,7 +5,7 @@ import { errorReply } from '../../../src/client/redis/reply.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
-import { awaitResult, startCluster } from '../harness/cluster.ts'
+import { awaitResult, startCluster } from '../../support/simulation/cluster.ts'
 import { Connection, homeLeader, numbered, spread } from './connection.ts'
 
 const SPREAD = 1

@@ -11,8 +11,8 @@ import type { OnReply, RedisSession } from '../../../src/interfaces/redis/execut
 import type { RedisService } from '../../../src/interfaces/redis/service.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
-import { awaitResult } from '../harness/cluster.ts'
-import { type PlainReply, plainReply } from './plain-reply.ts'
+import { type PlainReply, plainReply } from '../../support/redis/plain-reply.ts'
+import { awaitResult } from '../../support/simulation/cluster.ts'
 
 /** A command as its arguments, or as one text with spaces between them. */
 type CommandText = string | Argv
@@ -121,7 +121,9 @@ export function homeLeader({ nodes }: SimulatedCluster): {
 } {
   for (const leader of nodes) {
     const partitions = leader.server?.membership.map?.settings.partitions ?? 1
-    const replica = leader.server?.host.get(new KeyLayout(NO_PLACEMENTS, partitions).homeGroup(0))
+    const replica = leader.server?.nodeReplicas.get(
+      new KeyLayout(NO_PLACEMENTS, partitions).homeGroup(0)
+    )
     if (replica?.isLeader)
       return { leader, replica, others: nodes.filter((node) => node !== leader) }
   }

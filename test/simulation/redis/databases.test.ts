@@ -11,7 +11,7 @@ import {
   requestChange,
   restartUpdated,
   startCluster
-} from '../harness/cluster.ts'
+} from '../../support/simulation/cluster.ts'
 import { Connection, homeLeader, numbered } from './connection.ts'
 
 const NO_BYTES = new Uint8Array(0)
@@ -44,7 +44,7 @@ function withoutScans<T>({ nodes: [node] }: SimulatedCluster, run: () => T): T {
 }
 
 const storedKeys = (cluster: SimulatedCluster, node = cluster.nodes[0]): number =>
-  [...(node?.server?.host.replicas() ?? [])].reduce((n, { state }) => n + state.keyCount, 0)
+  [...(node?.server?.nodeReplicas.replicas() ?? [])].reduce((n, { state }) => n + state.keyCount, 0)
 
 test('DBSIZE and FLUSHDB need no scan, and a restart interrupts neither', () => {
   const [cluster, redis] = start('flush')
@@ -158,7 +158,8 @@ longTest('counts, a pending flush and expiring fields survive a split and a move
   old.pipeline(['flushdb', 'mset a 1 {b} 2'])
   const { leader, others, replica } = homeLeader(cluster)
   expect(requestChange(cluster, { type: 'drain', node: leader.name })).toBe('')
-  const passes = () => others[0]?.server?.host.get(replica.group)?.state.databases.passes.size ?? 0
+  const passes = () =>
+    others[0]?.server?.nodeReplicas.get(replica.group)?.state.databases.passes.size ?? 0
   expect(cluster.runTo(30_000, () => passes() > 0)).toBe(true)
   expect(cluster.runTo(40_000, () => replicaCounts(cluster)[leader.name] === 0)).toBe(true)
   const redis = new Connection(cluster, others[0])

@@ -8,7 +8,7 @@ import { DEFAULT_SETTINGS, withPlacement } from '../../../src/client/redis/setti
 import { leaderCommand, type ReplyContent } from '../../../src/core/replication/replies.ts'
 import type { ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
-import { awaitResult, startCluster } from '../harness/cluster.ts'
+import { awaitResult, startCluster } from '../../support/simulation/cluster.ts'
 import { Connection, homeLeader, numbered } from './connection.ts'
 
 const ID = { session: 'ab'.repeat(16), seq: 1, ackedUpTo: 0, knownApplied: 1 }

@@ -2,8 +2,8 @@ import type { Random } from '../../../src/base/platform/random.ts'
 import { DATABASES } from '../../../src/base/protocol/redis/databases.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
+import type { PlainReply } from '../../support/redis/plain-reply.ts'
 import { Connection, homeLeader, numbered } from './connection.ts'
-import type { PlainReply } from './plain-reply.ts'
 
 // These checks need a cluster that has recovered from its faults.
 

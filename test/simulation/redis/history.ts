@@ -1,5 +1,5 @@
+import type { PlainReply } from '../../support/redis/plain-reply.ts'
 import type { ModelCall, ModelState } from './model.ts'
-import type { PlainReply } from './plain-reply.ts'
 
 export interface Recorded {
   readonly call: ModelCall

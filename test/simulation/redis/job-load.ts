@@ -1,8 +1,8 @@
 import { expect } from 'vitest'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
+import { plainReply } from '../../support/redis/plain-reply.ts'
 import { Connection, numbered } from './connection.ts'
-import { plainReply } from './plain-reply.ts'
 
 export interface JobLoadOptions {
   readonly nodes: readonly SimulatedNode[]

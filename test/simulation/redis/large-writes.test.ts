@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import type { StateLimits } from '../../../src/core/state/state-limits.ts'
-import { startCluster } from '../harness/cluster.ts'
+import { startCluster } from '../../support/simulation/cluster.ts'
 import { serverOf } from '../logs/fixture.ts'
 import { Connection, homeLeader, numbered } from './connection.ts'
 

@@ -7,9 +7,9 @@ import type { CallOutcome } from '../../../src/client/routing/types.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { longTest } from '../../long-test.ts'
-import { awaitResult, startCluster } from '../harness/cluster.ts'
+import type { PlainReply } from '../../support/redis/plain-reply.ts'
+import { awaitResult, startCluster } from '../../support/simulation/cluster.ts'
 import { Connection, homeLeader, numbered, type Pending } from './connection.ts'
-import type { PlainReply } from './plain-reply.ts'
 
 // A call that reads the key `large` is too slow for the event loop.
 
@@ -271,7 +271,7 @@ longTest('the events of a large write take several turns, and the next one waits
 longTest('a lock is renewed while a slow script runs again and other writes wait', () => {
   const [cluster, redis] = start('renewals')
   const [client] = cluster.clients
-  const lock = { key: utf8('{redis:0}lock'), guard: false }
+  const lock = { key: utf8('{redis:0}lock'), isInternal: false }
   const mode = { shared: false, wait: false, owner: '', ttlMs: 1_000 }
   const acquire = { kind: 'mutate-lock', operation: { type: 'acquire', ...lock, ...mode } } as const
   const grant = awaitResult<CallOutcome>(cluster, (done) => client?.call(acquire, 5_000, done))

@@ -4,7 +4,7 @@ import { GAP_WAIT_MS } from '../../../src/interfaces/redis/executor/message-orde
 import type { ClusterOptions } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { longTest } from '../../long-test.ts'
-import { startCluster } from '../harness/cluster.ts'
+import { startCluster } from '../../support/simulation/cluster.ts'
 import { Connection, homeLeader } from './connection.ts'
 
 const SCRIPT =

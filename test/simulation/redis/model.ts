@@ -1,5 +1,5 @@
 import type { Argv } from '../../../src/client/redis/reply.ts'
-import type { PlainReply } from './plain-reply.ts'
+import type { PlainReply } from '../../support/redis/plain-reply.ts'
 
 /** The elements of two keys of one type. The model shares no code with the engine. */
 export type ModelState = readonly [string[], string[]]

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
-import { startCluster } from '../harness/cluster.ts'
+import { startCluster } from '../../support/simulation/cluster.ts'
 import { Connection, homeLeader, keysApart, type Pending, spread } from './connection.ts'
 
 // Goal: while its connection is open, a caller learns the outcome of a write that was sent.

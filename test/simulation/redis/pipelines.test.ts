@@ -2,14 +2,14 @@ import { expect, test } from 'vitest'
 import { KeyLayout } from '../../../src/client/redis/key-layout.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
-import { startCluster } from '../harness/cluster.ts'
+import { startCluster } from '../../support/simulation/cluster.ts'
 import { Connection, numbered, spread } from './connection.ts'
 
 const PARTITIONS = 8
 const LAYOUT = new KeyLayout('s'.repeat(16), PARTITIONS)
 
 function leaderOf({ nodes }: SimulatedCluster, key: string): SimulatedNode | undefined {
-  return nodes.find(({ server }) => server?.host.get(LAYOUT.groupOf(0, key))?.isLeader)
+  return nodes.find(({ server }) => server?.nodeReplicas.get(LAYOUT.groupOf(0, key))?.isLeader)
 }
 
 /** Both connections go to the node that leads `near`. Another node, `remote`, leads `far`. */

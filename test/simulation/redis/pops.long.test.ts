@@ -2,7 +2,12 @@ import { describe, expect, test } from 'vitest'
 import { errorReply } from '../../../src/client/redis/reply.ts'
 import type { ClusterOptions } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
-import { hasNoMoves, replicaCounts, requestChange, startCluster } from '../harness/cluster.ts'
+import {
+  hasNoMoves,
+  replicaCounts,
+  requestChange,
+  startCluster
+} from '../../support/simulation/cluster.ts'
 import { Connection, homeLeader, keysApart, numbered } from './connection.ts'
 import { JobLoad } from './job-load.ts'
 

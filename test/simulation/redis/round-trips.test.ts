@@ -3,7 +3,7 @@ import { isConfirmedBy } from '../../../src/core/replication/reads/read-index.ts
 import type { Replica } from '../../../src/core/replication/replica.ts'
 import type { ClusterOptions } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
-import { startCluster } from '../harness/cluster.ts'
+import { startCluster } from '../../support/simulation/cluster.ts'
 import { Connection, homeLeader } from './connection.ts'
 
 /** `remote` is connected to a follower of the home partition, and `local` to its leader. */
@@ -11,7 +11,8 @@ function start(options: Partial<ClusterOptions> = {}) {
   const cluster = startCluster('redis round trips', 3, 0, { partitions: 1, ...options })
   cluster.run(2_500)
   const { leader, replica, others } = homeLeader(cluster)
-  const replicaAt = ({ server }: SimulatedNode) => server?.host.get(replica.group) as Replica
+  const replicaAt = ({ server }: SimulatedNode) =>
+    server?.nodeReplicas.get(replica.group) as Replica
   const followers = others.map(replicaAt) as [Replica, Replica]
   const remote = new Connection(cluster, others[0])
   const local = new Connection(cluster, leader)
@@ -25,7 +26,7 @@ const confirms = ({ id, raft }: Replica, leader: Replica): boolean =>
 
 test('a read needs a round only if its sender and the leader are no majority', () => {
   const { leader, remote, local } = start()
-  const rounds = (): number => leader.server?.host.readIndex.rounds ?? Number.NaN
+  const rounds = (): number => leader.server?.nodeReplicas.readIndex.rounds ?? Number.NaN
   const before = rounds()
   expect([remote.run('get k'), rounds()]).toEqual(['old', before])
   expect([local.run('get k'), rounds()]).toEqual(['old', before + 1])
@@ -39,7 +40,7 @@ test('a sender confirms neither a deposed leader nor one that has not committed 
     cluster.network.clog(leader.name, name, 5_000)
   }
   cluster.run(20)
-  for (const { server } of others) server?.host.logOf(a.group)?.leaderGone()
+  for (const { server } of others) server?.nodeReplicas.logOf(a.group)?.leaderGone()
   for (let steps = 0; steps < 10_000 && !a.isLeader && !b.isLeader; steps++) cluster.run(0.1)
   const [successor, voter] = a.isLeader ? [a, b] : [b, a]
   expect([successor.isLeader, confirms(voter, successor)]).toEqual([true, false])

@@ -4,7 +4,7 @@ import {
   UNPINNED_SCRIPTS_MAX
 } from '../../../src/interfaces/redis/executor/catalog-store.ts'
 import { sha1Hex } from '../../../src/interfaces/redis/scripting/sha1.ts'
-import { startCluster } from '../harness/cluster.ts'
+import { startCluster } from '../../support/simulation/cluster.ts'
 import { Connection, homeLeader, numbered } from './connection.ts'
 
 test('the sources of EVAL are evicted, unless they are loaded or in use', () => {

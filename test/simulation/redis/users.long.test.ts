@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import { roleOf, USERS } from '../../unit/core/auth/users.ts'
+import { roleOf, USERS } from '../../support/server/users.ts'
 import { SecuredCluster } from '../access/secured-cluster.ts'
 import { Connection, keysApart } from './connection.ts'
 

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { longTest } from '../../long-test.ts'
-import { startCluster } from '../harness/cluster.ts'
+import { startCluster } from '../../support/simulation/cluster.ts'
 import { Connection, numbered } from './connection.ts'
 
 test('a command that would read gigabytes is refused and changes nothing', () => {

@@ -5,10 +5,10 @@ import { updateSettings, withPlacement } from '../../../src/client/redis/setting
 import type { NodeServer } from '../../../src/core/server/node.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
+import { type PlainReply, plainReply } from '../../support/redis/plain-reply.ts'
 import { callersOf, Workers, type Workload, type WorkloadDeps } from '../harness/workers.ts'
 import { checkHistory, type Recorded } from './history.ts'
 import { MODELS, type ModelCall } from './model.ts'
-import { type PlainReply, plainReply } from './plain-reply.ts'
 
 const TYPES = [
   'strings',

@@ -25,7 +25,11 @@ test('expired reads are dropped at the next tick', () => {
   let checks = 0
   const isOver = (): boolean => ++checks > 0
   const ended = (): void => expect.unreachable('an expired read must not complete')
-  leader.server?.host.readIndex.request(replica, { run: ended, fail: ended, isExpired: isOver })
+  leader.server?.nodeReplicas.readIndex.request(replica, {
+    run: ended,
+    fail: ended,
+    isExpired: isOver
+  })
   replica.log.waits.untilApplied(replica.log.states.applied.index + 1, {
     run: ended,
     fail: ended,

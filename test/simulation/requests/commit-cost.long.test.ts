@@ -6,8 +6,8 @@ import type { CallOperation, CallOutcome } from '../../../src/client/routing/typ
 import type { Replica } from '../../../src/core/replication/replica.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
-import { runProgram } from '../client/program.ts'
-import { startCluster } from '../harness/cluster.ts'
+import { startCluster } from '../../support/simulation/cluster.ts'
+import { runProgram } from '../../support/simulation/program.ts'
 
 // Goal: a transaction takes one entry per partition, and the work that is saved or deferred for
 // that holds nobody up. Method: count entries and measure virtual time in a quiet cluster.
@@ -35,7 +35,9 @@ class Pair {
   }
 
   get entries(): number {
-    const counts = this.cluster.nodes.map(({ server }) => server?.host.counts.entryCommands.count)
+    const counts = this.cluster.nodes.map(
+      ({ server }) => server?.nodeReplicas.counts.entryCommands.count
+    )
     return counts.reduce((sum: number, count = 0) => sum + count, 0)
   }
 
@@ -46,12 +48,12 @@ class Pair {
   leaderOf(key: Uint8Array): SimulatedNode {
     const group = groupOf(key, PARTITIONS)
     return this.cluster.nodes.find(
-      ({ server }) => server?.host.get(group)?.isLeader
+      ({ server }) => server?.nodeReplicas.get(group)?.isLeader
     ) as SimulatedNode
   }
 
   replicaOf(key: Uint8Array, node = this.leaderOf(key)): Replica {
-    return node.server?.host.get(groupOf(key, PARTITIONS)) as Replica
+    return node.server?.nodeReplicas.get(groupOf(key, PARTITIONS)) as Replica
   }
 
   /** Returns the virtual time until `condition` holds. */
@@ -151,7 +153,7 @@ test('a busy follower applies in batches, but at once for a session read', () =>
   for (let i = 0; i < 50 && lag() < 2; i++) pair.commit('busy')
   expect(lag()).toBeGreaterThanOrEqual(2)
   const outcomes: string[] = []
-  node.server?.host.followerReads.readSession(
+  node.server?.nodeReplicas.followerReads.readSession(
     follower,
     { key: pair.anchorKey, index: follower.raft.commit },
     { respond: ({ outcome }) => outcomes.push(outcome), isExpired: () => false }
@@ -163,7 +165,7 @@ test('a busy follower applies in batches, but at once for a session read', () =>
 test('a few entries make a follower busy if each concerns many partitions', () =>
   runProgram('shared', { partitions: 16, logs: 1 }, async ({ clients: [kv], cluster, runtime }) => {
     const lagOf = ({ server }: SimulatedNode): number => {
-      const log = server?.host.logOf(1)
+      const log = server?.nodeReplicas.logOf(1)
       return log === undefined ? 0 : log.raft.commit - log.states.applied.index
     }
     const puts = Array.from({ length: 64 }, (_, i) => ({ put: `${i}`, value: 'x'.repeat(64) }))

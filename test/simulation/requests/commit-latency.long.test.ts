@@ -52,7 +52,7 @@ function keysOf(cluster: SimulatedCluster, count: number): string[] {
 
 function leaderOf(cluster: SimulatedCluster, partition: number): string {
   const group = groupOfPartition(partition)
-  const leads = cluster.nodes.find(({ server }) => server?.host.get(group)?.isLeader)
+  const leads = cluster.nodes.find(({ server }) => server?.nodeReplicas.get(group)?.isLeader)
   return leads?.name ?? ''
 }
 

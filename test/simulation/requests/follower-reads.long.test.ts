@@ -3,8 +3,8 @@ import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import { decodeRead } from '../../../src/base/protocol/read.ts'
 import type { Consistency } from '../../../src/base/protocol/request.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
-import type { GroupClock } from '../../../src/core/replication/log/group-clock.ts'
 import type { ReplyContent } from '../../../src/core/replication/replies.ts'
+import type { GroupClock } from '../../../src/core/replication/time/group-clock.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
@@ -95,7 +95,8 @@ function readAt(
   return { answer, afterMs: cluster.sim.now - began, value }
 }
 
-const leads = (node: SimulatedNode): boolean => node.server?.host.get(GROUP)?.isLeader ?? false
+const leads = (node: SimulatedNode): boolean =>
+  node.server?.nodeReplicas.get(GROUP)?.isLeader ?? false
 const leaderOf = ({ nodes }: SimulatedCluster): SimulatedNode | undefined => nodes.find(leads)
 const followerOf = ({ nodes }: SimulatedCluster): SimulatedNode | undefined =>
   nodes.find((node) => !leads(node))
@@ -262,7 +263,7 @@ test('a damaged replica answers no read', () => {
   // Wait until the followers have the commit index.
   cluster.run(300)
   const node = followerOf(cluster)
-  node?.server?.host.logOf(GROUP)?.markDamaged('planted')
+  node?.server?.nodeReplicas.logOf(GROUP)?.markDamaged('planted')
   for (const consistency of ['eventual', 'session', 'strong'] as const) {
     expect(readAt(cluster, node, consistency).answer).toMatchObject({ code: 'not_leader' })
   }
@@ -279,7 +280,7 @@ test('eventual reads see an expiry at once, session reads once it is logged', ()
   for (const node of cluster.nodes) {
     expect(readAt(cluster, node, 'session').value).toBe('brief')
     // Disable the TTL sweep, whose entry would advance the group's time.
-    const expiries = node.server?.host.get(GROUP)?.state.expiries
+    const expiries = node.server?.nodeReplicas.get(GROUP)?.state.expiries
     if (expiries !== undefined) expiries.soonest = Number.POSITIVE_INFINITY
   }
   cluster.run(5_000)
@@ -296,7 +297,7 @@ test('eventual reads see an expiry at once, session reads once it is logged', ()
 
 /** The nodes would correct wrong wall clocks, so this skews the time that the replica uses. */
 function skew(node: SimulatedNode | undefined, byMs: number): void {
-  const clock = node?.server?.host.get(GROUP)?.clock as GroupClock
+  const clock = node?.server?.nodeReplicas.get(GROUP)?.clock as GroupClock
   const peek = clock.peek.bind(clock)
   clock.peek = () => peek() + byMs
 }

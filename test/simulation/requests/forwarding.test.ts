@@ -106,7 +106,7 @@ test('a waiter gets a lock as soon as it is free', () => {
   const { router } = client
   const { locks } = routerContext(router)
   const grants = new Map<string, number>()
-  const lockOptions = { guard: false, shared: false, ttlMs: 1_000, waitMs: 10_000 }
+  const lockOptions = { isInternal: false, shared: false, ttlMs: 1_000, waitMs: 10_000 }
   for (const key of KEYS.slice(0, 8)) {
     for (const owner of ['first', 'second']) {
       const options = { timeoutMs: TIMEOUT_MS }
@@ -163,7 +163,7 @@ test('forwards cluster status requests and cluster changes', () => {
 test('a cancelled call is dropped by both nodes', () => {
   const fixture = setUp('given up')
   const { cluster, client } = fixture
-  const shape = { shared: false, guard: false, wait: true, ttlMs: 60_000 }
+  const shape = { shared: false, isInternal: false, wait: true, ttlMs: 60_000 }
   const cancels = KEYS.map((key) => {
     const lock = (owner: string): LockResult => {
       const outcome = call(fixture, {
@@ -176,7 +176,12 @@ test('a cancelled call is dropped by both nodes', () => {
     lock('first')
     const queued = lock('second')
     if (queued.type !== 'waiting') throw new Error(queued.type)
-    const awaitGrant = { kind: 'await-grant', guard: false, key, number: queued.ticket } as const
+    const awaitGrant = {
+      kind: 'await-grant',
+      isInternal: false,
+      key,
+      number: queued.ticket
+    } as const
     return client.router.call(awaitGrant, { timeoutMs: 60_000 }, () => {})
   })
   cluster.run(500)
@@ -212,7 +217,7 @@ test('node-only operations are also rejected when forwarded', () => {
   for (const key of KEYS) {
     const operation = {
       type: 'expire',
-      entries: [{ guard: false, key, number: 1, renewals: 0 }]
+      entries: [{ isInternal: false, key, number: 1, renewals: 0 }]
     } as const
     client.call({ kind: 'mutate', operation }, 5_000, (result) => outcomes.push(result))
   }
@@ -263,7 +268,7 @@ test('a client looks for another relay when its only one is cut off', () => {
   expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
   // The client has no reason to dial a node without a replica.
   const [first = '', second = ''] = cluster.nodes
-    .filter(({ server }) => server?.host.get(groupOfPartition(0)) === undefined)
+    .filter(({ server }) => server?.nodeReplicas.get(groupOfPartition(0)) === undefined)
     .map(({ name }) => name)
   const except = (...open: string[]): string[] => names.filter((name) => !open.includes(name))
   cluster.network.setFirewall(client.name, except(first))

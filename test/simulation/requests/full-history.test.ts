@@ -4,12 +4,12 @@ import { encodeCommand } from '../../../src/base/protocol/command.ts'
 import { spanOfPrefix } from '../../../src/base/protocol/scan.ts'
 import { decodeWatchResponse } from '../../../src/base/protocol/watch.ts'
 import type { Replica } from '../../../src/core/replication/replica.ts'
-import type { NodeLimits } from '../../../src/core/server/limits.ts'
+import type { NodeLimits } from '../../../src/core/runtime/limits.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { scaled } from '../../scale.ts'
-import { startCluster } from '../harness/cluster.ts'
+import { startCluster } from '../../support/simulation/cluster.ts'
 import { keyIn, serverOf } from '../logs/fixture.ts'
 import { WatchWorkload } from '../workloads/watches.ts'
 
@@ -21,18 +21,20 @@ const ONE_CHANGE = { changes: 1, verdict: 'ok' }
 /** One node with four partitions in one log. */
 function start(limits: Partial<NodeLimits>) {
   const cluster = startCluster('poll', 1, 0, { replicas: 1, partitions: 4, logs: 1, limits })
-  const { host } = serverOf(cluster.nodes[0] as SimulatedNode)
+  const { nodeReplicas } = serverOf(cluster.nodes[0] as SimulatedNode)
   let seq = 0
   const put = (group: number, name: string, bytes = 1): void => {
     const key = utf8(`${name}{${utf8Text(keyIn(group))}}`)
     const operation = { type: 'put', key, value: new Uint8Array(bytes) } as const
     const id = { session: 'a'.repeat(32), seq: ++seq, ackedUpTo: 0, knownApplied: 1 }
-    host.get(group)?.mutate(encodeCommand({ ...id, operation }), NOBODY)
+    nodeReplicas.get(group)?.mutate(encodeCommand({ ...id, operation }), NOBODY)
   }
   const { timers } = cluster.sim.spawn('watchers')
   /** Watches the prefix `status`, and polls again 1 ms after each reply. */
   const watch = (groups: readonly number[]) => {
-    const at = new Map(groups.map((group) => [group, (host.get(group) as Replica).position]))
+    const at = new Map(
+      groups.map((group) => [group, (nodeReplicas.get(group) as Replica).position])
+    )
     const seen = { changes: 0, verdict: 'ok' }
     const respond = ({ body }: { readonly body: Uint8Array }): void => {
       for (const { group, upTo, changes, verdict } of decodeWatchResponse(body)) {
@@ -45,16 +47,16 @@ function start(limits: Partial<NodeLimits>) {
     const poll = (): void => {
       const positions = Array.from(at, ([group, after]) => ({ group, after }))
       const query = { span: spanOfPrefix(utf8('status')), bytesMax: 10_000, holdMs: 1_000 }
-      host.watches.poll({ ...query, positions }, { ...NOBODY, respond })
+      nodeReplicas.watches.poll({ ...query, positions }, { ...NOBODY, respond })
     }
     poll()
     return seen
   }
-  return { cluster, watches: host.watches, put, watch }
+  return { cluster, watches: nodeReplicas.watches, put, watch }
 }
 
 test('a waiting poll gets a change that its own entry pushes out of the history', () => {
-  const { cluster, put, watch } = start({ nodeHistoryBytesMax: 4_000 })
+  const { cluster, put, watch } = start({ nodeRecentBytesMax: 4_000 })
   const seen = watch([2])
   put(1, 'picture', 4_000)
   put(2, 'status')
@@ -64,11 +66,11 @@ test('a waiting poll gets a change that its own entry pushes out of the history'
 })
 
 test('a poll fails as compacted if a change is evicted before it is matched', () => {
-  const { cluster, watches, put, watch } = start({ historyChangesMax: 1 })
+  const { cluster, watches, put, watch } = start({ recentChangesMax: 1 })
   const seen = watch([2])
   // Restoring a history applies its limits at once, here in the middle of the entry.
   watches.listeners.add((replica) =>
-    watches.restoreHistory(replica, { after: 0, upTo: 0, changes: [] })
+    watches.restoreRecent(replica, { after: 0, upTo: 0, changes: [] })
   )
   put(2, 'status')
   put(2, 'text')
@@ -77,7 +79,7 @@ test('a poll fails as compacted if a change is evicted before it is matched', ()
 })
 
 test('old changes make room for new ones, whose polls are answered in later turns', () => {
-  const { cluster, put, watch } = start({ nodeHistoryBytesMax: 100_000 })
+  const { cluster, put, watch } = start({ nodeRecentBytesMax: 100_000 })
   put(3, 'picture', 30_000)
   for (let i = 0; i < 50; i++) put(1, 'log', 1_000)
   cluster.run(1_000)
@@ -91,7 +93,7 @@ test('old changes make room for new ones, whose polls are answered in later turn
 })
 
 test('a full reply keeps the progress of the partitions that it has no room for', () => {
-  const { cluster, put, watch } = start({ historyChangesMax: 10 })
+  const { cluster, put, watch } = start({ recentChangesMax: 10 })
   const seen = watch([1, 2])
   for (let i = 0; i < 20; i++) put(2, 'unwatched')
   cluster.run(100)
@@ -104,7 +106,7 @@ const SEEDS = Array.from({ length: scaled(2, 40) }, (_, i) => i + 1)
 
 test.for(SEEDS)('narrow watches beside unwatched writes miss nothing, seed %i', (seed) => {
   const sim = new Simulator(`full history ${seed}`)
-  const limits = { nodeHistoryBytesMax: 4_000 }
+  const limits = { nodeRecentBytesMax: 4_000 }
   const shape = { nodes: 3, replicas: 3, partitions: 8, logs: 1, clients: 2, limits }
   const cluster = new SimulatedCluster(sim, shape)
   const deps = { random: sim.random.fork('watches'), process: sim.spawn('watches'), shape }

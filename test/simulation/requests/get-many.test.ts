@@ -1,12 +1,12 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import { readSnapshot } from '../../../src/client/operations/transactions/snapshot-read.ts'
+import { readSnapshot } from '../../../src/client/operations/transactions/consistent-get.ts'
 import { runTransaction } from '../../../src/client/operations/transactions/transaction.ts'
 import type { CallOperation } from '../../../src/client/routing/types.ts'
-import { createLocalContext } from '../../../src/core/server/local-client.ts'
-import { RecordingLogger } from '../../unit/core/server/recording-logger.ts'
+import { createLocalContext } from '../../../src/core/runtime/local-client.ts'
+import { RecordingLogger } from '../../support/server/recording-logger.ts'
+import { awaitResult } from '../../support/simulation/cluster.ts'
 import { routerContext } from '../harness/callers.ts'
-import { awaitResult } from '../harness/cluster.ts'
 import { ReadFixture, serverOf } from '../harness/read-fixture.ts'
 
 // Goal: a snapshot of keys in one log takes one round trip, and is right where it cannot.
@@ -110,7 +110,7 @@ test('admission counts the keys of a snapshot, however short they are', () => {
 
 test.each([1, 2])('a txn of %i gets that finds a lock released sees the last write', (count) => {
   const fixture = new ReadFixture(1)
-  const lock = { key: utf8('lock'), guard: false }
+  const lock = { key: utf8('lock'), isInternal: false }
   const spec = { ...lock, shared: false, wait: false, ttlMs: 60_000, owner: '' }
   const granted = fixture.call({ kind: 'mutate-lock', operation: { type: 'acquire', ...spec } })
   const { token } = Object(granted).result

@@ -7,7 +7,7 @@ import type { CallOperation, CallOutcome } from '../../../src/client/routing/typ
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
-import { awaitResult, startCluster } from '../harness/cluster.ts'
+import { awaitResult, startCluster } from '../../support/simulation/cluster.ts'
 
 // Goal: however many large replies are due, none is lost and the node holds a bounded amount.
 
@@ -33,7 +33,8 @@ function setUp(seed: string, replicas = 3): Fixture {
     expect(
       awaitResult<CallOutcome>(cluster, (done) => client.call(operation, 5_000, done)).ok
     ).toBe(true)
-  const leads = ({ server }: SimulatedNode): boolean => server?.host.get(1)?.isLeader === true
+  const leads = ({ server }: SimulatedNode): boolean =>
+    server?.nodeReplicas.get(1)?.isLeader === true
   const leader = cluster.nodes.find(leads) as SimulatedNode
   return {
     cluster,

@@ -5,7 +5,7 @@ import type { RequestRouter } from '../../../src/client/routing/request-router.t
 import { REQUEST_BOUNDS } from '../../../src/core/server/requests/admission-control.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
-import { startCluster } from '../harness/cluster.ts'
+import { startCluster } from '../../support/simulation/cluster.ts'
 import { Sender, startSinglePartition } from '../harness/request-sender.ts'
 import { serverOf } from '../logs/fixture.ts'
 

@@ -3,21 +3,21 @@ import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { releaseGrant } from '../../../src/client/operations/locks/lock-acquire.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { startCluster } from '../../support/simulation/cluster.ts'
 import { routerContext } from '../harness/callers.ts'
-import { startCluster } from '../harness/cluster.ts'
 
 // Goal: dead waiters delay a lock's queue by little more than one TTL, however often the leader
 // changes, and live waiters keep their places.
 
-const LOCK = { key: utf8('job'), guard: false, shared: false }
+const LOCK = { key: utf8('job'), isInternal: false, shared: false }
 const OPTIONS = { timeoutMs: 10_000 }
 
 const leaderOf = ({ nodes }: SimulatedCluster) =>
-  nodes.find(({ server }) => server?.host.get(1)?.isLeader)
+  nodes.find(({ server }) => server?.nodeReplicas.get(1)?.isLeader)
 
 const CHANGES = {
   transfer(cluster: SimulatedCluster): void {
-    const replica = leaderOf(cluster)?.server?.host.logOf(1)
+    const replica = leaderOf(cluster)?.server?.nodeReplicas.logOf(1)
     const next = replica?.raft.configuration.members.find((one) => one.replica !== replica.id)
     if (next !== undefined) replica?.transfer(next.replica)
   },
@@ -52,7 +52,9 @@ function enqueue(cluster: SimulatedCluster, count: number, ttlMs: number): numbe
     cluster.run(i === 0 ? 100 : 3)
   }
   cluster.run(100)
-  expect(leaderOf(cluster)?.server?.host.get(1)?.state.locks.counts.waiters).toBe(2 * count - 1)
+  expect(leaderOf(cluster)?.server?.nodeReplicas.get(1)?.state.locks.counts.waiters).toBe(
+    2 * count - 1
+  )
   dead.restart()
   return served
 }
@@ -78,7 +80,7 @@ test.each([
 test('live waiters keep their places through an outage of many TTLs', () => {
   const cluster = startCluster('outage', 3, 0, { partitions: 1, clients: 2 })
   const served = enqueue(cluster, 10, 3_000)
-  const counter = leaderOf(cluster)?.server?.host.get(1)?.state.counter ?? 0
+  const counter = leaderOf(cluster)?.server?.nodeReplicas.get(1)?.state.counter ?? 0
   // The leader goes on sending heartbeats, but receives nothing.
   const names = [...cluster.nodes, ...cluster.clients].map(({ name }) => name)
   const heal = cluster.network.partition(names, [leaderOf(cluster)?.name ?? ''], 'one')
@@ -88,7 +90,7 @@ test('live waiters keep their places through an outage of many TTLs', () => {
   cluster.run(20_000)
   for (const node of cluster.nodes) node.boot()
   const hasNewTicket = (): boolean =>
-    [...(leaderOf(cluster)?.server?.host.get(1)?.state.locks.entries() ?? [])].some(
+    [...(leaderOf(cluster)?.server?.nodeReplicas.get(1)?.state.locks.entries() ?? [])].some(
       ([, { ticket }]) => ticket > counter
     )
   cluster.runTo(10_000, () => served.length === 10 || hasNewTicket())

@@ -12,8 +12,8 @@ import {
   REQUEST_BOUNDS
 } from '../../../src/core/server/requests/admission-control.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
+import { startCluster } from '../../support/simulation/cluster.ts'
 import { routerContext } from '../harness/callers.ts'
-import { startCluster } from '../harness/cluster.ts'
 import { Connection } from '../redis/connection.ts'
 
 // Goal: lock sets are granted in the order of their priority, and keep out exactly what conflicts.
@@ -55,7 +55,7 @@ test('a write waits only for older locks, and younger ones wait for the write', 
   expect(step('put', { kind: 'mutate', operation: PUT })).toEqual([])
   expect(step('get', { kind: 'get', key: KEY, consistency: 'strong' })).toEqual(['get'])
   expect(lock('second', { time: 0, id: 2 }, { shared: [KEY] })).toEqual([])
-  expect(cluster.nodes[0]?.server?.host.get(1)?.lockSets.waiting).toBe(2)
+  expect(cluster.nodes[0]?.server?.nodeReplicas.get(1)?.lockSets.waiting).toBe(2)
   expect(release(1)).toEqual(['put', 'second'])
 })
 
@@ -114,7 +114,7 @@ const BLOCKERS: Readonly<Record<string, (started: Started) => void>> = {
   'a lock set': ({ lock }) => void lock('', { time: 0, id: 1 }, { shared: [KEY] }),
   'the lock of an older client': ({ cluster }) => {
     const { locks } = routerContext((cluster.clients[0] as SimulatedClient).router)
-    const spec = { key: KEY, guard: true, shared: true, ttlMs: 2_000, owner: '', waitMs: 0 }
+    const spec = { key: KEY, isInternal: true, shared: true, ttlMs: 2_000, owner: '', waitMs: 0 }
     locks.acquire(spec, { timeoutMs: 5_000 }, () => {})
     cluster.run(50)
   }
@@ -145,7 +145,7 @@ test('the writes that wait for locks take bounded memory, and give it back', () 
   cluster.run(250)
   expect(handler?.inFlightBytes).toBe(0)
   expect(step('put', { kind: 'mutate', operation: PUT })).toEqual([])
-  expect(cluster.nodes[0]?.server?.host.get(1)?.lockSets.waiting).toBe(1)
+  expect(cluster.nodes[0]?.server?.nodeReplicas.get(1)?.lockSets.waiting).toBe(1)
   expect(release(1)).toEqual(['put'])
 })
 
@@ -155,7 +155,9 @@ test('the leader ends locks that their client renews for ever', () => {
   lock('', { time: 0, id: 1 }, { shared: [KEY] })
   for (let seconds = 0; seconds < 10; seconds++) {
     expect(
-      cluster.nodes[0]?.server?.host.get(1)?.lockSets.blockerOf({ checks: [], writes: [PUT] })
+      cluster.nodes[0]?.server?.nodeReplicas
+        .get(1)
+        ?.lockSets.blockerOf({ checks: [], writes: [PUT] })
     ).toBeDefined()
     step('', renew)
     cluster.run(1_000)

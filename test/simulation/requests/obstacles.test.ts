@@ -7,8 +7,8 @@ import { type Result, readResult } from '../../../src/base/protocol/result.ts'
 import { keyAfter } from '../../../src/base/protocol/scan.ts'
 import { groupOf } from '../../../src/client/routing/transaction-plan.ts'
 import type { CallOperation } from '../../../src/client/routing/types.ts'
-import type { Obstacle } from '../../../src/core/replication/obstacles.ts'
-import type { ReadObstacle } from '../../../src/core/replication/reads/read-view.ts'
+import type { Obstacle } from '../../../src/core/replication/partition/obstacles.ts'
+import type { ReadObstacle } from '../../../src/core/replication/partition/read-view.ts'
 import type { Replica } from '../../../src/core/replication/replica.ts'
 import { readWhole } from '../../../src/core/replication/replies.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
@@ -16,7 +16,7 @@ import { dataKey } from '../../../src/core/state/row-keys.ts'
 import { reportTransactions } from '../../../src/interfaces/inspection/node/transactions.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
-import { startCluster } from '../harness/cluster.ts'
+import { startCluster } from '../../support/simulation/cluster.ts'
 import { serverOf } from '../logs/fixture.ts'
 import { Connection, numbered } from '../redis/connection.ts'
 import { damageRow, storeKeyOf } from '../storage/row-damage.ts'
@@ -69,7 +69,7 @@ class Fixture {
     if (obstacle === 'lost') this.#damageValue(node)
     this.#observedMs = obstacle === 'lost' ? 6 * CALL_TIMEOUT_MS : OBSERVED_MS
     this.server = serverOf(node)
-    this.replica = this.server.host.get(this.group) as Replica
+    this.replica = this.server.nodeReplicas.get(this.group) as Replica
     this.redis = new Connection(this.cluster)
   }
 
@@ -80,7 +80,7 @@ class Fixture {
     damageRow(node, storeKeyOf(node, group, dataKey(KEY)), 'value')
     node.boot()
     const isLost = (): boolean => {
-      const replica = node.server?.host.get(group)
+      const replica = node.server?.nodeReplicas.get(group)
       return Boolean(replica?.log.isCurrent && replica.state.quarantine)
     }
     expect(cluster.runTo(30_000, isLost)).toBe(true)
@@ -90,7 +90,7 @@ class Fixture {
   send(operation: Operation, group = this.group): () => Answer | undefined {
     let result: Answer | undefined
     const id = { session: 'a'.repeat(32), seq: ++this.#seq, ackedUpTo: 0, knownApplied: 1 }
-    this.server.host.get(group)?.mutate(encodeCommand({ ...id, operation }), {
+    this.server.nodeReplicas.get(group)?.mutate(encodeCommand({ ...id, operation }), {
       respond: ({ code, body }) => {
         result = code === 'unavailable' ? { type: 'refused' } : readWhole(body, readResult)
       },
@@ -124,7 +124,7 @@ class Fixture {
 
   /** Takes a pessimistic lock through the log, and returns its token. */
   lock(key: Uint8Array): number {
-    const lock = { key, guard: true, shared: false, ttlMs: 5_000, owner: '', wait: false }
+    const lock = { key, isInternal: true, shared: false, ttlMs: 5_000, owner: '', wait: false }
     const result = this.send({ type: 'acquire', ...lock })()
     if (result?.type !== 'granted') throw new Error(`no grant: ${JSON.stringify(result)}`)
     return result.token
@@ -247,7 +247,7 @@ test.each([
   const token = fixture.lock(KEY)
   const put = fixture.send(putOf(KEY))
   if (name !== 'expiry') OBSTACLES[name](fixture)
-  fixture.send({ type: 'release', key: KEY, guard: true, token })
+  fixture.send({ type: 'release', key: KEY, isInternal: true, token })
   expect(reactionOf(put)).toBe(reaction)
 })
 

@@ -5,7 +5,7 @@ import type { GroupId } from '../../../src/base/protocol/ids.ts'
 import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
 import type { Replica } from '../../../src/core/replication/replica.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
-import { startCluster } from '../harness/cluster.ts'
+import { startCluster } from '../../support/simulation/cluster.ts'
 import { keyIn, LogsFixture, serverOf } from '../logs/fixture.ts'
 
 // Goal: a participant ends the transactions that have lost their coordinator, and only those.
@@ -36,7 +36,8 @@ test.each([150, 300])('no transaction counts as abandoned if a sync takes %i ms'
 
 test('parts without a coordinator are aborted early, also behind a slow transaction', () => {
   const fixture = new LogsFixture('orphans', 4)
-  const leaderOf = (group: GroupId) => serverOf(fixture.leaderOf(group)).host.get(group) as Replica
+  const leaderOf = (group: GroupId) =>
+    serverOf(fixture.leaderOf(group)).nodeReplicas.get(group) as Replica
   const workIn = (group: GroupId, i: number) => ({ checks: [], writes: [putIn(group, i)] })
   let seq = 0
   const send = (group: GroupId, operation: Operation): void => {
@@ -66,7 +67,7 @@ test('parts without a coordinator are aborted early, also behind a slow transact
 test('one check aborts all parts of a transaction, however many partitions it has', () => {
   const partitions = 128
   const cluster = startCluster('wide orphan', 1, 0, { partitions, replicas: 1 })
-  const { host, transactions } = serverOf(cluster.nodes[0] as SimulatedNode)
+  const { nodeReplicas, transactions } = serverOf(cluster.nodes[0] as SimulatedNode)
   const keys = Array.from({ length: 20 * partitions }, (_, i) => utf8(`${i}`))
   const keyByGroup = new Map(keys.map((key) => [partitionOf(key, partitions) + 1, key]))
   keyByGroup.delete(1)
@@ -74,7 +75,9 @@ test('one check aborts all parts of a transaction, however many partitions it ha
     const work = { checks: [], writes: [{ type: 'put', key, value: key }] } as const
     const operation = { type: 'prepare', anchor: 1, anchorKnownApplied: 1, work } as const
     const command = { session: 'a'.repeat(32), seq: 1, ackedUpTo: 0, knownApplied: 1, operation }
-    host.get(group)?.mutate(encodeCommand(command), { respond: () => {}, isExpired: () => false })
+    nodeReplicas
+      .get(group)
+      ?.mutate(encodeCommand(command), { respond: () => {}, isExpired: () => false })
   }
   while (transactions.resolver.pushed === 0 && cluster.sim.now < 20_000) cluster.run(10)
   cluster.run(100)

@@ -127,7 +127,10 @@ test('a follower whose leader has exited holds a request until it knows the new 
   const { cluster, leader } = startSinglePartition('failover')
   const follower = cluster.nodes.find((node) => node !== leader) as SimulatedNode
   leader.kill()
-  cluster.sim.runWhile(cluster.sim.now + 500, () => follower.server?.host.get(1)?.raft.leader === 0)
+  cluster.sim.runWhile(
+    cluster.sim.now + 500,
+    () => follower.server?.nodeReplicas.get(1)?.raft.leader === 0
+  )
   const sender = new Sender(follower)
   sender.send('mutate', 4_000)
   cluster.run(500)

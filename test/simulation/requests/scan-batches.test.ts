@@ -11,9 +11,9 @@ import type { RequestRouter } from '../../../src/client/routing/request-router.t
 import type { CallOutcome } from '../../../src/client/routing/types.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { awaitResult, fill, startCluster } from '../../support/simulation/cluster.ts'
 import { SecuredCluster } from '../access/secured-cluster.ts'
 import { routerContext } from '../harness/callers.ts'
-import { awaitResult, fill, startCluster } from '../harness/cluster.ts'
 
 const QUERY: StreamQuery = {
   groups: [1, 2, 3, 4, 5, 6, 7, 8],

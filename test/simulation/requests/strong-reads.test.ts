@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
-import { RecordingLogger } from '../../unit/core/server/recording-logger.ts'
+import { RecordingLogger } from '../../support/server/recording-logger.ts'
 import { ReadFixture, serverOf } from '../harness/read-fixture.ts'
 
 // Goal: followers serve strong reads where that helps, and never an old value. Method: read through
@@ -10,7 +10,7 @@ import { ReadFixture, serverOf } from '../harness/read-fixture.ts'
 const KEYS = Array.from({ length: 12 }, (_, i) => `k${i}`)
 const GET = { kind: 'get', key: utf8('k'), consistency: 'strong' } as const
 
-const countsOf = (node: SimulatedNode) => serverOf(node).host.followerReads.strong
+const countsOf = (node: SimulatedNode) => serverOf(node).nodeReplicas.followerReads.strong
 const routerOf = (node: SimulatedNode) => serverOf(node).localClient
 const getsOf = (node: SimulatedNode, caller: 'client' | 'peer', result = 'ok') =>
   serverOf(node).requestLog.stats[caller].kinds.get('get')?.outcomes.get(result)
@@ -76,7 +76,7 @@ test('a leader names its commit index only to a follower of its own term', () =>
   const replies: number[] = []
   for (const term of [log.raft.currentTerm, log.raft.currentTerm + 1]) {
     const query = { nonce: 0, id: 1, group: log.group, from, to: log.id, term }
-    serverOf(leader).host.indexQueries.answer(query, (index) => replies.push(index))
+    serverOf(leader).nodeReplicas.indexQueries.answer(query, (index) => replies.push(index))
   }
   expect(replies).toEqual([log.raft.commit, 0])
 })
@@ -93,7 +93,7 @@ test('a new leader names no commit index before it has committed in its term', (
   const follower = survivors.find(follows) as SimulatedNode
   const replica = fixture.replicaOf(follower, 'k') ?? expect.unreachable()
   const results: string[] = []
-  serverOf(follower).host.indexQueries.request(replica, {
+  serverOf(follower).nodeReplicas.indexQueries.request(replica, {
     run: () => results.push('served'),
     fail: () => results.push('refused'),
     isExpired: () => false
@@ -236,7 +236,7 @@ test('a follower that always lags knows its staleness, and does not understate i
     fixture.put('k', `${i}`)
     writes.push({ index: state.applied.index, at: cluster.sim.now })
     cluster.run(50)
-    const stalenessMs = serverOf(follower).host.followerReads.stalenessMs(replica)
+    const stalenessMs = serverOf(follower).nodeReplicas.followerReads.stalenessMs(replica)
     const missing = writes.find(({ index }) => index > replica.state.applied.index)
     if (missing !== undefined) missed++
     expect(stalenessMs).toBeGreaterThanOrEqual(cluster.sim.now - (missing?.at ?? cluster.sim.now))

@@ -4,7 +4,7 @@ import { type GroupId, groupOfPartition } from '../../../src/base/protocol/ids.t
 import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
-import { awaitResult, startCluster } from '../harness/cluster.ts'
+import { awaitResult, startCluster } from '../../support/simulation/cluster.ts'
 
 // Goal: reads keep their guarantees after a commit is acknowledged and before its intents are
 // resolved. Method: slow log syncs delay the resolution. A single replica never lags, so any
@@ -40,7 +40,7 @@ function startWithIntent(isNew = false): { cluster: SimulatedCluster; key: Uint8
   node.disk.syncDelayMs = SYNC_MS
   commit(cluster, 'new')
   const key = KEYS.find((key) =>
-    node.server?.host.get(groupOf(key))?.state.transactions.intentOn(key)
+    node.server?.nodeReplicas.get(groupOf(key))?.state.transactions.intentOn(key)
   )
   assert(key !== undefined, 'no key has an intent')
   return { cluster, key }
@@ -82,7 +82,7 @@ test('a merged scan returns a key that an acknowledged commit has created', () =
 
 test('a new watch starts after the writes of an acknowledged commit', () => {
   const { cluster, key } = startWithIntent()
-  const prepared = cluster.nodes[0]?.server?.host.get(groupOf(key))?.state.counter as number
+  const prepared = cluster.nodes[0]?.server?.nodeReplicas.get(groupOf(key))?.state.counter as number
   const outcome = call(cluster, { kind: 'position', group: groupOf(key) })
   assert(outcome.ok && outcome.kind === 'position')
   // The next command of the partition is the RESOLVE.

@@ -9,7 +9,7 @@ import {
   type WatchSpec
 } from '../../../src/client/operations/watches/watcher.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
-import type { NodeLimits } from '../../../src/core/server/limits.ts'
+import type { NodeLimits } from '../../../src/core/runtime/limits.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
@@ -79,7 +79,7 @@ class WatchFixture {
   }
 
   leaderOf(group: number): SimulatedNode {
-    const node = this.cluster.nodes.find(({ server }) => server?.host.get(group)?.isLeader)
+    const node = this.cluster.nodes.find(({ server }) => server?.nodeReplicas.get(group)?.isLeader)
     if (node === undefined) throw new Error(`group ${group} has no leader`)
     return node
   }
@@ -258,7 +258,7 @@ test('overwriting an expired key reports the expiry and then the put', () => {
 })
 
 test('a cursor older than every history fails as compacted', () => {
-  const fixture = new WatchFixture('compacted', { historyChangesMax: 3 })
+  const fixture = new WatchFixture('compacted', { recentChangesMax: 3 })
   const [first] = fixture.drain()
   fixture.watcher.close()
   for (let i = 0; i < 40; i++) fixture.put(`a${i}`, `${i}`)
@@ -268,7 +268,7 @@ test('a cursor older than every history fails as compacted', () => {
 })
 
 test.each([0, 1, 2])('an old cursor fails as compacted while node %i hangs', (which) => {
-  const fixture = new WatchFixture('silent', { historyChangesMax: 3 })
+  const fixture = new WatchFixture('silent', { recentChangesMax: 3 })
   const [first] = fixture.drain()
   fixture.watcher.close()
   for (let i = 0; i < 40; i++) fixture.put(`a${i}`, `${i}`)

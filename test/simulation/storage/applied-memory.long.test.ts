@@ -1,8 +1,14 @@
 import { describe, expect, test } from 'vitest'
 import type { KeyMesh } from '../../../src/client/api.ts'
-import { setFreeBytes } from '../../../src/testing/simulation/disk-space.ts'
 import { heldRowBytes } from '../../../src/testing/simulation/invariants/memory.ts'
-import { keyIn, ONE_NODE, PARTITIONS, type Program, runProgram } from '../client/program.ts'
+import {
+  keyIn,
+  ONE_NODE,
+  PARTITIONS,
+  type Program,
+  runProgram
+} from '../../support/simulation/program.ts'
+import { setFreeBytes } from '../faults/disk-space.ts'
 import { serverOf } from '../logs/fixture.ts'
 import { MIB, WITH_HISTORY } from './history-fixture.ts'
 
@@ -88,7 +94,7 @@ test('deletes need neither memory nor spill files for their copies', () =>
   }))
 
 test('touches do not pile up in the history of watches, and spare those of other keys', () => {
-  const limits = { nodeHistoryBytesMax: MIB }
+  const limits = { nodeRecentBytesMax: MIB }
   return runProgram(seed(), { ...ONE_LOG, limits }, async (program) => {
     const [kv] = program.clients
     await kv.put('key', contentOf('key', 1_000_000))

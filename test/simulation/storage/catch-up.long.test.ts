@@ -3,11 +3,11 @@ import { recordProbes } from '../../../src/base/platform/code-probe.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import type { ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
-import { limitStore } from '../../../src/testing/simulation/disk-space.ts'
-import { placementProblem } from '../../../src/testing/simulation/invariants/placement.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
-import { awaitResult, requestChange, startCluster } from '../harness/cluster.ts'
+import { awaitResult, requestChange, startCluster } from '../../support/simulation/cluster.ts'
+import { limitStore } from '../faults/disk-space.ts'
 import { statusAt } from '../health/fixture.ts'
+import { placementProblem } from '../invariants/placement.ts'
 import { logsOn, serverOf } from '../logs/fixture.ts'
 import { historyBytesOn, MIB, WITH_HISTORY } from './history-fixture.ts'
 
@@ -203,7 +203,7 @@ test('the system group catches up on a disk that is almost full', () => {
   requestChange(fixture.cluster, { type: 'set', settings: { movesMax: 2 } })
   fixture.outrun([node], 1.4 * LIMITS.diskFullBytes, 0)
   fixture.until(
-    () => serverOf(node).host.get(SYSTEM_GROUP)?.state.clusterMap()?.settings.movesMax === 2
+    () => serverOf(node).nodeReplicas.get(SYSTEM_GROUP)?.state.clusterMap()?.settings.movesMax === 2
   )
 })
 
@@ -340,5 +340,5 @@ test('the system group leaves its leader although all other disks are low', () =
   cluster.run(5_000)
   expect(requestChange(cluster, { type: 'set', settings: { replicas: 1 } })).toBe('')
   expect(requestChange(cluster, { type: 'drain', node: leader.name })).toBe('')
-  expect(cluster.runTo(20_000, () => !serverOf(leader).host.get(SYSTEM_GROUP))).toBe(true)
+  expect(cluster.runTo(20_000, () => !serverOf(leader).nodeReplicas.get(SYSTEM_GROUP))).toBe(true)
 })

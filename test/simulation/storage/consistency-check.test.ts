@@ -48,7 +48,7 @@ function put(cluster: SimulatedCluster, value: string): boolean {
 /** Simulates non-deterministic apply: the replica stores `value` for every put. */
 function corrupt(cluster: SimulatedCluster, at: number, value: string): void {
   const node = cluster.nodes[at]
-  const states = node?.server?.host.logOf(1)?.states
+  const states = node?.server?.nodeReplicas.logOf(1)?.states
   if (node === undefined || states === undefined) throw new Error('the node has no replica')
   cluster.invariants.markCorrupted(node.name)
   const apply = states.apply.bind(states)
@@ -68,7 +68,7 @@ function withValue(bytes: Uint8Array, value: string): Uint8Array {
 }
 
 const damaged = (cluster: SimulatedCluster): (string | undefined)[] =>
-  cluster.nodes.map(({ server }) => server?.host.get(1)?.damage)
+  cluster.nodes.map(({ server }) => server?.nodeReplicas.get(1)?.damage)
 
 test('equal replicas are not marked as damaged', () => {
   const cluster = startCluster('same')
@@ -89,23 +89,25 @@ test('a diverged replica stops and is rebuilt while the others serve', () => {
   const server = cluster.nodes[1]?.server
   // The node serves its other partitions and forwards requests for this one.
   expect(server?.notReadyReasons).toEqual([])
-  expect(server?.host.get(1)?.isLeader).toBe(false)
+  expect(server?.nodeReplicas.get(1)?.isLeader).toBe(false)
   expect(put(cluster, 'c')).toBe(true)
-  const isRebuilt = (): boolean => server?.host.get(1)?.tryRead() !== undefined
+  const isRebuilt = (): boolean => server?.nodeReplicas.get(1)?.tryRead() !== undefined
   expect(cluster.runTo(40_000, isRebuilt)).toBe(true)
 })
 
 test('a damaged preferred leader never leads again, even after a restart', () => {
   const cluster = startCluster('preferred differs')
   cluster.run(10_000)
-  const at = cluster.nodes.findIndex(({ server }) => server?.host.get(1)?.isLeader)
+  const at = cluster.nodes.findIndex(({ server }) => server?.nodeReplicas.get(1)?.isLeader)
   const node = cluster.nodes[at]
-  const corrupted = node?.server?.host.logOf(1)
+  const corrupted = node?.server?.nodeReplicas.logOf(1)
   expect(node?.name).toBe(corrupted?.locations.placement.members[0]?.node)
   expect(put(cluster, 'a')).toBe(true)
   corrupt(cluster, at, 'rot')
   expect(put(cluster, 'b')).toBe(true)
-  expect(cluster.runTo(30_000, () => node?.server?.host.get(1)?.damage !== undefined)).toBe(true)
+  expect(cluster.runTo(30_000, () => node?.server?.nodeReplicas.get(1)?.damage !== undefined)).toBe(
+    true
+  )
   node?.kill()
   cluster.run(1_000)
   node?.boot()
@@ -113,12 +115,12 @@ test('a damaged preferred leader never leads again, even after a restart', () =>
   const until = cluster.sim.now + 30_000
   while (cluster.sim.now < until) {
     expect(read(cluster)).toBe('c')
-    const replica = node?.server?.host.get(1)
+    const replica = node?.server?.nodeReplicas.get(1)
     const hasSnapshot = (node?.server?.services.incoming.counts.received ?? 0) > 0
     if (!hasSnapshot) expect(replica?.isLeader).toBe(false)
   }
   // The rebuilt replica may lead.
-  expect(node?.server?.host.get(1)?.isLeader).toBe(true)
+  expect(node?.server?.nodeReplicas.get(1)?.isLeader).toBe(true)
 })
 
 test('no replica serves when no digest has a majority', () => {

@@ -9,7 +9,13 @@ import { isValueFile } from '../../../src/core/storage/values/value-files.ts'
 import type { ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { scaled } from '../../scale.ts'
-import { awaitResult, fill, missingKeys, requestChange, startCluster } from '../harness/cluster.ts'
+import {
+  awaitResult,
+  fill,
+  missingKeys,
+  requestChange,
+  startCluster
+} from '../../support/simulation/cluster.ts'
 import { Connection } from '../redis/connection.ts'
 
 // Goal: a node rebuilds a damaged replica from the others, and no caller notices.
@@ -39,7 +45,7 @@ function restartAll(cluster: SimulatedCluster): void {
   expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
 }
 
-const replicaOn = (node: SimulatedNode, group = GROUP) => node.server?.host.get(group)
+const replicaOn = (node: SimulatedNode, group = GROUP) => node.server?.nodeReplicas.get(group)
 const leaderOf = ({ nodes }: SimulatedCluster): SimulatedNode =>
   nodes.find((node) => replicaOn(node)?.isLeader) as SimulatedNode
 const followersOf = (cluster: SimulatedCluster): SimulatedNode[] =>
@@ -146,7 +152,7 @@ test.each<[string, CallOperation]>([
   expect(replicaOn(leader)?.damage).toBeUndefined()
   expect(call(cluster, operation)).toMatchObject({ ok: true })
   expectRebuilt(cluster, [leader])
-  expect(leader.server?.host.get(SYSTEM_GROUP)?.damage).toBeUndefined()
+  expect(leader.server?.nodeReplicas.get(SYSTEM_GROUP)?.damage).toBeUndefined()
 })
 
 test('a follower that meets a damaged row in a write is rebuilt', () => {

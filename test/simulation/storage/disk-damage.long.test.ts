@@ -166,7 +166,7 @@ test('a wiped node is rejected under its old id and backs off', () => {
   victim.boot()
   cluster.run(60_000)
   expect(victim.server?.membership.isMember).toBe(false)
-  expect([...(victim.server?.host.replicas() ?? [])]).toEqual([])
+  expect([...(victim.server?.nodeReplicas.replicas() ?? [])]).toEqual([])
   expect(victim.server?.notReadyReasons.join()).toMatch(/store_mismatch/)
   for (const { server } of cluster.intactNodes) {
     expect(server?.linkLog.refusedCount).toBeGreaterThan(0)
@@ -207,7 +207,7 @@ test('a running node exits if it cannot read a block of its store', () => {
     expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
     cluster.run(5_000)
     const random = seededRandom(`rot ${seed}`)
-    const leader = cluster.nodes.find(({ server }) => server?.host.get(1)?.isLeader)
+    const leader = cluster.nodes.find(({ server }) => server?.nodeReplicas.get(1)?.isLeader)
     leader?.markDiskLost('rot')
     expect(leader?.store.damageTable(random, ['unreadable'], isRead)).toBe(true)
     for (let i = 0; i < 6; i++) expect(get(cluster, `key${i}`)).toBe(`value${i}`)
@@ -251,7 +251,7 @@ test('a leader exits instead of sending a corrupt log entry', () => {
   })
   cluster.boot()
   expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
-  const leader = cluster.nodes.find(({ server }) => server?.host.get(1)?.isLeader)
+  const leader = cluster.nodes.find(({ server }) => server?.nodeReplicas.get(1)?.isLeader)
   const behind = cluster.nodes.find((node) => node !== leader) as SimulatedNode
   if (leader === undefined) throw new Error('there is no leader')
   behind.kill(false)

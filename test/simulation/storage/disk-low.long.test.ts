@@ -5,9 +5,9 @@ import type { DiskLevel } from '../../../src/base/protocol/limits.ts'
 import type { CallOutcome } from '../../../src/client/routing/types.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
-import { setFreeBytes, usedBy } from '../../../src/testing/simulation/disk-space.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
+import { setFreeBytes, usedBy } from '../faults/disk-space.ts'
 
 // Goal: a full disk affects only writes. Nodes keep running, reading and voting, and shrink their
 // logs. Writes are rejected at once if a majority lacks space, and resume without a restart.
@@ -46,7 +46,7 @@ function startCluster(seed: string, nodes = 3, logs = 4): SimulatedCluster {
 
 const levelOf = ({ server }: SimulatedNode): DiskLevel | undefined => server?.diskMonitor.level
 const leaderCount = ({ server }: SimulatedNode): number =>
-  [...(server?.host.replicas() ?? [])].filter(({ isLeader }) => isLeader).length
+  [...(server?.nodeReplicas.replicas() ?? [])].filter(({ isLeader }) => isLeader).length
 
 type RequestKind = 'put' | 'delete' | 'get'
 
@@ -143,7 +143,7 @@ test('nodes keep running, electing and reading when all disks fill at once', () 
   const processes = others.map(({ process }) => process)
   first.kill(false)
   const isLed = (group: number): boolean =>
-    others.some(({ server }) => server?.host.get(group)?.raft.committedInTerm)
+    others.some(({ server }) => server?.nodeReplicas.get(group)?.raft.committedInTerm)
   expect(cluster.runTo(10_000, () => [0, 1, 2, 3, 4].every(isLed))).toBe(true)
   expect(answers(cluster, 'get')).toEqual(new Set(['ok']))
   // A node also starts on a full disk.
@@ -216,7 +216,7 @@ test.each(Object.keys(PENDING))('expired keys are read with full followers, afte
     )
   cluster.run(500)
   for (const node of cluster.nodes)
-    if (!node.server?.host.get(1)?.isLeader) setFreeBytes(node, 20 * KIB)
+    if (!node.server?.nodeReplicas.get(1)?.isLeader) setFreeBytes(node, 20 * KIB)
   PENDING[name]?.(cluster)
   cluster.run(4_000)
   const outcomes: boolean[] = []

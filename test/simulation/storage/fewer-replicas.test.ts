@@ -3,9 +3,9 @@ import { seededRandom } from '../../../src/base/platform/random.ts'
 import { DATA_PREFIX } from '../../../src/core/state/row-keys.ts'
 import { subKeyOf } from '../../../src/core/storage/store-keys.ts'
 import { verifiableRanges } from '../../../src/testing/simulation/disk-state.ts'
-import { placementProblem } from '../../../src/testing/simulation/invariants/placement.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
-import { fill, missingKeys, requestChange, startCluster } from '../harness/cluster.ts'
+import { fill, missingKeys, requestChange, startCluster } from '../../support/simulation/cluster.ts'
+import { placementProblem } from '../invariants/placement.ts'
 
 // Goal: lowering `replicas` keeps an intact copy, although no node has noticed the damage.
 
@@ -38,7 +38,7 @@ test.each([
   cluster.run(2_000)
   // Moves all rows from the caches and write-ahead logs into tables.
   restartAll()
-  const victim = cluster.nodes.find(({ server }) => server?.host.get(1)?.isLeader === false)
+  const victim = cluster.nodes.find(({ server }) => server?.nodeReplicas.get(1)?.isLeader === false)
   victim?.markDiskLost('rot')
   damage(victim as SimulatedNode)
   expect(requestChange(cluster, { type: 'set', settings: { replicas: 1 } })).toBe('')

@@ -39,7 +39,7 @@ test('a stopped node flushes nothing', () => {
   expect(cluster.runTo(10_000, () => cluster.isHealthy)).toBe(true)
   const [{ server, store } = {}] = cluster.nodes
   if (server === undefined || store === undefined) throw new Error('no node')
-  const { flusher, host } = server.services
+  const { flusher, nodeReplicas } = server.services
   const written: string[] = []
   const put = (name: string): void => {
     const operation = { type: 'put', key: utf8(name), value: utf8(name) } as const
@@ -52,7 +52,7 @@ test('a stopped node flushes nothing', () => {
   cluster.run(500)
   put('two')
   const before = store.logSizes.join()
-  host.stop()
+  nodeReplicas.stop()
   flusher.flush(() => flushes++)
   cluster.run(500)
   expect({ written, flushes }).toEqual({ written: ['one', 'two'], flushes: 2 })

@@ -5,7 +5,7 @@ import { changeCluster } from '../../../src/client/operations/cluster/cluster-ad
 import type { PartitionHistory } from '../../../src/core/state/history/partition-history.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
-import { awaitResult } from '../harness/cluster.ts'
+import { awaitResult } from '../../support/simulation/cluster.ts'
 import { serverOf } from '../logs/fixture.ts'
 import type { Fixture } from './repair-fixture.ts'
 
@@ -14,7 +14,7 @@ export const MIB = 1024 * 1024
 export const WITH_HISTORY = { history: { historyMs: HOUR_MS } }
 
 export const historiesOn = (node: SimulatedNode): readonly PartitionHistory[] =>
-  [...serverOf(node).host.replicas()]
+  [...serverOf(node).nodeReplicas.replicas()]
     .filter(({ group }) => group !== SYSTEM_GROUP)
     .map(({ state }) => state.history)
 

@@ -3,11 +3,11 @@ import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type { CallOperation } from '../../../src/client/routing/types.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import type { ClusterOptions } from '../../../src/testing/simulation/cluster.ts'
-import { setFreeBytes } from '../../../src/testing/simulation/disk-space.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
-import { drop } from '../../unit/core/state/partition-fixture.ts'
-import { ONE_NODE } from '../client/program.ts'
-import { awaitResult } from '../harness/cluster.ts'
+import { awaitResult } from '../../support/simulation/cluster.ts'
+import { ONE_NODE } from '../../support/simulation/program.ts'
+import { drop } from '../../support/state/partition-fixture.ts'
+import { setFreeBytes } from '../faults/disk-space.ts'
 import { serverOf } from '../logs/fixture.ts'
 import { HOUR_MS, historyBytesOn, MIB, setSettings } from './history-fixture.ts'
 import { Fixture, KEYS } from './repair-fixture.ts'
@@ -19,7 +19,7 @@ const deletesOf = (keys: readonly string[]): CallOperation => {
   return { kind: 'transact', checks: [], writes: keys.map(drop), inOrder: false }
 }
 const keyCountOn = (node: SimulatedNode): number =>
-  [...serverOf(node).host.replicas()].reduce((sum, { state }) => sum + state.keyCount, 0)
+  [...serverOf(node).nodeReplicas.replicas()].reduce((sum, { state }) => sum + state.keyCount, 0)
 
 /** The history begins after the values were written. */
 function withValues(bytes: number, options: Partial<ClusterOptions>): Fixture {

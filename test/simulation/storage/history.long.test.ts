@@ -3,8 +3,8 @@ import { ClusterCut } from '../../../src/client/operations/moments/cut.ts'
 import { blockKey, HISTORY_PREFIX } from '../../../src/core/state/row-keys.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
-import { ONE_NODE } from '../client/program.ts'
-import { awaitResult, requestChange } from '../harness/cluster.ts'
+import { awaitResult, requestChange } from '../../support/simulation/cluster.ts'
+import { ONE_NODE } from '../../support/simulation/program.ts'
 import { logsOn, serverOf } from '../logs/fixture.ts'
 import {
   HOUR_MS,
@@ -88,7 +88,7 @@ test.each([
     if (isAtRest) fixture.restartAll(flip)
     else fixture.nodes.forEach(flip)
     const hasDropped = ({ server }: SimulatedNode) =>
-      server?.host.get(2)?.state.history.firstBlock === 2
+      server?.nodeReplicas.get(2)?.state.history.firstBlock === 2
     expect(fixture.cluster.runTo(30_000, () => fixture.nodes.every(hasDropped))).toBe(true)
     fixture.expectIntact()
   }
@@ -100,11 +100,11 @@ test('a key in quarantine can be overwritten, and the history goes on', () => {
   fixture.write([keyIn(2)], LARGE)
   for (const node of nodes) damage(node, keyIn(2))
   const serves = ({ server }: SimulatedNode) =>
-    server?.host.get(2)?.hasState && server.host.get(2)?.state.quarantine
+    server?.nodeReplicas.get(2)?.hasState && server.nodeReplicas.get(2)?.state.quarantine
   expect(cluster.runTo(30_000, () => nodes.every(serves))).toBe(true)
   fixture.write([keyIn(2)], 'new')
   fixture.expectIntact()
-  const { history } = serverOf(fixture.leader).host.get(2)?.state ?? {}
+  const { history } = serverOf(fixture.leader).nodeReplicas.get(2)?.state ?? {}
   expect(history?.bytes).toBeGreaterThan(2 * LARGE.length)
 })
 
@@ -139,7 +139,7 @@ test.each([ONE_NODE, { nodes: 3 }])('a rewind that meets a lost block fails alon
   const fixture = new Fixture({ ...shape, ...WITH_HISTORY })
   const { cluster, nodes, leader } = fixture
   const { router } = cluster.clients[0] as SimulatedClient
-  const stamp = serverOf(leader).host.stamps.highest
+  const stamp = serverOf(leader).nodeReplicas.stamps.highest
   fixture.write(KEYS, 'x'.repeat(9_000))
   for (const node of nodes) damageRow(node, storeKeyOf(node, 2, blockKey(1)), 'value')
   const options = { partitions: 4, prefix: new Uint8Array(0), timeoutMs: 20_000, stamp }

@@ -5,7 +5,7 @@ import {
   encodeClusterMap
 } from '../../../src/base/protocol/cluster-map.ts'
 import { mapFor } from '../../../src/base/protocol/map-downgrade.ts'
-import { ONE_NODE } from '../client/program.ts'
+import { ONE_NODE } from '../../support/simulation/program.ts'
 import { serverOf } from '../logs/fixture.ts'
 import { HOUR_MS, historiesOn, historyBytesOn, setSettings } from './history-fixture.ts'
 import { Fixture, HOST, KEYS } from './repair-fixture.ts'
@@ -30,7 +30,7 @@ test('all partitions follow the setting when its change returns', () => {
 
 test('old changes are trimmed, even in the open block, and then the log stands still', () => {
   const { cluster, leader } = new Fixture({ ...ONE_NODE, history: { historyMs: 5_000 } })
-  const applied = () => serverOf(leader).host.getLog(HOST)?.states.applied
+  const applied = () => serverOf(leader).nodeReplicas.getLog(HOST)?.states.applied
   const bytes = historyBytesOn(leader)
   cluster.run(2_000)
   expect([bytes > 0, historyBytesOn(leader)]).toEqual([true, bytes])
@@ -44,7 +44,7 @@ test('old changes are trimmed, even in the open block, and then the log stands s
 test('changes are kept for their age while the stamps are years ahead', () => {
   const fixture = new Fixture({ ...ONE_NODE, history: { historyMs: 4_000 } })
   const { cluster, leader } = fixture
-  const { stamps } = serverOf(leader).host
+  const { stamps } = serverOf(leader).nodeReplicas
   stamps.observe(2 * stamps.highest)
   fixture.write(KEYS.slice(0, 4), 'second')
   expect(historyBytesOn(leader)).toBeGreaterThan(0)

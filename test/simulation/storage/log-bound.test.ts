@@ -8,7 +8,10 @@ import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { longTest } from '../../long-test.ts'
 import { scaled } from '../../scale.ts'
-import { awaitResult, startCluster as startHealthyCluster } from '../harness/cluster.ts'
+import {
+  awaitResult,
+  startCluster as startHealthyCluster
+} from '../../support/simulation/cluster.ts'
 
 // Goal: no single group can make the log of a node exceed its limit. Method: continuous writes with
 // tiny segments and a tiny limit.
@@ -81,11 +84,11 @@ test('the size limit overrides the number of entries to keep', () => {
 /** Without a majority, entries can be neither applied nor dropped. */
 longTest('a group without a majority does not pin log segments', () => {
   const cluster = startCluster('stuck group', { nodes: 5, partitions: 16, kept: 10 })
-  const victim = cluster.nodes.find(({ server }) => server?.host.get(1)?.isLeader)
-  const stuck = victim?.server?.host.get(1)
+  const victim = cluster.nodes.find(({ server }) => server?.nodeReplicas.get(1)?.isLeader)
+  const stuck = victim?.server?.nodeReplicas.get(1)
   if (victim === undefined || stuck === undefined) throw new Error('group 1 has no leader')
   const others = cluster.nodes.filter(
-    (node) => node !== victim && node.server?.host.get(1) !== undefined
+    (node) => node !== victim && node.server?.nodeReplicas.get(1) !== undefined
   )
   expect(others).toHaveLength(2)
   // A fifth of the limit, which is too much to move in one step.

@@ -4,9 +4,9 @@ import { ENTRY_REPAIR_SINCE } from '../../../src/base/protocol/formats.ts'
 import { RecordKind } from '../../../src/core/storage/log/log-records.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { type StoredRecord, syncedRecords } from '../../../src/testing/simulation/disk-state.ts'
-import { placementProblem } from '../../../src/testing/simulation/invariants/placement.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { awaitIntactStores, settle } from '../harness/liveness.ts'
+import { placementProblem } from '../invariants/placement.ts'
 import { CheckedCalls } from './row-damage.ts'
 
 const VALUES_PER_NODE = 3

@@ -4,7 +4,7 @@ import { segmentName } from '../../../src/core/storage/log/log-segments.ts'
 import { type StoredRecord, syncedRecords } from '../../../src/testing/simulation/disk-state.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { longTest } from '../../long-test.ts'
-import { startCluster } from '../harness/cluster.ts'
+import { startCluster } from '../../support/simulation/cluster.ts'
 import { serverOf } from '../logs/fixture.ts'
 import { awaitRepairedLogs, recordWith, spoilValue } from './log-damage.ts'
 import { Fixture, HOST, KEYS } from './repair-fixture.ts'
@@ -120,7 +120,8 @@ test.each([
   for (let start = 0; start < 2; start++) {
     follower.kill()
     follower.boot()
-    const leads = (node: SimulatedNode) => node.server?.host.getLog(HOST)?.raft.isLeader === true
+    const leads = (node: SimulatedNode) =>
+      node.server?.nodeReplicas.getLog(HOST)?.raft.isLeader === true
     expect(fixture.cluster.runTo(5_000, () => fixture.nodes.some(leads))).toBe(false)
     // Only the identity then tells of the loss.
     serverOf(follower).services.log.rotate()

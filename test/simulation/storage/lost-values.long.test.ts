@@ -10,8 +10,8 @@ import { dataKey } from '../../../src/core/state/row-keys.ts'
 import { subKeyOf } from '../../../src/core/storage/store-keys.ts'
 import { isValueFile } from '../../../src/core/storage/values/value-files.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
-import { ONE_NODE, runProgram } from '../client/program.ts'
-import { awaitResult, startCluster } from '../harness/cluster.ts'
+import { awaitResult, startCluster } from '../../support/simulation/cluster.ts'
+import { ONE_NODE, runProgram } from '../../support/simulation/program.ts'
 import { awaitIntactStores } from '../harness/liveness.ts'
 import { PARTITIONS, RecoveryFixture } from '../harness/recovery-fixture.ts'
 import { serverOf } from '../logs/fixture.ts'
@@ -123,7 +123,7 @@ test('lost values that scrubs keep reporting do not hold up the repair', () => {
   }
   const isRepaired = (): boolean => {
     report()
-    return serverOf(node).host.getLog(HOST) !== undefined && !isDamaged(node)
+    return serverOf(node).nodeReplicas.getLog(HOST) !== undefined && !isDamaged(node)
   }
   const { sim } = fixture.cluster
   expect(sim.runWhile(sim.now + 20_000, () => isDamaged(node))).toBe(true)
@@ -152,7 +152,7 @@ function commitOverDamage(fixture: Fixture, operation: DataOperation): void {
     // Each replica has another idea of the revision at which the key was created.
     node.store.alter([{ key, value: row.with(10, i + 1).with(-1, 0) }])
   }
-  const committed = () => serverOf(leader).host.getLog(HOST)?.raft.status.commit ?? 0
+  const committed = () => serverOf(leader).nodeReplicas.getLog(HOST)?.raft.status.commit ?? 0
   const leader = fixture.leader
   const before = committed()
   cluster.clients[0]?.call({ kind: 'mutate', operation }, 1_000, () => {})

@@ -1,20 +1,26 @@
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
 import { z } from 'zod'
-import { NODE_LIMITS } from '../../../src/core/server/limits.ts'
+import { NODE_LIMITS } from '../../../src/core/runtime/limits.ts'
 import { Store } from '../../../src/layers/aedes/store.ts'
 import { openFiles } from '../../../src/layers/files/files.ts'
 import { CHUNK_BYTES } from '../../../src/layers/files/layout.ts'
 import { queue } from '../../../src/layers/queue/index.ts'
 import { defineTable, dropTable, openTables } from '../../../src/layers/tables/index.ts'
-import { setFreeBytes } from '../../../src/testing/simulation/disk-space.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
-import { keyIn, LOG_COUNTS, ONE_NODE, type Program, runProgram } from '../client/program.ts'
-import { contentOf, toArray } from '../files/workload.ts'
-import { startCluster } from '../harness/cluster.ts'
-import { Device } from '../mqtt/device.ts'
+import { contentOf, toArray } from '../../support/files/workload.ts'
+import { Device } from '../../support/mqtt/device.ts'
+import { closeBroker, startBroker } from '../../support/mqtt/traffic.ts'
+import { startCluster } from '../../support/simulation/cluster.ts'
+import {
+  keyIn,
+  LOG_COUNTS,
+  ONE_NODE,
+  type Program,
+  runProgram
+} from '../../support/simulation/program.ts'
+import { setFreeBytes } from '../faults/disk-space.ts'
 import { storeOf, subscriber } from '../mqtt/scenario.ts'
-import { closeBroker, startBroker } from '../mqtt/traffic.ts'
 import { Connection, spread } from '../redis/connection.ts'
 
 // Goal: a low disk refuses new data, and accepts whatever keeps or frees space.
@@ -54,7 +60,7 @@ test.each(LOG_COUNTS)('keys are deleted and renewed, with %i logs', async (logs)
 test('a low leader holds no write for a follower that cannot catch up', async () => {
   await runProgram('hung follower', { nodes: 3, partitions: 1 }, async (program) => {
     const { clients, cluster, runtime } = program
-    const hung = cluster.nodes.find(({ server }) => !server?.host.get(1)?.isLeader)
+    const hung = cluster.nodes.find(({ server }) => !server?.nodeReplicas.get(1)?.isLeader)
     hung?.disk.hangSyncs()
     await clients[0].put('key', 1)
     await makeLow(
@@ -80,7 +86,7 @@ test('a service registers with a small value', async () => {
 
 test('a transaction is refused if only the disk of a participant is low', async () => {
   await runProgram('participant', { nodes: 2, replicas: 1 }, async (program) => {
-    const others = program.cluster.nodes.filter(({ server }) => !server?.host.get(1))
+    const others = program.cluster.nodes.filter(({ server }) => !server?.nodeReplicas.get(1))
     await makeLow(program, others)
     const puts = [0, 1, 2, 3].map((partition) => ({ put: keyIn(partition, 'k'), value: 1 }))
     await expect(program.clients[0].batch(puts)).rejects.toThrow(REFUSED)

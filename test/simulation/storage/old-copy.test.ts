@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { scaled } from '../../scale.ts'
-import { fill, missingKeys, startCluster } from '../harness/cluster.ts'
+import { fill, missingKeys, startCluster } from '../../support/simulation/cluster.ts'
 import { statusAt } from '../health/fixture.ts'
 
 // Goal: a member that has seen a node since its directory was copied refuses the copy. Method: the
@@ -13,7 +13,7 @@ function start(seed: string) {
   const cluster = startCluster(seed, 3, 0, { partitions: 1 })
   cluster.run(3_000)
   const leads = ({ server }: SimulatedNode): boolean =>
-    [...(server?.host.replicas() ?? [])].some(({ isLeader }) => isLeader)
+    [...(server?.nodeReplicas.replicas() ?? [])].some(({ isLeader }) => isLeader)
   // A restart of a node that leads nothing causes no writes.
   const victim = cluster.nodes.find((node) => !leads(node)) as SimulatedNode
   const [witness, other] = cluster.nodes.filter((node) => node !== victim) as [

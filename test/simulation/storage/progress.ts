@@ -7,18 +7,18 @@ import type { DiskLevel } from '../../../src/base/protocol/limits.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
 import { delaysOf } from '../../../src/core/placement/advice.ts'
 import { linksThatNeed } from '../../../src/core/placement/last-relays.ts'
-import { NODE_LIMITS } from '../../../src/core/server/limits.ts'
+import { NODE_LIMITS } from '../../../src/core/runtime/limits.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
 import { candidateNodes } from '../../../src/core/state/cluster.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
-import { limitStore, usedBy } from '../../../src/testing/simulation/disk-space.ts'
 import { pick } from '../../../src/testing/simulation/draws.ts'
-import { newestMap } from '../../../src/testing/simulation/invariants/placement.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
+import { legalReceivers } from '../../support/simulation/receivers.ts'
+import { limitStore, usedBy } from '../faults/disk-space.ts'
 import { settle } from '../harness/liveness.ts'
 import type { Shape } from '../harness/shape.ts'
-import { legalReceivers } from './receivers.ts'
+import { newestMap } from '../invariants/placement.ts'
 
 const LOW_BYTES = 0.9 * NODE_LIMITS.diskLowBytes
 const TIMEOUT_MS = 30_000
@@ -88,7 +88,9 @@ function checkDrain(cluster: SimulatedCluster, drained: SimulatedNode, low: Simu
   const operation = { type: 'change-cluster', change: { type: 'drain', node: name } } as const
   call(cluster, { kind: 'mutate', group: SYSTEM_GROUP, operation })
   settle(cluster, COPIED_MS_MAX, () => {
-    const leader = cluster.nodes.find(({ server }) => server?.host.get(SYSTEM_GROUP)?.isLeader)
+    const leader = cluster.nodes.find(
+      ({ server }) => server?.nodeReplicas.get(SYSTEM_GROUP)?.isLeader
+    )
     const problem = leader?.server ? drainProblem(leader.server, drained, low.name) : 'nobody leads'
     return problem && `${name} is drained while the disk of ${low.name} is low, but ${problem}`
   })
@@ -100,7 +102,7 @@ function drainProblem(leader: NodeServer, drained: SimulatedNode, low: NodeId): 
   const view = leader.view()
   if (view === undefined || drained.server === undefined) return 'a node is not running'
   const blockers = delaysOf(view).flatMap(({ work, node }) => (work === 'move' && node) || [])
-  for (const { group, raft } of drained.server.host.logs()) {
+  for (const { group, raft } of drained.server.nodeReplicas.logs()) {
     const canReceive = (node: NodeId): boolean =>
       leader.health.isWorking(node) && (node !== low || group === SYSTEM_GROUP)
     const staying = raft.configuration.members.flatMap(({ node, voter }) =>

@@ -6,7 +6,7 @@ import { delaysOf } from '../../../src/core/placement/advice.ts'
 import { StateDamaged } from '../../../src/core/state/damage.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
-import { requestChange } from '../harness/cluster.ts'
+import { requestChange } from '../../support/simulation/cluster.ts'
 import { serverOf } from '../logs/fixture.ts'
 import {
   damage,
@@ -52,7 +52,7 @@ class LossFixture {
 
   awaitQuarantine(): this {
     const serves = ({ server }: SimulatedNode): boolean => {
-      const replica = server?.host.get(this.group)
+      const replica = server?.nodeReplicas.get(this.group)
       return Boolean(replica?.hasState && replica.state.quarantine && replica.leaderNode)
     }
     expect(this.cluster.runTo(30_000, () => this.running.every(serves))).toBe(true)
@@ -98,7 +98,7 @@ class LossFixture {
     const isOver = (node: SimulatedNode) => !serverOf(node).membership.identity.quarantined
     expect(this.cluster.runTo(30_000, () => this.running.every(isOver))).toBe(true)
     const isMerged = (node: SimulatedNode) =>
-      serverOf(node).host.getLog(HOST)?.states.size === PARTITIONS
+      serverOf(node).nodeReplicas.getLog(HOST)?.states.size === PARTITIONS
     this.cluster.runTo(60_000, () => this.data.nodes.every(isMerged))
     return this.data.expectIntact()
   }
@@ -174,7 +174,9 @@ test.each([
 ])('a lost %s value stays lost in a split', (_, value) => {
   const fixture = new LossFixture(value).awaitQuarantine()
   fixture.setLogs(PARTITIONS)
-  expect(fixture.running.map((node) => serverOf(node).host.get(2)?.log.group)).toEqual([2, 2])
+  expect(fixture.running.map((node) => serverOf(node).nodeReplicas.get(2)?.log.group)).toEqual([
+    2, 2
+  ])
   expect(fixture.get()).toContain('damaged on all reachable replicas')
   fixture.data.write([...keysIn(1), ...keysIn(3)], 'second')
   fixture.setLogs(1)
@@ -274,7 +276,7 @@ test('a quarantine outlasts the repair of another partition and a restart', () =
     Object.assign(node.store, { verification })
     node.boot()
     const { sim } = fixture.cluster
-    sim.runWhile(sim.now + 5_000, () => node.server?.host.getLog(HOST) !== undefined)
+    sim.runWhile(sim.now + 5_000, () => node.server?.nodeReplicas.getLog(HOST) !== undefined)
     expect(isDamaged(node)).toBe(true)
   }
   expect(fixture.get()).toContain('that is damaged')

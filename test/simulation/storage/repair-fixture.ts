@@ -5,7 +5,7 @@ import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
 import { dataKey } from '../../../src/core/state/row-keys.ts'
 import type { ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
-import { startCluster } from '../harness/cluster.ts'
+import { startCluster } from '../../support/simulation/cluster.ts'
 import { awaitIntactStores } from '../harness/liveness.ts'
 import { serverOf } from '../logs/fixture.ts'
 import { CheckedCalls, damageRow, type RowDamage, storeKeyOf } from './row-damage.ts'
@@ -25,7 +25,7 @@ const rowOf = (node: SimulatedNode, key: string): Uint8Array =>
 export const damage = (node: SimulatedNode, key: string, kind: RowDamage = 'value'): void =>
   damageRow(node, rowOf(node, key), kind)
 export const isDamaged = ({ server }: SimulatedNode): boolean =>
-  server?.host.getLog(HOST)?.damage !== undefined
+  server?.nodeReplicas.getLog(HOST)?.damage !== undefined
 
 export class Fixture {
   readonly cluster: SimulatedCluster
@@ -41,7 +41,9 @@ export class Fixture {
   }
 
   get leader(): SimulatedNode {
-    return this.nodes.find(({ server }) => server?.host.get(HOST)?.isLeader) as SimulatedNode
+    return this.nodes.find(
+      ({ server }) => server?.nodeReplicas.get(HOST)?.isLeader
+    ) as SimulatedNode
   }
 
   /** Returns when the running nodes have flushed the writes. */
@@ -66,7 +68,8 @@ export class Fixture {
     expect(cluster.runTo(20_000, () => nodes.every(isUnmarked))).toBe(true)
     cluster.run(1_000)
     awaitIntactStores(cluster)
-    for (const node of nodes) expect(serverOf(node).host.getLog(HOST)?.states.size).toBe(PARTITIONS)
+    for (const node of nodes)
+      expect(serverOf(node).nodeReplicas.getLog(HOST)?.states.size).toBe(PARTITIONS)
     return nodes.reduce((sum, node) => sum + serverOf(node).services.incoming.counts.received, 0)
   }
 }

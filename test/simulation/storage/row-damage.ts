@@ -10,10 +10,10 @@ import { decodeReference } from '../../../src/core/storage/values/reference.ts'
 import { valueFileName } from '../../../src/core/storage/values/value-files.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { pick } from '../../../src/testing/simulation/draws.ts'
-import { placementProblem } from '../../../src/testing/simulation/invariants/placement.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
 import { awaitIntactStores, settle } from '../harness/liveness.ts'
+import { placementProblem } from '../invariants/placement.ts'
 
 /** Flipped bits in the value or in the key, or the loss of the row. */
 export type RowDamage = 'value' | 'key' | 'lost'
@@ -96,7 +96,7 @@ function chooseVictims(cluster: SimulatedCluster, keys: readonly string[], parti
   const nodes = cluster.intactNodes
   const groupOf = (key: string) => groupOfPartition(partitionOf(utf8(key), partitions))
   const holdersOf = (key: string) =>
-    nodes.filter(({ server }) => server?.host.get(groupOf(key))?.hasState)
+    nodes.filter(({ server }) => server?.nodeReplicas.get(groupOf(key))?.hasState)
   const isStored = (key: string): boolean =>
     holdersOf(key).every((node) =>
       node.store.get(storeKeyOf(node, groupOf(key), dataKey(utf8(key))))

@@ -5,7 +5,7 @@ import { type ClusterOptions, SimulatedCluster } from '../../../src/testing/simu
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { scaled } from '../../scale.ts'
-import { replicaCounts, requestChange } from '../harness/cluster.ts'
+import { replicaCounts, requestChange } from '../../support/simulation/cluster.ts'
 
 // Goal: a state store that is slower than the log only reduces write throughput.
 

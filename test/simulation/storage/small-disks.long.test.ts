@@ -4,10 +4,10 @@ import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import { statusResult, summarizeView } from '../../../src/cli/cluster/status.ts'
 import type { ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
-import { limitStore, usedBy } from '../../../src/testing/simulation/disk-space.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
-import { ONE_NODE } from '../client/program.ts'
-import { awaitResult, requestChange, startCluster } from '../harness/cluster.ts'
+import { awaitResult, requestChange, startCluster } from '../../support/simulation/cluster.ts'
+import { ONE_NODE } from '../../support/simulation/program.ts'
+import { limitStore, usedBy } from '../faults/disk-space.ts'
 import { poll } from '../health/fixture.ts'
 import { logsOn, serverOf } from '../logs/fixture.ts'
 import { MIB, WITH_HISTORY } from './history-fixture.ts'
@@ -55,7 +55,7 @@ class Fixture {
   /** The size of the history on the leaders. */
   get historyBytes(): number {
     return this.cluster.nodes
-      .flatMap(({ server }) => [...(server?.host.replicas() ?? [])])
+      .flatMap(({ server }) => [...(server?.nodeReplicas.replicas() ?? [])])
       .filter(({ isLeader, group }) => isLeader && group !== SYSTEM_GROUP)
       .reduce((sum, { state }) => sum + state.history.bytes, 0)
   }

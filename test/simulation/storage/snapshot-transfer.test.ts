@@ -4,7 +4,13 @@ import { DISCONNECTED_MS_MAX } from '../../../src/core/replication/snapshots/sna
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { longTest } from '../../long-test.ts'
-import { awaitResult, fill, hasNoMoves, requestChange, startCluster } from '../harness/cluster.ts'
+import {
+  awaitResult,
+  fill,
+  hasNoMoves,
+  requestChange,
+  startCluster
+} from '../../support/simulation/cluster.ts'
 
 // Goal: a long snapshot transfer respects its rate limit and completes despite interruptions.
 

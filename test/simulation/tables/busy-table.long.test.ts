@@ -2,8 +2,8 @@ import { expect, test } from 'vitest'
 import { z } from 'zod'
 import { defineTable, openTables } from '../../../src/layers/tables/index.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
-import { range } from './bank.ts'
-import { recount } from './recount.ts'
+import { range } from '../../support/tables/bank.ts'
+import { recount } from '../../support/tables/recount.ts'
 
 const base = { schema: z.object({ id: z.number(), name: z.string() }), key: 'id' } as const
 const items = defineTable({ ...base, shards: 2, indexes: { byName: { on: 'name', unique: true } } })

@@ -13,8 +13,8 @@ import {
 import type { Simulation } from '../../../src/testing/api.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 import { scaled } from '../../scale.ts'
-import { range } from './bank.ts'
-import { recount } from './recount.ts'
+import { range } from '../../support/tables/bank.ts'
+import { recount } from '../../support/tables/recount.ts'
 
 const schema = z.object({
   customer: z.string(),

@@ -8,8 +8,8 @@ import type { Problem } from '../../../src/layers/tables/check/problem.ts'
 import { defineTable, openTables, type Tables } from '../../../src/layers/tables/index.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 import { scaled } from '../../scale.ts'
-import { changeIndex, createBank, range, runStep } from './bank.ts'
-import { recount } from './recount.ts'
+import { changeIndex, createBank, range, runStep } from '../../support/tables/bank.ts'
+import { recount } from '../../support/tables/recount.ts'
 
 const schema = z.object({ id: z.number(), email: z.string(), tags: z.unknown().optional() })
 const indexes = { byEmail: { on: 'email', unique: true } } as const

@@ -7,10 +7,16 @@ import type { Simulation } from '../../../src/testing/api.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 import { longTest } from '../../long-test.ts'
 import { scaled, seeds } from '../../scale.ts'
-import { copyRawKeys, entriesOf, rawOf, restore, save } from '../backup/stores-fixture.ts'
-import { toArray } from '../files/workload.ts'
-import { tolerate } from './bank.ts'
-import { recount } from './recount.ts'
+import {
+  copyRawKeys,
+  entriesOf,
+  rawOf,
+  restore,
+  save
+} from '../../support/backup/stores-fixture.ts'
+import { toArray } from '../../support/files/workload.ts'
+import { tolerate } from '../../support/tables/bank.ts'
+import { recount } from '../../support/tables/recount.ts'
 
 const schema = z.object({ id: z.number(), email: z.string(), team: z.string().default('a') })
 const indexes = { byEmail: { on: 'email', unique: true }, byTeam: 'team' } as const

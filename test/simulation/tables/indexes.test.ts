@@ -6,8 +6,8 @@ import { defineTable, openTables } from '../../../src/layers/tables/index.ts'
 import type { Simulation } from '../../../src/testing/api.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 import { scaled } from '../../scale.ts'
-import { range } from './bank.ts'
-import { recount } from './recount.ts'
+import { range } from '../../support/tables/bank.ts'
+import { recount } from '../../support/tables/recount.ts'
 
 const schema = z.object({ id: z.number(), value: z.number(), note: z.string().optional() })
 const base = { schema, key: 'id', shards: 2 } as const

@@ -3,8 +3,8 @@ import { z } from 'zod'
 import { defineTable, openTables, type Tables } from '../../../src/layers/tables/index.ts'
 import type { Simulation } from '../../../src/testing/api.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
-import { range } from './bank.ts'
-import { recount } from './recount.ts'
+import { range } from '../../support/tables/bank.ts'
+import { recount } from '../../support/tables/recount.ts'
 
 const issues = defineTable({
   schema: z.object({

@@ -3,7 +3,7 @@ import { z } from 'zod'
 import type { KeyMesh } from '../../../src/client/api.ts'
 import { defineTable, InvalidRowError, openTables } from '../../../src/layers/tables/index.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
-import { recount } from './recount.ts'
+import { recount } from '../../support/tables/recount.ts'
 
 const cents = z.number().transform((euros) => euros * 100)
 const line = z.object({ sku: z.string(), cents })

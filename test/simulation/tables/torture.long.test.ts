@@ -3,7 +3,15 @@ import type { KeyMesh } from '../../../src/client/api.ts'
 import type { Simulation } from '../../../src/testing/api.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 import { scaled, seeds } from '../../scale.ts'
-import { audit, type Bank, changeIndex, createBank, openBank, runStep, tolerate } from './bank.ts'
+import {
+  audit,
+  type Bank,
+  changeIndex,
+  createBank,
+  openBank,
+  runStep,
+  tolerate
+} from '../../support/tables/bank.ts'
 
 const SEEDS = seeds(scaled(1, 3))
 const DURATION_MS = scaled(1_500, 10_000)

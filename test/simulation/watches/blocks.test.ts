@@ -5,7 +5,7 @@ import { Watcher } from '../../../src/client/operations/watches/watcher.ts'
 import { BLOCK_BYTES } from '../../../src/core/state/history/blocks.ts'
 import { blockKey } from '../../../src/core/state/row-keys.ts'
 import { longTest } from '../../long-test.ts'
-import { awaitResult, requestChange } from '../harness/cluster.ts'
+import { awaitResult, requestChange } from '../../support/simulation/cluster.ts'
 import { serverOf } from '../logs/fixture.ts'
 import { Connection, homeLeader, numbered } from '../redis/connection.ts'
 import { damageRow, storeKeyOf } from '../storage/row-damage.ts'
@@ -13,7 +13,7 @@ import { changesOf, GROUPS, HistoryFixture, keyOf, nameOf, putOf, spanOf } from 
 
 // Goal: a watch gets from the stored history what it would have got from memory, at a bounded cost.
 
-const FORGETFUL = { limits: { historyChangesMax: 1 } }
+const FORGETFUL = { limits: { recentChangesMax: 1 } }
 const WITH_PREVIOUS = { stamps: true, history: { since: 0, previous: true, closeUpTo: 0 } }
 
 function transact(fixture: HistoryFixture, writes: readonly DataOperation[]): void {
@@ -26,7 +26,7 @@ function transact(fixture: HistoryFixture, writes: readonly DataOperation[]): vo
 
 /** The result returns the bytes that polls have read and searched since its last call. */
 function meter(fixture: HistoryFixture): () => number {
-  const { counts } = serverOf(fixture.leaderNode()).host.watches
+  const { counts } = serverOf(fixture.leaderNode()).nodeReplicas.watches
   let total = counts.blockBytes
   return () => {
     const before = total
@@ -64,7 +64,7 @@ test('after a crash, blocks give the same changes as memory did', () => {
     'number'
   ])
   fixture.crash()
-  expect(serverOf(fixture.leaderNode()).host.watches.historySize.changes).toBe(0)
+  expect(serverOf(fixture.leaderNode()).nodeReplicas.watches.recentSize.changes).toBe(0)
   expect(read()).toEqual(fromMemory)
 })
 
@@ -190,5 +190,5 @@ test('a watch that needs a block without an intact copy ends with `compacted`', 
   watcher.start()
   fixture.until(() => watcher.take() === undefined && watcher.failure !== undefined)
   expect(watcher.failure?.code).toBe('compacted')
-  fixture.until(() => node.server?.host.get(1)?.state.history.firstBlock === 3)
+  fixture.until(() => node.server?.nodeReplicas.get(1)?.state.history.firstBlock === 3)
 })

@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
 import { stampAt } from '../../../src/base/protocol/stamp.ts'
 import type { WatchedChange } from '../../../src/base/protocol/watch.ts'
-import { newFeed } from '../../../src/client/operations/watches/watch-feeds.ts'
 import { WatchPoller } from '../../../src/client/operations/watches/watch-poller.ts'
+import { newWatchedPartition } from '../../../src/client/operations/watches/watched-partition.ts'
 import { BLOCK_BYTES } from '../../../src/core/state/history/blocks.ts'
 import { serverOf } from '../logs/fixture.ts'
 import { Connection, homeLeader, numbered } from '../redis/connection.ts'
@@ -27,7 +27,7 @@ const latestStamp = (fixture: HistoryFixture): number =>
 
 /** Follows all keys, and has all partitions closed up to each change. */
 function follow(fixture: HistoryFixture) {
-  const feeds = GROUPS.map((group) => newFeed(group, { position: 0 }))
+  const feeds = GROUPS.map((group) => newWatchedPartition(group, { position: 0 }))
   const received: WatchedChange[] = []
   const highest = (): number => Math.max(0, ...received.map(({ stamp = 0 }) => stamp))
   const spec = { span: spanOf(''), timeoutMs: 5_000, prefersLeaders: true }
@@ -116,7 +116,7 @@ test('idle logs are closed without waiting for a tick, and then write nothing', 
     expect(lagOfPut(name, 1 + (i % 4))).toBeLessThan(50)
     cluster.run(130 * (i % 2))
   }
-  const waiting = cluster.nodes.map((node) => serverOf(node).host.watches.waiting)
+  const waiting = cluster.nodes.map((node) => serverOf(node).nodeReplicas.watches.waiting)
   expect(Math.max(...waiting)).toBeLessThanOrEqual(GROUPS.length)
   const stamp = latestStamp(fixture)
   cluster.run(10_000)
@@ -127,7 +127,7 @@ test('idle logs are closed without waiting for a tick, and then write nothing', 
 test('a change that answers two polls is delivered once', () => {
   const fixture = new HistoryFixture(1)
   const { poller, received } = follow(fixture)
-  const { watches } = serverOf(fixture.leaderNode()).host
+  const { watches } = serverOf(fixture.leaderNode()).nodeReplicas
   poller.closeUpTo(latestStamp(fixture) + stampAt(60_000))
   fixture.until(() => watches.waiting === 2)
   fixture.apply(putOf('k'))

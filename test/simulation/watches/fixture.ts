@@ -15,7 +15,7 @@ import type { Replica } from '../../../src/core/replication/replica.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import type { ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
-import { awaitResult, startCluster } from '../harness/cluster.ts'
+import { awaitResult, startCluster } from '../../support/simulation/cluster.ts'
 import { keyIn, serverOf } from '../logs/fixture.ts'
 
 export const HISTORY = { history: { historyMs: 3_600_000 } }
@@ -53,12 +53,12 @@ export class HistoryFixture {
 
   leaderNode(group = 1): SimulatedNode {
     return this.cluster.nodes.find(
-      ({ server }) => server?.host.get(group)?.mayServe
+      ({ server }) => server?.nodeReplicas.get(group)?.mayServe
     ) as SimulatedNode
   }
 
   leader(group = 1): Replica {
-    return serverOf(this.leaderNode(group)).host.get(group) as Replica
+    return serverOf(this.leaderNode(group)).nodeReplicas.get(group) as Replica
   }
 
   /** Returns as soon as the leader has applied the command. */
@@ -93,7 +93,7 @@ export class HistoryFixture {
 
   send(query: Partial<WatchQuery>, done: (pages: readonly WatchPage[]) => void): void {
     const whole = { span: spanOf(''), bytesMax: 100_000, holdMs: 0, positions: [], ...query }
-    serverOf(this.leaderNode()).host.watches.poll(whole, {
+    serverOf(this.leaderNode()).nodeReplicas.watches.poll(whole, {
       respond: ({ body }) => done(decodeWatchResponse(body)),
       isExpired: () => false
     })

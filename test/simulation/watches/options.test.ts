@@ -5,8 +5,8 @@ import {
   readKeyHistory
 } from '../../../src/client/operations/watches/key-history.ts'
 import type { Change } from '../../../src/client/watch-api.ts'
-import { errorOf, ONE_NODE, runProgram } from '../client/program.ts'
-import { awaitResult } from '../harness/cluster.ts'
+import { awaitResult } from '../../support/simulation/cluster.ts'
+import { errorOf, ONE_NODE, runProgram } from '../../support/simulation/program.ts'
 import { HISTORY, HistoryFixture, keyOf, putOf } from './fixture.ts'
 
 // Goal: `since`, `previous` and `time` of a watch, and the history of a key, are exact.

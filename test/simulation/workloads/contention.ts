@@ -10,7 +10,7 @@ import type {
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { Process } from '../../../src/testing/simulation/simulator.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
-import { checkCounter, type Increment } from '../checkers/counter.ts'
+import { checkCounter, type Increment } from '../../support/checkers/counter.ts'
 import { routerContext } from '../harness/callers.ts'
 import type { Workload, WorkloadDeps } from '../harness/workers.ts'
 

@@ -341,7 +341,7 @@ export class LockWorkload implements Workload {
   }
 }
 
-const nameOf = ({ lock }: Attempt) => ({ guard: false, key: utf8(lock) })
+const nameOf = ({ lock }: Attempt) => ({ isInternal: false, key: utf8(lock) })
 /** With several partitions, one list is in the partition of its lock and the other is not. */
 const listOf = (lock: string): Uint8Array => utf8(`guarded/${lock}`)
 

@@ -100,7 +100,8 @@ export class Retrier<Request extends RetriedRequest> {
     if (isRunning) return process.clock.wall() + random.below(2 * SKEW_MS) - SKEW_MS
     let latest = 0
     for (const { server } of this.#cluster.nodes) {
-      for (const { state } of server?.host.replicas() ?? []) latest = Math.max(latest, state.time)
+      for (const { state } of server?.nodeReplicas.replicas() ?? [])
+        latest = Math.max(latest, state.time)
     }
     return latest
   }

@@ -3,7 +3,7 @@ import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
-import { type Add, checkSet, type SetRead, violationsOf } from '../checkers/set/set.ts'
+import { type Add, checkSet, type SetRead, violationsOf } from '../../support/checkers/set/set.ts'
 import type { Caller } from '../harness/callers.ts'
 import { callersOf, Workers, type Workload, type WorkloadDeps } from '../harness/workers.ts'
 

@@ -63,7 +63,7 @@ export class WatchWorkload {
       const own = random.fork(`watch-${i}`)
       return new CheckedWatch(`watch ${i}`, { cluster, changes, random: own, process }, prefix)
     })
-    if (shape.limits.nodeHistoryBytesMax === undefined) return
+    if (shape.limits.nodeRecentBytesMax === undefined) return
     this.#unwatched = new UnwatchedWrites(cluster, random.fork('unwatched'), process)
     const deps = { cluster, changes, random: random.fork('narrow'), process }
     this.#watches.push(new CheckedWatch('narrow watch', deps, STATUS_PREFIX))

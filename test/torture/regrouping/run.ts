@@ -6,7 +6,7 @@ import {
   LATEST_RELEASE,
   releasedBuild,
   releasedBuilds
-} from '../../processes/released.ts'
+} from '../../support/processes/released.ts'
 import { describeLayout } from '../layout.ts'
 import type { RoundReport } from '../round.ts'
 import { RoundRunner } from '../round-runner.ts'

@@ -1,5 +1,5 @@
 import type { Random } from '../../../src/base/platform/random.ts'
-import { type BankRead, checkBank, type Transfer } from '../../simulation/checkers/bank/bank.ts'
+import { type BankRead, checkBank, type Transfer } from '../../support/checkers/bank/bank.ts'
 import type { Caller } from '../callers.ts'
 import type { ClientTransactor, Request, TransactionResult } from '../transactors.ts'
 import { snapshotOnce, snapshotUntilOk } from './snapshots.ts'

@@ -1,5 +1,5 @@
 import type { Random } from '../../../src/base/platform/random.ts'
-import { checkCounter, type Increment } from '../../simulation/checkers/counter.ts'
+import { checkCounter, type Increment } from '../../support/checkers/counter.ts'
 import { type Caller, type KeyRequest, sendOnce, sendUntilOk } from '../callers.ts'
 
 /** An increment with an idempotency key. Any node may receive the retries. */

@@ -1,10 +1,5 @@
 import type { Random } from '../../../src/base/platform/random.ts'
-import {
-  type Add,
-  checkSet,
-  type SetRead,
-  violationsOf
-} from '../../simulation/checkers/set/set.ts'
+import { type Add, checkSet, type SetRead, violationsOf } from '../../support/checkers/set/set.ts'
 import { type Caller, type KeyResult, sendOnce, sendUntilOk } from '../callers.ts'
 
 /** Half of the reads choose among this many newest elements. */

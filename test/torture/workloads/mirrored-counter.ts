@@ -1,6 +1,6 @@
 import type { Random } from '../../../src/base/platform/random.ts'
-import { checkCounter, type Increment } from '../../simulation/checkers/counter.ts'
-import type { Outcome } from '../../simulation/checkers/register/linearizable.ts'
+import { checkCounter, type Increment } from '../../support/checkers/counter.ts'
+import type { Outcome } from '../../support/checkers/register/linearizable.ts'
 import type { Caller } from '../callers.ts'
 import type { ClientTransactor, TransactionResult } from '../transactors.ts'
 import { snapshotOnce, snapshotUntilOk } from './snapshots.ts'

@@ -5,11 +5,11 @@ import { join, resolve } from 'node:path'
 import { expect, test } from 'vitest'
 import { silentLogger } from '../../../src/base/platform/logger.ts'
 import type { Metric } from '../../../src/base/platform/metrics.ts'
-import { NODE_METRICS } from '../../../src/core/server/metrics.ts'
+import { NODE_METRICS } from '../../../src/core/server/metrics/node.ts'
 import { HTTP_METRICS, HttpMetrics, metricsText } from '../../../src/interfaces/http/metrics.ts'
 import { PROCESS_METRICS } from '../../../src/interfaces/http/process-metrics.ts'
 import { REDIS_DATABASE_METRICS } from '../../../src/interfaces/redis/feature.ts'
-import { parseMetrics } from '../interfaces/http/metrics-parser.ts'
+import { parseMetrics } from '../../support/http/metrics-parser.ts'
 
 // Each shipped alert must fire on the first occurrence of its problem, and not otherwise. Without
 // promtool, the rules are only checked against the metric definitions.

@@ -21,7 +21,7 @@ import {
   type Resource,
   SYSTEMD,
   systemdFile
-} from '../../processes/deployment/manifests.ts'
+} from '../../support/processes/manifests.ts'
 
 // Checks the files in cluster/deploy against `keymesh start` and against the tools that they are
 // written for. A test is skipped if its tool is not installed. The tests in

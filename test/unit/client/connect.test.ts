@@ -3,7 +3,7 @@ import { type AddressInfo, createServer } from 'node:net'
 import { expect, test } from 'vitest'
 import { formatToken } from '../../../src/client/auth/token.ts'
 import { connect } from '../../../src/client/index.ts'
-import { tokenOf } from '../core/auth/users.ts'
+import { tokenOf } from '../../support/server/users.ts'
 
 const DEAD_ADDRESS = '/ip4/127.0.0.1/tcp/1'
 

@@ -158,7 +158,7 @@ test('a lock lost between the check and the commit fails the condition', async (
     // The first transaction checks the lock, and the second commits.
     if (operation.kind !== 'transact' || ++transacts !== 2) return
     const { token } = lock
-    store.locks.apply({ type: 'release', key: Buffer.from('job'), guard: false, token })
+    store.locks.apply({ type: 'release', key: Buffer.from('job'), isInternal: false, token })
   }
   const outcome = await settle(
     kv.txn({

@@ -343,7 +343,7 @@ test('close releases locks and returns within its grace period', async () => {
   await settle(closing)
   expect(lock.signal.reason).toMatchObject({ code: 'closed' })
   expect(store.sim.now - began).toBeLessThan(5_100)
-  expect(store.locks.view({ key: Buffer.from('job'), guard: false }).holders).toBe(0)
+  expect(store.locks.view({ key: Buffer.from('job'), isInternal: false }).holders).toBe(0)
 })
 
 test('after close, even calls that send no request are rejected', async () => {

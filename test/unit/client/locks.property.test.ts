@@ -68,7 +68,12 @@ class Trial {
         continue
       }
       const key = Buffer.from(lock.key as string)
-      const isHeld = this.store.locks.holds({ type: 'lock', key, guard: false, token: lock.token })
+      const isHeld = this.store.locks.holds({
+        type: 'lock',
+        key,
+        isInternal: false,
+        token: lock.token
+      })
       expect(isHeld, `token ${lock.token} at ${this.store.sim.now} ms`).toBe(true)
     }
   }

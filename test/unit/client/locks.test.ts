@@ -26,7 +26,7 @@ test('a lock is renewed while it is held, and is free after release', async () =
   expect(lock.token).toBe(store.locks.tokens[0])
   store.run(60_000)
   expect(lock.signal.aborted).toBe(false)
-  const held = { key: Buffer.from('job'), guard: false }
+  const held = { key: Buffer.from('job'), isInternal: false }
   expect(store.locks.view(held)).toMatchObject({ holders: 1, held: { owner: 'a' } })
   const renewals = types(fixture).filter((type) => type === 'renew').length
   expect(renewals).toBeGreaterThan(55)
@@ -46,7 +46,7 @@ test('`await using` releases the lock', async () => {
     return lock.token
   }
   const token = await settle(block())
-  expect(store.locks.view({ key: Buffer.from('job'), guard: false })).toEqual({
+  expect(store.locks.view({ key: Buffer.from('job'), isInternal: false })).toEqual({
     token,
     waiters: 0,
     holders: 0
@@ -56,7 +56,13 @@ test('`await using` releases the lock', async () => {
 test('granted and refused lock requests both report the applied index', async () => {
   const { store, kv, settle } = open()
   const lock = await settle(kv.lock('job'))
-  const request = { key: Buffer.from('job'), guard: false, shared: false, ttlMs: 1_000, owner: '' }
+  const request = {
+    key: Buffer.from('job'),
+    isInternal: false,
+    shared: false,
+    ttlMs: 1_000,
+    owner: ''
+  }
   const outcomes: LockOutcome[] = []
   for (const waitMs of [0, 60_000]) {
     const done = (outcome: LockOutcome): void => void outcomes.push(outcome)
@@ -106,7 +112,7 @@ test('a wait that times out reports the owner and leaves the queue', async () =>
   const wall = store.clock.wall()
   expect((failed as LockedError).since).toBeGreaterThan(wall - 3_000)
   expect((failed as LockedError).since).toBeLessThan(wall - 2_000)
-  const view = store.locks.view({ key: Buffer.from('job'), guard: false })
+  const view = store.locks.view({ key: Buffer.from('job'), isInternal: false })
   expect(view).toMatchObject({ waiters: 0, holders: 1 })
   const at = store.sim.now
   await expect(settle(kv.lock('job', { wait: 0 }))).rejects.toMatchObject({ code: 'locked' })
@@ -125,7 +131,7 @@ test('an abort ends the wait immediately and leaks no queue entry or lock', asyn
   controller.abort(reason)
   await expect(waiting).rejects.toBe(reason)
   store.run(100)
-  const name = { key: Buffer.from('job'), guard: false }
+  const name = { key: Buffer.from('job'), isInternal: false }
   expect(store.locks.view(name)).toMatchObject({ waiters: 0 })
   await settle(lock.release())
   // If the request was already sent, the lock is released when the grant arrives.
@@ -176,7 +182,7 @@ test('without replies, the signal is aborted before the lock expires', async () 
     abortedAt = store.sim.now
   })
   store.silent = true
-  const key = { key: Buffer.from('job'), guard: false }
+  const key = { key: Buffer.from('job'), isInternal: false }
   while (store.locks.view(key).holders > 0) store.run(1)
   expect(abortedAt).toBeLessThan(store.sim.now)
   expect(abortedAt).toBeGreaterThan(store.sim.now - 1_000)
@@ -195,7 +201,7 @@ test.each([1_100, 1_500])('a lock of 3 s is kept while each renewal takes %i ms'
   store.queueMs = ms
   store.run(60_000)
   expect(lock.signal.aborted).toBe(false)
-  expect(store.locks.view({ key: Buffer.from('job'), guard: false }).holders).toBe(1)
+  expect(store.locks.view({ key: Buffer.from('job'), isInternal: false }).holders).toBe(1)
   expect(types(fixture).length).toBeLessThan(65)
 })
 
@@ -275,7 +281,7 @@ test('a jump of the wall clock triggers an immediate renewal', async () => {
   const lost = await settle(kv.lock('lost', { ttl: 60_000 }))
   const held = await settle(kv.lock('held', { ttl: 60_000 }))
   const { token } = lost
-  store.locks.apply({ type: 'release', key: Buffer.from('lost'), guard: false, token })
+  store.locks.apply({ type: 'release', key: Buffer.from('lost'), isInternal: false, token })
   store.run(1_000)
   expect(types(fixture)).not.toContain('renew')
   store.process.shiftWall(3_600_000)
@@ -300,7 +306,7 @@ test('the signal is aborted when a renewal finds the lock lost', async () => {
   const { store, kv, settle } = open()
   const lock = await settle(kv.lock('job', { ttl: 30_000 }))
   const { token } = lock
-  store.locks.apply({ type: 'release', key: Buffer.from('job'), guard: false, token })
+  store.locks.apply({ type: 'release', key: Buffer.from('job'), isInternal: false, token })
   store.run(11_000)
   expect(lock.signal.aborted).toBe(true)
   expect(lock.signal.reason).toMatchObject({ code: 'lock_lost' })
@@ -361,7 +367,7 @@ test('shared locks are held together, and an exclusive lock waits for all', asyn
   store.run(100)
   for (const reader of readers) await settle(reader.release())
   const sole = await settle(writer)
-  expect(store.locks.view({ key: Buffer.from('doc'), guard: false })).toMatchObject({
+  expect(store.locks.view({ key: Buffer.from('doc'), isInternal: false })).toMatchObject({
     holders: 1,
     waiters: 2
   })
@@ -387,7 +393,7 @@ test('within re-enters a lock, which is released with its last handle', async ()
   const third = await settle(kv.lock('job', { within: inner }))
   await settle(inner.release())
   await settle(third.release())
-  expect(store.locks.view({ key: Buffer.from('job'), guard: false }).holders).toBe(0)
+  expect(store.locks.view({ key: Buffer.from('job'), isInternal: false }).holders).toBe(0)
   const other = await settle(kv.lock('other'))
   const invalid = { code: 'invalid_argument' }
   await expect(settle(kv.lock('job', { within: other }))).rejects.toMatchObject(invalid)
@@ -418,7 +424,7 @@ test('lockAll locks in key order, and releases all locks on failure', async () =
   await expect(settle(lockAll(kv, ['c', 'b', 'a'], { wait: 0 }))).rejects.toMatchObject({
     code: 'locked'
   })
-  expect(store.locks.view({ key: Buffer.from('a'), guard: false }).holders).toBe(0)
+  expect(store.locks.view({ key: Buffer.from('a'), isInternal: false }).holders).toBe(0)
   await settle(lock.release())
 })
 
@@ -427,7 +433,7 @@ test('a lock from a namespace fences writes in any namespace', async () => {
   const users = kv.namespace('user:')
   const lock = await settle(users.lock('1'))
   expect(lock.key).toBe('1')
-  expect(store.locks.view({ key: Buffer.from('user:1'), guard: false }).holders).toBe(1)
+  expect(store.locks.view({ key: Buffer.from('user:1'), isInternal: false }).holders).toBe(1)
   await settle(kv.put('x', 1, { fence: lock }))
   await settle(users.put('x', 1, { fence: lock }))
   const { token } = lock
@@ -455,8 +461,8 @@ test('close releases all locks', async () => {
   await settle(closing)
   expect(store.sim.now - began).toBeLessThan(20)
   await expect(waiting).rejects.toMatchObject({ code: 'closed' })
-  expect(store.locks.view({ key: Buffer.from('a'), guard: false }).holders).toBe(0)
-  expect(store.locks.view({ key: Buffer.from('nb'), guard: false }).holders).toBe(0)
+  expect(store.locks.view({ key: Buffer.from('a'), isInternal: false }).holders).toBe(0)
+  expect(store.locks.view({ key: Buffer.from('nb'), isInternal: false }).holders).toBe(0)
   await expect(settle(kv.lock('a'))).rejects.toMatchObject({ code: 'closed' })
 })
 
@@ -468,7 +474,7 @@ test('close also releases grants that are still in flight', async () => {
   await Promise.all(failed)
   store.run(100)
   for (const key of ['a', 'b']) {
-    const left = store.locks.view({ key: Buffer.from(key), guard: false })
+    const left = store.locks.view({ key: Buffer.from(key), isInternal: false })
     expect(left).toMatchObject({ holders: 0, waiters: 0 })
   }
 })

@@ -6,9 +6,9 @@ import {
   type LockSetStatus
 } from '../../../src/base/protocol/lock-set.ts'
 import type { Work } from '../../../src/base/protocol/transaction.ts'
+import type { Write } from '../../../src/core/replication/partition/write.ts'
 import type { Responder } from '../../../src/core/replication/replies.ts'
 import { LockSets } from '../../../src/core/replication/writes/lock-sets.ts'
-import type { Write } from '../../../src/core/replication/writes/write.ts'
 import type { Process } from '../../../src/testing/simulation/simulator.ts'
 
 const TICK_MS = 100

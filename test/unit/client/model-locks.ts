@@ -191,6 +191,6 @@ function granted({ token, ttlMs }: QueueEntry): Granted {
   return { type: 'granted', token, ttlMs }
 }
 
-function nameOf({ key, guard }: LockName): string {
-  return `${guard} ${nameOfKey(key)}`
+function nameOf({ key, isInternal }: LockName): string {
+  return `${isInternal} ${nameOfKey(key)}`
 }

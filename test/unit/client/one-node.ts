@@ -21,7 +21,7 @@ import { type Result, writeResult } from '../../../src/base/protocol/result.ts'
 import type { Transport, TransportHandlers } from '../../../src/base/transport/transport.ts'
 import { RequestRouter } from '../../../src/client/routing/request-router.ts'
 import { type Process, Simulator } from '../../../src/testing/simulation/simulator.ts'
-import { NOTHING_KNOWN, SETTINGS } from '../core/state/cluster-maps.ts'
+import { NOTHING_KNOWN, SETTINGS } from '../../support/state/cluster-maps.ts'
 
 const NODE = 'node1'
 const ID = 'a'.repeat(32)

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { HEALTH_CHECK_MS, HealthLog } from '../../../src/node/health-log.ts'
+import { RecordingLogger } from '../../support/server/recording-logger.ts'
 import { LoggedCluster } from '../core/server/logged-cluster.ts'
-import { RecordingLogger } from '../core/server/recording-logger.ts'
 
 // Goal: a node logs each event that matters to the operator, once.
 
@@ -53,7 +53,7 @@ test('the old and the new leader both log a leader change', () => {
   fixture.run(2)
   const [first] = fixture.logged.cluster.nodes
   const before = fixture.logs.map((log) => log.lines.length)
-  const led = [...(first?.server?.host.logs() ?? [])].filter(({ isLeader }) => isLeader)
+  const led = [...(first?.server?.nodeReplicas.logs() ?? [])].filter(({ isLeader }) => isLeader)
   expect(led.length).toBeGreaterThan(0)
   for (const replica of led) replica.stepDown()
   fixture.run(10)

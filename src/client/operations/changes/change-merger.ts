@@ -4,9 +4,9 @@ import { type GroupId, partitionOfGroup } from '../../../base/protocol/ids.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
 import type { WatchedChange } from '../../../base/protocol/watch.ts'
 import type { WatchContext } from '../watches/watch-context.ts'
-import { type GroupFeed, newFeed } from '../watches/watch-feeds.ts'
 import { WatchPoller } from '../watches/watch-poller.ts'
 import { type PollSender, sendOnce } from '../watches/watch-polls.ts'
+import { newWatchedPartition, type WatchedPartition } from '../watches/watched-partition.ts'
 import type { WatchSpec } from '../watches/watcher.ts'
 import { ChangeBuffer } from './change-buffer.ts'
 
@@ -52,7 +52,7 @@ export class ChangeMerger {
   readonly #buffer = new ChangeBuffer()
   readonly #bufferBytes: number
   #poller: WatchPoller | undefined
-  #feeds: readonly GroupFeed[] = []
+  #partitions: readonly WatchedPartition[] = []
   #failure: Failure | undefined
   /** All changes up to this stamp have been taken or are in the buffer. */
   #closed = 0
@@ -101,9 +101,9 @@ export class ChangeMerger {
   get waitingFor(): number[] {
     const silentSince = this.#context.clock.monotonic() - STALLED_MS
     const needed = this.#waitedMs > STALLED_MS ? Math.min(this.#target, this.#buffer.first) : 0
-    const isStalled = (feed: GroupFeed): boolean =>
-      feed.closed < needed || (feed.confirmedAt < silentSince && this.#needs(feed))
-    return this.#feeds.filter(isStalled).map(({ group }) => partitionOfGroup(group))
+    const isStalled = (partition: WatchedPartition): boolean =>
+      partition.closed < needed || (partition.confirmedAt < silentSince && this.#needs(partition))
+    return this.#partitions.filter(isStalled).map(({ group }) => partitionOfGroup(group))
   }
 
   start(): void {
@@ -129,7 +129,7 @@ export class ChangeMerger {
 
   /** Moves `stamp` past the changes of other keys, before they are trimmed. */
   refresh(): void {
-    for (const { latest } of this.#feeds) this.closeUpTo(latest)
+    for (const { latest } of this.#partitions) this.closeUpTo(latest)
   }
 
   close(): void {
@@ -142,17 +142,17 @@ export class ChangeMerger {
   }
 
   get #shareBytes(): number {
-    return Math.ceil(this.#bufferBytes / this.#feeds.length)
+    return Math.ceil(this.#bufferBytes / this.#partitions.length)
   }
 
   #readFrom(since: Stamp): void {
     const { groups, previous = true, details, upTo = Infinity } = this.#spec
     const spec = { ...this.#spec, sendPoll: this.#sendPoll, prefersLeaders: true }
     this.#keptUpTo = upTo
-    this.#feeds = groups.map((group) => newFeed(group, { position: 0 }))
+    this.#partitions = groups.map((group) => newWatchedPartition(group, { position: 0 }))
     this.#poller?.close()
     this.#poller = new WatchPoller(this.#context, spec, {
-      wants: (feed) => this.#isDue(feed) && this.#needs(feed),
+      wants: (partition) => this.#isDue(partition) && this.#needs(partition),
       onStarted: () => this.#onReply(),
       onChanges: ({ group }, changes) => this.#add(group, changes),
       onReply: () => this.#onReply(),
@@ -161,7 +161,7 @@ export class ChangeMerger {
         this.#onReadable()
       }
     })
-    this.#poller.start(this.#feeds, { since, previous, details })
+    this.#poller.start(this.#partitions, { since, previous, details })
   }
 
   readonly #sendPoll: PollSender = (poll, send, done) => {
@@ -172,11 +172,11 @@ export class ChangeMerger {
   /**
    * Only a group that is up to date waits for the next round, so rounds do not limit throughput.
    */
-  #isDue({ closed, block }: GroupFeed): boolean {
+  #isDue({ closed, block }: WatchedPartition): boolean {
     return this.#stopPause === undefined || closed < this.#roundTarget || block > 0
   }
 
-  #needs({ group, closed }: GroupFeed): boolean {
+  #needs({ group, closed }: WatchedPartition): boolean {
     if (closed >= this.#keptUpTo) return false
     return closed < this.#buffer.first || this.#buffer.bytesOf(group) < this.#shareBytes
   }
@@ -194,7 +194,10 @@ export class ChangeMerger {
     const bytesMax = OVERFLOW_FACTOR * this.#bufferBytes
     if (this.#buffer.bytes > bytesMax)
       this.#keptUpTo = Math.min(this.#keptUpTo, this.#buffer.truncate(bytesMax / 2))
-    const closed = this.#feeds.reduce((min, feed) => Math.min(min, feed.closed), this.#keptUpTo)
+    const closed = this.#partitions.reduce(
+      (min, partition) => Math.min(min, partition.closed),
+      this.#keptUpTo
+    )
     if (closed > this.#closed) this.#advancedAt = this.#context.clock.monotonic()
     this.#closed = Math.min(Math.max(this.#closed, closed), this.#keptUpTo)
     this.#scheduleRound()
@@ -206,7 +209,8 @@ export class ChangeMerger {
     const { clock, timers } = this.#context
     this.#stopPause ??= timers.after(Math.max(0, this.#nextRoundAt - clock.monotonic()), () => {
       this.#stopPause = undefined
-      this.#nextRoundAt = clock.monotonic() + ROUND_MS + ROUND_MS_PER_GROUP * this.#feeds.length
+      this.#nextRoundAt =
+        clock.monotonic() + ROUND_MS + ROUND_MS_PER_GROUP * this.#partitions.length
       this.#roundTarget = this.#target
       if (this.stamp === this.#spec.upTo) return
       if (this.stamp === this.#keptUpTo) this.#readFrom(this.#keptUpTo)

@@ -10,7 +10,7 @@ import { type RefusedIncrement, refusedIncrement } from '../../../base/protocol/
 import type { ReadRecord } from '../../../base/protocol/read.ts'
 import { readOutOfBounds, writeOutOfBounds } from '../../../base/protocol/result.ts'
 import type { ObservedGroup } from '../../routing/types.ts'
-import { groupsOf } from './snapshot-read.ts'
+import { groupsOf } from './consistent-get.ts'
 import {
   distinct,
   nameOfKey,

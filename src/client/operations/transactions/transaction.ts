@@ -28,7 +28,6 @@ import type {
   Stored
 } from '../../routing/types.ts'
 import type { CallContext } from '../call-context.ts'
-import type { KeyModes } from './key-queues.ts'
 import {
   groupsOf,
   hasSameRevisions,
@@ -37,7 +36,8 @@ import {
   readTogether,
   toReadSet,
   validateReads
-} from './snapshot-read.ts'
+} from './consistent-get.ts'
+import type { KeyModes } from './key-queues.ts'
 import {
   decodeStoredReads,
   encodeStoredReads,

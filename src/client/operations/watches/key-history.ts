@@ -8,8 +8,8 @@ import { type Stamp, stampAt } from '../../../base/protocol/stamp.ts'
 import { bytesOfChange, type WatchedChange } from '../../../base/protocol/watch.ts'
 import { resolveMoment } from '../moments/history-range.ts'
 import type { WatchContext } from './watch-context.ts'
-import { newFeed } from './watch-feeds.ts'
 import { type PollerSpec, WatchPoller } from './watch-poller.ts'
+import { newWatchedPartition } from './watched-partition.ts'
 
 const BYTES_MAX = 8 * 1024 * 1024
 const FIRST_PERIOD_MS = 1_000
@@ -101,7 +101,7 @@ class KeySearch {
     const [newer, until] = [this.#changes, this.#until]
     if (until <= this.#oldest || newer.length >= limit) return this.#succeed()
     const since = Math.max(this.#oldest, until - stampAt(this.#periodMs))
-    const feed = newFeed(this.#group, { position: 0 })
+    const partition = newWatchedPartition(this.#group, { position: 0 })
     let kept = newer
     let newestDropped: Stamp | undefined
     const spec = { ...this.#query, span: { start: key, end: keyAfter(key) }, prefersLeaders: true }
@@ -115,7 +115,7 @@ class KeySearch {
         newestDropped = all[kept.length]?.stamp ?? newestDropped
       },
       onReply: () => {
-        if (feed.closed < until) return
+        if (partition.closed < until) return
         poller.close()
         this.#changes = kept
         this.#until = newestDropped ?? since
@@ -126,7 +126,7 @@ class KeySearch {
       onFailure: (failure) => this.#onFailure(failure, since)
     })
     this.#cancels.push(() => poller.close())
-    poller.start([feed], { since, previous: true })
+    poller.start([partition], { since, previous: true })
   }
 
   /** Repeats the period if its beginning has been trimmed meanwhile. */

@@ -4,12 +4,12 @@ import { historyMsOf } from '../../../base/protocol/history.ts'
 import { encodeHistoryRange } from '../../../base/protocol/history-range.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { momentAt } from '../../../base/protocol/moment.ts'
+import type { NodeReplicas } from '../node-replicas.ts'
 import type { Replica } from '../replica.ts'
-import type { ReplicaHost } from '../replica-host.ts'
 import { ok, type Responder } from '../replies.ts'
 
 interface RangeDeps {
-  readonly host: ReplicaHost
+  readonly nodeReplicas: NodeReplicas
   readonly calendar: {
     measure(): void
     readonly corrections: Corrected['clockCorrections']
@@ -21,7 +21,7 @@ interface RangeDeps {
 /** Answers a `history-range` request. It writes nothing. */
 export function serveHistoryRange(replica: Replica, deps: RangeDeps, responder: Responder): void {
   replica.read('strong', responder, ({ applied }) => {
-    const { time } = deps.host.stamps
+    const { time } = deps.nodeReplicas.stamps
     const map = replica.state.clusterMap() ?? deps.map()
     // A clock may have been set since the last tick.
     deps.calendar.measure()

@@ -23,18 +23,18 @@ import type { Entry, Index, Input, Message, Ready, ReplicaLinks, Term } from '..
 import { StateDamaged } from '../../state/damage.ts'
 import type { AppliedEntry, LogState } from '../../state/log-state.ts'
 import type { ApplyResult } from '../../state/state-machine.ts'
-import { replicaLinks } from '../link-times.ts'
-import { ApplyWaits } from '../reads/apply-waits.ts'
+import { ApplyWaits } from '../partition/apply-waits.ts'
+import { Proposal, type Proposer } from '../partition/proposals.ts'
+import type { Write } from '../partition/write.ts'
 import { Replica, type ReplicaLog } from '../replica.ts'
 import { leaderCommand, type ReplyContent, type Responder, rejected, unknown } from '../replies.ts'
+import { GroupClock } from '../time/group-clock.ts'
+import { replicaLinks } from '../time/link-times.ts'
 import { mustDropAppend } from '../writes/disk-space.ts'
 import { LargeWrites } from '../writes/large-writes.ts'
 import { withoutEarlyLogChange } from '../writes/log-change-order.ts'
-import type { Write } from '../writes/write.ts'
-import { GroupClock } from './group-clock.ts'
-import type { LogHost } from './log-host.ts'
+import type { LogDepsOf } from './log-deps.ts'
 import { nextReady } from './next-ready.ts'
-import { Proposal, type Proposer } from './proposals.ts'
 import { ReplicaLocations } from './replica-locations.ts'
 import { type PersistBatch, UnsyncedBatches } from './unsynced-batches.ts'
 
@@ -43,7 +43,7 @@ const ENTRY_BYTES_MAX = 512 * 1024
 
 export type SnapshotReceived = Extract<Input, { readonly type: 'snapshot-received' }>
 
-export type LogDeps = LogHost<LogReplica>
+export type LogDeps = LogDepsOf<LogReplica>
 
 interface LogOptions {
   readonly placement: Placement

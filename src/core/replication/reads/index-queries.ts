@@ -5,10 +5,10 @@ import type { GroupId, LogId, NodeId, ReplicaId } from '../../../base/protocol/i
 import type { IndexQuery, IndexReply } from '../../../base/protocol/node-messages.ts'
 import { ABSENT_MS, CHECK_MS, REPLY_MS } from '../../../base/protocol/timing.ts'
 import type { Index, Term } from '../../raft/types.ts'
-import type { LinkTimes } from '../link-times.ts'
+import { type PendingRead, runRead } from '../partition/apply-waits.ts'
+import type { LogPort, ReplicaPort } from '../partition/replica-port.ts'
 import type { ReplicaObserver } from '../ports.ts'
-import type { LogView, ReplicaView } from '../replica-view.ts'
-import { type PendingRead, runRead } from './apply-waits.ts'
+import type { LinkTimes } from '../time/link-times.ts'
 import { FollowerLag } from './follower-lag.ts'
 import { failAll, IndexedRead, isAddressedInTerm, type ReadIndex } from './read-index.ts'
 
@@ -29,10 +29,10 @@ export class Staleness {
   needsRefresh = false
 }
 
-interface MeasuredLog extends LogView {
+interface MeasuredLog extends LogPort {
   readonly isDormant: boolean
   readonly leaderNode: NodeId | undefined
-  get(group: GroupId): (ReplicaView & { readonly hasState: boolean }) | undefined
+  get(group: GroupId): (ReplicaPort & { readonly hasState: boolean }) | undefined
   replicas(): Iterable<{ readonly staleness: Staleness }>
 }
 
@@ -43,7 +43,7 @@ interface IndexQueriesDeps {
   readonly observer: ReplicaObserver | undefined
   logs(): Iterable<MeasuredLog>
   /** The local replica of the partition that hosts the log. */
-  hostOf(log: LogId): ReplicaView | undefined
+  hostOf(log: LogId): ReplicaPort | undefined
   send(node: NodeId, query: Omit<IndexQuery, 'nonce'>): void
   reply(node: NodeId, reply: IndexReply): void
   /** Makes sure that `endTurn` is called at the end of this turn. */
@@ -57,7 +57,7 @@ interface IndexQueriesDeps {
  * ended when `reads` is empty.
  */
 interface Batch {
-  readonly log: LogView
+  readonly log: LogPort
   readonly term: Term
   readonly leader: ReplicaId
   readonly isMeasurement: boolean
@@ -82,12 +82,12 @@ export class IndexQueries {
   /** Recent intervals from a query for strong reads to its reply. */
   readonly spans = new RecentSpans()
   readonly #deps: IndexQueriesDeps
-  readonly #unsent = new Map<LogView, Batch>()
+  readonly #unsent = new Map<LogPort, Batch>()
   /** By query id. These wait for the reply, or for the entries up to its index. */
   readonly #sent = new Map<number, SentBatch>()
-  readonly #lags = new WeakMap<LogView, FollowerLag>()
+  readonly #lags = new WeakMap<LogPort, FollowerLag>()
   /** The measurement of each log that last had to wait for entries. */
-  readonly #catchingUp = new WeakMap<LogView, Batch>()
+  readonly #catchingUp = new WeakMap<LogPort, Batch>()
   /** On the leader: idle queries that need a ReadIndex round, and then their unsent replies. */
   readonly #idleQueries: (readonly [IndexQuery, Reply])[] = []
   readonly #idleReplies: (readonly [Index, Reply])[] = []
@@ -99,17 +99,17 @@ export class IndexQueries {
   }
 
   /** Runs the read once the follower has applied everything committed before this call. */
-  request(replica: ReplicaView, request: PendingRead): void {
+  request(replica: ReplicaPort, request: PendingRead): void {
     const batch = this.#unsent.get(replica.log) ?? this.#open(replica.log)
     if (batch === undefined) request.fail()
     else batch.reads.push(this.#indexed(replica, request))
   }
 
-  #indexed(replica: ReplicaView, read: PendingRead): IndexedRead {
+  #indexed(replica: ReplicaPort, read: PendingRead): IndexedRead {
     return new IndexedRead(replica, this.#deps.observer?.wrapRead(replica, read) ?? read)
   }
 
-  #open(log: LogView): Batch | undefined {
+  #open(log: LogPort): Batch | undefined {
     if (this.#lagOf(log).refuses(this.#deps.clock.monotonic())) return undefined
     const batch = batchOf(log, [], false)
     this.#unsent.set(log, batch)
@@ -117,7 +117,7 @@ export class IndexQueries {
     return batch
   }
 
-  #lagOf(log: LogView): FollowerLag {
+  #lagOf(log: LogPort): FollowerLag {
     const lag = this.#lags.get(log) ?? new FollowerLag()
     this.#lags.set(log, lag)
     return lag
@@ -268,7 +268,7 @@ export class IndexQueries {
   }
 }
 
-function batchOf(log: LogView, reads: PendingRead[], isMeasurement: boolean): Batch {
+function batchOf(log: LogPort, reads: PendingRead[], isMeasurement: boolean): Batch {
   return { log, term: log.raft.currentTerm, leader: log.raft.leader, isMeasurement, reads }
 }
 

@@ -5,15 +5,20 @@ import { encodePosition } from '../../../base/protocol/watch.ts'
 import type { Index } from '../../raft/types.ts'
 import { runUnlessDamaged } from '../../state/damage.ts'
 import type { KeyRecord } from '../../state/keys.ts'
-import { lossRejection } from '../lost-rows.ts'
-import type { ReplicaView } from '../replica-view.ts'
+import type { HeldRequest } from '../partition/held-requests.ts'
+import { lossRejection } from '../partition/lost-rows.ts'
+import {
+  isObstacle,
+  type Reader,
+  type ReadObstacle,
+  type ReadView
+} from '../partition/read-view.ts'
+import type { ReplicaPort } from '../partition/replica-port.ts'
 import { ok, type ReplyContent, type Responder } from '../replies.ts'
-import type { HeldRequest } from '../writes/held-requests.ts'
 import type { IntentWaits } from '../writes/intent-waits.ts'
 import type { ReadIndex } from './read-index.ts'
-import { isObstacle, type Reader, type ReadObstacle, type ReadView } from './read-view.ts'
 
-interface LeaderReplica extends ReplicaView {
+interface LeaderReplica extends ReplicaPort {
   readonly intentWaits: IntentWaits
   readonly writes: { commitTime(responder: Responder): void }
   tryRead(): ReadView | undefined

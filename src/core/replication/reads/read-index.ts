@@ -7,10 +7,10 @@ import type { ConfirmGroup } from '../../../base/protocol/node-messages.ts'
 import type { Confirmation } from '../../../base/protocol/read.ts'
 import { HEARTBEAT_MS, ROUND_TRIP_MS, SLOW_REPLY_MS } from '../../../base/protocol/timing.ts'
 import type { Index, Term } from '../../raft/types.ts'
-import type { LinkTimes } from '../link-times.ts'
-import type { LogView, ReplicaView } from '../replica-view.ts'
-import type { PendingRead } from './apply-waits.ts'
-import { runRead } from './apply-waits.ts'
+import type { PendingRead } from '../partition/apply-waits.ts'
+import { runRead } from '../partition/apply-waits.ts'
+import type { LogPort, ReplicaPort } from '../partition/replica-port.ts'
+import type { LinkTimes } from '../time/link-times.ts'
 
 /**
  * A round is repeated after this time, or twice its usual time, since its frames may have been
@@ -31,7 +31,7 @@ interface ReadIndexDeps {
   readonly clock: Clock
   readonly timers: Timers
   readonly links: Pick<LinkTimes, 'isSilent'>
-  wrapRead(replica: ReplicaView, read: PendingRead): PendingRead
+  wrapRead(replica: ReplicaPort, read: PendingRead): PendingRead
   /** Makes sure that `endTurn` is called at the end of this turn. */
   scheduleTurn(): void
   sendConfirm(node: NodeId, round: number, groups: readonly ConfirmGroup[]): void
@@ -41,11 +41,11 @@ interface ReadIndexDeps {
 export class IndexedRead implements PendingRead {
   /** The commit index of the log at the time of the read. */
   index: Index = 0
-  readonly #replica: ReplicaView
+  readonly #replica: ReplicaPort
   readonly #moves: number
   readonly #read: PendingRead
 
-  constructor(replica: ReplicaView, read: PendingRead) {
+  constructor(replica: ReplicaPort, read: PendingRead) {
     this.#replica = replica
     this.#moves = replica.moves
     this.#read = read
@@ -70,7 +70,7 @@ export class IndexedRead implements PendingRead {
 
 /** The reads of one log that are confirmed together. It has ended when none are left. */
 interface Batch {
-  readonly log: LogView
+  readonly log: LogPort
   readonly term: Term
   readonly acks: ReplicaId[]
   reads: IndexedRead[]
@@ -101,7 +101,7 @@ export class ReadIndex {
   readonly spans = new RecentSpans()
   rounds = 0
   retried = 0
-  #nextRound = new Map<LogView, Batch>()
+  #nextRound = new Map<LogPort, Batch>()
   readonly #inFlight = new Map<number, Round>()
   #round = 0
   /** For each node, the last round in which a read still needed its reply. */
@@ -117,7 +117,7 @@ export class ReadIndex {
    * Runs the read once a majority has confirmed the leader after this call and everything committed
    * before the call is applied. Fails the read if leadership cannot be confirmed.
    */
-  request(replica: ReplicaView, request: PendingRead): void {
+  request(replica: ReplicaPort, request: PendingRead): void {
     const { log } = replica
     const read = new IndexedRead(replica, this.#deps.wrapRead(replica, request))
     if (!log.mayServe) read.fail()
@@ -131,13 +131,13 @@ export class ReadIndex {
     }
   }
 
-  #enqueue(log: LogView, read: IndexedRead): void {
+  #enqueue(log: LogPort, read: IndexedRead): void {
     read.index = log.raft.commit
     this.#nextBatchOf(log).reads.push(read)
     this.#deps.scheduleTurn()
   }
 
-  #nextBatchOf(log: LogView): Batch {
+  #nextBatchOf(log: LogPort): Batch {
     const term = log.raft.currentTerm
     const queued = this.#nextRound.get(log)
     if (queued?.term === term) return queued
@@ -162,7 +162,7 @@ export class ReadIndex {
     this.#setTimer(now)
   }
 
-  #quorumOf(log: LogView): readonly Member[] {
+  #quorumOf(log: LogPort): readonly Member[] {
     const rankOf = ({ node }: Member): number => this.#neededIn.get(node) ?? 0
     const chosen: Member[] = []
     for (const member of otherVoters(log).sort((a, b) => rankOf(b) - rankOf(a))) {
@@ -255,7 +255,7 @@ export class ReadIndex {
   }
 
   /** Fails the reads of a term in which `log` no longer leads. */
-  onLeadershipChanged(log: LogView): void {
+  onLeadershipChanged(log: LogPort): void {
     const asked = [...this.#inFlight.values()].flatMap((round) => [...round.asked.keys()])
     for (const batch of [...this.#nextRound.values(), ...asked]) {
       if (batch.log !== log || batch.reads.length === 0 || isLeading(batch)) continue
@@ -287,7 +287,7 @@ export class ReadIndex {
     this.#send({ startedAt, asked, isComplete: true })
   }
 
-  #hearsQuorum(log: LogView): boolean {
+  #hearsQuorum(log: LogPort): boolean {
     const { links } = this.#deps
     const heard = otherVoters(log).filter(({ node }) => !links.isSilent(node, SILENCE_MS_MAX))
     return log.raft.isQuorum((id) => heard.some(({ replica }) => replica === id))
@@ -309,7 +309,7 @@ export class ReadIndex {
 const isLeading = ({ log: { raft }, term }: Batch): boolean =>
   raft.isLeader && raft.currentTerm === term
 
-function otherVoters({ raft, id }: LogView): Member[] {
+function otherVoters({ raft, id }: LogPort): Member[] {
   return raft.configuration.members.filter(({ voter, replica }) => voter && replica !== id)
 }
 
@@ -324,7 +324,7 @@ function dropExpired(batch: Batch, now: number): boolean {
 }
 
 /** Whether the request is for this replica, in its current term. */
-export function isAddressedInTerm({ id, raft }: LogView, requested: ConfirmGroup): boolean {
+export function isAddressedInTerm({ id, raft }: LogPort, requested: ConfirmGroup): boolean {
   return id === requested.to && raft.currentTerm === requested.term
 }
 
@@ -333,7 +333,7 @@ export function isAddressedInTerm({ id, raft }: LogView, requested: ConfirmGroup
  * its replica would answer in the round. If the two replicas are a majority and in the same term,
  * no newer leader existed when the read began.
  */
-export function isConfirmedBy({ log }: ReplicaView, sender: Confirmation): boolean {
+export function isConfirmedBy({ log }: ReplicaPort, sender: Confirmation): boolean {
   const { raft, states } = log
   return (
     raft.committedInTerm &&

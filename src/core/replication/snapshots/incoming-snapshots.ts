@@ -9,9 +9,9 @@ import { decodeConfiguration } from '../../raft/codec.ts'
 import type { Index } from '../../raft/types.ts'
 import type { LogState } from '../../state/log-state.ts'
 import type { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
-import type { Flusher } from '../log/flusher.ts'
 import type { LogReplica } from '../log/log-replica.ts'
-import type { ReplicaHost } from '../replica-host.ts'
+import type { Flusher } from '../maintenance/flusher.ts'
+import type { NodeReplicas } from '../node-replicas.ts'
 import type { Manifest } from './manifest.ts'
 import { decodeManifest } from './manifest.ts'
 import { SnapshotReceiver } from './snapshot-receiver.ts'
@@ -48,7 +48,7 @@ export interface PartitionOwners {
 }
 
 interface IncomingDeps extends SnapshotSpaceDeps {
-  readonly host: ReplicaHost
+  readonly nodeReplicas: NodeReplicas
   readonly cache: WriteBackCache
   readonly flusher: Flusher
   readonly owners: () => PartitionOwners
@@ -68,7 +68,7 @@ export class IncomingSnapshots {
   /** `received` counts finished transfers. */
   readonly counts = { received: 0, receivedBytes: 0 }
   readonly #deps: IncomingDeps
-  readonly #host: ReplicaHost
+  readonly #nodeReplicas: NodeReplicas
   readonly #receiving = new Map<LogId, Transfer>()
   readonly #findings = new Map<LogId, Finding>()
   /** The logs whose stored state is being dropped. Their transfers can neither go on nor end. */
@@ -77,7 +77,7 @@ export class IncomingSnapshots {
 
   constructor(deps: IncomingDeps) {
     this.#deps = deps
-    this.#host = deps.host
+    this.#nodeReplicas = deps.nodeReplicas
   }
 
   get receiving(): number {
@@ -138,8 +138,8 @@ export class IncomingSnapshots {
   tick(now: number): void {
     for (const [group, transfer] of this.#receiving) {
       const { log, receiver, manifest } = transfer
-      if (receiver.isComplete || this.#host.isStopped) continue
-      const isUseful = this.#host.getLog(group) === log && canUse(log, manifest.index)
+      if (receiver.isComplete || this.#nodeReplicas.isStopped) continue
+      const isUseful = this.#nodeReplicas.getLog(group) === log && canUse(log, manifest.index)
       if (isUseful && receiver.isPaused) this.#makeRoom(transfer, now)
       else if (!isUseful || now - receiver.lastChunkAt >= SILENT_MS_MAX) {
         probe('replication: an obsolete incoming snapshot is aborted')
@@ -180,12 +180,12 @@ export class IncomingSnapshots {
   #discard({ log, manifest }: Offer): void {
     const { cache, owners, markDiscarded, fatal } = this.#deps
     probe('replication: a state is discarded to make room for a snapshot')
-    this.#host.observer?.onEvent(log, 'discard')
+    this.#nodeReplicas.observer?.onEvent(log, 'discard')
     owners().settle()
     markDiscarded(log)
-    if (this.#host.isStopped) return
+    if (this.#nodeReplicas.isStopped) return
     // A replica that was damaged when it opened does not know its guests.
-    const unheld = manifest.groups.filter((group) => this.#host.logOf(group) === undefined)
+    const unheld = manifest.groups.filter((group) => this.#nodeReplicas.logOf(group) === undefined)
     this.#discarding.add(log.group)
     this.#afterLogSync(() =>
       cache.drop([...log.states.groups, ...unheld], (fault) =>
@@ -195,9 +195,9 @@ export class IncomingSnapshots {
   }
 
   #afterLogSync(next: () => void): void {
-    this.#host.log.commit((fault) => {
+    this.#nodeReplicas.log.commit((fault) => {
       if (fault !== undefined) this.#deps.fatal(fault)
-      else if (!this.#host.isStopped) next()
+      else if (!this.#nodeReplicas.isStopped) next()
     })
   }
 
@@ -215,9 +215,9 @@ export class IncomingSnapshots {
 
   chunk(node: NodeId, chunk: Chunk): void {
     this.counts.receivedBytes += chunk.page.length
-    const log = this.#host.getLog(chunk.group)
+    const log = this.#nodeReplicas.getLog(chunk.group)
     if (log === undefined || chunk.to !== log.id || log.isDormant) return
-    if (this.#host.diskSpace.level === 'full' && this.forget(chunk.group)) {
+    if (this.#nodeReplicas.diskSpace.level === 'full' && this.forget(chunk.group)) {
       probe('replication: a snapshot is refused for lack of disk space')
       this.#reply(node, chunk, 'refused')
       return
@@ -239,7 +239,7 @@ export class IncomingSnapshots {
     }
     const receiver = this.#receiving.get(chunk.group)?.receiver ?? this.#receive(node, log, chunk)
     if (receiver === undefined) return
-    receiver.lastChunkAt = this.#host.clock.monotonic()
+    receiver.lastChunkAt = this.#nodeReplicas.clock.monotonic()
     receiver.receive(chunk)
   }
 
@@ -268,7 +268,7 @@ export class IncomingSnapshots {
 
   #begin(offer: Offer, chunk: SnapshotChunk, space: SnapshotSpace): SnapshotReceiver {
     const { node, log, manifest } = offer
-    this.#host.observer?.onEvent(log, 'receive')
+    this.#nodeReplicas.observer?.onEvent(log, 'receive')
     this.#findings.delete(log.group)
     const refuse = (): void => {
       this.#end(log.group)
@@ -283,7 +283,7 @@ export class IncomingSnapshots {
         acknowledge: (next) => this.#reply(node, chunk, 'more', next),
         onComplete: () => this.#install(node, log, receiver),
         onVerified: () => {
-          this.#findings.set(log.group, space.verified(this.#host.clock.monotonic()))
+          this.#findings.set(log.group, space.verified(this.#nodeReplicas.clock.monotonic()))
           refuse()
         },
         onDamaged: refuse,
@@ -304,7 +304,7 @@ export class IncomingSnapshots {
     const isNew = !this.#receiving.has(log.group)
     const arriving = isNew ? this.groups : new Set<GroupId>()
     for (const group of manifest.groups) {
-      const holder = this.#host.logOf(group)
+      const holder = this.#nodeReplicas.logOf(group)
       if (arriving.has(group) || (isNew && holder === undefined && owners.isBusy)) return false
       if (holder === undefined || holder === log) continue
       probe('replication: a snapshot has partitions of another log')
@@ -343,7 +343,7 @@ export class IncomingSnapshots {
 
   #install(node: NodeId, log: LogReplica, receiver: SnapshotReceiver): void {
     const { first, manifest } = receiver
-    const isUseful = this.#host.getLog(log.group) === log && canUse(log, manifest.index)
+    const isUseful = this.#nodeReplicas.getLog(log.group) === log && canUse(log, manifest.index)
     if (!isUseful || !this.#mayReplace(node, log, first, manifest)) {
       probe('replication: the log overtakes an incoming snapshot')
       receiver.abort()
@@ -351,16 +351,16 @@ export class IncomingSnapshots {
       this.#reply(node, first, isUseful ? 'refused' : 'done')
       return
     }
-    this.#host.observer?.onEvent(log, 'install')
+    this.#nodeReplicas.observer?.onEvent(log, 'install')
     const owners = this.#deps.owners()
     owners.settle()
     const logs = new Set([
       log,
-      ...manifest.groups.flatMap((group) => this.#host.logOf(group) ?? [])
+      ...manifest.groups.flatMap((group) => this.#nodeReplicas.logOf(group) ?? [])
     ])
     const replaced = [...logs].flatMap(({ states }) => states.groups)
     for (const group of replaced) this.#deps.cache.abandon(group)
-    this.#host.beginInstall(log)
+    this.#nodeReplicas.beginInstall(log)
     for (const source of logs) if (source !== log) owners.onAdopted(log, source, manifest.index)
     const kept = new Set(manifest.groups)
     const dropped = replaced.filter((group) => !kept.has(group))
@@ -391,7 +391,7 @@ export class IncomingSnapshots {
         ...states.applied,
         configuration: decodeConfiguration(states.host.configuration)
       }
-      this.#host.finishInstall(log, states, {
+      this.#nodeReplicas.finishInstall(log, states, {
         type: 'snapshot-received',
         from: first.from,
         term: first.term,

@@ -6,9 +6,9 @@ import type { SnapshotReply } from '../../../base/protocol/node-messages.ts'
 import { RETRY_MS, TICK_MS } from '../../../base/protocol/timing.ts'
 import type { Index } from '../../raft/types.ts'
 import type { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
-import type { Flusher } from '../log/flusher.ts'
 import type { LogReplica } from '../log/log-replica.ts'
-import type { ReplicaHost } from '../replica-host.ts'
+import type { Flusher } from '../maintenance/flusher.ts'
+import type { NodeReplicas } from '../node-replicas.ts'
 import {
   RateLimiter,
   type SnapshotLimits,
@@ -54,7 +54,7 @@ interface Follower {
  * Sends snapshots to followers whose next entry is no longer in the log, or whose state is damaged.
  */
 export class Snapshots {
-  readonly #host: ReplicaHost
+  readonly #nodeReplicas: NodeReplicas
   readonly #cache: WriteBackCache
   readonly #flusher: Flusher
   readonly #options: SnapshotOptions
@@ -72,12 +72,12 @@ export class Snapshots {
   readonly counts = { sent: 0, failed: 0, sentBytes: 0 }
 
   constructor(
-    host: ReplicaHost,
+    nodeReplicas: NodeReplicas,
     cache: WriteBackCache,
     flusher: Flusher,
     options: SnapshotOptions
   ) {
-    this.#host = host
+    this.#nodeReplicas = nodeReplicas
     this.#cache = cache
     this.#flusher = flusher
     this.#options = options
@@ -140,7 +140,7 @@ export class Snapshots {
     const { replica, to, node } = follower
     const { raft, group } = replica
     const match = raft.progress(to)?.match
-    if (match === undefined || !replica.isLeader || this.#host.getLog(group) !== replica)
+    if (match === undefined || !replica.isLeader || this.#nodeReplicas.getLog(group) !== replica)
       return false
     const { lastIndex } = raft.status
     if (match + LAG_ENTRIES_MAX >= lastIndex) follower.caughtUpAt ??= lastIndex
@@ -193,7 +193,7 @@ export class Snapshots {
     if (!replica.isLeader || index === 0 || (replica.states.layout && !hasLatestLayout))
       return false
     if (index < this.#options.indexMinFor(replica, node)) return false
-    const level = this.#host.diskSpace.levelOf(node)
+    const level = this.#nodeReplicas.diskSpace.levelOf(node)
     const hasSpace =
       level === 'ok' ||
       (level === 'low' && mayUseLowDisk(replica.group, to, replica.raft.configuration))
@@ -232,13 +232,13 @@ export class Snapshots {
           return this.#options.send(to, parts)
         },
         isLinked: this.#options.isLinked,
-        links: this.#host.links,
+        links: this.#nodeReplicas.links,
         isLogFull: () => this.#flusher.truncator.isOverLimit,
         isOutdated: () => metadata.index < this.#options.indexMinFor(replica, node),
         limiter: this.#limiter,
         now: () => this.#options.clock.monotonic(),
         limits: this.#options.limits,
-        isStopped: () => this.#host.isStopped,
+        isStopped: () => this.#nodeReplicas.isStopped,
         onFault: this.#options.onReadFault,
         onEnd: (_, ok) => {
           this.#sending.delete(transfer)

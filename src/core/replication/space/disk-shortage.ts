@@ -3,7 +3,7 @@ import type { HistoryLimit, LogFootprint } from '../../../base/protocol/health/s
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { LogState } from '../../state/log-state.ts'
 import type { LogReplica } from '../log/log-replica.ts'
-import type { ReplicaHost } from '../replica-host.ts'
+import type { NodeReplicas } from '../node-replicas.ts'
 import type { IncomingSnapshots } from '../snapshots/incoming-snapshots.ts'
 import { historyBytesIn } from './footprints.ts'
 import { historyRoom, KEPT_BYTES_MIN, limitPerLog, SHORTAGE_MS } from './history-room.ts'
@@ -17,7 +17,7 @@ const AMPLE_FACTOR = 2
 const GROWTH_SHARE = 1 / 4
 
 interface ShortageDeps {
-  readonly host: Pick<ReplicaHost, 'logs' | 'diskSpace'>
+  readonly nodeReplicas: Pick<NodeReplicas, 'logs' | 'diskSpace'>
   readonly incoming: Pick<IncomingSnapshots, 'receiving' | 'hasLackedRoom' | 'retryAll'>
   /** The size of the state on disk, with its garbage; Infinity if it is unknown. */
   readonly storedBytes: () => number
@@ -84,7 +84,7 @@ export class DiskShortage {
   }
 
   tick(now: number): void {
-    const { diskSpace } = this.#deps.host
+    const { diskSpace } = this.#deps.nodeReplicas
     this.#needsSnapshot = this.#votingLogs().some(
       (log) => log.isDiscarded || log.suspension || hasMissedSplit(log)
     )
@@ -105,9 +105,9 @@ export class DiskShortage {
   }
 
   #measureGrowth(shortage: Shortage): void {
-    const { host } = this.#deps
-    const { stateUsableBytes, lowBytes, fullBytes } = host.diskSpace
-    for (const { states } of host.logs()) {
+    const { nodeReplicas } = this.#deps
+    const { stateUsableBytes, lowBytes, fullBytes } = nodeReplicas.diskSpace
+    for (const { states } of nodeReplicas.logs()) {
       const bytes = historyBytesIn(states)
       shortage.grownBytes += bytes - (shortage.sizes.get(states) ?? bytes)
       shortage.sizes.set(states, bytes)
@@ -119,7 +119,7 @@ export class DiskShortage {
 
   /** Returns false if the size of a log is not known yet. */
   #review(shortage: Shortage, need: Need): boolean {
-    const { host, incoming, footprintOf } = this.#deps
+    const { nodeReplicas, incoming, footprintOf } = this.#deps
     const logs = this.#votingLogs()
     const footprints = logs.flatMap((log) => footprintOf(log) ?? [])
     if (footprints.length < logs.length) return false
@@ -128,7 +128,7 @@ export class DiskShortage {
     const historyBytes = sumOf('historyDiskBytes')
     const measuredBytes = this.#deps.storedBytes()
     const storedBytes = measuredBytes < Infinity ? measuredBytes : sumOf('dataBytes') + historyBytes
-    const { stateUsableBytes, lowBytes, catchUpBytesMin } = host.diskSpace
+    const { stateUsableBytes, lowBytes, catchUpBytesMin } = nodeReplicas.diskSpace
     const disk = { capacityBytes: stateUsableBytes + storedBytes, lowBytes, catchUpBytesMin }
     const roomBytes = historyRoom({ ...disk, footprints, needsSnapshot: this.#needsSnapshot })
     // If a snapshot did not fit although the last review expected it to, the estimates are too low.
@@ -148,7 +148,7 @@ export class DiskShortage {
 
   /** A learner that lacks space does not limit the history. Its move chooses another node. */
   #votingLogs(): readonly LogReplica[] {
-    return [...this.#deps.host.logs()].filter((log) => isVoter(log) || hasMissedSplit(log))
+    return [...this.#deps.nodeReplicas.logs()].filter((log) => isVoter(log) || hasMissedSplit(log))
   }
 }
 

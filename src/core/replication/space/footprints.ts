@@ -5,9 +5,9 @@ import type { LogState } from '../../state/log-state.ts'
 import { blockKey, HISTORY_PREFIX } from '../../state/row-keys.ts'
 import type { StateMachine } from '../../state/state-machine.ts'
 import type { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
-import type { Flusher } from '../log/flusher.ts'
 import type { LogReplica } from '../log/log-replica.ts'
-import type { ReplicaHost } from '../replica-host.ts'
+import type { Flusher } from '../maintenance/flusher.ts'
+import type { NodeReplicas } from '../node-replicas.ts'
 import type { TransferProgress } from '../snapshots/snapshot-sender.ts'
 import type { Snapshots } from '../snapshots/snapshots.ts'
 
@@ -20,7 +20,7 @@ const HISTORY_END = Uint8Array.of(0xff)
 const DISK_RATIO_MIN = 1 / 16
 
 interface FootprintsDeps {
-  readonly host: Pick<ReplicaHost, 'logs' | 'isStopped'>
+  readonly nodeReplicas: Pick<NodeReplicas, 'logs' | 'isStopped'>
   readonly cache: Pick<WriteBackCache, 'estimateBytes'>
   readonly flusher: Pick<Flusher, 'durableIndex'>
   readonly snapshots: Pick<Snapshots, 'progressOf'>
@@ -52,7 +52,7 @@ export class Footprints {
   tick(now: number, includesFollowers: boolean): void {
     if (this.#isMeasuring) return
     const due: StateMachine[] = []
-    for (const log of this.#deps.host.logs()) {
+    for (const log of this.#deps.nodeReplicas.logs()) {
       if (log.damage !== undefined || !(log.isLeader || includesFollowers)) continue
       const last = this.#measured.get(log.states)
       const index = this.#deps.flusher.durableIndex(log)
@@ -84,8 +84,8 @@ export class Footprints {
 
   /** Measures the partitions one at a time, because each estimate may read a page of rows. */
   #measureEach(states: StateMachine[]): void {
-    const { cache, host } = this.#deps
-    const state = host.isStopped ? undefined : states.pop()
+    const { cache, nodeReplicas } = this.#deps
+    const state = nodeReplicas.isStopped ? undefined : states.pop()
     this.#isMeasuring = state !== undefined
     if (state === undefined) return
     const { group, history } = state
@@ -96,7 +96,7 @@ export class Footprints {
       }
       const { firstBlock, openBlock } = history
       const sealedBytes = history.startOf(openBlock).offset - history.startOf(firstBlock).offset
-      if (sealedBytes <= 0 || host.isStopped) return finish(1)
+      if (sealedBytes <= 0 || nodeReplicas.isStopped) return finish(1)
       cache.estimateBytes(group, { gte: blockKey(firstBlock), lt: HISTORY_END }, (diskBytes) =>
         finish(Math.max(DISK_RATIO_MIN, diskBytes / sealedBytes))
       )

@@ -4,7 +4,7 @@ import { type LogId, type NodeId, SYSTEM_GROUP } from '../../../base/protocol/id
 import { holdsForMajority } from '../../raft/quorum.ts'
 import type { LogState } from '../../state/log-state.ts'
 import type { LogReplica } from '../log/log-replica.ts'
-import type { ReplicaHost } from '../replica-host.ts'
+import type { NodeReplicas } from '../node-replicas.ts'
 import type { PeerCopy } from '../snapshots/discard-rule.ts'
 import type { DiskShortage } from './disk-shortage.ts'
 import { SHORTAGE_MS } from './history-room.ts'
@@ -17,7 +17,7 @@ const FLOOR_SHARE = 0.6
 
 interface SuspensionsDeps {
   readonly self: NodeId
-  readonly host: Pick<ReplicaHost, 'logs' | 'diskSpace' | 'discardedLogs'>
+  readonly nodeReplicas: Pick<NodeReplicas, 'logs' | 'diskSpace' | 'discardedLogs'>
   readonly shortage: Pick<DiskShortage, 'isFrozen' | 'resetGrowth'>
   readonly isFlushBlocked: () => boolean
   readonly copyOn: (node: NodeId, log: LogId) => PeerCopy
@@ -44,23 +44,23 @@ export class Suspensions {
   }
 
   tick(now: number): void {
-    const { host, shortage } = this.#deps
+    const { nodeReplicas, shortage } = this.#deps
     for (const [log, { states }] of this.#logs) {
-      const isReplaced = log.states !== states || ![...host.logs()].includes(log)
+      const isReplaced = log.states !== states || ![...nodeReplicas.logs()].includes(log)
       if (isReplaced) shortage.resetGrowth()
       if (isReplaced || log.isLeader) this.#resume(log)
     }
     const lacksRoom = this.#lacksRoom
     // Do not resume on the space that a discarded state has freed; its snapshot needs that.
-    if (!lacksRoom && this.#logs.size > 0 && host.discardedLogs.length === 0)
+    if (!lacksRoom && this.#logs.size > 0 && nodeReplicas.discardedLogs.length === 0)
       for (const log of this.#logs.keys()) this.#resume(log)
-    if (lacksRoom) for (const log of host.logs()) this.#suspendIfLagging(log)
+    if (lacksRoom) for (const log of nodeReplicas.logs()) this.#suspendIfLagging(log)
     for (const [log, suspended] of this.#logs) log.suspension = this.#scopeOf(log, suspended, now)
   }
 
   get #lacksRoom(): boolean {
-    const { host, shortage, isFlushBlocked } = this.#deps
-    const { stateUsableBytes, unflushedBytes, lowBytes, isBacklogged } = host.diskSpace
+    const { nodeReplicas, shortage, isFlushBlocked } = this.#deps
+    const { stateUsableBytes, unflushedBytes, lowBytes, isBacklogged } = nodeReplicas.diskSpace
     if (isBacklogged && isFlushBlocked()) return true
     return shortage.isFrozen && stateUsableBytes - unflushedBytes < FLOOR_SHARE * lowBytes
   }
@@ -87,11 +87,11 @@ export class Suspensions {
    * have fitted for SHORTAGE_MS, it applies them too, up to the one that shortens the history.
    */
   #scopeOf(log: LogReplica, suspended: Suspended, now: number): LogReplica['suspension'] {
-    const { self, host, copyOn } = this.#deps
+    const { self, nodeReplicas, copyOn } = this.#deps
     const isCurrent = (node: NodeId) => node !== self && copyOn(node, log.group) === 'current'
     const isNeeded = !holdsForMajority(log.raft.configuration, isCurrent)
     suspended.neededSince = isNeeded ? (suspended.neededSince ?? now) : undefined
-    const { level, stateUsableBytes, catchUpBytesMin } = host.diskSpace
+    const { level, stateUsableBytes, catchUpBytesMin } = nodeReplicas.diskSpace
     if (suspended.neededSince === undefined) return 'all'
     const isOverdue = now - suspended.neededSince >= SHORTAGE_MS
     if (level === 'full' || (isOverdue && log.suspension !== 'all')) return undefined

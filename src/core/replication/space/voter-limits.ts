@@ -2,7 +2,7 @@ import type { HistoryLimit } from '../../../base/protocol/health/space.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
 import { holdsForMajority } from '../../raft/quorum.ts'
 import type { Index } from '../../raft/types.ts'
-import type { LogView } from '../replica-view.ts'
+import type { LogPort } from '../partition/replica-port.ts'
 import type { DiskSpace } from '../writes/disk-space.ts'
 import { historyBytesIn } from './footprints.ts'
 import { KEPT_BYTES_MIN, SHORTAGE_MS } from './history-room.ts'
@@ -45,7 +45,7 @@ interface Applied {
 /** On a leader, turns what the voters of a log ask for into a limit on its history. */
 export class VoterLimits {
   readonly #deps: VoterLimitsDeps
-  readonly #applied = new WeakMap<LogView, ReadonlyMap<NodeId, Applied>>()
+  readonly #applied = new WeakMap<LogPort, ReadonlyMap<NodeId, Applied>>()
   #blockedSince: number | undefined
   #now = 0
 
@@ -53,7 +53,7 @@ export class VoterLimits {
     this.#deps = deps
   }
 
-  tick(now: number, logs: Iterable<LogView>): void {
+  tick(now: number, logs: Iterable<LogPort>): void {
     const { diskSpace, isFlushBlocked } = this.#deps
     this.#now = now
     const isBlocked = diskSpace.isBehind && isFlushBlocked()
@@ -64,7 +64,7 @@ export class VoterLimits {
     }
   }
 
-  of(log: LogView): SpaceLimit | undefined {
+  of(log: LogPort): SpaceLimit | undefined {
     const limits = Array.from(this.#applied.get(log) ?? [], ([node, { bytesMax }]) => {
       return { node, bytesMax }
     })
@@ -76,7 +76,7 @@ export class VoterLimits {
    * The lowest index of a snapshot that can fit on `node`. An earlier one still has the history
    * that `node` had no room for.
    */
-  snapshotIndexMin(log: LogView, node: NodeId): Index {
+  snapshotIndexMin(log: LogPort, node: NodeId): Index {
     return this.#applied.get(log)?.get(node)?.shortenedAt ?? 0
   }
 
@@ -89,7 +89,7 @@ export class VoterLimits {
     return this.#deps.diskSpace.level === 'ok' || this.#now - this.#blockedSince >= SHORTAGE_MS
   }
 
-  #update(log: LogView): void {
+  #update(log: LogPort): void {
     const { diskSpace, limitOf } = this.#deps
     const { configuration } = log.raft
     const isNotFull = (node: NodeId): boolean => diskSpace.levelOf(node) !== 'full'
@@ -113,7 +113,7 @@ export class VoterLimits {
     else this.#applied.delete(log)
   }
 
-  #apply(log: LogView, node: NodeId, limit: HistoryLimit | 'unknown'): Applied {
+  #apply(log: LogPort, node: NodeId, limit: HistoryLimit | 'unknown'): Applied {
     const { diskSpace, isSendingTo, hasDiscarded } = this.#deps
     const last = this.#applied.get(log)?.get(node)
     const bytes = historyBytesIn(log.states)
@@ -132,14 +132,14 @@ export class VoterLimits {
   }
 }
 
-const droppedBytesIn = ({ states }: LogView): number =>
+const droppedBytesIn = ({ states }: LogPort): number =>
   states.partitions.reduce((sum, { history }) => sum + history.recordedBytes - history.bytes, 0)
 
 /**
  * Whether the history has been shortened as the limit demands. Under constant writes it may never
  * be seen within the limit, so having dropped enough bytes counts too.
  */
-function isShortened(log: LogView, { bytesMax, droppedBytesMin = 0 }: Applied): boolean {
+function isShortened(log: LogPort, { bytesMax, droppedBytesMin = 0 }: Applied): boolean {
   if (log.states.partitions.some(({ history }) => history.droppedBlocks > 0)) return false
   return droppedBytesIn(log) >= droppedBytesMin || historyBytesIn(log.states) <= bytesMax
 }

@@ -5,7 +5,7 @@ import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { resultUnlessDamaged } from '../../state/damage.ts'
 import { type PartitionHistory, TRIM_ROWS_MAX } from '../../state/history/partition-history.ts'
 import type { StateMachine } from '../../state/state-machine.ts'
-import type { LogView, ReplicaView } from '../replica-view.ts'
+import type { LogPort, ReplicaPort } from '../partition/replica-port.ts'
 import type { HistoryDrops } from '../space/history-drops.ts'
 import type { SpaceLimit, VoterLimits } from '../space/voter-limits.ts'
 import { firstByAge, firstBySize, isOverdue } from './history-limits.ts'
@@ -27,15 +27,15 @@ export class HistoryTrimming implements SweepJob {
   readonly deletesCopies = true
   readonly #map: () => ClusterMap | undefined
   readonly #space: Space
-  readonly #awaitsErasure: (replica: ReplicaView) => boolean
+  readonly #awaitsErasure: (replica: ReplicaPort) => boolean
   #now = 0
   /** The results of `firstBySize` in this tick. */
-  readonly #bySize = new Map<LogView, ReadonlyMap<PartitionHistory, number>>()
+  readonly #bySize = new Map<LogPort, ReadonlyMap<PartitionHistory, number>>()
 
   constructor(
     map: () => ClusterMap | undefined,
     space: Space,
-    awaitsErasure: (replica: ReplicaView) => boolean = () => false
+    awaitsErasure: (replica: ReplicaPort) => boolean = () => false
   ) {
     this.#awaitsErasure = awaitsErasure
     this.#map = map
@@ -47,7 +47,7 @@ export class HistoryTrimming implements SweepJob {
     this.#now = now
   }
 
-  begin(replica: ReplicaView): Step | undefined {
+  begin(replica: ReplicaPort): Step | undefined {
     const map = this.#map()
     const { history, transactions, quarantine } = replica.state
     if (quarantine?.suspendsHistory && quarantine.keys.length > 0 && history.isRecording)
@@ -67,7 +67,7 @@ export class HistoryTrimming implements SweepJob {
     return resultUnlessDamaged(() => this.#trimming(replica, map)) ?? deletion(replica)
   }
 
-  #trimming(replica: ReplicaView, map: ClusterMap): Step | undefined {
+  #trimming(replica: ReplicaPort, map: ClusterMap): Step | undefined {
     const { state, log, clock } = replica
     const { history } = state
     if (!history.isRecording) return undefined
@@ -80,7 +80,7 @@ export class HistoryTrimming implements SweepJob {
       : undefined
   }
 
-  #firstBySize(log: LogView, map: ClusterMap): ReadonlyMap<PartitionHistory, number> {
+  #firstBySize(log: LogPort, map: ClusterMap): ReadonlyMap<PartitionHistory, number> {
     const known = this.#bySize.get(log)
     if (known !== undefined) return known
     const histories = log.states.partitions.map(({ history }) => history)
@@ -91,12 +91,12 @@ export class HistoryTrimming implements SweepJob {
   }
 
   /** The limit that a disk puts on the history of `log`, if it is below the setting. */
-  #spaceLimit(log: LogView, map: ClusterMap): SpaceLimit | undefined {
+  #spaceLimit(log: LogPort, map: ClusterMap): SpaceLimit | undefined {
     const limit = this.#space.voterLimits.of(log)
     return limit !== undefined && limit.bytesMax < historyBytesOf(map) ? limit : undefined
   }
 
-  #trimBySize(replica: ReplicaView, first: number, map: ClusterMap): Step {
+  #trimBySize(replica: ReplicaPort, first: number, map: ClusterMap): Step {
     const limit = this.#spaceLimit(replica.log, map)
     const onDrop = (bytes: number): void => {
       if (limit === undefined || bytes === 0) return
@@ -110,11 +110,11 @@ export class HistoryTrimming implements SweepJob {
 const firstIntact = ({ quarantine }: StateMachine): number => (quarantine?.lastBlock ?? -1) + 1
 
 /** Goes on deleting the rows of dropped blocks. */
-const deletion = (replica: ReplicaView): Step | undefined =>
+const deletion = (replica: ReplicaPort): Step | undefined =>
   replica.state.history.droppedBlocks > 0 ? trim(replica, () => 0) : undefined
 
 function trim(
-  replica: ReplicaView,
+  replica: ReplicaPort,
   findFirst: () => number,
   onDrop?: (bytes: number) => void
 ): Step {
@@ -130,7 +130,7 @@ function trim(
   })
 }
 
-function planOf(replica: ReplicaView, operation: HistoryOperation, droppedBlocks: number): Plan {
+function planOf(replica: ReplicaPort, operation: HistoryOperation, droppedBlocks: number): Plan {
   const rows = Math.max(STEP_ROWS_MIN, Math.min(droppedBlocks, TRIM_ROWS_MAX))
   return {
     deletion: { operation, rows },

@@ -2,7 +2,7 @@ import type { KeyRange } from '../../../base/platform/state-store.ts'
 import type { Section } from '../../../base/protocol/redis/databases.ts'
 import { UNREFERENCED_SPAN } from '../../state/redis/pages.ts'
 import { EXPIRY_SPAN, expiryKey } from '../../state/row-keys.ts'
-import type { ReplicaView } from '../replica-view.ts'
+import type { ReplicaPort } from '../partition/replica-port.ts'
 import type { Step, SweepJob } from './sweeper.ts'
 
 const NO_KEY = new Uint8Array(0)
@@ -26,21 +26,21 @@ interface Remaining {
 export class PendingDeletions implements SweepJob {
   readonly rowsInFlightMax = 256
   readonly rowsPerTick = 256
-  readonly #erasureOf: (replica: ReplicaView) => number | undefined
-  readonly #remaining = new WeakMap<ReplicaView, Remaining>()
+  readonly #erasureOf: (replica: ReplicaPort) => number | undefined
+  readonly #remaining = new WeakMap<ReplicaPort, Remaining>()
 
   /** `erasureOf` identifies the erasure that the partition has yet to pass, if there is one. */
-  constructor(erasureOf: (replica: ReplicaView) => number | undefined) {
+  constructor(erasureOf: (replica: ReplicaPort) => number | undefined) {
     this.#erasureOf = erasureOf
   }
 
-  isDone(replica: ReplicaView): boolean {
+  isDone(replica: ReplicaPort): boolean {
     const remaining = this.#remaining.get(replica)
     if (remaining === undefined || remaining.erasure !== this.#erasureOf(replica)) return false
     return remaining.pageSets === undefined
   }
 
-  begin(replica: ReplicaView): Step | undefined {
+  begin(replica: ReplicaPort): Step | undefined {
     const erasure = this.#erasureOf(replica)
     if (erasure === undefined) return undefined
     const { history, databases } = replica.state
@@ -52,7 +52,7 @@ export class PendingDeletions implements SweepJob {
     return skipDeleted(remaining, 'pageSets', remaining.pageSets)
   }
 
-  #remainingOf(replica: ReplicaView, erasure: number): Remaining {
+  #remainingOf(replica: ReplicaPort, erasure: number): Remaining {
     const known = this.#remaining.get(replica)
     if (known?.erasure === erasure) return known
     const remaining = {

@@ -10,7 +10,7 @@ import {
 import type { RecordedKey } from '../../state/history/changes.ts'
 import { changedKey, changedRecord, decodeRecord, type KeyRecord } from '../../state/keys.ts'
 import { isPlaceholder } from '../../state/lost-record.ts'
-import type { StampedChange } from './watch-history.ts'
+import type { StampedChange } from './recent-changes.ts'
 
 /** What a poll may still return, examine in memory, and read of the stored history. */
 export interface Budget {

@@ -14,7 +14,7 @@ import { changedKey } from '../../state/keys.ts'
 import type { Replica } from '../replica.ts'
 import { BlockScan, hasChangesAfter, positionAt } from './block-scan.ts'
 import { type Budget, isSpent, PageContents } from './page-contents.ts'
-import type { History } from './watch-history.ts'
+import type { RecentChanges } from './recent-changes.ts'
 
 /** A large poll counts as several in a turn: each of these amounts counts as one more. */
 export const POLL_COST = { groups: 64, changes: 256, bytes: 16 * 1024, blockBytes: 4 * 1024 }
@@ -31,7 +31,7 @@ const NONE: readonly WatchedChange[] = []
 /** A replica that can serve watches, and the recent changes of its present state. */
 export interface WatchSource {
   readonly replica: Replica
-  readonly memory: History
+  readonly memory: RecentChanges
   /**
    * The block that follows each position at which a recent page has ended. Only a HistoryQuery
    * names its block, and with large values a search reads much more than a page.
@@ -198,7 +198,7 @@ export class WatchReply {
   }
 
   /** Collects changes until the budget is spent, but never splits the changes of one command. */
-  #readMemory(memory: History, after: number, end: number): Contents {
+  #readMemory(memory: RecentChanges, after: number, end: number): Contents {
     const contents = new PageContents(this.#query, this.#budget)
     const { changes } = contents
     let last = 0

@@ -18,13 +18,13 @@ import {
 import { changedKey, type KeyChange } from '../../state/keys.ts'
 import type { StateMachine } from '../../state/state-machine.ts'
 import { IntervalTree } from '../../storage/cache/interval-tree.ts'
-import type { LinkTimes } from '../link-times.ts'
-import type { CloseWaiter } from '../log/stamp-closer.ts'
 import type { Replica } from '../replica.ts'
 import { decodeOrReject, ok, type ReplyContent, type Responder, rejected } from '../replies.ts'
-import { HistoryBudget, type HistoryLimits } from './history-budget.ts'
+import type { LinkTimes } from '../time/link-times.ts'
+import type { CloseWaiter } from '../time/stamp-closer.ts'
+import { type RecentChange, RecentChanges, type RecentChangesCopy } from './recent-changes.ts'
+import { RecentChangesBudget, type RecentChangesLimits } from './recent-changes-budget.ts'
 import { WatchEncoder } from './watch-encoder.ts'
-import { History, type HistoryCopy, type HistoryEntry } from './watch-history.ts'
 import { POLL_COST, type ReplyDeps, WatchReply, type WatchSource } from './watch-reply.ts'
 
 export const POLLS_MAX = 12_000
@@ -33,8 +33,8 @@ export const WATCHED_GROUPS_MAX = 240_000
 /** The maximum number of polls examined or answered per turn; see also POLL_COST. */
 const POLLS_PER_TURN = 128
 /**
- * Once new changes fill this fraction of the watch history, waiting polls are answered early, so
- * that their clients get recent positions before the old ones are evicted.
+ * Once new changes fill this fraction of the memory for recent changes, waiting polls are answered
+ * early, so that their clients get recent positions before the old ones are evicted.
  */
 const TURNOVER_MAX = 1 / 4
 const NO_WAITER: CloseWaiter = { isExpired: () => true, onClosed: () => {} }
@@ -44,7 +44,7 @@ interface WatchesOptions {
   readonly clock: Clock
   readonly links: Pick<LinkTimes, 'slowdown'>
   readonly timers: Timers
-  readonly limits: HistoryLimits
+  readonly limits: RecentChangesLimits
   readonly get: (group: GroupId) => Replica | undefined
 }
 
@@ -52,16 +52,16 @@ interface WatchesOptions {
 interface PendingWatch {
   readonly span: KeySpan
   readonly request: WatchQuery
-  /** For each position of the request, the history whose changes are matched with this poll. */
-  readonly histories: readonly (ReplicaHistory | undefined)[]
+  /** For each position of the request, the replica whose changes are matched with this poll. */
+  readonly tracked: readonly (TrackedReplica | undefined)[]
   readonly responder: Responder
   readonly requestedAt: number
   readonly until: number
   hasEnded: boolean
 }
 
-interface ReplicaHistory {
-  readonly history: History
+interface TrackedReplica {
+  readonly recent: RecentChanges
   readonly source: WatchSource
   readonly state: StateMachine
   /**
@@ -69,7 +69,7 @@ interface ReplicaHistory {
    * Only `Watches.#match` raises it.
    */
   matchedUpTo: number
-  /** The changes added since the last `refresh`, as a fraction of the group's history limits. */
+  /** The changes added since the last `refresh`, as a fraction of the partition's limits. */
   turnover: number
   /** The term and the configuration index of the state at the last call of `onApplied`. */
   term: number
@@ -85,25 +85,25 @@ export class Watches {
   readonly listeners = new Set<(replica: Replica, change: KeyChange, isCreated?: boolean) => void>()
   /**
    * `delivered` counts the changes sent to watchers. `compacted` counts the requested positions
-   * that were no longer in the history, and `blockBytes` what polls have read of the stored one.
+   * that were no longer in memory, and `blockBytes` what polls have read of the history.
    */
   readonly counts = { delivered: 0, compacted: 0, blockBytes: 0 }
   readonly #options: WatchesOptions
-  readonly #histories = new Map<Replica, ReplicaHistory>()
+  readonly #tracked = new Map<Replica, TrackedReplica>()
   readonly #waiting = new IntervalTree<PendingWatch>()
   /**
    * The waiting polls that ask for no changes (`bytesMax` is 0), only whether their positions are
    * valid.
    */
   readonly #probes = new Set<PendingWatch>()
-  readonly #memory: HistoryBudget
+  readonly #memory: RecentChangesBudget
   readonly #limiter: TurnLimiter
   readonly #replyDeps: ReplyDeps
   readonly #encoder = new WatchEncoder()
   #refreshedAt = Number.NEGATIVE_INFINITY
   /**
-   * The bytes added to all histories since the last `refresh`, as a fraction of
-   * `nodeHistoryBytesMax`.
+   * The bytes added to all partitions since the last `refresh`, as a fraction of
+   * `nodeRecentBytesMax`.
    */
   #turnover = 0
   #watchedGroups = 0
@@ -112,7 +112,7 @@ export class Watches {
 
   constructor(options: WatchesOptions) {
     this.#options = options
-    this.#memory = new HistoryBudget(options.limits)
+    this.#memory = new RecentChangesBudget(options.limits)
     this.#limiter = new TurnLimiter(options.timers, POLLS_PER_TURN)
     this.#replyDeps = {
       limiter: this.#limiter,
@@ -129,49 +129,51 @@ export class Watches {
     return this.#watchedGroups
   }
 
-  get historySize(): { readonly changes: number; readonly bytes: number } {
+  get recentSize(): { readonly changes: number; readonly bytes: number } {
     const size = { changes: 0, bytes: 0 }
-    for (const { history } of this.#histories.values()) {
-      size.changes += history.count
-      size.bytes += history.bytes
+    for (const { recent } of this.#tracked.values()) {
+      size.changes += recent.count
+      size.bytes += recent.bytes
     }
     return size
   }
 
   /**
-   * Returns the changes between `position` and that of the replica that are still in the history.
+   * Returns the changes between `position` and that of the replica that are still in memory.
    * Unlike a watch, it does not fail if some were compacted.
    */
-  retainedAfter(replica: Replica, position: number): Iterable<HistoryEntry> {
-    const history = this.#historyOf(replica)?.history
-    return history?.after(Math.max(position, history.compactedUpTo), replica.position) ?? []
+  retainedAfter(replica: Replica, position: number): Iterable<RecentChange> {
+    const recent = this.#trackedOf(replica)?.recent
+    return recent?.after(Math.max(position, recent.compactedUpTo), replica.position) ?? []
   }
 
   /** Whether `retainedAfter` returns every change after `position`. */
   retainsAllAfter(replica: Replica, position: number): boolean {
-    return position >= (this.#historyOf(replica)?.history.compactedUpTo ?? Infinity)
+    return position >= (this.#trackedOf(replica)?.recent.compactedUpTo ?? Infinity)
   }
 
-  /** Returns undefined if the history does not match the replica's state, or is all in blocks. */
-  copyHistory(replica: Replica): HistoryCopy | undefined {
-    const history = replica.tryRead() && this.#historyOf(replica)?.history
-    const isNeeded = history && history.compactedUpTo < replica.state.history.oldestPosition
-    return isNeeded ? history.copy(replica.position) : undefined
+  /**
+   * Returns undefined if the recent changes do not match the replica's state, or are all in blocks.
+   */
+  copyRecent(replica: Replica): RecentChangesCopy | undefined {
+    const recent = replica.tryRead() && this.#trackedOf(replica)?.recent
+    const isNeeded = recent && recent.compactedUpTo < replica.state.history.oldestPosition
+    return isNeeded ? recent.copy(replica.position) : undefined
   }
 
   /** Forgets the group's changes up to `position`, so that they are neither served nor saved. */
   evictUpTo(group: GroupId, position: number): void {
-    const history = this.#historyOf(this.#options.get(group))?.history
-    if (history !== undefined) this.#memory.evictUpTo(history, position)
+    const recent = this.#trackedOf(this.#options.get(group))?.recent
+    if (recent !== undefined) this.#memory.evictUpTo(recent, position)
   }
 
-  /** Adds the history that an earlier process has saved. */
-  restoreHistory(replica: Replica, copy: HistoryCopy): void {
-    const history = this.#historyOf(replica)?.history
-    if (history === undefined) return
-    const { compactedUpTo } = history
-    history.prepend(copy)
-    this.#memory.releaseRestored(history, compactedUpTo)
+  /** Adds the changes that an earlier process has saved. */
+  restoreRecent(replica: Replica, copy: RecentChangesCopy): void {
+    const recent = this.#trackedOf(replica)?.recent
+    if (recent === undefined) return
+    const { compactedUpTo } = recent
+    recent.prepend(copy)
+    this.#memory.releaseRestored(recent, compactedUpTo)
     this.#memory.evict()
   }
 
@@ -179,31 +181,31 @@ export class Watches {
     this.#forget(replica)
     const { state } = replica
     const openedAt = state.counter
-    const history = new History(openedAt)
+    const recent = new RecentChanges(openedAt)
     state.listener = (change, isCreated) => {
-      // The rest of a chunked write that began earlier is of no use, or part of a saved history.
-      if (change.position > openedAt) this.#add(history, change, state.stamps.ofChange)
+      // The rest of a chunked write that began earlier is of no use, or among the saved changes.
+      if (change.position > openedAt) this.#add(recent, change, state.stamps.ofChange)
       if (replica.isLeader)
         for (const listener of this.listeners) listener(replica, change, isCreated)
     }
-    this.#memory.add(history)
+    this.#memory.add(recent)
     const seen = { term: state.applied.term, configurationIndex: state.configurationIndex }
     const progress = { matchedUpTo: replica.position, turnover: 0 }
-    const source = { replica, memory: history, pageEnds: new Map() }
-    this.#histories.set(replica, { history, source, state, ...progress, ...seen })
+    const source = { replica, memory: recent, pageEnds: new Map() }
+    this.#tracked.set(replica, { recent, source, state, ...progress, ...seen })
   }
 
   /**
    * Changes are evicted only after `onApplied`, but a small entry can touch any number of large
    * values. Those beyond the node's limit, which could not all stay anyway, are not kept at all.
    */
-  #add(history: History, change: KeyChange, stamp: Stamp): void {
+  #add(recent: RecentChanges, change: KeyChange, stamp: Stamp): void {
     const bytes = change.record?.length ?? 0
-    if (bytes < LARGE_WRITE_BYTES) return history.add(change, stamp)
+    if (bytes < LARGE_WRITE_BYTES) return recent.add(change, stamp)
     this.#unmatchedBytes += bytes
-    const bytesMax = Math.max(COMMAND_BYTES_MAX, this.#options.limits.nodeHistoryBytesMax)
-    if (this.#unmatchedBytes <= bytesMax) history.add(change, stamp)
-    else history.addKeyOnly(change, stamp)
+    const bytesMax = Math.max(COMMAND_BYTES_MAX, this.#options.limits.nodeRecentBytesMax)
+    if (this.#unmatchedBytes <= bytesMax) recent.add(change, stamp)
+    else recent.addKeyOnly(change, stamp)
   }
 
   /** Redirects the pending watches of a removed replica. */
@@ -213,11 +215,11 @@ export class Watches {
   }
 
   #forget(replica: Replica): void {
-    const tracked = this.#histories.get(replica)
+    const tracked = this.#tracked.get(replica)
     if (tracked === undefined) return
     tracked.state.listener = undefined
-    this.#memory.remove(tracked.history)
-    this.#histories.delete(replica)
+    this.#memory.remove(tracked.recent)
+    this.#tracked.delete(replica)
   }
 
   /** Called after entries or a snapshot are applied, with all replicas that they have advanced. */
@@ -233,17 +235,17 @@ export class Watches {
     this.#memory.evict()
   }
 
-  /** Begins a new history and returns true if a snapshot has replaced the replica's state. */
+  /** Forgets the recent changes and returns true if a snapshot has replaced the replica's state. */
   #followSnapshot(replica: Replica): boolean {
-    const tracked = this.#histories.get(replica)
+    const tracked = this.#tracked.get(replica)
     if (tracked === undefined || tracked.state === replica.state) return false
     probe('replication: a snapshot resets a watch history')
     this.onOpened(replica)
     return true
   }
 
-  #historyOf(replica: Replica | undefined): ReplicaHistory | undefined {
-    const tracked = replica && this.#histories.get(replica)
+  #trackedOf(replica: Replica | undefined): TrackedReplica | undefined {
+    const tracked = replica && this.#tracked.get(replica)
     return tracked?.state === replica?.state ? tracked : undefined
   }
 
@@ -255,7 +257,7 @@ export class Watches {
   refresh(): void {
     this.#refreshedAt = this.#options.clock.monotonic()
     this.#turnover = 0
-    for (const tracked of this.#histories.values()) tracked.turnover = 0
+    for (const tracked of this.#tracked.values()) tracked.turnover = 0
   }
 
   handle(body: Uint8Array, responder: Responder): void {
@@ -274,7 +276,7 @@ export class Watches {
     this.#encoder.tick()
     if (this.#waiting.size === 0) return
     const unserved = new Set<GroupId>()
-    for (const replica of this.#histories.keys()) {
+    for (const replica of this.#tracked.keys()) {
       // Skip a replica that has no state yet, because no poll can be waiting on it.
       if (replica.state.applied.index === 0) continue
       if (!replica.hasState || this.#isStale(replica)) unserved.add(replica.group)
@@ -337,13 +339,11 @@ export class Watches {
   #wait(request: WatchQuery, responder: Responder): void {
     const requestedAt = this.#options.clock.monotonic()
     const until = requestedAt + Math.min(request.holdMs, LONG_HOLD_MS)
-    const histories = request.positions.map(({ group }) =>
-      this.#historyOf(this.#options.get(group))
-    )
+    const tracked = request.positions.map(({ group }) => this.#trackedOf(this.#options.get(group)))
     const waiting = {
       span: request.span,
       request,
-      histories,
+      tracked,
       responder,
       requestedAt,
       until,
@@ -385,7 +385,7 @@ export class Watches {
 
   /** Compares the new changes with the waiting polls. Only then may they be evicted. */
   #match(replica: Replica): void {
-    const tracked = this.#historyOf(replica)
+    const tracked = this.#trackedOf(replica)
     if (tracked === undefined) return
     if (this.#waiting.size > 0) {
       this.#refreshIfDue(replica, tracked)
@@ -394,21 +394,21 @@ export class Watches {
     tracked.matchedUpTo = replica.position
     tracked.term = tracked.state.applied.term
     tracked.configurationIndex = tracked.state.configurationIndex
-    this.#memory.release(tracked.history, tracked.matchedUpTo)
+    this.#memory.release(tracked.recent, tracked.matchedUpTo)
   }
 
   /**
    * Answers the polls whose key range contains one of the group's latest changes. If the history
    * lacks any of those, it answers all polls of the group, so that none skips a change.
    */
-  #completeChanged({ group, position }: Replica, tracked: ReplicaHistory): void {
-    const { history, state, matchedUpTo } = tracked
-    const hasGap = matchedUpTo < Math.min(position, history.evictedUpTo)
+  #completeChanged({ group, position }: Replica, tracked: TrackedReplica): void {
+    const { recent, state, matchedUpTo } = tracked
+    const hasGap = matchedUpTo < Math.min(position, recent.evictedUpTo)
     if (hasGap || state.restores.hasBegunSince(matchedUpTo, ALL_KEYS)) {
       this.#completeAll(group)
       return
     }
-    for (const { change } of history.after(matchedUpTo, position)) {
+    for (const { change } of recent.after(matchedUpTo, position)) {
       for (const waiting of this.#waiting.overlapping(changedKey(change))) {
         const { bytesMax, positions } = waiting.request
         const isNew = positions.some((one) => one.group === group && one.after < change.position)
@@ -424,16 +424,17 @@ export class Watches {
   }
 
   /**
-   * Calls `refresh` once enough history has been replaced. Also calls it after a change of leader
-   * or members, which often means that a restart or snapshot has cleared a replica's history.
+   * Calls `refresh` once enough recent changes have been replaced. Also calls it after a change of
+   * leader or members, which often means that a restart or snapshot has cleared a replica's recent
+   * changes.
    */
-  #refreshIfDue({ position }: Replica, tracked: ReplicaHistory): void {
-    const { historyChangesMax, historyBytesMax, nodeHistoryBytesMax } = this.#options.limits
-    const { history, state, term, configurationIndex } = tracked
-    const bytes = this.#memory.addedBytes(history)
+  #refreshIfDue({ position }: Replica, tracked: TrackedReplica): void {
+    const { recentChangesMax, recentBytesMax, nodeRecentBytesMax } = this.#options.limits
+    const { recent, state, term, configurationIndex } = tracked
+    const bytes = this.#memory.addedBytes(recent)
     const commands = position - tracked.matchedUpTo
-    tracked.turnover += Math.max(bytes / historyBytesMax, commands / historyChangesMax)
-    this.#turnover += bytes / nodeHistoryBytesMax
+    tracked.turnover += Math.max(bytes / recentBytesMax, commands / recentChangesMax)
+    this.#turnover += bytes / nodeRecentBytesMax
     const isSame = state.applied.term === term && state.configurationIndex === configurationIndex
     if (!isSame || Math.max(tracked.turnover, this.#turnover) >= TURNOVER_MAX) this.refresh()
   }
@@ -451,9 +452,9 @@ export class Watches {
   /** Ends the wait now. The reply may follow in a later turn, and then includes later changes. */
   #complete(waiting: PendingWatch): void {
     if (!this.#remove(waiting)) return
-    const { request, histories, responder, requestedAt } = waiting
+    const { request, tracked, responder, requestedAt } = waiting
     const skipTo = request.positions.map(({ after }, i) =>
-      request.bytesMax === 0 ? after : Math.max(after, histories[i]?.matchedUpTo ?? 0)
+      request.bytesMax === 0 ? after : Math.max(after, tracked[i]?.matchedUpTo ?? 0)
     )
     this.#runInTime(responder, () => {
       const reply = new WatchReply(request, this.#replyDeps).read(skipTo)
@@ -491,7 +492,7 @@ export class Watches {
   }
 
   #sourceOf(group: GroupId): ReturnType<ReplyDeps['sourceOf']> {
-    const source = this.#historyOf(this.#options.get(group))?.source
+    const source = this.#trackedOf(this.#options.get(group))?.source
     if (!source?.replica.hasState) return 'elsewhere'
     return this.#isStale(source.replica) ? 'stale' : source
   }

@@ -7,8 +7,8 @@ import { holdsForMajority } from '../../raft/quorum.ts'
 import type { Configuration, Entry, Message } from '../../raft/types.ts'
 import { resultUnlessDamaged } from '../../state/damage.ts'
 import { decodeBody } from '../../state/log-entry.ts'
-import type { PeekView } from '../reads/read-view.ts'
-import type { LogView, ReplicaView } from '../replica-view.ts'
+import type { PeekView } from '../partition/read-view.ts'
+import type { LogPort, ReplicaPort } from '../partition/replica-port.ts'
 import { type ReplyContent, rejected } from '../replies.ts'
 
 /** Enough for the address and the metadata of a service. */
@@ -56,7 +56,7 @@ function isNeededByReads({ kind, data }: Entry): boolean {
 }
 
 /** The members of Replica that decide whether a write has space. */
-export interface WrittenPartition extends ReplicaView {
+export interface WrittenPartition extends ReplicaPort {
   tryPeek(): PeekView | undefined
 }
 
@@ -144,7 +144,7 @@ function isRenewal(replica: WrittenPartition, operation: Operation): boolean {
  * A replica without a state must not count towards a majority. It only helps a new leader to commit
  * as far as a snapshot for it must reach.
  */
-export function mustDropAppend(log: LogView, message: Message, diskSpace: DiskSpace): boolean {
+export function mustDropAppend(log: LogPort, message: Message, diskSpace: DiskSpace): boolean {
   if (
     log.isDiscarded &&
     message.type === 'append' &&

@@ -1,31 +1,16 @@
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { Command, Operation } from '../../../base/protocol/command.ts'
-import type { GroupId } from '../../../base/protocol/ids.ts'
 import { partsOf } from '../../../base/protocol/operations.ts'
 import type { AnchoredTransaction } from '../../../base/protocol/transaction.ts'
 import type { Intent, PreparedPart } from '../../state/intents.ts'
 import type { KeyRecord } from '../../state/keys.ts'
 import { keyText, transactionName } from '../../state/row-keys.ts'
-import type { ReplicaView } from '../replica-view.ts'
+import type { Blockage, HeldRequest, HeldRequests } from '../partition/held-requests.ts'
+import type { IntentResolver, TransactionStatus } from '../partition/intent-resolver.ts'
+import type { ReplicaPort } from '../partition/replica-port.ts'
+import type { Write } from '../partition/write.ts'
 import { isTwoPhase, type ReplyContent, type Responder, rejected } from '../replies.ts'
-import type { Blockage, HeldRequest, HeldRequests } from './held-requests.ts'
 import { RangeReservations } from './reservations.ts'
-import type { Write } from './write.ts'
-
-/**
- * `unknown` means that the group that decides the transaction has no record of it or did not reply.
- */
-export type TransactionStatus = 'pending' | 'committed' | 'aborted' | 'unknown'
-
-/** Determines the status of transactions that have intents on a local replica. */
-export interface IntentResolver {
-  /** How long a transaction may block requests before `push` is called to end it. */
-  readonly pushAfterMs: number
-  /** Reports the status as of some moment after this call. */
-  queryStatus(ref: AnchoredTransaction, onStatus: (status: TransactionStatus) => void): void
-  /** Aborts the transaction if it is undecided, and resolves its intents in `group`. */
-  push(ref: AnchoredTransaction, group: GroupId): void
-}
 
 /** The intent that a read found, and the value that the intent would replace. */
 interface IntentConflict {
@@ -44,7 +29,7 @@ const BUSY_COMMANDS_MIN = 3
  */
 const STARVED_AFTER_WAITS = 8
 
-interface IntentReplica extends Pick<ReplicaView, 'group' | 'isLeader' | 'state' | 'held'> {
+interface IntentReplica extends Pick<ReplicaPort, 'group' | 'isLeader' | 'state' | 'held'> {
   readonly log: { proposeDeferred(): void }
 }
 

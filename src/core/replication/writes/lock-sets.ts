@@ -13,8 +13,11 @@ import { partsOf } from '../../../base/protocol/operations.ts'
 import { REQUEST_HOLD_MS, TICK_MS } from '../../../base/protocol/timing.ts'
 import type { Work } from '../../../base/protocol/transaction.ts'
 import { keyText } from '../../state/row-keys.ts'
-import type { Proposal } from '../log/proposals.ts'
-import type { ReplicaView } from '../replica-view.ts'
+import { type Claim, conflict, type HeldSet, isOlder } from '../partition/claims.ts'
+import { Footprint, footprintOf } from '../partition/footprint.ts'
+import type { Proposal } from '../partition/proposals.ts'
+import type { ReplicaPort } from '../partition/replica-port.ts'
+import type { Write } from '../partition/write.ts'
 import {
   decodeOrReject,
   keepsWaiting,
@@ -23,10 +26,7 @@ import {
   type Responder,
   rejected
 } from '../replies.ts'
-import { type Claim, conflict, type HeldSet, isOlder } from './claims.ts'
-import { Footprint, footprintOf } from './footprint.ts'
 import type { IntentWaits } from './intent-waits.ts'
-import type { Write } from './write.ts'
 
 /** Limits per group. */
 export const LOCK_SETS_MAX = 4_608
@@ -38,7 +38,7 @@ const WRITES_MAX = 12_000
  */
 const HOLD_MS_MAX = 10_000
 
-interface LockSetReplica extends ReplicaView {
+interface LockSetReplica extends ReplicaPort {
   readonly intentWaits: Pick<IntentWaits, 'wait' | 'isDecided'>
   readonly writes: { readonly last: Proposal | undefined }
 }
@@ -320,9 +320,9 @@ export class LockSets {
   #followsReplicatedLock({ footprint, priority }: HeldSet): boolean {
     const { locks } = this.#replica.state
     if (!locks.hasLoggedLocks) return false
-    for (const { guard, key, holders } of locks.all()) {
+    for (const { isInternal, key, holders } of locks.all()) {
       const [first] = holders
-      if (!guard || first === undefined || first.since >= priority.time) continue
+      if (!isInternal || first === undefined || first.since >= priority.time) continue
       const name = keyText(key)
       if (first.shared ? footprint.written.has(name) : footprint.uses(name)) return true
     }
@@ -334,7 +334,7 @@ export class LockSets {
     if (priority !== undefined) return priority
     let time = Math.max(this.#time, this.#sets.at(-1)?.priority.time ?? 0)
     for (const check of checks) {
-      if (check.type !== 'lock' || !check.guard) continue
+      if (check.type !== 'lock' || !check.isInternal) continue
       time = Math.min(time, this.#replica.state.locks.entry(check, check.token)?.since ?? time)
     }
     return { time, id: Number.MAX_SAFE_INTEGER }

@@ -150,6 +150,9 @@ function intervalMsMax({ ttlMs }: LockEntry): number {
   return Math.max(CHECKPOINT_MS_MIN, ttlMs * CHECKPOINT_SHARE_MAX)
 }
 
-function expiryOf({ guard, key }: LockName, { token, ticket, renewals }: LockEntry): LockExpiry {
-  return { guard, key, number: token > 0 ? token : ticket, renewals }
+function expiryOf(
+  { isInternal, key }: LockName,
+  { token, ticket, renewals }: LockEntry
+): LockExpiry {
+  return { isInternal, key, number: token > 0 ? token : ticket, renewals }
 }

@@ -2,7 +2,7 @@ import { probe } from '../../../base/platform/code-probe.ts'
 import { operationTypeOf } from '../../../base/protocol/command.ts'
 import type { Entry, Message } from '../../raft/types.ts'
 import { decodeBody } from '../../state/log-entry.ts'
-import type { LogView } from '../replica-view.ts'
+import type { LogPort } from '../partition/replica-port.ts'
 import type { DiskSpace } from './disk-space.ts'
 
 const changesLog = ({ kind, data }: Entry): boolean =>
@@ -16,7 +16,7 @@ const changesLog = ({ kind, data }: Entry): boolean =>
  * leader sends the rest again, as after a lost message.
  */
 export function withoutEarlyLogChange(
-  log: LogView & { readonly damage: string | undefined },
+  log: LogPort & { readonly damage: string | undefined },
   message: Message,
   diskSpace: Pick<DiskSpace, 'isBehind'>
 ): Message {

@@ -1,7 +1,7 @@
 import { BARRIERS_SINCE } from '../../../base/protocol/barrier.ts'
 import type { Command, Operation } from '../../../base/protocol/command.ts'
 import { upgradeRequiredMessage } from '../../../base/protocol/formats.ts'
-import { type GuardedReplica, lostRowRefusal } from '../lost-rows.ts'
+import { type GuardedReplica, lostRowRefusal } from '../partition/lost-rows.ts'
 import { type ReplyContent, rejected } from '../replies.ts'
 import { diskSpaceRejection, type SpaceDeps, type WrittenPartition } from './disk-space.ts'
 import { touchRejection } from './touched-values.ts'

@@ -63,7 +63,7 @@ export class RangeReservations {
     if (!isBlocked && !hasScanned) return
     const own = writtenKeys(work)
     for (const lock of work.checks) {
-      if (lock.type !== 'lock' || !lock.guard) continue
+      if (lock.type !== 'lock' || !lock.isInternal) continue
       const key = keyText(lock.key)
       if (isBlocked && own.has(key)) this.#reservations.set(key, { lock, hasScanned })
       else this.#reservations.delete(key)

@@ -19,7 +19,7 @@ import {
 import { LOGIN_TIMEOUT_MS } from '../../../client/auth/token-transport.ts'
 import type { AccessControl } from '../../auth/access-control.ts'
 import type { Caller } from '../../auth/caller.ts'
-import { readHello } from '../cluster/membership.ts'
+import { readHello } from '../../cluster/membership/membership.ts'
 import { type Shares, usageOf } from '../shares/shares.ts'
 import { publicHello, requestIdOf } from './token-listener.ts'
 

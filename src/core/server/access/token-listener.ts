@@ -22,8 +22,8 @@ import { VISITOR_TOKEN_LENGTH_MAX } from '../../../client/auth/visitor-token.ts'
 import type { RequestRouter } from '../../../client/routing/request-router.ts'
 import type { AccessControl } from '../../auth/access-control.ts'
 import type { Caller } from '../../auth/caller.ts'
-import { locationOf } from '../cluster/membership.ts'
-import type { ClientAddress } from '../ports.ts'
+import { locationOf } from '../../cluster/membership/membership.ts'
+import type { ClientAddress } from '../../runtime/ports.ts'
 import { type Shares, usageOf } from '../shares/shares.ts'
 
 /**

@@ -1,20 +1,20 @@
 import type { AccessControl } from '../../auth/access-control.ts'
+import type { LinkLog } from '../../cluster/links/link-log.ts'
+import type { Formation } from '../../cluster/membership/formation.ts'
+import type { MapManager } from '../../cluster/membership/map-manager.ts'
+import { locationOf, type Membership } from '../../cluster/membership/membership.ts'
+import type { ClusterClock } from '../../cluster/time/cluster-clock.ts'
 import type { VersionRaiser } from '../../migration/version-raiser.ts'
-import type { ReplicaHost } from '../../replication/replica-host.ts'
-import type { ClusterClock } from '../cluster/cluster-clock.ts'
-import type { Formation } from '../cluster/formation.ts'
-import type { LinkLog } from '../cluster/link-log.ts'
-import type { MapManager } from '../cluster/map-manager.ts'
-import { locationOf, type Membership } from '../cluster/membership.ts'
-import type { Part } from '../part.ts'
-import type { NodeDeps } from '../ports.ts'
+import type { NodeReplicas } from '../../replication/node-replicas.ts'
+import type { Part } from '../../runtime/part.ts'
+import type { NodeDeps } from '../../runtime/ports.ts'
 import { addressReason, leaderlessReason } from './startup.ts'
 
 interface ReadinessDeps {
   readonly access: AccessControl
   readonly deps: NodeDeps
   readonly formation: Formation
-  readonly host: ReplicaHost
+  readonly nodeReplicas: NodeReplicas
   readonly linkLog: LinkLog
   readonly maps: MapManager
   readonly membership: Membership
@@ -46,7 +46,7 @@ export class Readiness implements Part {
 
   /** Why the node is not ready; empty when it is ready. */
   get reasons(): readonly string[] {
-    const { deps, formation, host, linkLog, maps, membership, stopping, time } = this.#node
+    const { deps, formation, nodeReplicas, linkLog, maps, membership, stopping, time } = this.#node
     const reasons: string[] = []
     if (stopping) reasons.push('this node is stopping')
     if (!membership.isMember) {
@@ -58,7 +58,7 @@ export class Readiness implements Part {
     if (this.#isRefused) reasons.push(...linkLog.reasons)
     else if (time.isWaiting) reasons.push('this node waits for the cluster time')
     const openMs = deps.clock.monotonic() - this.#openAt
-    let reason = this.#node.versionRaiser.reason ?? leaderlessReason(host.logs(), openMs)
+    let reason = this.#node.versionRaiser.reason ?? leaderlessReason(nodeReplicas.logs(), openMs)
     if (!this.wasReady) reason ??= addressReason(membership.record, locationOf(deps), openMs)
     return reason === undefined ? reasons : [...reasons, reason]
   }

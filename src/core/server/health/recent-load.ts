@@ -1,10 +1,10 @@
 import { roundLoad } from '../../../base/protocol/health/load.ts'
 import type { NodeLoad } from '../../../base/protocol/inspection/api.ts'
 import { CHECK_MS } from '../../../base/protocol/timing.ts'
+import type { NodeDeps } from '../../runtime/ports.ts'
 import type { TransactionService } from '../../two-phase-commit/transaction-service.ts'
-import type { NodeDeps } from '../ports.ts'
+import type { RequestLog } from '../recording/request-log.ts'
 import { COUNTED_KINDS, FIELD } from '../recording/traffic.ts'
-import type { RequestLog } from '../requests/request-log.ts'
 
 const WINDOW_MS = 5 * CHECK_MS
 

@@ -4,13 +4,13 @@ import type { Utilization } from '../../../base/platform/utilization.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import { decodeKeys, encodeReads, keyCountOf } from '../../../base/protocol/get-many.ts'
 import { KEY_BYTES_MAX } from '../../../base/protocol/limits.ts'
+import { readAtOneIndex } from '../../replication/multi-key-reads/get-many.ts'
+import type { NodeReplicas } from '../../replication/node-replicas.ts'
 import { SPREAD_MS } from '../../replication/reads/follower-lag.ts'
-import { readAtOneIndex } from '../../replication/reads/get-many.ts'
 import type { Replica } from '../../replication/replica.ts'
-import type { ReplicaHost } from '../../replication/replica-host.ts'
 import { decodeOrReject, ok, type ReplyContent, rejected } from '../../replication/replies.ts'
+import type { NodeLimits } from '../../runtime/limits.ts'
 import { runUnlessDamaged } from '../../state/damage.ts'
-import type { NodeLimits } from '../limits.ts'
 import type { ActiveRequest } from './active-request.ts'
 import { type AdmissionLimiter, CONCURRENCY_MIN, overloaded } from './admission-control.ts'
 import { ReadPacer } from './read-pacer.ts'
@@ -20,7 +20,7 @@ const DEFERRED_READS_MAX = 20_000
 const PER_REQUEST = { keys: 16, bytes: 1_024 } as const
 
 export interface KeyReadsDeps {
-  readonly host: ReplicaHost
+  readonly nodeReplicas: NodeReplicas
   readonly timers: Timers
   readonly limits: NodeLimits
   readonly utilization: Utilization
@@ -38,13 +38,13 @@ export class KeyReads {
 
   constructor(deps: KeyReadsDeps, limiter: AdmissionLimiter) {
     this.#deps = deps
-    this.#pacer = new ReadPacer(deps.host.clock, deps.timers)
+    this.#pacer = new ReadPacer(deps.nodeReplicas.clock, deps.timers)
     this.#limiter = limiter
   }
 
   get(replica: Replica, active: ActiveRequest): void {
     const { body: key, consistency, minApplied, allowsFollower } = active.request
-    const { followerReads } = this.#deps.host
+    const { followerReads } = this.#deps.nodeReplicas
     if (key.length === 0 || key.length > KEY_BYTES_MAX) {
       const message = `the key has ${key.length} bytes; it must have 1 to ${KEY_BYTES_MAX}`
       active.respond(rejected('invalid_argument', message))
@@ -100,11 +100,12 @@ export class KeyReads {
     if (!this.#pacer.isSpent) read()
     else if (this.#pacer.waiting >= DEFERRED_READS_MAX) active.respond(overloaded('requests'))
     else {
-      const { host } = this.#deps
+      const { nodeReplicas } = this.#deps
       const { kind, body } = active.request
       if (kind === 'get') active.releaseAdmission(false)
       const run = (): void => {
-        if (!host.isStopped && !active.isExpired(host.clock.monotonic())) runUnlessDamaged(read)
+        if (!nodeReplicas.isStopped && !active.isExpired(nodeReplicas.clock.monotonic()))
+          runUnlessDamaged(read)
       }
       this.#pacer.defer({ sender: active.from, keys: keys ?? [body], run })
     }

@@ -6,18 +6,18 @@ import { SETS_SINCE } from '../../../base/protocol/formats.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { mapFor } from '../../../base/protocol/map-downgrade.ts'
 import type { PeerId } from '../../../base/transport/transport.ts'
-import type { ReplicaHost } from '../../replication/replica-host.ts'
+import type { PeerLinks } from '../../cluster/links/peer-links.ts'
+import type { Versions } from '../../cluster/membership/versions.ts'
+import type { NodeReplicas } from '../../replication/node-replicas.ts'
 import { type ClientLinks, withoutPolicy } from '../access/client-links.ts'
-import type { PeerLinks } from '../cluster/peer-links.ts'
-import type { PlacementLoop } from '../cluster/placement-loop.ts'
-import type { Versions } from '../cluster/versions.ts'
+import type { PlacementLoop } from '../balancing/placement-loop.ts'
 import type { NodeHealth } from '../health/node-health.ts'
 import { isForwarded } from './forwarding.ts'
 
 interface Node {
   readonly clientLinks: ClientLinks
   readonly health: NodeHealth
-  readonly host: ReplicaHost
+  readonly nodeReplicas: NodeReplicas
   readonly peerLinks: PeerLinks
   readonly placementLoop: PlacementLoop
   readonly versions: Versions
@@ -40,7 +40,7 @@ export function mapQueries(node: Node, publishMap: () => void): MapQueries {
     // Send the latest map to all nodes without waiting for the next tick, because the requester may
     // rely on it at any node once it has this reply.
     publishMap()
-    const map = node.host.get(SYSTEM_GROUP)?.state.clusterMap()
+    const map = node.nodeReplicas.get(SYSTEM_GROUP)?.state.clusterMap()
     assert(map !== undefined, 'the system group has no cluster map')
     return map
   }

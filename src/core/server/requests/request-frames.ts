@@ -27,14 +27,14 @@ import {
 import type { Stamp } from '../../../base/protocol/stamp.ts'
 import { STATUS_MS } from '../../../base/protocol/timing.ts'
 import type { Channel, FrameGate, Link, PeerId } from '../../../base/transport/transport.ts'
-import type { ReplicaHost } from '../../replication/replica-host.ts'
+import type { FailureDetector } from '../../cluster/links/failure-detector.ts'
+import type { PeerLinks } from '../../cluster/links/peer-links.ts'
+import type { Membership } from '../../cluster/membership/membership.ts'
+import type { Versions } from '../../cluster/membership/versions.ts'
+import type { NodeReplicas } from '../../replication/node-replicas.ts'
 import { ok, type ReplyContent, rejected } from '../../replication/replies.ts'
+import type { LocalTransport } from '../../runtime/local-client.ts'
 import type { ClientLinks } from '../access/client-links.ts'
-import type { Membership } from '../cluster/membership.ts'
-import type { PeerLinks } from '../cluster/peer-links.ts'
-import type { Versions } from '../cluster/versions.ts'
-import type { FailureDetector } from '../health/failure-detector.ts'
-import type { LocalTransport } from '../local-client.ts'
 import { OVERLOAD_RETRY } from './admission-control.ts'
 import { DuplicateFilter } from './duplicate-filter.ts'
 import { clientsOf, type ForwardedRequest, type Forwarder, RedirectTracker } from './forwarding.ts'
@@ -45,7 +45,7 @@ interface RequestFramesDeps {
   readonly clientLinks: ClientLinks
   readonly detector: FailureDetector
   readonly forwarder: Forwarder
-  readonly host: ReplicaHost
+  readonly nodeReplicas: NodeReplicas
   readonly localTransport: LocalTransport
   readonly membership: Membership
   readonly output: OutputBudget
@@ -74,7 +74,7 @@ export class RequestFrames {
     this.#node = node
     this.output = new LinkOutput({
       budget: node.output,
-      now: () => node.host.clock.monotonic(),
+      now: () => node.nodeReplicas.clock.monotonic(),
       transport: node.clientLinks,
       encode: ({ peer, request }, answer) => this.#encode(peer, request, answer)
     })
@@ -104,8 +104,8 @@ export class RequestFrames {
   }
 
   onReceiving(client: PeerId): void {
-    const { clientLinks, host, versions } = this.#node
-    const now = host.clock.monotonic()
+    const { clientLinks, nodeReplicas, versions } = this.#node
+    const now = nodeReplicas.clock.monotonic()
     const dueAt = this.#keepAliveAt.get(client)
     if (dueAt !== undefined && now < dueAt) return
     // A client closes a silent link, even if its own request is still on the way.
@@ -175,7 +175,7 @@ export class RequestFrames {
     const exchange: Exchange = {
       peer,
       request,
-      deadline: this.#node.host.clock.monotonic() + request.timeoutMs,
+      deadline: this.#node.nodeReplicas.clock.monotonic() + request.timeoutMs,
       repeat: (timeoutMs) => run({ ...request, timeoutMs }, respond)
     }
     run(request, respond)
@@ -188,30 +188,30 @@ export class RequestFrames {
       probe('server: drops a duplicate request')
       return undefined
     }
-    const { peerLinks, clientLinks, host, versions } = this.#node
+    const { peerLinks, clientLinks, nodeReplicas, versions } = this.#node
     const isFromNode = peerLinks.link(peer) !== undefined
     const admitted = isFromNode ? request : clientLinks.admit(peer, request, versions.of(peer) ?? 1)
     if (admitted?.stamp === undefined) return admitted
-    if (isFromNode) host.stamps.observe(admitted.stamp)
-    else host.stamps.observeClient(admitted.stamp)
+    if (isFromNode) nodeReplicas.stamps.observe(admitted.stamp)
+    else nodeReplicas.stamps.observeClient(admitted.stamp)
     return admitted
   }
 
   /** The next node trusts the stamp, so it gets that of this node and not the client's. */
   #forward(forwarded: ForwardedRequest): void {
-    const { forwarder, host } = this.#node
+    const { forwarder, nodeReplicas } = this.#node
     const { request } = forwarded
     if (request.stamp === undefined) return forwarder.send(forwarded)
-    const stamp = host.stamps.outgoing || undefined
+    const stamp = nodeReplicas.stamps.outgoing || undefined
     forwarder.send({ ...forwarded, request: { ...request, stamp } })
   }
 
   /** Whether `peer` is a version 1 client that cannot reach the leader. */
   #isLeaderUnreachable(peer: PeerId, { group }: Request, { leader }: ReplyContent): boolean {
-    const { peerLinks, host, versions } = this.#node
+    const { peerLinks, nodeReplicas, versions } = this.#node
     if ((versions.of(peer) ?? RELAYS_SINCE) >= RELAYS_SINCE) return false
     if (peerLinks.link(peer) !== undefined || peerLinks.link(leader) === undefined) return false
-    return this.#redirects.isUnreachable(peer, leader, group, host.clock.monotonic())
+    return this.#redirects.isUnreachable(peer, leader, group, nodeReplicas.clock.monotonic())
   }
 
   /**
@@ -291,14 +291,14 @@ export class RequestFrames {
     const sent = request.kind === 'policy' ? readablePolicy(version, answer) : answer
     this.#node.clientLinks.onFinished(peer, request.id, sent)
     // Only the reply of another node has a stamp already.
-    if (answer.stamp !== undefined) this.#node.host.stamps.observe(answer.stamp)
+    if (answer.stamp !== undefined) this.#node.nodeReplicas.stamps.observe(answer.stamp)
     const stamp = version < HISTORY_SINCE ? 0 : this.#stampFor(request)
     return encodeReply(this.#toReply(version, request, sent), version, stamp)
   }
 
   /** A vote always has a stamp, because history may be turned on before its transaction ends. */
   #stampFor({ kind, body }: Request): Stamp {
-    const { stamps } = this.#node.host
+    const { stamps } = this.#node.nodeReplicas
     const hasVote = kind === 'steps' || (kind === 'mutate' && operationTypeOf(body) === 'prepare')
     return hasVote ? stamps.highest : stamps.outgoing
   }

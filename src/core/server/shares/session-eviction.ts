@@ -5,11 +5,11 @@ import type { SessionId } from '../../../base/protocol/ids.ts'
 import { EVICTION_BATCH_MAX } from '../../../base/protocol/limits.ts'
 import type { Request } from '../../../base/protocol/request.ts'
 import { CHECK_MS } from '../../../base/protocol/timing.ts'
+import type { Caller } from '../../cluster/links/peer-links.ts'
 import type { Replica } from '../../replication/replica.ts'
 import { leaderCommand } from '../../replication/replies.ts'
 import { CLOSED_MS_MIN, clientSessionsMax, type Session } from '../../state/sessions.ts'
 import type { StateMachine } from '../../state/state-machine.ts'
-import type { Caller } from '../cluster/peer-links.ts'
 
 /** Beyond this part of the table, the idle sessions of visitors are evicted. */
 const CROWDED_SHARE = 0.4

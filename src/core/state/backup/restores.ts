@@ -51,7 +51,7 @@ export class Restores {
     const { locks, transactions, raiseCounter } = this.#deps
     // The holders are sorted because the order of the locks differs between replicas.
     const holders = [...locks.entries()]
-      .filter(([lock, { token }]) => token > 0 && !lock.guard && startsWith(lock.key, prefix))
+      .filter(([lock, { token }]) => token > 0 && !lock.isInternal && startsWith(lock.key, prefix))
       .sort(([a], [b]) => compareBytes(a.key, b.key))
     for (const [lock] of holders) {
       const by = transactions.blockerOfLock(lock)

@@ -72,7 +72,7 @@ export class LockRoutes {
       if (!shared && limit !== undefined)
         throw new BadRequest('a lock with a limit is shared; omit shared')
       const owner = ownerOf(json.owner)
-      const spec = { key, guard: false, shared, limit, ttlMs: ttl, waitMs: wait, owner }
+      const spec = { key, isInternal: false, shared, limit, ttlMs: ttl, waitMs: wait, owner }
       const backend = this.#backend(request)
       const options = { timeoutMs: remainingMs, trace: traceOf(request) }
       const idempotency = idempotentRequestOf(idempotencyKey, 'lock', key, {
@@ -97,7 +97,7 @@ export class LockRoutes {
       const { token, ttl } = readRenewal(body)
       const renewal = {
         key,
-        guard: false,
+        isInternal: false,
         number: token,
         ...(ttl === undefined ? {} : { ttlMs: ttl })
       }
@@ -126,7 +126,7 @@ export class LockRoutes {
     const { key, timeoutMs } = READERS.lockState(request)
     const backend = this.#backend(request)
     const session = readSession(reply, backend)
-    const operation = { kind: 'lock-view', key, guard: false } as const
+    const operation = { kind: 'lock-view', key, isInternal: false } as const
     const options = { timeoutMs, trace: traceOf(request) }
     runCancellable<CallOutcome<'lock-view'>>(
       reply,
@@ -226,8 +226,8 @@ function acquireIdempotent(
       done(outcome)
       return
     }
-    const { key, guard, ttlMs } = spec
-    renewLock(backend, { key, guard, number: token, ttlMs }, options, (renewal) => {
+    const { key, isInternal, ttlMs } = spec
+    renewLock(backend, { key, isInternal, number: token, ttlMs }, options, (renewal) => {
       done(renewal.ok && outcome.ok ? { ...outcome, body: renewal.body } : renewal)
     })
   })
@@ -258,7 +258,7 @@ function releaseLock(
   options: RequestOptions,
   finish: OnDone
 ): Cancel {
-  const operation = { type: 'release', guard: false, ...lock } as const
+  const operation = { type: 'release', isInternal: false, ...lock } as const
   return backend.call({ kind: 'mutate-lock', operation }, options, (outcome) => {
     respond(outcome, finish, ({ type }) => {
       if (type === 'released') return { body: { released: true } }

@@ -21,8 +21,8 @@ export function reportLocks(replicas: readonly Replica[], filter: LockFilter): R
   let held = 0
   let waiting = 0
   for (const replica of replicas) {
-    for (const { name, guard, holders, queue } of replica.state.locks.all()) {
-      if (guard || holders.length === 0) continue
+    for (const { name, isInternal, holders, queue } of replica.state.locks.all()) {
+      if (isInternal || holders.length === 0) continue
       // A lock's name is one prefix character followed by its key (see `lockText`).
       const key = name.slice(1)
       if (!matches(key)) continue

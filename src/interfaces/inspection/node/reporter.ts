@@ -2,8 +2,8 @@ import type { NodeId } from '../../../base/protocol/ids.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { RELEASE } from '../../../base/protocol/inspection/release.ts'
 import { encodePartitionBytes } from '../../../base/protocol/partition-sizes.ts'
+import type { LogPort } from '../../../core/replication/partition/replica-port.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
-import type { LogView } from '../../../core/replication/replica-view.ts'
 import { decodeOrReject, ok, type Responder, rejected } from '../../../core/replication/replies.ts'
 import type { ReporterDeps } from '../ports.ts'
 import {
@@ -52,7 +52,7 @@ export class Reporter {
     this.#deps = deps
     this.#load = new LoadMeter(deps)
     this.#roundTrips = new RoundTripMeter(deps)
-    this.#listings = new ListingCache(deps.host.watches)
+    this.#listings = new ListingCache(deps.nodeReplicas.watches)
     this.#startTime = this.#timeOf(deps.startedAt)
   }
 
@@ -65,13 +65,13 @@ export class Reporter {
   serve(body: Uint8Array, responder: Responder): void {
     const query = decodeOrReject(body, decodeJson<Query>, responder)
     if (query === undefined) return
-    const { host } = this.#deps
+    const { nodeReplicas } = this.#deps
     const groups = 'groups' in query ? query.groups : []
-    const missing = groups.find((group) => !host.get(group)?.hasState)
+    const missing = groups.find((group) => !nodeReplicas.get(group)?.hasState)
     if (missing !== undefined) responder.respond(notReadable(missing))
     else if (Object.hasOwn(this.#handlers, query.type)) {
       this.#handle(query.type, query, {
-        replicas: groups.map((group) => host.get(group) as Replica),
+        replicas: groups.map((group) => nodeReplicas.get(group) as Replica),
         reader: new StoreReader(this.#deps, responder),
         done: (report) => respondWith(responder, encodeJson(report))
       })
@@ -83,7 +83,7 @@ export class Reporter {
    * changed since the client chose this node.
    */
   serveSizes(responder: Responder): void {
-    const replicas = [...this.#deps.host.replicas()].filter(
+    const replicas = [...this.#deps.nodeReplicas.replicas()].filter(
       ({ group, hasState }) => group !== SYSTEM_GROUP && hasState
     )
     const query = { groups: replicas.map(({ group }) => group) }
@@ -121,7 +121,7 @@ export class Reporter {
     transactions: ({ limit }, { replicas, done }) => done(reportTransactions(replicas, limit)),
     queues: ({ limit }, { replicas, done }) => done(this.#deps.reportQueues(limit, replicas)),
     changes: (query, { replicas, done }) =>
-      done(reportChanges(this.#deps.host.watches, replicas, query)),
+      done(reportChanges(this.#deps.nodeReplicas.watches, replicas, query)),
     list: (filter, { reader, replicas, done }) => {
       const cached = this.#listings.of(filter, this.#deps.clock.monotonic())
       new Listing(reader, cached, filter).run(replicas, done)
@@ -146,7 +146,7 @@ export class Reporter {
   }
 
   #stats(): Reports['stats'] {
-    const { traffic, events, requests, host, diskSpace } = this.#deps
+    const { traffic, events, requests, nodeReplicas, diskSpace } = this.#deps
     const { freeBytes, totalBytes } = diskSpace()
     const diskUsed = Math.round(1_000 * (1 - freeBytes / totalBytes)) / 1_000
     const load = this.#deps.recentLoad()
@@ -158,7 +158,7 @@ export class Reporter {
       ...(load && { load }),
       roundTripMs: this.#roundTrips.read(),
       counts: traffic.latest,
-      lag: followerLag(host.logs()),
+      lag: followerLag(nodeReplicas.logs()),
       events: events.events.added,
       slow: requests.slow.added
     }
@@ -169,8 +169,8 @@ export class Reporter {
    * the leader.
    */
   #lead({ group, node }: Queries['lead']): boolean {
-    const { host, self, mayLead } = this.#deps
-    const replica = host.logOf(group)
+    const { nodeReplicas, self, mayLead } = this.#deps
+    const replica = nodeReplicas.logOf(group)
     if (replica === undefined) return false
     const { raft, isLeader, mayServe } = replica
     if (node === self) replica.pinnedTerm = raft.currentTerm + (isLeader ? 0 : 1)
@@ -194,7 +194,7 @@ function respondWith(responder: Responder, report: Uint8Array): void {
   )
 }
 
-function followerLag(replicas: Iterable<LogView>): Readonly<Record<NodeId, number>> {
+function followerLag(replicas: Iterable<LogPort>): Readonly<Record<NodeId, number>> {
   const lag: Record<NodeId, number> = {}
   for (const { raft } of replicas) {
     if (!raft.isLeader) continue

@@ -43,8 +43,8 @@ export class StoreReader {
   }
 
   #mayContinue({ group, hasState }: Replica): boolean {
-    const { host, clock } = this.#deps
-    if (host.isStopped || this.#responder.isExpired(clock.monotonic())) return false
+    const { nodeReplicas, clock } = this.#deps
+    if (nodeReplicas.isStopped || this.#responder.isExpired(clock.monotonic())) return false
     if (!hasState) this.#responder.respond(notReadable(group))
     return hasState
   }

@@ -84,8 +84,8 @@ function* loggedLocks({ group, state, clock, lockWaits }: Replica): Iterable<Tra
   if (!state.locks.hasLoggedLocks) return
   const now = clock.peek()
   const partition = partitionOfGroup(group)
-  for (const { guard, key, holders, queue } of state.locks.all()) {
-    if (!guard || isIdempotencyLock(key)) continue
+  for (const { isInternal, key, holders, queue } of state.locks.all()) {
+    if (!isInternal || isIdempotencyLock(key)) continue
     for (const { token, since, shared } of holders) {
       const writes = lockWaits.blockedOn(key)
       yield {

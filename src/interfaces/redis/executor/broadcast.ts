@@ -11,7 +11,7 @@ import {
   writeSequenceNumber
 } from '../../../client/redis/messages.ts'
 import type { Argv, Reply } from '../../../client/redis/reply.ts'
-import type { LinkTimes } from '../../../core/replication/link-times.ts'
+import type { LinkTimes } from '../../../core/replication/time/link-times.ts'
 import { CHANGE_BYTES_MAX } from '../evaluation/write-limits.ts'
 import type { MessageOrder, Position } from './message-order.ts'
 

@@ -1,7 +1,7 @@
 import type { Cancel, Timers } from '../../../base/platform/clock.ts'
 import type { GroupId, NodeId } from '../../../base/protocol/ids.ts'
 import type { SequenceNumber } from '../../../client/redis/call.ts'
-import type { LinkTimes } from '../../../core/replication/link-times.ts'
+import type { LinkTimes } from '../../../core/replication/time/link-times.ts'
 
 /** Says which publications must be delivered before this one. */
 export interface Position {

@@ -6,12 +6,12 @@ import { DATABASES } from '../../../base/protocol/redis/databases.ts'
 import { spanOfPrefix } from '../../../base/protocol/scan.ts'
 import { homePrefix, type KeyLayout, OVERSIZED_ADVICE } from '../../../client/redis/key-layout.ts'
 import type { DatabaseSize } from '../../../client/redis/messages.ts'
-import type { ReplicaHost } from '../../../core/replication/replica-host.ts'
+import type { NodeReplicas } from '../../../core/replication/node-replicas.ts'
 import { ALL_PAGES_SPAN } from '../../../core/state/redis/pages.ts'
 import { dataSpan } from '../../../core/state/row-keys.ts'
 
 export interface SizeDeps {
-  readonly host: ReplicaHost
+  readonly nodeReplicas: NodeReplicas
   readonly logger: Logger
   /** A database above this size is reported as too large for one partition. */
   readonly databaseBytesMax: number
@@ -36,7 +36,7 @@ export class DatabaseSizes {
     for (let database = 0; database < DATABASES; database++) {
       const group = layout.homeGroup(database)
       const isSingle = !layout.isUnset(database) && !layout.isSpread(database)
-      if (!isSingle || !this.#deps.host.get(group)?.isLeader) this.sizes.delete(database)
+      if (!isSingle || !this.#deps.nodeReplicas.get(group)?.isLeader) this.sizes.delete(database)
       else {
         this.measure(database, group, (size) => {
           this.sizes.set(database, size)

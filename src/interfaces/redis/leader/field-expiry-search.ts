@@ -1,16 +1,16 @@
 import type { Timers } from '../../../base/platform/clock.ts'
 import { hasExpiryHeader, prefixOfSection } from '../../../base/protocol/redis/databases.ts'
 import { spanOfPrefix } from '../../../base/protocol/scan.ts'
-import type { ReadView } from '../../../core/replication/reads/read-view.ts'
+import type { NodeReplicas } from '../../../core/replication/node-replicas.ts'
+import type { ReadView } from '../../../core/replication/partition/read-view.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
-import type { ReplicaHost } from '../../../core/replication/replica-host.ts'
 import { runUnlessDamaged } from '../../../core/state/damage.ts'
 import { decodeRecord, hasShortHeader, type KeyRecord } from '../../../core/state/keys.ts'
 import { dataSpan, userKeyOf } from '../../../core/state/row-keys.ts'
 
 export interface SearchDeps {
   readonly timers: Timers
-  readonly host: Pick<ReplicaHost, 'replicas'>
+  readonly nodeReplicas: Pick<NodeReplicas, 'replicas'>
 }
 
 type OnFound = (replica: Replica, key: Uint8Array, record: KeyRecord | undefined) => void
@@ -37,7 +37,7 @@ export class FieldExpirySearch {
   }
 
   tick(): void {
-    for (const replica of this.#deps.host.replicas()) {
+    for (const replica of this.#deps.nodeReplicas.replicas()) {
       if (this.#isRunning) return
       if (!replica.mayServe || !replica.tryRead()) continue
       const term = replica.term

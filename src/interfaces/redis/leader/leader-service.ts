@@ -19,11 +19,11 @@ import {
 } from '../../../client/redis/messages.ts'
 import type { Argv, ByteString } from '../../../client/redis/reply.ts'
 import type { AccessControl } from '../../../core/auth/access-control.ts'
+import type { Caller } from '../../../core/cluster/links/peer-links.ts'
+import type { ReadView } from '../../../core/replication/partition/read-view.ts'
 import { isConfirmedBy } from '../../../core/replication/reads/read-index.ts'
-import type { ReadView } from '../../../core/replication/reads/read-view.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
 import { decodeOrReject, ok, type Responder, rejected } from '../../../core/replication/replies.ts'
-import type { Caller } from '../../../core/server/cluster/peer-links.ts'
 import { changedKey, type KeyChange } from '../../../core/state/keys.ts'
 import { Evaluation } from '../evaluation/evaluation.ts'
 import { TimeSequence } from '../evaluation/time-sequence.ts'
@@ -249,11 +249,11 @@ export class LeaderService {
 
   /** Runs a confirmed read in its time slice. Reads of keys that were large recently go last. */
   #pace(replica: Replica, responder: Responder, key: string, read: PacedRead): void {
-    const { host, clock, slices } = this.#deps
+    const { nodeReplicas, clock, slices } = this.#deps
     const largeKeys = this.#largeKeys
     const run = (): void => {
       const startedAt = clock.monotonic()
-      if (host.isStopped || responder.isExpired(startedAt)) return
+      if (nodeReplicas.isStopped || responder.isExpired(startedAt)) return
       const respond: Responder['respond'] = (reply) => {
         const isLarge = reply.body.length >= LARGE_BYTES_MIN
         if (isLarge) slices.spend(reply.body.length)

@@ -1,7 +1,7 @@
 import { sectionOfKey } from '../../../base/protocol/redis/databases.ts'
 import type { PartitionCounts } from '../../../client/redis/key-counts.ts'
 import { encodeCounts } from '../../../client/redis/key-counts.ts'
-import type { ReadView } from '../../../core/replication/reads/read-view.ts'
+import type { ReadView } from '../../../core/replication/partition/read-view.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
 import type { Responder } from '../../../core/replication/replies.ts'
 import { ok } from '../../../core/replication/replies.ts'

@@ -5,7 +5,7 @@ import { type Call, completed } from '../../../client/redis/call.ts'
 import { KeyLayout } from '../../../client/redis/key-layout.ts'
 import { callBytes, encodeOutcomes } from '../../../client/redis/messages.ts'
 import { type ByteString, errorReply } from '../../../client/redis/reply.ts'
-import type { ReadView } from '../../../core/replication/reads/read-view.ts'
+import type { ReadView } from '../../../core/replication/partition/read-view.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
 import { ok, type ReplyContent } from '../../../core/replication/replies.ts'
 import type { KeyChange } from '../../../core/state/keys.ts'
@@ -34,7 +34,7 @@ import type { PostponedWrite, Queued, WriteRequest } from './write-request.ts'
 import { endsWait } from './write-request.ts'
 
 export interface WriteQueueDeps extends LongCallDeps {
-  readonly host: { readonly isStopped: boolean }
+  readonly nodeReplicas: { readonly isStopped: boolean }
 }
 
 /** A batch and the requests that it answers. `members` is keyed by request name. */
@@ -191,10 +191,10 @@ export class WriteQueue {
   }
 
   #beginBatch(): void {
-    const { host, slices, timers } = this.#deps
+    const { nodeReplicas, slices, timers } = this.#deps
     const lastNumber = this.#received
     const run = (): void => this.#runBatch(lastNumber)
-    const mayServe = !host.isStopped && this.#replica.mayServe && !this.#queue[0]?.isSlow
+    const mayServe = !nodeReplicas.isStopped && this.#replica.mayServe && !this.#queue[0]?.isSlow
     const runSoon = (): void => timers.soon(() => slices.run(run))
     if (!mayServe || !this.#blocked.confirm(() => this.#namedKeys(), runSoon)) run()
   }
@@ -214,7 +214,7 @@ export class WriteQueue {
   }
 
   #runBatch(lastNumber: number): void {
-    if (this.#deps.host.isStopped) return
+    if (this.#deps.nodeReplicas.isStopped) return
     const view = this.#replica.tryRead()
     if (!this.#replica.mayServe || !this.#replica.hasState) this.#redirectAll()
     else if (view === undefined) return this.#awaitView()

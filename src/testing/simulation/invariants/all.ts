@@ -1,9 +1,9 @@
 import type { GroupId, NodeId } from '../../../base/protocol/ids.ts'
 import { decodeConfiguration } from '../../../core/raft/codec.ts'
 import type { Entry, Index, Message, Ready, Term } from '../../../core/raft/types.ts'
+import type { PendingRead } from '../../../core/replication/partition/apply-waits.ts'
+import type { LogPort, ReplicaPort } from '../../../core/replication/partition/replica-port.ts'
 import type { ReplicaObserver } from '../../../core/replication/ports.ts'
-import type { PendingRead } from '../../../core/replication/reads/apply-waits.ts'
-import type { LogView, ReplicaView } from '../../../core/replication/replica-view.ts'
 import type { AppliedEntry } from '../../../core/state/log-state.ts'
 import type { SimulatedNode } from '../node.ts'
 import { Violation } from '../violation.ts'
@@ -76,7 +76,7 @@ export class Invariants {
 
   observerOf(node: SimulatedNode): ReplicaObserver {
     this.#durability.onOpened(node)
-    const viewOf = (log: LogView): LogView => this.#ids.viewOf(log)
+    const viewOf = (log: LogPort): LogPort => this.#ids.viewOf(log)
     return {
       onOpened: (log) => {
         for (const shadows of this.#shadows) shadows.onOpened(log)
@@ -117,7 +117,7 @@ export class Invariants {
   }
 
   /** A strong read must also see what another log has written since the partition left this one. */
-  #checked(replica: ReplicaView, read: PendingRead): PendingRead {
+  #checked(replica: ReplicaPort, read: PendingRead): PendingRead {
     const { group } = replica
     const applied = this.#partitions.lastIndex(group)
     const run = (): void => {
@@ -132,7 +132,7 @@ export class Invariants {
     return { run, fail: () => read.fail(), isExpired: (now) => read.isExpired(now) }
   }
 
-  #onExecuted(node: NodeId, log: LogView, entry: Entry, applied: AppliedEntry): void {
+  #onExecuted(node: NodeId, log: LogPort, entry: Entry, applied: AppliedEntry): void {
     const isIntact = !this.#corrupted.has(node)
     const view = this.#ids.viewOf(log)
     this.#commits.onExecuted(view, entry)
@@ -197,7 +197,7 @@ export class Invariants {
     this.#handovers.check(group, configurations)
   }
 
-  #onReady(node: NodeId, replica: LogView, ready: Ready): void {
+  #onReady(node: NodeId, replica: LogPort, ready: Ready): void {
     const { group, raft } = replica
     this.#members.onReady(replica, ready)
     const committed = this.#commits.onReady(replica, ready)

@@ -1,6 +1,6 @@
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { Entry, Index, Ready, Term } from '../../../core/raft/types.ts'
-import type { LogView } from '../../../core/replication/replica-view.ts'
+import type { LogPort } from '../../../core/replication/partition/replica-port.ts'
 import type { LogPosition } from '../../../core/state/log-layout.ts'
 import type { LogState } from '../../../core/state/log-state.ts'
 import { TermList } from '../durable-log.ts'
@@ -37,7 +37,7 @@ interface View {
 export class CommitInvariants {
   readonly #terms: TermInvariants
   readonly #committed = new Map<GroupId, Committed>()
-  readonly #views = new WeakMap<LogView, View>()
+  readonly #views = new WeakMap<LogPort, View>()
   #entries = 0
 
   constructor(terms: TermInvariants) {
@@ -65,7 +65,7 @@ export class CommitInvariants {
     return found
   }
 
-  onOpened(replica: LogView): void {
+  onOpened(replica: LogPort): void {
     const { raft, states: state } = replica
     const { firstIndex, lastIndex } = raft.status
     const snapshotIndex = firstIndex - 1
@@ -85,7 +85,7 @@ export class CommitInvariants {
   }
 
   /** Returns the group's commit index if this Ready advances it, otherwise 0. */
-  onReady(replica: LogView, { reset, entries }: Ready): Index {
+  onReady(replica: LogPort, { reset, entries }: Ready): Index {
     const view = this.#viewOf(replica)
     const { log } = view
     if (reset !== undefined) {
@@ -114,7 +114,7 @@ export class CommitInvariants {
   }
 
   /** Call before the entry's results are used, because they bound the indexes of answers. */
-  onExecuted({ group, id }: LogView, { index }: Entry): void {
+  onExecuted({ group, id }: LogPort, { index }: Entry): void {
     const { last } = this.of(group).terms
     if (index <= last) return
     throw new Violation(
@@ -123,7 +123,7 @@ export class CommitInvariants {
   }
 
   /** Checks that committed entries are applied in order. */
-  onApplied(replica: LogView, entries: readonly Entry[]): void {
+  onApplied(replica: LogPort, entries: readonly Entry[]): void {
     const view = this.#viewOf(replica)
     const { group, id, states: state } = replica
     const { terms } = this.of(group)
@@ -156,14 +156,14 @@ export class CommitInvariants {
     }
   }
 
-  #viewOf(replica: LogView): View {
+  #viewOf(replica: LogPort): View {
     const view = this.#views.get(replica)
     if (view === undefined) throw new Violation(`group ${replica.group}: onOpened was not called`)
     return view
   }
 
   /** Checks that a snapshot ends at a committed entry. */
-  #checkSnapshot({ group, id }: LogView, index: Index, term: Term): void {
+  #checkSnapshot({ group, id }: LogPort, index: Index, term: Term): void {
     // A joining replica has no snapshot yet.
     if (index === 0 && term === 0) return
     const committed = this.of(group).terms.at(index)
@@ -175,7 +175,7 @@ export class CommitInvariants {
   }
 
   /** Checks that truncating the log at `from` drops no committed entry. */
-  #checkDropped({ group, id }: LogView, { log }: View, from: Index): void {
+  #checkDropped({ group, id }: LogPort, { log }: View, from: Index): void {
     const { terms } = this.of(group)
     for (let i = Math.max(from, log.base + 1); i <= Math.min(log.last, terms.last); i++) {
       if (log.at(i) === terms.at(i)) {
@@ -184,7 +184,7 @@ export class CommitInvariants {
     }
   }
 
-  #checkComplete({ group, id, raft }: LogView, { log, leaderTerm }: View): void {
+  #checkComplete({ group, id, raft }: LogPort, { log, leaderTerm }: View): void {
     const { terms, commitTerms } = this.of(group)
     for (let i = log.base; i <= terms.last; i++) {
       if ((commitTerms[i] as Term) >= leaderTerm || raft.term(i) === terms.at(i)) continue
@@ -196,7 +196,7 @@ export class CommitInvariants {
     }
   }
 
-  #recordCommits(replica: LogView, view: View): Index {
+  #recordCommits(replica: LogPort, view: View): Index {
     const { group, id, raft } = replica
     const { commit, currentTerm } = raft
     const { terms, commitTerms } = this.of(group)
@@ -229,7 +229,7 @@ export class CommitInvariants {
  * 5.4.2).
  */
 function checkCommitTerm(
-  { group, id, raft, states: state }: LogView,
+  { group, id, raft, states: state }: LogPort,
   { commitAtElection, leaderTerm }: View
 ): void {
   const { commit } = raft

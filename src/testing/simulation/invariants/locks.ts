@@ -223,9 +223,11 @@ function fencesOf(operation: Operation): readonly LockCheck[] {
 }
 
 function locksOf(work: Work | undefined): readonly LockCheck[] {
-  // Skip pessimistic locks (`guard`), because their check accepts a stale token if the lock is
+  // Skip pessimistic locks (`isInternal`), because their check accepts a stale token if the lock is
   // free.
-  return (work?.checks ?? []).filter((check) => check.type === 'lock').filter((one) => !one.guard)
+  return (work?.checks ?? [])
+    .filter((check) => check.type === 'lock')
+    .filter((one) => !one.isInternal)
 }
 
 function removalsIn(entry: Uint8Array): Removals {
@@ -256,7 +258,7 @@ function releases(operation: Operation, { ticket, token }: EntryState): boolean 
 
 /** Whether `command` releases an exclusive pessimistic lock by committing its transaction. */
 function releasesOnCommit(command: Command, { lock, dependent, holders }: LockState): boolean {
-  if (lock?.guard !== true || holders[0]?.shared !== false) return false
+  if (lock?.isInternal !== true || holders[0]?.shared !== false) return false
   const { operation } = command
   if (operation.type === 'transact' || operation.type === 'decide') {
     const parts = operation.type === 'decide' ? [operation.work] : operation.parts
@@ -280,7 +282,7 @@ function lockBypass(before: Holders, after: Holders, execution: Execution): stri
     if (answer.type !== 'result') continue
     const { operation } = decodeCommand(commands[i] as Uint8Array)
     for (const { key, tokens } of accessesOf(operation, answer.result, execution)) {
-      const name = lockText({ guard: true, key })
+      const name = lockText({ isInternal: true, key })
       const current = after.get(name)?.holders ?? []
       const held = (before.get(name)?.holders ?? [])
         .map(({ token }) => token)
@@ -308,13 +310,15 @@ function accessesOf(
 function accessesOfWork({ checks, writes, priority }: Work): readonly KeyAccess[] {
   // A transaction with lock sets overrides the locks in the log.
   if (priority !== undefined) return []
-  const tokens = checks.flatMap((check) => (check.type === 'lock' && check.guard ? [check] : []))
+  const tokens = checks.flatMap((check) =>
+    check.type === 'lock' && check.isInternal ? [check] : []
+  )
   const keys = [
     ...checks.filter((check) => check.type !== 'lock' && check.type !== 'range'),
     ...writes
   ].map(({ key }) => key)
   return keys.map((key) => {
-    const name = lockText({ guard: true, key })
+    const name = lockText({ isInternal: true, key })
     const own = tokens.filter((check) => lockText(check) === name).map(({ token }) => token)
     return { key, tokens: own }
   })

@@ -1,7 +1,7 @@
 import { GROUPS_MAX } from '../../../base/protocol/cluster-map.ts'
 import type { GroupId, ReplicaId } from '../../../base/protocol/ids.ts'
 import { decodeConfiguration } from '../../../core/raft/codec.ts'
-import type { LogView } from '../../../core/replication/replica-view.ts'
+import type { LogPort } from '../../../core/replication/partition/replica-port.ts'
 import type { LogState } from '../../../core/state/log-state.ts'
 
 /**
@@ -34,7 +34,7 @@ export class LogIds {
   }
 
   /** The same replica, with the number of its log as its group. */
-  viewOf(log: LogView): LogView {
+  viewOf(log: LogPort): LogPort {
     const known = VIEWS.get(log)
     if (known !== undefined) return known
     const group = this.of(log.group, log.id)
@@ -56,9 +56,9 @@ export class LogIds {
   }
 }
 
-const VIEWS = new WeakMap<LogView, LogView>()
+const VIEWS = new WeakMap<LogPort, LogPort>()
 
-function renumbered(log: LogView, group: number): LogView {
+function renumbered(log: LogPort, group: number): LogPort {
   return new Proxy(log, {
     get: (target, name) => (name === 'group' ? group : Reflect.get(target, name))
   })

@@ -2,7 +2,7 @@ import type { Member } from '../../../base/protocol/cluster-map.ts'
 import type { GroupId, NodeId, ReplicaId } from '../../../base/protocol/ids.ts'
 import { decodeConfiguration } from '../../../core/raft/codec.ts'
 import type { Configuration, Entry, Index, Ready, Term } from '../../../core/raft/types.ts'
-import type { LogView } from '../../../core/replication/replica-view.ts'
+import type { LogPort } from '../../../core/replication/partition/replica-port.ts'
 import type { TermList } from '../durable-log.ts'
 import { Violation } from '../violation.ts'
 import type { DurabilityInvariants } from './durability.ts'
@@ -51,7 +51,7 @@ export class MembershipInvariants {
    * Checks that a replica always opens on the same node. If its disk is intact, also checks that
    * its term has not decreased, unless it knows that it must recover its term first.
    */
-  onOpened(node: NodeId, { group, id, raft }: LogView, isIntact: boolean): void {
+  onOpened(node: NodeId, { group, id, raft }: LogPort, isIntact: boolean): void {
     const key = `${group}/${id}`
     const firstNode = this.#nodes.get(key) ?? node
     if (firstNode !== node)
@@ -78,7 +78,7 @@ export class MembershipInvariants {
     if ((this.#promised.get(key) ?? 0) < term) this.#promised.set(key, term)
   }
 
-  onReady(replica: LogView, { entries }: Ready): void {
+  onReady(replica: LogPort, { entries }: Ready): void {
     for (const entry of entries) {
       if (entry.kind !== 'configuration') continue
       const configuration = decodeConfiguration(entry.data)
@@ -113,7 +113,7 @@ export class MembershipInvariants {
     this.#groups.set(group, [latest, ...later.filter(isOpen)])
   }
 
-  onRemoved({ group, id }: LogView): void {
+  onRemoved({ group, id }: LogPort): void {
     for (const { members } of this.activeConfigurations(group)) {
       if (!members.some(({ replica, voter }) => voter && replica === id)) continue
       throw new Violation(`group ${group}: replica ${id} is deleted while it is a voter`)
@@ -124,7 +124,7 @@ export class MembershipInvariants {
     return this.#groups.get(group) ?? []
   }
 
-  #checkChange({ group, id, raft }: LogView, { index }: Entry, next: Configuration): void {
+  #checkChange({ group, id, raft }: LogPort, { index }: Entry, next: Configuration): void {
     const before = raft.snapshotMetadataAt(index - 1)?.configuration ?? { members: [] }
     const oldVoters = votersOf(before)
     const added = next.members.filter(({ replica, voter }) => voter && !oldVoters.has(replica))
@@ -169,7 +169,7 @@ function transitionProblem(before: Configuration, next: Configuration): string |
   return changed > 0 ? 'enters a joint configuration with other outgoing voters' : undefined
 }
 
-const isIn = (raft: LogView['raft'], { index, term }: Appended): boolean =>
+const isIn = (raft: LogPort['raft'], { index, term }: Appended): boolean =>
   raft.term(index) === term
 
 function votersOf({ members }: Configuration): ReadonlySet<ReplicaId> {

@@ -19,10 +19,10 @@ export class MemoryInvariants {
   onExecuted({ name, disk, server, program }: ObservedNode): void {
     // The servers of released builds have no such bound.
     if (server === undefined || program !== undefined) return
-    const { rowMemoryBytesMax, nodeHistoryBytesMax } = server.deps.limits
-    const watchBytes = server.host.watches.historySize.bytes
+    const { rowMemoryBytesMax, nodeRecentBytesMax } = server.deps.limits
+    const watchBytes = server.nodeReplicas.watches.recentSize.bytes
     // The history may be full before a batch of entries, and is trimmed only after it.
-    if (watchBytes > 2 * Math.max(nodeHistoryBytesMax, COMMAND_BYTES_MAX) + COMMAND_BYTES_MAX)
+    if (watchBytes > 2 * Math.max(nodeRecentBytesMax, COMMAND_BYTES_MAX) + COMMAND_BYTES_MAX)
       throw new Violation(`${name} holds ${watchBytes} bytes of changes for watches`)
     if (server.services.flusher.unflushedBytes <= rowMemoryBytesMax) return
     const bytes = heldRowBytes(server)

@@ -1,7 +1,7 @@
 import { decodeCommand, encodeCommand, operationTypeOf } from '../../../base/protocol/command.ts'
 import type { GroupId, ReplicaId } from '../../../base/protocol/ids.ts'
 import type { Entry, Index, Term } from '../../../core/raft/types.ts'
-import type { LogView } from '../../../core/replication/replica-view.ts'
+import type { LogPort } from '../../../core/replication/partition/replica-port.ts'
 import { decodeBody, encodeBody } from '../../../core/state/log-entry.ts'
 import type { AppliedEntry } from '../../../core/state/log-state.ts'
 import type { ApplyResult, StateMachine } from '../../../core/state/state-machine.ts'
@@ -23,7 +23,7 @@ export interface PartitionEntry {
  * each as a transaction of that one part.
  */
 export function partitionEntries(
-  { group: host, id }: LogView,
+  { group: host, id }: LogPort,
   entry: Entry,
   { touched, results }: AppliedEntry
 ): readonly PartitionEntry[] {
@@ -94,7 +94,7 @@ export class PartitionInvariants {
   }
 
   /** `state` has just been advanced by `log`. A corrupted replica's digest is not compared. */
-  onAdvanced(log: LogView, state: StateMachine, isIntact: boolean): void {
+  onAdvanced(log: LogPort, state: StateMachine, isIntact: boolean): void {
     const { group, applied, time, counter } = state
     const versions = this.#versions.get(group) ?? []
     this.#versions.set(group, versions)
@@ -124,7 +124,7 @@ export class PartitionInvariants {
     }
   }
 
-  checkState({ id }: LogView, state: StateMachine): void {
+  checkState({ id }: LogPort, state: StateMachine): void {
     const { group, applied } = state
     const expected = this.#versions.get(group)?.[applied.index]?.digest
     if (expected === undefined || expected === state.digest()) return

@@ -1,5 +1,5 @@
 import type { NodeId, StoreId } from '../../../base/protocol/ids.ts'
-import type { ReplicaHost } from '../../../core/replication/replica-host.ts'
+import type { NodeReplicas } from '../../../core/replication/node-replicas.ts'
 import type { SimulatedNode } from '../node.ts'
 import { Violation } from '../violation.ts'
 
@@ -24,7 +24,7 @@ export class ProcessInvariants {
   /** Checks that a leader with a hung disk steps down (hashicorp/raft#503). */
   #checkHungDisk({ name, process, server }: SimulatedNode, now: number): void {
     const isAwake = process !== undefined && !process.paused && !process.busy
-    const leads = isAwake && server !== undefined && ledOnHungDisk(server.host)
+    const leads = isAwake && server !== undefined && ledOnHungDisk(server.nodeReplicas)
     if (!leads) {
       this.#hung.delete(name)
       return
@@ -58,8 +58,8 @@ function checkDisk({ name, process, server, disk, store }: SimulatedNode): void 
   }
 }
 
-function ledOnHungDisk(host: ReplicaHost): boolean {
-  if (host.syncAgeMs < HUNG_MS) return false
-  for (const { isLeader } of host.replicas()) if (isLeader) return true
+function ledOnHungDisk(nodeReplicas: NodeReplicas): boolean {
+  if (nodeReplicas.syncAgeMs < HUNG_MS) return false
+  for (const { isLeader } of nodeReplicas.replicas()) if (isLeader) return true
   return false
 }

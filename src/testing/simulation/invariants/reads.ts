@@ -1,8 +1,8 @@
 import type { ReplicaId } from '../../../base/protocol/ids.ts'
 import type { ConfirmGroup } from '../../../base/protocol/node-messages.ts'
 import type { Configuration, Term } from '../../../core/raft/types.ts'
-import type { PendingRead } from '../../../core/replication/reads/apply-waits.ts'
-import type { LogView } from '../../../core/replication/replica-view.ts'
+import type { PendingRead } from '../../../core/replication/partition/apply-waits.ts'
+import type { LogPort } from '../../../core/replication/partition/replica-port.ts'
 import { Violation } from '../violation.ts'
 import type { CommitInvariants } from './commits.ts'
 import { hasMajorities } from './majorities.ts'
@@ -37,7 +37,7 @@ export class ReadInvariants {
   }
 
   /** Call when `read` arrives. The returned read runs the checks before it is served. */
-  wrapRead(replica: LogView, read: PendingRead): PendingRead {
+  wrapRead(replica: LogPort, read: PendingRead): PendingRead {
     const { group } = replica
     // Record the term on arrival, because the leader may step down between confirming the read and
     // serving it.
@@ -75,7 +75,7 @@ export class ReadInvariants {
     }
   }
 
-  onConfirm({ group, id }: LogView, { term }: ConfirmGroup): void {
+  onConfirm({ group, id }: LogPort, { term }: ConfirmGroup): void {
     const key = `${group}/${term}`
     let confirmed = this.#confirmed.get(key)
     if (confirmed === undefined) {
@@ -85,7 +85,7 @@ export class ReadInvariants {
     confirmed.set(id, ++this.#moment)
   }
 
-  #checkConfirmed({ group, id }: LogView, { term, arrivedAt, configurations }: ServedRead): void {
+  #checkConfirmed({ group, id }: LogPort, { term, arrivedAt, configurations }: ServedRead): void {
     const confirmed = this.#confirmed.get(`${group}/${term}`)
     const hasConfirmed = (voter: ReplicaId): boolean =>
       voter === id || (confirmed?.get(voter) ?? 0) > arrivedAt

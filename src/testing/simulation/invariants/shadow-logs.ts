@@ -1,9 +1,9 @@
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import { beginStates } from '../../../core/data/replicas/stored-states.ts'
 import { decodeConfiguration } from '../../../core/raft/codec.ts'
 import type { Entry } from '../../../core/raft/types.ts'
-import type { LogView } from '../../../core/replication/replica-view.ts'
-import { beginStates } from '../../../core/server/data/replicas/stored-states.ts'
+import type { LogPort } from '../../../core/replication/partition/replica-port.ts'
 import type { LogState } from '../../../core/state/log-state.ts'
 import type { StateMachine } from '../../../core/state/state-machine.ts'
 import type { LogIds } from './log-ids.ts'
@@ -29,7 +29,7 @@ export class ShadowLogs {
   }
 
   /** Begins a log that is still at the start of the cluster. */
-  onOpened({ group, states }: LogView): void {
+  onOpened({ group, states }: LogPort): void {
     if (group === SYSTEM_GROUP || states.applied.index !== 1 || this.#begun.has(group)) return
     this.#begun.add(group)
     const [host, ...guests] = states.groups.map((one) => this.#shadows.create(one)) as [

@@ -1,6 +1,6 @@
 import type { GroupId, ReplicaId } from '../../../base/protocol/ids.ts'
 import type { Entry, Index, Term } from '../../../core/raft/types.ts'
-import type { LogView } from '../../../core/replication/replica-view.ts'
+import type { LogPort } from '../../../core/replication/partition/replica-port.ts'
 import { Violation } from '../violation.ts'
 
 /** The consecutive entries that the leader of one term appended. */
@@ -42,7 +42,7 @@ export class TermInvariants {
   }
 
   /** Checks Log Matching for `entry`. `before` is the term of the replica's preceding entry. */
-  onAppended({ group, id }: LogView, entry: Entry, before: Term): void {
+  onAppended({ group, id }: LogPort, entry: Entry, before: Term): void {
     const { index, term } = entry
     const runs = ofGroup(this.#runs, group)
     const run = runs.get(term)

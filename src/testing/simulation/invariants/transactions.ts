@@ -22,7 +22,7 @@ import type { Entry } from '../../../core/raft/types.ts'
 import type {
   IntentResolver,
   TransactionStatus
-} from '../../../core/replication/writes/intent-waits.ts'
+} from '../../../core/replication/partition/intent-resolver.ts'
 import { decodeBody } from '../../../core/state/log-entry.ts'
 import { transactionName } from '../../../core/state/row-keys.ts'
 import type { ApplyResult, StateMachine } from '../../../core/state/state-machine.ts'

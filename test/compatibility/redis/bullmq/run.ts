@@ -12,7 +12,7 @@ import { basename, join, resolve } from 'node:path'
 import process from 'node:process'
 import { parseCommandLine, parseFlags, UserError } from '../../../../cluster/arguments.ts'
 import { freePorts } from '../../../../cluster/ports.ts'
-import { NodeSandbox, READY_MS_MAX } from '../../../processes/harness.ts'
+import { NodeSandbox, READY_MS_MAX } from '../../../support/processes/harness.ts'
 
 // Runs the tests of BullMQ's repository against a KeyMesh node. Nothing of the repository is built:
 // the tests use the published package of the same version.

@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto'
 import type { Argv } from '../../../../src/client/redis/reply.ts'
 import { isBlocked } from '../../../../src/interfaces/redis/engine/command.ts'
 import { encodeReply } from '../../../../src/interfaces/redis/server/reply-encoder.ts'
-import { MemoryEngine } from '../memory-engine.ts'
+import { MemoryEngine } from '../../../support/redis/memory-engine.ts'
 
 // A transcript has one line for each command, with its reply and its keyspace events.
 

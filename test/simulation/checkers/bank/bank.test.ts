@@ -1,10 +1,10 @@
 import { expect, test } from 'vitest'
 import { type Random, seededRandom } from '../../../../src/base/platform/random.ts'
 import { scaled } from '../../../scale.ts'
-import { checkBank } from './bank.ts'
+import { checkBank } from '../../../support/checkers/bank/bank.ts'
+import { explain, type Move } from '../../../support/checkers/bank/transfer-search.ts'
 import { correctBank } from './generated.ts'
 import { BAD_BANKS, GOOD_BANKS, parseBank } from './planted.ts'
-import { explain, type Move } from './transfer-search.ts'
 
 const kindsOf = (text: string): string[] => {
   const { bank, history } = parseBank(text)

@@ -1,5 +1,5 @@
 import type { Random } from '../../../../src/base/platform/random.ts'
-import type { Bank, BankRead, Transfer } from './bank.ts'
+import type { Bank, BankRead, Transfer } from '../../../support/checkers/bank/bank.ts'
 
 export interface BankShape {
   readonly accounts: number

@@ -1,4 +1,9 @@
-import type { Bank, BankFaultKind, BankRead, Transfer } from './bank.ts'
+import type {
+  Bank,
+  BankFaultKind,
+  BankRead,
+  Transfer
+} from '../../../support/checkers/bank/bank.ts'
 
 /** A handwritten history with its expected faults. */
 export interface PlantedBank {

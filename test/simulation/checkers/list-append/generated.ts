@@ -1,5 +1,5 @@
 import type { Random } from '../../../../src/base/platform/random.ts'
-import type { Step, Transaction } from './transactions.ts'
+import type { Step, Transaction } from '../../../support/checkers/list-append/transactions.ts'
 
 export interface TransactionsShape {
   readonly clients: number

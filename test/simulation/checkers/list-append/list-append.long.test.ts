@@ -1,14 +1,17 @@
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../../src/base/platform/random.ts'
 import { scaled } from '../../../scale.ts'
-import { dependencies } from './dependency-graph.ts'
+import { dependencies } from '../../../support/checkers/list-append/dependency-graph.ts'
+import { checkListAppend } from '../../../support/checkers/list-append/list-append.ts'
+import { Lists } from '../../../support/checkers/list-append/lists.ts'
+import {
+  parseTransactions,
+  type Transaction
+} from '../../../support/checkers/list-append/transactions.ts'
 import { generateTransactions } from './generated.ts'
-import { checkListAppend } from './list-append.ts'
-import { Lists } from './lists.ts'
 import { mutate } from './mutate.ts'
 import { hasStrictOrder } from './order-search.ts'
 import { BAD_TRANSACTIONS, GOOD_TRANSACTIONS } from './planted.ts'
-import { parseTransactions, type Transaction } from './transactions.ts'
 
 const anomalyNames = (history: readonly Transaction[]): string[] =>
   checkListAppend(history)

@@ -1,4 +1,4 @@
-import type { Transaction } from './transactions.ts'
+import type { Transaction } from '../../../support/checkers/list-append/transactions.ts'
 
 /**
  * Decides strict serializability by trying every order, as a reference for `checkListAppend` on

@@ -1,9 +1,12 @@
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../../src/base/platform/random.ts'
 import { scaled } from '../../../scale.ts'
-import { checkFollowerReads, type SessionOperation } from './follower-reads.ts'
+import {
+  checkFollowerReads,
+  type SessionOperation
+} from '../../../support/checkers/register/follower-reads.ts'
+import { checkLinearizable } from '../../../support/checkers/register/linearizable.ts'
 import { correctFollowerReads } from './generated-follower-reads.ts'
-import { checkLinearizable } from './linearizable.ts'
 import { parseHistory } from './notation.ts'
 
 // Histories use the format of notation.ts. The suffix `~ session` marks a session read, and `~ 5`

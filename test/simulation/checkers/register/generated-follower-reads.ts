@@ -1,8 +1,11 @@
 import type { Random } from '../../../../src/base/platform/random.ts'
-import type { ReadGuarantee, SessionOperation } from './follower-reads.ts'
+import type {
+  ReadGuarantee,
+  SessionOperation
+} from '../../../support/checkers/register/follower-reads.ts'
+import type { Outcome } from '../../../support/checkers/register/linearizable.ts'
+import type { Answer, Call } from '../../../support/checkers/register/register.ts'
 import { Store } from './generated.ts'
-import type { Outcome } from './linearizable.ts'
-import type { Answer, Call } from './register.ts'
 
 interface PlannedOperation {
   readonly client: string

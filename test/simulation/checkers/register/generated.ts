@@ -1,6 +1,6 @@
 import type { Random } from '../../../../src/base/platform/random.ts'
-import type { Operation, Outcome } from './linearizable.ts'
-import type { Answer, Call } from './register.ts'
+import type { Operation, Outcome } from '../../../support/checkers/register/linearizable.ts'
+import type { Answer, Call } from '../../../support/checkers/register/register.ts'
 
 export interface Shape {
   readonly clients: number

@@ -1,11 +1,19 @@
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../../src/base/platform/random.ts'
 import { scaled } from '../../../scale.ts'
+import {
+  checkLinearizable,
+  type Operation
+} from '../../../support/checkers/register/linearizable.ts'
+import {
+  EMPTY,
+  type Register,
+  step,
+  stepUnseen
+} from '../../../support/checkers/register/register.ts'
 import { correctHistory, type Shape } from './generated.ts'
-import { checkLinearizable, type Operation } from './linearizable.ts'
 import { parseHistory } from './notation.ts'
 import { ALLOWED, PLANTED } from './planted.ts'
-import { EMPTY, type Register, step, stepUnseen } from './register.ts'
 
 // Tests the checker on handwritten histories, on generated correct histories, and against a
 // brute-force search.

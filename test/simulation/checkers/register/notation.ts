@@ -1,5 +1,5 @@
-import type { Operation, Outcome } from './linearizable.ts'
-import type { Answer, Call } from './register.ts'
+import type { Operation, Outcome } from '../../../support/checkers/register/linearizable.ts'
+import type { Answer, Call } from '../../../support/checkers/register/register.ts'
 
 // The text format of a history, one operation per line:
 //

@@ -1,5 +1,5 @@
 import type { Random } from '../../../../src/base/platform/random.ts'
-import type { Add, SetKind, SetRead } from './set.ts'
+import type { Add, SetKind, SetRead } from '../../../support/checkers/set/set.ts'
 
 export interface SetShape {
   readonly kind: SetKind

@@ -1,4 +1,4 @@
-import type { Add, SetKind, SetRead, SetVerdict } from './set.ts'
+import type { Add, SetKind, SetRead, SetVerdict } from '../../../support/checkers/set/set.ts'
 
 /** A handwritten history with its expected fault. */
 export interface PlantedSet {

@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../../src/base/platform/random.ts'
 import { scaled } from '../../../scale.ts'
+import { checkSet, type SetVerdict, violationsOf } from '../../../support/checkers/set/set.ts'
 import { correctSet } from './generated.ts'
 import { BAD_SETS, GOOD_SETS, parseSet } from './planted.ts'
-import { checkSet, type SetVerdict, violationsOf } from './set.ts'
 
 const faultsOf = (verdict: SetVerdict): string[] =>
   Object.entries(verdict)

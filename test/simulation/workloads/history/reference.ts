@@ -3,9 +3,9 @@ import type { Failure } from '../../../../src/base/protocol/errors.ts'
 import type { Stamp } from '../../../../src/base/protocol/stamp.ts'
 import type { SimulatedCluster } from '../../../../src/testing/simulation/cluster.ts'
 import type { ChangeInvariants } from '../../../../src/testing/simulation/invariants/changes.ts'
-import { StampInvariants } from '../../../../src/testing/simulation/invariants/stamps.ts'
 import { keyNameOf } from '../../../../src/testing/simulation/invariants/transaction-parts.ts'
 import { Violation } from '../../../../src/testing/simulation/violation.ts'
+import { StampInvariants } from '../../invariants/stamps.ts'
 
 interface Version {
   readonly revision: number

@@ -1,7 +1,7 @@
 import type { Stamp } from '../../../../src/base/protocol/stamp.ts'
 import type { SimulatedCluster } from '../../../../src/testing/simulation/cluster.ts'
-import { requestChange, stepToHistory } from '../../../../src/testing/simulation/faults/history.ts'
 import { Violation } from '../../../../src/testing/simulation/violation.ts'
+import { requestChange, stepToHistory } from '../../faults/history.ts'
 import { clientCaller, contextOf, withChecks } from '../../harness/callers.ts'
 import { settle } from '../../harness/liveness.ts'
 import { Workers, type Workload } from '../../harness/workers.ts'

@@ -14,7 +14,12 @@ import {
   decodeClusterView,
   encodeClusterView
 } from '../../../../src/base/protocol/cluster-view.ts'
-import { clusterMap, NOTHING_KNOWN, nodeRecord, SETTINGS } from '../../core/state/cluster-maps.ts'
+import {
+  clusterMap,
+  NOTHING_KNOWN,
+  nodeRecord,
+  SETTINGS
+} from '../../../support/state/cluster-maps.ts'
 
 const text = fc.string({ unit: 'grapheme', maxLength: 20 })
 const name = fc.string({ minLength: 1, maxLength: 20 })

@@ -4,7 +4,7 @@ import {
   decodePlacementStatus,
   encodePlacementStatus
 } from '../../../../src/base/protocol/cluster-operation.ts'
-import { clusterMap, NOTHING_KNOWN, nodeRecord } from '../../core/state/cluster-maps.ts'
+import { clusterMap, NOTHING_KNOWN, nodeRecord } from '../../../support/state/cluster-maps.ts'
 
 const map = clusterMap([nodeRecord('a'), nodeRecord('b')], [['a'], ['b']])
 const status = {

@@ -14,12 +14,12 @@ import {
   readResult,
   writeResult
 } from '../../../../src/base/protocol/result.ts'
-import { lockOperations, lockResults } from './lock-arbitraries.ts'
 import {
   type Arbitraries,
   transactionOperations,
   transactionResults
-} from './transaction-arbitraries.ts'
+} from '../../../support/state/transaction-arbitraries.ts'
+import { lockOperations, lockResults } from './lock-arbitraries.ts'
 
 const count = fc.maxSafeNat()
 const key = fc.uint8Array({ minLength: 1, maxLength: 40 })

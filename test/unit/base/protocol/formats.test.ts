@@ -26,7 +26,7 @@ test('commands of version 1 need version 1, whatever they contain', () => {
 })
 
 test('the end of a lock needs version 5, and an older client is not told of it', () => {
-  const entries = [{ key, guard: false, number: 1, endsAt: 1 }]
+  const entries = [{ key, isInternal: false, number: 1, endsAt: 1 }]
   expect(commandSince({ type: 'renew', entries })).toBe(5)
   const encode = (ttlMs?: number): Uint8Array => {
     const writer = new ByteWriter()

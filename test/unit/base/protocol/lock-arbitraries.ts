@@ -10,22 +10,22 @@ import type {
   Renewal,
   RenewalStatus
 } from '../../../../src/base/protocol/lock.ts'
-import type { Arbitraries } from './transaction-arbitraries.ts'
+import type { Arbitraries } from '../../../support/state/transaction-arbitraries.ts'
 
 const ttlMs = fc.integer({ min: LOCK_TTL_MS_MIN, max: LOCK_TTL_MS_MAX })
 const owner = fc.string({ unit: 'binary', maxLength: 32 })
 
 export function lockNames({ key }: Pick<Arbitraries, 'key'>): fc.Arbitrary<LockName> {
-  return fc.record({ key, guard: fc.boolean() })
+  return fc.record({ key, isInternal: fc.boolean() })
 }
 
 export function lockOperations(arbitraries: Arbitraries): fc.Arbitrary<LockOperation> {
   const { key, count } = arbitraries
-  const name = { key, guard: fc.boolean() }
+  const name = { key, isInternal: fc.boolean() }
   const entry = { ...name, number: count }
   const renewal = fc.record(
     { ...entry, ttlMs, endsAt: count },
-    { requiredKeys: ['key', 'guard', 'number'] }
+    { requiredKeys: ['key', 'isInternal', 'number'] }
   )
   const renewals = fc.array(renewal, { minLength: 1, maxLength: 4 })
   const checkpoint = fc.record({ ...entry, renewals: count, remainingMs: count })

@@ -20,8 +20,8 @@ import {
   writeLockEntryId,
   writeLockName
 } from '../../../../src/base/protocol/lock.ts'
+import type { Arbitraries } from '../../../support/state/transaction-arbitraries.ts'
 import { lockNames, lockViews } from './lock-arbitraries.ts'
-import type { Arbitraries } from './transaction-arbitraries.ts'
 
 // command.test.ts covers the round trips of lock commands and results.
 
@@ -73,7 +73,7 @@ test('the limits of TTL, owner and batch size are enforced', () => {
   const acquire = {
     type: 'acquire',
     key: utf8('k'),
-    guard: false,
+    isInternal: false,
     shared: false,
     wait: true,
     ttlMs: LOCK_TTL_MS_MIN,
@@ -84,7 +84,7 @@ test('the limits of TTL, owner and batch size are enforced', () => {
   expect(() => read({ ...acquire, ttlMs: LOCK_TTL_MS_MAX + 1 })).toThrow(Malformed)
   expect(() => read({ ...acquire, owner: `${acquire.owner}o` })).toThrow(Malformed)
   expect(() => read({ ...acquire, key: new Uint8Array(0) })).toThrow(Malformed)
-  const entry = { key: utf8('k'), guard: true, number: 1, renewals: 0 }
+  const entry = { key: utf8('k'), isInternal: true, number: 1, renewals: 0 }
   const many = Array.from({ length: LOCK_BATCH_MAX }, () => entry)
   expect(read({ type: 'expire', entries: many })).toEqual({ type: 'expire', entries: many })
   expect(() => read({ type: 'expire', entries: [...many, entry] })).toThrow(Malformed)

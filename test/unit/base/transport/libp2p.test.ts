@@ -17,14 +17,14 @@ import {
   limitWindowGrowth,
   patchCounts
 } from '../../../../src/base/transport/libp2p-patches.ts'
+import { longTest } from '../../../long-test.ts'
 import {
   freePort,
   type Libp2pFixture,
   libp2pFixture,
   until
-} from '../../../contract/libp2p-fixture.ts'
-import { Recorder } from '../../../contract/transport-harness.ts'
-import { longTest } from '../../../long-test.ts'
+} from '../../../support/transport/libp2p-fixture.ts'
+import { Recorder } from '../../../support/transport/transport-harness.ts'
 
 let stage: Libp2pFixture
 const key = (fill: number): Uint8Array => new Uint8Array(32).fill(fill)

@@ -11,9 +11,13 @@ import { patchCounts } from '../../../../src/base/transport/libp2p-patches.ts'
 import { encodeHello } from '../../../../src/base/transport/link-handshake.ts'
 import { type LinkBounds, PROTOCOL } from '../../../../src/base/transport/links.ts'
 import type { Channel } from '../../../../src/base/transport/transport.ts'
-import { type Libp2pFixture, libp2pFixture, until } from '../../../contract/libp2p-fixture.ts'
-import { tcpProxy } from '../../../contract/tcp-proxy.ts'
-import { Recorder } from '../../../contract/transport-harness.ts'
+import {
+  type Libp2pFixture,
+  libp2pFixture,
+  until
+} from '../../../support/transport/libp2p-fixture.ts'
+import { tcpProxy } from '../../../support/transport/tcp-proxy.ts'
+import { Recorder } from '../../../support/transport/transport-harness.ts'
 
 let stage: Libp2pFixture
 const bounds = { renewAfterRecords: 150, closeTimeoutMs: 50 }

@@ -6,7 +6,7 @@ import {
   MoveProgress,
   resolveNodeName
 } from '../../../../src/cli/cluster/change.ts'
-import { clusterMap, nodeRecord } from '../../core/state/cluster-maps.ts'
+import { clusterMap, nodeRecord } from '../../../support/state/cluster-maps.ts'
 
 const nodes = ['12D3aaXY', '12D3bbXY', 'XY'].map((id) => nodeRecord(id))
 

@@ -8,8 +8,13 @@ import { MUTABLE_SETTINGS } from '../../../../src/base/protocol/inspection/statu
 import { planResult } from '../../../../src/cli/cluster/plan.ts'
 import { parseSetting } from '../../../../src/cli/cluster/set.ts'
 import { computePlan } from '../../../../src/core/placement/preview.ts'
+import {
+  clusterMap,
+  NOTHING_KNOWN,
+  nodeRecord,
+  SETTINGS
+} from '../../../support/state/cluster-maps.ts'
 import { DrivenMap, nodesOf } from '../../core/placement/driven-map.ts'
-import { clusterMap, NOTHING_KNOWN, nodeRecord, SETTINGS } from '../../core/state/cluster-maps.ts'
 
 const NODES = ['a', 'b', 'c', 'd']
 

@@ -14,7 +14,7 @@ import {
 } from '../../../../src/cli/cluster/status.ts'
 import { clusterStatus } from '../../../../src/core/placement/cluster-status.ts'
 import { InvalidOptions } from '../../../../src/node/options.ts'
-import { NOTHING_KNOWN, SETTINGS } from '../../core/state/cluster-maps.ts'
+import { NOTHING_KNOWN, SETTINGS } from '../../../support/state/cluster-maps.ts'
 
 const A = '12D3KooWaaaaAAAA1111'
 const B = '12D3KooWbbbbBBBB2222'

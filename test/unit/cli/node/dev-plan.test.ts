@@ -7,9 +7,9 @@ import {
   saveBootstrapMap,
   saveIdentity,
   saveMap
-} from '../../../../src/core/server/data/identity/identity.ts'
+} from '../../../../src/core/cluster/identity/identity.ts'
 import { openFiles } from '../../../../src/core/storage/files.ts'
-import { clusterMap, nodeRecord } from '../../core/state/cluster-maps.ts'
+import { clusterMap, nodeRecord } from '../../../support/state/cluster-maps.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'keymesh-dev-plan-'))
 afterAll(() => rmSync(directory, { recursive: true }))

@@ -9,8 +9,8 @@ import {
   recover,
   recoveryResult
 } from '../../../../src/cli/node/recover.ts'
-import type { RecoveredPartition } from '../../../../src/core/server/data/recovery/recovery.ts'
-import { clusterMap, nodeRecord } from '../../core/state/cluster-maps.ts'
+import type { RecoveredPartition } from '../../../../src/core/data/recovery/recovery.ts'
+import { clusterMap, nodeRecord } from '../../../support/state/cluster-maps.ts'
 
 // An invalid data directory must be rejected with the reason, and left unchanged.
 

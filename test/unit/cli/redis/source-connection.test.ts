@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
 import { isUnsupportedCommand } from '../../../../src/cli/redis/source-connection.ts'
 import { ReplyError } from '../../../../src/client/redis/reply.ts'
-import { MemoryEngine } from '../../../compatibility/redis/memory-engine.ts'
-import { plainReply } from '../../../simulation/redis/plain-reply.ts'
+import { MemoryEngine } from '../../../support/redis/memory-engine.ts'
+import { plainReply } from '../../../support/redis/plain-reply.ts'
 
 test.each([
   ['incr s', 'ERR'],

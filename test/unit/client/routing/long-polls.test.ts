@@ -7,7 +7,7 @@ import type { ModelCluster } from './model-cluster.ts'
 import { groupOf, others, warmCluster } from './warm.ts'
 
 const KEY = utf8('key')
-const GRANT = { kind: 'await-grant', key: KEY, guard: false, number: 7 } as const
+const GRANT = { kind: 'await-grant', key: KEY, isInternal: false, number: 7 } as const
 
 function pollTargets(cluster: ModelCluster): readonly NodeId[] {
   return cluster.sent

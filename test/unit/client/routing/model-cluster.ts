@@ -30,7 +30,7 @@ import type {
   RouterTransport
 } from '../../../../src/client/routing/types.ts'
 import { type Process, Simulator } from '../../../../src/testing/simulation/simulator.ts'
-import { NOTHING_KNOWN, SETTINGS } from '../../core/state/cluster-maps.ts'
+import { NOTHING_KNOWN, SETTINGS } from '../../../support/state/cluster-maps.ts'
 import { ModelGroup } from './model-group.ts'
 
 export const NODES: readonly NodeId[] = ['nodeA', 'nodeB', 'nodeC']

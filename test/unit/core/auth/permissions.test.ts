@@ -12,7 +12,7 @@ import {
   Permissions
 } from '../../../../src/core/auth/permissions.ts'
 import { actionOfCall } from '../../../../src/core/auth/rules.ts'
-import { roleOf } from './users.ts'
+import { roleOf } from '../../../support/server/users.ts'
 
 const bytes = fc
   .array(fc.constantFrom(0, 1, 254, 255), { maxLength: 2 })

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { Permissions } from '../../../../src/core/auth/permissions.ts'
 import { RateLimits } from '../../../../src/core/auth/rate-limits.ts'
-import { roleOf } from './users.ts'
+import { roleOf } from '../../../support/server/users.ts'
 
 test('a user gets its rate, and saves up at most one second of it', () => {
   let now = 0

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import type { NodeRecord } from '../../../../src/base/protocol/cluster-map.ts'
 import type { ClusterView } from '../../../../src/base/protocol/cluster-view.ts'
 import { clusterStatus } from '../../../../src/core/placement/cluster-status.ts'
-import { NOTHING_KNOWN, SETTINGS } from '../state/cluster-maps.ts'
+import { NOTHING_KNOWN, SETTINGS } from '../../../support/state/cluster-maps.ts'
 
 const NODES = ['a', 'b', 'c']
 

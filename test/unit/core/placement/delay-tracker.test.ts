@@ -4,7 +4,7 @@ import {
   DelayTracker,
   type PendingWork
 } from '../../../../src/core/placement/delay-tracker.ts'
-import { clusterMap, nodeRecord } from '../state/cluster-maps.ts'
+import { clusterMap, nodeRecord } from '../../../support/state/cluster-maps.ts'
 
 const NODES = [...'abcd'].map((id) => nodeRecord(id))
 const GROUPS = [[...'abc'], [...'abc'], [...'abc']]

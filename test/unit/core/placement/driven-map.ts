@@ -9,13 +9,13 @@ import {
 import type { ClusterChange } from '../../../../src/base/protocol/cluster-operation.ts'
 import { PROTOCOL_VERSION } from '../../../../src/base/protocol/handshake.ts'
 import type { NodeId } from '../../../../src/base/protocol/ids.ts'
+import { createBootstrapMap } from '../../../../src/core/cluster/membership/membership.ts'
 import type { ClusterHealth } from '../../../../src/core/placement/cluster-health.ts'
 import { countCopies, countSets, type Layout } from '../../../../src/core/placement/layout.ts'
 import { PlacementDriver } from '../../../../src/core/placement/placement-driver.ts'
 import { currentTarget, layoutOf } from '../../../../src/core/placement/target.ts'
-import { createBootstrapMap } from '../../../../src/core/server/cluster/membership.ts'
 import { applyClusterChange } from '../../../../src/core/state/cluster.ts'
-import { nodeRecord } from '../state/cluster-maps.ts'
+import { nodeRecord } from '../../../support/state/cluster-maps.ts'
 
 const STEPS_MAX = 500
 /** How long the nodes that do not work have been unreachable. */

@@ -5,7 +5,7 @@ import { SPLIT_SIZE_DEFAULT } from '../../../../src/base/protocol/log-settings.t
 import { planLogs, withSharedLogs } from '../../../../src/core/placement/log-planner.ts'
 import type { Target } from '../../../../src/core/placement/target.ts'
 import { setLogSize } from '../../../../src/core/state/cluster-logs.ts'
-import { clusterMap, nodeRecord } from '../state/cluster-maps.ts'
+import { clusterMap, nodeRecord } from '../../../support/state/cluster-maps.ts'
 
 const NOTHING = { splits: [], moves: [], merges: [] }
 

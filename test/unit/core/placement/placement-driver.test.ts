@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { PlacementDriver } from '../../../../src/core/placement/placement-driver.ts'
-import { clusterMap, nodeRecord, SETTINGS } from '../state/cluster-maps.ts'
+import { clusterMap, nodeRecord, SETTINGS } from '../../../support/state/cluster-maps.ts'
 
 test('no move to an unreachable node starts', () => {
   const nodes = ['a', 'b', 'c', 'd'].map((id) => nodeRecord(id))

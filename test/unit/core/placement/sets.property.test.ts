@@ -7,7 +7,7 @@ import { spareNodes, targetOf } from '../../../../src/core/placement/target.ts'
 import { candidateNodes } from '../../../../src/core/state/cluster.ts'
 import { pick } from '../../../../src/testing/simulation/draws.ts'
 import { scaled, seeds } from '../../../scale.ts'
-import { nodeRecord } from '../state/cluster-maps.ts'
+import { nodeRecord } from '../../../support/state/cluster-maps.ts'
 import { DrivenMap } from './driven-map.ts'
 
 // Goal: on any topology, sets keep the planner's rules and its limit on copies, and come to rest.

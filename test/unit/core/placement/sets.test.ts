@@ -5,7 +5,7 @@ import { hasLogChanges } from '../../../../src/core/placement/log-planner.ts'
 import { logsOf } from '../../../../src/core/placement/logs.ts'
 import { spareNodes } from '../../../../src/core/placement/target.ts'
 import { EventLog } from '../../../../src/core/server/recording/events.ts'
-import { nodeRecord } from '../state/cluster-maps.ts'
+import { nodeRecord } from '../../../support/state/cluster-maps.ts'
 import { DrivenMap, nodesOf } from './driven-map.ts'
 
 const FEWEST_SETS = [

@@ -4,8 +4,8 @@ import type { ClusterHealth } from '../../../../src/core/placement/cluster-healt
 import { logsOf } from '../../../../src/core/placement/logs.ts'
 import { PlacementDriver } from '../../../../src/core/placement/placement-driver.ts'
 import { spareNodes } from '../../../../src/core/placement/target.ts'
-import { legalReceivers } from '../../../simulation/storage/receivers.ts'
-import { nodeRecord } from '../state/cluster-maps.ts'
+import { legalReceivers } from '../../../support/simulation/receivers.ts'
+import { nodeRecord } from '../../../support/state/cluster-maps.ts'
 import { DrivenMap, nodesOf } from './driven-map.ts'
 
 // Goal: a node that is low on disk space or unreachable holds up no move that another could take.

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { encodeConfiguration } from '../../../../src/core/raft/codec.ts'
 import { enterJoint, leaveJoint, votersOf } from '../../../../src/core/raft/configuration.ts'
 import type { Configuration } from '../../../../src/core/raft/types.ts'
-import { LIMITS } from './limits.ts'
+import { LIMITS } from '../../../support/raft/limits.ts'
 import { appends, idleLeader, SingleReplica, voters } from './single-replica.ts'
 
 // Replica 1 in a group that moves from the voters 1, 2, 3 to 1, 4, 5.

@@ -10,7 +10,7 @@ import type {
   SnapshotMetadata,
   Term
 } from '../../../../src/core/raft/types.ts'
-import { LogImage } from './disk.ts'
+import { LogImage } from '../../../support/raft/disk.ts'
 
 // Compares RaftLog with a plain array of all entries.
 

@@ -4,7 +4,7 @@ import type { ReplicaId } from '../../../../src/base/protocol/ids.ts'
 import { combineLosses, covers, lossBeyond, UNKNOWN_INDEX } from '../../../../src/core/raft/loss.ts'
 import type { Loss, Message } from '../../../../src/core/raft/types.ts'
 import { scaled } from '../../../scale.ts'
-import { Group, type Node } from './group.ts'
+import { Group, type Node } from '../../../support/raft/group.ts'
 
 // Replicas that have lost log records must keep the promises that those records stood for.
 

@@ -3,8 +3,8 @@ import type { Member } from '../../../../src/base/protocol/cluster-map.ts'
 import { mayRemoveReplica } from '../../../../src/core/placement/membership-change.ts'
 import { enterJoint, leaveJoint } from '../../../../src/core/raft/configuration.ts'
 import type { LogPosition } from '../../../../src/core/state/log-layout.ts'
-import type { Group, Node } from './group.ts'
-import type { InvariantChecker } from './invariants.ts'
+import type { Group, Node } from '../../../support/raft/group.ts'
+import type { InvariantChecker } from '../../../support/raft/invariants.ts'
 
 const REPLICAS_MAX = 7
 const ANNOUNCEMENTS_MAX = 20

@@ -14,8 +14,8 @@ import type {
   SnapshotMetadata,
   Term
 } from '../../../../src/core/raft/types.ts'
-import { LogImage } from './disk.ts'
-import { LIMITS } from './limits.ts'
+import { LogImage } from '../../../support/raft/disk.ts'
+import { LIMITS } from '../../../support/raft/limits.ts'
 
 type Body<M> = M extends unknown ? Omit<M, 'from' | 'to'> : never
 export type MessageBody = Body<Message>

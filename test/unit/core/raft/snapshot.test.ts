@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../../src/base/platform/random.ts'
 import { Raft } from '../../../../src/core/raft/raft.ts'
-import { LogImage } from './disk.ts'
+import { LogImage } from '../../../support/raft/disk.ts'
 import { bytes, entry, idleLeader, SingleReplica, three, voters } from './single-replica.ts'
 
 test('a failed snapshot is retried only after the follower replies', () => {

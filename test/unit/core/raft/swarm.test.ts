@@ -2,8 +2,8 @@ import { expect, test } from 'vitest'
 import { assert } from '../../../../src/base/platform/assert.ts'
 import { seededRandom } from '../../../../src/base/platform/random.ts'
 import { seeds } from '../../../scale.ts'
-import { Group, type Node } from './group.ts'
-import { InvariantChecker } from './invariants.ts'
+import { Group, type Node } from '../../../support/raft/group.ts'
+import { InvariantChecker } from '../../../support/raft/invariants.ts'
 import { RandomMembershipChanges } from './membership-changes.ts'
 
 // Swarm testing: each seed picks its own mix of message faults, slow disks, crashes, network

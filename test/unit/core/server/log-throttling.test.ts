@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
-import { ThrottledLog } from '../../../../src/core/server/requests/request-log.ts'
+import { ThrottledLog } from '../../../../src/core/server/recording/request-log.ts'
 import { HealthCheck } from '../../../../src/node/health-log.ts'
-import { ManualClock, RecordingLogger } from './recording-logger.ts'
+import { ManualClock, RecordingLogger } from '../../../support/server/recording-logger.ts'
 
 const noFields = (): Readonly<Record<string, unknown>> => ({})
 

@@ -2,7 +2,7 @@ import { expect } from 'vitest'
 import { utf8 } from '../../../../src/base/protocol/bytes.ts'
 import { SimulatedCluster } from '../../../../src/testing/simulation/cluster.ts'
 import { Simulator } from '../../../../src/testing/simulation/simulator.ts'
-import { RecordingLogger } from './recording-logger.ts'
+import { RecordingLogger } from '../../../support/server/recording-logger.ts'
 
 export interface LoggedClusterOptions {
   readonly slowMs: number

@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs'
 import { expect, test } from 'vitest'
 import type { Metric } from '../../../../src/base/platform/metrics.ts'
 import { utf8 } from '../../../../src/base/protocol/bytes.ts'
-import { NODE_METRICS } from '../../../../src/core/server/metrics.ts'
+import { NODE_METRICS } from '../../../../src/core/server/metrics/node.ts'
 import { DiskCounts } from '../../../../src/core/storage/disk-metrics.ts'
 import { HTTP_METRICS, metricsText } from '../../../../src/interfaces/http/metrics.ts'
 import { QUEUE_METRICS } from '../../../../src/interfaces/queues/metrics.ts'
@@ -10,7 +10,7 @@ import { REDIS_DATABASE_METRICS } from '../../../../src/interfaces/redis/feature
 import { REDIS_SERVER_METRICS } from '../../../../src/interfaces/redis/server/metrics.ts'
 import { SimulatedCluster } from '../../../../src/testing/simulation/cluster.ts'
 import { Simulator } from '../../../../src/testing/simulation/simulator.ts'
-import { parseMetrics, type Scrape, total } from '../../interfaces/http/metrics-parser.ts'
+import { parseMetrics, type Scrape, total } from '../../../support/http/metrics-parser.ts'
 
 const ALL: readonly Pick<Metric<never>, 'name' | 'type' | 'labels' | 'help'>[] = [
   ...HTTP_METRICS,

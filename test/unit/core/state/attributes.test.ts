@@ -4,7 +4,7 @@ import { Malformed, utf8 } from '../../../../src/base/protocol/bytes.ts'
 import { encodeCommand } from '../../../../src/base/protocol/command.ts'
 import { checkEntry, encodeBody } from '../../../../src/core/state/log-entry.ts'
 import { StateMachine } from '../../../../src/core/state/state-machine.ts'
-import { Runner } from './fixture.ts'
+import { Runner } from '../../../support/state/fixture.ts'
 
 const attributesOf = ({ machine }: Runner, key: string): Attributes | undefined =>
   machine.read(utf8(key))?.attributes

@@ -13,7 +13,7 @@ import {
   endLogChanges,
   setLogSize
 } from '../../../../src/core/state/cluster-logs.ts'
-import { clusterMap, NOTHING_KNOWN, nodeRecord } from './cluster-maps.ts'
+import { clusterMap, NOTHING_KNOWN, nodeRecord } from '../../../support/state/cluster-maps.ts'
 
 /** Partitions 1 to 3 are on the same nodes. Changes to this map have the epoch 2. */
 const SEPARATE = clusterMap(

@@ -6,8 +6,8 @@ import {
 } from '../../../../src/base/protocol/cluster-map.ts'
 import { parseRejection } from '../../../../src/client/operations/cluster/cluster-admin.ts'
 import { StateMachine } from '../../../../src/core/state/state-machine.ts'
-import { SETTINGS } from './cluster-maps.ts'
-import { Runner } from './fixture.ts'
+import { SETTINGS } from '../../../support/state/cluster-maps.ts'
+import { Runner } from '../../../support/state/fixture.ts'
 
 const store = (digit: string): string => digit.repeat(32)
 

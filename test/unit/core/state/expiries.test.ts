@@ -5,7 +5,7 @@ import { decodeRecord } from '../../../../src/core/state/keys.ts'
 import { DATA_PREFIX, EXPIRY_PREFIX, readExpiryKey } from '../../../../src/core/state/row-keys.ts'
 import { StateMachine } from '../../../../src/core/state/state-machine.ts'
 import { Simulator } from '../../../../src/testing/simulation/simulator.ts'
-import { type MapTable, Runner } from './fixture.ts'
+import { type MapTable, Runner } from '../../../support/state/fixture.ts'
 
 /** `key@time` of each record that has a ttl. */
 function expiringKeys(table: MapTable): string[] {

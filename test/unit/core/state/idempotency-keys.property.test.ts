@@ -5,7 +5,7 @@ import { encodeCommand, type Operation } from '../../../../src/base/protocol/com
 import type { Result } from '../../../../src/base/protocol/result.ts'
 import { encodeBody } from '../../../../src/core/state/log-entry.ts'
 import { StateMachine } from '../../../../src/core/state/state-machine.ts'
-import { MapTable } from './fixture.ts'
+import { MapTable } from '../../../support/state/fixture.ts'
 
 // Requests with one idempotency key have one effect and one result within ten minutes, however they
 // are duplicated, delayed or reordered. The senders claim and then write, like the HTTP API. All

@@ -12,7 +12,7 @@ import { IntegrityCheck } from '../../../../src/core/state/integrity-check.ts'
 import { encodeBody } from '../../../../src/core/state/log-entry.ts'
 import { loadSavedState, NO_ROWS } from '../../../../src/core/state/meta.ts'
 import { StateMachine } from '../../../../src/core/state/state-machine.ts'
-import { MapTable, SESSION } from './fixture.ts'
+import { MapTable, SESSION } from '../../../support/state/fixture.ts'
 
 const START = 1_000_000
 const MINUTE = 60_000

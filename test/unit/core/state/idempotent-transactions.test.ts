@@ -14,7 +14,7 @@ import {
   PartitionFixture,
   put,
   workOf
-} from './partition-fixture.ts'
+} from '../../../support/state/partition-fixture.ts'
 
 const MINUTE_MS = 60_000
 

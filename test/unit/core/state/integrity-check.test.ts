@@ -3,7 +3,7 @@ import { Malformed } from '../../../../src/base/protocol/bytes.ts'
 import { IntegrityCheck, QueueCheck } from '../../../../src/core/state/integrity-check.ts'
 import { loadSavedState, NO_ROWS } from '../../../../src/core/state/meta.ts'
 import { META_KEY } from '../../../../src/core/state/row-keys.ts'
-import { type MapTable, Runner } from './fixture.ts'
+import { type MapTable, Runner } from '../../../support/state/fixture.ts'
 
 function flushed(): MapTable {
   const fixture = new Runner()

@@ -15,7 +15,7 @@ import {
   put,
   resolve,
   workOf
-} from './partition-fixture.ts'
+} from '../../../support/state/partition-fixture.ts'
 
 test('a part stores one row per key, and none after it is resolved', () => {
   const fixture = new PartitionFixture()

@@ -3,7 +3,7 @@ import { utf8, utf8Text } from '../../../../src/base/protocol/bytes.ts'
 import { encodeCommand, type Operation } from '../../../../src/base/protocol/command.ts'
 import { changedKey, changedRecord, type KeyChange } from '../../../../src/core/state/keys.ts'
 import { encodeBody } from '../../../../src/core/state/log-entry.ts'
-import { Runner } from './fixture.ts'
+import { Runner } from '../../../support/state/fixture.ts'
 
 // The listener receives every change exactly once, in apply order. Events are written as "position
 // key value revision".

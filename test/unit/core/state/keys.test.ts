@@ -5,7 +5,7 @@ import type { Result } from '../../../../src/base/protocol/result.ts'
 import { decodeRecord, encodeRecord } from '../../../../src/core/state/keys.ts'
 import { hasValidHash } from '../../../../src/core/state/record-hash.ts'
 import { dataKey } from '../../../../src/core/state/row-keys.ts'
-import { Runner } from './fixture.ts'
+import { Runner } from '../../../support/state/fixture.ts'
 
 const result = (value: Result) => ({ type: 'result', result: value })
 

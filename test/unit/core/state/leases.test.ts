@@ -19,9 +19,9 @@ import {
   touch,
   transact,
   workOf
-} from './partition-fixture.ts'
+} from '../../../support/state/partition-fixture.ts'
 
-const LOCK = { guard: false, key: utf8('{t}') } as const
+const LOCK = { isInternal: false, key: utf8('{t}') } as const
 
 const acquire = (limit?: number, shared = limit !== undefined): Operation => {
   return { type: 'acquire', ...LOCK, shared, limit, wait: true, ttlMs: 1_000, owner: '' }

@@ -15,7 +15,7 @@ import {
   resolve,
   transact,
   workOf
-} from './partition-fixture.ts'
+} from '../../../support/state/partition-fixture.ts'
 
 const TTL = 1_000
 
@@ -40,7 +40,7 @@ class LockFixture {
     options: { shared?: boolean; wait?: boolean; owner?: string; key?: string } = {}
   ): Operation {
     const { shared = false, wait = true, owner = '', key = 'k' } = options
-    return { type: 'acquire', guard: false, key: utf8(key), shared, wait, ttlMs: TTL, owner }
+    return { type: 'acquire', isInternal: false, key: utf8(key), shared, wait, ttlMs: TTL, owner }
   }
 
   /** Requests the lock and returns the token or ticket. */
@@ -51,7 +51,7 @@ class LockFixture {
 
   view(key = 'k') {
     const { locks, time } = this.partition.machine
-    return locks.view({ guard: false, key: utf8(key) }, time, () => 7)
+    return locks.view({ isInternal: false, key: utf8(key) }, time, () => 7)
   }
 
   /** Renews the entries. Returns the token of each new grant, or else the status. */
@@ -61,7 +61,7 @@ class LockFixture {
   }
 }
 
-const lock = { guard: false, key: utf8('k') }
+const lock = { isInternal: false, key: utf8('k') }
 const renew = (...numbers: number[]): Operation => {
   return { type: 'renew', entries: numbers.map((number) => ({ ...lock, number })) }
 }
@@ -71,17 +71,17 @@ const expire = (number: number, renewals: number): Operation => {
   return { type: 'expire', entries: [{ ...lock, number, renewals }] }
 }
 /** The pessimistic lock on the same key. */
-const guard = { guard: true, key: utf8('k') }
+const isInternal = { isInternal: true, key: utf8('k') }
 const LOCK_KEY = {
   type: 'acquire',
-  ...guard,
+  ...isInternal,
   shared: false,
   wait: true,
   ttlMs: TTL,
   owner: ''
 } as const
-const unlockKey = (token: number): Operation => ({ type: 'release', ...guard, token })
-const holdsKeyLock = (token: number): Check => ({ type: 'lock', ...guard, token })
+const unlockKey = (token: number): Operation => ({ type: 'release', ...isInternal, token })
+const holdsKeyLock = (token: number): Check => ({ type: 'lock', ...isInternal, token })
 const requires = (token: number): Check => ({ type: 'lock', ...lock, token })
 const granted = (token: number) => ({ type: 'granted', token, ttlMs: TTL })
 const LOST = { type: 'lost' }
@@ -259,7 +259,7 @@ test('only the most recently freed locks keep their last token', () => {
   const fixture = new LockFixture()
   const tokens = ['a', 'b', 'c'].map((key) => {
     const token = fixture.request({ key })
-    fixture.do({ type: 'release', guard: false, key: utf8(key), token })
+    fixture.do({ type: 'release', isInternal: false, key: utf8(key), token })
     return token
   })
   expect(['a', 'b', 'c'].map((key) => fixture.view(key).token)).toEqual([0, tokens[1], tokens[2]])
@@ -271,19 +271,21 @@ test('locks, pessimistic locks and values have separate namespaces', () => {
   const fixture = new LockFixture()
   fixture.do(put('k', 'value'))
   const token = fixture.request()
-  const guard = fixture.do({
+  const isInternal = fixture.do({
     type: 'acquire',
-    guard: true,
+    isInternal: true,
     key: lock.key,
     shared: false,
     wait: false,
     ttlMs: TTL,
     owner: ''
   }) as { token: number }
-  expect(guard).toMatchObject({ type: 'granted' })
+  expect(isInternal).toMatchObject({ type: 'granted' })
   expect(fixture.partition.text('k')).toBe('value')
   fixture.do(release(token))
-  expect(fixture.partition.machine.locks.isHeld({ ...lock, guard: true }, guard.token)).toBe(true)
+  expect(
+    fixture.partition.machine.locks.isHeld({ ...lock, isInternal: true }, isInternal.token)
+  ).toBe(true)
 })
 
 test('the listener receives existing entries and every later change', () => {
@@ -352,7 +354,7 @@ test('a commit releases an exclusive pessimistic lock, not a shared one', () => 
       session: B
     })
     partition.result(seq, resolve(committed), { session: B })
-    const { held } = partition.machine.locks.view(guard, 0, () => 0)
+    const { held } = partition.machine.locks.view(isInternal, 0, () => 0)
     expect([committed, held?.token]).toEqual([committed, committed ? undefined : second.token])
   }
 
@@ -388,12 +390,15 @@ test('an expired pessimistic lock no longer blocks writes', () => {
   const { token } = fixture.do(LOCK_KEY) as { token: number }
   fixture.do(LOCK_KEY)
   const next = fixture.partition.machine.counter
-  fixture.do({ type: 'expire', entries: [{ ...guard, number: token, renewals: 0 }] })
+  fixture.do({ type: 'expire', entries: [{ ...isInternal, number: token, renewals: 0 }] })
   expect(fixture.do(put('k', 'x'))).toMatchObject({ type: 'blocked' })
-  expect(fixture.partition.machine.locks.isHeld(guard, token)).toBe(false)
+  expect(fixture.partition.machine.locks.isHeld(isInternal, token)).toBe(false)
   const [holder] = [...fixture.partition.machine.locks.entries()].map(([, entry]) => entry.token)
   expect(holder).toBeGreaterThan(next)
-  fixture.do({ type: 'expire', entries: [{ ...guard, number: holder as number, renewals: 0 }] })
+  fixture.do({
+    type: 'expire',
+    entries: [{ ...isInternal, number: holder as number, renewals: 0 }]
+  })
   expect(fixture.partition.machine.locks.hasLoggedLocks).toBe(false)
   expect(fixture.do(put('k', 'x'))).toMatchObject({ type: 'written' })
 })

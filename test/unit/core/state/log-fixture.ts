@@ -2,12 +2,12 @@ import { utf8, utf8Text } from '../../../../src/base/protocol/bytes.ts'
 import { encodeCommand, type Operation } from '../../../../src/base/protocol/command.ts'
 import type { GroupId } from '../../../../src/base/protocol/ids.ts'
 import type { LogChange } from '../../../../src/base/protocol/log-change.ts'
-import { beginStates } from '../../../../src/core/server/data/replicas/stored-states.ts'
+import { beginStates } from '../../../../src/core/data/replicas/stored-states.ts'
 import { type EntryHead, encodeSharedBody } from '../../../../src/core/state/log-entry.ts'
 import { type AppliedEntry, LogState } from '../../../../src/core/state/log-state.ts'
 import { loadSavedState, NO_ROWS } from '../../../../src/core/state/meta.ts'
 import { StateMachine } from '../../../../src/core/state/state-machine.ts'
-import { MapTable, SESSION } from './fixture.ts'
+import { MapTable, SESSION } from '../../../support/state/fixture.ts'
 
 export const MEMBERS = [...'abc'].map((node, i) => ({ replica: i + 1, node, voter: true }))
 

@@ -12,9 +12,9 @@ import {
 } from '../../../../src/core/replication/snapshots/manifest.ts'
 import { checkEntry, decodeBody, encodeSharedBody } from '../../../../src/core/state/log-entry.ts'
 import { LogState } from '../../../../src/core/state/log-state.ts'
-import { SESSION } from './fixture.ts'
+import { SESSION } from '../../../support/state/fixture.ts'
+import { add, ended } from '../../../support/state/partition-fixture.ts'
 import { LogFixture, MEMBERS } from './log-fixture.ts'
-import { add, ended } from './partition-fixture.ts'
 
 const SKIPPED = { type: 'skipped' }
 const NEW_MEMBERS = MEMBERS.map((member) => ({ ...member, replica: member.replica + 10 }))

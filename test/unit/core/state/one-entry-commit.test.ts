@@ -1,8 +1,16 @@
 import { expect, test } from 'vitest'
 import type { Operation } from '../../../../src/base/protocol/command.ts'
 import type { Work } from '../../../../src/base/protocol/transaction.ts'
+import {
+  aborted,
+  add,
+  ended,
+  exists,
+  prepare,
+  put,
+  workOf
+} from '../../../support/state/partition-fixture.ts'
 import { LogFixture } from './log-fixture.ts'
-import { aborted, add, ended, exists, prepare, put, workOf } from './partition-fixture.ts'
 
 const SKIPPED = { type: 'skipped' }
 const ADD = workOf([add('n')])

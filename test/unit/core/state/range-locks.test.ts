@@ -15,7 +15,7 @@ import {
   resolve,
   transact,
   workOf
-} from './partition-fixture.ts'
+} from '../../../support/state/partition-fixture.ts'
 
 function scanOf(start: string, end?: string): Work {
   const span = { start: utf8(start), end: end === undefined ? undefined : utf8(end) }

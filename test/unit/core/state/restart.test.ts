@@ -4,12 +4,12 @@ import { encodeCommand, type Operation } from '../../../../src/base/protocol/com
 import { IntegrityCheck } from '../../../../src/core/state/integrity-check.ts'
 import { encodeBody } from '../../../../src/core/state/log-entry.ts'
 import { StateMachine } from '../../../../src/core/state/state-machine.ts'
-import { Runner, SESSION } from './fixture.ts'
+import { Runner, SESSION } from '../../../support/state/fixture.ts'
 
 // Tests StateMachine.restart, which starts a new group from an existing state.
 
 const START = { applied: { index: 5_000, term: 3 }, counter: 5_000, configuration: utf8('alone') }
-const JOB = { guard: false, key: utf8('job') } as const
+const JOB = { isInternal: false, key: utf8('job') } as const
 
 function restarted(runner: Runner): StateMachine {
   runner.machine.restart(START)

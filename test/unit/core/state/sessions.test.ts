@@ -6,7 +6,7 @@ import { encodeBody } from '../../../../src/core/state/log-entry.ts'
 import { loadSavedState, NO_ROWS } from '../../../../src/core/state/meta.ts'
 import { CLOSED_MS_MIN, type SessionLimits, Sessions } from '../../../../src/core/state/sessions.ts'
 import { type ApplyResult, StateMachine } from '../../../../src/core/state/state-machine.ts'
-import { MapTable } from './fixture.ts'
+import { MapTable } from '../../../support/state/fixture.ts'
 
 const LIMITS: SessionLimits = {
   sessionsMax: 2,

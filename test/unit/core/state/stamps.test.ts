@@ -9,7 +9,6 @@ import { changedKey } from '../../../../src/core/state/keys.ts'
 import { LogState } from '../../../../src/core/state/log-state.ts'
 import type { Pass } from '../../../../src/core/state/redis/databases.ts'
 import type { StateMachine } from '../../../../src/core/state/state-machine.ts'
-import { LogFixture, MEMBERS } from './log-fixture.ts'
 import {
   ABORT,
   COMMIT,
@@ -21,7 +20,8 @@ import {
   resolve,
   transact,
   workOf
-} from './partition-fixture.ts'
+} from '../../../support/state/partition-fixture.ts'
+import { LogFixture, MEMBERS } from './log-fixture.ts'
 
 const HOME = sectionOf(0, 'home')
 const FLUSH = { type: 'flush-sections', sections: [HOME] } as const
@@ -138,7 +138,7 @@ test('a chunked write has one stamp, which is closed after its last chunk', () =
 
 test('a key whose lease ends after the commit that holds it expires after that commit', () => {
   const fixture = new Fixture()
-  const lock = { guard: false, key: utf8('k') }
+  const lock = { isInternal: false, key: utf8('k') }
   const options = { shared: false, wait: true, ttlMs: 1_000, owner: '' }
   const { token } = fixture.at(1, { type: 'acquire', ...lock, ...options }) as { token: number }
   const lease = { type: 'lock', ...lock, token, leasedKey: lock.key } as const

@@ -16,7 +16,7 @@ import { IntegrityCheck } from '../../../../src/core/state/integrity-check.ts'
 import { encodeBody } from '../../../../src/core/state/log-entry.ts'
 import { loadSavedState, NO_ROWS } from '../../../../src/core/state/meta.ts'
 import { type ApplyResult, StateMachine } from '../../../../src/core/state/state-machine.ts'
-import { MapTable } from './fixture.ts'
+import { MapTable } from '../../../support/state/fixture.ts'
 import { Model } from './model.ts'
 import type { ModelAnswer } from './model-transactions.ts'
 

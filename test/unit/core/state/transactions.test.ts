@@ -22,7 +22,7 @@ import {
   touch,
   transact,
   workOf
-} from './partition-fixture.ts'
+} from '../../../support/state/partition-fixture.ts'
 
 test('create, commit and forget are idempotent at the anchor', () => {
   const fixture = new PartitionFixture()

@@ -3,7 +3,7 @@ import { DiskCounts, meteredDisk } from '../../../../src/core/storage/disk-metri
 import { openLog } from '../../../../src/core/storage/log/log.ts'
 import { SimulatedDisk } from '../../../../src/testing/simulation/disk.ts'
 import { Simulator } from '../../../../src/testing/simulation/simulator.ts'
-import { entries, snapshotAt } from './log/log-harness.ts'
+import { entries, snapshotAt } from '../../../support/storage/log-harness.ts'
 
 test('a metered disk counts the syncs of a log and keeps its data', () => {
   const sim = new Simulator('metered')

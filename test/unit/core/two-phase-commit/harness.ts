@@ -20,7 +20,7 @@ import {
   type Transact
 } from '../../../../src/core/two-phase-commit/coordinator.ts'
 import { Resolver } from '../../../../src/core/two-phase-commit/resolver.ts'
-import { MapTable } from '../state/fixture.ts'
+import { MapTable } from '../../../support/state/fixture.ts'
 
 export const SESSION = 'a'.repeat(32)
 const LOST: CommandOutcome = { type: 'unknown' }

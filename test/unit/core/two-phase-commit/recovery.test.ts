@@ -8,7 +8,7 @@ import { encodeBody } from '../../../../src/core/state/log-entry.ts'
 import { loadSavedState, NO_ROWS } from '../../../../src/core/state/meta.ts'
 import { StateMachine } from '../../../../src/core/state/state-machine.ts'
 import { Decisions, resolveAll } from '../../../../src/core/two-phase-commit/recovery.ts'
-import { MapTable } from '../state/fixture.ts'
+import { MapTable } from '../../../support/state/fixture.ts'
 
 // Recovery from one disk resolves each transaction by any decision that one of its groups knows,
 // even though the groups stopped at different moments.

@@ -8,7 +8,7 @@ import {
   othersInLog,
   sharingOf
 } from '../../../../src/interfaces/console/overview/map-layout.ts'
-import { sampleCluster } from './sample-cluster.ts'
+import { sampleCluster } from '../../../support/http/sample-cluster.ts'
 
 test.each([
   [1, [], 'All data is available.', /takes 3 replicas to survive/],

@@ -1,8 +1,8 @@
 import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest'
 import { VALUE_BYTES_MAX } from '../../../../src/base/protocol/limits.ts'
 import type { HttpServer } from '../../../../src/interfaces/http/server.ts'
+import { CLOSE, poll, RawHttp, rawRequest } from '../../../support/http/raw-http.ts'
 import { FakeBackend, startTestServer } from './fake-backend.ts'
-import { CLOSE, poll, RawHttp, rawRequest } from './raw-http.ts'
 
 let server: HttpServer
 let backend: FakeBackend

@@ -6,8 +6,8 @@ import { afterEach, beforeEach, expect, test } from 'vitest'
 import { Connections } from '../../../../src/interfaces/http/connections.ts'
 import { RequestPipeline } from '../../../../src/interfaces/http/pipeline.ts'
 import type { HttpServer } from '../../../../src/interfaces/http/server.ts'
+import { CLOSE, poll, RawHttp, rawRequest } from '../../../support/http/raw-http.ts'
 import { type FakeBackend, startTestServer } from './fake-backend.ts'
-import { CLOSE, poll, RawHttp, rawRequest } from './raw-http.ts'
 
 let server: HttpServer
 let backend: FakeBackend

@@ -45,9 +45,9 @@ import { MultisetHash } from '../../../../src/core/state/multiset-hash.ts'
 import type { Backend, OperationOptions } from '../../../../src/interfaces/backend/backend.ts'
 import { STARTING_BACKEND } from '../../../../src/interfaces/backend/backend.ts'
 import { type HttpServer, startHttpServer } from '../../../../src/interfaces/http/server.ts'
+import { NOTHING_KNOWN, SETTINGS } from '../../../support/state/cluster-maps.ts'
+import { MapTable } from '../../../support/state/fixture.ts'
 import { ModelLocks } from '../../client/model-locks.ts'
-import { NOTHING_KNOWN, SETTINGS } from '../../core/state/cluster-maps.ts'
-import { MapTable } from '../../core/state/fixture.ts'
 
 /** The id of every transaction that writes. */
 export const TRANSACTION: TransactionRef = {

@@ -1,8 +1,8 @@
 import { connect, type Socket } from 'node:net'
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import type { HttpServer } from '../../../../src/interfaces/http/server.ts'
+import { CLOSE, poll, rawRequest } from '../../../support/http/raw-http.ts'
 import { type FakeBackend, startTestServer } from './fake-backend.ts'
-import { CLOSE, poll, rawRequest } from './raw-http.ts'
 
 // A client that half-closes gets all its responses (RFC 9112, 9.6). A client that has exited must
 // not keep holding resources.

@@ -14,8 +14,8 @@ import {
   runIdempotent
 } from '../../../../src/interfaces/http/idempotency.ts'
 import type { HttpServer } from '../../../../src/interfaces/http/server.ts'
+import { poll } from '../../../support/http/raw-http.ts'
 import { FakeBackend, startTestServer } from './fake-backend.ts'
-import { poll } from './raw-http.ts'
 
 const COUNT: DataOperation = { type: 'increment', key: utf8('n'), by: 1 }
 const COUNTED: KeyResult = { type: 'counted', value: 1, revision: 7 }

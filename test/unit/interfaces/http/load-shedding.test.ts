@@ -2,9 +2,9 @@ import { afterEach, beforeEach, expect, test } from 'vitest'
 import { silentLogger } from '../../../../src/base/platform/logger.ts'
 import { failure } from '../../../../src/base/protocol/errors.ts'
 import { type HttpServer, startHttpServer } from '../../../../src/interfaces/http/server.ts'
+import { parseMetrics, total } from '../../../support/http/metrics-parser.ts'
+import { CLOSE, poll, RawHttp, rawRequest } from '../../../support/http/raw-http.ts'
 import { FakeBackend } from './fake-backend.ts'
-import { parseMetrics, total } from './metrics-parser.ts'
-import { CLOSE, poll, RawHttp, rawRequest } from './raw-http.ts'
 
 let server: HttpServer
 let backend: FakeBackend

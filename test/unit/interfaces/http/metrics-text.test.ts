@@ -8,7 +8,7 @@ import {
   timing
 } from '../../../../src/base/platform/metrics.ts'
 import { metricsText } from '../../../../src/interfaces/http/metrics.ts'
-import { parseMetrics, total } from './metrics-parser.ts'
+import { parseMetrics, total } from '../../../support/http/metrics-parser.ts'
 
 const format = (...metrics: readonly Metric<undefined>[]): string => metricsText(metrics, undefined)
 

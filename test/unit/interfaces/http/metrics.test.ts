@@ -5,9 +5,9 @@ import { failure } from '../../../../src/base/protocol/errors.ts'
 import { API } from '../../../../src/interfaces/http/api/table.ts'
 import type { Endpoint } from '../../../../src/interfaces/http/api/types.ts'
 import { type HttpServer, startHttpServer } from '../../../../src/interfaces/http/server.ts'
+import { parseMetrics, type Scrape, total } from '../../../support/http/metrics-parser.ts'
+import { poll } from '../../../support/http/raw-http.ts'
 import { type FakeBackend, startTestServer } from './fake-backend.ts'
-import { parseMetrics, type Scrape, total } from './metrics-parser.ts'
-import { poll } from './raw-http.ts'
 
 const ADDRESS = { host: '127.0.0.1', port: 0 }
 

@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import type { HttpServer } from '../../../../src/interfaces/http/server.ts'
+import { CLOSE, poll, RawHttp, rawRequest } from '../../../support/http/raw-http.ts'
 import { type FakeBackend, startTestServer } from './fake-backend.ts'
-import { CLOSE, poll, RawHttp, rawRequest } from './raw-http.ts'
 
 let server: HttpServer
 let backend: FakeBackend

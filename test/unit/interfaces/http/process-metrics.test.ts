@@ -6,7 +6,7 @@ import {
   sampleProcess,
   takeDelays
 } from '../../../../src/interfaces/http/process-metrics.ts'
-import { parseMetrics } from './metrics-parser.ts'
+import { parseMetrics } from '../../../support/http/metrics-parser.ts'
 
 const DELAYS = ['min', 'max', 'mean', 'stddev', 'p50', 'p90', 'p99']
 

@@ -2,8 +2,8 @@ import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest'
 import { silentLogger } from '../../../../src/base/platform/logger.ts'
 import { createAccessCheck } from '../../../../src/interfaces/http/request-checks.ts'
 import { type HttpServer, startHttpServer } from '../../../../src/interfaces/http/server.ts'
+import { CLOSE, poll, RawHttp, rawRequest } from '../../../support/http/raw-http.ts'
 import { FakeBackend, startTestServer } from './fake-backend.ts'
-import { CLOSE, poll, RawHttp, rawRequest } from './raw-http.ts'
 
 let server: HttpServer
 let backend: FakeBackend

@@ -3,8 +3,8 @@ import { ABORT_MESSAGES, InputBudget } from '../../../../src/base/platform/input
 import { STALL_MS_MAX } from '../../../../src/base/platform/output-budget.ts'
 import { realTimers } from '../../../../src/base/platform/system.ts'
 import type { HttpServer } from '../../../../src/interfaces/http/server.ts'
+import { poll, RawHttp, rawRequest } from '../../../support/http/raw-http.ts'
 import { type FakeBackend, startTestServer } from './fake-backend.ts'
-import { poll, RawHttp, rawRequest } from './raw-http.ts'
 
 const VALUE = Array.from({ length: 10_000 }, (_, i) => i).join()
 const PUT = rawRequest('PUT /v1/kv/a', '', VALUE)

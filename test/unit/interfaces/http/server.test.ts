@@ -5,8 +5,8 @@ import { afterAll, beforeAll, beforeEach, expect, onTestFinished, test } from 'v
 import { silentLogger } from '../../../../src/base/platform/logger.ts'
 import { CODES, failure } from '../../../../src/base/protocol/errors.ts'
 import { type HttpServer, startHttpServer } from '../../../../src/interfaces/http/server.ts'
+import { poll } from '../../../support/http/raw-http.ts'
 import { FakeBackend, startTestServer } from './fake-backend.ts'
-import { poll } from './raw-http.ts'
 
 const ADDRESS = { host: '127.0.0.1', port: 0 }
 const MIB = 1024 * 1024

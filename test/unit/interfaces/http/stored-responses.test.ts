@@ -3,11 +3,11 @@ import { connect } from 'node:net'
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { failure } from '../../../../src/base/protocol/errors.ts'
 import type { HttpServer } from '../../../../src/interfaces/http/server.ts'
-import { clusterMap, NOTHING_KNOWN, nodeRecord } from '../../core/state/cluster-maps.ts'
+import { codeOf, type HttpResponse, sendRequest } from '../../../support/http/http-client.ts'
+import { clusterMap, NOTHING_KNOWN, nodeRecord } from '../../../support/state/cluster-maps.ts'
 import { type FakeBackend, startTestServer } from './fake-backend.ts'
-import { codeOf, type HttpResponse, sendRequest } from './http-client.ts'
 
-const LOCK = { key: Buffer.from('job'), guard: false }
+const LOCK = { key: Buffer.from('job'), isInternal: false }
 
 let server: HttpServer
 let backend: FakeBackend
@@ -33,7 +33,7 @@ async function resultOf(...parts: Parameters<typeof send>): Promise<unknown> {
 
 /** Counts acquires of user locks, excluding the pessimistic locks on idempotency keys. */
 const acquireCount = (): number =>
-  backend.locks.applied.filter((one) => one.type === 'acquire' && !one.guard).length
+  backend.locks.applied.filter((one) => one.type === 'acquire' && !one.isInternal).length
 
 test('a retried acquire returns the same grant and renews it', async () => {
   const first = await send('POST /v1/locks/job', { ttl: 9_000, owner: 'Ada' })

@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { type HttpServer, startHttpServer } from '../../../../src/interfaces/http/server.ts'
 import { parseTraceId } from '../../../../src/interfaces/http/tracing.ts'
-import { RecordingLogger } from '../../core/server/recording-logger.ts'
+import { RecordingLogger } from '../../../support/server/recording-logger.ts'
 import { FakeBackend } from './fake-backend.ts'
 
 const ADDRESS = { host: '127.0.0.1', port: 0 }

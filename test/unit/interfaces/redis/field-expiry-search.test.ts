@@ -19,8 +19,8 @@ function start() {
     state: { databases: { sectionsWithExpiringFields: [0] } },
     tryRead: (): unknown => (replica.hasView ? view : undefined)
   }
-  const host = { replicas: () => [replica as unknown as Replica] }
-  const search = new FieldExpirySearch({ host, timers: sim.spawn('node').timers }, () => {})
+  const nodeReplicas = { replicas: () => [replica as unknown as Replica] }
+  const search = new FieldExpirySearch({ nodeReplicas, timers: sim.spawn('node').timers }, () => {})
   /** Returns whether a tick begins a search. */
   const searches = (hasViewAtEnd = true): boolean => {
     search.tick()

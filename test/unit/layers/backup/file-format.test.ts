@@ -4,7 +4,7 @@ import type { BackupRecord } from '../../../../src/base/protocol/backup/records.
 import { concatBytes, utf8 } from '../../../../src/base/protocol/bytes.ts'
 import { writeBackupFile } from '../../../../src/layers/backup/file-format.ts'
 import { mergeByKey } from '../../../../src/layers/backup/merge.ts'
-import { capture, collect, inBatches, readerOf } from './fixture.ts'
+import { capture, collect, inBatches, readerOf } from '../../../support/backup/fixture.ts'
 
 const pageSet = 'd'.repeat(32)
 const HEADER = {

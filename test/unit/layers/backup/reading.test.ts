@@ -6,8 +6,8 @@ import { writeBackupFile } from '../../../../src/layers/backup/file-format.ts'
 import { IndexedBackup } from '../../../../src/layers/backup/indexed-backup.ts'
 import { sortedExtents } from '../../../../src/layers/backup/scope-entries.ts'
 import { findDuplicate } from '../../../../src/layers/backup/stores/duplicates.ts'
-import { toArray } from '../../../simulation/files/workload.ts'
-import { capture, readerOf, sourceOf } from './fixture.ts'
+import { capture, readerOf, sourceOf } from '../../../support/backup/fixture.ts'
+import { toArray } from '../../../support/files/workload.ts'
 
 const IDS = { id: '0'.repeat(32), cluster: '0'.repeat(32), time: 0, counter: 0 }
 const HEADER = { ...IDS, prefix: utf8(''), base: undefined, settledUpTo: [1] }

@@ -3,7 +3,7 @@ import { utf8 } from '../../../../src/base/protocol/bytes.ts'
 import { NUMBERS_PER_CLUSTER } from '../../../../src/base/protocol/limits.ts'
 import { restoredCounter } from '../../../../src/layers/backup/restore.ts'
 import { select, selectionOf } from '../../../../src/layers/backup/selection.ts'
-import { collect, inBatches } from './fixture.ts'
+import { collect, inBatches } from '../../../support/backup/fixture.ts'
 
 const NOW = 1_800_000_000_000
 const backupAt = (counter: number) => ({ cluster: 'old', time: NOW, counter })

@@ -6,8 +6,8 @@ import { spanOfPrefix } from '../../../../src/base/protocol/scan.ts'
 import { type BackupHeader, writeBackupFile } from '../../../../src/layers/backup/file-format.ts'
 import { IndexedBackup } from '../../../../src/layers/backup/indexed-backup.ts'
 import { inClusterTimeOf } from '../../../../src/layers/backup/shifted-source.ts'
-import { toArray } from '../../../simulation/files/workload.ts'
-import { capture, collect, readerOf, sourceOf } from './fixture.ts'
+import { capture, collect, readerOf, sourceOf } from '../../../support/backup/fixture.ts'
+import { toArray } from '../../../support/files/workload.ts'
 
 const HEADER: BackupHeader = {
   ...{ id: 'a'.repeat(32), cluster: 'b'.repeat(32), time: 9_000, clockOffsetMs: -2_000 },

@@ -7,9 +7,9 @@ import type { Operation } from '../../../../src/base/protocol/command.ts'
 import { decodeCommand } from '../../../../src/base/protocol/command.ts'
 import { pageDifference } from '../../../../src/base/protocol/redis/pages.ts'
 import { spanOfPrefix } from '../../../../src/base/protocol/scan.ts'
-import { WritePause } from '../../../../src/core/replication/backup/write-pause.ts'
+import { HeldRequests } from '../../../../src/core/replication/partition/held-requests.ts'
 import { leaderCommand } from '../../../../src/core/replication/replies.ts'
-import { HeldRequests } from '../../../../src/core/replication/writes/held-requests.ts'
+import { WritePause } from '../../../../src/core/replication/writes/write-pause.ts'
 import { BACKUP_LIMITS } from '../../../../src/core/state/backup/backups.ts'
 import type { OpenBackup } from '../../../../src/core/state/backup/rows.ts'
 import { HASH_BYTES } from '../../../../src/core/state/record-hash.ts'
@@ -23,7 +23,7 @@ import {
   put,
   resolve,
   workOf
-} from '../../core/state/partition-fixture.ts'
+} from '../../../support/state/partition-fixture.ts'
 
 const step = (name: BackupStep['step'], id = A): BackupStep => {
   return { type: 'backup', step: name, id, prefix: utf8(''), pauseMs: 60_000 }
@@ -100,7 +100,13 @@ test('a restore stops at a key that a transaction holds', () => {
 
 test('a restore ends the locks and watches below its prefix, and no others', () => {
   const partition = new PartitionFixture()
-  const lock = { type: 'acquire', guard: false, shared: false, wait: true, ttlMs: 1_000 } as const
+  const lock = {
+    type: 'acquire',
+    isInternal: false,
+    shared: false,
+    wait: true,
+    ttlMs: 1_000
+  } as const
   for (const [i, key] of ['a/1', 'a/1', 'b/1'].entries()) {
     partition.run(i + 1, { ...lock, key: utf8(key), owner: `owner${i}` })
   }

@@ -2,7 +2,7 @@ import { expect } from 'vitest'
 import { utf8 } from '../../../../src/base/protocol/bytes.ts'
 import { SimulatedNetwork } from '../../../../src/testing/simulation/network.ts'
 import { type Process, Simulator } from '../../../../src/testing/simulation/simulator.ts'
-import { Recorder } from '../../../contract/transport-harness.ts'
+import { Recorder } from '../../../support/transport/transport-harness.ts'
 
 export interface Peer {
   readonly peer: string

@@ -9,7 +9,7 @@ import { afterAll, expect, onTestFinished, test } from 'vitest'
 import { Certificates } from '../../../../../src/base/transport/tls/certificates.ts'
 import type { ConnectionSettings } from '../../../../../src/cli/client-settings.ts'
 import { readTlsOptions } from '../../../../../src/cli/client-tls.ts'
-import { createCertificate } from '../../../../processes/certificates.ts'
+import { createCertificate } from '../../../../support/transport/certificates.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'keymesh-tls-'))
 afterAll(() => rmSync(directory, { recursive: true }))

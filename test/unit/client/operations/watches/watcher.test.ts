@@ -8,9 +8,9 @@ import {
 import type { WatchContext } from '../../../../../src/client/operations/watches/watch-context.ts'
 import {
   isCompacted,
-  newFeed,
+  newWatchedPartition,
   recordMiss
-} from '../../../../../src/client/operations/watches/watch-feeds.ts'
+} from '../../../../../src/client/operations/watches/watched-partition.ts'
 import type { WatchSpec } from '../../../../../src/client/operations/watches/watcher.ts'
 import { WatchIterator } from '../../../../../src/client/watch.ts'
 import { cursorAt, EVERYTHING, pageOf, putAt, watchContext } from './watch-context.ts'
@@ -64,7 +64,7 @@ function compactedAt(
   verdict: Parameters<typeof recordMiss>[2],
   times: readonly number[]
 ): boolean[] {
-  const feed = newFeed(1, { position: 7 })
+  const feed = newWatchedPartition(1, { position: 7 })
   recordMiss(feed, 'a', 'compacted', 0)
   recordMiss(feed, 'b', 'compacted', 0)
   recordMiss(feed, 'c', verdict, 0)
@@ -79,7 +79,7 @@ test('an unavailable replica gets 3 s once all others have compacted', () => {
 })
 
 test('after an outage of all replicas, the 3 s start at the first compacted', () => {
-  const feed = newFeed(1, { position: 7 })
+  const feed = newWatchedPartition(1, { position: 7 })
   for (const member of MEMBERS) recordMiss(feed, member, 'silent', 0)
   for (const member of ['a', 'b']) recordMiss(feed, member, 'compacted', 60_000)
   const times = [60_000, 62_999, 63_000]
@@ -87,7 +87,7 @@ test('after an outage of all replicas, the 3 s start at the first compacted', ()
 })
 
 test('a watch keeps waiting if no replica has compacted', () => {
-  const feed = newFeed(1, { position: 7 })
+  const feed = newWatchedPartition(1, { position: 7 })
   for (const member of MEMBERS) recordMiss(feed, member, 'elsewhere', 0)
   expect(isCompacted(feed, MEMBERS, { now: 60_000 })).toBe(false)
 })

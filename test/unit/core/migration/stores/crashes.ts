@@ -4,7 +4,7 @@ import {
   realStoreFiles,
   type StoreFiles
 } from '../../../../../src/core/storage/workarounds/store-files.ts'
-import { temporaryDirectory } from '../../storage/workarounds/layouts.ts'
+import { temporaryDirectory } from '../../../../support/storage/layouts.ts'
 
 type Loss = (copy: string) => void
 

@@ -24,7 +24,7 @@ import {
   type Version,
   valueAt,
   wrongKeys
-} from '../../storage/workarounds/layouts.ts'
+} from '../../../../support/storage/layouts.ts'
 import { crashingFiles } from './crashes.ts'
 
 /** Reads versions such as `a1 b-2`. */

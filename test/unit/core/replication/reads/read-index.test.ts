@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
 import { isQuorum } from '../../../../../src/core/raft/quorum.ts'
 import type { Configuration } from '../../../../../src/core/raft/types.ts'
+import type { ReplicaPort } from '../../../../../src/core/replication/partition/replica-port.ts'
 import { ReadIndex } from '../../../../../src/core/replication/reads/read-index.ts'
-import type { ReplicaView } from '../../../../../src/core/replication/replica-view.ts'
 import { Simulator } from '../../../../../src/testing/simulation/simulator.ts'
 
 // A round asks just a quorum, and the other voters if it is late. Only the voters that it asked can
@@ -24,7 +24,7 @@ class Log {
   halves: readonly (readonly number[])[] | undefined
   served = 0
   failed = 0
-  readonly replica: ReplicaView
+  readonly replica: ReplicaPort
 
   constructor(members: readonly Member[], group = 5) {
     this.members = members
@@ -44,7 +44,7 @@ class Log {
     }
     const log = { group, id: 1, raft, mayServe: true, states: { applied: { index: 7 } } }
     // The fake has only the members that ReadIndex uses.
-    this.replica = { group, moves: 0, log } as unknown as ReplicaView
+    this.replica = { group, moves: 0, log } as unknown as ReplicaPort
   }
 }
 

@@ -7,7 +7,7 @@ import {
 import type { StateEntry } from '../../../../../src/core/storage/cache/write-back-cache.ts'
 import { SimulatedCluster } from '../../../../../src/testing/simulation/cluster.ts'
 import { Simulator } from '../../../../../src/testing/simulation/simulator.ts'
-import { Runner } from '../../state/fixture.ts'
+import { Runner } from '../../../../support/state/fixture.ts'
 
 const LIMITS = { snapshotWindowBytes: 100, snapshotChunkBytes: 50, snapshotPageEntries: 10 }
 const TRANSFER = 7
@@ -18,7 +18,9 @@ function leader(): LogReplica {
   const cluster = new SimulatedCluster(new Simulator('sender'), shape)
   cluster.boot()
   const led = (): LogReplica | undefined =>
-    cluster.nodes.flatMap(({ server }) => server?.host.logOf(1) ?? []).find((one) => one.isLeader)
+    cluster.nodes
+      .flatMap(({ server }) => server?.nodeReplicas.logOf(1) ?? [])
+      .find((one) => one.isLeader)
   expect(cluster.runTo(20_000, () => led() !== undefined)).toBe(true)
   return led() as LogReplica
 }

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { silentLogger } from '../../../../../src/base/platform/logger.ts'
 import type { ClusterMap } from '../../../../../src/base/protocol/cluster-map.ts'
-import type { ReplicaView } from '../../../../../src/core/replication/replica-view.ts'
+import type { ReplicaPort } from '../../../../../src/core/replication/partition/replica-port.ts'
 import { HistoryDrops } from '../../../../../src/core/replication/space/history-drops.ts'
 import { firstBySize } from '../../../../../src/core/replication/sweeping/history-limits.ts'
 import { HistoryTrimming } from '../../../../../src/core/replication/sweeping/history-trimming.ts'
@@ -34,7 +34,7 @@ test('a leader with an outdated map does not trim', () => {
   fixture.fill(2)
   const state = fixture.partition.machine
   const log = { raft: { configuration: { members: [] } }, states: { partitions: [state] } }
-  const replica = { group: 1, state, log, clock: { peek: () => 60_000 } } as unknown as ReplicaView
+  const replica = { group: 1, state, log, clock: { peek: () => 60_000 } } as unknown as ReplicaPort
   const map = { settings: { historyMs: 1 }, history: { version: 1, since: 1 } } as ClusterMap
   const space = { voterLimits: { of: () => undefined }, drops: new HistoryDrops(silentLogger) }
   const job = new HistoryTrimming(() => map, space)

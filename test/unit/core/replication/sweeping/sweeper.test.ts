@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
 import { compareBytes, utf8, utf8Text } from '../../../../../src/base/protocol/bytes.ts'
 import { decodeCommand } from '../../../../../src/base/protocol/command.ts'
-import type { ReadView } from '../../../../../src/core/replication/reads/read-view.ts'
+import type { NodeReplicas } from '../../../../../src/core/replication/node-replicas.ts'
+import type { ReadView } from '../../../../../src/core/replication/partition/read-view.ts'
 import type { Replica } from '../../../../../src/core/replication/replica.ts'
-import type { ReplicaHost } from '../../../../../src/core/replication/replica-host.ts'
 import type { Responder } from '../../../../../src/core/replication/replies.ts'
 import { EXPIRED_KEYS } from '../../../../../src/core/replication/sweeping/expired-keys.ts'
 import { Sweeper } from '../../../../../src/core/replication/sweeping/sweeper.ts'
@@ -45,7 +45,7 @@ class Group {
       },
       propose: (bytes: Uint8Array, responder: Responder) => this.#sweep(bytes, responder)
     } as unknown as Replica
-    const host = {
+    const nodeReplicas = {
       clock: { monotonic: () => this.#now },
       replicas: () => [replica],
       diskSpace: this.diskSpace,
@@ -58,7 +58,7 @@ class Group {
         done({ entries, next: found[limit] })
       }
     }
-    this.#sweeper = new Sweeper(EXPIRED_KEYS, host as unknown as ReplicaHost)
+    this.#sweeper = new Sweeper(EXPIRED_KEYS, nodeReplicas as unknown as NodeReplicas)
   }
 
   tick(times: number): void {

@@ -2,17 +2,15 @@ import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../../../src/base/protocol/bytes.ts'
 import { encodeCommand, type Operation } from '../../../../../src/base/protocol/command.ts'
 import type { AnchoredTransaction } from '../../../../../src/base/protocol/transaction.ts'
+import { HeldRequests } from '../../../../../src/core/replication/partition/held-requests.ts'
+import type { TransactionStatus } from '../../../../../src/core/replication/partition/intent-resolver.ts'
 import type { ReplyContent, Responder } from '../../../../../src/core/replication/replies.ts'
-import { HeldRequests } from '../../../../../src/core/replication/writes/held-requests.ts'
-import {
-  IntentWaits,
-  type TransactionStatus
-} from '../../../../../src/core/replication/writes/intent-waits.ts'
+import { IntentWaits } from '../../../../../src/core/replication/writes/intent-waits.ts'
 import type { KeyRecord } from '../../../../../src/core/state/keys.ts'
 import { encodeBody } from '../../../../../src/core/state/log-entry.ts'
 import { loadSavedState, NO_ROWS } from '../../../../../src/core/state/meta.ts'
 import { StateMachine } from '../../../../../src/core/state/state-machine.ts'
-import { MapTable, SESSION } from '../../state/fixture.ts'
+import { MapTable, SESSION } from '../../../../support/state/fixture.ts'
 
 // A blocked request resumes exactly once, after the transaction is resolved. A read returns the old
 // or new value according to the transaction's status, and retries if that is unknown.

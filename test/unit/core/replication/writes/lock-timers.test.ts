@@ -6,7 +6,7 @@ import type { LockEntry } from '../../../../../src/core/state/locks.ts'
 
 // A lock entry expires after a full TTL without renewal. Pauses of the leader do not count.
 
-const LOCK = { guard: false, key: utf8('k') }
+const LOCK = { isInternal: false, key: utf8('k') }
 const TICK = 100
 
 const lockEntry = (ticket: number, ttlMs: number): LockEntry => {
@@ -58,9 +58,9 @@ test('an expiry names the token or ticket, and the renewal count; waiters come f
   const [a, b] = [lockEntry(1, 100), lockEntry(2, 100)]
   Object.assign(a, { token: 9, renewals: 4 })
   timers.start(LOCK, a, 0)
-  timers.start({ ...LOCK, guard: true }, b, 0)
+  timers.start({ ...LOCK, isInternal: true }, b, 0)
   expect(timers.takeDue(100)).toEqual([
-    { ...LOCK, guard: true, number: 2, renewals: 0 },
+    { ...LOCK, isInternal: true, number: 2, renewals: 0 },
     { ...LOCK, number: 9, renewals: 4 }
   ])
 })

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { SlowDiskDetector } from '../../../../../src/core/server/health/slow-disk.ts'
-import { clusterMap, nodeRecord } from '../../state/cluster-maps.ts'
+import { clusterMap, nodeRecord } from '../../../../support/state/cluster-maps.ts'
 
 /** The node a shares the system group with d and e, and its partition with b and c. */
 const MAP = clusterMap(

@@ -4,7 +4,7 @@ import { BLOCK_BYTES } from '../../../../../src/core/state/history/blocks.ts'
 import type { Change, HistoryBlock } from '../../../../../src/core/state/history/changes.ts'
 import type { PartitionHistory } from '../../../../../src/core/state/history/partition-history.ts'
 import { IntegrityCheck } from '../../../../../src/core/state/integrity-check.ts'
-import { PartitionFixture, put } from '../partition-fixture.ts'
+import { PartitionFixture, put } from '../../../../support/state/partition-fixture.ts'
 export const configure = (version: number, since: number): Operation => ({
   type: 'history',
   step: 'configure',

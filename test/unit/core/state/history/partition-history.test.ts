@@ -32,12 +32,12 @@ import {
   touch,
   transact,
   workOf
-} from '../partition-fixture.ts'
+} from '../../../../support/state/partition-fixture.ts'
 import { configure, HistoryFixture } from './fixture.ts'
 
 const HOME = sectionOf(0, 'home')
 const REDIS_KEYS = ['{redis:0}a', '{redis:0}b']
-const LOCK = { guard: false, key: utf8('a') } as const
+const LOCK = { isInternal: false, key: utf8('a') } as const
 const FLUSH: Operation = { type: 'flush-sections', sections: [HOME] }
 
 type Step = (fixture: HistoryFixture) => void

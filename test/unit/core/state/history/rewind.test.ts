@@ -21,7 +21,7 @@ import { REWIND_BLOCKS_MAX } from '../../../../../src/core/state/backup/rewind.t
 import type { OpenBackup } from '../../../../../src/core/state/backup/rows.ts'
 import { pageSpan } from '../../../../../src/core/state/redis/pages.ts'
 import { blockKey, dataKey } from '../../../../../src/core/state/row-keys.ts'
-import { C, drop, prepare, put, workOf } from '../partition-fixture.ts'
+import { C, drop, prepare, put, workOf } from '../../../../support/state/partition-fixture.ts'
 import { HistoryFixture } from './fixture.ts'
 
 const DONE = { type: 'done' }

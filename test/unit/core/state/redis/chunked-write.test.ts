@@ -5,7 +5,7 @@ import { encodeChunk, splitIntoChunks } from '../../../../../src/base/protocol/r
 import { StateDamaged } from '../../../../../src/core/state/damage.ts'
 import { IntegrityCheck } from '../../../../../src/core/state/integrity-check.ts'
 import { chunkKey } from '../../../../../src/core/state/row-keys.ts'
-import { drop, PartitionFixture, put } from '../partition-fixture.ts'
+import { drop, PartitionFixture, put } from '../../../../support/state/partition-fixture.ts'
 
 const NEXT = { type: 'apply-chunk' } as const
 const WRITES = [put('a', 'new', 500), drop('b'), put('c', 'new')]

@@ -8,14 +8,14 @@ import {
   RecordReader
 } from '../../../../../src/core/storage/log/log-records.ts'
 import { segmentName } from '../../../../../src/core/storage/log/log-segments.ts'
-import { entries, LogHarness, snapshotAt } from './log-harness.ts'
+import { entries, LogHarness, snapshotAt } from '../../../../support/storage/log-harness.ts'
 import {
   describeLog,
   describeModel,
   type ModelState,
   type Operation,
   perform
-} from './log-model.ts'
+} from '../../../../support/storage/log-model.ts'
 
 type Step =
   | Operation

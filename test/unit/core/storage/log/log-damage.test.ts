@@ -16,8 +16,19 @@ import {
   syncedRecords
 } from '../../../../../src/testing/simulation/disk-state.ts'
 import { scaled } from '../../../../scale.ts'
-import { entries, entry, LogHarness, snapshotAt, texts } from './log-harness.ts'
-import { describeLog, type ModelState, type Operation, perform } from './log-model.ts'
+import {
+  entries,
+  entry,
+  LogHarness,
+  snapshotAt,
+  texts
+} from '../../../../support/storage/log-harness.ts'
+import {
+  describeLog,
+  type ModelState,
+  type Operation,
+  perform
+} from '../../../../support/storage/log-model.ts'
 
 /** Random records of all kinds, in several segments. The last batch changes nothing. */
 function randomLog(seed: number, steps = 40): LogHarness {

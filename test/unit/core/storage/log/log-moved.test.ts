@@ -8,8 +8,14 @@ import {
   RecordReader
 } from '../../../../../src/core/storage/log/log-records.ts'
 import { segmentName } from '../../../../../src/core/storage/log/log-segments.ts'
-import { entries, entry, LogHarness, snapshotAt, texts } from './log-harness.ts'
-import { describeLog } from './log-model.ts'
+import {
+  entries,
+  entry,
+  LogHarness,
+  snapshotAt,
+  texts
+} from '../../../../support/storage/log-harness.ts'
+import { describeLog } from '../../../../support/storage/log-model.ts'
 
 // Moving live entries to the end of the log frees old segments and never changes an entry.
 

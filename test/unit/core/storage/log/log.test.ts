@@ -3,7 +3,13 @@ import { DiskFault } from '../../../../../src/base/platform/disk.ts'
 import { utf8Text } from '../../../../../src/base/protocol/bytes.ts'
 import { encodeConfiguration } from '../../../../../src/core/raft/codec.ts'
 import { segmentName } from '../../../../../src/core/storage/log/log-segments.ts'
-import { entries, entry, LogHarness, snapshotAt, texts } from './log-harness.ts'
+import {
+  entries,
+  entry,
+  LogHarness,
+  snapshotAt,
+  texts
+} from '../../../../support/storage/log-harness.ts'
 
 const HARD_STATE = { term: 1, vote: 0 }
 const ALL = Number.POSITIVE_INFINITY

@@ -13,7 +13,7 @@ import {
 } from '../../../../../src/core/storage/workarounds/store-files.ts'
 import { withStoreLock } from '../../../../../src/core/storage/workarounds/store-lock.ts'
 import { closeStore } from '../../../../../src/node/lifecycle.ts'
-import { temporaryDirectory } from './layouts.ts'
+import { temporaryDirectory } from '../../../../support/storage/layouts.ts'
 
 const KEY = utf8('key')
 const write = (store: StateStore): Promise<unknown> =>

@@ -4,8 +4,8 @@ import { expect, onTestFinished, test } from 'vitest'
 import { silentLogger } from '../../../../../src/base/platform/logger.ts'
 import { failure } from '../../../../../src/base/protocol/errors.ts'
 import { startHttpServer } from '../../../../../src/interfaces/http/server.ts'
+import { poll, rawRequest } from '../../../../support/http/raw-http.ts'
 import { FakeBackend } from '../fake-backend.ts'
-import { poll, rawRequest } from '../raw-http.ts'
 
 const TOKEN = 'authorization: Bearer secret\r\n'
 /** Node.js accepts a header without a space, but the direct path then leaves the connection. */

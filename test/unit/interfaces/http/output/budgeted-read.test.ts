@@ -2,8 +2,8 @@ import { afterEach, beforeEach, expect, test } from 'vitest'
 import { OutputBudget } from '../../../../../src/base/platform/output-budget.ts'
 import { realClock, realTimers } from '../../../../../src/base/platform/system.ts'
 import type { HttpServer } from '../../../../../src/interfaces/http/server.ts'
+import { CLOSE, poll, RawHttp, rawRequest } from '../../../../support/http/raw-http.ts'
 import { type FakeBackend, startTestServer, viewOf } from '../fake-backend.ts'
-import { CLOSE, poll, RawHttp, rawRequest } from '../raw-http.ts'
 
 const MIB = 1024 * 1024
 const VALUE = 'v'.repeat(100_000)

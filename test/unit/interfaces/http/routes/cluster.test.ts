@@ -2,15 +2,15 @@ import { afterEach, beforeEach, expect, test } from 'vitest'
 import type { ClusterView } from '../../../../../src/base/protocol/cluster-view.ts'
 import { failure } from '../../../../../src/base/protocol/errors.ts'
 import type { HttpServer } from '../../../../../src/interfaces/http/server.ts'
-import { clusterMap, NOTHING_KNOWN, nodeRecord } from '../../../core/state/cluster-maps.ts'
-import { type FakeBackend, startTestServer } from '../fake-backend.ts'
 import {
   codeOf,
   type HttpResponse,
   messageOf,
   type RequestParts,
   sendRequest
-} from '../http-client.ts'
+} from '../../../../support/http/http-client.ts'
+import { clusterMap, NOTHING_KNOWN, nodeRecord } from '../../../../support/state/cluster-maps.ts'
+import { type FakeBackend, startTestServer } from '../fake-backend.ts'
 
 let server: HttpServer
 let backend: FakeBackend

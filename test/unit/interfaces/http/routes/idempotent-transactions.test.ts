@@ -3,8 +3,13 @@ import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest'
 import { failure } from '../../../../../src/base/protocol/errors.ts'
 import type { IdempotentRequest } from '../../../../../src/base/protocol/idempotency.ts'
 import type { HttpServer } from '../../../../../src/interfaces/http/server.ts'
+import {
+  codeOf,
+  type HttpResponse,
+  messageOf,
+  sendRequest
+} from '../../../../support/http/http-client.ts'
 import { FakeBackend, startTestServer, TRANSACTION } from '../fake-backend.ts'
-import { codeOf, type HttpResponse, messageOf, sendRequest } from '../http-client.ts'
 
 let server: HttpServer
 let backend: FakeBackend

@@ -7,15 +7,15 @@ import { headerReader } from '../../../../../src/interfaces/http/request.ts'
 import { matchesRevision } from '../../../../../src/interfaces/http/routes/key-responses.ts'
 import { conditionOf } from '../../../../../src/interfaces/http/routes/keys.ts'
 import { type HttpServer, startHttpServer } from '../../../../../src/interfaces/http/server.ts'
-import { FakeBackend, startTestServer } from '../fake-backend.ts'
 import {
   codeOf,
   type HttpResponse,
   messageOf,
   type RequestParts,
   sendRequest
-} from '../http-client.ts'
-import { CLOSE, RawHttp, rawRequest } from '../raw-http.ts'
+} from '../../../../support/http/http-client.ts'
+import { CLOSE, RawHttp, rawRequest } from '../../../../support/http/raw-http.ts'
+import { FakeBackend, startTestServer } from '../fake-backend.ts'
 
 let server: HttpServer
 let backend: FakeBackend

@@ -3,8 +3,13 @@ import { connect } from 'node:net'
 import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest'
 import { failure } from '../../../../../src/base/protocol/errors.ts'
 import type { HttpServer } from '../../../../../src/interfaces/http/server.ts'
+import {
+  codeOf,
+  type HttpResponse,
+  messageOf,
+  sendRequest
+} from '../../../../support/http/http-client.ts'
 import { FakeBackend, startTestServer } from '../fake-backend.ts'
-import { codeOf, type HttpResponse, messageOf, sendRequest } from '../http-client.ts'
 
 let server: HttpServer
 let backend: FakeBackend
@@ -113,7 +118,7 @@ test('a lock granted just after a disconnect is released', async () => {
   const socket = connect({ port: Number(server.url.port), host: server.url.hostname })
   socket.write(`POST /v1/locks/job HTTP/1.1\r\nhost: ${server.url.host}\r\n\r\n`)
   while (backend.pending.length === 0) await new Promise((resolve) => setImmediate(resolve))
-  const lock = { key: Buffer.from('job'), guard: false }
+  const lock = { key: Buffer.from('job'), isInternal: false }
   // Grant the lock after the socket has closed, but before the server notices.
   const closed = new Promise<void>((resolve) => {
     socket.on('close', () => {
@@ -210,7 +215,7 @@ test('a transaction accepts lock conditions', async () => {
 
 test('lock keys may be in base64url', async () => {
   await acquire('_w?encoding=base64url')
-  expect(backend.locks.view({ key: Uint8Array.of(0xff), guard: false }).holders).toBe(1)
+  expect(backend.locks.view({ key: Uint8Array.of(0xff), isInternal: false }).holders).toBe(1)
 })
 
 test('backend failures are returned unchanged', async () => {

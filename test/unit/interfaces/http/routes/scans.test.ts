@@ -6,14 +6,14 @@ import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest'
 import { failure } from '../../../../../src/base/protocol/errors.ts'
 import type { HttpServer } from '../../../../../src/interfaces/http/server.ts'
 import { scaled } from '../../../../scale.ts'
-import { FakeBackend, startTestServer, viewOf } from '../fake-backend.ts'
 import {
   codeOf,
   type HttpResponse,
   messageOf,
   type RequestParts,
   sendRequest
-} from '../http-client.ts'
+} from '../../../../support/http/http-client.ts'
+import { FakeBackend, startTestServer, viewOf } from '../fake-backend.ts'
 
 const PARTITIONS = 8
 

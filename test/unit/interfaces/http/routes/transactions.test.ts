@@ -6,9 +6,14 @@ import type { Result } from '../../../../../src/base/protocol/result.ts'
 import { formatTransactionId } from '../../../../../src/base/protocol/transaction.ts'
 import { STARTING_BACKEND } from '../../../../../src/interfaces/backend/backend.ts'
 import type { HttpServer } from '../../../../../src/interfaces/http/server.ts'
+import {
+  codeOf,
+  type HttpResponse,
+  type RequestParts,
+  sendRequest
+} from '../../../../support/http/http-client.ts'
+import { poll } from '../../../../support/http/raw-http.ts'
 import { FakeBackend, startTestServer, TRANSACTION } from '../fake-backend.ts'
-import { codeOf, type HttpResponse, type RequestParts, sendRequest } from '../http-client.ts'
-import { poll } from '../raw-http.ts'
 
 const ID = formatTransactionId(TRANSACTION)
 const CLUSTER = '0123456789abcdef'

@@ -7,7 +7,7 @@ import type { OpenWatch } from '../../../../../src/client/operations/watches/ini
 import type { WatchItem, WatchSpec } from '../../../../../src/client/operations/watches/watcher.ts'
 import { STARTING_BACKEND } from '../../../../../src/interfaces/backend/backend.ts'
 import { type HttpServer, startHttpServer } from '../../../../../src/interfaces/http/server.ts'
-import { poll, RawHttp, rawRequest } from '../raw-http.ts'
+import { poll, RawHttp, rawRequest } from '../../../../support/http/raw-http.ts'
 
 let server: HttpServer | undefined
 afterEach(async () => {

@@ -13,8 +13,8 @@ import {
   generateCommands,
   WORKLOADS
 } from '../../../../compatibility/redis/comparison/workloads.ts'
-import { MemoryEngine } from '../../../../compatibility/redis/memory-engine.ts'
 import { scaled } from '../../../../scale.ts'
+import { MemoryEngine } from '../../../../support/redis/memory-engine.ts'
 
 // Covers what replies.long.test.ts cannot: the clock, chance, waiting and invalid input.
 

@@ -4,8 +4,8 @@ import {
   hasShiftedExpiries,
   shiftFieldExpiries
 } from '../../../../../src/interfaces/redis/engine/values/expiry-header.ts'
-import { MemoryEngine } from '../../../../compatibility/redis/memory-engine.ts'
-import { type PlainReply, plainReply } from '../../../../simulation/redis/plain-reply.ts'
+import { MemoryEngine } from '../../../../support/redis/memory-engine.ts'
+import { type PlainReply, plainReply } from '../../../../support/redis/plain-reply.ts'
 
 const DATE = 1_700_000_000_000
 const YEAR_MS = 365 * 86_400_000

@@ -4,8 +4,8 @@ import { measureNothing } from '../../../../../src/base/platform/resource-usage.
 import { OK } from '../../../../../src/client/redis/reply.ts'
 import { Budget } from '../../../../../src/interfaces/redis/lua/execution.ts'
 import { scaled } from '../../../../scale.ts'
+import { scriptRunner } from '../../../../support/redis/script-runner.ts'
 import { ERRORS, RESULTS, RUNAWAYS } from './examples.ts'
-import { scriptRunner } from './script-runner.ts'
 
 const run = scriptRunner()
 

@@ -13,12 +13,12 @@ import {
   put,
   transact,
   workOf
-} from '../../../core/state/partition-fixture.ts'
+} from '../../../../support/state/partition-fixture.ts'
 
 // Goal: the invariants know which command of an entry ends a grant. Method: the real state machine
 // applies the commands in one order, and the invariants are told another.
 
-const LOCK = { guard: false, key: utf8('k') } as const
+const LOCK = { isInternal: false, key: utf8('k') } as const
 const TOKEN = 2
 const FENCE = { type: 'lock', ...LOCK, token: TOKEN } as const
 const RELEASE: Operation = { type: 'release', ...LOCK, token: TOKEN }

@@ -5,12 +5,12 @@ import type { Work } from '../../../../../src/base/protocol/transaction.ts'
 import type { LockEntry } from '../../../../../src/core/state/locks.ts'
 import { encodeBody } from '../../../../../src/core/state/log-entry.ts'
 import { LockInvariants } from '../../../../../src/testing/simulation/invariants/locks.ts'
-import { A, PartitionFixture } from '../../../core/state/partition-fixture.ts'
+import { A, PartitionFixture } from '../../../../support/state/partition-fixture.ts'
 
 // Goal: the lock invariants detect each violation at the entry that causes it. Method: run commands
 // on the real state machine and tamper with its state.
 
-const LOCK = { guard: false, key: utf8('k') }
+const LOCK = { isInternal: false, key: utf8('k') }
 
 class Fixture {
   readonly site = new PartitionFixture()
@@ -152,11 +152,17 @@ test('detects a stale fence and a release under a prepared transaction', () => {
 })
 
 test('detects a write that bypasses a pessimistic lock', () => {
-  const guard = { guard: true, key: utf8('k') }
-  const acquire = { type: 'acquire', ...guard, shared: false, wait: true, ttlMs: 1_000 } as const
+  const isInternal = { isInternal: true, key: utf8('k') }
+  const acquire = {
+    type: 'acquire',
+    ...isInternal,
+    shared: false,
+    wait: true,
+    ttlMs: 1_000
+  } as const
   const fixture = new Fixture()
   const work = (shown: number): Work => ({
-    checks: [{ type: 'lock', ...guard, token: shown }],
+    checks: [{ type: 'lock', ...isInternal, token: shown }],
     writes: [{ type: 'put', key: utf8('k'), value: utf8('x') }]
   })
   const transact = (shown: number): Operation => {

@@ -273,7 +273,7 @@ const read = (key: string, revision: number) => (): void =>
 
 test('a leased key must be present while its grant is held, and absent afterwards', () => {
   tokens = [5]
-  create([{ type: 'lock', key: utf8('a'), token: 5, guard: false, leasedKey: utf8('a') }])
+  create([{ type: 'lock', key: utf8('a'), token: 5, isInternal: false, leasedKey: utf8('a') }])
   prepare()
   commit()
   expect(read('a', 1)).not.toThrow()

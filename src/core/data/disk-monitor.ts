@@ -1,0 +1,180 @@
+import { type Disk, DiskFault, isOutOfSpace } from '../../base/platform/disk.ts'
+import type { Random } from '../../base/platform/random.ts'
+import type { StateStore } from '../../base/platform/state-store.ts'
+import type { NodeId } from '../../base/protocol/ids.ts'
+import type { DiskLevel } from '../../base/protocol/limits.ts'
+import { type DiskSpace, LOW_EXIT_FACTOR } from '../replication/writes/disk-space.ts'
+import type { NodeLimits } from '../runtime/limits.ts'
+import type { NodeDeps } from '../runtime/ports.ts'
+import { DiskReserve } from '../storage/disk-reserve.ts'
+
+interface DiskMonitorOptions {
+  readonly self: NodeId
+  readonly disk: Disk
+  readonly store: StateStore
+  readonly random: Random
+  readonly limits: NodeLimits
+  readonly fatal: (fault: Error) => void
+}
+
+/** A disk stops being `full` at this multiple of that threshold, which prevents flapping. */
+const FULL_EXIT_FACTOR = 2
+/** A snapshot stays this far above the threshold of `full`, which leaves room for compactions. */
+const CATCH_UP_FACTOR = 1.5
+/**
+ * Ticks between attempts to refill the disk reserve after a write has exceeded a quota. The
+ * reported free space ignores quotas, so only a trial write can detect that the quota was raised.
+ */
+const RETRY_TICKS = 600
+
+/**
+ * Tracks free disk space on this node and its peers, and keeps some space preallocated as a
+ * reserve. Writes stop well before the disk is full, because a failed log write is fatal and
+ * LevelDB needs space to compact.
+ */
+export class DiskMonitor implements DiskSpace {
+  /** The log's disk, wrapped so that writes can draw on the reserve. */
+  readonly disk: Disk
+  readonly reserve: DiskReserve
+  /** Free bytes excluding the reserve; negative while the reserve is in use. */
+  usableBytes = Number.POSITIVE_INFINITY
+  stateUsableBytes = Number.POSITIVE_INFINITY
+  level: DiskLevel = 'ok'
+  /** The bytes of applied changes that are not yet in the store. Updated at each tick. */
+  unflushedBytes = 0
+  readonly #options: DiskMonitorOptions
+  /** The disk levels of the peers that are short of space. */
+  readonly #peerLevels = new Map<NodeId, DiskLevel>()
+  #ticksSinceRetry = 0
+  #reportedLevel: DiskLevel = 'ok'
+
+  /** Throws DiskFault. */
+  constructor(options: DiskMonitorOptions) {
+    this.#options = options
+    const { disk, limits, random } = options
+    const noise = random.fork('reserve')
+    this.reserve = new DiskReserve(disk, {
+      bytesMax: limits.diskReserveBytes,
+      randomBytes: (length) => noise.bytes(length)
+    })
+    this.disk = this.reserve.wrapDisk()
+    this.measure()
+    this.reserve.onRelease = () => this.measure()
+  }
+
+  get isBehind(): boolean {
+    return this.unflushedBytes > this.#options.limits.unflushedBytesMax
+  }
+
+  get isBacklogged(): boolean {
+    return this.unflushedBytes > 2 * this.#options.limits.unflushedBytesMax
+  }
+
+  get lowBytes(): number {
+    return this.#options.limits.diskLowBytes
+  }
+
+  get fullBytes(): number {
+    return this.#options.limits.diskFullBytes
+  }
+
+  get catchUpBytesMin(): number {
+    return this.#options.limits.diskFullBytes * CATCH_UP_FACTOR
+  }
+
+  get isLow(): boolean {
+    return this.level !== 'ok' || this.#peerLevels.size > 0
+  }
+
+  /**
+   * The space that replicated entries may use, including half of the reserve. The other half is
+   * kept for Raft votes and transaction decisions.
+   */
+  get spareBytes(): number {
+    return Math.max(0, this.usableBytes + this.reserve.bytesMax / 2)
+  }
+
+  /** After an out-of-space fault, gives up the reserve so that the node can restart. */
+  onFatal(fault: Error): void {
+    if (!isOutOfSpace(fault)) return
+    try {
+      this.reserve.releaseForRestart()
+    } catch (error) {
+      // Ignore a second disk fault; the caller reports the first.
+      if (!(error instanceof DiskFault)) throw error
+    }
+  }
+
+  levelOf(node: NodeId): DiskLevel {
+    return node === this.#options.self ? this.level : (this.#peerLevels.get(node) ?? 'ok')
+  }
+
+  onPeerLevel(node: NodeId, level: DiskLevel): void {
+    if (level === 'ok') this.#peerLevels.delete(node)
+    else this.#peerLevels.set(node, level)
+  }
+
+  fits(bytes: number): boolean {
+    const needed = 2 * bytes + this.#options.limits.flushOverheadBytes
+    if (this.#storeFreeBytes() >= needed) return true
+    this.reserve.ensureFree(needed)
+    return this.#storeFreeBytes() >= needed
+  }
+
+  /** Call it a few times a second. */
+  tick(): void {
+    try {
+      this.measure()
+      const { diskLowBytes } = this.#options.limits
+      const hasSpace = this.usableBytes >= diskLowBytes * LOW_EXIT_FACTOR
+      const { reservedBytes, bytesMax, missingBytes, ranOutOfSpace } = this.reserve
+      const isRetry = missingBytes > 0 && !ranOutOfSpace && ++this.#ticksSinceRetry >= RETRY_TICKS
+      if ((hasSpace || isRetry) && reservedBytes < bytesMax) this.reserve.fill()
+      // If the retry did not grow the reserve, wait another RETRY_TICKS. After a successful retry,
+      // the next tick keeps filling the reserve.
+      if (isRetry && this.reserve.reservedBytes === reservedBytes) this.#ticksSinceRetry = 0
+    } catch (error) {
+      if (!(error instanceof DiskFault)) throw error
+      this.#options.fatal(error)
+    }
+  }
+
+  takeLevelChange(): boolean {
+    const hasChanged = this.level !== this.#reportedLevel
+    this.#reportedLevel = this.level
+    return hasChanged
+  }
+
+  /**
+   * The free space on the store's disk. If the log's disk has less space than it reports, as under
+   * a quota, the same shortfall is subtracted here.
+   */
+  #storeFreeBytes(): number {
+    return Math.max(0, this.#options.store.space().freeBytes - this.reserve.missingBytes)
+  }
+
+  measure(): number {
+    const owedBytes = this.reserve.bytesMax - this.reserve.reservedBytes
+    this.stateUsableBytes = this.#storeFreeBytes() - owedBytes
+    this.usableBytes = Math.min(this.disk.space().freeBytes - owedBytes, this.stateUsableBytes)
+    this.level = this.#nextLevel()
+    return this.usableBytes
+  }
+
+  #nextLevel(): DiskLevel {
+    const { diskLowBytes, diskFullBytes } = this.#options.limits
+    const wasLow = this.level !== 'ok'
+    const wasFull = this.level === 'full'
+    if (this.usableBytes < diskFullBytes * (wasFull ? FULL_EXIT_FACTOR : 1)) return 'full'
+    return this.usableBytes < diskLowBytes * (wasLow ? LOW_EXIT_FACTOR : 1) ? 'low' : 'ok'
+  }
+}
+
+/** Also returns a copy of `deps` whose `disk` is the monitored one. Throws DiskFault. */
+export function openDiskMonitor(
+  deps: NodeDeps,
+  fatal: (fault: Error) => void
+): { readonly diskMonitor: DiskMonitor; readonly options: NodeDeps } {
+  const diskMonitor = new DiskMonitor({ ...deps, self: deps.transport.self, fatal })
+  return { diskMonitor, options: { ...deps, disk: diskMonitor.disk } }
+}

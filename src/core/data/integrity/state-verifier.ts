@@ -1,0 +1,184 @@
+import { type StoreVerification, ViewExpired } from '../../../base/platform/state-store.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
+import type { DamageMarks } from '../../cluster/identity/identity.ts'
+import type { NodeDeps } from '../../runtime/ports.ts'
+import { StateDamaged } from '../../state/damage.ts'
+import { IntegrityCheck } from '../../state/integrity-check.ts'
+import type { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
+import type { NodeLog } from '../../storage/log/log.ts'
+import { PREFIX_BYTES } from '../../storage/store-keys.ts'
+
+const PAGE_ENTRIES = 512
+/** The pause before each page that is verified in the background. A page takes about 2 ms. */
+const PAUSE_MS = 20
+
+type OnVerified = (damage: StateDamaged | undefined) => void
+
+interface VerifyDeps {
+  readonly cache: WriteBackCache
+  readonly fatal: (fault: Error) => void
+  /** Decides when each page is read. By default it is read immediately. */
+  readonly schedule?: (read: () => void) => void
+}
+
+interface StateVerifierDeps extends VerifyDeps, Pick<NodeDeps, 'store' | 'timers' | 'logger'> {
+  readonly marks: () => DamageMarks
+  readonly isClosed: () => boolean
+  /** Called for what the background checks find, which includes StateDamaged. */
+  readonly onFault: (fault: Error) => void
+}
+
+/**
+ * Verifies the rows of every replica once per start, before the replica opens. If an earlier
+ * process verified them and checksums have guarded them since, the check runs in the background
+ * instead. It is still needed, because rows may have been damaged in memory before they were
+ * checksummed.
+ */
+export class StateVerifier {
+  readonly #deps: StateVerifierDeps
+  readonly #verification: StoreVerification | undefined
+  /**
+   * The groups to verify in the background. Undefined if every group must be verified before it is
+   * opened.
+   */
+  #deferred: GroupId[] | undefined
+  /** Set from the opening of all replicas until the verification is confirmed. */
+  #mustWait: (() => boolean) | undefined
+  readonly #repaired = new Set<GroupId>()
+
+  constructor(deps: StateVerifierDeps) {
+    this.#deps = deps
+    this.#verification = deps.store.verification
+    if (this.#verification?.isInherited) this.#deferred = []
+  }
+
+  /** Calls `done`, possibly synchronously, when the replica of `group` may be opened. */
+  beforeOpen(group: GroupId, done: OnVerified, fatal: (fault: Error) => void): void {
+    if (this.#repaired.delete(group)) done(undefined)
+    else if (this.#deferred === undefined || this.#deps.marks().quarantined?.includes(group))
+      verifyState({ cache: this.#deps.cache, fatal }, group, done)
+    else {
+      this.#deferred.push(group)
+      done(undefined)
+    }
+  }
+
+  /** Lets `groups` open once without a check, because a repair has verified what was in doubt. */
+  onRepaired(groups: readonly GroupId[]): void {
+    for (const group of groups) this.#repaired.add(group)
+  }
+
+  /**
+   * Call once, when all replicas that the node had at its start are open. While one has damage that
+   * is not marked on disk, the store does not count as verified, so the next start checks it first.
+   */
+  onAllOpen(hasDamagedReplicas: boolean, hasUnmarkedDamage: () => boolean): void {
+    // Rebuilding replicas is of no use if LevelDB's own structure is damaged. An inherited
+    // verification finds that out by itself.
+    const mustVerifyFiles = hasDamagedReplicas && this.#deferred === undefined
+    const fault = mustVerifyFiles ? this.#verification?.verifyFiles() : undefined
+    if (fault !== undefined) {
+      this.#deps.fatal(fault)
+      return
+    }
+    const groups = this.#deferred
+    this.#deferred = undefined
+    this.#mustWait = hasUnmarkedDamage
+    this.tick()
+    if (groups !== undefined) this.#verifyInBackground(groups)
+  }
+
+  tick(): void {
+    if (this.#mustWait?.() !== false) return
+    this.#mustWait = undefined
+    this.#verification?.confirm(this.#deps.onFault, (done) => this.#verifyAgain(done))
+  }
+
+  /** Verifies the node's log and the rows of `groups` in the background. */
+  verifyWithLog(groups: readonly GroupId[], log: NodeLog, done: () => void): void {
+    const steps = log.verify()
+    const next = (): void => {
+      if (steps.next().done) this.#verifyInBackground(groups, done)
+      else this.pause(next)
+    }
+    this.pause(next)
+  }
+
+  /** Verifies the rows of `group` in the background. */
+  verify(group: GroupId, done: () => void): void {
+    const { cache, fatal, onFault } = this.#deps
+    const rows = cache.flushedRows(group)
+    // Such a partition is known to fail, and each attempt to repair it reads all its rows.
+    const isQuarantined = (): boolean => cache.table(group).quarantine !== undefined
+    const wasQuarantined = isQuarantined()
+    verifyState({ cache, fatal, schedule: this.pause }, group, (damage) => {
+      if (damage !== undefined && rows.isCurrent && !wasQuarantined && !isQuarantined())
+        onFault(damage)
+      done()
+    })
+  }
+
+  /** Calls `read` when the next background read is due. */
+  readonly pause = (read: () => void): void => {
+    this.#deps.timers.after(PAUSE_MS, () => {
+      if (!this.#deps.isClosed()) read()
+    })
+  }
+
+  #verifyAgain(done: (isVerified: boolean) => void): void {
+    const { cache, fatal, isClosed } = this.#deps
+    // Give up while a snapshot is arriving: its rows cannot be checked yet, so the store cannot be
+    // declared verified.
+    if (isClosed() || cache.isReceivingSnapshot) {
+      done(false)
+      return
+    }
+    cache.storedGroups((fault, groups) => {
+      if (fault === undefined) this.#verifyInBackground(groups, () => done(true))
+      else fatal(fault)
+    })
+  }
+
+  #verifyInBackground([group, ...rest]: readonly GroupId[], done?: () => void): void {
+    const { logger, isClosed } = this.#deps
+    if (isClosed()) return
+    if (group === undefined) {
+      logger.log('info', 'data verified', {})
+      done?.()
+      return
+    }
+    this.verify(group, () => this.#verifyInBackground(rest, done))
+  }
+}
+
+/**
+ * Reads the whole stored state of `group` and compares it with the counts and hashes of its last
+ * flush. This detects missing keys, which occur because LevelDB silently skips damaged blocks of
+ * its write-ahead log. The check takes about 3 µs per record.
+ */
+export function verifyState(deps: VerifyDeps, group: GroupId, done: OnVerified): void {
+  const { cache, fatal, schedule = (read) => read() } = deps
+  const check = new IntegrityCheck()
+  const view = cache.snapshot(group)
+  let liveBytes = 0
+  const read = (after: Uint8Array | undefined): void => {
+    view.page(after, PAGE_ENTRIES, (fault, entries) => {
+      // A group that was never flushed has no rows at all.
+      const isUnused = after === undefined && entries.length === 0
+      const damage = fault === undefined && !isUnused ? check.addPage(entries) : undefined
+      for (const [key, value] of entries) liveBytes += PREFIX_BYTES + key.length + value.length
+      if (damage === undefined && entries.length > 0) {
+        schedule(() => read(entries.at(-1)?.[0]))
+        return
+      }
+      view.release()
+      if (fault === undefined && damage === undefined)
+        cache.compactions.onMeasured(group, liveBytes)
+      if (fault instanceof ViewExpired) verifyState(deps, group, done)
+      else if (fault instanceof StateDamaged) done(fault)
+      else if (fault !== undefined) fatal(fault)
+      else done(damage && new StateDamaged(group, damage.message))
+    })
+  }
+  schedule(() => read(undefined))
+}

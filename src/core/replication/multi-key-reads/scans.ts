@@ -1,0 +1,440 @@
+import { probe } from '../../../base/platform/code-probe.ts'
+import { compareBytes, equalBytes } from '../../../base/protocol/bytes.ts'
+import { decodeMergedScan } from '../../../base/protocol/merged-scan.ts'
+import { decodeRead, mergeExpiries, type ObservedExpiry } from '../../../base/protocol/read.ts'
+import type { Consistency, Request } from '../../../base/protocol/request.ts'
+import {
+  encodeScanPage,
+  type KeySpan,
+  keyAfter,
+  type ScanEntry,
+  type ScanRequest
+} from '../../../base/protocol/scan.ts'
+import {
+  decodePageRequests,
+  encodePageReplies,
+  type PageReply
+} from '../../../base/protocol/scan-batch.ts'
+import type { AnchoredTransaction } from '../../../base/protocol/transaction.ts'
+import { isWithin } from '../../../base/protocol/watch.ts'
+import type { Index } from '../../raft/types.ts'
+import { runUnlessDamaged } from '../../state/damage.ts'
+import type { HeldKey } from '../../state/intents.ts'
+import { decodeRecord, hasShortHeader, withoutValue } from '../../state/keys.ts'
+import { FlushedKeys } from '../../state/redis/databases.ts'
+import { DATA_PREFIX, dataSpan, keyText, transactionName, userKeyOf } from '../../state/row-keys.ts'
+import type { RangeOptions, RangePage } from '../../storage/cache/range-read.ts'
+import { redirectToLeader } from '../follower-reads.ts'
+import type { NodeReplicas } from '../node-replicas.ts'
+import { type Lost, lossRejection } from '../partition/lost-rows.ts'
+import type { ReadView } from '../partition/read-view.ts'
+import type { Replica } from '../replica.ts'
+import { decodeOrReject, ok, type ReplyContent, type Responder, readScan } from '../replies.ts'
+import { FolderScan } from './folder-scan.ts'
+import { type KeyCounts, MergedScan, type Scan, type ServedPage } from './merged-scan.ts'
+
+/** Limits concurrent page reads to 4 large or 16 small. Each uses a thread and up to 1 MiB. */
+const READ_COST_MAX = 16
+const LARGE_PAGE_COST = 4
+/** The largest page that counts as small. A scan over many partitions requests small pages. */
+const SMALL_ENTRIES_MAX = 64
+/**
+ * The size limit of the reply to a request for several pages. Pages that do not fit are requested
+ * again separately; that happens only with large values.
+ */
+const BATCH_BYTES_MAX = 4 * 1024 * 1024
+const NO_KEYS: RangePage = { entries: [], next: undefined }
+/** The maximum number of transactions whose status is queried for one page. */
+const STATUS_QUERIES_MAX = 64
+/** The approximate size of an entry without its key and value. */
+const ENTRY_BYTES = 16
+const NO_VALUE = new Uint8Array(0)
+const UNMARKED: LeaseMark = {}
+/** The read point of a raw scan, at which no key is expired, held or flushed. */
+const NOTHING_HIDDEN = { time: 0, now: 0, heldKeys: [], flushed: new FlushedKeys() } as const
+
+type LeaseMark = Pick<ScanEntry, 'isLeased'>
+
+/** A page without its expired keys, not yet checked against the pending writes of transactions. */
+interface VisiblePage {
+  readonly entries: readonly ScanEntry[]
+  readonly next: Uint8Array | undefined
+  readonly observedExpiry: ObservedExpiry | undefined
+}
+
+/** The group's state at the moment when a page was read. */
+interface ReadPoint {
+  readonly applied: Index
+  /** See `ReadView.time`. */
+  readonly time: number
+  /** The group clock, which may be ahead of `time`. */
+  readonly now: number
+  readonly heldKeys: readonly HeldKey[]
+  readonly flushed: FlushedKeys
+}
+
+/**
+ * Serves scans page by page. A page shows its group at a single moment. It ends before any key
+ * whose value depends on an unresolved transaction or an uncommitted expiry; the next page reads
+ * that key alone. A short or empty page is therefore not the end of a scan: only a missing `next`
+ * is.
+ */
+export class Scans {
+  readonly #nodeReplicas: NodeReplicas
+  readonly #cache: KeyCounts
+  #waiting: Scan[] = []
+  #readCost = 0
+
+  constructor(nodeReplicas: NodeReplicas, cache: KeyCounts) {
+    this.#nodeReplicas = nodeReplicas
+    this.#cache = cache
+  }
+
+  answer(scan: Scan): void {
+    scan.replica.read(scan.consistency, scan.responder, () => this.#admit(scan), scan.index)
+  }
+
+  answerMerged({ body, consistency }: Request, responder: Responder): void {
+    const request = decodeOrReject(body, decodeMergedScan, responder)
+    if (request === undefined) return
+    const deps = {
+      nodeReplicas: this.#nodeReplicas,
+      cache: this.#cache,
+      read: (scan: Scan) => this.#admit(scan)
+    }
+    const merged = new MergedScan(deps, request, consistency, responder)
+    const { scan, folders } = request
+    const maySkip = folders !== undefined && consistency === 'strong' && !scan.reverse
+    merged.confirm(() => {
+      if (maySkip) new FolderScan(merged, scan, folders).start()
+      else merged.read(request, (pages) => merged.reply(pages))
+    })
+  }
+
+  /**
+   * Answers a `scans` request when each of its pages has been served or rejected, or the reply is
+   * full.
+   */
+  answerBatch({ body, consistency }: Request, batch: Responder): void {
+    const pages = decodeOrReject(body, decodePageRequests, batch) ?? []
+    const replies = pages.map((): PageReply => undefined)
+    const unanswered = new Set(pages.keys())
+    let bytes = 0
+    for (const [i, page] of pages.entries()) {
+      const respond = (reply?: ReplyContent): void => {
+        if (!unanswered.delete(i)) return
+        bytes += reply?.body.length ?? 0
+        if (reply?.outcome === 'ok' && bytes <= BATCH_BYTES_MAX) replies[i] = reply
+        if (unanswered.size > 0 && bytes <= BATCH_BYTES_MAX) return
+        unanswered.clear()
+        batch.respond(ok(0, encodePageReplies(replies)))
+      }
+      const responder = { respond, isExpired: (now: number) => batch.isExpired(now) }
+      const replica = this.#nodeReplicas.get(page.group)
+      const request = readScan(page.body, responder)
+      // A partition that would have to wait must not delay the others.
+      if (request === undefined || !replica?.tryRead()) respond()
+      else this.answer({ replica, request, consistency, index: page.minApplied, responder })
+    }
+  }
+
+  /**
+   * Reads the page, or queues the scan if the store is busy. A queued scan may see a newer state,
+   * which is safe.
+   */
+  #admit(scan: Scan): void {
+    if (this.#readCost < READ_COST_MAX || isEmpty(scan)) {
+      this.#read(scan)
+      return
+    }
+    probe('replication: a scan is queued')
+    this.#waiting.push(scan)
+  }
+
+  #release(cost: number): void {
+    this.#readCost -= cost
+    const now = this.#nodeReplicas.clock.monotonic()
+    while (this.#readCost < READ_COST_MAX) {
+      const scan = this.#waiting.shift()
+      if (scan === undefined) return
+      if (!scan.responder.isExpired(now)) this.#read(scan)
+    }
+  }
+
+  #read(scan: Scan): void {
+    const { replica, request, consistency } = scan
+    const view = replica.tryRead()
+    if (view === undefined) return reject(scan)
+    const point = readPointOf(scan, view)
+    const readAt = this.#nodeReplicas.clock.monotonic()
+    const ageMs = consistency === 'eventual' ? this.#ageMs(replica, point) : 0
+    const timing = { point, readAt, ageMs }
+    const options = rangeOptionsOf(request, point)
+    const onRows = (rows: RangePage | undefined, lost?: Lost): void => {
+      if (rows !== undefined) return this.#buildPage(rows, scan, timing)
+      probe('replication: a replica is removed during a scan')
+      reject(scan, lost)
+    }
+    let cached = isEmpty(scan) ? NO_KEYS : undefined
+    const isIntact = runUnlessDamaged(() => {
+      if (options.cachesKeys) cached ??= view.cachedRange(options)
+    })
+    if (cached !== undefined || !isIntact) return onRows(cached)
+    const cost = request.entriesMax > SMALL_ENTRIES_MAX ? LARGE_PAGE_COST : 1
+    this.#readCost += cost
+    view.range(options, (rows, lost) => {
+      onRows(rows, lost)
+      this.#release(cost)
+    })
+  }
+
+  #buildPage(
+    rows: RangePage,
+    scan: Scan,
+    { point, readAt, ageMs }: { point: ReadPoint; readAt: number; ageMs: number }
+  ): void {
+    const { request, consistency } = scan
+    const page = visiblePage(rows, request, { point, consistency })
+    if (consistency === 'eventual') {
+      const waitMs = ageMs + Math.ceil(this.#nodeReplicas.clock.monotonic() - readAt)
+      const stalenessMs = Math.min(waitMs, Number.MAX_SAFE_INTEGER)
+      sendPage(scan, { page, applied: point.applied, waitMs: stalenessMs })
+    } else this.#checkIntents(scan, point, page)
+  }
+
+  #ageMs(replica: Replica, { heldKeys }: ReadPoint): number {
+    const { followerReads } = this.#nodeReplicas
+    const intents = heldKeys.flatMap(({ intent }) => intent ?? [])
+    const intentAges = intents.map(({ part }) => followerReads.msSince(part.time))
+    return Math.max(followerReads.stalenessMs(replica), ...intentAges)
+  }
+
+  /**
+   * Sends the page, cut off before the first key with a pending write whose transaction may have
+   * committed.
+   */
+  #checkIntents(scan: Scan, point: ReadPoint, page: VisiblePage): void {
+    const { request, consistency } = scan
+    const span = spanUpTo(page.next, request)
+    const conflicts = point.heldKeys
+      .filter(({ key, intent }) => intent !== undefined && isWithin(key, span))
+      .sort((a, b) => (request.reverse ? -1 : 1) * compareBytes(a.key, b.key))
+    const [first] = conflicts
+    if (first === undefined) this.#respond(scan, point, page)
+    else if (consistency === 'session') {
+      this.#respond(scan, point, truncateBefore(page, first.key, request))
+    } else {
+      this.#findUncertain(conflicts, (uncertain) => {
+        if (uncertain === undefined) this.#respond(scan, point, page)
+        else {
+          probe('replication: a page ends before an intent')
+          this.#respond(scan, point, truncateBefore(page, uncertain.key, request))
+        }
+      })
+    }
+  }
+
+  /**
+   * Finds the first key whose transaction may have committed before the page was read: one that is
+   * not now known to be pending or aborted.
+   */
+  #findUncertain(
+    conflicts: readonly HeldKey[],
+    done: (uncertain: HeldKey | undefined) => void
+  ): void {
+    const transactions = new Map<string, AnchoredTransaction>()
+    for (const { intent } of conflicts) {
+      const ref = intent?.part.ref
+      if (ref !== undefined && transactions.size < STATUS_QUERIES_MAX)
+        transactions.set(transactionName(ref), ref)
+    }
+    const uncommitted = new Set<string>()
+    let remaining = transactions.size
+    for (const [name, ref] of transactions) {
+      this.#nodeReplicas.resolver.queryStatus(ref, (status) => {
+        if (status === 'pending' || status === 'aborted') uncommitted.add(name)
+        if (--remaining > 0) return
+        done(
+          conflicts.find(
+            ({ intent }) =>
+              intent !== undefined && !uncommitted.has(transactionName(intent.part.ref))
+          )
+        )
+      })
+    }
+  }
+
+  #respond(scan: Scan, point: ReadPoint, page: VisiblePage): void {
+    if (madeNoProgress(page.next, scan.request)) this.#readOne(scan)
+    else sendPage(scan, { page, applied: point.applied, waitMs: 0 })
+  }
+
+  /** Reads the first key of the span like a strong `get`, which may wait for a transaction. */
+  #readOne({ replica, request, responder }: Scan): void {
+    if (!replica.isLeader) {
+      responder.respond(redirectToLeader(replica))
+      return
+    }
+    probe('replication: a scan reads a single key')
+    const { reverse, start, end } = request
+    // In a reverse scan, `end` is the key to read plus a trailing zero byte, so drop that byte.
+    const key = reverse ? (end?.subarray(0, -1) ?? start) : start
+    let mark = UNMARKED
+    replica.leaderReads.get(key, {
+      onRecord: (record) => {
+        mark = markOf(record?.lease, request)
+      },
+      respond: (answer) => responder.respond(singleKeyPage(answer, { key, ...mark }, request)),
+      park: () => responder.park?.(),
+      isExpired: (now) => responder.isExpired(now)
+    })
+  }
+}
+
+function reject({ replica, responder }: Scan, lost?: Lost): void {
+  responder.respond(lost ? lossRejection(replica, lost) : redirectToLeader(replica))
+}
+
+/** Whether the group has no keys, so that the store need not be read. */
+function isEmpty({ replica }: Scan): boolean {
+  return replica.state.keyCount === 0
+}
+
+function rangeOptionsOf(request: ScanRequest, { now }: ReadPoint): RangeOptions {
+  const { reverse, keysOnly, entriesMax, bytesMax } = request
+  const [gte, lt] = dataSpan(request)
+  const pageBytesOf = (rowKey: Uint8Array, stored: Uint8Array): number => {
+    const { value, expiresAt } = decodeRecord(stored)
+    if (expiresAt !== undefined && expiresAt <= now) return 0
+    return rowKey.length - DATA_PREFIX.length + (keysOnly ? 0 : value.length) + ENTRY_BYTES
+  }
+  const size = { max: bytesMax, of: pageBytesOf }
+  const cachesKeys = entriesMax <= SMALL_ENTRIES_MAX
+  const projection = keysOnly ? { project: withoutValue } : {}
+  const range = { gte, lt, reverse, isHeadEnough: keysOnly ? hasShortHeader : undefined }
+  return { range, limit: entriesMax, size, cachesKeys, ...projection }
+}
+
+function readPointOf({ replica, request, consistency }: Scan, view: ReadView): ReadPoint {
+  if (request.isRaw) return { applied: view.applied, ...NOTHING_HIDDEN }
+  const { state, clock } = replica
+  const { transactions } = state
+  const heldKeys = transactions.holdsAny ? transactions.heldIn(request) : []
+  const now = consistency === 'strong' ? clock.now() : clock.peek()
+  return { applied: view.applied, time: view.time, now, heldKeys, flushed: state.databases.flushed }
+}
+
+function sendPage({ responder, onPage }: Scan, served: ServedPage): void {
+  const { page, applied, waitMs } = served
+  if (onPage !== undefined) onPage(served)
+  else responder.respond({ ...ok(applied, encodeScanPage(page)), waitMs })
+}
+
+function markOf(lease: number | undefined, { marksLeases }: ScanRequest): LeaseMark {
+  return marksLeases && lease !== undefined ? { isLeased: true } : UNMARKED
+}
+
+function singleKeyPage(
+  answer: ReplyContent,
+  entry: Pick<ScanEntry, 'key' | 'isLeased'>,
+  request: ScanRequest
+): ReplyContent {
+  if (answer.outcome !== 'ok') return answer
+  const { record, observedExpiry } = decodeRead(answer.body)
+  const value = request.keysOnly ? new Uint8Array(0) : (record?.value ?? new Uint8Array(0))
+  const entries: readonly ScanEntry[] = record === undefined ? [] : [{ ...record, ...entry, value }]
+  const page = { entries, next: boundAfter(entry.key, request), observedExpiry }
+  return { ...answer, body: encodeScanPage(page) }
+}
+
+/**
+ * Filters out expired and flushed keys and applies the page limits. A key may have expired by the
+ * clock before any log entry records that time. An `eventual` scan skips such a key. Other scans
+ * end the page before it.
+ */
+function visiblePage(
+  rows: RangePage,
+  request: ScanRequest,
+  { point, consistency }: { readonly point: ReadPoint; readonly consistency: Consistency }
+): VisiblePage {
+  const { entriesMax, bytesMax, keysOnly } = request
+  const heldKeys = new Map(point.heldKeys.map((one) => [keyText(one.key), one]))
+  const entries: ScanEntry[] = []
+  let observedExpiry: ObservedExpiry | undefined
+  let bytes = 0
+  for (const [at, stored] of rows.entries) {
+    const key = userKeyOf(at)
+    const { value, revision, expiresAt, attributes, lease } = decodeRecord(stored)
+    if (point.flushed.has(key, revision)) continue
+    if (expiresAt !== undefined) {
+      const since = heldKeys.size === 0 ? undefined : heldKeys.get(keyText(key))?.since
+      if ((since ?? point.time) >= expiresAt) continue
+      if (point.now >= expiresAt) {
+        if (consistency !== 'eventual')
+          return { entries, next: boundAt(key, request), observedExpiry }
+        observedExpiry = mergeExpiries(observedExpiry, { revision, expiresAt })
+        continue
+      }
+    }
+    const returnedValue = keysOnly ? NO_VALUE : value
+    bytes += key.length + returnedValue.length + ENTRY_BYTES
+    const isFull = entries.length >= entriesMax || (entries.length > 0 && bytes > bytesMax)
+    if (isFull) return { entries, next: boundAt(key, request), observedExpiry }
+    const entry = { key, value: returnedValue, revision }
+    if (expiresAt === undefined && attributes === undefined && lease === undefined)
+      entries.push(entry)
+    else {
+      const expiry =
+        expiresAt === undefined ? {} : { expiresInMs: expiresAt - point.now, expiresAt }
+      const more = attributes === undefined ? {} : { attributes }
+      entries.push({ ...entry, ...expiry, ...more, ...markOf(lease, request) })
+    }
+  }
+  const next = rows.next === undefined ? undefined : userKeyOf(rows.next)
+  return { entries, next: restFrom(next, request), observedExpiry }
+}
+
+/** The range bound that makes the next page start with `key`. */
+function boundAt(key: Uint8Array, { reverse }: ScanRequest): Uint8Array {
+  return reverse ? keyAfter(key) : key
+}
+
+/**
+ * Returns the bound at which a scan resumes after `key`, or undefined if nothing of the requested
+ * span remains.
+ */
+function boundAfter(key: Uint8Array, request: ScanRequest): Uint8Array | undefined {
+  return restFrom(request.reverse ? key : keyAfter(key), request)
+}
+
+/** Returns `next` if part of the requested span remains to be scanned, otherwise undefined. */
+function restFrom(
+  next: Uint8Array | undefined,
+  { start, end, reverse }: ScanRequest
+): Uint8Array | undefined {
+  if (next === undefined) return undefined
+  const isRest = reverse
+    ? compareBytes(next, start) > 0
+    : end === undefined || compareBytes(next, end) < 0
+  return isRest ? next : undefined
+}
+
+/**
+ * Returns the key span that a page covers. `next` is where the following page starts, or undefined
+ * for the last page.
+ */
+function spanUpTo(next: Uint8Array | undefined, { start, end, reverse }: ScanRequest): KeySpan {
+  if (next === undefined) return { start, end }
+  return reverse ? { start: next, end } : { start, end: next }
+}
+
+function madeNoProgress(next: Uint8Array | undefined, request: ScanRequest): boolean {
+  const bound = request.reverse ? request.end : request.start
+  return next !== undefined && bound !== undefined && equalBytes(next, bound)
+}
+
+function truncateBefore(page: VisiblePage, key: Uint8Array, request: ScanRequest): VisiblePage {
+  const next = boundAt(key, request)
+  const span = spanUpTo(next, request)
+  return { ...page, entries: page.entries.filter((entry) => isWithin(entry.key, span)), next }
+}

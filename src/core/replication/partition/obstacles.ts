@@ -1,0 +1,95 @@
+import type { BarrierId } from '../../../base/protocol/barrier.ts'
+import type { Operation } from '../../../base/protocol/command.ts'
+import type { AnchoredTransaction, Work } from '../../../base/protocol/transaction.ts'
+import type { KeyAccess } from '../../state/barriers.ts'
+import { runsBesideChunks } from '../../state/redis/chunked-write.ts'
+import type { StateMachine } from '../../state/state-machine.ts'
+import type { Responder } from '../replies.ts'
+import type { GroupClock } from '../time/group-clock.ts'
+import type { HeldSet } from './claims.ts'
+
+/**
+ * What keeps a request out of a partition for a while. Each path reacts in its own way, in a
+ * `switch` over all types. test/simulation/requests/obstacles.test.ts has the table of reactions.
+ */
+export type Obstacle =
+  /** A large write is being applied in chunks. */
+  | { readonly type: 'chunks' }
+  /** A long write has paused the expiry of keys, because it may renew them. */
+  | { readonly type: 'expiry' }
+  /** A backup has paused the writes, to find one moment in all partitions. */
+  | { readonly type: 'backup' }
+  /** A restore has raised a write barrier around a key. */
+  | { readonly type: 'barrier'; readonly id: BarrierId }
+  /** An older transaction has locked a key in the leader's memory. */
+  | { readonly type: 'lock-set'; readonly set: HeldSet }
+  /** A prepared transaction holds a key or a lock. */
+  | { readonly type: 'intent'; readonly ref: AnchoredTransaction }
+  /** A transaction of an older client has locked a key through the log. */
+  | { readonly type: 'logged-lock'; readonly key: Uint8Array }
+
+export const CHUNKS = { type: 'chunks' } as const
+export const EXPIRY = { type: 'expiry' } as const
+const BACKUP = { type: 'backup' } as const
+
+export interface Access extends KeyAccess {
+  /** Identifies a write that has waited before, and so keeps its place among the lock sets. */
+  readonly responder?: Responder
+}
+
+/** The members of Replica that can stand in the way of a write. */
+export interface ObstacleSources {
+  readonly state: StateMachine
+  readonly clock: GroupClock
+  readonly expiryPause: { stops(operation: Operation): boolean }
+  readonly writePause: { stops(operation: Operation): boolean }
+  readonly lockSets: { blockerOf(work: Work, responder?: Responder): HeldSet | undefined }
+}
+
+/**
+ * The first obstacle to a write, in the order of `Obstacle`. A caller that ignores it learns
+ * nothing of later ones, and so ignores those too.
+ */
+export function obstacleOf(replica: ObstacleSources, access: Access): Obstacle | undefined {
+  const { state, expiryPause, writePause, lockSets } = replica
+  const { operation, work, responder } = access
+  if (state.chunks.pending && !(operation && runsBesideChunks(operation))) return CHUNKS
+  if (operation && expiryPause.stops(operation)) return EXPIRY
+  if (operation && writePause.stops(operation)) return BACKUP
+  if (state.barriers.all.length > 0) {
+    const barrier = state.barriers.blockerOf(access, replica.clock.peek())
+    if (barrier !== undefined) return { type: 'barrier', id: barrier.id }
+  }
+  // The holder of a barrier ignores lock sets. Their transactions may be waiting for the barrier,
+  // so waiting for them could deadlock.
+  const set = work && access.barrier === undefined ? lockSets.blockerOf(work, responder) : undefined
+  if (set !== undefined) return { type: 'lock-set', set }
+  if (!state.transactions.holdsAny) return undefined
+  const ref = awaitedTransaction(state, access)
+  if (ref !== undefined) return { type: 'intent', ref }
+  const key = work && keyWithLoggedLock(state, work)
+  return key && { type: 'logged-lock', key }
+}
+
+/**
+ * A transaction over several partitions never waits for another, because the two could deadlock.
+ * The state machine aborts it instead.
+ */
+function awaitedTransaction(
+  { transactions }: StateMachine,
+  { operation, work }: Access
+): AnchoredTransaction | undefined {
+  if (operation?.type === 'release') return transactions.blockerOfLock(operation)
+  if (work === undefined || (operation && spansPartitions(operation))) return undefined
+  return transactions.blockerOfWork(work)
+}
+
+const spansPartitions = (operation: Operation): boolean =>
+  'work' in operation || (operation.type === 'transact' && operation.parts.length > 1)
+
+function keyWithLoggedLock({ locks }: StateMachine, work: Work): Uint8Array | undefined {
+  if (!locks.hasLoggedLocks) return undefined
+  for (const item of [...work.writes, ...work.checks])
+    if ('key' in item && locks.pessimisticLockOn(item.key) !== undefined) return item.key
+  return undefined
+}

@@ -1,0 +1,236 @@
+import type { Clock, Timers } from '../../../base/platform/clock.ts'
+import { probe } from '../../../base/platform/code-probe.ts'
+import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
+import type { LogId, NodeId, ReplicaId } from '../../../base/protocol/ids.ts'
+import { nodesInLeaderZones } from '../../../base/protocol/log-placement.ts'
+import { SETTLE_MS, TICK_MS } from '../../../base/protocol/timing.ts'
+import type { FailureDetector } from '../../cluster/links/failure-detector.ts'
+import type { PeerLinks } from '../../cluster/links/peer-links.ts'
+import type { DiskMonitor } from '../../data/disk-monitor.ts'
+import { firstSiblings } from '../../placement/log-leaders.ts'
+import type { LogReplica } from '../../replication/log/log-replica.ts'
+import type { NodeReplicas } from '../../replication/node-replicas.ts'
+import type { Part } from '../../runtime/part.ts'
+
+/** The limit on transfers started per tick, since each transfer briefly delays requests. */
+const TRANSFERS_MAX = 8
+
+/** Fixed, because the whole shutdown must fit into 10 s. An election replaces a slower transfer. */
+const HANDOVER_MS_MAX = 2_000
+const HANDOVER_POLL_MS = TICK_MS / 2
+/**
+ * The wait before leadership is returned to a preferred leader that gave it up. That node may be
+ * stopping, and a transfer to a node that exits blocks the group for an election timeout.
+ */
+const RETURN_DELAY_MS = 2 * HANDOVER_MS_MAX
+
+interface TransferDeps {
+  readonly health: { isSlow(node: NodeId): boolean }
+  readonly nodeReplicas: NodeReplicas
+  readonly peerLinks: PeerLinks
+}
+
+interface EvictorDeps extends TransferDeps {
+  readonly diskMonitor: Pick<DiskMonitor, 'level'>
+}
+
+interface BalancerDeps extends TransferDeps {
+  readonly detector: FailureDetector
+  readonly membership: { readonly map: ClusterMap | undefined }
+}
+
+/**
+ * Transfers leadership to each group's preferred replica, which spreads leaders evenly. While that
+ * one cannot lead, a leader outside the leader zones transfers to any replica inside them, and the
+ * halves of a large log gather at one leader. A leader with a slow disk or packet loss transfers
+ * to any replica without that fault.
+ */
+export class LeaderBalancer implements Part {
+  /**
+   * It must differ from the check-quorum period, or balancing could always run just after that
+   * check, when all followers look inactive.
+   */
+  readonly everyMs = 1_100
+  readonly onlyWhileServing = true
+  readonly #detector: FailureDetector
+  readonly #health: TransferDeps['health']
+  readonly #nodeReplicas: NodeReplicas
+  readonly #peerLinks: PeerLinks
+  readonly #membership: BalancerDeps['membership']
+  readonly #clock: Clock
+  readonly #linkedSince = new Map<string, number>()
+  /** When each replica was last seen to follow each node. */
+  readonly #followedAt = new WeakMap<LogReplica, Map<NodeId, number>>()
+  #siblings: { readonly map: ClusterMap; readonly first: ReadonlyMap<LogId, LogId> } | undefined
+
+  constructor(
+    { detector, health, nodeReplicas, peerLinks, membership }: BalancerDeps,
+    clock: Clock
+  ) {
+    this.#membership = membership
+    this.#detector = detector
+    this.#health = health
+    this.#nodeReplicas = nodeReplicas
+    this.#peerLinks = peerLinks
+    this.#clock = clock
+  }
+
+  tick(): void {
+    const now = this.#clock.monotonic()
+    const linked = new Set(this.#detector.relayedNodes)
+    for (const { peer } of this.#peerLinks.links()) linked.add(peer)
+    for (const peer of this.#linkedSince.keys())
+      if (!linked.has(peer)) this.#linkedSince.delete(peer)
+    for (const peer of linked) if (!this.#linkedSince.has(peer)) this.#linkedSince.set(peer, now)
+    const { map } = this.#membership
+    const inLeaderZones = map === undefined ? new Set<NodeId>() : nodesInLeaderZones(map)
+    let remaining = TRANSFERS_MAX
+    for (const replica of this.#nodeReplicas.logs()) {
+      const { isLeader, leaderNode = '' } = replica
+      if (!isLeader) this.#onFollowing(replica, leaderNode, now)
+      else if (remaining > 0) {
+        const successors = this.#successorsOf(replica, inLeaderZones)
+        if (successors.some((node) => this.#transferTo(node, replica, now))) remaining--
+      }
+    }
+  }
+
+  /** The nodes that should rather lead the log, the best first. */
+  #successorsOf(replica: LogReplica, inLeaderZones: ReadonlySet<NodeId>): readonly NodeId[] {
+    const { leaderNode = '', locations, group } = replica
+    const [preferred = '', ...others] = locations.placement.members.map(({ node }) => node)
+    const inZones = others.filter((node) => inLeaderZones.has(node))
+    if (this.#health.isSlow(leaderNode)) return [preferred, ...inZones, ...others]
+    if (leaderNode === preferred) return []
+    const sibling = this.#leaderOfSibling(group)
+    return inZones.includes(leaderNode)
+      ? [preferred, ...inZones.filter((node) => node === sibling)]
+      : [preferred, ...inZones, ...others.filter((node) => node === sibling)]
+  }
+
+  #leaderOfSibling(log: LogId): NodeId | undefined {
+    const { map } = this.#membership
+    if (map === undefined) return undefined
+    if (this.#siblings?.map !== map) this.#siblings = { map, first: firstSiblings(map) }
+    const first = this.#siblings.first.get(log)
+    return first === undefined ? undefined : this.#nodeReplicas.getLog(first)?.leaderNode
+  }
+
+  #onFollowing(replica: LogReplica, leader: NodeId, now: number): void {
+    const times = this.#followedAt.get(replica) ?? new Map<NodeId, number>()
+    this.#followedAt.set(replica, times.set(leader, now))
+  }
+
+  #transferTo(successor: NodeId, replica: LogReplica, now: number): boolean {
+    const { raft, leaderNode = '' } = replica
+    if (this.#health.isSlow(successor)) return false
+    const shouldStay = replica.pinnedTerm === raft.currentTerm || isSendingSnapshot(replica)
+    if (shouldStay && !this.#health.isSlow(leaderNode)) return false
+    // Match by node id, because the map and the Raft configuration may have different replica ids
+    // for the same node.
+    const preferred = raft.configuration.members.find(({ node }) => node === successor)
+    if (preferred === undefined || preferred.replica === replica.id) return false
+    if (!this.#peerLinks.mayLead(preferred.node, replica.group)) return false
+    const since = this.#linkedSince.get(preferred.node)
+    if (since === undefined || now - since < SETTLE_MS) return false
+    const followedAt = this.#followedAt.get(replica)?.get(successor)
+    if (followedAt !== undefined && now - followedAt < RETURN_DELAY_MS) return false
+    if (!canTakeOver(replica, preferred.replica)) return false
+    probe('server: transfers leadership to the preferred replica')
+    replica.transfer(preferred.replica)
+    return true
+  }
+}
+
+function canTakeOver(leader: LogReplica, successor: ReplicaId): boolean {
+  const { status } = leader.raft
+  const progress = leader.raft.progress(successor)
+  if (status.transferring || !status.committedInTerm || progress === undefined) return false
+  return progress.recentActive && progress.match >= status.commit
+}
+
+/**
+ * Whether the leader is sending a snapshot. After a leadership transfer, the new leader would have
+ * to send it again.
+ */
+function isSendingSnapshot({ raft }: LogReplica): boolean {
+  return raft.configuration.members.some(({ replica }) => {
+    const progress = raft.progress(replica)
+    return progress?.state === 'snapshot' && progress.recentActive
+  })
+}
+
+/** Such a voter cannot remove itself, so as the leader it would hand the leadership back. */
+function isAboutToLeave({ raft, locations }: LogReplica, voter: NodeId): boolean {
+  const isVoter = (node: NodeId): boolean =>
+    raft.configuration.members.some((member) => member.voter && member.node === node)
+  return locations.placement.members.every(({ node }) => node !== voter && isVoter(node))
+}
+
+/** Moves all leaders off this node before it stops or while its disk space is low. */
+export class LeaderEvictor implements Part {
+  readonly onlyWhileServing = true
+  readonly #disk: EvictorDeps['diskMonitor']
+  readonly #health: TransferDeps['health']
+  readonly #nodeReplicas: NodeReplicas
+  readonly #peerLinks: PeerLinks
+  readonly #clock: Clock
+  readonly #timers: Timers
+
+  constructor(
+    { diskMonitor, health, nodeReplicas, peerLinks }: EvictorDeps,
+    { clock, timers }: { readonly clock: Clock; readonly timers: Timers }
+  ) {
+    this.#health = health
+    this.#nodeReplicas = nodeReplicas
+    this.#peerLinks = peerLinks
+    this.#clock = clock
+    this.#timers = timers
+    this.#disk = diskMonitor
+  }
+
+  tick(): void {
+    if (this.#disk.level !== 'ok') this.transferAll()
+  }
+
+  /** Transfers leadership where possible. Calls `done` when finished, or after at most 2 s. */
+  run(done: () => void): void {
+    const deadline = this.#clock.monotonic() + HANDOVER_MS_MAX
+    const step = (): void => {
+      const isLate = this.#clock.monotonic() >= deadline
+      if (isLate) probe('server: stops before all leadership is transferred')
+      if (!this.transferAll({ isStopping: true }) || isLate) done()
+      else this.#timers.after(HANDOVER_POLL_MS, step)
+    }
+    step()
+  }
+
+  /** Returns whether any transfer is in progress. */
+  transferAll({ isStopping } = { isStopping: false }): boolean {
+    let isPending = false
+    for (const replica of this.#nodeReplicas.logs()) {
+      isPending ||= replica.awaitsNewLeader
+      if (!replica.isLeader) continue
+      const transferee = this.#chooseTransferee(replica, isStopping)
+      if (transferee === undefined) continue
+      isPending = true
+      if (!replica.raft.status.transferring) replica.transfer(transferee)
+    }
+    return isPending
+  }
+
+  #chooseTransferee(replica: LogReplica, isStopping: boolean): ReplicaId | undefined {
+    let best: { readonly id: ReplicaId; readonly match: number } | undefined
+    for (const { replica: id, node, voter } of replica.raft.status.configuration.members) {
+      if (!voter || id === replica.id || !this.#peerLinks.mayLead(node, replica.group)) continue
+      if (!isStopping && isAboutToLeave(replica, node)) continue
+      const stored = replica.raft.progress(id)?.match ?? 0
+      // Writes wait during each attempt, and attempts with a lagging voter could fail for ever.
+      if (!isStopping && stored < replica.raft.commit) continue
+      // A slow disk is the last choice.
+      const match = this.#health.isSlow(node) ? -1 : stored
+      if (best === undefined || match > best.match) best = { id, match }
+    }
+    return best?.id
+  }
+}

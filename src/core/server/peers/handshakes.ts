@@ -1,0 +1,236 @@
+import { encodeFrame, FRAME, type Frame } from '../../../base/protocol/frame.ts'
+import { encodeHello, type Hello } from '../../../base/protocol/handshake.ts'
+import { type ClusterId, isYounger } from '../../../base/protocol/ids.ts'
+import { decodeRefused, encodeRefused } from '../../../base/protocol/node-messages.ts'
+import { REPLY_MS } from '../../../base/protocol/timing.ts'
+import type { DialFailure, Link, PeerId, Transport } from '../../../base/transport/transport.ts'
+import { otherClusterError } from '../../cluster/identity/identity.ts'
+import type { LinkLog } from '../../cluster/links/link-log.ts'
+import type { PeerLinks } from '../../cluster/links/peer-links.ts'
+import type { Relays } from '../../cluster/links/relays.ts'
+import { decodeSupersededBy } from '../../cluster/membership/duplicate-cluster.ts'
+import type { Formation } from '../../cluster/membership/formation.ts'
+import type { MapManager } from '../../cluster/membership/map-manager.ts'
+import {
+  type LinkRefusal,
+  LOST_MEMBER_ADDRESS,
+  locationOf,
+  type Membership,
+  NOT_ADMITTED,
+  type NodeLocation,
+  readHello
+} from '../../cluster/membership/membership.ts'
+import type { Versions } from '../../cluster/membership/versions.ts'
+import type { ReplicaServices } from '../../data/replica-services.ts'
+import type { LocalTransport } from '../../runtime/local-client.ts'
+import type { FrameHandlers, Part, Parts } from '../../runtime/part.ts'
+import type { NodeDeps } from '../../runtime/ports.ts'
+import { UnusableData } from '../../runtime/unusable-data.ts'
+import type { NodeHealth } from '../health/node-health.ts'
+import type { RequestFrames } from '../requests/request-frames.ts'
+
+/** A refused link stays open at least this long, so that the peer can read the reason. */
+const REFUSAL_LINGER_MS = REPLY_MS / 2
+
+interface HandshakesDeps {
+  readonly bootNonce: number
+  readonly clientLinks: Pick<Transport, 'send' | 'close'>
+  readonly deps: NodeDeps
+  readonly formation: Formation
+  readonly health: NodeHealth
+  readonly linkLog: LinkLog
+  readonly localTransport: LocalTransport
+  readonly maps: MapManager
+  readonly membership: Membership
+  readonly parts: Parts
+  readonly peerLinks: PeerLinks
+  readonly readiness: { readonly wasReady: boolean }
+  readonly relays: Relays
+  readonly requestFrames: RequestFrames
+  readonly services: Pick<ReplicaServices, 'log'>
+  readonly versions: Versions
+  fail(fault: Error): void
+}
+
+/** Accepts or refuses each new link by its hello, and reports when links begin and end. */
+export class Handshakes implements Part {
+  readonly #node: HandshakesDeps
+  /** Refused peers whose links are still open. */
+  readonly #refused = new Map<PeerId, { readonly at: number; readonly clusterId: ClusterId }>()
+
+  constructor(node: HandshakesDeps) {
+    this.#node = node
+  }
+
+  readonly frames: FrameHandlers = {
+    refused: (peer, { head }) => this.#onRefusedBy(peer, decodeRefused(head))
+  }
+
+  ownHello(location: NodeLocation = locationOf(this.#node.deps)): Hello {
+    const { membership, bootNonce, services } = this.#node
+    const { clusterId, nodeId, storeId, bootCount } = membership.identity
+    return {
+      version: membership.version,
+      client: false,
+      clusterId,
+      nodeId,
+      storeId,
+      bootCount,
+      bootNonce,
+      durableSequence: services.log.durableSequence,
+      boots: membership.rollbackDetector.boots,
+      epoch: membership.map?.epoch ?? 0,
+      bootstrap: membership.wantsToForm,
+      expect: membership.expectedNodes,
+      ...location
+    }
+  }
+
+  /**
+   * Encodes this node's hello. An older client is told its own protocol version instead of the
+   * node's, because clients refuse much newer nodes.
+   */
+  hello(peerHello: Uint8Array | undefined): Uint8Array {
+    const own = this.ownHello()
+    const peer = peerHello === undefined ? undefined : readHello(peerHello)
+    if (peer?.client !== true) return encodeHello(own)
+    return encodeHello({ ...own, boots: [], version: Math.min(own.version, peer.version) })
+  }
+
+  /** The frame by which a node without a link to this one learns that it has restarted. */
+  relayedHello(): readonly Uint8Array[] {
+    const hello = this.ownHello({ addresses: [], http: '', zone: '' })
+    return encodeFrame([FRAME.hello], [encodeHello(hello)])
+  }
+
+  onLinkUp(link: Link): void {
+    const result = this.#node.membership.checkHandshake(link)
+    if (result.type === 'accept') this.#accept(link, result.hello)
+    else if (result.type === 'refuse') this.#refuseNew(link, result)
+    else
+      this.#node.fail(
+        new UnusableData('two nodes were started with --bootstrap: pass it to exactly one node')
+      )
+  }
+
+  onLinkDown(peer: PeerId, reason: string): void {
+    const { peerLinks, membership, versions, requestFrames, linkLog } = this.#node
+    const isNode = peerLinks.link(peer) !== undefined
+    membership.onLinkDown(peer)
+    this.#refused.delete(peer)
+    versions.onLinkDown(peer)
+    requestFrames.onLinkDown(peer)
+    linkLog.onLinkDown(peer, reason, isNode)
+    if (!isNode) return
+    this.#node.parts.onNodeDown(peer)
+    peerLinks.onLinkDown(peer, this.#now())
+    // This comes last, because the local client at once sends its open calls to other nodes.
+    this.#node.localTransport.down(peer, reason)
+  }
+
+  onDialFailed(address: string, failure: DialFailure): void {
+    this.#node.linkLog.onDialFailed(address, failure)
+    this.#node.peerLinks.onDialFailed(address, failure, this.#now())
+  }
+
+  onDialAnswered(address: string, peer: PeerId): void {
+    this.#node.peerLinks.onDialAnswered(address, peer, this.#now())
+  }
+
+  /**
+   * Sends the reason for refusing a link. A node's link is closed later, because a connection reset
+   * could overtake the reason. A client ignores the reason, so its link is closed at once.
+   */
+  refuse({ peer, role }: Link, { reason, bootNonce, clusterId }: LinkRefusal): void {
+    const { linkLog, clientLinks: transport } = this.#node
+    linkLog.onPeerRefused(peer, reason)
+    transport.send(peer, encodeRefused(reason, bootNonce))
+    if (role === 'client') transport.close(peer, reason)
+    else this.#refused.set(peer, { at: this.#now(), clusterId })
+  }
+
+  /** Refuses a node that runs on an old copy of its data, also if it has no link to this one. */
+  refuseOldCopy({ nodeId, bootNonce, clusterId }: Hello): void {
+    const link = this.#node.peerLinks.link(nodeId)
+    const reason = 'stale_disk'
+    if (link !== undefined && this.#node.membership.hello(nodeId)?.bootNonce === bootNonce)
+      this.refuse(link, { type: 'refuse', reason, bootNonce, clusterId })
+    else this.#node.relays.send(nodeId, encodeRefused(reason, bootNonce))
+  }
+
+  broadcastRefusal(reason: string): void {
+    for (const { nodeId, bootNonce } of this.#node.membership.hellos)
+      this.#node.clientLinks.send(nodeId, encodeRefused(reason, bootNonce))
+  }
+
+  closeRefusedLinks(now: number): void {
+    for (const [peer, { at }] of this.#refused)
+      if (now - at > REFUSAL_LINGER_MS) this.#node.clientLinks.close(peer, 'refused')
+  }
+
+  hasRefused(peer: PeerId): boolean {
+    return this.#refused.has(peer)
+  }
+
+  /**
+   * Handles a frame from a refused peer. Only its own refusal matters: it may explain why this node
+   * is not ready, or say that this node's address belongs to a member of the peer's cluster.
+   */
+  onFrameOfRefused(peer: PeerId, { kind, head }: Frame): void {
+    const { clusterId } = this.#refused.get(peer) ?? {}
+    if (kind !== FRAME.refused || clusterId === undefined) return
+    const { membership, linkLog, maps, bootNonce } = this.#node
+    const { reason, nonce } = decodeRefused(head)
+    if (clusterId === membership.map?.clusterId) linkLog.onRefusedBy(peer, reason)
+    if (reason === LOST_MEMBER_ADDRESS && nonce === bootNonce)
+      maps.onAddressClaimed(clusterId, peer)
+  }
+
+  #accept(link: Link, hello: Hello): void {
+    const { peerLinks, requestFrames, versions, linkLog, health, localTransport } = this.#node
+    const { peer } = link
+    this.#refused.delete(peer)
+    requestFrames.onLinkUp(link)
+    versions.onLinkUp(peer, hello.version)
+    linkLog.onLinkUp(link)
+    if (link.role === 'client') return
+    peerLinks.onLinkUp(link)
+    health.onLinkUp(peer)
+    peerLinks.addTarget({ node: peer, addresses: hello.addresses })
+    localTransport.up(link)
+    this.#node.parts.onNodeUp(peer, hello)
+  }
+
+  #refuseNew(link: Link, refusal: LinkRefusal): void {
+    const { membership, peerLinks, readiness } = this.#node
+    const { identity, map } = membership
+    // During startup, a seed in another cluster is a fatal configuration error. The exception is a
+    // cluster younger than ours, which one of our members may have formed after losing its disk.
+    const seed = peerLinks.seedAt(link.address)
+    const isOther = refusal.reason === 'wrong_cluster' && seed !== undefined && !readiness.wasReady
+    const hasOthers = (map?.nodes.length ?? 0) > 1
+    if (isOther && !(hasOthers && isYounger(refusal.clusterId, identity.clusterId)))
+      this.#node.fail(otherClusterError(identity, seed))
+    else this.refuse(link, refusal)
+  }
+
+  /**
+   * Handles a peer's refusal of this node. Even one `stale_disk` is fatal: this node has lost votes
+   * and entries, yet members that have not noticed would count it towards a quorum.
+   */
+  #onRefusedBy(peer: PeerId, { reason, nonce }: ReturnType<typeof decodeRefused>): void {
+    const { linkLog, maps, membership, formation, bootNonce } = this.#node
+    linkLog.onRefusedBy(peer, reason)
+    if (nonce !== bootNonce) return
+    if (reason === NOT_ADMITTED) formation.onNotAdmitted()
+    if (reason === 'removed') maps.onRemoved()
+    const older = decodeSupersededBy(reason)
+    if (older !== undefined && membership.map?.nodes.some(({ id }) => id === peer))
+      maps.stopAsDuplicateOf(older)
+    if (reason === 'stale_disk') throw membership.rollbackDetector.onRefusedBy(peer)
+  }
+
+  #now(): number {
+    return this.#node.deps.clock.monotonic()
+  }
+}

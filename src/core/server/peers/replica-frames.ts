@@ -1,0 +1,133 @@
+import { FRAME_HEAD_BYTES_MAX } from '../../../base/protocol/limits.ts'
+import { asBytes, asTuple } from '../../../base/protocol/msgpack.ts'
+import {
+  decodeCloseRequest,
+  decodeConfirm,
+  decodeConfirmReply,
+  decodeDigests,
+  decodeIndexQueries,
+  decodeIndexReplies,
+  decodeSnapshotChunk,
+  decodeSnapshotReply,
+  decodeStalenessQuery,
+  encodeConfirmReply,
+  encodeStalenessReply
+} from '../../../base/protocol/node-messages.ts'
+import type { Relays } from '../../cluster/links/relays.ts'
+import type { Versions } from '../../cluster/membership/versions.ts'
+import {
+  decodeEntryQuery,
+  decodeEntryReply
+} from '../../data/integrity/lost-records/entry-frames.ts'
+import type { ReplicaServices } from '../../data/replica-services.ts'
+import type { LocalReplicas } from '../../data/replicas/local-replicas.ts'
+import { decodeGroupMessages } from '../../raft/codec.ts'
+import type { Entry } from '../../raft/types.ts'
+import type { FrameHandler, FrameHandlers } from '../../runtime/part.ts'
+import { checkEntry } from '../../state/log-entry.ts'
+
+interface ReplicaFramesDeps {
+  readonly bootNonce: number
+  readonly localReplicas: LocalReplicas
+  readonly relays: Relays
+  readonly services: ReplicaServices
+  readonly versions: Versions
+}
+
+/** Decodes the frames that replicas exchange, and passes them to the replicas of this node. */
+export function replicaFrames(node: ReplicaFramesDeps): FrameHandlers {
+  const { nodeReplicas, consistencyCheck, entryExchange, incoming, repairs, snapshots } =
+    node.services
+  const onRepair: FrameHandler = (peer, frame) => repairs.onFrame(peer, frame)
+  const onRemoval: FrameHandler = (peer, { kind, head }) =>
+    node.localReplicas.onRemovalFrame(peer, kind, head)
+  return {
+    raft(peer, { head, body }) {
+      const [, batch] = asTuple(head, 2)
+      const messages = decodeGroupMessages(asBytes(batch, FRAME_HEAD_BYTES_MAX), body)
+      for (const { message } of messages) {
+        if (message.type === 'append') checkEntries(message.entries, node.versions.own)
+      }
+      for (const { group, message } of messages) nodeReplicas.getLog(group)?.receive(peer, message)
+    },
+    ...readFrames(node),
+    ...stalenessFrames(node),
+    snapshot: (peer, { head, body }) => incoming.chunk(peer, decodeSnapshotChunk(head, body)),
+    snapshotReply: (_, { head }) => snapshots.reply(decodeSnapshotReply(head)),
+    digests: (peer, { head }) => consistencyCheck.onDigests(peer, decodeDigests(head)),
+    rowQuery: onRepair,
+    rowReply: onRepair,
+    snapshotRequest: onRepair,
+    entryQuery: (peer, frame) => entryExchange.onQuery(peer, decodeEntryQuery(frame)),
+    entryReply(_, frame) {
+      const reply = decodeEntryReply(frame)
+      checkEntries(reply.entries, node.versions.own)
+      entryExchange.onReply(reply)
+    },
+    removalQuery: onRemoval,
+    removalReply: onRemoval
+  }
+}
+
+/**
+ * The frames by which replicas learn that their state is current. A reply with another nonce is
+ * from before this node restarted, and is ignored.
+ */
+function readFrames({ services, relays, bootNonce }: ReplicaFramesDeps): FrameHandlers {
+  const { nodeReplicas } = services
+  return {
+    confirm(peer, { head }) {
+      const { nonce, round, groups } = decodeConfirm(head)
+      const failed = groups
+        .filter((query) => !nodeReplicas.confirmLeader(query))
+        .map(({ group }) => group)
+      relays.send(peer, encodeConfirmReply({ nonce, round, failed }))
+    },
+    confirmReply(peer, { head }) {
+      const { nonce, round, failed } = decodeConfirmReply(head)
+      if (nonce === bootNonce) nodeReplicas.onConfirmReply(peer, round, failed)
+    },
+    indexQuery(peer, { head }) {
+      for (const query of decodeIndexQueries(head)) nodeReplicas.indexQueries.onQuery(peer, query)
+    },
+    indexReply(_, { head }) {
+      for (const { nonce, id, index } of decodeIndexReplies(head))
+        if (nonce === bootNonce) nodeReplicas.indexQueries.onReply(id, index)
+    },
+    closeRequest(_, { head }) {
+      const { group, stamp } = decodeCloseRequest(head)
+      const replica = nodeReplicas.get(group)
+      if (replica !== undefined) nodeReplicas.closer.onRequest(replica, stamp)
+    }
+  }
+}
+
+/**
+ * Nodes of version 4 measure their staleness with frames of their own, and this build only answers
+ * them. Delete this function and both frame kinds when version 4 is no longer served.
+ */
+function stalenessFrames({ services: { nodeReplicas }, relays }: ReplicaFramesDeps): FrameHandlers {
+  return {
+    staleness(peer, { head }) {
+      const { nonce, round, groups } = decodeStalenessQuery(head)
+      const indexes: [number, number][] = []
+      const send = (): void => {
+        relays.send(peer, encodeStalenessReply({ nonce, round, indexes: indexes.splice(0) }))
+      }
+      for (const replica of groups.flatMap((group) => nodeReplicas.get(group) ?? [])) {
+        const run = (): void => {
+          if (indexes.push([replica.group, replica.state.applied.index]) === 1)
+            nodeReplicas.afterTurn(send)
+        }
+        nodeReplicas.readIndex.request(replica, { run, fail: () => {}, isExpired: () => false })
+      }
+    },
+    // This node may have asked before it was updated.
+    stalenessReply: () => {}
+  }
+}
+
+/** Rejects unreadable entries on receipt; once committed, they would stop the replica. */
+function checkEntries(entries: readonly Entry[], version: number): void {
+  for (const { kind, data } of entries) if (kind === 'command') checkEntry(data, version)
+}

@@ -1,0 +1,291 @@
+import type { Clock } from '../../../base/platform/clock.ts'
+import type { Logger, LogLevel } from '../../../base/platform/logger.ts'
+import { OperationMetrics } from '../../../base/platform/metrics.ts'
+import { Malformed } from '../../../base/protocol/bytes.ts'
+import { decodeCommand, operationTypeOf } from '../../../base/protocol/command.ts'
+import { decodeKeys } from '../../../base/protocol/get-many.ts'
+import { keyOf, partsOf } from '../../../base/protocol/operations.ts'
+import { hash64 } from '../../../base/protocol/partitioning.ts'
+import type { Request } from '../../../base/protocol/request.ts'
+import { REQUESTS } from '../../../base/protocol/request.ts'
+import { isScanOfMany } from '../../../base/protocol/scan-batch.ts'
+import { RECENT_MS } from '../../../base/protocol/timing.ts'
+import type { LoadClass } from '../../../client/routing/call.ts'
+import { CALLS } from '../../../client/routing/call-kinds.ts'
+import type { RequestRouter } from '../../../client/routing/request-router.ts'
+import type { CallOperation, CallOutcome, RequestOptions } from '../../../client/routing/types.ts'
+import type { Caller } from '../../cluster/links/peer-links.ts'
+import type { NodeReplicas } from '../../replication/node-replicas.ts'
+import { RequestRecords } from './requests.ts'
+
+const BURST = 10
+const REFILL_MS = 1_000
+
+interface RequestLogOptions {
+  readonly logger: Logger
+  readonly clock: Clock
+  /** Requests that take at least this long are logged; 0 disables that. */
+  readonly slowMs: number
+  readonly nodeReplicas: NodeReplicas
+}
+
+interface FinishedRequest {
+  readonly caller: Caller
+  readonly request: Request
+  /** An error code, `ok`, or `given_up` if the request was cancelled. */
+  readonly result: string
+  readonly startedAt: number
+}
+
+type Fields = Readonly<Record<string, unknown>>
+
+/**
+ * Counts finished requests and logs the slow ones with a timing breakdown, or all of them at level
+ * `debug`. Keys are logged only as hashes.
+ */
+export class RequestLog {
+  readonly stats: Readonly<Record<Caller, OperationMetrics>> = {
+    client: new OperationMetrics(),
+    peer: new OperationMetrics(),
+    self: new OperationMetrics()
+  }
+  /** The number of requests and calls rejected as `overloaded`. */
+  shed = 0
+  /** The number of requests and calls that have ended. */
+  finished = 0
+  readonly records = new RequestRecords()
+  readonly #clock: Clock
+  readonly #nodeReplicas: NodeReplicas
+  readonly #logger: Logger
+  readonly #slowRequests: ThrottledLog
+  readonly #slowCalls: ThrottledLog
+  readonly #slowMs: number
+  readonly #verbose: boolean
+
+  constructor({ logger, clock, slowMs, nodeReplicas }: RequestLogOptions) {
+    this.#clock = clock
+    this.#nodeReplicas = nodeReplicas
+    this.#logger = logger
+    this.#slowRequests = new ThrottledLog(logger, clock)
+    this.#slowCalls = new ThrottledLog(logger, clock)
+    this.#slowMs = slowMs > 0 ? slowMs : Number.POSITIVE_INFINITY
+    this.#verbose = logger.isEnabled?.('debug') ?? false
+  }
+
+  record(record: FinishedRequest): void {
+    const { caller, request, result, startedAt } = record
+    const now = this.#clock.monotonic()
+    const kind = kindOf(request)
+    this.stats[caller].record(kind, result, now - startedAt)
+    // Such a request covers many groups, and names only one of them.
+    if (!isScanOfMany(request.kind)) this.records.load?.count(request.group, kind, result)
+    // The coordinator of a transaction counts the keys of all its parts.
+    if (this.records.keys.isDue() && result === 'ok' && kind !== 'prepare')
+      this.records.keys.add(keysOfServed(request), now)
+    this.finished++
+    if (result === 'overloaded') this.shed++
+    if (
+      now - startedAt >= this.#slowMs &&
+      !REQUESTS[request.kind].isLongPoll &&
+      kind !== 'inspect'
+    ) {
+      this.#slowRequests.log('warn', 'slow request', () => {
+        const fields = this.#requestFields(record, now)
+        this.records.addSlow(fields, keyOfRequest(request), now)
+        return fields
+      })
+    } else if (this.#verbose) {
+      this.#logger.log('debug', 'request', this.#requestFields(record, now))
+    }
+  }
+
+  instrument(localClient: RequestRouter): RequestRouter['call'] {
+    return (operation, call, done) => {
+      const startedAt = this.#clock.monotonic()
+      return localClient.call(operation, call, (outcome) => {
+        // Do not log calls that the shutdown cancelled; they would look slow.
+        if (localClient.isOpen) this.#recordCall(operation, call, outcome, startedAt)
+        done(outcome)
+      })
+    }
+  }
+
+  shedMs(localClient: RequestRouter, load: LoadClass, key: Uint8Array): number {
+    const waitMs = localClient.shedMs(load, key)
+    if (waitMs > 0) this.shed++
+    return waitMs
+  }
+
+  #recordCall(
+    operation: CallOperation,
+    call: RequestOptions,
+    outcome: CallOutcome,
+    startedAt: number
+  ): void {
+    const tookMs = this.#clock.monotonic() - startedAt
+    this.finished++
+    if (!outcome.ok && outcome.failure.code === 'overloaded') this.shed++
+    if (tookMs >= this.#slowMs && !REQUESTS[CALLS[operation.kind].request].isLongPoll) {
+      this.#slowCalls.log('warn', 'slow call', () => {
+        const fields = callFields(operation, call, outcome, tookMs)
+        // Add only failed calls to `records`. A successful call is added by the node that served
+        // it.
+        if (!outcome.ok) this.records.addSlow(fields, keyOfCall(operation), startedAt + tookMs)
+        return fields
+      })
+    } else if (this.#verbose) {
+      this.#logger.log('debug', 'call', callFields(operation, call, outcome, tookMs))
+    }
+  }
+
+  #requestFields({ caller, request, result, startedAt }: FinishedRequest, now: number): Fields {
+    const { kind, group, trace, body, consistency } = request
+    const isStrong = (kind === 'get' || kind === 'get-many') && consistency === 'strong'
+    const since = this.#nodeReplicas.counts.leaderSince.get(group)
+    return {
+      door: caller,
+      kind: kindOf(request),
+      group,
+      ...keyFields(keyOfRequest(request)),
+      bytes: body.length,
+      code: result,
+      ...(trace === '' ? {} : { trace }),
+      tookMs: rounded(now - startedAt),
+      ...(kind === 'mutate' ? this.#writeFields(startedAt, now) : {}),
+      ...(isStrong ? this.#readFields(request, startedAt, now) : {}),
+      ...(since !== undefined && now - since < RECENT_MS ? { ledMs: rounded(now - since) } : {})
+    }
+  }
+
+  /**
+   * Splits the latency of a write into the time before, during and after its log sync. That sync is
+   * assumed to be the first one that began after the write arrived.
+   */
+  #writeFields(startedAt: number, now: number): Fields {
+    const { syncAgeMs } = this.#nodeReplicas
+    const sync = this.#nodeReplicas.counts.persistSpans.firstFrom(startedAt)
+    const pendingSync = syncAgeMs > 0 ? { syncAgeMs: rounded(syncAgeMs) } : {}
+    if (sync === undefined) return pendingSync
+    const syncMs = rounded(sync.ended - sync.began)
+    return {
+      turnMs: rounded(sync.began - startedAt),
+      syncMs,
+      restMs: rounded(now - sync.ended),
+      ...pendingSync
+    }
+  }
+
+  #readFields({ allowsFollower }: Request, startedAt: number, now: number): Fields {
+    const { spans } = allowsFollower
+      ? this.#nodeReplicas.indexQueries
+      : this.#nodeReplicas.readIndex
+    const round = spans.firstFrom(startedAt)
+    if (round === undefined) return {}
+    const roundMs = rounded(round.ended - round.began)
+    return { turnMs: rounded(round.began - startedAt), roundMs, restMs: rounded(now - round.ended) }
+  }
+}
+
+function callFields(
+  operation: CallOperation,
+  { trace }: RequestOptions,
+  outcome: CallOutcome,
+  tookMs: number
+): Fields {
+  const command = 'operation' in operation ? operation.operation : undefined
+  return {
+    kind: command?.type ?? operation.kind,
+    ...groupFields(operation, outcome),
+    ...keyFields(keyOfCall(operation)),
+    code: outcome.ok ? 'ok' : outcome.failure.code,
+    ...(outcome.ok ? {} : { reason: outcome.failure.message }),
+    ...(trace === undefined || trace === '' ? {} : { trace }),
+    tookMs: rounded(tookMs)
+  }
+}
+
+function keyOfCall(operation: CallOperation): Uint8Array | undefined {
+  if ('key' in operation) return operation.key
+  return 'operation' in operation ? keyOf(operation.operation) : undefined
+}
+
+/** A transaction is logged under its anchor group. */
+function groupFields(operation: CallOperation, outcome: CallOutcome): Fields {
+  const sizes =
+    operation.kind === 'transact'
+      ? { checks: operation.checks.length, writes: operation.writes.length }
+      : {}
+  if (!outcome.ok) return sizes
+  if (outcome.kind === 'watch' || outcome.kind === 'merged-scan') return sizes
+  if (outcome.kind !== 'transact') return { group: outcome.group }
+  return { group: outcome.id.anchor, groups: outcome.groups.length, ...sizes }
+}
+
+function kindOf({ kind, consistency, body }: Request): string {
+  if (kind === 'mutate') return operationTypeOf(body) ?? 'garbled'
+  if (isScanOfMany(kind)) return 'scan'
+  if (kind === 'evaluate') return 'evaluate-read'
+  if (kind !== 'get' || consistency === 'strong') return kind
+  return consistency === 'session' ? 'get-session' : 'get-eventual'
+}
+
+function keyOfRequest({ kind, body }: Request): Uint8Array | undefined {
+  if (kind === 'get') return body
+  if (kind !== 'mutate') return undefined
+  try {
+    return keyOf(decodeCommand(body).operation)
+  } catch (error) {
+    if (!(error instanceof Malformed)) throw error
+    return undefined
+  }
+}
+
+/** A request that was served is well-formed. */
+function keysOfServed({ kind, body }: Request): readonly Uint8Array[] {
+  if (kind === 'get') return [body]
+  if (kind === 'get-many') return decodeKeys(body)
+  if (kind !== 'mutate') return []
+  const { operation } = decodeCommand(body)
+  const written = partsOf(operation).flatMap(({ writes }) => writes.map(({ key }) => key))
+  const key = keyOf(operation)
+  return key === undefined || written.length > 0 ? written : [key]
+}
+
+/** Returns log fields that identify a key by its hash, without revealing the key. */
+function keyFields(key: Uint8Array | undefined): Fields {
+  if (key === undefined) return {}
+  return { keyHash: hash64(key).toString(16).padStart(16, '0'), keyBytes: key.length }
+}
+
+function rounded(ms: number): number {
+  return Math.round(ms * 10) / 10
+}
+
+/** A logger limited by a token bucket. Each line reports how many were suppressed before it. */
+export class ThrottledLog {
+  readonly #logger: Logger
+  readonly #clock: Clock
+  #tokens = BURST
+  #refilledAt: number
+  #suppressed = 0
+
+  constructor(logger: Logger, clock: Clock) {
+    this.#logger = logger
+    this.#clock = clock
+    this.#refilledAt = clock.monotonic()
+  }
+
+  log(level: LogLevel, event: string, fields: () => Readonly<Record<string, unknown>>): void {
+    const now = this.#clock.monotonic()
+    this.#tokens = Math.min(BURST, this.#tokens + (now - this.#refilledAt) / REFILL_MS)
+    this.#refilledAt = now
+    if (this.#tokens < 1) {
+      this.#suppressed++
+      return
+    }
+    this.#tokens--
+    const suppressed = this.#suppressed
+    this.#suppressed = 0
+    this.#logger.log(level, event, suppressed === 0 ? fields() : { ...fields(), suppressed })
+  }
+}

@@ -1,0 +1,23 @@
+import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
+
+export function setFreeBytes({ disk, store }: SimulatedNode, bytes: number): void {
+  disk.bytesMax = store.bytesMax = Number.POSITIVE_INFINITY
+  disk.bytesMax = bytes + usedBy(disk)
+  store.bytesMax = bytes + usedBy(store)
+}
+
+export function usedBy(of: SimulatedNode['disk'] | SimulatedNode['store']): number {
+  const before = of.bytesMax
+  of.bytesMax = 1e9
+  const used = 1e9 - of.space().freeBytes
+  of.bytesMax = before
+  return used
+}
+
+/** Leaves `freeBytes` for rows and value files. Returns a function that lifts the limit. */
+export function limitStore({ store }: SimulatedNode, freeBytes: number): () => void {
+  store.bytesMax = freeBytes + usedBy(store)
+  return () => {
+    store.bytesMax = Number.POSITIVE_INFINITY
+  }
+}

@@ -1,0 +1,182 @@
+import type {
+  ClusterMap,
+  ClusterSettings,
+  NodeRecord,
+  Placement
+} from '../../../src/base/protocol/cluster-map.ts'
+import { type NodeId, SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
+import { logOf } from '../../../src/base/protocol/log-placement.ts'
+import { type PlannedNode, sharesOf } from '../../../src/core/placement/balancing.ts'
+import { planLogs } from '../../../src/core/placement/log-planner.ts'
+import { machinesOf, weightOf } from '../../../src/core/placement/planner.ts'
+import { targetOf } from '../../../src/core/placement/target.ts'
+import { candidateNodes } from '../../../src/core/state/cluster.ts'
+import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
+
+/** Maximum replica count of a node relative to the average; see core/placement/balancing.ts. */
+const IMBALANCE_MAX = 1.1
+
+/**
+ * Describes why placement has not converged, or returns undefined. After convergence the replicas
+ * match the map, the map matches the plan, the load is balanced, and all removals are complete.
+ */
+export function placementProblem(cluster: SimulatedCluster): string | undefined {
+  const map = newestMap(cluster)
+  if (map === undefined) return 'no node has a cluster map'
+  // A node that depends on a single link must be replaced like a missing one.
+  const running = runningMembers(cluster).filter((node) => !isSetAside(node, map))
+  const runningIds = new Set(running.map(({ name }) => name))
+  const candidates = candidateNodes(map.nodes)
+  const missing = candidates.find(({ id }) => !runningIds.has(id))
+  const replaceable = candidates.find((node) => !runningIds.has(node.id) && hasSpare(map, node))
+  if (replaceable !== undefined && cluster.isElastic)
+    return `${replaceable.id} is missing and has not been replaced`
+  // A node may stay in state `removing` while the node that should get its replicas is missing.
+  const stuck = map.nodes.find(
+    ({ id, state }) =>
+      runningIds.has(id) && (state === 'down' || (state === 'removing' && missing === undefined))
+  )
+  if (stuck !== undefined) return `${stuck.id} is still ${stuck.state}`
+  for (const placement of map.placements) {
+    const problem = misplaced(running, placement, runningIds)
+    if (problem !== undefined) return `group ${placement.group}: ${problem}`
+  }
+  return missing === undefined ? (unplanned(map) ?? unbalanced(running, map)) : undefined
+}
+
+function isSetAside({ name, server }: SimulatedNode, map: ClusterMap): boolean {
+  // Older releases lack the method.
+  if (server?.health?.hasSingleLink?.(name) !== true) return false
+  const linked = map.nodes.filter(({ id }) => server.detector.hasLink(id))
+  return machinesOf(linked).size === 2
+}
+
+/** Whether other nodes can take the replicas of `node` without sharing more machines. */
+function hasSpare({ nodes, settings }: ClusterMap, node: NodeRecord): boolean {
+  const candidates = candidateNodes(nodes)
+  const others = candidates.filter((other) => other !== node)
+  if (others.length < settings.replicas) return false
+  return (
+    machinesOf(candidates).size !== settings.replicas ||
+    machinesOf(others).size === settings.replicas
+  )
+}
+
+/**
+ * Returns the running members, including those whose disk has damage that they have not noticed.
+ */
+function runningMembers({ nodes }: SimulatedCluster): readonly SimulatedNode[] {
+  return nodes.filter(({ absence, server }) => absence === undefined && server?.membership.isMember)
+}
+
+function misplaced(
+  running: readonly SimulatedNode[],
+  placement: Placement,
+  runningIds: ReadonlySet<NodeId>
+): string | undefined {
+  const { group, members } = placement
+  const target = members.map(({ node }) => node).sort()
+  if (!target.every((node) => runningIds.has(node))) return undefined
+  const holders: NodeId[] = []
+  for (const { name, server } of running) {
+    const replica = server?.nodeReplicas.get(group)
+    if (replica === undefined) continue
+    holders.push(name)
+    const { raft, log } = replica
+    if (log.group !== logOf(placement))
+      return `${name} has it in log ${log.group}, not ${logOf(placement)}`
+    const named = raft.configuration.members.map(({ node, voter }) => (voter ? node : `(${node})`))
+    const all = named.sort().join(' ')
+    if (all !== target.join(' ')) {
+      return `${name} has the members ${all}; expected ${target.join(' ')}`
+    }
+  }
+  const held = holders.sort().join(' ')
+  return held === target.join(' ') ? undefined : `hosted on ${held}, not on ${target.join(' ')}`
+}
+
+function unplanned(map: ClusterMap): string | undefined {
+  if (map.wantsRegrouping || map.destinations) return 'the planner still has a target in the map'
+  const { splits, moves, merges } = planLogs(map, targetOf(map))
+  const [step] = [...splits, ...moves, ...merges, ...map.placements.filter(({ change }) => change)]
+  return step && `the planner still has this step: ${JSON.stringify(step)}`
+}
+
+/** The partitions that `nodes` hold. The system group does not count. */
+type LoadOf = (nodes: readonly PlannedNode[]) => number
+
+/** Judges the replicas that the nodes hold, without asking the planner for its spares. */
+function unbalanced(running: readonly SimulatedNode[], map: ClusterMap): string | undefined {
+  const loadOf: LoadOf = (own) =>
+    running
+      .filter(({ name }) => own.some(({ id }) => id === name))
+      .flatMap(({ server }) => [...(server?.nodeReplicas.replicas() ?? [])])
+      .filter(({ group }) => group !== SYSTEM_GROUP).length
+  const { settings } = map
+  const nodes = candidateNodes(map.nodes)
+  const problems = legalSpares(nodes, settings, loadOf).map((spares) =>
+    overloaded(without(nodes, spares), settings, loadOf)
+  )
+  return problems.includes(undefined) ? undefined : problems[0]
+}
+
+/**
+ * Every selection of empty nodes that may be the spares: it costs no whole set, and no zone or
+ * machine that could have a replica of its own.
+ */
+function legalSpares(
+  nodes: readonly PlannedNode[],
+  { spares, replicas }: ClusterSettings,
+  loadOf: LoadOf
+): PlannedNode[][] {
+  const countMax = spares && nodes.length > replicas ? nodes.length % replicas : 0
+  const machineOf = ({ id, machine }: PlannedNode): string => machine ?? id
+  const spreadOf = (own: readonly PlannedNode[]): string =>
+    [own.map(machineOf), own.map((node) => node.zone || machineOf(node))]
+      .map((domains) => Math.min(replicas, new Set(domains).size))
+      .join()
+  const selections: PlannedNode[][] = [[]]
+  for (const empty of nodes.filter((node) => loadOf([node]) === 0))
+    selections.push(...selections.filter((it) => it.length < countMax).map((it) => [...it, empty]))
+  return selections.filter((it) => spreadOf(without(nodes, it)) === spreadOf(nodes))
+}
+
+const without = (nodes: readonly PlannedNode[], others: readonly PlannedNode[]): PlannedNode[] =>
+  nodes.filter((node) => !others.includes(node))
+
+/** Describes a node or a machine with too many partitions. */
+function overloaded(
+  nodes: readonly PlannedNode[],
+  settings: ClusterSettings,
+  loadOf: LoadOf
+): string | undefined {
+  const { partitions } = settings
+  const replicas = Math.min(settings.replicas, nodes.length)
+  const machines = [...machinesOf(nodes)]
+  // Too few machines act as zones. Otherwise each has a share, which its nodes divide by weight.
+  const units =
+    machines.length < replicas
+      ? nodes.map((node) => ({ ...node, zone: node.machine ?? node.id, own: [node] }))
+      : machines.map(([id, own]) => ({ id, zone: own[0]?.zone ?? '', weight: weightOf(own), own }))
+  const shares = sharesOf(units, partitions, replicas)
+  const exceeds = (load: number, share: number) => load > Math.ceil(share * IMBALANCE_MAX - 1e-9)
+  for (const [i, { id, own }] of units.entries()) {
+    const load = loadOf(own)
+    if (
+      exceeds(load, shares[i]?.ideal ?? 0) ||
+      own.some((it) => exceeds(loadOf([it]), (load * weightOf([it])) / weightOf(own)))
+    )
+      return `${id} or its machine holds more than its share of ${partitions} partitions`
+  }
+  return undefined
+}
+
+export function newestMap({ intactNodes }: SimulatedCluster): ClusterMap | undefined {
+  let newest: ClusterMap | undefined
+  for (const { server } of intactNodes) {
+    const map = server?.membership.map
+    if (map !== undefined && map.epoch > (newest?.epoch ?? 0)) newest = map
+  }
+  return newest
+}

@@ -1,0 +1,41 @@
+import { expect, test } from 'vitest'
+import { Malformed, utf8 } from '../../../../../src/base/protocol/bytes.ts'
+import { requestSince } from '../../../../../src/base/protocol/formats.ts'
+import { groupOfPartition } from '../../../../../src/base/protocol/ids.ts'
+import { decodeMergedScan, encodeMergedScan } from '../../../../../src/base/protocol/merged-scan.ts'
+import { keyAfter, type ScanEntry } from '../../../../../src/base/protocol/scan.ts'
+import { FolderScan } from '../../../../../src/core/replication/multi-key-reads/folder-scan.ts'
+import type { MergedPages } from '../../../../../src/core/replication/multi-key-reads/merged-scan.ts'
+
+const limits = { entriesMax: 10, bytesMax: 1_000 }
+const scan = { start: utf8(''), end: undefined, reverse: false, keysOnly: false, ...limits }
+const folders = { offset: 0, delimiter: utf8('/') }
+
+test('the reply ends before a round in which a group is no longer served', () => {
+  const entry = { key: utf8('a/1'), value: utf8(''), revision: 1 }
+  const pageOf = (...entries: ScanEntry[]) => ({
+    page: { entries, next: undefined },
+    applied: 1,
+    waitMs: 0
+  })
+  const rounds: MergedPages[] = [
+    { served: [pageOf(entry), pageOf()], next: keyAfter(entry.key), entries: [entry] },
+    { served: [undefined, pageOf()], next: undefined, entries: [] }
+  ]
+  const replies: MergedPages[] = []
+  const read = (_: unknown, done: (pages: MergedPages) => void) =>
+    done(rounds.shift() as MergedPages)
+  new FolderScan({ read, reply: (pages) => replies.push(pages) }, scan, folders).start()
+  const served = [{ page: { entries: [entry] } }, { page: { entries: [] } }]
+  expect(replies).toMatchObject([{ served, next: utf8('a0') }])
+})
+
+test('only a request with folders needs version 4, and its delimiter must not be empty', () => {
+  const plain = { groups: [{ group: groupOfPartition(0), applied: 0 }], scan, share: 1 }
+  const requests = [plain, { ...plain, folders }]
+  const bodies = requests.map(encodeMergedScan)
+  expect(bodies.map(decodeMergedScan)).toEqual(requests)
+  expect(bodies.map((body) => requestSince({ kind: 'merged-scan', body }))).toEqual([3, 4])
+  const empty = encodeMergedScan({ ...plain, folders: { ...folders, delimiter: utf8('') } })
+  expect(() => decodeMergedScan(empty)).toThrow(Malformed)
+})
