@@ -81,6 +81,8 @@ describe.each(TRANSPORTS)('over %s', (via) => {
       await kv.put(prefix, 1)
       secret = 'next'
       await change({ type: 'user token', name: 'ada', token: (await issuerOf(secret)).token })
+      // A write on the closing link would have an unknown outcome, whereas a read is repeated.
+      await kv.get(prefix)
       await kv.put(prefix, 2)
       await change({ type: 'user remove', name: 'ada' })
       await expect(kv.get(prefix)).rejects.toMatchObject(UNAUTHENTICATED)
