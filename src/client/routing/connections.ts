@@ -1,6 +1,5 @@
 import { probe } from '../../base/platform/code-probe.ts'
 import type { Random } from '../../base/platform/random.ts'
-import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import type { NodeId } from '../../base/protocol/ids.ts'
 import type { DialFailure } from '../../base/transport/transport.ts'
 import { RelayPicker } from './forwarding.ts'
@@ -259,17 +258,11 @@ export class Connections {
     return 'lost'
   }
 
-  /**
-   * The client's single link, if its node reaches no majority according to that node's `view`. A
-   * new link may lead to a node that does.
-   */
-  cutOffLink({ map, unreachable }: ClusterView, now: number): NodeId | undefined {
+  /** The client's single link, unless it is new. Another link may lead to another node. */
+  replaceableLink(now: number): NodeId | undefined {
     const [node] = this.#links
     if (!this.#hasSingleLink || node === undefined) return undefined
-    if (now - (this.#histories.get(node)?.upAt ?? now) < FLAP_MS) return undefined
-    const members = map.nodes.filter(({ state }) => state !== 'removed' && state !== 'down')
-    const missing = members.filter(({ id }) => unreachable.includes(id))
-    return 2 * missing.length >= members.length ? node : undefined
+    return now - (this.#histories.get(node)?.upAt ?? now) < FLAP_MS ? undefined : node
   }
 
   /** Dials a few seeds, starting at a random one to spread clients over the nodes. */

@@ -281,3 +281,26 @@ test('a client looks for another relay when its only one is cut off', () => {
   cluster.run(12_000)
   call(fixture, put(utf8('key'), 'after'))
 })
+
+test('a client soon dials again while the only replica that it reaches is cut off', () => {
+  const options = { nodes: 3, replicas: 3, partitions: 1, clients: 1, limits: {} }
+  const cluster = new SimulatedCluster(new Simulator('cut-off replica'), options)
+  const client = cluster.clients[0] as SimulatedClient
+  const others = ['node2', 'node3']
+  cluster.network.setFirewall(client.name, others)
+  cluster.boot()
+  expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
+  const fixture = { cluster, client, others }
+  call(fixture, put(utf8('key'), 'before'))
+  cluster.network.partition(['node1'], others)
+  for (const other of others) cluster.network.reset('node1', other)
+  // The client's pause between dials would reach its maximum.
+  client.call({ kind: 'get', key: utf8('key'), consistency: 'strong' }, 21_000, () => {})
+  cluster.run(21_000)
+  cluster.network.setFirewall(client.name, ['node3'])
+  // The dials that the firewall has dropped time out.
+  cluster.run(cluster.network.knobs.dialTimeoutMs)
+  const calledAt = cluster.sim.now
+  call(fixture, { kind: 'get', key: utf8('key'), consistency: 'strong' })
+  expect(cluster.sim.now - calledAt).toBeLessThan(1_000)
+})
