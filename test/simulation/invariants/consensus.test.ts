@@ -140,6 +140,8 @@ test('detects a leader that lacks a committed entry', () => {
   expect(request(cluster, 'put')).toBe(true)
   Reflect.deleteProperty(replica, 'receive')
   leader.kill()
+  // Its true refusal must not arrive before the forged vote.
+  replicaOf(voter).receive = () => {}
   const { currentTerm } = replica.raft
   const reply = { from: replicaOf(voter).id, to: replica.id, term: currentTerm + 1 } as const
   replica.raft.step({ type: 'campaign' })

@@ -27,7 +27,7 @@ const MOMENTS: readonly (readonly [
     'after the flush of a split',
     2,
     (node) => logsOn(node).length === 2 && !isDormant(node),
-    'server: finishes a split after a restart'
+    'data: finishes a split after a restart'
   ],
   ['before the flush of a release', 1, (node) => releasedOn(node) !== undefined],
   ['after the flush of a release', 1, hasFlushedRelease],
@@ -36,7 +36,7 @@ const MOMENTS: readonly (readonly [
     'after the flush of an adoption',
     1,
     hasFlushedAdoption,
-    'server: finishes a merge after a restart'
+    'data: finishes a merge after a restart'
   ]
 ]
 
@@ -123,7 +123,7 @@ test('a log is split at its size limit, and the halves are not merged again', ()
   fixture.expectLogs(2)
   cluster.run(25_000)
   expect(fixture.logs.map(({ length }) => length)).toEqual([2, 2])
-  expect(fixture.probes).not.toContain('server: a log is merged into another')
+  expect(fixture.probes).not.toContain('data: a log is merged into another')
   expect(missingKeys(cluster, 44)).toEqual([])
 })
 

@@ -14,7 +14,7 @@ import { awaitResult, fill, missingKeys, startCluster } from '../../support/simu
 
 const PARTITIONS = 4
 export const KEYS = 12
-export const DAMAGE = 'server: takes a damaged replica out of service'
+export const DAMAGE = 'data: takes a damaged replica out of service'
 
 type Decision<Change = PlacementChange> = Change extends unknown ? Omit<Change, 'epoch'> : never
 

@@ -53,7 +53,7 @@ export class Scrubber {
       yield* this.#scrubLog()
       yield* this.#scrubTables()
       yield* this.#scrubRows()
-      probe('server: completes a scrub')
+      probe('data: completes a scrub')
       this.completed++
       this.#completedAt = clock.monotonic()
     } catch (error) {

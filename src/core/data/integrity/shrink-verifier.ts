@@ -54,7 +54,7 @@ export class ShrinkVerifier {
     const { nodeReplicas, verifier, disk } = this.#deps
     const period = this.#currentPeriod()
     if (period.isVerified || this.#isRunning || !this.#isNeeded()) return
-    probe('server: verifies its data before a log shrinks')
+    probe('data: verifies its data before a log shrinks')
     readIdentity(disk)
     this.#isRunning = true
     const groups = Array.from(nodeReplicas.replicas(), ({ group }) => group)

@@ -94,7 +94,7 @@ export class Losses {
   onEntriesDamaged({ group, problem }: EntriesDamaged): void {
     const { nodeReplicas, logger, truncator } = this.#deps
     const replica = nodeReplicas.getLog(group)
-    probe('server: reads a damaged log record while it runs')
+    probe('data: reads a damaged log record while it runs')
     logger.log('error', 'log segment damaged', { reason: problem })
     if (replica !== undefined) truncator.dropFlushed(replica)
     truncator.dropSegments()
@@ -150,7 +150,7 @@ export class Losses {
     }
     this.#save()
     if (this.#losses.size > 0) return
-    probe('server: makes up for all lost log records')
+    probe('data: makes up for all lost log records')
     this.#deps.logger.log('info', 'log repaired')
   }
 
