@@ -25,15 +25,16 @@ export interface Estimate {
 export class MoveEstimate {
   /** Every partition that has had to move, with its size once that is known. */
   readonly #copies = new Map<GroupId, Copy | undefined>()
+  /** The partitions that have waited to move, and that no leader has reported as moving since. */
+  readonly #unreported = new Set<GroupId>()
   /** The first progress. The time before it went to planning and to splitting logs. */
   #first: { readonly at: number; readonly share: number; readonly unit: string } | undefined
   #last = { at: 0, share: 0 }
 
   /** Call it with each status. */
-  update({ view, waiting }: PlacementStatus, now: number): Estimate {
-    const pending = new Set([...view.moving, ...waiting].map(({ group }) => group))
-    // The system group is tiny, so its move says nothing about the others.
-    pending.delete(SYSTEM_GROUP)
+  update(placement: PlacementStatus, now: number): Estimate {
+    const { view } = placement
+    const pending = this.#pendingIn(placement)
     const reported = copiesIn(view)
     for (const group of pending) {
       const [known, latest] = [this.#copies.get(group), reported.get(group)]
@@ -50,6 +51,18 @@ export class MoveEstimate {
       ...(copiedShare !== undefined && { copiedShare }),
       ...(remainingMs !== undefined && pending.size > 0 && { remainingMs })
     }
+  }
+
+  /** A move that has just begun is in neither list until its leader reports on the new map. */
+  #pendingIn({ view, waiting, isSettled, isConfirmed }: PlacementStatus): ReadonlySet<GroupId> {
+    const moving = view.moving.map(({ group }) => group)
+    if (isSettled || isConfirmed) this.#unreported.clear()
+    for (const group of moving) this.#unreported.delete(group)
+    for (const { group } of waiting) this.#unreported.add(group)
+    const pending = new Set([...moving, ...this.#unreported])
+    // The system group is tiny, so its move says nothing about the others.
+    pending.delete(SYSTEM_GROUP)
+    return pending
   }
 
   #copiedShare(pending: ReadonlySet<GroupId>): number | undefined {

@@ -62,7 +62,7 @@ function movesFrom(first: number, sentBytes = 0): PlacementStatus {
   const { view, ...rest } = at(21, 0, sentBytes)
   const pending = view.moving.slice(first)
   const waiting = pending.slice(8).map(({ group }) => ({ group, nodes: ['a'] }))
-  return { ...rest, view: { ...view, moving: pending.slice(0, 8) }, waiting }
+  return { ...rest, view: { ...view, moving: pending.slice(0, 8) }, waiting, isConfirmed: true }
 }
 
 test('without sizes, the remaining time is estimated once enough moves have finished', () => {
@@ -82,6 +82,15 @@ test.each([1, 2])('the first %i finished moves are no evidence for the others', 
   progress.describe(movesFrom(0), 1_000)
   for (const now of [2_000, 38_000])
     expect(progress.describe(movesFrom(first), now)).not.toContain('left')
+})
+
+test('a move that has begun, but that its leader has yet to report, is not finished', () => {
+  const progress = new MoveProgress()
+  progress.describe(movesFrom(1), 1_000)
+  progress.describe(movesFrom(2), 2_000)
+  const unreported = { ...movesFrom(2), waiting: [], isConfirmed: false }
+  expect(progress.describe(unreported, 12_000)).toBe('8 moving, 0 waiting')
+  expect(progress.describe({ ...unreported, isConfirmed: true }, 13_000)).toContain('left')
 })
 
 test('placement is settled only when all leaders confirm it and no move waits', () => {
