@@ -90,6 +90,21 @@ test('a batch deletes 450 MB under an open snapshot', { timeout: TEST_MS }, asyn
   for (const key of KEYS) expect((await snapshot.get(key)) === VALUE, key).toBe(true)
 })
 
+test('EXISTS and DEL name 450 MB, with history', { timeout: TEST_MS }, async () => {
+  await using sandbox = new NodeSandbox()
+  const running = await start(sandbox, CURRENT_BUILD)
+  await using _kv = running.kv
+  const redis = new Redis(await running.node.listening('redis'), { retryStrategy: () => null })
+  for (const key of KEYS) await redis.set(key, VALUE)
+  await startHistory(running)
+  await cursorOf(running)
+  expect(await redis.exists(KEYS)).toBe(KEYS.length)
+  expect(await redis.del(KEYS)).toBe(KEYS.length)
+  await expect.poll(() => metric(running.url, 'keymesh_overlay_bytes'), POLL).toBeLessThan(1e6)
+  expect(await redis.dbsize()).toBe(0)
+  redis.disconnect()
+})
+
 test('FLUSHDB records 450 MB in the history', { timeout: TEST_MS }, async () => {
   await using sandbox = new NodeSandbox()
   const running = await start(sandbox, CURRENT_BUILD)

@@ -1,6 +1,6 @@
 import type { Argv } from '../../../client/redis/reply.ts'
 import type { CommandSpec } from '../engine/command.ts'
-import type { DatabaseRows } from '../engine/rows.ts'
+import { type DatabaseRows, lengthOf } from '../engine/rows.ts'
 
 /**
  * Redis flags these as `denyoom`, but they only move an element, and workers take jobs with them.
@@ -22,5 +22,5 @@ export function addsData({ name, flags }: CommandSpec, argv: Argv, rows: Databas
   const value = argv[VALUE_POSITIONS.get(name) ?? argv.length]
   if (value === undefined) return true
   const head = rows.head(argv[1] ?? '')
-  return head?.expiresAtMs === undefined || value.length > head.bytes.length
+  return head?.expiresAtMs === undefined || value.length > lengthOf(head)
 }

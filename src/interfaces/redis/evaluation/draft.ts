@@ -184,7 +184,8 @@ export class Draft {
         const layout = this.#layout
         if (layout.groupOf(database, key) !== layout.groupOf(toDatabase, toKey)) return false
         const source = this.#edit(database, key)
-        // Copying the head reads its bytes, which interrupts the call if they are lost.
+        // Copying the head reads its bytes, which may interrupt the call if they are lost or
+        // omitted.
         const moved = { ...source, head: source.head && { ...source.head } }
         source.head = undefined
         dropPages(source)

@@ -6,9 +6,12 @@ import type { FetchMode } from '../../../client/redis/messages.ts'
 import type { ByteString } from '../../../client/redis/reply.ts'
 import { ITEMS_PER_STEP } from '../../../client/redis/steps.ts'
 import type { MayHold } from '../../../client/routing/types.ts'
+import { lengthOf } from '../engine/rows.ts'
 import { interrupt, tooLargeText } from '../evaluation/call-runner.ts'
 import type { CommittedKey, RowSource } from '../evaluation/draft.ts'
 import type { FetchedKey, FetchedRows } from '../evaluation/fetched-rows.ts'
+import { HeldValues, keptBytesMaxOf } from '../evaluation/held-values.ts'
+import { TOO_SLOW } from '../evaluation/inline-limit.ts'
 import type { AsyncRows } from '../long-calls/long-call.ts'
 import type { ExecutorDeps } from './deps.ts'
 import { forAll, groupBy } from './partition-client.ts'
@@ -27,6 +30,8 @@ export interface KeyFetch {
   onKey(storedKey: ByteString, fetched: FetchedKey, rows: FetchedRows): void
   /** Ends the fetch early if it returns a failure. */
   failure?(): Failure | undefined
+  /** Ends the fetch early, without a failure, if it returns true. */
+  isEnough?(): boolean
 }
 
 const KEYS_PER_FETCH_MAX = 1_024
@@ -38,6 +43,9 @@ const LARGE_BYTES = 1024 * 1024
 function absentKey(storedKey: ByteString): RemoteKey {
   return { ...ABSENT, storedKey, key: toBytes(storedKey), pages: undefined }
 }
+
+/** Only a worker can wait for an omitted value in the middle of a command. */
+const leaveToWorker = (): never => interrupt(TOO_SLOW)
 
 export const NO_ROWS: RowSource = {
   time: 0,
@@ -56,7 +64,8 @@ export function fetchKeys({ client, settings }: ExecutorDeps, request: KeyFetch,
       const rows = answer.value
       for (const [at, fetched] of rows.keys.entries()) request.onKey(keys[at] ?? '', fetched, rows)
       const failed = request.failure?.()
-      if (failed !== undefined || rows.keys.length >= keys.length) onEnded(failed)
+      if (failed !== undefined || rows.keys.length >= keys.length || request.isEnough?.())
+        onEnded(failed)
       else fetchFrom(group, keys.slice(rows.keys.length), onEnded)
     })
   }
@@ -67,7 +76,9 @@ export function fetchKeys({ client, settings }: ExecutorDeps, request: KeyFetch,
       if (some.push(key.value) === ITEMS_PER_STEP) break
     const groups = groupBy(some, (key) => settings.layout.groupOfStored(key))
     const onEnded: Done = (failed) =>
-      failed === undefined && some.length === ITEMS_PER_STEP ? fetchSome() : done(failed)
+      failed === undefined && some.length === ITEMS_PER_STEP && !request.isEnough?.()
+        ? fetchSome()
+        : done(failed)
     forAll(groups, ([group, keys], onFetched) => fetchFrom(group, keys, onFetched), onEnded)
   }
   fetchSome()
@@ -101,16 +112,22 @@ export class RemoteRows implements RowSource, AsyncRows {
    * only a few times.
    */
   #pagesPerFetch = 4
-  #bytes = 0
+  /** Counts the fetched pages too. */
+  readonly #held: HeldValues
 
   /** A fetch fails once `mayHold` has refused the size of all rows. */
   constructor(deps: ExecutorDeps, mayHold: MayHold) {
     this.#deps = deps
     this.#mayHold = mayHold
+    this.#held = new HeldValues(keptBytesMaxOf(deps.replyBytesMax))
   }
 
   get isLarge(): boolean {
-    return this.#bytes >= LARGE_BYTES
+    return this.#held.bytes >= LARGE_BYTES
+  }
+
+  get hasOmittedValues(): boolean {
+    return this.#held.hasOmitted
   }
 
   get tooLarge(): Failure {
@@ -163,9 +180,27 @@ export class RemoteRows implements RowSource, AsyncRows {
         if (bytes >= LARGE_BYTES) break
         const key = this.load(storedKey)
         keys.push(key)
-        bytes += key.head?.bytes.length ?? 0
+        bytes += key.head === undefined ? 0 : lengthOf(key.head)
       }
-      done(keys)
+      this.#withOmittedValues(keys, done)
+    })
+  }
+
+  /**
+   * Fetches the omitted values again. They are not kept, because the worker keeps what it needs.
+   */
+  #withOmittedValues(keys: readonly RemoteKey[], done: Parameters<AsyncRows['loadKeys']>[1]): void {
+    const storedKeys = keys.filter(({ head }) => head?.outline).map(({ storedKey }) => storedKey)
+    if (storedKeys.length === 0) return done(keys)
+    const whole = new Map<ByteString, FetchedKey>()
+    const onKey: KeyFetch['onKey'] = (storedKey, fetched) => {
+      this.isOutdated ||= fetched.revision !== this.#keys.get(storedKey)?.revision
+      whole.set(storedKey, fetched)
+    }
+    fetchKeys(this.#deps, { storedKeys, mode: 'heads', onKey }, (failed) => {
+      this.failure = failed
+      if (failed !== undefined || this.isOutdated) return done(undefined)
+      done(keys.map((key) => whole.get(key.storedKey) ?? key))
     })
   }
 
@@ -200,17 +235,29 @@ export class RemoteRows implements RowSource, AsyncRows {
     return true
   }
 
+  /**
+   * Like `fetch`, but stops once a value is omitted. A call that needs all values is then refused
+   * without waiting for the rest, and any other call fetches the rest as missing keys.
+   */
+  prefetch(storedKeys: Iterable<ByteString>, done: Done): void {
+    const isEnough = (): boolean => this.hasOmittedValues
+    fetchKeys(this.#deps, { ...this.#fetchOf(storedKeys), isEnough }, done)
+  }
+
   fetch(storedKeys: Iterable<ByteString>, done: Done): void {
+    fetchKeys(this.#deps, this.#fetchOf(storedKeys), done)
+  }
+
+  #fetchOf(storedKeys: Iterable<ByteString>): KeyFetch {
     const onKey: KeyFetch['onKey'] = (storedKey, fetched, rows) => {
       const { time, applied } = rows
       this.time = Math.min(this.time, time)
-      this.#bytes += fetched.head?.bytes.length ?? 0
+      const head = fetched.head && this.#held.admit(fetched.head, leaveToWorker)
       if (this.#sizeFailure !== undefined) return
       const key = toBytes(storedKey)
-      this.#keys.set(storedKey, { ...fetched, storedKey, key, pages: undefined, applied })
+      this.#keys.set(storedKey, { ...fetched, head, storedKey, key, pages: undefined, applied })
     }
-    const request = { storedKeys, mode: 'heads', onKey, failure: () => this.#sizeFailure } as const
-    fetchKeys(this.#deps, request, done)
+    return { storedKeys, mode: 'heads', onKey, failure: () => this.#sizeFailure }
   }
 
   /**
@@ -246,7 +293,7 @@ export class RemoteRows implements RowSource, AsyncRows {
       this.isOutdated ||= rows.keys[0]?.revision !== owner.revision
       for (const [at, bytes] of rows.pages.entries()) {
         owner.pages?.set(pages[at] as number, bytes)
-        this.#bytes += bytes?.length ?? 0
+        this.#held.bytes += bytes?.length ?? 0
       }
       const rest = pages.slice(rows.pages.length)
       if (rest.length === 0 || this.isOutdated || this.#sizeFailure) done(this.#sizeFailure)
@@ -255,6 +302,6 @@ export class RemoteRows implements RowSource, AsyncRows {
   }
 
   get #sizeFailure(): Failure | undefined {
-    return this.mayHold(this.#bytes) ? undefined : this.tooLarge
+    return this.mayHold(this.#held.bytes) ? undefined : this.tooLarge
   }
 }

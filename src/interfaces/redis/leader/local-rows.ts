@@ -1,4 +1,4 @@
-import { unreachable } from '../../../base/platform/assert.ts'
+import { assert, unreachable } from '../../../base/platform/assert.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { toBytes } from '../../../client/redis/byte-string.ts'
 import { ELSEWHERE } from '../../../client/redis/call.ts'
@@ -11,6 +11,17 @@ import type { RecordPart } from '../../../core/state/rows.ts'
 import type { Head } from '../engine/rows.ts'
 import { interrupt } from '../evaluation/call-runner.ts'
 import type { CommittedKey, RowSource } from '../evaluation/draft.ts'
+import { HeldValues } from '../evaluation/held-values.ts'
+import { TOO_SLOW } from '../evaluation/inline-limit.ts'
+
+/** The reads of one evaluation keep this many bytes of values, and read further ones on demand. */
+const KEPT_BYTES_MAX = 4 * 1024 * 1024
+/**
+ * A write that loads more than this moves to a worker, whose changes are applied in chunks.
+ * Applying it as one entry would block the event loop of every replica, which reads the old values
+ * again.
+ */
+const WRITE_LOADED_BYTES_MAX = 16 * 1024 * 1024
 
 /** Supplies an evaluation with rows from the applied state of a local replica. */
 export class LocalRows implements RowSource {
@@ -21,6 +32,8 @@ export class LocalRows implements RowSource {
   readonly #replica: Replica
   readonly #isReadOnly: boolean
   readonly #view: ReadView
+  readonly #held = new HeldValues(KEPT_BYTES_MAX)
+  #loadedBytes = 0
 
   constructor(replica: Replica, view: ReadView, isReadOnly: boolean, time = replica.clock.now()) {
     this.time = time
@@ -31,11 +44,22 @@ export class LocalRows implements RowSource {
   }
 
   load(storedKey: ByteString, group: GroupId): CommittedKey {
+    const committed = this.loadWhole(storedKey, group)
+    const { key, head } = committed
+    if (!this.#isReadOnly && this.#loadedBytes > WRITE_LOADED_BYTES_MAX) interrupt(TOO_SLOW)
+    if (head === undefined || !this.#isReadOnly) return committed
+    const kept = this.#held.admit(head, this.#reloader(key))
+    return kept === head ? committed : { ...committed, head: kept }
+  }
+
+  /** For a caller that does not keep the value. */
+  loadWhole(storedKey: ByteString, group: GroupId): CommittedKey {
     if (group !== this.#replica.group) interrupt(ELSEWHERE)
     const key = toBytes(storedKey)
     if (this.#view.lossOf(key) !== undefined) return this.#loadLost(storedKey, key)
     const record = this.#isReadOnly ? this.#read(key) : this.#readToWrite(key)
     if (record === 'held') return interrupt({ type: 'held', storedKey })
+    this.#loadedBytes += record?.value.length ?? 0
     const revision = record?.revision ?? 0
     const pageSet = record?.attributes?.pageSet ?? ''
     return { storedKey, key, revision, head: record && headOf(record), pageSet, pages: undefined }
@@ -47,6 +71,14 @@ export class LocalRows implements RowSource {
 
   absentSince({ key }: CommittedKey): number {
     return this.#view.absentSince(key)
+  }
+
+  #reloader(key: Uint8Array): () => Uint8Array {
+    return () => {
+      const record = this.#view.peek(key)
+      assert(record !== undefined, 'no entry is applied during an evaluation')
+      return record.value
+    }
   }
 
   /**

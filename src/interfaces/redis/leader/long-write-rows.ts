@@ -117,7 +117,7 @@ export class LongWriteRows implements AsyncRows {
 
   #load(storedKey: ByteString): FetchedKey | Outcome {
     try {
-      const committed = this.#rows.load(storedKey, this.#layout.groupOfStored(storedKey))
+      const committed = this.#rows.loadWhole(storedKey, this.#layout.groupOfStored(storedKey))
       const { revision, head, pageSet } = committed
       this.#loaded.set(storedKey, pageSet)
       this.#firstExpiryAt = Math.min(this.#firstExpiryAt, head?.expiresAtMs ?? Infinity)

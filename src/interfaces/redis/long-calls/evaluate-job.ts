@@ -9,6 +9,7 @@ import { KeyLayout } from '../../../client/redis/key-layout.ts'
 import { decodeProgram, encodeOutcomes } from '../../../client/redis/messages.ts'
 import { errorReply, isArrayReply, isTagged, type Reply } from '../../../client/redis/reply.ts'
 import { leaderCommand } from '../../../core/replication/replies.ts'
+import { lengthOf } from '../engine/rows.ts'
 import type { RunnerDeps } from '../evaluation/call-runner.ts'
 import type { CommandTable } from '../evaluation/commands.ts'
 import { type Changes, NO_CHANGES } from '../evaluation/draft.ts'
@@ -123,7 +124,8 @@ function chunkedChanges(
   { chunkRowsMax: rowsMax, time }: Job
 ): StoreChunks | undefined {
   if (rowsMax === undefined) return undefined
-  const parts = splitIntoChunks(writes, (at) => written[at]?.head?.bytes.length ?? 0, rowsMax)
+  const replacedBytes = written.map(({ head }) => (head === undefined ? 0 : lengthOf(head)))
+  const parts = splitIntoChunks(writes, (at) => replacedBytes[at] ?? 0, rowsMax)
   const hasTtl = written.some(({ head }) => head?.expiresAtMs !== undefined)
   if (parts.length < 2 && !hasTtl) return undefined
   const chunks = parts.map(encodeChunk)

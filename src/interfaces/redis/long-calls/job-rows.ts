@@ -1,3 +1,4 @@
+import { assert } from '../../../base/platform/assert.ts'
 import type { Clock } from '../../../base/platform/clock.ts'
 import { toBytes } from '../../../client/redis/byte-string.ts'
 import { completed, type Outcome } from '../../../client/redis/call.ts'
@@ -10,6 +11,7 @@ import {
   type FetchedKey,
   type FetchedRows
 } from '../evaluation/fetched-rows.ts'
+import { HeldValues, keptBytesMaxOf } from '../evaluation/held-values.ts'
 import { isCounterKey } from '../evaluation/message-counters.ts'
 import type { Answer, Job, PermissionCheck, Question } from './job.ts'
 
@@ -40,6 +42,7 @@ export class JobRows implements RowSource {
   readonly #clock: Clock
   readonly #bytesMax: number
   readonly #tooMany: Outcome
+  readonly #held: HeldValues
   readonly #keys = new Map<ByteString, FetchedKey | Outcome>()
   readonly #pages = new Map<ByteString, PageMap>()
   /** The empty text stands for a permitted access. */
@@ -55,12 +58,12 @@ export class JobRows implements RowSource {
   #isGuessing = false
   #pageQuestions = 0
   #pageBytes = 0
-  #keyBytes = 0
 
   constructor(job: Job, ask: Ask, clock: Clock) {
     this.time = job.time
     this.applied = job.applied
     this.#bytesMax = job.replyBytesMax
+    this.#held = new HeldValues(keptBytesMaxOf(job.replyBytesMax))
     const keysMax = Math.ceil(job.replyBytesMax / KEY_MEMORY_BYTES)
     const maximum = `${keysMax} keys, with values of ${job.replyBytesMax} bytes`
     this.#tooMany = completed(errorReply(tooMuchWorkText(maximum)))
@@ -155,16 +158,29 @@ export class JobRows implements RowSource {
       const storedKeys = all.slice(done, done + ITEMS_PER_QUESTION_MAX)
       const answer = this.#ask({ type: 'keys', storedKeys })
       for (const [at, key] of rowsOf(answer).keys.entries()) {
-        this.#keyBytes += key.head?.bytes.length ?? 0
-        const obstacle = this.#keyBytes > this.#bytesMax ? this.#tooMany : answer.obstacles?.[at]
-        this.#keys.set(all[done++] as ByteString, obstacle ?? key)
+        const storedKey = all[done++] as ByteString
+        const head = key.head && this.#held.admit(key.head, this.#reloader(storedKey, key.revision))
+        const obstacle = this.#held.bytes > this.#bytesMax ? this.#tooMany : answer.obstacles?.[at]
+        this.#keys.set(storedKey, obstacle ?? { ...key, head })
         areAbsent &&= obstacle === undefined && key.revision === 0
       }
-      if (this.#keyBytes <= this.#bytesMax) continue
+      if (this.#held.bytes <= this.#bytesMax) continue
       for (const storedKey of all.slice(done)) this.#keys.set(storedKey, this.#tooMany)
       return false
     }
     return areAbsent
+  }
+
+  #reloader(storedKey: ByteString, revision: number): (length: number) => Uint8Array {
+    return (length) => {
+      if (this.#held.bytes + length > this.#bytesMax) interrupt(this.#tooMany)
+      const answer = this.#ask({ type: 'keys', storedKeys: [storedKey] })
+      const obstacle = answer.obstacles?.[0]
+      if (obstacle !== undefined) interrupt(obstacle)
+      const [key] = rowsOf(answer).keys
+      assert(key?.head !== undefined && key.revision === revision, 'a change of a key ends its job')
+      return key.head.bytes
+    }
   }
 
   /** Returns whether all accesses are permitted. */
