@@ -1,9 +1,11 @@
-import { describe, expect, onTestFinished, test, vi } from 'vitest'
-import { Draft } from '../../../src/interfaces/redis/evaluation/draft.ts'
-import { PartitionClient } from '../../../src/interfaces/redis/executor/partition-client.ts'
+import { describe, expect, test } from 'vitest'
+import { KeyLayout, NO_PLACEMENTS } from '../../../src/client/redis/key-layout.ts'
+import type { ReadView } from '../../../src/core/replication/partition/read-view.ts'
+import { Interruption } from '../../../src/interfaces/redis/evaluation/context.ts'
+import { LocalRows } from '../../../src/interfaces/redis/leader/local-rows.ts'
 import { longTest } from '../../long-test.ts'
 import { startCluster } from '../../support/simulation/cluster.ts'
-import { Connection, keysApart, numbered } from './connection.ts'
+import { Connection, homeLeader, keysApart, numbered } from './connection.ts'
 
 // Goal: a call may use more stored values than it may hold in memory, unless it needs their bytes.
 
@@ -18,42 +20,31 @@ interface Shape {
   readonly limits: { readonly redisReplyBytesMax: number; readonly redisInlineUnitsMax?: number }
 }
 
-function filled({ tags, count, valueBytes, limits }: Shape) {
+function filled({ tags, count, valueBytes, limits }: Shape, nodes = 1) {
   const options = { partitions: PARTITIONS, replicas: 1, limits }
-  const cluster = startCluster('large values', 1, 0, options)
+  const cluster = startCluster('large values', nodes, 0, options)
   const redis = new Connection(cluster)
   const keys = numbered('', count).map((name, at) => `${tags[at % tags.length]}${name}`)
   for (const key of keys) redis.run(['set', key, key.padEnd(valueBytes)])
   return { cluster, redis, keys, last: keys.at(-1) as string }
 }
 
-/** Returns a function that tells the most bytes of stored values that one draft has held. */
-function measureDrafts(): () => number {
-  const drafts = vi.spyOn(Draft.prototype, 'database')
-  onTestFinished(() => drafts.mockRestore())
-  return () => {
-    const sizes = [...new Set(drafts.mock.contexts as Draft[])].map((draft) => {
-      const { reads, written } = draft.changes()
-      let bytes = 0
-      // A value that is behind a getter is not in memory.
-      for (const { head } of [...reads, ...written] as typeof written)
-        bytes += (head && Object.getOwnPropertyDescriptor(head, 'bytes')?.value?.length) ?? 0
-      return bytes
-    })
-    return Math.max(...sizes)
-  }
-}
-
 longTest('a leader holds only some of the values that a command looks at or deletes', () => {
   const limits = { redisReplyBytesMax: 8 * MIB }
-  const { redis, keys, last } = filled({ tags: ['{a}'], count: 24, valueBytes: MIB, limits })
-  const heldBytes = measureDrafts()
-  expect(redis.run(['exists', ...keys])).toBe(keys.length)
-  const replies = redis.exec(['touch', ...keys], ['getrange', last, '0', '4'])
+  const { cluster, redis, keys, last } = filled({ tags: ['k'], count: 24, valueBytes: MIB, limits })
+  const { replica } = homeLeader(cluster)
+  const layout = new KeyLayout(NO_PLACEMENTS, PARTITIONS)
+  const loadAll = (isReadOnly: boolean) => {
+    const rows = new LocalRows(replica, replica.tryRead() as ReadView, isReadOnly)
+    return keys.map((key) => rows.load(layout.storedKey(0, key), replica.group).head)
+  }
+  // A value that is behind a getter is not in memory.
+  const held = loadAll(true).filter((head) => Object.getOwnPropertyDescriptor(head, 'bytes')?.value)
+  expect(held.length).toBe(4)
+  expect(() => loadAll(false)).toThrow(Interruption)
+  const replies = redis.exec(['exists', ...keys], ['getrange', last, '0', '2'])
   expect(replies).toEqual([keys.length, last])
-  expect(heldBytes()).toBeLessThanOrEqual(4 * MIB)
   expect(redis.run(['del', ...keys])).toBe(keys.length)
-  expect(heldBytes()).toBeLessThanOrEqual(16 * MIB)
   expect(redis.run('dbsize')).toBe(0)
 })
 
@@ -108,18 +99,19 @@ describe.each([
 
 longTest('the time to fetch values is no reason to fail, or to delay a refusal', () => {
   const limits = { redisReplyBytesMax: 2 * MIB }
-  const tags = keysApart(PARTITIONS, 2)
-  const { cluster, redis, keys } = filled({ tags, count: 40, valueBytes: MIB, limits })
-  const { fetch } = PartitionClient.prototype
-  const link = cluster.sim.spawn('slow link')
-  const slowed = vi.spyOn(PartitionClient.prototype, 'fetch')
-  onTestFinished(() => slowed.mockRestore())
-  slowed.mockImplementation(function (this: PartitionClient, group, query, done) {
-    const delayMs = query.mode === 'heads' ? 1_200 : 0
-    cluster.sim.schedule(link, delayMs, 'fetch', () => fetch.call(this, group, query, done))
-  })
+  const { cluster, keys: home } = filled({ tags: ['k'], count: 50, valueBytes: MIB, limits }, 2)
+  const keys = [...home, ...keysApart(PARTITIONS, 1)]
+  const redis = new Connection(cluster, homeLeader(cluster).others[0])
+  cluster.network.knobs.latencyMs = [250, 250]
   const startedAt = cluster.sim.now
   expect(redis.run(['mget', ...keys])).toContain(TOO_MUCH)
   expect(cluster.sim.now - startedAt).toBeLessThan(10_000)
-  expect(redis.run(['del', ...keys])).toBe(keys.length)
+  expect(redis.run(['del', ...keys])).toBe(home.length)
+})
+
+longTest('a hash grows beyond the limit of a write, one large field at a time', () => {
+  const redis = new Connection(startCluster('large fields', 1, 0, { partitions: 1, replicas: 1 }))
+  const fields = numbered('field', 10)
+  for (const field of fields) expect(redis.run(['hset', 'h', field, field.padEnd(MIB)])).toBe(1)
+  for (const field of fields) expect(redis.run(['hget', 'h', field])).toBe(field.padEnd(MIB))
 })

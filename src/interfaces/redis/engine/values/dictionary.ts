@@ -12,6 +12,10 @@ const SHORT_ELEMENT_BYTES_MAX = 64
 const LONG_ELEMENTS_MAX = 16
 /** A dictionary with more pages than this is ordered by hash instead of being searched linearly. */
 const LINEAR_PAGES_MAX = 8
+/** So is a larger one, because ordering writes all entries again, which must fit into one write. */
+const LINEAR_BYTES_MAX = 256 * 1024
+/** Shorter entries reach the limit of pages long before that of bytes. */
+const LARGE_ENTRY_BYTES = 4096
 
 const IS_HASHED = 0
 
@@ -80,7 +84,8 @@ export class Dictionary {
     else tree.replaceAt(position, [0, name, value])
     const isLong = Math.max(name.length, value.length) > SHORT_ELEMENT_BYTES_MAX
     const sizeMax = isLong ? LONG_ELEMENTS_MAX : SMALL_COLLECTION_SIZE_MAX
-    if (tree.size > sizeMax || tree.width > LINEAR_PAGES_MAX) this.#orderByHash()
+    const isLarge = tree.size > sizeMax || tree.width > LINEAR_PAGES_MAX
+    if (isLarge || this.#outgrowsLinear(name.length + value.length)) this.#orderByHash()
     return position < 0
   }
 
@@ -104,6 +109,17 @@ export class Dictionary {
   scan(cursor: number, count: number): ScanPage<DictionaryEntry> {
     if (this.isHashed) return scanByHash(this.#tree, cursor, count)
     return { cursor: 0, items: this.entries() }
+  }
+
+  /**
+   * Whether the entry that was just set takes the dictionary over its limit of bytes. False for one
+   * that an earlier release has left far above it, because ordering that one could fail the write.
+   */
+  #outgrowsLinear(entryBytes: number): boolean {
+    if (entryBytes < LARGE_ENTRY_BYTES) return false
+    let bytes = 0
+    for (const [, name, value] of this.entries()) bytes += name.length + value.length
+    return bytes > LINEAR_BYTES_MAX && bytes - entryBytes <= 2 * LINEAR_BYTES_MAX
   }
 
   #orderByHash(): void {
