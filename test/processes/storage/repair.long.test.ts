@@ -159,7 +159,9 @@ describe.each([3, 6])('%i nodes', (nodes) => {
     await cluster.stop()
     await startAll()
     await putAll(url)
-    await expect.poll(() => locate(stateOf(0), VALUES[0] as Buffer)).toBeDefined()
+    // With six nodes, the first has only some of the keys.
+    const large = VALUES.slice(0, LARGE_COUNT)
+    await expect.poll(() => large.some((value) => locate(stateOf(0), value))).toBe(true)
     if (how === 'stopped') await cluster.stop()
     for (const file of filesOf(0, /^value-/)) rmSync(file)
     if (how === 'stopped') await startAll()
