@@ -222,13 +222,6 @@ function createChecks(
   const { self } = options.transport
   const onFault = (fault: Error): void => damaged.onFault(fault)
   const verifier = new StateVerifier({ ...options, ...deps, cache, onFault })
-  const shrinkVerifier = new ShrinkVerifier({
-    ...options,
-    self,
-    nodeReplicas,
-    verifier,
-    map: deps.map
-  })
   const consistencyCheck = new ConsistencyCheck(nodeReplicas, {
     self,
     broadcast: deps.broadcastDigests,
@@ -237,6 +230,8 @@ function createChecks(
   const { truncator } = flusher
   const files = () => deps.files().concat(options.keyFile ?? [])
   const scrubber = new Scrubber({ ...options, nodeReplicas, verifier, truncator, files })
+  const verifiers = { nodeReplicas, verifier, scrubber }
+  const shrinkVerifier = new ShrinkVerifier({ ...options, ...verifiers, self, map: deps.map })
   const isBusy = (): boolean => deps.localReplicas().isBusy
   const erasure = new Erasure({ ...options, ...parts, map: deps.map, isBusy })
   const repairs = new Repairs({

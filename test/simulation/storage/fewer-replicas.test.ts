@@ -39,7 +39,8 @@ test.each([
   // Moves all rows from the caches and write-ahead logs into tables.
   restartAll()
   const victim = cluster.nodes.find(({ server }) => server?.nodeReplicas.get(1)?.isLeader === false)
-  victim?.markDiskLost('rot')
+  // A damaged log record is no reason for its node to exit.
+  if (seed === 'row') victim?.markDiskLost('rot')
   damage(victim as SimulatedNode)
   expect(requestChange(cluster, { type: 'set', settings: { replicas: 1 } })).toBe('')
   cluster.run(1_000)

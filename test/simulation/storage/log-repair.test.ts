@@ -4,7 +4,8 @@ import { segmentName } from '../../../src/core/storage/log/log-segments.ts'
 import { type StoredRecord, syncedRecords } from '../../../src/testing/simulation/disk-state.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { longTest } from '../../long-test.ts'
-import { startCluster } from '../../support/simulation/cluster.ts'
+import { requestChange, startCluster } from '../../support/simulation/cluster.ts'
+import { placementProblem } from '../invariants/placement.ts'
 import { serverOf } from '../logs/fixture.ts'
 import { awaitRepairedLogs, recordWith, spoilValue } from './log-damage.ts'
 import { Fixture, HOST, KEYS } from './repair-fixture.ts'
@@ -56,6 +57,22 @@ test('a zeroed sector of flushed records on all nodes costs nothing', () => {
   fixture.cluster.run(3_000)
   fixture.restartAll(() => {})
   for (const node of fixture.nodes) expect(serverOf(node).services.log.damage.findings).toEqual([])
+})
+
+test('running nodes drop their damaged log records before `replicas` is lowered', () => {
+  const fixture = new Fixture()
+  const { cluster, calls, nodes } = fixture
+  writeValues(fixture)
+  cluster.run(2_500)
+  for (const [i, node] of nodes.entries()) spoilValue(node, VALUES[i] as string)
+  expect(requestChange(cluster, { type: 'set', settings: { replicas: 1 } })).toBe('')
+  cluster.run(1_000)
+  expect(cluster.runTo(60_000, () => placementProblem(cluster) === undefined)).toBe(true)
+  const keepers = nodes.filter((node) => serverOf(node).nodeReplicas.getLog(HOST) !== undefined)
+  fixture.restartAll(() => {})
+  expect(keepers.map((node) => serverOf(node).services.log.damage.findings)).toEqual([[]])
+  for (const key of KEYS) calls.get(key)
+  calls.finish()
 })
 
 longTest('a follower gets lost entries again from a leader that has its acknowledgements', () => {

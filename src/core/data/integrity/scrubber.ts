@@ -50,7 +50,7 @@ export class Scrubber {
     const { clock, limits, logger } = this.#deps
     try {
       this.#scrubFiles()
-      yield* this.#scrubLog()
+      yield* this.scrubLog()
       yield* this.#scrubTables()
       yield* this.#scrubRows()
       probe('data: completes a scrub')
@@ -73,18 +73,23 @@ export class Scrubber {
     }
   }
 
-  /** Flushed entries need no repair. But the next start would refuse their damaged segment. */
-  *#scrubLog(): Coroutine {
+  /**
+   * Returns whether the log is intact. Otherwise the state is flushed, so that all present segments
+   * can be dropped.
+   */
+  *scrubLog(): Coroutine<boolean> {
     const { nodeReplicas, verifier, truncator, logger } = this.#deps
     try {
       for (const steps = nodeReplicas.log.verify(); !steps.next().done; )
         yield* suspend(verifier.pause)
+      return true
     } catch (error) {
       if (!isDamage(error)) throw error
       const reason = error instanceof LogCorrupt ? error.problem : error.message
       logger.log('error', 'log segment damaged', { reason })
       this.damagedFiles++
       truncator.dropSegments()
+      return false
     }
   }
 

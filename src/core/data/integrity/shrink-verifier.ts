@@ -1,16 +1,19 @@
 import { probe } from '../../../base/platform/code-probe.ts'
+import { type Coroutine, runCoroutine, suspend } from '../../../base/platform/coroutine.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import { type GroupId, type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { readIdentity } from '../../cluster/identity/identity.ts'
 import type { LogReplica } from '../../replication/log/log-replica.ts'
 import type { NodeReplicas } from '../../replication/node-replicas.ts'
 import type { NodeDeps } from '../../runtime/ports.ts'
+import type { Scrubber } from './scrubber.ts'
 import type { StateVerifier } from './state-verifier.ts'
 
 interface ShrinkVerifierDeps extends Pick<NodeDeps, 'disk'> {
   readonly self: NodeId
   readonly nodeReplicas: NodeReplicas
   readonly verifier: StateVerifier
+  readonly scrubber: Pick<Scrubber, 'scrubLog'>
   readonly map: () => ClusterMap | undefined
 }
 
@@ -31,6 +34,8 @@ export class ShrinkVerifier {
   readonly #deps: ShrinkVerifierDeps
   #period: Period = { sizes: '', since: 0, isVerified: false }
   #isRunning = false
+  /** The log segments up to this one may be damaged, and must be dropped before the next check. */
+  #lastSuspectSegment = -1
 
   constructor(deps: ShrinkVerifierDeps) {
     this.#deps = deps
@@ -51,21 +56,29 @@ export class ShrinkVerifier {
   }
 
   tick(): void {
-    const { nodeReplicas, verifier, disk } = this.#deps
+    const { nodeReplicas } = this.#deps
     const period = this.#currentPeriod()
     if (period.isVerified || this.#isRunning || !this.#isNeeded()) return
+    if (nodeReplicas.log.segmentRange()[0] <= this.#lastSuspectSegment) return
+    runCoroutine(this.#verify(period), () => nodeReplicas.isStopped)
+  }
+
+  *#verify(period: Period): Coroutine {
+    const { nodeReplicas, verifier, scrubber, disk } = this.#deps
     probe('data: verifies its data before a log shrinks')
     readIdentity(disk)
     this.#isRunning = true
     const groups = Array.from(nodeReplicas.replicas(), ({ group }) => group)
     const isIntact = (group: GroupId): boolean => nodeReplicas.get(group)?.damage === undefined
     const intact = groups.filter(isIntact)
-    // Damaged logs are read too, because a repair checks only the partitions in doubt.
-    verifier.verifyWithLog(groups, nodeReplicas.log, () => {
-      this.#isRunning = false
+    yield* suspend(verifier.pause)
+    if (yield* scrubber.scrubLog()) {
+      // Damaged logs are read too, because a repair checks only the partitions in doubt.
+      yield* suspend((done) => verifier.verifyAll(groups, done))
       // After damage the check is repeated, so that the leaders learn of the damage first.
       period.isVerified = intact.every(isIntact)
-    })
+    } else this.#lastSuspectSegment = nodeReplicas.log.segmentRange()[1]
+    this.#isRunning = false
   }
 
   #isNeeded(): boolean {

@@ -5,7 +5,6 @@ import type { NodeDeps } from '../../runtime/ports.ts'
 import { StateDamaged } from '../../state/damage.ts'
 import { IntegrityCheck } from '../../state/integrity-check.ts'
 import type { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
-import type { NodeLog } from '../../storage/log/log.ts'
 import { PREFIX_BYTES } from '../../storage/store-keys.ts'
 
 const PAGE_ENTRIES = 512
@@ -85,23 +84,13 @@ export class StateVerifier {
     this.#deferred = undefined
     this.#mustWait = hasUnmarkedDamage
     this.tick()
-    if (groups !== undefined) this.#verifyInBackground(groups)
+    if (groups !== undefined) this.verifyAll(groups)
   }
 
   tick(): void {
     if (this.#mustWait?.() !== false) return
     this.#mustWait = undefined
     this.#verification?.confirm(this.#deps.onFault, (done) => this.#verifyAgain(done))
-  }
-
-  /** Verifies the node's log and the rows of `groups` in the background. */
-  verifyWithLog(groups: readonly GroupId[], log: NodeLog, done: () => void): void {
-    const steps = log.verify()
-    const next = (): void => {
-      if (steps.next().done) this.#verifyInBackground(groups, done)
-      else this.pause(next)
-    }
-    this.pause(next)
   }
 
   /** Verifies the rows of `group` in the background. */
@@ -134,12 +123,13 @@ export class StateVerifier {
       return
     }
     cache.storedGroups((fault, groups) => {
-      if (fault === undefined) this.#verifyInBackground(groups, () => done(true))
+      if (fault === undefined) this.verifyAll(groups, () => done(true))
       else fatal(fault)
     })
   }
 
-  #verifyInBackground([group, ...rest]: readonly GroupId[], done?: () => void): void {
+  /** Verifies the rows of several groups in the background, one after another. */
+  verifyAll([group, ...rest]: readonly GroupId[], done?: () => void): void {
     const { logger, isClosed } = this.#deps
     if (isClosed()) return
     if (group === undefined) {
@@ -147,7 +137,7 @@ export class StateVerifier {
       done?.()
       return
     }
-    this.verify(group, () => this.#verifyInBackground(rest, done))
+    this.verify(group, () => this.verifyAll(rest, done))
   }
 }
 
