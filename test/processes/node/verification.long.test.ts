@@ -18,16 +18,17 @@ function starter(sandbox: Sandbox): () => NodeProcess {
 const ROW_BYTES = 16_000
 
 test.each([
-  { place: 'a table', bytes: ROW_BYTES, again: 'a key record does not match its hash' },
-  { place: 'a value file', bytes: 500_000, again: 'does not match its checksum' }
-])('a large store is verified after the start, unless $place is damaged', async (variant) => {
+  { place: 'a table', bytes: ROW_BYTES },
+  { place: 'a value file', bytes: 500_000 }
+])('a large store is verified, and damage to $place costs one key', async (variant) => {
   await using sandbox = new Sandbox()
   const data = join(sandbox.directory, 'data')
   const start = starter(sandbox)
   const body = randomBytes(variant.bytes)
   let node = start()
   const url = await node.ready(WAIT_MS)
-  for (let i = 0; i * body.length < 6_000_000; i++) {
+  const count = Math.ceil(6_000_000 / body.length)
+  for (let i = 0; i < count; i++) {
     const response = await fetch(`${url}/v1/kv/key${i}?timeout=${WAIT_MS}`, { method: 'PUT', body })
     expect(response.status).toBe(200)
   }
@@ -47,9 +48,18 @@ test.each([
   const bytes = fs.readFileSync(table)
   const at = bytes.indexOf(body, 250_000) + 1_000
   fs.writeFileSync(table, bytes.fill(0, at, at + 100))
-  for (const message of ['does not match its checksum', variant.again]) {
+  for (const signal of ['SIGKILL', 'SIGTERM'] as const) {
     node = start()
-    expect([await node.exited(), node.log]).toEqual([2, expect.stringContaining(message)])
+    const url = await node.ready(WAIT_MS)
+    const failures: string[] = []
+    for (let i = 0; i < count; i++) {
+      const response = await fetch(`${url}/v1/kv/key${i}?timeout=${WAIT_MS}`)
+      if (response.ok) expect(body.equals(Buffer.from(await response.arrayBuffer()))).toBe(true)
+      else failures.push(await response.text())
+    }
+    expect(failures).toEqual([expect.stringContaining('damaged')])
+    node.kill(signal)
+    await node.exited()
   }
 })
 
@@ -82,9 +92,14 @@ test('a key that is damaged and then compacted is never served after a restart',
     expect.stringContaining('does not match its checksum')
   ])
   node = start()
-  await expect(node.ready(WAIT_MS)).rejects.toThrow()
-  expect([await node.exited(), node.log]).toEqual([
-    2,
-    expect.stringContaining('does not match its hash')
-  ])
+  url = await node.ready(WAIT_MS)
+  const get = (key: string) => fetch(`${url}/v1/kv/${key}?timeout=${WAIT_MS}`)
+  for (const key of ['the-damaged-key', 'the-Xamaged-key']) {
+    const response = await get(key)
+    expect([response.status, await response.text()]).toEqual([
+      503,
+      expect.stringMatching(/is damaged/)
+    ])
+  }
+  expect(body.equals(Buffer.from(await (await get('key0-0')).arrayBuffer()))).toBe(true)
 })
