@@ -10,7 +10,7 @@ async function run(
   demo: string,
   ...args: readonly string[]
 ): Promise<{ readonly code: unknown; readonly text: string }> {
-  const program = fileURLToPath(new URL(`../../../cluster/${demo}.ts`, import.meta.url))
+  const program = fileURLToPath(new URL(`../../../cluster/demos/${demo}.ts`, import.meta.url))
   const child = spawn(process.execPath, ['--no-warnings', program, ...args])
   let text = ''
   for (const stream of [child.stdout, child.stderr]) {
@@ -23,14 +23,14 @@ async function run(
 }
 
 test('the cities demo loses no record although a node is killed', async () => {
-  const { code, text } = await run('demo', '--records', '2000')
+  const { code, text } = await run('cities', '--records', '2000')
   expect(text.match(/read through node \d: 2,000/g), text).toHaveLength(3)
   expect(text).toMatch(/^0 lost$/m)
   expect(code).toBe(0)
 })
 
 test('the orders demo balances its books although a node is killed', async () => {
-  const { code, text } = await run('orders', '--orders', '500')
+  const { code, text } = await run('orders/main', '--orders', '500')
   expect(text).toMatch(/^ {2}500 orders, .* node 3 killed \(SIGKILL\) at 30 %/m)
   expect(text).toMatch(/^ {2}[1-9]\d* placed, \d+ without stock, \d+ without money$/m)
   const books = [...text.matchAll(/^ {2}through node \d: (.*)$/gm)].map(([, shown]) => shown)
@@ -45,6 +45,6 @@ test('the orders demo balances its books although a node is killed', async () =>
 test('the orders demo rejects an invalid --orders', async () => {
   for (const orders of ['0', '1e3', '9999999']) {
     const text = `--orders must be an integer from 1 to 1000000; got ${orders}\n`
-    expect(await run('orders', '--orders', orders)).toEqual({ code: 1, text })
+    expect(await run('orders/main', '--orders', orders)).toEqual({ code: 1, text })
   }
 })
