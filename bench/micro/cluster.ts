@@ -6,6 +6,7 @@ import { assert } from '../../src/base/platform/assert.ts'
 import { utf8 } from '../../src/base/protocol/bytes.ts'
 import { loadHash } from '../../src/base/protocol/partitioning.ts'
 import type { CallOperation } from '../../src/client/routing/types.ts'
+import type { NodeServer } from '../../src/core/server/node.ts'
 import { orderOf } from '../compare/measure.ts'
 import { filled } from '../load/job.ts'
 import { type Pair, randomPairs } from '../load/pairs.ts'
@@ -148,13 +149,16 @@ function compare(clusters: readonly Cluster[], load: Load, rounds: number): stri
   ])
 }
 
+function entriesOf(server: NodeServer): number {
+  // A checkout of 0.3.0 has another name for the replicas.
+  const { counts } = server.nodeReplicas ?? Reflect.get(server, 'host')
+  return counts.entryCommands.count
+}
+
 function runRound({ sim, nodes, client, inFlight }: Cluster, load: Load, pair: () => Pair): Cost {
   const calls = CALLS_PER_ROUND[load] * inFlight
   const entries = (): number =>
-    nodes.reduce(
-      (sum, { server }) => sum + (server?.nodeReplicas.counts.entryCommands.count ?? 0),
-      0
-    )
+    nodes.reduce((sum, { server }) => sum + (server ? entriesOf(server) : 0), 0)
   let [started, finished] = [0, 0]
   const next = (): void => {
     if (started++ >= calls) return
