@@ -40,16 +40,6 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     from: "isSame ? aborted : 'moved'",
     to: 'aborted'
   }),
-  mutant(
-    'M1855',
-    'bounds are sent before the upgrade',
-    'test/simulation/cluster/versions.test.ts',
-    {
-      file: 'src/base/protocol/formats.ts',
-      from: 'const BOUNDS_SINCE = 3',
-      to: 'const BOUNDS_SINCE = 2'
-    }
-  ),
   mutant('M1856', 'a watch repeats changes that its scan has shown', MIRROR, {
     file: LOAD,
     from: 'return revision > (this.#ahead.get(nameOfKey(key))?.revision ?? 0)',

@@ -113,7 +113,7 @@ export const HEALTH_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2651',
-    detectedBy: DELAYS,
+    detectedBy: 'test/unit/cli/cluster/change.test.ts',
     description: 'blocked moves get an estimate of their time',
     edits: [{ file: 'src/cli/cluster/change.ts', from: ' && !isStuck', to: '' }]
   },

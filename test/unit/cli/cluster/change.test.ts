@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import type { PlacementStatus } from '../../../../src/base/protocol/cluster-operation.ts'
+import type { HealthReport } from '../../../../src/base/protocol/health/report.ts'
 import {
   countUnderReplicated,
   isPlacementSettled,
@@ -75,6 +76,20 @@ test('without sizes, the remaining time is estimated once enough moves have fini
   expect(progress.describe(movesFrom(13), 71_000)).toBe('8 moving, 0 waiting, about 20s left')
   expect(progress.describe(movesFrom(13), 95_000)).toBe('8 moving, 0 waiting')
   expect(progress.describe(movesFrom(21), 96_000)).toBe('')
+})
+
+test('no time is promised while a move is blocked', () => {
+  const progress = new MoveProgress()
+  progress.describe(movesFrom(1), 1_000)
+  const placement = movesFrom(13)
+  expect(progress.describe(placement, 61_000)).toContain('left')
+  const report = {
+    delays: [{ work: 'move', count: 1, cause: 'low-disk' }]
+  } as unknown as HealthReport
+  const view = { ...placement.view, leaders: ['a'], reports: new Map([['a', report]]) }
+  expect(progress.describe({ ...placement, view }, 62_000)).toMatch(
+    /^8 moving, 0 waiting; 1 move waits/
+  )
 })
 
 test.each([1, 2])('the first %i finished moves are no evidence for the others', (first) => {
