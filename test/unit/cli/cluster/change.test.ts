@@ -81,6 +81,7 @@ test('without sizes, the remaining time is estimated once enough moves have fini
 test('no time is promised while a move is blocked', () => {
   const progress = new MoveProgress()
   progress.describe(movesFrom(1), 1_000)
+  progress.describe(movesFrom(5), 31_000)
   const placement = movesFrom(13)
   expect(progress.describe(placement, 61_000)).toContain('left')
   const report = {
