@@ -53,6 +53,8 @@ export class SimulatedDisk implements Disk {
   bytesMax = Number.POSITIVE_INFINITY
   /** The number of bytes by which `space` overstates the free space. */
   overreportedBytes = 0
+  /** The files that `spoil` has damaged, including those that were deleted since. */
+  readonly spoiledFiles = new Set<string>()
   readonly #sim: Simulator
   readonly #name: string
   readonly #random: Random
@@ -135,6 +137,7 @@ export class SimulatedDisk implements Disk {
     assert(end <= file.length, `byte ${end} is beyond the end of ${name}`)
     file.spoiled = [[offset, file.bytes.slice(offset, end)], ...(file.spoiled ?? [])]
     file.bytes.set(bytes, offset)
+    this.spoiledFiles.add(name)
   }
 
   /** Returns `content`, a prefix of the file, without the damage of `spoil` from `from` on. */

@@ -99,14 +99,19 @@ export class DurableLog {
       const header = reader.at(this.#offset)
       if (header === undefined) return
       // Stop at a record that is out of sequence: it is stale data left by a power loss.
-      // Only a new segment may skip sequences, as it does after a damaged end.
-      const isLater = this.#offset === 0 && header.sequence > this.#sequence
-      if (this.#sequence > 0 && header.sequence !== this.#sequence + 1 && !isLater) return
+      const isNext = this.#sequence === 0 || header.sequence === this.#sequence + 1
+      if (!isNext && !this.#followsDamage(header)) return
       this.#sequence = header.sequence
       const end = this.#offset + header.length
       this.#replay(header, bytes.subarray(this.#offset + HEADER_BYTES, end))
       this.#offset = end
     }
+  }
+
+  /** After a segment whose end was spoiled, the log skips every sequence that could be in it. */
+  #followsDamage({ sequence }: RecordHeader): boolean {
+    const isFirst = this.#offset === 0 && sequence > this.#sequence
+    return isFirst && this.#disk.spoiledFiles.has(segmentName(this.#segment - 1))
   }
 
   #replay({ kind, group }: RecordHeader, payload: Uint8Array): void {

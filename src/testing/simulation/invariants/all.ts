@@ -15,7 +15,7 @@ import { HandoverInvariants } from './handovers.ts'
 import { LeaseInvariants } from './leases.ts'
 import { LockInvariants } from './locks.ts'
 import { LogIds } from './log-ids.ts'
-import { MembershipInvariants } from './members.ts'
+import { type DiskCondition, MembershipInvariants } from './members.ts'
 import { MemoryInvariants } from './memory.ts'
 import { PartitionInvariants, partitionEntries } from './partitions.ts'
 import { ProcessInvariants } from './process-behaviour.ts'
@@ -74,6 +74,11 @@ export class Invariants {
     this.#shadows.push(new ShadowLogs(shadows, this.#ids))
   }
 
+  #conditionOf({ name, disk }: SimulatedNode): DiskCondition {
+    if (this.#durability.isLost(name)) return 'lost'
+    return disk.spoiledFiles.size > 0 ? 'spoiled' : 'intact'
+  }
+
   observerOf(node: SimulatedNode): ReplicaObserver {
     this.#durability.onOpened(node)
     const viewOf = (log: LogPort): LogPort => this.#ids.viewOf(log)
@@ -81,7 +86,7 @@ export class Invariants {
       onOpened: (log) => {
         for (const shadows of this.#shadows) shadows.onOpened(log)
         this.#commits.onOpened(viewOf(log))
-        this.#members.onOpened(node.name, viewOf(log), !this.#durability.isLost(node.name))
+        this.#members.onOpened(node.name, viewOf(log), this.#conditionOf(node))
       },
       onEvent: (log, event) => {
         const view = viewOf(log)

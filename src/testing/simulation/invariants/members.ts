@@ -8,6 +8,9 @@ import { Violation } from '../violation.ts'
 import type { DurabilityInvariants } from './durability.ts'
 import { halvesOf, hasMajorities } from './majorities.ts'
 
+/** What the simulator has done to a node's disk. */
+export type DiskCondition = 'intact' | 'spoiled' | 'lost'
+
 interface Appended {
   readonly index: Index
   readonly term: Term
@@ -48,10 +51,10 @@ export class MembershipInvariants {
   }
 
   /**
-   * Checks that a replica always opens on the same node. If its disk is intact, also checks that
-   * its term has not decreased, unless it knows that it must recover its term first.
+   * Checks that a replica always opens on the same node, and that its term has not decreased. If
+   * the simulator has spoiled its log, it may report its term as lost instead.
    */
-  onOpened(node: NodeId, { group, id, raft }: LogPort, isIntact: boolean): void {
+  onOpened(node: NodeId, { group, id, raft }: LogPort, disk: DiskCondition): void {
     const key = `${group}/${id}`
     const firstNode = this.#nodes.get(key) ?? node
     if (firstNode !== node)
@@ -60,7 +63,10 @@ export class MembershipInvariants {
       )
     this.#nodes.set(key, node)
     const promised = this.#promised.get(key) ?? 0
-    if (isIntact && !raft.loss?.isTermLost && raft.currentTerm < promised) {
+    const isTermLost = raft.loss?.isTermLost === true
+    if (isTermLost && disk === 'intact')
+      throw new Violation(`group ${group}: replica ${id} has lost its term on an intact disk`)
+    if (disk !== 'lost' && !isTermLost && raft.currentTerm < promised) {
       throw new Violation(
         `group ${group}: replica ${id} restarted on ${node} with a term below its earlier ` +
           `term ${promised}`
