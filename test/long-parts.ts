@@ -88,7 +88,7 @@ const PROCESS_FOLDERS: Readonly<Record<string, ProcessFolder>> = {
     packages: ['lua5.1', 'python3-celery', 'python3-redis', 'redis-tools', 'ruby-sidekiq']
   },
   releases: { paths: [...FORMATS, ...src('client', 'cli', 'interfaces/http', 'layers/queue')] },
-  storage: { paths: STORAGE },
+  storage: { paths: STORAGE, shards: 3 },
   tables: { paths: src('layers/tables', 'cli/tables') },
   tools: { paths: ['bench/', 'cluster/'] },
   torture: { paths: [...CLUSTER, ...STORAGE, 'test/torture/'] }
