@@ -11,6 +11,9 @@ const TRANSACTION_CALLS_MAX = 512
 /** It is below the router's limit of unfinished calls, so that locks can still be renewed. */
 const WAITING_TRANSACTION_CALLS_MAX = 65_536
 
+/** The calls of a lock holder must not queue behind those that wait for its locks. */
+export const HOLDER_LANE = { queues: true, lane: 'lock-holders', admitted: true } as const
+
 type LaneLimits = Pick<
   RouterOptions,
   'concurrencyMax' | 'groupConcurrencyMin' | 'transactionCallsMax'

@@ -73,6 +73,7 @@ export class ReplyHandler {
     if (consistencyOf(call.operation) !== 'strong' && reply.outcome === 'ok') {
       this.#deps.latencies.record(node, now - sent.sentAt, now)
     }
+    if (reply.code === 'overloaded') this.#dispatcher.refusalMs = now - sent.sentAt
     this.#selector.followers.onReply(call, sent, reply, now)
     const isOfFollower = sent === call.followerCopy
     const context = { call, route, node, reply, isForLeader: call.needsLeader && !isOfFollower }

@@ -7,8 +7,6 @@ import type { CallContext } from '../call-context.ts'
 import { type ScanBatch, ScanStream, type StreamOptions } from './scan.ts'
 
 const DELETES_IN_FLIGHT_MAX = 64
-/** Used when an overloaded node gives no retry time. */
-const OVERLOADED_RETRY_MS = 100
 
 const RETRY_ADVICE = 'Repeat the call to delete the remaining keys.'
 
@@ -43,7 +41,6 @@ class Deletion {
   readonly #done: (outcome: DeleteRangeOutcome) => void
   readonly #applied = new Map<GroupId, number>()
   readonly #cancels = new Set<Cancel>()
-  readonly #retryTimers = new Set<Cancel>()
   #keys: Uint8Array[] = []
   #stream: ScanStream | undefined
   #inFlight = 0
@@ -80,8 +77,6 @@ class Deletion {
     if (this.#failure === undefined && !this.#isDone) {
       this.#failure = failed
       this.#stream?.stop()
-      for (const stop of this.#retryTimers) stop()
-      this.#inFlight -= this.#retryTimers.size
     }
     this.#advance()
   }
@@ -151,23 +146,21 @@ class Deletion {
     this.#inFlight++
     let hasCompleted = false
     let cancel: Cancel = () => {}
-    cancel = this.#context.call(mutation, { ...this.#options, timeoutMs }, (outcome) => {
+    const isNeeded = (): boolean => this.#failure === undefined
+    const options = { ...this.#options, timeoutMs, queues: true, isNeeded }
+    cancel = this.#context.call(mutation, options, (outcome) => {
       hasCompleted = true
       this.#inFlight--
       this.#cancels.delete(cancel)
-      this.#onOutcome(key, deadline, outcome)
+      this.#onOutcome(outcome)
     })
     if (!hasCompleted) this.#cancels.add(cancel)
   }
 
-  #onOutcome(key: Uint8Array, deadline: number, outcome: CallOutcome<'mutate'>): void {
+  #onOutcome(outcome: CallOutcome<'mutate'>): void {
     if (!outcome.ok) {
       this.#isInDoubt ||= outcome.failure.outcome === 'unknown'
-      const { retryAfterMs = OVERLOADED_RETRY_MS, code } = outcome.failure
-      const isOverloaded = code === 'overloaded' && this.#failure === undefined
-      if (isOverloaded && this.#context.clock.monotonic() + retryAfterMs < deadline) {
-        this.#retryAfter(key, deadline, retryAfterMs)
-      } else this.#fail(outcome.failure)
+      this.#fail(outcome.failure)
       return
     }
     const { group, applied, result } = outcome
@@ -178,16 +171,6 @@ class Deletion {
 
   #observeApplied(group: GroupId, applied: number): void {
     this.#applied.set(group, Math.max(applied, this.#applied.get(group) ?? 0))
-  }
-
-  #retryAfter(key: Uint8Array, deadline: number, waitMs: number): void {
-    this.#inFlight++
-    const cancel = this.#context.timers.after(waitMs, () => {
-      this.#retryTimers.delete(cancel)
-      this.#inFlight--
-      this.#delete(key, deadline)
-    })
-    this.#retryTimers.add(cancel)
   }
 }
 

@@ -462,6 +462,7 @@ export function fetchPage<Kind extends ScanKind = 'scan'>(
 ): Cancel {
   let cancel: Cancel = () => {}
   let isDone = false
+  let refusal: CallOutcome<Kind> | undefined
   const end: OnOutcome<Kind> = (outcome) => {
     if (isDone) return
     isDone = true
@@ -475,7 +476,10 @@ export function fetchPage<Kind extends ScanKind = 'scan'>(
       hasCompleted = true
       const waitMs = retryAfter(outcome)
       const isLate = waitMs === undefined || context.clock.monotonic() + waitMs >= deadline
-      if (isDone || isLate) end(outcome)
+      if (waitMs !== undefined) refusal = outcome
+      // The last attempt may have had too little time for its reply.
+      const isTimeout = !outcome.ok && outcome.failure.code === 'timeout'
+      if (isDone || isLate) end(isTimeout ? (refusal ?? outcome) : outcome)
       else cancel = context.timers.after(waitMs, call)
     })
     if (!hasCompleted) cancel = cancelCall

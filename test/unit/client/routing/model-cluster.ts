@@ -97,6 +97,8 @@ export class ModelCluster {
   faults: Faults = NO_FAULTS
   /** The `queues` option of puts and gets. */
   queues = true
+  /** Selects the reads and writes that the leader rejects as `overloaded`. */
+  isRefused: (request: Request) => boolean = () => false
   onSend: (request: Request) => void = () => {}
   epoch = 1
   wakes = 0
@@ -356,6 +358,7 @@ export class ModelCluster {
     if (group.leader !== node && !any) {
       return rejected('not_leader', { leader: this.#hint(group) })
     }
+    if (this.isRefused(request)) return rejected('overloaded', { waitMs: 30 })
     if (this.#happens(this.faults.reject)) {
       return this.#happens(50) ? rejected('unavailable') : rejected('overloaded', { waitMs: 30 })
     }
