@@ -1,3 +1,4 @@
+import { setImmediate } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import type { KeyMesh } from '../../../src/client/api.ts'
 import { bytes, json, text } from '../../../src/client/codecs.ts'
@@ -306,4 +307,16 @@ test.each([
       )
     ).toBe(expected)
   }
+})
+
+test('a transaction whose read is refused every time ends with overloaded', async () => {
+  const { node, kv } = open()
+  node.rejections = Number.POSITIVE_INFINITY
+  const code = kv.transaction((tx) => tx.get('k'), { timeout: 1_000 }).catch((error) => error.code)
+  // The callback continues only between the steps of virtual time.
+  for (let ms = 0; ms <= 1_000; ms += 10) {
+    await setImmediate()
+    node.run(10)
+  }
+  expect(await code).toBe('overloaded')
 })
