@@ -261,7 +261,7 @@ export class ReplyHandler {
           return
         }
         probe('routing: a command is renumbered')
-        this.#dispatcher.renumber(call, now)
+        this.#dispatcher.renumber(call, reply.applied, now)
         return
       default:
         this.#stop(call, reply, now)

@@ -94,6 +94,8 @@ export class ModelCluster {
   /** Entries that a node's replicas have not applied yet. */
   readonly lag = new Map<NodeId, number>()
   readonly unjoined = new Set<NodeId>()
+  /** Answers every `basis` request, as a replica that has stopped applying would. */
+  staleBasis: number | undefined
   faults: Faults = NO_FAULTS
   /** The `queues` option of puts and gets. */
   queues = true
@@ -353,7 +355,7 @@ export class ModelCluster {
     if (epoch === 0) return rejected('not_leader')
     if (request.kind === 'map') return { ...reply, body: encodeClusterView(this.view(epoch)) }
     if (request.epoch < epoch) return rejected('wrong_epoch')
-    if (request.kind === 'basis') return { ...reply, applied: group.applied }
+    if (request.kind === 'basis') return { ...reply, applied: this.staleBasis ?? group.applied }
     const any = request.kind === 'get' && request.consistency !== 'strong'
     if (group.leader !== node && !any) {
       return rejected('not_leader', { leader: this.#hint(group) })
@@ -379,7 +381,8 @@ export class ModelCluster {
   #mutate(group: ModelGroup, request: Request, reply: Reply): Reply {
     const command = decodeCommand(request.body)
     const rejection = group.rejection(command)
-    if (rejection !== undefined) return { ...reply, outcome: 'rejected', code: rejection }
+    if (rejection !== undefined)
+      return { ...reply, outcome: 'rejected', code: rejection, applied: group.applied }
     if (this.#happens(this.faults.replyUnknown)) {
       // The leader steps down; its entry may still be applied much later.
       if (this.#happens(50)) this.later(this.#random.below(6_000), () => group.apply(command))

@@ -206,6 +206,16 @@ test('a call is retried in a new session after its session expires', () => {
   expect(again?.knownApplied).toBeGreaterThan(2_000_000)
 })
 
+test('a new session opens although only a stale replica tells its applied index', () => {
+  const cluster = warmCluster()
+  cluster.staleBasis = groupOf(cluster).applied
+  for (const group of cluster.groups) group.age()
+  cluster.put(2, 'key')
+  cluster.run(500)
+  expect(cluster.outcome(2)).toMatchObject({ ok: true })
+  expect(cluster.applications(2)).toBe(1)
+})
+
 test('the outcome is unknown if the session expires after a lost reply', () => {
   const cluster = warmCluster()
   cluster.faults = { ...NO_FAULTS, loseReply: 100 }
