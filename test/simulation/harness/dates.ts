@@ -73,7 +73,7 @@ function setClockTo(node: SimulatedNode, date: number): void {
  */
 export function checkDatesFollowClocks(cluster: SimulatedCluster, random: Random): void {
   const nodes = drawMajority(cluster, random)
-  const server = nodes?.[0]?.server
+  const server = nodes?.find((node) => cluster.intactNodes.includes(node))?.server
   if (nodes === undefined || server === undefined) return
   const majority = new Majority(cluster, nodes)
   const drawStep = (): number => pick(random, STEPS_MS) * pick(random, [-1, 1])
@@ -125,11 +125,14 @@ function drawMajority(
     ({ state }) => state !== 'removed'
   )
   const machines = [...Map.groupBy(members, ({ id, machine = id }) => machine).values()].map(
-    (records) => running.filter(({ name }) => records.some(({ id }) => id === name))
+    // The processes of a machine share its clock, also one that has lost its disk.
+    (records) =>
+      cluster.nodes.filter(({ name, server }) => server && records.some(({ id }) => id === name))
   )
   const steady = machines.filter(
     (nodes) =>
-      nodes.length > 0 && nodes.every(({ clockRate }) => Math.abs(clockRate - 1) < DRIFT_MAX)
+      nodes.some((node) => running.includes(node)) &&
+      nodes.every(({ clockRate }) => Math.abs(clockRate - 1) < DRIFT_MAX)
   )
   const count = (machines.length >> 1) + 1
   return steady.length < count ? undefined : shuffled(random, steady).slice(0, count).flat()

@@ -20,7 +20,9 @@ export function drawHost(cluster: SimulatedCluster, random: Random): Host | unde
   const node = random.below(3) === 0 ? nodes[random.below(nodes.length || 1)] : undefined
   if (node?.server !== undefined) {
     const { server } = node
-    const isAlive = (): boolean => node.server === server && !node.server.stopping
+    // A node that is absent for good may be paused, and its client with it.
+    const isAlive = (): boolean =>
+      node.server === server && !server.stopping && node.absence === undefined
     return { context: server.localClient, preferredNode: node.name, isAlive }
   }
   const client = cluster.clients[random.below(cluster.clients.length)]
