@@ -1,4 +1,5 @@
 import type { GroupId, NodeId, ReplicaId } from '../../../base/protocol/ids.ts'
+import { readIdentity } from '../../../core/cluster/identity/identity.ts'
 import type {
   Configuration,
   Entry,
@@ -41,6 +42,7 @@ interface CommittedEntry {
  */
 export class DurabilityInvariants {
   readonly #logs = new Map<NodeId, DurableLog>()
+  readonly #disks = new Map<NodeId, SimulatedDisk>()
   readonly #states = new Map<NodeId, DurableStates>()
   readonly #ids: LogIds
   readonly #votes = new Map<string, ReplicaId>()
@@ -60,6 +62,7 @@ export class DurabilityInvariants {
     const onCompact = (group: GroupId, snapshot: SnapshotMetadata, replica: ReplicaId): void => {
       if (!this.#lost.has(name)) this.#checkCompaction(name, this.#ids.of(group, replica), snapshot)
     }
+    this.#disks.set(name, disk)
     this.#states.set(name, new DurableStates(disk, store))
     this.#logs.set(name, new DurableLog(disk, onCompact))
   }
@@ -122,8 +125,28 @@ export class DurabilityInvariants {
     return this.#lost.has(node) || hasEntry(this.#durable(node, group), index, term)
   }
 
+  /**
+   * Whether the simulator has spoiled the node's log, and the node has durably recorded a loss that
+   * includes the entry. It may then delete the spoiled segments, because that record keeps it from
+   * voting for a log without the entry.
+   */
+  #hasSavedLoss(node: NodeId, log: GroupId, { index, term }: LogPosition): boolean {
+    const disk = this.#disks.get(node)
+    if (disk === undefined || disk.spoiledFiles.size === 0) return false
+    const identity = readIdentity({
+      size: (name) => disk.durable(name).length,
+      read: (name, offset, length) => disk.durable(name).subarray(offset, offset + length)
+    })
+    return (identity?.lostRecords ?? []).some(
+      ([group, isTermLost, lastIndex, lastTerm]) =>
+        group === groupOfLog(log) && index <= lastIndex && (isTermLost !== 0 || term <= lastTerm)
+    )
+  }
+
   checkDurable({ group, index, term, configurations }: CommittedEntry): void {
-    const shortfall = shortfallOf(configurations, (node) => this.has(node, group, { index, term }))
+    const keeps = (node: NodeId): boolean =>
+      this.has(node, group, { index, term }) || this.#hasSavedLoss(node, group, { index, term })
+    const shortfall = shortfallOf(configurations, keeps)
     if (shortfall === undefined) return
     const entry = `the committed entry ${index} of term ${term}`
     throw new Violation(`group ${group}: ${entry} is not durable on a majority: ${shortfall}`)
