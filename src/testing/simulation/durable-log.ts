@@ -1,6 +1,8 @@
 import type { GroupId, ReplicaId } from '../../base/protocol/ids.ts'
 import { decodeSnapshotMetadata } from '../../core/raft/codec.ts'
 import type { HardState, Index, SnapshotMetadata, Term } from '../../core/raft/types.ts'
+import { flipBit } from '../../core/storage/flipped-bit.ts'
+import { CORRECTABLE_BYTES, findFlippedBit } from '../../core/storage/log/damaged-records.ts'
 import {
   decodeCheckpoint,
   decodeCreate,
@@ -97,7 +99,7 @@ export class DurableLog {
     const reader = new RecordReader(bytes)
     for (;;) {
       const header = reader.at(this.#offset)
-      if (header === undefined) return
+      if (header === undefined) return this.#readCorrected(reader)
       // Stop at a record that is out of sequence: it is stale data left by a power loss.
       const isNext = this.#sequence === 0 || header.sequence === this.#sequence + 1
       if (!isNext && !this.#followsDamage(header)) return
@@ -106,6 +108,17 @@ export class DurableLog {
       this.#replay(header, bytes.subarray(this.#offset + HEADER_BYTES, end))
       this.#offset = end
     }
+  }
+
+  /**
+   * A power loss can tear a record by exactly one bit. The node then corrects it at every start.
+   */
+  #readCorrected(reader: RecordReader): void {
+    const bit = findFlippedBit(reader, this.#offset)
+    if (bit === undefined || bit >= 8 * (this.#offset + CORRECTABLE_BYTES)) return
+    const corrected = reader.bytes.slice()
+    flipBit(corrected, bit)
+    if (new RecordReader(corrected).at(this.#offset) !== undefined) this.#read(corrected)
   }
 
   /** After a segment whose end was spoiled, the log skips every sequence that could be in it. */
