@@ -27,6 +27,12 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   },
   compare: { about: 'this build against another commit' },
   peers: { about: 'KeyMesh against etcd, ZooKeeper, NATS and Redis' },
+  ycsb: { about: 'the YCSB workloads on a million records, warm and cold, against etcd' },
+  'ycsb:plot': {
+    about: 'the results of ycsb as an SVG',
+    program: 'ycsb/run-plot.ts',
+    usesSources: true
+  },
   logs: { about: 'one, three and 64 Raft logs against etcd, from one caller to 1,024' },
   values: { about: 'puts of 64 KiB and the bytes that they write to disk, against etcd' },
   links: { about: 'long and thin links between the nodes, against etcd' },

@@ -27,7 +27,26 @@ export function residentBytes(pid: number): number | undefined {
 /** The bytes that a process has caused to be written to disk; undefined outside Linux. */
 export function writtenBytes(pid: number): number | undefined {
   if (platform !== 'linux') return undefined
-  return Number(/^write_bytes: (\d+)/m.exec(readFileSync(`/proc/${pid}/io`, 'utf8'))?.[1])
+  return counter(`/proc/${pid}/io`, 'write_bytes')
+}
+
+/** The bytes that a process has caused to be read from disk. Needs Linux. */
+export function readBytes(pid: number): number {
+  return counter(`/proc/${pid}/io`, 'read_bytes')
+}
+
+/** The bytes that have been written to all disks of the machine. Needs Linux. */
+export function machineWrittenBytes(): number {
+  return 1_024 * counter('/proc/vmstat', 'pgpgout')
+}
+
+/** The resident memory of a process without its mapped files, in bytes. Needs Linux. */
+export function privateBytes(pid: number): number {
+  return 1_024 * counter(`/proc/${pid}/status`, 'RssAnon')
+}
+
+function counter(file: string, name: string): number {
+  return Number(new RegExp(`^${name}:?\\s+(\\d+)`, 'm').exec(readFileSync(file, 'utf8'))?.[1])
 }
 
 /** The fields after the program name, which may itself contain spaces and parentheses. */

@@ -9,6 +9,7 @@ import { startServer, untilReady, versionOf } from './server.ts'
 export interface Etcd {
   readonly urls: readonly string[]
   readonly pids: readonly number[]
+  readonly directories: readonly string[]
 }
 
 const PROGRAM = process.env.BENCH_ETCD ?? 'etcd'
@@ -27,19 +28,21 @@ export function etcdVersion(): string | undefined {
 export async function startEtcd(
   sandbox: Sandbox,
   count: number,
-  proxyFor = async (port: number) => port
+  proxyFor = async (port: number) => port,
+  extraArgs: readonly string[] = []
 ): Promise<Etcd> {
   const ports = await freePorts(2 * count)
   const proxies = await Promise.all(ports.slice(count).map(proxyFor))
   const members = Array.from({ length: count }, (_, i) => ({
     name: `etcd-${i + 1}`,
+    directory: join(sandbox.directory, `etcd-${i + 1}`),
     client: `http://127.0.0.1:${ports[i]}`,
     listen: `http://127.0.0.1:${ports[count + i]}`,
     peer: `http://127.0.0.1:${proxies[i]}`
   }))
   const together = members.map(({ name, peer }) => `${name}=${peer}`).join(',')
-  const servers = members.map(({ name, client, listen, peer }) => {
-    const args = ['--name', name, '--data-dir', join(sandbox.directory, name)]
+  const servers = members.map(({ name, directory, client, listen, peer }) => {
+    const args = ['--name', name, '--data-dir', directory, ...extraArgs]
     args.push('--listen-client-urls', client, '--advertise-client-urls', client)
     args.push('--listen-peer-urls', listen, '--initial-advertise-peer-urls', peer)
     args.push('--initial-cluster', together, '--initial-cluster-state', 'new')
@@ -47,7 +50,8 @@ export async function startEtcd(
   })
   const urls = members.map(({ client }) => client)
   await untilReady(servers, () => Promise.all(urls.map(checkHealth)))
-  return { urls, pids: servers.map(({ pid }) => pid) }
+  const directories = members.map(({ directory }) => directory)
+  return { urls, pids: servers.map(({ pid }) => pid), directories }
 }
 
 /** Writes `value` at every key. */

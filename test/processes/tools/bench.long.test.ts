@@ -11,6 +11,7 @@ import { comparisonTable } from '../../../bench/compare/report.ts'
 import type { Results as FaultResults } from '../../../bench/faults/results.ts'
 import { isTransaction } from '../../../bench/load/job.ts'
 import type { Results } from '../../../bench/load/results.ts'
+import type { Sample as YcsbSample } from '../../../bench/ycsb/measure.ts'
 
 // The benchmarks run, report and clean up. The tests use the shortest possible runs.
 
@@ -20,6 +21,7 @@ const FAULTS = fileURLToPath(new URL('../../../bench/faults/run.ts', import.meta
 const COMPARE = fileURLToPath(new URL('../../../bench/compare/run.ts', import.meta.url))
 const HISTORY = fileURLToPath(new URL('../../../bench/history/run.ts', import.meta.url))
 const PEERS = fileURLToPath(new URL('../../../bench/peers/run.ts', import.meta.url))
+const YCSB = fileURLToPath(new URL('../../../bench/ycsb/run.ts', import.meta.url))
 
 interface Run {
   readonly child: ReturnType<typeof spawn>
@@ -176,4 +178,23 @@ test('the history benchmark measures each of its parts', async () => {
   const figures =
     /calls with history.*delay of the feed.*logged while idle.*snapshot of 2,000 keys/s
   expect([code, output()]).toEqual([expect.toBeOneOf([0, 1]), expect.stringMatching(figures)])
+})
+
+test('the YCSB benchmark measures warm and cold workloads, and profiles the nodes', async () => {
+  const directory = mkdtempSync(join(tmpdir(), 'keymesh-bench-test-'))
+  const file = join(directory, 'out.json')
+  const small = '--subjects keymesh --nodes 1 --records 1000 --seconds 0.3 --workloads E,A-cold'
+  const paths = ['--dir', directory, '--json', file, '--profile', join(directory, 'profiles')]
+  const { child, output } = start(YCSB, [...small.split(' '), ...paths])
+  const [code] = await once(child, 'close')
+  expect(code, output()).toBe(0)
+  expect(output()).toContain('cached key p50')
+  const { samples } = JSON.parse(readFileSync(file, 'utf8')) as { samples: YcsbSample[] }
+  const workloads = samples.map(({ workload }) => workload)
+  expect(workloads).toEqual(['load', 'warm-up', 'warm-up', 'E', 'E', 'A-cold', 'A-cold'])
+  expect(samples[0]).toMatchObject({ calls: 1_000, writes: 1_000 })
+  for (const { perSecond } of samples) expect(perSecond).toBeGreaterThan(0)
+  expect(readdirSync(join(directory, 'profiles'))).toContain('KeyMesh-E-node-1.cpuprofile')
+  expect(readdirSync(directory).sort()).toEqual(['out.json', 'profiles'])
+  rmSync(directory, { recursive: true })
 })
