@@ -35,7 +35,8 @@ test.for([3, 4] as const)(
 
     const id = await kv.transaction(async (tx) => old.add(tx, 'a'))
     expect([await runOne(old, '1'), await runOne(current, '2')]).toEqual(['a 1', 'a 2'])
-    expect(await letterOf(old)).toEqual({ id, value: 'a', error: 'Error: 2' })
+    const stack = version === 3 ? {} : { stack: expect.stringContaining('Error: 2') }
+    expect(await letterOf(old)).toEqual({ id, value: 'a', error: 'Error: 2', ...stack })
     await old.retry(id)
     expect([await runOne(current, '3'), await runOne(old, '4')]).toEqual(['a 1', 'a 2'])
     // The stack of the earlier error is still stored.
