@@ -5,6 +5,8 @@ const RESERVED_FILES = 3_500
 const FILE_SHARE_MIN = 1 / 4
 /** The part of the reserve that links leave to the storage. LevelDB maps its tables instead. */
 const STORAGE_FILES = 500
+const AMPLE_FILES = 65_536
+const EXTRA_FILES_MAX = 8_192
 const WEIGHTS: Readonly<Record<ListenerName, number>> = { http: 4, redis: 4, s3: 1, monitor: 0.25 }
 
 /**
@@ -16,13 +18,21 @@ export function socketLimit(
   addresses: Readonly<Partial<Record<ListenerName, unknown>>>,
   filesMax = openFilesMax()
 ): number {
-  const shared = filesMax - reserveOf(filesMax)
+  const shared = filesMax - reserveOf(filesMax) - 2 * extraStorageFiles(filesMax)
   const open = (Object.keys(WEIGHTS) as ListenerName[]).filter((it) => addresses[it] !== undefined)
   return Math.floor((shared * WEIGHTS[name]) / open.reduce((sum, it) => sum + WEIGHTS[it], 0))
 }
 
 const reserveOf = (filesMax: number): number =>
   Math.min(RESERVED_FILES, filesMax * (1 - FILE_SHARE_MIN))
+
+/**
+ * Returns how many value files the storage may keep open beyond its reserve, and equally many of
+ * LevelDB's tables. Only a limit far above the reserve allows any.
+ */
+export function extraStorageFiles(filesMax = openFilesMax()): number {
+  return filesMax < AMPLE_FILES ? 0 : Math.min(EXTRA_FILES_MAX, Math.floor(filesMax / 16))
+}
 
 /**
  * Returns how many connections a libp2p address may accept. A node with users has a second address,

@@ -20,10 +20,15 @@ import { makeDirectory, syncDirectoryNow } from '../core/storage/directory-sync.
 import { releaseAll, releaseToStart } from '../core/storage/disk-reserve.ts'
 import { EntriesDamaged, StoreDamaged, StoreNeedsRestart } from '../core/storage/errors.ts'
 import { openFiles } from '../core/storage/files.ts'
+import { extraStorageFiles } from './connection-limits.ts'
 import { claimDataDirectory, hideFromGit } from './data-directory.ts'
 import { InvalidOptions } from './options.ts'
 
 export const KEY_FILE = 'node.key'
+
+/** LevelDB maps this many tables into memory, which then need no file descriptor. */
+const MAPPED_TABLES = 1_000
+const OPEN_VALUE_FILES_MIN = 128
 
 export const logDirectory = (data: string): string => path.join(data, 'log')
 
@@ -49,8 +54,10 @@ export type OpenedStore = StateStore & { readonly valueDisk: Disk }
 export async function openStore(data: string, limits: StoreOptions): Promise<OpenedStore> {
   const release = claimDataDirectory(data)
   try {
-    const store = await openWithReserve(data, limits)
-    const valueDisk = openFiles(stateDirectory(data))
+    const extraFiles = extraStorageFiles()
+    const openTablesMax = Math.min(limits.openTablesMax, MAPPED_TABLES + extraFiles)
+    const store = await openWithReserve(data, { ...limits, openTablesMax })
+    const valueDisk = openFiles(stateDirectory(data), OPEN_VALUE_FILES_MIN + extraFiles)
     const close = (done: () => void): void => {
       store.close(() => {
         valueDisk.closeReaders()

@@ -9,7 +9,7 @@ import { StoreLocked } from '../../src/core/storage/errors.ts'
 import { openFiles } from '../../src/core/storage/files.ts'
 import { openLevel } from '../../src/core/storage/leveldb.ts'
 import { VERSION_KEY } from '../../src/core/storage/store-keys.ts'
-import { SeparatedStore } from '../../src/core/storage/values/separated-store.ts'
+import { SeparatedStore, VALUE_LIMITS } from '../../src/core/storage/values/separated-store.ts'
 import { SimulatedDisk } from '../../src/testing/simulation/disk.ts'
 import { Simulator } from '../../src/testing/simulation/simulator.ts'
 import { SimulatedStore } from '../../src/testing/simulation/state-store.ts'
@@ -144,7 +144,7 @@ describe('classic-level', () => {
 
 /** Stores every value but an empty one in a file, and begins a new file after a few bytes. */
 function withValueFiles(rows: StateStore, disk: Disk): StateStore {
-  const limits = { largeValueBytes: 1, valueFileBytes: 3 }
+  const limits = { ...VALUE_LIMITS, largeValueBytes: 1, valueFileBytes: 3 }
   return new SeparatedStore(rows, {
     disk,
     limits,

@@ -102,6 +102,8 @@ export interface NodeLimits extends ValueLimits, RowMemoryLimits {
   /** Extra space that a flush may need when LevelDB writes out its write buffer. */
   readonly flushOverheadBytes: number
   readonly writeBufferBytes: number
+  /** LevelDB's open tables. Each holds 2 MiB of rows, and its index takes about 20 KiB of memory. */
+  readonly openTablesMax: number
 }
 
 const MIB = 1024 * 1024
@@ -155,7 +157,8 @@ export const NODE_LIMITS: NodeLimits = {
   diskFullBytes: 128 * MIB,
   diskReserveBytes: 32 * MIB,
   flushOverheadBytes: 16 * MIB,
-  writeBufferBytes: 16 * MIB
+  writeBufferBytes: 16 * MIB,
+  openTablesMax: 8_000
 }
 
 /** Even a small disk needs this much free space for a LevelDB compaction. */
@@ -226,6 +229,8 @@ export function limitsForMemory(memoryBytes: number): NodeLimits {
     outputBytesMax: scale(outputBytesMax),
     redisReplyBytesMax: scale(redisReplyBytesMax),
     writeBufferBytes: Math.max(WRITE_BUFFER_BYTES_MIN, scale(NODE_LIMITS.writeBufferBytes)),
+    openTablesMax: scale(NODE_LIMITS.openTablesMax),
+    locationCacheBytes: scale(NODE_LIMITS.locationCacheBytes),
     nodeRecentBytesMax: Math.max(recentBytesMax, scale(nodeRecentBytesMax)),
     redisThreadsMax: Math.max(1, scale(NODE_LIMITS.redisThreadsMax))
   }

@@ -6,12 +6,13 @@ import { type AppendFile, type Disk, DiskFault, type DiskSpace } from '../../bas
 import { errorMessage } from '../../base/platform/errors.ts'
 import { ignoringFileErrors } from './checksums/file-errors.ts'
 import { syncDirectory, syncDirectoryNow } from './directory-sync.ts'
+import { FileReaders, readFully } from './file-readers.ts'
 
 const NAME = /^[a-z0-9.-]+$/
 /** The suffix of the temporary file of `replace`. NAME excludes it, so `list` hides the file. */
 const TEMPORARY_SUFFIX = '~'
-/** How many files are kept open for reading. The log reads the same few segments repeatedly. */
-const READERS_MAX = 8
+/** The log reads the same few segments repeatedly. */
+const READERS_DEFAULT = 8
 const UNKNOWN: DiskSpace = {
   freeBytes: Number.POSITIVE_INFINITY,
   totalBytes: Number.POSITIVE_INFINITY
@@ -23,14 +24,20 @@ const SLOW_REMOVAL_BYTES = 4 * 1024 * 1024
 /** With less free space, the next write may need the space of a removed file. */
 const AMPLE_FREE_BYTES = 1024 ** 3
 
-/** Opens a directory of the real file system as a Disk, creating it if necessary. */
-export function openFiles(directory: string): Disk & { closeReaders(): void } {
+/**
+ * Opens a directory of the real file system as a Disk, creating it if necessary. Up to `readersMax`
+ * files stay open for reading.
+ */
+export function openFiles(
+  directory: string,
+  readersMax = READERS_DEFAULT
+): Disk & { closeReaders(): void } {
   attempt(`create ${directory}`, () => fs.mkdirSync(directory, { recursive: true }))
   const at = (name: string): string => {
     assert(NAME.test(name), `not a file name: ${name}`)
     return path.join(directory, name)
   }
-  const readers = new Readers()
+  const readers = new FileReaders(at, readersMax)
   const list = (): string[] => {
     const names = attempt(`list ${directory}`, () => fs.readdirSync(directory))
     return names.filter((name) => NAME.test(name) && isFile(path.join(directory, name))).sort()
@@ -40,8 +47,13 @@ export function openFiles(directory: string): Disk & { closeReaders(): void } {
     closeReaders: () => readers.closeAll(),
     size: (name) =>
       attempt(`stat ${name}`, () => fs.statSync(at(name), { throwIfNoEntry: false })?.size ?? -1),
-    read: (name, offset, length) =>
-      attempt(`read ${name}`, () => readers.read(at(name), offset, length)),
+    read: (name, offset, length) => {
+      try {
+        return readers.read(name, offset, length)
+      } catch (cause) {
+        throw toDiskFault(`read ${name}`, cause)
+      }
+    },
     open: (name) => openAppend(at(name)),
     truncate: (name, size) => {
       attempt(`truncate ${name}`, () => {
@@ -56,12 +68,12 @@ export function openFiles(directory: string): Disk & { closeReaders(): void } {
       })
     },
     remove: (name) => {
-      readers.close(at(name))
+      readers.close(name)
       attempt(`remove ${name}`, () => removeFile(at(name)))
     },
     replace: (name, bytes) => {
       const file = at(name)
-      readers.close(file)
+      readers.close(name)
       attempt(`replace ${name}`, () => {
         fs.writeFileSync(file + TEMPORARY_SUFFIX, bytes, { flush: true })
         fs.renameSync(file + TEMPORARY_SUFFIX, file)
@@ -120,23 +132,6 @@ export function syncFile(file: string): void {
   }
 }
 
-function readFully(
-  fd: number,
-  offset: number,
-  length: number,
-  { size } = fs.fstatSync(fd)
-): Uint8Array {
-  const left = Math.max(0, size - offset)
-  const bytes = new Uint8Array(Math.min(length, left))
-  let read = 0
-  while (read < bytes.length) {
-    const count = fs.readSync(fd, bytes, read, bytes.length - read, offset + read)
-    if (count === 0) return bytes.subarray(0, read)
-    read += count
-  }
-  return bytes
-}
-
 /**
  * Rewrites the file from offset `from` with the same bytes, and syncs it. An interrupted rewrite is
  * harmless, because the content does not change.
@@ -144,7 +139,7 @@ function readFully(
 function rewrite(file: string, from: number): void {
   const fd = fs.openSync(file, 'r+')
   try {
-    const bytes = readFully(fd, from, Number.POSITIVE_INFINITY)
+    const bytes = readFully(fd, from, fs.fstatSync(fd).size - from)
     let written = 0
     while (written < bytes.length) {
       written += fs.writeSync(fd, bytes, written, bytes.length - written, from + written)
@@ -184,39 +179,6 @@ function openAppend(file: string): AppendFile {
       assert(!syncing, `${file} was closed during a sync`)
       attempt(`close ${file}`, () => fs.closeSync(fd))
     }
-  }
-}
-
-class Readers {
-  readonly #fds = new Map<string, number>()
-
-  read(file: string, offset: number, length: number): Uint8Array {
-    const fd = this.#open(file)
-    const stats = fs.fstatSync(fd)
-    if (stats.nlink > 0) return readFully(fd, offset, length, stats)
-    // Another program has deleted the file. Its descriptor would hide that until the next start.
-    this.close(file)
-    return readFully(this.#open(file), offset, length)
-  }
-
-  #open(file: string): number {
-    const known = this.#fds.get(file)
-    if (known !== undefined) return known
-    const fd = fs.openSync(file, 'r')
-    if (this.#fds.size >= READERS_MAX) this.close(this.#fds.keys().next().value as string)
-    this.#fds.set(file, fd)
-    return fd
-  }
-
-  closeAll(): void {
-    for (const file of this.#fds.keys()) this.close(file)
-  }
-
-  close(file: string): void {
-    const fd = this.#fds.get(file)
-    if (fd === undefined) return
-    this.#fds.delete(file)
-    fs.closeSync(fd)
   }
 }
 

@@ -23,6 +23,8 @@ export interface LevelOptions {
   readonly writeBufferBytes?: number
   /** Views expire rather than leave less than twice this much disk space. Default 0. */
   readonly diskFullBytes?: number
+  /** Beyond this many tables, a read must open one and parse its index. Default 1,000. */
+  readonly openTablesMax?: number
   /** Overrides RUN_LIMITS, for tests. */
   readonly runLimits?: RunLimits
 }
@@ -33,10 +35,11 @@ export interface LevelOptions {
  */
 export async function openLevel(
   directory: string,
-  { writeBufferBytes = WRITE_BUFFER_BYTES, diskFullBytes = 0, runLimits }: LevelOptions = {}
+  { writeBufferBytes = WRITE_BUFFER_BYTES, diskFullBytes = 0, ...limits }: LevelOptions = {}
 ): Promise<StateStore> {
+  const { runLimits, openTablesMax } = limits
   // After a power failure, an unsynced LevelDB may not even hold a prefix of its writes.
-  const options = { writeBufferBytes, sync: true, runLimits }
+  const options = { writeBufferBytes, sync: true, runLimits, openTablesMax }
   const database = await Database.open(directory, options).catch((error: unknown) =>
     Promise.reject(toOpenError(directory, error))
   )

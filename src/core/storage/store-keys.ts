@@ -1,8 +1,9 @@
 import type { KeyRange, StateStore } from '../../base/platform/state-store.ts'
-import { ByteReader, ByteWriter } from '../../base/protocol/bytes.ts'
+import { ByteReader, ByteWriter, putU32 } from '../../base/protocol/bytes.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import { keyAfter } from '../../base/protocol/scan.ts'
 import { transientSlab } from '../../base/protocol/slab.ts'
+import { DATA_PREFIX } from '../state/row-keys.ts'
 
 /*
  * Keys of the state store. Integers are big-endian u32, so that they sort numerically.
@@ -11,6 +12,7 @@ import { transientSlab } from '../../base/protocol/slab.ts'
  *   00 'p' group                 pointer: generation u32, then 01 if live or 00 if dropped
  *   00 'g' group generation      marks a generation as stale: unfinished, replaced or dropped
  *   00 'i' file key              the key has or had its value in that value file
+ *   00 'l' file                  the live bytes of that value file (values/live-records.ts)
  *   01 group generation sub-key  a record of the group's state machine
  */
 export type Generation = number
@@ -19,6 +21,7 @@ export const VERSION_KEY: Uint8Array = Uint8Array.of(0x00, 0x76)
 const POINTER = 0x70
 const STALE = 0x67
 const VALUE_INDEX = 0x69
+const LIVE_BYTES = 0x6c
 export const PREFIX_BYTES = 9
 
 export interface Pointer {
@@ -32,8 +35,17 @@ export const pointerKey = (group: GroupId): Uint8Array =>
 export const staleMarkerKey = (group: GroupId, generation: Generation): Uint8Array =>
   new ByteWriter(10).u8(0).u8(STALE).u32(group).u32(generation).finish()
 
-export const valueIndexKey = (file: number, key: Uint8Array): Uint8Array =>
-  new ByteWriter(6 + key.length).u8(0).u8(VALUE_INDEX).u32(file).raw(key).finish()
+export function valueIndexKey(file: number, key: Uint8Array): Uint8Array {
+  const indexKey = transientSlab.allocate(6 + key.length)
+  indexKey[0] = 0
+  indexKey[1] = VALUE_INDEX
+  putU32(indexKey, 2, file)
+  indexKey.set(key, 6)
+  return indexKey
+}
+
+export const liveBytesKey = (file: number): Uint8Array =>
+  new ByteWriter(6).u8(0).u8(LIVE_BYTES).u32(file).finish()
 
 export const keyOfValueIndexKey = (key: Uint8Array): Uint8Array => key.subarray(6)
 
@@ -70,6 +82,10 @@ export function groupOfStateKey(key: Uint8Array): GroupId | undefined {
   const [, a = 0, b = 0, c = 0, d = 0] = key
   return ((a << 24) | (b << 16) | (c << 8) | d) >>> 0
 }
+
+/** Whether `key` is that of a user key's record. */
+export const isUserKey = (key: Uint8Array): boolean =>
+  key[0] === 1 && key[PREFIX_BYTES] === DATA_PREFIX[0]
 
 /** The generation that holds the group's state. Throws DiskFault. */
 export function currentGeneration(store: Pick<StateStore, 'get'>, group: GroupId): Generation {

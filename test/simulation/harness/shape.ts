@@ -186,6 +186,8 @@ function drawTiny(random: Random): Partial<NodeLimits> {
     recentBytesMax: 900 + random.below(36_000),
     nodeRecentBytesMax: 2_000 + random.below(50_000),
     largeValueBytes: 12 + random.below(40),
+    mediumValueBytes: 12 + random.below(20),
+    locationCacheBytes: random.below(4_096),
     valueFileBytes: 1_024 + random.below(8_192)
   }
 }

@@ -15,7 +15,8 @@ import { KEY_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import type { BlockKeys } from '../../state/damage.ts'
 import { prefixRange, rangeAfter, subKeyOf } from '../store-keys.ts'
 import { decodeReference, headOf, isReference } from '../values/reference.ts'
-import type { SalvagedValue, SeparatedStore } from '../values/separated-store.ts'
+import type { SeparatedStore } from '../values/separated-store.ts'
+import type { SalvagedValue } from '../values/value-reader.ts'
 import type { GroupCache } from './group-cache.ts'
 import type { WriteQueue } from './write-queue.ts'
 
@@ -61,7 +62,7 @@ export class FlushedRows {
   }
 
   get(key: Uint8Array): FlushedRow | undefined {
-    const found = this.#stores.values.salvage(this.#storeKey(key))
+    const found = this.#stores.values.reader.salvage(this.#storeKey(key))
     return found && { key, ...found }
   }
 

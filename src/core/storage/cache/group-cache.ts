@@ -1,7 +1,8 @@
 import { assert, panic } from '../../../base/platform/assert.ts'
-import type { StateStore, StateWrite } from '../../../base/platform/state-store.ts'
+import type { StateWrite } from '../../../base/platform/state-store.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { StateDamaged } from '../../state/damage.ts'
+import { hasShortHeader } from '../../state/keys.ts'
 import { substituteFor } from '../../state/lost-record.ts'
 import type { Quarantine } from '../../state/quarantine.ts'
 import { isBlockKey, isHistoryKey } from '../../state/row-keys.ts'
@@ -17,6 +18,7 @@ import {
   statePrefix
 } from '../store-keys.ts'
 import { OffloadedRow, type RowWrite } from '../values/offloaded-row.ts'
+import type { SeparatedStore } from '../values/separated-store.ts'
 import { ChangeOrder } from './change-order.ts'
 import { KeyFilter, type KeyFilterBudget } from './key-filter.ts'
 import { type KeyOrderBudget, KeyOrderCache } from './key-order-cache.ts'
@@ -26,7 +28,7 @@ import { HeldRows, type RowMemory } from './row-memory.ts'
 const NONE: readonly Slot[] = []
 
 export interface GroupCacheDeps {
-  readonly store: StateStore
+  readonly store: SeparatedStore
   readonly cache: RecordCache
   readonly rowMemory: RowMemory
   readonly keyOrderBudget: KeyOrderBudget
@@ -46,7 +48,7 @@ export class GroupCache implements Table {
   readonly keyOrder: KeyOrderCache
   /** The changes of the next flush and of the one in progress. */
   readonly unflushed: ChangeOrder = new ChangeOrder((slot) => this.#valueOf(slot))
-  readonly #store: StateStore
+  readonly #store: SeparatedStore
   readonly #records: RecordMap
   readonly #rowMemory: RowMemory
   readonly #storedKeys: KeyFilter
@@ -73,6 +75,8 @@ export class GroupCache implements Table {
    * The last key that a lookup did not find in the store. Must be reset whenever the store changes.
    */
   #missingKey: Uint8Array | undefined
+  /** The same for the last key that was found but not cached, with the size of its value. */
+  #uncached: { readonly key: Uint8Array; readonly bytes: number } | undefined
   /** Whether the group's stored state is being replaced or dropped. */
   #switching = false
   /** Whether the changes must never be flushed. Ends when the state is replaced or dropped. */
@@ -143,14 +147,25 @@ export class GroupCache implements Table {
     if (this.quarantine?.covers(key)) return this.#getQuarantined(key, part)
     if (isHistoryKey(key)) return this.#getUncached(key, isBlockKey(key))
     if (!this.#storedKeys.mayContain(this.#records.lastHash)) return undefined
-    const stored = this.#readStored(key)
+    const storeKey = stateKey(this.#prefix, key)
+    const { reader } = this.#store
+    const stored = part === 'head' ? reader.getHead(storeKey, hasShortHeader) : reader.get(storeKey)
     if (stored === undefined) {
       this.#missingKey = key
       this.#storedKeys.onMiss(this.#prefix, this.#flushing ?? NONE)
-    } else if (!this.#isIntact(key, stored)) throw this.reportBadRow(key)
-    else if (isCacheable(stored)) this.#records.addClean(key, stored)
-    else this.#largeRowSizes.set(this.#records.lastHash, stored.length)
-    return stored
+      return undefined
+    }
+    const isWhole = stored instanceof Uint8Array
+    if (isWhole) {
+      this.#rowMemory.onRead(this.group, storeKey, stored)
+      if (!this.#isIntact(key, stored)) throw this.reportBadRow(key)
+    }
+    if (isWhole && isCacheable(stored)) this.#records.addClean(key, stored)
+    else {
+      this.#uncached = { key, bytes: stored.length }
+      if (!isCacheable(stored)) this.#largeRowSizes.set(this.#records.lastHash, stored.length)
+    }
+    return isWhole ? stored : stored.head
   }
 
   #getQuarantined(key: Uint8Array, part: RecordPart): Uint8Array | undefined {
@@ -197,7 +212,10 @@ export class GroupCache implements Table {
       if (key === this.#missingKey || !this.#storedKeys.mayContain(added.hash))
         added.mayBeStored &&= isHistoryKey(key)
       const isUncached = slot === undefined && added.mayBeStored
-      added.replacedBytes = isUncached ? this.#largeRowSizes.get(added.hash) : before
+      const known = before ?? (this.#uncached?.key === key ? this.#uncached.bytes : undefined)
+      added.isStored = known !== undefined
+      added.replacedBytes = known ?? (isUncached ? this.#largeRowSizes.get(added.hash) : undefined)
+      this.#uncached = undefined
       this.#dirty.push(added)
       this.unflushed.add(added)
       this.#dirtyBytes += slotBytes(added)
@@ -218,12 +236,14 @@ export class GroupCache implements Table {
     this.#dirtyBlockBytes = 0
     this.#flushNumber++
     this.#missingKey = undefined
+    this.#uncached = undefined
     if (!this.#live) {
       this.#live = true
       batch.push(this.pointerWrite({ generation: this.#generation, live: true }))
     }
     for (const slot of slots) {
       const { key, value } = slot
+      const wasStored = slot.mayBeStored ? slot.isStored || undefined : false
       // A key that was created and deleted between two flushes, as in a queue, needs no tombstone.
       slot.mayBeStored ||= value !== undefined
       const isTracked = value !== undefined && !isBlockKey(key)
@@ -231,7 +251,8 @@ export class GroupCache implements Table {
       if (isTracked && !isCacheable(value)) this.#largeRowSizes.set(slot.hash, value.length)
       // Every deleted row is stale data, even if its size is unknown.
       const replacedBytes = slot.replacedBytes ?? (value === undefined ? 0 : undefined)
-      if (slot.mayBeStored) batch.push({ key: stateKey(this.#prefix, key), value, replacedBytes })
+      if (slot.mayBeStored)
+        batch.push({ key: stateKey(this.#prefix, key), value, replacedBytes, wasStored })
     }
   }
 
@@ -291,8 +312,10 @@ export class GroupCache implements Table {
     this.unflushed.reset(this.#dirty)
     this.#records.clear()
     this.#missingKey = undefined
+    this.#uncached = undefined
     this.#storedKeys.clear()
     this.keyOrder.clear()
+    this.#store.forgetLocations(this.group)
     this.#switching = false
     this.#isAbandoned = false
     this.quarantine = undefined

@@ -15,6 +15,8 @@ export interface Slot {
    * value for it.
    */
   mayBeStored: boolean
+  /** True only if the store is known to have the key when the next flush writes it. */
+  isStored: boolean
   /** The size of the stored value that the next flush replaces. Undefined if none is known. */
   replacedBytes: number | undefined
   /** Whether the slot has been used since the last `rotate`. */
@@ -28,7 +30,8 @@ const RECORD_BYTES_MAX = 4 * 1024
 /** The least that the slab allocates between two rotations of all groups. */
 const ROTATION_BYTES_MIN = 1024 * 1024
 
-export const isCacheable = ({ length }: UnflushedRow): boolean => length <= RECORD_BYTES_MAX
+export const isCacheable = ({ length }: { readonly length: number }): boolean =>
+  length <= RECORD_BYTES_MAX
 
 const staysCached = (value: UnflushedRow | undefined): value is Uint8Array =>
   value !== undefined && isCacheable(value) && !(value instanceof OffloadedRow)
@@ -143,6 +146,7 @@ export class RecordMap {
       value,
       flush,
       mayBeStored: true,
+      isStored: false,
       replacedBytes: undefined,
       isRecent: true
     }

@@ -5,7 +5,8 @@ import { concatBytes } from '../../../base/protocol/bytes.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { resultUnlessDamaged } from '../../state/damage.ts'
 import { OffloadedRow, type RowLocation, type UnflushedRow } from '../values/offloaded-row.ts'
-import type { SeparatedStore, ValueLimits } from '../values/separated-store.ts'
+import type { ValueLimits } from '../values/separated-store.ts'
+import type { ValueReader } from '../values/value-reader.ts'
 import { SpillFiles } from './spill-files.ts'
 
 export interface RowMemoryLimits {
@@ -98,7 +99,7 @@ export class RowMemory {
 
 /** Throws DiskFault. */
 export function openRowMemory(
-  store: Pick<SeparatedStore, 'salvage'>,
+  store: Pick<ValueReader, 'salvage'>,
   disk: Disk,
   limits: RowMemoryLimits & ValueLimits
 ): RowMemory {

@@ -153,6 +153,7 @@ export class WriteBackCache {
     const store = new SeparatedStore(rows, {
       disk: options.valueDisk,
       limits: options.valueLimits ?? VALUE_LIMITS,
+      hashSeed,
       onFault,
       onRowsWritten: (batch) => this.compactions.stale.onWritten(batch)
     })
@@ -171,7 +172,7 @@ export class WriteBackCache {
           `this one knows ${supported}. Start the version that wrote it, or a newer one.`
       )
     }
-    this.#rowMemory = openRowMemory(store, options.valueDisk, {
+    this.#rowMemory = openRowMemory(store.reader, options.valueDisk, {
       ...(options.valueLimits ?? VALUE_LIMITS),
       ...(options.rowMemoryLimits ?? ROW_MEMORY_LIMITS)
     })

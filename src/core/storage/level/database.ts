@@ -25,6 +25,8 @@ interface DatabaseOptions {
   readonly errorIfExists?: boolean
   /** Default RUN_LIMITS. */
   readonly runLimits?: RunLimits | undefined
+  /** Default: LevelDB's 1,000. */
+  readonly openTablesMax?: number | undefined
 }
 
 /** Lets a caller of `write` act between the last read and the batch. */
@@ -82,6 +84,7 @@ export class Database {
       valueEncoding: 'view',
       errorIfExists: options.errorIfExists ?? false,
       writeBufferSize: options.writeBufferBytes,
+      ...(options.openTablesMax && { maxOpenFiles: options.openTablesMax }),
       maxFileSize: Math.min(TABLE_BYTES_MAX, options.writeBufferBytes)
     })
     await level.open()

@@ -4,15 +4,16 @@ import {
   isLastPage,
   type KeyRange,
   readLatestPage,
-  type StateStore,
-  type StateWrite
+  type StateStore
 } from '../../../base/platform/state-store.ts'
 import type { DiskLevel } from '../../../base/protocol/limits.ts'
 import { StateDamaged } from '../../state/damage.ts'
 import { keyOfValueIndexKey, rangeAfter, valueIndexRange } from '../store-keys.ts'
 import type { LiveBytes } from './live-bytes.ts'
-import { decodeReference, type FileNumber } from './reference.ts'
-import { attempt, readValue, type ValueFiles } from './value-files.ts'
+import type { RowWrite } from './offloaded-row.ts'
+import type { FileNumber } from './reference.ts'
+import { attempt, type ValueFiles } from './value-files.ts'
+import type { ValueReader } from './value-reader.ts'
 import type { ValueView } from './value-views.ts'
 
 type Done = (fault: DiskFault | undefined) => void
@@ -21,6 +22,7 @@ export interface CollectorDeps {
   readonly rows: StateStore
   readonly disk: Disk
   readonly files: ValueFiles
+  readonly reader: ValueReader
   readonly live: LiveBytes
   readonly views: ReadonlySet<ValueView>
   /** Garbage up to this size is left alone, unless the disk is low. */
@@ -28,7 +30,9 @@ export interface CollectorDeps {
   /** Runs `work` while nothing else writes. */
   readonly exclusively: (work: (end: Done) => void, done: Done) => void
   /** Writes a batch from within `exclusively`. */
-  readonly write: (batch: readonly StateWrite[], done: Done) => void
+  readonly write: (batch: readonly RowWrite[], done: Done) => void
+  /** Whether a batch would store live bytes that have changed. */
+  readonly hasUnsavedCounts: () => boolean
   readonly onDamage: (key: Uint8Array, damage: StateDamaged) => void
   readonly onFault: (fault: DiskFault) => void
 }
@@ -39,6 +43,12 @@ interface Pass {
   rest: KeyRange
   /** Whether a value had to stay, because it is damaged or the disk is full. */
   isBlocked: boolean
+}
+
+/** The file whose live bytes are being counted. */
+interface Count {
+  readonly file: FileNumber
+  rest: KeyRange
 }
 
 const passOver = (file: FileNumber): Pass => ({
@@ -59,8 +69,15 @@ const REMEASURE_MS = 60_000
 /** A node is busy if it has replaced 1 MB of values per second during this time. */
 const BUSY_CHECK_MS = 5_000
 const BUSY_BYTES_PER_MS = 1_000
-/** The garbage that may remain, as a fraction of the live bytes. */
-const GARBAGE_RATIO = { low: 1 / 32, quiet: 0.2, busy: 1 }
+/**
+ * The garbage that may remain, as a fraction of the live bytes. With the references, the state of a
+ * busy node stays below twice its live data.
+ */
+const GARBAGE_RATIO = { low: 1 / 32, quiet: 0.2, busy: 0.65 }
+/** Garbage that a busy node would tolerate is collected at this pace, in moved bytes per tick. */
+const IDLE_TICK_BYTES = 160 * 1024
+/** Deletes earn further moves, so that their space returns soon. This many per deleted byte. */
+const MOVES_PER_DELETED_BYTE = 4
 
 /**
  * Returns the space of deleted and replaced values. It moves the live values out of the file with
@@ -72,8 +89,6 @@ const GARBAGE_RATIO = { low: 1 / 32, quiet: 0.2, busy: 1 }
  * No other write runs between the check that a value is live and the write of its new reference.
  */
 export class Collector {
-  /** The bytes of all values that were deleted or replaced. The store adds to it. */
-  replacedBytes = 0
   readonly #deps: CollectorDeps
   /** The emptied files, with the views that were open when they became empty. */
   readonly #emptied = new Map<FileNumber, readonly ValueView[]>()
@@ -82,6 +97,11 @@ export class Collector {
   /** The files that `purge` has neither deleted nor found to be without garbage. */
   readonly #unpurged = new Set<FileNumber>()
   #pass: Pass | undefined
+  #count: Count | undefined
+  /** The bytes of all values that were deleted or replaced. */
+  #replacedBytes = 0
+  /** How many bytes may be moved although the garbage is not pressing. */
+  #creditBytes: number
   #level: DiskLevel = 'ok'
   #isWorking = false
   #isBusy = false
@@ -92,6 +112,14 @@ export class Collector {
 
   constructor(deps: CollectorDeps) {
     this.#deps = deps
+    // For what was deleted just before the start.
+    this.#creditBytes = 8 * deps.garbageBytesMin
+  }
+
+  /** Call when a value of `bytes` has become garbage, other than by a move. */
+  onReplaced(bytes: number, isDeleted: boolean): void {
+    this.#replacedBytes += bytes
+    if (isDeleted) this.#creditBytes += MOVES_PER_DELETED_BYTE * bytes
   }
 
   /** The garbage in the files that have been measured. */
@@ -114,13 +142,15 @@ export class Collector {
   tick(now: number, level: DiskLevel): void {
     if (this.#deps.files.sizes.size === 0) return
     this.#now = now
+    if (this.#lastMeasured.at === Number.NEGATIVE_INFINITY) this.#lastMeasured.at = now
     this.#level = level
     const { at, replacedBytes } = this.#lastCheck
     if (now - at >= BUSY_CHECK_MS) {
-      this.#isBusy = this.replacedBytes - replacedBytes > (now - at) * BUSY_BYTES_PER_MS
-      this.#lastCheck = { at: now, replacedBytes: this.replacedBytes }
+      this.#isBusy = this.#replacedBytes - replacedBytes > (now - at) * BUSY_BYTES_PER_MS
+      this.#lastCheck = { at: now, replacedBytes: this.#replacedBytes }
     }
     this.#budgetBytes = TICK_BYTES
+    if (this.#creditBytes <= 0) this.#creditBytes += IDLE_TICK_BYTES
     this.#work()
   }
 
@@ -142,20 +172,37 @@ export class Collector {
   #step(done: Done): void {
     this.#budgetBytes -= STEP_COST_MIN
     this.#deleteEmptied()
-    const unmeasured = this.#fileToMeasure()
+    const unmeasured = this.#count?.file ?? this.#unmeasuredFile()
     if (unmeasured !== undefined) return this.#measure(unmeasured, done)
     // Without room for moves, only a file without live values can be deleted.
     const hasRoom = this.#level !== 'full'
     if (!hasRoom) this.#pass = undefined
     const file = this.#pass?.file ?? this.#fileToCollect(hasRoom)
-    if (file === undefined) {
-      const unpurged = hasRoom ? this.#fileToPurge() : undefined
-      if (unpurged !== undefined) return this.#beginPurge(unpurged, done)
-      this.#budgetBytes = 0
-      return done(undefined)
-    }
+    if (file === undefined) return this.#idleStep(hasRoom, done)
     this.#pass ??= passOver(file)
-    this.#collect(this.#pass, hasRoom, done)
+    if (this.#mayMove(file)) this.#collect(this.#pass, hasRoom, done)
+    else this.#rest(done)
+  }
+
+  #idleStep(hasRoom: boolean, done: Done): void {
+    // A purge measures the file first, because a write does not always tell what it has replaced.
+    const file = (hasRoom ? this.#fileToPurge() : undefined) ?? this.#fileToRemeasure()
+    this.#creditBytes = Math.min(this.#creditBytes, 8 * this.#deps.garbageBytesMin)
+    if (file === undefined) this.#rest(done)
+    else this.#measure(file, done)
+  }
+
+  /** Ends the work of this tick. */
+  #rest(done: Done): void {
+    const { hasUnsavedCounts, write } = this.#deps
+    this.#budgetBytes = 0
+    if (hasUnsavedCounts() && this.#level !== 'full') write([], done)
+    else done(undefined)
+  }
+
+  #mayMove(file: FileNumber): boolean {
+    if (this.#creditBytes > 0 || this.#level !== 'ok' || this.isPurging) return true
+    return this.#deps.live.ofFile(file) === 0 || this.garbageBytes > this.#garbageBytesMax(true)
   }
 
   #deleteEmptied(): void {
@@ -172,12 +219,14 @@ export class Collector {
     }
   }
 
-  #fileToMeasure(): FileNumber | undefined {
+  #unmeasuredFile(): FileNumber | undefined {
     const { files, live } = this.#deps
-    const all = [...files.sizes.keys()].filter((file) => !this.#emptied.has(file))
-    const unknown = all.find((file) => live.ofFile(file) === undefined)
-    if (unknown !== undefined) return unknown
+    return [...files.sizes.keys()].find((file) => live.ofFile(file) === undefined)
+  }
+
+  #fileToRemeasure(): FileNumber | undefined {
     if (this.#now - this.#lastMeasured.at < REMEASURE_MS) return undefined
+    const all = [...this.#deps.files.sizes.keys()].filter((file) => !this.#emptied.has(file))
     const file = all.find((later) => later > this.#lastMeasured.file) ?? all[0]
     this.#lastMeasured = { at: this.#now, file: file ?? 0 }
     return file
@@ -185,16 +234,6 @@ export class Collector {
 
   #fileToPurge(): FileNumber | undefined {
     return [...this.#unpurged].find((file) => !this.#emptied.has(file) && !this.#blocked.has(file))
-  }
-
-  /** Measures the file first, because a write does not always tell what it has replaced. */
-  #beginPurge(file: FileNumber, done: Done): void {
-    const { files, live } = this.#deps
-    this.#measure(file, (fault) => {
-      if (live.ofFile(file) === files.sizes.get(file)) this.#unpurged.delete(file)
-      else this.#pass = passOver(file)
-      done(fault)
-    })
   }
 
   #fileToCollect(hasRoom: boolean): FileNumber | undefined {
@@ -211,46 +250,57 @@ export class Collector {
       if (share < (best?.share ?? 1)) best = { file, share }
     }
     if (best === undefined || (!hasRoom && best.share > 0)) return undefined
-    return garbageBytes > this.#garbageBytesMax() ? best.file : undefined
+    return garbageBytes > this.#garbageBytesMax(this.#isBusy) ? best.file : undefined
   }
 
   /**
    * With overwrites at random, a fifth of garbage means that each value is moved twice on average,
-   * and as much garbage as live data that one in four is moved once. So a busy node waits longer,
-   * as far as its disk has ample room.
+   * and two thirds that every other value is moved once. So a busy node waits longer, as far as its
+   * disk has ample room.
    */
-  #garbageBytesMax(): number {
+  #garbageBytesMax(isBusy: boolean): number {
     const { live, disk, garbageBytesMin } = this.#deps
     if (this.#level !== 'ok') return GARBAGE_RATIO.low * live.total
     const quiet = garbageBytesMin + GARBAGE_RATIO.quiet * live.total
-    if (!this.#isBusy) return quiet
+    if (!isBusy) return quiet
     const busy = 8 * garbageBytesMin + GARBAGE_RATIO.busy * live.total
     return Math.max(quiet, Math.min(busy, disk.space().freeBytes / 4))
   }
 
-  /** Counts the values that the index lists for `file` and that their rows still refer to. */
+  /** Counts the next values that the index lists for `file` and that their rows still refer to. */
   #measure(file: FileNumber, done: Done): void {
-    const { rows, live } = this.#deps
-    const found: (readonly [key: Uint8Array, bytes: number])[] = []
-    const read = (range: KeyRange): void =>
-      readLatestPage(rows, range, STEP_ROWS, (fault, entries) => {
-        if (fault !== undefined) return done(fault)
-        const count = (): void => {
-          for (const [indexKey] of entries) {
-            const key = keyOfValueIndexKey(indexKey)
-            this.#unlessDamaged(key, () => found.push([key, this.#liveRow(key, file)?.bytes ?? 0]))
-          }
+    const { rows, live, reader } = this.#deps
+    if (this.#count === undefined) live.beginMeasuring(file)
+    const count = this.#count ?? { file, rest: valueIndexRange(file) }
+    this.#count = count
+    readLatestPage(rows, count.rest, STEP_ROWS, (fault, entries) => {
+      if (fault !== undefined) return done(fault)
+      const countAll = (): void => {
+        for (const [indexKey] of entries) {
+          const key = keyOfValueIndexKey(indexKey)
+          this.#unlessDamaged(key, () => {
+            const at = reader.probableLocation(key)
+            live.count(key, at?.file === file ? at.length : 0)
+          })
         }
-        if (!attempt(count, done)) return
-        const last = isLastPage(entries, STEP_ROWS) ? undefined : entries.at(-1)
-        if (last !== undefined) return read(rangeAfter(range, last[0]))
-        this.#blocked.delete(file)
-        live.reset(file)
-        for (const [key, bytes] of found) live.add(file, key, bytes)
-        this.#budgetBytes -= (found.length / STEP_ROWS) * TICK_BYTES
-        done(undefined)
-      })
-    read(valueIndexRange(file))
+      }
+      if (!attempt(countAll, done)) return
+      this.#budgetBytes -= (entries.length / STEP_ROWS) * TICK_BYTES
+      const last = isLastPage(entries, STEP_ROWS) ? undefined : entries.at(-1)
+      if (last === undefined) this.#onMeasured(file)
+      else count.rest = rangeAfter(count.rest, last[0])
+      done(undefined)
+    })
+  }
+
+  #onMeasured(file: FileNumber): void {
+    const { files, live } = this.#deps
+    this.#count = undefined
+    this.#blocked.delete(file)
+    live.endMeasuring()
+    if (!this.#unpurged.has(file)) return
+    if (live.ofFile(file) === files.sizes.get(file)) this.#unpurged.delete(file)
+    else this.#pass ??= passOver(file)
   }
 
   /** Moves the next values of the pass, or ends it if the index lists no more. */
@@ -264,23 +314,22 @@ export class Collector {
         this.#finish(pass)
         return done(undefined)
       }
-      const batch: StateWrite[] = []
+      const batch: RowWrite[] = []
       const indexKeys = entries.map(([indexKey]) => indexKey)
       if (attempt(() => this.#addMoves(pass, indexKeys, batch), done)) write(batch, done)
     })
   }
 
-  #addMoves(pass: Pass, indexKeys: readonly Uint8Array[], batch: StateWrite[]): void {
+  #addMoves(pass: Pass, indexKeys: readonly Uint8Array[], batch: RowWrite[]): void {
     let bytes = 0
     for (const indexKey of indexKeys) {
       if (bytes >= STEP_BYTES) break
       const key = keyOfValueIndexKey(indexKey)
       const isIntact = this.#unlessDamaged(key, () => {
-        const found = this.#liveRow(key, pass.file)
-        if (found !== undefined) {
+        const value = this.#deps.reader.valueIn(pass.file, key)
+        if (value !== undefined) {
           probe('storage: a live value is moved to another file')
-          const value = readValue(this.#deps.disk, key, found.row)
-          batch.push({ key, value })
+          batch.push({ key, value, wasStored: true })
           bytes += value.length
         } else batch.push({ key: indexKey, value: undefined })
       })
@@ -288,6 +337,7 @@ export class Collector {
       pass.rest = rangeAfter(pass.rest, indexKey)
     }
     this.#budgetBytes -= Math.max(0, bytes - STEP_COST_MIN)
+    this.#creditBytes = Math.max(-STEP_BYTES, this.#creditBytes - bytes)
   }
 
   #finish({ file, isBlocked }: Pass): void {
@@ -302,13 +352,6 @@ export class Collector {
     this.#blocked.delete(file)
     live.reset(file)
     this.#emptied.set(file, readers)
-  }
-
-  /** The row of `key`, if it refers to a value in `file`. Throws DiskFault. */
-  #liveRow(key: Uint8Array, file: FileNumber): { row: Uint8Array; bytes: number } | undefined {
-    const row = this.#deps.rows.get(key)
-    const reference = row && decodeReference(key, row)
-    return row && reference?.file === file ? { row, bytes: reference.length } : undefined
   }
 
   #unlessDamaged(key: Uint8Array, work: () => void): boolean {

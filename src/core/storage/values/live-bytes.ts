@@ -1,9 +1,10 @@
 import type { DiskFault } from '../../../base/platform/disk.ts'
-import type { KeyRange, StateStore } from '../../../base/platform/state-store.ts'
+import type { KeyRange, StateStore, StateWrite } from '../../../base/platform/state-store.ts'
 import { isLastPage, readLatestPage } from '../../../base/platform/state-store.ts'
 import { compareBytes } from '../../../base/protocol/bytes.ts'
-import { keyText } from '../cache/record-cache.ts'
+import { keyOfText, keyText } from '../cache/record-cache.ts'
 import { PREFIX_BYTES, prefixRange } from '../store-keys.ts'
+import { liveRecordWrite, type SectionBytes } from './live-records.ts'
 import { decodeReference, type FileNumber } from './reference.ts'
 
 type OnBytes = (fault: DiskFault | undefined, bytes: number) => void
@@ -21,15 +22,73 @@ interface FileBytes {
 /** An estimate for part of a section adds up at most this many rows. */
 const COUNTED_ROWS_MAX = 1_024
 
+/** A file whose values are being counted, in the order of their keys. */
+interface Measurement {
+  readonly file: FileNumber
+  readonly bySection: Map<string, number>
+  /** The last key that was counted. */
+  last: Uint8Array | undefined
+}
+
 /**
- * The bytes of the values that rows refer to, by file and by key range. They are kept only in
- * memory, and measured again after each start. They decide when a file is collected, but never
- * whether it may be deleted, so an error here costs only space or time.
+ * The bytes of the values that rows refer to, by file and by key range. They decide when a file is
+ * collected, but never whether it may be deleted, so an error here costs only space or time.
  */
 export class LiveBytes {
   total = 0
   readonly #files = new Map<FileNumber, FileBytes>()
   readonly #sections = new Map<string, Section>()
+  /** By how many bytes each file has changed since its record was last taken. */
+  readonly #unsaved = new Map<FileNumber, number>()
+  #measurement: Measurement | undefined
+
+  get hasUnsaved(): boolean {
+    return this.#unsaved.size > 0
+  }
+
+  /** Takes the figures of a file from its record. */
+  restore(file: FileNumber, sections: readonly SectionBytes[]): void {
+    this.reset(file)
+    for (const [prefix, bytes] of sections) this.add(file, prefix, bytes)
+    this.#unsaved.delete(file)
+  }
+
+  /** The records of the files that have changed most, until they take `bytesMax`. */
+  takeRecords(bytesMax: number): StateWrite[] {
+    const writes: StateWrite[] = []
+    let bytes = 0
+    for (const [file] of [...this.#unsaved].sort(([, a], [, b]) => b - a)) {
+      if (bytes >= bytesMax) break
+      const sections = Array.from(
+        this.#files.get(file)?.bySection ?? [],
+        ([name, live]): SectionBytes => [keyOfText(name), live]
+      )
+      const write = liveRecordWrite(file, sections)
+      bytes += write.value?.length ?? 0
+      writes.push(write)
+      this.#unsaved.delete(file)
+    }
+    return writes
+  }
+
+  /** Writes may go on until `endMeasuring`. Only one file is measured at a time. */
+  beginMeasuring(file: FileNumber): void {
+    this.#measurement = { file, bySection: new Map(), last: undefined }
+  }
+
+  /** Call for the keys of the file in ascending order. */
+  count(key: Uint8Array, bytes: number): void {
+    const measurement = this.#measurement as Measurement
+    addTo(measurement.bySection, sectionOf(key), bytes)
+    measurement.last = key
+  }
+
+  endMeasuring(): void {
+    const { file, bySection } = this.#measurement as Measurement
+    this.#measurement = undefined
+    this.reset(file)
+    for (const [name, bytes] of bySection) this.add(file, keyOfText(name), bytes)
+  }
 
   /** Undefined if the file has not been measured. */
   ofFile(file: FileNumber): number | undefined {
@@ -40,6 +99,7 @@ export class LiveBytes {
   reset(file: FileNumber): void {
     this.forget(file)
     this.#files.set(file, { total: 0, bySection: new Map() })
+    this.#unsaved.set(file, Number.MAX_SAFE_INTEGER)
   }
 
   forget(file: FileNumber): void {
@@ -51,17 +111,20 @@ export class LiveBytes {
 
   /** `bytes` is negative for a value that was replaced. Ignores a file that is not measured. */
   add(file: FileNumber, key: Uint8Array, bytes: number): void {
+    const name = sectionOf(key)
+    const counting = this.#measurement
+    if (counting?.file === file && counting.last && compareBytes(key, counting.last) <= 0)
+      addTo(counting.bySection, name, bytes)
     const known = this.#files.get(file)
     if (known === undefined) return
-    const prefix = key.subarray(0, PREFIX_BYTES + 1)
-    const name = keyText(prefix)
-    const before = known.bySection.get(name) ?? 0
-    const after = Math.max(0, before + bytes)
-    if (after === 0) known.bySection.delete(name)
-    else known.bySection.set(name, after)
-    known.total += after - before
-    const section = this.#sections.get(name) ?? { ...prefixRange(prefix.slice()), bytes: 0 }
-    this.#addToSection(name, section, after - before)
+    const change = addTo(known.bySection, name, bytes)
+    known.total += change
+    this.#unsaved.set(file, (this.#unsaved.get(file) ?? 0) + Math.abs(change))
+    const section = this.#sections.get(name) ?? {
+      ...prefixRange(keyOfText(name).slice()),
+      bytes: 0
+    }
+    this.#addToSection(name, section, change)
   }
 
   #addToSection(name: string, section: Section, bytes: number): void {
@@ -93,6 +156,17 @@ export class LiveBytes {
     }
     add(this.within(range))
   }
+}
+
+const sectionOf = (key: Uint8Array): string => keyText(key.subarray(0, PREFIX_BYTES + 1))
+
+/** Returns the actual change, because no sum falls below zero. */
+function addTo(sums: Map<string, number>, name: string, bytes: number): number {
+  const before = sums.get(name) ?? 0
+  const after = Math.max(0, before + bytes)
+  if (after === 0) sums.delete(name)
+  else sums.set(name, after)
+  return after - before
 }
 
 /** Adds up a short part of a section. A long one gets the share that its rows have on disk. */

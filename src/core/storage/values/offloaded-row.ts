@@ -46,4 +46,6 @@ export type UnflushedRow = Uint8Array | OffloadedRow
 
 export interface RowWrite extends Omit<StateWrite, 'value'> {
   readonly value: UnflushedRow | undefined
+  /** Whether the store has the key before this write. Undefined if that is not certain. */
+  readonly wasStored?: boolean | undefined
 }

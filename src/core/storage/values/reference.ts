@@ -1,6 +1,7 @@
 import { crc32 } from 'node:zlib'
 import { VALUE_HEAD_BYTES } from '../../../base/platform/state-store.ts'
 import { putU32, u32At } from '../../../base/protocol/bytes.ts'
+import { transientSlab } from '../../../base/protocol/slab.ts'
 
 /*
  * A reference takes the place of a value that is in a value file:
@@ -18,10 +19,13 @@ export const REFERENCE_BYTES: number = CHECKSUM_AT + 4
 
 export type FileNumber = number
 
-export interface Reference {
+export interface Location {
   readonly file: FileNumber
   readonly offset: number
   readonly length: number
+}
+
+export interface Reference extends Location {
   readonly checksum: number
 }
 
@@ -32,9 +36,12 @@ export function isReference(row: Uint8Array): boolean {
 }
 
 export function encodeReference(key: Uint8Array, value: Uint8Array, at: Reference): Uint8Array {
-  const row = new Uint8Array(REFERENCE_BYTES).fill(0xff, 0, MARKER_BYTES)
-  const fields = [at.file, at.offset, at.length, at.checksum]
-  for (const [i, field] of fields.entries()) putU32(row, MARKER_BYTES + 4 * i, field)
+  const row = transientSlab.allocate(REFERENCE_BYTES).fill(0xff, 0, MARKER_BYTES)
+  putU32(row, MARKER_BYTES, at.file)
+  putU32(row, MARKER_BYTES + 4, at.offset)
+  putU32(row, MARKER_BYTES + 8, at.length)
+  putU32(row, MARKER_BYTES + 12, at.checksum)
+  if (value.length < VALUE_HEAD_BYTES) row.fill(0, HEAD_AT)
   row.set(value.subarray(0, VALUE_HEAD_BYTES), HEAD_AT)
   putU32(row, CHECKSUM_AT, checksumOf(key, row))
   return row
@@ -53,7 +60,7 @@ export function decodeReference(key: Uint8Array, row: Uint8Array): Reference | u
 
 /** The head of the value. It is padded to the size of the row, so that a full page stays full. */
 export function headOf(row: Uint8Array): Uint8Array {
-  const head = new Uint8Array(REFERENCE_BYTES)
+  const head = transientSlab.allocate(REFERENCE_BYTES).fill(0)
   head.set(row.subarray(HEAD_AT, CHECKSUM_AT))
   return head
 }

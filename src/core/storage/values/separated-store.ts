@@ -6,33 +6,35 @@ import type {
   StateView,
   StateWrite
 } from '../../../base/platform/state-store.ts'
-import { startsWith } from '../../../base/protocol/bytes.ts'
-import { VALUE_FILES_SINCE } from '../../../base/protocol/formats.ts'
+import { equalBytes, startsWith } from '../../../base/protocol/bytes.ts'
+import { MEDIUM_VALUES_SINCE, VALUE_FILES_SINCE } from '../../../base/protocol/formats.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { DiskLevel } from '../../../base/protocol/limits.ts'
 import { StateDamaged } from '../../state/damage.ts'
-import { hasValidHash } from '../../state/record-hash.ts'
 import { isBlockKey } from '../../state/row-keys.ts'
 import { keyText } from '../cache/record-cache.ts'
 import {
   currentGeneration,
+  isUserKey,
   PREFIX_BYTES,
   statePrefix,
-  subKeyOf,
   VERSION_KEY,
   valueIndexKey
 } from '../store-keys.ts'
 import { Collector } from './collector.ts'
 import { LiveBytes } from './live-bytes.ts'
+import { readLiveRecord } from './live-records.ts'
+import { LocationCache } from './location-cache.ts'
 import { OffloadedRow, type RowWrite, type UnflushedRow } from './offloaded-row.ts'
 import {
-  decodeReference,
   encodeReference,
-  headOf,
   isReference,
+  type Location,
   REFERENCE_BYTES,
   type Reference
 } from './reference.ts'
-import { attempt, correctedValue, readValue, ValueFiles } from './value-files.ts'
+import { attempt, ValueFiles } from './value-files.ts'
+import { ValueReader } from './value-reader.ts'
 import { ValueView } from './value-views.ts'
 
 type Done = (fault: DiskFault | undefined) => void
@@ -40,12 +42,18 @@ type Done = (fault: DiskFault | undefined) => void
 export interface ValueLimits {
   /** A value of this size or more is stored in a value file. */
   readonly largeValueBytes: number
+  /** From cluster version 5 on, so is the record of a user key of this size or more. */
+  readonly mediumValueBytes: number
+  /** The memory for the locations of such records. */
+  readonly locationCacheBytes: number
   /** A value file ends with the value that takes it to this size. */
   readonly valueFileBytes: number
 }
 
 export const VALUE_LIMITS: ValueLimits = {
   largeValueBytes: 16 * 1024,
+  mediumValueBytes: 512,
+  locationCacheBytes: 64 * 1024 * 1024,
   valueFileBytes: 64 * 1024 * 1024
 }
 
@@ -53,6 +61,8 @@ interface SeparatedStoreOptions {
   /** Holds the value files. Other files on it are ignored. */
   readonly disk: Disk
   readonly limits: ValueLimits
+  /** See WriteBackCacheOptions. */
+  readonly hashSeed?: number
   /** Called when background work fails, and with StateDamaged for a value that is not intact. */
   readonly onFault: (fault: DiskFault) => void
   /** Called for each durable batch of the underlying store. */
@@ -60,19 +70,15 @@ interface SeparatedStoreOptions {
 }
 
 /** The last write of a batch to a key whose old or new value may be large. */
-interface LargeWrite extends RowWrite {
-  readonly replaced: Reference | undefined
+interface LargeWrite {
+  readonly write: RowWrite
+  readonly replaced: Location | undefined
+  /** Where the new value is, once it has been appended to a file. */
+  placed: Reference | undefined
 }
 
-export interface SalvagedValue {
-  readonly value: Uint8Array
-  /**
-   * Of an `unreadable` value, only the head is left. An `unlisted` value is whole, but must be
-   * stored again: its file has a flipped bit, or the index of the file has lost it.
-   */
-  readonly condition: 'whole' | 'unreadable' | 'unlisted'
-}
-
+/** A batch stores this much of the changed live bytes, and the next batches the rest. */
+const LIVE_RECORD_BYTES_MAX = 16 * 1024
 const NO_BYTES = new Uint8Array(0)
 
 /**
@@ -88,34 +94,46 @@ const NO_BYTES = new Uint8Array(0)
  * The store's own records, whose keys begin with a zero byte, always stay in `rows`.
  */
 export class SeparatedStore implements StateStore {
+  readonly reader: ValueReader
   readonly #rows: StateStore
   readonly #options: SeparatedStoreOptions
   readonly #files: ValueFiles
   readonly #live = new LiveBytes()
+  readonly #locations: LocationCache
   readonly #views = new Set<ValueView>()
   readonly #collector: Collector
   /** Taken by the caller's writes and by the collector's steps. */
   readonly #writer = new Semaphore(1)
-  /** Whether the durable cluster version allows value files. */
-  #isEnabled = false
+  /** The durable cluster version, which decides the formats. */
+  #version: number
   #isClosed = false
   #fault: DiskFault | undefined
 
   /** Throws DiskFault. */
   constructor(rows: StateStore, options: SeparatedStoreOptions) {
-    const { disk, limits, onFault } = options
+    const { disk, limits, hashSeed = 0, onFault } = options
     this.#rows = rows
     this.#options = options
     this.#files = new ValueFiles(disk, limits.valueFileBytes)
+    this.#version = rows.get(VERSION_KEY)?.[0] ?? 0
+    for (const file of this.#files.sizes.keys()) {
+      const sections = readLiveRecord(rows, file)
+      if (sections !== undefined) this.#live.restore(file, sections)
+    }
+    const lastFile = (): number => this.#files.last
+    this.#locations = new LocationCache({ bytesMax: limits.locationCacheBytes, hashSeed, lastFile })
+    this.reader = new ValueReader({ rows, disk, locations: this.#locations, onFault })
     this.#collector = new Collector({
       rows,
       disk,
+      reader: this.reader,
       files: this.#files,
       live: this.#live,
       views: this.#views,
       garbageBytesMin: limits.valueFileBytes / 8,
       exclusively: (work, done) => this.#exclusively(work, done),
       write: (batch, done) => this.#write(batch, done, true),
+      hasUnsavedCounts: () => this.#version >= MEDIUM_VALUES_SINCE && this.#live.hasUnsaved,
       onDamage: (key, damage) => this.#report(key, damage),
       onFault
     })
@@ -152,33 +170,12 @@ export class SeparatedStore implements StateStore {
   }
 
   get(key: Uint8Array): Uint8Array | undefined {
-    const row = this.#rows.get(key)
-    if (row === undefined || !isReference(row)) return row
-    try {
-      return readValue(this.#options.disk, key, row)
-    } catch (error) {
-      if (error instanceof StateDamaged) this.#options.onFault(error)
-      throw error
-    }
+    return this.reader.get(key)
   }
 
-  /** Like `get`, but returns what is left of a damaged value, and does not report it. */
-  salvage(key: Uint8Array): SalvagedValue | undefined {
-    const row = this.#rows.get(key)
-    if (row === undefined || !isReference(row)) return row && { value: row, condition: 'whole' }
-    const reference = decodeReference(key, row)
-    const isListed = reference && this.#rows.get(valueIndexKey(reference.file, key))
-    try {
-      const value = readValue(this.#options.disk, key, row)
-      return { value, condition: isListed ? 'whole' : 'unlisted' }
-    } catch (error) {
-      if (!(error instanceof StateDamaged)) throw error
-      const value = correctedValue(this.#options.disk, key, row)
-      // Only the hash of a row can confirm the correction of so many bytes.
-      return value && hasValidHash(subKeyOf(key), value)
-        ? { value, condition: 'unlisted' }
-        : { value: headOf(row), condition: 'unreadable' }
-    }
+  /** Call when the state of `group` is replaced, dropped or repaired. */
+  forgetLocations(group: GroupId): void {
+    this.#locations.clear(group)
   }
 
   view(range?: KeyRange): StateView {
@@ -249,22 +246,38 @@ export class SeparatedStore implements StateStore {
     const large = new Map<string, LargeWrite>()
     if (!attempt(() => this.#split(batch, rows, large, isMove), done)) return
     const writes = [...large.values()]
-    const separated = writes.filter((write) => this.#isSeparated(write, isMove))
-    const values = separated.map(({ value }) => value as UnflushedRow)
+    const separated = writes.filter(({ write }) => this.#isSeparated(write, isMove))
+    const values = separated.map(({ write }) => write.value as UnflushedRow)
     this.#files.append(values, (fault, references) => {
       if (fault !== undefined) return done(fault)
-      const placed = new Map(separated.map((write, i) => [write, references[i] as Reference]))
-      for (const [{ value }, at] of placed)
-        if (value instanceof OffloadedRow) value.onCopied(this.#files.readerOf(at))
-      for (const write of writes) addRows(rows, write, placed.get(write))
+      for (const [i, one] of separated.entries()) this.#place(one, references[i] as Reference)
+      const smallCount = rows.length
+      for (const one of writes) {
+        addRows(rows, one)
+        this.#count(one, isMove)
+      }
+      if (this.#version >= MEDIUM_VALUES_SINCE && this.#live.hasUnsaved)
+        rows.push(...this.#live.takeRecords(LIVE_RECORD_BYTES_MAX))
       this.#rows.write(rows, (failed) => {
         if (failed === undefined) {
-          for (const write of writes) this.#count(write, placed.get(write), isMove)
+          for (let i = 0; i < smallCount; i++) this.#onSmallWrite(rows[i] as StateWrite)
+          for (const { write, placed } of writes) this.#locations.update(write.key, placed)
           this.#options.onRowsWritten?.(rows)
         }
         done(failed)
       })
     })
+  }
+
+  #place(large: LargeWrite, at: Reference): void {
+    const { value } = large.write
+    large.placed = at
+    if (value instanceof OffloadedRow) value.onCopied(this.#files.readerOf(at))
+  }
+
+  #onSmallWrite({ key, value }: StateWrite): void {
+    if (key[0] !== 0) this.#locations.update(key, undefined)
+    else if (equalBytes(key, VERSION_KEY)) this.#version = value?.[0] ?? 0
   }
 
   /** Sorts the writes of `batch` into `rows`, which are stored as they are, and `large`. */
@@ -274,7 +287,6 @@ export class SeparatedStore implements StateStore {
     large: Map<string, LargeWrite>,
     isMove: boolean
   ): void {
-    this.#isEnabled ||= (this.#rows.get(VERSION_KEY)?.[0] ?? 0) >= VALUE_FILES_SINCE
     const hasFiles = this.#files.sizes.size > 0
     // With history, every batch has blocks. They must not make all other keys pay for a lookup.
     let hasLargeRows = false
@@ -282,9 +294,9 @@ export class SeparatedStore implements StateStore {
       const { key } = write
       const isBlock = isBlockKey(key, PREFIX_BYTES)
       const earlier = hasLargeRows || isBlock ? large.get(keyText(key)) : undefined
-      if (earlier !== undefined) large.set(keyText(key), { ...write, replaced: earlier.replaced })
+      if (earlier !== undefined) large.set(keyText(key), { ...earlier, write })
       else if (this.#isSeparated(write, isMove) || (hasFiles && this.#mayReplaceLarge(write))) {
-        large.set(keyText(key), { ...write, replaced: this.#referenceAt(key) })
+        large.set(keyText(key), { write, replaced: this.#replacedBy(write), placed: undefined })
         hasLargeRows ||= !isBlock
       } else rows.push(write as StateWrite)
     }
@@ -293,8 +305,15 @@ export class SeparatedStore implements StateStore {
   #isSeparated({ key, value }: RowWrite, isMove: boolean): boolean {
     if (value === undefined || key[0] === 0) return false
     if (isMove || value instanceof OffloadedRow) return true
-    const isLarge = value.length >= this.#options.limits.largeValueBytes
-    return this.#isEnabled && (isLarge || isBlockKey(key, PREFIX_BYTES) || isReference(value))
+    const isLarge = value.length >= this.#separatedBytesMin(key)
+    const isEnabled = this.#version >= VALUE_FILES_SINCE
+    return isEnabled && (isLarge || isBlockKey(key, PREFIX_BYTES) || isReference(value))
+  }
+
+  #separatedBytesMin(key: Uint8Array): number {
+    const { largeValueBytes, mediumValueBytes } = this.#options.limits
+    const mayBeMedium = this.#version >= MEDIUM_VALUES_SINCE && isUserKey(key)
+    return mayBeMedium ? Math.min(mediumValueBytes, largeValueBytes) : largeValueBytes
   }
 
   /**
@@ -304,15 +323,13 @@ export class SeparatedStore implements StateStore {
   #mayReplaceLarge({ key, value, replacedBytes }: RowWrite): boolean {
     if (key[0] === 0) return false
     if (!replacedBytes || isBlockKey(key, PREFIX_BYTES)) return value === undefined
-    return (
-      replacedBytes >= this.#options.limits.largeValueBytes || replacedBytes === REFERENCE_BYTES
-    )
+    return replacedBytes >= this.#separatedBytesMin(key) || replacedBytes === REFERENCE_BYTES
   }
 
-  #referenceAt(key: Uint8Array): Reference | undefined {
+  /** A wrong answer leaves an index record behind, which the collector drops. */
+  #replacedBy({ key, wasStored }: RowWrite): Location | undefined {
     try {
-      const row = this.#rows.get(key)
-      return row && decodeReference(key, row)
+      return wasStored === false ? undefined : this.reader.probableLocation(key)
     } catch (error) {
       // The store has reported the damage, and the write replaces the row.
       if (error instanceof StateDamaged) return undefined
@@ -320,14 +337,14 @@ export class SeparatedStore implements StateStore {
     }
   }
 
-  #count({ key, value, replaced }: LargeWrite, at: Reference | undefined, isMove: boolean): void {
+  #count({ write: { key }, replaced, placed }: LargeWrite, isMove: boolean): void {
     if (replaced !== undefined) {
       this.#live.add(replaced.file, key, -replaced.length)
-      if (!isMove) this.#collector.replacedBytes += replaced.length
+      if (!isMove) this.#collector.onReplaced(replaced.length, placed === undefined)
     }
-    if (at === undefined || value === undefined) return
-    if (at.offset === 0) this.#live.reset(at.file)
-    this.#live.add(at.file, key, value.length)
+    if (placed === undefined) return
+    if (placed.offset === 0) this.#live.reset(placed.file)
+    this.#live.add(placed.file, key, placed.length)
   }
 
   /** Damage in a copy of a state that is being deleted or received concerns no replica. */
@@ -338,9 +355,9 @@ export class SeparatedStore implements StateStore {
   }
 }
 
-/** Adds the writes that store `write`, whose value is `at` a position in a file or in its row. */
-function addRows(rows: StateWrite[], write: LargeWrite, at: Reference | undefined): void {
-  const { key, value, replaced } = write
+/** Adds the writes that store a value, which is in a file or else in its row. */
+function addRows(rows: StateWrite[], { write, replaced, placed: at }: LargeWrite): void {
+  const { key, value } = write
   const replacedBytes = replaced === undefined ? write.replacedBytes : REFERENCE_BYTES
   if (replaced !== undefined)
     rows.push({ key: valueIndexKey(replaced.file, key), value: undefined })

@@ -1,5 +1,6 @@
 import { crc32 } from 'node:zlib'
 import {
+  type AppendFile,
   type Disk,
   DiskFault,
   isTemporaryFault,
@@ -17,6 +18,9 @@ type Done = (fault: DiskFault | undefined) => void
 const NAME = /^value-(\d{10})\.data$/
 /** Appends block the event loop, so a large batch waits for a sync after this many bytes. */
 const BYTES_PER_SYNC_MAX = 4 * 1024 * 1024
+
+/** Shorter values are joined, so that they share a system call. */
+const JOINED_BYTES_MAX = 128 * 1024
 
 export const isValueFile = (name: string): boolean => NAME.test(name)
 
@@ -37,6 +41,7 @@ export class ValueFiles {
   /** Whether new values go to the file `last`. */
   #isLastOpen = false
   #isStopped = false
+  #joined: Uint8Array | undefined
 
   /** Throws DiskFault. */
   constructor(disk: Disk, fileBytes: number) {
@@ -86,16 +91,20 @@ export class ValueFiles {
     const output = this.#disk.open(valueFileName(file))
     let offset = this.sizes.get(file) ?? 0
     const end = Math.min(this.#fileBytes, offset + BYTES_PER_SYNC_MAX)
+    this.#joined ??= new Uint8Array(JOINED_BYTES_MAX)
+    const joining = new JoinedAppends(output, this.#joined)
     try {
-      for (const value of values.slice(references.length)) {
+      while (references.length < values.length) {
+        const value = values[references.length] as UnflushedRow
         const isOffloaded = value instanceof OffloadedRow
         // A damaged row keeps its checksum, and is then repaired like any other damaged value.
-        output.append(isOffloaded ? (value.read() ?? new Uint8Array(value.length)) : value)
+        joining.append(isOffloaded ? (value.read() ?? new Uint8Array(value.length)) : value)
         const checksum = isOffloaded ? value.checksum : crc32(value)
         references.push({ file, offset, length: value.length, checksum })
         offset += value.length
         if (offset >= end) break
       }
+      joining.flush()
     } catch (error) {
       if (error instanceof DiskFault) output.close()
       throw error
@@ -120,6 +129,31 @@ export class ValueFiles {
   remove(file: FileNumber): void {
     if (this.#disk.size(valueFileName(file)) >= 0) this.#disk.remove(valueFileName(file))
     this.sizes.delete(file)
+  }
+}
+
+/** Collects short appends in a buffer. Both methods throw DiskFault. */
+class JoinedAppends {
+  readonly #output: AppendFile
+  readonly #buffer: Uint8Array
+  #length = 0
+
+  constructor(output: AppendFile, buffer: Uint8Array) {
+    this.#output = output
+    this.#buffer = buffer
+  }
+
+  append(bytes: Uint8Array): void {
+    const isLong = 4 * bytes.length > this.#buffer.length
+    if (isLong || this.#length + bytes.length > this.#buffer.length) this.flush()
+    if (isLong) return this.#output.append(bytes)
+    this.#buffer.set(bytes, this.#length)
+    this.#length += bytes.length
+  }
+
+  flush(): void {
+    if (this.#length > 0) this.#output.append(this.#buffer.subarray(0, this.#length))
+    this.#length = 0
   }
 }
 

@@ -23,7 +23,10 @@ import {
   stateKey,
   statePrefix
 } from '../../../../../src/core/storage/store-keys.ts'
-import { VALUE_LIMITS } from '../../../../../src/core/storage/values/separated-store.ts'
+import {
+  SeparatedStore,
+  VALUE_LIMITS
+} from '../../../../../src/core/storage/values/separated-store.ts'
 import { SimulatedDisk } from '../../../../../src/testing/simulation/disk.ts'
 import { Simulator } from '../../../../../src/testing/simulation/simulator.ts'
 import { SimulatedStore } from '../../../../../src/testing/simulation/state-store.ts'
@@ -93,7 +96,10 @@ test('a key that never reached the store gets no tombstone', () => {
     onDamage: () => {},
     largeRowSizes: new LargeRowSizes()
   }
-  const table = new GroupCache(1, { ...deps, store })
+  const table = new GroupCache(1, {
+    ...deps,
+    store: new SeparatedStore(store, { disk, limits: VALUE_LIMITS, onFault: () => {} })
+  })
   const key = utf8('job')
   const flush = (...values: (string | undefined)[]): number => {
     const batch: StateWrite[] = []

@@ -297,7 +297,7 @@ describe('garbage', () => {
   })
 
   test('steady overwrites write each byte less than 1.5 times', () => {
-    const limits = { largeValueBytes: 100, valueFileBytes: 100_000 }
+    const limits = { ...LIMITS, valueFileBytes: 100_000 }
     const harness = new SeparatedHarness('amplification', { limits })
     const random = harness.sim.random.fork('keys')
     const value = new Uint8Array(10_000)

@@ -18,13 +18,14 @@ import {
 } from '../../../../../src/core/storage/store-keys.ts'
 import {
   SeparatedStore,
+  VALUE_LIMITS,
   type ValueLimits
 } from '../../../../../src/core/storage/values/separated-store.ts'
 import { SimulatedDisk } from '../../../../../src/testing/simulation/disk.ts'
 import { type Process, Simulator } from '../../../../../src/testing/simulation/simulator.ts'
 import { SimulatedStore } from '../../../../../src/testing/simulation/state-store.ts'
 
-export const LIMITS: ValueLimits = { largeValueBytes: 100, valueFileBytes: 4_000 }
+export const LIMITS: ValueLimits = { ...VALUE_LIMITS, largeValueBytes: 100, valueFileBytes: 4_000 }
 const TICK_MS = 100
 
 export const keyOf = (name: string, group = 1): Uint8Array =>

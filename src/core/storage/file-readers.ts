@@ -1,0 +1,57 @@
+import fs from 'node:fs'
+
+/** Keeps files open for reading. Methods throw the errors of the file system. */
+export class FileReaders {
+  readonly #pathOf: (name: string) => string
+  readonly #readersMax: number
+  readonly #fds = new Map<string, number>()
+
+  constructor(pathOf: (name: string) => string, readersMax: number) {
+    this.#pathOf = pathOf
+    this.#readersMax = readersMax
+  }
+
+  read(name: string, offset: number, length: number): Uint8Array {
+    let fd = this.#open(name)
+    let stats = fs.fstatSync(fd)
+    // Another program has deleted the file. Its descriptor would hide that until the next start.
+    if (stats.nlink === 0) {
+      this.close(name)
+      fd = this.#open(name)
+      stats = fs.fstatSync(fd)
+    }
+    return readFully(fd, offset, Math.min(length, stats.size - offset))
+  }
+
+  closeAll(): void {
+    for (const name of this.#fds.keys()) this.close(name)
+  }
+
+  close(name: string): void {
+    const fd = this.#fds.get(name)
+    if (fd === undefined) return
+    this.#fds.delete(name)
+    fs.closeSync(fd)
+  }
+
+  #open(name: string): number {
+    const known = this.#fds.get(name)
+    if (known !== undefined) return known
+    const fd = fs.openSync(this.#pathOf(name), 'r')
+    if (this.#fds.size >= this.#readersMax) this.close(this.#fds.keys().next().value as string)
+    this.#fds.set(name, fd)
+    return fd
+  }
+}
+
+/** Returns fewer bytes only at the end of the file. */
+export function readFully(fd: number, offset: number, length: number): Uint8Array {
+  const bytes = new Uint8Array(Math.max(0, length))
+  let read = 0
+  while (read < bytes.length) {
+    const count = fs.readSync(fd, bytes, read, bytes.length - read, offset + read)
+    if (count === 0) return bytes.subarray(0, read)
+    read += count
+  }
+  return bytes
+}

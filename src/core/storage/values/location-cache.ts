@@ -1,0 +1,157 @@
+import { u32At } from '../../../base/protocol/bytes.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
+import { hashKey } from '../cache/key-table.ts'
+import { type Generation, isUserKey, PREFIX_BYTES } from '../store-keys.ts'
+import type { FileNumber, Location } from './reference.ts'
+
+/** An entry has three words: the hash of the key, the offset, and the file with the length. */
+const WORDS = 3
+const BUCKET_ENTRIES = 8
+const BUCKET_WORDS = WORDS * BUCKET_ENTRIES
+const LENGTH_BITS = 13
+/** Beside the read of a longer value, the lookup of its reference hardly counts. */
+const LENGTH_MAX = 2 ** LENGTH_BITS - 1
+const FILE_MASK = 2 ** (32 - LENGTH_BITS) - 1
+/** No key has this hash. */
+const FREE = 0
+
+interface GroupLocations {
+  readonly generation: Generation
+  words: Int32Array
+}
+
+interface LocationCacheOptions {
+  readonly bytesMax: number
+  readonly hashSeed: number
+  readonly lastFile: () => FileNumber
+}
+
+/**
+ * Remembers where the values of user keys are, in 12 bytes per key. A hit saves a lookup in
+ * LevelDB, and with it the compactions that LevelDB starts for tables that many lookups pass.
+ *
+ * An entry has only a hash of its key. It is the latest location of some key with that hash, as
+ * long as `update` gets every write. So a reader must check the hash of the record that it finds.
+ */
+export class LocationCache {
+  readonly #options: LocationCacheOptions
+  readonly #groups = new Map<GroupId, GroupLocations>()
+  #bytes = 0
+  #evictions = 0
+
+  constructor(options: LocationCacheOptions) {
+    this.#options = options
+  }
+
+  find(key: Uint8Array): Location | undefined {
+    const words = this.#tableOf(key)?.words
+    const at = words === undefined ? -1 : positionOf(words, this.#hashOf(key))
+    if (words === undefined || at < 0) return undefined
+    const packed = words[at + 2] as number
+    const last = this.#options.lastFile()
+    const file = last - ((last - (packed >>> LENGTH_BITS)) & FILE_MASK)
+    return { file, offset: (words[at + 1] as number) >>> 0, length: packed & LENGTH_MAX }
+  }
+
+  /** Call with a reference that was read from the group's current generation. */
+  onRead(key: Uint8Array, location: Location): void {
+    if (isUserKey(key) && this.#tableOf(key) === undefined) this.clear(groupOf(key))
+    this.update(key, location)
+  }
+
+  /** Call for every durable write. `location` is undefined unless the value is in a file. */
+  update(key: Uint8Array, location: Location | undefined): void {
+    const isKept = location !== undefined && location.length <= LENGTH_MAX
+    const table = this.#tableOf(key) ?? (isKept ? this.#createTable(key) : undefined)
+    if (table === undefined) return
+    const hash = this.#hashOf(key)
+    const known = positionOf(table.words, hash)
+    if (!isKept) {
+      if (known >= 0) table.words[known] = FREE
+      return
+    }
+    const at = known >= 0 ? known : this.#makeRoom(table, hash)
+    table.words[at] = hash
+    table.words[at + 1] = location.offset
+    table.words[at + 2] = (location.file << LENGTH_BITS) | location.length
+  }
+
+  clear(group: GroupId): void {
+    this.#bytes -= this.#groups.get(group)?.words.byteLength ?? 0
+    this.#groups.delete(group)
+  }
+
+  #hashOf(key: Uint8Array): number {
+    return hashKey(key, this.#options.hashSeed)
+  }
+
+  #tableOf(key: Uint8Array): GroupLocations | undefined {
+    if (this.#groups.size === 0 || !isUserKey(key)) return undefined
+    const table = this.#groups.get(groupOf(key))
+    return table?.generation === generationOf(key) ? table : undefined
+  }
+
+  /** A group has a table for only one generation. */
+  #createTable(key: Uint8Array): GroupLocations | undefined {
+    if (!isUserKey(key) || this.#groups.has(groupOf(key))) return undefined
+    const table = { generation: generationOf(key), words: new Int32Array(BUCKET_WORDS) }
+    this.#bytes += table.words.byteLength
+    this.#groups.set(groupOf(key), table)
+    return table
+  }
+
+  /** Returns a position for a new entry. Doubles the table, or evicts an entry if it may not. */
+  #makeRoom(table: GroupLocations, hash: number): number {
+    let at = freePosition(table.words, hash)
+    const { byteLength } = table.words
+    if (at < 0 && this.#bytes + byteLength <= this.#options.bytesMax) {
+      this.#bytes += byteLength
+      table.words = doubled(table.words)
+      at = freePosition(table.words, hash)
+    }
+    if (at >= 0) return at
+    return bucketOf(table.words, hash) + WORDS * (this.#evictions++ % BUCKET_ENTRIES)
+  }
+}
+
+const groupOf = (key: Uint8Array): GroupId => u32At(key, 1)
+const generationOf = (key: Uint8Array): Generation => u32At(key, PREFIX_BYTES - 4)
+
+// An entry is in the emptier of two buckets. That fills a table to over 80 % before one overflows.
+
+const bucketOf = (words: Int32Array, hash: number): number =>
+  BUCKET_WORDS * (hash & (words.length / BUCKET_WORDS - 1))
+
+const otherBucketOf = (words: Int32Array, hash: number): number =>
+  bucketOf(words, Math.imul(hash, 0x9e37_79b1) >>> 10)
+
+function positionOf(words: Int32Array, hash: number): number {
+  const at = positionIn(words, bucketOf(words, hash), hash)
+  return at >= 0 ? at : positionIn(words, otherBucketOf(words, hash), hash)
+}
+
+function positionIn(words: Int32Array, bucket: number, hash: number): number {
+  for (let at = bucket; at < bucket + BUCKET_WORDS; at += WORDS) if (words[at] === hash) return at
+  return -1
+}
+
+/** Buckets fill from the front, so the one with the earlier free entry is usually the emptier. */
+function freePosition(words: Int32Array, hash: number): number {
+  const first = bucketOf(words, hash)
+  const second = otherBucketOf(words, hash)
+  for (let at = 0; at < BUCKET_WORDS; at += WORDS) {
+    if (words[first + at] === FREE) return first + at
+    if (words[second + at] === FREE) return second + at
+  }
+  return -1
+}
+
+function doubled(old: Int32Array): Int32Array {
+  const words = new Int32Array(2 * old.length)
+  for (let from = 0; from < old.length; from += WORDS) {
+    const hash = old[from] as number
+    const at = hash === FREE ? -1 : freePosition(words, hash)
+    for (let i = 0; at >= 0 && i < WORDS; i++) words[at + i] = old[from + i] as number
+  }
+  return words
+}

@@ -1,0 +1,137 @@
+import { type Disk, DiskFault } from '../../../base/platform/disk.ts'
+import { type StateStore, VALUE_HEAD_BYTES } from '../../../base/platform/state-store.ts'
+import { StateDamaged } from '../../state/damage.ts'
+import { hasValidHash } from '../../state/record-hash.ts'
+import { subKeyOf, valueIndexKey } from '../store-keys.ts'
+import type { LocationCache } from './location-cache.ts'
+import {
+  decodeReference,
+  type FileNumber,
+  headOf,
+  isReference,
+  type Location
+} from './reference.ts'
+import { correctedValue, readValue, valueFileName } from './value-files.ts'
+
+export interface SalvagedValue {
+  readonly value: Uint8Array
+  /**
+   * Of an `unreadable` value, only the head is left. An `unlisted` value is whole, but must be
+   * stored again: its file has a flipped bit, or the index of the file has lost it.
+   */
+  readonly condition: 'whole' | 'unreadable' | 'unlisted'
+}
+
+/** The verified first bytes of a value that was not read. */
+export interface ValueHead {
+  readonly head: Uint8Array
+  readonly length: number
+}
+
+interface ValueReaderDeps {
+  readonly rows: StateStore
+  readonly disk: Disk
+  readonly locations: LocationCache
+  /** Called with StateDamaged for a value that is not intact. */
+  readonly onFault: (fault: DiskFault) => void
+}
+
+/** Reads single rows, and follows their references. All methods throw DiskFault. */
+export class ValueReader {
+  readonly #deps: ValueReaderDeps
+
+  constructor(deps: ValueReaderDeps) {
+    this.#deps = deps
+  }
+
+  get(key: Uint8Array): Uint8Array | undefined {
+    const cached = this.#atCachedLocation(key)
+    if (cached !== undefined) return cached
+    const row = this.#readRow(key)
+    return row && isReference(row) ? this.#follow(key, row) : row
+  }
+
+  /** Like `get`, but leaves a value in its file if its head `isEnough`. */
+  getHead(
+    key: Uint8Array,
+    isEnough: (head: Uint8Array) => boolean
+  ): Uint8Array | ValueHead | undefined {
+    const cached = this.#atCachedLocation(key)
+    if (cached !== undefined) return cached
+    const row = this.#readRow(key)
+    if (row === undefined || !isReference(row)) return row
+    const length = decodeReference(key, row)?.length
+    const head = headOf(row).subarray(0, Math.min(length ?? 0, VALUE_HEAD_BYTES))
+    return length !== undefined && isEnough(head) ? { head, length } : this.#follow(key, row)
+  }
+
+  /** Like `get`, but returns what is left of a damaged value, and does not report it. */
+  salvage(key: Uint8Array): SalvagedValue | undefined {
+    const { rows, disk } = this.#deps
+    const row = rows.get(key)
+    if (row === undefined || !isReference(row)) return row && { value: row, condition: 'whole' }
+    const reference = decodeReference(key, row)
+    const isListed = reference && rows.get(valueIndexKey(reference.file, key))
+    try {
+      const value = readValue(disk, key, row)
+      return { value, condition: isListed ? 'whole' : 'unlisted' }
+    } catch (error) {
+      if (!(error instanceof StateDamaged)) throw error
+      const value = correctedValue(disk, key, row)
+      // Only the hash of a row can confirm the correction of so many bytes.
+      return value && hasValidHash(subKeyOf(key), value)
+        ? { value, condition: 'unlisted' }
+        : { value: headOf(row), condition: 'unreadable' }
+    }
+  }
+
+  /** The value of `key`, if it is in `file`. Throws StateDamaged without reporting it. */
+  valueIn(file: FileNumber, key: Uint8Array): Uint8Array | undefined {
+    const { rows, disk, locations } = this.#deps
+    const cached = locations.find(key)?.file === file ? this.#atCachedLocation(key) : undefined
+    if (cached !== undefined) return cached
+    const row = rows.get(key)
+    const reference = row && decodeReference(key, row)
+    locations.update(key, reference)
+    return row && reference?.file === file ? readValue(disk, key, row) : undefined
+  }
+
+  /** Where the value of `key` is. Rarely, this is the location of another key's value. */
+  probableLocation(key: Uint8Array): Location | undefined {
+    const { rows, locations } = this.#deps
+    const cached = locations.find(key)
+    if (cached !== undefined) return cached
+    const row = rows.get(key)
+    return row && decodeReference(key, row)
+  }
+
+  /** Returns undefined after any problem. The caller then meets it again through the reference. */
+  #atCachedLocation(key: Uint8Array): Uint8Array | undefined {
+    const { disk, locations } = this.#deps
+    const at = locations.find(key)
+    if (at === undefined) return undefined
+    try {
+      const value = disk.read(valueFileName(at.file), at.offset, at.length)
+      return hasValidHash(subKeyOf(key), value) ? value : undefined
+    } catch (error) {
+      if (error instanceof DiskFault) return undefined
+      throw error
+    }
+  }
+
+  #readRow(key: Uint8Array): Uint8Array | undefined {
+    const row = this.#deps.rows.get(key)
+    const reference = row && decodeReference(key, row)
+    if (reference !== undefined) this.#deps.locations.onRead(key, reference)
+    return row
+  }
+
+  #follow(key: Uint8Array, reference: Uint8Array): Uint8Array {
+    try {
+      return readValue(this.#deps.disk, key, reference)
+    } catch (error) {
+      if (error instanceof StateDamaged) this.#deps.onFault(error)
+      throw error
+    }
+  }
+}

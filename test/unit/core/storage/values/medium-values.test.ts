@@ -1,0 +1,165 @@
+import { describe, expect, test } from 'vitest'
+import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
+import { sealedRow } from '../../../../../src/core/state/record-hash.ts'
+import {
+  liveBytesKey,
+  stateKey,
+  statePrefix,
+  subKeyOf
+} from '../../../../../src/core/storage/store-keys.ts'
+import { LocationCache } from '../../../../../src/core/storage/values/location-cache.ts'
+import { VALUE_LIMITS } from '../../../../../src/core/storage/values/separated-store.ts'
+import { filled, keyOf, SeparatedHarness } from './store-harness.ts'
+
+const limits = { ...VALUE_LIMITS, valueFileBytes: 10_000 }
+const numbers = (count: number): number[] => Array.from({ length: count }, (_, i) => i)
+const recordOf = (key: Uint8Array, text: string, length = 992): Uint8Array =>
+  sealedRow(subKeyOf(key), [utf8(filled(text, length))])
+
+function put(harness: SeparatedHarness, names: readonly number[], text: string): void {
+  const keys = names.map((name) => keyOf(`${name}`))
+  harness.write(keys.map((key) => ({ key, value: recordOf(key, text) })))
+}
+
+/** Counts the lookups of rows from now on. */
+function countLookups({ rows }: SeparatedHarness): () => number {
+  const get = rows.get.bind(rows)
+  let count = 0
+  rows.get = (key) => {
+    if (key[0] !== 0) count++
+    return get(key)
+  }
+  return () => count
+}
+
+describe('medium values', () => {
+  test.each([
+    [4, 0],
+    [5, 512]
+  ])('in version %i, value files get %i bytes of a record of 512', (version, bytes) => {
+    const harness = new SeparatedHarness('sizes', { version, limits })
+    harness.set({ medium: filled('m', 512), small: filled('s', 511) })
+    harness.write([{ key: stateKey(statePrefix(1, 0), utf8('s')), value: new Uint8Array(4_000) }])
+    expect(harness.diskBytes).toBe(bytes)
+  })
+
+  test('gets, overwrites and moves of known keys look up no row', () => {
+    const harness = new SeparatedHarness('lookups', { version: 5, limits })
+    put(harness, numbers(100), 'old')
+    const lookups = countLookups(harness)
+    const changed = numbers(100).filter((i) => i % 5 > 0)
+    put(harness, changed, 'new')
+    harness.collect()
+    expect(harness.diskBytes).toBeLessThan(125_000)
+    for (const i of numbers(100)) {
+      const key = keyOf(`${i}`)
+      expect(harness.store.get(key)).toEqual(recordOf(key, i % 5 > 0 ? 'new' : 'old'))
+    }
+    expect(lookups()).toBe(0)
+  })
+
+  test('a small value or a delete replaces a known location, also without a hint', () => {
+    const harness = new SeparatedHarness('replaced', { version: 5, limits })
+    put(harness, [0, 1], 'old')
+    const small = recordOf(keyOf('0'), 'new', 10)
+    harness.write([
+      { key: keyOf('0'), value: small },
+      { key: keyOf('1'), value: undefined }
+    ])
+    expect([harness.store.get(keyOf('0')), harness.store.get(keyOf('1'))]).toEqual([
+      small,
+      undefined
+    ])
+  })
+
+  test('the head of a value needs no value file', () => {
+    const harness = new SeparatedHarness('head', { version: 5, limits })
+    put(harness, [0], 'old')
+    harness.crash()
+    harness.disk.corrupt('value-0000000001.data', 0, 1_000)
+    const head = recordOf(keyOf('0'), 'old').slice(0, 40)
+    expect(harness.store.reader.getHead(keyOf('0'), () => true)).toEqual({ head, length: 1_000 })
+    expect(() => harness.store.reader.getHead(keyOf('0'), () => false)).toThrow('simulated fault')
+  })
+})
+
+describe('live bytes', () => {
+  function withGarbage(seed: string): SeparatedHarness {
+    const harness = new SeparatedHarness(seed, { version: 5, limits })
+    put(harness, numbers(100), 'old')
+    put(harness, [3, 14, 15, 92], 'new')
+    harness.crash()
+    return harness
+  }
+
+  test('a restart knows the garbage at once, and looks up no row', () => {
+    const harness = withGarbage('restart')
+    const lookups = countLookups(harness)
+    expect(harness.store.garbageBytes).toBe(4_000)
+    harness.collect()
+    expect(lookups()).toBe(0)
+  })
+
+  test('a file with a damaged record is measured', () => {
+    const harness = withGarbage('damage')
+    const key = liveBytesKey(2)
+    harness.rows.alter([
+      { key, value: harness.rows.get(key)?.map((byte, i) => byte ^ +(i === 12)) }
+    ])
+    harness.crash()
+    expect(harness.store.garbageBytes).toBe(2_000)
+    harness.collect()
+    expect(harness.store.garbageBytes).toBe(4_000)
+  })
+
+  test('a file is measured correctly while its values are overwritten', () => {
+    const harness = new SeparatedHarness('measure', { version: 4, limits: VALUE_LIMITS })
+    const value = new Uint8Array(VALUE_LIMITS.largeValueBytes)
+    const write = (names: readonly number[]): unknown =>
+      harness.write(names.map((i) => ({ key: keyOf(`${10_000 + i}`), value })))
+    write(numbers(1_100))
+    harness.crash()
+    harness.collect(100)
+    write([0, 1, 1_099])
+    harness.collect(500)
+    expect(harness.store.garbageBytes).toBe(3 * value.length)
+  })
+})
+
+describe('the location cache', () => {
+  const open = (bytesMax: number, last = 7): LocationCache =>
+    new LocationCache({ bytesMax, hashSeed: 1, lastFile: () => last })
+  const locationOf = (i: number) => ({
+    file: 1 + (i % 7),
+    offset: 1_000 * i,
+    length: 512 + (i % 99)
+  })
+
+  function fill(cache: LocationCache, count: number): number {
+    for (const i of numbers(count)) cache.update(keyOf(`${i}`), locationOf(i))
+    const found = numbers(count).filter((i) => cache.find(keyOf(`${i}`)) !== undefined)
+    expect(found.map((i) => cache.find(keyOf(`${i}`)))).toEqual(found.map(locationOf))
+    return found.length
+  }
+
+  test('it keeps every key while it has memory, and then a bounded number', () => {
+    expect(fill(open(2 ** 20), 5_000)).toBe(5_000)
+    expect(fill(open(12 * 1_024), 5_000)).toBe(1_024)
+  })
+
+  test('it finds files whose number does not fit into an entry', () => {
+    const cache = open(1_000, 2 ** 20 + 5)
+    cache.update(keyOf('a'), { file: 2 ** 20 - 3, offset: 2 ** 31, length: 8_191 })
+    expect(cache.find(keyOf('a'))).toEqual({ file: 2 ** 20 - 3, offset: 2 ** 31, length: 8_191 })
+  })
+
+  test('a snapshot that arrives does not change the locations of the current state', () => {
+    const cache = open(1_000)
+    const arriving = stateKey(statePrefix(1, 1), subKeyOf(keyOf('a')))
+    cache.update(keyOf('a'), locationOf(1))
+    cache.update(arriving, locationOf(2))
+    expect([cache.find(keyOf('a')), cache.find(arriving)]).toEqual([locationOf(1), undefined])
+    cache.onRead(arriving, locationOf(2))
+    expect([cache.find(keyOf('a')), cache.find(arriving)]).toEqual([undefined, locationOf(2)])
+  })
+})
