@@ -12,6 +12,8 @@ if (major < 22 || (major === 22 && minor < 12)) {
   const isNode = ['start', 'dev'].includes(process.argv[2])
   const exit = () => process.exit(0)
   if (isNode) process.on('SIGTERM', exit).on('SIGINT', exit)
+  // Reads that miss the page cache wait in libuv's thread pool, which has only four by default.
+  if (isNode && !process.env.UV_THREADPOOL_SIZE) process.env.UV_THREADPOOL_SIZE = '16'
   // Node.js resets the SIGHUP disposition that `nohup` has set.
   const { ignoresHangUp, nodeIgnoresHangUp } = await import(new URL('hang-up.js', main).href)
   if (isNode ? nodeIgnoresHangUp() : ignoresHangUp()) process.on('SIGHUP', () => {})

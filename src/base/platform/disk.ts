@@ -81,6 +81,11 @@ export interface Disk {
   size(name: string): number
   /** Up to `length` bytes from `offset`: fewer at the end of the file. Throws DiskFault. */
   read(name: string, offset: number, length: number): Uint8Array
+  /**
+   * Brings that range into memory without blocking, and calls `done` later. It reports no fault,
+   * because `read` meets it again.
+   */
+  prefetch(name: string, offset: number, length: number, done: () => void): void
   /** Opens or creates `name` for appending. A new file is durable only after `syncDirectory`. */
   open(name: string): AppendFile
   /** Blocks until the new size is durable, so use it only at startup. */
@@ -118,6 +123,7 @@ export function overrideDisk(disk: Disk, overrides: Partial<Disk>): Disk {
     list: () => disk.list(),
     size: (name) => disk.size(name),
     read: (name, offset, length) => disk.read(name, offset, length),
+    prefetch: (name, offset, length, done) => disk.prefetch(name, offset, length, done),
     open: (name) => disk.open(name),
     truncate: (name, size) => disk.truncate(name, size),
     settle: (name, from) => disk.settle(name, from),

@@ -49,6 +49,13 @@ export interface StateStore {
   readonly verification?: StoreVerification | undefined
   /** The value as of the last completed `write`. The caller owns the bytes. Throws DiskFault. */
   get(key: Uint8Array): Uint8Array | undefined
+  /** Whether reads have lately waited for the device. A `get` should then follow a `prefetch`. */
+  isCold(): boolean
+  /**
+   * Brings what `get` needs into memory without blocking, and calls `done` later. The value is only
+   * a hint: it may be outdated or damaged, and is undefined after a fault, which `get` meets again.
+   */
+  prefetch(key: Uint8Array, done: (value: Uint8Array | undefined) => void): void
   /**
    * The store as it is now, to be read in pages while writes continue. It shows all or nothing of a
    * write in progress. A view with a `range` is read once, from one end to the other: each page

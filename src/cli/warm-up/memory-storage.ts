@@ -39,6 +39,7 @@ export function memoryDisk(): Disk {
     list: () => [...files.keys()].sort(),
     size: (name) => files.get(name)?.size ?? -1,
     read: (name, offset, length) => fileOf(name).read(offset, length),
+    prefetch: (_name, _offset, _length, done) => succeedLater(done),
     open: (name) => {
       const file = fileOf(name)
       return { append: (bytes) => void file.append(bytes), sync: succeedLater, close: () => {} }
@@ -62,6 +63,8 @@ export function memoryStore(): StateStore {
     succeedLater(() => isClosed || done(undefined))
   return {
     get: (key) => rows.get(nameOf(key))?.[1].slice(),
+    isCold: () => false,
+    prefetch: (_key, done) => later(done),
     view: () => {
       const snapshot = [...rows]
       return {

@@ -98,6 +98,8 @@ export class FaultGuard {
           close: () => file.close()
         }
       },
+      prefetch: (name, offset, length, done) =>
+        disk.prefetch(name, offset, length, () => this.run(done)),
       syncDirectory: (done) => disk.syncDirectory((fault) => this.run(() => done(fault)))
     })
   }
@@ -118,6 +120,8 @@ export class FaultGuard {
         revoke: () => verification.revoke()
       },
       get: (key) => store.get(key),
+      isCold: () => store.isCold(),
+      prefetch: (key, done) => store.prefetch(key, (value) => this.run(() => done(value))),
       view: (scope) => {
         const view = store.view(scope)
         return {

@@ -102,7 +102,9 @@ export interface NodeLimits extends ValueLimits, RowMemoryLimits {
   /** Extra space that a flush may need when LevelDB writes out its write buffer. */
   readonly flushOverheadBytes: number
   readonly writeBufferBytes: number
-  /** LevelDB's open tables. Each holds 2 MiB of rows, and its index takes about 20 KiB of memory. */
+  /**
+   * LevelDB's open tables. Each holds 2 MiB of rows, and its index takes about 20 KiB of memory.
+   */
   readonly openTablesMax: number
 }
 

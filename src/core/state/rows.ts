@@ -1,3 +1,4 @@
+import type { GroupId } from '../../base/protocol/ids.ts'
 import { hashItem, type ItemHash, MultisetHash } from './multiset-hash.ts'
 import type { Quarantine } from './quarantine.ts'
 
@@ -20,6 +21,13 @@ export interface Table {
    * later, and must not be views into a large buffer such as a frame.
    */
   set(key: Uint8Array, value: Uint8Array | undefined): void
+}
+
+/** A row that is about to be read. */
+export interface UsedRow {
+  readonly group: GroupId
+  readonly key: Uint8Array
+  readonly part: RecordPart
 }
 
 export type Row = readonly [key: Uint8Array, value: Uint8Array]

@@ -1,10 +1,16 @@
 import fs from 'node:fs'
+import { isFileError } from './checksums/file-errors.ts'
+import { inReadThread, onBlockingRead } from './disk-waits.ts'
+
+/** Takes the bytes of all prefetches, which nobody reads. */
+let discarded = new Uint8Array(0)
 
 /** Keeps files open for reading. Methods throw the errors of the file system. */
 export class FileReaders {
   readonly #pathOf: (name: string) => string
   readonly #readersMax: number
   readonly #fds = new Map<string, number>()
+  #isClosed = false
 
   constructor(pathOf: (name: string) => string, readersMax: number) {
     this.#pathOf = pathOf
@@ -20,10 +26,33 @@ export class FileReaders {
       fd = this.#open(name)
       stats = fs.fstatSync(fd)
     }
-    return readFully(fd, offset, Math.min(length, stats.size - offset))
+    const startedAt = performance.now()
+    const bytes = readFully(fd, offset, Math.min(length, stats.size - offset))
+    onBlockingRead(startedAt)
+    return bytes
   }
 
+  /** As in Disk. If the file is closed meanwhile, the read fails or fetches something else. */
+  prefetch(name: string, offset: number, length: number, done: () => void): void {
+    inReadThread((leave) => {
+      const end = (): void => {
+        leave()
+        if (!this.#isClosed) done()
+      }
+      try {
+        if (this.#isClosed) return leave()
+        if (discarded.length < length) discarded = new Uint8Array(length)
+        fs.read(this.#open(name), discarded, 0, length, offset, end)
+      } catch (error) {
+        if (!isFileError(error)) throw error
+        setImmediate(end)
+      }
+    })
+  }
+
+  /** Also drops the callbacks of prefetches. */
   closeAll(): void {
+    this.#isClosed = true
     for (const name of this.#fds.keys()) this.close(name)
   }
 

@@ -54,6 +54,7 @@ export function openFiles(
         throw toDiskFault(`read ${name}`, cause)
       }
     },
+    prefetch: (name, offset, length, done) => readers.prefetch(name, offset, length, done),
     open: (name) => openAppend(at(name)),
     truncate: (name, size) => {
       attempt(`truncate ${name}`, () => {

@@ -3,6 +3,7 @@ import type { DiskFault } from '../../base/platform/disk.ts'
 import { errorCode, isError } from '../../base/platform/errors.ts'
 import type { StateStore } from '../../base/platform/state-store.ts'
 import { syncDirectoryNow } from './directory-sync.ts'
+import { isCold } from './disk-waits.ts'
 import { StoreLocked, StoreUnsupported } from './errors.ts'
 import { spaceUnder } from './files.ts'
 import { Database } from './level/database.ts'
@@ -52,6 +53,11 @@ export async function openLevel(
   }
   return {
     get: (key) => database.get(key),
+    isCold,
+    prefetch: (key, done) => {
+      const report = unlessClosed(done)
+      database.getInThread(key).then(report, () => report(undefined))
+    },
     view: (scope) => {
       const view = views.open(scope)
       return {

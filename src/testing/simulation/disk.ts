@@ -1,11 +1,14 @@
 import { assert } from '../../base/platform/assert.ts'
 import { type AppendFile, type Disk, DiskFault, type DiskSpace } from '../../base/platform/disk.ts'
 import type { Random } from '../../base/platform/random.ts'
+import { PageCache } from './page-cache.ts'
 import { type Process, ProcessKilled, type Simulator } from './simulator.ts'
 
 interface SimulatedDiskOptions {
   /** Minimum and maximum duration of a sync. Default: 0.1 and 2. */
   readonly syncMs?: readonly [number, number]
+  /** Default: one of its own. */
+  readonly pageCache?: PageCache
 }
 
 type Done = (fault: DiskFault | undefined) => void
@@ -55,6 +58,7 @@ export class SimulatedDisk implements Disk {
   overreportedBytes = 0
   /** The files that `spoil` has damaged, including those that were deleted since. */
   readonly spoiledFiles = new Set<string>()
+  readonly #pageCache: PageCache
   readonly #sim: Simulator
   readonly #name: string
   readonly #random: Random
@@ -76,6 +80,7 @@ export class SimulatedDisk implements Disk {
     this.#sim = sim
     this.#name = name
     this.#random = sim.random.fork(`disk ${name}`)
+    this.#pageCache = options.pageCache ?? new PageCache(() => sim.now, this.#random)
     this.#syncMs = options.syncMs ?? [0.1, 2]
   }
 
@@ -231,7 +236,15 @@ export class SimulatedDisk implements Disk {
     if (file.unreadable?.some(([from, to]) => from < end && to > offset)) {
       throw new DiskFault(`cannot read ${name}: simulated fault`)
     }
+    if (this.#pageCache.isRecording) this.#pageCache.onRead(`${name} ${offset}`)
     return file.bytes.slice(offset, end)
+  }
+
+  prefetch(name: string, offset: number, _length: number, done: () => void): void {
+    this.#sim.schedule(this.#attached(), this.#pageCache.drawReadMs(), 'prefetch value', () => {
+      this.#pageCache.onFetched(`${name} ${offset}`)
+      done()
+    })
   }
 
   open(name: string): AppendFile {

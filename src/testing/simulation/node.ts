@@ -15,6 +15,7 @@ import { addFeatures, type Features } from '../../node/features.ts'
 import { ClockObserver } from './clock-observer.ts'
 import { SimulatedDisk } from './disk.ts'
 import type { SimulatedNetwork } from './network.ts'
+import { PageCache } from './page-cache.ts'
 import { SimulatedWorkers } from './redis-workers.ts'
 import { type Process, runInProcess, type Simulator } from './simulator.ts'
 import { SimulatedStore } from './state-store.ts'
@@ -112,8 +113,10 @@ export class SimulatedNode {
     this.version = options.version
     this.program = options.program
     this.clockObserver = new ClockObserver(sim)
-    this.disk = new SimulatedDisk(sim, options.name)
-    this.store = new SimulatedStore(sim, options.name, { otherBytes: () => this.#valueFileBytes })
+    const pageCache = new PageCache(() => sim.now, sim.random.fork(`page cache ${options.name}`))
+    const otherBytes = (): number => this.#valueFileBytes
+    this.disk = new SimulatedDisk(sim, options.name, { pageCache })
+    this.store = new SimulatedStore(sim, options.name, { otherBytes, pageCache })
   }
 
   get #valueFileBytes(): number {

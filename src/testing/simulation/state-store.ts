@@ -10,6 +10,7 @@ import {
   type StateWrite
 } from '../../base/platform/state-store.ts'
 import { batchBytes, survivingBatches, type WalDamage, walBytes } from './leveldb-wal.ts'
+import { PageCache } from './page-cache.ts'
 import type { Process, Simulator } from './simulator.ts'
 
 interface SimulatedStoreOptions {
@@ -21,6 +22,8 @@ interface SimulatedStoreOptions {
   readonly blockBytes?: number
   /** The size of the files that share the store's capacity. Default: 0. */
   readonly otherBytes?: () => number
+  /** Default: one of its own. */
+  readonly pageCache?: PageCache
 }
 
 type Done = (fault: DiskFault | undefined) => void
@@ -65,6 +68,7 @@ export class SimulatedStore implements StateStore {
   delayMs = 0
   /** Capacity. A write fails unless the whole batch fits beside the existing data. */
   bytesMax = Number.POSITIVE_INFINITY
+  readonly pageCache: PageCache
   readonly #sim: Simulator
   readonly #random: Random
   readonly #delayMs: readonly [number, number]
@@ -90,6 +94,7 @@ export class SimulatedStore implements StateStore {
   constructor(sim: Simulator, name: string, options: SimulatedStoreOptions = {}) {
     this.#sim = sim
     this.#random = sim.random.fork(`store ${name}`)
+    this.pageCache = options.pageCache ?? new PageCache(() => sim.now, this.#random)
     this.#delayMs = options.delayMs ?? [0.1, 2]
     this.#walBytesMax = options.walBytesMax ?? 4_096
     this.#blockBytes = options.blockBytes ?? 1_024
@@ -218,8 +223,24 @@ export class SimulatedStore implements StateStore {
 
   get(key: Uint8Array): Uint8Array | undefined {
     const text = textOf(key)
+    if (this.pageCache.isRecording) this.pageCache.onRead(text)
     if (this.#unreadable.size > 0 && this.#unreadable.has(text)) throw unreadable()
     return this.#content.values.get(text)?.slice()
+  }
+
+  isCold(): boolean {
+    return this.pageCache.isCold
+  }
+
+  prefetch(key: Uint8Array, done: (value: Uint8Array | undefined) => void): void {
+    // A reader may go on with its list of keys until it learns that the store is closed.
+    if (this.#isClosed) return
+    const text = textOf(key)
+    const value = this.#content.values.get(text)?.slice()
+    this.#later(this.pageCache.drawReadMs(), 'prefetch row', () => {
+      this.pageCache.onFetched(text)
+      if (!this.#isClosed) done(value)
+    })
   }
 
   view(): StateView {

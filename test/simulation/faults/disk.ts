@@ -45,6 +45,7 @@ type AtRest = Exclude<
 const MUST_DETECT: ReadonlySet<DiskFaultName> = new Set(['rot-log', 'cut-log'])
 
 const SECTOR_BYTES = 512
+const READ_MS = [0, 1, 5, 30] as const
 const PAUSE_MS = [200, 4_000] as const
 const FULL_MS = [200, 4_000] as const
 const DOWNTIME_MS = [50, 4_000] as const
@@ -85,12 +86,24 @@ export class DiskFaults {
   }
 
   start(): void {
+    this.#evictCaches()
+    this.#scheduleFault()
+  }
+
+  /** In half of the seeds, most nodes must read their rows from a slow disk, to the end. */
+  #evictCaches(): void {
+    const random = this.#cluster.sim.random.fork('cold reads')
+    if (random.below(2) === 0) return
+    for (const { store } of this.#cluster.nodes) store.pageCache.readMs = pick(random, READ_MS)
+  }
+
+  #scheduleFault(): void {
     if (this.kinds.length === 0) return
     this.#after(PAUSE_MS, 'next disk fault', () => {
       if (this.#stopped) return
       const name = pick(this.#random, this.kinds)
       if (this.#inject(name)) this.#count(name)
-      this.start()
+      this.#scheduleFault()
     })
   }
 

@@ -42,6 +42,8 @@ class SingleNode {
     }
     const store = {
       get: this.store.get.bind(this.store),
+      isCold: this.store.isCold.bind(this.store),
+      prefetch: this.store.prefetch.bind(this.store),
       view: this.store.view.bind(this.store),
       write: this.store.write.bind(this.store),
       compact: this.store.compact.bind(this.store),

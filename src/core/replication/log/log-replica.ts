@@ -12,12 +12,7 @@ import {
   SYSTEM_GROUP
 } from '../../../base/protocol/ids.ts'
 import type { LogChange } from '../../../base/protocol/log-change.ts'
-import {
-  ELECTION_TICKS,
-  LOCAL_COMMIT_MS,
-  REQUEST_HOLD_MS,
-  TICK_MS
-} from '../../../base/protocol/timing.ts'
+import { ELECTION_TICKS, LOCAL_COMMIT_MS, REQUEST_HOLD_MS } from '../../../base/protocol/timing.ts'
 import type { Raft } from '../../raft/raft.ts'
 import type { Entry, Index, Input, Message, Ready, ReplicaLinks, Term } from '../../raft/types.ts'
 import { StateDamaged } from '../../state/damage.ts'
@@ -27,14 +22,16 @@ import { ApplyWaits } from '../partition/apply-waits.ts'
 import { Proposal, type Proposer } from '../partition/proposals.ts'
 import type { Write } from '../partition/write.ts'
 import { Replica, type ReplicaLog } from '../replica.ts'
-import { leaderCommand, type ReplyContent, type Responder, rejected, unknown } from '../replies.ts'
+import { leaderCommand, type ReplyContent, type Responder, unknown } from '../replies.ts'
 import { GroupClock } from '../time/group-clock.ts'
 import { replicaLinks } from '../time/link-times.ts'
 import { mustDropAppend } from '../writes/disk-space.ts'
 import { LargeWrites } from '../writes/large-writes.ts'
 import { withoutEarlyLogChange } from '../writes/log-change-order.ts'
+import { EntryPrefetcher } from './entry-prefetcher.ts'
 import type { LogDepsOf } from './log-deps.ts'
 import { nextReady } from './next-ready.ts'
+import { refuseProposal } from './refused-proposals.ts'
 import { ReplicaLocations } from './replica-locations.ts'
 import { type PersistBatch, UnsyncedBatches } from './unsynced-batches.ts'
 
@@ -99,8 +96,10 @@ export class LogReplica implements ReplicaLog {
   #isStatePartial = false
   #skippedIndex: Index = 0
   #isInstalling = false
-  /** Committed entries wait here for the installation of a snapshot, or for a flush. */
+  /** Committed entries wait here for the installation of a snapshot, a flush, or their rows. */
   #deferred: readonly Entry[] = []
+  #awaitsRows = false
+  readonly #prefetcher: EntryPrefetcher
 
   constructor({ placement, id, raft, states, parent }: LogOptions, deps: LogDeps) {
     this.group = placement.group
@@ -112,6 +111,7 @@ export class LogReplica implements ReplicaLog {
     this.#links = replicaLinks(deps, this)
     this.clock = new GroupClock(deps.clock, deps.trusted, states.time)
     this.largeWrites = new LargeWrites(this, deps.clock)
+    this.#prefetcher = new EntryPrefetcher(deps.cache, () => this.#onRowsFetched())
     if (parent === undefined) this.#matchReplicas()
     else {
       this.#isDormant = true
@@ -219,7 +219,7 @@ export class LogReplica implements ReplicaLog {
 
   /** Whether it must neither campaign nor accept a leadership transfer. */
   get #isPassive(): boolean {
-    return this.#damage !== undefined || this.#deferred.length > 0
+    return this.#damage !== undefined || (this.#deferred.length > 0 && !this.#awaitsRows)
   }
 
   campaign(): void {
@@ -419,12 +419,7 @@ export class LogReplica implements ReplicaLog {
 
   #propose(proposal: Proposal): void {
     this.#checkLeadership()
-    const notLeader = (group: GroupId): ReplyContent =>
-      this.get(group)?.notLeader() ?? rejected('not_leader', `${groupName(group)} changed its log`)
-    if (this.#damage !== undefined) {
-      proposal.respondAll(notLeader)
-      return
-    }
+    if (this.#damage !== undefined) return refuseProposal(this, proposal, false)
     const head = this.#deps.stamps.headAt(this.clock.now())
     const data = proposal.encode(head, this.states.layout !== undefined)
     const result = this.raft.propose(data)
@@ -434,16 +429,7 @@ export class LogReplica implements ReplicaLog {
       proposal.proposedAt = this.#deps.clock.monotonic()
       this.#proposals.push(proposal)
       this.#deps.counts.entryCommands.observe(proposal.size)
-    } else if (result.reason === 'overloaded') {
-      proposal.respondAll((group) => {
-        const details = { waitMs: TICK_MS, applied: this.states.get(group)?.applied.index ?? 0 }
-        return rejected(
-          'overloaded',
-          `${groupName(group)} has too many uncommitted writes`,
-          details
-        )
-      })
-    } else proposal.respondAll(notLeader)
+    } else refuseProposal(this, proposal, result.reason === 'overloaded')
   }
 
   #completeProposal({ index, term }: Entry, results: readonly ApplyResult[]): void {
@@ -489,6 +475,7 @@ export class LogReplica implements ReplicaLog {
 
   #apply(committed: readonly Entry[], touched = new Set<Replica>()): void {
     const entries = this.#deferred.length === 0 ? committed : [...this.#deferred, ...committed]
+    this.#awaitsRows = false
     if (this.#isInstalling || this.#deps.awaitsSource(this)) {
       probe('replication: entries are committed during a snapshot install')
       this.#deferred = entries
@@ -512,6 +499,10 @@ export class LogReplica implements ReplicaLog {
     let count = 0
     for (const entry of entries) {
       if (this.#deps.awaitsFlush(this)) break
+      // A leader serves only from a state that has all entries of earlier terms.
+      const mayWait = !this.raft.isLeader || entry.term === this.raft.currentTerm
+      this.#awaitsRows = mayWait && this.#prefetcher.holdsBack(entries, count, this.states)
+      if (this.#awaitsRows) break
       count++
       const wasReleased = this.states.release !== undefined
       const applied = this.states.apply(entry, this.#findLog)
@@ -532,6 +523,12 @@ export class LogReplica implements ReplicaLog {
     this.clock.observe(this.states.time)
     if (count < entries.length) this.#deferred = entries.slice(count)
     this.#onApplied(count < entries.length ? entries.slice(0, count) : entries, touched)
+  }
+
+  #onRowsFetched(): void {
+    if (!this.#awaitsRows || this.#deps.isStopped || this.#deps.getLog(this.group) !== this) return
+    this.applyDeferred()
+    this.#deps.markDirty(this)
   }
 
   #onApplied(entries: readonly Entry[], touched: ReadonlySet<Replica>): void {
@@ -584,6 +581,7 @@ export class LogReplica implements ReplicaLog {
     if (term === this.#lastLeaderTerm) return
     this.#lastLeaderTerm = term
     this.#abandonProposals()
+    if (this.#awaitsRows) this.applyDeferred()
     this.waits.releaseCommitWaiters(false)
     this.#deps.onLogLeadershipChanged(this)
     for (const replica of this.#replicas.values()) replica.onLeadershipChanged()

@@ -75,7 +75,10 @@ type OnRange = (page: RangePage | undefined, lost?: Lost) => void
 export type Reader = (view: ReadView) => void
 
 export interface ViewDeps {
-  readonly cache: Pick<WriteBackCache, 'readRange' | 'readCachedRange'>
+  readonly cache: Pick<
+    WriteBackCache,
+    'readRange' | 'readCachedRange' | 'isCold' | 'hasInMemory' | 'prefetch'
+  >
   readonly isStopped: boolean
   /** Takes a damaged replica out of service, and stops the node for any other fault. */
   onFault(fault: Error): void

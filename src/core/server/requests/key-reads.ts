@@ -14,6 +14,7 @@ import { runUnlessDamaged } from '../../state/damage.ts'
 import type { ActiveRequest } from './active-request.ts'
 import { type AdmissionLimiter, CONCURRENCY_MIN, overloaded } from './admission-control.ts'
 import { ReadPacer } from './read-pacer.ts'
+import type { RequestPrefetcher } from './request-prefetcher.ts'
 
 const DEFERRED_READS_MAX = 20_000
 /** For admission, a `get-many` counts as one request per this many keys, or bytes of keys. */
@@ -35,20 +36,28 @@ export class KeyReads {
   readonly #deps: KeyReadsDeps
   readonly #pacer: ReadPacer
   readonly #limiter: AdmissionLimiter
+  readonly #prefetcher: RequestPrefetcher
 
-  constructor(deps: KeyReadsDeps, limiter: AdmissionLimiter) {
+  constructor(deps: KeyReadsDeps, limiter: AdmissionLimiter, prefetcher: RequestPrefetcher) {
+    this.#prefetcher = prefetcher
     this.#deps = deps
     this.#pacer = new ReadPacer(deps.nodeReplicas.clock, deps.timers)
     this.#limiter = limiter
   }
 
   get(replica: Replica, active: ActiveRequest): void {
-    const { body: key, consistency, minApplied, allowsFollower } = active.request
-    const { followerReads } = this.#deps.nodeReplicas
+    const { body: key } = active.request
     if (key.length === 0 || key.length > KEY_BYTES_MAX) {
       const message = `the key has ${key.length} bytes; it must have 1 to ${KEY_BYTES_MAX}`
       active.respond(rejected('invalid_argument', message))
-    } else if (consistency === 'eventual') {
+    } else if (!this.#prefetcher.isCold) this.#get(replica, active)
+    else this.#prefetcher.beforeRead(replica, active, [key], () => this.#get(replica, active))
+  }
+
+  #get(replica: Replica, active: ActiveRequest): void {
+    const { body: key, consistency, minApplied, allowsFollower } = active.request
+    const { followerReads } = this.#deps.nodeReplicas
+    if (consistency === 'eventual') {
       this.#pace(active, () => followerReads.readEventual(replica, key, active))
     } else if (consistency === 'session') {
       const read = { key, index: minApplied }
@@ -73,6 +82,12 @@ export class KeyReads {
   getMany(replica: Replica, active: ActiveRequest): void {
     const keys = decodeOrReject(active.request.body, decodeKeys, active)
     if (keys === undefined) return
+    if (!this.#prefetcher.isCold) this.#getMany(replica, active, keys)
+    else
+      this.#prefetcher.beforeRead(replica, active, keys, () => this.#getMany(replica, active, keys))
+  }
+
+  #getMany(replica: Replica, active: ActiveRequest, keys: readonly Uint8Array[]): void {
     const { partitions } = (this.#deps.map() as ClusterMap).settings
     replica.read('strong', active, ({ applied }) => {
       // Only this log is confirmed, even if the partition moves while the read is deferred.

@@ -118,7 +118,7 @@ function setKey(prefix: Uint8Array, pageSet: PageSet, length = SET_KEY_BYTES): U
   return rowKey
 }
 
-function pageKey(pageSet: PageSet, page: number): Uint8Array {
+export function pageKey(pageSet: PageSet, page: number): Uint8Array {
   const rowKey = setKey(PAGE_PREFIX, pageSet, PAGE_KEY_BYTES)
   let rest = page
   for (let at = PAGE_KEY_BYTES - 1; at >= SET_KEY_BYTES; at--) {

@@ -6,7 +6,7 @@ import { hasShortHeader } from '../../state/keys.ts'
 import { substituteFor } from '../../state/lost-record.ts'
 import type { Quarantine } from '../../state/quarantine.ts'
 import { isBlockKey, isHistoryKey } from '../../state/row-keys.ts'
-import type { RecordPart, Table } from '../../state/rows.ts'
+import type { RecordPart, Table, UsedRow } from '../../state/rows.ts'
 import type { LargeRowSizes } from '../compaction/stale-data.ts'
 import {
   decodePointer,
@@ -19,6 +19,7 @@ import {
 } from '../store-keys.ts'
 import { OffloadedRow, type RowWrite } from '../values/offloaded-row.ts'
 import type { SeparatedStore } from '../values/separated-store.ts'
+import type { PrefetchBudget } from '../values/value-reader.ts'
 import { ChangeOrder } from './change-order.ts'
 import { KeyFilter, type KeyFilterBudget } from './key-filter.ts'
 import { type KeyOrderBudget, KeyOrderCache } from './key-order-cache.ts'
@@ -166,6 +167,21 @@ export class GroupCache implements Table {
       if (!isCacheable(stored)) this.#largeRowSizes.set(this.#records.lastHash, stored.length)
     }
     return isWhole ? stored : stored.head
+  }
+
+  get isCold(): boolean {
+    return this.#store.isCold()
+  }
+
+  /** Whether `get` would read the store. */
+  needsStore(key: Uint8Array): boolean {
+    if (this.#records.find(key) !== undefined) return false
+    return isHistoryKey(key) || this.#storedKeys.mayContain(this.#records.lastHash)
+  }
+
+  /** Prepares `get` without blocking, and calls `done` later. */
+  prefetch({ key, part }: UsedRow, budget: PrefetchBudget, done: () => void): void {
+    this.#store.reader.prefetch(stateKey(this.#prefix, key), part !== 'head', budget, done)
   }
 
   #getQuarantined(key: Uint8Array, part: RecordPart): Uint8Array | undefined {

@@ -6,7 +6,8 @@ import {
   type KeyRange,
   PAGE_BYTES,
   type PageEntry,
-  type StateStore
+  type StateStore,
+  ViewExpired
 } from '../../../base/platform/state-store.ts'
 import { compareBytes } from '../../../base/protocol/bytes.ts'
 import { keyAfter } from '../../../base/protocol/scan.ts'
@@ -86,7 +87,8 @@ function readKnownStart(
   { range, limit, cachesKeys }: RangeOptions
 ): { readonly entries: RangePage['entries'] | DiskFault; readonly rest: KeyRange } {
   if (range.isRechecked) return { entries: [], rest: range }
-  const { keys, rest } = group.keyOrder.knownStart(range, cachesKeys ? limit - 1 : 0)
+  const keysMax = cachesKeys && !group.isCold ? limit - 1 : 0
+  const { keys, rest } = group.keyOrder.knownStart(range, keysMax)
   try {
     return { entries: readKeys(group, keys), rest }
   } catch (error) {
@@ -126,6 +128,9 @@ function readStored(
   const read = (rest: KeyRange, pageCount: number): void => {
     const pageLimit = budget.nextRows
     view.page(rest, pageLimit, (fault, found) => {
+      // That follows a page which has waited for its values. A short result is still right.
+      const lastRead = entries.at(-1)?.[0]
+      if (fault instanceof ViewExpired && lastRead !== undefined) return end(lastRead)
       const problem = checkPage(group, fault, found)
       if (problem !== undefined) return fail(problem)
       for (const [key, value, part] of found) {
@@ -253,6 +258,7 @@ export function readCachedRange(
   { range, limit }: RangeOptions
 ): RangePage | undefined {
   const keys = group.keyOrder.find(range, limit)
+  if (group.isCold && keys?.some((key) => group.needsStore(keyOfText(key)))) return undefined
   const entries = keys && readKeys(group, keys)
   const last = entries?.[limit - 1]?.[0]
   return entries && { entries, next: last === undefined || range.reverse ? last : keyAfter(last) }

@@ -12,10 +12,11 @@ import { PROTOCOL_VERSION } from '../../../base/protocol/handshake.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { DiskLevel } from '../../../base/protocol/limits.ts'
 import type { Quarantine } from '../../state/quarantine.ts'
-import type { Table } from '../../state/rows.ts'
+import type { Table, UsedRow } from '../../state/rows.ts'
 import { CompactionScheduler } from '../compaction/scheduler.ts'
 import { LargeRowSizes } from '../compaction/stale-data.ts'
 import { StoreNewer } from '../errors.ts'
+import { fetchAll } from '../fetch-all.ts'
 import type { Pointer } from '../store-keys.ts'
 import {
   decodePointer,
@@ -118,6 +119,7 @@ interface Copy extends Pointer {
 
 const KEY_ORDER_BYTES = 4 * 1024 * 1024
 const KEY_FILTER_BYTES = 8 * 1024 * 1024
+const PREFETCH_BYTES_MAX = 32 * 1024 * 1024
 const CACHE_BYTES = 16 * 1024 * 1024
 
 /**
@@ -250,6 +252,27 @@ export class WriteBackCache {
   /** The table stays valid when a snapshot replaces the group's state. */
   table(group: GroupId): Table {
     return this.#group(group)
+  }
+
+  /** Whether reads have lately waited for the disk, so that readers should call `prefetch`. */
+  get isCold(): boolean {
+    return this.#rows.isCold()
+  }
+
+  hasInMemory(rows: readonly UsedRow[]): boolean {
+    return !rows.some(({ group, key }) => this.#group(group).needsStore(key))
+  }
+
+  /**
+   * Brings `rows` into memory on other threads, and calls `done` later. Returns false, and never
+   * calls `done`, if none of them needs the store.
+   */
+  prefetch(rows: readonly UsedRow[], done: () => void, bytesMax = PREFETCH_BYTES_MAX): boolean {
+    const needed = rows.filter(({ group, key }) => this.#group(group).needsStore(key))
+    if (needed.length === 0) return false
+    const budget = { bytes: bytesMax }
+    fetchAll(needed, (row, end) => this.#group(row.group).prefetch(row, budget, end), done)
+    return true
   }
 
   flushedRows(group: GroupId): FlushedRows {

@@ -1,6 +1,7 @@
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { assert } from '../../../base/platform/assert.ts'
 import type { KeyRange, StateWrite } from '../../../base/platform/state-store.ts'
+import { awaitInReadThread, isCold, onBlockingRead } from '../disk-waits.ts'
 import { loadLevel } from './addon.ts'
 import { awaitRoomForBacklog, awaitSmallBacklog } from './backlog.ts'
 import { toDiskFault } from './faults.ts'
@@ -67,7 +68,10 @@ export class Database {
     this.#sync = options.sync
     const reader: LevelReader = {
       get: (key) => this.get(key),
-      page: (range, limit) => readPage(level, range, limit).catch(failRead),
+      page: (range, limit) => {
+        const read = (): Promise<Entry[]> => readPage(level, range, limit)
+        return (isCold() ? awaitInReadThread(read) : read()).catch(failRead)
+      },
       estimateBytes: (range) => this.estimateBytes(range).catch(failRead)
     }
     this.#runs = new TombstoneRuns(reader, {
@@ -99,11 +103,20 @@ export class Database {
   /** Throws DiskFault. */
   get(key: Uint8Array): Uint8Array | undefined {
     try {
+      const startedAt = performance.now()
       const value = this.#level.getSync(key)
+      onBlockingRead(startedAt)
       return value === undefined ? undefined : toUint8Array(value)
     } catch (cause) {
       return failRead(cause)
     }
+  }
+
+  /** Reads `key` in the thread pool. That takes a snapshot, so it runs between two batches. */
+  async getInThread(key: Uint8Array): Promise<Uint8Array | undefined> {
+    // The thread comes second, because a batch may wait for a page that needs one.
+    const value = await this.read(() => awaitInReadThread(() => this.#level.get(key)))
+    return value && toUint8Array(value)
   }
 
   /** Runs `work` between two batches. It must await every page that it requests. */

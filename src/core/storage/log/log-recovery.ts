@@ -340,6 +340,7 @@ export function readOnlyDisk(disk: Disk): Disk {
     read: (name, offset, length) => {
       return disk.read(name, offset, Math.max(0, Math.min(length, size(name) - offset)))
     },
+    prefetch: (name, offset, length, done) => disk.prefetch(name, offset, length, done),
     truncate: (name, bytes) => void truncated.set(name, bytes),
     settle: () => {},
     space: () => disk.space(),

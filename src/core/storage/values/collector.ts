@@ -4,10 +4,12 @@ import {
   isLastPage,
   type KeyRange,
   readLatestPage,
-  type StateStore
+  type StateStore,
+  type StateView
 } from '../../../base/platform/state-store.ts'
 import type { DiskLevel } from '../../../base/protocol/limits.ts'
 import { StateDamaged } from '../../state/damage.ts'
+import { fetchAll } from '../fetch-all.ts'
 import { keyOfValueIndexKey, rangeAfter, valueIndexRange } from '../store-keys.ts'
 import type { LiveBytes } from './live-bytes.ts'
 import type { RowWrite } from './offloaded-row.ts'
@@ -269,11 +271,11 @@ export class Collector {
 
   /** Counts the next values that the index lists for `file` and that their rows still refer to. */
   #measure(file: FileNumber, done: Done): void {
-    const { rows, live, reader } = this.#deps
+    const { live, reader } = this.#deps
     if (this.#count === undefined) live.beginMeasuring(file)
     const count = this.#count ?? { file, rest: valueIndexRange(file) }
     this.#count = count
-    readLatestPage(rows, count.rest, STEP_ROWS, (fault, entries) => {
+    this.#readIndex(count.rest, false, (fault, entries) => {
       if (fault !== undefined) return done(fault)
       const countAll = (): void => {
         for (const [indexKey] of entries) {
@@ -305,9 +307,9 @@ export class Collector {
 
   /** Moves the next values of the pass, or ends it if the index lists no more. */
   #collect(pass: Pass, hasRoom: boolean, done: Done): void {
-    const { rows, files, write } = this.#deps
+    const { files, write } = this.#deps
     files.seal(pass.file)
-    readLatestPage(rows, pass.rest, STEP_ROWS, (fault, entries) => {
+    this.#readIndex(pass.rest, true, (fault, entries) => {
       if (fault !== undefined) return done(fault)
       pass.isBlocked ||= entries.length > 0 && !hasRoom
       if (entries.length === 0 || !hasRoom) {
@@ -317,6 +319,22 @@ export class Collector {
       const batch: RowWrite[] = []
       const indexKeys = entries.map(([indexKey]) => indexKey)
       if (attempt(() => this.#addMoves(pass, indexKeys, batch), done)) write(batch, done)
+    })
+  }
+
+  /** Reads a page of the index. If the store is cold, it also fetches what the step will read. */
+  #readIndex(range: KeyRange, needsValues: boolean, done: Parameters<StateView['page']>[2]): void {
+    const { rows, reader } = this.#deps
+    readLatestPage(rows, range, STEP_ROWS, (fault, entries) => {
+      const isCold = fault === undefined && rows.isCold()
+      const keys = isCold ? entries.map(([indexKey]) => keyOfValueIndexKey(indexKey)) : []
+      const unlocated = keys.filter((key) => !reader.hasLocation(key))
+      const budget = { bytes: STEP_BYTES }
+      fetchAll(
+        needsValues ? keys : unlocated,
+        (key, end) => reader.prefetch(key, needsValues, budget, end),
+        () => done(fault, entries)
+      )
     })
   }
 

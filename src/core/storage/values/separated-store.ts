@@ -173,6 +173,14 @@ export class SeparatedStore implements StateStore {
     return this.reader.get(key)
   }
 
+  isCold(): boolean {
+    return this.#rows.isCold()
+  }
+
+  prefetch(key: Uint8Array, done: (value: undefined) => void): void {
+    this.reader.prefetch(key, true, { bytes: Number.POSITIVE_INFINITY }, () => done(undefined))
+  }
+
   /** Call when the state of `group` is replaced, dropped or repaired. */
   forgetLocations(group: GroupId): void {
     this.#locations.clear(group)
@@ -181,6 +189,7 @@ export class SeparatedStore implements StateStore {
   view(range?: KeyRange): StateView {
     const view: ValueView = new ValueView(this.#rows.view(range), {
       disk: this.#options.disk,
+      isCold: () => this.isCold(),
       lastFile: this.#files.last,
       onEnd: () => this.#views.delete(view)
     })

@@ -1,6 +1,7 @@
 import { type Disk, DiskFault } from '../../../base/platform/disk.ts'
 import { type StateStore, VALUE_HEAD_BYTES } from '../../../base/platform/state-store.ts'
 import { StateDamaged } from '../../state/damage.ts'
+import { hasShortHeader } from '../../state/keys.ts'
 import { hasValidHash } from '../../state/record-hash.ts'
 import { subKeyOf, valueIndexKey } from '../store-keys.ts'
 import type { LocationCache } from './location-cache.ts'
@@ -28,6 +29,11 @@ export interface ValueHead {
   readonly length: number
 }
 
+/** How many more bytes of values several prefetches may read together. */
+export interface PrefetchBudget {
+  bytes: number
+}
+
 interface ValueReaderDeps {
   readonly rows: StateStore
   readonly disk: Disk
@@ -47,8 +53,11 @@ export class ValueReader {
   get(key: Uint8Array): Uint8Array | undefined {
     const cached = this.#atCachedLocation(key)
     if (cached !== undefined) return cached
-    const row = this.#readRow(key)
-    return row && isReference(row) ? this.#follow(key, row) : row
+    const row = this.#deps.rows.get(key)
+    if (row === undefined || !isReference(row)) return row
+    const reference = decodeReference(key, row)
+    if (reference !== undefined) this.#deps.locations.onRead(key, reference)
+    return this.#follow(key, row)
   }
 
   /** Like `get`, but leaves a value in its file if its head `isEnough`. */
@@ -58,7 +67,8 @@ export class ValueReader {
   ): Uint8Array | ValueHead | undefined {
     const cached = this.#atCachedLocation(key)
     if (cached !== undefined) return cached
-    const row = this.#readRow(key)
+    // The location is not cached, because the next call would then read a value that may be cold.
+    const row = this.#deps.rows.get(key)
     if (row === undefined || !isReference(row)) return row
     const length = decodeReference(key, row)?.length
     const head = headOf(row).subarray(0, Math.min(length ?? 0, VALUE_HEAD_BYTES))
@@ -105,6 +115,31 @@ export class ValueReader {
     return row && decodeReference(key, row)
   }
 
+  /**
+   * Prepares `get`, or `getHead` unless `needsValue`, without blocking. A value is left out if it
+   * does not fit into `budget`. Never throws.
+   */
+  prefetch(key: Uint8Array, needsValue: boolean, budget: PrefetchBudget, done: () => void): void {
+    const { rows, disk, locations } = this.#deps
+    const fetch = (at: Location): void => {
+      budget.bytes -= at.length
+      disk.prefetch(valueFileName(at.file), at.offset, at.length, done)
+    }
+    const cached = locations.find(key)
+    if (cached !== undefined) return fetch(cached)
+    rows.prefetch(key, (row) => {
+      const at = row && decodeReference(key, row)
+      const isNeeded = row && at && budget.bytes > 0 && (needsValue || !hasShortHeader(headOf(row)))
+      if (isNeeded) fetch(at)
+      else done()
+    })
+  }
+
+  /** Whether `probableLocation` needs no lookup. */
+  hasLocation(key: Uint8Array): boolean {
+    return this.#deps.locations.find(key) !== undefined
+  }
+
   /** Returns undefined after any problem. The caller then meets it again through the reference. */
   #atCachedLocation(key: Uint8Array): Uint8Array | undefined {
     const { disk, locations } = this.#deps
@@ -117,13 +152,6 @@ export class ValueReader {
       if (error instanceof DiskFault) return undefined
       throw error
     }
-  }
-
-  #readRow(key: Uint8Array): Uint8Array | undefined {
-    const row = this.#deps.rows.get(key)
-    const reference = row && decodeReference(key, row)
-    if (reference !== undefined) this.#deps.locations.onRead(key, reference)
-    return row
   }
 
   #follow(key: Uint8Array, reference: Uint8Array): Uint8Array {

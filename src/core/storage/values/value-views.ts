@@ -10,9 +10,16 @@ import {
   ViewExpired
 } from '../../../base/platform/state-store.ts'
 import { equalBytes } from '../../../base/protocol/bytes.ts'
-import { rangeAfter } from '../store-keys.ts'
-import { decodeReference, type FileNumber, headOf, isReference } from './reference.ts'
-import { attempt, readValue } from './value-files.ts'
+import { fetchAll } from '../fetch-all.ts'
+import { isUserKey, rangeAfter } from '../store-keys.ts'
+import {
+  decodeReference,
+  type FileNumber,
+  headOf,
+  isReference,
+  type Location
+} from './reference.ts'
+import { attempt, readValue, valueFileName } from './value-files.ts'
 
 type OnPage = Parameters<StateView['page']>[2]
 
@@ -25,6 +32,7 @@ interface Leftover {
 
 interface ViewDeps {
   readonly disk: Disk
+  readonly isCold: () => boolean
   /** The newest file when the view was opened. It has no reference to a later one. */
   readonly lastFile: FileNumber
   readonly onEnd: () => void
@@ -75,7 +83,7 @@ export class ValueView implements StateView {
     const known = this.#takeLeftover(range, limit)
     // Even if the rows are known, one is read: that moves the view on, and makes the call wait.
     const count = known === undefined ? limit - entries.length : 1
-    this.#rows.page(range, count, (failed, found) => {
+    const onRows: OnPage = (failed, found) => {
       if (this.#isReleased) return
       const fault = failed ?? this.#expiry
       if (fault !== undefined) return done(fault, [])
@@ -93,6 +101,14 @@ export class ValueView implements StateView {
       const unused = rows.slice(entries.length - before)
       if (unused.length > 0) this.#leftover = { range: rest, rows: unused }
       done(undefined, entries)
+    }
+    this.#rows.page(range, count, (fault, found) => {
+      const { disk, isCold } = this.#deps
+      fetchAll(
+        fault === undefined && isCold() ? neededValues(known ?? found, range) : [],
+        ({ file, offset, length }, end) => disk.prefetch(valueFileName(file), offset, length, end),
+        () => onRows(fault, found)
+      )
     })
   }
 
@@ -133,6 +149,23 @@ export class ValueView implements StateView {
     }
     return leftover.rows.length >= limit ? leftover.rows : undefined
   }
+}
+
+/**
+ * The values of user keys that a page of `rows` will read. While they are fetched, writes no longer
+ * wait for the view, so that its next page may fail with ViewExpired.
+ */
+function neededValues(rows: readonly PageEntry[], { isHeadEnough }: KeyRange): Location[] {
+  const locations: Location[] = []
+  let bytes = 0
+  for (const [key, row] of rows) {
+    if (bytes >= PAGE_BYTES) break
+    const reference = isUserKey(key) ? decodeReference(key, row) : undefined
+    const isNeeded = reference !== undefined && !isHeadEnough?.(headOf(row))
+    if (isNeeded) locations.push(reference)
+    bytes += key.length + (isNeeded ? reference : row).length
+  }
+  return locations
 }
 
 /** Keeps references from `skip`, which expects values. */
