@@ -111,13 +111,13 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M1620',
-    detectedBy: 'test/simulation/requests/scan-batches.test.ts',
-    description: 'a merged scan takes a group for empty although only a part of the span is cached',
+    detectedBy: 'test/unit/core/storage/index/key-index.test.ts',
+    description: 'a read of the key index misses the keys of a flush that ends meanwhile',
     edits: [
       {
-        file: 'src/core/storage/cache/key-order-cache.ts',
-        from: 'if (run === undefined || !covers(run, span)) return undefined',
-        to: 'if (run === undefined) return undefined'
+        file: 'src/core/storage/index/first-keys.ts',
+        from: 'storeChanges() === changes && ',
+        to: ''
       }
     ]
   },

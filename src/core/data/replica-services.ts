@@ -229,7 +229,8 @@ function createChecks(
   })
   const { truncator } = flusher
   const files = () => deps.files().concat(options.keyFile ?? [])
-  const scrubber = new Scrubber({ ...options, nodeReplicas, verifier, truncator, files })
+  const { keyIndex } = cache
+  const scrubber = new Scrubber({ ...options, nodeReplicas, verifier, truncator, keyIndex, files })
   const verifiers = { nodeReplicas, verifier, scrubber }
   const shrinkVerifier = new ShrinkVerifier({ ...options, ...verifiers, self, map: deps.map })
   const isBusy = (): boolean => deps.localReplicas().isBusy

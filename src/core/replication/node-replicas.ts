@@ -245,6 +245,10 @@ export class NodeReplicas implements LogDeps {
     for (const other of [...this.#logs.values()]) other.applyDeferred()
   }
 
+  get replicaCount(): number {
+    return this.#replicas.size
+  }
+
   awaitsSource(log: LogReplica): boolean {
     for (const { states, damage } of this.#installing) {
       if (states.release?.target === log.group && damage === undefined) return true

@@ -447,7 +447,7 @@ export function withoutValue(stored: Uint8Array): Uint8Array {
 export const hasShortHeader = (head: Uint8Array): boolean =>
   ((head[HASH_BYTES] as number) & (HAS_ATTRIBUTES | HAS_LEASE)) === 0
 
-function hasExpired(stored: Uint8Array | undefined, time: number): boolean {
+export function hasExpired(stored: Uint8Array | undefined, time: number): boolean {
   return time >= (expiryIn(stored) ?? Number.POSITIVE_INFINITY)
 }
 

@@ -1,5 +1,6 @@
 import { DiskFault } from '../../base/platform/disk.ts'
 import type { LogId } from '../../base/protocol/ids.ts'
+import type { BlockKeys } from '../state/damage.ts'
 
 /** The node cannot know whether other copies exist, so it must not advise erasing its own. */
 export const KEEP_DIRECTORY =
@@ -88,4 +89,14 @@ export class StoreNewer extends Error {
 /** The platform or the file system lacks a feature that the store needs. */
 export class StoreUnsupported extends Error {
   override readonly name = 'StoreUnsupported'
+}
+
+/** A block of the key index does not match its checksum. The index can be built again. */
+export class IndexDamaged extends DiskFault {
+  readonly block: BlockKeys
+
+  constructor(reason: string, block: BlockKeys) {
+    super(`the key index is damaged (${reason})`, { isDamage: true })
+    this.block = block
+  }
 }

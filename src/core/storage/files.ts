@@ -38,22 +38,13 @@ export function openFiles(
     return path.join(directory, name)
   }
   const readers = new FileReaders(at, readersMax)
-  const list = (): string[] => {
-    const names = attempt(`list ${directory}`, () => fs.readdirSync(directory))
-    return names.filter((name) => NAME.test(name) && isFile(path.join(directory, name))).sort()
-  }
   return {
-    list,
+    list: () => listFiles(directory),
     closeReaders: () => readers.closeAll(),
     size: (name) =>
       attempt(`stat ${name}`, () => fs.statSync(at(name), { throwIfNoEntry: false })?.size ?? -1),
-    read: (name, offset, length) => {
-      try {
-        return readers.read(name, offset, length)
-      } catch (cause) {
-        throw toDiskFault(`read ${name}`, cause)
-      }
-    },
+    read: (name, offset, length) =>
+      attempt(`read ${name}`, () => readers.read(name, offset, length)),
     prefetch: (name, offset, length, done) => readers.prefetch(name, offset, length, done),
     open: (name) => openAppend(at(name)),
     truncate: (name, size) => {
@@ -73,13 +64,8 @@ export function openFiles(
       attempt(`remove ${name}`, () => removeFile(at(name)))
     },
     replace: (name, bytes) => {
-      const file = at(name)
       readers.close(name)
-      attempt(`replace ${name}`, () => {
-        fs.writeFileSync(file + TEMPORARY_SUFFIX, bytes, { flush: true })
-        fs.renameSync(file + TEMPORARY_SUFFIX, file)
-        syncDirectoryNow(directory)
-      })
+      attempt(`replace ${name}`, () => replaceFile(at(name), bytes))
     },
     space: () => spaceUnder(directory),
     syncDirectory: (done) => {
@@ -99,6 +85,17 @@ function attempt<T>(action: string, run: () => T): T {
 function toDiskFault(action: string, cause: unknown): DiskFault {
   const reason = errorMessage(cause)
   return new DiskFault(`cannot ${action}: ${reason}`, { cause })
+}
+
+function listFiles(directory: string): string[] {
+  const names = attempt(`list ${directory}`, () => fs.readdirSync(directory))
+  return names.filter((name) => NAME.test(name) && isFile(path.join(directory, name))).sort()
+}
+
+function replaceFile(file: string, bytes: Uint8Array): void {
+  fs.writeFileSync(file + TEMPORARY_SUFFIX, bytes, { flush: true })
+  fs.renameSync(file + TEMPORARY_SUFFIX, file)
+  syncDirectoryNow(path.dirname(file))
 }
 
 function isFile(file: string): boolean {

@@ -44,7 +44,14 @@ export async function openLevel(
   const database = await Database.open(directory, options).catch((error: unknown) =>
     Promise.reject(toOpenError(directory, error))
   )
-  const views = new Views(database, { directory, freeBytesMin: 2 * diskFullBytes })
+  return storeOf(
+    database,
+    new Views(database, { directory, freeBytesMin: 2 * diskFullBytes }),
+    directory
+  )
+}
+
+function storeOf(database: Database, views: Views, directory: string): StateStore {
   let isClosed = false
   const unlessClosed: CallbackFilter = (done) => {
     return (...args) => {

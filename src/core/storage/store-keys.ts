@@ -1,6 +1,7 @@
 import type { KeyRange, StateStore } from '../../base/platform/state-store.ts'
-import { ByteReader, ByteWriter, putU32 } from '../../base/protocol/bytes.ts'
+import { ByteReader, ByteWriter, concatBytes, putU32 } from '../../base/protocol/bytes.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
+import { KEY_BYTES_MAX } from '../../base/protocol/limits.ts'
 import { keyAfter } from '../../base/protocol/scan.ts'
 import { transientSlab } from '../../base/protocol/slab.ts'
 import { DATA_PREFIX } from '../state/row-keys.ts'
@@ -12,6 +13,8 @@ import { DATA_PREFIX } from '../state/row-keys.ts'
  *   00 'p' group                 pointer: generation u32, then 01 if live or 00 if dropped
  *   00 'g' group generation      marks a generation as stale: unfinished, replaced or dropped
  *   00 'i' file key              the key has or had its value in that value file
+ *   00 'k' ...                   an entry of the key index (index/index-keys.ts)
+ *   00 'x'                       how far that index is built
  *   00 'l' file                  the live bytes of that value file (values/live-records.ts)
  *   01 group generation sub-key  a record of the group's state machine
  */
@@ -53,6 +56,8 @@ export const valueIndexRange = (file: number): KeyRange =>
   prefixRange(valueIndexKey(file, Uint8Array.of()))
 
 export const VALUE_INDEX_PREFIX: Uint8Array = Uint8Array.of(0x00, VALUE_INDEX)
+export const KEY_INDEX_PREFIX: Uint8Array = Uint8Array.of(0x00, 0x6b)
+export const INDEX_PROGRESS_KEY: Uint8Array = Uint8Array.of(0x00, 0x78)
 export const POINTERS: KeyRange = prefixRange(Uint8Array.of(0x00, POINTER))
 export const STALE_MARKERS: KeyRange = prefixRange(Uint8Array.of(0x00, STALE))
 
@@ -118,6 +123,10 @@ export function prefixRange(prefix: Uint8Array): KeyRange {
   lt[last] = (lt[last] as number) + 1
   return { gte: prefix, lt }
 }
+
+/** A key right after `key` that is longer than any in use. */
+export const unusedKeyAfter = (key: Uint8Array): Uint8Array =>
+  concatBytes([key, new Uint8Array(3 * KEY_BYTES_MAX)])
 
 /** The rest of a range after `key`, in the direction of the range. */
 export function rangeAfter(range: KeyRange, key: Uint8Array): KeyRange {

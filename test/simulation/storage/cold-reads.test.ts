@@ -33,7 +33,8 @@ function startCold(seed: string, readMs: number, placement: 'sets' | 'partitions
   for (const node of cluster.nodes) node.kill()
   for (const node of cluster.nodes) node.boot()
   awaitHealth()
-  cluster.run(3_000)
+  // A new leader applies earlier entries without fetching, so let the leaders settle first.
+  cluster.run(30_000)
   for (const { store } of cluster.nodes)
     Object.assign(store.pageCache, { readMs, isRecording: true })
   return { cluster, calls }

@@ -15,7 +15,7 @@ import type { NodeDeps } from '../../runtime/ports.ts'
 import { UnusableData } from '../../runtime/unusable-data.ts'
 import { StateDamaged } from '../../state/damage.ts'
 import type { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
-import { StoreDamaged } from '../../storage/errors.ts'
+import { IndexDamaged, StoreDamaged } from '../../storage/errors.ts'
 import { Findings } from './repair/findings.ts'
 
 /** A damaged replica campaigns only after this many election timeouts without a leader. */
@@ -94,6 +94,7 @@ export class DamagedReplicas {
    * log whose damage has kept it from opening that group.
    */
   onFault(fault: Error, log?: LogId): void {
+    if (fault instanceof IndexDamaged) return this.#onIndexDamaged(fault)
     if (!(fault instanceof StateDamaged)) return this.#deps.fatal(fault)
     if (this.#deps.nodeReplicas.isStopped) return
     const { group, place, message: reason } = fault
@@ -109,6 +110,12 @@ export class DamagedReplicas {
     }
     this.findings.add(fault)
     this.#mark(log ?? group, { reason, foundIn: [group], isRepairable: true })
+  }
+
+  #onIndexDamaged({ message: reason, block }: IndexDamaged): void {
+    if (this.#deps.nodeReplicas.isStopped) return
+    this.#deps.logger.log('warn', 'key index damaged', { reason })
+    this.#deps.cache.keyIndex.onDamagedBlock(block)
   }
 
   /** Marks the log of the partition as one that only a snapshot can repair. */

@@ -6,12 +6,14 @@ import type { NodeReplicas } from '../../replication/node-replicas.ts'
 import type { NodeDeps } from '../../runtime/ports.ts'
 import { UnusableData } from '../../runtime/unusable-data.ts'
 import { LogCorrupt } from '../../storage/errors.ts'
+import type { KeyIndex } from '../../storage/index/key-index.ts'
 import type { StateVerifier } from './state-verifier.ts'
 
 interface ScrubberDeps extends Pick<NodeDeps, 'store' | 'clock' | 'limits' | 'logger' | 'random'> {
   readonly nodeReplicas: NodeReplicas
   readonly verifier: StateVerifier
   readonly truncator: LogTruncator
+  readonly keyIndex: Pick<KeyIndex, 'check'>
   readonly files: () => readonly RestorableFile[]
 }
 
@@ -53,6 +55,7 @@ export class Scrubber {
       yield* this.scrubLog()
       yield* this.#scrubTables()
       yield* this.#scrubRows()
+      this.#deps.keyIndex.check()
       probe('data: completes a scrub')
       this.completed++
       this.#completedAt = clock.monotonic()

@@ -1,5 +1,6 @@
 import { probe } from '../../../base/platform/code-probe.ts'
 import { compareBytes, equalBytes } from '../../../base/protocol/bytes.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
 import { encodeMergedReply, type MergedScanRequest } from '../../../base/protocol/merged-scan.ts'
 import type { Consistency } from '../../../base/protocol/request.ts'
 import {
@@ -12,13 +13,16 @@ import {
 } from '../../../base/protocol/scan.ts'
 import type { Index } from '../../raft/types.ts'
 import { dataSpan, userKeyOf } from '../../state/row-keys.ts'
+import type { RangePage } from '../../storage/cache/range-read.ts'
 import type { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
 import type { NodeReplicas } from '../node-replicas.ts'
 import type { Replica } from '../replica.ts'
 import { ok, type ReplyContent, type Responder } from '../replies.ts'
+import { type IndexedRows, readIndexedRows } from './indexed-rows.ts'
 
 /** The size limit of the entries in a reply. The first entry is always sent. */
 export const REPLY_BYTES_MAX = 4 * 1024 * 1024
+const INDEX_ENTRIES_MAX = 1_024
 const EMPTY_PAGE: ScanPage = { entries: [], next: undefined }
 const NO_BYTES = new Uint8Array(0)
 
@@ -52,15 +56,17 @@ export interface Scan {
   /** The minimum applied index of a `session` scan. */
   readonly index: Index
   readonly responder: Responder
+  /** All rows of the requested span as they are now, if the caller has just read them. */
+  readonly rows?: RangePage | undefined
   /** If set, gets the page in place of `responder`, except a page of a single key read. */
   readonly onPage?: (served: ServedPage) => void
 }
 
-export type KeyCounts = Pick<WriteBackCache, 'countFirstKeys'>
+export type IndexedKeys = Pick<WriteBackCache, 'readFirstKeys' | 'keyIndex'>
 
 interface MergedScanDeps {
   readonly nodeReplicas: NodeReplicas
-  readonly cache: KeyCounts
+  readonly cache: IndexedKeys
   /** Reads a page of a replica that is current enough. */
   readonly read: (scan: Scan) => void
 }
@@ -74,9 +80,9 @@ interface Part {
 }
 
 /**
- * Answers one `merged-scan`. The keys that are cached give a bound before which the first entries
- * must lie. A group that is known to have no key before it is not read, and no group is read beyond
- * it. Any bound is correct, because the reply tells where its pages end.
+ * Answers one `merged-scan`. The key index names the first keys of all groups, so a group without
+ * any is not read at all. While the index is incomplete, each group is read by itself. The pages
+ * may end anywhere, because the reply tells where.
  */
 export class MergedScan {
   readonly #deps: MergedScanDeps
@@ -158,42 +164,58 @@ export class MergedScan {
   readonly #isExpired = (now: number): boolean => this.#responder.isExpired(now)
 
   /**
-   * Reads the beginning of `scan`, with `share` entries of each group whose keys are not cached.
+   * Reads the beginning of `scan`. Without the key index, it reads `share` entries of each group.
    */
   read({ scan, share }: Pick<MergedScanRequest, 'scan' | 'share'>, onPages: Round['done']): void {
-    const { cache, nodeReplicas, read } = this.#deps
-    const { reverse, entriesMax } = scan
-    for (const part of this.#parts) {
-      if (!part.replica?.tryRead()) part.replica = undefined
-      part.served = undefined
-      part.entriesMax = share
-    }
-    const parts = this.#parts.filter(({ replica }) => replica !== undefined)
-    const groups = parts.map(({ replica }) => (replica as Replica).group)
+    const { cache, nodeReplicas } = this.#deps
+    const groups: GroupId[] = []
+    for (const { replica } of this.#parts) if (replica !== undefined) groups.push(replica.group)
     const [gte, lt] = dataSpan(scan)
-    const { bound, counts } = cache.countFirstKeys(groups, { gte, lt, reverse }, entriesMax)
-    const round = { scan, bound: bound && userKeyOf(bound), done: onPages, hasRepeated: false }
+    // The index also has the keys of the node's other partitions, and the system group has none.
+    const factor = Math.max(1, (nodeReplicas.replicaCount - 1) / Math.max(1, groups.length))
+    const limit = Math.min(INDEX_ENTRIES_MAX, Math.ceil(factor * scan.entriesMax))
+    const part = scan.keysOnly ? 'head' : 'whole'
+    cache.readFirstKeys(
+      groups,
+      { range: { gte, lt, reverse: scan.reverse }, limit, part },
+      (keys) => {
+        if (nodeReplicas.isStopped) return
+        const replicas = new Map<GroupId, Replica>()
+        for (const one of this.#parts) {
+          if (one.replica?.tryRead()) replicas.set(one.replica.group, one.replica)
+          else one.replica = undefined
+          one.served = undefined
+          one.entriesMax = share
+        }
+        const rows = keys && readIndexedRows(keys, replicas, scan)
+        const bound = rows?.bound && userKeyOf(rows.bound)
+        this.#readGroups({ scan, bound, done: onPages, hasRepeated: false }, rows)
+      }
+    )
+  }
+
+  #readGroups(round: Round, indexed: IndexedRows | undefined): void {
+    const { nodeReplicas, read } = this.#deps
+    const { scan, bound } = round
     const { start, end } = scan
-    const bounded = reverse
-      ? { ...scan, start: round.bound ?? start }
-      : { ...scan, end: round.bound ?? end }
-    let at = 0
+    const bounded = scan.reverse
+      ? { ...scan, start: bound ?? start }
+      : { ...scan, end: bound ?? end }
     const readPart = (part: Part, replica: Replica, done: () => void): void => {
-      const count = counts[at++]
       const { transactions, applied, keyCount } = replica.state
+      const rows = indexed?.of(replica.group)
       const hasHolds = transactions.holdsAny && transactions.heldIn(bounded).length > 0
-      if ((count === 0 || keyCount === 0) && !hasHolds && replica.tryRead()) {
+      if ((rows?.entries.length === 0 || keyCount === 0) && !hasHolds && replica.tryRead()) {
         const isEventual = this.#consistency === 'eventual'
         const waitMs = isEventual ? nodeReplicas.followerReads.stalenessMs(replica) : 0
         part.served = { page: EMPTY_PAGE, applied: applied.index, waitMs }
         return done()
       }
-      // A read of the store goes beyond the bound, so that later scans find more keys cached.
-      if (count !== undefined) part.entriesMax = entriesMax
-      const request = count === undefined ? { ...scan, entriesMax: part.entriesMax } : bounded
-      read(this.#scanOf(part, replica, request, done))
+      if (rows !== undefined) part.entriesMax = scan.entriesMax
+      const request = rows === undefined ? { ...scan, entriesMax: part.entriesMax } : bounded
+      read({ ...this.#scanOf(part, replica, request, done), rows })
     }
-    this.#forEach(parts, readPart, () => this.#merge(round))
+    this.#forEach(this.#parts, readPart, () => this.#merge(round))
   }
 
   #merge(round: Round): void {

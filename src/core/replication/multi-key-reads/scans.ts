@@ -31,7 +31,7 @@ import type { ReadView } from '../partition/read-view.ts'
 import type { Replica } from '../replica.ts'
 import { decodeOrReject, ok, type ReplyContent, type Responder, readScan } from '../replies.ts'
 import { FolderScan } from './folder-scan.ts'
-import { type KeyCounts, MergedScan, type Scan, type ServedPage } from './merged-scan.ts'
+import { type IndexedKeys, MergedScan, type Scan, type ServedPage } from './merged-scan.ts'
 
 /** Limits concurrent page reads to 4 large or 16 small. Each uses a thread and up to 1 MiB. */
 const READ_COST_MAX = 16
@@ -81,13 +81,18 @@ interface ReadPoint {
  */
 export class Scans {
   readonly #nodeReplicas: NodeReplicas
-  readonly #cache: KeyCounts
+  readonly #cache: IndexedKeys
   #waiting: Scan[] = []
   #readCost = 0
 
-  constructor(nodeReplicas: NodeReplicas, cache: KeyCounts) {
+  constructor(nodeReplicas: NodeReplicas, cache: IndexedKeys) {
     this.#nodeReplicas = nodeReplicas
     this.#cache = cache
+  }
+
+  /** Whether a merged scan needs only one iterator. */
+  get hasIndex(): boolean {
+    return this.#cache.keyIndex.isComplete
   }
 
   answer(scan: Scan): void {
@@ -143,7 +148,7 @@ export class Scans {
    * which is safe.
    */
   #admit(scan: Scan): void {
-    if (this.#readCost < READ_COST_MAX || isEmpty(scan)) {
+    if (this.#readCost < READ_COST_MAX || scan.rows !== undefined || isEmpty(scan)) {
       this.#read(scan)
       return
     }
@@ -175,7 +180,7 @@ export class Scans {
       probe('replication: a replica is removed during a scan')
       reject(scan, lost)
     }
-    let cached = isEmpty(scan) ? NO_KEYS : undefined
+    let cached = isEmpty(scan) ? NO_KEYS : scan.rows
     const isIntact = runUnlessDamaged(() => {
       if (options.cachesKeys) cached ??= view.cachedRange(options)
     })

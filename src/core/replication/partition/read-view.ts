@@ -7,6 +7,7 @@ import { resultUnlessDamaged, StateDamaged } from '../../state/damage.ts'
 import type { Intent } from '../../state/intents.ts'
 import type { KeyRecord } from '../../state/keys.ts'
 import { DATA_PREFIX, userKeyOf } from '../../state/row-keys.ts'
+import type { UsedRow } from '../../state/rows.ts'
 import type { StateMachine } from '../../state/state-machine.ts'
 import type { RangeOptions, RangePage } from '../../storage/cache/range-read.ts'
 import type { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
@@ -66,6 +67,8 @@ export interface ReadView extends PeekView {
   absentSince(key: Uint8Array): Index
   /** One page of a large Redis value. */
   page(pageSet: PageSet, number: number): Uint8Array | undefined
+  /** The stored row of a key that the key index lists. Ask only if no row is in quarantine. */
+  row(row: UsedRow): Uint8Array | undefined
   /** A synchronous `range`. Returns undefined unless the keys of the page are cached. */
   cachedRange(options: RangeOptions): RangePage | undefined
 }
@@ -77,7 +80,7 @@ export type Reader = (view: ReadView) => void
 export interface ViewDeps {
   readonly cache: Pick<
     WriteBackCache,
-    'readRange' | 'readCachedRange' | 'isCold' | 'hasInMemory' | 'prefetch'
+    'table' | 'readRange' | 'readCachedRange' | 'isCold' | 'hasInMemory' | 'prefetch'
   >
   readonly isStopped: boolean
   /** Takes a damaged replica out of service, and stops the node for any other fault. */
@@ -173,6 +176,10 @@ export class PartitionView implements ReadView {
       const isIntact = fault === undefined && this.#replica.damage === undefined
       if (!deps.isStopped) done(isIntact ? page : undefined, fault && this.#lossAt(fault))
     })
+  }
+
+  row({ group, key, part }: UsedRow): Uint8Array | undefined {
+    return this.#deps.cache.table(group).get(key, part)
   }
 
   cachedRange(options: RangeOptions): RangePage | undefined {

@@ -14,7 +14,7 @@ import type { Guest, LogLayout } from '../../state/log-layout.ts'
 import { readPosition, writePosition } from '../../state/log-layout.ts'
 import type { Meta } from '../../state/meta.ts'
 import { logPositionOf } from '../../state/meta.ts'
-import type { StateEntry } from '../../storage/cache/write-back-cache.ts'
+import type { StateEntry } from '../../storage/cache/group-view.ts'
 
 /** Describes a snapshot. Its rows are those of `groups`, in that order. */
 export interface Manifest extends SnapshotMetadata {

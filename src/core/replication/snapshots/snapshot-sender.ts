@@ -12,7 +12,7 @@ import {
 import { ABSENT_MS, RETRY_MS, TICK_MS } from '../../../base/protocol/timing.ts'
 import type { Term } from '../../raft/types.ts'
 import { StateDamaged } from '../../state/damage.ts'
-import type { GroupView } from '../../storage/cache/write-back-cache.ts'
+import type { GroupView } from '../../storage/cache/group-view.ts'
 import type { LogReplica } from '../log/log-replica.ts'
 import type { LinkTimes } from '../time/link-times.ts'
 import type { Manifest } from './manifest.ts'

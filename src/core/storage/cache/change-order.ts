@@ -16,6 +16,7 @@ export interface FirstChanges {
 
 /** Up to this many new slots are inserted one by one, which is faster than sorting all. */
 const INSERTS_MAX = 128
+const NO_KEYS: readonly Uint8Array[] = []
 
 /** One group's unflushed changes in key order. They are sorted only when a range is read. */
 export class ChangeOrder {
@@ -62,7 +63,21 @@ export class ChangeOrder {
     return { changes, last: undefined }
   }
 
+  /** The keys in `range` that the changes leave with a value. A key may be repeated. */
+  writtenKeys({ gte, lt }: KeyRange): readonly Uint8Array[] {
+    if (this.#sorted.length + this.#unsorted.length === 0) return NO_KEYS
+    this.#sort()
+    const keys: Uint8Array[] = []
+    for (let at = this.#countBelow(gte); at < this.#sorted.length; at++) {
+      const { key, value } = this.#sorted[at] as Slot
+      if (compareBytes(key, lt) >= 0) break
+      if (value !== undefined) keys.push(key)
+    }
+    return keys
+  }
+
   #sort(): void {
+    if (this.#unsorted.length === 0) return
     const added = this.#unsorted
     this.#unsorted = []
     if (added.length > INSERTS_MAX) {

@@ -11,9 +11,8 @@ import {
 } from '../../../base/platform/state-store.ts'
 import { concatBytes } from '../../../base/protocol/bytes.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
-import { KEY_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import type { BlockKeys } from '../../state/damage.ts'
-import { prefixRange, rangeAfter, subKeyOf } from '../store-keys.ts'
+import { prefixRange, rangeAfter, subKeyOf, unusedKeyAfter } from '../store-keys.ts'
 import { decodeReference, headOf, isReference } from '../values/reference.ts'
 import type { SeparatedStore } from '../values/separated-store.ts'
 import type { SalvagedValue } from '../values/value-reader.ts'
@@ -34,8 +33,6 @@ interface Stores {
 }
 
 const PAGE_ROWS = 1_024
-/** Makes a key longer than any that is in use. */
-const UNUSED_KEY_SUFFIX = new Uint8Array(2 * KEY_BYTES_MAX)
 
 /**
  * One group's rows in the store, for repairs. Reads bypass the caches, and return damaged values
@@ -119,7 +116,7 @@ export class FlushedRows {
    */
   *rewriteBlock({ first, last }: BlockKeys): Coroutine {
     const { queue, rows } = this.#stores
-    const key = concatBytes([first, UNUSED_KEY_SUFFIX])
+    const key = unusedKeyAfter(first)
     yield* unlessFailed((done) => queue.write([{ key, value: undefined }], done))
     yield* unlessFailed((done) => rows.compact(first, last, done))
   }

@@ -37,6 +37,8 @@ export interface GroupCacheDeps {
   readonly largeRowSizes: LargeRowSizes
   readonly isIntact: (key: Uint8Array, record: Uint8Array) => boolean
   readonly onDirty: () => void
+  /** Called when a flush has ended, or the group's state has been replaced. */
+  readonly onStoreChanged: () => void
   readonly onDamage: (damage: StateDamaged) => void
 }
 
@@ -56,6 +58,7 @@ export class GroupCache implements Table {
   readonly #largeRowSizes: LargeRowSizes
   readonly #isIntact: GroupCacheDeps['isIntact']
   readonly #onDirty: () => void
+  readonly #onStoreChanged: () => void
   readonly #onDamage: GroupCacheDeps['onDamage']
   #generation: Generation
   #prefix: Uint8Array
@@ -99,6 +102,7 @@ export class GroupCache implements Table {
     this.#largeRowSizes = deps.largeRowSizes
     this.#isIntact = deps.isIntact
     this.#onDirty = deps.onDirty
+    this.#onStoreChanged = deps.onStoreChanged
     this.#onDamage = deps.onDamage
     const stored = store.get(pointerKey(group))
     const pointer = stored === undefined ? undefined : decodePointer(stored)
@@ -278,6 +282,7 @@ export class GroupCache implements Table {
     if (this.quarantine?.isEmpty) this.quarantine = undefined
     this.#flushing = undefined
     this.unflushed.reset(this.#dirty)
+    this.#onStoreChanged()
     this.#flushingRows.clear()
   }
 
@@ -326,6 +331,7 @@ export class GroupCache implements Table {
     this.#dirtyBlockBytes = 0
     this.#flushing = undefined
     this.unflushed.reset(this.#dirty)
+    this.#onStoreChanged()
     this.#records.clear()
     this.#missingKey = undefined
     this.#uncached = undefined

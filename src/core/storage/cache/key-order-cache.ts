@@ -14,15 +14,6 @@ interface Span extends Omit<Run, 'keys'> {
   readonly reverse: boolean
 }
 
-export interface FirstKeys {
-  /**
-   * The bound after the first keys, in the direction of the range. Undefined if too few are known.
-   */
-  readonly bound: Uint8Array | undefined
-  /** For each cache, the number of keys before `bound`; undefined if they are not all known. */
-  readonly counts: readonly (number | undefined)[]
-}
-
 /** What a cache knows about the beginning of a range, in the direction of the range. */
 export interface KnownStart {
   /** All keys that come before `rest`. */
@@ -67,8 +58,8 @@ export class KeyOrderBudget {
 
 /**
  * Caches the keys of the ranges that short scans have read in one group. This avoids LevelDB
- * iterators: each costs about 100 µs, and a scan without a hash tag needs one per partition. It
- * also lets a read begin after the stored rows whose deletion is not flushed yet.
+ * iterators, each of which costs about 100 µs. It also
+ * lets a read begin after the stored rows whose deletion is not flushed yet.
  */
 export class KeyOrderCache {
   readonly #budget: KeyOrderBudget
@@ -83,7 +74,7 @@ export class KeyOrderCache {
   /** The first `limit` keys of the range in its direction, or undefined if they are not known. */
   find(range: KeyRange, limit: number): readonly string[] | undefined {
     const span = spanOf(range)
-    const run = this.runAt(span)
+    const run = this.#runAt(span)
     const keys = run && firstKeys(run, span, limit)
     return run && keys && (keys.length === limit || covers(run, span)) ? keys : undefined
   }
@@ -91,7 +82,7 @@ export class KeyOrderCache {
   /** Divides `range` where the known keys end, or after `keysMax` of them. */
   knownStart(range: KeyRange, keysMax: number): KnownStart {
     const span = spanOf(range)
-    const run = this.runAt(span)
+    const run = this.#runAt(span)
     if (run === undefined) return { keys: [], rest: range }
     const found = firstKeys(run, span, keysMax + 1)
     const [keys, next] = [found.slice(0, keysMax), found[keysMax]]
@@ -104,7 +95,7 @@ export class KeyOrderCache {
   }
 
   /** The run in which a read of `span` begins. */
-  runAt({ gte, lt, reverse }: Span): Run | undefined {
+  #runAt({ gte, lt, reverse }: Span): Run | undefined {
     const origin = reverse ? lt : gte
     const run = this.#runs[indexOfFirst(this.#runs, (it) => it.lt >= origin)]
     return run !== undefined && run.gte <= origin ? run : undefined
@@ -185,39 +176,6 @@ export class KeyOrderCache {
     this.#runs.splice(from, to - from, merged.keys.length > RUN_KEYS_MAX ? run : merged)
     this.#budget.charge(this, [run.gte, run.lt, ...run.keys])
   }
-}
-
-/** Finds the first `limit` known keys that `caches` have in `range` together. */
-export function countFirstKeys(
-  caches: readonly KeyOrderCache[],
-  range: KeyRange,
-  limit: number
-): FirstKeys {
-  let span = spanOf(range)
-  const { reverse } = span
-  const runs = caches.map((cache) => cache.runAt(span))
-  const found: (readonly string[] | undefined)[] = []
-  const first: string[] = []
-  for (const run of runs) {
-    const keys = run && firstKeys(run, span, limit)
-    found.push(keys)
-    if (keys === undefined || keys.length === 0) continue
-    for (const key of keys) {
-      const at = indexOfFirst(first, (other) => other > key !== reverse)
-      if (at === limit) break
-      first.splice(at, 0, key)
-      if (first.length > limit) first.pop()
-    }
-    const last = first[limit - 1]
-    if (last !== undefined) span = reverse ? { ...span, gte: last } : { ...span, lt: `${last}\0` }
-  }
-  const { gte, lt } = span
-  const counts = runs.map((run, i) => {
-    if (run === undefined || !covers(run, span)) return undefined
-    return indexOfFirst(found[i] ?? [], (key) => key < gte || key >= lt)
-  })
-  const bound = first.length < limit ? undefined : keyOfText(reverse ? gte : lt)
-  return { bound, counts }
 }
 
 function spanOf({ gte, lt, reverse = false }: KeyRange): Span {

@@ -133,13 +133,7 @@ function readStored(
       if (fault instanceof ViewExpired && lastRead !== undefined) return end(lastRead)
       const problem = checkPage(group, fault, found)
       if (problem !== undefined) return fail(problem)
-      for (const [key, value, part] of found) {
-        // Copy the key, because the store's separate buffer for each key is expensive to keep.
-        const subKey = transientSlab.copy(subKeyOf(key))
-        entries.push([subKey, project?.(value) ?? value])
-        budget.count(subKey, value)
-        budget.hasLargeValues ||= part !== undefined
-      }
+      for (const entry of found) entries.push(takeEntry(entry, budget, project))
       const last = isLastPage(found, pageLimit) ? undefined : found.at(-1)?.[0]
       if (last === undefined) end(lastChanged)
       else if (budget.nextRows === 0 || pageCount === CONSECUTIVE_PAGES_MAX) end(subKeyOf(last))
@@ -147,6 +141,18 @@ function readStored(
     })
   }
   read(stored, 1)
+}
+
+function takeEntry(
+  [key, value, part]: PageEntry,
+  budget: ReadBudget,
+  project: RangeOptions['project']
+): RangePage['entries'][number] {
+  // Copy the key, because the store's separate buffer for each key is expensive to keep.
+  const subKey = transientSlab.copy(subKeyOf(key))
+  budget.count(subKey, value)
+  budget.hasLargeValues ||= part !== undefined
+  return [subKey, project?.(value) ?? value]
 }
 
 function firstChanges(

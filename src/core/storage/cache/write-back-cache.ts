@@ -1,13 +1,7 @@
 import { assert } from '../../../base/platform/assert.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { Disk, DiskFault } from '../../../base/platform/disk.ts'
-import type {
-  KeyRange,
-  PageEntry,
-  StateStore,
-  StateWrite
-} from '../../../base/platform/state-store.ts'
-import { compareBytes } from '../../../base/protocol/bytes.ts'
+import { PAGE_BYTES, type StateStore, type StateWrite } from '../../../base/platform/state-store.ts'
 import { PROTOCOL_VERSION } from '../../../base/protocol/handshake.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { DiskLevel } from '../../../base/protocol/limits.ts'
@@ -17,25 +11,26 @@ import { CompactionScheduler } from '../compaction/scheduler.ts'
 import { LargeRowSizes } from '../compaction/stale-data.ts'
 import { StoreNewer } from '../errors.ts'
 import { fetchAll } from '../fetch-all.ts'
+import { type FirstKeys, type FirstKeysQuery, FirstKeysRead } from '../index/first-keys.ts'
+import { KeyIndex } from '../index/key-index.ts'
 import type { Pointer } from '../store-keys.ts'
 import {
   decodePointer,
   groupOfPointerKey,
   POINTERS,
   prefixRange,
-  rangeAfter,
   staleMarkerKey,
   stateKey,
   statePrefix,
-  subKeyOf,
   VERSION_KEY
 } from '../store-keys.ts'
 import type { RowWrite, UnflushedRow } from '../values/offloaded-row.ts'
 import { SeparatedStore, VALUE_LIMITS, type ValueLimits } from '../values/separated-store.ts'
 import { FlushedRows } from './flushed-rows.ts'
 import { GroupCache, type GroupCacheDeps } from './group-cache.ts'
+import { type GroupView, openGroupView, type StateEntry, withSubKey } from './group-view.ts'
 import { KeyFilterBudget } from './key-filter.ts'
-import { countFirstKeys, type FirstKeys, KeyOrderBudget } from './key-order-cache.ts'
+import { KeyOrderBudget } from './key-order-cache.ts'
 import {
   type RangeCallback,
   type RangeOptions,
@@ -54,7 +49,6 @@ import {
 import { StaleDataCleaner } from './store-cleanup.ts'
 import { WriteQueue } from './write-queue.ts'
 
-export type StateEntry = readonly [key: Uint8Array, value: Uint8Array]
 type Done = (fault: DiskFault | undefined) => void
 
 export interface WriteBackCacheOptions {
@@ -79,24 +73,6 @@ export interface WriteBackCacheOptions {
   readonly isIntact?: GroupCacheDeps['isIntact']
   /** The newest readable format version. Default PROTOCOL_VERSION. */
   readonly version?: number
-}
-
-/** In the rows of several groups, this entry ends those of one group. No row has an empty key. */
-export const NEXT_GROUP: StateEntry = [new Uint8Array(0), new Uint8Array(0)]
-
-/** The durable state of groups at one moment. Later flushes are not visible. */
-export interface GroupView {
-  /**
-   * Reads up to `limit` entries (about 1 MiB) after the key `after`, which must not decrease from
-   * call to call. An empty page is the end. May fail with ViewExpired.
-   */
-  page(
-    after: Uint8Array | undefined,
-    limit: number,
-    done: (fault: DiskFault | undefined, entries: readonly StateEntry[]) => void
-  ): void
-  /** Must be called. Idempotent. */
-  release(): void
 }
 
 /** Writes a snapshot next to the state that it will replace. */
@@ -129,6 +105,7 @@ const CACHE_BYTES = 16 * 1024 * 1024
  */
 export class WriteBackCache {
   readonly compactions: CompactionScheduler
+  readonly keyIndex: KeyIndex
   readonly #rows: StateStore
   readonly #store: SeparatedStore
   readonly #queue: WriteQueue
@@ -143,6 +120,7 @@ export class WriteBackCache {
   readonly #groups = new Map<GroupId, GroupCache>()
   readonly #dirty = new Set<GroupId>()
   #flushing = false
+  #storeChanges = 0
   #isClosing = false
   #isPreparingPurge = false
   #version: number
@@ -183,7 +161,11 @@ export class WriteBackCache {
     this.compactions = new CompactionScheduler(rows, onFault, (range) =>
       store.separatedBytes(range)
     )
-    this.#queue = new WriteQueue(store)
+    this.#queue = new WriteQueue({
+      write: (batch, done) => store.write(this.keyIndex.withEntries(batch), done)
+    })
+    this.keyIndex = new KeyIndex({ rows, values: store, queue: this.#queue, onFault })
+    this.keyIndex.start()
     this.#cleaner = new StaleDataCleaner(rows, this.#queue, options.onFault)
     this.#cleaner.start()
   }
@@ -343,25 +325,8 @@ export class WriteBackCache {
    * after it, never a mixture.
    */
   snapshot(...groups: readonly GroupId[]): GroupView {
-    const ranges = groups.map((group) => prefixRange(this.#group(group).prefix))
-    const { lt } = ranges.at(-1) as KeyRange
-    const view = this.#store.view({ gte: (ranges[0] as KeyRange).gte, lt })
-    let at = 0
-    return {
-      page: (after, limit, done) => {
-        const own = ranges[at] as KeyRange
-        const range = { gte: own.gte, lt }
-        const rest = after?.length ? rangeAfter(range, stateKey(own.gte, after)) : range
-        view.page(rest, limit, (fault, found) => {
-          const isLast = at === ranges.length - 1
-          const entries = isLast ? found : found.filter(([key]) => compareBytes(key, own.lt) < 0)
-          const hasEnded = !isLast && (entries.length < found.length || found.length === 0)
-          if (hasEnded) at++
-          done(fault, [...entries.map(withSubKey), ...(hasEnded && !fault ? [NEXT_GROUP] : [])])
-        })
-      },
-      release: () => view.release()
-    }
+    const prefixes = groups.map((group) => this.#group(group).prefix)
+    return openGroupView(this.#store, prefixes)
   }
 
   /** Reads a range as of this call, including unflushed changes. */
@@ -377,17 +342,22 @@ export class WriteBackCache {
     return readCachedRange(this.#group(group), options)
   }
 
-  /** Tells which of `groups` have the first `limit` keys of `range`, as far as they are cached. */
-  countFirstKeys(
+  /** Finds the first user keys of `groups` in the key index; see FirstKeysRead. */
+  readFirstKeys(
     groups: readonly GroupId[],
-    range: RangeOptions['range'],
-    limit: number
-  ): FirstKeys {
-    return countFirstKeys(
-      groups.map((group) => this.#group(group).keyOrder),
-      range,
-      limit
-    )
+    query: FirstKeysQuery,
+    done: (keys: FirstKeys | undefined) => void
+  ): void {
+    const deps = {
+      rows: this.#rows,
+      index: this.keyIndex,
+      storeChanges: () => this.#storeChanges,
+      prefetch: (rows: readonly UsedRow[], end: () => void) => this.prefetch(rows, end, PAGE_BYTES),
+      onFault: this.#onFault
+    }
+    const caches = new Map<GroupId, GroupCache>()
+    for (const group of groups) caches.set(group, this.#group(group))
+    new FirstKeysRead(deps, caches, query, done).start()
   }
 
   /** Estimates the disk space of a range of the group's rows. */
@@ -480,6 +450,7 @@ export class WriteBackCache {
     this.#cleaner.pause(level === 'full')
     this.compactions.tick(now, level)
     this.#store.tick(now, level)
+    if (!this.#isClosing) this.keyIndex.tick(level)
   }
 
   /** Starts to rewrite the files that have deleted or replaced rows, however few. */
@@ -514,6 +485,7 @@ export class WriteBackCache {
 
   close(done: () => void): void {
     this.#isClosing = true
+    this.keyIndex.stop()
     this.#cleaner.stop()
     this.#queue.drain(() => this.#store.close(done))
   }
@@ -531,7 +503,8 @@ export class WriteBackCache {
         largeRowSizes: this.#largeRowSizes,
         isIntact: this.#isIntact,
         onDamage: this.#onFault,
-        onDirty
+        onDirty,
+        onStoreChanged: (): void => void this.#storeChanges++
       }
       found = new GroupCache(group, deps)
       this.#groups.set(group, found)
@@ -566,8 +539,6 @@ export class WriteBackCache {
     this.#queue.write(batch, done)
   }
 }
-
-const withSubKey = ([key, value]: PageEntry): StateEntry => [subKeyOf(key), value]
 
 const prefixOf = ({ target, generation }: Copy): Uint8Array => statePrefix(target.group, generation)
 

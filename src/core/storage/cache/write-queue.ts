@@ -3,6 +3,9 @@ import type { RowWrite } from '../values/offloaded-row.ts'
 
 type Done = (fault: DiskFault | undefined) => void
 
+/** Reads what a batch depends on, and passes the batch to `write`. An empty one is not written. */
+type Prepare = (write: (batch: readonly RowWrite[]) => void) => void
+
 interface Store {
   write(batch: readonly RowWrite[], done: Done): void
 }
@@ -10,7 +13,7 @@ interface Store {
 /** Writes one batch at a time. After a fault, all queued and later writes fail with it. */
 export class WriteQueue {
   readonly #store: Store
-  readonly #waiting: (readonly [readonly RowWrite[], Done])[] = []
+  readonly #waiting: (readonly [readonly RowWrite[] | Prepare, Done])[] = []
   #busy = false
   #fault: DiskFault | undefined
   #onIdle: (() => void) | undefined
@@ -20,6 +23,15 @@ export class WriteQueue {
   }
 
   write(batch: readonly RowWrite[], done: Done): void {
+    this.#enqueue(batch, done)
+  }
+
+  /** No other batch of this queue is written between the call of `prepare` and its batch. */
+  writePrepared(prepare: Prepare, done: Done): void {
+    this.#enqueue(prepare, done)
+  }
+
+  #enqueue(batch: readonly RowWrite[] | Prepare, done: Done): void {
     if (this.#fault !== undefined) {
       done(this.#fault)
       return
@@ -44,7 +56,7 @@ export class WriteQueue {
     }
     const [batch, done] = first
     this.#busy = true
-    this.#store.write(batch, (fault) => {
+    const onWritten: Done = (fault) => {
       this.#busy = false
       if (fault !== undefined) this.#fault = fault
       // Start the next write before `done`, which may stop the node.
@@ -53,7 +65,11 @@ export class WriteQueue {
       done(fault)
       if (fault !== undefined) this.#failRest(fault)
       else if (!hasMore) this.#next()
-    })
+    }
+    if (typeof batch !== 'function') return this.#store.write(batch, onWritten)
+    batch((prepared) =>
+      prepared.length > 0 ? this.#store.write(prepared, onWritten) : onWritten(undefined)
+    )
   }
 
   #failRest(fault: DiskFault): void {

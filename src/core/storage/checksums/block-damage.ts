@@ -12,10 +12,12 @@ import {
 import { GROUPS_MAX } from '../../../base/protocol/cluster-map.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { type BlockKeys, StateDamaged } from '../../state/damage.ts'
+import { IndexDamaged } from '../errors.ts'
 import {
   currentGeneration,
   groupOfStateKey,
   groupRange,
+  KEY_INDEX_PREFIX,
   keyOfValueIndexKey,
   PREFIX_BYTES,
   pointerKey,
@@ -45,8 +47,8 @@ export class BlockDamage {
   #store: Pick<StateStore, 'get'> | undefined
   /** The blocks that were attributed, each of which is reported only once. */
   readonly #known = new Set<string>()
-  readonly #unreported: StateDamaged[] = []
-  #onDamage: ((damage: StateDamaged) => void) | undefined
+  readonly #unreported: DiskFault[] = []
+  #onDamage: ((damage: DiskFault) => void) | undefined
   /** The prefixes of the states that were reported during the latest `during`. */
   #latest: { readonly prefix: Uint8Array; readonly damage: StateDamaged }[] = []
 
@@ -61,7 +63,7 @@ export class BlockDamage {
   }
 
   /** Reports the damage found so far, and all later damage at once. */
-  reportTo(onDamage: (damage: StateDamaged) => void): void {
+  reportTo(onDamage: (damage: DiskFault) => void): void {
     this.#onDamage = onDamage
     for (const damage of this.#unreported.splice(0)) onDamage(damage)
   }
@@ -77,12 +79,16 @@ export class BlockDamage {
     const name = `${fileName(table.number, 'ldb')} at offset ${damaged.offset}`
     if (this.#known.has(name)) return true
     const block = keysOf(table, damaged)
-    const { first, last } = block
     const store = this.#store
-    const groups = store && (groupsOfRows(store, first, last) ?? groupsOfIndex(store, first, last))
+    const groups = store && groupsIn(store, block)
     if (store === undefined || groups === undefined) return false
     if (!isSafeToRead(this.#directory, damaged.bytes, block)) return false
     this.#known.add(name)
+    if (holdsKeyIndex(block)) {
+      const damage = new IndexDamaged(`${name} does not match its checksum`, block)
+      if (this.#onDamage === undefined) this.#unreported.push(damage)
+      else this.#onDamage(damage)
+    }
     const isInUse = fs.existsSync(path.join(this.#directory, fileName(table.number, 'ldb')))
     const isCorrectable = isInUse && correctBlock(new Uint8Array(damaged.bytes))
     for (const group of groups) {
@@ -110,9 +116,24 @@ export function keysOf(table: TableFile, { after, upTo }: DamagedBlock): BlockKe
   return { first: Uint8Array.from(after ?? table.span.start), last: Uint8Array.from(last) }
 }
 
-/** Whether the block has only rows, or only index records, and so none of the node's own. */
-export function holdsOnlyGroups({ first, last }: BlockKeys): boolean {
-  return [first, last].every((key) => groupAt(key) !== undefined) || [first, last].every(isIndexKey)
+/** Whether the block has only rows, or only entries of one index, and so no record of the node. */
+export function holdsOnlyGroups(block: BlockKeys): boolean {
+  const bounds = [block.first, block.last]
+  const holdsRows = bounds.every((key) => groupAt(key) !== undefined)
+  return holdsRows || bounds.every(isIndexKey) || holdsKeyIndex(block)
+}
+
+const holdsKeyIndex = ({ first, last }: BlockKeys): boolean =>
+  startsWith(first, KEY_INDEX_PREFIX) && startsWith(last, KEY_INDEX_PREFIX)
+
+/** The groups that damage to the block concerns. Undefined if it may concern the node's records. */
+function groupsIn(
+  store: Pick<StateStore, 'get'>,
+  block: BlockKeys
+): readonly GroupId[] | undefined {
+  const { first, last } = block
+  if (holdsKeyIndex(block)) return []
+  return groupsOfRows(store, first, last) ?? groupsOfIndex(store, first, last)
 }
 
 const isIndexKey = (key: Uint8Array): boolean => startsWith(key, VALUE_INDEX_PREFIX)

@@ -1,7 +1,7 @@
 import type { KeyRange, StateWrite } from '../../../base/platform/state-store.ts'
-import { compareBytes } from '../../../base/protocol/bytes.ts'
+import { compareBytes, startsWith } from '../../../base/protocol/bytes.ts'
 import { keyAfter } from '../../../base/protocol/scan.ts'
-import { groupOfStateKey, PREFIX_BYTES } from '../store-keys.ts'
+import { groupOfStateKey, KEY_INDEX_PREFIX, PREFIX_BYTES } from '../store-keys.ts'
 
 export interface StaleRange extends KeyRange {
   /** The size of the deleted and replaced rows, before compression. */
@@ -15,6 +15,7 @@ interface Extent {
 }
 
 const ROW_TYPES = 256
+const KEY_INDEX_ID = -1
 
 /**
  * Tracks where the store may still hold deleted and replaced rows. It overestimates, because it
@@ -67,8 +68,8 @@ export class StaleData {
 
   #addRow(key: Uint8Array, bytes: number): Extent | undefined {
     const group = groupOfStateKey(key)
-    if (group === undefined) return undefined
-    const id = group * ROW_TYPES + (key[PREFIX_BYTES] ?? 0)
+    if (group === undefined && !startsWith(key, KEY_INDEX_PREFIX)) return undefined
+    const id = group === undefined ? KEY_INDEX_ID : group * ROW_TYPES + (key[PREFIX_BYTES] ?? 0)
     let extent = this.#extents.get(id)
     // Copy the keys, because a long-lived view would keep its whole slab alive.
     if (extent === undefined) {

@@ -139,6 +139,15 @@ export class SeparatedStore implements StateStore {
     })
   }
 
+  get version(): number {
+    return this.#version
+  }
+
+  /** Whether `row`, as read from `rows`, has a value that would now be written to a file. */
+  belongsInFile(key: Uint8Array, row: Uint8Array): boolean {
+    return !isReference(row) && this.#isSeparated({ key, value: row }, false)
+  }
+
   /** The size of all value files. */
   get fileBytes(): number {
     let bytes = 0

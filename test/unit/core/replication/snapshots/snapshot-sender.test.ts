@@ -4,7 +4,7 @@ import {
   RateLimiter,
   SnapshotSender
 } from '../../../../../src/core/replication/snapshots/snapshot-sender.ts'
-import type { StateEntry } from '../../../../../src/core/storage/cache/write-back-cache.ts'
+import type { StateEntry } from '../../../../../src/core/storage/cache/group-view.ts'
 import { SimulatedCluster } from '../../../../../src/testing/simulation/cluster.ts'
 import { Simulator } from '../../../../../src/testing/simulation/simulator.ts'
 import { Runner } from '../../../../support/state/fixture.ts'

@@ -1,7 +1,7 @@
 import type { DiskFault } from '../../../../../src/base/platform/disk.ts'
 import { utf8, utf8Text } from '../../../../../src/base/protocol/bytes.ts'
+import type { StateEntry } from '../../../../../src/core/storage/cache/group-view.ts'
 import {
-  type StateEntry,
   WriteBackCache,
   type WriteBackCacheOptions
 } from '../../../../../src/core/storage/cache/write-back-cache.ts'

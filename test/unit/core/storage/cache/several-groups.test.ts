@@ -2,9 +2,9 @@ import { expect, test } from 'vitest'
 import {
   type GroupView,
   NEXT_GROUP,
-  type SnapshotWriter,
   type StateEntry
-} from '../../../../../src/core/storage/cache/write-back-cache.ts'
+} from '../../../../../src/core/storage/cache/group-view.ts'
+import type { SnapshotWriter } from '../../../../../src/core/storage/cache/write-back-cache.ts'
 import { asEntries, CacheHarness } from './cache-harness.ts'
 
 // The partitions of one log are read from one view, and are replaced or dropped in one batch.

@@ -4,6 +4,7 @@ import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import { PROTOCOL_VERSION } from '../../../../../src/base/protocol/handshake.ts'
 import { blockKey } from '../../../../../src/core/state/row-keys.ts'
 import { GroupCache } from '../../../../../src/core/storage/cache/group-cache.ts'
+import type { GroupView, StateEntry } from '../../../../../src/core/storage/cache/group-view.ts'
 import { KeyFilterBudget } from '../../../../../src/core/storage/cache/key-filter.ts'
 import { KeyOrderBudget } from '../../../../../src/core/storage/cache/key-order-cache.ts'
 import { RecordCache } from '../../../../../src/core/storage/cache/record-cache.ts'
@@ -11,11 +12,7 @@ import {
   openRowMemory,
   ROW_MEMORY_LIMITS
 } from '../../../../../src/core/storage/cache/row-memory.ts'
-import {
-  type GroupView,
-  type StateEntry,
-  WriteBackCache
-} from '../../../../../src/core/storage/cache/write-back-cache.ts'
+import { WriteBackCache } from '../../../../../src/core/storage/cache/write-back-cache.ts'
 import { LargeRowSizes } from '../../../../../src/core/storage/compaction/stale-data.ts'
 import { StoreNewer } from '../../../../../src/core/storage/errors.ts'
 import {
@@ -93,6 +90,7 @@ test('a key that never reached the store gets no tombstone', () => {
     }),
     isIntact: () => true,
     onDirty: () => {},
+    onStoreChanged: () => {},
     onDamage: () => {},
     largeRowSizes: new LargeRowSizes()
   }

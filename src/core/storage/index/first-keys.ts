@@ -1,0 +1,125 @@
+import { probe } from '../../../base/platform/code-probe.ts'
+import type { DiskFault } from '../../../base/platform/disk.ts'
+import {
+  isLastPage,
+  type KeyRange,
+  type PageEntry,
+  readLatestPage,
+  type StateStore
+} from '../../../base/platform/state-store.ts'
+import { compareBytes, equalBytes } from '../../../base/protocol/bytes.ts'
+import { keyAfter } from '../../../base/protocol/scan.ts'
+import type { RecordPart, UsedRow } from '../../state/rows.ts'
+import type { GroupCache } from '../cache/group-cache.ts'
+import { decodeEntry, entryRange } from './index-keys.ts'
+import type { KeyIndex } from './key-index.ts'
+
+/** The keys that several groups have at the beginning of a range, as they are at one moment. */
+export interface FirstKeys {
+  /** All keys before `bound`, in the direction of the range. Some of them may be absent. */
+  readonly rows: readonly UsedRow[]
+  /** As `next` in RangePage. */
+  readonly bound: Uint8Array | undefined
+}
+
+export interface FirstKeysQuery {
+  /** Of the row keys of user keys. */
+  readonly range: KeyRange
+  /** How many entries to read, including those of the node's other groups. */
+  readonly limit: number
+  /** What the caller will read of each record. */
+  readonly part: RecordPart
+}
+
+interface FirstKeysDeps {
+  readonly rows: StateStore
+  readonly index: KeyIndex
+  /** Rises whenever unflushed changes are forgotten, or a group gets other rows. */
+  readonly storeChanges: () => number
+  /** As in WriteBackCache. */
+  readonly prefetch: (rows: readonly UsedRow[], done: () => void) => boolean
+  readonly onFault: (fault: DiskFault) => void
+}
+
+const ATTEMPTS_MAX = 3
+/** The last key of a page may have an entry in another generation, so it is left for the next. */
+const SPARE_ENTRIES = 2
+
+/** One read of the key index, which the unflushed changes of the groups complete. */
+export class FirstKeysRead {
+  readonly #deps: FirstKeysDeps
+  readonly #groups: ReadonlyMap<number, GroupCache>
+  readonly #query: FirstKeysQuery
+  readonly #done: (keys: FirstKeys | undefined) => void
+  #attempts = 0
+
+  /** `done` gets the keys as they are at that call, or undefined if the index cannot tell them. */
+  constructor(
+    deps: FirstKeysDeps,
+    groups: ReadonlyMap<number, GroupCache>,
+    query: FirstKeysQuery,
+    done: (keys: FirstKeys | undefined) => void
+  ) {
+    this.#deps = deps
+    this.#groups = groups
+    this.#query = query
+    this.#done = done
+  }
+
+  start(): void {
+    const { rows, index, storeChanges, prefetch, onFault } = this.#deps
+    if (!index.isComplete || ++this.#attempts > ATTEMPTS_MAX) return this.#done(undefined)
+    const changes = storeChanges()
+    const limit = this.#query.limit + SPARE_ENTRIES
+    readLatestPage(rows, entryRange(this.#query.range), limit, (fault, entries) => {
+      if (fault !== undefined) return onFault(fault)
+      const stored = this.#decode(entries, isLastPage(entries, limit))
+      if (stored === undefined) return this.#done(undefined)
+      const finish = (): void => {
+        if (storeChanges() === changes && index.isComplete)
+          return this.#done(this.#withUnflushed(stored))
+        // A key of that flush may be neither in the page nor among the unflushed changes.
+        probe('storage: a flush ends during a read of the key index')
+        this.start()
+      }
+      if (!rows.isCold() || !prefetch(stored.rows, finish)) finish()
+    })
+  }
+
+  /** Returns undefined if an entry is damaged, or the page has got no further than its start. */
+  #decode(entries: readonly PageEntry[], isLast: boolean): FirstKeys | undefined {
+    const { range, part } = this.#query
+    const rows: UsedRow[] = []
+    let lastKey: Uint8Array | undefined
+    for (const [key, value] of entries) {
+      const entry = decodeEntry(key, value)
+      if (entry === undefined) {
+        this.#deps.index.invalidate([key])
+        return undefined
+      }
+      const { group, generation, rowKey } = entry
+      if (this.#groups.get(group)?.generation === generation)
+        rows.push({ group, key: rowKey, part })
+      lastKey = rowKey
+    }
+    if (isLast || lastKey === undefined) return { rows, bound: undefined }
+    if (rows.length > 0 && equalBytes((rows.at(-1) as UsedRow).key, lastKey)) rows.pop()
+    const bound = range.reverse ? keyAfter(lastKey) : lastKey
+    return equalBytes(bound, range.reverse ? range.lt : range.gte) ? undefined : { rows, bound }
+  }
+
+  #withUnflushed({ rows, bound }: FirstKeys): FirstKeys {
+    const { range, part } = this.#query
+    const { gte, lt, reverse = false } = range
+    const covered = reverse ? { gte: bound ?? gte, lt } : { gte, lt: bound ?? lt }
+    const written: UsedRow[] = []
+    for (const { group, unflushed } of this.#groups.values())
+      for (const key of unflushed.writtenKeys(covered)) written.push({ group, key, part })
+    if (written.length === 0) return { rows, bound }
+    const sign = reverse ? -1 : 1
+    const all = rows.concat(written).sort((a, b) => sign * compareBytes(a.key, b.key))
+    const isRepeated = ({ key }: UsedRow, i: number): boolean =>
+      i > 0 && equalBytes(key, (all[i - 1] as UsedRow).key)
+    return { rows: all.filter((row, i) => !isRepeated(row, i)), bound }
+  }
+}

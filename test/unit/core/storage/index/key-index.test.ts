@@ -1,0 +1,173 @@
+import { expect, test } from 'vitest'
+import type { Random } from '../../../../../src/base/platform/random.ts'
+import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
+import { sealedRow } from '../../../../../src/core/state/record-hash.ts'
+import { dataKey, dataSpan } from '../../../../../src/core/state/row-keys.ts'
+import { keyOfText, keyText } from '../../../../../src/core/storage/cache/record-cache.ts'
+import type { WriteBackCache } from '../../../../../src/core/storage/cache/write-back-cache.ts'
+import type { FirstKeys } from '../../../../../src/core/storage/index/first-keys.ts'
+import { KEY_INDEX_PREFIX, prefixRange } from '../../../../../src/core/storage/store-keys.ts'
+import { scaled } from '../../../../scale.ts'
+import { CacheHarness } from '../cache/cache-harness.ts'
+
+const GROUPS = [1, 2, 3]
+const INDEX = prefixRange(KEY_INDEX_PREFIX)
+const groupOf = (name: string): number => 1 + (name.length % GROUPS.length)
+const rowOf = (name: string, bytes = 1) => {
+  const key = dataKey(keyOfText(name))
+  return [key, sealedRow(key, [new Uint8Array(bytes)])] as const
+}
+/** Zeros are escaped in the index. */
+const drawName = (random: Random): string =>
+  Array.from({ length: 1 + random.below(4) }, () => '\0\x01a\xff'[random.below(4)]).join('')
+
+class IndexHarness {
+  readonly base: CacheHarness
+  readonly names = new Set<string>()
+  compared = 0
+
+  constructor(seed: string) {
+    this.base = new CacheHarness(seed)
+  }
+
+  get cache(): WriteBackCache {
+    return this.base.cache
+  }
+
+  put(name: string, bytes?: number): void {
+    const [key, row] = rowOf(name, bytes)
+    const table = this.cache.table(groupOf(name))
+    table.get(key)
+    table.set(key, row)
+    this.names.add(name)
+  }
+
+  delete(name: string): void {
+    this.cache.table(groupOf(name)).set(rowOf(name)[0], undefined)
+    this.names.delete(name)
+  }
+
+  tickFor(ms: number): void {
+    for (let left = ms; left > 0; left -= 100) {
+      this.cache.tick(this.base.sim.now, 'ok')
+      this.base.run(100)
+    }
+  }
+
+  /** Starts a read, and compares its result with the keys at its end. */
+  compare(start: string, end: string | undefined, limit: number, reverse: boolean): void {
+    const [gte, lt] = dataSpan({ start: keyOfText(start), end: end ? keyOfText(end) : undefined })
+    const query = { range: { gte, lt, reverse }, limit, part: 'whole' } as const
+    this.cache.readFirstKeys(GROUPS, query, (keys) => {
+      if (keys === undefined) return
+      const bound = keys.bound && keyText(keys.bound.subarray(1))
+      const [from, to] = reverse ? [bound ?? start, end] : [start, bound ?? end]
+      const expected = [...this.names].filter((name) => name >= from && (!to || name < to)).sort()
+      expect(this.#presentNames(keys)).toEqual(reverse ? expected.reverse() : expected)
+      this.compared++
+    })
+  }
+
+  /** Undefined while the index is incomplete. */
+  list(): string[] | undefined {
+    const [gte, lt] = dataSpan({ start: utf8(''), end: undefined })
+    const query = { range: { gte, lt }, limit: 100_000, part: 'whole' } as const
+    const keys = this.base.wait<FirstKeys | undefined>((done) =>
+      this.cache.readFirstKeys(GROUPS, query, done)
+    )
+    return keys && this.#presentNames(keys)
+  }
+
+  #presentNames({ rows }: FirstKeys): string[] {
+    return rows
+      .filter(({ group, key }) => this.cache.table(group).get(key) !== undefined)
+      .map(({ key }) => keyText(key.subarray(1)))
+  }
+}
+
+function indexed(seed: string, names: readonly string[] = []): IndexHarness {
+  const harness = new IndexHarness(seed)
+  harness.cache.setVersion(5)
+  harness.tickFor(200)
+  for (const name of names) harness.put(name)
+  harness.base.flush()
+  return harness
+}
+
+test('the index has the keys of the moment, although writes and flushes overtake its reads', () => {
+  const harness = indexed('random')
+  const random = harness.base.sim.random.fork('test')
+  let isFlushing = false
+  for (let step = 0; step < scaled(3_000, 60_000); step++) {
+    const [start = '', end] = [drawName(random), drawName(random)].sort()
+    const isOpen = start === end || random.below(4) === 0
+    harness.compare(start, isOpen ? undefined : end, 1 + random.below(9), random.below(2) === 0)
+    if (random.below(2) === 0) harness.put(drawName(random))
+    else harness.delete(drawName(random))
+    if (!isFlushing && random.below(8) === 0) {
+      isFlushing = true
+      harness.cache.flush(() => {
+        isFlushing = false
+      })
+    }
+    harness.base.run(random.below(3) / 2)
+  }
+  expect(harness.compared).toBeGreaterThan(2_500)
+  harness.base.run(100)
+  harness.base.flush()
+  expect(harness.base.store.all(INDEX)).toHaveLength(harness.names.size)
+})
+
+test('a store of version 4 is indexed and converted while it is written', () => {
+  const harness = new IndexHarness('upgrade')
+  harness.cache.setVersion(4)
+  for (let i = 0; i < 5_000; i++) harness.put(`${i}`, i % 2 === 0 ? 592 : 1)
+  harness.base.flush()
+  harness.tickFor(500)
+  expect([harness.list(), harness.base.store.all(INDEX), harness.base.disk.list()]).toEqual([
+    undefined,
+    [],
+    []
+  ])
+  harness.cache.setVersion(5)
+  for (let i = 0; !harness.cache.keyIndex.isComplete; i++) {
+    harness.cache.tick(harness.base.sim.now, 'ok')
+    harness.delete(`${2 * i + 1}`)
+    harness.put(`new${i}`)
+    harness.base.flush()
+  }
+  expect(harness.list()).toEqual([...harness.names].sort())
+  expect(harness.base.store.all(INDEX)).toHaveLength(harness.names.size)
+  expect(harness.cache.values.fileBytes).toBe(2_500 * 600)
+})
+
+test('the index follows a snapshot, and forgets the state before it', () => {
+  const harness = indexed('snapshot', ['a', 'b', 'cc'])
+  const writer = harness.cache.receive(groupOf('a'))
+  harness.base.wait((done) => writer.put([rowOf('b'), rowOf('d')], done))
+  expect(harness.list()).toEqual(['a', 'b', 'cc'])
+  harness.base.wait((done) => writer.finish([], done))
+  expect(harness.list()).toEqual(['b', 'cc', 'd'])
+  harness.tickFor(200)
+  expect(harness.base.store.all(INDEX)).toHaveLength(3)
+})
+
+test.each<[string, (harness: IndexHarness, key: Uint8Array, value: Uint8Array) => void]>([
+  [
+    'a read meets a damaged entry',
+    (harness, key, value) => {
+      harness.base.store.alter([{ key: key.with(2, 0x7a), value }])
+      expect(harness.list()).toBeUndefined()
+    }
+  ],
+  ['a check misses an entry', (harness) => harness.cache.keyIndex.check()],
+  ['the store was not verified before a restart', (harness) => harness.base.crash()]
+])('the index is built again if %s', (name, notice) => {
+  const harness = indexed(name, ['a', 'b', 'cc'])
+  const [key, value] = harness.base.store.all(INDEX)[1] as readonly [Uint8Array, Uint8Array]
+  harness.base.store.alter([{ key, value: undefined }])
+  notice(harness, key, value)
+  harness.tickFor(300)
+  expect([harness.list(), harness.base.store.all(INDEX).length]).toEqual([['a', 'b', 'cc'], 3])
+  expect(harness.base.faults).toEqual([])
+})
