@@ -89,7 +89,10 @@ test('all interfaces have right dates, also after a restore into another cluster
 
   const file = join(sandbox.directory, 'slow.backup')
   expectSince(start, Date.parse(JSON.parse(await keymesh('backup', file, '--json')).time))
-  expectSince(start, (await metric(http, 'keymesh_last_backup_timestamp_seconds')) * 1_000)
+  // The node adopts the new map after it has answered the command.
+  const lastBackup = () => metric(http, 'keymesh_last_backup_timestamp_seconds')
+  await expect.poll(lastBackup, { timeout: READY_MS_MAX }).toBeGreaterThan(0)
+  expectSince(start, (await lastBackup()) * 1_000)
   using fast = await startCorrected('fast', YEAR_MS)
   await fast.keymesh('restore', file)
   expect(await fast.redis.pexpiretime('k')).toBe(expiresAt)
