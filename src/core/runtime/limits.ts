@@ -131,7 +131,7 @@ export const NODE_LIMITS: NodeLimits = {
   queuedWriteBytesMax: 32 * MIB,
   inputBytesMax: 128 * MIB,
   outputBytesMax: 256 * MIB,
-  keyFilterMisses: 4_096,
+  keyFilterMisses: 256,
   waitedForMsMax: SLOW_REPLY_MS,
   partAgeMsMax: FAILOVER_MS,
   forgetMs: 1_000,

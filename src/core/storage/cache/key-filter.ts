@@ -10,8 +10,15 @@ import { HISTORY_PREFIX } from '../../state/row-keys.ts'
 import { rangeAfter, stateKey, subKeyOf } from '../store-keys.ts'
 import { hashKey, type Keyed } from './key-table.ts'
 
-/** Scanning this many rows costs about as much as one lookup of an absent key. */
-const ROWS_PER_MISS = 2
+/**
+ * Scanning this many rows costs about as much as one lookup of an absent key, with the compactions
+ * that LevelDB starts for tables that many lookups pass.
+ */
+const ROWS_PER_MISS = 16
+/** A new filter has this many words per key, so that it stays useful while the group grows. */
+const WORDS_PER_KEY = { best: 2, min: 1 / 4 } as const
+/** Unless it needs more, a filter takes at most this share of the free memory. */
+const FREE_SHARE_MAX = 1 / 32
 /** A row counts as one more row for each this many bytes. */
 const BYTES_PER_ROW = 1024
 const PAGE_ROWS = 1024
@@ -59,6 +66,8 @@ export class KeyFilter {
   #build: Build | undefined
   #misses = 0
   #missesMax: number
+  /** About how many keys the filter has. */
+  #keyCount = 0
 
   constructor(budget: KeyFilterBudget) {
     this.#budget = budget
@@ -75,7 +84,10 @@ export class KeyFilter {
 
   /** Must be called for each key before a flush writes it. */
   add(hash: number): void {
-    if (this.#words !== undefined) setBits(this.#words, hash)
+    if (this.#words !== undefined) {
+      if (!this.mayContain(hash)) this.#keyCount++
+      setBits(this.#words, hash)
+    }
     this.#build?.hashes.push(hash)
   }
 
@@ -85,7 +97,8 @@ export class KeyFilter {
    */
   onMiss(prefix: Uint8Array, flushing: readonly Keyed[]): void {
     const budget = this.#budget
-    if (++this.#misses < this.#missesMax || budget.isScanning) return
+    const missesMax = Math.max(this.#missesMax, (2 * this.#keyCount) / ROWS_PER_MISS)
+    if (++this.#misses < missesMax || budget.isScanning) return
     const rowsLeft = Math.min(ROWS_PER_MISS * this.#misses, budget.freeBytes / 4)
     this.#misses = 0
     this.#build = { hashes: flushing.map(({ hash }) => hash), rowsLeft }
@@ -122,10 +135,9 @@ export class KeyFilter {
 
   /** `hashes` is undefined if the scan was given up because the group is too large. */
   #finish(hashes: readonly number[] | undefined): void {
-    this.#setWords(undefined)
-    let length = 1
-    while (length < Math.max(hashes?.length ?? 0, this.#missesMax)) length *= 2
-    if (hashes === undefined || 4 * length > this.#budget.freeBytes) {
+    if (hashes !== undefined) this.#setWords(undefined)
+    const length = hashes && wordsFor(hashes.length, this.#budget)
+    if (hashes === undefined || length === undefined) {
       this.#missesMax *= 4
       return
     }
@@ -133,13 +145,25 @@ export class KeyFilter {
     const words = new Int32Array(length)
     for (const hash of hashes) setBits(words, hash)
     this.#setWords(words)
-    this.#missesMax = Math.max(this.#budget.options.missesMin, hashes.length)
+    this.#keyCount = hashes.length
+    this.#missesMax = this.#budget.options.missesMin
   }
 
   #setWords(words: Int32Array | undefined): void {
     this.#budget.freeBytes += (this.#words?.byteLength ?? 0) - (words?.byteLength ?? 0)
     this.#words = words
+    this.#keyCount = 0
   }
+}
+
+/** The size of a filter, which is a power of two. Undefined if the budget has no room for it. */
+function wordsFor(keyCount: number, { options, freeBytes }: KeyFilterBudget): number | undefined {
+  const keys = Math.max(keyCount, options.missesMin)
+  let length = 1
+  while (length < WORDS_PER_KEY.min * keys) length *= 2
+  if (4 * length > freeBytes) return undefined
+  while (length < WORDS_PER_KEY.best * keys && 8 * length <= FREE_SHARE_MAX * freeBytes) length *= 2
+  return length
 }
 
 function setBits(words: Int32Array, hash: number): void {

@@ -94,7 +94,7 @@ interface Copy extends Pointer {
 }
 
 const KEY_ORDER_BYTES = 4 * 1024 * 1024
-const KEY_FILTER_BYTES = 8 * 1024 * 1024
+const KEY_FILTER_BYTES = 12 * 1024 * 1024
 const PREFETCH_BYTES_MAX = 32 * 1024 * 1024
 const CACHE_BYTES = 16 * 1024 * 1024
 

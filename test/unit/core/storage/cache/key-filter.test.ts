@@ -78,7 +78,7 @@ test('a filter that deleted keys have filled is rebuilt', () => {
   buildFilter(harness)
   write(harness, 'job', 5_000, 'value')
   write(harness, 'job', 5_000, undefined)
-  expect(lookUpAbsent(harness, MISSES)).toBe(MISSES)
+  expect(lookUpAbsent(harness, 500)).toBeGreaterThan(450)
   harness.run(1_000)
   expect(lookUpAbsent(harness, 1_000)).toBeLessThan(20)
 })
@@ -91,7 +91,7 @@ test('a large group gets a filter only after as many lookups as its scan costs',
     reads += lookUpAbsent(harness, MISSES)
     harness.run(100)
   }
-  expect(reads).toBeGreaterThan(3_000)
-  expect(reads).toBeLessThan(6_000)
+  expect(reads).toBeGreaterThan(6_000 / 16)
+  expect(reads).toBeLessThan(6_000 / 4)
   for (let i = 0; i < 6_000; i++) expect(harness.get(1, `old${i}`)).toBe('value')
 })
