@@ -1,44 +1,25 @@
 import process from 'node:process'
 import { Semaphore, type Slot } from '../../base/platform/semaphore.ts'
-import { SETTLE_MS, TICK_MS } from '../../base/protocol/timing.ts'
+import { ColdDetector } from './cold-detector.ts'
 
 // The page cache and the thread pool belong to the process, so all its nodes share this state.
 
-/** A read from the page cache is faster, unless the process was not running. */
-const SLOW_READ_MS = TICK_MS / 1_000
 /** The threads that reads leave free: for a sync of the log, a flush and a compaction. */
 const RESERVED_THREADS = 3
 const DEFAULT_THREADS = 4
 
 let threads: Semaphore | undefined
-let deviceReads = countDeviceReads()
-let checkedAt = 0
-let coldUntil = 0
-
-function countDeviceReads(): number {
+const detector = new ColdDetector(() => {
   const { fsRead, majorPageFault } = process.resourceUsage()
   return fsRead + majorPageFault
-}
-
-function checkDevice(now: number): void {
-  const count = countDeviceReads()
-  if (count > deviceReads) coldUntil = now + SETTLE_MS
-  deviceReads = count
-  checkedAt = now
-}
+})
+const now = (): number => performance.now()
 
 /** Call after a read on the main thread, with `performance.now()` from before it. */
-export function onBlockingRead(startedAt: number): void {
-  const now = performance.now()
-  if (now - startedAt >= SLOW_READ_MS && now >= coldUntil) checkDevice(now)
-}
+export const onBlockingRead = (startedAt: number): void => detector.onBlockingRead(startedAt, now())
 
-/** Whether the process has lately read from a device, because data was not in the page cache. */
-export function isCold(): boolean {
-  const now = performance.now()
-  if (now - checkedAt >= TICK_MS) checkDevice(now)
-  return now < coldUntil
-}
+/** Whether so many reads miss the page cache that they should be prefetched. */
+export const isCold = (): boolean => detector.isCold(now)
 
 /** Starts a read of the thread pool once it cannot delay a sync. `read` must call `done`. */
 export function inReadThread(read: (done: () => void) => void): void {

@@ -189,7 +189,8 @@ export class Collector {
   #idleStep(hasRoom: boolean, done: Done): void {
     // A purge measures the file first, because a write does not always tell what it has replaced.
     const file = (hasRoom ? this.#fileToPurge() : undefined) ?? this.#fileToRemeasure()
-    this.#creditBytes = Math.min(this.#creditBytes, 8 * this.#deps.garbageBytesMin)
+    if (!this.#isBusy)
+      this.#creditBytes = Math.min(this.#creditBytes, 8 * this.#deps.garbageBytesMin)
     if (file === undefined) this.#rest(done)
     else this.#measure(file, done)
   }

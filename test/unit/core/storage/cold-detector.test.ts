@@ -1,0 +1,41 @@
+import { expect, test } from 'vitest'
+import { ColdDetector } from '../../../../src/core/storage/cold-detector.ts'
+
+function setUp() {
+  let [now, blocks] = [0, 0]
+  const detector = new ColdDetector(() => blocks)
+  const isCold = (): boolean => detector.isCold(() => now)
+  /** Makes a read of `ms` every `everyMs`, and returns how long the main thread has waited. */
+  const read = (count: number, ms: number, everyMs: number, blocksPerRead = 8): number => {
+    let waitedMs = 0
+    for (let i = 0; i < count; i++, now += everyMs) {
+      const isPrefetched = isCold()
+      blocks += blocksPerRead
+      if (isPrefetched) continue
+      detector.onBlockingRead(now, now + ms)
+      waitedMs += ms
+    }
+    return waitedMs
+  }
+  return { isCold, read }
+}
+
+test('rare misses, and slow reads without the device, leave the store warm', () => {
+  const { isCold, read } = setUp()
+  read(1_000, 0.5, 20)
+  read(1_000, 5, 5, 0)
+  expect(isCold()).toBe(false)
+})
+
+test.each([0.2, 5, 50])('with steady misses of %d ms, the main thread waits only once', (ms) => {
+  const { read } = setUp()
+  expect(read(50_000, ms, ms)).toBeLessThanOrEqual(10 + ms)
+})
+
+test('the store turns warm when the misses become rare', () => {
+  const { isCold, read } = setUp()
+  read(1_000, 1, 1)
+  expect(isCold()).toBe(true)
+  read(30, 1, 100)
+  expect(isCold()).toBe(false)
+})
