@@ -20,11 +20,16 @@ export interface WarmUpOptions {
 
 /** The warm-up ends at the first of these limits. The CPU time is that of the whole process. */
 const LIMITS = { requests: 20_000, cpuMs: 8_000, durationMs: 60_000 }
-/**
- * The warm-up pauses while the real node handles more requests and log entries than this per
- * INTERVAL_MS. That load warms it up anyway.
- */
+/** The warm-up pauses while the real node handles more requests and log entries per INTERVAL_MS. */
 const IDLE_WORK_MAX = 5
+/**
+ * With this many, it ends. That load warms the node up, and a second cluster would slow it down.
+ */
+const LOAD_WORK_MIN = 50
+/**
+ * A load often follows the start at once, so the scratch cluster waits for these idle intervals.
+ */
+const IDLE_INTERVALS_MIN = 20
 const INTERVAL_MS = 100
 
 /**
@@ -53,19 +58,21 @@ async function exercise(cluster: ScratchCluster, options: WarmUpOptions): Promis
   const cpuMsMax = usedCpuMs() + cpuMs
   let urls: URL[] | undefined
   let load: ScratchLoad | undefined
-  let isIdle = false
+  let idleIntervals = 0
   try {
     while (!signal.aborted && performance.now() < deadline && usedCpuMs() < cpuMsMax) {
       if (cluster.fault !== undefined) throw cluster.fault
       const workBefore = realWork()
-      if (isIdle) urls ??= await cluster.open()
-      if (isIdle && urls !== undefined && cluster.isReady) {
+      if (idleIntervals >= IDLE_INTERVALS_MIN) urls ??= await cluster.open()
+      if (idleIntervals > 0 && urls !== undefined && cluster.isReady) {
         load ??= new ScratchLoad(urls, cluster.token)
         await load.run(INTERVAL_MS)
         if (load.completed >= requests) break
       } else await pause(INTERVAL_MS)
-      isIdle = realWork() - workBefore <= IDLE_WORK_MAX
-      if (load !== undefined) cluster.setPaused(!isIdle)
+      const work = realWork() - workBefore
+      if (urls !== undefined && work >= LOAD_WORK_MIN) break
+      idleIntervals = work <= IDLE_WORK_MAX ? idleIntervals + 1 : 0
+      if (load !== undefined) cluster.setPaused(idleIntervals === 0)
     }
     return load?.completed ?? 0
   } finally {

@@ -28,10 +28,23 @@ test('the scratch cluster serves requests, and closes its ports afterwards', asy
   expect(servers.map(({ listening }) => listening)).toEqual([false, false, false, false])
 }, 90_000)
 
+test('a load ends the warm-up', async () => {
+  let [isOpen, work] = [false, 0]
+  const onListen = (): void => {
+    isOpen = true
+  }
+  subscribe(LISTENED, onListen)
+  onTestFinished(() => void unsubscribe(LISTENED, onListen))
+  const { lines } = await run({ realWork: () => (isOpen ? 100 * work++ : 0) })
+  expect(lines).toMatchObject([{ event: 'warm-up ended', requests: 0 }])
+  expect(lines[0]?.tookMs).toBeLessThan(30_000)
+}, 90_000)
+
 let work = 0
 
 test.each<[string, Partial<WarmUpOptions>]>([
   ['is busy', { realWork: () => 100 * work++, limits: { durationMs: 350 } }],
+  ['has been idle only briefly', { limits: { durationMs: 1_000 } }],
   ['is stopping', { signal: AbortSignal.abort() }],
   ['has used its CPU time', { limits: { cpuMs: 0 } }]
 ])('a node that %s starts no scratch cluster', async (_name, options) => {
