@@ -5,14 +5,16 @@ import type { GroupId } from '../../../base/protocol/ids.ts'
 import { SCAN_ENTRIES_MAX } from '../../../base/protocol/limits.ts'
 import type { ObservedExpiry } from '../../../base/protocol/read.ts'
 import { type KeySpan, keyAfter, type ScanEntry } from '../../../base/protocol/scan.ts'
-import type { CallOutcome, ObservedGroup } from '../../routing/types.ts'
+import type { CallOutcome, CallResults, MergedGroup, ObservedGroup } from '../../routing/types.ts'
 
 import {
   boundOf,
   countBefore,
   entriesFor,
+  entriesOfPart,
   fetchPage,
   frontierOf,
+  MERGED_LIMIT_MAX,
   PAGES_IN_FLIGHT_MAX,
   pageBytesOf,
   restAfter,
@@ -71,6 +73,7 @@ class PageReader {
   readonly #done: (page: MergedPage) => void
   readonly #deadline: number
   readonly #sources: readonly PageSource[]
+  readonly #mergedCalls: Cancel[] = []
   #span: KeySpan
   /** The sources that remain to be fetched, in reverse order. */
   #queue: PageSource[] = []
@@ -98,14 +101,54 @@ class PageReader {
   }
 
   start(): void {
-    if (this.#sources.length === 0) this.#merge()
-    else this.#fetchPages(this.#sources)
+    const { merging } = this.#context
+    const isShort = this.#query.limit <= MERGED_LIMIT_MAX
+    const sets = (isShort && merging?.mergeableGroups(this.#query)) || []
+    const alone = new Map(this.#sources.map((source) => [source.group, source]))
+    this.#isCalling = true
+    for (const groups of sets) {
+      const sources = groups.map(({ group }) => alone.get(group) as PageSource)
+      for (const { group } of groups) alone.delete(group)
+      if (merging !== undefined && !this.#isDone) this.#fetchMerged(merging, groups, sources)
+    }
+    this.#isCalling = false
+    this.#queue.push(...[...alone.values()].reverse())
+    this.#advance()
+  }
+
+  /** Fetches the first pages of `groups` from one node. Those that it does not serve are queued. */
+  #fetchMerged(
+    context: NonNullable<ScanContext['merging']>,
+    groups: readonly MergedGroup[],
+    sources: readonly PageSource[]
+  ): void {
+    const { reverse, keysOnly, consistency, limit } = this.#query
+    const { length } = this.#sources
+    const entriesMax = entriesOfPart(limit, groups.length / length)
+    const share = Math.min(entriesMax, entriesFor(limit, length))
+    const scan = { ...this.#span, reverse, keysOnly, entriesMax, bytesMax: pageBytesOf(length) }
+    const operation = { kind: 'merged-scan', groups, scan, share, consistency } as const
+    const options = { deadline: this.#deadline, trace: this.#options.trace }
+    this.#inFlight++
+    const cancel = fetchPage<'merged-scan'>(context, operation, options, (outcome) => {
+      this.#inFlight--
+      if (this.#isDone) return
+      if (!outcome.ok) return this.fail(outcome.failure)
+      for (const [i, source] of sources.entries()) {
+        const page = outcome.pages[i]
+        if (page === undefined) this.#queue.push(source)
+        else this.#setPage(source, page)
+      }
+      this.#advance()
+    })
+    this.#mergedCalls.push(cancel)
   }
 
   fail(failed: Failure): void {
     if (this.#isDone) return
     this.#isDone = true
     for (const { cancel } of this.#sources) cancel()
+    for (const cancel of this.#mergedCalls) cancel()
     this.#done({ ok: false, failure: failed })
   }
 
@@ -157,12 +200,16 @@ class PageReader {
       this.fail(outcome.failure)
       return
     }
-    const { page, group, applied, observedExpiry, stalenessMs } = outcome
+    this.#setPage(source, outcome)
+    this.#advance()
+  }
+
+  #setPage(source: PageSource, result: CallResults['scan']): void {
+    const { page, group, applied, observedExpiry, stalenessMs } = result
     source.entries = page.entries
     source.rest = restAfter(this.#span, page.next, this.#query.reverse)
     source.observed = { group, applied, observedExpiry }
     source.stalenessMs = Math.max(source.stalenessMs, stalenessMs)
-    this.#advance()
   }
 
   #merge(): void {
@@ -176,6 +223,11 @@ class PageReader {
       }
     }
     const isShort = all.length < limit && frontier.type !== 'end'
+    if (isShort && this.#mergedCalls.splice(0).length > 0) {
+      // Merged pages end early if values are large, or keys have expired or are being written.
+      this.#fetchPages(this.#sources)
+      return
+    }
     if (isShort && this.#fetchMore(bound, all.length)) return
     const entries = sortEntries(all, reverse).slice(0, limit)
     const isTruncated = entries.length < all.length

@@ -38,7 +38,7 @@ const PAGE_GROWTH = 4
 const STREAM_SPARE_ENTRIES = 2
 
 /** With a higher limit, nearly every group has entries, so merging on the nodes saves little. */
-const MERGED_LIMIT_MAX = 256
+export const MERGED_LIMIT_MAX = 256
 
 export const PAGES_IN_FLIGHT_MAX = 128
 /** Used when an overloaded node gives no retry time. */
@@ -158,7 +158,7 @@ export function entriesFor(limit: number, groups: number, spare = 8): number {
  * How many of the first `limit` entries a fraction of the groups has at most, in 999 of 1,000
  * scans.
  */
-function entriesOfPart(limit: number, fraction: number): number {
+export function entriesOfPart(limit: number, fraction: number): number {
   const mean = limit * fraction
   return Math.min(limit, Math.ceil(mean + 3 * Math.sqrt(mean * (1 - fraction))) + 1)
 }
@@ -198,9 +198,10 @@ export class ScanStream {
     this.#sources = groups.map(({ prefix, group }) => {
       return { prefix, group, entries: [], rest: span, cancel: undefined, entriesMax }
     })
-    const isShort = limit !== undefined && limit <= MERGED_LIMIT_MAX
+    // Without a limit, the range itself may be short.
+    const mayBeShort = limit === undefined || limit <= MERGED_LIMIT_MAX
     const savesWork = groups.length > 1 || query.folders !== undefined
-    const mayMerge = isShort && query.prefixes === undefined && savesWork
+    const mayMerge = mayBeShort && query.prefixes === undefined && savesWork
     this.#sets = (mayMerge && context.merging?.mergeableGroups(query)) || []
   }
 
@@ -321,8 +322,9 @@ export class ScanStream {
     const byGroup = new Map(this.#sources.map((source) => [source.group, source]))
     const sources = groups.map(({ group }) => byGroup.get(group) as StreamSource)
     const { length } = this.#sources
-    const entriesMax = entriesOfPart(this.#remaining, groups.length / length)
-    const share = Math.min(entriesMax, entriesFor(this.#remaining, length, STREAM_SPARE_ENTRIES))
+    const limit = Math.min(this.#remaining, MERGED_LIMIT_MAX)
+    const entriesMax = entriesOfPart(limit, groups.length / length)
+    const share = Math.min(entriesMax, entriesFor(limit, length, STREAM_SPARE_ENTRIES))
     const scan = { ...span, reverse, keysOnly, marksLeases, entriesMax, bytesMax: this.#pageBytes }
     const operation = { kind: 'merged-scan', groups, scan, share, consistency, folders } as const
     const options = { deadline: this.#deadline(), trace: this.#options.trace }
