@@ -122,6 +122,18 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     ]
   },
   {
+    id: 'M6801',
+    detectedBy: 'test/unit/core/storage/index/key-index.test.ts',
+    description: 'the records of a snapshot get no entries in the key index',
+    edits: [
+      {
+        file: 'src/core/storage/index/key-index.ts',
+        from: 'value !== undefined && wasStored)',
+        to: 'value !== undefined && wasStored !== false)'
+      }
+    ]
+  },
+  {
     id: 'M1621',
     detectedBy: 'test/simulation/requests/scan-batches.test.ts',
     description: 'a merged scan goes on beyond the end of the shortest page',

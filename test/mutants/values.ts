@@ -70,5 +70,17 @@ export const VALUE_MUTANTS: readonly Mutant[] = [
   mutant('M1612', 'a value that looks like a reference stays in its row', 'separated-store', [
     ' || isReference(value))',
     ')'
-  ])
+  ]),
+  {
+    id: 'M6800',
+    detectedBy: 'test/unit/core/storage/values/medium-values.test.ts',
+    description: 'a small value or a delete leaves the old location in the cache',
+    edits: [
+      {
+        file: `${FOLDER}/location-cache.ts`,
+        from: 'if (known >= 0) table.words[known] = FREE',
+        to: ''
+      }
+    ]
+  }
 ]
