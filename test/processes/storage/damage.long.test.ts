@@ -5,8 +5,8 @@ import { expect, test } from 'vitest'
 import { metric, NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
 import { type FilePart, flipByte, locate, tablesIn } from '../../support/storage/file-damage.ts'
 
-/** Those of 16,000 bytes stay in LevelDB's tables. */
-const VALUES = Array.from({ length: 400 }, (_, i) => randomBytes(i === 0 ? 200_000 : 16_000))
+/** Those of 450 bytes stay in LevelDB's tables. The others make the store large. */
+const VALUES = Array.from({ length: 400 }, (_, i) => randomBytes(i % 8 === 0 ? 200_000 : 450))
 
 const urlOf = (node: string | undefined, key: number): string =>
   `${node}/v1/kv/key${key}?timeout=${READY_MS_MAX}`

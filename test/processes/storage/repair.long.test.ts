@@ -20,7 +20,9 @@ const DAMAGE_REPORTS = 'keymesh_damage_reports_total'
 const GROUPS = Array.from({ length: PARTITIONS }, (_, i) => i + 1)
 /** These go to value files, and make each store large enough to be verified after its start. */
 const LARGE_COUNT = 120
-const VALUES = Array.from({ length: 600 }, (_, i) => randomBytes(i < LARGE_COUNT ? 100_000 : 1_000))
+/** The others are short enough to stay in LevelDB's blocks. */
+const VALUES = Array.from({ length: 1_200 }, (_, i) => randomBytes(i < LARGE_COUNT ? 100_000 : 450))
+const SMALL = VALUES.slice(LARGE_COUNT).map((value) => value.subarray(100, 200))
 
 async function forEachKey(url: string, use: (url: string, value: Buffer) => Promise<void>) {
   const left = VALUES.entries()
@@ -43,6 +45,13 @@ const expectAll = (node = '') =>
 
 const flipFromEnd = (file: string, distance: number): void =>
   flipByte({ file, offset: statSync(file).size - distance, length: 1 })
+
+function inOwnBlock(state: string, value: Buffer): FilePart | undefined {
+  const part = locate(state, value)
+  const holds = ({ file, offset, length }: FilePart): boolean =>
+    file === part?.file && offset < part.offset && part.offset < offset + length
+  return GROUPS.some((group) => [...blocksOf(state, group)].some(holds)) ? part : undefined
+}
 
 describe.each([3, 6])('%i nodes', (nodes) => {
   const sandbox = new NodeSandbox()
@@ -100,14 +109,7 @@ describe.each([3, 6])('%i nodes', (nodes) => {
   })
 
   test('scrubs repair a block on each node', async () => {
-    const small = VALUES.slice(LARGE_COUNT).map((value) => value.subarray(100, 200))
-    const inOwnBlock = (state: string, value: Buffer): FilePart | undefined => {
-      const part = locate(state, value)
-      const holds = ({ file, offset, length }: FilePart): boolean =>
-        file === part?.file && offset < part.offset && part.offset < offset + length
-      return GROUPS.some((group) => [...blocksOf(state, group)].some(holds)) ? part : undefined
-    }
-    await expectRepairs(() => onePerNode(small, inOwnBlock).map((part) => flipByte(part)))
+    await expectRepairs(() => onePerNode(SMALL, inOwnBlock).map((part) => flipByte(part)))
   })
 
   /** Expects that each node restarts within its process after `damage`. */
@@ -138,7 +140,11 @@ describe.each([3, 6])('%i nodes', (nodes) => {
   })
 
   test('writes succeed although they meet a damaged value on each node', async () => {
-    const parts = onePerNode(VALUES.slice(LARGE_COUNT / 2), locate)
+    // A put reads a small value, but replaces a large one unread.
+    const parts = [
+      ...onePerNode(VALUES.slice(LARGE_COUNT / 2), locate),
+      ...onePerNode(SMALL, inOwnBlock)
+    ]
     await expectRepairs(() => {
       for (const part of parts) flipByte(part)
       return putAll(cluster.urls[0])
