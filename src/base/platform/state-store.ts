@@ -18,6 +18,8 @@ export interface KeyRange {
    * forward reads. A store may ignore this hint.
    */
   readonly skip?: ((key: Uint8Array, value: Uint8Array) => Uint8Array | undefined) | undefined
+  /** For a view: it may expire after its first page, rather than have old values kept for it. */
+  readonly isBrief?: boolean | undefined
   /** Verifies the checksums of the files under a page, even if they were verified before. */
   readonly isRechecked?: boolean | undefined
   /**

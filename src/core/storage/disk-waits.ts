@@ -21,19 +21,32 @@ export const onBlockingRead = (startedAt: number): void => detector.onBlockingRe
 /** Whether so many reads miss the page cache that they should be prefetched. */
 export const isCold = (): boolean => detector.isCold(now)
 
-/** Starts a read of the thread pool once it cannot delay a sync. `read` must call `done`. */
-export function inReadThread(read: (done: () => void) => void): void {
+/** Has a slot for each thread of the pool that reads may use. */
+export function createReadSlots(): Semaphore {
   const poolSize = Number(process.env.UV_THREADPOOL_SIZE) || DEFAULT_THREADS
-  threads ??= new Semaphore(Math.max(1, poolSize - RESERVED_THREADS))
-  const pool = threads
-  const start = (): void => read(() => pool.leave(slot))
-  const slot = pool.acquire(start) as Slot
+  return new Semaphore(Math.max(1, poolSize - RESERVED_THREADS))
+}
+
+function readThreads(): Semaphore {
+  threads ??= createReadSlots()
+  return threads
+}
+
+function inSlot(slots: Semaphore, read: (done: () => void) => void): void {
+  const start = (): void => read(() => slots.leave(slot))
+  const slot = slots.acquire(start) as Slot
   if (slot.state === 'granted') start()
 }
 
-/** The same for a read that returns a promise. */
-export function awaitInReadThread<T>(read: () => Promise<T>): Promise<T> {
+export function awaitInSlot<T>(slots: Semaphore, read: () => Promise<T>): Promise<T> {
   return new Promise((resolve, reject) => {
-    inReadThread((done) => void read().finally(done).then(resolve, reject))
+    inSlot(slots, (done) => void read().finally(done).then(resolve, reject))
   })
 }
+
+/** Starts a read of the thread pool once it cannot delay a sync. `read` must call `done`. */
+export const inReadThread = (read: (done: () => void) => void): void => inSlot(readThreads(), read)
+
+/** The same for a read that returns a promise. */
+export const awaitInReadThread = <T>(read: () => Promise<T>): Promise<T> =>
+  awaitInSlot(readThreads(), read)

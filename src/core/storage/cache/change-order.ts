@@ -63,15 +63,20 @@ export class ChangeOrder {
     return { changes, last: undefined }
   }
 
-  /** The keys in `range` that the changes leave with a value. A key may be repeated. */
-  writtenKeys({ gte, lt }: KeyRange): readonly Uint8Array[] {
+  /** The first `limit` keys of `range` that the changes leave with a value. */
+  writtenKeys({ gte, lt, reverse }: KeyRange, limit: number): readonly Uint8Array[] {
     if (this.#sorted.length + this.#unsorted.length === 0) return NO_KEYS
     this.#sort()
+    const [from, to] = [this.#countBelow(gte), this.#countBelow(lt)]
+    const step = reverse ? -1 : 1
     const keys: Uint8Array[] = []
-    for (let at = this.#countBelow(gte); at < this.#sorted.length; at++) {
-      const { key, value } = this.#sorted[at] as Slot
-      if (compareBytes(key, lt) >= 0) break
-      if (value !== undefined) keys.push(key)
+    for (
+      let at = reverse ? to - 1 : from;
+      at >= from && at < to && keys.length < limit;
+      at += step
+    ) {
+      const slot = this.#sorted[at] as Slot
+      if (slot.value !== undefined && slot !== this.#sorted[at - step]) keys.push(slot.key)
     }
     return keys
   }

@@ -112,7 +112,7 @@ function readStored(
   const budget = new ReadBudget(options, changes)
   const endFill = beginFill(group, options, changes)
   const stored = storedRange(group, rangeUpTo(range, lastChanged), changes)
-  const view = store.view(stored)
+  const view = store.view({ ...stored, isBrief: true })
   const entries: (readonly [Uint8Array, Uint8Array])[] = []
   const fail = (fault: DiskFault | undefined): void => {
     view.release()

@@ -109,17 +109,22 @@ export class FirstKeysRead {
   }
 
   #withUnflushed({ rows, bound }: FirstKeys): FirstKeys {
-    const { range, part } = this.#query
+    const { range, limit, part } = this.#query
     const { gte, lt, reverse = false } = range
-    const covered = reverse ? { gte: bound ?? gte, lt } : { gte, lt: bound ?? lt }
+    const covered = reverse ? { gte: bound ?? gte, lt, reverse } : { gte, lt: bound ?? lt }
     const written: UsedRow[] = []
     for (const { group, unflushed } of this.#groups.values())
-      for (const key of unflushed.writtenKeys(covered)) written.push({ group, key, part })
+      for (const key of unflushed.writtenKeys(covered, limit + 1))
+        written.push({ group, key, part })
     if (written.length === 0) return { rows, bound }
     const sign = reverse ? -1 : 1
     const all = rows.concat(written).sort((a, b) => sign * compareBytes(a.key, b.key))
     const isRepeated = ({ key }: UsedRow, i: number): boolean =>
       i > 0 && equalBytes(key, (all[i - 1] as UsedRow).key)
-    return { rows: all.filter((row, i) => !isRepeated(row, i)), bound }
+    const distinct = all.filter((row, i) => !isRepeated(row, i))
+    // Beyond this key, a group may have further unflushed ones.
+    const next = distinct[limit]?.key
+    if (next === undefined) return { rows: distinct, bound }
+    return { rows: distinct.slice(0, limit), bound: reverse ? keyAfter(next) : next }
   }
 }

@@ -1,7 +1,13 @@
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { assert } from '../../../base/platform/assert.ts'
 import type { KeyRange, StateWrite } from '../../../base/platform/state-store.ts'
-import { awaitInReadThread, isCold, onBlockingRead } from '../disk-waits.ts'
+import {
+  awaitInReadThread,
+  awaitInSlot,
+  createReadSlots,
+  isCold,
+  onBlockingRead
+} from '../disk-waits.ts'
 import { loadLevel } from './addon.ts'
 import { awaitRoomForBacklog, awaitSmallBacklog } from './backlog.ts'
 import { toDiskFault } from './faults.ts'
@@ -58,6 +64,8 @@ export class Database {
   readonly #level: Level
   readonly #sync: boolean
   readonly #runs: TombstoneRuns
+  /** Limits the gets for which a batch waits. */
+  readonly #gets = createReadSlots()
   #readCount = 0
   /** The reads that wait for the current write. Undefined if there is no write. */
   #waitingReads: (() => void)[] | undefined
@@ -115,7 +123,8 @@ export class Database {
   /** Reads `key` in the thread pool. That takes a snapshot, so it runs between two batches. */
   async getInThread(key: Uint8Array): Promise<Uint8Array | undefined> {
     // The thread comes second, because a batch may wait for a page that needs one.
-    const value = await this.read(() => awaitInReadThread(() => this.#level.get(key)))
+    const get = () => this.read(() => awaitInReadThread(() => this.#level.get(key)))
+    const value = await awaitInSlot(this.#gets, get)
     return value && toUint8Array(value)
   }
 

@@ -78,6 +78,7 @@ export class Views {
     if (!this.#open.has(view)) return
     const writes = batch.filter(({ key }) => view.needs(key))
     if (writes.length === 0) return
+    if (view.isBrief) return view.expire(new ViewExpired('a write has overtaken a short read'))
     try {
       view.oldValues ??= this.#createOldValues()
       await view.oldValues.gaps.find(writes, view.end, readPage)
@@ -119,6 +120,7 @@ export class Views {
 class View implements StateView {
   /** Undefined as long as no key that the view needs has changed. */
   oldValues: OldValues | undefined
+  readonly isBrief: boolean
   readonly #database: Database
   readonly #onEnd: () => void
   /** The keys that may still be read. Undefined for all keys. */
@@ -132,6 +134,7 @@ class View implements StateView {
   constructor(database: Database, range: KeyRange | undefined, onEnd: () => void) {
     this.#database = database
     this.#range = range
+    this.isBrief = range?.isBrief ?? false
     this.#onEnd = onEnd
   }
 

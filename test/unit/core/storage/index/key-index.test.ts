@@ -64,6 +64,7 @@ class IndexHarness {
       const [from, to] = reverse ? [bound ?? start, end] : [start, bound ?? end]
       const expected = [...this.names].filter((name) => name >= from && (!to || name < to)).sort()
       expect(this.#presentNames(keys)).toEqual(reverse ? expected.reverse() : expected)
+      expect(keys.rows.length).toBeLessThanOrEqual(limit + 2)
       this.compared++
     })
   }
