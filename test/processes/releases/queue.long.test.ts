@@ -35,12 +35,16 @@ test.for([3, 4] as const)(
 
     const id = await kv.transaction(async (tx) => old.add(tx, 'a'))
     expect([await runOne(old, '1'), await runOne(current, '2')]).toEqual(['a 1', 'a 2'])
-    const stack = version === 3 ? {} : { stack: expect.stringContaining('Error: 2') }
-    expect(await letterOf(old)).toEqual({ id, value: 'a', error: 'Error: 2', ...stack })
+    // Version 3 neither stores nor reads stacks.
+    const letter = (error: string) => {
+      const stack = version === 3 ? {} : { stack: expect.stringContaining(error) }
+      return { id, value: 'a', error, ...stack }
+    }
+    expect(await letterOf(old)).toEqual(letter('Error: 2'))
     await old.retry(id)
     expect([await runOne(current, '3'), await runOne(old, '4')]).toEqual(['a 1', 'a 2'])
-    // The stack of the earlier error is still stored.
-    expect(await letterOf(current)).toEqual({ id, value: 'a', error: 'Error: 4' })
+    // Version 3 leaves the stack of the earlier error stored; it must not be shown.
+    expect(await letterOf(current)).toEqual(letter('Error: 4'))
     await current.discard(id)
 
     await current.add('b', { key: 'k' })
