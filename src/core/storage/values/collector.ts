@@ -27,7 +27,7 @@ export interface CollectorDeps {
   readonly reader: ValueReader
   readonly live: LiveBytes
   readonly views: ReadonlySet<ValueView>
-  /** Garbage up to this size is left alone, unless the disk is low. */
+  /** Garbage up to this size is left alone, unless free space is scarce. */
   readonly garbageBytesMin: number
   /** Runs `work` while nothing else writes. */
   readonly exclusively: (work: (end: Done) => void, done: Done) => void
@@ -240,7 +240,9 @@ export class Collector {
   }
 
   #fileToCollect(hasRoom: boolean): FileNumber | undefined {
-    const { files, live } = this.#deps
+    const { files, live, rows } = this.#deps
+    // A file returns its space only after all its values have been copied.
+    const movableBytes = rows.space().freeBytes / 2
     let garbageBytes = 0
     let best: { readonly file: FileNumber; readonly share: number } | undefined
     for (const [file, size] of files.sizes) {
@@ -250,7 +252,7 @@ export class Collector {
       if (bytes === 0 && !files.isOpen(file)) return file
       garbageBytes += size - bytes
       const share = bytes / size
-      if (share < (best?.share ?? 1)) best = { file, share }
+      if (bytes <= movableBytes && share < (best?.share ?? 1)) best = { file, share }
     }
     if (best === undefined || (!hasRoom && best.share > 0)) return undefined
     return garbageBytes > this.#garbageBytesMax(this.#isBusy) ? best.file : undefined
@@ -262,9 +264,11 @@ export class Collector {
    * disk has ample room.
    */
   #garbageBytesMax(isBusy: boolean): number {
-    const { live, disk, garbageBytesMin } = this.#deps
+    const { live, rows, disk, garbageBytesMin } = this.#deps
     if (this.#level !== 'ok') return GARBAGE_RATIO.low * live.total
-    const quiet = garbageBytesMin + GARBAGE_RATIO.quiet * live.total
+    // Garbage that takes scarce room must go before new values join its file and have to be moved.
+    const negligible = Math.min(garbageBytesMin, rows.space().freeBytes / 16)
+    const quiet = negligible + GARBAGE_RATIO.quiet * live.total
     if (!isBusy) return quiet
     const busy = 8 * garbageBytesMin + GARBAGE_RATIO.busy * live.total
     return Math.max(quiet, Math.min(busy, disk.space().freeBytes / 4))
@@ -340,9 +344,10 @@ export class Collector {
   }
 
   #addMoves(pass: Pass, indexKeys: readonly Uint8Array[], batch: RowWrite[]): void {
+    const bytesMax = Math.min(STEP_BYTES, this.#deps.rows.space().freeBytes / 8)
     let bytes = 0
     for (const indexKey of indexKeys) {
-      if (bytes >= STEP_BYTES) break
+      if (bytes >= bytesMax) break
       const key = keyOfValueIndexKey(indexKey)
       const isIntact = this.#unlessDamaged(key, () => {
         const value = this.#deps.reader.valueIn(pass.file, key)
