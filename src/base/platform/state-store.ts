@@ -108,7 +108,7 @@ export interface StoreVerification {
   verifyFiles(): DiskFault | undefined
   /** One check for each file in use. Each reports like `verifyFiles`. Throws DiskFault. */
   tableChecks(): readonly TableCheck[]
-  /** Makes the next process verify all rows before it uses them. */
+  /** Makes the next process verify all rows before it uses them, even after a later `confirm`. */
   revoke(): void
 }
 

@@ -194,6 +194,7 @@ class Verification implements StoreVerification {
   readonly #endFirstRowCheck: (() => void) | undefined
   /** The callbacks passed to `confirm`. Cleared by `revoke`. */
   #confirmed: { onFault(fault: DiskFault): void; verifyRows: RowCheck | undefined } | undefined
+  #isRevoked = false
   #isStopped = false
   #cancelTableCheck: Cancel | undefined
   /** Set from the scheduling of a row check until its end, so that only one runs at a time. */
@@ -260,6 +261,7 @@ class Verification implements StoreVerification {
 
   revoke(): void {
     this.#confirmed = undefined
+    this.#isRevoked = true
     removeMarker(this.#directory)
   }
 
@@ -281,7 +283,7 @@ class Verification implements StoreVerification {
     if (this.#confirmed === undefined) return
     const { fault, marker, hasMissedTables } = this.#compactions
     if (fault !== undefined) this.#fail(fault)
-    else if (marker !== undefined) writeMarker(this.#directory, marker)
+    else if (marker !== undefined && !this.#isRevoked) writeMarker(this.#directory, marker)
     if (hasMissedTables && !this.#isStopped) {
       this.#cancelRowCheck ??= this.#timers.after(ROW_CHECK_DELAY_MS, () => this.#verifyRows())
     }

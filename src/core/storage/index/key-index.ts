@@ -30,6 +30,8 @@ import { ENTRY_VALUE_BYTES, entryKeyOf, entryValueOf } from './index-keys.ts'
 
 const STEP_ROWS = 512
 const STEPS_PER_TICK = 4
+/** With less free space, the start writes nothing. */
+const START_FREE_BYTES_MIN = 64 * 1024
 /** The progress record has the store key at which the build goes on. */
 const COMPLETE = ALL_STATES.lt
 
@@ -73,7 +75,12 @@ export class KeyIndex {
 
   /** Call once, before any other batch is queued. */
   start(): void {
-    if (this.#isDoubted) this.invalidate()
+    if (!this.#isDoubted) return
+    const { rows } = this.#deps
+    if (rows.space().freeBytes >= START_FREE_BYTES_MIN) return this.invalidate()
+    // A write could end the node. The progress record stays, so the next process must doubt it too.
+    rows.verification?.revoke()
+    this.#restartBuild()
   }
 
   stop(): void {
@@ -100,12 +107,16 @@ export class KeyIndex {
 
   /** Builds the index again, because entries may be missing. `damaged` entries are deleted. */
   invalidate(damaged: readonly Uint8Array[] = [], done?: () => void): void {
+    this.#restartBuild()
+    const batch = [INDEX_PROGRESS_KEY, ...damaged].map((key) => ({ key, value: undefined }))
+    this.#deps.queue.write(batch, (fault) => (fault ? this.#deps.onFault(fault) : done?.()))
+  }
+
+  #restartBuild(): void {
     probe('storage: the key index is built again')
     this.#isComplete = false
     this.#next = ALL_STATES.gte
     this.#build++
-    const batch = [INDEX_PROGRESS_KEY, ...damaged].map((key) => ({ key, value: undefined }))
-    this.#deps.queue.write(batch, (fault) => (fault ? this.#deps.onFault(fault) : done?.()))
   }
 
   /** Also replaces the block's table. That of the deepest level is compacted only after a write. */

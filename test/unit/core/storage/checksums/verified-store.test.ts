@@ -251,6 +251,15 @@ test.each<[string, (directory: string) => unknown]>([
       store.verification.revoke()
       await closeStore(store)
     }
+  ],
+  [
+    'the last process revoked the verification before it confirmed the rows',
+    async (directory) => {
+      const store = await openVerifiedLevel(directory, { migration: OLD_STORES })
+      store.verification.revoke()
+      store.verification.confirm(fail)
+      await closeStore(store)
+    }
   ]
 ])('the rows of a store must be verified if %s', async (_, change) => {
   const directory = copyOf()
