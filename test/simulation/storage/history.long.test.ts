@@ -113,7 +113,8 @@ test('a node that was down while history was off erases its files, once', () => 
   const { cluster } = fixture
   const [node] = fixture.nodes
   const isPending = () => serverOf(node).services.erasure.isPending
-  fixture.write(KEYS, 'x'.repeat(9_000))
+  // The values stay in the tables, so the value files have only the history and the large one.
+  fixture.write(KEYS, 'x'.repeat(450))
   fixture.write([keyIn(2)], LARGE)
   node.kill()
   for (const historyMs of [0, HOUR_MS]) setSettings(fixture, { historyMs })

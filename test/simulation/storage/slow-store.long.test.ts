@@ -68,7 +68,8 @@ test('rejects writes to keep unflushed data bounded', () => {
   const unflushedBytesMax = 300_000
   const cluster = startCluster('debt', { limits: { unflushedBytesMax } })
   for (const node of cluster.nodes) throttle(node, 100)
-  const counts = load(cluster, { bytes: 3_000, concurrency: 4 })
+  // Larger values would go to value files, which `throttle` does not slow down.
+  const counts = load(cluster, { bytes: 450, concurrency: 24 })
   let most = 0
   for (let i = 0; i < scaled(40, 120); i++) {
     cluster.run(500)
