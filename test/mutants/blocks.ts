@@ -217,8 +217,8 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     description: 'an erasure leaves garbage in value files',
     edits: [
       {
-        file: 'src/core/storage/cache/write-back-cache.ts',
-        from: '    this.#store.purge()\n',
+        file: 'src/core/storage/compaction/purge.ts',
+        from: '  values.purge()\n',
         to: ''
       }
     ]

@@ -124,7 +124,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   {
     id: 'M6801',
     detectedBy: 'test/unit/core/storage/index/key-index.test.ts',
-    description: 'the records of a snapshot get no entries in the key index',
+    description: 'a repaired or converted record gets no entry in the key index',
     edits: [
       {
         file: 'src/core/storage/index/key-index.ts',

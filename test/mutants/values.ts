@@ -59,9 +59,10 @@ export const VALUE_MUTANTS: readonly Mutant[] = [
   ]),
   mutant('M1610', 'a write can run between the check of a value and its move', 'separated-store', [
     `      exclusively: (work, done) => this.#exclusively(work, done),
-      write: (batch, done) => this.#write(batch, done, true),`,
+      write: (batch, done) => this.#writeIfRoom(batch, done, true),`,
     `      exclusively: (work, done) => work(done),
-      write: (batch, done) => this.#exclusively((end) => this.#write(batch, end, true), done),`
+      write: (batch, done) => 
+        this.#exclusively((end) => this.#write(batch, end, true), (fault) => done(fault, true)),`
   ]),
   mutant('M1611', 'a view expires during its first consecutive pages', 'value-views', [
     'this.#pendingCount > 0 && ',
@@ -71,6 +72,24 @@ export const VALUE_MUTANTS: readonly Mutant[] = [
     ' || isReference(value))',
     ')'
   ]),
+  {
+    id: 'M6820',
+    detectedBy: 'test/unit/core/storage/values/background-room.test.ts',
+    description: 'a pass goes on beyond the values that the disk had no room to move',
+    edits: [{ file: `${FOLDER}/collector.ts`, from: 'if (!isWritten) {', to: 'if (fault) {' }]
+  },
+  {
+    id: 'M6821',
+    detectedBy: 'test/unit/core/storage/index/key-index.test.ts',
+    description: 'a restart trusts a key index that was found to be damaged',
+    edits: [
+      {
+        file: 'src/core/storage/index/key-index.ts',
+        from: '    this.#doubt()\n    this.#next',
+        to: '    this.#next'
+      }
+    ]
+  },
   {
     id: 'M6800',
     detectedBy: 'test/unit/core/storage/values/medium-values.test.ts',

@@ -110,6 +110,8 @@ export interface StoreVerification {
   tableChecks(): readonly TableCheck[]
   /** Makes the next process verify all rows before it uses them, even after a later `confirm`. */
   revoke(): void
+  /** Like `revoke`, but only until the returned function is called. Needs no disk space. */
+  suspend(): () => void
 }
 
 /**

@@ -107,8 +107,14 @@ function openCache(
   deps: ReplicaServicesDeps,
   onFault: (fault: Error) => void
 ): WriteBackCache {
+  const { diskMonitor } = deps
+  const usableBytes = (): number => {
+    diskMonitor.measure()
+    return diskMonitor.stateUsableBytes
+  }
   return new WriteBackCache(store, {
     onFault,
+    space: { usableBytes, lowBytes: limits.diskLowBytes, fullBytes: limits.diskFullBytes },
     valueDisk,
     valueLimits: limits,
     rowMemoryLimits: limits,

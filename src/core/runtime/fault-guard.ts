@@ -117,7 +117,8 @@ export class FaultGuard {
           verification.tableChecks().map((check) => (done) => {
             check((fault) => this.run(() => done(fault)))
           }),
-        revoke: () => verification.revoke()
+        revoke: () => verification.revoke(),
+        suspend: () => verification.suspend()
       },
       get: (key) => store.get(key),
       isCold: () => store.isCold(),

@@ -67,7 +67,8 @@ function bootWithVerification(node: SimulatedNode, isInherited: boolean): string
     confirm: () => reports.push('confirm'),
     verifyFiles: () => undefined,
     tableChecks: () => [],
-    revoke: () => reports.push('revoke')
+    revoke: () => reports.push('revoke'),
+    suspend: () => () => {}
   }
   Object.assign(node.store, { verification })
   node.boot()
@@ -98,7 +99,8 @@ test('a store can have all rows verified again, except while a snapshot arrives'
   const confirm: StoreVerification['confirm'] = (_, check) => {
     verifyRows = check
   }
-  Object.assign(node.store, { verification: { isInherited: false, confirm } })
+  const suspend: StoreVerification['suspend'] = () => () => {}
+  Object.assign(node.store, { verification: { isInherited: false, confirm, suspend } })
   node.boot()
   cluster.run(1_000)
   const pages = recordPages(node)

@@ -88,7 +88,11 @@ export class StateVerifier {
   }
 
   tick(): void {
-    if (this.#mustWait?.() !== false) return
+    if (this.#mustWait === undefined) return
+    const mustWait = this.#mustWait()
+    // The store reports a damaged block of the index only after `confirm`.
+    this.#deps.cache.keyIndex.isHeldBack = mustWait
+    if (mustWait) return
     this.#mustWait = undefined
     this.#verification?.confirm(this.#deps.onFault, (done) => this.#verifyAgain(done))
   }
@@ -122,6 +126,7 @@ export class StateVerifier {
       done(false)
       return
     }
+    cache.keyIndex.checkBeforeNextStart()
     cache.storedGroups((fault, groups) => {
       if (fault === undefined) this.verifyAll(groups, () => done(true))
       else fatal(fault)

@@ -37,7 +37,7 @@ export class StaleDataCleaner {
   readonly #waiting: (readonly [GroupId, Generation])[] = []
   #busy = false
   #stopped = false
-  #paused = false
+  /** Repeats the batch for which the disk had no room. */
   #resume: (() => void) | undefined
 
   constructor(store: StateStore, queue: WriteQueue, onFault: (fault: DiskFault) => void) {
@@ -68,14 +68,16 @@ export class StaleDataCleaner {
     this.#next()
   }
 
-  get isDeleting(): boolean {
-    return this.#busy && !this.#paused
+  get hasWork(): boolean {
+    return this.#busy
   }
 
-  /** Pauses or resumes the deletion. A batch in progress still completes. */
-  pause(paused: boolean): void {
-    this.#paused = paused
-    if (paused) return
+  get isDeleting(): boolean {
+    return this.#busy && this.#resume === undefined
+  }
+
+  /** Call a few times a second while the disk is not `full`. */
+  resume(): void {
     const resume = this.#resume
     this.#resume = undefined
     resume?.()
@@ -124,13 +126,14 @@ export class StaleDataCleaner {
   }
 
   #write(batch: readonly StateWrite[], done: () => void): void {
-    if (this.#paused) {
-      this.#resume = () => this.#write(batch, done)
-      return
-    }
-    this.#queue.write(batch, (fault) => {
-      if (fault === undefined) done()
-      else this.#onFault(fault)
-    })
+    if (this.#stopped) return
+    this.#queue.writeInBackground(
+      (write) => write(batch),
+      (fault, isWritten) => {
+        if (fault !== undefined) this.#onFault(fault)
+        else if (isWritten) done()
+        else this.#resume = () => this.#write(batch, done)
+      }
+    )
   }
 }

@@ -7,6 +7,7 @@ import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { DiskLevel } from '../../../base/protocol/limits.ts'
 import type { Quarantine } from '../../state/quarantine.ts'
 import type { Table, UsedRow } from '../../state/rows.ts'
+import { purgeSteps } from '../compaction/purge.ts'
 import { CompactionScheduler } from '../compaction/scheduler.ts'
 import { LargeRowSizes } from '../compaction/stale-data.ts'
 import { StoreNewer } from '../errors.ts'
@@ -24,6 +25,7 @@ import {
   statePrefix,
   VERSION_KEY
 } from '../store-keys.ts'
+import type { StateSpace } from '../values/background-room.ts'
 import type { RowWrite, UnflushedRow } from '../values/offloaded-row.ts'
 import { SeparatedStore, VALUE_LIMITS, type ValueLimits } from '../values/separated-store.ts'
 import { FlushedRows } from './flushed-rows.ts'
@@ -54,6 +56,8 @@ type Done = (fault: DiskFault | undefined) => void
 export interface WriteBackCacheOptions {
   /** Holds the files of large values, and the spill files. */
   readonly valueDisk: Disk
+  /** Limits the background work. Default: all free space is usable. */
+  readonly space?: StateSpace
   /** Default VALUE_LIMITS. */
   readonly valueLimits?: ValueLimits
   /** Default ROW_MEMORY_LIMITS. */
@@ -122,7 +126,7 @@ export class WriteBackCache {
   #flushing = false
   #storeChanges = 0
   #isClosing = false
-  #isPreparingPurge = false
+  #purge: Iterator<void> | undefined
   #version: number
   #versionWritten: number
 
@@ -133,6 +137,7 @@ export class WriteBackCache {
     const store = new SeparatedStore(rows, {
       disk: options.valueDisk,
       limits: options.valueLimits ?? VALUE_LIMITS,
+      space: options.space,
       hashSeed,
       onFault,
       onRowsWritten: (batch) => this.compactions.stale.onWritten(batch)
@@ -162,10 +167,11 @@ export class WriteBackCache {
       store.separatedBytes(range)
     )
     this.#queue = new WriteQueue({
-      write: (batch, done) => store.write(this.keyIndex.withEntries(batch), done)
+      write: (batch, done) => store.write(this.keyIndex.withEntries(batch), done),
+      writeInBackground: (batch, done) =>
+        store.writeInBackground(this.keyIndex.withEntries(batch), done)
     })
     this.keyIndex = new KeyIndex({ rows, values: store, queue: this.#queue, onFault })
-    this.keyIndex.start()
     this.#cleaner = new StaleDataCleaner(rows, this.#queue, options.onFault)
     this.#cleaner.start()
   }
@@ -386,10 +392,10 @@ export class WriteBackCache {
     return {
       put: (entries, done) => {
         assert(!ended, 'the snapshot writer is closed')
-        const batch = [staleMarker(copies[at] as Copy)]
+        const batch: RowWrite[] = [staleMarker(copies[at] as Copy)]
         let prefix = prefixOf(copies[at] as Copy)
         for (const [key, value] of entries) {
-          if (key.length > 0) batch.push({ key: stateKey(prefix, key), value })
+          if (key.length > 0) batch.push({ key: stateKey(prefix, key), value, wasStored: false })
           else {
             batch.push(staleMarker(copies[++at] as Copy))
             prefix = prefixOf(copies[at] as Copy)
@@ -442,34 +448,32 @@ export class WriteBackCache {
     return { target, generation: target.nextGeneration(), live: false }
   }
 
-  /**
-   * Drives the background work; call a few times a second with the monotonic time. Cleanup pauses
-   * on a full disk, because deletes use space before they free any.
-   */
+  /** Drives the background work; call a few times a second with the monotonic time. */
   tick(now: number, level: DiskLevel): void {
-    this.#cleaner.pause(level === 'full')
     this.compactions.tick(now, level)
     this.#store.tick(now, level)
-    if (!this.#isClosing) this.keyIndex.tick(level)
+    if (this.#isClosing) return
+    this.keyIndex.tick()
+    if (level === 'full') return
+    this.#cleaner.resume()
+    if (this.#purge?.next().done) this.#purge = undefined
   }
 
   /** Starts to rewrite the files that have deleted or replaced rows, however few. */
   purge(): void {
-    this.#store.purge()
-    this.#isPreparingPurge = true
-    // LevelDB keeps old versions when it writes its memtable to a table, and compacts a table of
-    // the deepest level only if a later write overlaps it.
-    this.#rows.compact(VERSION_KEY, VERSION_KEY, (fault) => {
-      if (fault !== undefined) return this.#onFault(fault)
-      this.writeNodeRecord({ key: VERSION_KEY, value: Uint8Array.of(this.#version) }, () => {
-        this.#isPreparingPurge = false
-        this.compactions.purge()
-      })
+    this.#purge = purgeSteps({
+      rows: this.#rows,
+      values: this.#store,
+      compactions: this.compactions,
+      hasStaleRows: () => this.#cleaner.hasWork,
+      rewriteVersion: (done) =>
+        this.writeNodeRecord({ key: VERSION_KEY, value: Uint8Array.of(this.#version) }, done),
+      onFault: this.#onFault
     })
   }
 
   get isPurging(): boolean {
-    return this.#isPreparingPurge || this.compactions.isPurging || this.#store.isPurging
+    return this.#purge !== undefined
   }
 
   /** Writes a record without waiting for a flush. */

@@ -1,4 +1,5 @@
 import type { DiskFault } from '../../../base/platform/disk.ts'
+import type { OnBackgroundWrite } from '../values/background-room.ts'
 import type { RowWrite } from '../values/offloaded-row.ts'
 
 type Done = (fault: DiskFault | undefined) => void
@@ -8,12 +9,13 @@ type Prepare = (write: (batch: readonly RowWrite[]) => void) => void
 
 interface Store {
   write(batch: readonly RowWrite[], done: Done): void
+  writeInBackground(batch: readonly RowWrite[], done: OnBackgroundWrite): void
 }
 
 /** Writes one batch at a time. After a fault, all queued and later writes fail with it. */
 export class WriteQueue {
   readonly #store: Store
-  readonly #waiting: (readonly [readonly RowWrite[] | Prepare, Done])[] = []
+  readonly #waiting: (readonly [readonly RowWrite[] | Prepare, OnBackgroundWrite])[] = []
   #busy = false
   #fault: DiskFault | undefined
   #onIdle: (() => void) | undefined
@@ -23,17 +25,20 @@ export class WriteQueue {
   }
 
   write(batch: readonly RowWrite[], done: Done): void {
-    this.#enqueue(batch, done)
+    this.#enqueue(batch, (fault) => done(fault))
   }
 
-  /** No other batch of this queue is written between the call of `prepare` and its batch. */
-  writePrepared(prepare: Prepare, done: Done): void {
+  /**
+   * For work that can wait for disk space. No other batch of this queue is written between the call
+   * of `prepare` and its batch.
+   */
+  writeInBackground(prepare: Prepare, done: OnBackgroundWrite): void {
     this.#enqueue(prepare, done)
   }
 
-  #enqueue(batch: readonly RowWrite[] | Prepare, done: Done): void {
+  #enqueue(batch: readonly RowWrite[] | Prepare, done: OnBackgroundWrite): void {
     if (this.#fault !== undefined) {
-      done(this.#fault)
+      done(this.#fault, false)
       return
     }
     this.#waiting.push([batch, done])
@@ -56,24 +61,26 @@ export class WriteQueue {
     }
     const [batch, done] = first
     this.#busy = true
-    const onWritten: Done = (fault) => {
+    const onWritten = (fault: DiskFault | undefined, isWritten = fault === undefined): void => {
       this.#busy = false
       if (fault !== undefined) this.#fault = fault
       // Start the next write before `done`, which may stop the node.
       const hasMore = fault === undefined && this.#waiting.length > 0
       if (hasMore) this.#next()
-      done(fault)
+      done(fault, isWritten)
       if (fault !== undefined) this.#failRest(fault)
       else if (!hasMore) this.#next()
     }
     if (typeof batch !== 'function') return this.#store.write(batch, onWritten)
     batch((prepared) =>
-      prepared.length > 0 ? this.#store.write(prepared, onWritten) : onWritten(undefined)
+      prepared.length > 0
+        ? this.#store.writeInBackground(prepared, onWritten)
+        : onWritten(undefined)
     )
   }
 
   #failRest(fault: DiskFault): void {
-    for (const [, done] of this.#waiting.splice(0)) done(fault)
+    for (const [, done] of this.#waiting.splice(0)) done(fault, false)
     this.#next()
   }
 }

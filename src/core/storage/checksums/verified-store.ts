@@ -195,6 +195,7 @@ class Verification implements StoreVerification {
   /** The callbacks passed to `confirm`. Cleared by `revoke`. */
   #confirmed: { onFault(fault: DiskFault): void; verifyRows: RowCheck | undefined } | undefined
   #isRevoked = false
+  #suspensions = 0
   #isStopped = false
   #cancelTableCheck: Cancel | undefined
   /** Set from the scheduling of a row check until its end, so that only one runs at a time. */
@@ -265,6 +266,14 @@ class Verification implements StoreVerification {
     removeMarker(this.#directory)
   }
 
+  suspend(): () => void {
+    if (this.#suspensions++ === 0) removeMarker(this.#directory)
+    return () => {
+      this.#suspensions--
+      this.#onProgress()
+    }
+  }
+
   stop(): void {
     this.#isStopped = true
     this.#blocks.stop()
@@ -283,7 +292,8 @@ class Verification implements StoreVerification {
     if (this.#confirmed === undefined) return
     const { fault, marker, hasMissedTables } = this.#compactions
     if (fault !== undefined) this.#fail(fault)
-    else if (marker !== undefined && !this.#isRevoked) writeMarker(this.#directory, marker)
+    else if (marker !== undefined && !this.#isRevoked && this.#suspensions === 0)
+      writeMarker(this.#directory, marker)
     if (hasMissedTables && !this.#isStopped) {
       this.#cancelRowCheck ??= this.#timers.after(ROW_CHECK_DELAY_MS, () => this.#verifyRows())
     }

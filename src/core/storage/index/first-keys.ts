@@ -94,7 +94,7 @@ export class FirstKeysRead {
     for (const [key, value] of entries) {
       const entry = decodeEntry(key, value)
       if (entry === undefined) {
-        this.#deps.index.invalidate([key])
+        this.#deps.index.invalidate()
         return undefined
       }
       const { group, generation, rowKey } = entry

@@ -6,18 +6,19 @@ import {
   readLatestPage,
   type StateStore
 } from '../../../base/platform/state-store.ts'
-import { concatBytes, equalBytes } from '../../../base/protocol/bytes.ts'
+import { concatBytes, equalBytes, startsWith } from '../../../base/protocol/bytes.ts'
 import { KEY_INDEX_SINCE } from '../../../base/protocol/formats.ts'
-import type { DiskLevel } from '../../../base/protocol/limits.ts'
 import { keyAfter } from '../../../base/protocol/scan.ts'
 import { type BlockKeys, resultUnlessDamaged, StateDamaged } from '../../state/damage.ts'
 import { hasValidHash } from '../../state/record-hash.ts'
 import { DATA_PREFIX } from '../../state/row-keys.ts'
 import type { WriteQueue } from '../cache/write-queue.ts'
+import { fetchAll } from '../fetch-all.ts'
 import {
   ALL_STATES,
   INDEX_PROGRESS_KEY,
   isUserKey,
+  KEY_INDEX_PREFIX,
   PREFIX_BYTES,
   prefixRange,
   subKeyOf,
@@ -30,57 +31,57 @@ import { ENTRY_VALUE_BYTES, entryKeyOf, entryValueOf } from './index-keys.ts'
 
 const STEP_ROWS = 512
 const STEPS_PER_TICK = 4
-/** With less free space, the start writes nothing. */
-const START_FREE_BYTES_MIN = 64 * 1024
+const ALL_ENTRIES = prefixRange(KEY_INDEX_PREFIX)
 /** The progress record has the store key at which the build goes on. */
 const COMPLETE = ALL_STATES.lt
 
 interface KeyIndexDeps {
   readonly rows: StateStore
-  readonly values: Pick<SeparatedStore, 'version' | 'belongsInFile'>
+  readonly values: Pick<SeparatedStore, 'version' | 'belongsInFile' | 'fileBytes' | 'room'>
   readonly queue: WriteQueue
   readonly onFault: (fault: DiskFault) => void
 }
+
+/** Gets the writes of a step, and the store key at which to go on. */
+type OnStep = (writes: readonly RowWrite[], next: Uint8Array) => void
 
 /**
  * Maintains the index of the user keys of all groups (index-keys.ts), with which a short scan needs
  * one iterator instead of one per partition. Every batch gets the entries of the records that it
  * creates or deletes, so snapshots, repairs and cleanups need not know of the index.
  *
- * The entries of older records are added by a build in the background, which also moves their
- * medium values to value files. Damage is repaired by another build.
+ * A build in the background deletes all entries, and then adds those of all records. It also moves
+ * their medium values to value files. Damage is repaired by another build.
  */
 export class KeyIndex {
+  /** While set, the index counts as incomplete. */
+  isHeldBack = false
   readonly #deps: KeyIndexDeps
-  /** Where the running build or check goes on. */
+  /** Where the build goes on. Undefined if the index is complete. */
   #next: Uint8Array | undefined
-  #isComplete: boolean
   /** Rises with each invalidation, which outdates the step in progress. */
   #build = 0
+  #damagedBlocks: BlockKeys[] = []
+  /** Where the running check goes on. */
+  #nextChecked: Uint8Array | undefined
+  #isCheckDue = false
   #stepsLeft = 0
   #isWorking = false
-  /** The store may have lost entries before this start, and only its rows will be verified. */
-  readonly #isDoubted: boolean
+  /**
+   * Set while the progress record may overstate the index. The verification of the store is then
+   * suspended, so that the next process builds the index again.
+   */
+  #endDoubt: (() => void) | undefined
 
   /** Throws DiskFault. */
   constructor(deps: KeyIndexDeps) {
     const { rows } = deps
     this.#deps = deps
     const progress = rows.get(INDEX_PROGRESS_KEY)
-    this.#isComplete = progress !== undefined && equalBytes(progress, COMPLETE)
-    const isResumed = progress?.[0] === ALL_STATES.gte[0]
-    if (!this.#isComplete) this.#next = isResumed ? progress : ALL_STATES.gte
-    this.#isDoubted = progress !== undefined && !rows.verification?.isInherited
-  }
-
-  /** Call once, before any other batch is queued. */
-  start(): void {
-    if (!this.#isDoubted) return
-    const { rows } = this.#deps
-    if (rows.space().freeBytes >= START_FREE_BYTES_MIN) return this.invalidate()
-    // A write could end the node. The progress record stays, so the next process must doubt it too.
-    rows.verification?.revoke()
-    this.#restartBuild()
+    this.#next =
+      progress && equalBytes(progress, COMPLETE) ? undefined : (progress ?? ALL_ENTRIES.gte)
+    // The store may have lost entries before this start, and only its rows will be verified.
+    if (progress !== undefined && !rows.verification?.isInherited) this.invalidate()
   }
 
   stop(): void {
@@ -89,7 +90,7 @@ export class KeyIndex {
 
   /** Whether every stored record has its entry. */
   get isComplete(): boolean {
-    return this.#isComplete
+    return this.#next === undefined && !this.isHeldBack
   }
 
   /** Returns `batch` with the changes of the index. Call it just before the batch is written. */
@@ -105,66 +106,113 @@ export class KeyIndex {
     return entries.length === 0 ? batch : batch.concat(entries)
   }
 
-  /** Builds the index again, because entries may be missing. `damaged` entries are deleted. */
-  invalidate(damaged: readonly Uint8Array[] = [], done?: () => void): void {
-    this.#restartBuild()
-    const batch = [INDEX_PROGRESS_KEY, ...damaged].map((key) => ({ key, value: undefined }))
-    this.#deps.queue.write(batch, (fault) => (fault ? this.#deps.onFault(fault) : done?.()))
-  }
-
-  #restartBuild(): void {
+  /** Builds the index again, because entries may be missing or damaged. Needs no disk space. */
+  invalidate(): void {
     probe('storage: the key index is built again')
-    this.#isComplete = false
-    this.#next = ALL_STATES.gte
+    this.#doubt()
+    this.#next = ALL_ENTRIES.gte
     this.#build++
   }
 
-  /** Also replaces the block's table. That of the deepest level is compacted only after a write. */
-  onDamagedBlock({ first, last }: BlockKeys): void {
-    const { rows, onFault } = this.#deps
-    this.invalidate([unusedKeyAfter(first)], () =>
-      rows.compact(first, last, (fault) => fault && onFault(fault))
-    )
+  onDamagedBlock(block: BlockKeys): void {
+    this.#damagedBlocks.push(block)
+    this.invalidate()
   }
 
   /** Starts to look up the entry of every record. A missing one causes a build. */
   check(): void {
-    this.#next ??= ALL_STATES.gte
+    this.#isCheckDue = true
   }
 
-  /** Call a few times a second. */
-  tick(level: DiskLevel): void {
-    const mayWork = level === 'ok' && this.#deps.values.version >= KEY_INDEX_SINCE
-    // The lookups of a check block, and are not urgent.
-    const steps = this.#isComplete ? Number(!this.#deps.rows.isCold()) : STEPS_PER_TICK
-    this.#stepsLeft = mayWork ? steps : 0
+  /** Like `check`, but the next process builds the index again unless the check has ended. */
+  checkBeforeNextStart(): void {
+    if (this.#deps.values.version < KEY_INDEX_SINCE) return
+    this.#doubt()
+    this.check()
+  }
+
+  #doubt(): void {
+    this.#endDoubt ??= this.#deps.rows.verification?.suspend()
+  }
+
+  #endDoubtUnlessChecking(): void {
+    if (this.#isCheckDue || this.#nextChecked !== undefined) return
+    this.#endDoubt?.()
+    this.#endDoubt = undefined
+  }
+
+  /** Call a few times a second. Throws DiskFault. */
+  tick(): void {
+    const { values } = this.#deps
+    if (values.version < KEY_INDEX_SINCE) return
+    if (this.#next === undefined) return this.#checkPage()
+    this.#stepsLeft = values.room.isAmple() ? STEPS_PER_TICK : 0
     this.#work()
   }
 
   #work(): void {
-    const { queue, onFault } = this.#deps
     const from = this.#next
     if (this.#isWorking || this.#stepsLeft === 0 || from === undefined) return
     this.#isWorking = true
     this.#stepsLeft--
-    const build = this.#build
-    let next: Uint8Array | undefined = from
-    const prepare = (write: (batch: readonly RowWrite[]) => void): void =>
-      this.#readRows(from, (rows, after) => {
-        const isChecking = this.#isComplete
-        if (isChecking) this.#checkEntries(rows)
-        next = after
-        const progress = { key: INDEX_PROGRESS_KEY, value: after ?? COMPLETE }
-        write(isChecking || build !== this.#build ? [] : [...this.#writesFor(rows), progress])
-      })
-    queue.writePrepared(prepare, (fault) => {
-      if (fault !== undefined) return onFault(fault)
+    const done = (isWritten: boolean): void => {
       this.#isWorking = false
-      if (build === this.#build) {
-        this.#next = next
-        this.#isComplete ||= next === undefined
+      if (isWritten) this.#work()
+    }
+    const [block] = this.#damagedBlocks
+    if (block === undefined) this.#buildFrom(from, done)
+    else this.#replaceTableOf(block, done)
+  }
+
+  /** A table of the deepest level is compacted only after a write that overlaps it. */
+  #replaceTableOf({ first, last }: BlockKeys, done: (isWritten: boolean) => void): void {
+    const { rows, queue, onFault } = this.#deps
+    queue.writeInBackground(
+      (write) => write([{ key: unusedKeyAfter(first), value: undefined }]),
+      (fault, isWritten) => {
+        if (fault !== undefined) return onFault(fault)
+        if (!isWritten) return done(false)
+        this.#damagedBlocks.shift()
+        rows.compact(first, last, (failed) => (failed ? onFault(failed) : done(true)))
       }
-      this.#work()
+    )
+  }
+
+  #buildFrom(from: Uint8Array, done: (isWritten: boolean) => void): void {
+    const { queue, onFault } = this.#deps
+    const build = this.#build
+    // The build covers all that a check of the earlier entries would.
+    if (equalBytes(from, ALL_ENTRIES.gte))
+      [this.#isCheckDue, this.#nextChecked] = [false, undefined]
+    let next = from
+    const prepare = (write: (batch: readonly RowWrite[]) => void): void => {
+      const onStep: OnStep = (writes, after) => {
+        next = after
+        write(build === this.#build ? [...writes, { key: INDEX_PROGRESS_KEY, value: after }] : [])
+      }
+      if (startsWith(from, KEY_INDEX_PREFIX)) this.#deleteEntries(from, onStep)
+      else this.#readRows(from, (rows, after) => onStep(this.#writesFor(rows), after ?? COMPLETE))
+    }
+    queue.writeInBackground(prepare, (fault, isWritten) => {
+      if (fault !== undefined) return onFault(fault)
+      if (isWritten && build === this.#build) {
+        this.#next = next === COMPLETE ? undefined : next
+        this.#endDoubtUnlessChecking()
+      }
+      done(isWritten)
+    })
+  }
+
+  /** Damage can leave entries with a wrong checksum, and bring back those of deleted keys. */
+  #deleteEntries(from: Uint8Array, done: OnStep): void {
+    const { rows, onFault } = this.#deps
+    readLatestPage(rows, { ...ALL_ENTRIES, gte: from }, STEP_ROWS, (fault, entries) => {
+      if (fault !== undefined) return onFault(fault)
+      const last = isLastPage(entries, STEP_ROWS) ? undefined : entries.at(-1)?.[0]
+      done(
+        entries.map(([key]) => ({ key, value: undefined, replacedBytes: ENTRY_VALUE_BYTES })),
+        last === undefined ? ALL_STATES.gte : keyAfter(last)
+      )
     })
   }
 
@@ -187,20 +235,51 @@ export class KeyIndex {
   }
 
   #writesFor(rows: readonly PageEntry[]): RowWrite[] {
+    const { values } = this.#deps
+    // Value files are not compressed, so the moves may take only about half of the spare space.
+    const stepBytes = rows.reduce((sum, [, row]) => sum + row.length, 0)
+    const mayMove = values.room.isAmple(values.fileBytes + stepBytes)
     return rows.map(([key, row]) => {
       // `withEntries` adds the entry of a record that is written again.
-      if (this.#deps.values.belongsInFile(key, row) && hasValidHash(subKeyOf(key), row))
+      if (mayMove && values.belongsInFile(key, row) && hasValidHash(subKeyOf(key), row))
         return { key, value: row, replacedBytes: row.length }
       const entryKey = entryKeyOf(key)
       return { key: entryKey, value: entryValueOf(entryKey) }
     })
   }
 
-  #checkEntries(records: readonly PageEntry[]): void {
+  #checkPage(): void {
+    if (this.#isWorking) return
+    if (this.#nextChecked === undefined) {
+      if (!this.#isCheckDue) return
+      this.#isCheckDue = false
+      this.#nextChecked = ALL_STATES.gte
+    }
+    this.#isWorking = true
     const { rows, onFault } = this.#deps
-    const isListed = ([key]: PageEntry): boolean =>
-      resultUnlessDamaged(() => rows.get(entryKeyOf(key))) !== undefined
-    attempt(() => records.every(isListed) || this.invalidate(), onFault)
+    this.#readRows(this.#nextChecked, (records, next) => {
+      const check = (): void => {
+        this.#isWorking = false
+        this.#nextChecked = next
+        if (!records.every(([key]) => this.#isListed(key))) this.invalidate()
+        else if (this.#next === undefined) this.#endDoubtUnlessChecking()
+      }
+      fetchAll(
+        rows.isCold() ? records : [],
+        ([key], end) => rows.prefetch(entryKeyOf(key), end),
+        () => attempt(check, onFault)
+      )
+    })
+  }
+
+  #isListed(key: Uint8Array): boolean {
+    const get = (of: Uint8Array) => resultUnlessDamaged(() => this.#deps.rows.get(of))
+    // Batches may be written during these lookups. They can delete the record, or create it again.
+    return (
+      get(entryKeyOf(key)) !== undefined ||
+      get(key) === undefined ||
+      get(entryKeyOf(key)) !== undefined
+    )
   }
 }
 

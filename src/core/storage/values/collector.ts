@@ -1,5 +1,5 @@
 import { probe } from '../../../base/platform/code-probe.ts'
-import type { Disk, DiskFault } from '../../../base/platform/disk.ts'
+import type { DiskFault } from '../../../base/platform/disk.ts'
 import {
   isLastPage,
   type KeyRange,
@@ -7,10 +7,10 @@ import {
   type StateStore,
   type StateView
 } from '../../../base/platform/state-store.ts'
-import type { DiskLevel } from '../../../base/protocol/limits.ts'
 import { StateDamaged } from '../../state/damage.ts'
 import { fetchAll } from '../fetch-all.ts'
 import { keyOfValueIndexKey, rangeAfter, valueIndexRange } from '../store-keys.ts'
+import type { BackgroundRoom, OnBackgroundWrite } from './background-room.ts'
 import type { LiveBytes } from './live-bytes.ts'
 import type { RowWrite } from './offloaded-row.ts'
 import type { FileNumber } from './reference.ts'
@@ -22,7 +22,7 @@ type Done = (fault: DiskFault | undefined) => void
 
 export interface CollectorDeps {
   readonly rows: StateStore
-  readonly disk: Disk
+  readonly room: BackgroundRoom
   readonly files: ValueFiles
   readonly reader: ValueReader
   readonly live: LiveBytes
@@ -31,8 +31,8 @@ export interface CollectorDeps {
   readonly garbageBytesMin: number
   /** Runs `work` while nothing else writes. */
   readonly exclusively: (work: (end: Done) => void, done: Done) => void
-  /** Writes a batch from within `exclusively`. */
-  readonly write: (batch: readonly RowWrite[], done: Done) => void
+  /** Writes a batch from within `exclusively`, if it fits into `room`. */
+  readonly write: (batch: readonly RowWrite[], done: OnBackgroundWrite) => void
   /** Whether a batch would store live bytes that have changed. */
   readonly hasUnsavedCounts: () => boolean
   readonly onDamage: (key: Uint8Array, damage: StateDamaged) => void
@@ -97,14 +97,13 @@ export class Collector {
   /** Files that could not be emptied. Each is retried once it has changed or been measured. */
   readonly #blocked = new Map<FileNumber, number | undefined>()
   /** The files that `purge` has neither deleted nor found to be without garbage. */
-  readonly #unpurged = new Set<FileNumber>()
+  readonly #unpurged = new Map<FileNumber, 'unmeasured' | 'has-garbage'>()
   #pass: Pass | undefined
   #count: Count | undefined
   /** The bytes of all values that were deleted or replaced. */
   #replacedBytes = 0
   /** How many bytes may be moved although the garbage is not pressing. */
   #creditBytes: number
-  #level: DiskLevel = 'ok'
   #isWorking = false
   #isBusy = false
   #budgetBytes = 0
@@ -133,7 +132,7 @@ export class Collector {
   }
 
   purge(): void {
-    for (const file of this.#deps.files.sizes.keys()) this.#unpurged.add(file)
+    for (const file of this.#deps.files.sizes.keys()) this.#unpurged.set(file, 'unmeasured')
   }
 
   get isPurging(): boolean {
@@ -141,11 +140,10 @@ export class Collector {
   }
 
   /** Call a few times a second. */
-  tick(now: number, level: DiskLevel): void {
+  tick(now: number): void {
     if (this.#deps.files.sizes.size === 0) return
     this.#now = now
     if (this.#lastMeasured.at === Number.NEGATIVE_INFINITY) this.#lastMeasured.at = now
-    this.#level = level
     const { at, replacedBytes } = this.#lastCheck
     if (now - at >= BUSY_CHECK_MS) {
       this.#isBusy = this.#replacedBytes - replacedBytes > (now - at) * BUSY_BYTES_PER_MS
@@ -177,9 +175,10 @@ export class Collector {
     const unmeasured = this.#count?.file ?? this.#unmeasuredFile()
     if (unmeasured !== undefined) return this.#measure(unmeasured, done)
     // Without room for moves, only a file without live values can be deleted.
-    const hasRoom = this.#level !== 'full'
+    const roomBytes = this.#deps.room.bytes
+    const hasRoom = roomBytes > 0
     if (!hasRoom) this.#pass = undefined
-    const file = this.#pass?.file ?? this.#fileToCollect(hasRoom)
+    const file = this.#pass?.file ?? this.#fileToCollect(roomBytes)
     if (file === undefined) return this.#idleStep(hasRoom, done)
     this.#pass ??= passOver(file)
     if (this.#mayMove(file)) this.#collect(this.#pass, hasRoom, done)
@@ -199,12 +198,16 @@ export class Collector {
   #rest(done: Done): void {
     const { hasUnsavedCounts, write } = this.#deps
     this.#budgetBytes = 0
-    if (hasUnsavedCounts() && this.#level !== 'full') write([], done)
+    if (hasUnsavedCounts()) write([], done)
     else done(undefined)
   }
 
+  get #isLow(): boolean {
+    return this.#deps.room.level !== 'ok'
+  }
+
   #mayMove(file: FileNumber): boolean {
-    if (this.#creditBytes > 0 || this.#level !== 'ok' || this.isPurging) return true
+    if (this.#creditBytes > 0 || this.#isLow || this.isPurging) return true
     return this.#deps.live.ofFile(file) === 0 || this.garbageBytes > this.#garbageBytesMax(true)
   }
 
@@ -212,7 +215,7 @@ export class Collector {
     const { views, files, live } = this.#deps
     for (const [file, earlier] of this.#emptied) {
       const readers = earlier.filter((view) => views.has(view))
-      if (this.#level !== 'ok') for (const view of readers) view.expire()
+      if (this.#isLow) for (const view of readers) view.expire()
       if (readers.some((view) => views.has(view))) continue
       probe('storage: a value file is deleted')
       files.remove(file)
@@ -236,13 +239,15 @@ export class Collector {
   }
 
   #fileToPurge(): FileNumber | undefined {
-    return [...this.#unpurged].find((file) => !this.#emptied.has(file) && !this.#blocked.has(file))
+    for (const [file, state] of this.#unpurged)
+      if (state === 'unmeasured' && !this.#emptied.has(file)) return file
+    return undefined
   }
 
-  #fileToCollect(hasRoom: boolean): FileNumber | undefined {
-    const { files, live, rows } = this.#deps
+  #fileToCollect(roomBytes: number): FileNumber | undefined {
+    const { files, live } = this.#deps
     // A file returns its space only after all its values have been copied.
-    const movableBytes = rows.space().freeBytes / 2
+    const movableBytes = roomBytes / 2
     let garbageBytes = 0
     let best: { readonly file: FileNumber; readonly share: number } | undefined
     for (const [file, size] of files.sizes) {
@@ -252,9 +257,11 @@ export class Collector {
       if (bytes === 0 && !files.isOpen(file)) return file
       garbageBytes += size - bytes
       const share = bytes / size
-      if (bytes <= movableBytes && share < (best?.share ?? 1)) best = { file, share }
+      if (bytes > movableBytes) continue
+      if (this.#unpurged.get(file) === 'has-garbage') return file
+      if (share < (best?.share ?? 1)) best = { file, share }
     }
-    if (best === undefined || (!hasRoom && best.share > 0)) return undefined
+    if (best === undefined) return undefined
     return garbageBytes > this.#garbageBytesMax(this.#isBusy) ? best.file : undefined
   }
 
@@ -264,14 +271,15 @@ export class Collector {
    * disk has ample room.
    */
   #garbageBytesMax(isBusy: boolean): number {
-    const { live, rows, disk, garbageBytesMin } = this.#deps
-    if (this.#level !== 'ok') return GARBAGE_RATIO.low * live.total
+    const { live, room, garbageBytesMin } = this.#deps
+    if (this.#isLow) return GARBAGE_RATIO.low * live.total
+    const roomBytes = room.bytes
     // Garbage that takes scarce room must go before new values join its file and have to be moved.
-    const negligible = Math.min(garbageBytesMin, rows.space().freeBytes / 16)
+    const negligible = Math.min(garbageBytesMin, roomBytes / 16)
     const quiet = negligible + GARBAGE_RATIO.quiet * live.total
     if (!isBusy) return quiet
     const busy = 8 * garbageBytesMin + GARBAGE_RATIO.busy * live.total
-    return Math.max(quiet, Math.min(busy, disk.space().freeBytes / 4))
+    return Math.max(quiet, Math.min(busy, roomBytes / 4))
   }
 
   /** Counts the next values that the index lists for `file` and that their rows still refer to. */
@@ -307,12 +315,12 @@ export class Collector {
     live.endMeasuring()
     if (!this.#unpurged.has(file)) return
     if (live.ofFile(file) === files.sizes.get(file)) this.#unpurged.delete(file)
-    else this.#pass ??= passOver(file)
+    else this.#unpurged.set(file, 'has-garbage')
   }
 
   /** Moves the next values of the pass, or ends it if the index lists no more. */
   #collect(pass: Pass, hasRoom: boolean, done: Done): void {
-    const { files, write } = this.#deps
+    const { files } = this.#deps
     files.seal(pass.file)
     this.#readIndex(pass.rest, true, (fault, entries) => {
       if (fault !== undefined) return done(fault)
@@ -323,7 +331,18 @@ export class Collector {
       }
       const batch: RowWrite[] = []
       const indexKeys = entries.map(([indexKey]) => indexKey)
-      if (attempt(() => this.#addMoves(pass, indexKeys, batch), done)) write(batch, done)
+      if (attempt(() => this.#addMoves(pass, indexKeys, batch), done)) this.#move(batch, done)
+    })
+  }
+
+  #move(batch: readonly RowWrite[], done: Done): void {
+    this.#deps.write(batch, (fault, isWritten) => {
+      if (!isWritten) {
+        // The pass has gone beyond values that are still in its file.
+        this.#pass = undefined
+        this.#budgetBytes = 0
+      }
+      done(fault)
     })
   }
 
@@ -344,7 +363,7 @@ export class Collector {
   }
 
   #addMoves(pass: Pass, indexKeys: readonly Uint8Array[], batch: RowWrite[]): void {
-    const bytesMax = Math.min(STEP_BYTES, this.#deps.rows.space().freeBytes / 8)
+    const bytesMax = Math.min(STEP_BYTES, this.#deps.room.bytes / 8)
     let bytes = 0
     for (const indexKey of indexKeys) {
       if (bytes >= bytesMax) break

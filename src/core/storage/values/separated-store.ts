@@ -1,3 +1,4 @@
+import { probe } from '../../../base/platform/code-probe.ts'
 import type { Disk, DiskFault, DiskSpace } from '../../../base/platform/disk.ts'
 import { Semaphore, type Slot } from '../../../base/platform/semaphore.ts'
 import type {
@@ -21,6 +22,7 @@ import {
   VERSION_KEY,
   valueIndexKey
 } from '../store-keys.ts'
+import { BackgroundRoom, type OnBackgroundWrite, type StateSpace } from './background-room.ts'
 import { Collector } from './collector.ts'
 import { LiveBytes } from './live-bytes.ts'
 import { readLiveRecord } from './live-records.ts'
@@ -61,6 +63,8 @@ interface SeparatedStoreOptions {
   /** Holds the value files. Other files on it are ignored. */
   readonly disk: Disk
   readonly limits: ValueLimits
+  /** Default: all free space is usable. */
+  readonly space?: StateSpace | undefined
   /** See WriteBackCacheOptions. */
   readonly hashSeed?: number
   /** Called when background work fails, and with StateDamaged for a value that is not intact. */
@@ -95,6 +99,7 @@ const NO_BYTES = new Uint8Array(0)
  */
 export class SeparatedStore implements StateStore {
   readonly reader: ValueReader
+  readonly room: BackgroundRoom
   readonly #rows: StateStore
   readonly #options: SeparatedStoreOptions
   readonly #files: ValueFiles
@@ -114,6 +119,8 @@ export class SeparatedStore implements StateStore {
     const { disk, limits, hashSeed = 0, onFault } = options
     this.#rows = rows
     this.#options = options
+    const usableBytes = (): number => Math.min(rows.space().freeBytes, disk.space().freeBytes)
+    this.room = new BackgroundRoom(options.space ?? { usableBytes, lowBytes: 0, fullBytes: 0 })
     this.#files = new ValueFiles(disk, limits.valueFileBytes)
     this.#version = rows.get(VERSION_KEY)?.[0] ?? 0
     for (const file of this.#files.sizes.keys()) {
@@ -125,14 +132,14 @@ export class SeparatedStore implements StateStore {
     this.reader = new ValueReader({ rows, disk, locations: this.#locations, onFault })
     this.#collector = new Collector({
       rows,
-      disk,
+      room: this.room,
       reader: this.reader,
       files: this.#files,
       live: this.#live,
       views: this.#views,
       garbageBytesMin: limits.valueFileBytes / 8,
       exclusively: (work, done) => this.#exclusively(work, done),
-      write: (batch, done) => this.#write(batch, done, true),
+      write: (batch, done) => this.#writeIfRoom(batch, done, true),
       hasUnsavedCounts: () => this.#version >= MEDIUM_VALUES_SINCE && this.#live.hasUnsaved,
       onDamage: (key, damage) => this.#report(key, damage),
       onFault
@@ -166,7 +173,8 @@ export class SeparatedStore implements StateStore {
 
   /** Drives the collection of garbage; call a few times a second. */
   tick(now: number, level: DiskLevel): void {
-    if (!this.#isClosed) this.#collector.tick(now, level)
+    this.room.level = level
+    if (!this.#isClosed) this.#collector.tick(now)
   }
 
   /** Collects all garbage that the value files have now. */
@@ -208,6 +216,19 @@ export class SeparatedStore implements StateStore {
 
   write(batch: readonly RowWrite[], done: Done): void {
     this.#exclusively((end) => this.#write(batch, end, false), done)
+  }
+
+  /** Like `write`, but writes nothing unless the batch fits into `room`. */
+  writeInBackground(batch: readonly RowWrite[], done: OnBackgroundWrite): void {
+    let isWritten = false
+    const write = (end: Done): void => {
+      const onEnd: OnBackgroundWrite = (fault, hasFitted) => {
+        isWritten = hasFitted
+        end(fault)
+      }
+      this.#writeIfRoom(batch, onEnd, false)
+    }
+    this.#exclusively(write, (fault) => done(fault, isWritten))
   }
 
   /** Compacts only the rows. Values are collected by `tick`. */
@@ -255,6 +276,14 @@ export class SeparatedStore implements StateStore {
     }
     const slot = this.#writer.acquire(start) as Slot
     if (slot.state === 'granted') start()
+  }
+
+  /** All background work writes through this. */
+  #writeIfRoom(batch: readonly RowWrite[], done: OnBackgroundWrite, isMove: boolean): void {
+    if (this.#isClosed) return
+    if (this.room.fits(batch)) return this.#write(batch, (fault) => done(fault, !fault), isMove)
+    probe('storage: background work waits for disk space')
+    done(undefined, false)
   }
 
   /** `isMove` means that each value comes from a value file, and belongs in one at any size. */

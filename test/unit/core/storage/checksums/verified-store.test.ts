@@ -260,11 +260,31 @@ test.each<[string, (directory: string) => unknown]>([
       store.verification.confirm(fail)
       await closeStore(store)
     }
+  ],
+  [
+    'the last process ended while the verification was suspended',
+    async (directory) => {
+      const store = await openVerifiedLevel(directory, { migration: OLD_STORES })
+      store.verification.confirm(fail)
+      store.verification.suspend()
+      store.verification.suspend()()
+      await closeStore(store)
+    }
   ]
 ])('the rows of a store must be verified if %s', async (_, change) => {
   const directory = copyOf()
   await change(directory)
   expect([await isInherited(directory), await isInherited(directory)]).toEqual([false, false])
+})
+
+test('a store counts as verified again once a suspension has ended', async () => {
+  const directory = copyOf()
+  const store = await open(directory)
+  const end = store.verification.suspend()
+  store.verification.confirm(fail)
+  end()
+  await closeStore(store)
+  expect(await isInherited(directory)).toBe(true)
 })
 
 test('only the newest log may end early', () => {

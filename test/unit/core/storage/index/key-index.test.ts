@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import type { Random } from '../../../../../src/base/platform/random.ts'
+import type { StoreVerification } from '../../../../../src/base/platform/state-store.ts'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import { sealedRow } from '../../../../../src/core/state/record-hash.ts'
 import { dataKey, dataSpan } from '../../../../../src/core/state/row-keys.ts'
@@ -171,4 +172,82 @@ test.each<[string, (harness: IndexHarness, key: Uint8Array, value: Uint8Array) =
   harness.tickFor(300)
   expect([harness.list(), harness.base.store.all(INDEX).length]).toEqual([['a', 'b', 'cc'], 3])
   expect(harness.base.faults).toEqual([])
+})
+
+test('one build removes all damaged entries, and those of deleted keys', () => {
+  const harness = indexed('leftovers', ['a', 'b', 'cc'])
+  const entries = harness.base.store.all(INDEX).map(([key, value]) => ({ key, value }))
+  harness.delete('b')
+  harness.base.flush()
+  harness.base.store.alter(entries)
+  harness.base.store.alter(entries.map(({ key, value }) => ({ key: key.with(2, 0x7a), value })))
+  expect(harness.list()).toBeUndefined()
+  harness.tickFor(300)
+  expect([harness.list(), harness.base.store.all(INDEX).length]).toEqual([['a', 'cc'], 2])
+})
+
+/** Makes each start inherit the verification of the store, unless that was suspended. */
+function withVerification(harness: IndexHarness): { restart(): void } {
+  let suspensions = 0
+  const suspend = (): (() => void) => {
+    suspensions++
+    return () => void suspensions--
+  }
+  const restart = (): void => {
+    const verification: Partial<StoreVerification> = { isInherited: suspensions === 0, suspend }
+    suspensions = 0
+    Object.assign(harness.base.store, { verification })
+    harness.base.crash()
+  }
+  restart()
+  return { restart }
+}
+
+test.each(['invalidate', 'checkBeforeNextStart'] as const)(
+  'a crash at any moment after `%s` leaves no key hidden',
+  (method) => {
+    for (let delayMs = 0; delayMs < 12; delayMs += 0.5) {
+      const harness = indexed(`crash ${delayMs}`, ['a', 'b', 'cc'])
+      const { restart } = withVerification(harness)
+      const [key] = harness.base.store.all(INDEX)[1] as readonly [Uint8Array, Uint8Array]
+      harness.base.store.alter([{ key, value: undefined }])
+      harness.cache.keyIndex[method]()
+      for (let ms = 0; ms < delayMs; ms += 0.5) {
+        harness.cache.tick(harness.base.sim.now, 'ok')
+        harness.base.run(0.5)
+      }
+      restart()
+      expect([undefined, ['a', 'b', 'cc']]).toContainEqual(harness.list())
+      harness.tickFor(300)
+      restart()
+      expect(harness.list()).toEqual(['a', 'b', 'cc'])
+    }
+  }
+)
+
+test('a conversion that crashes again and again ends with every record and entry', () => {
+  const harness = new IndexHarness('crashes')
+  const random = harness.base.sim.random.fork('test')
+  const { restart } = withVerification(harness)
+  harness.cache.setVersion(4)
+  for (let i = 0; i < 3_000; i++) harness.put(`${i}`, 592)
+  harness.base.flush()
+  harness.cache.setVersion(5)
+  harness.base.run(10)
+  let crashes = 0
+  for (; !harness.cache.keyIndex.isComplete; crashes++) {
+    harness.delete(`${random.below(3_000)}`)
+    harness.put(`${random.below(4_000)}`, 592)
+    harness.base.flush()
+    harness.cache.tick(harness.base.sim.now, 'ok')
+    harness.base.run(random.below(20) / 4)
+    restart()
+  }
+  expect(crashes).toBeGreaterThan(10)
+  expect(harness.list()).toEqual([...harness.names].sort())
+  expect(harness.base.store.all(INDEX)).toHaveLength(harness.names.size)
+  for (const name of harness.names) {
+    const [key, row] = rowOf(name, 592)
+    expect(Buffer.compare(harness.cache.table(groupOf(name)).get(key) as Uint8Array, row)).toBe(0)
+  }
 })

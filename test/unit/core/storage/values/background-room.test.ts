@@ -1,0 +1,154 @@
+import { expect, test } from 'vitest'
+import { equalBytes, startsWith, utf8 } from '../../../../../src/base/protocol/bytes.ts'
+import { sealedRow } from '../../../../../src/core/state/record-hash.ts'
+import { dataKey } from '../../../../../src/core/state/row-keys.ts'
+import { VALUE_INDEX_PREFIX } from '../../../../../src/core/storage/store-keys.ts'
+import { VALUE_LIMITS } from '../../../../../src/core/storage/values/separated-store.ts'
+import { CacheHarness } from '../cache/cache-harness.ts'
+
+const FULL_BYTES = 20_000
+const LOW_BYTES = 4 * FULL_BYTES
+const RECORD_BYTES = 1_000
+const keyAt = (i: number): Uint8Array => dataKey(utf8(`key${1_000 + i}`))
+const recordAt = (i: number, bytes = RECORD_BYTES): Uint8Array =>
+  sealedRow(keyAt(i), [new Uint8Array(bytes - 8).fill(i)])
+
+/** A cache whose value files have a disk of their own. The ticks never report it as `full`. */
+class SmallDisk {
+  readonly base: CacheHarness
+  leastFreeBytes = Number.POSITIVE_INFINITY
+  #usableBytes = (): number => Number.POSITIVE_INFINITY
+
+  constructor(seed: string, version: number, count: number) {
+    this.base = new CacheHarness(seed, {
+      valueLimits: { ...VALUE_LIMITS, valueFileBytes: 100 * RECORD_BYTES },
+      space: { usableBytes: () => this.#usableBytes(), lowBytes: LOW_BYTES, fullBytes: FULL_BYTES }
+    })
+    this.#usableBytes = () => this.base.disk.space().freeBytes
+    this.base.cache.setVersion(version)
+    this.base.run(100)
+    for (let i = 0; i < count; i++) this.base.cache.table(1).set(keyAt(i), recordAt(i))
+    this.base.flush()
+  }
+
+  get fileBytes(): number {
+    return this.base.cache.values.fileBytes
+  }
+
+  leaveFree(bytes: number): void {
+    this.base.disk.bytesMax = this.fileBytes + bytes
+  }
+
+  delete(i: number): void {
+    this.base.cache.table(1).set(keyAt(i), undefined)
+    this.base.flush()
+  }
+
+  tickFor(ms: number): void {
+    for (let left = ms; left > 0; left -= 100) {
+      this.base.cache.tick(this.base.sim.now, 'ok')
+      for (let i = 0; i < 100; i++) {
+        this.base.run(1)
+        this.leastFreeBytes = Math.min(this.leastFreeBytes, this.#usableBytes())
+      }
+    }
+  }
+
+  expectRecords(from: number, to: number): void {
+    expect(this.base.faults).toEqual([])
+    this.base.crash()
+    const table = this.base.cache.table(1)
+    const wrong = Array.from({ length: to - from }, (_, i) => from + i).filter(
+      (i) => !equalBytes(table.get(keyAt(i)) ?? keyAt(i), recordAt(i))
+    )
+    expect(wrong).toEqual([])
+  }
+}
+
+test('a purge waits until the live values of a file fit', () => {
+  const node = new SmallDisk('purge', 5, 100)
+  node.delete(0)
+  node.leaveFree(50 * RECORD_BYTES)
+  node.base.cache.purge()
+  node.tickFor(3_000)
+  expect([node.base.cache.isPurging, node.fileBytes]).toEqual([true, 100 * RECORD_BYTES])
+  node.leaveFree(300 * RECORD_BYTES)
+  node.tickFor(3_000)
+  expect([node.base.cache.isPurging, node.fileBytes]).toEqual([false, 99 * RECORD_BYTES])
+  node.expectRecords(1, 100)
+})
+
+test('a pass stops if another program takes its room, and loses no value', () => {
+  const node = new SmallDisk('taken', 5, 100)
+  node.delete(0)
+  node.leaveFree(300 * RECORD_BYTES)
+  const write = node.base.store.write.bind(node.base.store)
+  node.base.store.write = (batch, done) => {
+    if (node.fileBytes > 100 * RECORD_BYTES) node.leaveFree(FULL_BYTES + RECORD_BYTES / 2)
+    write(batch, done)
+  }
+  node.base.cache.purge()
+  node.tickFor(3_000)
+  expect(node.leastFreeBytes).toBe(FULL_BYTES + RECORD_BYTES / 2)
+  node.base.store.write = write
+  node.leaveFree(300 * RECORD_BYTES)
+  node.tickFor(3_000)
+  expect([node.base.cache.isPurging, node.fileBytes]).toEqual([false, 99 * RECORD_BYTES])
+  node.expectRecords(1, 100)
+})
+
+test('a build of the key index moves no more values than leave the disk far from `low`', () => {
+  const node = new SmallDisk('build', 4, 3_000)
+  node.leaveFree(2_000 * RECORD_BYTES)
+  node.base.cache.setVersion(5)
+  node.tickFor(1_000)
+  expect(node.base.cache.keyIndex.isComplete).toBe(true)
+  expect(node.fileBytes).toBeGreaterThan(500 * RECORD_BYTES)
+  expect(node.leastFreeBytes).toBeGreaterThan(900 * RECORD_BYTES)
+  node.expectRecords(0, 3_000)
+})
+
+test('a build waits while the disk is nearly `low`', () => {
+  const node = new SmallDisk('step', 4, 1_000)
+  node.leaveFree(1.5 * LOW_BYTES)
+  node.base.cache.setVersion(5)
+  node.tickFor(1_000)
+  expect([node.base.cache.keyIndex.isComplete, node.fileBytes]).toEqual([false, 0])
+  node.leaveFree(5_000 * RECORD_BYTES)
+  node.tickFor(1_000)
+  expect(node.base.cache.keyIndex.isComplete).toBe(true)
+  node.expectRecords(0, 1_000)
+})
+
+test('a store without any free space starts, and builds its index later', () => {
+  const node = new SmallDisk('start', 5, 10)
+  node.tickFor(300)
+  node.leaveFree(0)
+  node.base.store.bytesMax = 0
+  node.base.crash()
+  node.base.cache.keyIndex.onDamagedBlock({ first: utf8('\0ka'), last: utf8('\0kz') })
+  node.tickFor(500)
+  expect([node.base.cache.keyIndex.isComplete, node.base.faults]).toEqual([false, []])
+  node.base.store.bytesMax = node.base.disk.bytesMax = Number.POSITIVE_INFINITY
+  node.tickFor(500)
+  expect(node.base.cache.keyIndex.isComplete).toBe(true)
+})
+
+test('a purge compacts the tables after it has dropped the last records that name a key', () => {
+  const node = new SmallDisk('names', 5, 2)
+  // This overwrite does not know the old value, so that stays in the index of its file.
+  node.base.crash()
+  node.base.cache.table(1).set(keyAt(0), recordAt(0, 20))
+  node.base.flush()
+  node.delete(0)
+  const listed: number[] = []
+  const compact = node.base.store.compact.bind(node.base.store)
+  node.base.store.compact = (first, last, done) => {
+    const keys = [...node.base.store.image().keys()].map((text) => Buffer.from(text, 'latin1'))
+    listed.push(keys.filter((key) => startsWith(key, VALUE_INDEX_PREFIX)).length)
+    compact(first, last, done)
+  }
+  node.base.cache.purge()
+  node.tickFor(1_000)
+  expect([node.base.cache.isPurging, listed]).toEqual([false, [1, 1]])
+})
