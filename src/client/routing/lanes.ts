@@ -1,7 +1,7 @@
 import { CallLimiter } from './call-limiter.ts'
 import type { Lane, RouterOptions } from './types.ts'
 
-/** The default limit of concurrent plain calls. More would only queue on the nodes. */
+/** The default limit of concurrent plain calls, and that of pages. More would only queue on the nodes. */
 const CONCURRENCY_MAX = 1_024
 /**
  * Limits the concurrent calls of all transactions. Limiting transactions instead would not work: a
@@ -13,6 +13,8 @@ const WAITING_TRANSACTION_CALLS_MAX = 65_536
 
 /** The calls of a lock holder must not queue behind those that wait for its locks. */
 export const HOLDER_LANE = { queues: true, lane: 'lock-holders', admitted: true } as const
+/** A scan requests a page of each partition at once, which must not delay the calls of one key. */
+export const SCAN_LANE = { queues: true, lane: 'scans' } as const
 
 type LaneLimits = Pick<
   RouterOptions,
@@ -28,6 +30,7 @@ export class Lanes {
     const { concurrencyMax = CONCURRENCY_MAX, transactionCallsMax = TRANSACTION_CALLS_MAX } = limits
     this.#limiters = {
       plain: new CallLimiter(concurrencyMax, limits.groupConcurrencyMin),
+      scans: new CallLimiter(CONCURRENCY_MAX, limits.groupConcurrencyMin),
       transactions: new CallLimiter(transactionCallsMax),
       // This lane fits all reads of one transaction.
       'lock-holders': new CallLimiter(2 * transactionCallsMax)

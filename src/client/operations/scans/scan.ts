@@ -12,6 +12,7 @@ import {
   type ScanEntry,
   type ScanPage
 } from '../../../base/protocol/scan.ts'
+import { SCAN_LANE } from '../../routing/lanes.ts'
 import type { RequestRouter } from '../../routing/request-router.ts'
 import type {
   CallOf,
@@ -41,8 +42,6 @@ const STREAM_SPARE_ENTRIES = 2
 export const MERGED_LIMIT_MAX = 256
 
 export const PAGES_IN_FLIGHT_MAX = 128
-/** Used when an overloaded node gives no retry time. */
-const OVERLOADED_RETRY_MS = 100
 
 export interface ScanQuery {
   readonly groups: readonly GroupId[]
@@ -452,48 +451,21 @@ export function restAfter(
   return reverse ? { start: span.start, end: next } : { start: next, end: span.end }
 }
 
-/**
- * Fetches one page of one group, retrying after `overloaded` until the deadline. `done` is not
- * called after cancellation.
- */
+/** Fetches one page. `done` is not called after cancellation. */
 export function fetchPage<Kind extends ScanKind = 'scan'>(
   context: PageContext<Kind>,
   operation: CallOf<Kind>,
   { deadline, trace }: PageOptions,
   done: OnOutcome<Kind>
 ): Cancel {
-  let cancel: Cancel = () => {}
-  let isDone = false
-  let refusal: CallOutcome<Kind> | undefined
-  const end: OnOutcome<Kind> = (outcome) => {
-    if (isDone) return
-    isDone = true
-    done(outcome)
-  }
-  const call = (): void => {
-    const timeoutMs = Math.max(1, deadline - context.clock.monotonic())
-    const options = { timeoutMs, ...(trace === undefined ? {} : { trace }) }
-    let hasCompleted = false
-    const cancelCall = context.call(operation, options, (outcome) => {
-      hasCompleted = true
-      const waitMs = retryAfter(outcome)
-      const isLate = waitMs === undefined || context.clock.monotonic() + waitMs >= deadline
-      if (waitMs !== undefined) refusal = outcome
-      // The last attempt may have had too little time for its reply.
-      const isTimeout = !outcome.ok && outcome.failure.code === 'timeout'
-      if (isDone || isLate) end(isTimeout ? (refusal ?? outcome) : outcome)
-      else cancel = context.timers.after(waitMs, call)
-    })
-    if (!hasCompleted) cancel = cancelCall
-  }
-  call()
+  let isCancelled = false
+  const timeoutMs = Math.max(1, deadline - context.clock.monotonic())
+  const options = { timeoutMs, ...SCAN_LANE, ...(trace === undefined ? {} : { trace }) }
+  const cancel = context.call(operation, options, (outcome) => {
+    if (!isCancelled) done(outcome)
+  })
   return () => {
-    isDone = true
+    isCancelled = true
     cancel()
   }
-}
-
-function retryAfter(outcome: CallOutcome<ScanKind>): number | undefined {
-  if (outcome.ok || outcome.failure.code !== 'overloaded') return undefined
-  return outcome.failure.retryAfterMs ?? OVERLOADED_RETRY_MS
 }

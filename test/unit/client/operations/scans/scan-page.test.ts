@@ -1,7 +1,6 @@
 import { expect, test } from 'vitest'
 import type { Cancel } from '../../../../../src/base/platform/clock.ts'
 import { compareBytes, utf8, utf8Text } from '../../../../../src/base/protocol/bytes.ts'
-import { failure } from '../../../../../src/base/protocol/errors.ts'
 import type { ScanEntry } from '../../../../../src/base/protocol/scan.ts'
 import { type MergedPage, scanPage } from '../../../../../src/client/operations/scans/scan-page.ts'
 import type { CallOperation, CallOutcome } from '../../../../../src/client/routing/types.ts'
@@ -15,11 +14,9 @@ const GROUPS = 4_096
 class Node {
   readonly sim = new Simulator('pages')
   readonly process = this.sim.spawn('client')
-  /** Page requests of other clients that occupy the node. */
-  others = 0
   inFlight = 0
   max = 0
-  rejections = 0
+  calls = 0
 
   readonly call = (
     operation: CallOperation,
@@ -28,11 +25,7 @@ class Node {
   ): Cancel => {
     if (operation.kind !== 'scan') throw new Error(operation.kind)
     const { group, scan } = operation
-    if (this.inFlight + this.others >= PAGES_MAX) {
-      this.rejections++
-      done({ ok: false, failure: { ...failure('overloaded', 'full'), retryAfterMs: 250 } })
-      return () => {}
-    }
+    this.calls++
     this.max = Math.max(this.max, ++this.inFlight)
     const key = utf8(`k${String(group).padStart(4, '0')}`)
     const isWithin = compareBytes(key, scan.start) >= 0
@@ -85,37 +78,16 @@ test('a page over 4,096 groups stays below the admission limit of a node', () =>
   node.run(5_000)
   expect(keysOf(scan.page)).toHaveLength(100)
   expect(keysOf(scan.page)[0]).toBe('k0001')
-  expect(node.rejections).toBe(0)
   expect(node.max).toBeLessThanOrEqual(PAGES_MAX / 2)
 })
 
-test('rejected pages are retried until the deadline', () => {
-  const node = new Node()
-  node.others = PAGES_MAX
-  const scan = node.scan(100)
-  node.run(1_000)
-  expect([scan.page, node.rejections > 0]).toEqual([undefined, true])
-  node.others = 0
-  node.run(4_000)
-  expect(keysOf(scan.page)).toHaveLength(100)
-
-  node.others = PAGES_MAX
-  const expired = node.scan(100)
-  node.run(5_000)
-  expect(expired.page).toMatchObject({ ok: false, failure: { code: 'overloaded' } })
-})
-
 test('a cancelled scan sends no more requests', () => {
-  for (const others of [0, PAGES_MAX]) {
-    const node = new Node()
-    node.others = others
-    const scan = node.scan(100)
-    node.run(3)
-    scan.cancel()
-    const { rejections, max } = node
-    node.others = 0
-    node.run(5_000)
-    expect(scan.page).toMatchObject({ ok: false })
-    expect([node.rejections, node.max]).toEqual([rejections, max])
-  }
+  const node = new Node()
+  const scan = node.scan(100)
+  node.run(3)
+  scan.cancel()
+  const { calls } = node
+  node.run(5_000)
+  expect(scan.page).toMatchObject({ ok: false })
+  expect(node.calls).toBe(calls)
 })

@@ -21,8 +21,6 @@ class Groups {
   readonly inFlight = new Map<number, number>()
   calls = 0
   cancelled = 0
-  /** The number of upcoming calls to reject as overloaded. */
-  rejections = 0
   failed = false
   readonly #random: Simulator['random']
 
@@ -65,10 +63,6 @@ class Groups {
   }
 
   #answer(group: number, scan: ScanRequest): CallOutcome<'scan'> {
-    if (this.rejections > 0) {
-      this.rejections--
-      return { ok: false, failure: { ...failure('overloaded', 'full'), retryAfterMs: 3 } }
-    }
     if (this.failed) return { ok: false, failure: failure('unavailable', 'no leader') }
     const page = this.#page(this.keys[group - 1] ?? [], scan)
     return { ok: true, kind: 'scan', page, group, applied: 1, stalenessMs: 0 }
@@ -153,10 +147,7 @@ test('stopping a scan cancels its requests', () => {
   }
 })
 
-test('overloaded is retried; any other failure ends the scan', () => {
-  const busy = new Groups('busy', 4)
-  busy.rejections = 9
-  expect(consume(busy, query(4)).keys).toEqual(busy.keys.flat().sort())
+test('a failed page ends the scan', () => {
   const failing = new Groups('gone', 4)
   failing.failed = true
   const { last } = consume(failing, query(4))
