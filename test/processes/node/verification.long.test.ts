@@ -14,46 +14,51 @@ function starter(sandbox: Sandbox): () => NodeProcess {
   return () => sandbox.add(new NodeProcess(args, join(sandbox.directory, 'node.log')))
 }
 
-/** Large enough to fill tables quickly, and too small for a value file. */
-const ROW_BYTES = 16_000
+/** Too small for a value file. */
+const SMALL_BYTES = 450
+/** Ends a key. Long keys fill the tables quickly, which values cannot do. */
+const longSuffix = (): string => randomBytes(2_900).toString('base64url')
 
 test.each([
-  { place: 'a table', bytes: ROW_BYTES },
-  { place: 'a value file', bytes: 500_000 }
+  { place: 'a table', extension: '.ldb', bytes: SMALL_BYTES, count: 1_000 },
+  { place: 'a value file', extension: '.data', bytes: 500_000, count: 12 }
 ])('a large store is verified, and damage to $place costs one key', async (variant) => {
   await using sandbox = new Sandbox()
   const data = join(sandbox.directory, 'data')
   const start = starter(sandbox)
-  const body = randomBytes(variant.bytes)
+  const records = Array.from({ length: variant.count }, (_, i) => ({
+    path: `/v1/kv/key${i}-${longSuffix()}?timeout=${WAIT_MS}`,
+    body: randomBytes(variant.bytes)
+  }))
   let node = start()
   const url = await node.ready(WAIT_MS)
-  const count = Math.ceil(6_000_000 / body.length)
-  for (let i = 0; i < count; i++) {
-    const response = await fetch(`${url}/v1/kv/key${i}?timeout=${WAIT_MS}`, { method: 'PUT', body })
-    expect(response.status).toBe(200)
-  }
+  for (const { path, body } of records)
+    expect((await fetch(url + path, { method: 'PUT', body })).status).toBe(200)
+  const { path, body } = records[7] as (typeof records)[number]
   for (const signal of ['SIGTERM', 'SIGKILL'] as const) {
     node.kill(signal)
     await node.exited()
     node = start()
-    const response = await fetch(`${await node.ready(WAIT_MS)}/v1/kv/key7?timeout=${WAIT_MS}`)
+    const response = await fetch((await node.ready(WAIT_MS)) + path)
     expect(body.equals(Buffer.from(await response.arrayBuffer()))).toBe(true)
     await expect.poll(() => node.log, { timeout: WAIT_MS }).toContain('"data verified"')
   }
   node.kill('SIGTERM')
   await node.exited()
 
-  const files = fs.readdirSync(join(data, 'state')).map((name) => join(data, 'state', name))
-  const table = files.find((file) => fs.statSync(file).size > 1_000_000) as string
-  const bytes = fs.readFileSync(table)
-  const at = bytes.indexOf(body, 250_000) + 1_000
-  fs.writeFileSync(table, bytes.fill(0, at, at + 100))
+  const file = fs
+    .readdirSync(join(data, 'state'))
+    .map((name) => join(data, 'state', name))
+    .find((name) => name.endsWith(variant.extension) && fs.readFileSync(name).includes(body))
+  const bytes = fs.readFileSync(file as string)
+  const at = bytes.indexOf(body) + 200
+  fs.writeFileSync(file as string, bytes.fill(0, at, at + 100))
   for (const signal of ['SIGKILL', 'SIGTERM'] as const) {
     node = start()
     const url = await node.ready(WAIT_MS)
     const failures: string[] = []
-    for (let i = 0; i < count; i++) {
-      const response = await fetch(`${url}/v1/kv/key${i}?timeout=${WAIT_MS}`)
+    for (const { path, body } of records) {
+      const response = await fetch(url + path)
       if (response.ok) expect(body.equals(Buffer.from(await response.arrayBuffer()))).toBe(true)
       else failures.push(await response.text())
     }
@@ -69,10 +74,13 @@ test('a key that is damaged and then compacted is never served after a restart',
   const start = starter(sandbox)
   let node = start()
   let url = await node.ready(WAIT_MS)
-  const body = randomBytes(ROW_BYTES)
+  const body = randomBytes(SMALL_BYTES)
   const put = (key: string) =>
     fetch(`${url}/v1/kv/${key}?timeout=${WAIT_MS}`, { method: 'PUT', body })
-  await put('the-damaged-key')
+  // The length keeps the block uncompressed: LevelDB would cache a compressed one, and compact that
+  // copy. The tag keeps the changed key in the same partition.
+  const suffix = `${longSuffix()}{tag}`
+  await put(`the-damaged-key${suffix}`)
   // A start moves the rows from LevelDB's log to a table.
   node.kill('SIGTERM')
   await node.exited()
@@ -80,13 +88,15 @@ test('a key that is damaged and then compacted is never served after a restart',
   url = await node.ready(WAIT_MS)
   const table = join(state, fs.readdirSync(state).find((name) => /^\d+\.ldb$/.test(name)) as string)
   const bytes = fs.readFileSync(table)
-  bytes.write('X', bytes.indexOf('damaged-key'))
+  // The key index has the key too, but without the value.
+  bytes.write('X', bytes.lastIndexOf('damaged-key', bytes.indexOf(body)))
   fs.writeFileSync(table, bytes, { flag: 'r+' })
 
   // The last puts fail if the node exits before it responds.
-  for (let i = 0; i < 1_000 && fs.existsSync(table); i++) {
-    await Promise.allSettled(Array.from({ length: 32 }, (_, j) => put(`key${i}-${j}`)))
-  }
+  await put('an-intact-key')
+  for (let i = 0; i < 1_000 && fs.existsSync(table); i++)
+    await Promise.allSettled(Array.from({ length: 32 }, () => put(`key-${longSuffix()}`)))
+  expect(fs.existsSync(table), 'the table was never compacted').toBe(false)
   expect([await node.exited(), node.log]).toEqual([
     2,
     expect.stringContaining('does not match its checksum')
@@ -95,11 +105,11 @@ test('a key that is damaged and then compacted is never served after a restart',
   url = await node.ready(WAIT_MS)
   const get = (key: string) => fetch(`${url}/v1/kv/${key}?timeout=${WAIT_MS}`)
   for (const key of ['the-damaged-key', 'the-Xamaged-key']) {
-    const response = await get(key)
-    expect([response.status, await response.text()]).toEqual([
+    const response = await get(key + suffix)
+    expect([response.status, await response.text()], key).toEqual([
       503,
       expect.stringMatching(/is damaged/)
     ])
   }
-  expect(body.equals(Buffer.from(await (await get('key0-0')).arrayBuffer()))).toBe(true)
+  expect(body.equals(Buffer.from(await (await get('an-intact-key')).arrayBuffer()))).toBe(true)
 })
