@@ -1,5 +1,6 @@
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import { describeOffset } from '../../base/protocol/dates.ts'
+import { isServedVersion, SERVED_VERSION_MIN } from '../../base/protocol/handshake.ts'
 import { historyMsOf } from '../../base/protocol/history.ts'
 import type { ClusterStatus } from '../../base/protocol/inspection/api.ts'
 import { changingLogs } from '../../base/protocol/log-placement.ts'
@@ -149,9 +150,21 @@ function formatClock({ clock }: Summary): readonly string[] {
   ]
 }
 
+function formatVersion({ clusterVersion, upgradeTo }: Summary): readonly string[] {
+  if (!isServedVersion(clusterVersion)) {
+    const goal = `until they have upgraded the cluster to ${SERVED_VERSION_MIN}`
+    return [
+      `version     ${clusterVersion}; updated nodes serve no data ${goal}`,
+      'hint        start the nodes that are down, or update the others too'
+    ]
+  }
+  if (upgradeTo === undefined) return []
+  return [`version     ${clusterVersion}; to enable ${upgradeTo}, run keymesh cluster upgrade`]
+}
+
 function formatSummary(summary: Summary): readonly string[] {
   const { state, clusterId, epoch, replicas, nodes, partitions, moves } = summary
-  const { clusterVersion, upgradeTo, brokenLinks = [], load } = summary
+  const { brokenLinks = [], load } = summary
   const { warnings = [], delays = [] } = summary
   const advised = [...warnings, ...delays].flatMap(({ node }) => node ?? [])
   const { spares = [] } = nodes
@@ -182,9 +195,7 @@ function formatSummary(summary: Summary): readonly string[] {
     `replicas    ${replicas} per partition${tooFewNodes}`,
     ...(summary.history ? [`history     ${formatHistory(summary.history)}`] : []),
     ...formatClock(summary),
-    ...(upgradeTo === undefined
-      ? []
-      : [`version     ${clusterVersion}; to enable ${upgradeTo}, run keymesh cluster upgrade`]),
+    ...formatVersion(summary),
     ...(moves.running + moves.waiting === 0
       ? []
       : [`moves       ${moves.running} running, ${moves.waiting} waiting`]),

@@ -242,7 +242,11 @@ export class NodeLinks {
       const hello = decodeHello(bytes)
       if (!isPeerCompatible(hello.version, this.#version)) {
         const versions = `version ${hello.version}; this client runs version ${this.#version}`
-        return `protocol version: the node runs ${versions}`
+        const advice =
+          hello.version < this.#version
+            ? "Use a client of the node's release until the cluster is updated and upgraded"
+            : 'Update this client'
+        return `protocol version: the node runs ${versions}. ${advice}`
       }
       const own = this.#handlers.clusterId()
       const isForeign = own !== '' && hello.clusterId !== '' && hello.clusterId !== own

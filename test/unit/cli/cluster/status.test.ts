@@ -133,6 +133,15 @@ test('status of a cluster that can be upgraded', () => {
   )
 })
 
+test('status says that the upgrade of an old cluster waits', () => {
+  const current = view([A, B, C])
+  const old = { ...current, map: { ...current.map, clusterVersion: 3 } }
+  expect(statusText(old).split('\n').slice(6, 8)).toEqual([
+    'version     3; updated nodes serve no data until they have upgraded the cluster to 4',
+    'hint        start the nodes that are down, or update the others too'
+  ])
+})
+
 test('status with a node down is degraded and exits with 0', () => {
   expect(statusText(view([A, B, B], [C]))).toBe(`degraded: 1 node is down
 cluster     ${CLUSTER}, epoch 7

@@ -76,12 +76,18 @@ test('unknown frame kinds are ignored', () => {
   expect(node.closed).toEqual([])
 })
 
-test('a node with an incompatible version gets no requests', () => {
+test.each([
+  { version: 9, advice: 'Update this client' },
+  { version: 2, advice: "Use a client of the node's release" }
+])('a node of version $version gets no requests', ({ version, advice }) => {
   const node = new OneNode()
-  node.hello = { ...node.hello, version: 9 }
+  node.hello = { ...node.hello, version }
   node.driver.start(() => {})
   node.run(50)
-  expect(node.closed[0]).toMatch(/^protocol version: the node runs version 9; this client runs/)
+  expect(node.closed[0]).toContain(
+    `protocol version: the node runs version ${version}; this client`
+  )
+  expect(node.closed[0]).toContain(advice)
   expect(node.requests).toEqual([])
 })
 
