@@ -254,9 +254,10 @@ class CallbackRunner {
   }
 
   #areUnchanged(scanned: readonly WorkCheck[]): Promise<boolean> {
-    const { clock } = this.#context
+    const { clock, merging } = this.#context
     const call: CallContext['call'] = (operation, _, done) => this.#retryLoop.call(operation, done)
-    const verification = { call, clock, deadline: clock.monotonic() + this.#retryLoop.remainingMs }
+    const deadline = clock.monotonic() + this.#retryLoop.remainingMs
+    const verification = { call, clock, deadline, mergeableGroups: merging?.mergeableGroups }
     return new Promise((resolve) => {
       verifyRanges(verification, scanned.filter(isRangeCheck), (why) => resolve(why === undefined))
     })

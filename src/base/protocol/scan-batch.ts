@@ -33,7 +33,6 @@ export function decodePageRequests(bytes: Uint8Array): readonly PageRequest[] {
   return pages
 }
 
-/** The body of such a request begins with its number of pages. */
 export const isScanOfMany = (kind: Request['kind']): boolean =>
   kind === 'scans' || kind === 'merged-scan'
 

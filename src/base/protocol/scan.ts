@@ -96,10 +96,15 @@ export const isRawScan = (scan: Uint8Array): boolean => ((scan[0] ?? 0) & RAW) !
  * Entry: key · flags u8 · revision · [expiresInMs, expiresAt] · [attributes] · value.
  * Fields in brackets are optional. Keys and values are length-prefixed.
  */
-export function encodeScanPage({ entries, next, observedExpiry }: ScanPage): Uint8Array {
-  let size = 64 + (next?.length ?? 0)
+export function encodeScanPage(
+  { entries, next, observedExpiry }: ScanPage,
+  /** Is copied in front of the page. */
+  head?: Uint8Array
+): Uint8Array {
+  let size = 64 + (head?.length ?? 0) + (next?.length ?? 0)
   for (const { key, value } of entries) size += key.length + value.length + 40
   const writer = new ByteWriter(size)
+  if (head !== undefined) writer.raw(head)
   writer.u8((next ? HAS_NEXT : 0) | (observedExpiry ? HAS_OBSERVED_EXPIRY : 0))
   if (next !== undefined) writer.bytes(next)
   if (observedExpiry !== undefined)

@@ -24,7 +24,7 @@ import type { Dispatcher } from './dispatch.ts'
 import type { Fetcher, RouterDeps } from './map-refresh.ts'
 import type { ReplicaSelector } from './replica-selection.ts'
 import { retryActionOf } from './retry.ts'
-import type { CallOutcome, CallResults, ObservedGroup, Transacted } from './types.ts'
+import type { CallOutcome, ObservedGroup, ScannedGroup, Transacted } from './types.ts'
 
 /** The retry delay is short, because queues drain quickly. */
 const QUEUE_FULL = localRejection('overloaded', 'the send queue to the node is full', 20)
@@ -143,11 +143,11 @@ export class ReplyHandler {
     // Later session reads must reflect the changes that a watch has delivered.
     if (outcome.ok && outcome.kind === 'watch') this.#observe(outcome.pages, node)
     if (outcome.ok && outcome.kind === 'get-many') this.#observe(outcome.reads, node)
-    if (outcome.ok && outcome.kind === 'merged-scan') this.#onPages(outcome.pages, node)
+    if (outcome.ok && outcome.kind === 'merged-scan') this.#onScanned(outcome.groups, node)
     if (call.operation.kind !== 'watch' && call.operation.kind !== 'inspect') {
       this.#deps.throttle.onAccepted(node, loadOf(call))
     }
-    const isServed = !(outcome.ok && outcome.kind === 'merged-scan' && !outcome.pages[0])
+    const isServed = !(outcome.ok && 'unserved' in outcome && outcome.unserved[0] === route.group)
     if (context.isForLeader && isServed) this.#deps.leaders.confirmLeader(route, node)
     const waitMs = expiryWaitMs(outcome, call.deadline - now)
     if (waitMs === undefined) this.#dispatcher.complete(call, outcome, now)
@@ -158,14 +158,13 @@ export class ReplyHandler {
     for (const { group, applied } of groups) this.#deps.leaders.observeApplied(group, applied, node)
   }
 
-  #onPages(pages: CallResults['merged-scan']['pages'], node: NodeId): void {
+  #onScanned(groups: readonly ScannedGroup[], node: NodeId): void {
     const { leaders } = this.#deps
-    for (const page of pages) {
-      if (page === undefined) continue
-      leaders.observeApplied(page.group, page.applied, node)
-      if (page.observedExpiry === undefined) continue
-      const route = leaders.of(page.group)
-      route.observedExpiry = mergeExpiries(route.observedExpiry, page.observedExpiry)
+    for (const { group, applied, observedExpiry } of groups) {
+      leaders.observeApplied(group, applied, node)
+      if (observedExpiry === undefined) continue
+      const route = leaders.of(group)
+      route.observedExpiry = mergeExpiries(route.observedExpiry, observedExpiry)
     }
   }
 

@@ -12,11 +12,11 @@ import {
   readResult,
   readStoredResult
 } from '../../base/protocol/result.ts'
-import { decodeScanPage, type ScanPage } from '../../base/protocol/scan.ts'
+import { decodeScanPage, type ScanEntry, type ScanPage } from '../../base/protocol/scan.ts'
 import type { TransactionRef } from '../../base/protocol/transaction.ts'
 import { type Call, consistencyOf, type GroupRoute, minAppliedOf } from './call.ts'
-import { causeOf, resultsOf } from './transaction-plan.ts'
-import type { CallOf, CallOutcome, CallResults, ObservedGroup } from './types.ts'
+import { causeOf, groupOf, resultsOf } from './transaction-plan.ts'
+import type { CallOf, CallOutcome, ObservedGroup, ScannedGroup } from './types.ts'
 
 export const decodeResult = (body: Uint8Array): Result => decodeWhole(body, readResult)
 
@@ -100,37 +100,42 @@ export function readGetMany(
   return { ok: true, kind: 'get-many', group, applied, reads }
 }
 
-export function readScan(reply: Reply, route: GroupRoute, call: Call): CallOutcome<'scan'> {
-  const page = withoutExpired(decodeScanPage(reply.body), observedExpiryOf(call, route))
-  return scanResult(call, route.group, reply, page)
+export function readScan(
+  { applied, waitMs, body }: Reply,
+  route: GroupRoute,
+  call: Call
+): CallOutcome<'scan'> {
+  const page = withoutExpired(decodeScanPage(body), observedExpiryOf(call, route))
+  const stalenessMs = consistencyOf(call.operation) === 'eventual' ? waitMs : 0
+  const { observedExpiry } = page
+  return { ok: true, kind: 'scan', page, group: route.group, applied, observedExpiry, stalenessMs }
 }
 
 export function readMergedScan(
   { body }: Reply,
   _route: GroupRoute,
-  call: Call
+  call: Call,
+  partitions: number
 ): CallOutcome<'merged-scan'> {
-  const { groups } = call.operation as CallOf<'merged-scan'>
-  const { next, pages: replies } = decodeMergedReply(body, groups.length)
-  const empty: ScanPage = { entries: [], next }
-  const pages = groups.map(({ group, observedExpiry }, i) => {
-    const reply = replies[i]
-    if (reply === undefined) return undefined
-    const page = reply.body.length === 0 ? empty : { ...decodeScanPage(reply.body), next }
-    return scanResult(call, group, reply, withoutExpired(page, observedExpiry))
-  })
-  return { ok: true, kind: 'merged-scan', pages }
-}
-
-function scanResult(
-  { operation }: Call,
-  group: GroupId,
-  { applied, waitMs }: Pick<Reply, 'applied' | 'waitMs'>,
-  page: ScanPage
-): CallResults['scan'] {
-  const stalenessMs = consistencyOf(operation) === 'eventual' ? waitMs : 0
-  const { observedExpiry } = page
-  return { ok: true, kind: 'scan', page, group, applied, observedExpiry, stalenessMs }
+  const operation = call.operation as CallOf<'merged-scan'>
+  const { served, entries, next } = decodeMergedReply(operation, body)
+  const groups: ScannedGroup[] = []
+  const unserved: GroupId[] = []
+  const seenExpiries = new Map<GroupId, ObservedExpiry>()
+  let stalenessMs = 0
+  for (const [i, { group, observedExpiry: seen }] of operation.groups.entries()) {
+    const one = served[i]
+    if (one === undefined) unserved.push(group)
+    else groups.push({ group, applied: one.applied, observedExpiry: one.observedExpiry })
+    if (seen !== undefined) seenExpiries.set(group, seen)
+    if (operation.consistency === 'eventual') stalenessMs = Math.max(stalenessMs, one?.waitMs ?? 0)
+  }
+  const isShown = (entry: ScanEntry): boolean => {
+    const seen = seenExpiries.get(groupOf(entry.key, partitions))
+    return seen === undefined || !isKnownExpired(entry, seen)
+  }
+  const page = { entries: seenExpiries.size === 0 ? entries : entries.filter(isShown), next }
+  return { ok: true, kind: 'merged-scan', page, groups, unserved, stalenessMs, partitions }
 }
 
 function withoutExpired(page: ScanPage, observed: ObservedExpiry | undefined): ScanPage {

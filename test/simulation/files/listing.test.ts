@@ -42,9 +42,7 @@ function countWork(kv: KeyMesh) {
     // A scan cancels the pages that it no longer needs.
     if (!outcome.ok) return
     assert(outcome.kind === 'scan' || outcome.kind === 'merged-scan')
-    for (const one of outcome.kind === 'scan' ? [outcome] : outcome.pages) {
-      work.records += one?.page.entries.length ?? 0
-    }
+    work.records += outcome.page.entries.length
   }
   const { context } = internalsOf(kv, 'countWork')
   const original = context.call

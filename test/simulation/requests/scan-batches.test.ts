@@ -114,7 +114,7 @@ test('a node that leads all partitions sends only the limit, in one reply', () =
   for (const key of tagged) write(cluster, { type: 'put', key: utf8(key), value: utf8('v') })
   const requests = recordRequests(cluster)
   const router = cluster.clients[0]?.router as RequestRouter
-  const [groups = []] = router.mergeableGroups(QUERY)
+  const groups = router.mergeableGroups(QUERY)[0]?.groups ?? []
   // The second round finds the keys cached.
   for (const prefix of ['k', 't', 'k', 't']) {
     const scan = { ...QUERY, ...spanOfPrefix(utf8(prefix)), entriesMax: 10, bytesMax: 9_000 }
@@ -122,7 +122,7 @@ test('a node that leads all partitions sends only the limit, in one reply', () =
     const outcome = awaitResult<CallOutcome<'merged-scan'>>(cluster, (done) =>
       router.call(call, { timeoutMs: 9_000 }, done)
     )
-    expect(outcome.ok && outcome.pages.flatMap((one) => one?.page.entries)).toHaveLength(10)
+    expect(outcome.ok && outcome.page.entries).toHaveLength(10)
   }
   expect([scan(cluster, QUERY), requests.length]).toEqual([10, 5])
 })
@@ -133,13 +133,13 @@ test('a merged scan skips no key when large values end the pages at different ke
   for (const key of keys)
     write(cluster, { type: 'put', key: utf8(key), value: new Uint8Array(1_000) })
   const router = cluster.clients[0]?.router as RequestRouter
-  const [groups = []] = router.mergeableGroups(QUERY)
+  const groups = router.mergeableGroups(QUERY)[0]?.groups ?? []
   const scan = { ...QUERY, ...QUERY.span, entriesMax: 24, bytesMax: 3_000 }
   const call = { kind: 'merged-scan', groups, scan, share: 24, consistency: 'strong' } as const
   const outcome = awaitResult<CallOutcome<'merged-scan'>>(cluster, (done) =>
     router.call(call, { timeoutMs: 9_000 }, done)
   )
-  const entries = outcome.ok ? outcome.pages.flatMap((one) => one?.page.entries ?? []) : []
+  const entries = outcome.ok ? outcome.page.entries : []
   expect(entries.length).toBeGreaterThan(2)
   expect(entries.map(({ key }) => utf8Text(key)).sort()).toEqual(keys.slice(0, entries.length))
 })

@@ -77,7 +77,7 @@ test('a merged scan returns a key that an acknowledged commit has created', () =
     share: 5,
     consistency: 'strong'
   })
-  expect(outcome).toMatchObject({ pages: [{ page: { entries: [{ key, value: utf8('new') }] } }] })
+  expect(outcome).toMatchObject({ page: { entries: [{ key, value: utf8('new') }] } })
 })
 
 test('a new watch starts after the writes of an acknowledged commit', () => {

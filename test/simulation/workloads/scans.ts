@@ -8,6 +8,7 @@ import {
   type ScanContext,
   ScanStream
 } from '../../../src/client/operations/scans/scan.ts'
+import { pagesOfGroups } from '../../../src/client/routing/merged-scans.ts'
 import type {
   CallOf,
   CallOperation,
@@ -166,7 +167,7 @@ export class ScanWorkload implements Workload {
       return this.#workers.call(caller, request, (outcome) => {
         if (outcome.ok && outcome.kind === 'scan') check(operation, outcome)
         if (outcome.ok && outcome.kind === 'merged-scan') {
-          for (const page of outcome.pages) if (page !== undefined) check(operation, page)
+          for (const page of pagesOfGroups(outcome)) check(operation, page)
         }
         done(outcome as CallOutcome<Kind>)
       })
@@ -179,7 +180,12 @@ export class ScanWorkload implements Workload {
   /** Lowers the page size, so that few keys span several pages. */
   #smaller(operation: CallOperation): CallOperation {
     if (operation.kind === 'merged-scan') {
-      return { ...operation, share: 1 + this.#workers.random.below(operation.share) }
+      const { random } = this.#workers
+      const entriesMax = Math.min(operation.scan.entriesMax, 1 + random.below(KEYS))
+      const share = 1 + random.below(Math.min(entriesMax, operation.share))
+      // Released clients ask for a page of each group.
+      const isOrdered = operation.isOrdered && random.below(4) > 0
+      return { ...operation, scan: { ...operation.scan, entriesMax }, share, isOrdered }
     }
     if (operation.kind !== 'scan') return operation
     const entriesMax = 1 + this.#workers.random.below(6)

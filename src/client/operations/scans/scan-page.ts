@@ -3,9 +3,9 @@ import { equalBytes } from '../../../base/protocol/bytes.ts'
 import { type Failure, failure } from '../../../base/protocol/errors.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { SCAN_ENTRIES_MAX } from '../../../base/protocol/limits.ts'
-import type { ObservedExpiry } from '../../../base/protocol/read.ts'
 import { type KeySpan, keyAfter, type ScanEntry } from '../../../base/protocol/scan.ts'
-import type { CallOutcome, CallResults, MergedGroup, ObservedGroup } from '../../routing/types.ts'
+import { pagesOfGroups } from '../../routing/merged-scans.ts'
+import type { CallOutcome, CallResults, MergedSet, ScannedGroup } from '../../routing/types.ts'
 
 import {
   boundOf,
@@ -28,10 +28,6 @@ import {
 const ROUNDS_MAX = 4
 /** After this many rounds of requests that find no key, an empty page is returned. */
 const EMPTY_ROUNDS_MAX = 1_000
-
-interface ScannedGroup extends ObservedGroup {
-  readonly observedExpiry?: ObservedExpiry | undefined
-}
 
 /** One page across all groups. The entries of each group come from one point in time. */
 export type MergedPage =
@@ -106,39 +102,39 @@ class PageReader {
     const sets = (isShort && merging?.mergeableGroups(this.#query)) || []
     const alone = new Map(this.#sources.map((source) => [source.group, source]))
     this.#isCalling = true
-    for (const groups of sets) {
-      const sources = groups.map(({ group }) => alone.get(group) as PageSource)
-      for (const { group } of groups) alone.delete(group)
-      if (merging !== undefined && !this.#isDone) this.#fetchMerged(merging, groups, sources)
+    for (const set of sets) {
+      const sources = new Map(
+        set.groups.map(({ group }) => [group, alone.get(group) as PageSource])
+      )
+      for (const group of sources.keys()) alone.delete(group)
+      if (merging !== undefined && !this.#isDone) this.#fetchMerged(merging, set, sources)
     }
     this.#isCalling = false
     this.#queue.push(...[...alone.values()].reverse())
     this.#advance()
   }
 
-  /** Fetches the first pages of `groups` from one node. Those that it does not serve are queued. */
+  /** Fetches the first pages of `set` from one node. Groups that it does not serve are queued. */
   #fetchMerged(
     context: NonNullable<ScanContext['merging']>,
-    groups: readonly MergedGroup[],
-    sources: readonly PageSource[]
+    set: MergedSet,
+    sources: ReadonlyMap<GroupId, PageSource>
   ): void {
     const { reverse, keysOnly, consistency, limit } = this.#query
     const { length } = this.#sources
-    const entriesMax = entriesOfPart(limit, groups.length / length)
+    const entriesMax = entriesOfPart(limit, sources.size / length)
     const share = Math.min(entriesMax, entriesFor(limit, length))
     const scan = { ...this.#span, reverse, keysOnly, entriesMax, bytesMax: pageBytesOf(length) }
-    const operation = { kind: 'merged-scan', groups, scan, share, consistency } as const
+    const operation = { kind: 'merged-scan', ...set, scan, share, consistency } as const
     const options = { deadline: this.#deadline, trace: this.#options.trace }
     this.#inFlight++
     const cancel = fetchPage<'merged-scan'>(context, operation, options, (outcome) => {
       this.#inFlight--
       if (this.#isDone) return
       if (!outcome.ok) return this.fail(outcome.failure)
-      for (const [i, source] of sources.entries()) {
-        const page = outcome.pages[i]
-        if (page === undefined) this.#queue.push(source)
-        else this.#setPage(source, page)
-      }
+      for (const group of outcome.unserved) this.#queue.push(sources.get(group) as PageSource)
+      for (const page of pagesOfGroups(outcome))
+        this.#setPage(sources.get(page.group) as PageSource, page)
       this.#advance()
     })
     this.#mergedCalls.push(cancel)

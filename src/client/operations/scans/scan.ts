@@ -13,13 +13,14 @@ import {
   type ScanPage
 } from '../../../base/protocol/scan.ts'
 import { SCAN_LANE } from '../../routing/lanes.ts'
+import { groupsOutside } from '../../routing/merged-scans.ts'
 import type { RequestRouter } from '../../routing/request-router.ts'
 import type {
   CallOf,
-  CallOutcome,
   CallResults,
-  MergedGroup,
+  MergedSet,
   MinApplied,
+  ObservedGroup,
   OnOutcome,
   RequestOptions
 } from '../../routing/types.ts'
@@ -38,8 +39,15 @@ const PAGE_GROWTH = 4
  */
 const STREAM_SPARE_ENTRIES = 2
 
-/** With a higher limit, nearly every group has entries, so merging on the nodes saves little. */
+/** The most entries of a merged page. The node looks all of them up in one turn. */
 export const MERGED_LIMIT_MAX = 256
+/**
+ * A node looks up each entry of a merged page, which costs more than a step of an iterator. From
+ * about this many entries on, an iterator for each group is cheaper.
+ */
+const MERGED_ENTRIES_MAX = 1_024
+/** A short page counts as this many entries, which limits the round trips. */
+const MERGED_PAGE_ENTRIES_MIN = MERGED_ENTRIES_MAX / 8
 
 export const PAGES_IN_FLIGHT_MAX = 128
 
@@ -91,14 +99,27 @@ export type ScanBatch =
   | { readonly ok: true; readonly entries: readonly StreamEntry[] }
   | { readonly ok: false; readonly failure: Failure }
 
+/** One group, or several whose pages a node merges. */
 interface StreamSource {
   readonly prefix: ScanPrefix | undefined
-  readonly group: GroupId
+  readonly groups: readonly GroupId[]
+  readonly set: MergedSet | undefined
+  /** How many more entries may come from merged pages. */
+  readonly mergedEntriesLeft: number
   entries: readonly ScanEntry[]
   rest: KeySpan | undefined
   /** Set while a page request is in flight. */
   cancel: Cancel | undefined
   entriesMax: number
+}
+
+type SourceGroups = Pick<StreamSource, 'prefix' | 'groups' | 'mergedEntriesLeft'>
+
+interface PageSize {
+  /** How many entries the scan still needs from all groups together. */
+  readonly wanted: number
+  /** The fewest entries to request in a merged page. */
+  readonly min: number
 }
 
 interface MergeSource {
@@ -127,7 +148,7 @@ interface PageContext<Kind extends ScanKind> extends Pick<CallContext, 'clock' |
 export interface ScanContext extends PageContext<'scan'> {
   /** What each buffered entry counts for besides its key and value. Default: 0. */
   readonly entryBytes?: () => number
-  /** Lets nodes merge the first pages of short scans. */
+  /** Lets nodes merge the pages of short scans, and the first pages of those without a limit. */
   readonly merging?:
     | (PageContext<'merged-scan'> & Pick<RequestRouter, 'mergeableGroups'>)
     | undefined
@@ -162,15 +183,16 @@ export function entriesOfPart(limit: number, fraction: number): number {
   return Math.min(limit, Math.ceil(mean + 3 * Math.sqrt(mean * (1 - fraction))) + 1)
 }
 
-/** Merges the keys of all groups in order, prefetching at most one page per group. */
+/** Merges the keys of all groups in order, prefetching at most one page per source. */
 export class ScanStream {
   readonly #context: ScanContext
   readonly #query: StreamQuery
   readonly #options: StreamOptions
-  readonly #sources: readonly StreamSource[]
+  /** In the order of their prefixes. */
+  #sources: readonly StreamSource[]
+  /** Counts a group once for each prefix, as do `#inFlight` and `#pagesReceived`. */
+  readonly #groupCount: number
   readonly #pageBytes: number
-  /** The sets of groups whose first pages are yet to be requested from one node, merged. */
-  readonly #sets: (readonly MergedGroup[])[]
   #remaining: number
   #inFlight = 0
   #pagesReceived = 0
@@ -182,26 +204,57 @@ export class ScanStream {
 
   constructor(context: ScanContext, query: StreamQuery, options: StreamOptions) {
     const { span, limit, prefixes = [undefined] } = query
-    const groups = prefixes.flatMap((prefix) =>
-      (prefix ?? query).groups.map((group) => ({ prefix, group }))
-    )
     this.#context = context
     this.#query = query
     this.#options = options
     this.#remaining = limit ?? Number.POSITIVE_INFINITY
-    this.#pageBytes = pageBytesOf(groups.length)
+    this.#groupCount = 0
+    for (const prefix of prefixes) this.#groupCount += (prefix ?? query).groups.length
+    this.#pageBytes = pageBytesOf(this.#groupCount)
+    // Without a limit, the range itself may be short.
+    const mergedEntriesLeft = (limit ?? 0) <= MERGED_ENTRIES_MAX ? MERGED_ENTRIES_MAX : 0
+    const size = { wanted: this.#remaining, min: 1 }
+    this.#sources = prefixes.flatMap((prefix) =>
+      this.#sourcesOf({ prefix, groups: (prefix ?? query).groups, mergedEntriesLeft }, span, size)
+    )
+  }
+
+  /** Divides `groups` by the nodes that serve them now. */
+  #sourcesOf(
+    { prefix, groups, mergedEntriesLeft }: SourceGroups,
+    rest: KeySpan,
+    { wanted, min }: PageSize
+  ): StreamSource[] {
+    const { limit, folders } = this.#query
+    const mayMerge = mergedEntriesLeft > 0 && (groups.length > 1 || folders !== undefined)
+    const sets =
+      (mayMerge && this.#context.merging?.mergeableGroups({ ...this.#query, groups })) || []
+    const sourceOf = (
+      own: readonly GroupId[],
+      set: MergedSet | undefined,
+      entriesMax: number
+    ): StreamSource => ({
+      prefix,
+      groups: own,
+      set,
+      mergedEntriesLeft,
+      entries: [],
+      rest,
+      cancel: undefined,
+      entriesMax
+    })
+    const sources = sets.map((set) => {
+      const own = set.groups.map(({ group }) => group)
+      const part = entriesOfPart(Math.min(MERGED_LIMIT_MAX, wanted), own.length / this.#groupCount)
+      return sourceOf(own, set, Math.min(MERGED_LIMIT_MAX, Math.max(min, part)))
+    })
     const entriesMax =
       limit === undefined
         ? FIRST_PAGE_ENTRIES
-        : entriesFor(limit, groups.length, STREAM_SPARE_ENTRIES)
-    this.#sources = groups.map(({ prefix, group }) => {
-      return { prefix, group, entries: [], rest: span, cancel: undefined, entriesMax }
-    })
-    // Without a limit, the range itself may be short.
-    const mayBeShort = limit === undefined || limit <= MERGED_LIMIT_MAX
-    const savesWork = groups.length > 1 || query.folders !== undefined
-    const mayMerge = mayBeShort && query.prefixes === undefined && savesWork
-    this.#sets = (mayMerge && context.merging?.mergeableGroups(query)) || []
+        : entriesFor(wanted, this.#groupCount, STREAM_SPARE_ENTRIES)
+    for (const group of groupsOutside(sets, groups))
+      sources.push(sourceOf([group], undefined, entriesMax))
+    return sources
   }
 
   /** Passes the next batch to `done`. Do not call it again before that batch has arrived. */
@@ -260,11 +313,6 @@ export class ScanStream {
 
   #prefetch(): void {
     if (this.#failure !== undefined) return
-    const { merging } = this.#context
-    while (merging !== undefined && this.#sets.length > 0) {
-      if (this.#isDone || this.#inFlight >= PAGES_IN_FLIGHT_MAX) return
-      this.#fetchMerged(merging, this.#sets.pop() as readonly MergedGroup[])
-    }
     let expected = 0
     for (const { entries, cancel, entriesMax } of this.#sources) {
       expected += entries.length + (cancel === undefined ? 0 : entriesMax)
@@ -276,13 +324,13 @@ export class ScanStream {
     for (const source of this.#sources) {
       if (this.#isDone || this.#inFlight >= PAGES_IN_FLIGHT_MAX) return
       if (source.rest === undefined || source.cancel !== undefined) continue
+      if (source.set !== undefined && 2 * source.entries.length >= source.entriesMax) continue
       // With enough entries buffered or requested, fetch only from the groups that are furthest
       // behind.
       const isNeeded = isEnough
         ? isAt(boundOf(source.rest, reverse), frontier)
         : bytesOf(source.entries, entryBytes) < this.#pageBytes
-      if (!isNeeded) continue
-      this.#fetchPage(source, source.rest, this.#deadline())
+      if (isNeeded) this.#fetch(source, source.rest)
     }
   }
 
@@ -291,85 +339,98 @@ export class ScanStream {
     return Math.min(deadline, this.#context.clock.monotonic() + timeoutMs)
   }
 
-  #fetchPage(source: StreamSource, rest: KeySpan, deadline: number): void {
-    const { reverse, keysOnly, marksLeases, consistency, minApplied } = this.#query
-    const { prefix, group, entriesMax } = source
-    const { start, end } = prefix === undefined ? rest : prefixedSpan(prefix.bytes, rest)
-    const bytesMax = this.#pageBytes
-    const scan = { start, end, reverse, keysOnly, marksLeases, entriesMax, bytesMax }
-    const session = minApplied === undefined ? {} : { minApplied }
-    // Batch only the requests for first pages. Later pages are large, so each should be delivered
-    // as soon as it is ready.
-    const batch = rest === this.#query.span && this.#sources.length > 1 ? this : undefined
-    const operation = { kind: 'scan', group, scan, batch, consistency, ...session } as const
-    const { trace } = this.#options
+  #fetch(source: StreamSource, rest: KeySpan): void {
+    const { length } = source.groups
     let hasCompleted = false
-    this.#inFlight++
+    this.#inFlight += length
     source.cancel = () => {}
-    const cancel = fetchPage(this.#context, operation, { deadline, trace }, (outcome) => {
+    const cancel = this.#request(source, rest, (outcome) => {
       hasCompleted = true
-      this.#inFlight--
+      this.#inFlight -= length
       source.cancel = undefined
-      if (!this.#isDone) this.#onOutcome(source, rest, outcome)
+      if (this.#isDone) return
+      if (!outcome.ok) this.#fail(outcome.failure)
+      else if (outcome.kind === 'scan') this.#addPage(source, rest, outcome.page, [outcome])
+      else this.#addMergedPage(source, rest, outcome)
+      this.#onPages()
     })
     if (!hasCompleted) source.cancel = cancel
   }
 
-  /** Fetches the first pages of `groups`. A group that the node does not serve is fetched alone. */
-  #fetchMerged(context: PageContext<'merged-scan'>, groups: readonly MergedGroup[]): void {
-    const { span, reverse, keysOnly, marksLeases, consistency, folders } = this.#query
-    const byGroup = new Map(this.#sources.map((source) => [source.group, source]))
-    const sources = groups.map(({ group }) => byGroup.get(group) as StreamSource)
-    const { length } = this.#sources
-    const limit = Math.min(this.#remaining, MERGED_LIMIT_MAX)
-    const entriesMax = entriesOfPart(limit, groups.length / length)
-    const share = Math.min(entriesMax, entriesFor(limit, length, STREAM_SPARE_ENTRIES))
-    const scan = { ...span, reverse, keysOnly, marksLeases, entriesMax, bytesMax: this.#pageBytes }
-    const operation = { kind: 'merged-scan', groups, scan, share, consistency, folders } as const
+  #request(source: StreamSource, rest: KeySpan, done: OnOutcome<ScanKind>): Cancel {
+    const { reverse, keysOnly, marksLeases, consistency, minApplied, folders } = this.#query
+    const { prefix, set, entriesMax } = source
+    const { start, end } = prefix === undefined ? rest : prefixedSpan(prefix.bytes, rest)
+    const bytesMax = this.#pageBytes
+    const scan = { start, end, reverse, keysOnly, marksLeases, entriesMax, bytesMax }
     const options = { deadline: this.#deadline(), trace: this.#options.trace }
-    let cancel: Cancel | undefined
-    const cancelOnce = (): void => {
-      cancel?.()
-      cancel = undefined
+    const { merging } = this.#context
+    if (set !== undefined && merging !== undefined) {
+      const share = entriesFor(entriesMax, set.groups.length, STREAM_SPARE_ENTRIES)
+      const operation = { kind: 'merged-scan', ...set, scan, share, consistency, folders } as const
+      return fetchPage<'merged-scan'>(merging, operation, options, done)
     }
-    this.#inFlight += sources.length
-    for (const source of sources) source.cancel = cancelOnce
-    cancel = fetchPage<'merged-scan'>(context, operation, options, (outcome) => {
-      this.#inFlight -= sources.length
-      for (const source of sources) source.cancel = undefined
-      if (this.#isDone) return
-      if (!outcome.ok) this.#fail(outcome.failure)
-      else {
-        for (const [i, page] of outcome.pages.entries()) {
-          if (page !== undefined) this.#addPage(sources[i] as StreamSource, span, page)
-        }
-      }
-      this.#onPages()
-    })
-  }
-
-  #onOutcome(source: StreamSource, rest: KeySpan, outcome: CallOutcome<'scan'>): void {
-    if (outcome.ok) this.#addPage(source, rest, outcome)
-    else this.#fail(outcome.failure)
-    this.#onPages()
+    const group = source.groups[0] as GroupId
+    const session = minApplied === undefined ? {} : { minApplied }
+    // Batch only the requests for first pages. Later pages are large, so each should be delivered
+    // as soon as it is ready.
+    const batch = rest === this.#query.span && this.#groupCount > 1 ? this : undefined
+    const operation = { kind: 'scan', group, scan, batch, consistency, ...session } as const
+    return fetchPage<'scan'>(this.#context, operation, options, done)
   }
 
   #addPage(
     source: StreamSource,
     rest: KeySpan,
-    { page, group, applied }: CallResults['scan']
+    page: ScanPage,
+    groups: readonly ObservedGroup[]
   ): void {
     const { entries, next } = withoutPrefix(page, source.prefix)
-    this.observed.set(group, Math.max(applied, this.observed.get(group) ?? 0))
+    for (const { group, applied } of groups)
+      this.observed.set(group, Math.max(applied, this.observed.get(group) ?? 0))
     source.entries = source.entries.length === 0 ? entries : [...source.entries, ...entries]
     source.rest = restAfter(rest, next, this.#query.reverse)
     source.entriesMax = Math.min(SCAN_ENTRIES_MAX, source.entriesMax * PAGE_GROWTH)
-    this.#pagesReceived++
+    this.#pagesReceived += groups.length
+  }
+
+  /** Replaces `source`, because its groups may now be elsewhere, or be cheaper to read alone. */
+  #addMergedPage(
+    source: StreamSource,
+    rest: KeySpan,
+    { page, groups, unserved }: CallResults['merged-scan']
+  ): void {
+    this.#addPage(source, rest, page, groups)
+    const { prefix, entries, entriesMax } = source
+    // In the usual case the scan ends with this page, and nothing needs to be planned.
+    if (unserved.length === 0 && entries.length >= this.#remaining) return
+    const share = source.groups.length / (prefix ?? this.#query).groups.length
+    const spent = Math.max(MERGED_PAGE_ENTRIES_MIN, page.entries.length / share)
+    // Without key indexes, every merged page costs an iterator for each group.
+    const mergedEntriesLeft = source.set?.isOrdered ? source.mergedEntriesLeft - spent : 0
+    const served = { prefix, groups: groups.map(({ group }) => group), mergedEntriesLeft }
+    const wanted = Math.max(1, this.#remaining - entries.length)
+    // Deleted or expired keys have filled an empty page, and more of them may follow.
+    const size = {
+      wanted,
+      min: page.entries.length === 0 ? entriesMax : Math.min(wanted, entriesMax)
+    }
+    const successors = source.rest === undefined ? [] : this.#sourcesOf(served, source.rest, size)
+    const [first = source, ...others] = successors
+    first.entries = entries
+    const alone = this.#sourcesOf({ prefix, groups: unserved, mergedEntriesLeft: 0 }, rest, {
+      ...size,
+      wanted: this.#remaining
+    })
+    if (first === source) source.rest = undefined
+    this.#sources = this.#sources.flatMap((one) =>
+      one === source ? [first, ...others, ...alone] : one
+    )
   }
 
   #onPages(): void {
     // Wait for the first pages still in flight: no entry can be returned before all have arrived.
-    const awaited = this.#sources.length - this.#pagesReceived
+    const awaited = this.#groupCount - this.#pagesReceived
     if (this.#isDone || awaited <= 0 || awaited !== this.#inFlight) this.#advance()
   }
 

@@ -1,4 +1,5 @@
 import { equalBytes } from '../../../base/protocol/bytes.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
 import { SCAN_BYTES_MAX, SCAN_ENTRIES_MAX } from '../../../base/protocol/limits.ts'
 import {
   type KeyRevision,
@@ -6,14 +7,33 @@ import {
   rangeDigest
 } from '../../../base/protocol/range-check.ts'
 import type { AbortReason } from '../../../base/protocol/result.ts'
-import { PAGES_IN_FLIGHT_MAX, type ScanContext } from '../scans/scan.ts'
+import type { KeySpan } from '../../../base/protocol/scan.ts'
+import { pagesOfGroups } from '../../routing/merged-scans.ts'
+import type { RequestRouter } from '../../routing/request-router.ts'
+import type { CallOutcome, MergedSet, RequestOptions } from '../../routing/types.ts'
+import type { BaseContext } from '../base-context.ts'
+import { entriesFor, MERGED_LIMIT_MAX, PAGES_IN_FLIGHT_MAX } from '../scans/scan.ts'
+import { nameOfKey } from './transaction-steps.ts'
 
 type Done = (why?: AbortReason) => void
 
-interface Verification extends Pick<ScanContext, 'call' | 'clock'> {
+interface Verification extends Pick<BaseContext, 'call' | 'clock'> {
   /** On the monotonic clock. */
   readonly deadline: number
+  /** Lets one request verify a short range in many groups. */
+  readonly mergeableGroups?: RequestRouter['mergeableGroups'] | undefined
 }
+
+/** The checks of one span whose groups a node can read together. */
+interface MergedChecks {
+  readonly set: MergedSet
+  readonly span: KeySpan
+  readonly checks: ReadonlyMap<GroupId, RangeCheck>
+}
+
+type Task = RangeCheck | MergedChecks
+
+const KEYS_ONLY = { reverse: false, keysOnly: true, bytesMax: SCAN_BYTES_MAX } as const
 
 /**
  * Scans the ranges that a transaction has read again, to check that they are unchanged. Calls
@@ -25,51 +45,105 @@ export function verifyRanges(
   checks: readonly RangeCheck[],
   done: Done
 ): void {
-  let started = 0
-  let remaining = checks.length
-  const startNext = (): void => {
-    const check = checks[started++]
-    if (check === undefined || remaining === 0) return
-    verifyRange(verification, check, (why) => {
-      if (remaining === 0) return
-      remaining = why === undefined ? remaining - 1 : 0
-      if (remaining === 0) done(why)
-      else startNext()
-    })
+  const tasks = tasksOf(verification, checks).reverse()
+  let running = 0
+  let isDone = false
+  const end: Done = (why) => {
+    running--
+    if (isDone) return
+    isDone = why !== undefined
+    if (isDone) done(why)
+    else advance()
   }
-  if (remaining === 0) done()
-  while (started < Math.min(checks.length, PAGES_IN_FLIGHT_MAX)) startNext()
+  const advance = (): void => {
+    while (!isDone && running < PAGES_IN_FLIGHT_MAX && tasks.length > 0) {
+      const task = tasks.pop() as Task
+      running++
+      if ('set' in task) verifyMerged(verification, task, (check) => tasks.push(check), end)
+      else verifyRange(verification, task, end)
+    }
+    if (isDone || running > 0) return
+    isDone = true
+    done()
+  }
+  advance()
 }
+
+function tasksOf({ mergeableGroups }: Verification, checks: readonly RangeCheck[]): Task[] {
+  const alone = new Set(checks)
+  const merged: MergedChecks[] = []
+  for (const ofSpan of Map.groupBy(checks, nameOfSpan).values()) {
+    const byGroup = new Map(ofSpan.map((check) => [check.group, check]))
+    const { start, end } = ofSpan[0] as RangeCheck
+    for (const set of mergeableGroups?.({ groups: [...byGroup.keys()], consistency: 'strong' }) ??
+      []) {
+      const own = set.groups.map(({ group }) => byGroup.get(group) as RangeCheck)
+      const count = own.reduce((sum, check) => sum + check.count, 0)
+      if (!set.isOrdered || count >= MERGED_LIMIT_MAX) continue
+      merged.push({ set, span: { start, end }, checks: byGroup })
+      for (const check of own) alone.delete(check)
+    }
+  }
+  return [...merged, ...alone]
+}
+
+const nameOfSpan = ({ start, end }: KeySpan): string =>
+  JSON.stringify([nameOfKey(start), end && nameOfKey(end)])
+
+/** Calls `defer` for each check that one merged page cannot decide. */
+function verifyMerged(
+  verification: Verification,
+  { set, span, checks }: MergedChecks,
+  defer: (check: RangeCheck) => void,
+  done: Done
+): void {
+  const scan = { ...span, ...KEYS_ONLY, entriesMax: MERGED_LIMIT_MAX }
+  const share = entriesFor(MERGED_LIMIT_MAX, set.groups.length)
+  const operation = { kind: 'merged-scan', ...set, scan, share, consistency: 'strong' } as const
+  verification.call(operation, optionsOf(verification), (outcome) => {
+    if (!outcome.ok) return done(reasonOf(outcome))
+    for (const group of outcome.unserved) defer(checks.get(group) as RangeCheck)
+    for (const { group, page } of pagesOfGroups(outcome)) {
+      const check = checks.get(group) as RangeCheck
+      if (page.next !== undefined) defer(check)
+      else if (!matches(check, page.entries)) return done('moved')
+    }
+    done()
+  })
+}
+
+const optionsOf = ({ clock, deadline }: Verification): RequestOptions => ({
+  timeoutMs: Math.max(1, deadline - clock.monotonic()),
+  admitted: true
+})
+
+const reasonOf = ({ failure }: CallOutcome & { readonly ok: false }): AbortReason =>
+  failure.code === 'overloaded' ? 'overloaded' : 'ended'
+
+const matches = ({ count, digest }: RangeCheck, found: readonly KeyRevision[]): boolean =>
+  found.length === count && equalBytes(rangeDigest(found), digest)
 
 function verifyRange(verification: Verification, check: RangeCheck, done: Done): void {
   const { call, clock, deadline } = verification
-  const { group, end, count, digest } = check
+  const { group, end, count } = check
   const found: KeyRevision[] = []
   const readFrom = (start: Uint8Array, pageSize: number): void => {
     const entriesMax = Math.min(SCAN_ENTRIES_MAX, pageSize)
-    const scan = {
-      start,
-      end,
-      reverse: false,
-      keysOnly: true,
-      entriesMax,
-      bytesMax: SCAN_BYTES_MAX
-    }
-    const options = { timeoutMs: Math.max(1, deadline - clock.monotonic()), admitted: true }
-    call({ kind: 'scan', group, scan, consistency: 'strong' }, options, (outcome) => {
-      if (!outcome.ok) {
-        done(outcome.failure.code === 'overloaded' ? 'overloaded' : 'ended')
-        return
+    const scan = { start, end, ...KEYS_ONLY, entriesMax }
+    call(
+      { kind: 'scan', group, scan, consistency: 'strong' },
+      optionsOf(verification),
+      (outcome) => {
+        if (!outcome.ok) return done(reasonOf(outcome))
+        const { entries, next } = outcome.page
+        found.push(...entries)
+        if (found.length > count) done('moved')
+        else if (next === undefined) done(matches(check, found) ? undefined : 'moved')
+        else if (clock.monotonic() >= deadline) done('ended')
+        // Request a larger page each time, because deleted and expired keys can fill a whole page.
+        else readFrom(next, 8 * entriesMax)
       }
-      const { entries, next } = outcome.page
-      found.push(...entries)
-      if (found.length > count) done('moved')
-      else if (next === undefined)
-        done(equalBytes(rangeDigest(found), digest) ? undefined : 'moved')
-      else if (clock.monotonic() >= deadline) done('ended')
-      // Request a larger page each time, because deleted and expired keys can fill a whole page.
-      else readFrom(next, 8 * entriesMax)
-    })
+    )
   }
   readFrom(check.start, count + 1)
 }

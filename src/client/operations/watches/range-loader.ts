@@ -3,11 +3,12 @@ import { compareBytes } from '../../../base/protocol/bytes.ts'
 import type { Failure } from '../../../base/protocol/errors.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { SCAN_ENTRIES_MAX } from '../../../base/protocol/limits.ts'
-import type { ScanEntry } from '../../../base/protocol/scan.ts'
-import type { WatchedChange } from '../../../base/protocol/watch.ts'
+import type { ScanEntry, ScanRequest } from '../../../base/protocol/scan.ts'
+import type { WatchedChange, WatchPage } from '../../../base/protocol/watch.ts'
+import { pagesOfGroups } from '../../routing/merged-scans.ts'
 import { groupOf } from '../../routing/transaction-plan.ts'
-import type { CallOutcome } from '../../routing/types.ts'
-import { fetchPage } from '../scans/scan.ts'
+import type { CallFailure, CallOutcome, CallResults } from '../../routing/types.ts'
+import { entriesFor, fetchPage, MERGED_LIMIT_MAX } from '../scans/scan.ts'
 import type { WatchContext } from './watch-context.ts'
 import { type Sender, sendOnce } from './watch-polls.ts'
 import type { WatchSpec } from './watcher.ts'
@@ -35,6 +36,8 @@ export interface LoadHandlers {
 
 /** The first key that has not been read, for each group that has one. */
 export type UnreadKeys = ReadonlyMap<GroupId, Uint8Array>
+type OnPages = (pages: readonly CallResults['scan'][] | CallFailure) => void
+type PageRequest = (deadline: number, done: OnPages) => Cancel
 type OnEntries = (group: GroupId, entries: readonly WatchedChange[]) => void
 
 /** Reads the first state of a watch or a feed in rounds of pages, and never reads ahead. */
@@ -46,6 +49,7 @@ export class RangeLoader {
   readonly #unread = new Map<GroupId, Uint8Array>()
   #timeoutMs: number
   #pagesInFlight = 0
+  #isFirstRound = true
   readonly #cancels = new Set<Cancel>()
   #stopPause: Cancel | undefined
 
@@ -78,11 +82,49 @@ export class RangeLoader {
 
   /** Starts a round. The previous one must have ended. */
   scan(onEntries: OnEntries): void {
-    const round = [...this.#unread].slice(0, ROUND_GROUPS_MAX)
-    const bytesMax = Math.min(PAGE_BYTES_MAX, Math.floor(ROUND_BYTES / round.length))
+    const round = (this.#isFirstRound && this.#mergedRequests()) || this.#groupRequests()
+    this.#isFirstRound = false
     this.#cancels.clear()
     this.#pagesInFlight = round.length
-    for (const [group, start] of round) this.#fetch(group, start, bytesMax, onEntries)
+    for (const request of round) this.#fetch(request, onEntries)
+  }
+
+  /** One page from each leader, which is all that a short range needs. */
+  #mergedRequests(): PageRequest[] | undefined {
+    const { merging } = this.#context
+    const groups = [...this.#unread.keys()]
+    const sets = merging?.mergeableGroups({ groups, consistency: 'strong' }) ?? []
+    if (merging === undefined || !sets[0]?.isOrdered) return undefined
+    const bytesMax = Math.min(PAGE_BYTES_MAX, Math.floor(ROUND_BYTES / groups.length))
+    const scan = {
+      ...this.#scanFrom(this.#spec.span.start),
+      entriesMax: MERGED_LIMIT_MAX,
+      bytesMax
+    }
+    return sets.slice(0, ROUND_GROUPS_MAX).map((set) => (deadline, done) => {
+      const share = entriesFor(scan.entriesMax, set.groups.length)
+      const operation = { kind: 'merged-scan', ...set, scan, share, consistency: 'strong' } as const
+      return fetchPage<'merged-scan'>(merging, operation, { deadline }, (outcome) =>
+        done(outcome.ok ? pagesOfGroups(outcome) : outcome)
+      )
+    })
+  }
+
+  #groupRequests(): PageRequest[] {
+    const round = [...this.#unread].slice(0, ROUND_GROUPS_MAX)
+    const bytesMax = Math.min(PAGE_BYTES_MAX, Math.floor(ROUND_BYTES / round.length))
+    return round.map(([group, start]) => (deadline, done) => {
+      const scan = { ...this.#scanFrom(start), entriesMax: SCAN_ENTRIES_MAX, bytesMax }
+      const operation = { kind: 'scan', group, scan, consistency: 'strong' } as const
+      return fetchPage<'scan'>(this.#context, operation, { deadline }, (outcome) =>
+        done(outcome.ok ? [outcome] : outcome)
+      )
+    })
+  }
+
+  #scanFrom(start: Uint8Array): Omit<ScanRequest, 'entriesMax' | 'bytesMax'> {
+    const { span, isRaw } = this.#spec
+    return { start, end: span.end, reverse: false, keysOnly: false, isRaw }
   }
 
   fail(failed: Failure): void {
@@ -100,37 +142,37 @@ export class RangeLoader {
     this.#stopPause?.()
   }
 
-  #fetch(group: GroupId, start: Uint8Array, bytesMax: number, onEntries: OnEntries): void {
-    const { span, isRaw, sendScan = sendOnce } = this.#spec
+  #fetch(request: PageRequest, onEntries: OnEntries): void {
+    const { sendScan = sendOnce } = this.#spec
     const timeoutMs = this.#timeoutMs
-    const limits = { entriesMax: SCAN_ENTRIES_MAX, bytesMax }
-    const scan = { start, end: span.end, reverse: false, keysOnly: false, isRaw, ...limits }
-    const operation = { kind: 'scan', group, scan, consistency: 'strong' } as const
     let next: Uint8Array | undefined
-    const send = (_: unknown, done: (outcome: CallOutcome<'watch'>) => void): Cancel => {
-      const deadline = this.#context.clock.monotonic() + timeoutMs
-      return fetchPage<'scan'>(this.#context, operation, { deadline }, (outcome) => {
-        if (!outcome.ok) {
-          if (outcome.failure.code === 'timeout' && 2 * timeoutMs <= TIMEOUT_MS_MAX)
+    const send = (_: unknown, done: (outcome: CallOutcome<'watch'>) => void): Cancel =>
+      request(this.#context.clock.monotonic() + timeoutMs, (result) => {
+        if ('failure' in result) {
+          if (result.failure.code === 'timeout' && 2 * timeoutMs <= TIMEOUT_MS_MAX)
             this.#timeoutMs = 2 * timeoutMs
-          return done(outcome)
+          return done(result)
         }
-        next = outcome.page.next?.slice()
-        const changes = outcome.page.entries.map(asChange)
-        const page = { group, verdict: 'ok', upTo: 0, applied: outcome.applied, changes } as const
-        done({ ok: true, kind: 'watch', pages: [page] })
+        // The pages of one request all end at the same key.
+        next = result[0]?.page.next?.slice()
+        done({ ok: true, kind: 'watch', pages: result.map(asWatchPage) })
       })
-    }
-    const cancel = sendScan(operation, send, (outcome) => {
+    const cancel = sendScan(request, send, (outcome) => {
       this.#pagesInFlight--
       if (!outcome.ok) return this.fail(outcome.failure)
-      if (next === undefined) this.#unread.delete(group)
-      else this.#unread.set(group, next)
-      onEntries(group, outcome.pages[0]?.changes ?? [])
+      for (const { group, changes } of outcome.pages) {
+        if (next === undefined) this.#unread.delete(group)
+        else this.#unread.set(group, next)
+        onEntries(group, changes)
+      }
       this.#handlers.onProgress()
     })
     this.#cancels.add(cancel)
   }
+}
+
+function asWatchPage({ group, applied, page }: CallResults['scan']): WatchPage {
+  return { group, verdict: 'ok', upTo: 0, applied, changes: page.entries.map(asChange) }
 }
 
 function asChange({ key, value, revision, attributes }: ScanEntry): WatchedChange {

@@ -2,7 +2,10 @@ import type { CallContext } from '../call-context.ts'
 import { WatchPolls } from './watch-polls.ts'
 import { PositionReader } from './watch-positions.ts'
 
-export type WatchContext = Pick<CallContext, 'call' | 'clock' | 'timers' | 'random' | 'view'>
+export type WatchContext = Pick<
+  CallContext,
+  'call' | 'clock' | 'timers' | 'random' | 'view' | 'merging'
+>
 
 interface Shared {
   readonly positions: PositionReader

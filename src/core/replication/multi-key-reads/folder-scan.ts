@@ -1,8 +1,8 @@
 import { compareBytes } from '../../../base/protocol/bytes.ts'
-import type { Folders } from '../../../base/protocol/merged-scan.ts'
-import { type ScanEntry, type ScanRequest, spanOfPrefix } from '../../../base/protocol/scan.ts'
+import type { Folders, GroupEntry, MergedPage } from '../../../base/protocol/merged-scan.ts'
+import { type ScanRequest, spanOfPrefix } from '../../../base/protocol/scan.ts'
 import { keyText } from '../../state/row-keys.ts'
-import { type MergedPages, type MergedScan, REPLY_BYTES_MAX } from './merged-scan.ts'
+import { type MergedScan, REPLY_BYTES_MAX } from './merged-scan.ts'
 
 /** Bounds the work of a request, and the recursion while all keys are cached. */
 const ROUNDS_MAX = 64
@@ -19,10 +19,9 @@ export class FolderScan {
   readonly #merged: Pick<MergedScan, 'read' | 'reply'>
   readonly #scan: ScanRequest
   readonly #folders: Folders
-  /** The entries of the reply, each with the position of its group in the request. */
-  readonly #found = new Map<ScanEntry, number>()
-  /** The pages of the latest round. */
-  #served: MergedPages['served'] = []
+  readonly #found: GroupEntry[] = []
+  /** The groups as of the latest round. */
+  #served: MergedPage['served'] = []
   #rounds = 0
   #bytes = 0
 
@@ -45,31 +44,26 @@ export class FolderScan {
     })
   }
 
-  #add({ served, entries, next }: MergedPages): void {
+  #add({ served, entries, next }: MergedPage): void {
     this.#served = served
     let folderEnd: Uint8Array | undefined
-    for (const entry of entries.toSorted((a, b) => compareBytes(a.key, b.key))) {
+    for (const found of entries) {
+      const { entry } = found
       if (folderEnd !== undefined && compareBytes(entry.key, folderEnd) < 0) continue
       folderEnd = endOfFolder(entry.key, this.#folders)
-      const position = served.findIndex((one) => one?.page.entries.includes(entry))
-      this.#found.set(entry, position)
+      this.#found.push(found)
       this.#bytes += entry.key.length + entry.value.length
     }
     const start = next && folderEnd && compareBytes(folderEnd, next) > 0 ? folderEnd : next
     const { end, entriesMax } = this.#scan
     const isLast = start === undefined || (end !== undefined && compareBytes(start, end) >= 0)
-    const isFull = this.#found.size >= entriesMax || this.#bytes >= REPLY_BYTES_MAX
+    const isFull = this.#found.length >= entriesMax || this.#bytes >= REPLY_BYTES_MAX
     if (isLast || isFull || ++this.#rounds === ROUNDS_MAX) this.#reply(start)
     else this.#read(start, folderEnd === undefined ? AFTER_KEY : AFTER_FOLDER)
   }
 
   #reply(next: Uint8Array | undefined): void {
-    const entries = [...this.#found.keys()]
-    const byGroup = Map.groupBy(entries, (entry) => this.#found.get(entry))
-    const served = this.#served.map(
-      (one, i) => one && { ...one, page: { entries: byGroup.get(i) ?? [], next } }
-    )
-    this.#merged.reply({ served, next, entries })
+    this.#merged.reply({ served: this.#served, entries: this.#found, next })
   }
 }
 

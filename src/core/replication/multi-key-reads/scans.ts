@@ -1,5 +1,5 @@
 import { probe } from '../../../base/platform/code-probe.ts'
-import { compareBytes, equalBytes } from '../../../base/protocol/bytes.ts'
+import { compareBytes, equalBytes, Malformed } from '../../../base/protocol/bytes.ts'
 import { decodeMergedScan } from '../../../base/protocol/merged-scan.ts'
 import { decodeRead, mergeExpiries, type ObservedExpiry } from '../../../base/protocol/read.ts'
 import type { Consistency, Request } from '../../../base/protocol/request.ts'
@@ -21,7 +21,6 @@ import type { Index } from '../../raft/types.ts'
 import { runUnlessDamaged } from '../../state/damage.ts'
 import type { HeldKey } from '../../state/intents.ts'
 import { decodeRecord, hasShortHeader, withoutValue } from '../../state/keys.ts'
-import { FlushedKeys } from '../../state/redis/databases.ts'
 import { DATA_PREFIX, dataSpan, keyText, transactionName, userKeyOf } from '../../state/row-keys.ts'
 import type { RangeOptions, RangePage } from '../../storage/cache/range-read.ts'
 import { redirectToLeader } from '../follower-reads.ts'
@@ -32,6 +31,7 @@ import type { Replica } from '../replica.ts'
 import { decodeOrReject, ok, type ReplyContent, type Responder, readScan } from '../replies.ts'
 import { FolderScan } from './folder-scan.ts'
 import { type IndexedKeys, MergedScan, type Scan, type ServedPage } from './merged-scan.ts'
+import { entryOf, markOf, type ReadTime, readTimeOf, UNMARKED, visibilityOf } from './visibility.ts'
 
 /** Limits concurrent page reads to 4 large or 16 small. Each uses a thread and up to 1 MiB. */
 const READ_COST_MAX = 16
@@ -43,17 +43,13 @@ const SMALL_ENTRIES_MAX = 64
  * again separately; that happens only with large values.
  */
 const BATCH_BYTES_MAX = 4 * 1024 * 1024
+/** Looking up this many keys of the index takes about as long as a large page of one group. */
+const INDEXED_ENTRIES_PER_PAGE = 128
 const NO_KEYS: RangePage = { entries: [], next: undefined }
 /** The maximum number of transactions whose status is queried for one page. */
 const STATUS_QUERIES_MAX = 64
 /** The approximate size of an entry without its key and value. */
 const ENTRY_BYTES = 16
-const NO_VALUE = new Uint8Array(0)
-const UNMARKED: LeaseMark = {}
-/** The read point of a raw scan, at which no key is expired, held or flushed. */
-const NOTHING_HIDDEN = { time: 0, now: 0, heldKeys: [], flushed: new FlushedKeys() } as const
-
-type LeaseMark = Pick<ScanEntry, 'isLeased'>
 
 /** A page without its expired keys, not yet checked against the pending writes of transactions. */
 interface VisiblePage {
@@ -63,14 +59,9 @@ interface VisiblePage {
 }
 
 /** The group's state at the moment when a page was read. */
-interface ReadPoint {
+interface ReadPoint extends ReadTime {
   readonly applied: Index
-  /** See `ReadView.time`. */
-  readonly time: number
-  /** The group clock, which may be ahead of `time`. */
-  readonly now: number
   readonly heldKeys: readonly HeldKey[]
-  readonly flushed: FlushedKeys
 }
 
 /**
@@ -90,9 +81,17 @@ export class Scans {
     this.#cache = cache
   }
 
-  /** Whether a merged scan needs only one iterator. */
-  get hasIndex(): boolean {
-    return this.#cache.keyIndex.isComplete
+  /** How many pages of one group an encoded `merged-scan` counts as in admission. */
+  costOfMerged(body: Uint8Array): number {
+    try {
+      const { groups, scan } = decodeMergedScan(body)
+      const hasIndex = this.#cache.keyIndex.isComplete
+      return hasIndex ? Math.ceil(scan.entriesMax / INDEXED_ENTRIES_PER_PAGE) : groups.length
+    } catch (error) {
+      // The request is rejected as soon as it is admitted.
+      if (error instanceof Malformed) return 1
+      throw error
+    }
   }
 
   answer(scan: Scan): void {
@@ -112,7 +111,7 @@ export class Scans {
     const maySkip = folders !== undefined && consistency === 'strong' && !scan.reverse
     merged.confirm(() => {
       if (maySkip) new FolderScan(merged, scan, folders).start()
-      else merged.read(request, (pages) => merged.reply(pages))
+      else merged.read(request, (page) => merged.reply(page))
     })
   }
 
@@ -321,22 +320,16 @@ function rangeOptionsOf(request: ScanRequest, { now }: ReadPoint): RangeOptions 
 }
 
 function readPointOf({ replica, request, consistency }: Scan, view: ReadView): ReadPoint {
-  if (request.isRaw) return { applied: view.applied, ...NOTHING_HIDDEN }
-  const { state, clock } = replica
-  const { transactions } = state
-  const heldKeys = transactions.holdsAny ? transactions.heldIn(request) : []
-  const now = consistency === 'strong' ? clock.now() : clock.peek()
-  return { applied: view.applied, time: view.time, now, heldKeys, flushed: state.databases.flushed }
+  const { transactions } = replica.state
+  const heldKeys = transactions.holdsAny && !request.isRaw ? transactions.heldIn(request) : []
+  const { time, now, flushed } = readTimeOf(replica, view, request, consistency)
+  return { applied: view.applied, time, now, heldKeys, flushed }
 }
 
 function sendPage({ responder, onPage }: Scan, served: ServedPage): void {
   const { page, applied, waitMs } = served
   if (onPage !== undefined) onPage(served)
   else responder.respond({ ...ok(applied, encodeScanPage(page)), waitMs })
-}
-
-function markOf(lease: number | undefined, { marksLeases }: ScanRequest): LeaseMark {
-  return marksLeases && lease !== undefined ? { isLeased: true } : UNMARKED
 }
 
 function singleKeyPage(
@@ -362,38 +355,28 @@ function visiblePage(
   request: ScanRequest,
   { point, consistency }: { readonly point: ReadPoint; readonly consistency: Consistency }
 ): VisiblePage {
-  const { entriesMax, bytesMax, keysOnly } = request
+  const { entriesMax, bytesMax } = request
   const heldKeys = new Map(point.heldKeys.map((one) => [keyText(one.key), one]))
   const entries: ScanEntry[] = []
   let observedExpiry: ObservedExpiry | undefined
   let bytes = 0
   for (const [at, stored] of rows.entries) {
     const key = userKeyOf(at)
-    const { value, revision, expiresAt, attributes, lease } = decodeRecord(stored)
-    if (point.flushed.has(key, revision)) continue
-    if (expiresAt !== undefined) {
-      const since = heldKeys.size === 0 ? undefined : heldKeys.get(keyText(key))?.since
-      if ((since ?? point.time) >= expiresAt) continue
-      if (point.now >= expiresAt) {
-        if (consistency !== 'eventual')
-          return { entries, next: boundAt(key, request), observedExpiry }
-        observedExpiry = mergeExpiries(observedExpiry, { revision, expiresAt })
-        continue
-      }
+    const record = decodeRecord(stored)
+    const since = heldKeys.size === 0 ? undefined : heldKeys.get(keyText(key))?.since
+    const visibility = visibilityOf(key, record, point, since)
+    if (visibility === 'expiring') {
+      if (consistency !== 'eventual')
+        return { entries, next: boundAt(key, request), observedExpiry }
+      const { revision, expiresAt = 0 } = record
+      observedExpiry = mergeExpiries(observedExpiry, { revision, expiresAt })
     }
-    const returnedValue = keysOnly ? NO_VALUE : value
-    bytes += key.length + returnedValue.length + ENTRY_BYTES
+    if (visibility !== 'shown') continue
+    const entry = entryOf(key, record, request, point.now)
+    bytes += key.length + entry.value.length + ENTRY_BYTES
     const isFull = entries.length >= entriesMax || (entries.length > 0 && bytes > bytesMax)
     if (isFull) return { entries, next: boundAt(key, request), observedExpiry }
-    const entry = { key, value: returnedValue, revision }
-    if (expiresAt === undefined && attributes === undefined && lease === undefined)
-      entries.push(entry)
-    else {
-      const expiry =
-        expiresAt === undefined ? {} : { expiresInMs: expiresAt - point.now, expiresAt }
-      const more = attributes === undefined ? {} : { attributes }
-      entries.push({ ...entry, ...expiry, ...more, ...markOf(lease, request) })
-    }
+    entries.push(entry)
   }
   const next = rows.next === undefined ? undefined : userKeyOf(rows.next)
   return { entries, next: restFrom(next, request), observedExpiry }

@@ -13,6 +13,7 @@ import { type CountOutcome, countRange } from '../../../client/operations/scans/
 import { deleteRange } from '../../../client/operations/scans/delete-range.ts'
 import { PAGES_IN_FLIGHT_MAX, type ScanContext } from '../../../client/operations/scans/scan.ts'
 import { type MergedPage, scanPage } from '../../../client/operations/scans/scan-page.ts'
+import { type GroupsQuery, pagesOfGroups } from '../../../client/routing/merged-scans.ts'
 import type { CallOutcome, MayHold } from '../../../client/routing/types.ts'
 import { deleteRangeAction } from '../../../core/auth/rules.ts'
 import { type Backend, NO_MAP } from '../../backend/backend.ts'
@@ -227,27 +228,31 @@ export class ScanRoutes {
   }
 }
 
-function contextOf(backend: Backend) {
-  return { call: backend.call.bind(backend), clock: realClock, timers: realTimers }
+function contextOf(backend: Backend, call: Backend['call'] = backend.call.bind(backend)) {
+  const base = { call, clock: realClock, timers: realTimers }
+  return {
+    ...base,
+    merging: { ...base, mergeableGroups: (query: GroupsQuery) => backend.mergeableGroups(query) }
+  }
 }
 
 /** Reports the size of the latest pages of all groups, and fails a page that may not be held. */
 function countingContext(backend: Backend, groups: number, mayHold: MayHold): ScanContext {
   const pageBytes = new Map<GroupId, number>()
   let bytes = 0
-  const isHeld = (outcome: CallOutcome<'scan'>): boolean => {
-    if (!outcome.ok) return true
-    let size = 0
-    for (const { key, value } of outcome.page.entries) size += key.length + value.length
-    bytes += size - (pageBytes.get(outcome.group) ?? 0)
-    pageBytes.set(outcome.group, size)
-    return mayHold(bytes, (bytes / pageBytes.size) * groups)
+  const isHeld = (outcome: CallOutcome): boolean => {
+    if (!outcome.ok || (outcome.kind !== 'scan' && outcome.kind !== 'merged-scan')) return true
+    for (const { group, page } of outcome.kind === 'scan' ? [outcome] : pagesOfGroups(outcome)) {
+      let size = 0
+      for (const { key, value } of page.entries) size += key.length + value.length
+      bytes += size - (pageBytes.get(group) ?? 0)
+      pageBytes.set(group, size)
+    }
+    return mayHold(bytes, (bytes / Math.max(1, pageBytes.size)) * groups)
   }
-  return {
-    ...contextOf(backend),
-    call: (operation, options, done) =>
-      backend.call(operation, options, (outcome) => done(isHeld(outcome) ? outcome : NOT_HELD))
-  }
+  return contextOf(backend, (operation, options, done) =>
+    backend.call(operation, options, (outcome) => done(isHeld(outcome) ? outcome : NOT_HELD))
+  )
 }
 
 function groupsIn(backend: Backend, range: KeyRange): readonly GroupId[] | undefined {

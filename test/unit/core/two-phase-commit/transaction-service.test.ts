@@ -18,7 +18,14 @@ const REF = { session: 'a'.repeat(32), seq: 1, anchor: 2, knownApplied: 0 }
 function serviceWith(call: RequestRouter['call']): TransactionService {
   const { timers } = new Simulator('transactions').spawn('node')
   return new TransactionService(
-    { clock, timers, call, links: { slowdown: 1 }, map: () => undefined },
+    {
+      clock,
+      timers,
+      call,
+      links: { slowdown: 1 },
+      map: () => undefined,
+      router: () => ({ mergeableGroups: () => [] })
+    },
     NODE_LIMITS
   )
 }

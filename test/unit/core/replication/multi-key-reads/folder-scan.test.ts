@@ -2,32 +2,30 @@ import { expect, test } from 'vitest'
 import { Malformed, utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import { requestSince } from '../../../../../src/base/protocol/formats.ts'
 import { groupOfPartition } from '../../../../../src/base/protocol/ids.ts'
-import { decodeMergedScan, encodeMergedScan } from '../../../../../src/base/protocol/merged-scan.ts'
-import { keyAfter, type ScanEntry } from '../../../../../src/base/protocol/scan.ts'
+import {
+  decodeMergedScan,
+  encodeMergedScan,
+  type MergedPage
+} from '../../../../../src/base/protocol/merged-scan.ts'
+import { keyAfter } from '../../../../../src/base/protocol/scan.ts'
 import { FolderScan } from '../../../../../src/core/replication/multi-key-reads/folder-scan.ts'
-import type { MergedPages } from '../../../../../src/core/replication/multi-key-reads/merged-scan.ts'
 
 const limits = { entriesMax: 10, bytesMax: 1_000 }
 const scan = { start: utf8(''), end: undefined, reverse: false, keysOnly: false, ...limits }
 const folders = { offset: 0, delimiter: utf8('/') }
 
 test('the reply ends before a round in which a group is no longer served', () => {
-  const entry = { key: utf8('a/1'), value: utf8(''), revision: 1 }
-  const pageOf = (...entries: ScanEntry[]) => ({
-    page: { entries, next: undefined },
-    applied: 1,
-    waitMs: 0
-  })
-  const rounds: MergedPages[] = [
-    { served: [pageOf(entry), pageOf()], next: keyAfter(entry.key), entries: [entry] },
-    { served: [undefined, pageOf()], next: undefined, entries: [] }
+  const key = utf8('a/1')
+  const entries = [{ group: 1, entry: { key, value: utf8(''), revision: 1 } }]
+  const group = { applied: 1, waitMs: 0, observedExpiry: undefined }
+  const rounds: MergedPage[] = [
+    { served: [group, group], next: keyAfter(key), entries },
+    { served: [undefined, group], next: undefined, entries: [] }
   ]
-  const replies: MergedPages[] = []
-  const read = (_: unknown, done: (pages: MergedPages) => void) =>
-    done(rounds.shift() as MergedPages)
-  new FolderScan({ read, reply: (pages) => replies.push(pages) }, scan, folders).start()
-  const served = [{ page: { entries: [entry] } }, { page: { entries: [] } }]
-  expect(replies).toMatchObject([{ served, next: utf8('a0') }])
+  const replies: MergedPage[] = []
+  const read = (_: unknown, done: (page: MergedPage) => void) => done(rounds.shift() as MergedPage)
+  new FolderScan({ read, reply: (page) => replies.push(page) }, scan, folders).start()
+  expect(replies).toEqual([{ served: [group, group], entries, next: utf8('a0') }])
 })
 
 test('only a request with folders needs version 4, and its delimiter must not be empty', () => {

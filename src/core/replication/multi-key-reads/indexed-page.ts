@@ -1,0 +1,101 @@
+import { PAGE_BYTES } from '../../../base/platform/state-store.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
+import type { GroupEntry, MergedScanRequest } from '../../../base/protocol/merged-scan.ts'
+import type { Consistency } from '../../../base/protocol/request.ts'
+import { keyAfter, type ScanRequest } from '../../../base/protocol/scan.ts'
+import { runUnlessDamaged } from '../../state/damage.ts'
+import { decodeRecord } from '../../state/keys.ts'
+import { userKeyOf } from '../../state/row-keys.ts'
+import type { RangePage } from '../../storage/cache/range-read.ts'
+import type { FirstKeys } from '../../storage/index/first-keys.ts'
+import type { Replica } from '../replica.ts'
+import { entryOf, readTimeOf, visibilityOf } from './visibility.ts'
+
+/** What several groups have at the beginning of a span, at one moment. */
+export interface IndexedPage {
+  /** In the order of the scan, and without those of the `separate` groups. */
+  readonly entries: readonly GroupEntry[]
+  readonly next: Uint8Array | undefined
+  /** The part of the scan that ends at `next`. */
+  readonly covered: ScanRequest
+  /**
+   * The groups that need a page of their own, because a transaction or an expiry may have to be
+   * resolved first. Each comes with its rows, unless some are in quarantine.
+   */
+  readonly separate: ReadonlyMap<GroupId, RangePage | undefined>
+}
+
+interface PageQuery extends Pick<MergedScanRequest, 'scan'> {
+  readonly consistency: Consistency
+}
+
+interface StoredRows {
+  readonly rows: { readonly group: GroupId; readonly row: RangePage['entries'][number] }[]
+  readonly entries: GroupEntry[]
+  /** The groups that have an expiring key among `rows`. */
+  readonly expiring: Set<GroupId>
+  bound: Uint8Array | undefined
+}
+
+/**
+ * Reads the records of `keys` until they fill a page. Returns undefined if one is damaged.
+ * `replicas` are the readable ones of the groups.
+ */
+export function readIndexedPage(
+  keys: FirstKeys,
+  replicas: ReadonlyMap<GroupId, Replica>,
+  query: PageQuery
+): IndexedPage | undefined {
+  const { scan } = query
+  const stored: StoredRows = { rows: [], entries: [], expiring: new Set(), bound: keys.bound }
+  if (!runUnlessDamaged(() => readRows(keys, replicas, query, stored))) return undefined
+  const next = stored.bound && userKeyOf(stored.bound)
+  const covered = scan.reverse
+    ? { ...scan, start: next ?? scan.start }
+    : { ...scan, end: next ?? scan.end }
+  const separate = new Map<GroupId, RangePage | undefined>()
+  for (const replica of replicas.values()) {
+    const { group } = replica
+    if (replica.state.quarantine !== undefined) separate.set(group, undefined)
+    else if (stored.expiring.has(group) || hasHolds(replica, covered)) {
+      const entries = stored.rows.filter((one) => one.group === group).map(({ row }) => row)
+      separate.set(group, { entries, next: undefined })
+    }
+  }
+  const entries = stored.entries.filter(({ group }) => !separate.has(group))
+  return { entries, next, covered, separate }
+}
+
+export function hasHolds({ state: { transactions } }: Replica, span: ScanRequest): boolean {
+  return transactions.holdsAny && transactions.heldIn(span).length > 0
+}
+
+function readRows(
+  keys: FirstKeys,
+  replicas: ReadonlyMap<GroupId, Replica>,
+  { scan, consistency }: PageQuery,
+  stored: StoredRows
+): void {
+  const bytesMax = Math.min(PAGE_BYTES, scan.bytesMax * replicas.size)
+  let bytes = 0
+  for (const used of keys.rows) {
+    const { group, key: rowKey } = used
+    if (stored.entries.length === scan.entriesMax || bytes > bytesMax) {
+      stored.bound = scan.reverse ? keyAfter(rowKey) : rowKey
+      return
+    }
+    const replica = replicas.get(group)
+    const view = replica?.state.quarantine === undefined ? replica?.tryRead() : undefined
+    const row = view?.row(used)
+    if (replica === undefined || view === undefined || row === undefined) continue
+    stored.rows.push({ group, row: [rowKey, row] })
+    bytes += row.length
+    const key = userKeyOf(rowKey)
+    const record = decodeRecord(row)
+    const time = readTimeOf(replica, view, scan, consistency)
+    const visibility = visibilityOf(key, record, time)
+    if (visibility === 'expiring') stored.expiring.add(group)
+    if (visibility === 'shown')
+      stored.entries.push({ group, entry: entryOf(key, record, scan, time.now) })
+  }
+}

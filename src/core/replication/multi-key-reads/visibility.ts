@@ -1,0 +1,66 @@
+import type { Consistency } from '../../../base/protocol/request.ts'
+import type { ScanEntry, ScanRequest } from '../../../base/protocol/scan.ts'
+import type { KeyRecord } from '../../state/keys.ts'
+import { FlushedKeys } from '../../state/redis/databases.ts'
+import type { ReadView } from '../partition/read-view.ts'
+import type { Replica } from '../replica.ts'
+
+/** What decides whether a scan shows a stored record of a group. */
+export interface ReadTime {
+  /** See `ReadView.time`. */
+  readonly time: number
+  /** The group clock, which may be ahead of `time`. */
+  readonly now: number
+  readonly flushed: FlushedKeys
+}
+
+/** An `expiring` key has expired by the clock, but no log entry has recorded that time yet. */
+type Visibility = 'shown' | 'hidden' | 'expiring'
+
+export type LeaseMark = Pick<ScanEntry, 'isLeased'>
+
+export const UNMARKED: LeaseMark = {}
+/** The time of a raw scan, at which no key is expired or flushed. */
+const NOTHING_HIDDEN: ReadTime = { time: 0, now: 0, flushed: new FlushedKeys() }
+const NO_VALUE = new Uint8Array(0)
+
+export function readTimeOf(
+  { state, clock }: Replica,
+  view: ReadView,
+  { isRaw }: ScanRequest,
+  consistency: Consistency
+): ReadTime {
+  if (isRaw) return NOTHING_HIDDEN
+  const now = consistency === 'strong' ? clock.now() : clock.peek()
+  return { time: view.time, now, flushed: state.databases.flushed }
+}
+
+/** A key that a transaction holds does not expire after `heldSince`. */
+export function visibilityOf(
+  key: Uint8Array,
+  { revision, expiresAt }: KeyRecord,
+  { time, now, flushed }: ReadTime,
+  heldSince?: number
+): Visibility {
+  if (flushed.has(key, revision)) return 'hidden'
+  if (expiresAt === undefined) return 'shown'
+  if ((heldSince ?? time) >= expiresAt) return 'hidden'
+  return now >= expiresAt ? 'expiring' : 'shown'
+}
+
+export function entryOf(
+  key: Uint8Array,
+  { value, revision, expiresAt, attributes, lease }: KeyRecord,
+  request: ScanRequest,
+  now: number
+): ScanEntry {
+  const entry = { key, value: request.keysOnly ? NO_VALUE : value, revision }
+  if (expiresAt === undefined && attributes === undefined && lease === undefined) return entry
+  const expiry = expiresAt === undefined ? {} : { expiresInMs: expiresAt - now, expiresAt }
+  const more = attributes === undefined ? {} : { attributes }
+  return { ...entry, ...expiry, ...more, ...markOf(lease, request) }
+}
+
+export function markOf(lease: number | undefined, { marksLeases }: ScanRequest): LeaseMark {
+  return marksLeases && lease !== undefined ? { isLeased: true } : UNMARKED
+}
