@@ -1,10 +1,12 @@
 import { createCipheriv, createDecipheriv, getCiphers } from 'node:crypto'
+import { free } from '../platform/large-buffers.ts'
 import { boundMethod, type NoiseFactory } from './libp2p-patches.ts'
 
 /*
  * The Noise library encrypts records below 1,200 bytes in WebAssembly, and larger ones with
  * OpenSSL. But OpenSSL is faster from about 350 bytes on: sealing and opening 1,199 bytes takes it
- * 14 µs instead of 33.
+ * 14 µs instead of 33. For a larger record in one piece, the library would leave a copy to the
+ * garbage collector.
  */
 const BYTES_MIN = 384
 const BYTES_END = 1_200
@@ -37,8 +39,9 @@ export function preferOpenSsl(encrypter: object): void {
     const original = boundMethod(crypto, name) as ((...args: Arguments) => Bytes) | undefined
     if (crypto === undefined || original === undefined) return
     crypto[name] = (...args: Arguments): Bytes => {
-      const { byteLength } = args[0]
-      return byteLength >= BYTES_MIN && byteLength < BYTES_END
+      const [input] = args
+      const { byteLength } = input
+      return byteLength >= BYTES_MIN && (byteLength < BYTES_END || input instanceof Uint8Array)
         ? replacement(...args)
         : original(...args)
     }
@@ -48,7 +51,10 @@ export function preferOpenSsl(encrypter: object): void {
 function encrypt(...[input, nonce, data, key]: Arguments): Uint8Array {
   const cipher = createCipheriv(ALGORITHM, key, nonce, { authTagLength: TAG_BYTES })
   cipher.setAAD(data, { plaintextLength: input.byteLength })
-  return Buffer.concat([cipher.update(input.subarray()), cipher.final(), cipher.getAuthTag()])
+  const ciphertext = cipher.update(input.subarray())
+  const sealed = Buffer.concat([ciphertext, cipher.final(), cipher.getAuthTag()])
+  free(ciphertext)
+  return sealed
 }
 
 /** Throws if the record is not authentic. */

@@ -1,20 +1,11 @@
 import type { Stream } from '@libp2p/interface'
-import type { Cancel } from '../platform/clock.ts'
 import { errorMessage } from '../platform/errors.ts'
-import { GUARANTEED_BYTES } from '../platform/output-budget.ts'
 import { turnEnd } from '../platform/system.ts'
-import { Malformed, putU32 } from '../protocol/bytes.ts'
+import { putU32 } from '../protocol/bytes.ts'
+import { FrameReader } from './frame-reader.ts'
+import { type DirectSend, OUTGOING_DATA } from './libp2p-fast-path.ts'
 import type { Traffic } from './traffic.ts'
 import { DRAINED_BYTES, type FrameGate } from './transport.ts'
-
-/** Frames queued in one event-loop turn are joined into writes of about this size. */
-const WRITE_BYTES = 256 * 1024
-
-/**
- * A larger part is written by itself instead. V8 starts a full garbage collection, of about
- * 100 ms, for every 64 MiB of buffers, which makes a copy cost more than another write.
- */
-const COPIED_BYTES_MAX = 48 * 1024
 
 export interface FrameStreamHandlers {
   readonly traffic: Traffic
@@ -31,12 +22,6 @@ export interface FrameStreamHandlers {
 }
 
 /**
- * A frame is copied if the received chunk that contains it is more than this many times larger.
- * Otherwise a small frame would keep a large chunk in memory.
- */
-const PINNED_RATIO_MAX = 4
-
-/**
  * Sends and receives frames over one long-lived libp2p stream. Frames sent in the same event-loop
  * turn share a write. Measured CPU cost: 500 to 2,000 µs for a new stream, 50 µs for a write, and 2
  * µs for a frame within a write.
@@ -45,6 +30,8 @@ const PINNED_RATIO_MAX = 4
  * exception from a handler is a bug in KeyMesh and does crash it; see `runOrCrash`.
  */
 export class FrameStream {
+  /** Tried before libp2p's `send`. */
+  directSend: DirectSend | undefined
   readonly #stream: Stream
   readonly #reader: FrameReader
   readonly #handlers: FrameStreamHandlers
@@ -164,22 +151,26 @@ export class FrameStream {
   }
 
   #receive(data: Uint8Array | Iterable<Uint8Array>): void {
+    if (data instanceof Uint8Array) this.receive(data)
+    else for (const chunk of data) this.receive(chunk)
+  }
+
+  /** Takes the next bytes of the stream. It frees `owned`, the buffer that they are in, if given. */
+  receive(chunk: Uint8Array, owned?: Uint8Array): void {
+    if (this.#ended) return
+    this.#traffic.bytesIn += chunk.length
     try {
-      if (data instanceof Uint8Array) this.#feed(data)
-      else for (const chunk of data) this.#feed(chunk)
+      if (owned === undefined) this.#reader.feed(chunk, this.#onFrame)
+      else this.#reader.feedOwned(chunk, owned, this.#onFrame)
     } catch (error) {
       this.abort(errorMessage(error))
     }
   }
 
-  #feed(chunk: Uint8Array): void {
-    if (this.#ended) return
-    this.#traffic.bytesIn += chunk.length
-    this.#reader.feed(chunk, (frame) => {
-      this.#traffic.framesIn++
-      runOrCrash(() => this.#handlers.onFrame(frame))
-      return !this.#ended
-    })
+  readonly #onFrame = (frame: Uint8Array): boolean => {
+    this.#traffic.framesIn++
+    runOrCrash(() => this.#handlers.onFrame(frame))
+    return !this.#ended
   }
 
   #schedule(): void {
@@ -199,10 +190,10 @@ export class FrameStream {
     try {
       let from = 0
       while (from < this.#queue.length && !this.#ended && !this.#stream.writableNeedsDrain) {
-        const [buffer, to] = join(this.#queue, from)
+        const [length, to] = join(this.#queue, from, OUTGOING_DATA)
         from = to
-        this.#queuedBytes -= buffer.length
-        this.#stream.send(buffer)
+        this.#queuedBytes -= length
+        if (!this.directSend?.(length)) this.#stream.send(OUTGOING_DATA.slice(0, length))
       }
       this.#queue = from === this.#queue.length ? [] : this.#queue.slice(from)
     } catch (error) {
@@ -252,146 +243,28 @@ export function runOrCrash(run: () => void): void {
   }
 }
 
-/** Joins queue items, starting at `from`. Returns the buffer and the index of the next item. */
-function join(queue: readonly (number | Uint8Array)[], from: number): [Uint8Array, number] {
-  let to = from
-  let length = 0
-  for (; to < queue.length && length < WRITE_BYTES; to++) {
-    const part = queue[to] as number | Uint8Array
-    if (typeof part !== 'number' && part.length > COPIED_BYTES_MAX) {
-      if (length === 0) return [part, to + 1]
-      break
-    }
-    length += sizeOf(part)
-  }
-  const buffer = new Uint8Array(length)
-  let offset = 0
-  for (let i = from; i < to; i++) {
-    const part = queue[i] as number | Uint8Array
-    if (typeof part === 'number') putU32(buffer, offset, part)
-    else buffer.set(part, offset)
-    offset += sizeOf(part)
-  }
-  return [buffer, to]
-}
-
-const sizeOf = (part: number | Uint8Array): number => (typeof part === 'number' ? 4 : part.length)
-
 /**
- * Splits a byte stream into frames, each prefixed with a big-endian u32 length. The length is
- * checked before the frame is buffered, so hostile input costs at most one frame of memory.
+ * Copies queue items into `buffer`, starting at `from`. A part that does not fit is replaced by its
+ * rest. Returns the number of bytes and the index of the next item.
  */
-export class FrameReader {
-  /** Longer frames throw Malformed. The limit may change between frames. */
-  bytesMax: number
-  gate: FrameGate | undefined
-  /** Bytes of an unfinished prefix or frame, in order. */
-  #parts: Uint8Array[] = []
-  #bufferedBytes = 0
-  /** The size of the current frame including its prefix, or 0 while the prefix is incomplete. */
-  #neededBytes = 0
-  /** Set once the gate has admitted the current frame. */
-  #release: Cancel | undefined
-  /** Set once the gate has refused it. Further bytes are then only counted. */
-  #skippedStart: Uint8Array | undefined
-
-  constructor(bytesMax: number) {
-    this.bytesMax = bytesMax
-  }
-
-  /**
-   * Calls `frame` for each frame that ends in `chunk`, and stops if it returns false. Frames may be
-   * views of `chunk`, which therefore must not be modified afterwards. Throws Malformed.
-   */
-  feed(chunk: Uint8Array, frame: (frame: Uint8Array) => boolean): void {
-    let rest = chunk
-    if (this.#bufferedBytes > 0) {
-      if (this.#neededBytes === 0) {
-        rest = this.#bufferUpTo(4, rest)
-        if (this.#bufferedBytes < 4) return
-        this.#neededBytes = 4 + this.#length(this.#concat(), 0)
-      }
-      rest = this.#bufferUpTo(this.#neededBytes, rest)
-      if (this.#bufferedBytes < this.#neededBytes) return this.#askGate()
-      if (!this.#complete(frame)) return
-    }
-    let offset = 0
-    while (rest.length - offset >= 4) {
-      const end = offset + 4 + this.#length(rest, offset)
-      if (end > rest.length) {
-        this.#neededBytes = end - offset
-        break
-      }
-      if (!frame(sliceFrame(rest, offset + 4, end))) return
-      offset = end
-    }
-    if (offset < rest.length) {
-      this.#parts = [rest.subarray(offset)]
-      this.#bufferedBytes = rest.length - offset
-      this.#askGate()
+function join(queue: (number | Uint8Array)[], from: number, buffer: Uint8Array): [number, number] {
+  let length = 0
+  let to = from
+  for (; to < queue.length; to++) {
+    const part = queue[to] as number | Uint8Array
+    const room = buffer.length - length
+    if (typeof part === 'number') {
+      if (room < 4) break
+      putU32(buffer, length, part)
+      length += 4
+    } else if (part.length <= room) {
+      buffer.set(part, length)
+      length += part.length
+    } else {
+      buffer.set(part.subarray(0, room), length)
+      queue[to] = part.subarray(room)
+      return [buffer.length, to]
     }
   }
-
-  /** Drops the current frame. */
-  reset(): void {
-    this.#parts = []
-    this.#bufferedBytes = 0
-    this.#neededBytes = 0
-    this.#skippedStart = undefined
-    this.#release?.()
-    this.#release = undefined
-  }
-
-  #complete(frame: (frame: Uint8Array) => boolean): boolean {
-    const isSkipped = this.#skippedStart !== undefined
-    const bytes = this.#skippedStart ?? this.#concat()
-    this.reset()
-    if (!isSkipped) return frame(sliceFrame(bytes, 4, bytes.length))
-    this.gate?.onSkipped(bytes)
-    return true
-  }
-
-  /** A length alone reserves nothing, because its frame may never follow. */
-  #askGate(): void {
-    const startBytes = 4 + GUARANTEED_BYTES
-    if (this.gate === undefined || this.#bufferedBytes < startBytes) return
-    if (this.#release !== undefined || this.#skippedStart !== undefined) return
-    this.#release = this.gate.admit(this.#neededBytes, () => this.#bufferedBytes)
-    if (this.#release !== undefined) return
-    this.#skippedStart = new Uint8Array(this.#concat().subarray(4, startBytes))
-    this.#parts = []
-  }
-
-  /** Buffers the start of `chunk` until `total` bytes are buffered, and returns the rest. */
-  #bufferUpTo(total: number, chunk: Uint8Array): Uint8Array {
-    const taken = chunk.subarray(0, total - this.#bufferedBytes)
-    if (taken.length > 0 && this.#skippedStart === undefined) this.#parts.push(taken)
-    this.#bufferedBytes += taken.length
-    return chunk.subarray(taken.length)
-  }
-
-  #concat(): Uint8Array {
-    if (this.#parts.length === 1) return this.#parts[0] as Uint8Array
-    const joined = new Uint8Array(this.#bufferedBytes)
-    let offset = 0
-    for (const part of this.#parts) {
-      joined.set(part, offset)
-      offset += part.length
-    }
-    this.#parts = [joined]
-    return joined
-  }
-
-  #length(bytes: Uint8Array, offset: number): number {
-    const at = bytes.byteOffset + offset
-    const length = new DataView(bytes.buffer, at, 4).getUint32(0)
-    if (length > this.bytesMax)
-      throw new Malformed(`the frame has ${length} bytes; the maximum is ${this.bytesMax}`)
-    return length
-  }
-}
-
-function sliceFrame({ buffer, byteOffset }: Uint8Array, start: number, end: number): Uint8Array {
-  const view = new Uint8Array(buffer, byteOffset + start, end - start)
-  return view.length * PINNED_RATIO_MAX < buffer.byteLength ? view.slice() : view
+  return [length, to]
 }

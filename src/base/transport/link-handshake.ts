@@ -133,7 +133,7 @@ export class PeerConnection {
       bytesMax: GREETING_BYTES_MAX,
       queuedBytesMax
     })
-    useFastPath(this.connection, stream)
+    frames.directSend = useFastPath(this.connection, stream, frames)
     if (channel === 'main') this.main = frames
     else this.bulk = frames
     return frames

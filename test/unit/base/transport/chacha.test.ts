@@ -3,7 +3,7 @@ import { expect, test } from 'vitest'
 import { seededRandom } from '../../../../src/base/platform/random.ts'
 import { preferOpenSsl } from '../../../../src/base/transport/chacha.ts'
 
-test.each([0, 367, 368, 383, 384, 1_183, 1_184, 1_199, 1_200])(
+test.each([0, 367, 368, 383, 384, 1_183, 1_184, 1_199, 1_200, 5_000])(
   'a record of %i bytes is sealed as the Noise library seals it, and must be authentic',
   (length) => {
     const random = seededRandom('chacha')

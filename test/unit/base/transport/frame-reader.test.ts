@@ -1,7 +1,8 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
+import { seededRandom } from '../../../../src/base/platform/random.ts'
 import { Malformed } from '../../../../src/base/protocol/bytes.ts'
-import { FrameReader } from '../../../../src/base/transport/frame-stream.ts'
+import { FrameReader } from '../../../../src/base/transport/frame-reader.ts'
 
 function framed(...frames: readonly Uint8Array[]): Buffer {
   return Buffer.concat(
@@ -19,6 +20,8 @@ function read(chunks: Iterable<Uint8Array>, bytesMax = 1_000): Uint8Array[] {
   for (const chunk of chunks) reader.feed(chunk, (frame) => frames.push(frame) > 0)
   return frames
 }
+
+const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex')
 
 const texts = (frames: readonly Uint8Array[]): string[] =>
   frames.map((frame) => Buffer.from(frame).toString())
@@ -109,4 +112,32 @@ test.each([1_000, 30_000])('a gate admits or skips large frames in pieces of %i 
   for (let at = 0; at < 240_000; at += step) reader.feed(stream.subarray(at, at + step), record)
   reader.reset()
   expect(events).toEqual(['16384 of 0', '5000 of 1', 'released', '80000 of 2', 'released'])
+})
+
+test('owned chunks are all freed, and no frame loses its bytes', () => {
+  const random = seededRandom('owned chunks')
+  const size = fc.oneof(fc.nat(8), fc.nat(30_000))
+  const cut = fc.tuple(fc.oneof(fc.nat(5), fc.nat(40_000)), fc.boolean())
+  fc.assert(
+    fc.property(fc.array(size, { maxLength: 6 }), fc.array(cut), (sizes, cuts) => {
+      const sent = sizes.map((length) => random.bytes(length))
+      let rest: Uint8Array = framed(...sent)
+      const reader = new FrameReader(30_000)
+      const frames: Uint8Array[] = []
+      const collect = (frame: Uint8Array): boolean => frames.push(frame) > 0
+      const owned: Uint8Array[] = []
+      for (const [length, isOwned] of [...cuts, [rest.length, true] as const]) {
+        const chunk = rest.subarray(0, length)
+        rest = rest.subarray(length)
+        if (isOwned) {
+          const buffer = new Uint8Array(4_096 + chunk.length)
+          buffer.set(chunk)
+          owned.push(buffer)
+          reader.feedOwned(buffer.subarray(0, chunk.length), buffer, collect)
+        } else reader.feed(chunk, collect)
+      }
+      expect(frames.map(hex)).toEqual(sent.map(hex))
+      expect(owned.filter(({ length }) => length > 0).length).toBe(0)
+    })
+  )
 })

@@ -1,0 +1,29 @@
+/*
+ * V8 collects its whole heap, in about 100 ms of CPU time, whenever buffers have grown by about
+ * 50 MiB, even if all of them are garbage. A buffer that is freed explicitly does not count, and
+ * the next one reuses its memory while that is still in the CPU's cache.
+ */
+
+/** For a shorter buffer, neither function would save time. */
+const LARGE_BYTES_MIN = 4 * 1024
+
+/** The caller must overwrite all bytes, which may be those of any freed buffer. */
+export function allocateUninitialized(length: number): Uint8Array {
+  if (length < LARGE_BYTES_MIN) return new Uint8Array(length)
+  return new Uint8Array(Buffer.allocUnsafeSlow(length).buffer, 0, length)
+}
+
+/** Whether `bytes` is large and fills its buffer, which is therefore no shared pool. */
+export const canFree = (bytes: Uint8Array): boolean =>
+  bytes.length >= LARGE_BYTES_MIN && bytes.length === bytes.buffer.byteLength
+
+/**
+ * Frees the memory of `bytes` now if `canFree`, which makes every view of it empty. So the caller
+ * must own all views.
+ *
+ * V8 compiles slightly slower code once any buffer has been detached like this. Loading the Noise
+ * library has that effect already.
+ */
+export function free(bytes: Uint8Array): void {
+  if (canFree(bytes)) (bytes.buffer as ArrayBuffer).transfer(0)
+}
