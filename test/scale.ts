@@ -15,7 +15,8 @@ export function seeds(count: number, first = 1): number[] {
   return Array.from({ length: integerVariable('TEST_SEEDS', 1) ?? count }, (_, i) => from + i)
 }
 
-function integerVariable(name: string, min: number): number | undefined {
+/** Throws unless the environment variable is unset or an integer of at least `min`. */
+export function integerVariable(name: string, min: number): number | undefined {
   const text = process.env[name]
   if (text === undefined) return undefined
   if (/^\d+$/.test(text) && Number(text) >= min) return Number(text)

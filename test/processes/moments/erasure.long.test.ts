@@ -27,6 +27,15 @@ test('an erasure covers what the cluster deletes only in the background', async 
   await setHistory('24h')
   await using kv = await connect({ seeds, timeout: READY_MS_MAX })
   const samples = new Map<string, Buffer>()
+  const medium = new Map<string, string>()
+  const data = join(sandbox.directory, 'node')
+  // LevelDB's own records of its tables and compactions may name keys.
+  const holders = (sample: Buffer): string[] =>
+    readdirSync(data, { recursive: true })
+      .map((name) => join(data, String(name)))
+      .filter((path) => !(isKeySample(sample) && /MANIFEST|LOG/.test(path)) && holds(path, sample))
+  const isKeySample = (sample: Buffer): boolean =>
+    [...medium.values()].some((key) => key.includes(`${sample}`))
   const secret = (name: string): Buffer => {
     const content = randomBytes(300_000)
     samples.set(name, content.subarray(5_000, 5_032))
@@ -47,6 +56,17 @@ test('an erasure covers what the cluster deletes only in the background', async 
     }
     await expect(files.write('c', aborted())).rejects.toThrow('the source has failed')
   }
+  // Such values share a file with others, and their keys are in two indexes.
+  for (const name of ['kept', 'deleted', 'replaced']) {
+    const [key, value] = [randomBytes(32).toString('hex'), randomBytes(400).toString('hex')]
+    samples.set(`${name} key`, Buffer.from(key.slice(16, 48)))
+    samples.set(`${name} value`, Buffer.from(value.slice(100, 132)))
+    await kv.put(`m${key}`, value)
+    medium.set(name, `m${key}`)
+  }
+  await expect.poll(() => holders(samples.get('replaced value') as Buffer).join()).toMatch(/value-/)
+  await kv.put(medium.get('replaced') as string, 'small')
+  for (const name of ['deleted', 'replaced']) await kv.delete(medium.get(name) as string)
   const redis = new Redis(await node.listening('redis'))
   await redis.rpush('list', secret('list'), secret('list, second item'))
   await redis.flushdb()
@@ -56,10 +76,13 @@ test('an erasure covers what the cluster deletes only in the background', async 
 
   const log = (): string => readFileSync(node.logFile, 'utf8')
   await expect.poll(log, { timeout: READY_MS_MAX }).toContain('deleted values erased')
-  const data = join(sandbox.directory, 'node')
-  const paths = readdirSync(data, { recursive: true }).map((name) => join(data, String(name)))
-  const found = [...samples].filter(([, sample]) => paths.some((path) => holds(path, sample)))
-  expect(found.map(([name]) => name)).toEqual(['files/kept', 'uploads:kept'])
+  const found = [...samples].filter(([, sample]) => holders(sample).length > 0)
+  expect(found.map(([name]) => name)).toEqual([
+    'files/kept',
+    'uploads:kept',
+    'kept key',
+    'kept value'
+  ])
   await using snapshot = await kv.snapshot()
   expect(snapshot.cursor).toBeDefined()
 })

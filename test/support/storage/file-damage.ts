@@ -39,14 +39,21 @@ export const tablesIn = (state: string) =>
   readManifest(fs.readFileSync(join(state, currentManifest(state)))).tables
 
 /** The blocks of LevelDB's tables that hold only rows of `group`. */
-export function* blocksOf(state: string, group: GroupId): Generator<FilePart> {
+export const blocksOf = (state: string, group: GroupId): Generator<FilePart> =>
+  blocksWith(state, (key) => groupOfStateKey(key) === group)
+
+/** The blocks of LevelDB's tables whose two bounds match. */
+export function* blocksWith(
+  state: string,
+  matches: (key: Uint8Array) => boolean
+): Generator<FilePart> {
   for (const table of tablesIn(state).values()) {
     const file = join(state, fileName(table.number, 'ldb'))
     const contents = fs.readFileSync(file)
     const read = (start: number, end: number): Uint8Array => contents.subarray(start, end)
     const index = new TableIndex(table.bytes, read)
     for (let i = 1; i < index.blockCount; i++) {
-      if ([i - 1, i].some((at) => groupOfStateKey(index.separator(at)) !== group)) continue
+      if ([i - 1, i].some((at) => !matches(index.separator(at)))) continue
       const { byteOffset, length } = index.uncheckedBlock(read, i)
       yield { file, offset: byteOffset - contents.byteOffset, length }
     }

@@ -113,6 +113,11 @@ const STORAGE_METRICS: readonly Metric<MetricsSource>[] = [
     ({ server }) => server.services.cache.values.garbageBytes
   ),
   gauge(
+    'keymesh_key_index_complete',
+    '1 once the key index is built. Until then, short scans are slower.',
+    ({ server }) => Number(server.services.cache.keyIndex.isComplete)
+  ),
+  gauge(
     'keymesh_log_bytes',
     'Size of the Raft log on disk.',
     ({ server }) => server.services.log.bytes
