@@ -180,9 +180,8 @@ export class FollowerReads {
     this.count++
     const { staleness, state, raft } = replica
     staleness.needsRefresh = true
-    const { status } = raft
     // A sole voter is always current.
-    if (status.committedInTerm && raft.isQuorum(() => false)) return 0
+    if (replica.log.isCurrent && raft.isQuorum(() => false)) return 0
     const { currentAt } = staleness
     if (currentAt > Number.NEGATIVE_INFINITY) {
       return Math.ceil(this.#options.clock.monotonic() - currentAt)

@@ -25,6 +25,10 @@ export function rowsUsedBy(command: Command, state: StateMachine): UsedRow[] {
     case 'claim':
       rows.add(idempotencyRowKey(operation.idempotency.key))
       break
+    case 'transact':
+    case 'create':
+      if (operation.idempotent) rows.add(idempotencyRowKey(operation.idempotent.idempotency.key))
+      break
     case 'commit':
     case 'resolve':
       for (const { type, key } of state.transactions.part(command)?.holds ?? NONE)
@@ -63,8 +67,9 @@ class RowList {
   }
 
   addKey(key: Uint8Array, needed: RecordPart, group = this.#state.group): void {
-    // The history copies the old value.
-    const part = this.#state.history.isRecording ? 'whole' : needed
+    // The history and the open backups copy the old value.
+    const { history, backups } = this.#state
+    const part = history.isRecording || backups.savesRows ? 'whole' : needed
     this.all.push({ group, key: dataLookup(key), part })
   }
 

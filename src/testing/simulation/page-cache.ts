@@ -1,6 +1,6 @@
 import type { Random } from '../../base/platform/random.ts'
 
-/** What a prefetch has read stays in memory this long. */
+/** What a prefetch has read stays in memory this long, after any slower one has ended. */
 const KEPT_MS = 2_000
 
 /** Decides which reads of a simulated node have to wait for its disk. */
@@ -34,6 +34,6 @@ export class PageCache {
 
   onRead(place: string): void {
     const ageMs = this.#now() - (this.#fetchedAt.get(place) ?? Number.NEGATIVE_INFINITY)
-    if (ageMs > KEPT_MS) this.blockingReads.push(place)
+    if (ageMs > KEPT_MS + this.readMs) this.blockingReads.push(place)
   }
 }

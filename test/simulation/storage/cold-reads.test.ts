@@ -1,12 +1,19 @@
 import { expect, test } from 'vitest'
+import { assert } from '../../../src/base/platform/assert.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
+import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
+import type { NodeLimits } from '../../../src/core/runtime/limits.ts'
+import { isPageRow } from '../../../src/core/state/redis/pages.ts'
 import { keyOfText } from '../../../src/core/storage/cache/record-cache.ts'
-import { isUserKey } from '../../../src/core/storage/store-keys.ts'
+import { isUserKey, subKeyOf } from '../../../src/core/storage/store-keys.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
+import { longTest } from '../../long-test.ts'
 import { awaitResult } from '../../support/simulation/cluster.ts'
+import { Connection, keysApart, numbered } from '../redis/connection.ts'
 import { CheckedCalls } from './row-damage.ts'
 
 // Goal: no request makes a node wait for its disk. Method: restart the nodes with a slow disk, and
@@ -20,8 +27,19 @@ const nameOf = (i: number): string => `key${100 + i}`
 const keyAt = (i: number): Uint8Array => utf8(nameOf(i))
 const keysFrom = (first: number): Uint8Array[] => [0, 1, 2, 3, 4, 5].map((i) => keyAt(first + i))
 
-function startCold(seed: string, readMs: number, placement: 'sets' | 'partitions') {
-  const options = { nodes: 3, replicas: 3, partitions: PARTITIONS, clients: 1, limits: {} }
+interface ColdOptions {
+  readonly limits?: Partial<NodeLimits>
+  /** Writes further data before the restart. */
+  readonly fill?: (cluster: SimulatedCluster) => void
+}
+
+function startCold(
+  seed: string,
+  readMs: number,
+  placement: 'sets' | 'partitions',
+  { limits = {}, fill }: ColdOptions = {}
+) {
+  const options = { nodes: 3, replicas: 3, partitions: PARTITIONS, clients: 1, limits }
   const cluster = new SimulatedCluster(new Simulator(seed), { ...options, placement })
   const awaitHealth = () => expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
   cluster.boot()
@@ -29,12 +47,11 @@ function startCold(seed: string, readMs: number, placement: 'sets' | 'partitions
   const calls = new CheckedCalls(cluster)
   for (let i = 0; i < KEY_COUNT; i++) calls.put(nameOf(i), '1'.padEnd(LENGTHS[i % 3] ?? 0))
   calls.finish()
+  fill?.(cluster)
   cluster.run(3_000)
   for (const node of cluster.nodes) node.kill()
   for (const node of cluster.nodes) node.boot()
   awaitHealth()
-  // A new leader applies earlier entries without fetching, so let the leaders settle first.
-  cluster.run(30_000)
   for (const { store } of cluster.nodes)
     Object.assign(store.pageCache, { readMs, isRecording: true })
   return { cluster, calls }
@@ -43,10 +60,12 @@ function startCold(seed: string, readMs: number, placement: 'sets' | 'partitions
 const call = (cluster: SimulatedCluster, operation: CallOperation): CallOutcome =>
   awaitResult(cluster, (done) => cluster.clients[0]?.call(operation, 10_000, done))
 
-const blockingReads = ({ nodes }: SimulatedCluster): string[] =>
+const isData = (key: Uint8Array): boolean => isUserKey(key) || isPageRow(subKeyOf(key))
+
+const blockingReads = ({ nodes }: Pick<SimulatedCluster, 'nodes'>): string[] =>
   nodes
     .flatMap(({ store }) => store.pageCache.blockingReads)
-    .filter((place) => place.startsWith('value-') || isUserKey(keyOfText(place)))
+    .filter((place) => place.startsWith('value-') || isData(keyOfText(place)))
 
 const value = utf8('new'.padEnd(600))
 const scan = { start: keyAt(60), end: undefined, reverse: false, keysOnly: false }
@@ -97,13 +116,76 @@ test('a get of a cached key does not wait for gets that need the disk', () => {
   calls.finish()
 })
 
-test('a new leader serves the entries whose rows it was still fetching', () => {
+test('a new leader goes on fetching the rows of earlier entries, and then serves them', () => {
   const { cluster, calls } = startCold('failover', 0, 'sets')
   const leader = cluster.nodes.find(({ server }) => server?.nodeReplicas.get(1)?.isLeader)
-  for (const node of cluster.nodes) if (node !== leader) node.store.pageCache.readMs = 4_000
+  for (const node of cluster.nodes) if (node !== leader) node.store.pageCache.readMs = 6_000
   for (let i = 0; i < 30; i++) calls.put(nameOf(i), 'changed')
   calls.finish()
   leader?.kill()
   for (let i = 0; i < 30; i++) calls.get(nameOf(i))
   calls.finish()
+  expect(blockingReads({ nodes: cluster.nodes.filter((node) => node !== leader) })).toEqual([])
+})
+
+test('restarted nodes fetch the rows of the entries that they apply again', () => {
+  const { cluster, calls } = startCold('replay', 5, 'sets', { limits: { flushMs: 2_500 } })
+  for (let i = 0; i < 30; i++) calls.put(nameOf(i), 'changed')
+  calls.finish()
+  for (const node of cluster.nodes) node.kill()
+  cluster.run(3_000)
+  for (const node of cluster.nodes) node.boot()
+  for (let i = 0; i < 30; i++) calls.get(nameOf(i))
+  calls.finish()
+  expect(blockingReads(cluster)).toEqual([])
+})
+
+longTest('a follower with a slow disk takes only so many entries, and catches up later', () => {
+  const { cluster, calls } = startCold('backlog', 0, 'sets')
+  const group = groupOfPartition(partitionOf(keyAt(0), PARTITIONS))
+  const logOn = ({ server }: SimulatedNode) => server?.nodeReplicas.logOf(group)
+  const node = cluster.nodes.find((one) => !logOn(one)?.isLeader)
+  const raft = node && logOn(node)?.raft
+  assert(node !== undefined && raft !== undefined, 'the log has no follower')
+  node.store.pageCache.readMs = 30_000
+  for (let i = 0; i < 24; i++) {
+    calls.put(nameOf(0), `${i}`.padEnd(1_000_000))
+    calls.finish()
+  }
+  const commit = Math.max(...cluster.nodes.map((one) => logOn(one)?.raft.commit ?? 0))
+  expect(raft.status.lastIndex).toBeLessThan(commit)
+  node.store.pageCache.readMs = 0
+  const applied = (): number => logOn(node)?.states.applied.index ?? 0
+  expect(cluster.runTo(70_000, () => applied() >= commit)).toBe(true)
+})
+
+const FIELDS = numbered('field', 1_500)
+const [FAR = '', FURTHER = ''] = keysApart(PARTITIONS, 2)
+
+function fillRedis(cluster: SimulatedCluster): void {
+  const redis = new Connection(cluster)
+  for (const key of [...numbered('s', 6), FAR, FURTHER]) redis.run(['set', key, '1'.repeat(700)])
+  for (const key of numbered('h', 4))
+    redis.run(['hset', key, ...FIELDS.flatMap((field) => [field, field.padEnd(60)])])
+  redis.run(['rpush', 'list', ...FIELDS.map((field) => field.padEnd(60))])
+}
+
+test.each([
+  ['on the event loop', {}],
+  ['in workers', { redisInlineUnitsMax: 0 }]
+])('Redis commands %s read no row that was not fetched ahead', (name, limits) => {
+  const { cluster } = startCold(name, 5, 'sets', { limits, fill: fillRedis })
+  const redis = new Connection(cluster)
+  expect(redis.run('strlen s0')).toBe(700)
+  expect(redis.run('exists s1 s2 absent')).toBe(2)
+  expect(redis.run('append s3 x')).toBe(701)
+  expect(redis.exec('strlen s4', 'del s5')).toEqual([700, 1])
+  expect(redis.run(['exists', FAR, FURTHER])).toBe(2)
+  expect(redis.run('hstrlen h0 field700')).toBe(60)
+  expect(redis.run('hset h1 field700 new')).toBe(0)
+  expect(redis.run('hkeys h2')).toHaveLength(FIELDS.length)
+  expect(redis.run(['eval', "return redis.call('hdel', KEYS[1], 'field9')", '1', 'h3'])).toBe(1)
+  expect(redis.run('blpop list 1')).toEqual(['list', 'field0'.padEnd(60)])
+  cluster.run(500)
+  expect(blockingReads(cluster)).toEqual([])
 })

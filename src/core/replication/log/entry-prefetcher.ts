@@ -1,5 +1,6 @@
 import { probe } from '../../../base/platform/code-probe.ts'
-import type { Entry, Index } from '../../raft/types.ts'
+import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import type { Entry, Index, Message } from '../../raft/types.ts'
 import { decodeBody, keepCommands, takeCommands } from '../../state/log-entry.ts'
 import type { LogState } from '../../state/log-state.ts'
 import type { UsedRow } from '../../state/rows.ts'
@@ -8,13 +9,20 @@ import type { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
 
 /** The rows of this many entries are fetched at once. */
 const AHEAD_ENTRIES = 32
-/**
- * With more committed entries than this waiting, they are applied although that blocks. A follower
- * with a slow disk then receives no further ones, and cannot run out of memory.
- */
 const BACKLOG_BYTES_MAX = 16 * 1024 * 1024
 /** The memory of an entry without its data. */
 const ENTRY_BYTES = 256
+
+/**
+ * Whether a follower must drop `message`, because too many committed entries wait for their rows.
+ * To the leader it looks lost. A leader's own backlog is limited by the admission of writes.
+ */
+export function exceedsBacklog(waiting: readonly Entry[], message: Message): boolean {
+  if (message.type !== 'append' || message.entries.length === 0) return false
+  let bytes = 0
+  for (const { data } of waiting) bytes += ENTRY_BYTES + data.length
+  return bytes > BACKLOG_BYTES_MAX
+}
 
 /**
  * While reads wait for the disk, fetches the rows of committed entries on other threads before they
@@ -34,14 +42,12 @@ export class EntryPrefetcher {
   /** Whether `entries[at]`, which is next to be applied, should wait for its rows. */
   holdsBack(entries: readonly Entry[], at: number, states: LogState): boolean {
     if (this.#fetching.size === 0 && !this.#cache.isCold) return false
+    // The leader of the cluster takes its map for current once it has committed an entry.
+    if (states.group === SYSTEM_GROUP) return false
     const { index } = entries[at] as Entry
     const first = at + Math.max(0, this.#lastStarted + 1 - index)
     for (const entry of entries.slice(first, at + AHEAD_ENTRIES)) this.#start(entry, states)
-    if (!this.#fetching.has(index)) return false
-    let bytes = 0
-    for (let i = at + 1; i < entries.length && bytes <= BACKLOG_BYTES_MAX; i++)
-      bytes += ENTRY_BYTES + (entries[i] as Entry).data.length
-    return bytes <= BACKLOG_BYTES_MAX
+    return this.#fetching.has(index)
   }
 
   #start(entry: Entry, states: LogState): void {

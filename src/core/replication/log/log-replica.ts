@@ -28,7 +28,7 @@ import { replicaLinks } from '../time/link-times.ts'
 import { mustDropAppend } from '../writes/disk-space.ts'
 import { LargeWrites } from '../writes/large-writes.ts'
 import { withoutEarlyLogChange } from '../writes/log-change-order.ts'
-import { EntryPrefetcher } from './entry-prefetcher.ts'
+import { EntryPrefetcher, exceedsBacklog } from './entry-prefetcher.ts'
 import type { LogDepsOf } from './log-deps.ts'
 import { nextReady } from './next-ready.ts'
 import { refuseProposal } from './refused-proposals.ts'
@@ -269,6 +269,7 @@ export class LogReplica implements ReplicaLog {
     // Drop appends that the disk cannot take. To the leader they look like lost messages, and the
     // entries can still commit if a majority has space.
     if (mustDropAppend(this, message, this.#deps.diskSpace)) return
+    if (this.#awaitsRows && exceedsBacklog(this.#deferred, message)) return
     this.locations.record(message.from, from)
     const storable = withoutEarlyLogChange(this, message, this.#deps.diskSpace)
     this.raft.step({ type: 'receive', message: storable })
@@ -499,9 +500,7 @@ export class LogReplica implements ReplicaLog {
     let count = 0
     for (const entry of entries) {
       if (this.#deps.awaitsFlush(this)) break
-      // A leader serves only from a state that has all entries of earlier terms.
-      const mayWait = !this.raft.isLeader || entry.term === this.raft.currentTerm
-      this.#awaitsRows = mayWait && this.#prefetcher.holdsBack(entries, count, this.states)
+      this.#awaitsRows = this.#prefetcher.holdsBack(entries, count, this.states)
       if (this.#awaitsRows) break
       count++
       const wasReleased = this.states.release !== undefined
@@ -581,7 +580,6 @@ export class LogReplica implements ReplicaLog {
     if (term === this.#lastLeaderTerm) return
     this.#lastLeaderTerm = term
     this.#abandonProposals()
-    if (this.#awaitsRows) this.applyDeferred()
     this.waits.releaseCommitWaiters(false)
     this.#deps.onLogLeadershipChanged(this)
     for (const replica of this.#replicas.values()) replica.onLeadershipChanged()

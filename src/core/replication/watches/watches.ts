@@ -497,14 +497,13 @@ export class Watches {
     return this.#isStale(source.replica) ? 'stale' : source
   }
 
-  #isStale({ staleness, raft }: Replica): boolean {
+  #isStale({ staleness, raft, log }: Replica): boolean {
     const now = this.#options.clock.monotonic()
     // A staler replica may be missing changes, and does not serve watches.
     if (now - staleness.currentAt <= DEAD_LINK_MS * this.#options.links.slowdown) return false
     staleness.needsRefresh = true
-    const { status } = raft
-    // A group's only voter is never stale once it has committed an entry in its term.
-    return !(status.committedInTerm && raft.isQuorum(() => false))
+    // A group's only voter is never stale once it has applied an entry of its term.
+    return !(log.isCurrent && raft.isQuorum(() => false))
   }
 }
 

@@ -14,6 +14,7 @@ import type { DiskLevel } from '../../../base/protocol/limits.ts'
 import { StateDamaged } from '../../state/damage.ts'
 import { isBlockKey } from '../../state/row-keys.ts'
 import { keyText } from '../cache/record-cache.ts'
+import { fetchAll } from '../fetch-all.ts'
 import {
   currentGeneration,
   isUserKey,
@@ -215,7 +216,14 @@ export class SeparatedStore implements StateStore {
   }
 
   write(batch: readonly RowWrite[], done: Done): void {
-    this.#exclusively((end) => this.#write(batch, end, false), done)
+    this.#exclusively((end) => {
+      const unread = this.isCold() && this.#files.sizes.size > 0 ? batch.filter(isBlindDelete) : []
+      fetchAll(
+        unread,
+        ({ key }, fetched) => this.#rows.prefetch(key, fetched),
+        () => this.#write(batch, end, false)
+      )
+    }, done)
   }
 
   /** Like `write`, but writes nothing unless the batch fits into `room`. */
@@ -401,6 +409,10 @@ export class SeparatedStore implements StateStore {
     if (startsWith(key, prefix)) this.#options.onFault(damage)
   }
 }
+
+/** Whether the write looks up a row that nobody has read before, to find its value in a file. */
+const isBlindDelete = ({ key, value, replacedBytes, wasStored }: RowWrite): boolean =>
+  key[0] !== 0 && value === undefined && !replacedBytes && wasStored !== false
 
 /** Adds the writes that store a value, which is in a file or else in its row. */
 function addRows(rows: StateWrite[], { write, replaced, placed: at }: LargeWrite): void {

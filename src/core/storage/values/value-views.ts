@@ -10,8 +10,9 @@ import {
   ViewExpired
 } from '../../../base/platform/state-store.ts'
 import { equalBytes } from '../../../base/protocol/bytes.ts'
+import { isBlockKey, PAGE_PREFIX } from '../../state/row-keys.ts'
 import { fetchAll } from '../fetch-all.ts'
-import { isUserKey, rangeAfter } from '../store-keys.ts'
+import { isUserKey, PREFIX_BYTES, rangeAfter } from '../store-keys.ts'
 import {
   decodeReference,
   type FileNumber,
@@ -152,7 +153,7 @@ export class ValueView implements StateView {
 }
 
 /**
- * The values of user keys that a page of `rows` will read. While they are fetched, writes no longer
+ * The values of user data that a page of `rows` will read. While they are fetched, writes no longer
  * wait for the view, so that its next page may fail with ViewExpired.
  */
 function neededValues(rows: readonly PageEntry[], { isHeadEnough }: KeyRange): Location[] {
@@ -160,13 +161,16 @@ function neededValues(rows: readonly PageEntry[], { isHeadEnough }: KeyRange): L
   let bytes = 0
   for (const [key, row] of rows) {
     if (bytes >= PAGE_BYTES) break
-    const reference = isUserKey(key) ? decodeReference(key, row) : undefined
+    const reference = isUserData(key) ? decodeReference(key, row) : undefined
     const isNeeded = reference !== undefined && !isHeadEnough?.(headOf(row))
     if (isNeeded) locations.push(reference)
     bytes += key.length + (isNeeded ? reference : row).length
   }
   return locations
 }
+
+const isUserData = (key: Uint8Array): boolean =>
+  isUserKey(key) || isBlockKey(key, PREFIX_BYTES) || key[PREFIX_BYTES] === PAGE_PREFIX[0]
 
 /** Keeps references from `skip`, which expects values. */
 function withoutReferences(range: KeyRange): KeyRange {

@@ -30,6 +30,7 @@ import { TimeSequence } from '../evaluation/time-sequence.ts'
 import { SLICE_MS } from '../evaluation/time-slices.ts'
 import { CALL_OPTIONS, forAll, REQUEST_BYTES_TARGET } from '../executor/partition-client.ts'
 import { queryNeeds } from '../request-needs.ts'
+import { CallPrefetcher, type PrefetchDeps } from './call-prefetcher.ts'
 import { ChangePolls } from './change-polls.ts'
 import type { DatabaseSizes } from './database-sizes.ts'
 import type { FieldExpiries } from './field-expiries.ts'
@@ -38,7 +39,7 @@ import { NewKeys } from './new-keys.ts'
 import { answerCount } from './partition-counts.ts'
 import { ReadQueue } from './read-queue.ts'
 import { evaluateReads, fetchRows } from './reads.ts'
-import { WriteQueue, type WriteQueueDeps } from './write-queue.ts'
+import { WriteQueue } from './write-queue.ts'
 import type { PostponedWrite } from './write-request.ts'
 
 /** The maximum number of blocked commands per partition. */
@@ -56,7 +57,7 @@ interface Write {
   readonly program: Program
 }
 
-interface LeaderDeps extends WriteQueueDeps {
+interface LeaderDeps extends PrefetchDeps {
   readonly access: Pick<AccessControl, 'checkPrincipal'>
   readonly databaseSizes: DatabaseSizes
   readonly fieldExpiries: Pick<FieldExpiries, 'expire'>
@@ -74,14 +75,19 @@ interface Partition {
 export class LeaderService {
   readonly #deps: LeaderDeps
   readonly #partitions = new Map<Replica, Partition>()
+  readonly #prefetcher: CallPrefetcher
   readonly #newKeys = new NewKeys()
   /** The first keys of the reads that took long or had a large reply. */
   readonly #largeKeys: LargeKeys
-  /** The layout that the latest read used. It is reused because it caches each database's group. */
+  /**
+   * The layout that the latest read or prefetch used. It is reused because it caches each
+   * database's group.
+   */
   #readLayout: KeyLayout | undefined
 
   constructor(deps: LeaderDeps) {
     this.#deps = deps
+    this.#prefetcher = new CallPrefetcher(deps)
     this.#largeKeys = new LargeKeys(deps.clock)
   }
 
@@ -112,18 +118,39 @@ export class LeaderService {
       isOpen(query) &&
       this.#deps.access.checkPrincipal(request.principal, queryNeeds(query))
     if (refusal) responder.respond(rejected(refusal.code, refusal.message))
-    else if (query?.type === 'write') {
-      const { id, program } = query
-      this.#partition(replica).writes.submit({
-        id,
-        program,
-        responder,
-        waits: false,
-        since: 0,
-        isLocal,
-        timeoutMs: request.timeoutMs
-      })
-    } else if (query !== undefined) this.#serveQuery(replica, query, responder, isLocal)
+    else if (query !== undefined) {
+      const serve = (): void => {
+        if (query.type !== 'write') return this.#serveQuery(replica, query, responder, isLocal)
+        const { id, program } = query
+        const { timeoutMs } = request
+        const write = { id, program, responder, waits: false, since: 0, isLocal, timeoutMs }
+        this.#partition(replica).writes.submit(write)
+      }
+      if (this.#prefetcher.isCold) this.#prefetch(replica, query, responder, serve)
+      else serve()
+    }
+  }
+
+  #prefetch(replica: Replica, query: Query | Write, responder: Responder, serve: () => void): void {
+    const resume = (): void => {
+      const { nodeReplicas, clock } = this.#deps
+      if (responder.isExpired(clock.monotonic())) return
+      if (replica.mayServe && nodeReplicas.get(replica.group) === replica) serve()
+      else responder.respond(replica.notLeader())
+    }
+    if (query.type === 'fetch') {
+      this.#prefetcher.forRows(replica, query.storedKeys, query.pages, resume)
+    } else if ('program' in query) {
+      const calls = { program: query.program, layout: this.#layoutOf(query.program) }
+      const request = query.type === 'read' ? { ...calls, responder } : calls
+      this.#prefetcher.forCalls(replica, request, resume)
+    } else serve()
+  }
+
+  #layoutOf({ settings: { placements } }: Program): KeyLayout {
+    if (this.#readLayout?.placements !== placements)
+      this.#readLayout = new KeyLayout(placements, this.#deps.partitions())
+    return this.#readLayout
   }
 
   /** A transaction within a log reaches its other partitions without a command of their own. */
@@ -199,11 +226,7 @@ export class LeaderService {
 
   #read(replica: Replica, { program, confirmation }: ReadQuery, responder: Responder): void {
     const deps = this.#deps
-    const { placements } = program.settings
-    if (this.#readLayout?.placements !== placements) {
-      this.#readLayout = new KeyLayout(placements, deps.partitions())
-    }
-    const layout = this.#readLayout
+    const layout = this.#layoutOf(program)
     const firstKey = program.runs[0]?.[0]?.commands[0]?.[1] ?? ''
     let time: number | undefined
     let expired: Set<ByteString> | undefined

@@ -13,6 +13,7 @@ import { changedKey } from '../../../core/state/keys.ts'
 import { Interruption } from '../evaluation/context.ts'
 import type { FetchedKey } from '../evaluation/fetched-rows.ts'
 import type { AsyncRows, LongResult } from '../long-calls/long-call.ts'
+import type { CallPrefetcher } from './call-prefetcher.ts'
 import { LocalRows } from './local-rows.ts'
 
 const ANSWER_BYTES_TARGET = 2 * 1024 * 1024
@@ -30,6 +31,7 @@ export class LongWriteRows implements AsyncRows {
   /** It is kept over many entries, but is used only while `hasChanged` is false. */
   readonly #view: ReadView
   readonly #rows: LocalRows
+  readonly #prefetcher: CallPrefetcher
   readonly #term: number
   readonly #flushes: number
   /** The page set of each key that has been loaded. */
@@ -37,7 +39,8 @@ export class LongWriteRows implements AsyncRows {
   #firstExpiryAt = Number.POSITIVE_INFINITY
   #hasChanged = false
 
-  constructor(replica: Replica, view: ReadView, layout: KeyLayout) {
+  constructor(replica: Replica, view: ReadView, layout: KeyLayout, prefetcher: CallPrefetcher) {
+    this.#prefetcher = prefetcher
     this.#pause = replica.expiryPause
     this.#view = view
     this.#replica = replica
@@ -85,6 +88,15 @@ export class LongWriteRows implements AsyncRows {
   }
 
   loadKeys(...[storedKeys, done]: Parameters<AsyncRows['loadKeys']>): void {
+    this.#prefetcher.forRows(this.#replica, storedKeys, [], () => this.#loadKeys(storedKeys, done))
+  }
+
+  loadPages(...[storedKey, numbers, done]: Parameters<AsyncRows['loadPages']>): void {
+    const load = (): void => this.#loadPages(storedKey, numbers, done)
+    this.#prefetcher.forRows(this.#replica, [storedKey], numbers, load)
+  }
+
+  #loadKeys(...[storedKeys, done]: Parameters<AsyncRows['loadKeys']>): void {
     if (this.hasChanged) return done(undefined)
     const keys: (FetchedKey | Outcome)[] = []
     let bytes = 0
@@ -97,7 +109,7 @@ export class LongWriteRows implements AsyncRows {
     done(this.hasChanged ? undefined : keys)
   }
 
-  loadPages(...[storedKey, numbers, done]: Parameters<AsyncRows['loadPages']>): void {
+  #loadPages(...[storedKey, numbers, done]: Parameters<AsyncRows['loadPages']>): void {
     if (this.hasChanged) {
       probe('redis: a key of a long write changes')
       done(undefined)

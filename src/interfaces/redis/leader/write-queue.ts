@@ -17,7 +17,6 @@ import { Evaluation, INTERNAL_ERROR, type Step } from '../evaluation/evaluation.
 import { TOO_SLOW } from '../evaluation/inline-limit.ts'
 import type { TimeSequence } from '../evaluation/time-sequence.ts'
 import { excessText } from '../evaluation/write-limits.ts'
-import type { LongCallDeps } from '../long-calls/long-call.ts'
 import { BATCH_CALLS_MAX, Batch, outcomesOf, wantsLookups } from './batch.ts'
 import {
   answerEarly,
@@ -28,14 +27,11 @@ import {
   needsEarlyAnswer
 } from './batch-log.ts'
 import { BlockedWrites } from './blocked-writes.ts'
+import type { PrefetchDeps } from './call-prefetcher.ts'
 import { LocalRows } from './local-rows.ts'
 import { LongWrite, type LongWriteEnd } from './long-write.ts'
 import type { PostponedWrite, Queued, WriteRequest } from './write-request.ts'
 import { endsWait } from './write-request.ts'
-
-export interface WriteQueueDeps extends LongCallDeps {
-  readonly nodeReplicas: { readonly isStopped: boolean }
-}
 
 /** A batch and the requests that it answers. `members` is keyed by request name. */
 interface OpenBatch {
@@ -64,7 +60,7 @@ const STORED_REPLY_BYTES_MAX = 1024 * 1024
  */
 export class WriteQueue {
   readonly #replica: Replica
-  readonly #deps: WriteQueueDeps
+  readonly #deps: PrefetchDeps
   /** The key layout of the latest batch. All requests in a batch must assume the same layout. */
   #layout: KeyLayout
   #queue: Queued[] = []
@@ -82,7 +78,7 @@ export class WriteQueue {
   /** The slow call, from the start of its evaluation until its batch has ended. */
   #long: LongWrite | undefined
 
-  constructor(replica: Replica, deps: WriteQueueDeps, layout: KeyLayout, times: TimeSequence) {
+  constructor(replica: Replica, deps: PrefetchDeps, layout: KeyLayout, times: TimeSequence) {
     this.#replica = replica
     this.#blocked = new BlockedWrites(replica, deps)
     this.#times = times

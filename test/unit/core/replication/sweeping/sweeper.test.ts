@@ -35,7 +35,7 @@ class Group {
       tryRead: () => view,
       expiryPause: { stops: () => false },
       writePause: { stops: () => false },
-      raft: { committedInTerm: true },
+      log: { isCurrent: true },
       clock: { peek: () => NOW },
       state: {
         chunks: {},
