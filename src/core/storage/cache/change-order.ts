@@ -20,12 +20,15 @@ const NO_KEYS: readonly Uint8Array[] = []
 
 /** One group's unflushed changes in key order. They are sorted only when a range is read. */
 export class ChangeOrder {
+  /** The changes after the flush that has ended these. */
+  successor: ChangeOrder | undefined
   #sorted: Slot[] = []
-  #unsorted: Slot[] = []
+  #unsorted: Slot[]
   readonly #valueOf: (slot: Slot) => Uint8Array | undefined
 
-  constructor(read: (slot: Slot) => Uint8Array | undefined) {
+  constructor(read: (slot: Slot) => Uint8Array | undefined, slots: readonly Slot[] = []) {
     this.#valueOf = read
+    this.#unsorted = [...slots]
   }
 
   /** A slot may be added again. */
@@ -33,9 +36,10 @@ export class ChangeOrder {
     this.#unsorted.push(slot)
   }
 
-  reset(slots: readonly Slot[]): void {
-    this.#sorted = []
-    this.#unsorted = [...slots]
+  /** Call when a flush has ended. Returns the successor, which begins with the remaining `slots`. */
+  continueWith(slots: readonly Slot[]): ChangeOrder {
+    this.successor = new ChangeOrder(this.#valueOf, slots)
+    return this.successor
   }
 
   /**

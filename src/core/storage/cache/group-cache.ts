@@ -50,7 +50,7 @@ export class GroupCache implements Table {
   readonly group: GroupId
   readonly keyOrder: KeyOrderCache
   /** The changes of the next flush and of the one in progress. */
-  readonly unflushed: ChangeOrder = new ChangeOrder((slot) => this.#valueOf(slot))
+  unflushed: ChangeOrder = new ChangeOrder((slot) => this.#valueOf(slot))
   readonly #store: SeparatedStore
   readonly #records: RecordMap
   readonly #rowMemory: RowMemory
@@ -281,7 +281,7 @@ export class GroupCache implements Table {
     this.quarantine?.onFlushed(this.#flushing ?? NONE)
     if (this.quarantine?.isEmpty) this.quarantine = undefined
     this.#flushing = undefined
-    this.unflushed.reset(this.#dirty)
+    this.unflushed = this.unflushed.continueWith(this.#dirty)
     this.#onStoreChanged()
     this.#flushingRows.clear()
   }
@@ -330,7 +330,7 @@ export class GroupCache implements Table {
     this.#dirtyBytes = 0
     this.#dirtyBlockBytes = 0
     this.#flushing = undefined
-    this.unflushed.reset(this.#dirty)
+    this.unflushed = new ChangeOrder((slot) => this.#valueOf(slot))
     this.#onStoreChanged()
     this.#records.clear()
     this.#missingKey = undefined

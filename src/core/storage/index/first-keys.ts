@@ -10,6 +10,7 @@ import {
 import { compareBytes, equalBytes } from '../../../base/protocol/bytes.ts'
 import { keyAfter } from '../../../base/protocol/scan.ts'
 import type { RecordPart, UsedRow } from '../../state/rows.ts'
+import type { ChangeOrder } from '../cache/change-order.ts'
 import type { GroupCache } from '../cache/group-cache.ts'
 import { decodeEntry, entryRange } from './index-keys.ts'
 import type { KeyIndex } from './key-index.ts'
@@ -41,6 +42,12 @@ interface FirstKeysDeps {
   readonly onFault: (fault: DiskFault) => void
 }
 
+/** The unflushed changes of a group at one time, or at several. */
+interface Changes {
+  readonly group: number
+  readonly unflushed: ChangeOrder
+}
+
 const ATTEMPTS_MAX = 3
 /** The last key of a page may have an entry in another generation, so it is left for the next. */
 const SPARE_ENTRIES = 2
@@ -52,6 +59,7 @@ export class FirstKeysRead {
   readonly #query: FirstKeysQuery
   readonly #done: (keys: FirstKeys | undefined) => void
   #attempts = 0
+  #hasPrefetched = false
 
   /** `done` gets the keys as they are at that call, or undefined if the index cannot tell them. */
   constructor(
@@ -67,23 +75,47 @@ export class FirstKeysRead {
   }
 
   start(): void {
-    const { rows, index, storeChanges, prefetch, onFault } = this.#deps
+    const { rows, index, onFault } = this.#deps
     if (!index.isComplete || ++this.#attempts > ATTEMPTS_MAX) return this.#done(undefined)
-    const changes = storeChanges()
+    const before: Changes[] = []
+    for (const { group, unflushed } of this.#groups.values()) before.push({ group, unflushed })
     const limit = this.#query.limit + SPARE_ENTRIES
     readLatestPage(rows, entryRange(this.#query.range), limit, (fault, entries) => {
       if (fault !== undefined) return onFault(fault)
       const stored = this.#decode(entries, isLastPage(entries, limit))
-      if (stored === undefined) return this.#done(undefined)
-      const finish = (): void => {
-        if (storeChanges() === changes && index.isComplete)
-          return this.#done(this.#withUnflushed(stored))
-        // A key of that flush may be neither in the page nor among the unflushed changes.
-        probe('storage: a flush ends during a read of the key index')
-        this.start()
-      }
-      if (!rows.isCold() || !prefetch(stored.rows, finish)) finish()
+      if (stored === undefined || !index.isComplete) return this.#done(undefined)
+      const changes = this.#changesSince(before)
+      if (changes === undefined) this.start()
+      else this.#finish(this.#withUnflushed(stored, changes))
     })
+  }
+
+  /**
+   * The page may lack the keys of the flushes that have ended meanwhile, so this includes their
+   * changes. Returns undefined if the state of a group has been replaced.
+   */
+  #changesSince(before: readonly Changes[]): Changes[] | undefined {
+    const changes = [...before]
+    for (const { group, unflushed } of changes) {
+      if (unflushed.successor !== undefined) {
+        probe('storage: a flush ends during a read of the key index')
+        changes.push({ group, unflushed: unflushed.successor })
+      } else if (unflushed !== this.#groups.get(group)?.unflushed) return undefined
+    }
+    return changes
+  }
+
+  /** A prefetch can outlast many flushes, whose changes it must not keep in memory. */
+  #finish(keys: FirstKeys): void {
+    const { rows, storeChanges, prefetch } = this.#deps
+    const changes = storeChanges()
+    const onPrefetched = (): void => {
+      this.#hasPrefetched = true
+      if (storeChanges() !== changes) this.start()
+      else this.#done(this.#withUnflushed(keys, this.#groups.values()))
+    }
+    if (this.#hasPrefetched || !rows.isCold() || !prefetch(keys.rows, onPrefetched))
+      this.#done(keys)
   }
 
   /** Returns undefined if an entry is damaged, or the page has got no further than its start. */
@@ -108,12 +140,12 @@ export class FirstKeysRead {
     return equalBytes(bound, range.reverse ? range.lt : range.gte) ? undefined : { rows, bound }
   }
 
-  #withUnflushed({ rows, bound }: FirstKeys): FirstKeys {
+  #withUnflushed({ rows, bound }: FirstKeys, changes: Iterable<Changes>): FirstKeys {
     const { range, limit, part } = this.#query
     const { gte, lt, reverse = false } = range
     const covered = reverse ? { gte: bound ?? gte, lt, reverse } : { gte, lt: bound ?? lt }
     const written: UsedRow[] = []
-    for (const { group, unflushed } of this.#groups.values())
+    for (const { group, unflushed } of changes)
       for (const key of unflushed.writtenKeys(covered, limit + 1))
         written.push({ group, key, part })
     if (written.length === 0) return { rows, bound }

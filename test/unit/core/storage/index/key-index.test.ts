@@ -5,7 +5,10 @@ import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import { sealedRow } from '../../../../../src/core/state/record-hash.ts'
 import { dataKey, dataSpan } from '../../../../../src/core/state/row-keys.ts'
 import { keyOfText, keyText } from '../../../../../src/core/storage/cache/record-cache.ts'
-import type { WriteBackCache } from '../../../../../src/core/storage/cache/write-back-cache.ts'
+import type {
+  WriteBackCache,
+  WriteBackCacheOptions
+} from '../../../../../src/core/storage/cache/write-back-cache.ts'
 import type { FirstKeys } from '../../../../../src/core/storage/index/first-keys.ts'
 import { KEY_INDEX_PREFIX, prefixRange } from '../../../../../src/core/storage/store-keys.ts'
 import { scaled } from '../../../../scale.ts'
@@ -27,8 +30,8 @@ class IndexHarness {
   readonly names = new Set<string>()
   compared = 0
 
-  constructor(seed: string) {
-    this.base = new CacheHarness(seed)
+  constructor(seed: string, options?: Partial<WriteBackCacheOptions>) {
+    this.base = new CacheHarness(seed, options)
   }
 
   get cache(): WriteBackCache {
@@ -87,8 +90,12 @@ class IndexHarness {
   }
 }
 
-function indexed(seed: string, names: readonly string[] = []): IndexHarness {
-  const harness = new IndexHarness(seed)
+function indexed(
+  seed: string,
+  names: readonly string[] = [],
+  options?: Partial<WriteBackCacheOptions>
+): IndexHarness {
+  const harness = new IndexHarness(seed, options)
   harness.cache.setVersion(5)
   harness.tickFor(200)
   for (const name of names) harness.put(name)
@@ -96,28 +103,63 @@ function indexed(seed: string, names: readonly string[] = []): IndexHarness {
   return harness
 }
 
-test('the index has the keys of the moment, although writes and flushes overtake its reads', () => {
-  const harness = indexed('random')
-  const random = harness.base.sim.random.fork('test')
-  let isFlushing = false
-  for (let step = 0; step < scaled(3_000, 60_000); step++) {
-    const [start = '', end] = [drawName(random), drawName(random)].sort()
-    const isOpen = start === end || random.below(4) === 0
-    harness.compare(start, isOpen ? undefined : end, 1 + random.below(9), random.below(2) === 0)
-    if (random.below(2) === 0) harness.put(drawName(random))
-    else harness.delete(drawName(random))
-    if (!isFlushing && random.below(8) === 0) {
-      isFlushing = true
-      harness.cache.flush(() => {
-        isFlushing = false
-      })
+test.each(['warm', 'cold'])(
+  'a %s index has the keys of the moment, although flushes overtake its reads',
+  (cache) => {
+    const harness = indexed('random', [], cache === 'cold' ? { cacheBytes: 0 } : {})
+    harness.base.store.isCold = () => cache === 'cold'
+    const random = harness.base.sim.random.fork('test')
+    let isFlushing = false
+    const steps = scaled(2_000, 60_000)
+    for (let step = 0; step < steps; step++) {
+      const [start = '', end] = [drawName(random), drawName(random)].sort()
+      const isOpen = start === end || random.below(4) === 0
+      harness.compare(start, isOpen ? undefined : end, 1 + random.below(9), random.below(2) === 0)
+      if (random.below(2) === 0) harness.put(drawName(random))
+      else harness.delete(drawName(random))
+      if (!isFlushing && random.below(8) === 0) {
+        isFlushing = true
+        harness.cache.flush(() => {
+          isFlushing = false
+        })
+      }
+      harness.base.run(random.below(3) / 2)
     }
-    harness.base.run(random.below(3) / 2)
+    harness.base.run(100)
+    // No flush may make a read give up, because the scan would then need an iterator per group.
+    expect(harness.compared).toBe(steps)
+    harness.base.flush()
+    expect(harness.base.store.all(INDEX)).toHaveLength(harness.names.size)
   }
-  expect(harness.compared).toBeGreaterThan(2_500)
+)
+
+test('a read of the index has the keys of a flush that overtakes its prefetch', () => {
+  const harness = indexed('prefetch', ['a'], { cacheBytes: 0 })
+  const prefetches: (() => void)[] = []
+  harness.base.store.isCold = () => true
+  harness.base.store.prefetch = (_, done) => void prefetches.push(() => done(undefined))
+  harness.compare('', undefined, 9, false)
   harness.base.run(100)
+  harness.put('b')
   harness.base.flush()
-  expect(harness.base.store.all(INDEX)).toHaveLength(harness.names.size)
+  for (const end of prefetches.splice(0)) end()
+  expect(harness.compared).toBe(0)
+  harness.base.run(100)
+  expect([harness.compared, prefetches]).toEqual([1, []])
+})
+
+test('a read of the index has the keys of a snapshot that overtakes it', () => {
+  const harness = indexed('switch', ['a', 'b'])
+  harness.base.store.delayMs = 200
+  harness.compare('', undefined, 9, false)
+  harness.base.store.delayMs = 0
+  const writer = harness.cache.receive(groupOf('a'))
+  harness.base.wait((done) => writer.put([rowOf('b'), rowOf('c')], done))
+  harness.base.wait((done) => writer.finish([], done))
+  harness.names.add('c').delete('a')
+  expect(harness.compared).toBe(0)
+  harness.base.run(300)
+  expect(harness.compared).toBe(1)
 })
 
 test('a store of version 4 is indexed and converted while it is written', () => {
