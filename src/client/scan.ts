@@ -93,8 +93,8 @@ export function checkScan(options: ScanOptions): CheckedScan {
 export const partitionCount = (context: CallContext): number =>
   clusterMapOf(context).settings.partitions
 
-export function clusterMapOf({ view }: CallContext): ClusterMap {
-  if (view !== undefined) return view.map
+export function clusterMapOf({ map }: CallContext): ClusterMap {
+  if (map !== undefined) return map
   throw errorOf(failure('unavailable', 'the cluster map has not been received yet; retry later'))
 }
 

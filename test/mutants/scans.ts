@@ -9,7 +9,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
       {
         file: 'src/core/storage/cache/group-cache.ts',
         from: '    this.#flushing = slots\n',
-        to: '    this.#flushing = slots\n    this.unflushed.reset([])\n'
+        to: '    this.#flushing = slots\n    this.unflushed = this.unflushed.continueWith([])\n'
       }
     ]
   },
@@ -116,8 +116,8 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/storage/index/first-keys.ts',
-        from: 'storeChanges() === changes && ',
-        to: ''
+        from: 'this.#withUnflushed(stored, changes)',
+        to: 'this.#withUnflushed(stored, this.#groups.values())'
       }
     ]
   },
@@ -150,7 +150,116 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     detectedBy: 'test/simulation/requests/unresolved-intents.test.ts',
     description: 'a merged scan skips a group whose only key in the span is an intent',
     edits: [
-      { file: 'src/core/replication/multi-key-reads/merged-scan.ts', from: ' && !hasHolds', to: '' }
+      {
+        file: 'src/core/replication/multi-key-reads/indexed-page.ts',
+        from: ' || hasHolds(replica, covered)',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M6860',
+    detectedBy: 'test/unit/core/storage/index/key-index.test.ts',
+    description: 'a read of the key index misses the keys of a flush that ends during its prefetch',
+    edits: [
+      {
+        file: 'src/core/storage/index/first-keys.ts',
+        from: 'storeChanges() !== changes',
+        to: 'false'
+      }
+    ]
+  },
+  {
+    id: 'M6861',
+    detectedBy: 'test/unit/core/storage/index/key-index.test.ts',
+    description:
+      'a read of the key index misses the keys of a snapshot that is installed meanwhile',
+    edits: [
+      {
+        file: 'src/core/storage/index/first-keys.ts',
+        from: 'unflushed !== this.#groups.get(group)?.unflushed',
+        to: 'false'
+      }
+    ]
+  },
+  {
+    id: 'M6862',
+    detectedBy: 'test/simulation/requests/ordered-scans.test.ts',
+    description: 'a merged scan serves a log whose leader is not confirmed',
+    edits: [
+      {
+        file: 'src/core/replication/multi-key-reads/merged-scan.ts',
+        from: '!isConfirmed || ',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M6863',
+    detectedBy: 'test/simulation/requests/ordered-scans.test.ts',
+    description: 'a merged scan serves a partition that has left the confirmed log',
+    edits: [
+      {
+        file: 'src/core/replication/multi-key-reads/merged-scan.ts',
+        from: ' || part.replica?.moves !== moves[i]',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M6864',
+    detectedBy: 'test/simulation/requests/ordered-scans.test.ts',
+    description: 'a merged scan omits a key whose expiry is not committed',
+    edits: [
+      {
+        file: 'src/core/replication/multi-key-reads/indexed-page.ts',
+        from: 'stored.expiring.has(group) || ',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M6865',
+    detectedBy: 'test/simulation/requests/obstacles.test.ts',
+    description: 'a merged scan omits a key that is in quarantine',
+    edits: [
+      {
+        file: 'src/core/replication/multi-key-reads/indexed-page.ts',
+        from: 'separate.set(group, undefined)',
+        to: 'continue'
+      }
+    ]
+  },
+  {
+    id: 'M6866',
+    detectedBy: 'test/simulation/requests/ordered-scans.test.ts',
+    description: 'a scan forgets the partitions that a node has not served',
+    edits: [
+      { file: 'src/client/operations/scans/scan.ts', from: 'groups: unserved,', to: 'groups: [],' }
+    ]
+  },
+  {
+    id: 'M6867',
+    detectedBy: 'test/unit/client/operations/transactions/range-verification.test.ts',
+    description: 'a range counts as verified by a merged page that covers only a part of it',
+    edits: [
+      {
+        file: 'src/client/operations/transactions/range-verification.ts',
+        from: 'page.next !== undefined',
+        to: 'false'
+      }
+    ]
+  },
+  {
+    id: 'M6868',
+    detectedBy: 'test/unit/client/operations/transactions/range-verification.test.ts',
+    description: 'a range counts as verified in a partition that was not served',
+    edits: [
+      {
+        file: 'src/client/operations/transactions/range-verification.ts',
+        from: 'const group of outcome.unserved',
+        to: 'const group of []'
+      }
     ]
   },
   {

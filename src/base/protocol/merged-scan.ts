@@ -67,8 +67,8 @@ export interface MergedPage<Entry = GroupEntry> {
 }
 
 /**
- * Layout: [255] · [0 · offset varint · delimiter] · count u8 · for each group: its id, minApplied varints ·
- * share varint · ScanRequest.
+ * Layout: [255] · [0 · offset varint · delimiter] · count u8 · for each group: its id, minApplied
+ * varints · share varint · ScanRequest.
  */
 export function encodeMergedScan(request: MergedScanRequest): Uint8Array {
   const { groups, scan, share, folders } = request

@@ -1,7 +1,10 @@
 import { CallLimiter } from './call-limiter.ts'
 import type { Lane, RouterOptions } from './types.ts'
 
-/** The default limit of concurrent plain calls, and that of pages. More would only queue on the nodes. */
+/**
+ * The default limit of concurrent plain calls, and that of pages. More would only queue on the
+ * nodes.
+ */
 const CONCURRENCY_MAX = 1_024
 /**
  * Limits the concurrent calls of all transactions. Limiting transactions instead would not work: a

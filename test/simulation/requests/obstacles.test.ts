@@ -5,6 +5,7 @@ import { idempotencyLockName } from '../../../src/base/protocol/idempotency.ts'
 import type { Consistency } from '../../../src/base/protocol/request.ts'
 import { type Result, readResult } from '../../../src/base/protocol/result.ts'
 import { keyAfter } from '../../../src/base/protocol/scan.ts'
+import { ScanStream } from '../../../src/client/operations/scans/scan.ts'
 import { groupOf } from '../../../src/client/routing/transaction-plan.ts'
 import type { CallOperation } from '../../../src/client/routing/types.ts'
 import type { Obstacle } from '../../../src/core/replication/partition/obstacles.ts'
@@ -17,6 +18,7 @@ import { reportTransactions } from '../../../src/interfaces/inspection/node/tran
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { startCluster } from '../../support/simulation/cluster.ts'
+import { routerContext } from '../harness/callers.ts'
 import { serverOf } from '../logs/fixture.ts'
 import { Connection, numbered } from '../redis/connection.ts'
 import { damageRow, storeKeyOf } from '../storage/row-damage.ts'
@@ -106,6 +108,21 @@ class Fixture {
     let message: string | undefined
     this.server.localClient.call(operation, { timeoutMs: CALL_TIMEOUT_MS }, (outcome) => {
       message = outcome.ok ? '' : outcome.failure.message
+    })
+    const reaction = this.observe(() => message !== undefined)
+    return message ? refusalOr(message) : reaction
+  }
+
+  /** Reads KEY with a scan of all partitions, which the node merges. */
+  scanAll(consistency: Consistency): string {
+    const groups = Array.from({ length: PARTITIONS }, (_, i) => i + 1)
+    const span = { start: KEY, end: keyAfter(KEY) }
+    const query = { groups, span, reverse: false, keysOnly: false, limit: 10, consistency }
+    const context = routerContext(this.server.localClient)
+    expect(context.merging?.mergeableGroups(query)).toMatchObject([{ isOrdered: true }])
+    let message: string | undefined
+    new ScanStream(context, query, { timeoutMs: CALL_TIMEOUT_MS }).next((batch) => {
+      message = batch.ok ? '' : batch.failure.message
     })
     const reaction = this.observe(() => message !== undefined)
     return message ? refusalOr(message) : reaction
@@ -202,6 +219,8 @@ const PATHS: Readonly<Record<string, (f: Fixture) => string>> = {
   'eventual get': get('eventual'),
   'strong scan': scan('strong'),
   'eventual scan': scan('eventual'),
+  'strong merged scan': (f) => f.scanAll('strong'),
+  'eventual merged scan': (f) => f.scanAll('eventual'),
   'Redis read': (f) => f.runRedis('get k')
 }
 
@@ -220,6 +239,8 @@ session get               waits   waits   runs       runs     runs      waits   
 eventual get              runs    runs    runs       runs     runs      runs    runs         refused
 strong scan               waits   waits   runs       runs     runs      waits   runs         refused
 eventual scan             waits   runs    runs       runs     runs      runs    runs         refused
+strong merged scan        waits   waits   runs       runs     runs      waits   runs         refused
+eventual merged scan      waits   runs    runs       runs     runs      runs    runs         refused
 Redis read                waits   waits   runs       runs     runs      waits   runs         refused
 `
 

@@ -127,22 +127,25 @@ test('a node that leads all partitions sends only the limit, in one reply', () =
   expect([scan(cluster, QUERY), requests.length]).toEqual([10, 5])
 })
 
-test('a merged scan skips no key when large values end the pages at different keys', () => {
-  const cluster = startCluster('short pages', 1, 0, { replicas: 1 })
-  const keys = Array.from({ length: 24 }, (_, i) => `k${10 + i}{${i % 6 === 0 ? 'a' : 'b'}}`)
-  for (const key of keys)
-    write(cluster, { type: 'put', key: utf8(key), value: new Uint8Array(1_000) })
-  const router = cluster.clients[0]?.router as RequestRouter
-  const groups = router.mergeableGroups(QUERY)[0]?.groups ?? []
-  const scan = { ...QUERY, ...QUERY.span, entriesMax: 24, bytesMax: 3_000 }
-  const call = { kind: 'merged-scan', groups, scan, share: 24, consistency: 'strong' } as const
-  const outcome = awaitResult<CallOutcome<'merged-scan'>>(cluster, (done) =>
-    router.call(call, { timeoutMs: 9_000 }, done)
-  )
-  const entries = outcome.ok ? outcome.page.entries : []
-  expect(entries.length).toBeGreaterThan(2)
-  expect(entries.map(({ key }) => utf8Text(key)).sort()).toEqual(keys.slice(0, entries.length))
-})
+test.each([4, 5])(
+  'a merged scan of version %i skips no key when large values end pages',
+  (version) => {
+    const cluster = startCluster('short pages', 1, 0, { replicas: 1, version })
+    const keys = Array.from({ length: 24 }, (_, i) => `k${10 + i}{${i % 6 === 0 ? 'a' : 'b'}}`)
+    for (const key of keys)
+      write(cluster, { type: 'put', key: utf8(key), value: new Uint8Array(1_000) })
+    const router = cluster.clients[0]?.router as RequestRouter
+    const groups = router.mergeableGroups(QUERY)[0]?.groups ?? []
+    const scan = { ...QUERY, ...QUERY.span, entriesMax: 24, bytesMax: 3_000 }
+    const call = { kind: 'merged-scan', groups, scan, share: 24, consistency: 'strong' } as const
+    const outcome = awaitResult<CallOutcome<'merged-scan'>>(cluster, (done) =>
+      router.call(call, { timeoutMs: 9_000 }, done)
+    )
+    const entries = outcome.ok ? outcome.page.entries : []
+    expect(entries.length).toBeGreaterThan(2)
+    expect(entries.map(({ key }) => utf8Text(key)).sort()).toEqual(keys.slice(0, entries.length))
+  }
+)
 
 test('every page of a batch needs permission', () => {
   const secured = new SecuredCluster('batches').enable()

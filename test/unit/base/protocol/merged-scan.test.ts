@@ -1,0 +1,74 @@
+import { expect, test } from 'vitest'
+import { Malformed, utf8 } from '../../../../src/base/protocol/bytes.ts'
+import { requestSince } from '../../../../src/base/protocol/formats.ts'
+import {
+  decodeMergedReply,
+  decodeMergedScan,
+  encodeMergedReply,
+  encodeMergedScan,
+  type MergedPage
+} from '../../../../src/base/protocol/merged-scan.ts'
+import type { Reply } from '../../../../src/base/protocol/request.ts'
+import type { Call, GroupRoute } from '../../../../src/client/routing/call.ts'
+import { readMergedScan } from '../../../../src/client/routing/reply.ts'
+import { groupOf } from '../../../../src/client/routing/transaction-plan.ts'
+
+const PARTITIONS = 4
+const limits = { entriesMax: 10, bytesMax: 1_000 }
+const scan = { start: utf8('a'), end: undefined, reverse: true, keysOnly: false, ...limits }
+const groups = [1, 2, 3].map((group) => ({ group, applied: 0 }))
+const PLAIN = { groups, scan, share: 2 }
+const ORDERED = { ...PLAIN, isOrdered: true }
+const EXPIRY = { revision: 9, expiresAt: 500 }
+const PAGE: MergedPage = {
+  served: [
+    { applied: 300, waitMs: 4, observedExpiry: undefined },
+    { applied: 7, waitMs: 0, observedExpiry: EXPIRY },
+    undefined
+  ],
+  entries: [...'zyxwvutsrq']
+    .map((name) => ({
+      key: utf8(name),
+      value: utf8(name),
+      revision: 5,
+      expiresInMs: 1,
+      expiresAt: 400
+    }))
+    .map((entry) => ({ group: groupOf(entry.key, PARTITIONS), entry }))
+    .filter(({ group }) => group < 3),
+  next: utf8('c')
+}
+
+test('an ordered request needs version 5, with or without folders', () => {
+  for (const folders of [undefined, { offset: 2, delimiter: utf8('/') }]) {
+    const body = encodeMergedScan({ ...ORDERED, folders })
+    expect(decodeMergedScan(body)).toEqual({ ...ORDERED, folders })
+    expect(requestSince({ kind: 'merged-scan', body })).toBe(5)
+  }
+})
+
+test.each([PLAIN, ORDERED])(
+  'a reply decodes to one page in order, unless it is cut off',
+  (request) => {
+    const body = encodeMergedReply(request, PAGE)
+    const entries = PAGE.entries.map(({ entry }) => entry)
+    expect(decodeMergedReply(request, body)).toEqual({ ...PAGE, entries })
+    for (let length = 0; length < body.length; length++)
+      expect(() => decodeMergedReply(request, body.subarray(0, length))).toThrow(Malformed)
+  }
+)
+
+test('a session hides the keys that it has seen expire, in their partition only', () => {
+  const seen = groups.map((one) => (one.group === 2 ? { ...one, observedExpiry: EXPIRY } : one))
+  const operation = { kind: 'merged-scan', ...ORDERED, groups: seen, consistency: 'session' }
+  const reply = { body: encodeMergedReply(ORDERED, PAGE) } as Reply
+  const outcome = readMergedScan(
+    reply,
+    {} as GroupRoute,
+    { operation } as unknown as Call,
+    PARTITIONS
+  )
+  const entries = PAGE.entries.filter(({ group }) => group === 1).map(({ entry }) => entry)
+  expect([0, PAGE.entries.length]).not.toContain(entries.length)
+  expect(outcome).toMatchObject({ page: { entries }, unserved: [3] })
+})
