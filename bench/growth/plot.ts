@@ -1,5 +1,5 @@
 import { UserError } from '../../cluster/arguments.ts'
-import { AXIS_COLOURS, COLOURS, FONT, INK, toSvg } from '../rig/chart.ts'
+import { INK, readmeStyle, toSvg } from '../rig/chart.ts'
 import { spread } from '../rig/figures.ts'
 import type { Sample } from './measure.ts'
 import { twoPhasePercent } from './report.ts'
@@ -29,24 +29,9 @@ export async function plot({ commit, samples }: Results): Promise<string> {
   if (panels.length === 0)
     throw new UserError('the results have no put, get or txn on emulated machines')
   const through = api === 'http' ? 'HTTP' : 'the client library'
-  return await toSvg({
-    title: {
-      text: 'Calls per second on emulated machines',
-      subtitle: `Through ${through}; median and range of the rounds; commit ${commit}`,
-      fontSize: 16,
-      offset: 16
-    },
-    hconcat: panels,
-    padding: 12,
-    config: {
-      font: FONT,
-      view: { stroke: null },
-      title: { color: INK, subtitleColor: INK, anchor: 'start', subtitleFontSize: 12 },
-      axis: { ...AXIS_COLOURS, labelFontSize: 12, titleFontSize: 12 },
-      legend: { labelColor: INK, labelFontSize: 13, labelLimit: 0, orient: 'bottom' },
-      range: { category: [...Object.values(COLOURS), INK] }
-    }
-  })
+  const subtitle = `Through ${through}; median and range of the rounds; commit ${commit}`
+  const style = readmeStyle('Calls per second on emulated machines', subtitle)
+  return await toSvg({ ...style, hconcat: panels })
 }
 
 function pointOf(rounds: readonly Sample[]) {

@@ -19,3 +19,19 @@ export async function toSvg(chart: TopLevelSpec): Promise<string> {
   const { spec } = compile({ ...chart, background: 'transparent' })
   return await new View(parse(spec), { renderer: 'none' }).toSVG()
 }
+
+/** The title and the style that the plots of the README share. */
+export function readmeStyle(text: string, subtitle: string) {
+  return {
+    title: { text, subtitle, fontSize: 16, offset: 16 },
+    padding: 12,
+    config: {
+      font: FONT,
+      view: { stroke: null },
+      title: { color: INK, subtitleColor: INK, anchor: 'start', subtitleFontSize: 12 },
+      axis: { ...AXIS_COLOURS, labelFontSize: 12, titleFontSize: 12, labelLimit: 0 },
+      legend: { labelColor: INK, labelFontSize: 13, labelLimit: 0, orient: 'bottom' },
+      range: { category: [...Object.values(COLOURS), INK] }
+    }
+  } satisfies Partial<TopLevelSpec>
+}

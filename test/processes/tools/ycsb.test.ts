@@ -1,9 +1,10 @@
 import { deflateSync } from 'node:zlib'
 import { expect, test } from 'vitest'
+import { AFTER_PAUSE, AT_ONCE } from '../../../bench/peers/first-seconds.ts'
 import { keyAt, positionOf, zipfian } from '../../../bench/ycsb/keys.ts'
 import { Operations, type Store } from '../../../bench/ycsb/operations.ts'
 import { parseOptions } from '../../../bench/ycsb/options.ts'
-import { plot } from '../../../bench/ycsb/plot.ts'
+import { plot, type Results } from '../../../bench/ycsb/plot.ts'
 import { bytesField, bytesFieldsOf, integerField } from '../../../bench/ycsb/protobuf.ts'
 import { record } from '../../../bench/ycsb/recorder.ts'
 import { type Rate, ratesOverTime, ratesTable } from '../../../bench/ycsb/report.ts'
@@ -102,6 +103,30 @@ test('the table and the plot compare the closed loops with the last subject', as
   const settings = { records: 1_000, values: 'json', valueBytes: 100, nodes: 3 } as const
   const svg = await plot({ commit: 'abc', settings, samples })
   expect(svg).toMatch(/^<svg .*>C: reads, cold<.*>100 \(0\.25×\)</s)
+})
+
+test('the plot has a panel for each run, and one for the first seconds of a new cluster', async () => {
+  const runOf = (valueBytes: number, perSecond: number): Results => ({
+    commit: 'abc',
+    settings: { records: 1_000, values: 'random', valueBytes, nodes: 3 },
+    samples: [
+      { workload: 'load', subject: 'KeyMesh', perSecond, offeredPerSecond: undefined },
+      { workload: 'load', subject: 'etcd 3.5', perSecond: 100, offeredPerSecond: undefined }
+    ]
+  })
+  const rounds = [
+    ...[10, 40, 900].map((perSecond) => ({ name: 'KeyMesh', api: AT_ONCE, perSecond })),
+    { name: 'KeyMesh', api: AFTER_PAUSE, perSecond: 60 },
+    { name: 'etcd', api: AT_ONCE, perSecond: 50 }
+  ]
+  const peers = { commit: 'abc', settings: { valueBytes: 100, firstSeconds: 10 }, new: rounds }
+  const svg = await plot(runOf(1_000, 130), runOf(64_000, 70), peers)
+  expect(svg.match(/(?<=>)\d+ \([\d.]+×\)(?=<)/g)?.join()).toBe(
+    '130 (1.30×),70 (0.70×),40 (0.80×),60 (1.20×)'
+  )
+  expect(svg).toContain('>1,000 random values of 64,000 bytes on 3 nodes<')
+  expect(svg).not.toContain('>etcd<')
+  await expect(plot(runOf(1_000, 130), { ...peers, new: [] })).rejects.toThrow('no new etcd')
 })
 
 test.each([
