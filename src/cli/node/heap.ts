@@ -1,5 +1,6 @@
+import { constants, PerformanceObserver } from 'node:perf_hooks'
 import process from 'node:process'
-import { setFlagsFromString } from 'node:v8'
+import { getHeapStatistics, setFlagsFromString } from 'node:v8'
 
 const GROWTH_FLAG = 'heap-growing-percent'
 const PRETENURING_FLAG = 'allocation-site-pretenuring'
@@ -7,15 +8,46 @@ const SIZE_FLAG = 'optimize-for-size'
 const SMALL_MEMORY_BYTES = 768 * 1024 ** 2
 /** With less memory, V8's own limit is kept. */
 const MEMORY_BYTES_MIN = 1024 ** 3
+/** With this much memory, a small heap may more than double. */
+const AMPLE_MEMORY_BYTES = 2 * 1024 ** 3
+/**
+ * V8 starts a full collection anyway once buffers have grown by 64 MiB. It also reserves 16 MiB of
+ * the allowed growth for the young generation.
+ */
+const AMPLE_GROWTH_BYTES = 80 * 1024 ** 2
+const DOUBLING_PERCENT = 100
+const PERCENT_STEP = 25
 
 /**
  * Lets the heap double between two full garbage collections. V8 may allow the small heap of a node
  * as little as 8 MiB of growth. That is less than the young generation, so under load one full
  * collection can follow another, at about 100 ms of CPU time each.
+ *
+ * Buffers count as growth, including up to 32 MiB of them that are already garbage. They alone
+ * would use up the growth of a small heap, so with ample memory it gets a higher percentage.
  */
-export function letHeapDouble(memoryBytes: number): void {
-  if (!isChosen(GROWTH_FLAG) && memoryBytes >= MEMORY_BYTES_MIN)
-    setFlagsFromString(`--${GROWTH_FLAG}=100`)
+export function letHeapGrow(memoryBytes: number): void {
+  if (isChosen(GROWTH_FLAG) || memoryBytes < MEMORY_BYTES_MIN) return
+  let percent = DOUBLING_PERCENT
+  setFlagsFromString(`--${GROWTH_FLAG}=${percent}`)
+  if (memoryBytes < AMPLE_MEMORY_BYTES) return
+  afterFullCollections(() => {
+    const wanted = ampleGrowthPercent(getHeapStatistics().used_heap_size)
+    if (wanted !== percent) setFlagsFromString(`--${GROWTH_FLAG}=${wanted}`)
+    percent = wanted
+  })
+}
+
+function ampleGrowthPercent(heapBytes: number): number {
+  const steps = Math.ceil((100 * AMPLE_GROWTH_BYTES) / heapBytes / PERCENT_STEP)
+  return Math.max(DOUBLING_PERCENT, steps * PERCENT_STEP)
+}
+
+function afterFullCollections(run: () => void): void {
+  new PerformanceObserver((list) => {
+    const kinds = list.getEntries().map((entry) => entry.toJSON().detail.kind)
+    if (kinds.includes(constants.NODE_PERFORMANCE_GC_MAJOR)) run()
+  }).observe({ entryTypes: ['gc'] })
 }
 
 /**

@@ -13,7 +13,7 @@ import { nodeIgnoresHangUp } from '../hang-up.ts'
 import { sinkFor } from '../log-sink.ts'
 import { printMessage } from '../output.ts'
 import { isMissingFile } from '../settings.ts'
-import { disablePretenuring, keepHeapSmall, letHeapDouble } from './heap.ts'
+import { disablePretenuring, keepHeapSmall, letHeapGrow } from './heap.ts'
 import { stderrLogger } from './logger.ts'
 import { consoleHint, joinHint, readyHint, type StartedNode } from './next-steps.ts'
 
@@ -78,7 +78,7 @@ export async function start<N extends StartedNode>(startOptions: StartOptions<N>
     let starting = openNode()
     stopOnSignals(() => starting, stopping, logger)
     const node = await starting
-    letHeapDouble(memoryLimit())
+    letHeapGrow(memoryLimit())
     keepHeapSmall(memoryLimit())
     disablePretenuring()
     if (startOptions.warmsUp) void warmUpNode(node, logger, signal)
