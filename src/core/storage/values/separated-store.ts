@@ -301,33 +301,43 @@ export class SeparatedStore implements StateStore {
     const large = new Map<string, LargeWrite>()
     if (!attempt(() => this.#split(batch, rows, large, isMove), done)) return
     const writes = [...large.values()]
-    const separated = writes.filter(({ write }) => this.#isSeparated(write, isMove))
-    const values = separated.map(({ write }) => write.value as UnflushedRow)
-    this.#files.append(values, (fault, references) => {
+    const separated: LargeWrite[] = []
+    for (const one of writes) if (this.#isSeparated(one.write, isMove)) separated.push(one)
+    // The loops are in methods, because V8 compiles a closure again after each full collection.
+    this.#files.append(separated.map(newValueOf), (fault, references) => {
       if (fault !== undefined) return done(fault)
-      for (const [i, one] of separated.entries()) this.#place(one, references[i] as Reference)
       const smallCount = rows.length
-      for (const one of writes) {
-        addRows(rows, one)
-        this.#count(one, isMove)
-      }
-      if (this.#version >= MEDIUM_VALUES_SINCE && this.#live.hasUnsaved)
-        rows.push(...this.#live.takeRecords(LIVE_RECORD_BYTES_MAX))
+      this.#place(separated, references)
+      this.#addRowsOf(writes, rows, isMove)
       this.#rows.write(rows, (failed) => {
-        if (failed === undefined) {
-          for (let i = 0; i < smallCount; i++) this.#onSmallWrite(rows[i] as StateWrite)
-          for (const { write, placed } of writes) this.#locations.update(write.key, placed)
-          this.#options.onRowsWritten?.(rows)
-        }
+        if (failed === undefined) this.#onWritten(rows, smallCount, writes)
         done(failed)
       })
     })
   }
 
-  #place(large: LargeWrite, at: Reference): void {
-    const { value } = large.write
-    large.placed = at
-    if (value instanceof OffloadedRow) value.onCopied(this.#files.readerOf(at))
+  #place(separated: readonly LargeWrite[], references: readonly Reference[]): void {
+    for (const [i, large] of separated.entries()) {
+      const { value } = large.write
+      large.placed = references[i] as Reference
+      if (value instanceof OffloadedRow) value.onCopied(this.#files.readerOf(large.placed))
+    }
+  }
+
+  #addRowsOf(writes: readonly LargeWrite[], rows: StateWrite[], isMove: boolean): void {
+    for (const one of writes) {
+      addRows(rows, one)
+      this.#count(one, isMove)
+    }
+    if (this.#version >= MEDIUM_VALUES_SINCE && this.#live.hasUnsaved)
+      rows.push(...this.#live.takeRecords(LIVE_RECORD_BYTES_MAX))
+  }
+
+  /** The first `smallCount` of `rows` were stored as they came. The others stem from `writes`. */
+  #onWritten(rows: readonly StateWrite[], smallCount: number, writes: readonly LargeWrite[]): void {
+    for (let i = 0; i < smallCount; i++) this.#onSmallWrite(rows[i] as StateWrite)
+    for (const { write, placed } of writes) this.#locations.update(write.key, placed)
+    this.#options.onRowsWritten?.(rows)
   }
 
   #onSmallWrite({ key, value }: StateWrite): void {
@@ -413,6 +423,8 @@ export class SeparatedStore implements StateStore {
 /** Whether the write looks up a row that nobody has read before, to find its value in a file. */
 const isBlindDelete = ({ key, value, replacedBytes, wasStored }: RowWrite): boolean =>
   key[0] !== 0 && value === undefined && !replacedBytes && wasStored !== false
+
+const newValueOf = ({ write }: LargeWrite): UnflushedRow => write.value as UnflushedRow
 
 /** Adds the writes that store a value, which is in a file or else in its row. */
 function addRows(rows: StateWrite[], { write, replaced, placed: at }: LargeWrite): void {
