@@ -79,8 +79,13 @@ export interface Disk {
   list(): string[]
   /** The size in bytes, or -1 if the file does not exist. */
   size(name: string): number
-  /** Up to `length` bytes from `offset`: fewer at the end of the file. Throws DiskFault. */
-  read(name: string, offset: number, length: number): Uint8Array
+  /**
+   * Up to `length` bytes from `offset`: fewer at the end of the file. Throws DiskFault.
+   *
+   * A frequent reader may offer `space` of that length for the result. Such a read is cheaper, but
+   * can miss for one tick that another program has deleted the file.
+   */
+  read(name: string, offset: number, length: number, space?: Uint8Array): Uint8Array
   /**
    * Brings that range into memory without blocking, and calls `done` later. It reports no fault,
    * because `read` meets it again.
@@ -122,7 +127,7 @@ export function overrideDisk(disk: Disk, overrides: Partial<Disk>): Disk {
   return {
     list: () => disk.list(),
     size: (name) => disk.size(name),
-    read: (name, offset, length) => disk.read(name, offset, length),
+    read: (name, offset, length, space) => disk.read(name, offset, length, space),
     prefetch: (name, offset, length, done) => disk.prefetch(name, offset, length, done),
     open: (name) => disk.open(name),
     truncate: (name, size) => disk.truncate(name, size),

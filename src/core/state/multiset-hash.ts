@@ -64,14 +64,15 @@ const SEEDS: ItemHash = [0x243f6a88, 0x13198a2e]
  * xxh64 wins: a put of 1,000 bytes is applied in 3 us instead of 8.
  */
 const SHORT_BYTES_MAX = 192
+/** Splits a hash into halves, without the allocations of BigInt arithmetic. */
+const WIDE = new DataView(new ArrayBuffer(8))
 
 /** Hashes `key` and `record[from..]`. The result is stored on disk, so it must never change. */
 export function hashItem(key: Uint8Array, record: Uint8Array, from: number): ItemHash {
   const seeds = murmur(SEEDS, key, 0)
   if (record.length - from <= SHORT_BYTES_MAX) return murmur(seeds, record, from)
-  const wide = hash64InPieces(record.subarray(from))
-  const low = Number(wide & 0xffff_ffffn) | 0
-  return [finish(seeds[0] ^ low), finish(seeds[1] ^ Number(wide >> 32n))]
+  WIDE.setBigUint64(0, hash64InPieces(record.subarray(from)))
+  return [finish(seeds[0] ^ WIDE.getInt32(4)), finish(seeds[1] ^ WIDE.getInt32(0))]
 }
 
 /** MurmurHash3 (x86, 32 bits) over `bytes[from..]`, for two seeds in one pass. */

@@ -1,15 +1,23 @@
 import fs from 'node:fs'
+import { allocateUninitialized } from '../../base/platform/large-buffers.ts'
+import { TICK_MS } from '../../base/protocol/timing.ts'
 import { isFileError } from './checksums/file-errors.ts'
 import { inReadThread, onBlockingRead } from './disk-waits.ts'
 
 /** Takes the bytes of all prefetches, which nobody reads. */
 let discarded = new Uint8Array(0)
 
+interface OpenFile {
+  readonly fd: number
+  /** When the file was last known to have its name. */
+  checkedAt: number
+}
+
 /** Keeps files open for reading. Methods throw the errors of the file system. */
 export class FileReaders {
   readonly #pathOf: (name: string) => string
   readonly #readersMax: number
-  readonly #fds = new Map<string, number>()
+  readonly #files = new Map<string, OpenFile>()
   #isClosed = false
 
   constructor(pathOf: (name: string) => string, readersMax: number) {
@@ -18,18 +26,31 @@ export class FileReaders {
   }
 
   read(name: string, offset: number, length: number): Uint8Array {
-    let fd = this.#open(name)
-    let stats = fs.fstatSync(fd)
-    // Another program has deleted the file. Its descriptor would hide that until the next start.
-    if (stats.nlink === 0) {
-      this.close(name)
-      fd = this.#open(name)
-      stats = fs.fstatSync(fd)
-    }
+    const size = this.#checkedSize(name)
     const startedAt = performance.now()
-    const bytes = readFully(fd, offset, Math.min(length, stats.size - offset))
+    const bytes = readFully(this.#open(name).fd, offset, Math.min(length, size - offset))
     onBlockingRead(startedAt)
     return bytes
+  }
+
+  /** Checks only once per tick that the file exists, which costs as much as a short read. */
+  readInto(name: string, offset: number, space: Uint8Array): Uint8Array {
+    const startedAt = performance.now()
+    if (startedAt - this.#open(name).checkedAt >= TICK_MS) this.#checkedSize(name)
+    const bytes = fill(space, this.#open(name).fd, offset)
+    onBlockingRead(startedAt)
+    return bytes
+  }
+
+  /** If another program has deleted the file, its descriptor would hide that until a restart. */
+  #checkedSize(name: string): number {
+    let stats = fs.fstatSync(this.#open(name).fd)
+    if (stats.nlink === 0) {
+      this.close(name)
+      stats = fs.fstatSync(this.#open(name).fd)
+    }
+    this.#open(name).checkedAt = performance.now()
+    return stats.size
   }
 
   /** As in Disk. If the file is closed meanwhile, the read fails or fetches something else. */
@@ -42,7 +63,7 @@ export class FileReaders {
       try {
         if (this.#isClosed) return leave()
         if (discarded.length < length) discarded = new Uint8Array(length)
-        fs.read(this.#open(name), discarded, 0, length, offset, end)
+        fs.read(this.#open(name).fd, discarded, 0, length, offset, end)
       } catch (error) {
         if (!isFileError(error)) throw error
         setImmediate(end)
@@ -53,33 +74,38 @@ export class FileReaders {
   /** Also drops the callbacks of prefetches. */
   closeAll(): void {
     this.#isClosed = true
-    for (const name of this.#fds.keys()) this.close(name)
+    for (const name of this.#files.keys()) this.close(name)
   }
 
   close(name: string): void {
-    const fd = this.#fds.get(name)
-    if (fd === undefined) return
-    this.#fds.delete(name)
-    fs.closeSync(fd)
+    const file = this.#files.get(name)
+    if (file === undefined) return
+    this.#files.delete(name)
+    fs.closeSync(file.fd)
   }
 
-  #open(name: string): number {
-    const known = this.#fds.get(name)
+  #open(name: string): OpenFile {
+    const files = this.#files
+    const known = files.get(name)
     if (known !== undefined) return known
-    const fd = fs.openSync(this.#pathOf(name), 'r')
-    if (this.#fds.size >= this.#readersMax) this.close(this.#fds.keys().next().value as string)
-    this.#fds.set(name, fd)
-    return fd
+    const file = { fd: fs.openSync(this.#pathOf(name), 'r'), checkedAt: performance.now() }
+    if (files.size >= this.#readersMax) this.close(files.keys().next().value as string)
+    files.set(name, file)
+    return file
   }
 }
 
 /** Returns fewer bytes only at the end of the file. */
 export function readFully(fd: number, offset: number, length: number): Uint8Array {
-  const bytes = new Uint8Array(Math.max(0, length))
+  return fill(allocateUninitialized(Math.max(0, length)), fd, offset)
+}
+
+/** Returns `bytes`, or a copy of the part that was read if the file ends first. */
+function fill(bytes: Uint8Array, fd: number, offset: number): Uint8Array {
   let read = 0
   while (read < bytes.length) {
     const count = fs.readSync(fd, bytes, read, bytes.length - read, offset + read)
-    if (count === 0) return bytes.subarray(0, read)
+    if (count === 0) return bytes.slice(0, read)
     read += count
   }
   return bytes

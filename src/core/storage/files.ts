@@ -43,8 +43,12 @@ export function openFiles(
     closeReaders: () => readers.closeAll(),
     size: (name) =>
       attempt(`stat ${name}`, () => fs.statSync(at(name), { throwIfNoEntry: false })?.size ?? -1),
-    read: (name, offset, length) =>
-      attempt(`read ${name}`, () => readers.read(name, offset, length)),
+    read: (name, offset, length, space) =>
+      attempt(`read ${name}`, () =>
+        space === undefined
+          ? readers.read(name, offset, length)
+          : readers.readInto(name, offset, space)
+      ),
     prefetch: (name, offset, length, done) => readers.prefetch(name, offset, length, done),
     open: (name) => openAppend(at(name)),
     truncate: (name, size) => {

@@ -52,6 +52,7 @@ export class GroupCache implements Table {
   /** The changes of the next flush and of the one in progress. */
   unflushed: ChangeOrder = new ChangeOrder((slot) => this.#valueOf(slot))
   readonly #store: SeparatedStore
+  readonly #cache: RecordCache
   readonly #records: RecordMap
   readonly #rowMemory: RowMemory
   readonly #storedKeys: KeyFilter
@@ -94,6 +95,7 @@ export class GroupCache implements Table {
     this.group = group
     this.keyOrder = new KeyOrderCache(deps.keyOrderBudget)
     this.#store = store
+    this.#cache = deps.cache
     this.#records = new RecordMap(deps.cache)
     this.#rowMemory = deps.rowMemory
     this.#dirtyRows = new HeldRows(deps.rowMemory)
@@ -154,7 +156,10 @@ export class GroupCache implements Table {
     if (!this.#storedKeys.mayContain(this.#records.lastHash)) return undefined
     const storeKey = stateKey(this.#prefix, key)
     const { reader } = this.#store
-    const stored = part === 'head' ? reader.getHead(storeKey, hasShortHeader) : reader.get(storeKey)
+    const located = reader.atCachedLocation(storeKey)
+    if (located !== undefined) return this.#onLocated(key, storeKey, located)
+    const stored =
+      part === 'head' ? reader.getHead(storeKey, hasShortHeader) : reader.lookUp(storeKey)
     if (stored === undefined) {
       this.#missingKey = key
       this.#storedKeys.onMiss(this.#prefix, this.#flushing ?? NONE)
@@ -166,11 +171,22 @@ export class GroupCache implements Table {
       if (!this.#isIntact(key, stored)) throw this.reportBadRow(key)
     }
     if (isWhole && isCacheable(stored)) this.#records.addClean(key, stored)
-    else {
-      this.#uncached = { key, bytes: stored.length }
-      if (!isCacheable(stored)) this.#largeRowSizes.set(this.#records.lastHash, stored.length)
-    }
+    else this.#onUncached(key, stored)
     return isWhole ? stored : stored.head
+  }
+
+  /** While the page cache has it, reading such a record again costs little more than caching it. */
+  #onLocated(key: Uint8Array, storeKey: Uint8Array, record: Uint8Array): Uint8Array {
+    this.#rowMemory.onRead(this.group, storeKey, record)
+    const isAdmitted = isCacheable(record) && (this.#cache.admitsCheapRecord() || this.isCold)
+    if (isAdmitted) this.#records.addClean(key, record)
+    else this.#onUncached(key, record)
+    return record
+  }
+
+  #onUncached(key: Uint8Array, stored: { readonly length: number }): void {
+    this.#uncached = { key, bytes: stored.length }
+    if (!isCacheable(stored)) this.#largeRowSizes.set(this.#records.lastHash, stored.length)
   }
 
   get isCold(): boolean {

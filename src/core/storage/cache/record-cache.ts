@@ -29,6 +29,8 @@ const SLOT_BYTES = 96
 const RECORD_BYTES_MAX = 4 * 1024
 /** The least that the slab allocates between two rotations of all groups. */
 const ROTATION_BYTES_MIN = 1024 * 1024
+/** A cache that is over half full takes one in this many records that are cheap to read again. */
+const CHEAP_READS_PER_ADMISSION = 4
 
 export const isCacheable = ({ length }: { readonly length: number }): boolean =>
   length <= RECORD_BYTES_MAX
@@ -183,6 +185,7 @@ export class RecordCache {
   readonly #maps: RecordMap[] = []
   #bytes = 0
   #next = 0
+  #cheapReads = 0
   /** `stateSlab.allocatedBytes` when all groups were last rotated. */
   #rotatedAt = stateSlab.allocatedBytes
 
@@ -193,6 +196,14 @@ export class RecordCache {
 
   get bytes(): number {
     return this.#bytes
+  }
+
+  /**
+   * Popular records still get in after a few reads, while scans and uniform reads evict less and
+   * leave less to the full garbage collections.
+   */
+  admitsCheapRecord(): boolean {
+    return 2 * this.#bytes < this.#bytesMax || ++this.#cheapReads % CHEAP_READS_PER_ADMISSION === 0
   }
 
   // Only RecordMap calls the following methods.

@@ -1,5 +1,6 @@
 import { type Disk, DiskFault } from '../../../base/platform/disk.ts'
 import { type StateStore, VALUE_HEAD_BYTES } from '../../../base/platform/state-store.ts'
+import { transientSlab } from '../../../base/protocol/slab.ts'
 import { StateDamaged } from '../../state/damage.ts'
 import { hasShortHeader } from '../../state/keys.ts'
 import { hasValidHash } from '../../state/record-hash.ts'
@@ -51,8 +52,11 @@ export class ValueReader {
   }
 
   get(key: Uint8Array): Uint8Array | undefined {
-    const cached = this.#atCachedLocation(key)
-    if (cached !== undefined) return cached
+    return this.atCachedLocation(key) ?? this.lookUp(key)
+  }
+
+  /** Like `get`, for a caller that has tried `atCachedLocation`. */
+  lookUp(key: Uint8Array): Uint8Array | undefined {
     const row = this.#deps.rows.get(key)
     if (row === undefined || !isReference(row)) return row
     const reference = decodeReference(key, row)
@@ -60,13 +64,11 @@ export class ValueReader {
     return this.#follow(key, row)
   }
 
-  /** Like `get`, but leaves a value in its file if its head `isEnough`. */
+  /** Like `lookUp`, but leaves a value in its file if its head `isEnough`. */
   getHead(
     key: Uint8Array,
     isEnough: (head: Uint8Array) => boolean
   ): Uint8Array | ValueHead | undefined {
-    const cached = this.#atCachedLocation(key)
-    if (cached !== undefined) return cached
     // The location is not cached, because the next call would then read a value that may be cold.
     const row = this.#deps.rows.get(key)
     if (row === undefined || !isReference(row)) return row
@@ -98,7 +100,7 @@ export class ValueReader {
   /** The value of `key`, if it is in `file`. Throws StateDamaged without reporting it. */
   valueIn(file: FileNumber, key: Uint8Array): Uint8Array | undefined {
     const { rows, disk, locations } = this.#deps
-    const cached = locations.find(key)?.file === file ? this.#atCachedLocation(key) : undefined
+    const cached = locations.find(key)?.file === file ? this.atCachedLocation(key) : undefined
     if (cached !== undefined) return cached
     const row = rows.get(key)
     const reference = row && decodeReference(key, row)
@@ -140,13 +142,17 @@ export class ValueReader {
     return this.#deps.locations.find(key) !== undefined
   }
 
-  /** Returns undefined after any problem. The caller then meets it again through the reference. */
-  #atCachedLocation(key: Uint8Array): Uint8Array | undefined {
+  /**
+   * The record, whose hash it has verified, as a view of a shared block: copy it to keep it.
+   * Returns undefined after any problem, which the caller then meets again through the reference.
+   */
+  atCachedLocation(key: Uint8Array): Uint8Array | undefined {
     const { disk, locations } = this.#deps
     const at = locations.find(key)
     if (at === undefined) return undefined
     try {
-      const value = disk.read(valueFileName(at.file), at.offset, at.length)
+      const space = transientSlab.allocate(at.length)
+      const value = disk.read(valueFileName(at.file), at.offset, at.length, space)
       return hasValidHash(subKeyOf(key), value) ? value : undefined
     } catch (error) {
       if (error instanceof DiskFault) return undefined

@@ -1,0 +1,46 @@
+import { expect, test, vi } from 'vitest'
+import { concatBytes, utf8 } from '../../../../../src/base/protocol/bytes.ts'
+import { sealedRow } from '../../../../../src/core/state/record-hash.ts'
+import { DATA_PREFIX } from '../../../../../src/core/state/row-keys.ts'
+import { CacheHarness } from './cache-harness.ts'
+
+const COUNT = 400
+const RECORD_BYTES = 1_000
+const NUMBERS = Array.from({ length: COUNT }, (_, i) => i)
+const keyOf = (number: number): Uint8Array => concatBytes([DATA_PREFIX, utf8(`${number}`)])
+const recordOf = (number: number, fill = number): Uint8Array =>
+  sealedRow(keyOf(number), [new Uint8Array(RECORD_BYTES - 8).fill(fill)])
+
+/** The records are in a value file at known locations, and the cache holds a quarter of them. */
+function loaded(seed: string) {
+  const harness = new CacheHarness(seed, { cacheBytes: (COUNT / 4) * RECORD_BYTES })
+  harness.cache.setVersion(5)
+  const table = harness.cache.table(1)
+  for (const number of NUMBERS) table.set(keyOf(number), recordOf(number))
+  harness.flush()
+  for (const number of NUMBERS.slice(0, COUNT / 8)) table.get(keyOf(number))
+  return { harness, table }
+}
+
+test('a popular record is cached after a few reads, and most others never', () => {
+  const { harness, table } = loaded('admission')
+  const others = NUMBERS.slice(-40)
+  for (const number of others) expect(table.get(keyOf(number))).toEqual(recordOf(number))
+  const isCached = (number: number): boolean =>
+    harness.cache.hasInMemory([{ group: 1, key: keyOf(number), part: 'whole' }])
+  expect(others.filter(isCached).length).toBe(10)
+  const read = vi.spyOn(harness.disk, 'read')
+  for (let i = 0; i < 20; i++) expect(table.get(keyOf(200))).toEqual(recordOf(200))
+  expect(read).toHaveBeenCalledTimes(4)
+})
+
+test('overwriting a record that was read but not cached counts its value as garbage', () => {
+  const { harness, table } = loaded('garbage')
+  for (const number of NUMBERS) {
+    const key = keyOf(number)
+    table.get(key, 'head')
+    table.set(key, recordOf(number, 7))
+  }
+  harness.flush()
+  expect(harness.cache.values.garbageBytes).toBe(COUNT * RECORD_BYTES)
+})
