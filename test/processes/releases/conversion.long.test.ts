@@ -2,10 +2,11 @@ import { createHash } from 'node:crypto'
 import { readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
+import { fixedPorts } from '../../../cluster/process-cluster.ts'
 import { connect, type KeyMesh } from '../../../src/client/index.ts'
 import { isValueFile } from '../../../src/core/storage/values/value-files.ts'
 import { integerVariable } from '../../scale.ts'
-import { BIN } from '../../support/processes/command.ts'
+import { BIN, runCommand } from '../../support/processes/command.ts'
 import { metric, NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
 import { releasedBuild } from '../../support/processes/released.ts'
 
@@ -113,7 +114,8 @@ test.skipIf(program === undefined)(
   { timeout: 5 * STEP_MS_MAX },
   async () => {
     await using sandbox = new NodeSandbox()
-    const cluster = await sandbox.cluster({ partitions: 64, program: program ?? '' }).start()
+    const options = { partitions: 64, program: program ?? '', portsOf: await fixedPorts(3) }
+    const cluster = await sandbox.cluster(options).start()
     const fileBytes = (node: number): number => valueFileBytes(cluster.directoryOf(node))
     await using kv = await connect({ seeds: cluster.seeds, timeout: READY_MS_MAX })
     const records = new CheckedRecords(kv)
@@ -129,14 +131,21 @@ test.skipIf(program === undefined)(
     await records.expectProgress()
     expect(NODES.map(fileBytes)).toEqual([0, 0, 0])
 
-    const upgrade = cluster.run('cluster', 'upgrade')
+    const upgrade = runCommand([
+      'cluster',
+      'upgrade',
+      '--seed',
+      `${cluster.seeds[0]}`,
+      '--timeout',
+      '60s'
+    ])
     const often = { interval: 5, timeout: STEP_MS_MAX }
     await expect.poll(() => fileBytes(2), often).toBeGreaterThan(0.1 * RECORDS * VALUE_BYTES)
     await cluster.kill(2)
     expect(fileBytes(2)).toBeLessThan(records.liveCount * VALUE_BYTES)
     await records.expectProgress()
     await cluster.restart(2, BIN)
-    await upgrade
+    expect(await upgrade).toMatchObject({ code: 0 })
     const indexed = () =>
       Promise.all(cluster.urls.map((url) => metric(url, 'keymesh_key_index_complete')))
     await expect.poll(indexed, { timeout: STEP_MS_MAX }).toEqual([1, 1, 1])
