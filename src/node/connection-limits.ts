@@ -5,7 +5,7 @@ const RESERVED_FILES = 3_500
 const FILE_SHARE_MIN = 1 / 4
 /** The part of the reserve that links leave to the storage. LevelDB maps its tables instead. */
 const STORAGE_FILES = 500
-const AMPLE_FILES = 65_536
+const AMPLE_FILES = 32_768
 const EXTRA_FILES_MAX = 8_192
 const WEIGHTS: Readonly<Record<ListenerName, number>> = { http: 4, redis: 4, s3: 1, monitor: 0.25 }
 
@@ -26,6 +26,9 @@ export function socketLimit(
 const reserveOf = (filesMax: number): number =>
   Math.min(RESERVED_FILES, filesMax * (1 - FILE_SHARE_MIN))
 
+const storageFilesOf = (filesMax: number): number =>
+  Math.min(STORAGE_FILES, reserveOf(filesMax) / 3)
+
 /**
  * Returns how many value files the storage may keep open beyond its reserve, and equally many of
  * LevelDB's tables. Only a limit far above the reserve allows any.
@@ -35,12 +38,18 @@ export function extraStorageFiles(filesMax = openFilesMax()): number {
 }
 
 /**
+ * The value files take a quarter of the storage's reserve. The log and compactions need the rest.
+ */
+export function openValueFilesMax(filesMax = openFilesMax()): number {
+  return Math.ceil(storageFilesOf(filesMax) / 4) + extraStorageFiles(filesMax)
+}
+
+/**
  * Returns how many connections a libp2p address may accept. A node with users has a second address,
  * so each gets half of what the storage leaves, or more if descriptors are plentiful.
  */
 export function linkSocketLimit(filesMax = openFilesMax()): number {
-  const reserve = reserveOf(filesMax)
-  const links = reserve - Math.min(STORAGE_FILES, reserve / 3)
+  const links = reserveOf(filesMax) - storageFilesOf(filesMax)
   return Math.floor(Math.max(links / 2, filesMax / 16))
 }
 

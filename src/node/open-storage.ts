@@ -13,22 +13,18 @@ import type { StateStore } from '../base/platform/state-store.ts'
 import { generateIdentity, isKeyPair } from '../base/transport/libp2p-host.ts'
 import { fileDamaged } from '../core/cluster/identity/identity.ts'
 import { OLD_STORES } from '../core/migration/stores/old-stores.ts'
-import type { NodeLimits } from '../core/runtime/limits.ts'
+import { MAPPED_TABLES, type NodeLimits } from '../core/runtime/limits.ts'
 import { awaitsTableRepair } from '../core/storage/checksums/table-repair.ts'
 import { openVerifiedLevel } from '../core/storage/checksums/verified-store.ts'
 import { makeDirectory, syncDirectoryNow } from '../core/storage/directory-sync.ts'
 import { releaseAll, releaseToStart } from '../core/storage/disk-reserve.ts'
 import { EntriesDamaged, StoreDamaged, StoreNeedsRestart } from '../core/storage/errors.ts'
 import { openFiles } from '../core/storage/files.ts'
-import { extraStorageFiles } from './connection-limits.ts'
+import { extraStorageFiles, openValueFilesMax } from './connection-limits.ts'
 import { claimDataDirectory, hideFromGit } from './data-directory.ts'
 import { InvalidOptions } from './options.ts'
 
 export const KEY_FILE = 'node.key'
-
-/** LevelDB maps this many tables into memory, which then need no file descriptor. */
-const MAPPED_TABLES = 1_000
-const OPEN_VALUE_FILES_MIN = 128
 
 export const logDirectory = (data: string): string => path.join(data, 'log')
 
@@ -54,10 +50,10 @@ export type OpenedStore = StateStore & { readonly valueDisk: Disk }
 export async function openStore(data: string, limits: StoreOptions): Promise<OpenedStore> {
   const release = claimDataDirectory(data)
   try {
-    const extraFiles = extraStorageFiles()
-    const openTablesMax = Math.min(limits.openTablesMax, MAPPED_TABLES + extraFiles)
+    // A mapped table needs no file descriptor.
+    const openTablesMax = Math.min(limits.openTablesMax, MAPPED_TABLES + extraStorageFiles())
     const store = await openWithReserve(data, { ...limits, openTablesMax })
-    const valueDisk = openFiles(stateDirectory(data), OPEN_VALUE_FILES_MIN + extraFiles)
+    const valueDisk = openFiles(stateDirectory(data), openValueFilesMax())
     const close = (done: () => void): void => {
       store.close(() => {
         valueDisk.closeReaders()

@@ -102,9 +102,7 @@ export interface NodeLimits extends ValueLimits, RowMemoryLimits {
   /** Extra space that a flush may need when LevelDB writes out its write buffer. */
   readonly flushOverheadBytes: number
   readonly writeBufferBytes: number
-  /**
-   * LevelDB's open tables. Each holds 2 MiB of rows, and its index takes about 20 KiB of memory.
-   */
+  /** LevelDB's open tables, each of which holds 2 MiB of rows. */
   readonly openTablesMax: number
 }
 
@@ -202,13 +200,23 @@ export function limitsForDisk(totalBytes: number, limits: NodeLimits = NODE_LIMI
   }
 }
 
-/** A process with at least this much memory uses the default limits. */
+/** A process with at least this much memory uses the default limits, except for open tables. */
 const MEMORY_BYTES_AMPLE = 2048 * MIB
 /** The memory for code, thread stacks and the caches that have a fixed size. */
 const MEMORY_BYTES_FIXED = 256 * MIB
 const MEMORY_FACTOR_MIN = 1 / 8
 /** LevelDB's default. It holds two write buffers during a compaction. */
 const WRITE_BUFFER_BYTES_MIN = 4 * MIB
+/** The index and filter of an open table take 60 KiB for references, and 250 for index entries. */
+const OPEN_TABLE_BYTES = 100 * 1024
+/** LevelDB's default. It maps these tables, so that the system can take their memory back. */
+export const MAPPED_TABLES = 1_000
+
+/** Open tables may take an eighth of the memory. */
+function openTablesFor(memoryBytes: number): number {
+  const count = Math.floor(memoryBytes / 8 / OPEN_TABLE_BYTES)
+  return Math.max(MAPPED_TABLES, Math.min(NODE_LIMITS.openTablesMax, count))
+}
 
 /**
  * Lowers the limits on unflushed changes, requests and replies for a process with little memory.
@@ -216,7 +224,8 @@ const WRITE_BUFFER_BYTES_MIN = 4 * MIB
  * new changes accumulate.
  */
 export function limitsForMemory(memoryBytes: number): NodeLimits {
-  if (memoryBytes >= MEMORY_BYTES_AMPLE) return NODE_LIMITS
+  const openTablesMax = openTablesFor(memoryBytes)
+  if (memoryBytes >= MEMORY_BYTES_AMPLE) return { ...NODE_LIMITS, openTablesMax }
   const factor = (memoryBytes - MEMORY_BYTES_FIXED) / (MEMORY_BYTES_AMPLE - MEMORY_BYTES_FIXED)
   const scale = (bytes: number): number => Math.floor(bytes * Math.max(factor, MEMORY_FACTOR_MIN))
   const { unflushedBytesMax, inputBytesMax, outputBytesMax, redisReplyBytesMax } = NODE_LIMITS
@@ -231,7 +240,7 @@ export function limitsForMemory(memoryBytes: number): NodeLimits {
     outputBytesMax: scale(outputBytesMax),
     redisReplyBytesMax: scale(redisReplyBytesMax),
     writeBufferBytes: Math.max(WRITE_BUFFER_BYTES_MIN, scale(NODE_LIMITS.writeBufferBytes)),
-    openTablesMax: scale(NODE_LIMITS.openTablesMax),
+    openTablesMax,
     locationCacheBytes: scale(NODE_LIMITS.locationCacheBytes),
     nodeRecentBytesMax: Math.max(recentBytesMax, scale(nodeRecentBytesMax)),
     redisThreadsMax: Math.max(1, scale(NODE_LIMITS.redisThreadsMax))

@@ -1,5 +1,11 @@
 import { expect, test } from 'vitest'
-import { linkSocketLimit, openFilesMax, socketLimit } from '../../../src/node/connection-limits.ts'
+import {
+  extraStorageFiles,
+  linkSocketLimit,
+  openFilesMax,
+  openValueFilesMax,
+  socketLimit
+} from '../../../src/node/connection-limits.ts'
 
 test('a single listener leaves file descriptors for the store', () => {
   const limits = [20_000, 10_000, 4_096, 1_024].map((max) => socketLimit('http', { http: {} }, max))
@@ -15,6 +21,16 @@ test('several listeners together take no more than a single one', () => {
 test.each([256, 1_024, 4_096, 8_192, 20_000])('all sockets leave some of %i descriptors', (max) => {
   const sockets = socketLimit('http', { http: {} }, max) + 2 * linkSocketLimit(max)
   expect(max - sockets).toBeGreaterThanOrEqual(Math.min(500, max / 4))
+})
+
+test.each([
+  [256, 16, 0],
+  [1_024, 64, 0],
+  [20_000, 125, 0],
+  [65_535, 4_220, 4_095],
+  [2 ** 20, 8_317, 8_192]
+])('%i descriptors keep %i value files and %i further tables open', (max, values, tables) => {
+  expect([openValueFilesMax(max), extraStorageFiles(max)]).toEqual([values, tables])
 })
 
 test('the limit on open files is read from the system', () => {

@@ -50,3 +50,11 @@ test.each([
   const limits = limitsForDisk(Number.POSITIVE_INFINITY, limitsForMemory(memoryMiB * MIB))
   expect(Math.floor(limits.unflushedBytesMax / MIB)).toBe(unflushedMiB)
 })
+
+test.each([
+  [512, 1_000],
+  [2_048, 2_621],
+  [65_536, 8_000]
+])('a process with %i MiB of memory keeps up to %i tables open', (memoryMiB, count) => {
+  expect(limitsForMemory(memoryMiB * MIB).openTablesMax).toBe(count)
+})
