@@ -47,7 +47,7 @@ export function json<V = unknown>(): Codec<V> {
       checkEncodable(value, JSON_FORMAT)
       return utf8(JSON.stringify(value))
     },
-    decode: (bytes) => parse(strictUtf8.decode(bytes)) as V
+    decode: decodeJson as Codec<V>['decode']
   }
 }
 
@@ -56,21 +56,27 @@ export function json<V = unknown>(): Codec<V> {
  * written by `keymesh put` or `curl` are readable.
  */
 export function jsonOrText<V = unknown>(): Codec<V> {
-  return {
-    encode: json<V>().encode,
-    decode: (bytes) => {
-      const stored = strictUtf8.decode(bytes)
-      // Text such as `12e4567` is more likely a hexadecimal hash than a number.
-      if (HUGE_EXPONENT.test(stored) && !Number.isFinite(Number(stored))) return stored as V
-      try {
-        return parse(stored) as V
-      } catch (error) {
-        if (isError(error) && error.name === 'SyntaxError') return stored as V
-        throw error
-      }
-    }
+  return { encode: json<V>().encode, decode: decodeJsonOrText as Codec<V>['decode'] }
+}
+
+const decodeText = (bytes: Uint8Array): string => strictUtf8.decode(bytes)
+const decodeJson = (bytes: Uint8Array): unknown => parse(decodeText(bytes))
+
+function decodeJsonOrText(bytes: Uint8Array): unknown {
+  const stored = decodeText(bytes)
+  // Text such as `12e4567` is more likely a hexadecimal hash than a number.
+  if (HUGE_EXPONENT.test(stored) && !Number.isFinite(Number(stored))) return stored
+  try {
+    return parse(stored)
+  } catch (error) {
+    if (isError(error) && error.name === 'SyntaxError') return stored
+    throw error
   }
 }
+
+/** False only for the codecs of this file that return no part of the bytes which they decode. */
+export const mayKeepBytes = ({ decode }: Pick<Codec<unknown>, 'decode'>): boolean =>
+  decode !== decodeJsonOrText && decode !== decodeJson && decode !== decodeText
 
 /** Ignores a leading byte order mark, as RFC 8259, section 8.1 allows. */
 function parse(stored: string): unknown {
@@ -108,7 +114,7 @@ export const text: Codec<string> = {
     if (!value.isWellFormed()) throw invalid('the text is not valid Unicode (unpaired surrogate)')
     return utf8(value)
   },
-  decode: (bytes) => strictUtf8.decode(bytes)
+  decode: decodeText
 }
 
 /** Stores a Uint8Array unchanged. */

@@ -10,6 +10,7 @@ import {
   resolveRange
 } from './arguments.ts'
 import { withCallers } from './callers.ts'
+import { mayKeepBytes } from './codecs.ts'
 import type { Codec, Entry, Key, KeyEntry, Range } from './key-api.ts'
 
 /** Decodes invalid UTF-8 to replacement characters. */
@@ -42,8 +43,9 @@ export class Namespace<V> {
 
   /** Returns the decoder for a key read from the cluster, which must begin with the prefix. */
   decoderForStored(key: Uint8Array): EntryDecoder<V> {
-    const keyBytes = key.slice(this.#prefix.length)
-    return new EntryDecoder(this.codec, lenientUtf8.decode(keyBytes), keyBytes)
+    const own = key.subarray(this.#prefix.length)
+    // A short copy is in V8's heap, and TextDecoder would allocate a buffer for it.
+    return new EntryDecoder(this.codec, lenientUtf8.decode(own), own.slice())
   }
 
   /** Copies the key, because the caller may modify it later. */
@@ -104,7 +106,7 @@ class EntryDecoder<V> {
 
   #decode<T extends V>({ value, revision, attributes }: ReadRecord): T {
     // Copy the bytes: a codec may keep them, which would retain the whole network frame.
-    const stored = new Uint8Array(value)
+    const stored = mayKeepBytes(this.#codec) ? new Uint8Array(value) : value
     try {
       const { decodeCounter } = this.#codec
       if (attributes?.isCounter && decodeCounter !== undefined) {
@@ -112,7 +114,7 @@ class EntryDecoder<V> {
       }
       return this.#codec.decode(stored) as T
     } catch (cause) {
-      throw new UndecodableError(this.#text, { bytes: stored, revision }, cause)
+      throw new UndecodableError(this.#text, { bytes: new Uint8Array(stored), revision }, cause)
     }
   }
 }
