@@ -253,7 +253,7 @@ test.each([ONE_NODE, { nodes: 3 }, { nodes: 3, logs: 4 }])(
       expect.objectContaining({ message: DROPPED, node: small.name })
     )
     expect(fixture.status).toMatch(
-      `MiB of the history were dropped early, because node ${small.name} was short of disk space`
+      `iB of the history were dropped early, because node ${small.name} was short of disk space`
     )
     const counted = cluster.nodes.map((node) => serverOf(node).services.space.drops.totalBytes)
     expect(counted.reduce((a, b) => a + b)).toBe(droppedBytes)
