@@ -79,6 +79,12 @@ export const VALUE_MUTANTS: readonly Mutant[] = [
     edits: [{ file: `${FOLDER}/collector.ts`, from: 'if (!isWritten) {', to: 'if (fault) {' }]
   },
   {
+    id: 'M6822',
+    detectedBy: 'test/unit/core/storage/values/damaged-index.test.ts',
+    description: 'a value file is deleted before a repair has read the values that its index lost',
+    edits: [{ file: `${FOLDER}/collector.ts`, from: '&& awaitsRepair()', to: '&& false' }]
+  },
+  {
     id: 'M6821',
     detectedBy: 'test/unit/core/storage/index/key-index.test.ts',
     description: 'a restart trusts a key index that was found to be damaged',

@@ -36,7 +36,9 @@ export class ChangeOrder {
     this.#unsorted.push(slot)
   }
 
-  /** Call when a flush has ended. Returns the successor, which begins with the remaining `slots`. */
+  /**
+   * Call when a flush has ended. Returns the successor, which begins with the remaining `slots`.
+   */
   continueWith(slots: readonly Slot[]): ChangeOrder {
     this.successor = new ChangeOrder(this.#valueOf, slots)
     return this.successor

@@ -317,6 +317,10 @@ export class GroupCache implements Table {
     return this.reportDamage(new StateDamaged(this.group, 'a row does not match its hash', place))
   }
 
+  get isAbandoned(): boolean {
+    return this.#isAbandoned
+  }
+
   abandon(): void {
     this.#isAbandoned = true
   }

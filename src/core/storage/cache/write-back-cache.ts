@@ -140,6 +140,7 @@ export class WriteBackCache {
       space: options.space,
       hashSeed,
       onFault,
+      awaitsRepair: () => [...this.#groups.values()].some((one) => one.isAbandoned && one.isStored),
       onRowsWritten: (batch) => this.compactions.stale.onWritten(batch)
     })
     this.#rows = rows

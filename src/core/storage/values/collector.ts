@@ -35,6 +35,8 @@ export interface CollectorDeps {
   readonly write: (batch: readonly RowWrite[], done: OnBackgroundWrite) => void
   /** Whether a batch would store live bytes that have changed. */
   readonly hasUnsavedCounts: () => boolean
+  /** Whether a repair may need values that the index of their file has lost. */
+  readonly awaitsRepair: () => boolean
   readonly onDamage: (key: Uint8Array, damage: StateDamaged) => void
   readonly onFault: (fault: DiskFault) => void
 }
@@ -53,9 +55,12 @@ interface Count {
   rest: KeyRange
 }
 
+/**
+ * A value that a damaged block hides would be deleted with its file, so the blocks are verified.
+ */
 const passOver = (file: FileNumber): Pass => ({
   file,
-  rest: valueIndexRange(file),
+  rest: { ...valueIndexRange(file), isRechecked: true },
   isBlocked: false
 })
 
@@ -212,7 +217,9 @@ export class Collector {
   }
 
   #deleteEmptied(): void {
-    const { views, files, live } = this.#deps
+    const { views, files, live, awaitsRepair } = this.#deps
+    // On a low disk, the repair may need the space for a snapshot.
+    if (this.#emptied.size === 0 || (!this.#isLow && awaitsRepair())) return
     for (const [file, earlier] of this.#emptied) {
       const readers = earlier.filter((view) => views.has(view))
       if (this.#isLow) for (const view of readers) view.expire()

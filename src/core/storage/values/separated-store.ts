@@ -70,6 +70,8 @@ interface SeparatedStoreOptions {
   readonly hashSeed?: number
   /** Called when background work fails, and with StateDamaged for a value that is not intact. */
   readonly onFault: (fault: DiskFault) => void
+  /** Whether a group is out of service, so that a repair may be reading its values. */
+  readonly awaitsRepair?: () => boolean
   /** Called for each durable batch of the underlying store. */
   readonly onRowsWritten?: (batch: readonly StateWrite[]) => void
 }
@@ -142,6 +144,7 @@ export class SeparatedStore implements StateStore {
       exclusively: (work, done) => this.#exclusively(work, done),
       write: (batch, done) => this.#writeIfRoom(batch, done, true),
       hasUnsavedCounts: () => this.#version >= MEDIUM_VALUES_SINCE && this.#live.hasUnsaved,
+      awaitsRepair: options.awaitsRepair ?? (() => false),
       onDamage: (key, damage) => this.#report(key, damage),
       onFault
     })
