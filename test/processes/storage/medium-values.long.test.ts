@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto'
 import { readdirSync, rmSync, statSync, truncateSync } from 'node:fs'
 import { join } from 'node:path'
-import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest'
+import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { fixedPorts, type ProcessCluster } from '../../../cluster/process-cluster.ts'
 import { startsWith } from '../../../src/base/protocol/bytes.ts'
 import { connect } from '../../../src/client/connect.ts'
@@ -48,6 +48,7 @@ class DamagedCluster {
   }
 
   async restartAfter(damage: () => void): Promise<void> {
+    await expect.poll(() => this.metric('keymesh_keys'), PATIENT).toBe(RECORDS.length)
     await this.processes.kill(0, 'SIGTERM')
     damage()
     await this.processes.restart(0)
@@ -74,7 +75,6 @@ class DamagedCluster {
       for (const { key, value } of left) await kv.put(key, value)
     }
     await Promise.all(Array.from({ length: 128 }, putLeft))
-    await vi.waitUntil(async () => (await this.metric('keymesh_keys')) === RECORDS.length, PATIENT)
   }
 }
 
