@@ -155,7 +155,9 @@ export class FrameStream {
     else for (const chunk of data) this.receive(chunk)
   }
 
-  /** Takes the next bytes of the stream. It frees `owned`, the buffer that they are in, if given. */
+  /**
+   * Takes the next bytes of the stream. It frees `owned`, the buffer that they are in, if given.
+   */
   receive(chunk: Uint8Array, owned?: Uint8Array): void {
     if (this.#ended) return
     this.#traffic.bytesIn += chunk.length

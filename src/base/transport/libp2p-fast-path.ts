@@ -156,8 +156,8 @@ class FastPath {
   }
 
   /**
-   * Whether the data can bypass libp2p. Data that would exhaust the send window, or finds the socket
-   * full, cannot, because it needs flow control.
+   * Whether the data can bypass libp2p. Data that would exhaust the send window, or finds the
+   * socket full, cannot, because it needs flow control.
    */
   #canSend(stream: YamuxStream, length: number): boolean {
     const { writableLength, writableHighWaterMark } = this.#tcp.socket

@@ -156,7 +156,7 @@ export class GroupCache implements Table {
     if (!this.#storedKeys.mayContain(this.#records.lastHash)) return undefined
     const storeKey = stateKey(this.#prefix, key)
     const { reader } = this.#store
-    const located = reader.atCachedLocation(storeKey)
+    const located = reader.atCachedLocation(storeKey, part !== 'head')
     if (located !== undefined) return this.#onLocated(key, storeKey, located)
     const stored =
       part === 'head' ? reader.getHead(storeKey, hasShortHeader) : reader.lookUp(storeKey)

@@ -4,14 +4,21 @@ import { hashKey } from '../cache/key-table.ts'
 import { type Generation, isUserKey, PREFIX_BYTES } from '../store-keys.ts'
 import type { FileNumber, Location } from './reference.ts'
 
-/** An entry has three words: the hash of the key, the offset, and the file with the length. */
+/**
+ * An entry has three words: the hash of the key, the high bits of the length with the offset, and
+ * the file with the low bits of the length.
+ */
 const WORDS = 3
 const BUCKET_ENTRIES = 8
 const BUCKET_WORDS = WORDS * BUCKET_ENTRIES
-const LENGTH_BITS = 13
+/** Enough for value files of the default size. */
+const OFFSET_BITS = 26
+const OFFSET_MAX = 2 ** OFFSET_BITS - 1
+const LOW_BITS = 13
+const LOW_MASK = 2 ** LOW_BITS - 1
 /** Beside the read of a longer value, the lookup of its reference hardly counts. */
-const LENGTH_MAX = 2 ** LENGTH_BITS - 1
-const FILE_MASK = 2 ** (32 - LENGTH_BITS) - 1
+const LENGTH_MAX = 2 ** (LOW_BITS + 32 - OFFSET_BITS) - 1
+const FILE_MASK = 2 ** (32 - LOW_BITS) - 1
 /** No key has this hash. */
 const FREE = 0
 
@@ -47,10 +54,14 @@ export class LocationCache {
     const words = this.#tableOf(key)?.words
     const at = words === undefined ? -1 : positionOf(words, this.#hashOf(key))
     if (words === undefined || at < 0) return undefined
-    const packed = words[at + 2] as number
+    const withOffset = words[at + 1] as number
+    const withFile = words[at + 2] as number
     const last = this.#options.lastFile()
-    const file = last - ((last - (packed >>> LENGTH_BITS)) & FILE_MASK)
-    return { file, offset: (words[at + 1] as number) >>> 0, length: packed & LENGTH_MAX }
+    return {
+      file: last - ((last - (withFile >>> LOW_BITS)) & FILE_MASK),
+      offset: withOffset & OFFSET_MAX,
+      length: ((withOffset >>> OFFSET_BITS) << LOW_BITS) | (withFile & LOW_MASK)
+    }
   }
 
   /** Call with a reference that was read from the group's current generation. */
@@ -61,7 +72,8 @@ export class LocationCache {
 
   /** Call for every durable write. `location` is undefined unless the value is in a file. */
   update(key: Uint8Array, location: Location | undefined): void {
-    const isKept = location !== undefined && location.length <= LENGTH_MAX
+    const isKept =
+      location !== undefined && location.length <= LENGTH_MAX && location.offset <= OFFSET_MAX
     const table = this.#tableOf(key) ?? (isKept ? this.#createTable(key) : undefined)
     if (table === undefined) return
     const hash = this.#hashOf(key)
@@ -72,8 +84,8 @@ export class LocationCache {
     }
     const at = known >= 0 ? known : this.#makeRoom(table, hash)
     table.words[at] = hash
-    table.words[at + 1] = location.offset
-    table.words[at + 2] = (location.file << LENGTH_BITS) | location.length
+    table.words[at + 1] = ((location.length >>> LOW_BITS) << OFFSET_BITS) | location.offset
+    table.words[at + 2] = (location.file << LOW_BITS) | (location.length & LOW_MASK)
   }
 
   clear(group: GroupId): void {

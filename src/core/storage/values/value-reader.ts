@@ -35,6 +35,11 @@ export interface PrefetchBudget {
   bytes: number
 }
 
+/** To read a value up to this size costs less than to look up its reference. */
+const SHORT_VALUE_BYTES_MAX = 8 * 1024
+
+const isShort = ({ length }: Location): boolean => length <= SHORT_VALUE_BYTES_MAX
+
 interface ValueReaderDeps {
   readonly rows: StateStore
   readonly disk: Disk
@@ -128,7 +133,8 @@ export class ValueReader {
       disk.prefetch(valueFileName(at.file), at.offset, at.length, done)
     }
     const cached = locations.find(key)
-    if (cached !== undefined) return fetch(cached)
+    if (cached !== undefined && (isShort(cached) || (needsValue && budget.bytes > 0)))
+      return fetch(cached)
     rows.prefetch(key, (row) => {
       const at = row && decodeReference(key, row)
       const isNeeded = row && at && budget.bytes > 0 && (needsValue || !hasShortHeader(headOf(row)))
@@ -143,15 +149,16 @@ export class ValueReader {
   }
 
   /**
-   * The record, whose hash it has verified, as a view of a shared block: copy it to keep it.
-   * Returns undefined after any problem, which the caller then meets again through the reference.
+   * The record, whose hash it has verified. A short one is a view of a shared block, so copy it to
+   * keep it. A long one is read only if the caller `needsValue`. Returns undefined after any
+   * problem, which the caller then meets again through the reference.
    */
-  atCachedLocation(key: Uint8Array): Uint8Array | undefined {
+  atCachedLocation(key: Uint8Array, needsValue = true): Uint8Array | undefined {
     const { disk, locations } = this.#deps
     const at = locations.find(key)
-    if (at === undefined) return undefined
+    if (at === undefined || !(needsValue || isShort(at))) return undefined
     try {
-      const space = transientSlab.allocate(at.length)
+      const space = isShort(at) ? transientSlab.allocate(at.length) : undefined
       const value = disk.read(valueFileName(at.file), at.offset, at.length, space)
       return hasValidHash(subKeyOf(key), value) ? value : undefined
     } catch (error) {

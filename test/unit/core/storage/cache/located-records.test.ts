@@ -44,3 +44,15 @@ test('overwriting a record that was read but not cached counts its value as garb
   harness.flush()
   expect(harness.cache.values.garbageBytes).toBe(COUNT * RECORD_BYTES)
 })
+
+test('a get of a large record looks up no row, and a put does not read its value', () => {
+  const { harness, table } = loaded('large')
+  const record = sealedRow(keyOf(0), [new Uint8Array(64_000).fill(1)])
+  table.set(keyOf(0), record)
+  harness.flush()
+  const [lookUp, read] = [vi.spyOn(harness.store, 'get'), vi.spyOn(harness.disk, 'read')]
+  expect(Buffer.compare(table.get(keyOf(0)) as Uint8Array, record)).toBe(0)
+  expect([lookUp.mock.calls.length, read.mock.calls.length]).toEqual([0, 1])
+  table.get(keyOf(0), 'head')
+  expect([lookUp.mock.calls.length, read.mock.calls.length]).toEqual([1, 1])
+})

@@ -164,8 +164,16 @@ describe('the location cache', () => {
 
   test('it finds files whose number does not fit into an entry', () => {
     const cache = open(1_000, 2 ** 20 + 5)
-    cache.update(keyOf('a'), { file: 2 ** 20 - 3, offset: 2 ** 31, length: 8_191 })
-    expect(cache.find(keyOf('a'))).toEqual({ file: 2 ** 20 - 3, offset: 2 ** 31, length: 8_191 })
+    const location = { file: 2 ** 20 - 3, offset: 2 ** 26 - 1, length: 2 ** 19 - 1 }
+    cache.update(keyOf('a'), location)
+    expect(cache.find(keyOf('a'))).toEqual(location)
+  })
+
+  test.each([{ offset: 2 ** 26 }, { length: 2 ** 19 }])('%o only removes the old entry', (big) => {
+    const cache = open(1_000)
+    cache.update(keyOf('a'), locationOf(1))
+    cache.update(keyOf('a'), { ...locationOf(2), ...big })
+    expect(cache.find(keyOf('a'))).toBeUndefined()
   })
 
   test('a snapshot that arrives does not change the locations of the current state', () => {
