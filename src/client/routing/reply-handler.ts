@@ -143,12 +143,12 @@ export class ReplyHandler {
     // Later session reads must reflect the changes that a watch has delivered.
     if (outcome.ok && outcome.kind === 'watch') this.#observe(outcome.pages, node)
     if (outcome.ok && outcome.kind === 'get-many') this.#observe(outcome.reads, node)
-    if (outcome.ok && outcome.kind === 'merged-scan') this.#onScanned(outcome.groups, node)
+    if (outcome.ok && outcome.kind === 'merged-scan') this.#onScanned(outcome.groups, context)
     if (call.operation.kind !== 'watch' && call.operation.kind !== 'inspect') {
       this.#deps.throttle.onAccepted(node, loadOf(call))
     }
-    const isServed = !(outcome.ok && 'unserved' in outcome && outcome.unserved[0] === route.group)
-    if (context.isForLeader && isServed) this.#deps.leaders.confirmLeader(route, node)
+    if (context.isForLeader && call.operation.kind !== 'merged-scan')
+      this.#deps.leaders.confirmLeader(route, node)
     const waitMs = expiryWaitMs(outcome, call.deadline - now)
     if (waitMs === undefined) this.#dispatcher.complete(call, outcome, now)
     else this.#dispatcher.retryLater(call, now, waitMs)
@@ -158,13 +158,14 @@ export class ReplyHandler {
     for (const { group, applied } of groups) this.#deps.leaders.observeApplied(group, applied, node)
   }
 
-  #onScanned(groups: readonly ScannedGroup[], node: NodeId): void {
+  #onScanned(groups: readonly ScannedGroup[], { node, isForLeader }: ReplyContext): void {
     const { leaders } = this.#deps
     for (const { group, applied, observedExpiry } of groups) {
       leaders.observeApplied(group, applied, node)
-      if (observedExpiry === undefined) continue
       const route = leaders.of(group)
-      route.observedExpiry = mergeExpiries(route.observedExpiry, observedExpiry)
+      if (isForLeader) leaders.confirmLeader(route, node)
+      if (observedExpiry !== undefined)
+        route.observedExpiry = mergeExpiries(route.observedExpiry, observedExpiry)
     }
   }
 

@@ -1,6 +1,6 @@
 import { assert, expect, test } from 'vitest'
 import { seededRandom } from '../../../src/base/platform/random.ts'
-import { decodeMergedReply, decodeMergedScan } from '../../../src/base/protocol/merged-scan.ts'
+import { decodeMergedScan } from '../../../src/base/protocol/merged-scan.ts'
 import type { Request } from '../../../src/base/protocol/request.ts'
 import type { KeyMesh } from '../../../src/client/api.ts'
 import { mirror } from '../../../src/client/mirror.ts'
@@ -30,7 +30,7 @@ async function fill({ clients: [kv], runtime }: Program, count: number): Promise
   const keys = firstKeys(count)
   while (keys.length > 0) await kv.batch(keys.splice(0, 100).map((put) => ({ put, value: 1 })))
   await runtime.sleep(2_000)
-  // The client learns the leaders.
+  // The client learns which logs have the same leader.
   await keysOf(kv.scan({ limit: 1 }))
 }
 
@@ -186,7 +186,7 @@ test('a scan confirms each log once, and reads a partition that has left its log
   })
 })
 
-test('a node that does not lead serves no partition of a strong scan', async () => {
+test('a node that does not lead redirects a strong scan', async () => {
   await runProgram('follower', SHAPE, async (program) => {
     await fill(program, 10)
     const requests = recordScans(program.cluster)
@@ -197,11 +197,30 @@ test('a node that does not lead serves no partition of a strong scan', async () 
     )
     assert(request !== undefined && follower !== undefined)
     const replies: unknown[] = []
-    follower.requestHandler.handle('test', request, ({ body }) => {
-      replies.push(decodeMergedReply(decodeMergedScan(request.body), body))
-    })
+    follower.requestHandler.handle('test', request, (reply) => replies.push(reply))
     await program.runtime.sleep(100)
-    expect(replies).toMatchObject([{ served: Array(PARTITIONS).fill(undefined), entries: [] }])
+    const leader = follower.nodeReplicas.get(1)?.leaderNode
+    expect(replies).toMatchObject([{ code: 'not_leader', leader }])
+  })
+})
+
+test('scans stay ordered while their leader is slow, and after it has failed', async () => {
+  await runProgram('failover', SHAPE, async (program) => {
+    const {
+      clients: [kv],
+      cluster
+    } = program
+    await fill(program, 10)
+    const requests = recordScans(cluster)
+    const leader = cluster.nodes.find(({ server }) => server?.nodeReplicas.get(1)?.isLeader)
+    assert(leader !== undefined)
+    // The client then sends a second request to a follower.
+    leader.store.delayMs = 2_000
+    expect(await keysOf(kv.scan({}))).toEqual(firstKeys(10))
+    expect(requests.length).toBeGreaterThan(1)
+    leader.kill()
+    expect(await keysOf(kv.scan({ timeout: 20_000 }))).toEqual(firstKeys(10))
+    expect(new Set(requests.map(formatOf))).toEqual(new Set(['ordered']))
   })
 })
 

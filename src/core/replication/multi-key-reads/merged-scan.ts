@@ -19,14 +19,16 @@ import type { Index } from '../../raft/types.ts'
 import { dataSpan } from '../../state/row-keys.ts'
 import type { RangePage } from '../../storage/cache/range-read.ts'
 import type { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
+import { redirectToLeader } from '../follower-reads.ts'
 import type { NodeReplicas } from '../node-replicas.ts'
 import type { Replica, ReplicaLog } from '../replica.ts'
-import { ok, type ReplyContent, type Responder } from '../replies.ts'
+import { ok, type ReplyContent, type Responder, rejected } from '../replies.ts'
 import { hasHolds, type IndexedPage, readIndexedPage } from './indexed-page.ts'
 
 /** The size limit of the entries in a reply. The first entry is always sent. */
 export const REPLY_BYTES_MAX = 4 * 1024 * 1024
 const INDEX_ENTRIES_MAX = 1_024
+const NO_REPLICA = rejected('not_leader', 'this node serves none of the partitions of the scan')
 
 export interface ServedPage {
   readonly page: ScanPage
@@ -107,8 +109,16 @@ export class MergedScan {
     })
   }
 
-  /** Calls `done` when the replicas are current enough to be read. */
-  confirm(done: () => void): void {
+  /**
+   * Calls `run` when the replicas are current enough to be read. If none is, the sender is
+   * redirected, because it would otherwise request a page of each group.
+   */
+  confirm(run: () => void): void {
+    const done = (): void => {
+      const first = this.#deps.nodeReplicas.get(this.#parts[0]?.group as GroupId)
+      if (first?.isLeader || this.#parts.some(({ replica }) => replica !== undefined)) run()
+      else this.#responder.respond(first ? redirectToLeader(first) : NO_REPLICA)
+    }
     const parts = this.#parts.filter(({ replica }) => replica !== undefined)
     if (this.#consistency === 'strong') {
       const byLog = Map.groupBy(parts, ({ replica }) => replica?.log as ReplicaLog)
