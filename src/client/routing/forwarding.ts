@@ -80,7 +80,11 @@ export class RelayPicker {
     if (state === undefined || this.#linked.length === 0 || now < state.pausedUntil)
       return undefined
     if (!state.hasDialFailed && now < state.since + DIRECT_WAIT_MS) return undefined
-    return this.#linked[state.relayIndex % this.#linked.length]
+    return this.#relayOf(state)
+  }
+
+  #relayOf({ relayIndex }: UnlinkedNode): NodeId | undefined {
+    return this.#linked[relayIndex % this.#linked.length]
   }
 
   /**
@@ -108,12 +112,13 @@ export class RelayPicker {
   }
 
   /**
-   * Called when the relay has no link to `node`. The next request uses another relay. Returns true
-   * if all relays have failed.
+   * Called when `relay` has no link to `node`. The next request uses another relay. Returns true if
+   * all relays have failed.
    */
-  onMiss(node: NodeId, now: number): boolean {
+  onMiss(node: NodeId, relay: NodeId, now: number): boolean {
     const state = this.#unlinked.get(node)
-    if (state === undefined) return false
+    // Requests that were sent together fail together. Counting each would skip untried relays.
+    if (state === undefined || relay !== this.#relayOf(state)) return false
     state.isRelayed = false
     state.relayIndex++
     if (++state.misses < this.#linked.length) return false

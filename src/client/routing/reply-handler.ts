@@ -60,7 +60,7 @@ export class ReplyHandler {
     const sent = this.#deps.requests.take(link, reply.id)
     if (sent === undefined) return
     const { node } = sent
-    if (node !== link) this.#onRelayReply(node, reply, now)
+    if (node !== link) this.#onRelayReply(sent, reply, now)
     const isMap = sent.owner.type === 'fetch' && sent.owner.route === undefined
     if (reply.code !== 'wrong_cluster' && !isMap) this.#fetcher.onEpoch(reply.epoch, node, now)
     if (sent.owner.type === 'fetch') {
@@ -91,10 +91,10 @@ export class ReplyHandler {
   }
 
   /** A relay replies `closed` if it has no link to `node`. */
-  #onRelayReply(node: NodeId, { code }: Reply, now: number): void {
+  #onRelayReply({ node, link }: SentRequest, { code }: Reply, now: number): void {
     const { connections, leaders } = this.#deps
     if (code !== 'closed') connections.relays.onReply(node, now)
-    else if (connections.relays.onMiss(node, now)) connections.findRelays(leaders, now)
+    else if (connections.relays.onMiss(node, link, now)) connections.findRelays(leaders, now)
   }
 
   /** The request was never sent, so it is retried without throttling the node. */
