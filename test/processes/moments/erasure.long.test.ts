@@ -18,8 +18,9 @@ function holds(path: string, sample: Buffer): boolean {
 const filesIn = (data: string): string[] =>
   readdirSync(data, { recursive: true }).map((name) => join(data, String(name)))
 
+/** The key does not compress, and has no zeros, which the key index would escape. */
 const newRecord = () => ({
-  key: randomBytes(32).toString('hex'),
+  key: Uint8Array.from(randomBytes(64), (byte) => byte | 0x80),
   value: randomBytes(400).toString('hex')
 })
 
@@ -81,7 +82,7 @@ test('an erasure removes values that share a file with others, and their keys', 
   await using kv = await connect({ seeds, timeout: READY_MS_MAX })
   const [kept, deleted, replaced] = [newRecord(), newRecord(), newRecord()]
   for (const { key, value } of [kept, deleted, replaced]) await kv.put(key, value)
-  const holders = (text: string): string[] =>
+  const holders = (text: string | Uint8Array): string[] =>
     filesIn(join(sandbox.directory, 'node')).filter((path) =>
       holds(path, Buffer.from(text.slice(16, 48)))
     )

@@ -52,7 +52,7 @@ export class SeparatedHarness {
     this.#limits = limits
     this.sim = new Simulator(seed)
     this.rows = new SimulatedStore(this.sim, 'rows')
-    this.disk = new SimulatedDisk(this.sim, 'values')
+    this.disk = new SimulatedDisk(this.sim, 'values', { pageCache: this.rows.pageCache })
     this.#process = this.sim.spawn('process 0')
     this.store = this.#open()
     this.write([{ key: VERSION_KEY, value: Uint8Array.of(version) }])
