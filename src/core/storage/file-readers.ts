@@ -17,17 +17,20 @@ interface OpenFile {
 export class FileReaders {
   readonly #pathOf: (name: string) => string
   readonly #readersMax: number
+  readonly #now: () => number
   readonly #files = new Map<string, OpenFile>()
   #isClosed = false
 
-  constructor(pathOf: (name: string) => string, readersMax: number) {
+  /** `now` is `performance.now`, except in tests. */
+  constructor(pathOf: (name: string) => string, readersMax: number, now: () => number) {
+    this.#now = now
     this.#pathOf = pathOf
     this.#readersMax = readersMax
   }
 
   read(name: string, offset: number, length: number): Uint8Array {
     const size = this.#checkedSize(name)
-    const startedAt = performance.now()
+    const startedAt = this.#now()
     const bytes = readFully(this.#open(name).fd, offset, Math.min(length, size - offset))
     onBlockingRead(startedAt)
     return bytes
@@ -35,7 +38,7 @@ export class FileReaders {
 
   /** Checks only once per tick that the file exists, which costs as much as a short read. */
   readInto(name: string, offset: number, space: Uint8Array): Uint8Array {
-    const startedAt = performance.now()
+    const startedAt = this.#now()
     if (startedAt - this.#open(name).checkedAt >= TICK_MS) this.#checkedSize(name)
     const bytes = fill(space, this.#open(name).fd, offset)
     onBlockingRead(startedAt)
@@ -49,7 +52,7 @@ export class FileReaders {
       this.close(name)
       stats = fs.fstatSync(this.#open(name).fd)
     }
-    this.#open(name).checkedAt = performance.now()
+    this.#open(name).checkedAt = this.#now()
     return stats.size
   }
 
@@ -88,7 +91,7 @@ export class FileReaders {
     const files = this.#files
     const known = files.get(name)
     if (known !== undefined) return known
-    const file = { fd: fs.openSync(this.#pathOf(name), 'r'), checkedAt: performance.now() }
+    const file = { fd: fs.openSync(this.#pathOf(name), 'r'), checkedAt: this.#now() }
     if (files.size >= this.#readersMax) this.close(files.keys().next().value as string)
     files.set(name, file)
     return file

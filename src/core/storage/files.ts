@@ -37,7 +37,7 @@ export function openFiles(
     assert(NAME.test(name), `not a file name: ${name}`)
     return path.join(directory, name)
   }
-  const readers = new FileReaders(at, readersMax)
+  const readers = new FileReaders(at, readersMax, () => performance.now())
   return {
     list: () => listFiles(directory),
     closeReaders: () => readers.closeAll(),

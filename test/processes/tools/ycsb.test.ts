@@ -105,7 +105,7 @@ test('the table and the plot compare the closed loops with the last subject', as
   expect(svg).toMatch(/^<svg .*>C: reads, cold<.*>100 \(0\.25×\)</s)
 })
 
-test('the plot has a panel for each run, and one for the first seconds of a new cluster', async () => {
+test('the plot has a panel for each run, and one for a new cluster', async () => {
   const runOf = (valueBytes: number, perSecond: number): Results => ({
     commit: 'abc',
     settings: { records: 1_000, values: 'random', valueBytes, nodes: 3 },

@@ -1,6 +1,7 @@
-import { Socket } from 'node:net'
+import { subscribe, unsubscribe } from 'node:diagnostics_channel'
+import type { Socket } from 'node:net'
 import { crc32 } from 'node:zlib'
-import { afterEach, beforeEach, expect, test, vi } from 'vitest'
+import { afterEach, beforeEach, expect, onTestFinished, test } from 'vitest'
 import { seededRandom } from '../../../../src/base/platform/random.ts'
 import { DATA_BYTES_MAX } from '../../../../src/base/transport/libp2p-patches.ts'
 import {
@@ -18,10 +19,7 @@ const summaryOf = (frame: Uint8Array): string => `${frame.length} bytes, CRC ${c
 beforeEach(async () => {
   stage = await libp2pFixture()
 })
-afterEach(async () => {
-  vi.restoreAllMocks()
-  await stage.close()
-})
+afterEach(() => stage.close())
 
 async function linkedPair(): Promise<[Recorder, Recorder]> {
   const a = new Recorder(await stage.open('node'), 'a')
@@ -35,21 +33,27 @@ function send(from: Recorder, to: Recorder, parts: readonly Uint8Array[]): void 
   expect(from.transport.send(to.transport.self, parts)).toBe(true)
 }
 
-/** Makes sockets read some of their buffers only in a later turn, as a full kernel buffer does. */
-function delaySomeWrites(): void {
-  const write = Socket.prototype._write
-  vi.spyOn(Socket.prototype, '_write').mockImplementation(function (this: Socket, ...args) {
-    if (random.below(2) === 0) write.apply(this, args)
-    else setImmediate(() => write.apply(this, args))
-  })
+/** Collects the sockets that the rest of the test opens or accepts. */
+function collectSockets(): Socket[] {
+  const sockets: Socket[] = []
+  const add = (message: unknown): void => void sockets.push((message as { socket: Socket }).socket)
+  for (const channel of ['net.client.socket', 'net.server.socket']) {
+    subscribe(channel, add)
+    onTestFinished(() => void unsubscribe(channel, add))
+  }
+  return sockets
 }
 
 test('reusing and freeing buffers changes no frame, in flight or after its arrival', async () => {
+  const sockets = collectSockets()
   const [a, b] = await linkedPair()
-  delaySomeWrites()
+  expect(sockets.length).toBe(2)
   const sizes = [0, 300, 1_000, 4_080, 20_000, DATA_BYTES_MAX - 8, 300_000]
   const sent = new Map<Recorder, string[]>([a, b].map((to) => [to, []]))
   for (let round = 0; round < 40; round++) {
+    // A corked socket keeps its buffers until a later turn, as it does if the kernel has no room.
+    const corked = sockets.filter(() => random.below(2) === 0)
+    for (const socket of corked) socket.cork()
     for (const [to, summaries] of sent) {
       for (let frames = 1 + random.below(3); frames > 0; frames--) {
         const [at, length] = [random.below(500_000), sizes[random.below(sizes.length)] as number]
@@ -58,7 +62,8 @@ test('reusing and freeing buffers changes no frame, in flight or after its arriv
         summaries.push(summaryOf(frame))
       }
     }
-    await new Promise(setImmediate)
+    for (let turn = 0; turn < 3; turn++) await new Promise(setImmediate)
+    for (const socket of corked) socket.uncork()
   }
   for (const [to, summaries] of sent) {
     await until(() => to.frames.length === summaries.length || to.downs.length > 0, 'the frames')
@@ -66,17 +71,15 @@ test('reusing and freeing buffers changes no frame, in flight or after its arriv
   }
 })
 
-test('a large frame leaves none of its intermediate buffers to the garbage collector', async () => {
+test('the chunks of a frame that spans several records are freed when it has arrived', async () => {
+  const sockets = collectSockets()
   const [a, b] = await linkedPair()
-  const { transfer } = ArrayBuffer.prototype
-  let freedBytes = 0
-  vi.spyOn(ArrayBuffer.prototype, 'transfer').mockImplementation(function (this: ArrayBuffer) {
-    freedBytes += this.byteLength
-    return transfer.call(this, 0)
-  })
-  const frame = source.subarray(0, 60_000)
+  const chunks: Uint8Array[] = []
+  for (const socket of sockets) socket.on('data', (chunk: Uint8Array) => chunks.push(chunk))
+  const frame = source.subarray(0, 150_000)
   send(a, b, [frame])
   await until(() => b.frames.length === 1, 'the frame')
-  // The ciphertext alone, with its tag, and with its length; the socket's chunk; the plaintext.
-  expect(Math.round(freedBytes / frame.length)).toBeGreaterThanOrEqual(5)
+  expect(b.frames.map((one) => summaryOf(one.frame))).toEqual([summaryOf(frame)])
+  expect(chunks.length).toBeGreaterThan(2)
+  expect(chunks.map(({ length }) => length).filter((length) => length >= 4_096)).toEqual([])
 })

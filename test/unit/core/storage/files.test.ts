@@ -2,11 +2,12 @@ import { spawnSync } from 'node:child_process'
 import fs from 'node:fs'
 import os from 'node:os'
 import path from 'node:path'
-import { afterAll, expect, onTestFinished, test, vi } from 'vitest'
+import { afterAll, expect, test } from 'vitest'
 import { type DiskFault, DiskFault as Fault } from '../../../../src/base/platform/disk.ts'
 import { utf8, utf8Text } from '../../../../src/base/protocol/bytes.ts'
 import { TICK_MS } from '../../../../src/base/protocol/timing.ts'
 import { WriteBackCache } from '../../../../src/core/storage/cache/write-back-cache.ts'
+import { FileReaders } from '../../../../src/core/storage/file-readers.ts'
 import { openFiles } from '../../../../src/core/storage/files.ts'
 import { openLevel } from '../../../../src/core/storage/leveldb.ts'
 
@@ -36,18 +37,21 @@ test('a file that another program has deleted cannot be read any longer', () => 
 })
 
 test('a read into given space ends with the file, and notices its deletion after a tick', () => {
-  const now = vi.spyOn(performance, 'now').mockReturnValue(0)
-  onTestFinished(() => now.mockRestore())
-  const directory = path.join(root, 'space')
-  const disk = openFiles(directory)
-  disk.replace('values', utf8('whole'))
+  const file = path.join(root, 'space')
+  fs.writeFileSync(file, 'whole')
+  let now = 0
+  const readers = new FileReaders(
+    () => file,
+    1,
+    () => now
+  )
   const space = new Uint8Array(3)
-  expect(disk.read('values', 0, 3, space)).toBe(space)
+  expect(readers.readInto('values', 0, space)).toBe(space)
   expect(utf8Text(space)).toBe('who')
-  expect(utf8Text(disk.read('values', 3, 3, space))).toBe('le')
-  fs.rmSync(path.join(directory, 'values'))
-  now.mockReturnValue(TICK_MS)
-  expect(() => disk.read('values', 0, 3, space)).toThrow(/^cannot read values: ENOENT/)
+  expect(utf8Text(readers.readInto('values', 3, space))).toBe('le')
+  fs.rmSync(file)
+  now += TICK_MS
+  expect(() => readers.readInto('values', 0, space)).toThrow('ENOENT')
 })
 
 test('a fault names the action and keeps its cause', () => {

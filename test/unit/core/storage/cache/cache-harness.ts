@@ -24,7 +24,7 @@ export class CacheHarness {
     this.#options = options
     this.sim = new Simulator(seed)
     this.store = new SimulatedStore(this.sim, 'store')
-    this.disk = new SimulatedDisk(this.sim, 'values')
+    this.disk = new SimulatedDisk(this.sim, 'values', { pageCache: this.store.pageCache })
     this.#process = this.sim.spawn('process 0')
     this.store.attach(this.#process)
     this.cache = this.#open()

@@ -1,4 +1,4 @@
-import { expect, test, vi } from 'vitest'
+import { expect, test } from 'vitest'
 import { concatBytes, utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import { sealedRow } from '../../../../../src/core/state/record-hash.ts'
 import { DATA_PREFIX } from '../../../../../src/core/state/row-keys.ts'
@@ -29,9 +29,12 @@ test('a popular record is cached after a few reads, and most others never', () =
   const isCached = (number: number): boolean =>
     harness.cache.hasInMemory([{ group: 1, key: keyOf(number), part: 'whole' }])
   expect(others.filter(isCached).length).toBe(10)
-  const read = vi.spyOn(harness.disk, 'read')
-  for (let i = 0; i < 20; i++) expect(table.get(keyOf(200))).toEqual(recordOf(200))
-  expect(read).toHaveBeenCalledTimes(4)
+  const hits = NUMBERS.slice(0, 6).map(() => {
+    const isHit = isCached(200)
+    expect(table.get(keyOf(200))).toEqual(recordOf(200))
+    return isHit
+  })
+  expect(hits).toEqual([false, false, false, false, true, true])
 })
 
 test('overwriting a record that was read but not cached counts its value as garbage', () => {
@@ -50,9 +53,12 @@ test('a get of a large record looks up no row, and a put does not read its value
   const record = sealedRow(keyOf(0), [new Uint8Array(64_000).fill(1)])
   table.set(keyOf(0), record)
   harness.flush()
-  const [lookUp, read] = [vi.spyOn(harness.store, 'get'), vi.spyOn(harness.disk, 'read')]
-  expect(Buffer.compare(table.get(keyOf(0)) as Uint8Array, record)).toBe(0)
-  expect([lookUp.mock.calls.length, read.mock.calls.length]).toEqual([0, 1])
+  const { pageCache } = harness.store
+  pageCache.isRecording = true
+  const takeReads = (): string[] =>
+    pageCache.blockingReads.splice(0).map((place) => (place.startsWith('value-') ? 'file' : 'row'))
   table.get(keyOf(0), 'head')
-  expect([lookUp.mock.calls.length, read.mock.calls.length]).toEqual([1, 1])
+  expect(takeReads()).toEqual(['row'])
+  expect(Buffer.compare(table.get(keyOf(0)) as Uint8Array, record)).toBe(0)
+  expect(takeReads()).toEqual(['file'])
 })
