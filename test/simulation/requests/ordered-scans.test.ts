@@ -166,7 +166,7 @@ test('a cluster of version 4 is asked for a page of each partition', async () =>
   })
 })
 
-test('a scan confirms each log once, and reads a partition that has left its log alone', async () => {
+test('a log is confirmed once, and a partition that has left it is read alone', async () => {
   await runProgram('confirm', { ...SINGLE, logs: 2 }, async (program) => {
     await fill(program, 40)
     const [{ nodeReplicas }] = serversOf(program.cluster) as [NodeServer]
