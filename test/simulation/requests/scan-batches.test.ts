@@ -1,12 +1,13 @@
-import { expect, test } from 'vitest'
+import { assert, expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
-import { spanOfPrefix } from '../../../src/base/protocol/scan.ts'
+import { type KeySpan, spanOfPrefix } from '../../../src/base/protocol/scan.ts'
 import {
   type ScanBatch,
   ScanStream,
   type StreamQuery
 } from '../../../src/client/operations/scans/scan.ts'
+import { type MergedPage, scanPage } from '../../../src/client/operations/scans/scan-page.ts'
 import type { RequestRouter } from '../../../src/client/routing/request-router.ts'
 import type { CallOutcome } from '../../../src/client/routing/types.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
@@ -144,6 +145,30 @@ test.each([4, 5])(
     const entries = outcome.ok ? outcome.page.entries : []
     expect(entries.length).toBeGreaterThan(2)
     expect(entries.map(({ key }) => utf8Text(key)).sort()).toEqual(keys.slice(0, entries.length))
+  }
+)
+
+test.each([false, true])(
+  'a page of the HTTP API is one request, also if reverse is %s',
+  (reverse) => {
+    const cluster = startCluster('HTTP pages', 1, 0, { replicas: 1 })
+    fill(cluster, 25)
+    cluster.run(1_000)
+    const requests = recordRequests(cluster)
+    const context = routerContext(cluster.clients[0]?.router as RequestRouter)
+    const keys: unknown[] = []
+    for (let span: KeySpan | undefined = QUERY.span; span !== undefined; ) {
+      const query = { ...QUERY, span, reverse, limit: 10 }
+      const page: MergedPage = awaitResult(cluster, (done) =>
+        scanPage(context, query, { timeoutMs: 9_000 }, done)
+      )
+      assert(page.ok)
+      expect(page.groups).toHaveLength(QUERY.groups.length)
+      keys.push(...page.entries.map(({ key }) => utf8Text(key)))
+      span = page.rest
+    }
+    const sorted = Array.from({ length: 25 }, (_, i) => `k${i}`).sort()
+    expect([keys, requests.length]).toEqual([reverse ? sorted.reverse() : sorted, 3])
   }
 )
 
