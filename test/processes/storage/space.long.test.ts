@@ -5,13 +5,19 @@ import { usedBytes } from '../../../cluster/disk-usage.ts'
 import { NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
 
 const MIB = 1024 * 1024
-const STORED_BYTES = 400_000_000
-/** For LevelDB, and for value files. */
-const [SMALL, LARGE] = [randomBytes(16_000), randomBytes(1_000_000)]
+/** `bytes` is what a key takes on the disk. */
+const IN_TABLES = {
+  count: 30_000,
+  // Only small values stay in the tables. The key is stored in its record and in the key index.
+  suffix: randomBytes(3_000).toString('base64url'),
+  value: randomBytes(400),
+  bytes: 8_400
+}
+const IN_FILES = { count: 400, suffix: '', value: randomBytes(1_000_000), bytes: 1_000_000 }
 const RETURNED_MS_MAX = 120_000
 
 /** Deletes the keys if `body` is null. */
-async function send(url: string, keys: readonly number[], body: Buffer | null): Promise<void> {
+async function send(url: string, keys: readonly string[], body: Buffer | null): Promise<void> {
   const method = body === null ? 'DELETE' : 'PUT'
   const left = keys.values()
   const sendLeft = async (): Promise<void> => {
@@ -20,14 +26,14 @@ async function send(url: string, keys: readonly number[], body: Buffer | null): 
       expect(response.ok, await response.text()).toBe(true)
     }
   }
-  await Promise.all(Array.from({ length: body === LARGE ? 1 : 16 }, sendLeft))
+  await Promise.all(Array.from({ length: body === IN_FILES.value ? 1 : 16 }, sendLeft))
 }
 
 test.concurrent.for([
-  { name: 'while the node runs', partitions: '64', isKilled: false, value: SMALL },
-  { name: 'after the node was killed', partitions: '1', isKilled: true, value: SMALL },
-  { name: 'from value files', partitions: '64', isKilled: false, value: LARGE },
-  { name: 'from value files after a kill', partitions: '1', isKilled: true, value: LARGE }
+  { name: 'while the node runs', partitions: '64', isKilled: false, ...IN_TABLES },
+  { name: 'after the node was killed', partitions: '1', isKilled: true, ...IN_TABLES },
+  { name: 'from value files', partitions: '64', isKilled: false, ...IN_FILES },
+  { name: 'from value files after a kill', partitions: '1', isKilled: true, ...IN_FILES }
 ])('the space of deleted keys returns $name', { timeout: 480_000 }, async (variant, { expect }) => {
   await using sandbox = new NodeSandbox()
   const args = ['--bootstrap', '--replicas', '1', '--partitions', variant.partitions]
@@ -37,8 +43,8 @@ test.concurrent.for([
   // The node fills its disk reserve of 32 MiB in its first seconds.
   await expect.poll(nodeBytes).toBeGreaterThan(32 * MIB)
   const emptyBytes = nodeBytes()
-  const keys = Array.from({ length: STORED_BYTES / variant.value.length }, (_, i) => i)
-  const deleted = keys.filter((key) => key % 10 !== 0)
+  const keys = Array.from({ length: variant.count }, (_, i) => `${i}-${variant.suffix}`)
+  const deleted = keys.filter((_, i) => i % 10 !== 0)
   await send(url, keys, variant.value)
   await send(url, deleted, null)
   if (variant.isKilled) {
@@ -46,7 +52,7 @@ test.concurrent.for([
     await node.exited()
     await sandbox.start('node', args).ready(READY_MS_MAX)
   }
-  const liveBytes = (keys.length - deleted.length) * variant.value.length
+  const liveBytes = (keys.length - deleted.length) * variant.bytes
   await expect
     .poll(() => nodeBytes() - emptyBytes, { timeout: RETURNED_MS_MAX, interval: 1_000 })
     .toBeLessThan(1.5 * liveBytes + 90 * MIB)
