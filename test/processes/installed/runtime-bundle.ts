@@ -1,5 +1,6 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { gzipSync } from 'node:zlib'
 import { type BuildOptions, build } from 'esbuild'
 import type { Consumer } from '../consumer.ts'
 
@@ -22,4 +23,27 @@ export async function bundle(
     write: false
   })
   return outputFiles[0]?.text ?? ''
+}
+
+/** The compressed bytes that a page with `source` loads at its start, without dynamic imports. */
+export async function pageBytesOf(consumer: Consumer, source: string): Promise<number> {
+  const { outputFiles, metafile } = await build({
+    stdin: { contents: source, loader: 'ts', resolveDir: consumer.directory },
+    absWorkingDir: consumer.directory,
+    outdir: 'page',
+    bundle: true,
+    splitting: true,
+    minify: true,
+    format: 'esm',
+    target: 'es2023',
+    metafile: true,
+    write: false
+  })
+  const names = new Set(['page/stdin.js'])
+  for (const name of names) {
+    for (const { path, kind } of metafile.outputs[name]?.imports ?? [])
+      if (kind === 'import-statement') names.add(path)
+  }
+  const files = outputFiles.filter(({ path }) => [...names].some((name) => path.endsWith(name)))
+  return files.reduce((sum, { contents }) => sum + gzipSync(contents).length, 0)
 }
