@@ -2,18 +2,20 @@ import type { Cancel } from '../../../src/base/platform/clock.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
 import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
+import { ORDERED_SCANS_SINCE } from '../../../src/base/protocol/merged-scan.ts'
 import type { KeySpan } from '../../../src/base/protocol/scan.ts'
 import {
   type ScanBatch,
   type ScanContext,
   ScanStream
 } from '../../../src/client/operations/scans/scan.ts'
-import { pagesOfGroups } from '../../../src/client/routing/merged-scans.ts'
+import { type GroupsQuery, pagesOfGroups } from '../../../src/client/routing/merged-scans.ts'
 import type {
   CallOf,
   CallOperation,
   CallOutcome,
   CallResults,
+  MergedSet,
   OnOutcome,
   RequestOptions
 } from '../../../src/client/routing/types.ts'
@@ -172,9 +174,22 @@ export class ScanWorkload implements Workload {
         done(outcome as CallOutcome<Kind>)
       })
     }
-    const { mergeableGroups } = caller
-    const merging = mergeableGroups && { clock, timers, call: call<'merged-scan'>, mergeableGroups }
+    const mergeableGroups = (query: GroupsQuery): MergedSet[] => this.#setsOf(caller, query)
+    const merging = caller.mergeableGroups && {
+      clock,
+      timers,
+      call: call<'merged-scan'>,
+      mergeableGroups
+    }
     return { clock, timers, call: call<'scan'>, merging }
+  }
+
+  /** Often merges all groups, wherever they are. Few seeds have enough groups on one node. */
+  #setsOf({ mergeableGroups, view }: Caller, query: GroupsQuery): MergedSet[] {
+    if (query.consistency === 'session' || this.#workers.random.below(2) === 0)
+      return mergeableGroups?.(query) ?? []
+    const isOrdered = (view?.map.clusterVersion ?? 0) >= ORDERED_SCANS_SINCE
+    return [{ groups: query.groups.map((group) => ({ group, applied: 0 })), isOrdered }]
   }
 
   /** Lowers the page size, so that few keys span several pages. */
