@@ -31,11 +31,17 @@ function commit(cluster: SimulatedCluster, value: string): void {
  * Returns a key that stores `old`, unless it is new, and has the intent of a committed write of
  * `new`.
  */
-function startWithIntent(isNew = false): { cluster: SimulatedCluster; key: Uint8Array } {
+function startWithIntent(
+  isNew = false,
+  otherValues: readonly Uint8Array[] = []
+): { cluster: SimulatedCluster; key: Uint8Array } {
   const cluster = startCluster('unresolved intent', 1, 0, { replicas: 1, partitions: PARTITIONS })
   const [node] = cluster.nodes
   assert(node !== undefined)
   if (!isNew) commit(cluster, 'old')
+  // These keys sort before KEYS.
+  for (const [i, value] of otherValues.entries())
+    call(cluster, { kind: 'mutate', operation: { type: 'put', key: utf8(String(i)), value } })
   cluster.run(2_000)
   node.disk.syncDelayMs = SYNC_MS
   commit(cluster, 'new')
@@ -78,6 +84,21 @@ test('a merged scan returns a key that an acknowledged commit has created', () =
     consistency: 'strong'
   })
   expect(outcome).toMatchObject({ page: { entries: [{ key, value: utf8('new') }] } })
+})
+
+test('a merged page that may wait for a transaction holds only about 256 KiB', () => {
+  const values = Array.from({ length: 10 }, () => new Uint8Array(100_000))
+  const { cluster, key } = startWithIntent(false, values)
+  const groups = Array.from({ length: PARTITIONS }, (_, i) => ({ group: i + 1, applied: 0 }))
+  const countUpTo = (end: Uint8Array | undefined): number => {
+    const limits = { entriesMax: 100, bytesMax: 1_000_000 }
+    const scan = { start: utf8(''), end, reverse: false, keysOnly: false, ...limits }
+    const merged = { kind: 'merged-scan', groups, scan, share: 5, consistency: 'strong' } as const
+    const outcome = call(cluster, merged)
+    assert(outcome.ok && outcome.kind === 'merged-scan')
+    return outcome.page.entries.filter(({ value }) => value.length === 100_000).length
+  }
+  expect([countUpTo(undefined), countUpTo(key)]).toEqual([3, 10])
 })
 
 test('a new watch starts after the writes of an acknowledged commit', () => {

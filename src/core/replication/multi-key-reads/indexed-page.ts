@@ -11,6 +11,12 @@ import type { FirstKeys } from '../../storage/index/first-keys.ts'
 import type { Replica } from '../replica.ts'
 import { entryOf, readTimeOf, visibilityOf } from './visibility.ts'
 
+/**
+ * A page with `separate` groups may wait for other nodes, and admission lets hundreds of them wait
+ * at once. So it is only as large as the page of one group.
+ */
+const WAITING_PAGE_BYTES = 256 * 1024
+
 /** What several groups have at the beginning of a span, at one moment. */
 export interface IndexedPage {
   /** In the order of the scan, and without those of the `separate` groups. */
@@ -23,10 +29,14 @@ export interface IndexedPage {
    * resolved first. Each comes with its rows, unless some are in quarantine.
    */
   readonly separate: ReadonlyMap<GroupId, RangePage | undefined>
+  /** The size of the rows of all groups. */
+  readonly bytes: number
 }
 
 interface PageQuery extends Pick<MergedScanRequest, 'scan'> {
   readonly consistency: Consistency
+  /** The page ends with the row that exceeds this. */
+  readonly bytesMax: number
 }
 
 interface StoredRows {
@@ -35,6 +45,7 @@ interface StoredRows {
   /** The groups that have an expiring key among `rows`. */
   readonly expiring: Set<GroupId>
   bound: Uint8Array | undefined
+  bytes: number
 }
 
 /**
@@ -44,10 +55,23 @@ interface StoredRows {
 export function readIndexedPage(
   keys: FirstKeys,
   replicas: ReadonlyMap<GroupId, Replica>,
+  { scan, consistency }: Omit<PageQuery, 'bytesMax'>
+): IndexedPage | undefined {
+  const bytesMax = Math.min(PAGE_BYTES, scan.bytesMax * replicas.size)
+  const page = readPage(keys, replicas, { scan, consistency, bytesMax })
+  if (page === undefined || page.separate.size === 0) return page
+  if (Math.min(page.bytes, bytesMax) <= WAITING_PAGE_BYTES) return page
+  return readPage(keys, replicas, { scan, consistency, bytesMax: WAITING_PAGE_BYTES })
+}
+
+function readPage(
+  keys: FirstKeys,
+  replicas: ReadonlyMap<GroupId, Replica>,
   query: PageQuery
 ): IndexedPage | undefined {
   const { scan } = query
-  const stored: StoredRows = { rows: [], entries: [], expiring: new Set(), bound: keys.bound }
+  const { bound } = keys
+  const stored: StoredRows = { rows: [], entries: [], expiring: new Set(), bound, bytes: 0 }
   if (!runUnlessDamaged(() => readRows(keys, replicas, query, stored))) return undefined
   const next = stored.bound && userKeyOf(stored.bound)
   const covered = scan.reverse
@@ -63,7 +87,7 @@ export function readIndexedPage(
     }
   }
   const entries = stored.entries.filter(({ group }) => !separate.has(group))
-  return { entries, next, covered, separate }
+  return { entries, next, covered, separate, bytes: stored.bytes }
 }
 
 export function hasHolds({ state: { transactions } }: Replica, span: ScanRequest): boolean {
@@ -73,14 +97,12 @@ export function hasHolds({ state: { transactions } }: Replica, span: ScanRequest
 function readRows(
   keys: FirstKeys,
   replicas: ReadonlyMap<GroupId, Replica>,
-  { scan, consistency }: PageQuery,
+  { scan, consistency, bytesMax }: PageQuery,
   stored: StoredRows
 ): void {
-  const bytesMax = Math.min(PAGE_BYTES, scan.bytesMax * replicas.size)
-  let bytes = 0
   for (const used of keys.rows) {
     const { group, key: rowKey } = used
-    if (stored.entries.length === scan.entriesMax || bytes > bytesMax) {
+    if (stored.entries.length === scan.entriesMax || stored.bytes > bytesMax) {
       stored.bound = scan.reverse ? keyAfter(rowKey) : rowKey
       return
     }
@@ -89,7 +111,7 @@ function readRows(
     const row = view?.row(used)
     if (replica === undefined || view === undefined || row === undefined) continue
     stored.rows.push({ group, row: [rowKey, row] })
-    bytes += row.length
+    stored.bytes += row.length
     const key = userKeyOf(rowKey)
     const record = decodeRecord(row)
     const time = readTimeOf(replica, view, scan, consistency)

@@ -3,7 +3,6 @@ import { compareBytes, equalBytes } from '../../../base/protocol/bytes.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import {
   encodeMergedReply,
-  type GroupEntry,
   type MergedPage,
   type MergedScanRequest,
   type ServedGroup
@@ -12,6 +11,7 @@ import type { Consistency } from '../../../base/protocol/request.ts'
 import {
   decodeScanPage,
   keyAfter,
+  type ScanEntry,
   type ScanPage,
   type ScanRequest
 } from '../../../base/protocol/scan.ts'
@@ -91,6 +91,8 @@ export class MergedScan {
   readonly #consistency: Consistency
   readonly #responder: Responder
   readonly #parts: readonly Part[]
+  /** At least the size of the entries in the pages of the parts. */
+  #pageBytes = 0
 
   constructor(
     deps: MergedScanDeps,
@@ -152,6 +154,8 @@ export class MergedScan {
     const onPage = ({ page, applied, waitMs }: ServedPage): void => {
       part.served = { applied, waitMs, observedExpiry: page.observedExpiry }
       part.page = page
+      for (const entry of page.entries) this.#pageBytes += bytesOf(entry)
+      if (this.#pageBytes > REPLY_BYTES_MAX) this.#shortenPages()
       end()
     }
     const respond = ({ outcome, body, applied, waitMs }: ReplyContent): void => {
@@ -168,6 +172,21 @@ export class MergedScan {
       index: part.index,
       responder: { respond, isExpired: this.#isExpired },
       onPage
+    }
+  }
+
+  /** Drops what cannot fit into the reply. Otherwise every group could hold a large value. */
+  #shortenPages(): void {
+    const all = this.#parts.flatMap(({ page }) => page?.entries ?? [])
+    all.sort((a, b) => this.#order(a.key, b.key))
+    const omitted = new Set(all.splice(countThatFits(all, all.length)))
+    this.#pageBytes = all.reduce((sum, entry) => sum + bytesOf(entry), 0)
+    for (const part of this.#parts) {
+      const entries = part.page?.entries ?? []
+      const count = entries.findIndex((entry) => omitted.has(entry))
+      const key = entries[count]?.key
+      if (key !== undefined)
+        part.page = { entries: entries.slice(0, count), next: this.#boundAt(key) }
     }
   }
 
@@ -209,6 +228,7 @@ export class MergedScan {
   ): void {
     const { nodeReplicas, read } = this.#deps
     const separate: Part[] = []
+    this.#pageBytes = 0
     for (const part of this.#parts) {
       const { group, replica } = part
       const view = replica?.tryRead()
@@ -278,13 +298,19 @@ export class MergedScan {
   /** Sends as much of `page` as the limits of the reply allow. */
   reply(page: MergedPage): void {
     const { scan } = this.#request
-    const count = countThatFits(page.entries, scan)
-    const omitted = page.entries[count]?.entry.key
-    const next = omitted && scan.reverse ? keyAfter(omitted) : (omitted ?? page.next)
+    const entries = page.entries.map(({ entry }) => entry)
+    const count = countThatFits(entries, scan.entriesMax)
+    const omitted = entries[count]?.key
+    const next = omitted === undefined ? page.next : this.#boundAt(omitted)
     const end = scan.reverse ? scan.start : scan.end
     const isLast = next === undefined || (end !== undefined && this.#order(next, end) >= 0)
     const sent = { ...page, entries: page.entries.slice(0, count), next: isLast ? undefined : next }
     this.#responder.respond(ok(0, encodeMergedReply(this.#request, sent)))
+  }
+
+  /** The `next` of a page that ends just before `key`. */
+  #boundAt(key: Uint8Array): Uint8Array {
+    return this.#request.scan.reverse ? keyAfter(key) : key
   }
 
   /** Compares in the direction of the scan. */
@@ -296,10 +322,12 @@ export class MergedScan {
 const mayHaveKeys = (replica: Replica, scan: ScanRequest): boolean =>
   replica.state.keyCount > 0 || hasHolds(replica, scan)
 
-function countThatFits(entries: readonly GroupEntry[], { entriesMax }: ScanRequest): number {
+const bytesOf = ({ key, value }: ScanEntry): number => key.length + value.length
+
+function countThatFits(entries: readonly ScanEntry[], entriesMax: number): number {
   let bytes = 0
-  const count = entries.findIndex(({ entry }, i) => {
-    bytes += entry.key.length + entry.value.length
+  const count = entries.findIndex((entry, i) => {
+    bytes += bytesOf(entry)
     return i === entriesMax || (i > 0 && bytes > REPLY_BYTES_MAX)
   })
   return count < 0 ? entries.length : count
