@@ -254,3 +254,26 @@ test('64 callers of short scans are admitted at once', async () => {
     expect(requests).toHaveLength(64)
   })
 })
+
+test('a later page of a session scan is at least as new as the writes before it', async () => {
+  await runProgram('session', SINGLE, async (program) => {
+    const {
+      clients: [kv],
+      cluster
+    } = program
+    await fill(program, 900)
+    const scan = kv.scan({ consistency: 'session' })[Symbol.asyncIterator]()
+    await scan.next()
+    // Meanwhile the scan reads ahead as far as it may, and plans its next page.
+    await program.runtime.sleep(100)
+    await kv.put(keyAt(899), 2)
+    const group = 1 + partitionOf(keyAt(899), PARTITIONS)
+    const written = serversOf(cluster)[0]?.nodeReplicas.get(group)?.tryRead()?.applied
+    const requests = recordScans(cluster)
+    while (!(await scan.next()).done);
+    const minimums = requests
+      .filter(({ kind }) => kind === 'merged-scan')
+      .map(({ body }) => decodeMergedScan(body).groups.find((one) => one.group === group)?.applied)
+    expect(new Set(minimums)).toEqual(new Set([written]))
+  })
+})
