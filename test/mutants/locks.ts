@@ -148,6 +148,7 @@ const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M134',
+    detectedBy: 'test/unit/core/state/locks.test.ts',
     description: 'transactions ignore the pessimistic locks of other transactions',
     edits: [
       {
