@@ -140,6 +140,9 @@ describe.each([3, 6])('%i nodes', (nodes) => {
   })
 
   test('writes succeed although they meet a damaged value on each node', async () => {
+    // The earlier repairs may have left all small values of a node in LevelDB's log.
+    await cluster.stop()
+    await startAll()
     // A put reads a small value, but replaces a large one unread.
     const parts = [
       ...onePerNode(VALUES.slice(LARGE_COUNT / 2), locate),
