@@ -158,9 +158,11 @@ longTest('counts, a pending flush and expiring fields survive a split and a move
   old.pipeline(['flushdb', 'mset a 1 {b} 2'])
   const { leader, others, replica } = homeLeader(cluster)
   expect(requestChange(cluster, { type: 'drain', node: leader.name })).toBe('')
-  const passes = () =>
-    others[0]?.server?.nodeReplicas.get(replica.group)?.state.databases.passes.size ?? 0
-  expect(cluster.runTo(30_000, () => passes() > 0)).toBe(true)
+  const copy = () => others[0]?.server?.nodeReplicas.get(replica.group)?.state
+  // The copy gets the rest of the flush from the log one round trip after its snapshot.
+  const deadline = cluster.sim.now + 30_000
+  while (!copy()?.keyCount && cluster.sim.now < deadline) cluster.run(0.1)
+  expect(copy()?.databases.passes.size).toBeGreaterThan(0)
   expect(cluster.runTo(40_000, () => replicaCounts(cluster)[leader.name] === 0)).toBe(true)
   const redis = new Connection(cluster, others[0])
   const received = redis.subscribe()
