@@ -21,7 +21,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
       {
         file: 'src/core/storage/cache/range-read.ts',
         from: '    const page = merge(entries, changes, { last, order, reverse })',
-        to: `    const { changes } = group.unflushed.first(range, limit)
+        to: `    const { changes } = group.unflushed.first(range, options.limit, Infinity)
     const page = merge(entries, changes, { last, order, reverse })`
       }
     ]
