@@ -4,7 +4,7 @@ import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
 import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
-import type { NodeLimits } from '../../../src/core/runtime/limits.ts'
+import { NODE_LIMITS, type NodeLimits } from '../../../src/core/runtime/limits.ts'
 import { isPageRow } from '../../../src/core/state/redis/pages.ts'
 import { keyOfText } from '../../../src/core/storage/cache/record-cache.ts'
 import { isUserKey, subKeyOf } from '../../../src/core/storage/store-keys.ts'
@@ -13,6 +13,7 @@ import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { longTest } from '../../long-test.ts'
 import { awaitResult } from '../../support/simulation/cluster.ts'
+import { setFreeBytes } from '../faults/disk-space.ts'
 import { Connection, keysApart, numbered } from '../redis/connection.ts'
 import { CheckedCalls } from './row-damage.ts'
 
@@ -126,6 +127,22 @@ test('a new leader goes on fetching the rows of earlier entries, and then serves
   for (let i = 0; i < 30; i++) calls.get(nameOf(i))
   calls.finish()
   expect(blockingReads({ nodes: cluster.nodes.filter((node) => node !== leader) })).toEqual([])
+})
+
+test('a new leader with a low disk accepts the renewal of a value that it has yet to apply', () => {
+  const { cluster } = startCold('renewal', 0, 'sets')
+  const group = groupOfPartition(partitionOf(keyAt(0), PARTITIONS))
+  const leader = cluster.nodes.find(({ server }) => server?.nodeReplicas.get(group)?.isLeader)
+  const followers = cluster.nodes.filter((node) => node !== leader)
+  for (const node of followers) node.store.pageCache.readMs = 8_000
+  const put = { type: 'put', key: keyAt(0), value: utf8('alive'), ttlMs: 60_000 } as const
+  expect(call(cluster, { kind: 'mutate', operation: put })).toMatchObject({ ok: true })
+  leader?.kill()
+  for (const node of followers) setFreeBytes(node, NODE_LIMITS.diskLowBytes / 2)
+  const isLow = ({ server }: SimulatedNode): boolean =>
+    followers.every(({ name }) => server?.diskMonitor.levelOf(name) === 'low')
+  expect(cluster.runTo(5_000, () => followers.every(isLow))).toBe(true)
+  expect(call(cluster, { kind: 'mutate', operation: put })).toMatchObject({ ok: true })
 })
 
 test('restarted nodes fetch the rows of the entries that they apply again', () => {

@@ -106,9 +106,10 @@ export function diskSpaceRejection(
   }
   const rejection = rejectionOf(space)
   if (rejection === undefined) return undefined
-  return isRenewal(replica, operation) || isRegistration(operation)
-    ? rejectionOf('frees')
-    : rejection
+  if (isRenewal(replica, operation) || isRegistration(operation)) return rejectionOf('frees')
+  // A new leader may not have applied the value that a put renews.
+  const isUndecided = !replica.log.isCurrent && singleWriteOf(operation)?.type === 'put'
+  return isUndecided && rejectionOf('frees') === undefined ? replica.notLeader() : rejection
 }
 
 /**
