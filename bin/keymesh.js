@@ -12,13 +12,23 @@ if (major < 22 || (major === 22 && minor < 12)) {
   const isNode = ['start', 'dev'].includes(process.argv[2])
   const exit = () => process.exit(0)
   if (isNode) process.on('SIGTERM', exit).on('SIGINT', exit)
-  // Reads that miss the page cache wait in libuv's thread pool, which has only four by default.
-  if (isNode && !process.env.UV_THREADPOOL_SIZE) process.env.UV_THREADPOOL_SIZE = '16'
+  if (isNode) enlargeThreadPool()
   // Node.js resets the SIGHUP disposition that `nohup` has set.
   const { ignoresHangUp, nodeIgnoresHangUp } = await import(new URL('hang-up.js', main).href)
   if (isNode ? nodeIgnoresHangUp() : ignoresHangUp()) process.on('SIGHUP', () => {})
   else if (isNode) process.on('SIGHUP', exit)
   await import(main.href)
+}
+
+// Reads that miss the page cache wait in libuv's thread pool, which has only four threads by
+// default. But `ulimit -d` counts 8 MiB for the stack of each, which a small limit cannot spare.
+// The pool starts with the first import, so this cannot use a module.
+function enlargeThreadPool() {
+  const { existsSync, readFileSync } = process.getBuiltinModule('node:fs')
+  const limits = existsSync('/proc/self/limits') ? readFileSync('/proc/self/limits', 'utf8') : ''
+  const dataLimit = /^Max data size +(\d+)/m.exec(limits)
+  const hasRoom = dataLimit === null || Number(dataLimit[1]) >= 2 * 1024 ** 3
+  if (hasRoom && !process.env.UV_THREADPOOL_SIZE) process.env.UV_THREADPOOL_SIZE = '16'
 }
 
 function fail(reason) {
