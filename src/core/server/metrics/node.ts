@@ -114,7 +114,7 @@ const STORAGE_METRICS: readonly Metric<MetricsSource>[] = [
   ),
   gauge(
     'keymesh_key_index_complete',
-    '1 once the key index is built. Until then, short scans are slower.',
+    'Whether the key index is built. Until it is, short scans are slower.',
     ({ server }) => Number(server.services.cache.keyIndex.isComplete)
   ),
   gauge(
