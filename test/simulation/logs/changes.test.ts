@@ -2,7 +2,15 @@ import { expect, test } from 'vitest'
 import type { LogReplica } from '../../../src/core/replication/log/log-replica.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { fill, missingKeys, requestChange } from '../../support/simulation/cluster.ts'
-import { DAMAGE, hasFlushedRelease, LogsFixture, logsOn, releasedOn, serverOf } from './fixture.ts'
+import {
+  DAMAGE,
+  hasFlushedRelease,
+  LogsFixture,
+  logsOn,
+  releasedOn,
+  repeatUntil,
+  serverOf
+} from './fixture.ts'
 
 // Goal: a split or a merge loses no key and no voter, wherever it is interrupted.
 
@@ -43,15 +51,16 @@ const MOMENTS: readonly (readonly [
 for (const victims of ['a follower', 'all nodes']) {
   for (const [name, logs, isReached, probe] of MOMENTS) {
     test(`a power cut of ${victims} ${name}`, () => {
-      const fixture = new LogsFixture(`${victims} ${name}`, 3 - logs)
-      const watched = victims === 'all nodes' ? fixture.leaderOf(1) : fixture.follower
-      fixture.setLogs(logs)
-      fixture.stopWhen(() => isReached(watched))
-      for (const node of victims === 'all nodes' ? fixture.cluster.nodes : [watched]) node.kill()
-      fixture.cluster.run(2_000)
-      fixture.expectLogs(logs)
-      if (probe !== undefined) expect(fixture.probes).toContain(probe)
-      expect(fixture.probes).not.toContain(DAMAGE)
+      repeatUntil(probe, `${victims} ${name}`, (seed) => {
+        const fixture = new LogsFixture(seed, 3 - logs)
+        const watched = victims === 'all nodes' ? fixture.leaderOf(1) : fixture.follower
+        fixture.setLogs(logs)
+        fixture.stopWhen(() => isReached(watched))
+        for (const node of victims === 'all nodes' ? fixture.cluster.nodes : [watched]) node.kill()
+        fixture.cluster.run(2_000)
+        fixture.expectLogs(logs)
+        return fixture
+      })
     })
   }
 }

@@ -13,6 +13,7 @@ import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { awaitResult, fill, missingKeys, startCluster } from '../../support/simulation/cluster.ts'
 
 const PARTITIONS = 4
+const ATTEMPTS_MAX = 20
 export const KEYS = 12
 export const DAMAGE = 'data: takes a damaged replica out of service'
 
@@ -37,6 +38,23 @@ export function hasFlushedRelease(node: SimulatedNode): boolean {
 export function keyIn(group: GroupId): Uint8Array {
   const keys = Array.from({ length: KEYS }, (_, i) => utf8(`k${i}`))
   return keys.find((key) => partitionOf(key, PARTITIONS) === group - 1) as Uint8Array
+}
+
+/**
+ * Runs `scenario` with further seeds until one reaches `probe`. Whether a run does so depends on
+ * the order of messages, and on which unsynced writes a power cut loses.
+ */
+export function repeatUntil(
+  probe: string | undefined,
+  name: string,
+  scenario: (seed: string) => LogsFixture
+): void {
+  for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
+    const probes = [...scenario(`${name}${attempt || ''}`).probes]
+    expect(probes).not.toContain(DAMAGE)
+    if (probe === undefined || probes.includes(probe)) return
+  }
+  expect.fail(`none of ${ATTEMPTS_MAX} runs has reached the probe "${probe}"`)
 }
 
 /** Three nodes with four partitions, each of which has keys. */

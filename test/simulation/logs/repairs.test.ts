@@ -19,6 +19,7 @@ import {
   LogsFixture,
   logsOn,
   releasedOn,
+  repeatUntil,
   serverOf
 } from './fixture.ts'
 
@@ -31,17 +32,18 @@ const snapshotsAt = (node: SimulatedNode): number =>
   serverOf(node).services.incoming.counts.received
 
 test('a snapshot that crosses a merge replaces the released log', () => {
-  const fixture = new LogsFixture('crosses a merge', 2, SHORT_LOG)
-  const { follower, cluster } = fixture
-  fixture.setLogs(1)
-  fixture.stopWhen(() => cluster.nodes.some((node) => logsOn(node).length === 1))
-  expect(logsOn(follower)).toHaveLength(2)
-  follower.kill()
-  fixture.outrun()
-  fixture.expectLogs(1)
-  expect(snapshotsAt(follower)).toBeGreaterThan(0)
-  expect(fixture.probes).toContain(CROSSES_MERGE)
-  expect(fixture.probes).not.toContain(DAMAGE)
+  repeatUntil(CROSSES_MERGE, 'crosses a merge', (seed) => {
+    const fixture = new LogsFixture(seed, 2, SHORT_LOG)
+    const { follower, cluster } = fixture
+    fixture.setLogs(1)
+    fixture.stopWhen(() => cluster.nodes.some((node) => logsOn(node).length === 1))
+    expect(logsOn(follower)).toHaveLength(2)
+    follower.kill()
+    fixture.outrun()
+    fixture.expectLogs(1)
+    expect(snapshotsAt(follower)).toBeGreaterThan(0)
+    return fixture
+  })
 })
 
 test('a follower that has the entry of a split applies it before a snapshot', () => {
