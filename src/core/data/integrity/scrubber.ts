@@ -82,9 +82,9 @@ export class Scrubber {
    */
   *scrubLog(): Coroutine<boolean> {
     const { nodeReplicas, verifier, truncator, logger } = this.#deps
+    const pause = verifier.createPause()
     try {
-      for (const steps = nodeReplicas.log.verify(); !steps.next().done; )
-        yield* suspend(verifier.pause)
+      for (const steps = nodeReplicas.log.verify(); !steps.next().done; ) yield* suspend(pause)
       return true
     } catch (error) {
       if (!isDamage(error)) throw error
@@ -98,8 +98,9 @@ export class Scrubber {
 
   *#scrubTables(): Coroutine {
     const { store, verifier } = this.#deps
+    const pause = verifier.createPause()
     for (const check of store.verification?.tableChecks() ?? []) {
-      yield* suspend(verifier.pause)
+      yield* suspend(pause)
       const fault = yield* suspend(check)
       if (fault !== undefined) throw fault
     }

@@ -71,7 +71,7 @@ export class ShrinkVerifier {
     const groups = Array.from(nodeReplicas.replicas(), ({ group }) => group)
     const isIntact = (group: GroupId): boolean => nodeReplicas.get(group)?.damage === undefined
     const intact = groups.filter(isIntact)
-    yield* suspend(verifier.pause)
+    yield* suspend(verifier.createPause())
     if (yield* scrubber.scrubLog()) {
       // Damaged logs are read too, because a repair checks only the partitions in doubt.
       yield* suspend((done) => verifier.verifyAll(groups, done))

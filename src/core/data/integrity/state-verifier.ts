@@ -6,10 +6,9 @@ import { StateDamaged } from '../../state/damage.ts'
 import { IntegrityCheck } from '../../state/integrity-check.ts'
 import type { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
 import { PREFIX_BYTES } from '../../storage/store-keys.ts'
+import { type BackgroundPaceDeps, createPause, type Pause } from './background-pace.ts'
 
 const PAGE_ENTRIES = 512
-/** The pause before each page that is verified in the background. A page takes about 2 ms. */
-const PAUSE_MS = 20
 
 type OnVerified = (damage: StateDamaged | undefined) => void
 
@@ -17,12 +16,14 @@ interface VerifyDeps {
   readonly cache: WriteBackCache
   readonly fatal: (fault: Error) => void
   /** Decides when each page is read. By default it is read immediately. */
-  readonly schedule?: (read: () => void) => void
+  readonly schedule?: Pause
 }
 
-interface StateVerifierDeps extends VerifyDeps, Pick<NodeDeps, 'store' | 'timers' | 'logger'> {
+interface StateVerifierDeps
+  extends VerifyDeps,
+    Pick<NodeDeps, 'store' | 'logger'>,
+    BackgroundPaceDeps {
   readonly marks: () => DamageMarks
-  readonly isClosed: () => boolean
   /** Called for what the background checks find, which includes StateDamaged. */
   readonly onFault: (fault: Error) => void
 }
@@ -104,18 +105,16 @@ export class StateVerifier {
     // Such a partition is known to fail, and each attempt to repair it reads all its rows.
     const isQuarantined = (): boolean => cache.table(group).quarantine !== undefined
     const wasQuarantined = isQuarantined()
-    verifyState({ cache, fatal, schedule: this.pause }, group, (damage) => {
+    verifyState({ cache, fatal, schedule: this.createPause() }, group, (damage) => {
       if (damage !== undefined && rows.isCurrent && !wasQuarantined && !isQuarantined())
         onFault(damage)
       done()
     })
   }
 
-  /** Calls `read` when the next background read is due. */
-  readonly pause = (read: () => void): void => {
-    this.#deps.timers.after(PAUSE_MS, () => {
-      if (!this.#deps.isClosed()) read()
-    })
+  /** Paces the steps of one check in the background. */
+  createPause(): Pause {
+    return createPause(this.#deps)
   }
 
   #verifyAgain(done: (isVerified: boolean) => void): void {

@@ -1,0 +1,36 @@
+import { Utilization } from '../../../base/platform/utilization.ts'
+import { STATUS_MS, TICK_MS } from '../../../base/protocol/timing.ts'
+import type { NodeDeps } from '../../runtime/ports.ts'
+
+const PAUSE_MS_MIN = TICK_MS / 5
+/** A check must end under any load, because its view keeps old values on the disk. */
+const PAUSE_MS_MAX = STATUS_MS
+/** On a thread that is always busy, a pause is this many times as long as the step before it. */
+const PAUSE_FACTOR = 30
+
+export interface BackgroundPaceDeps extends Pick<NodeDeps, 'busyMs' | 'clock' | 'timers'> {
+  readonly isClosed: () => boolean
+}
+
+/** Call when a step has ended. Calls `next` when the next one is due. */
+export type Pause = (next: () => void) => void
+
+/**
+ * Paces the consecutive steps of one check. A step takes ten times as long if its rows are in value
+ * files, so a fixed pause would either waste an idle node or slow a busy one down. The other work
+ * of the thread is measured during the pauses.
+ */
+export function createPause({ busyMs, clock, timers, isClosed }: BackgroundPaceDeps): Pause {
+  const utilization = new Utilization(busyMs)
+  let startedAt = clock.monotonic()
+  return (next) => {
+    const now = clock.monotonic()
+    const pauseMs = PAUSE_MS_MIN + PAUSE_FACTOR * utilization.latest * (now - startedAt)
+    utilization.sample(now)
+    timers.after(Math.min(PAUSE_MS_MAX, pauseMs), () => {
+      startedAt = clock.monotonic()
+      utilization.sample(startedAt)
+      if (!isClosed()) next()
+    })
+  }
+}
