@@ -23,6 +23,13 @@ export function ifAvailable<T>(read: () => T): T | undefined {
   }
 }
 
+/** How long this thread has been ready to run, but without a core. 0 if that is unknown. */
+export function coreWaitMs(): number {
+  const { readFileSync } = process.getBuiltinModule('node:fs')
+  const nanoseconds = ifAvailable(() => readFileSync('/proc/thread-self/schedstat', 'utf8'))
+  return Number(nanoseconds?.split(' ')[1] ?? 0) / 1e6
+}
+
 export const residentBytes = (): number | undefined => ifAvailable(process.memoryUsage.rss)
 
 /** Before Node.js 22.19, this includes the other threads. */

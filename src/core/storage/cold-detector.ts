@@ -11,9 +11,14 @@ const WAIT_SHARE_MAX = 0.1
  *
  * The store turns cold once the main thread has waited too long within one tick. It then waits no
  * more, so the wait that prefetching avoids is estimated from the blocks that the device reads.
+ *
+ * After a miss, the thread may also wait for a core. That time does not count, because prefetching
+ * takes more CPU time from a machine that has too little.
  */
 export class ColdDetector {
   readonly #countBlocks: () => number
+  readonly #coreWaitMs: () => number
+  #lastCoreWaitMs = 0
   #isCold = false
   /** The start of the current period, and the blocks that had been read by then. */
   #since = Number.NEGATIVE_INFINITY
@@ -22,8 +27,12 @@ export class ColdDetector {
   #waitedMs = 0
   #msPerBlock = 0
 
-  /** `countBlocks` returns how much the process has read from devices so far, in any unit. */
-  constructor(countBlocks: () => number) {
+  /**
+   * `countBlocks` returns how much the process has read from devices so far, in any unit, and
+   * `coreWaitMs` how long the thread has waited for a core.
+   */
+  constructor(countBlocks: () => number, coreWaitMs: () => number) {
+    this.#coreWaitMs = coreWaitMs
     this.#countBlocks = countBlocks
     this.#lastBlocks = countBlocks()
   }
@@ -34,7 +43,7 @@ export class ColdDetector {
     this.#lastBlocks = blocks
     if (blocks === before) return
     if (startedAt - this.#since > TICK_MS) this.#beginPeriod(startedAt, before)
-    this.#waitedMs += now - startedAt
+    this.#waitedMs += Math.max(0, now - startedAt - this.#takeCoreWaitMs())
     if (this.#waitedMs < WAIT_SHARE_MAX * TICK_MS) return
     this.#isCold = true
     this.#msPerBlock = this.#waitedMs / (blocks - this.#blocksBefore)
@@ -50,6 +59,13 @@ export class ColdDetector {
     this.#isCold = avoidedMs >= (WAIT_SHARE_MAX / 2) * (at - since)
     this.#beginPeriod(at, this.#lastBlocks)
     return this.#isCold
+  }
+
+  /** The wait since the last miss. Measuring it before every read would cost too much. */
+  #takeCoreWaitMs(): number {
+    const before = this.#lastCoreWaitMs
+    this.#lastCoreWaitMs = Math.max(before, this.#coreWaitMs())
+    return this.#lastCoreWaitMs - before
   }
 
   #beginPeriod(at: number, blocks: number): void {

@@ -1,4 +1,5 @@
 import process from 'node:process'
+import { coreWaitMs } from '../../base/platform/process-usage.ts'
 import { Semaphore, type Slot } from '../../base/platform/semaphore.ts'
 import { ColdDetector } from './cold-detector.ts'
 
@@ -12,7 +13,7 @@ let threads: Semaphore | undefined
 const detector = new ColdDetector(() => {
   const { fsRead, majorPageFault } = process.resourceUsage()
   return fsRead + majorPageFault
-})
+}, coreWaitMs)
 const now = (): number => performance.now()
 
 /** Call after a read on the main thread, with `performance.now()` from before it. */

@@ -1,9 +1,13 @@
 import { expect, test } from 'vitest'
 import { ColdDetector } from '../../../../src/core/storage/cold-detector.ts'
 
-function setUp() {
-  let [now, blocks] = [0, 0]
-  const detector = new ColdDetector(() => blocks)
+/** Each read includes `coreMs` of waiting for a core. */
+function setUp(coreMs = 0) {
+  let [now, blocks, coreWaitMs] = [0, 0, 0]
+  const detector = new ColdDetector(
+    () => blocks,
+    () => coreWaitMs
+  )
   const isCold = (): boolean => detector.isCold(() => now)
   /** Makes a read of `ms` every `everyMs`, and returns how long the main thread has waited. */
   const read = (count: number, ms: number, everyMs: number, blocksPerRead = 8): number => {
@@ -12,6 +16,7 @@ function setUp() {
       const isPrefetched = isCold()
       blocks += blocksPerRead
       if (isPrefetched) continue
+      coreWaitMs += coreMs
       detector.onBlockingRead(now, now + ms)
       waitedMs += ms
     }
@@ -38,4 +43,12 @@ test('the store turns warm when the misses become rare', () => {
   expect(isCold()).toBe(true)
   read(30, 1, 100)
   expect(isCold()).toBe(false)
+})
+
+test('the wait for a core does not count as a wait for the device', () => {
+  const { isCold, read } = setUp(4)
+  read(1_000, 4.2, 5)
+  expect(isCold()).toBe(false)
+  read(20, 5, 5)
+  expect(isCold()).toBe(true)
 })
