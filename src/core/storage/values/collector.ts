@@ -73,6 +73,8 @@ const TICK_BYTES = 4 * MIB
 const STEP_COST_MIN = MIB / 2
 /** One file is measured again this often, in case a write has not told what it replaced. */
 const REMEASURE_MS = 60_000
+/** A file with more values than this delays the next one in proportion. */
+const REMEASURE_ROWS = 4_096
 /** A node is busy if it has replaced 1 MB of values per second during this time. */
 const BUSY_CHECK_MS = 5_000
 const BUSY_BYTES_PER_MS = 1_000
@@ -113,7 +115,7 @@ export class Collector {
   #isBusy = false
   #budgetBytes = 0
   #lastCheck = { at: Number.NEGATIVE_INFINITY, replacedBytes: 0 }
-  #lastMeasured = { at: Number.NEGATIVE_INFINITY, file: 0 }
+  #lastMeasured = { at: Number.NEGATIVE_INFINITY, file: 0, rows: 0 }
   #now = 0
 
   constructor(deps: CollectorDeps) {
@@ -238,10 +240,11 @@ export class Collector {
   }
 
   #fileToRemeasure(): FileNumber | undefined {
-    if (this.#now - this.#lastMeasured.at < REMEASURE_MS) return undefined
+    const { at, rows } = this.#lastMeasured
+    if (this.#now - at < REMEASURE_MS * Math.max(1, rows / REMEASURE_ROWS)) return undefined
     const all = [...this.#deps.files.sizes.keys()].filter((file) => !this.#emptied.has(file))
     const file = all.find((later) => later > this.#lastMeasured.file) ?? all[0]
-    this.#lastMeasured = { at: this.#now, file: file ?? 0 }
+    this.#lastMeasured = { at: this.#now, file: file ?? 0, rows: 0 }
     return file
   }
 
@@ -307,6 +310,7 @@ export class Collector {
         }
       }
       if (!attempt(countAll, done)) return
+      if (file === this.#lastMeasured.file) this.#lastMeasured.rows += entries.length
       this.#budgetBytes -= (entries.length / STEP_ROWS) * TICK_BYTES
       const last = isLastPage(entries, STEP_ROWS) ? undefined : entries.at(-1)
       if (last === undefined) this.#onMeasured(file)

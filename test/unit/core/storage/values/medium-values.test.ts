@@ -126,6 +126,17 @@ describe('live bytes', () => {
     expect(harness.store.garbageBytes).toBe(4_000)
   })
 
+  test('a file with many values is measured less often', () => {
+    const harness = new SeparatedHarness('often', { version: 5, limits: VALUE_LIMITS })
+    put(harness, numbers(10_000), 'v')
+    harness.crash()
+    const lookups = countLookups(harness)
+    harness.collect(190_000)
+    expect(lookups()).toBe(10_000)
+    harness.collect(30_000)
+    expect(lookups()).toBe(20_000)
+  })
+
   test('a file is measured correctly while its values are overwritten', () => {
     const harness = new SeparatedHarness('measure', { version: 4, limits: VALUE_LIMITS })
     const value = new Uint8Array(VALUE_LIMITS.largeValueBytes)
