@@ -18,6 +18,11 @@ export interface KeyRange {
    * forward reads. A store may ignore this hint.
    */
   readonly skip?: ((key: Uint8Array, value: Uint8Array) => Uint8Array | undefined) | undefined
+  /**
+   * The keys and values are short, and probably have only ASCII bytes. This hint changes no result,
+   * but the rows may be views of a shared block, so copy one to keep it.
+   */
+  readonly isAscii?: boolean | undefined
   /** For a view: it may expire after its first page, rather than have old values kept for it. */
   readonly isBrief?: boolean | undefined
   /** Verifies the checksums of the files under a page, even if they were verified before. */

@@ -1,10 +1,13 @@
-import type { ClassicLevel, Iterator } from 'classic-level'
+import { isAscii } from 'node:buffer'
+import type { ClassicLevel, Iterator, IteratorOptions } from 'classic-level'
 import { errorCode } from '../../../base/platform/errors.ts'
 import { type KeyRange, PAGE_BYTES } from '../../../base/platform/state-store.ts'
 import { compareBytes } from '../../../base/protocol/bytes.ts'
+import { transientSlab } from '../../../base/protocol/slab.ts'
+import { keyText } from '../cache/record-cache.ts'
 
 export type Level = ClassicLevel<Uint8Array, Uint8Array>
-type LevelIterator = Iterator<unknown, Uint8Array, Uint8Array>
+type LevelIterator<Field = Uint8Array> = Iterator<unknown, Field, Field>
 export type Entry = readonly [key: Uint8Array, value: Uint8Array]
 
 /** The rows that a page of up to 1,024 fetches in one turn of the event loop. */
@@ -25,20 +28,77 @@ export function toUint8Array(bytes: Uint8Array): Uint8Array {
   return new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.length)
 }
 
-/** Reads a page as `StateView.page` defines it, with one iterator. */
+/** Reads a page as `StateView.page` defines it. */
 export async function readPage(level: Level, range: KeyRange, limit: number): Promise<Entry[]> {
   const { gte, lt, reverse = false, skip } = range
+  const ascii =
+    range.isAscii && isAscii(gte) && isAscii(lt) && (await readAscii(level, range, limit))
+  if (ascii) return ascii
+  return await iterate(
+    level,
+    { gte, lt, reverse },
+    (key) => key,
+    (iterator, entries) =>
+      skip === undefined
+        ? readRows(iterator, limit, entries, toUint8Array)
+        : readSkipping(iterator, limit, entries, { skip, lt })
+  )
+}
+
+/**
+ * classic-level allocates a buffer for each key and each value, which costs several times as much
+ * as a string. Returns undefined if a byte is not ASCII, because decoding may have replaced it.
+ */
+async function readAscii(
+  level: Level,
+  range: KeyRange,
+  limit: number
+): Promise<Entry[] | undefined> {
+  let allBits = 0
+  const toBytes = (text: string): Uint8Array => {
+    const bytes = transientSlab.allocate(text.length)
+    let bits = 0
+    for (let i = 0; i < text.length; i++) {
+      bytes[i] = text.charCodeAt(i)
+      bits |= text.charCodeAt(i)
+    }
+    allBits |= bits
+    return bytes
+  }
+  const { gte, lt, reverse = false } = range
+  const options = {
+    gte: keyText(gte),
+    lt: keyText(lt),
+    reverse,
+    keyEncoding: 'utf8',
+    valueEncoding: 'utf8'
+  }
+  const page = await iterate<string>(level, options, keyText, (iterator, entries) =>
+    readRows(iterator, limit, entries, toBytes)
+  )
+  return allBits < 0x80 ? page : undefined
+}
+
+/** Opens an iterator for `read`, which fills `entries` and resolves to their size in bytes. */
+async function iterate<Field>(
+  level: Level,
+  options: IteratorOptions<Field, Field>,
+  toField: (key: Uint8Array) => Field,
+  read: (iterator: LevelIterator<Field>, entries: Entry[]) => Promise<number>
+): Promise<Entry[]> {
   const { signal } = new AbortController()
-  const iterator = level.iterator({ gte, lt, reverse, signal, highWaterMarkBytes: PAGE_BYTES })
+  const iterator = level.iterator<Field, Field>({
+    ...options,
+    signal,
+    highWaterMarkBytes: PAGE_BYTES
+  })
   try {
     const entries: Entry[] = []
-    const bytes = await (skip === undefined
-      ? readRows(iterator, limit, entries)
-      : readSkipping(iterator, limit, entries, { skip, lt }))
+    const bytes = await read(iterator, entries)
     const last = entries.at(-1)
     if (last === undefined) return entries
     // After a seek, even an iterator that had ended performs the next read, which frees the copy.
-    if (bytes > RETAINED_BYTES_MAX) iterator.seek(last[0])
+    if (bytes > RETAINED_BYTES_MAX) iterator.seek(toField(last[0]))
     await checkStatus(iterator, signal)
     return entries
   } finally {
@@ -51,7 +111,10 @@ export async function readPage(level: Level, range: KeyRange, limit: number): Pr
  * rows may then be incomplete or outdated. classic-level checks LevelDB's status only in a read
  * that reaches the end of the range or is aborted.
  */
-async function checkStatus(iterator: LevelIterator, signal: AbortSignal): Promise<void> {
+async function checkStatus<Field>(
+  iterator: LevelIterator<Field>,
+  signal: AbortSignal
+): Promise<void> {
   // The event aborts the native iterator. With `signal.aborted` set, `nextv` would not call it.
   signal.dispatchEvent(new Event('abort'))
   try {
@@ -62,7 +125,12 @@ async function checkStatus(iterator: LevelIterator, signal: AbortSignal): Promis
 }
 
 /** Reads up to `limit` rows into `entries`, and resolves to their size in bytes. */
-async function readRows(iterator: LevelIterator, limit: number, entries: Entry[]): Promise<number> {
+async function readRows<Field extends Uint8Array | string>(
+  iterator: LevelIterator<Field>,
+  limit: number,
+  entries: Entry[],
+  toBytes: (field: Field) => Uint8Array
+): Promise<number> {
   const rowsPerTurn = Math.max(ROWS_PER_TURN, Math.ceil(limit / TURNS_PER_PAGE_MAX))
   let bytes = 0
   while (entries.length < limit && bytes < PAGE_BYTES) {
@@ -70,7 +138,7 @@ async function readRows(iterator: LevelIterator, limit: number, entries: Entry[]
     if (rows.length === 0) break
     for (const [key, value] of rows) {
       if (bytes >= PAGE_BYTES) break
-      entries.push([toUint8Array(key), toUint8Array(value)])
+      entries.push([toBytes(key), toBytes(value)])
       bytes += key.length + value.length
     }
   }

@@ -42,6 +42,7 @@ async function keysOf(range: KeyRange, limit: number): Promise<string> {
 describe.each([
   { page: 'the last page', range: ALL, limit: 9, valueBytes: 1 },
   { page: 'a full page', range: ALL, limit: 3, valueBytes: 1 },
+  { page: 'a page of ASCII rows', range: { ...ALL, isAscii: true }, limit: 3, valueBytes: 1 },
   { page: 'a full reverse page', range: { ...ALL, reverse: true }, limit: 3, valueBytes: 1 },
   { page: 'a page of large rows', range: ALL, limit: 9, valueBytes: Math.ceil(PAGE_BYTES / 3) },
   {
@@ -65,3 +66,23 @@ describe.each([
     await expect(keysOf(range, limit)).rejects.toMatchObject({ isDamage: true })
   })
 })
+
+test.each([[[0, 0x7f]], [[0xc3, 0xa4]], [[0xff]], [[0xef, 0xbb, 0xbf]]])(
+  'the hint `isAscii` changes no row or bound with the bytes %j',
+  async (bytes) => {
+    const key = Uint8Array.of(0x62, ...bytes)
+    const rows = [
+      [utf8('a'), Uint8Array.from(bytes)],
+      [key, utf8('')],
+      [utf8('c'), utf8('c')]
+    ] as const
+    await database.write(rows.map((row) => ({ key: row[0], value: row[1] })))
+    const read = (range: Partial<KeyRange>) =>
+      database.read((readPage) => readPage({ ...ALL, ...range, isAscii: true }, 9))
+    expect(await read({ lt: utf8('b') })).toEqual(rows.slice(0, 1))
+    expect(await read({ gte: utf8('b') })).toEqual(rows.slice(1))
+    expect(await read({ gte: key })).toEqual(rows.slice(1))
+    expect(await read({ lt: key })).toEqual(rows.slice(0, 1))
+    expect(await read({ reverse: true })).toEqual(rows.toReversed())
+  }
+)
