@@ -262,5 +262,7 @@ export function groupsOf({ span, prefix }: KeyRange, partitions: number): readon
   if (span.end !== undefined && compareBytes(span.start, span.end) >= 0) return []
   const single = partitionOfPrefix(prefix, partitions)
   if (single !== undefined) return [groupOfPartition(single)]
-  return Array.from({ length: partitions }, (_, partition) => groupOfPartition(partition))
+  const groups: GroupId[] = []
+  while (groups.length < partitions) groups.push(groupOfPartition(groups.length))
+  return groups
 }

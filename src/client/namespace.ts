@@ -43,7 +43,7 @@ export class Namespace<V> {
 
   /** Returns the decoder for a key read from the cluster, which must begin with the prefix. */
   decoderForStored(key: Uint8Array): EntryDecoder<V> {
-    const own = key.subarray(this.#prefix.length)
+    const own = this.#prefix.length === 0 ? key : key.subarray(this.#prefix.length)
     // A short copy is in V8's heap, and TextDecoder would allocate a buffer for it.
     return new EntryDecoder(this.codec, lenientUtf8.decode(own), own.slice())
   }
@@ -73,9 +73,9 @@ class EntryDecoder<V> {
   entry<T extends V>(record: ReadRecord | undefined): Entry<T> | undefined {
     if (record === undefined) return undefined
     const { revision, expiresInMs } = record
-    const expiry = expiresInMs === undefined ? {} : { expiresIn: expiresInMs }
     const value = this.#decode<T>(record)
-    return { key: this.#text, keyBytes: this.#bytes, value, revision, ...expiry }
+    const entry = { key: this.#text, keyBytes: this.#bytes, value, revision }
+    return expiresInMs === undefined ? entry : { ...entry, expiresIn: expiresInMs }
   }
 
   /**

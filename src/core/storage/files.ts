@@ -43,12 +43,14 @@ export function openFiles(
     closeReaders: () => readers.closeAll(),
     size: (name) =>
       attempt(`stat ${name}`, () => fs.statSync(at(name), { throwIfNoEntry: false })?.size ?? -1),
-    read: (name, offset, length, space) =>
-      attempt(`read ${name}`, () =>
-        space === undefined
-          ? readers.read(name, offset, length)
-          : readers.readInto(name, offset, space)
-      ),
+    read: (name, offset, length, space) => {
+      // This is too frequent for the closure and the text that `attempt` needs.
+      try {
+        return space ? readers.readInto(name, offset, space) : readers.read(name, offset, length)
+      } catch (cause) {
+        throw toDiskFault(`read ${name}`, cause)
+      }
+    },
     prefetch: (name, offset, length, done) => readers.prefetch(name, offset, length, done),
     open: (name) => openAppend(at(name)),
     truncate: (name, size) => {

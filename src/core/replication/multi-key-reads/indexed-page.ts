@@ -9,7 +9,7 @@ import { userKeyOf } from '../../state/row-keys.ts'
 import type { RangePage } from '../../storage/cache/range-read.ts'
 import type { FirstKeys } from '../../storage/index/first-keys.ts'
 import type { Replica } from '../replica.ts'
-import { entryOf, readTimeOf, visibilityOf } from './visibility.ts'
+import { entryOf, readTimeOf, readTimeWithoutTtl, visibilityOf } from './visibility.ts'
 
 /**
  * A page with `separate` groups may wait for other nodes, and admission lets hundreds of them wait
@@ -114,7 +114,10 @@ function readRows(
     stored.bytes += row.length
     const key = userKeyOf(rowKey)
     const record = decodeRecord(row)
-    const time = readTimeOf(replica, view, scan, consistency)
+    const time =
+      record.expiresAt === undefined
+        ? readTimeWithoutTtl(replica, scan)
+        : readTimeOf(replica, view, scan, consistency)
     const visibility = visibilityOf(key, record, time)
     if (visibility === 'expiring') stored.expiring.add(group)
     if (visibility === 'shown')

@@ -35,6 +35,11 @@ export function readTimeOf(
   return { time: view.time, now, flushed: state.databases.flushed }
 }
 
+/** Like `readTimeOf`, for a record without a TTL. It saves reading the clocks. */
+export function readTimeWithoutTtl({ state }: Replica, { isRaw }: ScanRequest): ReadTime {
+  return isRaw ? NOTHING_HIDDEN : { time: 0, now: 0, flushed: state.databases.flushed }
+}
+
 /** A key that a transaction holds does not expire after `heldSince`. */
 export function visibilityOf(
   key: Uint8Array,

@@ -6,12 +6,13 @@ import {
   isTemporaryFault,
   isUnwritable
 } from '../../../base/platform/disk.ts'
+import { transientSlab } from '../../../base/protocol/slab.ts'
 import { StateDamaged } from '../../state/damage.ts'
 import { StoreDamaged } from '../errors.ts'
 import { CRC_32, flipBit, locateFlippedBit } from '../flipped-bit.ts'
 import { groupOfStateKey, subKeyOf } from '../store-keys.ts'
 import { OffloadedRow, type UnflushedRow } from './offloaded-row.ts'
-import { decodeReference, type FileNumber, type Reference } from './reference.ts'
+import { decodeReference, type FileNumber, type Location, type Reference } from './reference.ts'
 
 type Done = (fault: DiskFault | undefined) => void
 
@@ -24,8 +25,18 @@ const JOINED_BYTES_MAX = 128 * 1024
 
 export const isValueFile = (name: string): boolean => NAME.test(name)
 
-export const valueFileName = (file: FileNumber): string =>
-  `value-${String(file).padStart(10, '0')}.data`
+/** Building a name, and hashing it to find the open file, would take a fifth of a short read. */
+const names = new Map<FileNumber, string>()
+const NAMES_MAX = 4_096
+
+export function valueFileName(file: FileNumber): string {
+  const known = names.get(file)
+  if (known !== undefined) return known
+  const name = `value-${String(file).padStart(10, '0')}.data`
+  if (names.size === NAMES_MAX) names.clear()
+  names.set(file, name)
+  return name
+}
 
 /**
  * Append-only files that hold nothing but values. Each process begins a new file, so the bytes that
@@ -169,16 +180,31 @@ export function attempt(work: () => void, onFault: (fault: DiskFault) => void): 
   }
 }
 
+/** To read a value up to this size costs less than to look up its reference. */
+const SHORT_VALUE_BYTES_MAX = 8 * 1024
+
+export const isShort = ({ length }: Location): boolean => length <= SHORT_VALUE_BYTES_MAX
+
+/** For a value that is not kept. A buffer of its own would cost more than a short read. */
+export const transientSpace = (at: Location): Uint8Array | undefined =>
+  isShort(at) ? transientSlab.allocate(at.length) : undefined
+
 /**
  * Reads the value of the reference `row`. Throws DiskFault, or StateDamaged for the key's group.
+ * `spaceFor` may offer space for the value, as in `Disk.read`.
  */
-export function readValue(disk: Pick<Disk, 'read'>, key: Uint8Array, row: Uint8Array): Uint8Array {
+export function readValue(
+  disk: Pick<Disk, 'read'>,
+  key: Uint8Array,
+  row: Uint8Array,
+  spaceFor?: (at: Location) => Uint8Array | undefined
+): Uint8Array {
   const reference = decodeReference(key, row)
   if (reference === undefined) throw damageAt(key, 'a reference does not match its checksum')
   const { file, offset, length, checksum } = reference
   let value: Uint8Array
   try {
-    value = disk.read(valueFileName(file), offset, length)
+    value = disk.read(valueFileName(file), offset, length, spaceFor?.(reference))
   } catch (error) {
     throw isDamage(error) ? damageAt(key, error.message) : error
   }

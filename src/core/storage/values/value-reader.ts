@@ -1,6 +1,5 @@
 import { type Disk, DiskFault } from '../../../base/platform/disk.ts'
 import { type StateStore, VALUE_HEAD_BYTES } from '../../../base/platform/state-store.ts'
-import { transientSlab } from '../../../base/protocol/slab.ts'
 import { StateDamaged } from '../../state/damage.ts'
 import { hasShortHeader } from '../../state/keys.ts'
 import { hasValidHash } from '../../state/record-hash.ts'
@@ -13,7 +12,7 @@ import {
   isReference,
   type Location
 } from './reference.ts'
-import { correctedValue, readValue, valueFileName } from './value-files.ts'
+import { correctedValue, isShort, readValue, transientSpace, valueFileName } from './value-files.ts'
 
 export interface SalvagedValue {
   readonly value: Uint8Array
@@ -34,11 +33,6 @@ export interface ValueHead {
 export interface PrefetchBudget {
   bytes: number
 }
-
-/** To read a value up to this size costs less than to look up its reference. */
-const SHORT_VALUE_BYTES_MAX = 8 * 1024
-
-const isShort = ({ length }: Location): boolean => length <= SHORT_VALUE_BYTES_MAX
 
 interface ValueReaderDeps {
   readonly rows: StateStore
@@ -158,8 +152,7 @@ export class ValueReader {
     const at = locations.find(key)
     if (at === undefined || !(needsValue || isShort(at))) return undefined
     try {
-      const space = isShort(at) ? transientSlab.allocate(at.length) : undefined
-      const value = disk.read(valueFileName(at.file), at.offset, at.length, space)
+      const value = disk.read(valueFileName(at.file), at.offset, at.length, transientSpace(at))
       return hasValidHash(subKeyOf(key), value) ? value : undefined
     } catch (error) {
       if (error instanceof DiskFault) return undefined

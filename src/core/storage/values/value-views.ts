@@ -20,7 +20,7 @@ import {
   isReference,
   type Location
 } from './reference.ts'
-import { attempt, readValue, valueFileName } from './value-files.ts'
+import { attempt, readValue, transientSpace, valueFileName } from './value-files.ts'
 
 type OnPage = Parameters<StateView['page']>[2]
 
@@ -129,7 +129,7 @@ export class ValueView implements StateView {
       const head = headOf(row)
       if (isHeadEnough(head)) return [key, head, 'head']
     }
-    return [key, readValue(this.#deps.disk, key, row)]
+    return [key, readValue(this.#deps.disk, key, row, transientSpace)]
   }
 
   /**
