@@ -11,6 +11,7 @@ import { rounded } from '../rig/figures.ts'
 import { type Evicted, startEviction } from './eviction.ts'
 import type { Job, Outcome } from './generator.ts'
 import type { Options } from './options.ts'
+import { readIntoPageCache } from './page-cache.ts'
 import type { Subject } from './subjects.ts'
 import type { WorkloadName } from './workloads.ts'
 
@@ -67,6 +68,7 @@ export async function measure(
   options: Options
 ): Promise<Sample> {
   const offeredPerSecond = job.pace.type === 'fixed' ? job.pace.perSecond : undefined
+  if (!isCold) for (const node of subject.nodes) readIntoPageCache(node)
   const eviction = isCold ? await startEviction(subject.nodes) : undefined
   const name = `${subject.name}-${workload}${offeredPerSecond === undefined ? '' : '-fixed'}`
   const stopProfile = await subject.profiler?.start(name, subject.nodes)

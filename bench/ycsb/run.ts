@@ -19,6 +19,9 @@ const LOAD_CALLERS = 512
 /** Larger values are loaded by `CALLERS`, and their fixed rates fall in proportion. */
 const SMALL_VALUE_BYTES_MAX = 4_000
 
+/** V8 needs about 50,000 calls to compile their code, so a warm-up outlasts a measurement. */
+const WARM_UP_FACTOR = 2
+
 const LEGEND = [
   'CPU is per call, of all nodes + the client. Bytes written are those of the whole machine,',
   'and in parentheses those that Linux charged to the nodes; each is an upper bound.'
@@ -70,7 +73,7 @@ function loadTurn({ records, valueBytes, keys }: Options): Turn {
 /** Lets V8 compile the code of reads and updates, and that of scans if they will be measured. */
 function warmUpTurns({ workloads, keys, seconds }: Options): Turn[] {
   const mixes = [WORKLOADS.A.mix, ...(workloads.includes('E') ? [{ scan: 100 }] : [])]
-  const pace = { type: 'timed', callers: CALLERS, seconds } as const
+  const pace = { type: 'timed', callers: CALLERS, seconds: WARM_UP_FACTOR * seconds } as const
   return mixes.map((mix) => ({ workload: 'warm-up', job: { mix, keys, pace } }))
 }
 
