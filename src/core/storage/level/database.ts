@@ -1,6 +1,7 @@
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { assert } from '../../../base/platform/assert.ts'
 import type { KeyRange, StateWrite } from '../../../base/platform/state-store.ts'
+import { EMPTY_MARKER_SINCE } from '../../../base/protocol/formats.ts'
 import {
   awaitInReadThread,
   awaitInSlot,
@@ -8,8 +9,10 @@ import {
   isCold,
   onBlockingRead
 } from '../disk-waits.ts'
+import { VERSION_KEY } from '../store-keys.ts'
 import { loadLevel } from './addon.ts'
 import { awaitRoomForBacklog, awaitSmallBacklog } from './backlog.ts'
+import { isEmptyPut, withMarker, withoutMarker } from './empty-values.ts'
 import { toDiskFault } from './faults.ts'
 import { type Entry, type Level, readPage, toUint8Array } from './pages.ts'
 import type { LevelReader } from './run-finder.ts'
@@ -67,6 +70,7 @@ export class Database {
   /** Limits the gets for which a batch waits. */
   readonly #gets = createReadSlots()
   #readCount = 0
+  #usesMarkers = false
   /** The reads that wait for the current write. Undefined if there is no write. */
   #waitingReads: (() => void)[] | undefined
   #onReadsEnded: (() => void) | undefined
@@ -114,7 +118,7 @@ export class Database {
       const startedAt = performance.now()
       const value = this.#level.getSync(key)
       onBlockingRead(startedAt)
-      return value === undefined ? undefined : toUint8Array(value)
+      return value === undefined ? undefined : withoutMarker(toUint8Array(value))
     } catch (cause) {
       return failRead(cause)
     }
@@ -125,7 +129,7 @@ export class Database {
     // The thread comes second, because a batch may wait for a page that needs one.
     const get = () => this.read(() => awaitInReadThread(() => this.#level.get(key)))
     const value = await awaitInSlot(this.#gets, get)
-    return value && toUint8Array(value)
+    return value && withoutMarker(toUint8Array(value))
   }
 
   /** Runs `work` between two batches. It must await every page that it requests. */
@@ -143,7 +147,7 @@ export class Database {
   /** Writes one batch atomically. Calls must not overlap. */
   async write(batch: readonly StateWrite[], hooks?: WriteHooks): Promise<void> {
     await awaitRoomForBacklog(this.#level)
-    const commit = await this.#prepare(batch)
+    const commit = await this.#prepare(this.#withMarkers(batch))
     assert(this.#waitingReads === undefined, 'a write is already in progress')
     const waiting: (() => void)[] = []
     this.#waitingReads = waiting
@@ -174,6 +178,12 @@ export class Database {
   }
 
   readonly #readPage: ReadPage = (range, limit) => this.#runs.page(range, limit)
+
+  #withMarkers(batch: readonly StateWrite[]): readonly StateWrite[] {
+    if (!batch.some(isEmptyPut)) return batch
+    this.#usesMarkers ||= (this.get(VERSION_KEY)?.[0] ?? 0) >= EMPTY_MARKER_SINCE
+    return this.#usesMarkers ? batch.map(withMarker) : batch
+  }
 
   async #readsEnded(): Promise<void> {
     await new Promise<void>((resolve) => {

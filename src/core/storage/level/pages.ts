@@ -5,6 +5,7 @@ import { type KeyRange, PAGE_BYTES } from '../../../base/platform/state-store.ts
 import { compareBytes } from '../../../base/protocol/bytes.ts'
 import { transientSlab } from '../../../base/protocol/slab.ts'
 import { keyText } from '../cache/record-cache.ts'
+import { withoutMarker } from './empty-values.ts'
 
 export type Level = ClassicLevel<Uint8Array, Uint8Array>
 type LevelIterator<Field = Uint8Array> = Iterator<unknown, Field, Field>
@@ -138,8 +139,9 @@ async function readRows<Field extends Uint8Array | string>(
     if (rows.length === 0) break
     for (const [key, value] of rows) {
       if (bytes >= PAGE_BYTES) break
-      entries.push([toBytes(key), toBytes(value)])
-      bytes += key.length + value.length
+      const entry = [toBytes(key), withoutMarker(toBytes(value))] as const
+      entries.push(entry)
+      bytes += key.length + entry[1].length
     }
   }
   return bytes
@@ -164,9 +166,9 @@ async function readSkipping(
     for (const [key, value] of rows) {
       isSkipping = next !== undefined && compareBytes(key, next) < 0
       if (isSkipping) continue
-      const entry = [toUint8Array(key), toUint8Array(value)] as const
+      const entry = [toUint8Array(key), withoutMarker(toUint8Array(value))] as const
       entries.push(entry)
-      bytes += key.length + value.length
+      bytes += key.length + entry[1].length
       next = skip(...entry)
     }
     count = isSkipping ? PROBE_ROWS : READ_AHEAD_ROWS
