@@ -17,6 +17,13 @@ import { hashKey, type Keyed } from './key-table.ts'
 const ROWS_PER_MISS = 16
 /** A new filter has this many words per key, so that it stays useful while the group grows. */
 const WORDS_PER_KEY = { best: 2, min: 1 / 4 } as const
+/**
+ * Beyond this many keys per word, over 0.5 % of the absent keys pass. LevelDB then compacts each
+ * new table by itself instead of four together, which doubles what it writes.
+ */
+const KEYS_PER_WORD_MAX = 2.5
+/** Each key sets one bit in each word of a block, so a test reads one or two cache lines. */
+const BLOCK_WORDS = 8
 /** Unless it needs more, a filter takes at most this share of the free memory. */
 const FREE_SHARE_MAX = 1 / 32
 /** A row counts as one more row for each this many bytes. */
@@ -58,10 +65,10 @@ interface Build {
  *
  * The filter is built by a scan, once the group has wasted more time on such lookups than the scan
  * takes. Deleted keys stay in the filter, so the lookups become frequent again, and it is rebuilt.
+ * A filter that the group has outgrown is rebuilt early, if there is memory for a larger one.
  */
 export class KeyFilter {
   readonly #budget: KeyFilterBudget
-  /** Each key sets four bits of one word, so that a test reads a single cache line. */
   #words: Int32Array | undefined
   #build: Build | undefined
   #misses = 0
@@ -78,8 +85,10 @@ export class KeyFilter {
   mayContain(hash: number): boolean {
     const words = this.#words
     if (words === undefined) return true
-    const bits = bitsOf(hash)
-    return ((words[hash & (words.length - 1)] as number) & bits) === bits
+    const block = blockOf(words, hash)
+    for (let i = 0; i < BLOCK_WORDS; i++)
+      if (((words[block + i] as number) & bitOf(hash, i)) === 0) return false
+    return true
   }
 
   /** Must be called for each key before a flush writes it. */
@@ -98,11 +107,21 @@ export class KeyFilter {
   onMiss(prefix: Uint8Array, flushing: readonly Keyed[]): void {
     const budget = this.#budget
     const missesMax = Math.max(this.#missesMax, (2 * this.#keyCount) / ROWS_PER_MISS)
-    if (++this.#misses < missesMax || budget.isScanning) return
-    const rowsLeft = Math.min(ROWS_PER_MISS * this.#misses, budget.freeBytes / 4)
+    if (++this.#misses < this.#missesMax || budget.isScanning) return
+    if (this.#misses < missesMax && !this.#mayGrow()) return
+    const rowsLeft = Math.min(
+      ROWS_PER_MISS * Math.max(this.#misses, missesMax),
+      budget.freeBytes / 4
+    )
     this.#misses = 0
     this.#build = { hashes: flushing.map(({ hash }) => hash), rowsLeft }
     this.#scan({ gte: prefix, lt: stateKey(prefix, HISTORY_PREFIX) }, this.#build)
+  }
+
+  #mayGrow(): boolean {
+    const length = this.#words?.length ?? 0
+    const isOutgrown = this.#keyCount > KEYS_PER_WORD_MAX * length
+    return isOutgrown && (wordsFor(this.#keyCount, this.#budget) ?? 0) > length
   }
 
   /** Must be called when the group's state is replaced. */
@@ -159,7 +178,7 @@ export class KeyFilter {
 /** The size of a filter, which is a power of two. Undefined if the budget has no room for it. */
 function wordsFor(keyCount: number, { options, freeBytes }: KeyFilterBudget): number | undefined {
   const keys = Math.max(keyCount, options.missesMin)
-  let length = 1
+  let length = BLOCK_WORDS
   while (length < WORDS_PER_KEY.min * keys) length *= 2
   if (4 * length > freeBytes) return undefined
   while (length < WORDS_PER_KEY.best * keys && 8 * length <= FREE_SHARE_MAX * freeBytes) length *= 2
@@ -167,14 +186,14 @@ function wordsFor(keyCount: number, { options, freeBytes }: KeyFilterBudget): nu
 }
 
 function setBits(words: Int32Array, hash: number): void {
-  const at = hash & (words.length - 1)
-  words[at] = (words[at] as number) | bitsOf(hash)
+  const block = blockOf(words, hash)
+  for (let i = 0; i < BLOCK_WORDS; i++)
+    words[block + i] = (words[block + i] as number) | bitOf(hash, i)
 }
 
-/** A shift uses only the lowest five bits of its count. */
-function bitsOf(hash: number): number {
-  const mixed = Math.imul(hash, 0x9e37_79b1)
-  return (
-    (1 << (mixed >>> 27)) | (1 << (mixed >>> 22)) | (1 << (mixed >>> 17)) | (1 << (mixed >>> 12))
-  )
+const blockOf = (words: Int32Array, hash: number): number => hash & (words.length - BLOCK_WORDS)
+
+function bitOf(hash: number, word: number): number {
+  const mixed = Math.imul(hash + Math.imul(word, 0x7feb_352d), 0x9e37_79b1)
+  return 1 << (Math.imul(mixed ^ (mixed >>> 15), 0x85eb_ca6b) >>> 27)
 }

@@ -95,3 +95,14 @@ test('a large group gets a filter only after as many lookups as its scan costs',
   expect(reads).toBeLessThan(6_000 / 4)
   for (let i = 0; i < 6_000; i++) expect(harness.get(1, `old${i}`)).toBe('value')
 })
+
+test('a filter grows with its group, so that few new keys reach the store', () => {
+  const harness = start('growth')
+  let reads = 0
+  for (let round = 0; round < 300; round++) {
+    reads += lookUpAbsent(harness, 100)
+    write(harness, `new ${round} `, 100, 'value')
+    harness.run(100)
+  }
+  expect(reads).toBeLessThan(500)
+})
