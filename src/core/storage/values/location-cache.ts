@@ -11,6 +11,9 @@ import type { FileNumber, Location } from './reference.ts'
 const WORDS = 3
 const BUCKET_ENTRIES = 8
 const BUCKET_WORDS = WORDS * BUCKET_ENTRIES
+const BUCKET_BYTES = Int32Array.BYTES_PER_ELEMENT * BUCKET_WORDS
+/** If tables doubled, the first groups to do so would take the memory that the others need. */
+const GROWTH_SHARE = 1 / 4
 /** Enough for value files of the default size. */
 const OFFSET_BITS = 26
 const OFFSET_MAX = 2 ** OFFSET_BITS - 1
@@ -112,13 +115,17 @@ export class LocationCache {
     return table
   }
 
-  /** Returns a position for a new entry. Doubles the table, or evicts an entry if it may not. */
+  /** Returns a position for a new entry. Enlarges the table, or evicts an entry if it may not. */
   #makeRoom(table: GroupLocations, hash: number): number {
     let at = freePosition(table.words, hash)
-    const { byteLength } = table.words
-    if (at < 0 && this.#bytes + byteLength <= this.#options.bytesMax) {
-      this.#bytes += byteLength
-      table.words = doubled(table.words)
+    const wanted = Math.ceil((GROWTH_SHARE * table.words.length) / BUCKET_WORDS)
+    const added = Math.min(
+      wanted,
+      Math.floor((this.#options.bytesMax - this.#bytes) / BUCKET_BYTES)
+    )
+    if (at < 0 && added > 0) {
+      this.#bytes += added * BUCKET_BYTES
+      table.words = enlarged(table.words, added)
       at = freePosition(table.words, hash)
     }
     if (at >= 0) return at
@@ -132,10 +139,10 @@ const generationOf = (key: Uint8Array): Generation => u32At(key, PREFIX_BYTES - 
 // An entry is in the emptier of two buckets. That fills a table to over 80 % before one overflows.
 
 const bucketOf = (words: Int32Array, hash: number): number =>
-  BUCKET_WORDS * (hash & (words.length / BUCKET_WORDS - 1))
+  BUCKET_WORDS * ((hash & 0x3fff_ffff) % (words.length / BUCKET_WORDS))
 
 const otherBucketOf = (words: Int32Array, hash: number): number =>
-  bucketOf(words, Math.imul(hash, 0x9e37_79b1) >>> 10)
+  bucketOf(words, Math.imul(hash, 0x9e37_79b1) >>> 2)
 
 function positionOf(words: Int32Array, hash: number): number {
   const at = positionIn(words, bucketOf(words, hash), hash)
@@ -158,8 +165,8 @@ function freePosition(words: Int32Array, hash: number): number {
   return -1
 }
 
-function doubled(old: Int32Array): Int32Array {
-  const words = new Int32Array(2 * old.length)
+function enlarged(old: Int32Array, buckets: number): Int32Array {
+  const words = new Int32Array(old.length + buckets * BUCKET_WORDS)
   for (let from = 0; from < old.length; from += WORDS) {
     const hash = old[from] as number
     const at = hash === FREE ? -1 : freePosition(words, hash)

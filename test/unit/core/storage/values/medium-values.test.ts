@@ -172,6 +172,13 @@ describe('the location cache', () => {
     expect(fill(open(12 * 1_024), 5_000)).toBe(1_024)
   })
 
+  test('groups that grow together share the memory', () => {
+    const cache = open(8 * 1_350 * 12)
+    const keys = numbers(8 * 1_200).map((i) => keyOf(`${i}`, 1 + (i % 8)))
+    for (const key of keys) cache.update(key, locationOf(1))
+    expect(keys.filter((key) => cache.find(key)).length).toBeGreaterThan(0.95 * keys.length)
+  })
+
   test('it finds files whose number does not fit into an entry', () => {
     const cache = open(1_000, 2 ** 20 + 5)
     const location = { file: 2 ** 20 - 3, offset: 2 ** 26 - 1, length: 2 ** 19 - 1 }
