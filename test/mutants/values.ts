@@ -82,7 +82,7 @@ export const VALUE_MUTANTS: readonly Mutant[] = [
     id: 'M6822',
     detectedBy: 'test/unit/core/storage/values/damaged-index.test.ts',
     description: 'a value file is deleted before a repair has read the values that its index lost',
-    edits: [{ file: `${FOLDER}/collector.ts`, from: '&& awaitsRepair()', to: '&& false' }]
+    edits: [{ file: `${FOLDER}/collector.ts`, from: '|| awaitsRepair()', to: '' }]
   },
   {
     id: 'M6821',

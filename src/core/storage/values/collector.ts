@@ -214,14 +214,16 @@ export class Collector {
   }
 
   #mayMove(file: FileNumber): boolean {
+    // The moves would take space, and their file could not be deleted.
+    if (this.#isLow && this.#deps.awaitsRepair()) return false
     if (this.#creditBytes > 0 || this.#isLow || this.isPurging) return true
     return this.#deps.live.ofFile(file) === 0 || this.garbageBytes > this.#garbageBytesMax(true)
   }
 
   #deleteEmptied(): void {
     const { views, files, live, awaitsRepair } = this.#deps
-    // On a low disk, the repair may need the space for a snapshot.
-    if (this.#emptied.size === 0 || (!this.#isLow && awaitsRepair())) return
+    // A replica that lacks the space for a snapshot drops its state, which ends this wait.
+    if (this.#emptied.size === 0 || awaitsRepair()) return
     for (const [file, earlier] of this.#emptied) {
       const readers = earlier.filter((view) => views.has(view))
       if (this.#isLow) for (const view of readers) view.expire()

@@ -45,23 +45,28 @@ function collect(harness: CacheHarness, level: 'ok' | 'low'): void {
   }
 }
 
-test('a value file stays until a repair has stored the values that its index has lost', () => {
-  const harness = withLostIndexRecord('repair')
-  collect(harness, 'ok')
-  const rows = harness.cache.flushedRows(1)
-  expect(rows.get(KEPT)).toEqual({ key: KEPT, value: RECORD, condition: 'unlisted' })
-  runCoroutine(rows.write([{ key: KEPT, value: RECORD }]))
-  harness.run(100)
-  harness.cache.revert([1])
-  collect(harness, 'ok')
-  expect([harness.cache.table(1).get(KEPT), harness.cache.values.fileBytes]).toEqual([
-    RECORD,
-    1_000
-  ])
-})
+test.each(['ok', 'low'] as const)(
+  'a value file stays until a repair has stored the values that its index has lost (disk %s)',
+  (level) => {
+    const harness = withLostIndexRecord('repair')
+    collect(harness, level)
+    const rows = harness.cache.flushedRows(1)
+    expect(rows.get(KEPT)).toEqual({ key: KEPT, value: RECORD, condition: 'unlisted' })
+    runCoroutine(rows.write([{ key: KEPT, value: RECORD }]))
+    harness.run(100)
+    harness.cache.revert([1])
+    collect(harness, level)
+    expect([harness.cache.table(1).get(KEPT), harness.cache.values.fileBytes]).toEqual([
+      RECORD,
+      1_000
+    ])
+  }
+)
 
-test('a low disk does not wait for the repair, which may need the space', () => {
+test('a replica that drops its state for a snapshot gets the space of that file', () => {
   const harness = withLostIndexRecord('low')
+  collect(harness, 'low')
+  harness.wait((done) => harness.cache.drop([1], done))
   collect(harness, 'low')
   expect(harness.disk.list()).toEqual([])
 })
