@@ -14,7 +14,7 @@ import { DATA_PREFIX } from '../state/row-keys.ts'
  *   00 'g' group generation      marks a generation as stale: unfinished, replaced or dropped
  *   00 'i' file key              the key has or had its value in that value file
  *   00 'k' ...                   an entry of the key index (index/index-keys.ts)
- *   00 'x'                       how far that index is built
+ *   00 'y'                       how far that index is built
  *   00 'l' file                  the live bytes of that value file (values/live-records.ts)
  *   01 group generation sub-key  a record of the group's state machine
  */
@@ -57,7 +57,7 @@ export const valueIndexRange = (file: number): KeyRange =>
 
 export const VALUE_INDEX_PREFIX: Uint8Array = Uint8Array.of(0x00, VALUE_INDEX)
 export const KEY_INDEX_PREFIX: Uint8Array = Uint8Array.of(0x00, 0x6b)
-export const INDEX_PROGRESS_KEY: Uint8Array = Uint8Array.of(0x00, 0x78)
+export const INDEX_PROGRESS_KEY: Uint8Array = Uint8Array.of(0x00, 0x79)
 export const POINTERS: KeyRange = prefixRange(Uint8Array.of(0x00, POINTER))
 export const STALE_MARKERS: KeyRange = prefixRange(Uint8Array.of(0x00, STALE))
 
