@@ -57,6 +57,24 @@ export function keepsWaiting(responder: Responder, now: number): boolean {
   return !responder.isExpired(now)
 }
 
+/**
+ * For one part of a request that holds the results of its other parts, and so cannot be parked. The
+ * part is rejected instead, and the client then requests it alone.
+ */
+export function withoutLongWaits(responder: Responder): Responder {
+  let isAnswered = false
+  const respond = (reply: ReplyContent): void => {
+    if (isAnswered) return
+    isAnswered = true
+    responder.respond(reply)
+  }
+  return {
+    respond,
+    isExpired: (now) => isAnswered || responder.isExpired(now),
+    park: () => respond(rejected('overloaded', 'the partition waits for another write'))
+  }
+}
+
 export type Transact = Command & {
   readonly operation: Extract<TransactionOperation, { readonly type: 'transact' }>
 }

@@ -21,8 +21,8 @@ function call(cluster: SimulatedCluster, operation: CallOperation): CallOutcome 
   return awaitResult(cluster, (done) => cluster.clients[0]?.call(operation, 10_000, done))
 }
 
-function commit(cluster: SimulatedCluster, value: string): void {
-  const writes = KEYS.map((key) => ({ type: 'put', key, value: utf8(value) }) as const)
+function commit(cluster: SimulatedCluster, value: string, expiry = {}): void {
+  const writes = KEYS.map((key) => ({ type: 'put', key, value: utf8(value), ...expiry }) as const)
   const outcome = call(cluster, { kind: 'transact', checks: [], writes, inOrder: false })
   expect(outcome).toMatchObject({ decision: { type: 'committed' } })
 }
@@ -33,7 +33,8 @@ function commit(cluster: SimulatedCluster, value: string): void {
  */
 function startWithIntent(
   isNew = false,
-  otherValues: readonly Uint8Array[] = []
+  otherValues: readonly Uint8Array[] = [],
+  expiry: { ttlMs?: number } = {}
 ): { cluster: SimulatedCluster; key: Uint8Array } {
   const cluster = startCluster('unresolved intent', 1, 0, { replicas: 1, partitions: PARTITIONS })
   const [node] = cluster.nodes
@@ -44,7 +45,7 @@ function startWithIntent(
     call(cluster, { kind: 'mutate', operation: { type: 'put', key: utf8(String(i)), value } })
   cluster.run(2_000)
   node.disk.syncDelayMs = SYNC_MS
-  commit(cluster, 'new')
+  commit(cluster, 'new', expiry)
   const key = KEYS.find((key) =>
     node.server?.nodeReplicas.get(groupOf(key))?.state.transactions.intentOn(key)
   )
@@ -84,6 +85,16 @@ test('a merged scan returns a key that an acknowledged commit has created', () =
     consistency: 'strong'
   })
   expect(outcome).toMatchObject({ page: { entries: [{ key, value: utf8('new') }] } })
+})
+
+test('a merged scan leaves out a partition that would wait long for a transaction', () => {
+  // A read cannot take a value with a TTL from its intent.
+  const { cluster, key } = startWithIntent(false, [], { ttlMs: 60_000 })
+  const limits = { entriesMax: 10, bytesMax: 1_000 }
+  const scan = { start: key, end: undefined, reverse: false, keysOnly: false, ...limits }
+  const groups = [{ group: groupOf(key), applied: 0 }]
+  const merged = { kind: 'merged-scan', groups, scan, share: 5, consistency: 'strong' } as const
+  expect(call(cluster, merged)).toMatchObject({ unserved: [groupOf(key)] })
 })
 
 test('a merged page that may wait for a transaction holds only about 256 KiB', () => {

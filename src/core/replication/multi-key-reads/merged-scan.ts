@@ -22,7 +22,7 @@ import type { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
 import { redirectToLeader } from '../follower-reads.ts'
 import type { NodeReplicas } from '../node-replicas.ts'
 import type { Replica, ReplicaLog } from '../replica.ts'
-import { ok, type ReplyContent, type Responder, rejected } from '../replies.ts'
+import { ok, type ReplyContent, type Responder, rejected, withoutLongWaits } from '../replies.ts'
 import { hasHolds, type IndexedPage, readIndexedPage } from './indexed-page.ts'
 
 /** The size limit of the entries in a reply. The first entry is always sent. */
@@ -226,7 +226,7 @@ export class MergedScan {
     indexed: IndexedPage | undefined,
     done: Round['done']
   ): void {
-    const { nodeReplicas, read } = this.#deps
+    const { nodeReplicas } = this.#deps
     const separate: Part[] = []
     this.#pageBytes = 0
     for (const part of this.#parts) {
@@ -247,10 +247,14 @@ export class MergedScan {
       const rows = indexed?.separate.get(part.group)
       const request = indexed && rows ? indexed.covered : { ...scan, entriesMax: share }
       part.entriesMax = request.entriesMax
-      read({ ...this.#scanOf(part, request, end), rows })
+      this.#readAlone({ ...this.#scanOf(part, request, end), rows })
     }
     const round = { scan, indexed, separate, done, hasRepeated: false }
     forEachThen(separate, readPart, () => this.#merge(round))
+  }
+
+  #readAlone(scan: Scan): void {
+    this.#deps.read({ ...scan, responder: withoutLongWaits(scan.responder) })
   }
 
   #merge(round: Round): void {
@@ -289,7 +293,7 @@ export class MergedScan {
     round.hasRepeated = true
     forEachThen(
       full,
-      (part, end) => this.#deps.read(this.#scanOf(part, scan, end)),
+      (part, end) => this.#readAlone(this.#scanOf(part, scan, end)),
       () => this.#merge(round)
     )
     return true

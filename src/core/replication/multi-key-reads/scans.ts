@@ -28,7 +28,14 @@ import type { NodeReplicas } from '../node-replicas.ts'
 import { type Lost, lossRejection } from '../partition/lost-rows.ts'
 import type { ReadView } from '../partition/read-view.ts'
 import type { Replica } from '../replica.ts'
-import { decodeOrReject, ok, type ReplyContent, type Responder, readScan } from '../replies.ts'
+import {
+  decodeOrReject,
+  ok,
+  type ReplyContent,
+  type Responder,
+  readScan,
+  withoutLongWaits
+} from '../replies.ts'
 import { FolderScan } from './folder-scan.ts'
 import { type IndexedKeys, MergedScan, type Scan, type ServedPage } from './merged-scan.ts'
 import { entryOf, markOf, type ReadTime, readTimeOf, UNMARKED, visibilityOf } from './visibility.ts'
@@ -133,7 +140,7 @@ export class Scans {
         unanswered.clear()
         batch.respond(ok(0, encodePageReplies(replies)))
       }
-      const responder = { respond, isExpired: (now: number) => batch.isExpired(now) }
+      const responder = withoutLongWaits({ respond, isExpired: (now) => batch.isExpired(now) })
       const replica = this.#nodeReplicas.get(page.group)
       const request = readScan(page.body, responder)
       // A partition that would have to wait must not delay the others.
