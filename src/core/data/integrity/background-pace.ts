@@ -15,17 +15,24 @@ export interface BackgroundPaceDeps extends Pick<NodeDeps, 'busyMs' | 'clock' | 
 /** Call when a step has ended. Calls `next` when the next one is due. */
 export type Pause = (next: () => void) => void
 
+/** A check is `awaited` if a change of the cluster waits for its end. */
+export type Urgency = 'routine' | 'awaited'
+
 /**
  * Paces the consecutive steps of one check. A step takes ten times as long if its rows are in value
  * files, so a fixed pause would either waste an idle node or slow a busy one down. The other work
  * of the thread is measured during the pauses.
  */
-export function createPause({ busyMs, clock, timers, isClosed }: BackgroundPaceDeps): Pause {
+export function createPause(
+  { busyMs, clock, timers, isClosed }: BackgroundPaceDeps,
+  urgency: Urgency
+): Pause {
+  const factor = urgency === 'routine' ? PAUSE_FACTOR : 0
   const utilization = new Utilization(busyMs)
   let startedAt = clock.monotonic()
   return (next) => {
     const now = clock.monotonic()
-    const pauseMs = PAUSE_MS_MIN + PAUSE_FACTOR * utilization.latest * (now - startedAt)
+    const pauseMs = PAUSE_MS_MIN + factor * utilization.latest * (now - startedAt)
     utilization.sample(now)
     timers.after(Math.min(PAUSE_MS_MAX, pauseMs), () => {
       startedAt = clock.monotonic()

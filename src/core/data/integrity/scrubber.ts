@@ -7,6 +7,7 @@ import type { NodeDeps } from '../../runtime/ports.ts'
 import { UnusableData } from '../../runtime/unusable-data.ts'
 import { LogCorrupt } from '../../storage/errors.ts'
 import type { KeyIndex } from '../../storage/index/key-index.ts'
+import type { Urgency } from './background-pace.ts'
 import type { StateVerifier } from './state-verifier.ts'
 
 interface ScrubberDeps extends Pick<NodeDeps, 'store' | 'clock' | 'limits' | 'logger' | 'random'> {
@@ -80,9 +81,9 @@ export class Scrubber {
    * Returns whether the log is intact. Otherwise the state is flushed, so that all present segments
    * can be dropped.
    */
-  *scrubLog(): Coroutine<boolean> {
+  *scrubLog(urgency?: Urgency): Coroutine<boolean> {
     const { nodeReplicas, verifier, truncator, logger } = this.#deps
-    const pause = verifier.createPause()
+    const pause = verifier.createPause(urgency)
     try {
       for (const steps = nodeReplicas.log.verify(); !steps.next().done; ) yield* suspend(pause)
       return true

@@ -72,9 +72,9 @@ export class ShrinkVerifier {
     const isIntact = (group: GroupId): boolean => nodeReplicas.get(group)?.damage === undefined
     const intact = groups.filter(isIntact)
     yield* suspend(verifier.createPause())
-    if (yield* scrubber.scrubLog()) {
+    if (yield* scrubber.scrubLog('awaited')) {
       // Damaged logs are read too, because a repair checks only the partitions in doubt.
-      yield* suspend((done) => verifier.verifyAll(groups, done))
+      yield* suspend((done) => verifier.verifyAll(groups, done, 'awaited'))
       // After damage the check is repeated, so that the leaders learn of the damage first.
       period.isVerified = intact.every(isIntact)
     } else this.#lastSuspectSegment = nodeReplicas.log.segmentRange()[1]

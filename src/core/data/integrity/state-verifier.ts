@@ -6,7 +6,12 @@ import { StateDamaged } from '../../state/damage.ts'
 import { IntegrityCheck } from '../../state/integrity-check.ts'
 import type { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
 import { PREFIX_BYTES } from '../../storage/store-keys.ts'
-import { type BackgroundPaceDeps, createPause, type Pause } from './background-pace.ts'
+import {
+  type BackgroundPaceDeps,
+  createPause,
+  type Pause,
+  type Urgency
+} from './background-pace.ts'
 
 const PAGE_ENTRIES = 512
 
@@ -99,13 +104,13 @@ export class StateVerifier {
   }
 
   /** Verifies the rows of `group` in the background. */
-  verify(group: GroupId, done: () => void): void {
+  verify(group: GroupId, done: () => void, urgency?: Urgency): void {
     const { cache, fatal, onFault } = this.#deps
     const rows = cache.flushedRows(group)
     // Such a partition is known to fail, and each attempt to repair it reads all its rows.
     const isQuarantined = (): boolean => cache.table(group).quarantine !== undefined
     const wasQuarantined = isQuarantined()
-    verifyState({ cache, fatal, schedule: this.createPause() }, group, (damage) => {
+    verifyState({ cache, fatal, schedule: this.createPause(urgency) }, group, (damage) => {
       if (damage !== undefined && rows.isCurrent && !wasQuarantined && !isQuarantined())
         onFault(damage)
       done()
@@ -113,8 +118,8 @@ export class StateVerifier {
   }
 
   /** Paces the steps of one check in the background. */
-  createPause(): Pause {
-    return createPause(this.#deps)
+  createPause(urgency: Urgency = 'routine'): Pause {
+    return createPause(this.#deps, urgency)
   }
 
   #verifyAgain(done: (isVerified: boolean) => void): void {
@@ -133,7 +138,7 @@ export class StateVerifier {
   }
 
   /** Verifies the rows of several groups in the background, one after another. */
-  verifyAll([group, ...rest]: readonly GroupId[], done?: () => void): void {
+  verifyAll([group, ...rest]: readonly GroupId[], done?: () => void, urgency?: Urgency): void {
     const { logger, isClosed } = this.#deps
     if (isClosed()) return
     if (group === undefined) {
@@ -141,7 +146,7 @@ export class StateVerifier {
       done?.()
       return
     }
-    this.verify(group, () => this.verifyAll(rest, done))
+    this.verify(group, () => this.verifyAll(rest, done, urgency), urgency)
   }
 }
 
