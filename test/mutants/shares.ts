@@ -147,7 +147,7 @@ export const SHARE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2983',
-    detectedBy: 'test/unit/core/server/requests/request-shares.test.ts',
+    detectedBy: 'test/unit/core/state/log-entry.test.ts',
     description: 'entries of an older version fill the large tables',
     edits: [
       {

@@ -2,6 +2,7 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { Malformed } from '../../../../src/base/protocol/bytes.ts'
 import { decodeBody, encodeBody } from '../../../../src/core/state/log-entry.ts'
+import { Runner } from '../../../support/state/fixture.ts'
 
 test('an entry body round-trips', () => {
   const commands = fc.array(fc.uint8Array({ maxLength: 300 }), { maxLength: 20 })
@@ -43,4 +44,14 @@ test('an invalid body throws Malformed', () => {
   expect(() => decodeBody(Uint8Array.of(...body, 0))).toThrow(Malformed)
   expect(() => decodeBody(Uint8Array.of(6, 0, 0))).toThrow(/version/)
   expect(() => decodeBody(Uint8Array.of(1, 0, 0xff, 0xff, 0xff, 0xff, 1))).toThrow(Malformed)
+})
+
+test.each([
+  [3, 'small'],
+  [4, 'large']
+] as const)('an entry of version %i is applied with the %s tables', (version, size) => {
+  const runner = new Runner()
+  runner.clusterVersion = version
+  runner.put('key', 'value')
+  expect(runner.machine.limits.ofEntry).toEqual(runner.machine.limits[size])
 })

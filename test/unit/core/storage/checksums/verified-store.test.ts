@@ -240,6 +240,13 @@ test('a second attempt to open the store does not disturb its owner', async () =
 
 test.each<[string, (directory: string) => unknown]>([
   ['its log is damaged', (directory) => flipBit(filesOf(directory, /\.log$/)[0] as string)],
+  [
+    'its log has more damage than can be corrected',
+    (directory) => {
+      const file = filesOf(directory, /\.log$/)[0] as string
+      fs.writeFileSync(file, fs.readFileSync(file).fill(0x55, 30, 40))
+    }
+  ],
   ['its log is missing', (directory) => fs.rmSync(filesOf(directory, /\.log$/)[0] as string)],
   ['another program has opened it', async (directory) => closeStore(await openLevel(directory))],
   ['the last process did not confirm it', isInherited],
