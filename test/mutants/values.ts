@@ -79,6 +79,18 @@ export const VALUE_MUTANTS: readonly Mutant[] = [
     edits: [{ file: `${FOLDER}/collector.ts`, from: 'if (!isWritten) {', to: 'if (fault) {' }]
   },
   {
+    id: 'M6830',
+    detectedBy: 'test/unit/core/storage/values/medium-values.test.ts',
+    description: 'saved locations stay valid after a write',
+    edits: [
+      {
+        file: `${FOLDER}/separated-store.ts`,
+        from: 'if (this.#hasSavedLocations)',
+        to: 'if (false)'
+      }
+    ]
+  },
+  {
     id: 'M6822',
     detectedBy: 'test/unit/core/storage/values/damaged-index.test.ts',
     description: 'a value file is deleted before a repair has read the values that its index lost',

@@ -16,6 +16,7 @@ import { DATA_PREFIX } from '../state/row-keys.ts'
  *   00 'k' ...                   an entry of the key index (index/index-keys.ts)
  *   00 'y'                       how far that index is built
  *   00 'l' file                  the live bytes of that value file (values/live-records.ts)
+ *   00 's'                       the saved locations match the store (values/saved-locations.ts)
  *   01 group generation sub-key  a record of the group's state machine
  */
 export type Generation = number
@@ -58,6 +59,7 @@ export const valueIndexRange = (file: number): KeyRange =>
 export const VALUE_INDEX_PREFIX: Uint8Array = Uint8Array.of(0x00, VALUE_INDEX)
 export const KEY_INDEX_PREFIX: Uint8Array = Uint8Array.of(0x00, 0x6b)
 export const INDEX_PROGRESS_KEY: Uint8Array = Uint8Array.of(0x00, 0x79)
+export const SAVED_LOCATIONS_KEY: Uint8Array = Uint8Array.of(0x00, 0x73)
 export const POINTERS: KeyRange = prefixRange(Uint8Array.of(0x00, POINTER))
 export const STALE_MARKERS: KeyRange = prefixRange(Uint8Array.of(0x00, STALE))
 

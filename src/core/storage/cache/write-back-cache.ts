@@ -488,11 +488,14 @@ export class WriteBackCache {
     this.#store.stop()
   }
 
-  close(done: () => void): void {
+  /** With `willRestart`, it saves what makes the next start faster. */
+  close(done: () => void, { willRestart = false } = {}): void {
     this.#isClosing = true
     this.keyIndex.stop()
     this.#cleaner.stop()
-    this.#queue.drain(() => this.#store.close(done))
+    this.#queue.drain(() =>
+      willRestart ? this.#store.saveAndClose(done) : this.#store.close(done)
+    )
   }
 
   #group(group: GroupId): GroupCache {

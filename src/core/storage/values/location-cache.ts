@@ -13,7 +13,7 @@ const BUCKET_ENTRIES = 8
 const BUCKET_WORDS = WORDS * BUCKET_ENTRIES
 const BUCKET_BYTES = Int32Array.BYTES_PER_ELEMENT * BUCKET_WORDS
 /** If tables doubled, the first groups to do so would take the memory that the others need. */
-const GROWTH_SHARE = 1 / 4
+const GROWTH_SHARE = 1 / 8
 /** Enough for value files of the default size. */
 const OFFSET_BITS = 26
 const OFFSET_MAX = 2 ** OFFSET_BITS - 1
@@ -25,9 +25,15 @@ const FILE_MASK = 2 ** (32 - LOW_BITS) - 1
 /** No key has this hash. */
 const FREE = 0
 
-interface GroupLocations {
+export interface GroupLocations {
   readonly generation: Generation
   words: Int32Array
+}
+
+/** saved-locations.ts stores this, so a change of the entries or of their hash needs a new FORMAT. */
+export interface LocationTables {
+  readonly hashSeed: number
+  readonly groups: ReadonlyMap<GroupId, GroupLocations>
 }
 
 interface LocationCacheOptions {
@@ -45,12 +51,25 @@ interface LocationCacheOptions {
  */
 export class LocationCache {
   readonly #options: LocationCacheOptions
-  readonly #groups = new Map<GroupId, GroupLocations>()
+  readonly #hashSeed: number
+  readonly #groups: Map<GroupId, GroupLocations>
   #bytes = 0
   #evictions = 0
 
-  constructor(options: LocationCacheOptions) {
+  /** `saved` must match the store as it is now. */
+  constructor(options: LocationCacheOptions, saved?: LocationTables) {
     this.#options = options
+    this.#hashSeed = (saved ?? options).hashSeed
+    this.#groups = new Map(saved?.groups)
+    for (const { words } of this.#groups.values()) this.#bytes += words.byteLength
+  }
+
+  get bytes(): number {
+    return this.#bytes
+  }
+
+  get tables(): LocationTables {
+    return { hashSeed: this.#hashSeed, groups: this.#groups }
   }
 
   find(key: Uint8Array): Location | undefined {
@@ -97,7 +116,7 @@ export class LocationCache {
   }
 
   #hashOf(key: Uint8Array): number {
-    return hashKey(key, this.#options.hashSeed)
+    return hashKey(key, this.#hashSeed)
   }
 
   #tableOf(key: Uint8Array): GroupLocations | undefined {
@@ -117,7 +136,7 @@ export class LocationCache {
 
   /** Returns a position for a new entry. Enlarges the table, or evicts an entry if it may not. */
   #makeRoom(table: GroupLocations, hash: number): number {
-    let at = freePosition(table.words, hash)
+    let at = positionFor(table.words, hash)
     const wanted = Math.ceil((GROWTH_SHARE * table.words.length) / BUCKET_WORDS)
     const added = Math.min(
       wanted,
@@ -126,7 +145,7 @@ export class LocationCache {
     if (at < 0 && added > 0) {
       this.#bytes += added * BUCKET_BYTES
       table.words = enlarged(table.words, added)
-      at = freePosition(table.words, hash)
+      at = positionFor(table.words, hash)
     }
     if (at >= 0) return at
     return bucketOf(table.words, hash) + WORDS * (this.#evictions++ % BUCKET_ENTRIES)
@@ -136,7 +155,8 @@ export class LocationCache {
 const groupOf = (key: Uint8Array): GroupId => u32At(key, 1)
 const generationOf = (key: Uint8Array): Generation => u32At(key, PREFIX_BYTES - 4)
 
-// An entry is in the emptier of two buckets. That fills a table to over 80 % before one overflows.
+// An entry is in the emptier of two buckets. If both are full, another one moves to its
+// second bucket, as in cuckoo hashing. That fills a table to over 90 %.
 
 const bucketOf = (words: Int32Array, hash: number): number =>
   BUCKET_WORDS * ((hash & 0x3fff_ffff) % (words.length / BUCKET_WORDS))
@@ -165,11 +185,30 @@ function freePosition(words: Int32Array, hash: number): number {
   return -1
 }
 
+/** A position for a new entry, which the caller must overwrite, or -1. */
+function positionFor(words: Int32Array, hash: number): number {
+  const free = freePosition(words, hash)
+  if (free >= 0) return free
+  const vacated = vacate(words, bucketOf(words, hash))
+  return vacated >= 0 ? vacated : vacate(words, otherBucketOf(words, hash))
+}
+
+/** Copies an entry of a full bucket to its other one, and returns where it was, or -1. */
+function vacate(words: Int32Array, bucket: number): number {
+  for (let at = bucket; at < bucket + BUCKET_WORDS; at += WORDS) {
+    const to = freePosition(words, words[at] as number)
+    if (to < 0) continue
+    words.copyWithin(to, at, at + WORDS)
+    return at
+  }
+  return -1
+}
+
 function enlarged(old: Int32Array, buckets: number): Int32Array {
   const words = new Int32Array(old.length + buckets * BUCKET_WORDS)
   for (let from = 0; from < old.length; from += WORDS) {
     const hash = old[from] as number
-    const at = hash === FREE ? -1 : freePosition(words, hash)
+    const at = hash === FREE ? -1 : positionFor(words, hash)
     for (let i = 0; at >= 0 && i < WORDS; i++) words[at + i] = old[from + i] as number
   }
   return words

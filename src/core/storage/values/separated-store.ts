@@ -19,6 +19,7 @@ import {
   currentGeneration,
   isUserKey,
   PREFIX_BYTES,
+  SAVED_LOCATIONS_KEY,
   statePrefix,
   VERSION_KEY,
   valueIndexKey
@@ -36,6 +37,7 @@ import {
   REFERENCE_BYTES,
   type Reference
 } from './reference.ts'
+import { saveLocations, takeSavedLocations } from './saved-locations.ts'
 import { attempt, ValueFiles } from './value-files.ts'
 import { ValueReader } from './value-reader.ts'
 import { ValueView } from './value-views.ts'
@@ -86,6 +88,8 @@ interface LargeWrite {
 
 /** A batch stores this much of the changed live bytes, and the next batches the rest. */
 const LIVE_RECORD_BYTES_MAX = 16 * 1024
+/** A location cache below this share of its limit fills again too soon to be worth saving. */
+const SAVED_SHARE_MIN = 1 / 64
 const NO_BYTES = new Uint8Array(0)
 
 /**
@@ -114,6 +118,8 @@ export class SeparatedStore implements StateStore {
   readonly #writer = new Semaphore(1)
   /** The durable cluster version, which decides the formats. */
   #version: number
+  /** Whether the store has the record of saved locations, which any write outdates. */
+  #hasSavedLocations: boolean
   #isClosed = false
   #fault: DiskFault | undefined
 
@@ -131,7 +137,11 @@ export class SeparatedStore implements StateStore {
       if (sections !== undefined) this.#live.restore(file, sections)
     }
     const lastFile = (): number => this.#files.last
-    this.#locations = new LocationCache({ bytesMax: limits.locationCacheBytes, hashSeed, lastFile })
+    const bytesMax = limits.locationCacheBytes
+    const record = rows.get(SAVED_LOCATIONS_KEY)
+    this.#hasSavedLocations = record !== undefined
+    const saved = takeSavedLocations(disk, record, bytesMax)
+    this.#locations = new LocationCache({ bytesMax, hashSeed, lastFile }, saved)
     this.reader = new ValueReader({ rows, disk, locations: this.#locations, onFault })
     this.#collector = new Collector({
       rows,
@@ -272,6 +282,27 @@ export class SeparatedStore implements StateStore {
     this.#rows.close(done)
   }
 
+  /** Like `close`, but first saves the location cache for the next start. */
+  saveAndClose(done: () => void): void {
+    const { disk, limits, onFault } = this.#options
+    const { bytes } = this.#locations
+    const isWanted =
+      this.#version >= MEDIUM_VALUES_SINCE && bytes > SAVED_SHARE_MIN * limits.locationCacheBytes
+    if (!isWanted || this.#isClosed || this.#fault !== undefined) return this.close(done)
+    const save = (end: Done): void => {
+      if (!this.room.isAmple(bytes)) return end(undefined)
+      const value = saveLocations(disk, this.#locations.tables)
+      this.#rows.write([{ key: SAVED_LOCATIONS_KEY, value }], end)
+    }
+    this.#exclusively(
+      (end) => attempt(() => save(end), end),
+      (fault) => {
+        if (fault !== undefined) onFault(fault)
+        if (!this.#isClosed) this.close(done)
+      }
+    )
+  }
+
   /** After a fault, all later work fails with it, because the failed batch may still appear. */
   #exclusively(work: (end: Done) => void, done: Done): void {
     const end: Done = (fault) => {
@@ -301,6 +332,8 @@ export class SeparatedStore implements StateStore {
   #write(batch: readonly RowWrite[], done: Done, isMove: boolean): void {
     if (this.#isClosed) return
     const rows: StateWrite[] = []
+    if (this.#hasSavedLocations) rows.push({ key: SAVED_LOCATIONS_KEY, value: undefined })
+    this.#hasSavedLocations = false
     const large = new Map<string, LargeWrite>()
     if (!attempt(() => this.#split(batch, rows, large, isMove), done)) return
     const writes = [...large.values()]

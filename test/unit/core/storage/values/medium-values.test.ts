@@ -4,6 +4,7 @@ import { sealedRow } from '../../../../../src/core/state/record-hash.ts'
 import { blockKey } from '../../../../../src/core/state/row-keys.ts'
 import {
   liveBytesKey,
+  SAVED_LOCATIONS_KEY,
   stateKey,
   statePrefix,
   subKeyOf
@@ -151,6 +152,64 @@ describe('live bytes', () => {
   })
 })
 
+describe('saved locations', () => {
+  const FILE = 'locations'
+
+  function stopped(seed: string): SeparatedHarness {
+    const harness = new SeparatedHarness(seed, {
+      version: 5,
+      limits: { ...limits, locationCacheBytes: 4_096 }
+    })
+    put(harness, numbers(20), 'old')
+    harness.wait<void>((done) => harness.store.saveAndClose(done))
+    return harness
+  }
+
+  /** Starts again, and returns how many lookups it takes to read all records. */
+  function expectRecords(harness: SeparatedHarness, text: string): number {
+    harness.crash(false)
+    const lookups = countLookups(harness)
+    const keys = numbers(20).map((i) => keyOf(`${i}`))
+    expect(keys.map((key) => harness.store.get(key))).toEqual(
+      keys.map((key) => recordOf(key, text))
+    )
+    expect([harness.disk.size(FILE), harness.faults]).toEqual([-1, []])
+    return lookups()
+  }
+
+  test('after an orderly stop, gets look up no row', () => {
+    const harness = stopped('orderly')
+    expect(expectRecords(harness, 'old')).toBe(0)
+    put(harness, numbers(20), 'new')
+    harness.wait<void>((done) => harness.store.saveAndClose(done))
+    expect(expectRecords(harness, 'new')).toBe(0)
+  })
+
+  test.each(['crash', 'stop'])('an earlier file is ignored after a write and a %s', (end) => {
+    const harness = stopped(end)
+    const earlier = harness.disk.read(FILE, 0, 4_096).slice()
+    harness.crash(false)
+    put(harness, numbers(20), 'new')
+    if (end === 'stop') harness.wait<void>((done) => harness.store.saveAndClose(done))
+    harness.disk.replace(FILE, earlier)
+    expect(expectRecords(harness, 'new')).toBe(20)
+  })
+
+  test.each<[string, (harness: SeparatedHarness) => void]>([
+    ['a flipped bit', ({ disk }) => disk.flipBit(FILE, 50)],
+    ['a shortened file', ({ disk }) => disk.truncate(FILE, 10)],
+    ['a missing file', ({ disk }) => disk.remove(FILE)],
+    [
+      'a shortened record',
+      ({ rows }) => rows.alter([{ key: SAVED_LOCATIONS_KEY, value: Uint8Array.of(1) }])
+    ]
+  ])('%s only costs lookups', (name, damage) => {
+    const harness = stopped(name)
+    damage(harness)
+    expect(expectRecords(harness, 'old')).toBe(20)
+  })
+})
+
 describe('the location cache', () => {
   const open = (bytesMax: number, last = 7): LocationCache =>
     new LocationCache({ bytesMax, hashSeed: 1, lastFile: () => last })
@@ -176,7 +235,7 @@ describe('the location cache', () => {
     const cache = open(8 * 1_350 * 12)
     const keys = numbers(8 * 1_200).map((i) => keyOf(`${i}`, 1 + (i % 8)))
     for (const key of keys) cache.update(key, locationOf(1))
-    expect(keys.filter((key) => cache.find(key)).length).toBeGreaterThan(0.95 * keys.length)
+    expect(keys.filter((key) => cache.find(key)).length).toBeGreaterThan(0.99 * keys.length)
   })
 
   test('it finds files whose number does not fit into an entry', () => {
