@@ -136,6 +136,24 @@ test('a history that a snapshot had no room for grows again only after the catch
   expect(historyBytesOn(leader)).toBeGreaterThan(1.5 * MIB)
 })
 
+test('a discarded replica gets room for its snapshot, although its disk is not low', () => {
+  const limits = { ...LIMITS, diskLowBytes: MIB / 4, snapshotWindowBytes: 65_536 }
+  const fixture = new Fixture('discarded history', { ...WITH_HISTORY, limits })
+  const { cluster, leader } = fixture
+  const [node] = fixture.followers
+  requestChange(cluster, { type: 'set', settings: { moveBytesPerSecond: MIB / 2 } })
+  node.kill(false)
+  while (historyBytesOn(leader) < 2.5 * MIB) fixture.write(KEYS)
+  limitStore(node, 1.75 * MIB)
+  node.boot()
+  fixture.until(() => isDiscarded(node))
+  // After a restart, only the missing state tells that the replica needs a snapshot.
+  node.kill(false)
+  node.boot()
+  fixture.until(() => serverOf(node).services.space.shortage.hasRoomForSnapshots)
+  fixture.expectCurrent()
+})
+
 test('a rebuilt replica acknowledges its snapshot only after its log has synced', () => {
   const fixture = new Fixture('slow sync')
   const [node] = fixture.followers

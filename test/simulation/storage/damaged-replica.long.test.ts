@@ -277,7 +277,7 @@ test.each([1, 3])(
   }
 )
 
-test('two damaged replicas hand their latest entries to the intact one', () => {
+test.each([0, 5_000])('two damaged replicas hand their entries to one that is %i ms late', (ms) => {
   const cluster = start('two of three')
   restartAll(cluster)
   const leader = leaderOf(cluster)
@@ -286,6 +286,7 @@ test('two damaged replicas hand their latest entries to the intact one', () => {
   expect(call(cluster, put(utf8('latest'), 'value'))).toMatchObject({ ok: true })
   cluster.run(1_500)
   for (const node of [leader, follower]) markBeyondRowRepair(node)
+  cluster.run(ms)
   bootStopped(cluster)
   expectRebuilt(cluster, [leader, follower])
   const outcome = call(cluster, { kind: 'get', key: utf8('latest'), consistency: 'strong' })

@@ -137,6 +137,7 @@ test.each([
   for (let start = 0; start < 2; start++) {
     follower.kill()
     follower.boot()
+    expect(serverOf(follower).membership.identity.lostRecords?.map(([log]) => log)).toContain(HOST)
     const leads = (node: SimulatedNode) =>
       node.server?.nodeReplicas.getLog(HOST)?.raft.isLeader === true
     expect(fixture.cluster.runTo(5_000, () => fixture.nodes.some(leads))).toBe(false)

@@ -252,13 +252,14 @@ test('a scrub finds rows that nobody reads', () => {
   expect(fixture.expectIntact()).toBe(0)
 })
 
-test('a scrub drops a damaged log segment, so that the node can start again', () => {
+test('a scrub drops a damaged log segment, so that the next start meets no damage', () => {
   const fixture = new Fixture(SCRUBS)
   for (const node of fixture.nodes) {
     for (const { name, to } of verifiableRanges(node).recorded) node.disk.flipBit(name, 4 * to)
   }
   awaitScrubs(fixture.cluster)
   fixture.restartAll(() => {})
+  expect(fixture.nodes.flatMap((node) => serverOf(node).services.log.damage.findings)).toEqual([])
   expect(fixture.expectIntact()).toBe(0)
 })
 
