@@ -58,7 +58,7 @@ export const HEALTH_MUTANTS: readonly Mutant[] = [
   {
     id: 'M2645',
     detectedBy: DISKS,
-    description: 'disks are compared before the upgrade',
+    description: 'health reports have the newer format before the upgrade',
     edits: [
       {
         file: 'src/core/server/health/node-health.ts',

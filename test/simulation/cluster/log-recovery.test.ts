@@ -37,7 +37,7 @@ test('logs with different damaged entries give all of them', () => {
   expect(recover(fixture, 2, 3)).toEqual({ isOutdated: false, values: VALUES })
 })
 
-longTest('an entry without an intact copy ends its log, and is reported', () => {
+test('an entry without an intact copy ends its log, and is reported', () => {
   const fixture = killedAfter(0)
   for (const number of [1, 2, 3]) spoilValue(fixture.node(number), VALUES[5] as string)
   expect(recover(fixture, 2, 3)).toEqual({ isOutdated: true, values: VALUES.slice(0, 5) })
