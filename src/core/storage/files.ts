@@ -43,14 +43,7 @@ export function openFiles(
     closeReaders: () => readers.closeAll(),
     size: (name) =>
       attempt(`stat ${name}`, () => fs.statSync(at(name), { throwIfNoEntry: false })?.size ?? -1),
-    read: (name, offset, length, space) => {
-      // This is too frequent for the closure and the text that `attempt` needs.
-      try {
-        return space ? readers.readInto(name, offset, space) : readers.read(name, offset, length)
-      } catch (cause) {
-        throw toDiskFault(`read ${name}`, cause)
-      }
-    },
+    read: readWith(readers),
     prefetch: (name, offset, length, done) => readers.prefetch(name, offset, length, done),
     open: (name) => openAppend(at(name)),
     truncate: (name, size) => {
@@ -76,6 +69,17 @@ export function openFiles(
     space: () => spaceUnder(directory),
     syncDirectory: (done) => {
       syncDirectory(directory, (error) => done(error && toDiskFault(`sync ${directory}`, error)))
+    }
+  }
+}
+
+/** Reads are too frequent for the closure and the text that `attempt` needs. */
+function readWith(readers: FileReaders): Disk['read'] {
+  return (name, offset, length, space) => {
+    try {
+      return space ? readers.readInto(name, offset, space) : readers.read(name, offset, length)
+    } catch (cause) {
+      throw toDiskFault(`read ${name}`, cause)
     }
   }
 }

@@ -30,7 +30,7 @@ export interface GroupLocations {
   words: Int32Array
 }
 
-/** saved-locations.ts stores this, so a change of the entries or of their hash needs a new FORMAT. */
+/** saved-locations.ts stores this, so other entries or another hash need a new FORMAT. */
 export interface LocationTables {
   readonly hashSeed: number
   readonly groups: ReadonlyMap<GroupId, GroupLocations>
