@@ -140,15 +140,16 @@ export class DamagedReplicas {
     const { nodeReplicas, cache, logger } = this.#deps
     const replica = nodeReplicas.logOf(group)
     if (replica === undefined || nodeReplicas.isStopped) return
+    const groups = Array.from(replica.replicas(), (one) => one.group)
     if (replica.damage !== undefined) {
+      if (!isRepairable) for (const one of groups) cache.giveUpRepair(one)
       if (!isRepairable && this.#repairable.delete(replica)) this.#save(replica, foundIn)
       this.#unsaved.set(replica, [...new Set([...(this.#unsaved.get(replica) ?? []), ...foundIn])])
       return
     }
     replica.markDamaged(reason, this.#successorOf(replica))
     if (isRepairable && !replica.isDormant) this.#repairable.add(replica)
-    const groups = Array.from(replica.replicas(), (one) => one.group)
-    for (const one of groups) cache.abandon(one)
+    for (const one of groups) cache.abandon(one, { isRepairable })
     // The only voter saves no mark, because no peer could clear it. A restart checks it again.
     if (!isOnlyVoter(replica)) this.#save(replica, foundIn)
     else if (!this.isRepairable(replica)) return this.stopIfOnlyVoter(replica)

@@ -86,6 +86,7 @@ export class GroupCache implements Table {
   #switching = false
   /** Whether the changes must never be flushed. Ends when the state is replaced or dropped. */
   #isAbandoned = false
+  #isRepairable = false
   receiving = false
   /** Ends when all its rows are overwritten, or the state is replaced, dropped or reverted. */
   quarantine: Quarantine | undefined
@@ -321,8 +322,18 @@ export class GroupCache implements Table {
     return this.#isAbandoned
   }
 
-  abandon(): void {
+  /** Whether the abandoned state may be repaired, and so needs all its stored values. */
+  get isRepairable(): boolean {
+    return this.#isAbandoned && this.#isRepairable
+  }
+
+  abandon(isRepairable: boolean): void {
     this.#isAbandoned = true
+    this.#isRepairable = isRepairable
+  }
+
+  giveUpRepair(): void {
+    this.#isRepairable = false
   }
 
   /** Returns a generation that no record in the store uses. */

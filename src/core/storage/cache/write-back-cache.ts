@@ -140,7 +140,7 @@ export class WriteBackCache {
       space: options.space,
       hashSeed,
       onFault,
-      awaitsRepair: () => [...this.#groups.values()].some((one) => one.isAbandoned && one.isStored),
+      awaitsRepair: () => this.#awaitsRepair(),
       onRowsWritten: (batch) => this.compactions.stale.onWritten(batch)
     })
     this.#rows = rows
@@ -431,9 +431,14 @@ export class WriteBackCache {
   }
 
   /** Flushes no more changes of `group` until its state is replaced or dropped. */
-  abandon(group: GroupId): void {
-    this.#group(group).abandon()
+  abandon(group: GroupId, { isRepairable = false } = {}): void {
+    this.#group(group).abandon(isRepairable)
     this.#dirty.delete(group)
+  }
+
+  /** Call when only a snapshot can still replace the abandoned state of `group`. */
+  giveUpRepair(group: GroupId): void {
+    this.#group(group).giveUpRepair()
   }
 
   /** Durably empties `groups`, but keeps their incoming snapshots. Deletes in the background. */
@@ -496,6 +501,13 @@ export class WriteBackCache {
     this.#queue.drain(() =>
       willRestart ? this.#store.saveAndClose(done) : this.#store.close(done)
     )
+  }
+
+  /** On a low disk, a state that only a snapshot can replace must not keep the space for that. */
+  #awaitsRepair(): boolean {
+    const hasRoom = this.#store.room.level === 'ok'
+    const groups = [...this.#groups.values()]
+    return groups.some((one) => one.isStored && (hasRoom ? one.isAbandoned : one.isRepairable))
   }
 
   #group(group: GroupId): GroupCache {

@@ -12,7 +12,7 @@ const RECORD = sealedRow(KEPT, [new Uint8Array(992)])
 /**
  * The index of the only value file has lost a live value. Only a check of its blocks tells that.
  */
-function withLostIndexRecord(seed: string): CacheHarness {
+function withLostIndexRecord(seed: string, isRepairable = true): CacheHarness {
   const harness = new CacheHarness(seed)
   const { cache, store } = harness
   cache.setVersion(5)
@@ -29,7 +29,8 @@ function withLostIndexRecord(seed: string): CacheHarness {
   store.view = () => {
     const rows = view()
     const page: typeof rows.page = (range, limit, done) => {
-      if (range.isRechecked && startsWith(range.gte, VALUE_INDEX_PREFIX)) cache.abandon(1)
+      if (range.isRechecked && startsWith(range.gte, VALUE_INDEX_PREFIX))
+        cache.abandon(1, { isRepairable })
       rows.page(range, limit, done)
     }
     return { ...rows, page }
@@ -67,6 +68,12 @@ test('a replica that drops its state for a snapshot gets the space of that file'
   const harness = withLostIndexRecord('low')
   collect(harness, 'low')
   harness.wait((done) => harness.cache.drop([1], done))
+  collect(harness, 'low')
+  expect(harness.disk.list()).toEqual([])
+})
+
+test('a low disk does not keep the file for a state that only a snapshot can replace', () => {
+  const harness = withLostIndexRecord('discarded', false)
   collect(harness, 'low')
   expect(harness.disk.list()).toEqual([])
 })
