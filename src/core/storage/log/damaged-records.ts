@@ -6,6 +6,7 @@ import {
   checksum,
   EntryCursor,
   HEADER_BYTES,
+  RECORD_VERSION,
   type RecordHeader,
   RecordKind,
   type RecordReader
@@ -15,6 +16,9 @@ const PAGE_BYTES = 4096
 /** `length` and `crc` come before the bytes that the checksum covers. */
 const LENGTH_BITS = 32
 const CHECKED_FROM = 8
+const VERSION_AT = 12
+/** Each attempt to correct a record computes several checksums. */
+const HEADERS_PER_GAP_MAX = 16
 /** The first index and the count of an `entries` record. */
 const ENTRIES_HEAD_BYTES = 12
 
@@ -87,6 +91,29 @@ export function* recordsAfter(
     if (header !== undefined) yield [at, header]
     at += header?.length ?? 1
   }
+}
+
+/**
+ * The offsets in (from, to) that may begin a record with a flipped bit, whose sequence lies in
+ * (after, upTo]. One bit spoils only one of its version, its sequence and its batch.
+ */
+export function possibleHeaders(
+  reader: RecordReader,
+  [from, to]: readonly [number, number],
+  [after, upTo]: readonly [number, number]
+): number[] {
+  const offsets: number[] = []
+  for (let at = from + 1; at + HEADER_BYTES <= to && offsets.length < HEADERS_PER_GAP_MAX; at++) {
+    const version = reader.bytes[at + VERSION_AT] as number
+    const hasVersion = version === RECORD_VERSION
+    // Most bytes of a gap are zeros or random. Neither has a version and a kind.
+    if (!(hasVersion || isSingleBit(version ^ RECORD_VERSION))) continue
+    if (!hasVersion && reader.bytes[at + VERSION_AT + 1] === 0) continue
+    const { sequence = 0, batch = 0 } = reader.unverifiedAt(at) ?? {}
+    const fields = [hasVersion, sequence > after && sequence <= upTo, batch > 0 && batch <= upTo]
+    if (fields.filter(Boolean).length >= 2) offsets.push(at)
+  }
+  return offsets
 }
 
 /** What a damaged `entries` record says about itself. */

@@ -10,6 +10,7 @@ import {
   CORRECTABLE_BYTES,
   claimedEntries,
   findFlippedBit,
+  possibleHeaders,
   readAroundFaults,
   recordsAfter
 } from './damaged-records.ts'
@@ -275,10 +276,14 @@ class SegmentScan {
     return end
   }
 
-  /** Returns the offset of the next valid record, or the size of the file. */
+  /** Returns the offset of the next valid or corrected record, or the size of the file. */
   #skipGap(reader: RecordReader, offset: number): number {
     const [next] = this.#recordsAfter(reader, offset)
-    const end = next?.[0] ?? reader.bytes.length
+    const validAt = next?.[0] ?? reader.bytes.length
+    const countMax = Math.floor((validAt - offset) / HEADER_BYTES)
+    const sequences = [this.#sequence, next?.[1].sequence ?? this.#sequence + countMax] as const
+    const headers = possibleHeaders(reader, [offset, validAt], sequences)
+    const end = headers.find((at) => this.#correct(reader, at, false)) ?? validAt
     this.#onGap(offset, end - offset, `the next ${end - offset} bytes hold no valid record`)
     return end
   }

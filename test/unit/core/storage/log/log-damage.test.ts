@@ -82,6 +82,23 @@ test('any flipped bit of any record is corrected', () => {
   }
 })
 
+test('a flipped bit is also corrected in the record after a gap', () => {
+  const { disk } = randomLog(1)
+  const records = syncedRecords({ disk })
+  const at = records.findIndex(({ header, offset }) => header.sequence > 2 && offset > 0)
+  const lost = records[at - 1] as StoredRecord
+  const { name, offset, header } = records[at] as StoredRecord
+  disk.spoil(name, lost.offset, new Uint8Array(lost.header.length))
+  const before = describeLog(readLog(disk, 0))
+  for (let bit = 8 * offset; bit < 8 * (offset + header.length); bit += scaled(3, 1)) {
+    disk.flipBit(name, bit)
+    const read = readLog(disk, 0)
+    expect(read.damage.findings.join(), `bit ${bit}`).toContain(`${header.sequence} was corrected`)
+    expect(describeLog(read)).toBe(before)
+    disk.flipBit(name, bit)
+  }
+})
+
 const layoutOf = (log: NodeLog, group: number) => log.layoutOf(group) ?? expect.fail('no replica')
 
 /** What a damaged log has is true, and what it lacks is in its losses. */
