@@ -78,6 +78,7 @@ const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M131',
+    detectedBy: 'test/unit/core/state/locks.test.ts',
     description: 'a lock is released while a prepared transaction depends on it',
     edits: [
       {
