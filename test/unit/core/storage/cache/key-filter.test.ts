@@ -99,7 +99,7 @@ test('a large group gets a filter only after as many lookups as its scan costs',
 test('a filter grows with its group, so that few new keys reach the store', () => {
   const harness = start('growth')
   let reads = 0
-  for (let round = 0; round < 300; round++) {
+  for (let round = 0; round < 500; round++) {
     reads += lookUpAbsent(harness, 100)
     write(harness, `new ${round} `, 100, 'value')
     harness.run(100)
