@@ -23,6 +23,7 @@ import { openFiles } from '../core/storage/files.ts'
 import { extraStorageFiles, openValueFilesMax } from './connection-limits.ts'
 import { claimDataDirectory, hideFromGit } from './data-directory.ts'
 import { InvalidOptions } from './options.ts'
+import { rollBackDamagedBatch } from './store-rollback.ts'
 
 export const KEY_FILE = 'node.key'
 
@@ -75,7 +76,8 @@ async function openWithReserve(data: string, limits: StoreOptions): Promise<Stat
   const files = openFiles(logDirectory(data))
   releaseToStart(files, limits.diskReserveBytes)
   const directory = stateDirectory(data)
-  const options = { ...limits, migration: OLD_STORES }
+  const repairLogs = () => rollBackDamagedBatch(directory, files, limits.logger)
+  const options = { ...limits, migration: OLD_STORES, repairLogs }
   try {
     return await openVerifiedLevel(directory, options)
   } catch (error) {

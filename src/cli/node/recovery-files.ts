@@ -11,20 +11,19 @@ import { readIdentity } from '../../core/cluster/identity/identity.ts'
 import { type Recovery, recoverCluster } from '../../core/data/recovery/recovery.ts'
 import type { SurvivingNode } from '../../core/data/recovery/recovery-source.ts'
 import { OLD_STORES } from '../../core/migration/stores/old-stores.ts'
-import { LINK_PREFIX } from '../../core/storage/checksums/file-names.ts'
 import { openWithNewManifestIfNeeded } from '../../core/storage/checksums/manifest-repair.ts'
 import { correctLogFiles, repairTables } from '../../core/storage/checksums/table-repair.ts'
 import { syncDirectoryNow } from '../../core/storage/directory-sync.ts'
 import { StoreLocked } from '../../core/storage/errors.ts'
 import { openFiles, syncFile } from '../../core/storage/files.ts'
-import { isOldValuesDirectory } from '../../core/storage/level/old-values.ts'
 import { openLevel } from '../../core/storage/leveldb.ts'
-import { isValueFile } from '../../core/storage/values/value-files.ts'
+import { copyStore } from '../../core/storage/store-copy.ts'
 import { linkLockFile } from '../../core/storage/workarounds/store-lock.ts'
 import { checkDataDirectory, RECOVERED_DIRECTORY } from '../../node/data-directory.ts'
 import { closeStore } from '../../node/lifecycle.ts'
 import { KEY_FILE, loadNodeKey } from '../../node/open-storage.ts'
 import { InvalidOptions } from '../../node/options.ts'
+import { rollBackDamagedBatch } from '../../node/store-rollback.ts'
 import { directoryOf, processNumbers } from './processes/layout.ts'
 
 /*
@@ -171,28 +170,6 @@ async function lockStateStore(state: string, work: string, data: string): Promis
   }
 }
 
-/**
- * Copies a LevelDB directory. Its tables and value files never change, so they are hard-linked
- * instead. A temporary copy uses symbolic links, which also reach other file systems.
- */
-function copyState(from: string, to: string, isTemporary: boolean): void {
-  fs.mkdirSync(to)
-  for (const name of fs.readdirSync(from)) {
-    if (name === 'LOCK' || name.startsWith('LOG') || name.startsWith(LINK_PREFIX)) continue
-    if (isOldValuesDirectory(name)) continue
-    const [original, copy] = [path.join(from, name), path.join(to, name)]
-    if (!/\.(ldb|sst)$/.test(name) && !isValueFile(name)) fs.copyFileSync(original, copy)
-    else {
-      try {
-        if (isTemporary) fs.symlinkSync(path.resolve(original), copy)
-        else fs.linkSync(original, copy)
-      } catch {
-        fs.copyFileSync(original, copy)
-      }
-    }
-  }
-}
-
 /** The new node keeps the key in `data`. If that is lost, it gets a new one in `work`. */
 async function keyOf(data: string, work: string): Promise<Uint8Array> {
   const file = path.join(data, KEY_FILE)
@@ -206,12 +183,14 @@ async function buildCluster(nodes: readonly string[], work: string): Promise<Rec
   const copyOf = (i: number): string => path.join(directoryOf(work, i + 1), 'state')
   const open = async (i: number): Promise<SurvivingNode> => {
     const [name, copy] = [nodes[i] as string, copyOf(i)]
-    copyState(path.join(name, 'state'), copy, i > 0)
+    copyStore(path.join(name, 'state'), copy, i > 0)
+    const disk = openFiles(path.join(name, 'log'))
     await correctLogFiles(copy)
+    await rollBackDamagedBatch(copy, disk)
     await repairTables(copy, { migration: OLD_STORES })
     const store = await openWithNewManifestIfNeeded(copy, { migration: OLD_STORES })
     stores.push(store)
-    return { name, disk: openFiles(path.join(name, 'log')), store, valueDisk: openFiles(copy) }
+    return { name, disk, store, valueDisk: openFiles(copy) }
   }
   try {
     const own = await open(0)

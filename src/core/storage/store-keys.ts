@@ -53,6 +53,9 @@ export const liveBytesKey = (file: number): Uint8Array =>
 
 export const keyOfValueIndexKey = (key: Uint8Array): Uint8Array => key.subarray(6)
 
+export const fileOfValueIndexKey = (key: Uint8Array): number =>
+  new ByteReader(key.subarray(2)).u32()
+
 export const valueIndexRange = (file: number): KeyRange =>
   prefixRange(valueIndexKey(file, Uint8Array.of()))
 

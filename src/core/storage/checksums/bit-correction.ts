@@ -3,13 +3,14 @@ import path from 'node:path'
 import { utf8 } from '../../../base/protocol/bytes.ts'
 import { CRC_32C, flipBit, isSingleBit, locateFlippedBit } from '../flipped-bit.ts'
 import { fixed32At } from '../workarounds/little-endian.ts'
+import { checksumOf, FRAGMENT_HEADER_BYTES, LOG_BLOCK_BYTES, unmasked } from './file-formats.ts'
 import {
-  checksumOf,
-  FRAGMENT,
-  FRAGMENT_HEADER_BYTES,
-  LOG_BLOCK_BYTES,
-  unmasked
-} from './file-formats.ts'
+  beginsRecord,
+  type Checked,
+  checkedPartOf,
+  fragmentBytes,
+  isIntactFragment
+} from './log-fragments.ts'
 
 // Corrects single flipped bits in LevelDB's files by their checksums. The rows are verified
 // afterwards, so a wrong correction is found like the damage itself.
@@ -17,12 +18,6 @@ import {
 const CHECKSUM_BYTES = 4
 const LENGTH_BITS = 16
 const SECTOR_BYTES = 512
-
-/** The parts of one buffer that belong to a checksum. */
-interface Checked {
-  readonly stored: Uint8Array
-  readonly bytes: Uint8Array
-}
 
 /** Changes one bit of `stored` or `bytes`, and returns true, if that makes them match. */
 function correct({ stored, bytes }: Checked): boolean {
@@ -64,25 +59,6 @@ export function correctedRecords(original: Uint8Array): Uint8Array | undefined {
   }
   if (doubtfulAt !== undefined) file.set(original.subarray(doubtfulAt), doubtfulAt)
   return isCorrected ? file : undefined
-}
-
-// These functions get the bytes from the start of a fragment to the end of its block.
-
-const fragmentBytes = (rest: Uint8Array): number =>
-  FRAGMENT_HEADER_BYTES + (rest[4] as number) + 256 * (rest[5] as number)
-
-const beginsRecord = (rest: Uint8Array): boolean =>
-  rest[6] === FRAGMENT.whole || rest[6] === FRAGMENT.first
-
-function checkedPartOf(rest: Uint8Array): Checked | undefined {
-  const end = fragmentBytes(rest)
-  if (end > rest.length) return undefined
-  return { stored: rest, bytes: rest.subarray(FRAGMENT_HEADER_BYTES - 1, end) }
-}
-
-function isIntactFragment(rest: Uint8Array): boolean {
-  const part = checkedPartOf(rest)
-  return part !== undefined && checksumOf(part.bytes) === fixed32At(rest, 0)
 }
 
 /** The checksum does not cover the length, so each bit of that is tried. */

@@ -16,7 +16,7 @@ import {
   type TableFile,
   TableIndex
 } from './file-formats.ts'
-import { currentManifest, fileName } from './file-names.ts'
+import { currentManifest, fileName, writeAheadLogs } from './file-names.ts'
 import { withFileReader } from './file-reader.ts'
 import type { TableLinks } from './table-links.ts'
 
@@ -53,13 +53,7 @@ export class TableVerifier {
     this.#directory = directory
     this.#linkPrefix = linkPrefix
     this.#links = links
-    const newerLogs = fs
-      .readdirSync(directory)
-      .map((name) => Number(/^(\d+)\.log$/.exec(name)?.[1] ?? 0))
-      .filter((number) => number > logNumber)
-      .sort((a, b) => a - b)
-    const logs = [logNumber, ...newerLogs].map((number) => this.#read(fileName(number, 'log')))
-    checkWriteAheadLogs(logs)
+    checkWriteAheadLogs(writeAheadLogs(directory, logNumber).map((name) => this.#read(name)))
     for (const table of tables.values()) this.#add(table)
   }
 

@@ -47,6 +47,8 @@ interface VerifiedLevelOptions extends SafeLevelOptions {
   /** Deleted tables are kept for verification only while twice this much disk space is free. */
   readonly diskLowBytes?: number
   readonly timers?: Timers
+  /** Runs on the closed store, once flipped bits in its write-ahead logs are corrected. */
+  readonly repairLogs?: () => Promise<void>
 }
 
 /**
@@ -75,6 +77,7 @@ export async function openVerifiedLevel(
   let hasDamage: boolean
   try {
     await correctLogFiles(directory, options.logger)
+    await options.repairLogs?.()
     if (isLarge()) tables = inheritVerification(directory, prefix, links)
     hasDamage = tables === undefined && (await repairTables(directory, options))
     await watching

@@ -1,0 +1,54 @@
+import type { Disk } from '../../../base/platform/disk.ts'
+import { readLatestPage, type StateStore } from '../../../base/platform/state-store.ts'
+import { LOG_END_KEY, readRecord } from '../../runtime/node-records.ts'
+import { decodeMeta, logPositionOf } from '../../state/meta.ts'
+import { META_KEY } from '../../state/row-keys.ts'
+import { readLog } from '../../storage/log/log.ts'
+import {
+  currentGeneration,
+  fileOfValueIndexKey,
+  prefixRange,
+  stateKey,
+  statePrefix,
+  VALUE_INDEX_PREFIX,
+  valueIndexRange
+} from '../../storage/store-keys.ts'
+import { valueFileName } from '../../storage/values/value-files.ts'
+import { INITIAL_POSITION } from '../replicas/stored-states.ts'
+
+// After a flush, a node drops log entries and value files. These functions tell whether it still
+// has all that an earlier state of its store needs.
+
+/**
+ * Whether each log on `disk` continues its state. A log that was split off, merged or deleted since
+ * does not. Throws DiskFault, LogCorrupt or Malformed.
+ */
+export function isReplayable(store: StateStore, disk: Disk): boolean {
+  const [logEnd = 0] = readRecord(store, LOG_END_KEY, 1) ?? []
+  const log = readLog(disk, logEnd)
+  return log.groups().every(({ group, replica, start }) => {
+    const row = store.get(stateKey(statePrefix(group, currentGeneration(store, group)), META_KEY))
+    const meta = row && decodeMeta(row)
+    if (replica === 0) return meta === undefined || meta.role === 'guest'
+    if (meta?.role === 'guest' || log.layoutOf(group)?.holes().length) return false
+    return (meta ? logPositionOf(meta) : INITIAL_POSITION).index >= start.snapshot.index
+  })
+}
+
+/** Whether every file exists in which the store lists a value. Throws DiskFault. */
+export function hasAllValueFiles(
+  store: StateStore,
+  disk: Disk,
+  done: (hasAll: boolean) => void
+): void {
+  const names = new Set(disk.list())
+  const { gte, lt } = prefixRange(VALUE_INDEX_PREFIX)
+  const checkFrom = (first: Uint8Array): void =>
+    readLatestPage(store, { gte: first, lt }, 1, (fault, [entry]) => {
+      if (fault !== undefined || entry === undefined) return done(fault === undefined)
+      const file = fileOfValueIndexKey(entry[0])
+      if (names.has(valueFileName(file))) checkFrom(valueIndexRange(file).lt)
+      else done(false)
+    })
+  checkFrom(gte)
+}

@@ -1,0 +1,27 @@
+import fs from 'node:fs'
+import path from 'node:path'
+import { LINK_PREFIX } from './checksums/file-names.ts'
+import { isOldValuesDirectory } from './level/old-values.ts'
+import { isValueFile } from './values/value-files.ts'
+
+/**
+ * Copies a LevelDB directory. Its tables and value files never change, so they are hard-linked
+ * instead. A temporary copy uses symbolic links, which also reach other file systems.
+ */
+export function copyStore(from: string, to: string, isTemporary: boolean): void {
+  fs.mkdirSync(to)
+  for (const name of fs.readdirSync(from)) {
+    if (name === 'LOCK' || name.startsWith('LOG') || name.startsWith(LINK_PREFIX)) continue
+    if (isOldValuesDirectory(name)) continue
+    const [original, copy] = [path.join(from, name), path.join(to, name)]
+    if (!/\.(ldb|sst)$/.test(name) && !isValueFile(name)) fs.copyFileSync(original, copy)
+    else {
+      try {
+        if (isTemporary) fs.symlinkSync(path.resolve(original), copy)
+        else fs.linkSync(original, copy)
+      } catch {
+        fs.copyFileSync(original, copy)
+      }
+    }
+  }
+}
