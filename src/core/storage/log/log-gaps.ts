@@ -103,6 +103,12 @@ export class LogGaps {
     this.#settle(group)
   }
 
+  /** A hole at the end is older than the checkpoint, so later terms do not concern it. */
+  afterCheckpoint({ group, last, hardState }: GroupIndex, endsInHole: boolean): void {
+    if (endsInHole && this.#lastTerms.get(group)?.index !== last)
+      this.#lastTerms.set(group, { index: last, term: hardState.term })
+  }
+
   lossOf(index: GroupIndex): Loss | undefined {
     const { group, last, hardState } = index
     const isTermLost = this.#unknownTerms.has(group)

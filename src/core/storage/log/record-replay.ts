@@ -85,6 +85,8 @@ export class RecordReplay {
         `the checkpoint has the wrong snapshot index for group ${summary.group}`
       )
       index.hardState = summary.hardState
+      if (!this.#isFirstRecord)
+        gaps.afterCheckpoint(index, index.presentUpTo(index.last) < index.last)
     }
     assert(
       summaries.length === this.groups.size,

@@ -35,7 +35,14 @@ export function knownLosses({ lostRecords = [] }: DamageMarks, log: NodeLog): Ma
   const losses = new Map(log.damage.losses)
   for (const [group, isTermLost, lastIndex, lastTerm] of lostRecords) {
     const saved = { isTermLost: isTermLost !== 0, lastIndex, lastTerm }
-    losses.set(group, combineLosses(saved, losses.get(group)) ?? saved)
+    const found = losses.get(group)
+    // A hole outlives the segment with the damage. The log then takes the current term for that of
+    // its entries, but the replica has begun that term since, and no candidate would cover it.
+    const isOldHole = log.damage.findings.length === 0 && found?.lastIndex === lastIndex
+    losses.set(
+      group,
+      isOldHole && !found.isTermLost ? saved : (combineLosses(saved, found) ?? saved)
+    )
   }
   return losses
 }
