@@ -1,6 +1,7 @@
+import { once } from 'node:events'
 import fs from 'node:fs'
 import { join } from 'node:path'
-import { afterAll, beforeAll, expect, test, vi } from 'vitest'
+import { afterAll, beforeAll, expect, test } from 'vitest'
 import { stageRecovery } from '../../../src/cli/node/recovery-files.ts'
 import { termAt } from '../../../src/core/data/replicas/open-replicas.ts'
 import { findSkippedBatch } from '../../../src/core/storage/checksums/skipped-batches.ts'
@@ -40,7 +41,9 @@ beforeAll(async () => {
   for (const keys of FLUSHES) {
     await node.kv.batch(keys.map((key) => ({ put: key, value: valueFor(key) })))
     const isFlushed = () => fs.readFileSync(writeAheadLog(original)).includes(keys[1] as string)
-    await vi.waitUntil(isFlushed, { timeout: 30_000 })
+    const watcher = fs.watch(writeAheadLog(original))
+    while (!isFlushed()) await once(watcher, 'change')
+    watcher.close()
   }
 })
 

@@ -7,7 +7,8 @@ export interface Checked {
   readonly bytes: Uint8Array
 }
 
-// These functions get the bytes from the start of a fragment of a LevelDB log to the end of its block.
+// These functions get the bytes from the start of a fragment of a LevelDB log to the end of its
+// block.
 
 export const fragmentBytes = (rest: Uint8Array): number =>
   FRAGMENT_HEADER_BYTES + (rest[4] as number) + 256 * (rest[5] as number)

@@ -53,7 +53,8 @@ export class TableVerifier {
     this.#directory = directory
     this.#linkPrefix = linkPrefix
     this.#links = links
-    checkWriteAheadLogs(writeAheadLogs(directory, logNumber).map((name) => this.#read(name)))
+    const logs = writeAheadLogs(directory, logNumber).map((name) => this.#read(name))
+    checkWriteAheadLogs(logs)
     for (const table of tables.values()) this.#add(table)
   }
 

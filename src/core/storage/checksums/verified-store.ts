@@ -12,6 +12,7 @@ import {
 } from '../../../base/platform/state-store.ts'
 import { realTimers } from '../../../base/platform/system.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
+import { TICK_MS } from '../../../base/protocol/timing.ts'
 import { StoreDamaged, StoreNeedsRestart } from '../errors.ts'
 import { openSafeLevel, type SafeLevelOptions } from '../workarounds/safe-level.ts'
 import { BlockDamage } from './block-damage.ts'
@@ -35,6 +36,11 @@ import { TableVerifier, tableChecks, verifyAllTables } from './table-verifier.ts
 const INHERIT_BYTES_MIN = 4 * 1024 * 1024
 /** The pause between tables that are verified in the background. Verifying one takes about 3 ms. */
 const PAUSE_MS = 10
+/**
+ * The check hurries only while it saves reads from verifying their own blocks: at least this many
+ * since the last table. Reads at a cached location need no table, and are only slowed down by it.
+ */
+const HURRYING_READS_MIN = 8
 /**
  * If a compacted table could not be verified, all rows are checked after this delay. The delay lets
  * one check cover further such tables.
@@ -199,6 +205,7 @@ class Verification implements StoreVerification {
   #confirmed: { onFault(fault: DiskFault): void; verifyRows: RowCheck | undefined } | undefined
   #isRevoked = false
   #suspensions = 0
+  #checkedReads = 0
   #isStopped = false
   #cancelTableCheck: Cancel | undefined
   /** Set from the scheduling of a row check until its end, so that only one runs at a time. */
@@ -230,6 +237,7 @@ class Verification implements StoreVerification {
 
   /** Call after reading the keys from `first` to `last`, and before using the result. */
   verifyRange(first: Uint8Array, last: Uint8Array, isRechecked = false): DiskFault | undefined {
+    this.#checkedReads++
     return this.#blocks.during(first, () => {
       const fault = this.#tables?.verifyRange(first, last)
       return fault ?? (isRechecked ? this.#compactions.verifyRange(first, last) : undefined)
@@ -242,7 +250,9 @@ class Verification implements StoreVerification {
       if (this.#isStopped) return
       if (fault !== undefined) this.#fail(fault)
       else if (tables?.isDone === false) {
-        this.#cancelTableCheck = this.#timers.after(PAUSE_MS, () => tables.verifyNext(proceed))
+        const pauseMs = this.#checkedReads >= HURRYING_READS_MIN ? PAUSE_MS : 2 * TICK_MS
+        this.#checkedReads = 0
+        this.#cancelTableCheck = this.#timers.after(pauseMs, () => tables.verifyNext(proceed))
       }
     }
     this.#endFirstRowCheck?.()
