@@ -1,3 +1,4 @@
+import { free } from '../../../base/platform/large-buffers.ts'
 import { u32At } from '../../../base/protocol/bytes.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { hashKey } from '../cache/key-table.ts'
@@ -204,6 +205,7 @@ function vacate(words: Int32Array, bucket: number): number {
   return -1
 }
 
+/** Frees `old` at once. All tables grow at about the same time, which would double their memory. */
 function enlarged(old: Int32Array, buckets: number): Int32Array {
   const words = new Int32Array(old.length + buckets * BUCKET_WORDS)
   for (let from = 0; from < old.length; from += WORDS) {
@@ -211,5 +213,6 @@ function enlarged(old: Int32Array, buckets: number): Int32Array {
     const at = hash === FREE ? -1 : positionFor(words, hash)
     for (let i = 0; at >= 0 && i < WORDS; i++) words[at + i] = old[from + i] as number
   }
+  free(new Uint8Array(old.buffer))
   return words
 }
