@@ -1,4 +1,5 @@
 import { assert } from '../platform/assert.ts'
+import { type Balance, readBalance, writeBalance } from './balance.ts'
 import { ByteReader, ByteWriter, Malformed, utf8 } from './bytes.ts'
 import { type Corrected, readCorrections, writeCorrections } from './dates.ts'
 import type { ClusterId, GroupId, LogId, NodeId, ReplicaId, StoreId } from './ids.ts'
@@ -130,6 +131,7 @@ export interface ClusterMap extends Corrected {
   readonly destinations?: readonly Destination[] | undefined
   /** Set from an operator's request until the planner has recorded new destinations. */
   readonly wantsRegrouping?: true | undefined
+  readonly balance?: Balance | undefined
   /** The cluster time of the last backup of all keys. */
   readonly lastBackupAt?: number | undefined
   /** Present, like both settings of the history, once either of them has been set. */
@@ -162,6 +164,8 @@ const PREFERENCES_MAP_VERSION = 5
 const SETS_MAP_VERSION = 6
 /** The format of a map with corrections of the clocks. It needs cluster version 5. */
 const CLOCK_MAP_VERSION = 7
+/** The format of a map with `balance`. It needs cluster version 5. */
+const BALANCE_MAP_VERSION = 8
 const SET_FLAGS = {
   sets: 1,
   spares: 2,
@@ -222,8 +226,8 @@ export function decodeNodeRecord(bytes: Uint8Array): NodeRecord {
  * A placement is group · count, members. A member is replica · 2 * node index + (1 if voter). Node
  * indexes count the nodes, then the unlisted ids; they keep 4,096 placements at 40 KiB.
  * Version 3 ends with the policy. Version 4 goes on with `writeLogs`; its policy may be empty.
- * Version 5 goes on with `writePreferences`, version 6 with `writeSets`, and version 7 with
- * `writeCorrections`.
+ * Version 5 goes on with `writePreferences`, version 6 with `writeSets`, version 7 with
+ * `writeCorrections`, and version 8 with `writeBalance`.
  */
 export function encodeClusterMap(map: ClusterMap): Uint8Array {
   const writer = new ByteWriter(1024)
@@ -299,11 +303,13 @@ export function writeMap(writer: ByteWriter, map: ClusterMap): NodeIndexes {
   if (version >= PREFERENCES_MAP_VERSION) writePreferences(writer, map)
   if (version >= SETS_MAP_VERSION) writeSets(writer, map)
   if (version >= CLOCK_MAP_VERSION) writeCorrections(writer, map)
+  if (map.balance !== undefined) writeBalance(writer, map.balance)
   return nodeIndexes
 }
 
 /** The oldest format that can hold `map`. */
 function formatOf(map: ClusterMap): number {
+  if (map.balance !== undefined) return BALANCE_MAP_VERSION
   if (map.clockCorrections !== undefined) return CLOCK_MAP_VERSION
   if (setFlagsOf(map) !== 0 || map.destinations !== undefined) return SETS_MAP_VERSION
   if (hasPreferences(map)) return PREFERENCES_MAP_VERSION
@@ -471,7 +477,7 @@ function indexUnlistedNodes(
 
 export function readMap(reader: ByteReader): { map: ClusterMap; names: readonly NodeId[] } {
   const version = reader.u8()
-  if (version < MAP_VERSION || version > CLOCK_MAP_VERSION)
+  if (version < MAP_VERSION || version > BALANCE_MAP_VERSION)
     throw new Malformed('unknown cluster map version')
   const clusterId = asHexId(readName(reader))
   const epoch = reader.varint()
@@ -510,6 +516,8 @@ export function readMap(reader: ByteReader): { map: ClusterMap; names: readonly 
   if (version >= PREFERENCES_MAP_VERSION) map = readPreferences(reader, map)
   if (version >= SETS_MAP_VERSION) map = readSets(reader, map)
   if (version >= CLOCK_MAP_VERSION) map = { ...map, ...readCorrections(reader) }
+  if (version >= BALANCE_MAP_VERSION)
+    map = { ...map, balance: readBalance(reader, settings.partitions) }
   return { map, names }
 }
 

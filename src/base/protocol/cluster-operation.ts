@@ -1,4 +1,5 @@
 import { unreachable } from '../platform/assert.ts'
+import type { BalanceMode } from './balance.ts'
 import { ByteReader, ByteWriter, Malformed } from './bytes.ts'
 import {
   type Destination,
@@ -13,7 +14,7 @@ import {
 import { type ClusterView, decodeClusterView, encodeClusterView } from './cluster-view.ts'
 import type { ClockCorrection } from './dates.ts'
 import type { GroupId, LogId, NodeId } from './ids.ts'
-import { PLACEMENT_MODES } from './limits.ts'
+import { BALANCE_MODES, PLACEMENT_MODES } from './limits.ts'
 import { readGroups, writeGroups } from './log-change.ts'
 import type { Codec } from './operation-codec.ts'
 import { readWeight, readZones, writeWeight, writeZones } from './preferences.ts'
@@ -29,6 +30,7 @@ export type NewSettings = { readonly [Name in SettingName]?: number } & {
   readonly leaderZones?: readonly string[]
   readonly placement?: PlacementMode
   readonly spares?: boolean
+  readonly balance?: BalanceMode
 }
 
 /** A change requested by an operator. It is refused if too few nodes would remain. */
@@ -41,6 +43,8 @@ export type OperatorChange =
   | { readonly type: 'set'; readonly settings: NewSettings }
   /** Asks for the fewest sets of nodes, however many replicas that copies. */
   | { readonly type: 'regroup' }
+  /** Balances now: by the `work` of each partition, or by size if that list is empty. */
+  | { readonly type: 'balance'; readonly work: readonly number[] }
   /** Enables the formats of `version`, which every node must support. */
   | { readonly type: 'upgrade'; readonly version: number }
   /** A backup of all keys is complete. `time` is the cluster time of its moment. */
@@ -63,6 +67,12 @@ export interface Merge {
 export type PlacementChange = { readonly epoch: number } & (
   | { readonly type: 'place'; readonly targets: readonly PlacementTarget[] }
   | { readonly type: 'set-destinations'; readonly destinations: readonly Destination[] }
+  /** The same for a layout by size or load; see `Balance.plannedFor`. */
+  | {
+      readonly type: 'set-weighed-destinations'
+      readonly destinations: readonly Destination[]
+      readonly plannedFor: number
+    }
   /** Marks a node as down after a long outage, or as removed once it has no replicas. */
   | { readonly type: 'mark-down' | 'mark-removed'; readonly node: NodeId }
   | ({ readonly type: 'correct-clock' } & ClockCorrection)
@@ -85,6 +95,10 @@ export type LogReport =
       readonly isMerged: boolean
     }
   | { readonly type: 'log-size'; readonly log: LogId; readonly size: number }
+  | {
+      readonly type: 'partition-sizes'
+      readonly sizes: readonly (readonly [group: GroupId, bytes: number])[]
+    }
 
 export type ClusterChange = OperatorChange | PlacementChange | LogReport
 
@@ -112,7 +126,10 @@ const CHANGE = {
   regroup: 18,
   'set-destinations': 19,
   'record-backup': 20,
-  'correct-clock': 21
+  'correct-clock': 21,
+  balance: 23,
+  'set-weighed-destinations': 24,
+  'partition-sizes': 25
 } as const
 /** The tag of a `set` that has `logs` after the other settings. */
 const SET_WITH_LOGS = 14
@@ -120,6 +137,9 @@ const SET_WITH_LOGS = 14
 const SET_WITH_ZONES = 15
 /** The tag of a `set` that goes on with the settings of version 4, and optional zones. */
 const SET_OF_VERSION_4 = 17
+/** The tag of a `set` that has `balance`, and then a whole `set` with the other settings. */
+const SET_WITH_BALANCE = 22
+const SET_TAGS: readonly number[] = [CHANGE.set, SET_WITH_LOGS, SET_WITH_ZONES, SET_OF_VERSION_4]
 const PLACEMENTS = [undefined, ...PLACEMENT_MODES] as const
 const SPARES = [undefined, false, true] as const
 /** The order is part of the encoding and must not change. */
@@ -151,7 +171,7 @@ const CONFIRMED_SINCE = 4
 
 export function isOperatorChange(change: ClusterChange): change is OperatorChange {
   const { type } = change
-  const later = ['upgrade', 'policy', 'weight', 'regroup', 'record-backup']
+  const later = ['upgrade', 'policy', 'weight', 'regroup', 'record-backup', 'balance']
   return later.includes(type) || CHANGE[type] <= CHANGE.set
 }
 
@@ -173,13 +193,19 @@ function clusterOperationSize({ change }: ClusterOperation): number {
  * is encoded as its value + 1, or as 0 if it is unchanged.
  */
 function writeClusterOperation(writer: ByteWriter, { change }: ClusterOperation): void {
-  const tag = change.type === 'set' ? tagOfSet(change.settings) : CHANGE[change.type]
-  writer.u8(tag)
+  if (change.type === 'set') return writeSettings(writer, change.settings)
+  writer.u8(CHANGE[change.type])
   if ('epoch' in change) writer.varint(change.epoch)
-  if (change.type === 'set') {
-    writeSettings(writer, tag, change.settings)
-  } else if (change.type === 'set-destinations') {
+  if (change.type === 'set-destinations') {
     writeDestinations(writer, change.destinations)
+  } else if (change.type === 'set-weighed-destinations') {
+    writeDestinations(writer.varint(change.plannedFor), change.destinations)
+  } else if (change.type === 'balance') {
+    writer.varint(change.work.length)
+    for (const work of change.work) writer.figure(work)
+  } else if (change.type === 'partition-sizes') {
+    writer.varint(change.sizes.length)
+    for (const [group, bytes] of change.sizes) writer.varint(group).figure(bytes)
   } else if (change.type === 'begin-log-changes') {
     writer.varint(change.splits.length)
     for (const { log, parts } of change.splits) {
@@ -234,7 +260,7 @@ function tagOfSet(settings: NewSettings): number {
 /** Reads the fields after the tag. Throws Malformed. */
 function readClusterOperation(reader: ByteReader): ClusterOperation {
   const tag = reader.u8()
-  if (tag === SET_WITH_LOGS || tag === SET_WITH_ZONES || tag === SET_OF_VERSION_4)
+  if (tag === SET_WITH_BALANCE || SET_TAGS.includes(tag))
     return { type: 'change-cluster', change: { type: 'set', settings: readSettings(reader, tag) } }
   const type = TYPES.get(tag)
   if (type === undefined) throw new Malformed('unknown type of cluster change')
@@ -253,6 +279,17 @@ function readChange(reader: ByteReader, type: ChangeType): ClusterChange {
       return { type }
     case 'set-destinations':
       return { type, epoch: reader.varint(), destinations: readDestinations(reader) }
+    case 'set-weighed-destinations': {
+      const [epoch, plannedFor] = [reader.varint(), reader.varint()]
+      return { type, epoch, plannedFor, destinations: readDestinations(reader) }
+    }
+    case 'balance':
+      return { type, work: reader.list(GROUPS_MAX, () => reader.varint()) }
+    case 'partition-sizes':
+      return {
+        type,
+        sizes: reader.list(GROUPS_MAX, () => [reader.varint(), reader.varint()] as const)
+      }
     case 'weight':
       return { type, node: readNode(reader), weight: readWeight(reader) }
     case 'begin-log-changes': {
@@ -296,8 +333,11 @@ function readChange(reader: ByteReader, type: ChangeType): ClusterChange {
   }
 }
 
-function writeSettings(writer: ByteWriter, tag: number, settings: NewSettings): void {
-  const { placement, spares, leaderZones } = settings
+function writeSettings(writer: ByteWriter, settings: NewSettings): void {
+  const { placement, spares, leaderZones, balance } = settings
+  if (balance !== undefined) writer.u8(SET_WITH_BALANCE).u8(BALANCE_MODES.indexOf(balance))
+  const tag = tagOfSet(settings)
+  writer.u8(tag)
   for (const name of numbersOfSet(tag)) writer.varint((settings[name] ?? -1) + 1)
   if (tag === SET_OF_VERSION_4)
     writer
@@ -308,6 +348,11 @@ function writeSettings(writer: ByteWriter, tag: number, settings: NewSettings): 
 }
 
 function readSettings(reader: ByteReader, tag: number): NewSettings {
+  if (tag === SET_WITH_BALANCE) {
+    const [balance, next] = [readChoice(reader, BALANCE_MODES), reader.u8()]
+    if (!SET_TAGS.includes(next)) throw new Malformed('unknown type of cluster settings')
+    return { ...readSettings(reader, next), balance }
+  }
   const values = numbersOfSet(tag).map((name) => [name, reader.varint() - 1] as const)
   const numbers = Object.fromEntries(values.filter(([, value]) => value >= 0))
   if (tag === SET_WITH_ZONES) return { ...numbers, leaderZones: readZones(reader) }

@@ -110,3 +110,4 @@ export const LEADER_ZONES_MAX = 32
 
 /** What the ring places: a few sets of nodes that share their partitions, or each partition. */
 export const PLACEMENT_MODES = ['sets', 'partitions'] as const
+export const BALANCE_MODES = ['size', 'count'] as const

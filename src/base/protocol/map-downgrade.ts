@@ -4,7 +4,7 @@ import { LOGS_DEFAULT, logsDefault, SPLIT_SIZE_DEFAULT, splitSizeOf } from './lo
 /** Omits what a receiver of protocol `version` cannot read. */
 export function mapFor(version: number, full: ClusterMap): ClusterMap {
   if (version >= 5) return full
-  const { clockCorrections: _, ...map } = full
+  const { clockCorrections: _, balance: _balance, ...map } = full
   if (version === 4) return map
   const older = withoutSets(withoutHistory(map))
   return version === 3 ? older : withoutLogs(older)

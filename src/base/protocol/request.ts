@@ -81,6 +81,8 @@ export const REQUESTS = {
   sizes: { ...NODE, tag: 30, since: 4, limit: 'scans' },
   /** Nothing → UsageReport. */
   usage: { ...NODE, tag: 32, since: 4 },
+  /** Nothing → PartitionReport[]. */
+  'partition-usage': { ...NODE, tag: 41, since: 5, limit: 'scans' },
   /** Step[] → StepReply[], for the partitions of one log. Each step is admitted by itself. */
   steps: { ...REPLICA, tag: 29, since: 3, sender: 'node' },
   /** JobRequest → the ids of jobs, from the leader. */

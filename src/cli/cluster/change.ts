@@ -54,13 +54,16 @@ export async function changeNode(type: NodeChange, invocation: Invocation): Prom
 /** Submits a change. With `--wait`, resolves only when the resulting moves have finished. */
 export async function applyChange(
   { values, connection, signal }: Invocation,
-  buildChange: (view: ClusterView) => OperatorChange
+  buildChange: (
+    view: ClusterView,
+    router: RequestRouter
+  ) => OperatorChange | Promise<OperatorChange>
 ): Promise<PlacementStatus> {
   const { timeoutMs } = connection
   return await withRouter(connection, signal, async (router) => {
     const { view } = router
     if (view === undefined) throw new TypeError('the connected client has no cluster view')
-    const change = buildChange(view)
+    const change = await buildChange(view, router)
     const { placement } = await toPromise<PlacementStatusOutcome>(signal, (done) =>
       changeCluster(router, change, { timeoutMs }, done)
     )
@@ -72,6 +75,25 @@ export async function applyChange(
       for (const blocker of describeBlockers(last.view)) printMessage(blocker)
     return last
   })
+}
+
+/** Waits for the moves that are under way, such as those after a join. */
+export async function wait({ values, connection, signal }: Invocation): Promise<CommandResult> {
+  const last = await withRouter(connection, signal, async (router) => {
+    const { placement } = await toPromise<PlacementStatusOutcome>(signal, (done) =>
+      fetchPlacementStatus(router, { timeoutMs: connection.timeoutMs }, done)
+    )
+    const isDone = (current: PlacementStatus): boolean => endsWait({ type: 'regroup' }, current)
+    const showsProgress = values.get('json') !== true
+    return waitForMoves(router, placement, { signal, showsProgress, isDone })
+  })
+  const { length: waiting } = last.waiting
+  return {
+    json: () => ({ epoch: last.view.map.epoch, waiting }),
+    plain: () =>
+      waiting === 0 ? 'all moves have finished' : describeBlockers(last.view).join('\n'),
+    exitCode: waiting === 0 ? EXIT.done : EXIT.no
+  }
 }
 
 /**
@@ -240,14 +262,16 @@ export class MoveProgress {
     const { view, waiting } = placement
     const blockers = describeBlockers(view)
     if (view.moving.length + waiting.length === 0) return blockers.join('; ')
-    const { copiedShare = 0, remainingMs } = this.#estimate.update(placement, now)
+    const { copiedShare = 0, bytes = 0, remainingMs } = this.#estimate.update(placement, now)
     const sentBytes = view.moving.reduce((sum, move) => sum + move.sentBytes, 0)
     const sent = sentBytes > 0 ? ` (${formatRoundedSize(sentBytes)} copied so far)` : ''
     const isStuck = delaysOf(view).some(({ work, blocked }) => blocked && work !== 'merge')
     const counts = [
       `${view.moving.length} moving${sent}`,
       `${waiting.length} waiting`,
-      ...(copiedShare > 0 ? [`${Math.floor(100 * copiedShare)}% of the data copied`] : []),
+      ...(copiedShare > 0
+        ? [`${Math.floor(100 * copiedShare)}% of ${formatRoundedSize(bytes)} copied`]
+        : []),
       ...(remainingMs && !isStuck ? [`about ${formatRoundedDuration(remainingMs)} left`] : [])
     ]
     return [counts.join(', '), ...blockers].join('; ')

@@ -1,7 +1,8 @@
 import type { PlacementStatus } from '../../base/protocol/cluster-operation.ts'
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
-import { type GroupId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
+import { type GroupId, partitionOfGroup, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import { groupsByLog } from '../../base/protocol/log-placement.ts'
+import { sum } from '../../core/placement/costs.ts'
 
 const ESTIMATE_AFTER_MS = 5_000
 /** The share of the work that must be done first, if it is measured in bytes or else in moves. */
@@ -17,6 +18,8 @@ interface Copy {
 export interface Estimate {
   /** The finished share of all bytes; absent unless the leaders report the sizes. */
   readonly copiedShare?: number
+  /** The size of one replica of all that moves. Present with `copiedShare`. */
+  readonly bytes?: number
   /** Absent until enough work has been seen to finish. */
   readonly remainingMs?: number
 }
@@ -47,8 +50,9 @@ export class MoveEstimate {
     const copiedShare = this.#copiedShare(pending)
     const share = copiedShare ?? 1 - pending.size / Math.max(1, this.#copies.size)
     const remainingMs = this.#remainingMs(share, copiedShare === undefined ? 'moves' : 'bytes', now)
+    const bytes = sum(Array.from(this.#copies.values(), (copy) => copy?.bytes ?? 0))
     return {
-      ...(copiedShare !== undefined && { copiedShare }),
+      ...(copiedShare !== undefined && { copiedShare, bytes }),
       ...(remainingMs !== undefined && pending.size > 0 && { remainingMs })
     }
   }
@@ -88,15 +92,22 @@ export class MoveEstimate {
   }
 }
 
-/** Gives each partition an equal part of its log, which stays right when that log is split. */
+/** Gives each partition its part of its log, which stays right when that log is split. */
 function copiesIn({ map, reports }: ClusterView): ReadonlyMap<GroupId, Copy> {
   const footprints = [...(reports?.values() ?? [])].flatMap(({ space }) => space?.footprints ?? [])
   const logs = groupsByLog(map)
   return new Map(
     footprints.flatMap(({ log, dataBytes, historyDiskBytes, copiedBytes }) => {
       const groups = logs.get(log) ?? []
-      const bytes = (dataBytes + historyDiskBytes) / groups.length
-      return groups.map((group) => [group, { bytes, copiedBytes: copiedBytes / groups.length }])
+      const sizes = groups.map((group) => map.balance?.bytes?.[partitionOfGroup(group)] || 1)
+      const total = sum(sizes)
+      return groups.map((group, i) => {
+        const partOf = (bytes: number): number => (bytes * (sizes[i] as number)) / total
+        return [
+          group,
+          { bytes: partOf(dataBytes + historyDiskBytes), copiedBytes: partOf(copiedBytes) }
+        ]
+      })
     })
   )
 }

@@ -22,6 +22,7 @@ import type { SettingValues } from '../settings.ts'
 import type { Column } from '../table.ts'
 import { formatTable } from '../table.ts'
 import { formatAdvice } from './advice.ts'
+import { balanceChange } from './balance.ts'
 import { resolveNodeName } from './change.ts'
 import { parseSetting } from './set.ts'
 import { LOGS_CHANGING, shortNames } from './status.ts'
@@ -41,11 +42,27 @@ export async function plan({ values, connection, signal }: Invocation): Promise<
       fetchPlacementStatus(router, { timeoutMs }, done)
     )
     const { view } = placement
-    const planned = computePlan(placement, parseChanges(values, view.map.nodes))
+    const changes = parseChanges(values, view.map.nodes)
+    const balancing = await balanceChanges(values.get('balance'), router, view.map, timeoutMs)
+    const planned = computePlan(placement, [...changes, ...balancing])
     if ('code' in planned) throw errorOf(planned)
     const bytes = await bytesToCopy(router, planned, view, timeoutMs)
     return planResult(planned, view.map, bytes, delaysOf(view))
   })
+}
+
+async function balanceChanges(
+  by: unknown,
+  router: RequestRouter,
+  map: ClusterMap,
+  timeoutMs: number
+): Promise<readonly OperatorChange[]> {
+  if (by === undefined) return []
+  if (by === 'load') return [await balanceChange(by, router, map, timeoutMs)]
+  if (by !== 'size' && by !== 'count')
+    throw new InvalidOptions(`--balance: must be size, load or count, not ${JSON.stringify(by)}`)
+  const set = { type: 'set', settings: { balance: by } } as const
+  return by === 'count' ? [set] : [set, await balanceChange(by, router, map, timeoutMs)]
 }
 
 /** Null if a node does not answer, and undefined if the cluster is too old to ask. */
@@ -143,24 +160,47 @@ export function planResult(
         ...(logsChanging ? [LOGS_CHANGING] : []),
         ...formatAdvice('waiting', delays, name),
         `logs: ${logs.now} now, ${logs.later} later`,
+        ...describeTwoPhase(planned),
         formatNodes(planned, name)
       ].join('\n'),
     exitCode: EXIT.done
   }
 }
 
-function formatNodes({ nodes, leaders }: ClusterPlan, name: (id: NodeId) => string): string {
+function formatNodes(
+  { nodes, leaders, sizes, work }: ClusterPlan,
+  name: (id: NodeId) => string
+): string {
   const columns: Column<(typeof nodes)[number]>[] = [
     { header: 'NODE', cell: ({ id }) => name(id) },
     { header: 'REPLICAS', cell: ({ now }) => now },
     { header: 'LATER', cell: ({ later }) => later }
   ]
-  const leadsOf = new Map(leaders?.map((it) => [it.id, it]))
-  if (leaders !== undefined) {
+  const add = (
+    header: string,
+    figures: typeof leaders,
+    format: (n: number) => string | number
+  ): void => {
+    if (figures === undefined) return
+    const byId = new Map(figures.map((it) => [it.id, it]))
     columns.push(
-      { header: 'LEADS', cell: ({ id }) => leadsOf.get(id)?.now ?? 0 },
-      { header: 'LEADS LATER', cell: ({ id }) => leadsOf.get(id)?.later ?? 0 }
+      { header, cell: ({ id }) => format(byId.get(id)?.now ?? 0) },
+      { header: `${header} LATER`, cell: ({ id }) => format(byId.get(id)?.later ?? 0) }
     )
   }
+  add('LEADS', leaders, (count) => count)
+  add('DATA', sizes, formatRoundedSize)
+  add('WORK', work, percent)
   return formatTable(columns, nodes)
+}
+
+const percent = (share: number): string => `${Math.round(100 * share)}%`
+
+function describeTwoPhase({ twoPhase }: ClusterPlan): readonly string[] {
+  if (twoPhase === undefined) return []
+  const { now, later, withSpares } = twoPhase
+  const shares = `${percent(now)} now, ${percent(later)} later`
+  const advice =
+    withSpares === undefined ? '' : `; ${percent(withSpares)} with the setting spares on`
+  return [`transactions on two random keys that cross logs: ${shares}${advice}`]
 }

@@ -2,7 +2,7 @@ import { formatDuration, formatSize, parseDuration, parseSize } from '../../base
 import type { SettingName } from '../../base/protocol/cluster-map.ts'
 import type { NewSettings } from '../../base/protocol/cluster-operation.ts'
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
-import { PLACEMENT_MODES, SETTING_BOUNDS } from '../../base/protocol/limits.ts'
+import { BALANCE_MODES, PLACEMENT_MODES, SETTING_BOUNDS } from '../../base/protocol/limits.ts'
 import { zonesProblem } from '../../base/protocol/preferences.ts'
 import { settingsStatus } from '../../core/placement/cluster-status.ts'
 import { candidateNodes } from '../../core/state/cluster.ts'
@@ -80,7 +80,7 @@ const SETTINGS: Readonly<
 }
 
 const LEADER_ZONES = 'leader-zones'
-const NAMES = [...Object.keys(SETTINGS), LEADER_ZONES, 'placement', 'spares', 'joining']
+const NAMES = [...Object.keys(SETTINGS), LEADER_ZONES, 'placement', 'spares', 'balance', 'joining']
 
 /** Without arguments, lists the current settings. */
 export async function set(invocation: Invocation): Promise<CommandResult> {
@@ -100,6 +100,7 @@ export async function set(invocation: Invocation): Promise<CommandResult> {
 export function parseSetting(name: string, value: string | undefined): NewSettings {
   if (name === LEADER_ZONES) return { leaderZones: parseZones(value) }
   if (name === 'placement') return { placement: parseChoice(name, value, PLACEMENT_MODES) }
+  if (name === 'balance') return { balance: parseChoice(name, value, BALANCE_MODES) }
   if (name === 'spares') return { spares: parseChoice(name, value, ['on', 'off']) === 'on' }
   const definition = SETTINGS[name]
   if (definition === undefined) {
@@ -163,7 +164,12 @@ function settingsResult(view: ClusterView): CommandResult {
       value: settings.placement,
       help: 'whether sets of nodes or single partitions are placed'
     },
-    { name: 'spares', value: settings.spares ? 'on' : 'off', help: describeSpares(view) }
+    { name: 'spares', value: settings.spares ? 'on' : 'off', help: describeSpares(view) },
+    {
+      name: 'balance',
+      value: settings.balance,
+      help: 'whether partitions are spread by size or by count'
+    }
   )
   return {
     json: () => ({ epoch: view.map.epoch, settings }),

@@ -15,7 +15,7 @@ import { formatAdvice } from './advice.ts'
 import { formatHistory, type HistorySummary, summarizeHistory } from './history.ts'
 import { formatLoad, type LoadSummary, summarizeLoad } from './load.ts'
 import { pollNow, pollUntil } from './poll.ts'
-import { fetchUsage, formatUsage, usageJson } from './usage.ts'
+import { fetchUsage, formatUsage, topPartitions, usageJson } from './usage.ts'
 
 type Partition = ClusterStatus['partitions'][number]
 
@@ -271,6 +271,7 @@ export async function nodes(invocation: Invocation): Promise<CommandResult> {
 }
 
 export async function partitions(invocation: Invocation): Promise<CommandResult> {
+  if (invocation.values.get('top') === true) return topPartitions(invocation)
   return partitionsResult(clusterStatus(await pollNow(invocation)))
 }
 

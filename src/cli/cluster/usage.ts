@@ -1,8 +1,18 @@
+import { formatRoundedSize } from '../../base/platform/units.ts'
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
+import { errorOf, failure } from '../../base/protocol/errors.ts'
+import { BALANCE_SINCE } from '../../base/protocol/formats.ts'
+import { CAUSE_LABELS, type Cause } from '../../base/protocol/inspection/causes.ts'
+import type { RequestRouter } from '../../client/routing/request-router.ts'
 import { jsonBytes } from '../../interfaces/http/json-bytes.ts'
+import {
+  type PartitionUsage,
+  withCauseNames
+} from '../../interfaces/inspection/cluster/partition-usage.ts'
 import { type ClusterUsage, readUsage } from '../../interfaces/inspection/cluster/usage.ts'
-import { withRouter } from '../connection.ts'
-import type { Invocation } from '../result.ts'
+import { keyBytes } from '../../interfaces/inspection/queries.ts'
+import { permittedView, withRouter } from '../connection.ts'
+import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import { formatCell, formatTable } from '../table.ts'
 
 const ROWS_MAX = 10
@@ -14,10 +24,11 @@ export const fetchUsage = (
   withRouter(connection, signal, (router) => readUsage(router, map, connection.timeoutMs))
 
 export function usageJson(usage: ClusterUsage): object {
-  return { ...usage, keys: usage.keys.map((row) => ({ ...row, key: jsonBytes(row.key) })) }
+  const keys = usage.keys.map((row) => ({ ...row, key: jsonBytes(row.key) }))
+  return { ...usage, keys, partitions: partitionsJson(usage) }
 }
 
-export function formatUsage({ users, keys, unreachable }: ClusterUsage): string {
+export function formatUsage({ users, keys, partitions, unreachable }: ClusterUsage): string {
   const userTable = formatTable(
     [
       { header: 'USER', cell: ({ user }) => user },
@@ -37,6 +48,57 @@ export function formatUsage({ users, keys, unreachable }: ClusterUsage): string 
   return [
     users.length === 0 ? 'no user has made a request' : userTable,
     keys.length === 0 ? 'no key is busy' : keyTable,
-    ...(unreachable.length === 0 ? [] : [`nodes not counted: ${unreachable.join(', ')}`])
+    ...(partitions.length === 0 ? [] : [formatPartitions(partitions)]),
+    ...notCounted(unreachable)
   ].join('\n\n')
+}
+
+export async function topPartitions({ connection, signal }: Invocation): Promise<CommandResult> {
+  const usage = await withRouter(connection, signal, async (router) => {
+    const { map } = await permittedView(router, connection)
+    return readPartitionUsage(router, map, connection.timeoutMs)
+  })
+  const { partitions, unreachable } = usage
+  const table =
+    partitions.length === 0 ? 'no partition has data or work' : formatPartitions(partitions)
+  return {
+    json: () => ({ partitions: partitionsJson(usage), unreachable }),
+    plain: () => [table, ...notCounted(unreachable)].join('\n\n'),
+    exitCode: EXIT.done
+  }
+}
+
+/** Like `readUsage`, but fails if the cluster is too old to report its partitions. */
+export function readPartitionUsage(
+  router: RequestRouter,
+  map: ClusterMap,
+  timeoutMs: number
+): Promise<ClusterUsage> {
+  if (map.clusterVersion >= BALANCE_SINCE) return readUsage(router, map, timeoutMs)
+  const message =
+    `the work of partitions needs cluster version ${BALANCE_SINCE}; ` +
+    'update all nodes and run "keymesh cluster upgrade"'
+  throw errorOf(failure('too_few_nodes', message))
+}
+
+const notCounted = (nodes: readonly string[]): readonly string[] =>
+  nodes.length === 0 ? [] : [`nodes not counted: ${nodes.join(', ')}`]
+
+const partitionsJson = ({ partitions }: ClusterUsage): readonly object[] =>
+  partitions.map((row) => withCauseNames(row, (name) => jsonBytes(keyBytes(name))))
+
+function formatPartitions(partitions: readonly PartitionUsage[]): string {
+  const nameOf = (cause: Cause | undefined): string =>
+    cause === undefined ? '' : `${CAUSE_LABELS[cause.kind]} ${formatCell(keyBytes(cause.name))}`
+  return formatTable(
+    [
+      { header: 'PARTITION', cell: ({ partition }) => partition },
+      { header: 'SIZE', cell: ({ bytes }) => (bytes === null ? '' : formatRoundedSize(bytes)) },
+      { header: 'KEYS', cell: ({ keys }) => keys ?? '' },
+      { header: 'MOST DATA', cell: ({ sizeCause }) => nameOf(sizeCause) },
+      { header: 'WORK', cell: ({ workShare }) => `${Math.round(100 * workShare)}%` },
+      { header: 'MOST WORK', cell: ({ workCause }) => nameOf(workCause) }
+    ],
+    partitions.slice(0, ROWS_MAX)
+  )
 }

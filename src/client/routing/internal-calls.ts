@@ -51,6 +51,7 @@ export const INTERNAL_CALLS = {
   policy: { ...read('policy'), decode: raw('policy') },
   clients: { ...read('clients', NEVER), decode: raw('clients') },
   usage: { ...read('usage', NEVER), decode: raw('usage') },
+  'partition-usage': { ...read('partition-usage', NEVER), decode: raw('partition-usage') },
   sizes: {
     ...read('sizes', NEVER),
     decode: decoded('sizes', (body) => ({ sizes: decodePartitionBytes(body) }))

@@ -137,6 +137,7 @@ const KEYLESS_ACTIONS = {
   sizes: { call: 'status', category: 'other', needs: [{ permission: 'monitor' }] },
   'history-status': { call: 'status', category: 'other', needs: [{ permission: 'monitor' }] },
   usage: READ_USAGE,
+  'partition-usage': READ_USAGE,
   policy: { call: 'read users', category: 'read', needs: ADMIN },
   clients: { call: 'auth status', category: 'other', needs: ADMIN }
 } as const satisfies Record<string, Action>
@@ -334,6 +335,10 @@ function stepNeeds(step: TransactionStep): readonly Need[] {
 function changeAction(change: ClusterChange): Action {
   if (!isOperatorChange(change)) return NODES_ONLY
   if (change.type === 'record-backup') return RECORD_BACKUP
+  if (change.type === 'balance') {
+    const details = { by: change.work.length > 0 ? 'load' : 'size' }
+    return { call: 'cluster balance', category: 'change', needs: ADMIN, details }
+  }
   if (change.type !== 'policy') {
     const { type, ...details } = change
     return { call: `cluster ${type}`, category: 'change', needs: ADMIN, details }

@@ -94,6 +94,11 @@ export class DiskMonitor implements DiskSpace {
     return Math.max(0, this.usableBytes + this.reserve.bytesMax / 2)
   }
 
+  /** How much more the disk can take before it is low. */
+  get roomBytes(): number {
+    return Math.max(0, this.usableBytes - this.#options.limits.diskLowBytes)
+  }
+
   /** After an out-of-space fault, gives up the reserve so that the node can restart. */
   onFatal(fault: Error): void {
     if (!isOutOfSpace(fault)) return

@@ -9,7 +9,9 @@ import type { FullTable, SharedTable } from '../../base/protocol/health/full-tab
 import { groupName, type NodeId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import type { DelayStatus, NodeStatus, Warning } from '../../base/protocol/inspection/api.ts'
 import { candidateNodes } from '../state/cluster.ts'
+import { costsOf, IMBALANCE_BYTES_MIN, RATIO_MAX, sum } from './costs.ts'
 import { Majorities } from './majorities.ts'
+import { layoutInputOf } from './target.ts'
 
 /** With fewer zones or replicas, no placement survives the loss of every zone. */
 const SPREAD_MIN = 3
@@ -87,8 +89,27 @@ export function warningsOf(view: ClusterView, nodes: readonly NodeStatus[]): rea
     ...zoneWarnings(view),
     ...tables,
     ...historyWarnings(view),
-    ...clockWarnings(view)
+    ...clockWarnings(view),
+    ...largePartitionWarnings(view)
   ]
+}
+
+/** Such a partition alone is more than its nodes should hold, wherever it is placed. */
+function largePartitionWarnings({ map }: ClusterView): readonly Warning[] {
+  const { bytes = [] } = map.balance ?? {}
+  const total = sum(bytes)
+  if (total < IMBALANCE_BYTES_MIN || candidateNodes(map.nodes).length === 0) return []
+  const share = total * costsOf(layoutInputOf(map), { bytes }).setShare
+  const remedy =
+    'find its cause with "keymesh cluster partitions --top"; then spread that Redis database, ' +
+    'give that table more shards, or divide that tag or queue'
+  return bytes.flatMap((size, partition) => {
+    if (size <= RATIO_MAX * share || size - share < IMBALANCE_BYTES_MIN) return []
+    const [own, wanted] = [formatRoundedSize(size), formatRoundedSize(share)]
+    const sizes = `it has ${own}, and a node's share is ${wanted}`
+    const reason = `partition ${partition} is too large to balance: ${sizes}`
+    return { type: 'large-partition', partition, reason, remedy }
+  })
 }
 
 /** Each leader reports what it has dropped. The warning names the node that was short of space. */

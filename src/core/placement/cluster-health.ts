@@ -16,6 +16,8 @@ export interface ClusterHealth {
   readonly votersInMove: (group: LogId) => readonly NodeId[] | undefined
   readonly isDamaged: (node: NodeId, group: LogId) => boolean
   readonly hasDiskSpace: (node: NodeId) => boolean
+  /** How much more its disk can take before it is low. */
+  readonly roomBytesOf: (node: NodeId) => number
   /** Whether its disk is so much slower than the others that a merge would time out. */
   readonly isTooSlowToMerge: (node: NodeId) => boolean
   /** Whether two other nodes reach each other only through this one. */

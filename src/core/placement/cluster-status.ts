@@ -1,3 +1,4 @@
+import { balanceModeOf } from '../../base/protocol/balance.ts'
 import type { Placement } from '../../base/protocol/cluster-map.ts'
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import { dateOf } from '../../base/protocol/dates.ts'
@@ -83,6 +84,7 @@ export function settingsStatus({ map }: ClusterView): ClusterStatus['settings'] 
     ...historySettingsOf(map),
     placement: placementModeOf(map),
     spares,
+    balance: balanceModeOf(map),
     ...(leaderZones && { leaderZones }),
     clusterVersion
   }

@@ -54,27 +54,31 @@ interface LeaderPath {
  * The hash ring breaks ties. The result does not depend on the order of `nodes`.
  */
 export function plan(input: PlanInput): Plan {
-  const { nodes, settings, current } = input
+  const desired = withLeaders(input, planReplicas(input))
+  return { desired, moves: movesBetween(input.current, desired) }
+}
+
+/** Puts the preferred leader of each partition first (rule 5 of `plan`). */
+export function withLeaders({ nodes, settings, current }: PlanInput, layout: Layout): Layout {
   const { partitions } = settings
   const replicas = Math.min(settings.replicas, nodes.length)
   const sorted = sortedById(nodes)
   const indexes = new Map(sorted.map((node, index) => [node.id, index]))
-  assert(indexes.size === nodes.length, 'the plan contains a node twice')
-  const lists = planReplicas(input).map((ids) => indexesOf(indexes, ids))
+  const lists = layout.map((ids) => indexesOf(indexes, ids))
   const before = lists.map((_, p) => indexesOf(indexes, current[p] ?? [])[0])
   const assignment = new Assignment(sharesOf(sorted, partitions, replicas), lists)
   const leaders = chooseLeaders(assignment, before, replicas)
-  const desired = lists.map((list, partition) => {
+  return lists.map((list, partition) => {
     const leader = leaders[partition] as number
     const rest = list.filter((node) => node !== leader)
     return [leader, ...rest].map((node) => (sorted[node] as PlannedNode).id)
   })
-  return { desired, moves: movesBetween(current, desired) }
 }
 
 /** The replicas of `plan`, without the cost of choosing leaders. */
 export function planReplicas({ nodes, settings, current }: PlanInput): Layout {
   assert(nodes.length > 0, 'cannot plan a placement without nodes')
+  assert(new Set(nodes.map(({ id }) => id)).size === nodes.length, 'the plan contains a node twice')
   const held = Array.from({ length: settings.partitions }, (_, p) => current[p] ?? [])
   return spreadOverMachines(sortedById(nodes), held, Math.min(settings.replicas, nodes.length))
 }

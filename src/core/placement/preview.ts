@@ -8,7 +8,8 @@ import type {
 import { type Failure, failure } from '../../base/protocol/errors.ts'
 import { type NodeId, partitionOfGroup, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import { parseRejection } from '../../client/operations/cluster/cluster-admin.ts'
-import { applyClusterChange } from '../state/cluster.ts'
+import { applyClusterChange, candidateNodes } from '../state/cluster.ts'
+import { heldBy, sum } from './costs.ts'
 import { relayRefusal } from './last-relays.ts'
 import { planLogs } from './log-planner.ts'
 import { logsOf } from './logs.ts'
@@ -33,10 +34,21 @@ export interface ClusterPlan {
   readonly logs: { readonly now: number; readonly later: number }
   /** For changes of leader zones or weights: the partitions that each node should lead. */
   readonly leaders?: ClusterPlan['nodes']
+  /** The bytes on each node, if the map has sizes. */
+  readonly sizes?: ClusterPlan['nodes']
+  /** After a balancing by load: the share of the work that each node's partitions had then. */
+  readonly work?: ClusterPlan['nodes']
+  /**
+   * The share of the transactions on two random keys that need two-phase commit, unless it stays 0.
+   * `withSpares` is set if spares would lower it much.
+   */
+  readonly twoPhase?: { readonly now: number; readonly later: number; readonly withSpares?: number }
 }
 
 /** Splits, moves, merges and leader changes each take only a few rounds. */
 const ROUNDS_MAX = 100
+/** Spares cost capacity, so they must save this share of two-phase commits to be named. */
+const SPARES_GAIN_MIN = 0.2
 
 /**
  * Computes the replica moves that `changes` would cause. If `changes` is empty, returns the moves
@@ -112,7 +124,32 @@ function diffPlacements(map: ClusterMap, now: Target, outcome: ClusterMap): Clus
   const nodes = map.nodes
     .filter(({ state }) => state !== 'removed')
     .map(({ id }) => ({ id, now: countReplicas(now, id), later: countReplicas(target, id) }))
-  return { moves, nodes, logs: { now: logsOf(map).length, later: logsOf(outcome).length } }
+  const perNode = (amounts: readonly number[]): ClusterPlan['nodes'] => {
+    const [before, after] = [now, target].map((at) => heldBy(layoutOf(map, at), amounts))
+    return nodes.map(({ id }) => ({ id, now: before?.get(id) ?? 0, later: after?.get(id) ?? 0 }))
+  }
+  const { bytes, work } = map.balance ?? {}
+  const allWork = sum(work ?? [])
+  return {
+    moves,
+    nodes,
+    logs: { now: logsOf(map).length, later: logsOf(outcome).length },
+    ...(bytes && { sizes: perNode(bytes) }),
+    ...(work && { work: perNode(work.map((own) => own / allWork)) }),
+    ...twoPhaseOf(map, outcome)
+  }
+}
+
+function twoPhaseOf(map: ClusterMap, outcome: ClusterMap): Pick<ClusterPlan, 'twoPhase'> {
+  const shareIn = (at: ClusterMap): number =>
+    1 - sum(logsOf(at).map(({ partitions }) => (partitions.length / at.settings.partitions) ** 2))
+  const [now, later] = [shareIn(map), shareIn(outcome)]
+  if (now + later === 0) return {}
+  const hasSurplus = candidateNodes(outcome.nodes).length % outcome.settings.replicas > 0
+  const spared =
+    hasSurplus && applyClusterChange(outcome, { type: 'set', settings: { spares: true } })
+  const withSpares = typeof spared === 'object' ? shareIn(mapAt(spared, targetOf(spared))) : later
+  return { twoPhase: { now, later, ...(later - withSpares >= SPARES_GAIN_MIN && { withSpares }) } }
 }
 
 function countReplicas(nodesByGroup: Target, id: NodeId): number {

@@ -47,7 +47,7 @@ export function adaptSets(input: PlanInput, previous: Layout): Layout {
   return withFewestSets([...complete, ...partial, minimal].filter(isAffordable))
 }
 
-const treeOf = ({ nodes, settings }: PlanInput): DomainTree =>
+export const treeOf = ({ nodes, settings }: PlanInput): DomainTree =>
   new DomainTree(inRingOrder(nodes), settings.partitions, Math.min(settings.replicas, nodes.length))
 
 /** The earliest wins a tie. */

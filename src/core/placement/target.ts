@@ -1,9 +1,6 @@
-import type {
-  ClusterMap,
-  ClusterSettings,
-  Destination,
-  Placement
-} from '../../base/protocol/cluster-map.ts'
+import type { Balance } from '../../base/protocol/balance.ts'
+import type { ClusterMap, ClusterSettings, Placement } from '../../base/protocol/cluster-map.ts'
+import type { PlacementChange } from '../../base/protocol/cluster-operation.ts'
 import {
   type GroupId,
   groupOfPartition,
@@ -13,9 +10,16 @@ import {
 } from '../../base/protocol/ids.ts'
 import { candidateNodes } from '../state/cluster.ts'
 import type { PlannedNode } from './balancing.ts'
+import {
+  fingerprintOf,
+  type LayoutInput,
+  planByCost,
+  planByCount,
+  rebalance
+} from './cost-planner.ts'
+import { costsOf, IMBALANCE_BYTES_MIN, sum } from './costs.ts'
 import { keyOf, type Layout } from './layout.ts'
-import { plan, planSystem } from './planner.ts'
-import { adaptSets, regroup } from './set-planner.ts'
+import { plan, planSystem, withLeaders } from './planner.ts'
 import { type Candidate, withoutSpares } from './spares.ts'
 
 /** The planned nodes of each group, with the preferred leader first. */
@@ -26,39 +30,80 @@ type Settings = Pick<
   'partitions' | 'replicas' | 'placement' | 'spares' | 'leaderZones'
 >
 
-/**
- * Where each group should end up, given the nodes and the settings of `map`. Other spares are used
- * before `unusableSpares`.
- */
-export function targetOf(map: ClusterMap, unusableSpares: readonly NodeId[] = []): Target {
-  const { settings } = map
+export interface PlannedTarget {
+  readonly groups: Target
+  /** See `Balance.plannedFor`. */
+  readonly plannedFor?: number | undefined
+}
+
+/** Where each group should end up, given the nodes and the settings of `map`. */
+export const targetOf = (map: ClusterMap, unusableSpares: readonly NodeId[] = []): Target =>
+  planTarget(map, unusableSpares).groups
+
+/** Other spares are used before `unusableSpares`. */
+export function planTarget(map: ClusterMap, unusableSpares: readonly NodeId[]): PlannedTarget {
+  const nodes = candidateNodes(map.nodes)
+  if (nodes.length === 0) return { groups: new Map() }
+  const { layout, plannedFor } = planLayout(layoutInputOf(map, unusableSpares), map.balance ?? {})
+  const system = currentTarget(map).get(SYSTEM_GROUP) ?? []
+  const groups = targetFrom(layout).set(
+    SYSTEM_GROUP,
+    planSystem(nodes, map.settings.replicas, system)
+  )
+  return { groups, plannedFor }
+}
+
+export function layoutInputOf(
+  map: ClusterMap,
+  unusableSpares: readonly NodeId[] = []
+): LayoutInput {
   const nodes = candidateNodes(map.nodes).map((node) => ({
     ...node,
     isUnusable: unusableSpares.includes(node.id)
   }))
-  if (nodes.length === 0) return new Map()
-  const now = currentTarget(map)
   const previous = map.wantsRegrouping ? undefined : layoutOf(map, recordedTarget(map))
-  const layout = planLayout(nodes, settings, layoutOf(map, now), previous)
-  const target = new Map(layout.map((ids, partition) => [groupOfPartition(partition), ids]))
-  return target.set(SYSTEM_GROUP, planSystem(nodes, settings.replicas, now.get(SYSTEM_GROUP) ?? []))
+  return inputWithoutSpares(nodes, map.settings, layoutOf(map, currentTarget(map)), previous)
 }
 
-/** Adapts the `previous` target. Without one, the number of copies is not limited. */
-function planLayout(
+function inputWithoutSpares(
   candidates: readonly Candidate[],
   settings: Settings,
   current: Layout,
   previous?: Layout
-): Layout {
-  if (settings.placement !== 'sets')
-    return plan({ nodes: candidates, settings, current: previous ?? [] }).desired
+): LayoutInput {
   const nodes = settings.spares
     ? withoutSpares(candidates, settings, previous ?? current, previous === undefined)
     : candidates
-  const input = { nodes, settings, current }
-  return previous === undefined ? regroup(input) : adaptSets(input, previous)
+  return { nodes, settings, current, previous }
 }
+
+/**
+ * A target that still suits the nodes stays, however the sizes have changed. Only an operator's
+ * request or the `Balancer` replaces it.
+ */
+function planLayout(input: LayoutInput, balance: Balance) {
+  const { isBySize, isRequested, plannedFor, bytes = [] } = balance
+  const isWeighed = plannedFor !== undefined || isRequested || sum(bytes) >= IMBALANCE_BYTES_MIN
+  if (!isBySize || !isWeighed) return { layout: planByCount(input), plannedFor: undefined }
+  const costs = costsOf(input, balance)
+  const weighed = (layout: Layout) => ({ layout, plannedFor: fingerprintOf(input) })
+  const kept = validTarget(input, plannedFor)
+  if (kept === undefined) return weighed(planByCost(input, costs))
+  const better = isRequested ? rebalance(input, kept, costs) : undefined
+  return better === undefined ? { layout: kept, plannedFor } : weighed(better)
+}
+
+function validTarget(input: LayoutInput, plannedFor: number | undefined): Layout | undefined {
+  if (input.previous === undefined) return undefined
+  const kept = { ...input, current: input.previous }
+  if (plannedFor !== undefined)
+    return plannedFor === fingerprintOf(input) ? withLeaders(kept, kept.current) : undefined
+  const { desired, moves } = plan(kept)
+  return moves.length === 0 ? desired : undefined
+}
+
+export const targetFrom = (layout: Layout): Map<GroupId, readonly NodeId[]> =>
+  new Map(layout.map((nodes, partition) => [groupOfPartition(partition), nodes]))
 
 export const layoutOf = ({ settings }: ClusterMap, target: Target): Layout =>
   Array.from({ length: settings.partitions }, (_, p) => target.get(groupOfPartition(p)) ?? [])
@@ -81,21 +126,27 @@ function recordedTarget(map: ClusterMap): Target {
  * What the map must record before the moves towards `target` start, if anything. A layout on the
  * way to sets may meet every rule, so the next leader could not tell where the moves were going.
  */
-export function destinationsToRecord(
+export function targetToRecord(
   map: ClusterMap,
-  target: Target
-): readonly Destination[] | undefined {
-  const partitions = [...target].filter(([group]) => group !== SYSTEM_GROUP)
-  if (!map.wantsRegrouping) {
-    if (map.settings.placement !== 'sets' && map.destinations === undefined) return undefined
+  { groups, plannedFor }: PlannedTarget
+): PlacementChange | undefined {
+  const { epoch, settings, balance = {} } = map
+  const partitions = [...groups].filter(([group]) => group !== SYSTEM_GROUP)
+  if (!map.wantsRegrouping && !balance.isRequested && plannedFor === balance.plannedFor) {
+    if (settings.placement !== 'sets' && (map.destinations ?? plannedFor) === undefined)
+      return undefined
     const recorded = recordedTarget(map)
     if (partitions.every(([group, nodes]) => keyOf(recorded.get(group) ?? []) === keyOf(nodes)))
       return undefined
   }
-  return Array.from(Map.groupBy(partitions, ([, nodes]) => keyOf(nodes)).values(), (own) => ({
+  const sets = Map.groupBy(partitions, ([, nodes]) => keyOf(nodes))
+  const destinations = Array.from(sets.values(), (own) => ({
     nodes: own[0]?.[1] ?? [],
     groups: own.map(([group]) => group)
   }))
+  return plannedFor === undefined
+    ? { type: 'set-destinations', epoch, destinations }
+    : { type: 'set-weighed-destinations', epoch, destinations, plannedFor }
 }
 
 /** The nodes that the setting `spares` keeps empty. They may hold the system group. */
@@ -119,7 +170,7 @@ export function initialPlacement(
   const placements: Placement[] = [
     { group: SYSTEM_GROUP, members: members(planSystem(nodes, settings.replicas, [])) }
   ]
-  for (const [partition, ids] of planLayout(nodes, settings, []).entries()) {
+  for (const [partition, ids] of planByCount(inputWithoutSpares(nodes, settings, [])).entries()) {
     placements.push({ group: groupOfPartition(partition), members: members(ids) })
   }
   return { placements, nextReplica }

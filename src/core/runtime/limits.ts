@@ -7,6 +7,7 @@ import {
   SLOW_REPLY_MS,
   TICK_MS
 } from '../../base/protocol/timing.ts'
+import { BALANCE_AFTER_MS } from '../placement/balancer.ts'
 import type { RowMemoryLimits } from '../storage/cache/row-memory.ts'
 import { VALUE_LIMITS, type ValueLimits } from '../storage/values/separated-store.ts'
 
@@ -74,6 +75,10 @@ export interface NodeLimits extends ValueLimits, RowMemoryLimits {
   readonly segmentBytes: number
   /** A log with this many keys counts as one of SPLIT_BYTES_DEFAULT. */
   readonly sharedKeysMax: number
+  /** How long a node must hold more than its share before partitions move. */
+  readonly balanceAfterMs: number
+  /** Partitions count as this many times their size, so that a simulation needs little data. */
+  readonly sizeFactor: number
   /** The next five fields are documented in RaftOptions. */
   readonly appendBytesMax: number
   readonly inflightAppendsMax: number
@@ -142,6 +147,8 @@ export const NODE_LIMITS: NodeLimits = {
   scrubMs: 24 * 3_600_000,
   segmentBytes: 64 * MIB,
   sharedKeysMax: 4_000_000,
+  balanceAfterMs: BALANCE_AFTER_MS,
+  sizeFactor: 1,
   appendBytesMax: 256 * 1024,
   inflightAppendsMax: 64,
   inflightBytesMax: 4 * MIB,

@@ -24,6 +24,12 @@ import type { GroupId, NodeId } from '../../base/protocol/ids.ts'
 import { SETTING_BOUNDS } from '../../base/protocol/limits.ts'
 import { changingLogs, placementOf } from '../../base/protocol/log-placement.ts'
 import type { Result } from '../../base/protocol/result.ts'
+import {
+  changeBalanceMode,
+  requestBalance,
+  setPartitionSizes,
+  withPlannedFor
+} from './cluster-balance.ts'
 import { beginLogChanges, endLogChanges, setLogSize, withMembersOfHosts } from './cluster-logs.ts'
 import {
   changePlacementMode,
@@ -200,6 +206,7 @@ export function candidateNodes(nodes: readonly NodeRecord[]): readonly NodeRecor
 export function applyClusterChange(map: ClusterMap, change: ClusterChange): ClusterMap | string {
   if (change.type === 'end-log-changes') return endLogChanges(map, change)
   if (change.type === 'log-size') return setLogSize(map, change)
+  if (change.type === 'partition-sizes') return setPartitionSizes(map, change.sizes)
   if (!isOperatorChange(change) && change.epoch !== map.epoch) {
     return `old_epoch: decided by epoch ${change.epoch}, and it is ${map.epoch}`
   }
@@ -215,7 +222,11 @@ export function applyClusterChange(map: ClusterMap, change: ClusterChange): Clus
     case 'regroup':
       return requestRegrouping(map)
     case 'set-destinations':
-      return setDestinations(map, change.destinations)
+      return setDestinations(withPlannedFor(map, 0), change.destinations)
+    case 'set-weighed-destinations':
+      return setDestinations(withPlannedFor(map, change.plannedFor), change.destinations)
+    case 'balance':
+      return requestBalance(map, change.work)
     case 'weight':
       return changeWeight(map, change)
     case 'record-backup': {
@@ -241,8 +252,8 @@ export function applyClusterChange(map: ClusterMap, change: ClusterChange): Clus
 }
 
 function changeSettings(map: ClusterMap, settings: NewSettings): ClusterMap | string {
-  const { leaderZones, placement: _, spares: _spares, ...numbers } = settings
-  const placed = changePlacementMode(map, settings)
+  const { leaderZones, balance, placement: _, spares: _spares, ...numbers } = settings
+  const placed = changePlacementMode(changeBalanceMode(map, balance), settings)
   const changed = typeof placed === 'string' ? placed : changeNumbers(placed, numbers)
   if (typeof changed === 'string' || leaderZones === undefined) return changed
   return changeLeaderZones(changed, [...new Set(leaderZones)])

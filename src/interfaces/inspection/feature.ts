@@ -89,7 +89,8 @@ export class InspectionFeature implements Feature {
   serve(active: ActiveRequest): boolean {
     const { kind } = active.request
     if (kind === 'usage') active.respond(ok(0, this.#usage()))
-    else if (kind === 'inspect' || kind === 'sizes') this.#report(active)
+    else if (kind === 'inspect' || kind === 'sizes' || kind === 'partition-usage')
+      this.#report(active)
     else return false
     return true
   }
@@ -105,6 +106,7 @@ export class InspectionFeature implements Feature {
     if (kind === 'inspect' && body.length === 0) active.respond(ok(0, body))
     else if (this.#reporter === undefined) this.#loadAndReport(active)
     else if (kind === 'sizes') this.#reporter.serveSizes(active)
+    else if (kind === 'partition-usage') this.#reporter.servePartitionUsage(active)
     else this.#reporter.serve(body, active)
   }
 

@@ -9,6 +9,7 @@ import type {
   NodeStats,
   OpenTransaction
 } from '../../base/protocol/inspection/api.ts'
+import type { Attributed, Cause } from '../../base/protocol/inspection/causes.ts'
 import type { QueueReport } from '../../base/protocol/queue.ts'
 import type { RecordedEvent } from '../../core/server/recording/events.ts'
 import type { SlowRecord } from '../../core/server/recording/requests.ts'
@@ -25,6 +26,17 @@ export const keyBytes = (key: KeyText): Uint8Array => new Uint8Array(Buffer.from
 export const compareKeys = (a: KeyText, b: KeyText): number => (a < b ? -1 : a > b ? 1 : 0)
 
 type WithKeyText<T extends { readonly key: JsonKey }> = Omit<T, 'key'> & { readonly key: KeyText }
+
+/** An element of the response to `partition-usage`. Only a leader reports a size. */
+export interface PartitionReport {
+  readonly partition: number
+  readonly work?: Attributed
+  readonly size?: {
+    readonly keys: number
+    readonly bytes: number
+    readonly cause?: Cause | undefined
+  }
+}
 
 export type LockOrder = 'waiters' | 'age' | 'key'
 

@@ -49,7 +49,7 @@ import { scriptCommands } from './scripting/commands.ts'
 export interface RedisDeps
   extends BroadcastDeps,
     SizeDeps,
-    Pick<LongCallDeps, 'isDiskLow' | 'spaceProblem' | 'clockOffsetMs'> {
+    Pick<LongCallDeps, 'isDiskLow' | 'spaceProblem' | 'clockOffsetMs' | 'requests'> {
   readonly context: CallContext
   /** These timers stop with the node, unlike those of `context`. */
   readonly timers: Timers
@@ -292,6 +292,7 @@ function evaluationDeps(node: RedisDeps, { measure, workers }: RedisPlatform): L
     scriptMsMax: node.scriptMsMax,
     clockOffsetMs: node.clockOffsetMs,
     isDiskLow: node.isDiskLow,
+    requests: node.requests,
     spaceProblem: node.spaceProblem,
     inlineUnitsMax: node.inlineUnitsMax,
     chunkRowsMax: node.chunkRowsMax,

@@ -129,6 +129,13 @@ function drawDomains(random: Random): Pick<Shape, 'zones' | 'machines'> {
   return domains[random.below(domains.length)] ?? {}
 }
 
+/** The few keys of a run are uneven and grow. Counted as gigabytes, they make partitions move. */
+function drawBalancing(random: Random): Partial<NodeLimits> {
+  return random.below(2) === 0
+    ? {}
+    : { sizeFactor: 2 ** 20, balanceAfterMs: 500 + random.below(2_000) }
+}
+
 /** Some clusters start with one node. Partitions are limited because moves are slow. */
 function drawElastic(random: Random, shape: Shape): Shape {
   const initialNodes = random.below(6) === 0 ? 1 : Math.min(5, shape.nodes)
@@ -138,6 +145,7 @@ function drawElastic(random: Random, shape: Shape): Shape {
     nodes: initialNodes + spares,
     spares,
     replicas: Math.max(3, shape.replicas),
+    limits: { ...shape.limits, ...drawBalancing(random.fork('balancing')) },
     replicasMin: random.below(3) === 0 ? 1 : 3,
     partitions: Math.min(MOVING_PARTITIONS_MAX, shape.partitions),
     moves: { replaceAfterMs: 1_500 + random.below(8_000), movesMax: 1 + random.below(8) }

@@ -4,9 +4,10 @@ import type {
   NodeRecord,
   Placement
 } from '../../../src/base/protocol/cluster-map.ts'
-import { type NodeId, SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
+import { type NodeId, partitionOfGroup, SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import { logOf } from '../../../src/base/protocol/log-placement.ts'
 import { type PlannedNode, sharesOf } from '../../../src/core/placement/balancing.ts'
+import { IMBALANCE_BYTES_MIN } from '../../../src/core/placement/costs.ts'
 import { planLogs } from '../../../src/core/placement/log-planner.ts'
 import { machinesOf, weightOf } from '../../../src/core/placement/planner.ts'
 import { targetOf } from '../../../src/core/placement/target.ts'
@@ -16,6 +17,8 @@ import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 
 /** Maximum replica count of a node relative to the average; see core/placement/balancing.ts. */
 const IMBALANCE_MAX = 1.1
+const BY_COUNT = (load: number, share: number) => load > Math.ceil(share * IMBALANCE_MAX - 1e-9)
+const BY_SIZE: typeof BY_COUNT = (load, share) => load > 1.2 * share + 1
 
 /**
  * Describes why placement has not converged, or returns undefined. After convergence the replicas
@@ -108,15 +111,21 @@ type LoadOf = (nodes: readonly PlannedNode[]) => number
 
 /** Judges the replicas that the nodes hold, without asking the planner for its spares. */
 function unbalanced(running: readonly SimulatedNode[], map: ClusterMap): string | undefined {
+  const { bytes = [], plannedFor } = map.balance ?? {}
+  // A layout by size is judged in units of its largest partition, which cannot be divided.
+  const largest = Math.max(IMBALANCE_BYTES_MIN, ...bytes)
+  const sizeOf = (group: number): number =>
+    plannedFor ? (bytes[partitionOfGroup(group)] || 1) / largest : 1
   const loadOf: LoadOf = (own) =>
     running
       .filter(({ name }) => own.some(({ id }) => id === name))
       .flatMap(({ server }) => [...(server?.nodeReplicas.replicas() ?? [])])
-      .filter(({ group }) => group !== SYSTEM_GROUP).length
+      .filter(({ group }) => group !== SYSTEM_GROUP)
+      .reduce((sum, { group }) => sum + sizeOf(group), 0)
   const { settings } = map
   const nodes = candidateNodes(map.nodes)
   const problems = legalSpares(nodes, settings, loadOf).map((spares) =>
-    overloaded(without(nodes, spares), settings, loadOf)
+    overloaded(without(nodes, spares), settings, loadOf, plannedFor ? BY_SIZE : BY_COUNT)
   )
   return problems.includes(undefined) ? undefined : problems[0]
 }
@@ -149,7 +158,8 @@ const without = (nodes: readonly PlannedNode[], others: readonly PlannedNode[]):
 function overloaded(
   nodes: readonly PlannedNode[],
   settings: ClusterSettings,
-  loadOf: LoadOf
+  loadOf: LoadOf,
+  exceeds: typeof BY_COUNT
 ): string | undefined {
   const { partitions } = settings
   const replicas = Math.min(settings.replicas, nodes.length)
@@ -160,11 +170,11 @@ function overloaded(
       ? nodes.map((node) => ({ ...node, zone: node.machine ?? node.id, own: [node] }))
       : machines.map(([id, own]) => ({ id, zone: own[0]?.zone ?? '', weight: weightOf(own), own }))
   const shares = sharesOf(units, partitions, replicas)
-  const exceeds = (load: number, share: number) => load > Math.ceil(share * IMBALANCE_MAX - 1e-9)
+  const meanSize = loadOf(nodes) / (partitions * replicas)
   for (const [i, { id, own }] of units.entries()) {
     const load = loadOf(own)
     if (
-      exceeds(load, shares[i]?.ideal ?? 0) ||
+      exceeds(load, meanSize * (shares[i]?.ideal ?? 0)) ||
       own.some((it) => exceeds(loadOf([it]), (load * weightOf([it])) / weightOf(own)))
     )
       return `${id} or its machine holds more than its share of ${partitions} partitions`

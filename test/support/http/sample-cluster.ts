@@ -3,6 +3,7 @@ import type { ClusterStatus, GroupStatus } from '../../../src/base/protocol/insp
 const FIXED = {
   placement: 'partitions',
   spares: false,
+  balance: 'count',
   splitBytes: 4 * 1024 ** 3,
   historyMs: 0,
   historyBytes: 4 * 1024 ** 3,

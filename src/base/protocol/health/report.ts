@@ -60,6 +60,8 @@ export interface HealthReport {
   readonly fullTables?: readonly FullTable[]
   readonly space?: SpaceReport | undefined
   readonly loss?: LossReport | undefined
+  /** How much more its disk can take before it is low. */
+  readonly roomBytes?: number
 }
 
 /** The report that is assumed for a linked node of an older version. */
@@ -83,7 +85,7 @@ const FLAGS = {
   flush: 64,
   lists: 128
 } as const
-const SECTION_TAGS = { space: 1, loss: 2 } as const
+const SECTION_TAGS = { space: 1, loss: 2, room: 3 } as const
 
 /**
  * Layout: flags u8 · count, node ids · count, unlinked nodes ·
@@ -139,7 +141,7 @@ export function encodeHealthReport(report: HealthReport, reader: number): Uint8A
 }
 
 /** Layout of each section: tag u8 · content with its length. Readers skip unknown tags. */
-function writeSections(writer: ByteWriter, { space, loss }: HealthReport): void {
+function writeSections(writer: ByteWriter, { space, loss, roomBytes }: HealthReport): void {
   const section = (tag: number, write: (content: ByteWriter) => void): void => {
     const content = new ByteWriter(64)
     write(content)
@@ -147,6 +149,7 @@ function writeSections(writer: ByteWriter, { space, loss }: HealthReport): void 
   }
   if (space) section(SECTION_TAGS.space, (content) => writeSpaceReport(content, space))
   if (loss) section(SECTION_TAGS.loss, (content) => writeLoss(content, loss))
+  if (roomBytes) section(SECTION_TAGS.room, (content) => content.figure(roomBytes))
 }
 
 function readSections(reader: ByteReader): Partial<HealthReport> {
@@ -154,7 +157,12 @@ function readSections(reader: ByteReader): Partial<HealthReport> {
   while (reader.remaining > 0) sections.set(reader.u8(), new ByteReader(reader.bytes()))
   const space = sections.get(SECTION_TAGS.space)
   const loss = sections.get(SECTION_TAGS.loss)
-  return { ...(space && { space: readSpaceReport(space) }), ...(loss && { loss: readLoss(loss) }) }
+  const room = sections.get(SECTION_TAGS.room)
+  return {
+    ...(space && { space: readSpaceReport(space) }),
+    ...(loss && { loss: readLoss(loss) }),
+    ...(room && { roomBytes: room.varint() })
+  }
 }
 
 /** Layout: losesPackets u8 · count, node ids. */

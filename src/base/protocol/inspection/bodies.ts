@@ -1,3 +1,4 @@
+import { CAUSE_KINDS } from './causes.ts'
 import {
   choice,
   count,
@@ -271,6 +272,8 @@ export const TRANSACTIONS = object({
   missingPartitions
 })
 
+const cause = object({ kind: choice(CAUSE_KINDS), name: KEY })
+
 export const USAGE = object({
   ...merged,
   users: list(
@@ -286,6 +289,20 @@ export const USAGE = object({
       key: described(KEY, 'The first 128 bytes of the key.'),
       perMinute: described(count, 'Requests, estimated from a sample.')
     })
+  ),
+  partitions: list(
+    object(
+      {
+        partition: integer,
+        bytes: described(orNull(count), 'Estimated; null if its leader did not answer.'),
+        keys: orNull(count),
+        workShare: described(number, 'Its part of the work of the last ten minutes, from 0 to 1.')
+      },
+      {
+        sizeCause: described(cause, 'What takes most of its space.'),
+        workCause: described(cause, 'What causes most of its work.')
+      }
+    )
   )
 })
 

@@ -1,6 +1,7 @@
+import type { BalanceMode } from '../balance.ts'
 import type { PlacementMode } from '../cluster-map.ts'
 import { DELAY_CAUSES, DELAYED_WORK } from '../health/delays.ts'
-import { DISK_LEVELS, PLACEMENT_MODES, SETTING_BOUNDS } from '../limits.ts'
+import { BALANCE_MODES, DISK_LEVELS, PLACEMENT_MODES, SETTING_BOUNDS } from '../limits.ts'
 import {
   choice,
   count,
@@ -81,6 +82,12 @@ export const PLACEMENT_SETTINGS = {
     type: 'boolean',
     title: 'true or false',
     description: 'Whether nodes beyond a whole number of sets stay empty until another node fails.'
+  },
+  balance: {
+    type: 'string',
+    enum: BALANCE_MODES,
+    title: BALANCE_MODES.join(' or '),
+    description: 'Whether partitions are spread over the nodes by their `size` or their `count`.'
   }
 } as const
 
@@ -90,6 +97,7 @@ export const SETTINGS = object(
     ...MUTABLE_SETTINGS,
     placement: PLACEMENT_SETTINGS.placement as Schema<PlacementMode>,
     spares: PLACEMENT_SETTINGS.spares as Schema<boolean>,
+    balance: PLACEMENT_SETTINGS.balance as Schema<BalanceMode>,
     hash: text,
     clusterVersion: integer
   },
@@ -190,10 +198,17 @@ const advice = {
 
 const warning = object(
   {
-    type: choice(['slow-disk', 'critical-zone', 'full-table', 'history-dropped', 'clock']),
+    type: choice([
+      'slow-disk',
+      'critical-zone',
+      'full-table',
+      'history-dropped',
+      'clock',
+      'large-partition'
+    ]),
     ...advice
   },
-  { node, zone: text }
+  { node, zone: text, partition: integer }
 )
 
 const delay = object(

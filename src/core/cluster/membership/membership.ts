@@ -11,6 +11,7 @@ import {
   isNodeRecord,
   type NodeRecord
 } from '../../../base/protocol/cluster-map.ts'
+import { BALANCE_SINCE } from '../../../base/protocol/formats.ts'
 import {
   decodeHello,
   type Hello,
@@ -375,7 +376,16 @@ export function createBootstrapMap(
   const clusterId = newClusterId(wallMs, random.bytes(16), version)
   const versions = { epoch: 1, clusterVersion: version }
   const firstReplicas = nextReplica - 1
-  const map = { clusterId, ...versions, settings, nodes, placements, firstReplicas, nextReplica }
+  const map = {
+    clusterId,
+    ...versions,
+    settings,
+    nodes,
+    placements,
+    firstReplicas,
+    nextReplica,
+    ...(version >= BALANCE_SINCE && { balance: { isBySize: true } })
+  }
   return withSharedLogs(hasHistory ? withNextHistoryVersion(map) : map)
 }
 

@@ -52,6 +52,7 @@ type NodeChecks = Pick<
   | 'isLastRelay'
   | 'isVerified'
   | 'isWorking'
+  | 'roomBytesOf'
   | 'snapshotsFrom'
 >
 
@@ -68,7 +69,7 @@ interface PlacementLoopDeps {
   readonly isDamaged: (node: NodeId, group: GroupId) => boolean
   readonly hasDiskSpace: (node: NodeId) => boolean
   readonly services: Pick<ReplicaServices, 'snapshots' | 'flusher' | 'cache'>
-  readonly limits: SharingLimits
+  readonly limits: SharingLimits & { readonly balanceAfterMs: number }
   /** Sends this node's status to the leader of the system group now. */
   readonly reportToDriver: () => void
 }
@@ -98,7 +99,7 @@ export class PlacementLoop {
   readonly onlyWhileServing = true
   readonly #deps: PlacementLoopDeps & NodeChecks & Pick<DelayHealth, 'isTooSlowToMerge'>
   readonly #membershipChanger: MembershipChanger
-  readonly #driver = new PlacementDriver()
+  readonly #driver: PlacementDriver
   readonly #logChanger: LogChanger
   readonly #logSizes: LogSizes
   /** Set while this node leads the system group. */
@@ -122,8 +123,10 @@ export class PlacementLoop {
       isTooSlowToMerge: (node) => (health.slowSyncMsOf(node) ?? 0) > MERGE_SYNC_MS_MAX,
       isVerified: (node) => health.isVerified(node),
       isWorking: (node) => health.isWorking(node),
+      roomBytesOf: (node) => deps.limits.sizeFactor * health.roomBytesOf(node),
       snapshotsFrom: (node) => health.snapshotsFrom(node)
     }
+    this.#driver = new PlacementDriver(deps.limits.balanceAfterMs)
     this.#membershipChanger = new MembershipChanger(this.#deps)
     const logDeps = { ...this.#deps, ...deps.services, send: this.#send }
     this.#logChanger = new LogChanger(logDeps)

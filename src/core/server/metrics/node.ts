@@ -16,6 +16,7 @@ import { ACCESS_METRICS } from './access.ts'
 import { HEALTH_METRICS } from './health.ts'
 import { INPUT_METRICS } from './input.ts'
 import { OUTPUT_METRICS } from './output.ts'
+import { PARTITION_METRICS } from './partitions.ts'
 import { GROUP_METRICS, type MetricsSource, replicaMax, replicaSum } from './replicas.ts'
 
 const MS_PER_SECOND = 1_000
@@ -443,6 +444,7 @@ export const NODE_METRICS: readonly Metric<MetricsSource>[] = [
   ...CLUSTER_METRICS,
   ...HEALTH_METRICS,
   ...REQUEST_METRICS,
+  ...PARTITION_METRICS,
   ...INPUT_METRICS,
   ...OUTPUT_METRICS,
   ...GROUP_METRICS,

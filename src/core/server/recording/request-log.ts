@@ -4,6 +4,7 @@ import { OperationMetrics } from '../../../base/platform/metrics.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
 import { decodeCommand, operationTypeOf } from '../../../base/protocol/command.ts'
 import { decodeKeys } from '../../../base/protocol/get-many.ts'
+import { partitionOfGroup } from '../../../base/protocol/ids.ts'
 import { keyOf, partsOf } from '../../../base/protocol/operations.ts'
 import { hash64 } from '../../../base/protocol/partitioning.ts'
 import type { Request } from '../../../base/protocol/request.ts'
@@ -16,6 +17,7 @@ import type { RequestRouter } from '../../../client/routing/request-router.ts'
 import type { CallOperation, CallOutcome, RequestOptions } from '../../../client/routing/types.ts'
 import type { Caller } from '../../cluster/links/peer-links.ts'
 import type { NodeReplicas } from '../../replication/node-replicas.ts'
+import { WORK } from './partition-work.ts'
 import { RequestRecords } from './requests.ts'
 
 const BURST = 10
@@ -27,6 +29,7 @@ interface RequestLogOptions {
   /** Requests that take at least this long are logged; 0 disables that. */
   readonly slowMs: number
   readonly nodeReplicas: NodeReplicas
+  readonly partitions: () => number
 }
 
 interface FinishedRequest {
@@ -53,7 +56,7 @@ export class RequestLog {
   shed = 0
   /** The number of requests and calls that have ended. */
   finished = 0
-  readonly records = new RequestRecords()
+  readonly records: RequestRecords
   readonly #clock: Clock
   readonly #nodeReplicas: NodeReplicas
   readonly #logger: Logger
@@ -62,7 +65,8 @@ export class RequestLog {
   readonly #slowMs: number
   readonly #verbose: boolean
 
-  constructor({ logger, clock, slowMs, nodeReplicas }: RequestLogOptions) {
+  constructor({ logger, clock, slowMs, nodeReplicas, partitions }: RequestLogOptions) {
+    this.records = new RequestRecords(partitions)
     this.#clock = clock
     this.#nodeReplicas = nodeReplicas
     this.#logger = logger
@@ -70,6 +74,14 @@ export class RequestLog {
     this.#slowCalls = new ThrottledLog(logger, clock)
     this.#slowMs = slowMs > 0 ? slowMs : Number.POSITIVE_INFINITY
     this.#verbose = logger.isEnabled?.('debug') ?? false
+  }
+
+  #sample(request: Request, now: number): void {
+    const { kind, group, body } = request
+    const keys = keysOfServed(request)
+    const written = keys.length * WORK.write + body.length * WORK.perWrittenByte
+    this.records.addSample(keys, kind === 'mutate' ? written : keys.length * WORK.read, now)
+    if (kind === 'scan') this.records.work.add(partitionOfGroup(group), WORK.page, undefined, now)
   }
 
   record(record: FinishedRequest): void {
@@ -81,7 +93,7 @@ export class RequestLog {
     if (!isScanOfMany(request.kind)) this.records.load?.count(request.group, kind, result)
     // The coordinator of a transaction counts the keys of all its parts.
     if (this.records.keys.isDue() && result === 'ok' && kind !== 'prepare')
-      this.records.keys.add(keysOfServed(request), now)
+      this.#sample(request, now)
     this.finished++
     if (result === 'overloaded') this.shed++
     if (

@@ -1,12 +1,16 @@
 import { type GroupId, partitionOfGroup, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { SlowRequest } from '../../../base/protocol/inspection/api.ts'
+import { causeOfKey } from '../../../base/protocol/inspection/causes.ts'
+import { partitionOf } from '../../../base/protocol/partitioning.ts'
 import { keyText } from '../../state/row-keys.ts'
 import { KeySample } from './key-sample.ts'
+import { PartitionWork } from './partition-work.ts'
 import { RecentItems } from './recent-items.ts'
 import { COUNTED_KINDS } from './traffic.ts'
 
 export const SLOW_REQUESTS_MAX = 100
 const KEY_BYTES_MAX = 128
+const WEIGHED_KEYS_MAX = 16
 const COPIED_FIELDS = ['kind', 'code', 'tookMs', 'trace', 'turnMs', 'syncMs', 'roundMs', 'restMs']
 
 /**
@@ -21,6 +25,23 @@ export class RequestRecords {
   readonly keys = new KeySample()
   /** Set only while the partition load is being polled. Otherwise requests are not counted. */
   load: GroupLoad | undefined
+  readonly work = new PartitionWork()
+  readonly #partitions: () => number
+
+  constructor(partitions: () => number) {
+    this.#partitions = partitions
+  }
+
+  /** Call for a request that `keys.isDue` has chosen, with its work in the unit of WORK. */
+  addSample(keys: readonly Uint8Array[], work: number, now: number): void {
+    this.keys.add(keys, now)
+    const step = Math.ceil(keys.length / WEIGHED_KEYS_MAX)
+    const weighed = keys.filter((_, i) => i % step === 0)
+    for (const key of weighed) {
+      const partition = partitionOf(key, this.#partitions())
+      this.work.add(partition, work / weighed.length, causeOfKey(keyText(key)), now)
+    }
+  }
 
   /** `fields` are those of the request's log line. */
   addSlow(

@@ -10,6 +10,7 @@ import { NodeTable } from './node-table.tsx'
 import { membersOf } from './nodes.ts'
 import { Progress } from './plan.tsx'
 import { Settings } from './settings.tsx'
+import { TopPartitions } from './top-partitions.tsx'
 import { Usage } from './usage.tsx'
 
 export function ClusterView() {
@@ -36,6 +37,7 @@ export function ClusterView() {
         <Events limit={20} />
       </div>
       {identity.admin && <Usage />}
+      {identity.admin && <TopPartitions />}
     </>
   )
 }

@@ -2,7 +2,7 @@ import { useState } from 'preact/hooks'
 import { formatDuration, formatSize, parseSize } from '../../../base/platform/units.ts'
 import type { SettingName } from '../../../base/protocol/cluster-map.ts'
 import type { ClusterStatus } from '../../../base/protocol/inspection/api.ts'
-import { PLACEMENT_MODES } from '../../../base/protocol/limits.ts'
+import { BALANCE_MODES, PLACEMENT_MODES } from '../../../base/protocol/limits.ts'
 import { Button, Field } from '../components/controls.tsx'
 import { type Closable, Dialog } from '../components/dialog.tsx'
 import { Notice, Problem, Section } from '../components/layout.tsx'
@@ -15,7 +15,7 @@ import { isPlanned, Plan, usePlan } from './plan.tsx'
 type Value = number | string | boolean
 
 interface Setting {
-  readonly name: SettingName | 'placement' | 'spares'
+  readonly name: SettingName | 'placement' | 'spares' | 'balance'
   readonly label: string
   readonly note: string
   readonly expected: string
@@ -40,11 +40,11 @@ const SIZE = {
   expected: 'a size such as 32MiB'
 }
 
-const MODE = {
+const oneOf = (modes: readonly string[]) => ({
   format: String,
-  parse: (text: string) => PLACEMENT_MODES.find((mode) => mode === text.trim()),
-  expected: PLACEMENT_MODES.join(' or ')
-}
+  parse: (text: string) => modes.find((mode) => mode === text.trim()),
+  expected: modes.join(' or ')
+})
 const SWITCH = {
   format: (isOn: boolean) => (isOn ? 'on' : 'off'),
   parse: (text: string) => (/^\s*(on|off)\s*$/.test(text) ? text.trim() === 'on' : undefined),
@@ -74,9 +74,15 @@ const SETTINGS: readonly Setting[] = [
     name: 'placement',
     label: 'Placement',
     note: 'Sets need fewer logs, partitions move less data',
-    ...MODE
+    ...oneOf(PLACEMENT_MODES)
   },
-  { name: 'spares', label: 'Spares', note: 'Nodes beyond whole sets stay empty', ...SWITCH }
+  { name: 'spares', label: 'Spares', note: 'Nodes beyond whole sets stay empty', ...SWITCH },
+  {
+    name: 'balance',
+    label: 'Balance',
+    note: 'Spread partitions by size or by count',
+    ...oneOf(BALANCE_MODES)
+  }
 ]
 
 export function Settings({ cluster }: { cluster: ClusterStatus }) {
@@ -145,7 +151,8 @@ function SettingDialog({
   const [text, setText] = useState(format(cluster.settings[name]))
   const value = parse(text)
   const replicas = name === 'replicas' && typeof value === 'number' ? value : undefined
-  const movesData = value !== undefined && ['replicas', 'placement', 'spares'].includes(name)
+  const movesData =
+    value !== undefined && ['replicas', 'placement', 'spares', 'balance'].includes(name)
   const plan = usePlan(movesData ? { [name]: String(value) } : undefined)
   const save = () =>
     api.call('/v1/cluster', { method: 'PATCH', body: JSON.stringify({ [name]: value }) })

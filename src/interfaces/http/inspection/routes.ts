@@ -142,11 +142,12 @@ export class InspectionRoutes {
 
   #plan(request: FastifyRequest): Promise<MovePlan> {
     const { query } = requestReader(API.plan)(request)
-    const { replicas, placement, spares, regroup, add = 0, zone = '' } = query
+    const { replicas, placement, spares, balance, regroup, add = 0, zone = '' } = query
     const settings = {
       ...(replicas !== undefined && { replicas }),
       ...(placement !== undefined && { placement }),
-      ...(spares !== undefined && { spares })
+      ...(spares !== undefined && { spares }),
+      ...(balance !== undefined && { balance })
     }
     // Settings come first, because removing a node may require fewer replicas.
     const changes = [

@@ -16,6 +16,7 @@ import {
 import { readEvents } from '../../inspection/cluster/events.ts'
 import { readHistory, readLoad, statsOf } from '../../inspection/cluster/figures.ts'
 import { readPlan } from '../../inspection/cluster/moves.ts'
+import { withCauseNames } from '../../inspection/cluster/partition-usage.ts'
 import { type NodeReports, PARTIAL_WAIT_MS, type Survey } from '../../inspection/cluster/survey.ts'
 import { readUsage } from '../../inspection/cluster/usage.ts'
 import { keyBytes } from '../../inspection/queries.ts'
@@ -153,9 +154,15 @@ export const TOPICS: { readonly [Name in TopicName]: Topic<LiveTopics[Name]> } =
     variant: displayOf,
     read: async ({ viewer: { deps, format, limit }, survey }) => {
       const waitMs = Math.min(PARTIAL_WAIT_MS, survey.remainingMs)
-      const { users, keys, unreachable } = await readUsage(deps, survey.map, waitMs)
+      const { users, keys, partitions, unreachable } = await readUsage(deps, survey.map, waitMs)
       const named = keys.slice(0, limit).map((row) => ({ ...row, key: format(keyText(row.key)) }))
-      return { time: deps.date(), unreachable, users: users.slice(0, limit), keys: named }
+      return {
+        time: deps.date(),
+        unreachable,
+        users: users.slice(0, limit),
+        keys: named,
+        partitions: partitions.slice(0, limit).map((row) => withCauseNames(row, format))
+      }
     }
   },
   changes: {

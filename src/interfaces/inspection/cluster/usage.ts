@@ -7,40 +7,56 @@ import {
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import { errorOf, isDenial } from '../../../base/protocol/errors.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
+import { REQUESTS } from '../../../base/protocol/request.ts'
 import type { RequestRouter } from '../../../client/routing/request-router.ts'
 import type { CallOutcome } from '../../../client/routing/types.ts'
 import { keyText } from '../../../core/state/row-keys.ts'
-import { keyBytes } from '../queries.ts'
+import { decodeJson, keyBytes, type PartitionReport } from '../queries.ts'
+import { mergePartitions, type PartitionUsage } from './partition-usage.ts'
+
+type Kind = 'usage' | 'partition-usage'
 
 export interface ClusterUsage extends UsageReport {
+  /** Empty before cluster version 5. */
+  readonly partitions: readonly PartitionUsage[]
   readonly unreachable: readonly NodeId[]
 }
 
 /** Adds up the reports of all nodes, the busiest users and keys first. Throws KeyMeshError. */
 export async function readUsage(
   router: Pick<RequestRouter, 'call'>,
-  { nodes }: ClusterMap,
+  { nodes, clusterVersion }: ClusterMap,
   timeoutMs: number
 ): Promise<ClusterUsage> {
   const members = nodes.filter(({ state }) => state !== 'removed').map(({ id }) => id)
-  const reports = await Promise.all(members.map((node) => fetchReport(router, node, timeoutMs)))
+  const ask = (kind: Kind) =>
+    Promise.all(members.map((node) => fetchReport(router, { kind, node }, timeoutMs)))
+  const hasPartitions = clusterVersion >= REQUESTS['partition-usage'].since
+  const [bodies, details] = await Promise.all([
+    ask('usage'),
+    hasPartitions ? ask('partition-usage') : []
+  ])
+  const reports = bodies.flatMap((body) => (body ? decodeUsageReport(body) : []))
   return {
-    users: mergeUsers(reports.flatMap((report) => report?.users ?? [])),
-    keys: mergeKeys(reports.flatMap((report) => report?.keys ?? [])),
-    unreachable: members.filter((_, i) => reports[i] === undefined)
+    users: mergeUsers(reports.flatMap(({ users }) => users)),
+    keys: mergeKeys(reports.flatMap(({ keys }) => keys)),
+    partitions: mergePartitions(
+      details.flatMap((body) => (body ? decodeJson<PartitionReport[]>(body) : []))
+    ),
+    unreachable: members.filter((_, i) => !bodies[i] || (hasPartitions && !details[i]))
   }
 }
 
 async function fetchReport(
   router: Pick<RequestRouter, 'call'>,
-  node: NodeId,
+  call: { readonly kind: Kind; readonly node: NodeId },
   timeoutMs: number
-): Promise<UsageReport | undefined> {
-  const outcome = await new Promise<CallOutcome<'usage'>>((done) =>
-    router.call({ kind: 'usage', node }, { timeoutMs, admitted: true }, done)
+): Promise<Uint8Array | undefined> {
+  const outcome = await new Promise<CallOutcome<Kind>>((done) =>
+    router.call(call, { timeoutMs, admitted: true }, done)
   )
   if (!outcome.ok && isDenial(outcome.failure)) throw errorOf(outcome.failure)
-  return outcome.ok ? decodeUsageReport(outcome.body) : undefined
+  return outcome.ok ? outcome.body : undefined
 }
 
 function mergeUsers(all: readonly UserUsage[]): readonly UserUsage[] {

@@ -1,3 +1,4 @@
+import { runCoroutine } from '../../../base/platform/coroutine.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { RELEASE } from '../../../base/protocol/inspection/release.ts'
@@ -19,6 +20,7 @@ import { countKeys, Listing } from './listing.ts'
 import { ListingCache } from './listing-cache.ts'
 import { reportLocks } from './locks.ts'
 import { LoadMeter, RoundTripMeter } from './meters.ts'
+import { PartitionUsageReporter } from './partition-usage.ts'
 import { PartitionSizes } from './sizes.ts'
 import { notReadable, runTasks, StoreReader } from './store-reader.ts'
 import { reportTransactions } from './transactions.ts'
@@ -45,6 +47,7 @@ export class Reporter {
   readonly #load: LoadMeter
   readonly #roundTrips: RoundTripMeter
   readonly #sizes = new PartitionSizes()
+  readonly #usage: PartitionUsageReporter
   readonly #listings: ListingCache
   readonly #startTime: number
 
@@ -52,6 +55,7 @@ export class Reporter {
     this.#deps = deps
     this.#load = new LoadMeter(deps)
     this.#roundTrips = new RoundTripMeter(deps)
+    this.#usage = new PartitionUsageReporter(deps, this.#sizes)
     this.#listings = new ListingCache(deps.nodeReplicas.watches)
     this.#startTime = this.#timeOf(deps.startedAt)
   }
@@ -95,6 +99,13 @@ export class Reporter {
         respondWith(responder, encodePartitionBytes(sizes))
       }
     })
+  }
+
+  servePartitionUsage(responder: Responder): void {
+    const reader = new StoreReader(this.#deps, responder)
+    runCoroutine(
+      this.#usage.report(reader, (reports) => respondWith(responder, encodeJson(reports)))
+    )
   }
 
   #handle<T extends QueryType>(type: T, query: Queries[T], context: Context<T>): void {

@@ -1,4 +1,5 @@
 import { LARGE_WRITE_BYTES } from '../../../base/protocol/limits.ts'
+import { toBytes } from '../../../client/redis/byte-string.ts'
 import { type Call, UNRESERVED_BYTES } from '../../../client/redis/call.ts'
 import {
   callBytes,
@@ -6,8 +7,10 @@ import {
   outcomeBytes,
   type Program
 } from '../../../client/redis/messages.ts'
+import { WORK } from '../../../core/server/recording/partition-work.ts'
 import type { Evaluation, Step } from '../evaluation/evaluation.ts'
 import { TOO_SLOW } from '../evaluation/inline-limit.ts'
+import { storedKeysOf } from './call-keys.ts'
 
 export const BATCH_CALLS_MAX = 4_096
 /** A batch takes no further call once its calls and replies have this size. */
@@ -56,7 +59,9 @@ export class Batch {
 
   #runCall(call: Call, events: string, roomBytes: number): Step {
     const { deps, startedAt } = this.evaluation
+    const sampledAt = deps.requests?.keys.isDue() ? deps.clock.monotonic() : undefined
     const step = this.evaluation.run(call, events, roomBytes)
+    if (sampledAt !== undefined) this.#sample(step, sampledAt)
     this.calls++
     this.#callBytes += callBytes(call)
     this.replyBytes += outcomeBytes(step.outcome)
@@ -66,6 +71,21 @@ export class Batch {
       this.#callBytes + this.replyBytes >= BYTES_TARGET ||
       deps.clock.monotonic() - startedAt >= DURATION_MS_TARGET
     return step
+  }
+
+  /** A request carries many calls, and a script may take as long as thousands of others. */
+  #sample({ call, changed }: Step, startedAt: number): void {
+    const { deps, layout } = this.evaluation
+    const now = deps.clock.monotonic()
+    const work = Math.max(WORK.read, 1_000 * (now - startedAt)) + changed.length * WORK.write
+    const named = storedKeysOf(call, deps.commands, layout)
+    const keys =
+      named.length > 0 ? named : changed.map(({ database, key }) => layout.storedKey(database, key))
+    deps.requests?.addSample(
+      keys.map((key) => toBytes(key)),
+      work,
+      now
+    )
   }
 }
 

@@ -15,13 +15,13 @@ import { pageKey } from '../../../core/state/redis/pages.ts'
 import { dataLookup } from '../../../core/state/row-keys.ts'
 import type { UsedRow } from '../../../core/state/rows.ts'
 import type { WriteBackCache } from '../../../core/storage/cache/write-back-cache.ts'
-import { commandKeys } from '../engine/command.ts'
 import { interrupt } from '../evaluation/call-runner.ts'
 import type { RowSource } from '../evaluation/draft.ts'
 import { Evaluation } from '../evaluation/evaluation.ts'
 import { TimeSequence } from '../evaluation/time-sequence.ts'
 import { SLICE_MS } from '../evaluation/time-slices.ts'
 import type { LongCallDeps } from '../long-calls/long-call.ts'
+import { storedKeysOf } from './call-keys.ts'
 import { LocalRows } from './local-rows.ts'
 
 export interface PrefetchDeps extends LongCallDeps {
@@ -158,14 +158,10 @@ export class CallPrefetcher {
     })
   }
 
-  #keysOf({ database, commands }: Call, layout: KeyLayout, { group }: Replica): ByteString[] {
-    return commands
-      .flatMap((argv) => {
-        const command = this.#deps.commands.find(argv[0])
-        return command === undefined ? [] : commandKeys(command.spec, argv)
-      })
-      .map((key) => layout.storedKey(database, key))
-      .filter((key) => isValidKey(key) && layout.groupOfStored(key) === group)
+  #keysOf(call: Call, layout: KeyLayout, { group }: Replica): ByteString[] {
+    return storedKeysOf(call, this.#deps.commands, layout).filter(
+      (key) => isValidKey(key) && layout.groupOfStored(key) === group
+    )
   }
 }
 

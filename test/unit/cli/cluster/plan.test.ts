@@ -80,6 +80,7 @@ test('the table counts the copies that have to be made', () => {
   expect(`\n${planResult(plan, at.view.map).plain()}\n`).toBe(`
 2 of 2 partitions would move, in up to 8 logs at a time; replicas to copy: 2
 logs: 2 now, 2 later
+transactions on two random keys that cross logs: 50% now, 50% later
 NODE  REPLICAS  LATER
 a            2      0
 b            2      2

@@ -17,6 +17,7 @@ const HEALTHY: DelayHealth = {
   isCurrent: () => true,
   isDamaged: () => false,
   isLastRelay: () => false,
+  roomBytesOf: () => 0,
   isMoving: () => false,
   isSettled: () => true,
   isTooSlowToMerge: () => false,

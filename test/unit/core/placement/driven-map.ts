@@ -8,7 +8,7 @@ import {
 } from '../../../../src/base/protocol/cluster-map.ts'
 import type { ClusterChange } from '../../../../src/base/protocol/cluster-operation.ts'
 import { PROTOCOL_VERSION } from '../../../../src/base/protocol/handshake.ts'
-import type { NodeId } from '../../../../src/base/protocol/ids.ts'
+import { groupOfPartition, type NodeId } from '../../../../src/base/protocol/ids.ts'
 import { createBootstrapMap } from '../../../../src/core/cluster/membership/membership.ts'
 import type { ClusterHealth } from '../../../../src/core/placement/cluster-health.ts'
 import { countCopies, countSets, type Layout } from '../../../../src/core/placement/layout.ts'
@@ -59,6 +59,12 @@ export class DrivenMap {
     return this
   }
 
+  /** Reports the bytes of each partition. */
+  resize(bytes: readonly number[]): this {
+    const sizes = bytes.map((size, p) => [groupOfPartition(p), Math.round(size)] as const)
+    return this.apply({ type: 'partition-sizes', sizes })
+  }
+
   lose(node: NodeId): this {
     this.dead.add(node)
     return this.apply({ type: 'mark-down', epoch: this.map.epoch, node })
@@ -82,13 +88,15 @@ export class DrivenMap {
       votersInMove: () => undefined,
       isDamaged: () => false,
       hasDiskSpace: () => true,
+      roomBytesOf: () => Number.POSITIVE_INFINITY,
       isLastRelay: () => false,
       isTooSlowToMerge: () => false,
       ...overrides
     }
     driver.observeNodes({ ...health, now: -UNREACHABLE_MS })
     // A new leader waits before its first merge.
-    const decided = driver.decide(health) ?? driver.decide({ ...health, now: 60_000 })
+    const decided =
+      driver.decide(health) ?? driver.decide({ ...health, now: overrides.now ?? 60_000 })
     if (decided === undefined) return false
     const { epoch, placements } = this.apply(decided).map
     const logs = placements.filter(({ change }) => change).map(({ group }) => group)

@@ -16,6 +16,7 @@ test('no move to an unreachable node starts', () => {
       votersInMove: () => undefined,
       isDamaged: () => false,
       isLastRelay: () => false,
+      roomBytesOf: () => 0,
       isTooSlowToMerge: () => false,
       hasDiskSpace: () => true
     })
@@ -41,6 +42,7 @@ test('movesMax holds even if an existing member is low on disk space', () => {
       votersInMove: () => undefined,
       isDamaged: () => false,
       isLastRelay: () => false,
+      roomBytesOf: () => 0,
       isTooSlowToMerge: () => false,
       hasDiskSpace: (node) => node !== low
     })
@@ -72,6 +74,7 @@ test.each([
     votersInMove: () => undefined,
     isDamaged: () => false,
     isLastRelay: () => false,
+    roomBytesOf: () => 0,
     isTooSlowToMerge: () => false,
     hasDiskSpace: () => true
   }
@@ -91,6 +94,7 @@ test('a merge waits until a node that has returned has had time to catch up', ()
     votersInMove: () => undefined,
     isDamaged: () => false,
     isLastRelay: () => false,
+    roomBytesOf: () => 0,
     isTooSlowToMerge: () => false,
     hasDiskSpace: () => true
   }

@@ -37,9 +37,12 @@ function inputOf({ map, layout }: DrivenMap): PlanInput {
 }
 
 function expectRulesHold(cluster: DrivenMap): void {
-  const { map, layout } = cluster
-  const nodes = candidateNodes(map.nodes)
   expect(plan(inputOf(cluster)).moves).toEqual([])
+  expectSpread(cluster)
+}
+
+function expectSpread({ map, layout }: DrivenMap): void {
+  const nodes = candidateNodes(map.nodes)
   expect(map.destinations).toBeUndefined()
   for (const domainOf of [machineOf, (node: NodeRecord) => node.zone || machineOf(node)]) {
     const count = (own: readonly NodeRecord[]): number => new Set(own.map(domainOf)).size
@@ -72,4 +75,31 @@ test.each(seeds(scaled(6, 200)))('random joins, removals and losses: seed %i', (
   cluster.apply({ type: 'regroup' }).settle()
   expectRulesHold(cluster)
   expect(cluster.sets).toBeLessThanOrEqual(candidateNodes(cluster.map.nodes).length)
+})
+
+test.each(seeds(scaled(6, 200)))('the same with partitions of uneven sizes: seed %i', (seed) => {
+  const random = seededRandom(`sizes ${seed}`)
+  const nextNode = drawTopology(random)
+  const [replicas, partitions] = [pick(random, [1, 2, 3, 3, 3, 5]), pick(random, [2, 32, 64])]
+  const placement = pick(random, ['sets', 'sets', 'partitions'] as const)
+  const settings = { replicas, partitions, placement, spares: random.below(4) === 0 }
+  const cluster = new DrivenMap(Array.from({ length: 1 + random.below(12) }, nextNode), settings)
+  for (let i = 0; i < CHANGES; i++) {
+    cluster.resize(Array.from({ length: partitions }, () => 2 ** 36 / (1 + random.below(100))))
+    expect(cluster.settle(), 'new sizes move nothing at once').toBe(0)
+    const nodes = candidateNodes(cluster.map.nodes)
+    const node = pick(random, nodes).id
+    if (i % 3 === 2) cluster.apply({ type: 'balance', work: [] })
+    else if (nodes.length <= replicas || random.below(2) === 0) cluster.join(nextNode())
+    else if (i % 2 === 0) cluster.apply({ type: 'remove', node })
+    else cluster.lose(node)
+    const { map, layout: current } = cluster
+    expect(targetOf({ ...map, nodes: map.nodes.toReversed() })).toEqual(targetOf(map))
+    expect(cluster.settle(), 'no replica is copied in vain').toBe(
+      countCopies(current, cluster.layout)
+    )
+    expectSpread(cluster)
+  }
+  cluster.apply({ type: 'set', settings: { balance: 'count' } }).settle()
+  expectRulesHold(cluster)
 })

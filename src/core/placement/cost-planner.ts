@@ -1,0 +1,106 @@
+import { utf8 } from '../../base/protocol/bytes.ts'
+import type { ClusterSettings } from '../../base/protocol/cluster-map.ts'
+import { hash64 } from '../../base/protocol/partitioning.ts'
+import { type Costs, excessesOf, RATIO_MAX, sum } from './costs.ts'
+import { Dealer, type DealLimits } from './dealer.ts'
+import { keyOf, type Layout, type NodeSet, setsOf } from './layout.ts'
+import { distribute } from './logs.ts'
+import { type PlanInput, plan, withLeaders } from './planner.ts'
+import { adaptSets, regroup } from './set-planner.ts'
+
+// The planners by count choose the sets of nodes. For that they get equal *slots* in place of the
+// partitions, of which each present set holds as many as its partitions cost. The dealer then gives
+// the partitions to the chosen sets.
+
+/** A layout replaces a valid one only if it relieves a full node by this part of its load. */
+const GAIN_MIN = 0.05
+
+export interface LayoutInput extends PlanInput {
+  readonly settings: Pick<ClusterSettings, 'partitions' | 'replicas' | 'placement'>
+  /** The target to adapt. Without one, the number of copies is not limited. */
+  readonly previous: Layout | undefined
+}
+
+export function planByCount(input: LayoutInput): Layout {
+  const { settings, previous } = input
+  if (settings.placement !== 'sets') return plan({ ...input, current: previous ?? [] }).desired
+  return previous === undefined ? regroup(input) : adaptSets(input, previous)
+}
+
+export function planByCost(input: LayoutInput, costs: Costs): Layout {
+  const deal = (sets: readonly NodeSet[]) => new Dealer(input.current, sets, costs).evenOut().layout
+  const layout = deal(plannedSets(input, costs))
+  const other = isUneven(layout, costs) ? deal(setsBesideLargest(input, layout, costs)) : layout
+  return withLeaders(input, isClearlyBetter(other, layout, costs) ? other : layout)
+}
+
+/** Evens out `layout`, which must suit the nodes. Returns undefined if that gains too little. */
+export function rebalance(
+  input: LayoutInput,
+  layout: Layout,
+  costs: Costs,
+  limits?: DealLimits
+): Layout | undefined {
+  const present = setsOf(layout)
+  const known = new Set(layout.map(keyOf))
+  let best = layout
+  const tryWith = (more: readonly NodeSet[]): void => {
+    const sets = [...present, ...more.filter(({ nodes }) => !known.has(keyOf(nodes)))]
+    const dealt = new Dealer(layout, sets, costs, limits).evenOut().layout
+    if (isClearlyBetter(dealt, best, costs)) best = dealt
+  }
+  tryWith([])
+  // Each further set is another log, so none is added without need.
+  if (isUneven(best, costs))
+    tryWith(plannedSets({ ...input, current: best, previous: best }, costs))
+  if (isUneven(best, costs)) tryWith(setsBesideLargest(input, best, costs))
+  return best === layout ? undefined : withLeaders(input, best)
+}
+
+const isUneven = (layout: Layout, costs: Costs): boolean =>
+  excessesOf(layout, costs).some(({ ratio }) => ratio > RATIO_MAX)
+
+/**
+ * Slots can be divided among overlapping sets, but a large partition cannot. This plans as if its
+ * set held everything, which therefore keeps as much as its nodes may have.
+ */
+function setsBesideLargest(
+  input: LayoutInput,
+  layout: Layout,
+  { costs }: Costs
+): readonly NodeSet[] {
+  const nodes = layout[costs.indexOf(Math.max(...costs))] ?? []
+  return setsOf(regroup({ ...input, current: layout.map(() => nodes) }))
+}
+
+/** Compares the fullest nodes, then the second fullest, and so on down to the mean. */
+function isClearlyBetter(layout: Layout, other: Layout, costs: Costs): boolean {
+  const own = excessesOf(layout, costs)
+  for (const [i, { ratio }] of excessesOf(other, costs).entries()) {
+    const gain = 1 - (own[i]?.ratio ?? 0) / ratio
+    if (ratio <= 1 + GAIN_MIN || gain < -GAIN_MIN / 2) return false
+    if (gain >= GAIN_MIN) return true
+  }
+  return false
+}
+
+function plannedSets(input: LayoutInput, { costs }: Costs): readonly NodeSet[] {
+  const { current, previous } = input
+  const placeOf = (p: number): string => `${keyOf(current[p] ?? [])} ${keyOf(previous?.[p] ?? [])}`
+  const alike = [...Map.groupBy(current.keys(), placeOf).values()]
+  const counts = alike.map(() => 1)
+  const weights = alike.map((partitions) => sum(partitions.map((p) => costs[p] as number)))
+  const limits = alike.map(() => current.length)
+  distribute(counts, weights, limits, current.length)
+  const slotsOf = (layout: Layout): Layout =>
+    alike.flatMap(([p = 0], i) => Array.from({ length: counts[i] ?? 0 }, () => layout[p] ?? []))
+  const slots = { current: slotsOf(current), previous: previous && slotsOf(previous) }
+  return setsOf(planByCount({ ...input, ...slots }))
+}
+
+/** A positive hash of everything that decides which layouts are valid. */
+export function fingerprintOf({ nodes, settings }: LayoutInput): number {
+  const facts = nodes.map(({ id, zone, machine, weight }) => [id, zone, machine, weight])
+  const lines = [[settings.replicas], ...facts].map((fact) => JSON.stringify(fact))
+  return 1 + Number(hash64(utf8(lines.sort().join())) >> 16n)
+}
