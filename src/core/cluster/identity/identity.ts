@@ -64,7 +64,14 @@ export interface Identity {
   readonly lostRecords?: readonly SavedLoss[] | undefined
 }
 
-type SavedLoss = readonly [log: LogId, isTermLost: number, lastIndex: number, lastTerm: number]
+/** `seenIn` is the newest segment during which the log was seen to end in that hole, or 0. */
+type SavedLoss = readonly [
+  log: LogId,
+  isTermLost: number,
+  lastIndex: number,
+  lastTerm: number,
+  seenIn?: number
+]
 
 export type DamageMarks = Pick<
   Identity,
@@ -206,7 +213,7 @@ function isPairs(value: unknown): value is readonly (readonly [number, number])[
 }
 
 function isLosses(value: unknown): value is readonly SavedLoss[] {
-  return Array.isArray(value) && value.every((item) => isNumbers(item) && item.length === 4)
+  return Array.isArray(value) && value.every((item) => isNumbers(item) && item.length >= 4)
 }
 
 function parse(text: string): Readonly<Record<string, unknown>> {

@@ -19,6 +19,8 @@ export class LogGaps {
   isOpen = false
   /** The groups whose replica id or snapshot was in a gap. Only a checkpoint can name them. */
   readonly unnamed = new Set<LogId>()
+  /** The groups that no record or gap after the first checkpoint has given other entries. */
+  readonly unchangedEnds = new Set<LogId>()
   readonly #unknownTerms = new Set<LogId>()
   readonly #unknownEnds = new Set<LogId>()
   /** For a log that ends in a hole: the highest term that the entry at `index` can have had. */
@@ -27,6 +29,7 @@ export class LogGaps {
   onGap(groups: Iterable<GroupIndex>): void {
     probe('storage: a log has a gap')
     this.isOpen = true
+    this.unchangedEnds.clear()
     for (const { alive, group } of groups) {
       if (!alive) continue
       this.#unknownTerms.add(group)
@@ -46,6 +49,7 @@ export class LogGaps {
   onDamagedEntries(index: GroupIndex, { first, last }: ClaimedEntries): boolean {
     if (!index.alive || this.isEndUnknown(index.group) || first !== index.last + 1) return false
     probe('storage: a damaged record has only entries of a known group')
+    this.unchangedEnds.delete(index.group)
     // The term of the last entry is not verified, so it counts only if it continues the log too.
     if (last?.term === index.lastTerm) this.#lastTerms.set(index.group, last)
     else this.#lastTerms.delete(index.group)

@@ -30,6 +30,8 @@ export interface LogDamage {
   /** One for each damaged place. */
   readonly findings: readonly string[]
   readonly losses: ReadonlyMap<LogId, Loss>
+  /** The groups that got no entries since the oldest segment began. */
+  readonly unchangedEnds: ReadonlySet<LogId>
   /** Whether the lost records may have created or replaced replicas. */
   readonly mayHideReplicas: boolean
   /** Set if the log is good for reading only. */
@@ -174,7 +176,14 @@ class SegmentScan {
       const loss = gaps.lossOf(index)
       if (loss !== undefined) losses.set(index.group, loss)
     }
-    const damage = { findings: this.#findings, losses, mayHideReplicas: gaps.isOpen, refusal }
+    const { unchangedEnds } = gaps
+    const damage = {
+      findings: this.#findings,
+      losses,
+      unchangedEnds,
+      mayHideReplicas: gaps.isOpen,
+      refusal
+    }
     const end = { sequence, crc: this.#crc }
     return { disk: this.#disk, groups, segments: this.#segments, ...end, damage }
   }

@@ -85,8 +85,8 @@ export class RecordReplay {
         `the checkpoint has the wrong snapshot index for group ${summary.group}`
       )
       index.hardState = summary.hardState
-      if (!this.#isFirstRecord)
-        gaps.afterCheckpoint(index, index.presentUpTo(index.last) < index.last)
+      if (this.#isFirstRecord) gaps.unchangedEnds.add(index.group)
+      else gaps.afterCheckpoint(index, index.presentUpTo(index.last) < index.last)
     }
     assert(
       summaries.length === this.groups.size,
@@ -102,6 +102,7 @@ export class RecordReplay {
     this.gaps.beforeChange(index)
     const isEndUnknown = this.gaps.isEndUnknown(index.group)
     if (header.kind === RecordKind.entries) {
+      this.gaps.unchangedEnds.delete(index.group)
       const entry = isEndUnknown ? new EntryCursor(payload).next() : undefined
       if (entry !== undefined) this.gaps.beforeEntries(index, entry)
       index.addRecord(first, first + count, position)

@@ -33,16 +33,14 @@ export interface LossesDeps
 /** The losses that an earlier process has saved, together with those that `log` shows. */
 export function knownLosses({ lostRecords = [] }: DamageMarks, log: NodeLog): Map<LogId, Loss> {
   const losses = new Map(log.damage.losses)
-  for (const [group, isTermLost, lastIndex, lastTerm] of lostRecords) {
+  for (const [group, isTermLost, lastIndex, lastTerm, seenIn = 0] of lostRecords) {
     const saved = { isTermLost: isTermLost !== 0, lastIndex, lastTerm }
     const found = losses.get(group)
-    // A hole outlives the segment with the damage. The log then takes the current term for that of
+    // A hole outlives the segment with the damage. The log then takes a recent term for that of
     // its entries, but the replica has begun that term since, and no candidate would cover it.
-    const isOldHole = log.damage.findings.length === 0 && found?.lastIndex === lastIndex
-    losses.set(
-      group,
-      isOldHole && !found.isTermLost ? saved : (combineLosses(saved, found) ?? saved)
-    )
+    // It is the same hole if it was seen after the oldest segment began, and no record changes it.
+    const isOldHole = log.damage.unchangedEnds.has(group) && log.segmentRange()[0] <= seenIn
+    losses.set(group, isOldHole ? saved : (combineLosses(saved, found) ?? saved))
   }
   return losses
 }
@@ -56,6 +54,7 @@ export class Losses {
   readonly #losses: Map<LogId, Loss>
   readonly #leaderlessTicks = new Map<LogId, number>()
   #isSaving = false
+  #savedSegment = 0
 
   /** Throws DiskFault. */
   constructor(deps: LossesDeps) {
@@ -110,6 +109,7 @@ export class Losses {
   tick(): void {
     if (this.#losses.size === 0 || this.#isSaving) return
     const { nodeReplicas, fatal } = this.#deps
+    if (nodeReplicas.log.segmentRange()[1] > this.#savedSegment) this.#save()
     const changes = [...this.#losses].flatMap(([group, saved]) => {
       const loss = this.#currentLoss(group, saved)
       return loss?.isTermLost === saved.isTermLost ? [] : [[group, loss] as const]
@@ -162,9 +162,19 @@ export class Losses {
   }
 
   #save(): void {
-    const lostRecords = [...this.#losses].map(
-      ([group, loss]) => [group, Number(loss.isTermLost), loss.lastIndex, loss.lastTerm] as const
-    )
+    const { log } = this.#deps.nodeReplicas
+    this.#savedSegment = log.segmentRange()[1]
+    const lostRecords = [...this.#losses].map(([group, { isTermLost, lastIndex, lastTerm }]) => {
+      const layout = log.layoutOf(group)
+      const endsInHole = layout !== undefined && layout.presentUpTo(layout.last) < layout.last
+      return [
+        group,
+        Number(isTermLost),
+        lastIndex,
+        lastTerm,
+        endsInHole ? this.#savedSegment : 0
+      ] as const
+    })
     this.#deps.saveMarks({ lostRecords: lostRecords.length === 0 ? undefined : lostRecords })
   }
 

@@ -1,12 +1,15 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import { knownLosses } from '../../../../../src/core/data/integrity/lost-records/losses.ts'
+import { segmentName } from '../../../../../src/core/storage/log/log-segments.ts'
 import { entry, LogHarness, snapshotAt } from '../../../../support/storage/log-harness.ts'
 
 // A replica that has lost entries begins a new term. If a restart took the lost entries to be of
 // that term, the replica would refuse its vote to the very log that has them.
 
-const MARKS = { damaged: [], lostRecords: [[1, 0, 2, 3]] } as const
+/** The loss after a start, if entry 2 of term 3 was last seen missing during `segment`. */
+const lossIn = ({ log }: LogHarness, segment: number) =>
+  knownLosses({ damaged: [], lostRecords: [[1, 0, 2, 3, segment]] }, log).get(1)
 
 /** Appends entry 2 in `term`, and restarts with that record damaged. */
 function loseEntry(harness: LogHarness, term: number): void {
@@ -36,11 +39,31 @@ test.each([false, true])('a loss keeps its term; the damaged segment is gone: %s
   harness.commit()
   harness.crash()
   expect(harness.log.damage.findings).toHaveLength(isGone ? 0 : 1)
-  expect(knownLosses(MARKS, harness.log).get(1)).toMatchObject({ lastIndex: 2, lastTerm: 3 })
+  expect(lossIn(harness, harness.log.segmentRange()[1])).toMatchObject({
+    lastIndex: 2,
+    lastTerm: 3
+  })
 })
 
 test('the loss of a later entry at the same index counts', () => {
   const harness = afterLossAndNewTerm()
   loseEntry(harness, 5)
-  expect(knownLosses(MARKS, harness.log).get(1)).toMatchObject({ lastIndex: 2, lastTerm: 5 })
+  expect(lossIn(harness, harness.log.segmentRange()[1])).toMatchObject({
+    lastIndex: 2,
+    lastTerm: 5
+  })
+})
+
+test('so does its loss with the whole oldest segment, which leaves no other trace', () => {
+  const harness = afterLossAndNewTerm()
+  const [, seenIn] = harness.log.segmentRange()
+  harness.log.setHardState(1, { term: 5, vote: 0 })
+  harness.log.append(1, [entry(2, 5)])
+  harness.commit()
+  harness.log.rotate()
+  harness.commit()
+  for (const name of harness.disk.list()) if (name <= segmentName(seenIn)) harness.disk.remove(name)
+  harness.crash()
+  expect(harness.log.damage.findings).toEqual([])
+  expect(lossIn(harness, seenIn)).toMatchObject({ lastIndex: 2, lastTerm: 5 })
 })
