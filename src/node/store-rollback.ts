@@ -2,10 +2,12 @@ import path from 'node:path'
 import { type Disk, DiskFault, isOutOfSpace } from '../base/platform/disk.ts'
 import { errorMessage } from '../base/platform/errors.ts'
 import { silentLogger } from '../base/platform/logger.ts'
+import type { StateStore } from '../base/platform/state-store.ts'
 import { removeTemporary } from '../base/platform/temporary-files.ts'
 import { Malformed } from '../base/protocol/bytes.ts'
 import { hasAllValueFiles, isReplayable } from '../core/data/recovery/replayability.ts'
 import { OLD_STORES } from '../core/migration/stores/old-stores.ts'
+import { LOG_END_KEY, readRecord } from '../core/runtime/node-records.ts'
 import { isFileError } from '../core/storage/checksums/file-errors.ts'
 import { LINK_PREFIX } from '../core/storage/checksums/file-names.ts'
 import {
@@ -56,30 +58,40 @@ function skippedBatchIn(directory: string): SkippedBatch | undefined {
 }
 
 async function losesNothing(directory: string, batch: SkippedBatch, disk: Disk): Promise<boolean> {
-  const copy = path.join(directory, `${LINK_PREFIX}rollback`)
-  removeTemporary(copy)
   try {
-    copyStore(directory, copy, true)
-    truncateAt(copy, batch)
-    return await isComplete(copy, disk)
+    // Only the later batches know how far the Raft log must reach.
+    const readLogEnd = (store: StateStore): number => readRecord(store, LOG_END_KEY, 1)?.[0] ?? 0
+    const logEnd = await withCopy(directory, undefined, readLogEnd)
+    return await withCopy(directory, batch, async (store) => {
+      const files = openFiles(directory)
+      const hasFiles = await new Promise<boolean>((done) => hasAllValueFiles(store, files, done))
+      return hasFiles && isReplayable(store, disk, logEnd)
+    })
   } catch (error) {
     // The start meets this further damage again, and reports it.
     const isDamage = [DiskFault, LogCorrupt, Malformed].some((kind) => error instanceof kind)
     if (isDamage && !isOutOfSpace(error)) return false
     throw error
-  } finally {
-    removeTemporary(copy)
   }
 }
 
-async function isComplete(directory: string, disk: Disk): Promise<boolean> {
-  await repairTables(directory, { migration: OLD_STORES })
-  const valueDisk = openFiles(directory)
-  const store = await openSafeLevel(directory, { migration: OLD_STORES })
+/** Opens a temporary copy of the store, which ends before the batch `end` if that is given. */
+async function withCopy<T>(
+  directory: string,
+  end: SkippedBatch | undefined,
+  use: (store: StateStore) => T | Promise<T>
+): Promise<T> {
+  const copy = path.join(directory, `${LINK_PREFIX}rollback`)
+  let store: StateStore | undefined
+  removeTemporary(copy)
   try {
-    const hasFiles = await new Promise<boolean>((done) => hasAllValueFiles(store, valueDisk, done))
-    return hasFiles && isReplayable(store, disk)
+    copyStore(directory, copy, true)
+    if (end !== undefined) truncateAt(copy, end)
+    await repairTables(copy, { migration: OLD_STORES })
+    store = await openSafeLevel(copy, { migration: OLD_STORES })
+    return await use(store)
   } finally {
-    await new Promise<void>((done) => store.close(done))
+    await new Promise<void>((done) => (store ? store.close(done) : done()))
+    removeTemporary(copy)
   }
 }

@@ -1,7 +1,6 @@
 import fs from 'node:fs'
 import path from 'node:path'
 import { LINK_PREFIX } from './checksums/file-names.ts'
-import { isOldValuesDirectory } from './level/old-values.ts'
 import { isValueFile } from './values/value-files.ts'
 
 /**
@@ -10,9 +9,10 @@ import { isValueFile } from './values/value-files.ts'
  */
 export function copyStore(from: string, to: string, isTemporary: boolean): void {
   fs.mkdirSync(to)
-  for (const name of fs.readdirSync(from)) {
+  for (const entry of fs.readdirSync(from, { withFileTypes: true })) {
+    const { name } = entry
     if (name === 'LOCK' || name.startsWith('LOG') || name.startsWith(LINK_PREFIX)) continue
-    if (isOldValuesDirectory(name)) continue
+    if (entry.isDirectory()) continue
     const [original, copy] = [path.join(from, name), path.join(to, name)]
     if (!/\.(ldb|sst)$/.test(name) && !isValueFile(name)) fs.copyFileSync(original, copy)
     else {

@@ -7,6 +7,7 @@ import { termAt } from '../../../src/core/data/replicas/open-replicas.ts'
 import { findSkippedBatch } from '../../../src/core/storage/checksums/skipped-batches.ts'
 import { openFiles } from '../../../src/core/storage/files.ts'
 import { openLog } from '../../../src/core/storage/log/log.ts'
+import { segmentName } from '../../../src/core/storage/log/log-segments.ts'
 import { isValueFile } from '../../../src/core/storage/values/value-files.ts'
 import { createNode } from '../../../src/node/index.ts'
 import { rollBackDamagedBatch } from '../../../src/node/store-rollback.ts'
@@ -50,6 +51,7 @@ beforeAll(async () => {
 function damagedCopy(flush: string): string {
   const data = fs.mkdtempSync(join(sandbox.directory, 'copy-'))
   fs.cpSync(original, data, { recursive: true, filter: (file) => !file.includes('reserve-') })
+  fs.mkdirSync(join(data, 'state', 'lost+found'))
   const file = writeAheadLog(data)
   changeBytes({ file, offset: fs.readFileSync(file).indexOf(flush), length: 40 }, (byte) => ~byte)
   expect(findSkippedBatch(join(data, 'state'))).toBeDefined()
@@ -92,5 +94,12 @@ test('the later batches stay if the log has dropped their entries', async () => 
   log.compact(1, { ...stored.snapshot, index, term: termAt(stored, index) })
   expect(await new Promise((done) => log.commit(done))).toBeUndefined()
   await new Promise<void>((done) => log.close(done))
+  expect(await isRolledBack(data)).toBe(false)
+})
+
+test('the later batches stay if the log has lost its end', async () => {
+  const data = damagedCopy('second/')
+  const segment = join(data, 'log', segmentName(1))
+  fs.truncateSync(segment, fs.readFileSync(segment).indexOf('third/'))
   expect(await isRolledBack(data)).toBe(false)
 })

@@ -1,6 +1,5 @@
 import type { Disk } from '../../../base/platform/disk.ts'
 import { readLatestPage, type StateStore } from '../../../base/platform/state-store.ts'
-import { LOG_END_KEY, readRecord } from '../../runtime/node-records.ts'
 import { decodeMeta, logPositionOf } from '../../state/meta.ts'
 import { META_KEY } from '../../state/row-keys.ts'
 import { readLog } from '../../storage/log/log.ts'
@@ -20,17 +19,17 @@ import { INITIAL_POSITION } from '../replicas/stored-states.ts'
 // has all that an earlier state of its store needs.
 
 /**
- * Whether each log on `disk` continues its state. A log that was split off, merged or deleted since
- * does not. Throws DiskFault, LogCorrupt or Malformed.
+ * Whether each log on `disk` continues its state, without a loss up to the record `logEnd`. A log
+ * that was split off, merged or deleted since does not. Throws DiskFault, LogCorrupt or Malformed.
  */
-export function isReplayable(store: StateStore, disk: Disk): boolean {
-  const [logEnd = 0] = readRecord(store, LOG_END_KEY, 1) ?? []
+export function isReplayable(store: StateStore, disk: Disk, logEnd: number): boolean {
   const log = readLog(disk, logEnd)
+  if (log.damage.refusal !== undefined || log.damage.losses.size > 0) return false
   return log.groups().every(({ group, replica, start }) => {
     const row = store.get(stateKey(statePrefix(group, currentGeneration(store, group)), META_KEY))
     const meta = row && decodeMeta(row)
     if (replica === 0) return meta === undefined || meta.role === 'guest'
-    if (meta?.role === 'guest' || log.layoutOf(group)?.holes().length) return false
+    if (meta?.role === 'guest') return false
     return (meta ? logPositionOf(meta) : INITIAL_POSITION).index >= start.snapshot.index
   })
 }
