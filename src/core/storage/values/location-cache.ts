@@ -69,6 +69,10 @@ export class LocationCache {
     return this.#bytes
   }
 
+  get isFull(): boolean {
+    return this.#bytes + BUCKET_BYTES > this.#options.bytesMax
+  }
+
   get tables(): LocationTables {
     return { hashSeed: this.#hashSeed, groups: this.#groups }
   }

@@ -29,6 +29,7 @@ import { Collector } from './collector.ts'
 import { LiveBytes } from './live-bytes.ts'
 import { readLiveRecord } from './live-records.ts'
 import { LocationCache } from './location-cache.ts'
+import { LocationLoader } from './location-loader.ts'
 import { OffloadedRow, type RowWrite, type UnflushedRow } from './offloaded-row.ts'
 import {
   encodeReference,
@@ -51,6 +52,8 @@ export interface ValueLimits {
   readonly mediumValueBytes: number
   /** The memory for the locations of such records. */
   readonly locationCacheBytes: number
+  /** All locations of a group are loaded after this many lookups of single ones. */
+  readonly locationMisses: number
   /** A value file ends with the value that takes it to this size. */
   readonly valueFileBytes: number
 }
@@ -59,6 +62,7 @@ export const VALUE_LIMITS: ValueLimits = {
   largeValueBytes: 16 * 1024,
   mediumValueBytes: 512,
   locationCacheBytes: 64 * 1024 * 1024,
+  locationMisses: 64,
   valueFileBytes: 64 * 1024 * 1024
 }
 
@@ -112,6 +116,7 @@ export class SeparatedStore implements StateStore {
   readonly #files: ValueFiles
   readonly #live = new LiveBytes()
   readonly #locations: LocationCache
+  readonly #loader: LocationLoader
   readonly #views = new Set<ValueView>()
   readonly #collector: Collector
   /** Taken by the caller's writes and by the collector's steps. */
@@ -140,9 +145,15 @@ export class SeparatedStore implements StateStore {
     const bytesMax = limits.locationCacheBytes
     const record = rows.get(SAVED_LOCATIONS_KEY)
     this.#hasSavedLocations = record !== undefined
-    const saved = takeSavedLocations(disk, record, bytesMax)
+    const saved = takeSavedLocations(disk, rows, record, bytesMax)
     this.#locations = new LocationCache({ bytesMax, hashSeed, lastFile }, saved)
-    this.reader = new ValueReader({ rows, disk, locations: this.#locations, onFault })
+    const shared = { rows, locations: this.#locations, onFault }
+    this.#loader = new LocationLoader({
+      ...shared,
+      missesMin: limits.locationMisses,
+      exclusively: (work, done) => this.#exclusively((end) => work(() => end(undefined)), done)
+    })
+    this.reader = new ValueReader({ ...shared, disk, onMiss: (key) => this.#loader.onMiss(key) })
     this.#collector = new Collector({
       rows,
       room: this.room,
@@ -185,10 +196,11 @@ export class SeparatedStore implements StateStore {
     return this.#live.within(range)
   }
 
-  /** Drives the collection of garbage; call a few times a second. */
+  /** Drives the collection of garbage and the loading of locations; call a few times a second. */
   tick(now: number, level: DiskLevel): void {
     this.room.level = level
     if (!this.#isClosed) this.#collector.tick(now)
+    if (!this.#isClosed) this.#loader.proceed()
   }
 
   /** Collects all garbage that the value files have now. */
@@ -215,6 +227,7 @@ export class SeparatedStore implements StateStore {
   /** Call when the state of `group` is replaced, dropped or repaired. */
   forgetLocations(group: GroupId): void {
     this.#locations.clear(group)
+    this.#loader.forget(group)
   }
 
   view(range?: KeyRange): StateView {
@@ -291,7 +304,7 @@ export class SeparatedStore implements StateStore {
     if (!isWanted || this.#isClosed || this.#fault !== undefined) return this.close(done)
     const save = (end: Done): void => {
       if (!this.room.isAmple(bytes)) return end(undefined)
-      const value = saveLocations(disk, this.#locations.tables)
+      const value = saveLocations(disk, this.#rows, this.#locations.tables)
       this.#rows.write([{ key: SAVED_LOCATIONS_KEY, value }], end)
     }
     this.#exclusively(

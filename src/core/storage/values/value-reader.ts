@@ -38,6 +38,8 @@ interface ValueReaderDeps {
   readonly rows: StateStore
   readonly disk: Disk
   readonly locations: LocationCache
+  /** Called for a lookup that a cached location would have saved. */
+  readonly onMiss: (key: Uint8Array) => void
   /** Called with StateDamaged for a value that is not intact. */
   readonly onFault: (fault: DiskFault) => void
 }
@@ -58,6 +60,7 @@ export class ValueReader {
   lookUp(key: Uint8Array): Uint8Array | undefined {
     const row = this.#deps.rows.get(key)
     if (row === undefined || !isReference(row)) return row
+    this.#deps.onMiss(key)
     const reference = decodeReference(key, row)
     if (reference !== undefined) this.#deps.locations.onRead(key, reference)
     return this.#follow(key, row)
@@ -71,6 +74,7 @@ export class ValueReader {
     // The location is not cached, because the next call would then read a value that may be cold.
     const row = this.#deps.rows.get(key)
     if (row === undefined || !isReference(row)) return row
+    if (!this.hasLocation(key)) this.#deps.onMiss(key)
     const length = decodeReference(key, row)?.length
     const head = headOf(row).subarray(0, Math.min(length ?? 0, VALUE_HEAD_BYTES))
     return length !== undefined && isEnough(head) ? { head, length } : this.#follow(key, row)

@@ -1,9 +1,10 @@
 import { describe, expect, test } from 'vitest'
-import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
+import { equalBytes, utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import { sealedRow } from '../../../../../src/core/state/record-hash.ts'
-import { blockKey } from '../../../../../src/core/state/row-keys.ts'
+import { blockKey, META_KEY } from '../../../../../src/core/state/row-keys.ts'
 import {
   liveBytesKey,
+  PREFIX_BYTES,
   SAVED_LOCATIONS_KEY,
   stateKey,
   statePrefix,
@@ -198,6 +199,13 @@ describe('saved locations', () => {
   test.each<[string, (harness: SeparatedHarness) => void]>([
     ['a flipped bit', ({ disk }) => disk.flipBit(FILE, 50)],
     ['a shortened file', ({ disk }) => disk.truncate(FILE, 10)],
+    [
+      'another state of the group',
+      ({ rows }) =>
+        rows.alter([
+          { key: stateKey(keyOf('').subarray(0, PREFIX_BYTES), META_KEY), value: Uint8Array.of(1) }
+        ])
+    ],
     ['a missing file', ({ disk }) => disk.remove(FILE)],
     [
       'a shortened record',
@@ -208,6 +216,25 @@ describe('saved locations', () => {
     damage(harness)
     expect(expectRecords(harness, 'old')).toBe(20)
   })
+})
+
+test('after a crash, a few lookups load all locations, also beside writes', () => {
+  const harness = new SeparatedHarness('loading', {
+    version: 5,
+    limits: { ...VALUE_LIMITS, locationMisses: 2 }
+  })
+  const keys = numbers(5_000).map((i) => keyOf(`${i}`))
+  put(harness, numbers(keys.length), 'old')
+  harness.crash()
+  for (const key of keys.slice(0, 2)) harness.store.get(key)
+  harness.tick()
+  put(harness, numbers(1_000), 'new')
+  harness.collect(500)
+  const lookups = countLookups(harness)
+  const isRight = (key: Uint8Array, i: number): boolean =>
+    equalBytes(harness.store.get(key) as Uint8Array, recordOf(key, i < 1_000 ? 'new' : 'old'))
+  expect(keys.filter(isRight)).toHaveLength(keys.length)
+  expect(lookups()).toBeLessThan(10)
 })
 
 describe('the location cache', () => {

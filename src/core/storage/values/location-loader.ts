@@ -1,0 +1,95 @@
+import { probe } from '../../../base/platform/code-probe.ts'
+import type { DiskFault } from '../../../base/platform/disk.ts'
+import {
+  isLastPage,
+  type KeyRange,
+  readLatestPage,
+  type StateStore
+} from '../../../base/platform/state-store.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
+import { groupOfStateKey, isUserKey, PREFIX_BYTES, prefixRange, rangeAfter } from '../store-keys.ts'
+import { fetchAll } from '../fetch-all.ts'
+import type { LocationCache } from './location-cache.ts'
+import { decodeReference } from './reference.ts'
+
+const PAGE_ROWS = 4_096
+/**
+ * A page takes ten turns of a busy event loop, so several are read at once. Each needs about 10 MiB
+ * of memory, and flushes wait for them.
+ */
+const PAGES_MAX = 4
+
+interface LocationLoaderDeps {
+  readonly rows: StateStore
+  readonly locations: LocationCache
+  /** A group is loaded after this many lookups that a location would have saved. */
+  readonly missesMin: number
+  /** Runs `work` while nothing writes. */
+  readonly exclusively: (
+    work: (end: () => void) => void,
+    done: (fault: DiskFault | undefined) => void
+  ) => void
+  readonly onFault: (fault: DiskFault) => void
+}
+
+/**
+ * Fills the location cache from the references, after a crash or a snapshot has left it empty.
+ * Reading them in order takes about 10 µs each. Single lookups take fifty times as long, with
+ * the compactions that LevelDB starts for them.
+ */
+export class LocationLoader {
+  readonly #deps: LocationLoaderDeps
+  readonly #misses = new Map<GroupId, number>()
+  /** The rows that are still to be read, of each group that is due. */
+  readonly #unread = new Map<GroupId, KeyRange>()
+  #isReading = false
+
+  constructor(deps: LocationLoaderDeps) {
+    this.#deps = deps
+  }
+
+  /** Call when a lookup has found a reference in the group's current generation. */
+  onMiss(key: Uint8Array): void {
+    const group = groupOfStateKey(key)
+    if (group === undefined || !isUserKey(key)) return
+    const misses = (this.#misses.get(group) ?? 0) + 1
+    this.#misses.set(group, misses)
+    if (misses === this.#deps.missesMin)
+      this.#unread.set(group, prefixRange(Uint8Array.from(key.subarray(0, PREFIX_BYTES + 1))))
+  }
+
+  forget(group: GroupId): void {
+    this.#misses.delete(group)
+    this.#unread.delete(group)
+  }
+
+  /** Reads until no group is due, or the cache is full. */
+  proceed(): void {
+    const { locations, exclusively } = this.#deps
+    if (this.#unread.size === 0 || this.#isReading || locations.isFull) return
+    this.#isReading = true
+    const pages = [...this.#unread].slice(0, PAGES_MAX)
+    exclusively(
+      (end) => fetchAll(pages, (page, done) => this.#readPage(...page, done), end),
+      (writeFault) => {
+        this.#isReading = false
+        if (writeFault === undefined) this.proceed()
+      }
+    )
+  }
+
+  /** A write between the read and the update would leave an outdated location. */
+  #readPage(group: GroupId, range: KeyRange, done: () => void): void {
+    const { rows, locations, onFault } = this.#deps
+    readLatestPage(rows, range, PAGE_ROWS, (fault, entries) => {
+      if (this.#unread.get(group) !== range) return done()
+      probe('storage: locations are loaded from the references')
+      for (const [key, row] of entries) locations.update(key, decodeReference(key, row))
+      const last = isLastPage(entries, PAGE_ROWS) ? undefined : entries.at(-1)
+      if (last === undefined) this.#unread.delete(group)
+      else this.#unread.set(group, rangeAfter(range, last[0]))
+      if (fault !== undefined) onFault(fault)
+      done()
+    })
+  }
+}
