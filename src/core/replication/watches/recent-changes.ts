@@ -1,4 +1,5 @@
 import { indexOfFirst } from '../../../base/platform/binary-search.ts'
+import { free } from '../../../base/platform/large-buffers.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
 import type { KeyChange } from '../../state/keys.ts'
 
@@ -48,6 +49,7 @@ class Block {
   readonly #bytes: Uint8Array
   readonly #view: DataView
   #largeRecords: Map<number, Uint8Array> | undefined
+  #hasViews = false
 
   constructor(length: number) {
     this.#bytes = new Uint8Array(length)
@@ -86,6 +88,7 @@ class Block {
   }
 
   read(at: number): StampedChange {
+    this.#hasViews = true
     const kind = this.#view.getUint8(at + AT.kind)
     const keyEnd = this.#keyEnd(at)
     return {
@@ -106,6 +109,11 @@ class Block {
     this.#largeRecords?.delete(at)
     const view = this.#view
     return ENTRY_BYTES + view.getUint32(at + AT.keyLength) + view.getUint32(at + AT.recordLength)
+  }
+
+  /** A block is old when it is evicted, so otherwise only a full garbage collection frees it. */
+  discard(): void {
+    if (!this.#hasViews) free(this.#bytes)
   }
 
   #keyEnd(at: number): number {
@@ -254,7 +262,7 @@ export class RecentChanges {
       this.#bytes -= block.evict(this.#first)
       this.#first = block.next(this.#first)
       if (this.#first < block.end) continue
-      this.#blocks.shift()
+      this.#blocks.shift()?.discard()
       this.#first = 0
       block = this.#blocks[0]
     }

@@ -100,3 +100,12 @@ test('a change without its value counts as compacted, but can still be matched',
   expect([history.compactedUpTo, history.evictedUpTo]).toEqual([2, 1])
   expect([...history.copy(3).changes].map(({ position }) => position)).toEqual([3])
 })
+
+test('a change that was read keeps its bytes after its eviction', () => {
+  const recent = new RecentChanges(0)
+  const record = new Uint8Array(4_096).fill(7)
+  recent.add({ position: 1, revision: 1, rowKey: Uint8Array.of(1), record, expired: false }, 0)
+  const [first] = recent.after(0)
+  recent.evictUpTo(1, 0)
+  expect([recent.count, first?.change.record]).toEqual([0, record])
+})
