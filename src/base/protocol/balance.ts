@@ -9,13 +9,19 @@ export interface Balance {
   readonly isBySize?: boolean
   /** The last reported size of each partition, without its history. Absent while all are small. */
   readonly bytes?: readonly number[] | undefined
-  /** The work of each partition at the last balancing by load, in any unit. */
+  /** The work of each partition at the last balancing by load, as the least bytes it counts as. */
   readonly work?: readonly number[] | undefined
   /** Set while the layout stems from these figures: a hash of the nodes that it was planned for. */
   readonly plannedFor?: number | undefined
   /** Set from an operator's request until the planner has answered it. */
   readonly isRequested?: boolean
 }
+
+/**
+ * The sizes in the map may be off by about this much. Every partition counts as at least its part
+ * of that, so empty ones are spread by their number.
+ */
+export const SIZE_PRECISION_BYTES = 16 * 1024 * 1024
 
 const FLAGS = { isBySize: 1, bytes: 2, work: 4, plannedFor: 8, isRequested: 16 } as const
 const FIELDS = Object.keys(FLAGS) as readonly (keyof Balance)[]

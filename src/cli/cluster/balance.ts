@@ -2,7 +2,7 @@ import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import type { OperatorChange } from '../../base/protocol/cluster-operation.ts'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
-import { computePlan } from '../../core/placement/preview.ts'
+import { computePlan, lackOfRoom } from '../../core/placement/preview.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import { applyChange, isPlacementSettled } from './change.ts'
@@ -21,6 +21,8 @@ export async function balance(invocation: Invocation): Promise<CommandResult> {
     // If the plan fails, the cluster refuses the change for the same reason.
     const plan = computePlan({ view, waiting: [], isSettled: true }, [change])
     moves = 'code' in plan ? 0 : plan.moves.filter(({ partition }) => partition !== null).length
+    const lack = 'code' in plan ? undefined : lackOfRoom(plan, view)
+    if (lack !== undefined) throw errorOf(failure('unavailable', `nothing moves, because ${lack}`))
     return change
   })
   const subject = moves === 1 ? '1 partition' : `${moves} partitions`

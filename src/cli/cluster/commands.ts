@@ -193,7 +193,7 @@ const balance: ClientCommand = {
   summary: 'even out the data or the load now',
   description: `Moves partitions so that the nodes have equal shares of the bytes, or of the
 work. A balance by load holds until the next "cluster balance". Preview it with
-"keymesh cluster plan --balance BY".`,
+"keymesh cluster plan --balance BY". Needs the setting "balance size".`,
   options: options(CLIENT_SETTINGS, [WAIT]),
   examples: ['keymesh cluster balance load --wait'],
   run: async (invocation) => (await import('./balance.ts')).balance(invocation)

@@ -1,8 +1,8 @@
+import { sum } from '../../base/platform/sum.ts'
 import type { PlacementStatus } from '../../base/protocol/cluster-operation.ts'
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import { type GroupId, partitionOfGroup, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import { groupsByLog } from '../../base/protocol/log-placement.ts'
-import { sum } from '../../core/placement/costs.ts'
 
 const ESTIMATE_AFTER_MS = 5_000
 /** The share of the work that must be done first, if it is measured in bytes or else in moves. */

@@ -14,9 +14,15 @@ import type { RequestRouter } from '../../client/routing/request-router.ts'
 import type { CallOutcome } from '../../client/routing/types.ts'
 import { delaysOf } from '../../core/placement/advice.ts'
 import { hasLogChanges } from '../../core/placement/log-planner.ts'
-import { type ClusterPlan, computePlan, copiesOf } from '../../core/placement/preview.ts'
+import {
+  type ClusterPlan,
+  computePlan,
+  copiesOf,
+  lackOfRoom
+} from '../../core/placement/preview.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { withRouter } from '../connection.ts'
+import { printMessage } from '../output.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import type { SettingValues } from '../settings.ts'
 import type { Column } from '../table.ts'
@@ -47,6 +53,8 @@ export async function plan({ values, connection, signal }: Invocation): Promise<
     const planned = computePlan(placement, [...changes, ...balancing])
     if ('code' in planned) throw errorOf(planned)
     const bytes = await bytesToCopy(router, planned, view, timeoutMs)
+    const lack = lackOfRoom(planned, view)
+    if (lack !== undefined && !connection.isQuiet) printMessage(lack)
     return planResult(planned, view.map, bytes, delaysOf(view))
   })
 }

@@ -1,5 +1,6 @@
 // The reasons and remedies in the status, which the command line and the console both show.
 
+import { sum } from '../../base/platform/sum.ts'
 import { formatRoundedSize } from '../../base/platform/units.ts'
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import { describeOffset } from '../../base/protocol/dates.ts'
@@ -9,7 +10,7 @@ import type { FullTable, SharedTable } from '../../base/protocol/health/full-tab
 import { groupName, type NodeId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import type { DelayStatus, NodeStatus, Warning } from '../../base/protocol/inspection/api.ts'
 import { candidateNodes } from '../state/cluster.ts'
-import { costsOf, IMBALANCE_BYTES_MIN, RATIO_MAX, sum } from './costs.ts'
+import { costsOf, IMBALANCE_BYTES_MIN, RATIO_MAX } from './costs.ts'
 import { Majorities } from './majorities.ts'
 import { layoutInputOf } from './target.ts'
 

@@ -1,18 +1,12 @@
 import { probe } from '../../base/platform/code-probe.ts'
+import { sum } from '../../base/platform/sum.ts'
+import { SIZE_PRECISION_BYTES } from '../../base/protocol/balance.ts'
 import type { NodeId } from '../../base/protocol/ids.ts'
 import { changingLogs } from '../../base/protocol/log-placement.ts'
 import { BACKOFF_MS_MAX } from '../../base/protocol/timing.ts'
 import type { ClusterHealth } from './cluster-health.ts'
 import { fingerprintOf, type LayoutInput, rebalance } from './cost-planner.ts'
-import {
-  costsOf,
-  excessesOf,
-  heldBy,
-  IMBALANCE_BYTES_MIN,
-  RATIO_MAX,
-  SIZE_PRECISION_BYTES,
-  sum
-} from './costs.ts'
+import { costsOf, excessesOf, heldBy, IMBALANCE_BYTES_MIN, RATIO_MAX } from './costs.ts'
 import { Dealer } from './dealer.ts'
 import { countCopies, keyOf, type Layout, setsOf } from './layout.ts'
 import { layoutInputOf, type PlannedTarget, targetFrom } from './target.ts'
@@ -29,7 +23,7 @@ const TIMES = {
   /** For this long, it moves again only if moving other partitions gains too little. */
   remember: 144
 }
-/** A node with a low disk gives up at least this part of its data at a time. */
+/** A node with a low disk gives up this part of its data at a time. */
 const SHED_SHARE = 1 / 4
 
 /**
@@ -94,9 +88,12 @@ export class Balancer {
     const limits = { pinned: this.#movedWithin(TIMES.stay, health.now), roomOf }
     const costs = costsOf(input, { bytes })
     const dealer = new Dealer(layout, setsOf(layout), costs, limits)
+    const stopped = layout.filter((nodes) => 2 * nodes.filter(hasDiskSpace).length <= nodes.length)
     for (const [node, held] of low) {
       const share = (costs.shares.get(node) ?? 0) * sum(bytes)
-      dealer.shed(node, Math.min(share, (1 - SHED_SHARE) * held))
+      // The other nodes of its sets lose the partitions too, so it keeps some while writes go on.
+      const least = stopped.some((nodes) => nodes.includes(node)) ? 0 : share / 2
+      dealer.shed(node, Math.max(least, Math.min(share, (1 - SHED_SHARE) * held)))
     }
     if (countCopies(layout, dealer.layout) === 0) return undefined
     probe('placement: a node with a low disk sheds partitions')
@@ -107,8 +104,11 @@ export class Balancer {
     const { map, now, hasDiskSpace, roomBytesOf } = health
     if (map.destinations !== undefined) return undefined
     const costs = costsOf(input, map.balance ?? {})
-    const isUneven = excessesOf(input.current, costs).some(
-      ({ ratio, cost }) => ratio > RATIO_MAX && cost >= IMBALANCE_BYTES_MIN
+    // Work alone never starts a move. It only keeps the sizes from undoing a balance by load.
+    const isUneven = [costs, costsOf(input, { bytes: map.balance?.bytes })].every((one) =>
+      excessesOf(input.current, one).some(
+        ({ ratio, cost }) => ratio > RATIO_MAX && cost >= IMBALANCE_BYTES_MIN
+      )
     )
     this.#unevenSince = isUneven ? (this.#unevenSince ?? now) : undefined
     if (now - (this.#unevenSince ?? now) < this.#afterMs) return undefined

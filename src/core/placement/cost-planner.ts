@@ -1,7 +1,8 @@
+import { sum } from '../../base/platform/sum.ts'
 import { utf8 } from '../../base/protocol/bytes.ts'
 import type { ClusterSettings } from '../../base/protocol/cluster-map.ts'
 import { hash64 } from '../../base/protocol/partitioning.ts'
-import { type Costs, excessesOf, RATIO_MAX, sum } from './costs.ts'
+import { type Costs, excessesOf, RATIO_MAX } from './costs.ts'
 import { Dealer, type DealLimits } from './dealer.ts'
 import { keyOf, type Layout, type NodeSet, setsOf } from './layout.ts'
 import { distribute } from './logs.ts'
@@ -14,6 +15,8 @@ import { adaptSets, regroup } from './set-planner.ts'
 
 /** A layout replaces a valid one only if it relieves a full node by this part of its load. */
 const GAIN_MIN = 0.05
+/** More slots would only make the planners by count slow. */
+const SLOTS_PER_NODE = 16
 
 export interface LayoutInput extends PlanInput {
   readonly settings: Pick<ClusterSettings, 'partitions' | 'replicas' | 'placement'>
@@ -70,11 +73,13 @@ function setsBesideLargest(
   { costs }: Costs
 ): readonly NodeSet[] {
   const nodes = layout[costs.indexOf(Math.max(...costs))] ?? []
-  return setsOf(regroup({ ...input, current: layout.map(() => nodes) }))
+  const current = Array.from({ length: slotCount(input, 1) }, () => nodes)
+  const settings = { ...input.settings, placement: 'sets' } as const
+  return setsOfSlots({ ...input, settings, current, previous: undefined })
 }
 
 /** Compares the fullest nodes, then the second fullest, and so on down to the mean. */
-function isClearlyBetter(layout: Layout, other: Layout, costs: Costs): boolean {
+export function isClearlyBetter(layout: Layout, other: Layout, costs: Costs): boolean {
   const own = excessesOf(layout, costs)
   for (const [i, { ratio }] of excessesOf(other, costs).entries()) {
     const gain = 1 - (own[i]?.ratio ?? 0) / ratio
@@ -91,11 +96,25 @@ function plannedSets(input: LayoutInput, { costs }: Costs): readonly NodeSet[] {
   const counts = alike.map(() => 1)
   const weights = alike.map((partitions) => sum(partitions.map((p) => costs[p] as number)))
   const limits = alike.map(() => current.length)
-  distribute(counts, weights, limits, current.length)
+  distribute(counts, weights, limits, slotCount(input, alike.length))
   const slotsOf = (layout: Layout): Layout =>
     alike.flatMap(([p = 0], i) => Array.from({ length: counts[i] ?? 0 }, () => layout[p] ?? []))
-  const slots = { current: slotsOf(current), previous: previous && slotsOf(previous) }
-  return setsOf(planByCount({ ...input, ...slots }))
+  return setsOfSlots({
+    ...input,
+    current: slotsOf(current),
+    previous: previous && slotsOf(previous)
+  })
+}
+
+const slotCount = ({ nodes, settings }: LayoutInput, sets: number): number =>
+  Math.min(settings.partitions, sets + SLOTS_PER_NODE * nodes.length)
+
+/** Plans the slots in `input.current`, and gives the sizes of their sets in partitions. */
+function setsOfSlots(input: LayoutInput): readonly NodeSet[] {
+  const { settings, current } = input
+  const slots = planByCount({ ...input, settings: { ...settings, partitions: current.length } })
+  const scale = settings.partitions / current.length
+  return setsOf(slots).map(({ nodes, size }) => ({ nodes, size: scale * size }))
 }
 
 /** A positive hash of everything that decides which layouts are valid. */

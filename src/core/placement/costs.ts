@@ -1,21 +1,15 @@
-import type { Balance } from '../../base/protocol/balance.ts'
+import { sum } from '../../base/platform/sum.ts'
+import { type Balance, SIZE_PRECISION_BYTES } from '../../base/protocol/balance.ts'
 import type { NodeId } from '../../base/protocol/ids.ts'
 import type { Layout } from './layout.ts'
 import type { PlanInput } from './planner.ts'
 import { treeOf } from './set-planner.ts'
 
 const MIB = 1024 * 1024
-/**
- * The sizes in the map may be off by about this much. Every partition counts as at least its part
- * of that, so empty ones are spread by their number.
- */
-export const SIZE_PRECISION_BYTES = 16 * MIB
 /** A node is too full above this multiple of its share. */
 export const RATIO_MAX = 1.15
 /** A smaller imbalance is not worth a move. */
 export const IMBALANCE_BYTES_MIN = 256 * MIB
-/** After a balancing by load, a share of the work counts this many times a share of the bytes. */
-const WORK_FACTOR = 4
 
 /** What the partitions cost, and how much of that each node should hold. */
 export interface Costs {
@@ -29,17 +23,13 @@ export interface Costs {
   readonly setShare: number
 }
 
-export const sum = (values: readonly number[]): number => values.reduce((a, b) => a + b, 0)
-
 export function costsOf(input: PlanInput, { bytes: sizes = [], work = [] }: Balance): Costs {
   const { partitions, replicas } = input.settings
   const tree = treeOf(input)
   const shares = new Map(input.nodes.map(({ id }) => [id, tree.leafOf(id).share / partitions]))
   const least = SIZE_PRECISION_BYTES / partitions
   const bytes = Array.from({ length: partitions }, (_, p) => sizes[p] ?? 0)
-  const perWork =
-    (WORK_FACTOR * Math.max(SIZE_PRECISION_BYTES, sum(bytes))) / Math.max(1, sum(work))
-  const raised = bytes.map((size, p) => Math.max(least, size, perWork * (work[p] ?? 0)))
+  const raised = bytes.map((size, p) => Math.max(least, size, work[p] ?? 0))
   const setShare = [...shares.values()].sort((a, b) => b - a)[replicas - 1] ?? 1
   return { bytes, costs: capped(raised, setShare), shares, setShare }
 }

@@ -1,5 +1,8 @@
+import { indexOfFirst } from '../../base/platform/binary-search.ts'
+import { sum } from '../../base/platform/sum.ts'
+import { SIZE_PRECISION_BYTES } from '../../base/protocol/balance.ts'
 import type { NodeId } from '../../base/protocol/ids.ts'
-import { type Costs, heldBy, SIZE_PRECISION_BYTES, sum } from './costs.ts'
+import { type Costs, heldBy } from './costs.ts'
 import { keyOf, type Layout, type NodeSet } from './layout.ts'
 import { interleaved } from './set-matching.ts'
 
@@ -7,8 +10,10 @@ import { interleaved } from './set-matching.ts'
 const GAP_MIN = 0.04
 /** A move may reverse this much of the gap that it closes. */
 const OVERSHOOT_MAX = 0.75
-/** A step looks at this many of the fullest sets, and as many of the emptiest. */
-const COMPARED_SETS_MAX = 32
+/** A step weighs about this many moves, so that it takes no longer in a large cluster. */
+const MOVES_PER_STEP = 512
+/** The partitions of one set that a step considers: the largest, and a sample of the others. */
+const CANDIDATES = 32
 /** Each move counts as copying this part of a mean partition more, so that few are preferred. */
 const MOVE_OVERHEAD = 0.25
 
@@ -29,7 +34,8 @@ interface NodeLoad {
 
 interface DealtSet {
   readonly nodes: readonly NodeLoad[]
-  readonly partitions: Set<number>
+  /** Those that may move, the costliest first. */
+  readonly partitions: number[]
   /** Its planned cost, less that of its partitions. */
   vacancy: number
 }
@@ -54,6 +60,7 @@ export class Dealer {
   readonly #sets: readonly DealtSet[]
   readonly #setOf: DealtSet[] = []
   readonly #overheadBytes: number
+  #weighedMoves = 0
 
   /** The `size` of a set is its planned part of all costs, in units of a mean partition. */
   constructor(current: Layout, sets: readonly NodeSet[], costs: Costs, limits: DealLimits = {}) {
@@ -69,7 +76,7 @@ export class Dealer {
       loads.set(id, { id, share: share * total, cost: 0, roomBytes: roomOf(id) })
     this.#sets = sets.map(({ nodes, size }) => ({
       nodes: nodes.map((id) => loads.get(id) as NodeLoad),
-      partitions: new Set(),
+      partitions: [],
       vacancy: (size * total) / current.length
     }))
     const byKey = new Map(sets.map(({ nodes }, i) => [keyOf(nodes), this.#sets[i]]))
@@ -98,12 +105,13 @@ export class Dealer {
   shed(node: NodeId, bytesMax: number): this {
     const has = ({ nodes }: DealtSet): boolean => nodes.some(({ id }) => id === node)
     const others = this.#sets.filter((set) => !has(set))
-    const held = this.#sets.filter(has).flatMap(({ partitions }) => [...partitions])
+    const held = this.#sets.filter(has).flatMap(({ partitions }) => partitions)
     let excess = (heldBy(this.layout, this.#costs.bytes).get(node) ?? 0) - bytesMax
+    const negligible = (MOVE_OVERHEAD * excess) / held.length
     // First those that stay within the excess, from the largest down, and then the larger ones.
     const rankOf = (p: number): number => this.#bytesOf(p) * (this.#bytesOf(p) <= excess ? -1 : 1)
     for (const partition of held.sort((a, b) => rankOf(a) - rankOf(b))) {
-      if (excess <= 0 || this.#bytesOf(partition) < this.#overheadBytes) continue
+      if (excess <= 0 || this.#bytesOf(partition) < negligible) continue
       others.sort((a, b) => fillOf(a.nodes) - fillOf(b.nodes))
       const to = others.find((set) => this.#mayMove(partition, set))
       if (to === undefined) continue
@@ -122,23 +130,43 @@ export class Dealer {
   }
 
   #bestMove(): Move | undefined {
-    const sets = this.#sets.toSorted((a, b) => fillOf(b.nodes) - fillOf(a.nodes))
+    const fullestFirst = this.#sets
+      .map((set) => ({ set, fill: fillOf(set.nodes) }))
+      .sort((a, b) => b.fill - a.fill)
     let best: Move | undefined
-    for (const from of sets.filter((set) => set.partitions.size > 0).slice(0, COMPARED_SETS_MAX))
-      for (const to of sets.slice(-COMPARED_SETS_MAX)) best = this.#betterMove(from, to, best)
+    this.#weighedMoves = 0
+    for (const { set: from } of fullestFirst.filter(({ set }) => set.partitions.length > 0)) {
+      const isDone = (): boolean => best !== undefined && this.#weighedMoves >= MOVES_PER_STEP
+      for (const to of this.#destinationsOf(from))
+        if (!isDone()) best = this.#betterMove(from, to, best)
+      if (isDone()) break
+    }
     return best
+  }
+
+  /** The emptier sets, by how much emptier their other nodes are. */
+  #destinationsOf(from: DealtSet): readonly DealtSet[] {
+    const fill = fillOf(from.nodes)
+    const gapTo = ({ nodes }: DealtSet): number =>
+      (fill - fillOf(nodes)) / nodes.reduce((n, node) => n + Number(!from.nodes.includes(node)), 0)
+    return this.#sets
+      .map((set) => ({ set, gap: set === from ? 0 : gapTo(set) }))
+      .filter(({ gap }) => gap > GAP_MIN)
+      .sort((a, b) => b.gap - a.gap)
+      .map(({ set }) => set)
   }
 
   /** The score of a move is its gain per copied byte. */
   #betterMove(from: DealtSet, to: DealtSet, known: Move | undefined): Move | undefined {
     const gap = fillOf(from.nodes) - fillOf(to.nodes)
-    if (gap <= GAP_MIN) return known
     const senders = from.nodes.filter((node) => !to.nodes.includes(node))
-    if (gap <= GAP_MIN * senders.length) return known
     const receivers = to.nodes.filter((node) => !from.nodes.includes(node))
     const gapPerCost = sum([...senders, ...receivers].map(({ share }) => 1 / share))
     let best = known
-    for (const partition of from.partitions) {
+    const { length } = from.partitions
+    for (let i = 0; i < length; i += i < CANDIDATES / 4 ? 1 : Math.ceil(length / CANDIDATES)) {
+      const partition = from.partitions[i] as number
+      this.#weighedMoves++
       const cost = this.#costOf(partition)
       if (cost * gapPerCost > (1 + OVERSHOOT_MAX) * gap) continue
       const copies = Math.max(0, this.#copies(partition, to) - this.#copies(partition, from))
@@ -153,13 +181,17 @@ export class Dealer {
   #mayMove(partition: number, { nodes }: DealtSet): boolean {
     const hasRoom = (node: NodeLoad): boolean =>
       !this.#needsCopy(partition, node) || node.roomBytes > this.#bytesOf(partition)
-    return !this.#pinned?.has(partition) && nodes.every(hasRoom)
+    return nodes.every(hasRoom)
   }
 
   #assign(partition: number, to: DealtSet): void {
     const from = this.#setOf[partition]
-    if (from?.partitions.delete(partition)) this.#count(partition, from, -1)
-    to.partitions.add(partition)
+    if (from !== undefined) {
+      from.partitions.splice(from.partitions.indexOf(partition), 1)
+      this.#count(partition, from, -1)
+    }
+    const at = indexOfFirst(to.partitions, (other) => this.#costOf(other) < this.#costOf(partition))
+    if (!this.#pinned?.has(partition)) to.partitions.splice(at, 0, partition)
     this.#count(partition, to, 1)
     this.#setOf[partition] = to
   }

@@ -1,3 +1,5 @@
+import { sum } from '../../base/platform/sum.ts'
+import { SIZE_PRECISION_BYTES } from '../../base/protocol/balance.ts'
 import type { ClusterMap, Placement } from '../../base/protocol/cluster-map.ts'
 import type { LogReport } from '../../base/protocol/cluster-operation.ts'
 import { BALANCE_SINCE } from '../../base/protocol/formats.ts'
@@ -14,7 +16,6 @@ import type { LogReplica } from '../replication/log/log-replica.ts'
 import type { Flusher } from '../replication/maintenance/flusher.ts'
 import { HISTORY_PREFIX } from '../state/row-keys.ts'
 import type { WriteBackCache } from '../storage/cache/write-back-cache.ts'
-import { SIZE_PRECISION_BYTES, sum } from './costs.ts'
 import type { LogChangerDeps } from './log-changer.ts'
 
 /** Each report changes the cluster map, so a size is reported only if it is off by this much. */

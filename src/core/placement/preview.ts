@@ -1,15 +1,18 @@
 import { assert } from '../../base/platform/assert.ts'
+import { sum } from '../../base/platform/sum.ts'
+import { formatRoundedSize } from '../../base/platform/units.ts'
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import type {
   ClusterChange,
   OperatorChange,
   PlacementStatus
 } from '../../base/protocol/cluster-operation.ts'
+import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import { type Failure, failure } from '../../base/protocol/errors.ts'
 import { type NodeId, partitionOfGroup, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import { parseRejection } from '../../client/operations/cluster/cluster-admin.ts'
 import { applyClusterChange, candidateNodes } from '../state/cluster.ts'
-import { heldBy, sum } from './costs.ts'
+import { heldBy } from './costs.ts'
 import { relayRefusal } from './last-relays.ts'
 import { planLogs } from './log-planner.ts'
 import { logsOf } from './logs.ts'
@@ -161,4 +164,19 @@ function countReplicas(nodesByGroup: Target, id: NodeId): number {
 
 function nodeOf({ node }: { readonly node: NodeId }): NodeId {
   return node
+}
+
+/** Names a node whose disk would become low by the plan, if there is one. */
+export function lackOfRoom(
+  { sizes = [] }: ClusterPlan,
+  { reports }: ClusterView
+): string | undefined {
+  for (const { id, now, later } of sizes) {
+    const report = reports?.get(id)
+    const room = report?.roomBytes ?? 0
+    if (report === undefined || later - now <= room) continue
+    const needed = formatRoundedSize(later - now)
+    return `node ${id} would receive ${needed}, but has room for ${formatRoundedSize(room)}`
+  }
+  return undefined
 }

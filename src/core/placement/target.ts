@@ -1,3 +1,4 @@
+import { sum } from '../../base/platform/sum.ts'
 import type { Balance } from '../../base/protocol/balance.ts'
 import type { ClusterMap, ClusterSettings, Placement } from '../../base/protocol/cluster-map.ts'
 import type { PlacementChange } from '../../base/protocol/cluster-operation.ts'
@@ -12,14 +13,15 @@ import { candidateNodes } from '../state/cluster.ts'
 import type { PlannedNode } from './balancing.ts'
 import {
   fingerprintOf,
+  isClearlyBetter,
   type LayoutInput,
   planByCost,
   planByCount,
   rebalance
 } from './cost-planner.ts'
-import { costsOf, IMBALANCE_BYTES_MIN, sum } from './costs.ts'
+import { costsOf, IMBALANCE_BYTES_MIN } from './costs.ts'
 import { keyOf, type Layout } from './layout.ts'
-import { plan, planSystem, withLeaders } from './planner.ts'
+import { planReplicas, planSystem, withLeaders } from './planner.ts'
 import { type Candidate, withoutSpares } from './spares.ts'
 
 /** The planned nodes of each group, with the preferred leader first. */
@@ -82,7 +84,7 @@ function inputWithoutSpares(
  * request or the `Balancer` replaces it.
  */
 function planLayout(input: LayoutInput, balance: Balance) {
-  const { isBySize, isRequested, plannedFor, bytes = [] } = balance
+  const { isBySize, isRequested, plannedFor, bytes = [], work } = balance
   const isWeighed = plannedFor !== undefined || isRequested || sum(bytes) >= IMBALANCE_BYTES_MIN
   if (!isBySize || !isWeighed) return { layout: planByCount(input), plannedFor: undefined }
   const costs = costsOf(input, balance)
@@ -90,7 +92,9 @@ function planLayout(input: LayoutInput, balance: Balance) {
   const kept = validTarget(input, plannedFor)
   if (kept === undefined) return weighed(planByCost(input, costs))
   const better = isRequested ? rebalance(input, kept, costs) : undefined
-  return better === undefined ? { layout: kept, plannedFor } : weighed(better)
+  // Moving only idle partitions away from a busy one would even out the costs, but not the work.
+  const helps = better && isClearlyBetter(better, kept, { ...costs, costs: work ?? costs.costs })
+  return helps ? weighed(better) : { layout: kept, plannedFor }
 }
 
 function validTarget(input: LayoutInput, plannedFor: number | undefined): Layout | undefined {
@@ -98,8 +102,9 @@ function validTarget(input: LayoutInput, plannedFor: number | undefined): Layout
   const kept = { ...input, current: input.previous }
   if (plannedFor !== undefined)
     return plannedFor === fingerprintOf(input) ? withLeaders(kept, kept.current) : undefined
-  const { desired, moves } = plan(kept)
-  return moves.length === 0 ? desired : undefined
+  const isSame = (nodes: readonly NodeId[], p: number) =>
+    keyOf(nodes) === keyOf(kept.current[p] ?? [])
+  return planReplicas(kept).every(isSame) ? withLeaders(kept, kept.current) : undefined
 }
 
 export const targetFrom = (layout: Layout): Map<GroupId, readonly NodeId[]> =>

@@ -35,7 +35,8 @@ test('an operator finds what is large and busy, and balances by load', async () 
     expect({ code, stderr }).toMatchObject({ code: 0 })
     return String(stdout)
   }
-  const fetchJson = async (path: string) => (await fetch(`${url}/v1/cluster${path}`)).json()
+  const fetchJson = async (path: string) =>
+    JSON.parse(await (await fetch(`${url}/v1/cluster${path}`)).text())
   const leaders = async (): Promise<string[]> =>
     (await fetchJson('')).partitions.map(({ leader }: { leader: string }) => leader)
   await sandbox.start('b', ['--seed', seed]).ready(READY_MS_MAX)

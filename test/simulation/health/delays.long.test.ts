@@ -177,7 +177,7 @@ test('the time that a removal promises is close to the time that it takes', () =
     const placement = placementOf(cluster)
     if (placement.view.moving.length + placement.waiting.length === 0) break
     const [, seconds] =
-      /% of the data copied, about (\d+)s left/.exec(progress.describe(placement, now)) ?? []
+      /% of .+ copied, about (\d+)s left/.exec(progress.describe(placement, now)) ?? []
     if (seconds !== undefined) promisedEnds.push(now + 1_000 * Number(seconds) - startedAt)
     cluster.run(1_000)
   }

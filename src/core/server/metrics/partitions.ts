@@ -1,7 +1,7 @@
 import { labelled, type Metric, type Sample } from '../../../base/platform/metrics.ts'
+import { sum } from '../../../base/platform/sum.ts'
 import { groupOfPartition } from '../../../base/protocol/ids.ts'
 import { mainCauseOf } from '../../../base/protocol/inspection/causes.ts'
-import { sum } from '../../placement/costs.ts'
 import type { MetricsSource } from './replicas.ts'
 
 const LISTED_MAX = 3

@@ -157,7 +157,7 @@ export const INSPECTION_API = {
   usage: {
     ...READ,
     path: '/v1/cluster/usage',
-    summary: 'List the requests and refusals of each user, and the busiest keys',
+    summary: 'List the requests and refusals of each user, and the busiest keys and partitions',
     query: { ...KEY_QUERY, limit: limitOf(LISTED_MAX) },
     responses: respondsWith('The users and the keys, the busiest first.', USAGE)
   },

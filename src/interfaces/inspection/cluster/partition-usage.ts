@@ -1,3 +1,4 @@
+import { sum } from '../../../base/platform/sum.ts'
 import {
   type Attributed,
   addAttributed,
@@ -5,7 +6,6 @@ import {
   mainCauseOf,
   NOTHING
 } from '../../../base/protocol/inspection/causes.ts'
-import { sum } from '../../../core/placement/costs.ts'
 import { WORK } from '../../../core/server/recording/partition-work.ts'
 import type { PartitionReport } from '../queries.ts'
 

@@ -1,9 +1,16 @@
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../../src/base/platform/random.ts'
+import { sum } from '../../../../src/base/platform/sum.ts'
+import { NO_PROBLEMS } from '../../../../src/base/protocol/health/report.ts'
 import type { ClusterHealth } from '../../../../src/core/placement/cluster-health.ts'
-import { heldBy, sum } from '../../../../src/core/placement/costs.ts'
+import { heldBy } from '../../../../src/core/placement/costs.ts'
 import { keyOf } from '../../../../src/core/placement/layout.ts'
 import { PlacementDriver } from '../../../../src/core/placement/placement-driver.ts'
+import {
+  type ClusterPlan,
+  computePlan,
+  lackOfRoom
+} from '../../../../src/core/placement/preview.ts'
 import { DrivenMap, nodesOf } from './driven-map.ts'
 
 const MIB = 2 ** 20
@@ -155,4 +162,59 @@ test('a balance by load holds against the sizes until the next request', () => {
   expect(pass(120)).toBe(0)
   cluster.apply({ type: 'balance', work: [] }).settle()
   expect(fullest()).toBe(1)
+})
+
+test('work in a single partition moves nothing, now or later', () => {
+  const { cluster, skewed, pass } = start(6)
+  cluster.resize(skewed(GIB, GIB)).apply({ type: 'balance', work: sizesOf((p) => Number(p === 5)) })
+  expect(pass(20)).toBe(0)
+})
+
+test('growth outweighs an earlier balance by load', () => {
+  const { cluster, skewed, pass, fullest } = start(6)
+  cluster
+    .resize(skewed(GIB, GIB))
+    .apply({ type: 'balance', work: skewed(11, 10) })
+    .settle()
+  cluster.resize(skewed(20 * GIB, GIB))
+  pass(11)
+  expect(fullest()).toBeLessThan(1.2)
+})
+
+test('a low node sheds its small partitions, however large others are', () => {
+  const { cluster, skewed, pass, held } = start(6)
+  const low = cluster.resize(skewed(GIB, 100 * GIB)).layout.find((nodes) => nodes.includes('n0'))
+  pass(1, { hasDiskSpace: (node) => !low?.includes(node) })
+  expect(held().get('n0')).toBe(24 * GIB)
+})
+
+test('one disk that stays low leaves its set half of its share', () => {
+  const { cluster, skewed, pass, held } = start(6)
+  cluster.resize(skewed(GIB, GIB))
+  pass(30, { hasDiskSpace: (node) => node !== 'n0' })
+  expect(held().get('n0')).toBe(16 * GIB)
+})
+
+test('a preview names a node that lacks the room', () => {
+  const { cluster, skewed } = start(6)
+  const { map } = cluster.resize(skewed(0, GIB))
+  const lackWith = (roomBytes: number): string | undefined => {
+    const reports = new Map([['n0', { ...NO_PROBLEMS, roomBytes }]])
+    const view = {
+      map,
+      leaders: [],
+      moving: [],
+      waiting: 0,
+      unreachable: [],
+      low: [],
+      full: [],
+      reports
+    }
+    const plan = computePlan({ view, waiting: [], isSettled: true }, [
+      { type: 'balance', work: [] }
+    ])
+    return lackOfRoom(plan as ClusterPlan, view)
+  }
+  expect(lackWith(15 * GIB)).toMatch(/^node n0 would receive 16.*, but has room for 15/)
+  expect(lackWith(17 * GIB)).toBeUndefined()
 })
