@@ -277,10 +277,13 @@ function createFlusher(
 function createNodeReplicas(
   { transport, clock, timers, limits, observer }: NodeDeps,
   deps: ReplicaServicesDeps,
-  parts: Pick<NodeReplicasOptions, 'log' | 'snapshotsNeeded' | 'cache' | 'onFault'>
+  parts: Pick<NodeReplicasOptions, 'log' | 'snapshotsNeeded' | 'onFault'> & {
+    cache: WriteBackCache
+  }
 ): NodeReplicas {
   return new NodeReplicas({
     ...parts,
+    locationBytes: () => parts.cache.values.locationBytes,
     self: transport.self,
     clock,
     trusted: deps.time,

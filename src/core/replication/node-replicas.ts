@@ -64,6 +64,7 @@ export interface NodeReplicasOptions {
   readonly links: LinkTimes
   readonly snapshotsNeeded: (log: LogReplica, to: readonly ReplicaId[]) => void
   readonly cache: ReplicaDeps['cache'] & Readonly<Record<'dirtyBytes' | 'flushSpaceBytes', number>>
+  readonly locationBytes: () => number
   readonly onFault: ReplicaDeps['onFault']
   readonly logListener: () => LogListener
   /** Stops the node: after a failed write or sync, the contents of the disk are unknown. */

@@ -9,6 +9,11 @@ const FREED_SHARE = 1 / 64
 const RESERVED_SHARE = 1 / 4
 /** The ages of restored changes are unknown. They are spread over this many generations. */
 const RESTORED_GENERATIONS = 16
+/**
+ * This fraction of the memory for the locations of values comes out of the node's limit. That keeps
+ * a node with millions of keys below 512 MiB.
+ */
+const LOCATIONS_SHARE = 5 / 8
 
 export interface RecentChangesLimits {
   /** `recentChangesMax` and `recentBytesMax` apply per group. */
@@ -36,13 +41,22 @@ interface Account {
  */
 export class RecentChangesBudget {
   readonly #limits: RecentChangesLimits
+  readonly #locationBytes: () => number
   readonly #accounts = new Map<RecentChanges, Account>()
   #bytes = 0
   #generation = 0
   #generationBytes = 0
 
-  constructor(limits: RecentChangesLimits) {
+  constructor(limits: RecentChangesLimits, locationBytes = (): number => 0) {
     this.#limits = limits
+    this.#locationBytes = locationBytes
+  }
+
+  /** The node's limit at present. The locations never take what one group may keep. */
+  get bytesMax(): number {
+    const { nodeRecentBytesMax: all, recentBytesMax } = this.#limits
+    const yielded = LOCATIONS_SHARE * Math.min(all, this.#locationBytes())
+    return Math.max(Math.min(all, recentBytesMax), all - yielded)
   }
 
   get bytes(): number {
@@ -91,7 +105,7 @@ export class RecentChangesBudget {
 
   /** Applies the node's limit. Call it after releasing all changes of a batch of entries. */
   evict(): void {
-    const { nodeRecentBytesMax } = this.#limits
+    const nodeRecentBytesMax = this.bytesMax
     if (this.#generationBytes >= GENERATION_SHARE * nodeRecentBytesMax) {
       this.#generation++
       this.#generationBytes = 0
@@ -105,7 +119,7 @@ export class RecentChangesBudget {
   }
 
   #evictDownTo(bytesMax: number): void {
-    const reserved = (RESERVED_SHARE * this.#limits.nodeRecentBytesMax) / this.#accounts.size
+    const reserved = (RESERVED_SHARE * this.bytesMax) / this.#accounts.size
     const oldestLast: [Mark, RecentChanges][] = []
     const enqueue = (recent: RecentChanges): void => {
       const { bytes, marks } = this.#accountOf(recent)

@@ -45,6 +45,8 @@ interface WatchesOptions {
   readonly links: Pick<LinkTimes, 'slowdown'>
   readonly timers: Timers
   readonly limits: RecentChangesLimits
+  /** The memory that the store uses for the locations of values. */
+  readonly locationBytes?: () => number
   readonly get: (group: GroupId) => Replica | undefined
 }
 
@@ -112,7 +114,7 @@ export class Watches {
 
   constructor(options: WatchesOptions) {
     this.#options = options
-    this.#memory = new RecentChangesBudget(options.limits)
+    this.#memory = new RecentChangesBudget(options.limits, options.locationBytes)
     this.#limiter = new TurnLimiter(options.timers, POLLS_PER_TURN)
     this.#replyDeps = {
       limiter: this.#limiter,
@@ -429,12 +431,12 @@ export class Watches {
    * changes.
    */
   #refreshIfDue({ position }: Replica, tracked: TrackedReplica): void {
-    const { recentChangesMax, recentBytesMax, nodeRecentBytesMax } = this.#options.limits
+    const { recentChangesMax, recentBytesMax } = this.#options.limits
     const { recent, state, term, configurationIndex } = tracked
     const bytes = this.#memory.addedBytes(recent)
     const commands = position - tracked.matchedUpTo
     tracked.turnover += Math.max(bytes / recentBytesMax, commands / recentChangesMax)
-    this.#turnover += bytes / nodeRecentBytesMax
+    this.#turnover += bytes / this.#memory.bytesMax
     const isSame = state.applied.term === term && state.configurationIndex === configurationIndex
     if (!isSame || Math.max(tracked.turnover, this.#turnover) >= TURNOVER_MAX) this.refresh()
   }

@@ -221,7 +221,7 @@ export class WriteBackCache {
     return this.compactions.storedBytes + this.#store.fileBytes
   }
 
-  get values(): Pick<SeparatedStore, 'fileBytes' | 'garbageBytes'> {
+  get values(): Pick<SeparatedStore, 'fileBytes' | 'garbageBytes' | 'locationBytes'> {
     return this.#store
   }
 

@@ -187,6 +187,10 @@ export class SeparatedStore implements StateStore {
     return bytes
   }
 
+  get locationBytes(): number {
+    return this.#locations.bytes
+  }
+
   get garbageBytes(): number {
     return this.#collector.garbageBytes
   }

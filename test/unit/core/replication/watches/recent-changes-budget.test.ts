@@ -84,3 +84,19 @@ test('restored changes leave little by little', () => {
   write(1, 5_000)
   expect(restored.count).toBe(71)
 })
+
+test.each([
+  [16_000, 10_000, 90_000],
+  [1e9, 10_000, 37_500],
+  [1e9, 50_000, 50_000]
+])('beside %i bytes of locations, groups of %i keep %i in all', (locations, group, kept) => {
+  const budget = new RecentChangesBudget({ ...LIMITS, recentBytesMax: group }, () => locations)
+  for (let i = 0; i < 200; i++) {
+    const history = new RecentChanges(0)
+    budget.add(history)
+    history.add(changeAt(1, 700), 0)
+    budget.release(history, 1)
+    budget.evict()
+  }
+  expect(budget.bytes / kept).toSatisfy((share) => share > 0.95 && share <= 1)
+})
