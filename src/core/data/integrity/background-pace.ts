@@ -21,17 +21,18 @@ export type Urgency = 'routine' | 'awaited'
 /**
  * Paces the consecutive steps of one check. A step takes ten times as long if its rows are in value
  * files, so a fixed pause would either waste an idle node or slow a busy one down. The other work
- * of the thread is measured during the pauses.
+ * of the thread is measured during the pauses. A check hurries while its view `keepsSpace`.
  */
 export function createPause(
   { busyMs, clock, timers, isClosed }: BackgroundPaceDeps,
-  urgency: Urgency
+  urgency: Urgency,
+  keepsSpace = (): boolean => false
 ): Pause {
-  const factor = urgency === 'routine' ? PAUSE_FACTOR : 0
   const utilization = new Utilization(busyMs)
   let startedAt = clock.monotonic()
   return (next) => {
     const now = clock.monotonic()
+    const factor = urgency === 'routine' && !keepsSpace() ? PAUSE_FACTOR : 0
     const pauseMs = PAUSE_MS_MIN + factor * utilization.latest * (now - startedAt)
     utilization.sample(now)
     timers.after(Math.min(PAUSE_MS_MAX, pauseMs), () => {

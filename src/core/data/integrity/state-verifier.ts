@@ -119,7 +119,7 @@ export class StateVerifier {
 
   /** Paces the steps of one check in the background. */
   createPause(urgency: Urgency = 'routine'): Pause {
-    return createPause(this.#deps, urgency)
+    return createPause(this.#deps, urgency, () => this.#deps.cache.values.isHeldUp)
   }
 
   #verifyAgain(done: (isVerified: boolean) => void): void {

@@ -221,7 +221,7 @@ export class WriteBackCache {
     return this.compactions.storedBytes + this.#store.fileBytes
   }
 
-  get values(): Pick<SeparatedStore, 'fileBytes' | 'garbageBytes' | 'locationBytes'> {
+  get values(): Pick<SeparatedStore, 'fileBytes' | 'garbageBytes' | 'locationBytes' | 'isHeldUp'> {
     return this.#store
   }
 

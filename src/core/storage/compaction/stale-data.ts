@@ -2,6 +2,7 @@ import type { KeyRange, StateWrite } from '../../../base/platform/state-store.ts
 import { compareBytes, startsWith } from '../../../base/protocol/bytes.ts'
 import { keyAfter } from '../../../base/protocol/scan.ts'
 import { groupOfStateKey, KEY_INDEX_PREFIX, PREFIX_BYTES } from '../store-keys.ts'
+import { referredBytes } from '../values/reference.ts'
 
 export interface StaleRange extends KeyRange {
   /** The size of the deleted and replaced rows, before compression. */
@@ -25,7 +26,7 @@ export class StaleData {
   bytes = 0
   /** By how much the rows have shrunk. Unlike `bytes`, it does not grow with mere overwriting. */
   shrunkBytes = 0
-  /** The bytes of all rows that were ever written or replaced. */
+  /** The bytes of all rows that were ever written or replaced, and of their new values in files. */
   changedBytes = 0
   /** One per group and type of row, so that the rows that every flush replaces widen no other. */
   readonly #extents = new Map<number, Extent>()
@@ -37,7 +38,7 @@ export class StaleData {
       const writtenBytes = value === undefined ? 0 : key.length + value.length
       const freedBytes = replacedBytes === undefined ? 0 : key.length + replacedBytes
       shrunkBytes += freedBytes - writtenBytes
-      this.changedBytes += freedBytes + writtenBytes
+      this.changedBytes += freedBytes + writtenBytes + (value ? referredBytes(value) : 0)
       if (freedBytes > 0) this.#addRow(key, freedBytes)
     }
     this.shrunkBytes = Math.max(0, this.shrunkBytes + shrunkBytes)

@@ -7,6 +7,7 @@ import {
   type StateStore,
   type StateView
 } from '../../../base/platform/state-store.ts'
+import { sum } from '../../../base/platform/sum.ts'
 import { StateDamaged } from '../../state/damage.ts'
 import { fetchAll } from '../fetch-all.ts'
 import { keyOfValueIndexKey, rangeAfter, valueIndexRange } from '../store-keys.ts'
@@ -68,6 +69,11 @@ const MIB = 1024 * 1024
 /** The most bytes that a step moves. Flushes wait for the step. */
 const STEP_BYTES = 4 * MIB
 const STEP_ROWS = 512
+/**
+ * Steps and flushes take turns, and a flush has thousands of rows under full load. So a step grows
+ * by STEP_ROWS for each such part by which the garbage exceeds its limit, up to STEP_BYTES.
+ */
+const EXCESS_PER_GROWTH = 0.01
 /** The work of one tick, in moved bytes. A step counts at least STEP_COST_MIN. */
 const TICK_BYTES = 4 * MIB
 const STEP_COST_MIN = MIB / 2
@@ -82,7 +88,8 @@ const BUSY_BYTES_PER_MS = 1_000
  * The garbage that may remain, as a fraction of the live bytes. With the references, the state of a
  * busy node stays below twice its live data.
  */
-const GARBAGE_RATIO = { low: 1 / 32, quiet: 0.2, busy: 0.65 }
+const GARBAGE_RATIO = { low: 1 / 32, quiet: 0.2, busy: 0.6 }
+const HELD_RATIO_MAX = 1 / 32
 /** Garbage that a busy node would tolerate is collected at this pace, in moved bytes per tick. */
 const IDLE_TICK_BYTES = 160 * 1024
 /** Deletes earn further moves, so that their space returns soon. This many per deleted byte. */
@@ -111,6 +118,8 @@ export class Collector {
   #replacedBytes = 0
   /** How many bytes may be moved although the garbage is not pressing. */
   #creditBytes: number
+  /** Of the last step that moved any. */
+  #meanValueBytes = STEP_BYTES
   #isWorking = false
   #isBusy = false
   #budgetBytes = 0
@@ -136,6 +145,15 @@ export class Collector {
     let bytes = 0
     for (const [file, size] of files.sizes) bytes += size - (live.ofFile(file) ?? size)
     return bytes
+  }
+
+  /** Whether long reads keep so many emptied files that they should hurry. */
+  get isHeldUp(): boolean {
+    return this.#emptiedBytes > HELD_RATIO_MAX * this.#deps.live.total
+  }
+
+  get #emptiedBytes(): number {
+    return sum(Array.from(this.#emptied.keys(), (file) => this.#deps.files.sizes.get(file) ?? 0))
   }
 
   purge(): void {
@@ -300,7 +318,7 @@ export class Collector {
     if (this.#count === undefined) live.beginMeasuring(file)
     const count = this.#count ?? { file, rest: valueIndexRange(file) }
     this.#count = count
-    this.#readIndex(count.rest, false, (fault, entries) => {
+    this.#readIndex(count, STEP_ROWS, false, (fault, entries) => {
       if (fault !== undefined) return done(fault)
       const countAll = (): void => {
         for (const [indexKey] of entries) {
@@ -335,7 +353,7 @@ export class Collector {
   #collect(pass: Pass, hasRoom: boolean, done: Done): void {
     const { files } = this.#deps
     files.seal(pass.file)
-    this.#readIndex(pass.rest, true, (fault, entries) => {
+    this.#readIndex(pass, this.#stepRows(), true, (fault, entries) => {
       if (fault !== undefined) return done(fault)
       pass.isBlocked ||= entries.length > 0 && !hasRoom
       if (entries.length === 0 || !hasRoom) {
@@ -346,6 +364,13 @@ export class Collector {
       const indexKeys = entries.map(([indexKey]) => indexKey)
       if (attempt(() => this.#addMoves(pass, indexKeys, batch), done)) this.#move(batch, done)
     })
+  }
+
+  #stepRows(): number {
+    const garbageBytes = this.garbageBytes - this.#emptiedBytes
+    const excess = this.#isBusy ? garbageBytes / Math.max(1, this.#garbageBytesMax(true)) - 1 : 0
+    const wanted = STEP_ROWS * (1 + excess / EXCESS_PER_GROWTH)
+    return Math.floor(Math.max(STEP_ROWS, Math.min(wanted, STEP_BYTES / this.#meanValueBytes)))
   }
 
   #move(batch: readonly RowWrite[], done: Done): void {
@@ -360,17 +385,25 @@ export class Collector {
   }
 
   /** Reads a page of the index. If the store is cold, it also fetches what the step will read. */
-  #readIndex(range: KeyRange, needsValues: boolean, done: Parameters<StateView['page']>[2]): void {
-    const { rows, reader } = this.#deps
-    readLatestPage(rows, range, STEP_ROWS, (fault, entries) => {
+  #readIndex(
+    { file, rest }: Count,
+    limit: number,
+    needsValues: boolean,
+    done: Parameters<StateView['page']>[2]
+  ): void {
+    const { rows, reader, files } = this.#deps
+    readLatestPage(rows, rest, limit, (fault, entries) => {
       const isCold = fault === undefined && rows.isCold()
       const keys = isCold ? entries.map(([indexKey]) => keyOfValueIndexKey(indexKey)) : []
       const unlocated = keys.filter((key) => !reader.hasLocation(key))
       const budget = { bytes: STEP_BYTES }
+      // So many single reads would wait for the threads far longer than one pass over the file.
+      const readsFile = needsValues && keys.length > 2 * STEP_ROWS
+      const finish = (): void => done(fault, entries)
       fetchAll(
-        needsValues ? keys : unlocated,
+        needsValues && !readsFile ? keys : unlocated,
         (key, end) => reader.prefetch(key, needsValues, budget, end),
-        () => done(fault, entries)
+        () => (readsFile ? files.prefetch(file, finish) : finish())
       )
     })
   }
@@ -392,6 +425,7 @@ export class Collector {
       pass.isBlocked ||= !isIntact
       pass.rest = rangeAfter(pass.rest, indexKey)
     }
+    if (bytes > 0) this.#meanValueBytes = bytes / batch.filter(({ value }) => value).length
     this.#budgetBytes -= Math.max(0, bytes - STEP_COST_MIN)
     this.#creditBytes = Math.max(-STEP_BYTES, this.#creditBytes - bytes)
   }

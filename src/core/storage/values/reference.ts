@@ -58,6 +58,10 @@ export function decodeReference(key: Uint8Array, row: Uint8Array): Reference | u
   }
 }
 
+/** The length of the value that `row` refers to, unverified, or 0 if it is no reference. */
+export const referredBytes = (row: Uint8Array): number =>
+  isReference(row) ? fieldAt(row, MARKER_BYTES + 8) : 0
+
 /** The head of the value. It is padded to the size of the row, so that a full page stays full. */
 export function headOf(row: Uint8Array): Uint8Array {
   const head = transientSlab.allocate(REFERENCE_BYTES).fill(0)

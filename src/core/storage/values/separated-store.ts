@@ -191,6 +191,11 @@ export class SeparatedStore implements StateStore {
     return this.#locations.bytes
   }
 
+  /** See `Collector.isHeldUp`. */
+  get isHeldUp(): boolean {
+    return this.#collector.isHeldUp
+  }
+
   get garbageBytes(): number {
     return this.#collector.garbageBytes
   }

@@ -9,6 +9,7 @@ import {
 import { transientSlab } from '../../../base/protocol/slab.ts'
 import { StateDamaged } from '../../state/damage.ts'
 import { StoreDamaged } from '../errors.ts'
+import { fetchAll } from '../fetch-all.ts'
 import { CRC_32, flipBit, locateFlippedBit } from '../flipped-bit.ts'
 import { groupOfStateKey, subKeyOf } from '../store-keys.ts'
 import { OffloadedRow, type UnflushedRow } from './offloaded-row.ts'
@@ -22,6 +23,7 @@ const BYTES_PER_SYNC_MAX = 4 * 1024 * 1024
 
 /** Shorter values are joined, so that they share a system call. */
 const JOINED_BYTES_MAX = 128 * 1024
+const PREFETCHED_BYTES = 1024 * 1024
 
 export const isValueFile = (name: string): boolean => NAME.test(name)
 
@@ -129,6 +131,23 @@ export class ValueFiles {
       }
       if (attempt(() => output.close(), done)) finish()
     })
+  }
+
+  /** Brings a whole file into the page cache. */
+  prefetch(file: FileNumber, done: () => void): void {
+    const size = this.sizes.get(file) ?? 0
+    const offsets = Array.from(
+      { length: Math.ceil(size / PREFETCHED_BYTES) },
+      (_, i) => i * PREFETCHED_BYTES
+    )
+    const fetch = (offset: number, end: () => void): void =>
+      this.#disk.prefetch(
+        valueFileName(file),
+        offset,
+        Math.min(PREFETCHED_BYTES, size - offset),
+        end
+      )
+    fetchAll(offsets, fetch, done)
   }
 
   /** Returns a function that reads the value without checking it, and throws DiskFault. */

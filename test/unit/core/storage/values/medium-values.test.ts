@@ -2,6 +2,7 @@ import { describe, expect, test } from 'vitest'
 import { equalBytes, utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import { sealedRow } from '../../../../../src/core/state/record-hash.ts'
 import { blockKey, META_KEY } from '../../../../../src/core/state/row-keys.ts'
+import { StaleData } from '../../../../../src/core/storage/compaction/stale-data.ts'
 import {
   liveBytesKey,
   PREFIX_BYTES,
@@ -11,6 +12,7 @@ import {
   subKeyOf
 } from '../../../../../src/core/storage/store-keys.ts'
 import { LocationCache } from '../../../../../src/core/storage/values/location-cache.ts'
+import { encodeReference } from '../../../../../src/core/storage/values/reference.ts'
 import { VALUE_LIMITS } from '../../../../../src/core/storage/values/separated-store.ts'
 import { filled, keyOf, SeparatedHarness } from './store-harness.ts'
 
@@ -235,6 +237,51 @@ test('after a crash, a few lookups load all locations, also beside writes', () =
     equalBytes(harness.store.get(key) as Uint8Array, recordOf(key, i < 1_000 ? 'new' : 'old'))
   expect(keys.filter(isRight)).toHaveLength(keys.length)
   expect(lookups()).toBeLessThan(10)
+})
+
+test('with too much garbage, a step moves as many values as a flush writes', () => {
+  const harness = new SeparatedHarness('saturated', {
+    version: 5,
+    limits: { ...VALUE_LIMITS, valueFileBytes: 4_000_000 }
+  })
+  const { rows, store } = harness
+  put(harness, numbers(16_000), 'first')
+  store.tick(0, 'ok')
+  const deleted = numbers(16_000).filter((i) => i % 5 < 3)
+  harness.write(deleted.map((i) => ({ key: keyOf(`${i}`), value: undefined })))
+  const write = rows.write.bind(rows)
+  const moved: number[] = []
+  rows.write = (batch, done) => {
+    moved.push(batch.filter(({ key }) => key[0] !== 0).length)
+    write(batch, done)
+  }
+  store.tick(5_000, 'ok')
+  harness.run(1_000)
+  expect(Math.max(...moved)).toBeGreaterThan(1_000)
+})
+
+test('a view that keeps emptied files is asked to hurry', () => {
+  const harness = new SeparatedHarness('held', { version: 5, limits })
+  put(harness, numbers(40), 'first')
+  const view = harness.store.view()
+  put(harness, numbers(40), 'second')
+  harness.collect()
+  expect(harness.store.isHeldUp).toBe(true)
+  view.release()
+  harness.collect()
+  expect(harness.store.isHeldUp).toBe(false)
+})
+
+test('values in files count as changed bytes, so that a busy node starts no compaction', () => {
+  const [stale, key] = [new StaleData(), keyOf('a')]
+  const value = encodeReference(key, recordOf(key, 'a'), {
+    file: 1,
+    offset: 0,
+    length: 1_000,
+    checksum: 0
+  })
+  stale.onWritten([{ key, value }])
+  expect(stale.changedBytes).toBeGreaterThan(1_000)
 })
 
 describe('the location cache', () => {
