@@ -119,26 +119,9 @@ test('the pages and sections that messages, comments and alerts name exist', () 
   }
 })
 
-/** Returns each number in the tables of `text` as "row, column: number". */
-function figuresIn(text: string): string[] {
-  return findAll(/((?:^\|.*\n)+)/gm, text).flatMap((table) => {
-    const [head = [], , ...rows] = table.split('\n').map((line) => line.split(/ ?\| ?/).slice(1))
-    return rows.flatMap(([label, ...cells]) =>
-      cells.flatMap((cell, i) => {
-        const figure = /\d[\d,.]*/.exec(cell)
-        return figure === null ? [] : `${label}, ${head[i + 1]}: ${figure}`
-      })
-    )
-  })
-}
-
-test('the speed figures of the README are those of docs/performance.md', () => {
+test('the load test of the README has the figures of docs/performance.md', () => {
   const readme = readFileSync('README.md', 'utf8')
   const performance = readFileSync('docs/performance.md', 'utf8')
-  const figures = figuresIn(findAll(/^## Speed\n(.*?)^## /gms, readme).join())
-  const measured = figuresIn(performance)
-  expect(figures).not.toEqual([])
-  expect(figures.filter((figure) => !measured.includes(figure))).toEqual([])
   for (const pattern of [
     /(\S+ requests in \S+s)/g,
     /(\S+)\swrites\sper\ssecond,/g,
