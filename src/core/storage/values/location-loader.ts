@@ -7,8 +7,8 @@ import {
   type StateStore
 } from '../../../base/platform/state-store.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
-import { groupOfStateKey, isUserKey, PREFIX_BYTES, prefixRange, rangeAfter } from '../store-keys.ts'
 import { fetchAll } from '../fetch-all.ts'
+import { groupOfStateKey, isUserKey, PREFIX_BYTES, prefixRange, rangeAfter } from '../store-keys.ts'
 import type { LocationCache } from './location-cache.ts'
 import { decodeReference } from './reference.ts'
 
