@@ -4,7 +4,7 @@ import type { KeyRange, StateStore } from '../../../base/platform/state-store.ts
 import { compareBytes } from '../../../base/protocol/bytes.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { DiskLevel } from '../../../base/protocol/limits.ts'
-import { ALL_STATES, groupRange } from '../store-keys.ts'
+import { ALL_STATES, groupRange, KEY_INDEX_PREFIX, prefixRange } from '../store-keys.ts'
 import { type EstimateBytes, findSliceEnd } from './slices.ts'
 import { StaleData, type StaleRange } from './stale-data.ts'
 
@@ -148,6 +148,8 @@ export class CompactionScheduler {
     this.#estimate(range, (storedBytes) => {
       const bytes = storedBytes - Math.max(0, liveBytes - this.#separatedBytes(range))
       if (bytes > 0) this.stale.add({ ...range, bytes })
+      // A mostly stale group has lost keys, whose entries in the key index may take as much.
+      if (2 * bytes > storedBytes) this.stale.putBack({ ...prefixRange(KEY_INDEX_PREFIX), bytes })
       this.#addMeasured(done)
     })
   }
