@@ -1,7 +1,7 @@
 import { type Coroutine, suspend } from '../../../base/platform/coroutine.ts'
 import { partitionOfGroup, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { Cause } from '../../../base/protocol/inspection/causes.ts'
-import { RECENT_MS } from '../../../base/protocol/timing.ts'
+import { RECENT_MS, REQUEST_HOLD_MS } from '../../../base/protocol/timing.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
 import type { ReporterDeps } from '../ports.ts'
 import type { PartitionReport, Reports } from '../queries.ts'
@@ -11,7 +11,7 @@ import type { StoreReader } from './store-reader.ts'
 
 const SEARCHED_PARTITIONS_MAX = 10
 /** No search starts after this time. The next report goes on with the remaining partitions. */
-const SEARCH_MS_MAX = 400
+const SEARCH_MS_MAX = REQUEST_HOLD_MS
 
 interface FoundCause {
   readonly at: number
