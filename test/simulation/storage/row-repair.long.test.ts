@@ -122,6 +122,20 @@ test('each node has a damaged session, which has no hash of its own', () => {
   expect(fixture.expectIntact()).toBe(0)
 })
 
+test('one repair covers all partitions with damage in the same value file', () => {
+  const fixture = new Fixture()
+  const { leader, calls } = fixture
+  const keys = [1, 2, 3].map((group) => keyIn(group))
+  fixture.write(keys, LARGE)
+  for (const key of keys) damage(leader, key)
+  calls.get(keyIn(2))
+  calls.finish()
+  fixture.cluster.run(2_000)
+  const { repairs, damaged } = serverOf(leader).services
+  expect([damaged.counts.marks, repairs.counts.rows]).toEqual([1, 3])
+  expect(fixture.expectIntact()).toBe(0)
+})
+
 test('a node with unreadable value files fetches their values', () => {
   const fixture = new Fixture(SCRUBS)
   const { disk } = fixture.leader

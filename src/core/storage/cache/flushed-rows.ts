@@ -12,8 +12,15 @@ import {
 import { concatBytes } from '../../../base/protocol/bytes.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { BlockKeys } from '../../state/damage.ts'
-import { prefixRange, rangeAfter, subKeyOf, unusedKeyAfter } from '../store-keys.ts'
-import { decodeReference, headOf, isReference } from '../values/reference.ts'
+import {
+  keyOfValueIndexKey,
+  prefixRange,
+  rangeAfter,
+  subKeyOf,
+  unusedKeyAfter,
+  valueIndexKey
+} from '../store-keys.ts'
+import { decodeReference, type FileNumber, headOf, isReference } from '../values/reference.ts'
 import type { SeparatedStore } from '../values/separated-store.ts'
 import type { SalvagedValue } from '../values/value-reader.ts'
 import type { GroupCache } from './group-cache.ts'
@@ -93,6 +100,29 @@ export class FlushedRows {
       if (bytes >= PAGE_BYTES) break
     }
     return rows
+  }
+
+  /** The value file of a row, if the reference to it is intact. */
+  fileOf(key: Uint8Array): FileNumber | undefined {
+    const storeKey = this.#storeKey(key)
+    const row = this.#stores.rows.get(storeKey)
+    return row && decodeReference(storeKey, row)?.file
+  }
+
+  /** Whether all values that the group has in `file` match their checksums. */
+  *isIntactIn(file: FileNumber): Coroutine<boolean> {
+    for (let range = prefixRange(valueIndexKey(file, this.#prefix)); ; ) {
+      const entries = yield* this.#read(range)
+      if (entries.length === 0) return true
+      let bytes = 0
+      for (const [indexKey] of entries) {
+        const found = this.#stores.values.reader.salvage(keyOfValueIndexKey(indexKey))
+        if (found !== undefined && found.condition !== 'whole') return false
+        range = rangeAfter(range, indexKey)
+        bytes += found?.value.length ?? 0
+        if (bytes >= PAGE_BYTES) break
+      }
+    }
   }
 
   /** Makes the store verify the blocks of all rows again, and report the damaged ones. */

@@ -13,6 +13,7 @@ import { logPositionOf } from '../../../state/meta.ts'
 import type { Losses } from '../../../state/quarantine.ts'
 import type { FlushedRows } from '../../../storage/cache/flushed-rows.ts'
 import type { WriteBackCache } from '../../../storage/cache/write-back-cache.ts'
+import type { FileNumber } from '../../../storage/values/reference.ts'
 import { isOnlyVoter } from '../damaged-replicas.ts'
 import type { Findings } from './findings.ts'
 import { agreeOnHeads } from './loss-agreement.ts'
@@ -52,6 +53,8 @@ export class LogRepair {
   readonly #unread: Set<GroupId>
   readonly #partitions = new Map<GroupId, FlushedRows>()
   readonly #rewritten = new Set<BlockKeys>()
+  /** The value files with reported damage whose other values have not been checked. */
+  readonly #damagedFiles = new Set<FileNumber>()
   /** The nodes that have failed a query in this attempt. */
   readonly #unavailable = new Set<NodeId>()
   /** The log index of the stored state, once the host is intact. */
@@ -100,9 +103,24 @@ export class LogRepair {
     // If an entry has met the damage, the peers have that row only until their next flush.
     for (const group of states.groups) {
       const { rows, damage } = findings.get(group) ?? {}
-      if (rows && damage?.place.row) yield* this.#repairOf(rows).repairRow(damage.place.row)
+      if (!rows || !damage?.place.row) continue
+      const file = rows.fileOf(damage.place.row)
+      if (file !== undefined && !isOnlyVoter(this.#replica)) this.#damagedFiles.add(file)
+      yield* this.#repairOf(rows).repairRow(damage.place.row)
     }
+    yield* this.#checkDamagedFiles()
     return yield* this.#repairAll()
+  }
+
+  /** All partitions share the value files, and damage seldom ends where one value does. */
+  *#checkDamagedFiles(): Coroutine {
+    for (const file of this.#damagedFiles) {
+      for (const group of this.#unread) {
+        const rows = this.#deps.cache.flushedRows(group)
+        if (this.#trusted.has(group) && !(yield* rows.isIntactIn(file))) this.#trusted.delete(group)
+      }
+      this.#damagedFiles.delete(file)
+    }
   }
 
   *#repairAll(): Coroutine<boolean> {
