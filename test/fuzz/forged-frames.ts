@@ -144,6 +144,9 @@ export const forgedStatus: fc.Arbitrary<RecordedFrame> = fc.oneof(
     .chain((head) => fc.tuple(fc.constant(head), fc.array(fc.tuple(edgeInteger, fc.nat(3)))))
     .map(([head, anchors]) => frame(encodeFrame([FRAME.entryQuery, ...head, anchors]))),
   fc.tuple(group, edgeInteger).map((head) => frame(encodeFrame([FRAME.closeRequest, ...head]))),
+  fc
+    .tuple(group, fc.nat(30), fc.nat(30), fc.nat(3), edgeInteger)
+    .map((head) => frame(encodeFrame([FRAME.snapshotOrder, ...head]))),
   group.map((log) => frame(encodeFrame([FRAME.snapshotRequest, log])))
 )
 

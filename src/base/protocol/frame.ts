@@ -50,7 +50,8 @@ export const FRAME = {
   closeRequest: 45,
   /** See entry-frames.ts. */
   entryQuery: 50,
-  entryReply: 51
+  entryReply: 51,
+  snapshotOrder: 52
 } as const
 
 const KIND_MAX = 255

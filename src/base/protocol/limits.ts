@@ -92,12 +92,15 @@ export const DISK_LEVELS = ['ok', 'low', 'full'] as const
 /** The nesting limit of the codecs. Encoding enforces it, so that every value can be decoded. */
 export const VALUE_DEPTH_MAX = 1_000
 
+/** The value of `moveBytesPerSecond` with which the latency of requests sets the rate. */
+export const MOVE_RATE_AUTO = 1024 ** 4
+
 /** The inclusive [min, max] of each cluster setting that can be changed. */
 export const SETTING_BOUNDS = {
   replicas: [1, REPLICAS_MAX],
   replaceAfterMs: [10_000, 30 * 24 * 3_600_000],
   movesMax: [1, 1_000],
-  moveBytesPerSecond: [64 * 1024, 16 * 1024 ** 3],
+  moveBytesPerSecond: [64 * 1024, MOVE_RATE_AUTO],
   logs: [1, 4_096],
   splitBytes: [256 * 1024 ** 2, 1024 ** 4],
   historyMs: [0, 3_650 * 24 * 3_600_000],

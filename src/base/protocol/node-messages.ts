@@ -308,11 +308,12 @@ function asAddresses(value: unknown): readonly string[] {
 /** A piece of one group's state, in key order. Body: encodeStatePage. */
 export interface SnapshotChunk {
   readonly group: GroupId
+  /** The leader that began or ordered the transfer. */
   readonly from: ReplicaId
   readonly to: ReplicaId
-  /** The leader's term. */
+  /** That leader's term. */
   readonly term: number
-  /** Distinguishes the transfers of one leader. */
+  /** Distinguishes the transfers of one node. */
   readonly transfer: number
   readonly sequence: number
   readonly last: boolean
@@ -377,6 +378,25 @@ export function decodeSnapshotReply(head: Head): SnapshotReply {
     transfer: asInteger(transfer),
     next: asInteger(next),
     outcome: asChoice(outcome, OUTCOMES)
+  }
+}
+
+/** The leader `from` asks a follower to send `to` a snapshot that has at least `indexMin`. */
+export interface SnapshotOrder extends Pick<SnapshotChunk, 'group' | 'from' | 'to' | 'term'> {
+  readonly indexMin: number
+}
+
+export const encodeSnapshotOrder = ({ group, from, to, term, indexMin }: SnapshotOrder): Parts =>
+  encodeFrame([FRAME.snapshotOrder, group, from, to, term, indexMin])
+
+export function decodeSnapshotOrder(head: Head): SnapshotOrder {
+  const [, group, from, to, term, indexMin] = asTuple(head, 6)
+  return {
+    group: asInteger(group),
+    from: asInteger(from),
+    to: asInteger(to),
+    term: asInteger(term, 0, LOG_NUMBER_MAX),
+    indexMin: asInteger(indexMin, 0, LOG_NUMBER_MAX)
   }
 }
 

@@ -129,7 +129,7 @@ const set: ClientCommand = {
   replicas N           replicas of each partition
   replace-after TIME   downtime after which the replicas of a node are replaced
   moves N              logs that move at the same time
-  move-rate SIZE       bytes per second that each node sends for moves
+  move-rate SIZE       bytes per second that each node sends for moves, or auto
   logs N               least number of Raft logs that the partitions share
   split-size SIZE      amount of data at which a log is split
   history TIME         how long changes are kept; 0 deletes the history

@@ -2,7 +2,12 @@ import { formatDuration, formatSize, parseDuration, parseSize } from '../../base
 import type { SettingName } from '../../base/protocol/cluster-map.ts'
 import type { NewSettings } from '../../base/protocol/cluster-operation.ts'
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
-import { BALANCE_MODES, PLACEMENT_MODES, SETTING_BOUNDS } from '../../base/protocol/limits.ts'
+import {
+  BALANCE_MODES,
+  MOVE_RATE_AUTO,
+  PLACEMENT_MODES,
+  SETTING_BOUNDS
+} from '../../base/protocol/limits.ts'
 import { zonesProblem } from '../../base/protocol/preferences.ts'
 import { settingsStatus } from '../../core/placement/cluster-status.ts'
 import { candidateNodes } from '../../core/state/cluster.ts'
@@ -41,6 +46,11 @@ const SIZE: ValueFormat = {
   parse: parseSize,
   format: formatSize
 }
+const RATE: ValueFormat = {
+  description: `${SIZE.description}, or auto`,
+  parse: (text) => (text === 'auto' ? MOVE_RATE_AUTO : parseSize(text)),
+  format: (bytes) => (bytes === MOVE_RATE_AUTO ? 'auto' : formatSize(bytes))
+}
 
 /** Keyed by the name used on the command line. */
 const SETTINGS: Readonly<
@@ -58,7 +68,7 @@ const SETTINGS: Readonly<
   moves: { setting: 'movesMax', type: COUNT, help: 'logs that move at the same time' },
   'move-rate': {
     setting: 'moveBytesPerSecond',
-    type: SIZE,
+    type: RATE,
     help: 'bytes per second that each node sends for moves'
   },
   logs: {
@@ -117,7 +127,8 @@ export function parseSetting(name: string, value: string | undefined): NewSettin
     )
   }
   if (parsed === undefined || parsed < min || parsed > max) {
-    const limit = setting === 'logs' ? 'the number of partitions' : type.format(max)
+    const limit =
+      setting === 'logs' ? 'the number of partitions' : (type === RATE ? SIZE : type).format(max)
     throw new InvalidOptions(
       `VALUE: ${name} must be from ${type.format(min)} to ${limit}, not ${value ?? 'empty'}`
     )

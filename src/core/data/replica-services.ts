@@ -98,6 +98,7 @@ interface ReplicaServicesDeps extends DamageDeps, Pick<SnapshotSpaceDeps, 'copyO
   readonly map: () => ClusterMap | undefined
   readonly files: () => readonly RestorableFile[]
   readonly reportOf: (peer: NodeId) => HealthReport | undefined
+  readonly areRequestsSlowed: () => boolean
   readonly isClosed: () => boolean
   readonly localReplicas: () => LogListener & PartitionOwners
 }
@@ -146,9 +147,9 @@ export function openReplicaServices(
   const core = { nodeReplicas, cache, flusher }
   const damaged = new DamagedReplicas({ ...options, ...deps, ...core, startRepairs })
   const parts = { ...core, damaged }
-  const transfers = createSnapshots(parts, () => space, options, deps)
+  const snapshots: Snapshots = createSnapshots(parts, () => space, options, deps)
+  const transfers = { snapshots, incoming: createIncoming(parts, options, deps) }
   const space: SpaceKeeper = createSpaceKeeper({ ...parts, ...transfers }, options, deps)
-  const snapshots: Snapshots = transfers.snapshots
   const checks = createChecks({ ...parts, space, ...transfers }, options, deps)
   const services = {
     ...parts,
@@ -176,7 +177,7 @@ function createTick(
     const { level } = diskMonitor
     cache.tick(now, level === 'ok' && incoming.needsSpace ? 'low' : level)
     space.tick(now)
-    snapshots.tick()
+    snapshots.tick(now)
     incoming.tick(now)
     damaged.tick()
     tickChecks(services, now)
@@ -316,18 +317,17 @@ function openVerifiedLog({ disk, store, limits }: NodeDeps, identity: Identity):
   return log
 }
 
-function createSnapshots(
+function createIncoming(
   {
     nodeReplicas,
     cache,
     flusher,
     damaged
   }: Pick<ReplicaServices, 'nodeReplicas' | 'cache' | 'flusher' | 'damaged'>,
-  space: () => SpaceKeeper,
-  { clock, timers, limits, stateLimits }: NodeDeps,
-  { fatal, relays, map, isClosed, localReplicas, copyOn, reportOf }: ReplicaServicesDeps
-): Pick<ReplicaServices, 'snapshots' | 'incoming'> {
-  const incoming = new IncomingSnapshots({
+  { stateLimits }: NodeDeps,
+  { fatal, relays, isClosed, localReplicas, copyOn }: ReplicaServicesDeps
+): IncomingSnapshots {
+  return new IncomingSnapshots({
     nodeReplicas,
     cache,
     flusher,
@@ -349,16 +349,31 @@ function createSnapshots(
     },
     fatal
   })
-  const snapshots = new Snapshots(nodeReplicas, cache, flusher, {
+}
+
+function createSnapshots(
+  parts: Pick<ReplicaServices, 'nodeReplicas' | 'cache' | 'flusher' | 'damaged'>,
+  space: () => SpaceKeeper,
+  { clock, timers, limits, transport }: NodeDeps,
+  { relays, map, copyOn, reportOf, areRequestsSlowed }: ReplicaServicesDeps
+): Snapshots {
+  return new Snapshots({
+    ...parts,
+    self: transport.self,
     clock,
     timers,
-    bytesPerSecond: () => (map()?.settings ?? MOVE_DEFAULTS).moveBytesPerSecond,
-    send: (node, parts) => relays.send(node, parts, 'bulk'),
+    limits,
+    map,
+    copyOn,
+    reportOf,
+    areRequestsSlowed,
+    rateSetting: () => (map()?.settings ?? MOVE_DEFAULTS).moveBytesPerSecond,
+    loggedBytes: () => parts.nodeReplicas.log.bytesWritten,
+    send: (node, frame) => relays.send(node, frame, 'bulk'),
+    sendOrder: (node, frame) => relays.send(node, frame),
     // A node whose disk hangs may keep replying, and would hold its transfers for ever.
     isLinked: (node) => relays.isConnected(node) && !reportOf(node)?.isStalled,
     indexMinFor: (log, node) => space().voterLimits.snapshotIndexMin(log, node),
-    onReadFault: (fault) => damaged.onFault(fault),
-    limits
+    onReadFault: (fault) => parts.damaged.onFault(fault)
   })
-  return { snapshots, incoming }
 }

@@ -58,7 +58,7 @@ export class SpaceKeeper {
       diskSpace: nodeReplicas.diskSpace,
       isFlushBlocked,
       limitOf: (node) => this.#limitOf(node),
-      isSendingTo: (node) => snapshots.transfers.some((transfer) => transfer.node === node)
+      isSendingTo: (node) => snapshots.isRunningTo(node)
     })
   }
 

@@ -41,7 +41,7 @@ const ADVICE: Readonly<Record<DelayCause, readonly [reason: string, remedy: stri
   'lagging-replica': ['has a lagging replica', 'check its disk and links if it does not catch up'],
   'snapshot-restarts': [
     'needs a snapshot that keeps starting over',
-    'look for a lack of disk space, restarts, elections and broken links; under heavy writes, ' +
+    'look for a lack of disk space, restarts and broken links; under heavy writes, ' +
       'raise the setting move-rate'
   ],
   'no-intact-copy': [

@@ -85,7 +85,7 @@ export interface NodeLimits extends ValueLimits, RowMemoryLimits {
   readonly inflightBytesMax: number
   readonly uncommittedBytesMax: number
   readonly tailBytesMax: number
-  /** The limit on unacknowledged snapshot bytes per follower. */
+  /** See SnapshotLimits. */
   readonly snapshotWindowBytes: number
   readonly snapshotChunkBytes: number
   readonly snapshotPageEntries: number
@@ -258,6 +258,7 @@ export function limitsForMemory(memoryBytes: number): NodeLimits {
 export const MOVE_DEFAULTS = {
   replaceAfterMs: 5 * 60_000,
   movesMax: 8,
+  /** From AUTO_RATE_SINCE on, it is MOVE_RATE_AUTO instead. */
   moveBytesPerSecond: 32 * MIB
 } as const
 

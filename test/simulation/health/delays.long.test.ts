@@ -139,7 +139,8 @@ test.each(['move', 'catch-up'])('a %s whose snapshot keeps starting over is repo
   cluster.run(15_000)
   for (let restarts = 0; restarts < 2; restarts++) {
     expect(delays()).toBeUndefined()
-    for (const log of cluster.nodes.flatMap(ledBy)) log.stepDown()
+    receiver.kill()
+    receiver.boot()
     cluster.run(15_000)
   }
   expect(delays()).toMatchObject([{ work, cause: 'snapshot-restarts', node: receiver.name }])

@@ -1,6 +1,8 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { MEASURE_MS } from '../../../src/base/protocol/timing.ts'
 import { DISCONNECTED_MS_MAX } from '../../../src/core/replication/snapshots/snapshot-sender.ts'
+import type { NodeLimits } from '../../../src/core/runtime/limits.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { longTest } from '../../long-test.ts'
@@ -20,9 +22,10 @@ const RATE = 100_000
 /** Transfer time of the large partition at RATE. */
 const WHOLE_MS = (VALUES * VALUE_BYTES * 1_000) / RATE
 
-/** Returns a cluster that is slowly sending a large partition to a fourth node. */
-function slowlyMoving(seed: string): SimulatedCluster {
-  const cluster = startCluster(seed, 4, 1)
+/** The large partition then counts as large enough for a follower to send it. */
+const ENLARGED = { sizeFactor: 100 }
+
+function putLargeValues(cluster: SimulatedCluster): void {
   for (let i = 0; i < VALUES; i++) {
     const value = new Uint8Array(VALUE_BYTES).fill(i)
     const operation = { type: 'put', key: utf8(`{large}${i}`), value } as const
@@ -31,6 +34,13 @@ function slowlyMoving(seed: string): SimulatedCluster {
     )
     expect(isKept).toBe(true)
   }
+}
+
+/** Returns a cluster that is slowly sending a large partition to a fourth node. */
+function slowlyMoving(seed: string, limits: Partial<NodeLimits> = {}): SimulatedCluster {
+  const cluster = startCluster(seed, 4, 1, { limits })
+  putLargeValues(cluster)
+  if (limits.sizeFactor !== undefined) cluster.run(MEASURE_MS + 2_000)
   const rate = { type: 'set', settings: { moveBytesPerSecond: RATE } } as const
   expect(requestChange(cluster, rate)).toBe('')
   // With four replicas, the new node receives every partition.
@@ -71,6 +81,64 @@ test('a transfer resumes after a network partition', () => {
   expect(sent(cluster).failed).toBe(0)
   cluster.runTo(1_000, () => cluster.divergence === undefined)
   expect(cluster.divergence).toBe(undefined)
+})
+
+/** The nodes that send and lead the partition that is on its way. */
+function rolesIn({ nodes }: SimulatedCluster) {
+  const sender = nodes.find(({ server }) => server?.services.snapshots.sending)
+  const log = sender?.server?.services.snapshots.transfers[0]?.log ?? -1
+  const leader = nodes.find(({ server }) => server?.nodeReplicas.getLog(log)?.isLeader)
+  return { sender, leader, log, replica: leader?.server?.nodeReplicas.getLog(log) }
+}
+
+/** The new node gets its data within `ms`, and no row a second time. */
+function expectOneCopy(cluster: SimulatedCluster, ms: number): void {
+  expect(cluster.runTo(ms, () => hasArrived(cluster))).toBe(true)
+  const counts = cluster.nodes[3]?.server?.services.incoming.counts
+  expect(counts?.receivedBytes).toBeLessThan(1.1 * VALUES * VALUE_BYTES)
+  cluster.runTo(5_000, () => cluster.divergence === undefined)
+  expect(cluster.divergence).toBe(undefined)
+}
+
+test('a transfer continues when its sender stops leading', () => {
+  const cluster = slowlyMoving('deposed')
+  cluster.run(WHOLE_MS / 2)
+  const { sender, replica } = rolesIn(cluster)
+  const other = replica?.raft.configuration.members.find(
+    (one) => one.voter && one.replica !== replica.id
+  )
+  replica?.transfer(other?.replica ?? 0)
+  cluster.run(1_000)
+  expect([rolesIn(cluster).sender?.name, rolesIn(cluster).leader?.name]).toEqual([
+    sender?.name,
+    other?.node
+  ])
+  expectOneCopy(cluster, 0.75 * WHOLE_MS)
+})
+
+test('a follower sends a large log, through a burst of writes and the death of the leader', () => {
+  const smallLog = { segmentBytes: 65_536, logBytesMax: 400_000, logEntriesKept: 0 }
+  const cluster = slowlyMoving('delegated', { ...ENLARGED, ...smallLog })
+  cluster.run(WHOLE_MS / 4)
+  const { sender, leader, log } = rolesIn(cluster)
+  expect(sender?.name).not.toBe(leader?.name)
+  expect(leader?.server?.services.snapshots.sentBytes(log)).toBeGreaterThan(2 * RATE)
+  putLargeValues(cluster)
+  cluster.run(2_000)
+  leader?.kill()
+  cluster.run(3_000)
+  leader?.boot()
+  expectOneCopy(cluster, 0.75 * WHOLE_MS)
+})
+
+longTest('the leader takes over from a follower that dies', () => {
+  const cluster = slowlyMoving('orphaned', ENLARGED)
+  cluster.run(WHOLE_MS / 4)
+  const { sender, leader } = rolesIn(cluster)
+  sender?.kill()
+  cluster.run(5_000)
+  expect(rolesIn(cluster).sender?.name).toBe(leader?.name)
+  expect(cluster.runTo(WHOLE_MS, () => receiving(cluster) === 0)).toBe(true)
 })
 
 test('a transfer starts over when the receiver restarts', () => {

@@ -17,11 +17,22 @@ export interface SyncTime {
   readonly mostMs: number
 }
 
+export interface TransferProgress {
+  /** The last entry that the snapshot covers. */
+  readonly index: number
+  readonly acknowledgedBytes: number
+  /** The partitions that have been sent, and the bytes of the next one. */
+  readonly partitions: number
+  readonly bytes: number
+}
+
 /** A snapshot of `log` on its way to `node`. The sender numbers its transfers. */
 export interface SnapshotTransfer {
   readonly id: number
   readonly log: LogId
   readonly node: NodeId
+  /** Absent below SECTIONS_SINCE. */
+  readonly progress?: TransferProgress | undefined
 }
 
 /** The voters of a group: one set, or the outgoing and the incoming set during joint consensus. */
@@ -57,6 +68,10 @@ export interface HealthReport {
   readonly flushMs?: number
   /** The snapshots that it is sending. */
   readonly snapshots?: readonly SnapshotTransfer[]
+  /** Whether it sends them as slowly as it ever does. */
+  readonly isAtLowestRate?: boolean
+  /** Whether its requests take much longer than they did without snapshot transfers. */
+  readonly isSlowedByTransfers?: boolean
   readonly fullTables?: readonly FullTable[]
   readonly space?: SpaceReport | undefined
   readonly loss?: LossReport | undefined
@@ -85,7 +100,7 @@ const FLAGS = {
   flush: 64,
   lists: 128
 } as const
-const SECTION_TAGS = { space: 1, loss: 2, room: 3 } as const
+const SECTION_TAGS = { space: 1, loss: 2, room: 3, transfers: 4 } as const
 
 /**
  * Layout: flags u8 · count, node ids · count, unlinked nodes ·
@@ -141,7 +156,8 @@ export function encodeHealthReport(report: HealthReport, reader: number): Uint8A
 }
 
 /** Layout of each section: tag u8 · content with its length. Readers skip unknown tags. */
-function writeSections(writer: ByteWriter, { space, loss, roomBytes }: HealthReport): void {
+function writeSections(writer: ByteWriter, report: HealthReport): void {
+  const { space, loss, roomBytes, snapshots, isSlowedByTransfers } = report
   const section = (tag: number, write: (content: ByteWriter) => void): void => {
     const content = new ByteWriter(64)
     write(content)
@@ -150,18 +166,48 @@ function writeSections(writer: ByteWriter, { space, loss, roomBytes }: HealthRep
   if (space) section(SECTION_TAGS.space, (content) => writeSpaceReport(content, space))
   if (loss) section(SECTION_TAGS.loss, (content) => writeLoss(content, loss))
   if (roomBytes) section(SECTION_TAGS.room, (content) => content.figure(roomBytes))
+  if (snapshots?.length || isSlowedByTransfers)
+    section(SECTION_TAGS.transfers, (content) => writeTransfers(content, report))
 }
 
-function readSections(reader: ByteReader): Partial<HealthReport> {
+function readSections(reader: ByteReader, report: HealthReport): Partial<HealthReport> {
   const sections = new Map<number, ByteReader>()
   while (reader.remaining > 0) sections.set(reader.u8(), new ByteReader(reader.bytes()))
   const space = sections.get(SECTION_TAGS.space)
   const loss = sections.get(SECTION_TAGS.loss)
   const room = sections.get(SECTION_TAGS.room)
+  const transfers = sections.get(SECTION_TAGS.transfers)
   return {
     ...(space && { space: readSpaceReport(space) }),
     ...(loss && { loss: readLoss(loss) }),
-    ...(room && { roomBytes: room.varint() })
+    ...(room && { roomBytes: room.varint() }),
+    ...(transfers && readTransfers(transfers, report))
+  }
+}
+
+/**
+ * Layout: isAtLowestRate u8 · isSlowedByTransfers u8 · for each of the report's snapshots: index,
+ * acknowledgedBytes, partitions, bytes.
+ */
+function writeTransfers(writer: ByteWriter, report: HealthReport): void {
+  writer.u8(report.isAtLowestRate ? 1 : 0).u8(report.isSlowedByTransfers ? 1 : 0)
+  for (const { progress } of report.snapshots ?? []) {
+    const { index = 0, acknowledgedBytes = 0, partitions = 0, bytes = 0 } = progress ?? {}
+    writer.varint(index).varint(acknowledgedBytes).varint(partitions).varint(bytes)
+  }
+}
+
+function readTransfers(reader: ByteReader, { snapshots }: HealthReport): Partial<HealthReport> {
+  const readProgress = (): TransferProgress => ({
+    index: reader.varint(),
+    acknowledgedBytes: reader.varint(),
+    partitions: reader.varint(),
+    bytes: reader.varint()
+  })
+  return {
+    isAtLowestRate: reader.boolean(),
+    isSlowedByTransfers: reader.boolean(),
+    ...(snapshots && { snapshots: snapshots.map((one) => ({ ...one, progress: readProgress() })) })
   }
 }
 
@@ -192,7 +238,7 @@ export function decodeHealthReport(bytes: Uint8Array): HealthReport {
   const lagging = list(() => reader.varint())
   const voters = new Map(list(() => [reader.varint(), list(() => list(readNode))] as const))
   const has = (flag: number): boolean => (flags & flag) !== 0
-  return {
+  const report = {
     isStalled: has(FLAGS.stalled),
     isStopping: has(FLAGS.stopping),
     unlinked,
@@ -206,7 +252,7 @@ export function decodeHealthReport(bytes: Uint8Array): HealthReport {
     ...(has(FLAGS.lists) && {
       snapshots: list(readTransfer),
       fullTables: list(() => readFullTable(reader))
-    }),
-    ...readSections(reader)
+    })
   }
+  return { ...report, ...readSections(reader, report) }
 }

@@ -25,7 +25,9 @@ export interface TruncationOptions {
  * limit.
  */
 const PINNED_FACTOR_MAX = 2
-/** The same limit on a low disk, where deletes and renewals must not end every transfer. */
+/** The share of the disk's room by which a snapshot transfer may raise that limit. */
+const PINNED_ROOM_SHARE = 1 / 4
+/** The limit for such entries on a low disk, where deletes and renewals must not end every transfer. */
 const PINNED_SEGMENTS_LOW = 3
 /**
  * The fraction of the log's size limit up to which recent entries are kept for lagging followers.
@@ -61,7 +63,7 @@ export class LogTruncator {
   readonly #nodeReplicas: NodeReplicas
   readonly #durableIndex: (log: LogReplica) => Index
   readonly #options: TruncationOptions
-  /** The snapshot indexes of outgoing transfers, by transfer id. */
+  /** The snapshot indexes of transfers, by the id of their pin. */
   readonly #pins = new Map<number, { readonly group: LogId; readonly index: Index }>()
   /** `log.bytesWritten` over time, oldest first. Only the first can be older than `logAgeMsMax`. */
   readonly #history: { readonly at: number; readonly bytes: number }[] = []
@@ -150,8 +152,20 @@ export class LogTruncator {
    * The log's size limit. It is 0 when disk space is low, so that no entries are kept for lagging
    * followers.
    */
-  get #bytesMax(): number {
+  get #usualBytesMax(): number {
     return this.#nodeReplicas.diskSpace.level === 'ok' ? this.#options.logBytesMax : 0
+  }
+
+  /**
+   * A snapshot transfer raises the limit by the size of the state, as far as the disk has room. Up
+   * to there, the entries cost less than a second snapshot.
+   */
+  get #bytesMax(): number {
+    const { diskSpace, log } = this.#nodeReplicas
+    const usual = this.#usualBytesMax
+    if (this.#pins.size === 0 || usual === 0 || log.bytes < usual) return usual
+    const roomBytes = Math.max(0, diskSpace.measure() - diskSpace.lowBytes)
+    return usual + Math.min(this.#options.stateBytes(), PINNED_ROOM_SHARE * roomBytes)
   }
 
   get #retainedBytes(): number {
@@ -159,7 +173,7 @@ export class LogTruncator {
     if (this.#nodeReplicas.log.segmentRange()[0] < this.#firstWantedSegment) return 0
     // The log keeps whole segments, and so up to one more than it is asked for.
     const wanted = Math.max(this.#recentBytes, stateBytes() * STATE_RATIO - segmentBytes)
-    return Math.min(this.#bytesMax * RETAINED_RATIO, wanted)
+    return Math.min(this.#usualBytesMax * RETAINED_RATIO, wanted)
   }
 
   #measureRecentBytes(): void {
@@ -227,15 +241,16 @@ export class LogTruncator {
 
   #pinnedIndex(group: LogId): Index {
     let from = Number.POSITIVE_INFINITY
+    for (const pin of this.#pins.values()) {
+      if (pin.group === group) from = Math.min(from, pin.index)
+    }
+    if (from === Number.POSITIVE_INFINITY) return from
     const lowBytes =
       this.#nodeReplicas.diskSpace.level === 'low'
         ? PINNED_SEGMENTS_LOW * this.#options.segmentBytes
         : 0
-    if (this.#nodeReplicas.log.bytes >= this.#bytesMax * PINNED_FACTOR_MAX + lowBytes) return from
-    for (const pin of this.#pins.values()) {
-      if (pin.group === group) from = Math.min(from, pin.index)
-    }
-    return from
+    const fits = this.#nodeReplicas.log.bytes < this.#bytesMax * PINNED_FACTOR_MAX + lowBytes
+    return fits ? from : Number.POSITIVE_INFINITY
   }
 
   /** The lowest index that a connected follower still needs. */

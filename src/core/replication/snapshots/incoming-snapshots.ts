@@ -222,13 +222,17 @@ export class IncomingSnapshots {
       this.#reply(node, chunk, 'refused')
       return
     }
-    if (chunk.term < log.raft.status.term) {
+    const running = this.#receiving.get(chunk.group)
+    const isRunning = running?.node === node && running.receiver.matches(chunk)
+    // Room is made only for a snapshot of the current leader.
+    const outlivesTerm = isRunning && !running.space.isShort && !log.raft.isLeader
+    if (chunk.term < log.raft.status.term && !outlivesTerm) {
       probe('replication: a snapshot of an earlier term is refused')
       this.#reply(node, chunk, 'refused')
       return
     }
-    const known = this.#receiving.get(chunk.group)?.receiver
-    if (known !== undefined && !known.matches(chunk)) {
+    if (running !== undefined && !isRunning) {
+      const known = running.receiver
       // The chunk belongs to another transfer. Switch to that one only if the current transfer is
       // incomplete, this is chunk 0, and its term is not older.
       if (chunk.sequence !== 0 || chunk.term < known.first.term || !this.forget(chunk.group)) {
@@ -332,7 +336,8 @@ export class IncomingSnapshots {
       return this.#deps.flusher.durableIndex(log) >= log.changedAt
     probe('replication: a follower applies a split before a snapshot')
     log.requiredIndex = index
-    log.receive(node, { type: 'heartbeat', from, to, term, commit: index })
+    // The sender need not be that leader.
+    log.receive(log.nodeOf(from) ?? node, { type: 'heartbeat', from, to, term, commit: index })
     return false
   }
 

@@ -1,6 +1,7 @@
-import type { Clock, Timers } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import { ViewExpired } from '../../../base/platform/state-store.ts'
+import { FOLLOWER_SNAPSHOTS_SINCE } from '../../../base/protocol/formats.ts'
+import type { TransferProgress } from '../../../base/protocol/health/report.ts'
 import type { NodeId, ReplicaId } from '../../../base/protocol/ids.ts'
 import { transferMsMax } from '../../../base/protocol/limits.ts'
 import {
@@ -9,7 +10,7 @@ import {
   type SnapshotReply,
   type StateEntry
 } from '../../../base/protocol/node-messages.ts'
-import { ABSENT_MS, RETRY_MS, TICK_MS } from '../../../base/protocol/timing.ts'
+import { ABSENT_MS, RETRY_MS } from '../../../base/protocol/timing.ts'
 import type { Term } from '../../raft/types.ts'
 import { StateDamaged } from '../../state/damage.ts'
 import type { GroupView } from '../../storage/cache/group-view.ts'
@@ -17,6 +18,7 @@ import type { LogReplica } from '../log/log-replica.ts'
 import type { LinkTimes } from '../time/link-times.ts'
 import type { Manifest } from './manifest.ts'
 import { encodeManifest, SnapshotCheck } from './manifest.ts'
+import type { TransferPace } from './transfer-pace.ts'
 
 const NOTHING = new Uint8Array(0)
 /**
@@ -27,18 +29,15 @@ export const DISCONNECTED_MS_MAX = 60_000
 /** Over a longer round trip, the window grows in proportion, up to WINDOW_FACTOR_MAX. */
 const WINDOW_ROUND_TRIP_MS = 100
 const WINDOW_FACTOR_MAX = 4
-/** An idle rate limiter saves up at most this many milliseconds' worth of bytes. */
-const BURST_MS = 50
 /**
- * For the rate limit, each row counts as at least this many bytes, because small rows cost more CPU
- * than their size suggests. At low rates it counts as less, to allow ROWS_PER_SECOND_MIN.
+ * The window also holds what was acknowledged in the last two ticks, up to this factor. So it grows
+ * while replies are quick, and a thin link queues little ahead of Raft's messages.
  */
-const BYTES_PER_ROW = 2_048
-const ROWS_PER_SECOND_MIN = 16_384
+const FAST_WINDOW_FACTOR_MAX = 16
 
 /** These limits apply only to the sender, so nodes may use different values. */
 export interface SnapshotLimits {
-  /** The maximum number of unacknowledged bytes per transfer, on a short link. */
+  /** The unacknowledged bytes with which a transfer begins, on a short link. */
   readonly snapshotWindowBytes: number
   /** A chunk is closed once it reaches this size. */
   readonly snapshotChunkBytes: number
@@ -46,21 +45,17 @@ export interface SnapshotLimits {
   readonly snapshotPageEntries: number
 }
 
-/** How far a transfer is: the partitions that it has sent, and the bytes of the next one. */
-export interface TransferProgress {
-  partitions: number
-  bytes: number
-}
-
 interface SenderDeps {
   /** Returns false if the chunk was not sent; it is then resent after a timeout. */
   readonly send: (node: NodeId, parts: readonly Uint8Array[]) => boolean
   readonly isLinked: (node: NodeId) => boolean
   readonly links: Pick<LinkTimes, 'roundTripMs'>
+  /** Whether the sending replica is still open. */
+  readonly isOpen: () => boolean
   readonly isLogFull: () => boolean
   /** Whether the follower needs a later snapshot, which is smaller. */
   readonly isOutdated: () => boolean
-  readonly limiter: RateLimiter
+  readonly pace: Pick<TransferPace, 'limiter' | 'costOf'>
   readonly now: () => number
   readonly limits: SnapshotLimits
   readonly isStopped: () => boolean
@@ -74,6 +69,9 @@ interface SenderOptions {
   readonly replica: LogReplica
   readonly to: ReplicaId
   readonly node: NodeId
+  /** The leader that began or ordered the transfer, and its term. */
+  readonly from: ReplicaId
+  readonly term: Term
   readonly transfer: number
   readonly manifest: Manifest
   readonly view: GroupView
@@ -85,18 +83,14 @@ interface Chunk {
   readonly page: Uint8Array
 }
 
-interface RateLimiterOptions {
-  readonly clock: Clock
-  readonly timers: Timers
-  readonly bytesPerSecond: () => number
-}
-
-/** Streams one log's flushed state to one follower, using a sliding window. */
+/**
+ * Streams one log's flushed state to one follower, using a sliding window. That state is committed,
+ * so it stays valid under any later leader.
+ */
 export class SnapshotSender {
   readonly options: SenderOptions
-  readonly progress: TransferProgress = { partitions: 0, bytes: 0 }
+  readonly #sent = { partitions: 0, bytes: 0 }
   readonly #deps: SenderDeps
-  readonly #term: Term
   readonly #metadata: Uint8Array
   readonly #check: SnapshotCheck
   #unacknowledged: Chunk[] = []
@@ -115,17 +109,23 @@ export class SnapshotSender {
   #sentAt: number
   #disconnectedAt: number | undefined
   #ended = false
-  acknowledgedBytes = 0
+  #acknowledgedBytes = 0
+  /** `#acknowledgedBytes` at the last three ticks, latest first. */
+  #atTicks: readonly [number, number, number] = [0, 0, 0]
 
   constructor(options: SenderOptions, deps: SenderDeps) {
     this.options = options
     this.#deps = deps
-    this.#term = options.replica.raft.status.term
     this.#metadata = encodeManifest(options.manifest)
     this.#check = new SnapshotCheck(options.replica.group, options.manifest)
     this.#lastReplyAt = deps.now()
     this.#sentAt = this.#lastReplyAt
     this.#fill()
+  }
+
+  get progress(): TransferProgress {
+    const { index } = this.options.manifest
+    return { index, acknowledgedBytes: this.#acknowledgedBytes, ...this.#sent }
   }
 
   /** Whether the follower is connected but does not reply. */
@@ -154,7 +154,7 @@ export class SnapshotSender {
     while (this.#unacknowledged.length > 0 && (this.#unacknowledged[0]?.sequence ?? 0) < next) {
       const { length } = this.#unacknowledged.shift()?.page ?? NOTHING
       this.#unacknowledgedBytes -= length
-      this.acknowledgedBytes += length
+      this.#acknowledgedBytes += length
     }
     this.#fill()
   }
@@ -163,8 +163,9 @@ export class SnapshotSender {
     if (this.#ended) return
     const { status } = this.options.replica.raft
     const now = this.#deps.now()
-    if (status.role !== 'leader' || status.term !== this.#term) {
-      probe('replication: a leader steps down while it sends a snapshot')
+    this.#atTicks = [this.#acknowledgedBytes, this.#atTicks[0], this.#atTicks[1]]
+    if (!this.#maySend) {
+      probe('replication: a replica may no longer send its snapshot')
       this.#end(false)
     } else if (this.options.manifest.index + 1 < status.firstIndex) {
       // The entries after the snapshot are gone, so the follower would need a second snapshot.
@@ -179,6 +180,13 @@ export class SnapshotSender {
       if (now - this.#disconnectedAt > waitMs) this.#end(false)
     } else if (this.#disconnectedAt !== undefined) this.#resume(now)
     else if (this.#unacknowledged.length > 0) this.#checkTimeout(now)
+  }
+
+  get #maySend(): boolean {
+    const { replica, term } = this.options
+    if (replica.damage !== undefined || !this.#deps.isOpen()) return false
+    const stillLeads = replica.isLeader && replica.raft.currentTerm === term
+    return stillLeads || replica.clusterVersion >= FOLLOWER_SNAPSHOTS_SINCE
   }
 
   #resume(now: number): void {
@@ -201,7 +209,7 @@ export class SnapshotSender {
   #resend(now: number): void {
     this.#sentAt = now
     for (const chunk of this.#unacknowledged) {
-      this.#deps.limiter.spend(chunk.page.length)
+      this.#deps.pace.limiter.spend(chunk.page.length)
       this.#send(chunk)
     }
   }
@@ -210,18 +218,24 @@ export class SnapshotSender {
     return this.#ended || this.#deps.isStopped() || this.options.replica.damage !== undefined
   }
 
+  get #windowBytes(): number {
+    const { snapshotWindowBytes: least } = this.#deps.limits
+    const long = Math.min(WINDOW_FACTOR_MAX, this.#roundTripMs / WINDOW_ROUND_TRIP_MS)
+    const fast = Math.min(FAST_WINDOW_FACTOR_MAX, (this.#atTicks[0] - this.#atTicks[2]) / least)
+    return least * Math.max(1, long, fast)
+  }
+
   /** Reads a full chunk from the store and queues it at the rate limiter. */
   #fill(): void {
-    const { snapshotWindowBytes, snapshotChunkBytes } = this.#deps.limits
-    const factor = Math.min(WINDOW_FACTOR_MAX, this.#roundTripMs / WINDOW_ROUND_TRIP_MS)
-    const isFull = this.#unacknowledgedBytes >= snapshotWindowBytes * Math.max(1, factor)
+    const { snapshotChunkBytes } = this.#deps.limits
+    const isFull = this.#unacknowledgedBytes >= this.#windowBytes
     if (this.#isStopped || this.#lastSent || this.#isQueued || isFull) return
     if (this.#waitingBytes < snapshotChunkBytes && !this.#readAll) {
       this.#read()
       return
     }
     this.#isQueued = true
-    this.#deps.limiter.enqueue(() => {
+    this.#deps.pace.limiter.enqueue(() => {
       this.#isQueued = false
       if (this.#isStopped) return 0
       const cost = this.#sendNext()
@@ -238,8 +252,8 @@ export class SnapshotSender {
       const entry = this.#waiting[count++] as StateEntry
       const endsPartition = entry[0].length === 0
       bytes += entryBytes(entry)
-      this.progress.partitions += Number(endsPartition)
-      this.progress.bytes = endsPartition ? 0 : this.progress.bytes + entryBytes(entry)
+      this.#sent.partitions += Number(endsPartition)
+      this.#sent.bytes = endsPartition ? 0 : this.#sent.bytes + entryBytes(entry)
     }
     const page = encodeStatePage(this.#waiting.splice(0, count))
     this.#waitingBytes -= bytes
@@ -251,13 +265,12 @@ export class SnapshotSender {
     this.#unacknowledged.push(chunk)
     this.#unacknowledgedBytes += page.length
     this.#send(chunk)
-    return this.#deps.limiter.costOf(page.length, count)
+    return this.#deps.pace.costOf(page.length, count)
   }
 
   #send({ sequence, last, page }: Chunk): void {
-    const { replica, to, node, transfer } = this.options
-    const { group, id: from } = replica
-    const term = this.#term
+    const { replica, from, to, term, node, transfer } = this.options
+    const { group } = replica
     const chunk = { group, from, to, term, transfer, sequence, last, metadata: this.#metadata }
     this.#deps.send(node, encodeSnapshotChunk(chunk, page))
   }
@@ -305,64 +318,3 @@ export class SnapshotSender {
 }
 
 const entryBytes = ([key, value]: StateEntry): number => key.length + value.length
-
-/** A token bucket shared by all transfers of a node, so that the rate holds for their sum. */
-export class RateLimiter {
-  readonly #options: RateLimiterOptions
-  readonly #waiting: (() => number)[] = []
-  /** The bytes that may be sent now. Negative after a chunk that exceeded the balance. */
-  #balance = 0
-  #refilledAt = Number.NEGATIVE_INFINITY
-  #isRunning = false
-
-  constructor(options: RateLimiterOptions) {
-    this.#options = options
-  }
-
-  /**
-   * Calls `send` when the rate allows, possibly at once. `send` must return the cost of the chunk
-   * that it sent; see `costOf`.
-   */
-  enqueue(send: () => number): void {
-    this.#waiting.push(send)
-    if (!this.#isRunning) this.#run()
-  }
-
-  /**
-   * The cost of a chunk against the rate limit, in bytes. A chunk of many small rows costs more
-   * than its size.
-   */
-  costOf(bytes: number, rows: number): number {
-    const perRow = Math.min(BYTES_PER_ROW, this.#options.bytesPerSecond() / ROWS_PER_SECOND_MIN)
-    return Math.max(bytes, rows * perRow)
-  }
-
-  /** Counts bytes that bypassed the queue. */
-  spend(bytes: number): void {
-    this.#balance -= bytes
-  }
-
-  #run(): void {
-    this.#isRunning = true
-    while (this.#waiting.length > 0) {
-      const waitMs = this.#waitMs()
-      if (waitMs > 0) {
-        // The wait is bounded, so that a new rate limit takes effect quickly.
-        this.#options.timers.after(Math.min(waitMs, TICK_MS), () => this.#run())
-        return
-      }
-      this.#balance -= this.#waiting.shift()?.() ?? 0
-    }
-    this.#isRunning = false
-  }
-
-  #waitMs(): number {
-    const { clock, bytesPerSecond } = this.#options
-    const now = clock.monotonic()
-    const perMs = bytesPerSecond() / 1_000
-    const refilled = this.#balance + (now - this.#refilledAt) * perMs
-    this.#balance = Math.min(refilled, BURST_MS * perMs)
-    this.#refilledAt = now
-    return this.#balance >= 0 ? 0 : Math.ceil(-this.#balance / perMs)
-  }
-}

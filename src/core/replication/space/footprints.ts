@@ -1,3 +1,4 @@
+import type { TransferProgress } from '../../../base/protocol/health/report.ts'
 import type { LogFootprint } from '../../../base/protocol/health/space.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { MEASURE_MS } from '../../../base/protocol/timing.ts'
@@ -8,7 +9,6 @@ import type { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
 import type { LogReplica } from '../log/log-replica.ts'
 import type { Flusher } from '../maintenance/flusher.ts'
 import type { NodeReplicas } from '../node-replicas.ts'
-import type { TransferProgress } from '../snapshots/snapshot-sender.ts'
 import type { Snapshots } from '../snapshots/snapshots.ts'
 
 const DATA_ROWS = { gte: new Uint8Array(0), lt: HISTORY_PREFIX } as const
@@ -111,7 +111,7 @@ export class Footprints {
  */
 export function copiedBytesOf(
   partitionBytes: readonly number[],
-  { partitions, bytes }: TransferProgress
+  { partitions, bytes }: Pick<TransferProgress, 'partitions' | 'bytes'>
 ): number {
   const finished = partitionBytes.slice(0, partitions).reduce((sum, size) => sum + size, 0)
   return finished + Math.min(bytes, partitionBytes[partitions] ?? 0)

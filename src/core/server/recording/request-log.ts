@@ -4,7 +4,7 @@ import { OperationMetrics } from '../../../base/platform/metrics.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
 import { decodeCommand, operationTypeOf } from '../../../base/protocol/command.ts'
 import { decodeKeys } from '../../../base/protocol/get-many.ts'
-import { partitionOfGroup } from '../../../base/protocol/ids.ts'
+import { partitionOfGroup, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { keyOf, partsOf } from '../../../base/protocol/operations.ts'
 import { hash64 } from '../../../base/protocol/partitioning.ts'
 import type { Request } from '../../../base/protocol/request.ts'
@@ -19,6 +19,7 @@ import type { Caller } from '../../cluster/links/peer-links.ts'
 import type { NodeReplicas } from '../../replication/node-replicas.ts'
 import { WORK } from './partition-work.ts'
 import { RequestRecords } from './requests.ts'
+import { TransferImpact } from './transfer-impact.ts'
 
 const BURST = 10
 const REFILL_MS = 1_000
@@ -56,6 +57,7 @@ export class RequestLog {
   shed = 0
   /** The number of requests and calls that have ended. */
   finished = 0
+  readonly transferImpact = new TransferImpact()
   readonly records: RequestRecords
   readonly #clock: Clock
   readonly #nodeReplicas: NodeReplicas
@@ -96,11 +98,9 @@ export class RequestLog {
       this.#sample(request, now)
     this.finished++
     if (result === 'overloaded') this.shed++
-    if (
-      now - startedAt >= this.#slowMs &&
-      !REQUESTS[request.kind].isLongPoll &&
-      kind !== 'inspect'
-    ) {
+    const isTimed = !REQUESTS[request.kind].isLongPoll && kind !== 'inspect'
+    if (isTimed && request.group !== SYSTEM_GROUP) this.transferImpact.record(now - startedAt)
+    if (isTimed && now - startedAt >= this.#slowMs) {
       this.#slowRequests.log('warn', 'slow request', () => {
         const fields = this.#requestFields(record, now)
         this.records.addSlow(fields, keyOfRequest(request), now)

@@ -2,7 +2,7 @@ import { useState } from 'preact/hooks'
 import { formatDuration, formatSize, parseSize } from '../../../base/platform/units.ts'
 import type { SettingName } from '../../../base/protocol/cluster-map.ts'
 import type { ClusterStatus } from '../../../base/protocol/inspection/api.ts'
-import { BALANCE_MODES, PLACEMENT_MODES } from '../../../base/protocol/limits.ts'
+import { BALANCE_MODES, MOVE_RATE_AUTO, PLACEMENT_MODES } from '../../../base/protocol/limits.ts'
 import { Button, Field } from '../components/controls.tsx'
 import { type Closable, Dialog } from '../components/dialog.tsx'
 import { Notice, Problem, Section } from '../components/layout.tsx'
@@ -39,6 +39,11 @@ const SIZE = {
   parse: (text: string) => parseSize(text.replace(/\/s\s*$/, '').replace('bytes', 'B')),
   expected: 'a size such as 32MiB'
 }
+const RATE = {
+  format: (bytes: number) => (bytes === MOVE_RATE_AUTO ? 'auto' : formatSize(bytes)),
+  parse: (text: string) => (text.trim() === 'auto' ? MOVE_RATE_AUTO : SIZE.parse(text)),
+  expected: `${SIZE.expected}, or auto`
+}
 
 const oneOf = (modes: readonly string[]) => ({
   format: String,
@@ -69,7 +74,7 @@ const SETTINGS: readonly Setting[] = [
   { name: 'historyMs', label: 'History', note: 'Turning it off deletes it', ...TIME_OR_OFF },
   { name: 'historyBytes', label: 'History size', note: 'At most, for each log', ...SIZE },
   { name: 'movesMax', label: 'Concurrent moves', note: 'Logs that move at once', ...COUNT },
-  { name: 'moveBytesPerSecond', label: 'Move rate', note: 'Per second, for each node', ...SIZE },
+  { name: 'moveBytesPerSecond', label: 'Move rate', note: 'Per second, for each node', ...RATE },
   {
     name: 'placement',
     label: 'Placement',

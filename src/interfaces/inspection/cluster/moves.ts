@@ -9,6 +9,7 @@ import {
   SYSTEM_GROUP
 } from '../../../base/protocol/ids.ts'
 import type { KeyLocation, MovePlan } from '../../../base/protocol/inspection/api.ts'
+import { MOVE_RATE_AUTO } from '../../../base/protocol/limits.ts'
 import {
   fetchPlacementStatus,
   type PlacementStatusOutcome
@@ -20,6 +21,8 @@ import type { Survey } from './survey.ts'
 
 /** The estimated fixed cost of a replica move: the time for its Raft configuration changes. */
 const MOVE_MS = 500
+/** What the rate `auto` is assumed to reach. */
+const AUTO_BYTES_PER_SECOND = 32 * 1024 * 1024
 /** A busy node is asked again, because a plan is not refreshed until the cluster changes. */
 const SIZE_ATTEMPTS = 3
 /**
@@ -116,13 +119,14 @@ export function estimateMs(
   { map, leaders }: Pick<ClusterView, 'map' | 'leaders'>
 ): number {
   const { movesMax, moveBytesPerSecond } = map.settings
+  const rate = moveBytesPerSecond === MOVE_RATE_AUTO ? AUTO_BYTES_PER_SECOND : moveBytesPerSecond
   const bySender = Map.groupBy(moves, ({ partition }) => leaders[groupOf(partition)])
   const logs = new Set(moves.map((move) => `${logOfMove(map, move)} ${move.to.toSorted()}`))
   const bytes = Math.max(
     remainingBytes(moves) / movesMax,
     ...Array.from(bySender.values(), remainingBytes)
   )
-  return Math.ceil((1_000 * bytes) / moveBytesPerSecond) + Math.ceil(logs.size / movesMax) * MOVE_MS
+  return Math.ceil((1_000 * bytes) / rate) + Math.ceil(logs.size / movesMax) * MOVE_MS
 }
 
 /** Resolves once `node` leads the partition. It stays the leader until the next election. */

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { RateLimiter } from '../../../../src/core/replication/snapshots/snapshot-sender.ts'
+import { RateLimiter } from '../../../../src/core/replication/snapshots/rate-limiter.ts'
 import { Simulator } from '../../../../src/testing/simulation/simulator.ts'
 
 const PIECE = 1_000

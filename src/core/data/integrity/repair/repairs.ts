@@ -239,8 +239,7 @@ export class Repairs {
     const { snapshots } = this.#deps
     if (!leader.isLeader) return
     for (const { replica, node } of leader.raft.configuration.members) {
-      if (node === peer && !snapshots.isRequested(leader, replica))
-        snapshots.request(leader, [replica])
+      if (node === peer) snapshots.request(leader, [replica])
     }
   }
 }

@@ -79,3 +79,13 @@ test.each([undefined, 'frozen', 0, 2 ** 40] as const)(
     expect(encodeHealthReport(report, 4)).toEqual(encodeHealthReport(REPORT, 4))
   }
 )
+
+test('the progress of snapshots is reported only to readers of version 5', () => {
+  const transfer = { id: 200, log: 7, node: 'e' }
+  const progress = { index: 2 ** 40, acknowledgedBytes: 2 ** 33, partitions: 3, bytes: 9 }
+  const pace = { isAtLowestRate: false, isSlowedByTransfers: true }
+  const old = { ...REPORT, fullTables: [], snapshots: [transfer] }
+  const report = { ...old, ...pace, snapshots: [{ ...transfer, progress }] }
+  expect(decodeHealthReport(encodeHealthReport(report, 5))).toEqual(report)
+  expect(encodeHealthReport(report, 4)).toEqual(encodeHealthReport(old, 4))
+})

@@ -1,9 +1,7 @@
 import { expect, test } from 'vitest'
 import type { LogReplica } from '../../../../../src/core/replication/log/log-replica.ts'
-import {
-  RateLimiter,
-  SnapshotSender
-} from '../../../../../src/core/replication/snapshots/snapshot-sender.ts'
+import { RateLimiter } from '../../../../../src/core/replication/snapshots/rate-limiter.ts'
+import { SnapshotSender } from '../../../../../src/core/replication/snapshots/snapshot-sender.ts'
 import type { StateEntry } from '../../../../../src/core/storage/cache/group-view.ts'
 import { SimulatedCluster } from '../../../../../src/testing/simulation/cluster.ts'
 import { Simulator } from '../../../../../src/testing/simulation/simulator.ts'
@@ -64,7 +62,7 @@ class Transfer {
     const { configuration } = raft
     const manifest = { index: 5, term: 1, configuration, groups: [1], layout: undefined }
     this.sender = new SnapshotSender(
-      { replica, ...to, transfer: TRANSFER, manifest, view },
+      { replica, from: id, term: raft.currentTerm, ...to, transfer: TRANSFER, manifest, view },
       {
         send: () => {
           this.chunks++
@@ -75,7 +73,8 @@ class Transfer {
         isLogFull: () => this.isLogFull,
         isOutdated: () => false,
         isStopped: () => false,
-        limiter: unlimitedRate(),
+        isOpen: () => true,
+        pace: { limiter: unlimitedRate(), costOf: (bytes) => bytes },
         now: () => this.now,
         limits: LIMITS,
         onFault: (fault) => {
