@@ -31,7 +31,7 @@ export function planByCount(input: LayoutInput): Layout {
 }
 
 export function planByCost(input: LayoutInput, costs: Costs): Layout {
-  const deal = (sets: readonly NodeSet[]) => new Dealer(input.current, sets, costs).evenOut().layout
+  const deal = (sets: readonly NodeSet[]) => dealEvenly(new Dealer(input.current, sets, costs), costs)
   const layout = deal(plannedSets(input, costs))
   const other = isUneven(layout, costs) ? deal(setsBesideLargest(input, layout, costs)) : layout
   return withLeaders(input, isClearlyBetter(other, layout, costs) ? other : layout)
@@ -49,7 +49,7 @@ export function rebalance(
   let best = layout
   const tryWith = (more: readonly NodeSet[]): void => {
     const sets = [...present, ...more.filter(({ nodes }) => !known.has(keyOf(nodes)))]
-    const dealt = new Dealer(layout, sets, costs, limits).evenOut().layout
+    const dealt = dealEvenly(new Dealer(layout, sets, costs, limits), costs)
     if (isClearlyBetter(dealt, best, costs)) best = dealt
   }
   tryWith([])
@@ -58,6 +58,17 @@ export function rebalance(
     tryWith(plannedSets({ ...input, current: best, previous: best }, costs))
   if (isUneven(best, costs)) tryWith(setsBesideLargest(input, best, costs))
   return best === layout ? undefined : withLeaders(input, best)
+}
+
+/** Where no single move helps, a large partition is exchanged for smaller ones. */
+function dealEvenly(dealer: Dealer, costs: Costs): Layout {
+  let best = dealer.evenOut().layout
+  while (isUneven(best, costs)) {
+    const next = dealer.separateLargest().evenOut().layout
+    if (!isClearlyBetter(next, best, costs)) break
+    best = next
+  }
+  return best
 }
 
 const isUneven = (layout: Layout, costs: Costs): boolean =>

@@ -56,7 +56,7 @@ const fillOf = (nodes: readonly NodeLoad[]): number =>
 export class Dealer {
   readonly #current: Layout
   readonly #costs: Costs
-  readonly #pinned: ReadonlySet<number> | undefined
+  readonly #pinned: Set<number>
   readonly #sets: readonly DealtSet[]
   readonly #setOf: DealtSet[] = []
   readonly #overheadBytes: number
@@ -67,7 +67,7 @@ export class Dealer {
     const { pinned, roomOf = () => Number.POSITIVE_INFINITY } = limits
     this.#current = current
     this.#costs = costs
-    this.#pinned = pinned
+    this.#pinned = new Set(pinned)
     this.#overheadBytes =
       (MOVE_OVERHEAD * Math.max(SIZE_PRECISION_BYTES, sum(costs.bytes))) / current.length
     const total = sum(costs.costs)
@@ -98,6 +98,27 @@ export class Dealer {
   evenOut(): this {
     for (let move = this.#bestMove(); move !== undefined; move = this.#bestMove())
       this.#assign(move.partition, move.to)
+    return this
+  }
+
+  /**
+   * Separates two large partitions, although that overfills the receivers. It chooses those whose
+   * partitions are small, so that `evenOut` can move some of them back.
+   */
+  separateLargest(): this {
+    const largestIn = ({ partitions: [first] }: DealtSet): number =>
+      first === undefined ? 0 : this.#costOf(first)
+    const [from] = this.#sets
+      .filter(({ partitions }) => partitions.length > 1)
+      .sort((a, b) => fillOf(b.nodes) - fillOf(a.nodes))
+    const partition = from?.partitions[1]
+    if (from === undefined || partition === undefined) return this
+    const [to] = this.#destinationsOf(from)
+      .filter((set) => this.#mayMove(partition, set))
+      .sort((a, b) => largestIn(a) - largestIn(b))
+    if (to === undefined) return this
+    this.#pinned.add(partition)
+    this.#assign(partition, to)
     return this
   }
 
@@ -191,7 +212,7 @@ export class Dealer {
       this.#count(partition, from, -1)
     }
     const at = indexOfFirst(to.partitions, (other) => this.#costOf(other) < this.#costOf(partition))
-    if (!this.#pinned?.has(partition)) to.partitions.splice(at, 0, partition)
+    if (!this.#pinned.has(partition)) to.partitions.splice(at, 0, partition)
     this.#count(partition, to, 1)
     this.#setOf[partition] = to
   }

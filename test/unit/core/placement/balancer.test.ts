@@ -152,6 +152,15 @@ test('a partition that is too large gets a set of its own, and the others are ev
   expect(new Set(held().values())).toEqual(new Set([100 * GIB, 21 * GIB]))
 })
 
+test('two large partitions of one set are separated in exchange for small ones', () => {
+  const { cluster, skewed, pass, fullest } = start(6)
+  const sizes = skewed(0, GIB)
+  for (const size of [30, 30]) sizes[sizes.indexOf(0)] = size * GIB
+  cluster.resize(sizes)
+  pass(11)
+  expect(fullest()).toBeLessThan(1.05)
+})
+
 test('a balance by load holds against the sizes until the next request', () => {
   const { cluster, skewed, pass, fullest } = start(6)
   const work = skewed(9, 1)
