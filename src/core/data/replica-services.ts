@@ -247,6 +247,7 @@ function createChecks(
     ...deps,
     ...parts,
     verifier,
+    onRowsRepaired: () => scrubber.startSoon(),
     wantsSnapshot: (replica) => parts.space.wantsSnapshot(replica),
     arriving: () => incoming.groups,
     isBusy
@@ -369,7 +370,7 @@ function createSnapshots(
     areRequestsSlowed,
     rateSetting: () => (map()?.settings ?? MOVE_DEFAULTS).moveBytesPerSecond,
     loggedBytes: () => parts.nodeReplicas.log.bytesWritten,
-    send: (node, frame) => relays.send(node, frame, 'bulk'),
+    send: (node, frame) => relays.sendBulk(node, frame),
     sendOrder: (node, frame) => relays.send(node, frame),
     // A node whose disk hangs may keep replying, and would hold its transfers for ever.
     isLinked: (node) => relays.isConnected(node) && !reportOf(node)?.isStalled,

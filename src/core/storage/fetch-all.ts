@@ -7,7 +7,8 @@ const CONCURRENT_MAX = 16
 export function fetchAll<T>(
   items: readonly T[],
   fetch: (item: T, end: () => void) => void,
-  done: () => void
+  done: () => void,
+  concurrentMax = CONCURRENT_MAX
 ): void {
   let [next, left] = [0, items.length]
   const startNext = (): void => fetch(items[next++] as T, end)
@@ -16,5 +17,5 @@ export function fetchAll<T>(
     if (--left === 0) done()
   }
   if (left === 0) done()
-  while (next < Math.min(items.length, CONCURRENT_MAX)) startNext()
+  while (next < Math.min(items.length, concurrentMax)) startNext()
 }

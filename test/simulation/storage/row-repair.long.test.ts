@@ -26,6 +26,7 @@ import {
 } from './repair-fixture.ts'
 import {
   awaitScrubs,
+  CheckedCalls,
   checkRepairOfAllReplicas,
   damageRow,
   type RowDamage,
@@ -134,6 +135,21 @@ test('one repair covers all partitions with damage in the same value file', () =
   const { repairs, damaged } = serverOf(leader).services
   expect([damaged.counts.marks, repairs.counts.rows]).toEqual([1, 3])
   expect(fixture.expectIntact()).toBe(0)
+})
+
+test('a repair starts a scrub, which finds the damage of other logs', () => {
+  const cluster = startCluster('two logs', 3, 0, { partitions: PARTITIONS, logs: 2 })
+  const calls = new CheckedCalls(cluster)
+  const keys = [1, 2, 3, 4].map((group) => keyIn(group))
+  for (const key of keys) calls.put(key, LARGE)
+  calls.finish()
+  cluster.run(2_500)
+  const leaders = cluster.nodes.filter(({ server }) => server?.nodeReplicas.get(2)?.isLeader)
+  for (const leader of leaders) for (const key of keys) damage(leader, key)
+  calls.get(keyIn(2))
+  calls.finish()
+  cluster.run(10_000)
+  expect(leaders.map((node) => serverOf(node).services.repairs.counts.rows)).toEqual([4])
 })
 
 test('a node with unreadable value files fetches their values', () => {

@@ -43,6 +43,11 @@ export class Scrubber {
     return this.#deps.clock.monotonic() - this.#completedAt
   }
 
+  /** Call after damage, which may extend to other logs and files. A running scrub suffices. */
+  startSoon(): void {
+    if (this.#dueAt !== Infinity) this.#dueAt = this.#deps.clock.monotonic()
+  }
+
   tick(now: number): void {
     if (now < this.#dueAt) return
     this.#dueAt = Infinity

@@ -5,7 +5,6 @@ import type { NodeDeps } from '../../runtime/ports.ts'
 import { StateDamaged } from '../../state/damage.ts'
 import { IntegrityCheck } from '../../state/integrity-check.ts'
 import type { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
-import { PREFIX_BYTES } from '../../storage/store-keys.ts'
 import {
   type BackgroundPaceDeps,
   createPause,
@@ -104,13 +103,14 @@ export class StateVerifier {
   }
 
   /** Verifies the rows of `group` in the background. */
-  verify(group: GroupId, done: () => void, urgency?: Urgency): void {
+  verify(group: GroupId, done: () => void, urgency: Urgency = 'routine'): void {
     const { cache, fatal, onFault } = this.#deps
     const rows = cache.flushedRows(group)
     // Such a partition is known to fail, and each attempt to repair it reads all its rows.
     const isQuarantined = (): boolean => cache.table(group).quarantine !== undefined
     const wasQuarantined = isQuarantined()
-    verifyState({ cache, fatal, schedule: this.createPause(urgency) }, group, (damage) => {
+    const schedule = createPause(this.#deps, urgency, () => cache.values.isHeldUp)
+    verifyState({ cache, fatal, schedule }, group, (damage) => {
       if (damage !== undefined && rows.isCurrent && !wasQuarantined && !isQuarantined())
         onFault(damage)
       done()
@@ -119,7 +119,7 @@ export class StateVerifier {
 
   /** Paces the steps of one check in the background. */
   createPause(urgency: Urgency = 'routine'): Pause {
-    return createPause(this.#deps, urgency, () => this.#deps.cache.values.isHeldUp)
+    return createPause(this.#deps, urgency)
   }
 
   #verifyAgain(done: (isVerified: boolean) => void): void {
@@ -165,7 +165,7 @@ export function verifyState(deps: VerifyDeps, group: GroupId, done: OnVerified):
       // A group that was never flushed has no rows at all.
       const isUnused = after === undefined && entries.length === 0
       const damage = fault === undefined && !isUnused ? check.addPage(entries) : undefined
-      for (const [key, value] of entries) liveBytes += PREFIX_BYTES + key.length + value.length
+      for (const [key, value] of entries) liveBytes += cache.values.storedBytesOf(key, value)
       if (damage === undefined && entries.length > 0) {
         schedule(() => read(entries.at(-1)?.[0]))
         return

@@ -221,7 +221,10 @@ export class WriteBackCache {
     return this.compactions.storedBytes + this.#store.fileBytes
   }
 
-  get values(): Pick<SeparatedStore, 'fileBytes' | 'garbageBytes' | 'locationBytes' | 'isHeldUp'> {
+  get values(): Pick<
+    SeparatedStore,
+    'fileBytes' | 'garbageBytes' | 'locationBytes' | 'isHeldUp' | 'storedBytesOf' | 'prefetchFile'
+  > {
     return this.#store
   }
 

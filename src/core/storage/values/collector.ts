@@ -48,6 +48,17 @@ interface Pass {
   rest: KeyRange
   /** Whether a value had to stay, because it is damaged or the disk is full. */
   isBlocked: boolean
+  /** Until then, the whole file counts as prefetched. */
+  cachedUntil?: number
+}
+
+/** The moves of one step. */
+interface Moves {
+  readonly batch: RowWrite[]
+  bytes: number
+  readonly bytesMax: number
+  /** How many more pages of the index it may read. Each takes a turn of the event loop. */
+  pagesLeft: number
 }
 
 /** The file whose live bytes are being counted. */
@@ -71,9 +82,10 @@ const STEP_BYTES = 4 * MIB
 const STEP_ROWS = 512
 /**
  * Steps and flushes take turns, and a flush has thousands of rows under full load. So a step grows
- * by STEP_ROWS for each such part by which the garbage exceeds its limit, up to STEP_BYTES.
+ * by a page of STEP_ROWS for each such part by which the garbage exceeds its limit.
  */
 const EXCESS_PER_GROWTH = 0.01
+const STEP_PAGES_MAX = 8
 /** The work of one tick, in moved bytes. A step counts at least STEP_COST_MIN. */
 const TICK_BYTES = 4 * MIB
 const STEP_COST_MIN = MIB / 2
@@ -118,8 +130,6 @@ export class Collector {
   #replacedBytes = 0
   /** How many bytes may be moved although the garbage is not pressing. */
   #creditBytes: number
-  /** Of the last step that moved any. */
-  #meanValueBytes = STEP_BYTES
   #isWorking = false
   #isBusy = false
   #budgetBytes = 0
@@ -149,7 +159,8 @@ export class Collector {
 
   /** Whether long reads keep so many emptied files that they should hurry. */
   get isHeldUp(): boolean {
-    return this.#emptiedBytes > HELD_RATIO_MAX * this.#deps.live.total
+    const { live, awaitsRepair } = this.#deps
+    return this.#emptiedBytes > HELD_RATIO_MAX * live.total && !awaitsRepair()
   }
 
   get #emptiedBytes(): number {
@@ -206,7 +217,7 @@ export class Collector {
     const file = this.#pass?.file ?? this.#fileToCollect(roomBytes)
     if (file === undefined) return this.#idleStep(hasRoom, done)
     this.#pass ??= passOver(file)
-    if (this.#mayMove(file)) this.#collect(this.#pass, hasRoom, done)
+    if (this.#mayMove(file)) this.#collect(this.#pass, done)
     else this.#rest(done)
   }
 
@@ -318,7 +329,7 @@ export class Collector {
     if (this.#count === undefined) live.beginMeasuring(file)
     const count = this.#count ?? { file, rest: valueIndexRange(file) }
     this.#count = count
-    this.#readIndex(count, STEP_ROWS, false, (fault, entries) => {
+    this.#readIndex(count.rest, false, (fault, entries) => {
       if (fault !== undefined) return done(fault)
       const countAll = (): void => {
         for (const [indexKey] of entries) {
@@ -350,30 +361,67 @@ export class Collector {
   }
 
   /** Moves the next values of the pass, or ends it if the index lists no more. */
-  #collect(pass: Pass, hasRoom: boolean, done: Done): void {
-    const { files } = this.#deps
+  #collect(pass: Pass, done: Done): void {
+    const { files, room, rows } = this.#deps
+    const bytesMax = Math.min(STEP_BYTES, room.bytes / 8)
+    const moves = { batch: [], bytes: 0, bytesMax, pagesLeft: this.#stepPages() }
+    const gather = (): void => this.#gather(pass, moves, done)
     files.seal(pass.file)
-    this.#readIndex(pass, this.#stepRows(), true, (fault, entries) => {
+    // So many single reads would wait for the threads far longer than one pass over the file.
+    if (moves.pagesLeft <= 2 || this.#isCached(pass) || !rows.isCold()) return gather()
+    pass.cachedUntil = this.#now + BUSY_CHECK_MS
+    files.prefetch(pass.file, gather)
+  }
+
+  #isCached({ cachedUntil }: Pass): boolean {
+    return cachedUntil !== undefined && this.#now < cachedUntil
+  }
+
+  #stepPages(): number {
+    const garbageBytes = this.garbageBytes - this.#emptiedBytes
+    const excess = this.#isBusy ? garbageBytes / Math.max(1, this.#garbageBytesMax(true)) - 1 : 0
+    return Math.min(STEP_PAGES_MAX, 1 + Math.floor(Math.max(0, excess) / EXCESS_PER_GROWTH))
+  }
+
+  #gather(pass: Pass, moves: Moves, done: Done): void {
+    const wasCold = this.#deps.rows.isCold()
+    this.#readIndex(pass.rest, !this.#isCached(pass), (fault, entries) => {
       if (fault !== undefined) return done(fault)
+      const hasRoom = moves.bytesMax > 0
       pass.isBlocked ||= entries.length > 0 && !hasRoom
-      if (entries.length === 0 || !hasRoom) {
+      if ((entries.length === 0 && moves.batch.length === 0) || !hasRoom) {
         this.#finish(pass)
         return done(undefined)
       }
-      const batch: RowWrite[] = []
-      const indexKeys = entries.map(([indexKey]) => indexKey)
-      if (attempt(() => this.#addMoves(pass, indexKeys, batch), done)) this.#move(batch, done)
+      // If the reads make the store cold, the next step prefetches them.
+      const mayGoOn = () => moves.bytes < moves.bytesMax && (wasCold || !this.#deps.rows.isCold())
+      const addAll = (): void => {
+        for (const [indexKey] of entries) if (mayGoOn()) this.#addMove(pass, indexKey, moves)
+      }
+      if (!attempt(addAll, done)) return
+      const hasMore = --moves.pagesLeft > 0 && !isLastPage(entries, STEP_ROWS) && mayGoOn()
+      if (hasMore) this.#gather(pass, moves, done)
+      else this.#move(moves, done)
     })
   }
 
-  #stepRows(): number {
-    const garbageBytes = this.garbageBytes - this.#emptiedBytes
-    const excess = this.#isBusy ? garbageBytes / Math.max(1, this.#garbageBytesMax(true)) - 1 : 0
-    const wanted = STEP_ROWS * (1 + excess / EXCESS_PER_GROWTH)
-    return Math.floor(Math.max(STEP_ROWS, Math.min(wanted, STEP_BYTES / this.#meanValueBytes)))
+  #addMove(pass: Pass, indexKey: Uint8Array, moves: Moves): void {
+    const key = keyOfValueIndexKey(indexKey)
+    const isIntact = this.#unlessDamaged(key, () => {
+      const value = this.#deps.reader.valueIn(pass.file, key)
+      if (value !== undefined) {
+        probe('storage: a live value is moved to another file')
+        moves.batch.push({ key, value, wasStored: true })
+        moves.bytes += value.length
+      } else moves.batch.push({ key: indexKey, value: undefined })
+    })
+    pass.isBlocked ||= !isIntact
+    pass.rest = rangeAfter(pass.rest, indexKey)
   }
 
-  #move(batch: readonly RowWrite[], done: Done): void {
+  #move({ batch, bytes }: Moves, done: Done): void {
+    this.#budgetBytes -= Math.max(0, bytes - STEP_COST_MIN)
+    this.#creditBytes = Math.max(-STEP_BYTES, this.#creditBytes - bytes)
     this.#deps.write(batch, (fault, isWritten) => {
       if (!isWritten) {
         // The pass has gone beyond values that are still in its file.
@@ -385,49 +433,18 @@ export class Collector {
   }
 
   /** Reads a page of the index. If the store is cold, it also fetches what the step will read. */
-  #readIndex(
-    { file, rest }: Count,
-    limit: number,
-    needsValues: boolean,
-    done: Parameters<StateView['page']>[2]
-  ): void {
-    const { rows, reader, files } = this.#deps
-    readLatestPage(rows, rest, limit, (fault, entries) => {
+  #readIndex(range: KeyRange, needsValues: boolean, done: Parameters<StateView['page']>[2]): void {
+    const { rows, reader } = this.#deps
+    readLatestPage(rows, range, STEP_ROWS, (fault, entries) => {
       const isCold = fault === undefined && rows.isCold()
       const keys = isCold ? entries.map(([indexKey]) => keyOfValueIndexKey(indexKey)) : []
-      const unlocated = keys.filter((key) => !reader.hasLocation(key))
       const budget = { bytes: STEP_BYTES }
-      // So many single reads would wait for the threads far longer than one pass over the file.
-      const readsFile = needsValues && keys.length > 2 * STEP_ROWS
-      const finish = (): void => done(fault, entries)
       fetchAll(
-        needsValues && !readsFile ? keys : unlocated,
+        needsValues ? keys : keys.filter((key) => !reader.hasLocation(key)),
         (key, end) => reader.prefetch(key, needsValues, budget, end),
-        () => (readsFile ? files.prefetch(file, finish) : finish())
+        () => done(fault, entries)
       )
     })
-  }
-
-  #addMoves(pass: Pass, indexKeys: readonly Uint8Array[], batch: RowWrite[]): void {
-    const bytesMax = Math.min(STEP_BYTES, this.#deps.room.bytes / 8)
-    let bytes = 0
-    for (const indexKey of indexKeys) {
-      if (bytes >= bytesMax) break
-      const key = keyOfValueIndexKey(indexKey)
-      const isIntact = this.#unlessDamaged(key, () => {
-        const value = this.#deps.reader.valueIn(pass.file, key)
-        if (value !== undefined) {
-          probe('storage: a live value is moved to another file')
-          batch.push({ key, value, wasStored: true })
-          bytes += value.length
-        } else batch.push({ key: indexKey, value: undefined })
-      })
-      pass.isBlocked ||= !isIntact
-      pass.rest = rangeAfter(pass.rest, indexKey)
-    }
-    if (bytes > 0) this.#meanValueBytes = bytes / batch.filter(({ value }) => value).length
-    this.#budgetBytes -= Math.max(0, bytes - STEP_COST_MIN)
-    this.#creditBytes = Math.max(-STEP_BYTES, this.#creditBytes - bytes)
   }
 
   #finish({ file, isBlocked }: Pass): void {

@@ -69,8 +69,9 @@ export class LocationCache {
     return this.#bytes
   }
 
-  get isFull(): boolean {
-    return this.#bytes + BUCKET_BYTES > this.#options.bytesMax
+  /** The share of its memory that is in use. */
+  get fill(): number {
+    return (this.#bytes + BUCKET_BYTES) / this.#options.bytesMax
   }
 
   get tables(): LocationTables {
@@ -99,8 +100,7 @@ export class LocationCache {
 
   /** Call for every durable write. `location` is undefined unless the value is in a file. */
   update(key: Uint8Array, location: Location | undefined): void {
-    const isKept =
-      location !== undefined && location.length <= LENGTH_MAX && location.offset <= OFFSET_MAX
+    const isKept = location !== undefined && isCacheable(location)
     const table = this.#tableOf(key) ?? (isKept ? this.#createTable(key) : undefined)
     if (table === undefined) return
     const hash = this.#hashOf(key)
@@ -156,6 +156,9 @@ export class LocationCache {
     return bucketOf(table.words, hash) + WORDS * (this.#evictions++ % BUCKET_ENTRIES)
   }
 }
+
+export const isCacheable = ({ length, offset }: Location): boolean =>
+  length <= LENGTH_MAX && offset <= OFFSET_MAX
 
 const groupOf = (key: Uint8Array): GroupId => u32At(key, 1)
 const generationOf = (key: Uint8Array): Generation => u32At(key, PREFIX_BYTES - 4)

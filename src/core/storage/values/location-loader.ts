@@ -18,6 +18,8 @@ const PAGE_ROWS = 4_096
  * of memory, and flushes wait for them.
  */
 const PAGES_MAX = 4
+/** The rest of the cache is left to the keys that are actually read. */
+const FILL_MAX = 15 / 16
 
 interface LocationLoaderDeps {
   readonly rows: StateStore
@@ -63,10 +65,10 @@ export class LocationLoader {
     this.#unread.delete(group)
   }
 
-  /** Reads until no group is due, or the cache is full. */
+  /** Reads until no group is due, or the cache is nearly full. */
   proceed(): void {
     const { locations, exclusively } = this.#deps
-    if (this.#unread.size === 0 || this.#isReading || locations.isFull) return
+    if (this.#unread.size === 0 || this.#isReading || locations.fill > FILL_MAX) return
     this.#isReading = true
     const pages = [...this.#unread].slice(0, PAGES_MAX)
     exclusively(
@@ -84,10 +86,14 @@ export class LocationLoader {
     readLatestPage(rows, range, PAGE_ROWS, (fault, entries) => {
       if (this.#unread.get(group) !== range) return done()
       probe('storage: locations are loaded from the references')
-      for (const [key, row] of entries) locations.update(key, decodeReference(key, row))
+      for (const [key, row] of entries) {
+        const reference = decodeReference(key, row)
+        if (reference !== undefined) locations.onRead(key, reference)
+      }
       const last = isLastPage(entries, PAGE_ROWS) ? undefined : entries.at(-1)
-      if (last === undefined) this.#unread.delete(group)
-      else this.#unread.set(group, rangeAfter(range, last[0]))
+      // The group goes to the end, so that all get a part of a cache that is too small.
+      this.#unread.delete(group)
+      if (last !== undefined) this.#unread.set(group, rangeAfter(range, last[0]))
       if (fault !== undefined) onFault(fault)
       done()
     })

@@ -12,7 +12,7 @@ import { MEDIUM_VALUES_SINCE, VALUE_FILES_SINCE } from '../../../base/protocol/f
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { DiskLevel } from '../../../base/protocol/limits.ts'
 import { StateDamaged } from '../../state/damage.ts'
-import { isBlockKey } from '../../state/row-keys.ts'
+import { DATA_PREFIX, isBlockKey } from '../../state/row-keys.ts'
 import { keyText } from '../cache/record-cache.ts'
 import { fetchAll } from '../fetch-all.ts'
 import {
@@ -33,6 +33,7 @@ import { LocationLoader } from './location-loader.ts'
 import { OffloadedRow, type RowWrite, type UnflushedRow } from './offloaded-row.ts'
 import {
   encodeReference,
+  type FileNumber,
   isReference,
   type Location,
   REFERENCE_BYTES,
@@ -178,6 +179,17 @@ export class SeparatedStore implements StateStore {
   /** Whether `row`, as read from `rows`, has a value that would now be written to a file. */
   belongsInFile(key: Uint8Array, row: Uint8Array): boolean {
     return !isReference(row) && this.#isSeparated({ key, value: row }, false)
+  }
+
+  /** The space that a row with this sub-key takes, including the reference if it needs one. */
+  storedBytesOf(subKey: Uint8Array, { length }: Uint8Array): number {
+    const isInFile = length >= this.#separatedBytesMin(subKey[0] === DATA_PREFIX[0])
+    return PREFIX_BYTES + subKey.length + length + (isInFile ? REFERENCE_BYTES : 0)
+  }
+
+  /** Brings a value file into the page cache. */
+  prefetchFile(file: FileNumber, done: () => void): void {
+    this.#files.prefetch(file, done)
   }
 
   /** The size of all value files. */
@@ -428,14 +440,14 @@ export class SeparatedStore implements StateStore {
   #isSeparated({ key, value }: RowWrite, isMove: boolean): boolean {
     if (value === undefined || key[0] === 0) return false
     if (isMove || value instanceof OffloadedRow) return true
-    const isLarge = value.length >= this.#separatedBytesMin(key)
+    const isLarge = value.length >= this.#separatedBytesMin(isUserKey(key))
     const isEnabled = this.#version >= VALUE_FILES_SINCE
     return isEnabled && (isLarge || isBlockKey(key, PREFIX_BYTES) || isReference(value))
   }
 
-  #separatedBytesMin(key: Uint8Array): number {
+  #separatedBytesMin(isRecord: boolean): number {
     const { largeValueBytes, mediumValueBytes } = this.#options.limits
-    const mayBeMedium = this.#version >= MEDIUM_VALUES_SINCE && isUserKey(key)
+    const mayBeMedium = this.#version >= MEDIUM_VALUES_SINCE && isRecord
     return mayBeMedium ? Math.min(mediumValueBytes, largeValueBytes) : largeValueBytes
   }
 
@@ -446,7 +458,9 @@ export class SeparatedStore implements StateStore {
   #mayReplaceLarge({ key, value, replacedBytes }: RowWrite): boolean {
     if (key[0] === 0) return false
     if (!replacedBytes || isBlockKey(key, PREFIX_BYTES)) return value === undefined
-    return replacedBytes >= this.#separatedBytesMin(key) || replacedBytes === REFERENCE_BYTES
+    return (
+      replacedBytes >= this.#separatedBytesMin(isUserKey(key)) || replacedBytes === REFERENCE_BYTES
+    )
   }
 
   /** A wrong answer leaves an index record behind, which the collector drops. */

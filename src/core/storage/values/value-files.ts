@@ -24,6 +24,8 @@ const BYTES_PER_SYNC_MAX = 4 * 1024 * 1024
 /** Shorter values are joined, so that they share a system call. */
 const JOINED_BYTES_MAX = 128 * 1024
 const PREFETCHED_BYTES = 1024 * 1024
+/** Leaves most threads to the reads of requests. */
+const PREFETCHES_MAX = 4
 
 export const isValueFile = (name: string): boolean => NAME.test(name)
 
@@ -147,7 +149,7 @@ export class ValueFiles {
         Math.min(PREFETCHED_BYTES, size - offset),
         end
       )
-    fetchAll(offsets, fetch, done)
+    fetchAll(offsets, fetch, done, PREFETCHES_MAX)
   }
 
   /** Returns a function that reads the value without checking it, and throws DiskFault. */

@@ -4,7 +4,7 @@ import { StateDamaged } from '../../state/damage.ts'
 import { hasShortHeader } from '../../state/keys.ts'
 import { hasValidHash } from '../../state/record-hash.ts'
 import { subKeyOf, valueIndexKey } from '../store-keys.ts'
-import type { LocationCache } from './location-cache.ts'
+import { isCacheable, type LocationCache } from './location-cache.ts'
 import {
   decodeReference,
   type FileNumber,
@@ -60,8 +60,8 @@ export class ValueReader {
   lookUp(key: Uint8Array): Uint8Array | undefined {
     const row = this.#deps.rows.get(key)
     if (row === undefined || !isReference(row)) return row
-    this.#deps.onMiss(key)
     const reference = decodeReference(key, row)
+    if (reference && isCacheable(reference)) this.#deps.onMiss(key)
     if (reference !== undefined) this.#deps.locations.onRead(key, reference)
     return this.#follow(key, row)
   }
@@ -74,8 +74,9 @@ export class ValueReader {
     // The location is not cached, because the next call would then read a value that may be cold.
     const row = this.#deps.rows.get(key)
     if (row === undefined || !isReference(row)) return row
-    if (!this.hasLocation(key)) this.#deps.onMiss(key)
-    const length = decodeReference(key, row)?.length
+    const reference = decodeReference(key, row)
+    if (reference && isCacheable(reference) && !this.hasLocation(key)) this.#deps.onMiss(key)
+    const length = reference?.length
     const head = headOf(row).subarray(0, Math.min(length ?? 0, VALUE_HEAD_BYTES))
     return length !== undefined && isEnough(head) ? { head, length } : this.#follow(key, row)
   }

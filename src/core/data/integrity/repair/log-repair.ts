@@ -114,9 +114,11 @@ export class LogRepair {
 
   /** All partitions share the value files, and damage seldom ends where one value does. */
   *#checkDamagedFiles(): Coroutine {
+    const { cache, findings } = this.#deps
     for (const file of this.#damagedFiles) {
-      for (const group of this.#unread) {
-        const rows = this.#deps.cache.flushedRows(group)
+      yield* suspend((done) => cache.values.prefetchFile(file, done))
+      for (const group of [...this.#unread].filter((one) => findings.get(one) === undefined)) {
+        const rows = cache.flushedRows(group)
         if (this.#trusted.has(group) && !(yield* rows.isIntactIn(file))) this.#trusted.delete(group)
       }
       this.#damagedFiles.delete(file)

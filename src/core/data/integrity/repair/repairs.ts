@@ -31,6 +31,7 @@ interface RepairsDeps
   readonly snapshots: Snapshots
   /** Whether an intact follower lacks the room to catch up from its log. */
   readonly wantsSnapshot: (replica: LogReplica) => boolean
+  readonly onRowsRepaired: () => void
   readonly bootNonce: number
   /** Whether logs are being opened or closed, so that a partition may only seem to have none. */
   readonly isBusy: () => boolean
@@ -218,6 +219,7 @@ export class Repairs {
       logger.log('info', 'replica repaired', { log: groupName(replica.group), rows })
     this.#jobs.delete(replica)
     this.counts.rows += rows
+    if (rows > 0) this.#deps.onRowsRepaired()
     const count = repair.hasFoundDamage ? 0 : falseAlarms + 1
     this.#falseAlarms.set(replica.group, { count, at: nodeReplicas.clock.monotonic() })
     cache.revert(groups)

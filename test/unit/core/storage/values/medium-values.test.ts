@@ -336,3 +336,41 @@ describe('the location cache', () => {
     expect([cache.find(keyOf('a')), cache.find(arriving)]).toEqual([undefined, locationOf(2)])
   })
 })
+
+const keysIn = (group: number, count: number, generation = 0): Uint8Array[] =>
+  numbers(count).map((i) => stateKey(statePrefix(group, generation), utf8(`k${i}`)).slice())
+
+function putKeys(harness: SeparatedHarness, keys: readonly Uint8Array[], length = 520): void {
+  harness.write(keys.map((key) => ({ key, value: recordOf(key, 'v', length), wasStored: false })))
+}
+
+test('locations are loaded although a move has touched the replaced generation', () => {
+  const harness = new SeparatedHarness('generations', { version: 5, limits: VALUE_LIMITS })
+  const { reader } = harness.store
+  const keys = keysIn(1, 200, 1)
+  putKeys(harness, keys)
+  harness.store.forgetLocations(1)
+  putKeys(harness, keysIn(1, 1))
+  for (const key of keys) reader.getHead(key, () => true)
+  harness.collect(500)
+  expect(keys.filter((key) => reader.hasLocation(key))).toHaveLength(keys.length)
+})
+
+test('values that are too large for the cache load no locations', () => {
+  const harness = new SeparatedHarness('large', { version: 5, limits: VALUE_LIMITS })
+  putKeys(harness, keysIn(1, 10))
+  putKeys(harness, [keyOf('large')], 600_000)
+  harness.crash()
+  for (const _ of numbers(VALUE_LIMITS.locationMisses)) harness.store.get(keyOf('large'))
+  harness.collect(500)
+  expect(harness.store.locationBytes).toBe(0)
+})
+
+test.each([100, 992])('the live bytes of a record of %i cover all that it stores', (length) => {
+  const harness = new SeparatedHarness('live', { version: 5, limits })
+  const key = keyOf('a')
+  putKeys(harness, [key], length)
+  expect(harness.store.storedBytesOf(subKeyOf(key), recordOf(key, 'v', length))).toBe(
+    key.length + (harness.rows.get(key)?.length ?? 0) + harness.diskBytes
+  )
+})
