@@ -94,6 +94,7 @@ export const VALUE_DEPTH_MAX = 1_000
 
 /** The value of `moveBytesPerSecond` with which the latency of requests sets the rate. */
 export const MOVE_RATE_AUTO = 1024 ** 4
+export const FIXED_MOVE_RATE_MAX = 16 * 1024 ** 3
 
 /** The inclusive [min, max] of each cluster setting that can be changed. */
 export const SETTING_BOUNDS = {

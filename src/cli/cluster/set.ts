@@ -4,6 +4,7 @@ import type { NewSettings } from '../../base/protocol/cluster-operation.ts'
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import {
   BALANCE_MODES,
+  FIXED_MOVE_RATE_MAX,
   MOVE_RATE_AUTO,
   PLACEMENT_MODES,
   SETTING_BOUNDS
@@ -119,7 +120,8 @@ export function parseSetting(name: string, value: string | undefined): NewSettin
     )
   }
   const { setting, type } = definition
-  const [min, max] = SETTING_BOUNDS[setting]
+  const [min, highest] = SETTING_BOUNDS[setting]
+  const max = type === RATE && value !== 'auto' ? FIXED_MOVE_RATE_MAX : highest
   const parsed = value === undefined ? undefined : type.parse(value)
   if (value !== undefined && parsed === undefined) {
     throw new InvalidOptions(
@@ -127,8 +129,7 @@ export function parseSetting(name: string, value: string | undefined): NewSettin
     )
   }
   if (parsed === undefined || parsed < min || parsed > max) {
-    const limit =
-      setting === 'logs' ? 'the number of partitions' : (type === RATE ? SIZE : type).format(max)
+    const limit = setting === 'logs' ? 'the number of partitions' : type.format(max)
     throw new InvalidOptions(
       `VALUE: ${name} must be from ${type.format(min)} to ${limit}, not ${value ?? 'empty'}`
     )

@@ -42,7 +42,7 @@ const ADVICE: Readonly<Record<DelayCause, readonly [reason: string, remedy: stri
   'snapshot-restarts': [
     'needs a snapshot that keeps starting over',
     'look for a lack of disk space, restarts and broken links; under heavy writes, ' +
-      'raise the setting move-rate'
+      'set move-rate to a high fixed rate'
   ],
   'no-intact-copy': [
     'has damaged keys, and finds no intact copy',

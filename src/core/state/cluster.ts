@@ -20,8 +20,9 @@ import {
 } from '../../base/protocol/cluster-operation.ts'
 import type { Operation } from '../../base/protocol/command.ts'
 import { withCorrection } from '../../base/protocol/dates.ts'
+import { AUTO_RATE_SINCE } from '../../base/protocol/formats.ts'
 import type { GroupId, NodeId } from '../../base/protocol/ids.ts'
-import { SETTING_BOUNDS } from '../../base/protocol/limits.ts'
+import { FIXED_MOVE_RATE_MAX, MOVE_RATE_AUTO, SETTING_BOUNDS } from '../../base/protocol/limits.ts'
 import { changingLogs, placementOf } from '../../base/protocol/log-placement.ts'
 import type { Result } from '../../base/protocol/result.ts'
 import {
@@ -291,8 +292,10 @@ function changeNumbers(
     return `bad_setting: logs is from 1 to ${partitions}, the number of partitions`
   const names = Object.keys(requested) as SettingName[]
   for (const name of names) {
-    const [min, max] = SETTING_BOUNDS[name]
+    const [min, highest] = SETTING_BOUNDS[name]
     const value = requested[name] ?? min
+    const isAuto = value === MOVE_RATE_AUTO && map.clusterVersion >= AUTO_RATE_SINCE
+    const max = name === 'moveBytesPerSecond' && !isAuto ? FIXED_MOVE_RATE_MAX : highest
     if (value < min || value > max) return `bad_setting: ${name} is from ${min} to ${max}`
   }
   if (names.every((name) => requested[name] === map.settings[name])) return map

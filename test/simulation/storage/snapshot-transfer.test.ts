@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import { MEASURE_MS } from '../../../src/base/protocol/timing.ts'
+import { encodeFrame } from '../../../src/base/protocol/frame.ts'
+import { ABSENT_MS, MEASURE_MS } from '../../../src/base/protocol/timing.ts'
 import { DISCONNECTED_MS_MAX } from '../../../src/core/replication/snapshots/snapshot-sender.ts'
 import type { NodeLimits } from '../../../src/core/runtime/limits.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
@@ -25,8 +26,8 @@ const WHOLE_MS = (VALUES * VALUE_BYTES * 1_000) / RATE
 /** The large partition then counts as large enough for a follower to send it. */
 const ENLARGED = { sizeFactor: 100 }
 
-function putLargeValues(cluster: SimulatedCluster): void {
-  for (let i = 0; i < VALUES; i++) {
+function putLargeValues(cluster: SimulatedCluster, count = VALUES): void {
+  for (let i = 0; i < count; i++) {
     const value = new Uint8Array(VALUE_BYTES).fill(i)
     const operation = { type: 'put', key: utf8(`{large}${i}`), value } as const
     const isKept = awaitResult<boolean>(cluster, (done) =>
@@ -131,12 +132,43 @@ test('a follower sends a large log, through a burst of writes and the death of t
   expectOneCopy(cluster, 0.75 * WHOLE_MS)
 })
 
+longTest('a transfer continues after its sender was cut off for a few seconds', () => {
+  const cluster = slowlyMoving('isolated')
+  cluster.run(WHOLE_MS / 2)
+  const name = rolesIn(cluster).sender?.name ?? ''
+  const others = cluster.nodes.map((node) => node.name).filter((other) => other !== name)
+  const heal = cluster.network.partition([name], others)
+  cluster.run(4_000)
+  heal()
+  expect(cluster.runTo(0.9 * WHOLE_MS, () => hasArrived(cluster))).toBe(true)
+  expect(sent(cluster).failed).toBe(0)
+})
+
+longTest('a transfer that fills its link lets other bulk frames pass', () => {
+  const cluster = startCluster('crowded', 4, 1, { partitions: 1 })
+  putLargeValues(cluster, 300)
+  cluster.run(1_500)
+  const link = { delayMs: 1, bytesPerMs: 4_000, bufferBytes: 65_536 }
+  cluster.network.shape(['node4'], ['node1', 'node2', 'node3'], link)
+  expect(requestChange(cluster, { type: 'set', settings: { replicas: 4 } })).toBe('')
+  cluster.nodes[3]?.boot()
+  const services = () => cluster.nodes[3]?.server?.services
+  expect(cluster.runTo(20_000, () => (services()?.incoming.counts.receivedBytes ?? 0) > 3e6)).toBe(
+    true
+  )
+  const sender = rolesIn(cluster).sender?.server
+  const open = sender?.peerLinks.link('node4')
+  // The receiver closes the link when this frame of an unknown kind arrives.
+  sender?.relays.sendBulk('node4', encodeFrame([99]))
+  expect(cluster.runTo(500, () => sender?.peerLinks.link('node4') !== open)).toBe(true)
+})
+
 longTest('the leader takes over from a follower that dies', () => {
   const cluster = slowlyMoving('orphaned', ENLARGED)
   cluster.run(WHOLE_MS / 4)
   const { sender, leader } = rolesIn(cluster)
   sender?.kill()
-  cluster.run(5_000)
+  cluster.run(ABSENT_MS + 3_000)
   expect(rolesIn(cluster).sender?.name).toBe(leader?.name)
   expect(cluster.runTo(WHOLE_MS, () => receiving(cluster) === 0)).toBe(true)
 })

@@ -35,8 +35,8 @@ export const MUTABLE_SETTINGS = {
   movesMax: setting('movesMax', 'The maximum number of logs that move at the same time.'),
   moveBytesPerSecond: setting(
     'moveBytesPerSecond',
-    'The maximum rate at which each node sends snapshots, in bytes per second. The highest ' +
-      'value stands for `auto`: as fast as the latency of requests allows.',
+    'The maximum rate at which each node sends snapshots, in bytes per second: up to 16 GiB. ' +
+      'The highest value stands for `auto`: as fast as the latency of requests allows.',
     'bytes per second'
   ),
   logs: setting('logs', 'The least number of Raft logs that the partitions share.'),

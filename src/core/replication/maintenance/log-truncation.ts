@@ -1,6 +1,7 @@
 import type { Clock } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { LogId, NodeId } from '../../../base/protocol/ids.ts'
+import { SETTLE_MS } from '../../../base/protocol/timing.ts'
 import type { Index } from '../../raft/types.ts'
 import type { NodeLog } from '../../storage/log/log.ts'
 import type { LogReplica } from '../log/log-replica.ts'
@@ -20,14 +21,9 @@ export interface TruncationOptions {
   readonly stateBytes: () => number
 }
 
-/**
- * Entries that snapshot transfers need are kept until the log reaches this multiple of its size
- * limit.
- */
-const PINNED_FACTOR_MAX = 2
-/** The share of the disk's room by which a snapshot transfer may raise that limit. */
-const PINNED_ROOM_SHARE = 1 / 4
-/** The limit for such entries on a low disk, where deletes and renewals must not end every transfer. */
+/** The share of the disk's room by which a snapshot transfer may raise the log's size limit. */
+const PINNED_ROOM_SHARE = 1 / 2
+/** What transfers may keep on a low disk, where deletes and renewals must not end all of them. */
 const PINNED_SEGMENTS_LOW = 3
 /**
  * The fraction of the log's size limit up to which recent entries are kept for lagging followers.
@@ -71,6 +67,7 @@ export class LogTruncator {
    * The bytes written within `logAgeMsMax`. Unknown, and so Infinity, until that time has passed.
    */
   #recentBytes = Number.POSITIVE_INFINITY
+  readonly #startedAt: number
   #isOverLimit = false
   #bytesAtLastTick = 0
   /** The segments below this number are to be deleted as soon as possible. */
@@ -84,6 +81,7 @@ export class LogTruncator {
     this.#nodeReplicas = nodeReplicas
     this.#durableIndex = durableIndex
     this.#options = options
+    this.#startedAt = options.clock.monotonic()
   }
 
   get isOverLimit(): boolean {
@@ -205,7 +203,6 @@ export class LogTruncator {
    * large.
    */
   #compact(replica: LogReplica, old: Index): boolean {
-    const { group } = replica
     // The snapshot that repairs a replica may be older than the state that it replaces.
     if (replica.installing && replica.damage !== undefined) return false
     // Without a state, the entries are all that this replica has of what it acknowledged.
@@ -217,7 +214,7 @@ export class LogTruncator {
       Math.max(durable, skipped),
       Math.max(durable - this.#options.logEntriesKept * replica.states.size, old),
       this.#isOverLimit ? Math.max(needed, old) : needed,
-      this.#pinnedIndex(group)
+      this.#pinnedIndex(replica)
     )
     return this.#compactTo(replica, index)
   }
@@ -239,8 +236,13 @@ export class LogTruncator {
     return this.#options.hasIntactCopy(leaderNode, group) ? skippedIndex : 0
   }
 
-  #pinnedIndex(group: LogId): Index {
-    let from = Number.POSITIVE_INFINITY
+  /** Entries that transfers need may exceed the size limit by its usual value. */
+  #pinnedIndex({ group, raft }: LogReplica): Index {
+    // After a start, only the first reports tell whether a snapshot is on its way to a learner.
+    const isUnknown =
+      this.#options.clock.monotonic() - this.#startedAt < SETTLE_MS &&
+      raft.configuration.members.some(({ voter }) => !voter)
+    let from = isUnknown ? 0 : Number.POSITIVE_INFINITY
     for (const pin of this.#pins.values()) {
       if (pin.group === group) from = Math.min(from, pin.index)
     }
@@ -249,7 +251,7 @@ export class LogTruncator {
       this.#nodeReplicas.diskSpace.level === 'low'
         ? PINNED_SEGMENTS_LOW * this.#options.segmentBytes
         : 0
-    const fits = this.#nodeReplicas.log.bytes < this.#bytesMax * PINNED_FACTOR_MAX + lowBytes
+    const fits = this.#nodeReplicas.log.bytes < this.#bytesMax + this.#usualBytesMax + lowBytes
     return fits ? from : Number.POSITIVE_INFINITY
   }
 

@@ -237,6 +237,8 @@ export class IncomingSnapshots {
       // incomplete, this is chunk 0, and its term is not older.
       if (chunk.sequence !== 0 || chunk.term < known.first.term || !this.forget(chunk.group)) {
         probe('replication: a chunk of another transfer is ignored')
+        // A sender that was replaced does not know it.
+        if (running.node !== node) this.#reply(node, chunk, 'refused')
         return
       }
       probe('replication: a new snapshot replaces an unfinished one')

@@ -11,7 +11,12 @@ import {
   type ReplicaId
 } from '../../../base/protocol/ids.ts'
 import { encodeSnapshotOrder } from '../../../base/protocol/node-messages.ts'
-import { LOCAL_COMMIT_MS, REPLY_MS, SLOW_REPLY_MS } from '../../../base/protocol/timing.ts'
+import {
+  ABSENT_MS,
+  LOCAL_COMMIT_MS,
+  REPLY_MS,
+  SLOW_REPLY_MS
+} from '../../../base/protocol/timing.ts'
 import type { Index } from '../../raft/types.ts'
 import type { LogReplica } from '../log/log-replica.ts'
 import type { NodeReplicas } from '../node-replicas.ts'
@@ -41,8 +46,9 @@ export interface Transfer {
   readonly progress: TransferProgress
 }
 
-interface Ordered extends Transfer {
+interface PeerTransfer extends Transfer {
   readonly sender: NodeId
+  /** It is given up then, unless a report lists it. */
   readonly until: number
 }
 
@@ -52,9 +58,9 @@ interface Ordered extends Transfer {
  */
 export class PeerTransfers {
   readonly #deps: PeerTransfersDeps
-  #reported: readonly Transfer[] = []
+  #reported: readonly PeerTransfer[] = []
   /** Those that this node has asked for, until a report lists them. */
-  #ordered: Ordered[] = []
+  #ordered: PeerTransfer[] = []
 
   constructor(deps: PeerTransfersDeps) {
     this.#deps = deps
@@ -69,9 +75,14 @@ export class PeerTransfers {
   }
 
   tick(now: number): void {
-    const { map, isLinked } = this.#deps
-    const reported = (map()?.nodes ?? []).flatMap(({ id }) => this.#reportedBy(id))
-    this.#reported = reported
+    const { map, isLinked, reportOf } = this.#deps
+    const reported = (map()?.nodes ?? []).flatMap(({ id }) => this.#reportedBy(id, now))
+    // A silent sender may return. A voter does not wait for that, as a majority may depend on it.
+    const silent = this.#reported.filter(
+      ({ replica, node, sender, until }) =>
+        now < until && reportOf(sender) === undefined && isLearnerOn(node, replica)
+    )
+    this.#reported = [...reported, ...silent]
     this.#ordered = this.#ordered.filter(
       ({ replica, node, sender, until }) =>
         now < until && isLinked(sender) && !reported.some(isTo(replica, node))
@@ -79,13 +90,15 @@ export class PeerTransfers {
   }
 
   /** Leaves out the snapshots that the local log could not continue. */
-  #reportedBy(sender: NodeId): readonly Transfer[] {
+  #reportedBy(sender: NodeId, now: number): readonly PeerTransfer[] {
     const { self, nodeReplicas, reportOf, isLinked, indexMinFor } = this.#deps
     return (reportOf(sender)?.snapshots ?? []).flatMap(({ log, node, progress }) => {
       const replica = nodeReplicas.getLog(log)
       if (!replica || !progress || node === self || !isLinked(sender)) return []
       const indexMin = Math.max(replica.raft.status.firstIndex - 1, indexMinFor(replica, node))
-      return progress.index < indexMin ? [] : [{ replica, node, progress }]
+      return progress.index < indexMin
+        ? []
+        : [{ replica, node, progress, sender, until: now + ABSENT_MS }]
     })
   }
 
@@ -154,6 +167,9 @@ const isTo =
   (replica: LogReplica, node: NodeId) =>
   (transfer: Transfer): boolean =>
     transfer.replica === replica && transfer.node === node
+
+const isLearnerOn = (node: NodeId, { raft }: LogReplica): boolean =>
+  raft.configuration.members.some((one) => one.node === node && !one.voter)
 
 /** A small log is copied before a follower could begin. */
 function isWorthOrdering({ balance, clusterVersion }: ClusterMap, { states }: LogReplica): boolean {

@@ -96,6 +96,8 @@ export class SnapshotSender {
   #unacknowledged: Chunk[] = []
   #unacknowledgedBytes = 0
   #sequence = 0
+  /** The first chunk that is still to be sent again. */
+  #resendFrom = Number.POSITIVE_INFINITY
   /** Entries read from the store but not sent yet. */
   #waiting: StateEntry[] = []
   #waitingBytes = 0
@@ -156,6 +158,7 @@ export class SnapshotSender {
       this.#unacknowledgedBytes -= length
       this.#acknowledgedBytes += length
     }
+    this.#resendWindow()
     this.#fill()
   }
 
@@ -208,10 +211,22 @@ export class SnapshotSender {
 
   #resend(now: number): void {
     this.#sentAt = now
+    this.#resendFrom = 0
+    this.#resendWindow()
+  }
+
+  /** The window has shrunk since the chunks were first sent, so some may wait for replies. */
+  #resendWindow(): void {
+    let bytes = 0
     for (const chunk of this.#unacknowledged) {
+      if (bytes >= this.#windowBytes) return
+      bytes += chunk.page.length
+      if (chunk.sequence < this.#resendFrom) continue
+      this.#resendFrom = chunk.sequence + 1
       this.#deps.pace.limiter.spend(chunk.page.length)
       this.#send(chunk)
     }
+    this.#resendFrom = Number.POSITIVE_INFINITY
   }
 
   get #isStopped(): boolean {

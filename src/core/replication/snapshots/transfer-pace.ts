@@ -52,6 +52,7 @@ export class TransferPace {
     return this.#isAuto ? this.#autoRate : this.#deps.rateSetting()
   }
 
+  /** Also true while the transfers wait for their receivers. */
   get isAtLowestRate(): boolean {
     return this.#isAuto && this.#isAtLowestRate
   }
@@ -75,7 +76,7 @@ export class TransferPace {
     // At a lower rate, the entries that follow a snapshot would outgrow it.
     const lowest = Math.max(BYTES_PER_SECOND.min, perSecond(loggedBytes - last.loggedBytes))
     this.#autoRate = Math.max(lowest, this.#nextRate(now, perSecond(spentBytes - last.spentBytes)))
-    this.#isAtLowestRate = this.#autoRate === lowest
+    this.#isAtLowestRate = this.#autoRate === lowest || spentBytes === last.spentBytes
   }
 
   #nextRate(now: number, reached: number): number {

@@ -1,15 +1,16 @@
 import { Histogram } from '../../../base/platform/metrics.ts'
 import type { HealthReport } from '../../../base/protocol/health/report.ts'
-import { LOCAL_COMMIT_MS } from '../../../base/protocol/timing.ts'
+import { ABSENT_MS, LOCAL_COMMIT_MS } from '../../../base/protocol/timing.ts'
 import { PACE_STEP_MS } from '../../replication/snapshots/transfer-pace.ts'
 
 /** From 2 ms to 16 s, with four buckets for each doubling. */
 const BOUNDS_MS = Array.from({ length: 53 }, (_, i) => 2 ** (1 + i / 4))
 const SLOWDOWN_MAX = 1.5
-/** An interval with fewer requests says nothing. */
+/** An interval lasts until it has this many requests, or for ABSENT_MS. */
 const REQUESTS_MIN = 4
-/** The usual latency is this quantile of so many earlier intervals. */
-const USUAL = { quantile: 0.75, intervals: 40 }
+const USUAL_INTERVALS = 40
+/** Single slow intervals are common, and those of all nodes would add up. */
+const SLOW_INTERVALS_MIN = 2
 
 /**
  * Finds out whether snapshot transfers slow the requests of this node. It compares the p99 of each
@@ -17,10 +18,14 @@ const USUAL = { quantile: 0.75, intervals: 40 }
  * the cause is a higher load instead, the senders slow down only until that has become usual.
  */
 export class TransferImpact {
-  isSlowed = false
   readonly #latencies = new Histogram(BOUNDS_MS)
   #usualMs: readonly number[] = []
-  #intervalEnd = Number.NEGATIVE_INFINITY
+  #intervalStart = Number.NEGATIVE_INFINITY
+  #slowIntervals = 0
+
+  get isSlowed(): boolean {
+    return this.#slowIntervals >= SLOW_INTERVALS_MIN
+  }
 
   record(ms: number): void {
     this.#latencies.observe(ms)
@@ -28,21 +33,21 @@ export class TransferImpact {
 
   /** `reports` returns those of all reachable nodes, including this one. */
   tick(now: number, reports: () => readonly HealthReport[]): void {
-    if (now < this.#intervalEnd) return
-    this.#intervalEnd = now + PACE_STEP_MS
+    const lengthMs = this.#latencies.count < REQUESTS_MIN ? ABSENT_MS : PACE_STEP_MS
+    if (now - this.#intervalStart < lengthMs) return
+    this.#intervalStart = now
     const ms = this.#takeP99Ms()
-    this.isSlowed = false
-    if (ms === undefined) return
     const senders = reports().filter(({ snapshots }) => snapshots?.length)
-    this.isSlowed = senders.length > 0 && ms > this.#limitMs
-    if (senders.every(({ isAtLowestRate }) => isAtLowestRate))
-      this.#usualMs = [...this.#usualMs, ms].slice(-USUAL.intervals)
+    const isSlow = ms !== undefined && senders.length > 0 && ms > this.#limitMs
+    this.#slowIntervals = isSlow ? this.#slowIntervals + 1 : 0
+    if (ms !== undefined && senders.every(({ isAtLowestRate }) => isAtLowestRate))
+      this.#usualMs = [...this.#usualMs, ms].slice(-USUAL_INTERVALS)
   }
 
   get #limitMs(): number {
     const sorted = this.#usualMs.toSorted((a, b) => a - b)
-    const usualMs = sorted[Math.floor(USUAL.quantile * sorted.length)]
-    return usualMs === undefined ? LOCAL_COMMIT_MS : SLOWDOWN_MAX * usualMs
+    const at = (share: number): number => sorted[Math.floor(share * sorted.length)] as number
+    return sorted.length === 0 ? LOCAL_COMMIT_MS : Math.max(SLOWDOWN_MAX * at(0.5), at(0.9))
   }
 
   /** At least the slowest request is left out. */

@@ -1,4 +1,6 @@
 import { expect, test } from 'vitest'
+import { seededRandom } from '../../../../../src/base/platform/random.ts'
+import { sum } from '../../../../../src/base/platform/sum.ts'
 import { NO_PROBLEMS } from '../../../../../src/base/protocol/health/report.ts'
 import { MOVE_RATE_AUTO } from '../../../../../src/base/protocol/limits.ts'
 import { TICK_MS } from '../../../../../src/base/protocol/timing.ts'
@@ -13,6 +15,7 @@ const MACHINE_MIB_PER_SECOND = 400
 class Loop {
   setting = MOVE_RATE_AUTO
   loggedMibPerSecond = 0
+  requestsAt = (_now: number): number => 20
   latencyAt: (mibPerSecond: number) => number
   #now = 0
   #loggedBytes = 0
@@ -40,7 +43,7 @@ class Loop {
       const snapshots = isSending ? [{ id: 1, log: 1, node: 'a' }] : []
       limiter.spend((rate * MIB * TICK_MS) / 1_000)
       this.#loggedBytes += (this.loggedMibPerSecond * MIB * TICK_MS) / 1_000
-      for (let i = 0; i < 20; i++) this.#impact.record(this.latencyAt(rate))
+      for (let i = 0; i < this.requestsAt(this.#now); i++) this.#impact.record(this.latencyAt(rate))
       this.#now += TICK_MS
       this.#impact.tick(this.#now, () => [{ ...NO_PROBLEMS, snapshots, isAtLowestRate }])
       this.#pace.tick(this.#now)
@@ -80,4 +83,17 @@ test('an explicit rate holds whatever the latency', () => {
   const loop = new Loop((rate) => 1 + rate)
   loop.setting = 100 * MIB
   expect(new Set(loop.run(30))).toEqual(new Set([100]))
+})
+
+test('occasional slow requests with another cause cost little', () => {
+  const random = seededRandom('noise')
+  const rates = new Loop(() => (random.below(150) === 0 ? 20 : 3)).run(600)
+  expect(sum(rates) / rates.length).toBeGreaterThan(0.75 * MACHINE_MIB_PER_SECOND)
+})
+
+test('a caller that hardly gets an answer any more slows the transfers', () => {
+  const loop = new Loop((rate) => (rate > 10 ? 300 : 5))
+  loop.requestsAt = (now) => Number(now % 300 === 0)
+  loop.run(10)
+  expect(Math.max(...loop.run(60))).toBeLessThan(25)
 })
