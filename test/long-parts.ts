@@ -8,6 +8,7 @@ import {
   SHORT_SEEDS,
   type Step,
   seeds,
+  TENANTS,
   vitest
 } from './steps.ts'
 
@@ -112,6 +113,7 @@ const SIMULATIONS = [
 /** Simulations with so many seeds that two parts of their own each run `count` of them. */
 const SEEDED_FILES = [
   { name: 'moves', file: 'cluster/move-seeds.test.ts', count: 150, paths: CLUSTER },
+  { name: 'balance', file: 'cluster/balance-seeds.test.ts', count: 80, paths: CLUSTER },
   { name: 'textbook', file: 'testing/textbook.test.ts', count: 250, paths: src('testing') }
 ]
 
@@ -134,6 +136,7 @@ export function longParts(): Part[] {
       paths: [...FORMATS, ...src('base/transport'), 'test/torture/updates.ts']
     },
     { name: 'regrouping', command: REGROUPING, paths: [...CLUSTER, ...FORMATS, 'test/torture/'] },
+    { name: 'tenants', command: TENANTS, paths: [...CLUSTER, 'test/torture/'] },
     { name: 'real-size', command: REAL_SIZE, paths: [...STORAGE, 'test/real-size/'] },
     ...mutantGroups().map(mutantPart)
   ]

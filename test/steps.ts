@@ -28,6 +28,7 @@ const project = (name: string): string[] => ['vitest', 'run', '--project', name]
 const program = (path: string): string[] => ['node', '--no-warnings', `test/${path}`]
 export const ROLLING_UPDATE = program('torture/updates.ts')
 export const REGROUPING = program('torture/regrouping/run.ts')
+export const TENANTS = program('torture/regrouping/run-tenants.ts')
 export const REAL_SIZE = program('real-size/run.ts')
 
 export const SUITES: Readonly<Record<string, Suite>> = {
@@ -36,6 +37,7 @@ export const SUITES: Readonly<Record<string, Suite>> = {
   processes: { command: project('processes'), needsBuild: true },
   'rolling-update': { command: ROLLING_UPDATE, needsBuild: true },
   regrouping: { command: REGROUPING, needsBuild: true },
+  tenants: { command: TENANTS, needsBuild: true },
   'real-size': { command: REAL_SIZE, needsBuild: true },
   redis: { command: program('compatibility/redis/suite/run.ts'), needsBuild: true },
   'redis:replies': { command: program('compatibility/redis/comparison/run.ts') },

@@ -59,6 +59,7 @@ interface Incarnation {
 
 export class TortureCluster<N extends Endpoints = Network> {
   readonly options: TortureClusterOptions<N>
+  #forgotten = 0
   readonly #corruptedLogs = new Set<string>()
   readonly #incarnations: Incarnation[] = []
   readonly #current: Incarnation[] = []
@@ -85,7 +86,7 @@ export class TortureCluster<N extends Endpoints = Network> {
 
   /** The initial nodes, and those that `start` has added. */
   get all(): number[] {
-    const length = Math.max(this.options.nodes, this.#current.length)
+    const length = Math.max(this.options.nodes - this.#forgotten, this.#current.length)
     return Array.from({ length }, (_, node) => node)
   }
 
@@ -222,6 +223,12 @@ export class TortureCluster<N extends Endpoints = Network> {
     } catch {
       // The caller retries until the node is removed.
     }
+  }
+
+  /** Call when the last node has left the cluster for good. */
+  forgetLast(): void {
+    this.#current.pop()
+    this.#forgotten++
   }
 
   /** Requests at least `logs` logs. Returns false if that may not have been stored. */

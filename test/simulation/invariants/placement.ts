@@ -1,3 +1,4 @@
+import { sum } from '../../../src/base/platform/sum.ts'
 import type {
   ClusterMap,
   ClusterSettings,
@@ -10,7 +11,7 @@ import { type PlannedNode, sharesOf } from '../../../src/core/placement/balancin
 import { IMBALANCE_BYTES_MIN } from '../../../src/core/placement/costs.ts'
 import { planLogs } from '../../../src/core/placement/log-planner.ts'
 import { machinesOf, weightOf } from '../../../src/core/placement/planner.ts'
-import { targetOf } from '../../../src/core/placement/target.ts'
+import { currentTarget, layoutOf, targetOf } from '../../../src/core/placement/target.ts'
 import { candidateNodes } from '../../../src/core/state/cluster.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
@@ -18,7 +19,8 @@ import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 /** Maximum replica count of a node relative to the average; see core/placement/balancing.ts. */
 const IMBALANCE_MAX = 1.1
 const BY_COUNT = (load: number, share: number) => load > Math.ceil(share * IMBALANCE_MAX - 1e-9)
-const BY_SIZE: typeof BY_COUNT = (load, share) => load > 1.2 * share + 1
+const SIZE_RATIO_MAX = 1.2
+const BY_SIZE: typeof BY_COUNT = (load, share) => load > SIZE_RATIO_MAX * share + 1
 
 /**
  * Describes why placement has not converged, or returns undefined. After convergence the replicas
@@ -124,8 +126,10 @@ function unbalanced(running: readonly SimulatedNode[], map: ClusterMap): string 
       .reduce((sum, { group }) => sum + sizeOf(group), 0)
   const { settings } = map
   const nodes = candidateNodes(map.nodes)
-  const problems = legalSpares(nodes, settings, loadOf).map((spares) =>
-    overloaded(without(nodes, spares), settings, loadOf, plannedFor ? BY_SIZE : BY_COUNT)
+  const problems = legalSpares(nodes, settings, loadOf).map(
+    (spares) =>
+      overloaded(without(nodes, spares), settings, loadOf, plannedFor ? BY_SIZE : BY_COUNT) ??
+      omittedMove(map, without(nodes, spares))
   )
   return problems.includes(undefined) ? undefined : problems[0]
 }
@@ -154,6 +158,51 @@ function legalSpares(
 const without = (nodes: readonly PlannedNode[], others: readonly PlannedNode[]): PlannedNode[] =>
   nodes.filter((node) => !others.includes(node))
 
+/**
+ * The machines, with the number of partitions that each should hold. Its nodes divide that by
+ * weight. Too few machines act as zones instead.
+ */
+function unitsOf(nodes: readonly PlannedNode[], settings: ClusterSettings) {
+  const replicas = Math.min(settings.replicas, nodes.length)
+  const machines = [...machinesOf(nodes)]
+  const units =
+    machines.length < replicas
+      ? nodes.map((node) => ({ ...node, zone: node.machine ?? node.id, own: [node] }))
+      : machines.map(([id, own]) => ({ id, zone: own[0]?.zone ?? '', weight: weightOf(own), own }))
+  const shares = sharesOf(units, settings.partitions, replicas)
+  return units.map(({ id, own }, i) => ({ id, own, share: shares[i]?.ideal ?? 0 }))
+}
+
+/**
+ * Describes a node with too many bytes for which single partitions are no excuse: a tenth of its
+ * bytes could go to other sets of nodes, and no receiver would exceed its share.
+ */
+function omittedMove(map: ClusterMap, nodes: readonly PlannedNode[]): string | undefined {
+  const { bytes, isBySize } = map.balance ?? {}
+  if (!isBySize || bytes === undefined) return undefined
+  const layout = layoutOf(map, currentTarget(map))
+  const heldBy = (id: NodeId): number => sum(bytes.filter((_, p) => layout[p]?.includes(id)))
+  const shares = unitsOf(nodes, map.settings).flatMap(({ own, share }) => {
+    const perWeight = (share * sum(bytes)) / bytes.length / weightOf(own)
+    return own.map((node) => [node.id, perWeight * weightOf([node])] as const)
+  })
+  for (const [id, share] of shares) {
+    if (heldBy(id) <= Math.max(SIZE_RATIO_MAX * share, share + IMBALANCE_BYTES_MIN)) continue
+    const room = new Map(shares.map(([other, its]) => [other, its - heldBy(other)]))
+    const movable = bytes.filter((size, p) => {
+      const receivers = layout
+        .filter((set) => layout[p]?.includes(id) && !set.includes(id))
+        .map((set) => set.filter((other) => !layout[p]?.includes(other)))
+        .find((added) => added.every((other) => (room.get(other) ?? 0) >= size))
+      for (const other of receivers ?? []) room.set(other, (room.get(other) ?? 0) - size)
+      return receivers !== undefined
+    })
+    if (sum(movable) >= heldBy(id) / 10)
+      return `${id} holds too many bytes; the sizes are ${bytes} on ${layout.join(' ')}`
+  }
+  return undefined
+}
+
 /** Describes a node or a machine with too many partitions. */
 function overloaded(
   nodes: readonly PlannedNode[],
@@ -163,18 +212,11 @@ function overloaded(
 ): string | undefined {
   const { partitions } = settings
   const replicas = Math.min(settings.replicas, nodes.length)
-  const machines = [...machinesOf(nodes)]
-  // Too few machines act as zones. Otherwise each has a share, which its nodes divide by weight.
-  const units =
-    machines.length < replicas
-      ? nodes.map((node) => ({ ...node, zone: node.machine ?? node.id, own: [node] }))
-      : machines.map(([id, own]) => ({ id, zone: own[0]?.zone ?? '', weight: weightOf(own), own }))
-  const shares = sharesOf(units, partitions, replicas)
   const meanSize = loadOf(nodes) / (partitions * replicas)
-  for (const [i, { id, own }] of units.entries()) {
+  for (const { id, own, share } of unitsOf(nodes, settings)) {
     const load = loadOf(own)
     if (
-      exceeds(load, meanSize * (shares[i]?.ideal ?? 0)) ||
+      exceeds(load, meanSize * share) ||
       own.some((it) => exceeds(loadOf([it]), (load * weightOf([it])) / weightOf(own)))
     )
       return `${id} or its machine holds more than its share of ${partitions} partitions`

@@ -1,5 +1,6 @@
 import { setTimeout as wait } from 'node:timers/promises'
 import type { ClusterStatus } from '../../../src/base/protocol/inspection/api.ts'
+import { bytes, connect, type KeyMesh } from '../../../src/client/index.ts'
 import { BIN, runCommand } from '../../support/processes/command.ts'
 import { releasedBuilds } from '../../support/processes/released.ts'
 import { TortureCluster } from '../cluster.ts'
@@ -12,6 +13,7 @@ const POLL_MS = 200
 const STEP_MS_MAX = 120_000
 const KILLS_DURING_MOVES_MAX = 3
 const CALLS_AFTER_CHANGE = 1_000
+const EXIT_REMOVED = 2
 
 type Condition = (status: ClusterStatus) => boolean
 
@@ -52,6 +54,28 @@ export class Operator {
       this.#context.log(`add node ${node}`)
       this.#cluster.start(node)
     }
+  }
+
+  /** Drains the last nodes under kills, and then removes them. */
+  async shrinkTo(count: number): Promise<void> {
+    const cluster = this.#cluster
+    const leaving = (await cluster.ids()).slice(count)
+    await this.killDuringMoves(async () => {
+      await Promise.all(leaving.map((id) => this.run('cluster', 'drain', id)))
+    })
+    await this.run('cluster', 'wait')
+    for (const id of leaving.toReversed()) {
+      const node = cluster.at(cluster.all.length - 1)
+      cluster.allowExit(node, EXIT_REMOVED)
+      await this.run('cluster', 'remove', id, '--wait')
+      await node.exited()
+      cluster.forgetLast()
+    }
+  }
+
+  connect(): Promise<KeyMesh<Uint8Array>> {
+    const { clusterKey } = TortureCluster
+    return connect({ seeds: this.#cluster.seeds, codec: bytes, clusterKey, timeout: STEP_MS_MAX })
   }
 
   /** Kills a node, and waits until it is back. */

@@ -1,8 +1,9 @@
 import { PROTOCOL_VERSION } from '../../../src/base/protocol/handshake.ts'
 import type { Topology } from '../cluster.ts'
-import { ALWAYS_SUPPORTED, type Fault } from '../faults/fault.ts'
+import type { Fault } from '../faults/fault.ts'
 import { countLogs, countSets } from '../layout.ts'
-import { Operator, PhaseFailure } from './operator.ts'
+import type { Operator } from './operator.ts'
+import { phase } from './run-phases.ts'
 
 export const TOPOLOGY: Topology = { nodes: 3, replicas: 3, partitions: 64 }
 export const NODES_MAX = 9
@@ -18,25 +19,6 @@ export const PHASES: readonly Fault[] = [
     await separateSets(operator)
   })
 ]
-
-function phase(name: string, run: (operator: Operator) => Promise<void>): Fault {
-  return {
-    name,
-    skipReason: ALWAYS_SUPPORTED,
-    inject: async (context) => {
-      const operator = new Operator(context)
-      try {
-        await run(operator)
-        await operator.awaitCalls()
-        await operator.runReleased('cluster', 'nodes')
-        return []
-      } catch (error) {
-        if (error instanceof PhaseFailure) return [`${name}: ${error.message}`]
-        throw error
-      }
-    }
-  }
-}
 
 async function update(operator: Operator): Promise<void> {
   // A cluster that formed before version 4 still has this placement.
