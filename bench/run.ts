@@ -28,6 +28,10 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   compare: { about: 'this build against another commit' },
   peers: { about: 'KeyMesh against etcd, ZooKeeper, NATS and Redis' },
   ycsb: { about: 'the YCSB workloads on a million records, warm and cold, against etcd' },
+  'ycsb:limits': {
+    about: 'disk writes, space, memory and restarts of one node with five million records',
+    program: 'ycsb/run-limits.ts'
+  },
   'ycsb:plot': {
     about: 'the results of ycsb as an SVG',
     program: 'ycsb/run-plot.ts',
@@ -61,6 +65,8 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   fairness: { about: 'how much large jobs delay another client' },
   visitors: { about: 'a backend beside 50,000 short visits and a user who hoards locks' },
   elastic: { about: 'adding and removing nodes under load' },
+  rebuild: { about: 'the time until a replaced node has its data, against etcd' },
+  balance: { about: 'how evenly the planner spreads skewed data', usesSources: true },
   growth: { about: 'throughput of 3 to 9 nodes on emulated machines, or of a running cluster' },
   'growth:plot': {
     about: 'the results of growth as an SVG',

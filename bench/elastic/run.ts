@@ -164,7 +164,7 @@ function report(intervals: readonly Phase[], lost: number): number {
   const failed = intervals.reduce((sum, { log }) => sum + log.failures, 0)
   const verdicts = [
     atMost('failed calls', failed, 0, 'calls'),
-    atMost('p99 while resizing', p99Ms, rounded(3 * (quiet?.latencies.at(0.99) ?? 0)), 'ms'),
+    atMost('p99 while resizing', p99Ms, rounded(2 * (quiet?.latencies.at(0.99) ?? 0)), 'ms'),
     atMost('acknowledged writes that are lost', lost, 0, 'writes')
   ]
   for (const verdict of verdicts) console.log(verdictRow(verdict).join('  '))

@@ -3,7 +3,7 @@ import process from 'node:process'
 import { UserError } from '../../cluster/arguments.ts'
 import { freePorts } from '../../cluster/ports.ts'
 import type { Sandbox } from '../../cluster/sandbox.ts'
-import { startServer, untilReady, versionOf } from './server.ts'
+import { type Server, startServer, untilReady, versionOf } from './server.ts'
 
 /** A running local etcd cluster. */
 export interface Etcd {
@@ -41,17 +41,52 @@ export async function startEtcd(
     peer: `http://127.0.0.1:${proxies[i]}`
   }))
   const together = members.map(({ name, peer }) => `${name}=${peer}`).join(',')
-  const servers = members.map(({ name, directory, client, listen, peer }) => {
-    const args = ['--name', name, '--data-dir', directory, ...extraArgs]
-    args.push('--listen-client-urls', client, '--advertise-client-urls', client)
-    args.push('--listen-peer-urls', listen, '--initial-advertise-peer-urls', peer)
-    args.push('--initial-cluster', together, '--initial-cluster-state', 'new')
-    return startServer(sandbox, name, [PROGRAM, ...args], plainEnvironment())
-  })
+  const servers = members.map((member) =>
+    startMember(sandbox, member, [...extraArgs, '--initial-cluster', together])
+  )
   const urls = members.map(({ client }) => client)
   await untilReady(servers, () => Promise.all(urls.map(checkHealth)))
   const directories = members.map(({ directory }) => directory)
   return { urls, pids: servers.map(({ pid }) => pid), directories }
+}
+
+type Member = Readonly<Record<'name' | 'directory' | 'client' | 'listen' | 'peer', string>>
+
+function startMember(sandbox: Sandbox, member: Member, extraArgs: readonly string[]): Server {
+  const { name, directory, client, listen, peer } = member
+  const args = ['--name', name, '--data-dir', directory, ...extraArgs]
+  args.push('--listen-client-urls', client, '--advertise-client-urls', client)
+  args.push('--listen-peer-urls', listen, '--initial-advertise-peer-urls', peer)
+  return startServer(sandbox, name, [PROGRAM, ...args], plainEnvironment())
+}
+
+interface Members {
+  readonly members: readonly { ID: string; name?: string; peerURLs: readonly string[] }[]
+}
+
+/** Replaces the member `name` through the one at `url`. Resolves when the new one serves reads. */
+export async function replaceEtcdMember(
+  sandbox: Sandbox,
+  url: string,
+  name: string,
+  extraArgs: readonly string[]
+): Promise<Server> {
+  const change = async (verb: string, body: object): Promise<Members> => {
+    const request = { method: 'POST', body: JSON.stringify(body) }
+    const response = await fetch(`${url}/v3/cluster/member/${verb}`, request)
+    if (!response.ok) throw new UserError(`etcd refused to ${verb}: ${await response.text()}`)
+    return (await response.json()) as Members
+  }
+  const [client = '', peer = ''] = (await freePorts(2)).map((port) => `http://127.0.0.1:${port}`)
+  const old = (await change('list', {})).members.find((one) => one.name === name)
+  await change('remove', { ID: old?.ID })
+  const { members } = await change('add', { peerURLs: [peer] })
+  const together = members.map((one) => `${one.name ?? name}=${one.peerURLs[0]}`).join(',')
+  const directory = join(sandbox.directory, `${name}-new`)
+  const args = [...extraArgs, '--initial-cluster', together, '--initial-cluster-state', 'existing']
+  const server = startMember(sandbox, { name, directory, client, listen: peer, peer }, args)
+  await untilReady([server], () => checkHealth(client))
+  return server
 }
 
 /** Writes `value` at every key. */

@@ -9,6 +9,8 @@ import { bytesField, bytesFieldsOf, integerField } from './protobuf.ts'
 /** Field numbers from etcd's rpc.proto and kv.proto. */
 const RANGE_REQUEST = { key: 1, rangeEnd: 2, limit: 3 }
 const PUT_REQUEST = { key: 1, value: 2 }
+const TXN_REQUEST = { success: 2 }
+const REQUEST_OP = { put: 2 }
 const RANGE_RESPONSE = { kvs: 2 }
 const KEY_VALUE = { value: 5 }
 
@@ -18,9 +20,27 @@ const PREFIX_BYTES = 5
 const WINDOW_BYTES = 2 ** 28
 const SESSION_MEGABYTES_MAX = 1_000
 
+interface EtcdClient extends Store {
+  readonly url: string
+  /** Writes the records in one transaction. */
+  putAll(records: readonly (readonly [key: string, value: Uint8Array])[]): Promise<unknown>
+  close(): void
+}
+
+const putFields = (key: string, value: Uint8Array): Uint8Array[] => [
+  ...bytesField(PUT_REQUEST.key, key),
+  ...bytesField(PUT_REQUEST.value, value)
+]
+
+function successField([key, value]: readonly [string, Uint8Array]): Uint8Array[] {
+  const operation = bytesField(REQUEST_OP.put, Buffer.concat(putFields(key, value)))
+  return bytesField(TXN_REQUEST.success, Buffer.concat(operation))
+}
+
 /** Connects to the member that is the leader now, which saves etcd the forwarding. */
-export async function connectEtcd(urls: readonly string[]): Promise<Store> {
-  const session = connect(await leaderOf(urls), {
+export async function connectEtcd(urls: readonly string[]): Promise<EtcdClient> {
+  const url = await leaderOf(urls)
+  const session = connect(url, {
     maxSessionMemory: SESSION_MEGABYTES_MAX,
     settings: { initialWindowSize: WINDOW_BYTES }
   })
@@ -32,12 +52,11 @@ export async function connectEtcd(urls: readonly string[]): Promise<Store> {
     return records.map((record) => bytesFieldsOf(record, KEY_VALUE.value)[0])
   }
   return {
+    url,
     get: async (key) => (await range(key))[0],
-    put: (key, value) =>
-      call(session, 'Put', [
-        ...bytesField(PUT_REQUEST.key, key),
-        ...bytesField(PUT_REQUEST.value, value)
-      ]),
+    put: (key, value) => call(session, 'Put', putFields(key, value)),
+    putAll: (records) => call(session, 'Txn', records.flatMap(successField)),
+    close: () => session.close(),
     async scan(start, limit, end) {
       const rangeEnd = bytesField(RANGE_REQUEST.rangeEnd, end)
       return (await range(start, ...rangeEnd, integerField(RANGE_REQUEST.limit, limit))).length
@@ -56,7 +75,7 @@ async function leaderOf(urls: readonly string[]): Promise<string> {
 
 function call(
   session: ClientHttp2Session,
-  method: 'Range' | 'Put',
+  method: 'Range' | 'Put' | 'Txn',
   fields: readonly Uint8Array[]
 ): Promise<Uint8Array> {
   const request = Buffer.concat([Buffer.alloc(PREFIX_BYTES), ...fields])

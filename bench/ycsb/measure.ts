@@ -16,7 +16,7 @@ import type { Subject } from './subjects.ts'
 import type { WorkloadName } from './workloads.ts'
 
 export interface Turn {
-  readonly workload: WorkloadName | 'load' | 'warm-up'
+  readonly workload: WorkloadName | 'load' | 'updates' | 'warm-up'
   readonly job: Job
   readonly isCold?: boolean
 }
@@ -65,7 +65,7 @@ export async function measure(
   subject: Subject,
   waiting: readonly Subject[],
   { workload, job, isCold }: Turn,
-  options: Options
+  options: Pick<Options, 'seconds' | 'valueBytes'>
 ): Promise<Sample> {
   const offeredPerSecond = job.pace.type === 'fixed' ? job.pace.perSecond : undefined
   if (!isCold) for (const node of subject.nodes) readIntoPageCache(node)

@@ -18,6 +18,7 @@ export interface DataSet {
 }
 
 const SCAN_RECORDS_MAX = 100
+const PRIME_STRIDE = 2_654_435_761
 
 /** YCSB's operations on one store. Each rejects if its result is missing or has the wrong size. */
 export class Operations {
@@ -31,6 +32,7 @@ export class Operations {
   /** The numbers of the records whose inserts are in flight or have failed, in ascending order. */
   readonly #inserting = new Set<number>()
   #nextNumber = 0
+  #lastUpdated = 0
 
   constructor(store: Store, data: DataSet) {
     this.#store = store
@@ -47,6 +49,7 @@ export class Operations {
     const calls: Record<Operation, () => Promise<void>> = {
       read: () => this.read(this.#choose(keys)),
       update: () => this.#write(this.#choose(keys)),
+      updateNext: () => this.#updateNext(),
       readAndUpdate: () => this.#readAndUpdate(this.#choose(keys)),
       insert: () => this.#insert(),
       readLatest: () => this.#readLatest(),
@@ -71,6 +74,12 @@ export class Operations {
   async #write(number: number): Promise<void> {
     await this.#store.put(keyAt(positionOf(number)), this.#nextValue())
     this.writes++
+  }
+
+  /** Visits every record once before any again, in an order unrelated to that of the load. */
+  #updateNext(): Promise<void> {
+    this.#lastUpdated = (this.#lastUpdated + PRIME_STRIDE) % this.#data.records
+    return this.#write(this.#lastUpdated)
   }
 
   async #readAndUpdate(number: number): Promise<void> {

@@ -98,7 +98,7 @@ function parseChoice<Name extends string>(flag: string, text: string, all: reado
   return choice
 }
 
-function parseCommit(revision: string): string {
+export function parseCommit(revision: string): string {
   const hash = resolveCommit(revision)
   if (hash !== undefined) return hash
   throw new UserError(`no commit ${revision} in this clone: check the name, or fetch the history`)

@@ -66,7 +66,7 @@ function workloadsPanel({ settings, samples }: Results): Panel {
 }
 
 function titleOf(workload: Rate['workload']): string {
-  if (workload === 'load' || workload === 'warm-up') return workload
+  if (workload === 'load' || workload === 'updates' || workload === 'warm-up') return workload
   const [letter, ...variant] = workload.split('-')
   return `${letter}: ${[WORKLOADS[workload].about, ...variant].join(', ')}`
 }

@@ -10,6 +10,7 @@ import { Generator } from '../rig/generator.ts'
 import { type Build, buildAt, CURRENT_BUILD, startKeyMesh } from '../rig/keymesh.ts'
 import { Profiler } from '../rig/profiler.ts'
 import type { Endpoint, Job, Outcome, Settings } from './generator.ts'
+import type { DataSet } from './operations.ts'
 import type { Options, SubjectKind } from './options.ts'
 
 export interface SubjectNode {
@@ -83,7 +84,7 @@ async function startPeer(sandbox: Sandbox, name: string, options: Options): Prom
   }
 }
 
-function nodesOf(
+export function nodesOf(
   cluster: { readonly pids: readonly number[]; readonly directories: readonly string[] },
   log: string
 ): SubjectNode[] {
@@ -92,7 +93,7 @@ function nodesOf(
   })
 }
 
-function startGenerator(sandbox: Sandbox, endpoint: Endpoint, data: Options) {
+export function startGenerator(sandbox: Sandbox, endpoint: Endpoint, data: DataSet) {
   const settings: Settings = { endpoint, data }
   return Generator.start<Job, Outcome>(sandbox, GENERATOR, settings)
 }

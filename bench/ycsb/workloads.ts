@@ -1,4 +1,11 @@
-export type Operation = 'read' | 'update' | 'readAndUpdate' | 'insert' | 'readLatest' | 'scan'
+export type Operation =
+  | 'read'
+  | 'update'
+  | 'updateNext'
+  | 'readAndUpdate'
+  | 'insert'
+  | 'readLatest'
+  | 'scan'
 
 /** The percentage of each operation. */
 export type Mix = Readonly<Partial<Record<Operation, number>>>

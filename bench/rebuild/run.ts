@@ -1,0 +1,63 @@
+import { pathToFileURL } from 'node:url'
+import { parseCommandLine, parseFlags } from '../../cluster/arguments.ts'
+import { runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
+import { buildCommit } from '../compare/build.ts'
+import { etcdVersion } from '../rig/etcd.ts'
+import { digits } from '../rig/figures.ts'
+import { count } from '../rig/flags.ts'
+import { buildAt, CURRENT_BUILD } from '../rig/keymesh.ts'
+import { machineLine, machineOf } from '../rig/machine.ts'
+import { parseCommit } from '../ycsb/options.ts'
+import { type DataSet, rebuildEtcd, rebuildKeyMesh } from './subjects.ts'
+
+// `npm run bench -- rebuild`: how long a new node takes to replace a dead one in an idle cluster.
+
+const HELP = `npm run bench -- rebuild [options]
+  --records 2000000    records to load
+  --value-bytes 1000   size of each value
+  --commit COMMIT      also measure this commit
+  --dir DIR            parent of the data directories (default: the temporary directory)
+etcd is measured if it is installed.`
+
+const FLAGS = {
+  records: { type: 'string', default: '2000000' },
+  'value-bytes': { type: 'string', default: '1000' },
+  commit: { type: 'string' },
+  dir: { type: 'string' },
+  help: { type: 'boolean', default: false }
+} as const
+
+interface Options extends DataSet {
+  readonly commit: string | undefined
+  readonly directory: string | undefined
+}
+
+function parseOptions(args: readonly string[]): Options | undefined {
+  const flags = parseFlags(args, FLAGS, HELP)
+  if (flags.help) return undefined
+  return {
+    records: count('records', flags.records, 1_000_000_000),
+    valueBytes: count('value-bytes', flags['value-bytes'], 1_048_576),
+    commit: flags.commit === undefined ? undefined : parseCommit(flags.commit),
+    directory: flags.dir
+  }
+}
+
+async function run(sandbox: Sandbox, options: Options): Promise<number> {
+  const { records, valueBytes, commit } = options
+  const report = (name: string, seconds: number): void =>
+    console.log(
+      `${name}: ${digits(seconds)} s, ${digits((records * valueBytes) / 1e6 / seconds)} MB/s`
+    )
+  console.log(machineLine(await machineOf(sandbox.directory)))
+  const builds = new Map([['KeyMesh', CURRENT_BUILD]])
+  if (commit !== undefined) builds.set(commit, buildAt(pathToFileURL(`${buildCommit(commit)}/`)))
+  for (const [name, build] of builds)
+    report(name, await rebuildKeyMesh(sandbox, name, build, options))
+  const version = etcdVersion()
+  if (version !== undefined) report(`etcd ${version}`, await rebuildEtcd(sandbox, options))
+  return 0
+}
+
+const options = parseCommandLine(parseOptions, HELP)
+if (options !== undefined) await runInSandbox((sandbox) => run(sandbox, options), options.directory)
