@@ -278,5 +278,53 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
     detectedBy: 'test/simulation/storage/fewer-replicas.test.ts',
     description: 'a log shrinks before the nodes that stay have verified their data',
     edits: [{ file: 'src/core/placement/joint-steps.ts', from: '!isVerified(node) || ', to: '' }]
+  },
+  {
+    id: 'M6901',
+    detectedBy: 'test/simulation/storage/snapshot-transfer.test.ts',
+    description: 'a snapshot ends when its sender stops leading',
+    edits: [
+      {
+        file: 'src/core/replication/snapshots/snapshot-sender.ts',
+        from: 'stillLeads || replica',
+        to: 'stillLeads && replica'
+      }
+    ]
+  },
+  {
+    id: 'M6902',
+    detectedBy: 'test/simulation/storage/snapshot-transfer.test.ts',
+    description: 'a receiver refuses the rest of a snapshot after an election',
+    edits: [
+      {
+        file: 'src/core/replication/snapshots/incoming-snapshots.ts',
+        from: ' && !outlivesTerm',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M6903',
+    detectedBy: 'test/simulation/storage/snapshot-transfer.test.ts',
+    description: 'followers drop the entries that follow a running snapshot',
+    edits: [
+      {
+        file: 'src/core/replication/snapshots/snapshots.ts',
+        from: 'hasRoom || replica.isLeader',
+        to: 'replica.isLeader'
+      }
+    ]
+  },
+  {
+    id: 'M6904',
+    detectedBy: 'test/simulation/storage/snapshot-transfer.test.ts',
+    description: 'a burst of writes truncates the log past a running snapshot',
+    edits: [
+      {
+        file: 'src/core/replication/maintenance/log-truncation.ts',
+        from: 'this.#pins.size === 0 ||',
+        to: 'true ||'
+      }
+    ]
   }
 ]

@@ -50,7 +50,7 @@ export const VALUE_MUTANTS: readonly Mutant[] = [
     'lastFile > file + 1'
   ]),
   mutant('M1608', 'a value file is deleted although a value could not be moved', 'collector', [
-    '      pass.isBlocked ||= !isIntact\n',
+    '    pass.isBlocked ||= !isIntact\n',
     ''
   ]),
   mutant('M1609', 'values are still appended to a file that is being collected', 'collector', [

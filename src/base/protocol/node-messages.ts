@@ -507,13 +507,13 @@ export function encodeStatePage(entries: readonly StateEntry[]): Uint8Array {
   return writer.finish()
 }
 
-/** Throws Malformed. The entries are copied because they outlive the frame. */
+/** Throws Malformed. The entries outlive the frame, so they are views of one copy of it. */
 export function decodeStatePage(bytes: Uint8Array): StateEntry[] {
-  const reader = new ByteReader(bytes)
+  const reader = new ByteReader(new Uint8Array(bytes))
   const count = reader.varint()
   const entries: StateEntry[] = []
   for (let i = 0; i < Math.min(count, PAGE_ENTRIES_MAX); i++) {
-    entries.push([reader.bytes().slice(), reader.bytes().slice()])
+    entries.push([reader.bytes(), reader.bytes()])
   }
   reader.end()
   return entries

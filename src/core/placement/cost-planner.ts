@@ -31,7 +31,8 @@ export function planByCount(input: LayoutInput): Layout {
 }
 
 export function planByCost(input: LayoutInput, costs: Costs): Layout {
-  const deal = (sets: readonly NodeSet[]) => dealEvenly(new Dealer(input.current, sets, costs), costs)
+  const deal = (sets: readonly NodeSet[]) =>
+    dealEvenly(new Dealer(input.current, sets, costs), costs)
   const layout = deal(plannedSets(input, costs))
   const other = isUneven(layout, costs) ? deal(setsBesideLargest(input, layout, costs)) : layout
   return withLeaders(input, isClearlyBetter(other, layout, costs) ? other : layout)

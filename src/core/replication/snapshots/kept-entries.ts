@@ -39,7 +39,9 @@ export class KeptEntries {
     this.#deps = deps
   }
 
-  /** Call when a transfer of the snapshot at `index` begins, and before each `tick` while it runs. */
+  /**
+   * Call when a transfer of the snapshot at `index` begins, and before each `tick` while it runs.
+   */
   keep(replica: LogReplica, node: NodeId, index: Index): void {
     const { nodeReplicas, truncator } = this.#deps
     const key = keyOf(replica, node)
