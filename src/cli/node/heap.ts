@@ -15,6 +15,8 @@ const AMPLE_MEMORY_BYTES = 2 * 1024 ** 3
  * the allowed growth for the young generation.
  */
 const AMPLE_GROWTH_BYTES = 80 * 1024 ** 2
+/** A node whose caches hold millions of keys has more buffers than this, and no memory to spare. */
+const BUFFER_BYTES_MAX = 160 * 1024 ** 2
 const DOUBLING_PERCENT = 100
 const PERCENT_STEP = 25
 
@@ -32,7 +34,8 @@ export function letHeapGrow(memoryBytes: number): void {
   setFlagsFromString(`--${GROWTH_FLAG}=${percent}`)
   if (memoryBytes < AMPLE_MEMORY_BYTES) return
   afterFullCollections(() => {
-    const wanted = ampleGrowthPercent(getHeapStatistics().used_heap_size)
+    const { used_heap_size: heapBytes, external_memory: bufferBytes } = getHeapStatistics()
+    const wanted = bufferBytes > BUFFER_BYTES_MAX ? DOUBLING_PERCENT : ampleGrowthPercent(heapBytes)
     if (wanted !== percent) setFlagsFromString(`--${GROWTH_FLAG}=${wanted}`)
     percent = wanted
   })
