@@ -7,6 +7,7 @@ import { pick } from '../../../src/testing/simulation/draws.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
 import { Swarm } from '../faults/swarm.ts'
+import { startsOutdated } from '../faults/upgrades.ts'
 import { newestMap } from '../invariants/placement.ts'
 import { awaitQuiescence, awaitRecovery } from './liveness.ts'
 import { drawShape } from './shape.ts'
@@ -22,14 +23,16 @@ const VALUE = utf8('v'.repeat(100))
 /** Covers the next report of sizes, and the moves that it may start. */
 const CALM_MS = MEASURE_MS + 4 * BALANCING.balanceAfterMs
 /** Once the writes have ended, the last report and each move can change the known sizes. */
-const ROUNDS_MAX = 4
+const MOVING_MS_MAX = 3 * CALM_MS
 
 /**
  * Runs a cluster whose tenants grow unevenly. The faults begin with the first move for balance.
  * Afterwards, the nodes must become even, and the moves must end. Throws a Violation.
  */
 export function runBalanceSeed(seed: number): SimulatedCluster {
-  const sim = new Simulator(`balance ${seed}`)
+  let sim = new Simulator(`balance ${seed}`)
+  // A cluster of the previous version knows no sizes.
+  for (let i = 0; startsOutdated(sim); i++) sim = new Simulator(`balance ${seed} ${i}`)
   const random = sim.random.fork('shape')
   const placement = pick(random, ['sets', 'sets', 'partitions'] as const)
   let shape = drawShape(random, placement)
@@ -60,12 +63,13 @@ export function runBalanceSeed(seed: number): SimulatedCluster {
   const { logBytesMax, segmentBytes } = { ...NODE_LIMITS, ...limits }
   // Each move takes a new replica id.
   const moves = () => newestMap(cluster)?.nextReplica
-  for (let round = 0; round < ROUNDS_MAX; round++) {
-    awaitQuiescence(cluster, logBytesMax + segmentBytes)
+  awaitQuiescence(cluster, logBytesMax + segmentBytes)
+  for (const end = sim.now + MOVING_MS_MAX; sim.now < end; ) {
     const before = moves()
     if (!cluster.runTo(CALM_MS, () => moves() !== before)) return cluster
+    awaitQuiescence(cluster, logBytesMax + segmentBytes)
   }
-  throw new Violation(`partitions still move after ${ROUNDS_MAX} rounds without writes`)
+  throw new Violation(`partitions still move after ${MOVING_MS_MAX} ms without writes`)
 }
 
 /** Adds keys to tenants by Zipf's law, whose ranks sometimes change. Returns how to stop. */
