@@ -112,8 +112,11 @@ async function warmUpNode({ server, ready }: StartedNode, logger: Logger, signal
   if (server === undefined) return
   if (server.membership.isMember) await Promise.allSettled([ready])
   const { warmUp } = await import('../warm-up/warm-up.ts')
+  const { incoming, snapshots } = server.services
   const realWork = (): number =>
-    server.requestLog.finished + server.nodeReplicas.counts.entriesApplied
+    server.requestLog.finished +
+    server.nodeReplicas.counts.entriesApplied +
+    (incoming.counts.receivedBytes + snapshots.counts.sentBytes) / 1024
   await warmUp({ logger, signal, realWork })
 }
 

@@ -13,7 +13,7 @@ export interface WarmUpOptions {
   readonly logger: Logger
   /** Ends the warm-up early. */
   readonly signal: AbortSignal
-  /** Counts the work of the real node, in requests and log entries. */
+  /** Counts the work of the real node, in requests, log entries and KiB of snapshots. */
   readonly realWork: () => number
   readonly limits?: Partial<typeof LIMITS>
 }
