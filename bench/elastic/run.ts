@@ -48,6 +48,7 @@ async function run(sandbox: Sandbox): Promise<number> {
     for (const name of ['four', 'five']) joiners.push(await startJoiner(sandbox, name, seeds))
     await untilRebalanced(url, 5)
   })
+  const larger = await load.during('half load, 5 nodes', () => wait(flags['quiet-seconds'] * 1_000))
   const shrunk = await load.during('shrinking to 3 nodes', async () => {
     for (const { id } of joiners) {
       const answer = await fetch(`${url}/v1/cluster/nodes/${id}`, { method: 'DELETE' })
@@ -61,7 +62,7 @@ async function run(sandbox: Sandbox): Promise<number> {
     ...load.written.map((key) => ({ key: encodeURIComponent(key), value: SMALL }))
   ]
   const lost = await countLost(url, records, () => {})
-  return report([full, quiet, grown, shrunk], lost)
+  return report([full, quiet, larger, grown, shrunk], lost)
 }
 
 interface Joiner {
@@ -159,7 +160,7 @@ function report(intervals: readonly Phase[], lost: number): number {
     for (const { code, count, example } of log.failed) console.log(`${count} ${code}: ${example}`)
   }
   console.log(table.toString())
-  const [, quiet, ...moving] = intervals
+  const [, quiet, , ...moving] = intervals
   const p99Ms = Math.max(...moving.map(({ latencies }) => latencies.at(0.99)))
   const failed = intervals.reduce((sum, { log }) => sum + log.failures, 0)
   const verdicts = [

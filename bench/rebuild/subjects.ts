@@ -23,7 +23,7 @@ const WRITERS = 8
 const TIMEOUT_MS = 120_000
 /** Lets flushes and compactions end. */
 const REST_MS = 15_000
-const POLL_MS = 250
+const POLL_MS = 500
 /**
  * With the default count, the log would still have all batches, and etcd would send no snapshot.
  */
@@ -48,8 +48,10 @@ export async function rebuildKeyMesh(
   const dead = `${cluster.urls[0]}/v1/cluster/nodes/${cluster.ids[2]}`
   const removal = await fetch(dead, { method: 'DELETE' })
   if (!removal.ok) throw new Error(await removal.text())
+  // For a moment, the status of a move that has just begun looks like that of a finished one.
+  const url = await cluster.nodes[3]?.ready(TIMEOUT_MS)
   const isWhole = async (): Promise<boolean> =>
-    (await cluster.status(0)).partitions.every((one) => one.liveReplicas === 3 && !one.moving)
+    (await (await fetch(`${url}/metrics`)).text()).includes(`\nkeymesh_keys ${data.records}\n`)
   while (!(await isWhole())) await wait(POLL_MS)
   const seconds = (performance.now() - began) / 1_000
   await cluster.stop()
