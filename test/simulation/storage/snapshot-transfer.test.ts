@@ -25,6 +25,7 @@ const WHOLE_MS = (VALUES * VALUE_BYTES * 1_000) / RATE
 
 /** The large partition then counts as large enough for a follower to send it. */
 const ENLARGED = { sizeFactor: 100 }
+const SMALL_LOG = { segmentBytes: 65_536, logBytesMax: 400_000, logEntriesKept: 0 }
 
 function putLargeValues(cluster: SimulatedCluster, count = VALUES): void {
   for (let i = 0; i < count; i++) {
@@ -118,8 +119,7 @@ test('a transfer continues when its sender stops leading', () => {
 })
 
 test('a follower sends a large log, through a burst of writes and the death of the leader', () => {
-  const smallLog = { segmentBytes: 65_536, logBytesMax: 400_000, logEntriesKept: 0 }
-  const cluster = slowlyMoving('delegated', { ...ENLARGED, ...smallLog })
+  const cluster = slowlyMoving('delegated', { ...ENLARGED, ...SMALL_LOG })
   cluster.run(WHOLE_MS / 4)
   const { sender, leader, log } = rolesIn(cluster)
   expect(sender?.name).not.toBe(leader?.name)
@@ -161,6 +161,16 @@ longTest('a transfer that fills its link lets other bulk frames pass', () => {
   // The receiver closes the link when this frame of an unknown kind arrives.
   sender?.relays.sendBulk('node4', encodeFrame([99]))
   expect(cluster.runTo(500, () => sender?.peerLinks.link('node4') !== open)).toBe(true)
+})
+
+longTest('the logs do not stay above their limit for a receiver that has died', () => {
+  const cluster = slowlyMoving('deserted', SMALL_LOG)
+  const isSmall = () => !cluster.oversizedLog(SMALL_LOG.logBytesMax + SMALL_LOG.segmentBytes)
+  putLargeValues(cluster, VALUES / 2)
+  cluster.nodes[3]?.kill()
+  cluster.run(2_000)
+  expect(isSmall()).toBe(false)
+  expect(cluster.runTo(2 * ABSENT_MS, isSmall)).toBe(true)
 })
 
 longTest('the leader takes over from a follower that dies', () => {

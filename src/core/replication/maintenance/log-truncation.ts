@@ -84,8 +84,9 @@ export class LogTruncator {
     this.#startedAt = options.clock.monotonic()
   }
 
-  get isOverLimit(): boolean {
-    return this.#isOverLimit
+  /** A receiver that is absent gets no more room than this. */
+  get isOverUsualLimit(): boolean {
+    return this.#nodeReplicas.log.bytes >= this.#usualBytesMax
   }
 
   /** Keeps the entries after `index`, which the follower will need once it has the snapshot. */

@@ -285,7 +285,7 @@ export class Snapshots {
         isLinked,
         links: nodeReplicas.links,
         isOpen: () => this.#isOpen(replica),
-        isLogFull: () => flusher.truncator.isOverLimit,
+        isLogFull: () => flusher.truncator.isOverUsualLimit,
         isOutdated: () => metadata.index < indexMinFor(replica, node),
         pace: this.pace,
         now: () => clock.monotonic(),
