@@ -56,13 +56,15 @@ export class Operator {
     }
   }
 
-  /** Drains the last nodes under kills, and then removes them. */
+  /** Drains the last nodes, kills a node during those moves, and then removes them. */
   async shrinkTo(count: number): Promise<void> {
     const cluster = this.#cluster
     const leaving = (await cluster.ids()).slice(count)
-    await this.killDuringMoves(async () => {
-      await Promise.all(leaving.map((id) => this.run('cluster', 'drain', id)))
-    })
+    const drains = leaving.map((id) => this.run('cluster', 'drain', id))
+    await Promise.all([...drains, this.#awaitStatus('moves', isMoving)])
+    // `#recover` would wait for the draining nodes, which never report that they are ready.
+    await killOne.inject(this.#context)
+    cluster.heal()
     await this.run('cluster', 'wait')
     for (const id of leaving.toReversed()) {
       const node = cluster.at(cluster.all.length - 1)

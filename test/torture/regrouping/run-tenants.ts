@@ -30,14 +30,15 @@ async function forEachKey(call: (key: string) => Promise<unknown>): Promise<void
 }
 
 /** Counts what was written, and does not trust the sizes that the nodes report. */
-function isEven({ nodes, partitions }: ClusterStatus): boolean {
+function isEven({ nodes: all, partitions }: ClusterStatus, count: number): boolean {
+  const nodes = all.filter(({ state }) => state !== 'removed')
   const holders = KEYS.flatMap((key) => partitions[partitionOf(key, partitions.length)]?.replicas)
   const held = nodes.map(({ id }) => holders.filter((one) => one?.node === id).length)
-  return Math.max(...held) <= (RATIO_MAX * sum(held)) / nodes.length
+  return nodes.length === count && Math.max(...held) <= (RATIO_MAX * sum(held)) / nodes.length
 }
 
 const awaitEven = (operator: Operator, count: number): Promise<void> =>
-  operator.awaitSettled(`${count} even nodes`, (one) => one.nodes.length === count && isEven(one))
+  operator.awaitSettled(`${count} even nodes`, (status) => isEven(status, count))
 
 async function fill(operator: Operator): Promise<void> {
   const kv = await operator.connect()
