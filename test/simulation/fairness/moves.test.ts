@@ -35,7 +35,7 @@ longTest('a fourth node gets its share of 32 small partitions in 2 s, and puts s
   expect(Math.max(...durations)).toBeLessThan(100)
 })
 
-test('at 32 MiB, a node sends about 16,000 small rows per second, and at most 1,500 at once', () => {
+test('32 MiB allow about 16,000 small rows per second, and at most 1,500 at once', () => {
   const moves = { moveBytesPerSecond: 32 * 1024 * 1024 }
   const cluster = startCluster('small rows', 2, 1, { partitions: 1, replicas: 2, moves })
   fillInBatches(cluster, 4_000)
