@@ -39,24 +39,33 @@ test('pretenuring is disabled, unless the user has asked for it', () => {
   expect(changesFlags('disablePretenuring()', ['--allocation-site-pretenuring'])).toBe(false)
 })
 
-test('with ample memory, buffers that are garbage cause few full collections', () => {
-  const countCollections = (memoryBytes: number): number => {
-    const program = `
-      const { PerformanceObserver, constants } = await import('node:perf_hooks')
-      const { letHeapGrow } = await import('${MODULE}')
-      letHeapGrow(${memoryBytes})
-      globalThis.live = Array.from({ length: 300_000 }, (_, i) => ({ i }))
-      let count = 0
-      new PerformanceObserver((list) => {
-        for (const { detail } of list.getEntries())
-          if (detail.kind === constants.NODE_PERFORMANCE_GC_MAJOR) count++
-      }).observe({ entryTypes: ['gc'] })
-      for (let i = 0; i < 10_000; i++) {
-        globalThis.garbage = new Uint8Array(64_000)
-        await new Promise(setImmediate)
-      }
-      console.log(count)`
-    return Number(run(program))
-  }
-  expect(2 * countCollections(2 * GIB)).toBeLessThan(countCollections(GIB))
+/** The growth in MiB that V8 allows a heap of about 20 MiB before the next full collection. */
+function allowedGrowthMib(memoryBytes: number, bufferMib = 0): number {
+  const program = `
+    const { PerformanceObserver, constants } = await import('node:perf_hooks')
+    const { letHeapGrow } = await import('${MODULE}')
+    letHeapGrow(${memoryBytes})
+    globalThis.buffer = new Uint8Array(${bufferMib} * 2 ** 20)
+    globalThis.live = Array.from({ length: 300_000 }, (_, i) => ({ i }))
+    let isCollected = false
+    new PerformanceObserver((list) => {
+      for (const { detail } of list.getEntries())
+        if (detail.flags & constants.NODE_PERFORMANCE_GC_FLAGS_FORCED) isCollected = true
+    }).observe({ entryTypes: ['gc'] })
+    gc()
+    while (!isCollected) await new Promise(setImmediate)
+    gc()`
+  const trace = run(program, ['--expose-gc', '--trace-gc-verbose'])
+  const limits = trace.matchAll(/HeapController\] Limit: old size: (\d+) KB, new limit: (\d+) KB/g)
+  const [, size, limit] = [...limits].at(-1) ?? []
+  return (Number(limit) - Number(size)) / 1024
+}
+
+test('with ample memory, a small heap has room for 64 MiB of buffers that are garbage', () => {
+  expect(allowedGrowthMib(2 * GIB)).toBeGreaterThan(64)
+  expect(allowedGrowthMib(GIB)).toBeLessThan(64)
+})
+
+test('a heap beside large caches may only double', () => {
+  expect(allowedGrowthMib(2 * GIB, 200)).toBeLessThan(64)
 })
