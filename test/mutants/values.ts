@@ -80,13 +80,13 @@ export const VALUE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M6830',
-    detectedBy: 'test/unit/core/storage/values/medium-values.test.ts',
+    detectedBy: 'test/unit/core/storage/values/saved-locations.test.ts',
     description: 'saved locations stay valid after a write',
     edits: [
       {
-        file: `${FOLDER}/separated-store.ts`,
-        from: 'if (this.#hasSavedLocations)',
-        to: 'if (false)'
+        file: `${FOLDER}/saved-locations.ts`,
+        from: 'if (this.#recorded === this.#valid) return',
+        to: 'if (this.#recorded === this.#valid || this.#valid === NOTHING) return'
       }
     ]
   },

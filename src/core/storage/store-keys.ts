@@ -1,5 +1,5 @@
 import type { KeyRange, StateStore } from '../../base/platform/state-store.ts'
-import { ByteReader, ByteWriter, concatBytes, putU32 } from '../../base/protocol/bytes.ts'
+import { ByteReader, ByteWriter, concatBytes, putU32, u32At } from '../../base/protocol/bytes.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import { KEY_BYTES_MAX } from '../../base/protocol/limits.ts'
 import { keyAfter } from '../../base/protocol/scan.ts'
@@ -16,7 +16,7 @@ import { DATA_PREFIX } from '../state/row-keys.ts'
  *   00 'k' ...                   an entry of the key index (index/index-keys.ts)
  *   00 'y'                       how far that index is built
  *   00 'l' file                  the live bytes of that value file (values/live-records.ts)
- *   00 's'                       the saved locations match the store (values/saved-locations.ts)
+ *   00 's'                       the valid part of the saved locations (values/location-file.ts)
  *   01 group generation sub-key  a record of the group's state machine
  */
 export type Generation = number
@@ -92,6 +92,8 @@ export function groupOfStateKey(key: Uint8Array): GroupId | undefined {
   const [, a = 0, b = 0, c = 0, d = 0] = key
   return ((a << 24) | (b << 16) | (c << 8) | d) >>> 0
 }
+
+export const generationOfStateKey = (key: Uint8Array): Generation => u32At(key, PREFIX_BYTES - 4)
 
 /** Whether `key` is that of a user key's record. */
 export const isUserKey = (key: Uint8Array): boolean =>

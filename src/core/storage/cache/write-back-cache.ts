@@ -496,14 +496,11 @@ export class WriteBackCache {
     this.#store.stop()
   }
 
-  /** With `willRestart`, it saves what makes the next start faster. */
-  close(done: () => void, { willRestart = false } = {}): void {
+  close(done: () => void): void {
     this.#isClosing = true
     this.keyIndex.stop()
     this.#cleaner.stop()
-    this.#queue.drain(() =>
-      willRestart ? this.#store.saveAndClose(done) : this.#store.close(done)
-    )
+    this.#queue.drain(() => this.#store.close(done))
   }
 
   /** On a low disk, a state that only a snapshot can replace must not keep the space for that. */

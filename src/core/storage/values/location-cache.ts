@@ -2,7 +2,7 @@ import { free } from '../../../base/platform/large-buffers.ts'
 import { u32At } from '../../../base/protocol/bytes.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { hashKey } from '../cache/key-table.ts'
-import { type Generation, isUserKey, PREFIX_BYTES } from '../store-keys.ts'
+import { type Generation, generationOfStateKey, isUserKey } from '../store-keys.ts'
 import type { FileNumber, Location } from './reference.ts'
 
 /**
@@ -26,18 +26,13 @@ const FILE_MASK = 2 ** (32 - LOW_BITS) - 1
 /** No key has this hash. */
 const FREE = 0
 
+/** location-file.ts stores this, so other entries or another hash need a new FORMAT. */
 export interface GroupLocations {
   readonly generation: Generation
   words: Int32Array
 }
 
-/** saved-locations.ts stores this, so other entries or another hash need a new FORMAT. */
-export interface LocationTables {
-  readonly hashSeed: number
-  readonly groups: ReadonlyMap<GroupId, GroupLocations>
-}
-
-interface LocationCacheOptions {
+export interface LocationCacheOptions {
   readonly bytesMax: number
   readonly hashSeed: number
   readonly lastFile: () => FileNumber
@@ -51,18 +46,15 @@ interface LocationCacheOptions {
  * long as `update` gets every write. So a reader must check the hash of the record that it finds.
  */
 export class LocationCache {
+  readonly hashSeed: number
   readonly #options: LocationCacheOptions
-  readonly #hashSeed: number
-  readonly #groups: Map<GroupId, GroupLocations>
+  readonly #groups = new Map<GroupId, GroupLocations>()
   #bytes = 0
   #evictions = 0
 
-  /** `saved` must match the store as it is now. */
-  constructor(options: LocationCacheOptions, saved?: LocationTables) {
+  constructor(options: LocationCacheOptions) {
     this.#options = options
-    this.#hashSeed = (saved ?? options).hashSeed
-    this.#groups = new Map(saved?.groups)
-    for (const { words } of this.#groups.values()) this.#bytes += words.byteLength
+    this.hashSeed = options.hashSeed
   }
 
   get bytes(): number {
@@ -74,13 +66,13 @@ export class LocationCache {
     return (this.#bytes + BUCKET_BYTES) / this.#options.bytesMax
   }
 
-  get tables(): LocationTables {
-    return { hashSeed: this.#hashSeed, groups: this.#groups }
+  get tables(): ReadonlyMap<GroupId, GroupLocations> {
+    return this.#groups
   }
 
   find(key: Uint8Array): Location | undefined {
     const words = this.#tableOf(key)?.words
-    const at = words === undefined ? -1 : positionOf(words, this.#hashOf(key))
+    const at = words === undefined ? -1 : positionOf(words, this.hashOf(key))
     if (words === undefined || at < 0) return undefined
     const withOffset = words[at + 1] as number
     const withFile = words[at + 2] as number
@@ -102,10 +94,35 @@ export class LocationCache {
   update(key: Uint8Array, location: Location | undefined): void {
     const isKept = location !== undefined && isCacheable(location)
     const table = this.#tableOf(key) ?? (isKept ? this.#createTable(key) : undefined)
-    if (table === undefined) return
-    const hash = this.#hashOf(key)
+    if (table !== undefined) this.#set(table, this.hashOf(key), location)
+  }
+
+  /** Like `update`, for a key of the generation that the group's table has. */
+  updateByHash(group: GroupId, hash: number, location: Location | undefined): void {
+    const table = this.#groups.get(group)
+    if (table !== undefined) this.#set(table, hash, location)
+  }
+
+  /** Takes a saved table, if it fits. */
+  restore(group: GroupId, table: GroupLocations): void {
+    this.clear(group)
+    if (this.#bytes + table.words.byteLength > this.#options.bytesMax) return
+    this.#bytes += table.words.byteLength
+    this.#groups.set(group, table)
+  }
+
+  clear(group: GroupId): void {
+    this.#bytes -= this.#groups.get(group)?.words.byteLength ?? 0
+    this.#groups.delete(group)
+  }
+
+  hashOf(key: Uint8Array): number {
+    return hashKey(key, this.hashSeed)
+  }
+
+  #set(table: GroupLocations, hash: number, location: Location | undefined): void {
     const known = positionOf(table.words, hash)
-    if (!isKept) {
+    if (location === undefined || !isCacheable(location)) {
       if (known >= 0) table.words[known] = FREE
       return
     }
@@ -115,25 +132,16 @@ export class LocationCache {
     table.words[at + 2] = (location.file << LOW_BITS) | (location.length & LOW_MASK)
   }
 
-  clear(group: GroupId): void {
-    this.#bytes -= this.#groups.get(group)?.words.byteLength ?? 0
-    this.#groups.delete(group)
-  }
-
-  #hashOf(key: Uint8Array): number {
-    return hashKey(key, this.#hashSeed)
-  }
-
   #tableOf(key: Uint8Array): GroupLocations | undefined {
     if (this.#groups.size === 0 || !isUserKey(key)) return undefined
     const table = this.#groups.get(groupOf(key))
-    return table?.generation === generationOf(key) ? table : undefined
+    return table?.generation === generationOfStateKey(key) ? table : undefined
   }
 
   /** A group has a table for only one generation. */
   #createTable(key: Uint8Array): GroupLocations | undefined {
     if (!isUserKey(key) || this.#groups.has(groupOf(key))) return undefined
-    const table = { generation: generationOf(key), words: new Int32Array(BUCKET_WORDS) }
+    const table = { generation: generationOfStateKey(key), words: new Int32Array(BUCKET_WORDS) }
     this.#bytes += table.words.byteLength
     this.#groups.set(groupOf(key), table)
     return table
@@ -161,7 +169,6 @@ export const isCacheable = ({ length, offset }: Location): boolean =>
   length <= LENGTH_MAX && offset <= OFFSET_MAX
 
 const groupOf = (key: Uint8Array): GroupId => u32At(key, 1)
-const generationOf = (key: Uint8Array): Generation => u32At(key, PREFIX_BYTES - 4)
 
 // An entry is in the emptier of two buckets. If both are full, another one moves to its
 // second bucket, as in cuckoo hashing. That fills a table to over 90 %.

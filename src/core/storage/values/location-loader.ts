@@ -31,11 +31,12 @@ interface LocationLoaderDeps {
     work: (end: () => void) => void,
     done: (fault: DiskFault | undefined) => void
   ) => void
+  readonly onLoaded: (key: Uint8Array, row: Uint8Array) => void
   readonly onFault: (fault: DiskFault) => void
 }
 
 /**
- * Fills the location cache from the references, after a crash or a snapshot has left it empty.
+ * Fills the location cache from the references, if a power cut or a snapshot has left it empty.
  * Reading them in order takes about 10 µs each. Single lookups take fifty times as long, with
  * the compactions that LevelDB starts for them.
  */
@@ -82,13 +83,15 @@ export class LocationLoader {
 
   /** A write between the read and the update would leave an outdated location. */
   #readPage(group: GroupId, range: KeyRange, done: () => void): void {
-    const { rows, locations, onFault } = this.#deps
+    const { rows, locations, onLoaded, onFault } = this.#deps
     readLatestPage(rows, range, PAGE_ROWS, (fault, entries) => {
       if (this.#unread.get(group) !== range) return done()
       probe('storage: locations are loaded from the references')
       for (const [key, row] of entries) {
         const reference = decodeReference(key, row)
-        if (reference !== undefined) locations.onRead(key, reference)
+        if (reference === undefined) continue
+        locations.onRead(key, reference)
+        onLoaded(key, row)
       }
       const last = isLastPage(entries, PAGE_ROWS) ? undefined : entries.at(-1)
       // The group goes to the end, so that all get a part of a cache that is too small.

@@ -58,6 +58,13 @@ export function decodeReference(key: Uint8Array, row: Uint8Array): Reference | u
   }
 }
 
+/** Where `row` points, unverified, or undefined if it is no reference. */
+export function locationIn(row: Uint8Array): Location | undefined {
+  if (!isReference(row)) return undefined
+  const [file, offset] = [fieldAt(row, MARKER_BYTES), fieldAt(row, MARKER_BYTES + 4)]
+  return { file, offset, length: fieldAt(row, MARKER_BYTES + 8) }
+}
+
 /** The length of the value that `row` refers to, unverified, or 0 if it is no reference. */
 export const referredBytes = (row: Uint8Array): number =>
   isReference(row) ? fieldAt(row, MARKER_BYTES + 8) : 0

@@ -1,98 +1,233 @@
 import { crc32 } from 'node:zlib'
-import { probe } from '../../../base/platform/code-probe.ts'
-import { type Disk, DiskFault } from '../../../base/platform/disk.ts'
-import type { StateStore } from '../../../base/platform/state-store.ts'
-import { ByteReader, ByteWriter, Malformed } from '../../../base/protocol/bytes.ts'
+import { type Disk, type DiskFault, isOutOfSpace } from '../../../base/platform/disk.ts'
+import type { StateStore, StateWrite } from '../../../base/platform/state-store.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { META_KEY } from '../../state/row-keys.ts'
-import { stateKey, statePrefix } from '../store-keys.ts'
-import type { GroupLocations, LocationTables } from './location-cache.ts'
+import { fetchAll } from '../fetch-all.ts'
+import {
+  generationOfStateKey,
+  groupOfStateKey,
+  isUserKey,
+  PREFIX_BYTES,
+  SAVED_LOCATIONS_KEY
+} from '../store-keys.ts'
+import type { BackgroundRoom } from './background-room.ts'
+import { type GroupLocations, LocationCache, type LocationCacheOptions } from './location-cache.ts'
+import {
+  encodeValidPart,
+  LOCATION_FILE,
+  LocationEntries,
+  metaKeyOf,
+  readLocationFile,
+  type SavedTable,
+  type ValidPart
+} from './location-file.ts'
+import { locationIn } from './reference.ts'
+import { attempt } from './value-files.ts'
 
-/*
- * A stopping node saves its location cache. Without it, the first access to each key after the
- * start is a lookup in LevelDB, and millions of those make LevelDB compact all its tables.
+type Done = (fault: DiskFault | undefined) => void
+
+/** A cache below this share of its limit fills again too soon to be worth saving. */
+const SAVED_SHARE_MIN = 1 / 64
+/** A start replays the changes, so the file begins again when they reach this share of the cache. */
+const CHANGED_SHARE_MAX = 1 / 4
+/** Appends block the event loop, so a step ends with the table that takes it to this size. */
+const STEP_BYTES = 8 * 1024 * 1024
+const NOTHING: ValidPart = { length: 0, checksum: 0 }
+
+interface SavedLocationsDeps {
+  readonly disk: Disk
+  readonly rows: StateStore
+  readonly room: BackgroundRoom
+  /** Runs `work` while nothing writes. */
+  readonly exclusively: (work: (end: Done) => void, done: Done) => void
+  /** Writes an empty batch from within `exclusively`, which passes through `addRecord`. */
+  readonly write: (done: Done) => void
+  readonly isClosed: () => boolean
+  readonly onFault: (fault: DiskFault) => void
+}
+
+/**
+ * Keeps a copy of the location cache in a file (location-file.ts), for the start after a stop or a
+ * crash. Without it, the first access to each key is a lookup in LevelDB, and millions of those
+ * make LevelDB compact all its tables.
  *
- * An outdated location would return an outdated value. So the file counts only with its record,
- * which the last batch before the stop writes, and the first batch after the start deletes. The
- * file is not synced, because the record has its checksums.
- *
- * The record can outlive a damaged earlier batch, and a replay would then read its own future. So
- * the checksum of a table begins with the group's meta row, which every flush of the group changes.
- *
- * File: the tables as they are in memory.
- * Record: CRC-32 of the rest u32 · format u8 · hash seed u32 · for each table: group, generation,
- * length varints · CRC-32 u32.
+ * An outdated location would return an outdated value. So each batch first appends its changes to
+ * the file, and then stores the file's length and checksum. The file is never synced: if a power
+ * cut loses its end, it no longer matches and is ignored.
  */
-const FILE = 'locations'
-const FORMAT = 1
-const CHECKSUM_BYTES = 4
+export class SavedLocations {
+  readonly cache: LocationCache
+  readonly #deps: SavedLocationsDeps
+  readonly #tables: Map<GroupId, SavedTable>
+  #valid: ValidPart
+  /** What the store's record says, or undefined if that does not describe the file. */
+  #recorded: ValidPart | undefined
+  #pending: LocationEntries | undefined
+  #isSaving = false
+  /** An append has failed although the disk reported ample space, as it does under a quota. */
+  #isOutOfSpace = false
 
-type Rows = Pick<StateStore, 'get'>
+  /** Throws DiskFault. */
+  constructor(deps: SavedLocationsDeps, options: LocationCacheOptions) {
+    const { disk, rows } = deps
+    this.#deps = deps
+    const record = rows.get(SAVED_LOCATIONS_KEY)
+    const restored = record && readLocationFile(disk, rows, record, options)
+    this.cache = restored?.cache ?? new LocationCache(options)
+    this.#tables = restored?.tables ?? new Map()
+    this.#valid = restored?.valid ?? NOTHING
+    this.#recorded = record === undefined ? NOTHING : restored?.valid
+    if (restored === undefined) this.#discard()
+  }
 
-const checksumOf = (table: Uint8Array, rows: Rows, prefix: Uint8Array): number =>
-  crc32(table, crc32(rows.get(stateKey(prefix, META_KEY)) ?? ''))
+  /** Call for a row whose location was loaded while nothing wrote. */
+  onRow(key: Uint8Array, row: Uint8Array | undefined): void {
+    const group = groupOfStateKey(key)
+    if (group === undefined) return
+    if (this.#tables.get(group)?.table.generation !== generationOfStateKey(key)) return
+    if (isUserKey(key)) this.#entries.change(group, this.cache.hashOf(key), row && locationIn(row))
+    else if (key.length === PREFIX_BYTES + 1 && key[PREFIX_BYTES] === META_KEY[0])
+      this.#entries.meta(group, row)
+  }
 
-/** Writes the file, and returns its record. Throws DiskFault. */
-export function saveLocations(
-  disk: Disk,
-  rows: Rows,
-  { hashSeed, groups }: LocationTables
-): Uint8Array {
-  const writer = new ByteWriter().u8(FORMAT).u32(hashSeed >>> 0)
-  const file = disk.open(FILE)
+  /** Call with every batch right before it is written. Throws DiskFault. */
+  addRecord(batch: StateWrite[]): void {
+    if (this.#valid !== NOTHING) {
+      this.#dropUnused()
+      for (const { key, value } of batch) this.onRow(key, value)
+      if (this.#pending !== undefined) this.#append()
+    }
+    if (this.#recorded === this.#valid) return
+    this.#recorded = this.#valid
+    const value = this.#valid === NOTHING ? undefined : encodeValidPart(this.#valid)
+    batch.push({ key: SAVED_LOCATIONS_KEY, value })
+  }
+
+  /** Saves what no batch has saved, and deletes the file if the disk needs its space. */
+  tick(): void {
+    const { exclusively, onFault } = this.#deps
+    attempt(() => {
+      if (this.#isSaving || !this.#isDue()) return
+      this.#isSaving = true
+      exclusively(
+        (end) => attempt(() => this.#step(end), end),
+        (fault) => {
+          if (fault === undefined) this.#isSaving = false
+          else onFault(fault)
+        }
+      )
+    }, onFault)
+  }
+
+  get #entries(): LocationEntries {
+    this.#pending ??= new LocationEntries()
+    return this.#pending
+  }
+
+  #isDue(): boolean {
+    if (!this.#isWanted()) return this.#valid !== NOTHING
+    this.#dropUnused()
+    const hasUnsaved = this.#pending !== undefined || this.#tables.size < this.cache.tables.size
+    return hasUnsaved || this.#mustBeginAgain()
+  }
+
+  #isWanted(): boolean {
+    const { bytes, fill } = this.cache
+    if (this.#isOutOfSpace || bytes === 0 || fill <= SAVED_SHARE_MIN) return false
+    return this.#deps.room.isAmple((1 + CHANGED_SHARE_MAX) * bytes - this.#valid.length)
+  }
+
+  #mustBeginAgain(): boolean {
+    let changedBytes = this.#valid.length
+    for (const { bytes } of this.#tables.values()) changedBytes -= bytes
+    return changedBytes > CHANGED_SHARE_MAX * this.cache.bytes
+  }
+
+  #dropUnused(): void {
+    for (const [group, { table }] of this.#tables) {
+      if (this.cache.tables.get(group) === table) continue
+      this.#tables.delete(group)
+      this.#entries.drop(group)
+    }
+  }
+
+  #step(done: Done): void {
+    const { rows, write, isClosed } = this.#deps
+    const isWanted = this.#isWanted()
+    if (!isWanted || this.#mustBeginAgain()) this.#discard()
+    const tables = isWanted ? this.#nextTables() : []
+    const metas = new Map<GroupId, Uint8Array | undefined>()
+    const saveAll = (): void => {
+      for (const [group, table] of tables) this.#save(group, table, metas.get(group))
+    }
+    fetchAll(
+      tables,
+      ([group, table], fetched) =>
+        rows.prefetch(metaKeyOf(group, table), (row) => {
+          metas.set(group, row)
+          fetched()
+        }),
+      () => !isClosed() && attempt(saveAll, done) && write(done)
+    )
+  }
+
+  #nextTables(): [GroupId, GroupLocations][] {
+    const next: [GroupId, GroupLocations][] = []
+    let bytes = 0
+    for (const [group, table] of this.cache.tables) {
+      if (this.#tables.has(group) || bytes >= STEP_BYTES) continue
+      next.push([group, table])
+      bytes += table.words.byteLength
+    }
+    return next
+  }
+
+  #save(group: GroupId, table: GroupLocations, meta: Uint8Array | undefined): void {
+    if (this.#isOutOfSpace) return
+    if (this.#valid === NOTHING) this.#entries.header(this.cache.hashSeed)
+    this.#entries.meta(group, meta)
+    this.#entries.table(group, table)
+    this.#tables.set(group, { table, bytes: table.words.byteLength })
+    this.#append(new Uint8Array(table.words.buffer))
+  }
+
+  /** Appends the pending entries and then `rest`, or else discards the file. */
+  #append(...rest: Uint8Array[]): void {
+    const { disk } = this.#deps
+    const parts = [this.#entries.bytes, ...rest]
+    this.#pending = undefined
+    // Someone has deleted the file, or it ends with the changes of a batch that a crash has lost.
+    if (Math.max(0, disk.size(LOCATION_FILE)) !== this.#valid.length) return this.#discard()
+    try {
+      this.#valid = appendAll(disk, this.#valid, parts)
+    } catch (error) {
+      if (!isOutOfSpace(error)) throw error
+      this.#isOutOfSpace = true
+      this.#discard()
+    }
+  }
+
+  #discard(): void {
+    const { disk } = this.#deps
+    this.#valid = NOTHING
+    this.#pending = undefined
+    this.#tables.clear()
+    if (disk.size(LOCATION_FILE) >= 0) disk.remove(LOCATION_FILE)
+  }
+}
+
+function appendAll(disk: Disk, valid: ValidPart, parts: readonly Uint8Array[]): ValidPart {
+  let { length, checksum } = valid
+  const file = disk.open(LOCATION_FILE)
   try {
-    for (const [group, { generation, words }] of groups) {
-      const bytes = new Uint8Array(words.buffer)
-      file.append(bytes)
-      writer.varint(group).varint(generation).varint(bytes.length)
-      writer.u32(checksumOf(bytes, rows, statePrefix(group, generation)))
+    for (const part of parts) {
+      file.append(part)
+      length += part.length
+      checksum = crc32(part, checksum)
     }
   } finally {
     file.close()
   }
-  const body = writer.finish()
-  return new ByteWriter().u32(crc32(body)).raw(body).finish()
-}
-
-/** Returns the intact tables that fit into `bytesMax`, and deletes the file. Throws DiskFault. */
-export function takeSavedLocations(
-  disk: Disk,
-  rows: Rows,
-  record: Uint8Array | undefined,
-  bytesMax: number
-): LocationTables | undefined {
-  if (disk.size(FILE) < 0) return undefined
-  try {
-    return record && readTables(disk, rows, record, bytesMax)
-  } catch (error) {
-    // The references in the store have the same locations.
-    if (error instanceof Malformed || error instanceof DiskFault) return undefined
-    throw error
-  } finally {
-    disk.remove(FILE)
-  }
-}
-
-function readTables(
-  disk: Disk,
-  rows: Rows,
-  record: Uint8Array,
-  bytesMax: number
-): LocationTables | undefined {
-  const reader = new ByteReader(record)
-  if (reader.u32() !== crc32(record.subarray(CHECKSUM_BYTES)) || reader.u8() !== FORMAT)
-    return undefined
-  const hashSeed = reader.u32()
-  const groups = new Map<GroupId, GroupLocations>()
-  for (let offset = 0; reader.remaining > 0; ) {
-    const [group, generation, length] = [reader.varint(), reader.varint(), reader.varint()]
-    if (offset + length > bytesMax) break
-    const bytes = new Uint8Array(length)
-    bytes.set(disk.read(FILE, offset, length, bytes))
-    if (checksumOf(bytes, rows, statePrefix(group, generation)) === reader.u32())
-      groups.set(group, { generation, words: new Int32Array(bytes.buffer) })
-    offset += length
-  }
-  probe('storage: saved locations are restored')
-  return { hashSeed, groups }
+  return { length, checksum }
 }

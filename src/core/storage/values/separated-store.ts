@@ -19,7 +19,6 @@ import {
   currentGeneration,
   isUserKey,
   PREFIX_BYTES,
-  SAVED_LOCATIONS_KEY,
   statePrefix,
   VERSION_KEY,
   valueIndexKey
@@ -28,7 +27,7 @@ import { BackgroundRoom, type OnBackgroundWrite, type StateSpace } from './backg
 import { Collector } from './collector.ts'
 import { LiveBytes } from './live-bytes.ts'
 import { readLiveRecord } from './live-records.ts'
-import { LocationCache } from './location-cache.ts'
+import type { LocationCache } from './location-cache.ts'
 import { LocationLoader } from './location-loader.ts'
 import { OffloadedRow, type RowWrite, type UnflushedRow } from './offloaded-row.ts'
 import {
@@ -39,7 +38,7 @@ import {
   REFERENCE_BYTES,
   type Reference
 } from './reference.ts'
-import { saveLocations, takeSavedLocations } from './saved-locations.ts'
+import { SavedLocations } from './saved-locations.ts'
 import { attempt, ValueFiles } from './value-files.ts'
 import { ValueReader } from './value-reader.ts'
 import { ValueView } from './value-views.ts'
@@ -93,8 +92,6 @@ interface LargeWrite {
 
 /** A batch stores this much of the changed live bytes, and the next batches the rest. */
 const LIVE_RECORD_BYTES_MAX = 16 * 1024
-/** A location cache below this share of its limit fills again too soon to be worth saving. */
-const SAVED_SHARE_MIN = 1 / 64
 const NO_BYTES = new Uint8Array(0)
 
 /**
@@ -117,6 +114,7 @@ export class SeparatedStore implements StateStore {
   readonly #files: ValueFiles
   readonly #live = new LiveBytes()
   readonly #locations: LocationCache
+  readonly #saved: SavedLocations
   readonly #loader: LocationLoader
   readonly #views = new Set<ValueView>()
   readonly #collector: Collector
@@ -124,14 +122,12 @@ export class SeparatedStore implements StateStore {
   readonly #writer = new Semaphore(1)
   /** The durable cluster version, which decides the formats. */
   #version: number
-  /** Whether the store has the record of saved locations, which any write outdates. */
-  #hasSavedLocations: boolean
   #isClosed = false
   #fault: DiskFault | undefined
 
   /** Throws DiskFault. */
   constructor(rows: StateStore, options: SeparatedStoreOptions) {
-    const { disk, limits, hashSeed = 0, onFault } = options
+    const { disk, limits, onFault } = options
     this.#rows = rows
     this.#options = options
     const usableBytes = (): number => Math.min(rows.space().freeBytes, disk.space().freeBytes)
@@ -142,16 +138,13 @@ export class SeparatedStore implements StateStore {
       const sections = readLiveRecord(rows, file)
       if (sections !== undefined) this.#live.restore(file, sections)
     }
-    const lastFile = (): number => this.#files.last
-    const bytesMax = limits.locationCacheBytes
-    const record = rows.get(SAVED_LOCATIONS_KEY)
-    this.#hasSavedLocations = record !== undefined
-    const saved = takeSavedLocations(disk, rows, record, bytesMax)
-    this.#locations = new LocationCache({ bytesMax, hashSeed, lastFile }, saved)
+    this.#saved = this.#openLocations()
+    this.#locations = this.#saved.cache
     const shared = { rows, locations: this.#locations, onFault }
     this.#loader = new LocationLoader({
       ...shared,
       missesMin: limits.locationMisses,
+      onLoaded: (key, row) => this.#saved.onRow(key, row),
       exclusively: (work, done) => this.#exclusively((end) => work(() => end(undefined)), done)
     })
     this.reader = new ValueReader({ ...shared, disk, onMiss: (key) => this.#loader.onMiss(key) })
@@ -217,11 +210,12 @@ export class SeparatedStore implements StateStore {
     return this.#live.within(range)
   }
 
-  /** Drives the collection of garbage and the loading of locations; call a few times a second. */
+  /** Collects garbage, and loads and saves locations; call a few times a second. */
   tick(now: number, level: DiskLevel): void {
     this.room.level = level
     if (!this.#isClosed) this.#collector.tick(now)
     if (!this.#isClosed) this.#loader.proceed()
+    if (!this.#isClosed && this.#version >= MEDIUM_VALUES_SINCE) this.#saved.tick()
   }
 
   /** Collects all garbage that the value files have now. */
@@ -316,24 +310,19 @@ export class SeparatedStore implements StateStore {
     this.#rows.close(done)
   }
 
-  /** Like `close`, but first saves the location cache for the next start. */
-  saveAndClose(done: () => void): void {
-    const { disk, limits, onFault } = this.#options
-    const { bytes } = this.#locations
-    const isWanted =
-      this.#version >= MEDIUM_VALUES_SINCE && bytes > SAVED_SHARE_MIN * limits.locationCacheBytes
-    if (!isWanted || this.#isClosed || this.#fault !== undefined) return this.close(done)
-    const save = (end: Done): void => {
-      if (!this.room.isAmple(bytes)) return end(undefined)
-      const value = saveLocations(disk, this.#rows, this.#locations.tables)
-      this.#rows.write([{ key: SAVED_LOCATIONS_KEY, value }], end)
-    }
-    this.#exclusively(
-      (end) => attempt(() => save(end), end),
-      (fault) => {
-        if (fault !== undefined) onFault(fault)
-        if (!this.#isClosed) this.close(done)
-      }
+  #openLocations(): SavedLocations {
+    const { disk, limits, hashSeed = 0, onFault } = this.#options
+    return new SavedLocations(
+      {
+        disk,
+        rows: this.#rows,
+        room: this.room,
+        exclusively: (work, done) => this.#exclusively(work, done),
+        write: (done) => this.#writeIfRoom([], done, false),
+        isClosed: () => this.#isClosed,
+        onFault
+      },
+      { bytesMax: limits.locationCacheBytes, hashSeed, lastFile: () => this.#files.last }
     )
   }
 
@@ -366,8 +355,6 @@ export class SeparatedStore implements StateStore {
   #write(batch: readonly RowWrite[], done: Done, isMove: boolean): void {
     if (this.#isClosed) return
     const rows: StateWrite[] = []
-    if (this.#hasSavedLocations) rows.push({ key: SAVED_LOCATIONS_KEY, value: undefined })
-    this.#hasSavedLocations = false
     const large = new Map<string, LargeWrite>()
     if (!attempt(() => this.#split(batch, rows, large, isMove), done)) return
     const writes = [...large.values()]
@@ -379,6 +366,7 @@ export class SeparatedStore implements StateStore {
       const smallCount = rows.length
       this.#place(separated, references)
       this.#addRowsOf(writes, rows, isMove)
+      if (!attempt(() => this.#saved.addRecord(rows), done)) return
       this.#rows.write(rows, (failed) => {
         if (failed === undefined) this.#onWritten(rows, smallCount, writes)
         done(failed)

@@ -1,12 +1,9 @@
 import { describe, expect, test } from 'vitest'
 import { equalBytes, utf8 } from '../../../../../src/base/protocol/bytes.ts'
-import { sealedRow } from '../../../../../src/core/state/record-hash.ts'
-import { blockKey, META_KEY } from '../../../../../src/core/state/row-keys.ts'
+import { blockKey } from '../../../../../src/core/state/row-keys.ts'
 import { StaleData } from '../../../../../src/core/storage/compaction/stale-data.ts'
 import {
   liveBytesKey,
-  PREFIX_BYTES,
-  SAVED_LOCATIONS_KEY,
   stateKey,
   statePrefix,
   subKeyOf
@@ -14,28 +11,10 @@ import {
 import { LocationCache } from '../../../../../src/core/storage/values/location-cache.ts'
 import { encodeReference } from '../../../../../src/core/storage/values/reference.ts'
 import { VALUE_LIMITS } from '../../../../../src/core/storage/values/separated-store.ts'
+import { countLookups, numbers, put, recordOf } from './records.ts'
 import { filled, keyOf, SeparatedHarness } from './store-harness.ts'
 
 const limits = { ...VALUE_LIMITS, valueFileBytes: 10_000 }
-const numbers = (count: number): number[] => Array.from({ length: count }, (_, i) => i)
-const recordOf = (key: Uint8Array, text: string, length = 992): Uint8Array =>
-  sealedRow(subKeyOf(key), [utf8(filled(text, length))])
-
-function put(harness: SeparatedHarness, names: readonly number[], text: string): void {
-  const keys = names.map((name) => keyOf(`${name}`))
-  harness.write(keys.map((key) => ({ key, value: recordOf(key, text) })))
-}
-
-/** Counts the lookups of rows from now on. */
-function countLookups({ rows }: SeparatedHarness): () => number {
-  const get = rows.get.bind(rows)
-  let count = 0
-  rows.get = (key) => {
-    if (key[0] !== 0) count++
-    return get(key)
-  }
-  return () => count
-}
 
 describe('medium values', () => {
   test.each([
@@ -152,71 +131,6 @@ describe('live bytes', () => {
     write([0, 1, 1_099])
     harness.collect(500)
     expect(harness.store.garbageBytes).toBe(3 * value.length)
-  })
-})
-
-describe('saved locations', () => {
-  const FILE = 'locations'
-
-  function stopped(seed: string): SeparatedHarness {
-    const harness = new SeparatedHarness(seed, {
-      version: 5,
-      limits: { ...limits, locationCacheBytes: 4_096 }
-    })
-    put(harness, numbers(20), 'old')
-    harness.wait<void>((done) => harness.store.saveAndClose(done))
-    return harness
-  }
-
-  /** Starts again, and returns how many lookups it takes to read all records. */
-  function expectRecords(harness: SeparatedHarness, text: string): number {
-    harness.crash(false)
-    const lookups = countLookups(harness)
-    const keys = numbers(20).map((i) => keyOf(`${i}`))
-    expect(keys.map((key) => harness.store.get(key))).toEqual(
-      keys.map((key) => recordOf(key, text))
-    )
-    expect([harness.disk.size(FILE), harness.faults]).toEqual([-1, []])
-    return lookups()
-  }
-
-  test('after an orderly stop, gets look up no row', () => {
-    const harness = stopped('orderly')
-    expect(expectRecords(harness, 'old')).toBe(0)
-    put(harness, numbers(20), 'new')
-    harness.wait<void>((done) => harness.store.saveAndClose(done))
-    expect(expectRecords(harness, 'new')).toBe(0)
-  })
-
-  test.each(['crash', 'stop'])('an earlier file is ignored after a write and a %s', (end) => {
-    const harness = stopped(end)
-    const earlier = harness.disk.read(FILE, 0, 4_096).slice()
-    harness.crash(false)
-    put(harness, numbers(20), 'new')
-    if (end === 'stop') harness.wait<void>((done) => harness.store.saveAndClose(done))
-    harness.disk.replace(FILE, earlier)
-    expect(expectRecords(harness, 'new')).toBe(20)
-  })
-
-  test.each<[string, (harness: SeparatedHarness) => void]>([
-    ['a flipped bit', ({ disk }) => disk.flipBit(FILE, 50)],
-    ['a shortened file', ({ disk }) => disk.truncate(FILE, 10)],
-    [
-      'another state of the group',
-      ({ rows }) =>
-        rows.alter([
-          { key: stateKey(keyOf('').subarray(0, PREFIX_BYTES), META_KEY), value: Uint8Array.of(1) }
-        ])
-    ],
-    ['a missing file', ({ disk }) => disk.remove(FILE)],
-    [
-      'a shortened record',
-      ({ rows }) => rows.alter([{ key: SAVED_LOCATIONS_KEY, value: Uint8Array.of(1) }])
-    ]
-  ])('%s only costs lookups', (name, damage) => {
-    const harness = stopped(name)
-    damage(harness)
-    expect(expectRecords(harness, 'old')).toBe(20)
   })
 })
 

@@ -1,0 +1,143 @@
+import { expect, test } from 'vitest'
+import { DiskFault } from '../../../../../src/base/platform/disk.ts'
+import { META_KEY } from '../../../../../src/core/state/row-keys.ts'
+import {
+  SAVED_LOCATIONS_KEY,
+  stateKey,
+  statePrefix
+} from '../../../../../src/core/storage/store-keys.ts'
+import { LOCATION_FILE as FILE } from '../../../../../src/core/storage/values/location-file.ts'
+import { VALUE_LIMITS } from '../../../../../src/core/storage/values/separated-store.ts'
+import { countLookups, numbers, put, recordOf } from './records.ts'
+import { keyOf, SeparatedHarness } from './store-harness.ts'
+
+const COUNT = 100
+const ALL = numbers(COUNT)
+const KEYS = ALL.map((i) => keyOf(`${i}`).slice())
+const metaRow = (byte: number) => ({
+  key: stateKey(statePrefix(1, 0), META_KEY),
+  value: Uint8Array.of(byte)
+})
+
+function saved(seed: string, version = 5): SeparatedHarness {
+  const limits = {
+    ...VALUE_LIMITS,
+    largeValueBytes: 512,
+    locationCacheBytes: 4_096,
+    locationMisses: 2
+  }
+  const harness = new SeparatedHarness(seed, { version, limits })
+  harness.write([metaRow(1)])
+  put(harness, ALL, 'old')
+  harness.collect(200)
+  return harness
+}
+
+/** Kills the process, and returns how many lookups it then takes to read all records. */
+function lookupsAfterKill(harness: SeparatedHarness, text: string): number {
+  harness.crash(false)
+  const lookups = countLookups(harness)
+  const wrong = KEYS.filter((key) => String(harness.store.get(key)) !== String(recordOf(key, text)))
+  expect([wrong, harness.faults]).toEqual([[], []])
+  return lookups()
+}
+
+test('after each of several kills, gets look up no row', () => {
+  const harness = saved('kills')
+  expect(lookupsAfterKill(harness, 'old')).toBe(0)
+  expect(lookupsAfterKill(harness, 'old')).toBe(0)
+  put(harness, ALL, 'new')
+  harness.write([metaRow(2)])
+  expect(lookupsAfterKill(harness, 'new')).toBe(0)
+})
+
+test('a kill does not bring back a value that was deleted or became small', () => {
+  const harness = saved('deleted')
+  harness.set({ 1: undefined, 2: 'small' })
+  harness.crash(false)
+  expect([harness.get('1'), harness.get('2')]).toEqual([undefined, 'small'])
+  expect(harness.store.reader.hasLocation(keyOf('3'))).toBe(true)
+})
+
+test('the changes of a batch that the kill has lost do not count, then or later', () => {
+  const harness = saved('lost')
+  const { write } = harness.rows
+  harness.rows.write = (_, done) => done(undefined)
+  put(harness, ALL, 'lost')
+  harness.rows.write = write
+  expect(lookupsAfterKill(harness, 'old')).toBe(0)
+  harness.write([metaRow(2)])
+  harness.collect(200)
+  expect(lookupsAfterKill(harness, 'old')).toBe(0)
+})
+
+test('a table that the cache has forgotten stays forgotten', () => {
+  const harness = saved('forgotten')
+  harness.store.forgetLocations(1)
+  put(harness, ALL, 'new')
+  expect(lookupsAfterKill(harness, 'new')).toBe(COUNT)
+})
+
+test('locations that were loaded from the references are saved without a write', () => {
+  const harness = saved('loaded')
+  harness.store.forgetLocations(1)
+  for (const name of ['1', '2']) {
+    harness.get(name)
+    harness.collect(500)
+  }
+  expect(lookupsAfterKill(harness, 'old')).toBe(0)
+})
+
+test('the file stays near the size of the cache, and an idle store writes nothing', () => {
+  const harness = saved('bounded')
+  for (const round of numbers(10)) {
+    put(harness, ALL, `${round}`)
+    harness.collect(200)
+  }
+  expect(harness.disk.size(FILE)).toBeLessThan(1.3 * harness.store.locationBytes)
+  harness.rows.write = () => expect.unreachable('a batch was written')
+  harness.collect(500)
+})
+
+test('a low disk gets the space of the file back, and version 4 has no file', () => {
+  const harness = saved('low')
+  harness.level = 'low'
+  harness.collect(200)
+  expect([harness.disk.size(FILE), saved('old', 4).disk.size(FILE)]).toEqual([-1, -1])
+})
+
+test('a write succeeds although a quota leaves no room for its locations', () => {
+  const harness = saved('quota')
+  const open = harness.disk.open.bind(harness.disk)
+  harness.disk.open = (name) => {
+    if (name === FILE) throw new DiskFault('quota exceeded', { condition: 'out-of-space' })
+    return open(name)
+  }
+  put(harness, ALL, 'new')
+  harness.collect(200)
+  expect(lookupsAfterKill(harness, 'new')).toBe(COUNT)
+})
+
+test.each(['kept', 'deleted'])('an earlier file is ignored after a write that %s it', (how) => {
+  const harness = saved(how)
+  const earlier = harness.disk.read(FILE, 0, 4_096).slice()
+  if (how === 'deleted') harness.disk.remove(FILE)
+  put(harness, ALL, 'new')
+  harness.disk.replace(FILE, earlier)
+  expect(lookupsAfterKill(harness, 'new')).toBe(COUNT)
+})
+
+test.each<[string, (harness: SeparatedHarness) => void]>([
+  ['a flipped bit', ({ disk }) => disk.flipBit(FILE, 500)],
+  ['a shortened file', ({ disk }) => disk.truncate(FILE, 10)],
+  ['another state of the group', ({ rows }) => rows.alter([metaRow(0)])],
+  ['a missing file', ({ disk }) => disk.remove(FILE)],
+  [
+    'a shortened record',
+    ({ rows }) => rows.alter([{ key: SAVED_LOCATIONS_KEY, value: Uint8Array.of(1) }])
+  ]
+])('%s only costs lookups', (name, damage) => {
+  const harness = saved(name)
+  damage(harness)
+  expect(lookupsAfterKill(harness, 'old')).toBe(COUNT)
+})
