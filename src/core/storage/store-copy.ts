@@ -1,6 +1,7 @@
 import fs from 'node:fs'
 import path from 'node:path'
 import { LINK_PREFIX } from './checksums/file-names.ts'
+import { LOCATION_FILE } from './values/location-file.ts'
 import { isValueFile } from './values/value-files.ts'
 
 /**
@@ -12,7 +13,7 @@ export function copyStore(from: string, to: string, isTemporary: boolean): void 
   for (const entry of fs.readdirSync(from, { withFileTypes: true })) {
     const { name } = entry
     if (name === 'LOCK' || name.startsWith('LOG') || name.startsWith(LINK_PREFIX)) continue
-    if (entry.isDirectory()) continue
+    if (entry.isDirectory() || name === LOCATION_FILE) continue
     const [original, copy] = [path.join(from, name), path.join(to, name)]
     if (!/\.(ldb|sst)$/.test(name) && !isValueFile(name)) fs.copyFileSync(original, copy)
     else {

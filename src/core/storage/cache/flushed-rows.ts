@@ -137,6 +137,8 @@ export class FlushedRows {
   /** The group must be out of service, and its cache must be reverted before it serves again. */
   *write(writes: readonly StateWrite[]): Coroutine {
     const batch = writes.map(({ key, value }) => ({ key: this.#storeKey(key), value }))
+    // A row that damage has lost gets no delete, so its saved location would outlive the repair.
+    this.#stores.values.forgetLocations(this.group)
     if (batch.length > 0) yield* unlessFailed((done) => this.#stores.queue.write(batch, done))
   }
 

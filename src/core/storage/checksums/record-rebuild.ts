@@ -19,6 +19,7 @@ import {
   pointerKey,
   rangeAfter,
   readStaleMarkerKey,
+  SAVED_LOCATIONS_KEY,
   STALE_MARKERS,
   staleMarkerKey,
   valueIndexKey
@@ -57,6 +58,8 @@ function* rebuild(store: StateStore): Coroutine {
     const counts: RowCounts = generations.get(group) ?? new Map()
     generations.set(group, counts.set(generation, (counts.get(generation) ?? 0) + 1))
   }
+  // An older version would still match the beginning of the file.
+  yield* write(store, [{ key: SAVED_LOCATIONS_KEY, value: undefined }])
   yield* visit(store, STALE_MARKERS, ([key]) => {
     add(...readStaleMarkerKey(key))
     return []

@@ -1,7 +1,8 @@
 import { crc32 } from 'node:zlib'
-import { type Disk, type DiskFault, isOutOfSpace } from '../../../base/platform/disk.ts'
+import { type Disk, DiskFault } from '../../../base/platform/disk.ts'
 import type { StateStore, StateWrite } from '../../../base/platform/state-store.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
+import { BACKOFF_MS_MAX } from '../../../base/protocol/timing.ts'
 import { META_KEY } from '../../state/row-keys.ts'
 import { fetchAll } from '../fetch-all.ts'
 import {
@@ -65,8 +66,8 @@ export class SavedLocations {
   #recorded: ValidPart | undefined
   #pending: LocationEntries | undefined
   #isSaving = false
-  /** An append has failed although the disk reported ample space, as it does under a quota. */
-  #isOutOfSpace = false
+  #now = 0
+  #refusedAt = Number.NEGATIVE_INFINITY
 
   /** Throws DiskFault. */
   constructor(deps: SavedLocationsDeps, options: LocationCacheOptions) {
@@ -78,7 +79,10 @@ export class SavedLocations {
     this.#tables = restored?.tables ?? new Map()
     this.#valid = restored?.valid ?? NOTHING
     this.#recorded = record === undefined ? NOTHING : restored?.valid
-    if (restored === undefined) this.#discard()
+    if (restored === undefined) this.discard()
+    // The rest belongs to a batch that a crash has lost.
+    else if (disk.size(LOCATION_FILE) > this.#valid.length)
+      this.#unlessRefused(() => disk.truncate(LOCATION_FILE, this.#valid.length))
   }
 
   /** Call for a row whose location was loaded while nothing wrote. */
@@ -105,8 +109,9 @@ export class SavedLocations {
   }
 
   /** Saves what no batch has saved, and deletes the file if the disk needs its space. */
-  tick(): void {
+  tick(now: number): void {
     const { exclusively, onFault } = this.#deps
+    this.#now = now
     attempt(() => {
       if (this.#isSaving || !this.#isDue()) return
       this.#isSaving = true
@@ -118,6 +123,19 @@ export class SavedLocations {
         }
       )
     }, onFault)
+  }
+
+  /** Deletes the file, which later ticks write again. Throws DiskFault. */
+  discard(): void {
+    const { disk } = this.#deps
+    this.#valid = NOTHING
+    this.#pending = undefined
+    this.#tables.clear()
+    if (disk.size(LOCATION_FILE) >= 0) disk.remove(LOCATION_FILE)
+  }
+
+  get #isPaused(): boolean {
+    return this.#now - this.#refusedAt < BACKOFF_MS_MAX
   }
 
   get #entries(): LocationEntries {
@@ -134,7 +152,7 @@ export class SavedLocations {
 
   #isWanted(): boolean {
     const { bytes, fill } = this.cache
-    if (this.#isOutOfSpace || bytes === 0 || fill <= SAVED_SHARE_MIN) return false
+    if (this.#isPaused || bytes === 0 || fill <= SAVED_SHARE_MIN) return false
     return this.#deps.room.isAmple((1 + CHANGED_SHARE_MAX) * bytes - this.#valid.length)
   }
 
@@ -155,7 +173,7 @@ export class SavedLocations {
   #step(done: Done): void {
     const { rows, write, isClosed } = this.#deps
     const isWanted = this.#isWanted()
-    if (!isWanted || this.#mustBeginAgain()) this.#discard()
+    if (!isWanted || this.#mustBeginAgain()) this.discard()
     const tables = isWanted ? this.#nextTables() : []
     const metas = new Map<GroupId, Uint8Array | undefined>()
     const saveAll = (): void => {
@@ -184,7 +202,7 @@ export class SavedLocations {
   }
 
   #save(group: GroupId, table: GroupLocations, meta: Uint8Array | undefined): void {
-    if (this.#isOutOfSpace) return
+    if (this.#isPaused) return
     if (this.#valid === NOTHING) this.#entries.header(this.cache.hashSeed)
     this.#entries.meta(group, meta)
     this.#entries.table(group, table)
@@ -197,23 +215,22 @@ export class SavedLocations {
     const { disk } = this.#deps
     const parts = [this.#entries.bytes, ...rest]
     this.#pending = undefined
-    // Someone has deleted the file, or it ends with the changes of a batch that a crash has lost.
-    if (Math.max(0, disk.size(LOCATION_FILE)) !== this.#valid.length) return this.#discard()
-    try {
-      this.#valid = appendAll(disk, this.#valid, parts)
-    } catch (error) {
-      if (!isOutOfSpace(error)) throw error
-      this.#isOutOfSpace = true
-      this.#discard()
-    }
+    this.#unlessRefused(() => {
+      const isUntouched = Math.max(0, disk.size(LOCATION_FILE)) === this.#valid.length
+      if (isUntouched) this.#valid = appendAll(disk, this.#valid, parts)
+      else this.discard()
+    })
   }
 
-  #discard(): void {
-    const { disk } = this.#deps
-    this.#valid = NOTHING
-    this.#pending = undefined
-    this.#tables.clear()
-    if (disk.size(LOCATION_FILE) >= 0) disk.remove(LOCATION_FILE)
+  /** The node does without the file if a quota, a permission or a limit refuses `change`. */
+  #unlessRefused(change: () => void): void {
+    try {
+      change()
+    } catch (error) {
+      if (!(error instanceof DiskFault) || error.condition === undefined) throw error
+      this.#refusedAt = this.#now
+      this.discard()
+    }
   }
 }
 

@@ -215,12 +215,14 @@ export class SeparatedStore implements StateStore {
     this.room.level = level
     if (!this.#isClosed) this.#collector.tick(now)
     if (!this.#isClosed) this.#loader.proceed()
-    if (!this.#isClosed && this.#version >= MEDIUM_VALUES_SINCE) this.#saved.tick()
+    if (!this.#isClosed && this.#version >= MEDIUM_VALUES_SINCE) this.#saved.tick(now)
   }
 
   /** Collects all garbage that the value files have now. */
   purge(): void {
     this.#collector.purge()
+    // The saved changes have the hashes of deleted keys.
+    attempt(() => this.#saved.discard(), this.#options.onFault)
   }
 
   get isPurging(): boolean {

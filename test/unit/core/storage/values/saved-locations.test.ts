@@ -1,6 +1,12 @@
 import { expect, test } from 'vitest'
+import { runCoroutine } from '../../../../../src/base/platform/coroutine.ts'
 import { DiskFault } from '../../../../../src/base/platform/disk.ts'
+import { BACKOFF_MS_MAX } from '../../../../../src/base/protocol/timing.ts'
 import { META_KEY } from '../../../../../src/core/state/row-keys.ts'
+import { FlushedRows } from '../../../../../src/core/storage/cache/flushed-rows.ts'
+import type { GroupCache } from '../../../../../src/core/storage/cache/group-cache.ts'
+import { WriteQueue } from '../../../../../src/core/storage/cache/write-queue.ts'
+import { rebuildStoreRecords } from '../../../../../src/core/storage/checksums/record-rebuild.ts'
 import {
   SAVED_LOCATIONS_KEY,
   stateKey,
@@ -67,7 +73,6 @@ test('the changes of a batch that the kill has lost do not count, then or later'
   harness.rows.write = write
   expect(lookupsAfterKill(harness, 'old')).toBe(0)
   harness.write([metaRow(2)])
-  harness.collect(200)
   expect(lookupsAfterKill(harness, 'old')).toBe(0)
 })
 
@@ -106,16 +111,53 @@ test('a low disk gets the space of the file back, and version 4 has no file', ()
   expect([harness.disk.size(FILE), saved('old', 4).disk.size(FILE)]).toEqual([-1, -1])
 })
 
-test('a write succeeds although a quota leaves no room for its locations', () => {
-  const harness = saved('quota')
-  const open = harness.disk.open.bind(harness.disk)
-  harness.disk.open = (name) => {
-    if (name === FILE) throw new DiskFault('quota exceeded', { condition: 'out-of-space' })
-    return open(name)
+test.each(['out-of-space', 'unwritable', 'temporary'] as const)(
+  'a write succeeds although the file is refused as %s, and the file returns later',
+  (condition) => {
+    const harness = saved(condition)
+    const open = harness.disk.open.bind(harness.disk)
+    harness.disk.open = (name) => {
+      if (name === FILE) throw new DiskFault('refused', { condition })
+      return open(name)
+    }
+    put(harness, ALL, 'new')
+    harness.disk.open = open
+    harness.collect(200)
+    expect(harness.disk.size(FILE)).toBe(-1)
+    harness.run(BACKOFF_MS_MAX)
+    harness.collect(200)
+    expect(lookupsAfterKill(harness, 'new')).toBe(0)
   }
-  put(harness, ALL, 'new')
-  harness.collect(200)
-  expect(lookupsAfterKill(harness, 'new')).toBe(COUNT)
+)
+
+test('a purge deletes the saved changes', () => {
+  const harness = saved('purge')
+  harness.store.purge()
+  expect(harness.disk.size(FILE)).toBe(-1)
+})
+
+test('a kill right after a repair does not bring back a row that the repair left out', () => {
+  const harness = saved('repair')
+  const { rows, store } = harness
+  const cache = { group: 1, generation: 0, prefix: statePrefix(1, 0) } as GroupCache
+  const flushed = new FlushedRows(cache, { rows, values: store, queue: new WriteQueue(store) })
+  rows.alter([{ key: keyOf('1'), value: undefined }])
+  runCoroutine(flushed.write([{ ...metaRow(2), key: META_KEY }]))
+  harness.run(1_000)
+  harness.crash(false)
+  expect(harness.get('1')).toBeUndefined()
+})
+
+test('an older record that a lost table uncovers does not bring back a deleted value', async () => {
+  const harness = saved('uncovered')
+  const older = { key: SAVED_LOCATIONS_KEY, value: harness.rows.get(SAVED_LOCATIONS_KEY) }
+  harness.set({ 1: undefined })
+  harness.rows.alter([older])
+  const rebuilt = rebuildStoreRecords(harness.rows)
+  harness.run(1_000)
+  await rebuilt
+  harness.crash(false)
+  expect(harness.get('1')).toBeUndefined()
 })
 
 test.each(['kept', 'deleted'])('an earlier file is ignored after a write that %s it', (how) => {
