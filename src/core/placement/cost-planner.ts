@@ -1,8 +1,9 @@
 import { sum } from '../../base/platform/sum.ts'
 import { utf8 } from '../../base/protocol/bytes.ts'
 import type { ClusterSettings } from '../../base/protocol/cluster-map.ts'
+import type { NodeId } from '../../base/protocol/ids.ts'
 import { hash64 } from '../../base/protocol/partitioning.ts'
-import { type Costs, excessesOf, RATIO_MAX } from './costs.ts'
+import { type Costs, excessesOf, heldBy, RATIO_MAX } from './costs.ts'
 import { Dealer, type DealLimits } from './dealer.ts'
 import { keyOf, type Layout, type NodeSet, setsOf } from './layout.ts'
 import { distribute } from './logs.ts'
@@ -17,11 +18,15 @@ import { adaptSets, regroup } from './set-planner.ts'
 const GAIN_MIN = 0.05
 /** More slots would only make the planners by count slow. */
 const SLOTS_PER_NODE = 16
+/** A node without room for its share gets this part of its room, so that writes still fit. */
+const ROOM_SHARE = 3 / 4
 
 export interface LayoutInput extends PlanInput {
   readonly settings: Pick<ClusterSettings, 'partitions' | 'replicas' | 'placement'>
   /** The target to adapt. Without one, the number of copies is not limited. */
   readonly previous: Layout | undefined
+  /** 0 sets no limit: the node is yet to report, or its disk is low and it gets a substitute. */
+  readonly roomBytesOf?: ((node: NodeId) => number) | undefined
 }
 
 export function planByCount(input: LayoutInput): Layout {
@@ -30,9 +35,23 @@ export function planByCount(input: LayoutInput): Layout {
   return previous === undefined ? regroup(input) : adaptSets(input, previous)
 }
 
+/** Ignores the room of the receivers if it finds no layout that fits, so no repair is omitted. */
 export function planByCost(input: LayoutInput, costs: Costs): Layout {
+  const roomOf = (node: NodeId): number => input.roomBytesOf?.(node) || Number.POSITIVE_INFINITY
+  const before = heldBy(input.current, costs.bytes)
+  const fits = (layout: Layout): boolean =>
+    [...heldBy(layout, costs.bytes)].every(([id, own]) => own - (before.get(id) ?? 0) < roomOf(id))
+  const even = planWithin(input, costs)
+  if (fits(even)) return even
+  const limited = planWithin(input, costs, { roomOf: (node) => ROOM_SHARE * roomOf(node) })
+  // An empty node could become a spare, which would start another plan.
+  const usesAll = new Set(limited.flat()).size === input.nodes.length
+  return usesAll && fits(limited) ? limited : even
+}
+
+function planWithin(input: LayoutInput, costs: Costs, limits?: DealLimits): Layout {
   const deal = (sets: readonly NodeSet[]) =>
-    dealEvenly(new Dealer(input.current, sets, costs), costs)
+    dealEvenly(new Dealer(input.current, sets, costs, limits), costs)
   const layout = deal(plannedSets(input, costs))
   const other = isUneven(layout, costs) ? deal(setsBesideLargest(input, layout, costs)) : layout
   return withLeaders(input, isClearlyBetter(other, layout, costs) ? other : layout)

@@ -143,9 +143,11 @@ export class Dealer {
   }
 
   #nearestVacancy(partition: number): DealtSet {
-    const vacant = this.#sets.filter(({ vacancy }) => 2 * vacancy >= this.#costOf(partition))
+    const withRoom = this.#sets.filter((set) => this.#mayMove(partition, set))
+    const sets = withRoom.length > 0 ? withRoom : this.#sets
+    const vacant = sets.filter(({ vacancy }) => 2 * vacancy >= this.#costOf(partition))
     const copiesTo = (set: DealtSet): number => this.#copies(partition, set)
-    return (vacant.length > 0 ? vacant : this.#sets).reduce((best, set) =>
+    return (vacant.length > 0 ? vacant : sets).reduce((best, set) =>
       (copiesTo(set) - copiesTo(best) || best.vacancy - set.vacancy) < 0 ? set : best
     )
   }

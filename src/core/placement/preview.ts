@@ -16,7 +16,7 @@ import { heldBy } from './costs.ts'
 import { relayRefusal } from './last-relays.ts'
 import { planLogs } from './log-planner.ts'
 import { logsOf } from './logs.ts'
-import { currentTarget, layoutOf, type Target, targetOf } from './target.ts'
+import { currentTarget, layoutOf, planTarget, type Target, targetOf } from './target.ts'
 
 interface PlannedMove {
   /** Null for the system group. */
@@ -80,7 +80,8 @@ export function computePlan(
     if (refusal !== undefined) return failure('too_few_nodes', refusal)
     map = changed
   }
-  const outcome = mapAt(map, targetOf(map))
+  const roomBytesOf = (node: NodeId): number => view.reports?.get(node)?.roomBytes ?? 0
+  const outcome = mapAt(map, planTarget(map, [], roomBytesOf).groups)
   const plan = diffPlacements(map, now, outcome)
   if (!changes.some(isPreference)) return plan
   const leadersOf = (at: ClusterMap) => layoutOf(at, currentTarget(at)).map(([first]) => first)

@@ -43,10 +43,15 @@ export const targetOf = (map: ClusterMap, unusableSpares: readonly NodeId[] = []
   planTarget(map, unusableSpares).groups
 
 /** Other spares are used before `unusableSpares`. */
-export function planTarget(map: ClusterMap, unusableSpares: readonly NodeId[]): PlannedTarget {
+export function planTarget(
+  map: ClusterMap,
+  unusableSpares: readonly NodeId[],
+  roomBytesOf?: LayoutInput['roomBytesOf']
+): PlannedTarget {
   const nodes = candidateNodes(map.nodes)
   if (nodes.length === 0) return { groups: new Map() }
-  const { layout, plannedFor } = planLayout(layoutInputOf(map, unusableSpares), map.balance ?? {})
+  const input = { ...layoutInputOf(map, unusableSpares), roomBytesOf }
+  const { layout, plannedFor } = planLayout(input, map.balance ?? {})
   const system = currentTarget(map).get(SYSTEM_GROUP) ?? []
   const groups = targetFrom(layout).set(
     SYSTEM_GROUP,

@@ -227,3 +227,32 @@ test('a preview names a node that lacks the room', () => {
   expect(lackWith(15 * GIB)).toMatch(/^node n0 would receive 16.*, but has room for 15/)
   expect(lackWith(17 * GIB)).toBeUndefined()
 })
+
+test.each([
+  ['join', 'n6'],
+  ['removal', 'n1']
+])('a %s gives a node no more than it has room for', (change, small) => {
+  const receivedWith = (room: number): number => {
+    const { cluster, pass, held } = start(6)
+    cluster.resize(sizesOf(() => GIB))
+    const before = held().get(small) ?? 0
+    const received = (): number => (held().get(small) ?? 0) - before
+    if (change === 'join') cluster.join(...nodesOf(7).slice(6))
+    else cluster.apply({ type: 'remove', node: 'n0' })
+    pass(30, { roomBytesOf: (node) => (node === small ? room - received() : 100 * GIB) })
+    return received()
+  }
+  expect(receivedWith(100 * GIB)).toBeGreaterThan(4 * GIB)
+  expect(receivedWith(4 * GIB)).toBeLessThan(4 * GIB)
+})
+
+test('a repair is planned as usual if no node has the room', () => {
+  const layoutWith = (room: number) => {
+    const { cluster, pass } = start(6)
+    cluster.resize(sizesOf(() => GIB)).lose('n0')
+    pass(1, { roomBytesOf: () => room })
+    expect(cluster.loadOf('n0')).toBe(0)
+    return cluster.layout
+  }
+  expect(layoutWith(2 * GIB)).toEqual(layoutWith(100 * GIB))
+})
