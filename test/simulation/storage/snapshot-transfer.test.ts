@@ -221,3 +221,18 @@ longTest('a receiver with a hung disk loses its transfers, and blocks no others'
   const isSending = () => cluster.nodes.some(({ server }) => server?.services.snapshots.sending)
   expect(cluster.runTo(10_000, isSending)).toBe(false)
 })
+
+test.each(['node1', 'node2', 'node3'])('the replica in the same zone sends if %s leads', (name) => {
+  // Only node1 is in the zone of node4.
+  const cluster = startCluster('zoned', 4, 1, { limits: ENLARGED, partitions: 1, zones: 3 })
+  putLargeValues(cluster)
+  const leaderZones = cluster.nodes.filter((node) => node.name === name).map(({ zone }) => zone)
+  const settings = { leaderZones, moveBytesPerSecond: RATE, replicas: 4 }
+  expect(requestChange(cluster, { type: 'set', settings })).toBe('')
+  cluster.run(MEASURE_MS + 2_000)
+  cluster.nodes[3]?.boot()
+  expect(cluster.runTo(20_000, () => receiving(cluster) === 1)).toBe(true)
+  cluster.run(WHOLE_MS / 4)
+  const { sender, leader } = rolesIn(cluster)
+  expect([sender?.name, leader?.name]).toEqual(['node1', name])
+})
