@@ -22,7 +22,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
       {
         file: 'src/core/placement/target.ts',
         from: 'undefined : layoutOf(map, recordedTarget(map))',
-        to: 'undefined : layoutOf(map, now)'
+        to: 'undefined : layoutOf(map, currentTarget(map))'
       }
     ]
   },

@@ -84,7 +84,8 @@ export function rebalance(
 function dealEvenly(dealer: Dealer, costs: Costs): Layout {
   let best = dealer.evenOut().layout
   while (isUneven(best, costs)) {
-    const next = dealer.separateLargest().evenOut().layout
+    let next = dealer.swap().layout
+    if (!isClearlyBetter(next, best, costs)) next = dealer.separateLargest().evenOut().layout
     if (!isClearlyBetter(next, best, costs)) break
     best = next
   }

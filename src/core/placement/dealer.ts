@@ -16,6 +16,8 @@ const MOVES_PER_STEP = 512
 const CANDIDATES = 32
 /** Each move counts as copying this part of a mean partition more, so that few are preferred. */
 const MOVE_OVERHEAD = 0.25
+/** A swap copies much more than it shifts, so it needs a node above this multiple of its share. */
+const SWAP_FILL_MIN = 1.2
 
 export interface DealLimits {
   /** The partitions that must stay where they are. */
@@ -48,6 +50,14 @@ interface Move {
 
 const fillOf = (nodes: readonly NodeLoad[]): number =>
   nodes.reduce((total, { cost, share }) => total + cost / share, 0)
+
+/** The fill of the fullest node of two sets, if one passed `cost` to the other. */
+function peakAfter(from: DealtSet, to: DealtSet, cost: number): number {
+  const signOf = (node: NodeLoad): number =>
+    Number(to.nodes.includes(node)) - Number(from.nodes.includes(node))
+  const nodes = [...from.nodes, ...to.nodes]
+  return Math.max(...nodes.map((node) => (node.cost + signOf(node) * cost) / node.share))
+}
 
 /**
  * Assigns partitions to given sets of nodes by their costs, with few copied bytes. It never forms a
@@ -119,6 +129,33 @@ export class Dealer {
     if (to === undefined) return this
     this.#pinned.add(partition)
     this.#assign(partition, to)
+    return this
+  }
+
+  /** Swaps the two partitions that leave the fullest of their nodes lowest, if that helps it. */
+  swap(): this {
+    const peakOf = ({ nodes }: DealtSet): number => Math.max(...nodes.map((node) => fillOf([node])))
+    const highest = Math.max(...this.#sets.map(peakOf))
+    if (highest <= SWAP_FILL_MIN) return this
+    const candidates = (sets: readonly DealtSet[]): number[] =>
+      sets.flatMap(({ partitions }) => partitions.slice(0, CANDIDATES / 4)).slice(0, CANDIDATES)
+    const emptiestFirst = this.#sets.toSorted((a, b) => peakOf(a) - peakOf(b))
+    const others = candidates(emptiestFirst)
+    let best: { readonly peak: number; readonly pair?: [number, number] } = {
+      peak: highest - GAP_MIN
+    }
+    for (const large of candidates(this.#sets.filter((set) => peakOf(set) === highest)))
+      for (const small of others) {
+        const [from, to] = [this.#setOf[large] as DealtSet, this.#setOf[small] as DealtSet]
+        const peak = peakAfter(from, to, this.#costOf(large) - this.#costOf(small))
+        if (peak < best.peak && this.#mayMove(large, to) && this.#mayMove(small, from))
+          best = { peak, pair: [large, small] }
+      }
+    if (best.pair === undefined) return this
+    const [large, small] = best.pair
+    const from = this.#setOf[large] as DealtSet
+    this.#assign(large, this.#setOf[small] as DealtSet)
+    this.#assign(small, from)
     return this
   }
 
