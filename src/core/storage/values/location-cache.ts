@@ -61,13 +61,22 @@ export class LocationCache {
     return this.#bytes
   }
 
-  /** The share of its memory that is in use. */
+  get evictions(): number {
+    return this.#evictions
+  }
+
+  /** The share of its memory that is in use. It exceeds 1 once no table can grow. */
   get fill(): number {
     return (this.#bytes + BUCKET_BYTES) / this.#options.bytesMax
   }
 
   get tables(): ReadonlyMap<GroupId, GroupLocations> {
     return this.#groups
+  }
+
+  /** How many entries the table of `group` has room for. */
+  capacityOf(group: GroupId): number {
+    return (this.#groups.get(group)?.words.length ?? 0) / WORDS
   }
 
   find(key: Uint8Array): Location | undefined {

@@ -18,13 +18,14 @@ const PAGE_ROWS = 4_096
  * of memory, and flushes wait for them.
  */
 const PAGES_MAX = 4
-/** The rest of the cache is left to the keys that are actually read. */
-const FILL_MAX = 15 / 16
+/** With the compactions that LevelDB starts for it, a lookup costs as much as this many rows. */
+const LOOKUP_COST = 50
+const NEVER_AGAIN = Number.NEGATIVE_INFINITY
 
 interface LocationLoaderDeps {
   readonly rows: StateStore
   readonly locations: LocationCache
-  /** A group is loaded after this many lookups that a location would have saved. */
+  /** A group is loaded after at least this many lookups that a location would have saved. */
   readonly missesMin: number
   /** Runs `work` while nothing writes. */
   readonly exclusively: (
@@ -37,8 +38,7 @@ interface LocationLoaderDeps {
 
 /**
  * Fills the location cache from the references, if a power cut or a snapshot has left it empty.
- * Reading them in order takes about 10 µs each. Single lookups take fifty times as long, with
- * the compactions that LevelDB starts for them.
+ * Reading them in order takes about 10 µs each.
  */
 export class LocationLoader {
   readonly #deps: LocationLoaderDeps
@@ -55,9 +55,12 @@ export class LocationLoader {
   onMiss(key: Uint8Array): void {
     const group = groupOfStateKey(key)
     if (group === undefined || !isUserKey(key)) return
+    const { missesMin, locations } = this.#deps
     const misses = (this.#misses.get(group) ?? 0) + 1
-    this.#misses.set(group, misses)
-    if (misses === this.#deps.missesMin)
+    // A load also reads the references whose locations are known.
+    const isDue = misses >= missesMin + Math.floor(locations.capacityOf(group) / LOOKUP_COST)
+    this.#misses.set(group, isDue ? NEVER_AGAIN : misses)
+    if (isDue)
       this.#unread.set(group, prefixRange(Uint8Array.from(key.subarray(0, PREFIX_BYTES + 1))))
   }
 
@@ -66,13 +69,12 @@ export class LocationLoader {
     this.#unread.delete(group)
   }
 
-  /** Reads until no group is due, or the cache is nearly full. */
+  /** Reads until no group is due. */
   proceed(): void {
-    const { locations, exclusively } = this.#deps
-    if (this.#unread.size === 0 || this.#isReading || locations.fill > FILL_MAX) return
+    if (this.#unread.size === 0 || this.#isReading) return
     this.#isReading = true
     const pages = [...this.#unread].slice(0, PAGES_MAX)
-    exclusively(
+    this.#deps.exclusively(
       (end) => fetchAll(pages, (page, done) => this.#readPage(...page, done), end),
       (writeFault) => {
         this.#isReading = false
@@ -87,13 +89,16 @@ export class LocationLoader {
     readLatestPage(rows, range, PAGE_ROWS, (fault, entries) => {
       if (this.#unread.get(group) !== range) return done()
       probe('storage: locations are loaded from the references')
+      const { evictions } = locations
       for (const [key, row] of entries) {
         const reference = decodeReference(key, row)
         if (reference === undefined) continue
         locations.onRead(key, reference)
         onLoaded(key, row)
       }
-      const last = isLastPage(entries, PAGE_ROWS) ? undefined : entries.at(-1)
+      // A table that cannot grow is left to the keys that are actually read.
+      const isFull = locations.fill > 1 && locations.evictions > evictions
+      const last = isFull || isLastPage(entries, PAGE_ROWS) ? undefined : entries.at(-1)
       // The group goes to the end, so that all get a part of a cache that is too small.
       this.#unread.delete(group)
       if (last !== undefined) this.#unread.set(group, rangeAfter(range, last[0]))

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { equalBytes, utf8 } from '../../../../../src/base/protocol/bytes.ts'
+import { compareBytes, equalBytes, utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import { blockKey } from '../../../../../src/core/state/row-keys.ts'
 import { StaleData } from '../../../../../src/core/storage/compaction/stale-data.ts'
 import {
@@ -287,4 +287,35 @@ test.each([100, 992])('the live bytes of a record of %i cover all that it stores
   expect(harness.store.storedBytesOf(subKeyOf(key), recordOf(key, 'v', length))).toBe(
     key.length + (harness.rows.get(key)?.length ?? 0) + harness.diskBytes
   )
+})
+
+test.each([
+  ['all locations that fit', 4_700, 2],
+  ['no further page once the cache is full', 1_000, 1]
+])('a load reads %s', (name, entries, pages) => {
+  const harness = new SeparatedHarness(name, {
+    version: 5,
+    limits: { ...VALUE_LIMITS, locationMisses: 1, locationCacheBytes: 12 * entries }
+  })
+  const keys = keysIn(1, 4_200).sort(compareBytes)
+  putKeys(harness, keys)
+  harness.crash()
+  harness.store.get(keys[0] as Uint8Array)
+  harness.collect(500)
+  const hasSecondPage = keys.slice(4_096).some((key) => harness.store.reader.hasLocation(key))
+  expect(1 + Number(hasSecondPage)).toBe(pages)
+})
+
+test('a few misses do not load a group whose locations are nearly all known', () => {
+  const harness = new SeparatedHarness('known', {
+    version: 5,
+    limits: { ...VALUE_LIMITS, locationMisses: 1 }
+  })
+  const keys = keysIn(1, 500)
+  putKeys(harness, keys.slice(0, 5))
+  harness.crash()
+  putKeys(harness, keys.slice(5))
+  for (const key of keys.slice(1, 5)) harness.store.get(key)
+  harness.collect(500)
+  expect(harness.store.reader.hasLocation(keys[0] as Uint8Array)).toBe(false)
 })
