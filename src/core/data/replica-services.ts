@@ -97,6 +97,7 @@ interface ReplicaServicesDeps extends DamageDeps, Pick<SnapshotSpaceDeps, 'copyO
   readonly startQueued: () => boolean
   readonly map: () => ClusterMap | undefined
   readonly files: () => readonly RestorableFile[]
+  readonly isCurrent: (peer: NodeId, log: GroupId) => boolean
   readonly reportOf: (peer: NodeId) => HealthReport | undefined
   readonly areRequestsSlowed: () => boolean
   readonly isClosed: () => boolean
@@ -356,7 +357,7 @@ function createSnapshots(
   parts: Pick<ReplicaServices, 'nodeReplicas' | 'cache' | 'flusher' | 'damaged'>,
   space: () => SpaceKeeper,
   { clock, timers, limits, transport }: NodeDeps,
-  { relays, map, copyOn, reportOf, areRequestsSlowed }: ReplicaServicesDeps
+  { relays, map, copyOn, isCurrent, reportOf, areRequestsSlowed }: ReplicaServicesDeps
 ): Snapshots {
   return new Snapshots({
     ...parts,
@@ -366,6 +367,7 @@ function createSnapshots(
     limits,
     map,
     copyOn,
+    isCurrent,
     reportOf,
     areRequestsSlowed,
     rateSetting: () => (map()?.settings ?? MOVE_DEFAULTS).moveBytesPerSecond,

@@ -173,6 +173,27 @@ longTest('the logs do not stay above their limit for a receiver that has died', 
   expect(cluster.runTo(2 * ABSENT_MS, isSmall)).toBe(true)
 })
 
+test('the logs shrink once a receiver with a single link has caught up', () => {
+  const cluster = startCluster('single link', 4, 1, { limits: SMALL_LOG, partitions: 1 })
+  const isSmall = () => !cluster.oversizedLog(SMALL_LOG.logBytesMax + SMALL_LOG.segmentBytes)
+  const [, , receiver, spare] = cluster.nodes
+  expect(requestChange(cluster, { type: 'set', settings: { moveBytesPerSecond: RATE } })).toBe('')
+  receiver?.kill()
+  putLargeValues(cluster, VALUES / 2)
+  spare?.boot()
+  cluster.run(2_000)
+  cluster.network.partition(['node3'], ['node2', 'node4'])
+  receiver?.boot()
+  const receives = (): boolean => receiver?.server?.services.incoming.receiving === 1
+  cluster.run(3_000)
+  expect(receives()).toBe(true)
+  putLargeValues(cluster, VALUES / 3)
+  expect(cluster.runTo(WHOLE_MS, () => !receives())).toBe(true)
+  expect(spare?.server?.health.hasSingleLink('node3')).toBe(true)
+  expect(isSmall()).toBe(false)
+  expect(cluster.runTo(ABSENT_MS, isSmall)).toBe(true)
+})
+
 longTest('the leader takes over from a follower that dies', () => {
   const cluster = slowlyMoving('orphaned', ENLARGED)
   cluster.run(WHOLE_MS / 4)

@@ -4,7 +4,6 @@ import type { Index } from '../../raft/types.ts'
 import type { LogReplica } from '../log/log-replica.ts'
 import type { LogTruncator } from '../maintenance/log-truncation.ts'
 import type { NodeReplicas } from '../node-replicas.ts'
-import type { PeerCopy } from './discard-rule.ts'
 
 /** A follower that lags by at most this many entries counts as caught up. */
 const LAG_ENTRIES_MAX = 256
@@ -13,7 +12,8 @@ export interface KeptEntriesDeps {
   readonly nodeReplicas: Pick<NodeReplicas, 'getLog' | 'clock'>
   readonly truncator: Pick<LogTruncator, 'pin' | 'unpin'>
   readonly isLinked: (node: NodeId) => boolean
-  readonly copyOn: (node: NodeId, log: LogId) => PeerCopy
+  /** Whether `node` reports that it has caught up, however poorly it is connected. */
+  readonly isCurrent: (node: NodeId, log: LogId) => boolean
 }
 
 interface Receiver {
@@ -68,14 +68,14 @@ export class KeptEntries {
    * receiver must also get every entry that existed when its lag became short.
    */
   #isBehind(receiver: Receiver, now: number): boolean {
-    const { nodeReplicas, isLinked, copyOn } = this.#deps
+    const { nodeReplicas, isLinked, isCurrent } = this.#deps
     const { replica, node, seenAt } = receiver
     const { raft, group } = replica
     const member = raft.configuration.members.findLast((one) => one.node === node)
     if (member === undefined || nodeReplicas.getLog(group) !== replica || !isLinked(node))
       return false
     // A follower does not learn whether the transfer has failed.
-    if (!replica.isLeader) return copyOn(node, group) !== 'current' && now - seenAt < RECENT_MS
+    if (!replica.isLeader) return !isCurrent(node, group) && now - seenAt < RECENT_MS
     const match = raft.progress(member.replica)?.match ?? 0
     const { lastIndex } = raft.status
     if (match + LAG_ENTRIES_MAX >= lastIndex) receiver.caughtUpAt ??= lastIndex

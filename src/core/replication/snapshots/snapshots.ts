@@ -9,7 +9,7 @@ import type { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
 import type { LogReplica } from '../log/log-replica.ts'
 import type { Flusher } from '../maintenance/flusher.ts'
 import type { NodeReplicas } from '../node-replicas.ts'
-import { KeptEntries } from './kept-entries.ts'
+import { KeptEntries, type KeptEntriesDeps } from './kept-entries.ts'
 import {
   ORDER_MS,
   PeerTransfers,
@@ -22,7 +22,10 @@ import { type SnapshotLimits, SnapshotSender } from './snapshot-sender.ts'
 import { mayUseLowDisk } from './snapshot-space.ts'
 import { TransferPace, type TransferPaceDeps } from './transfer-pace.ts'
 
-interface SnapshotsDeps extends PeerTransfersDeps, TransferPaceDeps {
+interface SnapshotsDeps
+  extends PeerTransfersDeps,
+    TransferPaceDeps,
+    Pick<KeptEntriesDeps, 'isCurrent'> {
   readonly nodeReplicas: NodeReplicas
   readonly cache: WriteBackCache
   readonly flusher: Flusher
