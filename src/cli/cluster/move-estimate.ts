@@ -1,8 +1,13 @@
 import { sum } from '../../base/platform/sum.ts'
 import type { PlacementStatus } from '../../base/protocol/cluster-operation.ts'
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
-import { type GroupId, partitionOfGroup, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
-import { groupsByLog } from '../../base/protocol/log-placement.ts'
+import {
+  type GroupId,
+  type NodeId,
+  partitionOfGroup,
+  SYSTEM_GROUP
+} from '../../base/protocol/ids.ts'
+import { groupsByLog, placementOf } from '../../base/protocol/log-placement.ts'
 
 const ESTIMATE_AFTER_MS = 5_000
 /** The share of the work that must be done first, if it is measured in bytes or else in moves. */
@@ -15,10 +20,17 @@ interface Copy {
   readonly copiedBytes: number
 }
 
+interface Move {
+  /** The size of the partition, once that is known. */
+  bytes: number | undefined
+  /** How much of it each receiver has, from 0 to 1. */
+  readonly shares: Map<NodeId, number>
+}
+
 export interface Estimate {
   /** The finished share of all bytes; absent unless the leaders report the sizes. */
   readonly copiedShare?: number
-  /** The size of one replica of all that moves. Present with `copiedShare`. */
+  /** The size of all copies. Present with `copiedShare`. */
   readonly bytes?: number
   /** Absent until enough work has been seen to finish. */
   readonly remainingMs?: number
@@ -26,8 +38,8 @@ export interface Estimate {
 
 /** Follows the moves of partitions, and extrapolates from their progress so far. */
 export class MoveEstimate {
-  /** Every partition that has had to move, with its size once that is known. */
-  readonly #copies = new Map<GroupId, Copy | undefined>()
+  /** Every partition that has had to move. */
+  readonly #moves = new Map<GroupId, Move>()
   /** The partitions that have waited to move, and that no leader has reported as moving since. */
   readonly #unreported = new Set<GroupId>()
   /** The first progress. The time before it went to planning and to splitting logs. */
@@ -36,21 +48,13 @@ export class MoveEstimate {
 
   /** Call it with each status. */
   update(placement: PlacementStatus, now: number): Estimate {
-    const { view } = placement
     const pending = this.#pendingIn(placement)
-    const reported = copiesIn(view)
-    for (const group of pending) {
-      const [known, latest] = [this.#copies.get(group), reported.get(group)]
-      // A snapshot that has arrived is no longer reported, while its move goes on.
-      this.#copies.set(
-        group,
-        latest?.copiedBytes || !known?.copiedBytes ? (latest ?? known) : known
-      )
-    }
-    const copiedShare = this.#copiedShare(pending)
-    const share = copiedShare ?? 1 - pending.size / Math.max(1, this.#copies.size)
+    for (const group of pending)
+      if (!this.#moves.has(group)) this.#moves.set(group, { bytes: undefined, shares: new Map() })
+    this.#follow(placement)
+    const { copiedShare, bytes = 0 } = this.#progress(pending)
+    const share = copiedShare ?? 1 - pending.size / Math.max(1, this.#moves.size)
     const remainingMs = this.#remainingMs(share, copiedShare === undefined ? 'moves' : 'bytes', now)
-    const bytes = sum(Array.from(this.#copies.values(), (copy) => copy?.bytes ?? 0))
     return {
       ...(copiedShare !== undefined && { copiedShare, bytes }),
       ...(remainingMs !== undefined && pending.size > 0 && { remainingMs })
@@ -69,14 +73,39 @@ export class MoveEstimate {
     return pending
   }
 
-  #copiedShare(pending: ReadonlySet<GroupId>): number | undefined {
-    let [total, copied] = [0, 0]
-    for (const [group, copy] of this.#copies) {
-      if (copy === undefined && pending.has(group)) return undefined
-      total += copy?.bytes ?? 0
-      copied += (pending.has(group) ? copy?.copiedBytes : copy?.bytes) ?? 0
+  /** A partition may go to several nodes, at once or one after the other. Each is a copy. */
+  #follow({ view, waiting, isSettled, isConfirmed }: PlacementStatus): void {
+    const reported = copiesIn(view)
+    const running = new Map(view.moving.map(({ group, members }) => [group, members]))
+    const planned = new Map(waiting.map(({ group, nodes }) => [group, nodes]))
+    for (const [group, move] of this.#moves) {
+      const { shares } = move
+      const copy = reported.get(group)
+      move.bytes = copy?.bytes ?? move.bytes
+      const placed = placementOf(view.map, group)?.members ?? []
+      const wanted = [...placed.map(({ node }) => node), ...(planned.get(group) ?? [])]
+      const isReported = running.has(group) || isSettled || isConfirmed
+      for (const [node, share] of shares)
+        if (share < 1 && !wanted.includes(node)) shares.delete(node)
+      for (const node of wanted) {
+        const member = (running.get(group) ?? placed).find((one) => one.node === node)
+        // A snapshot that has arrived is no longer reported, while its move goes on.
+        const sent = member && copy?.copiedBytes ? copy.copiedBytes / copy.bytes : undefined
+        if (!member?.voter) shares.set(node, sent ?? shares.get(node) ?? 0)
+        else if (isReported && shares.has(node)) shares.set(node, 1)
+      }
     }
-    return total > COPY_BYTES_MIN * this.#copies.size ? copied / total : undefined
+  }
+
+  #progress(pending: ReadonlySet<GroupId>): Estimate {
+    let [total, copied] = [0, 0]
+    for (const [group, { bytes, shares }] of this.#moves) {
+      if (bytes === undefined && pending.has(group)) return {}
+      total += (bytes ?? 0) * shares.size
+      copied += (bytes ?? 0) * sum([...shares.values()])
+    }
+    const isLarge = total > COPY_BYTES_MIN * this.#moves.size
+    return isLarge ? { copiedShare: copied / total, bytes: total } : {}
   }
 
   #remainingMs(share: number, unit: keyof typeof EVIDENCE, now: number): number | undefined {

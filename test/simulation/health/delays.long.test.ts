@@ -7,7 +7,8 @@ import type {
   PlacementStatus
 } from '../../../src/base/protocol/cluster-operation.ts'
 import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
-import { endsWait, MoveProgress } from '../../../src/cli/cluster/change.ts'
+import { endsWait, isPlacementSettled, MoveProgress } from '../../../src/cli/cluster/change.ts'
+import { MoveEstimate } from '../../../src/cli/cluster/move-estimate.ts'
 import { obstacleToWait, summarizeView } from '../../../src/cli/cluster/status.ts'
 import {
   fetchPlacementStatus,
@@ -184,4 +185,24 @@ test('the time that a removal promises is close to the time that it takes', () =
   }
   expect(promisedEnds.length).toBeGreaterThan(0)
   for (const ms of promisedEnds) expect(ms / (cluster.sim.now - startedAt)).toBeCloseTo(1, 0)
+})
+
+test('the progress does not fall back when partitions are copied a second time', () => {
+  const cluster = startSettled(5, { clients: 1 })
+  putLargeValues(cluster)
+  expect(requestChange(cluster, { type: 'set', settings: { moveBytesPerSecond: 65_536 } })).toBe('')
+  cluster.run(12_000)
+  for (const replicas of [4, 5]) {
+    expect(requestChange(cluster, { type: 'set', settings: { replicas } })).toBe('')
+    cluster.run(2_000)
+  }
+  const estimate = new MoveEstimate()
+  const shares: number[] = []
+  for (let now = placementOf(cluster); !isPlacementSettled(now); now = placementOf(cluster)) {
+    shares.push(estimate.update(now, cluster.sim.now).copiedShare ?? shares.at(-1) ?? 0)
+    expect(shares.length).toBeLessThan(120)
+    cluster.run(1_000)
+  }
+  expect(shares.at(-1)).toBeGreaterThan(0.9)
+  expect(Math.max(...shares.map((share, i) => share - (shares[i + 1] ?? 1)))).toBeLessThan(0.02)
 })
