@@ -2,7 +2,7 @@ import type { Clock, Timers } from '../../../base/platform/clock.ts'
 import { TICK_MS } from '../../../base/protocol/timing.ts'
 
 /** An idle rate limiter saves up at most this many milliseconds' worth of bytes. */
-const BURST_MS = 50
+const BURST_MS = TICK_MS / 2
 
 interface RateLimiterOptions {
   readonly clock: Clock
