@@ -256,3 +256,12 @@ test('a repair is planned as usual if no node has the room', () => {
   }
   expect(layoutWith(2 * GIB)).toEqual(layoutWith(100 * GIB))
 })
+
+test('a new leader respects the room, although it has listed its moves before', () => {
+  const { cluster } = start(6)
+  cluster.resize(sizesOf(() => GIB)).join(...nodesOf(7).slice(6))
+  const driver = new PlacementDriver()
+  driver.pendingMoves(cluster.map)
+  cluster.settle({ roomBytesOf: (node) => (node === 'n6' ? 4 : 100) * GIB }, driver)
+  expect(cluster.loadOf('n6')).toBeLessThan(4)
+})
