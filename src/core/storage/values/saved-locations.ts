@@ -30,7 +30,7 @@ type Done = (fault: DiskFault | undefined) => void
 
 /** A cache below this share of its limit fills again too soon to be worth saving. */
 const SAVED_SHARE_MIN = 1 / 64
-/** A start replays the changes, so the file begins again when they reach this share of the cache. */
+/** A start replays the changes, so the file begins again at this share of the cache. */
 const CHANGED_SHARE_MAX = 1 / 4
 /** Appends block the event loop, so a step ends with the table that takes it to this size. */
 const STEP_BYTES = 8 * 1024 * 1024
@@ -54,7 +54,7 @@ interface SavedLocationsDeps {
  * make LevelDB compact all its tables.
  *
  * An outdated location would return an outdated value. So each batch first appends its changes to
- * the file, and then stores the file's length and checksum. The file is never synced: if a power
+ * the file, and then stores the file's length and checksum. Appends are not synced: if a power
  * cut loses its end, it no longer matches and is ignored.
  */
 export class SavedLocations {

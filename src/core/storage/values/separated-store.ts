@@ -52,7 +52,7 @@ export interface ValueLimits {
   readonly mediumValueBytes: number
   /** The memory for the locations of such records. */
   readonly locationCacheBytes: number
-  /** All locations of a group are loaded after this many lookups of single ones. */
+  /** All locations of a group are loaded after at least this many lookups of single ones. */
   readonly locationMisses: number
   /** A value file ends with the value that takes it to this size. */
   readonly valueFileBytes: number
