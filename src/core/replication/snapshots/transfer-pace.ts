@@ -8,7 +8,7 @@ import { RateLimiter } from './rate-limiter.ts'
 export const PACE_STEP_MS = STATUS_MS / 2
 
 const MIB = 1024 * 1024
-const BYTES_PER_SECOND = { first: 16 * MIB, min: MIB }
+const BYTES_PER_SECOND = { first: 16 * MIB, min: 4 * MIB }
 /** The factors of one step. The rate rises slowly if requests were slowed recently. */
 const FACTOR = { slowed: 0.5, careful: 1.1, fast: 1.5 }
 /**

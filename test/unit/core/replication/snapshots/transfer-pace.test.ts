@@ -68,7 +68,7 @@ test('a higher latency with another cause slows transfers only for a while', () 
   const loop = new Loop(() => 5)
   loop.run(10)
   loop.latencyAt = () => 50
-  expect(Math.min(...loop.run(10))).toBe(1)
+  expect(Math.min(...loop.run(10))).toBe(4)
   expect(loop.run(30).at(-1)).toBe(MACHINE_MIB_PER_SECOND)
 })
 
