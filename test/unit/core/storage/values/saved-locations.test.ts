@@ -61,7 +61,7 @@ test('a kill does not bring back a value that was deleted or became small', () =
   const harness = saved('deleted')
   harness.set({ 1: undefined, 2: 'small' })
   harness.crash(false)
-  expect([harness.get('1'), harness.get('2')]).toEqual([undefined, 'small'])
+  expect([harness.store.get(keyOf('1')), harness.get('2')]).toEqual([undefined, 'small'])
   expect(harness.store.reader.hasLocation(keyOf('3'))).toBe(true)
 })
 
@@ -145,7 +145,7 @@ test('a kill right after a repair does not bring back a row that the repair left
   runCoroutine(flushed.write([{ ...metaRow(2), key: META_KEY }]))
   harness.run(1_000)
   harness.crash(false)
-  expect(harness.get('1')).toBeUndefined()
+  expect(harness.store.get(keyOf('1'))).toBeUndefined()
 })
 
 test('an older record that a lost table uncovers does not bring back a deleted value', async () => {
@@ -157,7 +157,7 @@ test('an older record that a lost table uncovers does not bring back a deleted v
   harness.run(1_000)
   await rebuilt
   harness.crash(false)
-  expect(harness.get('1')).toBeUndefined()
+  expect(harness.store.get(keyOf('1'))).toBeUndefined()
 })
 
 test.each(['kept', 'deleted'])('an earlier file is ignored after a write that %s it', (how) => {
