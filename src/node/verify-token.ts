@@ -1,13 +1,12 @@
 import { JOSEError } from 'jose/errors'
-import { jwtVerify } from 'jose/jwt/verify'
-import { VISITOR_HEADER } from '../client/auth/visitor-token.ts'
+import { compactVerify } from 'jose/jws/compact/verify'
+import { VISITOR_ALGORITHMS } from '../client/auth/visitor-token.ts'
 import type { VerifyToken } from '../core/auth/visitors.ts'
 
-export const verifyToken: VerifyToken = async (token, publicKey, now) => {
-  const { alg, typ } = VISITOR_HEADER
+export const verifyToken: VerifyToken = async (token, publicKey) => {
   const key = { kty: 'OKP', crv: 'Ed25519', x: publicKey }
   try {
-    await jwtVerify(token, key, { algorithms: [alg], typ, currentDate: new Date(now) })
+    await compactVerify(token, key, { algorithms: [...VISITOR_ALGORITHMS] })
     return true
   } catch (error) {
     if (error instanceof JOSEError) return false

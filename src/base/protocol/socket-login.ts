@@ -1,11 +1,12 @@
-import { ByteReader, ByteWriter, Malformed } from './bytes.ts'
+import { ByteReader, ByteWriter, Malformed, utf8 } from './bytes.ts'
 
 /*
  * A client's WebSocket carries only binary messages. The first one in each direction is the login,
  * and each later one is a frame, as on a libp2p link.
  *
  *   client: version u8 · token text, empty for none · hello, to the end
- *   node:   verdict u8, an index into VERDICTS · if accepted: hello, to the end
+ *   node:   verdict u8, an index into VERDICTS · to the end: the hello if accepted, or else
+ *           an optional reason in UTF-8
  *
  * The client sends nothing else until it has the verdict.
  */
@@ -37,10 +38,10 @@ export function decodeSocketLogin(bytes: Uint8Array): SocketLogin {
   return { token, hello: bytes.subarray(bytes.length - reader.remaining) }
 }
 
-export const encodeVerdict = (verdict: Verdict): Uint8Array =>
-  Uint8Array.of(VERDICTS.indexOf(verdict))
+export const encodeVerdict = (verdict: Verdict, reason = ''): Uint8Array =>
+  Uint8Array.of(VERDICTS.indexOf(verdict), ...utf8(reason))
 
-/** The verdict is undefined if the message is not from a node. */
+/** The verdict is undefined if the message is not from a node. A refusal's reason is `hello`. */
 export function decodeVerdict(bytes: Uint8Array): {
   readonly verdict: Verdict | undefined
   readonly hello: Uint8Array

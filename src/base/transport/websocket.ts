@@ -1,5 +1,5 @@
 import type { Cancel, Timers } from '../platform/clock.ts'
-import { concatBytes, Malformed } from '../protocol/bytes.ts'
+import { concatBytes, Malformed, utf8Text } from '../protocol/bytes.ts'
 import { decodeHello } from '../protocol/handshake.ts'
 import { decodeVerdict, encodeSocketLogin, SOCKET_PATH } from '../protocol/socket-login.ts'
 import type { DialFailure, PeerId, Transport, TransportHandlers } from './transport.ts'
@@ -109,7 +109,8 @@ export class WebSocketTransport
     const { verdict = 'not-keymesh', hello } = decodeVerdict(message)
     const peer = verdict === 'accepted' ? nodeIdIn(hello) : undefined
     if (peer === undefined) {
-      this.#onEnd(connection, verdict === 'accepted' ? 'not-keymesh' : verdict)
+      const reason = (verdict === 'wrong-token' && utf8Text(hello)) || undefined
+      this.#onEnd(connection, verdict === 'accepted' ? 'not-keymesh' : verdict, reason)
       return
     }
     for (const other of this.#connections.values()) if (other !== connection) this.#drop(other)
@@ -119,11 +120,11 @@ export class WebSocketTransport
     this.#handlers?.up({ peer, role: 'node', hello, address: connection.address })
   }
 
-  #onEnd(connection: Connection, failure: DialFailure): void {
+  #onEnd(connection: Connection, failure: DialFailure, reason?: string): void {
     if (!this.#isCurrent(connection)) return
     this.#drop(connection)
     const { peer, address } = connection
-    if (peer === undefined) this.#handlers?.dialFailed(address, failure)
+    if (peer === undefined) this.#handlers?.dialFailed(address, failure, reason)
     else this.#handlers?.down(peer, 'the WebSocket closed')
   }
 

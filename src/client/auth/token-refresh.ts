@@ -111,8 +111,8 @@ export class TokenRefresh implements TokenEvents {
       down: (peer, reason) => {
         if (this.#links.delete(peer)) router.down(peer, reason)
       },
-      dialFailed: (address, failure) =>
-        router.dialFailed(address, this.#onDialFailed(address, failure))
+      dialFailed: (address, failure, reason) =>
+        router.dialFailed(address, this.#onDialFailed(address, failure), reason)
     }
   }
 

@@ -12,7 +12,7 @@ import {
   type Transport
 } from '../../base/transport/transport.ts'
 import { isWellFormedToken, TOKEN_LENGTH, TOKEN_PREFIX, type TokenSource } from '../auth/token.ts'
-import { isVisitorToken } from '../auth/visitor-token.ts'
+import { isVisitorToken, parseVisitorToken } from '../auth/visitor-token.ts'
 import type { RouterTransport } from '../routing/types.ts'
 import type { Connector, ConnectorOptions } from './connector.ts'
 
@@ -78,7 +78,7 @@ function warnOutOfReach(addresses: readonly string[]): void {
 function checkToken(text: string): void {
   if (isWellFormedToken(text)) return
   if (isVisitorToken(text))
-    throw errorOf(failure('unauthenticated', 'the visitor token is malformed'))
+    throw errorOf(failure('unauthenticated', `the visitor token ${parseVisitorToken(text)}`))
   const message =
     text.includes(TOKEN_PREFIX) || text === ''
       ? `the token is malformed: it has ${text.length} characters. A token from ` +

@@ -75,9 +75,14 @@ export class Accounts {
     return isOwn ? this.withHash(sha256(token.secret)) : undefined
   }
 
-  /** Takes the public keys of the issuer and the cluster, in base64url. */
-  withIssuerKey(key: string, identity: string): Account | undefined {
-    return this.#publicKeys.includes(identity) ? this.#byIssuerKey.get(key) : undefined
+  /** Takes the public key of the issuer, in base64url. */
+  withIssuerKey(key: string): Account | undefined {
+    return this.#byIssuerKey.get(key)
+  }
+
+  /** Whether `key` (base64url) is a public key of this cluster. */
+  hasIdentity(key: string): boolean {
+    return this.#publicKeys.includes(key)
   }
 
   /** When the next token expires, or Infinity. */

@@ -9,7 +9,7 @@ import { spanOfPrefix } from '../../base/protocol/scan.ts'
 import { RETRY_MS } from '../../base/protocol/timing.ts'
 import { sha256 } from '../../client/auth/cryptography.ts'
 import {
-  unverifiedClaims,
+  parseVisitorToken,
   VISITOR_TTL_MS_MAX,
   type VisitorClaims
 } from '../../client/auth/visitor-token.ts'
@@ -18,8 +18,8 @@ import type { Origin } from './audit-log.ts'
 import type { Credentials } from './caller.ts'
 import { Permissions } from './permissions.ts'
 
-/** Whether a JWT is signed with `publicKey` (base64url), and valid at the time `now` (Unix ms). */
-export type VerifyToken = (token: string, publicKey: string, now: number) => Promise<boolean>
+/** Whether a JWT is signed with `publicKey` (base64url). Checks no claim. */
+export type VerifyToken = (token: string, publicKey: string) => Promise<boolean>
 
 interface VisitorsDeps {
   readonly accounts: () => Accounts
@@ -44,13 +44,18 @@ export const SHORT_LOCK_TTL_MS = 60_000
 const refusal = (reason: string): Failure =>
   failure('unauthenticated', `the visitor token ${reason}`)
 
-const INVALID = refusal('is malformed, or its signature is wrong')
-const EXPIRED = refusal('has expired; get a new one from its issuer')
-const TOO_LONG = refusal("is dated in the future or valid for too long; check its issuer's clock")
+const TIME_ADVICE = "check its issuer's clock, and that the unit is seconds"
+const inFuture = (claim: string): Failure =>
+  refusal(`is dated over 5 minutes in the future (claim ${claim}); ${TIME_ADVICE}`)
+
+const INVALID = refusal('has a signature that does not match the key in its claim iss')
+const EXPIRED = refusal('has expired (claim exp); get a new one from its issuer')
+const TOO_LONG = refusal(`is valid for over 24 hours (claim exp); ${TIME_ADVICE}`)
+const OTHER_CLUSTER = refusal('is for another cluster (claim aud)')
 const NOT_FOR_REDIS = refusal('does not work with Redis; use the token of a user')
 const NO_ISSUER = refusal(
-  "has no current issuer: that user's token has expired or been replaced, or was created " +
-    'without --issuer'
+  "has no current issuer (claim iss): that user's token has expired or been replaced, or was " +
+    'created without --issuer'
 )
 const BUSY: Failure = {
   ...failure('overloaded', 'too many visitors are logging in; retry later'),
@@ -75,17 +80,18 @@ export class Visitors {
   }
 
   login(token: string, { via }: Origin, done: (result: Credentials | Failure) => void): void {
-    const { verifyToken, time } = this.#deps
+    const { verifyToken } = this.#deps
     if (via === 'redis') return done(NOT_FOR_REDIS)
-    const claims = unverifiedClaims(token)
-    if (claims === undefined || verifyToken === undefined) return done(INVALID)
+    const claims = parseVisitorToken(token)
+    if (typeof claims === 'string') return done(refusal(claims))
+    if (verifyToken === undefined) return done(INVALID)
     const hash = hex(sha256(token))
     if (this.#verified.get(hash)) return done(this.#credentialsOf(claims))
     const issuer = this.#issuerOf(claims)
     if ('code' in issuer) return done(issuer)
     if (via === 'http' && this.#pendingLogins >= PENDING_LOGINS_MAX) return done(BUSY)
     this.#pendingLogins++
-    void verifyToken(token, claims.iss, time()).then(
+    void verifyToken(token, claims.iss).then(
       (isValid) => {
         this.#pendingLogins--
         if (isValid) this.#verified.set(hash, true)
@@ -99,12 +105,16 @@ export class Visitors {
   }
 
   /** Checks everything that can change with the time or the policy. */
-  #issuerOf({ iss, aud, iat, exp }: VisitorClaims): Account | Failure {
+  #issuerOf({ iss, aud, iat, exp, nbf = 0 }: VisitorClaims): Account | Failure {
     const now = this.#deps.time()
     const latest = now + CLOCK_SKEW_MS_MAX
     if (now >= exp * 1_000) return EXPIRED
-    if (iat * 1_000 > latest || exp * 1_000 > latest + VISITOR_TTL_MS_MAX) return TOO_LONG
-    const issuer = this.#deps.accounts().withIssuerKey(iss, aud)
+    if (iat * 1_000 > latest) return inFuture('iat')
+    if (nbf * 1_000 > latest) return inFuture('nbf')
+    if (exp * 1_000 > latest + VISITOR_TTL_MS_MAX) return TOO_LONG
+    const accounts = this.#deps.accounts()
+    if (!accounts.hasIdentity(aud)) return OTHER_CLUSTER
+    const issuer = accounts.withIssuerKey(iss)
     return issuer === undefined || isExpired(issuer.token, now) ? NO_ISSUER : issuer
   }
 

@@ -168,9 +168,11 @@ test("a token ends with its issuer's token", async () => {
   expect(await http(await visitorToken({}, 'bob'), WHOAMI)).toMatch(/^401.*without --issuer/)
 })
 
-async function signed(secret: Uint8Array, changes = {}): Promise<string> {
+async function signed(secret: Uint8Array, changes = {}, header = {}): Promise<string> {
   const jwt = new SignJWT({ ...decodeJwt<object>(await visitorToken()), ...changes })
-  return jwt.setProtectedHeader(VISITOR_HEADER).sign((await issuerKeysOf(secret)).privateKey)
+  return jwt
+    .setProtectedHeader({ ...VISITOR_HEADER, ...header })
+    .sign((await issuerKeysOf(secret)).privateKey)
 }
 
 test('nothing that the cluster stores signs a valid token', async () => {
@@ -191,10 +193,33 @@ test('nothing that the cluster stores signs a valid token', async () => {
 test('a node refuses invalid claims, even if the issuer has signed them', async () => {
   const later = Math.round(Date.now() / 1_000) + 25 * 3_600
   const times = [{ exp: 1 }, { exp: undefined }, { exp: later }, { iat: later }, { nbf: later }]
-  for (const claims of [...times, { aud: 'A'.repeat(43) }, { sub: '' }, { read: 'ada/' }]) {
+  for (const claims of [
+    ...times,
+    { aud: 'A'.repeat(43) },
+    { sub: '' },
+    { read: 'ada/' },
+    { iss: 'ada' },
+    { aud: [] },
+    { nbf: '1' }
+  ]) {
     const token = await signed(tokenOf('ada').secret, claims)
-    expect(await http(token, WHOAMI), JSON.stringify(claims)).toMatch(/^401/)
+    const named = `claim ${Object.keys(claims)}`
+    expect(await http(token, WHOAMI)).toMatch(new RegExp(`^401.*${named}`))
+    await expect(open(token)).rejects.toThrow(named)
   }
+  const untyped = await signed(tokenOf('ada').secret, {}, { typ: 'JWT' })
+  expect(await http(untyped, WHOAMI)).toMatch(/^401.*parameter typ/)
+  for (const via of TRANSPORTS) await expect(open(untyped, via)).rejects.toThrow('parameter typ')
+})
+
+test.each(TRANSPORTS)('a token may have the forms that other libraries write: %s', async (via) => {
+  const ahead = Math.floor(Date.now() / 1_000) + 60.5
+  const aud = ['https://example.com', decodeJwt(await visitorToken()).aud]
+  const claims = { aud, iat: ahead, nbf: ahead, exp: ahead + 600, write: null, lock: undefined }
+  const header = { alg: 'Ed25519', typ: 'application/KeyMesh+JWT', kid: '1' }
+  await using kv = await open(await signed(tokenOf('ada').secret, claims, header), via)
+  expect(await kv.has('ada/eve/none')).toBe(false)
+  await expect(kv.put('ada/eve/none', 1)).rejects.toMatchObject(FORBIDDEN)
 })
 
 test('issueToken refuses invalid options', async () => {

@@ -17,6 +17,7 @@ import {
   type TransportHandlers
 } from '../../../base/transport/transport.ts'
 import { LOGIN_TIMEOUT_MS } from '../../../client/auth/token-transport.ts'
+import { isVisitorToken } from '../../../client/auth/visitor-token.ts'
 import type { AccessControl } from '../../auth/access-control.ts'
 import type { Caller } from '../../auth/caller.ts'
 import { readHello } from '../../cluster/membership/membership.ts'
@@ -192,7 +193,12 @@ export class SocketClients {
       const details = { ...origin, requestId: requestIdOf(peer, 0), isOnHttpPort: true }
       access.login(login.token, details, (result) => {
         if (result.ok) this.#admit(client, result.caller, login.hello)
-        else this.#refuse(client, 'wrong-token')
+        else
+          this.#refuse(
+            client,
+            'wrong-token',
+            isVisitorToken(login.token) ? result.failure.message : ''
+          )
       })
     } else if (socket.admitsAnonymous && !access.isEnabled)
       this.#admit(client, access.anonymous(origin), login.hello)
@@ -216,8 +222,8 @@ export class SocketClients {
     handlers.up({ peer, role: 'client', hello, address: undefined })
   }
 
-  #refuse({ peer }: SocketClient, verdict: Verdict): void {
-    this.send(peer, [encodeVerdict(verdict)])
+  #refuse({ peer }: SocketClient, verdict: Verdict, reason = ''): void {
+    this.send(peer, [encodeVerdict(verdict, reason)])
     this.close(peer, verdict)
   }
 }
