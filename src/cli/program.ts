@@ -26,6 +26,18 @@ Exit codes:
   4   a write may or may not have been applied; read the key to find out
   70  internal error or local I/O error`
 
+/** Each row has the names that other tools give to the same command. */
+const SYNONYMS: readonly (readonly string[])[] = [
+  ['put', 'set', 'write', 'insert', 'upload'],
+  ['get', 'read', 'cat', 'download'],
+  ['delete', 'remove', 'rm', 'del', 'unset', 'unlink'],
+  ['list', 'ls', 'scan', 'keys', 'range'],
+  ['add', 'create', 'new'],
+  ['watch', 'subscribe', 'tail'],
+  ['status', 'info', 'ping', 'health'],
+  ['start', 'serve', 'server', 'run']
+]
+
 /**
  * Builds the parser. Parsing throws InvalidOptions for a usage error, and CommanderError after
  * printing the help (with exit code 0 if the user requested it).
@@ -125,13 +137,24 @@ function collectFlags(command: Command): Sources['flags'] {
 function usageErrorHandler(command: Command): (error: CommanderError) => never {
   return (error) => {
     if (error.exitCode === 0 || error.code === 'commander.help') throw error
-    const problem = error.message.replace(/^error: /, '').replace(/\.?\s*$/, '')
+    const problem = withSynonym(command, error)
+      .replace(/^error: /, '')
+      .replace(/\.?\s*$/, '')
     const dashes =
       error.code === 'commander.unknownOption' && command.registeredArguments.length > 0
         ? 'write "--" before an argument that begins with "-", or '
         : ''
     throw new InvalidOptions(`${problem}; ${dashes}see ${fullName(command)} --help`)
   }
+}
+
+/** Commander suggests by spelling alone, which leads from `set` to `get`. */
+function withSynonym({ args, commands }: Command, { code, message }: CommanderError): string {
+  if (code !== 'commander.unknownCommand') return message
+  const [typed = ''] = args
+  const synonyms = SYNONYMS.find((names) => names.includes(typed.toLowerCase()))
+  const meant = synonyms?.find((name) => commands.some((command) => command.name() === name))
+  return meant === undefined ? message : `unknown command '${typed}' (Did you mean ${meant}?)`
 }
 
 function fullName(command: Command): string {

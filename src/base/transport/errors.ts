@@ -9,7 +9,10 @@ export const DIAL_FAILURES: Readonly<Record<DialFailure, string>> = {
   unreachable: 'the host is unreachable, or the connection broke',
   'wrong-key': 'the node has another cluster key, or none',
   'wrong-peer': 'the id of the node differs from the /p2p/ suffix',
-  'not-keymesh': 'the server is not a KeyMesh node',
+  'not-keymesh': 'the server is not a KeyMesh node, or this is its port for another protocol',
+  'http-port':
+    'this port serves HTTP or TLS; use the --listen address of the node (port 7101 by default), ' +
+    'or a URL: http(s):// on the command line, ws(s):// in connect()',
   incompatible: 'the node runs an incompatible version of KeyMesh',
   self: 'the address belongs to this node',
   'not-client-address':
@@ -19,7 +22,7 @@ export const DIAL_FAILURES: Readonly<Record<DialFailure, string>> = {
     'the node is not in the cluster that issued the token, so the token was not sent',
   'wrong-token':
     'the token has expired or been replaced, or its user has been removed; the user behind a ' +
-    'visitor token also needs --issuer',
+    'visitor token also needs --issuer. GET /v1/whoami with the token names the cause',
   'no-socket':
     'the WebSocket was not opened: no node is ready there, it has too many, its certificate is ' +
     "not trusted, or its --allow-origin lacks this page's origin",
@@ -57,7 +60,7 @@ const PROBLEMS: Readonly<Record<string, readonly [ListenProblem, message: string
  * because the address may be assigned to another node only temporarily.
  */
 export const needsOperator = (failure: DialFailure): boolean =>
-  failure === 'wrong-key' || failure === 'not-keymesh' || failure === 'incompatible'
+  ['wrong-key', 'not-keymesh', 'http-port', 'incompatible'].includes(failure)
 
 /** Listening failed on all configured addresses. */
 export class ListenError extends Error {

@@ -12,6 +12,7 @@ const TIMED_OUT = /ETIMEDOUT|timed? ?out|abort/i
 const HANDSHAKE_ERRORS = {
   'wrong-key': 'KeyMesh: the peer has another cluster key',
   'wrong-peer': 'KeyMesh: the peer has another id than expected',
+  'http-port': 'KeyMesh: the peer speaks HTTP or TLS',
   'not-keymesh': 'KeyMesh: the peer does not speak multistream'
 } as const
 
@@ -97,6 +98,12 @@ export function checkMultistreamHeader(connection: MultiaddrConnection): void {
     delete internals.onData
     if (MULTISTREAM_HEADER.subarray(0, data.length).every((byte, i) => byte === data[i])) {
       onData(data as never)
-    } else connection.abort(new Error(HANDSHAKE_ERRORS['not-keymesh']))
+    } else connection.abort(new Error(HANDSHAKE_ERRORS[failureOfGreeting(data)]))
   }
+}
+
+function failureOfGreeting(data: Uint8Array): 'http-port' | 'not-keymesh' {
+  const start = String.fromCharCode(...data.subarray(0, 5))
+  const isTlsAlert = start.startsWith('\x15\x03')
+  return start === 'HTTP/' || isTlsAlert ? 'http-port' : 'not-keymesh'
 }

@@ -31,6 +31,8 @@ export type DialFailure =
   /** The peer's id differs from the `/p2p` suffix of the address. */
   | 'wrong-peer'
   | 'not-keymesh'
+  /** The server has answered in HTTP or TLS, as the HTTP port of a node does. */
+  | 'http-port'
   /** The peer has the right key but no protocol version in common. */
   | 'incompatible'
   | 'self'

@@ -146,6 +146,9 @@ test('arguments after -- are not parsed as options', async () => {
 
 test('invalid usage prints a one-line message and exits with 2', async () => {
   const refused: readonly (readonly [line: string[], stderr: RegExp])[] = [
+    [['set', 'a', '1'], /unknown command 'set' \(Did you mean put\?\)/],
+    [['DEL', 'a'], /Did you mean delete\?/],
+    [['user', 'del', 'a'], /Did you mean remove\?/],
     [['gte', 'a'], /^keymesh: unknown command 'gte' \(Did you mean get\?\); see keymesh --help\n$/],
     [['get'], /^keymesh: missing required argument 'KEY'; see keymesh get --help\n$/],
     [['get', 'a', 'b'], /^keymesh: too many arguments for 'get'.*see keymesh get --help\n$/],

@@ -180,7 +180,7 @@ test('a failed dial reports its cause promptly', async () => {
     const { port } = server.address() as AddressInfo
     a.transport.dial(`/ip4/127.0.0.1/tcp/${port}`)
     await within1s(() => a.failures.length > 0, 'the answer to a strange greeting')
-    expect(a.failures.pop()?.failure).toBe('not-keymesh')
+    expect(a.failures.pop()?.failure).toBe(greeting.startsWith('SSH') ? 'not-keymesh' : 'http-port')
     server.close()
   }
   a.transport.dial(stage.deadAddress)
