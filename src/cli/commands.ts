@@ -13,6 +13,7 @@ import {
 import { FILE_COMMANDS, FILE_GROUPS } from './files/commands.ts'
 import { ANY_PREFIX, BASE64URL_OUTPUT, WATCH_COMMANDS } from './keys/watch-commands.ts'
 import {
+  ALLOW_ORIGIN,
   DATA,
   LISTENER_SETTINGS,
   LOG_LEVEL,
@@ -71,6 +72,7 @@ try. The data is kept between runs. A new cluster keeps 24 hours of history.`,
       { ...LISTENER_SETTINGS.s3, help: 'S3 address of node 1 (default off)' },
       S3_MASTER_KEY_FILE,
       S3_DOMAIN,
+      { ...ALLOW_ORIGIN, help: `${ALLOW_ORIGIN.help} (default loopback)` },
       WARM_UP,
       { ...LOG_LEVEL, help: 'lowest level to log on standard error (default warn)' },
       JSON_OUTPUT

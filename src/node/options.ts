@@ -94,7 +94,10 @@ export interface NodeOptions {
   readonly httpToken?: string | readonly string[]
   /** Whether the HTTP address serves the console at `/ui/`. Default true. */
   readonly ui?: boolean
-  /** The origins of web pages that may connect with a WebSocket, such as `https://example.com`. */
+  /**
+   * The origins of web pages that may connect with a WebSocket, such as `https://example.com`.
+   * `loopback` stands for every port of `localhost` and of the loopback addresses.
+   */
   readonly allowOrigins?: string | readonly string[]
   /**
    * `HOST:PORT` for the Redis protocol, in the same forms as `http`. Default `off`. Clients send
@@ -271,13 +274,14 @@ function checkNames(options: NodeOptions): void {
 
 /** Returns the origin as browsers send it. */
 function checkOrigin(text: string): string {
+  if (text === 'loopback') return text
   const url = URL.parse(text)
   const origin = `${url?.protocol}//${url?.host}`
   const isBare = url?.href === origin || url?.href === `${origin}/`
   if (isBare && url.host !== '' && !origin.includes('*')) return origin
   return refuse(
     `allow-origin: ${text} is not an origin; give a scheme and a host without a path or a ` +
-      'wildcard, such as https://example.com'
+      'wildcard, such as https://example.com, or loopback for all local ports'
   )
 }
 

@@ -41,7 +41,7 @@ export async function runDev({
   json,
   warmsUp
 }: DevOptions): Promise<void> {
-  const { data, listen, http, redis } = nodes[0] as DevNode
+  const { data, listen, http, redis, allowOrigins } = nodes[0] as DevNode
   const seeds = seedsOf(nodes, 1)
   const cluster = new DevCluster(nodes, others, json)
   await start({
@@ -50,6 +50,7 @@ export async function runDev({
       listen,
       http,
       redis,
+      allowOrigins,
       ...s3,
       seeds,
       bootstrap: true,

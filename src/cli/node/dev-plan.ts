@@ -25,11 +25,13 @@ interface DevRequest {
   readonly redis?: string | undefined
   /** The first node's libp2p address. Defaults to P2P_PORT, or to a free port if that is in use. */
   readonly listen: string | undefined
+  /** Defaults to the pages of this machine. */
+  readonly allowOrigins?: readonly string[] | undefined
 }
 
 /** Chooses the directory and ports of each node. Throws InvalidOptions. */
 export async function planDev(request: DevRequest): Promise<readonly DevNode[]> {
-  const { data, http } = request
+  const { data, http, allowOrigins = ['loopback'] } = request
   checkDirectory(data)
   const endpoint = checkLoopback('http', http ?? NODE_DEFAULTS.http)
   const firstListen = checkListen(request.listen)
@@ -63,7 +65,8 @@ export async function planDev(request: DevRequest): Promise<readonly DevNode[]> 
         data: directory,
         listen,
         http: await httpOf(number),
-        redis: await redisOf(number)
+        redis: await redisOf(number),
+        allowOrigins
       })
     }
     return nodes

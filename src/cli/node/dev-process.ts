@@ -17,6 +17,7 @@ export interface DevNode {
   readonly http: string
   /** `HOST:PORT`, or `off`. */
   readonly redis: string
+  readonly allowOrigins: readonly string[]
 }
 
 /** An additional node of `keymesh dev`: a `keymesh start` process that logs to a file. */
@@ -84,5 +85,6 @@ export function seedsOf(nodes: readonly DevNode[], number = 0): readonly string[
 export function startArguments(node: DevNode, nodes: readonly DevNode[]): readonly string[] {
   const { number, data, listen, http, redis } = node
   const own = ['--data', data, '--listen', listen, '--http', http, '--redis', redis]
-  return [...own, ...seedsOf(nodes, number).flatMap((seed) => ['--seed', seed])]
+  const origins = node.allowOrigins.flatMap((origin) => ['--allow-origin', origin])
+  return [...own, ...origins, ...seedsOf(nodes, number).flatMap((seed) => ['--seed', seed])]
 }

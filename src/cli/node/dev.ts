@@ -12,13 +12,15 @@ import { s3Settings } from './start-settings.ts'
  */
 export async function dev(values: SettingValues): Promise<void> {
   const s3 = s3Settings(values)
-  checkOptions({ data: NODE_DEFAULTS.data, ...s3 })
+  const allowOrigins = values.get('allowOrigin') as readonly string[] | undefined
+  checkOptions({ data: NODE_DEFAULTS.data, ...s3, allowOrigins: allowOrigins ?? [] })
   const nodes = await planDev({
     data: (values.get('data') as string | undefined) ?? NODE_DEFAULTS.data,
     nodes: values.get('nodes') as number | undefined,
     http: values.get('http') as string | undefined,
     redis: values.get('redis') as string | undefined,
-    listen: values.get('listen') as string | undefined
+    listen: values.get('listen') as string | undefined,
+    allowOrigins
   })
   const warmsUp = values.get('warmUp') !== 'off'
   // Spawn the other nodes before this slow import, so that all processes start in parallel.

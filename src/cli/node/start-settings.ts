@@ -42,6 +42,11 @@ export const S3_MASTER_KEY_FILE = path(
   'file with the key that encrypts the S3 access keys (64 hex digits)'
 )
 export const S3_DOMAIN = list('s3Domain', 'NAME', 'serve S3 buckets as BUCKET.NAME')
+export const ALLOW_ORIGIN = list(
+  'allowOrigin',
+  'ORIGIN',
+  'origin of web pages that may connect with a WebSocket, or loopback for all local ports'
+)
 export const LOG_LEVEL = choice(
   'logLevel',
   LOG_LEVELS,
@@ -100,7 +105,7 @@ export const START_SETTINGS: readonly Setting[] = [
   HTTP,
   path('httpTokenFile', 'FILE', 'file with the bearer token that HTTP clients must send'),
   flag('noUi', 'do not serve the console at /ui/'),
-  list('allowOrigin', 'ORIGIN', 'origin of web pages that may connect with a WebSocket'),
+  ALLOW_ORIGIN,
   path('tlsCert', 'FILE', 'certificate chain (PEM); turns on TLS for HTTP, Redis and S3'),
   path('tlsKey', 'FILE', 'private key of --tls-cert (PEM)'),
   path(

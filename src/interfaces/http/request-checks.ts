@@ -22,6 +22,19 @@ export interface TrustedOrigins {
 /** IP addresses, names without a dot, and domains that nobody can register in the public DNS. */
 const PRIVATE_HOST = /^([\d.]+|[^.]+|.+\.(localhost|local|internal|home\.arpa))$/
 
+/** The pages that the values of `--allow-origin` stand for. */
+export function originsOf(allowed: readonly string[]): TrustedOrigins {
+  const allowsLoopback = allowed.includes('loopback')
+  return {
+    includes: (origin) => {
+      const host = parseUrl(origin)?.hostname ?? ''
+      // Browsers resolve all names below `localhost` themselves (RFC 6761, section 6.3).
+      const isLocal = isLoopback(host) || host.endsWith('.localhost')
+      return allowed.includes(origin) || (allowsLoopback && isLocal)
+    }
+  }
+}
+
 /**
  * Requires one of `token` if it is set. Otherwise allows all clients except untrusted web pages.
  */

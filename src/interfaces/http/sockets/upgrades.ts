@@ -9,7 +9,13 @@ import { type Backend, NO_MAP } from '../../backend/backend.ts'
 import { quoteValue } from '../bad-request.ts'
 import { type Connections, closeGracefully } from '../connections.ts'
 import type { RequestPipeline } from '../pipeline.ts'
-import { type AccessCheck, checkFraming, createAccessCheck } from '../request-checks.ts'
+import {
+  type AccessCheck,
+  checkFraming,
+  createAccessCheck,
+  originsOf,
+  type TrustedOrigins
+} from '../request-checks.ts'
 import { NodeSocket } from './node-socket.ts'
 
 interface UpgradeDeps {
@@ -34,6 +40,7 @@ export const NOT_AN_UPGRADE = failure(
 /** Accepts the WebSockets of clients, and passes them on to the node. */
 export class SocketUpgrades {
   readonly #deps: UpgradeDeps
+  readonly #origins: TrustedOrigins
   readonly #checkAnonymous: AccessCheck
   readonly #open = new Set<NodeSocket>()
   readonly #webSockets = new WebSocketServer({
@@ -43,9 +50,10 @@ export class SocketUpgrades {
   })
 
   constructor(deps: UpgradeDeps) {
-    const { server, pipeline, address, allowedOrigins } = deps
+    const { server, pipeline, address, allowedOrigins = [] } = deps
     this.#deps = deps
-    this.#checkAnonymous = createAccessCheck(address.host, undefined, allowedOrigins)
+    this.#origins = originsOf(allowedOrigins)
+    this.#checkAnonymous = createAccessCheck(address.host, undefined, this.#origins)
     // Without this callback, a listener would also get requests that merely offer an upgrade to
     // h2c.
     if (!('shouldUpgradeCallback' in server)) return
@@ -94,7 +102,7 @@ export class SocketUpgrades {
 
   /** Browsers let any page open a WebSocket to any host, but they always send its origin. */
   #checkOrigin({ headers: { origin, host } }: IncomingMessage): Failure | undefined {
-    if (origin === undefined || this.#deps.allowedOrigins?.includes(origin)) return undefined
+    if (origin === undefined || this.#origins.includes(origin)) return undefined
     if (host !== undefined && URL.parse(origin)?.host === host) return undefined
     const advice = 'start the node with --allow-origin and this origin'
     return failure('forbidden', `pages from ${quoteValue(origin)} may not connect; ${advice}`)

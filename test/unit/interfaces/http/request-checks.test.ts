@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest'
 import { silentLogger } from '../../../../src/base/platform/logger.ts'
-import { createAccessCheck } from '../../../../src/interfaces/http/request-checks.ts'
+import { createAccessCheck, originsOf } from '../../../../src/interfaces/http/request-checks.ts'
 import { type HttpServer, startHttpServer } from '../../../../src/interfaces/http/server.ts'
 import { CLOSE, poll, RawHttp, rawRequest } from '../../../support/http/raw-http.ts'
 import { FakeBackend, startTestServer } from './fake-backend.ts'
@@ -177,4 +177,22 @@ test('either of two tokens is accepted', () => {
   const check = createAccessCheck('0.0.0.0', ['new', 'old'])
   const codeFor = (token: string) => check({ authorization: `Bearer ${token}` }, '/')?.code
   expect(['new', 'old', 'new,old'].map(codeFor)).toEqual([undefined, undefined, 'unauthenticated'])
+})
+
+test('the origin loopback stands for the pages of this machine, and no others', () => {
+  const local = [
+    'http://localhost:5173',
+    'https://127.0.0.1',
+    'http://[::1]:1',
+    'http://a.localhost'
+  ]
+  const others = [
+    'null',
+    'http://localhost.example',
+    'http://127.0.0.1.example',
+    'http://xlocalhost'
+  ]
+  const allowedBy = (value: string) => [...local, ...others].filter(originsOf([value]).includes)
+  expect(allowedBy('loopback')).toEqual(local)
+  expect(allowedBy('http://localhost:5173')).toEqual(['http://localhost:5173'])
 })
