@@ -71,12 +71,7 @@ export async function isClaimed<V>(
       throw key.endsWith(MARKER) ? innerStore(prefix, key) : foreignKey(prefix, key, layout)
     }
   }
-  if (marker !== markerOf(layout)) {
-    throw invalid(
-      `the prefix ${JSON.stringify(prefix)} is marked as ${JSON.stringify(marker)}, but this ` +
-        `program needs "${markerOf(layout)}"; choose another prefix`
-    )
-  }
+  compareMarker(marker, prefix, layout)
   // Look for foreign keys in the ranges that the layer does not use. Scan one at a time: each scan
   // reads every partition, so parallel scans would overload a single-node cluster.
   for (const gap of gapsOf(layout)) {
@@ -84,6 +79,27 @@ export async function isClaimed<V>(
     if (key !== undefined) throw foreignKey(prefix, key, layout)
   }
   return true
+}
+
+/** Rejects if another layer or format has claimed the prefix. Reads no key but the marker. */
+export async function checkMarker<V>(
+  kv: KeyMesh<V>,
+  prefix: string,
+  layout: LayerLayout,
+  options: CallOptions
+): Promise<void> {
+  checkPrefix(prefix)
+  const marker = await readMarker(kv.namespace(prefix, { codec: bytes }), '', options)
+  if (marker !== undefined) compareMarker(marker, prefix, layout)
+}
+
+function compareMarker(marker: string, prefix: string, layout: LayerLayout): void {
+  if (marker !== markerOf(layout)) {
+    throw invalid(
+      `the prefix ${JSON.stringify(prefix)} is marked as ${JSON.stringify(marker)}, but this ` +
+        `program needs "${markerOf(layout)}"; choose another prefix`
+    )
+  }
 }
 
 /** Throws invalid_argument. */

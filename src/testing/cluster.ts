@@ -210,7 +210,7 @@ function controlOf(node: SimulatedNode, record: ControlDeps['record']): TestNode
 
 /** Builds the public client on a simulated process, and reports its waits to the scheduler. */
 export function openClient(
-  { router, process }: SimulatedClient,
+  { router, process }: Pick<SimulatedClient, 'router' | 'process'>,
   deps: Pick<ControlDeps, 'scheduler' | 'timeoutMs'>,
   observer?: CallObserver
 ): KeyMesh {

@@ -163,7 +163,14 @@ export interface Table<T extends TableTypes> {
   /** Like `find`, but yields the rows one by one instead of collecting them. */
   scan(query?: Query<T['row']>, options?: CallOptions): AsyncIterableIterator<T['row']>
   /** Yields all matching rows, and again whenever they have changed, until the loop is left. */
-  live(query?: Query<T['row']>, options?: LiveOptions): AsyncIterableIterator<T['row'][]>
+  live(query?: Query<T['row']>, options?: LiveOptions): LiveResults<T['row']>
+  /**
+   * Resolves with the prefixes that let a visitor read and follow the rows with these values in the
+   * leading key columns, and no others.
+   * @example
+   * await issueToken(issuerToken, { subject: id, read: await db.orders.grant({ customer: id }) })
+   */
+  grant(columns: Partial<T['key']>, options?: CallOptions): Promise<Uint8Array[]>
   /** Adds a row. Rejects with `DuplicateError` if its key or a unique value exists. */
   insert(row: T['input'], options?: CallOptions): Promise<T['row']>
   /** Adds all rows or none, in one transaction. */
@@ -226,10 +233,25 @@ export interface OpenOptions extends CallOptions {
   prefix?: string
   /** Whether to create missing tables and indexes. If false, nothing is written. Default: true. */
   migrate?: boolean
+  /**
+   * For pages: creates nothing, and needs only granted rows. A table that is missing or not granted
+   * is opened when it is used, and a live query waits until it exists. Default: true if the caller
+   * may read only a part of the tables.
+   */
+  lazy?: boolean
 }
 
 /** Options of `live`. */
 export interface LiveOptions extends CallOptions {
   /** Each result shows one moment, and so whole transactions. The cluster must keep a history. */
   consistent?: boolean
+}
+
+/** The results of `live`. */
+export interface LiveResults<Row> extends AsyncIterableIterator<Row[]> {
+  /**
+   * For how many ms the query has not heard from one of its partitions, or has been reading changed
+   * rows. Infinity before the first result, while it starts over after a failure, and at its end.
+   */
+  readonly staleness: number
 }

@@ -28,7 +28,7 @@ import {
 export async function dropTable<V>(
   kv: KeyMesh<V>,
   name: string,
-  options: Omit<OpenOptions, 'migrate'> = {}
+  options: Omit<OpenOptions, 'migrate' | 'lazy'> = {}
 ): Promise<boolean> {
   if (typeof kv?.namespace !== 'function') {
     throw invalid(`dropTable needs the result of "await connect()", not ${describeCell(kv)}`)

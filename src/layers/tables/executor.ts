@@ -2,9 +2,10 @@ import { compareBytes, concatBytes, equalBytes } from '../../base/protocol/bytes
 import { invalid } from '../../base/protocol/errors.ts'
 import type { Entry } from '../../client/key-api.ts'
 import { nameOfKey } from '../../client/operations/transactions/transaction-steps.ts'
+import { hasCode } from '../../client/promises.ts'
 import type { Index } from './catalogue.ts'
 import { tupleOfKey } from './layout.ts'
-import { choosePlan, noPlanError, type Part, type Plan } from './planner.ts'
+import { fixedValues, noPlanError, type Part, type Plan, rankPlans, wholeOf } from './planner.ts'
 import {
   type CheckedQuery,
   contains,
@@ -25,6 +26,8 @@ export interface Source {
   readonly table: StoredTable
   readonly schema: RowSchema
   readonly reader: Reader
+  /** Whether the caller may have been granted only some rows and indexes. */
+  readonly isRestricted?: boolean
 }
 
 export type StoredRow = Pick<Entry<Uint8Array>, 'keyBytes' | 'value' | 'revision'>
@@ -70,14 +73,37 @@ export class Executor {
           'previous page, or start without "after"'
       )
     }
-    let plan = choosePlan(table.descriptor, query)
-    if (plan === undefined) {
+    let plans = rankPlans(table.descriptor, query)
+    if (plans.length === 0) {
       // Another process may have built a suitable index.
       await table.reload(reader)
-      plan = choosePlan(table.descriptor, query)
+      plans = rankPlans(table.descriptor, query)
     }
-    if (plan === undefined) throw noPlanError(table.name, table.descriptor, query)
-    return new Executor(source, query, plan)
+    for (const plan of plans) {
+      const executor = new Executor(source, query, plan)
+      const hasChoice = source.isRestricted && plan !== plans.at(-1)
+      if (!hasChoice || (await executor.#isPermitted())) return executor
+    }
+    throw noPlanError(table.name, table.descriptor, query)
+  }
+
+  /**
+   * Asks a node whether the index may be read. A grant lacks those that begin with other columns or
+   * are newer than its token. The answer is not kept, because the next token may differ.
+   */
+  async #isPermitted(): Promise<boolean> {
+    const { table, reader } = this.#source
+    const { index, parts = [wholeOf(this.#plan)] } = this.#plan
+    const [part] = parts
+    if (index === undefined || part === undefined) return true
+    const prefix = table.layout.entryPrefix(index, this.#shardOf(part) ?? 0)
+    try {
+      await reader.getEntry(concatBytes([prefix, part.span.start]))
+      return true
+    } catch (error) {
+      if (hasCode(error, 'forbidden')) return false
+      throw error
+    }
   }
 
   /** Returns the first `count` matches. A row that moves within the index appears only once. */
@@ -127,7 +153,7 @@ export class Executor {
   /** Yields the matches in the order of the index, beginning after `position`. */
   async *#walk(count: number, position?: Uint8Array): AsyncGenerator<Match[]> {
     const { reverse } = this.#query
-    const { span, parts = [{ span, point: undefined, values: [] }] } = this.#plan
+    const { parts = [wholeOf(this.#plan)] } = this.#plan
     const open = (reverse ? parts.toReversed() : parts)
       .map((part) => (position ? { ...part, span: spanAfter(part.span, position, reverse) } : part))
       .filter((part) => compareBytes(part.span.start, part.span.end) < 0)
@@ -148,11 +174,8 @@ export class Executor {
   }
 
   /** The shard of all matching rows of a part, if the query determines it. */
-  #shardOf({ values }: Part): number | undefined {
-    return this.#source.table.layout.shardOf((column) => {
-      const condition = this.#query.conditions.get(column)
-      return condition?.isEquality ? condition.start : values[this.#plan.columns.indexOf(column)]
-    })
+  #shardOf(part: Part): number | undefined {
+    return this.#source.table.layout.shardOf(fixedValues(this.#query, this.#plan, part))
   }
 
   async #lookUp(point: Uint8Array): Promise<Match[]> {

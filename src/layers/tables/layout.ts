@@ -72,12 +72,17 @@ export class Layout {
     return `r/${this.#table}/`
   }
 
+  /** The prefix of the versions of all shards. */
+  get allVersions(): string {
+    return `v/${this.#table}/`
+  }
+
   rowPrefix(shard: number): Uint8Array {
     return this.rowPrefixes[shard] as Uint8Array
   }
 
   versionKey(shard: number): string {
-    return `v/${this.#table}/{${this.#shape.tags[shard]}}`
+    return `${this.allVersions}{${this.#shape.tags[shard]}}`
   }
 
   /** The prefix of everything that belongs to an index. */
@@ -103,8 +108,20 @@ export class Layout {
   claimKey(index: Index, values: Uint8Array): Uint8Array {
     const parts = splitTuple(values)
     const shard = this.shardOf((column) => parts[index.on.indexOf(column)])
+    return concatBytes([this.#claimPrefix(index, shard), values])
+  }
+
+  /** What precedes the values in the keys that the rows of `shards` reserve in an index. */
+  claimPrefixes(index: Index, shards: readonly number[]): Uint8Array[] {
+    if (!index.unique) return []
+    const isInShard =
+      this.shards.length === 1 || this.#shape.shardBy.every((column) => index.on.includes(column))
+    return (isInShard ? shards : [undefined]).map((shard) => this.#claimPrefix(index, shard))
+  }
+
+  #claimPrefix(index: Index, shard: number | undefined): Uint8Array {
     const tag = shard === undefined ? '' : this.#shape.tags[shard]
-    return concatBytes([this.indexPrefix(index), utf8(`u{${tag}}`), values])
+    return concatBytes([this.indexPrefix(index), utf8(`u{${tag}}`)])
   }
 
   /** Returns undefined if the shard depends on a column whose encoded value is not known. */
@@ -113,6 +130,12 @@ export class Layout {
     const parts = this.#shape.shardBy.map(encoded)
     if (!parts.every((part) => part !== undefined)) return undefined
     return Number(hash64(concatBytes(parts)) % BigInt(this.shards.length))
+  }
+
+  /** The shards that may have rows with these values. */
+  shardsOf(encoded: (column: string) => Uint8Array | undefined): readonly number[] {
+    const shard = this.shardOf(encoded)
+    return shard === undefined ? this.shards : [shard]
   }
 
   /** Throws unless `row` has valid values in all key columns. */
@@ -124,7 +147,7 @@ export class Layout {
           describeCell(row)
       )
     }
-    const id = concatBytes(key.map((column) => this.#encodeKeyColumn(row, column)))
+    const id = concatBytes(key.map((column) => this.encodeKeyColumn(row, column)))
     if (id.length <= ID_BYTES_MAX) return this.addressOfId(id)
     const message = `the primary key has ${id.length} bytes; the maximum is ${ID_BYTES_MAX}`
     throw errorOf(failure('too_large', message))
@@ -161,7 +184,7 @@ export class Layout {
     return failure('too_large', `${problem}: ${size}`)
   }
 
-  #encodeKeyColumn(row: Row, column: string): Uint8Array {
+  encodeKeyColumn(row: Row, column: string): Uint8Array {
     const value = cellOf(row, column)
     const encoded = isMissing(value) ? undefined : encodeValue(value)
     if (encoded !== undefined) return encoded

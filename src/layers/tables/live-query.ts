@@ -1,36 +1,44 @@
 import { KeyMeshError } from '../../base/protocol/errors.ts'
+import { checkFlag, checkNames } from '../../client/arguments.ts'
 import type { CallOptions } from '../../client/key-api.ts'
+import type { LiveOptions, LiveResults } from './api.ts'
 import { ConsistentResult } from './consistent-result.ts'
 import { IndexDroppedError } from './errors.ts'
 import type { Match } from './executor.ts'
 import { LiveResult } from './live-result.ts'
-import type { CheckedQuery } from './query.ts'
-import { readerOf } from './reader.ts'
+import { type CheckedQuery, checkQuery } from './query.ts'
+import { checkCall, readerOf } from './reader.ts'
 import type { Row } from './row.ts'
-import type { RowFeed } from './row-feed.ts'
-import type { OpenTable } from './table-transaction.ts'
+import type { RowFeeds } from './row-feeds.ts'
 
 const RETRY_DELAY_MS = 250
 
+/** Resolves once the table exists, or with undefined if the client is closed before that. */
+type AwaitTable = (options: CallOptions) => Promise<RowFeeds | undefined>
+
 /** The iterator returned by `live`. Unlike a generator, it can be ended while `next` is waiting. */
-export class LiveQuery implements AsyncIterableIterator<Row[]> {
-  readonly #open: OpenTable
-  readonly #feed: RowFeed
-  readonly #result: LiveResult | ConsistentResult
-  readonly #signal: AbortSignal | undefined
+export class LiveQuery implements LiveResults<Row> {
+  readonly #table: RowFeeds | AwaitTable
+  readonly #query: CheckedQuery
+  readonly #options: CallOptions
+  readonly #isConsistent: boolean
   readonly #results = this.#run()
   #shown: readonly Match[] | undefined
   #isEnded = false
+  #staleness = (): number => Infinity
   #interrupt = (): void => {}
 
-  constructor(open: OpenTable, feed: RowFeed, query: CheckedQuery, options: CallOptions) {
-    this.#open = open
-    this.#feed = feed
-    this.#signal = options.signal
-    const source = { ...open, reader: readerOf(open.table.store, options) }
-    this.#result = feed.isConsistent
-      ? new ConsistentResult(source, query, options)
-      : new LiveResult(source, query)
+  constructor(table: RowFeeds | AwaitTable, query: unknown, options: LiveOptions = {}) {
+    checkNames(options, ['signal', 'timeout', 'consistent'])
+    const { consistent, ...call } = options
+    this.#table = table
+    this.#isConsistent = checkFlag(consistent, 'consistent') ?? false
+    this.#query = checkQuery(query)
+    this.#options = checkCall(call)
+  }
+
+  get staleness(): number {
+    return this.#staleness()
   }
 
   [Symbol.asyncIterator](): this {
@@ -51,30 +59,60 @@ export class LiveQuery implements AsyncIterableIterator<Row[]> {
    * Yields the results. After the first one, temporary cluster failures are retried, as in a watch.
    */
   async *#run(): AsyncGenerator<Row[]> {
-    while (!this.#isEnded) {
+    const feeds = typeof this.#table === 'function' ? await this.#wait(this.#table) : this.#table
+    while (feeds !== undefined && !this.#isEnded) {
       try {
-        yield* this.#follow()
+        yield* this.#follow(feeds)
       } catch (error) {
         if (this.#isEnded) return
         if (error instanceof IndexDroppedError) continue
         if (!(error instanceof KeyMeshError) || this.#shown === undefined) throw error
-        this.#signal?.throwIfAborted()
+        this.#options.signal?.throwIfAborted()
         if (error.code === 'closed') return
         if (!error.retryable) throw error
-        await this.#open.table.store.runtime.sleep(RETRY_DELAY_MS)
+        await feeds.open.table.store.runtime.sleep(RETRY_DELAY_MS)
       }
     }
   }
 
-  async *#follow(): AsyncGenerator<Row[]> {
-    const signal = this.#signal
+  async #wait(awaitTable: AwaitTable): Promise<RowFeeds | undefined> {
+    const { signal } = this.#options
     signal?.throwIfAborted()
-    const subscription = this.#feed.subscribe()
-    this.#interrupt = () => subscription.end(signal?.reason)
+    const waiting = new AbortController()
+    this.#interrupt = () => waiting.abort(signal?.reason)
     signal?.addEventListener('abort', this.#interrupt)
     try {
+      return await awaitTable({ ...this.#options, signal: waiting.signal })
+    } catch (error) {
+      if (this.#isEnded) return undefined
+      throw error
+    } finally {
+      signal?.removeEventListener('abort', this.#interrupt)
+    }
+  }
+
+  async *#follow(feeds: RowFeeds): AsyncGenerator<Row[]> {
+    const { signal } = this.#options
+    signal?.throwIfAborted()
+    const source = { ...feeds.open, reader: readerOf(feeds.open.table.store, this.#options) }
+    // A misspelt column widens the range, and must not be reported as a missing permission.
+    source.schema.checkQuery(this.#query, source.table.descriptor.columns)
+    const result = this.#isConsistent
+      ? new ConsistentResult(source, this.#query, this.#options)
+      : new LiveResult(source, this.#query)
+    const subscription = feeds.subscribe(this.#query, this.#isConsistent)
+    this.#interrupt = () => subscription.end(signal?.reason)
+    signal?.addEventListener('abort', this.#interrupt)
+    const { monotonic } = source.table.store.runtime
+    let readingSince = Infinity
+    const staleness = () => Math.max(subscription.staleness, Math.round(monotonic() - readingSince))
+    try {
       for (;;) {
-        const matches = await this.#result.update(await subscription.take(), subscription)
+        const changes = await subscription.take()
+        readingSince = monotonic()
+        const matches = await result.update(changes, subscription)
+        readingSince = Infinity
+        this.#staleness = staleness
         if (matches === undefined || this.#isEnded || isSame(matches, this.#shown)) continue
         this.#shown = matches
         yield matches.map(({ row }) => row)

@@ -33,18 +33,30 @@ export interface Plan {
 
 const POINT_SCORE = Number.MAX_SAFE_INTEGER
 
-/** Returns the best plan, or undefined if no index fits. */
-export function choosePlan(descriptor: Descriptor, query: CheckedQuery): Plan | undefined {
+/** Returns the plans that the query allows, the best first. */
+export function rankPlans(descriptor: Descriptor, query: CheckedQuery): readonly Plan[] {
   const { after, allowScan } = query
   const plans = [undefined, ...descriptor.indexes.filter(({ state }) => state === 'ready')]
     // All pages must come from the same index, even if a better one has been built meanwhile.
     .filter((index) => after === undefined || after.indexId === (index?.id ?? 0))
     .map((index) => planWith(index, descriptor, query))
     .sort((a, b) => b.score - a.score || Number(b.isOrdered) - Number(a.isOrdered))
-  return plans.find((plan) => fits(plan, query)) ?? (allowScan ? plans[0] : undefined)
+  const scans = allowScan ? plans.filter((plan) => !fits(plan, query)) : []
+  return [...plans.filter((plan) => fits(plan, query)), ...scans]
 }
 
-/** Explains why `choosePlan` found nothing. */
+/** The whole span of a plan as one part. */
+export const wholeOf = ({ span }: Plan): Part => ({ span, point: undefined, values: [] })
+
+/** Looks up the encoded value that all matching rows of a part have in a column. */
+export function fixedValues({ conditions }: CheckedQuery, { columns }: Plan, { values }: Part) {
+  return (column: string): Uint8Array | undefined => {
+    const condition = conditions.get(column)
+    return condition?.isEquality ? condition.start : values[columns.indexOf(column)]
+  }
+}
+
+/** Explains why `rankPlans` found nothing. */
 export function noPlanError(
   table: string,
   descriptor: Descriptor,
@@ -80,7 +92,7 @@ export function noPlanError(
 const fits = ({ isOrdered, score }: Plan, { conditions }: CheckedQuery): boolean =>
   isOrdered && (score > 0 || conditions.size === 0)
 
-function planWith(index: Index | undefined, { key }: Descriptor, query: CheckedQuery): Plan {
+export function planWith(index: Index | undefined, { key }: Descriptor, query: CheckedQuery): Plan {
   const { conditions, orderBy } = query
   const columns = [...(index?.on ?? []), ...key]
   const equal: Uint8Array[] = []

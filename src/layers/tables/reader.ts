@@ -1,3 +1,4 @@
+import { checkOptions } from '../../client/arguments.ts'
 import type { CallOptions, Entry, Key } from '../../client/key-api.ts'
 import type { Store } from './catalogue.ts'
 
@@ -14,6 +15,11 @@ export interface ShardRange {
 export interface Reader {
   getEntry(key: Key): Promise<Entry<Uint8Array> | undefined>
   scan(range: ShardRange): AsyncIterable<Entry<Uint8Array>>
+}
+
+export function checkCall(options: CallOptions = {}): CallOptions {
+  checkOptions(options, ['signal', 'timeout'])
+  return options
 }
 
 export function readerOf(store: Store, options: CallOptions): Reader {

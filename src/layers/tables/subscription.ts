@@ -17,6 +17,7 @@ export type RowChanges = ReadonlyMap<string, RowEvent>
 interface Publisher {
   /** Whether all changes up to `stamp` have been added. */
   reaches(stamp: Stamp): boolean
+  staleness(): number
   unsubscribe(): void
 }
 
@@ -32,6 +33,10 @@ export class Subscription {
 
   constructor(publisher: Publisher) {
     this.#publisher = publisher
+  }
+
+  get staleness(): number {
+    return this.#failure === undefined ? this.#publisher.staleness() : Infinity
   }
 
   /** Waits for changes, and resolves with undefined if the query has to run from the start. */

@@ -18,7 +18,7 @@ import type { RowSchema } from './row-schema.ts'
 import type { StoredTable } from './stored-table.ts'
 import { writeRow } from './writes.ts'
 
-export interface OpenTable {
+export interface OpenTable extends Pick<Source, 'isRestricted'> {
   readonly table: StoredTable
   readonly schema: RowSchema
   /** That of `table.store`. */

@@ -1,18 +1,20 @@
 import type { ReadOptions } from '../../client/api.ts'
-import { checkFlag, checkNames, checkOptions } from '../../client/arguments.ts'
+import { checkOptions } from '../../client/arguments.ts'
+import { type ClientInternals, INTERNALS, internalsOf } from '../../client/internals.ts'
 import type { CallOptions } from '../../client/key-api.ts'
 import type { LiveOptions, Page, Table, TableTypes } from './api.ts'
 import { isMaintained } from './catalogue.ts'
 import type { Definition } from './definition.ts'
 import { blameRow } from './errors.ts'
 import type { Source, StoredRow } from './executor.ts'
+import { grantedPrefixes } from './grant.ts'
 import { LiveQuery } from './live-query.ts'
 import { dropIndex, migrate } from './migration.ts'
 import { checkDeletion, checkFilter, checkQuery } from './query.ts'
-import { inBatches, readerOf } from './reader.ts'
+import { checkCall, inBatches, readerOf } from './reader.ts'
 import { countRows, findRows, getRow, scanRows } from './reads.ts'
 import { describeColumns, ROW_CODEC, type Row, shallowCopy } from './row.ts'
-import { RowFeed } from './row-feed.ts'
+import type { RowFeeds } from './row-feeds.ts'
 import type { OpenTable, TableTransaction } from './table-transaction.ts'
 import { joinTable } from './transaction.ts'
 import { writeBlindly } from './writes.ts'
@@ -23,14 +25,16 @@ const CHANGES_AT_ONCE = 64
 export class TableClient implements Table<TableTypes> {
   readonly #open: OpenTable
   readonly #definition: Definition
-  readonly #feed: RowFeed
-  readonly #consistentFeed: RowFeed
+  readonly #feeds: RowFeeds
 
-  constructor(open: OpenTable, definition: Definition) {
-    this.#open = open
+  constructor(feeds: RowFeeds, definition: Definition) {
+    this.#open = feeds.open
     this.#definition = definition
-    this.#feed = new RowFeed(open.table, { isConsistent: false })
-    this.#consistentFeed = new RowFeed(open.table, { isConsistent: true })
+    this.#feeds = feeds
+  }
+
+  get [INTERNALS](): ClientInternals<Uint8Array> {
+    return internalsOf(this.#open.table.store, 'openTables()')
   }
 
   async get(key: unknown, options: ReadOptions = {}): Promise<Row | undefined> {
@@ -52,11 +56,13 @@ export class TableClient implements Table<TableTypes> {
     return scanRows(this.#source(options), checkQuery(query))
   }
 
-  live(query?: unknown, options: LiveOptions = {}): AsyncIterableIterator<Row[]> {
-    checkNames(options, ['signal', 'timeout', 'consistent'])
-    const { consistent, ...call } = options
-    const feed = checkFlag(consistent, 'consistent') ? this.#consistentFeed : this.#feed
-    return new LiveQuery(this.#open, feed, checkQuery(query), checkCall(call))
+  live(query?: unknown, options?: LiveOptions): LiveQuery {
+    return new LiveQuery(this.#feeds, query, options)
+  }
+
+  async grant(columns: unknown, options?: CallOptions): Promise<Uint8Array[]> {
+    const prefixes = await grantedPrefixes(this.#source(options), columns)
+    return prefixes.map((prefix) => this.#open.namespace.range({ prefix }).prefix)
   }
 
   insert(input: unknown, options?: CallOptions): Promise<Row> {
@@ -134,11 +140,6 @@ export class TableClient implements Table<TableTypes> {
   #source(options: CallOptions | undefined): Source {
     return { ...this.#open, reader: readerOf(this.#open.table.store, checkCall(options)) }
   }
-}
-
-function checkCall(options: CallOptions = {}): CallOptions {
-  checkOptions(options, ['signal', 'timeout'])
-  return options
 }
 
 /** Calls `change` for each item, many at once, and counts those for which it returns true. */

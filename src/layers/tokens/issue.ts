@@ -1,5 +1,6 @@
 import { SignJWT } from 'jose/jwt/sign'
 import { KEY_PERMISSIONS } from '../../base/protocol/access/policy.ts'
+import { toUint8Array, utf8Text } from '../../base/protocol/bytes.ts'
 import { invalid } from '../../base/protocol/errors.ts'
 import { checkNames } from '../../client/arguments.ts'
 import { toBase64Url } from '../../client/auth/base64url.ts'
@@ -19,8 +20,8 @@ import { issuerKeysOf } from './issuer-keys.ts'
 export interface IssueOptions {
   /** Names the visitor, in 1 to 128 printable ASCII characters without spaces. */
   subject: string
-  /** The prefixes of the keys that the visitor may get, scan and watch. */
-  read?: readonly string[]
+  /** The prefixes of the keys that the visitor may get, scan and watch; see a table's `grant`. */
+  read?: readonly (string | Uint8Array)[]
   /** The prefixes of the keys that the visitor may put and delete. */
   write?: readonly string[]
   /** The prefixes of the locks that the visitor may take. */
@@ -57,14 +58,15 @@ export async function issueToken(issuerToken: string, options: IssueOptions): Pr
   if (token.length <= VISITOR_TOKEN_LENGTH_MAX) return token
   throw invalid(
     `the token would have ${token.length} characters; the maximum is ` +
-      `${VISITOR_TOKEN_LENGTH_MAX}. Use fewer or shorter prefixes`
+      `${VISITOR_TOKEN_LENGTH_MAX}. Use fewer or shorter prefixes. A table's grant is shortest ` +
+      'if it has all shardBy columns'
   )
 }
 
-function checkOptions(options: IssueOptions): Required<IssueOptions> {
+function checkOptions(options: IssueOptions) {
   checkNames(options, ['subject', ...KEY_PERMISSIONS, 'ttl'])
   const { subject, read = [], write = [], lock = [], ttl = TTL_MS_DEFAULT } = options
-  const checked = { subject, read, write, lock, ttl }
+  const checked = { subject, ...readClaims(read), write, lock, ttl }
   if (!isSubject(subject)) throw invalid(`subject must have ${SUBJECT_RULE}`)
   const malformed = KEY_PERMISSIONS.find((permission) => !isPrefixList(checked[permission]))
   if (malformed !== undefined) throw invalid(`${malformed} must be an array of well-formed strings`)
@@ -73,4 +75,19 @@ function checkOptions(options: IssueOptions): Required<IssueOptions> {
   if (!Number.isInteger(ttl) || ttl < TTL_MS_MIN || ttl > VISITOR_TTL_MS_MAX)
     throw invalid(`ttl must be a whole number of ms from ${TTL_MS_MIN} to ${VISITOR_TTL_MS_MAX}`)
   return checked
+}
+
+/** Uses `read64` only for bytes that are not text, because older nodes ignore that claim. */
+function readClaims(prefixes: unknown): { read: string[]; read64?: string[] } {
+  const rule = "read must be an array of well-formed strings or Uint8Arrays; await a table's grant"
+  if (!Array.isArray(prefixes)) throw invalid(rule)
+  const [texts, encoded] = [new Set<string>(), new Set<string>()]
+  for (const prefix of prefixes) {
+    const bytes = toUint8Array(prefix)
+    const text: unknown = bytes === undefined ? prefix : utf8Text(bytes)
+    if (typeof text === 'string') texts.add(text)
+    else if (bytes === undefined) throw invalid(`${rule} and spread it`)
+    else encoded.add(toBase64Url(bytes))
+  }
+  return { read: [...texts], ...(encoded.size > 0 && { read64: [...encoded] }) }
 }

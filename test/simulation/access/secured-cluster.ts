@@ -109,6 +109,8 @@ export class SecuredCluster {
     }
     const output = { write, close: () => {} }
     node.access = (process) => ({
+      // Web Crypto cannot run in simulated time. The process tests check signatures.
+      verifyToken: () => Promise.resolve(true),
       adminToken: ['the-next-http-token', HTTP_TOKEN],
       audit: { output, reads: false, writes: true, hashesKeys: false, isRequired: true },
       clientAddress: {
@@ -127,4 +129,4 @@ export class SecuredCluster {
   }
 }
 
-const clientAddressOf = ({ name }: SimulatedNode): string => addressOf(`${name}clients`)
+export const clientAddressOf = ({ name }: SimulatedNode): string => addressOf(`${name}clients`)

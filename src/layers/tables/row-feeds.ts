@@ -1,0 +1,73 @@
+import { compareBytes, concatBytes } from '../../base/protocol/bytes.ts'
+import { nameOfKey } from '../../client/operations/transactions/transaction-steps.ts'
+import { fixedValues, planWith, wholeOf } from './planner.ts'
+import type { CheckedQuery, Span } from './query.ts'
+import { RowFeed } from './row-feed.ts'
+import type { StoredTable } from './stored-table.ts'
+import type { Subscription } from './subscription.ts'
+import type { OpenTable } from './table-transaction.ts'
+
+/** A longer `in` list is followed as the one range that encloses it. */
+const PARTS_MAX = 64
+/**
+ * Each range holds a poll on a node, and nodes limit those. Beyond this number, the queries of a
+ * caller who may read the whole table share one watch of it.
+ */
+const RANGES_MAX = 512
+
+type RowRange = Span & { readonly prefix: Uint8Array }
+
+/** The feeds of one table. Live queries with the same ranges of the primary key share one. */
+export class RowFeeds {
+  readonly open: OpenTable
+  readonly #feeds = new Map<string, RowFeed>()
+  #rangeCount = 0
+
+  constructor(open: OpenTable) {
+    this.open = open
+  }
+
+  subscribe(query: CheckedQuery, isConsistent: boolean): Subscription {
+    return this.#feedOf(rangesOf(this.open.table, query), isConsistent).subscribe()
+  }
+
+  #feedOf(wanted: readonly RowRange[] | undefined, isConsistent: boolean): RowFeed {
+    const { table, isRestricted } = this.open
+    const bounds = wanted?.flatMap(({ start, end }) => [nameOfKey(start), nameOfKey(end)])
+    const id = JSON.stringify([isConsistent, bounds])
+    const shared = this.#feeds.get(id)
+    if (shared !== undefined) return shared
+    if (wanted !== undefined && !isRestricted && this.#rangeCount + wanted.length > RANGES_MAX)
+      return this.#feedOf(undefined, isConsistent)
+    const ranges = wanted ?? [{ prefix: table.layout.allRows }]
+    const feed = new RowFeed(table.store, { ranges, isConsistent }, () => {
+      this.#feeds.delete(id)
+      this.#rangeCount -= ranges.length
+    })
+    this.#feeds.set(id, feed)
+    this.#rangeCount += ranges.length
+    return feed
+  }
+}
+
+/**
+ * Returns the keys that a matching row can have, or undefined if it can have any. An index cannot
+ * narrow them, because a row may change while its entry stays the same.
+ */
+function rangesOf(
+  { descriptor, layout }: StoredTable,
+  query: CheckedQuery
+): RowRange[] | undefined {
+  const plan = planWith(undefined, descriptor, query)
+  const parts = plan.parts && plan.parts.length <= PARTS_MAX ? plan.parts : [wholeOf(plan)]
+  const ranges = parts
+    .filter(({ span }) => compareBytes(span.start, span.end) < 0)
+    .flatMap((part) =>
+      layout.shardsOf(fixedValues(query, plan, part)).map((shard) => {
+        const prefix = layout.rowPrefix(shard)
+        const { start, end } = part.span
+        return { prefix, start: concatBytes([prefix, start]), end: concatBytes([prefix, end]) }
+      })
+    )
+  return plan.score === 0 && ranges.length === layout.shards.length ? undefined : ranges
+}

@@ -1,0 +1,75 @@
+import { assert } from '../../base/platform/assert.ts'
+import { internalsOf } from '../../client/internals.ts'
+import type { CallOptions } from '../../client/key-api.ts'
+import { hasCode } from '../../client/promises.ts'
+import { checkCompatible, descriptorKey, initialDescriptor, type Store } from './catalogue.ts'
+import type { Definition } from './definition.ts'
+import { RowFeeds } from './row-feeds.ts'
+import { RowSchema } from './row-schema.ts'
+import { StoredTable } from './stored-table.ts'
+import type { OpenTable } from './table-transaction.ts'
+
+/** What happens to a missing table: it is created, is an error, or is opened when it is used. */
+export type OpenMode = 'create' | 'require' | 'lazy'
+
+/** Opens one table once. An attempt that fails can be repeated. */
+export class TableOpener {
+  readonly name: string
+  readonly definition: Definition
+  readonly store: Store
+  readonly #mode: OpenMode
+  #feeds: RowFeeds | undefined
+  #refusal: unknown
+
+  constructor(store: Store, name: string, definition: Definition, mode: OpenMode) {
+    this.name = name
+    this.definition = definition
+    this.store = store
+    this.#mode = mode
+  }
+
+  /** Throws the reason why `tryOpen` has left the table unopened. */
+  get table(): OpenTable {
+    if (this.#feeds !== undefined) return this.#feeds.open
+    assert(this.#refusal !== undefined, 'a table is used before any attempt to open it')
+    throw this.#refusal
+  }
+
+  /** Undefined until the table is open. */
+  get feeds(): RowFeeds | undefined {
+    return this.#feeds
+  }
+
+  async open(options: CallOptions): Promise<RowFeeds> {
+    if (this.#feeds !== undefined) return this.#feeds
+    const { name, definition } = this
+    const initial = this.#mode === 'create' ? () => initialDescriptor(name, definition) : undefined
+    const table = await StoredTable.open(this.store, name, options, initial)
+    checkCompatible(name, table.descriptor, definition)
+    const { namespace } = internalsOf(this.store, 'openTables()')
+    const schema = new RowSchema(name, definition)
+    this.#feeds ??= new RowFeeds({ table, schema, namespace, isRestricted: this.#mode === 'lazy' })
+    return this.#feeds
+  }
+
+  /** Leaves the table unopened if it is missing or has not been granted. */
+  async tryOpen(options: CallOptions): Promise<void> {
+    try {
+      await this.open(options)
+    } catch (error) {
+      if (!hasCode(error, 'not_found', 'forbidden')) throw error
+      this.#refusal = error
+    }
+  }
+
+  /** Waits until the table exists. Resolves with undefined if the client is closed first. */
+  async whenCreated(options: CallOptions): Promise<RowFeeds | undefined> {
+    const { timeout: _timeout, ...stop } = options
+    const events = this.store.watch({ ...stop, key: descriptorKey(this.name), initial: true })
+    for await (const { type } of events) {
+      if (type === 'put') await this.tryOpen(options)
+      if (this.#feeds !== undefined) break
+    }
+    return this.#feeds
+  }
+}
