@@ -63,6 +63,7 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   restart: { about: 'latency while a node restarts' },
   idle: { about: 'CPU time and memory of idle nodes' },
   fairness: { about: 'how much large jobs delay another client' },
+  live: { about: 'the cost of a write with 20 and with 2,000 live queries of different owners' },
   visitors: { about: 'a backend beside 50,000 short visits and a user who hoards locks' },
   elastic: { about: 'adding and removing nodes under load' },
   rebuild: { about: 'the time until a replaced node has its data, against etcd' },
