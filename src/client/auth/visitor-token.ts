@@ -14,6 +14,8 @@ export interface VisitorClaims extends Readonly<Record<KeyPermission, readonly s
   readonly iat: number
   readonly exp: number
   readonly nbf?: number
+  /** Further prefixes for `read`, in base64url, since keys need not be text. */
+  readonly read64?: readonly string[]
 }
 
 /** The explicit type tells these tokens from other JWTs, such as those of a proxy (RFC 8725). */
@@ -30,6 +32,9 @@ export const isSubject = (value: unknown): value is string =>
 /** All lone surrogates have the same UTF-8, so they would give two visitors the same prefix. */
 export const isPrefixList = (value: unknown): boolean =>
   Array.isArray(value) && [...value].every((one) => typeof one === 'string' && one.isWellFormed())
+
+const isEncodedList = (value: unknown): value is string[] =>
+  Array.isArray(value) && value.every((one) => typeof one === 'string' && fromBase64Url(one))
 
 const isPublicKey = (value: unknown): value is string =>
   typeof value === 'string' && /^[\w-]{43}$/.test(value)
@@ -88,9 +93,11 @@ function normalizeClaims(claims: Readonly<Record<string, unknown>>): VisitorClai
   const prefixes = (name: KeyPermission) => (claims[name] ?? []) as readonly string[]
   const malformed = KEY_PERMISSIONS.find((name) => !isPrefixList(prefixes(name)))
   if (malformed !== undefined) return needs(malformed, 'an array of well-formed strings')
+  const read64 = claims.read64 ?? []
+  if (!isEncodedList(read64)) return needs('read64', 'an array of unpadded base64url strings')
   const times = { iat: Math.floor(iat), exp: Math.floor(exp), nbf: Math.floor(nbf) }
   const permissions = { read: prefixes('read'), write: prefixes('write'), lock: prefixes('lock') }
-  return { iss, aud, sub, ...times, ...permissions }
+  return { iss, aud, sub, ...times, ...permissions, ...(read64.length > 0 && { read64 }) }
 }
 
 /** The result has no fields unless that part of the token is a JSON object. */

@@ -7,6 +7,7 @@ import { type Failure, failure } from '../../base/protocol/errors.ts'
 import { hex } from '../../base/protocol/ids.ts'
 import { spanOfPrefix } from '../../base/protocol/scan.ts'
 import { RETRY_MS } from '../../base/protocol/timing.ts'
+import { fromBase64Url } from '../../client/auth/base64url.ts'
 import { sha256 } from '../../client/auth/cryptography.ts'
 import {
   parseVisitorToken,
@@ -139,7 +140,11 @@ export class Visitors {
 
 /** What both the token and its issuer allow. Of two prefixes that overlap, that is the longer. */
 function intersection(claims: VisitorClaims, issuer: Permissions): Permissions {
-  const claimed = onPrefixes((permission) => claims[permission].map((prefix) => utf8(prefix)))
+  const binary = claims.read64?.flatMap((prefix) => fromBase64Url(prefix) ?? []) ?? []
+  const claimed = onPrefixes((permission) => [
+    ...claims[permission].map((prefix) => utf8(prefix)),
+    ...(permission === 'read' ? binary : [])
+  ])
   return onPrefixes((permission) => {
     const covered = (inner: Permissions, outer: Permissions) =>
       inner.roles

@@ -78,7 +78,7 @@ function checkOptions(options: IssueOptions) {
 }
 
 /** Uses `read64` only for bytes that are not text, because older nodes ignore that claim. */
-function readClaims(prefixes: unknown): { read: string[]; read64?: string[] } {
+function readClaims(prefixes: unknown): Pick<VisitorClaims, 'read' | 'read64'> {
   const rule = "read must be an array of well-formed strings or Uint8Arrays; await a table's grant"
   if (!Array.isArray(prefixes)) throw invalid(rule)
   const [texts, encoded] = [new Set<string>(), new Set<string>()]

@@ -42,7 +42,7 @@ for (const [name, notes] of Object.entries(SHAPES)) {
       const db = await openTables(backend, { notes, notes2: notes })
       const others = ['', 'ab', 'a\0', '7', 7.000001, 8]
       await db.notes.insertMany(others.map((owner) => rowOf(owner, 'secret')))
-      for (const owner of ['a']) {
+      for (const owner of ['a', 7]) {
         const [x, y] = [rowOf(owner, 'x', 2), rowOf(owner, 'y', 1)]
         await db.notes.insertMany([x, y])
         const { kv, frames } = await visit(await db.notes.grant({ owner }))
