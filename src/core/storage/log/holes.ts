@@ -26,17 +26,20 @@ export interface HoleQuery extends IndexRange {
 }
 
 /**
- * Compacts the log up to the stored state, if that drops a hole and the entries after the hole
- * provably continue that state. They do if they begin in the state's term. They also do if the log
- * ends in the current term, because that term's leader has all committed entries.
+ * Compacts the log up to the stored state, if that drops a hole and the entries after the hole do
+ * not contradict that state. If they begin in the state's term, they continue it.
+ *
+ * Entries of a later term are kept too, because they may be committed. They fail to continue the
+ * state only if their leader lacked its last entry, which was then committed in a still later term
+ * (paper 5.4.3). A majority has an entry of that term, so these entries can neither win an election
+ * nor match the log of a later leader, which replaces them.
  */
 export function coverHoles(log: NodeLog, group: LogId, state: SnapshotMetadata): void {
   const layout = log.layoutOf(group)
   const hole = layout?.holes().findLast(({ from }) => from <= state.index)
   if (layout === undefined || hole === undefined) return
   const nextTerm = layout.termAt(Math.max(state.index, hole.to)) ?? 0
-  const isCurrent = layout.termAt(layout.presentUpTo(layout.last)) === layout.hardState.term
-  const follows = state.index < hole.to && nextTerm > state.term && isCurrent
+  const follows = state.index < hole.to && nextTerm > state.term
   if (nextTerm === state.term || follows) log.compact(group, state)
 }
 

@@ -275,6 +275,13 @@ test('a state covers a hole only if the later entries follow it', () => {
   expect([covered(5, 3), covered(7, 3), covered(7, 1)]).toEqual([false, false, false])
 })
 
+test('entries of a later term outlast a covered hole, also after a further election', () => {
+  const { log } = withDamagedEntries(5)
+  log.setHardState(1, { term: 8, vote: 0 })
+  coverHoles(log, 1, snapshotAt(5, 1))
+  expect(log.group(1).start).toMatchObject({ snapshot: { index: 5 }, lastIndex: 9 })
+})
+
 function fill(log: NodeLog, source: NodeLog): void {
   for (const hole of holeQueries(layoutOf(log, 1)))
     fillHole(log, 1, entriesForHole(source, 1, hole))
