@@ -19,6 +19,7 @@ import {
   checkNeeds,
   NOT_FOR_VISITORS
 } from './caller.ts'
+import { type HistoryRate, historyRateOf } from './history-rate.ts'
 import { ADDRESSES_MAX, LoginThrottle } from './login-throttle.ts'
 import { type Action, ADMIN_PERMISSIONS, type Need, type Permissions } from './permissions.ts'
 import { RateLimits } from './rate-limits.ts'
@@ -125,6 +126,7 @@ export class AccessControl {
         (this.#map?.clusterVersion ?? 0) < LOCK_ENDS_SINCE
           ? undefined
           : Math.max(1, date - deps.clockOffsetMs()),
+      partitions: () => this.#map?.settings.partitions ?? 1,
       generation: 0,
       rechecks: new TransientMap(),
       refusals: { unauthenticated: 0, forbidden: 0 }
@@ -237,6 +239,10 @@ export class AccessControl {
       this.#nextExpiry = Math.min(this.#nextExpiry, this.#visitors.nextExpiry(this.#deps.time()))
       done(this.#accept(result, origin))
     })
+  }
+
+  historyRateOf(principal: string): HistoryRate | undefined {
+    return historyRateOf(this.#context, principal)
   }
 
   /** Logs in the owner of a verified S3 access key. `user` is undefined if the key has no owner. */

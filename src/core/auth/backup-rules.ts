@@ -9,6 +9,7 @@ import type { BackupQuery } from '../../base/protocol/backup/query.ts'
 import type { BarrierStep } from '../../base/protocol/barrier.ts'
 import { spanOfPrefix } from '../../base/protocol/scan.ts'
 import type { Action, Need } from './permissions.ts'
+import { scannedPartitionsOf } from './rate-limits.ts'
 
 const ADMIN: Need = { permission: 'admin' }
 
@@ -38,6 +39,10 @@ export function backupAction(
     case 'rows':
       return readAction('backup', request)
     case 'scan':
+      return {
+        ...readAction('snapshot read', request),
+        scannedPartitions: scannedPartitionsOf(request)
+      }
     case 'keys':
       return readAction('snapshot read', request)
     case 'sources':

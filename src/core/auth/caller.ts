@@ -20,6 +20,7 @@ export interface CallerContext {
   readonly counters: UserCounters
   /** Converts a date to the `endsAt` of a lock. Undefined if the cluster version has none. */
   readonly lockEndOf: (date: number) => number | undefined
+  readonly partitions: () => number
   accounts: Accounts
   /** Grows when the policy changes or a token expires. */
   generation: number
@@ -69,6 +70,20 @@ export function checkNeeds(
     return failure('forbidden', `user ${user} lacks ${describeNeed(need)}`)
   }
   return undefined
+}
+
+/** Counts and returns the refusal of a principal that must wait for its rate. */
+export function refuseForRate(
+  { counters, rates }: CallerContext,
+  principal: string,
+  rate: number,
+  waitMs: number
+): Failure {
+  counters.of(principal).limited++
+  rates.onThrottled(principal)
+  const message = `user ${principal} exceeds its rate of ${rate} requests per second; retry later`
+  // The caller tries again soon, because its rate may be raised.
+  return { ...failure('overloaded', message), retryAfterMs: Math.min(waitMs, RETRY_MS) }
 }
 
 /** The identity of one connection. Its permissions follow the policy as that changes. */
@@ -176,26 +191,26 @@ export class Caller {
   }
 
   /** Counts and returns a refusal if the caller must wait. */
-  throttle(): Failure | undefined {
-    const { waitMs } = this
-    if (waitMs === 0) return undefined
-    this.#counters.limited++
-    this.#context.rates.onThrottled(this.principal)
-    const { user, rate } = this
-    const message = `user ${user} exceeds its rate of ${rate} requests per second; retry later`
-    // The caller tries again soon, because its rate may be raised.
-    return { ...failure('overloaded', message), retryAfterMs: Math.min(waitMs, RETRY_MS) }
+  throttle(action?: Action): Failure | undefined {
+    const { rate, principal } = this
+    if (rate === undefined) return undefined
+    const waitMs = this.#context.rates.waitMs(principal, rate, this.#shareOf(action))
+    return waitMs === 0 ? undefined : refuseForRate(this.#context, principal, rate, waitMs)
   }
 
   /** Counts requests, and the bytes of a request or reply, towards the caller's rate. */
-  charge(requests: number, bytes: number): void {
+  charge(requests: number, bytes: number, action?: Action): void {
     const { rate } = this
     if (rate === undefined) return
-    this.#context.rates.charge(
-      this.principal,
-      rate,
-      requests + Math.floor(bytes / BYTES_PER_REQUEST)
-    )
+    const share = this.#shareOf(action)
+    const cost = share * (requests + Math.floor(bytes / (share * BYTES_PER_REQUEST)))
+    this.#context.rates.charge(this.principal, rate, cost)
+  }
+
+  /** The pages of all partitions make up one request, however the client groups them. */
+  #shareOf(action: Action | undefined): number {
+    const pages = action?.scannedPartitions
+    return pages ? Math.min(1, pages / this.#context.partitions()) : 1
   }
 
   /** Adds the keys of Redis commands if the node has an audit log. Throws Malformed. */

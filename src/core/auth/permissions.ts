@@ -24,6 +24,8 @@ export interface Action {
   readonly needs: readonly Need[]
   /** Whether visitors are refused, whatever their prefixes. */
   readonly excludesVisitors?: boolean
+  /** Set if the call is a part of a scan of all partitions: how many of them it reads. */
+  readonly scannedPartitions?: number | undefined
   /** The longest TTL that the call gives to a lock. */
   readonly lockTtlMs?: number
   /** What a `change` does, for the audit log. It must contain no secret. */

@@ -1,10 +1,14 @@
 import type { Clock } from '../../base/platform/clock.ts'
 import { LruMap } from '../../base/platform/lru-map.ts'
 import { countedName, issuerOf } from '../../base/protocol/access/principal.ts'
+import { partitionOfPrefix } from '../../base/protocol/partitioning.ts'
+import type { KeySpan } from '../../base/protocol/scan.ts'
 import type { Action } from './permissions.ts'
 
 /** This much data counts as one more request. */
 export const BYTES_PER_REQUEST = 16 * 1024
+/** A feed that keeps up reads less of the stored history at a time, and so costs nothing. */
+export const HISTORY_BYTES_PER_REQUEST = 64 * 1024
 const BUCKETS_MAX = 50_000
 const COUNTED_USERS_MAX = 1_000
 /** Delaying these would keep others from locks and keys, or make a watch miss changes. */
@@ -20,13 +24,19 @@ interface Bucket {
   /** Negative after a large request, whose cost is known only once it has run. */
   requests: number
   refilledAt: number
+  /** When the last read of the stored history is paid for. */
+  historyAt?: number
 }
 
 /** Renewals and routing have the category `other`. An admin can always read and change roles. */
 export const isRateLimited = ({ call, category, needs }: Action): boolean =>
-  (category === 'read' || category === 'write') &&
+  (category === 'read' || category === 'write' || call === 'snapshot read') &&
   !UNLIMITED_CALLS.has(call) &&
   needs[0]?.permission !== 'admin'
+
+/** The `scannedPartitions` of a request for `pages` pages. A range with a tag has only one. */
+export const scannedPartitionsOf = ({ start }: KeySpan, pages = 1): number | undefined =>
+  pages === 1 && partitionOfPrefix(start, 1) !== undefined ? undefined : pages
 
 /** A token bucket for each principal with a rate. It holds the requests of one second. */
 export class RateLimits {
@@ -45,13 +55,25 @@ export class RateLimits {
     return Object.fromEntries(this.#throttled.entries())
   }
 
-  waitMs(principal: string, rate: number): number {
+  waitMs(principal: string, rate: number, cost = 1): number {
     const { requests } = this.#bucketOf(principal, rate)
-    return requests >= 1 ? 0 : Math.ceil(((1 - requests) * 1_000) / rate)
+    return requests >= cost ? 0 : Math.ceil(((cost - requests) * 1_000) / rate)
   }
 
   charge(principal: string, rate: number, requests: number): void {
     this.#bucketOf(principal, rate).requests -= requests
+  }
+
+  chargeHistory(principal: string, rate: number, requests: number): void {
+    this.charge(principal, rate, requests)
+    const waitMs = this.waitMs(principal, rate)
+    this.#bucketOf(principal, rate).historyAt = this.#clock.monotonic() + waitMs
+  }
+
+  /** Later calls do not extend this wait, so they cannot starve a feed. A higher rate ends it. */
+  historyWaitMs(principal: string, rate: number): number {
+    const { refilledAt: now, historyAt = now } = this.#bucketOf(principal, rate)
+    return Math.min(Math.max(0, Math.ceil(historyAt - now)), this.waitMs(principal, rate))
   }
 
   onThrottled(principal: string): void {

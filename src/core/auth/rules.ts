@@ -27,6 +27,7 @@ import type {
 import type { CallOperation } from '../../client/routing/types.ts'
 import { backupAction, RECORD_BACKUP } from './backup-rules.ts'
 import type { Action, Need } from './permissions.ts'
+import { scannedPartitionsOf } from './rate-limits.ts'
 
 // The permissions that each call needs. Every switch is exhaustive, so a new kind of request,
 // command or check does not compile until it has a rule here.
@@ -50,11 +51,13 @@ export function actionOfRequest({ kind, body }: Pick<Request, 'kind' | 'body'>):
     case 'mutate':
       return actionOfCommand(decodeCommand(body).operation)
     case 'scan':
-      return rangeAction(kind, decodeScan(body))
+      return scanAction(decodeScan(body))
     case 'scans':
       return batchAction(body)
-    case 'merged-scan':
-      return rangeAction('scan', decodeMergedScan(body).scan)
+    case 'merged-scan': {
+      const { scan, groups } = decodeMergedScan(body)
+      return scanAction(scan, groups.length)
+    }
     case 'watch':
       return pollAction(body)
     case 'backup':
@@ -95,8 +98,9 @@ export function actionOfCall(call: CallOperation): Action {
     case 'transact':
       return workAction(call.checks, call.writes)
     case 'scan':
+      return scanAction(call.scan)
     case 'merged-scan':
-      return rangeAction('scan', call.scan)
+      return scanAction(call.scan, call.groups.length)
     case 'watch':
       return pollAction(call.query)
     case 'backup':
@@ -238,12 +242,16 @@ function actionOfCommand(operation: Operation): Action {
   }
 }
 
+function scanAction(span: KeySpan, pages = 1): Action {
+  return { ...rangeAction('scan', span), scannedPartitions: scannedPartitionsOf(span, pages) }
+}
+
 function batchAction(batch: Uint8Array): Action {
   const bodies = decodePageRequests(batch).map(({ body }) => body)
   const needs = bodies
     .filter((body, i) => i === 0 || !equalBytes(body, bodies[i - 1] as Uint8Array))
     .map((body): Need => ({ permission: 'read', span: decodeScan(body) }))
-  return { call: 'scan', category: 'read', needs }
+  return { call: 'scan', category: 'read', needs, scannedPartitions: bodies.length }
 }
 
 /**

@@ -17,6 +17,7 @@ import {
   type TransactionId,
   type TransactionOperation
 } from '../../base/protocol/transaction.ts'
+import type { HistoryRate } from '../auth/history-rate.ts'
 import type { FinalResult, StateMachine } from '../state/state-machine.ts'
 
 const NO_SESSION = { session: '0'.repeat(32), seq: 0, ackedUpTo: 0, knownApplied: 0 } as const
@@ -45,6 +46,8 @@ export interface Responder {
    * With `mustRun`, it keeps counting instead of being rejected.
    */
   park?(options?: ParkOptions): void
+  /** Set for the poll of a caller with a rate. */
+  readonly historyRate?: HistoryRate | undefined
 }
 
 export interface ParkOptions {

@@ -6,6 +6,7 @@ import type { TransactionRef } from '../../base/protocol/transaction.ts'
 import type { LockOutcome } from '../../client/operations/locks/lock-renewal.ts'
 import type { FencedOutcome } from '../../client/operations/transactions/fenced-write.ts'
 import type { TransactionOutcome } from '../../client/operations/transactions/transaction-steps.ts'
+import { type PollSender, sendOnce } from '../../client/operations/watches/watch-polls.ts'
 import type { CallOperation, CallOutcome } from '../../client/routing/types.ts'
 import { outcomeOfResult } from '../../core/auth/audit-log.ts'
 import type { Caller } from '../../core/auth/caller.ts'
@@ -89,16 +90,29 @@ function fieldsSetFor(caller: Caller, call: CallOperation): object | undefined {
 function watchMethodsOf(backend: Backend, caller: Caller): Pick<Backend, 'watch' | 'changes'> {
   return {
     watch: (spec, onUpdate, trace = '') => {
-      const watch = backend.watch(spec, onUpdate)
+      const watch = backend.watch(withRate(spec, caller), onUpdate)
       const action = rangeAction('watch', spec.span)
       return watch && guardWatch(watch, caller, { action, trace }, onUpdate)
     },
     changes: (spec, onUpdate, trace = '') => {
-      const feed = backend.changes(spec, onUpdate)
+      const feed = backend.changes(withRate(spec, caller), onUpdate)
       const action = rangeAction('watch', spec.span)
       return feed && guardWatch(feed, caller, { action, trace }, onUpdate)
     }
   }
+}
+
+/** Names the caller in the polls of the history. Other polls are shared between callers. */
+function withRate<Spec extends { readonly sendPoll?: PollSender }>(
+  spec: Spec,
+  caller: Caller
+): Spec {
+  const { sendPoll: inner = sendOnce } = spec
+  const sendPoll: PollSender = (poll, send, done) => {
+    const isCounted = poll.history !== undefined && caller.rate !== undefined
+    return inner(isCounted ? { ...poll, principal: caller.principal } : poll, send, done)
+  }
+  return { ...spec, sendPoll }
 }
 
 /**
@@ -150,11 +164,11 @@ function runnerFor(caller: Caller) {
       cancel()
     }
     const isLimited = caller.rate !== undefined && isRateLimited(action)
-    if (isLimited) caller.charge(1, bytesIn(request))
+    if (isLimited) caller.charge(1, bytesIn(request), action)
     const stopChecking = caller.onRevoked(action, onRevoked, trace)
     const cancel = start((outcome) => {
       stopChecking()
-      if (isLimited) caller.charge(0, bytesIn(outcome))
+      if (isLimited) caller.charge(0, bytesIn(outcome), action)
       // Report the revoked permission only if the call was not applied, because a refusal tells the
       // caller that nothing was written.
       if (refusal !== undefined && !outcome.ok && outcome.failure.outcome === 'not_applied') {

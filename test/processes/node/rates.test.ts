@@ -1,6 +1,8 @@
+import { randomBytes } from 'node:crypto'
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import { ownerRole } from '../../support/server/users.ts'
+import { HOUR_MS, setHistory } from '../../support/backup/snapshot-fixture.ts'
+import { IDENTITY_KEY, ownerRole, userOf } from '../../support/server/users.ts'
 import { RawClient } from '../redis/raw-client.ts'
 import { securedNode, userToken, visitorToken } from './secured-node.ts'
 
@@ -72,4 +74,49 @@ test('a Redis connection is paused until the rate allows its next command', asyn
   expect(node.server.access.throttled.ada).toBeGreaterThan(0)
   await setRate('ada', undefined)
   await redis.expect('+OK')
+})
+
+test('reads of the history count by what the node reads, and continue after a wait', async () => {
+  await using root = await open(userToken('root'))
+  await setHistory(root, HOUR_MS)
+  const since = new Date()
+  await root.put('ada/eve/{past}/0', 'first')
+  for (let i = 0; i < 8; i++)
+    await root.put(`bob/{past}/${i}`, randomBytes(200_000).toString('hex'))
+  await root.put('ada/eve/{past}/1', 'last')
+  const [prefix, until] = ['ada/eve/{past}/', new Date(Date.now() + 50)]
+  const query = new URLSearchParams({ prefix, since: since.toJSON(), until: until.toJSON() })
+  const reads = [
+    (token: string) => http(token, `GET /v1/changes?${query}`),
+    async (token: string) => {
+      await using kv = await open(token)
+      let text = ''
+      for await (const { events } of kv.changes({ prefix, from: since, until }))
+        text += JSON.stringify(events)
+      return text
+    }
+  ]
+  for (const [i, read] of reads.entries()) {
+    await setRate('ada', 1)
+    const refusals = () => node.server.access.throttled['ada/*'] ?? 0
+    const before = refusals()
+    const result = read(await visitorToken({ subject: `reader${i}` }))
+    await expect.poll(refusals).toBeGreaterThan(before)
+    await setRate('ada', undefined)
+    expect(await result).toContain(`${prefix}1`)
+  }
+})
+
+test('reads of a snapshot count', async () => {
+  await change({
+    type: 'user add',
+    user: { ...userOf('cy'), roles: ['ada'] },
+    identityKey: IDENTITY_KEY
+  })
+  await using kv = await open(userToken('cy'))
+  await kv.put('ada/large', LARGE)
+  await using snapshot = await kv.namespace('ada/').snapshot()
+  await setRate('ada', 1)
+  await snapshot.get('large')
+  expect(await waitMsOf(userToken('cy'))).toBeGreaterThan(1_000)
 })

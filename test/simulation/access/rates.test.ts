@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { spanOfPrefix } from '../../../src/base/protocol/scan.ts'
 import { ownerRole } from '../../support/server/users.ts'
 import { SecuredCluster } from './secured-cluster.ts'
 
@@ -36,4 +37,21 @@ test('a transaction waits for its rate before it locks keys, and not while it ho
     const codes = [lock, ...reads, commit].map((call) => secured.codeOf(ada, call))
     expect(codes).toEqual([code, code, code, code])
   }
+})
+
+test.each([
+  ['ada/', 16],
+  ['ada/{tag}/', 1]
+])('one request pays for as many pages as %s has partitions', (prefix, pages) => {
+  const secured = new SecuredCluster('pages', { partitions: 16 }).enable()
+  expect(secured.change({ type: 'role set', role: { ...ownerRole('ada'), rate: 1 } })).toBe('')
+  secured.cluster.run(500)
+  const ada = secured.connect('ada')
+  const limits = { entriesMax: 10, bytesMax: 1_000, reverse: false, keysOnly: false }
+  const scan = { ...spanOfPrefix(utf8(prefix)), ...limits }
+  const codes = Array.from({ length: 32 }, () =>
+    secured.codeOf(ada, { kind: 'scan', group: 1, scan, consistency: 'strong' })
+  )
+  expect(codes.indexOf('overloaded')).toBeGreaterThanOrEqual(pages)
+  expect(codes.indexOf('overloaded')).toBeLessThan(2 * pages)
 })

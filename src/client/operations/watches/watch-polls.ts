@@ -35,6 +35,8 @@ interface Poll extends WatchQuery {
   /** Any one of the polled groups. */
   readonly group: GroupId
   readonly graceMs: number
+  /** The caller on whose behalf a node polls. */
+  readonly principal?: string
   /** Whether `holdMs` may be raised to LONG_HOLD_MS. */
   readonly mayHoldLong: boolean
   /** The watch needs its new positions soon, even if none of its keys change. */
@@ -137,8 +139,9 @@ export class WatchPolls {
   }
 
   #call(poll: Poll, done: Done): Cancel {
-    const { node, group, holdMs, graceMs } = poll
+    const { node, group, holdMs, graceMs, principal } = poll
     const operation = { kind: 'watch', node, group, query: encodeWatchQuery(poll) } as const
-    return this.#context.call(operation, { timeoutMs: holdMs + graceMs, admitted: true }, done)
+    const options = { timeoutMs: holdMs + graceMs, admitted: true, ...(principal && { principal }) }
+    return this.#context.call(operation, options, done)
   }
 }

@@ -1,5 +1,6 @@
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { TurnLimiter } from '../../../base/platform/turn-limiter.ts'
+import type { Failure } from '../../../base/protocol/errors.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import {
   type GroupPosition,
@@ -9,6 +10,7 @@ import {
   type WatchQuery,
   type WatchVerdict
 } from '../../../base/protocol/watch.ts'
+import type { HistoryRate } from '../../auth/history-rate.ts'
 import { resultUnlessDamaged } from '../../state/damage.ts'
 import { changedKey } from '../../state/keys.ts'
 import type { Replica } from '../replica.ts'
@@ -61,15 +63,32 @@ export class WatchReply {
   readonly #query: WatchQuery
   readonly #deps: ReplyDeps
   readonly #budget: Budget
+  readonly #rate: HistoryRate | undefined
   #bytesPerPage = Infinity
   /** There is at most one, because it has spent the budget. */
   #unfinished: UnfinishedPage | undefined
 
-  constructor(query: WatchQuery, deps: ReplyDeps) {
+  constructor(query: WatchQuery, deps: ReplyDeps, rate?: HistoryRate) {
+    this.#rate = rate
     this.#query = query
     this.#deps = deps
     const bytes = Math.min(query.bytesMax, PAGE_BYTES_MAX)
     this.#budget = { bytes, changes: SCANNED_CHANGES_MAX, blockBytes: 0 }
+  }
+
+  /**
+   * Refuses neither a watch that memory serves, which could then miss changes, nor one that is
+   * starting, which would time out.
+   */
+  throttle(): Failure | undefined {
+    if (this.#rate === undefined || this.#query.bytesMax === 0) return undefined
+    const { history, positions } = this.#query
+    const mayReadBlocks = positions.some(({ group, after }) => {
+      const source = this.#deps.sourceOf(group)
+      if (typeof source === 'string') return false
+      return after < (history ? source.replica.position : source.memory.compactedUpTo)
+    })
+    return mayReadBlocks ? this.#rate.throttle() : undefined
   }
 
   /** Whether a limit may have kept something from the pages. */
@@ -129,6 +148,7 @@ export class WatchReply {
     read()
     const bytesRead = blockBytes - this.#budget.blockBytes
     counts.blockBytes += bytesRead
+    this.#rate?.charge(bytesRead)
     limiter.spend(bytesRead / POLL_COST.blockBytes)
   }
 

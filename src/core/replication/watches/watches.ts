@@ -1,8 +1,10 @@
 import type { Clock, Timers } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import { TurnLimiter } from '../../../base/platform/turn-limiter.ts'
+import type { Failure } from '../../../base/protocol/errors.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { COMMAND_BYTES_MAX, LARGE_WRITE_BYTES } from '../../../base/protocol/limits.ts'
+import { ONLY_THIS_REQUEST } from '../../../base/protocol/rejection-reason.ts'
 import type { KeySpan } from '../../../base/protocol/scan.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
 import { DEAD_LINK_MS, QUICK_RETRY_MS } from '../../../base/protocol/timing.ts'
@@ -304,7 +306,10 @@ export class Watches {
   }
 
   #examine(request: WatchQuery, responder: Responder): void {
-    const reply = new WatchReply(request, this.#replyDeps).read()
+    const reply = new WatchReply(request, this.#replyDeps, responder.historyRate)
+    const refusal = reply.throttle()
+    if (refusal !== undefined) return responder.respond(beyondRate(refusal))
+    reply.read()
     const closeUpTo = request.history?.closeUpTo ?? 0
     const unclosed = this.#unclosed(request)
     // Idle logs must also advance while a busy one keeps every poll from waiting.
@@ -459,7 +464,7 @@ export class Watches {
       request.bytesMax === 0 ? after : Math.max(after, tracked[i]?.matchedUpTo ?? 0)
     )
     this.#runInTime(responder, () => {
-      const reply = new WatchReply(request, this.#replyDeps).read(skipTo)
+      const reply = new WatchReply(request, this.#replyDeps, responder.historyRate).read(skipTo)
       this.#respondWhenRead(responder, reply, (page, i) => {
         const { group, after } = request.positions[i] as GroupPosition
         if (this.#isAhead(group, after, requestedAt)) return { ...page, verdict: 'ahead' }
@@ -514,6 +519,10 @@ function tooManyWatches(): ReplyContent {
     `too many watches are waiting on this node; the maximum is ${POLLS_MAX} requests or ` +
     `${WATCHED_GROUPS_MAX} watched partitions`
   return rejected('overloaded', message, { waitMs: QUICK_RETRY_MS })
+}
+
+function beyondRate({ code, message, retryAfterMs: waitMs = 0 }: Failure): ReplyContent {
+  return rejected(code, message, { waitMs, applied: ONLY_THIS_REQUEST })
 }
 
 function isReportable({ verdict, changes }: WatchPage): boolean {

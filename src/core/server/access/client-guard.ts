@@ -135,10 +135,11 @@ export class ClientGuard {
     const { caller, refuse } = this.#deps
     const takesLocks = request.kind === 'lock-set' && action.needs.length > 0
     if (!takesLocks && !isRateLimited(action)) return false
-    const refusal = !takesLocks && this.#lockedKeys.use(action) ? undefined : caller.throttle()
+    const refusal =
+      !takesLocks && this.#lockedKeys.use(action) ? undefined : caller.throttle(action)
     if (refusal === undefined) {
       if (takesLocks) this.#lockedKeys.onAcquire(action)
-      else caller.charge(1, request.body.length)
+      else caller.charge(1, request.body.length, action)
       return false
     }
     const { code, message, retryAfterMs: waitMs = 0 } = refusal
@@ -158,7 +159,8 @@ export class ClientGuard {
     const stop = kind === 'mutate' ? undefined : caller.onRevoked(action, onRevoked, requestId)
     this.#open.set(id, (answer) => {
       stop?.()
-      if (answer !== undefined && isRateLimited(action)) caller.charge(0, answer.body.length)
+      if (answer !== undefined && isRateLimited(action))
+        caller.charge(0, answer.body.length, action)
       const outcome = outcomeOf(request, answer)
       if (outcome !== undefined) caller.record(action, outcome, requestId)
     })

@@ -1,5 +1,6 @@
 import type { Request } from '../../../base/protocol/request.ts'
 import type { PeerId } from '../../../base/transport/transport.ts'
+import type { HistoryRate } from '../../auth/history-rate.ts'
 import {
   type ParkOptions,
   type ReplyContent,
@@ -57,6 +58,7 @@ export class ActiveRequest implements Responder {
   parkedBytes = 0
   /** Set for a strong read at a busy leader; see `Reply.waitMs`. */
   spreadMs = 0
+  historyRate: HistoryRate | undefined
   readonly #tracker: RequestTracker
   readonly #isRead: boolean
   readonly #deadline: number

@@ -39,7 +39,7 @@ export function getKeyHistory(
   const map = backend.map()
   const done: Done = (outcome) => {
     const changes = outcome.ok ? outcome.changes : []
-    // The polls of a search do not count towards a rate, because they are those of a watch.
+    // The polls of a search count only for what they read of the history.
     backend.caller?.charge(
       1,
       changes.reduce((sum, change) => sum + bytesOfChange(change), 0)
