@@ -1,9 +1,9 @@
 import process from 'node:process'
 import { isError } from '../base/platform/errors.ts'
-import { concatBytes } from '../base/protocol/bytes.ts'
+import { concatBytes, utf8 } from '../base/protocol/bytes.ts'
 import { sinkFor } from './log-sink.ts'
 import { type CommandResult, EXIT, type StreamedResult, toCommandFailure } from './result.ts'
-import { escapeControls } from './table.ts'
+import { escapeControls, formatCbor } from './table.ts'
 
 const LINE_END = 0x0a
 
@@ -22,8 +22,10 @@ export async function printResult(
   return result.exitCode
 }
 
-/** Appends a missing newline on a terminal, so that the prompt starts on its own line. */
+/** On a terminal, decodes CBOR and appends a missing newline, so that the prompt starts a line. */
 export function plainBytes(value: Uint8Array, isTerminal: boolean): Uint8Array {
+  const text = isTerminal ? formatCbor(value) : undefined
+  if (text !== undefined) return utf8(`${text}\n`)
   if (!isTerminal || value.length === 0 || value.at(-1) === LINE_END) return value
   return concatBytes([value, Uint8Array.of(LINE_END)])
 }

@@ -1,4 +1,5 @@
 import { jsonBytes } from '../interfaces/http/json-bytes.ts'
+import { displayCbor } from '../layers/cbor/display.ts'
 
 export interface Column<R> {
   readonly header: string
@@ -47,19 +48,29 @@ function widthOf(text: string): number {
   return [...text].length + wide - marks
 }
 
-/** Formats a key or value as one word, quoted if necessary. Binary data is shown by its length. */
+/** Formats text as one word, quoted if necessary. Binary data, except CBOR, shows its length. */
 export function formatCell(bytes: Uint8Array): string {
   const text = jsonBytes(bytes)
-  if (typeof text !== 'string') return `(${bytes.length} bytes)`
+  if (typeof text !== 'string') return truncate(formatBytes(bytes))
   const word = /^[^\s"'#\p{Cc}\p{Cf}][^\s"'\p{Cc}\p{Cf}]*$/u.test(text) ? text : quote(text)
+  return truncate(word)
+}
+
+function truncate(word: string): string {
   return word.length <= CELL_LENGTH_MAX ? word : `${word.slice(0, CELL_LENGTH_MAX)}…`
 }
 
 /** Like `formatCell`, but never truncates, and does not quote text just for its spaces. */
 export function formatBytes(bytes: Uint8Array): string {
   const text = jsonBytes(bytes)
-  if (typeof text !== 'string') return `(${bytes.length} bytes)`
+  if (typeof text !== 'string') return formatCbor(bytes) ?? `(${bytes.length} bytes)`
   return /^[^"\p{Cc}\p{Cf}\u2028\u2029]*$/u.test(text) ? text : quote(text)
+}
+
+/** Returns undefined unless the cbor codec has written the bytes. */
+export function formatCbor(bytes: Uint8Array): string | undefined {
+  const text = displayCbor(bytes, 'line')
+  return text && escapeControls(text)
 }
 
 /** Quotes text as JSON, and escapes the control characters that `JSON.stringify` leaves. */

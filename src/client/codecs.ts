@@ -209,7 +209,7 @@ function isPlainArray(array: readonly unknown[]): boolean {
   return prototype === Array.prototype || (prototype !== null && Object.hasOwn(prototype, 'concat'))
 }
 
-function isPlain(object: object): boolean {
+export function isPlain(object: object): boolean {
   const prototype: object | null = Object.getPrototypeOf(object)
   if (prototype === Object.prototype || prototype === null) return true
   return Object.getPrototypeOf(prototype) === null && Object.hasOwn(prototype, 'isPrototypeOf')

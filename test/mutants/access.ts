@@ -182,6 +182,40 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     ]
   },
   {
+    id: 'M7060',
+    detectedBy: 'test/processes/node/rates.test.ts',
+    description: 'reads of the history cost nothing',
+    edits: [
+      {
+        file: 'src/core/replication/watches/watch-reply.ts',
+        from: 'this.#rate?.charge(bytesRead)',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M7061',
+    detectedBy: 'test/simulation/access/rates.test.ts',
+    description: 'each partition of a scan costs a request',
+    edits: [
+      { file: 'src/core/auth/caller.ts', from: 'pages / this.#context.partitions()', to: 'pages' }
+    ]
+  },
+  {
+    id: 'M7062',
+    detectedBy: 'test/processes/node/visitors.test.ts',
+    description: 'a visitor token is valid before its nbf',
+    edits: [{ file: 'src/core/auth/visitors.ts', from: 'nbf * 1_000 > latest', to: 'false' }]
+  },
+  {
+    id: 'M7063',
+    detectedBy: 'test/unit/layers/cbor/codec.test.ts',
+    description: 'the cbor codec drops the class of a value',
+    edits: [
+      { file: 'src/layers/cbor/encode.ts', from: 'object.constructor?.name === name', to: 'true' }
+    ]
+  },
+  {
     id: 'M4612',
     detectedBy: 'test/unit/core/replication/writes/lock-waits.test.ts',
     description: "a visitor's lock lasts for its TTL after its token has expired",

@@ -7,6 +7,7 @@ import { Key } from '../components/user-text.tsx'
 import { type Api, hasCode } from '../connection/api.ts'
 import { isAllowed, useLoad, useSession } from '../connection/session.ts'
 import { type ByteString, fromJson, toBase64url } from '../text/bytes.ts'
+import { cborAsText } from '../text/cbor.ts'
 import { count, dateTime, size } from '../text/format.ts'
 import { DownloadButton } from './download-button.tsx'
 import { BASE64URL, putBack, type StoredValue } from './records.ts'
@@ -147,9 +148,10 @@ function Row({
 }
 
 function Preview({ entry, bytes }: { entry: KeyVersion; bytes: ByteString }) {
+  const shown = useMemo(() => cborAsText(bytes, 'line') ?? bytes, [bytes])
   if (entry.valueType === 'redis') return <i>head of a Redis value</i>
   if (typeof entry.value !== 'string') return <i>{entry.contentEncoding ?? 'binary'}</i>
-  return bytes === '' ? <i>empty</i> : <Key bytes={firstBytes(bytes, PREVIEW_BYTES)} />
+  return bytes === '' ? <i>empty</i> : <Key bytes={firstBytes(shown, PREVIEW_BYTES)} />
 }
 
 function VersionDialog(props: HistoryProps & Closable & { entry: KeyVersion }) {

@@ -3,11 +3,12 @@ import { Segments } from '../components/controls.tsx'
 import { type Parent, Scroll } from '../components/layout.tsx'
 import { Json, UserLines } from '../components/user-text.tsx'
 import { type ByteString, decodeText, hexDump } from '../text/bytes.ts'
+import { cborAsText } from '../text/cbor.ts'
 import { size } from '../text/format.ts'
 import { isJson } from '../text/json.ts'
 import { msgpackAsJson } from '../text/msgpack.ts'
 
-type Format = 'JSON' | 'MessagePack' | 'Number' | 'Text' | 'Bytes'
+type Format = 'JSON' | 'CBOR' | 'MessagePack' | 'Number' | 'Text' | 'Bytes'
 
 const FIRST_BYTES = 4 * 1024
 const MORE_BYTES = 64 * 1024
@@ -18,7 +19,7 @@ export function Value({ label, bytes, children }: Parent & { label: string; byte
   const [chosen, choose] = useState<Format>()
   const [limit, setLimit] = useState(FIRST_BYTES)
   const format = formats.find((each) => each === chosen) ?? formats[0]
-  const shown = format === 'MessagePack' ? unpacked : bytes
+  const shown = format === 'MessagePack' || format === 'CBOR' ? unpacked : bytes
   const content = useMemo(() => contentOf(firstBytes(shown, limit), format), [shown, limit, format])
   return (
     <div>
@@ -48,12 +49,14 @@ export function Value({ label, bytes, children }: Parent & { label: string; byte
 export const firstBytes = (bytes: ByteString, limit: number): ByteString =>
   bytes.slice(0, limit) + bytes.slice(limit, limit + 3).replace(/[^\x80-\xbf].*/s, '')
 
-/** The first format is the default. `unpacked` is a MessagePack value as JSON. */
+/** The first format is the default. `unpacked` is a MessagePack or CBOR value as text. */
 function analyze(bytes: ByteString): { formats: [Format, ...Format[]]; unpacked?: ByteString } {
   const text = decodeText(bytes)
   if (/^-?(0|[1-9]\d{0,40})(\.\d+)?$/.test(text)) return { formats: ['Number', 'Text', 'Bytes'] }
   if (text.isWellFormed())
     return { formats: isJson(text) ? ['JSON', 'Text', 'Bytes'] : ['Text', 'Bytes'] }
+  const cbor = cborAsText(bytes, 'indented')
+  if (cbor !== undefined) return { unpacked: cbor, formats: ['CBOR', 'Bytes'] }
   const unpacked = msgpackAsJson(bytes)
   if (unpacked === undefined) return { formats: ['Bytes', 'Text'] }
   // A few random bytes are often a valid number, but rarely a valid map or array.
