@@ -1,4 +1,10 @@
-import { builtinTypeOf, concatBytes, toUint8Array, utf8 } from '../../base/protocol/bytes.ts'
+import {
+  builtinTypeOf,
+  concatBytes,
+  toUint8Array,
+  utf8,
+  utf8Text
+} from '../../base/protocol/bytes.ts'
 
 // Encodes column values so that their byte order is their natural order. No encoding is a prefix of
 // another, so a concatenation sorts by its first value, then by its second, and so on.
@@ -7,6 +13,9 @@ import { builtinTypeOf, concatBytes, toUint8Array, utf8 } from '../../base/proto
 const TYPE = { null: 1, boolean: 2, number: 3, bigint: 4, date: 5, string: 6, bytes: 7 } as const
 /** The length of an encoded value by its type. Strings and bytes end with a zero instead. */
 const LENGTHS = [undefined, 1, 2, 9, 10, 9] as const
+
+/** A part of a key from `packTuple`. Parts of different types sort in this order. */
+export type TuplePart = null | boolean | number | bigint | Date | string | Uint8Array
 
 export const ORDERED_TYPES = 'a string, number, bigint, boolean, Date or Uint8Array'
 
@@ -85,4 +94,39 @@ function encodeBytes(type: number, bytes: Uint8Array): Uint8Array {
     encoded[offset++] = byte <= 1 ? byte + 1 : byte
   }
   return encoded
+}
+
+/** Reverses `encodeValue`. For bytes that it has not written, the result is arbitrary. */
+export function decodeValue(encoded: Uint8Array): TuplePart | undefined {
+  const body = encoded.subarray(1)
+  switch (encoded[0]) {
+    case TYPE.null:
+      return null
+    case TYPE.boolean:
+      return body[0] === 1
+    case TYPE.number:
+      return decodeNumber(body)
+    case TYPE.bigint:
+      scratchBytes.set(body.subarray(1))
+      return body[0] === 0 ? scratch.getBigInt64(0) : scratch.getBigUint64(0)
+    case TYPE.date:
+      return new Date(decodeNumber(body))
+    case TYPE.string:
+      return utf8Text(decodeBytes(body))
+    default:
+      return decodeBytes(body)
+  }
+}
+
+function decodeNumber(body: Uint8Array): number {
+  const mask = (body[0] ?? 0) < 0x80 ? 0xff : 0
+  scratchBytes.set(body.map((byte, i) => byte ^ (i === 0 ? mask | 0x80 : mask)))
+  return scratch.getFloat64(0)
+}
+
+function decodeBytes(body: Uint8Array): Uint8Array {
+  const bytes: number[] = []
+  for (let i = 0; i < body.length - 1; i++)
+    bytes.push(body[i] === 1 ? (body[++i] as number) - 1 : (body[i] as number))
+  return Uint8Array.from(bytes)
 }

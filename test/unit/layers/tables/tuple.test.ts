@@ -2,6 +2,7 @@ import { Buffer } from 'node:buffer'
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { encodeTuple, encodeValue, splitTuple } from '../../../../src/layers/tables/tuple.ts'
+import { packTuple, unpackTuple } from '../../../../src/layers/tables/tuple-keys.ts'
 
 const encode = (...values: unknown[]): Uint8Array => encodeTuple(values) as Uint8Array
 
@@ -15,6 +16,9 @@ test.each<[string, fc.Arbitrary<number | bigint | string | Date>]>([
     const expected = Number(a > c) - Number(a < c) || Number(b > d) - Number(b < d)
     expect(Buffer.compare(encode(a, b), encode(c, d))).toBe(expected)
     expect(splitTuple(encode(a, null, b))).toEqual([encode(a), encode(null), encode(b)])
+    const parts = [a === 0 ? 0 : a, null, true, Uint8Array.of(1, 0, 2)]
+    expect(packTuple(parts)).toEqual(encode(...parts))
+    expect(unpackTuple(packTuple(parts))).toEqual(parts)
   })
   fc.assert(property, { seed: 1 })
 })
@@ -36,4 +40,17 @@ test('values without an order have no encoding', () => {
   for (const value of [Number.NaN, new Date(Number.NaN), [], {}, '\ud800', 2n ** 64n]) {
     expect(encodeValue(value)).toBeUndefined()
   }
+})
+
+test('a plain key refuses missing parts, and only a whole tuple is unpacked', () => {
+  expect(() => packTuple(['a', undefined as never])).toThrow('part 1 of the tuple (undefined)')
+  expect(() => unpackTuple('a' as never)).toThrow('keyBytes')
+  const truncated = ['a', 1, 1n, true].map((part) => packTuple([part]).subarray(0, -1))
+  for (const key of [
+    ...truncated,
+    Buffer.from('o/1'),
+    Uint8Array.of(2, 2),
+    Uint8Array.of(6, 255, 0)
+  ])
+    expect(() => unpackTuple(key)).toThrow('not a tuple')
 })

@@ -1,0 +1,42 @@
+import { concatBytes, equalBytes, toUint8Array } from '../../base/protocol/bytes.ts'
+import { invalid } from '../../base/protocol/errors.ts'
+import { describeValue } from '../../client/codecs.ts'
+import { decodeValue, encodeValue, ORDERED_TYPES, splitTuple, type TuplePart } from './tuple.ts'
+
+/**
+ * Returns a key that sorts by its first part, then by its second, and so on. Numbers, bigints and
+ * dates sort by value. The key of the leading parts is a prefix of exactly the keys that have them.
+ * @example
+ * await kv.put(packTuple(['orders', 'ada', 10]), order)
+ * kv.scan({ prefix: packTuple(['orders', 'ada']) })
+ */
+export function packTuple(parts: readonly TuplePart[]): Uint8Array {
+  if (!Array.isArray(parts)) throw invalid(`packTuple needs an array, not ${describeValue(parts)}`)
+  return concatBytes(Array.from(parts, packPart))
+}
+
+function packPart(part: unknown, index: number): Uint8Array {
+  const encoded = part === undefined ? undefined : encodeValue(part)
+  if (encoded !== undefined) return encoded
+  throw invalid(
+    `part ${index} of the tuple (${describeValue(part)}) has no order; use null or ` +
+      `${ORDERED_TYPES}. Strings and dates must be valid, and bigints must fit in 64 bits`
+  )
+}
+
+/**
+ * Returns the parts of a key from `packTuple`. Throws `invalid_argument` for any other key.
+ * @example
+ * const [, customer, number] = unpackTuple(entry.keyBytes)
+ */
+export function unpackTuple(key: Uint8Array): TuplePart[] {
+  const bytes = toUint8Array(key)
+  if (bytes === undefined)
+    throw invalid(`unpackTuple needs the keyBytes of an entry, not ${describeValue(key)}`)
+  return splitTuple(bytes).map((encoded, index) => {
+    const part = decodeValue(encoded)
+    const again = encodeValue(part)
+    if (part !== undefined && again !== undefined && equalBytes(again, encoded)) return part
+    throw invalid(`the key is not a tuple from packTuple: part ${index} is malformed`)
+  })
+}
