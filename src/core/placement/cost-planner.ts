@@ -25,7 +25,7 @@ export interface LayoutInput extends PlanInput {
   readonly settings: Pick<ClusterSettings, 'partitions' | 'replicas' | 'placement'>
   /** The target to adapt. Without one, the number of copies is not limited. */
   readonly previous: Layout | undefined
-  /** 0 sets no limit: the node is yet to report, or its disk is low and it gets a substitute. */
+  /** 0 sets no limit: the node is unreachable or its disk is low, so it gets a substitute. */
   readonly roomBytesOf?: ((node: NodeId) => number) | undefined
 }
 
@@ -83,11 +83,10 @@ export function rebalance(
 /** Where no single move helps, a large partition is exchanged for smaller ones. */
 function dealEvenly(dealer: Dealer, costs: Costs): Layout {
   let best = dealer.evenOut().layout
+  const helps = (layout: Layout): boolean => isClearlyBetter(layout, best, costs)
   while (isUneven(best, costs)) {
-    let next = dealer.swap().layout
-    if (!isClearlyBetter(next, best, costs)) next = dealer.separateLargest().evenOut().layout
-    if (!isClearlyBetter(next, best, costs)) break
-    best = next
+    if (!dealer.swap(helps) && !helps(dealer.separateLargest().evenOut().layout)) break
+    best = dealer.layout
   }
   return best
 }

@@ -132,11 +132,14 @@ export class Dealer {
     return this
   }
 
-  /** Swaps the two partitions that leave the fullest of their nodes lowest, if that helps it. */
-  swap(): this {
+  /**
+   * Swaps the two partitions that leave the fullest of their nodes lowest, if the result is worth
+   * the copies. Returns whether it did.
+   */
+  swap(isWorthwhile: (layout: Layout) => boolean): boolean {
     const peakOf = ({ nodes }: DealtSet): number => Math.max(...nodes.map((node) => fillOf([node])))
     const highest = Math.max(...this.#sets.map(peakOf))
-    if (highest <= SWAP_FILL_MIN) return this
+    if (highest <= SWAP_FILL_MIN) return false
     const candidates = (sets: readonly DealtSet[]): number[] =>
       sets.flatMap(({ partitions }) => partitions.slice(0, CANDIDATES / 4)).slice(0, CANDIDATES)
     const emptiestFirst = this.#sets.toSorted((a, b) => peakOf(a) - peakOf(b))
@@ -151,12 +154,15 @@ export class Dealer {
         if (peak < best.peak && this.#mayMove(large, to) && this.#mayMove(small, from))
           best = { peak, pair: [large, small] }
       }
-    if (best.pair === undefined) return this
+    if (best.pair === undefined) return false
     const [large, small] = best.pair
+    const { layout } = this
+    const swapped = layout.with(large, layout[small] ?? []).with(small, layout[large] ?? [])
+    if (!isWorthwhile(swapped)) return false
     const from = this.#setOf[large] as DealtSet
     this.#assign(large, this.#setOf[small] as DealtSet)
     this.#assign(small, from)
-    return this
+    return true
   }
 
   /** Moves partitions off `node` until it holds at most `bytesMax`, as far as others have room. */
