@@ -227,7 +227,7 @@ async function waitForMoves(
     const line =
       progress.describe(placement, router.clock.monotonic()) ||
       (hasLogChanges(placement.view.map) ? LOGS_CHANGING : '') ||
-      describeUnderReplicated(placement)
+      (isPlacementSettled(placement) ? describeUnderReplicated(placement) : '')
     if (showsProgress && line !== previousLine && line !== '') await writeStdout(`${line}\n`)
     previousLine = line
     await pause(router.timers, POLL_INTERVAL_MS, signal)

@@ -8,6 +8,7 @@ import {
   SYSTEM_GROUP
 } from '../../base/protocol/ids.ts'
 import { groupsByLog, placementOf } from '../../base/protocol/log-placement.ts'
+import { copiedBytesOf } from '../../core/replication/space/footprints.ts'
 
 const ESTIMATE_AFTER_MS = 5_000
 /** The share of the work that must be done first, if it is measured in bytes or else in moves. */
@@ -17,7 +18,8 @@ const COPY_BYTES_MIN = 64 * 1024
 
 interface Copy {
   readonly bytes: number
-  readonly copiedBytes: number
+  /** How much of it each running transfer has sent, from 0 to 1, by receiver. */
+  readonly shares: ReadonlyMap<NodeId, number>
 }
 
 interface Move {
@@ -90,7 +92,7 @@ export class MoveEstimate {
       for (const node of wanted) {
         const member = (running.get(group) ?? placed).find((one) => one.node === node)
         // A snapshot that has arrived is no longer reported, while its move goes on.
-        const sent = member && copy?.copiedBytes ? copy.copiedBytes / copy.bytes : undefined
+        const sent = member && copy?.shares.get(node)
         if (!member?.voter) shares.set(node, sent ?? shares.get(node) ?? 0)
         else if (isReported && shares.has(node)) shares.set(node, 1)
       }
@@ -123,20 +125,29 @@ export class MoveEstimate {
 
 /** Gives each partition its part of its log, which stays right when that log is split. */
 function copiesIn({ map, reports }: ClusterView): ReadonlyMap<GroupId, Copy> {
-  const footprints = [...(reports?.values() ?? [])].flatMap(({ space }) => space?.footprints ?? [])
+  const all = [...(reports?.values() ?? [])]
+  const footprints = all.flatMap(({ space }) => space?.footprints ?? [])
+  const transfers = Map.groupBy(
+    all.flatMap(({ snapshots = [] }) => snapshots),
+    ({ log }) => log
+  )
   const logs = groupsByLog(map)
   return new Map(
     footprints.flatMap(({ log, dataBytes, historyDiskBytes, copiedBytes }) => {
-      const groups = logs.get(log) ?? []
+      const groups = (logs.get(log) ?? []).toSorted((a, b) => a - b)
       const sizes = groups.map((group) => map.balance?.bytes?.[partitionOfGroup(group)] || 1)
-      const total = sum(sizes)
-      return groups.map((group, i) => {
-        const partOf = (bytes: number): number => (bytes * (sizes[i] as number)) / total
-        return [
-          group,
-          { bytes: partOf(dataBytes + historyDiskBytes), copiedBytes: partOf(copiedBytes) }
-        ]
-      })
+      const [bytes, total] = [dataBytes + historyDiskBytes, sum(sizes)]
+      const parts = sizes.map((size) => (bytes * size) / total)
+      const running = transfers.get(log) ?? []
+      // The leader's figure is that of the slowest transfer, but needs no sizes in the map.
+      const usesSizes = total > groups.length || running.length > 1
+      const shares = new Map(
+        running.map(({ node, progress }) => {
+          const copied = progress && usesSizes ? copiedBytesOf(parts, progress) : copiedBytes
+          return [node, copied / Math.max(1, bytes)]
+        })
+      )
+      return groups.map((group, i) => [group, { bytes: parts[i] as number, shares }])
     })
   )
 }

@@ -21,7 +21,7 @@ export interface TransferProgress {
   /** The last entry that the snapshot covers. */
   readonly index: number
   readonly acknowledgedBytes: number
-  /** The partitions that have been sent, and the bytes of the next one. */
+  /** The partitions that have been acknowledged, and the bytes of the next one. */
   readonly partitions: number
   readonly bytes: number
 }

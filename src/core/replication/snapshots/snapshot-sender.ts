@@ -20,7 +20,6 @@ import type { Manifest } from './manifest.ts'
 import { encodeManifest, SnapshotCheck } from './manifest.ts'
 import type { TransferPace } from './transfer-pace.ts'
 
-const NOTHING = new Uint8Array(0)
 /**
  * A transfer resumes if its link returns within this time. Otherwise a large snapshot would never
  * complete over an unstable link. While the log is too large, ABSENT_MS applies instead.
@@ -77,10 +76,13 @@ interface SenderOptions {
   readonly view: GroupView
 }
 
+type Position = Pick<TransferProgress, 'partitions' | 'bytes'>
+
 interface Chunk {
   readonly sequence: number
   readonly last: boolean
   readonly page: Uint8Array
+  readonly end: Position
 }
 
 /**
@@ -90,6 +92,7 @@ interface Chunk {
 export class SnapshotSender {
   readonly options: SenderOptions
   readonly #sent = { partitions: 0, bytes: 0 }
+  #acknowledged: Position = { ...this.#sent }
   readonly #deps: SenderDeps
   readonly #metadata: Uint8Array
   readonly #check: SnapshotCheck
@@ -127,7 +130,7 @@ export class SnapshotSender {
 
   get progress(): TransferProgress {
     const { index } = this.options.manifest
-    return { index, acknowledgedBytes: this.#acknowledgedBytes, ...this.#sent }
+    return { index, acknowledgedBytes: this.#acknowledgedBytes, ...this.#acknowledged }
   }
 
   /** Whether the follower is connected but does not reply. */
@@ -154,9 +157,10 @@ export class SnapshotSender {
       return
     }
     while (this.#unacknowledged.length > 0 && (this.#unacknowledged[0]?.sequence ?? 0) < next) {
-      const { length } = this.#unacknowledged.shift()?.page ?? NOTHING
-      this.#unacknowledgedBytes -= length
-      this.#acknowledgedBytes += length
+      const { page, end } = this.#unacknowledged.shift() as Chunk
+      this.#unacknowledgedBytes -= page.length
+      this.#acknowledgedBytes += page.length
+      this.#acknowledged = end
     }
     this.#resendWindow()
     this.#fill()
@@ -273,7 +277,7 @@ export class SnapshotSender {
     const page = encodeStatePage(this.#waiting.splice(0, count))
     this.#waitingBytes -= bytes
     const last = this.#readAll && this.#waiting.length === 0
-    const chunk = { sequence: this.#sequence++, last, page }
+    const chunk = { sequence: this.#sequence++, last, page, end: { ...this.#sent } }
     this.#lastSent = last
     this.#sentAt = this.#deps.now()
     if (this.#unacknowledged.length === 0) this.#lastReplyAt = this.#sentAt

@@ -140,3 +140,11 @@ test('a transfer fails after ten seconds without a reply', () => {
   transfer.advance(100)
   expect(transfer.ended).toBe(false)
 })
+
+test('the progress omits the chunks that are on their way', () => {
+  const transfer = new Transfer(leader())
+  expect([transfer.chunks, transfer.sender.progress.bytes]).toEqual([2, 0])
+  transfer.acknowledge(1)
+  const [key, value] = records()[0] as StateEntry
+  expect(transfer.sender.progress.bytes).toBe(key.length + value.length)
+})
