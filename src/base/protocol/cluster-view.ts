@@ -180,3 +180,13 @@ function readVersions(reader: ByteReader, map: ClusterMap): ReadonlyMap<NodeId, 
   const versions = map.nodes.map(({ id }) => [id, reader.varint()] as const)
   return new Map(versions.filter(([, version]) => version > 0))
 }
+
+/** The moves to new nodes that `later` begins, as they are before their first step. */
+export function movesBetween(earlier: ClusterMap, later: ClusterMap): readonly GroupMove[] {
+  if (earlier.epoch >= later.epoch) return []
+  const placed = new Map(later.placements.map(({ group, members }) => [group, members]))
+  return earlier.placements.flatMap(({ group, members }) => {
+    const isNew = ({ node }: Member): boolean => !members.some((one) => one.node === node)
+    return placed.get(group)?.some(isNew) ? { group, members, sentBytes: 0 } : []
+  })
+}

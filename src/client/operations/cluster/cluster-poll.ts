@@ -1,6 +1,11 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
-import { type ClusterView, decodeClusterView } from '../../../base/protocol/cluster-view.ts'
+import {
+  type ClusterView,
+  decodeClusterView,
+  type GroupMove,
+  movesBetween
+} from '../../../base/protocol/cluster-view.ts'
 import { CODES, type Failure, failure } from '../../../base/protocol/errors.ts'
 import { type HealthReport, NO_PROBLEMS } from '../../../base/protocol/health/report.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
@@ -42,7 +47,7 @@ export function pollCluster(
     const onOutcome = (outcome: CallOutcome<'view'>): void => {
       const view = viewIn(outcome)
       if (view !== undefined) views.set(node, view)
-      if (--remaining === 0) done(combine(views))
+      if (--remaining === 0) done(combineViews(views))
       else queryNext()
     }
     cancels.push(context.call({ kind: 'view', node }, options, onOutcome))
@@ -63,7 +68,7 @@ function viewIn(outcome: CallOutcome<'view'>): ClusterView | undefined {
   }
 }
 
-function combine(views: Views): PollOutcome {
+export function combineViews(views: Views): PollOutcome {
   const all = [...views.values()]
   const [newest] = all.toSorted((a, b) => b.map.epoch - a.map.epoch)
   if (newest === undefined) return { ok: false, failure: NO_ANSWER }
@@ -83,8 +88,8 @@ function combine(views: Views): PollOutcome {
     unreachable: nodes.filter((node) => views.get(node)?.unreachable.includes(node) ?? true),
     low: nodes.filter((node) => views.get(node)?.low.includes(node)),
     full: nodes.filter((node) => views.get(node)?.full.includes(node)),
-    moving: [...views].flatMap(([node, { moving }]) =>
-      moving.filter(({ group }) => leaders[group] === node)
+    moving: [...views].flatMap(([node, each]) =>
+      movesIn(each, newest).filter(({ group }) => leaders[group] === node)
     ),
     waiting: (views.get(leaders[0] ?? '') ?? newest).waiting,
     versions: new Map([...views.keys()].map((node) => [node, versionOf(node, all)])),
@@ -95,6 +100,12 @@ function combine(views: Views): PollOutcome {
     loads: new Map(all.flatMap(({ loads = [] }) => [...loads]))
   }
   return { ok: true, view }
+}
+
+/** A leader with an older map is yet to learn of the moves that the newest one begins. */
+function movesIn({ map, moving }: ClusterView, newest: ClusterView): readonly GroupMove[] {
+  const known = new Set(moving.map(({ group }) => group))
+  return [...moving, ...movesBetween(map, newest.map).filter(({ group }) => !known.has(group))]
 }
 
 const versionOf = (node: NodeId, views: readonly ClusterView[]): number =>

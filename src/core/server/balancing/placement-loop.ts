@@ -2,7 +2,7 @@ import type { Clock, Timers } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { ClusterMap, Member } from '../../../base/protocol/cluster-map.ts'
 import type { PlacementChange, PlacementStatus } from '../../../base/protocol/cluster-operation.ts'
-import type { GroupMove } from '../../../base/protocol/cluster-view.ts'
+import { type GroupMove, movesBetween } from '../../../base/protocol/cluster-view.ts'
 import { isServedVersion } from '../../../base/protocol/handshake.ts'
 import type { Delay } from '../../../base/protocol/health/delays.ts'
 import { type GroupId, type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
@@ -180,6 +180,7 @@ export class PlacementLoop {
     const { self, nodeReplicas, moveTracker, isWorking, map: latest } = this.#deps
     const map = latest()
     if (map === undefined || !isServedVersion(map.clusterVersion)) return
+    moveTracker.onMap(map)
     this.#advanceMoves(STEPS_PER_TICK)
     if (now >= this.#measureAt) {
       this.#measureAt = now + CHECK_MS
@@ -290,6 +291,17 @@ export class MoveTracker {
   readonly #groups = new Map<GroupId, GroupReport>()
   /** The latest report of each node. Only its groups can have an entry of that node. */
   readonly #reports = new Map<NodeId, LeaderReport>()
+  /** The members that each group had before the map of `epoch` gave it a new node. */
+  readonly #former = new Map<GroupId, { readonly epoch: number; readonly move: GroupMove }>()
+  #map: ClusterMap | undefined
+
+  onMap(map: ClusterMap): void {
+    const previous = this.#map
+    if (previous !== undefined && previous.epoch >= map.epoch) return
+    this.#map = map
+    for (const move of movesBetween(previous ?? map, map))
+      this.#former.set(move.group, { epoch: map.epoch, move })
+  }
 
   onReport(node: NodeId, report: LeaderReport): void {
     this.forget(node)
@@ -328,10 +340,14 @@ export class MoveTracker {
     return move?.members.filter(({ voter }) => voter).map(({ node }) => node)
   }
 
-  movesIn({ placements }: ClusterMap): readonly GroupMove[] {
-    return placements.flatMap(({ group, members, log = group }) => {
+  /** Includes the moves that `map` has begun since the reports of their leaders. */
+  movesIn(map: ClusterMap): readonly GroupMove[] {
+    this.onMap(map)
+    return map.placements.flatMap(({ group, members, log = group }) => {
       const entry = this.#groups.get(group)
-      if (entry?.isMoving !== true) return []
+      if (entry === undefined) return []
+      const former = this.#former.get(group)
+      if (!entry.isMoving) return former && entry.report.epoch < former.epoch ? former.move : []
       const moveOf = (id: GroupId) => entry.report.moves.find((move) => move.group === id)
       return moveOf(group) ?? { group, members: moveOf(log)?.members ?? members, sentBytes: 0 }
     })
