@@ -326,5 +326,35 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
         to: 'true ||'
       }
     ]
+  },
+  {
+    id: 'M6905',
+    detectedBy: 'test/unit/core/placement/balancer.test.ts',
+    description: 'a plan by size does not wait for the room of a new node',
+    edits: [
+      {
+        file: 'src/core/placement/placement-driver.ts',
+        from: '!isDead(id) && isEmpty(map, id)',
+        to: 'false'
+      }
+    ]
+  },
+  {
+    id: 'M6906',
+    detectedBy: 'test/unit/core/placement/balancer.test.ts',
+    description: 'running copies take up no room in a plan',
+    edits: [{ file: 'src/core/placement/room.ts', from: '!voters.includes(node)', to: 'false' }]
+  },
+  {
+    id: 'M6907',
+    detectedBy: 'test/simulation/cluster/replacement-wait.test.ts',
+    description: 'a status omits a move until its leader reports it',
+    edits: [
+      {
+        file: 'src/core/server/balancing/placement-loop.ts',
+        from: 'entry.report.epoch < former.epoch',
+        to: 'false'
+      }
+    ]
   }
 ]

@@ -16,6 +16,7 @@ import { heldBy } from './costs.ts'
 import { relayRefusal } from './last-relays.ts'
 import { planLogs } from './log-planner.ts'
 import { logsOf } from './logs.ts'
+import { roomAfterMoves } from './room.ts'
 import { currentTarget, layoutOf, planTarget, type Target, targetOf } from './target.ts'
 
 interface PlannedMove {
@@ -80,7 +81,10 @@ export function computePlan(
     if (refusal !== undefined) return failure('too_few_nodes', refusal)
     map = changed
   }
-  const roomBytesOf = (node: NodeId): number => view.reports?.get(node)?.roomBytes ?? 0
+  const roomBytesOf = roomAfterMoves(map, {
+    roomBytesOf: (node) => view.reports?.get(node)?.roomBytes ?? 0,
+    votersInMove: (log) => now.get(log)
+  })
   const outcome = mapAt(map, planTarget(map, [], roomBytesOf).groups)
   const plan = diffPlacements(map, now, outcome)
   if (!changes.some(isPreference)) return plan

@@ -11,7 +11,7 @@ import {
   computePlan,
   lackOfRoom
 } from '../../../../src/core/placement/preview.ts'
-import { DrivenMap, nodesOf } from './driven-map.ts'
+import { DrivenMap, nodesOf, UNREACHABLE_MS } from './driven-map.ts'
 
 const MIB = 2 ** 20
 const GIB = 2 ** 30
@@ -264,4 +264,36 @@ test('a new leader respects the room, although it has listed its moves before', 
   driver.pendingMoves(cluster.map)
   cluster.settle({ roomBytesOf: (node) => (node === 'n6' ? 4 : 100) * GIB }, driver)
   expect(cluster.loadOf('n6')).toBeLessThan(4)
+})
+
+test('a plan by size waits for the room of a new node, but not for a dead one', () => {
+  const joined = () => {
+    const { cluster } = start(6)
+    cluster.resize(sizesOf(() => GIB)).join(...nodesOf(7).slice(6))
+    cluster.dead.add('n6')
+    return cluster
+  }
+  const withRoom = (bytes: number): Partial<ClusterHealth> => ({
+    roomBytesOf: (node) => (node === 'n6' ? bytes : 100 * GIB)
+  })
+  const [cluster, driver] = [joined(), new PlacementDriver()]
+  cluster.settle({ ...withRoom(0), now: 1_000 - UNREACHABLE_MS }, driver)
+  cluster.dead.clear()
+  cluster.settle(withRoom(4 * GIB), driver)
+  expect(cluster.loadOf('n6')).toBe(2)
+
+  const repaired = joined().lose('n0')
+  repaired.settle(withRoom(0))
+  expect(repaired.loadOf('n0')).toBe(0)
+})
+
+test('replicas that are yet to be copied take up room in the next plan', () => {
+  const { cluster } = start(6)
+  const roomBytesOf = (node: string): number => (node === 'n6' ? 29 : 100) * GIB
+  cluster.resize(sizesOf(() => GIB)).join(...nodesOf(7).slice(6))
+  cluster.settle({ roomBytesOf })
+  const votersInMove = () => nodesOf(6).map(({ id }) => id)
+  cluster.apply({ type: 'remove', node: 'n0' }).step({ roomBytesOf, votersInMove })
+  cluster.settle()
+  expect(cluster.loadOf('n6')).toBeLessThan(29)
 })

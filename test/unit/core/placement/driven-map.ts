@@ -19,7 +19,7 @@ import { nodeRecord } from '../../../support/state/cluster-maps.ts'
 
 const STEPS_MAX = 500
 /** How long the nodes that do not work have been unreachable. */
-const UNREACHABLE_MS = 20_000
+export const UNREACHABLE_MS = 20_000
 
 export const nodesOf = (count: number, more = (_: number): Partial<NodeRecord> => ({})) =>
   Array.from({ length: count }, (_, i) => nodeRecord(`n${i}`, more(i)))
