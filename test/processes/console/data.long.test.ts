@@ -6,6 +6,7 @@ import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest'
 import type { NodeProcess } from '../../../cluster/nodes.ts'
 import type { KeyListing } from '../../../src/base/protocol/inspection/api.ts'
 import { connect, msgpack } from '../../../src/client/index.ts'
+import { cbor } from '../../../src/layers/cbor/index.ts'
 import { queue } from '../../../src/layers/queue/queue.ts'
 import { get, NodeSandbox, put, READY_MS_MAX } from '../../support/processes/harness.ts'
 import {
@@ -172,6 +173,14 @@ test('a slow listing shows its first rows, and then all', async () => {
   await expectText(region(page, 'Keys'), /TTL slow:2 .* Reading 3 more partitions/)
   rest.resolve()
   await expectText(region(page, 'Keys'), /slow:1 .* slow:2 .* 2 keys/)
+})
+
+test('a value of the cbor codec is shown with its types', async () => {
+  const seeds = await node.listening()
+  await using kv = await connect({ seeds, codec: cbor(), timeout: READY_MS_MAX })
+  await kv.put('typed', new Map([[1n, new Set(['<b>'])]]))
+  const page = await open(`${url}/ui/#keys?key=typed`)
+  await expectText(region(page, 'Value'), 'Map { 1n: Set [ "<b>" ] }')
 })
 
 test('the msgpack codec can read its values and counters after an edit', async () => {
