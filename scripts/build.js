@@ -15,7 +15,14 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 
 const SOURCES = ['package-lock.json', 'tsconfig.json', 'tsconfig.build.json', 'src', 'scripts']
-const BUILD_TOOLS = ['typescript', 'esbuild', '@types/node', '@types/snappyjs', '@types/ws']
+const BUILD_TOOLS = [
+  'typescript',
+  'esbuild',
+  '@types/node',
+  '@types/react',
+  '@types/snappyjs',
+  '@types/ws'
+]
 const INSTALL_FLAGS = ['--ignore-scripts', '--prefer-offline', '--no-audit', '--no-fund']
 const COMPILER = join('node_modules', 'typescript', 'bin', 'tsc')
 /** Replaces `dist` only when it is complete, so that an interrupted build keeps the old one. */

@@ -3,6 +3,7 @@
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join, relative, resolve, sep } from 'node:path'
 import { build } from 'esbuild'
+import { buildForBrowsers } from './browser.js'
 import { bundledPackages } from './bundled-packages.js'
 import { bundleConsole } from './console.js'
 import { embeddedFiles } from './embedded-files.js'
@@ -16,6 +17,7 @@ const { dependencies, optionalDependencies, exports } = manifest
 const sourceOf = (file) => file?.replace(/^\.\/dist\/(?:browser\/)?(.*)\.js$/, 'src/$1.ts') ?? []
 const entryPointsFor = (condition) =>
   Object.values(exports).flatMap((files) => sourceOf(files[condition]))
+const PEERS = Object.keys(manifest.peerDependencies)
 const THREAD = 'interfaces/redis/long-calls/thread-main'
 /** Loaded by path, by bin/keymesh.js, as child processes or as threads. */
 const SCRIPTS = [
@@ -32,7 +34,7 @@ const COMMON = {
   target: 'node22',
   // These packages stay in node_modules. All others are bundled, so that users run
   // the versions that were tested.
-  external: Object.keys({ ...dependencies, ...optionalDependencies }),
+  external: [...Object.keys({ ...dependencies, ...optionalDependencies }), ...PEERS],
   // The `paths` of tsconfig.json are for types only.
   tsconfigRaw: { compilerOptions: { verbatimModuleSyntax: true } },
   outbase: SRC,
@@ -106,38 +108,6 @@ async function bundleThread() {
   return outputFiles[0].text
 }
 
-/** Puts the files of src/client/browser in the place of modules that are unfit for browsers. */
-const browserModules = {
-  name: 'browser-modules',
-  setup(plugin) {
-    const resolveDir = join(SRC, 'client', 'browser')
-    const replace = (filter, file) =>
-      plugin.onResolve({ filter }, () => ({ path: join(resolveDir, file) }))
-    replace(/\/connectors\/libp2p\.ts$/, 'libp2p.ts')
-    replace(/\/byte-string\.ts$/, 'byte-string.ts')
-    replace(/^msgpackr\/pack$/, 'msgpack-writer.ts')
-    replace(/\/tracing\.ts$/, 'tracing.ts')
-    replace(/\/(internal-calls|internal-operations|snapshot|view-health)\.ts$/, 'omissions.ts')
-    // Edge runtimes, and pages with a content security policy, may not compile WebAssembly.
-    plugin.onLoad({ filter: /xxhash-wasm\.js$/ }, () => ({
-      contents: 'export default async () => undefined'
-    }))
-  }
-}
-
-/** The entry points for browsers and edge runtimes. Any other import of Node.js fails the build. */
-function bundleForBrowsers() {
-  return build({
-    ...LIBRARY,
-    entryPoints: entryPointsFor('browser'),
-    platform: 'browser',
-    target: 'es2023',
-    external: [],
-    outdir: join(DIST, 'browser'),
-    plugins: [browserModules]
-  })
-}
-
 async function bundleCommand() {
   const result = await build({
     ...COMMON,
@@ -171,7 +141,12 @@ function bundleScripts() {
 const consoleResult = await bundleConsole(DIST)
 const results = await Promise.all([
   bundleLibrary(),
-  bundleForBrowsers(),
+  buildForBrowsers({
+    ...LIBRARY,
+    entryPoints: entryPointsFor('browser'),
+    external: PEERS,
+    outdir: join(DIST, 'browser')
+  }),
   bundleCommand(),
   bundleScripts()
 ])

@@ -1,0 +1,56 @@
+// The build for browsers and edge runtimes. It has one file per module, because a bundler can drop
+// an unused file as a whole, but must keep each top-level call in a file that it uses.
+import { writeFileSync } from 'node:fs'
+import { dirname, join, relative, resolve, sep } from 'node:path'
+import { build } from 'esbuild'
+
+/** The files of src/client/browser that replace modules that are unfit for browsers. */
+const SUBSTITUTES = [
+  [/\/connectors\/libp2p\.ts$/, 'libp2p.ts'],
+  [/\/byte-string\.ts$/, 'byte-string.ts'],
+  [/^msgpackr\/pack$/, 'msgpack-writer.ts'],
+  [/\/tracing\.ts$/, 'tracing.ts'],
+  [/\/(internal-calls|internal-operations|snapshot|view-health)\.ts$/, 'omissions.ts']
+]
+/** All other modules affect only their own exports. */
+const MANIFEST = { type: 'module', sideEffects: ['./base/platform/async-dispose.js'] }
+
+/** The source file that an import means, or undefined for a package. */
+function sourceOf({ path, resolveDir }) {
+  const substitute = SUBSTITUTES.find(([pattern]) => pattern.test(path))?.[1]
+  if (substitute !== undefined) return resolve('src/client/browser', substitute)
+  return path.endsWith('.ts') ? resolve(resolveDir, path) : undefined
+}
+
+const browserModules = (resolveSource) => ({
+  name: 'browser-modules',
+  setup(plugin) {
+    plugin.onResolve({ filter: /./ }, (request) => {
+      const source = request.kind === 'entry-point' ? undefined : sourceOf(request)
+      return source && resolveSource(source, request.importer)
+    })
+    // Edge runtimes, and pages with a content security policy, may not compile WebAssembly.
+    plugin.onLoad({ filter: /xxhash-wasm\.js$/ }, () => ({
+      contents: 'export default async () => undefined'
+    }))
+  }
+})
+
+function asSeparateFile(source, importer) {
+  const path = relative(dirname(importer), source).replaceAll(sep, '/').replace(/\.ts$/, '.js')
+  return { path: path.startsWith('.') ? path : `./${path}`, external: true }
+}
+
+/** Any import of a Node.js module fails the build. */
+export async function buildForBrowsers(library) {
+  const options = { ...library, platform: 'browser', target: 'es2023' }
+  const plugins = [browserModules((path) => ({ path }))]
+  const { metafile } = await build({ ...options, plugins, write: false })
+  const result = await build({
+    ...options,
+    entryPoints: Object.keys(metafile.inputs).filter((file) => file.startsWith('src/')),
+    plugins: [browserModules(asSeparateFile)]
+  })
+  writeFileSync(join(options.outdir, 'package.json'), JSON.stringify(MANIFEST))
+  return result
+}
