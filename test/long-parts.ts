@@ -60,7 +60,13 @@ const PROCESS_FOLDERS: Readonly<Record<string, ProcessFolder>> = {
   backup: { paths: BACKUP },
   cli: { paths: src('cli') },
   cluster: { paths: [...CLUSTER, ...REQUESTS], shards: 2 },
-  console: { paths: src('interfaces/console', 'interfaces/inspection'), packages: ['chromium'] },
+  console: {
+    paths: [
+      ...src('interfaces/console', 'interfaces/inspection', 'layers/react', 'client'),
+      'scripts/'
+    ],
+    packages: ['chromium']
+  },
   deployment: { paths: [...PACKAGE, 'cluster/deploy/'] },
   docs: { paths: ['README.md', 'docs/', 'test/docs/'] },
   files: {

@@ -18,7 +18,7 @@ import {
   checkSignal,
   checkTimeout
 } from './arguments.ts'
-import { TokenRefresh } from './auth/token-refresh.ts'
+import { LOGGED_OUT, TokenRefresh } from './auth/token-refresh.ts'
 import { throwWithCallers } from './callers.ts'
 import { jsonOrText } from './codecs.ts'
 import type { Connector } from './connectors/connector.ts'
@@ -27,8 +27,10 @@ import { readToken } from './connectors/token-option.ts'
 import { isSocketUrl, socketConnector } from './connectors/websocket.ts'
 import type { Codec } from './key-api.ts'
 import { backendOf, type Defaults, openKeyMesh } from './keymesh.ts'
+import { openReader } from './reader.ts'
+import type { KeyMeshReader } from './reader-api.ts'
 import { RequestRouter } from './routing/request-router.ts'
-import type { RouterOptions } from './routing/types.ts'
+import type { RouterTransport } from './routing/types.ts'
 import { traceConnections } from './tracing.ts'
 
 const OPTIONS: readonly (keyof ConnectOptions | 'codec')[] = [
@@ -57,9 +59,10 @@ export interface ConnectOptions {
   /**
    * The token that `keymesh user add` printed, or one from `issueToken`. With it, `seeds` must be
    * WebSocket URLs or client addresses (default: `127.0.0.1:7201`), and `clusterKey` is not used. A
-   * function is called again before a visitor's token expires, and when a node refuses the token.
+   * function is called again before a visitor's token expires, when a node refuses the token, and
+   * by `refreshToken`. It returns null if nobody is logged in, which ends all calls and watches.
    */
-  token?: string | (() => string | Promise<string>) | undefined
+  token?: string | (() => string | null | Promise<string | null>) | undefined
   /** Time limit in milliseconds for `connect` and, by default, for each call. Default: 5,000. */
   timeout?: number
   /**
@@ -79,6 +82,7 @@ interface ClientConnection {
   /** A started router that has received the cluster map. */
   readonly router: RequestRouter
   readonly defaults: Defaults
+  readonly tokens?: TokenRefresh | undefined
 }
 
 const WAITING_NOTICE_MS = 1_000
@@ -106,10 +110,22 @@ export async function connect<V>(
 ): Promise<KeyMesh<V>> {
   checkNames(options, OPTIONS)
   const codec = checkCodec(options.codec) ?? jsonOrText<V>()
-  const { router, defaults } = await openClient(options).catch(throwWithCallers)
-  const backend = backendOf(router)
+  const { router, defaults, tokens } = await openClient(options).catch(throwWithCallers)
+  const backend = { ...backendOf(router), tokens }
   backend.context.warn = emitWarning
   return openKeyMesh(backend, defaults, codec)
+}
+
+/**
+ * Like `connect`, but the client can only get and watch keys. A page that uses it instead of
+ * `connect` loads no code for transactions and locks.
+ */
+export async function connectReader<V = unknown>(
+  options: ConnectOptions & { codec?: Codec<V> } = {}
+): Promise<KeyMeshReader<V>> {
+  checkNames(options, OPTIONS)
+  const codec = checkCodec(options.codec) ?? jsonOrText<V>()
+  return openReader(await openClient(options).catch(throwWithCallers), codec)
 }
 
 export async function openClient(
@@ -126,7 +142,7 @@ export async function openClient(
   const signal = checkSignal(options.signal)
   signal?.throwIfAborted()
   const startedAt = realClock.monotonic()
-  const open = await transportOpener(connector, options.token, timeoutMs, signal)
+  const { open, tokens } = await transportOpener(connector, options.token, timeoutMs, signal)
   const tokenMs = typeof options.token === 'function' ? realClock.monotonic() - startedAt : 0
   await loadHash()
   const start = async (queuedMs: number): Promise<RequestRouter> => {
@@ -135,7 +151,8 @@ export async function openClient(
     const router = new RequestRouter({
       random: systemRandom(),
       seeds,
-      ...(await open()),
+      transport: traceConnections(await open()),
+      tokenEvents: tokens,
       timers,
       hasSingleLink,
       clock: realClock,
@@ -152,7 +169,7 @@ export async function openClient(
     return router
   }
   const router = await connector.queue(`${seeds} ${timeoutMs} ${waits}`, start, signal)
-  return { router, defaults: { timeoutMs, consistency, retryOverloaded } }
+  return { router, tokens, defaults: { timeoutMs, consistency, retryOverloaded } }
 }
 
 /** Gets the first token, and returns a function that opens a transport with it. */
@@ -161,24 +178,23 @@ async function transportOpener(
   option: ConnectOptions['token'],
   timeoutMs: number,
   signal: AbortSignal | undefined
-): Promise<() => Promise<Pick<RouterOptions, 'transport' | 'tokenEvents'>>> {
+): Promise<{ open(): Promise<RouterTransport>; tokens?: TokenRefresh }> {
   // The caller's timeout decides how slow a handshake may be, but later calls may have longer ones.
   const handshakeMs = Math.max(timeoutMs, TIMEOUT_MS_DEFAULT)
   const token = option === undefined ? '' : await readToken(option, connector, timeoutMs, signal)
+  if (token === null) throw errorOf(LOGGED_OUT)
   if (typeof option !== 'function') {
     const source = option === undefined ? undefined : () => token
-    return async () => ({ transport: traceConnections(await connector.open(handshakeMs, source)) })
+    return { open: () => connector.open(handshakeMs, source) }
   }
-  const refresh = new TokenRefresh(token, {
+  const tokens = new TokenRefresh(token, {
+    warn: emitWarning,
     readToken: (stopped) => readToken(option, connector, handshakeMs, stopped),
     clock: realClock,
     timers: connector.timers,
     random: systemRandom()
   })
-  return async () => {
-    const transport = refresh.wrap(await connector.open(handshakeMs, refresh.source))
-    return { transport: traceConnections(transport), tokenEvents: refresh }
-  }
+  return { tokens, open: async () => tokens.wrap(await connector.open(handshakeMs, tokens.source)) }
 }
 
 /** Starts the router. On failure, closes it before rejecting. */

@@ -3,17 +3,27 @@ import { otherVersionOf } from '../base/protocol/copies.ts'
 import { invalid } from '../base/protocol/errors.ts'
 import { RELEASE } from '../base/protocol/inspection/release.ts'
 import type { KeyMesh } from './api.ts'
+import type { TokenRefresh } from './auth/token-refresh.ts'
 import type { Namespace } from './namespace.ts'
-import type { CallContext } from './operations/call-context.ts'
+import type { CallContext, ReadContext } from './operations/call-context.ts'
+import type { KeyMeshReader } from './reader-api.ts'
+import type { RequestRouter } from './routing/request-router.ts'
 
-/** What `hold` and queues need of a client beyond its public methods. */
-export interface ClientInternals<V> {
-  readonly context: CallContext
+/** All namespaces of a client have the same object. */
+export interface ClientLinks {
+  /** Absent inside a node. */
+  readonly router?: Pick<RequestRouter, 'outage' | 'keepAlive'>
+  /** Absent without a token function. */
+  readonly tokens?: TokenRefresh | undefined
+}
+
+/** What mirrors and subscriptions need of a client beyond its public methods. */
+export interface ReaderInternals<V> {
+  readonly context: ReadContext
+  readonly links: ClientLinks
   readonly namespace: Namespace<V>
   /** The default timeout of a call. */
   readonly timeoutMs: number
-  /** The operations that `close` waits for. */
-  readonly pending: WaitGroup
   isClosed(): boolean
   /** `close` ends each of these. */
   readonly watches: Set<{ return(): unknown }>
@@ -21,12 +31,25 @@ export interface ClientInternals<V> {
   checkOpen(): void
 }
 
+/** What `hold` and queues need in addition. */
+export interface ClientInternals<V> extends ReaderInternals<V> {
+  readonly context: CallContext
+  /** The operations that `close` waits for. */
+  readonly pending: WaitGroup
+}
+
 export const INTERNALS: unique symbol = Symbol.for('keymesh.internals')
 
 /** `caller` names the function for the error message. */
 export function internalsOf<V>(kv: KeyMesh<V>, caller: string): ClientInternals<V> {
+  const internals = readerInternalsOf<V>(kv, caller)
+  if ('pending' in internals) return internals as ClientInternals<V>
+  throw invalid(`${caller} needs a client from connect(), not from connectReader()`)
+}
+
+export function readerInternalsOf<V>(kv: KeyMeshReader<V>, caller: string): ReaderInternals<V> {
   checkVersion(kv, 'client')
-  const internals = (kv as { readonly [INTERNALS]?: ClientInternals<V> } | undefined)?.[INTERNALS]
+  const internals = (kv as { readonly [INTERNALS]?: ReaderInternals<V> } | undefined)?.[INTERNALS]
   if (internals !== undefined) return internals
   throw invalid(
     `the first argument of ${caller} must be a client, such as the result of "await connect()"`

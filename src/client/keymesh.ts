@@ -59,7 +59,7 @@ import { iterateChanges } from './changes.ts'
 import type { ChangeBatch, ChangesOptions } from './changes-api.ts'
 import { closeGracefully } from './close.ts'
 import { jsonOrText } from './codecs.ts'
-import { type ClientInternals, INTERNALS } from './internals.ts'
+import { type ClientInternals, type ClientLinks, INTERNALS } from './internals.ts'
 import type { CallOptions, Codec, Entry, Key, KeyEntry } from './key-api.ts'
 import { checkLockOptions, LockHandle, leaseCheck, lockCheck, lockStatusOf } from './locks.ts'
 import { Namespace } from './namespace.ts'
@@ -112,12 +112,12 @@ const CALLBACK_TIMEOUT_MS = 30_000
 const CLOSED = 'the client is closed; connect again'
 
 /** Provided by `connect` for a remote client, and by `createNode` for an embedded node. */
-interface ClientBackend extends Pick<RequestRouter, 'close'> {
+interface ClientBackend extends ClientLinks, Pick<RequestRouter, 'close'> {
   readonly context: CallContext
 }
 
 export function backendOf(router: RequestRouter): ClientBackend {
-  return { context: createCallContext(router), close: router.closeWithSession.bind(router) }
+  return { router, context: createCallContext(router), close: router.closeWithSession.bind(router) }
 }
 
 /** Builds the public API on a started backend. Closing the client closes the backend. */
@@ -169,6 +169,7 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
   get [INTERNALS](): ClientInternals<V> {
     return {
       context: this.#context,
+      links: this.#shared.backend,
       namespace: this.#namespace,
       timeoutMs: this.#defaults.timeoutMs,
       pending: this.#shared.pending,

@@ -6,7 +6,6 @@ import { errorOf, failure, invalid } from '../base/protocol/errors.ts'
 import type { ReadRecord } from '../base/protocol/read.ts'
 import type { KeySpan } from '../base/protocol/scan.ts'
 import { isWithin, type WatchedChange } from '../base/protocol/watch.ts'
-import type { KeyMesh } from './api.ts'
 import {
   checkFlag,
   checkInteger,
@@ -16,7 +15,7 @@ import {
   describeArgument,
   keyPart
 } from './arguments.ts'
-import { type ClientInternals, internalsOf } from './internals.ts'
+import { type ReaderInternals, readerInternalsOf } from './internals.ts'
 import type { Entry, Key } from './key-api.ts'
 import type { Mirror, MirrorChanges, MirrorOptions } from './mirror-api.ts'
 import { ChangeIterator, type MirroredKey } from './mirror-changes.ts'
@@ -24,6 +23,7 @@ import type { Namespace } from './namespace.ts'
 import { ChangeFeed, type FeedItem } from './operations/changes/change-feed.ts'
 import { nameOfKey } from './operations/transactions/transaction-steps.ts'
 import { InitialWatcher, type OpenWatchItem } from './operations/watches/initial-watcher.ts'
+import type { KeyMeshReader } from './reader-api.ts'
 import { tracePromise } from './tracing.ts'
 import { resolveTarget } from './watch.ts'
 
@@ -42,9 +42,9 @@ const CLOSED = failure('closed', 'the mirror or its client is closed')
  * await using config = await mirror(kv, { prefix: 'config/' })
  * console.log(config.get('config/mode'))
  */
-export function mirror<V>(kv: KeyMesh<V>, options: MirrorOptions): Promise<Mirror<V>> {
+export function mirror<V>(kv: KeyMeshReader<V>, options: MirrorOptions): Promise<Mirror<V>> {
   return tracePromise('mirror', [options], () =>
-    new LiveMirror(internalsOf(kv, 'mirror()'), options).load()
+    new LiveMirror(readerInternalsOf(kv, 'mirror()'), options).load()
   )
 }
 
@@ -84,7 +84,7 @@ interface Contents<V> {
 }
 
 class LiveMirror<V> implements Mirror<V> {
-  readonly #client: ClientInternals<V>
+  readonly #client: ReaderInternals<V>
   readonly #span: KeySpan
   readonly #prefixLength: number
   readonly #maxBytes: number
@@ -101,7 +101,7 @@ class LiveMirror<V> implements Mirror<V> {
   readonly #registration = { return: () => this.close() }
   readonly #onAbort = (): void => this.#fail(this.#signal?.reason)
 
-  constructor(client: ClientInternals<V>, options: MirrorOptions) {
+  constructor(client: ReaderInternals<V>, options: MirrorOptions) {
     client.checkOpen()
     checkNames(options, OPTIONS)
     const { maxBytes, consistent, timeout, signal, ...keys } = options

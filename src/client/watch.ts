@@ -7,7 +7,7 @@ import { partitionOf } from '../base/protocol/partitioning.ts'
 import { keyAfter } from '../base/protocol/scan.ts'
 import type { WatchedChange, WatchedRecord } from '../base/protocol/watch.ts'
 import { checkNames, checkSignal, describeArgument, groupsOf } from './arguments.ts'
-import type { ClientInternals } from './internals.ts'
+import type { ReaderInternals } from './internals.ts'
 import type { Entry, Key, Range } from './key-api.ts'
 import type { Namespace } from './namespace.ts'
 import { checkMoment } from './operations/moments/moment-cursor.ts'
@@ -47,13 +47,13 @@ interface WatchIteratorOptions<Item, T> {
   readonly decode: (item: Item) => T
   readonly signal: AbortSignal | undefined
   /** The iterator is in this set until it ends. */
-  readonly watches: ClientInternals<unknown>['watches']
+  readonly watches: ReaderInternals<unknown>['watches']
 }
 
 const DONE = { done: true, value: undefined } as const
 
 export function iterateWatch<V, T extends V>(
-  { context, namespace, timeoutMs, watches, checkOpen }: ClientInternals<V>,
+  { context, namespace, timeoutMs, watches, checkOpen }: ReaderInternals<V>,
   options: WatchOptions
 ): AsyncIterableIterator<WatchEvent<T>> {
   checkOpen()

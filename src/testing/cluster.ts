@@ -236,6 +236,6 @@ export function openClient(
     }
   })
   const close = router.close.bind(router)
-  const kv: KeyMesh = openKeyMesh({ context, close }, { timeoutMs, consistency: 'strong' })
+  const kv: KeyMesh = openKeyMesh({ context, close, router }, { timeoutMs, consistency: 'strong' })
   return kv
 }

@@ -4,6 +4,8 @@ const COUNTERS = 'test/simulation/client/counters.test.ts'
 const MIRROR = 'test/simulation/client/mirror.test.ts'
 const HOLD = 'test/simulation/recipes/hold.test.ts'
 const STACKS = 'test/simulation/client/stacks.test.ts'
+const SUBSCRIPTIONS = 'test/simulation/client/subscriptions.test.ts'
+const LOGINS = 'test/processes/node/logins.long.test.ts'
 const LOAD = 'src/client/operations/watches/watch-load.ts'
 
 const mutant = (id: string, description: string, detectedBy: string, edit: Edit): Mutant => ({
@@ -86,5 +88,25 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'src/client/callers.ts',
     from: 'await Promise.resolve().then()',
     to: 'await Promise.resolve()'
+  }),
+  mutant('M7020', 'a subscription is live as soon as its client has a link', SUBSCRIPTIONS, {
+    file: 'src/client/shared-subscription.ts',
+    from: 'origin.staleness <=',
+    to: '0 <='
+  }),
+  mutant('M7021', 'an idle client does not check its links', SUBSCRIPTIONS, {
+    file: 'src/client/connection-monitor.ts',
+    from: 'links.router?.keepAlive()',
+    to: ''
+  }),
+  mutant('M7022', 'an unused subscription keeps its watch', SUBSCRIPTIONS, {
+    file: 'src/client/shared-subscription.ts',
+    from: 'this.#attempt?.abort()',
+    to: ''
+  }),
+  mutant('M7023', 'a refused subscription ignores a new token', LOGINS, {
+    file: 'src/client/auth/token-refresh.ts',
+    from: 'this.#logins++',
+    to: ''
   })
 ]

@@ -1,6 +1,8 @@
 import type { Cancel, Clock, Timers } from '../../base/platform/clock.ts'
 import { errorMessage } from '../../base/platform/errors.ts'
 import type { Random } from '../../base/platform/random.ts'
+import { CODES, type Failure, failure } from '../../base/protocol/errors.ts'
+import { DIAL_FAILURES } from '../../base/transport/errors.ts'
 import type {
   DialFailure,
   Link,
@@ -18,36 +20,57 @@ const RETRIES: BackOffPolicy = { firstMs: 200, maxMs: 5_000, jitter: 'equal' }
 /** For this long, the refusal of a new token is final. Later it may just have expired unused. */
 const NEW_TOKEN_MS = 15_000
 const REFRESHED = 'the token was refreshed'
+const CLOSED = failure('closed', CODES.closed.advice)
+const refusalOf = (reason: string): Failure =>
+  failure('unauthenticated', `the nodes refuse the new token: ${reason}`)
+export const LOGGED_OUT = failure(
+  'unauthenticated',
+  'the token function has returned null, so nobody is logged in'
+)
+
+export type RefreshOutcome =
+  | { readonly ok: true }
+  | { readonly ok: false; readonly failure: Failure }
+type Waiter = (failed?: Failure) => void
 
 interface TokenRefreshDeps {
-  readonly readToken: (signal: AbortSignal) => Promise<string>
+  readonly warn: (message: string, code: string) => void
+  /** Resolves with null after a logout. */
+  readonly readToken: (signal: AbortSignal) => Promise<string | null>
   readonly clock: Clock
   readonly timers: Timers
   readonly random: Random
 }
 
 /**
- * Keeps a client logged in by calling its token function: before a visitor's token expires, and
- * when a node refuses any token. A link has one token for life, so a new token closes all links.
- * Watches, locks and calls in flight survive that like any lost link.
+ * Keeps a client logged in by calling its token function: before a visitor's token expires, when
+ * a node refuses any token, and on request. A link has one token for life, so a new token closes
+ * all links. Watches, locks and calls in flight survive that like any lost link.
  */
 export class TokenRefresh implements TokenEvents {
   onNewCaller = (): void => {}
+  onLoginNeeded = (): void => {}
   readonly #deps: TokenRefreshDeps
-  readonly #stopped = new AbortController()
+  /** The callers of `refreshNow` wait first for the token function, and then for a node. */
+  readonly #awaitingToken = new Set<Waiter>()
+  readonly #awaitingLogin = new Set<Waiter>()
   /** The function that closes each link. */
   readonly #links = new Map<PeerId, () => void>()
   /** The token of each login in progress, by address. */
   readonly #sent = new Map<string, string>()
   #token: string
   /** `untried`: the token is the first or replaces a refused one, and no node has accepted it. */
-  #state: 'untried' | 'accepted' | 'refused' = 'untried'
+  #state: 'untried' | 'accepted' | 'refused' | 'logged-out' = 'untried'
   /** On the wall clock, because the monotonic one may stop while the device sleeps. */
   #receivedAt: number
   /** The consecutive calls of the token function that have led to no login. */
   #attempts = 0
-  /** Whether the token function is running, or a call of it is waiting for its back-off. */
-  #isRefreshing = false
+  /** Set while the token function is running, or a call of it is waiting for its back-off. */
+  #reading: AbortController | undefined
+  #isLoginDue = false
+  #logins = 0
+  #hasWarned = false
+  #isStopped = false
   #problem: string | undefined
   #stopTimer: Cancel = () => {}
 
@@ -62,6 +85,49 @@ export class TokenRefresh implements TokenEvents {
     return this.#token
   }
 
+  /** Grows whenever the permissions may have changed, because a refresh has led to a login. */
+  get logins(): number {
+    return this.#logins
+  }
+
+  get logout(): Failure | undefined {
+    return this.#state === 'logged-out' ? LOGGED_OUT : undefined
+  }
+
+  /** Why the client has no valid token, unless it is merely fetching the next one. */
+  get outage(): Failure | undefined {
+    if (this.#state !== 'refused' || this.#problem === undefined) return this.logout
+    return failure('unauthenticated', `the token is no longer valid, and ${this.#problem}`)
+  }
+
+  get #hasToken(): boolean {
+    return this.#state !== 'refused' && this.#state !== 'logged-out'
+  }
+
+  /**
+   * Abandons a running call of the token function, whose token may predate the new permissions.
+   * A timeout or a cancellation ends only the wait.
+   */
+  refreshNow(timeoutMs: number, done: (outcome: RefreshOutcome) => void): Cancel {
+    const waiter: Waiter = (failed) => {
+      if (!this.#awaitingToken.delete(waiter) && !this.#awaitingLogin.delete(waiter)) return
+      stopTimeout()
+      done(failed === undefined ? { ok: true } : { ok: false, failure: failed })
+    }
+    const stopTimeout = this.#deps.timers.after(timeoutMs, () => {
+      const cause = this.#awaitingToken.has(waiter)
+        ? 'the token function has not returned'
+        : 'no node has accepted the new token'
+      waiter(failure('timeout', `${cause} within ${timeoutMs} ms`))
+    })
+    this.#awaitingToken.add(waiter)
+    this.#reading?.abort()
+    this.#reading = undefined
+    this.#attempts = 0
+    this.#refresh()
+    return () => waiter(failure('timeout', 'the call was cancelled'))
+  }
+
   /** `inner` must take its tokens from `source`. */
   wrap(inner: RouterTransport): RouterTransport {
     let router: TransportHandlers | undefined
@@ -72,14 +138,17 @@ export class TokenRefresh implements TokenEvents {
         this.#refreshBeforeExpiry()
       },
       dial: (address) => {
-        if (this.#state !== 'refused') inner.dial(address)
+        if (this.#hasToken) inner.dial(address)
         else this.#deps.timers.soon(() => router?.dialFailed(address, 'stale-token', this.#problem))
       },
       send: inner.send.bind(inner),
       close: inner.close.bind(inner),
       stop: (done) => {
         router = undefined
-        this.#stopped.abort()
+        this.#isStopped = true
+        this.#reading?.abort()
+        settle(this.#awaitingToken, CLOSED)
+        settle(this.#awaitingLogin, CLOSED)
         this.#stopTimer()
         inner.stop(done)
       }
@@ -104,6 +173,7 @@ export class TokenRefresh implements TokenEvents {
       this.#state = 'accepted'
       this.#attempts = 0
       router.up(link)
+      if (this.#isLoginDue) this.#onLogin()
     }
     return {
       ...router,
@@ -112,25 +182,26 @@ export class TokenRefresh implements TokenEvents {
         if (this.#links.delete(peer)) router.down(peer, reason)
       },
       dialFailed: (address, failure, reason) =>
-        router.dialFailed(address, this.#onDialFailed(address, failure), reason)
+        router.dialFailed(address, this.#onDialFailed(address, failure, reason), reason)
     }
   }
 
   /** Returns whether the login has used the current token. */
   #endLogin(address: string): boolean {
-    const isCurrent = this.#sent.get(address) === this.#token
+    const isCurrent = this.#sent.get(address) === this.#token && this.#state !== 'logged-out'
     this.#sent.delete(address)
     return isCurrent
   }
 
   /** Hides a refusal from the router, which would end all calls, unless a new token is no help. */
-  #onDialFailed(address: string, failure: DialFailure): DialFailure {
+  #onDialFailed(address: string, failure: DialFailure, reason?: string): DialFailure {
     const isCurrent = this.#endLogin(address)
     if (failure !== 'wrong-token' && failure !== 'wrong-identity') return failure
     // If other nodes accept the token, this one may not know its user yet.
     if (!isCurrent || this.#links.size > 0) return 'stale-token'
     const isNew = this.#deps.clock.wall() < this.#receivedAt + NEW_TOKEN_MS
     const isFinal = this.#state === 'untried' && isNew
+    if (isFinal) settle(this.#awaitingLogin, refusalOf(reason ?? DIAL_FAILURES[failure]))
     if (isFinal) this.#refresh()
     else this.onRefused()
     return isFinal ? failure : 'stale-token'
@@ -150,39 +221,83 @@ export class TokenRefresh implements TokenEvents {
 
   #refresh(): void {
     const { readToken, timers, random } = this.#deps
-    const { signal } = this.#stopped
-    if (this.#isRefreshing || signal.aborted) return
+    if (this.#reading !== undefined || this.#isStopped) return
     const delayMs = this.#attempts === 0 ? 0 : backOff(this.#attempts - 1, random, RETRIES)
-    const onError = (error: unknown): void => {
-      this.#isRefreshing = false
-      this.#problem = `the token function failed: ${errorMessage(error)}`
-      this.#refresh()
+    this.#reading = new AbortController()
+    const { signal } = this.#reading
+    const onToken = (token: string | null): void => {
+      if (signal.aborted) return
+      if (token === null) this.#logOut()
+      // An error page must not replace a working token. Only an HTTP token can be any text.
+      else if (isWellFormedToken(token) || !isWellFormedToken(this.#token)) this.#adopt(token)
+      else this.#onError('its result is not the token of a user or visitor')
     }
-    this.#isRefreshing = true
     this.#attempts++
     this.#stopTimer()
     this.#stopTimer = timers.after(delayMs, () => {
-      void readToken(signal).then((token) => {
-        // An error page must not replace a working token. Only an HTTP token can be any text.
-        if (isWellFormedToken(token) || !isWellFormedToken(this.#token)) this.#adopt(token)
-        else onError(new Error('its result is not the token of a user or visitor'))
-      }, onError)
+      void readToken(signal).then(onToken, (error) => {
+        if (!signal.aborted) this.#onError(errorMessage(error))
+      })
     })
   }
 
+  #onError(message: string): void {
+    this.#reading = undefined
+    this.#problem = `the token function failed: ${message}`
+    if (this.#state === 'refused' && !this.#hasWarned) {
+      this.#hasWarned = true
+      this.#deps.warn(
+        `calls and watches wait for a new token; ${this.#problem}`,
+        'KEYMESH_NO_TOKEN'
+      )
+    }
+    settle(this.#awaitingToken, failure('unavailable', this.#problem))
+    this.#refresh()
+  }
+
+  #logOut(): void {
+    this.#reading = undefined
+    this.#state = 'logged-out'
+    this.#closeLinks()
+    this.onNewCaller()
+    settle(this.#awaitingLogin, LOGGED_OUT)
+    settle(this.#awaitingToken)
+  }
+
+  #closeLinks(): void {
+    this.#isLoginDue = true
+    for (const close of this.#links.values()) close()
+  }
+
+  #onLogin(): void {
+    this.#isLoginDue = false
+    this.#logins++
+    settle(this.#awaitingLogin)
+  }
+
   #adopt(token: string): void {
-    if (this.#stopped.signal.aborted) return
     const previous = this.#token
-    const wasRefused = this.#state === 'refused'
+    const wasRefused = !this.#hasToken
     if (wasRefused) this.#state = 'untried'
     this.#token = token
     this.#receivedAt = this.#deps.clock.wall()
-    this.#isRefreshing = false
+    this.#reading = undefined
+    this.#hasWarned = false
     this.#problem = undefined
     this.#refreshBeforeExpiry()
-    if (wasRefused || token !== previous) for (const close of this.#links.values()) close()
+    if (wasRefused || token !== previous) this.#closeLinks()
     if (callerOf(token) !== callerOf(previous)) this.onNewCaller()
+    if (this.#awaitingToken.size === 0) return
+    for (const waiter of this.#awaitingToken) this.#awaitingLogin.add(waiter)
+    this.#awaitingToken.clear()
+    this.#isLoginDue ||= this.#links.size === 0
+    if (this.#isLoginDue) this.onLoginNeeded()
+    else this.#onLogin()
   }
+}
+
+function settle(waiters: ReadonlySet<Waiter>, failed?: Failure): void {
+  for (const waiter of [...waiters]) waiter(failed)
 }
 
 /** Tokens with the same result certainly belong to the same user or visitor. */

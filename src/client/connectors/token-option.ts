@@ -1,13 +1,13 @@
 import { errorOf, failure, invalid } from '../../base/protocol/errors.ts'
 import type { Connector } from './connector.ts'
 
-/** Returns the checked token that the `token` option of `connect` is, or that it returns. */
+/** Checks the `token` option of `connect`, or its result. Null means that nobody is logged in. */
 export async function readToken(
   option: unknown,
   { timers, checkToken }: Connector,
   timeoutMs: number,
   signal: AbortSignal | undefined
-): Promise<string> {
+): Promise<string | null> {
   let stop = (): void => {}
   const token = await new Promise((resolve, reject) => {
     const onAbort = (): void => reject(signal?.reason)
@@ -21,6 +21,7 @@ export async function readToken(
     signal?.addEventListener('abort', onAbort)
     Promise.resolve(typeof option === 'function' ? option() : option).then(resolve, reject)
   }).finally(() => stop())
+  if (token === null && typeof option === 'function') return null
   if (typeof token !== 'string')
     throw invalid('token must be a string, or a function that returns one')
   checkToken(token.trim())

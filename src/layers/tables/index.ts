@@ -4,6 +4,7 @@ export type {
   Filter,
   Issue,
   LiveOptions,
+  LiveResults,
   Lookup,
   OpenOptions,
   Page,
@@ -24,5 +25,6 @@ export type {
 export { defineTable } from './definition.ts'
 export { dropTable } from './drop-table.ts'
 export { ColumnMismatchError, DuplicateError, InvalidRowError } from './errors.ts'
+export { liveQuery } from './live-rows.ts'
 export { openTables } from './open-tables.ts'
 export { within } from './transaction.ts'

@@ -3,7 +3,7 @@ import type { KeyMesh, Tx } from '../../client/api.ts'
 import { checkFlag, checkNames } from '../../client/arguments.ts'
 import { checkMarker, claimPrefix, isClaimed } from '../../client/claim-prefix.ts'
 import { bytes } from '../../client/codecs.ts'
-import { checkVersion } from '../../client/internals.ts'
+import { checkVersion, internalsOf } from '../../client/internals.ts'
 import type { CallOptions } from '../../client/key-api.ts'
 import { hasCode } from '../../client/promises.ts'
 import type { Definitions, OpenOptions, Tables } from './api.ts'
@@ -71,6 +71,7 @@ function checkArguments<V>(kv: KeyMesh<V>, definitions: Definitions, options: Op
   if (typeof kv?.namespace !== 'function') {
     throw invalid(`openTables needs the result of "await connect()", not ${describeCell(kv)}`)
   }
+  internalsOf(kv, 'openTables()').checkOpen()
   const isByName =
     typeof definitions === 'object' && definitions !== null && !Array.isArray(definitions)
   if (!isByName || typeof definitions.prefix === 'string' || Array.isArray(definitions.key)) {

@@ -1,5 +1,4 @@
 import { once } from 'node:events'
-import { readFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import type { Browser } from 'playwright-core'
@@ -13,16 +12,12 @@ import { FOREIGN_HOST, launchChromium } from '../../support/processes/chromium.t
 import { NodeSandbox } from '../../support/processes/harness.ts'
 import { tokenOf, USERS } from '../../support/server/users.ts'
 import { Consumer } from '../consumer.ts'
-import { bundle, PROGRAM, pageBytesOf } from '../installed/runtime-bundle.ts'
+import { bundle, PROGRAM } from '../installed/runtime-bundle.ts'
 import type * as Program from '../installed/runtime-program.ts'
 
 /** These exist in the page. */
 declare const program: typeof Program
 declare const disturb: () => Promise<void>
-
-const MANUAL = readFileSync(new URL('../../../docs/client.md', import.meta.url), 'utf8')
-const WATCHING = "export { connect } from 'keymesh'\n"
-const WITH_TABLES = `${WATCHING}export { defineTable, openTables } from 'keymesh/tables'`
 
 const sandbox = new NodeSandbox()
 const consumer = new Consumer()
@@ -73,15 +68,6 @@ async function openPage(host = '127.0.0.1') {
 const optionsOf = (user: string) => ({
   seeds: cluster.urls.map((url) => url.replace('http', 'ws')),
   token: formatToken(tokenOf(user))
-})
-
-test.each([
-  { source: WATCHING, stated: /watches keys loads about (\d+) kB/ },
-  { source: WITH_TABLES, stated: /with tables about (\d+) kB/ }
-])('a page has the size that the manual states: $stated', async ({ source, stated }) => {
-  const compressedBytes = await pageBytesOf(consumer, source)
-  const statedBytes = 1_000 * Number(stated.exec(MANUAL)?.[1])
-  expect(Math.abs(compressedBytes - statedBytes), `${compressedBytes} bytes`).toBeLessThan(1_500)
 })
 
 test('a page uses each part of the client through one socket', async () => {

@@ -41,6 +41,7 @@ test('publint and attw report no problems', async () => {
     ['./aedes', 'dist/layers/aedes/index.d.ts'],
     ['./node', 'dist/node/index.d.ts'],
     ['./queue', 'dist/layers/queue/index.d.ts'],
+    ['./react', 'dist/layers/react/index.d.ts'],
     ['./tables', 'dist/layers/tables/index.d.ts'],
     ['./testing', 'dist/testing/index.d.ts'],
     ['./tokens', 'dist/layers/tokens/index.d.ts'],

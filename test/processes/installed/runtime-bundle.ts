@@ -25,13 +25,14 @@ export async function bundle(
   return outputFiles[0]?.text ?? ''
 }
 
-/** The compressed bytes that a page with `source` loads at its start, without dynamic imports. */
-export async function pageBytesOf(consumer: Consumer, source: string): Promise<number> {
+/** The modules and compressed bytes that a page loads at its start, without dynamic imports. */
+export async function pageOf(consumer: Consumer, source: string) {
   const { outputFiles, metafile } = await build({
     stdin: { contents: source, loader: 'ts', resolveDir: consumer.directory },
     absWorkingDir: consumer.directory,
     outdir: 'page',
     bundle: true,
+    external: ['react'],
     splitting: true,
     minify: true,
     format: 'esm',
@@ -45,5 +46,9 @@ export async function pageBytesOf(consumer: Consumer, source: string): Promise<n
       if (kind === 'import-statement') names.add(path)
   }
   const files = outputFiles.filter(({ path }) => [...names].some((name) => path.endsWith(name)))
-  return files.reduce((sum, { contents }) => sum + gzipSync(contents).length, 0)
+  const modules = [...names]
+    .flatMap((name) => Object.entries(metafile.outputs[name]?.inputs ?? {}))
+    .filter(([, { bytesInOutput }]) => bytesInOutput > 0)
+    .map(([path]) => path.replace('node_modules/keymesh/dist/browser/', ''))
+  return { modules, bytes: files.reduce((sum, { contents }) => sum + gzipSync(contents).length, 0) }
 }

@@ -1,0 +1,42 @@
+import type { KeyMeshError } from '../base/protocol/errors.ts'
+
+/** A state that changes. It fits React's `useSyncExternalStore`, and is a store of Svelte. */
+export interface Subscribable<State> {
+  /** The state, which stays the same object until it changes. Reading it sends no request. */
+  readonly current: State
+  /** Calls `listener` now and after each change. Returns the function that unsubscribes. */
+  subscribe(listener: (state: State) => void): () => void
+}
+
+/** What a subscription to keys or rows shows. All subscribers share `data`, so do not modify it. */
+export type LiveState<T> =
+  /** Nothing has arrived yet. `error` is the problem that delays it, if any. */
+  | {
+      readonly status: 'loading'
+      readonly data?: T | undefined
+      readonly error?: Error | undefined
+    }
+  | { readonly status: 'live'; readonly data: T; readonly error?: undefined }
+  /** Changes may be missing. The subscription catches up by itself. */
+  | { readonly status: 'stale'; readonly data: T; readonly error: Error }
+  /** Waiting does not help, as without a permission. Each new token leads to another attempt. */
+  | { readonly status: 'failed'; readonly data?: undefined; readonly error: Error }
+
+/** Whether a client can reach its cluster. */
+export type ConnectionState =
+  | { readonly status: 'connected'; readonly error?: undefined }
+  /** No node responds. The client keeps trying. */
+  | { readonly status: 'disconnected'; readonly error: KeyMeshError }
+  /** The nodes refuse the token or the cluster key, or nobody is logged in. */
+  | { readonly status: 'unauthenticated'; readonly error: KeyMeshError }
+  | { readonly status: 'closed'; readonly error: KeyMeshError }
+
+/** Options of `livePrefix`. */
+export interface LivePrefixOptions {
+  /** The subscription fails with `too_large` above this size, as a mirror does. Default: 64 MiB. */
+  maxBytes?: number
+  /** Shows whole transactions, also across partitions. The cluster must keep a history. */
+  consistent?: boolean
+  /** Time limit in milliseconds for each attempt to load the keys. Default: 30,000. */
+  timeout?: number
+}

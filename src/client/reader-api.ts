@@ -1,0 +1,13 @@
+/// <reference lib="esnext.disposable" preserve="true" />
+
+import type { KeyMesh } from './api.ts'
+import type { Codec, Key } from './key-api.ts'
+
+/** The client of `connectReader`. A `KeyMesh` can be used wherever this is expected. */
+export interface KeyMeshReader<V = unknown> extends ReaderCalls<V>, AsyncDisposable {
+  /** Returns a reader of the keys below `prefix`, which shares this one's connection. */
+  namespace<W = V>(prefix: Key, options?: { codec?: Codec<W> }): KeyMeshReader<W>
+}
+
+/** The methods that a reader has in common with `KeyMesh`. */
+type ReaderCalls<V> = Pick<KeyMesh<V>, 'get' | 'getEntry' | 'watch' | 'close'>

@@ -1,0 +1,177 @@
+import type { Cancel } from '../base/platform/clock.ts'
+import { errorMessage, isError } from '../base/platform/errors.ts'
+import { errorOf, failure } from '../base/protocol/errors.ts'
+import { type ConnectionMonitor, type MonitoredClient, monitorOf } from './connection-monitor.ts'
+import type { ClientLinks } from './internals.ts'
+import { Listeners } from './listeners.ts'
+import type { LiveState, Subscribable } from './live-api.ts'
+import { POLL_TIMES } from './operations/watches/watch-polls.ts'
+import { isTemporary } from './promises.ts'
+import { type BackOffPolicy, backOff } from './routing/retry.ts'
+
+/** A subscription outlasts its last subscriber, so a component that mounts again loads nothing. */
+const LINGER_MS = 1_000
+/** Allows for an idle poll that a new token interrupts, and for the one that replaces it. */
+const STALE_MS = 2 * POLL_TIMES.holdMs + POLL_TIMES.graceMs
+const RETRIES: BackOffPolicy = { firstMs: 500, maxMs: 8_000, jitter: 'equal' }
+const BEHIND = failure(
+  'unavailable',
+  'a partition has not confirmed lately that the data is current'
+)
+
+export const LOADING: LiveState<never> = { status: 'loading' }
+
+/** A mirror or a live query. */
+interface Origin {
+  readonly staleness: number
+}
+
+/** If `read` throws, the subscription shows the error until the next call. */
+type Show<T> = (origin: Origin, read: () => T) => void
+
+export interface LiveSource<T> {
+  readonly client: MonitoredClient
+  /** The sources of a client share a subscription if they have the same `decoder` and `id`. */
+  readonly decoder: object
+  readonly id: string
+  /** Calls `show` for each result, until it fails, `signal` is aborted or the client is closed. */
+  follow(signal: AbortSignal, show: Show<T>): Promise<void>
+}
+
+const running = new WeakMap<ClientLinks, WeakMap<object, Map<string, unknown>>>()
+
+/** Starts nothing before the first subscriber, so a server or a discarded render may call it. */
+export function share<T>(source: LiveSource<T>): Subscribable<LiveState<T>> {
+  const { client, decoder, id } = source
+  const byDecoder = running.get(client.links) ?? new WeakMap()
+  const byId: Map<string, SharedSubscription<T>> = byDecoder.get(decoder) ?? new Map()
+  running.set(client.links, byDecoder.set(decoder, byId))
+  return {
+    get current() {
+      return byId.get(id)?.state ?? LOADING
+    },
+    subscribe(listener) {
+      const subscription = byId.get(id) ?? new SharedSubscription(source, () => byId.delete(id))
+      byId.set(id, subscription)
+      return subscription.add(listener)
+    }
+  }
+}
+
+/** Follows a source for all its subscribers, and starts it again after a failure. */
+class SharedSubscription<T> {
+  state: LiveState<T> = LOADING
+  readonly #source: LiveSource<T>
+  readonly #monitor: ConnectionMonitor
+  readonly #listeners: Listeners<LiveState<T>>
+  readonly #onUnused: () => void
+  readonly #stopChecks: Cancel
+  #attempt: AbortController | undefined
+  /** The monitor's generation when the last attempt began. */
+  #generation = -1
+  #failures = 0
+  #retryAt = Number.POSITIVE_INFINITY
+  #result: { readonly data: T; readonly origin: Origin } | undefined
+  /** It stays during the next attempt, so that a page does not flicker. */
+  #error: Error | undefined
+  #usedAt: number
+  #disconnectedAt = Number.NEGATIVE_INFINITY
+  #behind: Error | undefined
+
+  constructor(source: LiveSource<T>, onUnused: () => void) {
+    this.#source = source
+    this.#onUnused = onUnused
+    this.#monitor = monitorOf(source.client)
+    this.#listeners = new Listeners(source.client.context.timers, () => this.state)
+    this.#usedAt = this.#now
+    this.#stopChecks = this.#monitor.addCheck(() => this.#check())
+    this.#start()
+    this.#publish()
+  }
+
+  add(listener: (state: LiveState<T>) => void): Cancel {
+    const remove = this.#listeners.add(listener)
+    return () => {
+      remove()
+      this.#usedAt = this.#now
+    }
+  }
+
+  get #now(): number {
+    return this.#source.client.context.clock.monotonic()
+  }
+
+  #check(): void {
+    if (this.#listeners.size === 0 && this.#now >= this.#usedAt + LINGER_MS) {
+      this.#stopChecks()
+      this.#attempt?.abort()
+      this.#onUnused()
+      return
+    }
+    const logout = this.#source.client.links.tokens?.logout
+    if (logout !== undefined && this.#result !== undefined) {
+      // A source that is waiting to try again has no call that the logout would fail.
+      this.#setError(errorOf(logout))
+      this.#attempt?.abort(this.#error)
+    }
+    if (this.#attempt === undefined && this.#monitor.current.status === 'connected') {
+      if (this.#generation !== this.#monitor.generation || this.#now >= this.#retryAt) this.#start()
+    }
+    this.#publish()
+  }
+
+  #start(): void {
+    this.#attempt = new AbortController()
+    this.#generation = this.#monitor.generation
+    const show: Show<T> = (origin, read) => this.#show(origin, read)
+    this.#source.follow(this.#attempt.signal, show).catch((error) => this.#onFailure(error))
+  }
+
+  #show(origin: Origin, read: () => T): void {
+    this.#failures = 0
+    try {
+      this.#result = { origin, data: read() }
+      this.#error = undefined
+    } catch (error) {
+      this.#setError(error)
+    }
+    this.#publish()
+  }
+
+  #onFailure(error: unknown): void {
+    const delayMs = backOff(this.#failures++, this.#source.client.context.random, RETRIES)
+    this.#attempt = undefined
+    this.#retryAt = isTemporary(error) ? this.#now + delayMs : Number.POSITIVE_INFINITY
+    this.#setError(error)
+    this.#publish()
+  }
+
+  #setError(error: unknown): void {
+    this.#error = isError(error) ? error : new Error(errorMessage(error), { cause: error })
+    if (!isTemporary(error)) this.#result = undefined
+  }
+
+  #publish(): void {
+    const next = this.#nextState()
+    const { status, data, error } = this.state
+    if (next.status === status && Object.is(next.data, data) && next.error === error) return
+    this.state = next
+    this.#listeners.notify()
+  }
+
+  #nextState(): LiveState<T> {
+    const connection = this.#monitor.current
+    if (connection.status === 'closed') return { status: 'failed', error: connection.error }
+    if (connection.status !== 'connected') this.#disconnectedAt = this.#now
+    if (this.#error && !isTemporary(this.#error)) return { status: 'failed', error: this.#error }
+    const error = connection.error ?? this.#error
+    if (this.#result === undefined) return { status: 'loading', error }
+    const { data, origin } = this.#result
+    if (error !== undefined) return { status: 'stale', data, error }
+    // A new link alone does not make the data current: all partitions must have replied since.
+    if (origin.staleness <= Math.min(STALE_MS, this.#now - this.#disconnectedAt))
+      return { status: 'live', data }
+    this.#behind ??= errorOf(BEHIND)
+    return { status: 'stale', data, error: this.#behind }
+  }
+}

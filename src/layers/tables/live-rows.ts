@@ -1,0 +1,57 @@
+import { builtinTypeOf, toUint8Array } from '../../base/protocol/bytes.ts'
+import { invalid } from '../../base/protocol/errors.ts'
+import { checkFlag, checkNames, checkTimeout } from '../../client/arguments.ts'
+import { INTERNALS, type ReaderInternals } from '../../client/internals.ts'
+import type { LiveState, Subscribable } from '../../client/live-api.ts'
+import { share } from '../../client/shared-subscription.ts'
+import type { LiveOptions, Query, Table, TableTypes } from './api.ts'
+import { checkQuery } from './query.ts'
+
+/**
+ * The rows that match a query, and whether they are current. All subscribers of equal queries on an
+ * open table share one `table.live`.
+ * @example
+ * liveQuery(db.orders, { where: { owner } }).subscribe(({ status, data }) => draw(status, data))
+ */
+export function liveQuery<T extends TableTypes>(
+  table: Table<T>,
+  query: Query<T['row']> = {},
+  options: Omit<LiveOptions, 'signal'> = {}
+): Subscribable<LiveState<readonly T['row'][]>> {
+  const client = (table as { [INTERNALS]?: ReaderInternals<unknown> } | undefined)?.[INTERNALS]
+  if (client === undefined || typeof table.live !== 'function')
+    throw invalid('the first argument of liveQuery() must be a table from "await openTables()"')
+  checkQuery(query)
+  checkNames(options, ['timeout', 'consistent'])
+  checkFlag(options.consistent, 'consistent')
+  checkTimeout(options.timeout)
+  const [ownQuery, ownOptions] = [copyOf(query), copyOf(options)]
+  return share({
+    client,
+    decoder: table,
+    id: idOf([query, options]),
+    async follow(signal, show) {
+      const results = table.live(ownQuery, { ...ownOptions, signal })
+      for await (const rows of results) show(results, () => rows)
+    }
+  })
+}
+
+/** `structuredClone` would refuse the proxies in which some frameworks keep their state. */
+function copyOf<T>(value: T): T {
+  if (typeof value !== 'object' || value === null) return value
+  if (Array.isArray(value)) return value.map(copyOf) as T
+  if (builtinTypeOf(value) === 'Date') return new Date(Number(value)) as T
+  const bytes = toUint8Array(value)
+  if (bytes !== undefined) return new Uint8Array(bytes) as T
+  return Object.fromEntries(Object.entries(value).map(([name, part]) => [name, copyOf(part)])) as T
+}
+
+/** Unlike JSON, it tells all types of cells apart, and ignores the order of properties. */
+function idOf(value: unknown): string {
+  if (typeof value === 'string') return JSON.stringify(value)
+  if (typeof value !== 'object' || value === null) return `${typeof value} ${value}`
+  if (builtinTypeOf(value) === 'Date') return `Date ${Number(value)}`
+  const parts = Object.entries(value).map(([name, part]) => `${idOf(name)}:${idOf(part)}`)
+  return `${builtinTypeOf(value)}{${parts.sort()}}`
+}
