@@ -28,3 +28,5 @@ export { ColumnMismatchError, DuplicateError, InvalidRowError } from './errors.t
 export { liveQuery } from './live-rows.ts'
 export { openTables } from './open-tables.ts'
 export { within } from './transaction.ts'
+export type { TuplePart } from './tuple.ts'
+export { packTuple, unpackTuple } from './tuple-keys.ts'
