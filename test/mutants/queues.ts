@@ -1,6 +1,8 @@
 import type { Mutant } from './mutant.ts'
 
 const FAILURES = 'test/simulation/recipes/queue-failures.test.ts'
+const RERUNS = 'test/simulation/recipes/queue-reruns.test.ts'
+const SCHEDULES = 'test/simulation/recipes/queue-schedules.test.ts'
 const STATISTICS = 'test/simulation/recipes/queue-statistics.test.ts'
 
 export const QUEUE_MUTANTS: readonly Mutant[] = [
@@ -46,7 +48,9 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     id: 'M2864',
     description: 'a retried job deletes the key of a newer job',
     detectedBy: 'test/simulation/recipes/queue.test.ts',
-    edits: [{ file: 'src/layers/queue/claim.ts', from: 'equalBytes(holder.value, id)', to: 'true' }]
+    edits: [
+      { file: 'src/layers/queue/keyed-job.ts', from: 'equalBytes(holder.value, id)', to: 'true' }
+    ]
   },
   {
     id: 'M2865',
@@ -98,6 +102,56 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     detectedBy: STATISTICS,
     edits: [
       { file: 'src/interfaces/queues/statistics.ts', from: 'this.#searchBudget <= 0', to: 'false' }
+    ]
+  },
+  {
+    id: 'M7040',
+    description: 'a schedule trusts the clock of its process',
+    detectedBy: SCHEDULES,
+    edits: [
+      {
+        file: 'src/layers/queue/schedule.ts',
+        from: 'await this.#clusterDate()',
+        to: 'raw.runtime.now()'
+      }
+    ]
+  },
+  {
+    id: 'M7041',
+    description: 'a schedule ignores the jobs of other processes',
+    detectedBy: SCHEDULES,
+    edits: [{ file: 'src/layers/queue/schedule.ts', from: 'Math.max(last, ', to: 'Math.max(0, ' }]
+  },
+  {
+    id: 'M7042',
+    description: 'a rerun begins before its predecessor has ended',
+    detectedBy: RERUNS,
+    edits: [
+      { file: 'src/layers/queue/worker.ts', from: 'await claim.postponeIfBlocked()', to: 'false' }
+    ]
+  },
+  {
+    id: 'M7043',
+    description: 'a job begins with a value that was replaced',
+    detectedBy: RERUNS,
+    edits: [{ file: 'src/layers/queue/claim.ts', from: 'isDue, isUnchanged', to: 'isDue' }]
+  },
+  {
+    id: 'M7044',
+    description: 'the end of a job deletes the key of its rerun',
+    detectedBy: RERUNS,
+    edits: [{ file: 'src/layers/queue/claim.ts', from: ', ...release.checks', to: '' }]
+  },
+  {
+    id: 'M7045',
+    description: 'a job joins the trace of its worker',
+    detectedBy: 'test/simulation/recipes/queue-tracing.test.ts',
+    edits: [
+      {
+        file: 'src/layers/queue/trace-context.ts',
+        from: 'extract(ROOT_CONTEXT',
+        to: 'extract(context.active()'
+      }
     ]
   }
 ]

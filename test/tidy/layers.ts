@@ -142,6 +142,7 @@ export const PACKAGE_IMPORTERS: readonly (readonly [name: RegExp, importers: Reg
   [/^crc-32\/crc32c\.js$/, /^src\/(core\/storage|interfaces\/s3)\//],
   [/^@rgrove\/parse-xml$/, /^src\/interfaces\/s3\/xml\.ts$/],
   [/^jose(\/.*)?$/, /^src\/(layers\/tokens\/|node\/verify-token\.ts$)/],
+  [/^croner$/, /^src\/layers\/queue\/cron-times\.ts$/],
   [/^mrmime$/, /^src\/layers\/files\/arguments\.ts$/],
   [/^classic-level$/, /^src\/core\/storage\/level\/(addon|pages)\.ts$/],
   [/^snappyjs$/, /^src\/core\/storage\//],
@@ -164,6 +165,7 @@ export const PACKAGE_IMPORTERS: readonly (readonly [name: RegExp, importers: Reg
 export const PURE_MODULES: ReadonlySet<string> = new Set([
   '@noble/hashes/legacy.js',
   '@noble/hashes/sha2.js',
+  'croner',
   'mrmime',
   'msgpackr',
   'msgpackr/pack',

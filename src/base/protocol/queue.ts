@@ -9,7 +9,10 @@ import { readKey } from './key-operation.ts'
 export const JOB_KEYS = {
   /** The job's value. The worker that has the job holds the lock of the same name. */
   pending: 'pending/',
-  /** An empty key with a TTL. The job is not due while it exists. */
+  /**
+   * A key with a TTL. The job is not due while it exists. It is empty, or has the id of a job whose
+   * end deletes it.
+   */
   delay: 'delay/',
   /** How many attempts have begun, as decimal text. */
   tries: 'tries/',
@@ -22,7 +25,13 @@ export const JOB_KEYS = {
   /** How many attempts in a row had not ended when the latest began, as decimal text. */
   crash: 'crash/',
   /** Followed by the `key` of a job instead of its id. The value is the id. */
-  key: 'key/'
+  key: 'key/',
+  /** The id of the job with the same `key` that must end before this one begins. */
+  after: 'after/',
+  /** The trace context of the call that added the job, as a URL's query string. */
+  trace: 'trace/',
+  /** Followed by the name of a schedule. Its last and its next time, in decimal with a space. */
+  cron: 'cron/'
 } as const
 
 export type QueueReport = Omit<QueueList, 'time'>

@@ -83,6 +83,8 @@ export const REQUESTS = {
   usage: { ...NODE, tag: 32, since: 4 },
   /** Nothing → PartitionReport[]. */
   'partition-usage': { ...NODE, tag: 41, since: 5, limit: 'scans' },
+  /** Nothing → NodeQueueReport. */
+  queues: { ...NODE, tag: 42, since: 5, limit: 'scans' },
   /** Step[] → StepReply[], for the partitions of one log. Each step is admitted by itself. */
   steps: { ...REPLICA, tag: 29, since: 3, sender: 'node' },
   /** JobRequest → the ids of jobs, from the leader. */

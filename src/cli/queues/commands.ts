@@ -1,12 +1,24 @@
 import { CLIENT_SETTINGS } from '../client-settings.ts'
 import { type CliCommand, options } from '../command-spec.ts'
-import { anyText, duration } from '../settings.ts'
+import { anyText, duration, flag } from '../settings.ts'
 
 const PREFIX = anyText('prefix', 'P', 'the namespace of the queue')
 const QUEUE = ['QUEUE', 'the name of the queue'] as const
 const IDS = ['ID...', 'the id of the dead letter'] as const
 
 export const QUEUE_COMMANDS: readonly CliCommand[] = [
+  {
+    kind: 'client',
+    name: 'queue list',
+    args: [],
+    summary: 'list queues',
+    description:
+      'Lists up to 1,000 queues of all namespaces, those with the most jobs first. Exits with 1 ' +
+      'if the nodes have not counted all partitions within the timeout.',
+    options: options(CLIENT_SETTINGS, []),
+    examples: ['keymesh queue list'],
+    run: async (invocation) => (await import('./list.ts')).list(invocation)
+  },
   {
     kind: 'client',
     name: 'queue add',
@@ -16,7 +28,8 @@ export const QUEUE_COMMANDS: readonly CliCommand[] = [
     options: options(CLIENT_SETTINGS, [
       PREFIX,
       duration('delay', 'postpone the job'),
-      anyText('key', 'K', 'add nothing while a job with this key is pending')
+      anyText('key', 'K', 'add nothing while a job with this key is pending'),
+      flag('rerun', 'with --key: update that job, or add one more if it has begun')
     ]),
     examples: [`keymesh queue add charges '{"order":7}' --delay 5m`],
     run: async (invocation) => (await import('./jobs.ts')).add(invocation)

@@ -33,8 +33,9 @@ export async function add(invocation: Invocation): Promise<CommandResult> {
       ? await readStdinValue(signal)
       : argumentBytes('VALUE', text, 'use - to read a binary value from standard input')
   const key = values.get('key') as string | undefined
+  const rerun = values.get('rerun') === true
   const id = await withQueue(invocation, (jobs, call) =>
-    jobs.add(value, { ...call, delay, ...(key !== undefined && { key }) })
+    jobs.add(value, { ...call, delay, rerun, ...(key !== undefined && { key }) })
   )
   return { json: () => ({ id }), plain: () => id, exitCode: EXIT.done }
 }

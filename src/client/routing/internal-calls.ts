@@ -52,6 +52,7 @@ export const INTERNAL_CALLS = {
   clients: { ...read('clients', NEVER), decode: raw('clients') },
   usage: { ...read('usage', NEVER), decode: raw('usage') },
   'partition-usage': { ...read('partition-usage', NEVER), decode: raw('partition-usage') },
+  queues: { ...read('queues', NEVER), decode: raw('queues') },
   sizes: {
     ...read('sizes', NEVER),
     decode: decoded('sizes', (body) => ({ sizes: decodePartitionBytes(body) }))

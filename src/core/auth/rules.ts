@@ -142,6 +142,7 @@ const KEYLESS_ACTIONS = {
   'history-status': { call: 'status', category: 'other', needs: [{ permission: 'monitor' }] },
   usage: READ_USAGE,
   'partition-usage': READ_USAGE,
+  queues: { call: 'list queues', category: 'read', needs: [{ permission: 'monitor' }] },
   policy: { call: 'read users', category: 'read', needs: ADMIN },
   clients: { call: 'auth status', category: 'other', needs: ADMIN }
 } as const satisfies Record<string, Action>

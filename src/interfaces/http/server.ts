@@ -402,7 +402,8 @@ function createQueueHandlers(
   return {
     addJob: handler((routes, reply) => routes.add(reply)),
     countJobs: handler((routes, reply) => routes.count(reply)),
-    deadLetters: handler((routes, reply) => routes.listDead(reply)),
+    pendingJobs: handler((routes, reply) => routes.list('pendingJobs', reply)),
+    deadLetters: handler((routes, reply) => routes.list('deadLetters', reply)),
     retryJob: handler((routes, reply) => routes.removeDead('retry', reply)),
     discardJob: handler((routes, reply) => routes.removeDead('discard', reply))
   }

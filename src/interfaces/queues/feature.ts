@@ -2,7 +2,7 @@ import { Holdings } from '../../base/protocol/access/holdings.ts'
 import { partitionOfGroup } from '../../base/protocol/ids.ts'
 import { decodeJobRequest } from '../../base/protocol/queue.ts'
 import type { Replica } from '../../core/replication/replica.ts'
-import { decodeOrReject, rejected } from '../../core/replication/replies.ts'
+import { decodeOrReject, ok, rejected } from '../../core/replication/replies.ts'
 import type { NodeServer } from '../../core/server/node.ts'
 import type { ActiveRequest } from '../../core/server/requests/active-request.ts'
 import type { Feature } from '../../core/server/requests/feature.ts'
@@ -11,6 +11,7 @@ import { runUnlessDamaged } from '../../core/state/damage.ts'
 import type { KeyChange } from '../../core/state/keys.ts'
 import { keyText } from '../../core/state/row-keys.ts'
 import { Dispatcher } from './dispatcher.ts'
+import { encodeNodeQueueReport, REPORTED_QUEUES_MAX } from './node-report.ts'
 import { QueueStatistics } from './statistics.ts'
 
 /** Limits per partition. Each write to the partition is compared with all its queues. */
@@ -34,7 +35,7 @@ interface Partition {
   readonly queues: Map<string, Queue>
 }
 
-/** Serves `await-jobs` at the leader of a queue's partition. It keeps nothing on disk. */
+/** Serves `await-jobs` at the leader of a queue's partition, and `queues`. It stores nothing. */
 export class QueueFeature implements Feature {
   readonly statistics: QueueStatistics
   readonly #node: NodeServer
@@ -47,6 +48,11 @@ export class QueueFeature implements Feature {
   }
 
   serve(active: ActiveRequest, replica: Replica | undefined): boolean {
+    if (active.request.kind === 'queues') {
+      const report = this.statistics.report(REPORTED_QUEUES_MAX)
+      active.respond(ok(0, encodeNodeQueueReport({ ...report, groups: this.statistics.ledGroups })))
+      return true
+    }
     if (active.request.kind !== 'await-jobs' || replica === undefined) return false
     const request = decodeOrReject(active.request.body, decodeJobRequest, active)
     if (request === undefined) return true

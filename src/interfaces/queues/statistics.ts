@@ -1,5 +1,5 @@
 import { utf8, utf8Text } from '../../base/protocol/bytes.ts'
-import { SYSTEM_GROUP } from '../../base/protocol/ids.ts'
+import { type GroupId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import type { ListedQueue } from '../../base/protocol/inspection/api.ts'
 import { listQueues, selectFairly } from '../../base/protocol/inspection/queue-selection.ts'
 import { partitionOfPrefix } from '../../base/protocol/partitioning.ts'
@@ -83,6 +83,10 @@ export class QueueStatistics {
     }
     const total = queues.length
     return { queues: listQueues(queues, limit), total, missingPartitions }
+  }
+
+  get ledGroups(): readonly GroupId[] {
+    return this.#ledReplicas().map(({ group }) => group)
   }
 
   tick(now: number): void {

@@ -1,10 +1,25 @@
 import type { Tx } from '../../client/api.ts'
 import type { CallOptions, Codec } from '../../client/key-api.ts'
 
+/** What a queue uses of the module `@opentelemetry/api`. */
+export interface Telemetry {
+  readonly ROOT_CONTEXT: unknown
+  readonly context: {
+    active(): unknown
+    with(context: unknown, run: () => unknown): unknown
+  }
+  readonly propagation: {
+    inject(context: unknown, carrier: Record<string, string>): void
+    extract(context: unknown, carrier: Record<string, string>): unknown
+  }
+}
+
 /** Options of `queue`. */
 export interface QueueOptions<T> {
   /** The codec of the jobs' values. Default: that of the client. */
   codec?: Codec<T>
+  /** The module `@opentelemetry/api`. A handler then runs in the trace context of its `add`. */
+  telemetry?: Telemetry
 }
 
 /** Options of `add`. */
@@ -17,6 +32,29 @@ export interface AddOptions {
 export interface KeyedAddOptions extends AddOptions {
   /** While a job with this key is pending, `add` only returns its id. Up to 256 bytes. */
   key: string
+  /**
+   * Ensures that a run begins after this call. A job with the key that has not begun gets the new
+   * value. One that has begun is followed by one more job. Default: false.
+   */
+  rerun?: boolean
+}
+
+/** Options of `schedule`. */
+export interface ScheduleOptions {
+  /** Identifies the schedule within its queue, across processes and restarts. Up to 256 bytes. */
+  name: string
+  /** Five fields, as in `30 2 * * MON-FRI`, or six with the seconds first. */
+  cron: string
+  /** An IANA name, such as `Europe/Berlin`. Default: `UTC`. */
+  timeZone?: string
+  /** Which of the times that are over a minute late still get a job. Default: `latest`. */
+  missed?: 'latest' | 'all' | 'none'
+  /** The key of the jobs. A time then gets no job while an earlier one is pending. */
+  key?: string
+  /** Ends the call. Other processes continue the schedule. */
+  signal?: AbortSignal
+  /** Gets every error that the schedule survives. Without it, they become process warnings. */
+  onError?: (error: unknown) => unknown
 }
 
 /** The job that an error concerns. */
@@ -75,7 +113,22 @@ export interface Job<T, V = unknown> {
   complete<R>(run: (tx: Tx<V>) => Promise<R> | R): Promise<R>
 }
 
-/** A job that has used up its attempts. */
+/** A job that is neither complete nor a dead letter. */
+export interface PendingJob<T> {
+  readonly id: string
+  /** Throws `UndecodableError` if the codec cannot read it. */
+  readonly value: T
+  /** The job of a crashed worker stays `running`. A `blocked` one is a rerun that waits its turn. */
+  readonly state: 'waiting' | 'delayed' | 'blocked' | 'running'
+  /** How many attempts have begun. */
+  readonly attempts: number
+  /** Milliseconds until a delayed job is due. */
+  readonly dueIn?: number
+  /** Why an earlier attempt failed. */
+  readonly error?: string
+}
+
+/** A job that has used up its attempts, or whose handler threw `PermanentError`. */
 export interface DeadLetter<T> {
   readonly id: string
   /** Throws `UndecodableError` if the codec cannot read it. */
@@ -86,9 +139,9 @@ export interface DeadLetter<T> {
   readonly stack?: string
 }
 
-/** Options of `deadLetters`. */
+/** Options of `deadLetters` and `pendingJobs`. */
 export interface DeadLetterOptions extends CallOptions {
-  /** Begins after the dead letter with this id. */
+  /** Begins after the job with this id. */
   after?: string
 }
 
@@ -118,12 +171,14 @@ export interface Queue<T, V = unknown> {
   cancel<W>(tx: Tx<W>, key: string): Promise<boolean>
   /**
    * Calls `handler` for each job that is due, until `signal` aborts or the client closes. A job is
-   * complete when its handler returns. If the handler throws, the job is tried again. Rejects on a
-   * permanent error, such as `forbidden`.
+   * complete when its handler returns. If the handler throws, the job is tried again, except after
+   * `PermanentError`. Rejects if the worker cannot continue, as with `forbidden`.
    */
   work(options: WorkOptions, handler: (job: Job<T, V>) => unknown): Promise<void>
   /** Counts the jobs, which takes as long as a scan of their keys. */
   counts(options?: CallOptions): Promise<JobCounts>
+  /** Iterates over the pending jobs, in the order of their ids. It is no snapshot. */
+  pendingJobs(options?: DeadLetterOptions): AsyncIterableIterator<PendingJob<T>>
   /** Iterates over the jobs that have used up their attempts, in the order of their ids. */
   deadLetters(options?: DeadLetterOptions): AsyncIterableIterator<DeadLetter<T>>
   /** Gives a dead letter all its attempts again. Resolves with false if there is no such letter. */

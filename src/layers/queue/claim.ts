@@ -1,14 +1,15 @@
-import { canonicalInteger } from '../../base/protocol/attributes.ts'
-import { equalBytes, utf8 } from '../../base/protocol/bytes.ts'
-import { JOB_KEYS } from '../../base/protocol/queue.ts'
+import { utf8 } from '../../base/protocol/bytes.ts'
+import type { JOB_KEYS } from '../../base/protocol/queue.ts'
 import type { Check, Lock, Op, Tx } from '../../client/api.ts'
 import type { Entry } from '../../client/key-api.ts'
 import { isTemporary } from '../../client/promises.ts'
 import { attemptOf, TxView } from '../../client/transaction-attempt.ts'
 import { stackOf, summaryOf } from './failures.ts'
 import type { AttemptHistory } from './isolation.ts'
+import { BLOCKED_MS, type KeyRelease, readKeyRelease } from './keyed-job.ts'
 import { encodedKeyOf, idText } from './names.ts'
-import { jobKey, NO_BYTES, type Store } from './store.ts'
+import { countIn, hasOpenAttempt, jobKey, NO_BYTES, type Store } from './store.ts'
+import { runInTraceContext } from './trace-context.ts'
 
 const RETRY_MS = 100
 const UNAVAILABLE_DELAY_MS = 30_000
@@ -20,10 +21,13 @@ type Removal = Extract<Op<Uint8Array>, { delete: unknown }>
 
 interface StoredJob extends AttemptHistory {
   readonly id: Uint8Array
-  readonly value: Uint8Array
+  readonly hasKey: boolean
+  readonly pending: Entry<Uint8Array>
+  readonly trace: Entry<Uint8Array> | undefined
   readonly lastError: Uint8Array
-  /** The index entry of the job's key, if that names this job. */
-  readonly keyEntry: Uint8Array | undefined
+  /** The job that must end before this one begins. */
+  readonly predecessor: Uint8Array | undefined
+  readonly release: KeyRelease
 }
 
 /**
@@ -35,11 +39,14 @@ export class Claim<T, V> {
   readonly stored: StoredJob
   readonly job: { readonly id: string; readonly attempt: number }
   readonly #store: Store<T, V>
+  /** An `add` with `rerun` can replace it until the job begins. */
+  #content: Pick<StoredJob, 'pending' | 'trace'>
 
   constructor(store: Store<T, V>, lock: Lock, stored: StoredJob) {
     this.#store = store
     this.lock = lock
     this.stored = stored
+    this.#content = stored
     this.job = { id: idText(stored.id), attempt: stored.attempt }
   }
 
@@ -47,42 +54,70 @@ export class Claim<T, V> {
   static async read<T, V>(store: Store<T, V>, id: Uint8Array, lock: Lock) {
     const options = { signal: lock.signal, consistency: 'strong' } as const
     const get = (kind: keyof typeof JOB_KEYS) => store.raw.getEntry(jobKey(kind, id), options)
-    const key = encodedKeyOf(idText(id))
-    const [pending, tries, holder] = await Promise.all([
+    const hasKey = encodedKeyOf(idText(id)) !== undefined
+    const [pending, tries, trace, after, release] = await Promise.all([
       get('pending'),
       get('tries'),
-      key === undefined ? undefined : store.raw.getEntry(JOB_KEYS.key + key, options)
+      store.telemetry && get('trace'),
+      hasKey ? get('after') : undefined,
+      readKeyRelease(id, (key) => store.raw.getEntry(key, options))
     ])
     if (pending === undefined) return undefined
     const begun = countIn(tries)
     const [error, crash] = begun === 0 ? [] : await Promise.all([get('error'), get('crash')])
-    // An attempt writes `tries` when it begins, and `error` when it ends.
-    const hasCrashed = begun > 0 && (tries?.revision ?? 0) > (error?.revision ?? 0)
+    const hasCrashed = hasOpenAttempt(tries, error)
     return new Claim(store, lock, {
       id,
-      value: pending.value,
+      hasKey,
+      pending,
+      trace,
       attempt: begun + 1,
       crashes: countIn(crash) + Number(hasCrashed),
       lastError: error?.value ?? NO_BYTES,
-      keyEntry: holder && equalBytes(holder.value, id) ? holder.keyBytes : undefined
+      predecessor: begun === 0 ? after?.value : undefined,
+      release
     })
   }
 
   /** Throws UndecodableError. */
   decode(): T {
-    const { id, value } = this.stored
-    return this.#store.values.decoderFor(id).lazyEntry({ value, revision: 0 }).value
+    const { value } = this.#content.pending
+    return this.#store.values.decoderFor(this.stored.id).lazyEntry({ value, revision: 0 }).value
+  }
+
+  inTraceContext(run: () => unknown): unknown {
+    const { telemetry } = this.#store
+    const trace = this.#content.trace?.value ?? NO_BYTES
+    return telemetry === undefined ? run() : runInTraceContext(telemetry, trace, run)
+  }
+
+  /** Delays a rerun whose predecessor is still pending, and returns whether it did. */
+  async postponeIfBlocked(): Promise<boolean> {
+    const { predecessor } = this.stored
+    if (predecessor === undefined) return false
+    const delay = { put: this.#key('delay'), value: predecessor, ttl: BLOCKED_MS }
+    return await this.#write([delay], { key: jobKey('pending', predecessor), exists: true })
   }
 
   /**
    * Counts this attempt. It precedes the handler, or a job that crashes its worker would never
    * become a dead letter. Returns false if the job is not due after all.
    */
-  begin(): Promise<boolean> {
-    const { attempt, crashes } = this.stored
+  async begin(): Promise<boolean> {
+    const { attempt, crashes, hasKey, pending: read } = this.stored
     const counts = [this.#put('tries', attempt)]
     if (crashes > 0) counts.push({ ...this.#put('crash', crashes), ttl: CRASH_TTL_MS })
-    return this.#write(counts, { key: this.#key('delay'), exists: false })
+    const isDue = { key: this.#key('delay'), exists: false }
+    if (!hasKey) return await this.#write(counts, isDue)
+    const isUnchanged = { key: this.#key('pending'), revision: read.revision }
+    if (await this.#write(counts, isDue, isUnchanged)) return true
+    // Reading first and checking again would never start a job whose value changes all the time.
+    if (!(await this.#write(counts, isDue))) return false
+    const [pending, trace] = await Promise.all(
+      [this.#key('pending'), this.#key('trace')].map(this.#get)
+    )
+    if (pending !== undefined) this.#content = { pending, trace }
+    return pending !== undefined
   }
 
   /** Takes back this attempt. */
@@ -92,7 +127,7 @@ export class Claim<T, V> {
 
   /** Completes the job without other writes. */
   async remove(): Promise<void> {
-    await this.#write([...this.#removals, { delete: this.#key('error') }])
+    await this.#end(this.#completion)
   }
 
   /** If `run` rolls the transaction back, the job stays pending. */
@@ -100,8 +135,9 @@ export class Claim<T, V> {
     const complete = async (tx: Tx<V>) => {
       const own = TxView.rebase(tx, this.#store.namespace)
       for (const check of this.#checks) own.check(check)
-      for (const removal of this.#removals) own.delete(removal.delete)
-      own.delete(this.#key('error'))
+      const { keys } = await readKeyRelease(this.stored.id, (key) => own.getEntry(key))
+      for (const key of keys) own.delete(key)
+      for (const removal of this.#completion) own.delete(removal.delete)
       const result: R = await run(tx)
       return { result, isRolledBack: attemptOf(tx).isRolledBack }
     }
@@ -132,9 +168,9 @@ export class Claim<T, V> {
   /** Returns false if the job is no longer this worker's. */
   moveToDeadLetters(error: unknown): Promise<boolean> {
     const stack = stackOf(error)
-    return this.#write([
+    return this.#end([
       ...this.#removals,
-      { put: this.#key('dead'), value: this.stored.value },
+      { put: this.#key('dead'), value: this.#content.pending.value },
       this.#put('error', summaryOf(error)),
       ...(stack === undefined ? [] : [this.#put('stack', stack)])
     ])
@@ -150,9 +186,12 @@ export class Claim<T, V> {
 
   /** Deletes the keys that only a pending job has. */
   get #removals(): readonly Removal[] {
-    const { keyEntry } = this.stored
-    const keys = [this.#key('pending'), this.#key('tries'), ...(keyEntry ? [keyEntry] : [])]
+    const keys = [this.#key('pending'), this.#key('tries')]
     return [...keys.map((key) => ({ delete: key })), ...this.#crashRemoval]
+  }
+
+  get #completion(): readonly Removal[] {
+    return [...this.#removals, { delete: this.#key('error') }, { delete: this.#key('trace') }]
   }
 
   get #crashRemoval(): readonly Removal[] {
@@ -161,8 +200,9 @@ export class Claim<T, V> {
 
   /** The error is written again, so that the next worker does not assume a crash. */
   get #undoWrites(): readonly Op<Uint8Array>[] {
-    const { attempt, lastError } = this.stored
-    if (attempt === 1) return [{ delete: this.#key('tries') }]
+    const { attempt, lastError, hasKey } = this.stored
+    // A handler may have used the id as an idempotency key, so `rerun` must not change the value.
+    if (attempt === 1) return [hasKey ? this.#put('tries', 0) : { delete: this.#key('tries') }]
     return [this.#put('tries', attempt - 1), { put: this.#key('error'), value: lastError }]
   }
 
@@ -178,13 +218,32 @@ export class Claim<T, V> {
     return { ...this.#put('delay', ''), ttl: Math.max(1, delayMs) }
   }
 
-  /** Repeats the write for as long as the lock is held, so it must be idempotent. */
-  async #write(ops: readonly Op<Uint8Array>[], ...checks: Check<Uint8Array>[]): Promise<boolean> {
+  /** Writes `ops`, which remove the job, and releases its key. A rerun may be added meanwhile. */
+  async #end(ops: readonly Op<Uint8Array>[]): Promise<boolean> {
+    let { release } = this.stored
+    for (;;) {
+      const removals = release.keys.map((key) => ({ delete: key }))
+      if (await this.#write([...ops, ...removals], ...release.checks)) return true
+      const isStillOwn = this.stored.hasKey && (await this.#write([]))
+      if (!isStillOwn) return false
+      release = await readKeyRelease(this.stored.id, this.#get)
+    }
+  }
+
+  readonly #get = (key: Uint8Array): Promise<Entry<Uint8Array> | undefined> =>
+    this.#retry((signal) => this.#store.read(key, signal))
+
+  #write(ops: readonly Op<Uint8Array>[], ...checks: Check<Uint8Array>[]): Promise<boolean> {
+    const all = [...this.#checks, ...checks]
+    return this.#retry((signal) => this.#store.write(all, ops, { signal, allowsLowDisk: true }))
+  }
+
+  /** Repeats `call` for as long as the lock is held, so it must be idempotent. */
+  async #retry<R>(call: (signal: AbortSignal) => Promise<R>): Promise<R> {
     const { signal } = this.lock
-    const options = { signal, allowsLowDisk: true }
     for (;;) {
       try {
-        return await this.#store.write([...this.#checks, ...checks], ops, options)
+        return await call(signal)
       } catch (error) {
         if (!isTemporary(error)) throw error
         await this.#store.kv.runtime.sleep(RETRY_MS, { signal })
@@ -192,6 +251,3 @@ export class Claim<T, V> {
     }
   }
 }
-
-const countIn = (entry: Entry<Uint8Array> | undefined): number =>
-  canonicalInteger(entry?.value ?? NO_BYTES) ?? 0

@@ -13,6 +13,7 @@ const WARNINGS = {
   isolated: 'the worker takes no other jobs for now',
   claim: 'the worker could not take or finish a job',
   poll: 'the worker gets no jobs, and keeps trying',
+  schedule: 'a schedule adds no jobs, and keeps trying',
   hook: 'onError has thrown'
 } as const
 

@@ -1,8 +1,20 @@
 import { isError } from '../../base/platform/errors.ts'
+import { shareClasses } from '../../base/protocol/copies.ts'
 import { describeValue } from '../../client/codecs.ts'
 
 const CAUSES_MAX = 8
 const ERROR_LENGTH_MAX = 2_000
+
+/**
+ * A handler throws this to make its job a dead letter without further attempts.
+ * @example
+ * if (response.status === 404) throw new PermanentError('the customer does not exist')
+ */
+export class PermanentError extends Error {
+  override name = 'PermanentError'
+}
+
+shareClasses({ PermanentError })
 
 const shorten = (text: string): string => text.slice(0, ERROR_LENGTH_MAX).toWellFormed()
 

@@ -62,7 +62,8 @@ export class HandlerCall<T, V> {
     const { signal } = this.#controller
     const claim = this.#claim
     try {
-      await handler({ ...claim.job, value: claim.decode(), signal, complete: this.#complete })
+      const job = { ...claim.job, value: claim.decode(), signal, complete: this.#complete }
+      await claim.inTraceContext(() => handler(job))
       this.#end.resolve({ type: 'returned' })
     } catch (error) {
       if (this.#state === 'running') this.#end.resolve({ type: 'failed', error })

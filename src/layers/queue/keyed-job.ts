@@ -1,15 +1,41 @@
-import { utf8 } from '../../base/protocol/bytes.ts'
+import { equalBytes, utf8 } from '../../base/protocol/bytes.ts'
 import { JOB_KEYS } from '../../base/protocol/queue.ts'
-import type { Tx } from '../../client/api.ts'
-import type { Extension } from '../../client/transaction-attempt.ts'
-import { idText } from './names.ts'
-import { jobKey } from './store.ts'
+import type { Check, Tx } from '../../client/api.ts'
+import type { Entry } from '../../client/key-api.ts'
+import { nameOfKey } from '../../client/operations/transactions/transaction-steps.ts'
+import { attemptOf, type Extension, TxView } from '../../client/transaction-attempt.ts'
+import { encodedKeyOf, idText } from './names.ts'
+import { jobKey, type Store } from './store.ts'
 
-const KEYS_OF_CANCELLED_JOB = ['pending', 'delay', 'tries', 'error', 'crash'] as const
+const KEYS_OF_CANCELLED_JOB = [
+  'pending',
+  'delay',
+  'tries',
+  'error',
+  'crash',
+  'after',
+  'trace'
+] as const
+
+/**
+ * How long a rerun is delayed at a time while its predecessor is pending. The end of that job
+ * deletes the delay, unless a worker of an earlier release ends it.
+ */
+export const BLOCKED_MS = 10_000
+
+export interface JobWriter {
+  /** Writes a new job, and returns its id. */
+  add(predecessor?: Uint8Array): string
+  /** Gives the new value to an existing job. */
+  update(id: Uint8Array): void
+}
 
 /**
  * The `key` of a job, within one attempt of a transaction. Its index entry counts only while the
  * job that it names is pending, because workers of earlier releases do not delete it.
+ *
+ * A rerun is an ordinary pending job, so that no worker can lose it. It takes over the index entry,
+ * and does not begin while its predecessor is pending.
  */
 export class KeyedJob implements Extension {
   readonly #tx: Tx<Uint8Array>
@@ -23,20 +49,33 @@ export class KeyedJob implements Extension {
     this.#entry = JOB_KEYS.key + encodedKey
   }
 
+  static of<T, V, W>({ namespace }: Store<T, V>, tx: Tx<W>, encodedKey: string): KeyedJob {
+    const owner = nameOfKey(namespace.fullKey(JOB_KEYS.key + encodedKey))
+    return attemptOf(tx).extend(owner, () => new KeyedJob(TxView.rebase(tx, namespace), encodedKey))
+  }
+
   /** Resolves with the id of the job that has the key. If none does, `add` supplies one. */
   addIfAbsent(add: () => string): Promise<string> {
-    return this.#withHolder((holder) => {
-      if (holder !== undefined) return idText(holder)
-      const id = add()
-      this.#tx.put(this.#entry, utf8(id))
-      return id
+    return this.#withHolder((holder) => (holder ? idText(holder) : this.#assign(add())))
+  }
+
+  /** Resolves with the id of a job that has the key and has not begun. */
+  rerun(writer: JobWriter): Promise<string> {
+    return this.#withHolder(async (holder) => {
+      const hasBegun = holder && (await this.#tx.get(jobKey('tries', holder)))
+      if (holder === undefined || hasBegun) return this.#assign(writer.add(holder))
+      writer.update(holder)
+      return idText(holder)
     })
   }
 
   cancel(): Promise<boolean> {
-    return this.#withHolder((holder) => {
+    return this.#withHolder(async (holder) => {
       if (holder === undefined) return false
-      for (const kind of KEYS_OF_CANCELLED_JOB) this.#tx.delete(jobKey(kind, holder))
+      const predecessor = await this.#tx.get(jobKey('after', holder))
+      const isBlocked = predecessor && (await this.#tx.get(jobKey('pending', predecessor)))
+      for (const id of isBlocked ? [predecessor, holder] : [holder])
+        for (const kind of KEYS_OF_CANCELLED_JOB) this.#tx.delete(jobKey(kind, id))
       this.#tx.delete(this.#entry)
       return true
     })
@@ -46,15 +85,48 @@ export class KeyedJob implements Extension {
     await this.#lastCall
   }
 
-  #withHolder<R>(use: (id: Uint8Array | undefined) => R): Promise<R> {
+  #assign(id: string): string {
+    this.#tx.put(this.#entry, utf8(id))
+    return id
+  }
+
+  #withHolder<R>(use: (id: Uint8Array | undefined) => R | Promise<R>): Promise<R> {
     const call = this.#lastCall.then(async () => {
       const id = await this.#tx.get(this.#entry)
       const job = id && (await this.#tx.get(jobKey('pending', id)))
-      return use(job && id)
+      return await use(job && id)
     })
     this.#lastCall = call
     // The caller need not await the call, because its failure also fails `finish`.
     void Promise.allSettled([call])
     return call
   }
+}
+
+/** The keys to delete when a job ends, for as long as the checks hold. */
+export interface KeyRelease {
+  readonly checks: readonly Check<Uint8Array>[]
+  readonly keys: readonly Uint8Array[]
+}
+
+/** The end of a job frees its key, or unblocks the rerun that has taken the key over. */
+export async function readKeyRelease(
+  id: Uint8Array,
+  getEntry: (key: Uint8Array) => Promise<Entry<Uint8Array> | undefined>
+): Promise<KeyRelease> {
+  const encodedKey = encodedKeyOf(idText(id))
+  if (encodedKey === undefined) return { checks: [], keys: [] }
+  const checks: Check<Uint8Array>[] = []
+  const keys = [jobKey('after', id)]
+  /** Deletes `key` if it names this job. Otherwise returns what it names. */
+  const release = async (key: Uint8Array): Promise<Uint8Array | undefined> => {
+    const holder = await getEntry(key)
+    checks.push(holder ? { key, revision: holder.revision } : { key, exists: false })
+    if (!(holder && equalBytes(holder.value, id))) return holder?.value
+    keys.push(key)
+    return undefined
+  }
+  const successor = await release(utf8(JOB_KEYS.key + encodedKey))
+  if (successor !== undefined) await release(jobKey('delay', successor))
+  return { checks, keys }
 }

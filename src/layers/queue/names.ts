@@ -24,7 +24,11 @@ export function checkOnePartition(prefix: Uint8Array): void {
  * Ids sort by when the job is due, and then by `sequence`. The clock of whoever adds a job thus
  * affects only the order of jobs.
  */
-export function newJobId(runtime: Runtime, delayMs: number, sequence: number): string {
+export function newJobId(
+  runtime: Pick<Runtime, 'now' | 'randomBytes'>,
+  delayMs: number,
+  sequence: number
+): string {
   const digits = (number: number, length: number) => number.toString(16).padStart(length, '0')
   const dueAt = digits(Math.max(0, Math.floor(runtime.now())) + delayMs, 12)
   return dueAt + digits(sequence % 2 ** 16, 4) + hex(runtime.randomBytes(8))
@@ -38,14 +42,20 @@ export const dueTimeOf = (id: string): number | undefined =>
   /^[0-9a-f]{32}(:|$)/.test(id) ? Number.parseInt(id.slice(0, 12), 16) : undefined
 
 /** The key becomes part of the id, which must fit into an HTTP header. Throws invalid_argument. */
-export function encodeJobKey(key: unknown): string {
+export function encodeJobKey(key: unknown, what = 'the key of a job'): string {
   const isText = typeof key === 'string' && key !== '' && key.isWellFormed()
   if (isText && utf8(key).length <= JOB_KEY_BYTES_MAX) return encodeURIComponent(key)
   throw invalid(
-    `the key of a job must be text of 1 to ${JOB_KEY_BYTES_MAX} bytes, not ${describeArgument(key)}`
+    `${what} must be text of 1 to ${JOB_KEY_BYTES_MAX} bytes, not ${describeArgument(key)}`
   )
 }
 
 export const withJobKey = (id: string, encodedKey: string): string => `${id}:${encodedKey}`
 
 export const encodedKeyOf = (id: string): string | undefined => /^[0-9a-f]{32}:(.+)/.exec(id)?.[1]
+
+/** Throws invalid_argument. */
+export function checkId(id: string): string {
+  if (typeof id === 'string') return id
+  throw invalid(`the id of a job must be a string, not ${describeArgument(id)}`)
+}

@@ -1,13 +1,11 @@
-import { utf8Text } from '../../base/protocol/bytes.ts'
 import { invalid } from '../../base/protocol/errors.ts'
-import { TTL_MS_MAX } from '../../base/protocol/limits.ts'
 import { JOB_KEYS } from '../../base/protocol/queue.ts'
 import type { KeyMesh, ScanOptions, Tx } from '../../client/api.ts'
-import { checkInteger, checkNames, checkValue, describeArgument } from '../../client/arguments.ts'
+import { checkNames } from '../../client/arguments.ts'
+import { checkVersion } from '../../client/internals.ts'
 import type { CallOptions } from '../../client/key-api.ts'
-import { nameOfKey } from '../../client/operations/transactions/transaction-steps.ts'
 import { traceCalls } from '../../client/tracing.ts'
-import { attemptOf, isTx, TxView } from '../../client/transaction-attempt.ts'
+import { isTx } from '../../client/transaction-attempt.ts'
 import type {
   AddOptions,
   DeadLetter,
@@ -15,16 +13,21 @@ import type {
   Job,
   JobCounts,
   KeyedAddOptions,
+  PendingJob,
   Queue,
   QueueOptions,
   WorkOptions
 } from './api.ts'
 import { KeyedJob } from './keyed-job.ts'
-import { encodedKeyOf, encodeJobKey, newJobId, withJobKey } from './names.ts'
-import { jobKey, NO_BYTES, Store } from './store.ts'
+import { deadLetterDetails, listJobs, pendingJobDetails } from './listing.ts'
+import { checkId, encodedKeyOf, encodeJobKey, newJobId } from './names.ts'
+import { ADD_OPTIONS, prepareJob, type UncheckedAddOptions } from './new-job.ts'
+import { Store } from './store.ts'
+import { activeTraceContext } from './trace-context.ts'
 import { Worker } from './worker.ts'
 
 const RETRIES_AT_ONCE = 32
+const STORE: unique symbol = Symbol.for('keymesh.queue.store')
 
 type OwnAddOptions = Partial<KeyedAddOptions> & CallOptions
 
@@ -51,6 +54,10 @@ class JobQueue<T, V> implements Queue<T, V> {
     this.#store = store
   }
 
+  get [STORE](): Store<T, V> {
+    return this.#store
+  }
+
   add<W>(tx: Tx<W>, value: T, options: KeyedAddOptions): Promise<string>
   add<W>(tx: Tx<W>, value: T, options?: AddOptions): string
   add(value: T, options?: OwnAddOptions): Promise<string>
@@ -61,7 +68,7 @@ class JobQueue<T, V> implements Queue<T, V> {
     if (isTx(first) || isClient || hasValueSecond || third !== undefined)
       return this.#prepare(second as T, third)(first as Tx<unknown>)
     const options = (second === undefined ? {} : second) as OwnAddOptions
-    checkNames(options, ['delay', 'key', 'signal', 'timeout'])
+    checkNames(options, [...ADD_OPTIONS, 'signal', 'timeout'])
     return this.#addAtOnce(first as T, options)
   }
 
@@ -86,24 +93,12 @@ class JobQueue<T, V> implements Queue<T, V> {
     return { pending: await count(JOB_KEYS.pending), delayed, dead: await count(JOB_KEYS.dead) }
   }
 
-  async *deadLetters(options: DeadLetterOptions = {}): AsyncIterableIterator<DeadLetter<T>> {
-    checkNames(options, ['signal', 'timeout', 'after'])
-    const { after, ...call } = options
-    const start = after === undefined ? '' : `${checkId(after)}\0`
-    const { raw, codec } = this.#store
-    for await (const entry of raw.namespace(JOB_KEYS.dead, { codec }).scan({ ...call, start })) {
-      const get = (kind: 'error' | 'stack') => raw.getEntry(jobKey(kind, entry.keyBytes), call)
-      const [error, stack] = await Promise.all([get('error'), get('stack')])
-      const hasStack = stack !== undefined && stack.revision >= (error?.revision ?? 0)
-      yield {
-        id: entry.key,
-        error: utf8Text(error?.value ?? NO_BYTES) ?? '',
-        ...(hasStack && { stack: utf8Text(stack.value) ?? '' }),
-        get value() {
-          return entry.value
-        }
-      }
-    }
+  pendingJobs(options: DeadLetterOptions = {}): AsyncIterableIterator<PendingJob<T>> {
+    return listJobs(this.#store, 'pending', pendingJobDetails, options)
+  }
+
+  deadLetters(options: DeadLetterOptions = {}): AsyncIterableIterator<DeadLetter<T>> {
+    return listJobs(this.#store, 'dead', deadLetterDetails, options)
   }
 
   retry(id: string, options?: CallOptions): Promise<boolean> {
@@ -137,34 +132,19 @@ class JobQueue<T, V> implements Queue<T, V> {
     return this.#removeDeadLetter(id, false, options)
   }
 
-  async #addAtOnce(value: T, { delay, key, ...call }: OwnAddOptions): Promise<string> {
-    const add = this.#prepare(value, { delay, key })
+  async #addAtOnce(value: T, { delay, key, rerun, ...call }: OwnAddOptions): Promise<string> {
+    const add = this.#prepare(value, { delay, key, rerun })
     return await this.#store.raw.transaction(async (tx) => await add(tx), call)
   }
 
-  /** Validates and encodes a job. Returns the function that adds it to a transaction. */
-  #prepare(value: T, options: { readonly delay?: unknown; readonly key?: unknown } = {}) {
-    checkNames(options, ['delay', 'key'])
-    const ttl = checkInteger(options.delay, 'delay', 0, TTL_MS_MAX) ?? 0
-    const key = options.key === undefined ? undefined : encodeJobKey(options.key)
-    const encoded = checkValue(this.#store.codec, value)
-    const plainId = newJobId(this.#store.raw.runtime, ttl, this.#added++)
-    const id = key === undefined ? plainId : withJobKey(plainId, key)
-    return <W>(tx: Tx<W>): string | Promise<string> => {
-      const own = TxView.rebase(tx, this.#store.namespace)
-      const add = (): string => {
-        own.put(JOB_KEYS.pending + id, encoded)
-        if (ttl > 0) own.put(JOB_KEYS.delay + id, NO_BYTES, { ttl })
-        return id
-      }
-      return key === undefined ? add() : this.#keyed(tx, key).addIfAbsent(add)
-    }
+  #prepare(value: T, options: UncheckedAddOptions = {}) {
+    const { raw, telemetry } = this.#store
+    const newId = (delayMs: number) => newJobId(raw.runtime, delayMs, this.#added++)
+    return prepareJob(this.#store, value, options, { newId, trace: activeTraceContext(telemetry) })
   }
 
   #keyed<W>(tx: Tx<W>, encodedKey: string): KeyedJob {
-    const { namespace } = this.#store
-    const owner = nameOfKey(namespace.fullKey(JOB_KEYS.key + encodedKey))
-    return attemptOf(tx).extend(owner, () => new KeyedJob(TxView.rebase(tx, namespace), encodedKey))
+    return KeyedJob.of(this.#store, tx, encodedKey)
   }
 
   async #removeDeadLetter(
@@ -178,7 +158,10 @@ class JobQueue<T, V> implements Queue<T, V> {
       const value = await tx.get(JOB_KEYS.dead + id)
       if (value === undefined) return false
       for (const kind of ['dead', 'error', 'stack'] as const) tx.delete(JOB_KEYS[kind] + id)
-      if (!retries) return true
+      if (!retries) {
+        tx.delete(JOB_KEYS.trace + id)
+        return true
+      }
       // The job gets its key back, unless a newer job has it.
       const key = encodedKeyOf(id)
       if (key !== undefined) await this.#keyed(tx, key).addIfAbsent(() => id)
@@ -189,9 +172,17 @@ class JobQueue<T, V> implements Queue<T, V> {
   }
 }
 
-traceCalls(JobQueue.prototype, { prefix: 'queue.', iterators: ['deadLetters'], except: ['add'] })
+traceCalls(JobQueue.prototype, {
+  prefix: 'queue.',
+  iterators: ['pendingJobs', 'deadLetters'],
+  except: ['add']
+})
 
-function checkId(id: string): string {
-  if (typeof id === 'string') return id
-  throw invalid(`the id of a job must be a string, not ${describeArgument(id)}`)
+/** `caller` names the function for the error message. Throws invalid_argument. */
+export function storeOf<T, V>(jobs: Queue<T, V>, caller: string): Store<T, V> {
+  const store = (jobs as Partial<JobQueue<T, V>> | undefined)?.[STORE]
+  if (store === undefined)
+    throw invalid(`the first argument of ${caller} must be the result of queue()`)
+  checkVersion(store.kv, 'queue')
+  return store
 }

@@ -1,23 +1,34 @@
+import { canonicalInteger } from '../../base/protocol/attributes.ts'
 import { concatBytes, utf8 } from '../../base/protocol/bytes.ts'
 import { JOB_KEYS, JOB_POLL_MS } from '../../base/protocol/queue.ts'
 import type { Check, KeyMesh, Op } from '../../client/api.ts'
+import { checkNames } from '../../client/arguments.ts'
 import { bytes } from '../../client/codecs.ts'
 import { type ClientInternals, internalsOf } from '../../client/internals.ts'
-import type { Codec } from '../../client/key-api.ts'
+import type { Codec, Entry } from '../../client/key-api.ts'
 import type { Namespace } from '../../client/namespace.ts'
 import { runTransaction } from '../../client/operations/transactions/transaction.ts'
 import type { TransactionOutcome } from '../../client/operations/transactions/transaction-steps.ts'
 import { toPromise } from '../../client/promises.ts'
 import type { OnOutcome } from '../../client/routing/types.ts'
 import { parseChecks, parseSteps } from '../../client/transaction-arguments.ts'
-import type { QueueOptions } from './api.ts'
+import type { QueueOptions, Telemetry } from './api.ts'
 import { checkOnePartition, prefixOfQueue } from './names.ts'
+import { checkTelemetry } from './trace-context.ts'
 
 export const NO_BYTES: Uint8Array = new Uint8Array(0)
 const POLL_OPTIONS = { timeoutMs: JOB_POLL_MS + 1_000, admitted: true } as const
 
 export const jobKey = (kind: keyof typeof JOB_KEYS, id: Uint8Array): Uint8Array =>
   concatBytes([utf8(JOB_KEYS[kind]), id])
+
+type Stored = Entry<Uint8Array> | undefined
+
+export const countIn = (entry: Stored): number => canonicalInteger(entry?.value ?? NO_BYTES) ?? 0
+
+/** An attempt writes `tries` when it begins, and `error` when it ends. */
+export const hasOpenAttempt = (tries: Stored, error: Stored): boolean =>
+  countIn(tries) > 0 && (tries?.revision ?? 0) > (error?.revision ?? 0)
 
 /** A client's access to the keys of one queue. */
 export class Store<T, V> {
@@ -28,22 +39,36 @@ export class Store<T, V> {
   readonly raw: KeyMesh<Uint8Array>
   readonly namespace: Namespace<Uint8Array>
   readonly values: Namespace<T>
+  readonly telemetry: Telemetry | undefined
   readonly #prefix: Uint8Array
 
   constructor(kv: KeyMesh<V>, name: string, options: QueueOptions<T>) {
     const prefix = prefixOfQueue(name)
+    checkNames(options, ['codec', 'telemetry'])
+    const { telemetry, ...valueOptions } = options
+    this.telemetry = checkTelemetry(telemetry)
     this.name = name
     this.kv = kv
     this.client = internalsOf(kv, 'queue()')
     this.raw = kv.namespace(prefix, { codec: bytes })
     this.namespace = this.client.namespace.child(prefix, { codec: bytes })
-    this.values = this.client.namespace.child(prefix, options)
+    this.values = this.client.namespace.child(prefix, valueOptions)
     this.#prefix = this.namespace.fullKey('')
     checkOnePartition(this.#prefix)
   }
 
   get codec(): Codec<T> {
     return this.values.codec
+  }
+
+  /** Like a strong `raw.getEntry`, but also works while the client closes. */
+  async read(key: Uint8Array, signal: AbortSignal): Promise<Stored> {
+    const { context, timeoutMs } = this.client
+    const get = { kind: 'get', key: this.namespace.fullKey(key), consistency: 'strong' } as const
+    const { record } = await toPromise(signal, (done: OnOutcome<'get'>) =>
+      context.call(get, { timeoutMs }, done)
+    )
+    return this.namespace.decoderFor(key).entry(record)
   }
 
   /** Like `raw.txn`, but also works while the client closes. Returns whether it has committed. */

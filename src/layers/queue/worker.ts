@@ -6,6 +6,7 @@ import { followsAbort, hasCode, isTemporary } from '../../client/promises.ts'
 import type { WorkOptions } from './api.ts'
 import { Claim } from './claim.ts'
 import { ErrorReporter } from './error-reporter.ts'
+import { PermanentError } from './failures.ts'
 import { type Handler, HandlerCall, type HandlerOutcome } from './handler-call.ts'
 import { runIsolated, runSuspect, treatmentOf } from './isolation.ts'
 import { Slots } from './slots.ts'
@@ -164,6 +165,7 @@ export class Worker<T, V> {
   }
 
   async #attempt(claim: Claim<T, V>): Promise<void> {
+    if (await claim.postponeIfBlocked()) return
     const treatment = treatmentOf(claim.stored, this.#settings.attempts)
     if (treatment === 'shared') await this.#runShared(claim)
     else if (treatment === 'suspect')
@@ -238,13 +240,15 @@ export class Worker<T, V> {
   async #onFailure(claim: Claim<T, V>, error: unknown): Promise<void> {
     const { signal, attempts, backoffMs } = this.#settings
     const { attempt } = claim.job
+    const mayRetry = !(error instanceof PermanentError)
     // A handler may pass on the worker's own signal.
-    if (this.#stopper.signal.aborted && followsAbort(error, signal) && !isTemporary(error))
-      return await claim.undo()
+    const isStop = this.#stopper.signal.aborted && followsAbort(error, signal)
+    if (mayRetry && isStop && !isTemporary(error)) return await claim.undo()
     let kind: 'attempt' | 'claim' | 'dead' = 'attempt'
     try {
       if (hasCode(error, 'unavailable') && (await claim.postponeIfUnavailable())) kind = 'claim'
-      else if (attempt < attempts) await claim.postpone(error, delayAfter(attempt, backoffMs))
+      else if (mayRetry && attempt < attempts)
+        await claim.postpone(error, delayAfter(attempt, backoffMs))
       else if (await claim.moveToDeadLetters(error)) kind = 'dead'
     } finally {
       this.#errors.report(kind, error, claim.job)

@@ -16,7 +16,7 @@ const SEPARATOR = '--- end of example'
 /** For examples without imports of their own. */
 const PRELUDE = `import { ConflictError, hold, lockAll, mirror, msgpack } from 'keymesh'
 import { OutOfBoundsError } from 'keymesh'
-import { queue } from 'keymesh/queue'
+import { queue, schedule } from 'keymesh/queue'
 import { kv } from './shared.js'
 `
 /** The other names that the examples in doc comments use. */

@@ -110,6 +110,13 @@ const CASES: readonly Case[] = [
     http: ['GET /v1/queues/q/counts?prefix=@']
   },
   {
+    name: 'pendingJobs',
+    needs: ['read'],
+    logs: 'read scan',
+    client: (kv) => queue(kv, 'q').pendingJobs().next(),
+    http: ['GET /v1/queues/q/jobs?prefix=@']
+  },
+  {
     name: 'deadLetters',
     needs: ['read'],
     logs: 'read scan',

@@ -1,6 +1,7 @@
 import { once } from 'node:events'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
+import { text } from '../../../src/client/codecs.ts'
 import { connect } from '../../../src/client/connect.ts'
 import type { Queue } from '../../../src/layers/queue/api.ts'
 import { queue } from '../../../src/layers/queue/queue.ts'
@@ -114,6 +115,28 @@ test.each([
   expect(await send(line)).toMatchObject({ error: { message: expect.stringContaining(cause) } })
 })
 
+test('HTTP lists pending jobs, and stores the trace context of the first request', async () => {
+  const traceparent = `00-${'1'.repeat(32)}-${'2'.repeat(16)}-01`
+  const add = (key: string, headers = {}) =>
+    send('POST traced/jobs?delay=600000', '1', { 'idempotency-key': key, ...headers })
+  const first = await add('traced', { traceparent, tracestate: 'a=b' })
+  const second = await add('untraced', { traceparent: 'invalid' })
+  expect([await add('traced'), await add('untraced', { traceparent })]).toEqual([first, second])
+  const traces = [first, second].map(({ id }) => `queue/{traced}/trace/${id}`)
+  expect(await node.kv.namespace('', { codec: text }).getMany(traces)).toEqual([
+    `traceparent=${traceparent}&tracestate=a%3Db`,
+    undefined
+  ])
+  const job = { value: '1', state: 'delayed', attempts: 0, dueIn: expect.any(Number) }
+  expect(await send('GET traced/jobs?limit=1')).toEqual({
+    entries: [{ ...first, ...job }],
+    next: first.id
+  })
+  expect(await send(`GET traced/jobs?after=${first.id}`)).toEqual({
+    entries: [{ ...second, ...job }]
+  })
+})
+
 test('the command line does the same', async () => {
   const environment = { KEYMESH_SEED: node.p2p, KEYMESH_TIMEOUT: '60s' }
   const keymesh = async (line: string, code = 0, stdin = ''): Promise<string> => {
@@ -140,6 +163,11 @@ test('the command line does the same', async () => {
   await failJobs(queue(node.kv.namespace('cli/'), 'q'), 1)
   expect(await keymesh('retry-all q')).toBe('retried 1 dead letter')
   expect(await keymesh('add q 4 --key k')).toMatch(/:k$/)
+  const id = await keymesh('add q 5 --key k --rerun')
+  expect(await node.kv.get(`cli/queue/{q}/pending/${id}`)).toBe(5)
+  const listed = await runCommand(['queue', 'list'], { environment })
+  expect(listed.code, listed.stderr).toBe(0)
+  expect(listed.stdout.toString()).toMatch(/^q +cli\/ +3 +1 +0 +\d/m)
   expect(await keymesh('cancel q k')).toBe('cancelled')
   await keymesh('cancel q k', 1)
 })

@@ -1,6 +1,6 @@
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { type Queue, queue } from '../../../src/layers/queue/index.ts'
+import { type Queue, queue, schedule } from '../../../src/layers/queue/index.ts'
 import { createNode } from '../../../src/node/index.ts'
 import { NodeSandbox } from '../../support/processes/harness.ts'
 import { releasedBuild } from '../../support/processes/released.ts'
@@ -51,5 +51,20 @@ test.for([3, 4] as const)(
     expect([await runOne(old), await current.cancel('k')]).toEqual(['b 1', false])
     await current.add('c', { key: 'k' })
     expect([await runOne(current), await kv.count()]).toEqual(['c 1', 0])
+
+    const stop = new AbortController()
+    const values: string[] = []
+    await current.add('d', { key: 'k' })
+    await old.work({ signal: stop.signal }, async ({ value }) => {
+      values.push(value)
+      if (value === 'd') await current.add('e', { key: 'k', rerun: true })
+      else stop.abort()
+    })
+    expect(values).toEqual(['d', 'e'])
+
+    const scheduling = schedule(current, { name: 's', cron: '* * * * * *' }, () => 'f')
+    expect(await runOne(old)).toBe('f 1')
+    await kv.close()
+    await Promise.all([node.stop(), scheduling])
   }
 )

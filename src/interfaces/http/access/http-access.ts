@@ -52,6 +52,7 @@ const REQUIRED: Readonly<Record<EndpointName, 'user' | 'monitor' | 'admin'>> = {
   lockState: 'user',
   addJob: 'user',
   countJobs: 'user',
+  pendingJobs: 'user',
   deadLetters: 'user',
   retryJob: 'user',
   discardJob: 'user',

@@ -11,13 +11,13 @@ export const QUEUE_PARAMETER = {
   schema: { type: 'string', minLength: 1 }
 } as const
 
-export const DEAD_LETTERS_LIMIT = {
+export const JOBS_LIMIT = {
   type: 'integer',
   minimum: 1,
   maximum: 1_000,
   default: 100,
   title: 'a whole number from 1 to 1000',
-  description: 'The maximum number of dead letters in the page.'
+  description: 'The maximum number of jobs in the page.'
 } as const
 
 const prefix = {
@@ -29,6 +29,12 @@ const prefix = {
 const id = { type: 'string', title: 'the id of a job' } as const
 const count = { type: 'integer', minimum: 0 } as const
 const QUERY = { timeout, prefix } as const
+
+const PAGE_QUERY = {
+  ...QUERY,
+  after: { ...id, description: 'The `next` of the previous page.' },
+  limit: JOBS_LIMIT
+} as const
 
 const READ = {
   method: 'GET',
@@ -83,6 +89,33 @@ export const QUEUE_ENDPOINTS = {
       }
     }
   },
+  pendingJobs: {
+    ...READ,
+    path: '/v1/queues/{queue}/jobs',
+    summary: 'List pending jobs',
+    query: PAGE_QUERY,
+    responses: {
+      200: {
+        description: 'A page, in the order of the ids. It may be shorter than `limit`.',
+        content: json(
+          strictObject(['entries'], {
+            entries: {
+              type: 'array',
+              items: strictObject(['id', 'value', 'state', 'attempts'], {
+                id: { type: 'string' },
+                value: bytes,
+                state: { type: 'string', enum: ['waiting', 'delayed', 'blocked', 'running'] },
+                attempts: { ...count, description: 'How many attempts have begun.' },
+                dueIn: { ...count, description: 'The time until a delayed job is due, in ms.' },
+                error: { type: 'string', description: 'Why an earlier attempt failed.' }
+              })
+            },
+            next: { type: 'string', description: 'Absent on the last page.' }
+          })
+        )
+      }
+    }
+  },
   countJobs: {
     ...READ,
     path: '/v1/queues/{queue}/counts',
@@ -105,11 +138,7 @@ export const QUEUE_ENDPOINTS = {
     ...READ,
     path: '/v1/queues/{queue}/dead',
     summary: 'List dead letters',
-    query: {
-      ...QUERY,
-      after: { ...id, description: 'The `next` of the previous page.' },
-      limit: DEAD_LETTERS_LIMIT
-    },
+    query: PAGE_QUERY,
     responses: {
       200: {
         description: 'A page, in the order of the ids. It may be shorter than `limit`.',

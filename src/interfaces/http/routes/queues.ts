@@ -12,10 +12,11 @@ import type { TransactionOutcome } from '../../../client/operations/transactions
 import type { Queue } from '../../../layers/queue/api.ts'
 import { checkOnePartition, newJobId, prefixOfQueue } from '../../../layers/queue/names.ts'
 import { queue } from '../../../layers/queue/queue.ts'
+import { encodeTraceContext, traceTtlOf } from '../../../layers/queue/trace-context.ts'
 import type { Backend, OperationOptions } from '../../backend/backend.ts'
 import { clientOf } from '../../backend/client.ts'
 import type { BackendOf } from '../access/http-access.ts'
-import { DEAD_LETTERS_LIMIT } from '../api/queues.ts'
+import { JOBS_LIMIT } from '../api/queues.ts'
 import { API } from '../api/table.ts'
 import { BadRequest, quoteValue } from '../bad-request.ts'
 import type { RequestBodies } from '../body.ts'
@@ -23,6 +24,7 @@ import {
   digestOfTransaction,
   type IdempotencyKey,
   idempotentRequestOf,
+  markRepeatable,
   readIdempotencyKey,
   transactIdempotent
 } from '../idempotency.ts'
@@ -30,18 +32,19 @@ import { jsonBytes } from '../json-bytes.ts'
 import { pathParameterOf, requestReader } from '../request.ts'
 import { failureOfError, runCancellable, sendError } from '../response.ts'
 import { type Change, type ChangeOutcome, runChange, serveChange } from '../stored-responses.ts'
-import { traceOf } from '../tracing.ts'
+import { parseTraceId, traceOf } from '../tracing.ts'
 import { ScanSlots } from './scan-slots.ts'
 
 const READERS = {
   add: requestReader(API.addJob),
   count: requestReader(API.countJobs),
-  listDead: requestReader(API.deadLetters),
+  pendingJobs: requestReader(API.pendingJobs),
+  deadLetters: requestReader(API.deadLetters),
   retry: requestReader(API.retryJob),
   discard: requestReader(API.discardJob)
 } as const
 
-/** A page of dead letters ends when its values and errors have reached this size. */
+/** A page of jobs ends when its values and errors have reached this size. */
 const PAGE_BYTES = 256 * 1024
 const NO_BYTES = new Uint8Array(0)
 /** No header has a NUL, and a user's own keys continue with hex digits. */
@@ -67,6 +70,7 @@ interface NewJob {
   readonly id: string
   readonly value: Uint8Array
   readonly delayMs: number
+  readonly traceContext: Uint8Array | undefined
   readonly idempotencyKey: IdempotencyKey | undefined
 }
 
@@ -97,7 +101,14 @@ export class QueueRoutes {
     this.#bodies.read(request, reply, limits, (value, remainingMs) => {
       const options = { timeoutMs: remainingMs, trace: traceOf(request) }
       const id = newJobId(clientOf(backend).runtime, delayMs, this.#added++)
-      const job = { prefix, id, value, delayMs, idempotencyKey }
+      const job = {
+        prefix,
+        id,
+        value,
+        delayMs,
+        idempotencyKey,
+        traceContext: traceContextOf(reply)
+      }
       const run = (finish: Finish) => addJob(backend, job, options, finish)
       serveChange(reply, backend, { idempotency: undefined, run }, options)
     })
@@ -107,19 +118,19 @@ export class QueueRoutes {
     this.#read(reply, READERS.count(reply.request), (jobs, options) => jobs.counts(options))
   }
 
-  listDead(reply: FastifyReply): void {
-    const parsed = READERS.listDead(reply.request)
-    const { after, limit = DEAD_LETTERS_LIMIT.default } = parsed.query
+  list(call: 'pendingJobs' | 'deadLetters', reply: FastifyReply): void {
+    const parsed = READERS[call](reply.request)
+    const { after, limit = JOBS_LIMIT.default } = parsed.query
     this.#read(reply, parsed, async (jobs, options) => {
       const entries: { readonly id: string }[] = []
       let size = 0
       const start = after === undefined ? {} : { after }
-      for await (const { id, value, error, stack } of jobs.deadLetters({ ...options, ...start })) {
+      for await (const { id, value, ...details } of jobs[call]({ ...options, ...start })) {
         if (entries.length === limit || size >= PAGE_BYTES)
           return { entries, next: entries.at(-1)?.id }
-        const entry = { id, value: jsonBytes(value), error, stack }
+        const entry = { id, value: jsonBytes(value), ...details }
         entries.push(entry)
-        size += id.length + value.length + error.length + (stack?.length ?? 0)
+        size += id.length + value.length + JSON.stringify(details).length
       }
       return { entries }
     })
@@ -186,6 +197,12 @@ export class QueueRoutes {
 
 function addJob(backend: Backend, job: NewJob, options: OperationOptions, finish: Finish): Cancel {
   const { prefix, delayMs, idempotencyKey } = job
+  const { length } = utf8(prefix + JOB_KEYS.pending + job.id)
+  if (length > KEY_BYTES_MAX) {
+    const message = `the job's key has ${length} bytes; the maximum is ${KEY_BYTES_MAX}`
+    finish({ ok: false, failure: failure('too_large', `${message}. Use a shorter name or prefix`) })
+    return () => {}
+  }
   if (idempotencyKey === undefined) return writeJob(backend, job, options, finish)
   const idempotency = idempotentRequestOf(idempotencyKey, 'addJob', job.value, { prefix, delayMs })
   const chooseId: Change['run'] = (done) => {
@@ -193,6 +210,10 @@ function addJob(backend: Backend, job: NewJob, options: OperationOptions, finish
     return () => {}
   }
   const deadline = realClock.monotonic() + options.timeoutMs
+  const remaining = (): OperationOptions => ({
+    ...options,
+    timeoutMs: Math.max(1, Math.floor(deadline - realClock.monotonic()))
+  })
   let cancelWrite: Cancel | undefined
   const deps = { backend, clock: realClock }
   const cancelChoice = runChange(deps, { idempotency, run: chooseId }, options, (chosen) => {
@@ -202,9 +223,17 @@ function addJob(backend: Backend, job: NewJob, options: OperationOptions, finish
       JOB_KEY_PREFIX,
       createHash('sha256').update(idempotencyKey.key).digest()
     ])
-    const timeoutMs = Math.max(1, Math.floor(deadline - realClock.monotonic()))
-    const chosenJob = { ...job, id, idempotencyKey: { ...idempotencyKey, key } }
-    cancelWrite = writeJob(backend, chosenJob, { ...options, timeoutMs }, finish)
+    const write = (): void => {
+      const chosenJob = { ...job, id, idempotencyKey: { ...idempotencyKey, key } }
+      cancelWrite = writeJob(backend, chosenJob, remaining(), finish)
+    }
+    // Every repeat must send the same transaction, so the first stores its trace context before it.
+    const steps = id === job.id ? traceStepsOf(job) : []
+    if (steps.length === 0) return write()
+    cancelWrite = backend.transact({ if: [], steps, otherwise: [] }, remaining(), (stored) => {
+      if (stored.ok) write()
+      else finish({ ok: false, failure: markRepeatable(stored.failure) })
+    })
   })
   return () => (cancelWrite ?? cancelChoice)()
 }
@@ -224,17 +253,26 @@ function writeJob(
     value: NO_BYTES,
     ttlMs: delayMs
   } as const
-  const transaction = { if: [], steps: delayMs > 0 ? [pending, delay] : [pending], otherwise: [] }
+  const steps = delayMs > 0 ? [pending, delay] : [pending]
+  const traceSteps = idempotencyKey === undefined ? traceStepsOf(job) : []
+  const transaction = { if: [], steps: [...steps, ...traceSteps], otherwise: [] }
   const done = (outcome: TransactionOutcome): void =>
     finish(outcome.ok ? { ok: true, body: { id }, groups: outcome.groups } : outcome)
-  if (pending.key.length > KEY_BYTES_MAX) {
-    const message = `the job's key has ${pending.key.length} bytes; the maximum is ${KEY_BYTES_MAX}`
-    finish({ ok: false, failure: failure('too_large', `${message}. Use a shorter name or prefix`) })
-    return () => {}
-  }
   if (idempotencyKey === undefined) return backend.transact(transaction, options, done)
   const digest = digestOfTransaction(transaction)
   return transactIdempotent(backend, { transaction, idempotencyKey, digest }, options, done)
+}
+
+function traceStepsOf({ prefix, id, delayMs, traceContext: value }: NewJob) {
+  const key = utf8(prefix + JOB_KEYS.trace + id)
+  return value ? [{ type: 'put', key, value, ttlMs: traceTtlOf(delayMs) } as const] : []
+}
+
+/** W3C Trace Context says to ignore both headers if `traceparent` is invalid. */
+function traceContextOf({ request }: FastifyReply): Uint8Array | undefined {
+  const { traceparent, tracestate } = request.headers
+  if (typeof traceparent !== 'string' || parseTraceId({ traceparent }) === '') return undefined
+  return encodeTraceContext({ traceparent, ...(typeof tracestate === 'string' && { tracestate }) })
 }
 
 /** Returns the prefix of the queue's keys. Throws BadRequest if there can be no such queue. */

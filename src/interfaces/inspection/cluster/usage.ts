@@ -14,7 +14,7 @@ import { keyText } from '../../../core/state/row-keys.ts'
 import { decodeJson, keyBytes, type PartitionReport } from '../queries.ts'
 import { mergePartitions, type PartitionUsage } from './partition-usage.ts'
 
-type Kind = 'usage' | 'partition-usage'
+type Kind = 'usage' | 'partition-usage' | 'queues'
 
 export interface ClusterUsage extends UsageReport {
   /** Empty before cluster version 5. */
@@ -47,7 +47,8 @@ export async function readUsage(
   }
 }
 
-async function fetchReport(
+/** Returns undefined if the node does not answer. Throws KeyMeshError if it denies the call. */
+export async function fetchReport(
   router: Pick<RequestRouter, 'call'>,
   call: { readonly kind: Kind; readonly node: NodeId },
   timeoutMs: number

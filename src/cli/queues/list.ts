@@ -1,0 +1,90 @@
+import { setTimeout as sleep } from 'node:timers/promises'
+import { sum } from '../../base/platform/sum.ts'
+import { realClock } from '../../base/platform/system.ts'
+import { formatRoundedDuration } from '../../base/platform/units.ts'
+import { utf8 } from '../../base/protocol/bytes.ts'
+import type { ClusterView } from '../../base/protocol/cluster-view.ts'
+import { errorOf, failure } from '../../base/protocol/errors.ts'
+import type { ListedQueue } from '../../base/protocol/inspection/api.ts'
+import { listQueues } from '../../base/protocol/inspection/queue-selection.ts'
+import type { QueueReport } from '../../base/protocol/queue.ts'
+import { REQUESTS } from '../../base/protocol/request.ts'
+import type { RequestRouter } from '../../client/routing/request-router.ts'
+import { fetchReport } from '../../interfaces/inspection/cluster/usage.ts'
+import { decodeNodeQueueReport, REPORTED_QUEUES_MAX } from '../../interfaces/queues/node-report.ts'
+import { permittedView, withRouter } from '../connection.ts'
+import { formatCount } from '../progress.ts'
+import { type CommandResult, EXIT, type Invocation } from '../result.ts'
+import { type Column, formatBytes, formatTable } from '../table.ts'
+
+const POLL_MS = 250
+const TOO_OLD = failure(
+  'too_few_nodes',
+  `the list of queues needs cluster version ${REQUESTS.queues.since}; ` +
+    'update all nodes and run "keymesh cluster upgrade", or use the console'
+)
+
+const COLUMNS: readonly Column<ListedQueue>[] = [
+  { header: 'QUEUE', cell: ({ name }) => formatBytes(utf8(name)) },
+  { header: 'PREFIX', cell: ({ prefix }) => formatBytes(utf8(prefix)) || '-' },
+  { header: 'PENDING', cell: ({ pending }) => pending },
+  { header: 'DELAYED', cell: ({ delayed }) => delayed },
+  { header: 'DEAD', cell: ({ dead }) => dead },
+  { header: 'OLDEST', cell: ({ ageMs }) => (ageMs === 0 ? '-' : formatRoundedDuration(ageMs)) }
+]
+
+export async function list({ connection, signal }: Invocation): Promise<CommandResult> {
+  const report = await withRouter(connection, signal, async (router) => {
+    const deadline = realClock.monotonic() + connection.timeoutMs
+    // A node begins to search for idle queues when it is first asked.
+    for (;;) {
+      const view = await permittedView(router, connection)
+      const latest = await readQueues(router, view, connection.timeoutMs)
+      if (latest.missingPartitions === 0 || realClock.monotonic() >= deadline) return latest
+      await sleep(POLL_MS)
+      signal.throwIfAborted()
+    }
+  })
+  const exitCode = report.missingPartitions === 0 ? EXIT.done : EXIT.no
+  return { json: () => report, plain: () => formatQueues(report), exitCode }
+}
+
+async function readQueues(
+  router: RequestRouter,
+  { map, unreachable }: ClusterView,
+  timeoutMs: number
+): Promise<QueueReport> {
+  if (map.clusterVersion < REQUESTS.queues.since) throw errorOf(TOO_OLD)
+  const nodes = map.nodes.filter(
+    ({ id, state }) => state !== 'removed' && !unreachable.includes(id)
+  )
+  const bodies = await Promise.all(
+    nodes.map(({ id }) => fetchReport(router, { kind: 'queues', node: id }, timeoutMs))
+  )
+  const reports = bodies.flatMap((body) => (body ? decodeNodeQueueReport(body) : []))
+  // While its leader changes, a partition is in no report, or in two.
+  const byGroup = Map.groupBy(
+    reports.flatMap(({ groups }) => groups),
+    (group) => group
+  )
+  const covered = [...byGroup.values()].filter(({ length }) => length === 1).length
+  const uncounted = sum(reports.map(({ missingPartitions }) => missingPartitions))
+  return {
+    queues: listQueues(
+      reports.flatMap(({ queues }) => queues),
+      REPORTED_QUEUES_MAX
+    ),
+    total: sum(reports.map(({ total }) => total)),
+    missingPartitions: map.settings.partitions - Math.max(0, covered - uncounted)
+  }
+}
+
+function formatQueues({ queues, total, missingPartitions }: QueueReport): string {
+  const parts = queues.length === 0 ? [] : [formatTable(COLUMNS, queues)]
+  if (total > queues.length) parts.push(`${formatCount(total - queues.length, 'queue')} not shown`)
+  if (missingPartitions > 0) {
+    const missing = formatCount(missingPartitions, 'partition')
+    parts.push(`${missing} not fully counted; try again, or use a longer --timeout`)
+  }
+  return parts.join('\n\n') || 'no queue is in use'
+}

@@ -1,0 +1,70 @@
+import { expect, test } from 'vitest'
+import { CronTimes } from '../../../../src/layers/queue/cron-times.ts'
+
+const STEP_MS = 15 * 60_000
+const DAY_MS = 86_400_000
+
+/** Each expression with the times of day that it names, and whether those are fixed. */
+const EXPRESSIONS = [
+  ['0 0 * * *', /00:00/, true],
+  ['45 1 * * *', /01:45/, true],
+  ['15 2,14 * * *', /(02|14):15/, true],
+  ['0,30 1-3 * * *', /0[1-3]:[03]0/, true],
+  ['30 23 * * *', /23:30/, true],
+  ['0 * * * *', /:00/, false],
+  ['*/15 2 * * *', /02:/, false]
+] as const
+
+/** The wall clock at each quarter of an hour around `date`, written as if it were UTC. */
+function readClock(timeZone: string, date: string): (readonly [time: number, wall: number])[] {
+  const format = new Intl.DateTimeFormat('sv', { timeZone, dateStyle: 'short', timeStyle: 'short' })
+  return Array.from({ length: (3 * DAY_MS) / STEP_MS }, (_, i) => {
+    const time = Date.parse(date) - DAY_MS + i * STEP_MS
+    return [time, Date.parse(`${format.format(time).replace(' ', 'T')}Z`)]
+  })
+}
+
+/** Watches the clock as a cron daemon does. A fixed time is due when its day first reaches it. */
+function expectedTimes(clock: ReturnType<typeof readClock>, pattern: RegExp, isFixed: boolean) {
+  const matches = (wall: number) => pattern.test(new Date(wall).toISOString().slice(11, 16))
+  let unseen = clock[0]?.[1] ?? 0
+  return clock.flatMap(([time, wall]) => {
+    const reached: number[] = []
+    for (unseen = Math.max(unseen, wall - (wall % DAY_MS)); unseen <= wall; unseen += STEP_MS)
+      reached.push(unseen)
+    return (isFixed ? reached : [wall]).some(matches) ? [time] : []
+  })
+}
+
+test.each([
+  ['Europe/Berlin', '2024-03-31', '2024-10-27'],
+  ['America/New_York', '2024-03-10', '2024-11-03'],
+  ['America/Santiago', '2024-09-08', '2024-04-07'],
+  ['America/Nuuk', '2024-03-31', '2024-10-27'],
+  ['Australia/Lord_Howe', '2024-10-06', '2024-04-07'],
+  ['Pacific/Chatham', '2024-09-29', '2024-04-07'],
+  ['Antarctica/Troll', '2024-03-31', '2024-10-27']
+])('the times in %s follow its clock, from any start', (timeZone, ...changes) => {
+  for (const date of changes) {
+    const clock = readClock(timeZone, date)
+    const offsets = clock.map(([time, wall]) => wall - time)
+    const change = offsets.findIndex((offset) => offset !== offsets[0])
+    expect(change).toBeGreaterThan(16)
+    const starts = clock.slice(change - 12, change + 12).map(([time]) => time)
+    for (const [expression, pattern, isFixed] of EXPRESSIONS) {
+      const times = new CronTimes(expression, timeZone)
+      const expected = expectedTimes(clock, pattern, isFixed)
+      expect(
+        starts.map((start) => times.after(start)),
+        `${expression} on ${date}`
+      ).toEqual(starts.map((start) => expected.find((time) => time > start)))
+    }
+  }
+})
+
+test('the last of many times is found', () => {
+  const end = Date.parse('2024-05-05T10:00:07Z')
+  const seconds = new CronTimes('* * * * * *', 'UTC')
+  expect([-1, 0, 999].map((ms) => seconds.lastUntil(0, end + ms))).toEqual([end - 1_000, end, end])
+  expect(new CronTimes('@monthly', 'UTC').lastUntil(0, end)).toBe(Date.parse('2024-05-01'))
+})
