@@ -39,7 +39,7 @@ const VIEWS: Readonly<Record<ViewName, View>> = {
   tables: [TablesView, () => ({ topics: [] })],
   files: [FilesView, () => ({ topics: [] })],
   redis: [RedisView, () => ({ topics: [] })],
-  queues: [QueuesView, () => ({ topics: ['queues'] })],
+  queues: [QueuesView, ({ queue }) => ({ topics: queue ? [] : ['queues'] })],
   locks: [LocksView, locksSubscription],
   cluster: [ClusterView, () => ({ topics: ['stats', 'load', 'plan', 'slow', 'events', 'usage'] })],
   query: [QueryView, () => ({ topics: [] })]

@@ -5,6 +5,7 @@ import { expect, onTestFinished, test } from 'vitest'
 import { z } from 'zod'
 import { connect } from '../../../src/client/index.ts'
 import { openFiles } from '../../../src/layers/files/index.ts'
+import { PermanentError, queue } from '../../../src/layers/queue/index.ts'
 import { defineTable, openTables } from '../../../src/layers/tables/index.ts'
 import { FOREIGN_HOST } from '../../support/processes/chromium.ts'
 import { runCommand } from '../../support/processes/command.ts'
@@ -63,6 +64,56 @@ test('a user signs in, and is offered only what the role allows', async () => {
   await button(page, 'Sign out ada').click()
   await page.reload()
   await button(page, 'Sign in').waitFor()
+})
+
+test('dead letters are paged, and only a writer can retry and discard them', async () => {
+  await using sandbox = new NodeSandbox()
+  const node = sandbox.start('node', SINGLE)
+  const url = await node.ready(READY_MS_MAX)
+  const keymesh = commandLine(await node.listening())
+  {
+    await using kv = await connect({ seeds: await node.listening(), timeout: READY_MS_MAX })
+    for (const name of ['mails', 'bills']) {
+      const jobs = queue<{ order: number }>(kv.namespace('shop/'), name)
+      await Promise.all(Array.from({ length: 52 }, (_, order) => jobs.add({ order })))
+      void jobs.work({ concurrency: 16, onError: () => {} }, ({ value }) => {
+        throw new PermanentError(`<b>order ${value.order}</b> has no address`)
+      })
+      await expect.poll(() => jobs.counts(), { timeout: READY_MS_MAX }).toMatchObject({ dead: 52 })
+    }
+  }
+  await keymesh('role add admin --admin')
+  await keymesh('user add root --role admin')
+  await keymesh('role add support --read shop/ --write shop/queue/{mails}/')
+  const token = await keymesh('user add ada --role support')
+  await keymesh('auth enable')
+  const page = await open(`${url}/ui/#keys?prefix=shop/queue/{mails}/dead/`)
+  await page.getByLabel('Token').fill(token)
+  await button(page, 'Sign in').click()
+  await link(page, 'Show the jobs').click()
+  const list = region(page, 'Jobs')
+  await expectText(list, '50 dead letters')
+  await button(page, 'Next').click()
+  await expectText(list, '2 dead letters')
+  await list.getByRole('link').first().click()
+  await expectText(region(page, 'Last error'), /<b>order 50<\/b>.*access.long.test/)
+  await expectAccessible(page)
+  await button(page, 'Retry').click()
+  await expectText(list, '1 dead letter ')
+  await list.getByRole('link').click()
+  await button(page, 'Discard…').click()
+  await button(page, 'Discard').click()
+  await expectText(list, ' 0 dead letters')
+  await button(page, 'Pending').click()
+  await list.getByRole('link').click()
+  await expectText(region(page, 'Job'), /waiting .*"order": 50/)
+  await page.goto(`${url}/ui/#queues?prefix=shop/&queue=bills&list=dead`)
+  await expectText(list, '50 dead letters')
+  await list.getByRole('link').first().click()
+  await expectText(region(page, 'Value'), '"order": 0')
+  expect(await button(page, /Retry|Discard/).count()).toBe(0)
+  await page.goto(`${url}/ui/#queues?queue=secret`)
+  await expectText(page.getByRole('main'), 'do not let you read')
 })
 
 test('the menu leads to the stores with a custom prefix that a user may read', async () => {

@@ -234,7 +234,9 @@ test('queues show their jobs, and lead to their keys', async () => {
   await expectText(page.getByRole('row', { name: 'shop/mails' }), /mails 2 1 \d+\ss 0$/)
   await expectAccessible(page)
   await page.getByRole('link', { name: 'shop/mails' }).click()
-  await expectText(page.getByRole('main'), 'pending/')
+  await expectText(region(page, 'Jobs'), /waiting .* due in \d+ min/)
+  await link(page, 'Show the keys').click()
+  await expectText(region(page, 'Keys'), /TTL …\/delay\/ .* …\/pending\//)
 })
 
 test('the cluster view shows the busiest keys', async () => {

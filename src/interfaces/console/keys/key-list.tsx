@@ -10,6 +10,7 @@ import { prefixesOf, useLoad, useSession } from '../connection/session.ts'
 import { linkTo, type Parameters } from '../route.ts'
 import {
   type ByteString,
+  encodeText,
   escapeBytes,
   fromBase64url,
   toBase64url,
@@ -18,6 +19,7 @@ import {
 import { count, describeCount, duration, plural, size } from '../text/format.ts'
 import { BASE64URL } from './records.ts'
 
+const FOLDER_BYTES_MAX = 6
 const COLUMNS = { Key: '', Size: 'number', Revision: 'number is-extra', TTL: 'number is-extra' }
 
 async function readPage(
@@ -67,7 +69,7 @@ export function KeyList({ parameters, version }: { parameters: Parameters; versi
           <FolderRow
             key={folder.prefix}
             prefix={fromBase64url(folder.prefix)}
-            paused={parameters.paused}
+            parameters={parameters}
           >
             {!missing && describeCount(folder, 'key')}
           </FolderRow>
@@ -121,17 +123,31 @@ export function ReadablePrefixes() {
   )
 }
 
+/** Abbreviates the open folder, which would leave no room for the part in which rows differ. */
+function nameInFolder(key: ByteString, { prefix = '' }: Parameters) {
+  const [folder = ''] = /^.*[:/]/s.exec(unescapeBytes(prefix)) ?? []
+  if (folder.length <= FOLDER_BYTES_MAX || key === folder || !key.startsWith(folder))
+    return { name: key }
+  const title = escapeBytes(key)
+  return {
+    name: encodeText('…') + key.slice(folder.length - 1),
+    labels: { title, 'aria-label': title }
+  }
+}
+
 function FolderRow({
   prefix,
-  paused,
+  parameters = {},
   children
-}: Parent & { prefix: ByteString; paused?: string | undefined }) {
+}: Parent & { prefix: ByteString; parameters?: Parameters }) {
+  const { paused } = parameters
+  const { name, labels } = nameInFolder(prefix, parameters)
   return (
     <tr>
       <th scope="row">
-        <a href={linkTo('keys', { prefix: escapeBytes(prefix), paused })}>
+        <a href={linkTo('keys', { prefix: escapeBytes(prefix), paused })} {...labels}>
           <Icon name="folder" />
-          <ShortKey bytes={prefix} />
+          <ShortKey bytes={name} />
         </a>
       </th>
       <td class="number">
@@ -151,14 +167,16 @@ function KeyRow({
 }) {
   const bytes = fromBase64url(entry.key)
   const key = escapeBytes(bytes)
+  const { name, labels } = nameInFolder(bytes, parameters)
   return (
     <tr>
       <th scope="row">
         <a
           href={linkTo('keys', { ...parameters, create: '', key })}
           aria-current={key === parameters.key}
+          {...labels}
         >
-          <ShortKey bytes={bytes} />
+          <ShortKey bytes={name} />
         </a>
       </th>
       <td class="number">{size(entry.size)}</td>

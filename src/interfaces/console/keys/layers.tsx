@@ -33,6 +33,11 @@ function targetOf({ name, prefix }: Layer, rest: ByteString) {
     const href = linkTo('files', { store: prefix, path: folder, file })
     return { href, label: file ? 'Show the file' : 'Show the files' }
   }
+  if (name === 'queue') {
+    const [, namespace, queue] = /^(.*)queue\/\{([^{}]+)\}\/$/s.exec(prefix) ?? []
+    const list = rest.startsWith('dead/') ? 'dead' : ''
+    return { href: linkTo('queues', { prefix: namespace, queue, list }), label: 'Show the jobs' }
+  }
   const database = name === 'redis' ? /\d+/.exec(prefix)?.[0] : undefined
   if (database === undefined) return undefined
   const match = rest && `${escapeBytes(literalPattern(rest))}*`

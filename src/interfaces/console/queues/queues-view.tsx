@@ -3,9 +3,10 @@ import { Empty, Notice, Problem } from '../components/layout.tsx'
 import { LinkTable } from '../components/table.tsx'
 import { UserText } from '../components/user-text.tsx'
 import { useSession } from '../connection/session.ts'
-import { linkTo } from '../route.ts'
-import { escapeBytes, fromJson } from '../text/bytes.ts'
+import { linkTo, type Parameters } from '../route.ts'
 import { count, duration, plural } from '../text/format.ts'
+import { keysOf } from './jobs.ts'
+import { JobsView } from './jobs-view.tsx'
 
 const COLUMNS = {
   Queue: '',
@@ -15,7 +16,12 @@ const COLUMNS = {
   Dead: 'number'
 }
 
-export function QueuesView() {
+export function QueuesView({ parameters }: { parameters: Parameters }) {
+  const { prefix = '', queue: name } = parameters
+  return name ? <JobsView queue={{ prefix, name }} parameters={parameters} /> : <QueueList />
+}
+
+function QueueList() {
   const { live, failures } = useSession()
   const { queues = [], total = 0, missingPartitions: missing = 0 } = live.queues ?? {}
   return (
@@ -44,15 +50,18 @@ export function QueuesView() {
   )
 }
 
-const keysOf = ({ prefix, name }: ListedQueue): string =>
-  escapeBytes(fromJson(`${prefix}queue/{${name}}/`))
-
 function Row({ queue }: { queue: ListedQueue }) {
   const { prefix, name, pending, delayed, dead, ageMs } = queue
   return (
     <tr>
       <th scope="row">
-        <a href={linkTo('keys', { prefix: keysOf(queue) })}>
+        <a
+          href={linkTo('queues', {
+            prefix,
+            queue: name,
+            list: pending === 0 && dead > 0 ? 'dead' : ''
+          })}
+        >
           <UserText text={prefix + name} />
         </a>
       </th>
