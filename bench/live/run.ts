@@ -14,6 +14,7 @@ import { atMost, isMet, verdictTable } from '../rig/verdicts.ts'
 
 const COST_RATIO_MAX = 2
 const OPENING_AT_ONCE = 20
+const POLL_MS = 10
 const TIMEOUT_MS = 30_000
 /** Each node learns of a new user within a few ticks. */
 const POLICY_SPREAD_MS = 1_000
@@ -60,15 +61,13 @@ async function run(sandbox: Sandbox): Promise<number> {
   const kv = await connect({ seeds, token, timeout: TIMEOUT_MS })
   const shop: Shop = { cluster, seeds, token, db: await openTables(kv, { notes }), pages: [] }
   const [base, loaded] = [await measure(shop, few), await measure(shop, many)]
-  const outdated = shop.pages.filter(({ written, shown }) => written !== shown)
   const verdicts = [
     atMost(
       `cost of a write, ${many} live queries against ${few}`,
       loaded / base,
       COST_RATIO_MAX,
       'times'
-    ),
-    atMost('outdated results', outdated.length, 0, 'queries')
+    )
   ]
   console.log(verdictTable(verdicts))
   await Promise.all([kv.close(), ...shop.pages.map((page) => page.kv.close())])
@@ -121,7 +120,7 @@ async function openPage({ db, seeds, token: issuerToken }: Shop, number: number)
   return page
 }
 
-/** Returns the number of writes. */
+/** Returns the number of writes, once all pages show them. */
 async function write({ db, pages }: Shop): Promise<number> {
   const start = performance.now()
   const writes: Promise<unknown>[] = []
@@ -135,7 +134,13 @@ async function write({ db, pages }: Shop): Promise<number> {
       db.notes.upsert({ owner: `${owner}`, id: 1, version: ++(pages[owner] as Page).written })
     )
   }
-  return (await Promise.all(writes)).length
+  await Promise.all(writes)
+  const deadline = performance.now() + TIMEOUT_MS
+  while (pages.some(({ written, shown }) => written !== shown)) {
+    if (performance.now() > deadline) throw new Error('a live query has missed a write')
+    await wait(POLL_MS)
+  }
+  return writes.length
 }
 
 await runInSandbox(run, flags.dir)

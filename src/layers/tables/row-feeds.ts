@@ -32,7 +32,7 @@ export class RowFeeds {
   }
 
   #feedOf(wanted: readonly RowRange[] | undefined, isConsistent: boolean): RowFeed {
-    const { table, isRestricted } = this.open
+    const { table, isRestricted = false } = this.open
     const bounds = wanted?.flatMap(({ start, end }) => [nameOfKey(start), nameOfKey(end)])
     const id = JSON.stringify([isConsistent, bounds])
     const shared = this.#feeds.get(id)
@@ -40,7 +40,7 @@ export class RowFeeds {
     if (wanted !== undefined && !isRestricted && this.#rangeCount + wanted.length > RANGES_MAX)
       return this.#feedOf(undefined, isConsistent)
     const ranges = wanted ?? [{ prefix: table.layout.allRows }]
-    const feed = new RowFeed(table.store, { ranges, isConsistent }, () => {
+    const feed = new RowFeed(table.store, { ranges, isConsistent, isForPage: isRestricted }, () => {
       this.#feeds.delete(id)
       this.#rangeCount -= ranges.length
     })

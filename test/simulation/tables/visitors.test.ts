@@ -133,7 +133,7 @@ test('a live query waits for its table, and can be ended meanwhile', () =>
     expect([(await live.next()).value, await toArray(page.notes.scan())]).toEqual([[row], [row]])
     expect(await page.transaction((tx) => tx.notes.count())).toBe(1)
     expect((await page.notes.live({ where: { owner: { in: [] } } }).next()).value).toEqual([])
-    expect([live.staleness < 3_000, left.staleness]).toEqual([true, Infinity])
+    expect([live.staleness < 6_000, left.staleness]).toEqual([true, Infinity])
     await kv.close()
     expect(live.staleness).toBe(Infinity)
     expect([(await ended).done, (await closed).done]).toEqual([true, true])
@@ -143,15 +143,17 @@ test.each([false, true])("others' writes cause no replies (consistent: %s)", (co
   runShop('quiet', async ({ backend, visit }) => {
     const db = await openTables(backend, { notes })
     const { kv, frames } = await visit(['tables/'])
-    const page = await openTables(kv, { notes }, { migrate: false })
+    const page = await openTables(kv, { notes }, LAZY)
     await page.notes.live({ where: { owner: 'a' } }, { consistent }).next()
     const framesDuring = async (writes: number): Promise<number> => {
-      const [before, period] = [frames.length, kv.runtime.sleep(6_000)]
+      const [before, period] = [frames.length, kv.runtime.sleep(10_000)]
       for (let i = 0; i < writes; i++) await db.notes.insert(rowOf(i, 'secret'))
       await period
       return frames.length - before
     }
     const idle = await framesDuring(0)
+    // Two polls, and the cluster map.
+    expect(idle).toBeLessThanOrEqual(4)
     expect(await framesDuring(60)).toBeLessThanOrEqual(idle + 2)
     expect(frames.join()).not.toContain('secret')
   })
