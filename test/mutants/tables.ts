@@ -1,6 +1,7 @@
 import type { Mutant } from './mutant.ts'
 
 const INDEXES = 'test/simulation/tables/indexes.test.ts'
+const VISITORS = 'test/simulation/tables/visitors.test.ts'
 
 export const TABLE_MUTANTS: readonly Mutant[] = [
   {
@@ -126,6 +127,50 @@ export const TABLE_MUTANTS: readonly Mutant[] = [
         file: 'src/layers/tables/writes.ts',
         from: 'raiseShards([address.shard]',
         to: 'raiseShards([]'
+      }
+    ]
+  },
+  {
+    id: 'M7000',
+    detectedBy: VISITORS,
+    description: 'a grant includes indexes that begin with other columns',
+    edits: [
+      { file: 'src/layers/tables/grant.ts', from: 'leading.length < values.size ?', to: 'false ?' }
+    ]
+  },
+  {
+    id: 'M7001',
+    detectedBy: VISITORS,
+    description: 'a grant includes owners whose names begin with the granted one',
+    edits: [
+      {
+        file: 'src/layers/tables/grant.ts',
+        from: 'concatBytes([one, ...leading])',
+        to: 'concatBytes([one, ...leading]).slice(0, -1)'
+      }
+    ]
+  },
+  {
+    id: 'M7002',
+    detectedBy: VISITORS,
+    description: 'a consistent live query does not wait for its other shards',
+    edits: [
+      {
+        file: 'src/layers/tables/row-feed.ts',
+        from: '!this.#hasTaken(stamp as Stamp)',
+        to: 'stamp === 0'
+      }
+    ]
+  },
+  {
+    id: 'M7003',
+    detectedBy: VISITORS,
+    description: 'a live query follows its whole table',
+    edits: [
+      {
+        file: 'src/layers/tables/row-feeds.ts',
+        from: 'plan.score === 0 && ranges.length === layout.shards.length ?',
+        to: 'true ?'
       }
     ]
   }
