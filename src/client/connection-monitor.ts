@@ -28,7 +28,6 @@ export class ConnectionMonitor implements Subscribable<ConnectionState> {
   readonly #checks = new Set<() => void>()
   readonly #registration = { return: () => this.check() }
   #state = CONNECTED
-  #outage: Failure | undefined
   #recoveries = 0
   #stopTimer: Cancel | undefined
 
@@ -40,9 +39,8 @@ export class ConnectionMonitor implements Subscribable<ConnectionState> {
   get current(): ConnectionState {
     const { links, isClosed } = this.#client
     const outage = isClosed() ? CLOSED : (links.tokens?.outage ?? links.router?.outage)
-    if (outage?.message === this.#outage?.message) return this.#state
+    if (outage?.code === this.#state.error?.code) return this.#state
     if (outage === undefined) this.#recoveries++
-    this.#outage = outage
     this.#state = stateOf(outage)
     return this.#state
   }

@@ -1,11 +1,11 @@
 import type { KeyMeshError } from '../base/protocol/errors.ts'
 
 /** A state that changes. It fits React's `useSyncExternalStore`, and is a store of Svelte. */
-export interface Subscribable<State> {
+export interface Subscribable<S> {
   /** The state, which stays the same object until it changes. Reading it sends no request. */
-  readonly current: State
+  readonly current: S
   /** Calls `listener` now and after each change. Returns the function that unsubscribes. */
-  subscribe(listener: (state: State) => void): () => void
+  subscribe(listener: (state: S) => void): () => void
 }
 
 /** What a subscription to keys or rows shows. All subscribers share `data`, so do not modify it. */

@@ -77,12 +77,16 @@ async function renderOnServer(): Promise<string> {
   return `<main id="container">${await consumer.run('server.js', [])}</main>`
 }
 
-test('a page from the server hydrates in strict mode, and stays exact through an outage', async () => {
-  const html = await renderOnServer()
-  await using site = createServer((_, response) =>
+async function serve(html: string) {
+  const site = createServer((_, response) =>
     response.setHeader('content-type', 'text/html').end(html)
   )
   await once(site.listen(0, '127.0.0.1'), 'listening')
+  return site
+}
+
+test('a page hydrates in strict mode, and stays exact through an outage', async () => {
+  await using site = await serve(await renderOnServer())
   const origin = `http://127.0.0.1:${(site.address() as AddressInfo).port}`
   await using sandbox = new NodeSandbox()
   const [http = 0] = await freePorts(1)

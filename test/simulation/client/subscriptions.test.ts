@@ -93,7 +93,7 @@ test('queries share a subscription only if they are equal', async () => {
   })
 })
 
-test('without nodes, subscriptions are stale or say why they wait, and later catch up', async () => {
+test('without nodes, subscriptions are stale or say why they wait, and catch up', async () => {
   await runProgram('dead', ONE_NODE, async ({ clients: [kv], cluster, runtime }) => {
     const db = await openTables(kv, { orders })
     const [key, rows, late] = [liveKey(kv, 'k'), liveQuery(db.orders), liveKey(kv, 'late')]
