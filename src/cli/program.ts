@@ -137,9 +137,8 @@ function collectFlags(command: Command): Sources['flags'] {
 function usageErrorHandler(command: Command): (error: CommanderError) => never {
   return (error) => {
     if (error.exitCode === 0 || error.code === 'commander.help') throw error
-    const problem = withSynonym(command, error)
-      .replace(/^error: /, '')
-      .replace(/\.?\s*$/, '')
+    const problem =
+      suggestSynonym(command, error) ?? error.message.replace(/^error: /, '').replace(/\.?\s*$/, '')
     const dashes =
       error.code === 'commander.unknownOption' && command.registeredArguments.length > 0
         ? 'write "--" before an argument that begins with "-", or '
@@ -149,12 +148,12 @@ function usageErrorHandler(command: Command): (error: CommanderError) => never {
 }
 
 /** Commander suggests by spelling alone, which leads from `set` to `get`. */
-function withSynonym({ args, commands }: Command, { code, message }: CommanderError): string {
-  if (code !== 'commander.unknownCommand') return message
+function suggestSynonym({ args, commands }: Command, { code }: CommanderError): string | undefined {
+  if (code !== 'commander.unknownCommand') return undefined
   const [typed = ''] = args
   const synonyms = SYNONYMS.find((names) => names.includes(typed.toLowerCase()))
   const meant = synonyms?.find((name) => commands.some((command) => command.name() === name))
-  return meant === undefined ? message : `unknown command '${typed}' (Did you mean ${meant}?)`
+  return meant && `unknown command '${typed}' (Did you mean ${meant}?)`
 }
 
 function fullName(command: Command): string {

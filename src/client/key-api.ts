@@ -72,3 +72,6 @@ export interface TxScanOptions extends Range {
   /** Omits the values, so that they are not transferred. */
   keysOnly?: boolean
 }
+
+/** A part of a key from `packTuple`. Parts of different types sort in this order. */
+export type TuplePart = null | boolean | number | bigint | Date | string | Uint8Array

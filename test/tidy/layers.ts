@@ -54,7 +54,7 @@ export const SUBFOLDERS: Readonly<Record<string, Order>> = {
     ['node.ts'],
     ['metrics']
   ],
-  layers: [['aedes', 'files', 'queue', 'tables', 'tokens'], ['backup']],
+  layers: [['aedes', 'cbor', 'files', 'queue', 'tables', 'tokens'], ['backup']],
   interfaces: [['inspection', 'queues', 'redis'], ['backend'], ['http'], ['s3'], ['console']],
   testing: [['simulation']]
 }
@@ -101,6 +101,7 @@ export const ENTRIES: readonly string[] = [
   ...['byte-string', 'libp2p', 'msgpack-writer', 'omissions', 'tracing'].map(
     (name) => `src/client/browser/${name}.ts`
   ),
+  'src/layers/cbor/index.ts',
   'src/layers/files/index.ts',
   'src/layers/aedes/index.ts',
   'src/layers/queue/index.ts',
@@ -143,6 +144,7 @@ export const PACKAGE_IMPORTERS: readonly (readonly [name: RegExp, importers: Reg
   [/^@rgrove\/parse-xml$/, /^src\/interfaces\/s3\/xml\.ts$/],
   [/^jose(\/.*)?$/, /^src\/(layers\/tokens\/|node\/verify-token\.ts$)/],
   [/^croner$/, /^src\/layers\/queue\/cron-times\.ts$/],
+  [/^cborg$/, /^src\/layers\/cbor\//],
   [/^mrmime$/, /^src\/layers\/files\/arguments\.ts$/],
   [/^classic-level$/, /^src\/core\/storage\/level\/(addon|pages)\.ts$/],
   [/^snappyjs$/, /^src\/core\/storage\//],
@@ -166,6 +168,7 @@ export const PURE_MODULES: ReadonlySet<string> = new Set([
   '@noble/hashes/legacy.js',
   '@noble/hashes/sha2.js',
   'croner',
+  'cborg',
   'mrmime',
   'msgpackr',
   'msgpackr/pack',

@@ -81,7 +81,7 @@ class ValueReader {
       case TAG.dateText:
         return new Date(this.#text())
       case TAG.date:
-        return dateOf(this.#next(Type.uint, Type.negint, Type.float).value)
+        return new Date(msOf(this.#next(Type.uint, Type.negint, Type.float).value))
       case TAG.bigint:
       case TAG.negativeBigint: {
         const magnitude = BigInt(`0x0${hex(this.#next(Type.bytes).value)}`)
@@ -132,7 +132,7 @@ function textOf({ byteValue }: Token): string {
 }
 
 /** Rounds only the fraction, which keeps the milliseconds of even the most distant date. */
-function dateOf(seconds: number): Date {
+function msOf(seconds: number): number {
   const whole = Math.floor(seconds)
-  return new Date(whole * 1_000 + Math.round((seconds - whole) * 1_000))
+  return whole * 1_000 + Math.round((seconds - whole) * 1_000)
 }

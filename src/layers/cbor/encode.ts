@@ -154,6 +154,8 @@ function classOf(object: object): string | undefined {
 function tokensOfBigint(value: bigint): Token[] {
   const digits = (value < 0n ? ~value : value).toString(16)
   const even = digits.length % 2 === 0 ? digits : `0${digits}`
-  const bytes = Uint8Array.from(even.match(/../g) ?? [], (pair) => Number.parseInt(pair, 16))
+  const bytes = new Uint8Array(even.length / 2).map((_, i) =>
+    Number.parseInt(even.slice(2 * i, 2 * i + 2), 16)
+  )
   return [tag(value < 0n ? TAG.negativeBigint : TAG.bigint), new Token(Type.bytes, bytes)]
 }

@@ -1,3 +1,4 @@
+export type { TuplePart } from '../../client/key-api.ts'
 export type {
   Bounds,
   Deletion,
@@ -28,5 +29,4 @@ export { ColumnMismatchError, DuplicateError, InvalidRowError } from './errors.t
 export { liveQuery } from './live-rows.ts'
 export { openTables } from './open-tables.ts'
 export { within } from './transaction.ts'
-export type { TuplePart } from './tuple.ts'
 export { packTuple, unpackTuple } from './tuple-keys.ts'

@@ -1,7 +1,8 @@
 import { concatBytes, equalBytes, toUint8Array } from '../../base/protocol/bytes.ts'
 import { invalid } from '../../base/protocol/errors.ts'
 import { describeValue } from '../../client/codecs.ts'
-import { decodeValue, encodeValue, ORDERED_TYPES, splitTuple, type TuplePart } from './tuple.ts'
+import type { TuplePart } from '../../client/key-api.ts'
+import { decodeValue, encodeValue, ORDERED_TYPES, splitTuple } from './tuple.ts'
 
 /**
  * Returns a key that sorts by its first part, then by its second, and so on. Numbers, bigints and

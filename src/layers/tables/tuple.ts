@@ -5,6 +5,7 @@ import {
   utf8,
   utf8Text
 } from '../../base/protocol/bytes.ts'
+import type { TuplePart } from '../../client/key-api.ts'
 
 // Encodes column values so that their byte order is their natural order. No encoding is a prefix of
 // another, so a concatenation sorts by its first value, then by its second, and so on.
@@ -13,9 +14,6 @@ import {
 const TYPE = { null: 1, boolean: 2, number: 3, bigint: 4, date: 5, string: 6, bytes: 7 } as const
 /** The length of an encoded value by its type. Strings and bytes end with a zero instead. */
 const LENGTHS = [undefined, 1, 2, 9, 10, 9] as const
-
-/** A part of a key from `packTuple`. Parts of different types sort in this order. */
-export type TuplePart = null | boolean | number | bigint | Date | string | Uint8Array
 
 export const ORDERED_TYPES = 'a string, number, bigint, boolean, Date or Uint8Array'
 

@@ -17,6 +17,8 @@ const SEPARATOR = '--- end of example'
 const PRELUDE = `import { ConflictError, hold, lockAll, mirror, msgpack } from 'keymesh'
 import { OutOfBoundsError } from 'keymesh'
 import { queue, schedule } from 'keymesh/queue'
+import { cbor } from 'keymesh/cbor'
+import { packTuple, unpackTuple } from 'keymesh/tables'
 import { kv } from './shared.js'
 `
 /** The other names that the examples in doc comments use. */

@@ -56,7 +56,7 @@ test('shared objects stay shared, and are stored and shown once', () => {
 test.each<[string, unknown]>(
   [
     ['the value.a[0] is a function', { a: new Set([() => {}]) }],
-    ['a Cart', new (class Cart extends Map {})()],
+    ['a Cart', runInNewContext('new (class Cart extends Map {})()')],
     ['an Error', new Error('e')],
     ['a DataView', new DataView(new ArrayBuffer(1))],
     ['a hole', new Array(1e9)],
