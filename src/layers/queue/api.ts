@@ -118,7 +118,7 @@ export interface PendingJob<T> {
   readonly id: string
   /** Throws `UndecodableError` if the codec cannot read it. */
   readonly value: T
-  /** The job of a crashed worker stays `running`. A `blocked` one is a rerun that waits its turn. */
+  /** The job of a crashed worker stays `running`. `blocked` means a rerun that must wait. */
   readonly state: 'waiting' | 'delayed' | 'blocked' | 'running'
   /** How many attempts have begun. */
   readonly attempts: number

@@ -20,7 +20,7 @@ export class CronTimes {
     try {
       this.#cron = new Cron(expression, { ...DIALECT, timezone: timeZone })
     } catch (error) {
-      throw invalid(`${problem}: ${errorMessage(error).replace('CronPattern: ', '')}`)
+      throw invalid(`${problem}: ${errorMessage(error)}`)
     }
     if (this.after(0) === Infinity) throw invalid(`${problem}: no date matches it`)
   }
@@ -44,7 +44,8 @@ export class CronTimes {
 }
 
 function checkTimeZone(timezone: string): void {
-  const message = `timeZone must be a name such as "Europe/Berlin", not ${describeArgument(timezone)}`
+  const given = describeArgument(timezone)
+  const message = `timeZone must be a name such as "Europe/Berlin", not ${given}`
   if (typeof timezone !== 'string' || timezone === '') throw invalid(message)
   try {
     new Cron('* * * * *', { timezone }).nextRun(new Date(0))

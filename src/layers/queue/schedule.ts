@@ -168,8 +168,8 @@ class Scheduler<T, V> {
 
   #reportSetBack(aheadMs: number): void {
     const message =
-      `the cluster's clocks were set back, so the next ${formatRoundedDuration(aheadMs)} have had ` +
-      `their jobs; to repeat them, delete the queue's key ${this.#progressKey}`
+      `the cluster's clocks were set back, so the next ${formatRoundedDuration(aheadMs)} have ` +
+      `had their jobs; to repeat them, delete the queue's key ${this.#progressKey}`
     this.#errors.report('schedule', new Error(message))
   }
 }
