@@ -54,7 +54,10 @@ export const SUBFOLDERS: Readonly<Record<string, Order>> = {
     ['node.ts'],
     ['metrics']
   ],
-  layers: [['aedes', 'cbor', 'files', 'queue', 'tables', 'tokens'], ['backup']],
+  layers: [
+    ['aedes', 'cbor', 'files', 'queue', 'tables', 'tokens'],
+    ['backup', 'react']
+  ],
   interfaces: [['inspection', 'queues', 'redis'], ['backend'], ['http'], ['s3'], ['console']],
   testing: [['simulation']]
 }
@@ -105,6 +108,7 @@ export const ENTRIES: readonly string[] = [
   'src/layers/files/index.ts',
   'src/layers/aedes/index.ts',
   'src/layers/queue/index.ts',
+  'src/layers/react/index.ts',
   'src/node/index.ts',
   'src/layers/tables/index.ts',
   'src/layers/tokens/index.ts',
@@ -155,6 +159,7 @@ export const PACKAGE_IMPORTERS: readonly (readonly [name: RegExp, importers: Reg
   [/^@noble\/hashes\/legacy\.js$/, /^src\/interfaces\/redis\/scripting\/sha1\.ts$/],
   [/^@noble\/hashes\/sha2\.js$/, /^src\/base\/protocol\/range-check\.ts$/],
   [/^preact(\/hooks)?$/, /^src\/interfaces\/console\//],
+  [/^react$/, /^src\/layers\/react\//],
   [/^qlobber$/, /^src\/layers\/aedes\//],
   [/^commander$/, /^src\/cli\//],
   [/^csv-parse(\/sync)?$/, /^src\/cli\/transfer\//],
@@ -173,6 +178,7 @@ export const PURE_MODULES: ReadonlySet<string> = new Set([
   'msgpackr',
   'msgpackr/pack',
   'qlobber',
+  'react',
   'xxhash-wasm',
   'tinyqueue',
   'typebox/schema',
