@@ -1,4 +1,4 @@
-import { expect, vi } from 'vitest'
+import { expect } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { verifySignature } from '../../../src/base/transport/libp2p-host.ts'
 import type { KeyMesh } from '../../../src/client/api.ts'
@@ -19,7 +19,7 @@ interface Visitor {
   readonly frames: string[]
 }
 
-interface Shop {
+export interface Shop {
   readonly secured: SecuredCluster
   readonly backend: KeyMesh
   visit(read: readonly Key[]): Promise<Visitor>
@@ -60,16 +60,25 @@ export async function runShop(seed: unknown, program: (shop: Shop) => Promise<vo
     return { kv, frames }
   }
   const visit = async (read: readonly Key[]): Promise<Visitor> => {
-    const issue = (): Promise<string> => {
-      vi.setSystemTime(main.clock.wall())
-      const options = { subject: `visitor${count}`, read }
-      return issueToken(formatToken(ISSUER), options).finally(() => vi.useRealTimers())
-    }
-    return await connect(await scheduler.external(issue, scheduler.timersOf(main)))
+    const issue = () => issueToken(formatToken(ISSUER), { subject: `visitor${count}`, read })
+    const token = await scheduler.external(issue, scheduler.timersOf(main))
+    return await connect(redate(token, main.clock.wall()))
   }
   await scheduler.run(async () => {
     await program({ secured, backend: (await connect(formatToken(ISSUER))).kv, visit })
   })
+}
+
+/** Moves a token to the simulated date. Simulated nodes check no signature. */
+function redate(token: string, now: number): string {
+  const [header, payload = ''] = token.split('.')
+  const iat = Math.floor(now / 1_000)
+  const claims = {
+    ...JSON.parse(Buffer.from(payload, 'base64url').toString()),
+    iat,
+    exp: iat + 900
+  }
+  return `${header}.${Buffer.from(JSON.stringify(claims)).toString('base64url')}.unsigned`
 }
 
 async function addIssuer(secured: SecuredCluster): Promise<void> {

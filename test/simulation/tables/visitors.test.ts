@@ -5,7 +5,7 @@ import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { longTest } from '../../long-test.ts'
 import { scaled, seeds } from '../../scale.ts'
 import { toArray } from '../../support/files/workload.ts'
-import { runShop } from './visitors-fixture.ts'
+import { runShop, type Shop } from './visitors-fixture.ts'
 
 const schema = z.object({
   owner: z.union([z.string(), z.number()]),
@@ -171,6 +171,22 @@ longTest('the live queries of a backend hold a limited number of polls', () =>
   })
 )
 
+/** Cuts a random node off from the others for a while, or kills and restarts it. */
+async function disturb({ backend, secured }: Omit<Shop, 'visit'>, kills: boolean): Promise<void> {
+  const { random, sleep } = backend.runtime
+  const node = secured.cluster.nodes[Math.floor(random() * 3)] as SimulatedNode
+  await sleep(random() * 100)
+  if (kills) secured.kill(node)
+  const heal = secured.cluster.network.partition(
+    [node.name],
+    secured.cluster.nodes.filter((other) => other !== node).map(({ name }) => name)
+  )
+  await sleep(1_000 + random() * 4_000)
+  heal()
+  if (kills) node.boot()
+  await sleep(1_000)
+}
+
 for (const seed of seeds(scaled(1, 8))) {
   test(`no frame has another's row, and results stay exact under faults: seed ${seed}`, () =>
     runShop(seed, async ({ backend, secured, visit }) => {
@@ -198,22 +214,9 @@ for (const seed of seeds(scaled(1, 8))) {
             )
           )
         })
-      const disturb = async (node: SimulatedNode, kills: boolean): Promise<void> => {
-        await sleep(random() * 100)
-        if (kills) secured.kill(node)
-        const heal = secured.cluster.network.partition(
-          [node.name],
-          secured.cluster.nodes.filter((other) => other !== node).map(({ name }) => name)
-        )
-        await sleep(1_000 + random() * 4_000)
-        heal()
-        if (kills) node.boot()
-        await sleep(1_000)
-      }
       await sleep(500)
       for (let round = 0; round < scaled(2, 6); round++) {
-        const node = secured.cluster.nodes[Math.floor(random() * 3)] as SimulatedNode
-        const fault = disturb(node, round % 2 === 0)
+        const fault = disturb({ backend, secured }, round % 2 === 0)
         for (let i = 1; i <= 10; i++) await write(Math.floor(random() * 5), 10 * round + i)
         await fault
       }
