@@ -161,7 +161,7 @@ export class RowFeed {
   }
 }
 
-/** The poll after a failure keeps the usual hold, so that the page soon knows that it is current. */
+/** The poll after a failure keeps the usual hold, so the page soon knows that it is current. */
 function pagePollSender(): PollSender {
   let hasFailed = false
   return (poll, send, done) =>
