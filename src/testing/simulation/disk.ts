@@ -236,13 +236,13 @@ export class SimulatedDisk implements Disk {
     if (file.unreadable?.some(([from, to]) => from < end && to > offset)) {
       throw new DiskFault(`cannot read ${name}: simulated fault`)
     }
-    if (this.#pageCache.isRecording) this.#pageCache.onRead(`${name} ${offset}`)
+    if (this.#pageCache.isRecording) this.#pageCache.onRead(name, offset)
     return file.bytes.slice(offset, end)
   }
 
-  prefetch(name: string, offset: number, _length: number, done: () => void): void {
+  prefetch(name: string, offset: number, length: number, done: () => void): void {
     this.#sim.schedule(this.#attached(), this.#pageCache.drawReadMs(), 'prefetch value', () => {
-      this.#pageCache.onFetched(`${name} ${offset}`)
+      this.#pageCache.onFetched(name, offset, length)
       done()
     })
   }

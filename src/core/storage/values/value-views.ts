@@ -24,6 +24,9 @@ import { attempt, readValue, transientSpace, valueFileName } from './value-files
 
 type OnPage = Parameters<StateView['page']>[2]
 
+/** One prefetch of several values. A gap of less than a memory page adds no read of the device. */
+const RUN = { gapBytesMax: 4_095, bytesMax: 256 * 1024 }
+
 /** Rows that were read for one page, but whose values did not fit into it. */
 interface Leftover {
   /** The range of the page that would begin with these rows. */
@@ -106,7 +109,7 @@ export class ValueView implements StateView {
     this.#rows.page(range, count, (fault, found) => {
       const { disk, isCold } = this.#deps
       fetchAll(
-        fault === undefined && isCold() ? neededValues(known ?? found, range) : [],
+        fault === undefined && isCold() ? joined(neededValues(known ?? found, range)) : [],
         ({ file, offset, length }, end) => disk.prefetch(valueFileName(file), offset, length, end),
         () => onRows(fault, found)
       )
@@ -167,6 +170,22 @@ function neededValues(rows: readonly PageEntry[], { isHeadEnough }: KeyRange): L
     bytes += key.length + (isNeeded ? reference : row).length
   }
   return locations
+}
+
+/**
+ * Joins locations that lie close together, as values do that were written in the order of their
+ * keys. Handing each to a thread would cost as much as all other work on a page.
+ */
+function joined(locations: readonly Location[]): Location[] {
+  const runs: Location[] = []
+  for (const next of locations.toSorted((a, b) => a.file - b.file || a.offset - b.offset)) {
+    const run = runs.at(-1)
+    const length = next.offset + next.length - (run?.offset ?? 0)
+    const isClose = run?.file === next.file && length - next.length - run.length <= RUN.gapBytesMax
+    if (isClose && length <= RUN.bytesMax) runs[runs.length - 1] = { ...run, length }
+    else runs.push(next)
+  }
+  return runs
 }
 
 const isUserData = (key: Uint8Array): boolean =>

@@ -69,6 +69,22 @@ describe('medium values', () => {
     expect(harness.rows.pageCache.blockingReads).toEqual([])
   })
 
+  test('a cold page fetches the neighbouring values of each file together', () => {
+    const harness = new SeparatedHarness('runs', { version: 5, limits })
+    put(harness, numbers(30), 'old')
+    const { disk, rows } = harness
+    const prefetch = disk.prefetch.bind(disk)
+    const lengths: number[] = []
+    disk.prefetch = (name, offset, length, done) => {
+      lengths.push(length)
+      prefetch(name, offset, length, done)
+    }
+    Object.assign(rows.pageCache, { readMs: 5, isRecording: true })
+    expect(Object.keys(harness.content(undefined, 100))).toHaveLength(30)
+    expect(lengths).toEqual([10_000, 10_000, 10_000])
+    expect(rows.pageCache.blockingReads).toEqual([])
+  })
+
   test('the head of a value needs no value file', () => {
     const harness = new SeparatedHarness('head', { version: 5, limits })
     put(harness, [0], 'old')
