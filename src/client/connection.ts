@@ -6,7 +6,7 @@ import { readerInternalsOf } from './internals.ts'
 import type { CallOptions } from './key-api.ts'
 import type { ConnectionState, Subscribable } from './live-api.ts'
 import { toPromise } from './promises.ts'
-import type { KeyMeshReader } from './reader-api.ts'
+import type { ClientOrReader } from './reader-api.ts'
 
 /**
  * The state of a client's connection. While it has subscribers, even an idle client checks its
@@ -14,7 +14,7 @@ import type { KeyMeshReader } from './reader-api.ts'
  * @example
  * const unsubscribe = liveConnection(kv).subscribe(({ status }) => console.log(status))
  */
-export function liveConnection<V>(kv: KeyMeshReader<V>): Subscribable<ConnectionState> {
+export function liveConnection<V>(kv: ClientOrReader<V>): Subscribable<ConnectionState> {
   return monitorOf(readerInternalsOf(kv, 'liveConnection()'))
 }
 
@@ -22,7 +22,7 @@ export function liveConnection<V>(kv: KeyMeshReader<V>): Subscribable<Connection
  * Calls the client's `token` function now. Resolves when a node has accepted the new token, or when
  * the function has returned null and the client has logged out. Failed subscriptions start again.
  */
-export async function refreshToken<V>(kv: KeyMeshReader<V>, options?: CallOptions): Promise<void> {
+export async function refreshToken<V>(kv: ClientOrReader<V>, options?: CallOptions): Promise<void> {
   const client = readerInternalsOf(kv, 'refreshToken()')
   client.checkOpen()
   const { signal, timeout = client.timeoutMs } = checkOptions(options, ['signal', 'timeout'])

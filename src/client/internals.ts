@@ -6,7 +6,7 @@ import type { KeyMesh } from './api.ts'
 import type { TokenRefresh } from './auth/token-refresh.ts'
 import type { Namespace } from './namespace.ts'
 import type { CallContext, ReadContext } from './operations/call-context.ts'
-import type { KeyMeshReader } from './reader-api.ts'
+import type { ClientOrReader } from './reader-api.ts'
 import type { RequestRouter } from './routing/request-router.ts'
 
 /** All namespaces of a client have the same object. */
@@ -47,7 +47,7 @@ export function internalsOf<V>(kv: KeyMesh<V>, caller: string): ClientInternals<
   throw invalid(`${caller} needs a client from connect(), not from connectReader()`)
 }
 
-export function readerInternalsOf<V>(kv: KeyMeshReader<V>, caller: string): ReaderInternals<V> {
+export function readerInternalsOf<V>(kv: ClientOrReader<V>, caller: string): ReaderInternals<V> {
   checkVersion(kv, 'client')
   const internals = (kv as { readonly [INTERNALS]?: ReaderInternals<V> } | undefined)?.[INTERNALS]
   if (internals !== undefined) return internals

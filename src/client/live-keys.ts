@@ -4,7 +4,7 @@ import type { Key } from './key-api.ts'
 import type { LivePrefixOptions, LiveState, Subscribable } from './live-api.ts'
 import { mirror } from './mirror.ts'
 import type { MirrorChanges } from './mirror-api.ts'
-import type { KeyMeshReader } from './reader-api.ts'
+import type { ClientOrReader } from './reader-api.ts'
 import { share } from './shared-subscription.ts'
 
 /**
@@ -14,7 +14,10 @@ import { share } from './shared-subscription.ts'
  * const unsubscribe = liveKey(kv, 'mode').subscribe(({ status, data }) => console.log(status,
  * data))
  */
-export function liveKey<V>(kv: KeyMeshReader<V>, key: Key): Subscribable<LiveState<V | undefined>> {
+export function liveKey<V>(
+  kv: ClientOrReader<V>,
+  key: Key
+): Subscribable<LiveState<V | undefined>> {
   const client = readerInternalsOf(kv, 'liveKey()')
   const ownKey = new Uint8Array(keyPart(key))
   return share({
@@ -33,7 +36,7 @@ export function liveKey<V>(kv: KeyMeshReader<V>, key: Key): Subscribable<LiveSta
  * in which the other values are the same objects.
  */
 export function livePrefix<V>(
-  kv: KeyMeshReader<V>,
+  kv: ClientOrReader<V>,
   prefix: Key,
   options: LivePrefixOptions = {}
 ): Subscribable<LiveState<ReadonlyMap<string, V>>> {

@@ -23,7 +23,7 @@ import type { Namespace } from './namespace.ts'
 import { ChangeFeed, type FeedItem } from './operations/changes/change-feed.ts'
 import { nameOfKey } from './operations/transactions/transaction-steps.ts'
 import { InitialWatcher, type OpenWatchItem } from './operations/watches/initial-watcher.ts'
-import type { KeyMeshReader } from './reader-api.ts'
+import type { ClientOrReader } from './reader-api.ts'
 import { tracePromise } from './tracing.ts'
 import { resolveTarget } from './watch.ts'
 
@@ -42,7 +42,7 @@ const CLOSED = failure('closed', 'the mirror or its client is closed')
  * await using config = await mirror(kv, { prefix: 'config/' })
  * console.log(config.get('config/mode'))
  */
-export function mirror<V>(kv: KeyMeshReader<V>, options: MirrorOptions): Promise<Mirror<V>> {
+export function mirror<V>(kv: ClientOrReader<V>, options: MirrorOptions): Promise<Mirror<V>> {
   return tracePromise('mirror', [options], () =>
     new LiveMirror(readerInternalsOf(kv, 'mirror()'), options).load()
   )

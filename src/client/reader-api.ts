@@ -11,3 +11,6 @@ export interface KeyMeshReader<V = unknown> extends ReaderCalls<V>, AsyncDisposa
 
 /** The methods that a reader has in common with `KeyMesh`. */
 type ReaderCalls<V> = Pick<KeyMesh<V>, 'get' | 'getEntry' | 'watch' | 'close'>
+
+/** Names both types, because TypeScript cannot infer `V` from the methods that they share. */
+export type ClientOrReader<V> = KeyMesh<V> | KeyMeshReader<V>

@@ -11,7 +11,7 @@ import type {
   Subscribable
 } from '../../client/live-api.ts'
 import { liveKey, livePrefix } from '../../client/live-keys.ts'
-import type { KeyMeshReader } from '../../client/reader-api.ts'
+import type { ClientOrReader } from '../../client/reader-api.ts'
 import { LOADING } from '../../client/shared-subscription.ts'
 import type { LiveOptions, Query, Table, TableTypes } from '../tables/api.ts'
 import { liveQuery } from '../tables/live-rows.ts'
@@ -35,7 +35,7 @@ const CONNECTING: Connecting = { status: 'connecting' }
  * const { status, data } = useKey(kv, 'banner')
  */
 export function useKey<V>(
-  kv: KeyMeshReader<V> | undefined,
+  kv: ClientOrReader<V> | undefined,
   key: Key,
   options: InitialData<NoInfer<V>> = {}
 ): LiveState<V | undefined> {
@@ -45,7 +45,7 @@ export function useKey<V>(
 
 /** The keys that begin with `prefix` and their values, sorted by key. */
 export function usePrefix<V>(
-  kv: KeyMeshReader<V> | undefined,
+  kv: ClientOrReader<V> | undefined,
   prefix: Key,
   options: LivePrefixOptions & InitialData<ReadonlyMap<string, NoInfer<V>>> = {}
 ): LiveState<ReadonlyMap<string, V>> {
@@ -70,7 +70,7 @@ export function useLiveQuery<T extends TableTypes>(
 }
 
 /** Whether the client can reach its cluster. */
-export function useConnection<V>(kv: KeyMeshReader<V> | undefined): ConnectionState | Connecting {
+export function useConnection<V>(kv: ClientOrReader<V> | undefined): ConnectionState | Connecting {
   const source = kv === undefined ? undefined : liveConnection(kv)
   return useSubscribable<ConnectionState | Connecting>(source, CONNECTING)
 }
