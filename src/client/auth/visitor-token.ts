@@ -16,6 +16,8 @@ export interface VisitorClaims extends Readonly<Record<KeyPermission, readonly s
   readonly nbf?: number
   /** Further prefixes for `read`, in base64url, since keys need not be text. */
   readonly read64?: readonly string[]
+  /** Single keys that may be read, in base64url. */
+  readonly readKeys64?: readonly string[]
 }
 
 /** The explicit type tells these tokens from other JWTs, such as those of a proxy (RFC 8725). */
@@ -94,10 +96,17 @@ function normalizeClaims(claims: Readonly<Record<string, unknown>>): VisitorClai
   const malformed = KEY_PERMISSIONS.find((name) => !isPrefixList(prefixes(name)))
   if (malformed !== undefined) return needs(malformed, 'an array of well-formed strings')
   const read64 = claims.read64 ?? []
-  if (!isEncodedList(read64)) return needs('read64', 'an array of unpadded base64url strings')
+  const readKeys64 = claims.readKeys64 ?? []
+  const encodedList = 'an array of unpadded base64url strings'
+  if (!isEncodedList(read64)) return needs('read64', encodedList)
+  if (!isEncodedList(readKeys64)) return needs('readKeys64', encodedList)
+  const binary = {
+    ...(read64.length > 0 && { read64 }),
+    ...(readKeys64.length > 0 && { readKeys64 })
+  }
   const times = { iat: Math.floor(iat), exp: Math.floor(exp), nbf: Math.floor(nbf) }
   const permissions = { read: prefixes('read'), write: prefixes('write'), lock: prefixes('lock') }
-  return { iss, aud, sub, ...times, ...permissions, ...(read64.length > 0 && { read64 }) }
+  return { iss, aud, sub, ...times, ...permissions, ...binary }
 }
 
 /** The result has no fields unless that part of the token is a JSON object. */

@@ -52,13 +52,18 @@ export class Permissions {
   readonly #isMonitor: boolean
   readonly #spans: Readonly<Record<KeyPermission, readonly KeySpan[]>>
 
-  constructor(roles: readonly Omit<Role, 'name'>[]) {
-    const spans = (permission: KeyPermission) => unionOf(roles.flatMap((role) => role[permission]))
+  /** `readKeys` may be read too, but not the keys that begin with them. */
+  constructor(roles: readonly Omit<Role, 'name'>[], readKeys: readonly Uint8Array[] = []) {
+    const spans = (permission: KeyPermission, keys: readonly Uint8Array[] = []) =>
+      unionOf([
+        ...roles.flatMap((role) => role[permission]).map(spanOfPrefix),
+        ...keys.map((key) => ({ start: key, end: keyAfter(key) }))
+      ])
     this.roles = roles
     this.rate = roles.flatMap(({ rate }) => rate ?? []).sort((a, b) => a - b)[0]
     this.#isAdmin = roles.some(({ admin }) => admin)
     this.#isMonitor = roles.some(({ monitor }) => monitor)
-    this.#spans = { read: spans('read'), write: spans('write'), lock: spans('lock') }
+    this.#spans = { read: spans('read', readKeys), write: spans('write'), lock: spans('lock') }
   }
 
   allows(need: Need): boolean {
@@ -88,9 +93,9 @@ export const ADMIN_PERMISSIONS = new Permissions([
 ])
 
 /** Returns sorted spans that neither overlap nor touch. */
-function unionOf(prefixes: readonly Uint8Array[]): readonly KeySpan[] {
+function unionOf(parts: readonly KeySpan[]): readonly KeySpan[] {
   const spans: KeySpan[] = []
-  for (const next of prefixes.toSorted(compareBytes).map(spanOfPrefix)) {
+  for (const next of parts.toSorted((a, b) => compareBytes(a.start, b.start))) {
     const last = spans.at(-1)
     if (last === undefined || !endsWithin(next.start, last)) spans.push(next)
     else if (!endsWithin(next.end, last)) spans[spans.length - 1] = { ...last, end: next.end }

@@ -140,24 +140,30 @@ export class Visitors {
 
 /** What both the token and its issuer allow. Of two prefixes that overlap, that is the longer. */
 function intersection(claims: VisitorClaims, issuer: Permissions): Permissions {
-  const binary = claims.read64?.flatMap((prefix) => fromBase64Url(prefix) ?? []) ?? []
+  const decode = (list: readonly string[] = []) => list.flatMap((one) => fromBase64Url(one) ?? [])
+  const binary = decode(claims.read64)
+  const readKeys = decode(claims.readKeys64).filter((key) =>
+    issuer.allows({ permission: 'read', key })
+  )
   const claimed = onPrefixes((permission) => [
     ...claims[permission].map((prefix) => utf8(prefix)),
     ...(permission === 'read' ? binary : [])
   ])
-  return onPrefixes((permission) => {
+  const common = (permission: KeyPermission) => {
     const covered = (inner: Permissions, outer: Permissions) =>
       inner.roles
         .flatMap((role) => role[permission])
         .filter((prefix) => outer.allows({ permission, span: spanOfPrefix(prefix) }))
     return [...covered(claimed, issuer), ...covered(issuer, claimed)]
-  }, issuer.rate)
+  }
+  return onPrefixes(common, issuer.rate, readKeys)
 }
 
 function onPrefixes(
   prefixes: (permission: KeyPermission) => Role['read'],
-  rate?: number
+  rate?: number,
+  readKeys?: readonly Uint8Array[]
 ): Permissions {
   const keys = { read: prefixes('read'), write: prefixes('write'), lock: prefixes('lock') }
-  return new Permissions([{ ...keys, monitor: false, admin: false, rate }])
+  return new Permissions([{ ...keys, monitor: false, admin: false, rate }], readKeys)
 }

@@ -2,7 +2,7 @@ import { SignJWT } from 'jose/jwt/sign'
 import { KEY_PERMISSIONS } from '../../base/protocol/access/policy.ts'
 import { toUint8Array, utf8Text } from '../../base/protocol/bytes.ts'
 import { invalid } from '../../base/protocol/errors.ts'
-import { checkNames } from '../../client/arguments.ts'
+import { checkNames, keyPart } from '../../client/arguments.ts'
 import { toBase64Url } from '../../client/auth/base64url.ts'
 import { parseToken } from '../../client/auth/token.ts'
 import {
@@ -20,8 +20,8 @@ import { issuerKeysOf } from './issuer-keys.ts'
 export interface IssueOptions {
   /** Names the visitor, in 1 to 128 printable ASCII characters without spaces. */
   subject: string
-  /** The prefixes of the keys that the visitor may get, scan and watch; see a table's `grant`. */
-  read?: readonly (string | Uint8Array)[]
+  /** The prefixes and single keys that the visitor may get, scan and watch; see a table's `grant`. */
+  read?: readonly (string | Uint8Array | { readonly key: string | Uint8Array })[]
   /** The prefixes of the keys that the visitor may put and delete. */
   write?: readonly string[]
   /** The prefixes of the locks that the visitor may take. */
@@ -78,16 +78,26 @@ function checkOptions(options: IssueOptions) {
 }
 
 /** Uses `read64` only for bytes that are not text, because older nodes ignore that claim. */
-function readClaims(prefixes: unknown): Pick<VisitorClaims, 'read' | 'read64'> {
+function readClaims(prefixes: unknown): Pick<VisitorClaims, 'read' | 'read64' | 'readKeys64'> {
   const rule = "read must be an array of well-formed strings or Uint8Arrays; await a table's grant"
   if (!Array.isArray(prefixes)) throw invalid(rule)
   const [texts, encoded] = [new Set<string>(), new Set<string>()]
+  const keys = new Set<string>()
   for (const prefix of prefixes) {
+    if (prefix?.key !== undefined) {
+      checkNames(prefix, ['key'])
+      keys.add(toBase64Url(keyPart(prefix.key)))
+      continue
+    }
     const bytes = toUint8Array(prefix)
     const text: unknown = bytes === undefined ? prefix : utf8Text(bytes)
     if (typeof text === 'string') texts.add(text)
     else if (bytes === undefined) throw invalid(`${rule} and spread it`)
     else encoded.add(toBase64Url(bytes))
   }
-  return { read: [...texts], ...(encoded.size > 0 && { read64: [...encoded] }) }
+  return {
+    read: [...texts],
+    ...(encoded.size > 0 && { read64: [...encoded] }),
+    ...(keys.size > 0 && { readKeys64: [...keys] })
+  }
 }
