@@ -11,6 +11,7 @@ const EXPRESSIONS = [
   ['15 2,14 * * *', /(02|14):15/, true],
   ['0,30 1-3 * * *', /0[1-3]:[03]0/, true],
   ['30 23 * * *', /23:30/, true],
+  ['0 0,23 * * *', /(00|23):00/, true],
   ['0 * * * *', /:00/, false],
   ['*/15 2 * * *', /02:/, false]
 ] as const
@@ -24,14 +25,13 @@ function readClock(timeZone: string, date: string): (readonly [time: number, wal
   })
 }
 
-/** Watches the clock as a cron daemon does. A fixed time is due when its day first reaches it. */
+/** Watches the clock as a cron daemon does. A fixed time is due when the clock first reaches it. */
 function expectedTimes(clock: ReturnType<typeof readClock>, pattern: RegExp, isFixed: boolean) {
   const matches = (wall: number) => pattern.test(new Date(wall).toISOString().slice(11, 16))
   let unseen = clock[0]?.[1] ?? 0
   return clock.flatMap(([time, wall]) => {
     const reached: number[] = []
-    for (unseen = Math.max(unseen, wall - (wall % DAY_MS)); unseen <= wall; unseen += STEP_MS)
-      reached.push(unseen)
+    for (; unseen <= wall; unseen += STEP_MS) reached.push(unseen)
     return (isFixed ? reached : [wall]).some(matches) ? [time] : []
   })
 }
@@ -67,4 +67,18 @@ test('the last of many times is found', () => {
   const seconds = new CronTimes('* * * * * *', 'UTC')
   expect([-1, 0, 999].map((ms) => seconds.lastUntil(0, end + ms))).toEqual([end - 1_000, end, end])
   expect(new CronTimes('@monthly', 'UTC').lastUntil(0, end)).toBe(Date.parse('2024-05-01'))
+})
+
+test('a skipped time is found from a repeated hour, months before', () => {
+  const times = new CronTimes('30 23 26,29 3,10 +SAT', 'America/Nuuk')
+  expect(times.after(Date.parse('2024-10-27T01:10Z'))).toBe(Date.parse('2025-03-30T01:00Z'))
+})
+
+test('the expressions of other schedulers mean the same, or are refused', () => {
+  for (const noon of ['0 0 12 * * ?', '0 12 ? * THU', ' 0  12 * * *\n'])
+    expect(new CronTimes(noon, 'UTC').after(0)).toBe(DAY_MS / 2)
+  for (const withYear of ['0 12 * * ? *', '0 12 ? * 2 *'])
+    expect(() => new CronTimes(withYear, 'UTC')).toThrow('no year')
+  for (const other of ['', '@every 5m', '0 12 * *', '0 0 12 * * ? *'])
+    expect(() => new CronTimes(other, 'UTC')).toThrow('five or six fields')
 })
