@@ -153,5 +153,23 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
         to: 'extract(context.active()'
       }
     ]
+  },
+  {
+    id: 'M7090',
+    description: 'a time gets no job if the clocks skip it up to midnight',
+    detectedBy: 'test/unit/layers/queue/cron-times.test.ts',
+    edits: [{ file: 'src/layers/queue/cron-times.ts', from: 'if (isSkipped)', to: 'if (false)' }]
+  },
+  {
+    id: 'M7091',
+    description: 'a rerun changes the value of a retried dead letter',
+    detectedBy: RERUNS,
+    edits: [
+      {
+        file: 'src/layers/queue/keyed-job.ts',
+        from: "this.#tx.put(JOB_KEYS.tries + id, utf8('0'))",
+        to: ''
+      }
+    ]
   }
 ]

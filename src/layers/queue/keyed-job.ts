@@ -7,16 +7,6 @@ import { attemptOf, type Extension, TxView } from '../../client/transaction-atte
 import { encodedKeyOf, idText } from './names.ts'
 import { jobKey, type Store } from './store.ts'
 
-const KEYS_OF_CANCELLED_JOB = [
-  'pending',
-  'delay',
-  'tries',
-  'error',
-  'crash',
-  'after',
-  'trace'
-] as const
-
 /**
  * How long a rerun is delayed at a time while its predecessor is pending. The end of that job
  * deletes the delay, unless a worker of an earlier release ends it.
@@ -69,13 +59,19 @@ export class KeyedJob implements Extension {
     })
   }
 
+  /** A dead letter gets its key back, unless a newer job has it. */
+  async retry(id: string): Promise<void> {
+    // A handler may have used the id as an idempotency key, so `rerun` must not change the value.
+    this.#tx.put(JOB_KEYS.tries + id, utf8('0'))
+    await this.addIfAbsent(() => id)
+  }
+
   cancel(): Promise<boolean> {
     return this.#withHolder(async (holder) => {
       if (holder === undefined) return false
-      const predecessor = await this.#tx.get(jobKey('after', holder))
+      const predecessor = await this.#remove(holder)
       const isBlocked = predecessor && (await this.#tx.get(jobKey('pending', predecessor)))
-      for (const id of isBlocked ? [predecessor, holder] : [holder])
-        for (const kind of KEYS_OF_CANCELLED_JOB) this.#tx.delete(jobKey(kind, id))
+      if (isBlocked) await this.#remove(predecessor)
       this.#tx.delete(this.#entry)
       return true
     })
@@ -83,6 +79,17 @@ export class KeyedJob implements Extension {
 
   async finish(): Promise<void> {
     await this.#lastCall
+  }
+
+  /** Returns the job's predecessor. Deleting absent keys would let a transaction cancel fewer. */
+  async #remove(id: Uint8Array): Promise<Uint8Array | undefined> {
+    const get = (kind: 'tries' | 'after') => this.#tx.get(jobKey(kind, id))
+    const [tries, predecessor] = await Promise.all([get('tries'), get('after')])
+    const kinds: (keyof typeof JOB_KEYS)[] = ['pending', 'delay', 'trace']
+    if (tries) kinds.push('tries', 'error', 'crash')
+    if (predecessor) kinds.push('after')
+    for (const kind of kinds) this.#tx.delete(jobKey(kind, id))
+    return predecessor
   }
 
   #assign(id: string): string {

@@ -162,9 +162,8 @@ class JobQueue<T, V> implements Queue<T, V> {
         tx.delete(JOB_KEYS.trace + id)
         return true
       }
-      // The job gets its key back, unless a newer job has it.
       const key = encodedKeyOf(id)
-      if (key !== undefined) await this.#keyed(tx, key).addIfAbsent(() => id)
+      if (key !== undefined) await this.#keyed(tx, key).retry(id)
       tx.put(JOB_KEYS.pending + id, value)
       return true
     }

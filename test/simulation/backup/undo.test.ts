@@ -11,6 +11,7 @@ import { openFiles } from '../../../src/layers/files/files.ts'
 import { MultipartUpload } from '../../../src/layers/files/multipart.ts'
 import { Store, StoreState } from '../../../src/layers/files/store.ts'
 import { queue } from '../../../src/layers/queue/queue.ts'
+import { schedule } from '../../../src/layers/queue/schedule.ts'
 import { checkTables } from '../../../src/layers/tables/check/check-tables.ts'
 import { defineTable } from '../../../src/layers/tables/definition.ts'
 import { dropTable } from '../../../src/layers/tables/drop-table.ts'
@@ -85,6 +86,24 @@ scenario('only the keys that differ are written, and the undo can be undone', as
   expect(await valuesOf(kv.namespace('copy/'))).toEqual(earlier)
   const mistyped = restoreToMoment(kv, { at, prefix: 'x/', toPrefix: 'copy/' })
   await expect(mistyped).rejects.toMatchObject({ code: 'not_found' })
+})
+
+scenario('a running schedule adds the jobs again that a restore has deleted', async (kv) => {
+  const jobs = queue<number>(kv, 'ticks')
+  const stop = new AbortController()
+  const options = { name: 's', cron: '* * * * * *', signal: stop.signal }
+  const running = schedule(jobs, options, (time) => time)
+  await kv.runtime.sleep(2_000)
+  const at = await momentOf(kv)
+  await kv.runtime.sleep(3_000)
+  await restoreToMoment(kv, { at })
+  await kv.runtime.sleep(2_000)
+  stop.abort()
+  await running
+  const times: number[] = []
+  for await (const { value } of jobs.pendingJobs()) times.push(value)
+  expect(times.length).toBeGreaterThan(5)
+  expect(times).toEqual(times.map((_, i) => (times[0] ?? 0) + i * 1_000))
 })
 
 scenario('locks, leased keys and watches go on, and a worker gets a restored job', async (kv) => {

@@ -64,6 +64,34 @@ test('a rerun keeps its delay, and is cancelled with its predecessor', async () 
   })
 })
 
+test('a retried dead letter keeps its value, which a handler has seen with its id', async () => {
+  await simulate(SMALL, async (sim) => {
+    const [kv] = sim.clients
+    const jobs = queue<number>(kv, 'q')
+    const first = await jobs.add(1, RERUN)
+    const stop = new AbortController()
+    await jobs.work({ signal: stop.signal, onError: () => stop.abort() }, () => {
+      throw new PermanentError('declined')
+    })
+    await jobs.retry(first)
+    const second = await jobs.add(2, RERUN)
+    const runs: string[] = []
+    void jobs.work({}, ({ id, value, attempt }) => runs.push(`${id} ${value} ${attempt}`))
+    await until(sim, async () => (await keysOf(kv)).length === 0)
+    expect(runs).toEqual([`${first} 1 1`, `${second} 2 1`])
+  })
+})
+
+test('one transaction cancels 128 waiting jobs', async () => {
+  await simulate(SMALL, async ({ clients: [kv] }) => {
+    const jobs = queue<number>(kv, 'q')
+    const keys = Array.from({ length: 128 }, (_, i) => String(i))
+    await kv.transaction((tx) => Promise.all(keys.map((key) => jobs.add(tx, 0, { key }))))
+    await kv.transaction((tx) => Promise.all(keys.map((key) => jobs.cancel(tx, key))))
+    expect(await keysOf(kv)).toEqual([])
+  })
+})
+
 test('an add is not lost at any moment of a claim', async () => {
   await simulate(SMALL, async (sim) => {
     const jobs = queue<number>(sim.clients[0], 'q')
