@@ -18,6 +18,8 @@ import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import { type Column, formatBytes, formatTable } from '../table.ts'
 
 const POLL_MS = 250
+/** A node that has just failed must leave time to ask the new leaders of its partitions. */
+const ROUNDS_MIN = 4
 const TOO_OLD = failure(
   'too_few_nodes',
   `the list of queues needs cluster version ${REQUESTS.queues.since}; ` +
@@ -39,7 +41,7 @@ export async function list({ connection, signal }: Invocation): Promise<CommandR
     // A node begins to search for idle queues when it is first asked.
     for (;;) {
       const view = await permittedView(router, connection)
-      const latest = await readQueues(router, view, connection.timeoutMs)
+      const latest = await readQueues(router, view, Math.ceil(connection.timeoutMs / ROUNDS_MIN))
       if (latest.missingPartitions === 0 || realClock.monotonic() >= deadline) return latest
       await sleep(POLL_MS)
       signal.throwIfAborted()

@@ -1,6 +1,7 @@
 import { once } from 'node:events'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
+import type { QueueReport } from '../../../src/base/protocol/queue.ts'
 import { text } from '../../../src/client/codecs.ts'
 import { connect } from '../../../src/client/connect.ts'
 import type { Queue } from '../../../src/layers/queue/api.ts'
@@ -182,4 +183,30 @@ test.each(['remote', 'embedded'])('a worker warns, and ends with its %s client',
   expect(await once(process, 'warning')).toMatchObject([{ code: 'KEYMESH_QUEUE' }])
   await (name === 'remote' ? kv.close() : own.stop())
   await working
+})
+
+test('the list has the queues of all leaders, also right after a node has stopped', async () => {
+  const addresses = { listen: '127.0.0.1:0', http: 0 }
+  const start = (zone: string, options: object) =>
+    createNode({ data: join(sandbox.directory, zone), zone, ...addresses, ...options })
+  await using first = await start('a', { bootstrap: true, partitions: 8 })
+  await using second = await start('b', { seeds: [first.p2p] })
+  await using third = await start('c', { seeds: [first.p2p] })
+  await Promise.all([first.ready, second.ready, third.ready])
+  const environment = { KEYMESH_SEED: second.p2p, KEYMESH_TIMEOUT: '60s' }
+  const mayStop = await runCommand(['cluster', 'can-stop', '--zone', 'a', '--wait'], {
+    environment
+  })
+  expect(mayStop.code, mayStop.stderr).toBe(0)
+  const names = Array.from('abcdefghijkl', (letter) => `${letter} é/\n`)
+  for (const name of names) await queue(second.kv.namespace('app/'), name).add(1)
+  const listed = async (): Promise<string[]> => {
+    const { code, stdout, stderr } = await runCommand(['queue', 'list', '--json'], { environment })
+    expect(code, stderr).toBe(0)
+    const { queues }: QueueReport = JSON.parse(stdout.toString())
+    return queues.map(({ name }) => name).sort()
+  }
+  expect(await listed()).toEqual(names)
+  await first.stop()
+  expect(await listed()).toEqual(names)
 })
