@@ -19,10 +19,11 @@ export const DIAL_FAILURES: Readonly<Record<DialFailure, string>> = {
     'this is the address for nodes; with a token, use the client port (by default, this port + ' +
     '100)',
   'wrong-identity':
-    'the node is not in the cluster that issued the token, so the token was not sent',
+    'the node is not in the cluster that issued the token, so the token was not sent; in a ' +
+    'visitor token, check the claim aud',
   'wrong-token':
     'the token has expired or been replaced, or its user has been removed; the user behind a ' +
-    'visitor token also needs --issuer. GET /v1/whoami with the token names the cause',
+    'visitor token also needs --issuer',
   'no-socket':
     'the WebSocket was not opened: no node is ready there, it has too many, its certificate is ' +
     "not trusted, or its --allow-origin lacks this page's origin",

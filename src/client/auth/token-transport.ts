@@ -1,6 +1,6 @@
 import type { Cancel, Timers } from '../../base/platform/clock.ts'
 import { IDENTITY_KEYS_MAX } from '../../base/protocol/access/policy.ts'
-import { equalBytes, utf8 } from '../../base/protocol/bytes.ts'
+import { concatBytes, equalBytes, utf8, utf8Text } from '../../base/protocol/bytes.ts'
 import type {
   DialFailure,
   Link,
@@ -18,13 +18,18 @@ import { unverifiedClaims } from './visitor-token.ts'
  * 1. The node sends its id signed by each identity key of the cluster. Noise has already proved
  *    that the node owns this id, so a copied signature is useless to anyone else.
  * 2. The client sends its token, but only if the public key in the token verifies a signature.
- * 3. The node sends LOGIN_ACCEPTED or LOGIN_REFUSED.
+ * 3. The node sends LOGIN_ACCEPTED or LOGIN_REFUSED. The reason for a refusal may come first, in a
+ *    frame of its own, because clients up to 0.3.0 ignore all but these two.
  */
 export const LOGIN_ACCEPTED = Uint8Array.of(1)
 export const LOGIN_REFUSED = Uint8Array.of(0)
+const REASON_TAG = 2
 /** Allows for the slowest link on which a node completes the handshake. */
 export const LOGIN_TIMEOUT_MS = 15_000
 const SIGNATURE_BYTES = 64
+
+export const encodeRefusalReason = (reason: string): Uint8Array =>
+  concatBytes([Uint8Array.of(REASON_TAG), utf8(reason)])
 
 /**
  * Client addresses use this public value as their cluster key, so that a peer that dials the wrong
@@ -39,6 +44,7 @@ interface Login {
   readonly link: Link
   readonly stopTimer: Cancel
   state: 'verifying' | 'sent' | 'failed'
+  reason?: string | undefined
 }
 
 /** The transport of a client with a token. It reports a link only after the login has succeeded. */
@@ -118,6 +124,7 @@ export class TokenTransport implements RouterTransport {
   }
 
   #onVerdict(login: Login, verdict: Uint8Array): void {
+    if (verdict[0] === REASON_TAG) login.reason = utf8Text(verdict.subarray(1))
     if (equalBytes(verdict, LOGIN_REFUSED)) this.#fail(login, 'wrong-token')
     if (!equalBytes(verdict, LOGIN_ACCEPTED)) return
     login.stopTimer()
@@ -131,7 +138,7 @@ export class TokenTransport implements RouterTransport {
     login.state = 'failed'
     login.stopTimer()
     this.#inner.close(peer, failure)
-    if (address !== undefined) this.#handlers?.dialFailed(address, failure)
+    if (address !== undefined) this.#handlers?.dialFailed(address, failure, login.reason)
   }
 }
 

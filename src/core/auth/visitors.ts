@@ -46,9 +46,8 @@ const refusal = (reason: string): Failure =>
   failure('unauthenticated', `the visitor token ${reason}`)
 
 const TIME_ADVICE = "check its issuer's clock, and that the unit is seconds"
-const inFuture = (claim: string): Failure =>
-  refusal(`is dated over 5 minutes in the future (claim ${claim}); ${TIME_ADVICE}`)
-
+const IN_FUTURE = refusal(`is dated over 5 minutes in the future (claim iat); ${TIME_ADVICE}`)
+const NOT_YET = refusal('is not valid yet (claim nbf)')
 const INVALID = refusal('has a signature that does not match the key in its claim iss')
 const EXPIRED = refusal('has expired (claim exp); get a new one from its issuer')
 const TOO_LONG = refusal(`is valid for over 24 hours (claim exp); ${TIME_ADVICE}`)
@@ -110,8 +109,9 @@ export class Visitors {
     const now = this.#deps.time()
     const latest = now + CLOCK_SKEW_MS_MAX
     if (now >= exp * 1_000) return EXPIRED
-    if (iat * 1_000 > latest) return inFuture('iat')
-    if (nbf * 1_000 > latest) return inFuture('nbf')
+    if (iat * 1_000 > latest) return IN_FUTURE
+    // Libraries set `nbf` to the time of issue, by a clock that may be ahead. A later one is meant.
+    if (nbf > iat + 1 && now < nbf * 1_000) return NOT_YET
     if (exp * 1_000 > latest + VISITOR_TTL_MS_MAX) return TOO_LONG
     const accounts = this.#deps.accounts()
     if (!accounts.hasIdentity(aud)) return OTHER_CLUSTER

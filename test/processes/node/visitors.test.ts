@@ -195,6 +195,7 @@ test('a node refuses invalid claims, even if the issuer has signed them', async 
   const times = [{ exp: 1 }, { exp: undefined }, { exp: later }, { iat: later }, { nbf: later }]
   for (const claims of [
     ...times,
+    { nbf: Date.now() / 1_000 + 240 },
     { aud: 'A'.repeat(43) },
     { sub: '' },
     { read: 'ada/' },
@@ -205,7 +206,7 @@ test('a node refuses invalid claims, even if the issuer has signed them', async 
     const token = await signed(tokenOf('ada').secret, claims)
     const named = `claim ${Object.keys(claims)}`
     expect(await http(token, WHOAMI)).toMatch(new RegExp(`^401.*${named}`))
-    await expect(open(token)).rejects.toThrow(named)
+    for (const via of TRANSPORTS) await expect(open(token, via)).rejects.toThrow(named)
   }
   const untyped = await signed(tokenOf('ada').secret, {}, { typ: 'JWT' })
   expect(await http(untyped, WHOAMI)).toMatch(/^401.*parameter typ/)

@@ -14,11 +14,12 @@ import type {
 import { policyCall } from '../../../client/auth/administration.ts'
 import { signMembership } from '../../../client/auth/cryptography.ts'
 import {
+  encodeRefusalReason,
   LOGIN_ACCEPTED,
   LOGIN_REFUSED,
   LOGIN_TIMEOUT_MS
 } from '../../../client/auth/token-transport.ts'
-import { VISITOR_TOKEN_LENGTH_MAX } from '../../../client/auth/visitor-token.ts'
+import { isVisitorToken, VISITOR_TOKEN_LENGTH_MAX } from '../../../client/auth/visitor-token.ts'
 import type { RequestRouter } from '../../../client/routing/request-router.ts'
 import type { AccessControl } from '../../auth/access-control.ts'
 import type { Caller } from '../../auth/caller.ts'
@@ -217,6 +218,8 @@ export class TokenListener {
       const usage = usageOf('client links', clientsMax, this.#loggedIn)
       const refusal = result.ok ? shares.refusal(usage, result.caller.principal) : undefined
       if (refusal !== undefined) return transport.close(link.peer, refusal)
+      if (!result.ok && isVisitorToken(token))
+        transport.send(link.peer, [encodeRefusalReason(result.failure.message)])
       transport.send(link.peer, [result.ok ? LOGIN_ACCEPTED : LOGIN_REFUSED])
       client.closeAt = result.ok ? Number.POSITIVE_INFINITY : clock.monotonic() + REPLY_MS
       if (!result.ok) return
