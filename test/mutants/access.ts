@@ -205,7 +205,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     id: 'M7062',
     detectedBy: 'test/processes/node/visitors.test.ts',
     description: 'a visitor token is valid before its nbf',
-    edits: [{ file: 'src/core/auth/visitors.ts', from: 'nbf * 1_000 > latest', to: 'false' }]
+    edits: [{ file: 'src/core/auth/visitors.ts', from: 'now < nbf * 1_000', to: 'false' }]
   },
   {
     id: 'M7063',
@@ -226,5 +226,11 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
         to: 'entry.endsAt === undefined || entry.token >= 0'
       }
     ]
+  },
+  {
+    id: 'M7092',
+    description: 'a resumed HTTP watch reads the history beyond its rate',
+    detectedBy: 'test/processes/node/rates.test.ts',
+    edits: [{ file: 'src/interfaces/backend/guarded-backend.ts', from: ' || spec.from', to: '' }]
   }
 ]

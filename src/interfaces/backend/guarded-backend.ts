@@ -102,14 +102,14 @@ function watchMethodsOf(backend: Backend, caller: Caller): Pick<Backend, 'watch'
   }
 }
 
-/** Names the caller in the polls of the history. Other polls are shared between callers. */
-function withRate<Spec extends { readonly sendPoll?: PollSender }>(
+/** Names the caller in polls that may read the history. The others are shared between callers. */
+function withRate<Spec extends { sendPoll?: PollSender; from?: unknown; since?: unknown }>(
   spec: Spec,
   caller: Caller
 ): Spec {
   const { sendPoll: inner = sendOnce } = spec
   const sendPoll: PollSender = (poll, send, done) => {
-    const isCounted = poll.history !== undefined && caller.rate !== undefined
+    const isCounted = (poll.history || spec.from || spec.since) && caller.rate !== undefined
     return inner(isCounted ? { ...poll, principal: caller.principal } : poll, send, done)
   }
   return { ...spec, sendPoll }

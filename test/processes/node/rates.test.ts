@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto'
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import { HOUR_MS, setHistory } from '../../support/backup/snapshot-fixture.ts'
+import { cursorOf, HOUR_MS, setHistory } from '../../support/backup/snapshot-fixture.ts'
 import { IDENTITY_KEY, ownerRole, userOf } from '../../support/server/users.ts'
 import { RawClient } from '../redis/raw-client.ts'
 import { securedNode, userToken, visitorToken } from './secured-node.ts'
@@ -105,6 +105,38 @@ test('reads of the history count by what the node reads, and continue after a wa
     await setRate('ada', undefined)
     expect(await result).toContain(`${prefix}1`)
   }
+})
+
+test('an HTTP watch that resumes from the history counts', async () => {
+  await using root = await open(userToken('root'))
+  await setHistory(root, HOUR_MS)
+  const prefix = 'ada/eve/{resumed}/'
+  const since = await cursorOf(root)
+  await root.put(`${prefix}first`, 1)
+  const query = new URLSearchParams({ prefix })
+  for await (const { type, cursor } of root.watch({ prefix, since })) {
+    query.set('from', cursor)
+    if (type === 'put') break
+  }
+  for (let i = 0; i < 8; i++)
+    await root.put(`bob/{resumed}/${i}`, randomBytes(200_000).toString('hex'))
+  await root.put(`${prefix}last`, 1)
+  const { nodeReplicas, access } = node.server
+  for (const { group, position } of nodeReplicas.replicas())
+    nodeReplicas.watches.evictUpTo(group, position)
+  await setRate('ada', 1)
+  const before = access.throttled['ada/*'] ?? 0
+  const headers = { authorization: `Bearer ${await visitorToken({ subject: 'resumer' })}` }
+  const { status, body } = await fetch(new URL(`/v1/watch?${query}`, node.urls.http), { headers })
+  expect(status).toBe(200)
+  await expect.poll(() => access.throttled['ada/*'] ?? 0).toBeGreaterThan(before)
+  await setRate('ada', undefined)
+  let text = ''
+  for await (const chunk of body?.pipeThrough(new TextDecoderStream()) ?? []) {
+    text += chunk
+    if (text.includes(`${prefix}last`)) break
+  }
+  expect(text).toContain(`${prefix}last`)
 })
 
 test('reads of a snapshot count', async () => {

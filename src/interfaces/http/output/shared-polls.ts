@@ -95,10 +95,11 @@ export function pagesOf(outcome: CallOutcome<'watch'>): readonly WatchPage[] {
   return outcome.ok ? outcome.pages : []
 }
 
-function rangeNameOf({ node, span, positions, stamps }: Poll): string {
+/** A poll with a principal may have to wait for that one's rate. */
+function rangeNameOf({ node, span, positions, stamps, principal = '' }: Poll): string {
   const groups = positions.map(({ group }) => group).sort((a, b) => a - b)
   const end = span.end === undefined ? '-' : hex(span.end)
-  return `${node} ${hex(span.start)} ${end} ${groups} ${stamps}`
+  return `${node} ${hex(span.start)} ${end} ${groups} ${stamps} ${principal}`
 }
 
 /**
