@@ -95,7 +95,7 @@ export interface NodeOptions {
   /** Whether the HTTP address serves the console at `/ui/`. Default true. */
   readonly ui?: boolean
   /**
-   * The origins of web pages that may connect with a WebSocket, such as `https://example.com`.
+   * The origins of web pages that may use HTTP and WebSockets, such as `https://example.com`.
    * `loopback` stands for every port of `localhost` and of the loopback addresses.
    */
   readonly allowOrigins?: string | readonly string[]

@@ -45,7 +45,7 @@ export const S3_DOMAIN = list('s3Domain', 'NAME', 'serve S3 buckets as BUCKET.NA
 export const ALLOW_ORIGIN = list(
   'allowOrigin',
   'ORIGIN',
-  'origin of web pages that may connect with a WebSocket, or loopback for all local ports'
+  'origin of web pages that may use HTTP and WebSockets, or loopback for all local ports'
 )
 export const LOG_LEVEL = choice(
   'logLevel',

@@ -22,16 +22,20 @@ export interface TrustedOrigins {
 /** IP addresses, names without a dot, and domains that nobody can register in the public DNS. */
 const PRIVATE_HOST = /^([\d.]+|[^.]+|.+\.(localhost|local|internal|home\.arpa))$/
 
-/** The pages that the values of `--allow-origin` stand for. */
-export function originsOf(allowed: readonly string[]): TrustedOrigins {
+/** The pages that the values of `--allow-origin` stand for, and the `consoles` of the nodes. */
+export function originsOf(
+  allowed: readonly string[],
+  consoles: TrustedOrigins = []
+): TrustedOrigins {
   const allowsLoopback = allowed.includes('loopback')
   return {
     includes: (origin) => {
       const host = parseUrl(origin)?.hostname ?? ''
       // Browsers resolve all names below `localhost` themselves (RFC 6761, section 6.3).
       const isLocal = isLoopback(host) || host.endsWith('.localhost')
-      return allowed.includes(origin) || (allowsLoopback && isLocal)
-    }
+      return allowed.includes(origin) || (allowsLoopback && isLocal) || consoles.includes(origin)
+    },
+    hasHost: (name) => consoles.hasHost?.(name) === true
   }
 }
 
@@ -81,7 +85,8 @@ function createOriginCheck(listenHost: string, trusted: TrustedOrigins): AccessC
     if (!isTrusted && isFromOtherSite(headers)) {
       return failure(
         'forbidden',
-        'cross-site browser requests are allowed only if the node requires a token'
+        'cross-site browser requests are allowed only if the node requires a token, or from ' +
+          'a script of an origin in --allow-origin'
       )
     }
     const authority = authorityOf(url) ?? headers.host
@@ -94,7 +99,7 @@ function createOriginCheck(listenHost: string, trusted: TrustedOrigins): AccessC
       return failure(
         'forbidden',
         `Origin ${quoteValue(origin)} differs from the host; cross-origin requests are ` +
-          'allowed only if the node requires a token'
+          'allowed only if the node requires a token, or has the origin in --allow-origin'
       )
     }
     lastAllowedHost = authority ?? lastAllowedHost

@@ -23,6 +23,7 @@ import type { Endpoint } from './api/types.ts'
 import { BadRequest, quoteValue } from './bad-request.ts'
 import { RequestBodies } from './body.ts'
 import { Connections, closeGracefully, finalResponse } from './connections.ts'
+import { allowOrigins } from './cors.ts'
 import { serveDirectly } from './direct/connection.ts'
 import { DirectRoutes } from './direct/routes.ts'
 import { uploading } from './files/uploading.ts'
@@ -32,7 +33,7 @@ import { HttpMetrics, ownMetrics, sendMetrics } from './metrics.ts'
 import { countUnsent } from './output/response-output.ts'
 import { RequestPipeline } from './pipeline.ts'
 import { endpointOf, internalPath, internalUrl, requestReader } from './request.ts'
-import { checkFraming, parserFailure } from './request-checks.ts'
+import { checkFraming, originsOf, parserFailure, type TrustedOrigins } from './request-checks.ts'
 import { clusterOf, internalFailure, sendBadRequest, sendError } from './response.ts'
 import { ClusterRoutes } from './routes/cluster.ts'
 import type { FileRoutes } from './routes/files.ts'
@@ -48,7 +49,7 @@ import { shortenToken, TOKEN_LENGTH_MAX } from './session-token.ts'
 import { NOT_AN_UPGRADE, SocketUpgrades } from './sockets/upgrades.ts'
 import { ensureTrace } from './tracing.ts'
 import { CONSOLE_ROUTE, isConsoleRequest, serveConsole } from './ui/console-files.ts'
-import { allowConsoleOrigins, ConsoleOrigins } from './ui/console-origins.ts'
+import { ConsoleOrigins } from './ui/console-origins.ts'
 
 interface HttpOptions {
   /** With `--processes`, all processes listen on the same socket unless `exclusive` is set. */
@@ -57,7 +58,7 @@ interface HttpOptions {
   readonly certificates?: Certificates | undefined
   /** Whether to serve the console. */
   readonly ui?: boolean
-  /** The origins of web pages that may open a WebSocket. */
+  /** The origins of web pages that may call the node. */
   readonly allowedOrigins?: readonly string[]
   /** This listener's share of the file descriptors. */
   readonly socketsMax?: number
@@ -104,7 +105,8 @@ export async function startHttpServer(options: HttpOptions): Promise<HttpServer>
   })
   const metrics = new HttpMetrics(logger)
   const origins = options.ui ? new ConsoleOrigins(() => backend, token !== undefined) : undefined
-  const access = new HttpAccess(() => backend, address.host, token, origins)
+  const trusted = originsOf(options.allowedOrigins ?? [], origins)
+  const access = new HttpAccess(() => backend, address.host, token, trusted)
   const backendOf: BackendOf = (request) => access.backendOf(request)
   const onRejected = (endpoint: EndpointName): void =>
     metrics.recordRejection(internalPath(endpoint), 'overloaded')
@@ -115,7 +117,7 @@ export async function startHttpServer(options: HttpOptions): Promise<HttpServer>
   addPipelining(app, pipeline)
   rejectTunnels(app, pipeline)
   shortenSessionTokens(app, () => backend)
-  addRequestChecks(app, access, origins)
+  addRequestChecks(app, access, trusted)
   if (origins !== undefined) serveConsole(app, origins, address.host)
   const bodies = new RequestBodies(() => backend.input)
   const { watches, inspection } = addAllRoutes(app, backendOf, { metrics, bodies, logger })
@@ -271,12 +273,8 @@ function rejectTunnels(app: FastifyInstance, pipeline: RequestPipeline): void {
   })
 }
 
-function addRequestChecks(
-  app: FastifyInstance,
-  access: HttpAccess,
-  origins?: ConsoleOrigins
-): void {
-  if (origins !== undefined) allowConsoleOrigins(app, origins)
+function addRequestChecks(app: FastifyInstance, access: HttpAccess, trusted: TrustedOrigins): void {
+  allowOrigins(app, trusted)
   app.addHook('onRequest', (request, reply, next) => {
     const name = endpointOf(request)
     const endpoint: Endpoint | undefined = name && API[name]

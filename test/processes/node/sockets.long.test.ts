@@ -105,6 +105,20 @@ test('only programs and pages of allowed origins may connect', async () => {
   expect(await response.text()).toContain('Upgrade header')
 })
 
+test('the same pages may call the HTTP API', async () => {
+  const call = async (method: string, origin: string, more = {}) => {
+    const headers = { origin, 'sec-fetch-site': 'cross-site', ...more }
+    const response = await fetch(new URL('/v1/kv/none', open.urls.http), { method, headers })
+    return [response.status, response.headers.get('access-control-allow-origin')]
+  }
+  const preflight = { 'access-control-request-method': 'PUT' }
+  expect(await call('OPTIONS', SITE, preflight)).toEqual([204, SITE])
+  expect(await call('GET', SITE)).toEqual([404, SITE])
+  for (const origin of ['null', `${SITE}:444`, 'http://127.0.0.1:1'])
+    for (const method of ['OPTIONS', 'GET'])
+      expect(await call(method, origin, preflight)).toEqual([403, null])
+})
+
 test('connect sends no secret in a URL, and never the cluster key', async () => {
   const seeds = seedOf(open)
   const invalid = [

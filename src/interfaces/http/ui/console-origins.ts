@@ -1,10 +1,5 @@
-import type { FastifyInstance } from 'fastify'
 import type { Backend } from '../../backend/backend.ts'
-import { RESPONSE_HEADERS } from '../api/schemas.ts'
 import { isLoopback } from '../request-checks.ts'
-
-const PREFLIGHT_SECONDS = 600
-const EXPOSED_HEADERS = Object.keys(RESPONSE_HEADERS).join(', ')
 
 /**
  * The origins from which the nodes of this cluster serve the console. If the node that served a
@@ -45,23 +40,4 @@ export class ConsoleOrigins {
       return hostname === page.hostname || isAlias || this.requiresToken
     })
   }
-}
-
-/** Answers CORS preflights of the console, and lets it read the responses. */
-export function allowConsoleOrigins(app: FastifyInstance, origins: ConsoleOrigins): void {
-  app.addHook('onRequest', ({ method, headers }, reply, next) => {
-    const { origin, 'access-control-request-method': requestedMethod } = headers
-    if (origin === undefined || !origins.includes(origin)) return next()
-    // Set the headers on the raw response, because event streams bypass Fastify.
-    reply.raw.setHeader('access-control-allow-origin', origin)
-    reply.raw.setHeader('access-control-expose-headers', EXPOSED_HEADERS)
-    reply.raw.setHeader('vary', 'origin')
-    if (method !== 'OPTIONS' || requestedMethod === undefined) return next()
-    reply.headers({
-      'access-control-allow-methods': requestedMethod,
-      'access-control-allow-headers': headers['access-control-request-headers'] ?? '',
-      'access-control-max-age': PREFLIGHT_SECONDS
-    })
-    reply.code(204).send()
-  })
 }
