@@ -216,6 +216,7 @@ export class ReplyHandler {
     probe('routing: a link closes with requests in flight')
     if (isMutation(call)) call.inDoubt = true
     if (this.#endsPoll(call, now)) return
+    if (call.operation.kind === 'watch') call.body = call.operation.repeatedQuery?.() ?? call.body
     if (call.state === 'sent' && call.copies.length === 0) this.#dispatcher.send(call, route, now)
   }
 

@@ -17,6 +17,8 @@ export const POLL_TIMES = { holdMs: SHORT_HOLD_MS, graceMs: 3_000 }
  */
 const SHORT_POLLS_MAX = 8
 const GRACE_MS_MAX = 120_000
+/** Makes a node answer an idle poll at its next tick. */
+const BRIEF_HOLD_MS = 1
 
 /**
  * The router cannot see a large reply progress behind a relay, or on the WebSocket of an older
@@ -25,6 +27,12 @@ const GRACE_MS_MAX = 120_000
 export function pollTimesAfter(timeouts: number): typeof POLL_TIMES {
   const graceMs = POLL_TIMES.graceMs * 2 ** Math.max(0, timeouts - 1)
   return { ...POLL_TIMES, graceMs: Math.min(GRACE_MS_MAX, graceMs) }
+}
+
+/** The same poll and timeout, for a watch that must learn soon whether it is current. */
+export function withBriefHold(poll: Poll): Poll {
+  const graceMs = poll.holdMs + poll.graceMs - BRIEF_HOLD_MS
+  return { ...poll, holdMs: BRIEF_HOLD_MS, graceMs, mayHoldLong: false }
 }
 
 type Context = Pick<CallContext, 'call' | 'clock' | 'timers'>
@@ -140,7 +148,9 @@ export class WatchPolls {
 
   #call(poll: Poll, done: Done): Cancel {
     const { node, group, holdMs, graceMs, principal } = poll
-    const operation = { kind: 'watch', node, group, query: encodeWatchQuery(poll) } as const
+    const query = encodeWatchQuery(poll)
+    const repeatedQuery = poll.mayHoldLong ? () => encodeWatchQuery(withBriefHold(poll)) : undefined
+    const operation = { kind: 'watch', node, group, query, repeatedQuery } as const
     const options = { timeoutMs: holdMs + graceMs, admitted: true, ...(principal && { principal }) }
     return this.#context.call(operation, options, done)
   }
