@@ -60,7 +60,7 @@ export interface ConnectOptions {
    * The token that `keymesh user add` printed, or one from `issueToken`. With it, `seeds` must be
    * WebSocket URLs or client addresses (default: `127.0.0.1:7201`), and `clusterKey` is not used. A
    * function is called again before a visitor's token expires, when a node refuses the token, and
-   * by `refreshToken`. It returns null if nobody is logged in, which ends all calls and watches.
+   * by `refreshToken`. It returns null if nobody is logged in.
    */
   token?: string | (() => string | null | Promise<string | null>) | undefined
   /** Time limit in milliseconds for `connect` and, by default, for each call. Default: 5,000. */

@@ -11,8 +11,7 @@ import { share } from './shared-subscription.ts'
  * The value of a key, or undefined while it does not exist. All subscribers of a key share one
  * watch.
  * @example
- * const unsubscribe = liveKey(kv, 'mode').subscribe(({ status, data }) => console.log(status,
- * data))
+ * const unsubscribe = liveKey(kv, 'mode').subscribe(({ status, data }) => draw(status, data))
  */
 export function liveKey<V>(
   kv: ClientOrReader<V>,

@@ -1,6 +1,7 @@
 import type { Cancel } from '../base/platform/clock.ts'
 import { errorMessage, isError } from '../base/platform/errors.ts'
 import { errorOf, failure } from '../base/protocol/errors.ts'
+import { LOGGED_OUT } from './auth/token-refresh.ts'
 import { type ConnectionMonitor, type MonitoredClient, monitorOf } from './connection-monitor.ts'
 import type { ClientLinks } from './internals.ts'
 import { Listeners } from './listeners.ts'
@@ -11,7 +12,7 @@ import { type BackOffPolicy, backOff } from './routing/retry.ts'
 
 /** A subscription outlasts its last subscriber, so a component that mounts again loads nothing. */
 const LINGER_MS = 1_000
-/** Allows for an idle poll that a new token interrupts, and for the one that replaces it. */
+/** Allows for the longest idle poll, and for a new link after it. */
 const STALE_MS = 2 * POLL_TIMES.holdMs + POLL_TIMES.graceMs
 const RETRIES: BackOffPolicy = { firstMs: 500, maxMs: 8_000, jitter: 'equal' }
 const BEHIND = failure(
@@ -67,8 +68,10 @@ class SharedSubscription<T> {
   readonly #onUnused: () => void
   readonly #stopChecks: Cancel
   #attempt: AbortController | undefined
-  /** The monitor's generation when the last attempt began. */
+  /** The monitor's generation when the last attempt began, or -1 if that was discarded. */
   #generation = -1
+  /** The visitor for whom the last attempt began. */
+  #visitor: string | undefined
   #failures = 0
   #retryAt = Number.POSITIVE_INFINITY
   #result: { readonly data: T; readonly origin: Origin } | undefined
@@ -108,23 +111,36 @@ class SharedSubscription<T> {
       this.#onUnused()
       return
     }
-    const logout = this.#source.client.links.tokens?.logout
-    if (logout !== undefined && this.#result !== undefined) {
-      // A source that is waiting to try again has no call that the logout would fail.
-      this.#setError(errorOf(logout))
-      this.#attempt?.abort(this.#error)
-    }
+    const { tokens } = this.#source.client.links
+    if (tokens?.hasSessionEnded) {
+      if (this.#generation >= 0) this.#discard(errorOf(LOGGED_OUT))
+    } else if (tokens?.visitor !== this.#visitor) this.#discard(undefined)
     if (this.#attempt === undefined && this.#monitor.current.status === 'connected') {
       if (this.#generation !== this.#monitor.generation || this.#now >= this.#retryAt) this.#start()
     }
     this.#publish()
   }
 
+  /** The next person at this page must not see the data, even while no node can refuse it. */
+  #discard(reason: Error | undefined): void {
+    this.#attempt?.abort(reason)
+    this.#attempt = undefined
+    this.#generation = -1
+    this.#result = undefined
+    this.#error = reason
+  }
+
   #start(): void {
     this.#attempt = new AbortController()
     this.#generation = this.#monitor.generation
-    const show: Show<T> = (origin, read) => this.#show(origin, read)
-    this.#source.follow(this.#attempt.signal, show).catch((error) => this.#onFailure(error))
+    this.#visitor = this.#source.client.links.tokens?.visitor
+    const { signal } = this.#attempt
+    const show: Show<T> = (origin, read) => {
+      if (!signal.aborted) this.#show(origin, read)
+    }
+    this.#source.follow(signal, show).catch((error) => {
+      if (!signal.aborted) this.#onFailure(error)
+    })
   }
 
   #show(origin: Origin, read: () => T): void {

@@ -35,7 +35,7 @@ type Waiter = (failed?: Failure) => void
 
 interface TokenRefreshDeps {
   readonly warn: (message: string, code: string) => void
-  /** Resolves with null after a logout. */
+  /** Resolves with null if nobody is logged in. */
   readonly readToken: (signal: AbortSignal) => Promise<string | null>
   readonly clock: Clock
   readonly timers: Timers
@@ -67,6 +67,10 @@ export class TokenRefresh implements TokenEvents {
   #attempts = 0
   /** Set while the token function is running, or a call of it is waiting for its back-off. */
   #reading: AbortController | undefined
+  /** Only then does null log out. Otherwise it may mean that the next token is not ready yet. */
+  #isRequested = false
+  #wasNull = false
+  #visitor: string | undefined
   #isLoginDue = false
   #logins = 0
   #hasWarned = false
@@ -77,6 +81,7 @@ export class TokenRefresh implements TokenEvents {
   constructor(token: string, deps: TokenRefreshDeps) {
     this.#deps = deps
     this.#token = token
+    this.#visitor = visitorOf(token)
     this.#receivedAt = deps.clock.wall()
   }
 
@@ -90,13 +95,24 @@ export class TokenRefresh implements TokenEvents {
     return this.#logins
   }
 
+  /** Identifies the visitor of the current token. Undefined for a user's own token. */
+  get visitor(): string | undefined {
+    return this.#visitor
+  }
+
+  /** Whether the client has no valid token, and the token function says that there is none. */
+  get hasSessionEnded(): boolean {
+    return this.#wasNull && !this.#hasToken
+  }
+
   get logout(): Failure | undefined {
     return this.#state === 'logged-out' ? LOGGED_OUT : undefined
   }
 
   /** Why the client has no valid token, unless it is merely fetching the next one. */
   get outage(): Failure | undefined {
-    if (this.#state !== 'refused' || this.#problem === undefined) return this.logout
+    if (this.hasSessionEnded) return LOGGED_OUT
+    if (this.#state !== 'refused' || this.#problem === undefined) return undefined
     return failure('unauthenticated', `the token is no longer valid, and ${this.#problem}`)
   }
 
@@ -121,6 +137,7 @@ export class TokenRefresh implements TokenEvents {
       waiter(failure('timeout', `${cause} within ${timeoutMs} ms`))
     })
     this.#awaitingToken.add(waiter)
+    this.#isRequested = true
     this.#reading?.abort()
     this.#reading = undefined
     this.#attempts = 0
@@ -156,6 +173,7 @@ export class TokenRefresh implements TokenEvents {
   }
 
   onRefused(): void {
+    if (this.#state === 'logged-out') return
     this.#state = 'refused'
     this.#refresh()
   }
@@ -227,7 +245,7 @@ export class TokenRefresh implements TokenEvents {
     const { signal } = this.#reading
     const onToken = (token: string | null): void => {
       if (signal.aborted) return
-      if (token === null) this.#logOut()
+      if (token === null) this.#onNull()
       // An error page must not replace a working token. Only an HTTP token can be any text.
       else if (isWellFormedToken(token) || !isWellFormedToken(this.#token)) this.#adopt(token)
       else this.#onError('its result is not the token of a user or visitor')
@@ -253,6 +271,12 @@ export class TokenRefresh implements TokenEvents {
     }
     settle(this.#awaitingToken, failure('unavailable', this.#problem))
     this.#refresh()
+  }
+
+  #onNull(): void {
+    this.#wasNull = true
+    if (this.#isRequested) this.#logOut()
+    else this.#onError('it has returned null')
   }
 
   #logOut(): void {
@@ -282,6 +306,9 @@ export class TokenRefresh implements TokenEvents {
     this.#token = token
     this.#receivedAt = this.#deps.clock.wall()
     this.#reading = undefined
+    this.#visitor = visitorOf(token)
+    this.#isRequested = false
+    this.#wasNull = false
     this.#hasWarned = false
     this.#problem = undefined
     this.#refreshBeforeExpiry()
@@ -301,7 +328,9 @@ function settle(waiters: ReadonlySet<Waiter>, failed?: Failure): void {
 }
 
 /** Tokens with the same result certainly belong to the same user or visitor. */
-function callerOf(token: string): string {
+const callerOf = (token: string): string => visitorOf(token) ?? token
+
+function visitorOf(token: string): string | undefined {
   const claims = unverifiedClaims(token)
-  return claims === undefined ? token : `${claims.iss} ${claims.sub}`
+  return claims && `${claims.iss} ${claims.sub}`
 }
