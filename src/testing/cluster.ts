@@ -1,6 +1,7 @@
 import { invalid } from '../base/protocol/errors.ts'
 import type { KeyMesh, Runtime } from '../client/api.ts'
 import { describeArgument } from '../client/arguments.ts'
+import type { ClientLinks } from '../client/internals.ts'
 import { openKeyMesh } from '../client/keymesh.ts'
 import { createCallContext } from '../client/operations/call-context.ts'
 import { checkDelay } from '../client/runtime.ts'
@@ -210,7 +211,11 @@ function controlOf(node: SimulatedNode, record: ControlDeps['record']): TestNode
 
 /** Builds the public client on a simulated process, and reports its waits to the scheduler. */
 export function openClient(
-  { router, process }: Pick<SimulatedClient, 'router' | 'process'>,
+  {
+    router,
+    process,
+    tokens
+  }: Pick<SimulatedClient, 'router' | 'process'> & Pick<ClientLinks, 'tokens'>,
   deps: Pick<ControlDeps, 'scheduler' | 'timeoutMs'>,
   observer?: CallObserver
 ): KeyMesh {
@@ -236,6 +241,9 @@ export function openClient(
     }
   })
   const close = router.close.bind(router)
-  const kv: KeyMesh = openKeyMesh({ context, close, router }, { timeoutMs, consistency: 'strong' })
+  const kv: KeyMesh = openKeyMesh(
+    { context, close, router, tokens },
+    { timeoutMs, consistency: 'strong' }
+  )
   return kv
 }

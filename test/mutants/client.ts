@@ -5,6 +5,7 @@ const MIRROR = 'test/simulation/client/mirror.test.ts'
 const HOLD = 'test/simulation/recipes/hold.test.ts'
 const STACKS = 'test/simulation/client/stacks.test.ts'
 const SUBSCRIPTIONS = 'test/simulation/client/subscriptions.test.ts'
+const PAGES = 'test/simulation/tables/pages.test.ts'
 const LOGINS = 'test/processes/node/logins.long.test.ts'
 const LOAD = 'src/client/operations/watches/watch-load.ts'
 
@@ -108,5 +109,35 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'src/client/auth/token-refresh.ts',
     from: 'this.#logins++',
     to: ''
+  }),
+  mutant('M7080', 'a poll is held anew after a lost link', PAGES, {
+    file: 'src/client/routing/reply-handler.ts',
+    from: 'call.operation.repeatedQuery?.() ?? call.body',
+    to: 'call.body'
+  }),
+  mutant('M7081', 'any null from a token function logs out', PAGES, {
+    file: 'src/client/auth/token-refresh.ts',
+    from: 'if (this.#isRequested)',
+    to: 'if (true)'
+  }),
+  mutant('M7082', "a subscription keeps the last visitor's data", PAGES, {
+    file: 'src/client/shared-subscription.ts',
+    from: 'tokens?.visitor !== this.#visitor',
+    to: 'false'
+  }),
+  mutant('M7083', 'a page keeps the grant of a missing table', PAGES, {
+    file: 'src/layers/tables/table-opener.ts',
+    from: 'await this.#renewGrant()',
+    to: 'await null'
+  }),
+  mutant('M7084', "a token's keys exceed its issuer's permissions", PAGES, {
+    file: 'src/core/auth/visitors.ts',
+    from: "issuer.allows({ permission: 'read', key })",
+    to: 'true'
+  }),
+  mutant('M7085', 'an empty live query misses a drop', PAGES, {
+    file: 'src/layers/tables/live-query.ts',
+    from: 'matches.length === 0',
+    to: 'false'
   })
 ]

@@ -170,7 +170,7 @@ export interface Table<T extends TableTypes> {
    * @example
    * await issueToken(issuerToken, { subject: id, read: await db.orders.grant({ customer: id }) })
    */
-  grant(columns: Partial<T['key']>, options?: CallOptions): Promise<Uint8Array[]>
+  grant(columns: Partial<T['key']>, options?: CallOptions): Promise<Grant>
   /** Adds a row. Rejects with `DuplicateError` if its key or a unique value exists. */
   insert(row: T['input'], options?: CallOptions): Promise<T['row']>
   /** Adds all rows or none, in one transaction. */
@@ -246,6 +246,9 @@ export interface LiveOptions extends CallOptions {
   /** Each result shows one moment, and so whole transactions. The cluster must keep a history. */
   consistent?: boolean
 }
+
+/** Prefixes and single keys for the option `read` of `issueToken`. */
+export type Grant = (Uint8Array | { readonly key: Uint8Array })[]
 
 /** The results of `live`. */
 export interface LiveResults<Row> extends AsyncIterableIterator<Row[]> {

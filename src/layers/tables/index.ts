@@ -3,6 +3,7 @@ export type {
   Bounds,
   Deletion,
   Filter,
+  Grant,
   Issue,
   LiveOptions,
   LiveResults,

@@ -1,7 +1,9 @@
 import type { ReadOptions } from '../../client/api.ts'
 import { INTERNALS, internalsOf } from '../../client/internals.ts'
 import type { CallOptions } from '../../client/key-api.ts'
+import { hasCode } from '../../client/promises.ts'
 import type { Table, TableTypes } from './api.ts'
+import { grantMissingTable } from './grant.ts'
 import { LiveQuery } from './live-query.ts'
 import { shallowCopy } from './row.ts'
 import { TableClient } from './table.ts'
@@ -25,7 +27,6 @@ export function lazyTable(
     get: forward((table) => table.get),
     find: forward((table) => table.find),
     count: forward((table) => table.count),
-    grant: forward((table) => table.grant),
     insert: forward((table) => table.insert),
     insertMany: forward((table) => table.insertMany),
     upsert: forward((table) => table.upsert),
@@ -34,6 +35,13 @@ export function lazyTable(
     dropIndex: forward((table) => table.dropIndex),
     migrate: async (options) => await (await open(options)).migrate(options),
     rewrite: async (options) => await (await open(options)).rewrite(options),
+    async grant(columns, options) {
+      const own = shallowCopy(columns)
+      const table = await open(options).catch((error) => {
+        if (!hasCode(error, 'not_found')) throw error
+      })
+      return table ? await table.grant(own, options) : grantMissingTable(opener, own)
+    },
     async update(key, change, options) {
       const [ownKey, ownChange] = [key, change].map(shallowCopy)
       return await (await open(options)).update(ownKey, ownChange, options)
@@ -41,7 +49,6 @@ export function lazyTable(
     async *scan(query, options) {
       yield* (await open(options)).scan(query, options)
     },
-    live: (query, options) =>
-      new LiveQuery(opener.feeds ?? ((call) => opener.whenCreated(call)), query, options)
+    live: (query, options) => new LiveQuery((call) => opener.whenCreated(call), query, options)
   }
 }

@@ -1,3 +1,4 @@
+import type { Cancel } from '../../base/platform/clock.ts'
 import { KeyMeshError } from '../../base/protocol/errors.ts'
 import { checkFlag, checkNames } from '../../client/arguments.ts'
 import type { CallOptions } from '../../client/key-api.ts'
@@ -106,6 +107,7 @@ export class LiveQuery implements LiveResults<Row> {
     const { monotonic } = source.table.store.runtime
     let readingSince = Infinity
     const staleness = () => Math.max(subscription.staleness, Math.round(monotonic() - readingSince))
+    let stopDropWatch: Cancel | undefined
     try {
       for (;;) {
         const changes = await subscription.take()
@@ -113,12 +115,21 @@ export class LiveQuery implements LiveResults<Row> {
         const matches = await result.update(changes, subscription)
         readingSince = Infinity
         this.#staleness = staleness
-        if (matches === undefined || this.#isEnded || isSame(matches, this.#shown)) continue
+        if (matches === undefined || this.#isEnded) continue
+        // A result with rows learns of a drop from their deletion.
+        if (matches.length === 0) {
+          stopDropWatch ??= feeds.watchForDrop(source.reader, (error) => subscription.end(error))
+        } else {
+          stopDropWatch?.()
+          stopDropWatch = undefined
+        }
+        if (isSame(matches, this.#shown)) continue
         this.#shown = matches
         yield matches.map(({ row }) => row)
       }
     } finally {
       signal?.removeEventListener('abort', this.#interrupt)
+      stopDropWatch?.()
       subscription.end(undefined)
     }
   }

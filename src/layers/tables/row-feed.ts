@@ -7,24 +7,20 @@ import type { Range } from '../../client/key-api.ts'
 import { ChangeFeed } from '../../client/operations/changes/change-feed.ts'
 import { nameOfKey } from '../../client/operations/transactions/transaction-steps.ts'
 import { InitialWatcher } from '../../client/operations/watches/initial-watcher.ts'
-import { type PollSender, sendOnce } from '../../client/operations/watches/watch-polls.ts'
+import type { PollSender } from '../../client/operations/watches/watch-polls.ts'
 import { resolveTarget } from '../../client/watch.ts'
 import type { Store } from './catalogue.ts'
 import { Subscription } from './subscription.ts'
 
 const CLOSED = failure('closed', CODES.closed.advice)
-/**
- * Thousands of pages follow a few rows each, and with the usual hold their idle polls would cost a
- * node more than the writes do. The price is that a page notices a silent node 3 s later.
- */
-const PAGE_HOLD_MS = 5_000
 
 interface RowFeedSpec {
   /** They must not overlap. */
   readonly ranges: readonly Range[]
   /** Whether subscribers get whole transactions, in all ranges up to the same moment. */
   readonly isConsistent: boolean
-  readonly isForPage: boolean
+  /** How long a node may hold an idle poll. */
+  readonly holdMs: number
 }
 
 interface FollowedRange {
@@ -45,15 +41,16 @@ export class RowFeed {
   readonly #subscriptions = new Set<Subscription>()
   readonly #registration = { return: () => this.#fail(CLOSED) }
 
-  constructor(store: Store, { ranges, isConsistent, isForPage }: RowFeedSpec, onEnded: () => void) {
+  constructor(store: Store, { ranges, isConsistent, holdMs }: RowFeedSpec, onEnded: () => void) {
     this.#client = internalsOf(store, 'openTables()')
     this.#client.checkOpen()
     this.#onEnded = onEnded
     const { context, namespace, timeoutMs } = this.#client
     const common = { timeoutMs, initial: 'empty', previous: false, checksPermission: true } as const
     const Source = isConsistent ? ChangeFeed : InitialWatcher
+    const sendPoll: PollSender = (poll, send, done) =>
+      send(poll.mayHoldLong ? { ...poll, holdMs } : poll, done)
     this.#ranges = ranges.map((range) => {
-      const sendPoll = isForPage ? pagePollSender() : sendOnce
       const spec = { ...resolveTarget(namespace, range), ...common, sendPoll }
       const source = new Source(context, spec, () => this.#distribute(followed))
       const followed: FollowedRange = { source, isStarted: false, held: [] }
@@ -159,14 +156,4 @@ export class RowFeed {
     this.#onEnded()
     this.#client.watches.delete(this.#registration)
   }
-}
-
-/** The poll after a failure keeps the usual hold, so the page soon knows that it is current. */
-function pagePollSender(): PollSender {
-  let hasFailed = false
-  return (poll, send, done) =>
-    send(poll.mayHoldLong && !hasFailed ? { ...poll, holdMs: PAGE_HOLD_MS } : poll, (outcome) => {
-      hasFailed = !outcome.ok
-      done(outcome)
-    })
 }

@@ -1,7 +1,10 @@
+import type { Cancel } from '../../base/platform/clock.ts'
 import { compareBytes, concatBytes } from '../../base/protocol/bytes.ts'
+import { LONG_HOLD_MS, SHORT_HOLD_MS } from '../../base/protocol/watch.ts'
 import { nameOfKey } from '../../client/operations/transactions/transaction-steps.ts'
 import { fixedValues, planWith, wholeOf } from './planner.ts'
 import type { CheckedQuery, Span } from './query.ts'
+import type { Reader } from './reader.ts'
 import { RowFeed } from './row-feed.ts'
 import type { StoredTable } from './stored-table.ts'
 import type { Subscription } from './subscription.ts'
@@ -14,6 +17,11 @@ const PARTS_MAX = 64
  * caller who may read the whole table share one watch of it.
  */
 const RANGES_MAX = 512
+/**
+ * Thousands of pages follow a few rows each, and with the usual hold their idle polls would cost a
+ * node more than the writes do. The price is that a page notices a silent node 3 s later.
+ */
+const PAGE_HOLD_MS = 5_000
 
 type RowRange = Span & { readonly prefix: Uint8Array }
 
@@ -21,6 +29,7 @@ type RowRange = Span & { readonly prefix: Uint8Array }
 export class RowFeeds {
   readonly open: OpenTable
   readonly #feeds = new Map<string, RowFeed>()
+  #versionFeed: RowFeed | undefined
   #rangeCount = 0
 
   constructor(open: OpenTable) {
@@ -29,6 +38,29 @@ export class RowFeeds {
 
   subscribe(query: CheckedQuery, isConsistent: boolean): Subscription {
     return this.#feedOf(rangesOf(this.open.table, query), isConsistent).subscribe()
+  }
+
+  /** Calls `onError` when the table is dropped, or if it cannot tell. All callers share a watch. */
+  watchForDrop(reader: Reader, onError: (error: unknown) => void): Cancel {
+    const { table } = this.open
+    const ranges = [{ prefix: table.layout.versionKey(0) }]
+    const spec = { ranges, isConsistent: false, holdMs: LONG_HOLD_MS }
+    this.#versionFeed ??= new RowFeed(table.store, spec, () => {
+      this.#versionFeed = undefined
+    })
+    const versions = this.#versionFeed.subscribe()
+    let isCancelled = false
+    const follow = async (): Promise<void> => {
+      while (!isCancelled) {
+        await versions.take()
+        await table.confirmExists(reader)
+      }
+    }
+    follow().catch((error) => isCancelled || onError(error))
+    return () => {
+      isCancelled = true
+      versions.end(undefined)
+    }
   }
 
   #feedOf(wanted: readonly RowRange[] | undefined, isConsistent: boolean): RowFeed {
@@ -40,7 +72,8 @@ export class RowFeeds {
     if (wanted !== undefined && !isRestricted && this.#rangeCount + wanted.length > RANGES_MAX)
       return this.#feedOf(undefined, isConsistent)
     const ranges = wanted ?? [{ prefix: table.layout.allRows }]
-    const feed = new RowFeed(table.store, { ranges, isConsistent, isForPage: isRestricted }, () => {
+    const holdMs = isRestricted ? PAGE_HOLD_MS : SHORT_HOLD_MS
+    const feed = new RowFeed(table.store, { ranges, isConsistent, holdMs }, () => {
       this.#feeds.delete(id)
       this.#rangeCount -= ranges.length
     })

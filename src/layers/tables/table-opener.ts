@@ -20,6 +20,8 @@ export class TableOpener {
   readonly #mode: OpenMode
   #feeds: RowFeeds | undefined
   #refusal: unknown
+  #wasMissing = false
+  #newToken: Promise<unknown> | undefined
 
   constructor(store: Store, name: string, definition: Definition, mode: OpenMode) {
     this.name = name
@@ -59,17 +61,36 @@ export class TableOpener {
     } catch (error) {
       if (!hasCode(error, 'not_found', 'forbidden')) throw error
       this.#refusal = error
+      this.#wasMissing ||= hasCode(error, 'not_found')
     }
   }
 
   /** Waits until the table exists. Resolves with undefined if the client is closed first. */
   async whenCreated(options: CallOptions): Promise<RowFeeds | undefined> {
+    if (this.#feeds === undefined) await this.#watchCatalogue(options)
+    if (this.#feeds !== undefined && this.#wasMissing) await this.#renewGrant()
+    return this.#feeds
+  }
+
+  async #watchCatalogue(options: CallOptions): Promise<void> {
     const { timeout: _timeout, ...stop } = options
     const events = this.store.watch({ ...stop, key: descriptorKey(this.name), initial: true })
     for await (const { type } of events) {
       if (type === 'put') await this.tryOpen(options)
       if (this.#feeds !== undefined) break
+      this.#wasMissing ||= type === 'synced'
     }
-    return this.#feeds
+  }
+
+  /**
+   * A grant that is older than its table covers no rows. If the refresh fails, the client repeats
+   * it, and meanwhile a query reports whatever the old token lacks.
+   */
+  async #renewGrant(): Promise<void> {
+    const { links, timeoutMs, isClosed } = internalsOf(this.store, 'openTables()')
+    const { tokens } = links
+    if (tokens?.visitor === undefined || tokens.logout !== undefined || isClosed()) return
+    this.#newToken ??= new Promise((resolve) => tokens.refreshNow(timeoutMs, resolve))
+    await this.#newToken
   }
 }

@@ -2,12 +2,12 @@ import type { ReadOptions } from '../../client/api.ts'
 import { checkOptions } from '../../client/arguments.ts'
 import { type ClientInternals, INTERNALS, internalsOf } from '../../client/internals.ts'
 import type { CallOptions } from '../../client/key-api.ts'
-import type { LiveOptions, Page, Table, TableTypes } from './api.ts'
+import type { Grant, LiveOptions, Page, Table, TableTypes } from './api.ts'
 import { isMaintained } from './catalogue.ts'
 import type { Definition } from './definition.ts'
 import { blameRow } from './errors.ts'
 import type { Source, StoredRow } from './executor.ts'
-import { grantedPrefixes } from './grant.ts'
+import { grantRows } from './grant.ts'
 import { LiveQuery } from './live-query.ts'
 import { dropIndex, migrate } from './migration.ts'
 import { checkDeletion, checkFilter, checkQuery } from './query.ts'
@@ -60,9 +60,8 @@ export class TableClient implements Table<TableTypes> {
     return new LiveQuery(this.#feeds, query, options)
   }
 
-  async grant(columns: unknown, options?: CallOptions): Promise<Uint8Array[]> {
-    const prefixes = await grantedPrefixes(this.#source(options), columns)
-    return prefixes.map((prefix) => this.#open.namespace.range({ prefix }).prefix)
+  async grant(columns: unknown, options?: CallOptions): Promise<Grant> {
+    return await grantRows(this.#source(options), columns)
   }
 
   insert(input: unknown, options?: CallOptions): Promise<Row> {

@@ -20,7 +20,7 @@ import { issuerKeysOf } from './issuer-keys.ts'
 export interface IssueOptions {
   /** Names the visitor, in 1 to 128 printable ASCII characters without spaces. */
   subject: string
-  /** The prefixes and single keys that the visitor may get, scan and watch; see a table's `grant`. */
+  /** The prefixes and keys that the visitor may get, scan and watch; see a table's `grant`. */
   read?: readonly (string | Uint8Array | { readonly key: string | Uint8Array })[]
   /** The prefixes of the keys that the visitor may put and delete. */
   write?: readonly string[]

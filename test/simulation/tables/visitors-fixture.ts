@@ -3,10 +3,10 @@ import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { verifySignature } from '../../../src/base/transport/libp2p-host.ts'
 import type { KeyMesh } from '../../../src/client/api.ts'
 import { formatToken } from '../../../src/client/auth/token.ts'
+import { TokenRefresh } from '../../../src/client/auth/token-refresh.ts'
 import { TokenTransport } from '../../../src/client/auth/token-transport.ts'
-import type { Key } from '../../../src/client/key-api.ts'
 import { RequestRouter } from '../../../src/client/routing/request-router.ts'
-import { issueToken } from '../../../src/layers/tokens/issue.ts'
+import { type IssueOptions, issueToken } from '../../../src/layers/tokens/issue.ts'
 import { issuerKeysOf } from '../../../src/layers/tokens/issuer-keys.ts'
 import { openClient } from '../../../src/testing/cluster.ts'
 import { Scheduler } from '../../../src/testing/scheduler.ts'
@@ -14,6 +14,7 @@ import { IDENTITY_KEY, roleOf, tokenOf, userOf } from '../../support/server/user
 import { clientAddressOf, SecuredCluster } from '../access/secured-cluster.ts'
 
 interface Visitor {
+  readonly name: string
   readonly kv: KeyMesh
   /** All that the nodes have sent to it, as Latin-1. */
   readonly frames: string[]
@@ -22,61 +23,94 @@ interface Visitor {
 export interface Shop {
   readonly secured: SecuredCluster
   readonly backend: KeyMesh
-  visit(read: readonly Key[]): Promise<Visitor>
+  visit(read: NonNullable<IssueOptions['read']>): Promise<Visitor>
+  /** Connects like a browser, through one link and with a token function. */
+  openPage(session: () => Promise<IssueOptions | null>): Promise<Visitor>
+}
+
+interface Login {
+  readonly name: string
+  readonly token: string
+  readonly readToken?: (() => Promise<string | null>) | undefined
 }
 
 const ISSUER = tokenOf('shop')
 
 /** Runs `program` against a cluster that requires tokens, with a backend that issues them. */
-export async function runShop(seed: unknown, program: (shop: Shop) => Promise<void>) {
-  const shape = { nodes: 3, spares: 0, partitions: 4, logs: 4, history: { historyMs: 600_000 } }
+export async function runShop(seed: unknown, program: (shop: Shop) => Promise<void>, nodes = 3) {
+  const shape = { nodes, spares: 0, partitions: 4, logs: 4, history: { historyMs: 600_000 } }
   const secured = new SecuredCluster(String(seed), shape).enable()
   await addIssuer(secured)
-  const { sim, nodes } = secured.cluster
+  const { sim } = secured.cluster
   const scheduler = new Scheduler(sim, setImmediate)
   const main = sim.spawn('program')
   let count = 0
-  const connect = async (token: string): Promise<Visitor> => {
-    const name = `page${++count}`
-    const process = sim.spawn(name)
-    const { clock, timers, random } = process
-    const endpoint = secured.clientNetwork.endpoint(process, name, 'client', '')
-    const frames: string[] = []
-    const start = endpoint.start.bind(endpoint)
-    endpoint.start = (handlers) =>
-      start({
-        ...handlers,
-        frame(peer, frame, channel) {
-          frames.push(Buffer.from(frame).toString('latin1'))
-          handlers.frame(peer, frame, channel)
-        }
-      })
-    const transport = new TokenTransport(endpoint, () => token, timers, verifySignature)
-    const seeds = nodes.map(clientAddressOf)
-    const router = new RequestRouter({ transport, clock, timers, random, seeds })
-    router.start(() => {})
-    const kv = openClient({ router, process }, { scheduler, timeoutMs: 60_000 })
-    while (router.view === undefined) await kv.runtime.sleep(10)
-    return { kv, frames }
+  const connect = (token: string, readToken?: Login['readToken']) =>
+    logIn(secured, scheduler, { name: `page${++count}`, token, readToken })
+  const issue = async (options: IssueOptions): Promise<string> => {
+    const sign = () => issueToken(formatToken(ISSUER), options)
+    const token = await scheduler.external(sign, scheduler.timersOf(main))
+    return redate(token, main.clock.wall(), options.ttl)
   }
-  const visit = async (read: readonly Key[]): Promise<Visitor> => {
-    const issue = () => issueToken(formatToken(ISSUER), { subject: `visitor${count}`, read })
-    const token = await scheduler.external(issue, scheduler.timersOf(main))
-    return await connect(redate(token, main.clock.wall()))
+  const visit: Shop['visit'] = async (read) =>
+    await connect(await issue({ subject: `visitor${count}`, read }))
+  const openPage: Shop['openPage'] = async (session) => {
+    const readToken = () => session().then((options) => options && issue(options))
+    return await connect((await readToken()) as string, readToken)
   }
   await scheduler.run(async () => {
-    await program({ secured, backend: (await connect(formatToken(ISSUER))).kv, visit })
+    await program({ secured, backend: (await connect(formatToken(ISSUER))).kv, visit, openPage })
   })
 }
 
+async function logIn(
+  secured: SecuredCluster,
+  scheduler: Scheduler,
+  login: Login
+): Promise<Visitor> {
+  const { name, token, readToken } = login
+  const { sim, nodes } = secured.cluster
+  const process = sim.spawn(name)
+  const { clock, timers, random } = process
+  const endpoint = secured.clientNetwork.endpoint(process, name, 'client', '')
+  const frames: string[] = []
+  const start = endpoint.start.bind(endpoint)
+  endpoint.start = (handlers) =>
+    start({
+      ...handlers,
+      frame(peer, frame, channel) {
+        frames.push(Buffer.from(frame).toString('latin1'))
+        handlers.frame(peer, frame, channel)
+      }
+    })
+  const deps = { clock, random, timers: scheduler.timersOf(process), warn: () => {} }
+  const tokens = readToken && new TokenRefresh(token, { ...deps, readToken })
+  const inner = new TokenTransport(
+    endpoint,
+    tokens?.source ?? (() => token),
+    timers,
+    verifySignature
+  )
+  const links = { transport: tokens?.wrap(inner) ?? inner, hasSingleLink: tokens !== undefined }
+  const seeds = nodes.map(clientAddressOf)
+  const router = new RequestRouter({ ...links, tokenEvents: tokens, clock, timers, random, seeds })
+  router.start(() => {})
+  const kv = openClient(
+    { router, process, tokens },
+    { scheduler, timeoutMs: tokens ? 5_000 : 60_000 }
+  )
+  while (router.view === undefined) await kv.runtime.sleep(10)
+  return { name, kv, frames }
+}
+
 /** Moves a token to the simulated date. Simulated nodes check no signature. */
-function redate(token: string, now: number): string {
+function redate(token: string, now: number, ttl = 900_000): string {
   const [header, payload = ''] = token.split('.')
   const iat = Math.floor(now / 1_000)
   const claims = {
     ...JSON.parse(Buffer.from(payload, 'base64url').toString()),
     iat,
-    exp: iat + 900
+    exp: Math.ceil((now + ttl) / 1_000)
   }
   return `${header}.${Buffer.from(JSON.stringify(claims)).toString('base64url')}.unsigned`
 }

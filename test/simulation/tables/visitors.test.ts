@@ -67,6 +67,8 @@ for (const [name, notes] of Object.entries(SHAPES)) {
           () => page.notes.live({}, { consistent: true }).next(),
           () => page.notes.insert(rowOf(owner, 'z')),
           () => page.notes2.find({ where: { owner } }),
+          () => kv.get('tables/c/notes2'),
+          () => toArray(kv.scan({ prefix: 'tables/c/notes' })),
           () => page.hidden.live({ where: { owner } }).next(),
           () => openTables(kv, { notes }, { migrate: true })
         ]
@@ -144,6 +146,7 @@ test.each([false, true])("others' writes cause no replies (consistent: %s)", (co
     const db = await openTables(backend, { notes })
     const { kv, frames } = await visit(['tables/'])
     const page = await openTables(kv, { notes }, LAZY)
+    await db.notes.insert(rowOf('a', 'x'))
     await page.notes.live({ where: { owner: 'a' } }, { consistent }).next()
     const framesDuring = async (writes: number): Promise<number> => {
       const [before, period] = [frames.length, kv.runtime.sleep(10_000)]
@@ -172,7 +175,10 @@ longTest('the live queries of a backend hold a limited number of polls', () =>
 )
 
 /** Cuts a random node off from the others for a while, or kills and restarts it. */
-async function disturb({ backend, secured }: Omit<Shop, 'visit'>, kills: boolean): Promise<void> {
+async function disturb(
+  { backend, secured }: Pick<Shop, 'backend' | 'secured'>,
+  kills: boolean
+): Promise<void> {
   const { random, sleep } = backend.runtime
   const node = secured.cluster.nodes[Math.floor(random() * 3)] as SimulatedNode
   await sleep(random() * 100)
