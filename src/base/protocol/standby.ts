@@ -1,0 +1,78 @@
+import { equalBytes, utf8, utf8Text } from './bytes.ts'
+import type { ClusterId } from './ids.ts'
+import type { Stamp } from './stamp.ts'
+
+/** Only a standby has this key. Its tag puts it into partition 0, which decides every step. */
+export const CURSOR_KEY: Uint8Array = utf8('.standby/{139070}cursor')
+
+export const isCursorKey = (key: Uint8Array): boolean => equalBytes(key, CURSOR_KEY)
+
+/**
+ * - `following`: copiers write to the cluster.
+ * - `handing-over`: a switch has sealed it, and copies its last changes to `source`.
+ * - `handed-over`: `source` has all of them, and nothing has been copied back yet.
+ * - `promoting`: no copier writes any more, and some partitions may be unsealed.
+ */
+const PHASES = ['following', 'handing-over', 'handed-over', 'promoting'] as const
+
+/** A moment of the cluster that is copied. */
+export interface SourceMoment {
+  /** 0 until the first copy has ended. */
+  readonly stamp: Stamp
+  /** The date of the stamp, in Unix ms. The lag is the time since then. */
+  readonly time: number
+  /** The highest revision that the source is known to have issued. */
+  readonly counter: number
+}
+
+/** The last whole moment of a standby. Every write of a copier checks and replaces it. */
+export interface StandbyCursor extends SourceMoment {
+  /** The standby itself. A copy of the key in another cluster means nothing. */
+  readonly cluster: ClusterId
+  /** The epoch of its seal. */
+  readonly epoch: number
+  readonly source: ClusterId
+  readonly phase: (typeof PHASES)[number]
+  /** The transactions of an unfinished step or alignment. Unless 0, the standby is incomplete. */
+  readonly pieces: number
+  /** If it is incomplete: a stamp of its own history at which it was whole, or 0 for none. */
+  readonly wholeAt: Stamp
+  /** The standby's cluster time minus that of the source, which is added to expiry times. */
+  readonly shiftMs: number
+  /** The users that the standby had before it followed. They stay. */
+  readonly ownUsers: readonly string[]
+  /** Random, so that a copier recognizes a write whose reply it has lost. */
+  readonly writeId: string
+}
+
+const NUMBERS = ['stamp', 'time', 'counter', 'epoch', 'pieces', 'wholeAt', 'shiftMs'] as const
+
+export const isIncomplete = ({ pieces }: StandbyCursor): boolean => pieces > 0
+
+/** JSON, because scans and watches of the standby show the key. */
+export const encodeCursor = (cursor: StandbyCursor): Uint8Array => utf8(JSON.stringify(cursor))
+
+/** Returns undefined unless the value is a cursor of `cluster`. */
+export function decodeCursor(
+  value: Uint8Array | undefined,
+  cluster: ClusterId
+): StandbyCursor | undefined {
+  const cursor = value && (parseJson(utf8Text(value) ?? '') as StandbyCursor | null)
+  const isValid =
+    cursor?.cluster === cluster &&
+    typeof cursor.source === 'string' &&
+    /^[0-9a-f]{32}$/.test(cursor.source) &&
+    PHASES.includes(cursor.phase) &&
+    NUMBERS.every((name) => Number.isSafeInteger(cursor[name])) &&
+    Array.isArray(cursor.ownUsers)
+  return isValid ? cursor : undefined
+}
+
+function parseJson(text: string): unknown {
+  try {
+    return JSON.parse(text)
+  } catch (error) {
+    if (error instanceof SyntaxError) return null
+    throw error
+  }
+}
