@@ -23,10 +23,22 @@ export type ChangesOptions = (Range | { key: Key }) & {
   signal?: AbortSignal
 }
 
+/** What a put in the change feed says about its key, beside the value. */
+export interface KeyMetadata {
+  /** When the TTL runs out, in Unix ms. The feed must have been opened at cluster version 5. */
+  readonly expiresAt?: number
+  /** The key is leased to a lock. The feed must have been opened at cluster version 5. */
+  readonly leased?: true
+  /** `increment` wrote the value. */
+  readonly counter?: true
+  /** The `Content-Encoding` with which the value was written over HTTP. */
+  readonly contentEncoding?: string
+}
+
 /** What all items of the change feed have. */
 export interface BatchContents<V> {
   /** Whole transactions in commit order. */
-  readonly events: readonly KeyEvent<V>[]
+  readonly events: readonly (KeyEvent<V> & KeyMetadata)[]
   /** The moment that the feed has reached, in Unix ms of cluster time. */
   readonly time: number
   /** Pass it as `from` to resume after this batch. It is empty from `reset` until `synced`. */

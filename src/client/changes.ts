@@ -1,7 +1,9 @@
-import { dateOfStamp } from '../base/protocol/dates.ts'
+import { type Corrected, dateOf, dateOfStamp } from '../base/protocol/dates.ts'
 import { invalid } from '../base/protocol/errors.ts'
+import { ORIGINS_SINCE } from '../base/protocol/origin.ts'
+import type { WatchedChange } from '../base/protocol/watch.ts'
 import { checkFlag, checkNames, checkSignal } from './arguments.ts'
-import type { ChangeBatch, ChangesOptions } from './changes-api.ts'
+import type { ChangeBatch, ChangesOptions, KeyMetadata } from './changes-api.ts'
 import type { ClientInternals } from './internals.ts'
 import { ChangeFeed, type FeedItem } from './operations/changes/change-feed.ts'
 import { checkMoment } from './operations/moments/moment-cursor.ts'
@@ -30,13 +32,29 @@ export function iterateChanges<V, T extends V>(
     from: from === NO_CURSOR ? undefined : checkMoment(from, 'from'),
     until: checkMoment(until, 'until'),
     initial: checkFlag(initial, 'initial'),
+    details: (context.map?.clusterVersion ?? 0) >= ORIGINS_SINCE,
     timeoutMs
   }
   const decode = ({ stamp, changes, ...item }: FeedItem): ChangeBatch<T> => ({
     ...item,
     time: dateOfStamp(context.map, stamp),
-    events: changes.map((change) => decodeEvent<V, T>(namespace, change, context.map))
+    events: changes.map((change) =>
+      Object.assign(
+        decodeEvent<V, T>(namespace, change, context.map),
+        metadataOf(change, context.map)
+      )
+    )
   })
   const open = (onReadable: () => void): ChangeFeed => new ChangeFeed(context, spec, onReadable)
   return new WatchIterator(open, { decode, signal: checkSignal(signal), watches })
+}
+
+function metadataOf({ attributes, details }: WatchedChange, map?: Corrected): KeyMetadata {
+  const { isCounter, contentEncoding } = attributes ?? {}
+  return {
+    ...(details?.expiresAt !== undefined && { expiresAt: dateOf(map, details.expiresAt) }),
+    ...(details?.isLeased && !details.endsLease && { leased: true }),
+    ...(isCounter && { counter: true }),
+    ...(contentEncoding && { contentEncoding })
+  }
 }

@@ -42,7 +42,7 @@ export type {
   TxnResult,
   Written
 } from './api.ts'
-export type { BatchContents, ChangeBatch, ChangesOptions } from './changes-api.ts'
+export type { BatchContents, ChangeBatch, ChangesOptions, KeyMetadata } from './changes-api.ts'
 export { bytes, json, text } from './codecs.ts'
 export { type ConnectOptions, connect, connectReader } from './connect.ts'
 export { liveConnection, refreshToken } from './connection.ts'

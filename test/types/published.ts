@@ -280,6 +280,10 @@ type KeyEvent<V> = Omit<KeyEntry, 'expiresIn'> & {
   time?: number
   previous?: Entry<V>
   previousLost?: true
+  expiresAt?: number
+  leased?: true
+  counter?: true
+  contentEncoding?: string
 } & ({ type: 'put'; value: V } | { type: 'delete'; expired: boolean })
 
 type ChangeBatch<V> = { events: readonly KeyEvent<V>[]; time: number; cursor: string } & (

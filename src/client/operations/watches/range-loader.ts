@@ -26,6 +26,8 @@ export interface LoadSpec extends Pick<WatchSpec, 'span' | 'groupsOf' | 'timeout
   readonly sendScan?: Sender
   /** See `ScanRequest.isRaw`. */
   readonly isRaw?: boolean
+  /** Gives each entry its expiry time and whether it is leased. */
+  readonly details?: boolean
 }
 
 export interface LoadHandlers {
@@ -123,8 +125,8 @@ export class RangeLoader {
   }
 
   #scanFrom(start: Uint8Array): Omit<ScanRequest, 'entriesMax' | 'bytesMax'> {
-    const { span, isRaw } = this.#spec
-    return { start, end: span.end, reverse: false, keysOnly: false, isRaw }
+    const { span, isRaw, details } = this.#spec
+    return { start, end: span.end, reverse: false, keysOnly: false, isRaw, marksLeases: details }
   }
 
   fail(failed: Failure): void {
@@ -143,7 +145,7 @@ export class RangeLoader {
   }
 
   #fetch(request: PageRequest, onEntries: OnEntries): void {
-    const { sendScan = sendOnce } = this.#spec
+    const { sendScan = sendOnce, details = false } = this.#spec
     const timeoutMs = this.#timeoutMs
     let next: Uint8Array | undefined
     const send = (_: unknown, done: (outcome: CallOutcome<'watch'>) => void): Cancel =>
@@ -155,7 +157,7 @@ export class RangeLoader {
         }
         // The pages of one request all end at the same key.
         next = result[0]?.page.next?.slice()
-        done({ ok: true, kind: 'watch', pages: result.map(asWatchPage) })
+        done({ ok: true, kind: 'watch', pages: result.map((page) => asWatchPage(page, details)) })
       })
     const cancel = sendScan(request, send, (outcome) => {
       this.#pagesInFlight--
@@ -171,11 +173,17 @@ export class RangeLoader {
   }
 }
 
-function asWatchPage({ group, applied, page }: CallResults['scan']): WatchPage {
-  return { group, verdict: 'ok', upTo: 0, applied, changes: page.entries.map(asChange) }
+function asWatchPage({ group, applied, page }: CallResults['scan'], details: boolean): WatchPage {
+  const changes = page.entries.map(details ? asDetailedChange : asChange)
+  return { group, verdict: 'ok', upTo: 0, applied, changes }
 }
 
 function asChange({ key, value, revision, attributes }: ScanEntry): WatchedChange {
   const change = { position: 0, ordinal: 0, key, revision, value, expired: false }
   return attributes === undefined ? change : { ...change, attributes }
+}
+
+function asDetailedChange(entry: ScanEntry): WatchedChange {
+  const { isLeased = false, expiresAt } = entry
+  return { ...asChange(entry), details: { isLeased, expiresAt } }
 }

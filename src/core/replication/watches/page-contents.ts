@@ -61,7 +61,9 @@ export class PageContents {
 function detailsOf({ origin, previous }: RecordedKey, after: KeyRecord | undefined): ChangeDetails {
   const before = previous && decodeRecord(previous)
   const isLeased = (after?.lease ?? before?.lease) !== undefined
-  return { origin, isLeased, expiresAt: after?.expiresAt, previousExpiresAt: before?.expiresAt }
+  const expiry = { expiresAt: after?.expiresAt, previousExpiresAt: before?.expiresAt }
+  const endsLease = isLeased && after?.lease === undefined
+  return { origin, isLeased, ...expiry, ...(endsLease && { endsLease }) }
 }
 
 function watchedRecord(encoded: Uint8Array): WatchedRecord {
