@@ -10,6 +10,7 @@ import {
   type NodeCommand,
   options
 } from './command-spec.ts'
+import { COPY_COMMAND } from './copy/command.ts'
 import { FILE_COMMANDS, FILE_GROUPS } from './files/commands.ts'
 import { ANY_PREFIX, BASE64URL_OUTPUT, WATCH_COMMANDS } from './keys/watch-commands.ts'
 import {
@@ -356,6 +357,7 @@ export const COMMANDS: readonly CliCommand[] = [
   lock,
   ...CLUSTER_COMMANDS,
   ...BACKUP_COMMANDS,
+  COPY_COMMAND,
   ...TRANSFER_COMMANDS,
   ...QUEUE_COMMANDS,
   ...TABLE_COMMANDS,

@@ -54,10 +54,7 @@ export const SUBFOLDERS: Readonly<Record<string, Order>> = {
     ['node.ts'],
     ['metrics']
   ],
-  layers: [
-    ['aedes', 'cbor', 'files', 'queue', 'tables', 'tokens'],
-    ['backup', 'react']
-  ],
+  layers: [['aedes', 'cbor', 'files', 'queue', 'tables', 'tokens'], ['backup', 'react'], ['copy']],
   interfaces: [['inspection', 'queues', 'redis'], ['backend'], ['http'], ['s3'], ['console']],
   testing: [['simulation']]
 }
@@ -105,6 +102,7 @@ export const ENTRIES: readonly string[] = [
     (name) => `src/client/browser/${name}.ts`
   ),
   'src/layers/cbor/index.ts',
+  'src/layers/copy/index.ts',
   'src/layers/files/index.ts',
   'src/layers/aedes/index.ts',
   'src/layers/queue/index.ts',

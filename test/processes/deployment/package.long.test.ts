@@ -38,6 +38,7 @@ test('publint and attw report no problems', async () => {
   expect(found.map(([name, file]) => [name, file?.replace('/node_modules/keymesh/', '')])).toEqual([
     ['.', 'dist/client/index.d.ts'],
     ['./cbor', 'dist/layers/cbor/index.d.ts'],
+    ['./copy', 'dist/layers/copy/index.d.ts'],
     ['./files', 'dist/layers/files/index.d.ts'],
     ['./aedes', 'dist/layers/aedes/index.d.ts'],
     ['./node', 'dist/node/index.d.ts'],

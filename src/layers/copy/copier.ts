@@ -1,0 +1,217 @@
+import { dateOfStamp } from '../../base/protocol/dates.ts'
+import { failure, invalid, KeyMeshError } from '../../base/protocol/errors.ts'
+import type { HistoryRange } from '../../base/protocol/history-range.ts'
+import type { ClusterId } from '../../base/protocol/ids.ts'
+import { ORIGINS_SINCE } from '../../base/protocol/origin.ts'
+import type { Stamp } from '../../base/protocol/stamp.ts'
+import type { Runtime } from '../../client/api.ts'
+import { type MomentOutcome, resolveMoment } from '../../client/operations/moments/history-range.ts'
+import { formatMomentCursor } from '../../client/operations/moments/moment-cursor.ts'
+import { nameOfKey } from '../../client/operations/transactions/transaction-steps.ts'
+import { hasCode, isTemporary, toPromise } from '../../client/promises.ts'
+import { toBytes } from '../../client/redis/byte-string.ts'
+import { type BackOffPolicy, backOff } from '../../client/routing/retry.ts'
+import type { CopyOptions } from './api.ts'
+import { isComplete, type Position } from './cursor.ts'
+import { differencesOf } from './differences.ts'
+import type { Endpoint } from './endpoint.ts'
+import { overlaps } from './prefixes.ts'
+import { type Step, stepsOf } from './steps.ts'
+import { Target } from './target.ts'
+import { fitsTransaction, fold, piecesOf, type Update, writesOf } from './updates.ts'
+
+interface CopierOptions extends Required<Pick<CopyOptions, 'keep' | 'once' | 'onProgress'>> {
+  readonly runtime: Runtime
+}
+
+const BACK_OFF: BackOffPolicy = { firstMs: 200, maxMs: 5_000, jitter: 'full' }
+/** How often the source's time is read, and a cursor is saved although no key has changed. */
+const REFRESH_MS = 60_000
+
+/**
+ * Writes each step of the source's feed as one transaction of the target.
+ *
+ * Without a cursor that the history reaches, it compares all keys, and then applies the changes
+ * since before that scan. Unlike a snapshot or the feed's own load, such a scan can continue after
+ * any outage, so a link that keeps failing still gets the copy through.
+ */
+export class Copier {
+  readonly #from: Endpoint
+  readonly #to: Endpoint
+  readonly #options: CopierOptions
+  readonly #cluster: ClusterId
+  readonly #target: Target
+  /** It is ahead of the saved position only by steps without writes. */
+  #position!: Position
+  #saved: { readonly position: Position | undefined; readonly at: number } | undefined
+  /** The source's cluster time at the monotonic time `at`. */
+  #clock = { time: 0, at: 0 }
+  /** With `once`, the stamp to reach. */
+  #goal: Stamp | undefined
+  #changes = 0
+  #failures = 0
+
+  constructor(from: Endpoint, to: Endpoint, options: CopierOptions) {
+    this.#from = from
+    this.#to = to
+    this.#options = options
+    const cluster = from.map.clusterId
+    this.#cluster = cluster
+    this.#target = new Target(to, { cluster, prefix: nameOfKey(from.prefix), keep: options.keep })
+    if (cluster === to.map.clusterId && overlaps(from.prefix, to.prefix))
+      throw invalid('the source and the target are the same cluster, and their prefixes overlap')
+    if (from.map.clusterVersion < ORIGINS_SINCE) {
+      const message = `a copy needs cluster version ${ORIGINS_SINCE}; run "keymesh cluster upgrade"`
+      throw from.errorOf(failure('too_few_nodes', message))
+    }
+  }
+
+  async run(): Promise<void> {
+    const { context, signal } = this.#from
+    const { runtime, onProgress } = this.#options
+    for (;;) {
+      try {
+        return await this.#attempt()
+      } catch (error) {
+        if (signal.aborted || !(error instanceof KeyMeshError)) throw error
+        if (!(error.retryable || isTemporary(error) || hasCode(error, 'compacted'))) throw error
+        onProgress({ type: 'waiting', changes: this.#changes, error })
+      }
+      await runtime.sleep(backOff(this.#failures++, context.random, BACK_OFF), { signal })
+    }
+  }
+
+  async #attempt(): Promise<void> {
+    const position = await this.#target.readPosition()
+    this.#saved = { position, at: this.#options.runtime.monotonic() }
+    const range = await this.#readRange()
+    if (this.#options.once) this.#goal ??= range.now
+    this.#position = position ?? this.#startOver(range)
+    do {
+      try {
+        await this.#advance()
+      } catch (error) {
+        if (!hasCode(error, 'compacted')) throw error
+        await this.#skipGap()
+      }
+    } while (!isComplete(this.#position) || this.#position.stamp < (this.#goal ?? Infinity))
+  }
+
+  /** Follows the feed up to the next stamp at which something else must happen. */
+  async #advance(): Promise<void> {
+    const { stamp, scan, completeAt } = this.#position
+    const upTo = scan?.at ?? (stamp < completeAt ? completeAt : this.#goal)
+    for await (const step of stepsOf(this.#from, stamp, upTo && Math.max(stamp, upTo))) {
+      if (step.waitingFor.length === 0 || step.updates.length > 0) await this.#apply(step)
+      else this.#reportStall(step)
+    }
+    if (scan === undefined) return
+    const range = { start: toBytes(scan.start), keep: this.#options.keep }
+    for await (const { updates, next } of differencesOf(this.#from, this.#to, range))
+      await this.#write(updates, { scan: { ...scan, start: nameOfKey(next) } })
+    await this.#write([], { scan: undefined, completeAt: (await this.#readRange()).now })
+  }
+
+  async #apply({ stamp, updates: all }: Step): Promise<void> {
+    let { written } = this.#position
+    if (all.length === 0) return await this.#write([], { stamp })
+    const updates = all.slice(written)
+    const pieces = fitsTransaction(updates, this.#to.prefix) ? [updates] : [...piecesOf(updates)]
+    const completeAt = Math.max(stamp, this.#position.completeAt)
+    for (const piece of pieces) {
+      written += piece.length
+      await this.#write(
+        piece,
+        written < all.length ? { written, completeAt } : { stamp, written: 0 }
+      )
+    }
+  }
+
+  async #skipGap(): Promise<void> {
+    const { keep, onProgress, runtime } = this.#options
+    const { context, signal, map } = this.#from
+    await runtime.sleep(backOff(this.#failures++, context.random, BACK_OFF), { signal })
+    const range = await this.#readRange()
+    if (!keep && !(await this.#from.firstKey()) && (await this.#to.firstKey()))
+      await this.#target.refuse('has keys, but the source is empty, and its history has a gap')
+    const { stamp, scan } = this.#position
+    onProgress({ type: 'gap', changes: this.#changes, time: dateOfStamp(map, stamp) })
+    // A history that still reaches the stamp has a damaged block, so it is not read again.
+    const oldest = range.oldest > stamp ? range.oldest : range.now
+    this.#position = this.#startOver({
+      oldest,
+      now: scan && scan.at > oldest ? scan.at : range.now
+    })
+  }
+
+  /** With `keep`, the history comes first, because it has keys that the source has dropped. */
+  #startOver({ oldest, now }: Pick<HistoryRange, 'oldest' | 'now'>): Position {
+    const stamp = this.#options.keep ? Math.min(oldest, now) : now
+    return { stamp, written: 0, completeAt: 0, scan: { at: now, start: '' } }
+  }
+
+  async #write(updates: readonly Update[], advance: Partial<Position>): Promise<void> {
+    const { keep, runtime } = this.#options
+    const position = { ...this.#position, ...advance }
+    const folded = fold(updates, keep)
+    if (folded.length > 0 || this.#mustSave(position)) {
+      const rules = { prefix: this.#to.prefix, keep, time: await this.#sourceTime() }
+      const writes = folded.flatMap((update) => writesOf(update, rules))
+      this.#checkSource()
+      await this.#target.commit(writes, position)
+      this.#saved = { position, at: runtime.monotonic() }
+      this.#changes += folded.length
+      this.#failures = 0
+    }
+    this.#position = position
+    this.#report()
+  }
+
+  /** An empty source saves no first cursor, so a wrong one does not reserve the target. */
+  #mustSave(next: Position): boolean {
+    const { position, at = 0 } = this.#saved ?? {}
+    if (position === undefined) return false
+    const endsScan = position.scan !== undefined && next.scan === undefined
+    if (endsScan || (isComplete(next) && !isComplete(position))) return true
+    if (next.stamp === position.stamp && next.scan === position.scan) return false
+    return next.stamp === this.#goal || this.#options.runtime.monotonic() >= at + REFRESH_MS
+  }
+
+  async #sourceTime(): Promise<number> {
+    const elapsedMs = (): number => this.#options.runtime.monotonic() - this.#clock.at
+    if (elapsedMs() > REFRESH_MS) await this.#readRange()
+    return this.#clock.time + elapsedMs()
+  }
+
+  async #readRange(): Promise<HistoryRange> {
+    const { context, map, timeoutMs, signal, rethrow } = this.#from
+    this.#checkSource()
+    const { range } = await toPromise<MomentOutcome>(signal, (done) =>
+      resolveMoment(context, { map, timeoutMs }, done)
+    ).catch(rethrow)
+    this.#clock = { time: range.time, at: this.#options.runtime.monotonic() }
+    return range
+  }
+
+  #checkSource(): void {
+    const { clusterId } = this.#from.map
+    if (clusterId !== this.#cluster)
+      throw invalid(`the source was replaced: it is the cluster ${clusterId}, not ${this.#cluster}`)
+  }
+
+  #report(): void {
+    const { onProgress } = this.#options
+    const changes = this.#changes
+    if (!isComplete(this.#position)) return onProgress({ type: 'incomplete', changes })
+    const { map } = this.#from
+    const { stamp } = this.#position
+    const cursor = formatMomentCursor(map, stamp)
+    onProgress({ type: 'following', changes, time: dateOfStamp(map, stamp), cursor })
+  }
+
+  #reportStall({ waitingFor }: Step): void {
+    const message = `the feed waits for these partitions: ${waitingFor.join(', ')}`
+    const error = this.#from.errorOf(failure('unavailable', message))
+    this.#options.onProgress({ type: 'waiting', changes: this.#changes, error })
+  }
+}

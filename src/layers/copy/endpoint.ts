@@ -1,0 +1,105 @@
+import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
+import { type Code, errorOf, type Failure, KeyMeshError } from '../../base/protocol/errors.ts'
+import { TIMEOUT_MS_MAX } from '../../base/protocol/limits.ts'
+import type { ReadRecord } from '../../base/protocol/read.ts'
+import { prefixedSpan, type ScanEntry } from '../../base/protocol/scan.ts'
+import { groupsOf } from '../../client/arguments.ts'
+import type { ClientInternals } from '../../client/internals.ts'
+import type { CallContext } from '../../client/operations/call-context.ts'
+import { ScanStream, type StreamQuery } from '../../client/operations/scans/scan.ts'
+import {
+  type ReadManyOutcome,
+  readMany
+} from '../../client/operations/transactions/consistent-get.ts'
+import { toPromise } from '../../client/promises.ts'
+import { clusterMapOf } from '../../client/scan.ts'
+import { type Batches, itemsOf, mapBatches } from '../backup/merge.ts'
+import { batchesOf, WHOLE_SCAN } from '../backup/scan-batches.ts'
+
+/** Timeouts allow for a link of 64 kbit/s. With shorter ones, a step would be repeated for ever. */
+const BYTES_PER_MS_MIN = 8
+const SCAN_ROUND_BYTES = 1024 * 1024
+
+export type Role = 'source' | 'target'
+
+export function errorIn(role: Role, failed: Failure | KeyMeshError): KeyMeshError {
+  const { code, outcome, message } = failed
+  return errorOf({ code: code as Code, outcome, message: `in the ${role}: ${message}` })
+}
+
+/** A prefix in the source or the target. Its errors say in which of the two they occurred. */
+export class Endpoint {
+  readonly context: CallContext
+  readonly timeoutMs: number
+  readonly prefix: Uint8Array
+  readonly signal: AbortSignal
+  readonly #role: Role
+
+  constructor(
+    role: Role,
+    client: Pick<ClientInternals<unknown>, 'context' | 'timeoutMs'>,
+    prefix: Uint8Array,
+    signal: AbortSignal
+  ) {
+    this.#role = role
+    this.context = client.context
+    this.timeoutMs = client.timeoutMs
+    this.prefix = prefix
+    this.signal = signal
+  }
+
+  get map(): ClusterMap {
+    return clusterMapOf(this.context)
+  }
+
+  timeoutFor(bytes: number): { readonly timeoutMs: number } {
+    const timeoutMs = this.timeoutMs + Math.floor(bytes / BYTES_PER_MS_MIN)
+    return { timeoutMs: Math.min(timeoutMs, TIMEOUT_MS_MAX) }
+  }
+
+  errorOf(failed: Failure | KeyMeshError): KeyMeshError {
+    return errorIn(this.#role, failed)
+  }
+
+  readonly rethrow = (error: unknown): never => {
+    this.signal.throwIfAborted()
+    throw error instanceof KeyMeshError ? this.errorOf(error) : error
+  }
+
+  /** Takes whole keys. `bytes` estimates the size of their records. */
+  async read(keys: readonly Uint8Array[], bytes = 0): Promise<readonly (ReadRecord | undefined)[]> {
+    const { records } = await toPromise<ReadManyOutcome>(this.signal, (done) =>
+      readMany(this.context, { keys, consistency: 'strong' }, this.timeoutFor(bytes), done)
+    ).catch(this.rethrow)
+    return records
+  }
+
+  /** `start` and the keys of the entries omit the prefix. */
+  entriesFrom(start: Uint8Array): Batches<ScanEntry> {
+    return mapBatches(this.#scan(this.prefix, start, { marksLeases: true }), (entries) =>
+      entries.map((entry) => ({ ...entry, key: entry.key.subarray(this.prefix.length) }))
+    )
+  }
+
+  async firstKey(prefix = this.prefix): Promise<Uint8Array | undefined> {
+    const first = this.#scan(prefix, new Uint8Array(0), { limit: 1, keysOnly: true })
+    for await (const { key } of itemsOf(first)) return key
+    return undefined
+  }
+
+  async *#scan(
+    prefix: Uint8Array,
+    start: Uint8Array,
+    options: Partial<StreamQuery>
+  ): Batches<ScanEntry> {
+    const span = prefixedSpan(prefix, { start, end: undefined })
+    const groups = groupsOf({ span, prefix }, this.map.settings.partitions)
+    const query = { ...WHOLE_SCAN, span, groups, ...options }
+    const timeout = this.timeoutFor(query.keysOnly ? 0 : SCAN_ROUND_BYTES)
+    try {
+      yield* batchesOf(new ScanStream(this.context, query, timeout), this.signal)
+    } catch (error) {
+      this.rethrow(error)
+    }
+  }
+}

@@ -1,0 +1,2 @@
+export type { CopyOptions, CopyProgress } from './api.ts'
+export { copy } from './copy.ts'

@@ -1,0 +1,133 @@
+import { assert } from '../../base/platform/assert.ts'
+import type { Cancel } from '../../base/platform/clock.ts'
+import { type Failure, failure, invalid } from '../../base/protocol/errors.ts'
+import type { DataOperation } from '../../base/protocol/key-operation.ts'
+import type { Work } from '../../base/protocol/transaction.ts'
+import { TransactionRetries } from '../../client/operations/transactions/transaction-retries.ts'
+import { keyModesOf } from '../../client/operations/transactions/transaction-steps.ts'
+import { hasCode, toPromise } from '../../client/promises.ts'
+import { toBytes } from '../../client/redis/byte-string.ts'
+import { type CopyIdentity, decodeCursor, encodeCursor, type Position } from './cursor.ts'
+import type { Endpoint } from './endpoint.ts'
+import { cursorKeyOf, quote } from './prefixes.ts'
+import { bytesOf } from './updates.ts'
+
+type CommitOutcome =
+  | { readonly ok: true; readonly revision: number }
+  | { readonly ok: false; readonly failure: Failure }
+
+const MOVED = failure('contention', 'another copier has moved the cursor')
+
+/** Writes steps together with the cursor, and refuses a target that belongs to something else. */
+export class Target {
+  readonly #endpoint: Endpoint
+  readonly #source: CopyIdentity
+  readonly #key: Uint8Array
+  /** Each commit checks it, so neither a second copier nor a late commit can repeat a step. */
+  #revision = 0
+
+  constructor(endpoint: Endpoint, source: CopyIdentity) {
+    this.#endpoint = endpoint
+    this.#source = source
+    this.#key = cursorKeyOf(endpoint.prefix)
+  }
+
+  get hasCursor(): boolean {
+    return this.#revision > 0
+  }
+
+  /** Returns undefined if nothing has been copied yet. */
+  async readPosition(): Promise<Position | undefined> {
+    const [record] = await this.#endpoint.read([this.#key])
+    this.#revision = record?.revision ?? 0
+    if (record === undefined) return void (await this.#checkUnused())
+    const cursor = decodeCursor(record.value)
+    if (cursor === undefined) throw this.#refusal('has a cursor that this version cannot read')
+    const { cluster, prefix, keep } = cursor.source
+    if (cluster !== this.#source.cluster) {
+      const actual = `the source is the cluster ${this.#source.cluster}, so it is wrong or replaced`
+      throw this.#refusal(`is a copy from the cluster ${JSON.stringify(cluster)}, but ${actual}`)
+    }
+    if (prefix !== this.#source.prefix)
+      throw this.#refusal(`is a copy of another prefix, ${quote(toBytes(prefix))}`)
+    if (keep !== this.#source.keep)
+      throw this.#refusal(`was copied ${keep ? 'with' : 'without'} the option "keep"`)
+    return cursor.position
+  }
+
+  async commit(writes: readonly DataOperation[], position: Position): Promise<void> {
+    if (!this.hasCursor) await this.#checkUnused()
+    const { context, signal, rethrow } = this.#endpoint
+    const value = encodeCursor({ source: this.#source, position })
+    const work: Work = {
+      checks: [{ type: 'revision', key: this.#key, revision: this.#revision }],
+      writes: [{ type: 'put', key: this.#key, value }, ...writes]
+    }
+    const loop = new TransactionRetries(context, this.#endpoint.timeoutFor(bytesOf(writes)))
+    const { revision } = await toPromise<CommitOutcome>(signal, (done) => commit(loop, work, done))
+      .finally(() => loop.end())
+      .catch(rethrow)
+    this.#revision = revision
+  }
+
+  /** Rejects with the problem, unless the writes of a second copier may have caused it. */
+  async refuse(problem: string): Promise<never> {
+    const [record] = await this.#endpoint.read([this.#key])
+    throw (record?.revision ?? 0) === this.#revision
+      ? this.#refusal(problem)
+      : this.#endpoint.errorOf(MOVED)
+  }
+
+  async #checkUnused(): Promise<void> {
+    const [key, inner, outer] = await Promise.all([
+      this.#endpoint.firstKey(),
+      this.#endpoint.firstKey(this.#key),
+      this.#outerCursor()
+    ])
+    const cursor = inner ?? outer
+    if (cursor !== undefined)
+      await this.refuse(`overlaps the copy with the cursor ${quote(cursor)}`)
+    if (key !== undefined) await this.refuse(`has other data, such as ${quote(key)}`)
+  }
+
+  /** Looks for a copy into a shorter prefix, as far as the user may read. */
+  async #outerCursor(): Promise<Uint8Array | undefined> {
+    const { prefix } = this.#endpoint
+    try {
+      for (let length = prefix.length - 1; length > 0; length--) {
+        const key = cursorKeyOf(prefix.subarray(0, length))
+        if ((await this.#endpoint.read([key]))[0] !== undefined) return key
+      }
+    } catch (error) {
+      if (!hasCode(error, 'forbidden')) throw error
+    }
+    return undefined
+  }
+
+  #refusal(problem: string): Error {
+    const reset = this.hasCursor ? `, or delete its keys and ${quote(this.#key)} to start over` : ''
+    const subject = `the prefix ${quote(this.#endpoint.prefix)} of the target`
+    return invalid(`${subject} ${problem}. Check the options, or copy to another prefix${reset}`)
+  }
+}
+
+/** `runTransaction` would refuse the source's largest transactions once the cursor is added. */
+function commit(loop: TransactionRetries, work: Work, done: (end: CommitOutcome) => void): Cancel {
+  const keys = work.writes.map(({ key }) => key)
+  const attempt = (failed?: Failure): void => {
+    if (failed !== undefined) return done({ ok: false, failure: failed })
+    loop.transact(work, (outcome) => {
+      if (!outcome.ok) return done(outcome)
+      assert(outcome.kind === 'transact', 'a step has no idempotency key')
+      const { decision } = outcome
+      if (decision.type === 'committed') {
+        const [cursor] = decision.results
+        assert(cursor?.type === 'written', 'the first write of a step is its cursor')
+        done({ ok: true, revision: cursor.revision })
+      } else if (decision.why === 'moved') done({ ok: false, failure: MOVED })
+      else loop.retry(decision.why, keyModesOf([], keys), attempt)
+    })
+  }
+  attempt()
+  return () => loop.cancel()
+}

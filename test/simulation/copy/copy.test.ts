@@ -1,0 +1,172 @@
+import { expect, test } from 'vitest'
+import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
+import type { KeyMesh } from '../../../src/client/api.ts'
+import { internalsOf } from '../../../src/client/internals.ts'
+import { toPromise } from '../../../src/client/promises.ts'
+import type { CallOutcome } from '../../../src/client/routing/types.ts'
+import { type CopyOptions, type CopyProgress, copy } from '../../../src/layers/copy/index.ts'
+import { errorOf } from '../../support/simulation/program.ts'
+import { CURSOR, contentsOf, listOf, ONCE, ROUTE, withoutHistory, withSites } from './sites.ts'
+
+const KEEP = { ...ONCE, keep: true }
+const FAST = { checksInvariants: false }
+
+const withTwo = (seed: string, run: (edge: KeyMesh, centre: KeyMesh) => Promise<void>) =>
+  withSites(seed, async (start) => run((await start(FAST)).kv, (await start(FAST)).kv))
+
+const putOf = (key: string) => ({ type: 'put', key: utf8(key), value: utf8('1') }) as const
+const putsOf = (length: number) => Array.from({ length }, (_, i) => putOf(`out/${i}`))
+
+/** Has neither the limits of `batch`, nor only its options. */
+function commit(kv: KeyMesh, writes: readonly DataOperation[]): Promise<unknown> {
+  const call = { kind: 'transact', checks: [], writes, inOrder: false } as const
+  return toPromise<CallOutcome<'transact'>>(undefined, (done) =>
+    internalsOf(kv, 'the test').context.call<'transact'>(call, { timeoutMs: 5_000 }, done)
+  )
+}
+
+async function reportsOf(edge: KeyMesh, centre: KeyMesh, options: CopyOptions = ONCE) {
+  const reports: CopyProgress[] = []
+  await copy(edge, centre, { ...options, onProgress: (progress) => reports.push(progress) })
+  return { changes: reports.at(-1)?.changes, types: reports.map(({ type }) => type) }
+}
+
+/** Returns the number of changes that the first commit has written. */
+async function copyOneStep(edge: KeyMesh, centre: KeyMesh): Promise<number> {
+  const stop = new AbortController()
+  const onProgress = ({ changes }: CopyProgress) => changes > 0 && stop.abort(changes)
+  await copy(edge, centre, { ...ROUTE, signal: stop.signal, onProgress })
+  return stop.signal.reason
+}
+
+async function eventsOf(kv: KeyMesh, prefix: string) {
+  const events: { readonly key: string }[] = []
+  for await (const batch of kv.namespace(prefix).changes({ initial: true })) {
+    if (batch.type === 'synced') break
+    events.push(...batch.events)
+  }
+  return Object.fromEntries(events.map((event) => [event.key, event]))
+}
+
+test.each(['scan', 'feed'])('the %s copies TTLs and attributes, but no leased key', (path) =>
+  withTwo(path, async (edge, centre) => {
+    await edge.put('out/leased', 0)
+    if (path === 'feed') await copy(edge, centre, ONCE)
+    const expiresAt = edge.runtime.now() + 60_000
+    await edge.increment('out/counter', 5, { ttl: 60_000 })
+    await edge.put('out/expired', 1, { ttl: 100 })
+    await commit(edge, [{ ...putOf('out/encoded'), contentEncoding: 'br' }, putOf('outside')])
+    for (const key of ['out/leased', 'out/freed'])
+      await edge.put(key, 1, { lease: await edge.lock(key) })
+    await edge.put('out/freed', 2)
+    await edge.runtime.sleep(3_000)
+    await copy(edge, centre, ONCE)
+    expect(await contentsOf(centre)).toEqual({ counter: 5, encoded: 1, freed: 2 })
+    expect(await eventsOf(centre, 'site/7/')).toMatchObject({
+      counter: { counter: true, expiresAt: expect.closeTo(expiresAt, -3) },
+      encoded: { contentEncoding: 'br' }
+    })
+    expect(await eventsOf(edge, 'out/')).toMatchObject({ leased: { leased: true } })
+  })
+)
+
+test('keep sends what the source dropped before the first contact, and deletes nothing', () =>
+  withTwo('keep', async (edge, centre) => {
+    await withoutHistory(edge, () => edge.put('out/old', 1))
+    await edge.put('out/deleted', 2)
+    await edge.delete('out/deleted')
+    await edge.put('out/expiring', 3, { ttl: 60_000 })
+    expect(await reportsOf(edge, centre, KEEP)).toMatchObject({ changes: 3 })
+    await withoutHistory(edge, () => edge.clear({ prefix: 'out/' }))
+    expect((await reportsOf(edge, centre, KEEP)).types).toContain('gap')
+    expect(await contentsOf(centre)).toEqual({ old: 1, deleted: 2, expiring: 3 })
+    expect(await centre.getEntry('site/7/expiring')).not.toHaveProperty('expiresIn')
+  }))
+
+test('after a gap, only the differences are written, and an empty source is refused', () =>
+  withTwo('gap', async (edge, centre) => {
+    await commit(edge, putsOf(3))
+    await copy(edge, centre, ONCE)
+    await withoutHistory(edge, () => edge.batch([{ delete: 'out/0' }, { put: 'out/1', value: 7 }]))
+    expect(await reportsOf(edge, centre)).toMatchObject({ changes: 2 })
+    await withoutHistory(edge, () => edge.clear({ prefix: 'out/' }))
+    expect(String(await errorOf(copy(edge, centre, ONCE)))).toContain('the source is empty')
+    expect(await contentsOf(centre)).toEqual({ 1: 7, 2: 1 })
+  }))
+
+test('an interrupted first copy continues, and is complete only at a moment of the source', () =>
+  withTwo('first', async (edge, centre) => {
+    const large = 'x'.repeat(300_000)
+    for (const key of 'abc') await edge.put(`out/${key}`, large, { ttl: 60_000 })
+    expect(await copyOneStep(edge, centre)).toBe(1)
+    await edge.batch([{ delete: 'out/a' }, { delete: 'out/c' }])
+    const complete: number[] = []
+    const onProgress = ({ type, changes }: CopyProgress) =>
+      type === 'following' && complete.push(changes)
+    await copy(edge, centre, { ...ONCE, onProgress })
+    expect(complete[0]).toBe(3)
+    expect(Object.keys(await contentsOf(centre))).toEqual(['b'])
+  }))
+
+test('the largest transaction stays whole, and a larger stamp resumes after its last piece', () =>
+  withTwo('large', async (edge, centre) => {
+    await edge.put('out/0', 0)
+    await copy(edge, centre, ONCE)
+    await commit(edge, putsOf(1_024))
+    expect(await copyOneStep(edge, centre)).toBe(1_024)
+    expect(await centre.get(CURSOR)).toMatchObject({ complete: true })
+    await commit(edge, putsOf(2_100))
+    expect(await copyOneStep(edge, centre)).toBe(1_024)
+    expect(await centre.get(CURSOR)).toMatchObject({ complete: false })
+    expect(await reportsOf(edge, centre)).toMatchObject({ changes: 2_100 - 1_024 })
+    expect(await centre.count({ prefix: 'site/7/' })).toBe(2_100)
+    expect(await centre.get(CURSOR)).toMatchObject({ complete: true })
+  }))
+
+test('two copiers write each change once, and end when a client closes', () =>
+  withTwo('two', async (edge, centre) => {
+    const counts = [0, 0]
+    const copiers = counts.map((_, i) =>
+      copy(edge, centre, { ...ROUTE, onProgress: ({ changes }) => counts.splice(i, 1, changes) })
+    )
+    for (let i = 1; i <= 5; i++) {
+      await edge.runtime.sleep(500)
+      await edge.put('out/n', i)
+      while ((await centre.get('site/7/n')) !== i);
+    }
+    await edge.runtime.sleep(500)
+    await Promise.all([centre.close(), ...copiers])
+    expect(counts.reduce((a, b) => a + b)).toBe(5)
+  }))
+
+test('each refusal names its cause, and changes nothing', () =>
+  withSites('refusals', async (start) => {
+    const [{ kv: edge }, { kv: centre }] = [await start(), await start()]
+    const { kv: other } = await start({ history: undefined })
+    await edge.put('out/a', 1)
+    await edge.put('long/'.padEnd(4_096, 'x'), 1)
+    await centre.put('used/x', 1)
+    await centre.put('.copy/damaged/', 1)
+    await copy(edge, centre, ONCE)
+    const before = await listOf(centre.scan())
+    const cases: [KeyMesh, Partial<CopyOptions>, string][] = [
+      [other, {}, 'wrong or replaced'],
+      [other, { toPrefix: 'new/' }, 'in the source: history is off'],
+      [edge, { prefix: 'typo/' }, 'another prefix, "out/"'],
+      [edge, { keep: true }, 'without the option "keep"'],
+      [edge, { toPrefix: 'used/' }, 'other data, such as "used/x"'],
+      [edge, { toPrefix: 'site/' }, 'overlaps the copy'],
+      [edge, { toPrefix: 'site/7/inner/' }, 'overlaps the copy'],
+      [edge, { toPrefix: 'damaged/' }, 'cannot read'],
+      [edge, { prefix: 'long/', toPrefix: 'longer/' }, 'would have 4098 bytes'],
+      [edge, { prefix: '{redis:0}' }, 'Redis keys'],
+      [edge, { toPrefix: 'redis:1:' }, 'Redis keys'],
+      [edge, { prefix: '' }, 'the prefix is empty'],
+      [centre, { prefix: 'site/' }, 'the same cluster']
+    ]
+    for (const [source, options, cause] of cases)
+      expect(String(await errorOf(copy(source, centre, { ...ONCE, ...options })))).toContain(cause)
+    await copy(edge, centre, { prefix: 'empty/', once: true })
+    expect(await listOf(centre.scan())).toEqual(before)
+  }))
