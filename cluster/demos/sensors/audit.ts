@@ -34,7 +34,7 @@ export async function audit(centre: KeyMesh, acknowledged: readonly Reading[]): 
   }
 }
 
-export async function readAll<T>(kv: KeyMesh, prefix: string): Promise<Map<string, T>> {
+async function readAll<T>(kv: KeyMesh, prefix: string): Promise<Map<string, T>> {
   const values = new Map<string, T>()
   for await (const { key, value } of kv.scan<T>({ prefix })) values.set(key, value)
   return values

@@ -21,6 +21,7 @@ export interface Edge {
 export async function startEdge(sandbox: Sandbox): Promise<Edge> {
   const options = { name: 'edge', nodes: 1, partitions: 1, portsOf: await fixedPorts(1) }
   const cluster = await new ProcessCluster(sandbox, options).start()
+  await cluster.run('cluster', 'set', 'history', '24h')
   const kv = await connect({ seeds: cluster.seeds, timeout: CALL_MS_MAX })
   const store = async (packet: PublishPacket) => await accept(kv, parseReading(packet))
   const broker = await Aedes.createBroker({

@@ -1,15 +1,9 @@
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { pipeline } from 'node:stream'
-import type { Uplink, UplinkResult } from './pipeline.ts'
 
-/** A request failed in a way that a later one may not. The centre may have applied it. */
-export class LinkError extends Error {}
-
-/** The gateway's line to the HTTP API of the centre: a TCP proxy that can be cut. */
-export class Link implements Uplink {
-  /** The number of readings that were sent although the centre already had them. */
-  repeats = 0
+/** The gateway's line to the centre: a TCP proxy that can be cut. */
+export class Link {
   readonly #centre: URL
   readonly #sockets = new Set<Socket>()
   readonly #server = createServer((socket) => this.#accept(socket))
@@ -25,7 +19,7 @@ export class Link implements Uplink {
     return this
   }
 
-  /** Cuts the link at the worst moment: the centre has committed, and its reply is lost. */
+  /** Cuts the link at the worst moment: the centre has acted, and its reply is lost. */
   cutAtNextReply(): Promise<void> {
     return new Promise((resolve) => {
       this.#onCut = resolve
@@ -36,21 +30,9 @@ export class Link implements Uplink {
     this.#isCut = false
   }
 
-  async txn(request: Parameters<Uplink['txn']>[0]): Promise<UplinkResult> {
-    const { port } = this.#server.address() as AddressInfo
-    // The HTTP API takes values as text.
-    const ops = request.ops.map((op) =>
-      'put' in op ? { ...op, value: JSON.stringify(op.value) } : op
-    )
-    const init = { method: 'POST', body: JSON.stringify({ ...request, ops }) }
-    const { status, text } = await fetch(`http://127.0.0.1:${port}/v1/txn`, init)
-      .then(async (response) => ({ status: response.status, text: await response.text() }))
-      .catch((cause) => Promise.reject(new LinkError('the centre is unreachable', { cause })))
-    if ([409, 429, 503, 504].includes(status)) throw new LinkError(text)
-    if (status !== 200) throw new Error(`the centre responded with ${status}: ${text}`)
-    const result = JSON.parse(text) as UplinkResult
-    this.repeats += result.failed?.length ?? 0
-    return result
+  /** A client with this seed uses one WebSocket, so it cannot bypass the proxy. */
+  get seed(): string {
+    return `ws://127.0.0.1:${(this.#server.address() as AddressInfo).port}`
   }
 
   #accept(socket: Socket): void {

@@ -1,5 +1,7 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
+import type { KeyMesh } from 'keymesh'
+import { copy } from 'keymesh/copy'
 import { connectAsync, type MqttClient } from 'mqtt'
 import { UserError } from '../../arguments.ts'
 import type { ProcessCluster } from '../../process-cluster.ts'
@@ -13,12 +15,12 @@ import {
   startDemoCluster
 } from '../demo-cluster.ts'
 import { formatCount } from '../progress.ts'
-import { type Audit, audit, readAll } from './audit.ts'
+import { type Audit, audit } from './audit.ts'
 import { type Edge, startEdge } from './edge.ts'
-import { Link, LinkError } from './link.ts'
-import { forward, OUTBOX, type Reading, rollUp } from './pipeline.ts'
+import { Link } from './link.ts'
+import { READINGS, type Reading, rollUp, UPLOAD } from './pipeline.ts'
 
-// `npm run demo:sensors` publishes readings over MQTT to a gateway, which forwards them to a
+// `npm run demo:sensors` publishes readings over MQTT to a gateway, which copies them to a
 // central cluster. The link between the two is cut, and a node is killed on each side.
 
 const SENSORS = 20
@@ -59,19 +61,18 @@ async function main(sandbox: Sandbox): Promise<number> {
   const [cluster, edge] = await Promise.all([startDemoCluster(sandbox), startEdge(sandbox)])
   const centre = await connectTo(cluster.seeds)
   const link = await new Link(cluster.urls[0] ?? '').open()
+  const uplink = await connectTo([link.seed])
   const clients = await Promise.all(
     Array.from({ length: SENSORS }, () => connectAsync(edge.mqttUrl))
   )
   const sensors = new Sensors(clients, count)
   console.log(`${SENSORS} MQTT sensors, a gateway with one node, and a centre with ${NODES} nodes`)
-  const published = publishWithFaults(sensors, edge, link, cluster)
-  const forwarded = drain(() => forward(edge.kv, link), published)
-  await drain(() => rollUp(centre), forwarded)
-  console.log(`  the centre recognized ${formatCount(link.repeats)} readings that were sent again`)
+  const published = publishWithFaults(sensors, edge, link, { cluster, kv: centre })
+  await drain(() => rollUp(centre), upload(edge.kv, uplink, published))
   const result = await audit(centre, sensors.acknowledged)
   printAudit(sensors.acknowledged.length, result)
   await Promise.all(clients.map((client) => client.endAsync()))
-  await Promise.all([edge.close(), centre.close()])
+  await Promise.all([edge.close(), uplink.close(), centre.close()])
   return result.discrepancies.length === 0 ? 0 : 1
 }
 
@@ -79,14 +80,12 @@ async function publishWithFaults(
   sensors: Sensors,
   edge: Edge,
   link: Link,
-  cluster: ProcessCluster
+  { cluster, kv }: { readonly cluster: ProcessCluster; readonly kv: KeyMesh }
 ) {
   const report = async (event: string): Promise<void> => {
-    const { size } = await readAll(edge.kv, OUTBOX)
-    const [all, waiting] = [sensors.acknowledged.length, size].map((n) =>
-      formatCount(n).padStart(7)
-    )
-    console.log(`  ${all} acknowledged, ${waiting} at the gateway: ${event}`)
+    const size = await kv.count({ prefix: READINGS })
+    const [all, stored] = [sensors.acknowledged.length, size].map((n) => formatCount(n).padStart(7))
+    console.log(`  ${all} acknowledged, ${stored} at the centre: ${event}`)
   }
   await sensors.publishUntil(0.2)
   await Promise.all([link.cutAtNextReply(), sensors.publishUntil(0.25)])
@@ -102,6 +101,16 @@ async function publishWithFaults(
   await Promise.all([sensors.publishUntil(1), restartLastNode(cluster)])
 }
 
+/** Copies the outbox until `input` has ended, and then the rest. */
+async function upload(edge: KeyMesh, centre: KeyMesh, input: Promise<void>): Promise<void> {
+  const ended = new AbortController()
+  await Promise.all([
+    copy(edge, centre, { ...UPLOAD, signal: ended.signal }),
+    input.finally(() => ended.abort())
+  ])
+  await copy(edge, centre, { ...UPLOAD, once: true })
+}
+
 /** Repeats `step` until it finds nothing to do after `input` has ended. */
 async function drain(step: () => Promise<number>, input: Promise<void>): Promise<void> {
   let hasEnded = false
@@ -112,7 +121,7 @@ async function drain(step: () => Promise<number>, input: Promise<void>): Promise
         if ((await step()) > 0) continue
         if (isLast) return
       } catch (error) {
-        if (!(error instanceof LinkError || isRetryable(error))) throw error
+        if (!isRetryable(error)) throw error
       }
       await delay(POLL_MS)
     }

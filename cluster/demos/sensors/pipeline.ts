@@ -1,6 +1,6 @@
-import type { Check, KeyMesh, Op } from 'keymesh'
+import type { KeyMesh } from 'keymesh'
 
-// A reading moves from the gateway's outbox to the centre, and there into the total of its minute.
+// A reading is copied from the gateway's outbox to the centre, and there added to its minute.
 // Its device and time identify it, so every step can be repeated after a crash or a lost reply.
 
 export interface Reading {
@@ -15,24 +15,17 @@ export interface Minute {
   readonly sum: number
 }
 
-/** The part of the centre that a gateway uses. A KeyMesh client and `POST /v1/txn` both fit. */
-export interface Uplink {
-  txn(request: { if: Check<unknown>[]; ops: Op<unknown>[] }): Promise<UplinkResult>
-}
-
-export interface UplinkResult {
-  /** The indexes of the conditions that failed; absent after a commit. */
-  readonly failed?: readonly number[]
-  readonly committed: boolean
-}
-
-export const OUTBOX = 'outbox/'
+const OUTBOX = 'outbox/'
 export const READINGS = 'readings/'
 /** The readings that are not yet part of a minute. */
 export const PENDING = 'pending/'
 export const MINUTES = 'minutes/'
+/** The options of `copy`. The centre keeps the readings that expire at the gateway. */
+export const UPLOAD = { prefix: OUTBOX, toPrefix: PENDING, keep: true } as const
 
 const MINUTE_MS = 60_000
+/** The gateway can be offline for this long without losing a reading. */
+const OUTBOX_TTL_MS = 7 * 24 * 60 * MINUTE_MS
 const PAGE_READINGS = 400
 
 /** The braces keep the keys of a device in one partition, where transactions are cheapest. */
@@ -44,39 +37,32 @@ export function minuteOf(reading: Reading): string {
 
 /** The gateway may acknowledge the reading when this resolves. */
 export async function accept(edge: KeyMesh, reading: Reading): Promise<void> {
-  await edge.put(OUTBOX + nameOf(reading), reading)
+  await edge.put(OUTBOX + nameOf(reading), reading, { ttl: OUTBOX_TTL_MS })
 }
 
-/** Moves one page of the outbox to the centre, and returns the number of its readings. */
-export function forward(edge: KeyMesh, centre: Uplink): Promise<number> {
-  return eachDevice(edge, OUTBOX, async (readings) => {
-    for (let unsent = readings; unsent.length > 0; ) {
-      const { committed, failed } = await centre.txn({
-        if: unsent.map((reading) => ({ key: READINGS + nameOf(reading), exists: false })),
-        ops: unsent.flatMap((value) => [
-          { put: READINGS + nameOf(value), value },
-          { put: PENDING + nameOf(value), value }
-        ])
-      })
-      const stored = new Set(failed)
-      unsent = committed ? [] : unsent.filter((_, i) => !stored.has(i))
+/**
+ * Stores one page of pending readings, and adds them to their minutes unless they are repeats.
+ * Returns the size of the page. Any number of processes may do this.
+ */
+export async function rollUp(centre: KeyMesh): Promise<number> {
+  const page: Reading[] = []
+  for await (const { value } of centre.scan<Reading>({ prefix: PENDING, limit: PAGE_READINGS }))
+    page.push(value)
+  const byDevice = [...Map.groupBy(page, ({ device }) => device).values()]
+  await Promise.all(byDevice.map((readings) => store(centre, readings)))
+  return page.length
+}
+
+function store(centre: KeyMesh, readings: readonly Reading[]): Promise<void> {
+  return centre.transaction(async (tx) => {
+    const stored = await tx.getMany(readings.map((reading) => READINGS + nameOf(reading)))
+    const uncounted = readings.filter((_, i) => stored[i] === undefined)
+    for (const [minute, added] of Map.groupBy(uncounted, minuteOf)) {
+      tx.put(MINUTES + minute, total(added, await tx.get<Minute>(MINUTES + minute)))
     }
-    await edge.batch(readings.map((reading) => ({ delete: OUTBOX + nameOf(reading) })))
+    for (const reading of uncounted) tx.put(READINGS + nameOf(reading), reading)
+    for (const reading of readings) tx.delete(PENDING + nameOf(reading))
   })
-}
-
-/** Adds one page of pending readings to their minutes. Any number of processes may do this. */
-export function rollUp(centre: KeyMesh): Promise<number> {
-  return eachDevice(centre, PENDING, (readings) =>
-    centre.transaction(async (tx) => {
-      const pending = await tx.getMany<Reading>(readings.map((one) => PENDING + nameOf(one)))
-      const uncounted = pending.filter((reading) => reading !== undefined)
-      for (const [minute, added] of Map.groupBy(uncounted, minuteOf)) {
-        tx.put(MINUTES + minute, total(added, await tx.get<Minute>(MINUTES + minute)))
-      }
-      for (const reading of uncounted) tx.delete(PENDING + nameOf(reading))
-    })
-  )
 }
 
 export function total(readings: readonly Reading[], start: Minute = { count: 0, sum: 0 }): Minute {
@@ -84,15 +70,4 @@ export function total(readings: readonly Reading[], start: Minute = { count: 0, 
     count: start.count + readings.length,
     sum: readings.reduce((sum, { value }) => sum + value, start.sum)
   }
-}
-
-async function eachDevice(
-  kv: KeyMesh,
-  prefix: string,
-  handle: (readings: Reading[]) => Promise<void>
-): Promise<number> {
-  const page: Reading[] = []
-  for await (const { value } of kv.scan<Reading>({ prefix, limit: PAGE_READINGS })) page.push(value)
-  await Promise.all([...Map.groupBy(page, ({ device }) => device).values()].map(handle))
-  return page.length
 }

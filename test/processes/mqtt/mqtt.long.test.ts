@@ -75,7 +75,7 @@ test('brokers deliver each QoS 2 reading once while nodes are killed', async () 
 
 test('the sensors demo stores and counts every acknowledged reading', async () => {
   const { code, text } = await run('cluster/demos/sensors/main.ts', '--readings', '2000')
-  expect(text).toMatch(/1,500 acknowledged, +1,\d+ at the gateway: the link is restored/)
+  expect(text).toMatch(/1,500 acknowledged, +\d{1,3} at the centre: the link is restored/)
   expect(text).toMatch(/^acknowledged: 2,000\nstored: +2,000\nrolled up: +2,000 in 40 totals/m)
   expect(code).toBe(0)
 })

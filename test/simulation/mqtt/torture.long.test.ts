@@ -1,8 +1,9 @@
 import type { Aedes } from 'aedes'
 import { expect, test } from 'vitest'
 import { audit } from '../../../cluster/demos/sensors/audit.ts'
-import { accept, forward, type Reading, rollUp } from '../../../cluster/demos/sensors/pipeline.ts'
+import { accept, type Reading, rollUp, UPLOAD } from '../../../cluster/demos/sensors/pipeline.ts'
 import { type KeyMesh, KeyMeshError } from '../../../src/client/index.ts'
+import { copy } from '../../../src/layers/copy/index.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 import { scaled, seeds } from '../../scale.ts'
 import { checkTraffic, closeBroker, startBroker } from '../../support/mqtt/traffic.ts'
@@ -41,12 +42,11 @@ test.each(SEEDS)('brokers deliver each QoS 2 reading once under faults, seed %i'
 test.each(SEEDS)(
   'the sensor pipeline counts each reading once under faults, seed %i',
   async (seed) => {
-    await simulate({ ...OPTIONS, seed, timeout: 10_000 }, async (sim) => {
+    await simulate({ ...OPTIONS, seed, timeout: 10_000, history: 3_600_000 }, async (sim) => {
       const { clients, cluster } = sim
       const [kv] = clients
       const work = async (worker: KeyMesh): Promise<never> => {
         for (;;) {
-          await retry(() => forward(worker, worker))
           await retry(() => rollUp(worker))
           await worker.runtime.sleep(sim.random() * 150)
         }
@@ -54,7 +54,7 @@ test.each(SEEDS)(
       const acknowledged: Reading[] = []
       for (let round = 0; round < ROUNDS; round++) {
         const workers = [await cluster.connect(), await cluster.connect()]
-        for (const worker of workers) void work(worker)
+        for (const worker of workers) void Promise.all([copy(worker, worker, UPLOAD), work(worker)])
         for (let left = 20; left > 0; left--) {
           const { length } = acknowledged
           const reading = { device: `d${length % 3}`, time: length * 5_000, value: length }
@@ -67,7 +67,8 @@ test.each(SEEDS)(
         for (const worker of workers) cluster.killClient(worker)
       }
       await cluster.heal()
-      while ((await forward(kv, kv)) + (await rollUp(kv)) > 0);
+      await copy(kv, kv, { ...UPLOAD, once: true })
+      while ((await rollUp(kv)) > 0);
       const { length } = acknowledged
       expect(await audit(kv, acknowledged)).toMatchObject({
         stored: length,
