@@ -49,7 +49,7 @@ export function iterateChanges<V, T extends V>(
   return new WatchIterator(open, { decode, signal: checkSignal(signal), watches })
 }
 
-function metadataOf({ attributes, details }: WatchedChange, map?: Corrected): KeyMetadata {
+export function metadataOf({ attributes, details }: WatchedChange, map?: Corrected): KeyMetadata {
   const { isCounter, contentEncoding } = attributes ?? {}
   return {
     ...(details?.expiresAt !== undefined && { expiresAt: dateOf(map, details.expiresAt) }),

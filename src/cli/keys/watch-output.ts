@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import type { ChangeBatch } from '../../client/changes-api.ts'
+import type { ChangeBatch, KeyMetadata } from '../../client/changes-api.ts'
 import type { KeyEvent, WatchEvent } from '../../client/watch-api.ts'
 import { changeJson, type PrintedChange } from '../../interfaces/http/change-json.ts'
 import { CHUNK_CHARACTERS } from '../streamed-output.ts'
@@ -13,7 +13,7 @@ interface Format {
 }
 
 type Batch = ChangeBatch<Uint8Array>
-type Change = KeyEvent<Uint8Array>
+type Change = KeyEvent<Uint8Array> & KeyMetadata
 
 export function formatEvent(event: WatchEvent<Uint8Array>, format: Format): string {
   const { type, cursor } = event
@@ -45,7 +45,9 @@ function formatMarker(marker: { readonly type: string }, { isJson }: Format): st
 }
 
 function jsonOf(event: Change, { isBase64url }: Format): object {
-  return { type: event.type, ...changeJson(changeOf(event), isBase64url) }
+  const { type, expiresAt, leased, counter, contentEncoding } = event
+  const metadata = { expiresAt, leased, counter, contentEncoding }
+  return { type, ...changeJson(changeOf(event), isBase64url), ...metadata }
 }
 
 function plainLine(event: Change, { isBase64url, hasTimes }: Format): string {

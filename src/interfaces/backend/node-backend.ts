@@ -1,4 +1,5 @@
 import { type Failure, failure } from '../../base/protocol/errors.ts'
+import { ORIGINS_SINCE } from '../../base/protocol/origin.ts'
 import { ChangeFeed } from '../../client/operations/changes/change-feed.ts'
 import { writeFenced } from '../../client/operations/transactions/fenced-write.ts'
 import { runTransaction } from '../../client/operations/transactions/transaction.ts'
@@ -39,8 +40,11 @@ export function createBackend(server: NodeServer): NodeBackend {
         onChanges
       )
     },
-    changes: (request, onChanges) =>
-      new ChangeFeed(context, { ...request, preferredNode: server.localTransport.self }, onChanges),
+    changes: (request, onChanges) => {
+      const details = (server.membership.map?.clusterVersion ?? 0) >= ORIGINS_SINCE
+      const spec = { ...request, details, preferredNode: server.localTransport.self }
+      return new ChangeFeed(context, spec, onChanges)
+    },
     writeFenced: (change, call, done) => writeFenced(context, change, call, done),
     onStopping: () => locks.end(STOPPING, () => {}),
     isShedding: () => server.localClient.isShedding,

@@ -2,6 +2,7 @@ import { realTimers } from '../../../base/platform/system.ts'
 import { dateOfStamp } from '../../../base/protocol/dates.ts'
 import { type Failure, failure } from '../../../base/protocol/errors.ts'
 import { bytesOfChange } from '../../../base/protocol/watch.ts'
+import { metadataOf } from '../../../client/changes.ts'
 import type { FeedItem, FeedSpec } from '../../../client/operations/changes/change-feed.ts'
 import type { OpenFeed, Source } from '../../backend/backend.ts'
 import { typeOfChange } from '../change-json.ts'
@@ -89,7 +90,8 @@ function* partsOf(
   else {
     yield [head, ',"events":[']
     for (const [i, change] of item.changes.entries()) {
-      const fields = { type: typeOfChange(change), ...fieldsOf(change, format) }
+      const metadata = metadataOf(change, format.map())
+      const fields = { type: typeOfChange(change), ...fieldsOf(change, format), ...metadata }
       yield [i === 0 ? '' : ',', dataOf(JSON.stringify(fields))]
     }
     yield [']}', '\n\n']
