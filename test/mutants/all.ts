@@ -2,6 +2,7 @@ import { ACCESS_MUTANTS } from './access.ts'
 import { BACKUP_MUTANTS } from './backups.ts'
 import { BLOCK_MUTANTS } from './blocks.ts'
 import { CLIENT_MUTANTS } from './client.ts'
+import { COPY_MUTANTS } from './copy.ts'
 import { DATE_MUTANTS } from './dates.ts'
 import { FEED_MUTANTS } from './feed.ts'
 import { FILE_MUTANTS } from './files.ts'
@@ -59,6 +60,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...UNDO_MUTANTS,
   ...SNAPSHOT_MUTANTS,
   ...CLIENT_MUTANTS,
+  ...COPY_MUTANTS,
   ...FEED_MUTANTS,
   ...FILE_MUTANTS,
   ...ROUTING_MUTANTS,

@@ -1,0 +1,80 @@
+import type { Mutant } from './mutant.ts'
+
+const COPY = 'test/simulation/copy/copy.test.ts'
+
+export const COPY_MUTANTS: readonly Mutant[] = [
+  {
+    id: 'M7160',
+    detectedBy: COPY,
+    description: 'a step does not check the cursor',
+    edits: [
+      {
+        file: 'src/layers/copy/target.ts',
+        from: "[{ type: 'revision', key: this.#key, revision: this.#revision }]",
+        to: '[]'
+      }
+    ]
+  },
+  {
+    id: 'M7161',
+    detectedBy: COPY,
+    description: 'a copy accepts the cursor of another cluster',
+    edits: [
+      { file: 'src/layers/copy/target.ts', from: 'cluster !== this.#source.cluster', to: 'false' }
+    ]
+  },
+  {
+    id: 'M7162',
+    detectedBy: COPY,
+    description: 'a copy accepts a target with other data',
+    edits: [
+      {
+        file: 'src/layers/copy/target.ts',
+        from: 'if (key !== undefined) await',
+        to: 'if (false) await'
+      }
+    ]
+  },
+  {
+    id: 'M7163',
+    detectedBy: COPY,
+    description: 'a copy counts as complete as soon as its scan ends',
+    edits: [{ file: 'src/layers/copy/copier.ts', from: '(await this.#readRange()).now', to: '0' }]
+  },
+  {
+    id: 'M7164',
+    detectedBy: COPY,
+    description: 'a piece of a stamp counts as a complete state',
+    edits: [
+      { file: 'src/layers/copy/copier.ts', from: '{ written, completeAt }', to: '{ written }' }
+    ]
+  },
+  {
+    id: 'M7165',
+    detectedBy: COPY,
+    description: 'an empty source empties the target after a gap',
+    edits: [
+      { file: 'src/layers/copy/copier.ts', from: '!(await this.#from.firstKey())', to: 'false' }
+    ]
+  },
+  {
+    id: 'M7166',
+    detectedBy: COPY,
+    description: 'a first copy with keep omits the keys that only the history has',
+    edits: [{ file: 'src/layers/copy/copier.ts', from: 'Math.min(oldest, now)', to: 'now' }]
+  },
+  {
+    id: 'M7167',
+    detectedBy: COPY,
+    description: 'a copy omits a put that ends a lease',
+    edits: [{ file: 'src/layers/copy/steps.ts', from: ' && !details.endsLease', to: '' }]
+  },
+  {
+    id: 'M7168',
+    detectedBy: COPY,
+    description: 'a copy loses the type of a counter',
+    edits: [
+      { file: 'src/layers/copy/updates.ts', from: 'return isCounter ?', to: 'return false ?' }
+    ]
+  }
+]
