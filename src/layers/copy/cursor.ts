@@ -38,16 +38,19 @@ export const encodeCursor = (cursor: Cursor): Uint8Array =>
 
 /** Returns undefined for any other value. */
 export function decodeCursor(value: Uint8Array): Cursor | undefined {
+  const { format, source, position } = Object(parseJson(value))
+  const { stamp, written, completeAt, scan = { at: 0, start: '' } } = Object(position)
+  const isValid =
+    format === FORMAT &&
+    [stamp, written, completeAt, scan?.at].every((n) => Number.isSafeInteger(n) && n >= 0) &&
+    [source?.cluster, source?.prefix, scan.start].every((text) => typeof text === 'string')
+  return isValid ? { source, position } : undefined
+}
+
+function parseJson(value: Uint8Array): unknown {
   try {
-    const { format, source, position } = Object(JSON.parse(new TextDecoder().decode(value)))
-    const { stamp, written, completeAt, scan = { at: 0, start: '' } } = Object(position)
-    const isValid =
-      format === FORMAT &&
-      [stamp, written, completeAt, scan?.at].every((n) => Number.isSafeInteger(n) && n >= 0) &&
-      [source?.cluster, source?.prefix, scan.start].every((text) => typeof text === 'string')
-    return isValid ? { source, position } : undefined
-  } catch (error) {
-    if (error instanceof SyntaxError) return undefined
-    throw error
+    return JSON.parse(new TextDecoder().decode(value))
+  } catch {
+    return undefined
   }
 }
