@@ -28,7 +28,7 @@ async function startSite(sandbox: NodeSandbox, name: string, permissions: string
   return { cluster, address, tokenFile, kv, [Symbol.asyncDispose]: () => kv.close() }
 }
 
-test('a copier without admin rights starts offline, sends later, and resumes after a kill', async () => {
+test('a copier without admin rights starts offline, and resumes after a kill', async () => {
   await using sandbox = new NodeSandbox()
   await using edge = await startSite(sandbox, 'edge', '--read out/')
   const permissions = '--read site/7/ --write site/7/ --read .copy/site/7/ --write .copy/site/7/'

@@ -91,6 +91,15 @@ test('the feed can begin with the current keys', async () => {
   ])
 })
 
+test('a put in the feed has its expiry time and attributes', async () => {
+  const next = await follow('changes?prefix=ada/counter')
+  await next()
+  await write({ increment: 'ada/counter', ttl: 3_600_000 })
+  const { data } = await next()
+  const expiresAt = expect.closeTo(data.time + 3_600_000, -4)
+  expect(data.events).toMatchObject([{ counter: true, expiresAt }])
+})
+
 test('a watch begins at a time, and reconnects to the same URL', async () => {
   const live = await follow('watch?key=ada/mode')
   await live()
