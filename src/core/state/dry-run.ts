@@ -1,8 +1,9 @@
 import type { DataOperation } from '../../base/protocol/key-operation.ts'
+import type { KeyRecord } from '../../base/protocol/key-record.ts'
 import type { AbortReason, KeyResult, Result } from '../../base/protocol/result.ts'
 import type { Part } from '../../base/protocol/transaction.ts'
 import type { Hold } from './intents.ts'
-import { type CommandContext, evaluateWrite, type KeyRecord, unlessExpired } from './keys.ts'
+import { type CommandContext, evaluateWrite, unlessExpired } from './keys.ts'
 import { keyText } from './row-keys.ts'
 
 export type Aborted = Result & { readonly type: 'aborted' }

@@ -3,22 +3,26 @@ import {
   type Attributes,
   COUNTER,
   encodeAttributes,
-  integerIn,
-  readAttributes
+  integerIn
 } from '../../base/protocol/attributes.ts'
-import { definedFields } from '../../base/protocol/backup/records.ts'
-import { ByteReader, Malformed } from '../../base/protocol/bytes.ts'
 import { type DataOperation, isWithinBounds, WRITES } from '../../base/protocol/key-operation.ts'
+import {
+  decodeRecord,
+  HAS_ATTRIBUTES,
+  HAS_EXPIRY,
+  HAS_LEASE,
+  HASH_BYTES,
+  RECORD_VERSION
+} from '../../base/protocol/key-record.ts'
 import type { SweepSections } from '../../base/protocol/redis/databases.ts'
-import type { PageChange, PagedFields } from '../../base/protocol/redis/pages.ts'
+import type { PagedFields } from '../../base/protocol/redis/pages.ts'
 import type { KeyResult, OutOfBounds } from '../../base/protocol/result.ts'
 import { stateSlab, transientSlab } from '../../base/protocol/slab.ts'
 import type { KeyCheck } from '../../base/protocol/transaction.ts'
 import { ExpiryIndex } from './expiry-index.ts'
 import { LeaseIndex } from './lease-index.ts'
-import { IS_LOST } from './lost-record.ts'
 import type { MultisetHash } from './multiset-hash.ts'
-import { HASH_BYTES, hasValidHash, recordHash, sealRecord } from './record-hash.ts'
+import { hasValidHash, recordHash, sealRecord } from './record-hash.ts'
 import type { SavedDatabases } from './redis/databases.ts'
 import { type FlushRecorder, RedisDatabases } from './redis/databases.ts'
 import { KeyCreations } from './redis/key-creations.ts'
@@ -34,24 +38,6 @@ import {
 } from './row-keys.ts'
 import type { RecordPart, Table } from './rows.ts'
 import { putVarint, varintLength } from './varints.ts'
-
-export interface KeyRecord {
-  /** A view into the stored record; must not be modified. */
-  readonly value: Uint8Array
-  /** The revision of the last write, taken from the group's counter. */
-  readonly revision: number
-  /** The revision at which the key was created. */
-  readonly created: number
-  /** The group time (Unix ms) from which the key counts as absent. */
-  readonly expiresAt?: number
-  readonly attributes?: Attributes
-  /** The fencing token of the lock grant with which the key ends. */
-  readonly lease?: number
-  /**
-   * The page changes to store together with this record. Absent in a record read from the table.
-   */
-  readonly pages?: readonly PageChange[]
-}
 
 export interface CommandPosition {
   readonly index: number
@@ -70,11 +56,6 @@ type WriteEffect =
   | { readonly result: KeyResult; readonly next: KeyRecord | undefined }
   | { readonly result: typeof ABSENT | typeof NOT_A_NUMBER | OutOfBounds; readonly next: 'same' }
 
-const RECORD_VERSION = 1
-const HAS_EXPIRY = 0x80
-const HAS_ATTRIBUTES = 0x40
-const HAS_LEASE = 0x20
-const FLAGS = HAS_EXPIRY | HAS_ATTRIBUTES | HAS_LEASE
 const SEALED_KINDS = [DATA_PREFIX, PAGE_PREFIX, CHUNK_PREFIX, BACKUP_PREFIX, HISTORY_PREFIX].map(
   ([kind]) => kind
 )
@@ -97,22 +78,6 @@ interface Content {
   readonly attributes?: Attributes | undefined
 }
 
-/** A change of one key. Listeners may keep its arrays, which are never modified. */
-export interface KeyChange {
-  /**
-   * The group's counter at the command that made the change; equal on all replicas. Watches resume
-   * from positions, not revisions: a transaction gets its revisions when it is prepared, so
-   * revisions are not in apply order.
-   */
-  readonly position: number
-  readonly rowKey: Uint8Array
-  /** The encoded new record, or undefined if the key was deleted or has expired. */
-  readonly record: Uint8Array | undefined
-  /** Increases with every change of the key. */
-  readonly revision: number
-  readonly expired: boolean
-}
-
 /**
  * Called for each change in apply order. The changes of one command are consecutive. With
  * `isCreated`, the key was absent, or its expiry was the previous change.
@@ -123,7 +88,12 @@ export type ChangeListener = (change: KeyChange, isCreated?: boolean) => void
 export interface ChangeRecorder extends PageRecorder, FlushRecorder {
   /** What it needs of the record before a change. */
   readonly copiedPart: RecordPart
-  recordKey(change: KeyChange, previous: Uint8Array | undefined, wasFlushed: boolean): void
+  recordKey(
+    change: KeyChange,
+    previous: Uint8Array | undefined,
+    wasFlushed: boolean,
+    isFlushed: boolean
+  ): void
 }
 
 export class Keys {
@@ -365,7 +335,11 @@ export class Keys {
       const mayBeFlushed = previous !== undefined && !flushed.isEmpty
       const wasFlushed =
         mayBeFlushed && flushed.has(changedKey(change), decodeRecord(previous).revision)
-      this.#history.recordKey(change, previous, wasFlushed)
+      const isFlushed =
+        !flushed.isEmpty &&
+        change.record !== undefined &&
+        flushed.has(changedKey(change), change.revision)
+      this.#history.recordKey(change, previous, wasFlushed, isFlushed)
     }
     this.listener?.(change, previous === undefined)
   }
@@ -411,29 +385,6 @@ export function encodeRecord(rowKey: Uint8Array, record: KeyRecord): Uint8Array 
   if (attributes !== undefined) bytes.set(extra, offset)
   bytes.set(value, offset + extra.length)
   return sealRecord(rowKey, bytes)
-}
-
-/** Throws Malformed. The value is a view into `bytes`. */
-export function decodeRecord(bytes: Uint8Array): KeyRecord {
-  const reader = new ByteReader(bytes)
-  reader.skip(HASH_BYTES)
-  const version = reader.u8()
-  if ((version & ~(FLAGS | IS_LOST)) !== RECORD_VERSION)
-    throw new Malformed('unknown record version')
-  const revision = reader.varint()
-  const created = reader.varint()
-  if ((version & FLAGS) === 0) {
-    return { value: reader.raw(reader.remaining), revision, created }
-  }
-  const expiresAt = version & HAS_EXPIRY ? reader.varint() : undefined
-  const lease = version & HAS_LEASE ? reader.varint() : undefined
-  const attributes = version & HAS_ATTRIBUTES ? readAttributes(reader) : undefined
-  const value = reader.raw(reader.remaining)
-  if (lease !== undefined)
-    return { revision, created, lease, ...definedFields({ value, expiresAt, attributes }) }
-  if (attributes === undefined) return { value, revision, created, expiresAt: expiresAt as number }
-  if (expiresAt === undefined) return { value, revision, created, attributes }
-  return { value, revision, created, expiresAt, attributes }
 }
 
 export function withoutValue(stored: Uint8Array): Uint8Array {

@@ -1,8 +1,9 @@
 import { equalBytes } from '../../base/protocol/bytes.ts'
+import type { KeyRecord } from '../../base/protocol/key-record.ts'
 import { LEASED_KEYS_MAX } from '../../base/protocol/limits.ts'
 import type { LockCheck } from '../../base/protocol/transaction.ts'
 import type { Hold, PreparedPart, PreparedParts } from './intents.ts'
-import type { CommandPosition, KeyRecord, Keys } from './keys.ts'
+import type { CommandPosition, Keys } from './keys.ts'
 import { keyText } from './row-keys.ts'
 
 type Write = Hold & { readonly type: 'write' }

@@ -1,14 +1,11 @@
+import { HASH_BYTES, IS_LOST } from '../../base/protocol/key-record.ts'
 import type { Quarantine } from './quarantine.ts'
-import { HASH_BYTES } from './record-hash.ts'
 import type { RecordPart } from './rows.ts'
 
 // The history and open backups copy the old record of a key that changes. If its value is lost,
 // they copy a placeholder, while an intact replica copies the record itself. Both have the same
 // length and begin with the same hash, and nothing else of a large copy enters a replicated hash.
 // So the replicas stay equal, and only a reader of the old value sees a difference.
-
-/** A flag in the version byte of a record. No stored key has it. */
-export const IS_LOST = 0x10
 
 /**
  * From this length on, a copy counts only by its hash. Such a copy ends its block of the history.

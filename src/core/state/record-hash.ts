@@ -1,9 +1,7 @@
 import { putU32, u32At } from '../../base/protocol/bytes.ts'
+import { HASH_BYTES } from '../../base/protocol/key-record.ts'
 import { stateSlab } from '../../base/protocol/slab.ts'
 import { hashItem, type ItemHash } from './multiset-hash.ts'
-
-/** Key records and pages start with a hash of their row key and their remaining bytes. */
-export const HASH_BYTES = 8
 
 /** Fills in the hash at the start of `bytes`, and returns `bytes`. */
 export function sealRecord(rowKey: Uint8Array, bytes: Uint8Array): Uint8Array {

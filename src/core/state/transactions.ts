@@ -3,6 +3,7 @@ import { probe } from '../../base/platform/code-probe.ts'
 import type { IdempotentTransaction } from '../../base/protocol/idempotency.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import { isSatisfied } from '../../base/protocol/key-checks.ts'
+import type { KeyRecord } from '../../base/protocol/key-record.ts'
 import type { LockName } from '../../base/protocol/lock.ts'
 import type { LockSet } from '../../base/protocol/lock-set.ts'
 import type { AbortReason, Decision, KeyResult, Result, Vote } from '../../base/protocol/result.ts'
@@ -26,13 +27,7 @@ import {
   type PreparedPart,
   PreparedParts
 } from './intents.ts'
-import {
-  type CommandContext,
-  type CommandPosition,
-  type KeyRecord,
-  type Keys,
-  partNeededBy
-} from './keys.ts'
+import { type CommandContext, type CommandPosition, type Keys, partNeededBy } from './keys.ts'
 import type { Leases } from './leases.ts'
 import type { LockedKey, Locks } from './locks.ts'
 import { MultisetHash } from './multiset-hash.ts'

@@ -1,11 +1,12 @@
 import { concatBytes, startsWith, utf8 } from '../../base/protocol/bytes.ts'
 import type { Failure } from '../../base/protocol/errors.ts'
+import type { KeyChange } from '../../base/protocol/key-record.ts'
 import { encodeJobIds, JOB_KEYS, JOB_POLL_MS } from '../../base/protocol/queue.ts'
 import { type ScanRequest, spanOfPrefix } from '../../base/protocol/scan.ts'
 import type { OnOutcome } from '../../client/routing/types.ts'
 import { ok, type Responder, rejected } from '../../core/replication/replies.ts'
 import type { LinkTimes } from '../../core/replication/time/link-times.ts'
-import { changedKey, type KeyChange } from '../../core/state/keys.ts'
+import { changedKey } from '../../core/state/keys.ts'
 import { keyText } from '../../core/state/row-keys.ts'
 import type { StateMachine } from '../../core/state/state-machine.ts'
 

@@ -6,6 +6,7 @@ import {
   type Version
 } from '../../../base/protocol/backup/query.ts'
 import { compareBytes, concatBytes } from '../../../base/protocol/bytes.ts'
+import { decodeRecord, HASH_BYTES } from '../../../base/protocol/key-record.ts'
 import { pageSetBytes } from '../../../base/protocol/redis/pages.ts'
 import { keyAfter, spanOfPrefix } from '../../../base/protocol/scan.ts'
 import type { Backups } from '../../state/backup/backups.ts'
@@ -15,9 +16,7 @@ import {
   originalKey,
   type SavedRow
 } from '../../state/backup/rows.ts'
-import { decodeRecord } from '../../state/keys.ts'
 import { isPlaceholder } from '../../state/lost-record.ts'
-import { HASH_BYTES } from '../../state/record-hash.ts'
 import { pageSpan } from '../../state/redis/pages.ts'
 import { DATA_PREFIX, dataKey, dataSpan, PAGE_PREFIX, userKeyOf } from '../../state/row-keys.ts'
 import type { RangePage } from '../../storage/cache/range-read.ts'

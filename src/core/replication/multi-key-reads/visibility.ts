@@ -1,6 +1,6 @@
+import type { KeyRecord } from '../../../base/protocol/key-record.ts'
 import type { Consistency } from '../../../base/protocol/request.ts'
 import type { ScanEntry, ScanRequest } from '../../../base/protocol/scan.ts'
-import type { KeyRecord } from '../../state/keys.ts'
 import { FlushedKeys } from '../../state/redis/databases.ts'
 import type { ReadView } from '../partition/read-view.ts'
 import type { Replica } from '../replica.ts'

@@ -1,10 +1,10 @@
 import { unreachable } from '../../../base/platform/assert.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
+import type { KeyRecord } from '../../../base/protocol/key-record.ts'
 import { encodeRead } from '../../../base/protocol/read.ts'
 import { encodePosition } from '../../../base/protocol/watch.ts'
 import type { Index } from '../../raft/types.ts'
 import { runUnlessDamaged } from '../../state/damage.ts'
-import type { KeyRecord } from '../../state/keys.ts'
 import type { HeldRequest } from '../partition/held-requests.ts'
 import { lossRejection } from '../partition/lost-rows.ts'
 import {

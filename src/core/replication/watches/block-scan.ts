@@ -1,6 +1,6 @@
+import type { Change, RecordedKey } from '../../../base/protocol/history-block.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
 import type { WatchedChange, WatchQuery } from '../../../base/protocol/watch.ts'
-import type { Change, RecordedKey } from '../../state/history/changes.ts'
 import type { PartitionHistory } from '../../state/history/partition-history.ts'
 import { type Budget, PageContents } from './page-contents.ts'
 

@@ -1,3 +1,5 @@
+import type { RecordedKey } from '../../../base/protocol/history-block.ts'
+import { decodeRecord, type KeyRecord } from '../../../base/protocol/key-record.ts'
 import {
   bytesOfChange,
   type ChangeDetails,
@@ -7,8 +9,7 @@ import {
   type WatchedRecord,
   type WatchQuery
 } from '../../../base/protocol/watch.ts'
-import type { RecordedKey } from '../../state/history/changes.ts'
-import { changedKey, changedRecord, decodeRecord, type KeyRecord } from '../../state/keys.ts'
+import { changedKey, changedRecord } from '../../state/keys.ts'
 import { isPlaceholder } from '../../state/lost-record.ts'
 import type { StampedChange } from './recent-changes.ts'
 

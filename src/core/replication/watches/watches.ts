@@ -3,6 +3,7 @@ import { probe } from '../../../base/platform/code-probe.ts'
 import { TurnLimiter } from '../../../base/platform/turn-limiter.ts'
 import type { Failure } from '../../../base/protocol/errors.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
+import type { KeyChange } from '../../../base/protocol/key-record.ts'
 import { COMMAND_BYTES_MAX, LARGE_WRITE_BYTES } from '../../../base/protocol/limits.ts'
 import { ONLY_THIS_REQUEST } from '../../../base/protocol/rejection-reason.ts'
 import type { KeySpan } from '../../../base/protocol/scan.ts'
@@ -17,7 +18,7 @@ import {
   type WatchPage,
   type WatchQuery
 } from '../../../base/protocol/watch.ts'
-import { changedKey, type KeyChange } from '../../state/keys.ts'
+import { changedKey } from '../../state/keys.ts'
 import type { StateMachine } from '../../state/state-machine.ts'
 import { IntervalTree } from '../../storage/cache/interval-tree.ts'
 import type { Replica } from '../replica.ts'

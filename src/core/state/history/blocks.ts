@@ -1,40 +1,11 @@
-import { ByteReader, ByteWriter, Malformed } from '../../../base/protocol/bytes.ts'
-import {
-  type Boundary,
-  readBoundary,
-  writeBoundary
-} from '../../../base/protocol/history-operation.ts'
+import { ByteWriter } from '../../../base/protocol/bytes.ts'
+import type { PageDifference, RecordedKey } from '../../../base/protocol/history-block.ts'
+import { decodeBlock, FLAG } from '../../../base/protocol/history-block.ts'
+import { type Boundary, writeBoundary } from '../../../base/protocol/history-operation.ts'
+import type { KeyChange } from '../../../base/protocol/key-record.ts'
 import type { Section } from '../../../base/protocol/redis/databases.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
-import type { KeyChange } from '../keys.ts'
-import { HASH_BYTES } from '../record-hash.ts'
 import type { PartitionStamps } from '../stamps.ts'
-import type { Change, HistoryBlock, RecordedFlush, RecordedKey, RecordedPage } from './changes.ts'
-import type { PageDifference } from './page-difference.ts'
-
-/*
- * Layout of a block: hash 2 × u32 · boundary · closed stamp · changes. A change begins with by how
- * much its entry's stamp exceeds the highest so far · by how much its own is below that · flags u8.
- * Then follow
- *
- * - for a key: position, ordinal, revision · row key · [record before] · [record after] · [origin]
- * - for a page: row key · [bytes before] · [bytes after] · [lengths of the two kept ranges]
- * - for a flush: section · [floor before] · [floor after]
- */
-
-const FLAG = {
-  before: 1,
-  after: 2,
-  expired: 4,
-  flushed: 8,
-  /** Only for a page. */
-  kept: 16,
-  /** Only for a key. It needs cluster version 5. */
-  origin: 16,
-  page: 32,
-  flush: 64,
-  all: 127
-}
 
 /**
  * A block ends with the change that takes it to this size. Smaller blocks need more rows, and
@@ -101,10 +72,11 @@ const presence = (before: unknown, after: unknown): number =>
 export function writeKey(
   writer: ByteWriter,
   { position, revision, rowKey, record, expired }: KeyChange,
-  recorded: Pick<RecordedKey, 'ordinal' | 'previous' | 'wasFlushed' | 'origin'>
+  recorded: Pick<RecordedKey, 'ordinal' | 'previous' | 'wasFlushed' | 'isHidden' | 'origin'>
 ): void {
-  const { ordinal, previous, wasFlushed, origin } = recorded
-  const cause = (expired ? FLAG.expired : 0) | (wasFlushed ? FLAG.flushed : 0)
+  const { ordinal, previous, wasFlushed, isHidden, origin } = recorded
+  const cause =
+    (expired ? FLAG.expired : 0) | (wasFlushed ? FLAG.flushed : 0) | (isHidden ? FLAG.hidden : 0)
   writer.u8(presence(previous, record) | cause | (origin === undefined ? 0 : FLAG.origin))
   writer.varint(position).varint(ordinal).varint(revision).bytes(rowKey)
   if (previous !== undefined) writer.bytes(previous)
@@ -131,66 +103,4 @@ export function writeFlush(
   writer.u8(FLAG.flush | presence(before, after)).varint(section)
   if (before !== undefined) writer.varint(before)
   if (after !== undefined) writer.varint(after)
-}
-
-/** Throws Malformed. */
-export const startOfBlock = (row: Uint8Array): Boundary =>
-  readBoundary(new ByteReader(row.subarray(HASH_BYTES)))
-
-/** Throws Malformed. The changes have views into `row`. */
-export function decodeBlock(row: Uint8Array): HistoryBlock {
-  const reader = new ByteReader(row.subarray(HASH_BYTES))
-  const start = readBoundary(reader)
-  let { stamp, position } = start
-  const closed = reader.varint()
-  const changes: Change[] = []
-  while (reader.remaining > 0) {
-    stamp += reader.varint()
-    const own = stamp - reader.varint()
-    if (own < 0 || !Number.isSafeInteger(stamp))
-      throw new Malformed('a change has an invalid stamp')
-    const flags = reader.flags(FLAG.all)
-    const read = flags & FLAG.flush ? readFlush : flags & FLAG.page ? readPage : readKey
-    const change = read(reader, flags, own)
-    if (change.type === 'key') position = change.position
-    changes.push(change)
-  }
-  return { start, changes, bytes: row.length, closed, stamp, position }
-}
-
-function readKey(reader: ByteReader, flags: number, stamp: Stamp): RecordedKey {
-  return {
-    type: 'key',
-    stamp,
-    position: reader.varint(),
-    ordinal: reader.varint(),
-    revision: reader.varint(),
-    rowKey: reader.bytes(),
-    previous: flags & FLAG.before ? reader.bytes() : undefined,
-    record: flags & FLAG.after ? reader.bytes() : undefined,
-    ...(flags & FLAG.origin ? { origin: reader.varint() } : {}),
-    expired: (flags & FLAG.expired) !== 0,
-    wasFlushed: (flags & FLAG.flushed) !== 0
-  }
-}
-
-function readPage(reader: ByteReader, flags: number, stamp: Stamp): RecordedPage {
-  return {
-    type: 'page',
-    stamp,
-    rowKey: reader.bytes(),
-    before: flags & FLAG.before ? reader.bytes() : undefined,
-    after: flags & FLAG.after ? reader.bytes() : undefined,
-    kept: flags & FLAG.kept ? { before: reader.varint(), after: reader.varint() } : undefined
-  }
-}
-
-function readFlush(reader: ByteReader, flags: number, stamp: Stamp): RecordedFlush {
-  return {
-    type: 'flush',
-    stamp,
-    section: reader.varint(),
-    before: flags & FLAG.before ? reader.varint() : undefined,
-    after: flags & FLAG.after ? reader.varint() : undefined
-  }
 }

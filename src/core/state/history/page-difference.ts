@@ -1,14 +1,6 @@
+import { HASH_BYTES } from '../../../base/protocol/key-record.ts'
 import { type PageChange, splicedParts, withoutKept } from '../../../base/protocol/redis/pages.ts'
-import { HASH_BYTES, sealedRow } from '../record-hash.ts'
-
-/** Both versions of a row of a page set, without the ranges that they share. */
-export interface PageDifference {
-  readonly rowKey: Uint8Array
-  /** Undefined if the row is absent. */
-  readonly before: Uint8Array | undefined
-  readonly after: Uint8Array | undefined
-  readonly kept: PageChange['kept']
-}
+import { sealedRow } from '../record-hash.ts'
 
 type OptionalRow = Uint8Array | undefined
 

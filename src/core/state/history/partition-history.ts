@@ -3,31 +3,25 @@ import { firstIndex } from '../../../base/platform/binary-search.ts'
 import type { ByteWriter } from '../../../base/protocol/bytes.ts'
 import type { HistoryVersion } from '../../../base/protocol/cluster-map.ts'
 import type { Command } from '../../../base/protocol/command.ts'
+import type { HistoryBlock, PageDifference } from '../../../base/protocol/history-block.ts'
+import { decodeBlock, headOfBlock } from '../../../base/protocol/history-block.ts'
 import type { Boundary, HistoryOperation } from '../../../base/protocol/history-operation.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
+import type { KeyChange } from '../../../base/protocol/key-record.ts'
+import { HASH_BYTES } from '../../../base/protocol/key-record.ts'
 import { type Origin, originOf, SINGLE_COMMAND } from '../../../base/protocol/origin.ts'
 import type { Section } from '../../../base/protocol/redis/databases.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
 import { StateDamaged } from '../damage.ts'
-import type { ChangeRecorder, KeyChange } from '../keys.ts'
+import type { ChangeRecorder } from '../keys.ts'
 import type { EntryBody } from '../log-entry.ts'
 import { isLargeCopy } from '../lost-record.ts'
 import { hashItem, type ItemHash, MultisetHash } from '../multiset-hash.ts'
-import { HASH_BYTES, recordHash, sealRecord } from '../record-hash.ts'
+import { recordHash, sealRecord } from '../record-hash.ts'
 import { blockKey, HISTORY_PREFIX } from '../row-keys.ts'
 import type { RecordPart, Table } from '../rows.ts'
 import type { PartitionStamps } from '../stamps.ts'
-import {
-  BLOCK_BYTES,
-  decodeBlock,
-  OpenBlock,
-  startOfBlock,
-  writeFlush,
-  writeKey,
-  writePage
-} from './blocks.ts'
-import type { HistoryBlock } from './changes.ts'
-import type { PageDifference } from './page-difference.ts'
+import { BLOCK_BYTES, OpenBlock, writeFlush, writeKey, writePage } from './blocks.ts'
 import {
   decodeHead,
   emptyHead,
@@ -160,11 +154,11 @@ export class PartitionHistory implements ChangeRecorder {
     const { first, open } = this.#head
     if (block === first.block) return first
     if (block >= this.openBlock) return block === this.openBlock ? open.start : open.end
-    return this.#starts.get(block) ?? this.#remember(startOfBlock(this.#rowOf(block)))
+    return this.#starts.get(block) ?? this.#remember(headOfBlock(this.rowOf(block)).start)
   }
 
   read(block: number): HistoryBlock {
-    return decodeBlock(this.#rowOf(block))
+    return decodeBlock(this.rowOf(block))
   }
 
   beginEntry(body: Pick<EntryBody, 'recordsOrigins' | 'recordsLostValues'>): void {
@@ -181,13 +175,21 @@ export class PartitionHistory implements ChangeRecorder {
     this.#origin = commits ? originOf(command) : SINGLE_COMMAND
   }
 
-  recordKey(change: KeyChange, previous: Uint8Array | undefined, wasFlushed: boolean): void {
+  recordKey(
+    change: KeyChange,
+    previous: Uint8Array | undefined,
+    wasFlushed: boolean,
+    isFlushed = false
+  ): void {
     const writer = this.#beginChange()
     const head = this.#head
     head.ordinal = change.position === head.open.position ? head.ordinal + 1 : 0
     head.open.position = change.position
     const start = head.open.length
-    writeKey(writer, change, { ordinal: head.ordinal, previous, wasFlushed, origin: this.#origin })
+    const origin = this.#origin
+    // Like the origin, this flag needs an entry of cluster version 5.
+    const isHidden = isFlushed && origin !== undefined
+    writeKey(writer, change, { ordinal: head.ordinal, previous, wasFlushed, isHidden, origin })
     if (this.copiedPart !== 'copy' || !previous || !isLargeCopy(previous)) return this.#endChange()
     // Hash only the first bytes of the large old value. A replica that has lost the value records a
     // placeholder, which begins with the same bytes, and both must get the same hash.
@@ -300,7 +302,8 @@ export class PartitionHistory implements ChangeRecorder {
     if (this.#head.open.length >= BLOCK_BYTES) this.seal()
   }
 
-  #rowOf(block: number): Uint8Array {
+  /** The stored bytes of a block, which must not be modified. */
+  rowOf(block: number): Uint8Array {
     assert(block >= this.firstBlock && block < this.endBlock, 'a block is outside the history')
     if (block === this.openBlock) return this.#head.open.bytes
     const rowKey = blockKey(block)

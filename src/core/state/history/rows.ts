@@ -1,14 +1,16 @@
 import { ByteReader, ByteWriter, Malformed } from '../../../base/protocol/bytes.ts'
 import type { HistoryVersion } from '../../../base/protocol/cluster-map.ts'
+import { decodeBlock } from '../../../base/protocol/history-block.ts'
 import {
   type Boundary,
   readBoundary,
   writeBoundary
 } from '../../../base/protocol/history-operation.ts'
+import { HASH_BYTES } from '../../../base/protocol/key-record.ts'
 import { hashItem, type ItemHash, MultisetHash, readMultisetHash } from '../multiset-hash.ts'
-import { HASH_BYTES, hasValidHash, recordHash, sealRecord } from '../record-hash.ts'
+import { hasValidHash, recordHash, sealRecord } from '../record-hash.ts'
 import { blockKey, HISTORY_PREFIX, isBlockKey } from '../row-keys.ts'
-import { decodeBlock, OpenBlock } from './blocks.ts'
+import { OpenBlock } from './blocks.ts'
 
 /** All of a history but its sealed blocks. It is stored in one row, with each flush. */
 export interface HistoryHead {

@@ -1,5 +1,7 @@
 import { ByteReader, equalBytes, Malformed } from '../../../base/protocol/bytes.ts'
+import type { PageDifference } from '../../../base/protocol/history-block.ts'
 import { hex } from '../../../base/protocol/ids.ts'
+import { HASH_BYTES } from '../../../base/protocol/key-record.ts'
 import type { SweepPages } from '../../../base/protocol/redis/operations.ts'
 import {
   type PageChange,
@@ -8,9 +10,9 @@ import {
   splicedParts
 } from '../../../base/protocol/redis/pages.ts'
 import { stateSlab } from '../../../base/protocol/slab.ts'
-import { differenceOf, type PageDifference } from '../history/page-difference.ts'
+import { differenceOf } from '../history/page-difference.ts'
 import type { MultisetHash } from '../multiset-hash.ts'
-import { HASH_BYTES, hasValidHash, recordHash, sealedRow } from '../record-hash.ts'
+import { hasValidHash, recordHash, sealedRow } from '../record-hash.ts'
 import { PAGE_PREFIX, UNREFERENCED_PREFIX } from '../row-keys.ts'
 import type { Table } from '../rows.ts'
 

@@ -1,11 +1,12 @@
 import type { Timers } from '../../../base/platform/clock.ts'
+import { decodeRecord, type KeyRecord } from '../../../base/protocol/key-record.ts'
 import { hasExpiryHeader, prefixOfSection } from '../../../base/protocol/redis/databases.ts'
 import { spanOfPrefix } from '../../../base/protocol/scan.ts'
 import type { NodeReplicas } from '../../../core/replication/node-replicas.ts'
 import type { ReadView } from '../../../core/replication/partition/read-view.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
 import { runUnlessDamaged } from '../../../core/state/damage.ts'
-import { decodeRecord, hasShortHeader, type KeyRecord } from '../../../core/state/keys.ts'
+import { hasShortHeader } from '../../../core/state/keys.ts'
 import { dataSpan, userKeyOf } from '../../../core/state/row-keys.ts'
 
 export interface SearchDeps {

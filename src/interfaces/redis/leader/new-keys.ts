@@ -1,3 +1,4 @@
+import type { KeyChange } from '../../../base/protocol/key-record.ts'
 import {
   prefixOfSection,
   SECTIONS,
@@ -11,7 +12,7 @@ import type { ByteString } from '../../../client/redis/reply.ts'
 import { isObstacle, type ReadView } from '../../../core/replication/partition/read-view.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
 import { ok, type Responder } from '../../../core/replication/replies.ts'
-import { changedKey, type KeyChange, unlessExpired } from '../../../core/state/keys.ts'
+import { changedKey, unlessExpired } from '../../../core/state/keys.ts'
 
 type NewKeysQuery = Extract<Query, { readonly type: 'new-keys' }>
 

@@ -1,3 +1,4 @@
+import type { KeyRecord } from '../../../base/protocol/key-record.ts'
 import { KEY_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import { toBytes } from '../../../client/redis/byte-string.ts'
 import { ELSEWHERE } from '../../../client/redis/call.ts'
@@ -6,7 +7,7 @@ import { isObstacle, type ReadView } from '../../../core/replication/partition/r
 import type { Replica } from '../../../core/replication/replica.ts'
 import { ok, type ReplyContent, type Responder } from '../../../core/replication/replies.ts'
 import { runUnlessDamaged } from '../../../core/state/damage.ts'
-import { type KeyRecord, unlessExpired } from '../../../core/state/keys.ts'
+import { unlessExpired } from '../../../core/state/keys.ts'
 import type { Evaluation } from '../evaluation/evaluation.ts'
 import { ABSENT_KEY, encodeFetchedRows, type FetchedKey } from '../evaluation/fetched-rows.ts'
 import { BATCH_CALLS_MAX, Batch, outcomesOf, wantsLookups } from './batch.ts'

@@ -1,14 +1,10 @@
 import { equalBytes, utf8Text } from '../../../base/protocol/bytes.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
+import type { KeyChange, KeyRecord } from '../../../base/protocol/key-record.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
 import type { Index } from '../../../core/raft/types.ts'
 import type { PartitionHistory } from '../../../core/state/history/partition-history.ts'
-import {
-  changedKey,
-  changedRecord,
-  type KeyChange,
-  type KeyRecord
-} from '../../../core/state/keys.ts'
+import { changedKey, changedRecord } from '../../../core/state/keys.ts'
 import { loadSavedState } from '../../../core/state/meta.ts'
 import type { FlushedKeys } from '../../../core/state/redis/databases.ts'
 import { DATA_PREFIX, PAGE_PREFIX } from '../../../core/state/row-keys.ts'

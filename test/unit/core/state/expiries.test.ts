@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../../src/base/protocol/bytes.ts'
+import { decodeRecord } from '../../../../src/base/protocol/key-record.ts'
 import { IntegrityCheck } from '../../../../src/core/state/integrity-check.ts'
-import { decodeRecord } from '../../../../src/core/state/keys.ts'
 import { DATA_PREFIX, EXPIRY_PREFIX, readExpiryKey } from '../../../../src/core/state/row-keys.ts'
 import { StateMachine } from '../../../../src/core/state/state-machine.ts'
 import { Simulator } from '../../../../src/testing/simulation/simulator.ts'

@@ -1,7 +1,8 @@
 import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../../src/base/protocol/bytes.ts'
 import { encodeCommand, type Operation } from '../../../../src/base/protocol/command.ts'
-import { changedKey, changedRecord, type KeyChange } from '../../../../src/core/state/keys.ts'
+import type { KeyChange } from '../../../../src/base/protocol/key-record.ts'
+import { changedKey, changedRecord } from '../../../../src/core/state/keys.ts'
 import { encodeBody } from '../../../../src/core/state/log-entry.ts'
 import { Runner } from '../../../support/state/fixture.ts'
 

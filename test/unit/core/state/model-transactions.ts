@@ -1,9 +1,9 @@
 import type { Command, Operation } from '../../../../src/base/protocol/command.ts'
 import { hex } from '../../../../src/base/protocol/ids.ts'
 import type { DataOperation } from '../../../../src/base/protocol/key-operation.ts'
+import type { KeyRecord } from '../../../../src/base/protocol/key-record.ts'
 import type { AbortReason, KeyResult, Result, Vote } from '../../../../src/base/protocol/result.ts'
 import type { Check, TransactionId, Work } from '../../../../src/base/protocol/transaction.ts'
-import type { KeyRecord } from '../../../../src/core/state/keys.ts'
 import type { ApplyResult } from '../../../../src/core/state/state-machine.ts'
 
 /** Omits the identity of the blocker, which is not part of the state. */

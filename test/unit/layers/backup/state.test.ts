@@ -5,6 +5,7 @@ import type { BackupRecord } from '../../../../src/base/protocol/backup/records.
 import { utf8, utf8Text } from '../../../../src/base/protocol/bytes.ts'
 import type { Operation } from '../../../../src/base/protocol/command.ts'
 import { decodeCommand } from '../../../../src/base/protocol/command.ts'
+import { HASH_BYTES } from '../../../../src/base/protocol/key-record.ts'
 import { pageDifference } from '../../../../src/base/protocol/redis/pages.ts'
 import { spanOfPrefix } from '../../../../src/base/protocol/scan.ts'
 import { HeldRequests } from '../../../../src/core/replication/partition/held-requests.ts'
@@ -12,7 +13,6 @@ import { leaderCommand } from '../../../../src/core/replication/replies.ts'
 import { WritePause } from '../../../../src/core/replication/writes/write-pause.ts'
 import { BACKUP_LIMITS } from '../../../../src/core/state/backup/backups.ts'
 import type { OpenBackup } from '../../../../src/core/state/backup/rows.ts'
-import { HASH_BYTES } from '../../../../src/core/state/record-hash.ts'
 import { pageSpan } from '../../../../src/core/state/redis/pages.ts'
 import {
   A,

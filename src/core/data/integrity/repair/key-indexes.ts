@@ -1,8 +1,8 @@
 import type { Coroutine } from '../../../../base/platform/coroutine.ts'
+import type { KeyRecord } from '../../../../base/protocol/key-record.ts'
+import { HASH_BYTES } from '../../../../base/protocol/key-record.ts'
 import { keyAfter } from '../../../../base/protocol/scan.ts'
-import type { KeyRecord } from '../../../state/keys.ts'
 import { decodeLeasedKeys } from '../../../state/lease-index.ts'
-import { HASH_BYTES } from '../../../state/record-hash.ts'
 import { isOwnerRow, pageSetOfRow } from '../../../state/redis/pages.ts'
 import {
   EXPIRY_PREFIX,

@@ -1,7 +1,7 @@
 import type { Coroutine } from '../../../../base/platform/coroutine.ts'
+import { HASH_BYTES } from '../../../../base/protocol/key-record.ts'
 import { encodeMeta, type Meta } from '../../../state/meta.ts'
 import { MultisetHash } from '../../../state/multiset-hash.ts'
-import { HASH_BYTES } from '../../../state/record-hash.ts'
 import { ownerRowOf } from '../../../state/redis/pages.ts'
 import { META_KEY } from '../../../state/row-keys.ts'
 import type { FlushedRows } from '../../../storage/cache/flushed-rows.ts'

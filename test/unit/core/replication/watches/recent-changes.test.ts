@@ -1,8 +1,8 @@
 import { crc32 } from 'node:zlib'
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
+import type { KeyChange } from '../../../../../src/base/protocol/key-record.ts'
 import { RecentChanges } from '../../../../../src/core/replication/watches/recent-changes.ts'
-import type { KeyChange } from '../../../../../src/core/state/keys.ts'
 
 const change = (position: number, key = 'ka') => {
   const record = new Uint8Array(100)
