@@ -54,7 +54,11 @@ export const SUBFOLDERS: Readonly<Record<string, Order>> = {
     ['node.ts'],
     ['metrics']
   ],
-  layers: [['aedes', 'cbor', 'files', 'queue', 'tables', 'tokens'], ['backup', 'react'], ['copy']],
+  layers: [
+    ['aedes', 'cbor', 'files', 'queue', 'tables', 'tokens'],
+    ['backup', 'react'],
+    ['copy', 'standby']
+  ],
   interfaces: [['inspection', 'queues', 'redis'], ['backend'], ['http'], ['s3'], ['console']],
   testing: [['simulation']]
 }

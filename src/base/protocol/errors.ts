@@ -163,6 +163,8 @@ export interface Failure {
   readonly counter?: { readonly key: string; readonly value: number; readonly expiresIn?: number }
   /** With `overloaded`: how long to wait before a retry. */
   readonly retryAfterMs?: number
+  /** With `unavailable`: the cluster is a standby. */
+  readonly isReadOnly?: true
   /** The request is safe to resend whatever its outcome, for example with an idempotency key. */
   readonly repeatable?: true
 }

@@ -1,6 +1,10 @@
 import { ByteReader, Malformed } from './bytes.ts'
-import { readBoundary } from './history-operation.ts'
-import { HASH_BYTES } from './key-record.ts'
+import { type Boundary, readBoundary } from './history-operation.ts'
+import { HASH_BYTES, type KeyChange } from './key-record.ts'
+import type { Origin } from './origin.ts'
+import type { Section } from './redis/databases.ts'
+import type { PageChange } from './redis/pages.ts'
+import type { Stamp } from './stamp.ts'
 
 export type Change = RecordedKey | RecordedPage | RecordedFlush
 

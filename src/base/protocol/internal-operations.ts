@@ -22,6 +22,7 @@ import type { Codecs } from './operation-codec.ts'
 import type { FlushSections, SweepSections } from './redis/databases.ts'
 import { SECTION_CODECS } from './redis/databases.ts'
 import { EVALUATION_CODECS, type EvaluationOperation } from './redis/operations.ts'
+import { SEAL_CODEC, type SealStep } from './seal.ts'
 import { COMMIT_STEP_CODECS, type CommitStep } from './transaction.ts'
 
 /** Only nodes and the command line send these, so the browser build omits their codecs. */
@@ -47,6 +48,7 @@ export type InternalOperation =
   | ClusterOperation
   | BackupOperation
   | BarrierStep
+  | SealStep
   | LogOperation
   | HistoryOperation
 
@@ -63,6 +65,7 @@ export const INTERNAL_CODECS: Codecs<InternalOperation> = {
   ...SECTION_CODECS,
   ...BACKUP_CODECS,
   barrier: BARRIER_CODEC,
+  seal: SEAL_CODEC,
   history: HISTORY_CODEC,
   sweep: SWEEP_CODEC,
   'change-cluster': CLUSTER_CODEC,

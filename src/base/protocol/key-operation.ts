@@ -1,5 +1,6 @@
 import { readContentEncoding } from './attributes.ts'
 import { type ByteReader, ByteWriter, Malformed } from './bytes.ts'
+import { type CopiedFields, readCopiedFields, writeCopiedFields } from './copied-put.ts'
 import { KEY_BYTES_MAX, SWEEP_BATCH_MAX, VALUE_BYTES_MAX } from './limits.ts'
 import { type Codec, type Codecs, UnionCodec } from './operation-codec.ts'
 import {
@@ -20,6 +21,8 @@ export type DataOperation =
       readonly contentEncoding?: string
       /** Set if a Redis command wrote the value. The other optional fields must then be absent. */
       readonly paged?: PagedFields
+      /** Set, together with `paged`, if a copier writes the value. */
+      readonly copied?: CopiedFields
     }
   | { readonly type: 'delete'; readonly key: Uint8Array; readonly ifRevision?: number }
   | {
@@ -83,6 +86,8 @@ const PUT = 1
 const ENCODED_PUT = 34
 /** The tag of a put with PagedFields, which follow its key and value. */
 const PAGED_PUT = 67
+/** The same with CopiedFields, which precede the key. */
+const COPIED_PUT = 114
 
 const INCREMENT = 3
 /** The tag of an increment that may have a TTL, and is followed by its bounds. */
@@ -101,6 +106,11 @@ export interface SweepOperation {
 
 type Put = DataOperation & { readonly type: 'put' }
 
+export type CopiedPut = Put & Required<Pick<Put, 'paged' | 'copied'>>
+
+export const isCopiedPut = (write: DataOperation): write is CopiedPut =>
+  write.type === 'put' && write.copied !== undefined
+
 interface Options {
   readonly ifRevision?: number
   readonly ttlMs?: number
@@ -108,9 +118,9 @@ interface Options {
 
 export const DATA_CODECS: Codecs<DataOperation> = {
   put: {
-    tags: [PUT, ENCODED_PUT, PAGED_PUT],
-    tagOf({ paged, contentEncoding }) {
-      if (paged !== undefined) return PAGED_PUT
+    tags: [PUT, ENCODED_PUT, PAGED_PUT, COPIED_PUT],
+    tagOf({ paged, copied, contentEncoding }) {
+      if (paged !== undefined) return copied === undefined ? PAGED_PUT : COPIED_PUT
       return contentEncoding === undefined ? PUT : ENCODED_PUT
     },
     size({ key, value, contentEncoding, paged }) {
@@ -118,7 +128,8 @@ export const DATA_CODECS: Codecs<DataOperation> = {
       return key.length + value.length + (contentEncoding?.length ?? 0) + pages + 16
     },
     write(writer, put) {
-      const { key, value, contentEncoding, paged } = put
+      const { key, value, contentEncoding, paged, copied } = put
+      if (copied !== undefined) writeCopiedFields(writer, copied)
       if (paged !== undefined) return writePagedFields(writer.bytes(key).bytes(value), paged)
       if (contentEncoding !== undefined) writer.text(contentEncoding)
       writeOptions(writer, put).bytes(key).bytes(value)
@@ -126,6 +137,11 @@ export const DATA_CODECS: Codecs<DataOperation> = {
     read(reader, tag) {
       if (tag === PUT) return readPut(reader)
       if (tag === PAGED_PUT) return { ...readBarePut(reader), paged: readPagedFields(reader) }
+      if (tag === COPIED_PUT) {
+        const copied = readCopiedFields(reader)
+        const { key, value } = readBarePut(reader)
+        return { type: 'put', key, value, paged: readPagedFields(reader), copied }
+      }
       const contentEncoding = readContentEncoding(reader)
       return { ...readPut(reader), contentEncoding }
     }

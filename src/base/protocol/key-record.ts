@@ -1,6 +1,7 @@
-import { readAttributes } from './attributes.ts'
+import { type Attributes, readAttributes } from './attributes.ts'
 import { definedFields } from './backup/records.ts'
 import { ByteReader, Malformed } from './bytes.ts'
+import type { PageChange } from './redis/pages.ts'
 
 // The stored record of a key, which copiers also find in the history.
 

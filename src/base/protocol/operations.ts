@@ -133,6 +133,7 @@ export const OPERATIONS = {
   restore: { ...CLIENT, since: 2 },
   // The writes that wait for a barrier must not keep it from being renewed or lowered.
   barrier: { ...DECISION, since: BARRIERS_SINCE, sender: 'client' },
+  seal: { ...DECISION, since: BARRIERS_SINCE, sender: 'client' },
 
   evaluate: { ...CLIENT, since: 2, traffic: 'writes' },
   'store-batch': { ...ADMITTED, since: 2 },

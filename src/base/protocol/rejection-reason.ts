@@ -8,6 +8,11 @@ export type RejectionReason =
   | 'partition-overloaded'
   /** The session of a blocked Redis command has expired. The router does not own that session. */
   | 'session-expired'
+  /** The partition belongs to a standby. */
+  | 'sealed'
+
+/** The `waitMs` of a sealed partition. No other `unavailable` without an applied index has one. */
+export const SEALED_RETRY_MS = 100
 
 /**
  * The applied index for an `overloaded` that concerns only its own request. Clients take it for
@@ -20,10 +25,11 @@ export const ONLY_THIS_REQUEST = 1
  * rejection has an applied index only if the state of a partition caused it.
  */
 export function rejectionReasonOf(
-  reply: Pick<Reply, 'code' | 'applied'>
+  reply: Pick<Reply, 'code' | 'applied'> & Partial<Pick<Reply, 'waitMs'>>
 ): RejectionReason | undefined {
   const isFromPartition = reply.applied > 0
   if (reply.code === 'overloaded')
     return isFromPartition ? 'partition-overloaded' : 'node-overloaded'
+  if (reply.code === 'unavailable' && !isFromPartition && reply.waitMs) return 'sealed'
   return reply.code === 'unavailable' && isFromPartition ? 'session-expired' : undefined
 }

@@ -8,6 +8,7 @@ import type {
 import type { BackupQuery } from '../../base/protocol/backup/query.ts'
 import type { BarrierStep } from '../../base/protocol/barrier.ts'
 import { spanOfPrefix } from '../../base/protocol/scan.ts'
+import type { SealStep } from '../../base/protocol/seal.ts'
 import type { Action, Need } from './permissions.ts'
 import { scannedPartitionsOf } from './rate-limits.ts'
 
@@ -26,7 +27,11 @@ export const RECORD_BACKUP: Action = {
  * needs `admin`, because it raises the revisions of all keys.
  */
 export function backupAction(
-  request: Exclude<BackupOperation, PurgeBackup | RewindBackup> | BackupQuery | BarrierStep
+  request:
+    | Exclude<BackupOperation, PurgeBackup | RewindBackup>
+    | BackupQuery
+    | BarrierStep
+    | SealStep
 ): Action {
   switch (request.type) {
     case 'backup':
@@ -47,6 +52,8 @@ export function backupAction(
       return readAction('snapshot read', request)
     case 'sources':
       return { call: 'watch', category: 'other', needs: [] }
+    case 'seal':
+      return { call: 'standby', category: 'epoch' in request ? 'change' : 'other', needs: [ADMIN] }
     case 'begin-restore':
       return {
         call: 'restore',

@@ -17,6 +17,7 @@ import type { Request } from '../../base/protocol/request.ts'
 import { REQUESTS, type RequestKind, type RequestKindWith } from '../../base/protocol/request.ts'
 import { decodeScan, type KeySpan, spanOfPrefix } from '../../base/protocol/scan.ts'
 import { decodePageRequests } from '../../base/protocol/scan-batch.ts'
+import { isSealBarrier } from '../../base/protocol/seal.ts'
 import type { WorkCheck } from '../../base/protocol/transaction.ts'
 import { decodeWatchQuery } from '../../base/protocol/watch.ts'
 import type { FencedChange } from '../../client/operations/transactions/fenced-write.ts'
@@ -48,8 +49,12 @@ export function actionOfRequest({ kind, body }: Pick<Request, 'kind' | 'body'>):
       return getAction(body)
     case 'get-many':
       return getManyAction(decodeKeys(body))
-    case 'mutate':
-      return actionOfCommand(decodeCommand(body).operation)
+    case 'mutate': {
+      const { operation, barrier } = decodeCommand(body)
+      const action = actionOfCommand(operation)
+      const passesSeal = barrier !== undefined && isSealBarrier(barrier)
+      return passesSeal ? { ...action, needs: [...ADMIN, ...action.needs] } : action
+    }
     case 'scan':
       return scanAction(decodeScan(body))
     case 'scans':
@@ -260,7 +265,8 @@ function batchAction(batch: Uint8Array): Action {
  * whether the node responds.
  */
 function pollAction(query: Uint8Array): Action {
-  const { span, positions } = decodeWatchQuery(query)
+  const { span, positions, history } = decodeWatchQuery(query)
+  if (history?.blocks) return { call: 'read history', category: 'read', needs: ADMIN }
   return positions.length === 0
     ? { call: 'watch', category: 'other', needs: [] }
     : rangeAction('watch', span)
@@ -376,7 +382,8 @@ function detailsOf(change: PolicyChange): Readonly<Record<string, unknown>> {
       return { joining: change.needsApproval ? 'approved' : 'open' }
     case 'cluster admit':
       return { node: change.node, admitted: change.isAdmitted }
-    case 'user import': {
+    case 'user import':
+    case 'user mirror': {
       const { users, roles } = change.policy
       return { users: users.map(({ name }) => name), roles: roles.map(({ name }) => name) }
     }

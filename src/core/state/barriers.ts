@@ -7,6 +7,7 @@ import { decodeChunk } from '../../base/protocol/redis/chunks.ts'
 import { prefixOfSection } from '../../base/protocol/redis/databases.ts'
 import type { Result } from '../../base/protocol/result.ts'
 import { type KeySpan, spanOfPrefix } from '../../base/protocol/scan.ts'
+import { barrierOfSeal, isSealBarrier, isSealedEpoch, type Seal } from '../../base/protocol/seal.ts'
 import { isRangeCheck, type Work } from '../../base/protocol/transaction.ts'
 import type { BackupRows, Barrier } from './backup/rows.ts'
 import type { Blocked, Transactions } from './transactions.ts'
@@ -40,6 +41,8 @@ const NONE = [] as const
  *
  * A barrier whose lease has run out ends with the first command that it would have stopped. So a
  * holder that was merely slow goes on, unless somebody has written meanwhile.
+ *
+ * A seal takes the place of all barriers. It has no lease, and also stops locks and expiry.
  */
 export class Barriers {
   readonly #rows: BackupRows
@@ -56,6 +59,24 @@ export class Barriers {
     return this.#rows.registry.barriers
   }
 
+  get seal(): Seal {
+    return this.#rows.registry.seal
+  }
+
+  set seal(seal: Seal) {
+    this.#rows.registry.seal = seal
+    this.#save(NONE)
+  }
+
+  get isSealed(): boolean {
+    return isSealedEpoch(this.seal.epoch)
+  }
+
+  /** Whether the partition is sealed, and the command would change it without being a copier's. */
+  isSealedAgainst({ operation, barrier }: Command): boolean {
+    return this.isSealed && barrier !== barrierOfSeal(this.seal.epoch) && changesData(operation)
+  }
+
   /** A barrier that would stop the access at the group time `time`. */
   blockerOf(access: KeyAccess, time: number): Barrier | undefined {
     return this.#inTheWay(access.barrier, keysUsedBy(access)).find((one) => time < one.expiresAt)
@@ -67,9 +88,12 @@ export class Barriers {
    */
   admit(command: Command, transactions: Transactions, work?: Work): Result | 'waits' | undefined {
     const { operation, barrier: own } = command
-    if (own === undefined && this.all.length === 0) return undefined
+    if (own === undefined && this.all.length === 0 && !this.isSealed) return undefined
     // A repeated step of two-phase commit gets the answer of the first.
     if (transactions.part(command) ?? transactions.record(command)) return undefined
+    if (this.isSealedAgainst(command)) return waitsAtBarrier(operation) ? 'waits' : GUARDED
+    if (this.isSealed) return undefined
+    if (own !== undefined && isSealBarrier(own)) return FENCED
     const used = keysUsedBy({ operation, work })
     if (used.keys.length + used.spans.length === 0) return undefined
     if (own !== undefined && !this.all.some(({ id }) => id === own)) {
@@ -135,6 +159,27 @@ export class Barriers {
 export function waitsAtBarrier(operation: Operation): boolean {
   const isBatch = operation.type === 'store-batch' || operation.type === 'store-chunks'
   return !isBatch && !('work' in operation)
+}
+
+/** Whether the operation writes a key, or grants or extends a lock. */
+function changesData(operation: Operation): boolean {
+  switch (operation.type) {
+    case 'acquire':
+      return !operation.isInternal
+    case 'renew':
+      return operation.entries.some(({ isInternal }) => !isInternal)
+    case 'barrier':
+      return operation.step === 'raise'
+    case 'store-batch':
+      return operation.writes.length > 0
+    case 'begin-restore':
+    case 'restore':
+    case 'store-chunks':
+    case 'flush-sections':
+      return true
+    default:
+      return partsOf(operation).some(({ writes }) => writes.length > 0)
+  }
 }
 
 const beginsBeforeEnd = ({ start }: KeySpan, { end }: KeySpan): boolean =>

@@ -1,9 +1,17 @@
-import type { DataOperation } from '../../base/protocol/key-operation.ts'
+import { type CopiedPut, isCopiedPut } from '../../base/protocol/key-operation.ts'
 import type { KeyRecord } from '../../base/protocol/key-record.ts'
 import type { AbortReason, KeyResult, Result } from '../../base/protocol/result.ts'
 import type { Part } from '../../base/protocol/transaction.ts'
 import type { Hold } from './intents.ts'
-import { type CommandContext, evaluateWrite, unlessExpired } from './keys.ts'
+import {
+  type CommandContext,
+  evaluateWrite,
+  type Keys,
+  partNeededBy,
+  successor,
+  unlessExpired,
+  type WriteEffect
+} from './keys.ts'
 import { keyText } from './row-keys.ts'
 
 export type Aborted = Result & { readonly type: 'aborted' }
@@ -19,18 +27,26 @@ interface TentativeWrites {
 /** Evaluates `writes` without applying them. Each write sees the effects of the earlier ones. */
 export function dryRun(
   { group, writes }: Pick<Part, 'group' | 'writes'>,
-  read: (write: DataOperation) => KeyRecord | undefined,
+  keys: Pick<Keys, 'read' | 'stored'>,
   context: CommandContext
 ): TentativeWrites | Aborted {
   const written = new Map<string, Hold & { readonly type: 'write' }>()
   const results: KeyResult[] = []
+  let lastNumber = context.number
   for (const operation of writes) {
     const { key } = operation
     const name = keyText(key)
     const before = written.get(name)
     const current =
-      before === undefined ? read(operation) : visibleRecord(before.next, context.time)
-    const { result, next } = evaluateWrite(operation, current, context)
+      before === undefined
+        ? keys.read(key, context.time, partNeededBy(operation))
+        : visibleRecord(before.next, context.time)
+    const isCopy = isCopiedPut(operation)
+    while (isCopy && lastNumber < context.number + operation.copied.rank)
+      lastNumber = context.nextNumber()
+    const { result, next } = isCopy
+      ? evaluateCopy(operation, current, keys, context)
+      : evaluateWrite(operation, current, context)
     if (next === 'same') {
       if (result.type === 'out-of-bounds')
         return aborted({ ...result, group, index: results.length })
@@ -40,6 +56,25 @@ export function dryRun(
     written.set(name, { type: 'write', key, next })
   }
   return { results, written }
+}
+
+function evaluateCopy(
+  { value, paged, copied }: CopiedPut,
+  current: KeyRecord | undefined,
+  keys: Pick<Keys, 'stored'>,
+  { number }: CommandContext
+): WriteEffect {
+  const { pagesFrom, rank } = copied
+  const pageSet = pagesFrom ? keys.stored(pagesFrom)?.attributes?.pageSet : paged.pageSet
+  if (pagesFrom && !pageSet) return { result: { type: 'absent' }, next: 'same' }
+  const isSkipped = copied.revision > (current?.revision ?? 0) && copied.revision < number
+  const revision = isSkipped ? copied.revision : number + rank
+  const attributes = pageSet === undefined ? copied.attributes : { pageSet }
+  const next = successor(current, { value, attributes }, revision, paged.expiresAt)
+  return {
+    result: { type: 'written', revision },
+    next: pageSet ? { ...next, pages: paged.pages } : next
+  }
 }
 
 /** Hides a record that the same transaction wrote with a TTL of 0, since it expires at once. */

@@ -12,6 +12,8 @@ import {
   HAS_EXPIRY,
   HAS_LEASE,
   HASH_BYTES,
+  type KeyChange,
+  type KeyRecord,
   RECORD_VERSION
 } from '../../base/protocol/key-record.ts'
 import type { SweepSections } from '../../base/protocol/redis/databases.ts'
@@ -52,7 +54,7 @@ export interface CommandContext extends CommandPosition {
 }
 
 /** A write's result and new record. `next` is undefined for a delete and 'same' for a no-op. */
-type WriteEffect =
+export type WriteEffect =
   | { readonly result: KeyResult; readonly next: KeyRecord | undefined }
   | { readonly result: typeof ABSENT | typeof NOT_A_NUMBER | OutOfBounds; readonly next: 'same' }
 
@@ -504,7 +506,7 @@ function pagedSuccessor(
   return pages.length === 0 ? next : { ...next, pages }
 }
 
-function successor(
+export function successor(
   current: KeyRecord | undefined,
   { value, attributes }: Content,
   revision: number,

@@ -5,8 +5,11 @@ import type { Operation } from '../../base/protocol/command.ts'
 import { SWEEP_BATCH_MAX } from '../../base/protocol/limits.ts'
 import type { LockOperation } from '../../base/protocol/lock.ts'
 import type { Result } from '../../base/protocol/result.ts'
+import { spanOfPrefix } from '../../base/protocol/scan.ts'
+import type { SealStep } from '../../base/protocol/seal.ts'
 import type { Backups } from './backup/backups.ts'
 import type { Restores } from './backup/restores.ts'
+import type { Barriers } from './barriers.ts'
 import { RECORDED_BYTES_MAX } from './history/entry-limit.ts'
 import type { PartitionHistory } from './history/partition-history.ts'
 import type { CommandContext, CommandPosition, Keys } from './keys.ts'
@@ -34,6 +37,7 @@ export type ExpiryOperation = Extract<
 export interface Parts {
   readonly backups: Backups
   readonly restores: Restores
+  readonly barriers: Barriers
   readonly history: PartitionHistory
   readonly stamps: PartitionStamps
   readonly keys: Keys
@@ -81,10 +85,12 @@ export function runExpiry(
 
 /** Deletes the keys that have expired. Keys held by a transaction are left for a later sweep. */
 function sweepKeys(
-  { keys, transactions, history }: Parts,
+  { keys, transactions, history, barriers }: Parts,
   swept: readonly Uint8Array[],
   context: CommandPosition
 ): void {
+  // A renewal may be on its way from the source, and brings no pages.
+  if (barriers.isSealed) return keys.expiries.schedule(context.time)
   const recordedBytesMax = history.recordedBytes + RECORDED_BYTES_MAX
   for (const key of swept) {
     if (history.recordedBytes >= recordedBytesMax) return keys.expiries.schedule(context.time)
@@ -98,7 +104,7 @@ function sweepKeys(
 
 export function runBackup(
   parts: Parts,
-  operation: Exclude<BackupOperation, ExpiryOperation>,
+  operation: Exclude<BackupOperation, ExpiryOperation> | SealStep,
   context: CommandContext
 ): Result | Blocked {
   switch (operation.type) {
@@ -106,11 +112,33 @@ export function runBackup(
       return parts.backups.run(operation, parts, context)
     case 'begin-restore':
       return parts.restores.begin(operation, context)
+    case 'seal':
+      return runSeal(parts, operation, context)
     case 'restore':
       return parts.restores.write(operation, context)
     default:
       return unreachable(operation)
   }
+}
+
+function runSeal(
+  { barriers, restores, locks, transactions }: Parts,
+  { epoch, promotion }: SealStep,
+  context: CommandContext
+): Result | Blocked {
+  const { seal } = barriers
+  if (epoch < seal.epoch) return { type: 'absent' }
+  if (epoch > seal.epoch) {
+    barriers.seal = { epoch, promotion: promotion ?? seal.promotion }
+    restores.raiseCounter(promotion?.counter ?? 0)
+  }
+  if (!barriers.isSealed) return DONE
+  // No lock may pass to a waiter any more. The last one leaves first, which grants nothing.
+  const waiters = [...locks.entries()].filter(([, { token }]) => token === 0)
+  for (const [lock, { ticket }] of waiters.sort(([, a], [, b]) => b.ticket - a.ticket))
+    locks.leave(lock, ticket, context)
+  const by = transactions.writerIn([spanOfPrefix(new Uint8Array(0))])
+  return by === undefined ? DONE : { by }
 }
 
 /** A release is blocked while a prepared transaction needs the lock. */

@@ -3,11 +3,13 @@ import {
   encodePolicy,
   IDENTITY_KEYS_MAX,
   isExpired,
+  merged,
   POLICY_BYTES_MAX,
   type Policy,
   policyOf,
   type User,
-  unusedAdmissions
+  unusedAdmissions,
+  withImported
 } from '../../base/protocol/access/policy.ts'
 import { decodePolicyChange, type PolicyChange } from '../../base/protocol/access/policy-change.ts'
 import { equalBytes, Malformed } from '../../base/protocol/bytes.ts'
@@ -46,7 +48,8 @@ export function applyPolicyChange(map: ClusterMap, encoded: Uint8Array): Cluster
     const size = `users and roles would have ${policy.length} bytes`
     return `too_large: ${size}; the maximum is ${POLICY_BYTES_MAX}`
   }
-  return equalBytes(policy, encodePolicy(before)) ? map : { ...map, policy }
+  if (!equalBytes(policy, encodePolicy(before))) return { ...map, policy }
+  return change.type === 'user mirror' ? { ...map } : map
 }
 
 function changedPolicy(policy: Policy, change: PolicyChange, map: ClusterMap): Policy | string {
@@ -72,6 +75,9 @@ function changedPolicy(policy: Policy, change: PolicyChange, map: ClusterMap): P
       return refuseMissing('user', users, change) ?? { ...policy, users: without(users, change) }
     case 'user import':
       return withImported(policy, change.policy)
+    case 'user mirror':
+      if (change.epoch !== map.epoch) return 'conflict: the cluster map has changed'
+      return withImported({ ...policy, roles: [], users: [] }, change.policy)
     case 'auth enable':
       return refuseEnabling(policy, map, change.now) ?? { ...policy, isEnabled: true }
     case 'auth disable':
@@ -154,16 +160,6 @@ function withUserFields(policy: Policy, named: Named, fields: Partial<User>): Po
   return refuseMissing('user', users, named) ?? { ...policy, users }
 }
 
-function withImported(policy: Policy, { identityKeys, roles, users }: Policy): Policy {
-  const isNew = (key: Uint8Array) => !policy.identityKeys.some((own) => equalBytes(own, key))
-  return {
-    ...policy,
-    identityKeys: [...policy.identityKeys, ...identityKeys.filter(isNew)],
-    roles: merged(policy.roles, roles),
-    users: merged(policy.users, users)
-  }
-}
-
 function adminsOf({ roles, users }: Policy): readonly User[] {
   const adminRoles = new Set(roles.filter(({ admin }) => admin).map(({ name }) => name))
   return users.filter((user) => user.roles.some((role) => adminRoles.has(role)))
@@ -184,12 +180,6 @@ function refuseExisting(
 function refuseMissing(kind: string, items: readonly Named[], { name }: Named): string | undefined {
   if (items.some((item) => item.name === name)) return undefined
   return `not_found: there is no ${kind} ${name}; see "keymesh ${kind} list"`
-}
-
-/** Merges both lists and sorts by name. An added item replaces the item of the same name. */
-function merged<T extends Named>(items: readonly T[], added: readonly T[]): readonly T[] {
-  const byName = new Map([...items, ...added].map((item) => [item.name, item]))
-  return [...byName.values()].sort((a, b) => (a.name < b.name ? -1 : 1))
 }
 
 const without = <T extends Named>(items: readonly T[], { name }: Named): readonly T[] =>

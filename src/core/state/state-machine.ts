@@ -413,8 +413,9 @@ export class StateMachine {
   }
 
   get #parts(): Parts {
-    const { backups, restores, history, stamps, locks, leases, transactions } = this
-    return { backups, restores, history, stamps, keys: this.#keys, locks, leases, transactions }
+    const { backups, restores, barriers, history, stamps, locks, leases, transactions } = this
+    const keys = this.#keys
+    return { backups, restores, barriers, history, stamps, keys, locks, leases, transactions }
   }
 
   #advance(index: Index, term: Term): void {

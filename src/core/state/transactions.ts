@@ -503,11 +503,7 @@ export class Transactions {
     // Overwriting an expired key takes two revisions: one for the expiry and one for the write.
     const own = overwritesExpired ? { ...context, number: context.nextNumber() } : context
     // No transaction holds a written key, or it would have blocked this one.
-    const tentative = dryRun(
-      { group: this.#group, writes },
-      (write) => this.#keys.read(write.key, context.time, partNeededBy(write)),
-      own
-    )
+    const tentative = dryRun({ group: this.#group, writes }, this.#keys, own)
     if ('why' in tentative) return tentative
     const { results, written } = tentative
     if (checks.length === 0) return { results, holds: [...written.values()] }

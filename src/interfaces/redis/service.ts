@@ -292,6 +292,7 @@ function evaluationDeps(node: RedisDeps, { measure, workers }: RedisPlatform): L
     replyBytesMax: node.replyBytesMax,
     scriptMsMax: node.scriptMsMax,
     clockOffsetMs: node.clockOffsetMs,
+    isSealed: (group) => node.nodeReplicas.get(group)?.state.barriers.isSealed ?? false,
     isDiskLow: node.isDiskLow,
     requests: node.requests,
     spaceProblem: node.spaceProblem,

@@ -1,4 +1,4 @@
-import type { BackupRecord } from '../../base/protocol/backup/records.ts'
+import type { BackupRecord, Content } from '../../base/protocol/backup/records.ts'
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import { clockOffsetOf, shiftedExpiry } from '../../base/protocol/dates.ts'
 import type { BackupHeader } from './file-format.ts'
@@ -17,15 +17,8 @@ export function inClusterTimeOf(
   const byMs = (header.clockOffsetMs ?? 0) - clockOffsetOf(target)
   // Its own cluster time is exact, even if the clocks were wrong when the backup was made.
   if (byMs === 0 || header.cluster === target.clusterId) return source
-  const shift = <T extends BackupRecord>(record: T): T => {
-    if (record.type !== 'put') return record
-    const { expiresAt, attributes, value } = record
-    return {
-      ...record,
-      value: attributes?.pageSet === undefined ? value : shiftHead(value, byMs),
-      expiresAt: expiresAt === undefined ? undefined : shiftedExpiry(expiresAt, byMs)
-    }
-  }
+  const shift = <T extends BackupRecord>(record: T): T =>
+    record.type === 'put' ? shiftedContent(record as T & Content, byMs, shiftHead) : record
   return {
     markers: () => source.markers(),
     scan: (span) => mapBatches(source.scan(span), (records) => records.map(shift)),
@@ -33,5 +26,18 @@ export function inClusterTimeOf(
       for await (const put of source.puts(prefix)) yield shift(put)
     },
     get: (key) => source.get(key).then((put) => put && shift(put))
+  }
+}
+
+export function shiftedContent<T extends Content>(
+  content: T,
+  byMs: number,
+  shiftHead: (head: Uint8Array, byMs: number) => Uint8Array
+): T {
+  const { expiresAt, attributes, value } = content
+  return {
+    ...content,
+    value: attributes?.pageSet === undefined ? value : shiftHead(value, byMs),
+    expiresAt: expiresAt === undefined ? undefined : shiftedExpiry(expiresAt, byMs)
   }
 }

@@ -1,6 +1,10 @@
 import type { Content } from '../../base/protocol/backup/records.ts'
 import { equalBytes } from '../../base/protocol/bytes.ts'
-import { PART_OPERATIONS_MAX, TRANSACTION_BYTES_MAX } from '../../base/protocol/limits.ts'
+import {
+  PART_OPERATIONS_MAX,
+  TRANSACTION_BYTES_MAX,
+  TRANSACTION_GROUPS_MAX
+} from '../../base/protocol/limits.ts'
 import type { Section } from '../../base/protocol/redis/databases.ts'
 import { NO_PAGES, type PageChange, pageChangesSize } from '../../base/protocol/redis/pages.ts'
 import type { SourceMoment } from '../../base/protocol/standby.ts'
@@ -78,7 +82,10 @@ function joined(first: StepWrite | undefined, second: StepWrite): StepWrite {
 }
 
 /** Writes a collection in parts, each of which adds pages to the one before. */
-export async function* withPages(write: StepWrite, all: Batches<PageChange>): Batches<StepWrite> {
+export async function* withPages(
+  write: StepWrite,
+  all: Batches<PageChange> | Iterable<readonly PageChange[]>
+): Batches<StepWrite> {
   yield [{ ...write, pages: NO_PAGES }]
   for await (const pages of all) yield [{ ...write, pagesFrom: write.key, pages }]
 }
@@ -135,3 +142,9 @@ export async function* joinSteps(steps: AsyncIterable<Step>): AsyncGenerator<Ste
 }
 
 export const byRevision = (a: StepWrite, b: StepWrite): number => a.revision - b.revision
+
+/** In a very large cluster, the limit on a transaction's partitions comes first. */
+export const transactionSizeOf = (partitions: number): Size =>
+  partitions <= TRANSACTION_GROUPS_MAX
+    ? TRANSACTION_SIZE
+    : { ...TRANSACTION_SIZE, writes: TRANSACTION_GROUPS_MAX - 1 }

@@ -41,6 +41,11 @@ export type PolicyChange =
   | { readonly type: 'user token'; readonly name: string; readonly token: StoredToken }
   /** Adds the users, roles and identity keys of `policy`, replacing those of the same name. */
   | { readonly type: 'user import'; readonly policy: Policy }
+  /**
+   * Like `user import`, but removes all other users and roles. It is refused unless the cluster map
+   * has `epoch`, and always raises that, so that no earlier change of this type can follow it.
+   */
+  | { readonly type: 'user mirror'; readonly policy: Policy; readonly epoch: number }
   /** `now` (Unix ms) is used to check that an admin has a token that has not expired. */
   | { readonly type: 'auth enable'; readonly now: number }
   | { readonly type: 'auth disable' }
@@ -62,14 +67,18 @@ const TYPES: readonly PolicyChange['type'][] = [
   'auth disable',
   'listen',
   'cluster joining',
-  'cluster admit'
+  'cluster admit',
+  'user mirror'
 ]
 
 /** Added to the type of a change in format 2, so that older readers reject it. */
 const FORMAT_2 = 0x80
 
 /** The cluster version that an encoded change requires. */
-export const policyChangeSince = ([type = 0]: Uint8Array): number => (type < FORMAT_2 ? 2 : 4)
+export function policyChangeSince([type = 0]: Uint8Array): number {
+  if (TYPES[type % FORMAT_2] === 'user mirror') return 5
+  return type < FORMAT_2 ? 2 : 4
+}
 
 function formatOf(change: PolicyChange): PolicyFormat {
   if (change.type === 'cluster joining' || change.type === 'cluster admit') return 2
@@ -104,6 +113,9 @@ export function encodePolicyChange(change: PolicyChange): Uint8Array {
       break
     case 'user import':
       writer.bytes(encodePolicy(change.policy))
+      break
+    case 'user mirror':
+      writer.bytes(encodePolicy(change.policy)).varint(change.epoch)
       break
     case 'auth enable':
       writer.varint(change.now)
@@ -158,6 +170,8 @@ function readFields(
       return { type, name: readName(reader), token: readToken(reader, format) }
     case 'user import':
       return { type, policy: decodePolicy(reader.bytes(POLICY_BYTES_MAX)) }
+    case 'user mirror':
+      return { type, policy: decodePolicy(reader.bytes(POLICY_BYTES_MAX)), epoch: reader.varint() }
     case 'auth enable':
       return { type, now: reader.varint() }
     case 'auth disable':

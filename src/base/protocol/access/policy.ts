@@ -1,4 +1,4 @@
-import { ByteReader, ByteWriter, Malformed } from '../bytes.ts'
+import { ByteReader, ByteWriter, equalBytes, Malformed } from '../bytes.ts'
 import { ADDRESS_BYTES_MAX, ADDRESSES_MAX, type ClusterMap, ID_BYTES_MAX } from '../cluster-map.ts'
 import type { NodeId } from '../ids.ts'
 import { KEY_BYTES_MAX } from '../limits.ts'
@@ -236,4 +236,24 @@ export function readList<T>(
   max = reader.remaining
 ): readonly T[] {
   return reader.list(max, read)
+}
+
+/** Adds users, roles and identity keys. They replace those of the same name. */
+export function withImported(policy: Policy, { identityKeys, roles, users }: Policy): Policy {
+  const isNew = (key: Uint8Array) => !policy.identityKeys.some((own) => equalBytes(own, key))
+  return {
+    ...policy,
+    identityKeys: [...policy.identityKeys, ...identityKeys.filter(isNew)],
+    roles: merged(policy.roles, roles),
+    users: merged(policy.users, users)
+  }
+}
+
+/** Merges both lists and sorts by name. An added item replaces the item of the same name. */
+export function merged<T extends { readonly name: string }>(
+  items: readonly T[],
+  added: readonly T[]
+): readonly T[] {
+  const byName = new Map([...items, ...added].map((item) => [item.name, item]))
+  return [...byName.values()].sort((a, b) => (a.name < b.name ? -1 : 1))
 }

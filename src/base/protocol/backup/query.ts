@@ -3,6 +3,7 @@ import { ByteReader, ByteWriter, Malformed } from '../bytes.ts'
 import { type ClusterId, readSession, writeSession } from '../ids.ts'
 import { readKey } from '../key-operation.ts'
 import { SCAN_BYTES_MAX, SCAN_ENTRIES_MAX } from '../limits.ts'
+import { readSeal, type Seal, writeSeal } from '../seal.ts'
 import type { Stamp } from '../stamp.ts'
 import { type BackupRef, readBackupRef, writeBackupRef } from './operation.ts'
 import { type Content, readContent, writeContent } from './records.ts'
@@ -49,6 +50,7 @@ export type BackupQuery =
   | KeysQuery
   /** Lists the clusters whose backups were restored. */
   | { readonly type: 'sources' }
+  | { readonly type: 'seal' }
 
 /** The state of one partition at the moment when a backup began. */
 export interface Cut {
@@ -95,13 +97,14 @@ export type BackupReply =
     }
   | { readonly type: 'sources'; readonly clusters: readonly ClusterId[] }
   | { readonly type: 'closed' }
+  | ({ readonly type: 'seal'; readonly counter: number } & Seal)
   /** Answers every query for a backup that has yet to reverse this many blocks of the history. */
   | { readonly type: 'rewinding'; readonly blocks: number }
 
 export const QUERY_KEYS_MAX = 128
 
-const QUERIES = ['cut', 'rows', 'sources', 'close', 'scan', 'keys'] as const
-const REPLIES = ['cut', 'rows', 'sources', 'closed', 'rewinding'] as const
+const QUERIES = ['cut', 'rows', 'sources', 'close', 'scan', 'keys', 'seal'] as const
+const REPLIES = ['cut', 'rows', 'sources', 'closed', 'rewinding', 'seal'] as const
 const HAS_STORED = 1
 const HAS_INTENT = 2
 const HAS_NEXT = 4
@@ -109,9 +112,11 @@ const HAS_NEXT = 4
 /** Whether an encoded query needs no more than the first cluster version with backups. */
 export const isPlainQuery = ([type = 0]: Uint8Array): boolean => type <= QUERIES.indexOf('sources')
 
+export const isSealQuery = ([type]: Uint8Array): boolean => type === QUERIES.indexOf('seal')
+
 export function encodeBackupQuery(query: BackupQuery): Uint8Array {
   const writer = new ByteWriter().u8(QUERIES.indexOf(query.type))
-  if (query.type !== 'sources') writeBackupRef(writer, query)
+  if ('id' in query) writeBackupRef(writer, query)
   if (query.type === 'close') writer.varint(query.stamp)
   if (query.type === 'rows' || query.type === 'scan') writeRowsQuery(writer, query)
   if (query.type === 'keys') {
@@ -124,7 +129,7 @@ export function encodeBackupQuery(query: BackupQuery): Uint8Array {
 /** Throws Malformed. */
 export function decodeBackupQuery(bytes: Uint8Array): BackupQuery {
   return decodeTyped(bytes, QUERIES, (type, reader): BackupQuery => {
-    if (type === 'sources') return { type }
+    if (type === 'sources' || type === 'seal') return { type }
     const ref = readBackupRef(reader)
     switch (type) {
       case 'cut':
@@ -178,6 +183,8 @@ export function encodeBackupReply(reply: BackupReply, capacity?: number): Uint8A
   } else if (reply.type === 'cut') {
     writer.varint(reply.position).varint(reply.settledUpTo).varint(reply.time).varint(reply.keys)
     for (const transaction of reply.committed) writer.text(transaction)
+  } else if (reply.type === 'seal') {
+    writeSeal(writer.varint(reply.counter), reply)
   } else if (reply.type === 'rewinding') {
     writer.varint(reply.blocks)
   } else if (reply.type === 'rows') {
@@ -192,6 +199,7 @@ export function encodeBackupReply(reply: BackupReply, capacity?: number): Uint8A
 export function decodeBackupReply(bytes: Uint8Array): BackupReply {
   return decodeTyped(bytes, REPLIES, (type, reader): BackupReply => {
     if (type === 'closed') return { type }
+    if (type === 'seal') return { type, counter: reader.varint(), ...readSeal(reader) }
     if (type === 'rewinding') return { type, blocks: reader.varint() }
     if (type === 'sources') return { type, clusters: readToEnd(reader, readSession) }
     if (type === 'rows') {

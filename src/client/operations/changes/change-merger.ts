@@ -22,6 +22,11 @@ const ROUND_MS_PER_GROUP = 1 / 64
 /** Longer than a node holds an idle poll. */
 const STALLED_MS = 3_000
 
+export type BlockDecoder = (
+  group: GroupId,
+  pieces: readonly WatchedChange[]
+) => readonly WatchedChange[]
+
 export interface MergeSpec
   extends Pick<WatchSpec, 'span' | 'timeoutMs' | 'preferredNode' | 'sendPoll'> {
   readonly groups: readonly GroupId[]
@@ -33,6 +38,8 @@ export interface MergeSpec
   readonly previous?: boolean
   /** See `HistoryQuery`. */
   readonly details?: boolean
+  /** Reads the history's blocks. Makes what turns their pieces into the changes above `since`. */
+  readonly newDecoder?: (since: Stamp) => BlockDecoder
   /** How far to read ahead of the consumer. */
   readonly bufferBytes?: number
 }
@@ -148,20 +155,21 @@ export class ChangeMerger {
   #readFrom(since: Stamp): void {
     const { groups, previous = true, details, upTo = Infinity } = this.#spec
     const spec = { ...this.#spec, sendPoll: this.#sendPoll, prefersLeaders: true }
+    const decode = this.#spec.newDecoder?.(since)
     this.#keptUpTo = upTo
     this.#partitions = groups.map((group) => newWatchedPartition(group, { position: 0 }))
     this.#poller?.close()
     this.#poller = new WatchPoller(this.#context, spec, {
       wants: (partition) => this.#isDue(partition) && this.#needs(partition),
       onStarted: () => this.#onReply(),
-      onChanges: ({ group }, changes) => this.#add(group, changes),
+      onChanges: ({ group }, changes) => this.#add(group, decode?.(group, changes) ?? changes),
       onReply: () => this.#onReply(),
       onFailure: (failed) => {
         this.#failure = failed
         this.#onReadable()
       }
     })
-    this.#poller.start(this.#partitions, { since, previous, details })
+    this.#poller.start(this.#partitions, { since, previous, details, blocks: decode !== undefined })
   }
 
   readonly #sendPoll: PollSender = (poll, send, done) => {

@@ -61,10 +61,11 @@ export class BackupReads {
 
   #serve(read: BackupRead, query: BackupQuery): void {
     const { replica, responder } = read
-    const { backups, restores, history, applied } = replica.state
+    const { backups, restores, barriers, history, applied, counter } = replica.state
     const send = (body: Uint8Array | undefined): void => responder.respond(ok(applied.index, body))
     const reply = (content: BackupReply): void => send(encodeBackupReply(content))
     if (query.type === 'sources') return reply({ type: 'sources', clusters: restores.sources })
+    if (query.type === 'seal') return reply({ type: 'seal', counter, ...barriers.seal })
     if (query.type === 'close') {
       if (replica.closedStamp < query.stamp) responder.park?.()
       return replica.closeUpTo(query.stamp, {

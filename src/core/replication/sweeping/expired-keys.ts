@@ -31,7 +31,8 @@ export const EXPIRED_KEYS: SweepJob = {
   rowsInFlightMax: 256,
   rowsPerTick: 256,
   begin(replica) {
-    const { expiries } = replica.state
+    const { expiries, barriers } = replica.state
+    if (barriers.isSealed) return undefined
     if (replica.group === SYSTEM_GROUP || replica.clock.peek() < expiries.soonest) return undefined
     // Reset the earliest expiry time before the read. Doing so afterwards would overwrite a TTL
     // that was set during the read.

@@ -25,6 +25,7 @@ import type { Replica } from '../replica.ts'
 import { decodeOrReject, ok, type ReplyContent, type Responder, rejected } from '../replies.ts'
 import type { LinkTimes } from '../time/link-times.ts'
 import type { CloseWaiter } from '../time/stamp-closer.ts'
+import { readBlockPages } from './block-pages.ts'
 import { type RecentChange, RecentChanges, type RecentChangesCopy } from './recent-changes.ts'
 import { RecentChangesBudget, type RecentChangesLimits } from './recent-changes-budget.ts'
 import { WatchEncoder } from './watch-encoder.ts'
@@ -57,6 +58,8 @@ interface WatchesOptions {
 interface PendingWatch {
   readonly span: KeySpan
   readonly request: WatchQuery
+  /** The query to answer if it asks for blocks. `request` then has the positions to wait at. */
+  readonly blockQuery: WatchQuery | undefined
   /** For each position of the request, the replica whose changes are matched with this poll. */
   readonly tracked: readonly (TrackedReplica | undefined)[]
   readonly responder: Responder
@@ -307,25 +310,38 @@ export class Watches {
   }
 
   #examine(request: WatchQuery, responder: Responder): void {
+    if (request.history?.blocks) return this.#examineBlocks(request, responder)
     const reply = new WatchReply(request, this.#replyDeps, responder.historyRate)
     const refusal = reply.throttle()
     if (refusal !== undefined) return responder.respond(beyondRate(refusal))
     reply.read()
-    const closeUpTo = request.history?.closeUpTo ?? 0
-    const unclosed = this.#unclosed(request)
-    // Idle logs must also advance while a busy one keeps every poll from waiting.
-    for (const replica of unclosed) replica.closeUpTo(closeUpTo, NO_WAITER)
+    const isClosed = this.#close(request)
     const isReady =
       reply.isPartial ||
       reply.pages.some(isReportable) ||
       this.#isSatisfiedProbe(request) ||
-      (closeUpTo > 0 && unclosed.length === 0)
-    const isFull =
-      this.#waiting.size >= POLLS_MAX ||
-      this.#watchedGroups + request.positions.length > WATCHED_GROUPS_MAX
+      isClosed
     if (request.holdMs === 0 || isReady) this.#respondWhenRead(responder, reply)
-    else if (isFull) responder.respond(tooManyWatches())
     else this.#wait(request, responder)
+  }
+
+  #examineBlocks(query: WatchQuery, responder: Responder): void {
+    const pages = readBlockPages(query, this.#replyDeps)
+    if (this.#close(query) || query.holdMs === 0 || pages.some(isReportable))
+      return this.#respond(responder, pages)
+    const positions = query.positions.map(({ group }) => {
+      return { group, after: this.#options.get(group)?.position ?? 0 }
+    })
+    this.#wait({ ...query, positions }, responder, query)
+  }
+
+  /** Returns whether the poll asks for a closed stamp that all its groups have. */
+  #close(request: WatchQuery): boolean {
+    const closeUpTo = request.history?.closeUpTo ?? 0
+    const unclosed = this.#unclosed(request)
+    // Idle logs must also advance while a busy one keeps every poll from waiting.
+    for (const replica of unclosed) replica.closeUpTo(closeUpTo, NO_WAITER)
+    return closeUpTo > 0 && unclosed.length === 0
   }
 
   /**
@@ -344,13 +360,18 @@ export class Watches {
     return isReached
   }
 
-  #wait(request: WatchQuery, responder: Responder): void {
+  #wait(request: WatchQuery, responder: Responder, blockQuery?: WatchQuery): void {
+    const isFull =
+      this.#waiting.size >= POLLS_MAX ||
+      this.#watchedGroups + request.positions.length > WATCHED_GROUPS_MAX
+    if (isFull) return responder.respond(tooManyWatches())
     const requestedAt = this.#options.clock.monotonic()
     const until = requestedAt + Math.min(request.holdMs, LONG_HOLD_MS)
     const tracked = request.positions.map(({ group }) => this.#trackedOf(this.#options.get(group)))
     const waiting = {
       span: request.span,
       request,
+      blockQuery,
       tracked,
       responder,
       requestedAt,
@@ -460,11 +481,12 @@ export class Watches {
   /** Ends the wait now. The reply may follow in a later turn, and then includes later changes. */
   #complete(waiting: PendingWatch): void {
     if (!this.#remove(waiting)) return
-    const { request, tracked, responder, requestedAt } = waiting
+    const { request, blockQuery, tracked, responder, requestedAt } = waiting
     const skipTo = request.positions.map(({ after }, i) =>
       request.bytesMax === 0 ? after : Math.max(after, tracked[i]?.matchedUpTo ?? 0)
     )
     this.#runInTime(responder, () => {
+      if (blockQuery) return this.#respond(responder, readBlockPages(blockQuery, this.#replyDeps))
       const reply = new WatchReply(request, this.#replyDeps, responder.historyRate).read(skipTo)
       this.#respondWhenRead(responder, reply, (page, i) => {
         const { group, after } = request.positions[i] as GroupPosition

@@ -1,6 +1,7 @@
 import { BARRIERS_SINCE } from '../../../base/protocol/barrier.ts'
 import type { Command, Operation } from '../../../base/protocol/command.ts'
 import { upgradeRequiredMessage } from '../../../base/protocol/formats.ts'
+import { SEALED_RETRY_MS } from '../../../base/protocol/rejection-reason.ts'
 import { type GuardedReplica, lostRowRefusal } from '../partition/lost-rows.ts'
 import { type ReplyContent, rejected } from '../replies.ts'
 import { diskSpaceRejection, type SpaceDeps, type WrittenPartition } from './disk-space.ts'
@@ -17,6 +18,12 @@ export interface RefusalDeps extends SpaceDeps {
   checkOperation(operation: Operation): string | undefined
 }
 
+const SEALED = rejected(
+  'unavailable',
+  'this cluster is a standby, which accepts no writes or locks; use its source, or run "keymesh standby promote"',
+  { waitMs: SEALED_RETRY_MS }
+)
+
 /**
  * The reply to a write that must not be proposed. An obstacle (obstacles.ts) makes a write wait; a
  * refusal answers it.
@@ -32,6 +39,8 @@ export function refusalOf(
   if (problem !== undefined) return rejected('too_few_nodes', problem)
   if (barrier !== undefined && clusterVersion < BARRIERS_SINCE)
     return rejected('too_few_nodes', upgradeRequiredMessage(BARRIERS_SINCE, clusterVersion))
+  // A step of two-phase commit is aborted by the state machine, which knows a repeated one.
+  if (replica.state.barriers.isSealedAgainst(command) && !('work' in operation)) return SEALED
   return (
     lostRowRefusal(replica, operation, writes.lacksVoter) ??
     touchRejection(replica, command, log) ??

@@ -47,6 +47,10 @@ export class Restores {
     )
   }
 
+  raiseCounter(counter: number): void {
+    this.#deps.raiseCounter(counter)
+  }
+
   begin({ source, prefix, counter }: BeginRestore, context: CommandContext): KeyResult | Blocked {
     const { locks, transactions, raiseCounter } = this.#deps
     // The holders are sorted because the order of the locks differs between replicas.

@@ -18,6 +18,7 @@ import { ByteReader, ByteWriter, equalBytes, Malformed } from '../../../base/pro
 import { type ClusterId, readSession, writeSession } from '../../../base/protocol/ids.ts'
 import { decodeRecord, HASH_BYTES } from '../../../base/protocol/key-record.ts'
 import type { PageSet } from '../../../base/protocol/redis/pages.ts'
+import { readSeal, type Seal, writeSeal } from '../../../base/protocol/seal.ts'
 import { stateSlab } from '../../../base/protocol/slab.ts'
 import { isLargeCopy } from '../lost-record.ts'
 import { hashItem, type ItemHash, type MultisetHash } from '../multiset-hash.ts'
@@ -65,6 +66,7 @@ export interface Registry {
   restores: readonly PastRestore[]
   staged: readonly StagedPages[]
   barriers: readonly Barrier[]
+  seal: Seal
 }
 
 /** A row as it was when a backup began and, if it had an intent, as a commit would write it. */
@@ -80,6 +82,7 @@ const HAS_OWN_HASH = 0x80
 const PLAIN_VERSION = 1
 const VERSION_WITH_KINDS = 2
 const VERSION_WITH_BARRIERS = 3
+const NEVER_SEALED: Seal = { epoch: 0 }
 
 /** The rows under BACKUP_PREFIX. Each begins with its hash, like the record of a key. */
 export class BackupRows {
@@ -95,13 +98,14 @@ export class BackupRows {
     const row = table.get(BACKUP_PREFIX)
     this.registry = row
       ? decodeRegistry(row)
-      : { backups: [], restores: [], staged: [], barriers: [] }
+      : { backups: [], restores: [], staged: [], barriers: [], seal: NEVER_SEALED }
   }
 
   saveRegistry(): void {
-    const { backups, restores, staged, barriers } = this.registry
+    const { backups, restores, staged, barriers, seal } = this.registry
     this.delete(BACKUP_PREFIX)
-    if (backups.length + restores.length + staged.length + barriers.length === 0) return
+    if (backups.length + restores.length + staged.length + barriers.length + seal.epoch === 0)
+      return
     this.add(BACKUP_PREFIX, encodeRegistry(this.registry))
   }
 
@@ -189,12 +193,12 @@ export function checkBackupRow(rowKey: Uint8Array, row: Uint8Array): void {
 /**
  * Layout, after the row's hash: version u8 · lists of the open backups, the last 16 restores, and
  * the page sets that are being restored. Version 2 adds `rewoundTo` and the kind to each backup,
- * and is written only while one is not plain. Version 3 also appends the write barriers, and is
- * written only while there is one.
+ * and is written only while one is not plain. Version 3 also appends the write barriers and the
+ * seal, and is written only while there is a barrier, or once there has been a seal.
  */
-function encodeRegistry({ backups, restores, staged, barriers }: Registry): Uint8Array {
+function encodeRegistry({ backups, restores, staged, barriers, seal }: Registry): Uint8Array {
   const oldVersion = backups.every(isPlainBackup) ? PLAIN_VERSION : VERSION_WITH_KINDS
-  const version = barriers.length > 0 ? VERSION_WITH_BARRIERS : oldVersion
+  const version = barriers.length + seal.epoch > 0 ? VERSION_WITH_BARRIERS : oldVersion
   const writer = new ByteWriter().u8(version).varint(backups.length)
   for (const backup of backups) {
     writeBackupRef(writer, backup)
@@ -218,6 +222,7 @@ function encodeRegistry({ backups, restores, staged, barriers }: Registry): Uint
     writer.varint(expiresAt).varint(prefixes.length)
     for (const prefix of prefixes) writer.bytes(prefix)
   }
+  if (seal.epoch > 0) writeSeal(writer, seal)
   return writer.finish()
 }
 
@@ -248,6 +253,8 @@ function decodeRegistry(row: Uint8Array): Registry {
     prefixes: readList(() => reader.bytes())
   })
   const barriers = version === VERSION_WITH_BARRIERS ? readList(readBarrier) : []
+  const hasSeal = version === VERSION_WITH_BARRIERS && reader.remaining > 0
+  const seal = hasSeal ? readSeal(reader) : NEVER_SEALED
   reader.end()
-  return { backups, restores, staged, barriers }
+  return { backups, restores, staged, barriers, seal }
 }

@@ -16,3 +16,6 @@ export function excessText(bytes: number, isPartial = false): string | undefined
 export const TOO_MANY_MESSAGES =
   `ERR a script or transaction can publish a maximum of ${CHANGE_BYTES_MAX} bytes, including the ` +
   'names of the channels; split it into smaller ones. Nothing was changed or published'
+
+/** Clients recognize the text of Redis. */
+export const READ_ONLY = "READONLY You can't write against a read only replica."

@@ -96,7 +96,8 @@ export class FieldExpiries {
     const waitMs = Math.min(TIMER_MS_MAX, Math.max(waitMsMin, dueAt - replica.clock.peek()))
     tracked.stopTimer = this.#deps.timers.after(waitMs, () => {
       const now = replica.clock.peek()
-      if (!replica.isLeader || attemptsLeft === 0) this.#tracked.delete(storedKey)
+      if (!replica.isLeader || replica.state.barriers.isSealed || attemptsLeft === 0)
+        this.#tracked.delete(storedKey)
       else if (now < dueAt) this.#wait(storedKey, tracked, 1, attemptsLeft)
       else {
         // The change of the key ends this wait. Without one, the command has failed.

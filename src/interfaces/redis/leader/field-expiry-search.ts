@@ -40,8 +40,10 @@ export class FieldExpirySearch {
   tick(): void {
     for (const replica of this.#deps.nodeReplicas.replicas()) {
       if (this.#isRunning) return
-      if (!replica.mayServe || !replica.tryRead()) continue
-      const term = replica.term
+      const { isSealed, seal } = replica.state.barriers
+      if (isSealed || !replica.mayServe || !replica.tryRead()) continue
+      // A sealed partition forgets its due hashes, so a promotion counts as a new term.
+      const term = replica.term + seal.epoch
       const latest = this.#searches.get(replica)
       if (latest?.term === term && replica.clock.peek() < latest.repeatAt) continue
       this.#searches.set(replica, { term, repeatAt: Infinity })

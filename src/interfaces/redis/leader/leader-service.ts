@@ -240,7 +240,7 @@ export class LeaderService {
       const reply = evaluateReads(evaluation, program)
       const nameOf = ({ database, key }: RedisKey): ByteString => layout.storedKey(database, key)
       const due = evaluation.expiredHashes.filter((key) => !expired?.has(nameOf(key)))
-      if (due.length === 0) return paced.respond(reply)
+      if (due.length === 0 || replica.state.barriers.isSealed) return paced.respond(reply)
       // Log the expiry before reporting it. The read keeps its time, or further fields could
       // become due for ever.
       probe('redis: a read waits for the expiry of hash fields')

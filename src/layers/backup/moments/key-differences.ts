@@ -1,4 +1,4 @@
-import type { BackupRecord } from '../../../base/protocol/backup/records.ts'
+import type { BackupRecord, Content } from '../../../base/protocol/backup/records.ts'
 import { compareBytes, equalBytes, startsWith, utf8 } from '../../../base/protocol/bytes.ts'
 import {
   type KeySpan,
@@ -112,10 +112,13 @@ const isRestorable = ({ key, stored }: KeyPair): boolean =>
 
 type Both = KeyPair & { readonly saved: RevisedPut; readonly stored: ScanEntry }
 
-/** Ignores the id of a page set, because a restored collection gets a new one. */
 function hasSameRecord(pair: KeyPair): pair is Both {
   const { saved, stored } = pair
-  if (saved === undefined || stored === undefined) return false
+  return saved !== undefined && stored !== undefined && hasSameContent(saved, stored)
+}
+
+/** Ignores the id of a page set, because a restored or copied collection gets a new one. */
+export function hasSameContent(saved: Content, stored: Content): boolean {
   const [a, b] = [saved.attributes, stored.attributes]
   return (
     equalBytes(saved.value, stored.value) &&

@@ -2,8 +2,9 @@ import { utf8Text } from '../../../base/protocol/bytes.ts'
 import { type Command, decodeCommand } from '../../../base/protocol/command.ts'
 import { type GroupId, type SessionId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { DataOperation } from '../../../base/protocol/key-operation.ts'
-import { singleWriteOf } from '../../../base/protocol/operations.ts'
+import { partsOf, singleWriteOf } from '../../../base/protocol/operations.ts'
 import { decodeChunk } from '../../../base/protocol/redis/chunks.ts'
+import type { Part, Work } from '../../../base/protocol/transaction.ts'
 import type { Entry, Index } from '../../../core/raft/types.ts'
 import { decodeBody } from '../../../core/state/log-entry.ts'
 import type { ApplyResult } from '../../../core/state/state-machine.ts'
@@ -61,6 +62,15 @@ export class ExactlyOnceInvariants {
     return []
   }
 
+  /** A copier replaces counters in transactions. */
+  #forgetCopied({ operation, barrier }: Command, own: GroupEffects): void {
+    if (barrier === undefined) return
+    for (const part of partsOf(operation) as readonly (Work | Part)[]) {
+      const { counters } = 'group' in part ? this.#of(part.group) : own
+      for (const { key } of part.writes) counters.set(textOf(key), undefined)
+    }
+  }
+
   #of(group: GroupId): GroupEffects {
     let found = this.#groups.get(group)
     if (found === undefined) {
@@ -90,6 +100,7 @@ export class ExactlyOnceInvariants {
       if (command.operation.type === 'close-session') continue
       const isFirst = isNew && takesEffect(effects.sessions, command, answers[i])
       for (const { key } of batchWritesOf(command)) effects.counters.set(textOf(key), undefined)
+      this.#forgetCopied(command, effects)
       const operation = singleWriteOf(command.operation)
       if (operation === undefined) continue
       const key = textOf(operation.key)

@@ -1,3 +1,4 @@
+import { startsWith } from '../../../base/protocol/bytes.ts'
 import { type Command, decodeCommand, type Operation } from '../../../base/protocol/command.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { LockName } from '../../../base/protocol/lock.ts'
@@ -235,7 +236,7 @@ function removalsIn(entry: Uint8Array): Removals {
   const operations = commands.map(({ operation }) => operation)
   return {
     problemWith: (entry, lock) => {
-      const isReleased = operations.some((operation) => releases(operation, entry))
+      const isReleased = operations.some((operation) => releases(operation, entry, lock))
       if (isReleased || commands.some((command) => releasesOnCommit(command, lock)))
         return undefined
       const number = entry.token > 0 ? entry.token : entry.ticket
@@ -249,7 +250,14 @@ function removalsIn(entry: Uint8Array): Removals {
   }
 }
 
-function releases(operation: Operation, { ticket, token }: EntryState): boolean {
+function releases(
+  operation: Operation,
+  { ticket, token }: EntryState,
+  { lock }: LockState
+): boolean {
+  if (operation.type === 'seal') return token === 0
+  if (operation.type === 'begin-restore')
+    return token > 0 && lock?.isInternal === false && startsWith(lock.key, operation.prefix)
   if (operation.type === 'leave') return operation.ticket === ticket
   // Any release matches a waiter (token 0), because a waiter can get the lock and release it within
   // one log entry.

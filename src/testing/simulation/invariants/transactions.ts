@@ -38,6 +38,7 @@ const BLOCKING_MS_MAX = 20_000
 type Unchecked =
   | Exclude<(LockOperation | BackupOperation)['type'], 'restore'>
   | 'barrier'
+  | 'seal'
   | 'claim'
   | 'tick'
   | 'close-session'
@@ -324,7 +325,8 @@ export class TransactionInvariants {
     const all = operation.parts.map((work, i) =>
       partOf(this.#partsOf(work.group), work, result.votes[i]?.results ?? [])
     )
-    const isCopy = all[0]?.changes.some(({ revision }) => revision <= before)
+    // Only the first write counts, because a copier's further ones may take skipped revisions.
+    const isCopy = (all[0]?.changes[0]?.revision ?? Infinity) <= before
     if (isCopy || txn.decision === 'committed') return
     if (txn.decision === 'aborted') fail(txn, 'was committed after it was aborted')
     txn.decision = 'committed'

@@ -1,0 +1,175 @@
+import { type BackupRecord, definedFields } from '../../base/protocol/backup/records.ts'
+import { NO_PAGES } from '../../base/protocol/redis/pages.ts'
+import { spanOfPrefix } from '../../base/protocol/scan.ts'
+import { transientSlab } from '../../base/protocol/slab.ts'
+import { isCursorKey, type SourceMoment } from '../../base/protocol/standby.ts'
+import { allGroups } from '../../client/operations/moments/call-all.ts'
+import { type Batches, mapBatches } from '../backup/merge.ts'
+import { ALL_KEYS, type Cluster, partitionsOf, storedKeys } from './cluster.ts'
+import { type ComparedKey, compare } from './comparison.ts'
+import type { WriteOptions } from './copied-writes.ts'
+import { type MomentData, shifted, withData } from './moment-data.ts'
+import { RevisionScale, RewrittenTags } from './revision-order.ts'
+import { highestCounter } from './seals.ts'
+import { counterAbove, type Standby } from './standby.ts'
+import { deletionOf, piecesOf, STEP_SIZE, type StepWrite, withPages } from './steps.ts'
+
+export interface Progress {
+  readonly phase: 'comparing' | 'copying'
+  /** The source's keys that the phase has read, and about how many there are. */
+  readonly keys: number
+  readonly total: number
+}
+
+export type OnProgress = ((progress: Progress) => void) | undefined
+
+type RevisedRecord = BackupRecord & { readonly revision?: number | undefined }
+
+/**
+ * Makes the standby equal to `wanted`, whose expiry times must be in its cluster time, by writing
+ * what differs. Its own moment is opened after its cursor was read, so any other write since fails
+ * the next one of these.
+ */
+export async function align(
+  standby: Standby,
+  moment: SourceMoment,
+  wanted: MomentData,
+  onProgress?: OnProgress
+): Promise<void> {
+  await standby.update({})
+  await withData(standby.cluster, undefined, async (stored) => {
+    async function* pass(phase: Progress['phase']): Batches<ComparedKey> {
+      let keys = 0
+      for await (const batch of compare(wanted, stored)) {
+        for (const pair of batch) if (pair.wanted) keys++
+        onProgress?.({ phase, keys, total: Math.max(keys, wanted.total) })
+        await standby.keepAlive()
+        yield batch
+      }
+    }
+    const scale = new RevisionScale(wanted.counter)
+    const tags = new RewrittenTags()
+    const mayDiffer =
+      (stored.total === 0 && !scale.hasGaps) || (await survey(pass('comparing'), scale, tags))
+    // The first copy also raises the counters.
+    if (mayDiffer || standby.cursor.stamp === 0)
+      await writeAll(standby, moment, scale, differences(pass('copying'), wanted, tags))
+  })
+  await standby.complete(moment)
+}
+
+/** Like `align`, for a source that can only be read in order, such as a backup file. */
+export async function load(
+  standby: Standby,
+  moment: SourceMoment,
+  records: () => Batches<RevisedRecord>
+): Promise<void> {
+  const scale = new RevisionScale(moment.counter)
+  if (scale.hasGaps) {
+    for await (const batch of records()) for (const { revision = 0 } of batch) scale.add(revision)
+  }
+  await writePieces(standby, deletionsOfAll(standby.cluster), undefined)
+  await writeAll(standby, moment, scale, writesOfRecords(standby, records()))
+  await standby.complete(moment)
+}
+
+/** Returns whether any key differs. */
+async function survey(
+  batches: Batches<ComparedKey>,
+  scale: RevisionScale,
+  tags: RewrittenTags
+): Promise<boolean> {
+  let isDifferent = false
+  for await (const batch of batches) {
+    for (const { wanted, differs = false } of batch) {
+      isDifferent ||= differs
+      if (wanted) scale.add(wanted.revision)
+      if (wanted && differs) tags.add(wanted)
+    }
+  }
+  return isDifferent
+}
+
+async function* differences(
+  batches: Batches<ComparedKey>,
+  source: MomentData,
+  tags: RewrittenTags
+): Batches<StepWrite> {
+  for await (const batch of batches) {
+    const writes: StepWrite[] = []
+    for (const { key, wanted, differs } of batch) {
+      if (wanted && !differs && !tags.includes(wanted)) continue
+      // Views of a few differing keys would keep many replies in memory.
+      const content = wanted && {
+        ...definedFields(wanted),
+        value: transientSlab.copy(wanted.value)
+      }
+      const write = { ...deletionOf(transientSlab.copy(key), wanted?.revision), content }
+      if (wanted?.attributes?.pageSet) yield* withPages(write, source.pages(wanted))
+      else writes.push(write)
+    }
+    yield writes
+  }
+}
+
+/** The writes come in key order, so the counters first skip the revisions that they will get. */
+async function writeAll(
+  standby: Standby,
+  moment: SourceMoment,
+  scale: RevisionScale,
+  writes: Batches<StepWrite>
+): Promise<void> {
+  await standby.writePiece([])
+  // The expiry of an overwritten key takes the revision below that of the write.
+  const first = 2 + Math.max(counterAbove(standby, moment), await highestCounter(standby.cluster))
+  await standby.raiseCounters(first + scale.size)
+  await writePieces(standby, writes, scale.startingAt(first))
+}
+
+async function writePieces(
+  standby: Standby,
+  all: Batches<StepWrite>,
+  revisionOf: WriteOptions['revisionOf']
+): Promise<void> {
+  const size = { ...STEP_SIZE, writes: Math.min(STEP_SIZE.writes, standby.writesMax) }
+  async function* alive(): Batches<StepWrite> {
+    for await (const batch of all) {
+      yield batch
+      await standby.keepAlive()
+    }
+  }
+  for await (const { writes } of piecesOf(alive(), size))
+    await standby.writePiece(writes, revisionOf)
+}
+
+async function* deletionsOfAll(cluster: Cluster): Batches<StepWrite> {
+  for (const group of allGroups(partitionsOf(cluster))) {
+    for await (const keys of storedKeys(cluster, group, spanOfPrefix(ALL_KEYS)))
+      yield keys.filter((key) => !isCursorKey(key)).map((key) => deletionOf(key))
+  }
+}
+
+/** Pages precede their key, which has an empty value until then. */
+function writesOfRecords(standby: Standby, batches: Batches<RevisedRecord>): Batches<StepWrite> {
+  const { cursor, options } = standby
+  let owner: Uint8Array | undefined
+  const writeOf = (record: RevisedRecord): StepWrite => {
+    const { key, revision = 0 } = record
+    const pagesFrom = owner
+    owner = record.type === 'page' ? key : undefined
+    if (record.type === 'delete') return deletionOf(key)
+    if (record.type === 'put') {
+      const content = shifted(record, cursor.shiftMs, options.shiftFieldExpiries)
+      return { key, content, revision, pagesFrom, pages: NO_PAGES }
+    }
+    const content = { value: new Uint8Array(0), attributes: { pageSet: record.pageSet } }
+    return {
+      key,
+      content,
+      revision,
+      pagesFrom,
+      pages: [{ page: record.page, bytes: record.value }]
+    }
+  }
+  return mapBatches(batches, (all) => all.filter(({ key }) => !isCursorKey(key)).map(writeOf))
+}

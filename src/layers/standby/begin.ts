@@ -1,0 +1,97 @@
+import { historyMsOf } from '../../base/protocol/history.ts'
+import { spanOfPrefix } from '../../base/protocol/scan.ts'
+import { isCursorKey } from '../../base/protocol/standby.ts'
+import {
+  changeCluster,
+  type PlacementStatusOutcome
+} from '../../client/operations/cluster/cluster-admin.ts'
+import { toPromise } from '../../client/promises.ts'
+import {
+  ALL_KEYS,
+  type Cluster,
+  inAllGroups,
+  infoOf,
+  refusal,
+  type SourceInfo,
+  storedKeys
+} from './cluster.ts'
+import { reopen } from './promote.ts'
+import { type ClusterRole, readRole, sealAll, sealedEpochOf } from './seals.ts'
+import { CursorMoved, newCursor, Standby, type StandbyOptions } from './standby.ts'
+import { fullMapOf } from './users.ts'
+
+export interface BeginOptions extends StandbyOptions {
+  /** Is asked only for a new standby. See `StandbyCursor`. */
+  readonly ownUsers?: () => Promise<readonly string[]>
+}
+
+const HISTORY_MS = 24 * 3_600_000
+const NOT_EMPTY = 'the target has keys of its own, and a copy must begin in an empty cluster'
+
+/** Seals an empty cluster, or continues with a standby of that source. Refuses any other. */
+export async function beginStandby(
+  target: Cluster,
+  source: SourceInfo,
+  options: BeginOptions = {}
+): Promise<Standby> {
+  const role = await readRole(target)
+  checkPair(target, source, role)
+  if (role.cursor !== undefined) return new Standby(target, role.cursor, role.revision, options)
+  if (!(await isEmpty(target))) {
+    const hasBegun = (await readRole(target)).cursor !== undefined
+    throw hasBegun ? new CursorMoved() : refusal(NOT_EMPTY)
+  }
+  const ownUsers = (await options.ownUsers?.()) ?? []
+  const epoch = sealedEpochOf(role)
+  await sealAll(target, epoch)
+  const standby = new Standby(target, newCursor(target, epoch, source), role.revision, options)
+  if (!(await isEmpty(target))) {
+    await reopen(standby)
+    throw refusal(NOT_EMPTY)
+  }
+  await standby.update({ ownUsers })
+  return standby
+}
+
+/** Throws unless the target may follow the source, provided that it has no other data. */
+export function checkPair(target: Cluster, source: SourceInfo, { cursor }: ClusterRole): void {
+  const { id, partitions } = infoOf(target)
+  if (id === source.id) throw refusal(`the source and the target are the same cluster, ${id}`)
+  if (cursor?.phase === 'promoting')
+    throw refusal(
+      'the target is being promoted; if that was interrupted, repeat "keymesh standby promote"'
+    )
+  if (cursor !== undefined && cursor.source !== source.id) {
+    throw refusal(
+      `the standby follows cluster ${cursor.source}, but the source is cluster ${source.id}: it ` +
+        'is another one, or was replaced or recovered. Promote the standby, or form a new one'
+    )
+  }
+  if (cursor?.phase === 'handing-over')
+    throw refusal(
+      'the target is the source of an unfinished switch; repeat "keymesh standby switch"'
+    )
+  if (partitions < source.partitions)
+    throw refusal(
+      `the target has fewer partitions (${partitions}) than the source (${source.partitions})`
+    )
+}
+
+/** A standby needs a history to return to its last whole moment, and to become a source. */
+export async function ensureHistory(target: Cluster): Promise<void> {
+  const { context, timeoutMs, signal } = target
+  if (historyMsOf(await fullMapOf(target)) > 0) return
+  const change = { type: 'set', settings: { historyMs: HISTORY_MS } } as const
+  await toPromise<PlacementStatusOutcome>(signal, (done) =>
+    changeCluster(context, change, { timeoutMs }, done)
+  )
+}
+
+async function isEmpty(cluster: Cluster): Promise<boolean> {
+  const hasKeys = await inAllGroups(cluster, async (group) => {
+    for await (const keys of storedKeys(cluster, group, spanOfPrefix(ALL_KEYS), 2))
+      if (!keys.every(isCursorKey)) return true
+    return false
+  })
+  return !hasKeys.includes(true)
+}

@@ -1,0 +1,119 @@
+import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
+import { clockOffsetOf } from '../../base/protocol/dates.ts'
+import { errorOf, failure } from '../../base/protocol/errors.ts'
+import { type ClusterId, type GroupId, groupOfPartition } from '../../base/protocol/ids.ts'
+import { SCAN_BYTES_MAX, SCAN_ENTRIES_MAX } from '../../base/protocol/limits.ts'
+import type { KeySpan, ScanRequest } from '../../base/protocol/scan.ts'
+import type { Stamp } from '../../base/protocol/stamp.ts'
+import type { CallContext } from '../../client/operations/call-context.ts'
+import { allGroups } from '../../client/operations/moments/call-all.ts'
+import {
+  type RangeOutcome,
+  readHistoryRange
+} from '../../client/operations/moments/history-range.ts'
+import { toPromise } from '../../client/promises.ts'
+import type { CallKind, CallOf, CallOutcome, RequestOptions } from '../../client/routing/types.ts'
+import { runtimeOf } from '../../client/runtime.ts'
+import type { Batches } from '../backup/merge.ts'
+import { findMoment } from '../backup/open-cuts.ts'
+
+/** One of the two clusters. Functions reject with KeyMeshError or the reason of the signal. */
+export interface Cluster {
+  readonly context: CallContext
+  /** The timeout of each request. */
+  readonly timeoutMs: number
+  readonly signal?: AbortSignal | undefined
+}
+
+/** What a standby needs to know of its source. */
+export interface SourceInfo {
+  readonly id: ClusterId
+  readonly partitions: number
+  readonly clockOffsetMs?: number | undefined
+}
+
+/** Partition 0, which has the cursor. It is sealed first and unsealed last. */
+export const FIRST_GROUP = groupOfPartition(0)
+export const ALL_KEYS: Uint8Array = new Uint8Array(0)
+
+export function mapOf({ context }: Cluster): ClusterMap {
+  if (context.map !== undefined) return context.map
+  throw errorOf(failure('unavailable', 'the cluster map is not known yet; retry shortly'))
+}
+
+export const partitionsOf = (cluster: Cluster): number => mapOf(cluster).settings.partitions
+
+export function infoOf(cluster: Cluster): SourceInfo {
+  const map = mapOf(cluster)
+  return {
+    id: map.clusterId,
+    partitions: map.settings.partitions,
+    clockOffsetMs: clockOffsetOf(map)
+  }
+}
+
+export const refusal = (cause: string): Error =>
+  errorOf(failure('conflict', `${cause}. Nothing was changed`))
+
+export function call<Kind extends CallKind>(
+  { context, timeoutMs, signal }: Cluster,
+  operation: CallOf<Kind>,
+  options?: Partial<RequestOptions>
+) {
+  return toPromise<CallOutcome<Kind>>(signal, (done) =>
+    context.call<Kind>(operation, { timeoutMs, queues: true, ...options }, done)
+  )
+}
+
+export const inAllGroups = <T>(
+  cluster: Cluster,
+  run: (group: GroupId) => Promise<T>
+): Promise<T[]> => Promise.all(allGroups(partitionsOf(cluster)).map(run))
+
+export const sleep = ({ context, signal }: Cluster, ms: number): Promise<void> =>
+  runtimeOf(context).sleep(ms, signal && { signal })
+
+/** A moment with all acknowledged writes of the groups. The history must have it. */
+export async function presentOf(cluster: Cluster, groups?: readonly GroupId[]): Promise<Stamp> {
+  const { context, timeoutMs, signal } = cluster
+  const query = { map: mapOf(cluster), timeoutMs, ...(groups && { groups }) }
+  return (await findMoment(context, query, signal)).stamp
+}
+
+/** Like `presentOf`, but returns undefined if a partition has no history. */
+export async function recordedPresentOf(cluster: Cluster): Promise<Stamp | undefined> {
+  const { context, timeoutMs, signal } = cluster
+  const { range } = await toPromise<RangeOutcome>(signal, (done) =>
+    readHistoryRange(context, { map: mapOf(cluster), timeoutMs }, done)
+  )
+  return range.oldest <= range.now ? range.now : undefined
+}
+
+/** Every later write gets a higher stamp. */
+export async function closeUpTo(cluster: Cluster, stamp: Stamp): Promise<void> {
+  const query = { type: 'close', stamp, id: '0'.repeat(32), prefix: ALL_KEYS } as const
+  await inAllGroups(cluster, (group) => call<'backup'>(cluster, { kind: 'backup', group, query }))
+}
+
+/** The stored keys of a group, including expired ones, after all committed transactions. */
+export async function* storedKeys(
+  cluster: Cluster,
+  group: GroupId,
+  span: KeySpan,
+  entriesMax = SCAN_ENTRIES_MAX
+): Batches<Uint8Array> {
+  // A raw scan ignores intents, and this request waits for those that have committed.
+  await call<'position'>(cluster, { kind: 'position', group })
+  const shape = { reverse: false, keysOnly: true, isRaw: true, bytesMax: SCAN_BYTES_MAX }
+  for (let start: Uint8Array | undefined = span.start; start !== undefined; ) {
+    const scan: ScanRequest = { ...shape, start, end: span.end, entriesMax }
+    const { page } = await call<'scan'>(cluster, {
+      kind: 'scan',
+      group,
+      scan,
+      consistency: 'strong'
+    })
+    yield page.entries.map(({ key }) => key)
+    start = page.next
+  }
+}

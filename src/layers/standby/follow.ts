@@ -1,0 +1,267 @@
+import { errorMessage } from '../../base/platform/errors.ts'
+import { dateOfMoment } from '../../base/protocol/dates.ts'
+import { errorOf, failure, KeyMeshError } from '../../base/protocol/errors.ts'
+import { historyMsOf } from '../../base/protocol/history.ts'
+import type { Stamp } from '../../base/protocol/stamp.ts'
+import { isIncomplete, type StandbyCursor } from '../../base/protocol/standby.ts'
+import { hasCode, isTemporary } from '../../client/promises.ts'
+import { backOff } from '../../client/routing/retry.ts'
+import { align, type Progress } from './align.ts'
+import { beginStandby, checkPair, ensureHistory } from './begin.ts'
+import {
+  type Cluster,
+  infoOf,
+  mapOf,
+  partitionsOf,
+  recordedPresentOf,
+  refusal,
+  sleep
+} from './cluster.ts'
+import { shiftedData, withData } from './moment-data.ts'
+import { type RejoinHooks, rejoin, replacementOf } from './rejoin.ts'
+import { type ClusterRole, highestCounter, readRole } from './seals.ts'
+import {
+  CursorMoved,
+  counterAbove,
+  KEEP_ALIVE_MS,
+  Standby,
+  type StandbyOptions
+} from './standby.ts'
+import { HEARTBEAT_MS, readSteps } from './step-reader.ts'
+import { copyUsers, fullMapOf, ownUsersOf } from './users.ts'
+
+export type FollowEvent =
+  /** The standby is compared with a moment of the source, because steps cannot bring it there. */
+  | { readonly type: 'aligning'; readonly why: 'first' | 'incomplete' | 'compacted' }
+  | ({ readonly type: 'progress' } & Progress)
+  /** The standby has reached a moment. */
+  | { readonly type: 'moment'; readonly cursor: StandbyCursor; readonly writes: number }
+  /** Another copier is at work. This one takes over once that stops. */
+  | { readonly type: 'waiting' }
+  /** The copier keeps trying. */
+  | { readonly type: 'trouble'; readonly message: string }
+
+export interface FollowOptions extends Omit<StandbyOptions, 'onTrouble'> {
+  readonly onEvent?: ((event: FollowEvent) => void) | undefined
+  /** Without this, an old source is refused like any cluster with keys. */
+  readonly rejoin?: RejoinHooks
+  /** Ends once the standby with that seal has the stamp, and does not leave that to other copiers. */
+  readonly until?: { readonly stamp: Stamp; readonly epoch: number }
+}
+
+/** It doubles with each race that is lost in a row, so that two copiers on slow links end theirs. */
+const PATIENCE = {
+  firstMs: 8 * KEEP_ALIVE_MS,
+  maxMs: 128 * KEEP_ALIVE_MS,
+  jitter: 'equal'
+} as const
+const RETRY = { firstMs: 100, maxMs: 2_000, jitter: 'equal' } as const
+
+/** Copies until the standby is promoted. It waits out failures, and rejects only with refusals. */
+export async function follow(
+  source: Cluster,
+  target: Cluster,
+  options: FollowOptions = {}
+): Promise<'promoted' | 'reached'> {
+  const ended = new AbortController()
+  const signal = AbortSignal.any([ended.signal, source.signal ?? [], target.signal ?? []].flat())
+  const copier = new Copier({ ...source, signal }, { ...target, signal }, options)
+  try {
+    return await Promise.race([copier.run(), copier.keepUsers()])
+  } finally {
+    ended.abort()
+  }
+}
+
+class Copier {
+  readonly #source: Cluster
+  readonly #target: Cluster
+  readonly #options: FollowOptions
+  /** That of the standby's seal, once this copier has seen its cursor. */
+  #epoch: number | undefined
+  #standby: Standby | undefined
+  #lostRaces = 0
+  #failures = 0
+  /** The stamp from which steps have turned out to be impossible. */
+  #compactedAt: Stamp | undefined
+
+  constructor(source: Cluster, target: Cluster, options: FollowOptions) {
+    this.#source = source
+    this.#target = target
+    this.#options = options
+    this.#epoch = options.until?.epoch
+  }
+
+  async run(): Promise<'promoted' | 'reached'> {
+    for (;;) {
+      try {
+        const role = await readRole(this.#target)
+        const isOver = role.epoch !== this.#epoch || role.cursor?.phase === 'promoting'
+        if (this.#epoch !== undefined && isOver) return 'promoted'
+        if (role.cursor && this.#hasReached(role.cursor)) return 'reached'
+        await this.#copy(role)
+      } catch (error) {
+        await this.#recover(error)
+      }
+    }
+  }
+
+  /** Users are part of the cluster map, whose epoch comes with every reply. */
+  async keepUsers(): Promise<never> {
+    for (let copied = ''; ; await sleep(this.#target, HEARTBEAT_MS)) {
+      const epochs = `${this.#source.context.map?.epoch} ${this.#target.context.map?.epoch}`
+      if (this.#standby?.cursor.phase !== 'following' || epochs === copied) continue
+      try {
+        await copyUsers(this.#source, this.#target)
+        copied = epochs
+      } catch (error) {
+        if (!(error instanceof KeyMeshError)) throw error
+        this.#onTrouble(`cannot copy the users: ${error.message}`)
+      }
+    }
+  }
+
+  async #copy(role: ClusterRole): Promise<void> {
+    checkPair(this.#target, infoOf(this.#source), role)
+    this.#epoch ??= role.cursor?.epoch
+    if (await this.#isLeftToOther(role)) return this.#emit({ type: 'waiting' })
+    const standby = await this.#open(role)
+    this.#standby = standby
+    this.#epoch = standby.cursor.epoch
+    if (standby.cursor.phase === 'handed-over') {
+      await standby.raiseCounters(counterAbove(standby, standby.cursor))
+      await standby.update({ phase: 'following' })
+    }
+    if (isIncomplete(standby.cursor) || standby.cursor.stamp === this.#compactedAt)
+      await this.#align(standby)
+    // Not earlier, because a history would store the first copy twice.
+    await ensureHistory(this.#target)
+    if (!this.#hasReached(standby.cursor)) await this.#writeSteps(standby)
+  }
+
+  /** Two copiers that kept interrupting each other would never complete the standby. */
+  async #isLeftToOther({ cursor, revision }: ClusterRole): Promise<boolean> {
+    if (cursor === undefined || revision === this.#standby?.revision) return false
+    const hasLost = this.#lostRaces > 0 && this.#options.until === undefined
+    if (!hasLost && !isIncomplete(cursor)) return false
+    const { clock, random } = this.#target.context
+    const deadline = clock.monotonic() + backOff(Math.max(0, this.#lostRaces - 1), random, PATIENCE)
+    while (clock.monotonic() < deadline) {
+      await sleep(this.#target, HEARTBEAT_MS)
+      if ((await readRole(this.#target)).revision !== revision) return true
+    }
+    return false
+  }
+
+  async #open(role: ClusterRole): Promise<Standby> {
+    const [source, target] = [this.#source, this.#target]
+    const { rejoin: hooks, shiftFieldExpiries, writesMax } = this.#options
+    const options = { shiftFieldExpiries, writesMax, onTrouble: this.#onTrouble }
+    const sourceRole = await this.#checkSource(role.cursor)
+    if (role.cursor !== undefined) return new Standby(target, role.cursor, role.revision, options)
+    const info = infoOf(source)
+    const promotion = replacementOf(target, role, { id: info.id, role: sourceRole })
+    if (promotion && hooks)
+      return await rejoin(target, { role, source: info, promotion }, hooks, options)
+    return await beginStandby(target, info, {
+      ...options,
+      ownUsers: () => ownUsersOf(source, target)
+    })
+  }
+
+  async #checkSource(cursor: StandbyCursor | undefined): Promise<ClusterRole> {
+    const source = this.#source
+    const [role, counter] = await Promise.all([readRole(source), highestCounter(source)])
+    const isSwitching =
+      role.cursor?.phase !== 'following' && role.cursor?.source === cursor?.cluster
+    if (role.cursor && role.cursor.phase !== 'promoting' && !isSwitching)
+      throw refusal(`the source is itself a standby, of cluster ${role.cursor.source}`)
+    if (cursor?.phase === 'following' && counter < cursor.counter) {
+      throw refusal(
+        'the source lacks changes that the standby has, so its data directories must have been ' +
+          'replaced by older copies. Promote the standby, or form a new one'
+      )
+    }
+    if (historyMsOf(await fullMapOf(source)) > 0) return role
+    const cause = 'the source has no history; run "keymesh cluster set history 24h" there'
+    // An erasure turns it off for a moment.
+    throw this.#standby ? errorOf(failure('unavailable', cause)) : refusal(cause)
+  }
+
+  async #align(standby: Standby): Promise<void> {
+    const { cursor, options } = standby
+    const later = isIncomplete(cursor) ? 'incomplete' : 'compacted'
+    this.#emit({ type: 'aligning', why: cursor.stamp === 0 ? 'first' : later })
+    const stamp = await recordedPresentOf(this.#source)
+    if (stamp === undefined)
+      throw errorOf(failure('unavailable', 'a partition of the source has no history now'))
+    await withData(this.#source, stamp, async (data) => {
+      if (data.cursor && isIncomplete(data.cursor))
+        throw refusal('the source is itself an incomplete standby')
+      const moment = {
+        stamp,
+        time: dateOfMoment(mapOf(this.#source), stamp),
+        counter: data.counter
+      }
+      const wanted = shiftedData(data, cursor.shiftMs, options.shiftFieldExpiries)
+      await align(standby, moment, wanted, (progress) =>
+        this.#emit({ type: 'progress', ...progress })
+      )
+    })
+    this.#onMoment(standby, 0)
+  }
+
+  async #writeSteps(standby: Standby): Promise<void> {
+    const steps = readSteps(this.#source, {
+      since: standby.cursor.stamp,
+      hurriesTo: this.#options.until?.stamp,
+      targetPartitions: partitionsOf(this.#target),
+      onWaiting: (partitions) => this.#onWaiting(standby, partitions)
+    })
+    try {
+      for await (const step of steps) {
+        await standby.write(step)
+        if (!step.isPartial) this.#onMoment(standby, step.writes.length)
+        if (this.#hasReached(standby.cursor)) return
+      }
+    } catch (error) {
+      if (hasCode(error, 'compacted')) this.#compactedAt = standby.cursor.stamp
+      throw error
+    }
+  }
+
+  /** Without a source there are no writes, which would reveal a promotion. */
+  async #onWaiting(standby: Standby, [first, ...others]: readonly number[]): Promise<void> {
+    const more = others.length === 0 ? '' : ` and ${others.length} more`
+    this.#onTrouble(`waiting for partition ${first}${more} of the source`)
+    if ((await readRole(this.#target)).revision !== standby.revision) throw new CursorMoved()
+  }
+
+  async #recover(error: unknown): Promise<void> {
+    this.#target.signal?.throwIfAborted()
+    if (error instanceof CursorMoved) {
+      this.#lostRaces++
+      return
+    }
+    if (isTemporary(error)) this.#onTrouble(errorMessage(error))
+    else if (!hasCode(error, 'compacted')) throw error
+    await sleep(this.#target, backOff(this.#failures++, this.#target.context.random, RETRY))
+  }
+
+  #hasReached(cursor: StandbyCursor): boolean {
+    return !isIncomplete(cursor) && cursor.stamp >= (this.#options.until?.stamp ?? Infinity)
+  }
+
+  #onMoment({ cursor }: Standby, writes: number): void {
+    this.#lostRaces = 0
+    this.#failures = 0
+    this.#compactedAt = undefined
+    this.#emit({ type: 'moment', cursor, writes })
+  }
+
+  readonly #onTrouble = (message: string): void => this.#emit({ type: 'trouble', message })
+
+  #emit(event: FollowEvent): void {
+    this.#options.onEvent?.(event)
+  }
+}

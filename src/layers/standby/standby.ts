@@ -1,0 +1,260 @@
+import { errorMessage } from '../../base/platform/errors.ts'
+import { operationBytes } from '../../base/protocol/command.ts'
+import { errorOf, failure, KeyMeshError } from '../../base/protocol/errors.ts'
+import { hex } from '../../base/protocol/ids.ts'
+import type { DataOperation } from '../../base/protocol/key-operation.ts'
+import { TIMEOUT_MS_MAX, transferMsMax } from '../../base/protocol/limits.ts'
+import { barrierOfSeal } from '../../base/protocol/seal.ts'
+import type { Stamp } from '../../base/protocol/stamp.ts'
+import {
+  CURSOR_KEY,
+  encodeCursor,
+  type SourceMoment,
+  type StandbyCursor
+} from '../../base/protocol/standby.ts'
+import { isTemporary, unexpectedReply } from '../../client/promises.ts'
+import { backOff } from '../../client/routing/retry.ts'
+import { restoredCounter } from '../backup/restore.ts'
+import {
+  ALL_KEYS,
+  type Cluster,
+  call,
+  closeUpTo,
+  inAllGroups,
+  infoOf,
+  partitionsOf,
+  recordedPresentOf,
+  type SourceInfo,
+  sleep
+} from './cluster.ts'
+import { operationsOf, type WriteOptions, withFlushedKeys } from './copied-writes.ts'
+import { type ShiftHead, shifted } from './moment-data.ts'
+import { readRole } from './seals.ts'
+import {
+  isRename,
+  piecesOf,
+  type Step,
+  type StepWrite,
+  TRANSACTION_SIZE,
+  transactionSizeOf
+} from './steps.ts'
+
+export interface StandbyOptions {
+  /** Converts the expiry times in the head of a Redis hash. Layers cannot import that code. */
+  readonly shiftFieldExpiries?: ShiftHead | undefined
+  /** Lowers the limit on the writes of one transaction, for tests. */
+  readonly writesMax?: number | undefined
+  /** With this, a write is repeated for as long as it fails temporarily. */
+  readonly onTrouble?: ((message: string) => void) | undefined
+}
+
+/** Another copier or a promotion has replaced the cursor. Nothing was written. */
+export class CursorMoved extends KeyMeshError {
+  constructor() {
+    super(failure('conflict', 'another command has written to the standby, or has promoted it'))
+  }
+}
+
+/** Those who wait for an incomplete standby take a cursor that moves as a sign of life. */
+export const KEEP_ALIVE_MS = 1_000
+/** From this attempt on the partitions prepare in order, so that one of two copiers wins. */
+const ORDERED_FROM = 2
+const LACKS_PAGES = failure(
+  'compacted',
+  'the standby lacks a Redis value that the source has changed'
+)
+
+/** Writes to a sealed cluster, one transaction at a time. Methods may reject with CursorMoved. */
+export class Standby {
+  readonly cluster: Cluster
+  readonly options: StandbyOptions
+  #cursor: StandbyCursor
+  #revision: number
+  #writtenAt: number
+
+  /** `revision` is that of the cursor's key. The cursor itself need not be stored yet. */
+  constructor(
+    cluster: Cluster,
+    cursor: StandbyCursor,
+    revision: number,
+    options: StandbyOptions = {}
+  ) {
+    this.cluster = cluster
+    this.options = options
+    this.#cursor = cursor
+    this.#revision = revision
+    this.#writtenAt = cluster.context.clock.monotonic()
+  }
+
+  get cursor(): StandbyCursor {
+    return this.#cursor
+  }
+
+  get revision(): number {
+    return this.#revision
+  }
+
+  get writesMax(): number {
+    return this.options.writesMax ?? transactionSizeOf(partitionsOf(this.cluster)).writes
+  }
+
+  /** The step must follow the cursor, or the partial step that this object has written last. */
+  async write(step: Step): Promise<void> {
+    const { shiftMs } = this.#cursor
+    const shift = (write: StepWrite): StepWrite => ({
+      ...write,
+      content: write.content && shifted(write.content, shiftMs, this.options.shiftFieldExpiries)
+    })
+    const all = withFlushedKeys(
+      this.cluster,
+      shiftMs === 0 ? step : { ...step, writes: step.writes.map(shift) }
+    )
+    // Both names of each rename must be in the first piece.
+    const writesMax = Math.max(this.writesMax, 2 * step.writes.filter(isRename).length)
+    for await (const { writes, isPartial } of piecesOf(all, {
+      ...TRANSACTION_SIZE,
+      writes: writesMax
+    })) {
+      if (isPartial || step.isPartial) await this.writePiece(writes)
+      else await this.complete(step, writes)
+    }
+  }
+
+  /** Leaves the standby incomplete. The first piece records the moment to which it can return. */
+  async writePiece(
+    writes: readonly StepWrite[],
+    revisionOf?: WriteOptions['revisionOf']
+  ): Promise<void> {
+    const { pieces } = this.#cursor
+    const wholeAt = pieces > 0 ? this.#cursor.wholeAt : await wholeMomentOf(this.cluster)
+    await this.update({ pieces: pieces + 1, wholeAt }, this.#operations(writes, revisionOf))
+  }
+
+  /** With `writes`, the standby equals the moment. */
+  async complete(
+    { stamp, time, counter }: SourceMoment,
+    writes: readonly StepWrite[] = []
+  ): Promise<void> {
+    const moment = { stamp, time, counter: Math.max(counter, this.#cursor.counter) }
+    await this.update({ ...moment, pieces: 0, wholeAt: 0 }, this.#operations(writes, undefined))
+  }
+
+  async keepAlive(): Promise<void> {
+    if (this.cluster.context.clock.monotonic() >= this.#writtenAt + KEEP_ALIVE_MS)
+      await this.update({})
+  }
+
+  /** Also ends the locks, and makes the source's cursors give `compacted`, as a restore does. */
+  async raiseCounters(counter: number): Promise<void> {
+    const { cluster } = this
+    const { source, epoch } = this.#cursor
+    const operation = { type: 'begin-restore', source, prefix: ALL_KEYS, counter } as const
+    await inAllGroups(cluster, async (group) => {
+      const { result } = await call<'mutate'>(
+        cluster,
+        { kind: 'mutate', group, operation },
+        { barrier: barrierOfSeal(epoch) }
+      )
+      if (result.type !== 'done') throw new CursorMoved()
+    })
+  }
+
+  /** Replaces the cursor. Its check makes it safe to repeat an attempt with an unknown outcome. */
+  async update(
+    change: Partial<StandbyCursor>,
+    operations: readonly DataOperation[] = []
+  ): Promise<void> {
+    const { clock, random } = this.cluster.context
+    const { onTrouble } = this.options
+    const cursor = { ...this.#cursor, ...change, writeId: hex(random.bytes(8)) }
+    const writes = [
+      { type: 'put', key: CURSOR_KEY, value: encodeCursor(cursor) } as const,
+      ...operations
+    ]
+    const deadline = clock.monotonic() + this.cluster.timeoutMs
+    for (let attempt = 0; ; attempt++) {
+      try {
+        this.#revision = await this.#commit(writes, attempt).catch((error) =>
+          this.#findOutcome(cursor, error)
+        )
+        break
+      } catch (error) {
+        const isLate = clock.monotonic() >= deadline
+        if (!isTemporary(error) || (isLate && onTrouble === undefined)) throw error
+        if (isLate) onTrouble?.(`cannot write to the standby: ${errorMessage(error)}`)
+        await sleep(this.cluster, backOff(attempt, random))
+      }
+    }
+    this.#cursor = cursor
+    this.#writtenAt = clock.monotonic()
+  }
+
+  /** Returns the new revision of the cursor. */
+  async #commit(writes: readonly DataOperation[], attempt: number): Promise<number> {
+    const checks = [{ type: 'revision', key: CURSOR_KEY, revision: this.#revision }] as const
+    const bytes = writes.reduce((sum, write) => sum + operationBytes(write), 0)
+    const timeoutMs = Math.min(TIMEOUT_MS_MAX, this.cluster.timeoutMs + transferMsMax(bytes))
+    // A low disk must not prevent a promotion.
+    const shape = { inOrder: attempt >= ORDERED_FROM, allowsLowDisk: writes.length === 1 }
+    const options = { timeoutMs, barrier: barrierOfSeal(this.#cursor.epoch) }
+    const outcome = await call<'transact'>(
+      this.cluster,
+      { kind: 'transact', checks, writes, ...shape },
+      options
+    )
+    if (outcome.kind !== 'transact') throw unexpectedReply(outcome.kind)
+    const { decision } = outcome
+    if (decision.type === 'aborted') {
+      if (decision.why === 'absent') throw errorOf(LACKS_PAGES)
+      throw errorOf(failure('unavailable', `its transaction was aborted (${decision.why})`))
+    }
+    const [result] = decision.results
+    if (result?.type !== 'written') throw unexpectedReply(`${result?.type}`)
+    return result.revision
+  }
+
+  /** A failed attempt may follow one that has committed, or the write of somebody else. */
+  async #findOutcome({ writeId, epoch }: StandbyCursor, error: unknown): Promise<number> {
+    const role = await readRole(this.cluster)
+    if (role.cursor?.writeId === writeId) return role.revision
+    throw role.revision === this.#revision && role.epoch === epoch ? error : new CursorMoved()
+  }
+
+  #operations(
+    writes: readonly StepWrite[],
+    revisionOf: WriteOptions['revisionOf']
+  ): DataOperation[] {
+    const { random } = this.cluster.context
+    return operationsOf(writes, { partitions: partitionsOf(this.cluster), random, revisionOf })
+  }
+}
+
+/** A moment between the last write and the next, or 0 if the cluster has no history. */
+export async function wholeMomentOf(cluster: Cluster): Promise<Stamp> {
+  const stamp = (await recordedPresentOf(cluster)) ?? 0
+  if (stamp > 0) await closeUpTo(cluster, stamp)
+  return stamp
+}
+
+/** The cursor of a cluster that has copied nothing yet. */
+export function newCursor(cluster: Cluster, epoch: number, source: SourceInfo): StandbyCursor {
+  const { id, clockOffsetMs = 0 } = infoOf(cluster)
+  return {
+    ...{ cluster: id, epoch, source: source.id, phase: 'following' as const },
+    ...{ stamp: 0, time: 0, counter: 0, pieces: 1, wholeAt: 0 },
+    ...{ shiftMs: (source.clockOffsetMs ?? 0) - clockOffsetMs, ownUsers: [], writeId: '' }
+  }
+}
+
+/** Exceeds the revisions and fencing tokens of the source, even those issued after the moment. */
+export function counterAbove(
+  { cluster, cursor }: Standby,
+  { time, counter }: SourceMoment
+): number {
+  const now = Math.floor(cluster.context.clock.wall())
+  return restoredCounter(
+    { cluster: cursor.source, time: time || now, counter },
+    cursor.cluster,
+    now
+  )
+}

@@ -1,0 +1,77 @@
+import {
+  encodePolicy,
+  type Policy,
+  policyOf,
+  withImported
+} from '../../base/protocol/access/policy.ts'
+import { equalBytes } from '../../base/protocol/bytes.ts'
+import { type ClusterMap, decodeClusterMap } from '../../base/protocol/cluster-map.ts'
+import { errorOf } from '../../base/protocol/errors.ts'
+import type { StandbyCursor } from '../../base/protocol/standby.ts'
+import { policyCall } from '../../client/auth/administration.ts'
+import { parseRejection } from '../../client/operations/cluster/cluster-admin.ts'
+import { type Cluster, call, refusal } from './cluster.ts'
+import { readRole } from './seals.ts'
+
+/** The cluster map with its policy. */
+export async function fullMapOf(cluster: Cluster): Promise<ClusterMap> {
+  return decodeClusterMap((await call<'policy'>(cluster, { kind: 'policy' })).body)
+}
+
+/** The users of a new standby that its source lacks. Rejects if the copy would replace one. */
+export async function ownUsersOf(source: Cluster, target: Cluster): Promise<readonly string[]> {
+  const copied = new Map(policyOf(await fullMapOf(source)).users.map((user) => [user.name, user]))
+  const { users } = policyOf(await fullMapOf(target))
+  for (const { name, token } of users) {
+    if (equalBytes(token.hash, (copied.get(name)?.token ?? token).hash)) continue
+    throw refusal(
+      `both clusters have a user ${name}, with different tokens; give the standby's own users other names`
+    )
+  }
+  return users.map(({ name }) => name).filter((name) => !copied.has(name))
+}
+
+/**
+ * Gives the standby the users and roles of its source. The change names the epoch that the
+ * standby's map had before the source and the cursor were read. So it can follow neither a later
+ * copy nor a promotion.
+ */
+export async function copyUsers(source: Cluster, target: Cluster): Promise<void> {
+  for (;;) {
+    const map = await fullMapOf(target)
+    const [sourceMap, { cursor }] = await Promise.all([fullMapOf(source), readRole(target)])
+    if (cursor?.phase !== 'following' || cursor.source !== sourceMap.clusterId) return
+    const policy = changedUsers(sourceMap, map, cursor)
+    if (policy === undefined || (await mirror(target, map, policy))) return
+  }
+}
+
+/** Call once the cursor has stopped all copiers. Their changes that are on the way then fail. */
+export async function fenceUsers(target: Cluster): Promise<void> {
+  const map = await fullMapOf(target)
+  await mirror(target, map, policyOf(map))
+}
+
+/** The users and roles that the standby should have, unless it has them. */
+export function changedUsers(
+  source: ClusterMap,
+  target: ClusterMap,
+  { ownUsers }: StandbyCursor
+): Policy | undefined {
+  const [copied, own] = [policyOf(source), policyOf(target)]
+  const users = own.users.filter(({ name }) => ownUsers.includes(name))
+  const roles = own.roles.filter(({ name }) => users.some((user) => user.roles.includes(name)))
+  const wanted = withImported({ ...own, users, roles }, copied)
+  return equalBytes(encodePolicy(wanted), encodePolicy(own)) ? undefined : wanted
+}
+
+/** Returns false if the map has changed. */
+async function mirror(target: Cluster, { epoch }: ClusterMap, policy: Policy): Promise<boolean> {
+  const { result } = await call<'mutate'>(
+    target,
+    policyCall({ type: 'user mirror', policy, epoch })
+  )
+  if (result.type !== 'refused') return true
+  if ((await fullMapOf(target)).epoch !== epoch) return false
+  throw errorOf(parseRejection(result.reason))
+}

@@ -1,0 +1,111 @@
+import type { Random } from '../../../src/base/platform/random.ts'
+import { hasCode, isTemporary } from '../../../src/client/promises.ts'
+import { shiftFieldExpiries } from '../../../src/interfaces/redis/engine/values/expiry-header.ts'
+import { ensureHistory } from '../../../src/layers/standby/begin.ts'
+import { type Cluster, FIRST_GROUP, sleep } from '../../../src/layers/standby/cluster.ts'
+import { promote } from '../../../src/layers/standby/promote.ts'
+import { switchRoles } from '../../../src/layers/standby/switch-roles.ts'
+import type { ClusterOptions } from '../../../src/testing/simulation/cluster.ts'
+import { pick } from '../../../src/testing/simulation/draws.ts'
+import { Simulator } from '../../../src/testing/simulation/simulator.ts'
+import { FULL_HISTORY } from '../faults/history.ts'
+import { Swarm } from '../faults/swarm.ts'
+import { checkMoments } from './moments.ts'
+import { CURSOR_NAME, parseCursor, Site, World } from './sites.ts'
+import { startMixedWrites } from './workload.ts'
+
+const ROUNDS = 6
+const ROUND_MS_MAX = 3_000
+const REJOIN = { confirm: () => Promise.resolve(), saveUnsent: () => Promise.resolve() }
+
+/**
+ * Copies a busy cluster under random faults in both, with killed and concurrent copiers. Then it
+ * promotes or switches, and copies back. Returns the number of checked moments.
+ */
+export async function runStandbySeed(seed: number): Promise<number> {
+  const random = new Simulator(`standby ${seed}`).random
+  const partitions = pick(random, [1, 2, 4])
+  const growth = pick(random, [1, 1, 2, 4])
+  const history = { ...FULL_HISTORY, ...(random.below(4) === 0 && { historyBytes: 100_000 }) }
+  const east = faultySite(`east ${seed}`, random, { partitions, history })
+  const west = faultySite(`west ${seed}`, random, { partitions: Math.min(8, growth * partitions) })
+  const world = new World(east.site, west.site)
+  await world.until(() => world.isHealthy)
+  const stopWrites = startMixedWrites(world, east.site)
+  await world.run(1_000)
+  const options = { writesMax: pick(random, [undefined, 8]) }
+  const copiers = [world.follow(east.site, west.site, options)]
+  await world.run(random.below(1_500))
+  for (const { swarm } of [east, west]) swarm.start()
+  for (let round = 0; round < ROUNDS; round++) {
+    await world.run(random.below(ROUND_MS_MAX))
+    if (copiers.length === 3 || random.below(2) === 0) copiers.shift()?.kill()
+    copiers.push(world.follow(east.site, west.site, options))
+  }
+  const [source, target] = [east.site.connect(), west.site.connect()]
+  const isPlanned = random.below(2) === 0
+  const change = (): Promise<unknown> =>
+    isPlanned ? switchRoles(source, target, { shiftFieldExpiries }) : promote(target)
+  const changed = repeat(target, () => hasBeenWhole(west.site), change)
+  world.spawn(changed)
+  await world.run(random.below(ROUND_MS_MAX))
+  stopWrites()
+  for (const { site, swarm } of [east, west]) {
+    swarm.stop()
+    site.cluster.network.resetLatency()
+  }
+  await world.finish(changed)
+  for (const copier of copiers) copier.kill()
+  if (growth === 1) await copyBack(world, west.site, east.site)
+  await world.until(() => [east, west].every(({ site }) => !site.cluster.pendingTransaction))
+  return checkMoments(east.site, west.site) + checkMoments(west.site, east.site)
+}
+
+function faultySite(seed: string, random: Random, options: Partial<ClusterOptions>) {
+  const limits = random.below(3) === 0 ? { redisInlineUnitsMax: 0, redisChunkRowsMax: 2 } : {}
+  const logs = Math.min(options.partitions ?? 1, 1 + random.below(3))
+  const site = new Site(seed, {
+    nodes: 3,
+    replicas: 3,
+    logs,
+    changesLogs: true,
+    limits,
+    ...options
+  })
+  const swarm = new Swarm(site.cluster, 'on')
+  swarm.upgrades.disable()
+  return { site, swarm }
+}
+
+const hasBeenWhole = ({ changes }: Site): boolean =>
+  changes.of(FIRST_GROUP).some((one) => one.key === CURSOR_NAME && parseCursor(one)?.stamp)
+
+/** As an operator would. A low disk may have dropped the moment that a promotion needs. */
+async function repeat(link: Cluster, isReady: () => boolean, command: () => Promise<unknown>) {
+  for (; ; await sleep(link, 200)) {
+    try {
+      if (isReady()) return await command()
+    } catch (error) {
+      const lacksHistory = hasCode(error, 'compacted') || /last whole moment/.test(`${error}`)
+      if (!isTemporary(error) && !lacksHistory) throw error
+    }
+  }
+}
+
+async function copyBack(world: World, from: Site, to: Site): Promise<void> {
+  const link = from.connect()
+  await world.finish(
+    repeat(
+      link,
+      () => true,
+      () => ensureHistory(link)
+    )
+  )
+  const stopWrites = startMixedWrites(world, from)
+  await world.run(500)
+  const copier = world.follow(from, to, { rejoin: REJOIN })
+  await world.run(1_500)
+  stopWrites()
+  await world.catchUp(from, to)
+  copier.kill()
+}
