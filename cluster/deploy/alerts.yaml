@@ -221,3 +221,25 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The cluster has no backup from the last 26 hours"
+
+      - alert: KeyMeshStandbyLag
+        # A node that is cut off from the others reports too much.
+        expr: min by (job) (keymesh_standby_lag_seconds) > 60
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The standby is {{ $value | humanizeDuration }} behind its source; check the copier"
+
+      - alert: KeyMeshStandbyIncomplete
+        expr: max by (job) (keymesh_standby_incomplete) > 0
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "The standby has been incomplete for an hour; check the copier"
+
+      - alert: KeyMeshStandbyInterrupted
+        expr: max by (job) (keymesh_standby_info{phase=~"sealed|handing-over|promoting"}) > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "A standby command has not finished; see keymesh status"

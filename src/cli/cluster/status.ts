@@ -15,12 +15,13 @@ import { formatAdvice } from './advice.ts'
 import { formatHistory, type HistorySummary, summarizeHistory } from './history.ts'
 import { formatLoad, type LoadSummary, summarizeLoad } from './load.ts'
 import { pollNow, pollUntil } from './poll.ts'
+import { formatStandby } from './standby.ts'
 import { fetchUsage, formatUsage, topPartitions, usageJson } from './usage.ts'
 
 type Partition = ClusterStatus['partitions'][number]
 
 /** The output of `keymesh status --json`. */
-export interface Summary extends Pick<ClusterStatus, 'warnings' | 'delays' | 'clock'> {
+export interface Summary extends Pick<ClusterStatus, 'warnings' | 'delays' | 'clock' | 'standby'> {
   readonly state: ClusterStatus['health']
   readonly clusterId: string
   readonly epoch: number
@@ -103,9 +104,10 @@ export async function status(invocation: Invocation): Promise<CommandResult> {
 
 export function summarizeView(view: ClusterView): Summary {
   const status = clusterStatus(view)
-  const { warnings, delays, clock } = status
+  const { warnings, delays, clock, standby } = status
   return {
     ...summarize(status),
+    ...(standby && { standby }),
     ...(warnings && { warnings }),
     ...(delays && { delays }),
     ...(clock && { clock }),
@@ -184,6 +186,7 @@ function formatSummary(summary: Summary): readonly string[] {
   return [
     headlineOf(summary),
     `cluster     ${clusterId}, epoch ${epoch}`,
+    ...(summary.standby ? formatStandby(summary.standby) : []),
     `nodes       ${nodes.up} of ${nodes.total} up${leaving}${nodeProblems}`,
     ...(spares.length === 0 ? [] : [`spares      ${spares.map(name).join(', ')}`]),
     ...(links.length === 0 ? [] : [`no link     ${links.join('; ')}`]),

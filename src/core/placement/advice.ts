@@ -1,7 +1,7 @@
 // The reasons and remedies in the status, which the command line and the console both show.
 
 import { sum } from '../../base/platform/sum.ts'
-import { formatRoundedSize } from '../../base/platform/units.ts'
+import { formatRoundedDuration, formatRoundedSize } from '../../base/platform/units.ts'
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import { describeOffset } from '../../base/protocol/dates.ts'
 import { CLOCK_CORRECTIONS_SINCE } from '../../base/protocol/formats.ts'
@@ -9,13 +9,17 @@ import { type Delay, type DelayCause, isBlocked } from '../../base/protocol/heal
 import type { FullTable, SharedTable } from '../../base/protocol/health/full-tables.ts'
 import { groupName, type NodeId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import type { DelayStatus, NodeStatus, Warning } from '../../base/protocol/inspection/api.ts'
+import { ELECTION_MS } from '../../base/protocol/timing.ts'
 import { candidateNodes } from '../state/cluster.ts'
 import { costsOf, IMBALANCE_BYTES_MIN, RATIO_MAX } from './costs.ts'
 import { Majorities } from './majorities.ts'
+import { standbyOf } from './standby-status.ts'
 import { layoutInputOf } from './target.ts'
 
 /** With fewer zones or replicas, no placement survives the loss of every zone. */
 const SPREAD_MIN = 3
+/** Elections in either cluster delay a copier by much less. */
+const STANDBY_LAG_MS_MAX = 60 * ELECTION_MS
 const SLOW_DISK_REMEDY = 'check the disk and what else uses it, or replace the node'
 
 /** A reason follows the name of the node, if the delay has one. */
@@ -86,6 +90,7 @@ export function warningsOf(view: ClusterView, nodes: readonly NodeStatus[]): rea
     fullTables.map((full) => fullTableWarning(node, full))
   )
   return [
+    ...standbyWarnings(view),
     ...nodes.flatMap(slowDiskWarning),
     ...zoneWarnings(view),
     ...tables,
@@ -93,6 +98,14 @@ export function warningsOf(view: ClusterView, nodes: readonly NodeStatus[]): rea
     ...clockWarnings(view),
     ...largePartitionWarnings(view)
   ]
+}
+
+function standbyWarnings(view: ClusterView): readonly Warning[] {
+  const { lagMs = 0 } = standbyOf(view) ?? {}
+  if (lagMs <= STANDBY_LAG_MS_MAX) return []
+  const reason = `the standby is ${formatRoundedDuration(lagMs)} behind its source`
+  const remedy = 'check that "keymesh standby follow" is running, and read its messages'
+  return [{ type: 'standby-lag', reason, remedy }]
 }
 
 /** Such a partition alone is more than its nodes should hold, wherever it is placed. */

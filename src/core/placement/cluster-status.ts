@@ -11,6 +11,7 @@ import { candidateNodes } from '../state/cluster.ts'
 import { delaysOf, warningsOf } from './advice.ts'
 import { Majorities } from './majorities.ts'
 import { systemReplicas } from './planner.ts'
+import { standbyOf } from './standby-status.ts'
 import { spareNodes } from './target.ts'
 
 const NO_SYSTEM_GROUP = {
@@ -42,10 +43,12 @@ export function clusterStatus(view: ClusterView): ClusterStatus {
     })
   const nodes = nodesOf(view, partitions, majorities)
   const [warnings, delays] = [warningsOf(view, nodes), delaysOf(view)]
+  const standby = standbyOf(view)
   return {
     clusterId: map.clusterId,
     epoch: map.epoch,
     health: healthOf({ nodes, system, partitions }),
+    ...(standby && { standby }),
     ...(warnings.length > 0 && { warnings }),
     settings: settingsStatus(view),
     ...upgradeOf(view),

@@ -3,6 +3,7 @@ import { useEffect, useLayoutEffect, useMemo, useState } from 'preact/hooks'
 import type { Identity } from '../../base/protocol/inspection/api.ts'
 import { ClusterView } from './cluster/cluster-view.tsx'
 import { downNodes, nodeNames } from './cluster/nodes.ts'
+import { StandbyNotice } from './cluster/standby-notice.tsx'
 import { Notice } from './components/layout.tsx'
 import {
   type Connection,
@@ -67,6 +68,7 @@ export function App({ connection }: { connection: Connection }) {
       <Navigation view={view} session={session} onSignOut={() => setToken('')} />
       <main tabIndex={-1} class={state.status === 'lost' ? 'is-offline' : ''}>
         {session && <ConnectionNotice onDismiss={() => connection.dismissLostNode()} />}
+        {session && cluster && <StandbyNotice cluster={cluster} />}
         {session ? (
           <Content parameters={parameters} />
         ) : (

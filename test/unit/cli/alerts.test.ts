@@ -291,6 +291,30 @@ const CASES: Readonly<Record<string, Case>> = {
     labels: { job: 'keymesh' },
     summary: 'The cluster has no backup from the last 26 hours',
     at: '62m'
+  },
+  KeyMeshStandbyLag: {
+    series: {
+      ...gauge('keymesh_standby_lag_seconds', 90),
+      'keymesh_standby_lag_seconds{job="keymesh",instance="b"}': '600x80'
+    },
+    labels: { job: 'keymesh' },
+    summary: 'The standby is 1m 30s behind its source; check the copier',
+    at: '3m'
+  },
+  KeyMeshStandbyIncomplete: {
+    series: {
+      [`keymesh_standby_incomplete{${OF}}`]: '0x5 1x260',
+      [`keymesh_standby_info{${OF},phase="following"}`]: '1x260'
+    },
+    labels: { job: 'keymesh' },
+    summary: 'The standby has been incomplete for an hour; check the copier',
+    at: '62m'
+  },
+  KeyMeshStandbyInterrupted: {
+    series: { [`keymesh_standby_info{${OF},phase="handing-over"}`]: '_x6 1x80' },
+    labels: { job: 'keymesh' },
+    summary: 'A standby command has not finished; see keymesh status',
+    at: '7m'
   }
 }
 

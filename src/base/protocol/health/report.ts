@@ -1,8 +1,10 @@
 import { ByteReader, ByteWriter, Malformed } from '../bytes.ts'
 import type { GroupId, LogId, NodeId } from '../ids.ts'
+import type { StandbyStatus } from '../inspection/api.ts'
 import { type Delay, readDelay, writeDelay } from './delays.ts'
 import { type FullTable, readFullTable, writeFullTable } from './full-tables.ts'
 import { readSpaceReport, type SpaceReport, writeSpaceReport } from './space.ts'
+import { readStandby, writeStandby } from './standby.ts'
 
 /**
  * The first version that reads the times of syncs and flushes, delays, snapshots and full tables.
@@ -77,6 +79,8 @@ export interface HealthReport {
   readonly loss?: LossReport | undefined
   /** How much more its disk can take before it is low. */
   readonly roomBytes?: number
+  /** Present if it has a sealed replica of partition 0. */
+  readonly standby?: StandbyStatus | undefined
 }
 
 /** The report that is assumed for a linked node of an older version. */
@@ -100,7 +104,7 @@ const FLAGS = {
   flush: 64,
   lists: 128
 } as const
-const SECTION_TAGS = { space: 1, loss: 2, room: 3, transfers: 4 } as const
+const SECTION_TAGS = { space: 1, loss: 2, room: 3, transfers: 4, standby: 5 } as const
 
 /**
  * Layout: flags u8 · count, node ids · count, unlinked nodes ·
@@ -157,7 +161,7 @@ export function encodeHealthReport(report: HealthReport, reader: number): Uint8A
 
 /** Layout of each section: tag u8 · content with its length. Readers skip unknown tags. */
 function writeSections(writer: ByteWriter, report: HealthReport): void {
-  const { space, loss, roomBytes, snapshots, isSlowedByTransfers } = report
+  const { space, loss, roomBytes, snapshots, isSlowedByTransfers, standby } = report
   const section = (tag: number, write: (content: ByteWriter) => void): void => {
     const content = new ByteWriter(64)
     write(content)
@@ -168,6 +172,7 @@ function writeSections(writer: ByteWriter, report: HealthReport): void {
   if (roomBytes) section(SECTION_TAGS.room, (content) => content.figure(roomBytes))
   if (snapshots?.length || isSlowedByTransfers)
     section(SECTION_TAGS.transfers, (content) => writeTransfers(content, report))
+  if (standby) section(SECTION_TAGS.standby, (content) => writeStandby(content, standby))
 }
 
 function readSections(reader: ByteReader, report: HealthReport): Partial<HealthReport> {
@@ -177,11 +182,13 @@ function readSections(reader: ByteReader, report: HealthReport): Partial<HealthR
   const loss = sections.get(SECTION_TAGS.loss)
   const room = sections.get(SECTION_TAGS.room)
   const transfers = sections.get(SECTION_TAGS.transfers)
+  const standby = sections.get(SECTION_TAGS.standby)
   return {
     ...(space && { space: readSpaceReport(space) }),
     ...(loss && { loss: readLoss(loss) }),
     ...(room && { roomBytes: room.varint() }),
-    ...(transfers && readTransfers(transfers, report))
+    ...(transfers && readTransfers(transfers, report)),
+    ...(standby && { standby: readStandby(standby) })
   }
 }
 

@@ -29,6 +29,7 @@ export type Identity = ValueOf<typeof IDENTITY>
 export type ClusterStatus = ValueOf<typeof STATUS>
 export type GroupStatus = ClusterStatus['system']
 export type Warning = NonNullable<ClusterStatus['warnings']>[number]
+export type StandbyStatus = NonNullable<ClusterStatus['standby']>
 export type DelayStatus = NonNullable<ClusterStatus['delays']>[number]
 export type Advice = Warning | DelayStatus
 export type NodeStatus = ClusterStatus['nodes'][number]

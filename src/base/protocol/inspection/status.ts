@@ -1,6 +1,7 @@
 import type { BalanceMode } from '../balance.ts'
 import type { PlacementMode } from '../cluster-map.ts'
 import { DELAY_CAUSES, DELAYED_WORK } from '../health/delays.ts'
+import { STANDBY_PHASES } from '../health/standby.ts'
 import { BALANCE_MODES, DISK_LEVELS, PLACEMENT_MODES, SETTING_BOUNDS } from '../limits.ts'
 import {
   choice,
@@ -205,7 +206,8 @@ const warning = object(
       'full-table',
       'history-dropped',
       'clock',
-      'large-partition'
+      'large-partition',
+      'standby-lag'
     ]),
     ...advice
   },
@@ -236,6 +238,24 @@ const clock = object(
   }
 )
 
+const standby = object(
+  {
+    phase: described(
+      choice(STANDBY_PHASES),
+      'It is `following` unless a copier is starting, or the clusters are changing their roles.'
+    ),
+    incomplete: described(flag, 'Whether a copy is unfinished, so that the keys match no moment.')
+  },
+  {
+    source: described(text, 'The id of the cluster that it follows; absent in the phase `sealed`.'),
+    time: described(
+      integer,
+      'Its last whole moment of the source, in ms since the Unix epoch; absent before the first.'
+    ),
+    lagMs: described(count, 'The age of that moment.')
+  }
+)
+
 export const STATUS = object(
   {
     clusterId: text,
@@ -261,6 +281,7 @@ export const STATUS = object(
       'Risks that do not affect `health`; absent if there are none.'
     ),
     delays: described(list(delay), 'Why work such as a move or merge waits; absent if none does.'),
+    standby: described(standby, 'Present while the cluster is a standby, and refuses writes.'),
     clock: described(clock, 'Absent unless the wall clocks have been set by over a second.'),
     upgradeTo: described(
       integer,

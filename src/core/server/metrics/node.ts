@@ -18,6 +18,7 @@ import { INPUT_METRICS } from './input.ts'
 import { OUTPUT_METRICS } from './output.ts'
 import { PARTITION_METRICS } from './partitions.ts'
 import { GROUP_METRICS, type MetricsSource, replicaMax, replicaSum } from './replicas.ts'
+import { STANDBY_METRICS } from './standby.ts'
 
 const MS_PER_SECOND = 1_000
 const CALLERS: readonly Caller[] = ['client', 'peer', 'self']
@@ -443,6 +444,7 @@ export const NODE_METRICS: readonly Metric<MetricsSource>[] = [
   ...GENERAL_METRICS,
   ...CLUSTER_METRICS,
   ...HEALTH_METRICS,
+  ...STANDBY_METRICS,
   ...REQUEST_METRICS,
   ...PARTITION_METRICS,
   ...INPUT_METRICS,

@@ -50,6 +50,13 @@ export function healthOf(cluster: ClusterStatus, nameOf: NameOf): Health {
       consequence: `${down.length > 0 ? `${areDown}. ` : ''}Requests to them wait for an election.`
     }
   }
+  if (cluster.standby?.incomplete && cluster.standby.time === undefined) {
+    return {
+      tone: 'busy',
+      headline: 'The standby does not have all data yet.',
+      consequence: `${down.length > 0 ? `${areDown}. ` : ''}The copier prints its progress.`
+    }
+  }
   if (down.length > 0) return degraded(cluster, areDown)
   const [problem, consequence = ''] = problemOf(cluster, names) ?? adviceOf(cluster, nameOf) ?? []
   if (problem !== undefined) {

@@ -37,7 +37,7 @@ function Summary({ cluster }: { cluster: ClusterStatus }) {
   const { status, now, live, nameOf } = useSession()
   const { tone, headline, consequence, action } = healthOf(cluster, nameOf)
   const isLive = status === 'live'
-  const isEmpty = live.load?.keys.every((keys) => keys === 0)
+  const isEmpty = !cluster.standby && live.load?.keys.every((keys) => keys === 0)
   return (
     <div class="verdict" role="status">
       <Icon name={isLive ? tone : 'unknown'} />

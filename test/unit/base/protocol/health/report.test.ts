@@ -89,3 +89,12 @@ test('the progress of snapshots is reported only to readers of version 5', () =>
   expect(decodeHealthReport(encodeHealthReport(report, 5))).toEqual(report)
   expect(encodeHealthReport(report, 4)).toEqual(encodeHealthReport(old, 4))
 })
+
+test.each([
+  { phase: 'sealed', incomplete: true },
+  { phase: 'promoting', incomplete: false, source: 'a'.repeat(32), time: 2 ** 41, lagMs: 0 }
+] as const)('a standby in the phase $phase is reported only to readers of version 5', (standby) => {
+  const report = { ...REPORT, standby }
+  expect(decodeHealthReport(encodeHealthReport(report, 5))).toEqual(report)
+  expect(encodeHealthReport(report, 4)).toEqual(encodeHealthReport(REPORT, 4))
+})
