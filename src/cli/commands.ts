@@ -25,6 +25,7 @@ import {
 } from './node/start-settings.ts'
 import { QUEUE_COMMANDS } from './queues/commands.ts'
 import { anyText, count, duration, flag, setting } from './settings.ts'
+import { STANDBY_COMMANDS } from './standby/commands.ts'
 import { TABLE_COMMANDS } from './tables/commands.ts'
 import { TRANSFER_COMMANDS } from './transfer/commands.ts'
 
@@ -336,6 +337,7 @@ database that is already in one partition.`,
 
 export const GROUPS: Readonly<Record<string, string>> = {
   cluster: 'inspect and change the cluster',
+  standby: 'keep a second cluster, and switch to it',
   ...FILE_GROUPS,
   queue: 'add jobs and handle dead letters',
   table: 'inspect and drop tables',
@@ -357,6 +359,7 @@ export const COMMANDS: readonly CliCommand[] = [
   lock,
   ...CLUSTER_COMMANDS,
   ...BACKUP_COMMANDS,
+  ...STANDBY_COMMANDS,
   COPY_COMMAND,
   ...TRANSFER_COMMANDS,
   ...QUEUE_COMMANDS,

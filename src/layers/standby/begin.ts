@@ -87,7 +87,7 @@ export async function ensureHistory(target: Cluster): Promise<void> {
   )
 }
 
-async function isEmpty(cluster: Cluster): Promise<boolean> {
+export async function isEmpty(cluster: Cluster): Promise<boolean> {
   const hasKeys = await inAllGroups(cluster, async (group) => {
     for await (const keys of storedKeys(cluster, group, spanOfPrefix(ALL_KEYS), 2))
       if (!keys.every(isCursorKey)) return true

@@ -163,6 +163,9 @@ class Copier {
     const promotion = replacementOf(target, role, { id: info.id, role: sourceRole })
     if (promotion && hooks)
       return await rejoin(target, { role, source: info, promotion }, hooks, options)
+    // A supervisor may restart the copier after a promotion.
+    if (role.promotion?.source === info.id)
+      throw refusal('the target was promoted, so it cannot follow this source again')
     return await beginStandby(target, info, {
       ...options,
       ownUsers: () => ownUsersOf(source, target)

@@ -1,0 +1,67 @@
+import { readSecret } from '../../base/protocol/access/policy.ts'
+import { type Code, errorOf, failure, KeyMeshError } from '../../base/protocol/errors.ts'
+import { createCallContext } from '../../client/operations/call-context.ts'
+import { type Cluster, refusal } from '../../layers/standby/cluster.ts'
+import { InvalidOptions } from '../../node/options.ts'
+import { unquote } from '../../node/setting-text.ts'
+import type { ConnectionSettings } from '../client-settings.ts'
+import { confirm } from '../confirm.ts'
+import { withRouter } from '../connection.ts'
+import type { Invocation } from '../result.ts'
+
+export function withCluster<T>(
+  { connection, signal }: Invocation,
+  work: (cluster: Cluster) => Promise<T>
+): Promise<T> {
+  const { timeoutMs } = connection
+  return withRouter(connection, signal, (router) =>
+    work({ context: createCallContext(router), timeoutMs, signal })
+  )
+}
+
+/** Connects to the standby of `--seed` and to the source of `--from`. */
+export function withBoth<T>(
+  invocation: Invocation,
+  work: (source: Cluster, target: Cluster) => Promise<T>
+): Promise<T> {
+  const connection = sourceOf(invocation)
+  return withCluster(invocation, async (target) => {
+    let isConnected = false
+    try {
+      return await withCluster({ ...invocation, connection }, (source) => {
+        isConnected = true
+        return work(source, target)
+      })
+    } catch (cause) {
+      if (isConnected || !(cause instanceof KeyMeshError)) throw cause
+      throw errorOf(failure(cause.code as Code, `--from: ${cause.message}`), { cause })
+    }
+  })
+}
+
+function sourceOf({ values, connection }: Invocation): ConnectionSettings {
+  const seeds = values.get('from') as readonly string[] | undefined
+  if (seeds === undefined) throw new InvalidOptions('--from is required; give a node of the source')
+  const secret = (flag: string, file: unknown): string | undefined =>
+    file === undefined ? undefined : unquote(readSecret(flag, String(file)))
+  const token = secret('--from-token-file', values.get('fromTokenFile'))
+  const clusterKey = secret('--from-cluster-key-file', values.get('fromClusterKeyFile'))
+  if (token !== undefined && clusterKey !== undefined)
+    throw new InvalidOptions(
+      'specify either --from-token-file or --from-cluster-key-file, not both'
+    )
+  return { ...connection, seeds, ...((token ?? clusterKey) !== undefined && { token, clusterKey }) }
+}
+
+/** Rejects unless the user agrees. */
+export async function requireConsent(
+  { values, signal }: Invocation,
+  effect: string
+): Promise<void> {
+  if (values.get('yes') === true) return
+  if (!process.stdin.isTTY)
+    throw new InvalidOptions(`${effect}. Nothing was changed; add --yes to confirm`)
+  if (!(await confirm(`${effect}. Continue?`, signal))) throw refusal('that was not confirmed')
+}
+
+export const isoTime = (time: number): string => new Date(time).toISOString()

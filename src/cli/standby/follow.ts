@@ -1,0 +1,45 @@
+import { policyOf } from '../../base/protocol/access/policy.ts'
+import { dateOfMoment } from '../../base/protocol/dates.ts'
+import { shiftFieldExpiries } from '../../interfaces/redis/engine/values/expiry-header.ts'
+import { mapOf } from '../../layers/standby/cluster.ts'
+import { follow } from '../../layers/standby/follow.ts'
+import type { RejoinHooks } from '../../layers/standby/rejoin.ts'
+import { fullMapOf } from '../../layers/standby/users.ts'
+import { sinkFor } from '../log-sink.ts'
+import { printMessage } from '../output.ts'
+import { type CommandResult, EXIT, type Invocation } from '../result.ts'
+import { isoTime, requireConsent, withBoth } from './clusters.ts'
+import { CopierReport } from './report.ts'
+import { checkUnsentPath, describeUnsent, saveUnsent } from './unsent.ts'
+
+export async function followCommand(invocation: Invocation): Promise<CommandResult> {
+  const isJson = invocation.values.get('json') === true
+  const print = (text: string, fields: object): void =>
+    void sinkFor(1).write(`${isJson ? JSON.stringify(fields) : text}\n`)
+  const { onEvent } = new CopierReport(print)
+  await withBoth(invocation, async (source, target) => {
+    const [theirs, own] = (await Promise.all([source, target].map(fullMapOf))).map(policyOf)
+    if (theirs?.isEnabled && !own?.isEnabled)
+      printMessage(
+        'the source requires tokens, but the standby does not; see "keymesh auth enable"'
+      )
+    const rejoin: RejoinHooks = {
+      confirm({ stamp }) {
+        const time = isoTime(dateOfMoment(mapOf(target), stamp))
+        checkUnsentPath(invocation)
+        const effect = `the source has replaced this cluster. This would seal it, save its changes since ${time} to a file, and overwrite them`
+        return requireConsent(invocation, effect)
+      },
+      async saveUnsent({ stamp }) {
+        const saved = await saveUnsent(invocation, target, stamp)
+        print(describeUnsent(saved), { type: 'unsent', ...saved })
+      }
+    }
+    await follow(source, target, { shiftFieldExpiries, onEvent, rejoin })
+  })
+  return {
+    json: () => ({ type: 'promoted' }),
+    plain: () => 'the standby was promoted',
+    exitCode: EXIT.done
+  }
+}

@@ -1,0 +1,68 @@
+import { errorMessage } from '../../base/platform/errors.ts'
+import { errorOf, failure } from '../../base/protocol/errors.ts'
+import { isSealedEpoch } from '../../base/protocol/seal.ts'
+import type { StandbyCursor } from '../../base/protocol/standby.ts'
+import { isTemporary } from '../../client/promises.ts'
+import { shiftFieldExpiries } from '../../interfaces/redis/engine/values/expiry-header.ts'
+import { mapOf, partitionsOf } from '../../layers/standby/cluster.ts'
+import { promote } from '../../layers/standby/promote.ts'
+import { readRole } from '../../layers/standby/seals.ts'
+import { switchRoles } from '../../layers/standby/switch-roles.ts'
+import { type CommandResult, EXIT, type Invocation } from '../result.ts'
+import { isoTime, requireConsent, withBoth, withCluster } from './clusters.ts'
+import { noticesOf } from './report.ts'
+
+export async function promoteCommand(invocation: Invocation): Promise<CommandResult> {
+  const { promotion, time, wasStandby } = await withCluster(invocation, async (target) => {
+    const { epoch, cursor } = await readRole(target)
+    if (isSealedEpoch(epoch)) await requireConsent(invocation, effectOfPromotion(cursor))
+    return await promote(target, { epoch, onProgress: noticesOf(invocation).onProgress }).catch(
+      (error: unknown) => {
+        throw isTemporary(error) ? unfinished(error) : error
+      }
+    )
+  })
+  const data = promotion && time ? `the source's data of ${isoTime(time)}` : 'its own data'
+  return {
+    json: () => ({ promoted: wasStandby, source: promotion?.source, time: promotion && time }),
+    plain: () =>
+      wasStandby
+        ? `promoted: the cluster accepts writes, and has ${data}`
+        : 'the cluster already accepts writes',
+    exitCode: EXIT.done
+  }
+}
+
+export function switchCommand(invocation: Invocation): Promise<CommandResult> {
+  return withBoth(invocation, async (source, target) => {
+    const canFollow = partitionsOf(source) >= partitionsOf(target)
+    const effect = `this would make cluster ${mapOf(source).clusterId} read-only, and its clients must move to the standby`
+    const { pausedMs } = await switchRoles(source, target, {
+      shiftFieldExpiries,
+      onEvent: noticesOf(invocation).onEvent,
+      confirm: () => requireConsent(invocation, effect)
+    })
+    const lines = [
+      pausedMs === undefined
+        ? 'the roles are already switched'
+        : `switched: this cluster accepts writes, after a pause of ${pausedMs} ms`,
+      canFollow
+        ? 'to keep the old source current, run "keymesh standby follow" with the addresses exchanged'
+        : 'the old source stays read-only; it has fewer partitions, and cannot follow'
+    ]
+    const json = () => ({ switched: pausedMs !== undefined, pausedMs, canFollow })
+    return { json, plain: () => lines.join('\n'), exitCode: EXIT.done }
+  })
+}
+
+function effectOfPromotion(cursor: StandbyCursor | undefined): string {
+  const warning = 'Nothing stops the other cluster from accepting writes too'
+  if (!cursor?.stamp) return `this would open the cluster for writes. ${warning}`
+  return `this would give up the source's changes after ${isoTime(cursor.time)}. ${warning}`
+}
+
+const unfinished = (cause: unknown): Error =>
+  errorOf(
+    failure('unavailable', `the promotion is unfinished, so repeat it: ${errorMessage(cause)}`),
+    { cause }
+  )

@@ -1,0 +1,98 @@
+import { existsSync } from 'node:fs'
+import { utf8 } from '../../base/protocol/bytes.ts'
+import { sectionOfKey } from '../../base/protocol/redis/databases.ts'
+import type { Stamp } from '../../base/protocol/stamp.ts'
+import { formatMomentCursor } from '../../client/operations/moments/moment-cursor.ts'
+import { hasCode } from '../../client/promises.ts'
+import { bytesClient } from '../../layers/backup/bytes-client.ts'
+import { createBackup } from '../../layers/backup/create.ts'
+import {
+  ALL_KEYS,
+  type Cluster,
+  mapOf,
+  partitionsOf,
+  recordedPresentOf
+} from '../../layers/standby/cluster.ts'
+import { InvalidOptions } from '../../node/options.ts'
+import { isStandardOutput, withOutput } from '../backup/output-file.ts'
+import { formatBatch } from '../keys/watch-output.ts'
+import { formatCount } from '../progress.ts'
+import type { Invocation } from '../result.ts'
+import { isoTime } from './clusters.ts'
+
+interface Unsent {
+  /** Undefined if the history no longer has them all. */
+  readonly changes: number | undefined
+  readonly file: string | undefined
+  /** A full backup, for what a list of changes cannot show. */
+  readonly backup: string | undefined
+}
+
+const FORMAT = { isJson: true, isBase64url: false, hasTimes: true }
+const BACKUP_SUFFIX = '.backup'
+
+/** An earlier file may be the only copy of its changes. */
+export function checkUnsentPath({ values }: Invocation): void {
+  const path = values.get('unsent') as string | undefined
+  if (path === undefined) return
+  if (isStandardOutput(path) || existsSync(path) || existsSync(path + BACKUP_SUFFIX))
+    throw new InvalidOptions(`--unsent: ${path} is in use; name a new file`)
+}
+
+/** Saves what a sealed cluster has changed after `stamp`, in the form of `keymesh changes --json`. */
+export async function saveUnsent(
+  { values }: Invocation,
+  cluster: Cluster,
+  stamp: Stamp
+): Promise<Unsent> {
+  const { context, timeoutMs, signal } = cluster
+  const file = String(
+    values.get('unsent') ?? `unsent-${isoTime(Date.now()).replaceAll(':', '')}.jsonl`
+  )
+  const listed = await listChanges(cluster, stamp, file).catch((error: unknown) => {
+    if (!hasCode(error, 'compacted')) throw error
+  })
+  if (listed && !listed.hasRedisKeys) return { changes: listed.changes, file, backup: undefined }
+  const [map, backup] = [mapOf(cluster), file + BACKUP_SUFFIX]
+  const options = {
+    cluster: map.clusterId,
+    map,
+    partitions: partitionsOf(cluster),
+    prefix: ALL_KEYS,
+    timeoutMs,
+    ...(signal && { signal })
+  }
+  await withOutput(backup, (write) => createBackup(context, options, write))
+  return { changes: listed?.changes, file: listed ? file : undefined, backup }
+}
+
+export function describeUnsent({ changes, file, backup }: Unsent): string {
+  if (changes === undefined)
+    return `the history lacks the unsent changes; saved all keys to ${backup}`
+  const more = backup === undefined ? '' : `, and all keys with their Redis values to ${backup}`
+  return `saved ${formatCount(changes, 'unsent change')} to ${file}${more}`
+}
+
+async function listChanges(cluster: Cluster, since: Stamp, file: string) {
+  const { context, timeoutMs, signal } = cluster
+  const upTo = await recordedPresentOf(cluster)
+  if (upTo === undefined || upTo < since) return undefined
+  const [from, until] = [since, upTo].map((stamp) => formatMomentCursor(mapOf(cluster), stamp))
+  return await withOutput(file, async (write) => {
+    let [changes, hasRedisKeys] = [0, false]
+    for await (const batch of bytesClient(context, timeoutMs).changes({
+      prefix: '',
+      from,
+      until,
+      signal
+    })) {
+      if (batch.type !== 'changes') continue
+      changes += batch.events.length
+      hasRedisKeys ||= batch.events.some(
+        ({ type, keyBytes }) => type === 'put' && sectionOfKey(keyBytes) !== undefined
+      )
+      for (const text of formatBatch(batch, FORMAT)) await write(utf8(text))
+    }
+    return { changes, hasRedisKeys }
+  })
+}
