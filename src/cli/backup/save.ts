@@ -5,7 +5,7 @@ import { errorOf, failure } from '../../base/protocol/errors.ts'
 import type { ClusterId } from '../../base/protocol/ids.ts'
 import { exportUsers } from '../../client/auth/administration.ts'
 import { type BackupOptions, createBackup } from '../../layers/backup/create.ts'
-import { hasUsers } from '../../layers/backup/file-reader.ts'
+import { usersOf } from '../../layers/backup/file-reader.ts'
 import {
   defaultPrefixOf,
   describeScope,
@@ -44,8 +44,8 @@ export async function backup(invocation: Invocation): Promise<CommandResult | St
   const [path = ''] = args
   if (path === '')
     throw new InvalidOptions('the file name is empty; give a path, or - for standard output')
-  if (values.has('keep')) throw new InvalidOptions('--keep needs --every')
-  if (values.has('fullEvery')) throw new InvalidOptions('--full-every needs --every')
+  if (values.has('keep')) throw new InvalidOptions('--keep needs --every or --follow')
+  if (values.has('fullEvery')) throw new InvalidOptions('--full-every needs --every or --follow')
   if (values.has('at') && values.has('since'))
     throw new InvalidOptions('--at and --since cannot be combined; only a full backup has --at')
   const result = await saveTo(path, invocation, values.get('since') as string | undefined)
@@ -72,7 +72,7 @@ export async function saveTo(
     readPrefix(values, 'prefix') ?? earlier?.prefix ?? utf8(scope ? defaultPrefixOf(scope) : '')
   if (scope !== undefined) storePrefixOf(prefix)
   let withUsers = values.get('withUsers') === true
-  for (const file of chain?.files ?? []) withUsers ||= await hasUsers(file)
+  for (const file of chain?.files ?? []) withUsers ||= (await usersOf(file)) !== undefined
   const job = { path, prefix, scope, withUsers, chain }
   if (chain !== undefined) checkBase(chain, job)
   const report = await withOutput(path, (write) => run(job, invocation, write))

@@ -1,11 +1,18 @@
 import type { BackupRecord } from '../../base/protocol/backup/records.ts'
 import { type Corrected, clockOffsetOf } from '../../base/protocol/dates.ts'
-import { invalid } from '../../base/protocol/errors.ts'
+import { errorOf, failure, invalid } from '../../base/protocol/errors.ts'
 import type { ClusterId } from '../../base/protocol/ids.ts'
-import type { BackupContext, CutOptions } from '../../client/operations/moments/cut.ts'
+import { decodeCursor, isCursorKey, isIncomplete } from '../../base/protocol/standby.ts'
+import type { BackupContext, CutOptions, Moment } from '../../client/operations/moments/cut.ts'
 import { type MomentEntry, MomentReader } from '../../client/operations/moments/moment-reader.ts'
 import { mapConcurrently } from '../files/window.ts'
-import { type BackupHeader, type RecordCounts, writeBackupFile } from './file-format.ts'
+import {
+  type ArchiveLink,
+  type BackupHeader,
+  type RecordCounts,
+  type RevisedRecord,
+  writeBackupFile
+} from './file-format.ts'
 import { type BackupReader, readChain } from './file-reader.ts'
 import { type Batches, itemsOf, mapBatches, mergeByKey } from './merge.ts'
 import { pagesOf } from './moments/moment-source.ts'
@@ -26,6 +33,8 @@ export interface BackupOptions extends CutOptions {
    */
   readonly base?: { readonly chain: readonly BackupReader[]; readonly path: string } | undefined
   readonly users?: Uint8Array | undefined
+  /** Makes it a full backup of an archive. */
+  readonly link?: ArchiveLink
   readonly signal?: AbortSignal
   /** Reports how many keys were read. `total` is an upper bound, or 0 if it is unknown. */
   readonly onProgress?: (keys: number, total: number) => void
@@ -37,13 +46,17 @@ export interface BackupSummary {
 }
 
 /** A `known` key is in the earlier backups. An `unread` one is a chunk that may be in them. */
-type CurrentRecord = BackupRecord | { type: 'known' | 'unread'; readonly key: Uint8Array }
+type CurrentRecord = RevisedRecord | { type: 'known' | 'unread'; readonly key: Uint8Array }
 
 const CHUNKS_IN_FLIGHT_MAX = 4
 
 const REVISIONS_WENT_BACK =
   "the earlier backup has higher revisions than the cluster, so the cluster's data " +
   'directories must have been replaced by older copies. Make a full backup'
+const INCOMPLETE = failure(
+  'unavailable',
+  'the standby is incomplete at that moment, so it has only a part of the data; retry later'
+)
 
 /**
  * Writes a point-in-time backup. `keys` counts the selected keys, changed or not. Rejects with
@@ -54,7 +67,7 @@ export async function createBackup(
   options: BackupOptions,
   write: (bytes: Uint8Array) => Promise<void>
 ): Promise<BackupSummary & { readonly keys: number }> {
-  const { cluster, prefix, scope, base, users, timeoutMs, signal, onProgress } = options
+  const { cluster, prefix, scope, base, users, link, timeoutMs, signal, onProgress } = options
   return await withCuts(context, signal, async (open) => {
     const moment = await open(options)
     const { id, cuts } = moment
@@ -72,15 +85,19 @@ export async function createBackup(
       counter: Math.max(...cuts.map(({ position }) => position)),
       prefix,
       ...(scope && { scope }),
+      ...(link && { link }),
       base: base && earlier && { id: earlier.id, path: base.path },
       settledUpTo: cuts.map(({ settledUpTo }) => settledUpTo)
     }
     const total = scope ? 0 : cuts.reduce((sum, { keys }) => sum + keys, 0)
-    const reader = new MomentReader(context, moment, { timeoutMs, knownUpTo })
+    const reader = new MomentReader(context, link ? withExpiredKeys(moment) : moment, {
+      timeoutMs,
+      knownUpTo
+    })
     const whole = new MomentReader(context, moment, { timeoutMs, knownUpTo: [] })
     const entries = scope
       ? entriesOfScope({ changes: reader, whole, prefix, signal }, scope)
-      : batchesOf(reader.keys(), signal)
+      : withoutCursor(batchesOf(reader.keys(), signal), cluster)
     let keys = 0
     const current = currentRecords(reader, entries, signal, (count) => {
       keys = count
@@ -91,6 +108,23 @@ export async function createBackup(
     const counts = await writeBackupFile({ header, users, records }, write)
     return { header, counts, keys }
   })
+}
+
+/** A later change may renew an expired Redis collection, and would not bring its pages. */
+const withExpiredKeys = (moment: Moment): Moment => ({
+  ...moment,
+  cuts: moment.cuts.map((cut) => ({ ...cut, time: 0 }))
+})
+
+/** The cursor of a standby is not data. Rejects if it shows that the standby was incomplete. */
+function withoutCursor(entries: Batches<MomentEntry>, cluster: ClusterId): Batches<MomentEntry> {
+  const isData = ({ key, value }: MomentEntry): boolean => {
+    if (!isCursorKey(key)) return true
+    const cursor = decodeCursor(value, cluster)
+    if (cursor !== undefined && isIncomplete(cursor)) throw errorOf(INCOMPLETE)
+    return false
+  }
+  return mapBatches(entries, (batch) => batch.filter(isData))
 }
 
 /**
@@ -116,13 +150,13 @@ async function* currentRecords(
         records.push({ type: 'unread', key: entry.key })
         continue
       }
-      const { key, value, expiresAt, attributes, isKnown } = entry
+      const { key, value, expiresAt, attributes, isKnown, revision } = entry
       if (attributes?.pageSet) {
         yield records.splice(0)
         yield* pagesOf(reader, entry, signal)
       }
       if (isKnown) records.push({ type: 'known', key })
-      else records.push({ type: 'put', key, value, expiresAt, attributes })
+      else records.push({ type: 'put', key, value, expiresAt, attributes, revision })
     }
     yield records
     keys += entries.length

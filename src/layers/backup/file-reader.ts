@@ -19,6 +19,7 @@ import {
   FORMAT_VERSION,
   MAGIC,
   type RecordCounts,
+  type RevisedRecord,
   readHeader
 } from './file-format.ts'
 import { type Batches, mapBatches, mergeByKey } from './merge.ts'
@@ -80,23 +81,41 @@ export class BackupReader {
   }
 
   /** Yields one batch for each block. */
-  async *records(): Batches<BackupRecord> {
+  records(): Batches<RevisedRecord> {
+    const { link } = this.header
+    if (link !== undefined && link.kind !== 'full')
+      throw new InvalidBackup(
+        `${this.#blocks.name} is only a part of an archive; name the whole archive`
+      )
+    const kind = link ? BLOCK.revisedRecords : BLOCK.records
+    const read = recordReaderOf(kind)
+    return this.#batches(kind, (content) =>
+      readToEnd(new ByteReader(content), (reader) => this.#accept(read(reader)))
+    )
+  }
+
+  /** Like `records`, for a file of changes. `decode` may throw Malformed. */
+  steps<T>(decode: (content: Uint8Array) => readonly T[]): Batches<T> {
+    return this.#batches(BLOCK.steps, decode)
+  }
+
+  async *#batches<T>(expected: number, decode: (content: Uint8Array) => readonly T[]): Batches<T> {
     for (;;) {
-      const records = await this.#blocks.next((kind, content) => this.#decode(kind, content))
-      if (records === undefined) break
-      yield records
+      const items = await this.#blocks.next((kind, content) =>
+        kind === expected ? decode(content) : this.#decodeOther(kind, content)
+      )
+      if (items === undefined) break
+      yield items
     }
     await this.#blocks.checkEnd()
   }
 
   /** Returns undefined for the end block. */
-  #decode(kind: number, content: Uint8Array): readonly BackupRecord[] | undefined {
+  #decodeOther(kind: number, content: Uint8Array): readonly never[] | undefined {
     switch (kind) {
       case BLOCK.users:
         this.users = content
         return []
-      case BLOCK.records:
-        return readToEnd(new ByteReader(content), (reader) => this.#accept(readRecord(reader)))
       case BLOCK.end:
         if (this.#last?.type !== 'page' && equalBytes(content, encodeCounts(this.counts))) {
           return undefined
@@ -118,6 +137,11 @@ export class BackupReader {
     this.counts[record.type]++
     return record
   }
+}
+
+function recordReaderOf(kind: number): (reader: ByteReader) => RevisedRecord {
+  if (kind === BLOCK.records) return readRecord
+  return (reader) => Object.assign(readRecord(reader), { revision: reader.varint() })
 }
 
 function mayFollow(last: BackupRecord, record: BackupRecord): boolean {
@@ -148,16 +172,17 @@ export function mergeChain(chain: readonly Batches<BackupRecord>[]): Batches<Bac
 
 /** Reads a block of records that a BackupReader has accepted before. */
 export function readBlockAt(source: ByteSource, position: BlockPosition): Promise<BackupRecord[]> {
-  return new BlockReader(source, position).next((_, content) => [
-    ...readToEnd(new ByteReader(content), readRecord)
+  return new BlockReader(source, position).next((kind, content) => [
+    ...readToEnd(new ByteReader(content), recordReaderOf(kind))
   ])
 }
 
-/** Whether the backup has users. Reads only its first two blocks. */
-export async function hasUsers(source: ByteSource): Promise<boolean> {
-  const reader = await BackupReader.open(source)
-  for await (const _ of reader.records()) break
-  return reader.users !== undefined
+/** The users of the backup, if it has any. Reads only its first two blocks. */
+export async function usersOf(source: ByteSource): Promise<Uint8Array | undefined> {
+  const { position } = await BackupReader.open(source)
+  return await new BlockReader(source, position).next((kind, content) =>
+    kind === BLOCK.users ? content : undefined
+  )
 }
 
 class BlockReader {
@@ -177,6 +202,10 @@ class BlockReader {
     return { offset: this.offset, number: this.#number, checksum: this.#checksum }
   }
 
+  get name(): string {
+    return this.#source.name
+  }
+
   /** Returns the format version. */
   async checkStart(): Promise<number> {
     const { name } = this.#source
@@ -188,10 +217,10 @@ class BlockReader {
     }
     const version = start[MAGIC.length]
     if (version === undefined) throw this.#truncated('its signature')
-    if (version >= FORMAT_VERSION.keys && version <= FORMAT_VERSION.corrected) return version
+    if (version >= FORMAT_VERSION.keys && version <= FORMAT_VERSION.archived) return version
     throw new InvalidBackup(
       `${name} has format version ${version} at byte ${MAGIC.length}; this KeyMesh reads up ` +
-        `to version ${FORMAT_VERSION.corrected}. Use the version of KeyMesh that wrote the file, ` +
+        `to version ${FORMAT_VERSION.archived}. Use the version of KeyMesh that wrote the file, ` +
         'or a newer one'
     )
   }
