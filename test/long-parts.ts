@@ -18,9 +18,11 @@ export interface Part extends Step {
   readonly paths: readonly string[]
   /** The Debian packages that it needs. */
   readonly packages?: readonly string[]
+  /** Those of conda-forge, for programs that Debian lacks. */
+  readonly condaPackages?: readonly string[]
 }
 
-interface ProcessFolder extends Pick<Part, 'paths' | 'packages'> {
+interface ProcessFolder extends Pick<Part, 'paths' | 'packages' | 'condaPackages'> {
   /** The number of parts that share the folder's files. */
   readonly shards?: number
   readonly args?: readonly string[]
@@ -53,10 +55,12 @@ const HISTORY = [
   ...BACKUP,
   ...src('core/state/history', 'client/operations/moments', 'client/operations/changes')
 ]
+const ARCHIVE = [...BACKUP, ...src('layers/archive', 'layers/standby')]
 const PACKAGE = ['package.json', 'package-lock.json', 'scripts/', 'bin/']
 
 /** Every folder of test/processes. Each is also about its own files. */
 const PROCESS_FOLDERS: Readonly<Record<string, ProcessFolder>> = {
+  archive: { paths: ARCHIVE, condaPackages: ['seaweedfs'] },
   backup: { paths: BACKUP },
   cli: { paths: src('cli') },
   cluster: { paths: [...CLUSTER, ...REQUESTS], shards: 2 },
@@ -106,6 +110,7 @@ const SIMULATIONS = [
   { name: 'cluster', folders: ['cluster', 'health', 'logs'], paths: CLUSTER },
   { name: 'requests', folders: ['requests', 'fairness'], paths: REQUESTS },
   { name: 'storage', folders: ['storage', 'backup'], paths: [...STORAGE, ...BACKUP] },
+  { name: 'archive', folders: ['archive'], paths: ARCHIVE },
   { name: 'history', folders: ['history'], paths: HISTORY },
   { name: 'redis', folders: ['redis'], paths: REDIS },
   { name: 'tables', folders: ['tables'], paths: src('layers/tables') },
@@ -185,11 +190,11 @@ function processTests(folder: string): Part[] {
   const path = `test/processes/${folder}/`
   const entry = PROCESS_FOLDERS[folder]
   if (entry === undefined) throw new Error(`${path} is in no part; add it to test/long-parts.ts`)
-  const { paths, packages = [], shards = 1, args = [] } = entry
+  const { paths, packages = [], condaPackages = [], shards = 1, args = [] } = entry
   return Array.from({ length: shards }, (_, i) => {
     const name = shards === 1 ? folder : `${folder}:${i + 1}`
     const step = vitest(name, ['processes'], path, `--shard=${i + 1}/${shards}`, ...args)
-    return { ...step, paths: [...paths, path], packages }
+    return { ...step, paths: [...paths, path], packages, condaPackages }
   })
 }
 

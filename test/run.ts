@@ -44,19 +44,21 @@ const PART_NAMES = [...new Set(PARTS.flatMap((part) => [groupOf(part), part.name
 
 const HELP = `npm test -- [--seeds ${SHORT_SEEDS}]
 npm test -- SUITE [ARGUMENTS]
-npm run test:long -- [--part NAME,NAME] [--packages]
+npm run test:long -- [--part NAME,NAME] [--packages | --conda]
   SUITE            one of ${Object.keys(SUITES).join(', ')}
   ARGUMENTS        for vitest, such as a part of a file's path, or for the suite's program
   --seeds N        number of simulated seeds, at least ${SHORT_SEEDS}
   --part NAME      default: all of ${GROUPS.join(', ')};
                    some are divided further, as in seeds:1 or simulation:redis
-  --packages       only print the Debian packages that these parts need`
+  --packages       only print the Debian packages that these parts need
+  --conda          only print the packages of conda-forge that they need in the PATH`
 
 const FLAGS = {
   seeds: { type: 'string', default: String(SHORT_SEEDS) },
   long: { type: 'boolean', default: false },
   part: { type: 'string' },
   packages: { type: 'boolean', default: false },
+  conda: { type: 'boolean', default: false },
   help: { type: 'boolean', default: false }
 } as const
 
@@ -207,9 +209,12 @@ async function runAttached([program = '', ...args]: readonly string[]): Promise<
 async function runAll(): Promise<number> {
   const options = parseCommandLine(parseOptions, HELP)
   if (options === undefined) return 0
-  if (!process.argv.includes('--packages')) return await main(options)
+  const isConda = process.argv.includes('--conda')
+  if (!isConda && !process.argv.includes('--packages')) return await main(options)
   const parts = PARTS.filter((part) => options.steps.includes(part))
-  console.log(parts.flatMap(({ packages = [] }) => packages).join(' '))
+  console.log(
+    parts.flatMap((part) => (isConda ? part.condaPackages : part.packages) ?? []).join(' ')
+  )
   return 0
 }
 

@@ -6,7 +6,9 @@ import type { Model } from './explore.ts'
 export const RULES = {
   /** A file is created only if its name is free. */
   createsExclusively: true,
-  /** After creating a file, a writer looks for a later full backup, which may have freed the name. */
+  /**
+   * After creating a file, a writer looks for a later full backup, which may have freed the name.
+   */
   checksForLaterFull: true,
   /** A file before the newest full backup is never taken for the end of the chain. */
   ignoresFilesBeforeFull: true,

@@ -1,4 +1,5 @@
 import { ACCESS_MUTANTS } from './access.ts'
+import { ARCHIVE_MUTANTS } from './archive.ts'
 import { BACKUP_MUTANTS } from './backups.ts'
 import { BLOCK_MUTANTS } from './blocks.ts'
 import { CLIENT_MUTANTS } from './client.ts'
@@ -58,6 +59,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...SCAN_MUTANTS,
   ...BACKUP_MUTANTS,
   ...UNDO_MUTANTS,
+  ...ARCHIVE_MUTANTS,
   ...SNAPSHOT_MUTANTS,
   ...CLIENT_MUTANTS,
   ...COPY_MUTANTS,

@@ -57,7 +57,8 @@ export const SUBFOLDERS: Readonly<Record<string, Order>> = {
   layers: [
     ['aedes', 'cbor', 'files', 'queue', 'tables', 'tokens'],
     ['backup', 'react'],
-    ['copy', 'standby']
+    ['copy', 'standby'],
+    ['archive']
   ],
   interfaces: [['inspection', 'queues', 'redis'], ['backend'], ['http'], ['s3'], ['console']],
   testing: [['simulation']]

@@ -1,3 +1,4 @@
+import { InvalidOptions } from '../../node/options.ts'
 import { CLIENT_SETTINGS, JSON_OUTPUT } from '../client-settings.ts'
 import { type CliCommand, options } from '../command-spec.ts'
 import { anyText, count, duration, flag, setting } from '../settings.ts'
@@ -14,16 +15,22 @@ const momentFor = (verb: string) =>
     'WHEN',
     `${verb} this moment of the history: 10m, a time with its zone, or a cursor`
   )
-const FILES = ['FILE...', 'the backup; - reads standard input'] as const
+const FILES = ['FILE...', 'the backup or archive; - reads standard input'] as const
 
 const backup: CliCommand = {
   kind: 'client',
   name: 'backup',
-  args: [['FILE', 'the file to write (- for standard output), or a directory if --every is given']],
+  args: [
+    ['FILE', 'the file to write (- for standard output); with --every or --follow, where to write']
+  ],
   summary: 'save all data as of one moment',
   description: `Saves the keys of all partitions as they were at one moment, while the cluster
 keeps serving. The file appears only when it is complete. Unless --timeout is
-given, each request waits up to a minute for its partition.`,
+given, each request waits up to a minute for its partition.
+
+With --follow, keeps an archive in a directory or at s3://BUCKET/FOLDER, from
+which any moment can be restored. It needs the cluster's history, and takes the
+usual AWS settings, such as AWS_PROFILE and AWS_ENDPOINT_URL.`,
   options: options(CLIENT_SETTINGS, [
     anyText('prefix', 'P', 'save only keys that begin with P'),
     ...namesFor('save'),
@@ -31,20 +38,28 @@ given, each request waits up to a minute for its partition.`,
     setting('since', 'FILE', 'save only the changes since this backup, and keep its options'),
     flag('withUsers', 'also save users and roles'),
     duration('every', 'write a backup now, and again every TIME until Ctrl-C'),
-    duration('fullEvery', 'with --every, write incremental backups, and a full one every TIME'),
-    count('keep', 'N', 'with --every, keep only the newest N backups (default: all)'),
+    flag('follow', 'write a full backup, and then all changes every 5s until Ctrl-C'),
+    duration('fullEvery', 'with --every or --follow (default 1d), a full backup only every TIME'),
+    count('keep', 'N', 'keep N backups of --every, or N full ones of --follow (default: all)'),
     BASE64URL
   ]),
   examples: [
     'keymesh backup monday.backup',
     'keymesh backup --since monday.backup tuesday.backup',
     'keymesh backup --folder photos photos.backup',
-    'keymesh backup --every 1h --full-every 1d --keep 48 /var/backups/keymesh'
+    'keymesh backup --every 1h --full-every 1d --keep 48 /var/backups/keymesh',
+    'keymesh backup --follow --full-every 1d --keep 7 s3://backups/prod'
   ],
-  run: async (invocation) =>
-    invocation.values.has('every')
+  run: async (invocation) => {
+    const { args, values } = invocation
+    if (values.get('follow') === true)
+      return (await import('./archive/follow.ts')).follow(invocation)
+    if ((await import('./archive/location.ts')).isUrl(args[0] ?? ''))
+      throw new InvalidOptions('only --follow writes to S3; otherwise give a path, or - for a pipe')
+    return values.has('every')
       ? (await import('./schedule.ts')).schedule(invocation)
       : (await import('./save.ts')).backup(invocation)
+  }
 }
 
 const verify: CliCommand = {
@@ -54,7 +69,7 @@ const verify: CliCommand = {
   summary: 'check a backup without a cluster',
   description: `Checks every block and record of each FILE, and of the backups that it builds
 on. Exits with 1 if a file is damaged or truncated, or if an earlier backup is
-missing.`,
+missing. Of an archive, it also prints the times that can be restored.`,
   options: options([JSON_OUTPUT], []),
   examples: ['keymesh backup verify monday.backup'],
   run: async (values, args) => (await import('./verify.ts')).verify(values, args)
@@ -75,7 +90,10 @@ With --at, reads the cluster's history instead of a file. It writes only what
 differs, deletes what was created since, and leaves locks and watches alone.
 Other writers of the selection wait meanwhile. It is refused if a transaction
 has written both inside and outside the selection. It prints the command that
-undoes it.`,
+undoes it.
+
+An archive of "keymesh backup --follow" is restored into an empty cluster, up
+to its end or to --at. The command prints the moment that it has reached.`,
   options: options(CLIENT_SETTINGS, [
     momentFor('restore'),
     flag('dryRun', 'with --at, list what would change, and write nothing'),
@@ -94,14 +112,18 @@ undoes it.`,
   examples: [
     'keymesh restore --at 10m --table orders --dry-run',
     'keymesh restore tuesday.backup',
+    'keymesh restore s3://backups/prod --at 2030-01-31T12:00:00Z',
     'keymesh restore monday.backup --prefix user: --to-prefix old/user:',
     'keymesh restore monday.backup --table users --to users_monday',
     'keymesh restore monday.backup --delete-others  # exactly the keys of the backup'
   ],
-  run: async (invocation) =>
-    invocation.values.has('at')
+  run: async (invocation) => {
+    if ((await import('./archive/location.ts')).namesArchive(invocation.args))
+      return (await import('./archive/restore.ts')).restoreArchive(invocation)
+    return invocation.values.has('at')
       ? (await import('./restore-moment.ts')).restoreMoment(invocation)
       : (await import('./restore.ts')).restore(invocation)
+  }
 }
 
 const undo: CliCommand = {

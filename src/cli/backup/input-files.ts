@@ -179,7 +179,7 @@ function unlessUnreadable<T>(path: string, read: () => Promise<T>): Promise<T | 
   )
 }
 
-function sourceOf(name: string, handle: FileHandle, signal?: AbortSignal): ByteSource {
+export function sourceOf(name: string, handle: FileHandle, signal?: AbortSignal): ByteSource {
   const read = async (offset: number, length: number): Promise<Uint8Array> => {
     signal?.throwIfAborted()
     const bytes = new Uint8Array(length)

@@ -1,10 +1,10 @@
 import { randomBytes } from 'node:crypto'
 import { existsSync, realpathSync, statSync } from 'node:fs'
-import { open, rename } from 'node:fs/promises'
+import { link, open, rename } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import process from 'node:process'
 import { DiskFault, isOutOfSpace, isTemporaryFault } from '../../base/platform/disk.ts'
-import { errorMessage, openErrorMessage } from '../../base/platform/errors.ts'
+import { errorCode, errorMessage, openErrorMessage } from '../../base/platform/errors.ts'
 import { removeTemporary } from '../../base/platform/temporary-files.ts'
 import { syncParentNow } from '../../core/storage/directory-sync.ts'
 import { InvalidOptions } from '../../node/options.ts'
@@ -12,6 +12,8 @@ import { OutputError, writeStdout } from '../output.ts'
 
 export const STANDARD_STREAM = '-'
 export const PARTIAL_SUFFIX = '.partial'
+/** A partial file that has not grown for this long was left by a killed process. */
+export const ABANDONED_MS = 3_600_000
 /** Syncing in steps avoids one long sync, which would delay a node on the same disk. */
 const SYNC_BYTES = 16 * 1024 * 1024
 
@@ -28,6 +30,14 @@ export const isStandardOutput = (path: string): boolean =>
 
 export type Write = (bytes: Uint8Array) => Promise<void>
 
+interface Output {
+  readonly target: string
+  readonly action: string
+  readonly mode: number
+  /** Gives the complete file its name. */
+  readonly publish: (partial: string, target: string) => Promise<void>
+}
+
 /**
  * Runs `work`, which writes the file. A regular file gets its name only when it is complete and
  * durable, so a failure leaves an earlier file of that name intact.
@@ -42,13 +52,7 @@ export async function withOutput<T>(
     throw new InvalidOptions('standard output is a terminal; redirect it, or name a file')
   }
   const action = `write ${path}`
-  const refuse = (cause: unknown): never => {
-    const reason = openErrorMessage(cause)
-    const message = `cannot ${action}: ${reason}`
-    const fault = new DiskFault(message, { cause })
-    if (isOutOfSpace(fault) || isTemporaryFault(fault)) throw fault
-    throw new InvalidOptions(message, { cause })
-  }
+  const refuse = (cause: unknown): never => refuseOutput(action, cause)
   const status = existsSync(path) ? statSync(path) : undefined
   if (status?.isDirectory()) refuse('it is a directory; name a file in it')
   if (status?.isFile() === false) {
@@ -56,9 +60,38 @@ export async function withOutput<T>(
     return await work((bytes) => withDiskFault(action, () => device.writeFile(bytes)))
   }
   const target = status === undefined ? path : realpathSync(path)
+  return await withPartial({ target, action, mode, publish: rename }, work)
+}
+
+/** Like `withOutput`, but returns false instead of replacing a file. */
+export async function createOutput(
+  target: string,
+  work: (write: Write) => Promise<unknown>
+): Promise<boolean> {
+  let isCreated = true
+  const publish = (partial: string): Promise<void> =>
+    link(partial, target).catch((error: unknown) => {
+      if (errorCode(error) !== 'EEXIST') throw error
+      isCreated = false
+    })
+  await withPartial({ target, action: `write ${target}`, mode: 0o600, publish }, work)
+  return isCreated
+}
+
+function refuseOutput(action: string, cause: unknown): never {
+  const message = `cannot ${action}: ${openErrorMessage(cause)}`
+  const fault = new DiskFault(message, { cause })
+  if (isOutOfSpace(fault) || isTemporaryFault(fault)) throw fault
+  throw new InvalidOptions(message, { cause })
+}
+
+async function withPartial<T>(
+  { target, action, mode, publish }: Output,
+  work: (write: Write) => Promise<T>
+): Promise<T> {
   const stem = join(dirname(target), basename(target).slice(0, PARTIAL_NAME_LENGTH_MAX))
   const partial = `${stem}.${randomBytes(4).toString('hex')}${PARTIAL_SUFFIX}`
-  const handle = await open(partial, 'wx', mode).catch(refuse)
+  const handle = await open(partial, 'wx', mode).catch((cause) => refuseOutput(action, cause))
   let unsyncedBytes = 0
   const write = async (bytes: Uint8Array): Promise<void> => {
     await handle.writeFile(bytes)
@@ -72,7 +105,7 @@ export async function withOutput<T>(
     await withDiskFault(action, async () => {
       await handle.sync()
       await handle.close()
-      await rename(partial, target)
+      await publish(partial, target)
       syncParentNow(target)
     })
     return result

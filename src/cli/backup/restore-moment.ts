@@ -88,8 +88,8 @@ export async function restoreMoment(invocation: Invocation): Promise<CommandResu
 function readChoices({ args, values }: Invocation): readonly Choice[] {
   if (args.length > 0) {
     throw new InvalidOptions(
-      `--at needs no file, but got ${JSON.stringify(args[0])}; put quotes around a time with ` +
-        'spaces, and select keys with --prefix'
+      `--at needs no file, but got ${JSON.stringify(args[0])}, which is not an archive; put ` +
+        'quotes around a time with spaces, and select keys with --prefix'
     )
   }
   if (values.has('withUsers')) throw new InvalidOptions('--with-users: the history has no users')

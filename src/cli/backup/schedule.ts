@@ -13,7 +13,7 @@ import { InvalidOptions } from '../../node/options.ts'
 import { printFailure, printMessage, printResult } from '../output.ts'
 import { EXIT, type Invocation, type StreamedResult, toCommandFailure } from '../result.ts'
 import { peekHeader } from './input-files.ts'
-import { STANDARD_STREAM, withDiskFault } from './output-file.ts'
+import { ABANDONED_MS, STANDARD_STREAM, withDiskFault } from './output-file.ts'
 import { saveTo } from './save.ts'
 
 interface Schedule {
@@ -35,8 +35,6 @@ const EVERY_MS_MIN = 1_000
 const RETRY_MS = 60_000
 /** The longest delay that a timer supports. */
 const DELAY_MS_MAX = 2 ** 31 - 1
-/** A partial file that has not grown for this long was left by a killed process. */
-const ABANDONED_MS = 3_600_000
 const COMPLETE = /^keymesh-\d{8}T\d{6}\.\d{3}Z\.backup$/
 const PARTIAL = /^keymesh-\d{8}T\d{6}\.\d{3}Z\.backup\.[0-9a-f]{8}\.partial$/
 

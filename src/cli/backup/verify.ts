@@ -3,6 +3,8 @@ import { printFailure } from '../output.ts'
 import { type Progress, withProgress } from '../progress.ts'
 import { type CommandResult, EXIT, type StreamedResult } from '../result.ts'
 import type { SettingValues } from '../settings.ts'
+import { namesArchive } from './archive/location.ts'
+import { verifyLocation } from './archive/verify.ts'
 import { type BackupFile, InputFiles, requireComplete } from './input-files.ts'
 import { type FileReport, reportJson, reportLine } from './report.ts'
 
@@ -14,6 +16,7 @@ export async function verify(
   const isJson = values.get('json') === true
   await using inputs = new InputFiles()
   try {
+    if (namesArchive(paths)) return await verifyLocation(paths[0] ?? '', isJson)
     const given = await inputs.openAll(paths)
     const chains = await inputs.chainsOf(given)
     const files = [...new Set([...chains.flatMap((chain) => chain.files), ...given])]

@@ -53,8 +53,11 @@ export async function fetchClientReport(
 
 /** Returns the users, roles and identity keys for a backup. */
 export async function exportUsers(router: Router, timeoutMs: number): Promise<Uint8Array> {
-  const policy = policyOf(await fetchFullMap(router, timeoutMs))
-  return encodePolicy({ ...policy, isEnabled: false, listeners: [], admitted: undefined })
+  return exportedUsersOf(await fetchFullMap(router, timeoutMs))
+}
+
+export function exportedUsersOf(map: ClusterMap): Uint8Array {
+  return encodePolicy({ ...policyOf(map), isEnabled: false, listeners: [], admitted: undefined })
 }
 
 /** Adds exported users and roles atomically, and replaces those of the same name. */

@@ -31,6 +31,29 @@ export interface Signature {
   verify(secret: string): SignatureChain | undefined
 }
 
+interface RequestTarget {
+  readonly method: string
+  readonly urlPath: string
+  readonly query: Iterable<readonly [string, string]>
+}
+
+/** The Authorization header of an outgoing request. It covers all `headers`. */
+export function authorizationOf(
+  target: RequestTarget,
+  headers: Readonly<Record<'host' | 'x-amz-date' | 'x-amz-content-sha256', string>>,
+  { keyId, secret, region }: Readonly<Record<'keyId' | 'secret' | 'region', string>>
+): string {
+  const { 'x-amz-date': time, 'x-amz-content-sha256': payloadHash } = headers
+  const scope = `${time.slice(0, 8)}/${region}/s3/aws4_request`
+  const signedHeaders = Object.keys(headers).sort()
+  const digest = hash('sha256', canonicalRequest(target, headers, { signedHeaders, payloadHash }))
+  const signature = hmac(signingKey(secret, scope), [ALGORITHM, time, scope, digest].join('\n'))
+  return (
+    `${ALGORITHM} Credential=${keyId}/${scope}, SignedHeaders=${signedHeaders.join(';')}, ` +
+    `Signature=${signature.toString('hex')}`
+  )
+}
+
 /** Throws S3Error. */
 export function requestSignature(request: S3Request, now: number): Signature {
   const authorization = parseAuthorization(request, now)
@@ -151,7 +174,9 @@ export class SignatureChain {
     this.#key = signingKey(secret, scope)
     this.#context = `${time}\n${scope}`
     const linesFor = (urlPath: string): string[] => {
-      const canonical = canonicalRequest({ ...request, urlPath }, authorization)
+      const { method = '', headersDistinct } = request.raw
+      const target = { method, urlPath, query: request.query }
+      const canonical = canonicalRequest(target, headersDistinct, authorization)
       return [hash('sha256', Buffer.from(canonical, 'latin1'))]
     }
     // Clients that are written for MinIO send a plus sign unencoded, but sign it as %2B.
@@ -188,8 +213,9 @@ const signingKey = (secret: string, scope: string): Uint8Array =>
   scope.split('/').reduce<Uint8Array>(hmac, Buffer.from(`AWS4${secret}`))
 
 function canonicalRequest(
-  { raw, urlPath, query }: S3Request,
-  { signedHeaders, payloadHash }: Authorization
+  { method, urlPath, query }: RequestTarget,
+  allHeaders: Readonly<Record<string, string | readonly string[] | undefined>>,
+  { signedHeaders, payloadHash }: Pick<Authorization, 'signedHeaders' | 'payloadHash'>
 ): string {
   const path = urlPath.split('/').map((segment) => uriEncode(decodeName(segment)))
   // Join name and value with a space for now. It sorts before every encoded character, so the pairs
@@ -198,12 +224,12 @@ function canonicalRequest(
     .filter(([name]) => name !== 'X-Amz-Signature')
     .map((pair) => pair.map(uriEncode).join(' '))
     .sort()
-  const values = new Map(Object.entries(raw.headersDistinct))
+  const values = new Map(Object.entries(allHeaders))
   const headers = signedHeaders.map(
-    (name) => `${name}:${(values.get(name) ?? []).join().replace(/[ \t]+/g, ' ')}\n`
+    (name) => `${name}:${String(values.get(name) ?? '').replace(/[ \t]+/g, ' ')}\n`
   )
   return [
-    raw.method,
+    method,
     path.join('/'),
     parameters.join('&').replaceAll(' ', '='),
     headers.join(''),

@@ -1,6 +1,5 @@
 import { expect, test } from 'vitest'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
-import { pick } from '../../../src/testing/simulation/draws.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { scaled, seeds } from '../../scale.ts'
 import { HistoryAudit } from '../../support/history/audit.ts'
@@ -10,6 +9,7 @@ import { restoreToMoment } from '../backup/moment-fixture.ts'
 import { FULL_HISTORY } from '../faults/history.ts'
 import { Swarm } from '../faults/swarm.ts'
 import { drawShape } from '../harness/shape.ts'
+import { scriptSender } from './script-sender.ts'
 
 // Goal: a snapshot, the feed and a restore agree, also on tables, files and Redis collections.
 // Method: the public API under the swarm's faults, first while clients write and then during a
@@ -86,16 +86,4 @@ async function run({ cluster, runtime, connect }: Program, swarm: Swarm): Promis
   await Promise.all([audit.feed.run(), check()])
   expect(cluster.network.malformed).toEqual([])
   return audit
-}
-
-/** Sends each script to a random node. It awaits no reply, because the node may be killed. */
-function scriptSender(cluster: SimulatedCluster) {
-  const random = cluster.sim.random.fork('scripts')
-  return (script: string, keys: readonly string[]): Promise<void> => {
-    const argv = ['eval', script, String(keys.length), ...keys]
-    pick(random, cluster.intactNodes).features?.redis.use((service) =>
-      service.openSession().run(0, argv, () => {})
-    )
-    return Promise.resolve()
-  }
 }

@@ -1,0 +1,69 @@
+import { readFileSync } from 'node:fs'
+import { homedir } from 'node:os'
+import { join } from 'node:path'
+import { errorCode, errorMessage } from '../../../base/platform/errors.ts'
+import { InvalidOptions } from '../../../node/options.ts'
+
+export type Environment = Readonly<Record<string, string | undefined>>
+
+/** A nested setting has a name such as `s3.addressing_style`. */
+type Section = Map<string, string>
+
+export interface AwsProfile {
+  readonly name: string
+  readonly settings: ReadonlyMap<string, string>
+}
+
+/** Reads the selected profile from the shared files of the AWS tools. Throws InvalidOptions. */
+export function readProfile(environment: Environment): AwsProfile {
+  const home = environment.HOME || homedir()
+  const pathOf = (variable: string, file: string): string =>
+    environment[variable]?.replace(/^~(?=\/)/, () => home) || join(home, '.aws', file)
+  const configPath = pathOf('AWS_CONFIG_FILE', 'config')
+  const keysPath = pathOf('AWS_SHARED_CREDENTIALS_FILE', 'credentials')
+  const name = environment.AWS_PROFILE || environment.AWS_DEFAULT_PROFILE || 'default'
+  const config = readSections(configPath)
+  const own = config.get(`profile ${name}`) ?? (name === 'default' ? config.get(name) : undefined)
+  const keys = readSections(keysPath).get(name)
+  if (name !== 'default' && own === undefined && keys === undefined)
+    throw new InvalidOptions(`the AWS profile "${name}" is not in ${configPath} or ${keysPath}`)
+  const services = own?.has('services') ? config.get(`services ${own.get('services')}`) : []
+  if (services === undefined)
+    throw new InvalidOptions(`${configPath} has no section [services ${own?.get('services')}]`)
+  return { name, settings: new Map([...(own ?? []), ...services, ...(keys ?? [])]) }
+}
+
+function readSections(path: string): ReadonlyMap<string, Section> {
+  const sections = new Map<string, Section>()
+  let section: Section | undefined
+  let parent: { readonly name: string; readonly indent: number } | undefined
+  for (const [index, raw] of readText(path).split('\n').entries()) {
+    const line = raw.replace(/(^|\s|(?<=\]))[#;].*/s, '').trim()
+    if (line === '') continue
+    const title = /^\[\s*(.*?)\s*\]$/.exec(line)?.[1]?.replace(/\s+/, ' ').replace(/["']/g, '')
+    if (title !== undefined) {
+      section = sections.get(title) ?? new Map()
+      sections.set(title, section)
+      parent = undefined
+      continue
+    }
+    const [, name, value = ''] = /^([^=:]+?)\s*[=:]\s*(.*)$/.exec(line) ?? []
+    // The line is not quoted, because it may be a secret key.
+    if (name === undefined || section === undefined)
+      throw new InvalidOptions(`line ${index + 1} of ${path} is not NAME = VALUE in a [section]`)
+    const indent = raw.search(/\S/)
+    if (parent !== undefined && indent <= parent.indent) parent = undefined
+    if (value === '') parent ??= { name, indent }
+    else section.set((parent ? `${parent.name}.${name}` : name).toLowerCase(), value)
+  }
+  return sections
+}
+
+function readText(path: string): string {
+  try {
+    return readFileSync(path, 'utf8')
+  } catch (cause) {
+    if (['ENOENT', 'ENOTDIR'].includes(errorCode(cause))) return ''
+    throw new InvalidOptions(`cannot read ${path}: ${errorMessage(cause)}`, { cause })
+  }
+}

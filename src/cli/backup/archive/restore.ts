@@ -1,0 +1,127 @@
+import { backendOf } from '../../../client/keymesh.ts'
+import type { At } from '../../../client/operations/moments/moment-cursor.ts'
+import { parseTypedTime } from '../../../client/typed-time.ts'
+import { shiftFieldExpiries } from '../../../interfaces/redis/engine/values/expiry-header.ts'
+import { Archive } from '../../../layers/archive/archive.ts'
+import { listArchive } from '../../../layers/archive/chain.ts'
+import { cursorIn, stampIn, timeIn } from '../../../layers/archive/moments.ts'
+import { type ArchivePlan, planRestore, runRestore } from '../../../layers/archive/restore.ts'
+import { beginStandby, isEmpty } from '../../../layers/standby/begin.ts'
+import { type Cluster, refusal } from '../../../layers/standby/cluster.ts'
+import { readRole } from '../../../layers/standby/seals.ts'
+import { InvalidOptions } from '../../../node/options.ts'
+import { withRouter } from '../../connection.ts'
+import { printMessage } from '../../output.ts'
+import { formatCount, withProgress } from '../../progress.ts'
+import { type CommandResult, EXIT, type Invocation } from '../../result.ts'
+import { kebab } from '../../settings.ts'
+import { incomplete } from '../incomplete.ts'
+import { restoreUsers } from '../restore.ts'
+import { targetOf } from '../target.ts'
+import { openStore } from './location.ts'
+
+const UNSUPPORTED = [
+  ...['prefix', 'toPrefix', 'table', 'folder', 'file', 'to', 'database', 'base64url'],
+  ...['deleteOthers', 'splitTransactions', 'dryRun', 'limit']
+]
+/** A time that is at most this far ahead may be the present by another clock. */
+const CLOCK_LEAD_MS_MAX = 60_000
+
+/** `keymesh restore ARCHIVE`. All files that it needs are checked before the first write. */
+export async function restoreArchive(invocation: Invocation): Promise<CommandResult> {
+  const { args, values, connection, signal } = invocation
+  const at = readOptions(invocation)
+  const listing = await listArchive(
+    new Archive(await openStore(args[0] ?? '', signal)),
+    printMessage
+  )
+  return await withRouter(connection, signal, async (router) => {
+    const { context } = backendOf(router)
+    const { timeoutMs } = targetOf(router, invocation)
+    const target = { context, timeoutMs, signal }
+    await checkTarget(target, listing.cluster, values.get('yes') === true)
+    let total = 0
+    const plan = await withProgress({ label: 'verifying', ...connection }, (progress) =>
+      planRestore(listing, at, (count) => {
+        total += count
+        progress.keys = total
+      })
+    )
+    if (values.get('withUsers') === true && plan.users === undefined)
+      throw new InvalidOptions(
+        `--with-users: ${listing.archive.location} was written without users`
+      )
+    const standby = await beginStandby(target, plan.source, { shiftFieldExpiries })
+    const keys = await withProgress({ label: 'restoring', ...connection }, (progress) =>
+      runRestore(plan, standby, (count) => {
+        progress.keys += count
+        progress.fraction = progress.keys / total
+      })
+    ).catch((error: unknown) => {
+      throw incomplete('restore', error, signal, 'run it again with --yes')
+    })
+    if (plan.users !== undefined) {
+      await restoreUsers(router, plan.users, { ...connection, timeoutMs }).catch(
+        (error: unknown) => {
+          throw incomplete(
+            'restore',
+            error,
+            signal,
+            'the cluster has all keys, but may lack the users'
+          )
+        }
+      )
+    }
+    return resultOf(plan, keys, at)
+  })
+}
+
+/** A duration counts back from this machine's clock, because the source may be gone. */
+function readOptions({ values }: Invocation): At | undefined {
+  const option = UNSUPPORTED.find((name) => values.has(name))
+  if (option !== undefined) {
+    throw new InvalidOptions(
+      `--${kebab(option)} does not apply to an archive, which is restored whole into an empty ` +
+        'cluster; "keymesh backup verify" shows the times that it has'
+    )
+  }
+  const text = values.get('at') as string | undefined
+  if (text === undefined) return undefined
+  const time = parseTypedTime(text)
+  const invalid = (problem: string) =>
+    new InvalidOptions(`--at: ${JSON.stringify(text)} ${problem}`)
+  if (time.type === 'invalid') throw invalid(time.problem)
+  if (time.type === 'ago') return new Date(Math.max(0, Date.now() - time.ms))
+  if (Number(time.at) > Date.now() + CLOCK_LEAD_MS_MAX) throw invalid('is in the future')
+  return time.at
+}
+
+/** Refuses before the archive is read, which can take long. */
+async function checkTarget(target: Cluster, source: string, replaces: boolean): Promise<void> {
+  const { cursor } = await readRole(target)
+  if (cursor === undefined) {
+    if (await isEmpty(target)) return
+    throw refusal('this cluster has keys, and an archive is restored only into an empty cluster')
+  }
+  if (cursor.source !== source)
+    throw refusal(`this is a standby of cluster ${cursor.source}, but the archive is of ${source}`)
+  if (cursor.stamp === 0 || replaces) return
+  throw refusal(
+    'this cluster is a standby, or has an interrupted restore, with data as of ' +
+      `${new Date(cursor.time).toISOString()}; add --yes to replace that data`
+  )
+}
+
+function resultOf(plan: ArchivePlan, keys: number, at: At | undefined): CommandResult {
+  const { listing, stamp, changes, users } = plan
+  const [time, cursor] = [timeIn(listing, stamp), cursorIn(listing, stamp)]
+  const exact = at === undefined || stamp === stampIn(listing, at)
+  const line =
+    `restored a full backup of ${formatCount(keys, 'key')} and ` +
+    `${formatCount(changes, 'later change')}${users ? ', with the users,' : ''} as of ${time}`
+  return {
+    json: () => ({ keys, changes, users: users !== undefined, time, cursor, exact }),
+    plain: () => (exact ? line : `${line}, the last moment that the archive has before --at`),
+    exitCode: EXIT.done
+  }
+}

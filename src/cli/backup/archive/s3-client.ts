@@ -1,0 +1,141 @@
+import { hash } from 'node:crypto'
+import { once } from 'node:events'
+import { type IncomingHttpHeaders, type IncomingMessage, request as sendHttp } from 'node:http'
+import { request as sendHttps } from 'node:https'
+import { setTimeout as delay } from 'node:timers/promises'
+import { errorMessage } from '../../../base/platform/errors.ts'
+import { systemRandom } from '../../../base/platform/system.ts'
+import { errorOf, failure, type KeyMeshError } from '../../../base/protocol/errors.ts'
+import { backOff } from '../../../client/routing/retry.ts'
+import { uriEncode } from '../../../interfaces/s3/request.ts'
+import { authorizationOf } from '../../../interfaces/s3/signature.ts'
+import { type AwsCredentials, credentialsOf } from './aws-credentials.ts'
+import type { Environment } from './aws-profile.ts'
+import { endpointOf, type S3Endpoint } from './s3-endpoint.ts'
+
+export interface S3Call {
+  readonly method: 'GET' | 'PUT' | 'POST' | 'DELETE'
+  /** Empty for the bucket itself. */
+  readonly key: string
+  readonly query?: Readonly<Record<string, string>>
+  /** With names in lower case. */
+  readonly headers?: Readonly<Record<string, string>>
+  readonly body?: Uint8Array
+  /** The error codes that the caller handles. */
+  readonly expects?: readonly string[]
+  readonly signal: AbortSignal | undefined
+}
+
+export interface S3Reply {
+  readonly status: number
+  readonly headers: IncomingHttpHeaders
+  readonly body: Buffer
+  /** Undefined after a success. */
+  readonly code: string | undefined
+}
+
+const SILENCE_MS_MAX = 30_000
+const REPLY_BYTES_MAX = 8 * 1024 * 1024
+const RETRY = { firstMs: 100, maxMs: 5_000, jitter: 'equal' } as const
+/** An error with the status 200 has interrupted the completion of an upload. */
+const TEMPORARY_STATUSES = [200, 408, 409, 429, 500, 502, 503, 504, 507]
+const TEMPORARY_CODES = ['RequestTimeout', 'NoSuchUpload', 'BadDigest', 'IncompleteBody']
+/** Not every server sends a document with these. */
+const CODES: Readonly<Record<number, string>> = { 412: 'PreconditionFailed', 416: 'InvalidRange' }
+const VERBS = { GET: 'read', PUT: 'write', POST: 'write', DELETE: 'delete' } as const
+
+/** Sends signed requests to one bucket, and repeats them after temporary errors. */
+export class S3Client {
+  readonly #bucket: string
+  readonly #endpoint: S3Endpoint
+  readonly #credentials: () => Promise<AwsCredentials>
+
+  constructor(bucket: string, environment: Environment) {
+    this.#bucket = bucket
+    this.#endpoint = endpointOf(bucket, environment)
+    this.#credentials = credentialsOf(environment)
+  }
+
+  /** Rejects with KeyMeshError, InvalidOptions or the reason of the signal. */
+  async send(call: S3Call): Promise<S3Reply> {
+    const { signal, expects } = call
+    for (let attempt = 0; ; attempt++) {
+      const reply = await this.#exchange(call, await this.#credentials()).catch(errorMessage)
+      signal?.throwIfAborted()
+      const isLost = typeof reply === 'string'
+      if (!isLost && (reply.code === undefined || expects?.includes(reply.code))) return reply
+      const error = isLost ? this.error(call, reply) : this.#refusal(call, reply)
+      if (error.code !== 'unavailable' || attempt + 1 === this.#endpoint.attemptsMax) throw error
+      await delay(backOff(attempt, systemRandom(), RETRY), undefined, { signal }).finally(() =>
+        signal?.throwIfAborted()
+      )
+    }
+  }
+
+  error(
+    { method, key, query }: Omit<S3Call, 'signal'>,
+    reason: string,
+    code: 'unavailable' | 'forbidden' | 'invalid_argument' = 'unavailable'
+  ): KeyMeshError {
+    const action = `${key ? VERBS[method] : 'list'} s3://${this.#bucket}/${query?.prefix ?? key}`
+    return errorOf(failure(code, `cannot ${action} at ${this.#endpoint.url.origin}: ${reason}`))
+  }
+
+  #refusal(call: S3Call, { status, code = '', headers, body }: S3Reply): KeyMeshError {
+    const region = headers['x-amz-bucket-region'] ?? errorField(body, 'Region')
+    const advice = region && region !== this.#endpoint.region ? `; set AWS_REGION=${region}` : ''
+    const reason = [code, errorField(body, 'Message') ?? []].flat().join(': ') + advice
+    if (TEMPORARY_STATUSES.includes(status) || TEMPORARY_CODES.includes(code))
+      return this.error(call, reason)
+    return this.error(call, reason, [401, 403].includes(status) ? 'forbidden' : 'invalid_argument')
+  }
+
+  async #exchange(call: S3Call, credentials: AwsCredentials): Promise<S3Reply> {
+    const { method, key, body, signal } = call
+    const { url, region, ca } = this.#endpoint
+    const segments = key === '' ? [] : key.split('/').map(uriEncode)
+    const urlPath = [url.pathname.replace(/\/$/, ''), ...segments].join('/') || '/'
+    const query = new Map(Object.entries(call.query ?? {}))
+    const signed = {
+      ...call.headers,
+      host: url.host,
+      'x-amz-date': new Date().toISOString().replace(/[-:]|\.\d+/g, ''),
+      'x-amz-content-sha256': hash('sha256', body ?? ''),
+      // A bucket with Object Lock requires it.
+      ...(body && { 'content-md5': hash('md5', body, 'base64') }),
+      ...(credentials.sessionToken && { 'x-amz-security-token': credentials.sessionToken })
+    }
+    const target = { method, urlPath, query }
+    const authorization = authorizationOf(target, signed, { ...credentials, region })
+    const search = [...query].map((pair) => pair.map(uriEncode).join('=')).join('&')
+    const request = (url.protocol === 'https:' ? sendHttps : sendHttp)(url, {
+      ...{ method, ca, signal, timeout: SILENCE_MS_MAX },
+      path: search === '' ? urlPath : `${urlPath}?${search}`,
+      headers: { ...signed, authorization }
+    })
+    request.on('timeout', () => request.destroy(new Error('the server has stopped answering')))
+    const [response] = (await once(request.end(body), 'response')) as [IncomingMessage]
+    request.on('error', (error) => response.destroy(error))
+    return await readReply(response, method)
+  }
+}
+
+async function readReply(response: IncomingMessage, method: S3Call['method']): Promise<S3Reply> {
+  const chunks: Buffer[] = []
+  let size = 0
+  for await (const chunk of response as AsyncIterable<Buffer>) {
+    size += chunk.length
+    if (size > REPLY_BYTES_MAX) throw new Error(`the reply exceeds ${REPLY_BYTES_MAX} bytes`)
+    chunks.push(chunk)
+  }
+  const { statusCode: status = 0, headers } = response
+  const body = Buffer.concat(chunks)
+  const hasFailed = status >= 300 || (method === 'POST' && body.includes('<Error'))
+  if (!hasFailed) return { status, headers, body, code: undefined }
+  const code = CODES[status] ?? errorField(body, 'Code') ?? `HTTP status ${status}`
+  return { status, headers, body, code }
+}
+
+/** Uses no parser, because a proxy may answer with any text. */
+const errorField = (body: Buffer, name: string): string | undefined =>
+  new RegExp(`<${name}>([^<\\p{Cc}]{1,300})`, 'u').exec(body.toString())?.[1]

@@ -1,0 +1,52 @@
+import { readFileSync } from 'node:fs'
+import { errorMessage } from '../../../base/platform/errors.ts'
+import { InvalidOptions } from '../../../node/options.ts'
+import { type Environment, readProfile } from './aws-profile.ts'
+
+export interface S3Endpoint {
+  /** The URL of the bucket. */
+  readonly url: URL
+  readonly region: string
+  /** The certificates to trust instead of the usual ones. */
+  readonly ca: string | undefined
+  readonly attemptsMax: number
+}
+
+const DEFAULT_ATTEMPTS = 6
+
+/** Applies the settings of the AWS tools, in their order of precedence. Throws InvalidOptions. */
+export function endpointOf(bucket: string, environment: Environment): S3Endpoint {
+  const { settings } = readProfile(environment)
+  const get = (name: string) => environment[`AWS_${name.toUpperCase()}`] || settings.get(name)
+  const region =
+    environment.AWS_REGION || environment.AWS_DEFAULT_REGION || get('region') || 'us-east-1'
+  if (!/^[\w-]+$/.test(region)) throw new InvalidOptions(`"${region}" is not an AWS region`)
+  const attemptsMax = Number(get('max_attempts') ?? DEFAULT_ATTEMPTS)
+  if (!Number.isInteger(attemptsMax) || attemptsMax < 1)
+    throw new InvalidOptions('AWS_MAX_ATTEMPTS or max_attempts must be a whole number above 0')
+  const custom =
+    environment.AWS_ENDPOINT_URL_S3 ||
+    environment.AWS_ENDPOINT_URL ||
+    settings.get('s3.endpoint_url') ||
+    settings.get('endpoint_url')
+  const domain = region.startsWith('cn-') ? 'amazonaws.com.cn' : 'amazonaws.com'
+  const url = URL.parse(custom ?? `https://s3.${region}.${domain}`)
+  if (url === null || !/^https?:$/.test(url.protocol) || url.username || url.search)
+    throw new InvalidOptions('the AWS endpoint URL must have the form http[s]://HOST[:PORT]')
+  const style = settings.get('s3.addressing_style')
+  // The certificate of AWS does not cover a bucket name with a dot.
+  const fitsHost = custom === undefined && /^[a-z\d-]+$/.test(bucket)
+  const host = `${bucket}.${url.hostname}`
+  // A URL ignores this assignment if it has an IP address.
+  if (style === 'virtual' || (style !== 'path' && fitsHost)) url.hostname = host
+  if (url.hostname !== host.toLowerCase()) url.pathname = url.pathname.replace(/\/?$/, `/${bucket}`)
+  return { url, region, ca: readBundle(get('ca_bundle')), attemptsMax }
+}
+
+function readBundle(path: string | undefined): string | undefined {
+  try {
+    return path && readFileSync(path, 'utf8')
+  } catch (cause) {
+    throw new InvalidOptions(`cannot read the AWS CA bundle: ${errorMessage(cause)}`, { cause })
+  }
+}

@@ -1,0 +1,147 @@
+import type { ClusterId } from '../../base/protocol/ids.ts'
+import { type Stamp, stampAt, timeOfStamp } from '../../base/protocol/stamp.ts'
+import type { ArchiveLink, BackupHeader } from '../backup/file-format.ts'
+import { BackupReader, type ByteSource, InvalidBackup } from '../backup/file-reader.ts'
+import { mapConcurrently } from '../files/window.ts'
+import { type ArchiveStore, openSource, type Produce } from './store.ts'
+
+// A file of changes is named after the stamp at which its predecessor ends, and is created only if
+// that name is free. So the files form one chain, however many writers there are. Full backups show
+// the moments between two of them. test/model/archive.ts checks these rules.
+
+export type Folder = 'full' | 'changes'
+
+export interface ArchiveFile extends ArchiveLink {
+  readonly header: BackupHeader
+  readonly source: ByteSource
+}
+
+/** The chain begins with a gap after this stamp. That file stays, and keeps other clusters out. */
+export const ORIGIN: Stamp = 0
+
+const NAME = /^(\d{4})(\d\d)(\d\dT\d\d)(\d\d)(\d\d\.\d{3})(\d{3})Z\.backup$/
+const DELETES_IN_FLIGHT_MAX = 8
+
+function nameOf(stamp: Stamp): string {
+  if (stamp === ORIGIN) return '0.backup'
+  const time = timeOfStamp(stamp)
+  const microseconds = String(stamp - stampAt(time)).padStart(3, '0')
+  return `${new Date(time).toISOString().replace(/[-:Z]/g, '')}${microseconds}Z.backup`
+}
+
+function stampOf(name: string): Stamp | undefined {
+  if (name === nameOf(ORIGIN)) return ORIGIN
+  const time = new Date(name.replace(NAME, '$1-$2-$3:$4:$5Z')).getTime()
+  const stamp = stampAt(time) + Number(NAME.exec(name)?.[6])
+  return stamp > 0 && nameOf(stamp) === name ? stamp : undefined
+}
+
+const pathOf = (folder: Folder, stamp: Stamp): string => `${folder}/${nameOf(stamp)}`
+
+/** Turns InvalidBackup into a result. */
+export function orDamage<T>(reading: Promise<T>): Promise<T | InvalidBackup> {
+  return reading.catch((error: unknown) => {
+    if (error instanceof InvalidBackup) return error
+    throw error
+  })
+}
+
+/**
+ * The files of an archive by their stamps. Methods reject with InvalidBackup or as the store does.
+ */
+export class Archive {
+  readonly location: string
+  readonly #store: ArchiveStore
+
+  constructor(store: ArchiveStore) {
+    this.location = store.location
+    this.#store = store
+  }
+
+  describe(folder: Folder, stamp: Stamp): string {
+    return `${this.location}/${pathOf(folder, stamp)}`
+  }
+
+  /** In ascending order. */
+  async list(folder: Folder, from = ORIGIN): Promise<readonly Stamp[]> {
+    const stamps: Stamp[] = []
+    for await (const name of this.#store.list(folder, from > 0 ? nameOf(from - 1) : undefined)) {
+      const stamp = stampOf(name)
+      if (stamp !== undefined && stamp >= from) stamps.push(stamp)
+    }
+    return stamps.sort((a, b) => a - b)
+  }
+
+  /** Yields the files that have no name of the archive. They are never read or deleted. */
+  async *otherFiles(): AsyncGenerator<string> {
+    for (const folder of ['full', 'changes']) {
+      for await (const name of this.#store.list(folder))
+        if (stampOf(name) === undefined) yield `${this.location}/${folder}/${name}`
+    }
+  }
+
+  /** Checks the header against the name and `cluster`. Returns undefined if the file is absent. */
+  async find(folder: Folder, stamp: Stamp, cluster?: ClusterId): Promise<ArchiveFile | undefined> {
+    const source = await openSource(this.#store, pathOf(folder, stamp))
+    if (source === undefined) return undefined
+    const { header } = await BackupReader.open(source)
+    const { link } = header
+    const refusal = (problem: string) => new InvalidBackup(`${source.name} ${problem}`)
+    if (cluster !== undefined && header.cluster !== cluster)
+      throw refusal(`is from the cluster ${header.cluster}, not from ${cluster}`)
+    if (link === undefined) throw refusal('was not written by "keymesh backup --follow"')
+    const own = pathOf(link.kind === 'full' ? 'full' : 'changes', link.after)
+    if (own !== pathOf(folder, stamp)) throw refusal(`has the contents of ${own}`)
+    return { ...link, header, source }
+  }
+
+  async open(folder: Folder, stamp: Stamp, cluster?: ClusterId): Promise<ArchiveFile> {
+    const file = await this.find(folder, stamp, cluster)
+    if (file === undefined) throw this.missing(folder, stamp)
+    return file
+  }
+
+  missing(folder: Folder, stamp: Stamp): InvalidBackup {
+    return new InvalidBackup(`${this.describe(folder, stamp)} is missing`)
+  }
+
+  /** Returns false if the file exists. */
+  create(folder: Folder, stamp: Stamp, produce: Produce): Promise<boolean> {
+    return this.#store.create(pathOf(folder, stamp), produce)
+  }
+
+  /** The file at whose end the chain continues, or undefined if the archive is empty. */
+  async head(cluster?: ClusterId, from = ORIGIN): Promise<ArchiveFile | undefined> {
+    const last = (await this.list('changes', from)).at(-1)
+    const file = last === undefined ? undefined : await this.find('changes', last, cluster)
+    // A paused writer may have taken a name that retention had freed. That takes a later full
+    // backup, so these are listed last.
+    const full = (await this.list('full')).at(-1)
+    if (full === undefined || (file !== undefined && file.after >= full)) return file
+    return await this.open('full', full, cluster)
+  }
+
+  /** Deletes all that precedes the newest `keep` full backups. Returns the number of files. */
+  async prune(cluster: ClusterId, keep: number): Promise<number> {
+    const fulls = await this.list('full')
+    if (fulls.length < keep) return 0
+    const kept: Stamp[] = []
+    for (const stamp of fulls.toReversed()) {
+      // A foreign file must not displace a backup.
+      if ((await orDamage(this.open('full', stamp, cluster))) instanceof InvalidBackup) continue
+      if (kept.unshift(stamp) === keep) break
+    }
+    if (kept.length < keep) return 0
+    const isOld = (stamp: Stamp): boolean => stamp !== ORIGIN && stamp < (kept[0] as Stamp)
+    // In this order, an interruption leaves no full backup without its changes.
+    const count = await this.#delete('full', fulls.filter(isOld))
+    return count + (await this.#delete('changes', (await this.list('changes')).filter(isOld)))
+  }
+
+  async #delete(folder: Folder, stamps: readonly Stamp[]): Promise<number> {
+    const remove = (stamp: Stamp) => this.#store.delete(pathOf(folder, stamp))
+    let count = 0
+    for await (const _ of mapConcurrently(stamps, DELETES_IN_FLIGHT_MAX, remove)) count++
+    return count
+  }
+}

@@ -1,0 +1,129 @@
+import { errorOf, failure } from '../../base/protocol/errors.ts'
+import { momentAt, timeOfMoment } from '../../base/protocol/moment.ts'
+import { type Stamp, timeOfStamp } from '../../base/protocol/stamp.ts'
+import type { At } from '../../client/operations/moments/moment-cursor.ts'
+import { BackupReader, InvalidBackup, usersOf } from '../backup/file-reader.ts'
+import { load } from '../standby/align.ts'
+import type { SourceInfo } from '../standby/cluster.ts'
+import { promote } from '../standby/promote.ts'
+import type { Standby } from '../standby/standby.ts'
+import { joinSteps, type Step } from '../standby/steps.ts'
+import { type ArchiveFile, orDamage } from './archive.ts'
+import { chainOf, checkFile, type Listing } from './chain.ts'
+import { checkUnambiguous, describeMoment, stampIn, timeIn } from './moments.ts'
+import { stepsOf } from './step-blocks.ts'
+
+type OnKeys = (count: number) => void
+
+/** The way to a moment, whose files were all found intact. */
+export interface ArchivePlan {
+  readonly listing: Listing
+  readonly source: SourceInfo
+  readonly full: ArchiveFile
+  /** The last moment of the archive that is not after the wanted one. */
+  readonly stamp: Stamp
+  /** The number of writes after the full backup. */
+  readonly changes: number
+  readonly users: Uint8Array | undefined
+}
+
+/** Rejects with InvalidBackup, or with `compacted` if the archive does not have the moment. */
+export async function planRestore(
+  listing: Listing,
+  at: At | undefined,
+  onKeys?: OnKeys
+): Promise<ArchivePlan> {
+  const wanted = stampIn(listing, at)
+  const full = await intactFull(listing, wanted, onKeys)
+  let [last, lastWhole, stamp, changes] = [full, full, full.stamp, 0]
+  try {
+    for await (const file of chainOf(listing, full.stamp, wanted)) {
+      if (file.kind === 'gap') throw gapError(listing, file.after, wanted)
+      const part = await partOf(file, wanted)
+      onKeys?.(part.changes)
+      changes += part.changes
+      stamp = part.stamp
+      last = file
+      if (file.stamp <= wanted) lastWhole = file
+    }
+  } catch (cause) {
+    if (!(cause instanceof InvalidBackup)) throw cause
+    const advice = `the last moment before it is ${describeMoment(listing, stamp)}`
+    throw new InvalidBackup(`${cause.message}; ${advice}`, { cause })
+  }
+  checkUnambiguous(listing, at, last)
+  const { cluster: id, clockOffsetMs } = listing
+  const source = { id, partitions: full.header.settledUpTo.length, clockOffsetMs }
+  return { listing, source, full, stamp, changes, users: await usersOf(lastWhole.source) }
+}
+
+/** Replaces the data of the standby, and promotes it. Returns the keys of the full backup. */
+export async function runRestore(
+  plan: ArchivePlan,
+  standby: Standby,
+  onKeys?: OnKeys
+): Promise<number> {
+  const { listing, full, stamp } = plan
+  let keys = 0
+  await load(standby, { ...full.header, stamp: full.stamp }, async function* () {
+    const reader = await BackupReader.open(full.source)
+    for await (const batch of reader.records()) {
+      yield batch
+      if (keys === 0) onKeys?.(batch.length)
+    }
+    keys = reader.counts.put
+  })
+  async function* steps(): AsyncGenerator<Step> {
+    // The plan has reported the files that are not on the chain.
+    for await (const file of chainOf({ ...listing, onProblem() {} }, full.stamp, stamp)) {
+      for await (const step of stepsOf(file)) {
+        if (step.stamp > stamp) return
+        yield step
+        onKeys?.(step.writes.length)
+      }
+    }
+  }
+  for await (const step of joinSteps(steps())) await standby.write(step)
+  await standby.complete({ stamp, time: timeOfMoment(stamp) + listing.clockOffsetMs, counter: 0 })
+  await promote(standby.cluster, { epoch: standby.cursor.epoch })
+  return keys
+}
+
+/** An older full backup leads to the same moment, through more changes. */
+async function intactFull(listing: Listing, wanted: Stamp, onKeys?: OnKeys): Promise<ArchiveFile> {
+  const { archive, cluster, fulls, onProblem } = listing
+  for (const stamp of fulls.filter((one) => one <= wanted).reverse()) {
+    const file = await orDamage(
+      archive.open('full', stamp, cluster).then((one) => checkFile(one, onKeys))
+    )
+    if (!(file instanceof InvalidBackup)) return file
+    if (stamp === fulls[0]) throw file
+    onProblem(`${file.message}; using the full backup before it`)
+  }
+  const start = describeMoment(listing, fulls[0] as Stamp)
+  throw errorOf(
+    failure('compacted', `${timeIn(listing, wanted)} is too old; the archive begins at ${start}`)
+  )
+}
+
+/** A step has the changes of one millisecond, so a cursor within it cannot be reached. */
+async function partOf(file: ArchiveFile, wanted: Stamp) {
+  let [applied, limit, changes] = [file.after, Math.min(wanted, file.stamp), 0]
+  for await (const { stamp, writes, flushes } of stepsOf(file)) {
+    if (stamp > wanted) limit = Math.min(limit, momentAt(timeOfStamp(stamp)))
+    else {
+      applied = stamp
+      changes += writes.length + flushes.length
+    }
+  }
+  return { stamp: Math.max(applied, limit), changes }
+}
+
+function gapError(listing: Listing, after: Stamp, wanted: Stamp): Error {
+  const next = listing.fulls.find((stamp) => stamp > wanted)
+  const end = next
+    ? `to ${describeMoment(listing, next)}`
+    : 'on, and no usable full backup after it'
+  const message = `the archive has a gap from ${describeMoment(listing, after)} ${end}`
+  return errorOf(failure('compacted', message))
+}

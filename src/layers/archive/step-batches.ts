@@ -1,0 +1,109 @@
+import type { Stamp } from '../../base/protocol/stamp.ts'
+import type { Cluster } from '../standby/cluster.ts'
+import { readSteps, type StepQuery } from '../standby/step-reader.ts'
+import type { Step } from '../standby/steps.ts'
+import { StepEncoder } from './step-blocks.ts'
+
+/** The contents of one file of changes. */
+export interface StepBatch {
+  readonly stamp: Stamp
+  readonly counter: number
+  /** Undefined if nothing has changed. Must be read before the next batch. */
+  readonly blocks?: AsyncIterable<Uint8Array> | undefined
+}
+
+export const BATCH_MS = 5_000
+/** A batch ends early at this size. */
+const BATCH_BYTES = 6 * 1024 * 1024
+
+/**
+ * Yields a batch every BATCH_MS while the source advances. If the source fails or falls silent,
+ * the steps that have arrived are still yielded, because they may be the last copy.
+ */
+export async function* stepBatches(source: Cluster, query: StepQuery): AsyncGenerator<StepBatch> {
+  const stop = new AbortController()
+  const signal = AbortSignal.any([stop.signal, source.signal ?? stop.signal])
+  const steps = readSteps({ ...source, signal }, { ...query, perMillisecond: true })
+  const collector = new Collector(source, steps)
+  try {
+    for (;;) {
+      const batch = await collector.collect()
+      if (batch !== undefined) yield batch
+      if (collector.failure !== undefined) throw collector.failure.error
+    }
+  } finally {
+    stop.abort()
+    await steps.return(undefined)
+  }
+}
+
+class Collector {
+  failure: { readonly error: unknown } | undefined
+  readonly #source: Cluster
+  readonly #steps: AsyncIterator<Step>
+  #arrived: Step | undefined
+  #isReading = false
+  #wake: () => void = () => {}
+
+  constructor(source: Cluster, steps: AsyncIterator<Step>) {
+    this.#source = source
+    this.#steps = steps
+  }
+
+  async collect(): Promise<StepBatch | undefined> {
+    const encoder = new StepEncoder()
+    let last: Step | undefined
+    let isDue = false
+    const cancel = this.#source.context.timers.after(BATCH_MS, () => {
+      isDue = true
+      this.#wake()
+    })
+    while (!isDue && !last?.isPartial && encoder.bytes < BATCH_BYTES) {
+      const step = await this.#next()
+      if (step === undefined) break
+      if (step.writes.length + step.flushes.length > 0 || step.isPartial) encoder.add(step)
+      last = step
+    }
+    cancel()
+    if (last === undefined) return undefined
+    const blocks = encoder.bytes > 0 ? this.#blocks(encoder, last) : undefined
+    return { stamp: last.stamp, counter: last.counter, blocks }
+  }
+
+  /**
+   * A file ends at a moment. The pieces that lead there can have any size, so they are streamed.
+   */
+  async *#blocks(encoder: StepEncoder, last: Step): AsyncGenerator<Uint8Array> {
+    yield* encoder.take()
+    for (let step: Step | undefined = last; step.isPartial; ) {
+      step = await this.#next()
+      if (step === undefined) throw this.failure?.error
+      encoder.add(step)
+      yield* encoder.take()
+    }
+  }
+
+  /** Returns undefined after a failure, or if the batch is due first. */
+  async #next(): Promise<Step | undefined> {
+    if (this.#arrived === undefined && this.failure === undefined) {
+      await new Promise<void>((resolve) => {
+        this.#wake = resolve
+        if (!this.#isReading) void this.#read()
+      })
+    }
+    const step = this.#arrived
+    this.#arrived = undefined
+    return step
+  }
+
+  async #read(): Promise<void> {
+    this.#isReading = true
+    try {
+      this.#arrived = (await this.#steps.next()).value
+    } catch (error) {
+      this.failure = { error }
+    }
+    this.#isReading = false
+    this.#wake()
+  }
+}

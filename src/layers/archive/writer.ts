@@ -1,0 +1,313 @@
+import { DiskFault } from '../../base/platform/disk.ts'
+import { errorMessage } from '../../base/platform/errors.ts'
+import { equalBytes } from '../../base/protocol/bytes.ts'
+import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
+import { clockOffsetOf, dateOfMoment } from '../../base/protocol/dates.ts'
+import { errorOf, failure, invalid } from '../../base/protocol/errors.ts'
+import { type ClusterId, hex } from '../../base/protocol/ids.ts'
+import { type Stamp, timeOfStamp } from '../../base/protocol/stamp.ts'
+import { exportedUsersOf } from '../../client/auth/administration.ts'
+import { hasCode, isTemporary } from '../../client/promises.ts'
+import { backOff } from '../../client/routing/retry.ts'
+import { type BackupSummary, createBackup } from '../backup/create.ts'
+import { type ArchiveLink, writeBackupFile } from '../backup/file-format.ts'
+import { usersOf } from '../backup/file-reader.ts'
+import {
+  ALL_KEYS,
+  type Cluster,
+  mapOf,
+  partitionsOf,
+  presentOf,
+  recordedPresentOf,
+  refusal,
+  sleep
+} from '../standby/cluster.ts'
+import { highestCounter } from '../standby/seals.ts'
+import { fullMapOf } from '../standby/users.ts'
+import { type Archive, ORIGIN } from './archive.ts'
+import { checkFile } from './chain.ts'
+import { BATCH_MS, type StepBatch, stepBatches } from './step-batches.ts'
+
+export type ArchiveEvent =
+  | ({ readonly type: 'full'; readonly name: string; readonly size: number } & BackupSummary)
+  | { readonly type: 'saving'; readonly keys: number; readonly total: number }
+  /** The moment can be restored. */
+  | { readonly type: 'archived'; readonly stamp: Stamp }
+  | { readonly type: 'gap'; readonly after: Stamp; readonly stamp: Stamp }
+  | { readonly type: 'pruned'; readonly files: number }
+  | { readonly type: 'waiting'; readonly partitions: readonly number[] }
+  | { readonly type: 'retrying'; readonly message: string }
+
+export interface WriterOptions {
+  readonly fullEveryMs: number
+  /** The number of full backups, which may be Infinity. */
+  readonly keep: number
+  readonly withUsers: boolean
+  readonly onEvent: (event: ArchiveEvent) => void
+}
+
+/** The end of the chain. */
+interface Head extends Pick<ArchiveLink, 'stamp' | 'fullAt'> {
+  /** The cluster has issued this revision. */
+  readonly counter: number
+  readonly users: Uint8Array | undefined
+  /** Nothing has changed between `stamp` and this, so the history need reach back no further. */
+  idleUntil: Stamp
+}
+
+type Contents = Omit<StepBatch, 'stamp'>
+
+const RETRY = { firstMs: 500, maxMs: BATCH_MS, jitter: 'equal' } as const
+/** A failed full backup may have read all data, so it is repeated less often. */
+const FULL_RETRY = { ...RETRY, firstMs: 2 * BATCH_MS, maxMs: 60_000 } as const
+const POLL_MS = 1_000
+
+const NO_HISTORY = failure('unavailable', 'the cluster has no history now; see "keymesh status"')
+
+const mayPass = (error: unknown): boolean =>
+  error instanceof DiskFault || isTemporary(error) || hasCode(error, 'compacted')
+
+/** Keeps an archive up to date. Changes do not wait for a full backup, nor for retention. */
+export class ArchiveWriter {
+  readonly #source: Cluster
+  readonly #cluster: ClusterId
+  readonly #archive: Archive
+  readonly #options: WriterOptions
+  readonly #stop = new AbortController()
+  #head: Head = { stamp: ORIGIN, fullAt: ORIGIN, idleUntil: ORIGIN, counter: 0, users: undefined }
+  #users: Uint8Array | undefined
+  #newestFull = ORIGIN
+  /** The full backup of this stamp has failed or vanished, so the next file plans another. */
+  #abandonedFull = ORIGIN
+  #prunedFor = ORIGIN
+  /** The chain has no gap after this stamp. */
+  #gapEnd = ORIGIN
+
+  constructor(source: Cluster, archive: Archive, options: WriterOptions) {
+    const { signal } = this.#stop
+    this.#source = { ...source, signal: AbortSignal.any([signal, source.signal ?? signal]) }
+    this.#cluster = mapOf(source).clusterId
+    this.#archive = archive
+    this.#options = options
+  }
+
+  /** Rejects with the reason of the signal, or with the first error that waiting cannot end. */
+  async run(): Promise<never> {
+    await this.#begin()
+    await Promise.all([
+      this.#repeat(() => this.#copyChanges()),
+      this.#repeat(() => this.#maintain(), FULL_RETRY),
+      this.#repeat(() => this.#readUsers())
+    ])
+    throw this.#source.signal?.reason
+  }
+
+  async #begin(): Promise<void> {
+    const archive = this.#archive
+    const counter = await highestCounter(this.#source)
+    const present = await presentOf(this.#source)
+    await this.#readUsers()
+    await this.#checkOwner()
+    const head = await archive.head(this.#cluster)
+    if (head?.kind === 'changes') await checkFile(head)
+    const stamp = head?.stamp ?? present
+    const createOrigin = () =>
+      this.#create({ kind: 'gap', after: ORIGIN, stamp, fullAt: stamp }, { counter })
+    if ((await createOrigin()) && (await createOrigin())) {
+      throw invalid(
+        `the server of ${archive.location} ignores If-None-Match, so two writers could damage ` +
+          'the archive; use a server with conditional writes'
+      )
+    }
+    await this.#checkOwner()
+    await this.#findHead()
+  }
+
+  async #checkOwner(): Promise<void> {
+    const owner = (await this.#archive.find('changes', ORIGIN))?.header.cluster
+    if (owner === undefined || owner === this.#cluster) return
+    throw refusal(
+      `${this.#archive.location} is the archive of cluster ${owner}, but this is cluster ` +
+        `${this.#cluster}; give each cluster, also a restored one, a location of its own`
+    )
+  }
+
+  async #repeat(
+    task: () => Promise<void>,
+    policy: Parameters<typeof backOff>[2] = RETRY
+  ): Promise<void> {
+    const { context, signal } = this.#source
+    for (let failures = 0, pauseMs = 0; !signal?.aborted; ) {
+      try {
+        await sleep(this.#source, pauseMs)
+        await task()
+        failures = 0
+        pauseMs = POLL_MS
+      } catch (error) {
+        if (!mayPass(error)) return this.#stop.abort(error)
+        this.#options.onEvent({ type: 'retrying', message: errorMessage(error) })
+        pauseMs = backOff(failures++, context.random, policy)
+      }
+    }
+  }
+
+  async #readUsers(): Promise<void> {
+    if (this.#options.withUsers) this.#users = exportedUsersOf(await fullMapOf(this.#source))
+  }
+
+  async #findHead(): Promise<void> {
+    const file = await this.#archive.head(this.#cluster, this.#head.stamp)
+    if (file !== undefined && file.stamp > this.#head.stamp) {
+      const { stamp, fullAt } = file
+      this.#gapEnd = fullAt
+      this.#head = {
+        stamp,
+        fullAt,
+        idleUntil: stamp,
+        counter: file.header.counter,
+        users: await usersOf(file.source)
+      }
+    }
+    await this.#listFulls()
+  }
+
+  async #listFulls(): Promise<void> {
+    const known = this.#newestFull
+    const newest = (await this.#archive.list('full')).at(-1) ?? ORIGIN
+    if (newest < known) this.#abandonedFull = this.#head.fullAt
+    this.#newestFull = newest < known ? newest : Math.max(newest, this.#newestFull)
+  }
+
+  /** Returns when the chain continues elsewhere: after a gap, or the file of another writer. */
+  async #copyChanges(): Promise<void> {
+    const { onEvent } = this.#options
+    const onWaiting = (partitions: readonly number[]) => onEvent({ type: 'waiting', partitions })
+    const known = this.#head
+    await this.#findHead()
+    // Data directories that were replaced by older copies lack changes that the archive has.
+    if ((await highestCounter(this.#source)) < this.#head.counter) return await this.#addGap()
+    await this.#present()
+    if (this.#head !== known) this.#reportProgress()
+    try {
+      for await (const batch of stepBatches(this.#source, {
+        since: this.#head.idleUntil,
+        onWaiting
+      })) {
+        if (!(await this.#save(batch))) return
+        this.#reportProgress()
+      }
+    } catch (error) {
+      if (!hasCode(error, 'compacted')) throw error
+      await this.#addGap()
+    }
+  }
+
+  #reportProgress(): void {
+    if (this.#newestFull < this.#gapEnd) return
+    this.#options.onEvent({ type: 'archived', stamp: this.#head.idleUntil })
+  }
+
+  async #addGap(): Promise<void> {
+    const after = this.#head.stamp
+    const [counter, stamp] = [await highestCounter(this.#source), await this.#present()]
+    if (
+      stamp > after &&
+      (await this.#append({ kind: 'gap', after, stamp, fullAt: stamp }, { counter }))
+    )
+      this.#options.onEvent({ type: 'gap', after, stamp })
+  }
+
+  /**
+   * The failure is temporary, because an erasure or a low disk turns the history off for a time.
+   */
+  async #present(): Promise<Stamp> {
+    const stamp = await recordedPresentOf(this.#source)
+    if (stamp === undefined) throw errorOf(NO_HISTORY)
+    return stamp
+  }
+
+  async #save(batch: StepBatch): Promise<boolean> {
+    const { stamp: after, fullAt, users } = this.#head
+    const { stamp } = batch
+    const hasFull = this.#newestFull >= fullAt
+    const needsFull = !hasFull && this.#abandonedFull === fullAt
+    const hasNewUsers = this.#users !== undefined && !(users && equalBytes(users, this.#users))
+    if (batch.blocks === undefined && !needsFull && !hasNewUsers) {
+      this.#head.idleUntil = stamp
+      return true
+    }
+    const isDue = hasFull && timeOfStamp(stamp - fullAt) >= this.#options.fullEveryMs
+    // All writers take their full backups from the chain, or two would halve the retention.
+    const link = { after, stamp, fullAt: needsFull || isDue ? stamp : fullAt }
+    const counter = Math.max(batch.counter, this.#head.counter)
+    return await this.#append({ kind: 'changes', ...link }, { ...batch, counter })
+  }
+
+  /** Returns false if another writer has continued the chain. */
+  async #append(link: ArchiveLink, batch: Contents): Promise<boolean> {
+    const users = this.#users
+    if (!(await this.#create(link, batch))) return false
+    await this.#listFulls()
+    // Retention may have freed the name while this writer was paused.
+    if (this.#newestFull > link.after) return false
+    if (link.kind === 'gap') this.#gapEnd = link.stamp
+    this.#head = { ...link, idleUntil: link.stamp, counter: batch.counter, users }
+    return true
+  }
+
+  #create(link: ArchiveLink, batch: Contents): Promise<boolean> {
+    const map = this.#map()
+    const header = {
+      ...{ id: hex(this.#source.context.random.bytes(16)), cluster: this.#cluster, link },
+      ...{ time: dateOfMoment(map, link.stamp), clockOffsetMs: clockOffsetOf(map) },
+      ...{ counter: batch.counter, prefix: ALL_KEYS, base: undefined, settledUpTo: [] }
+    }
+    // The first file is never deleted, so it must not keep the hashes of tokens.
+    const users = link.after === ORIGIN ? undefined : this.#users
+    const contents = { header, users, records: [], steps: batch.blocks }
+    return this.#archive.create('changes', link.after, (write) => writeBackupFile(contents, write))
+  }
+
+  async #maintain(): Promise<void> {
+    const { fullAt } = this.#head
+    if (this.#newestFull < fullAt && this.#abandonedFull !== fullAt) {
+      await this.#writeFull(fullAt).catch((error: unknown) => {
+        this.#abandonedFull = fullAt
+        throw error
+      })
+    }
+    const newest = this.#newestFull
+    if (this.#prunedFor === newest) return
+    const files = await this.#archive.prune(this.#cluster, this.#options.keep)
+    this.#prunedFor = newest
+    if (files > 0) this.#options.onEvent({ type: 'pruned', files })
+  }
+
+  async #writeFull(stamp: Stamp): Promise<void> {
+    const { context, timeoutMs, signal } = this.#source
+    const { onEvent } = this.#options
+    const options = {
+      ...{ cluster: this.#cluster, map: this.#map(), partitions: partitionsOf(this.#source) },
+      ...{ prefix: ALL_KEYS, stamp, users: this.#users, timeoutMs, ...(signal && { signal }) },
+      link: { kind: 'full', after: stamp, stamp, fullAt: stamp } as const,
+      onProgress: (keys: number, total: number) => onEvent({ type: 'saving', keys, total })
+    }
+    let summary: BackupSummary | undefined
+    let size = 0
+    await this.#archive.create('full', stamp, async (write) => {
+      summary = await createBackup(context, options, (bytes) => {
+        size += bytes.length
+        return write(bytes)
+      })
+    })
+    this.#newestFull = Math.max(this.#newestFull, stamp)
+    const name = this.#archive.describe('full', stamp)
+    if (summary !== undefined) onEvent({ type: 'full', name, size, ...summary })
+  }
+
+  #map(): ClusterMap {
+    const map = mapOf(this.#source)
+    if (map.clusterId === this.#cluster) return map
+    throw refusal(`cluster ${this.#cluster} was replaced by cluster ${map.clusterId}`)
+  }
+}

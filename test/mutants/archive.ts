@@ -1,0 +1,66 @@
+import type { Mutant } from './mutant.ts'
+
+const detectedBy = 'test/simulation/archive/archive.test.ts'
+
+export const ARCHIVE_MUTANTS: readonly Mutant[] = [
+  {
+    id: 'M7140',
+    detectedBy,
+    description: 'a paused writer continues from a name that retention has freed',
+    edits: [
+      {
+        file: 'src/layers/archive/writer.ts',
+        from: 'if (this.#newestFull > link.after) return false',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M7141',
+    detectedBy,
+    description: 'an idle cluster adds files to its archive',
+    edits: [
+      {
+        file: 'src/layers/archive/writer.ts',
+        from: 'batch.blocks === undefined && ',
+        to: 'false && '
+      }
+    ]
+  },
+  {
+    id: 'M7142',
+    detectedBy,
+    description: 'a missing file passes for the end of an archive',
+    edits: [
+      { file: 'src/layers/archive/chain.ts', from: 'isCutShort && reached < until', to: 'false' }
+    ]
+  },
+  {
+    id: 'M7143',
+    detectedBy,
+    description: 'a restore crosses a gap in an archive',
+    edits: [{ file: 'src/layers/archive/restore.ts', from: "file.kind === 'gap'", to: 'false' }]
+  },
+  {
+    id: 'M7144',
+    detectedBy,
+    description: 'a restore applies the whole file that has its moment',
+    edits: [
+      { file: 'src/layers/archive/restore.ts', from: 'if (step.stamp > stamp) return', to: '' }
+    ]
+  },
+  {
+    id: 'M7145',
+    detectedBy,
+    description: 'retention deletes the oldest full backup that it should keep',
+    edits: [
+      { file: 'src/layers/archive/archive.ts', from: 'stamp < (kept[0]', to: 'stamp <= (kept[0]' }
+    ]
+  },
+  {
+    id: 'M7146',
+    detectedBy,
+    description: 'the full backup of an archive loses the order of revisions',
+    edits: [{ file: 'src/layers/backup/file-format.ts', from: 'record.revision ?? 0', to: '1' }]
+  }
+]
