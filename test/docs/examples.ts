@@ -35,6 +35,7 @@ export const SCENARIOS = [
   'backup',
   'names',
   'history',
+  'standby',
   'tutorial'
 ] as const
 

@@ -1,4 +1,3 @@
-import { readSecret } from '../../base/protocol/access/policy.ts'
 import { type Code, errorOf, failure, KeyMeshError } from '../../base/protocol/errors.ts'
 import { createCallContext } from '../../client/operations/call-context.ts'
 import { type Cluster, refusal } from '../../layers/standby/cluster.ts'
@@ -8,6 +7,7 @@ import type { ConnectionSettings } from '../client-settings.ts'
 import { confirm } from '../confirm.ts'
 import { withRouter } from '../connection.ts'
 import type { Invocation } from '../result.ts'
+import { readSecret } from '../settings.ts'
 
 export function withCluster<T>(
   { connection, signal }: Invocation,

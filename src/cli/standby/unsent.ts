@@ -77,15 +77,16 @@ async function listChanges(cluster: Cluster, since: Stamp, file: string) {
   const { context, timeoutMs, signal } = cluster
   const upTo = await recordedPresentOf(cluster)
   if (upTo === undefined || upTo < since) return undefined
-  const [from, until] = [since, upTo].map((stamp) => formatMomentCursor(mapOf(cluster), stamp))
+  const cursorOf = (stamp: Stamp): string => formatMomentCursor(mapOf(cluster), stamp)
+  const range = {
+    prefix: '',
+    from: cursorOf(since),
+    until: cursorOf(upTo),
+    ...(signal && { signal })
+  }
   return await withOutput(file, async (write) => {
     let [changes, hasRedisKeys] = [0, false]
-    for await (const batch of bytesClient(context, timeoutMs).changes({
-      prefix: '',
-      from,
-      until,
-      signal
-    })) {
+    for await (const batch of bytesClient(context, timeoutMs).changes(range)) {
       if (batch.type !== 'changes') continue
       changes += batch.events.length
       hasRedisKeys ||= batch.events.some(

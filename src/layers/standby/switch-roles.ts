@@ -37,6 +37,11 @@ export async function switchRoles(
   const { clock } = target.context
   const [old, own] = await Promise.all([readRole(source), readRole(target)])
   const phase = old.cursor?.source === mapOf(target).clusterId ? old.cursor.phase : undefined
+  if (phase === 'promoting' && old.cursor?.stamp === 0 && own.cursor?.phase === 'following') {
+    // The cancellation of an earlier switch was interrupted.
+    await promote(source, { epoch: old.cursor.epoch })
+    return await switchRoles(source, target, options)
+  }
   const isHandedOver = phase === 'handed-over' || phase === 'following'
   if (isHandedOver && !isSealedEpoch(own.epoch) && own.cursor === undefined)
     return { pausedMs: undefined }

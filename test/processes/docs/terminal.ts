@@ -9,7 +9,7 @@ import { type Example, outputPattern, parseCommands } from '../../docs/examples.
 import { WAITING_NOTICE } from '../../support/processes/command.ts'
 
 /** Commands that run until they are stopped. */
-const ENDLESS = /^(keymesh (start|dev|watch|changes)|curl -N|sh node\.sh)\b/
+const ENDLESS = /^(keymesh (start|dev|watch|changes|standby follow)|curl -N|sh node\.sh)\b/
 /** These would rebuild or test the checkout. test/tidy/docs.test.ts checks their scripts. */
 const NPM = /^(\w+=\S+ )*npm /
 

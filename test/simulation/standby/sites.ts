@@ -102,7 +102,10 @@ export class World {
     const events: FollowEvent[] = []
     const onEvent = (event: FollowEvent): void => void events.push(event)
     const ended = follow(source, target, { shiftFieldExpiries, onEvent, ...options })
-    this.spawn(ended)
+    const unlessLate = (error: unknown): void => {
+      if (!/the target (was|is being) promoted/.test(`${error}`)) throw error
+    }
+    this.spawn(ended.catch(unlessLate))
     const kill = (): void => {
       source.kill()
       target.kill()

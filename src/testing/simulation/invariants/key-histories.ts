@@ -15,6 +15,8 @@ export interface KeyChange {
   readonly revision: number
   readonly exists: boolean
   readonly expiry?: GroupTime | undefined
+  /** Set for a batch of Redis commands, whose result has one revision for all its writes. */
+  readonly isInBatch?: true
   /** The grant with which the key ends. `kept` leaves that as it was. */
   readonly lease?: Grant | 'kept' | undefined
 }
@@ -56,6 +58,9 @@ export class KeyHistories {
   /** Earliest first. Includes the expiries of versions that have been replaced since. */
   readonly #expiries = new Map<GroupId, TinyQueue<Expiry>>()
   readonly #leases = new Map<string, Lease>()
+  readonly #expired = new Set<string>()
+  /** A batch's write over an expired key may take a later revision than the batch reports. */
+  readonly #inexact = new Map<string, GroupTime | undefined>()
   #moment = 0
 
   now(): number {
@@ -65,7 +70,9 @@ export class KeyHistories {
   /** Records the changes as one atomic step. */
   record(changes: readonly KeyChange[]): void {
     const at = this.now()
-    for (const { key, revision, exists, expiry, lease } of changes) {
+    for (const { key, revision, exists, expiry, lease, isInBatch } of changes) {
+      if (this.#expired.delete(key) && isInBatch) this.#inexact.set(key, expiry)
+      else this.#inexact.delete(key)
       this.#setLease(key, lease)
       if (expiry) this.#expiriesOf(expiry.group).push({ key, revision, time: expiry.time })
       const versions = this.#of(key)
@@ -77,6 +84,20 @@ export class KeyHistories {
       }
       versions.push({ at, revision, exists })
     }
+  }
+
+  isInexact(key: string): boolean {
+    return this.#inexact.has(key)
+  }
+
+  /** Takes the revision of such a write from the first condition that names it. */
+  learn(key: string, revision: number): void {
+    const versions = this.#of(key)
+    const last = versions.at(-1) as Version
+    const expiry = this.#inexact.get(key)
+    if (!last.exists || revision < last.revision || !this.#inexact.delete(key)) return
+    versions[versions.length - 1] = { ...last, revision }
+    if (expiry) this.#expiriesOf(expiry.group).push({ key, revision, time: expiry.time })
   }
 
   /** Records a deletion whose revision is not known. */
@@ -118,7 +139,10 @@ export class KeyHistories {
       else expired.set(due.key, due.revision)
     }
     for (const due of held) expiries.push(due)
-    for (const key of expired.keys()) this.remove(key)
+    for (const key of expired.keys()) {
+      this.remove(key)
+      this.#expired.add(key)
+    }
     return expired
   }
 

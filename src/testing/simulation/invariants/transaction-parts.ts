@@ -9,6 +9,8 @@ import type { Grant, GroupTime, KeyChange } from './key-histories.ts'
 /** The part of a condition that can be evaluated from revisions alone. */
 interface KeyCheck {
   readonly key: string
+  /** The revision that it demands, if any. */
+  readonly revision?: number
   /** Whether the condition holds if the key has `revision`, where 0 means absent. */
   holds(revision: number): boolean
 }
@@ -161,7 +163,7 @@ function checkOf(check: Check): KeyCheck {
   const key = keyNameOf(check.key)
   switch (check.type) {
     case 'revision':
-      return { key, holds: (revision) => revision === check.revision }
+      return { key, revision: check.revision, holds: (revision) => revision === check.revision }
     case 'exists':
       return { key, holds: (revision) => revision > 0 === check.exists }
     default:

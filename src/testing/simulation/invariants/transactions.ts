@@ -278,14 +278,17 @@ export class TransactionInvariants {
     }))
     const checks = [...reads, ...overwritten].map(({ key, revision }): Check => {
       // A batch that directly follows its evaluation precedes the expiries of its own entry.
-      const hasExpired = before === batch.counter && expired.get(keyNameOf(key)) === revision
+      const had = expired.get(keyNameOf(key)) ?? Infinity
+      const isSame = this.keys.isInexact(keyNameOf(key)) ? had <= revision : had === revision
+      const hasExpired = before === batch.counter && isSame
       return { type: 'revision', key, revision: hasExpired ? 0 : revision }
     })
     const deleted = { type: 'deleted', revision: result.revision } as const
     const results = writes.map(({ type }) => (type === 'delete' ? deleted : result))
     const part = partOf(parts, { checks, writes }, results)
     this.#checkFree(parts, 'a batch', part)
-    this.#applyParts(this.#of(command), [part])
+    const changes = part.changes.map((change) => ({ ...change, isInBatch: true }) as const)
+    this.#applyParts(this.#of(command), [{ ...part, changes }])
   }
 
   /** The applied records of a restore count as single-key writes. */
@@ -465,6 +468,7 @@ export class TransactionInvariants {
 
   #checkFree(parts: Parts, name: string, part: Part): void {
     parts.noteRedisKeys(part)
+    for (const { key, revision } of part.checks) if (revision) this.keys.learn(key, revision)
     const conflict = parts.conflictOf(name, part)
     if (conflict === undefined) return
     const keys = [...part.written, ...part.checks.map(({ key }) => key)].join(', ')
