@@ -56,6 +56,7 @@ const HISTORY = [
   ...src('core/state/history', 'client/operations/moments', 'client/operations/changes')
 ]
 const ARCHIVE = [...BACKUP, ...src('layers/archive', 'layers/standby')]
+const STANDBY = [...HISTORY, ...src('layers/standby', 'cli/standby', 'core/state')]
 const PACKAGE = ['package.json', 'package-lock.json', 'scripts/', 'bin/']
 
 /** Every folder of test/processes. Each is also about its own files. */
@@ -99,6 +100,7 @@ const PROCESS_FOLDERS: Readonly<Record<string, ProcessFolder>> = {
     packages: ['lua5.1', 'python3-celery', 'python3-redis', 'redis-tools', 'ruby-sidekiq']
   },
   releases: { paths: [...FORMATS, ...src('client', 'cli', 'interfaces/http', 'layers/queue')] },
+  standby: { paths: STANDBY },
   storage: { paths: STORAGE, shards: 3 },
   tables: { paths: src('layers/tables', 'cli/tables') },
   tools: { paths: ['bench/', 'cluster/'] },
@@ -112,6 +114,7 @@ const SIMULATIONS = [
   { name: 'storage', folders: ['storage', 'backup'], paths: [...STORAGE, ...BACKUP] },
   { name: 'archive', folders: ['archive'], paths: ARCHIVE },
   { name: 'history', folders: ['history'], paths: HISTORY },
+  { name: 'standby', folders: ['standby'], paths: STANDBY },
   { name: 'redis', folders: ['redis'], paths: REDIS },
   { name: 'tables', folders: ['tables'], paths: src('layers/tables') },
   {

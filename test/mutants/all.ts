@@ -36,6 +36,7 @@ import { SHARE_MUTANTS } from './shares.ts'
 import { SNAPSHOT_MUTANTS } from './snapshots.ts'
 import { SPACE_MUTANTS } from './space.ts'
 import { STAMP_MUTANTS } from './stamps.ts'
+import { STANDBY_MUTANTS } from './standby.ts'
 import { STATE_MUTANTS } from './state.ts'
 import { STORAGE_MUTANTS } from './storage.ts'
 import { STORED_WATCH_MUTANTS } from './stored-watches.ts'
@@ -59,6 +60,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...SCAN_MUTANTS,
   ...BACKUP_MUTANTS,
   ...UNDO_MUTANTS,
+  ...STANDBY_MUTANTS,
   ...ARCHIVE_MUTANTS,
   ...SNAPSHOT_MUTANTS,
   ...CLIENT_MUTANTS,

@@ -90,11 +90,11 @@ test('a write that was prepared before a flush, and commits after it, stays hidd
   await copy()
   world.follow(east, west)
   await world.run(330)
-  const { nodeReplicas } = east.cluster.nodes[0]?.server as NodeServer
+  const server = east.cluster.nodes[0]?.server as NodeServer
   const id = { session: 'ab'.repeat(16), seq: 1, ackedUpTo: 0, knownApplied: 1 }
   const propose = (group: number, operation: Operation, seq = 1) =>
     awaitResult(east.cluster, (respond) =>
-      nodeReplicas
+      server.nodeReplicas
         .get(group)
         ?.propose(encodeCommand({ ...id, seq, operation }), { respond, isExpired: () => false })
     )
