@@ -15,7 +15,7 @@ export const RULES = {
   waitsForPrepared: true,
   /** A switch takes its last moment after it has sealed all partitions. */
   sealsAllFirst: true,
-  /** A switch promotes only after it has changed the source's cursor, which a cancellation does too. */
+  /** A switch promotes only after it has changed the source's cursor, as a cancellation does. */
   handsOverFirst: true,
   /** A change of users names the epoch of the standby's map. */
   checksMapEpoch: true,

@@ -1,3 +1,4 @@
+import { isError } from '../platform/errors.ts'
 import { equalBytes, utf8, utf8Text } from './bytes.ts'
 import type { ClusterId } from './ids.ts'
 import type { Stamp } from './stamp.ts'
@@ -72,7 +73,7 @@ function parseJson(text: string): unknown {
   try {
     return JSON.parse(text)
   } catch (error) {
-    if (error instanceof SyntaxError) return null
+    if (isError(error) && error.name === 'SyntaxError') return null
     throw error
   }
 }

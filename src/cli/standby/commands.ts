@@ -41,7 +41,8 @@ export const STANDBY_COMMANDS: readonly CliCommand[] = [
     args: [],
     summary: 'compare a standby with its source',
     description:
-      'Compares all data at the moment that the standby shows, and the present users. Exits with 1 if anything differs.',
+      'Compares all data at the moment that the standby shows, and the present users. ' +
+      'Exits with 1 if anything differs.',
     options: options(CLIENT_SETTINGS, SOURCE),
     examples: ['keymesh standby verify --seed west-1:7101 --from east-1:7101'],
     run: async (invocation) => (await import('./verify.ts')).verifyCommand(invocation)
@@ -64,7 +65,8 @@ export const STANDBY_COMMANDS: readonly CliCommand[] = [
     args: [],
     summary: 'exchange the roles of a standby and its source',
     description:
-      'Seals the source, copies its last changes, and promotes the standby. Nothing is lost. If it is interrupted, repeat it.',
+      'Seals the source, copies its last changes, and promotes the standby. Nothing is lost. ' +
+      'If it is interrupted, repeat it.',
     options: options(CLIENT_SETTINGS, [...SOURCE, YES]),
     examples: ['keymesh standby switch --seed west-1:7101 --from east-1:7101'],
     run: async (invocation) => (await import('./roles.ts')).switchCommand(invocation)

@@ -47,7 +47,7 @@ export function switchCommand(invocation: Invocation): Promise<CommandResult> {
         ? 'the roles are already switched'
         : `switched: this cluster accepts writes, after a pause of ${pausedMs} ms`,
       canFollow
-        ? 'to keep the old source current, run "keymesh standby follow" with the addresses exchanged'
+        ? 'to keep the old source current, run "keymesh standby follow" the other way round'
         : 'the old source stays read-only; it has fewer partitions, and cannot follow'
     ]
     const json = () => ({ switched: pausedMs !== undefined, pausedMs, canFollow })

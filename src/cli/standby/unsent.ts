@@ -39,7 +39,7 @@ export function checkUnsentPath({ values }: Invocation): void {
     throw new InvalidOptions(`--unsent: ${path} is in use; name a new file`)
 }
 
-/** Saves what a sealed cluster has changed after `stamp`, in the form of `keymesh changes --json`. */
+/** Saves what a sealed cluster has changed after `stamp`, as `keymesh changes --json` would. */
 export async function saveUnsent(
   { values }: Invocation,
   cluster: Cluster,

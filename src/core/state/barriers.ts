@@ -91,7 +91,7 @@ export class Barriers {
     if (own === undefined && this.all.length === 0 && !this.isSealed) return undefined
     // A repeated step of two-phase commit gets the answer of the first.
     if (transactions.part(command) ?? transactions.record(command)) return undefined
-    if (this.isSealedAgainst(command)) return waitsAtBarrier(operation) ? 'waits' : GUARDED
+    if (this.isSealedAgainst(command)) return stopped(operation)
     if (this.isSealed) return undefined
     if (own !== undefined && isSealBarrier(own)) return FENCED
     const used = keysUsedBy({ operation, work })
@@ -102,7 +102,7 @@ export class Barriers {
     }
     if (this.#endIfLapsed(this.#inTheWay(own, used))) return undefined
     probe('state: a barrier stops a command')
-    return waitsAtBarrier(operation) ? 'waits' : GUARDED
+    return stopped(operation)
   }
 
   run({ step, id, prefixes }: BarrierStep, transactions: Transactions): Result | Blocked {
@@ -160,6 +160,9 @@ export function waitsAtBarrier(operation: Operation): boolean {
   const isBatch = operation.type === 'store-batch' || operation.type === 'store-chunks'
   return !isBatch && !('work' in operation)
 }
+
+const stopped = (operation: Operation): Result | 'waits' =>
+  waitsAtBarrier(operation) ? 'waits' : GUARDED
 
 /** Whether the operation writes a key, or grants or extends a lock. */
 function changesData(operation: Operation): boolean {

@@ -45,11 +45,11 @@ export interface FollowOptions extends Omit<StandbyOptions, 'onTrouble'> {
   readonly onEvent?: ((event: FollowEvent) => void) | undefined
   /** Without this, an old source is refused like any cluster with keys. */
   readonly rejoin?: RejoinHooks
-  /** Ends once the standby with that seal has the stamp, and does not leave that to other copiers. */
+  /** Ends once the standby with that seal has the stamp, without yielding to other copiers. */
   readonly until?: { readonly stamp: Stamp; readonly epoch: number }
 }
 
-/** It doubles with each race that is lost in a row, so that two copiers on slow links end theirs. */
+/** It doubles with each lost race in a row, so that two copiers on slow links end theirs. */
 const PATIENCE = {
   firstMs: 8 * KEEP_ALIVE_MS,
   maxMs: 128 * KEEP_ALIVE_MS,

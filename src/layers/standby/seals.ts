@@ -7,7 +7,7 @@ import { type Cluster, call, FIRST_GROUP, inAllGroups, mapOf } from './cluster.t
 
 /** Whether a cluster is a standby. */
 export interface ClusterRole extends Seal {
-  /** A sealed cluster has none before its first copy, and a promoted one may still have its last. */
+  /** A sealed cluster has none before its first copy, and a promoted one may have its last. */
   readonly cursor: StandbyCursor | undefined
   /** That of the cursor's key, or 0. */
   readonly revision: number

@@ -46,7 +46,7 @@ const SOURCE_INCOMPLETE = failure(
   'the source was an incomplete standby at that time, so its history has no whole moments there'
 )
 
-/** Yields the steps above a stamp, without end. Rejects with `compacted` if the history lacks one. */
+/** Yields all steps above a stamp. Rejects with `compacted` if the history lacks one. */
 export async function* readSteps(source: Cluster, query: StepQuery): AsyncGenerator<Step> {
   const { targetPartitions } = query
   const options = { sourcePartitions: partitionsOf(source), targetPartitions }
@@ -181,7 +181,7 @@ class ChangeReader {
     return this.#rest.filter(({ stamp }) => timeOfStamp(stamp) === timeOfStamp(first.stamp))
   }
 
-  /** Asks for the present. A failure needs no report, because the partition then stops the merge. */
+  /** Asks for the present. A failure needs no report: the partition then stops the merge. */
   #beat(): void {
     const { context, timeoutMs } = this.#source
     this.#stopBeat = context.timers.after(HEARTBEAT_MS, () => this.#beat())

@@ -113,7 +113,7 @@ async function reachPresent(
 }
 
 /**
- * The cursor of the source decides the switch. While it is `handing-over`, a promotion of the source
+ * The source's cursor decides the switch. While it is `handing-over`, a promotion of the source
  * cancels the switch; once it is `handed-over`, the standby may be promoted.
  */
 async function handOver(
@@ -152,10 +152,10 @@ async function cancel(sealed: Standby, cause: unknown): Promise<Error> {
     !(cause instanceof CursorMoved) &&
     (await Promise.allSettled([reopen(sealed)]))[0].status === 'fulfilled'
   const state = isOpen
-    ? 'The switch is cancelled, and the source accepts writes again'
-    : 'The source may still be sealed: repeat the switch, or check that the standby is not ' +
+    ? 'the switch is cancelled, and the source accepts writes again'
+    : 'the source may still be sealed: repeat the switch, or check that the standby is not ' +
       'promoted and run "keymesh standby promote" on the source'
-  return errorOf(failure('unavailable', `${errorMessage(cause).replace(/\.$/, '')}. ${state}`), {
+  return errorOf(failure('unavailable', `${state}. The cause: ${errorMessage(cause)}`), {
     cause
   })
 }

@@ -70,7 +70,9 @@ export class Terminal implements AsyncDisposable {
     const command = substitute(line, this.#replacements)
     if (ENDLESS.test(command)) {
       const job = this.#spawn(`. ./.variables\nexec ${command}`)
-      await expect.poll(() => job.output, { message: line }).toMatch(output)
+      await expect
+        .poll(() => job.output.replace(WAITING_NOTICE, ''), { message: line })
+        .toMatch(output)
       return
     }
     // The file carries shell variables over to the next command.

@@ -17,9 +17,7 @@ const SHAPE = ['--bootstrap', '--partitions', '8']
 const schema = z.object({ id: z.number(), email: z.string() })
 const users = defineTable({ schema, key: ['id'], indexes: { byEmail: { on: ['email'] } } })
 
-test('the books stay exact when a site is lost, replaced, and used again', {
-  timeout: 300_000
-}, async () => {
+async function startSites() {
   const sandbox = new NodeSandbox()
   onTestFinished(() => sandbox[Symbol.asyncDispose]())
   const [east, west] = [
@@ -38,7 +36,26 @@ test('the books stay exact when a site is lost, replaced, and used again', {
     return kv
   }
   const [first, second] = await Promise.all([open(eastSeed), open(westSeed)])
+  const restartEast = async (): Promise<void> => {
+    const returned = sandbox.run('east-again', [
+      '--data',
+      join(sandbox.directory, 'east'),
+      '--listen',
+      eastSeed.split('/p2p/')[0] as string,
+      '--http',
+      '127.0.0.1:0'
+    ])
+    await returned.ready(READY_MS_MAX)
+  }
+  return { east, terminal, first, second, restartEast }
+}
+
+test('the books stay exact when a site is lost, replaced, and used again', {
+  timeout: 300_000
+}, async () => {
+  const { east, terminal, first, second, restartEast } = await startSites()
   const bank = new Bank(10_000)
+  onTestFinished(() => bank.stop())
   await bank.setAll(first)
   await (await openTables(first, { users })).users.insert({ id: 1, email: 'ada@example.com' })
   await terminal.run('head -c 3000000 /dev/urandom | keymesh files put - data --seed east-1:7101')
@@ -54,15 +71,7 @@ test('the books stay exact when a site is lost, replaced, and used again', {
   expect(await bank.totalIn(second)).toBe(bank.total)
 
   bank.start(second, 2, 50)
-  const returned = sandbox.run('east-again', [
-    '--data',
-    join(sandbox.directory, 'east'),
-    '--listen',
-    eastSeed.split('/p2p/')[0] as string,
-    '--http',
-    '127.0.0.1:0'
-  ])
-  await returned.ready(READY_MS_MAX)
+  await restartEast()
   await terminal.runExample(rejoin)
   expect(readFileSync(join(terminal.directory, 'unsent.jsonl'), 'utf8')).toContain('never copied')
   const large = Array.from({ length: 8 }, (_, i) => ({

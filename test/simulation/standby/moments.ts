@@ -36,7 +36,8 @@ export function checkMoments(source: Site, standby: Site): number {
     const key = [...a.keys(), ...b.keys()].find((one) => a.get(one) !== b.get(one))
     if (key !== undefined)
       throw new Violation(
-        `at ${cursor.stamp}, ${key} is ${a.get(key)} in the source, but ${b.get(key)} in the standby`
+        `at ${cursor.stamp}, ${key} is ${a.get(key)} in the source, ` +
+          `but ${b.get(key)} in the standby`
       )
     last = cursor.stamp
     count++

@@ -34,8 +34,8 @@ test('a standby serves reads, and accepts writes and locks only once it is promo
     'hpexpire h 2500 fields 1 a',
     'set t 1 px 2500'
   ])
-  const script = ['eval', 'return redis.call("get", KEYS[1])', '1', 's']
-  redis(east).run(script)
+  const script = 'return redis.call("get", KEYS[1])'
+  const sha = String(redis(east).run(['script', 'load', script]))
   const { token } = await run(source.kv.lock('lock'))
   await copy()
   for (const write of [
@@ -51,7 +51,7 @@ test('a standby serves reads, and accepts writes and locks only once it is promo
   for (const command of ['set s 2', 'rpush l 1', 'mset {a} 1 {b} 1 {c} 1 {d} 1', 'flushdb'])
     expect(JSON.stringify(redis(west).run(command))).toContain('READONLY')
   expect(redis(west).pipeline(['incr s', 'get s'])[1]).toBe('1')
-  expect(redis(west).run(script)).toBe('1')
+  expect(redis(west).run(['evalsha', sha, '1', 's'])).toBe('1')
   await world.run(2_000)
   const stamp = await run(presentOf(target))
   expect(await run(promote(target))).toMatchObject({ wasStandby: true })
@@ -164,7 +164,7 @@ test('a switch that loses its standby reopens the source', async () => {
   await copy()
 })
 
-test('an old source follows only with consent, and never the cluster that it has replaced since', async () => {
+test('an old source follows only with consent, and never one that it replaced', async () => {
   const { east, west, world, source, target, copy, run } = await startPair('return')
   await run(source.kv.put('a', '1'))
   await copy()

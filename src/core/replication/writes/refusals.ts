@@ -20,7 +20,8 @@ export interface RefusalDeps extends SpaceDeps {
 
 const SEALED = rejected(
   'unavailable',
-  'this cluster is a standby, which accepts no writes or locks; use its source, or run "keymesh standby promote"',
+  'this cluster is a standby, which accepts no writes or locks; use its source, or run ' +
+    '"keymesh standby promote"',
   { waitMs: SEALED_RETRY_MS }
 )
 
