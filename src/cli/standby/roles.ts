@@ -36,7 +36,7 @@ export async function promoteCommand(invocation: Invocation): Promise<CommandRes
 export function switchCommand(invocation: Invocation): Promise<CommandResult> {
   return withBoth(invocation, async (source, target) => {
     const canFollow = partitionsOf(source) >= partitionsOf(target)
-    const effect = `this would make cluster ${mapOf(source).clusterId} read-only, and its clients must move to the standby`
+    const effect = `this would make cluster ${mapOf(source).clusterId} read-only`
     const { pausedMs } = await switchRoles(source, target, {
       shiftFieldExpiries,
       onEvent: noticesOf(invocation).onEvent,

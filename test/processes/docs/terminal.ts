@@ -22,6 +22,9 @@ interface Job {
   output: string
 }
 
+/** A command that uses two clusters may wait for both. */
+const withoutNotices = ({ output }: Job): string => output.split(WAITING_NOTICE).join('')
+
 /** Replaces the addresses and paths of the manual with those of the test. */
 export function substitute(text: string, replacements: Strings): string {
   const result = Object.entries(replacements).reduce(
@@ -70,9 +73,7 @@ export class Terminal implements AsyncDisposable {
     const command = substitute(line, this.#replacements)
     if (ENDLESS.test(command)) {
       const job = this.#spawn(`. ./.variables\nexec ${command}`)
-      await expect
-        .poll(() => job.output.replace(WAITING_NOTICE, ''), { message: line })
-        .toMatch(output)
+      await expect.poll(() => withoutNotices(job), { message: line }).toMatch(output)
       return
     }
     // The file carries shell variables over to the next command.
@@ -82,7 +83,7 @@ export class Terminal implements AsyncDisposable {
     // An endless command that has failed, such as a node, is often the cause.
     const failed = this.#jobs.filter((one) => one === job || one.child.exitCode)
     expect(job.child.exitCode, [line, ...failed.map((one) => one.output)].join('\n')).toBe(0)
-    expect(job.output.replace(WAITING_NOTICE, ''), line).toMatch(output)
+    expect(withoutNotices(job), line).toMatch(output)
   }
 
   /** Stops the commands that are still running. */

@@ -54,12 +54,12 @@ test('the books stay exact when a site is lost, replaced, and used again', {
   timeout: 300_000
 }, async () => {
   const { east, terminal, first, second, restartEast } = await startSites()
-  const bank = new Bank(10_000)
+  const bank = new Bank(1_000)
   onTestFinished(() => bank.stop())
   await bank.setAll(first)
   await (await openTables(first, { users })).users.insert({ id: 1, email: 'ada@example.com' })
   await terminal.run('head -c 3000000 /dev/urandom | keymesh files put - data --seed east-1:7101')
-  bank.start(first, 2, 50)
+  bank.start(first, 2, 400)
   await terminal.runExample(setUp)
 
   await terminal.stop()
@@ -70,7 +70,7 @@ test('the books stay exact when a site is lost, replaced, and used again', {
   await terminal.runExample(promote)
   expect(await bank.totalIn(second)).toBe(bank.total)
 
-  bank.start(second, 2, 50)
+  bank.start(second, 2, 400)
   await restartEast()
   await terminal.runExample(rejoin)
   expect(readFileSync(join(terminal.directory, 'unsent.jsonl'), 'utf8')).toContain('never copied')
