@@ -57,6 +57,7 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   files: { about: 'small and large files' },
   mqtt: { about: 'messages between two brokers' },
   backup: { about: 'backup, verify and restore' },
+  standby: { about: 'the lag of a standby and of an archive, catching up, promote and switch' },
   history: { about: 'the cost of history, the delay of the feed, and a large snapshot' },
   console: { about: 'the views of the console' },
   faults: { about: 'failover, graceful shutdown and overload' },

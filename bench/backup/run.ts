@@ -1,7 +1,7 @@
 import { spawn } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
-import { readFileSync, statSync } from 'node:fs'
+import { statSync } from 'node:fs'
 import { appendFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import process from 'node:process'
@@ -15,6 +15,7 @@ import type { Batches } from '../../src/layers/backup/merge.ts'
 import { NODES_FLAG, PARTITIONS_FLAG, readNumberFlags } from '../rig/flags.ts'
 import { CURRENT_BUILD, openClient, startKeyMesh } from '../rig/keymesh.ts'
 import { Latencies } from '../rig/latencies.ts'
+import { peakMiB } from '../rig/peak-memory.ts'
 
 // `npm run bench -- backup --keys 500000 --nodes 3`: measures the time and memory of restore,
 // backup and verify. Then compares the latency of puts and gets with and without a running backup.
@@ -120,14 +121,6 @@ async function measureCommand(sandbox: Sandbox, seeds: readonly string[], args: 
   if (code !== 0) throw new Error(`keymesh ${args.join(' ')} exited with ${code}`)
   const seconds = (performance.now() - startedAt) / 1_000
   return `${seconds.toFixed(1)} s | ${Math.round(peak)} MiB`
-}
-
-/** Linux records the peak of the resident memory, so a peak between two samples counts too. */
-function peakMiB(pid: number | undefined): number {
-  if (process.platform !== 'linux') return 0
-  return (
-    Number(/^VmHWM:\s*(\d+)/m.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1] ?? 0) / 1_024
-  )
 }
 
 function newSamples(): Samples {

@@ -21,6 +21,7 @@ const FAULTS = fileURLToPath(new URL('../../../bench/faults/run.ts', import.meta
 const COMPARE = fileURLToPath(new URL('../../../bench/compare/run.ts', import.meta.url))
 const HISTORY = fileURLToPath(new URL('../../../bench/history/run.ts', import.meta.url))
 const PEERS = fileURLToPath(new URL('../../../bench/peers/run.ts', import.meta.url))
+const STANDBY = fileURLToPath(new URL('../../../bench/standby/run.ts', import.meta.url))
 const YCSB = fileURLToPath(new URL('../../../bench/ycsb/run.ts', import.meta.url))
 
 interface Run {
@@ -179,6 +180,14 @@ test('the history benchmark measures each of its parts', async () => {
     /calls with history.*delay of the feed.*logged while idle.*snapshot of 2,000 keys/s
   expect([code, output()]).toEqual([expect.toBeOneOf([0, 1]), expect.stringMatching(figures)])
 })
+
+test('the standby benchmark measures an archive and two standbys', async () => {
+  const sizes = '--nodes 1 --large-nodes 1 --partitions 2 --keys 200 --backlog 500 --in-flight 4'
+  const { child, output } = start(STANDBY, `${sizes} --seconds 1 --idle-seconds 1`.split(' '))
+  const [code] = await once(child, 'close')
+  const figures = /measured.*archive: highest lag.*catching up.*promote.*p99 lag.*switch/s
+  expect([code, output()]).toEqual([expect.toBeOneOf([0, 1]), expect.stringMatching(figures)])
+}, 240_000)
 
 test('the YCSB benchmark measures warm and cold workloads, and profiles the nodes', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'keymesh-bench-test-'))
