@@ -9,6 +9,8 @@ components:
 #- options/tls
 #- options/client-certificates
 #- options/backup
+#- options/archive
+#- options/standby
 #- options/users
 
 # The registry location of the image built from cluster/deploy/Dockerfile.

@@ -8,6 +8,7 @@ import { BIN, spawnCommand } from '../../support/processes/command.ts'
 import { NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
 import {
   COMPOSE,
+  COPY_OPTIONS,
   copyFiles,
   type Environment,
   KUBERNETES,
@@ -203,6 +204,75 @@ for (const [name, setup] of Object.entries(SETUPS)) {
   test(
     `${name}: checks, hooks, a backup and a restore work`,
     (context) => deploy(context, setup),
+    TIMEOUT_MS
+  )
+}
+
+/** A standby of one node follows a source with another key, and is itself backed up. */
+async function deployCopies(context: TestContext, platform: Platform) {
+  if (!platform.isInstalled()) context.skip('its tool is not installed')
+  await using sandbox = new NodeSandbox()
+  const { directory } = sandbox
+  const opened = await Hosts.open(directory, '10.0.0')
+  if (typeof opened === 'string') return context.skip(opened)
+  await using hosts = opened
+  createFiles(directory)
+  const { nodes, standby, backup } = platform.read(directory, ['backup', ...COPY_OPTIONS])
+  const place = (program?: Program) => new Instance(program as Program, hosts, directory)
+  const [target, source] = [place(nodes[0]), place(sourceProgram(directory))]
+  const alone = { KEYMESH_PARTITIONS: '1', KEYMESH_BOOTSTRAP: 'true', KEYMESH_SEED: '' }
+  for (const node of [source, target]) {
+    const { host, launcher } = node
+    const environment = { ...node.environment, ...alone }
+    await sandbox.run(host, [], { environment, launcher }).ready(READY_MS_MAX)
+  }
+  await source.keymesh('cluster set history 24h')
+  await source.keymesh('put key value')
+  await using copier = startService(place(standby))
+  await copier.prints(/following/)
+  expect(await target.keymesh('status')).toMatch(/read-only\nlag +\d+m?s; copied up to/)
+  expect(await target.keymesh('get key')).toContain('value')
+  await using writer = startService(place(backup))
+  await writer.prints(/archived up to/)
+  await target.keymesh('standby promote --yes')
+  await copier.prints(/was promoted/)
+}
+
+function startService({ args, environment, launcher }: Instance) {
+  const child = spawnCommand(args, { environment, launcher })
+  const output: Buffer[] = []
+  for (const stream of [child.stdout, child.stderr])
+    stream?.on('data', (chunk) => output.push(chunk))
+  return {
+    async prints(pattern: RegExp): Promise<void> {
+      const hasEnded = () => child.stdout?.closed && child.stderr?.closed
+      await expect
+        .poll(() => (hasEnded() || pattern.test(output.join('')) ? true : output.join('')))
+        .toBe(true)
+      expect(output.join('')).toMatch(pattern)
+    },
+    async [Symbol.asyncDispose]() {
+      child.kill('SIGKILL')
+      await manageChild(child).exited()
+    }
+  }
+}
+
+const sourceProgram = (directory: string): Program => ({
+  names: ['source', 'source.example'],
+  args: ['start'],
+  environment: {
+    KEYMESH_DATA: '/var/lib/keymesh',
+    KEYMESH_LISTEN: '/ip4/0.0.0.0/tcp/7101',
+    KEYMESH_CLUSTER_KEY_FILE: '/run/secrets/source-cluster-key'
+  },
+  mounts: { '/var/lib/keymesh': '', '/tmp': '', '/run/secrets': join(directory, 'secrets') }
+})
+
+for (const [name, platform] of Object.entries({ COMPOSE, KUBERNETES, SYSTEMD })) {
+  test(
+    `${name}: a standby and a continuous backup work`,
+    (context) => deployCopies(context, platform),
     TIMEOUT_MS
   )
 }

@@ -7,7 +7,9 @@ import { basename, join } from 'node:path'
 
 const SOURCE = 'cluster/deploy'
 export const OPTIONS = ['redis', 's3', 'tls', 'client-certificates', 'backup', 'users'] as const
-export type Option = (typeof OPTIONS)[number]
+/** These replace the scheduled backups, or need a second cluster. */
+export const COPY_OPTIONS = ['archive', 'standby'] as const
+export type Option = (typeof OPTIONS | typeof COPY_OPTIONS)[number]
 export type Environment = Readonly<Record<string, string>>
 
 /** A container, or a service of systemd. */
@@ -30,6 +32,7 @@ export interface Program {
 export interface Deployment {
   readonly nodes: readonly Program[]
   readonly backup: Program | undefined
+  readonly standby: Program | undefined
 }
 
 export interface Platform {
@@ -50,7 +53,8 @@ const IMAGE_VOLUME = [/^VOLUME (.+)$/m.exec(DOCKERFILE)?.[1], '']
 export function copyFiles(directory: string): void {
   cpSync(SOURCE, directory, { recursive: true, filter: (path) => basename(path) !== 'secrets' })
   mkdirSync(join(directory, 'secrets', 'tls'), { recursive: true })
-  for (const [i, name] of ['cluster-key', 'http-token', 's3-master-key'].entries()) {
+  const names = ['cluster-key', 'http-token', 's3-master-key', 'source-cluster-key']
+  for (const [i, name] of names.entries()) {
     writeFileSync(join(directory, 'secrets', name), `a${i}`.repeat(32))
   }
 }
@@ -107,10 +111,11 @@ export const COMPOSE: Platform = {
       ports: service.ports?.map(({ target }) => target) ?? [],
       commands: service.healthcheck?.disable ? [] : [instruction('HEALTHCHECK')]
     })
-    const { backup, ...nodes } = services
+    const { backup, standby, ...nodes } = services
     return {
       nodes: Object.entries(nodes).map(([name, service]) => programOf(name, service)),
-      backup: backup && programOf('backup', backup)
+      backup: backup && programOf('backup', backup),
+      standby: standby && programOf('standby', standby)
     }
   }
 }
@@ -225,8 +230,15 @@ export const KUBERNETES: Platform = {
       if (i === 0) names.push('keymesh')
       return { names, ports, ...podOf(template.spec, name, secrets) }
     })
-    const backup = specOf('StatefulSet', 'keymesh-backup')?.template.spec
-    return { nodes, backup: backup && { names: ['backup'], ...podOf(backup, 'backup', secrets) } }
+    const programOf = (kind: string, name: string): Program | undefined => {
+      const pod = specOf(kind, `keymesh-${name}`)?.template.spec
+      return pod && { names: [name], ...podOf(pod, name, secrets) }
+    }
+    return {
+      nodes,
+      backup: programOf('StatefulSet', 'backup'),
+      standby: programOf('Deployment', 'standby')
+    }
   }
 }
 
@@ -237,7 +249,9 @@ const SYSTEMD_LINES: Readonly<Record<Option, RegExp>> = {
   tls: /TLS_(CERT|KEY)/,
   'client-certificates': /CLIENT_CA|MONITOR/,
   backup: /^$/,
-  users: /AUDIT|backup\.token|^ExecStart=$/
+  archive: /^$/,
+  standby: /^$/,
+  users: /AUDIT|(backup|standby|source)\.token|^ExecStart=$/
 }
 
 export function systemdFile(file: string, options: readonly Option[]): string {
@@ -275,13 +289,17 @@ export const SYSTEMD: Platform = {
           ...values('PrivateTmp').map(() => ['/tmp', '']),
           ['/etc/keymesh-tls', join(directory, 'secrets', 'tls')]
         ]),
-        commands: name === 'backup' ? [] : [['keymesh', 'probe', '--ready']]
+        commands: file === 'keymesh.service' ? [['keymesh', 'probe', '--ready']] : []
       }
     }
-    const backup = serviceOf('options/backup/keymesh-backup.service', 'backup', 1)
+    const optional = (name: Option): Program | undefined =>
+      options.includes(name)
+        ? serviceOf(`options/${name}/keymesh-${name}.service`, name, 1)
+        : undefined
     return {
       nodes: [1, 2, 3].map((machine) => serviceOf('keymesh.service', `node-${machine}`, machine)),
-      backup: options.includes('backup') ? backup : undefined
+      backup: optional('archive') ?? optional('backup'),
+      standby: optional('standby')
     }
   }
 }

@@ -11,6 +11,7 @@ import { checkOptions } from '../../../src/node/options.ts'
 import { longTest } from '../../long-test.ts'
 import {
   COMPOSE,
+  COPY_OPTIONS,
   composeProject,
   copyFiles,
   type Environment,
@@ -86,7 +87,8 @@ test('systemd: the units and their settings are valid', (context) => {
 
   const version = Number(/systemd (\d+)/.exec(run(context, 'systemd-analyze --version'))?.[1])
   if (version < 250) context.skip(`systemd ${version} does not support %d`)
-  const files = ['keymesh.service', 'options/backup/keymesh-backup.service'].map((name) => {
+  const units = ['backup', ...COPY_OPTIONS].map((name) => `options/${name}/keymesh-${name}.service`)
+  const files = ['keymesh.service', ...units].map((name) => {
     const file = join(directory, basename(name))
     const unit = systemdFile(name, OPTIONS)
     writeFileSync(file, unit.replaceAll('ExecStart=keymesh', `ExecStart=${process.execPath}`))
@@ -97,8 +99,15 @@ test('systemd: the units and their settings are valid', (context) => {
 
 test('Kubernetes: all pod fields are valid', (context) => {
   if (!KUBERNETES.isInstalled()) context.skip('kubectl is not installed')
-  const sets = kubernetesResources(directory, OPTIONS).filter(({ kind }) => kind === 'StatefulSet')
-  expect(sets.map(({ metadata }) => metadata.name)).toEqual(['keymesh', 'keymesh-backup'])
+  const all = kubernetesResources(directory, [...OPTIONS, ...COPY_OPTIONS])
+  const sets = ['StatefulSet', 'Deployment'].flatMap((one) =>
+    all.filter(({ kind }) => kind === one)
+  )
+  expect(sets.map(({ metadata }) => metadata.name)).toEqual([
+    'keymesh',
+    'keymesh-backup',
+    'keymesh-standby'
+  ])
   for (const written of sets) {
     // This command decodes the pod into typed structures, which drops unknown fields.
     const typed = 'kubectl set serviceaccount --local -o json -f - default'
@@ -128,13 +137,17 @@ test('Docker Compose: one service builds the image, and none pulls it', (context
   for (const { command, environment } of services) if (command === null) check(environment)
 })
 
-const NEEDED: Partial<Record<Option, Option>> = { 'client-certificates': 'tls', users: 'backup' }
+const NEEDED: Partial<Record<Option, Option>> = {
+  'client-certificates': 'tls',
+  users: 'backup',
+  archive: 'backup'
+}
 
 for (const [name, platform] of Object.entries({ COMPOSE, KUBERNETES, SYSTEMD })) {
   longTest(`${name}: each option changes something, and is valid alone`, (context) => {
     if (!platform.isInstalled()) context.skip('its tool is not installed')
     const plain = platform.read(directory, [])
-    for (const option of OPTIONS) {
+    for (const option of [...OPTIONS, ...COPY_OPTIONS]) {
       const needed = NEEDED[option]
       const deployment = platform.read(directory, needed ? [needed, option] : [option])
       expect(deployment, option).not.toEqual(needed ? platform.read(directory, [needed]) : plain)
