@@ -1,6 +1,7 @@
-import { listOf } from '../lib/schema.js'
+import { ordersOf } from '../lib/schema.js'
 import { currentCustomer, startSession } from '../lib/session.js'
-import { Orders } from './orders.jsx'
+import { store } from '../lib/store.js'
+import { Account } from './account.jsx'
 
 async function logIn(form) {
   'use server'
@@ -9,8 +10,10 @@ async function logIn(form) {
 
 export default async function Page() {
   const customer = await currentCustomer()
-  if (customer !== undefined)
-    return <Orders seeds={process.env.SHOP_SOCKETS} prefix={listOf(customer)} />
+  if (customer !== undefined) {
+    const { rows } = await (await store()).db.orders.find(ordersOf(customer))
+    return <Account seeds={process.env.SHOP_SOCKETS} customer={customer} initialOrders={rows} />
+  }
   return (
     <form action={logIn}>
       <input name="name" aria-label="Name" />

@@ -1,23 +1,25 @@
-import { queue } from 'keymesh/queue'
-import { defineTable, openTables } from 'keymesh/tables'
+import { defineTable } from 'keymesh/tables'
 import { z } from 'zod'
 
-const orders = defineTable({
+export const orders = defineTable({
   schema: z.object({
     customer: z.string(),
     id: z.string(),
+    placedAt: z.date(),
     price: z.number(),
     status: z.enum(['open', 'paid'])
   }),
   key: ['customer', 'id'],
   shardBy: 'customer',
-  indexes: { byStatus: ['status'] }
+  // The rows of all customers are adjacent, so only the grants separate them.
+  shards: 1,
+  indexes: { byStatus: ['status'], byTime: ['customer', 'placedAt'] }
 })
 
-export async function openShop(kv) {
-  const db = await openTables(kv, { orders })
-  return { kv, db, payments: queue(kv, 'payments') }
-}
+/** A customer whose orders its members may see. */
+export const CLUB = 'club'
+export const NEWS = 'shop/news/'
 
-/** The prefix of the keys that a customer's browser may read. */
-export const listOf = (customer) => `shop/lists/${customer}/`
+export const ordersOf = (customer) => ({ where: { customer }, orderBy: 'placedAt' })
+export const spentKey = (customer) => `shop/customers/${customer}/spent`
+export const memberKey = (customer) => `shop/members/${customer}`

@@ -21,3 +21,8 @@ export async function currentCustomer() {
   const session = (await cookies()).get('session')
   return session && (await store()).kv.get(`shop/sessions/${session.value}`)
 }
+
+export async function endSession() {
+  const session = (await cookies()).get('session')
+  if (session) await (await store()).kv.delete(`shop/sessions/${session.value}`)
+}

@@ -1,7 +1,13 @@
 import { connect } from 'keymesh'
-import { openShop } from './schema.js'
+import { queue } from 'keymesh/queue'
+import { openTables } from 'keymesh/tables'
+import { orders } from './schema.js'
 
 let opened
+
+async function openShop(kv) {
+  return { kv, db: await openTables(kv, { orders }), payments: queue(kv, 'payments') }
+}
 
 /** Next.js bundles this module and the package several times. All bundles share one client. */
 export function store() {

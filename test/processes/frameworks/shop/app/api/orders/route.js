@@ -1,6 +1,5 @@
 import { randomUUID } from 'node:crypto'
 import { within } from 'keymesh/tables'
-import { listOf } from '../../../lib/schema.js'
 import { currentCustomer } from '../../../lib/session.js'
 import { store } from '../../../lib/store.js'
 
@@ -11,9 +10,9 @@ export async function POST() {
   if (customer === undefined) return new Response(null, { status: 401 })
   const { kv, db, payments } = await store()
   const id = randomUUID()
+  const order = { customer, id, placedAt: new Date(), price: PRICE, status: 'open' }
   await kv.transaction(async (tx) => {
-    await within(tx, db).orders.insert({ customer, id, price: PRICE, status: 'open' })
-    tx.put(listOf(customer) + id, 'open')
+    await within(tx, db).orders.insert(order)
     payments.add(tx, { customer, id })
   })
   return new Response(id, { status: 201 })

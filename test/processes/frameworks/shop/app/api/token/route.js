@@ -1,13 +1,14 @@
 import { issueToken } from 'keymesh/tokens'
-import { listOf } from '../../../lib/schema.js'
+import { CLUB, memberKey, NEWS, spentKey } from '../../../lib/schema.js'
 import { currentCustomer } from '../../../lib/session.js'
-
-/** Short, so that the test outlasts a token. */
-const TOKEN_MS = 10_000
+import { store } from '../../../lib/store.js'
 
 export async function POST() {
   const subject = await currentCustomer()
   if (subject === undefined) return new Response(null, { status: 401 })
-  const options = { subject, read: [listOf(subject)], ttl: TOKEN_MS }
-  return new Response(await issueToken(process.env.SHOP_TOKEN, options))
+  const { kv, db } = await store()
+  const [{ tokenMs }, isMember] = await kv.getMany([`shop/accounts/${subject}`, memberKey(subject)])
+  const read = [NEWS, spentKey(subject), ...(await db.orders.grant({ customer: subject }))]
+  if (isMember) read.push(...(await db.orders.grant({ customer: CLUB })))
+  return new Response(await issueToken(process.env.SHOP_TOKEN, { subject, read, ttl: tokenMs }))
 }
