@@ -21,6 +21,17 @@ export async function freePorts(count: number): Promise<number[]> {
   return found
 }
 
+/** Like `freePorts`, but returns the first of `count` consecutive ports. */
+export async function freePortRange(count: number): Promise<number> {
+  for (;;) {
+    const first = randomInt(PORT_MIN, PORT_MAX - count)
+    const servers = Array.from({ length: count }, () => createServer())
+    const free = await Promise.all(servers.map((server, i) => isFree(server, first + i)))
+    for (const server of servers) server.close()
+    if (!free.includes(false)) return first
+  }
+}
+
 async function isFree(server: Server, port: number): Promise<boolean> {
   server.listen(port, '127.0.0.1')
   try {

@@ -68,7 +68,7 @@ const PROCESS_FOLDERS: Readonly<Record<string, ProcessFolder>> = {
     packages: ['chromium']
   },
   deployment: { paths: [...PACKAGE, 'cluster/deploy/'] },
-  docs: { paths: ['README.md', 'docs/', 'test/docs/'] },
+  docs: { paths: ['README.md', 'docs/', 'test/docs/'], packages: ['chromium'] },
   files: {
     paths: src('layers/files', 'interfaces/s3', 'cli/files'),
     packages: ['awscli', 'rclone', 'restic']
@@ -80,7 +80,10 @@ const PROCESS_FOLDERS: Readonly<Record<string, ProcessFolder>> = {
     args: ['--maxWorkers=1']
   },
   frameworks: {
-    paths: [...PACKAGE, ...src('client', 'core/auth', 'layers/queue')],
+    paths: [
+      ...PACKAGE,
+      ...src('client', 'core/auth', 'layers/queue', 'layers/react', 'layers/tables')
+    ],
     packages: ['chromium']
   },
   installed: {

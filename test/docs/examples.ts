@@ -6,7 +6,7 @@ import type { Page } from '../support/pages.ts'
 // - `sh` has commands that must succeed. Indented lines continue a command.
 // - `console` has commands after `$ `, each followed by its output. `…` matches any text.
 // - `sh long=NAME` and `console long=NAME` need their own nodes; see SCENARIOS.
-// - `ts file=NAME` and `sh file=NAME` are the files of the tutorial, which its commands run.
+// - `ts`, `tsx` and `html` with `file=NAME` are the files of the tutorial, which its commands use.
 // - `ts fragment` is compiled but not run. `ts declaration` is generated from the sources.
 // - `text diagram` is not code.
 // npm commands, and blocks that use docker, kubectl or sudo, are checked but not run.
@@ -96,7 +96,7 @@ function classify(path: string, info: string, code: string): Example['kind'] {
   if (info === 'ts') return 'program'
   if (info === 'ts fragment') return 'fragment'
   if (info === 'ts declaration' && path === 'docs/client-reference.md') return 'declaration'
-  if (/^(ts|sh) file=/.test(info) && path === 'docs/tutorial.md') return 'scenario'
+  if (/^(tsx?|html) file=/.test(info) && path === 'docs/tutorial.md') return 'scenario'
   if (info === 'js long=web-application') return 'scenario'
   if (info === 'text diagram') return 'diagram'
   const [language, tag] = info.split(' ')

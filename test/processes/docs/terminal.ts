@@ -7,9 +7,10 @@ import process from 'node:process'
 import { expect } from 'vitest'
 import { type Example, outputPattern, parseCommands } from '../../docs/examples.ts'
 import { WAITING_NOTICE } from '../../support/processes/command.ts'
+import { READY_MS_MAX } from '../../support/processes/harness.ts'
 
 /** Commands that run until they are stopped. */
-const ENDLESS = /^(keymesh (start|dev|watch|changes)|curl -N|sh node\.sh)\b/
+const ENDLESS = /^(keymesh (start|dev|watch|changes)|curl -N|esbuild)\b/
 /** These would rebuild or test the checkout. test/tidy/docs.test.ts checks their scripts. */
 const NPM = /^(\w+=\S+ )*npm /
 
@@ -70,7 +71,7 @@ export class Terminal implements AsyncDisposable {
     const command = substitute(line, this.#replacements)
     if (ENDLESS.test(command)) {
       const job = this.#spawn(`. ./.variables\nexec ${command}`)
-      await expect.poll(() => job.output, { message: line }).toMatch(output)
+      await expect.poll(() => job.output, { message: line, timeout: READY_MS_MAX }).toMatch(output)
       return
     }
     // The file carries shell variables over to the next command.
