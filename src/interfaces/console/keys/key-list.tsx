@@ -128,11 +128,7 @@ function nameInFolder(key: ByteString, { prefix = '' }: Parameters) {
   const [folder = ''] = /^.*[:/]/s.exec(unescapeBytes(prefix)) ?? []
   if (folder.length <= FOLDER_BYTES_MAX || key === folder || !key.startsWith(folder))
     return { name: key }
-  const title = escapeBytes(key)
-  return {
-    name: encodeText('…') + key.slice(folder.length - 1),
-    labels: { title, 'aria-label': title }
-  }
+  return { name: encodeText('…') + key.slice(folder.length - 1), title: escapeBytes(key) }
 }
 
 function FolderRow({
@@ -141,11 +137,11 @@ function FolderRow({
   children
 }: Parent & { prefix: ByteString; parameters?: Parameters }) {
   const { paused } = parameters
-  const { name, labels } = nameInFolder(prefix, parameters)
+  const { name, title } = nameInFolder(prefix, parameters)
   return (
     <tr>
       <th scope="row">
-        <a href={linkTo('keys', { prefix: escapeBytes(prefix), paused })} {...labels}>
+        <a href={linkTo('keys', { prefix: escapeBytes(prefix), paused })} title={title}>
           <Icon name="folder" />
           <ShortKey bytes={name} />
         </a>
@@ -167,14 +163,14 @@ function KeyRow({
 }) {
   const bytes = fromBase64url(entry.key)
   const key = escapeBytes(bytes)
-  const { name, labels } = nameInFolder(bytes, parameters)
+  const { name, title } = nameInFolder(bytes, parameters)
   return (
     <tr>
       <th scope="row">
         <a
           href={linkTo('keys', { ...parameters, create: '', key })}
           aria-current={key === parameters.key}
-          {...labels}
+          title={title}
         >
           <ShortKey bytes={name} />
         </a>
