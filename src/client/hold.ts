@@ -45,7 +45,7 @@ const BUG_NAMES = /^(Assertion|Range|Reference|Syntax|Type)Error$/
  * is lost or the cluster is unavailable, waits until `run` has ended, and starts again. Resolves
  * when `signal` aborts, the client closes, or `run` returns while it holds the lock.
  * @example
- * await hold(kv, 'scheduler', { value: address, signal }, (lock) => schedule(lock))
+ * await hold(kv, 'scheduler', { value: address, signal }, (lock) => runTasks(lock))
  */
 export async function hold<V>(
   kv: KeyMesh<V>,

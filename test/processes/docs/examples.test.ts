@@ -23,7 +23,9 @@ import { kv } from './shared.js'
 `
 /** The other names that the examples in doc comments use. */
 const FRAGMENT_PRELUDE = `${PRELUDE}import { connect, hasCode, type Lock } from 'keymesh'
-declare const address: string, signal: AbortSignal, schedule: (lock: Lock) => void
+import { liveConnection, liveKey } from 'keymesh'
+declare const address: string, signal: AbortSignal, runTasks: (lock: Lock) => void
+declare const draw: (status: string, data: unknown) => void
 `
 /** The declarations of the package `mqtt` refer to these. */
 const BROWSER_TYPES = '/// <reference lib="dom" />'
@@ -64,7 +66,9 @@ test.each(examples.filter(({ kind }) => kind === 'commands'))(
 )
 
 test('there are five recipes, each of at most ten lines', () => {
-  const recipes = examples.filter(({ location }) => location.startsWith('docs/recipes.md'))
+  const recipes = examples.filter(
+    ({ location, kind }) => location.startsWith('docs/recipes.md') && kind !== 'fragment'
+  )
   expect(recipes.map(({ kind }) => kind)).toEqual(new Array(5).fill('program'))
   for (const { location, code, output } of recipes) {
     expect(code.trimEnd().split('\n').length, location).toBeLessThanOrEqual(10)
@@ -90,7 +94,7 @@ test('the programs compile against the package and work as shown', async () => {
     const wrapped = `${FRAGMENT_PRELUDE}export async function fragment() {\n${code}}`
     writeFileSync(
       join(consumer.directory, `fragment-${i}.ts`),
-      code.startsWith('import ') ? code : wrapped
+      /^import /m.test(code) ? code : wrapped
     )
     main.push(`import type {} from './fragment-${i}.js'`)
   }
