@@ -1,10 +1,9 @@
 import { ByteReader, ByteWriter, Malformed } from '../bytes.ts'
 import type { GroupId, LogId, NodeId } from '../ids.ts'
-import type { StandbyStatus } from '../inspection/api.ts'
 import { type Delay, readDelay, writeDelay } from './delays.ts'
 import { type FullTable, readFullTable, writeFullTable } from './full-tables.ts'
 import { readSpaceReport, type SpaceReport, writeSpaceReport } from './space.ts'
-import { readStandby, writeStandby } from './standby.ts'
+import { readStandby, type StandbyReport, writeStandby } from './standby.ts'
 
 /**
  * The first version that reads the times of syncs and flushes, delays, snapshots and full tables.
@@ -80,7 +79,7 @@ export interface HealthReport {
   /** How much more its disk can take before it is low. */
   readonly roomBytes?: number
   /** Present if it has a sealed replica of partition 0. */
-  readonly standby?: StandbyStatus | undefined
+  readonly standby?: StandbyReport | undefined
 }
 
 /** The report that is assumed for a linked node of an older version. */
