@@ -32,43 +32,43 @@ async function openNotes({ backend, openPage }: Shop, ttl: number, options = {})
     return { subject: owner, ttl, read: ['tables/public', ...(await db.notes.grant({ owner }))] }
   })
   const page = await openTables(kv, { notes }, LAZY)
-  return { db, kv, name, page, session, sleep: kv.runtime.sleep }
+  return { db, kv, name, page, session, advance: kv.runtime.sleep }
 }
 
 test.each([2_000, 7_000])('idle subscriptions stay live with tokens of %i ms', (ttl) =>
   runShop(ttl, async (shop) => {
-    const { kv, page, sleep } = await openNotes(shop, ttl)
+    const { kv, page, advance } = await openNotes(shop, ttl)
     const rows = [false, true].map((consistent) => liveQuery(page.notes, { where }, { consistent }))
     const statuses = [liveKey(kv, 'tables/public'), ...rows].map(statusesOf)
-    await sleep(20_000)
+    await advance(20_000)
     expect(statuses).toEqual(statuses.map(() => ['loading', 'live']))
   })
 )
 
 test('without refreshToken, null hides expired data, and watches go on with the next token', () =>
   runShop('null', async (shop) => {
-    const { db, kv, page, session, sleep } = await openNotes(shop, 3_000)
+    const { db, kv, page, session, advance } = await openNotes(shop, 3_000)
     const statuses = statusesOf(liveQuery(page.notes, { where }))
     const live = page.notes.live({ where })
     await live.next()
     session.owner = null
-    await sleep(7_000)
+    await advance(7_000)
     expect(liveConnection(kv).current.status).toBe('unauthenticated')
     expect(statuses).toEqual(['loading', 'live', 'failed'])
     const row = await db.notes.insert({ ...where, id: 1 })
     session.owner = 'ada'
     expect((await live.next()).value).toEqual([row])
-    await sleep(2_000)
+    await advance(2_000)
     expect(statuses.at(-1)).toBe('live')
   }))
 
 test.each([true, false])("a visitor never sees the last one's rows (online: %s)", (isOnline) =>
   runShop('switch', async (shop) => {
-    const { db, kv, name, page, session, sleep } = await openNotes(shop, 60_000)
+    const { db, kv, name, page, session, advance } = await openNotes(shop, 60_000)
     const row = await db.notes.insert({ ...where, id: 1 })
     const [rows, shared] = [liveQuery(page.notes, { where }), liveKey(kv, 'tables/public')]
     for (const source of [rows, shared]) statusesOf(source)
-    await sleep(1_000)
+    await advance(1_000)
     expect(rows.current.data).toEqual([row])
     const nodes = shop.secured.cluster.nodes.map((node) => node.name)
     const heal = shop.secured.clientNetwork.partition([name], isOnline ? [] : nodes)
@@ -76,18 +76,18 @@ test.each([true, false])("a visitor never sees the last one's rows (online: %s)"
     const failure = await refreshToken(kv, { timeout: 2_000 }).catch((error) => error.code)
     expect([failure, rows.current.data]).toEqual([isOnline ? undefined : 'timeout', undefined])
     heal()
-    await sleep(isOnline ? 2_000 : 20_000)
+    await advance(isOnline ? 2_000 : 20_000)
     expect([rows.current, shared.current]).toMatchObject([{ error: FORBIDDEN }, { status: 'live' }])
   })
 )
 
 test('a grant of a missing table lets a page wait, and one new token brings the rows', () =>
   runShop('missing', async (shop) => {
-    const { db, page, session, sleep } = await openNotes(shop, 900_000, LAZY)
+    const { db, page, session, advance } = await openNotes(shop, 900_000, LAZY)
     await expect(db.notes.grant({ id: 1 })).rejects.toMatchObject({ code: 'invalid_argument' })
     const early = await shop.visit(await db.notes.grant(where))
     const results = [1, 2].map((limit) => page.notes.live({ where, limit }).next())
-    await sleep(1_000)
+    await advance(1_000)
     await openTables(shop.backend, { notes })
     expect(await Promise.all(results)).toMatchObject([{ value: [] }, { value: [] }])
     expect(session.tokens).toBe(2)
@@ -106,16 +106,16 @@ test("a single key in a token needs its issuer's permission", () =>
 
 test('live queries without rows notice the drop of their table', () =>
   runShop('drop', async (shop) => {
-    const { db, kv, page, sleep } = await openNotes(shop, 900_000)
+    const { db, kv, page, advance } = await openNotes(shop, 900_000)
     const queries = [db, page].flatMap((tables) =>
       [false, true].map((consistent) => tables.notes.live({ where }, { consistent }))
     )
     for (const live of queries) await live.next()
     const codes: string[] = []
     for (const live of queries) live.next().catch(({ code }) => codes.push(code))
-    await sleep(500)
+    await advance(500)
     await dropTable(shop.backend, 'notes')
-    await sleep(1_000)
+    await advance(1_000)
     expect(codes).toEqual(queries.map(() => 'not_found'))
     expect(internalsOf(kv, 'the test').watches.size).toBe(0)
   }))
@@ -124,7 +124,7 @@ longTest('many subscriptions and large rows outlast tokens and a kill, on a slow
   runShop(
     'slow',
     async (shop) => {
-      const { db, name, page, sleep } = await openNotes(shop, 20_000)
+      const { db, name, page, advance } = await openNotes(shop, 20_000)
       const { nodes } = shop.secured.cluster
       const link = { delayMs: 150, bytesPerMs: 500, bufferBytes: 65_536 }
       shop.secured.clientNetwork.shape(
@@ -136,13 +136,13 @@ longTest('many subscriptions and large rows outlast tokens and a kill, on a slow
         liveQuery(page.notes, { where: { ...where, id } })
       )
       const statuses = sources.map(statusesOf)
-      await sleep(30_000)
+      await advance(30_000)
       expect(statuses).toEqual(statuses.map(() => ['loading', 'live']))
       for (const node of nodes.slice(0, 1)) shop.secured.kill(node)
       const lengths = sources.map((_, id) => (id < 3 ? 1_000_000 : id))
       for (const [id, length] of lengths.entries())
         await db.notes.insert({ ...where, id, text: 'x'.repeat(length) })
-      await sleep(60_000)
+      await advance(60_000)
       const shown = sources.map(({ current }) => [current.status, current.data?.[0]?.text?.length])
       expect(shown).toEqual(lengths.map((length) => ['live', length]))
     },
