@@ -1,6 +1,7 @@
 import { isError } from '../platform/errors.ts'
 import { equalBytes, utf8, utf8Text } from './bytes.ts'
 import type { ClusterId } from './ids.ts'
+import { isSealedEpoch } from './seal.ts'
 import type { Stamp } from './stamp.ts'
 
 /** Only a standby has this key. Its tag puts it into partition 0, which decides every step. */
@@ -65,6 +66,7 @@ export function decodeCursor(
     /^[0-9a-f]{32}$/.test(cursor.source) &&
     PHASES.includes(cursor.phase) &&
     NUMBERS.every((name) => Number.isSafeInteger(cursor[name])) &&
+    isSealedEpoch(cursor.epoch) &&
     Array.isArray(cursor.ownUsers)
   return isValid ? cursor : undefined
 }

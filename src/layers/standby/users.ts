@@ -2,9 +2,11 @@ import {
   encodePolicy,
   type Policy,
   policyOf,
-  withImported
+  type Role,
+  withImported,
+  writeRole
 } from '../../base/protocol/access/policy.ts'
-import { equalBytes } from '../../base/protocol/bytes.ts'
+import { ByteWriter, equalBytes } from '../../base/protocol/bytes.ts'
 import { type ClusterMap, decodeClusterMap } from '../../base/protocol/cluster-map.ts'
 import { errorOf } from '../../base/protocol/errors.ts'
 import type { StandbyCursor } from '../../base/protocol/standby.ts'
@@ -18,17 +20,33 @@ export async function fullMapOf(cluster: Cluster): Promise<ClusterMap> {
   return decodeClusterMap((await call<'policy'>(cluster, { kind: 'policy' })).body)
 }
 
-/** The users of a new standby that its source lacks. Rejects if the copy would replace one. */
+/** The users of a new standby that its source lacks. Rejects if the copy would change one. */
 export async function ownUsersOf(source: Cluster, target: Cluster): Promise<readonly string[]> {
-  const copied = new Map(policyOf(await fullMapOf(source)).users.map((user) => [user.name, user]))
-  const { users } = policyOf(await fullMapOf(target))
+  const theirs = policyOf(await fullMapOf(source))
+  const copied = new Map(theirs.users.map((user) => [user.name, user]))
+  const { users, roles } = policyOf(await fullMapOf(target))
   for (const { name, token } of users) {
     if (equalBytes(token.hash, (copied.get(name)?.token ?? token).hash)) continue
     throw refusal(
       `both clusters have a user ${name}, with different tokens; give the standby's own users other names`
     )
   }
-  return users.map(({ name }) => name).filter((name) => !copied.has(name))
+  const own = users.filter(({ name }) => !copied.has(name))
+  const used = new Set(own.flatMap((user) => user.roles))
+  for (const role of roles.filter(({ name }) => used.has(name))) {
+    const other = theirs.roles.find(({ name }) => name === role.name)
+    if (other === undefined || equalBytes(encodeRole(role), encodeRole(other))) continue
+    throw refusal(
+      `both clusters have a role ${role.name}, with different permissions; give the standby's own roles other names`
+    )
+  }
+  return own.map(({ name }) => name)
+}
+
+function encodeRole(role: Role): Uint8Array {
+  const writer = new ByteWriter()
+  writeRole(writer, role)
+  return writer.finish()
 }
 
 /**

@@ -56,12 +56,12 @@ export interface RunningCopier {
 
 /** Runs the simulators of several sites in step, and lets promises settle in between. */
 export class World {
-  readonly #sites: readonly Site[]
+  readonly #sites: readonly Pick<Site, 'cluster'>[]
   #failure: { readonly error: unknown } | undefined
 
-  constructor(...sites: readonly Site[]) {
+  constructor(...sites: readonly Pick<Site, 'cluster'>[]) {
     this.#sites = sites
-    for (const { cluster } of sites) cluster.boot()
+    for (const { cluster } of sites) if (cluster.nodes[0]?.process === undefined) cluster.boot()
   }
 
   get isHealthy(): boolean {

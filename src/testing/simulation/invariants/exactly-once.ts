@@ -4,6 +4,7 @@ import { type GroupId, type SessionId, SYSTEM_GROUP } from '../../../base/protoc
 import type { DataOperation } from '../../../base/protocol/key-operation.ts'
 import { partsOf, singleWriteOf } from '../../../base/protocol/operations.ts'
 import { decodeChunk } from '../../../base/protocol/redis/chunks.ts'
+import { isSealBarrier } from '../../../base/protocol/seal.ts'
 import type { Part, Work } from '../../../base/protocol/transaction.ts'
 import type { Entry, Index } from '../../../core/raft/types.ts'
 import { decodeBody } from '../../../core/state/log-entry.ts'
@@ -64,7 +65,7 @@ export class ExactlyOnceInvariants {
 
   /** A copier replaces counters in transactions. */
   #forgetCopied({ operation, barrier }: Command, own: GroupEffects): void {
-    if (barrier === undefined) return
+    if (barrier === undefined || !isSealBarrier(barrier)) return
     for (const part of partsOf(operation) as readonly (Work | Part)[]) {
       const { counters } = 'group' in part ? this.#of(part.group) : own
       for (const { key } of part.writes) counters.set(textOf(key), undefined)

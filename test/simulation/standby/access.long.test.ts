@@ -1,0 +1,82 @@
+import { expect, test } from 'vitest'
+import { EMPTY_POLICY, type Role } from '../../../src/base/protocol/access/policy.ts'
+import { CURSOR_KEY, encodeCursor } from '../../../src/base/protocol/standby.ts'
+import { changePolicy } from '../../../src/client/auth/administration.ts'
+import { sha256 } from '../../../src/client/auth/cryptography.ts'
+import { createCallContext } from '../../../src/client/operations/call-context.ts'
+import { bytesClient } from '../../../src/layers/backup/bytes-client.ts'
+import { ALL_KEYS, type Cluster, call, infoOf } from '../../../src/layers/standby/cluster.ts'
+import { follow } from '../../../src/layers/standby/follow.ts'
+import { readRole, sealAll } from '../../../src/layers/standby/seals.ts'
+import { newCursor } from '../../../src/layers/standby/standby.ts'
+import { switchRoles } from '../../../src/layers/standby/switch-roles.ts'
+import { tokenOf } from '../../support/server/users.ts'
+import { SecuredCluster } from '../access/secured-cluster.ts'
+import { FULL_HISTORY } from '../faults/history.ts'
+import { startPair } from './fixture.ts'
+import { World } from './sites.ts'
+
+const timeoutMs = 5_000
+const EDITOR: Role = {
+  name: 'editor',
+  admin: false,
+  monitor: false,
+  read: [ALL_KEYS],
+  write: [ALL_KEYS],
+  lock: []
+}
+
+function addUser({ context }: Cluster, name: string, role: Role): Promise<void> {
+  const token = { hash: sha256(tokenOf(name).secret), expiresAt: 0 }
+  const policy = { ...EMPTY_POLICY, roles: [role], users: [{ name, roles: [role.name], token }] }
+  return changePolicy(context, { type: 'user import', policy }, timeoutMs)
+}
+
+const putCursor = (cluster: Cluster, value: Uint8Array) =>
+  call<'mutate'>(cluster, { kind: 'mutate', operation: { type: 'put', key: CURSOR_KEY, value } })
+
+function connect(site: SecuredCluster, user: string) {
+  const context = createCallContext(site.connect(user))
+  return { context, timeoutMs, kv: bytesClient(context, timeoutMs) }
+}
+
+test('where tokens are required, only an admin follows and switches', async () => {
+  const east = new SecuredCluster('tokens east', { history: FULL_HISTORY }).enable()
+  const west = new SecuredCluster('tokens west').enable()
+  const world = new World(east, west)
+  const [source, target] = [connect(east, 'root'), connect(west, 'root')]
+  await world.finish(Promise.all([addUser(source, 'edith', EDITOR), readRole(target)]))
+  await world.run(500)
+  const editor = connect(east, 'edith')
+  await world.finish(editor.kv.increment('n'))
+  for (const work of [() => sealAll(editor, 1), () => putCursor(editor, ALL_KEYS)])
+    await expect(world.finish<unknown>(work())).rejects.toThrow('admin')
+  const seen = new Set<string>()
+  const ended = follow(source, target, { onEvent: ({ type }) => void seen.add(type) })
+  world.spawn(ended)
+  await world.until(() => seen.has('moment'))
+  await world.finish(editor.kv.increment('n'))
+  await world.finish(switchRoles(source, target))
+  expect(await world.finish(ended)).toBe('promoted')
+  expect(await world.finish(connect(west, 'edith').kv.increment('n'))).toMatchObject({ value: 3 })
+  await expect(world.finish(editor.kv.increment('n'))).rejects.toThrow('is a standby')
+})
+
+test('a cursor without a seal does not make a switch skip the source', async () => {
+  const { source, target, copy, run } = await startPair('unsealed cursor')
+  await copy()
+  const cursor = newCursor(source, 0, infoOf(target))
+  await run(putCursor(source, encodeCursor({ ...cursor, phase: 'handed-over' })))
+  await run(source.kv.put('a', '1'))
+  await run(switchRoles(source, target))
+  expect(await run(target.kv.get('a'))).toBe('1')
+  await expect(run(source.kv.put('a', '2'))).rejects.toThrow('is a standby')
+})
+
+test("a copy that would change the permissions of the standby's own user is refused", async () => {
+  const { source, target, world, run } = await startPair('same role')
+  await run(addUser(source, 'ann', { ...EDITOR, admin: true }))
+  await run(addUser(target, 'own', EDITOR))
+  world.spawn(follow(source, target))
+  await expect(world.run(2_000)).rejects.toThrow('both clusters have a role editor')
+})
