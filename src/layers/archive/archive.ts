@@ -46,6 +46,15 @@ export function orDamage<T>(reading: Promise<T>): Promise<T | InvalidBackup> {
   })
 }
 
+/** Reads a whole full backup. Rejects with InvalidBackup. */
+export async function checkFull(
+  file: ArchiveFile,
+  onKeys?: (count: number) => void
+): Promise<ArchiveFile> {
+  for await (const batch of (await BackupReader.open(file.source)).records()) onKeys?.(batch.length)
+  return file
+}
+
 /**
  * The files of an archive by their stamps. Methods reject with InvalidBackup or as the store does.
  */
@@ -127,8 +136,12 @@ export class Archive {
     if (fulls.length < keep) return 0
     const kept: Stamp[] = []
     for (const stamp of fulls.toReversed()) {
-      // A foreign file must not displace a backup.
-      if ((await orDamage(this.open('full', stamp, cluster))) instanceof InvalidBackup) continue
+      // A foreign file must not displace a backup. The oldest one that stays is read whole, because
+      // a restore will have none to fall back on.
+      const replacesOlder = kept.length === keep - 1 && stamp !== fulls[0]
+      const opening = this.open('full', stamp, cluster)
+      const file = await orDamage(replacesOlder ? opening.then(checkFull) : opening)
+      if (file instanceof InvalidBackup) continue
       if (kept.unshift(stamp) === keep) break
     }
     if (kept.length < keep) return 0

@@ -1,8 +1,15 @@
 import type { ClusterId } from '../../base/protocol/ids.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
-import { BackupReader, InvalidBackup } from '../backup/file-reader.ts'
+import { InvalidBackup } from '../backup/file-reader.ts'
 import { mapConcurrently } from '../files/window.ts'
-import { type Archive, type ArchiveFile, type Folder, ORIGIN, orDamage } from './archive.ts'
+import {
+  type Archive,
+  type ArchiveFile,
+  checkFull,
+  type Folder,
+  ORIGIN,
+  orDamage
+} from './archive.ts'
 import { stepsOf } from './step-blocks.ts'
 
 /** What a reader knows of an archive before it follows the chain. */
@@ -83,11 +90,7 @@ export async function checkFile(
   file: ArchiveFile,
   onKeys?: (count: number) => void
 ): Promise<ArchiveFile> {
-  if (file.kind === 'full') {
-    for await (const batch of (await BackupReader.open(file.source)).records())
-      onKeys?.(batch.length)
-  } else {
-    for await (const { writes } of stepsOf(file)) onKeys?.(writes.length)
-  }
+  if (file.kind === 'full') return await checkFull(file, onKeys)
+  for await (const { writes } of stepsOf(file)) onKeys?.(writes.length)
   return file
 }

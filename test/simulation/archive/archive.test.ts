@@ -116,6 +116,13 @@ describe('an archive with two full backups', () => {
     expect(await archiveIn(copy).prune((await planOf(files)).source.id, 1)).toBe(0)
   })
 
+  test('keeps the full backup before a damaged one, and its changes', async () => {
+    const [{ source }, path] = [await planOf(files), pathsIn(files, 'full')[1] ?? '']
+    const copy = new Map(files).set(path, (files.get(path) as Uint8Array).subarray(0, -1))
+    expect(await archiveIn(copy).prune(source.id, 1)).toBe(0)
+    expect(await archiveIn(new Map(files)).prune(source.id, 1)).toBeGreaterThan(1)
+  })
+
   test('refuses the writer of another cluster', async () => {
     const copy = new Map(files)
     const writing = archived((kv) => startWriter(kv, archiveIn(copy), { keep: 1 }).ended, {
