@@ -5,7 +5,7 @@ import { InvalidOptions } from '../../../node/options.ts'
 import { isStandardOutput } from '../output-file.ts'
 import { DirectoryStore } from './directory-store.ts'
 
-export const isUrl = (location: string): boolean => /^(s3:|[a-z][a-z\d+]+:\/\/)/i.test(location)
+export const isUrl = (location: string): boolean => /^(s3:\/|[a-z][a-z\d+]+:\/\/)/i.test(location)
 
 const isDirectory = (path: string): boolean => existsSync(path) && statSync(path).isDirectory()
 
@@ -22,7 +22,7 @@ export async function openStore(location: string, signal?: AbortSignal): Promise
   if (/^s3:\/\//i.test(location))
     return new (await import('./s3-store.ts')).S3Store(location, process.env, signal)
   const forms = 'an archive is a directory or s3://BUCKET/FOLDER'
-  if (isUrl(location))
+  if (isUrl(location) || /^s3:/i.test(location))
     throw new InvalidOptions(`${forms}; for a server other than AWS, also set AWS_ENDPOINT_URL`)
   const isFile = isStandardOutput(location) || (existsSync(location) && !isDirectory(location))
   if (location === '' || isFile) throw new InvalidOptions(`${forms}, not the file "${location}"`)
