@@ -38,7 +38,7 @@ function readSections(path: string): ReadonlyMap<string, Section> {
   let section: Section | undefined
   let parent: { readonly name: string; readonly indent: number } | undefined
   for (const [index, raw] of readText(path).split('\n').entries()) {
-    const line = raw.replace(/(^|\s|(?<=\]))[#;].*/s, '').trim()
+    const line = raw.replace(/(^|\s|(?<=^\s*\[[^\]]*\]))[#;].*/s, '').trim()
     if (line === '') continue
     const title = /^\[\s*(.*?)\s*\]$/.exec(line)?.[1]?.replace(/\s+/, ' ').replace(/["']/g, '')
     if (title !== undefined) {

@@ -18,13 +18,13 @@ endpoint_url = http://all.test
 [services own]
 s3 =
   endpoint_url = http://s3.test:9000
-[profile role]
+[profile role];a third
 role_arn = arn
 [profile process]
 credential_process = echo '{"AccessKeyId":"'$$'","SecretAccessKey":"s","Expiration":"'$END'"}'
 `
 const KEYS =
-  '[default]\r\naws_access_key_id=a\r\nAWS_SECRET_ACCESS_KEY = b#=\r\naws_session_token=c'
+  '[default]\r\naws_access_key_id=a\r\nAWS_SECRET_ACCESS_KEY = ]#=\r\naws_session_token=c'
 
 const HOME = mkdtempSync(join(tmpdir(), 'keymesh-aws-'))
 mkdirSync(join(HOME, '.aws'))
@@ -43,7 +43,7 @@ test.each([
 })
 
 test('keys in the environment replace those of the profile, and its session token', async () => {
-  expect(await credentialsOf({ HOME })()).toEqual({ keyId: 'a', secret: 'b#=', sessionToken: 'c' })
+  expect(await credentialsOf({ HOME })()).toEqual({ keyId: 'a', secret: ']#=', sessionToken: 'c' })
   const keys = { AWS_ACCESS_KEY_ID: 'x', AWS_SECRET_ACCESS_KEY: 'y' }
   expect(await credentialsOf({ HOME, ...keys })()).toEqual({ keyId: 'x', secret: 'y' })
 })
