@@ -13,14 +13,19 @@ test('the package exports exactly the documented values', () => {
     'UnknownOutcomeError',
     'bytes',
     'connect',
+    'connectReader',
     'hasCode',
     'hold',
     'json',
+    'liveConnection',
+    'liveKey',
+    'livePrefix',
     'lockAll',
     'mirror',
     'msgpack',
     'partitionOf',
     'placementHash',
+    'refreshToken',
     'text'
   ])
 })
