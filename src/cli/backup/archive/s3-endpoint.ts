@@ -12,6 +12,11 @@ export interface S3Endpoint {
   readonly attemptsMax: number
 }
 
+interface Variant {
+  readonly isFips: boolean
+  readonly isDualStack: boolean
+}
+
 const DEFAULT_ATTEMPTS = 6
 
 /** Applies the settings of the AWS tools, in their order of precedence. Throws InvalidOptions. */
@@ -24,15 +29,15 @@ export function endpointOf(bucket: string, environment: Environment): S3Endpoint
   const attemptsMax = Number(get('max_attempts') ?? DEFAULT_ATTEMPTS)
   if (!Number.isInteger(attemptsMax) || attemptsMax < 1)
     throw new InvalidOptions('AWS_MAX_ATTEMPTS or max_attempts must be a whole number above 0')
-  const custom =
+  const isOn = (name: string) => parseBoolean(name, get(name) ?? settings.get(`s3.${name}`))
+  const variant = { isFips: isOn('use_fips_endpoint'), isDualStack: isOn('use_dualstack_endpoint') }
+  const configured =
     environment.AWS_ENDPOINT_URL_S3 ||
     environment.AWS_ENDPOINT_URL ||
     settings.get('s3.endpoint_url') ||
     settings.get('endpoint_url')
-  const domain = region.startsWith('cn-') ? 'amazonaws.com.cn' : 'amazonaws.com'
-  const url = URL.parse(custom ?? `https://s3.${region}.${domain}`)
-  if (url === null || !/^https?:$/.test(url.protocol) || url.username || url.search)
-    throw new InvalidOptions('the AWS endpoint URL must have the form http[s]://HOST[:PORT]')
+  const custom = isOn('ignore_configured_endpoint_urls') ? undefined : configured
+  const url = custom === undefined ? awsUrl(region, variant) : customUrl(custom, variant)
   const style = settings.get('s3.addressing_style')
   // The certificate of AWS does not cover a bucket name with a dot.
   const fitsHost = custom === undefined && /^[a-z\d-]+$/.test(bucket)
@@ -42,6 +47,33 @@ export function endpointOf(bucket: string, environment: Environment): S3Endpoint
   if (url.hostname !== host.toLowerCase()) url.pathname = url.pathname.replace(/\/?$/, `/${bucket}`)
   return { url, region, ca: readBundle(get('ca_bundle')), attemptsMax }
 }
+
+function awsUrl(region: string, { isFips, isDualStack }: Variant): URL {
+  const isChina = region.startsWith('cn-')
+  if (isChina && isFips) throw new InvalidOptions(`the AWS region ${region} has no FIPS endpoint`)
+  const service = `s3${isFips ? '-fips' : ''}${isDualStack ? '.dualstack' : ''}`
+  return parseUrl(`https://${service}.${region}.amazonaws.com${isChina ? '.cn' : ''}`)
+}
+
+function customUrl(text: string, { isFips, isDualStack }: Variant): URL {
+  if (!isFips && !isDualStack) return parseUrl(text)
+  const setting = namesOf(isFips ? 'use_fips_endpoint' : 'use_dualstack_endpoint')
+  throw new InvalidOptions(`${setting} cannot be combined with an endpoint URL`)
+}
+
+function parseUrl(text: string): URL {
+  const url = URL.parse(text)
+  if (url === null || !/^https?:$/.test(url.protocol) || url.username || url.search)
+    throw new InvalidOptions('the AWS endpoint URL must have the form http[s]://HOST[:PORT]')
+  return url
+}
+
+function parseBoolean(setting: string, value = 'false'): boolean {
+  if (/^(true|false)$/i.test(value)) return value.toLowerCase() === 'true'
+  throw new InvalidOptions(`${namesOf(setting)} must be true or false`)
+}
+
+const namesOf = (setting: string): string => `AWS_${setting.toUpperCase()} or ${setting}`
 
 function readBundle(path: string | undefined): string | undefined {
   try {

@@ -42,6 +42,29 @@ test.each([
   expect(endpointOf(bucket, { HOME, ...settings }).url.href).toBe(url)
 })
 
+const FIPS = { AWS_USE_FIPS_ENDPOINT: 'true' }
+const DUAL_STACK = { AWS_USE_DUALSTACK_ENDPOINT: 'True' }
+
+test.each([
+  [FIPS, 's3-fips'],
+  [DUAL_STACK, 's3.dualstack'],
+  [{ ...FIPS, ...DUAL_STACK }, 's3-fips.dualstack'],
+  [{ AWS_USE_FIPS_ENDPOINT: 'false' }, 's3'],
+  [{ AWS_PROFILE: 'local', AWS_IGNORE_CONFIGURED_ENDPOINT_URLS: 'true' }, 's3']
+])('%j selects the endpoint %s', (settings, service) => {
+  const { url } = endpointOf('b', { HOME, AWS_REGION: 'us-east-2', ...settings })
+  expect(url.host).toBe(`b.${service}.us-east-2.amazonaws.com`)
+})
+
+test.each([
+  [{ ...FIPS, AWS_PROFILE: 'local' }, 'use_fips_endpoint cannot be combined'],
+  [{ ...DUAL_STACK, AWS_PROFILE: 'local' }, 'use_dualstack_endpoint cannot be combined'],
+  [{ ...FIPS, AWS_REGION: 'cn-north-1' }, 'has no FIPS endpoint'],
+  [{ AWS_USE_FIPS_ENDPOINT: '1' }, 'must be true or false']
+])('%j selects no endpoint', (settings, message) => {
+  expect(() => endpointOf('b', { HOME, ...settings })).toThrow(message)
+})
+
 test('keys in the environment replace those of the profile, and its session token', async () => {
   expect(await credentialsOf({ HOME })()).toEqual({ keyId: 'a', secret: ']#=', sessionToken: 'c' })
   const keys = { AWS_ACCESS_KEY_ID: 'x', AWS_SECRET_ACCESS_KEY: 'y' }
