@@ -53,9 +53,7 @@ export const ARCHIVE_MUTANTS: readonly Mutant[] = [
     id: 'M7145',
     detectedBy,
     description: 'retention deletes the oldest full backup that it should keep',
-    edits: [
-      { file: 'src/layers/archive/archive.ts', from: 'stamp < (kept[0]', to: 'stamp <= (kept[0]' }
-    ]
+    edits: [{ file: 'src/layers/archive/archive.ts', from: 'stamp < end', to: 'stamp <= end' }]
   },
   {
     id: 'M7146',

@@ -21,6 +21,7 @@ export const ORIGIN: Stamp = 0
 
 const NAME = /^(\d{4})(\d\d)(\d\dT\d\d)(\d\d)(\d\d\.\d{3})(\d{3})Z\.backup$/
 const DELETES_IN_FLIGHT_MAX = 8
+const HEADER_READ_BYTES = 16 * 1024
 
 function nameOf(stamp: Stamp): string {
   if (stamp === ORIGIN) return '0.backup'
@@ -130,31 +131,48 @@ export class Archive {
     return await this.open('full', full, cluster)
   }
 
-  /** Deletes all that precedes the newest `keep` full backups. Returns the number of files. */
-  async prune(cluster: ClusterId, keep: number): Promise<number> {
+  /**
+   * Keeps the newest `keep` full backups, and more until they span `spanMs`. Deletes all that
+   * precedes them, except the files of other clusters. Returns the number of deleted files.
+   */
+  async prune(cluster: ClusterId, keep: number, spanMs = 0): Promise<number> {
     const fulls = await this.list('full')
     if (fulls.length < keep) return 0
     const kept: Stamp[] = []
     for (const stamp of fulls.toReversed()) {
+      const reachMs = timeOfStamp((kept.at(-1) ?? stamp) - stamp)
+      const isEnough = kept.length + 1 >= keep && reachMs >= spanMs
       // A foreign file must not displace a backup. The oldest one that stays is read whole, because
       // a restore will have none to fall back on.
-      const replacesOlder = kept.length === keep - 1 && stamp !== fulls[0]
+      const replacesOlder = isEnough && stamp !== fulls[0]
       const opening = this.open('full', stamp, cluster)
       const file = await orDamage(replacesOlder ? opening.then(checkFull) : opening)
       if (file instanceof InvalidBackup) continue
-      if (kept.unshift(stamp) === keep) break
+      kept.unshift(stamp)
+      if (!isEnough) continue
+      // In this order, an interruption leaves no full backup without its changes.
+      const count = await this.#deleteBefore('full', stamp, cluster)
+      return count + (await this.#deleteBefore('changes', stamp, cluster))
     }
-    if (kept.length < keep) return 0
-    const isOld = (stamp: Stamp): boolean => stamp !== ORIGIN && stamp < (kept[0] as Stamp)
-    // In this order, an interruption leaves no full backup without its changes.
-    const count = await this.#delete('full', fulls.filter(isOld))
-    return count + (await this.#delete('changes', (await this.list('changes')).filter(isOld)))
+    return 0
   }
 
-  async #delete(folder: Folder, stamps: readonly Stamp[]): Promise<number> {
-    const remove = (stamp: Stamp) => this.#store.delete(pathOf(folder, stamp))
+  async #deleteBefore(folder: Folder, end: Stamp, cluster: ClusterId): Promise<number> {
+    const stamps = (await this.list(folder)).filter((stamp) => stamp !== ORIGIN && stamp < end)
+    const remove = (stamp: Stamp) => this.#deleteUnlessForeign(pathOf(folder, stamp), cluster)
     let count = 0
-    for await (const _ of mapConcurrently(stamps, DELETES_IN_FLIGHT_MAX, remove)) count++
+    for await (const isDeleted of mapConcurrently(stamps, DELETES_IN_FLIGHT_MAX, remove))
+      if (isDeleted) count++
     return count
+  }
+
+  /** A file with a damaged header is deleted, because no cluster can restore it. */
+  async #deleteUnlessForeign(path: string, cluster: ClusterId): Promise<boolean> {
+    const source = await openSource(this.#store, path, HEADER_READ_BYTES)
+    if (source === undefined) return false
+    const reader = await orDamage(BackupReader.open(source))
+    if (reader instanceof BackupReader && reader.header.cluster !== cluster) return false
+    await this.#store.delete(path)
+    return true
   }
 }

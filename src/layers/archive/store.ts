@@ -27,19 +27,20 @@ const READ_BYTES = 2 * 1024 * 1024
 /** Reads ahead, so that a small file takes one request. Returns undefined if the file is absent. */
 export async function openSource(
   store: ArchiveStore,
-  path: string
+  path: string,
+  readBytes = READ_BYTES
 ): Promise<ByteSource | undefined> {
   const name = `${store.location}/${path}`
-  const first = await store.read(path, 0, READ_BYTES)
+  const first = await store.read(path, 0, readBytes)
   if (first === undefined) return undefined
   let window = { start: 0, bytes: first }
   const read = async (offset: number, length: number): Promise<Uint8Array> => {
-    const start = offset - (offset % READ_BYTES)
-    const bytes = start === window.start ? window.bytes : await store.read(path, start, READ_BYTES)
+    const start = offset - (offset % readBytes)
+    const bytes = start === window.start ? window.bytes : await store.read(path, start, readBytes)
     if (bytes === undefined) throw new InvalidBackup(`${name} was deleted while it was being read`)
     window = { start, bytes }
     const part = bytes.subarray(offset - start, offset - start + length)
-    if (part.length === length || bytes.length < READ_BYTES) return part
+    if (part.length === length || bytes.length < readBytes) return part
     return concatBytes([part, await read(offset + part.length, length - part.length)])
   }
   return { name, read }

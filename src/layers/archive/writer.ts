@@ -40,7 +40,7 @@ export type ArchiveEvent =
 
 export interface WriterOptions {
   readonly fullEveryMs: number
-  /** The number of full backups, which may be Infinity. */
+  /** The minimum number of full backups, which may be Infinity. */
   readonly keep: number
   readonly withUsers: boolean
   readonly onEvent: (event: ArchiveEvent) => void
@@ -278,7 +278,10 @@ export class ArchiveWriter {
     }
     const newest = this.#newestFull
     if (this.#prunedFor === newest) return
-    const files = await this.#archive.prune(this.#cluster, this.#options.keep)
+    const { keep, fullEveryMs } = this.#options
+    // Each gap adds a full backup, so their number alone says nothing about the time.
+    const spanMs = keep > 1 ? (keep - 1) * fullEveryMs : 0
+    const files = await this.#archive.prune(this.#cluster, keep, spanMs)
     this.#prunedFor = newest
     if (files > 0) this.#options.onEvent({ type: 'pruned', files })
   }

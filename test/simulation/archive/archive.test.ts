@@ -123,6 +123,16 @@ describe('an archive with two full backups', () => {
     expect(await archiveIn(new Map(files)).prune(source.id, 1)).toBeGreaterThan(1)
   })
 
+  test('does not delete the files of another cluster', async () => {
+    const paths = [pathsIn(files, 'full')[0] ?? '', pathsIn(files, 'changes')[1] ?? '']
+    const copy = new Map(files)
+    for (const path of paths) copy.set(path, foreign.get('changes/0.backup') as Uint8Array)
+    const deleted = await archiveIn(copy).prune((await planOf(files)).source.id, 1)
+    expect([deleted > 0, copy.size]).toEqual([true, files.size - deleted])
+    expect(paths.filter((path) => copy.has(path))).toEqual(paths)
+    expect((await planOf(copy)).stamp).toBe((await planOf(files)).stamp)
+  })
+
   test('refuses the writer of another cluster', async () => {
     const copy = new Map(files)
     const writing = archived((kv) => startWriter(kv, archiveIn(copy), { keep: 1 }).ended, {
@@ -186,6 +196,23 @@ test('a gap begins a new full backup, also if the first attempt fails', async ()
   expect(await verified(files)).toMatchObject({ periods: { length: 2 }, problems: [] })
   expect(await valueAt(files)).toBe(1)
 })
+
+test('the full backups of gaps do not shorten the retention', () =>
+  archived(
+    async (kv, files) => {
+      const counts: number[] = []
+      for (let i = 0; i < 4; i++) {
+        const writer = startWriter(kv, archiveIn(files), { fullEveryMs: 100_000, keep: 2 })
+        await writer.catchUp()
+        await writer.stop()
+        counts.push(pathsIn(files, 'full').length)
+        await put(kv, i)
+        await kv.runtime.sleep(60_000)
+      }
+      expect(counts).toEqual([1, 2, 3, 3])
+    },
+    { historyMs: 15_000 }
+  ))
 
 test('a writer that was paused beyond the retention does not fork the chain', async () => {
   const files = await archived(async (kv, own, { clients }) => {
