@@ -29,7 +29,7 @@ export interface SourceMoment {
 
 /** The last whole moment of a standby. Every write of a copier checks and replaces it. */
 export interface StandbyCursor extends SourceMoment {
-  /** The standby itself. A copy of the key in another cluster means nothing. */
+  /** The standby's id before any recovery. Without its seal, a copy of the key means nothing. */
   readonly cluster: ClusterId
   /** The epoch of its seal. */
   readonly epoch: number
@@ -59,9 +59,15 @@ export function decodeCursor(
   value: Uint8Array | undefined,
   cluster: ClusterId
 ): StandbyCursor | undefined {
+  const cursor = decodeAnyCursor(value)
+  return cursor?.cluster === cluster ? cursor : undefined
+}
+
+/** Returns undefined unless the value is a cursor. */
+export function decodeAnyCursor(value: Uint8Array | undefined): StandbyCursor | undefined {
   const cursor = value && (parseJson(utf8Text(value) ?? '') as StandbyCursor | null)
   const isValid =
-    cursor?.cluster === cluster &&
+    typeof cursor?.cluster === 'string' &&
     typeof cursor.source === 'string' &&
     /^[0-9a-f]{32}$/.test(cursor.source) &&
     PHASES.includes(cursor.phase) &&

@@ -27,7 +27,9 @@ export async function followCommand(invocation: Invocation): Promise<CommandResu
       confirm({ stamp }) {
         const time = isoTime(dateOfMoment(mapOf(target), stamp))
         checkUnsentPath(invocation)
-        const effect = `the source has replaced this cluster. This would seal it, save its changes since ${time} to a file, and overwrite them`
+        const effect =
+          'the source has replaced this cluster. This would seal it, ' +
+          `save its changes since ${time} to a file, and overwrite them`
         return requireConsent(invocation, effect)
       },
       async saveUnsent({ stamp }) {

@@ -23,7 +23,8 @@ export async function verifyCommand(invocation: Invocation): Promise<CommandResu
   const lines = [
     ...listed.map(({ problem, key }) => `${problem}\t${key}`),
     ...(haveSameUsers ? [] : ['the users or roles differ']),
-    `compared ${formatCount(keys, 'key')} at ${isoTime(cursor.time)}: ${formatCount(differences, 'difference')}`
+    `compared ${formatCount(keys, 'key')} at ${isoTime(cursor.time)}: ` +
+      formatCount(differences, 'difference')
   ]
   return {
     json: () => ({

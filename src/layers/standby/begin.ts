@@ -16,7 +16,7 @@ import {
   storedKeys
 } from './cluster.ts'
 import { reopen } from './promote.ts'
-import { type ClusterRole, readRole, sealAll, sealedEpochOf } from './seals.ts'
+import { type ClusterRole, readRole, sealAll, sealedEpochOf, wasRecovered } from './seals.ts'
 import { CursorMoved, newCursor, Standby, type StandbyOptions } from './standby.ts'
 import { fullMapOf } from './users.ts'
 
@@ -61,6 +61,12 @@ export function checkPair(target: Cluster, source: SourceInfo, { cursor }: Clust
     throw refusal(
       'the target is being promoted; if that was interrupted, repeat "keymesh standby promote"'
     )
+  if (cursor !== undefined && wasRecovered(target, cursor)) {
+    throw refusal(
+      'the standby was recovered, so it may lack changes before its cursor. Promote it, or form ' +
+        'a new one'
+    )
+  }
   if (cursor !== undefined && cursor.source !== source.id) {
     throw refusal(
       `the standby follows cluster ${cursor.source}, but the source is cluster ${source.id}: it ` +

@@ -116,7 +116,7 @@ class Copier {
         copied = epochs
       } catch (error) {
         if (!(error instanceof KeyMeshError)) throw error
-        this.#onTrouble(`cannot copy the users: ${error.message}`)
+        this.#onTrouble(`cannot copy all users: ${error.message}`)
       }
     }
   }

@@ -6,7 +6,7 @@ import { hasCode } from '../../client/promises.ts'
 import { align, type OnProgress } from './align.ts'
 import { type Cluster, call, infoOf, refusal } from './cluster.ts'
 import { withData } from './moment-data.ts'
-import { type ClusterRole, readRole, unsealAll } from './seals.ts'
+import { type ClusterRole, lowestEpoch, readRole, unsealAll, wasRecovered } from './seals.ts'
 import { CursorMoved, counterAbove, newCursor, Standby } from './standby.ts'
 import { fenceUsers } from './users.ts'
 
@@ -57,6 +57,7 @@ async function promoteFrom(
 ): Promise<Promoted> {
   const cursor = role.cursor ?? { ...newCursor(target, role.epoch, infoOf(target)), pieces: 0 }
   const standby = new Standby(target, cursor, role.revision)
+  if (wasRecovered(target, cursor)) await checkRecovered(standby)
   if (isIncomplete(cursor)) await returnToWhole(standby, onProgress)
   else await standby.update({ phase: 'promoting' })
   await fenceUsers(target)
@@ -65,6 +66,14 @@ async function promoteFrom(
     stamp === 0 ? undefined : { source, stamp, counter: counterAbove(standby, cursor) }
   await open(standby, promotion)
   return { promotion, time, wasStandby: true }
+}
+
+async function checkRecovered({ cluster, cursor }: Standby): Promise<void> {
+  const advice = 'so it has only a part of the data; form a new standby, or restore a backup'
+  if (isIncomplete(cursor))
+    throw refusal(`the standby was incomplete when it was recovered, ${advice}`)
+  if (cursor.stamp > 0 && (await lowestEpoch(cluster)) < cursor.epoch)
+    throw refusal(`the standby was recovered without some of its partitions, ${advice}`)
 }
 
 /** The moment is opened first, so that a refusal leaves the copiers running. */

@@ -1,7 +1,7 @@
 import { errorOf, failure } from '../../base/protocol/errors.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import { isSealedEpoch, type Seal } from '../../base/protocol/seal.ts'
-import { CURSOR_KEY, decodeCursor, type StandbyCursor } from '../../base/protocol/standby.ts'
+import { CURSOR_KEY, decodeAnyCursor, type StandbyCursor } from '../../base/protocol/standby.ts'
 import { unexpectedReply } from '../../client/promises.ts'
 import { type Cluster, call, FIRST_GROUP, inAllGroups, mapOf } from './cluster.ts'
 
@@ -21,7 +21,8 @@ export async function readRole(cluster: Cluster): Promise<ClusterRole> {
     consistency: 'strong'
   })
   const { epoch, promotion } = await sealOf(cluster, FIRST_GROUP)
-  const cursor = decodeCursor(record?.value, mapOf(cluster).clusterId)
+  // A recovery changes the cluster's id, but keeps the seal to which the cursor belongs.
+  const cursor = decodeAnyCursor(record?.value)
   const isCurrent =
     cursor?.epoch === epoch || (cursor?.epoch === epoch - 1 && cursor.phase === 'promoting')
   return {
@@ -30,6 +31,15 @@ export async function readRole(cluster: Cluster): Promise<ClusterRole> {
     cursor: isCurrent ? cursor : undefined,
     revision: record?.revision ?? 0
   }
+}
+
+export const wasRecovered = (cluster: Cluster, cursor: StandbyCursor): boolean =>
+  cursor.cluster !== mapOf(cluster).clusterId
+
+/** A partition that a recovery has lost starts again at epoch 0. */
+export async function lowestEpoch(cluster: Cluster): Promise<number> {
+  const seals = await inAllGroups(cluster, (group) => sealOf(cluster, group))
+  return Math.min(...seals.map(({ epoch }) => epoch))
 }
 
 export async function highestCounter(cluster: Cluster): Promise<number> {

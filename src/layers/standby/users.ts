@@ -28,19 +28,29 @@ export async function ownUsersOf(source: Cluster, target: Cluster): Promise<read
   for (const { name, token } of users) {
     if (equalBytes(token.hash, (copied.get(name)?.token ?? token).hash)) continue
     throw refusal(
-      `both clusters have a user ${name}, with different tokens; give the standby's own users other names`
+      `both clusters have a user ${name}, with different tokens; ` +
+        "give the standby's own users other names"
     )
   }
   const own = users.filter(({ name }) => !copied.has(name))
-  const used = new Set(own.flatMap((user) => user.roles))
-  for (const role of roles.filter(({ name }) => used.has(name))) {
-    const other = theirs.roles.find(({ name }) => name === role.name)
-    if (other === undefined || equalBytes(encodeRole(role), encodeRole(other))) continue
-    throw refusal(
-      `both clusters have a role ${role.name}, with different permissions; give the standby's own roles other names`
-    )
+  const [role] = conflictingRoles(rolesOf(own, roles), theirs)
+  if (role === undefined) return own.map(({ name }) => name)
+  throw refusal(
+    `both clusters have a role ${role}, with different permissions; ` +
+      "give the standby's own roles other names"
+  )
+}
+
+const rolesOf = (users: Policy['users'], roles: readonly Role[]): readonly Role[] =>
+  roles.filter(({ name }) => users.some((user) => user.roles.includes(name)))
+
+/** The names of the roles that have other permissions in the source. */
+function conflictingRoles(own: readonly Role[], source: Policy): readonly string[] {
+  const differs = (role: Role): boolean => {
+    const other = source.roles.find(({ name }) => name === role.name)
+    return other !== undefined && !equalBytes(encodeRole(role), encodeRole(other))
   }
-  return own.map(({ name }) => name)
+  return own.filter(differs).map(({ name }) => name)
 }
 
 function encodeRole(role: Role): Uint8Array {
@@ -52,15 +62,20 @@ function encodeRole(role: Role): Uint8Array {
 /**
  * Gives the standby the users and roles of its source. The change names the epoch that the
  * standby's map had before the source and the cursor were read. So it can follow neither a later
- * copy nor a promotion.
+ * copy nor a promotion. It rejects for a conflict only after it has copied the rest, so that a
+ * conflict never delays a revocation.
  */
 export async function copyUsers(source: Cluster, target: Cluster): Promise<void> {
   for (;;) {
     const map = await fullMapOf(target)
     const [sourceMap, { cursor }] = await Promise.all([fullMapOf(source), readRole(target)])
     if (cursor?.phase !== 'following' || cursor.source !== sourceMap.clusterId) return
-    const policy = changedUsers(sourceMap, map, cursor)
-    if (policy === undefined || (await mirror(target, map, policy))) return
+    const { policy, conflicts } = changedUsers(sourceMap, map, cursor)
+    if (policy !== undefined && !(await mirror(target, map, policy))) continue
+    if (conflicts.length === 0) return
+    throw refusal(
+      `the standby keeps its own ${conflicts.join(' and ')}; use another name in the source`
+    )
   }
 }
 
@@ -70,17 +85,40 @@ export async function fenceUsers(target: Cluster): Promise<void> {
   await mirror(target, map, policyOf(map))
 }
 
-/** The users and roles that the standby should have, unless it has them. */
+export interface UserChanges {
+  /** The users and roles that the standby should have, unless it has them. */
+  readonly policy: Policy | undefined
+  /** What is left out because it would replace the standby's own, such as "user ann". */
+  readonly conflicts: readonly string[]
+}
+
 export function changedUsers(
   source: ClusterMap,
   target: ClusterMap,
   { ownUsers }: StandbyCursor
-): Policy | undefined {
-  const [copied, own] = [policyOf(source), policyOf(target)]
-  const users = own.users.filter(({ name }) => ownUsers.includes(name))
-  const roles = own.roles.filter(({ name }) => users.some((user) => user.roles.includes(name)))
+): UserChanges {
+  const [theirs, own] = [policyOf(source), policyOf(target)]
+  const isOwn = ({ name }: { readonly name: string }): boolean => ownUsers.includes(name)
+  const users = own.users.filter(isOwn)
+  const roles = rolesOf(users, own.roles)
+  const conflicting = conflictingRoles(roles, theirs)
+  const isCopied = (role: string): boolean => !conflicting.includes(role)
+  const copied = {
+    ...theirs,
+    roles: theirs.roles.filter(({ name }) => isCopied(name)),
+    // The source's users must not gain the permissions of the standby's role.
+    users: theirs.users
+      .filter((user) => !isOwn(user))
+      .map((user) => ({ ...user, roles: user.roles.filter(isCopied) }))
+  }
   const wanted = withImported({ ...own, users, roles }, copied)
-  return equalBytes(encodePolicy(wanted), encodePolicy(own)) ? undefined : wanted
+  return {
+    policy: equalBytes(encodePolicy(wanted), encodePolicy(own)) ? undefined : wanted,
+    conflicts: [
+      ...theirs.users.filter(isOwn).map(({ name }) => `user ${name}`),
+      ...conflicting.map((name) => `role ${name}`)
+    ]
+  }
 }
 
 /** Returns false if the map has changed. */

@@ -59,7 +59,8 @@ export async function verify(
       throw errorOf(failure('compacted', `${cause}; run "keymesh standby follow" first`))
     })
     const users = changedUsers(await fullMapOf(source), await fullMapOf(target), cursor)
-    return { cursor, ...counts, haveSameUsers: users === undefined }
+    const haveSameUsers = users.policy === undefined && users.conflicts.length === 0
+    return { cursor, ...counts, haveSameUsers }
   })
 }
 

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { EMPTY_POLICY, type Role } from '../../../src/base/protocol/access/policy.ts'
+import { EMPTY_POLICY, policyOf, type Role } from '../../../src/base/protocol/access/policy.ts'
 import { CURSOR_KEY, encodeCursor } from '../../../src/base/protocol/standby.ts'
 import { changePolicy } from '../../../src/client/auth/administration.ts'
 import { sha256 } from '../../../src/client/auth/cryptography.ts'
@@ -10,6 +10,8 @@ import { follow } from '../../../src/layers/standby/follow.ts'
 import { readRole, sealAll } from '../../../src/layers/standby/seals.ts'
 import { newCursor } from '../../../src/layers/standby/standby.ts'
 import { switchRoles } from '../../../src/layers/standby/switch-roles.ts'
+import { fullMapOf } from '../../../src/layers/standby/users.ts'
+import { verify } from '../../../src/layers/standby/verify.ts'
 import { tokenOf } from '../../support/server/users.ts'
 import { SecuredCluster } from '../access/secured-cluster.ts'
 import { FULL_HISTORY } from '../faults/history.ts'
@@ -79,4 +81,24 @@ test("a copy that would change the permissions of the standby's own user is refu
   await run(addUser(target, 'own', EDITOR))
   world.spawn(follow(source, target))
   await expect(world.run(2_000)).rejects.toThrow('both clusters have a role editor')
+})
+
+test("a later user or role of the source does not replace the standby's own", async () => {
+  const { source, target, copy, run } = await startPair('later names')
+  await run(addUser(target, 'own', EDITOR))
+  await copy()
+  await run(addUser(source, 'own', { ...EDITOR, name: 'other' }))
+  await run(addUser(source, 'ann', { ...EDITOR, write: [] }))
+  const conflict = 'keeps its own user own and role editor'
+  expect(JSON.stringify(await copy())).toContain(conflict)
+  expect(policyOf(await run(fullMapOf(target)))).toMatchObject({
+    roles: [{ name: 'editor', write: { length: 1 } }, { name: 'other' }],
+    users: [
+      { name: 'ann', roles: [] },
+      { name: 'own', roles: ['editor'] }
+    ]
+  })
+  expect(await run(verify(source, target))).toMatchObject({ haveSameUsers: false })
+  await expect(run(switchRoles(source, target))).rejects.toThrow(conflict)
+  await run(source.kv.put('a', '1'))
 })
