@@ -144,9 +144,9 @@ test.skipIf(isMissing).each(scaled<Release[]>([2], [1, 2, 3, 4]))(
     await request(url, 'POST /v1/kv/hits/increment', { by: 1 })
     expect(await counter()).toBe(8)
     node.kill('SIGTERM')
-    expect(await node.exited()).toBe(0)
+    expect(await node.exited(), node.log).toBe(0)
     const downgraded = sandbox.start(name, [], environment)
-    expect(await downgraded.exited()).toBe(2)
+    expect(await downgraded.exited(), downgraded.log).toBe(2)
     expect(downgraded.log).toMatch('written by a newer version')
   }
 )

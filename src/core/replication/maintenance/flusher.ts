@@ -174,8 +174,11 @@ export class Flusher {
       for (const [log, applied] of flushed) {
         if (applied.index > this.durableIndex(log)) this.#durable.set(log, applied)
       }
-      if (!this.#nodeReplicas.isStopped) this.#options.onFlushed()
-      this.truncator.truncate()
+      // A split or a merge can start a flush after the final one, and the log closes meanwhile.
+      if (!this.#nodeReplicas.isStopped) {
+        this.#options.onFlushed()
+        this.truncator.truncate()
+      }
       done()
       const waiting = this.#waiters
       this.#waiters = []
