@@ -66,7 +66,7 @@ export class ReplicaSelector {
     }
     const { leader } = route
     if (leader !== undefined) {
-      if (holdsCopy(call, leader)) return undefined
+      if (holdsCopy(call, leader) && !this.#mayBypassRelay(call, leader)) return undefined
       const reachability = this.#connect(leader, now)
       if (reachability === 'linked' || reachability === 'relayed')
         return { node: leader, isProbe: false }
@@ -87,6 +87,12 @@ export class ReplicaSelector {
     }
     const node = this.#selectProbe(call, route, now)
     return node === undefined ? undefined : { node, isProbe: true }
+  }
+
+  /** A request may be stuck behind its relay, although `node` has a direct link by now. */
+  #mayBypassRelay(call: Call, node: NodeId): boolean {
+    if (loadOf(call) === 'large' || !this.#deps.connections.isLinked(node)) return false
+    return !call.copies.some((copy) => copy.node === node && copy.link === node)
   }
 
   /**
