@@ -91,8 +91,8 @@ export class ReplicaSelector {
 
   /** A request may be stuck behind its relay, although `node` has a direct link by now. */
   #mayBypassRelay(call: Call, node: NodeId): boolean {
-    if (loadOf(call) === 'large' || !this.#deps.connections.isLinked(node)) return false
-    return !call.copies.some((copy) => copy.node === node && copy.link === node)
+    const isSentDirectly = call.copies.some((copy) => copy.node === node && copy.link === node)
+    return !isSentDirectly && loadOf(call) !== 'large' && this.#deps.connections.isLinked(node)
   }
 
   /**
