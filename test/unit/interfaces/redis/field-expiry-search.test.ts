@@ -16,7 +16,10 @@ function start() {
     term: 3,
     raft: { currentTerm: 3 },
     clock: { peek: () => 0 },
-    state: { databases: { sectionsWithExpiringFields: [0] }, barriers: { isSealed: false } },
+    state: {
+      databases: { sectionsWithExpiringFields: [0] },
+      barriers: { isSealed: false, seal: { epoch: 0 } }
+    },
     tryRead: (): unknown => (replica.hasView ? view : undefined)
   }
   const nodeReplicas = { replicas: () => [replica as unknown as Replica] }
