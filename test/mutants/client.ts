@@ -5,6 +5,7 @@ const MIRROR = 'test/simulation/client/mirror.test.ts'
 const HOLD = 'test/simulation/recipes/hold.test.ts'
 const STACKS = 'test/simulation/client/stacks.test.ts'
 const SUBSCRIPTIONS = 'test/simulation/client/subscriptions.test.ts'
+const POLLS = 'test/unit/client/routing/repeated-polls.test.ts'
 const PAGES = 'test/simulation/tables/pages.test.ts'
 const LOGINS = 'test/processes/node/logins.long.test.ts'
 const LOAD = 'src/client/operations/watches/watch-load.ts'
@@ -110,7 +111,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     from: 'this.#logins++',
     to: ''
   }),
-  mutant('M7080', 'a poll is held anew after a lost link', PAGES, {
+  mutant('M7080', 'a poll is held anew after a lost link', POLLS, {
     file: 'src/client/routing/reply-handler.ts',
     from: 'call.operation.repeatedQuery?.() ?? call.body',
     to: 'call.body'
