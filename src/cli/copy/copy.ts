@@ -1,6 +1,7 @@
 import { setTimeout as pause } from 'node:timers/promises'
 import { unreachable } from '../../base/platform/assert.ts'
 import { KeyMeshError } from '../../base/protocol/errors.ts'
+import { RETRY_MS } from '../../base/protocol/timing.ts'
 import type { KeyMesh } from '../../client/api.ts'
 import { isTemporary } from '../../client/promises.ts'
 import type { CopyProgress } from '../../layers/copy/api.ts'
@@ -16,7 +17,7 @@ import { writeStdout } from '../output.ts'
 import { EXIT, type Invocation, type StreamedResult, toCommandFailure } from '../result.ts'
 import { readSecret } from '../settings.ts'
 
-const RECONNECT_MS = 1_000
+const RECONNECT_MS = RETRY_MS
 const REPORT_MS = 10_000
 
 interface Observer {

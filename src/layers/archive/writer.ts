@@ -6,6 +6,7 @@ import { clockOffsetOf, dateOfMoment } from '../../base/protocol/dates.ts'
 import { errorOf, failure, invalid } from '../../base/protocol/errors.ts'
 import { type ClusterId, hex } from '../../base/protocol/ids.ts'
 import { type Stamp, timeOfStamp } from '../../base/protocol/stamp.ts'
+import { CHECK_MS } from '../../base/protocol/timing.ts'
 import { exportedUsersOf } from '../../client/auth/administration.ts'
 import { hasCode, isTemporary } from '../../client/promises.ts'
 import { backOff } from '../../client/routing/retry.ts'
@@ -60,7 +61,7 @@ type Contents = Omit<StepBatch, 'stamp'>
 const RETRY = { firstMs: 500, maxMs: BATCH_MS, jitter: 'equal' } as const
 /** A failed full backup may have read all data, so it is repeated less often. */
 const FULL_RETRY = { ...RETRY, firstMs: 2 * BATCH_MS, maxMs: 60_000 } as const
-const POLL_MS = 1_000
+const POLL_MS = CHECK_MS
 
 const NO_HISTORY = failure('unavailable', 'the cluster has no history now; see "keymesh status"')
 

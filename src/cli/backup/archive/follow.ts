@@ -2,6 +2,7 @@ import { setMaxListeners } from 'node:events'
 import { unreachable } from '../../../base/platform/assert.ts'
 import { dateOfMoment } from '../../../base/protocol/dates.ts'
 import { type Stamp, timeOfStamp } from '../../../base/protocol/stamp.ts'
+import { RECENT_MS } from '../../../base/protocol/timing.ts'
 import { backendOf } from '../../../client/keymesh.ts'
 import { Archive } from '../../../layers/archive/archive.ts'
 import { BATCH_MS } from '../../../layers/archive/step-batches.ts'
@@ -22,7 +23,7 @@ import { openStore } from './location.ts'
 const UNSUPPORTED = ['every', 'since', 'at', 'prefix', 'table', 'folder', 'file', 'base64url']
 const DEFAULT_FULL_EVERY_MS = 86_400_000
 /** How often a lasting state is reported, and the time of the backup recorded in the cluster. */
-const REPEAT_MS = 60_000
+const REPEAT_MS = RECENT_MS
 
 /** `keymesh backup --follow ARCHIVE`: runs until a signal arrives. */
 export async function follow(invocation: Invocation): Promise<StreamedResult> {
