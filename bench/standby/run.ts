@@ -203,13 +203,12 @@ async function startSource(sandbox: Sandbox): Promise<Source> {
 async function startStandby(source: Source, folder: string, nodes: number): Promise<Standby> {
   const { sandbox, link } = source
   const cluster = await startKeyMesh(sandbox, nodes, flags.partitions, { name: folder })
-  const { clusterId } = await cluster.status(0)
   const kv = await openClient(cluster.seeds)
   const from = source.cluster.seeds.flatMap((seed) => ['--from', seed])
   const start = (...args: readonly string[]) =>
     new Command(sandbox, cluster, ['standby', ...args, ...from], link)
   const time = async () =>
-    decodeCursor(await kv.get(CURSOR_KEY, { consistency: 'eventual' }), clusterId)?.time ?? 0
+    decodeCursor(await kv.get(CURSOR_KEY, { consistency: 'eventual' }))?.time ?? 0
   return {
     name: `standby of ${nodes}`,
     cluster,

@@ -30,6 +30,16 @@ export interface SealStep extends Seal {
   readonly type: 'seal'
 }
 
+/** What a partition stores. */
+export interface StoredSeal extends Seal {
+  /**
+   * The revision at which the epoch began. Writes that were prepared by then have lower ones. It is
+   * 0 in a sealed partition only if a recovery has lost its data.
+   */
+  readonly since: number
+}
+
+export const NEVER_SEALED: StoredSeal = { epoch: 0, since: 0 }
 export const STANDBY_SINCE = 5
 
 export const isSealedEpoch = (epoch: number): boolean => epoch % 2 === 1
@@ -40,18 +50,27 @@ export const barrierOfSeal = (epoch: number): BarrierId => epoch.toString(16).pa
 /** No random id begins like this. */
 export const isSealBarrier = (id: BarrierId): boolean => id.startsWith('0'.repeat(18))
 
-export function writeSeal(writer: ByteWriter, { epoch, promotion }: Seal): void {
+function writeSeal(writer: ByteWriter, { epoch, promotion }: Seal): void {
   writer.varint(epoch).u8(promotion === undefined ? 0 : 1)
   if (promotion === undefined) return
   writeSession(writer, promotion.source)
   writer.varint(promotion.stamp).varint(promotion.counter)
 }
 
-export function readSeal(reader: ByteReader): Seal {
+function readSeal(reader: ByteReader): Seal {
   const epoch = reader.count(LOG_NUMBER_MAX)
   if (!reader.boolean()) return { epoch }
   const [source, stamp] = [readSession(reader), reader.varint()]
   return { epoch, promotion: { source, stamp, counter: reader.count(RESTORED_COUNTER_MAX) } }
+}
+
+export function writeStoredSeal(writer: ByteWriter, seal: StoredSeal): void {
+  writeSeal(writer, seal)
+  writer.varint(seal.since)
+}
+
+export function readStoredSeal(reader: ByteReader): StoredSeal {
+  return { ...readSeal(reader), since: reader.varint() }
 }
 
 export const SEAL_CODEC: Codecs<SealStep>['seal'] = {

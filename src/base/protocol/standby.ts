@@ -1,7 +1,7 @@
 import { isError } from '../platform/errors.ts'
 import { equalBytes, utf8, utf8Text } from './bytes.ts'
 import type { ClusterId } from './ids.ts'
-import { isSealedEpoch } from './seal.ts'
+import { isSealedEpoch, type StoredSeal } from './seal.ts'
 import type { Stamp } from './stamp.ts'
 
 /** Only a standby has this key. Its tag puts it into partition 0, which decides every step. */
@@ -29,7 +29,7 @@ export interface SourceMoment {
 
 /** The last whole moment of a standby. Every write of a copier checks and replaces it. */
 export interface StandbyCursor extends SourceMoment {
-  /** The standby's id before any recovery. Without its seal, a copy of the key means nothing. */
+  /** The standby's id before any recovery. */
   readonly cluster: ClusterId
   /** The epoch of its seal. */
   readonly epoch: number
@@ -54,17 +54,16 @@ export const isIncomplete = ({ pieces }: StandbyCursor): boolean => pieces > 0
 /** JSON, because scans and watches of the standby show the key. */
 export const encodeCursor = (cursor: StandbyCursor): Uint8Array => utf8(JSON.stringify(cursor))
 
-/** Returns undefined unless the value is a cursor of `cluster`. */
-export function decodeCursor(
-  value: Uint8Array | undefined,
-  cluster: ClusterId
-): StandbyCursor | undefined {
-  const cursor = decodeAnyCursor(value)
-  return cursor?.cluster === cluster ? cursor : undefined
+/**
+ * Whether the cursor was written behind the seal that it names, where users cannot write. `seal` is
+ * that of partition 0, read after the key. Of an earlier seal, only the epoch can be checked.
+ */
+export function isAuthentic({ epoch }: StandbyCursor, revision: number, seal: StoredSeal): boolean {
+  return revision > seal.since ? epoch === seal.epoch : epoch < seal.epoch
 }
 
-/** Returns undefined unless the value is a cursor. */
-export function decodeAnyCursor(value: Uint8Array | undefined): StandbyCursor | undefined {
+/** Returns undefined unless the value has the form of a cursor. See `isAuthentic`. */
+export function decodeCursor(value: Uint8Array | undefined): StandbyCursor | undefined {
   const cursor = value && (parseJson(utf8Text(value) ?? '') as StandbyCursor | null)
   const isValid =
     typeof cursor?.cluster === 'string' &&

@@ -55,7 +55,10 @@ export const STANDBY_COMMANDS: readonly CliCommand[] = [
     description:
       'Stops all copiers, and lets the standby accept writes. What it has not copied is lost. ' +
       'Nothing stops a source that still runs, so shut that down first.',
-    options: options(CLIENT_SETTINGS, [YES]),
+    options: options(CLIENT_SETTINGS, [
+      flag('force', 'promote a recovered standby that has lost a part of its data'),
+      YES
+    ]),
     examples: ['keymesh standby promote --seed west-1:7101'],
     run: async (invocation) => (await import('./roles.ts')).promoteCommand(invocation)
   },

@@ -16,11 +16,14 @@ export async function promoteCommand(invocation: Invocation): Promise<CommandRes
   const { promotion, time, wasStandby } = await withCluster(invocation, async (target) => {
     const { epoch, cursor } = await readRole(target)
     if (isSealedEpoch(epoch)) await requireConsent(invocation, effectOfPromotion(cursor))
-    return await promote(target, { epoch, onProgress: noticesOf(invocation).onProgress }).catch(
-      (error: unknown) => {
-        throw isTemporary(error) ? unfinished(error) : error
-      }
-    )
+    const force = invocation.values.get('force') === true
+    return await promote(target, {
+      epoch,
+      force,
+      onProgress: noticesOf(invocation).onProgress
+    }).catch((error: unknown) => {
+      throw isTemporary(error) ? unfinished(error) : error
+    })
   })
   const data = promotion && time ? `the source's data of ${isoTime(time)}` : 'its own data'
   return {

@@ -9,6 +9,7 @@ import type { BackupQuery } from '../../base/protocol/backup/query.ts'
 import type { BarrierStep } from '../../base/protocol/barrier.ts'
 import { spanOfPrefix } from '../../base/protocol/scan.ts'
 import type { SealStep } from '../../base/protocol/seal.ts'
+import { CURSOR_KEY } from '../../base/protocol/standby.ts'
 import type { Action, Need } from './permissions.ts'
 import { scannedPartitionsOf } from './rate-limits.ts'
 
@@ -53,7 +54,13 @@ export function backupAction(
     case 'sources':
       return { call: 'watch', category: 'other', needs: [] }
     case 'seal':
-      return { call: 'standby', category: 'epoch' in request ? 'change' : 'other', needs: [ADMIN] }
+      if ('epoch' in request) return { call: 'standby', category: 'change', needs: [ADMIN] }
+      // A backup that finds a cursor checks it against the seal.
+      return {
+        call: 'standby',
+        category: 'other',
+        needs: [{ permission: 'read', key: CURSOR_KEY }]
+      }
     case 'begin-restore':
       return {
         call: 'restore',

@@ -18,7 +18,6 @@ import { REQUESTS, type RequestKind, type RequestKindWith } from '../../base/pro
 import { decodeScan, type KeySpan, spanOfPrefix } from '../../base/protocol/scan.ts'
 import { decodePageRequests } from '../../base/protocol/scan-batch.ts'
 import { isSealBarrier } from '../../base/protocol/seal.ts'
-import { isCursorKey } from '../../base/protocol/standby.ts'
 import type { WorkCheck } from '../../base/protocol/transaction.ts'
 import { decodeWatchQuery } from '../../base/protocol/watch.ts'
 import type { FencedChange } from '../../client/operations/transactions/fenced-write.ts'
@@ -334,8 +333,6 @@ function stepNeeds(step: TransactionStep): readonly Need[] {
   // Require an admin for `paged`, which could take over the pages of another key's Redis
   // collection.
   if ('paged' in step && step.paged !== undefined) return [write, ...ADMIN]
-  // A switch trusts the cursor that it finds behind its seal.
-  if (step.type === 'put' && isCursorKey(step.key)) return [write, ...ADMIN]
   switch (step.type) {
     case 'get':
       return [read]

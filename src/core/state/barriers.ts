@@ -7,7 +7,12 @@ import { decodeChunk } from '../../base/protocol/redis/chunks.ts'
 import { prefixOfSection } from '../../base/protocol/redis/databases.ts'
 import type { Result } from '../../base/protocol/result.ts'
 import { type KeySpan, spanOfPrefix } from '../../base/protocol/scan.ts'
-import { barrierOfSeal, isSealBarrier, isSealedEpoch, type Seal } from '../../base/protocol/seal.ts'
+import {
+  barrierOfSeal,
+  isSealBarrier,
+  isSealedEpoch,
+  type StoredSeal
+} from '../../base/protocol/seal.ts'
 import { isRangeCheck, type Work } from '../../base/protocol/transaction.ts'
 import type { BackupRows, Barrier } from './backup/rows.ts'
 import type { Blocked, Transactions } from './transactions.ts'
@@ -59,11 +64,11 @@ export class Barriers {
     return this.#rows.registry.barriers
   }
 
-  get seal(): Seal {
+  get seal(): StoredSeal {
     return this.#rows.registry.seal
   }
 
-  set seal(seal: Seal) {
+  set seal(seal: StoredSeal) {
     this.#rows.registry.seal = seal
     this.#save(NONE)
   }

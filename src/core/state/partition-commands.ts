@@ -129,7 +129,7 @@ function runSeal(
   const { seal } = barriers
   if (epoch < seal.epoch) return { type: 'absent' }
   if (epoch > seal.epoch) {
-    barriers.seal = { epoch, promotion: promotion ?? seal.promotion }
+    barriers.seal = { epoch, promotion: promotion ?? seal.promotion, since: context.number }
     restores.raiseCounter(promotion?.counter ?? 0)
   }
   if (!barriers.isSealed) return DONE

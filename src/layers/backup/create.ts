@@ -2,7 +2,8 @@ import type { BackupRecord } from '../../base/protocol/backup/records.ts'
 import { type Corrected, clockOffsetOf } from '../../base/protocol/dates.ts'
 import { errorOf, failure, invalid } from '../../base/protocol/errors.ts'
 import type { ClusterId } from '../../base/protocol/ids.ts'
-import { decodeCursor, isCursorKey, isIncomplete } from '../../base/protocol/standby.ts'
+import { isCursorKey, isIncomplete } from '../../base/protocol/standby.ts'
+import { authenticCursor, type SealReader } from '../../client/operations/cluster/read-seal.ts'
 import type { BackupContext, CutOptions, Moment } from '../../client/operations/moments/cut.ts'
 import { type MomentEntry, MomentReader } from '../../client/operations/moments/moment-reader.ts'
 import { mapConcurrently } from '../files/window.ts'
@@ -97,7 +98,7 @@ export async function createBackup(
     const whole = new MomentReader(context, moment, { timeoutMs, knownUpTo: [] })
     const entries = scope
       ? entriesOfScope({ changes: reader, whole, prefix, signal }, scope)
-      : withoutCursor(batchesOf(reader.keys(), signal), cluster)
+      : withoutCursor(batchesOf(reader.keys(), signal), { context, timeoutMs, signal })
     let keys = 0
     const current = currentRecords(reader, entries, signal, (count) => {
       keys = count
@@ -117,14 +118,16 @@ const withExpiredKeys = (moment: Moment): Moment => ({
 })
 
 /** The cursor of a standby is not data. Rejects if it shows that the standby was incomplete. */
-function withoutCursor(entries: Batches<MomentEntry>, cluster: ClusterId): Batches<MomentEntry> {
-  const isData = ({ key, value }: MomentEntry): boolean => {
-    if (!isCursorKey(key)) return true
-    const cursor = decodeCursor(value, cluster)
+async function* withoutCursor(
+  entries: Batches<MomentEntry>,
+  cluster: SealReader
+): Batches<MomentEntry> {
+  for await (const batch of entries) {
+    const own = batch.find(({ key }) => isCursorKey(key))
+    const cursor = await authenticCursor(cluster, own)
     if (cursor !== undefined && isIncomplete(cursor)) throw errorOf(INCOMPLETE)
-    return false
+    yield batch.filter((entry) => entry !== own)
   }
-  return mapBatches(entries, (batch) => batch.filter(isData))
 }
 
 /**

@@ -59,7 +59,10 @@ export async function* itemsOf<T>(batches: Batches<T>): AsyncGenerator<T> {
 }
 
 /** Groups items into batches. A batch ends when the sum of its items' `share` reaches 1. */
-export async function* batched<T>(items: AsyncIterable<T>, share: (item: T) => number): Batches<T> {
+export async function* batched<T>(
+  items: AsyncIterable<T> | Iterable<T>,
+  share: (item: T) => number
+): Batches<T> {
   let [batch, sum]: [T[], number] = [[], 0]
   for await (const item of items) {
     batch.push(item)

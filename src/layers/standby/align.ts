@@ -37,7 +37,8 @@ export async function align(
   onProgress?: OnProgress
 ): Promise<void> {
   await standby.update({})
-  await withData(standby.cluster, undefined, async (stored) => {
+  await withData(standby.cluster, undefined, async (present) => {
+    const stored = wanted.selection ? present.select(wanted.selection) : present
     async function* pass(phase: Progress['phase']): Batches<ComparedKey> {
       let keys = 0
       for await (const batch of compare(wanted, stored)) {

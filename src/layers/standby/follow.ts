@@ -4,6 +4,7 @@ import { errorOf, failure, KeyMeshError } from '../../base/protocol/errors.ts'
 import { historyMsOf } from '../../base/protocol/history.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
 import { isIncomplete, type StandbyCursor } from '../../base/protocol/standby.ts'
+import { FAILOVER_MS, RETRY_MS, TICK_MS } from '../../base/protocol/timing.ts'
 import { hasCode, isTemporary } from '../../client/promises.ts'
 import { backOff } from '../../client/routing/retry.ts'
 import { align, type Progress } from './align.ts'
@@ -49,13 +50,14 @@ export interface FollowOptions extends Omit<StandbyOptions, 'onTrouble'> {
   readonly until?: { readonly stamp: Stamp; readonly epoch: number }
 }
 
-/** It doubles with each lost race in a row, so that two copiers on slow links end theirs. */
-const PATIENCE = {
-  firstMs: 8 * KEEP_ALIVE_MS,
-  maxMs: 128 * KEEP_ALIVE_MS,
-  jitter: 'equal'
-} as const
-const RETRY = { firstMs: 100, maxMs: 2_000, jitter: 'equal' } as const
+/** A copier at work may be this silent, because its write can meet a change of leader. */
+const SILENCE_MS = KEEP_ALIVE_MS + FAILOVER_MS
+/**
+ * The jitter takes off up to half. It doubles with each lost race in a row, so that two copiers on
+ * slow links end theirs.
+ */
+const PATIENCE = { firstMs: 2 * SILENCE_MS, maxMs: 32 * SILENCE_MS, jitter: 'equal' } as const
+const RETRY = { firstMs: TICK_MS, maxMs: 2 * RETRY_MS, jitter: 'equal' } as const
 
 /** Copies until the standby is promoted. It waits out failures, and rejects only with refusals. */
 export async function follow(

@@ -1,24 +1,22 @@
 import type { Cut } from '../../base/protocol/backup/query.ts'
 import type { Content } from '../../base/protocol/backup/records.ts'
+import { type GroupId, partitionOfGroup } from '../../base/protocol/ids.ts'
 import type { PageChange } from '../../base/protocol/redis/pages.ts'
+import { spanOfPrefix } from '../../base/protocol/scan.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
-import {
-  CURSOR_KEY,
-  decodeCursor,
-  isCursorKey,
-  type StandbyCursor
-} from '../../base/protocol/standby.ts'
+import { CURSOR_KEY, isCursorKey, type StandbyCursor } from '../../base/protocol/standby.ts'
+import { authenticCursor } from '../../client/operations/cluster/read-seal.ts'
 import { ClusterCut, type CutOutcome } from '../../client/operations/moments/cut.ts'
 import { type EntriesOutcome, MomentReader } from '../../client/operations/moments/moment-reader.ts'
 import { toPromise } from '../../client/promises.ts'
 import { groupOf } from '../../client/routing/transaction-plan.ts'
-import { type Batches, mapBatches } from '../backup/merge.ts'
+import { type Batches, batched, mapBatches, mergeByKey } from '../backup/merge.ts'
 import { pagesOf } from '../backup/moments/moment-source.ts'
 import { withCuts } from '../backup/open-cuts.ts'
-import { batchesOf } from '../backup/scan-batches.ts'
+import { batchesOf, WHOLE_SCAN } from '../backup/scan-batches.ts'
 import { shiftedContent } from '../backup/shifted-source.ts'
-import { ALL_KEYS, type Cluster, mapOf, partitionsOf, recordedPresentOf } from './cluster.ts'
-import { type StepWrite, withPages } from './steps.ts'
+import { ALL_KEYS, type Cluster, partitionsOf, recordedPresentOf } from './cluster.ts'
+import { STEP_SIZE, type StepWrite, withPages } from './steps.ts'
 
 export interface StoredKey extends Content {
   readonly key: Uint8Array
@@ -27,8 +25,22 @@ export interface StoredKey extends Content {
 
 export type ShiftHead = (head: Uint8Array, byMs: number) => Uint8Array
 
+export interface SelectedKey {
+  readonly key: Uint8Array
+  /** At least the size of its value. */
+  readonly bytes: number
+}
+
+/** All keys of some groups, and single keys of the others, in key order. */
+export interface KeySelection {
+  readonly groups: readonly GroupId[]
+  readonly keys: readonly SelectedKey[]
+}
+
 /** What is copied of a cluster at one moment. */
 export interface MomentData {
+  /** Set if only these keys are read. */
+  readonly selection?: KeySelection
   /** No key has a higher revision. */
   readonly counter: number
   /** About how many keys there are. */
@@ -41,6 +53,7 @@ export interface MomentData {
 export interface ClusterData extends MomentData {
   /** Set if the cluster was a standby. */
   readonly cursor: StandbyCursor | undefined
+  select(selection: KeySelection): MomentData
 }
 
 /** Without a stamp, it reads the present. */
@@ -60,20 +73,56 @@ export async function withData<T>(
     })
     const cuts = moment.cuts.map((cut) => ({ ...cut, time: 0 }))
     const reader = new MomentReader(context, { ...moment, cuts }, { timeoutMs, knownUpTo: [] })
-    const { entries } = await toPromise<EntriesOutcome>(signal, (done) =>
-      reader.getMany([CURSOR_KEY], timeoutMs, done)
-    )
-    return await work({
-      cursor: decodeCursor(entries[0]?.value, mapOf(cluster).clusterId),
+    const [record] = await entriesOf(cluster, reader, [CURSOR_KEY])
+    const all: MomentData = {
       counter: Math.max(...cuts.map(({ position }) => position)),
-      total: cuts.reduce((sum, { keys }) => sum + keys, entries[0] ? -1 : 0),
-      keys: () =>
-        mapBatches(batchesOf(reader.keys(), signal), (all) =>
-          all.filter(({ key }) => !isCursorKey(key))
-        ),
+      total: cuts.reduce((sum, { keys }) => sum + keys, record ? -1 : 0),
+      keys: () => withoutCursor(batchesOf(reader.keys(), signal)),
       pages: (owner) => pageChanges(reader, owner, signal)
+    }
+    const sizeOf = (group: GroupId): number => (cuts[partitionOfGroup(group)] as Cut).keys
+    const select = (selection: KeySelection): MomentData => ({
+      ...all,
+      selection,
+      total: selection.groups.reduce((sum, group) => sum + sizeOf(group), selection.keys.length),
+      keys: () => withoutCursor(selectedKeys(cluster, reader, selection))
     })
+    return await work({ ...all, select, cursor: await authenticCursor(cluster, record) })
   })
+}
+
+const withoutCursor = (keys: Batches<StoredKey>): Batches<StoredKey> =>
+  mapBatches(keys, (all) => all.filter(({ key }) => !isCursorKey(key)))
+
+function selectedKeys(
+  cluster: Cluster,
+  reader: MomentReader,
+  { groups, keys }: KeySelection
+): Batches<StoredKey> {
+  async function* single(): Batches<StoredKey> {
+    const share = ({ bytes }: SelectedKey): number => 1 / STEP_SIZE.writes + bytes / STEP_SIZE.bytes
+    for await (const batch of batched(keys, share))
+      yield await entriesOf(
+        cluster,
+        reader,
+        batch.map(({ key }) => key)
+      )
+  }
+  if (groups.length === 0) return single()
+  const scan = reader.scan({ ...WHOLE_SCAN, groups, span: spanOfPrefix(ALL_KEYS) })
+  return mergeByKey(batchesOf(scan, cluster.signal), single())
+}
+
+/** Leaves out the keys that are absent. */
+async function entriesOf(
+  { timeoutMs, signal }: Cluster,
+  reader: MomentReader,
+  keys: readonly Uint8Array[]
+): Promise<readonly StoredKey[]> {
+  const { entries } = await toPromise<EntriesOutcome>(signal, (done) =>
+    reader.getMany(keys, timeoutMs, done)
+  )
+  return entries.filter((entry) => entry !== undefined)
 }
 
 /** Yields the writes with all the pages that their collections had at `stamp`. */

@@ -4,9 +4,10 @@ import { isSealedEpoch, type Promotion } from '../../base/protocol/seal.ts'
 import { CURSOR_KEY, isIncomplete } from '../../base/protocol/standby.ts'
 import { hasCode } from '../../client/promises.ts'
 import { align, type OnProgress } from './align.ts'
+import { changedKeys } from './changed-keys.ts'
 import { type Cluster, call, infoOf, refusal } from './cluster.ts'
 import { withData } from './moment-data.ts'
-import { type ClusterRole, lowestEpoch, readRole, unsealAll, wasRecovered } from './seals.ts'
+import { type ClusterRole, hasLostPartitions, readRole, unsealAll, wasRecovered } from './seals.ts'
 import { CursorMoved, counterAbove, newCursor, Standby } from './standby.ts'
 import { fenceUsers } from './users.ts'
 
@@ -15,6 +16,8 @@ export interface PromoteOptions {
   readonly onProgress?: OnProgress
   /** Promotes only the standby with this seal, and not a later one. */
   readonly epoch?: number
+  /** Also promotes a standby that a recovery has left with a part of the data. */
+  readonly force?: boolean
 }
 
 export interface Promoted {
@@ -28,7 +31,7 @@ export interface Promoted {
 
 /** Stops all copiers, and opens the standby for writes. It can be repeated. */
 export async function promote(target: Cluster, options: PromoteOptions = {}): Promise<Promoted> {
-  const { epoch = (await readRole(target)).epoch, onProgress } = options
+  const { epoch = (await readRole(target)).epoch } = options
   if (epoch === 0) throw refusal('this cluster is not a standby')
   for (;;) {
     const role = await readRole(target)
@@ -37,7 +40,7 @@ export async function promote(target: Cluster, options: PromoteOptions = {}): Pr
       return { promotion: role.promotion, time: role.cursor?.time, wasStandby: false }
     }
     try {
-      return await promoteFrom(target, role, onProgress)
+      return await promoteFrom(target, role, options)
     } catch (error) {
       if (!(error instanceof CursorMoved)) throw error
     }
@@ -53,27 +56,40 @@ export async function reopen(standby: Standby): Promise<void> {
 async function promoteFrom(
   target: Cluster,
   role: ClusterRole,
-  onProgress: OnProgress
+  { onProgress, force = false }: PromoteOptions
 ): Promise<Promoted> {
   const cursor = role.cursor ?? { ...newCursor(target, role.epoch, infoOf(target)), pieces: 0 }
   const standby = new Standby(target, cursor, role.revision)
-  if (wasRecovered(target, cursor)) await checkRecovered(standby)
-  if (isIncomplete(cursor)) await returnToWhole(standby, onProgress)
+  const loss = await lossOf(target, role)
+  if (loss !== undefined && !force) {
+    throw refusal(
+      `the standby ${loss}, so it has only a part of the data; form a new standby, restore a ` +
+        'backup, or add --force to promote that part'
+    )
+  }
+  if (loss !== undefined) await dropMoment(standby)
+  else if (isIncomplete(cursor)) await returnToWhole(standby, onProgress)
   else await standby.update({ phase: 'promoting' })
   await fenceUsers(target)
-  const { source, stamp, time } = cursor
+  const { source, stamp, time } = standby.cursor
   const promotion =
     stamp === 0 ? undefined : { source, stamp, counter: counterAbove(standby, cursor) }
   await open(standby, promotion)
   return { promotion, time, wasStandby: true }
 }
 
-async function checkRecovered({ cluster, cursor }: Standby): Promise<void> {
-  const advice = 'so it has only a part of the data; form a new standby, or restore a backup'
-  if (isIncomplete(cursor))
-    throw refusal(`the standby was incomplete when it was recovered, ${advice}`)
-  if (cursor.stamp > 0 && (await lowestEpoch(cluster)) < cursor.epoch)
-    throw refusal(`the standby was recovered without some of its partitions, ${advice}`)
+/** Why a recovered standby has no whole moment. A recovery may also have lost the cursor. */
+async function lossOf(cluster: Cluster, { cursor }: ClusterRole): Promise<string | undefined> {
+  if (cursor && !wasRecovered(cluster, cursor)) return undefined
+  if (await hasLostPartitions(cluster)) return 'was recovered without some of its partitions'
+  return cursor && isIncomplete(cursor) ? 'was incomplete when it was recovered' : undefined
+}
+
+/** Without a moment, the old source cannot rejoin, which would overwrite its complete data. */
+async function dropMoment(standby: Standby): Promise<void> {
+  const { cursor } = standby
+  if (cursor.phase !== 'promoting') await standby.raiseCounters(counterAbove(standby, cursor))
+  await standby.update({ phase: 'promoting', stamp: 0, time: 0, pieces: 0 })
 }
 
 /** The moment is opened first, so that a refusal leaves the copiers running. */
@@ -85,7 +101,8 @@ async function returnToWhole(standby: Standby, onProgress: OnProgress): Promise<
     if (cursor.wholeAt === 0) throw errorOf(failure('compacted', MOMENT_DROPPED))
     await withData(cluster, cursor.wholeAt, async (whole) => {
       await standby.update({ phase: 'promoting' })
-      await align(standby, cursor, whole, onProgress)
+      const selection = await changedKeys(cluster, cursor.wholeAt)
+      await align(standby, cursor, whole.select(selection), onProgress)
     })
   } catch (error) {
     if (!hasCode(error, 'compacted')) throw error

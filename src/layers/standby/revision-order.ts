@@ -49,18 +49,20 @@ export class RewrittenTags {
   readonly #floors = new Float64Array(TAG_BUCKETS).fill(Infinity)
 
   add(written: StoredKey): void {
-    const bucket = bucketOf(written)
+    const bucket = bucketOf(written.key)
     if (bucket !== undefined)
       this.#floors[bucket] = Math.min(this.#floors[bucket] as number, written.revision)
   }
 
   includes(stored: StoredKey): boolean {
-    const bucket = bucketOf(stored)
+    const bucket = bucketOf(stored.key)
     return bucket !== undefined && stored.revision >= (this.#floors[bucket] as number)
   }
 }
 
+export const hasOrderedRevision = (key: Uint8Array): boolean => bucketOf(key) !== undefined
+
 /** Redis commands show no revisions. */
-function bucketOf({ key }: StoredKey): number | undefined {
+function bucketOf(key: Uint8Array): number | undefined {
   return sectionOfKey(key) === undefined ? partitionOfPrefix(key, TAG_BUCKETS) : undefined
 }

@@ -1,8 +1,13 @@
 import { errorOf, failure } from '../../base/protocol/errors.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import { isSealedEpoch, type Seal } from '../../base/protocol/seal.ts'
-import { CURSOR_KEY, decodeAnyCursor, type StandbyCursor } from '../../base/protocol/standby.ts'
-import { unexpectedReply } from '../../client/promises.ts'
+import {
+  CURSOR_KEY,
+  decodeCursor,
+  isAuthentic,
+  type StandbyCursor
+} from '../../base/protocol/standby.ts'
+import { sealOf } from '../../client/operations/cluster/read-seal.ts'
 import { type Cluster, call, FIRST_GROUP, inAllGroups, mapOf } from './cluster.ts'
 
 /** Whether a cluster is a standby. */
@@ -20,26 +25,26 @@ export async function readRole(cluster: Cluster): Promise<ClusterRole> {
     key: CURSOR_KEY,
     consistency: 'strong'
   })
-  const { epoch, promotion } = await sealOf(cluster, FIRST_GROUP)
-  // A recovery changes the cluster's id, but keeps the seal to which the cursor belongs.
-  const cursor = decodeAnyCursor(record?.value)
+  const seal = await sealOf(cluster)
+  const { epoch, promotion } = seal
+  const revision = record?.revision ?? 0
+  const cursor = decodeCursor(record?.value)
   const isCurrent =
     cursor?.epoch === epoch || (cursor?.epoch === epoch - 1 && cursor.phase === 'promoting')
   return {
     epoch,
     promotion,
-    cursor: isCurrent ? cursor : undefined,
-    revision: record?.revision ?? 0
+    cursor: isCurrent && isAuthentic(cursor, revision, seal) ? cursor : undefined,
+    revision
   }
 }
 
 export const wasRecovered = (cluster: Cluster, cursor: StandbyCursor): boolean =>
   cursor.cluster !== mapOf(cluster).clusterId
 
-/** A partition that a recovery has lost starts again at epoch 0. */
-export async function lowestEpoch(cluster: Cluster): Promise<number> {
+export async function hasLostPartitions(cluster: Cluster): Promise<boolean> {
   const seals = await inAllGroups(cluster, (group) => sealOf(cluster, group))
-  return Math.min(...seals.map(({ epoch }) => epoch))
+  return seals.some(({ epoch, since }) => isSealedEpoch(epoch) && since === 0)
 }
 
 export async function highestCounter(cluster: Cluster): Promise<number> {
@@ -75,14 +80,4 @@ async function setSeal(cluster: Cluster, group: GroupId, seal: Seal): Promise<bo
   const operation = { type: 'seal', ...seal } as const
   const { result } = await call<'mutate'>(cluster, { kind: 'mutate', group, operation })
   return result.type === 'done'
-}
-
-async function sealOf(cluster: Cluster, group: GroupId) {
-  const { reply } = await call<'backup'>(cluster, {
-    kind: 'backup',
-    group,
-    query: { type: 'seal' }
-  })
-  if (reply.type !== 'seal') throw unexpectedReply(reply.type)
-  return reply
 }

@@ -5,8 +5,10 @@ import { type PageChange, pageChangesSize } from '../../base/protocol/redis/page
 import { spanOfPrefix } from '../../base/protocol/scan.ts'
 import { type Stamp, timeOfStamp } from '../../base/protocol/stamp.ts'
 import { decodeCursor, isCursorKey, isIncomplete } from '../../base/protocol/standby.ts'
+import { STATUS_MS } from '../../base/protocol/timing.ts'
 import { bytesOfChange } from '../../base/protocol/watch.ts'
 import { ChangeMerger } from '../../client/operations/changes/change-merger.ts'
+import { authenticCursor } from '../../client/operations/cluster/read-seal.ts'
 import { allGroups } from '../../client/operations/moments/call-all.ts'
 import type { PollSender } from '../../client/operations/watches/watch-polls.ts'
 import type { Batches } from '../backup/merge.ts'
@@ -35,8 +37,8 @@ export interface StepQuery extends Pick<FoldOptions, 'targetPartitions'> {
   readonly onWaiting?: ((partitions: readonly number[]) => unknown) | undefined
 }
 
-/** An idle source yields an empty step this often, so that the lag shows whether a copier runs. */
-export const HEARTBEAT_MS = 500
+/** An idle source yields an empty step this often, so that each status shows a later moment. */
+export const HEARTBEAT_MS = STATUS_MS / 2
 /** Enough for the next steps, which are read while one commits. */
 const BUFFER_BYTES = 8 * 1024 * 1024
 const BUFFER_BYTES_PER_GROUP = 16 * 1024
@@ -57,7 +59,7 @@ export async function* readSteps(source: Cluster, query: StepQuery): AsyncGenera
       const { stamp, changes } = await reader.next()
       for (const { position } of changes) counter = Math.max(counter, position)
       const moment = { stamp, time: dateOfMoment(mapOf(source), stamp), counter }
-      const folded = fold(withoutCursor(source, changes), options)
+      const folded = fold(await withoutCursor(source, changes), options)
       let { flushes } = folded
       for await (const piece of piecesOf(writesOf(source, stamp, folded), TRANSACTION_SIZE)) {
         yield { ...moment, ...piece, flushes }
@@ -70,13 +72,17 @@ export async function* readSteps(source: Cluster, query: StepQuery): AsyncGenera
 }
 
 /** The source may be, or have been, a standby itself. */
-function withoutCursor(source: Cluster, changes: readonly SourceChange[]): readonly SourceChange[] {
-  return changes.filter(({ key, value }) => {
-    if (!isCursorKey(key)) return true
-    const cursor = decodeCursor(value, mapOf(source).clusterId)
-    if (cursor !== undefined && isIncomplete(cursor)) throw errorOf(SOURCE_INCOMPLETE)
-    return false
-  })
+async function withoutCursor(
+  source: Cluster,
+  changes: readonly SourceChange[]
+): Promise<readonly SourceChange[]> {
+  const own = changes.filter(({ key }) => isCursorKey(key))
+  for (const change of own) {
+    const cursor = decodeCursor(change.value)
+    if (cursor && isIncomplete(cursor) && (await authenticCursor(source, change)))
+      throw errorOf(SOURCE_INCOMPLETE)
+  }
+  return own.length === 0 ? changes : changes.filter(({ key }) => !isCursorKey(key))
 }
 
 async function* writesOf(

@@ -1,14 +1,12 @@
 import { expect, test } from 'vitest'
 import { EMPTY_POLICY, policyOf, type Role } from '../../../src/base/protocol/access/policy.ts'
-import { CURSOR_KEY, encodeCursor } from '../../../src/base/protocol/standby.ts'
 import { changePolicy } from '../../../src/client/auth/administration.ts'
 import { sha256 } from '../../../src/client/auth/cryptography.ts'
 import { createCallContext } from '../../../src/client/operations/call-context.ts'
 import { bytesClient } from '../../../src/layers/backup/bytes-client.ts'
-import { ALL_KEYS, type Cluster, call, infoOf } from '../../../src/layers/standby/cluster.ts'
+import { ALL_KEYS, type Cluster } from '../../../src/layers/standby/cluster.ts'
 import { follow } from '../../../src/layers/standby/follow.ts'
 import { readRole, sealAll } from '../../../src/layers/standby/seals.ts'
-import { newCursor } from '../../../src/layers/standby/standby.ts'
 import { switchRoles } from '../../../src/layers/standby/switch-roles.ts'
 import { fullMapOf } from '../../../src/layers/standby/users.ts'
 import { verify } from '../../../src/layers/standby/verify.ts'
@@ -34,9 +32,6 @@ function addUser({ context }: Cluster, name: string, role: Role): Promise<void> 
   return changePolicy(context, { type: 'user import', policy }, timeoutMs)
 }
 
-const putCursor = (cluster: Cluster, value: Uint8Array) =>
-  call<'mutate'>(cluster, { kind: 'mutate', operation: { type: 'put', key: CURSOR_KEY, value } })
-
 function connect(site: SecuredCluster, user: string) {
   const context = createCallContext(site.connect(user))
   return { context, timeoutMs, kv: bytesClient(context, timeoutMs) }
@@ -51,8 +46,8 @@ test('where tokens are required, only an admin follows and switches', async () =
   await world.run(500)
   const editor = connect(east, 'edith')
   await world.finish(editor.kv.increment('n'))
-  for (const work of [() => sealAll(editor, 1), () => putCursor(editor, ALL_KEYS)])
-    await expect(world.finish<unknown>(work())).rejects.toThrow('admin')
+  await expect(world.finish(sealAll(editor, 1))).rejects.toThrow('admin')
+  expect(await world.finish(readRole(editor))).toMatchObject({ epoch: 0 })
   const seen = new Set<string>()
   const ended = follow(source, target, { onEvent: ({ type }) => void seen.add(type) })
   world.spawn(ended)
@@ -62,17 +57,6 @@ test('where tokens are required, only an admin follows and switches', async () =
   expect(await world.finish(ended)).toBe('promoted')
   expect(await world.finish(connect(west, 'edith').kv.increment('n'))).toMatchObject({ value: 3 })
   await expect(world.finish(editor.kv.increment('n'))).rejects.toThrow('is a standby')
-})
-
-test('a cursor without a seal does not make a switch skip the source', async () => {
-  const { source, target, copy, run } = await startPair('unsealed cursor')
-  await copy()
-  const cursor = newCursor(source, 0, infoOf(target))
-  await run(putCursor(source, encodeCursor({ ...cursor, phase: 'handed-over' })))
-  await run(source.kv.put('a', '1'))
-  await run(switchRoles(source, target))
-  expect(await run(target.kv.get('a'))).toBe('1')
-  await expect(run(source.kv.put('a', '2'))).rejects.toThrow('is a standby')
 })
 
 test("a copy that would change the permissions of the standby's own user is refused", async () => {

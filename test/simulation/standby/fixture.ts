@@ -1,4 +1,6 @@
 import { expect } from 'vitest'
+import { createBackup } from '../../../src/layers/backup/create.ts'
+import { ALL_KEYS, type Cluster, infoOf } from '../../../src/layers/standby/cluster.ts'
 import type { FollowEvent, FollowOptions } from '../../../src/layers/standby/follow.ts'
 import { readRole } from '../../../src/layers/standby/seals.ts'
 import type { ClusterOptions } from '../../../src/testing/simulation/cluster.ts'
@@ -46,3 +48,10 @@ export function dropHistory({ cluster }: Site): void {
 
 export const putsOf = (keys: readonly string[], value: string) =>
   keys.map((put) => ({ put, value }))
+
+/** Makes a backup, and discards its bytes. */
+export function backUp(cluster: Cluster) {
+  const { id, partitions } = infoOf(cluster)
+  const options = { cluster: id, partitions, prefix: ALL_KEYS, timeoutMs: cluster.timeoutMs }
+  return createBackup(cluster.context, options, () => Promise.resolve())
+}

@@ -1,17 +1,20 @@
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import { createCallContext } from '../../../src/client/operations/call-context.ts'
+import type { Replica } from '../../../src/core/replication/replica.ts'
+import { standbyReportOf } from '../../../src/core/server/health/standby-report.ts'
 import { beginStandby } from '../../../src/layers/standby/begin.ts'
 import { FIRST_GROUP, mapOf } from '../../../src/layers/standby/cluster.ts'
 import { promote } from '../../../src/layers/standby/promote.ts'
 import { readRole } from '../../../src/layers/standby/seals.ts'
 import { PARTITIONS, RecoveryFixture } from '../harness/recovery-fixture.ts'
+import { backUp } from './fixture.ts'
 
 const SOURCE = { id: 'ab'.repeat(16), partitions: 1 }
 const MOMENT = { stamp: 1_000, counter: 2 ** 50 }
 
-/** A standby of three nodes, recovered from one disk that has its cursor. */
-async function recovered({ pieces = 0, replicas = 3 }) {
+/** A standby of three nodes, recovered from one disk. */
+async function recovered({ pieces = 0, replicas = 3, hasCursor = true }) {
   const fixture = new RecoveryFixture('recovered standby', replicas, PARTITIONS)
   const connect = (node: number) => ({
     context: createCallContext(fixture.client(node).router),
@@ -25,20 +28,26 @@ async function recovered({ pieces = 0, replicas = 3 }) {
   fixture.boot(1, 2, 3)
   const standby = await run(beginStandby(connect(1), SOURCE))
   const time = Math.floor(standby.cluster.context.clock.wall())
+  if (!hasCursor) await run(standby.raiseCounters(MOMENT.counter))
   await run(standby.update({ ...MOMENT, time, pieces }))
   fixture.run(500)
   const { placements } = mapOf(standby.cluster)
   const holder = placements.find(({ group }) => group === FIRST_GROUP)?.members[0]?.node
-  const survivor = 1 + fixture.nodes.findIndex(({ name }) => name === holder)
+  const survivor = 1 + fixture.nodes.findIndex(({ name }) => (name === holder) === hasCursor)
   for (const node of [1, 2, 3]) fixture.node(node).kill()
   expect(fixture.recover(survivor)).not.toBeInstanceOf(Error)
   fixture.boot(survivor)
-  const put = () => fixture.put(fixture.client(survivor), 'a', '1')
-  return { target: connect(survivor), run, put }
+  const put = (key = 'a') => fixture.put(fixture.client(survivor), key, '1')
+  const status = () => {
+    const { server } = fixture.node(survivor)
+    return standbyReportOf(server?.nodeReplicas.get(FIRST_GROUP) as Replica, time)
+  }
+  return { target: connect(survivor), run, put, status }
 }
 
 test('a recovered standby cannot follow, and is promoted above its source', async () => {
-  const { target, run, put } = await recovered({})
+  const { target, run, put, status } = await recovered({})
+  expect(status()).toMatchObject({ source: SOURCE.id, incomplete: false, lagMs: 0 })
   await expect(run(beginStandby(target, SOURCE))).rejects.toThrow('the standby was recovered')
   const { promotion } = await run(promote(target))
   expect(promotion).toMatchObject({ source: SOURCE.id, stamp: MOMENT.stamp })
@@ -47,10 +56,22 @@ test('a recovered standby cannot follow, and is promoted above its source', asyn
 
 test.each([
   [{ pieces: 1 }, 'was incomplete when it was recovered'],
-  [{ replicas: 1 }, 'without some of its partitions']
-])('a recovered standby with %o is not promoted', async (options, cause) => {
-  const { target, run } = await recovered(options)
+  [{ replicas: 1 }, 'without some of its partitions'],
+  [{ replicas: 1, hasCursor: false }, 'without some of its partitions']
+])('a recovered standby with %o is promoted only by force', async (options, cause) => {
+  const { target, run, put, status } = await recovered(options)
+  const keys = [...'abcdefghijkl']
   const role = await run(readRole(target))
   await expect(run(promote(target))).rejects.toThrow(cause)
   expect(await run(readRole(target))).toEqual(role)
+  expect(status()).toBeDefined()
+  for (const key of keys) expect(put(key)).toBe('unavailable')
+  expect(await run(promote(target, { force: true }))).toMatchObject({ promotion: undefined })
+  for (const key of keys) expect(put(key)).toBeGreaterThan(MOMENT.counter)
+})
+
+test('a recovered standby that is incomplete is not backed up', async () => {
+  const { target, run } = await recovered({ pieces: 1 })
+  await run(readRole(target))
+  await expect(run(backUp(target))).rejects.toThrow('the standby is incomplete')
 })

@@ -51,6 +51,7 @@ import {
   type SurvivingNode
 } from './recovery-source.ts'
 import { type DroppedKeys, dropDamagedRows } from './row-salvage.ts'
+import { unifySeals } from './seals.ts'
 
 /** The new cluster reuses the surviving node's store. */
 interface RecoveryDeps extends SurvivingNode {
@@ -378,6 +379,8 @@ class ClusterRecovery {
     const { target } = this.#deps
     const log = openLog(target)
     const start = this.#startPosition()
+    const survivors = Array.from(this.#survivors.values(), ({ state }) => state)
+    unifySeals([...survivors, ...this.#empty.values()], start.index)
     for (const { group, members } of map.placements) {
       const state = this.#survivors.get(group)?.state ?? this.#empty.get(group)
       const [member] = members

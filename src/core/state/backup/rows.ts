@@ -18,7 +18,12 @@ import { ByteReader, ByteWriter, equalBytes, Malformed } from '../../../base/pro
 import { type ClusterId, readSession, writeSession } from '../../../base/protocol/ids.ts'
 import { decodeRecord, HASH_BYTES } from '../../../base/protocol/key-record.ts'
 import type { PageSet } from '../../../base/protocol/redis/pages.ts'
-import { readSeal, type Seal, writeSeal } from '../../../base/protocol/seal.ts'
+import {
+  NEVER_SEALED,
+  readStoredSeal,
+  type StoredSeal,
+  writeStoredSeal
+} from '../../../base/protocol/seal.ts'
 import { stateSlab } from '../../../base/protocol/slab.ts'
 import { isLargeCopy } from '../lost-record.ts'
 import { hashItem, type ItemHash, type MultisetHash } from '../multiset-hash.ts'
@@ -66,7 +71,7 @@ export interface Registry {
   restores: readonly PastRestore[]
   staged: readonly StagedPages[]
   barriers: readonly Barrier[]
-  seal: Seal
+  seal: StoredSeal
 }
 
 /** A row as it was when a backup began and, if it had an intent, as a commit would write it. */
@@ -82,7 +87,6 @@ const HAS_OWN_HASH = 0x80
 const PLAIN_VERSION = 1
 const VERSION_WITH_KINDS = 2
 const VERSION_WITH_BARRIERS = 3
-const NEVER_SEALED: Seal = { epoch: 0 }
 
 /** The rows under BACKUP_PREFIX. Each begins with its hash, like the record of a key. */
 export class BackupRows {
@@ -222,7 +226,7 @@ function encodeRegistry({ backups, restores, staged, barriers, seal }: Registry)
     writer.varint(expiresAt).varint(prefixes.length)
     for (const prefix of prefixes) writer.bytes(prefix)
   }
-  if (seal.epoch > 0) writeSeal(writer, seal)
+  if (seal.epoch > 0) writeStoredSeal(writer, seal)
   return writer.finish()
 }
 
@@ -254,7 +258,7 @@ function decodeRegistry(row: Uint8Array): Registry {
   })
   const barriers = version === VERSION_WITH_BARRIERS ? readList(readBarrier) : []
   const hasSeal = version === VERSION_WITH_BARRIERS && reader.remaining > 0
-  const seal = hasSeal ? readSeal(reader) : NEVER_SEALED
+  const seal = hasSeal ? readStoredSeal(reader) : NEVER_SEALED
   reader.end()
   return { backups, restores, staged, barriers, seal }
 }

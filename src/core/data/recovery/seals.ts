@@ -1,0 +1,15 @@
+import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import { isSealedEpoch, NEVER_SEALED } from '../../../base/protocol/seal.ts'
+import type { StateMachine } from '../../state/state-machine.ts'
+
+/**
+ * Gives lost and outdated partitions the latest seal, so that the whole cluster is either a standby
+ * or open. `counter` is the one with which all partitions restart.
+ */
+export function unifySeals(states: readonly StateMachine[], counter: number): void {
+  const all = states.filter(({ group }) => group !== SYSTEM_GROUP).map(({ barriers }) => barriers)
+  const latest = all.reduce((a, { seal }) => (seal.epoch > a.epoch ? seal : a), NEVER_SEALED)
+  const since = isSealedEpoch(latest.epoch) ? 0 : counter
+  for (const barriers of all)
+    if (barriers.seal.epoch < latest.epoch) barriers.seal = { ...latest, since }
+}
