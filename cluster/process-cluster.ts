@@ -42,6 +42,8 @@ export interface ClusterOptions {
   readonly program?: string
   /** The URL of a module that each node imports before the program. */
   readonly preload?: string
+  /** A command prefix for each node, such as `prlimit`. */
+  readonly launcher?: readonly string[]
   readonly readyMsMax?: number
 }
 
@@ -209,7 +211,7 @@ export class ProcessCluster {
   }
 
   #spawn(i: number, extraArgs: readonly string[], program = this.#options.program): NodeProcess {
-    const { args = [], portsOf, preload } = this.#options
+    const { args = [], launcher = [], portsOf, preload } = this.#options
     const { p2p = 0, http = 0, redis, announced } = portsOf?.(i) ?? {}
     const data = this.directoryOf(i)
     const own = ['--data', data, '--listen', `/ip4/127.0.0.1/tcp/${p2p}`]
@@ -222,7 +224,7 @@ export class ProcessCluster {
       const inherited = environment.NODE_OPTIONS ?? process.env.NODE_OPTIONS ?? ''
       environment.NODE_OPTIONS = `${inherited} --import ${preload}`
     }
-    this.nodes[i] = this.#owner.add(new NodeProcess(own, `${data}.log`, { environment }))
+    this.nodes[i] = this.#owner.add(new NodeProcess(own, `${data}.log`, { environment, launcher }))
     return this.#at(i)
   }
 

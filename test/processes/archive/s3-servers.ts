@@ -41,7 +41,7 @@ async function startKeyMesh(sandbox: NodeSandbox): Promise<S3Server> {
 }
 
 /** Needs `weed` in the PATH. */
-async function startSeaweedFs(sandbox: NodeSandbox): Promise<S3Server> {
+export async function startSeaweedFs(sandbox: NodeSandbox): Promise<S3Server> {
   const cwd = mkdtempSync(join(sandbox.directory, 'weed-'))
   const [accessKey, secretKey] = ['archive', 'secret/of+the/test']
   const identity = { name: 'test', credentials: [{ accessKey, secretKey }], actions: ['Admin'] }

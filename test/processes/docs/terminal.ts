@@ -44,8 +44,11 @@ export class Terminal implements AsyncDisposable {
   readonly #replacements: Strings
   readonly #environment: Strings
   readonly #jobs: Job[] = []
+  readonly #outputMsMax: number
 
-  constructor(replacements: Strings, environment: Strings) {
+  /** An endless command has `outputMsMax` to print what is expected of it. */
+  constructor(replacements: Strings, environment: Strings, outputMsMax = READY_MS_MAX) {
+    this.#outputMsMax = outputMsMax
     const bin = join(this.directory, 'bin')
     mkdirSync(bin)
     symlinkSync(resolve('bin/keymesh.js'), join(bin, 'keymesh'))
@@ -75,7 +78,7 @@ export class Terminal implements AsyncDisposable {
     if (ENDLESS.test(command)) {
       const job = this.#spawn(`. ./.variables\nexec ${command}`)
       await expect
-        .poll(() => withoutNotices(job), { message: line, timeout: READY_MS_MAX })
+        .poll(() => withoutNotices(job), { message: line, timeout: this.#outputMsMax })
         .toMatch(output)
       return
     }
@@ -90,8 +93,8 @@ export class Terminal implements AsyncDisposable {
   }
 
   /** Stops the commands that are still running. */
-  async stop(): Promise<void> {
-    for (const { child } of this.#jobs) child.kill('SIGTERM')
+  async stop(signal: NodeJS.Signals = 'SIGTERM'): Promise<void> {
+    for (const { child } of this.#jobs) child.kill(signal)
     await Promise.all(this.#jobs.map(({ closed }) => closed))
   }
 
