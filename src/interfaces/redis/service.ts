@@ -250,6 +250,7 @@ export class RedisService implements RedisExecutor {
     else if (announcement.type === 'settings-changed') this.#deps.settings.refresh(() => answer(OK))
     else {
       this.#deps.catalog.clear()
+      this.#deps.catalogStore.forgetUnstored()
       answer(OK)
     }
   }

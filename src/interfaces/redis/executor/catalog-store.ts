@@ -1,4 +1,11 @@
-import type { Argv, ByteString } from '../../../client/redis/reply.ts'
+import { LruMap } from '../../../base/platform/lru-map.ts'
+import {
+  type Argv,
+  type ByteString,
+  decodeError,
+  isTagged,
+  type Reply
+} from '../../../client/redis/reply.ts'
 import { PIN_PREFIX, SCRIPT_PREFIX } from '../evaluation/catalog-cache.ts'
 import type { OnReply } from './api.ts'
 import type { Broadcast } from './broadcast.ts'
@@ -17,6 +24,9 @@ export const UNPINNED_SCRIPTS_MAX = 2_000
 export const EVICTED_SCRIPTS = 500
 /** A sorted set of the unpinned scripts, by their last use. `SCRIPT FLUSH` deletes it with them. */
 const UNPINNED = `${SCRIPT_PREFIX}unpinned`
+
+const UNSTORED_BYTES_MAX = 8 * 1024 * 1024
+const ENTRY_BYTES = 256
 
 /** Stores a source if one is given. Returns 1 if the caches must be cleared. */
 const USE = `
@@ -43,6 +53,11 @@ export class CatalogStore {
   readonly #deps: StoreDeps
   /** The scripts whose use is being recorded. */
   readonly #recording = new Set<string>()
+  /** A standby cannot store scripts, so each node remembers its own, as a Redis replica does. */
+  readonly #unstored = new LruMap<string, ByteString>(
+    UNSTORED_BYTES_MAX,
+    (_, source) => ENTRY_BYTES + source.length
+  )
 
   constructor(deps: StoreDeps) {
     this.#deps = deps
@@ -52,21 +67,26 @@ export class CatalogStore {
   read(name: string, done: OnReply): void {
     this.#deps.run(['get', name], (value) => {
       if (typeof value === 'string' && name.startsWith(SCRIPT_PREFIX)) this.#recordUse(name)
-      done(value)
+      done(value ?? this.#unstored.get(name) ?? null)
     })
   }
 
   /** The reply matters only if it is an error. */
   store(name: string, value: ByteString, done: OnReply): void {
     const { run, broadcast } = this.#deps
-    const onUsed: OnReply = (reply) => {
+    const isPin = name.startsWith(PIN_PREFIX)
+    if (!isPin && !name.startsWith(SCRIPT_PREFIX)) return run(['set', name, value, 'nx'], done)
+    const script = isPin ? name.slice(PIN_PREFIX.length) : name
+    run(scriptCall(isPin ? PIN : USE, script, value), (reply) => {
       if (reply === 1) broadcast.announce({ type: 'catalog-changed' })
-      done(reply)
-    }
-    if (name.startsWith(PIN_PREFIX))
-      run(scriptCall(PIN, name.slice(PIN_PREFIX.length), value), done)
-    else if (name.startsWith(SCRIPT_PREFIX)) run(scriptCall(USE, name, value), onUsed)
-    else run(['set', name, value, 'nx'], done)
+      if (!isReadOnlyError(reply)) return done(reply)
+      this.#unstored.set(script, value)
+      done(null)
+    })
+  }
+
+  forgetUnstored(): void {
+    this.#unstored.clear()
   }
 
   /** No call waits for this. If it fails, the script is merely evicted sooner. */
@@ -76,6 +96,9 @@ export class CatalogStore {
     this.#deps.run(scriptCall(USE, name), () => this.#recording.delete(name))
   }
 }
+
+const isReadOnlyError = (reply: Reply): boolean =>
+  isTagged(reply) && reply.kind === 'error' && decodeError(reply.text).code === 'READONLY'
 
 function scriptCall(script: string, name: string, ...args: Argv): Argv {
   return ['eval', script, '2', UNPINNED, name, ...args]
