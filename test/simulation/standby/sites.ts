@@ -102,8 +102,10 @@ export class World {
     const events: FollowEvent[] = []
     const onEvent = (event: FollowEvent): void => void events.push(event)
     const ended = follow(source, target, { shiftFieldExpiries, onEvent, ...options })
+    // A copier is refused only if a promotion has begun before it first saw the standby follow.
     const unlessLate = (error: unknown): void => {
-      if (!/the target (was|is being) promoted/.test(`${error}`)) throw error
+      const isLate = events.every(({ type }) => type === 'trouble') && hasBegunPromotion(to)
+      if (!isLate || !/the target (was|is being) promoted/.test(`${error}`)) throw error
     }
     this.spawn(ended.catch(unlessLate))
     const kill = (): void => {
@@ -132,3 +134,8 @@ export const parseCursor = (change: CommittedChange | undefined): StandbyCursor 
 
 export const cursorOf = ({ changes }: Site): StandbyCursor | undefined =>
   parseCursor(changes.of(FIRST_GROUP).findLast(({ key }) => key === CURSOR_NAME))
+
+function hasBegunPromotion({ changes }: Site): boolean {
+  const last = changes.of(FIRST_GROUP).findLast(({ key, value }) => key === CURSOR_NAME && value)
+  return parseCursor(last)?.phase === 'promoting'
+}

@@ -16,9 +16,14 @@ export interface KeyChange {
   readonly exists: boolean
   readonly expiry?: GroupTime | undefined
   /** Set for a batch of Redis commands, whose result has one revision for all its writes. */
-  readonly isInBatch?: true
+  readonly batch?: Batch
   /** The grant with which the key ends. `kept` leaves that as it was. */
   readonly lease?: Grant | 'kept' | undefined
+}
+
+export interface Batch {
+  /** The partition's counter after the batch. It rises with each chunk of a large one. */
+  counter: number
 }
 
 /** A time on the clock of a partition, which advances only with its log entries. */
@@ -60,7 +65,7 @@ export class KeyHistories {
   readonly #leases = new Map<string, Lease>()
   readonly #expired = new Set<string>()
   /** A batch's write over an expired key may take a later revision than the batch reports. */
-  readonly #inexact = new Map<string, GroupTime | undefined>()
+  readonly #inexact = new Map<string, KeyChange>()
   #moment = 0
 
   now(): number {
@@ -70,8 +75,9 @@ export class KeyHistories {
   /** Records the changes as one atomic step. */
   record(changes: readonly KeyChange[]): void {
     const at = this.now()
-    for (const { key, revision, exists, expiry, lease, isInBatch } of changes) {
-      if (this.#expired.delete(key) && isInBatch) this.#inexact.set(key, expiry)
+    for (const change of changes) {
+      const { key, revision, exists, expiry, lease, batch } = change
+      if (this.#expired.delete(key) && exists && batch) this.#inexact.set(key, change)
       else this.#inexact.delete(key)
       this.#setLease(key, lease)
       if (expiry) this.#expiriesOf(expiry.group).push({ key, revision, time: expiry.time })
@@ -86,16 +92,21 @@ export class KeyHistories {
     }
   }
 
-  isInexact(key: string): boolean {
-    return this.#inexact.has(key)
+  /** Whether the last write of the key is such a write, and may have taken `revision`. */
+  mayHaveTaken(key: string, revision: number): boolean {
+    const write = this.#inexact.get(key)
+    return (
+      write?.batch !== undefined && write.revision <= revision && revision <= write.batch.counter
+    )
   }
 
   /** Takes the revision of such a write from the first condition that names it. */
   learn(key: string, revision: number): void {
     const versions = this.#of(key)
     const last = versions.at(-1) as Version
-    const expiry = this.#inexact.get(key)
-    if (!last.exists || revision < last.revision || !this.#inexact.delete(key)) return
+    if (!last.exists || !this.mayHaveTaken(key, revision)) return
+    const expiry = this.#inexact.get(key)?.expiry
+    this.#inexact.delete(key)
     versions[versions.length - 1] = { ...last, revision }
     if (expiry) this.#expiriesOf(expiry.group).push({ key, revision, time: expiry.time })
   }

@@ -4,6 +4,7 @@ import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { LockName } from '../../../base/protocol/lock.ts'
 import { partsOf, singleWriteOf } from '../../../base/protocol/operations.ts'
 import type { Result } from '../../../base/protocol/result.ts'
+import { isSealedEpoch } from '../../../base/protocol/seal.ts'
 import type { LockCheck, Work } from '../../../base/protocol/transaction.ts'
 import type { Entry, Index } from '../../../core/raft/types.ts'
 import type { LockEntry, LockRecord } from '../../../core/state/locks.ts'
@@ -102,7 +103,7 @@ export class LockInvariants {
     this.#before.set(locks, { locks: after, counter })
     const execution = { index, data, answers }
     const problem =
-      findProblem(before?.locks, after, { entry: data, dependentOf }) ??
+      findProblem(before?.locks, after, { execution, dependentOf }) ??
       staleFence(before?.locks, after, execution) ??
       (before && lockBypass(before.locks, after, { ...execution, counter: before.counter }))
     if (problem !== undefined) throw new Violation(`group ${group}, entry ${index}: ${problem}`)
@@ -119,10 +120,10 @@ function findProblem(
   before: ReadonlyMap<string, LockState> | undefined,
   after: ReadonlyMap<string, LockState>,
   {
-    entry,
+    execution,
     dependentOf
   }: {
-    readonly entry: Uint8Array
+    readonly execution: Pick<Execution, 'data' | 'answers'>
     readonly dependentOf: (lock: LockName) => string | undefined
   }
 ): string | undefined {
@@ -144,7 +145,7 @@ function findProblem(
         lock !== undefined && dependent !== undefined && dependentOf(lock) === dependent
       if (slot.token > 0 && isPinned)
         return `token ${slot.token} was removed while ${dependent} depends on it`
-      removals ??= removalsIn(entry)
+      removals ??= removalsIn(execution)
       const violation = removals.problemWith(slot, previous)
       if (violation !== undefined) return violation
     }
@@ -231,12 +232,14 @@ function locksOf(work: Work | undefined): readonly LockCheck[] {
     .filter((one) => !one.isInternal)
 }
 
-function removalsIn(entry: Uint8Array): Removals {
-  const commands = decodeBody(entry).commands.map(decodeCommand)
+function removalsIn({ data, answers }: Pick<Execution, 'data' | 'answers'>): Removals {
+  const commands = decodeBody(data).commands.map(decodeCommand)
   const operations = commands.map(({ operation }) => operation)
   return {
     problemWith: (entry, lock) => {
-      const isReleased = operations.some((operation) => releases(operation, entry, lock))
+      const isReleased = operations.some(
+        (operation, i) => releases(operation, entry) || revokes(operation, answers[i], entry, lock)
+      )
       if (isReleased || commands.some((command) => releasesOnCommit(command, lock)))
         return undefined
       const number = entry.token > 0 ? entry.token : entry.ticket
@@ -250,14 +253,21 @@ function removalsIn(entry: Uint8Array): Removals {
   }
 }
 
-function releases(
+/** Sealing removes the waiters, even if it is blocked. A restore ends the grants of its prefix. */
+function revokes(
   operation: Operation,
-  { ticket, token }: EntryState,
+  answer: ApplyResult | undefined,
+  { token }: EntryState,
   { lock }: LockState
 ): boolean {
-  if (operation.type === 'seal') return token === 0
-  if (operation.type === 'begin-restore')
-    return token > 0 && lock?.isInternal === false && startsWith(lock.key, operation.prefix)
+  const isDone = answer?.type === 'result' && answer.result.type === 'done'
+  if (operation.type === 'seal')
+    return token === 0 && isSealedEpoch(operation.epoch) && (isDone || answer?.type === 'blocked')
+  if (operation.type !== 'begin-restore' || !isDone) return false
+  return token > 0 && lock?.isInternal === false && startsWith(lock.key, operation.prefix)
+}
+
+function releases(operation: Operation, { ticket, token }: EntryState): boolean {
   if (operation.type === 'leave') return operation.ticket === ticket
   // Any release matches a waiter (token 0), because a waiter can get the lock and release it within
   // one log entry.

@@ -4,7 +4,7 @@ import { type Section, sectionOfKey } from '../../../base/protocol/redis/databas
 import type { KeyResult } from '../../../base/protocol/result.ts'
 import type { Check, Work } from '../../../base/protocol/transaction.ts'
 import type { Index } from '../../../core/raft/types.ts'
-import type { Grant, GroupTime, KeyChange } from './key-histories.ts'
+import type { Batch, Grant, GroupTime, KeyChange } from './key-histories.ts'
 
 /** The part of a condition that can be evaluated from revisions alone. */
 interface KeyCheck {
@@ -30,6 +30,8 @@ export class Parts {
   counter = 0
   /** The partition's time at `checkedIndex`. */
   time = 0
+  /** The last batch that was stored in chunks. */
+  chunked: Batch = { counter: 0 }
   readonly group: GroupId
   readonly redisKeys = new Map<string, Section>()
   readonly #open = new Map<string, Part>()

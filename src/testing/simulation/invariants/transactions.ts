@@ -12,6 +12,7 @@ import {
   type StoreChunks
 } from '../../../base/protocol/redis/operations.ts'
 import type { KeyResult, Result, Vote } from '../../../base/protocol/result.ts'
+import { isSealBarrier } from '../../../base/protocol/seal.ts'
 import type {
   Check,
   TransactionId,
@@ -28,7 +29,7 @@ import { transactionName } from '../../../core/state/row-keys.ts'
 import type { ApplyResult, StateMachine } from '../../../core/state/state-machine.ts'
 import { Violation } from '../violation.ts'
 import { endedTokens } from './grant-ends.ts'
-import { type KeyChange, KeyHistories, type KeyRead } from './key-histories.ts'
+import { type Batch, type KeyChange, KeyHistories, type KeyRead } from './key-histories.ts'
 import { changeOf, keyNameOf, type Part, Parts, partOf } from './transaction-parts.ts'
 
 /** The limit in docs/regions.md, whatever round trips a node has measured. */
@@ -48,7 +49,6 @@ type Unchecked =
   | 'change-cluster'
   | 'sweep'
   | 'sweep-pages'
-  | 'apply-chunk'
   | 'sweep-sections'
   | 'evaluate'
   | 'change-log'
@@ -96,7 +96,7 @@ interface ExecutedCommand {
    */
   readonly isFollowed: boolean
   /** The other partitions that the entry concerns. */
-  readonly replicaOf: (group: GroupId) => ReplicaState | undefined
+  readonly shareOf: (group: GroupId) => Pick<ExecutedCommand, 'replica' | 'before'> | undefined
 }
 
 /** The versions that a committed transaction has read and written. */
@@ -149,8 +149,8 @@ export class TransactionInvariants {
       if (answer.type !== 'result' || at === undefined || commands[i]?.length === 0) return
       const command = decodeCommand(commands[i] as Uint8Array)
       const isFollowed = commands.slice(i + 1).some((next) => sessionOf(next) !== command.session)
-      const replicaOf = (group: GroupId) => fresh.get(group)?.replica
-      this.#checkStep({ ...at, command, result: answer.result, isFollowed, replicaOf })
+      const shareOf = (group: GroupId) => fresh.get(group)
+      this.#checkStep({ ...at, command, result: answer.result, isFollowed, shareOf })
       const ended = endedTokens(command.operation, answer.result)
       this.#endLeases(at.parts, (token) => ended.includes(token))
       this.#expire(at.parts)
@@ -221,9 +221,13 @@ export class TransactionInvariants {
       case 'once':
         return this.#onWrite(step, operation.operation)
       case 'store-batch':
-        return this.#onBatch(step, operation)
+        return this.#onBatch(step, operation, { counter: step.parts.counter })
       case 'store-chunks':
-        return this.#onBatch(step, asOneBatch(operation))
+        step.parts.chunked = { counter: step.parts.counter }
+        return this.#onBatch(step, asOneBatch(operation), step.parts.chunked)
+      case 'apply-chunk':
+        step.parts.chunked.counter = step.parts.counter
+        return
       case 'restore':
         return this.#onRestore(step, operation)
       case 'flush-sections':
@@ -265,7 +269,11 @@ export class TransactionInvariants {
   }
 
   /** A batch of Redis commands must satisfy the rules of a transaction in one group. */
-  #onBatch({ parts, command, result, before, expired }: ExecutedCommand, batch: StoreBatch): void {
+  #onBatch(
+    { parts, command, result, before, expired }: ExecutedCommand,
+    batch: StoreBatch,
+    end: Batch
+  ): void {
     if (result.type !== 'written') return
     const { writes, revisions } = batch
     const isUnlisted = batch.reads[0]?.revision === ONLY_IF_UNCHANGED.revision
@@ -278,8 +286,10 @@ export class TransactionInvariants {
     }))
     const checks = [...reads, ...overwritten].map(({ key, revision }): Check => {
       // A batch that directly follows its evaluation precedes the expiries of its own entry.
-      const had = expired.get(keyNameOf(key)) ?? Infinity
-      const isSame = this.keys.isInexact(keyNameOf(key)) ? had <= revision : had === revision
+      const name = keyNameOf(key)
+      const isSame =
+        expired.get(name) === revision ||
+        (expired.has(name) && this.keys.mayHaveTaken(name, revision))
       const hasExpired = before === batch.counter && isSame
       return { type: 'revision', key, revision: hasExpired ? 0 : revision }
     })
@@ -287,7 +297,7 @@ export class TransactionInvariants {
     const results = writes.map(({ type }) => (type === 'delete' ? deleted : result))
     const part = partOf(parts, { checks, writes }, results)
     this.#checkFree(parts, 'a batch', part)
-    const changes = part.changes.map((change) => ({ ...change, isInBatch: true }) as const)
+    const changes = part.changes.map((change) => ({ ...change, batch: end }))
     this.#applyParts(this.#of(command), [{ ...part, changes }])
   }
 
@@ -319,7 +329,7 @@ export class TransactionInvariants {
   }
 
   #onTransact(step: ExecutedCommand, operation: Of<'transact'>): void {
-    const { command, result, before } = step
+    const { command, result } = step
     const txn = this.#of(command)
     if (result.type !== 'transacted') {
       this.#onAnchorResult(txn, result)
@@ -328,15 +338,16 @@ export class TransactionInvariants {
     const all = operation.parts.map((work, i) =>
       partOf(this.#partsOf(work.group), work, result.votes[i]?.results ?? [])
     )
-    // Only the first write counts, because a copier's further ones may take skipped revisions.
-    const isCopy = (all[0]?.changes[0]?.revision ?? Infinity) <= before
-    if (isCopy || txn.decision === 'committed') return
+    if (txn.decision === 'committed') return
     if (txn.decision === 'aborted') fail(txn, 'was committed after it was aborted')
     txn.decision = 'committed'
-    for (const [i, { group }] of operation.parts.entries()) {
+    for (const [i, { group, writes }] of operation.parts.entries()) {
       const parts = this.#partsOf(group)
-      const replica = step.replicaOf(group) ?? fail(txn, `is committed without group ${group}`)
+      const { replica, before } =
+        step.shareOf(group) ?? fail(txn, `is committed without group ${group}`)
       if (parts.get(txn.name) !== undefined) fail(txn, `is applied twice in group ${group}`)
+      if (hasOldRevision(command, writes, all[i] as Part, before))
+        fail(txn, `has reused a revision of group ${group}`)
       this.#checkFree(parts, txn.name, all[i] as Part)
       if (i === 0) continue
       parts.end(txn.name)
@@ -495,6 +506,21 @@ export class TransactionInvariants {
     }
     return txn
   }
+}
+
+/** Only a copier may take an earlier revision, and only the one that it names. */
+function hasOldRevision(
+  { barrier }: Command,
+  writes: Work['writes'],
+  { changes }: Part,
+  counter: number
+): boolean {
+  const named = new Map<string, number | undefined>()
+  if (barrier !== undefined && isSealBarrier(barrier)) {
+    for (const write of writes)
+      if (write.type === 'put') named.set(keyNameOf(write.key), write.copied?.revision)
+  }
+  return changes.some(({ key, revision }) => revision <= counter && revision !== named.get(key))
 }
 
 /** All chunks take effect with the command that stores them. They list no revisions. */

@@ -130,6 +130,24 @@ test('detects an entry removed without cause or despite a renewal', () => {
   expect(() => renewed.run(stale, () => renewed.lock.queue.pop())).toThrow(/despite renewal 1/)
 })
 
+test.each([1, 2])('detects a waiter removed by a SEAL that does not seal: epoch %i', (epoch) => {
+  const fixture = new Fixture()
+  fixture.run({ type: 'seal', epoch: 2 })
+  fixture.acquire()
+  fixture.acquire()
+  const seal = { type: 'seal', epoch } as const
+  expect(() => fixture.run(seal, () => fixture.lock.queue.pop())).toThrow(/without release/)
+})
+
+test('detects a grant ended by a restore that was refused', () => {
+  const fixture = new Fixture()
+  fixture.acquire()
+  fixture.run({ type: 'seal', epoch: 1 })
+  const restore = { type: 'begin-restore', source: A, prefix: LOCK.key, counter: 0 } as const
+  const end = (): void => void fixture.site.machine.locks.release(LOCK, fixture.token, USE)
+  expect(() => fixture.run(restore, end)).toThrow(/without release/)
+})
+
 test('detects a stale fence and a release under a prepared transaction', () => {
   const fixture = new Fixture()
   fixture.acquire()

@@ -350,3 +350,32 @@ test('detects a transaction that may block requests for over 20 s', () => {
   resolver.pushAfterMs++
   expect(() => checked.pushAfterMs).toThrow(/may block requests for 20001 ms/)
 })
+
+test.each([
+  [1, 2],
+  [2, 1]
+])('detects a new transaction with the revisions %i and %i, of which one is old', (...numbers) => {
+  plainPut(ANCHOR, 'other')
+  const parts = [{ group: ANCHOR, knownApplied: 0, checks: [], writes: [put('a'), put('b')] }]
+  const votes = [{ group: ANCHOR, applied: 2, results: numbers.map(written) }]
+  expect(() =>
+    run(ANCHOR, { type: 'transact', inOrder: false, parts }, { type: 'transacted', votes })
+  ).toThrow(/reused a revision/)
+})
+
+test.each([
+  [1, false],
+  [4, true],
+  [5, false]
+])('a Redis write over an expired key has a revision of its own entry: %i', (revision, isValid) => {
+  run(ANCHOR, { type: 'put', key: utf8('a'), value: utf8('v'), ttlMs: 1 }, written, ++sequence)
+  time = 1
+  draws = 2
+  const batch = { type: 'store-batch', index: 0, counter: 0, reads: [], answers: [] } as const
+  const overwrite = (old: number) =>
+    run(ANCHOR, { ...batch, writes: [put('a')], revisions: [old] }, written, ++sequence)
+  overwrite(0)
+  plainPut(ANCHOR, 'other')
+  if (isValid) overwrite(revision)
+  else expect(() => overwrite(revision)).toThrow(/a condition fails/)
+})
