@@ -97,7 +97,7 @@ function describeRole(role: Role): readonly string[] {
   return [...permissionsOf(role), ...(role.rate === undefined ? [] : [`rate ${role.rate}/s`])]
 }
 
-function jsonRole(role: Role): object {
+export function jsonRole(role: Role): object {
   const prefixes = KEY_PERMISSIONS.map((permission) => [
     permission,
     role[permission].map(jsonBytes)

@@ -1,7 +1,7 @@
 import { policyOf } from '../../base/protocol/access/policy.ts'
 import { dateOfMoment } from '../../base/protocol/dates.ts'
 import { shiftFieldExpiries } from '../../interfaces/redis/engine/values/expiry-header.ts'
-import { mapOf } from '../../layers/standby/cluster.ts'
+import { type Cluster, mapOf } from '../../layers/standby/cluster.ts'
 import { follow } from '../../layers/standby/follow.ts'
 import type { RejoinHooks } from '../../layers/standby/rejoin.ts'
 import { fullMapOf } from '../../layers/standby/users.ts'
@@ -10,7 +10,8 @@ import { printMessage } from '../output.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import { isoTime, requireConsent, withBoth } from './clusters.ts'
 import { CopierReport } from './report.ts'
-import { checkUnsentPath, describeUnsent, saveUnsent } from './unsent.ts'
+import { checkUnsentPath, describeUnsent, saveUnsent, saveUsers, unsentPathOf } from './unsent.ts'
+import { describeDifferences, userDifferences } from './unsent-users.ts'
 
 export async function followCommand(invocation: Invocation): Promise<CommandResult> {
   const isJson = invocation.values.get('json') === true
@@ -23,25 +24,41 @@ export async function followCommand(invocation: Invocation): Promise<CommandResu
       printMessage(
         'the source requires tokens, but the standby does not; see "keymesh auth enable"'
       )
-    const rejoin: RejoinHooks = {
-      confirm({ stamp }) {
-        const time = isoTime(dateOfMoment(mapOf(target), stamp))
-        checkUnsentPath(invocation)
-        const effect =
-          'the source has replaced this cluster. This would seal it, ' +
-          `save its changes since ${time} to a file, and overwrite them`
-        return requireConsent(invocation, effect)
-      },
-      async saveUnsent({ stamp }) {
-        const saved = await saveUnsent(invocation, target, stamp)
-        print(describeUnsent(saved), { type: 'unsent', ...saved })
-      }
-    }
+    const rejoin = rejoinHooks(invocation, source, target, print)
     await follow(source, target, { shiftFieldExpiries, onEvent, rejoin })
   })
   return {
     json: () => ({ type: 'promoted' }),
     plain: () => 'the standby was promoted',
     exitCode: EXIT.done
+  }
+}
+
+function rejoinHooks(
+  invocation: Invocation,
+  source: Cluster,
+  target: Cluster,
+  print: (text: string, fields: object) => void
+): RejoinHooks {
+  return {
+    confirm({ stamp }) {
+      const time = isoTime(dateOfMoment(mapOf(target), stamp))
+      checkUnsentPath(invocation)
+      const effect =
+        'the source has replaced this cluster. This would seal it, ' +
+        `save its changes since ${time} to a file, and overwrite them, its users and its roles`
+      return requireConsent(invocation, effect)
+    },
+    async saveUnsent({ stamp }) {
+      const [own, theirs] = await Promise.all([fullMapOf(target), fullMapOf(source)])
+      const path = unsentPathOf(invocation)
+      const saved = await saveUnsent(path, target, stamp)
+      print(describeUnsent(saved), { type: 'unsent', ...saved })
+      const differences = userDifferences(policyOf(own), policyOf(theirs))
+      if (differences.length === 0) return
+      const file = await saveUsers(path, differences)
+      const fields = { type: 'unsent-users', differences: differences.length, file }
+      print(`${describeDifferences(differences)}; saved the details to ${file}`, fields)
+    }
   }
 }

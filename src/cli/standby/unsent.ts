@@ -19,6 +19,7 @@ import { formatBatch } from '../keys/watch-output.ts'
 import { formatCount } from '../progress.ts'
 import type { Invocation } from '../result.ts'
 import { isoTime } from './clusters.ts'
+import type { UserDifference } from './unsent-users.ts'
 
 interface Unsent {
   /** Undefined if the history no longer has them all. */
@@ -30,25 +31,32 @@ interface Unsent {
 
 const FORMAT = { isJson: true, isBase64url: false, hasTimes: true }
 const BACKUP_SUFFIX = '.backup'
+const USERS_SUFFIX = '.users'
 
 /** An earlier file may be the only copy of its changes. */
 export function checkUnsentPath({ values }: Invocation): void {
   const path = values.get('unsent') as string | undefined
   if (path === undefined) return
-  if (isStandardOutput(path) || existsSync(path) || existsSync(path + BACKUP_SUFFIX))
+  if (
+    isStandardOutput(path) ||
+    ['', BACKUP_SUFFIX, USERS_SUFFIX].some((end) => existsSync(path + end))
+  )
     throw new InvalidOptions(`--unsent: ${path} is in use; name a new file`)
 }
 
+export const unsentPathOf = ({ values }: Invocation): string =>
+  String(values.get('unsent') ?? `unsent-${isoTime(Date.now()).replaceAll(':', '')}.jsonl`)
+
+/** Returns the name of the new file, which is next to `file`. */
+export async function saveUsers(file: string, all: readonly UserDifference[]): Promise<string> {
+  const lines = all.map((difference) => `${JSON.stringify(difference)}\n`)
+  await withOutput(file + USERS_SUFFIX, (write) => write(utf8(lines.join(''))))
+  return file + USERS_SUFFIX
+}
+
 /** Saves what a sealed cluster has changed after `stamp`, as `keymesh changes --json` would. */
-export async function saveUnsent(
-  { values }: Invocation,
-  cluster: Cluster,
-  stamp: Stamp
-): Promise<Unsent> {
+export async function saveUnsent(file: string, cluster: Cluster, stamp: Stamp): Promise<Unsent> {
   const { context, timeoutMs, signal } = cluster
-  const file = String(
-    values.get('unsent') ?? `unsent-${isoTime(Date.now()).replaceAll(':', '')}.jsonl`
-  )
   const listed = await listChanges(cluster, stamp, file).catch((error: unknown) => {
     if (!hasCode(error, 'compacted')) throw error
   })

@@ -65,6 +65,7 @@ test('the books stay exact when a site is lost, replaced, and used again', {
   await terminal.stop()
   await bank.stop()
   await first.put('late', 'never copied')
+  await terminal.run('keymesh role add late --read late --seed east-1:7101')
   east.kill('SIGKILL')
   await east.exited()
   await terminal.runExample(promote)
@@ -74,6 +75,7 @@ test('the books stay exact when a site is lost, replaced, and used again', {
   await restartEast()
   await terminal.runExample(rejoin)
   expect(readFileSync(join(terminal.directory, 'unsent.jsonl'), 'utf8')).toContain('never copied')
+  expect(readFileSync(join(terminal.directory, 'unsent.jsonl.users'), 'utf8')).toContain('"late"')
   const large = Array.from({ length: 8 }, (_, i) => ({
     put: `large/${i}`,
     value: 'x'.repeat(1_048_000)
