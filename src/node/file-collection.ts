@@ -15,7 +15,7 @@ const READ_MARKER = {
 
 /**
  * Periodically deletes the unused chunks of the default file store, even if nobody writes to that
- * store any more.
+ * store any more. A standby gets these deletions from its source.
  */
 export function scheduleFileCollection(
   backend: Backend,
@@ -53,6 +53,8 @@ export function unusedKeyDeletion(backend: () => Backend, logger: Logger, signal
 
 async function collect(backend: Backend): Promise<void> {
   const { openFiles } = await import('../layers/files/files.ts')
-  const { clientOf } = await import('../interfaces/backend/client.ts')
+  const { clientOf, contextOf } = await import('../interfaces/backend/client.ts')
+  const { isStandby } = await import('../client/operations/cluster/read-seal.ts')
+  if (await isStandby({ context: contextOf(backend), timeoutMs: TIMEOUT_MS_DEFAULT })) return
   await (await openFiles(clientOf(backend))).collect()
 }

@@ -5,7 +5,9 @@ import { keyAfter, spanOfPrefix } from '../base/protocol/scan.ts'
 import type { KeyMesh } from '../client/api.ts'
 import { MARKER, markerOf } from '../client/claim-prefix.ts'
 import { bytes } from '../client/codecs.ts'
+import { internalsOf } from '../client/internals.ts'
 import type { CallOptions } from '../client/key-api.ts'
+import { isStandby } from '../client/operations/cluster/read-seal.ts'
 import { isTemporary } from '../client/promises.ts'
 import { endAbandonedUploads } from '../layers/files/abandoned-uploads.ts'
 import { collectAll } from '../layers/files/collector.ts'
@@ -38,6 +40,7 @@ interface Search {
  * files and of ended or abandoned uploads, and the keys of tables and indexes whose drop was
  * interrupted. It retries temporary
  * failures until `signal` is aborted. Resolves with false if it has logged any other failure.
+ * It does nothing in a standby, which gets these deletions from its source.
  */
 export async function deleteUnusedKeys(
   client: KeyMesh,
@@ -95,13 +98,16 @@ async function cleanStore({ kv, call }: Job, prefix: string): Promise<boolean> {
  * taking the same file from each other. Resolves with false after a permanent failure.
  */
 async function persist(
-  { kv: { runtime }, call: { signal }, logger }: Job,
+  { kv, call: { signal }, logger }: Job,
   prefix: string,
   attempt: () => Promise<boolean>
 ): Promise<boolean> {
+  const { runtime } = kv
+  const { context } = internalsOf(kv, 'an erasure')
+  const cluster = { context, timeoutMs: REQUEST_TIMEOUT_MS, signal }
   for (let pauseMs = RETRY_MS_FIRST; ; pauseMs = Math.min(2 * pauseMs, REQUEST_TIMEOUT_MS)) {
     try {
-      if (await attempt()) return true
+      if ((await isStandby(cluster)) || (await attempt())) return true
     } catch (error) {
       signal?.throwIfAborted()
       // Any error can come from a malformed record that a user has written into a store.

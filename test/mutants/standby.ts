@@ -100,5 +100,83 @@ export const STANDBY_MUTANTS: readonly Mutant[] = [
     detectedBy: ROLES,
     description: 'users are copied after a promotion',
     edits: [{ file: 'src/layers/standby/promote.ts', from: 'await fenceUsers(target)', to: '' }]
+  },
+  {
+    id: 'M7109',
+    detectedBy: 'test/simulation/standby/cursor.test.ts',
+    description: 'a cursor from before the seal is trusted',
+    edits: [
+      {
+        file: 'src/base/protocol/standby.ts',
+        from: 'revision > seal.since ? epoch === seal.epoch : epoch < seal.epoch',
+        to: 'epoch <= seal.epoch'
+      }
+    ]
+  },
+  {
+    id: 'M7110',
+    detectedBy: 'test/simulation/standby/recovery.test.ts',
+    description: 'the lost partitions of a recovered standby are open',
+    edits: [
+      {
+        file: 'src/core/data/recovery/seals.ts',
+        from: 'barriers.seal.epoch < latest.epoch',
+        to: 'false'
+      }
+    ]
+  },
+  {
+    id: 'M7111',
+    detectedBy: 'test/simulation/standby/promotion.test.ts',
+    description: 'a promotion leaves the later keys of a hash tag behind',
+    edits: [
+      {
+        file: 'src/layers/standby/changed-keys.ts',
+        from: '!isCreated && hasOrderedRevision(key)',
+        to: 'false'
+      }
+    ]
+  },
+  {
+    id: 'M7112',
+    detectedBy: 'test/simulation/standby/background.test.ts',
+    description: 'a standby offers jobs',
+    edits: [
+      {
+        file: 'src/interfaces/queues/dispatcher.ts',
+        from: 'this.#deps.state.barriers.isSealed',
+        to: 'false'
+      }
+    ]
+  },
+  {
+    id: 'M7113',
+    detectedBy: 'test/simulation/standby/background.test.ts',
+    description: 'an erasure waits for the expired keys of a standby',
+    edits: [
+      {
+        file: 'src/core/replication/sweeping/pending-deletions.ts',
+        from: 'if (barriers.isSealed)',
+        to: 'if (false)'
+      }
+    ]
+  },
+  {
+    id: 'M7114',
+    detectedBy: 'test/simulation/standby/background.test.ts',
+    description: 'an erasure keeps trying to delete the chunks of a standby',
+    edits: [{ file: 'src/node/unused-keys.ts', from: '(await isStandby(cluster)) || ', to: '' }]
+  },
+  {
+    id: 'M7115',
+    detectedBy: 'test/simulation/standby/scripts.test.ts',
+    description: 'a standby forgets a loaded script',
+    edits: [
+      {
+        file: 'src/interfaces/redis/executor/catalog-store.ts',
+        from: 'this.#unstored.set(script, value)',
+        to: ''
+      }
+    ]
   }
 ]

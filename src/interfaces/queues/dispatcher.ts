@@ -6,6 +6,7 @@ import { type ScanRequest, spanOfPrefix } from '../../base/protocol/scan.ts'
 import type { OnOutcome } from '../../client/routing/types.ts'
 import { ok, type Responder, rejected } from '../../core/replication/replies.ts'
 import type { LinkTimes } from '../../core/replication/time/link-times.ts'
+import { SEALED } from '../../core/replication/writes/refusals.ts'
 import { changedKey } from '../../core/state/keys.ts'
 import { keyText } from '../../core/state/row-keys.ts'
 import type { StateMachine } from '../../core/state/state-machine.ts'
@@ -19,7 +20,7 @@ const PAGE = { reverse: false, keysOnly: true, entriesMax: 256, bytesMax: 32 * 1
 const OFFERS_MAX = 20_000
 
 export interface DispatcherDeps {
-  readonly state: Pick<StateMachine, 'locks' | 'applied'>
+  readonly state: Pick<StateMachine, 'locks' | 'applied' | 'barriers'>
   readonly links: Pick<LinkTimes, 'slowdown'>
   exists(key: Uint8Array): boolean
   /** Reads a page with strong consistency. */
@@ -73,6 +74,8 @@ export class Dispatcher {
 
   /** Throws StateDamaged. */
   poll(countMax: number, responder: Responder, now: number): void {
+    // A worker of a standby would try to lock one job after another, without a pause.
+    if (this.#deps.state.barriers.isSealed) return responder.respond(SEALED)
     this.#polls.add({ responder, countMax, until: now + JOB_POLL_MS })
     this.dispatch(now)
   }

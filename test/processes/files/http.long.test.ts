@@ -5,10 +5,12 @@ import { request } from 'node:http'
 import { setTimeout as delay } from 'node:timers/promises'
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest'
 import { silentLogger } from '../../../src/base/platform/logger.ts'
-import { clientOf } from '../../../src/interfaces/backend/client.ts'
+import { clientOf, contextOf } from '../../../src/interfaces/backend/client.ts'
 import { createBackend } from '../../../src/interfaces/backend/node-backend.ts'
 import { openFiles } from '../../../src/layers/files/files.ts'
 import type { FileRecord } from '../../../src/layers/files/layout.ts'
+import { promote } from '../../../src/layers/standby/promote.ts'
+import { sealAll } from '../../../src/layers/standby/seals.ts'
 import { scheduleFileCollection } from '../../../src/node/file-collection.ts'
 import { startNode } from '../../../src/node/start-node.ts'
 import { contentOf, toArray } from '../../support/files/workload.ts'
@@ -149,6 +151,34 @@ test('a node collects the default store although nobody writes', async () => {
   await (await openFiles(kv, { grace: 1_000 })).delete('a')
   const keys = async () => (await toArray(kv.scan({ keysOnly: true }))).map(({ key }) => key)
   await expect.poll(keys).toEqual(['files/.layer'])
+})
+
+test('a standby collects only after its promotion, and does not warn', async () => {
+  const options = { listen: '127.0.0.1:0', http: 'off', bootstrap: true, partitions: 1 }
+  const { server, ready, stop } = await startNode({ ...options, data: node.path('standby') })
+  onTestFinished(stop)
+  await ready
+  const backend = createBackend(server)
+  const [kv, cluster] = [clientOf(backend), { context: contextOf(backend), timeoutMs: 5_000 }]
+  await (await openFiles(kv)).write('a', new Blob([body]))
+  await (await openFiles(kv, { grace: 1_000 })).delete('a')
+  await sealAll(cluster, 1)
+  const leases = async () =>
+    (await toArray(kv.scan({ keysOnly: true }))).filter((one) => one.expiresIn !== undefined)
+  await expect.poll(leases).toEqual([])
+  const events: string[] = []
+  let calls = 0
+  const call: typeof backend.call = (...args) => {
+    calls++
+    return backend.call(...args)
+  }
+  onTestFinished(
+    scheduleFileCollection({ ...backend, call }, { log: (_, event) => events.push(event) }, 10)
+  )
+  await expect.poll(() => calls).toBeGreaterThan(50)
+  await promote(cluster)
+  await expect.poll(() => kv.count()).toBe(1)
+  expect(events).toEqual([])
 })
 
 test('an upload may take longer than the 60 s of other requests', async () => {

@@ -43,9 +43,11 @@ export class PendingDeletions implements SweepJob {
   begin(replica: ReplicaPort): Step | undefined {
     const erasure = this.#erasureOf(replica)
     if (erasure === undefined) return undefined
-    const { history, databases } = replica.state
+    const { history, databases, barriers } = replica.state
     if (history.isRecording) return { limit: 1, plan: () => ({ deletion: RESET, next: [] }) }
     const remaining = this.#remainingOf(replica, erasure)
+    // Only its source deletes the expired keys of a standby.
+    if (barriers.isSealed) remaining.expired = undefined
     if (remaining.expired !== undefined) return skipDeleted(remaining, 'expired', remaining.expired)
     remaining.flushed = remaining.flushed.filter((one) => databases.flushed.floors.has(one))
     if (remaining.flushed.length > 0 || remaining.pageSets === undefined) return undefined

@@ -18,7 +18,7 @@ export interface RefusalDeps extends SpaceDeps {
   checkOperation(operation: Operation): string | undefined
 }
 
-const SEALED = rejected(
+export const SEALED = rejected(
   'unavailable',
   'this cluster is a standby, which accepts no writes or locks; use its source, or run ' +
     '"keymesh standby promote"',
