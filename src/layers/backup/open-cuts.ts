@@ -24,16 +24,19 @@ export function findMoment(
 export async function withCuts<T>(
   context: BackupContext,
   signal: AbortSignal | undefined,
-  work: (open: OpenCut) => Promise<T>
+  work: (open: OpenCut, release: () => Promise<unknown>) => Promise<T>
 ): Promise<T> {
   const cuts: ClusterCut[] = []
+  const open: OpenCut = async (options) => {
+    const cut = new ClusterCut(context, options)
+    cuts.push(cut)
+    return (await toPromise<CutOutcome>(signal, (done) => cut.take(done))).moment
+  }
+  const release = () =>
+    Promise.all(cuts.splice(0).map((cut) => new Promise<void>((resolve) => cut.release(resolve))))
   try {
-    return await work(async (options) => {
-      const cut = new ClusterCut(context, options)
-      cuts.push(cut)
-      return (await toPromise<CutOutcome>(signal, (done) => cut.take(done))).moment
-    })
+    return await work(open, release)
   } finally {
-    await Promise.all(cuts.map((cut) => new Promise<void>((resolve) => cut.release(resolve))))
+    await release()
   }
 }

@@ -54,6 +54,8 @@ export interface ClusterData extends MomentData {
   /** Set if the cluster was a standby. */
   readonly cursor: StandbyCursor | undefined
   select(selection: KeySelection): MomentData
+  /** Ends the moment early. Until then, the cluster saves each row before it changes. */
+  release(): Promise<unknown>
 }
 
 /** Without a stamp, it reads the present. */
@@ -64,7 +66,7 @@ export async function withData<T>(
 ): Promise<T> {
   const { context, timeoutMs, signal } = cluster
   const stamp = at ?? (await recordedPresentOf(cluster))
-  return await withCuts(context, signal, async (open) => {
+  return await withCuts(context, signal, async (open, release) => {
     const moment = await open({
       partitions: partitionsOf(cluster),
       prefix: ALL_KEYS,
@@ -87,7 +89,7 @@ export async function withData<T>(
       total: selection.groups.reduce((sum, group) => sum + sizeOf(group), selection.keys.length),
       keys: () => withoutCursor(selectedKeys(cluster, reader, selection))
     })
-    return await work({ ...all, select, cursor: await authenticCursor(cluster, record) })
+    return await work({ ...all, select, release, cursor: await authenticCursor(cluster, record) })
   })
 }
 
