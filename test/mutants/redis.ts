@@ -65,8 +65,8 @@ export const REDIS_MUTANTS: readonly Mutant[] = [
   }),
   mutant('M409', 'the deletion of a stored key is not flushed', CACHE, {
     file: 'src/core/storage/cache/group-cache.ts',
-    from: 'this.#flushNumber++\n    this.#missingKey = undefined',
-    to: 'this.#flushNumber++'
+    from: 'slot.mayBeStored ||= value !== undefined',
+    to: 'if (value) batch.push({ key: stateKey(this.#prefix, key), value, wasStored })'
   }),
   mutant('M410', 'a Redis read joins a round that began before it', READS, JOIN_BEGUN_ROUND),
   mutant('M411', 'a key that has not been fetched counts as absent', COMMANDS, {

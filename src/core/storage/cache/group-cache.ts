@@ -77,10 +77,9 @@ export class GroupCache implements Table {
   #dirtyRows: HeldRows
   #flushingRows: HeldRows
   /**
-   * The last key that a lookup did not find in the store. Must be reset whenever the store changes.
+   * The last key that a lookup found but did not cache, with the size of its value. Must be reset
+   * whenever the store changes.
    */
-  #missingKey: Uint8Array | undefined
-  /** The same for the last key that was found but not cached, with the size of its value. */
   #uncached: { readonly key: Uint8Array; readonly bytes: number } | undefined
   /** Whether the group's stored state is being replaced or dropped. */
   #switching = false
@@ -162,7 +161,8 @@ export class GroupCache implements Table {
     const stored =
       part === 'head' ? reader.getHead(storeKey, hasShortHeader) : reader.lookUp(storeKey)
     if (stored === undefined) {
-      this.#missingKey = key
+      // A transaction looks each key up again to evaluate its write, and to apply it.
+      this.#records.addAbsent(key)
       this.#storedKeys.onMiss(this.#prefix, this.#flushing ?? NONE)
       return undefined
     }
@@ -246,8 +246,7 @@ export class GroupCache implements Table {
     if (isBlockKey(key)) this.#dirtyBlockBytes += (value?.length ?? 0) - (added ? 0 : (before ?? 0))
     if (added === undefined) this.#dirtyBytes += (value?.length ?? 0) - (before ?? 0)
     else {
-      if (key === this.#missingKey || !this.#storedKeys.mayContain(added.hash))
-        added.mayBeStored &&= isHistoryKey(key)
+      if (!this.#storedKeys.mayContain(added.hash)) added.mayBeStored &&= isHistoryKey(key)
       const isUncached = slot === undefined && added.mayBeStored
       const known = before ?? (this.#uncached?.key === key ? this.#uncached.bytes : undefined)
       added.isStored = known !== undefined
@@ -272,7 +271,6 @@ export class GroupCache implements Table {
     this.#dirtyBytes = 0
     this.#dirtyBlockBytes = 0
     this.#flushNumber++
-    this.#missingKey = undefined
     this.#uncached = undefined
     if (!this.#live) {
       this.#live = true
@@ -364,7 +362,6 @@ export class GroupCache implements Table {
     this.unflushed = new ChangeOrder((slot) => this.#valueOf(slot))
     this.#onStoreChanged()
     this.#records.clear()
-    this.#missingKey = undefined
     this.#uncached = undefined
     this.#storedKeys.clear()
     this.keyOrder.clear()

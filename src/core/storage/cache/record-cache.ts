@@ -6,7 +6,7 @@ import { hashKey, KeyTable } from './key-table.ts'
 export interface Slot {
   key: Uint8Array
   readonly hash: number
-  /** Undefined if the key was deleted. */
+  /** Undefined if the key was deleted, or is known to be absent. */
   value: UnflushedRow | undefined
   /** The number of the flush that writes `value`, or 0 if it was read from the store. */
   flush: number
@@ -94,6 +94,15 @@ export class RecordMap {
     // Copy both: LevelDB's buffers are off-heap, and the key may be a view into a frame.
     this.#addBytes(slotBytes(this.#add(stateSlab.copy(key), stateSlab.copy(value), 0)))
     this.#cache.trim()
+  }
+
+  /** Caches that the store lacks a key. Must directly follow the `find` that missed it. */
+  addAbsent(key: Uint8Array): void {
+    // Trim first, so that a write of the key that follows at once finds the slot.
+    this.#cache.trim()
+    const slot = this.#add(stateSlab.copy(key), undefined, 0)
+    slot.mayBeStored = false
+    this.#addBytes(slotBytes(slot))
   }
 
   /**

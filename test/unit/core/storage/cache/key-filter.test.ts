@@ -41,6 +41,19 @@ test('after many lookups of absent keys, further ones do not reach the store', (
   for (let i = 0; i < 50; i++) expect(harness.get(1, `old${i}`)).toBe('value')
 })
 
+test('without a filter, an absent key reaches the store again only after its eviction', () => {
+  const harness = new CacheHarness('absent', { cacheBytes: 10_000, keyFilterMisses: Infinity })
+  write(harness, 'old', 1, 'value')
+  const first = nextKey
+  const lookUpFirst = (): number => {
+    nextKey = first
+    return lookUpAbsent(harness, 10)
+  }
+  expect([lookUpFirst(), lookUpFirst()]).toEqual([10, 0])
+  lookUpAbsent(harness, 1_000)
+  expect(lookUpFirst()).toBe(10)
+})
+
 test('keys are found whether their flush began before, during or after the scan', () => {
   const harness = start('flushes')
   harness.set(1, 'before', '1')
