@@ -22,8 +22,8 @@ import {
   STEP_SIZE,
   type Step,
   type StepWrite,
+  stepSizeOf,
   TRANSACTION_SIZE,
-  transactionSizeOf,
   withPages
 } from './steps.ts'
 
@@ -130,7 +130,7 @@ class ChangeReader {
     this.#source = source
     this.#query = query
     this.#stamp = since
-    this.#changesMax = Math.min(STEP_SIZE.writes, transactionSizeOf(targetPartitions).writes)
+    this.#changesMax = stepSizeOf(targetPartitions).writes
     this.#merger = new ChangeMerger(
       context,
       { ...spec, newDecoder: newHistoryDecoder, sendPoll: this.#sendPoll },

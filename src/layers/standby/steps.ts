@@ -45,13 +45,19 @@ export interface Size {
   readonly bytes: number
 }
 
-/** A step ends with the last stamp that fits into this. */
+/** No step is larger, unless it has only one stamp. */
 export const STEP_SIZE: Size = { writes: 8_192, bytes: 2 * 1024 * 1024 }
 /** It leaves room for the cursor. */
 export const TRANSACTION_SIZE: Size = {
   writes: PART_OPERATIONS_MAX - 1,
   bytes: TRANSACTION_BYTES_MAX
 }
+
+/**
+ * A transaction has a cost for each partition. But a larger one outlives V8's young generation in
+ * every process, and a flush must store more of its intents.
+ */
+const STEP_WRITES = { min: 2_048, perPartition: 32 }
 
 /** An upper bound of what a write's encoding adds to its keys and values. */
 const WRITE_OVERHEAD_BYTES = 48
@@ -148,3 +154,10 @@ export const transactionSizeOf = (partitions: number): Size =>
   partitions <= TRANSACTION_GROUPS_MAX
     ? TRANSACTION_SIZE
     : { ...TRANSACTION_SIZE, writes: TRANSACTION_GROUPS_MAX - 1 }
+
+/** The size that a standby with so many partitions writes fastest. */
+export function stepSizeOf(partitions: number): Size {
+  const wanted = Math.max(STEP_WRITES.min, STEP_WRITES.perPartition * partitions)
+  const writes = Math.min(wanted, STEP_SIZE.writes, transactionSizeOf(partitions).writes)
+  return { ...STEP_SIZE, writes }
+}
