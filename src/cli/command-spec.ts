@@ -18,6 +18,8 @@ interface CommandSpec {
 
 export interface ClientCommand extends CommandSpec {
   readonly kind: 'client'
+  /** Whether all data of a cluster may pass through it. It then collects garbage more often. */
+  readonly copiesData?: boolean
   run(invocation: Invocation): Promise<CommandResult | StreamedResult>
 }
 

@@ -66,6 +66,7 @@ async function run(
     process.exitCode = await printResult(await command.run(values, args), state.json)
     return
   }
+  if (command.copiesData) (await import('./heap.ts')).limitHeapGrowth()
   const connection = readConnectionSettings(values, sources)
   const signal = abortOnSignals()
   state.signal = signal

@@ -20,6 +20,7 @@ const FILES = ['FILE...', 'the backup or archive; - reads standard input'] as co
 const backup: CliCommand = {
   kind: 'client',
   name: 'backup',
+  copiesData: true,
   args: [
     ['FILE', 'the file to write (- for standard output); with --every or --follow, where to write']
   ],
@@ -78,6 +79,7 @@ missing. Of an archive, it also prints the times that can be restored.`,
 const restore: CliCommand = {
   kind: 'client',
   name: 'restore',
+  copiesData: true,
   args: [['[FILE...]', FILES[1]]],
   summary: 'write a backup into a cluster, or return to an earlier moment',
   description: `Checks the backup, then writes its keys over those in the cluster. Other keys

@@ -5,6 +5,7 @@ import { flag, list, path, setting } from '../settings.ts'
 export const COPY_COMMAND: ClientCommand = {
   kind: 'client',
   name: 'copy',
+  copiesData: true,
   args: [],
   summary: 'keep a copy of a prefix in another cluster',
   description: `Copies the keys with a prefix from the cluster of --seed to that of --to, and

@@ -21,6 +21,7 @@ export const STANDBY_COMMANDS: readonly CliCommand[] = [
   {
     kind: 'client',
     name: 'standby follow',
+    copiesData: true,
     args: [],
     summary: 'keep this cluster a copy of another',
     description:
@@ -38,6 +39,7 @@ export const STANDBY_COMMANDS: readonly CliCommand[] = [
   {
     kind: 'client',
     name: 'standby verify',
+    copiesData: true,
     args: [],
     summary: 'compare a standby with its source',
     description:
@@ -50,6 +52,7 @@ export const STANDBY_COMMANDS: readonly CliCommand[] = [
   {
     kind: 'client',
     name: 'standby promote',
+    copiesData: true,
     args: [],
     summary: 'open a standby whose source is lost',
     description:
@@ -65,6 +68,7 @@ export const STANDBY_COMMANDS: readonly CliCommand[] = [
   {
     kind: 'client',
     name: 'standby switch',
+    copiesData: true,
     args: [],
     summary: 'exchange the roles of a standby and its source',
     description:

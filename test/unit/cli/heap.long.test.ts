@@ -2,14 +2,15 @@ import { spawnSync } from 'node:child_process'
 import process from 'node:process'
 import { expect, test } from 'vitest'
 
-const MODULE = new URL('../../../../src/cli/node/heap.ts', import.meta.url).href
+const MODULE = new URL('../../../src/cli/heap.ts', import.meta.url).href
 const GIB = 1024 ** 3
 
 /** V8's version tag for cached code covers its flags, so it changes only if V8 knows the flag. */
 function changesFlags(call: string, flags: readonly string[] = []): boolean {
   const program = `
     const { cachedDataVersionTag } = await import('node:v8')
-    const { disablePretenuring, keepHeapSmall, letHeapGrow } = await import('${MODULE}')
+    const { disablePretenuring, keepHeapSmall, letHeapGrow, limitHeapGrowth } =
+      await import('${MODULE}')
     const before = cachedDataVersionTag()
     ${call}
     console.log(cachedDataVersionTag() !== before)`
@@ -27,6 +28,11 @@ test('the heap may double, unless memory is scarce or the user has chosen the gr
   expect(changesFlags(`letHeapGrow(${GIB})`)).toBe(true)
   expect(changesFlags(`letHeapGrow(${GIB / 2})`)).toBe(false)
   expect(changesFlags(`letHeapGrow(${GIB})`, ['--heap_growing_percent=20'])).toBe(false)
+})
+
+test('a command limits the growth, unless the user has chosen it', () => {
+  expect(changesFlags('limitHeapGrowth()')).toBe(true)
+  expect(changesFlags('limitHeapGrowth()', ['--heap-growing-percent=20'])).toBe(false)
 })
 
 test('the heap is kept small only if memory is scarce', () => {

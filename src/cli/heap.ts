@@ -18,6 +18,7 @@ const AMPLE_GROWTH_BYTES = 80 * 1024 ** 2
 /** A node whose caches hold millions of keys has more buffers than this, and no memory to spare. */
 const BUFFER_BYTES_MAX = 160 * 1024 ** 2
 const DOUBLING_PERCENT = 100
+const COMMAND_PERCENT = 75
 const PERCENT_STEP = 25
 
 /**
@@ -39,6 +40,11 @@ export function letHeapGrow(memoryBytes: number): void {
     if (wanted !== percent) setFlagsFromString(`--${GROWTH_FLAG}=${wanted}`)
     percent = wanted
   })
+}
+
+/** With ample memory, V8 would let the heap of a busy command grow to four times its live data. */
+export function limitHeapGrowth(): void {
+  if (!isChosen(GROWTH_FLAG)) setFlagsFromString(`--${GROWTH_FLAG}=${COMMAND_PERCENT}`)
 }
 
 function ampleGrowthPercent(heapBytes: number): number {
