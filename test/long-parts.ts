@@ -103,7 +103,7 @@ const PROCESS_FOLDERS: Readonly<Record<string, ProcessFolder>> = {
     packages: ['lua5.1', 'python3-celery', 'python3-redis', 'redis-tools', 'ruby-sidekiq']
   },
   releases: { paths: [...FORMATS, ...src('client', 'cli', 'interfaces/http', 'layers/queue')] },
-  standby: { paths: STANDBY },
+  standby: { paths: STANDBY, condaPackages: ['seaweedfs'], shards: 2 },
   storage: { paths: STORAGE, shards: 3 },
   tables: { paths: src('layers/tables', 'cli/tables') },
   tools: { paths: ['bench/', 'cluster/'] },

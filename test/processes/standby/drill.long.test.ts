@@ -1,97 +1,134 @@
-// Runs the commands of docs/standby.md. The first site has one node, and the second three.
+// Runs the commands of docs/standby.md, and then a restore from S3. The first site has one node,
+// and the second three. TEST_RECORDS sets the size.
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import process from 'node:process'
 import { expect, onTestFinished, test } from 'vitest'
-import { z } from 'zod'
-import { connect } from '../../../src/client/connect.ts'
-import { defineTable, openTables } from '../../../src/layers/tables/index.ts'
-import { type Example, parseExamples } from '../../docs/examples.ts'
-import { Bank } from '../../support/backup/bank-fixture.ts'
-import { NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
+import { type Example, outputPattern, parseCommands, parseExamples } from '../../docs/examples.ts'
+import { integerVariable } from '../../scale.ts'
+import { READY_MS_MAX } from '../../support/processes/harness.ts'
+import { BUCKET, startSeaweedFs } from '../archive/s3-servers.ts'
 import { Terminal } from '../docs/terminal.ts'
+import { Dataset } from './dataset.ts'
+import { Ledger } from './ledger.ts'
+import { catchUp, startSite } from './site.ts'
 
+const RECORDS = integerVariable('TEST_RECORDS', 1_000) ?? 20_000
+const ACCOUNTS = Math.min(RECORDS, 10_000)
+const COMMAND_MS_MAX = 2 * READY_MS_MAX + RECORDS
+const ENVIRONMENT = { KEYMESH_TIMEOUT: '30s' }
+const ARCHIVE = `s3://${BUCKET}/drill`
 const PAGE = 'docs/standby.md'
 const blocks = parseExamples({ path: PAGE, text: readFileSync(PAGE, 'utf8') })
 const [setUp, promote, rejoin, goBack] = blocks as [Example, Example, Example, Example]
-const SHAPE = ['--bootstrap', '--partitions', '8']
-const schema = z.object({ id: z.number(), email: z.string() })
-const users = defineTable({ schema, key: ['id'], indexes: { byEmail: { on: ['email'] } } })
 
-async function startSites() {
-  const sandbox = new NodeSandbox()
-  onTestFinished(() => sandbox[Symbol.asyncDispose]())
-  const [east, west] = [
-    sandbox.start('east', SHAPE),
-    sandbox.start('west-1', [...SHAPE, '--expect', '3'])
-  ]
-  const [eastSeed, westSeed] = await Promise.all([east.listening(), west.listening()])
-  const others = ['west-2', 'west-3'].map((name) => sandbox.start(name, ['--seed', westSeed]))
-  await Promise.all([east, west, ...others].map((node) => node.ready(READY_MS_MAX)))
-  const seeds = { 'east-1:7101': eastSeed, 'west-1:7101': westSeed }
-  const terminal = new Terminal(seeds, { KEYMESH_TIMEOUT: '30s' })
-  onTestFinished(() => terminal[Symbol.asyncDispose]())
-  const open = async (seed: string) => {
-    const kv = await connect({ seeds: [seed], timeout: 30_000 })
-    onTestFinished(() => kv.close())
-    return kv
-  }
-  const [first, second] = await Promise.all([open(eastSeed), open(westSeed)])
-  const restartEast = async (): Promise<void> => {
-    const returned = sandbox.run('east-again', [
-      '--data',
-      join(sandbox.directory, 'east'),
-      '--listen',
-      eastSeed.split('/p2p/')[0] as string,
-      '--http',
-      '127.0.0.1:0'
-    ])
-    await returned.ready(READY_MS_MAX)
-  }
-  return { east, terminal, first, second, restartEast }
+type Drill = Awaited<ReturnType<typeof prepare>>
+
+async function timed<T>(phase: string, work: () => Promise<T>): Promise<T> {
+  const startedAt = performance.now()
+  const result = await work()
+  process.stdout.write(`${phase}: ${((performance.now() - startedAt) / 1_000).toFixed(1)} s\n`)
+  return result
 }
 
-test('the books stay exact when a site is lost, replaced, and used again', {
-  timeout: 300_000
-}, async () => {
-  const { east, terminal, first, second, restartEast } = await startSites()
-  const bank = new Bank(1_000)
-  onTestFinished(() => bank.stop())
-  await bank.setAll(first)
-  await (await openTables(first, { users })).users.insert({ id: 1, email: 'ada@example.com' })
-  await terminal.run('head -c 3000000 /dev/urandom | keymesh files put - data --seed east-1:7101')
-  bank.start(first, 2, 400)
-  await terminal.runExample(setUp)
+async function runTimed(terminal: Terminal, example: Example): Promise<void> {
+  for (const { line, output = '' } of parseCommands(example))
+    await timed(line, () => terminal.run(line, outputPattern(output)))
+}
 
-  await terminal.stop()
-  await bank.stop()
-  await first.put('late', 'never copied')
-  await terminal.run('keymesh role add late --read late --seed east-1:7101')
-  east.kill('SIGKILL')
-  await east.exited()
-  await terminal.runExample(promote)
-  expect(await bank.totalIn(second)).toBe(bank.total)
+async function prepare() {
+  const [east, west] = await Promise.all([startSite(), startSite({ nodes: 3 })])
+  const seeds = { 'east-1:7101': east.seed, 'west-1:7101': west.seed }
+  const terminal = new Terminal(seeds, ENVIRONMENT, COMMAND_MS_MAX)
+  onTestFinished(() => terminal[Symbol.asyncDispose]())
+  const [ledger, data] = [new Ledger(ACCOUNTS), new Dataset()]
+  onTestFinished(() => ledger.stop())
+  await ledger.open(east.kv)
+  return { east, west, terminal, ledger, data }
+}
 
-  bank.start(second, 2, 400)
-  await restartEast()
-  await terminal.runExample(rejoin)
-  expect(readFileSync(join(terminal.directory, 'unsent.jsonl'), 'utf8')).toContain('never copied')
+/** Returns the transfers that were lost with the site. */
+async function loseSite({ east, west, terminal, ledger, data }: Drill): Promise<string[]> {
+  ledger.start(east.kv)
+  await runTimed(terminal, setUp)
+  const copied = await timed('replace a killed copier', async () => {
+    await terminal.stop('SIGKILL')
+    await data.grow(east)
+    const before = new Set(ledger.acknowledged)
+    const copier = west.start(`standby follow --from ${east.seed}`, { environment: ENVIRONMENT })
+    await catchUp(copier, east, west)
+    await copier.stop('SIGKILL')
+    expect(copier.output).not.toContain('all keys')
+    return before
+  })
+  await terminal.run('keymesh role set late --read late --seed east-1:7101')
+  await ledger.awaitTransfers()
+  await ledger.stop()
+  await east.cluster.kill(0)
+  await runTimed(terminal, promote)
+  await timed('check the promoted cluster', () => data.check(west))
+  const lost = await ledger.audit(west.kv)
+  expect(lost).not.toEqual([])
+  expect(lost.filter((key) => copied.has(key))).toEqual([])
+  return lost
+}
+
+async function returnToSite(drill: Drill, lost: readonly string[]): Promise<void> {
+  const { east, west, terminal, ledger, data } = drill
+  ledger.start(west.kv)
+  await Promise.all([data.grow(west), east.cluster.restart(0)])
+  await runTimed(terminal, rejoin)
+  const unsent = readFileSync(join(terminal.directory, 'unsent.jsonl'), 'utf8')
+  expect(lost.filter((key) => !unsent.includes(`"${key}"`))).toEqual([])
   expect(readFileSync(join(terminal.directory, 'unsent.jsonl.users'), 'utf8')).toContain('"late"')
-  const large = Array.from({ length: 8 }, (_, i) => ({
-    put: `large/${i}`,
-    value: 'x'.repeat(1_048_000)
-  }))
-  await second.batch(large)
-  await terminal.runExample(goBack)
-  await bank.stop()
+  const value = 'x'.repeat(1_048_000)
+  const large = Array.from({ length: 8 }, (_, i) => ({ put: `large/${i}`, value }))
+  await west.kv.batch(large)
+  await ledger.awaitTransfers()
+  await runTimed(terminal, goBack)
+  await ledger.stop()
+  await timed('check the first site', () => data.check(east))
+  expect(await ledger.audit(east.kv)).toEqual(lost)
+  expect(await east.kv.count({ prefix: 'large/' })).toBe(large.length)
+  await expect(west.kv.put('late', 1)).rejects.toMatchObject({ code: 'unavailable' })
+  await timed('verify', () =>
+    terminal.run('keymesh standby verify --seed west-1:7101 --from east-1:7101')
+  )
+  await terminal.stop()
+  await west.cluster.stop()
+}
 
-  expect(await bank.totalIn(first)).toBe(bank.total)
-  expect(await first.count({ prefix: 'large/' })).toBe(large.length)
-  expect(await first.get('late')).toBeUndefined()
-  await expect(second.put('late', 1)).rejects.toMatchObject({ code: 'unavailable' })
-  const checks = [
-    'table check --seed',
-    'files check --seed',
-    'standby verify --seed west-1:7101 --from'
-  ]
-  await Promise.all(checks.map((command) => terminal.run(`keymesh ${command} east-1:7101`)))
+async function restoreFromS3({ east, ledger, data }: Drill, lost: readonly string[]) {
+  const [s3, spare] = await Promise.all([
+    startSeaweedFs(east.sandbox).then((server) => {
+      onTestFinished(async () => void (await server.stop()))
+      return server
+    }),
+    startSite({ partitions: 16 })
+  ])
+  const environment = { ...s3.environment, ...ENVIRONMENT }
+  ledger.start(east.kv)
+  const writer = east.start(`backup --follow --json ${ARCHIVE}`, { environment })
+  const times = () => [...writer.output.matchAll(/"archived","time":"(.*?)"/g)]
+  const reach = (time: number) =>
+    writer.until(() => times().some(([, one = '']) => Date.parse(one) > time), COMMAND_MS_MAX)
+  await timed('back up to S3', () => reach(0))
+  await Promise.all([data.grow(east), ledger.awaitTransfers()])
+  await ledger.stop()
+  await reach(Date.now())
+  await Promise.all([writer.stop('SIGKILL'), east.cluster.kill(0)])
+  await timed('restore from S3', () => spare.start(`restore ${ARCHIVE}`, { environment }).exits())
+  await timed('check the restored cluster', () => data.check(spare))
+  expect(await ledger.audit(spare.kv)).toEqual(lost)
+}
+
+test('the books stay exact when a site is lost, used again, and restored from S3', {
+  timeout: 5 * COMMAND_MS_MAX
+}, async () => {
+  const drill = await timed('start', prepare)
+  await timed(`load ${RECORDS} records`, () => drill.data.grow(drill.east, RECORDS))
+  const lost = await loseSite(drill)
+  await returnToSite(drill, lost)
+  await restoreFromS3(drill, lost)
+  process.stdout.write(`${drill.ledger.acknowledged.size} transfers, ${lost.length} unsent\n`)
 })
