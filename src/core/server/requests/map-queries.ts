@@ -5,6 +5,7 @@ import { type ClusterView, encodeClusterView } from '../../../base/protocol/clus
 import { SETS_SINCE } from '../../../base/protocol/formats.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { mapFor } from '../../../base/protocol/map-downgrade.ts'
+import { STANDBY_SINCE } from '../../../base/protocol/seal.ts'
 import type { PeerId } from '../../../base/transport/transport.ts'
 import type { PeerLinks } from '../../cluster/links/peer-links.ts'
 import type { Versions } from '../../cluster/membership/versions.ts'
@@ -45,7 +46,13 @@ export function mapQueries(node: Node, publishMap: () => void): MapQueries {
     return map
   }
   return {
-    latestMap: (from) => encodeClusterMap(mapFor(node.versions.of(from) ?? 1, latestMap())),
+    latestMap: (from) => {
+      const map = latestMap()
+      // An older node that forwards this request would not downgrade the reply for its client.
+      const isDowngraded = isForwarded(from) && map.clusterVersion >= STANDBY_SINCE
+      const version = isDowngraded ? map.clusterVersion : node.versions.of(from)
+      return encodeClusterMap(mapFor(version ?? 1, map))
+    },
     view: (from, principal) => {
       const view = node.view()
       if (view === undefined) return undefined

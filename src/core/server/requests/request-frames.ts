@@ -3,7 +3,11 @@ import { ABORT_MESSAGES, type InputBudget } from '../../../base/platform/input-b
 import type { OutputBudget } from '../../../base/platform/output-budget.ts'
 import { policySince } from '../../../base/protocol/access/policy.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
-import { decodeClusterMap, decodeNodeRecord } from '../../../base/protocol/cluster-map.ts'
+import {
+  decodeClusterMap,
+  decodeNodeRecord,
+  encodeClusterMap
+} from '../../../base/protocol/cluster-map.ts'
 import { isOperatorChange } from '../../../base/protocol/cluster-operation.ts'
 import { decodeCommand, operationTypeOf } from '../../../base/protocol/command.ts'
 import {
@@ -15,6 +19,7 @@ import {
 } from '../../../base/protocol/formats.ts'
 import { decodeFrame, FRAME, type Frame } from '../../../base/protocol/frame.ts'
 import { type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import { mapFor } from '../../../base/protocol/map-downgrade.ts'
 import { isNodeOnly } from '../../../base/protocol/operations.ts'
 import {
   decodeCancel,
@@ -312,11 +317,12 @@ export class RequestFrames {
   }
 }
 
-/** Refuses instead of downgrading, because a backup or a change would drop the omitted fields. */
+/** A newer policy is refused, because a backup or a change would drop its omitted fields. */
 function readablePolicy(version: number, answer: Answer): Answer {
   if (answer.outcome !== 'ok' || !isOlderVersion(version)) return answer
-  const { policy } = decodeClusterMap(answer.body)
-  if (policy === undefined || policySince(policy) <= version) return answer
+  const map = decodeClusterMap(answer.body)
+  if (map.policy === undefined || policySince(map.policy) <= version)
+    return { ...answer, body: encodeClusterMap(mapFor(version, map)) }
   return rejected(
     'invalid_argument',
     `the cluster has issuers, rates or approved joins, which version ${version} cannot read; ` +
