@@ -5,7 +5,7 @@ import {
   changeCluster,
   type PlacementStatusOutcome
 } from '../../client/operations/cluster/cluster-admin.ts'
-import { toPromise } from '../../client/promises.ts'
+import { hasCode, toPromise } from '../../client/promises.ts'
 import {
   ALL_KEYS,
   type Cluster,
@@ -37,10 +37,25 @@ export async function beginStandby(
   const role = await readRole(target)
   checkPair(target, source, role)
   if (role.cursor !== undefined) return new Standby(target, role.cursor, role.revision, options)
-  if (!(await isEmpty(target))) {
-    const hasBegun = (await readRole(target)).cursor !== undefined
-    throw hasBegun ? new CursorMoved() : refusal(NOT_EMPTY)
+  try {
+    return await sealEmpty(target, role, source, options)
+  } catch (error) {
+    if (!hasCode(error, 'conflict')) throw error
+    // Another copier may have filled the target meanwhile, and it may even be promoted by now.
+    const { cursor, promotion } = await readRole(target)
+    throw cursor || (promotion && promotion.stamp !== role.promotion?.stamp)
+      ? new CursorMoved()
+      : error
   }
+}
+
+async function sealEmpty(
+  target: Cluster,
+  role: ClusterRole,
+  source: SourceInfo,
+  options: BeginOptions
+): Promise<Standby> {
+  if (!(await isEmpty(target))) throw refusal(NOT_EMPTY)
   const ownUsers = (await options.ownUsers?.()) ?? []
   const epoch = sealedEpochOf(role)
   await sealAll(target, epoch)

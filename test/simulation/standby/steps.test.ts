@@ -8,10 +8,13 @@ import type { NodeServer } from '../../../src/core/server/node.ts'
 import { beginStandby } from '../../../src/layers/standby/begin.ts'
 import { FIRST_GROUP, infoOf } from '../../../src/layers/standby/cluster.ts'
 import { promote } from '../../../src/layers/standby/promote.ts'
+import { CursorMoved } from '../../../src/layers/standby/standby.ts'
 import { deletionOf } from '../../../src/layers/standby/steps.ts'
+import { fullMapOf } from '../../../src/layers/standby/users.ts'
 import { verify } from '../../../src/layers/standby/verify.ts'
 import { toArray } from '../../support/files/workload.ts'
 import { awaitResult } from '../../support/simulation/cluster.ts'
+import { FULL_HISTORY } from '../faults/history.ts'
 import { keysApart, numbered } from '../redis/connection.ts'
 import { dropHistory, ELEMENTS, putsOf, startPair } from './fixture.ts'
 import { ORDERED } from './moments.ts'
@@ -160,4 +163,27 @@ test('verify finds missing, extra and different keys, and a different page', asy
     'extra',
     'different'
   ])
+})
+
+test('a copier that reaches only one node sees the settings of the history', async () => {
+  const { east, run } = await startPair('forwarded', {}, { nodes: 2 })
+  for (const [i, { name }] of east.cluster.nodes.entries()) {
+    east.cluster.network.setFirewall(`operator${i + 2}`, [name])
+    expect((await run(fullMapOf(east.connect()))).settings).toMatchObject(FULL_HISTORY)
+  }
+})
+
+test('a slow copier notices that the standby was filled and promoted meanwhile', async () => {
+  const { source, target, copy, run } = await startPair('overtaken')
+  const [asked, answer] = [Promise.withResolvers<void>(), Promise.withResolvers<string[]>()]
+  const ownUsers = () => {
+    asked.resolve()
+    return answer.promise
+  }
+  const slow = beginStandby(target, infoOf(source), { ownUsers })
+  await run(asked.promise)
+  await copy()
+  await run(promote(target))
+  answer.resolve([])
+  await expect(run(slow)).rejects.toBeInstanceOf(CursorMoved)
 })
