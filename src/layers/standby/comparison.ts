@@ -2,7 +2,7 @@ import { equalBytes } from '../../base/protocol/bytes.ts'
 import type { PageChange } from '../../base/protocol/redis/pages.ts'
 import { type Batches, itemsOf, mapBatches, mergeByKey } from '../backup/merge.ts'
 import { hasSameContent } from '../backup/moments/key-differences.ts'
-import type { MomentData, StoredKey } from './moment-data.ts'
+import type { HashRange, MomentData, StoredKey } from './moment-data.ts'
 
 /** A key as the source has it, as the standby has it, or both. */
 export interface ComparedKey {
@@ -12,13 +12,35 @@ export interface ComparedKey {
   differs?: boolean
 }
 
-/** Yields all keys of both moments in order. A batch may be empty, to show that it is at work. */
+/** A scan holds at least one value of each of its partitions, and each may have 1 MiB. */
+const SCANNED_PARTITIONS_MAX = 32
+
+/**
+ * Yields all keys of both moments, one range of hashes after the other. A batch may be empty, to
+ * show that it is at work.
+ */
 export async function* compare(source: MomentData, target: MomentData): Batches<ComparedKey> {
+  const scanned = Math.max(scannedPartitions(source), scannedPartitions(target))
+  const needed = 2 ** Math.ceil(Math.log2(Math.max(1, scanned / SCANNED_PARTITIONS_MAX)))
+  const partitions = Math.min(needed, source.partitions, target.partitions)
+  for (let partition = 0; partition < partitions; partition++)
+    yield* compareRange(source, target, { partition, partitions })
+}
+
+/** How many partitions may contribute a value to a scan. */
+const scannedPartitions = ({ selection, partitions, total }: MomentData): number =>
+  Math.min(total, selection?.groups.length ?? partitions)
+
+async function* compareRange(
+  source: MomentData,
+  target: MomentData,
+  range: HashRange
+): Batches<ComparedKey> {
   const pairs = mergeByKey(
-    mapBatches(source.keys(), (all) =>
+    mapBatches(source.keys(range), (all) =>
       all.map((wanted): ComparedKey => ({ key: wanted.key, wanted }))
     ),
-    mapBatches(target.keys(), (all) =>
+    mapBatches(target.keys(range), (all) =>
       all.map((stored): ComparedKey => ({ key: stored.key, stored }))
     ),
     (pair, { stored }) => {

@@ -1,12 +1,15 @@
 import type { Cut } from '../../base/protocol/backup/query.ts'
 import type { Content } from '../../base/protocol/backup/records.ts'
 import { type GroupId, partitionOfGroup } from '../../base/protocol/ids.ts'
+import { TIMEOUT_MS_MAX, transferMsMax, VALUE_BYTES_MAX } from '../../base/protocol/limits.ts'
+import { partitionOf } from '../../base/protocol/partitioning.ts'
 import type { PageChange } from '../../base/protocol/redis/pages.ts'
 import { spanOfPrefix } from '../../base/protocol/scan.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
 import { CURSOR_KEY, isCursorKey, type StandbyCursor } from '../../base/protocol/standby.ts'
 import { authenticCursor } from '../../client/operations/cluster/read-seal.ts'
-import { ClusterCut, type CutOutcome } from '../../client/operations/moments/cut.ts'
+import { allGroups } from '../../client/operations/moments/call-all.ts'
+import { ClusterCut, type CutOutcome, type Moment } from '../../client/operations/moments/cut.ts'
 import { type EntriesOutcome, MomentReader } from '../../client/operations/moments/moment-reader.ts'
 import { toPromise } from '../../client/promises.ts'
 import { groupOf } from '../../client/routing/transaction-plan.ts'
@@ -37,8 +40,16 @@ export interface KeySelection {
   readonly keys: readonly SelectedKey[]
 }
 
+/** The keys that one partition would have in a cluster with that many partitions. */
+export interface HashRange {
+  readonly partition: number
+  readonly partitions: number
+}
+
 /** What is copied of a cluster at one moment. */
 export interface MomentData {
+  /** A HashRange must not have more. */
+  readonly partitions: number
   /** Set if only these keys are read. */
   readonly selection?: KeySelection
   /** No key has a higher revision. */
@@ -46,7 +57,7 @@ export interface MomentData {
   /** About how many keys there are. */
   readonly total: number
   /** In key order. Includes expired keys, because a renewal may follow, which brings no pages. */
-  keys(): Batches<StoredKey>
+  keys(range?: HashRange): Batches<StoredKey>
   pages(owner: StoredKey): Batches<PageChange>
 }
 
@@ -57,6 +68,10 @@ export interface ClusterData extends MomentData {
   /** Ends the moment early. Until then, the cluster saves each row before it changes. */
   release(): Promise<unknown>
 }
+
+const ALL_HASHES: HashRange = { partition: 0, partitions: 1 }
+/** The replies that share a link: four, each with a page of small values and a large one. */
+const IN_FLIGHT_BYTES = 5 * VALUE_BYTES_MAX
 
 /** Without a stamp, it reads the present. */
 export async function withData<T>(
@@ -74,12 +89,18 @@ export async function withData<T>(
       stamp
     })
     const cuts = moment.cuts.map((cut) => ({ ...cut, time: 0 }))
-    const reader = new MomentReader(context, { ...moment, cuts }, { timeoutMs, knownUpTo: [] })
+    const reader = readerOf(cluster, { ...moment, cuts })
     const [record] = await entriesOf(cluster, reader, [CURSOR_KEY])
+    const partitions = cuts.length
+    const keysOf =
+      (selection: KeySelection) =>
+      (range = ALL_HASHES) =>
+        withoutCursor(selectedKeys(cluster, reader, within(range, selection, partitions)))
     const all: MomentData = {
+      partitions,
       counter: Math.max(...cuts.map(({ position }) => position)),
       total: cuts.reduce((sum, { keys }) => sum + keys, record ? -1 : 0),
-      keys: () => withoutCursor(batchesOf(reader.keys(), signal)),
+      keys: keysOf({ groups: allGroups(partitions), keys: [] }),
       pages: (owner) => pageChanges(reader, owner, signal)
     }
     const sizeOf = (group: GroupId): number => (cuts[partitionOfGroup(group)] as Cut).keys
@@ -87,10 +108,30 @@ export async function withData<T>(
       ...all,
       selection,
       total: selection.groups.reduce((sum, group) => sum + sizeOf(group), selection.keys.length),
-      keys: () => withoutCursor(selectedKeys(cluster, reader, selection))
+      keys: keysOf(selection)
     })
     return await work({ ...all, select, release, cursor: await authenticCursor(cluster, record) })
   })
+}
+
+/** A read that times out ends the whole comparison, which on a thin link would never succeed. */
+function readerOf(cluster: Cluster, moment: Moment): MomentReader {
+  const timeoutMs = Math.min(TIMEOUT_MS_MAX, cluster.timeoutMs + transferMsMax(IN_FLIGHT_BYTES))
+  return new MomentReader(cluster.context, moment, { timeoutMs, knownUpTo: [] })
+}
+
+function within(
+  range: HashRange,
+  { groups, keys }: KeySelection,
+  partitions: number
+): KeySelection {
+  const width = partitions / range.partitions
+  return {
+    groups: groups.filter(
+      (group) => Math.floor(partitionOfGroup(group) / width) === range.partition
+    ),
+    keys: keys.filter(({ key }) => partitionOf(key, range.partitions) === range.partition)
+  }
 }
 
 const withoutCursor = (keys: Batches<StoredKey>): Batches<StoredKey> =>
@@ -148,7 +189,7 @@ export async function* withAllPages(
     const { moment } = await toPromise<CutOutcome>(signal, (done) => cut.take(done))
     // A reader wants a cut for each partition, but pages depend on none.
     const cuts = Array.from({ length: partitions }, () => moment.cuts[0] as Cut)
-    const reader = new MomentReader(context, { ...moment, cuts }, { timeoutMs, knownUpTo: [] })
+    const reader = readerOf(cluster, { ...moment, cuts })
     for (const write of writes)
       yield* withPages(write, pageChanges(reader, { ...write.content, key: write.key }, signal))
   } finally {
@@ -174,5 +215,5 @@ export function shiftedData(
   shiftHead: ShiftHead | undefined
 ): MomentData {
   const shift = (all: readonly StoredKey[]) => all.map((one) => shifted(one, byMs, shiftHead))
-  return { ...data, keys: () => mapBatches(data.keys(), shift) }
+  return { ...data, keys: (range) => mapBatches(data.keys(range), shift) }
 }
