@@ -3,12 +3,13 @@ import { once } from 'node:events'
 import { type IncomingHttpHeaders, type IncomingMessage, request as sendHttp } from 'node:http'
 import { request as sendHttps } from 'node:https'
 import { setTimeout as delay } from 'node:timers/promises'
-import { errorMessage } from '../../../base/platform/errors.ts'
+import { errorCode, errorMessage } from '../../../base/platform/errors.ts'
 import { systemRandom } from '../../../base/platform/system.ts'
 import { errorOf, failure, type KeyMeshError } from '../../../base/protocol/errors.ts'
 import { backOff } from '../../../client/routing/retry.ts'
 import { uriEncode } from '../../../interfaces/s3/request.ts'
 import { authorizationOf } from '../../../interfaces/s3/signature.ts'
+import { BATCH_MS } from '../../../layers/archive/step-batches.ts'
 import { type AwsCredentials, credentialsOf } from './aws-credentials.ts'
 import type { Environment } from './aws-profile.ts'
 import { endpointOf, type S3Endpoint } from './s3-endpoint.ts'
@@ -36,7 +37,7 @@ export interface S3Reply {
 
 const SILENCE_MS_MAX = 30_000
 const REPLY_BYTES_MAX = 8 * 1024 * 1024
-const RETRY = { firstMs: 100, maxMs: 5_000, jitter: 'equal' } as const
+const RETRY = { firstMs: 100, maxMs: BATCH_MS, jitter: 'equal' } as const
 /** An error with the status 200 has interrupted the completion of an upload. */
 const TEMPORARY_STATUSES = [200, 408, 409, 429, 500, 502, 503, 504, 507]
 const TEMPORARY_CODES = ['RequestTimeout', 'NoSuchUpload', 'BadDigest', 'IncompleteBody']
@@ -60,7 +61,7 @@ export class S3Client {
   async send(call: S3Call): Promise<S3Reply> {
     const { signal, expects } = call
     for (let attempt = 0; ; attempt++) {
-      const reply = await this.#exchange(call, await this.#credentials()).catch(errorMessage)
+      const reply = await this.#exchange(call, await this.#credentials()).catch(describeLoss)
       signal?.throwIfAborted()
       const isLost = typeof reply === 'string'
       if (!isLost && (reply.code === undefined || expects?.includes(reply.code))) return reply
@@ -118,6 +119,11 @@ export class S3Client {
     request.on('error', (error) => response.destroy(error))
     return await readReply(response, method)
   }
+}
+
+function describeLoss(error: unknown): string {
+  const isUntrusted = /SELF_SIGNED|^UNABLE_TO_(GET_ISSUER|VERIFY)/.test(errorCode(error))
+  return errorMessage(error) + (isUntrusted ? '; name the file of its CA in AWS_CA_BUNDLE' : '')
 }
 
 async function readReply(response: IncomingMessage, method: S3Call['method']): Promise<S3Reply> {

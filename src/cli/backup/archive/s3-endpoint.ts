@@ -1,7 +1,6 @@
-import { readFileSync } from 'node:fs'
 import { errorMessage } from '../../../base/platform/errors.ts'
 import { InvalidOptions } from '../../../node/options.ts'
-import { type Environment, readProfile } from './aws-profile.ts'
+import { type Environment, expandHome, readAwsFile, readProfile } from './aws-profile.ts'
 
 export interface S3Endpoint {
   /** The URL of the bucket. */
@@ -38,14 +37,17 @@ export function endpointOf(bucket: string, environment: Environment): S3Endpoint
     settings.get('endpoint_url')
   const custom = isOn('ignore_configured_endpoint_urls') ? undefined : configured
   const url = custom === undefined ? awsUrl(region, variant) : customUrl(custom, variant)
-  const style = settings.get('s3.addressing_style')
+  const style = settings.get('s3.addressing_style') ?? 'auto'
+  if (!['auto', 'path', 'virtual'].includes(style))
+    throw new InvalidOptions('addressing_style must be auto, path or virtual')
   // The certificate of AWS does not cover a bucket name with a dot.
   const fitsHost = custom === undefined && /^[a-z\d-]+$/.test(bucket)
   const host = `${bucket}.${url.hostname}`
   // A URL ignores this assignment if it has an IP address.
   if (style === 'virtual' || (style !== 'path' && fitsHost)) url.hostname = host
   if (url.hostname !== host.toLowerCase()) url.pathname = url.pathname.replace(/\/?$/, `/${bucket}`)
-  return { url, region, ca: readBundle(get('ca_bundle')), attemptsMax }
+  const bundle = get('ca_bundle')
+  return { url, region, ca: bundle && readBundle(expandHome(bundle, environment)), attemptsMax }
 }
 
 function awsUrl(region: string, { isFips, isDualStack }: Variant): URL {
@@ -75,9 +77,11 @@ function parseBoolean(setting: string, value = 'false'): boolean {
 
 const namesOf = (setting: string): string => `AWS_${setting.toUpperCase()} or ${setting}`
 
-function readBundle(path: string | undefined): string | undefined {
+function readBundle(path: string): string {
   try {
-    return path && readFileSync(path, 'utf8')
+    const text = readAwsFile(path)
+    if (text.includes('CERTIFICATE-----')) return text
+    throw new Error(`${path} has no certificate in PEM format`)
   } catch (cause) {
     throw new InvalidOptions(`cannot read the AWS CA bundle: ${errorMessage(cause)}`, { cause })
   }

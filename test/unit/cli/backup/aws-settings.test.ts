@@ -18,6 +18,8 @@ endpoint_url = http://all.test
 [services own]
 s3 =
   endpoint_url = http://s3.test:9000
+[bare]
+endpoint_url = http://bare.test
 [profile role];a third
 role_arn = arn
 [profile process]
@@ -60,7 +62,9 @@ test.each([
   [{ ...FIPS, AWS_PROFILE: 'local' }, 'use_fips_endpoint cannot be combined'],
   [{ ...DUAL_STACK, AWS_PROFILE: 'local' }, 'use_dualstack_endpoint cannot be combined'],
   [{ ...FIPS, AWS_REGION: 'cn-north-1' }, 'has no FIPS endpoint'],
-  [{ AWS_USE_FIPS_ENDPOINT: '1' }, 'must be true or false']
+  [{ AWS_USE_FIPS_ENDPOINT: '1' }, 'must be true or false'],
+  [{ AWS_CA_BUNDLE: '~/.aws/config' }, 'config has no certificate in PEM format'],
+  [{ AWS_PROFILE: 'bare' }, 'must be [profile bare]']
 ])('%j selects no endpoint', (settings, message) => {
   expect(() => endpointOf('b', { HOME, ...settings })).toThrow(message)
 })
@@ -86,4 +90,18 @@ test.each([
   [{ AWS_ACCESS_KEY_ID: 'x' }, 'the environment gives no AWS_SECRET_ACCESS_KEY']
 ])('%j is refused', async (settings, message) => {
   await expect(credentialsOf({ HOME, ...settings })()).rejects.toThrow(message)
+})
+
+const PLAIN = '# keys\n[default]\naws_access_key_id = a\naws_secret_access_key = b\n'
+
+test.each([
+  ['a byte order mark', `\uFEFF${PLAIN}`],
+  ['UTF-16', Buffer.from(`\uFEFF${PLAIN}`, 'utf16le')],
+  ['Latin-1', Buffer.from(`# clé\n${PLAIN}`, 'latin1')],
+  ['carriage returns', PLAIN.replaceAll('\n', '\r')],
+  ['quotes', PLAIN.replace(/= (.)/g, '= "$1"')]
+])('a file with %s has the same keys', async (name, contents) => {
+  writeFileSync(join(HOME, name), contents)
+  const load = credentialsOf({ HOME, AWS_SHARED_CREDENTIALS_FILE: `~/${name}` })
+  expect(await load()).toEqual({ keyId: 'a', secret: 'b' })
 })
