@@ -48,22 +48,25 @@ export class S3Store implements ArchiveStore {
   async create(path: string, produce: Produce): Promise<boolean> {
     const key = this.#prefix + path
     let upload: Upload | undefined
-    let [pending, size]: [Uint8Array[], number] = [[], 0]
+    // All parts share a buffer, because the garbage collector would let many of them pile up.
+    let [part, size] = [Buffer.allocUnsafe(PART_BYTES), 0]
     let isComplete = false
-    const partBytes = () => PART_BYTES << Math.floor((upload?.parts.length ?? 0) / PARTS_PER_SIZE)
     try {
       await produce(async (bytes) => {
-        pending.push(bytes)
-        size += bytes.length
-        for (let length = partBytes(); size > length; length = partBytes()) {
-          const all = Buffer.concat(pending)
-          pending = [Buffer.from(all.subarray(length))]
-          size -= length
-          upload ??= await this.#begin(key)
-          await this.#addPart(upload, all.subarray(0, length))
+        for (let at = 0; at < bytes.length; ) {
+          if (size === part.length) {
+            upload ??= await this.#begin(key)
+            await this.#addPart(upload, part)
+            if (upload.parts.length % PARTS_PER_SIZE === 0) part = Buffer.allocUnsafe(2 * size)
+            size = 0
+          }
+          const piece = bytes.subarray(at, at + part.length - size)
+          part.set(piece, size)
+          at += piece.length
+          size += piece.length
         }
       })
-      const body = Buffer.concat(pending)
+      const body = part.subarray(0, size)
       if (upload === undefined)
         return (await this.#send({ method: 'PUT', key, body, ...IF_ABSENT })).code === undefined
       await this.#addPart(upload, body)
