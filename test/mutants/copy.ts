@@ -76,5 +76,25 @@ export const COPY_MUTANTS: readonly Mutant[] = [
     edits: [
       { file: 'src/layers/copy/updates.ts', from: 'return isCounter ?', to: 'return false ?' }
     ]
+  },
+  {
+    id: 'M7150',
+    detectedBy: COPY,
+    description: 'a running copy continues on old disks whose revisions have caught up',
+    edits: [{ file: 'src/layers/copy/copier.ts', from: 'checked < interruptions', to: 'false' }]
+  },
+  {
+    id: 'M7151',
+    detectedBy: COPY,
+    description: 'a copy accepts a source whose revisions have fallen',
+    edits: [
+      { file: 'src/layers/copy/copier.ts', from: 'revisions < this.#seen.revisions', to: 'false' }
+    ]
+  },
+  {
+    id: 'M7152',
+    detectedBy: COPY,
+    description: 'the cursor of an idle copy does not advance',
+    edits: [{ file: 'src/layers/copy/copier.ts', from: '() => this.#clock.now', to: '() => 0' }]
   }
 ]

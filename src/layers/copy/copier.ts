@@ -4,6 +4,7 @@ import type { HistoryRange } from '../../base/protocol/history-range.ts'
 import type { ClusterId } from '../../base/protocol/ids.ts'
 import { ORIGINS_SINCE } from '../../base/protocol/origin.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
+import { DEAD_LINK_MS, QUICK_RETRY_MS } from '../../base/protocol/timing.ts'
 import type { Runtime } from '../../client/api.ts'
 import { type MomentOutcome, resolveMoment } from '../../client/operations/moments/history-range.ts'
 import { formatMomentCursor } from '../../client/operations/moments/moment-cursor.ts'
@@ -12,10 +13,11 @@ import { hasCode, isTemporary, toPromise } from '../../client/promises.ts'
 import { toBytes } from '../../client/redis/byte-string.ts'
 import { type BackOffPolicy, backOff } from '../../client/routing/retry.ts'
 import type { CopyOptions } from './api.ts'
-import { isComplete, type Position } from './cursor.ts'
+import { isComplete, type Position, type Seen } from './cursor.ts'
 import { differencesOf } from './differences.ts'
 import type { Endpoint } from './endpoint.ts'
 import { overlaps } from './prefixes.ts'
+import { lacksChange, revisionsOf } from './rollback.ts'
 import { type Step, stepsOf } from './steps.ts'
 import { Target } from './target.ts'
 import { fitsTransaction, fold, piecesOf, type Update, writesOf } from './updates.ts'
@@ -24,9 +26,11 @@ interface CopierOptions extends Required<Pick<CopyOptions, 'keep' | 'once' | 'on
   readonly runtime: Runtime
 }
 
-const BACK_OFF: BackOffPolicy = { firstMs: 200, maxMs: 5_000, jitter: 'full' }
+const BACK_OFF: BackOffPolicy = { firstMs: QUICK_RETRY_MS, maxMs: DEAD_LINK_MS, jitter: 'full' }
 /** How often the source's time is read, and a cursor is saved although no key has changed. */
 const REFRESH_MS = 60_000
+const ROLLED_BACK =
+  'is newer than the source, whose data directories must have been replaced by older copies'
 
 /**
  * Writes each step of the source's feed as one transaction of the target.
@@ -44,8 +48,9 @@ export class Copier {
   /** It is ahead of the saved position only by steps without writes. */
   #position!: Position
   #saved: { readonly position: Position | undefined; readonly at: number } | undefined
-  /** The source's cluster time at the monotonic time `at`. */
-  #clock = { time: 0, at: 0 }
+  /** The source's cluster time and stamp at the monotonic time `at`. */
+  #clock = { time: 0, now: 0, at: 0 }
+  #seen: Seen = { revisions: 0 }
   /** With `once`, the stamp to reach. */
   #goal: Stamp | undefined
   #changes = 0
@@ -82,9 +87,10 @@ export class Copier {
   }
 
   async #attempt(): Promise<void> {
-    const position = await this.#target.readPosition()
+    const { position, seen = { revisions: 0 } } = (await this.#target.readCursor()) ?? {}
+    this.#seen = seen
     this.#saved = { position, at: this.#options.runtime.monotonic() }
-    const range = await this.#readRange()
+    const range = await this.#checkNoRollback()
     if (this.#options.once) this.#goal ??= range.now
     this.#position = position ?? this.#startOver(range)
     do {
@@ -101,10 +107,7 @@ export class Copier {
   async #advance(): Promise<void> {
     const { stamp, scan, completeAt } = this.#position
     const upTo = scan?.at ?? (stamp < completeAt ? completeAt : this.#goal)
-    for await (const step of stepsOf(this.#from, stamp, upTo && Math.max(stamp, upTo))) {
-      if (step.waitingFor.length === 0 || step.updates.length > 0) await this.#apply(step)
-      else this.#reportStall(step)
-    }
+    await this.#follow(stamp, upTo && Math.max(stamp, upTo))
     if (scan === undefined) return
     const range = { start: toBytes(scan.start), keep: this.#options.keep }
     for await (const { updates, next } of differencesOf(this.#from, this.#to, range))
@@ -112,7 +115,24 @@ export class Copier {
     await this.#write([], { scan: undefined, completeAt: (await this.#readRange()).now })
   }
 
-  async #apply({ stamp, updates: all }: Step): Promise<void> {
+  async #follow(since: Stamp, upTo: Stamp | undefined): Promise<void> {
+    let [interruptions, checked] = [0, 0]
+    const hooks = { hurriesTo: () => this.#clock.now, onInterrupted: () => interruptions++ }
+    for await (const step of stepsOf(this.#from, { since, upTo, ...hooks })) {
+      if (step.waitingFor.length > 0 && step.updates.length === 0) {
+        this.#reportStall(step)
+        continue
+      }
+      if (checked < interruptions) {
+        checked = interruptions
+        await this.#checkNoRollback()
+      }
+      await this.#apply(step)
+    }
+  }
+
+  async #apply({ stamp, updates: all, lastChange }: Step): Promise<void> {
+    if (lastChange !== undefined) this.#seen = { ...this.#seen, change: lastChange }
     let { written } = this.#position
     if (all.length === 0) return await this.#write([], { stamp })
     const updates = all.slice(written)
@@ -154,11 +174,13 @@ export class Copier {
     const { keep, runtime } = this.#options
     const position = { ...this.#position, ...advance }
     const folded = fold(updates, keep)
+    const time = await this.#sourceTime()
     if (folded.length > 0 || this.#mustSave(position)) {
-      const rules = { prefix: this.#to.prefix, keep, time: await this.#sourceTime() }
+      const rules = { prefix: this.#to.prefix, keep, time }
       const writes = folded.flatMap((update) => writesOf(update, rules))
       this.#checkSource()
-      await this.#target.commit(writes, position)
+      const date = dateOfStamp(this.#from.map, position.stamp)
+      await this.#target.commit(writes, { position, seen: this.#seen }, date)
       this.#saved = { position, at: runtime.monotonic() }
       this.#changes += folded.length
       this.#failures = 0
@@ -189,7 +211,18 @@ export class Copier {
     const { range } = await toPromise<MomentOutcome>(signal, (done) =>
       resolveMoment(context, { map, timeoutMs }, done)
     ).catch(rethrow)
-    this.#clock = { time: range.time, at: this.#options.runtime.monotonic() }
+    this.#clock = { time: range.time, now: range.now, at: this.#options.runtime.monotonic() }
+    const revisions = await revisionsOf(this.#from)
+    if (revisions < this.#seen.revisions) await this.#target.refuse(ROLLED_BACK)
+    this.#seen = { ...this.#seen, revisions }
+    return range
+  }
+
+  /** New writes can make up for the revisions that `#readRange` compares. */
+  async #checkNoRollback(): Promise<HistoryRange> {
+    const range = await this.#readRange()
+    if (await lacksChange(this.#from, this.#seen, (step) => this.#reportStall(step)))
+      await this.#target.refuse(ROLLED_BACK)
     return range
   }
 

@@ -1,5 +1,5 @@
 import { utf8 } from '../../base/protocol/bytes.ts'
-import type { ClusterId } from '../../base/protocol/ids.ts'
+import type { ClusterId, GroupId } from '../../base/protocol/ids.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
 
 const FORMAT = 1
@@ -23,28 +23,41 @@ export interface Position {
   readonly scan?: { readonly at: Stamp; readonly start: string } | undefined
 }
 
+/** What the copier has seen of the source. One on older copies of its disks lacks some of it. */
+export interface Seen {
+  /** The sum of the revision counters of the prefix's partitions. */
+  readonly revisions: number
+  /** The last change that the feed has delivered. */
+  readonly change?: { readonly stamp: Stamp; readonly group: GroupId } | undefined
+}
+
 export interface Cursor {
   readonly source: CopyIdentity
   readonly position: Position
+  readonly seen: Seen
 }
 
 /** Whether the target shows the source at `stamp`. */
 export const isComplete = ({ stamp, completeAt, scan }: Position): boolean =>
   scan === undefined && stamp >= completeAt
 
-/** `complete` is for the target's readers. */
-export const encodeCursor = (cursor: Cursor): Uint8Array =>
-  utf8(JSON.stringify({ format: FORMAT, complete: isComplete(cursor.position), ...cursor }))
+/** `complete` and `time`, the date of the position, are for the target's readers. */
+export function encodeCursor(cursor: Cursor, time: number): Uint8Array {
+  const complete = isComplete(cursor.position)
+  return utf8(JSON.stringify({ format: FORMAT, complete, time: complete ? time : 0, ...cursor }))
+}
 
 /** Returns undefined for any other value. */
 export function decodeCursor(value: Uint8Array): Cursor | undefined {
-  const { format, source, position } = Object(parseJson(value))
+  const { format, source, position, seen } = Object(parseJson(value))
   const { stamp, written, completeAt, scan = { at: 0, start: '' } } = Object(position)
+  const { revisions, change = { stamp: 0, group: 0 } } = Object(seen)
+  const numbers = [stamp, written, completeAt, scan?.at, revisions, change?.stamp, change?.group]
   const isValid =
     format === FORMAT &&
-    [stamp, written, completeAt, scan?.at].every((n) => Number.isSafeInteger(n) && n >= 0) &&
+    numbers.every((n) => Number.isSafeInteger(n) && n >= 0) &&
     [source?.cluster, source?.prefix, scan.start].every((text) => typeof text === 'string')
-  return isValid ? { source, position } : undefined
+  return isValid ? { source, position, seen } : undefined
 }
 
 function parseJson(value: Uint8Array): unknown {

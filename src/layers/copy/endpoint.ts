@@ -1,8 +1,9 @@
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import { type Code, errorOf, type Failure, KeyMeshError } from '../../base/protocol/errors.ts'
+import type { GroupId } from '../../base/protocol/ids.ts'
 import { TIMEOUT_MS_MAX } from '../../base/protocol/limits.ts'
 import type { ReadRecord } from '../../base/protocol/read.ts'
-import { prefixedSpan, type ScanEntry } from '../../base/protocol/scan.ts'
+import { prefixedSpan, type ScanEntry, spanOfPrefix } from '../../base/protocol/scan.ts'
 import { groupsOf } from '../../client/arguments.ts'
 import type { ClientInternals } from '../../client/internals.ts'
 import type { CallContext } from '../../client/operations/call-context.ts'
@@ -50,6 +51,12 @@ export class Endpoint {
 
   get map(): ClusterMap {
     return clusterMapOf(this.context)
+  }
+
+  /** Those that can have keys with the prefix. */
+  get groups(): readonly GroupId[] {
+    const { prefix } = this
+    return groupsOf({ span: spanOfPrefix(prefix), prefix }, this.map.settings.partitions)
   }
 
   timeoutFor(bytes: number): { readonly timeoutMs: number } {

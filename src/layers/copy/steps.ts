@@ -1,9 +1,16 @@
+import { type Failure, failure } from '../../base/protocol/errors.ts'
+import { type GroupId, groupOfPartition } from '../../base/protocol/ids.ts'
+import { partitionOf } from '../../base/protocol/partitioning.ts'
 import { spanOfPrefix } from '../../base/protocol/scan.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
 import type { WatchedChange } from '../../base/protocol/watch.ts'
-import { groupsOf } from '../../client/arguments.ts'
-import { ChangeFeed, type FeedSpec } from '../../client/operations/changes/change-feed.ts'
+import {
+  ChangeFeed,
+  type FeedItem,
+  type FeedSpec
+} from '../../client/operations/changes/change-feed.ts'
 import { formatMomentCursor } from '../../client/operations/moments/moment-cursor.ts'
+import type { Seen } from './cursor.ts'
 import type { Endpoint } from './endpoint.ts'
 import { fitsStep, type Update } from './updates.ts'
 
@@ -13,22 +20,37 @@ export interface Step {
   readonly updates: readonly Update[]
   /** The partitions that hold up the feed. */
   readonly waitingFor: readonly number[]
+  readonly lastChange: Seen['change']
 }
+
+interface StepQuery {
+  readonly since: Stamp
+  readonly upTo?: Stamp | undefined
+  readonly groups?: readonly GroupId[]
+  /** Returns a stamp that the steps reach even if nothing changes. */
+  readonly hurriesTo?: () => Stamp
+  /** A poll has failed or lost its link, and is repeated. */
+  readonly onInterrupted?: () => void
+}
+
+const LOST_POSITION = failure('unavailable', 'the feed has lost its position')
 
 /**
  * Reads the feed, and joins the batches that arrived while the consumer was busy. No write can get
  * a stamp up to that of a step that has been yielded, and there is at least one step.
  */
-export async function* stepsOf(source: Endpoint, since: Stamp, upTo?: Stamp): AsyncGenerator<Step> {
+export async function* stepsOf(source: Endpoint, query: StepQuery): AsyncGenerator<Step> {
   const { context, prefix, signal } = source
+  let lastChange: Step['lastChange']
   let wake = (): void => {}
   const onEvent = (): void => wake()
-  const feed = new ChangeFeed(context, specOf(source, since, upTo), onEvent)
+  const feed = new ChangeFeed(context, specOf(source, query), onEvent)
   signal.addEventListener('abort', onEvent)
   try {
     feed.start()
     for (let step: Step | undefined; ; ) {
       signal.throwIfAborted()
+      if (query.hurriesTo) feed.reaches(query.hurriesTo())
       const item = feed.take()
       if (item !== undefined) {
         const updates = item.changes.map((change) => updateOf(change, prefix))
@@ -36,11 +58,12 @@ export async function* stepsOf(source: Endpoint, since: Stamp, upTo?: Stamp): As
         const fits = fitsStep(joined)
         if (step !== undefined && !fits) yield step
         const waitingFor = item.type === 'progress' ? item.waitingFor : []
-        step = { stamp: item.stamp, updates: fits ? joined : updates, waitingFor }
+        lastChange = placeOf(source, item) ?? lastChange
+        step = { stamp: item.stamp, updates: fits ? joined : updates, waitingFor, lastChange }
       } else if (step !== undefined) {
         yield step
         step = undefined
-      } else if (feed.failure !== undefined) throw source.errorOf(feed.failure)
+      } else if (feed.failure !== undefined) throw source.errorOf(failureOf(feed, feed.failure))
       else if (feed.isComplete) return
       else {
         await new Promise<void>((resolve) => {
@@ -54,16 +77,30 @@ export async function* stepsOf(source: Endpoint, since: Stamp, upTo?: Stamp): As
   }
 }
 
-function specOf({ prefix, map, timeoutMs }: Endpoint, since: Stamp, upTo?: Stamp): FeedSpec {
-  const span = spanOfPrefix(prefix)
+/** If the source refuses a feed that it has served, a new attempt finds the cause. */
+const failureOf = ({ restarts }: ChangeFeed, failed: Failure): Failure =>
+  restarts.hasStarted && failed.code === 'invalid_argument' ? LOST_POSITION : failed
+
+function placeOf({ map }: Endpoint, { changes, stamp }: FeedItem): Step['lastChange'] {
+  const last = changes.at(-1)
+  return last && { stamp, group: groupOfPartition(partitionOf(last.key, map.settings.partitions)) }
+}
+
+function specOf({ prefix, map, groups, timeoutMs }: Endpoint, query: StepQuery): FeedSpec {
+  const { since, upTo } = query
   return {
-    span,
-    groupsOf: (partitions) => groupsOf({ span, prefix }, partitions),
+    span: spanOfPrefix(prefix),
+    groupsOf: () => query.groups ?? groups,
     from: formatMomentCursor(map, since),
     until: upTo === undefined ? undefined : formatMomentCursor(map, upTo),
     previous: false,
     details: true,
-    timeoutMs
+    timeoutMs,
+    sendPoll: (poll, send, done) =>
+      send({ ...poll, onRepeated: query.onInterrupted }, (outcome) => {
+        if (!outcome.ok) query.onInterrupted?.()
+        done(outcome)
+      })
   }
 }
 

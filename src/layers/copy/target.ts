@@ -7,7 +7,7 @@ import { TransactionRetries } from '../../client/operations/transactions/transac
 import { keyModesOf } from '../../client/operations/transactions/transaction-steps.ts'
 import { hasCode, toPromise } from '../../client/promises.ts'
 import { toBytes } from '../../client/redis/byte-string.ts'
-import { type CopyIdentity, decodeCursor, encodeCursor, type Position } from './cursor.ts'
+import { type CopyIdentity, type Cursor, decodeCursor, encodeCursor } from './cursor.ts'
 import type { Endpoint } from './endpoint.ts'
 import { cursorKeyOf, quote } from './prefixes.ts'
 import { bytesOf } from './updates.ts'
@@ -37,7 +37,7 @@ export class Target {
   }
 
   /** Returns undefined if nothing has been copied yet. */
-  async readPosition(): Promise<Position | undefined> {
+  async readCursor(): Promise<Cursor | undefined> {
     const [record] = await this.#endpoint.read([this.#key])
     this.#revision = record?.revision ?? 0
     if (record === undefined) return void (await this.#checkUnused())
@@ -52,13 +52,17 @@ export class Target {
       throw this.#refusal(`is a copy of another prefix, ${quote(toBytes(prefix))}`)
     if (keep !== this.#source.keep)
       throw this.#refusal(`was copied ${keep ? 'with' : 'without'} the option "keep"`)
-    return cursor.position
+    return cursor
   }
 
-  async commit(writes: readonly DataOperation[], position: Position): Promise<void> {
+  async commit(
+    writes: readonly DataOperation[],
+    cursor: Omit<Cursor, 'source'>,
+    time: number
+  ): Promise<void> {
     if (!this.hasCursor) await this.#checkUnused()
     const { context, signal, rethrow } = this.#endpoint
-    const value = encodeCursor({ source: this.#source, position })
+    const value = encodeCursor({ source: this.#source, ...cursor }, time)
     const work: Work = {
       checks: [{ type: 'revision', key: this.#key, revision: this.#revision }],
       writes: [{ type: 'put', key: this.#key, value }, ...writes]

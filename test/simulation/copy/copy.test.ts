@@ -170,3 +170,38 @@ test('each refusal names its cause, and changes nothing', () =>
     await copy(edge, centre, { prefix: 'empty/', once: true })
     expect(await listOf(centre.scan())).toEqual(before)
   }))
+
+test.each([
+  ['has only scanned', 0],
+  ['has stopped', 9],
+  ['runs', 0],
+  ['runs', 9]
+])('a copier that %s refuses a source on old disks after %i new writes', (state, writes) =>
+  withSites('old disks', async (start) => {
+    const [site, { kv: centre }] = [await start(FAST), await start(FAST)]
+    const [edge, reader] = [site.kv, await site.cluster.connect()]
+    await edge.put('out/n', 'old')
+    if (state !== 'has only scanned') await copy(reader, centre, ONCE)
+    const rollBack = site.imageDisks()
+    await edge.put('out/n', 'lost')
+    const running = state === 'runs' ? errorOf(copy(reader, centre, ROUTE)) : undefined
+    if (running === undefined) await copy(reader, centre, ONCE)
+    while ((await centre.get('site/7/n')) !== 'lost');
+    const reconnect = site.cluster.cut([reader])
+    await rollBack()
+    for (let i = 0; i < writes; i++) await edge.put('out/n', i)
+    reconnect()
+    expect(String(await (running ?? errorOf(copy(reader, centre, ONCE))))).toContain('older copies')
+    expect(await contentsOf(centre)).toEqual({ n: 'lost' })
+  })
+)
+
+test('the time in the cursor advances while the source is idle', () =>
+  withTwo('idle', async (edge, centre) => {
+    await edge.put('out/n', 1)
+    const copier = copy(edge, centre, ROUTE)
+    await edge.runtime.sleep(240_000)
+    const { time } = (await centre.get(CURSOR)) as { time: number }
+    expect(edge.runtime.now() - time).toBeLessThan(150_000)
+    await Promise.all([centre.close(), copier])
+  }))

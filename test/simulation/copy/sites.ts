@@ -25,6 +25,8 @@ export interface Site {
   readonly cluster: ClusterControl
   /** `cluster.heal` ends them. */
   startFaults(): void
+  /** The result restarts the cluster on copies of its present disks. */
+  imageDisks(): () => Promise<void>
 }
 
 type StartSite = (options?: Partial<ClusterOptions>) => Promise<Site>
@@ -54,9 +56,27 @@ export function withSites(
     await cluster.waitUntilHealthy()
     const faults = { faults: FAULTS, faultDuration: 6_000, faultOverlap: false }
     const startFaults = (): void => new RandomFaults(cluster, injector, faults).start()
-    return { kv: await cluster.connect(), cluster, startFaults }
+    const imageDisks = () => imagesOf(simulated, runtime)
+    return { kv: await cluster.connect(), cluster, startFaults, imageDisks }
   }
   return scheduler.run(() => run(start, runtime))
+}
+
+function imagesOf({ nodes }: SimulatedCluster, runtime: Runtime): () => Promise<void> {
+  const images = nodes.map((node) => {
+    node.kill(false)
+    return { node, disk: node.disk.image(), store: node.store.image() }
+  })
+  for (const node of nodes) node.boot()
+  return async () => {
+    for (const { node, disk, store } of images) {
+      node.kill()
+      node.disk.restore(disk)
+      node.store.restore(store)
+    }
+    await runtime.sleep(2_000)
+    for (const node of nodes) node.boot()
+  }
 }
 
 export async function contentsOf(kv: Pick<KeyMesh, 'scan'>, prefix = ROUTE.toPrefix) {

@@ -51,6 +51,8 @@ interface Poll extends WatchQuery {
   readonly isUrgent?: boolean
   /** Called whenever a heartbeat shows that the node still holds the poll. */
   readonly onHeld: () => void
+  /** Called if the poll is sent again, because its link was lost. */
+  readonly onRepeated?: (() => void) | undefined
 }
 
 /** Calls `send` any number of times for `poll`, and `done` with the outcome for the watch. */
@@ -149,7 +151,10 @@ export class WatchPolls {
   #call(poll: Poll, done: Done): Cancel {
     const { node, group, holdMs, graceMs, principal } = poll
     const query = encodeWatchQuery(poll)
-    const repeatedQuery = poll.mayHoldLong ? () => encodeWatchQuery(withBriefHold(poll)) : undefined
+    const repeatedQuery = (): Uint8Array => {
+      poll.onRepeated?.()
+      return poll.mayHoldLong ? encodeWatchQuery(withBriefHold(poll)) : query
+    }
     const operation = { kind: 'watch', node, group, query, repeatedQuery } as const
     const options = { timeoutMs: holdMs + graceMs, admitted: true, ...(principal && { principal }) }
     return this.#context.call(operation, options, done)
