@@ -1,13 +1,13 @@
 import type { Stamp } from '../../base/protocol/stamp.ts'
 import type { Cluster } from '../standby/cluster.ts'
-import { readSteps, type StepQuery } from '../standby/step-reader.ts'
+import type { StepQuery } from '../standby/step-reader.ts'
 import type { Step } from '../standby/steps.ts'
+import { checkedSteps, hasChanges, type Seen, seenAfter } from './rollback.ts'
 import { StepEncoder } from './step-blocks.ts'
 
 /** The contents of one file of changes. */
-export interface StepBatch {
+export interface StepBatch extends Seen {
   readonly stamp: Stamp
-  readonly counter: number
   /** Undefined if nothing has changed. Must be read before the next batch. */
   readonly blocks?: AsyncIterable<Uint8Array> | undefined
 }
@@ -20,11 +20,15 @@ const BATCH_BYTES = 6 * 1024 * 1024
  * Yields a batch every BATCH_MS while the source advances. If the source fails or falls silent,
  * the steps that have arrived are still yielded, because they may be the last copy.
  */
-export async function* stepBatches(source: Cluster, query: StepQuery): AsyncGenerator<StepBatch> {
+export async function* stepBatches(
+  source: Cluster,
+  query: StepQuery,
+  seen: Seen
+): AsyncGenerator<StepBatch> {
   const stop = new AbortController()
   const signal = AbortSignal.any([stop.signal, source.signal ?? stop.signal])
-  const steps = readSteps({ ...source, signal }, { ...query, perMillisecond: true })
-  const collector = new Collector(source, steps)
+  const steps = checkedSteps({ ...source, signal }, query, seen)
+  const collector = new Collector(source, steps, seen)
   try {
     for (;;) {
       const batch = await collector.collect()
@@ -41,13 +45,15 @@ class Collector {
   failure: { readonly error: unknown } | undefined
   readonly #source: Cluster
   readonly #steps: AsyncIterator<Step>
+  #seen: Seen
   #arrived: Step | undefined
   #isReading = false
   #wake: () => void = () => {}
 
-  constructor(source: Cluster, steps: AsyncIterator<Step>) {
+  constructor(source: Cluster, steps: AsyncIterator<Step>, seen: Seen) {
     this.#source = source
     this.#steps = steps
+    this.#seen = seen
   }
 
   async collect(): Promise<StepBatch | undefined> {
@@ -61,13 +67,14 @@ class Collector {
     while (!isDue && !last?.isPartial && encoder.bytes < BATCH_BYTES) {
       const step = await this.#next()
       if (step === undefined) break
-      if (step.writes.length + step.flushes.length > 0 || step.isPartial) encoder.add(step)
+      if (hasChanges(step) || step.isPartial) encoder.add(step)
+      this.#seen = seenAfter(this.#seen, step)
       last = step
     }
     cancel()
     if (last === undefined) return undefined
     const blocks = encoder.bytes > 0 ? this.#blocks(encoder, last) : undefined
-    return { stamp: last.stamp, counter: last.counter, blocks }
+    return { ...this.#seen, stamp: last.stamp, blocks }
   }
 
   /**

@@ -6,7 +6,7 @@ import { clockOffsetOf, dateOfMoment } from '../../base/protocol/dates.ts'
 import { errorOf, failure, invalid } from '../../base/protocol/errors.ts'
 import { type ClusterId, hex } from '../../base/protocol/ids.ts'
 import { type Stamp, timeOfStamp } from '../../base/protocol/stamp.ts'
-import { CHECK_MS } from '../../base/protocol/timing.ts'
+import { CHECK_MS, QUICK_RETRY_MS, RECENT_MS } from '../../base/protocol/timing.ts'
 import { exportedUsersOf } from '../../client/auth/administration.ts'
 import { hasCode, isTemporary } from '../../client/promises.ts'
 import { backOff } from '../../client/routing/retry.ts'
@@ -26,15 +26,19 @@ import {
 import { highestCounter } from '../standby/seals.ts'
 import { fullMapOf } from '../standby/users.ts'
 import { type Archive, ORIGIN } from './archive.ts'
-import { checkFile } from './chain.ts'
+import { checkNoRollback, RolledBack, type Seen } from './rollback.ts'
 import { BATCH_MS, type StepBatch, stepBatches } from './step-batches.ts'
+import { stepsOf } from './step-blocks.ts'
+
+/** The history no longer had the changes, or the cluster has lost some that the archive has. */
+export type GapCause = 'history' | 'rollback'
 
 export type ArchiveEvent =
   | ({ readonly type: 'full'; readonly name: string; readonly size: number } & BackupSummary)
   | { readonly type: 'saving'; readonly keys: number; readonly total: number }
   /** The moment can be restored. */
   | { readonly type: 'archived'; readonly stamp: Stamp }
-  | { readonly type: 'gap'; readonly after: Stamp; readonly stamp: Stamp }
+  | { readonly type: 'gap'; readonly after: Stamp; readonly stamp: Stamp; readonly cause: GapCause }
   | { readonly type: 'pruned'; readonly files: number }
   | { readonly type: 'waiting'; readonly partitions: readonly number[] }
   | { readonly type: 'retrying'; readonly message: string }
@@ -48,9 +52,7 @@ export interface WriterOptions {
 }
 
 /** The end of the chain. */
-interface Head extends Pick<ArchiveLink, 'stamp' | 'fullAt'> {
-  /** The cluster has issued this revision. */
-  readonly counter: number
+interface Head extends Pick<ArchiveLink, 'stamp' | 'fullAt'>, Seen {
   readonly users: Uint8Array | undefined
   /** Nothing has changed between `stamp` and this, so the history need reach back no further. */
   idleUntil: Stamp
@@ -58,9 +60,9 @@ interface Head extends Pick<ArchiveLink, 'stamp' | 'fullAt'> {
 
 type Contents = Omit<StepBatch, 'stamp'>
 
-const RETRY = { firstMs: 500, maxMs: BATCH_MS, jitter: 'equal' } as const
+const RETRY = { firstMs: QUICK_RETRY_MS, maxMs: BATCH_MS, jitter: 'equal' } as const
 /** A failed full backup may have read all data, so it is repeated less often. */
-const FULL_RETRY = { ...RETRY, firstMs: 2 * BATCH_MS, maxMs: 60_000 } as const
+const FULL_RETRY = { ...RETRY, firstMs: 2 * BATCH_MS, maxMs: RECENT_MS } as const
 const POLL_MS = CHECK_MS
 
 const NO_HISTORY = failure('unavailable', 'the cluster has no history now; see "keymesh status"')
@@ -75,7 +77,14 @@ export class ArchiveWriter {
   readonly #archive: Archive
   readonly #options: WriterOptions
   readonly #stop = new AbortController()
-  #head: Head = { stamp: ORIGIN, fullAt: ORIGIN, idleUntil: ORIGIN, counter: 0, users: undefined }
+  #head: Head = {
+    stamp: ORIGIN,
+    fullAt: ORIGIN,
+    idleUntil: ORIGIN,
+    counter: 0,
+    changedAt: 0,
+    users: undefined
+  }
   #users: Uint8Array | undefined
   #newestFull = ORIGIN
   /** The full backup of this stamp has failed or vanished, so the next file plans another. */
@@ -110,7 +119,6 @@ export class ArchiveWriter {
     await this.#readUsers()
     await this.#checkOwner()
     const head = await archive.head(this.#cluster)
-    if (head?.kind === 'changes') await checkFile(head)
     const stamp = head?.stamp ?? present
     const createOrigin = () =>
       this.#create({ kind: 'gap', after: ORIGIN, stamp, fullAt: stamp }, { counter })
@@ -160,12 +168,15 @@ export class ArchiveWriter {
     const file = await this.#archive.head(this.#cluster, this.#head.stamp)
     if (file !== undefined && file.stamp > this.#head.stamp) {
       const { stamp, fullAt } = file
+      let changedAt = 0
+      if (file.kind === 'changes') for await (const step of stepsOf(file)) changedAt = step.stamp
       this.#gapEnd = fullAt
       this.#head = {
         stamp,
         fullAt,
         idleUntil: stamp,
         counter: file.header.counter,
+        changedAt,
         users: await usersOf(file.source)
       }
     }
@@ -185,21 +196,17 @@ export class ArchiveWriter {
     const onWaiting = (partitions: readonly number[]) => onEvent({ type: 'waiting', partitions })
     const known = this.#head
     await this.#findHead()
-    // Data directories that were replaced by older copies lack changes that the archive has.
-    if ((await highestCounter(this.#source)) < this.#head.counter) return await this.#addGap()
     await this.#present()
     if (this.#head !== known) this.#reportProgress()
+    const query = { since: this.#head.idleUntil, onWaiting }
     try {
-      for await (const batch of stepBatches(this.#source, {
-        since: this.#head.idleUntil,
-        onWaiting
-      })) {
+      for await (const batch of stepBatches(this.#source, query, this.#head)) {
         if (!(await this.#save(batch))) return
         this.#reportProgress()
       }
     } catch (error) {
       if (!hasCode(error, 'compacted')) throw error
-      await this.#addGap()
+      await this.#addGap(error instanceof RolledBack ? 'rollback' : 'history')
     }
   }
 
@@ -208,14 +215,12 @@ export class ArchiveWriter {
     this.#options.onEvent({ type: 'archived', stamp: this.#head.idleUntil })
   }
 
-  async #addGap(): Promise<void> {
+  async #addGap(cause: GapCause): Promise<void> {
     const after = this.#head.stamp
     const [counter, stamp] = [await highestCounter(this.#source), await this.#present()]
-    if (
-      stamp > after &&
-      (await this.#append({ kind: 'gap', after, stamp, fullAt: stamp }, { counter }))
-    )
-      this.#options.onEvent({ type: 'gap', after, stamp })
+    const link = { kind: 'gap', after, stamp, fullAt: stamp } as const
+    if (stamp > after && (await this.#append(link, { counter, changedAt: 0 })))
+      this.#options.onEvent({ type: 'gap', after, stamp, cause })
   }
 
   /**
@@ -240,8 +245,7 @@ export class ArchiveWriter {
     const isDue = hasFull && timeOfStamp(stamp - fullAt) >= this.#options.fullEveryMs
     // All writers take their full backups from the chain, or two would halve the retention.
     const link = { after, stamp, fullAt: needsFull || isDue ? stamp : fullAt }
-    const counter = Math.max(batch.counter, this.#head.counter)
-    return await this.#append({ kind: 'changes', ...link }, { ...batch, counter })
+    return await this.#append({ kind: 'changes', ...link }, batch)
   }
 
   /** Returns false if another writer has continued the chain. */
@@ -252,11 +256,12 @@ export class ArchiveWriter {
     // Retention may have freed the name while this writer was paused.
     if (this.#newestFull > link.after) return false
     if (link.kind === 'gap') this.#gapEnd = link.stamp
-    this.#head = { ...link, idleUntil: link.stamp, counter: batch.counter, users }
+    const { counter, changedAt } = batch
+    this.#head = { ...link, idleUntil: link.stamp, counter, changedAt, users }
     return true
   }
 
-  #create(link: ArchiveLink, batch: Contents): Promise<boolean> {
+  #create(link: ArchiveLink, batch: Omit<Contents, 'changedAt'>): Promise<boolean> {
     const map = this.#map()
     const header = {
       ...{ id: hex(this.#source.context.random.bytes(16)), cluster: this.#cluster, link },
@@ -296,6 +301,8 @@ export class ArchiveWriter {
       link: { kind: 'full', after: stamp, stamp, fullAt: stamp } as const,
       onProgress: (keys: number, total: number) => onEvent({ type: 'saving', keys, total })
     }
+    // After a rollback, the history shows other data at that stamp.
+    await checkNoRollback(this.#source, this.#head)
     let summary: BackupSummary | undefined
     let size = 0
     await this.#archive.create('full', stamp, async (write) => {

@@ -6,7 +6,7 @@ import { RECENT_MS } from '../../../base/protocol/timing.ts'
 import { backendOf } from '../../../client/keymesh.ts'
 import { Archive } from '../../../layers/archive/archive.ts'
 import { BATCH_MS } from '../../../layers/archive/step-batches.ts'
-import { type ArchiveEvent, ArchiveWriter } from '../../../layers/archive/writer.ts'
+import { type ArchiveEvent, ArchiveWriter, type GapCause } from '../../../layers/archive/writer.ts'
 import { type Cluster, mapOf } from '../../../layers/standby/cluster.ts'
 import { InvalidOptions } from '../../../node/options.ts'
 import { withRouter } from '../../connection.ts'
@@ -24,6 +24,10 @@ const UNSUPPORTED = ['every', 'since', 'at', 'prefix', 'table', 'folder', 'file'
 const DEFAULT_FULL_EVERY_MS = 86_400_000
 /** How often a lasting state is reported, and the time of the backup recorded in the cluster. */
 const REPEAT_MS = RECENT_MS
+const GAP_CAUSES: Readonly<Record<GapCause, string>> = {
+  history: 'the history no longer has that time',
+  rollback: 'the cluster runs on older copies of its disks, and lacks changes that the archive has'
+}
 
 /** `keymesh backup --follow ARCHIVE`: runs until a signal arrives. */
 export async function follow(invocation: Invocation): Promise<StreamedResult> {
@@ -89,8 +93,9 @@ class Report {
         return this.#archived(event.stamp)
       case 'gap': {
         const [from, to] = [this.#time(event.after), this.#time(event.stamp)]
-        const cause = 'the history no longer has that time, so a new full backup begins'
-        return this.#print({ type, from, to }, `gap from ${from} to ${to}: ${cause}`)
+        const { cause } = event
+        const line = `gap from ${from} to ${to}: ${GAP_CAUSES[cause]}, so a new full backup begins`
+        return this.#print({ type, from, to, cause }, line)
       }
       case 'pruned':
         return this.#print(event, `deleted ${formatCount(event.files, 'old file')}`)
