@@ -1,6 +1,7 @@
 import type { Mutant } from './mutant.ts'
 
 const detectedBy = 'test/simulation/archive/archive.test.ts'
+const INTERRUPTIONS = 'test/simulation/archive/interruptions.test.ts'
 
 export const ARCHIVE_MUTANTS: readonly Mutant[] = [
   {
@@ -60,5 +61,35 @@ export const ARCHIVE_MUTANTS: readonly Mutant[] = [
     detectedBy,
     description: 'the full backup of an archive loses the order of revisions',
     edits: [{ file: 'src/layers/backup/file-format.ts', from: 'record.revision ?? 0', to: '1' }]
+  },
+  {
+    id: 'M7147',
+    detectedBy: INTERRUPTIONS,
+    description: 'an archive continues on old disks whose revisions have caught up',
+    edits: [{ file: 'src/layers/archive/rollback.ts', from: 'seen.changedAt > 0', to: 'false' }]
+  },
+  {
+    id: 'M7148',
+    detectedBy: INTERRUPTIONS,
+    description: 'a restore keeps data that is newer than its moment',
+    edits: [
+      {
+        file: 'src/layers/archive/restore.ts',
+        from: 'await passesThrough(plan, standby.cursor)',
+        to: 'standby.cursor.stamp > 0'
+      }
+    ]
+  },
+  {
+    id: 'M7149',
+    detectedBy,
+    description: 'a restore accepts a time after the end of the archive',
+    edits: [
+      {
+        file: 'src/layers/archive/restore.ts',
+        from: 'timeOfStamp(wanted) > timeOfStamp(last.stamp)',
+        to: 'false'
+      }
+    ]
   }
 ]

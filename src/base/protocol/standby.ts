@@ -27,6 +27,14 @@ export interface SourceMoment {
   readonly counter: number
 }
 
+/** How far a backup has been loaded. */
+export interface Loaded {
+  /** Names the backup, and how it is divided into pieces. */
+  readonly id: string
+  readonly firstRevision: number
+  readonly pieces: number
+}
+
 /** The last whole moment of a standby. Every write of a copier checks and replaces it. */
 export interface StandbyCursor extends SourceMoment {
   /** The standby's id before any recovery. */
@@ -39,6 +47,8 @@ export interface StandbyCursor extends SourceMoment {
   readonly pieces: number
   /** If it is incomplete: a stamp of its own history at which it was whole, or 0 for none. */
   readonly wholeAt: Stamp
+  /** Set if the last piece was one of a backup. */
+  readonly loaded?: Loaded | undefined
   /** The standby's cluster time minus that of the source, which is added to expiry times. */
   readonly shiftMs: number
   /** The users that the standby had before it followed. They stay. */

@@ -16,6 +16,10 @@ export interface ArchiveFile extends ArchiveLink {
   readonly source: ByteSource
 }
 
+export interface CheckedFull extends ArchiveFile {
+  readonly keys: number
+}
+
 /** The chain begins with a gap after this stamp. That file stays, and keeps other clusters out. */
 export const ORIGIN: Stamp = 0
 
@@ -51,9 +55,10 @@ export function orDamage<T>(reading: Promise<T>): Promise<T | InvalidBackup> {
 export async function checkFull(
   file: ArchiveFile,
   onKeys?: (count: number) => void
-): Promise<ArchiveFile> {
-  for await (const batch of (await BackupReader.open(file.source)).records()) onKeys?.(batch.length)
-  return file
+): Promise<CheckedFull> {
+  const reader = await BackupReader.open(file.source)
+  for await (const batch of reader.records()) onKeys?.(batch.length)
+  return { ...file, keys: reader.counts.put }
 }
 
 /**

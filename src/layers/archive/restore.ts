@@ -1,6 +1,7 @@
 import { errorOf, failure } from '../../base/protocol/errors.ts'
 import { momentAt, timeOfMoment } from '../../base/protocol/moment.ts'
 import { type Stamp, timeOfStamp } from '../../base/protocol/stamp.ts'
+import { isIncomplete, type StandbyCursor } from '../../base/protocol/standby.ts'
 import type { At } from '../../client/operations/moments/moment-cursor.ts'
 import { BackupReader, InvalidBackup, usersOf } from '../backup/file-reader.ts'
 import { load } from '../standby/align.ts'
@@ -8,8 +9,8 @@ import type { SourceInfo } from '../standby/cluster.ts'
 import { promote } from '../standby/promote.ts'
 import type { Standby } from '../standby/standby.ts'
 import { joinSteps, type Step } from '../standby/steps.ts'
-import { type ArchiveFile, orDamage } from './archive.ts'
-import { chainOf, checkFile, type Listing } from './chain.ts'
+import { type ArchiveFile, type CheckedFull, checkFull, orDamage } from './archive.ts'
+import { chainOf, type Listing } from './chain.ts'
 import { checkUnambiguous, describeMoment, stampIn, timeIn } from './moments.ts'
 import { stepsOf } from './step-blocks.ts'
 
@@ -19,7 +20,7 @@ type OnKeys = (count: number) => void
 export interface ArchivePlan {
   readonly listing: Listing
   readonly source: SourceInfo
-  readonly full: ArchiveFile
+  readonly full: CheckedFull
   /** The last moment of the archive that is not after the wanted one. */
   readonly stamp: Stamp
   /** The number of writes after the full backup. */
@@ -35,7 +36,8 @@ export async function planRestore(
 ): Promise<ArchivePlan> {
   const wanted = stampIn(listing, at)
   const full = await intactFull(listing, wanted, onKeys)
-  let [last, lastWhole, stamp, changes] = [full, full, full.stamp, 0]
+  let [last, lastWhole]: [ArchiveFile, ArchiveFile] = [full, full]
+  let [stamp, changes] = [full.stamp, 0]
   try {
     for await (const file of chainOf(listing, full.stamp, wanted)) {
       if (file.kind === 'gap') throw gapError(listing, file.after, wanted)
@@ -52,49 +54,71 @@ export async function planRestore(
     throw new InvalidBackup(`${cause.message}; ${advice}`, { cause })
   }
   checkUnambiguous(listing, at, last)
+  if (at !== undefined && timeOfStamp(wanted) > timeOfStamp(last.stamp))
+    throw endError(listing, last.stamp, wanted)
   const { cluster: id, clockOffsetMs } = listing
   const source = { id, partitions: full.header.settledUpTo.length, clockOffsetMs }
   return { listing, source, full, stamp, changes, users: await usersOf(lastWhole.source) }
 }
 
-/** Replaces the data of the standby, and promotes it. Returns the keys of the full backup. */
+/** Takes the standby to the moment, and promotes it. It continues an interrupted restore. */
 export async function runRestore(
   plan: ArchivePlan,
   standby: Standby,
   onKeys?: OnKeys
-): Promise<number> {
+): Promise<void> {
   const { listing, full, stamp } = plan
-  let keys = 0
-  await load(standby, { ...full.header, stamp: full.stamp }, async function* () {
-    const reader = await BackupReader.open(full.source)
-    for await (const batch of reader.records()) {
-      yield batch
-      if (keys === 0) onKeys?.(batch.length)
-    }
-    keys = reader.counts.put
-  })
+  if (await passesThrough(plan, standby.cursor)) onKeys?.(full.keys)
+  else await loadFull(full, standby, onKeys)
+  const reached = standby.cursor.stamp
   async function* steps(): AsyncGenerator<Step> {
-    // The plan has reported the files that are not on the chain.
-    for await (const file of chainOf({ ...listing, onProblem() {} }, full.stamp, stamp)) {
-      for await (const step of stepsOf(file)) {
-        if (step.stamp > stamp) return
-        yield step
-        onKeys?.(step.writes.length)
-      }
+    for await (const step of plannedSteps(plan)) {
+      if (step.stamp > reached) yield step
+      onKeys?.(step.writes.length)
     }
   }
   for await (const step of joinSteps(steps())) await standby.write(step)
   await standby.complete({ stamp, time: timeOfMoment(stamp) + listing.clockOffsetMs, counter: 0 })
   await promote(standby.cluster, { epoch: standby.cursor.epoch })
-  return keys
+}
+
+async function loadFull(full: ArchiveFile, standby: Standby, onKeys?: OnKeys): Promise<void> {
+  let isCounted = false
+  await load(standby, { ...full.header, stamp: full.stamp }, async function* () {
+    for await (const batch of (await BackupReader.open(full.source)).records()) {
+      yield batch
+      if (!isCounted) onKeys?.(batch.length)
+    }
+    isCounted = true
+  })
+}
+
+async function* plannedSteps({ listing, full, stamp }: ArchivePlan): AsyncGenerator<Step> {
+  // The plan has reported the files that are not on the chain.
+  for await (const file of chainOf({ ...listing, onProblem() {} }, full.stamp, stamp)) {
+    for await (const step of stepsOf(file)) {
+      if (step.stamp > stamp) return
+      yield step
+    }
+  }
+}
+
+/** The cursor of `standby follow` may be within a step, whose page changes cannot be repeated. */
+async function passesThrough(plan: ArchivePlan, cursor: StandbyCursor): Promise<boolean> {
+  const { full } = plan
+  if (isIncomplete(cursor) || cursor.stamp < full.stamp || cursor.stamp > plan.stamp) return false
+  if (cursor.stamp === full.stamp || cursor.stamp === plan.stamp) return true
+  for await (const { stamp } of plannedSteps(plan))
+    if (stamp >= cursor.stamp) return stamp === cursor.stamp
+  return false
 }
 
 /** An older full backup leads to the same moment, through more changes. */
-async function intactFull(listing: Listing, wanted: Stamp, onKeys?: OnKeys): Promise<ArchiveFile> {
+async function intactFull(listing: Listing, wanted: Stamp, onKeys?: OnKeys): Promise<CheckedFull> {
   const { archive, cluster, fulls, onProblem } = listing
   for (const stamp of fulls.filter((one) => one <= wanted).reverse()) {
     const file = await orDamage(
-      archive.open('full', stamp, cluster).then((one) => checkFile(one, onKeys))
+      archive.open('full', stamp, cluster).then((one) => checkFull(one, onKeys))
     )
     if (!(file instanceof InvalidBackup)) return file
     if (stamp === fulls[0]) throw file
@@ -125,5 +149,13 @@ function gapError(listing: Listing, after: Stamp, wanted: Stamp): Error {
     ? `to ${describeMoment(listing, next)}`
     : 'on, and no usable full backup after it'
   const message = `the archive has a gap from ${describeMoment(listing, after)} ${end}`
+  return errorOf(failure('compacted', message))
+}
+
+function endError(listing: Listing, end: Stamp, wanted: Stamp): Error {
+  const message =
+    `the archive ends at ${describeMoment(listing, end)}, before ${timeIn(listing, wanted)}: ` +
+    'either the cluster was idle since, or its later changes are missing. Without --at, the ' +
+    'restore goes up to that end'
   return errorOf(failure('compacted', message))
 }

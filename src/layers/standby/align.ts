@@ -2,7 +2,7 @@ import { type BackupRecord, definedFields } from '../../base/protocol/backup/rec
 import { NO_PAGES } from '../../base/protocol/redis/pages.ts'
 import { spanOfPrefix } from '../../base/protocol/scan.ts'
 import { transientSlab } from '../../base/protocol/slab.ts'
-import { isCursorKey, type SourceMoment } from '../../base/protocol/standby.ts'
+import { isCursorKey, type Loaded, type SourceMoment } from '../../base/protocol/standby.ts'
 import { allGroups } from '../../client/operations/moments/call-all.ts'
 import { type Batches, mapBatches } from '../backup/merge.ts'
 import { ALL_KEYS, type Cluster, partitionsOf, storedKeys } from './cluster.ts'
@@ -59,18 +59,24 @@ export async function align(
   await standby.complete(moment)
 }
 
-/** Like `align`, for a source that can only be read in order, such as a backup file. */
+/** Like `align`, for a backup, which can only be read in order. It continues an earlier call. */
 export async function load(
   standby: Standby,
-  moment: SourceMoment,
+  moment: SourceMoment & { readonly id: string },
   records: () => Batches<RevisedRecord>
 ): Promise<void> {
   const scale = new RevisionScale(moment.counter)
   if (scale.hasGaps) {
     for await (const batch of records()) for (const { revision = 0 } of batch) scale.add(revision)
   }
-  await writePieces(standby, deletionsOfAll(standby.cluster), undefined)
-  await writeAll(standby, moment, scale, writesOfRecords(standby, records()))
+  const id = [moment.id, STEP_SIZE.bytes, STEP_SIZE.writes, standby.writesMax].join()
+  let { loaded } = standby.cursor
+  if (loaded?.id !== id) {
+    await writePieces(standby, deletionsOfAll(standby.cluster), undefined)
+    loaded = { id, firstRevision: await reserveRevisions(standby, moment, scale), pieces: 0 }
+  }
+  const revisionOf = scale.startingAt(loaded.firstRevision)
+  await writePieces(standby, writesOfRecords(standby, records()), revisionOf, loaded)
   await standby.complete(moment)
 }
 
@@ -113,24 +119,34 @@ async function* differences(
   }
 }
 
-/** The writes come in key order, so the counters first skip the revisions that they will get. */
 async function writeAll(
   standby: Standby,
   moment: SourceMoment,
   scale: RevisionScale,
   writes: Batches<StepWrite>
 ): Promise<void> {
+  const first = await reserveRevisions(standby, moment, scale)
+  await writePieces(standby, writes, scale.startingAt(first))
+}
+
+/** The writes come in key order, so the counters first skip the revisions that they will get. */
+async function reserveRevisions(
+  standby: Standby,
+  moment: SourceMoment,
+  scale: RevisionScale
+): Promise<number> {
   await standby.writePiece([])
   // The expiry of an overwritten key takes the revision below that of the write.
   const first = 2 + Math.max(counterAbove(standby, moment), await highestCounter(standby.cluster))
   await standby.raiseCounters(first + scale.size)
-  await writePieces(standby, writes, scale.startingAt(first))
+  return first
 }
 
 async function writePieces(
   standby: Standby,
   all: Batches<StepWrite>,
-  revisionOf: WriteOptions['revisionOf']
+  revisionOf: WriteOptions['revisionOf'],
+  loaded?: Loaded
 ): Promise<void> {
   const size = { ...STEP_SIZE, writes: Math.min(STEP_SIZE.writes, standby.writesMax) }
   async function* alive(): Batches<StepWrite> {
@@ -139,8 +155,11 @@ async function writePieces(
       await standby.keepAlive()
     }
   }
-  for await (const { writes } of piecesOf(alive(), size))
-    await standby.writePiece(writes, revisionOf)
+  let pieces = 0
+  for await (const { writes } of piecesOf(alive(), size)) {
+    if (++pieces > (loaded?.pieces ?? 0))
+      await standby.writePiece(writes, revisionOf, loaded && { ...loaded, pieces })
+  }
 }
 
 async function* deletionsOfAll(cluster: Cluster): Batches<StepWrite> {

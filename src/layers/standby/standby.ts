@@ -9,6 +9,7 @@ import type { Stamp } from '../../base/protocol/stamp.ts'
 import {
   CURSOR_KEY,
   encodeCursor,
+  type Loaded,
   type SourceMoment,
   type StandbyCursor
 } from '../../base/protocol/standby.ts'
@@ -123,11 +124,12 @@ export class Standby {
   /** Leaves the standby incomplete. The first piece records the moment to which it can return. */
   async writePiece(
     writes: readonly StepWrite[],
-    revisionOf?: WriteOptions['revisionOf']
+    revisionOf?: WriteOptions['revisionOf'],
+    loaded?: Loaded
   ): Promise<void> {
     const { pieces } = this.#cursor
     const wholeAt = pieces > 0 ? this.#cursor.wholeAt : await wholeMomentOf(this.cluster)
-    await this.update({ pieces: pieces + 1, wholeAt }, this.#operations(writes, revisionOf))
+    await this.update({ pieces: pieces + 1, wholeAt, loaded }, this.#operations(writes, revisionOf))
   }
 
   /** With `writes`, the standby equals the moment. */
@@ -136,7 +138,8 @@ export class Standby {
     writes: readonly StepWrite[] = []
   ): Promise<void> {
     const moment = { stamp, time, counter: Math.max(counter, this.#cursor.counter) }
-    await this.update({ ...moment, pieces: 0, wholeAt: 0 }, this.#operations(writes, undefined))
+    const whole = { pieces: 0, wholeAt: 0, loaded: undefined }
+    await this.update({ ...moment, ...whole }, this.#operations(writes, undefined))
   }
 
   async keepAlive(): Promise<void> {

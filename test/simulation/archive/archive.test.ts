@@ -77,6 +77,15 @@ describe('an archive with two full backups', () => {
     await expect(planOf(files, new Date(1_000))).rejects.toThrow('is too old; the archive begins')
   })
 
+  test('refuses a time after its end, and names that end', async () => {
+    const { stamp } = await planOf(files)
+    const beyond = (ms: number) => planOf(files, new Date(timeOfStamp(stamp) + ms))
+    const message = await beyond(2).then(() => '', String)
+    expect(message).toContain('the archive ends at')
+    expect(await planOf(files, /--at (.*)\)/.exec(message)?.[1])).toMatchObject({ stamp })
+    expect(await beyond(1)).toMatchObject({ stamp })
+  })
+
   test('keeps the order of revisions', async () => {
     const entries = await restored(files, undefined, (kv) => toArray(kv.scan({ prefix: '{q}' })))
     expect(entries.sort((a, b) => a.revision - b.revision).map(({ key }) => key)).toEqual(ORDER)

@@ -52,13 +52,13 @@ export async function restoreArchive(invocation: Invocation): Promise<CommandRes
         `--with-users: ${listing.archive.location} was written without users`
       )
     const standby = await beginStandby(target, plan.source, { shiftFieldExpiries })
-    const keys = await withProgress({ label: 'restoring', ...connection }, (progress) =>
+    await withProgress({ label: 'restoring', ...connection }, (progress) =>
       runRestore(plan, standby, (count) => {
         progress.keys += count
         progress.fraction = progress.keys / total
       })
     ).catch((error: unknown) => {
-      throw incomplete('restore', error, signal, 'run it again with --yes')
+      throw incomplete('restore', error, signal, 'run it again with --yes to continue')
     })
     if (plan.users !== undefined) {
       await restoreUsers(router, plan.users, { ...connection, timeoutMs }).catch(
@@ -72,7 +72,7 @@ export async function restoreArchive(invocation: Invocation): Promise<CommandRes
         }
       )
     }
-    return resultOf(plan, keys, at)
+    return resultOf(plan, at)
   })
 }
 
@@ -108,12 +108,13 @@ async function checkTarget(target: Cluster, source: string, replaces: boolean): 
   if (cursor.stamp === 0 || replaces) return
   throw refusal(
     'this cluster is a standby, or has an interrupted restore, with data as of ' +
-      `${new Date(cursor.time).toISOString()}; add --yes to replace that data`
+      `${new Date(cursor.time).toISOString()}; add --yes to restore over it`
   )
 }
 
-function resultOf(plan: ArchivePlan, keys: number, at: At | undefined): CommandResult {
+function resultOf(plan: ArchivePlan, at: At | undefined): CommandResult {
   const { listing, stamp, changes, users } = plan
+  const { keys } = plan.full
   const [time, cursor] = [timeIn(listing, stamp), cursorIn(listing, stamp)]
   const exact = at === undefined || stamp === stampIn(listing, at)
   const line =
