@@ -78,7 +78,8 @@ export async function createOutput(
   return isCreated
 }
 
-function refuseOutput(action: string, cause: unknown): never {
+/** Throws DiskFault if another attempt may succeed, and otherwise InvalidOptions. */
+export function refuseOutput(action: string, cause: unknown): never {
   const message = `cannot ${action}: ${openErrorMessage(cause)}`
   const fault = new DiskFault(message, { cause })
   if (isOutOfSpace(fault) || isTemporaryFault(fault)) throw fault

@@ -6,7 +6,7 @@ import { errorCode, errorMessage } from '../../../base/platform/errors.ts'
 import { syncParentNow } from '../../../core/storage/directory-sync.ts'
 import type { ArchiveStore, Produce } from '../../../layers/archive/store.ts'
 import { sourceOf } from '../input-files.ts'
-import { ABANDONED_MS, createOutput, withDiskFault } from '../output-file.ts'
+import { ABANDONED_MS, createOutput, refuseOutput, withDiskFault } from '../output-file.ts'
 
 const PARTIAL = /\.backup\.[0-9a-f]{8}\.partial$/
 
@@ -21,7 +21,9 @@ export class DirectoryStore implements ArchiveStore {
   }
 
   async create(path: string, produce: Produce): Promise<boolean> {
-    await withDiskFault(`write to ${this.location}`, () => this.#prepare(dirname(path)))
+    const [action, folder] = [`write to ${this.location}`, dirname(path)]
+    await makeDurably(resolve(this.location, folder)).catch((cause) => refuseOutput(action, cause))
+    await withDiskFault(action, () => this.#prepare(folder))
     return await createOutput(join(this.location, path), produce)
   }
 
@@ -52,9 +54,8 @@ export class DirectoryStore implements ArchiveStore {
     }
   }
 
-  /** Creates the folder, and deletes the partial files of killed writers. */
+  /** Deletes the partial files of killed writers. */
   async #prepare(folder: string): Promise<void> {
-    await makeDurably(resolve(this.location, folder))
     if (performance.now() - (this.#preparedAt.get(folder) ?? -Infinity) < ABANDONED_MS) return
     for await (const name of this.#names(folder)) {
       const path = join(this.location, folder, name)

@@ -6,6 +6,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { errorCode, errorMessage } from '../../../base/platform/errors.ts'
 import { systemRandom } from '../../../base/platform/system.ts'
 import { errorOf, failure, type KeyMeshError } from '../../../base/protocol/errors.ts'
+import { transferMsMax } from '../../../base/protocol/limits.ts'
 import { backOff } from '../../../client/routing/retry.ts'
 import { uriEncode } from '../../../interfaces/s3/request.ts'
 import { authorizationOf } from '../../../interfaces/s3/signature.ts'
@@ -35,7 +36,7 @@ export interface S3Reply {
   readonly code: string | undefined
 }
 
-const SILENCE_MS_MAX = 30_000
+export const SILENCE_MS_MAX = 30_000
 const REPLY_BYTES_MAX = 8 * 1024 * 1024
 const RETRY = { firstMs: 100, maxMs: BATCH_MS, jitter: 'equal' } as const
 /** An error with the status 200 has interrupted the completion of an upload. */
@@ -61,7 +62,9 @@ export class S3Client {
   async send(call: S3Call): Promise<S3Reply> {
     const { signal, expects } = call
     for (let attempt = 0; ; attempt++) {
-      const reply = await this.#exchange(call, await this.#credentials()).catch(describeLoss)
+      const reply = await this.#exchange(call, await this.#credentials(), attempt).catch(
+        describeLoss
+      )
       signal?.throwIfAborted()
       const isLost = typeof reply === 'string'
       if (!isLost && (reply.code === undefined || expects?.includes(reply.code))) return reply
@@ -91,7 +94,7 @@ export class S3Client {
     return this.error(call, reason, [401, 403].includes(status) ? 'forbidden' : 'invalid_argument')
   }
 
-  async #exchange(call: S3Call, credentials: AwsCredentials): Promise<S3Reply> {
+  async #exchange(call: S3Call, credentials: AwsCredentials, attempt: number): Promise<S3Reply> {
     const { method, key, body, signal } = call
     const { url, region, ca } = this.#endpoint
     const segments = key === '' ? [] : key.split('/').map(uriEncode)
@@ -109,8 +112,10 @@ export class S3Client {
     const target = { method, urlPath, query }
     const authorization = authorizationOf(target, signed, { ...credentials, region })
     const search = [...query].map((pair) => pair.map(uriEncode).join('=')).join('&')
+    // Buffers on the way take a body at once, so a slow link looks like a silent server.
+    const timeout = SILENCE_MS_MAX + (attempt + 1) * transferMsMax(body?.length ?? 0)
     const request = (url.protocol === 'https:' ? sendHttps : sendHttp)(url, {
-      ...{ method, ca, signal, timeout: SILENCE_MS_MAX },
+      ...{ method, ca, signal, timeout },
       path: search === '' ? urlPath : `${urlPath}?${search}`,
       headers: { ...signed, authorization }
     })
