@@ -9,6 +9,11 @@ import type { Batches } from '../backup/merge.ts'
 import { type Cluster, partitionsOf, storedKeys } from './cluster.ts'
 import { byRevision, deletionOf, type Step, type StepWrite } from './steps.ts'
 
+export interface CopiedWrite extends StepWrite {
+  /** The revision that other writes of the same transaction already have in the standby. */
+  readonly ownRevision?: number | undefined
+}
+
 export interface WriteOptions {
   readonly partitions: number
   readonly random: Random
@@ -22,7 +27,7 @@ export interface WriteOptions {
  * set, because the partition may still be sweeping the pages of an earlier copy.
  */
 export function operationsOf(
-  writes: readonly StepWrite[],
+  writes: readonly CopiedWrite[],
   { partitions, random, revisionOf }: WriteOptions
 ): DataOperation[] {
   const lastRevisions = new Float64Array(partitions).fill(-1)
@@ -42,7 +47,7 @@ export function operationsOf(
     const pageSet = own && pagesFrom === undefined ? hex(random.bytes(16)) : own
     const attributes = own === undefined ? content.attributes : undefined
     // A collection may take several writes, each of which needs a higher revision.
-    const revision = own ? 0 : (revisionOf?.(write.revision) ?? 0)
+    const revision = own ? 0 : (revisionOf?.(write.revision) ?? write.ownRevision ?? 0)
     const copied = { attributes, pagesFrom, rank: revisionOf ? 0 : rankOf(write), revision }
     return { type: 'put', key, value, paged: { expiresAt, pageSet, pages }, copied }
   })

@@ -28,7 +28,13 @@ import {
   type SourceInfo,
   sleep
 } from './cluster.ts'
-import { operationsOf, type WriteOptions, withFlushedKeys } from './copied-writes.ts'
+import {
+  type CopiedWrite,
+  operationsOf,
+  type WriteOptions,
+  withFlushedKeys
+} from './copied-writes.ts'
+import { DividedStep } from './divided-step.ts'
 import { type ShiftHead, shifted } from './moment-data.ts'
 import { readRole } from './seals.ts'
 import {
@@ -72,6 +78,7 @@ export class Standby {
   #cursor: StandbyCursor
   #revision: number
   #writtenAt: number
+  #divided: DividedStep | undefined
 
   /** `revision` is that of the cursor's key. The cursor itself need not be stored yet. */
   constructor(
@@ -112,18 +119,21 @@ export class Standby {
     )
     // Both names of each rename must be in the first piece.
     const writesMax = Math.max(this.writesMax, 2 * step.writes.filter(isRename).length)
-    for await (const { writes, isPartial } of piecesOf(all, {
+    for await (const piece of piecesOf(all, {
       ...TRANSACTION_SIZE,
       writes: writesMax
     })) {
-      if (isPartial || step.isPartial) await this.writePiece(writes)
+      const isPartial = piece.isPartial || step.isPartial
+      if (isPartial) this.#divided ??= new DividedStep(this.cluster)
+      const writes = (await this.#divided?.continueWith(piece.writes)) ?? piece.writes
+      if (isPartial) await this.writePiece(writes)
       else await this.complete(step, writes)
     }
   }
 
   /** Leaves the standby incomplete. The first piece records the moment to which it can return. */
   async writePiece(
-    writes: readonly StepWrite[],
+    writes: readonly CopiedWrite[],
     revisionOf?: WriteOptions['revisionOf'],
     loaded?: Loaded
   ): Promise<void> {
@@ -135,11 +145,12 @@ export class Standby {
   /** With `writes`, the standby equals the moment. */
   async complete(
     { stamp, time, counter }: SourceMoment,
-    writes: readonly StepWrite[] = []
+    writes: readonly CopiedWrite[] = []
   ): Promise<void> {
     const moment = { stamp, time, counter: Math.max(counter, this.#cursor.counter) }
     const whole = { pieces: 0, wholeAt: 0, loaded: undefined }
     await this.update({ ...moment, ...whole }, this.#operations(writes, undefined))
+    this.#divided = undefined
   }
 
   async keepAlive(): Promise<void> {
@@ -224,7 +235,7 @@ export class Standby {
   }
 
   #operations(
-    writes: readonly StepWrite[],
+    writes: readonly CopiedWrite[],
     revisionOf: WriteOptions['revisionOf']
   ): DataOperation[] {
     const { random } = this.cluster.context

@@ -47,7 +47,7 @@ test('a renamed collection takes its pages into another partition, and back', as
   expect(redis(west).run(`lrange ${a} 0 -1`)).toEqual(ELEMENTS.slice(6))
 })
 
-test('revisions keep their order in a first copy, a step and a later alignment', async () => {
+test('revisions keep their order in a first copy, a step, its pieces and a later alignment', async () => {
   const { east, world, source, copy, run } = await startPair('order')
   const write = async (...batches: readonly (readonly [names: string, value: string])[]) => {
     for (const [names, value] of batches)
@@ -64,6 +64,8 @@ test('revisions keep their order in a first copy, a step and a later alignment',
   await copy()
   await write(['c', '2'], ['ad', '2'], ['b', '2'])
   await copy()
+  await write(['e', '1'], ['fghij', '1'], ['k', '1'])
+  await copy({ writesMax: 2 })
   await write(['d', '3'], ['c', '2'])
   dropHistory(east)
   await world.run(1_000)
