@@ -7,7 +7,7 @@ import {
   isAuthentic,
   type StandbyCursor
 } from '../../base/protocol/standby.ts'
-import { sealOf } from '../../client/operations/cluster/read-seal.ts'
+import { sealOf } from '../backup/read-seal.ts'
 import { type Cluster, call, FIRST_GROUP, inAllGroups, mapOf } from './cluster.ts'
 
 /** Whether a cluster is a standby. */

@@ -48,7 +48,7 @@ test('a table is read, but a new index is built only after the promotion', async
   await run(openTables(target.kv, indexed))
 })
 
-test('an erasure ends in a standby that has expired keys, whose sweep adds no entries', async () => {
+test('expired keys in a standby add no entries, and do not hold up an erasure', async () => {
   const { east, west, world, copy, redis } = await startPair('erasure')
   redis(east).pipeline([
     ['rpush', 'list', ...ELEMENTS],

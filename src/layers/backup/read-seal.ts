@@ -1,9 +1,9 @@
-import { type GroupId, groupOfPartition } from '../../../base/protocol/ids.ts'
-import { isSealedEpoch, STANDBY_SINCE, type StoredSeal } from '../../../base/protocol/seal.ts'
-import { decodeCursor, isAuthentic, type StandbyCursor } from '../../../base/protocol/standby.ts'
-import { toPromise, unexpectedReply } from '../../promises.ts'
-import type { CallOutcome } from '../../routing/types.ts'
-import type { CallContext } from '../call-context.ts'
+import { type GroupId, groupOfPartition } from '../../base/protocol/ids.ts'
+import { isSealedEpoch, STANDBY_SINCE, type StoredSeal } from '../../base/protocol/seal.ts'
+import { decodeCursor, isAuthentic, type StandbyCursor } from '../../base/protocol/standby.ts'
+import type { CallContext } from '../../client/operations/call-context.ts'
+import { toPromise, unexpectedReply } from '../../client/promises.ts'
+import type { CallOutcome } from '../../client/routing/types.ts'
 
 export interface SealReader {
   readonly context: Pick<CallContext, 'call'> & Partial<Pick<CallContext, 'map'>>
