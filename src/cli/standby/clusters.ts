@@ -1,6 +1,7 @@
 import { type Code, errorOf, failure, KeyMeshError } from '../../base/protocol/errors.ts'
 import { createCallContext } from '../../client/operations/call-context.ts'
 import { type Cluster, refusal } from '../../layers/standby/cluster.ts'
+import { fullMapOf } from '../../layers/standby/users.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { unquote } from '../../node/setting-text.ts'
 import type { ConnectionSettings } from '../client-settings.ts'
@@ -8,6 +9,7 @@ import { confirm } from '../confirm.ts'
 import { withRouter } from '../connection.ts'
 import type { Invocation } from '../result.ts'
 import { readSecret } from '../settings.ts'
+import { explainSwap } from './swapped-clusters.ts'
 
 export function withCluster<T>(
   { connection, signal }: Invocation,
@@ -28,13 +30,21 @@ export function withBoth<T>(
   return withCluster(invocation, async (target) => {
     let isConnected = false
     try {
-      return await withCluster({ ...invocation, connection }, (source) => {
+      return await withCluster({ ...invocation, connection }, async (source) => {
+        // Only an admin may read it.
+        await fullMapOf(source)
         isConnected = true
-        return work(source, target)
+        return await work(source, target).catch(async (error: unknown) => {
+          throw await explainSwap(error, source, target)
+        })
       })
     } catch (cause) {
       if (isConnected || !(cause instanceof KeyMeshError)) throw cause
-      throw errorOf(failure(cause.code as Code, `--from: ${cause.message}`), { cause })
+      const isDenied = cause.code === 'unauthenticated' || cause.code === 'forbidden'
+      const flags = isDenied
+        ? '--from (see --from-token-file and --from-cluster-key-file)'
+        : '--from'
+      throw errorOf(failure(cause.code as Code, `${flags}: ${cause.message}`), { cause })
     }
   })
 }

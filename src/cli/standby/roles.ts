@@ -22,7 +22,7 @@ export async function promoteCommand(invocation: Invocation): Promise<CommandRes
       force,
       onProgress: noticesOf(invocation).onProgress
     }).catch((error: unknown) => {
-      throw isTemporary(error) ? unfinished(error) : error
+      throw isTemporary(error) || invocation.signal.aborted ? unfinished('promotion', error) : error
     })
   })
   const data = promotion && time ? `the source's data of ${isoTime(time)}` : 'its own data'
@@ -40,14 +40,21 @@ export function switchCommand(invocation: Invocation): Promise<CommandResult> {
   return withBoth(invocation, async (source, target) => {
     const canFollow = partitionsOf(source) >= partitionsOf(target)
     const effect = `this would make cluster ${mapOf(source).clusterId} read-only`
+    let hasBegun = false
     const { pausedMs } = await switchRoles(source, target, {
       shiftFieldExpiries,
       onEvent: noticesOf(invocation).onEvent,
-      confirm: () => requireConsent(invocation, effect)
+      async confirm() {
+        await requireConsent(invocation, effect)
+        hasBegun = true
+      }
+    }).catch((error: unknown) => {
+      // Both clusters may be sealed now.
+      throw hasBegun && error === invocation.signal.reason ? unfinished('switch', error) : error
     })
     const lines = [
       pausedMs === undefined
-        ? 'the roles are already switched'
+        ? 'nothing to switch: the cluster of --seed already accepts writes'
         : `switched: this cluster accepts writes, after a pause of ${pausedMs} ms`,
       canFollow
         ? 'to keep the old source current, run "keymesh standby follow" the other way round'
@@ -64,8 +71,8 @@ function effectOfPromotion(cursor: StandbyCursor | undefined): string {
   return `this would give up the source's changes after ${isoTime(cursor.time)}. ${warning}`
 }
 
-const unfinished = (cause: unknown): Error =>
+const unfinished = (work: string, cause: unknown): Error =>
   errorOf(
-    failure('unavailable', `the promotion is unfinished, so repeat it: ${errorMessage(cause)}`),
+    failure('unavailable', `the ${work} is unfinished, so repeat it: ${errorMessage(cause)}`),
     { cause }
   )

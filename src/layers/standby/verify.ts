@@ -56,7 +56,9 @@ export async function verify(
     ).catch((error: unknown) => {
       if (!hasCode(error, 'compacted')) throw error
       const cause = "the source's history no longer has the standby's moment"
-      throw errorOf(failure('compacted', `${cause}; run "keymesh standby follow" first`))
+      throw errorOf(failure('compacted', `${cause}; run "keymesh standby follow" first`), {
+        cause: error
+      })
     })
     const users = changedUsers(await fullMapOf(source), await fullMapOf(target), cursor)
     const haveSameUsers = users.policy === undefined && users.conflicts.length === 0

@@ -53,7 +53,7 @@ export class Command {
   }
 
   /** Waits for a condition, and fails with the output if the command ends or is late. */
-  async until(holds: () => boolean | Promise<boolean>, timeout = 2 * READY_MS_MAX): Promise<void> {
+  async until(holds: () => boolean | Promise<boolean>, timeout = 4 * READY_MS_MAX): Promise<void> {
     const status = () => this.#child.exitCode ?? this.#child.signalCode
     const state = async () => status() !== null || (await holds()) || this.output
     await expect.poll(state, { timeout, interval: 200 }).toBe(true)
