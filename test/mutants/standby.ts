@@ -178,5 +178,31 @@ export const STANDBY_MUTANTS: readonly Mutant[] = [
         to: ''
       }
     ]
+  },
+  {
+    id: 'M7175',
+    detectedBy: 'test/simulation/standby/comparison.long.test.ts',
+    description: 'a comparison holds a value of every partition',
+    edits: [
+      { file: 'src/layers/standby/comparison.ts', from: 'Math.min(needed, ', to: 'Math.min(1, ' }
+    ]
+  },
+  {
+    id: 'M7176',
+    detectedBy: 'test/simulation/standby/comparison.long.test.ts',
+    description: 'the reads of a comparison time out on a thin link',
+    edits: [
+      {
+        file: 'src/layers/standby/moment-data.ts',
+        from: ' + transferMsMax(IN_FLIGHT_BYTES)',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M7177',
+    detectedBy: 'test/simulation/standby/comparison.long.test.ts',
+    description: 'a standby saves old rows throughout its first copy',
+    edits: [{ file: 'src/layers/standby/align.ts', from: 'left === 0', to: 'left < 0' }]
   }
 ]

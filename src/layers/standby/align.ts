@@ -6,13 +6,19 @@ import { isCursorKey, type Loaded, type SourceMoment } from '../../base/protocol
 import { allGroups } from '../../client/operations/moments/call-all.ts'
 import { type Batches, mapBatches } from '../backup/merge.ts'
 import { ALL_KEYS, type Cluster, partitionsOf, storedKeys } from './cluster.ts'
-import { type ComparedKey, compare } from './comparison.ts'
+import { type ComparedKey, compare, SCANNED_PARTITIONS_MAX } from './comparison.ts'
 import type { WriteOptions } from './copied-writes.ts'
-import { type MomentData, shifted, withData } from './moment-data.ts'
+import {
+  type HashRange,
+  type MomentData,
+  type StoredKey,
+  shifted,
+  withData
+} from './moment-data.ts'
 import { RevisionScale, RewrittenTags } from './revision-order.ts'
 import { highestCounter } from './seals.ts'
 import { counterAbove, type Standby } from './standby.ts'
-import { deletionOf, piecesOf, STEP_SIZE, type StepWrite, withPages } from './steps.ts'
+import { deletionOf, piecesOf, STEP_SIZE, type StepWrite, stepSizeOf, withPages } from './steps.ts'
 
 export interface Progress {
   readonly phase: 'comparing' | 'copying'
@@ -39,9 +45,9 @@ export async function align(
   await standby.update({})
   await withData(standby.cluster, undefined, async (present) => {
     const stored = wanted.selection ? present.select(wanted.selection) : present
-    async function* pass(phase: Progress['phase']): Batches<ComparedKey> {
+    async function* pass(phase: Progress['phase'], own: MomentData): Batches<ComparedKey> {
       let keys = 0
-      for await (const batch of compare(wanted, stored)) {
+      for await (const batch of compare(wanted, own)) {
         for (const pair of batch) if (pair.wanted) keys++
         onProgress?.({ phase, keys, total: Math.max(keys, wanted.total) })
         await standby.keepAlive()
@@ -50,11 +56,14 @@ export async function align(
     }
     const scale = new RevisionScale(wanted.counter)
     const tags = new RewrittenTags()
-    const mayDiffer =
-      (stored.total === 0 && !scale.hasGaps) || (await survey(pass('comparing'), scale, tags))
+    const { mayDiffer, storedCount } =
+      !scale.hasGaps && (await hasNoKeys(stored))
+        ? { mayDiffer: true, storedCount: 0 }
+        : await survey(pass('comparing', stored), scale, tags)
+    const own = releasedAfter(storedCount, stored, present.release)
     // The first copy also raises the counters.
     if (mayDiffer || standby.cursor.stamp === 0)
-      await writeAll(standby, moment, scale, differences(pass('copying'), wanted, tags))
+      await writeAll(standby, moment, scale, differences(pass('copying', own), wanted, tags))
   })
   await standby.complete(moment)
 }
@@ -80,21 +89,48 @@ export async function load(
   await standby.complete(moment)
 }
 
-/** Returns whether any key differs. */
+/** The total leaves out the writes of a transaction that is committed, but not yet resolved. */
+async function hasNoKeys(data: MomentData): Promise<boolean> {
+  if (data.total > 0) return false
+  for await (const batch of data.keys()) if (batch.length > 0) return false
+  return true
+}
+
+/**
+ * Ends the standby's moment once all its `count` keys were compared, because each write also saves
+ * a row until then. That waits for the next range, since the pages of a key are read after it.
+ */
+function releasedAfter(
+  count: number,
+  data: MomentData,
+  release: () => Promise<unknown>
+): MomentData {
+  let left = count
+  async function* keys(range?: HashRange): Batches<StoredKey> {
+    if (left === 0) return void (await release())
+    for await (const batch of data.keys(range)) {
+      left -= batch.length
+      yield batch
+    }
+  }
+  return { ...data, keys }
+}
+
 async function survey(
   batches: Batches<ComparedKey>,
   scale: RevisionScale,
   tags: RewrittenTags
-): Promise<boolean> {
-  let isDifferent = false
+): Promise<{ readonly mayDiffer: boolean; readonly storedCount: number }> {
+  let [mayDiffer, storedCount] = [false, 0]
   for await (const batch of batches) {
-    for (const { wanted, differs = false } of batch) {
-      isDifferent ||= differs
+    for (const { wanted, stored, differs = false } of batch) {
+      mayDiffer ||= differs
+      if (stored) storedCount++
       if (wanted) scale.add(wanted.revision)
       if (wanted && differs) tags.add(wanted)
     }
   }
-  return isDifferent
+  return { mayDiffer, storedCount }
 }
 
 async function* differences(
@@ -148,7 +184,9 @@ async function writePieces(
   revisionOf: WriteOptions['revisionOf'],
   loaded?: Loaded
 ): Promise<void> {
-  const size = { ...STEP_SIZE, writes: Math.min(STEP_SIZE.writes, standby.writesMax) }
+  // A piece of a backup has keys of all partitions, and any other piece those of a few.
+  const best = loaded ? STEP_SIZE : stepSizeOf(SCANNED_PARTITIONS_MAX)
+  const size = { ...best, writes: Math.min(best.writes, standby.writesMax) }
   async function* alive(): Batches<StepWrite> {
     for await (const batch of all) {
       yield batch

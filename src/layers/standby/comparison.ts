@@ -13,7 +13,7 @@ export interface ComparedKey {
 }
 
 /** A scan holds at least one value of each of its partitions, and each may have 1 MiB. */
-const SCANNED_PARTITIONS_MAX = 32
+export const SCANNED_PARTITIONS_MAX = 32
 
 /**
  * Yields all keys of both moments, one range of hashes after the other. A batch may be empty, to
