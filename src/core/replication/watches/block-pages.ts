@@ -16,6 +16,7 @@ import type { ReplyDeps } from './watch-reply.ts'
 
 /** The bytes are only copied, so a reply may be larger than one with decoded changes. */
 const REPLY_BYTES_MAX = 1024 * 1024
+const LARGE_BLOCK_BYTES = 64 * 1024
 const NO_KEY = new Uint8Array(0)
 
 /** Answers a HistoryQuery with `blocks`. */
@@ -72,6 +73,10 @@ function readPage(
     }
   }
   const isAtEnd = block === history.endBlock
+  // Only the next block closes the changes of this one. A reader that had to fetch it would hold
+  // two large values of each partition, overflow its buffer, and read them again and again.
+  if (!isAtEnd && changes.some((piece) => bytesOfChange(piece) > LARGE_BLOCK_BYTES))
+    closed = headOfBlock(history.rowOf(block)).closed
   const progress = {
     closed: isAtEnd ? replica.closedStamp : closed,
     latest: history.latestStamp,
