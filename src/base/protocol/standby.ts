@@ -25,6 +25,8 @@ export interface SourceMoment {
   readonly time: number
   /** The highest revision that the source is known to have issued. */
   readonly counter: number
+  /** The stamp of a recent change up to the moment. A source that lacks it was rolled back. */
+  readonly changedAt?: Stamp | undefined
 }
 
 /** How far a backup has been loaded. */

@@ -1,8 +1,8 @@
 import type { Stamp } from '../../base/protocol/stamp.ts'
 import type { Cluster } from '../standby/cluster.ts'
+import { checkedSteps, hasChanges, type Seen, seenAfter } from '../standby/rollback.ts'
 import type { StepQuery } from '../standby/step-reader.ts'
 import type { Step } from '../standby/steps.ts'
-import { checkedSteps, hasChanges, type Seen, seenAfter } from './rollback.ts'
 import { StepEncoder } from './step-blocks.ts'
 
 /** The contents of one file of changes. */
@@ -27,7 +27,7 @@ export async function* stepBatches(
 ): AsyncGenerator<StepBatch> {
   const stop = new AbortController()
   const signal = AbortSignal.any([stop.signal, source.signal ?? stop.signal])
-  const steps = checkedSteps({ ...source, signal }, query, seen)
+  const steps = checkedSteps({ ...source, signal }, { ...query, perMillisecond: true }, seen)
   const collector = new Collector(source, steps, seen)
   try {
     for (;;) {

@@ -23,10 +23,10 @@ import {
   refusal,
   sleep
 } from '../standby/cluster.ts'
+import { checkNoRollback, RolledBack, type Seen } from '../standby/rollback.ts'
 import { highestCounter } from '../standby/seals.ts'
 import { fullMapOf } from '../standby/users.ts'
 import { type Archive, ORIGIN } from './archive.ts'
-import { checkNoRollback, RolledBack, type Seen } from './rollback.ts'
 import { BATCH_MS, type StepBatch, stepBatches } from './step-batches.ts'
 import { stepsOf } from './step-blocks.ts'
 

@@ -20,7 +20,8 @@ import {
 } from './cluster.ts'
 import { shiftedData, withData } from './moment-data.ts'
 import { type RejoinHooks, rejoin, replacementOf } from './rejoin.ts'
-import { type ClusterRole, highestCounter, readRole } from './seals.ts'
+import { checkedSteps, checkNoRollback, RolledBack, type Seen } from './rollback.ts'
+import { type ClusterRole, readRole } from './seals.ts'
 import {
   CursorMoved,
   counterAbove,
@@ -28,7 +29,7 @@ import {
   Standby,
   type StandbyOptions
 } from './standby.ts'
-import { HEARTBEAT_MS, readSteps } from './step-reader.ts'
+import { HEARTBEAT_MS, type StepQuery } from './step-reader.ts'
 import { copyUsers, fullMapOf, ownUsersOf } from './users.ts'
 
 export type FollowEvent =
@@ -47,7 +48,12 @@ export interface FollowOptions extends Omit<StandbyOptions, 'onTrouble'> {
   /** Without this, an old source is refused like any cluster with keys. */
   readonly rejoin?: RejoinHooks
   /** Ends once the standby with that seal has the stamp, without yielding to other copiers. */
-  readonly until?: { readonly stamp: Stamp; readonly epoch: number }
+  readonly until?: {
+    readonly stamp: Stamp
+    readonly epoch: number
+    /** Whether the caller has just followed the source, which rules out a rollback. */
+    readonly isChecked: boolean
+  }
 }
 
 /** A copier at work may be this silent, because its write can meet a change of leader. */
@@ -58,6 +64,11 @@ const SILENCE_MS = KEEP_ALIVE_MS + FAILOVER_MS
  */
 const PATIENCE = { firstMs: 2 * SILENCE_MS, maxMs: 32 * SILENCE_MS, jitter: 'equal' } as const
 const RETRY = { firstMs: TICK_MS, maxMs: 2 * RETRY_MS, jitter: 'equal' } as const
+const ROLLED_BACK =
+  'the source lacks changes that the standby has, so its data directories must have been ' +
+  'replaced by older copies. Promote the standby, or form a new one'
+
+const seenBy = ({ cursor: { counter, changedAt = 0 } }: Standby): Seen => ({ counter, changedAt })
 
 /** Copies until the standby is promoted. It waits out failures, and rejects only with refusals. */
 export async function follow(
@@ -130,6 +141,10 @@ class Copier {
     const standby = await this.#open(role)
     this.#standby = standby
     this.#epoch = standby.cursor.epoch
+    const { until } = this.#options
+    const checkedAt = until?.isChecked
+      ? until.stamp
+      : await checkNoRollback(this.#source, seenBy(standby), (all) => this.#onWaiting(standby, all))
     if (standby.cursor.phase === 'handed-over') {
       await standby.raiseCounters(counterAbove(standby, standby.cursor))
       await standby.update({ phase: 'following' })
@@ -138,7 +153,7 @@ class Copier {
       await this.#align(standby)
     // Not earlier, because a history would store the first copy twice.
     await ensureHistory(this.#target)
-    if (!this.#hasReached(standby.cursor)) await this.#writeSteps(standby)
+    if (!this.#hasReached(standby.cursor)) await this.#writeSteps(standby, checkedAt)
   }
 
   /** Two copiers that kept interrupting each other would never complete the standby. */
@@ -176,18 +191,12 @@ class Copier {
 
   async #checkSource(cursor: StandbyCursor | undefined): Promise<ClusterRole> {
     const source = this.#source
-    const [role, counter] = await Promise.all([readRole(source), highestCounter(source)])
+    const [role, map] = await Promise.all([readRole(source), fullMapOf(source)])
     const isSwitching =
       role.cursor?.phase !== 'following' && role.cursor?.source === cursor?.cluster
     if (role.cursor && role.cursor.phase !== 'promoting' && !isSwitching)
       throw refusal(`the source is itself a standby, of cluster ${role.cursor.source}`)
-    if (cursor?.phase === 'following' && counter < cursor.counter) {
-      throw refusal(
-        'the source lacks changes that the standby has, so its data directories must have been ' +
-          'replaced by older copies. Promote the standby, or form a new one'
-      )
-    }
-    if (historyMsOf(await fullMapOf(source)) > 0) return role
+    if (historyMsOf(map) > 0) return role
     const cause = 'the source has no history; run "keymesh cluster set history 24h" there'
     // An erasure turns it off for a moment.
     throw this.#standby ? errorOf(failure('unavailable', cause)) : refusal(cause)
@@ -216,15 +225,15 @@ class Copier {
     this.#onMoment(standby, 0)
   }
 
-  async #writeSteps(standby: Standby): Promise<void> {
-    const steps = readSteps(this.#source, {
+  async #writeSteps(standby: Standby, checkedAt: Stamp): Promise<void> {
+    const query: StepQuery = {
       since: standby.cursor.stamp,
       hurriesTo: this.#options.until?.stamp,
       targetPartitions: partitionsOf(this.#target),
       onWaiting: (partitions) => this.#onWaiting(standby, partitions)
-    })
+    }
     try {
-      for await (const step of steps) {
+      for await (const step of checkedSteps(this.#source, query, seenBy(standby), checkedAt)) {
         await standby.write(step)
         if (!step.isPartial) this.#onMoment(standby, step.writes.length)
         if (this.#hasReached(standby.cursor)) return
@@ -244,6 +253,7 @@ class Copier {
 
   async #recover(error: unknown): Promise<void> {
     this.#target.signal?.throwIfAborted()
+    if (error instanceof RolledBack) throw refusal(ROLLED_BACK)
     if (error instanceof CursorMoved) {
       this.#lostRaces++
       return

@@ -1,6 +1,6 @@
-import { assert, unreachable } from '../../base/platform/assert.ts'
+import { unreachable } from '../../base/platform/assert.ts'
 import type { Content } from '../../base/protocol/backup/records.ts'
-import { ByteReader, concatBytes } from '../../base/protocol/bytes.ts'
+import { ByteReader, concatBytes, Malformed } from '../../base/protocol/bytes.ts'
 import {
   type Change,
   decodeBlock,
@@ -77,7 +77,7 @@ class PartitionDecoder {
       const end = (own.at(-1) as WatchedChange).position
       const bytes = concatBytes(own.map(({ value }) => value as Uint8Array))
       const length = end - Math.max(start, this.#offset)
-      assert(length > 0 && length <= bytes.length, 'the pieces of a history have a gap')
+      if (length <= 0 || length > bytes.length) throw new Malformed('its pieces have a gap')
       this.#copies = bytes.length > VIEWED_BYTES_MAX
       for (const change of this.#read(bytes.subarray(-length), start >= this.#offset)) {
         const converted = change.stamp > this.#since && this.#convert(change)

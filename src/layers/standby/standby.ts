@@ -144,10 +144,10 @@ export class Standby {
 
   /** With `writes`, the standby equals the moment. */
   async complete(
-    { stamp, time, counter }: SourceMoment,
+    { stamp, time, counter, changedAt = this.#cursor.changedAt }: SourceMoment,
     writes: readonly CopiedWrite[] = []
   ): Promise<void> {
-    const moment = { stamp, time, counter: Math.max(counter, this.#cursor.counter) }
+    const moment = { stamp, time, counter: Math.max(counter, this.#cursor.counter), changedAt }
     const whole = { pieces: 0, wholeAt: 0, loaded: undefined }
     await this.update({ ...moment, ...whole }, this.#operations(writes, undefined))
     this.#divided = undefined

@@ -58,8 +58,11 @@ export async function* readSteps(source: Cluster, query: StepQuery): AsyncGenera
     for (;;) {
       const { stamp, changes } = await reader.next()
       for (const { position } of changes) counter = Math.max(counter, position)
-      const moment = { stamp, time: dateOfMoment(mapOf(source), stamp), counter }
-      const folded = fold(await withoutCursor(source, changes), options)
+      const copied = await withoutCursor(source, changes)
+      const last = copied.findLast(({ effect }) => effect.type === 'key' || effect.type === 'flush')
+      const time = dateOfMoment(mapOf(source), stamp)
+      const moment = { stamp, time, counter, changedAt: last?.stamp }
+      const folded = fold(copied, options)
       let { flushes } = folded
       for await (const piece of piecesOf(writesOf(source, stamp, folded), TRANSACTION_SIZE)) {
         yield { ...moment, ...piece, flushes }

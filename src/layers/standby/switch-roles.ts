@@ -77,7 +77,7 @@ async function catchUp(
   const { clock } = target.context
   for (let round = 0; round < CATCH_UP.rounds; round++) {
     const startedAt = clock.monotonic()
-    await reachPresent(source, target, cursor, options)
+    await reachPresent(source, target, { epoch: cursor.epoch, isChecked: round > 0 }, options)
     if (clock.monotonic() - startedAt < CATCH_UP.ms) return
   }
 }
@@ -86,10 +86,10 @@ async function catchUp(
 async function reachPresent(
   source: Cluster,
   target: Cluster,
-  { epoch }: StandbyCursor,
+  { epoch, isChecked }: { readonly epoch: number; readonly isChecked: boolean },
   options: SwitchOptions
 ): Promise<void> {
-  const until = { stamp: await presentOf(source), epoch }
+  const until = { stamp: await presentOf(source), epoch, isChecked }
   const stalled = new AbortController()
   let cause = 'the standby does not catch up'
   const arm = (): Cancel =>
@@ -129,7 +129,8 @@ async function handOver(
   try {
     await sealAll(source, epoch)
     await sealed.update({ phase: 'handing-over' })
-    await reachPresent(source, target, cursor, options)
+    // A repeated switch has not caught up before.
+    await reachPresent(source, target, { epoch: cursor.epoch, isChecked: !old.cursor }, options)
     const [stamp, counter] = await Promise.all([presentOf(target), highestCounter(target)])
     await closeUpTo(target, stamp)
     // Otherwise the moment could have writes of the standby's own, which the source would miss.

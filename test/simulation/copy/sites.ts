@@ -62,7 +62,7 @@ export function withSites(
   return scheduler.run(() => run(start, runtime))
 }
 
-function imagesOf({ nodes }: SimulatedCluster, runtime: Runtime): () => Promise<void> {
+export function imagesOf({ nodes }: SimulatedCluster, runtime: Runtime): () => Promise<void> {
   const images = nodes.map((node) => {
     node.kill(false)
     return { node, disk: node.disk.image(), store: node.store.image() }

@@ -1,5 +1,6 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
-import type { Failure } from '../../../base/protocol/errors.ts'
+import { Malformed } from '../../../base/protocol/bytes.ts'
+import { type Failure, failure } from '../../../base/protocol/errors.ts'
 import { type GroupId, partitionOfGroup } from '../../../base/protocol/ids.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
 import type { WatchedChange } from '../../../base/protocol/watch.ts'
@@ -22,6 +23,7 @@ const ROUND_MS_PER_GROUP = 1 / 64
 /** Longer than a node holds an idle poll. */
 const STALLED_MS = 3_000
 
+/** Throws Malformed. */
 export type BlockDecoder = (
   group: GroupId,
   pieces: readonly WatchedChange[]
@@ -162,12 +164,10 @@ export class ChangeMerger {
     this.#poller = new WatchPoller(this.#context, spec, {
       wants: (partition) => this.#isDue(partition) && this.#needs(partition),
       onStarted: () => this.#onReply(),
-      onChanges: ({ group }, changes) => this.#add(group, decode?.(group, changes) ?? changes),
+      onChanges: ({ group }, changes) =>
+        decode ? this.#addBlocks(group, changes, decode) : this.#add(group, changes),
       onReply: () => this.#onReply(),
-      onFailure: (failed) => {
-        this.#failure = failed
-        this.#onReadable()
-      }
+      onFailure: (failed) => this.#fail(failed)
     })
     this.#poller.start(this.#partitions, { since, previous, details, blocks: decode !== undefined })
   }
@@ -198,7 +198,26 @@ export class ChangeMerger {
     }
   }
 
+  /** In a cluster that was rolled back, an offset may point into the middle of another change. */
+  #addBlocks(group: GroupId, pieces: readonly WatchedChange[], decode: BlockDecoder): void {
+    try {
+      this.#add(group, decode(group, pieces))
+    } catch (error) {
+      if (!(error instanceof Malformed)) throw error
+      const history = `the history of partition ${partitionOfGroup(group)}`
+      this.#poller?.close()
+      this.#fail(failure('unavailable', `cannot continue to read ${history}: ${error.message}`))
+    }
+  }
+
+  #fail(failed: Failure): void {
+    this.#failure = failed
+    this.#onReadable()
+  }
+
   #onReply(): void {
+    // The group that has failed may be closed beyond its last change in the buffer.
+    if (this.#failure !== undefined) return
     const bytesMax = OVERFLOW_FACTOR * this.#bufferBytes
     if (this.#buffer.bytes > bytesMax)
       this.#keptUpTo = Math.min(this.#keptUpTo, this.#buffer.truncate(bytesMax / 2))

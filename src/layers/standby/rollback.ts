@@ -2,10 +2,10 @@ import { failure, KeyMeshError } from '../../base/protocol/errors.ts'
 import { momentAt } from '../../base/protocol/moment.ts'
 import { type Stamp, timeOfStamp } from '../../base/protocol/stamp.ts'
 import { hasCode } from '../../client/promises.ts'
-import { type Cluster, recordedPresentOf } from '../standby/cluster.ts'
-import { highestCounter } from '../standby/seals.ts'
-import { HEARTBEAT_MS, readSteps, type StepQuery } from '../standby/step-reader.ts'
-import type { Step } from '../standby/steps.ts'
+import { type Cluster, recordedPresentOf } from './cluster.ts'
+import { highestCounter } from './seals.ts'
+import { HEARTBEAT_MS, readSteps, type StepQuery } from './step-reader.ts'
+import type { Step } from './steps.ts'
 
 // A cluster on older copies of its data directories keeps its id, and its history shows the lost
 // time as idle. New writes soon repeat its revisions, but never its stamps.
@@ -18,9 +18,11 @@ export interface Seen {
   readonly changedAt: Stamp
 }
 
+type OnWaiting = StepQuery['onWaiting']
+
 export class RolledBack extends KeyMeshError {
   constructor() {
-    super(failure('compacted', 'the cluster lacks changes that the archive has'))
+    super(failure('compacted', 'the cluster lacks changes that were read from it'))
   }
 }
 
@@ -31,26 +33,34 @@ export const hasChanges = ({ writes, flushes }: Step): boolean => writes.length 
 
 export const seenAfter = (seen: Seen, step: Step): Seen => ({
   counter: Math.max(seen.counter, step.counter),
-  changedAt: hasChanges(step) ? step.stamp : seen.changedAt
+  changedAt: step.changedAt ?? seen.changedAt
 })
 
 /** Rejects with RolledBack. Returns a stamp that the cluster had reached before the check. */
-export async function checkNoRollback(source: Cluster, seen: Seen): Promise<Stamp> {
+export async function checkNoRollback(
+  source: Cluster,
+  seen: Seen,
+  onWaiting?: OnWaiting
+): Promise<Stamp> {
   const present = (await recordedPresentOf(source)) ?? 0
   if ((await highestCounter(source)) < seen.counter) throw new RolledBack()
-  if (seen.changedAt > 0 && (await wasIdleAt(source, seen.changedAt))) throw new RolledBack()
+  if (seen.changedAt > 0 && (await wasIdleAt(source, seen.changedAt, onWaiting)))
+    throw new RolledBack()
   return present
 }
 
-/** Yields the steps of each millisecond. Checks the source at the start, and after each pause. */
+/** Checks the source after each pause, and at the start unless `checkNoRollback` just did. */
 export async function* checkedSteps(
   source: Cluster,
   query: StepQuery,
-  start: Seen
+  start: Seen,
+  checkedAt?: Stamp
 ): AsyncGenerator<Step> {
-  let [seen, reached] = [start, await checkNoRollback(source, start)]
-  for await (const step of readSteps(source, { ...query, perMillisecond: true })) {
-    if (timeOfStamp(step.stamp - reached) > PAUSE_MS) reached = await checkNoRollback(source, seen)
+  let seen = start
+  const check = (): Promise<Stamp> => checkNoRollback(source, seen, query.onWaiting)
+  let reached = checkedAt ?? (await check())
+  for await (const step of readSteps(source, query)) {
+    if (timeOfStamp(step.stamp - reached) > PAUSE_MS) reached = await check()
     reached = Math.max(reached, step.stamp)
     seen = seenAfter(seen, step)
     yield step
@@ -58,9 +68,9 @@ export async function* checkedSteps(
 }
 
 /** Whether the history has the millisecond of the stamp, but no change in it. */
-async function wasIdleAt(source: Cluster, stamp: Stamp): Promise<boolean> {
+async function wasIdleAt(source: Cluster, stamp: Stamp, onWaiting: OnWaiting): Promise<boolean> {
   const time = timeOfStamp(stamp)
-  const query = { since: momentAt(time), hurriesTo: stamp, perMillisecond: true }
+  const query = { since: momentAt(time), hurriesTo: stamp, perMillisecond: true, onWaiting }
   try {
     for await (const step of readSteps(source, query)) {
       if (hasChanges(step)) return timeOfStamp(step.stamp) > time
