@@ -36,6 +36,8 @@ export interface EntryBody {
   readonly recordsOrigins: boolean
   /** Whether the copy of an old value may be a placeholder (lost-record.ts). From version 5. */
   readonly recordsLostValues: boolean
+  /** Whether a flush covers a Redis database whose only keys are intents. From version 5. */
+  readonly flushesIntents: boolean
   /** The group time at which the leader proposed the entry, in Unix ms. */
   readonly time: number
   /** The stamp that the leader proposed; see `entryStamp`. It is 0 before version 4. */
@@ -54,6 +56,7 @@ export interface EntryHead extends Pick<EntryBody, 'time' | 'stamp'> {
   readonly clusterVersion: number
 }
 
+const FLUSHED_INTENTS_SINCE = 5
 /** The last cluster version that changed how entries are applied. */
 const VERSION_MAX = ORIGINS_SINCE
 /** The commands of the entries that this node has checked or proposed, until it applies them. */
@@ -134,6 +137,7 @@ export function decodeBody(bytes: Uint8Array): EntryBody {
     hasLargeTables: version >= LARGE_TABLES_SINCE,
     recordsOrigins: version >= ORIGINS_SINCE,
     recordsLostValues: version >= LOST_VALUES_SINCE,
+    flushesIntents: version >= FLUSHED_INTENTS_SINCE,
     time,
     stamp,
     commands,

@@ -128,6 +128,7 @@ export class StateMachine {
   #flushed = true
   #flagsCounters = false
   #separatesReplies = false
+  #flushesIntents = false
   readonly #nextNumber = (): number => ++this.#counter
 
   /** Throws Malformed when the table's cluster map cannot be read. */
@@ -315,6 +316,7 @@ export class StateMachine {
     this.limits.select(hasLargeTables)
     this.#separatesReplies = separatesReplies
     this.#flagsCounters = flagsCounters
+    this.#flushesIntents = body.flushesIntents
     this.#advance(index, term)
     if (time > this.#time) this.#time = time
     this.stamps.beginEntry(stamp)
@@ -524,7 +526,11 @@ export class StateMachine {
         return this.#writeUnlessBlocked(operation.operation.key, apply)
       }
       case 'flush-sections':
-        this.databases.flush(operation.sections, context.number)
+        this.databases.flush(
+          operation.sections,
+          context.number,
+          (span) => this.#flushesIntents && this.transactions.writerIn([span]) !== undefined
+        )
         return DONE
       case 'barrier':
         return this.#system ? NOT_A_PARTITION : this.barriers.run(operation, this.transactions)

@@ -7,6 +7,7 @@ import {
   SECTIONS,
   sectionOfKey
 } from '../../../base/protocol/redis/databases.ts'
+import { type KeySpan, spanOfPrefix } from '../../../base/protocol/scan.ts'
 
 export interface KeyCount {
   keys: number
@@ -157,14 +158,16 @@ export class RedisDatabases {
     if (count !== undefined) count.hasExpiringFields = true
   }
 
-  flush(sections: readonly Section[], floor: number): void {
+  /** The counts lack the intents, whose transaction may already have been acknowledged. */
+  flush(sections: readonly Section[], floor: number, hasIntents: (span: KeySpan) => boolean): void {
     const { counts } = this
     for (const section of sections) {
-      if (counts?.has(section) === false) continue
+      const prefix = prefixOfSection(section)
+      if (counts?.has(section) === false && !hasIntents(spanOfPrefix(prefix))) continue
       this.flushCount++
       this.#counts.delete(section)
       this.#recordFloor(section, floor)
-      this.#passes.set(section, { floor, cursor: prefixOfSection(section) })
+      this.#passes.set(section, { floor, cursor: prefix })
     }
     this.#updateFlushed()
   }

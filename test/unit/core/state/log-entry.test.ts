@@ -19,6 +19,7 @@ test('an entry body round-trips', () => {
           countsDatabases: version > 2,
           hasLargeTables: version > 3,
           recordsOrigins: version > 4,
+          flushesIntents: version > 4,
           recordsLostValues: version > 4,
           time,
           stamp: version > 3 ? 7 : 0,
