@@ -14,6 +14,8 @@ import { ChangeBuffer } from './change-buffer.ts'
 const BUFFER_BYTES_MIN = 4 * 1024 * 1024
 /** A page has at least one block, and the merge needs a page of each group. */
 const BUFFER_BYTES_PER_GROUP = 16 * 1024
+/** One large value exceeds its group's share. At this multiple, no group is read ahead. */
+const READ_AHEAD_FACTOR = 3
 /** At this multiple of `bufferBytes`, the newer half of the buffer is dropped. */
 const OVERFLOW_FACTOR = 8
 /** Rounds of polls are this far apart, because each may make the idle logs write an entry. */
@@ -186,7 +188,10 @@ export class ChangeMerger {
 
   #needs({ group, closed }: WatchedPartition): boolean {
     if (closed >= this.#keptUpTo) return false
-    return closed < this.#buffer.first || this.#buffer.bytesOf(group) < this.#shareBytes
+    const hasRoom = this.#buffer.bytes < READ_AHEAD_FACTOR * this.#bufferBytes
+    return (
+      closed < this.#buffer.first || (hasRoom && this.#buffer.bytesOf(group) < this.#shareBytes)
+    )
   }
 
   #add(group: GroupId, changes: readonly WatchedChange[]): void {

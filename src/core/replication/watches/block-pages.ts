@@ -16,7 +16,6 @@ import type { ReplyDeps } from './watch-reply.ts'
 
 /** The bytes are only copied, so a reply may be larger than one with decoded changes. */
 const REPLY_BYTES_MAX = 1024 * 1024
-const LARGE_BLOCK_BYTES = 64 * 1024
 const NO_KEY = new Uint8Array(0)
 
 /** Answers a HistoryQuery with `blocks`. */
@@ -61,11 +60,10 @@ function readPage(
   if (block === undefined) return 'compacted'
   const changes: WatchedChange[] = []
   const first = Math.max(start.after, history.startOf(block).offset)
-  let [upTo, closed] = [first, 0]
+  let upTo = first
   for (; block < history.endBlock && upTo - first < bytesMax; block++) {
     const row = history.rowOf(block)
     const head = headOfBlock(row)
-    closed = head.closed
     for (let at = upTo - head.start.offset; at < row.length; at += VALUE_BYTES_MAX) {
       const value = row.subarray(at, at + VALUE_BYTES_MAX)
       upTo += value.length
@@ -73,12 +71,9 @@ function readPage(
     }
   }
   const isAtEnd = block === history.endBlock
-  // Only the next block closes the changes of this one. A reader that had to fetch it would hold
-  // two large values of each partition, overflow its buffer, and read them again and again.
-  if (!isAtEnd && changes.some((piece) => bytesOfChange(piece) > LARGE_BLOCK_BYTES))
-    closed = headOfBlock(history.rowOf(block)).closed
   const progress = {
-    closed: isAtEnd ? replica.closedStamp : closed,
+    // This tells the reader when it needs the next block, which may be large.
+    closed: isAtEnd ? replica.closedStamp : history.closedBefore(block),
     latest: history.latestStamp,
     nextBlock: isAtEnd ? 0 : block,
     leader: replica.isLeader ? '' : (replica.leaderNode ?? '')

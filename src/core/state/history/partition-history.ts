@@ -40,6 +40,8 @@ interface HistoryDeps {
   readonly time: () => number
 }
 
+type BlockHead = ReturnType<typeof headOfBlock>
+
 /** The most rows that one `trim` deletes. */
 export const TRIM_ROWS_MAX = 256
 /**
@@ -47,7 +49,7 @@ export const TRIM_ROWS_MAX = 256
  * old changes for the sake of a recent one.
  */
 const BLOCK_SPAN_MS_MAX = 60_000
-const CACHED_STARTS_MAX = 64
+const CACHED_HEADS_MAX = 64
 
 /**
  * The changes of one partition, as a series of numbered blocks (docs/internals.md). Where a block
@@ -59,7 +61,7 @@ export class PartitionHistory implements ChangeRecorder {
   copiedPart: RecordPart = 'whole'
   readonly #deps: HistoryDeps
   readonly #head: HistoryHead
-  readonly #starts = new Map<number, Boundary>()
+  readonly #blockHeads = new Map<number, BlockHead>()
   /** The hash of the head in the table. A partition that never had a history has no such row. */
   #storedHash: ItemHash
   #isFlushed = true
@@ -154,7 +156,12 @@ export class PartitionHistory implements ChangeRecorder {
     const { first, open } = this.#head
     if (block === first.block) return first
     if (block >= this.openBlock) return block === this.openBlock ? open.start : open.end
-    return this.#starts.get(block) ?? this.#remember(headOfBlock(this.rowOf(block)).start)
+    return this.#headOf(block).start
+  }
+
+  /** Every change in this block or a later one has a higher stamp. */
+  closedBefore(block: number): Stamp {
+    return this.#headOf(block).closed
   }
 
   read(block: number): HistoryBlock {
@@ -227,7 +234,7 @@ export class PartitionHistory implements ChangeRecorder {
     checksum.add(hash ?? recordHash(row))
     this.#deps.hash.add(hashOfBlock(rowKey))
     this.#deps.table.set(rowKey, row)
-    this.#remember(open.start)
+    this.#remember(row)
     this.#head.open = new OpenBlock(open.end)
     this.#isFlushed = false
   }
@@ -312,9 +319,14 @@ export class PartitionHistory implements ChangeRecorder {
     throw new StateDamaged(this.#deps.group, 'a block of the history is missing', { row: rowKey })
   }
 
-  #remember(start: Boundary): Boundary {
-    if (this.#starts.size === CACHED_STARTS_MAX) this.#starts.clear()
-    this.#starts.set(start.block, start)
-    return start
+  #headOf(block: number): BlockHead {
+    return this.#blockHeads.get(block) ?? this.#remember(this.rowOf(block))
+  }
+
+  #remember(row: Uint8Array): BlockHead {
+    const head = headOfBlock(row)
+    if (this.#blockHeads.size === CACHED_HEADS_MAX) this.#blockHeads.clear()
+    this.#blockHeads.set(head.start.block, head)
+    return head
   }
 }
