@@ -204,5 +204,35 @@ export const STANDBY_MUTANTS: readonly Mutant[] = [
     detectedBy: 'test/simulation/standby/comparison.long.test.ts',
     description: 'a standby saves old rows throughout its first copy',
     edits: [{ file: 'src/layers/standby/align.ts', from: 'left === 0', to: 'left < 0' }]
+  },
+  {
+    id: 'M7190',
+    detectedBy: STEPS,
+    description: 'a refusal at the anchor decides nothing',
+    edits: [
+      {
+        file: 'src/core/state/transactions.ts',
+        from: "stored.type === 'refused' ? ABORTED : ",
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M7191',
+    detectedBy: STEPS,
+    description: 'the pieces of a step divide a revision',
+    edits: [{ file: 'src/layers/standby/copied-writes.ts', from: 'write.ownRevision ?? ', to: '' }]
+  },
+  {
+    id: 'M7192',
+    detectedBy: 'test/simulation/standby/rollback.test.ts',
+    description: 'a running copier follows a source that was rolled back',
+    edits: [{ file: 'src/layers/standby/rollback.ts', from: '> PAUSE_MS', to: '> Infinity' }]
+  },
+  {
+    id: 'M7193',
+    detectedBy: 'test/simulation/standby/large-values.long.test.ts',
+    description: 'the merge reads a large value of every partition ahead',
+    edits: [{ file: 'src/client/operations/changes/change-merger.ts', from: 'hasRoom && ', to: '' }]
   }
 ]

@@ -440,7 +440,8 @@ export class Transactions {
    */
   #decision(id: TransactionId): Result {
     const stored = this.#sessions.find(id.session)?.results.get(id.seq)
-    if (stored !== undefined) return stored
+    // Every later attempt gets a stored refusal too, so the participants must learn it as an abort.
+    if (stored !== undefined) return stored.type === 'refused' ? ABORTED : stored
     const record = this.#records.get(id)
     return record === undefined ? GONE : decisionOf(record)
   }

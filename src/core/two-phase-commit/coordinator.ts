@@ -361,7 +361,9 @@ export class Coordinator {
     // keys.
     for (const { group } of running.others) this.#resolve(running, group, decision)
     if (running.others.length === 0) this.#onResolved(running)
-    notify(running, expiryOf(running, outcome) ?? clientOutcome(outcome))
+    const { anchorOutcome: own } = running
+    const isFenced = decision === 'aborted' && own?.type === 'refused' && own.code === 'fenced'
+    notify(running, isFenced ? own : (expiryOf(running, outcome) ?? clientOutcome(outcome)))
   }
 
   /**

@@ -6,7 +6,7 @@ import { CURSOR_KEY } from '../../../src/base/protocol/standby.ts'
 import { groupOf } from '../../../src/client/routing/transaction-plan.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
 import { beginStandby } from '../../../src/layers/standby/begin.ts'
-import { FIRST_GROUP, infoOf } from '../../../src/layers/standby/cluster.ts'
+import { call, FIRST_GROUP, infoOf } from '../../../src/layers/standby/cluster.ts'
 import { promote } from '../../../src/layers/standby/promote.ts'
 import { CursorMoved } from '../../../src/layers/standby/standby.ts'
 import { deletionOf } from '../../../src/layers/standby/steps.ts'
@@ -188,4 +188,16 @@ test('a slow copier notices that the standby was filled and promoted meanwhile',
   await run(promote(target))
   answer.resolve([])
   await expect(run(slow)).rejects.toBeInstanceOf(CursorMoved)
+})
+
+test('a late step that the anchor refuses leaves no part prepared', async () => {
+  const { west, world, source, target, run } = await startPair('late step')
+  const standby = await run(beginStandby(target, infoOf(source)))
+  // A promotion may open the anchor between the PREPAREs of a step and its DECIDE.
+  const operation = { type: 'seal', epoch: 2 } as const
+  await run(call<'mutate'>(target, { kind: 'mutate', group: FIRST_GROUP, operation }))
+  const writes = numbered('key', 8).map((key) => deletionOf(utf8(key)))
+  await expect(run(standby.writePiece(writes))).rejects.toBeInstanceOf(CursorMoved)
+  await world.run(3_000)
+  expect(west.cluster.pendingTransaction).toBeUndefined()
 })
