@@ -61,7 +61,7 @@ async function loseSite({ east, west, terminal, ledger, data }: Drill): Promise<
     expect(copier.output).not.toContain('all keys')
     return before
   })
-  await terminal.run('keymesh role set late --read late --seed east-1:7101')
+  await terminal.run('keymesh role add late --read late --seed east-1:7101')
   await ledger.awaitTransfers()
   await ledger.stop()
   await east.cluster.kill(0)
