@@ -51,7 +51,7 @@ export interface FollowOptions extends Omit<StandbyOptions, 'onTrouble'> {
   readonly until?: {
     readonly stamp: Stamp
     readonly epoch: number
-    /** Whether the caller has just followed the source, which rules out a rollback. */
+    /** Whether the caller has just followed the source, so that it needs no further checks. */
     readonly isChecked: boolean
   }
 }
@@ -139,12 +139,13 @@ class Copier {
     this.#epoch ??= role.cursor?.epoch
     if (await this.#isLeftToOther(role)) return this.#emit({ type: 'waiting' })
     const standby = await this.#open(role)
-    this.#standby = standby
     this.#epoch = standby.cursor.epoch
     const { until } = this.#options
     const checkedAt = until?.isChecked
       ? until.stamp
       : await checkNoRollback(this.#source, seenBy(standby), (all) => this.#onWaiting(standby, all))
+    // Not earlier, because this lets the users be copied.
+    this.#standby = standby
     if (standby.cursor.phase === 'handed-over') {
       await standby.raiseCounters(counterAbove(standby, standby.cursor))
       await standby.update({ phase: 'following' })
@@ -172,10 +173,13 @@ class Copier {
 
   async #open(role: ClusterRole): Promise<Standby> {
     const [source, target] = [this.#source, this.#target]
-    const { rejoin: hooks, shiftFieldExpiries, writesMax } = this.#options
+    const { rejoin: hooks, shiftFieldExpiries, writesMax, until } = this.#options
     const options = { shiftFieldExpiries, writesMax, onTrouble: this.#onTrouble }
-    const sourceRole = await this.#checkSource(role.cursor)
-    if (role.cursor !== undefined) return new Standby(target, role.cursor, role.revision, options)
+    if (role.cursor !== undefined) {
+      if (!until?.isChecked) await this.#checkSource(role.cursor)
+      return new Standby(target, role.cursor, role.revision, options)
+    }
+    const sourceRole = await this.#checkSource(undefined)
     const info = infoOf(source)
     const promotion = replacementOf(target, role, { id: info.id, role: sourceRole })
     if (promotion && hooks)
