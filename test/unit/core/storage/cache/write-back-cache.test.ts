@@ -111,6 +111,12 @@ test('a key that never reached the store gets no tombstone', () => {
   table.get(key)
   flush('stored')
   expect(flush('changed', undefined)).toBe(1)
+  table.get(key)
+  table.set(key, utf8('being flushed'))
+  table.freeze([])
+  table.set(key, undefined)
+  table.onFlushed()
+  expect(flush()).toBe(1)
 })
 
 test('a flush writes each dirty group', () => {
