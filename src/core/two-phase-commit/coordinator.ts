@@ -363,7 +363,8 @@ export class Coordinator {
     if (running.others.length === 0) this.#onResolved(running)
     const { anchorOutcome: own } = running
     const isFenced = decision === 'aborted' && own?.type === 'refused' && own.code === 'fenced'
-    notify(running, isFenced ? own : (expiryOf(running, outcome) ?? clientOutcome(outcome)))
+    if (isFenced) notify(running, own)
+    else notify(running, expiryOf(running, outcome) ?? clientOutcome(outcome))
   }
 
   /**

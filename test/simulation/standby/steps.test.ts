@@ -47,7 +47,7 @@ test('a renamed collection takes its pages into another partition, and back', as
   expect(redis(west).run(`lrange ${a} 0 -1`)).toEqual(ELEMENTS.slice(6))
 })
 
-test('revisions keep their order in a first copy, a step, its pieces and an alignment', async () => {
+test('revisions keep their order in a first copy, steps, pieces and an alignment', async () => {
   const { east, world, source, copy, run } = await startPair('order')
   const write = async (...batches: readonly (readonly [names: string, value: string])[]) => {
     for (const [names, value] of batches)
