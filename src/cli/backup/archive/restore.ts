@@ -4,11 +4,11 @@ import { parseTypedTime } from '../../../client/typed-time.ts'
 import { shiftFieldExpiries } from '../../../interfaces/redis/engine/values/expiry-header.ts'
 import { Archive } from '../../../layers/archive/archive.ts'
 import { listArchive } from '../../../layers/archive/chain.ts'
-import { cursorIn, stampIn, timeIn } from '../../../layers/archive/moments.ts'
+import { cursorIn, describeMoment, stampIn, timeIn } from '../../../layers/archive/moments.ts'
 import { type ArchivePlan, planRestore, runRestore } from '../../../layers/archive/restore.ts'
-import { beginStandby, isEmpty } from '../../../layers/standby/begin.ts'
+import { beginStandby } from '../../../layers/standby/begin.ts'
 import { type Cluster, refusal } from '../../../layers/standby/cluster.ts'
-import { readRole } from '../../../layers/standby/seals.ts'
+import { promote } from '../../../layers/standby/promote.ts'
 import { InvalidOptions } from '../../../node/options.ts'
 import { withRouter } from '../../connection.ts'
 import { printMessage } from '../../output.ts'
@@ -19,6 +19,7 @@ import { incomplete } from '../incomplete.ts'
 import { restoreUsers } from '../restore.ts'
 import { targetOf } from '../target.ts'
 import { openStore } from './location.ts'
+import { checkTarget, NOT_EMPTY } from './restore-target.ts'
 
 const UNSUPPORTED = [
   ...['prefix', 'toPrefix', 'table', 'folder', 'file', 'to', 'database', 'base64url'],
@@ -26,6 +27,7 @@ const UNSUPPORTED = [
 ]
 /** A time that is at most this far ahead may be the present by another clock. */
 const CLOCK_LEAD_MS_MAX = 60_000
+const USERS_REMEDY = 'the cluster has all keys; run it again with --yes --with-users for the users'
 
 /** `keymesh restore ARCHIVE`. All files that it needs are checked before the first write. */
 export async function restoreArchive(invocation: Invocation): Promise<CommandResult> {
@@ -39,10 +41,11 @@ export async function restoreArchive(invocation: Invocation): Promise<CommandRes
     const { context } = backendOf(router)
     const { timeoutMs } = targetOf(router, invocation)
     const target = { context, timeoutMs, signal }
-    await checkTarget(target, listing.cluster, values.get('yes') === true)
+    const earlier = await checkTarget(target, listing.cluster, values)
+    const wanted = at ?? (earlier && cursorIn(listing, earlier.stamp))
     let total = 0
     const plan = await withProgress({ label: 'verifying', ...connection }, (progress) =>
-      planRestore(listing, at, (count) => {
+      planRestore(listing, wanted, (count) => {
         total += count
         progress.keys = total
       })
@@ -51,28 +54,32 @@ export async function restoreArchive(invocation: Invocation): Promise<CommandRes
       throw new InvalidOptions(
         `--with-users: ${listing.archive.location} was written without users`
       )
-    const standby = await beginStandby(target, plan.source, { shiftFieldExpiries })
-    await withProgress({ label: 'restoring', ...connection }, (progress) =>
-      runRestore(plan, standby, (count) => {
-        progress.keys += count
-        progress.fraction = progress.keys / total
-      })
-    ).catch((error: unknown) => {
-      throw incomplete('restore', error, signal, 'run it again with --yes to continue')
-    })
-    if (plan.users !== undefined) {
-      await restoreUsers(router, plan.users, { ...connection, timeoutMs }).catch(
-        (error: unknown) => {
-          throw incomplete(
-            'restore',
-            error,
-            signal,
-            'the cluster has all keys, but may lack the users'
-          )
-        }
-      )
+    if (earlier === undefined) await restoreKeys(target, plan, total, invocation)
+    else if (earlier.stamp === plan.stamp) await promote(target, { epoch: earlier.epoch })
+    else throw refusal(`${NOT_EMPTY}; they are from ${describeMoment(listing, earlier.stamp)}`)
+    try {
+      if (plan.users) await restoreUsers(router, plan.users, { ...connection, timeoutMs })
+    } catch (error) {
+      throw incomplete('restore', error, signal, USERS_REMEDY)
     }
-    return resultOf(plan, at)
+    return resultOf(plan, at, earlier !== undefined)
+  })
+}
+
+async function restoreKeys(
+  target: Cluster,
+  plan: ArchivePlan,
+  total: number,
+  { connection, signal }: Invocation
+): Promise<void> {
+  const standby = await beginStandby(target, plan.source, { shiftFieldExpiries })
+  await withProgress({ label: 'restoring', ...connection }, (progress) =>
+    runRestore(plan, standby, (count) => {
+      progress.keys += count
+      progress.fraction = progress.keys / total
+    })
+  ).catch((error: unknown) => {
+    throw incomplete('restore', error, signal, 'run it again with --yes to continue')
   })
 }
 
@@ -96,30 +103,16 @@ function readOptions({ values }: Invocation): At | undefined {
   return time.at
 }
 
-/** Refuses before the archive is read, which can take long. */
-async function checkTarget(target: Cluster, source: string, replaces: boolean): Promise<void> {
-  const { cursor } = await readRole(target)
-  if (cursor === undefined) {
-    if (await isEmpty(target)) return
-    throw refusal('this cluster has keys, and an archive is restored only into an empty cluster')
-  }
-  if (cursor.source !== source)
-    throw refusal(`this is a standby of cluster ${cursor.source}, but the archive is of ${source}`)
-  if (cursor.stamp === 0 || replaces) return
-  throw refusal(
-    'this cluster is a standby, or has an interrupted restore, with data as of ' +
-      `${new Date(cursor.time).toISOString()}; add --yes to restore over it`
-  )
-}
-
-function resultOf(plan: ArchivePlan, at: At | undefined): CommandResult {
-  const { listing, stamp, changes, users } = plan
-  const { keys } = plan.full
+function resultOf(plan: ArchivePlan, at: At | undefined, hadKeys: boolean): CommandResult {
+  const { listing, stamp, users } = plan
+  const [keys, changes] = hadKeys ? [0, 0] : [plan.full.keys, plan.changes]
   const [time, cursor] = [timeIn(listing, stamp), cursorIn(listing, stamp)]
   const exact = at === undefined || stamp === stampIn(listing, at)
-  const line =
-    `restored a full backup of ${formatCount(keys, 'key')} and ` +
-    `${formatCount(changes, 'later change')}${users ? ', with the users,' : ''} as of ${time}`
+  const work = hadKeys
+    ? 'left the keys as they are, and finished the restore'
+    : `restored a full backup of ${formatCount(keys, 'key')} and ` +
+      formatCount(changes, 'later change')
+  const line = `${work}${users ? ', with the users,' : ''} as of ${time}`
   return {
     json: () => ({ keys, changes, users: users !== undefined, time, cursor, exact }),
     plain: () => (exact ? line : `${line}, the last moment that the archive has before --at`),
