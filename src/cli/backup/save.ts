@@ -4,6 +4,7 @@ import { equalBytes, utf8, utf8Text } from '../../base/protocol/bytes.ts'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
 import type { ClusterId } from '../../base/protocol/ids.ts'
 import { exportUsers } from '../../client/auth/administration.ts'
+import { backendOf } from '../../client/keymesh.ts'
 import { type BackupOptions, createBackup } from '../../layers/backup/create.ts'
 import { usersOf } from '../../layers/backup/file-reader.ts'
 import {
@@ -15,6 +16,7 @@ import {
 } from '../../layers/backup/scope.ts'
 import { quoteKey } from '../../layers/backup/selection.ts'
 import { type Cluster, describeStore, storeAround } from '../../layers/backup/stores/locate.ts'
+import { wholeMomentOf } from '../../layers/standby/whole-moment.ts'
 import { descriptorKey } from '../../layers/tables/catalogue.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { clientOn, withRouter } from '../connection.ts'
@@ -76,11 +78,12 @@ export async function saveTo(
   const job = { path, prefix, scope, withUsers, chain }
   if (chain !== undefined) checkBase(chain, job)
   const report = await withOutput(path, (write) => run(job, invocation, write))
-  const isWhole = prefix.length === 0 && scope === undefined
-  if (isWhole && !values.has('at'))
+  if (isWhole(job) && !values.has('at'))
     await recordBackup(invocation, report.header.time - (report.header.clockOffsetMs ?? 0))
   return { json: () => reportJson(report), plain: () => reportLine(report), exitCode: EXIT.done }
 }
+
+const isWhole = ({ prefix, scope }: Job): boolean => prefix.length === 0 && scope === undefined
 
 function run(job: Job, invocation: Invocation, write: Write): Promise<FileReport> {
   const { values, connection, signal } = invocation
@@ -91,6 +94,10 @@ function run(job: Job, invocation: Invocation, write: Write): Promise<FileReport
     const cluster = { kv: clientOn(router, target.timeoutMs), call: { signal } }
     const base = await baseOf(job, target.cluster)
     const past = at === undefined ? undefined : { stamp: await stampOf(router, target, at) }
+    const { context } = backendOf(router)
+    const stamp = isWhole(job)
+      ? past?.stamp
+      : await wholeMomentOf({ ...target, context }, past?.stamp)
     if (scope !== undefined && !base && !past) await requireStored(cluster, prefix, scope)
     if (scope === undefined && hasSection(prefix)) await warnAboutPart(cluster, prefix)
     const users = withUsers ? await exportUsers(router, target.timeoutMs) : undefined
@@ -99,7 +106,7 @@ function run(job: Job, invocation: Invocation, write: Write): Promise<FileReport
         progress.keys = keys
         progress.fraction = total > 0 ? keys / total : undefined
       }
-      const options = { ...target, ...past, prefix, scope, base, users, onProgress }
+      const options = { ...target, stamp, prefix, scope, base, users, onProgress }
       const summary = await createBackup(router, options, (bytes) => {
         progress.bytes += bytes.length
         return write(bytes)

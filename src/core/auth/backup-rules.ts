@@ -9,7 +9,6 @@ import type { BackupQuery } from '../../base/protocol/backup/query.ts'
 import type { BarrierStep } from '../../base/protocol/barrier.ts'
 import { spanOfPrefix } from '../../base/protocol/scan.ts'
 import type { SealStep } from '../../base/protocol/seal.ts'
-import { CURSOR_KEY } from '../../base/protocol/standby.ts'
 import type { Action, Need } from './permissions.ts'
 import { scannedPartitionsOf } from './rate-limits.ts'
 
@@ -55,12 +54,8 @@ export function backupAction(
       return { call: 'watch', category: 'other', needs: [] }
     case 'seal':
       if ('epoch' in request) return { call: 'standby', category: 'change', needs: [ADMIN] }
-      // A backup that finds a cursor checks it against the seal.
-      return {
-        call: 'standby',
-        category: 'other',
-        needs: [{ permission: 'read', key: CURSOR_KEY }]
-      }
+      // Every backup of a prefix asks whether the cluster is a standby.
+      return { call: 'standby', category: 'other', needs: [] }
     case 'begin-restore':
       return {
         call: 'restore',

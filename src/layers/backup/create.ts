@@ -1,6 +1,6 @@
 import type { BackupRecord } from '../../base/protocol/backup/records.ts'
 import { type Corrected, clockOffsetOf } from '../../base/protocol/dates.ts'
-import { errorOf, failure, invalid } from '../../base/protocol/errors.ts'
+import { errorOf, invalid } from '../../base/protocol/errors.ts'
 import type { ClusterId } from '../../base/protocol/ids.ts'
 import { isCursorKey, isIncomplete } from '../../base/protocol/standby.ts'
 import type { BackupContext, CutOptions, Moment } from '../../client/operations/moments/cut.ts'
@@ -17,7 +17,7 @@ import { type BackupReader, readChain } from './file-reader.ts'
 import { type Batches, itemsOf, mapBatches, mergeByKey } from './merge.ts'
 import { pagesOf } from './moments/moment-source.ts'
 import { withCuts } from './open-cuts.ts'
-import { authenticCursor, type SealReader } from './read-seal.ts'
+import { authenticCursor, INCOMPLETE_STANDBY, type SealReader } from './read-seal.ts'
 import { batchesOf, deletionsOf } from './scan-batches.ts'
 import type { Scope } from './scope.ts'
 import { entriesOfScope, type UnreadChunk } from './scope-entries.ts'
@@ -54,10 +54,6 @@ const CHUNKS_IN_FLIGHT_MAX = 4
 const REVISIONS_WENT_BACK =
   "the earlier backup has higher revisions than the cluster, so the cluster's data " +
   'directories must have been replaced by older copies. Make a full backup'
-const INCOMPLETE = failure(
-  'unavailable',
-  'the standby is incomplete at that moment, so it has only a part of the data; retry later'
-)
 
 /**
  * Writes a point-in-time backup. `keys` counts the selected keys, changed or not. Rejects with
@@ -125,7 +121,7 @@ async function* withoutCursor(
   for await (const batch of entries) {
     const own = batch.find(({ key }) => isCursorKey(key))
     const cursor = await authenticCursor(cluster, own)
-    if (cursor !== undefined && isIncomplete(cursor)) throw errorOf(INCOMPLETE)
+    if (cursor !== undefined && isIncomplete(cursor)) throw errorOf(INCOMPLETE_STANDBY)
     yield batch.filter((entry) => entry !== own)
   }
 }

@@ -1,3 +1,4 @@
+import { failure } from '../../base/protocol/errors.ts'
 import { type GroupId, groupOfPartition } from '../../base/protocol/ids.ts'
 import { isSealedEpoch, STANDBY_SINCE, type StoredSeal } from '../../base/protocol/seal.ts'
 import { decodeCursor, isAuthentic, type StandbyCursor } from '../../base/protocol/standby.ts'
@@ -10,6 +11,11 @@ export interface SealReader {
   readonly timeoutMs: number
   readonly signal?: AbortSignal | undefined
 }
+
+export const INCOMPLETE_STANDBY = failure(
+  'unavailable',
+  'the standby is incomplete at that moment, so it has only a part of the data; retry later'
+)
 
 /** The seal of a partition, and its revision counter. Partition 0 stands for the cluster. */
 export async function sealOf(

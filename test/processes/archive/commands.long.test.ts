@@ -2,7 +2,13 @@ import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
+import { openStore } from '../../../src/cli/backup/archive/location.ts'
 import { connect } from '../../../src/client/index.ts'
+import { internalsOf } from '../../../src/client/internals.ts'
+import { Archive } from '../../../src/layers/archive/archive.ts'
+import { listArchive } from '../../../src/layers/archive/chain.ts'
+import { planRestore, runRestore } from '../../../src/layers/archive/restore.ts'
+import { beginStandby } from '../../../src/layers/standby/begin.ts'
 import { rawOf } from '../../support/backup/stores-fixture.ts'
 import { differences, stateOf } from '../../support/history/folded-feed.ts'
 import { checkTotal, HistoryLoad, LIVE } from '../../support/history/load.ts'
@@ -101,5 +107,38 @@ test.each([['a directory', undefined] as const, ...S3_SERVERS])(
     expect(await target.run('user list')).toContain('ada')
     await target.run(`table check --prefix ${LIVE}tables/`)
     await target.kv.put('writable', true)
+  }
+)
+
+test.each(['during', 'after'])(
+  'a restore that stopped %s the promotion continues',
+  async (when) => {
+    await using sandbox = new NodeSandbox()
+    const { location } = await openLocation(sandbox)
+    const [source, target] = await Promise.all([startCluster(2, {}), startCluster(2, {})])
+    await source.run('cluster set history 1h')
+    await source.run('role add app --read app/')
+    await source.kv.put('app/a', 1)
+    const writer = startWriter(location, source)
+    await writer.reach(0)
+    const archive = new Archive(await openStore(location, new AbortController().signal))
+    const plan = await planRestore(await listArchive(archive, expect.unreachable), undefined)
+    const standby = await beginStandby(internalsOf(target.kv, 'the test'), plan.source)
+    const backup = `backup --prefix app/ ${join(sandbox.directory, 'app.backup')}`
+    expect(await target.run(backup, 3)).toContain('the standby is incomplete')
+    if (when === 'after') await runRestore(plan, standby)
+    else await standby.update({ phase: 'promoting', stamp: plan.stamp, pieces: 0 })
+    const later = new Date()
+    await source.kv.put('app/b', 2)
+    await writer.reach(later.getTime())
+    await writer.stop('SIGTERM')
+
+    const flags = when === 'after' ? '--yes --with-users' : '--yes'
+    expect(await target.run(`restore ${location}`, 1)).toContain(`add ${flags}`)
+    const again = `restore ${location} ${flags}`
+    expect(await target.run(`${again} --at ${later.toISOString()}`, 1)).toContain('they are from')
+    expect(await target.run(again)).toContain('finished the restore, with the users,')
+    expect(await target.run('role list')).toContain('app/')
+    expect(await target.kv.increment('app/b')).toMatchObject({ value: 1 })
   }
 )

@@ -1,14 +1,16 @@
 import { expect, test } from 'vitest'
-import { infoOf } from '../../../src/layers/standby/cluster.ts'
+import { beginStandby } from '../../../src/layers/standby/begin.ts'
+import { infoOf, recordedPresentOf } from '../../../src/layers/standby/cluster.ts'
 import { promote } from '../../../src/layers/standby/promote.ts'
 import { readRole, sealAll } from '../../../src/layers/standby/seals.ts'
 import { newCursor } from '../../../src/layers/standby/standby.ts'
 import { switchRoles } from '../../../src/layers/standby/switch-roles.ts'
+import { wholeMomentOf } from '../../../src/layers/standby/whole-moment.ts'
 import { statusAt } from '../health/fixture.ts'
 import { backUp, startPair } from './fixture.ts'
 import { CURSOR_NAME } from './sites.ts'
 
-// Goal: what a user writes to the key of the cursor has no effect.
+// Goal: the cursor says whether a standby is whole, and what a user writes there has no effect.
 
 test('a repeated switch ignores a cursor from before the seal', async () => {
   const { east, world, source, target, copy, run } = await startPair('early cursor')
@@ -42,4 +44,24 @@ test('a cursor that is written back after a promotion is ignored', async () => {
   await run(promote(target))
   await run(target.kv.put(CURSOR_NAME, JSON.stringify({ ...cursor, phase: 'promoting' })))
   expect((await run(readRole(target))).cursor).toBeUndefined()
+})
+
+test('a prefix of a standby is backed up only at a whole moment', async () => {
+  const { world, source, target, copy, run } = await startPair('whole moment')
+  const begin = () => run(beginStandby(target, infoOf(source)))
+  const expectRefusal = (at?: number) =>
+    expect(run(wholeMomentOf(target, at))).rejects.toThrow('the standby is incomplete')
+  await begin()
+  await expectRefusal()
+  await copy()
+  await world.run(1_000)
+  const whole = await run(wholeMomentOf(target))
+  expect(whole).toBeGreaterThan(0)
+  await run((await begin()).writePiece([]))
+  const partial = await run(recordedPresentOf(target))
+  await expectRefusal()
+  expect(await run(wholeMomentOf(target, whole))).toBe(whole)
+  await run(promote(target))
+  await expectRefusal(partial)
+  expect(await run(wholeMomentOf(target))).toBeUndefined()
 })
