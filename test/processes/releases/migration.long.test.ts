@@ -1,5 +1,7 @@
 import { expect, test } from 'vitest'
 import { fixedPorts, type ProcessCluster } from '../../../cluster/process-cluster.ts'
+import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
 import { ClientLoad } from '../../support/processes/client-load.ts'
 import { runCommand } from '../../support/processes/command.ts'
 import { metric, NodeSandbox, put } from '../../support/processes/harness.ts'
@@ -11,8 +13,10 @@ import { ALL_RELEASES, CURRENT_BUILD, releasedBuild } from '../../support/proces
 
 const NODES = [0, 1, 2, 3]
 const DRAINED = 3
+/** With fewer, the placement can be so uneven that `partialMajority` finds no plan. */
+const PARTITIONS = [0, 1, 2, 3, 4, 5, 6, 7]
 /** Their copy outlasts the old cluster, at the rate below. */
-const LARGE_KEYS = Array.from({ length: 12 }, (_, i) => `large${i}`)
+const LARGE_KEYS = Array.from({ length: 16 }, (_, i) => keyIn(i % PARTITIONS.length, `large${i}-`))
 const LARGE_VALUE = 'x'.repeat(500_000)
 
 /** More than the transfers of ClientLoad can have prepared at a time. */
@@ -26,17 +30,37 @@ const killAll = (cluster: ProcessCluster) => Promise.all(NODES.map((i) => cluste
 const update = (cluster: ProcessCluster, nodes: readonly number[]) =>
   Promise.all(nodes.map((i) => cluster.restart(i, CURRENT_BUILD.programUrl)))
 
-/** Two nodes that are a majority of some partitions, but not of all. */
-async function partialMajority(cluster: ProcessCluster): Promise<readonly number[]> {
+const pairsOf = (all: readonly number[]) =>
+  all.flatMap((a, i) => all.slice(i + 1).map((b) => [a, b] as const))
+
+/**
+ * Finds two nodes, and the partitions of transactions that stay prepared if only these run. The
+ * lowest partition coordinates, and the others prepare in ascending order. So the first two need a
+ * majority, and a later one must lack it. The running move can invalidate some of these plans.
+ */
+async function partialMajority(cluster: ProcessCluster) {
   const { partitions } = await cluster.status(0)
-  const pairs = NODES.flatMap((a) => NODES.slice(a + 1).map((b) => [a, b]))
-  const pair = pairs.find((nodes) => {
-    const served = partitions.filter(({ replicas }) =>
-      nodes.every((i) => replicas.some(({ node, voter }) => voter && node === cluster.ids[i]))
-    )
-    return served.length > 0 && served.length < partitions.length
+  const votes = (i: number, partition: number) =>
+    partitions[partition]?.replicas.some(({ node, voter }) => voter && node === cluster.ids[i])
+  const choices = pairsOf(NODES).map((survivors) => {
+    const isServed = (partition: number) => survivors.every((i) => votes(i, partition))
+    const plans = pairsOf(PARTITIONS.filter(isServed))
+      .map(([anchor, prepared]) => [anchor, ...PARTITIONS.slice(prepared)])
+      .filter((plan) => !plan.every(isServed))
+    return { survivors, plans }
   })
-  return pair ?? expect.unreachable('all partitions are on the same nodes')
+  return choices.reduce((best, one) => (one.plans.length > best.plans.length ? one : best))
+}
+
+function keyIn(partition: number, prefix: string): string {
+  for (let i = 0; ; i++)
+    if (partitionOf(utf8(prefix + i), PARTITIONS.length) === partition) return prefix + i
+}
+
+/** A node sends no transaction until each of its partitions has answered it once. */
+async function contactPartitions({ urls }: ProcessCluster): Promise<void> {
+  const writes = urls.flatMap((url) => PARTITIONS.map((one) => put(url, keyIn(one, 'first'), '')))
+  for (const { status } of await Promise.all(writes)) expect(status).toBe(200)
 }
 
 /**
@@ -44,13 +68,14 @@ async function partialMajority(cluster: ProcessCluster): Promise<readonly number
  * the keys of each transaction.
  */
 async function killWhilePrepared(cluster: ProcessCluster): Promise<string[][]> {
-  const survivors = await partialMajority(cluster)
+  const { survivors, plans } = await partialMajority(cluster)
+  const url = cluster.urls[survivors[0]]
   await Promise.all(NODES.filter((i) => !survivors.includes(i)).map((i) => cluster.kill(i)))
-  const url = cluster.urls[survivors[0] ?? 0]
   const transactions: string[][] = []
   const requests: Promise<unknown>[] = []
   const sendMore = (): Promise<number> => {
-    const keys = Array.from({ length: 8 }, (_, i) => `open${transactions.length}-${i}`)
+    const plan = plans[transactions.length % plans.length] ?? expect.unreachable('there is no plan')
+    const keys = [...plan, ...plan].map((one, i) => keyIn(one, `open${transactions.length}-${i}-`))
     transactions.push(keys)
     const body = JSON.stringify({ ops: keys.map((key) => ({ put: key, value: 'open' })) })
     // The kill ends the request.
@@ -79,17 +104,22 @@ test.for(ALL_RELEASES)(
   async (version, { skip }) => {
     const release = releasedBuild(version) ?? skip()
     await using sandbox = new NodeSandbox()
-    const options = { nodes: NODES.length, partitions: 4, portsOf: await fixedPorts(NODES.length) }
+    const options = {
+      nodes: NODES.length,
+      partitions: PARTITIONS.length,
+      portsOf: await fixedPorts(NODES.length)
+    }
     const cluster = await sandbox.cluster({ ...options, program: release.programUrl }).start()
     // Separate logs on different nodes let some partitions lose their majority before others.
     if (version >= 4) await cluster.run('cluster', 'set', 'placement', 'partitions', ...TIMEOUT)
-    if (version >= 3) await cluster.setLogs(4)
+    if (version >= 3) await cluster.setLogs(PARTITIONS.length)
     const [url = ''] = cluster.urls
     const run = async (...args: string[]): Promise<void> => {
       const result = await runCommand([...args, '--seed', cluster.seeds.join(), ...TIMEOUT])
       expect(result.code, result.stderr).toBe(0)
     }
     for (const key of LARGE_KEYS) expect((await put(url, key, LARGE_VALUE)).status).toBe(200)
+    await contactPartitions(cluster)
     const client = release.module('client/index.js')
     const load = await ClientLoad.start(client, cluster.seeds, 20)
     await load.waitForCalls(50)
@@ -97,6 +127,8 @@ test.for(ALL_RELEASES)(
     const drained = async () => (await cluster.status(0)).nodes.find(({ id }) => id === drainedId)
     expect((await drained())?.replicas).toBeGreaterThan(0)
     await cluster.run('cluster', 'set', 'move-rate', '64KiB', ...TIMEOUT)
+    // Version 1 moves these partitions faster than that rate.
+    await cluster.run('cluster', 'set', 'moves', '1', ...TIMEOUT)
     await cluster.run('cluster', 'drain', drainedId, ...TIMEOUT)
     await expect.poll(async () => (await cluster.status(0)).moves.running).toBeGreaterThan(0)
     const transactions = await killWhilePrepared(cluster)
@@ -115,6 +147,7 @@ test.for(ALL_RELEASES)(
     expect((await drained())?.replicas).toBeGreaterThan(0)
     await update(cluster, [DRAINED])
     await run('cluster', 'set', 'move-rate', '64MiB')
+    await run('cluster', 'set', 'moves', '8')
     await expect.poll(async () => (await drained())?.replicas, WAIT).toBe(0)
     await run('cluster', 'upgrade')
     await load.stop()
