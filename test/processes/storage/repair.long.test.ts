@@ -24,8 +24,12 @@ const LARGE_COUNT = 120
 const VALUES = Array.from({ length: 1_200 }, (_, i) => randomBytes(i < LARGE_COUNT ? 100_000 : 450))
 const SMALL = VALUES.slice(LARGE_COUNT).map((value) => value.subarray(100, 200))
 
-async function forEachKey(url: string, use: (url: string, value: Buffer) => Promise<void>) {
-  const left = VALUES.entries()
+async function forEachKey(
+  url: string,
+  use: (url: string, value: Buffer) => Promise<void>,
+  stride = 1
+) {
+  const left = VALUES.entries().filter(([key]) => key % stride === 0)
   const useLeft = async (): Promise<void> => {
     for (const [key, value] of left)
       await use(`${url}/v1/kv/key${key}?timeout=${READY_MS_MAX}`, value)
@@ -33,10 +37,14 @@ async function forEachKey(url: string, use: (url: string, value: Buffer) => Prom
   await Promise.all(Array.from({ length: 32 }, useLeft))
 }
 
-const putAll = (node = '') =>
-  forEachKey(node, async (url, value) => {
-    expect((await fetch(url, { method: 'PUT', body: new Uint8Array(value) })).status).toBe(200)
-  })
+const putAll = (node = '', stride = 1) =>
+  forEachKey(
+    node,
+    async (url, value) => {
+      expect((await fetch(url, { method: 'PUT', body: new Uint8Array(value) })).status).toBe(200)
+    },
+    stride
+  )
 
 const expectAll = (node = '') =>
   forEachKey(node, async (url, value) => {
@@ -167,14 +175,16 @@ describe.each([3, 6])('%i nodes', (nodes) => {
     const url = cluster.urls[0] as string
     await cluster.stop()
     await startAll()
-    await putAll(url)
+    // A value that is overwritten before the node misses it needs no repair, so half of them stay.
+    const putHalf = () => putAll(url, 2)
+    await putHalf()
     // With six nodes, the first has only some of the keys.
     const large = VALUES.slice(0, LARGE_COUNT)
     await expect.poll(() => large.some((value) => locate(stateOf(0), value))).toBe(true)
     if (how === 'stopped') await cluster.stop()
     for (const file of filesOf(0, /^value-/)) rmSync(file)
     if (how === 'stopped') await startAll()
-    else await putAll(url)
+    else await putHalf()
     await expectRepaired()
     expect(await metric(url, 'keymesh_snapshots_total{event="received"}')).toBe(0)
   })
