@@ -10,6 +10,7 @@ import { hashItem, MultisetHash } from '../../src/core/state/multiset-hash.ts'
 import { recordHash } from '../../src/core/state/record-hash.ts'
 import { dataKey, expiryKey, META_KEY } from '../../src/core/state/row-keys.ts'
 import { openVerifiedLevel } from '../../src/core/storage/checksums/verified-store.ts'
+import { entryKeyOf, entryValueOf } from '../../src/core/storage/index/index-keys.ts'
 import { stateKey, statePrefix } from '../../src/core/storage/store-keys.ts'
 import { closeStore } from '../../src/node/lifecycle.ts'
 
@@ -40,6 +41,7 @@ export async function storeKeys(directories: readonly string[], keys: KeySet): P
   const level = await open(template)
   const metaKeys = new Map<string, { count: number; hash: MultisetHash }>()
   const nodes = await Promise.all(directories.map((data) => readRows(path.join(data, 'state'))))
+  await writeIndex(level, keys)
   for (const [partition, numbers] of numbersByPartition(keys).entries()) {
     const prefix = statePrefix(groupOfPartition(partition), 0)
     const hash = await writePartition(level, prefix, numbers, keys.expiresAt)
@@ -87,6 +89,20 @@ function numbersByPartition({ count, partitions }: KeySet): number[][] {
   for (let i = 0; i < count; i++)
     numbers[partitionOf(Buffer.from(storedKey(i)), partitions)]?.push(i)
   return numbers
+}
+
+/** Scans trust the key index, which a new cluster has already marked as complete. */
+async function writeIndex(level: Level, { count, partitions }: KeySet): Promise<void> {
+  for (let from = 0; from < count; from += BATCH_ROWS) {
+    const batch = level.batch()
+    for (let i = from; i < Math.min(count, from + BATCH_ROWS); i++) {
+      const key = Buffer.from(storedKey(i))
+      const prefix = statePrefix(groupOfPartition(partitionOf(key, partitions)), 0)
+      const entryKey = entryKeyOf(stateKey(prefix, dataKey(key)))
+      batch.put(entryKey, entryValueOf(entryKey))
+    }
+    await batch.write()
+  }
 }
 
 async function writePartition(
