@@ -96,7 +96,7 @@ test('a key that is damaged and then compacted is never served after a restart',
   await put('an-intact-key')
   for (let i = 0; i < 1_000 && fs.existsSync(table); i++)
     await Promise.allSettled(Array.from({ length: 32 }, () => put(`key-${longSuffix()}`)))
-  expect(fs.existsSync(table), 'the table was never compacted').toBe(false)
+  expect(fs.existsSync(table), `the table was never compacted: ${node.log}`).toBe(false)
   expect([await node.exited(), node.log]).toEqual([
     2,
     expect.stringContaining('does not match its checksum')
