@@ -63,6 +63,19 @@ async function contactPartitions({ urls }: ProcessCluster): Promise<void> {
   for (const { status } of await Promise.all(writes)) expect(status).toBe(200)
 }
 
+/** Returns a function that reads the status of the drained node. */
+async function beginSlowDrain(cluster: ProcessCluster) {
+  const drainedId = cluster.ids[DRAINED] ?? ''
+  const drained = async () => (await cluster.status(0)).nodes.find(({ id }) => id === drainedId)
+  expect((await drained())?.replicas).toBeGreaterThan(0)
+  await cluster.run('cluster', 'set', 'move-rate', '64KiB', ...TIMEOUT)
+  // Version 1 moves these partitions faster than that rate.
+  await cluster.run('cluster', 'set', 'moves', '1', ...TIMEOUT)
+  await cluster.run('cluster', 'drain', drainedId, ...TIMEOUT)
+  await expect.poll(async () => (await cluster.status(0)).moves.running).toBeGreaterThan(0)
+  return drained
+}
+
 /**
  * Kills all nodes while transactions are prepared in some partitions and wait for others. Returns
  * the keys of each transaction.
@@ -123,14 +136,7 @@ test.for(ALL_RELEASES)(
     const client = release.module('client/index.js')
     const load = await ClientLoad.start(client, cluster.seeds, 20)
     await load.waitForCalls(50)
-    const drainedId = cluster.ids[DRAINED] ?? ''
-    const drained = async () => (await cluster.status(0)).nodes.find(({ id }) => id === drainedId)
-    expect((await drained())?.replicas).toBeGreaterThan(0)
-    await cluster.run('cluster', 'set', 'move-rate', '64KiB', ...TIMEOUT)
-    // Version 1 moves these partitions faster than that rate.
-    await cluster.run('cluster', 'set', 'moves', '1', ...TIMEOUT)
-    await cluster.run('cluster', 'drain', drainedId, ...TIMEOUT)
-    await expect.poll(async () => (await cluster.status(0)).moves.running).toBeGreaterThan(0)
+    const drained = await beginSlowDrain(cluster)
     const transactions = await killWhilePrepared(cluster)
 
     const starting = update(cluster, [0, 1, 2]).catch((error: unknown) => error)

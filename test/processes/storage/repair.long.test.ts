@@ -29,7 +29,7 @@ async function forEachKey(
   use: (url: string, value: Buffer) => Promise<void>,
   stride = 1
 ) {
-  const left = VALUES.entries().filter(([key]) => key % stride === 0)
+  const left = [...VALUES.entries()].filter(([key]) => key % stride === 0).values()
   const useLeft = async (): Promise<void> => {
     for (const [key, value] of left)
       await use(`${url}/v1/kv/key${key}?timeout=${READY_MS_MAX}`, value)
