@@ -78,12 +78,12 @@ export async function saveTo(
   const job = { path, prefix, scope, withUsers, chain }
   if (chain !== undefined) checkBase(chain, job)
   const report = await withOutput(path, (write) => run(job, invocation, write))
-  if (isWhole(job) && !values.has('at'))
+  if (isAllKeys(job) && !values.has('at'))
     await recordBackup(invocation, report.header.time - (report.header.clockOffsetMs ?? 0))
   return { json: () => reportJson(report), plain: () => reportLine(report), exitCode: EXIT.done }
 }
 
-const isWhole = ({ prefix, scope }: Job): boolean => prefix.length === 0 && scope === undefined
+const isAllKeys = ({ prefix, scope }: Job): boolean => prefix.length === 0 && scope === undefined
 
 function run(job: Job, invocation: Invocation, write: Write): Promise<FileReport> {
   const { values, connection, signal } = invocation
@@ -95,7 +95,7 @@ function run(job: Job, invocation: Invocation, write: Write): Promise<FileReport
     const base = await baseOf(job, target.cluster)
     const past = at === undefined ? undefined : { stamp: await stampOf(router, target, at) }
     const { context } = backendOf(router)
-    const stamp = isWhole(job)
+    const stamp = isAllKeys(job)
       ? past?.stamp
       : await wholeMomentOf({ ...target, context }, past?.stamp)
     if (scope !== undefined && !base && !past) await requireStored(cluster, prefix, scope)
