@@ -141,7 +141,7 @@ export class Raft {
 
   /**
    * Appends an entry on the leader; `data` is not copied. A refused proposal appends nothing.
-   * `uncommittedBytesMax` does not apply to empty entries, or when nothing else is uncommitted.
+   * `uncommittedBytesMax` does not apply to empty entries.
    */
   propose(data: Uint8Array, kind: EntryKind = 'command'): ProposalResult {
     const core = this.#core
@@ -155,8 +155,8 @@ export class Raft {
     if (kind === 'configuration' && !mayChangeTo(core, decodeConfiguration(data))) {
       return { accepted: false, reason: 'change-refused' }
     }
-    const bytes = leaderState.uncommittedBytes
-    const isFull = bytes > 0 && bytes + data.length > core.options.uncommittedBytesMax
+    // The proposal's own size does not count, or a trickle of small ones would starve a large one.
+    const isFull = leaderState.uncommittedBytes >= core.options.uncommittedBytesMax
     if (isFull && data.length > 0) return { accepted: false, reason: 'overloaded' }
     return { accepted: true, index: appendEntry(core, kind, data), term: core.term }
   }

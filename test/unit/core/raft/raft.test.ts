@@ -121,8 +121,14 @@ test('a proposal above uncommittedBytesMax is refused and not appended', () => {
   expect(solo.raft.propose(bytes(0), 'empty').accepted).toBe(true)
   solo.sync()
   solo.acknowledge(2, lastIndex + 1)
-  expect(solo.raft.propose(bytes(900)).accepted).toBe(true)
-  expect(solo.raft.propose(bytes(900)).accepted).toBe(false)
+  expect(solo.raft.propose(bytes(1_000)).accepted).toBe(true)
+  expect(solo.raft.propose(bytes(1)).accepted).toBe(false)
+})
+
+test.each([990, 5_000])('a small uncommitted entry does not keep out one of %i bytes', (size) => {
+  const { raft } = idleLeader({ options: { uncommittedBytesMax: 1_000 } })
+  const accepted = [50, size, size].map((length) => raft.propose(bytes(length)).accepted)
+  expect(accepted).toEqual([true, true, false])
 })
 
 test('followers and transferring leaders refuse proposals', () => {
