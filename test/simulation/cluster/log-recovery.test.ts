@@ -8,15 +8,24 @@ import { recordWith, spoilValue } from '../storage/log-damage.ts'
 
 const VALUES = Array.from({ length: 8 }, (_, i) => `<value ${i}>`)
 
-/** Three nodes that are killed `idleMs` after the writes. A second is enough for a flush. */
-function killedAfter(idleMs: number): RecoveryFixture {
+/**
+ * Three nodes that are killed `idleMs` after the writes. A second is enough for a flush. The first
+ * node also flushes after the value `flushed`.
+ */
+function killedAfter(idleMs: number, flushed?: string): RecoveryFixture {
   const fixture = new RecoveryFixture(expect.getState().currentTestName ?? '', 3, 1)
   fixture.boot(1, 2, 3)
   const client = fixture.client(1, 2, 3)
   fixture.put(client, 'first', 'value')
   if (idleMs === 0)
     for (const { server } of fixture.nodes) if (server) server.services.flusher.tick = () => {}
-  for (const value of VALUES) fixture.put(client, value, value)
+  for (const value of VALUES) {
+    fixture.put(client, value, value)
+    if (value !== flushed) continue
+    fixture.run(1_500)
+    fixture.node(1).server?.services.flusher.flush(() => {})
+    fixture.run(1_500)
+  }
   fixture.run(Math.max(idleMs, 1_500))
   for (const node of fixture.nodes) node.kill()
   return fixture
@@ -34,6 +43,13 @@ function recover(fixture: RecoveryFixture, ...siblings: readonly number[]) {
 test('logs with different damaged entries give all of them', () => {
   const fixture = killedAfter(0)
   for (const [i, value] of VALUES.entries()) spoilValue(fixture.node(1 + (i % 3)), value)
+  expect(recover(fixture, 2, 3)).toEqual({ isOutdated: false, values: VALUES })
+})
+
+test('the state of one disk is continued with the last entry of another', () => {
+  const fixture = killedAfter(0, VALUES[6])
+  for (const number of [1, 2, 3]) spoilValue(fixture.node(number), VALUES[5] as string)
+  spoilValue(fixture.node(1), VALUES[7] as string)
   expect(recover(fixture, 2, 3)).toEqual({ isOutdated: false, values: VALUES })
 })
 

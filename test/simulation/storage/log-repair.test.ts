@@ -48,6 +48,26 @@ test('nodes that have all lost different unflushed entries fetch them from each 
   expect(expectRepaired(fixture)).toBe(0)
 })
 
+test('a replica fetches its last entry from one that needs its state', () => {
+  const fixture = new Fixture(NO_FLUSHES)
+  const { leader, nodes, calls, cluster } = fixture
+  writeValues(fixture)
+  serverOf(leader).services.flusher.flush(() => {})
+  cluster.run(1_500)
+  calls.put(KEYS[0] as string, '<last>')
+  calls.finish()
+  // A later record shows that the last entry was synced.
+  for (const node of nodes) serverOf(node).services.log.rotate()
+  cluster.run(500)
+  fixture.restartAll((node) => {
+    spoilValue(node, VALUES[4])
+    if (node === leader) spoilValue(node, '<last>')
+  })
+  const layout = serverOf(leader).services.log.layoutOf(HOST)
+  expect(layout?.holes().at(-1)?.from).toBe(layout?.last)
+  expectRepaired(fixture)
+})
+
 test('a zeroed sector of flushed records on all nodes costs nothing', () => {
   const fixture = new Fixture()
   writeValues(fixture)

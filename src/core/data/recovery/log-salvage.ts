@@ -1,14 +1,24 @@
 import type { LogId } from '../../../base/protocol/ids.ts'
+import type { DamageMarks } from '../../cluster/identity/identity.ts'
 import { decodeConfiguration } from '../../raft/codec.ts'
+import type { Loss } from '../../raft/types.ts'
 import { logPositionOf } from '../../state/meta.ts'
 import type { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
 import { coverHoles, entriesForHole, fillHole, holeQueries } from '../../storage/log/holes.ts'
 import type { NodeLog } from '../../storage/log/log.ts'
+import { knownLosses } from '../integrity/lost-records/losses.ts'
 import { storedMeta } from '../replicas/stored-states.ts'
 
 interface DiskLog {
   readonly log: NodeLog
   readonly cache: WriteBackCache
+  readonly identity: DamageMarks
+}
+
+interface DamagedLog {
+  readonly log: NodeLog
+  readonly group: LogId
+  readonly loss: Loss | undefined
 }
 
 /**
@@ -23,10 +33,11 @@ export function salvageLogs(disks: readonly DiskLog[]): void {
       .map(({ group }) => ({ ...disk, group }))
   )
   // Fetch entries first. Covering a hole with a state drops entries that another disk may need.
-  for (const { log, group, cache } of holed) {
+  for (const { log, group, cache, identity } of holed) {
     const others = disks.map((disk) => disk.log).filter((other) => isPeer(log, other, group))
     const flushed = flushedState(cache, group)?.index ?? 0
-    while (others.some((other) => fillFrom(other, log, group, flushed)));
+    const loss = knownLosses(identity, log).get(group)
+    while (others.some((other) => fillFrom(other, { log, group, loss }, flushed)));
   }
   for (const { log, group, cache } of holed) {
     const state = flushedState(cache, group)
@@ -57,9 +68,9 @@ function isPeer(log: NodeLog, other: NodeLog, group: LogId): boolean {
 }
 
 /** The entry at `flushed` is fetched too, because it shows that the log matches the state. */
-function fillFrom(source: NodeLog, log: NodeLog, group: LogId, flushed: number): boolean {
+function fillFrom(source: NodeLog, { log, group, loss }: DamagedLog, flushed: number): boolean {
   const layout = log.layoutOf(group)
-  return (layout === undefined ? [] : holeQueries(layout)).some((hole) => {
+  return (layout === undefined ? [] : holeQueries(layout, loss)).some((hole) => {
     const query = { ...hole, from: Math.max(hole.from, flushed) }
     return fillHole(log, group, entriesForHole(source, group, query))
   })

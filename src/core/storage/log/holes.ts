@@ -1,5 +1,5 @@
 import type { LogId } from '../../../base/protocol/ids.ts'
-import type { Entry, Index, SnapshotMetadata, Term } from '../../raft/types.ts'
+import type { Entry, Index, Loss, SnapshotMetadata, Term } from '../../raft/types.ts'
 import type { GroupLayout, NodeLog } from './log.ts'
 import type { IndexRange } from './log-index.ts'
 
@@ -21,7 +21,7 @@ export const ANCHORS_MAX = 64
 export type Anchor = readonly [index: Index, term: Term]
 
 export interface HoleQuery extends IndexRange {
-  /** Entries after the hole, which identify the log. */
+  /** Entries that identify the log: those after the hole, or else the last one in it. */
   readonly anchors: readonly Anchor[]
 }
 
@@ -44,11 +44,17 @@ export function coverHoles(log: NodeLog, group: LogId, state: SnapshotMetadata):
 }
 
 /**
- * The queries for the holes of a log. A hole at the end has no anchor, and gets no query: Raft
- * replaces its entries, or finds that they were never committed.
+ * The queries for the holes of a log. A hole at the end gets one only if its term is certain,
+ * because the entry before it has the highest term that `loss` allows. Otherwise Raft replaces its
+ * entries, or finds that they were never committed.
  */
-export function holeQueries(layout: GroupLayout): readonly HoleQuery[] {
-  return layout.holes().flatMap((hole) => {
+export function holeQueries(layout: GroupLayout, loss: Loss | undefined): readonly HoleQuery[] {
+  return layout.holes().flatMap((hole): HoleQuery[] => {
+    if (hole.to > layout.last) {
+      const isCertain =
+        loss?.lastIndex === layout.last && loss.lastTerm === layout.termAt(hole.from - 1)
+      return isCertain ? [{ ...hole, anchors: [[loss.lastIndex, loss.lastTerm]] }] : []
+    }
     const anchors = anchorsOf(layout).filter(([index]) => index >= hole.to)
     return anchors.length === 0 ? [] : [{ ...hole, anchors: anchors.slice(0, ANCHORS_MAX) }]
   })
@@ -86,7 +92,7 @@ export function fillHole(log: NodeLog, group: LogId, entries: readonly Entry[]):
   const hole = layout?.holes().find((one) => entries.some((entry) => lies(entry, one)))
   if (layout === undefined || hole === undefined) return false
   const lowest = layout.termAt(hole.from - 1) ?? 0
-  const highest = layout.termAt(hole.to) ?? 0
+  const highest = layout.termAt(hole.to) ?? lowest
   const missing = entries.filter((entry) => lies(entry, hole))
   if (missing.some(({ term }) => term < lowest || term > highest)) return false
   log.fill(group, missing)

@@ -91,7 +91,8 @@ export class EntryExchange {
     const members = [...raft.configuration.members, ...locations.placement.members]
     const peers = new Map(members.map(({ replica, node }) => [replica, node]))
     peers.delete(sender)
-    for (const hole of layout === undefined ? [] : holeQueries(layout).slice(0, QUERIES_MAX)) {
+    const holes = layout === undefined ? [] : holeQueries(layout, raft.loss)
+    for (const hole of holes.slice(0, QUERIES_MAX)) {
       for (const [receiver, node] of peers)
         relays.sendBulk(node, encodeEntryQuery({ log, sender, receiver, hole }))
     }

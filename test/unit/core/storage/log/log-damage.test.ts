@@ -282,13 +282,14 @@ test('entries of a later term outlast a covered hole, also after a further elect
   expect(log.group(1).start).toMatchObject({ snapshot: { index: 5 }, lastIndex: 9 })
 })
 
+const queriesOf = (log: NodeLog) => holeQueries(layoutOf(log, 1), log.damage.losses.get(1))
+
 function fill(log: NodeLog, source: NodeLog): void {
-  for (const hole of holeQueries(layoutOf(log, 1)))
-    fillHole(log, 1, entriesForHole(source, 1, hole))
+  for (const hole of queriesOf(log)) fillHole(log, 1, entriesForHole(source, 1, hole))
 }
 
 test('logs with different holes fill each other for good', () => {
-  const harnesses = [withDamagedEntries(3, 4, 7), withDamagedEntries(5, 8)] as const
+  const harnesses = [withDamagedEntries(3, 4, 7), withDamagedEntries(5, 8, 9)] as const
   fill(harnesses[0].log, harnesses[1].log)
   fill(harnesses[1].log, harnesses[0].log)
   for (const harness of harnesses) {
@@ -298,11 +299,16 @@ test('logs with different holes fill each other for good', () => {
   }
 })
 
-test('a hole is not filled from a log that has other entries there', () => {
-  const { log } = withDamagedEntries(5)
+test('a hole at the end is not filled if its entries may be of a later term', () => {
+  const layout = layoutOf(withDamagedEntries(9).log, 1)
+  expect(holeQueries(layout, { isTermLost: false, lastIndex: 9, lastTerm: 3 })).toEqual([])
+})
+
+test.each([5, 9])('a hole at %i is not filled from a log that has other entries there', (index) => {
+  const { log } = withDamagedEntries(index)
   const other = sampleLog().log
   other.append(1, entries(4, 6, 3))
-  const [hole] = holeQueries(layoutOf(log, 1))
+  const [hole] = queriesOf(log)
   expect(hole && entriesForHole(other, 1, hole)).toEqual([])
 })
 
