@@ -1,9 +1,11 @@
 import { randomBytes } from 'node:crypto'
 import fs from 'node:fs'
-import { join } from 'node:path'
+import { join, parse } from 'node:path'
 import { expect, test } from 'vitest'
 import { NodeProcess } from '../../../cluster/nodes.ts'
 import { Sandbox } from '../../../cluster/sandbox.ts'
+import { readManifest } from '../../../src/core/storage/checksums/file-formats.ts'
+import { currentManifest } from '../../../src/core/storage/checksums/file-names.ts'
 
 const WAIT_MS = 60_000
 
@@ -68,6 +70,12 @@ test.each([
   }
 })
 
+/** The file of a compacted table remains if a read was open when the compaction ended. */
+function isInUse(table: string): boolean {
+  const { dir, name } = parse(table)
+  return readManifest(fs.readFileSync(join(dir, currentManifest(dir)))).tables.has(Number(name))
+}
+
 test('a key that is damaged and then compacted is never served after a restart', async () => {
   await using sandbox = new Sandbox()
   const state = join(sandbox.directory, 'data', 'state')
@@ -94,9 +102,9 @@ test('a key that is damaged and then compacted is never served after a restart',
 
   // The last puts fail if the node exits before it responds.
   await put('an-intact-key')
-  for (let i = 0; i < 1_000 && fs.existsSync(table); i++)
+  for (let i = 0; i < 1_000 && node.exitStatus === undefined; i++)
     await Promise.allSettled(Array.from({ length: 32 }, () => put(`key-${longSuffix()}`)))
-  expect(fs.existsSync(table), `the table was never compacted: ${node.log}`).toBe(false)
+  expect(isInUse(table), `the table was never compacted: ${node.log}`).toBe(false)
   expect([await node.exited(), node.log]).toEqual([
     2,
     expect.stringContaining('does not match its checksum')
