@@ -4,8 +4,9 @@ import { segmentName } from '../../../src/core/storage/log/log-segments.ts'
 import { type StoredRecord, syncedRecords } from '../../../src/testing/simulation/disk-state.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { longTest } from '../../long-test.ts'
-import { requestChange, startCluster } from '../../support/simulation/cluster.ts'
+import { awaitResult, requestChange, startCluster } from '../../support/simulation/cluster.ts'
 import { placementProblem } from '../invariants/placement.ts'
+import { awaitStableLeaders } from '../links/progress.ts'
 import { serverOf } from '../logs/fixture.ts'
 import { awaitRepairedLogs, recordWith, spoilValue } from './log-damage.ts'
 import { Fixture, HOST, KEYS } from './repair-fixture.ts'
@@ -48,23 +49,37 @@ test('nodes that have all lost different unflushed entries fetch them from each 
   expect(expectRepaired(fixture)).toBe(0)
 })
 
-test('a replica fetches its last entry from one that needs its state', () => {
+/** Damages the entries from the one with `value` to the last. */
+function spoilLastEntries(node: SimulatedNode, value: string): void {
+  const { sequence } = (recordWith(node, value) as StoredRecord).header
+  for (const { name, offset, header } of syncedRecords(node)) {
+    if (header.kind === RecordKind.entries && header.group === HOST && header.sequence >= sequence)
+      node.disk.spoil(name, offset + header.length - 4, new Uint8Array(4).fill(0x55))
+  }
+}
+
+test.each([
+  ['before them', '<unflushed>'],
+  ['among them', VALUES[4]]
+])('a replica fetches its last entries if others need its state, which ends %s', (_, lost) => {
   const fixture = new Fixture(NO_FLUSHES)
+  awaitStableLeaders(fixture.cluster)
   const { leader, nodes, calls, cluster } = fixture
   writeValues(fixture)
-  serverOf(leader).services.flusher.flush(() => {})
-  cluster.run(1_500)
-  calls.put(KEYS[0] as string, '<last>')
+  awaitResult(cluster, (done) => serverOf(leader).services.flusher.flush(() => done(true)))
+  calls.put(KEYS[0] as string, '<unflushed>')
   calls.finish()
+  cluster.run(1_500)
   // A later record shows that the last entry was synced.
   for (const node of nodes) serverOf(node).services.log.rotate()
   cluster.run(500)
   fixture.restartAll((node) => {
-    spoilValue(node, VALUES[4])
-    if (node === leader) spoilValue(node, '<last>')
+    spoilValue(node, VALUES[2])
+    if (node === leader) spoilLastEntries(node, lost)
   })
   const layout = serverOf(leader).services.log.layoutOf(HOST)
-  expect(layout?.holes().at(-1)?.from).toBe(layout?.last)
+  expect(layout?.holes()).toHaveLength(2)
+  expect(layout?.termAt(layout.last)).toBeUndefined()
   expectRepaired(fixture)
 })
 

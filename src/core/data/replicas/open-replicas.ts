@@ -240,7 +240,7 @@ function openReplica(deps: OpenDeps, spec: ReplicaSpec, states: LogState): LogRe
   const { placement, id } = spec
   const { group } = placement
   if (spec.origin === 'log') {
-    const start = recoveredStart(deps, withoutCoveredHoles(deps.log, states), states)
+    const start = recoveredStart(deps, withoutCoveredHoles(deps, states), states)
     const log = createReplica(deps, { placement, id, start, states })
     if (deps.cache.isStored(group)) deps.flusher.setDurable(log, states.applied)
     return log
@@ -289,9 +289,12 @@ function initialSnapshot({ bootstrapMap }: OpenDeps, group: GroupId): SnapshotMe
 const needsReset = (start: RecoveredGroup['start'], { applied }: LogState): boolean =>
   termAt(start, applied.index) !== applied.term
 
-function withoutCoveredHoles(log: NodeLog, { group, applied, host }: LogState): RecoveredGroup {
-  if (applied.index > 0)
-    coverHoles(log, group, { ...applied, configuration: decodeConfiguration(host.configuration) })
+function withoutCoveredHoles({ log, losses }: OpenDeps, states: LogState): RecoveredGroup {
+  const { group, applied, host } = states
+  if (applied.index > 0) {
+    const state = { ...applied, configuration: decodeConfiguration(host.configuration) }
+    coverHoles(log, group, state, losses.saved(group))
+  }
   return log.group(group)
 }
 

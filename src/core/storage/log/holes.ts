@@ -34,26 +34,31 @@ export interface HoleQuery extends IndexRange {
  * (paper 5.4.3). A majority has an entry of that term, so these entries can neither win an election
  * nor match the log of a later leader, which replaces them.
  */
-export function coverHoles(log: NodeLog, group: LogId, state: SnapshotMetadata): void {
+export function coverHoles(log: NodeLog, group: LogId, state: SnapshotMetadata, loss?: Loss): void {
   const layout = log.layoutOf(group)
   const hole = layout?.holes().findLast(({ from }) => from <= state.index)
   if (layout === undefined || hole === undefined) return
+  // The rest of a hole at the end must remain in the log, so that it can be fetched.
+  const isInLastHole = hole.to > layout.last && state.index < layout.last
+  if (isInLastHole && endsInTerm(layout, loss, state.term)) return log.compact(group, state)
   const nextTerm = layout.termAt(Math.max(state.index, hole.to)) ?? 0
   const follows = state.index < hole.to && nextTerm > state.term
   if (nextTerm === state.term || follows) log.compact(group, state)
 }
 
+/** Whether all lost entries after one of `term` had that term, because `loss` allows no higher. */
+const endsInTerm = ({ last }: GroupLayout, loss: Loss | undefined, term: Term): boolean =>
+  loss?.lastIndex === last && loss.lastTerm === term
+
 /**
- * The queries for the holes of a log. A hole at the end gets one only if its term is certain,
- * because the entry before it has the highest term that `loss` allows. Otherwise Raft replaces its
- * entries, or finds that they were never committed.
+ * The queries for the holes of a log. A hole at the end gets one only if its term is certain.
+ * Otherwise Raft replaces its entries, or finds that they were never committed.
  */
 export function holeQueries(layout: GroupLayout, loss: Loss | undefined): readonly HoleQuery[] {
   return layout.holes().flatMap((hole): HoleQuery[] => {
     if (hole.to > layout.last) {
-      const isCertain =
-        loss?.lastIndex === layout.last && loss.lastTerm === layout.termAt(hole.from - 1)
-      return isCertain ? [{ ...hole, anchors: [[loss.lastIndex, loss.lastTerm]] }] : []
+      const term = layout.termAt(hole.from - 1) ?? 0
+      return endsInTerm(layout, loss, term) ? [{ ...hole, anchors: [[layout.last, term]] }] : []
     }
     const anchors = anchorsOf(layout).filter(([index]) => index >= hole.to)
     return anchors.length === 0 ? [] : [{ ...hole, anchors: anchors.slice(0, ANCHORS_MAX) }]

@@ -74,6 +74,10 @@ export class Losses {
     if (this.#losses.size === 0) logger.log('info', 'log repaired')
   }
 
+  saved(group: LogId): Loss | undefined {
+    return this.#losses.get(group)
+  }
+
   /** The loss with which a replica starts. */
   of(group: LogId, start: RaftStart): Loss | undefined {
     const { lastIndex, termRuns, snapshot, applied } = start
