@@ -134,9 +134,10 @@ test.each(['during', 'after'])(
     await writer.stop('SIGTERM')
 
     const flags = when === 'after' ? '--yes --with-users' : '--yes'
-    expect(await target.run(`restore ${location}`, 1)).toContain(`add ${flags}`)
+    const action = when === 'after' ? 'restore only its users' : 'finish its promotion'
+    expect(await target.run(`restore ${location}`, 1)).toContain(`add ${flags} to ${action}`)
     const again = `restore ${location} ${flags}`
-    expect(await target.run(`${again} --at ${later.toISOString()}`, 1)).toContain('they are from')
+    expect(await target.run(`${again} --at ${later.toISOString()}`, 1)).toContain('omit --at')
     expect(await target.run(again)).toContain('finished the restore, with the users,')
     expect(await target.run('role list')).toContain('app/')
     expect(await target.kv.increment('app/b')).toMatchObject({ value: 1 })

@@ -29,14 +29,16 @@ export async function checkTarget(
     if (promotion?.source !== source || isSealedEpoch(epoch)) throw refusal(NOT_EMPTY)
     // The cluster may have been in use since, and have removed some of the users.
     if (isConfirmed && values.get('withUsers') === true) return { stamp: promotion.stamp, epoch }
-    throw refusal(`${NOT_EMPTY}; to restore only its users, add --yes --with-users`)
+    throw refusal(`${NOT_EMPTY}; add --yes --with-users to restore only its users, if any`)
   }
   if (cursor.source !== source)
     throw refusal(`this is a standby of cluster ${cursor.source}, but the archive is of ${source}`)
   if (cursor.stamp === 0) return undefined
-  if (isConfirmed) return cursor.phase === 'promoting' ? cursor : undefined
+  const isPromoting = cursor.phase === 'promoting'
+  if (isConfirmed) return isPromoting ? cursor : undefined
+  const action = isPromoting ? 'finish its promotion, without any later data' : 'restore over it'
   throw refusal(
     'this cluster is a standby, or has an interrupted restore, with data as of ' +
-      `${new Date(cursor.time).toISOString()}; add --yes to restore over it`
+      `${new Date(cursor.time).toISOString()}; add --yes to ${action}`
   )
 }

@@ -56,7 +56,10 @@ export async function restoreArchive(invocation: Invocation): Promise<CommandRes
       )
     if (earlier === undefined) await restoreKeys(target, plan, total, invocation)
     else if (earlier.stamp === plan.stamp) await promote(target, { epoch: earlier.epoch })
-    else throw refusal(`${NOT_EMPTY}; they are from ${describeMoment(listing, earlier.stamp)}`)
+    else {
+      const moment = describeMoment(listing, earlier.stamp)
+      throw refusal(`${NOT_EMPTY}; they are from ${moment}. To finish that restore, omit --at`)
+    }
     try {
       if (plan.users) await restoreUsers(router, plan.users, { ...connection, timeoutMs })
     } catch (error) {
