@@ -3,6 +3,7 @@ import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import { type GroupId, groupOfPartition } from '../../../src/base/protocol/ids.ts'
 import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
+import type { ReplyContent } from '../../../src/core/replication/replies.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { awaitResult, startCluster } from '../../support/simulation/cluster.ts'
 
@@ -61,6 +62,27 @@ test('the staleness of an eventual read covers a commit that it misses', () => {
   assert(outcome.ok && outcome.kind === 'get' && outcome.record !== undefined)
   expect(utf8Text(outcome.record.value)).toBe('old')
   expect(outcome.stalenessMs).toBeGreaterThanOrEqual(sinceCommitMs)
+})
+
+test('a follower redirects a session read of a key that has an intent', () => {
+  const cluster = startCluster('intent at a follower', 3, 0, { partitions: PARTITIONS })
+  for (const { disk } of cluster.nodes) disk.syncDelayMs = SYNC_MS / 2
+  commit(cluster, 'new')
+  const { server, key } =
+    cluster.nodes
+      .flatMap(({ server }) => KEYS.map((key) => ({ server, key })))
+      .find(({ server, key }) => {
+        const replica = server?.nodeReplicas.get(groupOf(key))
+        return !replica?.isLeader && replica?.state.transactions.intentOn(key)
+      }) ?? {}
+  assert(server?.membership.map !== undefined && key !== undefined, 'no follower has an intent')
+  const { clusterId, epoch } = server.membership.map
+  const head = { id: 1, kind: 'get', consistency: 'session', clusterId, epoch } as const
+  const rest = { group: groupOf(key), timeoutMs: 1_000, minApplied: 0, principal: '', trace: '' }
+  const answer = awaitResult<ReplyContent>(cluster, (done) =>
+    server.requestHandler.handle('test', { ...head, ...rest, body: key }, done)
+  )
+  expect(answer).toMatchObject({ outcome: 'rejected', code: 'not_leader' })
 })
 
 test('a strong scan returns the value of an acknowledged commit', () => {
