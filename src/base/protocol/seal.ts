@@ -37,9 +37,11 @@ export interface StoredSeal extends Seal {
    * 0 in a sealed partition only if a recovery has lost its data.
    */
   readonly since: number
+  /** The stamp at which the epoch began. */
+  readonly beganAt: Stamp
 }
 
-export const NEVER_SEALED: StoredSeal = { epoch: 0, since: 0 }
+export const NEVER_SEALED: StoredSeal = { epoch: 0, since: 0, beganAt: 0 }
 export const STANDBY_SINCE = 5
 
 export const isSealedEpoch = (epoch: number): boolean => epoch % 2 === 1
@@ -66,11 +68,11 @@ function readSeal(reader: ByteReader): Seal {
 
 export function writeStoredSeal(writer: ByteWriter, seal: StoredSeal): void {
   writeSeal(writer, seal)
-  writer.varint(seal.since)
+  writer.varint(seal.since).varint(seal.beganAt)
 }
 
 export function readStoredSeal(reader: ByteReader): StoredSeal {
-  return { ...readSeal(reader), since: reader.varint() }
+  return { ...readSeal(reader), since: reader.varint(), beganAt: reader.varint() }
 }
 
 export const SEAL_CODEC: Codecs<SealStep>['seal'] = {

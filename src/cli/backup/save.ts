@@ -16,7 +16,7 @@ import {
 } from '../../layers/backup/scope.ts'
 import { quoteKey } from '../../layers/backup/selection.ts'
 import { type Cluster, describeStore, storeAround } from '../../layers/backup/stores/locate.ts'
-import { wholeMomentOf } from '../../layers/standby/whole-moment.ts'
+import { backupStampOf } from '../../layers/standby/backup-stamp.ts'
 import { descriptorKey } from '../../layers/tables/catalogue.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { clientOn, withRouter } from '../connection.ts'
@@ -97,7 +97,7 @@ function run(job: Job, invocation: Invocation, write: Write): Promise<FileReport
     const { context } = backendOf(router)
     const stamp = isAllKeys(job)
       ? past?.stamp
-      : await wholeMomentOf({ ...target, context }, past?.stamp)
+      : await backupStampOf({ ...target, context }, past?.stamp)
     if (scope !== undefined && !base && !past) await requireStored(cluster, prefix, scope)
     if (scope === undefined && hasSection(prefix)) await warnAboutPart(cluster, prefix)
     const users = withUsers ? await exportUsers(router, target.timeoutMs) : undefined

@@ -122,14 +122,15 @@ export function runBackup(
 }
 
 function runSeal(
-  { barriers, restores, locks, transactions }: Parts,
+  { barriers, restores, locks, stamps, transactions }: Parts,
   { epoch, promotion }: SealStep,
   context: CommandContext
 ): Result | Blocked {
   const { seal } = barriers
   if (epoch < seal.epoch) return { type: 'absent' }
   if (epoch > seal.epoch) {
-    barriers.seal = { epoch, promotion: promotion ?? seal.promotion, since: context.number }
+    const start = { since: context.number, beganAt: stamps.applied }
+    barriers.seal = { epoch, promotion: promotion ?? seal.promotion, ...start }
     restores.raiseCounter(promotion?.counter ?? 0)
   }
   if (!barriers.isSealed) return DONE

@@ -4,6 +4,7 @@ import { changePolicy } from '../../../src/client/auth/administration.ts'
 import { sha256 } from '../../../src/client/auth/cryptography.ts'
 import { createCallContext } from '../../../src/client/operations/call-context.ts'
 import { bytesClient } from '../../../src/layers/backup/bytes-client.ts'
+import { backupStampOf } from '../../../src/layers/standby/backup-stamp.ts'
 import { ALL_KEYS, type Cluster, recordedPresentOf } from '../../../src/layers/standby/cluster.ts'
 import { follow } from '../../../src/layers/standby/follow.ts'
 import { promote } from '../../../src/layers/standby/promote.ts'
@@ -11,7 +12,6 @@ import { readRole, sealAll } from '../../../src/layers/standby/seals.ts'
 import { switchRoles } from '../../../src/layers/standby/switch-roles.ts'
 import { fullMapOf } from '../../../src/layers/standby/users.ts'
 import { verify } from '../../../src/layers/standby/verify.ts'
-import { wholeMomentOf } from '../../../src/layers/standby/whole-moment.ts'
 import { tokenOf } from '../../support/server/users.ts'
 import { SecuredCluster } from '../access/secured-cluster.ts'
 import { FULL_HISTORY } from '../faults/history.ts'
@@ -89,7 +89,7 @@ test("a later user or role of the source does not replace the standby's own", as
   await run(source.kv.put('a', '1'))
 })
 
-test('only in a standby does the backup of a prefix need to read the cursor', async () => {
+test('only for a moment before a promotion does the backup of a prefix read the cursor', async () => {
   const site = new SecuredCluster('prefix backup', { history: FULL_HISTORY }).enable()
   const world = new World(site)
   const root = connect(site, 'root')
@@ -97,10 +97,13 @@ test('only in a standby does the backup of a prefix need to read the cursor', as
   await world.run(500)
   const ann = connect(site, 'ann')
   await world.finish(ann.kv.get('a'))
-  expect(await world.finish(wholeMomentOf(ann))).toBeUndefined()
+  expect(await world.finish(backupStampOf(ann))).toBeUndefined()
   await world.finish(sealAll(root, 1))
-  await expect(world.finish(wholeMomentOf(ann))).rejects.toThrow('.standby/{139070}cursor')
+  await expect(world.finish(backupStampOf(ann))).rejects.toThrow('.standby/{139070}cursor')
+  const before = await world.finish(recordedPresentOf(root))
+  await world.run(1_000)
   await world.finish(promote(root))
+  await expect(world.finish(backupStampOf(ann, before))).rejects.toThrow('cannot check whether')
   const at = await world.finish(recordedPresentOf(root))
-  expect(await world.finish(wholeMomentOf(ann, at))).toBeGreaterThan(0)
+  expect(await world.finish(backupStampOf(ann, at))).toBeGreaterThan(0)
 })

@@ -1,11 +1,12 @@
 import { expect, test } from 'vitest'
+import { backupStampOf } from '../../../src/layers/standby/backup-stamp.ts'
 import { beginStandby } from '../../../src/layers/standby/begin.ts'
 import { infoOf, recordedPresentOf } from '../../../src/layers/standby/cluster.ts'
 import { promote } from '../../../src/layers/standby/promote.ts'
 import { readRole, sealAll } from '../../../src/layers/standby/seals.ts'
 import { newCursor } from '../../../src/layers/standby/standby.ts'
 import { switchRoles } from '../../../src/layers/standby/switch-roles.ts'
-import { wholeMomentOf } from '../../../src/layers/standby/whole-moment.ts'
+import { requestChange } from '../../support/simulation/cluster.ts'
 import { statusAt } from '../health/fixture.ts'
 import { backUp, startPair } from './fixture.ts'
 import { CURSOR_NAME } from './sites.ts'
@@ -50,18 +51,28 @@ test('a prefix of a standby is backed up only at a whole moment', async () => {
   const { world, source, target, copy, run } = await startPair('whole moment')
   const begin = () => run(beginStandby(target, infoOf(source)))
   const expectRefusal = (at?: number) =>
-    expect(run(wholeMomentOf(target, at))).rejects.toThrow('the standby is incomplete')
+    expect(run(backupStampOf(target, at))).rejects.toThrow('the standby is incomplete')
   await begin()
   await expectRefusal()
   await copy()
   await world.run(1_000)
-  const whole = await run(wholeMomentOf(target))
+  const whole = await run(backupStampOf(target))
   expect(whole).toBeGreaterThan(0)
   await run((await begin()).writePiece([]))
   const partial = await run(recordedPresentOf(target))
   await expectRefusal()
-  expect(await run(wholeMomentOf(target, whole))).toBe(whole)
+  expect(await run(backupStampOf(target, whole))).toBe(whole)
   await run(promote(target))
   await expectRefusal(partial)
-  expect(await run(wholeMomentOf(target))).toBeUndefined()
+  expect(await run(backupStampOf(target))).toBeUndefined()
+})
+
+test('a standby without history is backed up only as a whole', async () => {
+  const { west, world, source, target, copy, run } = await startPair('no history')
+  await run(source.kv.put('a', '1'))
+  await copy()
+  expect(requestChange(west.cluster, { type: 'set', settings: { historyMs: 0 } })).toBe('')
+  await world.run(2_000)
+  await expect(run(backupStampOf(target))).rejects.toThrow('needs the history')
+  expect(await run(backUp(target))).toMatchObject({ keys: 1 })
 })
