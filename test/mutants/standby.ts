@@ -1,5 +1,6 @@
 import type { Mutant } from './mutant.ts'
 
+const BACKUPS = 'test/simulation/standby/backups.test.ts'
 const STEPS = 'test/simulation/standby/steps.test.ts'
 const ROLES = 'test/simulation/standby/roles.long.test.ts'
 
@@ -234,5 +235,29 @@ export const STANDBY_MUTANTS: readonly Mutant[] = [
     detectedBy: 'test/simulation/standby/large-values.long.test.ts',
     description: 'the merge reads a large value of every partition ahead',
     edits: [{ file: 'src/client/operations/changes/change-merger.ts', from: 'hasRoom && ', to: '' }]
+  },
+  {
+    id: 'M7194',
+    detectedBy: BACKUPS,
+    description: 'an increment omits the keys of an alignment',
+    edits: [{ file: 'src/layers/backup/whole-moment.ts', from: ', settledUpTo: 0', to: '' }]
+  },
+  {
+    id: 'M7195',
+    detectedBy: BACKUPS,
+    description: 'a backup misses the pieces around its cut',
+    edits: [
+      {
+        file: 'src/layers/backup/whole-moment.ts',
+        from: ' && before?.incompletePeriods === after?.incompletePeriods',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M7196',
+    detectedBy: BACKUPS,
+    description: 'an incomplete moment is backed up after a promotion',
+    edits: [{ file: 'src/layers/backup/whole-moment.ts', from: ' || stamp < beganAt', to: '' }]
   }
 ]

@@ -47,6 +47,8 @@ export interface StandbyCursor extends SourceMoment {
   readonly phase: (typeof PHASES)[number]
   /** The transactions of an unfinished step or alignment. Unless 0, the standby is incomplete. */
   readonly pieces: number
+  /** How often a whole standby has become incomplete. */
+  readonly incompletePeriods: number
   /** If it is incomplete: a stamp of its own history at which it was whole, or 0 for none. */
   readonly wholeAt: Stamp
   /** Set if the last piece was one of a backup. */
@@ -59,7 +61,16 @@ export interface StandbyCursor extends SourceMoment {
   readonly writeId: string
 }
 
-const NUMBERS = ['stamp', 'time', 'counter', 'epoch', 'pieces', 'wholeAt', 'shiftMs'] as const
+const NUMBERS = [
+  'stamp',
+  'time',
+  'counter',
+  'epoch',
+  'pieces',
+  'incompletePeriods',
+  'wholeAt',
+  'shiftMs'
+] as const
 
 export const isIncomplete = ({ pieces }: StandbyCursor): boolean => pieces > 0
 

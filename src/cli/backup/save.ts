@@ -16,7 +16,6 @@ import {
 } from '../../layers/backup/scope.ts'
 import { quoteKey } from '../../layers/backup/selection.ts'
 import { type Cluster, describeStore, storeAround } from '../../layers/backup/stores/locate.ts'
-import { backupStampOf } from '../../layers/standby/backup-stamp.ts'
 import { descriptorKey } from '../../layers/tables/catalogue.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { clientOn, withRouter } from '../connection.ts'
@@ -95,9 +94,6 @@ function run(job: Job, invocation: Invocation, write: Write): Promise<FileReport
     const base = await baseOf(job, target.cluster)
     const past = at === undefined ? undefined : { stamp: await stampOf(router, target, at) }
     const { context } = backendOf(router)
-    const stamp = isAllKeys(job)
-      ? past?.stamp
-      : await backupStampOf({ ...target, context }, past?.stamp)
     if (scope !== undefined && !base && !past) await requireStored(cluster, prefix, scope)
     if (scope === undefined && hasSection(prefix)) await warnAboutPart(cluster, prefix)
     const users = withUsers ? await exportUsers(router, target.timeoutMs) : undefined
@@ -106,8 +102,8 @@ function run(job: Job, invocation: Invocation, write: Write): Promise<FileReport
         progress.keys = keys
         progress.fraction = total > 0 ? keys / total : undefined
       }
-      const options = { ...target, stamp, prefix, scope, base, users, onProgress }
-      const summary = await createBackup(router, options, (bytes) => {
+      const options = { ...target, ...past, prefix, scope, base, users, onProgress }
+      const summary = await createBackup(context, options, (bytes) => {
         progress.bytes += bytes.length
         return write(bytes)
       })

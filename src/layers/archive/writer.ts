@@ -13,6 +13,7 @@ import { backOff } from '../../client/routing/retry.ts'
 import { type BackupSummary, createBackup } from '../backup/create.ts'
 import { type ArchiveLink, writeBackupFile } from '../backup/file-format.ts'
 import { usersOf } from '../backup/file-reader.ts'
+import { requireWhole } from '../backup/whole-moment.ts'
 import {
   ALL_KEYS,
   type Cluster,
@@ -24,14 +25,18 @@ import {
   sleep
 } from '../standby/cluster.ts'
 import { checkNoRollback, RolledBack, type Seen } from '../standby/rollback.ts'
-import { highestCounter } from '../standby/seals.ts'
+import { highestCounter, readRole } from '../standby/seals.ts'
+import { SourceWasIncomplete } from '../standby/step-reader.ts'
 import { fullMapOf } from '../standby/users.ts'
 import { type Archive, ORIGIN } from './archive.ts'
 import { BATCH_MS, type StepBatch, stepBatches } from './step-batches.ts'
 import { stepsOf } from './step-blocks.ts'
 
-/** The history no longer had the changes, or the cluster has lost some that the archive has. */
-export type GapCause = 'history' | 'rollback'
+/**
+ * The history no longer had the changes, the cluster has lost some that the archive has, or it was
+ * an incomplete standby.
+ */
+export type GapCause = 'history' | 'rollback' | 'incomplete'
 
 export type ArchiveEvent =
   | ({ readonly type: 'full'; readonly name: string; readonly size: number } & BackupSummary)
@@ -69,6 +74,11 @@ const NO_HISTORY = failure('unavailable', 'the cluster has no history now; see "
 
 const mayPass = (error: unknown): boolean =>
   error instanceof DiskFault || isTemporary(error) || hasCode(error, 'compacted')
+
+function gapCauseOf(error: unknown): GapCause {
+  if (error instanceof SourceWasIncomplete) return 'incomplete'
+  return error instanceof RolledBack ? 'rollback' : 'history'
+}
 
 /** Keeps an archive up to date. Changes do not wait for a full backup, nor for retention. */
 export class ArchiveWriter {
@@ -206,7 +216,7 @@ export class ArchiveWriter {
       }
     } catch (error) {
       if (!hasCode(error, 'compacted')) throw error
-      await this.#addGap(error instanceof RolledBack ? 'rollback' : 'history')
+      await this.#addGap(gapCauseOf(error))
     }
   }
 
@@ -216,6 +226,8 @@ export class ArchiveWriter {
   }
 
   async #addGap(cause: GapCause): Promise<void> {
+    // No full backup could follow the gap before the standby is whole.
+    requireWhole((await readRole(this.#source)).cursor)
     const after = this.#head.stamp
     const [counter, stamp] = [await highestCounter(this.#source), await this.#present()]
     const link = { kind: 'gap', after, stamp, fullAt: stamp } as const

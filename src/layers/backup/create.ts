@@ -1,9 +1,10 @@
 import type { BackupRecord } from '../../base/protocol/backup/records.ts'
 import { type Corrected, clockOffsetOf } from '../../base/protocol/dates.ts'
-import { errorOf, invalid } from '../../base/protocol/errors.ts'
+import { invalid } from '../../base/protocol/errors.ts'
 import type { ClusterId } from '../../base/protocol/ids.ts'
-import { isCursorKey, isIncomplete } from '../../base/protocol/standby.ts'
-import type { BackupContext, CutOptions, Moment } from '../../client/operations/moments/cut.ts'
+import { isCursorKey } from '../../base/protocol/standby.ts'
+import type { CallContext } from '../../client/operations/call-context.ts'
+import type { CutOptions, Moment } from '../../client/operations/moments/cut.ts'
 import { type MomentEntry, MomentReader } from '../../client/operations/moments/moment-reader.ts'
 import { mapConcurrently } from '../files/window.ts'
 import {
@@ -17,10 +18,10 @@ import { type BackupReader, readChain } from './file-reader.ts'
 import { type Batches, itemsOf, mapBatches, mergeByKey } from './merge.ts'
 import { pagesOf } from './moments/moment-source.ts'
 import { withCuts } from './open-cuts.ts'
-import { authenticCursor, INCOMPLETE_STANDBY, type SealReader } from './read-seal.ts'
 import { batchesOf, deletionsOf } from './scan-batches.ts'
 import type { Scope } from './scope.ts'
 import { entriesOfScope, type UnreadChunk } from './scope-entries.ts'
+import { openWholeMoment } from './whole-moment.ts'
 
 export interface BackupOptions extends CutOptions {
   readonly cluster: ClusterId
@@ -60,13 +61,13 @@ const REVISIONS_WENT_BACK =
  * KeyMeshError, `signal.reason` or `write`'s error.
  */
 export async function createBackup(
-  context: BackupContext,
+  context: CallContext,
   options: BackupOptions,
   write: (bytes: Uint8Array) => Promise<void>
 ): Promise<BackupSummary & { readonly keys: number }> {
   const { cluster, prefix, scope, base, users, link, timeoutMs, signal, onProgress } = options
   return await withCuts(context, signal, async (open) => {
-    const moment = await open(options)
+    const moment = await openWholeMoment({ context, timeoutMs, signal }, open, options)
     const { id, cuts } = moment
     const earlier = base?.chain.at(-1)?.header
     const knownUpTo = earlier?.settledUpTo ?? []
@@ -94,7 +95,7 @@ export async function createBackup(
     const whole = new MomentReader(context, moment, { timeoutMs, knownUpTo: [] })
     const entries = scope
       ? entriesOfScope({ changes: reader, whole, prefix, signal }, scope)
-      : withoutCursor(batchesOf(reader.keys(), signal), { context, timeoutMs, signal })
+      : withoutCursor(batchesOf(reader.keys(), signal))
     let keys = 0
     const current = currentRecords(reader, entries, signal, (count) => {
       keys = count
@@ -113,18 +114,9 @@ const withExpiredKeys = (moment: Moment): Moment => ({
   cuts: moment.cuts.map((cut) => ({ ...cut, time: 0 }))
 })
 
-/** The cursor of a standby is not data. Rejects if it shows that the standby was incomplete. */
-async function* withoutCursor(
-  entries: Batches<MomentEntry>,
-  cluster: SealReader
-): Batches<MomentEntry> {
-  for await (const batch of entries) {
-    const own = batch.find(({ key }) => isCursorKey(key))
-    const cursor = await authenticCursor(cluster, own)
-    if (cursor !== undefined && isIncomplete(cursor)) throw errorOf(INCOMPLETE_STANDBY)
-    yield batch.filter((entry) => entry !== own)
-  }
-}
+/** The cursor of a standby is not data. */
+const withoutCursor = (entries: Batches<MomentEntry>): Batches<MomentEntry> =>
+  mapBatches(entries, (all) => all.filter(({ key }) => !isCursorKey(key)))
 
 /**
  * Yields a deletion for every key in the earlier backups. Merging with the current keys leaves only

@@ -1,8 +1,8 @@
-import { failure } from '../../base/protocol/errors.ts'
 import { type GroupId, groupOfPartition } from '../../base/protocol/ids.ts'
 import { isSealedEpoch, STANDBY_SINCE, type StoredSeal } from '../../base/protocol/seal.ts'
 import { decodeCursor, isAuthentic, type StandbyCursor } from '../../base/protocol/standby.ts'
 import type { CallContext } from '../../client/operations/call-context.ts'
+import { allGroups } from '../../client/operations/moments/call-all.ts'
 import { toPromise, unexpectedReply } from '../../client/promises.ts'
 import type { CallOutcome } from '../../client/routing/types.ts'
 
@@ -11,11 +11,6 @@ export interface SealReader {
   readonly timeoutMs: number
   readonly signal?: AbortSignal | undefined
 }
-
-export const INCOMPLETE_STANDBY = failure(
-  'unavailable',
-  'the standby is incomplete at that moment, so it has only a part of the data; retry later'
-)
 
 /** The seal of a partition, and its revision counter. Partition 0 stands for the cluster. */
 export async function sealOf(
@@ -34,6 +29,11 @@ export async function isStandby(cluster: SealReader): Promise<boolean> {
   return hasSeals(cluster) && isSealedEpoch((await sealOf(cluster)).epoch)
 }
 
+export async function hasLostPartitions(cluster: SealReader, partitions: number): Promise<boolean> {
+  const seals = await Promise.all(allGroups(partitions).map((group) => sealOf(cluster, group)))
+  return seals.some(({ epoch, since }) => isSealedEpoch(epoch) && since === 0)
+}
+
 /** Decodes a present or past version of the cursor's key, unless a user has written it. */
 export async function authenticCursor(
   cluster: SealReader,
@@ -44,5 +44,5 @@ export async function authenticCursor(
   return isAuthentic(cursor, record.revision, await sealOf(cluster)) ? cursor : undefined
 }
 
-const hasSeals = ({ context: { map } }: SealReader): boolean =>
+export const hasSeals = ({ context: { map } }: SealReader): boolean =>
   map === undefined || map.clusterVersion >= STANDBY_SINCE

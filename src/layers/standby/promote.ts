@@ -3,11 +3,12 @@ import { MOMENT_DROPPED } from '../../base/protocol/moment.ts'
 import { isSealedEpoch, type Promotion } from '../../base/protocol/seal.ts'
 import { CURSOR_KEY, isIncomplete } from '../../base/protocol/standby.ts'
 import { hasCode } from '../../client/promises.ts'
+import { hasLostPartitions } from '../backup/read-seal.ts'
 import { align, type OnProgress } from './align.ts'
 import { changedKeys } from './changed-keys.ts'
-import { type Cluster, call, infoOf, refusal } from './cluster.ts'
+import { type Cluster, call, infoOf, partitionsOf, refusal } from './cluster.ts'
 import { withData } from './moment-data.ts'
-import { type ClusterRole, hasLostPartitions, readRole, unsealAll, wasRecovered } from './seals.ts'
+import { type ClusterRole, readRole, unsealAll, wasRecovered } from './seals.ts'
 import { CursorMoved, counterAbove, newCursor, Standby } from './standby.ts'
 import { fenceUsers } from './users.ts'
 
@@ -81,7 +82,8 @@ async function promoteFrom(
 /** Why a recovered standby has no whole moment. A recovery may also have lost the cursor. */
 async function lossOf(cluster: Cluster, { cursor }: ClusterRole): Promise<string | undefined> {
   if (cursor && !wasRecovered(cluster, cursor)) return undefined
-  if (await hasLostPartitions(cluster)) return 'was recovered without some of its partitions'
+  if (await hasLostPartitions(cluster, partitionsOf(cluster)))
+    return 'was recovered without some of its partitions'
   return cursor && isIncomplete(cursor) ? 'was incomplete when it was recovered' : undefined
 }
 

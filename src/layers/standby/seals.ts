@@ -42,11 +42,6 @@ export async function readRole(cluster: Cluster): Promise<ClusterRole> {
 export const wasRecovered = (cluster: Cluster, cursor: StandbyCursor): boolean =>
   cursor.cluster !== mapOf(cluster).clusterId
 
-export async function hasLostPartitions(cluster: Cluster): Promise<boolean> {
-  const seals = await inAllGroups(cluster, (group) => sealOf(cluster, group))
-  return seals.some(({ epoch, since }) => isSealedEpoch(epoch) && since === 0)
-}
-
 export async function highestCounter(cluster: Cluster): Promise<number> {
   const seals = await inAllGroups(cluster, (group) => sealOf(cluster, group))
   return Math.max(...seals.map(({ counter }) => counter))

@@ -137,9 +137,15 @@ export class Standby {
     revisionOf?: WriteOptions['revisionOf'],
     loaded?: Loaded
   ): Promise<void> {
-    const { pieces } = this.#cursor
-    const wholeAt = pieces > 0 ? this.#cursor.wholeAt : await wholeMomentOf(this.cluster)
-    await this.update({ pieces: pieces + 1, wholeAt, loaded }, this.#operations(writes, revisionOf))
+    const { pieces, incompletePeriods } = this.#cursor
+    const start = pieces === 0 && {
+      wholeAt: await wholeMomentOf(this.cluster),
+      incompletePeriods: incompletePeriods + 1
+    }
+    await this.update(
+      { ...start, pieces: pieces + 1, loaded },
+      this.#operations(writes, revisionOf)
+    )
   }
 
   /** With `writes`, the standby equals the moment. */
@@ -255,7 +261,7 @@ export function newCursor(cluster: Cluster, epoch: number, source: SourceInfo): 
   const { id, clockOffsetMs = 0 } = infoOf(cluster)
   return {
     ...{ cluster: id, epoch, source: source.id, phase: 'following' as const },
-    ...{ stamp: 0, time: 0, counter: 0, pieces: 1, wholeAt: 0 },
+    ...{ stamp: 0, time: 0, counter: 0, pieces: 1, incompletePeriods: 0, wholeAt: 0 },
     ...{ shiftMs: (source.clockOffsetMs ?? 0) - clockOffsetMs, ownUsers: [], writeId: '' }
   }
 }

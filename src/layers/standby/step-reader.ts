@@ -1,6 +1,6 @@
 import type { Cancel } from '../../base/platform/clock.ts'
 import { dateOfMoment } from '../../base/protocol/dates.ts'
-import { errorOf, failure } from '../../base/protocol/errors.ts'
+import { errorOf, failure, KeyMeshError } from '../../base/protocol/errors.ts'
 import { type PageChange, pageChangesSize } from '../../base/protocol/redis/pages.ts'
 import { spanOfPrefix } from '../../base/protocol/scan.ts'
 import { type Stamp, timeOfStamp } from '../../base/protocol/stamp.ts'
@@ -43,10 +43,12 @@ export const HEARTBEAT_MS = STATUS_MS / 2
 const BUFFER_BYTES = 8 * 1024 * 1024
 const BUFFER_BYTES_PER_GROUP = 16 * 1024
 const POLL_BYTES = 1024 * 1024
-const SOURCE_INCOMPLETE = failure(
-  'compacted',
-  'the source was an incomplete standby at that time, so its history has no whole moments there'
-)
+
+export class SourceWasIncomplete extends KeyMeshError {
+  constructor() {
+    super(failure('compacted', 'the source was an incomplete standby at that time'))
+  }
+}
 
 /** Yields all steps above a stamp. Rejects with `compacted` if the history lacks one. */
 export async function* readSteps(source: Cluster, query: StepQuery): AsyncGenerator<Step> {
@@ -83,7 +85,7 @@ async function withoutCursor(
   for (const change of own) {
     const cursor = decodeCursor(change.value)
     if (cursor && isIncomplete(cursor) && (await authenticCursor(source, change)))
-      throw errorOf(SOURCE_INCOMPLETE)
+      throw new SourceWasIncomplete()
   }
   return own.length === 0 ? changes : changes.filter(({ key }) => !isCursorKey(key))
 }

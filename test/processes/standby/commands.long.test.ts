@@ -76,3 +76,17 @@ test('an interrupted switch or promotion says so, and can be repeated', TIMEOUT,
   await catchUp(rejoined, east, west)
   expect(await list()).toEqual(['element'])
 })
+
+test('a chain of backups of a prefix is taken from a following standby', TIMEOUT, async () => {
+  const { east, west } = await startPair()
+  const [full, next] = ['full', 'next'].map((name) => join(west.sandbox.directory, name))
+  const copier = standby('follow', west, east)
+  await catchUp(copier, east, west)
+  await west.start(`backup --prefix a ${full}`).exits()
+  await east.kv.put('ab', 2)
+  await catchUp(copier, east, west)
+  await west.start(`backup --since ${full} ${next}`).exits()
+  await Promise.all([east.kv.delete('a'), east.kv.delete('ab')])
+  await east.start(`restore ${next}`).exits()
+  expect([await east.kv.get('a'), await east.kv.get('ab')]).toEqual([1, 2])
+})

@@ -2,6 +2,7 @@ import { expect, test } from 'vitest'
 import { BACKUP_LEASE_MS } from '../../../src/base/protocol/backup/operation.ts'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
+import { createCallContext } from '../../../src/client/operations/call-context.ts'
 import { ClusterCut } from '../../../src/client/operations/moments/cut.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
 import { BACKUP_PREFIX } from '../../../src/core/state/row-keys.ts'
@@ -150,7 +151,7 @@ async function backUp(
   }
   let writes = 0
   const file = capture((save) =>
-    createBackup(routerOf(cluster), options, (bytes) => {
+    createBackup(createCallContext(routerOf(cluster)), options, (bytes) => {
       if (writes++ === 0) afterCut()
       return save(bytes)
     })

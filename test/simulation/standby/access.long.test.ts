@@ -4,7 +4,6 @@ import { changePolicy } from '../../../src/client/auth/administration.ts'
 import { sha256 } from '../../../src/client/auth/cryptography.ts'
 import { createCallContext } from '../../../src/client/operations/call-context.ts'
 import { bytesClient } from '../../../src/layers/backup/bytes-client.ts'
-import { backupStampOf } from '../../../src/layers/standby/backup-stamp.ts'
 import { ALL_KEYS, type Cluster, recordedPresentOf } from '../../../src/layers/standby/cluster.ts'
 import { follow } from '../../../src/layers/standby/follow.ts'
 import { promote } from '../../../src/layers/standby/promote.ts'
@@ -15,7 +14,7 @@ import { verify } from '../../../src/layers/standby/verify.ts'
 import { tokenOf } from '../../support/server/users.ts'
 import { SecuredCluster } from '../access/secured-cluster.ts'
 import { FULL_HISTORY } from '../faults/history.ts'
-import { startPair } from './fixture.ts'
+import { backUp, startPair } from './fixture.ts'
 import { World } from './sites.ts'
 
 const timeoutMs = 5_000
@@ -97,13 +96,15 @@ test('only for a moment before a promotion does the backup of a prefix read the 
   await world.run(500)
   const ann = connect(site, 'ann')
   await world.finish(ann.kv.get('a'))
-  expect(await world.finish(backupStampOf(ann))).toBeUndefined()
+  await world.finish(root.kv.increment('a'))
+  const save = (stamp?: number) => world.finish(backUp(ann, { prefix: Uint8Array.of(97), stamp }))
+  expect(await save(await world.finish(recordedPresentOf(root)))).toMatchObject({ keys: 1 })
   await world.finish(sealAll(root, 1))
-  await expect(world.finish(backupStampOf(ann))).rejects.toThrow('.standby/{139070}cursor')
+  await expect(save()).rejects.toThrow('.standby/{139070}cursor')
   const before = await world.finish(recordedPresentOf(root))
   await world.run(1_000)
   await world.finish(promote(root))
-  await expect(world.finish(backupStampOf(ann, before))).rejects.toThrow('cannot check whether')
-  const at = await world.finish(recordedPresentOf(root))
-  expect(await world.finish(backupStampOf(ann, at))).toBeGreaterThan(0)
+  await expect(save(before)).rejects.toThrow('cannot check whether')
+  expect(await save(await world.finish(recordedPresentOf(root)))).toMatchObject({ keys: 1 })
+  expect(await save()).toMatchObject({ keys: 1 })
 })

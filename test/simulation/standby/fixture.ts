@@ -1,9 +1,10 @@
 import { expect } from 'vitest'
-import { createBackup } from '../../../src/layers/backup/create.ts'
+import { type BackupOptions, createBackup } from '../../../src/layers/backup/create.ts'
 import { ALL_KEYS, type Cluster, infoOf } from '../../../src/layers/standby/cluster.ts'
 import type { FollowEvent, FollowOptions } from '../../../src/layers/standby/follow.ts'
 import { readRole } from '../../../src/layers/standby/seals.ts'
 import type { ClusterOptions } from '../../../src/testing/simulation/cluster.ts'
+import { capture } from '../../support/backup/fixture.ts'
 import { requestChange } from '../../support/simulation/cluster.ts'
 import { FULL_HISTORY } from '../faults/history.ts'
 import { Connection, numbered } from '../redis/connection.ts'
@@ -49,9 +50,12 @@ export function dropHistory({ cluster }: Site): void {
 export const putsOf = (keys: readonly string[], value: string) =>
   keys.map((put) => ({ put, value }))
 
-/** Makes a backup, and discards its bytes. */
-export function backUp(cluster: Cluster) {
+export async function backUp(cluster: Cluster, more?: Partial<BackupOptions>) {
   const { id, partitions } = infoOf(cluster)
   const options = { cluster: id, partitions, prefix: ALL_KEYS, timeoutMs: cluster.timeoutMs }
-  return createBackup(cluster.context, options, () => Promise.resolve())
+  let keys = 0
+  const file = await capture(async (write) => {
+    keys = (await createBackup(cluster.context, { ...options, ...more }, write)).keys
+  })
+  return { keys, file }
 }

@@ -70,8 +70,12 @@ test.each([
   for (const key of keys) expect(put(key)).toBeGreaterThan(MOMENT.counter)
 })
 
-test('a recovered standby that is incomplete is not backed up', async () => {
-  const { target, run } = await recovered({ pieces: 1 })
+test.each([
+  [{ pieces: 1 }, 'the standby is incomplete'],
+  [{ replicas: 1 }, 'without some of its partitions'],
+  [{ replicas: 1, hasCursor: false }, 'without some of its partitions']
+])('a recovered standby with %o is not backed up', async (options, cause) => {
+  const { target, run } = await recovered(options)
   await run(readRole(target))
-  await expect(run(backUp(target))).rejects.toThrow('the standby is incomplete')
+  await expect(run(backUp(target))).rejects.toThrow(cause)
 })

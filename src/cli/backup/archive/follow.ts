@@ -26,6 +26,7 @@ const DEFAULT_FULL_EVERY_MS = 86_400_000
 const REPEAT_MS = RECENT_MS
 const GAP_CAUSES: Readonly<Record<GapCause, string>> = {
   history: 'the history no longer has that time',
+  incomplete: 'the cluster was an incomplete standby',
   rollback: 'the cluster runs on older copies of its disks, and lacks changes that the archive has'
 }
 

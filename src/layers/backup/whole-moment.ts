@@ -1,0 +1,94 @@
+import { errorMessage } from '../../base/platform/errors.ts'
+import { errorOf, failure } from '../../base/protocol/errors.ts'
+import { isSealedEpoch } from '../../base/protocol/seal.ts'
+import type { Stamp } from '../../base/protocol/stamp.ts'
+import { CURSOR_KEY, isIncomplete, type StandbyCursor } from '../../base/protocol/standby.ts'
+import type { CallContext } from '../../client/operations/call-context.ts'
+import type { CutOptions, Moment } from '../../client/operations/moments/cut.ts'
+import { formatMomentCursor } from '../../client/operations/moments/moment-cursor.ts'
+import { hasCode } from '../../client/promises.ts'
+import { clusterMapOf } from '../../client/scan.ts'
+import { bytesClient } from './bytes-client.ts'
+import { readKeyAt } from './key-at-moment.ts'
+import type { OpenCut } from './open-cuts.ts'
+import {
+  authenticCursor,
+  hasLostPartitions,
+  hasSeals,
+  type SealReader,
+  sealOf
+} from './read-seal.ts'
+
+interface Cluster extends SealReader {
+  readonly context: CallContext
+}
+
+const INCOMPLETE_STANDBY = failure(
+  'unavailable',
+  'the standby is incomplete at that moment, so it has only a part of the data; retry later'
+)
+const ROLE_CHANGED = failure(
+  'unavailable',
+  'the cluster was sealed or promoted while the backup began; retry'
+)
+const LOST_PARTITIONS = failure(
+  'conflict',
+  'the standby was recovered without some of its partitions, so it has only a part of the data; ' +
+    'to back up that part, first run "keymesh standby promote --force"'
+)
+
+/** Opens the moment of a backup. Rejects if the cluster was an incomplete standby then. */
+export async function openWholeMoment(
+  cluster: Cluster,
+  open: OpenCut,
+  options: CutOptions
+): Promise<Moment> {
+  if (!hasSeals(cluster)) return await open(options)
+  const { stamp } = options
+  const { epoch, beganAt } = await sealOf(cluster)
+  const isSealed = isSealedEpoch(epoch)
+  if (stamp !== undefined && (isSealed || stamp < beganAt))
+    requireWhole(await readCursor(cluster, stamp))
+  const moment = isSealed ? await openInStandby(cluster, open, options) : await open(options)
+  if ((await sealOf(cluster)).epoch !== epoch) throw errorOf(ROLE_CHANGED)
+  return moment
+}
+
+async function openInStandby(cluster: Cluster, open: OpenCut, options: CutOptions) {
+  const { stamp, partitions } = options
+  const before = await readCursor(cluster)
+  if (stamp === undefined) requireWhole(before)
+  const mayBeRecovered = before?.cluster !== clusterMapOf(cluster.context).clusterId
+  if (mayBeRecovered && (await hasLostPartitions(cluster, partitions)))
+    throw errorOf(LOST_PARTITIONS)
+  const moment = await open(options)
+  const after = await readCursor(cluster)
+  if (isWhole(before) && before?.incompletePeriods === after?.incompletePeriods) return moment
+  if (stamp === undefined) throw errorOf(INCOMPLETE_STANDBY)
+  // An alignment writes revisions below the counters, so the next backup must save every key.
+  return { ...moment, cuts: moment.cuts.map((cut) => ({ ...cut, settledUpTo: 0 })) }
+}
+
+/** Without a cursor, nothing has been copied yet. */
+const isWhole = (cursor: StandbyCursor | undefined): boolean => !cursor || !isIncomplete(cursor)
+
+export function requireWhole(cursor: StandbyCursor | undefined): void {
+  if (!isWhole(cursor)) throw errorOf(INCOMPLETE_STANDBY)
+}
+
+async function readCursor(cluster: Cluster, stamp?: Stamp): Promise<StandbyCursor | undefined> {
+  const { context, timeoutMs, signal } = cluster
+  const kv = bytesClient(context, timeoutMs)
+  const call = { ...(signal && { signal }) }
+  const reading =
+    stamp === undefined
+      ? kv.getEntry(CURSOR_KEY, call)
+      : readKeyAt(kv, CURSOR_KEY, { ...call, at: formatMomentCursor(clusterMapOf(context), stamp) })
+  return await authenticCursor(cluster, await reading.catch(explainRefusal))
+}
+
+function explainRefusal(error: unknown): never {
+  if (!hasCode(error, 'forbidden')) throw error
+  const cause = 'cannot check whether the cluster was an incomplete standby at that moment'
+  throw errorOf(failure('forbidden', `${cause}: ${errorMessage(error)}`))
+}

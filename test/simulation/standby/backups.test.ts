@@ -1,0 +1,109 @@
+import { expect, test } from 'vitest'
+import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
+import { readChain } from '../../../src/layers/backup/file-reader.ts'
+import { type OpenCut, withCuts } from '../../../src/layers/backup/open-cuts.ts'
+import { openWholeMoment } from '../../../src/layers/backup/whole-moment.ts'
+import { align } from '../../../src/layers/standby/align.ts'
+import { beginStandby } from '../../../src/layers/standby/begin.ts'
+import {
+  type Cluster,
+  infoOf,
+  partitionsOf,
+  presentOf
+} from '../../../src/layers/standby/cluster.ts'
+import { withData } from '../../../src/layers/standby/moment-data.ts'
+import { promote } from '../../../src/layers/standby/promote.ts'
+import { wholeMomentOf } from '../../../src/layers/standby/standby.ts'
+import { collect, readerOf } from '../../support/backup/fixture.ts'
+import { requestChange } from '../../support/simulation/cluster.ts'
+import { archiveIn, startWriter } from '../archive/fixture.ts'
+import { backUp, startPair } from './fixture.ts'
+
+// Goal: a backup of a standby has a whole moment of the source, or fails.
+
+const prefix = utf8('a')
+const INCOMPLETE = 'the standby is incomplete'
+
+async function startStandby(seed: string) {
+  const pair = await startPair(seed)
+  const { source, target, copy, run } = pair
+  await run(source.kv.put('a', '1'))
+  await copy()
+  return { ...pair, standby: await run(beginStandby(target, infoOf(source))) }
+}
+
+/** Opens the present for a backup, and runs `before` and `after` around its cut. */
+function openBetween(cluster: Cluster, before: () => unknown, after?: () => unknown) {
+  const options = { partitions: partitionsOf(cluster), prefix, timeoutMs: cluster.timeoutMs }
+  return withCuts(cluster.context, undefined, (open) => {
+    const disturbed: OpenCut = async () => {
+      await before()
+      return await open(options).finally(after)
+    }
+    return openWholeMoment(cluster, disturbed, options)
+  })
+}
+
+test.each(['', 'a'])('the prefix "%s" is saved only at a whole moment', async (text) => {
+  const { target, standby, run } = await startStandby('whole moment')
+  const save = (stamp?: number) => run(backUp(target, { prefix: utf8(text), stamp }))
+  const whole = await run(wholeMomentOf(target))
+  await run(standby.writePiece([]))
+  const partial = await run(presentOf(target))
+  await expect(save()).rejects.toThrow(INCOMPLETE)
+  await expect(save(partial)).rejects.toThrow(INCOMPLETE)
+  expect(await save(whole)).toMatchObject({ keys: 1 })
+  await run(promote(target))
+  await expect(save(partial)).rejects.toThrow(INCOMPLETE)
+  expect(await save()).toMatchObject({ keys: 1 })
+})
+
+test('without history, a backup notices pieces around its cut, and allows steps', async () => {
+  const { west, world, target, standby, run } = await startStandby('no history')
+  expect(requestChange(west.cluster, { type: 'set', settings: { historyMs: 0 } })).toBe('')
+  await world.run(2_000)
+  const [piece, step] = [() => standby.writePiece([]), () => standby.complete(standby.cursor)]
+  await expect(run(openBetween(target, piece, step))).rejects.toThrow(INCOMPLETE)
+  expect(await run(openBetween(target, step, step))).toMatchObject({ prefix })
+})
+
+test('a backup fails if the cluster becomes a standby before its cut', async () => {
+  const { source, target, run } = await startPair('sealed meanwhile')
+  const seal = () => beginStandby(target, infoOf(source))
+  await expect(run(openBetween(target, seal))).rejects.toThrow('was sealed or promoted')
+})
+
+test.each(['during', 'after'])('an increment builds on a backup %s an alignment', async (when) => {
+  const { source, target, standby, run } = await startStandby('increment')
+  const stamp = await run(wholeMomentOf(target))
+  await run(source.kv.put('a', '2'))
+  const files: Uint8Array[] = []
+  const saveBase = async () => files.push((await backUp(target, { stamp })).file)
+  const raiseCounters = standby.raiseCounters.bind(standby)
+  standby.raiseCounters = async (counter) => {
+    await raiseCounters(counter)
+    if (when === 'during') await saveBase()
+  }
+  await run(withData(source, undefined, (data) => align(standby, standby.cursor, data)))
+  if (when === 'after') await run(saveBase())
+  const chain = () => Promise.all(files.map(readerOf))
+  files.push((await run(backUp(target, { base: { chain: await chain(), path: '' } }))).file)
+  const records = await collect(readChain(await chain()))
+  expect(records.map((record) => 'value' in record && utf8Text(record.value))).toEqual(['2'])
+})
+
+test('an archive has one gap for the time in which the standby was incomplete', async () => {
+  const { world, target, standby, run } = await startStandby('archive')
+  const writer = startWriter(target.kv, archiveIn(new Map()))
+  await run(writer.catchUp())
+  for (let i = 0; i < 3; i++) {
+    await run(standby.writePiece([]))
+    await world.run(3_000)
+  }
+  await run(standby.complete(standby.cursor))
+  await run(writer.catchUp())
+  await run(writer.stop())
+  expect(writer.events.filter(({ type }) => type === 'gap')).toMatchObject([
+    { cause: 'incomplete' }
+  ])
+})
