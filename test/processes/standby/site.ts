@@ -4,6 +4,7 @@ import { expect, onTestFinished } from 'vitest'
 import { peakMiB } from '../../../bench/rig/peak-memory.ts'
 import type { NodeProcess } from '../../../cluster/nodes.ts'
 import { type ClusterOptions, fixedPorts } from '../../../cluster/process-cluster.ts'
+import { CURSOR_KEY, type StandbyCursor } from '../../../src/base/protocol/standby.ts'
 import { connect } from '../../../src/client/connect.ts'
 import { type RunOptions, spawnCommand } from '../../support/processes/command.ts'
 import { NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
@@ -80,4 +81,6 @@ export async function catchUp(copier: Command, source: Site, standby: Site): Pro
   await copier.until(
     async () => copier.output.includes('following;') && (await standby.kv.get('mark')) === mark
   )
+  // The mark may have come with the first piece of a large step.
+  await copier.until(async () => (await standby.kv.get<StandbyCursor>(CURSOR_KEY))?.pieces === 0)
 }
