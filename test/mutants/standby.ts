@@ -249,7 +249,7 @@ export const STANDBY_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/layers/backup/whole-moment.ts',
-        from: ' && before?.incompletePeriods === after?.incompletePeriods',
+        from: ' && isSamePeriod(before, after)',
         to: ''
       }
     ]

@@ -1,14 +1,23 @@
 import type { Cut } from '../../base/protocol/backup/query.ts'
 import { groupOfPartition } from '../../base/protocol/ids.ts'
 import { partitionOf } from '../../base/protocol/partitioning.ts'
+import type { ReadRecord } from '../../base/protocol/read.ts'
+import type { Stamp } from '../../base/protocol/stamp.ts'
 import type { KeyMesh } from '../../client/api.ts'
 import { internalsOf } from '../../client/internals.ts'
 import type { Entry, Key } from '../../client/key-api.ts'
+import type { CallContext } from '../../client/operations/call-context.ts'
 import type { At } from '../../client/operations/moments/moment-cursor.ts'
 import { type EntriesOutcome, MomentReader } from '../../client/operations/moments/moment-reader.ts'
 import { toPromise } from '../../client/promises.ts'
 import { clusterMapOf } from '../../client/scan.ts'
 import { findMoment, withCuts } from './open-cuts.ts'
+
+interface RecordQuery {
+  readonly stamp: Stamp
+  readonly timeoutMs: number
+  readonly signal?: AbortSignal | undefined
+}
 
 /**
  * Reads one key as a snapshot of the moment `at` would. Only the partition of the key opens the
@@ -21,18 +30,36 @@ export async function readKeyAt<V>(
 ): Promise<Entry<V> | undefined> {
   const { context, namespace, timeoutMs } = internalsOf(kv, 'readKeyAt()')
   const map = clusterMapOf(context)
-  const { partitions } = map.settings
-  const prefix = namespace.fullKey(key)
-  const groups = [groupOfPartition(partitionOf(prefix, partitions))]
+  const fullKey = namespace.fullKey(key)
+  const groups = [groupOfPartition(partitionOf(fullKey, map.settings.partitions))]
   const { stamp } = await findMoment(context, { map, timeoutMs, groups, at }, signal)
-  return await withCuts(context, signal, async (open) => {
-    const moment = await open({ partitions, groups, prefix, timeoutMs, stamp, isSnapshot: true })
+  const record = await readRecordAt(context, fullKey, { stamp, timeoutMs, signal })
+  return namespace.decoderFor(key).entry<V>(record)
+}
+
+/** Rejects with `compacted` if the history lacks the stamp, or is off. */
+export function readRecordAt(
+  context: CallContext,
+  key: Uint8Array,
+  { stamp, timeoutMs, signal }: RecordQuery
+): Promise<ReadRecord | undefined> {
+  const { partitions } = clusterMapOf(context).settings
+  const groups = [groupOfPartition(partitionOf(key, partitions))]
+  return withCuts(context, signal, async (open) => {
+    const moment = await open({
+      partitions,
+      groups,
+      prefix: key,
+      timeoutMs,
+      stamp,
+      isSnapshot: true
+    })
     // The reader looks a cut up by its partition, and uses only that of the key.
     const cuts = new Array<Cut>(partitions).fill(moment.cuts[0] as Cut)
     const reader = new MomentReader(context, { ...moment, cuts }, { timeoutMs, knownUpTo: [] })
     const { entries } = await toPromise<EntriesOutcome>(signal, (done) =>
-      reader.getMany([prefix], timeoutMs, done)
+      reader.getMany([key], timeoutMs, done)
     )
-    return namespace.decoderFor(key).entry<V>(entries[0])
+    return entries[0]
   })
 }

@@ -5,11 +5,10 @@ import type { Stamp } from '../../base/protocol/stamp.ts'
 import { CURSOR_KEY, isIncomplete, type StandbyCursor } from '../../base/protocol/standby.ts'
 import type { CallContext } from '../../client/operations/call-context.ts'
 import type { CutOptions, Moment } from '../../client/operations/moments/cut.ts'
-import { formatMomentCursor } from '../../client/operations/moments/moment-cursor.ts'
 import { hasCode } from '../../client/promises.ts'
 import { clusterMapOf } from '../../client/scan.ts'
 import { bytesClient } from './bytes-client.ts'
-import { readKeyAt } from './key-at-moment.ts'
+import { readRecordAt } from './key-at-moment.ts'
 import type { OpenCut } from './open-cuts.ts'
 import {
   authenticCursor,
@@ -25,7 +24,11 @@ interface Cluster extends SealReader {
 
 const INCOMPLETE_STANDBY = failure(
   'unavailable',
-  'the standby is incomplete at that moment, so it has only a part of the data; retry later'
+  'the standby is incomplete, so it has only a part of the data; retry later'
+)
+const INCOMPLETE_MOMENT = failure(
+  'unavailable',
+  'at that moment the cluster was an incomplete standby, which has only a part of the data'
 )
 const ROLE_CHANGED = failure(
   'unavailable',
@@ -44,14 +47,21 @@ export async function openWholeMoment(
   options: CutOptions
 ): Promise<Moment> {
   if (!hasSeals(cluster)) return await open(options)
-  const { stamp } = options
-  const { epoch, beganAt } = await sealOf(cluster)
-  const isSealed = isSealedEpoch(epoch)
-  if (stamp !== undefined && (isSealed || stamp < beganAt))
-    requireWhole(await readCursor(cluster, stamp))
-  const moment = isSealed ? await openInStandby(cluster, open, options) : await open(options)
+  const { epoch } = await sealOf(cluster)
+  if (options.stamp !== undefined) await requireWholeAt(cluster, options.stamp)
+  const moment = await (isSealedEpoch(epoch)
+    ? openInStandby(cluster, open, options)
+    : open(options))
   if ((await sealOf(cluster)).epoch !== epoch) throw errorOf(ROLE_CHANGED)
   return moment
+}
+
+/** Rejects if the cluster was an incomplete standby at that moment. */
+export async function requireWholeAt(cluster: Cluster, stamp: Stamp): Promise<void> {
+  if (!hasSeals(cluster)) return
+  const { epoch, beganAt } = await sealOf(cluster)
+  const mayBeStandby = isSealedEpoch(epoch) || stamp < beganAt
+  if (mayBeStandby && !isWhole(await readCursor(cluster, stamp))) throw errorOf(INCOMPLETE_MOMENT)
 }
 
 async function openInStandby(cluster: Cluster, open: OpenCut, options: CutOptions) {
@@ -63,11 +73,14 @@ async function openInStandby(cluster: Cluster, open: OpenCut, options: CutOption
     throw errorOf(LOST_PARTITIONS)
   const moment = await open(options)
   const after = await readCursor(cluster)
-  if (isWhole(before) && before?.incompletePeriods === after?.incompletePeriods) return moment
+  if (isWhole(before) && isSamePeriod(before, after)) return moment
   if (stamp === undefined) throw errorOf(INCOMPLETE_STANDBY)
   // An alignment writes revisions below the counters, so the next backup must save every key.
   return { ...moment, cuts: moment.cuts.map((cut) => ({ ...cut, settledUpTo: 0 })) }
 }
+
+const isSamePeriod = (a?: StandbyCursor, b?: StandbyCursor): boolean =>
+  a?.epoch === b?.epoch && a?.incompletePeriods === b?.incompletePeriods
 
 /** Without a cursor, nothing has been copied yet. */
 const isWhole = (cursor: StandbyCursor | undefined): boolean => !cursor || !isIncomplete(cursor)
@@ -78,12 +91,10 @@ export function requireWhole(cursor: StandbyCursor | undefined): void {
 
 async function readCursor(cluster: Cluster, stamp?: Stamp): Promise<StandbyCursor | undefined> {
   const { context, timeoutMs, signal } = cluster
-  const kv = bytesClient(context, timeoutMs)
-  const call = { ...(signal && { signal }) }
   const reading =
     stamp === undefined
-      ? kv.getEntry(CURSOR_KEY, call)
-      : readKeyAt(kv, CURSOR_KEY, { ...call, at: formatMomentCursor(clusterMapOf(context), stamp) })
+      ? bytesClient(context, timeoutMs).getEntry(CURSOR_KEY, { ...(signal && { signal }) })
+      : readRecordAt(context, CURSOR_KEY, { stamp, timeoutMs, signal })
   return await authenticCursor(cluster, await reading.catch(explainRefusal))
 }
 

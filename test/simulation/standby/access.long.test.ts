@@ -88,7 +88,7 @@ test("a later user or role of the source does not replace the standby's own", as
   await run(source.kv.put('a', '1'))
 })
 
-test('only for a moment before a promotion does the backup of a prefix read the cursor', async () => {
+test('only a backup of a moment before a promotion needs to read the cursor', async () => {
   const site = new SecuredCluster('prefix backup', { history: FULL_HISTORY }).enable()
   const world = new World(site)
   const root = connect(site, 'root')

@@ -1,13 +1,16 @@
 import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import { readChain } from '../../../src/layers/backup/file-reader.ts'
+import { MomentRestore } from '../../../src/layers/backup/moments/moment-restore.ts'
 import { type OpenCut, withCuts } from '../../../src/layers/backup/open-cuts.ts'
+import { Undo } from '../../../src/layers/backup/undo/undo.ts'
 import { openWholeMoment } from '../../../src/layers/backup/whole-moment.ts'
 import { align } from '../../../src/layers/standby/align.ts'
 import { beginStandby } from '../../../src/layers/standby/begin.ts'
 import {
   type Cluster,
   infoOf,
+  mapOf,
   partitionsOf,
   presentOf
 } from '../../../src/layers/standby/cluster.ts'
@@ -23,6 +26,7 @@ import { backUp, startPair } from './fixture.ts'
 
 const prefix = utf8('a')
 const INCOMPLETE = 'the standby is incomplete'
+const WAS_INCOMPLETE = 'the cluster was an incomplete standby'
 
 async function startStandby(seed: string) {
   const pair = await startPair(seed)
@@ -51,17 +55,20 @@ test.each(['', 'a'])('the prefix "%s" is saved only at a whole moment', async (t
   await run(standby.writePiece([]))
   const partial = await run(presentOf(target))
   await expect(save()).rejects.toThrow(INCOMPLETE)
-  await expect(save(partial)).rejects.toThrow(INCOMPLETE)
+  await expect(save(partial)).rejects.toThrow(WAS_INCOMPLETE)
   expect(await save(whole)).toMatchObject({ keys: 1 })
   await run(promote(target))
-  await expect(save(partial)).rejects.toThrow(INCOMPLETE)
+  await expect(save(partial)).rejects.toThrow(WAS_INCOMPLETE)
   expect(await save()).toMatchObject({ keys: 1 })
 })
 
 test('without history, a backup notices pieces around its cut, and allows steps', async () => {
   const { west, world, target, standby, run } = await startStandby('no history')
+  const stamp = await run(presentOf(target))
   expect(requestChange(west.cluster, { type: 'set', settings: { historyMs: 0 } })).toBe('')
   await world.run(2_000)
+  // An archive retries after this code.
+  await expect(run(backUp(target, { stamp }))).rejects.toMatchObject({ code: 'compacted' })
   const [piece, step] = [() => standby.writePiece([]), () => standby.complete(standby.cursor)]
   await expect(run(openBetween(target, piece, step))).rejects.toThrow(INCOMPLETE)
   expect(await run(openBetween(target, step, step))).toMatchObject({ prefix })
@@ -106,4 +113,23 @@ test('an archive has one gap for the time in which the standby was incomplete', 
   expect(writer.events.filter(({ type }) => type === 'gap')).toMatchObject([
     { cause: 'incomplete' }
   ])
+})
+
+test('neither a restore nor an undo returns to an incomplete moment', async () => {
+  const { target, standby, run } = await startStandby('return')
+  const whole = await run(wholeMomentOf(target))
+  await run(standby.writePiece([]))
+  const partial = await run(presentOf(target))
+  await run(promote(target))
+  const now = await run(presentOf(target))
+  const request = { ...target, map: mapOf(target), prefix, isDryRun: true }
+  const undo = (since: number, until: number) => run(new Undo({ ...request, since, until }).open())
+  await expect(undo(partial, now)).rejects.toThrow(WAS_INCOMPLETE)
+  await expect(undo(whole, partial)).rejects.toThrow(WAS_INCOMPLETE)
+  expect(await undo(whole, now)).toMatchObject({ writes: 0 })
+  const restore = new MomentRestore({
+    ...{ ...request, stamp: partial, choices: [], deletesOthers: true, splitsTransactions: true },
+    ...{ openCut: () => expect.unreachable(), onSkipped: expect.unreachable }
+  })
+  await expect(run(restore.open())).rejects.toThrow(WAS_INCOMPLETE)
 })

@@ -21,6 +21,7 @@ import { quoteKey } from '../selection.ts'
 import { checkTarget, type LocatedStore, locateStores, storeAround } from '../stores/locate.ts'
 import { actionOf, type OnChange, refusal, type StoreContext } from '../stores/store-restore.ts'
 import { StoreSet } from '../stores/store-set.ts'
+import { requireWholeAt } from '../whole-moment.ts'
 import { changesBetween } from './changes-between.ts'
 import { type Crossing, CrossingSearch, describeCrossing } from './crossings.ts'
 import { differencesOf, type KeyPair, recordsOf } from './key-differences.ts'
@@ -96,6 +97,7 @@ export class MomentRestore {
   /** Must be called first. Takes time in proportion to the changes since the moment. */
   async open(onRewind: (fraction: number) => void = () => {}): Promise<void> {
     const { choices, stamp, splitsTransactions } = this.#request
+    await requireWholeAt(this.#request, stamp)
     for (const [i, choice] of choices.entries())
       this.#parts.push(await this.#openPart(choice, (own) => onRewind((i + own) / choices.length)))
     if (splitsTransactions || choices.some(isCopy)) return

@@ -14,6 +14,7 @@ import { isByUndo, type PastTransaction, transactionsOf } from '../moments/trans
 import { findMoment } from '../open-cuts.ts'
 import type { Cluster } from '../stores/locate.ts'
 import { actionOf, type Change } from '../stores/store-restore.ts'
+import { requireWholeAt } from '../whole-moment.ts'
 import { digestOf, type KeyState, KeyStates, UNWRITTEN } from './key-states.ts'
 import type { Obstacle } from './revert-work.ts'
 import { type Candidate, Reverter, type Verdict } from './reverter.ts'
@@ -97,6 +98,7 @@ export class Undo {
       const message = upgradeRequiredMessage(ORIGINS_SINCE, map.clusterVersion)
       throw errorOf(failure('too_few_nodes', message))
     }
+    for (const stamp of [since, until]) await requireWholeAt(this.#request, stamp)
     const summary = { writes: 0, hasCreations: false }
     for await (const batch of this.#changes(since, until, prefix)) {
       for (const change of batch) {
