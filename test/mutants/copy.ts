@@ -54,7 +54,11 @@ export const COPY_MUTANTS: readonly Mutant[] = [
     detectedBy: COPY,
     description: 'an empty source empties the target after a gap',
     edits: [
-      { file: 'src/layers/copy/copier.ts', from: '!(await this.#from.firstKey())', to: 'false' }
+      {
+        file: 'src/layers/copy/copier.ts',
+        from: '!(await this.#from.hasUnleasedKey())',
+        to: 'false'
+      }
     ]
   },
   {
@@ -96,5 +100,29 @@ export const COPY_MUTANTS: readonly Mutant[] = [
     detectedBy: COPY,
     description: 'the cursor of an idle copy does not advance',
     edits: [{ file: 'src/layers/copy/copier.ts', from: '() => this.#clock.now', to: '() => 0' }]
+  },
+  {
+    id: 'M7197',
+    detectedBy: COPY,
+    description: 'keep loses a key whose put has left the history',
+    edits: [{ file: 'src/layers/copy/steps.ts', from: 'query.keepsDropped ?? ', to: '' }]
+  },
+  {
+    id: 'M7198',
+    detectedBy: COPY,
+    description: 'copies that start together may overlap',
+    edits: [{ file: 'src/layers/copy/target.ts', from: '!this.#isAlone', to: 'false' }]
+  },
+  {
+    id: 'M7199',
+    detectedBy: COPY,
+    description: 'the chunks of a copied store are collected',
+    edits: [
+      {
+        file: 'src/client/copy-cursors.ts',
+        from: '(await findCopyCursor(reader, prefix)) !== undefined',
+        to: 'false'
+      }
+    ]
   }
 ]

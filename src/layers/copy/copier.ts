@@ -3,6 +3,7 @@ import { failure, invalid, KeyMeshError } from '../../base/protocol/errors.ts'
 import type { HistoryRange } from '../../base/protocol/history-range.ts'
 import type { ClusterId } from '../../base/protocol/ids.ts'
 import { ORIGINS_SINCE } from '../../base/protocol/origin.ts'
+import { isSealedEpoch } from '../../base/protocol/seal.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
 import { DEAD_LINK_MS, QUICK_RETRY_MS } from '../../base/protocol/timing.ts'
 import type { Runtime } from '../../client/api.ts'
@@ -12,6 +13,7 @@ import { nameOfKey } from '../../client/operations/transactions/transaction-step
 import { hasCode, isTemporary, toPromise } from '../../client/promises.ts'
 import { toBytes } from '../../client/redis/byte-string.ts'
 import { type BackOffPolicy, backOff } from '../../client/routing/retry.ts'
+import { sealOf } from '../backup/read-seal.ts'
 import type { CopyOptions } from './api.ts'
 import { isComplete, type Position, type Seen } from './cursor.ts'
 import { differencesOf } from './differences.ts'
@@ -29,6 +31,10 @@ interface CopierOptions extends Required<Pick<CopyOptions, 'keep' | 'once' | 'on
 const BACK_OFF: BackOffPolicy = { firstMs: QUICK_RETRY_MS, maxMs: DEAD_LINK_MS, jitter: 'full' }
 /** How often the source's time is read, and a cursor is saved although no key has changed. */
 const REFRESH_MS = 60_000
+const SOURCE_IS_STANDBY = failure(
+  'unavailable',
+  'the cluster is a standby; the copy continues once it is promoted'
+)
 const ROLLED_BACK =
   'is newer than the source, whose data directories must have been replaced by older copies'
 
@@ -118,7 +124,9 @@ export class Copier {
   async #follow(since: Stamp, upTo: Stamp | undefined): Promise<void> {
     let [interruptions, checked] = [0, 0]
     const hooks = { hurriesTo: () => this.#clock.now, onInterrupted: () => interruptions++ }
-    for await (const step of stepsOf(this.#from, { since, upTo, ...hooks })) {
+    // A key whose put has left the history may be dropped before the scan reaches it.
+    const keepsDropped = this.#options.keep && !isComplete(this.#position)
+    for await (const step of stepsOf(this.#from, { since, upTo, keepsDropped, ...hooks })) {
       if (step.waitingFor.length > 0 && step.updates.length === 0) {
         this.#reportStall(step)
         continue
@@ -152,7 +160,7 @@ export class Copier {
     const { context, signal, map } = this.#from
     await runtime.sleep(backOff(this.#failures++, context.random, BACK_OFF), { signal })
     const range = await this.#readRange()
-    if (!keep && !(await this.#from.firstKey()) && (await this.#to.firstKey()))
+    if (!keep && !(await this.#from.hasUnleasedKey()) && (await this.#to.firstKey()))
       await this.#target.refuse('has keys, but the source is empty, and its history has a gap')
     const { stamp, scan } = this.#position
     onProgress({ type: 'gap', changes: this.#changes, time: dateOfStamp(map, stamp) })
@@ -176,6 +184,7 @@ export class Copier {
     const folded = fold(updates, keep)
     const time = await this.#sourceTime()
     if (folded.length > 0 || this.#mustSave(position)) {
+      position.completeAt = Math.max(position.completeAt, await this.#promotedAt())
       const rules = { prefix: this.#to.prefix, keep, time }
       const writes = folded.flatMap((update) => writesOf(update, rules))
       this.#checkSource()
@@ -206,10 +215,10 @@ export class Copier {
   }
 
   async #readRange(): Promise<HistoryRange> {
-    const { context, map, timeoutMs, signal, rethrow } = this.#from
+    const { context, map, groups, timeoutMs, signal, rethrow } = this.#from
     this.#checkSource()
     const { range } = await toPromise<MomentOutcome>(signal, (done) =>
-      resolveMoment(context, { map, timeoutMs }, done)
+      resolveMoment(context, { map, groups, timeoutMs }, done)
     ).catch(rethrow)
     this.#clock = { time: range.time, now: range.now, at: this.#options.runtime.monotonic() }
     const revisions = await revisionsOf(this.#from)
@@ -224,6 +233,18 @@ export class Copier {
     if (await lacksChange(this.#from, this.#seen, (step) => this.#reportStall(step)))
       await this.#target.refuse(ROLLED_BACK)
     return range
+  }
+
+  /**
+   * A standby may show parts of transactions, so the copy waits for its promotion. Returns the
+   * stamp of that, or 0 if the source has never been sealed.
+   */
+  async #promotedAt(): Promise<Stamp> {
+    const { epoch, beganAt } = await sealOf(this.#from, this.#from.groups[0]).catch(
+      this.#from.rethrow
+    )
+    if (isSealedEpoch(epoch)) throw this.#from.errorOf(SOURCE_IS_STANDBY)
+    return beganAt
   }
 
   #checkSource(): void {

@@ -20,6 +20,7 @@ import { batchesOf, WHOLE_SCAN } from '../backup/scan-batches.ts'
 /** Timeouts allow for a link of 64 kbit/s. With shorter ones, a step would be repeated for ever. */
 const BYTES_PER_MS_MIN = 8
 const SCAN_ROUND_BYTES = 1024 * 1024
+const NO_BYTES: Uint8Array = new Uint8Array(0)
 
 export type Role = 'source' | 'target'
 
@@ -88,10 +89,16 @@ export class Endpoint {
     )
   }
 
-  async firstKey(prefix = this.prefix): Promise<Uint8Array | undefined> {
-    const first = this.#scan(prefix, new Uint8Array(0), { limit: 1, keysOnly: true })
+  async firstKey(prefix = this.prefix, start = NO_BYTES): Promise<Uint8Array | undefined> {
+    const first = this.#scan(prefix, start, { limit: 1, keysOnly: true })
     for await (const { key } of itemsOf(first)) return key
     return undefined
+  }
+
+  async hasUnleasedKey(): Promise<boolean> {
+    for await (const entries of this.entriesFrom(NO_BYTES))
+      if (entries.some(({ isLeased }) => !isLeased)) return true
+    return false
   }
 
   async *#scan(

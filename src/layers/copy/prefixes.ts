@@ -1,14 +1,11 @@
-import { concatBytes, startsWith, utf8 } from '../../base/protocol/bytes.ts'
+import { startsWith, utf8 } from '../../base/protocol/bytes.ts'
 import { invalid } from '../../base/protocol/errors.ts'
 import { PREFIX_LENGTH_MAX } from '../../client/claim-prefix.ts'
+import { CURSORS } from '../../client/copy-cursors.ts'
 
-/** Cursors are outside the copied keys, where a scan or a store of tables would meet them. */
-const CURSORS = utf8('.copy/')
 const REDIS_PREFIXES = ['redis:', '{redis:'].map(utf8)
 
 export const REDIS_ADVICE = 'only a standby or a backup can copy Redis keys'
-
-export const cursorKeyOf = (prefix: Uint8Array): Uint8Array => concatBytes([CURSORS, prefix])
 
 export const overlaps = (a: Uint8Array, b: Uint8Array): boolean =>
   startsWith(a, b) || startsWith(b, a)

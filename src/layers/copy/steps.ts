@@ -27,6 +27,8 @@ interface StepQuery {
   readonly since: Stamp
   readonly upTo?: Stamp | undefined
   readonly groups?: readonly GroupId[]
+  /** Turns each delete and expiry into a put of the last value. */
+  readonly keepsDropped?: boolean
   /** Returns a stamp that the steps reach even if nothing changes. */
   readonly hurriesTo?: () => Stamp
   /** A poll has failed or lost its link, and is repeated. */
@@ -93,7 +95,7 @@ function specOf({ prefix, map, groups, timeoutMs }: Endpoint, query: StepQuery):
     groupsOf: () => query.groups ?? groups,
     from: formatMomentCursor(map, since),
     until: upTo === undefined ? undefined : formatMomentCursor(map, upTo),
-    previous: false,
+    previous: query.keepsDropped ?? false,
     details: true,
     timeoutMs,
     sendPoll: (poll, send, done) =>
@@ -105,9 +107,11 @@ function specOf({ prefix, map, groups, timeoutMs }: Endpoint, query: StepQuery):
 }
 
 function updateOf(change: WatchedChange, prefix: Uint8Array): Update {
-  const { value, attributes, details } = change
+  const { value, attributes, details, previous } = change
   const key = change.key.subarray(prefix.length)
   // Nothing in the target would end a lease while the source is unreachable.
   if (details?.isLeased && !details.endsLease) return { key }
+  if (value === undefined && previous && !details?.isLeased)
+    return { key, value: previous.value, attributes: previous.attributes }
   return { key, value, attributes, expiresAt: details?.expiresAt }
 }

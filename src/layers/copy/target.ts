@@ -3,19 +3,21 @@ import type { Cancel } from '../../base/platform/clock.ts'
 import { type Failure, failure, invalid } from '../../base/protocol/errors.ts'
 import type { DataOperation } from '../../base/protocol/key-operation.ts'
 import type { Work } from '../../base/protocol/transaction.ts'
+import { cursorKeyOf, findCopyCursor } from '../../client/copy-cursors.ts'
 import { TransactionRetries } from '../../client/operations/transactions/transaction-retries.ts'
 import { keyModesOf } from '../../client/operations/transactions/transaction-steps.ts'
-import { hasCode, toPromise } from '../../client/promises.ts'
+import { toPromise } from '../../client/promises.ts'
 import { toBytes } from '../../client/redis/byte-string.ts'
 import { type CopyIdentity, type Cursor, decodeCursor, encodeCursor } from './cursor.ts'
 import type { Endpoint } from './endpoint.ts'
-import { cursorKeyOf, quote } from './prefixes.ts'
+import { quote } from './prefixes.ts'
 import { bytesOf } from './updates.ts'
 
 type CommitOutcome =
   | { readonly ok: true; readonly revision: number }
   | { readonly ok: false; readonly failure: Failure }
 
+const AFTER_PREFIX = Uint8Array.of(0)
 const MOVED = failure('contention', 'another copier has moved the cursor')
 
 /** Writes steps together with the cursor, and refuses a target that belongs to something else. */
@@ -25,6 +27,8 @@ export class Target {
   readonly #key: Uint8Array
   /** Each commit checks it, so neither a second copier nor a late commit can repeat a step. */
   #revision = 0
+  /** Overlapping copies that start together see each other only after their first commits. */
+  #isAlone = false
 
   constructor(endpoint: Endpoint, source: CopyIdentity) {
     this.#endpoint = endpoint
@@ -61,6 +65,7 @@ export class Target {
     time: number
   ): Promise<void> {
     if (!this.hasCursor) await this.#checkUnused()
+    else if (!this.#isAlone) await this.#checkNoOverlap()
     const { context, signal, rethrow } = this.#endpoint
     const value = encodeCursor({ source: this.#source, ...cursor }, time)
     const work: Work = {
@@ -83,29 +88,20 @@ export class Target {
   }
 
   async #checkUnused(): Promise<void> {
-    const [key, inner, outer] = await Promise.all([
-      this.#endpoint.firstKey(),
-      this.#endpoint.firstKey(this.#key),
-      this.#outerCursor()
+    const [key] = await Promise.all([this.#endpoint.firstKey(), this.#checkNoOverlap()])
+    if (key !== undefined) await this.refuse(`has other data, such as ${quote(key)}`)
+  }
+
+  async #checkNoOverlap(): Promise<void> {
+    const { prefix, rethrow } = this.#endpoint
+    const [inner, outer] = await Promise.all([
+      this.#endpoint.firstKey(this.#key, AFTER_PREFIX),
+      findCopyCursor(this.#endpoint, prefix.subarray(0, -1)).catch(rethrow)
     ])
     const cursor = inner ?? outer
     if (cursor !== undefined)
       await this.refuse(`overlaps the copy with the cursor ${quote(cursor)}`)
-    if (key !== undefined) await this.refuse(`has other data, such as ${quote(key)}`)
-  }
-
-  /** Looks for a copy into a shorter prefix, as far as the user may read. */
-  async #outerCursor(): Promise<Uint8Array | undefined> {
-    const { prefix } = this.#endpoint
-    try {
-      for (let length = prefix.length - 1; length > 0; length--) {
-        const key = cursorKeyOf(prefix.subarray(0, length))
-        if ((await this.#endpoint.read([key]))[0] !== undefined) return key
-      }
-    } catch (error) {
-      if (!hasCode(error, 'forbidden')) throw error
-    }
-    return undefined
+    this.#isAlone = this.hasCursor
   }
 
   #refusal(problem: string): Error {

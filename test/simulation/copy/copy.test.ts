@@ -6,7 +6,13 @@ import { internalsOf } from '../../../src/client/internals.ts'
 import { toPromise } from '../../../src/client/promises.ts'
 import type { CallOutcome } from '../../../src/client/routing/types.ts'
 import { type CopyOptions, type CopyProgress, copy } from '../../../src/layers/copy/index.ts'
+import { openFiles } from '../../../src/layers/files/files.ts'
+import { CHUNK_BYTES } from '../../../src/layers/files/layout.ts'
+import { promote } from '../../../src/layers/standby/promote.ts'
+import { sealAll } from '../../../src/layers/standby/seals.ts'
+import { deleteUnusedKeys } from '../../../src/node/unused-keys.ts'
 import { errorOf } from '../../support/simulation/program.ts'
+import { clusterOf } from '../archive/fixture.ts'
 import { CURSOR, contentsOf, listOf, ONCE, ROUTE, withoutHistory, withSites } from './sites.ts'
 
 const KEEP = { ...ONCE, keep: true }
@@ -33,10 +39,10 @@ async function reportsOf(edge: KeyMesh, centre: KeyMesh, options: CopyOptions = 
 }
 
 /** Returns the number of changes that the first commit has written. */
-async function copyOneStep(edge: KeyMesh, centre: KeyMesh): Promise<number> {
+async function copyOneStep(edge: KeyMesh, centre: KeyMesh, keep = false): Promise<number> {
   const stop = new AbortController()
   const onProgress = ({ changes }: CopyProgress) => changes > 0 && stop.abort(changes)
-  await copy(edge, centre, { ...ROUTE, signal: stop.signal, onProgress })
+  await copy(edge, centre, { ...ROUTE, keep, signal: stop.signal, onProgress })
   return stop.signal.reason
 }
 
@@ -84,6 +90,22 @@ test('keep sends what the source dropped before the first contact, and deletes n
     expect(await centre.getEntry('site/7/expiring')).not.toHaveProperty('expiresIn')
   }))
 
+test('keep sends a key of which the history has only the end', () =>
+  withTwo('ends', async (edge, centre) => {
+    await withoutHistory(edge, async () => {
+      await edge.put('out/deleted', 1)
+      await edge.increment('out/expired', 2, { ttl: 3_000 })
+      await edge.put('out/leased', 3, { lease: await edge.lock('out/leased') })
+      await edge.put('out/late', 4)
+    })
+    await edge.batch([{ delete: 'out/deleted' }, { delete: 'out/leased' }])
+    await edge.runtime.sleep(5_000)
+    await copyOneStep(edge, centre, true)
+    await edge.delete('out/late')
+    await copy(edge, centre, KEEP)
+    expect(await contentsOf(centre)).toEqual({ deleted: 1, expired: 2, late: 4 })
+  }))
+
 test('after a gap, only the differences are written, and an empty source is refused', () =>
   withTwo('gap', async (edge, centre) => {
     await commit(edge, putsOf(3))
@@ -91,6 +113,7 @@ test('after a gap, only the differences are written, and an empty source is refu
     await withoutHistory(edge, () => edge.batch([{ delete: 'out/0' }, { put: 'out/1', value: 7 }]))
     expect(await reportsOf(edge, centre)).toMatchObject({ changes: 2 })
     await withoutHistory(edge, () => edge.clear({ prefix: 'out/' }))
+    await edge.put('out/online', 1, { lease: await edge.lock('out/online') })
     expect(String(await errorOf(copy(edge, centre, ONCE)))).toContain('the source is empty')
     expect(await contentsOf(centre)).toEqual({ 1: 7, 2: 1 })
   }))
@@ -204,4 +227,45 @@ test('the time in the cursor advances while the source is idle', () =>
     const { time } = (await centre.get(CURSOR)) as { time: number }
     expect(edge.runtime.now() - time).toBeLessThan(150_000)
     await Promise.all([centre.close(), copier])
+  }))
+
+test('overlapping copies that start together are refused', () =>
+  withTwo('overlap', async (edge, centre) => {
+    await edge.put('out/a', 1)
+    const routes = ['site/', 'site//'].map((toPrefix) => ({ ...ONCE, toPrefix }))
+    const ends = await Promise.all(routes.map((route) => copy(edge, centre, route).catch(String)))
+    expect(await centre.count({ prefix: '.copy/' })).toBe(2)
+    expect(ends.join()).toContain('overlaps the copy')
+  }))
+
+test('a copy waits while its source is a standby, and is incomplete up to the promotion', () =>
+  withTwo('standby', async (edge, centre) => {
+    await edge.put('out/a', 1)
+    await copy(edge, centre, ONCE)
+    for (const key of 'bc') await edge.put(`out/${key}`, 'x'.repeat(300_000))
+    await sealAll(clusterOf(edge), 1)
+    const stop = new AbortController()
+    const onProgress = (one: CopyProgress) => one.type === 'waiting' && stop.abort(one.error)
+    await copy(edge, centre, { ...ROUTE, signal: stop.signal, onProgress })
+    expect(String(stop.signal.reason)).toContain('is a standby')
+    expect(await contentsOf(centre)).toEqual({ a: 1 })
+    await promote(clusterOf(edge))
+    await copyOneStep(edge, centre)
+    expect(await centre.get(CURSOR)).toMatchObject({ complete: false })
+    await copy(edge, centre, ONCE)
+    expect(await centre.get(CURSOR)).toMatchObject({ complete: true })
+  }))
+
+test('only the source collects the chunks of a copied store', () =>
+  withTwo('files', async (edge, centre) => {
+    const source = await openFiles(edge.namespace('out/'))
+    await source.write('a', new Uint8Array(CHUNK_BYTES + 1))
+    await source.delete('a')
+    await copy(edge, centre, ONCE)
+    const files = await openFiles(centre.namespace('site/7/'))
+    expect(String(await errorOf(files.collect()))).toContain('collect in its source')
+    const logger = { log: (_: string, event: string) => expect.fail(event) }
+    expect(await deleteUnusedKeys(centre, logger, new AbortController().signal)).toBe(true)
+    await centre.delete(CURSOR)
+    expect(await files.collect({ immediate: true })).toEqual({ chunks: 2 })
   }))

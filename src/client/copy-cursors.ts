@@ -1,0 +1,56 @@
+import { concatBytes, utf8 } from '../base/protocol/bytes.ts'
+import type { KeyMesh } from './api.ts'
+import { MARKER, PREFIX_LENGTH_MAX } from './claim-prefix.ts'
+import { internalsOf } from './internals.ts'
+import type { CallOptions } from './key-api.ts'
+import type { CallContext } from './operations/call-context.ts'
+import { hasCode, toPromise } from './promises.ts'
+import type { CallOutcome } from './routing/types.ts'
+
+/** Cursors are outside the copied keys, where a scan or a store of tables would meet them. */
+export const CURSORS: Uint8Array = utf8('.copy/')
+
+export const cursorKeyOf = (prefix: Uint8Array): Uint8Array => concatBytes([CURSORS, prefix])
+
+interface Reader {
+  readonly context: CallContext
+  readonly timeoutMs: number
+  readonly signal?: AbortSignal | undefined
+}
+
+/** Looks for the cursor of a copy into `prefix` or a shorter one, as far as the user may read. */
+export async function findCopyCursor(
+  { context, timeoutMs, signal }: Reader,
+  prefix: Uint8Array
+): Promise<Uint8Array | undefined> {
+  try {
+    for (let length = Math.min(prefix.length, PREFIX_LENGTH_MAX); length > 0; length--) {
+      const key = cursorKeyOf(prefix.subarray(0, length))
+      const { record } = await toPromise<CallOutcome<'get'>>(signal, (done) =>
+        context.call<'get'>(
+          { kind: 'get', key, consistency: 'strong' },
+          { timeoutMs, queues: true },
+          done
+        )
+      )
+      if (record !== undefined) return key
+    }
+  } catch (error) {
+    if (!hasCode(error, 'forbidden')) throw error
+  }
+  return undefined
+}
+
+/**
+ * Whether a copier writes the store in this namespace. Only its source knows which keys are unused:
+ * during an outage, the leases of running uploads expire in the copy.
+ */
+export async function isCopiedStore<V>(
+  store: KeyMesh<V>,
+  call: CallOptions = {}
+): Promise<boolean> {
+  const { context, namespace, timeoutMs } = internalsOf(store, 'collect()')
+  const prefix = namespace.fullKey(MARKER).subarray(0, -MARKER.length)
+  const reader = { context, timeoutMs: call.timeout ?? timeoutMs, signal: call.signal }
+  return (await findCopyCursor(reader, prefix)) !== undefined
+}
