@@ -14,7 +14,7 @@ const SOURCE = { id: 'ab'.repeat(16), partitions: 1 }
 const MOMENT = { stamp: 1_000, counter: 2 ** 50 }
 
 /** A standby of three nodes, recovered from one disk. */
-async function recovered({ pieces = 0, replicas = 3, hasCursor = true }) {
+async function recovered({ pieces = 0, replicas = 3, hasCursor = true, wasPromoted = false }) {
   const fixture = new RecoveryFixture('recovered standby', replicas, PARTITIONS)
   const connect = (node: number) => ({
     context: createCallContext(fixture.client(node).router),
@@ -26,8 +26,14 @@ async function recovered({ pieces = 0, replicas = 3, hasCursor = true }) {
     return await work
   }
   fixture.boot(1, 2, 3)
+  const time = Math.floor(connect(1).context.clock.wall())
+  if (wasPromoted) {
+    await run(
+      (await run(beginStandby(connect(1), SOURCE))).complete({ stamp: 1, counter: 1, time })
+    )
+    expect((await run(promote(connect(1)))).promotion).toBeDefined()
+  }
   const standby = await run(beginStandby(connect(1), SOURCE))
-  const time = Math.floor(standby.cluster.context.clock.wall())
   if (!hasCursor) await run(standby.raiseCounters(MOMENT.counter))
   await run(standby.update({ ...MOMENT, time, pieces }))
   fixture.run(500)
@@ -78,4 +84,10 @@ test.each([
   const { target, run } = await recovered(options)
   await run(readRole(target))
   await expect(run(backUp(target))).rejects.toThrow(cause)
+})
+
+test('a recovery drops an earlier promotion, which would let the source rejoin', async () => {
+  const { target, run } = await recovered({ replicas: 1, wasPromoted: true })
+  await run(promote(target, { force: true }))
+  expect((await run(readRole(target))).promotion).toBeUndefined()
 })
