@@ -40,14 +40,18 @@ function rejoinHooks(
   target: Cluster,
   print: (text: string, fields: object) => void
 ): RejoinHooks {
+  let isConfirmed = false
   return {
-    confirm({ stamp }) {
+    async confirm({ stamp }) {
+      // An attempt that follows a temporary failure may find the files of the first.
+      if (isConfirmed) return
       const time = isoTime(dateOfMoment(mapOf(target), stamp))
       checkUnsentPath(invocation)
       const effect =
         'the source has replaced this cluster. This would seal it, ' +
         `save its changes since ${time} to a file, and overwrite them, its users and its roles`
-      return requireConsent(invocation, effect)
+      await requireConsent(invocation, effect)
+      isConfirmed = true
     },
     async saveUnsent({ stamp }) {
       const [own, theirs] = await Promise.all([fullMapOf(target), fullMapOf(source)])
