@@ -83,7 +83,8 @@ const isSamePeriod = (a?: StandbyCursor, b?: StandbyCursor): boolean =>
   a?.epoch === b?.epoch && a?.incompletePeriods === b?.incompletePeriods
 
 /** Without a cursor, nothing has been copied yet. */
-const isWhole = (cursor: StandbyCursor | undefined): boolean => !cursor || !isIncomplete(cursor)
+export const isWhole = (cursor: StandbyCursor | undefined): boolean =>
+  !cursor || !isIncomplete(cursor)
 
 export function requireWhole(cursor: StandbyCursor | undefined): void {
   if (!isWhole(cursor)) throw errorOf(INCOMPLETE_STANDBY)

@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
+import type { KeyMesh } from '../../../src/client/api.ts'
 import { readChain } from '../../../src/layers/backup/file-reader.ts'
 import { MomentRestore } from '../../../src/layers/backup/moments/moment-restore.ts'
 import { type OpenCut, withCuts } from '../../../src/layers/backup/open-cuts.ts'
@@ -20,7 +21,9 @@ import { wholeMomentOf } from '../../../src/layers/standby/standby.ts'
 import { collect, readerOf } from '../../support/backup/fixture.ts'
 import { requestChange } from '../../support/simulation/cluster.ts'
 import { archiveIn, startWriter } from '../archive/fixture.ts'
-import { backUp, startPair } from './fixture.ts'
+import { momentOf } from '../backup/moment-fixture.ts'
+import { undoWindow } from '../backup/undo-fixture.ts'
+import { backUp, putsOf, startPair } from './fixture.ts'
 
 // Goal: a backup of a standby has a whole moment of the source, or fails.
 
@@ -132,4 +135,19 @@ test('neither a restore nor an undo returns to an incomplete moment', async () =
     ...{ openCut: () => expect.unreachable(), onSkipped: expect.unreachable }
   })
   await expect(run(restore.open())).rejects.toThrow(WAS_INCOMPLETE)
+})
+
+test.each([
+  ['reverts a whole step', 'a', {}, '1'],
+  ['skips pieces in a prefix', 'a', { writesMax: 1 }, '2'],
+  ['skips pieces among all keys', '', { writesMax: 1 }, '2']
+])('after a promotion, an undo %s', async (_, selected, options, expected) => {
+  const { source, target, copy, run } = await startStandby('undo')
+  const kv = target.kv as KeyMesh
+  const since = await run(momentOf(kv))
+  await run(source.kv.batch(putsOf(['a', 'ab'], '2')))
+  await copy(options)
+  await run(promote(target))
+  await run(undoWindow(kv, { since, until: await run(momentOf(kv)), prefix: selected }))
+  expect(await run(target.kv.get('a'))).toBe(expected)
 })

@@ -4,17 +4,18 @@ import { errorOf, failure } from '../../../base/protocol/errors.ts'
 import { upgradeRequiredMessage } from '../../../base/protocol/formats.ts'
 import { ORIGINS_SINCE } from '../../../base/protocol/origin.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
+import { decodeCursor, isCursorKey } from '../../../base/protocol/standby.ts'
 import type { WatchedChange } from '../../../base/protocol/watch.ts'
 import type { CallContext } from '../../../client/operations/call-context.ts'
 import { sizeOf } from '../../../client/operations/changes/change-buffer.ts'
 import { bytesClient } from '../bytes-client.ts'
-import type { Batches } from '../merge.ts'
+import { type Batches, mapBatches } from '../merge.ts'
 import { changesBetween } from '../moments/changes-between.ts'
 import { isByUndo, type PastTransaction, transactionsOf } from '../moments/transactions.ts'
 import { findMoment } from '../open-cuts.ts'
 import type { Cluster } from '../stores/locate.ts'
 import { actionOf, type Change } from '../stores/store-restore.ts'
-import { requireWholeAt } from '../whole-moment.ts'
+import { isWhole, requireWholeAt } from '../whole-moment.ts'
 import { digestOf, type KeyState, KeyStates, UNWRITTEN } from './key-states.ts'
 import type { Obstacle } from './revert-work.ts'
 import { type Candidate, Reverter, type Verdict } from './reverter.ts'
@@ -184,6 +185,8 @@ export class Undo {
 
   #obstacleIn(changes: readonly WatchedChange[]): Obstacle | undefined {
     for (const change of changes) {
+      // A piece of a step may hold a part of a transaction of the standby's source.
+      if (isCursorKey(change.key)) return { reason: 'changed', change }
       if (change.previousLost) return { reason: 'lost', change }
       if (change.details?.isLeased) return { reason: 'leased', change }
       if (this.#stores.roleOf(change.key).type === 'definition')
@@ -214,9 +217,14 @@ export class Undo {
   #changes(since: Stamp, upTo: Stamp, prefix: Uint8Array, previous = true): Batches<WatchedChange> {
     const { context, map, timeoutMs, signal } = this.#request
     const query = { since, upTo, prefix, previous, details: true, timeoutMs, signal }
-    return changesBetween(context, { ...query, partitions: map.settings.partitions })
+    const all = changesBetween(context, { ...query, partitions: map.settings.partitions })
+    return mapBatches(all, (batch) => batch.filter((change) => !isCursorOfStep(change)))
   }
 }
+
+/** Whether the change moves the cursor of a standby from one whole moment to the next. */
+const isCursorOfStep = ({ key, value, previous }: WatchedChange): boolean =>
+  isCursorKey(key) && isWhole(decodeCursor(value)) && isWhole(decodeCursor(previous?.value))
 
 /** `change` is later than the window. */
 function stateAfter(state: KeyState, change: WatchedChange): KeyState {
