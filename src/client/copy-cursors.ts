@@ -41,14 +41,8 @@ export async function findCopyCursor(
   return undefined
 }
 
-/**
- * Whether a copier writes the store in this namespace. Only its source knows which keys are unused:
- * during an outage, the leases of running uploads expire in the copy.
- */
-export async function isCopiedStore<V>(
-  store: KeyMesh<V>,
-  call: CallOptions = {}
-): Promise<boolean> {
+/** Whether a copier writes the store in this namespace. */
+export async function isCopiedStore<V>(store: KeyMesh<V>, call: CallOptions): Promise<boolean> {
   const { context, namespace, timeoutMs } = internalsOf(store, 'collect()')
   const prefix = namespace.fullKey(MARKER).subarray(0, -MARKER.length)
   const reader = { context, timeoutMs: call.timeout ?? timeoutMs, signal: call.signal }

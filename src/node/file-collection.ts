@@ -15,7 +15,7 @@ const READ_MARKER = {
 
 /**
  * Periodically deletes the unused chunks of the default file store, even if nobody writes to that
- * store any more. A standby or copy gets these deletions from its source.
+ * store any more. A standby gets these deletions from its source.
  */
 export function scheduleFileCollection(
   backend: Backend,
@@ -55,9 +55,6 @@ async function collect(backend: Backend): Promise<void> {
   const { openFiles } = await import('../layers/files/files.ts')
   const { clientOf, contextOf } = await import('../interfaces/backend/client.ts')
   const { isStandby } = await import('../layers/backup/read-seal.ts')
-  const { isCopiedStore } = await import('../client/copy-cursors.ts')
-  const kv = clientOf(backend)
   if (await isStandby({ context: contextOf(backend), timeoutMs: TIMEOUT_MS_DEFAULT })) return
-  if (await isCopiedStore(kv.namespace(PREFIX_DEFAULT))) return
-  await (await openFiles(kv)).collect()
+  await (await openFiles(clientOf(backend))).collect()
 }

@@ -5,7 +5,6 @@ import { keyAfter, spanOfPrefix } from '../base/protocol/scan.ts'
 import type { KeyMesh } from '../client/api.ts'
 import { MARKER, markerOf } from '../client/claim-prefix.ts'
 import { bytes } from '../client/codecs.ts'
-import { isCopiedStore } from '../client/copy-cursors.ts'
 import { internalsOf } from '../client/internals.ts'
 import type { CallOptions } from '../client/key-api.ts'
 import { isTemporary } from '../client/promises.ts'
@@ -41,7 +40,7 @@ interface Search {
  * files and of ended or abandoned uploads, and the keys of tables and indexes whose drop was
  * interrupted. It retries temporary
  * failures until `signal` is aborted. Resolves with false if it has logged any other failure.
- * It does nothing in a standby or a copied store, which get these deletions from their source.
+ * It does nothing in a standby, which gets these deletions from its source.
  */
 export async function deleteUnusedKeys(
   client: KeyMesh,
@@ -80,7 +79,6 @@ async function findStores({ kv, call }: Job, search: Search, start: Uint8Array):
 
 /** Resolves with false if another collector is still working in the store. */
 async function cleanStore({ kv, call }: Job, prefix: string): Promise<boolean> {
-  if (await isCopiedStore(kv.namespace(prefix), call)) return true
   const value = await kv.get(prefix + MARKER, call)
   const marker = value && utf8Text(value)
   if (marker === markerOf(FILES)) {

@@ -116,7 +116,7 @@ export const COPY_MUTANTS: readonly Mutant[] = [
   {
     id: 'M7199',
     detectedBy: COPY,
-    description: 'the chunks of a copied store are collected',
+    description: 'a copied store loses the chunks of a running upload',
     edits: [
       {
         file: 'src/client/copy-cursors.ts',

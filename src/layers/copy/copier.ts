@@ -96,6 +96,7 @@ export class Copier {
     const { position, seen = { revisions: 0 } } = (await this.#target.readCursor()) ?? {}
     this.#seen = seen
     this.#saved = { position, at: this.#options.runtime.monotonic() }
+    await this.#requireOpenSource()
     const range = await this.#checkNoRollback()
     if (this.#options.once) this.#goal ??= range.now
     this.#position = position ?? this.#startOver(range)
@@ -184,7 +185,8 @@ export class Copier {
     const folded = fold(updates, keep)
     const time = await this.#sourceTime()
     if (folded.length > 0 || this.#mustSave(position)) {
-      position.completeAt = Math.max(position.completeAt, await this.#promotedAt())
+      const promotedAt = await this.#requireOpenSource()
+      position.completeAt = Math.max(position.completeAt, promotedAt)
       const rules = { prefix: this.#to.prefix, keep, time }
       const writes = folded.flatMap((update) => writesOf(update, rules))
       this.#checkSource()
@@ -239,7 +241,7 @@ export class Copier {
    * A standby may show parts of transactions, so the copy waits for its promotion. Returns the
    * stamp of that, or 0 if the source has never been sealed.
    */
-  async #promotedAt(): Promise<Stamp> {
+  async #requireOpenSource(): Promise<Stamp> {
     const { epoch, beganAt } = await sealOf(this.#from, this.#from.groups[0]).catch(
       this.#from.rethrow
     )

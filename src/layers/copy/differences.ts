@@ -22,7 +22,8 @@ export async function* differencesOf(
   target: Endpoint,
   { start, keep }: { readonly start: Uint8Array; readonly keep: boolean }
 ): AsyncGenerator<Differences> {
-  const wanted = mapBatches(source.entriesFrom(start), (entries) =>
+  // A raw scan also has the expired keys whose expiry is not in the history yet.
+  const wanted = mapBatches(source.entriesFrom(start, { isRaw: keep }), (entries) =>
     entries.filter(({ isLeased }) => !isLeased)
   )
   for await (const pairs of keep ? lookUp(wanted, target) : merge(wanted, target, start)) {

@@ -83,8 +83,8 @@ export class Endpoint {
   }
 
   /** `start` and the keys of the entries omit the prefix. */
-  entriesFrom(start: Uint8Array): Batches<ScanEntry> {
-    return mapBatches(this.#scan(this.prefix, start, { marksLeases: true }), (entries) =>
+  entriesFrom(start: Uint8Array, { isRaw = false } = {}): Batches<ScanEntry> {
+    return mapBatches(this.#scan(this.prefix, start, { marksLeases: true, isRaw }), (entries) =>
       entries.map((entry) => ({ ...entry, key: entry.key.subarray(this.prefix.length) }))
     )
   }

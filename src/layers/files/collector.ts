@@ -1,4 +1,5 @@
 import { errorCode } from '../../base/platform/errors.ts'
+import { isCopiedStore } from '../../client/copy-cursors.ts'
 import {
   CHUNK_BYTES,
   chunkCount,
@@ -51,6 +52,7 @@ async function collectDue(store: Store, isImmediate: boolean): Promise<Collected
   const ids = new Set<string>()
   let chunks = 0
   let isComplete = true
+  let isCopy: boolean | undefined
   const flush = async (): Promise<void> => {
     const unused = await unreferenced(store, ids)
     for (const stored of marks.splice(0)) {
@@ -63,6 +65,11 @@ async function collectDue(store: Store, isImmediate: boolean): Promise<Collected
   for await (const stored of scanMarks(store)) {
     const isDue = (isImmediate && !stored.mark.isOpen) || (await hasExpired(store, stored))
     if (!isDue) continue
+    if (stored.mark.isOpen) {
+      // During an outage, the lease of an upload expires in a copy, although it runs in the source.
+      isCopy ??= await isCopiedStore(store.records, store.call)
+      if (isCopy) continue
+    }
     marks.push(stored)
     for await (const [id] of extentsOfMark(store, stored)) ids.add(id)
     if (marks.length + ids.size >= BATCH_ITEMS_MAX) await flush()

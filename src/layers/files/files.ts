@@ -3,7 +3,6 @@ import { invalid } from '../../base/protocol/errors.ts'
 import type { KeyMesh } from '../../client/api.ts'
 import { checkInteger, checkNames, checkSignal, checkTimeout } from '../../client/arguments.ts'
 import { checkPrefix } from '../../client/claim-prefix.ts'
-import { isCopiedStore } from '../../client/copy-cursors.ts'
 import { checkVersion } from '../../client/internals.ts'
 import type {
   FileCallOptions,
@@ -29,9 +28,6 @@ import { type FileRecord, PREFIX_DEFAULT } from './layout.ts'
 import { infoOf, listFolder } from './listing.ts'
 import { REQUEST_TIMEOUT_MS, Store, StoreState } from './store.ts'
 
-const COPIED_STORE =
-  'the store is the target of "keymesh copy", so collect in its source. If the copy has ended, ' +
-  'first delete its cursor below ".copy/"'
 const GRACE_MS_MIN = 1_000
 const GRACE_MS_MAX = 86_400_000
 
@@ -83,9 +79,7 @@ function filesOf(base: Store): Files {
     list: (folder = '', options = {}) => list(base, folder, options),
     collect: async (options = {}) => {
       const store = storeFor(base, options, ['immediate'])
-      const isImmediate = checkSwitch(options.immediate, 'immediate')
-      if (await isCopiedStore(store.records, store.call)) throw invalid(COPIED_STORE)
-      return { chunks: await collect(store, isImmediate) }
+      return { chunks: await collect(store, checkSwitch(options.immediate, 'immediate')) }
     }
   }
 }

@@ -5,12 +5,13 @@ import type { KeyMesh } from '../../../src/client/api.ts'
 import { internalsOf } from '../../../src/client/internals.ts'
 import { toPromise } from '../../../src/client/promises.ts'
 import type { CallOutcome } from '../../../src/client/routing/types.ts'
+import { differencesOf } from '../../../src/layers/copy/differences.ts'
+import { Endpoint } from '../../../src/layers/copy/endpoint.ts'
 import { type CopyOptions, type CopyProgress, copy } from '../../../src/layers/copy/index.ts'
 import { openFiles } from '../../../src/layers/files/files.ts'
 import { CHUNK_BYTES } from '../../../src/layers/files/layout.ts'
 import { promote } from '../../../src/layers/standby/promote.ts'
 import { sealAll } from '../../../src/layers/standby/seals.ts'
-import { deleteUnusedKeys } from '../../../src/node/unused-keys.ts'
 import { errorOf } from '../../support/simulation/program.ts'
 import { clusterOf } from '../archive/fixture.ts'
 import { CURSOR, contentsOf, listOf, ONCE, ROUTE, withoutHistory, withSites } from './sites.ts'
@@ -244,10 +245,12 @@ test('a copy waits while its source is a standby, and is incomplete up to the pr
     await copy(edge, centre, ONCE)
     for (const key of 'bc') await edge.put(`out/${key}`, 'x'.repeat(300_000))
     await sealAll(clusterOf(edge), 1)
-    const stop = new AbortController()
-    const onProgress = (one: CopyProgress) => one.type === 'waiting' && stop.abort(one.error)
-    await copy(edge, centre, { ...ROUTE, signal: stop.signal, onProgress })
-    expect(String(stop.signal.reason)).toContain('is a standby')
+    for (const route of [ROUTE, { prefix: 'empty/' }]) {
+      const stop = new AbortController()
+      const onProgress = (one: CopyProgress) => stop.abort(one.type === 'waiting' && one.error)
+      await copy(edge, centre, { ...route, signal: stop.signal, onProgress })
+      expect(String(stop.signal.reason)).toContain('is a standby')
+    }
     expect(await contentsOf(centre)).toEqual({ a: 1 })
     await promote(clusterOf(edge))
     await copyOneStep(edge, centre)
@@ -256,16 +259,37 @@ test('a copy waits while its source is a standby, and is incomplete up to the pr
     expect(await centre.get(CURSOR)).toMatchObject({ complete: true })
   }))
 
-test('only the source collects the chunks of a copied store', () =>
+test('an upload outlasts its lease in a copied store, and deleted files are collected', () =>
   withTwo('files', async (edge, centre) => {
-    const source = await openFiles(edge.namespace('out/'))
-    await source.write('a', new Uint8Array(CHUNK_BYTES + 1))
-    await source.delete('a')
+    const source = await openFiles(edge.namespace('out/'), { grace: 4_000 })
+    const finish = Promise.withResolvers<void>()
+    async function* content() {
+      yield new Uint8Array(2 * CHUNK_BYTES)
+      await finish.promise
+    }
+    const upload = source.write('a', content())
+    while ((await edge.count({ prefix: 'out/files/c/' })) === 0);
     await copy(edge, centre, ONCE)
+    await edge.runtime.sleep(5_000)
     const files = await openFiles(centre.namespace('site/7/'))
-    expect(String(await errorOf(files.collect()))).toContain('collect in its source')
-    const logger = { log: (_: string, event: string) => expect.fail(event) }
-    expect(await deleteUnusedKeys(centre, logger, new AbortController().signal)).toBe(true)
-    await centre.delete(CURSOR)
+    expect(await files.collect()).toEqual({ chunks: 0 })
+    finish.resolve()
+    await upload
+    await copy(edge, centre, ONCE)
+    await files.delete('a')
     expect(await files.collect({ immediate: true })).toEqual({ chunks: 2 })
+  }))
+
+test('with keep, the scan has the expired keys that await their sweep', () =>
+  withTwo('unswept', async (edge, centre) => {
+    await edge.put('out/a', 1, { ttl: 500 })
+    // A seal stops the sweeps.
+    await sealAll(clusterOf(edge), 1)
+    await edge.runtime.sleep(1_000)
+    const { signal } = new AbortController()
+    const from = new Endpoint('source', clusterOf(edge), utf8('out/'), signal)
+    const to = new Endpoint('target', clusterOf(centre), utf8('out/'), signal)
+    const scan = (keep: boolean) => listOf(differencesOf(from, to, { start: utf8(''), keep }))
+    expect(await scan(true)).toMatchObject([{ updates: { length: 1 } }])
+    expect(await scan(false)).toEqual([])
   }))

@@ -78,6 +78,8 @@ export interface StreamQuery extends ScanQuery {
   readonly prefixes?: readonly ScanPrefix[] | undefined
   /** As in ScanRequest. */
   readonly marksLeases?: boolean
+  /** See `ScanRequest.isRaw`. */
+  readonly isRaw?: boolean
   /** As in MergedScanRequest. Pages that no node merges have all keys. */
   readonly folders?: Folders | undefined
 }
@@ -358,11 +360,11 @@ export class ScanStream {
   }
 
   #request(source: StreamSource, rest: KeySpan, done: OnOutcome<ScanKind>): Cancel {
-    const { reverse, keysOnly, marksLeases, consistency, minApplied, folders } = this.#query
+    const { reverse, keysOnly, marksLeases, isRaw, consistency, minApplied, folders } = this.#query
     const { prefix, set, entriesMax } = source
     const { start, end } = prefix === undefined ? rest : prefixedSpan(prefix.bytes, rest)
     const bytesMax = this.#pageBytes
-    const scan = { start, end, reverse, keysOnly, marksLeases, entriesMax, bytesMax }
+    const scan = { start, end, reverse, keysOnly, marksLeases, isRaw, entriesMax, bytesMax }
     const options = { deadline: this.#deadline(), trace: this.#options.trace }
     const { merging } = this.#context
     if (set !== undefined && merging !== undefined) {
