@@ -34,7 +34,7 @@ export async function followCommand(invocation: Invocation): Promise<CommandResu
   }
 }
 
-function rejoinHooks(
+export function rejoinHooks(
   invocation: Invocation,
   source: Cluster,
   target: Cluster,

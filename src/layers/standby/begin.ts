@@ -26,7 +26,9 @@ export interface BeginOptions extends StandbyOptions {
 }
 
 const HISTORY_MS = 24 * 3_600_000
-const NOT_EMPTY = 'the target has keys of its own, and a copy must begin in an empty cluster'
+const NOT_EMPTY =
+  'the target has keys of its own, and a copy must begin in an empty cluster. Back them up ' +
+  'before you delete them: a source that was recovered or restored may lack some'
 
 /** Seals an empty cluster, or continues with a standby of that source. Refuses any other. */
 export async function beginStandby(

@@ -2,6 +2,7 @@ import { errorMessage } from '../../base/platform/errors.ts'
 import { dateOfMoment } from '../../base/protocol/dates.ts'
 import { errorOf, failure, KeyMeshError } from '../../base/protocol/errors.ts'
 import { historyMsOf } from '../../base/protocol/history.ts'
+import { isSealedEpoch } from '../../base/protocol/seal.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
 import { isIncomplete, type StandbyCursor } from '../../base/protocol/standby.ts'
 import { FAILOVER_MS, RETRY_MS, TICK_MS } from '../../base/protocol/timing.ts'
@@ -21,7 +22,7 @@ import {
 import { shiftedData, withData } from './moment-data.ts'
 import { type RejoinHooks, rejoin, replacementOf } from './rejoin.ts'
 import { checkedSteps, checkNoRollback, RolledBack, type Seen } from './rollback.ts'
-import { type ClusterRole, readRole } from './seals.ts'
+import { type ClusterRole, readRole, sealedEpochOf } from './seals.ts'
 import {
   CursorMoved,
   counterAbove,
@@ -92,6 +93,8 @@ class Copier {
   readonly #options: FollowOptions
   /** That of the standby's seal, once this copier has seen its cursor. */
   #epoch: number | undefined
+  /** That of the first seal which this copier has seen, or has tried to set for a rejoin. */
+  #firstEpoch: number | undefined
   #standby: Standby | undefined
   #lostRaces = 0
   #failures = 0
@@ -109,6 +112,9 @@ class Copier {
     for (;;) {
       try {
         const role = await readRole(this.#target)
+        // A promotion can also precede the first cursor, and a rejoin must not seal again then.
+        if (isSealedEpoch(role.epoch)) this.#firstEpoch ??= role.epoch
+        if (role.epoch > (this.#firstEpoch ?? Infinity)) return 'promoted'
         const isOver = role.epoch !== this.#epoch || role.cursor?.phase === 'promoting'
         if (this.#epoch !== undefined && isOver) return 'promoted'
         if (role.cursor && this.#hasReached(role.cursor)) return 'reached'
@@ -182,8 +188,10 @@ class Copier {
     const sourceRole = await this.#checkSource(undefined)
     const info = infoOf(source)
     const promotion = replacementOf(target, role, { id: info.id, role: sourceRole })
-    if (promotion && hooks)
+    if (promotion && hooks) {
+      this.#firstEpoch ??= sealedEpochOf(role)
       return await rejoin(target, { role, source: info, promotion }, hooks, options)
+    }
     // A supervisor may restart the copier after a promotion.
     if (role.promotion?.source === info.id)
       throw refusal('the target was promoted, so it cannot follow this source again')

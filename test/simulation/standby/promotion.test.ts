@@ -1,6 +1,14 @@
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { expect, test } from 'vitest'
+import { errorOf, failure } from '../../../src/base/protocol/errors.ts'
+import type { Invocation } from '../../../src/cli/result.ts'
+import type { SettingValues } from '../../../src/cli/settings.ts'
+import { rejoinHooks } from '../../../src/cli/standby/follow.ts'
 import type { Progress } from '../../../src/layers/standby/align.ts'
+import { follow } from '../../../src/layers/standby/follow.ts'
 import { promote } from '../../../src/layers/standby/promote.ts'
+import { temporaryDirectory } from '../../support/storage/layouts.ts'
 import { numbered } from '../redis/connection.ts'
 import { ELEMENTS, putsOf, startPair } from './fixture.ts'
 import { checkMoments, ORDERED } from './moments.ts'
@@ -35,4 +43,36 @@ test.each([
   expect(reports.at(-1)?.keys).toBeLessThan(keysMax)
   await world.run(200)
   expect(checkMoments(east, west)).toBeGreaterThan(1)
+})
+
+test('a rejoin accepts the file of its own earlier attempt, but no other', async () => {
+  const { source, target, copy, run } = await startPair('second attempt')
+  await run(source.kv.put('a', '1'))
+  await copy()
+  const { promotion = expect.unreachable() } = await run(promote(target))
+  const unsent = join(temporaryDirectory(), 'unsent.jsonl')
+  const values: SettingValues = new Map(Object.entries({ unsent, yes: true }))
+  const startCommand = () => rejoinHooks({ values } as Invocation, target, source, () => {})
+  const first = startCommand()
+  await first.confirm(promotion)
+  writeFileSync(unsent, '')
+  await expect(first.confirm(promotion)).resolves.toBeUndefined()
+  await expect(startCommand().confirm(promotion)).rejects.toThrow('is in use')
+})
+
+test.each(['fails', 'continues'])('a promotion ends a rejoin that then %s', async (next) => {
+  const { source, target, copy, run } = await startPair('promoted again')
+  await run(source.kv.put('a', '1'))
+  await copy()
+  await run(promote(target))
+  let attempts = 0
+  const rejoin = {
+    confirm: () => Promise.resolve(expect(++attempts).toBe(1)),
+    async saveUnsent() {
+      await promote(source)
+      if (next === 'fails') throw errorOf(failure('unavailable', 'the source is unreachable'))
+    }
+  }
+  expect(await run(follow(target, source, { rejoin }))).toBe('promoted')
+  await run(source.kv.put('a', '2'))
 })
