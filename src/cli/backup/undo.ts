@@ -64,6 +64,7 @@ async function run(job: Job, undoing: Undo): Promise<CommandResult> {
       progress.fraction = fraction
     })
   )
+  if (summary.sourceTime !== undefined) printMessage(describeLag(summary.sourceTime))
   if (summary.writes === 0) throw nothingWritten(job)
   const cursorOf = (stamp: Stamp): string => formatMomentCursor(map, stamp)
   const command = repeatUndoCommand(values, cursorOf(job.since), cursorOf(job.until))
@@ -95,10 +96,16 @@ async function run(job: Job, undoing: Undo): Promise<CommandResult> {
   }
 }
 
-/** As a restore does, it asks before it deletes anything, and if no selection was given. */
-async function isConfirmed(job: Job, { writes, hasCreations }: WindowSummary): Promise<boolean> {
+const describeLag = (sourceTime: number): string =>
+  'the cluster was a standby at --since, so the window begins with what its source wrote after ' +
+  new Date(sourceTime).toISOString()
+
+/** Asks before it deletes anything, without a selection, and if the window may begin earlier. */
+async function isConfirmed(job: Job, summary: WindowSummary): Promise<boolean> {
   const { values, prefix, signal } = job
-  if (values.get('yes') === true || (!hasCreations && prefix.length > 0)) return true
+  const { writes, hasCreations, sourceTime } = summary
+  const mustAsk = hasCreations || prefix.length === 0 || sourceTime !== undefined
+  if (values.get('yes') === true || !mustAsk) return true
   const effect =
     `this would revert up to ${formatCount(writes, 'write')} of ${describeWindow(job)}` +
     (hasCreations ? ', and delete the keys that they created' : '')

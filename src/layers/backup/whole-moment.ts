@@ -56,12 +56,17 @@ export async function openWholeMoment(
   return moment
 }
 
-/** Rejects if the cluster was an incomplete standby at that moment. */
-export async function requireWholeAt(cluster: Cluster, stamp: Stamp): Promise<void> {
-  if (!hasSeals(cluster)) return
+/** Rejects if the cluster was an incomplete standby at that moment. Returns its cursor, if any. */
+export async function requireWholeAt(
+  cluster: Cluster,
+  stamp: Stamp
+): Promise<StandbyCursor | undefined> {
+  if (!hasSeals(cluster)) return undefined
   const { epoch, beganAt } = await sealOf(cluster)
   const mayBeStandby = isSealedEpoch(epoch) || stamp < beganAt
-  if (mayBeStandby && !isWhole(await readCursor(cluster, stamp))) throw errorOf(INCOMPLETE_MOMENT)
+  const cursor = mayBeStandby ? await readCursor(cluster, stamp) : undefined
+  if (!isWhole(cursor)) throw errorOf(INCOMPLETE_MOMENT)
+  return cursor
 }
 
 async function openInStandby(cluster: Cluster, open: OpenCut, options: CutOptions) {

@@ -53,6 +53,8 @@ export interface WindowSummary {
   readonly writes: number
   /** Whether a revert may delete a key. */
   readonly hasCreations: boolean
+  /** If the cluster was a standby when the window began, the date of the source that it showed. */
+  readonly sourceTime: number | undefined
 }
 
 interface Slice {
@@ -99,8 +101,9 @@ export class Undo {
       const message = upgradeRequiredMessage(ORIGINS_SINCE, map.clusterVersion)
       throw errorOf(failure('too_few_nodes', message))
     }
-    for (const stamp of [since, until]) await requireWholeAt(this.#request, stamp)
-    const summary = { writes: 0, hasCreations: false }
+    const cursor = await requireWholeAt(this.#request, since)
+    await requireWholeAt(this.#request, until)
+    const summary = { writes: 0, hasCreations: false, sourceTime: cursor?.time || undefined }
     for await (const batch of this.#changes(since, until, prefix)) {
       for (const change of batch) {
         const { key, revision, value, expired, previous } = change
