@@ -1,4 +1,5 @@
 import { concatBytes, utf8 } from '../base/protocol/bytes.ts'
+import { invalid } from '../base/protocol/errors.ts'
 import type { KeyMesh } from './api.ts'
 import { MARKER, PREFIX_LENGTH_MAX } from './claim-prefix.ts'
 import { internalsOf } from './internals.ts'
@@ -43,8 +44,24 @@ export async function findCopyCursor(
 
 /** Whether a copier writes the store in this namespace. */
 export async function isCopiedStore<V>(store: KeyMesh<V>, call: CallOptions): Promise<boolean> {
-  const { context, namespace, timeoutMs } = internalsOf(store, 'collect()')
+  const { context, namespace, timeoutMs } = internalsOf(store, 'the store')
   const prefix = namespace.fullKey(MARKER).subarray(0, -MARKER.length)
   const reader = { context, timeoutMs: call.timeout ?? timeoutMs, signal: call.signal }
   return (await findCopyCursor(reader, prefix)) !== undefined
+}
+
+/**
+ * Refuses work that derives keys from a copied store. The copier would not maintain them, and an
+ * incomplete copy looks damaged.
+ */
+export async function refuseInCopy<V>(
+  store: KeyMesh<V>,
+  advice: string,
+  call: CallOptions
+): Promise<void> {
+  if (!(await isCopiedStore(store, call))) return
+  throw invalid(
+    `the store is the target of "keymesh copy", so ${advice}. If the copy has ended, first ` +
+      'delete its cursor below ".copy/"'
+  )
 }

@@ -1,4 +1,5 @@
 import { Buffer, isUtf8 } from 'node:buffer'
+import { refuseInCopy } from '../../client/copy-cursors.ts'
 import { checkTables } from '../../layers/tables/check/check-tables.ts'
 import { isRepairable, type Problem } from '../../layers/tables/check/problem.ts'
 import { withClient } from '../connection.ts'
@@ -46,6 +47,8 @@ function run(invocation: Invocation): Promise<Report> {
   }
   return withClient(connection, signal, (kv) =>
     withProgress({ label: 'checking', isQuiet: connection.isQuiet }, async (progress) => {
+      if (options.repairs)
+        await refuseInCopy(kv.namespace(options.prefix), 'repair its source', options)
       const report: Report = { rows: 0, found: 0, repaired: 0, undecided: 0, problems: [] }
       const counts = new Map<string, number>()
       const onKey = (key: string): void => {

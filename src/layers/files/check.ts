@@ -1,4 +1,5 @@
 import { ConflictError, failure, KeyMeshError } from '../../base/protocol/errors.ts'
+import { refuseInCopy } from '../../client/copy-cursors.ts'
 import type { Entry } from '../../client/key-api.ts'
 import { readChunk } from './download.ts'
 import {
@@ -68,6 +69,7 @@ export class MissingChunkError extends KeyMeshError {
  * because a marked file can still be saved from the collector of an older program.
  */
 export async function* checkStore(store: Store, options: CheckOptions): AsyncGenerator<Problem> {
+  if (options.repairs) await refuseInCopy(store.records, 'repair its source', store.call)
   yield* checkParts(store, options)
   for await (const extents of findExtents(store, options.extentsMax ?? EXTENTS_MAX)) {
     yield* checkOwners(store, extents, options)

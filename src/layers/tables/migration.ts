@@ -1,4 +1,5 @@
 import type { KeyMeshError } from '../../base/protocol/errors.ts'
+import { isCopiedStore, refuseInCopy } from '../../client/copy-cursors.ts'
 import type { CallOptions } from '../../client/key-api.ts'
 import { hasCode } from '../../client/promises.ts'
 import { Backfill } from './backfill.ts'
@@ -45,6 +46,25 @@ export async function migrate(
     if (index === undefined) throw new IndexDroppedError(table.name, name)
     if (index.state === 'building') await build(table, index, options)
   }
+}
+
+/** A copy keeps its source's descriptor. New columns work without it, but indexes do not. */
+export async function migrateUnlessCopied(
+  table: StoredTable,
+  definition: Definition,
+  call: CallOptions
+): Promise<void> {
+  const options = withMigrationTimeout(call)
+  await table.reload(readerOf(table.store, options))
+  const { store, descriptor } = table
+  checkCompatible(table.name, descriptor, definition)
+  const due = definition.indexes.find(({ name }) => indexNamed(descriptor, name)?.state !== 'ready')
+  if (due !== undefined) {
+    const advice = `build the index ${due.name} in its source, or open it with migrate: false`
+    await refuseInCopy(store, advice, options)
+  } else if (!extendDescriptor(descriptor, definition) || (await isCopiedStore(store, options)))
+    return
+  await migrate(table, definition, options)
 }
 
 /** Resolves with false if there is no such index. Also completes drops that were interrupted. */

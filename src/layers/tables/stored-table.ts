@@ -45,7 +45,7 @@ export class StoredTable {
     store: Store,
     name: string,
     options: CallOptions,
-    initial?: () => Descriptor
+    initial?: () => Descriptor | Promise<Descriptor>
   ): Promise<StoredTable> {
     const reader = readerOf(store, options)
     for (let wasMissing = false; ; wasMissing = true) {
@@ -56,7 +56,7 @@ export class StoredTable {
         return table
       }
       if (initial === undefined) throw noSuchTable(name)
-      await create(store, name, initial(), options)
+      await create(store, name, await initial(), options)
     }
   }
 

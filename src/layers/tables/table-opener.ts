@@ -1,8 +1,15 @@
 import { assert } from '../../base/platform/assert.ts'
+import { refuseInCopy } from '../../client/copy-cursors.ts'
 import { internalsOf } from '../../client/internals.ts'
 import type { CallOptions } from '../../client/key-api.ts'
 import { hasCode } from '../../client/promises.ts'
-import { checkCompatible, descriptorKey, initialDescriptor, type Store } from './catalogue.ts'
+import {
+  checkCompatible,
+  type Descriptor,
+  descriptorKey,
+  initialDescriptor,
+  type Store
+} from './catalogue.ts'
 import type { Definition } from './definition.ts'
 import { RowFeeds } from './row-feeds.ts'
 import { RowSchema } from './row-schema.ts'
@@ -45,7 +52,7 @@ export class TableOpener {
   async open(options: CallOptions): Promise<RowFeeds> {
     if (this.#feeds !== undefined) return this.#feeds
     const { name, definition } = this
-    const initial = this.#mode === 'create' ? () => initialDescriptor(name, definition) : undefined
+    const initial = this.#mode === 'create' ? () => this.#newDescriptor(options) : undefined
     const table = await StoredTable.open(this.store, name, options, initial)
     checkCompatible(name, table.descriptor, definition)
     const { namespace } = internalsOf(this.store, 'openTables()')
@@ -70,6 +77,11 @@ export class TableOpener {
     if (this.#feeds === undefined) await this.#watchCatalogue(options)
     if (this.#feeds !== undefined && this.#wasMissing) await this.#renewGrant()
     return this.#feeds
+  }
+
+  async #newDescriptor(options: CallOptions): Promise<Descriptor> {
+    await refuseInCopy(this.store, `create the table ${this.name} in its source`, options)
+    return initialDescriptor(this.name, this.definition)
   }
 
   async #watchCatalogue(options: CallOptions): Promise<void> {

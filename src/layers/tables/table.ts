@@ -9,7 +9,7 @@ import { blameRow } from './errors.ts'
 import type { Source, StoredRow } from './executor.ts'
 import { grantRows } from './grant.ts'
 import { LiveQuery } from './live-query.ts'
-import { dropIndex, migrate } from './migration.ts'
+import { dropIndex, migrateUnlessCopied } from './migration.ts'
 import { checkDeletion, checkFilter, checkQuery } from './query.ts'
 import { checkCall, inBatches, readerOf } from './reader.ts'
 import { countRows, findRows, getRow, scanRows } from './reads.ts'
@@ -95,7 +95,7 @@ export class TableClient implements Table<TableTypes> {
   }
 
   async migrate(options?: CallOptions): Promise<void> {
-    await migrate(this.#open.table, this.#definition, checkCall(options))
+    await migrateUnlessCopied(this.#open.table, this.#definition, checkCall(options))
   }
 
   async dropIndex(name: string, options?: CallOptions): Promise<boolean> {

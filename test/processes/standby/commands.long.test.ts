@@ -77,6 +77,21 @@ test('an interrupted switch or promotion says so, and can be repeated', TIMEOUT,
   expect(await list()).toEqual(['element'])
 })
 
+test('an undo asks before it reverts writes that were copied late', TIMEOUT, async () => {
+  const { east, west } = await startPair()
+  await west.start('cluster set history 1h --timeout 30s').exits()
+  const copier = standby('follow', west, east)
+  await catchUp(copier, east, west)
+  await copier.stop('SIGINT')
+  await east.kv.put('a', 2)
+  const { time = 0 } = (await west.kv.get<{ time: number }>(CURSOR_KEY)) ?? {}
+  const undo = `undo --prefix a --since ${new Date().toISOString()}`
+  await catchUp(standby('follow', west, east), east, west)
+  await west.start('standby promote --yes --timeout 30s').exits()
+  expect(await west.start(undo).exits(2)).toContain(`wrote after ${new Date(time).toISOString()}`)
+  expect(await west.kv.get('a')).toBe(2)
+})
+
 test('a chain of backups of a prefix is taken from a following standby', TIMEOUT, async () => {
   const { east, west } = await startPair()
   const [full, next] = ['full', 'next'].map((name) => join(west.sandbox.directory, name))
@@ -89,4 +104,12 @@ test('a chain of backups of a prefix is taken from a following standby', TIMEOUT
   await Promise.all([east.kv.delete('a'), east.kv.delete('ab')])
   await east.start(`restore ${next}`).exits()
   expect([await east.kv.get('a'), await east.kv.get('ab')]).toEqual([1, 2])
+})
+
+test.each(['table', 'files'])('%s check repairs no copied store', TIMEOUT, async (command) => {
+  const { kv, start } = await startSite()
+  await kv.put('.copy/site/', {})
+  const check = `${command} check --prefix site/store/`
+  expect(await start(`${check} --repair`).exits(2)).toContain('repair its source')
+  await start(check).exits()
 })
