@@ -124,5 +124,29 @@ export const COPY_MUTANTS: readonly Mutant[] = [
         to: 'false'
       }
     ]
+  },
+  {
+    id: 'M7200',
+    detectedBy: COPY,
+    description: 'keep skips the intact history after a damaged block',
+    edits: [
+      {
+        file: 'src/layers/copy/copier.ts',
+        from: 'throw this.#from.errorOf(DAMAGED_HISTORY)',
+        to: 'return void (this.#position = this.#startOver({ oldest: now, now }))'
+      }
+    ]
+  },
+  {
+    id: 'M7201',
+    detectedBy: COPY,
+    description: 'an index is built in a copied table',
+    edits: [{ file: 'src/layers/tables/migration.ts', from: 'due !== undefined', to: 'false' }]
+  },
+  {
+    id: 'M7202',
+    detectedBy: COPY,
+    description: 'keep loses an expired key that awaits its sweep',
+    edits: [{ file: 'src/layers/copy/differences.ts', from: 'isRaw: keep', to: 'isRaw: false' }]
   }
 ]

@@ -3,7 +3,6 @@ import { failure, invalid, KeyMeshError } from '../../base/protocol/errors.ts'
 import type { HistoryRange } from '../../base/protocol/history-range.ts'
 import type { ClusterId } from '../../base/protocol/ids.ts'
 import { ORIGINS_SINCE } from '../../base/protocol/origin.ts'
-import { isSealedEpoch } from '../../base/protocol/seal.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
 import { DEAD_LINK_MS, QUICK_RETRY_MS } from '../../base/protocol/timing.ts'
 import type { Runtime } from '../../client/api.ts'
@@ -13,7 +12,6 @@ import { nameOfKey } from '../../client/operations/transactions/transaction-step
 import { hasCode, isTemporary, toPromise } from '../../client/promises.ts'
 import { toBytes } from '../../client/redis/byte-string.ts'
 import { type BackOffPolicy, backOff } from '../../client/routing/retry.ts'
-import { sealOf } from '../backup/read-seal.ts'
 import type { CopyOptions } from './api.ts'
 import { isComplete, type Position, type Seen } from './cursor.ts'
 import { differencesOf } from './differences.ts'
@@ -31,10 +29,7 @@ interface CopierOptions extends Required<Pick<CopyOptions, 'keep' | 'once' | 'on
 const BACK_OFF: BackOffPolicy = { firstMs: QUICK_RETRY_MS, maxMs: DEAD_LINK_MS, jitter: 'full' }
 /** How often the source's time is read, and a cursor is saved although no key has changed. */
 const REFRESH_MS = 60_000
-const SOURCE_IS_STANDBY = failure(
-  'unavailable',
-  'the cluster is a standby; the copy continues once it is promoted'
-)
+const DAMAGED_HISTORY = failure('unavailable', 'a block of the history cannot be read')
 const ROLLED_BACK =
   'is newer than the source, whose data directories must have been replaced by older copies'
 
@@ -96,7 +91,7 @@ export class Copier {
     const { position, seen = { revisions: 0 } } = (await this.#target.readCursor()) ?? {}
     this.#seen = seen
     this.#saved = { position, at: this.#options.runtime.monotonic() }
-    await this.#requireOpenSource()
+    await this.#from.requireOpen()
     const range = await this.#checkNoRollback()
     if (this.#options.once) this.#goal ??= range.now
     this.#position = position ?? this.#startOver(range)
@@ -160,17 +155,14 @@ export class Copier {
     const { keep, onProgress, runtime } = this.#options
     const { context, signal, map } = this.#from
     await runtime.sleep(backOff(this.#failures++, context.random, BACK_OFF), { signal })
-    const range = await this.#readRange()
+    const { oldest, now } = await this.#readRange()
+    const { stamp, scan } = this.#position
+    // The partition is about to drop the block, and only then says where its intact blocks begin.
+    if (oldest <= stamp) throw this.#from.errorOf(DAMAGED_HISTORY)
     if (!keep && !(await this.#from.hasUnleasedKey()) && (await this.#to.firstKey()))
       await this.#target.refuse('has keys, but the source is empty, and its history has a gap')
-    const { stamp, scan } = this.#position
     onProgress({ type: 'gap', changes: this.#changes, time: dateOfStamp(map, stamp) })
-    // A history that still reaches the stamp has a damaged block, so it is not read again.
-    const oldest = range.oldest > stamp ? range.oldest : range.now
-    this.#position = this.#startOver({
-      oldest,
-      now: scan && scan.at > oldest ? scan.at : range.now
-    })
+    this.#position = this.#startOver({ oldest, now: scan && scan.at > oldest ? scan.at : now })
   }
 
   /** With `keep`, the history comes first, because it has keys that the source has dropped. */
@@ -185,7 +177,7 @@ export class Copier {
     const folded = fold(updates, keep)
     const time = await this.#sourceTime()
     if (folded.length > 0 || this.#mustSave(position)) {
-      const promotedAt = await this.#requireOpenSource()
+      const promotedAt = await this.#from.requireOpen()
       position.completeAt = Math.max(position.completeAt, promotedAt)
       const rules = { prefix: this.#to.prefix, keep, time }
       const writes = folded.flatMap((update) => writesOf(update, rules))
@@ -235,18 +227,6 @@ export class Copier {
     if (await lacksChange(this.#from, this.#seen, (step) => this.#reportStall(step)))
       await this.#target.refuse(ROLLED_BACK)
     return range
-  }
-
-  /**
-   * A standby may show parts of transactions, so the copy waits for its promotion. Returns the
-   * stamp of that, or 0 if the source has never been sealed.
-   */
-  async #requireOpenSource(): Promise<Stamp> {
-    const { epoch, beganAt } = await sealOf(this.#from, this.#from.groups[0]).catch(
-      this.#from.rethrow
-    )
-    if (isSealedEpoch(epoch)) throw this.#from.errorOf(SOURCE_IS_STANDBY)
-    return beganAt
   }
 
   #checkSource(): void {

@@ -1,9 +1,17 @@
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
-import { type Code, errorOf, type Failure, KeyMeshError } from '../../base/protocol/errors.ts'
+import {
+  type Code,
+  errorOf,
+  type Failure,
+  failure,
+  KeyMeshError
+} from '../../base/protocol/errors.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import { TIMEOUT_MS_MAX } from '../../base/protocol/limits.ts'
 import type { ReadRecord } from '../../base/protocol/read.ts'
 import { prefixedSpan, type ScanEntry, spanOfPrefix } from '../../base/protocol/scan.ts'
+import { isSealedEpoch } from '../../base/protocol/seal.ts'
+import type { Stamp } from '../../base/protocol/stamp.ts'
 import { groupsOf } from '../../client/arguments.ts'
 import type { ClientInternals } from '../../client/internals.ts'
 import type { CallContext } from '../../client/operations/call-context.ts'
@@ -15,12 +23,17 @@ import {
 import { toPromise } from '../../client/promises.ts'
 import { clusterMapOf } from '../../client/scan.ts'
 import { type Batches, itemsOf, mapBatches } from '../backup/merge.ts'
+import { hasSeals, sealOf } from '../backup/read-seal.ts'
 import { batchesOf, WHOLE_SCAN } from '../backup/scan-batches.ts'
 
 /** Timeouts allow for a link of 64 kbit/s. With shorter ones, a step would be repeated for ever. */
 const BYTES_PER_MS_MIN = 8
 const SCAN_ROUND_BYTES = 1024 * 1024
 const NO_BYTES: Uint8Array = new Uint8Array(0)
+const IS_STANDBY = failure(
+  'unavailable',
+  'the cluster is a standby; the copy continues once it is promoted'
+)
 
 export type Role = 'source' | 'target'
 
@@ -72,6 +85,17 @@ export class Endpoint {
   readonly rethrow = (error: unknown): never => {
     this.signal.throwIfAborted()
     throw error instanceof KeyMeshError ? this.errorOf(error) : error
+  }
+
+  /**
+   * A standby may show parts of transactions, so the copy waits for its promotion. Returns the
+   * stamp of that, or 0 if the cluster has never been sealed.
+   */
+  async requireOpen(): Promise<Stamp> {
+    if (!hasSeals(this)) return 0
+    const { epoch, beganAt } = await sealOf(this, this.groups[0]).catch(this.rethrow)
+    if (isSealedEpoch(epoch)) throw this.errorOf(IS_STANDBY)
+    return beganAt
   }
 
   /** Takes whole keys. `bytes` estimates the size of their records. */

@@ -18,6 +18,7 @@ type CommitOutcome =
   | { readonly ok: false; readonly failure: Failure }
 
 const AFTER_PREFIX = Uint8Array.of(0)
+const END_OTHER_COPY = 'stop the other copy and delete its cursor'
 const MOVED = failure('contention', 'another copier has moved the cursor')
 
 /** Writes steps together with the cursor, and refuses a target that belongs to something else. */
@@ -79,11 +80,12 @@ export class Target {
     this.#revision = revision
   }
 
-  /** Rejects with the problem, unless the writes of a second copier may have caused it. */
-  async refuse(problem: string): Promise<never> {
+  /** Rejects with the problem, unless the writes of another copier may have caused it. */
+  async refuse(problem: string, remedy?: string): Promise<never> {
+    await this.#endpoint.requireOpen()
     const [record] = await this.#endpoint.read([this.#key])
     throw (record?.revision ?? 0) === this.#revision
-      ? this.#refusal(problem)
+      ? this.#refusal(problem, remedy)
       : this.#endpoint.errorOf(MOVED)
   }
 
@@ -100,12 +102,15 @@ export class Target {
     ])
     const cursor = inner ?? outer
     if (cursor !== undefined)
-      await this.refuse(`overlaps the copy with the cursor ${quote(cursor)}`)
+      await this.refuse(`overlaps the copy with the cursor ${quote(cursor)}`, END_OTHER_COPY)
     this.#isAlone = this.hasCursor
   }
 
-  #refusal(problem: string): Error {
-    const reset = this.hasCursor ? `, or delete its keys and ${quote(this.#key)} to start over` : ''
+  #refusal(
+    problem: string,
+    remedy = `delete its keys and ${quote(this.#key)} to start over`
+  ): Error {
+    const reset = this.hasCursor ? `, or ${remedy}` : ''
     const subject = `the prefix ${quote(this.#endpoint.prefix)} of the target`
     return invalid(`${subject} ${problem}. Check the options, or copy to another prefix${reset}`)
   }

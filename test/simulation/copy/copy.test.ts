@@ -1,10 +1,13 @@
 import { expect, test } from 'vitest'
+import { z } from 'zod'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
 import type { KeyMesh } from '../../../src/client/api.ts'
 import { internalsOf } from '../../../src/client/internals.ts'
 import { toPromise } from '../../../src/client/promises.ts'
 import type { CallOutcome } from '../../../src/client/routing/types.ts'
+import { BLOCK_BYTES } from '../../../src/core/state/history/blocks.ts'
+import { blockKey } from '../../../src/core/state/row-keys.ts'
 import { differencesOf } from '../../../src/layers/copy/differences.ts'
 import { Endpoint } from '../../../src/layers/copy/endpoint.ts'
 import { type CopyOptions, type CopyProgress, copy } from '../../../src/layers/copy/index.ts'
@@ -12,8 +15,10 @@ import { openFiles } from '../../../src/layers/files/files.ts'
 import { CHUNK_BYTES } from '../../../src/layers/files/layout.ts'
 import { promote } from '../../../src/layers/standby/promote.ts'
 import { sealAll } from '../../../src/layers/standby/seals.ts'
+import { defineTable, openTables } from '../../../src/layers/tables/index.ts'
 import { errorOf } from '../../support/simulation/program.ts'
 import { clusterOf } from '../archive/fixture.ts'
+import { damageRow, storeKeyOf } from '../storage/row-damage.ts'
 import { CURSOR, contentsOf, listOf, ONCE, ROUTE, withoutHistory, withSites } from './sites.ts'
 
 const KEEP = { ...ONCE, keep: true }
@@ -45,6 +50,13 @@ async function copyOneStep(edge: KeyMesh, centre: KeyMesh, keep = false): Promis
   const onProgress = ({ changes }: CopyProgress) => changes > 0 && stop.abort(changes)
   await copy(edge, centre, { ...ROUTE, keep, signal: stop.signal, onProgress })
   return stop.signal.reason
+}
+
+async function firstErrorOf(edge: KeyMesh, centre: KeyMesh, route: CopyOptions = ROUTE) {
+  const stop = new AbortController()
+  const onProgress = (one: CopyProgress) => stop.abort(one.type === 'waiting' && one.error)
+  await copy(edge, centre, { ...route, signal: stop.signal, onProgress })
+  return String(stop.signal.reason)
 }
 
 async function eventsOf(kv: KeyMesh, prefix: string) {
@@ -106,6 +118,25 @@ test('keep sends a key of which the history has only the end', () =>
     await copy(edge, centre, KEEP)
     expect(await contentsOf(centre)).toEqual({ deleted: 1, expired: 2, late: 4 })
   }))
+
+test.each([1, 3])('keep sends what follows a block that is damaged on %i nodes', (count) =>
+  withSites('damage', async (start) => {
+    const { kv: edge, nodes } = await start({
+      ...FAST,
+      nodes: count,
+      replicas: count,
+      partitions: 1
+    })
+    const { kv: centre } = await start(FAST)
+    for (let i = 0; i < 6; i++) await edge.put('out/large', String(i).repeat(BLOCK_BYTES))
+    await edge.put('out/dropped', 1)
+    await edge.delete('out/dropped')
+    await edge.runtime.sleep(2_500)
+    for (const node of nodes) damageRow(node, storeKeyOf(node, 1, blockKey(2)), 'value')
+    expect((await reportsOf(edge, centre, KEEP)).types).toContain('gap')
+    expect(await centre.get('site/7/dropped')).toBe(1)
+  })
+)
 
 test('after a gap, only the differences are written, and an empty source is refused', () =>
   withTwo('gap', async (edge, centre) => {
@@ -236,7 +267,14 @@ test('overlapping copies that start together are refused', () =>
     const routes = ['site/', 'site//'].map((toPrefix) => ({ ...ONCE, toPrefix }))
     const ends = await Promise.all(routes.map((route) => copy(edge, centre, route).catch(String)))
     expect(await centre.count({ prefix: '.copy/' })).toBe(2)
-    expect(ends.join()).toContain('overlaps the copy')
+    expect(ends.join()).toMatch(/overlaps the copy.*stop the other copy/)
+  }))
+
+test('a copy waits for a standby that has its keys, but not yet its cursor', () =>
+  withTwo('sealed target', async (edge, centre) => {
+    await centre.put('site/7/a', 1)
+    await sealAll(clusterOf(centre), 1)
+    expect(await firstErrorOf(edge, centre)).toContain('in the target: the cluster is a standby')
   }))
 
 test('a copy waits while its source is a standby, and is incomplete up to the promotion', () =>
@@ -245,12 +283,8 @@ test('a copy waits while its source is a standby, and is incomplete up to the pr
     await copy(edge, centre, ONCE)
     for (const key of 'bc') await edge.put(`out/${key}`, 'x'.repeat(300_000))
     await sealAll(clusterOf(edge), 1)
-    for (const route of [ROUTE, { prefix: 'empty/' }]) {
-      const stop = new AbortController()
-      const onProgress = (one: CopyProgress) => stop.abort(one.type === 'waiting' && one.error)
-      await copy(edge, centre, { ...route, signal: stop.signal, onProgress })
-      expect(String(stop.signal.reason)).toContain('is a standby')
-    }
+    for (const route of [ROUTE, { prefix: 'empty/' }])
+      expect(await firstErrorOf(edge, centre, route)).toContain('is a standby')
     expect(await contentsOf(centre)).toEqual({ a: 1 })
     await promote(clusterOf(edge))
     await copyOneStep(edge, centre)
@@ -278,6 +312,29 @@ test('an upload outlasts its lease in a copied store, and deleted files are coll
     await copy(edge, centre, ONCE)
     await files.delete('a')
     expect(await files.collect({ immediate: true })).toEqual({ chunks: 2 })
+  }))
+
+test('opening copied tables adds no table, column or index until the copy has ended', () =>
+  withTwo('tables', async (edge, centre) => {
+    const schema = z.object({ id: z.number(), a: z.number(), b: z.number() })
+    const rows = defineTable({ schema, key: ['id'], indexes: { byA: ['a'] } })
+    const more = { rows: defineTable({ schema, key: ['id'], indexes: { byB: ['b'] } }) }
+    const row = { id: 1, a: 2, b: 3 }
+    await (await openTables(edge.namespace('out/'), { rows })).rows.insert(row)
+    await copy(edge, centre, ONCE)
+    const site = centre.namespace('site/7/')
+    const before = await listOf(centre.scan({ keysOnly: true }))
+    const wider = defineTable({ schema: schema.extend({ c: z.number().optional() }), key: ['id'] })
+    const copied = await openTables(site, { rows: wider })
+    expect(await copied.rows.find({ where: { a: 2 } })).toEqual({ rows: [row] })
+    await openTables(site, { rows })
+    await openTables(site, more, { migrate: false })
+    expect(String(await errorOf(openTables(site, more)))).toContain('the index byB in its source')
+    expect(String(await errorOf(openTables(site, { wider })))).toContain('wider in its source')
+    expect(await listOf(centre.scan({ keysOnly: true }))).toEqual(before)
+    await centre.delete(CURSOR)
+    const own = await openTables(site, more)
+    expect(await own.rows.find({ where: { b: 3 } })).toEqual({ rows: [row] })
   }))
 
 test('with keep, the scan has the expired keys that await their sweep', () =>

@@ -23,6 +23,7 @@ export const CURSOR = '.copy/site/7/'
 export interface Site {
   readonly kv: KeyMesh
   readonly cluster: ClusterControl
+  readonly nodes: SimulatedCluster['nodes']
   /** `cluster.heal` ends them. */
   startFaults(): void
   /** The result restarts the cluster on copies of its present disks. */
@@ -57,7 +58,7 @@ export function withSites(
     const faults = { faults: FAULTS, faultDuration: 6_000, faultOverlap: false }
     const startFaults = (): void => new RandomFaults(cluster, injector, faults).start()
     const imageDisks = () => imagesOf(simulated, runtime)
-    return { kv: await cluster.connect(), cluster, startFaults, imageDisks }
+    return { kv: await cluster.connect(), cluster, nodes: simulated.nodes, startFaults, imageDisks }
   }
   return scheduler.run(() => run(start, runtime))
 }
