@@ -1,6 +1,8 @@
 import type { Mutant } from './mutant.ts'
 
 const BACKUPS = 'test/simulation/standby/backups.test.ts'
+const PROMOTION = 'test/simulation/standby/promotion.test.ts'
+const RECOVERY = 'test/simulation/standby/recovery.test.ts'
 const STEPS = 'test/simulation/standby/steps.test.ts'
 const ROLES = 'test/simulation/standby/roles.long.test.ts'
 
@@ -116,7 +118,7 @@ export const STANDBY_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M7110',
-    detectedBy: 'test/simulation/standby/recovery.test.ts',
+    detectedBy: RECOVERY,
     description: 'the lost partitions of a recovered standby are open',
     edits: [
       {
@@ -128,7 +130,7 @@ export const STANDBY_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M7111',
-    detectedBy: 'test/simulation/standby/promotion.test.ts',
+    detectedBy: PROMOTION,
     description: 'a promotion leaves the later keys of a hash tag behind',
     edits: [
       {
@@ -259,5 +261,43 @@ export const STANDBY_MUTANTS: readonly Mutant[] = [
     detectedBy: BACKUPS,
     description: 'an incomplete moment is backed up after a promotion',
     edits: [{ file: 'src/layers/backup/whole-moment.ts', from: ' || stamp < beganAt', to: '' }]
+  },
+  {
+    id: 'M7203',
+    detectedBy: BACKUPS,
+    description: 'the cursor of an earlier seal hides a first copy from a backup',
+    edits: [
+      { file: 'src/layers/backup/whole-moment.ts', from: 'a?.epoch === b?.epoch && ', to: '' }
+    ]
+  },
+  {
+    id: 'M7204',
+    detectedBy: PROMOTION,
+    description: 'a rejoin seals a cluster that was promoted meanwhile',
+    edits: [{ file: 'src/layers/standby/follow.ts', from: 'sealedEpochOf(role)', to: 'undefined' }]
+  },
+  {
+    id: 'M7205',
+    detectedBy: PROMOTION,
+    description: 'a rejoin refuses the file of its first attempt',
+    edits: [{ file: 'src/cli/standby/follow.ts', from: 'isConfirmed = true', to: '' }]
+  },
+  {
+    id: 'M7206',
+    detectedBy: RECOVERY,
+    description: 'the old source may rejoin a recovered cluster',
+    edits: [{ file: 'src/core/data/recovery/seals.ts', from: ', promotion: undefined', to: '' }]
+  },
+  {
+    id: 'M7207',
+    detectedBy: BACKUPS,
+    description: 'an undo reverts a piece of a step',
+    edits: [
+      {
+        file: 'src/layers/backup/undo/undo.ts',
+        from: ' && isWhole(decodeCursor(value)) && isWhole(decodeCursor(previous?.value))',
+        to: ''
+      }
+    ]
   }
 ]

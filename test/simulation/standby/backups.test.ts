@@ -17,7 +17,8 @@ import {
 } from '../../../src/layers/standby/cluster.ts'
 import { withData } from '../../../src/layers/standby/moment-data.ts'
 import { promote } from '../../../src/layers/standby/promote.ts'
-import { wholeMomentOf } from '../../../src/layers/standby/standby.ts'
+import { sealAll, unsealAll } from '../../../src/layers/standby/seals.ts'
+import { newCursor, Standby, wholeMomentOf } from '../../../src/layers/standby/standby.ts'
 import { collect, readerOf } from '../../support/backup/fixture.ts'
 import { requestChange } from '../../support/simulation/cluster.ts'
 import { archiveIn, startWriter } from '../archive/fixture.ts'
@@ -75,6 +76,16 @@ test('without history, a backup notices pieces around its cut, and allows steps'
   const [piece, step] = [() => standby.writePiece([]), () => standby.complete(standby.cursor)]
   await expect(run(openBetween(target, piece, step))).rejects.toThrow(INCOMPLETE)
   expect(await run(openBetween(target, step, step))).toMatchObject({ prefix })
+})
+
+test('the cursor that an interrupted promotion has left hides no new first copy', async () => {
+  const { source, target, standby, run } = await startStandby('old cursor')
+  const { epoch, incompletePeriods } = standby.cursor
+  await run(unsealAll(target, { epoch, promotion: undefined }))
+  await run(sealAll(target, epoch + 2))
+  const cursor = { ...newCursor(target, epoch + 2, infoOf(source)), incompletePeriods }
+  const beginCopy = () => new Standby(target, cursor, standby.revision).update({})
+  await expect(run(openBetween(target, beginCopy))).rejects.toThrow(INCOMPLETE)
 })
 
 test('a backup fails if the cluster becomes a standby before its cut', async () => {
