@@ -119,24 +119,27 @@ test('keep sends a key of which the history has only the end', () =>
     expect(await contentsOf(centre)).toEqual({ deleted: 1, expired: 2, late: 4 })
   }))
 
-test.each([1, 3])('keep sends what follows a block that is damaged on %i nodes', (count) =>
+test('keep sends what follows a damaged block, even if the source is slow to drop it', () =>
   withSites('damage', async (start) => {
-    const { kv: edge, nodes } = await start({
-      ...FAST,
-      nodes: count,
-      replicas: count,
-      partitions: 1
-    })
+    const { kv: edge, nodes } = await start({ ...FAST, partitions: 1 })
     const { kv: centre } = await start(FAST)
+    const [node = expect.unreachable()] = nodes
     for (let i = 0; i < 6; i++) await edge.put('out/large', String(i).repeat(BLOCK_BYTES))
     await edge.put('out/dropped', 1)
     await edge.delete('out/dropped')
     await edge.runtime.sleep(2_500)
-    for (const node of nodes) damageRow(node, storeKeyOf(node, 1, blockKey(2)), 'value')
-    expect((await reportsOf(edge, centre, KEEP)).types).toContain('gap')
+    damageRow(node, storeKeyOf(node, 1, blockKey(2)), 'value')
+    const copying = reportsOf(edge, centre, KEEP)
+    while (!node.server?.nodeReplicas.get(1)?.state.quarantine) await edge.runtime.sleep(1)
+    // The partition serves again before it drops the block.
+    await edge.get('out/dropped')
+    node.disk.hangSyncs()
+    await edge.runtime.sleep(2_000)
+    node.disk.resumeSyncs()
+    const { types } = await copying
     expect(await centre.get('site/7/dropped')).toBe(1)
-  })
-)
+    expect(types).toContain('waiting')
+  }))
 
 test('after a gap, only the differences are written, and an empty source is refused', () =>
   withTwo('gap', async (edge, centre) => {
