@@ -105,9 +105,12 @@ test('without nodes, subscriptions are stale or say why they wait, and catch up'
     await runtime.sleep(35_000)
     expect(late.current.error?.message).toContain('no node can be reached')
     for (const node of cluster.nodes) node.boot()
+    // The node then accepts links, but its partitions cannot elect a leader.
+    for (const { disk } of cluster.nodes) disk.hangSyncs()
     await reach(runtime, liveConnection(kv), 'connected')
     await runtime.sleep(300)
     expect(key.current.status, 'before a partition has replied').toBe('stale')
+    for (const { disk } of cluster.nodes) disk.resumeSyncs()
     for (const source of [key, rows, late]) await reach(runtime, source, 'live')
     expect(statuses).toEqual([
       ['connected', 'disconnected', 'connected'],
