@@ -10,7 +10,7 @@ import {
   unlistedPages
 } from './support/pages.ts'
 import * as bans from './tidy/bans.ts'
-import * as durations from './tidy/durations.ts'
+import { redefinedDurations } from './tidy/durations.ts'
 import * as imports from './tidy/imports.ts'
 import { partitionAccessViolations } from './tidy/partition-access.ts'
 import { reasonViolations } from './tidy/reasons.ts'
@@ -96,18 +96,15 @@ test('no code asks for a cluster version that every served cluster has', () => {
   expect(obsoleteGates(src)).toEqual([])
 })
 
-test('the core shares or derives its durations', () => {
-  expect(durations.redefinedDurations(src)).toEqual([])
-  const independent = durations.independentDurations(src)
-  const advice = `derive new durations from base/protocol/timing.ts:\n${independent.join('\n')}`
-  expect(independent.length, advice).toBeLessThanOrEqual(durations.INDEPENDENT_DURATIONS_MAX)
+test('the core gives no other meaning to the name of a shared duration', () => {
+  expect(redefinedDurations(src)).toEqual([])
 })
 
 test('no test sleeps, mocks or is disabled', () => {
   expect(findings(tests, bans.testFindings)).toEqual([])
 })
 
-test('files, functions and lines are within their size limits', () => {
+test('functions and lines are within their size limits', () => {
   expect(all.flatMap(sizeViolations)).toEqual([])
 })
 

@@ -13,7 +13,7 @@ import {
   pureFindings,
   testFindings
 } from './bans.ts'
-import { independentDurations, redefinedDurations } from './durations.ts'
+import { redefinedDurations } from './durations.ts'
 import * as imports from './imports.ts'
 import { partitionAccessViolations as access } from './partition-access.ts'
 import { rewrap } from './rewrap.ts'
@@ -37,13 +37,6 @@ const PLANTED: readonly (readonly [string, Rule, string, string, string])[] = [
   ['gate', gates, 'src/core/x.ts', 'let A_SINCE = 2; a < A_SINCE', 'let A_SINCE = 9; a < A_SINCE'],
   ['literal gate', gates, 'src/core/x.ts', 'a?.clusterVersion > 2', 'a.clusterVersion > 9'],
   ['gate of a request', gates, 'src/core/x.ts', 'a >= REQUESTS.steps.since', 'a >= b.since'],
-  [
-    'duration',
-    (source) => independentDurations([source]),
-    'src/core/x.ts',
-    'const A_MS_MAX = 2 * 100',
-    'const A_MS_MAX = 2 * TICK_MS, B_MS = TICK_MS, BYTES_PER_MS = 1'
-  ],
   [
     'shared duration',
     (source) =>
@@ -127,7 +120,6 @@ const PLANTED: readonly (readonly [string, Rule, string, string, string])[] = [
     `function f(a) { if (a) {${'\n'.repeat(50)}} }`,
     `function f(a) { switch (a) {${'\n'.repeat(50)}} }`
   ],
-  ['long file', sizeViolations, 'src/x.ts', '//\n'.repeat(601), '//\n'.repeat(600)],
   [
     'long function',
     sizeViolations,

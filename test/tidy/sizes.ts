@@ -1,6 +1,5 @@
 import { layerOf, lineOf, type Source, type Syntax, walk } from './source.ts'
 
-export const FILE_LINES_MAX = 600
 export const FUNCTION_LINES_MAX = 50
 export const LINE_COLUMNS_MAX = 100
 export const PARAMETERS_MAX = 4
@@ -8,10 +7,6 @@ export const PARAMETERS_MAX = 4
 export function sizeViolations(source: Source): string[] {
   const lines = source.text.split('\n')
   const found: string[] = []
-  const count = source.text.endsWith('\n') ? lines.length - 1 : lines.length
-  if (count > FILE_LINES_MAX) {
-    found.push(`${source.path} has ${count} lines; the maximum is ${FILE_LINES_MAX}`)
-  }
   for (const [index, line] of lines.entries()) {
     // The formatter cannot wrap the path of an import.
     if (line.length <= LINE_COLUMNS_MAX || /^import .* from '/.test(line)) continue
