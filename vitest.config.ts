@@ -14,7 +14,7 @@ const UNTRANSFORMED =
 /** A long file also runs, with the short counts, if the command names it. Mutants rely on that. */
 const INCLUDES_LONG_FILES = IS_LONG || process.argv.some((word) => word.includes('.long'))
 
-/** One project per kind of test (docs/testing.md). */
+/** One project per kind of test (docs/contributing/testing.md). */
 const suite = (name: string, testTimeout: number, include = [`test/${name}/**/*.test.ts`]) => ({
   test: {
     name,

@@ -18,8 +18,8 @@ import { layersOf, mirrorViolations, nameViolations, sizeViolations } from './ti
 import { filesUnder, readSources, type Source } from './tidy/source.ts'
 import { obsoleteGates } from './tidy/version-gates.ts'
 
-// Checks the rules of CONTRIBUTING.md and the layers of docs/architecture.md on the whole checkout.
-// tidy/planted.test.ts shows that each rule can fail.
+// Checks the rules of CONTRIBUTING.md and the layers of docs/contributing/architecture.md on the
+// whole checkout. tidy/planted.test.ts shows that each rule can fail.
 
 const FOLDERS = ['src', 'test', 'bench', 'cluster'].filter((folder) => existsSync(folder))
 const all = readSources(FOLDERS)
@@ -131,7 +131,9 @@ test('no link between pages is broken', () => {
 })
 
 test('the index links to every page', () => {
-  const names = readdirSync('docs')
+  const names = readdirSync('docs', { encoding: 'utf8', recursive: true })
+    // Released alerts name this page, which only points to others.
+    .filter((name) => name !== 'metrics.md')
   expect(unlistedPages(names, readFileSync('docs/README.md', 'utf8'))).toEqual([])
 })
 

@@ -1,5 +1,5 @@
 # Alerting rules for Prometheus 2.0 or newer: list this file under `rule_files`.
-# The scrape job must be named keymesh. docs/metrics.md explains each alert.
+# The scrape job must be named keymesh. docs/reference/metrics.md explains each alert.
 
 groups:
   - name: keymesh

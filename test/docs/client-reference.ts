@@ -109,5 +109,5 @@ function linkTo({ kind, name }: Declaration): string {
 }
 
 function linkPages(comment: string): string {
-  return comment.replace(/docs\/([\w-]+\.md)/g, '[$1]($1)')
+  return comment.replace(/docs\/([\w/-]+\.md)/g, '[$1](../$1)')
 }

@@ -67,7 +67,9 @@ export interface Command {
 
 /** README.md comes first, because its output is that of an empty cluster. */
 export function readManual(): Page[] {
-  const names = readdirSync('docs').filter((name) => name.endsWith('.md'))
+  const names = readdirSync('docs', { encoding: 'utf8', recursive: true }).filter((name) =>
+    name.endsWith('.md')
+  )
   const paths = [
     'README.md',
     'CONTRIBUTING.md',
@@ -96,7 +98,8 @@ export function parseExamples({ path, text }: Page): Example[] {
 function classify(path: string, info: string, code: string): Example['kind'] {
   if (info === 'ts') return 'program'
   if (info === 'ts fragment') return 'fragment'
-  if (info === 'ts declaration' && path === 'docs/client-reference.md') return 'declaration'
+  if (info === 'ts declaration' && path === 'docs/reference/client-reference.md')
+    return 'declaration'
   if (/^(tsx?|html) file=/.test(info) && path === 'docs/tutorial.md') return 'scenario'
   if (info === 'js long=web-application') return 'scenario'
   if (info === 'text diagram') return 'diagram'

@@ -153,7 +153,7 @@ function formatFamily(
     .filter((item) => !EXPLAINED.test(item.text) && !includes(common, item))
   return [
     `### keymesh ${family}`,
-    ...(page === undefined ? [] : [`See [${page.split('#')[0]}](${page}).`]),
+    ...(page === undefined ? [] : [`See [${page.split('#')[0]}](../${page}).`]),
     ...commands.map((command) =>
       formatCommand(command, page !== undefined, [...common, ...shared])
     ),

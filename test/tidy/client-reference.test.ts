@@ -11,7 +11,7 @@ const BUILT_IN = `AbortSignal AsyncDisposable AsyncIterableIterator Date Error E
   Iterable IterableIterator Omit Other Pick Promise PropertyKey ReadonlyMap Record
   Uint8Array`.split(/\s+/)
 
-const page = readFileSync('docs/client-reference.md', 'utf8')
+const page = readFileSync('docs/reference/client-reference.md', 'utf8')
 const { exported, supporting } = readApi(CLIENT_ENTRY_POINT)
 
 function findAll(pattern: RegExp, text: string): string[] {

@@ -76,7 +76,7 @@ test('the scripts and benchmarks that any file names exist', () => {
 })
 
 test('the architecture lists the folders in the order of their imports', () => {
-  const page = readFileSync('docs/architecture.md', 'utf8')
+  const page = readFileSync('docs/contributing/architecture.md', 'utf8')
   const rows = [...page.matchAll(/^\| `(\w+)` \| (.+) \|$/gm)]
   expect(rows.map(([, folder]) => folder)).toEqual(FOLDERS.flat())
   for (const [, folder = '', contents = ''] of rows) {
@@ -112,11 +112,22 @@ test('the pages and sections that messages, comments and alerts name exist', () 
     .flatMap((folder) => filesUnder(folder))
     .map((path) => readFileSync(path, 'utf8'))
     .join('\n')
-  expect(findAll(/\b(docs\/[\w-]+\.md)/g, text).filter((path) => !existsSync(path))).toEqual([])
-  for (const reference of findAll(/"([^"\n]+" in docs\/[\w-]+\.md)/g, text)) {
+  expect(findAll(/\b(docs\/[\w/-]+\.md)/g, text).filter((path) => !existsSync(path))).toEqual([])
+  for (const reference of findAll(/"([^"\n]+" in docs\/[\w/-]+\.md)/g, text)) {
     const [heading, path = ''] = reference.split('" in ')
     expect(readFileSync(path, 'utf8'), reference).toContain(`# ${heading}\n`)
   }
+})
+
+// Messages, alerts and deployment files of a release stay in use after the manual has changed.
+test.each([
+  ['docs/deployment.md', undefined],
+  ['docs/errors.md', undefined],
+  ['docs/metrics.md', undefined],
+  ['docs/repairing-a-cluster.md', 'Restoring disk snapshots'],
+  ['docs/standby.md', undefined]
+])('%s, which a release names, still exists', (path, heading) => {
+  expect(readFileSync(path, 'utf8')).toContain(heading ? `# ${heading}\n` : '# ')
 })
 
 test('the load test of the README has the figures of docs/performance.md', () => {
@@ -132,7 +143,7 @@ test('the load test of the README has the figures of docs/performance.md', () =>
 })
 
 test('the metrics that the manual names exist', () => {
-  const reference = readFileSync('docs/metrics.md', 'utf8')
+  const reference = readFileSync('docs/reference/metrics.md', 'utf8')
   const metrics = findAll(/^- `(keymesh_\w+)/gm, reference)
   const named = findAll(/\b(keymesh_\w+)\b(?!\*)/g)
   expect(named.filter((name) => !metrics.includes(name))).toEqual([])

@@ -39,7 +39,7 @@ function orderViolation(from: readonly string[], to: readonly string[]): string 
   if (fromRow === -1 || toRow === -1)
     return `${nameOf(toRow === -1 ? to : from)} is not a known layer: add it to test/tidy/layers.ts`
   if (toRow < fromRow || fromRow === order.length) return undefined
-  return `${nameOf(from)} may not import ${nameOf(to)}: see the folders in docs/architecture.md`
+  return `${nameOf(from)} may not import ${nameOf(to)}: see docs/contributing/architecture.md`
 }
 
 /** Finds import cycles between files. Imports of types and dynamic imports count. */

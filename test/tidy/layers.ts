@@ -1,7 +1,7 @@
 /** Each entry may import the entries of earlier rows. */
 export type Order = readonly (readonly string[])[]
 
-/** The folders of src. docs/architecture.md has the same list. */
+/** The folders of src. docs/contributing/architecture.md has the same list. */
 export const FOLDERS: Order = [
   ['base'],
   ['client'],

@@ -6,7 +6,7 @@ export interface Sample {
 
 /**
  * A metric is computed at scrape time from plain fields of its source, so counting on the hot path
- * costs only an addition. docs/metrics.md lists all metrics.
+ * costs only an addition. docs/reference/metrics.md lists all metrics.
  */
 export interface Metric<S> {
   /** Follows Prometheus conventions: snake_case, the unit last, `_total` for counters. */

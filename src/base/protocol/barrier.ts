@@ -7,7 +7,7 @@ import type { Codecs } from './operation-codec.ts'
 export type BarrierId = string
 
 /**
- * One step of a write barrier in one partition (docs/internals.md).
+ * One step of a write barrier in one partition (docs/contributing/internals.md).
  *
  * - `raise` keeps out all further writes and transactions on keys with one of the prefixes. It is
  *   answered once no prepared transaction will write such a key. The result is `absent` if another

@@ -12,8 +12,8 @@ export interface NewLog {
 }
 
 /**
- * A step of a split or a merge (docs/internals.md). `epoch` is that of the cluster map which began
- * the change. Every step is idempotent, and one of an earlier change has no effect.
+ * A step of a split or a merge (docs/contributing/internals.md). `epoch` is that of the cluster map
+ * which began the change. Every step is idempotent, and one of an earlier change has no effect.
  */
 export type LogChange = { readonly epoch: number } & (
   | { readonly step: 'split'; readonly logs: readonly NewLog[] }

@@ -14,7 +14,7 @@ export interface Promotion {
   readonly counter: number
 }
 
-/** A seal is a write barrier around all keys that has no lease (docs/internals.md). */
+/** A seal is a write barrier around all keys that has no lease (docs/contributing/internals.md). */
 export interface Seal {
   /** It is odd while the partition is sealed. It never falls, so a late command changes nothing. */
   readonly epoch: number

@@ -1,6 +1,7 @@
 /**
  * The place of a change in the order of all changes of a cluster: cluster time in microseconds,
- * kept as a hybrid logical clock (docs/internals.md). It is 0 before cluster version 4.
+ * kept as a hybrid logical clock (docs/contributing/internals.md). It is 0 before cluster version
+ * 4.
  */
 export type Stamp = number
 

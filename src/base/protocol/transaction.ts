@@ -118,8 +118,8 @@ export interface Part extends Work {
 }
 
 /*
- * The commands of two-phase commit (docs/internals.md). Their session and seq identify the
- * transaction. Any node may send `abort`, `resolve` and `forget`, any number of times.
+ * The commands of two-phase commit (docs/contributing/internals.md). Their session and seq identify
+ * the transaction. Any node may send `abort`, `resolve` and `forget`, any number of times.
  */
 export type TransactionOperation =
   /**

@@ -59,8 +59,8 @@ const NO_CONFIGURATION = new Uint8Array(0)
 
 /**
  * The replicated state of one Raft log: its partitions, and the steps by which they leave or enter
- * it (docs/internals.md). The log has the id of its host, the partition that stores its position
- * and configuration. The protocol is model-checked in test/model/shared-logs.ts.
+ * it (docs/contributing/internals.md). The log has the id of its host, the partition that stores
+ * its position and configuration. The protocol is model-checked in test/model/shared-logs.ts.
  */
 export class LogState {
   readonly group: LogId

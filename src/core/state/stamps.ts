@@ -6,7 +6,7 @@ export function entryStamp(ofLog: Stamp, proposed: Stamp): Stamp {
 }
 
 /**
- * The stamps of one partition (docs/internals.md). The rules are model-checked in
+ * The stamps of one partition (docs/contributing/internals.md). The rules are model-checked in
  * test/model/stamps.ts.
  */
 export class PartitionStamps {

@@ -80,8 +80,9 @@ const SESSIONS_FULL: Result = {
 const NONE: readonly LockCheck[] = []
 
 /**
- * One group's side of two-phase commit, as anchor and as participant (docs/internals.md). The
- * outcomes of finished transactions are stored in the session table.
+ * One group's side of two-phase commit, as anchor and as participant
+ * (docs/contributing/internals.md). The outcomes of finished transactions are stored in the session
+ * table.
  */
 export class Transactions {
   readonly #group: GroupId

@@ -107,9 +107,10 @@ export interface CoordinatorDeps extends StepSender {
 }
 
 /**
- * Runs two-phase commit for the transactions whose anchors this node leads (docs/internals.md).
- * Only the anchor's log decides; the state in this class may be lost at any moment. The protocol is
- * model-checked in test/model/commit.ts, so change the model first.
+ * Runs two-phase commit for the transactions whose anchors this node leads
+ * (docs/contributing/internals.md). Only the anchor's log decides; the state in this class may be
+ * lost at any moment. The protocol is model-checked in test/model/commit.ts, so change the model
+ * first.
  */
 export class Coordinator {
   readonly counts = new TransactionCounts()

@@ -14,7 +14,8 @@ import { BackupReader, InvalidBackup } from '../backup/file-reader.ts'
 import { type Step, type StepFlush, type StepWrite, TRANSACTION_SIZE } from '../standby/steps.ts'
 import type { ArchiveFile } from './archive.ts'
 
-// A step can exceed a block, so it is a series of entries. docs/storage-format.md specifies them.
+// A step can exceed a block, so it is a series of entries. docs/contributing/storage-format.md
+// specifies them.
 
 const ENTRY = { write: 1, page: 2, flush: 3, end: 4 } as const
 const HAS_CONTENT = 1

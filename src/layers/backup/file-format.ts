@@ -14,7 +14,7 @@ import type { Stamp } from '../../base/protocol/stamp.ts'
 import type { Batches } from './merge.ts'
 import { SCOPE_KINDS, type Scope } from './scope.ts'
 
-// docs/storage-format.md specifies this format.
+// docs/contributing/storage-format.md specifies this format.
 
 export const MAGIC: Uint8Array = utf8('KeyMesh backup\n')
 /**

@@ -27,7 +27,8 @@ import {
   startCluster
 } from '../../support/simulation/cluster.ts'
 
-// Goal: nodes and clients of different versions work together as far as docs/wire-format.md says.
+// Goal: nodes and clients of different versions work together as far as
+// docs/contributing/wire-format.md says.
 
 const SMALL = { nodes: 3, replicas: 3, partitions: 4, clients: 1, limits: {} }
 

@@ -13,7 +13,8 @@ const spreadOf = (values: readonly number[]): number =>
 /**
  * How far the clock faults of a run may move the end of a TTL: by the drift, and if a clock was
  * wrong, by the round trip in which a node learned the time. A node that could not measure the time
- * adds its error, as in docs/testing.md, "Exemptions". Without clock faults the tolerance is zero.
+ * adds its error, as in docs/contributing/testing.md, "Exemptions". Without clock faults the
+ * tolerance is zero.
  */
 export function clockToleranceOf({ nodes }: SimulatedCluster): ClockTolerance {
   const driftRate = spreadOf([1, ...nodes.map(({ clockRate }) => clockRate)])

@@ -11,7 +11,7 @@ import type { Commit } from '../../../src/testing/simulation/invariants/transact
 import { Violation } from '../../../src/testing/simulation/violation.ts'
 
 /**
- * Checks the rules of stamps (docs/internals.md):
+ * Checks the rules of stamps (docs/contributing/internals.md):
  * - No change follows at or below a stamp that any replica or reader has seen closed.
  * - All changes of a transaction have the stamp of the entry that commits it.
  * - That stamp lies between those of the versions that it read and of the next ones.

@@ -24,8 +24,10 @@ const METRICS = new Map(
   )
 )
 
-test('docs/metrics.md lists every alert', () => {
-  const explained = readFileSync('docs/metrics.md', 'utf8').matchAll(/^\| `(KeyMesh\w+)` \|/gm)
+test('docs/reference/metrics.md lists every alert', () => {
+  const explained = readFileSync('docs/reference/metrics.md', 'utf8').matchAll(
+    /^\| `(KeyMesh\w+)` \|/gm
+  )
   expect([...explained].map(([, name]) => name)).toEqual(NAMES)
   expect(NAMES).toContain('KeyMeshNodeDown')
 })

@@ -35,7 +35,10 @@ export function recordSize(record: BackupRecord): number {
   return 32 + record.key.length + (record.type === 'delete' ? 0 : record.value.length)
 }
 
-/** Backup files contain this encoding, so it must never change; see docs/storage-format.md. */
+/**
+ * Backup files contain this encoding, so it must never change; see
+ * docs/contributing/storage-format.md.
+ */
 export function writeRecord(writer: ByteWriter, record: BackupRecord): void {
   writer.u8(RECORD[record.type]).bytes(record.key)
   if (record.type === 'put') writeContent(writer, record)

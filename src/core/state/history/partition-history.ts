@@ -52,9 +52,9 @@ const BLOCK_SPAN_MS_MAX = 60_000
 const CACHED_HEADS_MAX = 64
 
 /**
- * The changes of one partition, as a series of numbered blocks (docs/internals.md). Where a block
- * ends depends only on the log, so all replicas have the same blocks. Methods that read a block
- * throw StateDamaged.
+ * The changes of one partition, as a series of numbered blocks (docs/contributing/internals.md).
+ * Where a block ends depends only on the log, so all replicas have the same blocks. Methods that
+ * read a block throw StateDamaged.
  */
 export class PartitionHistory implements ChangeRecorder {
   /** What the entry being applied needs of an old record that it copies. */

@@ -134,9 +134,10 @@ export function readLog(disk: Disk, syncedSequence: number): NodeLog {
 }
 
 /**
- * All groups share one log, so one sync serves them all (docs/storage-format.md). LevelDB is not
- * used, because it drops damaged records without an error, which could undo a vote. A batch is
- * written only after the previous one is durable, so recovery can tell a torn write from damage.
+ * All groups share one log, so one sync serves them all (docs/contributing/storage-format.md).
+ * LevelDB is not used, because it drops damaged records without an error, which could undo a vote.
+ * A batch is written only after the previous one is durable, so recovery can tell a torn write from
+ * damage.
  */
 class SegmentedLog implements NodeLog {
   readonly damage: LogDamage

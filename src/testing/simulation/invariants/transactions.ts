@@ -108,7 +108,8 @@ export interface Commit {
 type Of<Type extends TransactionOperation['type']> = Extract<TransactionOperation, { type: Type }>
 
 /**
- * Checks two-phase commit (docs/internals.md) on the first replica that executes each command:
+ * Checks two-phase commit (docs/contributing/internals.md) on the first replica that executes each
+ * command:
  * - The anchor decides once, and the outcome is stored.
  * - A finished or rejected transaction is not prepared again.
  * - COMMIT requires all parts, RESOLVE matches the decision, and FORGET comes last.

@@ -12,7 +12,10 @@ import {
 
 // Clients of every version and language must agree with the documented test vectors.
 
-const page = readFileSync(new URL('../../../../docs/wire-format.md', import.meta.url), 'utf8')
+const page = readFileSync(
+  new URL('../../../../docs/contributing/wire-format.md', import.meta.url),
+  'utf8'
+)
 const vectors = [
   ...page.matchAll(/^\| `(.+)` \| `(.+)` \| `([0-9a-f]{16})` \| (\d+) \| (\d+) \|$/gm)
 ].map(([, key = '', part = '', hash = '', of64 = '', of4096 = '']) => {

@@ -20,8 +20,8 @@ const ALL: readonly Pick<Metric<never>, 'name' | 'type' | 'labels' | 'help'>[] =
   ...REDIS_DATABASE_METRICS
 ]
 
-test('docs/metrics.md lists exactly the existing metrics', () => {
-  const items = readFileSync('docs/metrics.md', 'utf8').matchAll(/^- `(keymesh_\w+)/gm)
+test('docs/reference/metrics.md lists exactly the existing metrics', () => {
+  const items = readFileSync('docs/reference/metrics.md', 'utf8').matchAll(/^- `(keymesh_\w+)/gm)
   expect([...items].map(([, name]) => name).sort()).toEqual(ALL.map(({ name }) => name).sort())
 })
 

@@ -86,7 +86,7 @@ test('a merge takes all items of a key from one side, wherever the batches end',
   )
 })
 
-/** Follows the layout in docs/storage-format.md. */
+/** Follows the layout in docs/contributing/storage-format.md. */
 function blockStarts(file: Uint8Array): number[] {
   const starts: number[] = []
   for (let at = 16; at < file.length; at += 13 + Buffer.from(file).readUInt32BE(at + 1)) {

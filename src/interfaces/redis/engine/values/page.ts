@@ -2,7 +2,8 @@ import { Malformed } from '../../../../base/protocol/bytes.ts'
 import { transientSlab } from '../../../../base/protocol/slab.ts'
 import type { ByteString } from '../../../../client/redis/reply.ts'
 
-// The encoding of the B-tree pages that store Redis values. docs/storage-format.md describes it.
+// The encoding of the B-tree pages that store Redis values. docs/contributing/storage-format.md
+// describes it.
 
 /** A bigint is an unsigned integer of up to 128 bits. */
 export type Field = ByteString | number | bigint
