@@ -1,6 +1,6 @@
 import fs from 'node:fs'
 import path from 'node:path'
-import { openFiles } from '../../src/core/storage/files.ts'
+import { openFiles } from '../../src/core/storage/disk/files.ts'
 import { type NodeLog, openLog } from '../../src/core/storage/log/log.ts'
 import { at, rounded } from '../rig/figures.ts'
 import type { Section } from './measure.ts'

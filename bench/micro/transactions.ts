@@ -5,7 +5,7 @@ import type { DataOperation } from '../../src/base/protocol/key-operation.ts'
 import { encodeBody } from '../../src/core/state/log-entry.ts'
 import { loadSavedState, NO_ROWS } from '../../src/core/state/meta.ts'
 import { StateMachine } from '../../src/core/state/state-machine.ts'
-import type { WriteBackCache } from '../../src/core/storage/cache/write-back-cache.ts'
+import type { WriteBackCache } from '../../src/core/storage/write-back-cache.ts'
 import { keep, type Section, timed, type Work } from './measure.ts'
 
 // The cost of applying a transaction in one group: a single command if no other group takes part,

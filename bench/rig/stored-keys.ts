@@ -9,9 +9,9 @@ import { decodeMeta, encodeMeta } from '../../src/core/state/meta.ts'
 import { hashItem, MultisetHash } from '../../src/core/state/multiset-hash.ts'
 import { recordHash } from '../../src/core/state/record-hash.ts'
 import { dataKey, expiryKey, META_KEY } from '../../src/core/state/row-keys.ts'
-import { openVerifiedLevel } from '../../src/core/storage/checksums/verified-store.ts'
-import { entryKeyOf, entryValueOf } from '../../src/core/storage/index/index-keys.ts'
-import { stateKey, statePrefix } from '../../src/core/storage/store-keys.ts'
+import { entryKeyOf, entryValueOf } from '../../src/core/storage/layout/index-keys.ts'
+import { stateKey, statePrefix } from '../../src/core/storage/layout/store-keys.ts'
+import { openVerifiedLevel } from '../../src/core/storage/leveldb/verification/verified-store.ts'
 import { closeStore } from '../../src/node/lifecycle.ts'
 
 // Writes keys directly into the stores of a stopped cluster, about 50 times faster than puts.

@@ -4,7 +4,7 @@ import { DiskFault } from '../base/platform/disk.ts'
 import { errorMessage } from '../base/platform/errors.ts'
 import type { Logger } from '../base/platform/logger.ts'
 import { UnusableData } from '../core/runtime/unusable-data.ts'
-import { syncDirectoryNow, syncParentNow } from '../core/storage/directory-sync.ts'
+import { syncDirectoryNow, syncParentNow } from '../core/storage/disk/directory-sync.ts'
 import { StoreLocked } from '../core/storage/errors.ts'
 import { cleanPath } from './setting-text.ts'
 

@@ -6,8 +6,8 @@ import { utf8Text } from '../base/protocol/bytes.ts'
 import { isKeyPair } from '../base/transport/libp2p-host.ts'
 import { readIdentity, readMap } from '../core/cluster/identity/identity.ts'
 import { UnusableData } from '../core/runtime/unusable-data.ts'
-import { syncDirectoryNow } from '../core/storage/directory-sync.ts'
-import { flipBit } from '../core/storage/flipped-bit.ts'
+import { syncDirectoryNow } from '../core/storage/disk/directory-sync.ts'
+import { flipBit } from '../core/storage/disk/flipped-bit.ts'
 import { KEY_FILE, withDiskFault } from './open-storage.ts'
 
 type Check = (bytes: Uint8Array) => boolean

@@ -8,19 +8,19 @@ import { Malformed } from '../base/protocol/bytes.ts'
 import { hasAllValueFiles, isReplayable } from '../core/data/recovery/replayability.ts'
 import { OLD_STORES } from '../core/migration/stores/old-stores.ts'
 import { LOG_END_KEY, readRecord } from '../core/runtime/node-records.ts'
-import { isFileError } from '../core/storage/checksums/file-errors.ts'
-import { LINK_PREFIX } from '../core/storage/checksums/file-names.ts'
+import { isFileError } from '../core/storage/disk/file-errors.ts'
+import { openFiles } from '../core/storage/disk/files.ts'
+import { LogCorrupt } from '../core/storage/errors.ts'
+import { LINK_PREFIX } from '../core/storage/leveldb/formats/file-names.ts'
+import { openSafeLevel } from '../core/storage/leveldb/repair/safe-level.ts'
 import {
   findSkippedBatch,
   type SkippedBatch,
   truncateAt
-} from '../core/storage/checksums/skipped-batches.ts'
-import { repairTables } from '../core/storage/checksums/table-repair.ts'
-import { LogCorrupt } from '../core/storage/errors.ts'
-import { openFiles } from '../core/storage/files.ts'
+} from '../core/storage/leveldb/repair/skipped-batches.ts'
+import { withStoreLock } from '../core/storage/leveldb/repair/store-lock.ts'
+import { repairTables } from '../core/storage/leveldb/repair/table-repair.ts'
 import { copyStore } from '../core/storage/store-copy.ts'
-import { openSafeLevel } from '../core/storage/workarounds/safe-level.ts'
-import { withStoreLock } from '../core/storage/workarounds/store-lock.ts'
 
 /**
  * LevelDB skips a damaged batch of its write-ahead log and applies the later ones. The state then

@@ -7,7 +7,7 @@ import { type DiskFault, isDiskDamage } from '../../src/base/platform/disk.ts'
 import { type Random, seededRandom } from '../../src/base/platform/random.ts'
 import type { StateStore, StateWrite } from '../../src/base/platform/state-store.ts'
 import { utf8 } from '../../src/base/protocol/bytes.ts'
-import { openLevel } from '../../src/core/storage/leveldb.ts'
+import { openLevel } from '../../src/core/storage/leveldb/database/open-level.ts'
 import {
   BLOCK_BYTES,
   batchBytes,

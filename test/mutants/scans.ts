@@ -264,19 +264,23 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M1950',
-    detectedBy: 'test/unit/core/storage/level/database.test.ts',
+    detectedBy: 'test/unit/core/storage/leveldb/database/database.test.ts',
     description: 'a new row within a run of tombstones is not noticed',
     edits: [
-      { file: 'src/core/storage/level/tombstone-runs.ts', from: 'inserted.has(run) || ', to: '' }
+      {
+        file: 'src/core/storage/leveldb/database/tombstone-runs.ts',
+        from: 'inserted.has(run) || ',
+        to: ''
+      }
     ]
   },
   {
     id: 'M1951',
-    detectedBy: 'test/unit/core/storage/level/tombstone-runs.test.ts',
+    detectedBy: 'test/unit/core/storage/leveldb/database/tombstone-runs.test.ts',
     description: 'a run of tombstones keeps a deleted upper bound',
     edits: [
       {
-        file: 'src/core/storage/level/tombstone-runs.ts',
+        file: 'src/core/storage/leveldb/database/tombstone-runs.ts',
         from: 'inserted.has(run) || isDeleted(run.last)',
         to: 'inserted.has(run)'
       }
@@ -284,11 +288,11 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M1952',
-    detectedBy: 'test/unit/core/storage/level/tombstone-runs.test.ts',
+    detectedBy: 'test/unit/core/storage/leveldb/database/tombstone-runs.test.ts',
     description: 'a run of tombstones keeps a deleted lower bound',
     edits: [
       {
-        file: 'src/core/storage/level/tombstone-runs.ts',
+        file: 'src/core/storage/leveldb/database/tombstone-runs.ts',
         from: 'if (!isDeleted(gte)) return gte',
         to: 'if (gte) return gte'
       }
@@ -296,11 +300,11 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M1953',
-    detectedBy: 'test/unit/core/storage/level/tombstone-runs.test.ts',
+    detectedBy: 'test/unit/core/storage/leveldb/database/tombstone-runs.test.ts',
     description: 'a skipped row counts as part of a run of tombstones',
     edits: [
       {
-        file: 'src/core/storage/level/run-finder.ts',
+        file: 'src/core/storage/leveldb/database/run-finder.ts',
         from: 'this.#level.page(between(...bounds), 1)',
         to: '[]'
       }
@@ -320,11 +324,11 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M1955',
-    detectedBy: 'test/unit/core/storage/level/pages.test.ts',
+    detectedBy: 'test/unit/core/storage/leveldb/database/pages.test.ts',
     description: 'a full page omits the rows of an unreadable table',
     edits: [
       {
-        file: 'src/core/storage/level/pages.ts',
+        file: 'src/core/storage/leveldb/database/pages.ts',
         from: 'await checkStatus(iterator, signal)',
         to: ''
       }

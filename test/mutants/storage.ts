@@ -35,7 +35,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     description: 'the applied index and the state are written in separate batches',
     edits: [
       {
-        file: 'src/core/storage/cache/write-back-cache.ts',
+        file: 'src/core/storage/write-back-cache.ts',
         from: '    for (const group of frozen) group.freeze(batch)\n',
         to: `    const metaWrites: StateWrite[] = []
     for (const group of frozen) {
@@ -45,12 +45,12 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
 `
       },
       {
-        file: 'src/core/storage/cache/write-back-cache.ts',
+        file: 'src/core/storage/write-back-cache.ts',
         from: 'if (batch.length === 0) {',
         to: 'if (batch.length + metaWrites.length === 0) {'
       },
       {
-        file: 'src/core/storage/cache/write-back-cache.ts',
+        file: 'src/core/storage/write-back-cache.ts',
         from: `    this.#write(batch, (fault) => {
       this.#flushing = false
       if (fault === undefined) for (const group of frozen) group.onFlushed()
@@ -156,7 +156,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     description: 'the marker of a version that splits keys is trusted',
     edits: [
       {
-        file: 'src/core/storage/checksums/marker.ts',
+        file: 'src/core/storage/leveldb/repair/marker.ts',
         from: '(\\d+) (\\S+) +$/.exec(text) ?? []\n  if (manifest === undefined || tag !== TAG)',
         to: '(\\d+) (\\S*) +$/.exec(text) ?? []\n  if (manifest === undefined)'
       }
@@ -164,11 +164,11 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M890',
-    detectedBy: 'test/unit/core/storage/level/views.test.ts',
+    detectedBy: 'test/unit/core/storage/leveldb/database/views.test.ts',
     description: 'a snapshot is open while batches are written',
     edits: [
       {
-        file: 'src/core/storage/level/database.ts',
+        file: 'src/core/storage/leveldb/database/database.ts',
         from: '    await level.open()\n',
         to: '    await level.open()\n    level.snapshot()\n'
       }
@@ -176,11 +176,11 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M891',
-    detectedBy: 'test/unit/core/storage/level/database.test.ts',
+    detectedBy: 'test/unit/core/storage/leveldb/database/database.test.ts',
     description: 'a batch does not wait for the running reads',
     edits: [
       {
-        file: 'src/core/storage/level/database.ts',
+        file: 'src/core/storage/leveldb/database/database.ts',
         from: 'if (this.#readCount > 0) await',
         to: 'if (this.#readCount < 0) await'
       }
@@ -188,11 +188,11 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M892',
-    detectedBy: 'test/unit/core/storage/level/views.test.ts',
+    detectedBy: 'test/unit/core/storage/leveldb/database/views.test.ts',
     description: 'a second write replaces the old value that a view needs',
     edits: [
       {
-        file: 'src/core/storage/level/old-values.ts',
+        file: 'src/core/storage/leveldb/database/old-values.ts',
         from: 'const earlier = saved.get(key)',
         to: 'const earlier = undefined'
       }
@@ -224,11 +224,11 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M895',
-    detectedBy: 'test/unit/core/storage/checksums/block-damage.long.test.ts',
+    detectedBy: 'test/unit/core/storage/leveldb/repair/block-damage.long.test.ts',
     description: 'a block with keys out of order counts as damage to single groups',
     edits: [
       {
-        file: 'src/core/storage/checksums/block-damage.ts',
+        file: 'src/core/storage/leveldb/repair/block-damage.ts',
         from: 'if (!isSafeToRead(this.#directory, damaged.bytes, block)) return false',
         to: ''
       }
@@ -236,11 +236,11 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M170',
-    detectedBy: 'test/unit/core/storage/checksums/verified-store.test.ts',
+    detectedBy: 'test/unit/core/storage/leveldb/verification/verified-store.test.ts',
     description: 'a read uses a table whose checksums are not verified',
     edits: [
       {
-        file: 'src/core/storage/checksums/verified-store.ts',
+        file: 'src/core/storage/leveldb/verification/verified-store.ts',
         from: 'verification.hasUnverifiedTables ? verification.verifyRange(key, key) : undefined',
         to: 'undefined'
       }
@@ -248,11 +248,11 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M171',
-    detectedBy: 'test/unit/core/storage/checksums/verified-store.test.ts',
+    detectedBy: 'test/unit/core/storage/leveldb/verification/verified-store.test.ts',
     description: 'a compaction may copy a table that is not verified',
     edits: [
       {
-        file: 'src/core/storage/checksums/table-verifier.ts',
+        file: 'src/core/storage/leveldb/verification/table-verifier.ts',
         from: 'if (this.isDone) return undefined',
         to: 'if (this.#directory) return undefined'
       }
@@ -260,11 +260,11 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M172',
-    detectedBy: 'test/unit/core/storage/checksums/verified-store.test.ts',
+    detectedBy: 'test/unit/core/storage/leveldb/verification/verified-store.test.ts',
     description: 'a store with a damaged write-ahead log counts as verified',
     edits: [
       {
-        file: 'src/core/storage/checksums/table-verifier.ts',
+        file: 'src/core/storage/leveldb/verification/table-verifier.ts',
         from: '    checkWriteAheadLogs(logs)\n',
         to: ''
       }
@@ -272,11 +272,11 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M173',
-    detectedBy: 'test/unit/core/storage/checksums/verified-store.test.ts',
+    detectedBy: 'test/unit/core/storage/leveldb/verification/verified-store.test.ts',
     description: 'a store stays verified when another program has opened it',
     edits: [
       {
-        file: 'src/core/storage/checksums/verified-store.ts',
+        file: 'src/core/storage/leveldb/verification/verified-store.ts',
         from: 'marker?.manifest !== name',
         to: 'marker === undefined'
       }
@@ -284,11 +284,11 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M180',
-    detectedBy: 'test/unit/core/storage/checksums/verified-store.test.ts',
+    detectedBy: 'test/unit/core/storage/leveldb/verification/verified-store.test.ts',
     description: 'damage that a compaction has copied is served after a restart',
     edits: [
       {
-        file: 'src/core/storage/checksums/compaction-verifier.ts',
+        file: 'src/core/storage/leveldb/verification/compaction-verifier.ts',
         from: 'checkTable(file, table, this.#confine)',
         to: 'void file'
       }
@@ -296,11 +296,11 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M181',
-    detectedBy: 'test/unit/core/storage/checksums/verified-store.test.ts',
+    detectedBy: 'test/unit/core/storage/leveldb/verification/verified-store.test.ts',
     description: 'damage that a compaction has copied is served after a crash',
     edits: [
       {
-        file: 'src/core/storage/checksums/compaction-verifier.ts',
+        file: 'src/core/storage/leveldb/verification/compaction-verifier.ts',
         from: 'checkTable(readFrom(path.join(directory, link), 0), table)',
         to: ''
       }
@@ -308,11 +308,11 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M182',
-    detectedBy: 'test/unit/core/storage/checksums/verified-store.test.ts',
+    detectedBy: 'test/unit/core/storage/leveldb/verification/verified-store.test.ts',
     description: 'a compacted table that could not be read counts as verified',
     edits: [
       {
-        file: 'src/core/storage/checksums/compaction-verifier.ts',
+        file: 'src/core/storage/leveldb/verification/compaction-verifier.ts',
         from: 'this.#missed?.first ?? this.#position',
         to: 'this.#position'
       }
@@ -320,11 +320,11 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M183',
-    detectedBy: 'test/unit/core/storage/checksums/verified-store.test.ts',
+    detectedBy: 'test/unit/core/storage/leveldb/verification/verified-store.test.ts',
     description: 'a row check covers compactions that happened after it began',
     edits: [
       {
-        file: 'src/core/storage/checksums/compaction-verifier.ts',
+        file: 'src/core/storage/leveldb/verification/compaction-verifier.ts',
         from: 'last < first ? undefined : { first, last }',
         to: 'undefined'
       }

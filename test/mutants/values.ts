@@ -1,3 +1,4 @@
+import { posix } from 'node:path'
 import type { Mutant } from './mutant.ts'
 
 const FOLDER = 'src/core/storage/values'
@@ -6,7 +7,12 @@ const FOLDER = 'src/core/storage/values'
 function mutant(id: string, description: string, file: string, edit: [string, string]): Mutant {
   const [from, to] = edit
   const detectedBy = 'test/unit/core/storage/values/separated-store.test.ts'
-  return { id, description, detectedBy, edits: [{ file: `${FOLDER}/${file}.ts`, from, to }] }
+  return {
+    id,
+    description,
+    detectedBy,
+    edits: [{ file: posix.join(FOLDER, `${file}.ts`), from, to }]
+  }
 }
 
 export const VALUE_MUTANTS: readonly Mutant[] = [
@@ -33,7 +39,7 @@ export const VALUE_MUTANTS: readonly Mutant[] = [
     ' && crc32(value) === checksum',
     ''
   ]),
-  mutant('M1604', 'the checksum of a reference leaves out its key', 'reference', [
+  mutant('M1604', 'the checksum of a reference leaves out its key', '../layout/reference', [
     ', crc32(key))',
     ')'
   ]),

@@ -3,15 +3,15 @@ import { ClassicLevel } from 'classic-level'
 import { equalBytes } from '../../src/base/protocol/bytes.ts'
 import { groupOfPartition } from '../../src/base/protocol/ids.ts'
 import { META_KEY } from '../../src/core/state/row-keys.ts'
-import { openFiles } from '../../src/core/storage/files.ts'
+import { openFiles } from '../../src/core/storage/disk/files.ts'
+import { isReference } from '../../src/core/storage/layout/reference.ts'
 import {
   decodePointer,
   pointerKey,
   prefixRange,
   statePrefix,
   subKeyOf
-} from '../../src/core/storage/store-keys.ts'
-import { isReference } from '../../src/core/storage/values/reference.ts'
+} from '../../src/core/storage/layout/store-keys.ts'
 import { readValue } from '../../src/core/storage/values/value-files.ts'
 import { Anomaly } from './model.ts'
 

@@ -30,6 +30,15 @@ export const SUBFOLDERS: Readonly<Record<string, Order>> = {
     ['data'],
     ['server']
   ],
+  'core/storage': [
+    ['errors.ts', 'layout', 'structures'],
+    ['disk'],
+    ['leveldb', 'log'],
+    ['compaction', 'values'],
+    ['cache'],
+    ['index']
+  ],
+  'core/storage/leveldb': [['formats'], ['database'], ['repair'], ['verification']],
   'core/replication': [
     ['replies.ts'],
     ['time'],
@@ -153,7 +162,7 @@ export const PACKAGE_IMPORTERS: readonly (readonly [name: RegExp, importers: Reg
   [/^croner$/, /^src\/layers\/queue\/cron-times\.ts$/],
   [/^cborg$/, /^src\/layers\/cbor\//],
   [/^mrmime$/, /^src\/layers\/files\/arguments\.ts$/],
-  [/^classic-level$/, /^src\/core\/storage\/level\/(addon|pages)\.ts$/],
+  [/^classic-level$/, /^src\/core\/storage\/leveldb\/database\/(addon|pages)\.ts$/],
   [/^snappyjs$/, /^src\/core\/storage\//],
   [/^(libp2p|@libp2p\/.*|@chainsafe\/libp2p-.*|@multiformats\/.*)$/, /^src\/base\/transport\//],
   [/^(fastify|ws)$/, /^src\/interfaces\/http\//],

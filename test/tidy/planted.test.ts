@@ -223,7 +223,7 @@ describe('rules about imports', () => {
     expect(imports.packageViolations(bad)).toHaveLength(5)
     const good = project({
       'src/base/transport/libp2p-links.ts': ['libp2p', '@libp2p/tcp'],
-      'src/core/storage/level/addon.ts': ['classic-level', 'node:path']
+      'src/core/storage/leveldb/database/addon.ts': ['classic-level', 'node:path']
     })
     expect(imports.packageViolations(good)).toEqual([])
   })

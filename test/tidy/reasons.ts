@@ -14,10 +14,10 @@ export const TRANSLATIONS: Readonly<Record<string, string>> = {
   'src/cli/redis/source-connection.ts#isUnsupportedCommand': 'unit/cli/redis/source-connection',
   'src/cli/tables/sqlite-copy.ts#missingTableOf': 'processes/tables/commands',
   'src/cli/transfer/json.ts#parseObject': 'unit/cli/transfer',
-  'src/core/storage/level/faults.ts#isDamage': 'contract/state-store',
-  'src/core/storage/leveldb.ts#lockHolder': 'processes/node/embedded',
-  'src/core/storage/workarounds/store-lock.ts#isExistsError':
-    'unit/core/storage/workarounds/safe-level',
+  'src/core/storage/leveldb/database/faults.ts#isDamage': 'contract/state-store',
+  'src/core/storage/leveldb/database/open-level.ts#lockHolder': 'processes/node/embedded',
+  'src/core/storage/leveldb/repair/store-lock.ts#isExistsError':
+    'unit/core/storage/leveldb/repair/safe-level',
   'src/interfaces/redis/lua/values.ts#asLuaError': 'unit/interfaces/redis/scripting/examples',
   // The formats of released nodes.
   'src/base/protocol/rejection-reason.ts#rejectionReasonOf': 'unit/base/protocol/rejection-reason',

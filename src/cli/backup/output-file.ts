@@ -6,7 +6,7 @@ import process from 'node:process'
 import { DiskFault, isOutOfSpace, isTemporaryFault } from '../../base/platform/disk.ts'
 import { errorCode, errorMessage, openErrorMessage } from '../../base/platform/errors.ts'
 import { removeTemporary } from '../../base/platform/temporary-files.ts'
-import { syncParentNow } from '../../core/storage/directory-sync.ts'
+import { syncParentNow } from '../../core/storage/disk/directory-sync.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { OutputError, writeStdout } from '../output.ts'
 

@@ -6,7 +6,7 @@ import { machineBoot, realClock, realTimers, systemRandom } from '../../base/pla
 import { openLibp2p } from '../../base/transport/libp2p.ts'
 import { NODE_LIMITS } from '../../core/runtime/limits.ts'
 import { NodeServer } from '../../core/server/node.ts'
-import { DiskCounts, meteredDisk } from '../../core/storage/disk-metrics.ts'
+import { DiskCounts, meteredDisk } from '../../core/storage/disk/disk-metrics.ts'
 import { createBackend } from '../../interfaces/backend/node-backend.ts'
 import { startHttpServer } from '../../interfaces/http/server.ts'
 import { addFeatures } from '../../node/features.ts'

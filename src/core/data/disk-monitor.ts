@@ -6,7 +6,7 @@ import type { DiskLevel } from '../../base/protocol/limits.ts'
 import { type DiskSpace, LOW_EXIT_FACTOR } from '../replication/writes/disk-space.ts'
 import type { NodeLimits } from '../runtime/limits.ts'
 import type { NodeDeps } from '../runtime/ports.ts'
-import { DiskReserve } from '../storage/disk-reserve.ts'
+import { DiskReserve } from '../storage/disk/disk-reserve.ts'
 
 interface DiskMonitorOptions {
   readonly self: NodeId

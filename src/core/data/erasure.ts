@@ -7,7 +7,7 @@ import { PendingDeletions } from '../replication/sweeping/pending-deletions.ts'
 import { Sweeper } from '../replication/sweeping/sweeper.ts'
 import { ERASED_KEY, readRecord, recordWrite } from '../runtime/node-records.ts'
 import type { NodeDeps } from '../runtime/ports.ts'
-import type { WriteBackCache } from '../storage/cache/write-back-cache.ts'
+import type { WriteBackCache } from '../storage/write-back-cache.ts'
 
 interface ErasureDeps extends Pick<NodeDeps, 'store' | 'logger' | 'deleteUnusedKeys'> {
   readonly nodeReplicas: NodeReplicas

@@ -13,7 +13,7 @@ import { Footprints } from '../replication/space/footprints.ts'
 import { HistoryDrops } from '../replication/space/history-drops.ts'
 import { Suspensions } from '../replication/space/suspensions.ts'
 import { VoterLimits } from '../replication/space/voter-limits.ts'
-import type { WriteBackCache } from '../storage/cache/write-back-cache.ts'
+import type { WriteBackCache } from '../storage/write-back-cache.ts'
 
 interface SpaceKeeperDeps {
   readonly self: NodeId

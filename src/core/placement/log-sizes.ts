@@ -15,7 +15,7 @@ import type { Index } from '../raft/types.ts'
 import type { LogReplica } from '../replication/log/log-replica.ts'
 import type { Flusher } from '../replication/maintenance/flusher.ts'
 import { HISTORY_PREFIX } from '../state/row-keys.ts'
-import type { WriteBackCache } from '../storage/cache/write-back-cache.ts'
+import type { WriteBackCache } from '../storage/write-back-cache.ts'
 import type { LogChangerDeps } from './log-changer.ts'
 
 /** Each report changes the cluster map, so a size is reported only if it is off by this much. */

@@ -1,6 +1,6 @@
 import fs from 'node:fs'
 import path from 'node:path'
-import { LINK_PREFIX } from './checksums/file-names.ts'
+import { LINK_PREFIX } from './leveldb/formats/file-names.ts'
 import { LOCATION_FILE } from './values/location-file.ts'
 import { isValueFile } from './values/value-files.ts'
 

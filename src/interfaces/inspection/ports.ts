@@ -12,7 +12,7 @@ import type { Replica } from '../../core/replication/replica.ts'
 import type { EventLog } from '../../core/server/recording/events.ts'
 import type { RequestRecords } from '../../core/server/recording/requests.ts'
 import type { TrafficHistory } from '../../core/server/recording/traffic.ts'
-import type { WriteBackCache } from '../../core/storage/cache/write-back-cache.ts'
+import type { WriteBackCache } from '../../core/storage/write-back-cache.ts'
 
 /** What a node needs to query all nodes of its cluster. */
 export interface ClusterDeps {

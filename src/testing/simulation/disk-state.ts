@@ -5,12 +5,6 @@ import { LOG_END_KEY, readRecord } from '../../core/runtime/node-records.ts'
 import { IntegrityCheck } from '../../core/state/integrity-check.ts'
 import { logPositionOf } from '../../core/state/meta.ts'
 import { DATA_PREFIX } from '../../core/state/row-keys.ts'
-import { recordsAfter } from '../../core/storage/log/damaged-records.ts'
-import {
-  HEADER_BYTES,
-  type RecordHeader,
-  RecordReader
-} from '../../core/storage/log/log-records.ts'
 import {
   decodePointer,
   groupOfPointerKey,
@@ -18,7 +12,13 @@ import {
   prefixRange,
   statePrefix,
   subKeyOf
-} from '../../core/storage/store-keys.ts'
+} from '../../core/storage/layout/store-keys.ts'
+import { recordsAfter } from '../../core/storage/log/damaged-records.ts'
+import {
+  HEADER_BYTES,
+  type RecordHeader,
+  RecordReader
+} from '../../core/storage/log/log-records.ts'
 import type { DiskImage } from './disk.ts'
 import { durableValue } from './durable-values.ts'
 import type { SimulatedNode } from './node.ts'

@@ -1,7 +1,7 @@
 import type { GroupId, ReplicaId } from '../../base/protocol/ids.ts'
 import { decodeSnapshotMetadata } from '../../core/raft/codec.ts'
 import type { HardState, Index, SnapshotMetadata, Term } from '../../core/raft/types.ts'
-import { flipBit } from '../../core/storage/flipped-bit.ts'
+import { flipBit } from '../../core/storage/disk/flipped-bit.ts'
 import { CORRECTABLE_BYTES, findFlippedBit } from '../../core/storage/log/damaged-records.ts'
 import {
   decodeCheckpoint,

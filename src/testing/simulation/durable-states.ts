@@ -8,7 +8,7 @@ import {
   pointerKey,
   stateKey,
   statePrefix
-} from '../../core/storage/store-keys.ts'
+} from '../../core/storage/layout/store-keys.ts'
 import type { SimulatedDisk } from './disk.ts'
 import { durableValue } from './durable-values.ts'
 import type { SimulatedStore } from './state-store.ts'

@@ -1,5 +1,5 @@
 import { StateDamaged } from '../../core/state/damage.ts'
-import { isReference } from '../../core/storage/values/reference.ts'
+import { isReference } from '../../core/storage/layout/reference.ts'
 import { readValue } from '../../core/storage/values/value-files.ts'
 import type { SimulatedDisk } from './disk.ts'
 import { Violation } from './violation.ts'

@@ -3,7 +3,7 @@ import fs from 'node:fs'
 import os from 'node:os'
 import path from 'node:path'
 import { afterAll, expect, test } from 'vitest'
-import { openFiles } from '../../../src/core/storage/files.ts'
+import { openFiles } from '../../../src/core/storage/disk/files.ts'
 import { openLog } from '../../../src/core/storage/log/log.ts'
 
 const directory = fs.mkdtempSync(path.join(os.tmpdir(), 'keymesh-log-kill-'))

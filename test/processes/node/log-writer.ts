@@ -1,5 +1,5 @@
 /** Appends to the log in the given directory and prints each durable index until it is killed. */
-import { openFiles } from '../../../src/core/storage/files.ts'
+import { openFiles } from '../../../src/core/storage/disk/files.ts'
 import { openLog } from '../../../src/core/storage/log/log.ts'
 
 const log = openLog(openFiles(process.argv[2] ?? ''), { segmentBytes: 64 * 1024 })

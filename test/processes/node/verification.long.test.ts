@@ -4,8 +4,8 @@ import { join, parse } from 'node:path'
 import { expect, test } from 'vitest'
 import { NodeProcess } from '../../../cluster/nodes.ts'
 import { Sandbox } from '../../../cluster/sandbox.ts'
-import { readManifest } from '../../../src/core/storage/checksums/file-formats.ts'
-import { currentManifest } from '../../../src/core/storage/checksums/file-names.ts'
+import { readManifest } from '../../../src/core/storage/leveldb/formats/file-formats.ts'
+import { currentManifest } from '../../../src/core/storage/leveldb/formats/file-names.ts'
 
 const WAIT_MS = 60_000
 

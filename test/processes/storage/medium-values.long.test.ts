@@ -5,7 +5,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { fixedPorts, type ProcessCluster } from '../../../cluster/process-cluster.ts'
 import { startsWith } from '../../../src/base/protocol/bytes.ts'
 import { connect } from '../../../src/client/connect.ts'
-import { KEY_INDEX_PREFIX } from '../../../src/core/storage/store-keys.ts'
+import { KEY_INDEX_PREFIX } from '../../../src/core/storage/layout/store-keys.ts'
 import { isValueFile } from '../../../src/core/storage/values/value-files.ts'
 import { metric, NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
 import {

@@ -15,7 +15,7 @@ import {
   groupOfStateKey,
   pointerKey,
   subKeyOf
-} from '../../../src/core/storage/store-keys.ts'
+} from '../../../src/core/storage/layout/store-keys.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { IS_LONG } from '../../scale.ts'

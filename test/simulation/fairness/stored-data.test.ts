@@ -4,7 +4,7 @@ import type { RowCheck, StoreVerification } from '../../../src/base/platform/sta
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type { ScanRequest } from '../../../src/base/protocol/scan.ts'
 import { DATA_PREFIX } from '../../../src/core/state/row-keys.ts'
-import { subKeyOf } from '../../../src/core/storage/store-keys.ts'
+import { subKeyOf } from '../../../src/core/storage/layout/store-keys.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { startCluster } from '../../support/simulation/cluster.ts'
 import { call, fillInBatches, recordPages, sum } from './fixture.ts'

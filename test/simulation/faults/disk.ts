@@ -1,6 +1,6 @@
 import type { Random } from '../../../src/base/platform/random.ts'
 import { DATA_PREFIX } from '../../../src/core/state/row-keys.ts'
-import { subKeyOf } from '../../../src/core/storage/store-keys.ts'
+import { subKeyOf } from '../../../src/core/storage/layout/store-keys.ts'
 import { isValueFile } from '../../../src/core/storage/values/value-files.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { type FileRange, verifiableRanges } from '../../../src/testing/simulation/disk-state.ts'

@@ -7,7 +7,7 @@ import type { LogReplica } from '../../../src/core/replication/log/log-replica.t
 import type { Replica } from '../../../src/core/replication/replica.ts'
 import type { ReplyContent } from '../../../src/core/replication/replies.ts'
 import { dataKey } from '../../../src/core/state/row-keys.ts'
-import { subKeyOf } from '../../../src/core/storage/store-keys.ts'
+import { subKeyOf } from '../../../src/core/storage/layout/store-keys.ts'
 import { isValueFile } from '../../../src/core/storage/values/value-files.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { missingKeys } from '../../support/simulation/cluster.ts'

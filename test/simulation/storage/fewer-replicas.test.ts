@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../src/base/platform/random.ts'
 import { DATA_PREFIX } from '../../../src/core/state/row-keys.ts'
-import { subKeyOf } from '../../../src/core/storage/store-keys.ts'
+import { subKeyOf } from '../../../src/core/storage/layout/store-keys.ts'
 import { verifiableRanges } from '../../../src/testing/simulation/disk-state.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { fill, missingKeys, requestChange, startCluster } from '../../support/simulation/cluster.ts'

@@ -1,9 +1,9 @@
 import fs from 'node:fs'
 import { join } from 'node:path'
 import type { GroupId } from '../../../src/base/protocol/ids.ts'
-import { readManifest, TableIndex } from '../../../src/core/storage/checksums/file-formats.ts'
-import { currentManifest, fileName } from '../../../src/core/storage/checksums/file-names.ts'
-import { groupOfStateKey } from '../../../src/core/storage/store-keys.ts'
+import { groupOfStateKey } from '../../../src/core/storage/layout/store-keys.ts'
+import { readManifest, TableIndex } from '../../../src/core/storage/leveldb/formats/file-formats.ts'
+import { currentManifest, fileName } from '../../../src/core/storage/leveldb/formats/file-names.ts'
 
 export interface FilePart {
   readonly file: string

@@ -5,15 +5,15 @@ import { onTestFinished } from 'vitest'
 import { seededRandom } from '../../../src/base/platform/random.ts'
 import type { StateStore } from '../../../src/base/platform/state-store.ts'
 import { concatBytes, utf8 } from '../../../src/base/protocol/bytes.ts'
-import { Manifest, tableFile } from '../../../src/core/storage/checksums/file-formats.ts'
-import { fileName } from '../../../src/core/storage/checksums/file-names.ts'
-import { keyHash } from '../../../src/core/storage/workarounds/bloom-filter.ts'
+import { keyHash } from '../../../src/core/storage/leveldb/formats/bloom-filter.ts'
+import { Manifest, tableFile } from '../../../src/core/storage/leveldb/formats/file-formats.ts'
+import { fileName } from '../../../src/core/storage/leveldb/formats/file-names.ts'
 import {
   encodeBlock,
   encodeManifest,
   encodeTable,
   type TableEntry
-} from '../../../src/core/storage/workarounds/file-writers.ts'
+} from '../../../src/core/storage/leveldb/formats/file-writers.ts'
 
 /** A key and its sequence number, which is negative for a deletion. */
 export type Version = readonly [key: string, sequence: number]

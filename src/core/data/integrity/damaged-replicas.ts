@@ -14,8 +14,8 @@ import type { NodeReplicas } from '../../replication/node-replicas.ts'
 import type { NodeDeps } from '../../runtime/ports.ts'
 import { UnusableData } from '../../runtime/unusable-data.ts'
 import { StateDamaged } from '../../state/damage.ts'
-import type { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
 import { IndexDamaged, StoreDamaged } from '../../storage/errors.ts'
+import type { WriteBackCache } from '../../storage/write-back-cache.ts'
 import { Findings } from './repair/findings.ts'
 
 /** A damaged replica campaigns only after this many election timeouts without a leader. */

@@ -4,7 +4,7 @@ import type { DamageMarks } from '../../cluster/identity/identity.ts'
 import type { NodeDeps } from '../../runtime/ports.ts'
 import { StateDamaged } from '../../state/damage.ts'
 import { IntegrityCheck } from '../../state/integrity-check.ts'
-import type { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
+import type { WriteBackCache } from '../../storage/write-back-cache.ts'
 import {
   type BackgroundPaceDeps,
   createPause,

@@ -2,7 +2,6 @@ import type { Disk } from '../../../base/platform/disk.ts'
 import { readLatestPage, type StateStore } from '../../../base/platform/state-store.ts'
 import { decodeMeta, logPositionOf } from '../../state/meta.ts'
 import { META_KEY } from '../../state/row-keys.ts'
-import { readLog } from '../../storage/log/log.ts'
 import {
   currentGeneration,
   fileOfValueIndexKey,
@@ -11,7 +10,8 @@ import {
   statePrefix,
   VALUE_INDEX_PREFIX,
   valueIndexRange
-} from '../../storage/store-keys.ts'
+} from '../../storage/layout/store-keys.ts'
+import { readLog } from '../../storage/log/log.ts'
 import { valueFileName } from '../../storage/values/value-files.ts'
 import { INITIAL_POSITION } from '../replicas/stored-states.ts'
 

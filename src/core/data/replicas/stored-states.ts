@@ -14,7 +14,7 @@ import { LOCK_PREFIX, META_KEY, SESSION_PREFIX, TRANSACTION_PREFIX } from '../..
 import type { Row } from '../../state/rows.ts'
 import type { StateLimits } from '../../state/state-limits.ts'
 import { StateMachine } from '../../state/state-machine.ts'
-import type { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
+import type { WriteBackCache } from '../../storage/write-back-cache.ts'
 
 /** All initial members start a log at this position, so their logs match from the start. */
 export const INITIAL_POSITION = { index: 1, term: 1 } as const

@@ -1,17 +1,17 @@
 import { compareBytes, equalBytes } from '../../../base/protocol/bytes.ts'
-import { type TableFile, withoutSuffix } from '../../storage/checksums/file-formats.ts'
+import { type TableFile, withoutSuffix } from '../../storage/leveldb/formats/file-formats.ts'
 import {
   type DataBlock,
   encodeBlock,
   encodeTable,
   type TableEntry
-} from '../../storage/workarounds/file-writers.ts'
-import { loadTable } from '../../storage/workarounds/table-reader.ts'
+} from '../../storage/leveldb/formats/file-writers.ts'
+import { loadTable } from '../../storage/leveldb/formats/table-reader.ts'
 import {
   dataBlock,
   entriesOf,
   type RewrittenTable
-} from '../../storage/workarounds/table-rewrite.ts'
+} from '../../storage/leveldb/repair/table-rewrite.ts'
 
 /**
  * Returns a copy of `table` without any version of `keys`, or undefined if nothing else is in it.

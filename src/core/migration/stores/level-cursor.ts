@@ -4,8 +4,12 @@ import {
   type TableFile,
   uncompressed,
   withoutSuffix
-} from '../../storage/checksums/file-formats.ts'
-import { BlockReader, type LoadedTable, loadTable } from '../../storage/workarounds/table-reader.ts'
+} from '../../storage/leveldb/formats/file-formats.ts'
+import {
+  BlockReader,
+  type LoadedTable,
+  loadTable
+} from '../../storage/leveldb/formats/table-reader.ts'
 
 /** Reads the entries of one level in order, with one table in memory. Skips what is damaged. */
 export class LevelCursor {

@@ -3,7 +3,7 @@ import {
   type Manifest,
   type TableFile,
   withoutSuffix
-} from '../../storage/checksums/file-formats.ts'
+} from '../../storage/leveldb/formats/file-formats.ts'
 import { LevelCursor } from './level-cursor.ts'
 import { compareVersions, sortedLevels, splitKeys } from './split-keys.ts'
 

@@ -1,4 +1,4 @@
-import type { StoreMigration } from '../../storage/workarounds/safe-level.ts'
+import type { StoreMigration } from '../../storage/leveldb/repair/safe-level.ts'
 import { compactingOldTables } from './old-tables.ts'
 import { repairSplitKeys } from './split-key-repair.ts'
 

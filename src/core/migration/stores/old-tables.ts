@@ -3,9 +3,9 @@ import path from 'node:path'
 import { DiskFault } from '../../../base/platform/disk.ts'
 import type { StateStore } from '../../../base/platform/state-store.ts'
 import { compareBytes } from '../../../base/protocol/bytes.ts'
-import { IntervalTree } from '../../storage/cache/interval-tree.ts'
-import { readManifest, type TableFile } from '../../storage/checksums/file-formats.ts'
-import { currentManifest, fileName } from '../../storage/checksums/file-names.ts'
+import { readManifest, type TableFile } from '../../storage/leveldb/formats/file-formats.ts'
+import { currentManifest, fileName } from '../../storage/leveldb/formats/file-names.ts'
+import { IntervalTree } from '../../storage/structures/interval-tree.ts'
 
 type Done = (fault: DiskFault | undefined) => void
 

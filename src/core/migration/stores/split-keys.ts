@@ -7,8 +7,8 @@ import {
   readManifest,
   type TableFile,
   withoutSuffix
-} from '../../storage/checksums/file-formats.ts'
-import { currentManifest } from '../../storage/checksums/file-names.ts'
+} from '../../storage/leveldb/formats/file-formats.ts'
+import { currentManifest } from '../../storage/leveldb/formats/file-names.ts'
 
 /**
  * A key whose versions lie in two tables of one level. LevelDB 1.20 may compact the first table

@@ -5,7 +5,7 @@ import { decodeBody, keepCommands, takeCommands } from '../../state/log-entry.ts
 import type { LogState } from '../../state/log-state.ts'
 import type { UsedRow } from '../../state/rows.ts'
 import { rowsUsedBy } from '../../state/used-rows.ts'
-import type { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
+import type { WriteBackCache } from '../../storage/write-back-cache.ts'
 
 /** The rows of this many entries are fetched at once. */
 const AHEAD_ENTRIES = 32

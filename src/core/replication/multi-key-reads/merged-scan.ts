@@ -18,7 +18,7 @@ import {
 import type { Index } from '../../raft/types.ts'
 import { dataSpan } from '../../state/row-keys.ts'
 import type { RangePage } from '../../storage/cache/range-read.ts'
-import type { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
+import type { WriteBackCache } from '../../storage/write-back-cache.ts'
 import { redirectToLeader } from '../follower-reads.ts'
 import type { NodeReplicas } from '../node-replicas.ts'
 import type { Replica, ReplicaLog } from '../replica.ts'

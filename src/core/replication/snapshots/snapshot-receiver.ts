@@ -5,7 +5,7 @@ import {
   type SnapshotChunk,
   type StateEntry
 } from '../../../base/protocol/node-messages.ts'
-import type { SnapshotWriter } from '../../storage/cache/write-back-cache.ts'
+import type { SnapshotWriter } from '../../storage/write-back-cache.ts'
 import type { Manifest } from './manifest.ts'
 import { SnapshotCheck } from './manifest.ts'
 

@@ -20,7 +20,7 @@ import {
 } from '../../../base/protocol/watch.ts'
 import { changedKey } from '../../state/keys.ts'
 import type { StateMachine } from '../../state/state-machine.ts'
-import { IntervalTree } from '../../storage/cache/interval-tree.ts'
+import { IntervalTree } from '../../storage/structures/interval-tree.ts'
 import type { Replica } from '../replica.ts'
 import { decodeOrReject, ok, type ReplyContent, type Responder, rejected } from '../replies.ts'
 import type { LinkTimes } from '../time/link-times.ts'

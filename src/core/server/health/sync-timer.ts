@@ -2,7 +2,7 @@ import type { Disk } from '../../../base/platform/disk.ts'
 import type { SyncTime } from '../../../base/protocol/health/report.ts'
 import { STATUS_MS } from '../../../base/protocol/timing.ts'
 import type { NodeDeps } from '../../runtime/ports.ts'
-import { observeSyncs } from '../../storage/disk-metrics.ts'
+import { observeSyncs } from '../../storage/disk/disk-metrics.ts'
 
 const SAMPLES = 9
 /**

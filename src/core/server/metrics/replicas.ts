@@ -14,7 +14,7 @@ import type { PeerTraffic } from '../../../base/transport/traffic.ts'
 import type { NodeReplicas } from '../../replication/node-replicas.ts'
 import type { LogPort } from '../../replication/partition/replica-port.ts'
 import type { Replica } from '../../replication/replica.ts'
-import type { DiskCounts } from '../../storage/disk-metrics.ts'
+import type { DiskCounts } from '../../storage/disk/disk-metrics.ts'
 import type { NodeServer } from '../node.ts'
 
 /** The inputs of the node's metrics, collected once per scrape. */

@@ -12,6 +12,7 @@ import {
 import { concatBytes } from '../../../base/protocol/bytes.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { BlockKeys } from '../../state/damage.ts'
+import { decodeReference, type FileNumber, headOf, isReference } from '../layout/reference.ts'
 import {
   keyOfValueIndexKey,
   prefixRange,
@@ -19,8 +20,7 @@ import {
   subKeyOf,
   unusedKeyAfter,
   valueIndexKey
-} from '../store-keys.ts'
-import { decodeReference, type FileNumber, headOf, isReference } from '../values/reference.ts'
+} from '../layout/store-keys.ts'
 import type { SeparatedStore } from '../values/separated-store.ts'
 import type { SalvagedValue } from '../values/value-reader.ts'
 import type { GroupCache } from './group-cache.ts'

@@ -16,7 +16,7 @@ import {
   staleMarkerKey,
   stateKey,
   statePrefix
-} from '../store-keys.ts'
+} from '../layout/store-keys.ts'
 import { OffloadedRow, type RowWrite } from '../values/offloaded-row.ts'
 import type { SeparatedStore } from '../values/separated-store.ts'
 import type { PrefetchBudget } from '../values/value-reader.ts'

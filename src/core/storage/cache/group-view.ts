@@ -1,7 +1,7 @@
 import type { DiskFault } from '../../../base/platform/disk.ts'
 import type { KeyRange, PageEntry, StateStore } from '../../../base/platform/state-store.ts'
 import { compareBytes } from '../../../base/protocol/bytes.ts'
-import { prefixRange, rangeAfter, stateKey, subKeyOf } from '../store-keys.ts'
+import { prefixRange, rangeAfter, stateKey, subKeyOf } from '../layout/store-keys.ts'
 
 export type StateEntry = readonly [key: Uint8Array, value: Uint8Array]
 

@@ -7,8 +7,8 @@ import {
   type StateStore
 } from '../../../base/platform/state-store.ts'
 import { HISTORY_PREFIX } from '../../state/row-keys.ts'
-import { rangeAfter, stateKey, subKeyOf } from '../store-keys.ts'
-import { hashKey, type Keyed } from './key-table.ts'
+import { rangeAfter, stateKey, subKeyOf } from '../layout/store-keys.ts'
+import { hashKey, type Keyed } from '../structures/key-table.ts'
 
 /**
  * Scanning this many rows costs about as much as one lookup of an absent key, with the compactions

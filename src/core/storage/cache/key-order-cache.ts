@@ -1,6 +1,7 @@
 import { indexOfFirst } from '../../../base/platform/binary-search.ts'
 import type { KeyRange } from '../../../base/platform/state-store.ts'
-import { isCacheable, keyOfText, keyText } from './record-cache.ts'
+import { keyOfText, keyText } from '../structures/key-text.ts'
+import { isCacheable } from './record-cache.ts'
 
 /** All keys k of a group with gte <= k < lt, in ascending order and as `keyText`. */
 interface Run {

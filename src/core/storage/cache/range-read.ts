@@ -13,10 +13,11 @@ import { compareBytes } from '../../../base/protocol/bytes.ts'
 import { keyAfter } from '../../../base/protocol/scan.ts'
 import { transientSlab } from '../../../base/protocol/slab.ts'
 import { StateDamaged } from '../../state/damage.ts'
-import { PREFIX_BYTES, rangeAfter, rangeUpTo, stateKey, subKeyOf } from '../store-keys.ts'
+import { PREFIX_BYTES, rangeAfter, rangeUpTo, stateKey, subKeyOf } from '../layout/store-keys.ts'
+import { keyOfText } from '../structures/key-text.ts'
 import type { Change, FirstChanges } from './change-order.ts'
 import type { GroupCache } from './group-cache.ts'
-import { isCacheable, keyOfText } from './record-cache.ts'
+import { isCacheable } from './record-cache.ts'
 
 /** One page of a key range, read at a single moment and sorted in the range's direction. */
 export interface RangePage {

@@ -1,7 +1,7 @@
-import { stateSlab, transientSlab } from '../../../base/protocol/slab.ts'
+import { stateSlab } from '../../../base/protocol/slab.ts'
 import { isHistoryKey } from '../../state/row-keys.ts'
+import { hashKey, KeyTable } from '../structures/key-table.ts'
 import { OffloadedRow, type UnflushedRow } from '../values/offloaded-row.ts'
-import { hashKey, KeyTable } from './key-table.ts'
 
 export interface Slot {
   key: Uint8Array
@@ -37,17 +37,6 @@ export const isCacheable = ({ length }: { readonly length: number }): boolean =>
 
 const staysCached = (value: UnflushedRow | undefined): value is Uint8Array =>
   value !== undefined && isCacheable(value) && !(value instanceof OffloadedRow)
-
-/** Converts a key to a Map key with one character per byte (0.1 µs for 28 bytes). */
-export function keyText(key: Uint8Array): string {
-  return Buffer.prototype.latin1Slice.call(key, 0, key.length)
-}
-
-export function keyOfText(text: string): Uint8Array {
-  const key = transientSlab.allocate(text.length)
-  for (let i = 0; i < text.length; i++) key[i] = text.charCodeAt(i)
-  return key
-}
 
 export function slotBytes({ key, value }: Slot): number {
   return SLOT_BYTES + 2 * key.length + (value?.length ?? 0)

@@ -18,7 +18,7 @@ import {
   STALE_MARKERS,
   staleMarkerKey,
   statePrefix
-} from '../store-keys.ts'
+} from '../layout/store-keys.ts'
 import { readAll } from './range-read.ts'
 import type { WriteQueue } from './write-queue.ts'
 

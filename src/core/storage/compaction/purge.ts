@@ -1,6 +1,6 @@
 import type { DiskFault } from '../../../base/platform/disk.ts'
 import type { StateStore } from '../../../base/platform/state-store.ts'
-import { VERSION_KEY } from '../store-keys.ts'
+import { VERSION_KEY } from '../layout/store-keys.ts'
 
 /** Work that begins with `purge`, and goes on at the ticks of its owner. */
 interface Purgeable {

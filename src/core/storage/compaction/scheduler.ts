@@ -4,7 +4,7 @@ import type { KeyRange, StateStore } from '../../../base/platform/state-store.ts
 import { compareBytes } from '../../../base/protocol/bytes.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { DiskLevel } from '../../../base/protocol/limits.ts'
-import { ALL_STATES, groupRange, KEY_INDEX_PREFIX, prefixRange } from '../store-keys.ts'
+import { ALL_STATES, groupRange, KEY_INDEX_PREFIX, prefixRange } from '../layout/store-keys.ts'
 import { type EstimateBytes, findSliceEnd } from './slices.ts'
 import { StaleData, type StaleRange } from './stale-data.ts'
 

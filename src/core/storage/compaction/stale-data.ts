@@ -1,8 +1,8 @@
 import type { KeyRange, StateWrite } from '../../../base/platform/state-store.ts'
 import { compareBytes, startsWith } from '../../../base/protocol/bytes.ts'
 import { keyAfter } from '../../../base/protocol/scan.ts'
-import { groupOfStateKey, KEY_INDEX_PREFIX, PREFIX_BYTES } from '../store-keys.ts'
-import { referredBytes } from '../values/reference.ts'
+import { referredBytes } from '../layout/reference.ts'
+import { groupOfStateKey, KEY_INDEX_PREFIX, PREFIX_BYTES } from '../layout/store-keys.ts'
 
 export interface StaleRange extends KeyRange {
   /** The size of the deleted and replaced rows, before compression. */

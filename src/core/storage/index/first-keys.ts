@@ -12,7 +12,7 @@ import { keyAfter } from '../../../base/protocol/scan.ts'
 import type { RecordPart, UsedRow } from '../../state/rows.ts'
 import type { ChangeOrder } from '../cache/change-order.ts'
 import type { GroupCache } from '../cache/group-cache.ts'
-import { decodeEntry, entryRange } from './index-keys.ts'
+import { decodeEntry, entryRange } from '../layout/index-keys.ts'
 import type { KeyIndex } from './key-index.ts'
 
 /** The keys that several groups have at the beginning of a range, as they are at one moment. */

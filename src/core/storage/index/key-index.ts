@@ -13,7 +13,8 @@ import { type BlockKeys, resultUnlessDamaged, StateDamaged } from '../../state/d
 import { hasValidHash } from '../../state/record-hash.ts'
 import { DATA_PREFIX } from '../../state/row-keys.ts'
 import type { WriteQueue } from '../cache/write-queue.ts'
-import { fetchAll } from '../fetch-all.ts'
+import { fetchAll } from '../disk/fetch-all.ts'
+import { ENTRY_VALUE_BYTES, entryKeyOf, entryValueOf } from '../layout/index-keys.ts'
 import {
   ALL_STATES,
   INDEX_PROGRESS_KEY,
@@ -23,11 +24,10 @@ import {
   prefixRange,
   subKeyOf,
   unusedKeyAfter
-} from '../store-keys.ts'
+} from '../layout/store-keys.ts'
 import type { RowWrite } from '../values/offloaded-row.ts'
 import type { SeparatedStore } from '../values/separated-store.ts'
 import { attempt } from '../values/value-files.ts'
-import { ENTRY_VALUE_BYTES, entryKeyOf, entryValueOf } from './index-keys.ts'
 
 const STEP_ROWS = 512
 const STEPS_PER_TICK = 4

@@ -1,7 +1,7 @@
 import { type Disk, DiskFault } from '../../../base/platform/disk.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
 import type { Index, Term } from '../../raft/types.ts'
-import { CRC_32, isSingleBit, locateFlippedBit } from '../flipped-bit.ts'
+import { CRC_32, isSingleBit, locateFlippedBit } from '../disk/flipped-bit.ts'
 import {
   checksum,
   EntryCursor,

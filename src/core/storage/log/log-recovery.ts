@@ -4,8 +4,8 @@ import { type Disk, overrideDisk } from '../../../base/platform/disk.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
 import { groupName, type LogId } from '../../../base/protocol/ids.ts'
 import type { Loss } from '../../raft/types.ts'
+import { flipBit } from '../disk/flipped-bit.ts'
 import { type LogCorrupt, logTruncated, segmentDamaged, segmentTooNew } from '../errors.ts'
-import { flipBit } from '../flipped-bit.ts'
 import {
   CORRECTABLE_BYTES,
   claimedEntries,

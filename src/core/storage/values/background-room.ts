@@ -1,7 +1,7 @@
 import type { DiskFault } from '../../../base/platform/disk.ts'
 import type { DiskLevel } from '../../../base/protocol/limits.ts'
+import { REFERENCE_BYTES } from '../layout/reference.ts'
 import type { RowWrite } from './offloaded-row.ts'
-import { REFERENCE_BYTES } from './reference.ts'
 
 /** Without a fault, `isWritten` is false if the batch did not fit. */
 export type OnBackgroundWrite = (fault: DiskFault | undefined, isWritten: boolean) => void

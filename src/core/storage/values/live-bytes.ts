@@ -2,10 +2,10 @@ import type { DiskFault } from '../../../base/platform/disk.ts'
 import type { KeyRange, StateStore, StateWrite } from '../../../base/platform/state-store.ts'
 import { isLastPage, readLatestPage } from '../../../base/platform/state-store.ts'
 import { compareBytes } from '../../../base/protocol/bytes.ts'
-import { keyOfText, keyText } from '../cache/record-cache.ts'
-import { PREFIX_BYTES, prefixRange } from '../store-keys.ts'
+import { decodeReference, type FileNumber } from '../layout/reference.ts'
+import { PREFIX_BYTES, prefixRange } from '../layout/store-keys.ts'
+import { keyOfText, keyText } from '../structures/key-text.ts'
 import { liveRecordWrite, type SectionBytes } from './live-records.ts'
-import { decodeReference, type FileNumber } from './reference.ts'
 
 type OnBytes = (fault: DiskFault | undefined, bytes: number) => void
 

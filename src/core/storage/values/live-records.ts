@@ -1,8 +1,8 @@
 import { crc32 } from 'node:zlib'
 import type { StateStore, StateWrite } from '../../../base/platform/state-store.ts'
 import { ByteReader, ByteWriter, u32At } from '../../../base/protocol/bytes.ts'
-import { liveBytesKey, PREFIX_BYTES } from '../store-keys.ts'
-import type { FileNumber } from './reference.ts'
+import type { FileNumber } from '../layout/reference.ts'
+import { liveBytesKey, PREFIX_BYTES } from '../layout/store-keys.ts'
 
 /*
  * The record of a value file's live bytes. For each section that has any: the first ten bytes of

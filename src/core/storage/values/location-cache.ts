@@ -1,9 +1,9 @@
 import { free } from '../../../base/platform/large-buffers.ts'
 import { u32At } from '../../../base/protocol/bytes.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
-import { hashKey } from '../cache/key-table.ts'
-import { type Generation, generationOfStateKey, isUserKey } from '../store-keys.ts'
-import type { FileNumber, Location } from './reference.ts'
+import type { FileNumber, Location } from '../layout/reference.ts'
+import { type Generation, generationOfStateKey, isUserKey } from '../layout/store-keys.ts'
+import { hashKey } from '../structures/key-table.ts'
 
 /**
  * An entry has three words: the hash of the key, the high bits of the length with the offset, and

@@ -6,9 +6,9 @@ import type { StateStore } from '../../../base/platform/state-store.ts'
 import { ByteReader, ByteWriter, Malformed } from '../../../base/protocol/bytes.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { META_KEY } from '../../state/row-keys.ts'
-import { stateKey, statePrefix } from '../store-keys.ts'
+import type { Location } from '../layout/reference.ts'
+import { stateKey, statePrefix } from '../layout/store-keys.ts'
 import { type GroupLocations, LocationCache, type LocationCacheOptions } from './location-cache.ts'
-import type { Location } from './reference.ts'
 
 /*
  * The file of saved locations has a header, and then entries that each begin with their kind (u8)

@@ -7,10 +7,16 @@ import {
   type StateStore
 } from '../../../base/platform/state-store.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
-import { fetchAll } from '../fetch-all.ts'
-import { groupOfStateKey, isUserKey, PREFIX_BYTES, prefixRange, rangeAfter } from '../store-keys.ts'
+import { fetchAll } from '../disk/fetch-all.ts'
+import { decodeReference } from '../layout/reference.ts'
+import {
+  groupOfStateKey,
+  isUserKey,
+  PREFIX_BYTES,
+  prefixRange,
+  rangeAfter
+} from '../layout/store-keys.ts'
 import type { LocationCache } from './location-cache.ts'
-import { decodeReference } from './reference.ts'
 
 const PAGE_ROWS = 4_096
 /**

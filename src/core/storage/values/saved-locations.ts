@@ -4,14 +4,15 @@ import type { StateStore, StateWrite } from '../../../base/platform/state-store.
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { BACKOFF_MS_MAX } from '../../../base/protocol/timing.ts'
 import { META_KEY } from '../../state/row-keys.ts'
-import { fetchAll } from '../fetch-all.ts'
+import { fetchAll } from '../disk/fetch-all.ts'
+import { locationIn } from '../layout/reference.ts'
 import {
   generationOfStateKey,
   groupOfStateKey,
   isUserKey,
   PREFIX_BYTES,
   SAVED_LOCATIONS_KEY
-} from '../store-keys.ts'
+} from '../layout/store-keys.ts'
 import type { BackgroundRoom } from './background-room.ts'
 import { type GroupLocations, LocationCache, type LocationCacheOptions } from './location-cache.ts'
 import {
@@ -23,7 +24,6 @@ import {
   type SavedTable,
   type ValidPart
 } from './location-file.ts'
-import { locationIn } from './reference.ts'
 import { attempt } from './value-files.ts'
 
 type Done = (fault: DiskFault | undefined) => void

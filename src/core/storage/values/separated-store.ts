@@ -13,23 +13,7 @@ import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { DiskLevel } from '../../../base/protocol/limits.ts'
 import { StateDamaged } from '../../state/damage.ts'
 import { DATA_PREFIX, isBlockKey } from '../../state/row-keys.ts'
-import { keyText } from '../cache/record-cache.ts'
-import { fetchAll } from '../fetch-all.ts'
-import {
-  currentGeneration,
-  isUserKey,
-  PREFIX_BYTES,
-  statePrefix,
-  VERSION_KEY,
-  valueIndexKey
-} from '../store-keys.ts'
-import { BackgroundRoom, type OnBackgroundWrite, type StateSpace } from './background-room.ts'
-import { Collector } from './collector.ts'
-import { LiveBytes } from './live-bytes.ts'
-import { readLiveRecord } from './live-records.ts'
-import type { LocationCache } from './location-cache.ts'
-import { LocationLoader } from './location-loader.ts'
-import { OffloadedRow, type RowWrite, type UnflushedRow } from './offloaded-row.ts'
+import { fetchAll } from '../disk/fetch-all.ts'
 import {
   encodeReference,
   type FileNumber,
@@ -37,7 +21,23 @@ import {
   type Location,
   REFERENCE_BYTES,
   type Reference
-} from './reference.ts'
+} from '../layout/reference.ts'
+import {
+  currentGeneration,
+  isUserKey,
+  PREFIX_BYTES,
+  statePrefix,
+  VERSION_KEY,
+  valueIndexKey
+} from '../layout/store-keys.ts'
+import { keyText } from '../structures/key-text.ts'
+import { BackgroundRoom, type OnBackgroundWrite, type StateSpace } from './background-room.ts'
+import { Collector } from './collector.ts'
+import { LiveBytes } from './live-bytes.ts'
+import { readLiveRecord } from './live-records.ts'
+import type { LocationCache } from './location-cache.ts'
+import { LocationLoader } from './location-loader.ts'
+import { OffloadedRow, type RowWrite, type UnflushedRow } from './offloaded-row.ts'
 import { SavedLocations } from './saved-locations.ts'
 import { attempt, ValueFiles } from './value-files.ts'
 import { ValueReader } from './value-reader.ts'

@@ -8,12 +8,17 @@ import {
 } from '../../../base/platform/disk.ts'
 import { transientSlab } from '../../../base/protocol/slab.ts'
 import { StateDamaged } from '../../state/damage.ts'
+import { fetchAll } from '../disk/fetch-all.ts'
+import { CRC_32, flipBit, locateFlippedBit } from '../disk/flipped-bit.ts'
 import { StoreDamaged } from '../errors.ts'
-import { fetchAll } from '../fetch-all.ts'
-import { CRC_32, flipBit, locateFlippedBit } from '../flipped-bit.ts'
-import { groupOfStateKey, subKeyOf } from '../store-keys.ts'
+import {
+  decodeReference,
+  type FileNumber,
+  type Location,
+  type Reference
+} from '../layout/reference.ts'
+import { groupOfStateKey, subKeyOf } from '../layout/store-keys.ts'
 import { OffloadedRow, type UnflushedRow } from './offloaded-row.ts'
-import { decodeReference, type FileNumber, type Location, type Reference } from './reference.ts'
 
 type Done = (fault: DiskFault | undefined) => void
 

@@ -3,15 +3,15 @@ import { type StateStore, VALUE_HEAD_BYTES } from '../../../base/platform/state-
 import { StateDamaged } from '../../state/damage.ts'
 import { hasShortHeader } from '../../state/keys.ts'
 import { hasValidHash } from '../../state/record-hash.ts'
-import { subKeyOf, valueIndexKey } from '../store-keys.ts'
-import { isCacheable, type LocationCache } from './location-cache.ts'
 import {
   decodeReference,
   type FileNumber,
   headOf,
   isReference,
   type Location
-} from './reference.ts'
+} from '../layout/reference.ts'
+import { subKeyOf, valueIndexKey } from '../layout/store-keys.ts'
+import { isCacheable, type LocationCache } from './location-cache.ts'
 import { correctedValue, isShort, readValue, transientSpace, valueFileName } from './value-files.ts'
 
 export interface SalvagedValue {

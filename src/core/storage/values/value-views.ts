@@ -11,15 +11,15 @@ import {
 } from '../../../base/platform/state-store.ts'
 import { equalBytes } from '../../../base/protocol/bytes.ts'
 import { isBlockKey, PAGE_PREFIX } from '../../state/row-keys.ts'
-import { fetchAll } from '../fetch-all.ts'
-import { isUserKey, PREFIX_BYTES, rangeAfter } from '../store-keys.ts'
+import { fetchAll } from '../disk/fetch-all.ts'
 import {
   decodeReference,
   type FileNumber,
   headOf,
   isReference,
   type Location
-} from './reference.ts'
+} from '../layout/reference.ts'
+import { isUserKey, PREFIX_BYTES, rangeAfter } from '../layout/store-keys.ts'
 import { attempt, readValue, transientSpace, valueFileName } from './value-files.ts'
 
 type OnPage = Parameters<StateView['page']>[2]

@@ -14,7 +14,7 @@ import { resultUnlessDamaged, runUnlessDamaged } from '../../../core/state/damag
 import { pageKey } from '../../../core/state/redis/pages.ts'
 import { dataLookup } from '../../../core/state/row-keys.ts'
 import type { UsedRow } from '../../../core/state/rows.ts'
-import type { WriteBackCache } from '../../../core/storage/cache/write-back-cache.ts'
+import type { WriteBackCache } from '../../../core/storage/write-back-cache.ts'
 import { interrupt } from '../evaluation/call-runner.ts'
 import type { RowSource } from '../evaluation/draft.ts'
 import { Evaluation } from '../evaluation/evaluation.ts'

@@ -6,8 +6,8 @@ import { getSystemErrorName } from 'node:util'
 import { ClassicLevel } from 'classic-level'
 import { afterAll, expect, test } from 'vitest'
 import { isOutOfSpace, isTemporaryFault, isUnwritable } from '../../../../src/base/platform/disk.ts'
-import { isFileError } from '../../../../src/core/storage/checksums/file-errors.ts'
-import { toDiskFault } from '../../../../src/core/storage/level/faults.ts'
+import { isFileError } from '../../../../src/core/storage/disk/file-errors.ts'
+import { toDiskFault } from '../../../../src/core/storage/leveldb/database/faults.ts'
 
 const root = mkdtempSync(join(tmpdir(), 'keymesh-disk-'))
 afterAll(() => rmSync(root, { recursive: true }))

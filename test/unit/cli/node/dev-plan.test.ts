@@ -8,7 +8,7 @@ import {
   saveIdentity,
   saveMap
 } from '../../../../src/core/cluster/identity/identity.ts'
-import { openFiles } from '../../../../src/core/storage/files.ts'
+import { openFiles } from '../../../../src/core/storage/disk/files.ts'
 import { clusterMap, nodeRecord } from '../../../support/state/cluster-maps.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'keymesh-dev-plan-'))

@@ -1,7 +1,7 @@
 import type { GroupId } from '../../../../base/protocol/ids.ts'
 import type { BlockKeys, StateDamaged } from '../../../state/damage.ts'
 import type { FlushedRows } from '../../../storage/cache/flushed-rows.ts'
-import type { WriteBackCache } from '../../../storage/cache/write-back-cache.ts'
+import type { WriteBackCache } from '../../../storage/write-back-cache.ts'
 
 /** The damage that was reported for one partition since its last check began. */
 export interface Finding {

@@ -9,7 +9,7 @@ import type { SnapshotSpaceDeps } from '../../../replication/snapshots/snapshot-
 import type { NodeDeps } from '../../../runtime/ports.ts'
 import { StateDamaged } from '../../../state/damage.ts'
 import type { Quarantine } from '../../../state/quarantine.ts'
-import type { WriteBackCache } from '../../../storage/cache/write-back-cache.ts'
+import type { WriteBackCache } from '../../../storage/write-back-cache.ts'
 import type { DamageDeps, DamagedReplicas } from '../damaged-replicas.ts'
 
 export const LOGGED_KEYS_MAX = 20

@@ -15,7 +15,7 @@ import type { Relays } from '../../../cluster/links/relays.ts'
 import type { NodeReplicas } from '../../../replication/node-replicas.ts'
 import { unlessDamaged } from '../../../state/damage.ts'
 import { isMetaKey } from '../../../state/row-keys.ts'
-import type { WriteBackCache } from '../../../storage/cache/write-back-cache.ts'
+import type { WriteBackCache } from '../../../storage/write-back-cache.ts'
 import { localPeer } from './peer.ts'
 
 /** A node's time limit doubles whenever a reply comes too late, as on a thin link. */

@@ -3,7 +3,7 @@ import path from 'node:path'
 import {
   realStoreFiles,
   type StoreFiles
-} from '../../../../../src/core/storage/workarounds/store-files.ts'
+} from '../../../../../src/core/storage/leveldb/repair/store-files.ts'
 import { temporaryDirectory } from '../../../../support/storage/layouts.ts'
 
 type Loss = (copy: string) => void

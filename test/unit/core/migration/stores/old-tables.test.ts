@@ -7,7 +7,7 @@ import { usedBytes } from '../../../../../cluster/disk-usage.ts'
 import { seededRandom } from '../../../../../src/base/platform/random.ts'
 import { utf8, utf8Text } from '../../../../../src/base/protocol/bytes.ts'
 import { OLD_STORES } from '../../../../../src/core/migration/stores/old-stores.ts'
-import { openSafeLevel } from '../../../../../src/core/storage/workarounds/safe-level.ts'
+import { openSafeLevel } from '../../../../../src/core/storage/leveldb/repair/safe-level.ts'
 import { closeStore } from '../../../../../src/node/lifecycle.ts'
 
 test('a compaction drops the deleted rows that a snapshot kept in the deepest level', async () => {

@@ -7,13 +7,19 @@ import { type Random, seededRandom } from '../../../../../src/base/platform/rand
 import { utf8, utf8Text } from '../../../../../src/base/protocol/bytes.ts'
 import { OLD_STORES } from '../../../../../src/core/migration/stores/old-stores.ts'
 import { splitKeysIn } from '../../../../../src/core/migration/stores/split-keys.ts'
-import { checkTable, readManifest } from '../../../../../src/core/storage/checksums/file-formats.ts'
-import { currentManifest, fileName } from '../../../../../src/core/storage/checksums/file-names.ts'
-import { openVerifiedLevel } from '../../../../../src/core/storage/checksums/verified-store.ts'
 import { StoreLocked } from '../../../../../src/core/storage/errors.ts'
-import { openLevel } from '../../../../../src/core/storage/leveldb.ts'
-import { openSafeLevel } from '../../../../../src/core/storage/workarounds/safe-level.ts'
-import { realStoreFiles } from '../../../../../src/core/storage/workarounds/store-files.ts'
+import { openLevel } from '../../../../../src/core/storage/leveldb/database/open-level.ts'
+import {
+  checkTable,
+  readManifest
+} from '../../../../../src/core/storage/leveldb/formats/file-formats.ts'
+import {
+  currentManifest,
+  fileName
+} from '../../../../../src/core/storage/leveldb/formats/file-names.ts'
+import { openSafeLevel } from '../../../../../src/core/storage/leveldb/repair/safe-level.ts'
+import { realStoreFiles } from '../../../../../src/core/storage/leveldb/repair/store-files.ts'
+import { openVerifiedLevel } from '../../../../../src/core/storage/leveldb/verification/verified-store.ts'
 import { closeStore } from '../../../../../src/node/lifecycle.ts'
 import {
   compact,

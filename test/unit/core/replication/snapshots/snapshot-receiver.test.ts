@@ -5,7 +5,7 @@ import { encodeConfiguration, encodeSnapshotMetadata } from '../../../../../src/
 import type { SnapshotMetadata } from '../../../../../src/core/raft/types.ts'
 import { decodeManifest } from '../../../../../src/core/replication/snapshots/manifest.ts'
 import { SnapshotReceiver } from '../../../../../src/core/replication/snapshots/snapshot-receiver.ts'
-import type { SnapshotWriter } from '../../../../../src/core/storage/cache/write-back-cache.ts'
+import type { SnapshotWriter } from '../../../../../src/core/storage/write-back-cache.ts'
 import { Runner } from '../../../../support/state/fixture.ts'
 
 // A snapshot is accepted only if its records are exactly those of one flush.

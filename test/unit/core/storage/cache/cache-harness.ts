@@ -4,7 +4,7 @@ import type { StateEntry } from '../../../../../src/core/storage/cache/group-vie
 import {
   WriteBackCache,
   type WriteBackCacheOptions
-} from '../../../../../src/core/storage/cache/write-back-cache.ts'
+} from '../../../../../src/core/storage/write-back-cache.ts'
 import { SimulatedDisk } from '../../../../../src/testing/simulation/disk.ts'
 import { type Process, Simulator } from '../../../../../src/testing/simulation/simulator.ts'
 import { SimulatedStore } from '../../../../../src/testing/simulation/state-store.ts'

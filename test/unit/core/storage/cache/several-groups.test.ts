@@ -4,7 +4,7 @@ import {
   NEXT_GROUP,
   type StateEntry
 } from '../../../../../src/core/storage/cache/group-view.ts'
-import type { SnapshotWriter } from '../../../../../src/core/storage/cache/write-back-cache.ts'
+import type { SnapshotWriter } from '../../../../../src/core/storage/write-back-cache.ts'
 import { asEntries, CacheHarness } from './cache-harness.ts'
 
 // The partitions of one log are read from one view, and are replaced or dropped in one batch.

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import type { SnapshotWriter } from '../../../../../src/core/storage/cache/write-back-cache.ts'
+import type { SnapshotWriter } from '../../../../../src/core/storage/write-back-cache.ts'
 import { scaled } from '../../../../scale.ts'
 import { asEntries, CacheHarness } from './cache-harness.ts'
 

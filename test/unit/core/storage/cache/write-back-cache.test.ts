@@ -12,18 +12,18 @@ import {
   openRowMemory,
   ROW_MEMORY_LIMITS
 } from '../../../../../src/core/storage/cache/row-memory.ts'
-import { WriteBackCache } from '../../../../../src/core/storage/cache/write-back-cache.ts'
 import { LargeRowSizes } from '../../../../../src/core/storage/compaction/stale-data.ts'
 import { StoreNewer } from '../../../../../src/core/storage/errors.ts'
 import {
   staleMarkerKey,
   stateKey,
   statePrefix
-} from '../../../../../src/core/storage/store-keys.ts'
+} from '../../../../../src/core/storage/layout/store-keys.ts'
 import {
   SeparatedStore,
   VALUE_LIMITS
 } from '../../../../../src/core/storage/values/separated-store.ts'
+import { WriteBackCache } from '../../../../../src/core/storage/write-back-cache.ts'
 import { SimulatedDisk } from '../../../../../src/testing/simulation/disk.ts'
 import { Simulator } from '../../../../../src/testing/simulation/simulator.ts'
 import { SimulatedStore } from '../../../../../src/testing/simulation/state-store.ts'

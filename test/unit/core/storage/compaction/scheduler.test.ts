@@ -8,7 +8,7 @@ import { compareBytes, utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import type { DiskLevel } from '../../../../../src/base/protocol/limits.ts'
 import { CompactionScheduler } from '../../../../../src/core/storage/compaction/scheduler.ts'
 import { SLICE_BYTES } from '../../../../../src/core/storage/compaction/slices.ts'
-import { stateKey, statePrefix } from '../../../../../src/core/storage/store-keys.ts'
+import { stateKey, statePrefix } from '../../../../../src/core/storage/layout/store-keys.ts'
 import { CacheHarness } from '../cache/cache-harness.ts'
 
 const MIB = 1024 * 1024

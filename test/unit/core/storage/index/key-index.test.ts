@@ -4,13 +4,13 @@ import type { StoreVerification } from '../../../../../src/base/platform/state-s
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import { sealedRow } from '../../../../../src/core/state/record-hash.ts'
 import { dataKey, dataSpan } from '../../../../../src/core/state/row-keys.ts'
-import { keyOfText, keyText } from '../../../../../src/core/storage/cache/record-cache.ts'
+import type { FirstKeys } from '../../../../../src/core/storage/index/first-keys.ts'
+import { KEY_INDEX_PREFIX, prefixRange } from '../../../../../src/core/storage/layout/store-keys.ts'
+import { keyOfText, keyText } from '../../../../../src/core/storage/structures/key-text.ts'
 import type {
   WriteBackCache,
   WriteBackCacheOptions
-} from '../../../../../src/core/storage/cache/write-back-cache.ts'
-import type { FirstKeys } from '../../../../../src/core/storage/index/first-keys.ts'
-import { KEY_INDEX_PREFIX, prefixRange } from '../../../../../src/core/storage/store-keys.ts'
+} from '../../../../../src/core/storage/write-back-cache.ts'
 import { scaled } from '../../../../scale.ts'
 import { CacheHarness } from '../cache/cache-harness.ts'
 

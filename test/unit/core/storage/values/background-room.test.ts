@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { equalBytes, startsWith, utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import { sealedRow } from '../../../../../src/core/state/record-hash.ts'
 import { dataKey } from '../../../../../src/core/state/row-keys.ts'
-import { VALUE_INDEX_PREFIX } from '../../../../../src/core/storage/store-keys.ts'
+import { VALUE_INDEX_PREFIX } from '../../../../../src/core/storage/layout/store-keys.ts'
 import { VALUE_LIMITS } from '../../../../../src/core/storage/values/separated-store.ts'
 import { CacheHarness } from '../cache/cache-harness.ts'
 

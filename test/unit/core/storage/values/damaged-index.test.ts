@@ -3,7 +3,10 @@ import { runCoroutine } from '../../../../../src/base/platform/coroutine.ts'
 import { startsWith, utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import { sealedRow } from '../../../../../src/core/state/record-hash.ts'
 import { dataKey } from '../../../../../src/core/state/row-keys.ts'
-import { prefixRange, VALUE_INDEX_PREFIX } from '../../../../../src/core/storage/store-keys.ts'
+import {
+  prefixRange,
+  VALUE_INDEX_PREFIX
+} from '../../../../../src/core/storage/layout/store-keys.ts'
 import { CacheHarness } from '../cache/cache-harness.ts'
 
 const [KEPT, DELETED] = [dataKey(utf8('kept')), dataKey(utf8('deleted'))]

@@ -2,14 +2,14 @@ import { describe, expect, test } from 'vitest'
 import { compareBytes, equalBytes, utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import { blockKey } from '../../../../../src/core/state/row-keys.ts'
 import { StaleData } from '../../../../../src/core/storage/compaction/stale-data.ts'
+import { encodeReference } from '../../../../../src/core/storage/layout/reference.ts'
 import {
   liveBytesKey,
   stateKey,
   statePrefix,
   subKeyOf
-} from '../../../../../src/core/storage/store-keys.ts'
+} from '../../../../../src/core/storage/layout/store-keys.ts'
 import { LocationCache } from '../../../../../src/core/storage/values/location-cache.ts'
-import { encodeReference } from '../../../../../src/core/storage/values/reference.ts'
 import { VALUE_LIMITS } from '../../../../../src/core/storage/values/separated-store.ts'
 import { countLookups, numbers, put, recordOf } from './records.ts'
 import { filled, keyOf, SeparatedHarness } from './store-harness.ts'

@@ -1,6 +1,6 @@
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import { sealedRow } from '../../../../../src/core/state/record-hash.ts'
-import { subKeyOf } from '../../../../../src/core/storage/store-keys.ts'
+import { subKeyOf } from '../../../../../src/core/storage/layout/store-keys.ts'
 import { filled, keyOf, type SeparatedHarness } from './store-harness.ts'
 
 export const numbers = (count: number): number[] => Array.from({ length: count }, (_, i) => i)

@@ -6,12 +6,12 @@ import { META_KEY } from '../../../../../src/core/state/row-keys.ts'
 import { FlushedRows } from '../../../../../src/core/storage/cache/flushed-rows.ts'
 import type { GroupCache } from '../../../../../src/core/storage/cache/group-cache.ts'
 import { WriteQueue } from '../../../../../src/core/storage/cache/write-queue.ts'
-import { rebuildStoreRecords } from '../../../../../src/core/storage/checksums/record-rebuild.ts'
 import {
   SAVED_LOCATIONS_KEY,
   stateKey,
   statePrefix
-} from '../../../../../src/core/storage/store-keys.ts'
+} from '../../../../../src/core/storage/layout/store-keys.ts'
+import { rebuildStoreRecords } from '../../../../../src/core/storage/leveldb/repair/record-rebuild.ts'
 import { LOCATION_FILE as FILE } from '../../../../../src/core/storage/values/location-file.ts'
 import { VALUE_LIMITS } from '../../../../../src/core/storage/values/separated-store.ts'
 import { countLookups, numbers, put, recordOf } from './records.ts'

@@ -4,6 +4,7 @@ import { isOutOfSpace } from '../../../../../src/base/platform/disk.ts'
 import { type StateView, ViewExpired } from '../../../../../src/base/platform/state-store.ts'
 import { utf8, utf8Text } from '../../../../../src/base/protocol/bytes.ts'
 import { StateDamaged } from '../../../../../src/core/state/damage.ts'
+import { REFERENCE_BYTES } from '../../../../../src/core/storage/layout/reference.ts'
 import {
   ALL_STATES,
   encodePointer,
@@ -11,8 +12,7 @@ import {
   pointerKey,
   prefixRange,
   VERSION_KEY
-} from '../../../../../src/core/storage/store-keys.ts'
-import { REFERENCE_BYTES } from '../../../../../src/core/storage/values/reference.ts'
+} from '../../../../../src/core/storage/layout/store-keys.ts'
 import { VALUE_LIMITS } from '../../../../../src/core/storage/values/separated-store.ts'
 import { filled, keyOf, LIMITS, SeparatedHarness } from './store-harness.ts'
 

@@ -15,7 +15,7 @@ import {
   statePrefix,
   subKeyOf,
   VERSION_KEY
-} from '../../../../../src/core/storage/store-keys.ts'
+} from '../../../../../src/core/storage/layout/store-keys.ts'
 import {
   SeparatedStore,
   VALUE_LIMITS,

@@ -1,0 +1,212 @@
+import { type Disk, DiskFault, isOutOfSpace, overrideDisk } from '../../../base/platform/disk.ts'
+import { utf8, utf8Text } from '../../../base/protocol/bytes.ts'
+
+interface ReserveOptions {
+  /** The full size of the reserve; 0 disables it. */
+  readonly bytesMax: number
+  /** Returns incompressible bytes. */
+  readonly randomBytes: (length: number) => Uint8Array
+}
+
+const NAME = /^reserve-\d\d$/
+const PIECES = 32
+/** This file stores `missingBytes` across a restart, as decimal text. */
+const MISSING_SPACE_FILE = 'missing-space'
+
+/**
+ * Ballast files ("pieces") that are deleted when the disk fills up, so that essential writes still
+ * succeed. They are released one by one, just before a write, because another process may take the
+ * freed space. Their contents are meaningless: they are never synced and are safe to delete.
+ */
+export class DiskReserve {
+  onRelease: () => void = () => {}
+  readonly bytesMax: number
+  readonly #disk: Disk
+  readonly #randomBytes: (length: number) => Uint8Array
+  readonly #pieceBytes: number
+  readonly #pieces = new Map<string, number>()
+  #reservedBytes = 0
+  #missingBytes = 0
+  #appendedBytes = 0
+  #wasFull = false
+  /** Whether the previous process exited for lack of disk space. */
+  ranOutOfSpace = false
+
+  constructor(disk: Disk, { bytesMax, randomBytes }: ReserveOptions) {
+    this.#disk = disk
+    this.bytesMax = bytesMax
+    this.#randomBytes = randomBytes
+    this.#pieceBytes = Math.ceil(bytesMax / PIECES)
+    for (const name of disk.list()) {
+      if (NAME.test(name)) this.#addPiece(name, disk.size(name))
+    }
+    while (this.#reservedBytes > bytesMax) this.#releasePiece()
+    const size = disk.size(MISSING_SPACE_FILE)
+    const missing = size > 0 ? Number(utf8Text(disk.read(MISSING_SPACE_FILE, 0, size))) : 0
+    this.ranOutOfSpace = missing > 0
+    if (missing > 0) this.#missingBytes = Math.min(missing, disk.space().freeBytes)
+  }
+
+  get reservedBytes(): number {
+    return this.#reservedBytes
+  }
+
+  /** Space that is reported as free but proved unusable, for example because of a quota. */
+  get missingBytes(): number {
+    return this.#missingBytes
+  }
+
+  /**
+   * Adds at least one file to the reserve, which must not be full, if there is space. Throws
+   * DiskFault. A new reserve grows twice as fast as the log, so that the node can restart on a full
+   * disk: when LevelDB opens, it needs space to copy the recent writes from its write-ahead log
+   * into tables.
+   */
+  fill(): void {
+    const target = this.#wasFull ? 0 : Math.min(this.bytesMax, 2 * this.#appendedBytes)
+    let isWritten = this.#writePiece()
+    while (isWritten && this.#reservedBytes < target) isWritten = this.#writePiece()
+  }
+
+  #writePiece(): boolean {
+    const length = Math.min(this.#pieceBytes, this.bytesMax - this.#reservedBytes)
+    let number = 0
+    while (this.#pieces.has(nameOf(number))) number++
+    const name = nameOf(number)
+    const file = this.#disk.open(name)
+    try {
+      file.append(this.#randomBytes(length))
+    } catch (error) {
+      if (!isOutOfSpace(error)) throw error
+      file.close()
+      tryRemove(this.#disk, name)
+      this.#missingBytes = this.#disk.space().freeBytes
+      return false
+    }
+    file.close()
+    this.#addPiece(name, length)
+    // Once the whole reserve fits again, trust the free space that the disk reports: the quota may
+    // have been raised.
+    if (this.#reservedBytes >= this.bytesMax) this.#clearMissing()
+    return true
+  }
+
+  /**
+   * Called before the process exits for lack of space. Releases the whole reserve and records for
+   * the next process that the disk is full. Throws DiskFault.
+   */
+  releaseForRestart(): void {
+    this.#missingBytes = this.#disk.space().freeBytes
+    while (this.#reservedBytes > 0) this.#releasePiece()
+    this.#disk.replace(MISSING_SPACE_FILE, utf8(String(this.#missingBytes)))
+  }
+
+  #clearMissing(): void {
+    this.#missingBytes = 0
+    this.ranOutOfSpace = false
+    if (this.#disk.size(MISSING_SPACE_FILE) >= 0) tryRemove(this.#disk, MISSING_SPACE_FILE)
+  }
+
+  /**
+   * Releases the reserve piece by piece, until the free space is at least `bytes` plus the size of
+   * one piece. Stops early if the reserve runs out.
+   */
+  ensureFree(bytes: number): void {
+    const needed = bytes + this.#pieceBytes
+    if (this.#reservedBytes === 0 || this.#freeBytes() >= needed) return
+    do this.#releasePiece()
+    while (this.#reservedBytes > 0 && this.#freeBytes() < needed)
+    this.onRelease()
+  }
+
+  #freeBytes(): number {
+    return Math.max(0, this.#disk.space().freeBytes - this.#missingBytes)
+  }
+
+  /**
+   * Runs `write`. While it fails for lack of space, frees a piece of the reserve and retries. Such
+   * a failed `write` must have no effect.
+   */
+  #retryWithReserve(write: () => void): void {
+    for (;;) {
+      try {
+        write()
+        return
+      } catch (error) {
+        if (!isOutOfSpace(error) || this.#reservedBytes === 0) throw error
+        this.#missingBytes = this.#disk.space().freeBytes
+        this.#releasePiece()
+        this.onRelease()
+      }
+    }
+  }
+
+  /** Returns a disk whose writes draw on the reserve when necessary. */
+  wrapDisk(): Disk {
+    const disk = this.#disk
+    return overrideDisk(disk, {
+      open: (name) => {
+        const file = disk.open(name)
+        return {
+          append: (bytes) => {
+            this.ensureFree(bytes.length)
+            this.#retryWithReserve(() => file.append(bytes))
+            this.#appendedBytes += bytes.length
+          },
+          sync: (done) => file.sync(done),
+          close: () => file.close()
+        }
+      },
+      replace: (name, bytes) => {
+        this.ensureFree(bytes.length)
+        this.#retryWithReserve(() => disk.replace(name, bytes))
+      },
+      space: () => ({ ...disk.space(), freeBytes: this.#freeBytes() })
+    })
+  }
+
+  #addPiece(name: string, bytes: number): void {
+    this.#pieces.set(name, bytes)
+    this.#reservedBytes += bytes
+    this.#wasFull ||= this.#reservedBytes >= this.bytesMax
+  }
+
+  #releasePiece(): void {
+    for (const [name, bytes] of this.#pieces) {
+      if (this.#disk.list().includes(name)) tryRemove(this.#disk, name)
+      this.#pieces.delete(name)
+      this.#reservedBytes -= bytes
+      return
+    }
+  }
+}
+
+const nameOf = (number: number): string => `reserve-${String(number).padStart(2, '0')}`
+
+/** Frees space for opening the store and the log, in case the disk filled up during downtime. */
+export function releaseToStart(disk: Disk, bytesMax: number): void {
+  new DiskReserve(disk, { bytesMax, randomBytes: () => new Uint8Array(0) }).ensureFree(bytesMax)
+}
+
+/**
+ * Deletes all reserve files, and returns whether any was deleted. Called if the node runs out of
+ * disk space during startup.
+ */
+export function releaseAll(disk: Disk): boolean {
+  const pieces = disk.list().filter((name) => NAME.test(name))
+  return pieces.filter((name) => tryRemove(disk, name)).length > 0
+}
+
+/**
+ * A file that cannot be removed, for example because a virus scanner has it open, only keeps its
+ * space. The next piece is released instead.
+ */
+function tryRemove(disk: Disk, name: string): boolean {
+  try {
+    disk.remove(name)
+    return true
+  } catch (error) {
+    if (!(error instanceof DiskFault)) throw error
+    return false
+  }
+}

@@ -1,0 +1,227 @@
+import { setImmediate as nextTurn } from 'node:timers/promises'
+import { assert } from '../../../../base/platform/assert.ts'
+import type { KeyRange, StateWrite } from '../../../../base/platform/state-store.ts'
+import { EMPTY_MARKER_SINCE } from '../../../../base/protocol/formats.ts'
+import {
+  awaitInReadThread,
+  awaitInSlot,
+  createReadSlots,
+  isCold,
+  onBlockingRead
+} from '../../disk/disk-waits.ts'
+import { VERSION_KEY } from '../../layout/store-keys.ts'
+import { loadLevel } from './addon.ts'
+import { awaitRoomForBacklog, awaitSmallBacklog } from './backlog.ts'
+import { isEmptyPut, withMarker, withoutMarker } from './empty-values.ts'
+import { toDiskFault } from './faults.ts'
+import { type Entry, type Level, readPage, toUint8Array } from './pages.ts'
+import type { LevelReader } from './run-finder.ts'
+import { RUN_LIMITS, type RunLimits, TombstoneRuns } from './tombstone-runs.ts'
+
+export type ReadPage = (range: KeyRange, limit: number) => Promise<Entry[]>
+
+/** Adding a write to a batch takes about 1 µs; large batches yield to the event loop. */
+const WRITES_PER_TURN = 500
+/** The pages of one large Redis value make such a batch. */
+const FEW_LARGE_VALUES = { countMax: 4_096, meanBytesMin: 2_048 } as const
+/** LevelDB's default. Smaller tables make the compactions of a small disk smaller. */
+const TABLE_BYTES_MAX = 2 * 1024 * 1024
+
+interface DatabaseOptions {
+  readonly writeBufferBytes: number
+  /** Whether a write waits for the disk. */
+  readonly sync: boolean
+  /** Fail if the database exists, after taking its lock and before reading any file. */
+  readonly errorIfExists?: boolean
+  /** Default RUN_LIMITS. */
+  readonly runLimits?: RunLimits | undefined
+  /** Default: LevelDB's 1,000. */
+  readonly openTablesMax?: number | undefined
+}
+
+/** Lets a caller of `write` act between the last read and the batch. */
+interface WriteHooks {
+  /** Called when new reads begin to wait for the batch. */
+  onWaiting(): void
+  /**
+   * Called when the running reads have ended. The batch waits for the result, which must await
+   * every page that it requests.
+   */
+  beforeBatch(readPage: ReadPage): Promise<void>
+}
+
+/**
+ * The only code that opens LevelDB. It enforces one rule: no snapshot or iterator is open while a
+ * batch is written.
+ *
+ * classic-level contains LevelDB 1.20. If a snapshot is older than the latest write, a compaction
+ * keeps several versions of a key and may split them over two files of a level. A later compaction
+ * can move the newer file down alone, so that an old or deleted value returns (google/leveldb#320).
+ * classic-level takes a snapshot for every iterator, and for `get`, `getMany`, `has` and `clear`;
+ * only `getSync` takes none.
+ *
+ * Reads and writes take turns, so neither starves: a write waits for the running reads, and reads
+ * that arrive meanwhile run before the next write.
+ */
+export class Database {
+  readonly #level: Level
+  readonly #sync: boolean
+  readonly #runs: TombstoneRuns
+  /** Limits the gets for which a batch waits. */
+  readonly #gets = createReadSlots()
+  #readCount = 0
+  #usesMarkers = false
+  /** The reads that wait for the current write. Undefined if there is no write. */
+  #waitingReads: (() => void)[] | undefined
+  #onReadsEnded: (() => void) | undefined
+
+  private constructor(level: Level, options: DatabaseOptions) {
+    this.#level = level
+    this.#sync = options.sync
+    const reader: LevelReader = {
+      get: (key) => this.get(key),
+      page: (range, limit) => {
+        const read = (): Promise<Entry[]> => readPage(level, range, limit)
+        return (isCold() ? awaitInReadThread(read) : read()).catch(failRead)
+      },
+      estimateBytes: (range) => this.estimateBytes(range).catch(failRead)
+    }
+    this.#runs = new TombstoneRuns(reader, {
+      ...(options.runLimits ?? RUN_LIMITS),
+      memtableBytes: options.writeBufferBytes,
+      now: () => performance.now()
+    })
+  }
+
+  static async open(directory: string, options: DatabaseOptions): Promise<Database> {
+    const ClassicLevel = await loadLevel()
+    const level: Level = new ClassicLevel<Uint8Array, Uint8Array>(directory, {
+      keyEncoding: 'view',
+      valueEncoding: 'view',
+      errorIfExists: options.errorIfExists ?? false,
+      writeBufferSize: options.writeBufferBytes,
+      ...(options.openTablesMax && { maxOpenFiles: options.openTablesMax }),
+      maxFileSize: Math.min(TABLE_BYTES_MAX, options.writeBufferBytes)
+    })
+    await level.open()
+    return new Database(level, options)
+  }
+
+  /** Writes a new manifest with all tables and logs of the closed store, as tables of level 0. */
+  static async repair(directory: string): Promise<void> {
+    await (await loadLevel()).repair(directory)
+  }
+
+  /** Throws DiskFault. */
+  get(key: Uint8Array): Uint8Array | undefined {
+    try {
+      const startedAt = performance.now()
+      const value = this.#level.getSync(key)
+      onBlockingRead(startedAt)
+      return value === undefined ? undefined : withoutMarker(toUint8Array(value))
+    } catch (cause) {
+      return failRead(cause)
+    }
+  }
+
+  /** Reads `key` in the thread pool. That takes a snapshot, so it runs between two batches. */
+  async getInThread(key: Uint8Array): Promise<Uint8Array | undefined> {
+    // The thread comes second, because a batch may wait for a page that needs one.
+    const get = () => this.read(() => awaitInReadThread(() => this.#level.get(key)))
+    const value = await awaitInSlot(this.#gets, get)
+    return value && withoutMarker(toUint8Array(value))
+  }
+
+  /** Runs `work` between two batches. It must await every page that it requests. */
+  async read<T>(work: (readPage: ReadPage) => Promise<T>): Promise<T> {
+    const waiting = this.#waitingReads
+    if (waiting === undefined) this.#readCount++
+    else await new Promise<void>((resolve) => waiting.push(resolve))
+    try {
+      return await work(this.#readPage)
+    } finally {
+      if (--this.#readCount === 0) this.#onReadsEnded?.()
+    }
+  }
+
+  /** Writes one batch atomically. Calls must not overlap. */
+  async write(batch: readonly StateWrite[], hooks?: WriteHooks): Promise<void> {
+    await awaitRoomForBacklog(this.#level)
+    const commit = await this.#prepare(this.#withMarkers(batch))
+    assert(this.#waitingReads === undefined, 'a write is already in progress')
+    const waiting: (() => void)[] = []
+    this.#waitingReads = waiting
+    try {
+      hooks?.onWaiting()
+      if (this.#readCount > 0) await this.#readsEnded()
+      await hooks?.beforeBatch(this.#readPage)
+      await this.#runs.write(batch, commit)
+    } finally {
+      this.#waitingReads = undefined
+      this.#readCount += waiting.length
+      for (const start of waiting) start()
+    }
+  }
+
+  async compact(first: Uint8Array, last: Uint8Array): Promise<void> {
+    await awaitSmallBacklog(this.#level)
+    await this.#level.compactRange(first, last)
+  }
+
+  estimateBytes({ gte, lt }: KeyRange): Promise<number> {
+    return this.#level.approximateSize(gte, lt)
+  }
+
+  async close(): Promise<void> {
+    await this.#runs.endSearch()
+    await this.#level.close()
+  }
+
+  readonly #readPage: ReadPage = (range, limit) => this.#runs.page(range, limit)
+
+  #withMarkers(batch: readonly StateWrite[]): readonly StateWrite[] {
+    if (!batch.some(isEmptyPut)) return batch
+    this.#usesMarkers ||= (this.get(VERSION_KEY)?.[0] ?? 0) >= EMPTY_MARKER_SINCE
+    return this.#usesMarkers ? batch.map(withMarker) : batch
+  }
+
+  async #readsEnded(): Promise<void> {
+    await new Promise<void>((resolve) => {
+      this.#onReadsEnded = resolve
+    })
+    this.#onReadsEnded = undefined
+  }
+
+  /**
+   * Returns the function that writes `batch`. A long batch is built as a chained batch, which takes
+   * less main-thread time per write. A short one is passed as an array, because its values may be
+   * large and only a garbage collection frees a chained batch.
+   */
+  async #prepare(batch: readonly StateWrite[]): Promise<() => Promise<void>> {
+    const options = { sync: this.#sync }
+    if (batch.length <= WRITES_PER_TURN || hasFewLargeValues(batch)) {
+      const operations = batch.map(({ key, value }) =>
+        value === undefined ? { type: 'del' as const, key } : { type: 'put' as const, key, value }
+      )
+      return () => this.#level.batch(operations, options)
+    }
+    const chain = this.#level.batch()
+    for (let i = 0; i < batch.length; i++) {
+      if (i > 0 && i % WRITES_PER_TURN === 0) await nextTurn()
+      const { key, value } = batch[i] as StateWrite
+      if (value === undefined) chain.del(key)
+      else chain.put(key, value)
+    }
+    return () => chain.write(options)
+  }
+}
+
+function hasFewLargeValues(batch: readonly StateWrite[]): boolean {
+  if (batch.length > FEW_LARGE_VALUES.countMax) return false
+  const bytes = batch.reduce((sum, { value }) => sum + (value?.length ?? 0), 0)
+  return bytes >= batch.length * FEW_LARGE_VALUES.meanBytesMin
+}
+
+function failRead(cause: unknown): never {
+  throw toDiskFault('read the state store', cause)
+}

@@ -1,0 +1,20 @@
+import type { StateWrite } from '../../../../base/platform/state-store.ts'
+import { equalBytes } from '../../../../base/protocol/bytes.ts'
+
+/*
+ * classic-level 3.0.0 never frees its copy of an empty value (`DisposeSliceBuffer`), which leaks 32
+ * bytes for each. Every put with a TTL or a value in a file writes such a row. So from
+ * EMPTY_MARKER_SINCE on, a marker is stored instead.
+ *
+ * No row equals it: it is too short for a hash, and has neither a version nor a complete varint.
+ */
+const MARKER = Uint8Array.of(0xfe, 0xff, 0xfe, 0xff)
+const NO_BYTES = new Uint8Array(0)
+
+export const isEmptyPut = ({ value }: StateWrite): boolean => value?.length === 0
+
+export const withMarker = (write: StateWrite): StateWrite =>
+  isEmptyPut(write) ? { key: write.key, value: MARKER } : write
+
+export const withoutMarker = (stored: Uint8Array): Uint8Array =>
+  equalBytes(stored, MARKER) ? NO_BYTES : stored

@@ -1,0 +1,181 @@
+import { isAscii } from 'node:buffer'
+import type { ClassicLevel, Iterator, IteratorOptions } from 'classic-level'
+import { errorCode } from '../../../../base/platform/errors.ts'
+import { type KeyRange, PAGE_BYTES } from '../../../../base/platform/state-store.ts'
+import { compareBytes } from '../../../../base/protocol/bytes.ts'
+import { transientSlab } from '../../../../base/protocol/slab.ts'
+import { keyText } from '../../structures/key-text.ts'
+import { withoutMarker } from './empty-values.ts'
+
+export type Level = ClassicLevel<Uint8Array, Uint8Array>
+type LevelIterator<Field = Uint8Array> = Iterator<unknown, Field, Field>
+export type Entry = readonly [key: Uint8Array, value: Uint8Array]
+
+/** The rows that a page of up to 1,024 fetches in one turn of the event loop. */
+const ROWS_PER_TURN = 128
+const TURNS_PER_PAGE_MAX = 8
+/** How many rows to read after a seek. If the second one is skipped, the iterator seeks again. */
+const PROBE_ROWS = 2
+const READ_AHEAD_ROWS = 16
+/**
+ * After a page above this size, the iterator is made to free its native copy of the last read. Even
+ * a closed iterator keeps that copy until a full garbage collection, and native memory does not
+ * trigger one.
+ */
+const RETAINED_BYTES_MAX = 16 * 1024
+
+/** Views a Buffer as a plain Uint8Array, so that `slice` copies. `Buffer.slice` does not. */
+export function toUint8Array(bytes: Uint8Array): Uint8Array {
+  return new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.length)
+}
+
+/** Reads a page as `StateView.page` defines it. */
+export async function readPage(level: Level, range: KeyRange, limit: number): Promise<Entry[]> {
+  const { gte, lt, reverse = false, skip } = range
+  const ascii =
+    range.isAscii && isAscii(gte) && isAscii(lt) && (await readAscii(level, range, limit))
+  if (ascii) return ascii
+  return await iterate(
+    level,
+    { gte, lt, reverse },
+    (key) => key,
+    (iterator, entries) =>
+      skip === undefined
+        ? readRows(iterator, limit, entries, toUint8Array)
+        : readSkipping(iterator, limit, entries, { skip, lt })
+  )
+}
+
+/**
+ * classic-level allocates a buffer for each key and each value, which costs several times as much
+ * as a string. Returns undefined if a byte is not ASCII, because decoding may have replaced it.
+ */
+async function readAscii(
+  level: Level,
+  range: KeyRange,
+  limit: number
+): Promise<Entry[] | undefined> {
+  let allBits = 0
+  const toBytes = (text: string): Uint8Array => {
+    const bytes = transientSlab.allocate(text.length)
+    let bits = 0
+    for (let i = 0; i < text.length; i++) {
+      bytes[i] = text.charCodeAt(i)
+      bits |= text.charCodeAt(i)
+    }
+    allBits |= bits
+    return bytes
+  }
+  const { gte, lt, reverse = false } = range
+  const options = {
+    gte: keyText(gte),
+    lt: keyText(lt),
+    reverse,
+    keyEncoding: 'utf8',
+    valueEncoding: 'utf8'
+  }
+  const page = await iterate<string>(level, options, keyText, (iterator, entries) =>
+    readRows(iterator, limit, entries, toBytes)
+  )
+  return allBits < 0x80 ? page : undefined
+}
+
+/** Opens an iterator for `read`, which fills `entries` and resolves to their size in bytes. */
+async function iterate<Field>(
+  level: Level,
+  options: IteratorOptions<Field, Field>,
+  toField: (key: Uint8Array) => Field,
+  read: (iterator: LevelIterator<Field>, entries: Entry[]) => Promise<number>
+): Promise<Entry[]> {
+  const { signal } = new AbortController()
+  const iterator = level.iterator<Field, Field>({
+    ...options,
+    signal,
+    highWaterMarkBytes: PAGE_BYTES
+  })
+  try {
+    const entries: Entry[] = []
+    const bytes = await read(iterator, entries)
+    const last = entries.at(-1)
+    if (last === undefined) return entries
+    // After a seek, even an iterator that had ended performs the next read, which frees the copy.
+    if (bytes > RETAINED_BYTES_MAX) iterator.seek(toField(last[0]))
+    await checkStatus(iterator, signal)
+    return entries
+  } finally {
+    await iterator.close()
+  }
+}
+
+/**
+ * Ends the iterator, and throws if it has passed over a table or block that it could not read. Its
+ * rows may then be incomplete or outdated. classic-level checks LevelDB's status only in a read
+ * that reaches the end of the range or is aborted.
+ */
+async function checkStatus<Field>(
+  iterator: LevelIterator<Field>,
+  signal: AbortSignal
+): Promise<void> {
+  // The event aborts the native iterator. With `signal.aborted` set, `nextv` would not call it.
+  signal.dispatchEvent(new Event('abort'))
+  try {
+    await iterator.nextv(1)
+  } catch (error) {
+    if (errorCode(error) !== 'LEVEL_ABORTED') throw error
+  }
+}
+
+/** Reads up to `limit` rows into `entries`, and resolves to their size in bytes. */
+async function readRows<Field extends Uint8Array | string>(
+  iterator: LevelIterator<Field>,
+  limit: number,
+  entries: Entry[],
+  toBytes: (field: Field) => Uint8Array
+): Promise<number> {
+  const rowsPerTurn = Math.max(ROWS_PER_TURN, Math.ceil(limit / TURNS_PER_PAGE_MAX))
+  let bytes = 0
+  while (entries.length < limit && bytes < PAGE_BYTES) {
+    const rows = await iterator.nextv(Math.min(rowsPerTurn, limit - entries.length))
+    if (rows.length === 0) break
+    for (const [key, value] of rows) {
+      if (bytes >= PAGE_BYTES) break
+      const entry = [toBytes(key), withoutMarker(toBytes(value))] as const
+      entries.push(entry)
+      bytes += key.length + entry[1].length
+    }
+  }
+  return bytes
+}
+
+/**
+ * Like `readRows`, but omits the rows that `skip` excludes. Seeks ahead only if the last row of a
+ * read was skipped.
+ */
+async function readSkipping(
+  iterator: LevelIterator,
+  limit: number,
+  entries: Entry[],
+  { skip, lt }: { readonly skip: NonNullable<KeyRange['skip']>; readonly lt: Uint8Array }
+): Promise<number> {
+  let bytes = 0
+  let next: Uint8Array | undefined
+  for (let count = PROBE_ROWS; entries.length < limit && bytes < PAGE_BYTES; ) {
+    const rows = await iterator.nextv(Math.min(count, limit - entries.length))
+    if (rows.length === 0) break
+    let isSkipping = false
+    for (const [key, value] of rows) {
+      isSkipping = next !== undefined && compareBytes(key, next) < 0
+      if (isSkipping) continue
+      const entry = [toUint8Array(key), withoutMarker(toUint8Array(value))] as const
+      entries.push(entry)
+      bytes += key.length + entry[1].length
+      next = skip(...entry)
+    }
+    count = isSkipping ? PROBE_ROWS : READ_AHEAD_ROWS
+    if (!isSkipping || next === undefined) continue
+    // A seek beyond the range would step over the tombstones at the end of the store.
+    if (compareBytes(next, lt) >= 0) break
+    iterator.seek(next)
+  }
+  return bytes
+}

@@ -1,0 +1,59 @@
+import { ByteWriter } from '../../../../base/protocol/bytes.ts'
+import { fixed32At, writeFixed32 } from './little-endian.ts'
+
+// Writes the filter block of a table. The constants are those of LevelDB's format.
+
+export const FILTER_NAME = 'filter.leveldb.BuiltinBloomFilter2'
+const BITS_PER_KEY = 10
+const PROBES = 6
+/** One filter covers the blocks that begin within 2^11 bytes of the file. */
+const RANGE_BITS = 11
+const HASH_SEED = 0xbc9f1d34
+const HASH_FACTOR = 0xc6a4a793
+
+export interface FilteredBlock {
+  readonly offset: number
+  /** The `keyHash` of each key. Undefined if the keys are unknown, so that any key may match. */
+  readonly hashes: readonly number[] | undefined
+}
+
+export function keyHash(key: Uint8Array): number {
+  let hash = HASH_SEED ^ Math.imul(key.length, HASH_FACTOR)
+  for (let at = 0; at < key.length; at += 4) {
+    const isWhole = at + 4 <= key.length
+    hash = Math.imul(hash + fixed32At(key, at), HASH_FACTOR)
+    hash ^= hash >>> (isWhole ? 16 : 24)
+  }
+  return hash >>> 0
+}
+
+/** Layout: filters · the offset of each u32 · the offset of those offsets u32 · RANGE_BITS u8. */
+export function filterBlock(blocks: readonly FilteredBlock[]): Uint8Array {
+  const ranges: FilteredBlock[][] = []
+  for (const block of blocks) {
+    while (ranges.length <= block.offset >>> RANGE_BITS) ranges.push([])
+    ranges.at(-1)?.push(block)
+  }
+  const writer = new ByteWriter()
+  const offsets: number[] = []
+  for (const range of ranges) {
+    offsets.push(writer.length)
+    if (range.length > 0) writer.raw(filterBits(range)).u8(PROBES)
+  }
+  for (const offset of [...offsets, writer.length]) writeFixed32(writer, offset)
+  return writer.u8(RANGE_BITS).finish()
+}
+
+function filterBits(blocks: readonly FilteredBlock[]): Uint8Array {
+  if (blocks.some(({ hashes }) => hashes === undefined)) return Uint8Array.of(0xff)
+  const all = blocks.flatMap(({ hashes = [] }) => hashes)
+  const bits = new Uint8Array(Math.max(8, Math.ceil((all.length * BITS_PER_KEY) / 8)))
+  for (const hash of all) {
+    const stride = (hash >>> 17) | (hash << 15)
+    for (let probe = 0; probe < PROBES; probe++) {
+      const bit = ((hash + probe * stride) >>> 0) % (8 * bits.length)
+      bits[bit >>> 3] = (bits[bit >>> 3] as number) | (1 << (bit & 7))
+    }
+  }
+  return bits
+}

@@ -1,0 +1,223 @@
+import fs from 'node:fs'
+import path from 'node:path'
+import { DiskFault } from '../../../../base/platform/disk.ts'
+import { errorCode, errorMessage } from '../../../../base/platform/errors.ts'
+import type { TableCheck } from '../../../../base/platform/state-store.ts'
+import { Malformed } from '../../../../base/protocol/bytes.ts'
+import { damagedFile } from '../../disk/file-errors.ts'
+import { StoreDamaged } from '../../errors.ts'
+import { IntervalTree } from '../../structures/interval-tree.ts'
+import {
+  type ConfineDamage,
+  checkTable,
+  checkWriteAheadLogs,
+  type Manifest,
+  readManifest,
+  type TableFile,
+  TableIndex
+} from '../formats/file-formats.ts'
+import { currentManifest, fileName, writeAheadLogs } from '../formats/file-names.ts'
+import { withFileReader } from '../formats/file-reader.ts'
+import type { TableLinks } from './table-links.ts'
+
+/** The most indexes of unverified tables to keep in memory. Each takes about 20 KiB. */
+const INDEXES_MAX = 2_000
+
+/**
+ * Verifies the LevelDB tables that existed before the store was opened. Each block is verified
+ * before a read relies on it. Methods return faults instead of throwing. A hard link keeps each
+ * table until it is verified, because a compaction would copy damaged data to a new table with
+ * valid checksums and delete the old one.
+ */
+export class TableVerifier {
+  /** Deals with damaged data blocks. By default, each is a fault. */
+  confine: ConfineDamage = () => false
+  readonly #directory: string
+  readonly #linkPrefix: string
+  readonly #links: TableLinks
+  readonly #unverified = new IntervalTree<TableFile>()
+  readonly #indexes = new Map<TableFile, TableIndex>()
+  #manifest: string | undefined
+  #manifestBytes = 0
+
+  /**
+   * Verifies the write-ahead logs. The store must not be open yet, because opening
+   * replaces these files. Throws Malformed or an error of the file system.
+   */
+  constructor(
+    directory: string,
+    linkPrefix: string,
+    { logNumber, tables }: Manifest,
+    links: TableLinks
+  ) {
+    this.#directory = directory
+    this.#linkPrefix = linkPrefix
+    this.#links = links
+    const logs = writeAheadLogs(directory, logNumber).map((name) => this.#read(name))
+    checkWriteAheadLogs(logs)
+    for (const table of tables.values()) this.#add(table)
+  }
+
+  get isDone(): boolean {
+    return this.#unverified.size === 0
+  }
+
+  /** Call after reading the keys from `first` to `last`, and before using the result. */
+  verifyRange(first: Uint8Array, last: Uint8Array): DiskFault | undefined {
+    let fault = this.#verifyCompacted()
+    for (const table of this.#unverified.overlapping(first, last)) {
+      fault ??= this.#verifyBlocks(table, first, last)
+    }
+    return fault
+  }
+
+  /**
+   * Verifies the tables that a compaction has replaced, because it could have spread damage from
+   * them to other key ranges.
+   */
+  #verifyCompacted(): DiskFault | undefined {
+    if (this.isDone) return undefined
+    try {
+      this.#manifest ??= currentManifest(this.#directory)
+      const { size } = fs.statSync(path.join(this.#directory, this.#manifest))
+      if (size === this.#manifestBytes) return undefined
+      const { tables } = readManifest(this.#read(this.#manifest))
+      const fault = this.#verify([...this.#unverified].filter(({ number }) => !tables.has(number)))
+      if (fault === undefined) this.#manifestBytes = size
+      return fault
+    } catch (error) {
+      return this.#faultOf(this.#manifest ?? 'CURRENT', error)
+    }
+  }
+
+  /** Verifies one more table, and does not block the event loop while it reads the file. */
+  verifyNext(done: (fault: DiskFault | undefined) => void): void {
+    const [table] = this.#unverified
+    if (table === undefined) {
+      done(undefined)
+      return
+    }
+    // Ignore a read error here: `#verify` then reads the file again and reports any error.
+    fs.readFile(this.#linkOf(table), (_, contents: Uint8Array | undefined) => {
+      const [oldest] = this.#unverified
+      done(oldest === table ? this.#verify([table], contents) : undefined)
+    })
+  }
+
+  #add(table: TableFile): void {
+    const name = fileName(table.number, 'ldb')
+    try {
+      fs.linkSync(path.join(this.#directory, name), this.#linkOf(table))
+      this.#unverified.add(table)
+    } catch {
+      // Verify the table now: without a hard link, a compaction could delete it before it is
+      // verified.
+      checkTable(this.#read(name), table)
+    }
+  }
+
+  #verify(tables: readonly TableFile[], contents?: Uint8Array): DiskFault | undefined {
+    for (const table of tables) {
+      try {
+        checkTable(contents ?? fs.readFileSync(this.#linkOf(table)), table, this.confine)
+        this.#links.removeFile(this.#linkOf(table))
+        this.#unverified.delete(table)
+        this.#indexes.delete(table)
+      } catch (error) {
+        return this.#faultOf(fileName(table.number, 'ldb'), error)
+      }
+    }
+    return undefined
+  }
+
+  #verifyBlocks(table: TableFile, first: Uint8Array, last: Uint8Array): DiskFault | undefined {
+    try {
+      withFileReader(this.#linkOf(table), (read) => {
+        const index = this.#indexes.get(table) ?? new TableIndex(table.bytes, read)
+        if (this.#indexes.size < INDEXES_MAX) this.#indexes.set(table, index)
+        index.checkBlocks(read, first, last, (block) => this.confine(table, block))
+      })
+      return undefined
+    } catch (error) {
+      return this.#faultOf(fileName(table.number, 'ldb'), error)
+    }
+  }
+
+  #linkOf({ number }: TableFile): string {
+    return path.join(this.#directory, this.#linkPrefix + fileName(number, 'ldb'))
+  }
+
+  #read(name: string): Uint8Array {
+    return fs.readFileSync(path.join(this.#directory, name))
+  }
+
+  #faultOf(name: string, cause: unknown): DiskFault {
+    return faultOf(path.join(this.#directory, name), cause)
+  }
+}
+
+/**
+ * Verifies the tables of an open store at once, except those that a compaction replaces meanwhile.
+ */
+export function verifyAllTables(directory: string, confine: ConfineDamage): DiskFault | undefined {
+  const tables = tablesIn(directory)
+  if (tables instanceof DiskFault) return tables
+  for (const table of tables) {
+    const fault = verifyIfPresent(pathOf(directory, table), table, confine)
+    if (fault !== undefined) return fault
+  }
+  return undefined
+}
+
+/** The same, one table at a time and without blocking for its read. Throws DiskFault. */
+export function tableChecks(directory: string, confine: ConfineDamage): readonly TableCheck[] {
+  const tables = tablesIn(directory)
+  if (tables instanceof DiskFault) throw tables
+  return tables.map((table) => (done) => {
+    const file = pathOf(directory, table)
+    // After a read error, the file is read again, which reports the error.
+    fs.readFile(file, (_, contents) => done(verifyIfPresent(file, table, confine, contents)))
+  })
+}
+
+function tablesIn(directory: string): readonly TableFile[] | DiskFault {
+  let file = directory
+  try {
+    file = path.join(directory, currentManifest(directory))
+    return [...readManifest(fs.readFileSync(file)).tables.values()]
+  } catch (error) {
+    return faultOf(file, error)
+  }
+}
+
+const pathOf = (directory: string, { number }: TableFile): string =>
+  path.join(directory, fileName(number, 'ldb'))
+
+function verifyIfPresent(
+  file: string,
+  table: TableFile,
+  confine: ConfineDamage,
+  contents?: Uint8Array
+): DiskFault | undefined {
+  try {
+    checkTable(contents ?? fs.readFileSync(file), table, confine)
+    return undefined
+  } catch (error) {
+    return errorCode(error) === 'ENOENT' ? faultIfInUse(file, table) : faultOf(file, error)
+  }
+}
+
+/** A compaction removes a table from the manifest before it deletes the file. */
+function faultIfInUse(file: string, { number }: TableFile): DiskFault | undefined {
+  const tables = tablesIn(path.dirname(file))
+  if (tables instanceof DiskFault) return tables
+  const isInUse = tables.some((table) => table.number === number)
+  return isInUse ? new StoreDamaged(`${file} is missing`) : undefined
+}
+
+function faultOf(file: string, cause: unknown): DiskFault {
+  if (cause instanceof DiskFault) return cause
+  if (cause instanceof Malformed) return damagedFile(file, cause)
+  if (errorCode(cause) === '') throw cause
+  return new DiskFault(`cannot verify ${file}: ${errorMessage(cause)}`, { cause })
+}

@@ -1,0 +1,329 @@
+import fs from 'node:fs'
+import path from 'node:path'
+import type { Cancel, Timers } from '../../../../base/platform/clock.ts'
+import type { DiskFault } from '../../../../base/platform/disk.ts'
+import {
+  isLastPage,
+  type RowCheck,
+  type StateStore,
+  type StateView,
+  type StoreVerification,
+  type TableCheck
+} from '../../../../base/platform/state-store.ts'
+import { realTimers } from '../../../../base/platform/system.ts'
+import { Malformed } from '../../../../base/protocol/bytes.ts'
+import { TICK_MS } from '../../../../base/protocol/timing.ts'
+import { ignoringFileErrors, isFileError } from '../../disk/file-errors.ts'
+import { StoreDamaged, StoreNeedsRestart } from '../../errors.ts'
+import { Manifest } from '../formats/file-formats.ts'
+import { currentManifest, fileName, LINK_PREFIX } from '../formats/file-names.ts'
+import { BlockDamage } from '../repair/block-damage.ts'
+import { isManifestDamaged, restoreManifest } from '../repair/manifest-repair.ts'
+import { readMarker, removeMarker, writeMarker } from '../repair/marker.ts'
+import { openSafeLevel, type SafeLevelOptions } from '../repair/safe-level.ts'
+import { correctLogFiles, repairTables } from '../repair/table-repair.ts'
+import { CompactionVerifier, verifyLeftovers } from './compaction-verifier.ts'
+import { removeLinks, TableLinks } from './table-links.ts'
+import { TableVerifier, tableChecks, verifyAllTables } from './table-verifier.ts'
+
+// This folder relies on LevelDB's file formats. In return, a node serves before it has verified all
+// rows, which takes several seconds per million keys. With 10,000,000 keys, a cluster serves reads
+// after about 5 s (`npm run bench -- fairness --only restart`).
+
+/**
+ * A store below this size is verified row by row at every start, which takes less than a second.
+ */
+const INHERIT_BYTES_MIN = 4 * 1024 * 1024
+/** The pause between tables that are verified in the background. Verifying one takes about 3 ms. */
+const PAUSE_MS = 10
+/**
+ * The check hurries only while it saves reads from verifying their own blocks: at least this many
+ * since the last table. Reads at a cached location need no table, and are only slowed down by it.
+ */
+const HURRYING_READS_MIN = 8
+/**
+ * If a compacted table could not be verified, all rows are checked after this delay. The delay lets
+ * one check cover further such tables.
+ */
+const ROW_CHECK_DELAY_MS = 60_000
+
+interface VerifiedLevelOptions extends SafeLevelOptions {
+  /** Overrides INHERIT_BYTES_MIN, for tests. */
+  readonly inheritBytesMin?: number
+  /** Deleted tables are kept for verification only while twice this much disk space is free. */
+  readonly diskLowBytes?: number
+  readonly timers?: Timers
+  /** Runs on the closed store, once flipped bits in its write-ahead logs are corrected. */
+  readonly repairLogs?: () => Promise<void>
+}
+
+/**
+ * Like `openSafeLevel`, but remembers whether an earlier process verified all rows. If so, the
+ * caller can skip that work, and the store verifies the checksums that LevelDB writes but ignores.
+ */
+export async function openVerifiedLevel(
+  directory: string,
+  options: VerifiedLevelOptions
+): Promise<StateStore & { readonly verification: StoreVerification }> {
+  const { inheritBytesMin = INHERIT_BYTES_MIN, diskLowBytes = 0, timers = realTimers } = options
+  // Give this process's file links a unique prefix. Existing links must stay for now, because they
+  // may belong to another process that holds the store's lock.
+  const prefix = `${LINK_PREFIX}${crypto.randomUUID().slice(0, 8)}-`
+  const links = new TableLinks({ directory, prefix, freeBytesMin: 2 * diskLowBytes }, timers)
+  let bytes = storedBytes(directory, inheritBytesMin)
+  // Only a large store gets a thread that watches for new table files; a small one rarely compacts.
+  const isLarge = (): boolean => bytes >= inheritBytesMin
+  const watching = isLarge() ? links.watch() : undefined
+  const release = async (): Promise<void> => {
+    await links.stopWatching()
+    removeLinks(directory, (name) => name.startsWith(prefix))
+  }
+  let tables: TableVerifier | undefined
+  let store: StateStore
+  let hasDamage: boolean
+  try {
+    await correctLogFiles(directory, options.logger)
+    await options.repairLogs?.()
+    if (isLarge()) tables = inheritVerification(directory, prefix, links)
+    hasDamage = tables === undefined && (await repairTables(directory, options))
+    await watching
+    store = await openSafeLevel(directory, options)
+  } catch (error) {
+    await release()
+    throw error
+  }
+  removeLinks(directory, (name) => !name.startsWith(prefix))
+  const blocks = new BlockDamage(directory, store)
+  const verification = new Verification(directory, { tables, links, blocks, hasDamage }, timers)
+  const write: StateStore['write'] = (batch, done) => {
+    if (!isLarge()) for (const { key, value } of batch) bytes += key.length + (value?.length ?? 0)
+    if (isLarge()) void links.watch()
+    links.onChange?.()
+    store.write(batch, done)
+  }
+  const close = (done: () => void): void => {
+    verification.stop()
+    store.close(() => {
+      verification.onClosed()
+      void release().then(done)
+    })
+  }
+  return { ...verifyingReads(store, verification), verification, write, close }
+}
+
+/**
+ * Returns a table verifier if the previous process's verification can be reused. Otherwise returns
+ * undefined, and the rows must be verified to detect data loss.
+ */
+function inheritVerification(
+  directory: string,
+  linkPrefix: string,
+  links: TableLinks
+): TableVerifier | undefined {
+  try {
+    const name = currentManifest(directory)
+    const marker = readMarker(directory)
+    if (marker?.manifest !== name) return undefined
+    const manifest = new Manifest()
+    const { compacted } = manifest.append(fs.readFileSync(path.join(directory, name)))
+    if (marker.verifiedCount > compacted.length) return undefined
+    if (!verifyLeftovers(directory, compacted.slice(marker.verifiedCount))) return undefined
+    for (const { number, bytes } of manifest.tables.values()) {
+      if (fs.statSync(path.join(directory, fileName(number, 'ldb'))).size < bytes) return undefined
+    }
+    for (const table of manifest.tables.keys()) links.add(table)
+    return new TableVerifier(directory, linkPrefix, manifest, links)
+  } catch (error) {
+    if (!(error instanceof Malformed || isFileError(error))) throw error
+    removeLinks(directory, (name) => name.startsWith(linkPrefix))
+    return undefined
+  }
+}
+
+/** Returns the total size of the store's files. Stops counting at `bytesMax`. */
+function storedBytes(directory: string, bytesMax: number): number {
+  let bytes = 0
+  ignoringFileErrors(() => {
+    for (const name of fs.readdirSync(directory)) {
+      if (!name.startsWith(LINK_PREFIX)) bytes += fs.statSync(path.join(directory, name)).size
+      if (bytes >= bytesMax) return
+    }
+  })
+  return bytes
+}
+
+function verifyingReads(store: StateStore, verification: Verification): StateStore {
+  const get = (key: Uint8Array): Uint8Array | undefined => {
+    const value = store.get(key)
+    const fault = verification.hasUnverifiedTables ? verification.verifyRange(key, key) : undefined
+    if (fault !== undefined) throw fault
+    return value
+  }
+  const verifying = (view: StateView): StateView => ({
+    // Ignore `skip`: with it, one page could span many LevelDB tables, which would all have to be
+    // verified at once.
+    page: (range, limit, done) =>
+      view.page({ ...range, skip: undefined }, limit, (failed, entries) => {
+        const reached = isLastPage(entries, limit) ? undefined : entries.at(-1)?.[0]
+        const [first = range.gte, last = range.lt] = range.reverse
+          ? [reached, undefined]
+          : [undefined, reached]
+        const fault = failed ?? verification.verifyRange(first, last, range.isRechecked)
+        done(fault, fault === undefined ? entries : [])
+      }),
+    release: () => view.release()
+  })
+  const view: StateStore['view'] = (range) =>
+    verification.hasUnverifiedTables || range?.isRechecked
+      ? verifying(store.view(range))
+      : store.view(range)
+  return { ...store, get, view }
+}
+
+interface VerificationParts {
+  readonly tables: TableVerifier | undefined
+  readonly links: TableLinks
+  readonly blocks: BlockDamage
+  /** Whether a damaged block was seen before the store was opened. */
+  readonly hasDamage: boolean
+}
+
+class Verification implements StoreVerification {
+  readonly isInherited: boolean
+  readonly #directory: string
+  readonly #tables: TableVerifier | undefined
+  readonly #blocks: BlockDamage
+  readonly #hasDamage: boolean
+  readonly #timers: Timers
+  readonly #compactions: CompactionVerifier
+  /**
+   * Ends the check of all rows at startup. Undefined if `isInherited`, because that check is
+   * skipped.
+   */
+  readonly #endFirstRowCheck: (() => void) | undefined
+  /** The callbacks passed to `confirm`. Cleared by `revoke`. */
+  #confirmed: { onFault(fault: DiskFault): void; verifyRows: RowCheck | undefined } | undefined
+  #isRevoked = false
+  #suspensions = 0
+  #checkedReads = 0
+  #isStopped = false
+  #cancelTableCheck: Cancel | undefined
+  /** Set from the scheduling of a row check until its end, so that only one runs at a time. */
+  #cancelRowCheck: Cancel | undefined
+
+  constructor(directory: string, parts: VerificationParts, timers: Timers) {
+    const { tables, links, blocks } = parts
+    this.#hasDamage = parts.hasDamage
+    this.#blocks = blocks
+    if (tables !== undefined) tables.confine = blocks.confine
+    this.#timers = timers
+    this.isInherited = tables !== undefined
+    this.#directory = directory
+    this.#tables = tables
+    this.#compactions = new CompactionVerifier(
+      directory,
+      links,
+      () => this.#onProgress(),
+      blocks.confine
+    )
+    this.#compactions.drain()
+    if (!this.isInherited) this.#endFirstRowCheck = this.#compactions.beginRowCheck()
+    links.onChange = () => this.#compactions.poll()
+  }
+
+  get hasUnverifiedTables(): boolean {
+    return this.#tables?.isDone === false
+  }
+
+  /** Call after reading the keys from `first` to `last`, and before using the result. */
+  verifyRange(first: Uint8Array, last: Uint8Array, isRechecked = false): DiskFault | undefined {
+    this.#checkedReads++
+    return this.#blocks.during(first, () => {
+      const fault = this.#tables?.verifyRange(first, last)
+      return fault ?? (isRechecked ? this.#compactions.verifyRange(first, last) : undefined)
+    })
+  }
+
+  confirm(onFault: (fault: DiskFault) => void, verifyRows?: RowCheck): void {
+    const tables = this.#tables
+    const proceed = (fault?: DiskFault): void => {
+      if (this.#isStopped) return
+      if (fault !== undefined) this.#fail(fault)
+      else if (tables?.isDone === false) {
+        const pauseMs = this.#checkedReads >= HURRYING_READS_MIN ? PAUSE_MS : 2 * TICK_MS
+        this.#checkedReads = 0
+        this.#cancelTableCheck = this.#timers.after(pauseMs, () => tables.verifyNext(proceed))
+      }
+    }
+    this.#endFirstRowCheck?.()
+    this.#confirmed = { onFault, verifyRows }
+    this.#blocks.reportTo(onFault)
+    this.#onProgress()
+    proceed(this.#hasDamage ? this.verifyFiles() : undefined)
+  }
+
+  verifyFiles(): DiskFault | undefined {
+    return verifyAllTables(this.#directory, this.#blocks.confine)
+  }
+
+  tableChecks(): readonly TableCheck[] {
+    const known = this.#compactions.knownManifest
+    if (known !== undefined && isManifestDamaged(known))
+      throw new StoreNeedsRestart(new StoreDamaged(`${known.file} is damaged`))
+    return tableChecks(this.#directory, this.#blocks.confine)
+  }
+
+  revoke(): void {
+    this.#confirmed = undefined
+    this.#isRevoked = true
+    removeMarker(this.#directory)
+  }
+
+  suspend(): () => void {
+    if (this.#suspensions++ === 0) removeMarker(this.#directory)
+    return () => {
+      this.#suspensions--
+      this.#onProgress()
+    }
+  }
+
+  stop(): void {
+    this.#isStopped = true
+    this.#blocks.stop()
+    this.#cancelTableCheck?.()
+    this.#cancelRowCheck?.()
+  }
+
+  onClosed(): void {
+    this.#compactions.drain()
+    this.#confirmed = undefined
+    const known = this.#compactions.knownManifest
+    if (known !== undefined) restoreManifest(known)
+  }
+
+  #onProgress(): void {
+    if (this.#confirmed === undefined) return
+    const { fault, marker, hasMissedTables } = this.#compactions
+    if (fault !== undefined) this.#fail(fault)
+    else if (marker !== undefined && !this.#isRevoked && this.#suspensions === 0)
+      writeMarker(this.#directory, marker)
+    if (hasMissedTables && !this.#isStopped) {
+      this.#cancelRowCheck ??= this.#timers.after(ROW_CHECK_DELAY_MS, () => this.#verifyRows())
+    }
+  }
+
+  #verifyRows(): void {
+    const endRowCheck = this.#compactions.beginRowCheck()
+    this.#confirmed?.verifyRows?.((isVerified) => {
+      this.#cancelRowCheck = undefined
+      if (isVerified) endRowCheck()
+      this.#onProgress()
+    })
+  }
+
+  #fail(fault: DiskFault): void {
+    const confirmed = this.#confirmed
+    this.revoke()
+    if (!this.#isStopped) confirmed?.onFault(fault)
+  }
+}

@@ -1,0 +1,567 @@
+import { assert } from '../../base/platform/assert.ts'
+import { probe } from '../../base/platform/code-probe.ts'
+import type { Disk, DiskFault } from '../../base/platform/disk.ts'
+import { PAGE_BYTES, type StateStore, type StateWrite } from '../../base/platform/state-store.ts'
+import { PROTOCOL_VERSION } from '../../base/protocol/handshake.ts'
+import type { GroupId } from '../../base/protocol/ids.ts'
+import type { DiskLevel } from '../../base/protocol/limits.ts'
+import type { Quarantine } from '../state/quarantine.ts'
+import type { Table, UsedRow } from '../state/rows.ts'
+import { FlushedRows } from './cache/flushed-rows.ts'
+import { GroupCache, type GroupCacheDeps } from './cache/group-cache.ts'
+import { type GroupView, openGroupView, type StateEntry, withSubKey } from './cache/group-view.ts'
+import { KeyFilterBudget } from './cache/key-filter.ts'
+import { KeyOrderBudget } from './cache/key-order-cache.ts'
+import {
+  type RangeCallback,
+  type RangeOptions,
+  type RangePage,
+  readAll,
+  readCachedRange,
+  readRange
+} from './cache/range-read.ts'
+import { RecordCache } from './cache/record-cache.ts'
+import {
+  openRowMemory,
+  ROW_MEMORY_LIMITS,
+  type RowMemory,
+  type RowMemoryLimits
+} from './cache/row-memory.ts'
+import { StaleDataCleaner } from './cache/store-cleanup.ts'
+import { WriteQueue } from './cache/write-queue.ts'
+import { purgeSteps } from './compaction/purge.ts'
+import { CompactionScheduler } from './compaction/scheduler.ts'
+import { LargeRowSizes } from './compaction/stale-data.ts'
+import { fetchAll } from './disk/fetch-all.ts'
+import { StoreNewer } from './errors.ts'
+import { type FirstKeys, type FirstKeysQuery, FirstKeysRead } from './index/first-keys.ts'
+import { KeyIndex } from './index/key-index.ts'
+import type { Pointer } from './layout/store-keys.ts'
+import {
+  decodePointer,
+  groupOfPointerKey,
+  POINTERS,
+  prefixRange,
+  staleMarkerKey,
+  stateKey,
+  statePrefix,
+  VERSION_KEY
+} from './layout/store-keys.ts'
+import type { StateSpace } from './values/background-room.ts'
+import type { RowWrite, UnflushedRow } from './values/offloaded-row.ts'
+import { SeparatedStore, VALUE_LIMITS, type ValueLimits } from './values/separated-store.ts'
+
+type Done = (fault: DiskFault | undefined) => void
+
+export interface WriteBackCacheOptions {
+  /** Holds the files of large values, and the spill files. */
+  readonly valueDisk: Disk
+  /** Limits the background work. Default: all free space is usable. */
+  readonly space?: StateSpace
+  /** Default VALUE_LIMITS. */
+  readonly valueLimits?: ValueLimits
+  /** Default ROW_MEMORY_LIMITS. */
+  readonly rowMemoryLimits?: RowMemoryLimits
+  /**
+   * Called when a background read or write fails; the node must then stop. Also called with
+   * StateDamaged for a record that is not intact, before its read fails with the same fault.
+   */
+  readonly onFault: (fault: DiskFault) => void
+  /** The memory for caching records that are already in the store. Default 16 MiB. */
+  readonly cacheBytes?: number
+  /** Seeds the hash of keys in memory. It must be unpredictable if users choose the keys. */
+  readonly hashSeed?: number
+  /** The number of lookups of absent keys after which a group gets a KeyFilter. Default: never. */
+  readonly keyFilterMisses?: number
+  /** Verifies each record read from the store. Default: no check. */
+  readonly isIntact?: GroupCacheDeps['isIntact']
+  /** The newest readable format version. Default PROTOCOL_VERSION. */
+  readonly version?: number
+}
+
+/** Writes a snapshot next to the state that it will replace. */
+export interface SnapshotWriter {
+  /** Calls may overlap. The entries are durable when `done` is called. */
+  put(entries: readonly StateEntry[], done: Done): void
+  /**
+   * Atomically replaces the states of the groups with the written entries, and empties the groups
+   * in `dropped`. Their tables must not be changed until `done` is called.
+   */
+  finish(dropped: readonly GroupId[], done: Done): void
+  /** Discards the snapshot. The entries written so far are deleted in the background. */
+  abort(): void
+}
+
+/** One generation of a group's state. */
+interface Copy extends Pointer {
+  readonly target: GroupCache
+}
+
+const KEY_ORDER_BYTES = 4 * 1024 * 1024
+const KEY_FILTER_BYTES = 12 * 1024 * 1024
+const PREFETCH_BYTES_MAX = 32 * 1024 * 1024
+const CACHE_BYTES = 16 * 1024 * 1024
+
+/**
+ * Holds the unflushed changes of all groups in front of one LevelDB. A flush writes them, with
+ * their applied indexes, as a single atomic batch: all groups share one sync, and a crash cannot
+ * separate a state from its applied index.
+ */
+export class WriteBackCache {
+  readonly compactions: CompactionScheduler
+  readonly keyIndex: KeyIndex
+  readonly #rows: StateStore
+  readonly #store: SeparatedStore
+  readonly #queue: WriteQueue
+  readonly #cleaner: StaleDataCleaner
+  readonly #recordCache: RecordCache
+  readonly #rowMemory: RowMemory
+  readonly #keyOrderBudget = new KeyOrderBudget(KEY_ORDER_BYTES)
+  readonly #largeRowSizes = new LargeRowSizes()
+  readonly #keyFilterBudget: KeyFilterBudget
+  readonly #onFault: (fault: DiskFault) => void
+  readonly #isIntact: GroupCacheDeps['isIntact']
+  readonly #groups = new Map<GroupId, GroupCache>()
+  readonly #dirty = new Set<GroupId>()
+  #flushing = false
+  #storeChanges = 0
+  #isClosing = false
+  #purge: Iterator<void> | undefined
+  #version: number
+  #versionWritten: number
+
+  /** Starts deleting stale data. Throws StoreNewer if the store's format is too new. */
+  constructor(rows: StateStore, options: WriteBackCacheOptions) {
+    this.#onFault = options.onFault
+    const { onFault, hashSeed = 0, keyFilterMisses: missesMin = Infinity } = options
+    const store = new SeparatedStore(rows, {
+      disk: options.valueDisk,
+      limits: options.valueLimits ?? VALUE_LIMITS,
+      space: options.space,
+      hashSeed,
+      onFault,
+      awaitsRepair: () => this.#awaitsRepair(),
+      onRowsWritten: (batch) => this.compactions.stale.onWritten(batch)
+    })
+    this.#rows = rows
+    this.#store = store
+    this.#recordCache = new RecordCache(options.cacheBytes ?? CACHE_BYTES, hashSeed)
+    // The key filters and the cleaner need only keys, so they read `rows` and no value file.
+    const filters = { store: rows, hashSeed, missesMin, bytesMax: KEY_FILTER_BYTES, onFault }
+    this.#keyFilterBudget = new KeyFilterBudget(filters)
+    this.#isIntact = options.isIntact ?? (() => true)
+    const { version: supported = PROTOCOL_VERSION } = options
+    const version = store.get(VERSION_KEY)?.[0] ?? 0
+    if (version > supported) {
+      throw new StoreNewer(
+        `the state has format version ${version}, written by a newer version of KeyMesh; ` +
+          `this one knows ${supported}. Start the version that wrote it, or a newer one.`
+      )
+    }
+    this.#rowMemory = openRowMemory(store.reader, options.valueDisk, {
+      ...(options.valueLimits ?? VALUE_LIMITS),
+      ...(options.rowMemoryLimits ?? ROW_MEMORY_LIMITS)
+    })
+    this.#versionWritten = version
+    this.#version = Math.max(1, version)
+    this.compactions = new CompactionScheduler(rows, onFault, (range) =>
+      store.separatedBytes(range)
+    )
+    this.#queue = new WriteQueue({
+      write: (batch, done) => store.write(this.keyIndex.withEntries(batch), done),
+      writeInBackground: (batch, done) =>
+        store.writeInBackground(this.keyIndex.withEntries(batch), done)
+    })
+    this.keyIndex = new KeyIndex({ rows, values: store, queue: this.#queue, onFault })
+    this.#cleaner = new StaleDataCleaner(rows, this.#queue, options.onFault)
+    this.#cleaner.start()
+  }
+
+  /** Records the cluster version, so that older builds refuse to open the store. */
+  setVersion(version: number): void {
+    if (version <= this.#version) return
+    this.#version = version
+    this.#write([], (fault) => {
+      if (fault !== undefined) this.#onFault(fault)
+    })
+  }
+
+  /** The approximate size of the changes since the last flush, in memory or offloaded. */
+  get dirtyBytes(): number {
+    let bytes = 0
+    for (const group of this.#dirty) bytes += this.#group(group).dirtyBytes
+    return bytes
+  }
+
+  /** The part of `dirtyBytes` that is in blocks of the history. */
+  get dirtyBlockBytes(): number {
+    let bytes = 0
+    for (const group of this.#dirty) bytes += this.#group(group).dirtyBlockBytes
+    return bytes
+  }
+
+  /**
+   * The size to pass to `DiskSpace.fits` for the next flush. That allows for LevelDB writing each
+   * byte twice, but an offloaded row is written once, to a value file.
+   */
+  get flushSpaceBytes(): number {
+    let offloadedBytes = 0
+    for (const group of this.#dirty) offloadedBytes += this.#group(group).offloadedBytes
+    return this.dirtyBytes - offloadedBytes / 2
+  }
+
+  /** The latest value of each row that is not in the store yet. */
+  *unflushedRows(): Iterable<UnflushedRow> {
+    for (const group of this.#groups.values())
+      for (const { value } of group.unflushedSlots) if (value !== undefined) yield value
+  }
+
+  /** The size of the state on disk, or Infinity until it has been estimated. */
+  get storedBytes(): number {
+    return this.compactions.storedBytes + this.#store.fileBytes
+  }
+
+  get values(): Pick<
+    SeparatedStore,
+    'fileBytes' | 'garbageBytes' | 'locationBytes' | 'isHeldUp' | 'storedBytesOf' | 'prefetchFile'
+  > {
+    return this.#store
+  }
+
+  get dirtyGroups(): readonly GroupId[] {
+    return [...this.#dirty].filter((group) => this.#group(group).dirty)
+  }
+
+  /** Whether the rows of a replaced, dropped or unfinished state are being deleted. */
+  get isDeleting(): boolean {
+    return this.#cleaner.isDeleting
+  }
+
+  get isReceivingSnapshot(): boolean {
+    return [...this.#groups.values()].some((group) => group.receiving)
+  }
+
+  /** The table stays valid when a snapshot replaces the group's state. */
+  table(group: GroupId): Table {
+    return this.#group(group)
+  }
+
+  /** Whether reads have lately waited for the disk, so that readers should call `prefetch`. */
+  get isCold(): boolean {
+    return this.#rows.isCold()
+  }
+
+  hasInMemory(rows: readonly UsedRow[]): boolean {
+    return !rows.some(({ group, key }) => this.#group(group).needsStore(key))
+  }
+
+  /**
+   * Brings `rows` into memory on other threads, and calls `done` later. Returns false, and never
+   * calls `done`, if none of them needs the store.
+   */
+  prefetch(rows: readonly UsedRow[], done: () => void, bytesMax = PREFETCH_BYTES_MAX): boolean {
+    const needed = rows.filter(({ group, key }) => this.#group(group).needsStore(key))
+    if (needed.length === 0) return false
+    const budget = { bytes: bytesMax }
+    fetchAll(needed, (row, end) => this.#group(row.group).prefetch(row, budget, end), done)
+    return true
+  }
+
+  flushedRows(group: GroupId): FlushedRows {
+    const stores = { rows: this.#rows, values: this.#store, queue: this.#queue }
+    return new FlushedRows(this.#group(group), stores)
+  }
+
+  /** Forgets all that `groups` have in memory. They must have no flush in progress. */
+  revert(groups: readonly GroupId[]): void {
+    for (const target of groups.map((group) => this.#group(group)))
+      target.finishSwitch(target.generation, target.isStored)
+  }
+
+  /** Call after `revert`, before the group is read. */
+  quarantine(group: GroupId, quarantine: Quarantine): void {
+    this.#group(group).quarantine = quarantine
+  }
+
+  isStored(group: GroupId): boolean {
+    return this.#group(group).isStored
+  }
+
+  storedGroups(done: (fault: DiskFault | undefined, groups: readonly GroupId[]) => void): void {
+    readAll(this.#store, POINTERS, (fault, entries) => {
+      const live = entries.filter(([, value]) => decodePointer(value).live)
+      done(
+        fault,
+        live.map(([key]) => groupOfPointerKey(key))
+      )
+    })
+  }
+
+  /** The durable entries of `group` whose sub-key begins with `prefix`, in byte order. */
+  scan(
+    group: GroupId,
+    prefix: Uint8Array,
+    done: (fault: DiskFault | undefined, entries: readonly StateEntry[]) => void
+  ): void {
+    const range = prefixRange(stateKey(this.#group(group).prefix, prefix))
+    readAll(this.#store, range, (fault, entries) => done(fault, entries.map(withSubKey)))
+  }
+
+  /**
+   * Writes all changes and `nodeRecords` as one synced batch. Flushes must not overlap. If there is
+   * nothing to write, `done` is called synchronously.
+   */
+  flush(done: Done, nodeRecords: readonly StateWrite[] = []): void {
+    assert(!this.#flushing, 'a flush is already in progress')
+    const frozen = this.dirtyGroups.map((group) => this.#group(group))
+    this.#dirty.clear()
+    const batch: RowWrite[] = [...nodeRecords]
+    for (const group of frozen) group.freeze(batch)
+    if (batch.length === 0) {
+      for (const group of frozen) group.onFlushed()
+      done(undefined)
+      return
+    }
+    this.#flushing = true
+    this.#write(batch, (fault) => {
+      this.#flushing = false
+      if (fault === undefined) for (const group of frozen) group.onFlushed()
+      done(fault)
+    })
+  }
+
+  /**
+   * `groups` must be in ascending order. During a flush, the view shows the state either before or
+   * after it, never a mixture.
+   */
+  snapshot(...groups: readonly GroupId[]): GroupView {
+    const prefixes = groups.map((group) => this.#group(group).prefix)
+    return openGroupView(this.#store, prefixes)
+  }
+
+  /** Reads a range as of this call, including unflushed changes. */
+  readRange(group: GroupId, options: RangeOptions, done: RangeCallback): void {
+    readRange(this.#store, this.#group(group), options, done)
+  }
+
+  /**
+   * A synchronous `readRange`. Returns undefined unless earlier reads with `cachesKeys` have cached
+   * the page's keys. Throws DiskFault.
+   */
+  readCachedRange(group: GroupId, options: RangeOptions): RangePage | undefined {
+    return readCachedRange(this.#group(group), options)
+  }
+
+  /** Finds the first user keys of `groups` in the key index; see FirstKeysRead. */
+  readFirstKeys(
+    groups: readonly GroupId[],
+    query: FirstKeysQuery,
+    done: (keys: FirstKeys | undefined) => void
+  ): void {
+    const deps = {
+      rows: this.#rows,
+      index: this.keyIndex,
+      storeChanges: () => this.#storeChanges,
+      prefetch: (rows: readonly UsedRow[], end: () => void) => this.prefetch(rows, end, PAGE_BYTES),
+      onFault: this.#onFault
+    }
+    const caches = new Map<GroupId, GroupCache>()
+    for (const group of groups) caches.set(group, this.#group(group))
+    new FirstKeysRead(deps, caches, query, done).start()
+  }
+
+  /** Estimates the disk space of a range of the group's rows. */
+  estimateBytes(
+    group: GroupId,
+    { gte, lt }: RangeOptions['range'],
+    done: (bytes: number) => void
+  ): void {
+    const { prefix } = this.#group(group)
+    const stored = { gte: stateKey(prefix, gte), lt: stateKey(prefix, lt) }
+    this.#store.estimateBytes(stored, (fault, bytes) =>
+      fault ? this.#onFault(fault) : done(bytes)
+    )
+  }
+
+  /** A group can receive only one snapshot at a time. */
+  receive(...groups: readonly GroupId[]): SnapshotWriter {
+    const copies = groups.map((group): Copy => {
+      const target = this.#group(group)
+      assert(!target.receiving, `group ${group} is already receiving a snapshot`)
+      target.receiving = true
+      return { target, generation: target.nextGeneration(), live: true }
+    })
+    let at = 0
+    let ended = false
+    return {
+      put: (entries, done) => {
+        assert(!ended, 'the snapshot writer is closed')
+        const batch: RowWrite[] = [staleMarker(copies[at] as Copy)]
+        let prefix = prefixOf(copies[at] as Copy)
+        for (const [key, value] of entries) {
+          if (key.length > 0) batch.push({ key: stateKey(prefix, key), value, wasStored: false })
+          else {
+            batch.push(staleMarker(copies[++at] as Copy))
+            prefix = prefixOf(copies[at] as Copy)
+          }
+        }
+        this.#write(batch, done)
+      },
+      finish: (dropped, done) => {
+        assert(!ended, 'the snapshot writer is closed')
+        ended = true
+        this.#switch([...copies, ...dropped.map((group) => this.#emptyCopy(group))], (fault) => {
+          for (const { target } of copies) target.receiving = false
+          done(fault)
+        })
+      },
+      abort: () => {
+        if (!ended) this.#discard(copies)
+        ended = true
+      }
+    }
+  }
+
+  #discard(copies: readonly Copy[]): void {
+    probe('storage: a partial snapshot is discarded')
+    for (const { target } of copies) target.receiving = false
+    // Start the cleanup after this write. Writes run in order, so all of the snapshot's puts have
+    // finished by then.
+    this.#write(copies.map(staleMarker), (fault) => {
+      if (fault !== undefined) this.#onFault(fault)
+      else for (const { target, generation } of copies) this.#cleaner.add(target.group, generation)
+    })
+  }
+
+  /** Flushes no more changes of `group` until its state is replaced or dropped. */
+  abandon(group: GroupId, { isRepairable = false } = {}): void {
+    this.#group(group).abandon(isRepairable)
+    this.#dirty.delete(group)
+  }
+
+  /** Call when only a snapshot can still replace the abandoned state of `group`. */
+  giveUpRepair(group: GroupId): void {
+    this.#group(group).giveUpRepair()
+  }
+
+  /** Durably empties `groups`, but keeps their incoming snapshots. Deletes in the background. */
+  drop(groups: readonly GroupId[], done: Done): void {
+    this.#switch(
+      groups.map((group) => this.#emptyCopy(group)),
+      done
+    )
+  }
+
+  #emptyCopy(group: GroupId): Copy {
+    const target = this.#group(group)
+    return { target, generation: target.nextGeneration(), live: false }
+  }
+
+  /** Drives the background work; call a few times a second with the monotonic time. */
+  tick(now: number, level: DiskLevel): void {
+    this.compactions.tick(now, level)
+    this.#store.tick(now, level)
+    if (this.#isClosing) return
+    this.keyIndex.tick()
+    if (level === 'full') return
+    this.#cleaner.resume()
+    if (this.#purge?.next().done) this.#purge = undefined
+  }
+
+  /** Starts to rewrite the files that have deleted or replaced rows, however few. */
+  purge(): void {
+    this.#purge = purgeSteps({
+      rows: this.#rows,
+      values: this.#store,
+      compactions: this.compactions,
+      hasStaleRows: () => this.#cleaner.hasWork,
+      rewriteVersion: (done) =>
+        this.writeNodeRecord({ key: VERSION_KEY, value: Uint8Array.of(this.#version) }, done),
+      onFault: this.#onFault
+    })
+  }
+
+  get isPurging(): boolean {
+    return this.#purge !== undefined
+  }
+
+  /** Writes a record without waiting for a flush. */
+  writeNodeRecord(record: StateWrite, done?: () => void): void {
+    if (!this.#isClosing)
+      this.#write([record], (fault) => (fault ? this.#onFault(fault) : done?.()))
+  }
+
+  /** Ends all writing after a fault. The owner of the store may then close it. */
+  abort(): void {
+    this.#store.stop()
+  }
+
+  close(done: () => void): void {
+    this.#isClosing = true
+    this.keyIndex.stop()
+    this.#cleaner.stop()
+    this.#queue.drain(() => this.#store.close(done))
+  }
+
+  /** On a low disk, a state that only a snapshot can replace must not keep the space for that. */
+  #awaitsRepair(): boolean {
+    const hasRoom = this.#store.room.level === 'ok'
+    const groups = [...this.#groups.values()]
+    return groups.some((one) => one.isStored && (hasRoom ? one.isAbandoned : one.isRepairable))
+  }
+
+  #group(group: GroupId): GroupCache {
+    let found = this.#groups.get(group)
+    if (found === undefined) {
+      const onDirty = (): void => void this.#dirty.add(group)
+      const deps = {
+        store: this.#store,
+        cache: this.#recordCache,
+        rowMemory: this.#rowMemory,
+        keyOrderBudget: this.#keyOrderBudget,
+        keyFilterBudget: this.#keyFilterBudget,
+        largeRowSizes: this.#largeRowSizes,
+        isIntact: this.#isIntact,
+        onDamage: this.#onFault,
+        onDirty,
+        onStoreChanged: (): void => void this.#storeChanges++
+      }
+      found = new GroupCache(group, deps)
+      this.#groups.set(group, found)
+    }
+    return found
+  }
+
+  /** Atomically makes `copies` the current ones, and marks the old copies as stale. */
+  #switch(copies: readonly Copy[], done: Done): void {
+    const old = copies.map(({ target }) => ({ target, generation: target.generation, live: false }))
+    const writes = old.map(staleMarker)
+    for (const copy of copies) {
+      const { target } = copy
+      target.beginSwitch()
+      this.#dirty.delete(target.group)
+      writes.push(target.pointerWrite(copy), { key: staleMarker(copy).key, value: undefined })
+    }
+    this.#write(writes, (fault) => {
+      if (fault === undefined) {
+        for (const { target, generation, live } of copies) target.finishSwitch(generation, live)
+        for (const { target, generation } of old) this.#cleaner.add(target.group, generation)
+      }
+      done(fault)
+    })
+  }
+
+  #write(batch: RowWrite[], done: Done): void {
+    if (this.#versionWritten < this.#version) {
+      this.#versionWritten = this.#version
+      batch.push({ key: VERSION_KEY, value: Uint8Array.of(this.#version) })
+    }
+    this.#queue.write(batch, done)
+  }
+}
+
+const prefixOf = ({ target, generation }: Copy): Uint8Array => statePrefix(target.group, generation)
+
+function staleMarker({ target, generation }: Copy): StateWrite {
+  return { key: staleMarkerKey(target.group, generation), value: Uint8Array.of() }
+}
