@@ -109,7 +109,7 @@ export const forgedStatus: fc.Arbitrary<RecordedFrame> = fc.oneof(
     .map((status) => frame(encodeStatus(status))),
   fc
     .tuple(
-      fc.constantFrom(FRAME.confirm, FRAME.confirmReply, FRAME.staleness, FRAME.stalenessReply),
+      fc.constantFrom(FRAME.confirm, FRAME.confirmReply),
       edgeInteger,
       edgeInteger,
       fc.array(fc.oneof(group, replica, edgeInteger), { maxLength: 12 })

@@ -286,8 +286,8 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/replication/snapshots/snapshot-sender.ts',
-        from: 'stillLeads || replica',
-        to: 'stillLeads && replica'
+        from: 'this.options.replica.damage === undefined',
+        to: 'this.options.replica.isLeader && this.options.replica.damage === undefined'
       }
     ]
   },

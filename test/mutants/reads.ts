@@ -89,18 +89,6 @@ export const READ_MUTANTS: readonly Mutant[] = [
     ]
   },
   {
-    id: 'M6752',
-    detectedBy: 'test/unit/core/cluster/links/message-batching.test.ts',
-    description: 'a node of version 4 gets several index queries in a frame',
-    edits: [
-      {
-        file: 'src/core/cluster/links/message-batching.ts',
-        from: '? INDEX_QUERIES_MAX : 1',
-        to: '? INDEX_QUERIES_MAX : 2'
-      }
-    ]
-  },
-  {
     id: 'M2405',
     detectedBy: STRONG,
     description: 'a follower ignores the intent on a key',

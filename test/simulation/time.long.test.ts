@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../src/base/protocol/bytes.ts'
+import { SERVED_VERSION_MIN } from '../../src/base/protocol/handshake.ts'
 import { DIGEST_BYTES } from '../../src/base/protocol/idempotency.ts'
 import type { CallOperation, CallOutcome } from '../../src/client/routing/types.ts'
 import type { ReplyContent } from '../../src/core/replication/replies.ts'
@@ -472,7 +473,7 @@ test('a sole replica starts no TTL before its rebooted node has the time', () =>
 })
 
 test('an idempotency key survives a jump of all clocks during an update', () => {
-  const cluster = startCluster('update', 3, { version: 4 })
+  const cluster = startCluster('update', 3, { version: SERVED_VERSION_MIN })
   const increment = (): CallOutcome => {
     const notAfter = (leader(cluster).server?.time.now() ?? 0) + 60_000
     const idempotency = { key: utf8('request'), digest: new Uint8Array(DIGEST_BYTES), notAfter }

@@ -20,8 +20,7 @@ export const FRAME = {
   snapshotReply: 12,
   digests: 13,
   refused: 14,
-  staleness: 15,
-  stalenessReply: 16,
+  // Up to version 4, the kinds 15 and 16 measured the staleness of replicas.
   removalQuery: 17,
   removalReply: 18,
   relay: 19,

@@ -83,7 +83,7 @@ export interface IndexQuery extends ConfirmGroup {
   readonly id: number
 }
 
-/** Head: [kind, nonce, id, group, from, to, term, …]. Version 4 reads only one query per frame. */
+/** Head: [kind, nonce, id, group, from, to, term, …]. */
 export function encodeIndexQueries(queries: readonly IndexQuery[]): Parts {
   const head: number[] = [FRAME.indexQuery]
   for (const { nonce, id, group, from, to, term } of queries)
@@ -106,7 +106,7 @@ export interface IndexReply extends Pick<IndexQuery, 'nonce' | 'id'> {
   readonly index: number
 }
 
-/** Head: [kind, nonce, id, index, …]. Version 4 reads only one reply per frame. */
+/** Head: [kind, nonce, id, index, …]. */
 export function encodeIndexReplies(replies: readonly IndexReply[]): Parts {
   const head: number[] = [FRAME.indexReply]
   for (const { nonce, id, index } of replies) head.push(nonce, id, index)
@@ -126,35 +126,6 @@ function asRecords<T>(head: Head, width: number, read: (at: number) => T): reado
   const records: T[] = []
   for (let at = 1; at < length; at += width) records.push(read(at))
   return records
-}
-
-/** A node of version 4 asks for the leader's applied indexes. Head: [kind, nonce, round, groups] */
-interface StalenessQuery {
-  /** A random number that the sender chooses at each start. The reply echoes it. */
-  readonly nonce: number
-  readonly round: number
-  readonly groups: readonly GroupId[]
-}
-
-export function decodeStalenessQuery(head: Head): StalenessQuery {
-  const [, nonce, round, groups] = asTuple(head, 4)
-  return {
-    nonce: asInteger(nonce),
-    round: asInteger(round),
-    groups: asArray(groups, GROUPS_MAX).map((group) => asInteger(group))
-  }
-}
-
-/** Head: [kind, nonce, round, [group, index, …]], for groups that the sender still leads. */
-interface StalenessReply {
-  readonly nonce: number
-  readonly round: number
-  /** Each applied index covers everything that was committed before the query was sent. */
-  readonly indexes: readonly (readonly [GroupId, number])[]
-}
-
-export function encodeStalenessReply({ nonce, round, indexes }: StalenessReply): Parts {
-  return encodeFrame([FRAME.stalenessReply, nonce, round, indexes.flat()])
 }
 
 /** Decodes a flat list of pairs: [group, number, group, number, …]. */

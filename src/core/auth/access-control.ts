@@ -5,7 +5,6 @@ import { isExpired, type Policy } from '../../base/protocol/access/policy.ts'
 import { issuerOf } from '../../base/protocol/access/principal.ts'
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import { type Failure, failure } from '../../base/protocol/errors.ts'
-import { LOCK_ENDS_SINCE } from '../../base/protocol/lock.ts'
 import type { KeySpan } from '../../base/protocol/scan.ts'
 import { REQUEST_DELAY_MS_MAX } from '../../base/protocol/timing.ts'
 import { isSameHash, sha256 } from '../../client/auth/cryptography.ts'
@@ -122,10 +121,7 @@ export class AccessControl {
       accounts: new Accounts(),
       rates: new RateLimits(clock),
       counters: this.counters,
-      lockEndOf: (date) =>
-        (this.#map?.clusterVersion ?? 0) < LOCK_ENDS_SINCE
-          ? undefined
-          : Math.max(1, date - deps.clockOffsetMs()),
+      lockEndOf: (date) => Math.max(1, date - deps.clockOffsetMs()),
       partitions: () => this.#map?.settings.partitions ?? 1,
       generation: 0,
       rechecks: new TransientMap(),

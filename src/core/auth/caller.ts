@@ -18,8 +18,8 @@ export interface CallerContext {
   readonly audit: AuditLog | undefined
   readonly rates: RateLimits
   readonly counters: UserCounters
-  /** Converts a date to the `endsAt` of a lock. Undefined if the cluster version has none. */
-  readonly lockEndOf: (date: number) => number | undefined
+  /** Converts a date to the `endsAt` of a lock. */
+  readonly lockEndOf: (date: number) => number
   readonly partitions: () => number
   accounts: Accounts
   /** Grows when the policy changes or a token expires. */
@@ -34,7 +34,7 @@ export interface Credentials {
   readonly principal: string
   /** Returns the permissions under the current policy, or why the caller is not authenticated. */
   readonly resolve: () => Permissions | Failure
-  /** Set for a visitor. It alone limits how long its locks last before cluster version 5. */
+  /** Set for a visitor. */
   readonly lockTtlMsMax?: number
   /** Set for a visitor: the date at which its token expires, in Unix ms. */
   readonly expiresAt?: number

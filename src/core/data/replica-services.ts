@@ -6,7 +6,6 @@ import type { GroupId, NodeId } from '../../base/protocol/ids.ts'
 import type { DigestClaim } from '../../base/protocol/node-messages.ts'
 import type { Identity } from '../cluster/identity/identity.ts'
 import { MessageBatcher } from '../cluster/links/message-batching.ts'
-import type { PeerLinks } from '../cluster/links/peer-links.ts'
 import type { Relays } from '../cluster/links/relays.ts'
 import type { Versions } from '../cluster/membership/versions.ts'
 import type { ClusterClock } from '../cluster/time/cluster-clock.ts'
@@ -90,7 +89,6 @@ interface ReplicaServicesDeps extends DamageDeps, Pick<SnapshotSpaceDeps, 'copyO
   readonly onLeadership: (group: GroupId) => void
   readonly versions: Versions
   readonly checkChange: (change: ClusterChange) => string | undefined
-  readonly peerLinks: Pick<PeerLinks, 'hasDiscardedAny'>
   readonly relays: Relays
   readonly links: LinkTimes
   readonly broadcastDigests: (claims: readonly DigestClaim[]) => void
@@ -190,10 +188,9 @@ function createTick(
 function createSpaceKeeper(
   parts: Pick<ReplicaServices, 'nodeReplicas' | 'cache' | 'flusher' | 'snapshots' | 'incoming'>,
   { transport: { self }, logger }: NodeDeps,
-  { copyOn, reportOf, peerLinks }: ReplicaServicesDeps
+  { copyOn, reportOf }: ReplicaServicesDeps
 ): SpaceKeeper {
-  const hasDiscarded = (peer: NodeId): boolean => peerLinks.hasDiscardedAny(peer)
-  return new SpaceKeeper({ ...parts, self, logger, copyOn, reportOf, hasDiscarded })
+  return new SpaceKeeper({ ...parts, self, logger, copyOn, reportOf })
 }
 
 type Checks = Pick<
@@ -294,7 +291,7 @@ function createNodeReplicas(
     diskSpace: deps.diskMonitor,
     map: deps.map,
     links: deps.links,
-    outbox: new MessageBatcher(deps.relays, deps.bootNonce, deps.versions),
+    outbox: new MessageBatcher(deps.relays, deps.bootNonce),
     fatal: deps.fatal,
     logListener: deps.localReplicas,
     observer,

@@ -1,5 +1,4 @@
 import type { Logger } from '../../base/platform/logger.ts'
-import { SECTIONS_SINCE } from '../../base/protocol/health/report.ts'
 import type { HistoryLimit, LogFootprint, SpaceReport } from '../../base/protocol/health/space.ts'
 import type { LogId, NodeId } from '../../base/protocol/ids.ts'
 import type { LogReplica } from '../replication/log/log-replica.ts'
@@ -26,7 +25,6 @@ interface SpaceKeeperDeps {
   readonly copyOn: (node: NodeId, log: LogId) => PeerCopy
   /** Returns undefined for a peer that is unreachable. */
   readonly reportOf: (peer: NodeId) => { readonly space?: SpaceReport | undefined } | undefined
-  readonly hasDiscarded: (peer: NodeId) => boolean
 }
 
 /**
@@ -42,7 +40,7 @@ export class SpaceKeeper {
   readonly #suspensions: Suspensions
 
   constructor(deps: SpaceKeeperDeps) {
-    const { nodeReplicas, cache, snapshots } = deps
+    const { nodeReplicas, cache } = deps
     const isFlushBlocked = (): boolean => !nodeReplicas.diskSpace.fits(cache.flushSpaceBytes)
     this.#deps = deps
     this.#footprints = new Footprints(deps)
@@ -57,8 +55,7 @@ export class SpaceKeeper {
       ...deps,
       diskSpace: nodeReplicas.diskSpace,
       isFlushBlocked,
-      limitOf: (node) => this.#limitOf(node),
-      isSendingTo: (node) => snapshots.isRunningTo(node)
+      limitOf: (node) => this.#limitOf(node)
     })
   }
 
@@ -94,14 +91,8 @@ export class SpaceKeeper {
     )
   }
 
-  #limitOf(node: NodeId): HistoryLimit | 'unknown' | undefined {
-    const { self, nodeReplicas, reportOf, hasDiscarded } = this.#deps
-    if (node === self) return this.shortage.limit
-    const report = reportOf(node)
-    if (report === undefined || nodeReplicas.clusterVersion() >= SECTIONS_SINCE)
-      return report?.space?.historyLimit
-    return nodeReplicas.diskSpace.levelOf(node) !== 'ok' || hasDiscarded(node)
-      ? 'unknown'
-      : undefined
+  #limitOf(node: NodeId): HistoryLimit | undefined {
+    const { self, reportOf } = this.#deps
+    return node === self ? this.shortage.limit : reportOf(node)?.space?.historyLimit
   }
 }

@@ -4,7 +4,6 @@ import { sum } from '../../base/platform/sum.ts'
 import { formatRoundedDuration, formatRoundedSize } from '../../base/platform/units.ts'
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import { describeOffset } from '../../base/protocol/dates.ts'
-import { CLOCK_CORRECTIONS_SINCE } from '../../base/protocol/formats.ts'
 import { type Delay, type DelayCause, isBlocked } from '../../base/protocol/health/delays.ts'
 import type { FullTable, SharedTable } from '../../base/protocol/health/full-tables.ts'
 import { groupName, type NodeId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
@@ -150,15 +149,12 @@ function fullTableWarning(node: NodeId, full: FullTable): Warning {
   return { type: 'full-table', node, reason, remedy: TABLE_REMEDIES[table] }
 }
 
-function clockWarnings({ map, unrecordedOffsetMs }: ClusterView): readonly Warning[] {
+function clockWarnings({ unrecordedOffsetMs }: ClusterView): readonly Warning[] {
   if (unrecordedOffsetMs === undefined) return []
   const offset = `cluster time is ${describeOffset(unrecordedOffsetMs)}`
   const reason = `${offset}; until that is recorded, reads and restores at a date are refused`
-  const next =
-    map.clusterVersion < CLOCK_CORRECTIONS_SINCE
-      ? 'update all nodes and run keymesh cluster upgrade'
-      : 'the system group records it within seconds'
-  return [{ type: 'clock', reason, remedy: `check the clocks; if they are right, ${next}` }]
+  const remedy = 'check the clocks; if they are right, the system group records it within seconds'
+  return [{ type: 'clock', reason, remedy }]
 }
 
 function slowDiskWarning({ id, slowSyncMs }: NodeStatus): readonly Warning[] {

@@ -2,7 +2,6 @@ import { sum } from '../../base/platform/sum.ts'
 import { SIZE_PRECISION_BYTES } from '../../base/protocol/balance.ts'
 import type { ClusterMap, Placement } from '../../base/protocol/cluster-map.ts'
 import type { LogReport } from '../../base/protocol/cluster-operation.ts'
-import { BALANCE_SINCE } from '../../base/protocol/formats.ts'
 import { type GroupId, partitionOfGroup, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import { logsWanted } from '../../base/protocol/log-placement.ts'
 import {
@@ -112,8 +111,7 @@ export class LogSizes {
     const reports: LogReport[] = []
     if (logsWanted(map) < map.settings.partitions && isOff(map, log.locations.placement, size))
       reports.push({ type: 'log-size', log: log.group, size })
-    if (map.clusterVersion >= BALANCE_SINCE && arePartitionsOff(map, sizes))
-      reports.push({ type: 'partition-sizes', sizes })
+    if (arePartitionsOff(map, sizes)) reports.push({ type: 'partition-sizes', sizes })
     return reports
   }
 }

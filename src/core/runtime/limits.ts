@@ -1,3 +1,4 @@
+import { MOVE_RATE_AUTO } from '../../base/protocol/limits.ts'
 import {
   ELECTION_MS,
   ELECTION_TICKS,
@@ -258,8 +259,7 @@ export function limitsForMemory(memoryBytes: number): NodeLimits {
 export const MOVE_DEFAULTS = {
   replaceAfterMs: 5 * 60_000,
   movesMax: 8,
-  /** From AUTO_RATE_SINCE on, it is MOVE_RATE_AUTO instead. */
-  moveBytesPerSecond: 32 * MIB
+  moveBytesPerSecond: MOVE_RATE_AUTO
 } as const
 
 export const NODE_DEFAULTS = {

@@ -36,8 +36,6 @@ export type QuarantineMode = 'shared' | 'alone' | 'catching-up'
  * the replicated state: a read returns what an intact replica would return, or fails.
  */
 export class Quarantine {
-  /** Set by a leader when a write needs a lost value only to record it, below cluster version 5. */
-  suspendsHistory = false
   /** Set while a peer may have the lost rows, and is about to be asked for them. */
   awaitsRepair = false
   readonly mode: QuarantineMode

@@ -24,8 +24,6 @@ const REPLAYABLE_FRAMES: ReadonlySet<number> = new Set([
   FRAME.confirmReply,
   FRAME.indexQuery,
   FRAME.indexReply,
-  FRAME.staleness,
-  FRAME.stalenessReply,
   FRAME.snapshot
 ])
 /**

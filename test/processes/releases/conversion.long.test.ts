@@ -6,12 +6,12 @@ import { fixedPorts } from '../../../cluster/process-cluster.ts'
 import { connect, type KeyMesh } from '../../../src/client/index.ts'
 import { isValueFile } from '../../../src/core/storage/values/value-files.ts'
 import { integerVariable } from '../../scale.ts'
-import { BIN, runCommand } from '../../support/processes/command.ts'
+import { BIN } from '../../support/processes/command.ts'
 import { metric, NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
 import { releasedBuild } from '../../support/processes/released.ts'
 
-// Goal: a store of cluster version 4 gets its key index and its value files while it serves, even
-// if a node is killed meanwhile. TEST_RECORDS sets its size.
+// Goal: a store of cluster version 4 gets its key index and its value files while it serves a
+// client of that version, even if a node is killed meanwhile. TEST_RECORDS sets its size.
 
 const RECORDS = integerVariable('TEST_RECORDS', 30_000) ?? 30_000
 const VALUE_BYTES = 1_000
@@ -74,10 +74,10 @@ class CheckedRecords {
   }
 
   /** Compares a scan of the records from `first` to before `end`. */
-  async expectRange(first: number, end: number): Promise<void> {
+  async expectRange(first: number, end: number, kv = this.#kv): Promise<void> {
     const range = { start: keyAt(first), end: keyAt(end), limit: end - first }
     const found: unknown[] = []
-    for await (const { key, value } of this.#kv.scan(range)) found.push([key, value])
+    for await (const { key, value } of kv.scan(range)) found.push([key, value])
     const expected = Array.from(this.#versions.subarray(first, end)).flatMap((version, i) =>
       version === DELETED ? [] : [[keyAt(first + i), valueAt(first + i, version)]]
     )
@@ -107,59 +107,47 @@ function valueFileBytes(data: string): number {
     .reduce((sum, name) => sum + sizeOf(name), 0)
 }
 
-const program = releasedBuild(4)?.program
+test(`a store of version 4 with ${RECORDS} records is converted while it serves`, {
+  timeout: 5 * STEP_MS_MAX
+}, async ({ skip }) => {
+  const release = releasedBuild(4) ?? skip()
+  await using sandbox = new NodeSandbox()
+  const options = { partitions: 64, program: release.program, portsOf: await fixedPorts(3) }
+  const cluster = await sandbox.cluster(options).start()
+  const fileBytes = (node: number): number => valueFileBytes(cluster.directoryOf(node))
+  const old: { connect: typeof connect } = await import(release.module('client/index.js'))
+  const connection = { seeds: cluster.seeds, timeout: READY_MS_MAX }
+  await using kv = await old.connect(connection)
+  const records = new CheckedRecords(kv)
+  await records.load()
+  records.start()
+  await records.expectProgress()
+  await cluster.stop()
+  expect(NODES.map(fileBytes)).toEqual([0, 0, 0])
 
-test.skipIf(program === undefined)(
-  `a store of version 4 with ${RECORDS} records is converted while it serves`,
-  { timeout: 5 * STEP_MS_MAX },
-  async () => {
-    await using sandbox = new NodeSandbox()
-    const options = { partitions: 64, program: program ?? '', portsOf: await fixedPorts(3) }
-    const cluster = await sandbox.cluster(options).start()
-    const fileBytes = (node: number): number => valueFileBytes(cluster.directoryOf(node))
-    await using kv = await connect({ seeds: cluster.seeds, timeout: READY_MS_MAX })
-    const records = new CheckedRecords(kv)
-    await records.load()
-    records.start()
+  // The kill may come before node 2 is ready.
+  const starts = Promise.allSettled(NODES.map((node) => cluster.restart(node, BIN)))
+  const often = { interval: 5, timeout: STEP_MS_MAX }
+  await expect.poll(() => fileBytes(2), often).toBeGreaterThan(0.1 * RECORDS * VALUE_BYTES)
+  await cluster.kill(2)
+  expect(fileBytes(2)).toBeLessThan(records.liveCount * VALUE_BYTES)
+  expect((await starts).slice(0, 2)).toMatchObject(Array(2).fill({ status: 'fulfilled' }))
+  await records.expectProgress()
+  await cluster.restart(2, BIN)
+  const indexed = () =>
+    Promise.all(cluster.urls.map((url) => metric(url, 'keymesh_key_index_complete')))
+  await expect.poll(indexed, { timeout: STEP_MS_MAX }).toEqual([1, 1, 1])
+  await records.expectProgress()
+  await records.stop()
 
-    // Until the upgrade, a node can return to the release.
-    for (const next of [BIN, program ?? '']) {
-      await cluster.update(0, next)
-      await records.expectProgress()
-    }
-    for (const node of NODES) await cluster.update(node, BIN)
-    await records.expectProgress()
-    expect(NODES.map(fileBytes)).toEqual([0, 0, 0])
-
-    const upgrade = runCommand([
-      'cluster',
-      'upgrade',
-      '--seed',
-      `${cluster.seeds[0]}`,
-      '--timeout',
-      '60s'
-    ])
-    const often = { interval: 5, timeout: STEP_MS_MAX }
-    await expect.poll(() => fileBytes(2), often).toBeGreaterThan(0.1 * RECORDS * VALUE_BYTES)
-    await cluster.kill(2)
-    expect(fileBytes(2)).toBeLessThan(records.liveCount * VALUE_BYTES)
-    await records.expectProgress()
-    await cluster.restart(2, BIN)
-    expect(await upgrade).toMatchObject({ code: 0 })
-    const indexed = () =>
-      Promise.all(cluster.urls.map((url) => metric(url, 'keymesh_key_index_complete')))
-    await expect.poll(indexed, { timeout: STEP_MS_MAX }).toEqual([1, 1, 1])
-    await records.expectProgress()
-    await records.stop()
-
-    // The node that was killed must serve its share of these scans.
-    expect(await cluster.waitUntilBalanced(2)).toBe(true)
-    for (let first = 0; first < RECORDS; first += PAGE_KEYS)
-      await records.expectRange(first, Math.min(RECORDS, first + PAGE_KEYS))
-    expect(records.failures).toEqual([])
-    for (const node of NODES) {
-      expect(fileBytes(node)).toBeGreaterThan(records.liveCount * VALUE_BYTES)
-      expect(await metric(cluster.urls[node], 'keymesh_damage_reports_total')).toBe(0)
-    }
+  // The node that was killed must serve its share of these scans.
+  expect(await cluster.waitUntilBalanced(2)).toBe(true)
+  await using current = await connect(connection)
+  for (let first = 0; first < RECORDS; first += PAGE_KEYS)
+    await records.expectRange(first, Math.min(RECORDS, first + PAGE_KEYS), current)
+  expect(records.failures).toEqual([])
+  for (const node of NODES) {
+    expect(fileBytes(node)).toBeGreaterThan(records.liveCount * VALUE_BYTES)
+    expect(await metric(cluster.urls[node], 'keymesh_damage_reports_total')).toBe(0)
   }
-)
+})

@@ -24,7 +24,8 @@ async function startNode(sandbox: NodeSandbox, name: string, build = CURRENT_BUI
   })
   const url = await node.ready(READY_MS_MAX)
   const seeds = await node.listening()
-  const run = (...words: string[]) => runCommand([...words, '--seed', seeds, '--timeout', '60s'])
+  const run = (...words: string[]) =>
+    runCommand([...words, '--seed', seeds, '--timeout', '60s'], { program: build.program })
   const must = async (...words: string[]) => expect(await run(...words)).toMatchObject({ code: 0 })
   const stop = async (): Promise<void> => {
     node.kill('SIGTERM')
@@ -71,7 +72,8 @@ test.skipIf(released === undefined)(
     }
     const [staging, production] = await Promise.all([update('staging'), update('production')])
     const { node } = staging
-    expect(await resume(node, await cursorsOf(node), false, old.connect)).toEqual(ACCEPTED)
+    for (const own of [staging.cursors, await cursorsOf(node, old.connect)])
+      expect(await resume(node, own, false, old.connect)).toEqual(ACCEPTED)
 
     for (const each of [staging, production]) await each.node.must('cluster', 'upgrade')
     expect(await resume(node, staging.cursors)).toEqual(ACCEPTED)

@@ -4,10 +4,10 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { fixedPorts } from '../../../cluster/process-cluster.ts'
 import { get, NodeSandbox, put } from '../../support/processes/harness.ts'
-import { CURRENT_BUILD, releasedBuild } from '../../support/processes/released.ts'
+import { CURRENT_BUILD, LATEST_RELEASE, releasedBuild } from '../../support/processes/released.ts'
 import { changeBytes, type FilePart } from '../../support/storage/file-damage.ts'
 
-const released = releasedBuild(4)
+const released = releasedBuild(LATEST_RELEASE)
 const VALUES = Array.from({ length: 60 }, () => randomBytes(300).toString('hex'))
 
 function locateInLog(data: string, value: string): FilePart {

@@ -9,7 +9,7 @@ import { withSampleData } from './sample-data.ts'
 // The current build opens the data directories and backups of the releases, with all kinds of data.
 
 const BACKUPS = join(import.meta.dirname, 'backups')
-const RELEASES = scaled<Release[]>([4], [3, 4])
+const RELEASES = scaled<Release[]>([5], [3, 4, 5])
 const portsOf = () => ({ redis: 0 })
 
 test.for(RELEASES)('the data directories of version %i open', async (version, { skip }) => {

@@ -68,16 +68,10 @@ test('a directory with an entry that ended version 4 starts', { timeout: TEST_MS
   await expect.poll(() => old.node.exitStatus, POLL).toBeDefined()
   await Promise.all([old.kv.close(), deleted])
   const current = await start(sandbox, CURRENT_BUILD)
-  expect(await current.kv.has(KEYS[0] as string)).toBe(false)
-  await expectValuesAt(current, before)
-  await current.kv.close()
-  current.node.kill('SIGTERM')
-  expect(await current.node.exited()).toBe(0)
-  // Version 4 accepts the state that this build has computed.
-  const again = await start(sandbox, released)
-  await using kv = again.kv
+  await using kv = current.kv
   expect(await kv.has(KEYS[0] as string)).toBe(false)
-  expect(await metric(again.url, 'keymesh_history_bytes')).toBeGreaterThan(KEYS.length * 1e6)
+  await expectValuesAt(current, before)
+  expect(await metric(current.url, 'keymesh_history_bytes')).toBeGreaterThan(KEYS.length * 1e6)
 })
 
 test('a batch deletes 450 MB under an open snapshot', { timeout: TEST_MS }, async () => {

@@ -174,15 +174,3 @@ scenario('of two restores of the same keys, one is refused', async (kv, { client
   }
   await restoreToMoment(kv, { ...options, beforeWrites })
 })
-
-test('at cluster version 4, a restore notices other writers', async () => {
-  await runProgram('old', { ...SHAPE, version: 4 }, async ({ clients: [kv, other] }) => {
-    const options = await spoil(kv)
-    expect(await restoreToMoment(kv, options)).toMatchObject({ isExact: true })
-    await kv.put('a/1', 2)
-    const writes: Promise<unknown>[] = []
-    const onChange = (): void => void writes.push(other.increment('a/2'))
-    expect(await restoreToMoment(kv, { ...options, onChange })).toMatchObject({ isExact: false })
-    await Promise.all(writes)
-  })
-})

@@ -10,8 +10,7 @@ import { openTables } from '../../../src/layers/tables/open-tables.ts'
 import type { Simulation } from '../../../src/testing/api.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 import { HOUR_MS } from '../../support/backup/snapshot-fixture.ts'
-import { LOG_COUNTS, ONE_NODE, runProgram } from '../../support/simulation/program.ts'
-import { FULL_HISTORY } from '../faults/history.ts'
+import { LOG_COUNTS } from '../../support/simulation/program.ts'
 import { type MomentOptions, momentOf, restoreToMoment } from './moment-fixture.ts'
 
 // Goal: a restore to a moment reverts a part of a transaction only if it is asked to.
@@ -98,14 +97,4 @@ scenario('Redis keys of one batch are reported as a doubt', async (kv) => {
   )
   const { doubt } = await restoreToMoment(kv, { at, prefix: '{redis:0}in' })
   expect(doubt).toMatchObject({ outside: utf8('{redis:0}out'), isCertain: false })
-})
-
-test('at cluster version 4, writes of one instant are reported as a doubt', async () => {
-  const options = { ...ONE_NODE, history: FULL_HISTORY, version: 4 }
-  await runProgram('old', options, async ({ clients: [kv] }) => {
-    const at = await momentOf(kv)
-    await set(kv, 1, 'in/a', 'out/a')
-    const { doubt } = await restoreToMoment(kv, { at, prefix: 'in/' })
-    expect(doubt).toMatchObject({ outside: utf8('out/a'), isCertain: false })
-  })
 })

@@ -13,8 +13,7 @@ import type { Simulation } from '../../../src/testing/api.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 import { HOUR_MS } from '../../support/backup/snapshot-fixture.ts'
 import { toArray } from '../../support/files/workload.ts'
-import { errorOf, LOG_COUNTS, ONE_NODE, runProgram } from '../../support/simulation/program.ts'
-import { FULL_HISTORY } from '../faults/history.ts'
+import { LOG_COUNTS } from '../../support/simulation/program.ts'
 import { restoreToMoment } from './moment-fixture.ts'
 import { type UndoOptions, undoWindow, windowOf } from './undo-fixture.ts'
 
@@ -232,12 +231,4 @@ scenario('other stores are refused before anything is reverted', async (kv) => {
     await expect(undoWindow(kv, window)).rejects.toThrow(store)
     expect(await undoWindow(kv, { ...window, prefix: 'plain' })).toEqual(['plain: reverted'])
   }
-})
-
-test('an undo needs cluster version 5', async () => {
-  const options = { ...ONE_NODE, history: FULL_HISTORY, version: 4 }
-  await runProgram('old', options, async ({ clients: [kv] }) => {
-    const window = await windowOf(kv, () => kv.put('a', 1))
-    expect(await errorOf(undoWindow(kv, window))).toMatchObject({ code: 'too_few_nodes' })
-  })
 })

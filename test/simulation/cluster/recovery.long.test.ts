@@ -2,6 +2,7 @@ import { expect, test } from 'vitest'
 import { COUNTER } from '../../../src/base/protocol/attributes.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type { ClusterMap } from '../../../src/base/protocol/cluster-map.ts'
+import { PROTOCOL_VERSION } from '../../../src/base/protocol/handshake.ts'
 import type { GroupId } from '../../../src/base/protocol/ids.ts'
 import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
 import { NUMBERS_PER_CLUSTER } from '../../../src/base/protocol/limits.ts'
@@ -146,7 +147,7 @@ test('counters keep their type even if the stored map predates the upgrade', () 
   fixture.run(100)
   const { disk, server } = fixture.node(2)
   const map = server?.membership.map as ClusterMap
-  expect(map.clusterVersion).toBe(5)
+  expect(map.clusterVersion).toBe(PROTOCOL_VERSION)
   saveMap(disk, { ...map, clusterVersion: 1 })
   for (const node of fixture.nodes) node.kill()
   expect(recover(fixture, 2).map.clusterVersion).toBeGreaterThanOrEqual(2)

@@ -115,7 +115,7 @@ function load(cluster: SimulatedCluster): () => { failed: readonly string[]; wri
 const versionOf = ({ server }: SimulatedNode): number | undefined =>
   server?.membership.map?.clusterVersion
 
-const UPGRADE = { type: 'upgrade', version: 5 } as const
+const UPGRADE = { type: 'upgrade', version: 6 } as const
 
 /** Returns the leader of the system group. */
 const leaderOf = ({ nodes }: SimulatedCluster): SimulatedNode | undefined =>
@@ -129,39 +129,39 @@ function upgradeEntry({ sim }: SimulatedCluster): Uint8Array {
 }
 
 test('a new cluster starts at the highest version that all nodes support', () => {
-  expect(startCluster('all new', 3, 0).nodes.map(versionOf)).toEqual([5, 5, 5])
-  const mixed = new SimulatedCluster(new Simulator('one is old'), { ...SMALL, version: 4 })
+  expect(startCluster('all new', 3, 0).nodes.map(versionOf)).toEqual([6, 6, 6])
+  const mixed = new SimulatedCluster(new Simulator('one is old'), { ...SMALL, version: 5 })
   for (const node of mixed.nodes.slice(0, 2)) node.version = undefined
   mixed.boot()
   expect(mixed.runTo(20_000, () => mixed.isHealthy)).toBe(true)
-  expect(mixed.nodes.map(versionOf)).toEqual([4, 4, 4])
+  expect(mixed.nodes.map(versionOf)).toEqual([5, 5, 5])
 })
 
 test('nodes update and roll back under load until the cluster is upgraded', () => {
-  const cluster = startCluster('there and back', 3, 0, { version: 4 })
+  const cluster = startCluster('there and back', 3, 0, { version: 5 })
   fill(cluster, 20)
   const stop = load(cluster)
   const [first, second, third] = cluster.nodes as [SimulatedNode, SimulatedNode, SimulatedNode]
-  replace(cluster, first, 5)
+  replace(cluster, first, 6)
+  replace(cluster, second, 6)
   replace(cluster, second, 5)
-  replace(cluster, second, 4)
-  replace(cluster, first, 4)
-  for (const node of cluster.nodes) replace(cluster, node, 5)
-  expect(cluster.nodes.map(versionOf)).toEqual([4, 4, 4])
+  replace(cluster, first, 5)
+  for (const node of cluster.nodes) replace(cluster, node, 6)
+  expect(cluster.nodes.map(versionOf)).toEqual([5, 5, 5])
   third.kill(false)
   cluster.run(1_000)
   expect(requestChange(cluster, UPGRADE)).toMatch(
-    /stays at version 4.* node3 is down.*cluster remove/
+    /stays at version 5.* node3 is down.*cluster remove/
   )
-  third.version = 4
+  third.version = 5
   third.boot()
   expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
-  expect(requestChange(cluster, UPGRADE)).toContain('node3 runs version 4')
-  expect(cluster.nodes.map(versionOf)).toEqual([4, 4, 4])
-  replace(cluster, third, 5)
+  expect(requestChange(cluster, UPGRADE)).toContain('node3 runs version 5')
+  expect(cluster.nodes.map(versionOf)).toEqual([5, 5, 5])
+  replace(cluster, third, 6)
   expect([requestChange(cluster, UPGRADE), requestChange(cluster, UPGRADE)]).toEqual(['', ''])
   cluster.run(100)
-  expect(cluster.nodes.map(versionOf)).toEqual([5, 5, 5])
+  expect(cluster.nodes.map(versionOf)).toEqual([6, 6, 6])
   const { failed, written } = stop()
   expect(failed).toEqual([])
   expect(written).toBeGreaterThan(100)
@@ -169,11 +169,11 @@ test('nodes update and roll back under load until the cluster is upgraded', () =
   expect(cluster.network.malformed).toEqual([])
   third.markDiskLost('its program is too old for its data')
   third.kill(false)
-  third.version = 4
+  third.version = 5
   third.boot()
   expect([third.server, third.fault?.message]).toEqual([
     undefined,
-    expect.stringMatching(/version 5.*this one knows 4/)
+    expect.stringMatching(/version 6.*this one knows 5/)
   ])
 })
 
@@ -218,9 +218,9 @@ test('a client of version 1 reads a counter without its attributes', () => {
 })
 
 test('an upgrade under an old leader fails and names that node', () => {
-  const cluster = startCluster('old leader', 3, 0, { version: 4 })
+  const cluster = startCluster('old leader', 3, 0, { version: 5 })
   const leader = leaderOf(cluster)
-  for (const node of cluster.nodes) if (node !== leader) replace(cluster, node, 5)
+  for (const node of cluster.nodes) if (node !== leader) replace(cluster, node, 6)
   expect(leader?.server?.nodeReplicas.get(SYSTEM_GROUP)?.isLeader).toBe(true)
   const [client] = cluster.clients
   const outcome = awaitResult<PlacementStatusOutcome>(cluster, (done) =>
@@ -229,7 +229,7 @@ test('an upgrade under an old leader fails and names that node', () => {
   expect(outcome).toMatchObject({
     failure: {
       code: 'too_few_nodes',
-      message: expect.stringContaining(`${leader?.name} runs version 4`)
+      message: expect.stringContaining(`${leader?.name} runs version 5`)
     }
   })
   expect(cluster.network.malformed).toEqual([])
@@ -239,11 +239,11 @@ test('a node that is too old is rejected, and both sides log the reason', () => 
   const log = new RecordingLogger()
   const cluster = startCluster('too old', 4, 1, { logger: log })
   const late = cluster.nodes[3] as SimulatedNode
-  late.version = 4
+  late.version = 5
   late.boot()
   cluster.run(5_000)
   expect(late.server?.membership.isMember).toBe(false)
-  const versions = /refused node runs version 4, and the cluster runs version 5/
+  const versions = /refused node runs version 5, and the cluster runs version 6/
   expect(log.of('peer refused')).toContainEqual({
     peer: 'node4',
     reason: expect.stringMatching(versions)
@@ -259,7 +259,7 @@ test('removed nodes of an incompatible version leave the members ready', () => {
   const [members, leaving] = [cluster.nodes.slice(0, 3), cluster.nodes.slice(3)]
   for (const node of leaving) {
     node.kill(false)
-    node.version = 7
+    node.version = 8
     node.boot()
   }
   cluster.run(3_000)
@@ -273,25 +273,25 @@ test('removed nodes of an incompatible version leave the members ready', () => {
 })
 
 test('a node that is rolled back during the upgrade is rejected', () => {
-  const cluster = startCluster('slips through', 3, 0, { version: 4 })
-  for (const node of cluster.nodes) replace(cluster, node, 5)
+  const cluster = startCluster('slips through', 3, 0, { version: 5 })
+  for (const node of cluster.nodes) replace(cluster, node, 6)
   const [, , third] = cluster.nodes as [SimulatedNode, SimulatedNode, SimulatedNode]
   // Simulate a rollback right after the leader has checked the versions.
   const group = leaderOf(cluster)?.server?.nodeReplicas.get(SYSTEM_GROUP)
   third.kill(false)
-  third.version = 4
+  third.version = 5
   expect(group?.raft.propose(upgradeEntry(cluster)).accepted).toBe(true)
   third.boot()
   cluster.run(5_000)
-  expect(cluster.nodes.slice(0, 2).map(versionOf)).toEqual([5, 5])
-  expect(third.server?.notReadyReasons.join()).toContain('the cluster runs version 5')
+  expect(cluster.nodes.slice(0, 2).map(versionOf)).toEqual([6, 6])
+  expect(third.server?.notReadyReasons.join()).toContain('the cluster runs version 6')
 })
 
 test('the simulated network records a new format that is used too early', () => {
-  const cluster = startCluster('too early', 3, 0, { version: 4 })
+  const cluster = startCluster('too early', 3, 0, { version: 5 })
   leaderOf(cluster)
     ?.server?.nodeReplicas.get(SYSTEM_GROUP)
-    ?.raft.propose(upgradeEntry(cluster).with(0, 5))
+    ?.raft.propose(upgradeEntry(cluster).with(0, 6))
   cluster.run(1_000)
   expect(cluster.network.malformed.length).toBeGreaterThan(0)
 })

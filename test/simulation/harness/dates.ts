@@ -1,6 +1,5 @@
 import type { Random } from '../../../src/base/platform/random.ts'
 import { DATE_TOLERANCE_MS } from '../../../src/base/protocol/dates.ts'
-import { CLOCK_CORRECTIONS_SINCE } from '../../../src/base/protocol/formats.ts'
 import { timeOfMoment } from '../../../src/base/protocol/moment.ts'
 import {
   type MomentOutcome,
@@ -59,8 +58,7 @@ class Majority {
 
 function unrecordedOffset({ server }: SimulatedNode): string | undefined {
   const offsetMs = server?.calendar.unrecordedOffsetMs
-  const mayRecord = (server?.versions.cluster ?? 0) >= CLOCK_CORRECTIONS_SINCE
-  return mayRecord && offsetMs !== undefined ? `has the unrecorded offset ${offsetMs}` : undefined
+  return offsetMs !== undefined ? `has the unrecorded offset ${offsetMs}` : undefined
 }
 
 function setClockTo(node: SimulatedNode, date: number): void {
@@ -113,14 +111,13 @@ function checkMomentOf(cluster: SimulatedCluster, date: number, time: number): v
     throw new Violation(`at cluster version ${map.clusterVersion}, a date is off by ${errorMs} ms`)
 }
 
-/** Returns undefined if too few machines run with a steady clock, or a node has an old version. */
+/** Returns undefined if too few machines run with a steady clock. */
 function drawMajority(
   cluster: SimulatedCluster,
   random: Random
 ): readonly SimulatedNode[] | undefined {
   const running = cluster.intactNodes.filter(({ server }) => server !== undefined)
   const servers = running.map(({ server }) => server as NodeServer)
-  if (servers.some(({ versions }) => versions.own < CLOCK_CORRECTIONS_SINCE)) return undefined
   const members = (servers[0]?.membership.map?.nodes ?? []).filter(
     ({ state }) => state !== 'removed'
   )

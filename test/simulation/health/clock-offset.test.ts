@@ -11,7 +11,7 @@ import {
 } from '../../../src/client/operations/moments/history-range.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { UNIX_START } from '../../../src/testing/simulation/simulator.ts'
-import { awaitResult, requestChange, restartUpdated } from '../../support/simulation/cluster.ts'
+import { awaitResult } from '../../support/simulation/cluster.ts'
 import { routerOf } from '../backup/cluster-fixture.ts'
 import { checkDatesFollowClocks } from '../harness/dates.ts'
 import { nodeOf, poll, serverOf, startHealthy, statusAt } from './fixture.ts'
@@ -69,34 +69,15 @@ test('a correction survives a reboot of all machines, and drift needs no second 
   expect(poll(cluster).map.clockCorrections).toHaveLength(1)
 })
 
-test('version 4 has the right date at once, and converts dates after the upgrade', () => {
-  const cluster = startHealthy(3, { version: 4, history: HISTORY, partitions: 1 })
-  for (const node of cluster.nodes) node.setClock(HOUR_MS)
-  restartUpdated(cluster)
+test('a date from clocks that were wrong too briefly to be recorded is refused', () => {
+  const cluster = startHealthy(1, { history: HISTORY, partitions: 1 })
   cluster.run(RECORDED_MS)
-  expect(errorsOf(cluster)).toEqual([3_600, 3_600, 3_600])
-  expect(poll(cluster).map.clockCorrections).toBeUndefined()
-  expect(statusText(cluster)).toMatch(
-    /^warning +cluster time is 60m behind .*\nhint .*cluster upgrade/m
-  )
-  expect(resolve(cluster, trueDate(cluster) + HOUR_MS - 1_000)).toMatchObject({
-    failure: { message: expect.stringMatching(/ambiguous.*60m behind.*cluster upgrade/) }
-  })
-  expect(requestChange(cluster, { type: 'upgrade', version: 5 })).toBe('')
-  cluster.run(RECORDED_MS)
-  expect(resolve(cluster, trueDate(cluster) + HOUR_MS - 1_000).ok).toBe(true)
-  const { clock, warnings } = statusAt(cluster, 2)
-  expect([Math.round((clock?.offsetMs ?? 0) / 1_000), warnings]).toEqual([3_600, undefined])
-})
-
-test('before the upgrade, a date from clocks that were wrong for a while is refused', () => {
-  const cluster = startHealthy(1, { version: 4, history: HISTORY, partitions: 1 })
-  restartUpdated(cluster)
   nodeOf(cluster, 1).setClock(3_000)
-  cluster.run(RECORDED_MS)
-  const shown = trueDate(cluster) + 2_000
+  cluster.run(1_500)
+  const shown = trueDate(cluster) + 2_800
   nodeOf(cluster, 1).setClock(-3_000)
   cluster.run(RECORDED_MS)
+  expect(poll(cluster).map.clockCorrections).toBeUndefined()
   expect(resolve(cluster, shown)).toMatchObject({
     failure: { message: expect.stringMatching(/ambiguous.*set back by 3s/) }
   })

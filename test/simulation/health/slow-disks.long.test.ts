@@ -99,18 +99,3 @@ test('no disk is slow in comparison with one that hangs', () => {
   cluster.run(HANDOVER_MS_MAX)
   expect(slowNodes(cluster)).toEqual([])
 })
-
-test('an updated node reports on its space only after the upgrade', () => {
-  const { cluster, leader, others } = start(3, { version: 4 })
-  const spaceReport = () => others[0].server?.detector.reportOf(leader.name)?.space
-  for (const node of cluster.nodes) {
-    node.kill()
-    node.version = undefined
-    node.boot()
-  }
-  cluster.run(10_000)
-  expect(leader.server?.health.report.space).toBeDefined()
-  expect(spaceReport()).toBeUndefined()
-  expect(requestChange(cluster, { type: 'upgrade', version: 5 })).toBe('')
-  expect(cluster.runTo(10_000, () => spaceReport() !== undefined)).toBe(true)
-})

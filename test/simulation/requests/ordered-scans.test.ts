@@ -154,18 +154,6 @@ test('a long scan goes on with an iterator for each partition', async () => {
   })
 })
 
-test('a cluster of version 4 is asked for a page of each partition', async () => {
-  await runProgram('version 4', { ...SINGLE, version: 4 }, async (program) => {
-    await fill(program, 40)
-    const requests = recordScans(program.cluster)
-    const keys = await keysOf(program.clients[0].scan({ limit: 20, reverse: true }))
-    expect([keys, requests.map(formatOf)]).toEqual([
-      firstKeys(40).slice(20).reverse(),
-      ['merged-scan']
-    ])
-  })
-})
-
 test('a log is confirmed once, and a partition that has left it is read alone', async () => {
   await runProgram('confirm', { ...SINGLE, logs: 2 }, async (program) => {
     await fill(program, 40)

@@ -9,7 +9,6 @@ import { readRole, sealAll } from '../../../src/layers/standby/seals.ts'
 import { switchRoles } from '../../../src/layers/standby/switch-roles.ts'
 import { fullMapOf } from '../../../src/layers/standby/users.ts'
 import { verify } from '../../../src/layers/standby/verify.ts'
-import { FULL_HISTORY } from '../faults/history.ts'
 import { numbered } from '../redis/connection.ts'
 import { putsOf, startPair } from './fixture.ts'
 import { checkMoments } from './moments.ts'
@@ -94,13 +93,12 @@ test('a refusal names its cause, and leaves the cluster as it was', async () => 
   expect(await run(readRole(target))).toEqual(role)
 })
 
-test.each([
-  [{ history: undefined }, 'the source has no history'],
-  [{ version: 4 }, 'version']
-])('an unfit source is refused: %o', async (own, cause) => {
-  const [east, west] = [new Site('unfit', { history: FULL_HISTORY, ...own }), new Site('fit', {})]
+test('a source without history is refused', async () => {
+  const [east, west] = [new Site('unfit', { history: undefined }), new Site('fit', {})]
   const world = new World(east, west)
-  await expect(world.finish(follow(east.connect(), west.connect()))).rejects.toThrow(cause)
+  await expect(world.finish(follow(east.connect(), west.connect()))).rejects.toThrow(
+    'the source has no history'
+  )
   expect((await world.finish(readRole(west.connect()))).epoch).toBe(0)
 })
 

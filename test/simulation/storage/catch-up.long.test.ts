@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest'
 import { recordProbes } from '../../../src/base/platform/code-probe.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { SERVED_VERSION_MIN } from '../../../src/base/protocol/handshake.ts'
 import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import type { ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
@@ -236,7 +237,7 @@ test('a discarded state returns the space of its value files', () => {
 })
 
 test('a node catches up before the cluster is upgraded', () => {
-  const fixture = new Fixture('mixed', { version: 4 })
+  const fixture = new Fixture('mixed', { version: SERVED_VERSION_MIN })
   const [node] = fixture.followers
   node.version = undefined
   fixture.outrun([node])

@@ -94,11 +94,8 @@ test.each([
   }
 )
 
-test.each([
-  [4, 'is dropped'],
-  [5, 'goes on']
-])('in version %i, a key in quarantine can be overwritten, and the history %s', (version) => {
-  const fixture = new Fixture({ ...WITH_HISTORY, ...SCRUBS, version })
+test('a key in quarantine can be overwritten, and the history goes on', () => {
+  const fixture = new Fixture({ ...WITH_HISTORY, ...SCRUBS })
   const { cluster, nodes } = fixture
   fixture.write([keyIn(2)], LARGE)
   for (const node of nodes) damage(node, keyIn(2))
@@ -108,8 +105,7 @@ test.each([
   fixture.write([keyIn(2)], 'new')
   fixture.expectIntact()
   const { history } = serverOf(fixture.leader).nodeReplicas.get(2)?.state ?? {}
-  if (version === 4) expect(history?.bytes).toBeLessThan(LARGE.length)
-  else expect(history?.bytes).toBeGreaterThan(2 * LARGE.length)
+  expect(history?.bytes).toBeGreaterThan(2 * LARGE.length)
 })
 
 test('a node that was down while history was off erases its files, once', () => {

@@ -1,6 +1,5 @@
 import type { Random } from '../../../src/base/platform/random.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import { ENTRY_REPAIR_SINCE } from '../../../src/base/protocol/formats.ts'
 import { RecordKind } from '../../../src/core/storage/log/log-records.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { type StoredRecord, syncedRecords } from '../../../src/testing/simulation/disk-state.ts'
@@ -46,8 +45,6 @@ export function awaitRepairedLogs(cluster: SimulatedCluster): void {
  */
 export function checkRepairOfAllLogs(cluster: SimulatedCluster, random: Random): void {
   const nodes = cluster.intactNodes
-  const version = nodes[0]?.server?.membership.map?.clusterVersion ?? 0
-  if (version < ENTRY_REPAIR_SINCE) return
   const seesLowDisk = ({ server }: SimulatedNode): boolean =>
     nodes.some(({ name }) => server?.diskMonitor.levelOf(name) !== 'ok')
   settle(cluster, REPAIRED_MS_MAX, () =>

@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest'
 import type { LogFields } from '../../../src/base/platform/logger.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { SERVED_VERSION_MIN } from '../../../src/base/protocol/handshake.ts'
 import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import { statusResult, summarizeView } from '../../../src/cli/cluster/status.ts'
 import type { ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
@@ -119,7 +120,7 @@ test.each([
 )
 
 test('so it does before the cluster is upgraded', () => {
-  const fixture = new Fixture({ version: 4 })
+  const fixture = new Fixture({ version: SERVED_VERSION_MIN })
   for (const node of fixture.cluster.nodes) {
     node.kill(false)
     node.version = undefined

@@ -8,13 +8,19 @@ import { buildCommit, resolveCommit } from '../../../bench/compare/build.ts'
 import { reportOmitted } from '../../report/facts.ts'
 
 /** The released commit of each protocol version. */
-const RELEASES = { 1: 'e760921', 2: 'd96e6599', 3: '1991772d', 4: 'b8d27e3a' } as const
+const RELEASES = {
+  1: 'e760921',
+  2: 'd96e6599',
+  3: '1991772d',
+  4: 'b8d27e3a',
+  5: '66a8056e'
+} as const
 const ROOT = join(import.meta.dirname, '..', '..', '..')
 
 export type Release = keyof typeof RELEASES
 
 export const ALL_RELEASES = Object.keys(RELEASES).map(Number) as readonly Release[]
-export const LATEST_RELEASE: Release = 4
+export const LATEST_RELEASE: Release = 5
 
 export interface Build {
   /** The path of `bin/keymesh.js`. */

@@ -55,8 +55,9 @@ export class OneNode implements Transport {
   #linked = false
   #counter = 0
 
-  constructor() {
+  constructor(clientVersion = PROTOCOL_VERSION) {
     this.driver = new RequestRouter({
+      version: clientVersion,
       random: this.process.random,
       seeds: ['/ip4/127.0.0.1/tcp/1'],
       transport: this,

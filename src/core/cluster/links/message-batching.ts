@@ -1,4 +1,3 @@
-import { INDEX_BATCHES_SINCE } from '../../../base/protocol/formats.ts'
 import { encodeFrame, FRAME } from '../../../base/protocol/frame.ts'
 import type { GroupId, LogId, NodeId } from '../../../base/protocol/ids.ts'
 import {
@@ -54,17 +53,11 @@ const DEFERRED_BYTES_MAX = 32 * 1024 * 1024
 export class MessageBatcher implements Outbox {
   readonly #transport: Pick<Relays, 'send' | 'fill'>
   readonly #nonce: number
-  readonly #versions: { readonly cluster: number }
   readonly #buffers = new Map<NodeId, PeerBuffer>()
 
-  constructor(
-    transport: Pick<Relays, 'send' | 'fill'>,
-    nonce: number,
-    versions: { readonly cluster: number }
-  ) {
+  constructor(transport: Pick<Relays, 'send' | 'fill'>, nonce: number) {
     this.#transport = transport
     this.#nonce = nonce
-    this.#versions = versions
   }
 
   #bufferOf(node: NodeId): PeerBuffer {
@@ -105,13 +98,12 @@ export class MessageBatcher implements Outbox {
   }
 
   flush(): void {
-    const perFrame = this.#versions.cluster >= INDEX_BATCHES_SINCE ? INDEX_QUERIES_MAX : 1
     for (const [node, buffer] of this.#buffers) {
       const { queries, replies } = buffer
       while (queries.length > 0)
-        this.#transport.send(node, encodeIndexQueries(queries.splice(0, perFrame)))
+        this.#transport.send(node, encodeIndexQueries(queries.splice(0, INDEX_QUERIES_MAX)))
       while (replies.length > 0)
-        this.#transport.send(node, encodeIndexReplies(replies.splice(0, perFrame)))
+        this.#transport.send(node, encodeIndexReplies(replies.splice(0, INDEX_QUERIES_MAX)))
       if (buffer.deferred.length > 0) this.#sendDeferred(node, buffer)
       if (buffer.messages.length > 0) this.#send(node, buffer)
     }

@@ -128,10 +128,6 @@ export class PeerLinks {
     return this.#discardedLogs.get(peer)?.includes(log) === true
   }
 
-  hasDiscardedAny(peer: PeerId): boolean {
-    return (this.#discardedLogs.get(peer)?.length ?? 0) > 0
-  }
-
   isDamaged(peer: PeerId, group: GroupId): boolean {
     return this.#damagedGroups.get(peer)?.has(group) === true
   }

@@ -11,7 +11,6 @@ import {
   isNodeRecord,
   type NodeRecord
 } from '../../../base/protocol/cluster-map.ts'
-import { AUTO_RATE_SINCE, BALANCE_SINCE } from '../../../base/protocol/formats.ts'
 import {
   decodeHello,
   type Hello,
@@ -25,7 +24,7 @@ import {
   SYSTEM_GROUP
 } from '../../../base/protocol/ids.ts'
 import type { DiskLevel } from '../../../base/protocol/limits.ts'
-import { MOVE_RATE_AUTO, TIMEOUT_MS_DEFAULT } from '../../../base/protocol/limits.ts'
+import { TIMEOUT_MS_DEFAULT } from '../../../base/protocol/limits.ts'
 import { RETRY_MS } from '../../../base/protocol/timing.ts'
 import type { Link, PeerId, Transport } from '../../../base/transport/transport.ts'
 import type { RequestRouter } from '../../../client/routing/request-router.ts'
@@ -359,8 +358,7 @@ export function createBootstrapMap(
     version
   }: { readonly random: Random; readonly wallMs: number; readonly version: number }
 ): ClusterMap {
-  const rate = version >= AUTO_RATE_SINCE && { moveBytesPerSecond: MOVE_RATE_AUTO }
-  const { historyMs, historyBytes, ...others } = { ...MOVE_DEFAULTS, ...rate, ...moves }
+  const { historyMs, historyBytes, ...others } = { ...MOVE_DEFAULTS, ...moves }
   const { logs, placement = 'sets', spares, ...common } = others
   const hasHistory = (historyMs ?? historyBytes) !== undefined
   const hasSets = placement === 'sets'
@@ -385,7 +383,7 @@ export function createBootstrapMap(
     placements,
     firstReplicas,
     nextReplica,
-    ...(version >= BALANCE_SINCE && { balance: { isBySize: true } })
+    balance: { isBySize: true }
   }
   return withSharedLogs(hasHistory ? withNextHistoryVersion(map) : map)
 }

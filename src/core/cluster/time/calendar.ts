@@ -9,7 +9,6 @@ import {
   isSameOffset,
   withCorrection
 } from '../../../base/protocol/dates.ts'
-import { CLOCK_CORRECTIONS_SINCE } from '../../../base/protocol/formats.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
 import type { Status } from '../../../base/protocol/node-messages.ts'
 import { STATUS_MS, UNREACHABLE_MS } from '../../../base/protocol/timing.ts'
@@ -40,8 +39,8 @@ interface CalendarDeps {
 /**
  * The date on this node: what the wall clocks of a majority of the machines show. It is cluster
  * time plus an offset, which the cluster map records; see base/protocol/dates.ts. Until the map has
- * a new offset, and always before cluster version 5, the node uses the one that it has measured.
- * While no majority agrees, the offset stays as it is.
+ * a new offset, the node uses the one that it has measured. While no majority agrees, the offset
+ * stays as it is.
  */
 export class Calendar {
   readonly #deps: CalendarDeps
@@ -82,7 +81,7 @@ export class Calendar {
 
   /**
    * The corrections of the clocks that the map records. If it has none, those that this process has
-   * seen, so that ambiguous dates are refused before cluster version 5 too.
+   * seen, which may have lasted too briefly to be recorded.
    */
   get corrections(): Corrected['clockCorrections'] {
     return this.#deps.map()?.clockCorrections ?? this.#remembered.clockCorrections
@@ -129,10 +128,10 @@ export class Calendar {
   }
 
   /** What the leader of the system group should propose, if anything. */
-  correctionOf({ epoch, clusterVersion }: ClusterMap): PlacementChange | undefined {
+  correctionOf({ epoch }: ClusterMap): PlacementChange | undefined {
     const offsetMs = this.unrecordedOffsetMs
     const isDue = offsetMs !== undefined && this.#confirmations > CONFIRMATION_TICKS
-    if (!isDue || clusterVersion < CLOCK_CORRECTIONS_SINCE) return undefined
+    if (!isDue) return undefined
     probe('cluster: records that the wall clocks were set')
     return { type: 'correct-clock', epoch, at: Math.max(0, this.#deps.time.now()), offsetMs }
   }

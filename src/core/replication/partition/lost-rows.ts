@@ -1,5 +1,4 @@
 import type { Operation } from '../../../base/protocol/command.ts'
-import { LOST_VALUES_SINCE } from '../../../base/protocol/formats.ts'
 import { type GroupId, groupName } from '../../../base/protocol/ids.ts'
 import type { KeyRecord } from '../../../base/protocol/key-record.ts'
 import { partsOf } from '../../../base/protocol/operations.ts'
@@ -23,8 +22,6 @@ export interface Lost {
   readonly type: 'lost'
   readonly group: GroupId
   readonly key?: Uint8Array
-  /** Whether only the history needs the value. */
-  readonly isForHistory?: boolean
 }
 
 /** The members of PeekView that the rules use. */
@@ -40,7 +37,6 @@ interface Partition {
 
 export interface GuardedReplica extends ReplicaPort, Partition {
   readonly log: LogPort & { get(group: GroupId): Partition | undefined }
-  readonly clusterVersion: number
 }
 
 type KeyItem = Parameters<typeof partNeededBy>[0]
@@ -73,23 +69,19 @@ export function lostRowRefusal(
   operation: Operation,
   readsHeads: boolean
 ): ReplyContent | undefined {
-  const { state, log, clusterVersion } = replica
+  const { state, log } = replica
   const isBlind = operation.type === 'put' || operation.type === 'delete'
   if (isBlind && !readsHeads && state.quarantine === undefined) return undefined
   const isTransaction = operation.type === 'transact'
-  let loss = state.quarantine && lossInOperation(state, operation, clusterVersion)
+  let loss = state.quarantine && lossInOperation(state, operation)
   for (const [i, work] of partsOf(operation).entries()) {
     const part = isTransaction ? log.get(operation.parts[i]?.group as GroupId) : replica
     const view = part?.tryPeek()
     if (part === undefined || view === undefined) continue
-    if (part.state.quarantine) loss ??= lossInWork(part.state, view, work, clusterVersion)
+    if (part.state.quarantine) loss ??= lossInWork(part.state, view, work)
     if (loss === undefined && !isReadable(view, work, readsHeads)) return replica.notLeader()
   }
-  const quarantine = loss?.isForHistory && log.states.get(loss.group)?.quarantine
-  if (!quarantine) return loss && lossRejection(replica, loss)
-  // The history is dropped, and the caller's retry succeeds.
-  quarantine.suspendsHistory = true
-  return rejected('not_leader', 'the history is being dropped, because the old value is damaged')
+  return loss && lossRejection(replica, loss)
 }
 
 function isReadable(view: KeyView, work: Work, readsHeads: boolean): boolean {
@@ -105,17 +97,16 @@ function isReadable(view: KeyView, work: Work, readsHeads: boolean): boolean {
 /**
  * The lost row that a backup, sweep, restore or Redis write may need. Their `Work` lists no keys.
  */
-function lossInOperation(state: StateMachine, operation: Operation, version: number) {
+function lossInOperation(state: StateMachine, operation: Operation) {
   const quarantine = state.quarantine as Quarantine
   const mayReplace = !quarantine.forbidsAbsence && quarantine.keys.every(isReplaceable)
   function isReplaceable(key: Uint8Array): boolean {
-    return lossInReplacing(state, key, version) === undefined
+    return lossInReplacing(state, key) === undefined
   }
   switch (operation.type) {
     case 'backup':
       // A write in flight may replace a lost value, which the backup would have to save.
-      if (operation.step !== 'begin' || (version >= LOST_VALUES_SINCE && mayReplace))
-        return undefined
+      if (operation.step !== 'begin' || mayReplace) return undefined
       return lossInSpan(state, spanOfPrefix(operation.prefix))
     case 'sweep':
     case 'restore':
@@ -132,27 +123,16 @@ function lossInOperation(state: StateMachine, operation: Operation, version: num
   }
 }
 
-function lossInWork(
-  state: StateMachine,
-  view: KeyView,
-  work: Work,
-  version: number
-): Lost | undefined {
+function lossInWork(state: StateMachine, view: KeyView, work: Work): Lost | undefined {
   for (const item of [...work.checks, ...work.writes]) {
     if (item.type === 'lock') continue
-    const loss =
-      item.type === 'range' ? lossOfAnyKey(state) : lossInItem(state, view, item, version)
+    const loss = item.type === 'range' ? lossOfAnyKey(state) : lossInItem(state, view, item)
     if (loss !== undefined) return loss
   }
   return undefined
 }
 
-function lossInItem(
-  state: StateMachine,
-  view: KeyView,
-  item: KeyItem,
-  version: number
-): Lost | undefined {
+function lossInItem(state: StateMachine, view: KeyView, item: KeyItem): Lost | undefined {
   const quarantine = state.quarantine as Quarantine
   const { key, type } = item
   const loss = lossOfKey(state, view, key)
@@ -166,20 +146,18 @@ function lossInItem(
   const isWrite = type === 'put' || type === 'delete'
   if (value?.isProven) {
     if (partNeededBy(item) === 'whole') return loss
-    return isWrite ? lossInReplacing(state, key, version) : undefined
+    return isWrite ? lossInReplacing(state, key) : undefined
   }
   // A put or delete without a condition has the same result whatever the lost record was.
   const isBlind = isWrite && item.ifRevision === undefined
   if (!isBlind || quarantine.forbidsAbsence) return loss
-  return value && lossInReplacing(state, key, version)
+  return value && lossInReplacing(state, key)
 }
 
 /** Whether a write over a lost value needs it for the history or a backup. */
-function lossInReplacing(state: StateMachine, key: Uint8Array, version: number): Lost | undefined {
+function lossInReplacing(state: StateMachine, key: Uint8Array): Lost | undefined {
   const { quarantine, backups, history } = state
   if (!backups.savesRows && !history.isRecording) return undefined
-  if (version < LOST_VALUES_SINCE)
-    return { ...lostIn(state, key), isForHistory: !backups.savesRows }
   return mayCopy(quarantine as Quarantine, dataLookup(key)) ? undefined : lostIn(state, key)
 }
 

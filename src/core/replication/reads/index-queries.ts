@@ -17,7 +17,7 @@ import { failAll, IndexedRead, isAddressedInTerm, type ReadIndex } from './read-
  * round trip that asking the leader would take.
  */
 const APPLY_MS_MAX = 50
-/** Ids from this one on mark a query as idle. A leader of version 4 answers it like any other. */
+/** Ids from this one on mark a query as idle. */
 const IDLE_ID_MIN = 2 ** 48
 
 type Reply = (index: Index) => void

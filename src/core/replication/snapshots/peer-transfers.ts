@@ -2,7 +2,6 @@ import { probe } from '../../../base/platform/code-probe.ts'
 import { sum } from '../../../base/platform/sum.ts'
 import { SIZE_PRECISION_BYTES } from '../../../base/protocol/balance.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
-import { FOLLOWER_SNAPSHOTS_SINCE } from '../../../base/protocol/formats.ts'
 import type { HealthReport, TransferProgress } from '../../../base/protocol/health/report.ts'
 import {
   type LogId,
@@ -172,7 +171,7 @@ const isLearnerOn = (node: NodeId, { raft }: LogReplica): boolean =>
   raft.configuration.members.some((one) => one.node === node && !one.voter)
 
 /** A small log is copied before a follower could begin. */
-function isWorthOrdering({ balance, clusterVersion }: ClusterMap, { states }: LogReplica): boolean {
+function isWorthOrdering({ balance }: ClusterMap, { states }: LogReplica): boolean {
   const bytes = sum(states.groups.map((group) => balance?.bytes?.[partitionOfGroup(group)] ?? 0))
-  return clusterVersion >= FOLLOWER_SNAPSHOTS_SINCE && bytes >= SIZE_PRECISION_BYTES
+  return bytes >= SIZE_PRECISION_BYTES
 }

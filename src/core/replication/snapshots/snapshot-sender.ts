@@ -1,6 +1,5 @@
 import { probe } from '../../../base/platform/code-probe.ts'
 import { ViewExpired } from '../../../base/platform/state-store.ts'
-import { FOLLOWER_SNAPSHOTS_SINCE } from '../../../base/protocol/formats.ts'
 import type { TransferProgress } from '../../../base/protocol/health/report.ts'
 import type { NodeId, ReplicaId } from '../../../base/protocol/ids.ts'
 import { transferMsMax } from '../../../base/protocol/limits.ts'
@@ -190,10 +189,7 @@ export class SnapshotSender {
   }
 
   get #maySend(): boolean {
-    const { replica, term } = this.options
-    if (replica.damage !== undefined || !this.#deps.isOpen()) return false
-    const stillLeads = replica.isLeader && replica.raft.currentTerm === term
-    return stillLeads || replica.clusterVersion >= FOLLOWER_SNAPSHOTS_SINCE
+    return this.options.replica.damage === undefined && this.#deps.isOpen()
   }
 
   #resume(now: number): void {

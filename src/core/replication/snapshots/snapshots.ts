@@ -117,10 +117,6 @@ export class Snapshots {
     return this.#running.filter(({ replica }) => replica === log).map(({ progress }) => progress)
   }
 
-  isRunningTo(node: NodeId): boolean {
-    return this.#running.some((transfer) => transfer.node === node)
-  }
-
   /** Those that this node sends. */
   get transfers(): readonly SnapshotTransfer[] {
     return Array.from(this.#sending, ([id, { options, progress }]) => {

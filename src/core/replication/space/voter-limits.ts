@@ -7,23 +7,12 @@ import type { DiskSpace } from '../writes/disk-space.ts'
 import { historyBytesIn } from './footprints.ts'
 import { KEPT_BYTES_MIN, SHORTAGE_MS } from './history-room.ts'
 
-/**
- * If a node is short of space but cannot report a limit, the history of a log may first grow by
- * this share of `lowBytes`.
- */
-const UNKNOWN_GROWTH_SHARE = 1 / 8
-
 export interface VoterLimitsDeps {
   readonly self: NodeId
-  readonly diskSpace: Pick<DiskSpace, 'level' | 'levelOf' | 'lowBytes' | 'isBehind'>
-  /**
-   * What a reachable node asks for. Below cluster version 5, a peer can only show that it is short
-   * of space, which makes its limit `unknown`.
-   */
-  readonly limitOf: (node: NodeId) => HistoryLimit | 'unknown' | undefined
+  readonly diskSpace: Pick<DiskSpace, 'level' | 'levelOf' | 'isBehind'>
+  /** What a reachable node asks for. */
+  readonly limitOf: (node: NodeId) => HistoryLimit | undefined
   readonly isFlushBlocked: () => boolean
-  readonly hasDiscarded: (node: NodeId) => boolean
-  readonly isSendingTo: (node: NodeId) => boolean
 }
 
 /** The most history that a log may keep, and the node whose disk is the reason. */
@@ -33,9 +22,8 @@ export interface SpaceLimit {
 }
 
 interface Applied {
-  readonly kind: 'frozen' | 'unknown' | 'size'
+  readonly kind: 'frozen' | 'size'
   readonly bytesMax: number
-  readonly at: number
   /** Set until the history is as short as `bytesMax`: the total that it must have dropped then. */
   droppedBytesMin?: number | undefined
   /** The applied index at which it got there. */
@@ -113,22 +101,15 @@ export class VoterLimits {
     else this.#applied.delete(log)
   }
 
-  #apply(log: LogPort, node: NodeId, limit: HistoryLimit | 'unknown'): Applied {
-    const { diskSpace, isSendingTo, hasDiscarded } = this.#deps
+  #apply(log: LogPort, node: NodeId, limit: HistoryLimit): Applied {
     const last = this.#applied.get(log)?.get(node)
     const bytes = historyBytesIn(log.states)
     const limitTo = (kind: Applied['kind'], bytesMax: number): Applied => {
       const droppedBytesMin = bytes > bytesMax ? droppedBytesIn(log) + bytes - bytesMax : undefined
-      return { kind, bytesMax, at: this.#now, droppedBytesMin }
+      return { kind, bytesMax, droppedBytesMin }
     }
     if (typeof limit === 'number') return last?.bytesMax === limit ? last : limitTo('size', limit)
-    if (last?.kind !== limit) {
-      const growth = limit === 'frozen' ? 0 : Math.floor(UNKNOWN_GROWTH_SHARE * diskSpace.lowBytes)
-      return limitTo(limit, Math.max(bytes + growth, KEPT_BYTES_MIN))
-    }
-    if (limit === 'frozen' || this.#now - last.at < SHORTAGE_MS || isSendingTo(node)) return last
-    const half = Math.floor(Math.min(bytes, last.bytesMax) / 2)
-    return limitTo(limit, Math.max(half, hasDiscarded(node) ? 0 : KEPT_BYTES_MIN))
+    return last?.kind === 'frozen' ? last : limitTo('frozen', Math.max(bytes, KEPT_BYTES_MIN))
   }
 }
 

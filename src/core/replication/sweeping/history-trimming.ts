@@ -50,8 +50,6 @@ export class HistoryTrimming implements SweepJob {
   begin(replica: ReplicaPort): Step | undefined {
     const map = this.#map()
     const { history, transactions, quarantine } = replica.state
-    if (quarantine?.suspendsHistory && quarantine.keys.length > 0 && history.isRecording)
-      return stepOf(() => planOf(replica, { type: 'history', step: 'reset' }, 0))
     const settings = map?.history
     // With an outdated map, the limits could be lower than those that the operator has set.
     if (map === undefined || settings === undefined || settings.version < history.settings.version)

@@ -1,6 +1,4 @@
-import { BARRIERS_SINCE } from '../../../base/protocol/barrier.ts'
 import type { Command, Operation } from '../../../base/protocol/command.ts'
-import { upgradeRequiredMessage } from '../../../base/protocol/formats.ts'
 import { SEALED_RETRY_MS } from '../../../base/protocol/rejection-reason.ts'
 import { type GuardedReplica, lostRowRefusal } from '../partition/lost-rows.ts'
 import { type ReplyContent, rejected } from '../replies.ts'
@@ -34,12 +32,10 @@ export function refusalOf(
   command: Command,
   deps: RefusalDeps
 ): ReplyContent | undefined {
-  const { operation, barrier } = command
-  const { clusterVersion, log, writes } = replica
+  const { operation } = command
+  const { log, writes } = replica
   const problem = deps.checkOperation(operation)
   if (problem !== undefined) return rejected('too_few_nodes', problem)
-  if (barrier !== undefined && clusterVersion < BARRIERS_SINCE)
-    return rejected('too_few_nodes', upgradeRequiredMessage(BARRIERS_SINCE, clusterVersion))
   // A step of two-phase commit is aborted by the state machine, which knows a repeated one.
   if (replica.state.barriers.isSealedAgainst(command) && !('work' in operation)) return SEALED
   return (

@@ -10,9 +10,7 @@ import {
   decodeSnapshotChunk,
   decodeSnapshotOrder,
   decodeSnapshotReply,
-  decodeStalenessQuery,
-  encodeConfirmReply,
-  encodeStalenessReply
+  encodeConfirmReply
 } from '../../../base/protocol/node-messages.ts'
 import type { Relays } from '../../cluster/links/relays.ts'
 import type { Versions } from '../../cluster/membership/versions.ts'
@@ -52,7 +50,6 @@ export function replicaFrames(node: ReplicaFramesDeps): FrameHandlers {
       for (const { group, message } of messages) nodeReplicas.getLog(group)?.receive(peer, message)
     },
     ...readFrames(node),
-    ...stalenessFrames(node),
     snapshot: (peer, { head, body }) => incoming.chunk(peer, decodeSnapshotChunk(head, body)),
     snapshotReply: (_, { head }) => snapshots.reply(decodeSnapshotReply(head)),
     snapshotOrder: (peer, { head }) => snapshots.onOrder(peer, decodeSnapshotOrder(head)),
@@ -101,31 +98,6 @@ function readFrames({ services, relays, bootNonce }: ReplicaFramesDeps): FrameHa
       const replica = nodeReplicas.get(group)
       if (replica !== undefined) nodeReplicas.closer.onRequest(replica, stamp)
     }
-  }
-}
-
-/**
- * Nodes of version 4 measure their staleness with frames of their own, and this build only answers
- * them. Delete this function and both frame kinds when version 4 is no longer served.
- */
-function stalenessFrames({ services: { nodeReplicas }, relays }: ReplicaFramesDeps): FrameHandlers {
-  return {
-    staleness(peer, { head }) {
-      const { nonce, round, groups } = decodeStalenessQuery(head)
-      const indexes: [number, number][] = []
-      const send = (): void => {
-        relays.send(peer, encodeStalenessReply({ nonce, round, indexes: indexes.splice(0) }))
-      }
-      for (const replica of groups.flatMap((group) => nodeReplicas.get(group) ?? [])) {
-        const run = (): void => {
-          if (indexes.push([replica.group, replica.state.applied.index]) === 1)
-            nodeReplicas.afterTurn(send)
-        }
-        nodeReplicas.readIndex.request(replica, { run, fail: () => {}, isExpired: () => false })
-      }
-    },
-    // This node may have asked before it was updated.
-    stalenessReply: () => {}
   }
 }
 

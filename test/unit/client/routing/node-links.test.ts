@@ -92,7 +92,7 @@ test.each([
 })
 
 test('a request too new for a node fails without closing the link', () => {
-  const node = new OneNode()
+  const node = new OneNode(5)
   node.hello = { ...node.hello, version: 4 }
   node.driver.start(() => {})
   node.run(50)

@@ -1,5 +1,4 @@
 import { probe } from '../../../../base/platform/code-probe.ts'
-import { ENTRY_REPAIR_SINCE } from '../../../../base/protocol/formats.ts'
 import { type NodeId, SYSTEM_GROUP } from '../../../../base/protocol/ids.ts'
 import type { Relays } from '../../../cluster/links/relays.ts'
 import type { LogReplica } from '../../../replication/log/log-replica.ts'
@@ -99,7 +98,7 @@ export class EntryExchange {
   }
 }
 
-function needsEntries({ raft, damage, installing, clusterVersion }: LogReplica): boolean {
+function needsEntries({ raft, damage, installing }: LogReplica): boolean {
   if (raft.loss === undefined || raft.leader !== 0) return false
-  return damage === undefined && !installing && clusterVersion >= ENTRY_REPAIR_SINCE
+  return damage === undefined && !installing
 }

@@ -1,7 +1,6 @@
 import { type Coroutine, suspend } from '../../../../base/platform/coroutine.ts'
 import type { Logger } from '../../../../base/platform/logger.ts'
 import type { ClusterMap } from '../../../../base/protocol/cluster-map.ts'
-import { LOST_VALUES_SINCE } from '../../../../base/protocol/formats.ts'
 import { type GroupId, groupName, type NodeId } from '../../../../base/protocol/ids.ts'
 import type { Index } from '../../../raft/types.ts'
 import type { LogReplica } from '../../../replication/log/log-replica.ts'
@@ -217,11 +216,9 @@ export class LogRepair {
 
   /** A replica may use a head that is not proven only if no other replica can differ from it. */
   *#withHeads(rows: FlushedRows, losses: Losses): Coroutine<Losses> {
-    const isAlone = isOnlyVoter(this.#replica)
-    if (!isAlone && this.#replica.clusterVersion < LOST_VALUES_SINCE) return losses
     const { counter = 0 } = flushedMeta(rows) ?? {}
     const values = yield* withRebuiltHeads(rows, losses.values, counter)
-    if (isAlone) return { ...losses, values }
+    if (isOnlyVoter(this.#replica)) return { ...losses, values }
     const open = values.filter(({ isProven, isAgreed }) => !isProven && !isAgreed)
     if ((yield* agreeOnHeads(rows, this.#peersOf(rows), open)) === 0) return losses
     this.hasAgreedOnHeads = true

@@ -18,7 +18,6 @@ import type { Entry } from '../../../../../src/core/raft/types.ts'
 class Link {
   readonly frames: Uint8Array[] = []
   fill = 0
-  readonly versions = { cluster: 5 }
   readonly batcher: MessageBatcher
 
   constructor() {
@@ -33,7 +32,7 @@ class Link {
       close: () => {},
       stop: (done) => done()
     }
-    this.batcher = new MessageBatcher(transport, 1, this.versions)
+    this.batcher = new MessageBatcher(transport, 1)
   }
 
   takeMessages(): GroupMessage[] {
@@ -154,12 +153,8 @@ test('drops deferred appends beyond 32 MiB', () => {
   expect(link.takeMessages()).toHaveLength(1)
 })
 
-test.each([
-  [4, INDEX_QUERIES_MAX + 1],
-  [5, 2]
-])('at cluster version %i, many index queries or replies take %i frames', (version, frames) => {
+test('index queries and replies fill their frames', () => {
   const link = new Link()
-  link.versions.cluster = version
   const large = Number.MAX_SAFE_INTEGER
   const ids = Array.from({ length: INDEX_QUERIES_MAX + 1 }, (_, i) => large - i)
   const queries = ids.map((id) => ({ nonce: 1, id, group: 2, from: 3, to: 4, term: large }))
@@ -168,6 +163,6 @@ test.each([
   for (const reply of replies) link.batcher.replyIndex('b', reply)
   link.batcher.flush()
   const heads = link.frames.map((frame) => decodeFrame(frame).head)
-  expect(heads.slice(0, frames).flatMap(decodeIndexQueries)).toEqual(queries)
-  expect(heads.slice(frames).flatMap(decodeIndexReplies)).toEqual(replies)
+  expect(heads.slice(0, 2).flatMap(decodeIndexQueries)).toEqual(queries)
+  expect(heads.slice(2).flatMap(decodeIndexReplies)).toEqual(replies)
 })
