@@ -58,6 +58,8 @@ export class SimulatedDisk implements Disk {
   overreportedBytes = 0
   /** The files that `spoil` has damaged, including those that were deleted since. */
   readonly spoiledFiles = new Set<string>()
+  /** Called before `spoil` damages a file. */
+  onSpoil: ((name: string) => void) | undefined
   readonly #pageCache: PageCache
   readonly #sim: Simulator
   readonly #name: string
@@ -140,6 +142,7 @@ export class SimulatedDisk implements Disk {
     const file = this.#file(name)
     const end = offset + bytes.length
     assert(end <= file.length, `byte ${end} is beyond the end of ${name}`)
+    this.onSpoil?.(name)
     file.spoiled = [[offset, file.bytes.slice(offset, end)], ...(file.spoiled ?? [])]
     file.bytes.set(bytes, offset)
     this.spoiledFiles.add(name)

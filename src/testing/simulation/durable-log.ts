@@ -29,6 +29,15 @@ type OnCompact = (group: GroupId, snapshot: SnapshotMetadata, replica: ReplicaId
 
 const NAME = /^log-(\d{12})\.segment$/
 
+export const isSegment = (name: string): boolean => NAME.test(name)
+
+/** Whether the entry is in the log, or before its snapshot. */
+export function hasEntry(durable: DurableGroup | undefined, index: Index, term: Term): boolean {
+  if (durable === undefined) return false
+  const { log } = durable
+  return index < log.base || log.at(index) === term
+}
+
 /**
  * The log of a node as it would be after the worst possible power loss. Parses the synced bytes
  * itself, so the result does not depend on the node's own bookkeeping. Spoiled records count as
@@ -81,7 +90,7 @@ export class DurableLog {
   }
 
   #begin(): boolean {
-    const names = this.#disk.list().filter((name) => NAME.test(name))
+    const names = this.#disk.list().filter(isSegment)
     const oldest = names.find((name) => this.#disk.durable(name).length > 0)
     this.#moveTo(Number(NAME.exec(oldest ?? '')?.[1] ?? 0))
     this.#sequence = 0

@@ -1,13 +1,17 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { decodeCommand, encodeCommand } from '../../../src/base/protocol/command.ts'
+import { readIdentity, saveIdentity } from '../../../src/core/cluster/identity/identity.ts'
+import { UNKNOWN_INDEX } from '../../../src/core/raft/loss.ts'
 import type { Entry, Message, Ready } from '../../../src/core/raft/types.ts'
 import type { LogReplica } from '../../../src/core/replication/log/log-replica.ts'
 import { decodeBody, encodeBody } from '../../../src/core/state/log-entry.ts'
+import { segmentName } from '../../../src/core/storage/log/log-segments.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { SimulatedDisk } from '../../../src/testing/simulation/disk.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
+import { awaitRepairedLogs } from '../storage/log-damage.ts'
 
 // Goal: each invariant detects its violation. Method: break one guarantee in a working cluster, at
 // the point where a bug would break it.
@@ -244,6 +248,24 @@ test('detects a committed entry that a majority has lost', () => {
     cluster.invariants.onDiskReplaced({ name, disk, store })
   }
   expect(() => cluster.run(2_000)).toThrow(/only 1 of 3 voters have it on disk \(missing on/)
+})
+
+test('detects a term that is reported as lost after the spoiled log was repaired', () => {
+  const { cluster, followers } = startCluster('repaired')
+  const [node] = followers
+  const { disk } = node
+  node.kill()
+  disk.spoil(segmentName(1), 0, new Uint8Array(100))
+  node.boot()
+  awaitRepairedLogs(cluster)
+  expect(cluster.runTo(10_000, () => disk.size(segmentName(1)) < 0)).toBe(true)
+  cluster.run(1_500)
+  const identity = readIdentity(disk)
+  if (identity === undefined) throw new Error('no identity')
+  saveIdentity(disk, { ...identity, lostRecords: [[1, 1, UNKNOWN_INDEX, 0]] })
+  node.kill()
+  node.boot()
+  expect(() => cluster.run(1_000)).toThrow(/has lost its term on an intact disk/)
 })
 
 test('detects a command that all replicas apply twice', () => {

@@ -15,7 +15,7 @@ import { HandoverInvariants } from './handovers.ts'
 import { LeaseInvariants } from './leases.ts'
 import { LockInvariants } from './locks.ts'
 import { LogIds } from './log-ids.ts'
-import { type DiskCondition, MembershipInvariants } from './members.ts'
+import { MembershipInvariants } from './members.ts'
 import { MemoryInvariants } from './memory.ts'
 import { PartitionInvariants, partitionEntries } from './partitions.ts'
 import { ProcessInvariants } from './process-behaviour.ts'
@@ -74,11 +74,6 @@ export class Invariants {
     this.#shadows.push(new ShadowLogs(shadows, this.#ids))
   }
 
-  #conditionOf({ name, disk }: SimulatedNode): DiskCondition {
-    if (this.#durability.isLost(name)) return 'lost'
-    return disk.spoiledFiles.size > 0 ? 'spoiled' : 'intact'
-  }
-
   observerOf(node: SimulatedNode): ReplicaObserver {
     this.#durability.onOpened(node)
     const viewOf = (log: LogPort): LogPort => this.#ids.viewOf(log)
@@ -86,7 +81,7 @@ export class Invariants {
       onOpened: (log) => {
         for (const shadows of this.#shadows) shadows.onOpened(log)
         this.#commits.onOpened(viewOf(log))
-        this.#members.onOpened(node.name, viewOf(log), this.#conditionOf(node))
+        this.#members.onOpened(node.name, viewOf(log))
       },
       onEvent: (log, event) => {
         const view = viewOf(log)
@@ -188,6 +183,7 @@ export class Invariants {
 
   /** Checks that the last committed entry of each group is durable on a majority. */
   checkDurable(): void {
+    this.#durability.reviewRepairs()
     for (const [group, { terms }] of this.#commits.all()) {
       const { last, lastTerm } = terms
       if (last > terms.base) this.#checkDurable(group, last, lastTerm)

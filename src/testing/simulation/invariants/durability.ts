@@ -1,5 +1,4 @@
 import type { GroupId, NodeId, ReplicaId } from '../../../base/protocol/ids.ts'
-import { readIdentity } from '../../../core/cluster/identity/identity.ts'
 import type {
   Configuration,
   Entry,
@@ -12,12 +11,13 @@ import type {
 import type { LogPosition } from '../../../core/state/log-layout.ts'
 import { logPositionOf } from '../../../core/state/meta.ts'
 import type { SimulatedDisk } from '../disk.ts'
-import { type DurableGroup, DurableLog } from '../durable-log.ts'
+import { type DurableGroup, DurableLog, hasEntry } from '../durable-log.ts'
 import { DurableStates } from '../durable-states.ts'
 import type { SimulatedStore } from '../state-store.ts'
 import { Violation } from '../violation.ts'
 import { groupOfLog, LogIds } from './log-ids.ts'
 import { shortfallOf } from './majorities.ts'
+import { SpoiledLog } from './spoiled-log.ts'
 
 type Reply = Extract<Message, { type: 'append-reply' }>
 
@@ -42,7 +42,7 @@ interface CommittedEntry {
  */
 export class DurabilityInvariants {
   readonly #logs = new Map<NodeId, DurableLog>()
-  readonly #disks = new Map<NodeId, SimulatedDisk>()
+  readonly #spoiled = new Map<NodeId, SpoiledLog>()
   readonly #states = new Map<NodeId, DurableStates>()
   readonly #ids: LogIds
   readonly #votes = new Map<string, ReplicaId>()
@@ -62,7 +62,13 @@ export class DurabilityInvariants {
     const onCompact = (group: GroupId, snapshot: SnapshotMetadata, replica: ReplicaId): void => {
       if (!this.#lost.has(name)) this.#checkCompaction(name, this.#ids.of(group, replica), snapshot)
     }
-    this.#disks.set(name, disk)
+    const known = this.#spoiled.get(name)
+    const spoiled = known?.disk === disk ? known : new SpoiledLog(disk)
+    this.#spoiled.set(name, spoiled)
+    disk.onSpoil = (file) => {
+      if (!this.#lost.has(name)) spoiled.onSpoil(file)
+    }
+    this.reviewRepairs()
     this.#states.set(name, new DurableStates(disk, store))
     this.#logs.set(name, new DurableLog(disk, onCompact))
   }
@@ -125,27 +131,25 @@ export class DurabilityInvariants {
     return this.#lost.has(node) || hasEntry(this.#durable(node, group), index, term)
   }
 
-  /**
-   * Whether the simulator has spoiled the node's log, and the node has durably recorded a loss that
-   * includes the entry. It may then delete the spoiled segments, because that record keeps it from
-   * voting for a log without the entry.
-   */
-  #hasSavedLoss(node: NodeId, log: GroupId, { index, term }: LogPosition): boolean {
-    const disk = this.#disks.get(node)
-    if (disk === undefined || disk.spoiledFiles.size === 0) return false
-    const identity = readIdentity({
-      size: (name) => disk.durable(name).length,
-      read: (name, offset, length) => disk.durable(name).subarray(offset, offset + length)
-    })
-    return (identity?.lostRecords ?? []).some(
-      ([group, isTermLost, lastIndex, lastTerm]) =>
-        group === groupOfLog(log) && index <= lastIndex && (isTermLost !== 0 || term <= lastTerm)
-    )
+  /** The highest term that the simulator may have made `node` forget, if it has spoiled the log. */
+  forgettableTerm(node: NodeId, log: GroupId): Term | undefined {
+    return this.#spoiled.get(node)?.forgettableTerm(groupOfLog(log))
+  }
+
+  /** Ends the excuses of the spoiled logs that have been repaired. */
+  reviewRepairs(): void {
+    for (const [node, spoiled] of this.#spoiled) if (!this.#lost.has(node)) spoiled.review()
+  }
+
+  #isExcused(node: NodeId, log: GroupId, entry: LogPosition): boolean {
+    const id = groupOfLog(log)
+    const isMeant = (replica: ReplicaId): boolean => this.#ids.of(id, replica) === log
+    return this.#spoiled.get(node)?.excuses(id, entry, isMeant) ?? false
   }
 
   checkDurable({ group, index, term, configurations }: CommittedEntry): void {
     const keeps = (node: NodeId): boolean =>
-      this.has(node, group, { index, term }) || this.#hasSavedLoss(node, group, { index, term })
+      this.has(node, group, { index, term }) || this.#isExcused(node, group, { index, term })
     const shortfall = shortfallOf(configurations, keeps)
     if (shortfall === undefined) return
     const entry = `the committed entry ${index} of term ${term}`
@@ -257,10 +261,4 @@ export class DurabilityInvariants {
         `entries up to ${durable?.log.last} and term ${durable?.log.at(index)} at that index`
     )
   }
-}
-
-function hasEntry(durable: DurableGroup | undefined, index: Index, term: Term): boolean {
-  if (durable === undefined) return false
-  const { log } = durable
-  return index < log.base || log.at(index) === term
 }

@@ -8,9 +8,6 @@ import { Violation } from '../violation.ts'
 import type { DurabilityInvariants } from './durability.ts'
 import { halvesOf, hasMajorities } from './majorities.ts'
 
-/** What the simulator has done to a node's disk. */
-export type DiskCondition = 'intact' | 'spoiled' | 'lost'
-
 interface Appended {
   readonly index: Index
   readonly term: Term
@@ -50,11 +47,9 @@ export class MembershipInvariants {
     return this.#appended.get(group)?.length ?? 0
   }
 
-  /**
-   * Checks that a replica always opens on the same node, and that its term has not decreased. If
-   * the simulator has spoiled its log, it may report its term as lost instead.
-   */
-  onOpened(node: NodeId, { group, id, raft }: LogPort, disk: DiskCondition): void {
+  /** Checks that a replica always opens on the same node, and that its term has not decreased. */
+  onOpened(node: NodeId, replica: LogPort): void {
+    const { group, id, raft } = replica
     const key = `${group}/${id}`
     const firstNode = this.#nodes.get(key) ?? node
     if (firstNode !== node)
@@ -62,20 +57,24 @@ export class MembershipInvariants {
         `group ${group}: replica ${id} exists on two nodes, ${firstNode} and ${node}`
       )
     this.#nodes.set(key, node)
-    const promised = this.#promised.get(key) ?? 0
-    const isTermLost = raft.loss?.isTermLost === true
-    if (isTermLost && disk === 'intact')
-      throw new Violation(`group ${group}: replica ${id} has lost its term on an intact disk`)
-    if (disk !== 'lost' && !isTermLost && raft.currentTerm < promised) {
-      throw new Violation(
-        `group ${group}: replica ${id} restarted on ${node} with a term below its earlier ` +
-          `term ${promised}`
-      )
-    }
+    if (!this.#durability.isLost(node)) this.#checkTerm(node, replica)
     const { firstIndex, configuration } = raft.status
     if (firstIndex > 1 && this.#of(group).length === 0) {
       this.#groups.set(group, [{ index: firstIndex - 1, term: 0, configuration }])
     }
+  }
+
+  /** A replica may report a term as lost only if that was durable when its log was spoiled. */
+  #checkTerm(node: NodeId, { group, id, raft }: LogPort): void {
+    const promised = this.#promised.get(`${group}/${id}`) ?? 0
+    const forgettable = raft.loss?.isTermLost ? this.#durability.forgettableTerm(node, group) : 0
+    if (forgettable === undefined)
+      throw new Violation(`group ${group}: replica ${id} has lost its term on an intact disk`)
+    if (promised <= Math.max(raft.currentTerm, forgettable)) return
+    throw new Violation(
+      `group ${group}: replica ${id} restarted on ${node} with a term below its earlier term ` +
+        `${promised}`
+    )
   }
 
   /** Records that `replica` voted or replied in `term`. It must never return to a lower term. */

@@ -1,6 +1,9 @@
 import { expect, test } from 'vitest'
+import { openIdentity, saveIdentity } from '../../../../../src/core/cluster/identity/identity.ts'
+import { UNKNOWN_INDEX } from '../../../../../src/core/raft/loss.ts'
 import type { Message } from '../../../../../src/core/raft/types.ts'
 import { type NodeLog, openLog } from '../../../../../src/core/storage/log/log.ts'
+import { segmentName } from '../../../../../src/core/storage/log/log-segments.ts'
 import { SimulatedDisk } from '../../../../../src/testing/simulation/disk.ts'
 import { DurabilityInvariants } from '../../../../../src/testing/simulation/invariants/durability.ts'
 import { Simulator } from '../../../../../src/testing/simulation/simulator.ts'
@@ -25,6 +28,10 @@ interface Fixture {
   readonly invariants: DurabilityInvariants
   readonly disk: SimulatedDisk
   sync(): void
+  /** Records durably whether any record of the log may be lost. */
+  saveLoss(isLost: boolean): void
+  /** Makes the invariants read the disk again, as after a restart. */
+  reopen(): void
 }
 
 function setUp(segmentBytes = 64 * 1024): Fixture {
@@ -34,16 +41,24 @@ function setUp(segmentBytes = 64 * 1024): Fixture {
   const process = sim.spawn('life')
   disk.attach(process)
   store.attach(process)
+  const identity = openIdentity(disk, 'a', sim.random)
   const log = openLog(disk, { segmentBytes })
   const invariants = new DurabilityInvariants()
-  invariants.onOpened({ name: 'a', disk, store })
+  const reopen = (): void => invariants.onOpened({ name: 'a', disk, store })
+  reopen()
+  const saveLoss = (isLost: boolean): void => {
+    saveIdentity(disk, {
+      ...identity,
+      lostRecords: isLost ? [[1, 1, UNKNOWN_INDEX, 0]] : undefined
+    })
+  }
   const sync = (): void => {
     log.commit(() => {})
     sim.runUntil(sim.now + 100)
   }
   log.create(1, 1, { index: 1, term: 1, configuration }, { term: 1, vote: 0 })
   sync()
-  return { sim, log, invariants, disk, sync }
+  return { sim, log, invariants, disk, sync, saveLoss, reopen }
 }
 
 const vote = (to: number, term: number): Message => ({
@@ -111,7 +126,7 @@ test('the bytes of a failed sync are not durable after a later sync', () => {
   fixture.disk.failNextSync()
   fixture.sync()
   const { disk, sim } = fixture
-  const file = disk.open(disk.list()[0] ?? '')
+  const file = disk.open(segmentName(1))
   file.sync(() => {})
   sim.runUntil(sim.now + 100)
   expect(acknowledged(fixture, 2)).toThrow(/entries up to 1/)
@@ -119,19 +134,14 @@ test('the bytes of a failed sync are not durable after a later sync', () => {
 
 test('follows the log across segments', () => {
   const fixture = setUp(300)
-  const { log, invariants, sync } = fixture
+  const { log, sync } = fixture
   for (let i = 2; i < 20; i++) {
     log.append(1, [entry(i)])
     sync()
     if (i % 5 === 0) acknowledged(fixture, i)()
   }
-  const committed = {
-    group: 1,
-    term: 1,
-    configurations: [{ members: configuration.members.slice(0, 1) }]
-  }
-  invariants.checkDurable({ ...committed, index: 19 })
-  expect(() => invariants.checkDurable({ ...committed, index: 20 })).toThrow(/0 of 1/)
+  committed(fixture, 19)()
+  expect(committed(fixture, 20)).toThrow(/0 of 1/)
 })
 
 test('detects a compaction before the state is in the store', () => {
@@ -146,8 +156,67 @@ test('detects a compaction before the state is in the store', () => {
 
 test('detects a committed entry on a minority', () => {
   const { invariants } = setUp()
-  const committed = { group: 1, index: 1, term: 1, configurations: [configuration] }
-  expect(() => invariants.checkDurable(committed)).toThrow(
+  const first = { group: 1, index: 1, term: 1, configurations: [configuration] }
+  expect(() => invariants.checkDurable(first)).toThrow(
     /only 1 of 3 voters have it on disk \(missing on b, c\)/
   )
+})
+
+const ALONE = [{ members: configuration.members.slice(0, 1) }]
+
+const committed =
+  ({ invariants }: Fixture, index: number, term = 1) =>
+  (): void =>
+    invariants.checkDurable({ group: 1, index, term, configurations: ALONE })
+
+/** Begins a new segment and deletes the older ones, with all their entries. */
+function dropEntries({ log, disk, sync, reopen }: Fixture): void {
+  log.rotate()
+  sync()
+  const segments = disk.list().filter((name) => name.endsWith('.segment'))
+  for (const name of segments.slice(0, -1)) disk.remove(name)
+  disk.settle(segments.at(-1) as string, 0)
+  reopen()
+}
+
+/** The node loses the entries 2 and 3 to the simulator, and records a loss of unknown extent. */
+function withSpoiledEntries(): Fixture {
+  const fixture = setUp()
+  fixture.log.append(1, [entry(2), entry(3)])
+  fixture.sync()
+  fixture.disk.spoil(segmentName(1), 0, new Uint8Array(100))
+  fixture.saveLoss(true)
+  dropEntries(fixture)
+  return fixture
+}
+
+test('a recorded loss excuses only the entries that were durable when the log was spoiled', () => {
+  const fixture = withSpoiledEntries()
+  expect(fixture.invariants.has('a', 1, entry(3))).toBe(false)
+  expect(committed(fixture, 3)).not.toThrow()
+  expect(committed(fixture, 4)).toThrow(/0 of 1/)
+  expect(committed(fixture, 3, 2)).toThrow(/0 of 1/)
+})
+
+test('spoiled entries are not excused without a recorded loss', () => {
+  const fixture = withSpoiledEntries()
+  fixture.saveLoss(false)
+  expect(committed(fixture, 3)).toThrow(/0 of 1/)
+})
+
+test('an excuse ends when the log has the entries again, although the loss is still recorded', () => {
+  const fixture = withSpoiledEntries()
+  fixture.log.append(1, [entry(2), entry(3)])
+  fixture.sync()
+  fixture.reopen()
+  dropEntries(fixture)
+  expect(committed(fixture, 3)).toThrow(/0 of 1/)
+})
+
+test('a node cannot renew an excuse by recording the loss again', () => {
+  const fixture = withSpoiledEntries()
+  fixture.saveLoss(false)
+  fixture.reopen()
+  fixture.saveLoss(true)
+  expect(committed(fixture, 3)).toThrow(/0 of 1/)
 })
