@@ -15,7 +15,7 @@ export interface EvaluatedResult {
 
 /** The result of a command that affects at most one key. */
 export type KeyResult =
-  | { readonly type: 'written'; readonly revision: number }
+  | ({ readonly type: 'written'; readonly revision: number } & LaterRevisions)
   | { readonly type: 'deleted'; readonly revision: number }
   /** The key to delete or touch does not exist. */
   | { readonly type: 'absent' }
@@ -31,13 +31,22 @@ export type KeyResult =
   | { readonly type: 'not-a-number' }
   | OutOfBounds
   /** `expiredTokens` names the grants that an `expire` has ended. It is not encoded. */
-  | { readonly type: 'done'; readonly expiredTokens?: readonly number[] }
+  | ({ readonly type: 'done'; readonly expiredTokens?: readonly number[] } & LaterRevisions)
   /**
    * The command is invalid for this group. `reason` is stored in the session and is part of the
    * state digest, so all versions must produce exactly the same text.
    */
   | { readonly type: 'refused'; readonly reason: string }
   | NotRunResult
+
+/**
+ * The writes of a batch of Redis commands share one revision, except those over an expired key,
+ * which follow its expiry. The batch names these in its result, or the `apply-chunk` that applies
+ * them does. Neither result is stored, and the field is not encoded.
+ */
+export interface LaterRevisions {
+  readonly laterRevisions?: readonly { readonly key: Uint8Array; readonly revision: number }[]
+}
 
 /** An increment would have crossed a bound. The fields describe the counter without it. */
 export interface OutOfBounds {

@@ -17,8 +17,9 @@ import {
   RECORD_VERSION
 } from '../../base/protocol/key-record.ts'
 import type { SweepSections } from '../../base/protocol/redis/databases.ts'
+import type { KeyRevision } from '../../base/protocol/redis/operations.ts'
 import type { PagedFields } from '../../base/protocol/redis/pages.ts'
-import type { KeyResult, OutOfBounds } from '../../base/protocol/result.ts'
+import type { KeyResult, LaterRevisions, OutOfBounds } from '../../base/protocol/result.ts'
 import { stateSlab, transientSlab } from '../../base/protocol/slab.ts'
 import type { KeyCheck } from '../../base/protocol/transaction.ts'
 import { ExpiryIndex } from './expiry-index.ts'
@@ -62,6 +63,7 @@ const SEALED_KINDS = [DATA_PREFIX, PAGE_PREFIX, CHUNK_PREFIX, BACKUP_PREFIX, HIS
   ([kind]) => kind
 )
 const NO_BYTES = new Uint8Array(0)
+export const NO_LATER_REVISIONS: LaterRevisions = {}
 const ABSENT = { type: 'absent' } as const
 const NOT_A_NUMBER = { type: 'not-a-number' } as const
 interface StoredKey {
@@ -168,12 +170,20 @@ export class Keys {
   }
 
   /**
-   * Applies a write of Redis commands. A delete of an absent key means that they both created and
-   * deleted it, which `WATCH` must detect.
+   * Applies the writes of Redis commands. A delete of an absent key means that they both created
+   * and deleted it, which `WATCH` must detect.
    */
-  applyEvaluated(write: DataOperation, context: CommandContext): void {
-    if (this.apply(write, context).type === 'absent')
-      this.creations.record(write.key, context.index)
+  applyEvaluated(writes: readonly DataOperation[], context: CommandContext): LaterRevisions {
+    let laterRevisions: KeyRevision[] | undefined
+    for (const write of writes) {
+      const result = this.apply(write, context)
+      if (result.type === 'absent') this.creations.record(write.key, context.index)
+      else if (result.type === 'written' && result.revision !== context.number) {
+        laterRevisions ??= []
+        laterRevisions.push({ key: write.key, revision: result.revision })
+      }
+    }
+    return laterRevisions === undefined ? NO_LATER_REVISIONS : { laterRevisions }
   }
 
   /** Whether `key` is still stored although it has expired at `time`. */

@@ -4,7 +4,7 @@ import type {
   StoreChunks
 } from '../../../base/protocol/redis/operations.ts'
 import type { Result } from '../../../base/protocol/result.ts'
-import type { CommandContext, Keys } from '../keys.ts'
+import { type CommandContext, type Keys, NO_LATER_REVISIONS } from '../keys.ts'
 import { NOT_EVALUATED } from '../misplaced-commands.ts'
 import { type Rejection, type Session, type Sessions, storedResult } from '../sessions.ts'
 import type { Transactions } from '../transactions.ts'
@@ -22,7 +22,7 @@ interface BatchTables {
 /** The size of the answer that no call was evaluated. */
 const NO_REPLIES_BYTES = 5
 const OUTDATED: Result = { type: 'aborted', why: 'moved' }
-const DONE: Result = { type: 'done' }
+const DONE = { type: 'done' } as const
 
 export function runEvaluation(
   tables: BatchTables,
@@ -30,9 +30,9 @@ export function runEvaluation(
   context: CommandContext
 ): Result | Rejection {
   if (operation.type === 'evaluate') return NOT_EVALUATED
-  if (operation.type === 'sweep-pages') tables.keys.pages.sweep(operation)
-  else if (operation.type === 'apply-chunk') tables.chunks.applyNext(context)
-  else return storeBatch(tables, operation, context)
+  if (operation.type === 'apply-chunk') return { ...DONE, ...tables.chunks.applyNext(context) }
+  if (operation.type !== 'sweep-pages') return storeBatch(tables, operation, context)
+  tables.keys.pages.sweep(operation)
   return DONE
 }
 
@@ -61,15 +61,16 @@ function storeBatch(
     if (typeof result === 'string') return result
     admitted.push(result)
   }
+  let later = NO_LATER_REVISIONS
   if (batch.type === 'store-chunks') tables.chunks.begin(batch, context.number)
-  else for (const write of batch.writes) keys.applyEvaluated(write, context)
+  else later = keys.applyEvaluated(batch.writes, context)
   for (const [at, { seq, replies }] of batch.answers.entries()) {
     const session = admitted[at] as Session
     // Do not store a result that a later command in this batch has already acknowledged.
     if (storedResult(session, seq) !== undefined) continue
     sessions.storeResult(session, seq, { type: 'evaluated', replies: new Uint8Array(replies) })
   }
-  return { type: 'written', revision: context.number }
+  return { type: 'written', revision: context.number, ...later }
 }
 
 function isCurrent(

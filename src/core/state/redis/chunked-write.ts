@@ -4,9 +4,10 @@ import type { GroupId } from '../../../base/protocol/ids.ts'
 import { HASH_BYTES } from '../../../base/protocol/key-record.ts'
 import { decodeChunk } from '../../../base/protocol/redis/chunks.ts'
 import type { StoreChunks } from '../../../base/protocol/redis/operations.ts'
+import type { LaterRevisions } from '../../../base/protocol/result.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
 import { StateDamaged } from '../damage.ts'
-import type { CommandContext, Keys } from '../keys.ts'
+import { type CommandContext, type Keys, NO_LATER_REVISIONS } from '../keys.ts'
 import type { MultisetHash } from '../multiset-hash.ts'
 import { hasValidHash, recordHash, sealRecord } from '../record-hash.ts'
 import { chunkKey } from '../row-keys.ts'
@@ -66,8 +67,8 @@ export class ChunkedWrite {
   }
 
   /** Throws StateDamaged. */
-  applyNext(current: CommandContext): void {
-    if (this.#pending === undefined) return
+  applyNext(current: CommandContext): LaterRevisions {
+    if (this.#pending === undefined) return NO_LATER_REVISIONS
     const { group, table, hash, keys, stamps } = this.#tables
     const { count, time, number, stamp } = this.#pending
     const rowKey = chunkKey(count)
@@ -75,13 +76,15 @@ export class ChunkedWrite {
     if (row === undefined) throw new StateDamaged(group, 'a chunk of a large write is missing')
     const { writes, pages } = decodeChunk(row.subarray(HASH_BYTES))
     const context = { ...current, time, number }
+    let later = NO_LATER_REVISIONS
     stamps.applyAt(stamp, () => {
-      for (const write of writes) keys.applyEvaluated(write, context)
+      later = keys.applyEvaluated(writes, context)
       for (const [pageSet, changes] of pages) keys.pages.change(pageSet, changes)
     })
     hash.remove(recordHash(row))
     table.set(rowKey, undefined)
     this.#pending = count === 1 ? undefined : { count: count - 1, time, number, stamp }
+    return later
   }
 }
 

@@ -6,7 +6,7 @@ import { Violation } from '../violation.ts'
 interface Version {
   readonly at: number
   /** Revision of the write or deletion; 0 if the key never existed. */
-  readonly revision: number
+  revision: number
   readonly exists: boolean
 }
 
@@ -15,15 +15,8 @@ export interface KeyChange {
   readonly revision: number
   readonly exists: boolean
   readonly expiry?: GroupTime | undefined
-  /** Set for a batch of Redis commands, whose result has one revision for all its writes. */
-  readonly batch?: Batch
   /** The grant with which the key ends. `kept` leaves that as it was. */
   readonly lease?: Grant | 'kept' | undefined
-}
-
-export interface Batch {
-  /** The partition's counter after the batch. It rises with each chunk of a large one. */
-  counter: number
 }
 
 /** A time on the clock of a partition, which advances only with its log entries. */
@@ -34,7 +27,7 @@ export interface GroupTime {
 
 interface Expiry {
   readonly key: string
-  readonly revision: number
+  readonly version: Version
   readonly time: number
 }
 
@@ -63,9 +56,6 @@ export class KeyHistories {
   /** Earliest first. Includes the expiries of versions that have been replaced since. */
   readonly #expiries = new Map<GroupId, TinyQueue<Expiry>>()
   readonly #leases = new Map<string, Lease>()
-  readonly #expired = new Set<string>()
-  /** A batch's write over an expired key may take a later revision than the batch reports. */
-  readonly #inexact = new Map<string, KeyChange>()
   #moment = 0
 
   now(): number {
@@ -75,12 +65,10 @@ export class KeyHistories {
   /** Records the changes as one atomic step. */
   record(changes: readonly KeyChange[]): void {
     const at = this.now()
-    for (const change of changes) {
-      const { key, revision, exists, expiry, lease, batch } = change
-      if (this.#expired.delete(key) && exists && batch) this.#inexact.set(key, change)
-      else this.#inexact.delete(key)
+    for (const { key, revision, exists, expiry, lease } of changes) {
+      const version = { at, revision, exists }
       this.#setLease(key, lease)
-      if (expiry) this.#expiriesOf(expiry.group).push({ key, revision, time: expiry.time })
+      if (expiry) this.#expiriesOf(expiry.group).push({ key, version, time: expiry.time })
       const versions = this.#of(key)
       const before = (versions.at(-1) as Version).revision
       if (revision <= before) {
@@ -88,27 +76,19 @@ export class KeyHistories {
           `the revision of ${key} did not increase: ${before} was followed by ${revision}`
         )
       }
-      versions.push({ at, revision, exists })
+      versions.push(version)
     }
   }
 
-  /** Whether the last write of the key is such a write, and may have taken `revision`. */
-  mayHaveTaken(key: string, revision: number): boolean {
-    const write = this.#inexact.get(key)
-    return (
-      write?.batch !== undefined && write.revision <= revision && revision <= write.batch.counter
-    )
-  }
-
-  /** Takes the revision of such a write from the first condition that names it. */
-  learn(key: string, revision: number): void {
-    const versions = this.#of(key)
-    const last = versions.at(-1) as Version
-    if (!last.exists || !this.mayHaveTaken(key, revision)) return
-    const expiry = this.#inexact.get(key)?.expiry
-    this.#inexact.delete(key)
-    versions[versions.length - 1] = { ...last, revision }
-    if (expiry) this.#expiriesOf(expiry.group).push({ key, revision, time: expiry.time })
+  /**
+   * Corrects the revision `from` of the key's last write. A large Redis write takes effect when its
+   * chunks are stored, but a write over an expired key gets its revision with its chunk.
+   */
+  renumber(key: string, from: number, to: number): void {
+    const versions = this.#of(key).filter((one) => one !== NEVER && one.revision === from)
+    if (versions.length === 0 || to <= from)
+      throw new Violation(`a chunk reports revision ${to} for ${key}, which its write cannot have`)
+    for (const version of versions) version.revision = to
   }
 
   /** Records a deletion whose revision is not known. */
@@ -145,15 +125,12 @@ export class KeyHistories {
     const held: Expiry[] = []
     while ((expiries.peek()?.time ?? Number.POSITIVE_INFINITY) <= time) {
       const due = expiries.pop() as Expiry
-      if (this.revisionOf(due.key) !== due.revision) continue
+      if (this.#of(due.key).at(-1) !== due.version) continue
       if (isHeld(due.key)) held.push(due)
-      else expired.set(due.key, due.revision)
+      else expired.set(due.key, due.version.revision)
     }
     for (const due of held) expiries.push(due)
-    for (const key of expired.keys()) {
-      this.remove(key)
-      this.#expired.add(key)
-    }
+    for (const key of expired.keys()) this.remove(key)
     return expired
   }
 

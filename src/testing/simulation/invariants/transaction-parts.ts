@@ -4,13 +4,11 @@ import { type Section, sectionOfKey } from '../../../base/protocol/redis/databas
 import type { KeyResult } from '../../../base/protocol/result.ts'
 import type { Check, Work } from '../../../base/protocol/transaction.ts'
 import type { Index } from '../../../core/raft/types.ts'
-import type { Batch, Grant, GroupTime, KeyChange } from './key-histories.ts'
+import type { Grant, GroupTime, KeyChange } from './key-histories.ts'
 
 /** The part of a condition that can be evaluated from revisions alone. */
 interface KeyCheck {
   readonly key: string
-  /** The revision that it demands, if any. */
-  readonly revision?: number
   /** Whether the condition holds if the key has `revision`, where 0 means absent. */
   holds(revision: number): boolean
 }
@@ -30,8 +28,8 @@ export class Parts {
   counter = 0
   /** The partition's time at `checkedIndex`. */
   time = 0
-  /** The last batch that was stored in chunks. */
-  chunked: Batch = { counter: 0 }
+  /** The revision of the last batch that was stored in chunks. */
+  chunkedRevision = 0
   readonly group: GroupId
   readonly redisKeys = new Map<string, Section>()
   readonly #open = new Map<string, Part>()
@@ -165,7 +163,7 @@ function checkOf(check: Check): KeyCheck {
   const key = keyNameOf(check.key)
   switch (check.type) {
     case 'revision':
-      return { key, revision: check.revision, holds: (revision) => revision === check.revision }
+      return { key, holds: (revision) => revision === check.revision }
     case 'exists':
       return { key, holds: (revision) => revision > 0 === check.exists }
     default:

@@ -29,7 +29,7 @@ import { transactionName } from '../../../core/state/row-keys.ts'
 import type { ApplyResult, StateMachine } from '../../../core/state/state-machine.ts'
 import { Violation } from '../violation.ts'
 import { endedTokens } from './grant-ends.ts'
-import { type Batch, type KeyChange, KeyHistories, type KeyRead } from './key-histories.ts'
+import { type KeyChange, KeyHistories, type KeyRead } from './key-histories.ts'
 import { changeOf, keyNameOf, type Part, Parts, partOf } from './transaction-parts.ts'
 
 /** The limit in docs/regions.md, whatever round trips a node has measured. */
@@ -222,13 +222,12 @@ export class TransactionInvariants {
       case 'once':
         return this.#onWrite(step, operation.operation)
       case 'store-batch':
-        return this.#onBatch(step, operation, { counter: step.parts.counter })
+        return this.#onBatch(step, operation)
       case 'store-chunks':
-        step.parts.chunked = { counter: step.parts.counter }
-        return this.#onBatch(step, asOneBatch(operation), step.parts.chunked)
+        if (step.result.type === 'written') step.parts.chunkedRevision = step.result.revision
+        return this.#onBatch(step, asOneBatch(operation))
       case 'apply-chunk':
-        step.parts.chunked.counter = step.parts.counter
-        return
+        return this.#onChunk(step)
       case 'restore':
         return this.#onRestore(step, operation)
       case 'flush-sections':
@@ -270,11 +269,7 @@ export class TransactionInvariants {
   }
 
   /** A batch of Redis commands must satisfy the rules of a transaction in one group. */
-  #onBatch(
-    { parts, command, result, before, expired }: ExecutedCommand,
-    batch: StoreBatch,
-    end: Batch
-  ): void {
+  #onBatch({ parts, command, result, before, expired }: ExecutedCommand, batch: StoreBatch): void {
     if (result.type !== 'written') return
     const { writes, revisions } = batch
     const isUnlisted = batch.reads[0]?.revision === ONLY_IF_UNCHANGED.revision
@@ -287,19 +282,23 @@ export class TransactionInvariants {
     }))
     const checks = [...reads, ...overwritten].map(({ key, revision }): Check => {
       // A batch that directly follows its evaluation precedes the expiries of its own entry.
-      const name = keyNameOf(key)
-      const isSame =
-        expired.get(name) === revision ||
-        (expired.has(name) && this.keys.mayHaveTaken(name, revision))
-      const hasExpired = before === batch.counter && isSame
+      const hasExpired = before === batch.counter && expired.get(keyNameOf(key)) === revision
       return { type: 'revision', key, revision: hasExpired ? 0 : revision }
     })
-    const deleted = { type: 'deleted', revision: result.revision } as const
-    const results = writes.map(({ type }) => (type === 'delete' ? deleted : result))
+    const later = new Map(result.laterRevisions?.map((one) => [keyNameOf(one.key), one.revision]))
+    const results = writes.map(({ type, key }): KeyResult => {
+      const revision = later.get(keyNameOf(key)) ?? result.revision
+      return { type: type === 'delete' ? 'deleted' : 'written', revision }
+    })
     const part = partOf(parts, { checks, writes }, results)
     this.#checkFree(parts, 'a batch', part)
-    const changes = part.changes.map((change) => ({ ...change, batch: end }))
-    this.#applyParts(this.#of(command), [{ ...part, changes }])
+    this.#applyParts(this.#of(command), [part])
+  }
+
+  #onChunk({ parts, result }: ExecutedCommand): void {
+    if (result.type !== 'done') return
+    for (const { key, revision } of result.laterRevisions ?? [])
+      this.keys.renumber(keyNameOf(key), parts.chunkedRevision, revision)
   }
 
   /** The applied records of a restore count as single-key writes. */
@@ -480,7 +479,6 @@ export class TransactionInvariants {
 
   #checkFree(parts: Parts, name: string, part: Part): void {
     parts.noteRedisKeys(part)
-    for (const { key, revision } of part.checks) if (revision) this.keys.learn(key, revision)
     const conflict = parts.conflictOf(name, part)
     if (conflict === undefined) return
     const keys = [...part.written, ...part.checks.map(({ key }) => key)].join(', ')

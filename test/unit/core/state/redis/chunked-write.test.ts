@@ -65,6 +65,24 @@ test('a key whose TTL runs out after the evaluation is replaced, and does not ex
   expect(partition.machine.read(utf8('a'))).toMatchObject({ created: 1, revision: 2 })
 })
 
+test.each(['batch', 'chunk'])(
+  'a %s reports the revision of a write over an expired key',
+  (kind) => {
+    const partition = new PartitionFixture()
+    partition.clusterVersion = 3
+    partition.run(1, put('a', 'old', 50))
+    partition.time += 100
+    const write = put('a', 'new')
+    const batch = { type: 'store-batch', index: 0, counter: 0, reads: [], answers: [] } as const
+    if (kind === 'chunk') store(partition, [write])
+    const operation = kind === 'chunk' ? NEXT : { ...batch, writes: [write], revisions: [0] }
+    const result = partition.result(0, operation)
+    const revision = partition.machine.read(write.key)?.revision
+    expect(revision).toBeGreaterThan(2)
+    expect(result).toMatchObject({ laterRevisions: [{ key: write.key, revision }] })
+  }
+)
+
 test('other commands are skipped until the last chunk', () => {
   const partition = begun()
   for (let left = 2; left > 0; left--) {

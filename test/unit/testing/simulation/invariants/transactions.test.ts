@@ -2,6 +2,7 @@ import { beforeEach, expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../../../src/base/protocol/bytes.ts'
 import { encodeCommand, type Operation } from '../../../../../src/base/protocol/command.ts'
 import type { DataOperation } from '../../../../../src/base/protocol/key-operation.ts'
+import { encodeChunk, splitIntoChunks } from '../../../../../src/base/protocol/redis/chunks.ts'
 import { prefixOfSection } from '../../../../../src/base/protocol/redis/databases.ts'
 import type { KeyResult, Result } from '../../../../../src/base/protocol/result.ts'
 import type { Check } from '../../../../../src/base/protocol/transaction.ts'
@@ -363,19 +364,36 @@ test.each([
   ).toThrow(/reused a revision/)
 })
 
-test.each([
-  [1, false],
-  [4, true],
-  [5, false]
-])('a Redis write over an expired key has a revision of its own entry: %i', (revision, isValid) => {
-  run(ANCHOR, { type: 'put', key: utf8('a'), value: utf8('v'), ttlMs: 1 }, written, ++sequence)
-  time = 1
-  draws = 2
-  const batch = { type: 'store-batch', index: 0, counter: 0, reads: [], answers: [] } as const
-  const overwrite = (old: number) =>
-    run(ANCHOR, { ...batch, writes: [put('a')], revisions: [old] }, written, ++sequence)
-  overwrite(0)
-  plainPut(ANCHOR, 'other')
-  if (isValid) overwrite(revision)
-  else expect(() => overwrite(revision)).toThrow(/a condition fails/)
-})
+const BATCH = { type: 'store-batch', index: 0, counter: 0, reads: [], answers: [] } as const
+const LATER = { laterRevisions: [{ key: utf8('a'), revision: 4 }] }
+
+/** Each gives the key `a` revision 4, with commands that take the revisions 2 to 5 or more. */
+const REDIS_WRITES = {
+  batch(): void {
+    const result = { ...written(2), ...LATER }
+    run(ANCHOR, { ...BATCH, writes: [put('a')], revisions: [0] }, result, ++sequence)
+  },
+  chunk(): void {
+    const chunks = splitIntoChunks([put('a')], () => 0, 1).map(encodeChunk)
+    const basis = { index: 1, counter: 1, time, onlyDeletes: false, answers: [] }
+    draws = 0
+    run(ANCHOR, { type: 'store-chunks', ...basis, chunks }, written, ++sequence)
+    draws = 2
+    run(ANCHOR, { type: 'apply-chunk' }, { type: 'done', ...LATER }, ++sequence)
+  }
+}
+
+test.each(['batch', 'chunk'] as const)(
+  'a write over an expired key has only the revision that its %s reports',
+  (kind) => {
+    run(ANCHOR, { type: 'put', key: utf8('a'), value: utf8('v'), ttlMs: 1 }, written, ++sequence)
+    time = 1
+    draws = 3
+    REDIS_WRITES[kind]()
+    const overwrite = (old: number) => (): void =>
+      run(ANCHOR, { ...BATCH, writes: [put('a')], revisions: [old] }, written, ++sequence)
+    for (const wrong of [3, 5, 2, 1]) expect(overwrite(wrong)).toThrow(/a has revision 4/)
+    expect(read('a', 4)).not.toThrow()
+    expect(overwrite(4)).not.toThrow()
+  }
+)
