@@ -1,13 +1,15 @@
+import { integerIn } from '../../../base/protocol/attributes.ts'
 import { utf8Text } from '../../../base/protocol/bytes.ts'
 import { type Command, decodeCommand } from '../../../base/protocol/command.ts'
 import { type GroupId, type SessionId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { DataOperation } from '../../../base/protocol/key-operation.ts'
 import { partsOf, singleWriteOf } from '../../../base/protocol/operations.ts'
 import { decodeChunk } from '../../../base/protocol/redis/chunks.ts'
+import type { Result } from '../../../base/protocol/result.ts'
 import { isSealBarrier } from '../../../base/protocol/seal.ts'
-import type { Part, Work } from '../../../base/protocol/transaction.ts'
 import type { Entry, Index } from '../../../core/raft/types.ts'
 import { decodeBody } from '../../../core/state/log-entry.ts'
+import { transactionName } from '../../../core/state/row-keys.ts'
 import type { ApplyResult } from '../../../core/state/state-machine.ts'
 import { Violation } from '../violation.ts'
 import type { PartitionEntry } from './partitions.ts'
@@ -17,11 +19,11 @@ interface SessionModel {
   readonly seen: Set<number>
 }
 
-/** A key that only increments without a condition or TTL have changed. */
+/** A key that only a standby's copier and increments without a condition or TTL have changed. */
 interface Counter {
   readonly key: Uint8Array
-  /** The running total at each log index, in ascending order. */
-  readonly totals: (readonly [index: Index, total: number])[]
+  /** The running total at each log index, in ascending order; undefined while it was no counter. */
+  readonly totals: (readonly [index: Index, total: number | undefined])[]
   readonly increments: number[]
 }
 
@@ -30,12 +32,14 @@ interface GroupEffects {
   readonly sessions: Map<SessionId, SessionModel>
   /** The counters by key. A key maps to undefined once another kind of operation has changed it. */
   readonly counters: Map<string, Counter | undefined>
+  /** The writes of the copier's transactions, by name. They are emptied when they take effect. */
+  readonly copies: Map<string, readonly DataOperation[]>
 }
 
 /**
  * Checks that a command takes effect once, however often it appears in the log: on every replica, a
  * key that is only incremented holds the sum of the distinct commands that kept it within their
- * bounds.
+ * bounds. On a standby, the sum continues from the value that the copier wrote.
  *
  * A sequence number takes effect on its first appearance, unless the session has already
  * acknowledged it or the command is rejected.
@@ -63,19 +67,10 @@ export class ExactlyOnceInvariants {
     return []
   }
 
-  /** A copier replaces counters in transactions. */
-  #forgetCopied({ operation, barrier }: Command, own: GroupEffects): void {
-    if (barrier === undefined || !isSealBarrier(barrier)) return
-    for (const part of partsOf(operation) as readonly (Work | Part)[]) {
-      const { counters } = 'group' in part ? this.#of(part.group) : own
-      for (const { key } of part.writes) counters.set(textOf(key), undefined)
-    }
-  }
-
   #of(group: GroupId): GroupEffects {
     let found = this.#groups.get(group)
     if (found === undefined) {
-      found = { applied: 0, sessions: new Map(), counters: new Map() }
+      found = { applied: 0, sessions: new Map(), counters: new Map(), copies: new Map() }
       this.#groups.set(group, found)
     }
     return found
@@ -100,8 +95,7 @@ export class ExactlyOnceInvariants {
       // This command acknowledges nothing, so those that it overtook may still take effect.
       if (command.operation.type === 'close-session') continue
       const isFirst = isNew && takesEffect(effects.sessions, command, answers[i])
-      for (const { key } of batchWritesOf(command)) effects.counters.set(textOf(key), undefined)
-      this.#forgetCopied(command, effects)
+      if (isNew) replaceCounters(effects, command, answers[i], index)
       const operation = singleWriteOf(command.operation)
       if (operation === undefined) continue
       const key = textOf(operation.key)
@@ -109,6 +103,54 @@ export class ExactlyOnceInvariants {
       touched.add(key)
     }
   }
+}
+
+function replaceCounters(
+  { counters, copies }: GroupEffects,
+  command: Command,
+  answer: ApplyResult | undefined,
+  index: Index
+): void {
+  for (const { key } of batchWritesOf(command)) counters.set(textOf(key), undefined)
+  if (answer?.type !== 'result') return
+  for (const write of committedCopies(copies, command, answer.result)) {
+    const [key, total] = [textOf(write.key), totalAfterCopy(write)]
+    const counter: Counter = counters.get(key) ?? {
+      key: write.key.slice(),
+      totals: [[0, undefined]],
+      increments: []
+    }
+    counter.totals.push([index, total])
+    counters.set(key, total === undefined ? undefined : counter)
+  }
+}
+
+/** Returns the writes of a copier that take effect in the group with this command. */
+function committedCopies(
+  copies: GroupEffects['copies'],
+  command: Command,
+  result: Result
+): readonly DataOperation[] {
+  const { operation, barrier } = command
+  const isCopier = barrier !== undefined && isSealBarrier(barrier)
+  if (!isCopier && copies.size === 0) return []
+  const name = transactionName(command)
+  const [part] = isCopier ? partsOf(operation) : []
+  const isAccepted = result.type === 'prepared' || result.type === 'transacted'
+  if (part !== undefined && isAccepted && !copies.has(name)) copies.set(name, part.writes)
+  const writes = copies.get(name)
+  const commits = operation.type === 'resolve' ? operation.committed : result.type === 'transacted'
+  if (writes === undefined || !commits) return []
+  copies.set(name, [])
+  return writes
+}
+
+/** Returns undefined unless the write leaves the key absent, or an integer without a TTL. */
+function totalAfterCopy(write: DataOperation): number | undefined {
+  if (write.type !== 'put') return write.type === 'delete' ? 0 : undefined
+  const { value, ttlMs, paged, copied } = write
+  if ((ttlMs ?? paged?.expiresAt ?? paged?.pageSet) !== undefined) return undefined
+  return integerIn({ value, attributes: copied?.attributes })
 }
 
 function takesEffect(
@@ -162,7 +204,8 @@ function check({ group, id, state }: PartitionEntry['replica'], { key, totals }:
   const { index } = state.applied
   let at = totals.length - 1
   while (at >= 0 && (totals[at]?.[0] ?? 0) > index) at--
-  const expected = totals[at]?.[1] ?? 0
+  const expected = at < 0 ? 0 : totals[at]?.[1]
+  if (expected === undefined) return
   const record = state.read(key)
   const actual = record === undefined ? 0 : Number(utf8Text(record.value))
   if (actual === expected) return

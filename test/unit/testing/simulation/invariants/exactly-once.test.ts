@@ -1,0 +1,104 @@
+import { beforeEach, expect, test } from 'vitest'
+import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
+import { encodeCommand, type Operation } from '../../../../../src/base/protocol/command.ts'
+import type { DataOperation } from '../../../../../src/base/protocol/key-operation.ts'
+import type { Result } from '../../../../../src/base/protocol/result.ts'
+import { barrierOfSeal } from '../../../../../src/base/protocol/seal.ts'
+import { encodeBody } from '../../../../../src/core/state/log-entry.ts'
+import { ExactlyOnceInvariants } from '../../../../../src/testing/simulation/invariants/exactly-once.ts'
+
+// Goal: a counter is still checked after a standby's copier has written it. Method: report the
+// commands of one partition, and let its state hold a right or a wrong sum.
+
+const GROUP = 1
+const key = utf8('count')
+const VOTE = { group: GROUP, applied: 0, results: [] }
+const COMMITTED: Result = { type: 'transacted', votes: [VOTE] }
+const PREPARED: Result = { type: 'prepared', vote: VOTE }
+const COPIER = { session: '11'.repeat(16), seq: 1, barrier: barrierOfSeal(1) }
+const { barrier: _, ...RESOLVER } = COPIER
+
+let invariants: ExactlyOnceInvariants
+let index: number
+let stored: number
+
+beforeEach(() => {
+  invariants = new ExactlyOnceInvariants()
+  index = 0
+})
+
+function run(id: typeof RESOLVER, operation: Operation, result: Result): void {
+  const command = encodeCommand({ ...id, ackedUpTo: 0, knownApplied: 0, operation })
+  const data = encodeBody(0, [command])
+  const entry = { index: ++index, term: 1, kind: 'command', data } as const
+  const state = { applied: entry, read: () => ({ value: utf8(String(stored)) }) } as never
+  const answers = [{ type: 'result', result }] as const
+  invariants.onExecuted({ replica: { group: GROUP, id: 1, state }, entry, answers }, true)
+}
+
+/** Adds 1 to the counter, after which the replica has `value`. */
+const incrementTo = (value: number) => (): void => {
+  stored = value
+  const result = { type: 'counted', value, revision: index + 1 } as const
+  run({ session: '22'.repeat(16), seq: index + 1 }, { type: 'increment', key, by: 1 }, result)
+}
+
+function copied(value: number, expiresAt?: number): DataOperation {
+  const paged = { expiresAt, pageSet: undefined, pages: [] }
+  return { type: 'put', key, value: utf8(String(value)), paged, copied: { rank: 0, revision: 0 } }
+}
+
+const workOf = (write: DataOperation) => ({ checks: [], writes: [write] })
+
+function prepare(write: DataOperation): void {
+  run(COPIER, { type: 'prepare', anchor: 2, anchorKnownApplied: 0, work: workOf(write) }, PREPARED)
+}
+
+const resolve = (committed: boolean): void =>
+  run(RESOLVER, { type: 'resolve', committed }, { type: 'ended', committed })
+
+const COPIES = {
+  transact(write: DataOperation): void {
+    const parts = [{ group: GROUP, knownApplied: 0, ...workOf(write) }]
+    run(COPIER, { type: 'transact', inOrder: false, parts }, COMMITTED)
+  },
+  decide(write: DataOperation): void {
+    run(COPIER, { type: 'decide', votes: [], work: workOf(write) }, COMMITTED)
+  },
+  commit(write: DataOperation): void {
+    run(COPIER, { type: 'create', others: [2], work: workOf(write) }, PREPARED)
+    run(RESOLVER, { type: 'commit', term: 1, votes: [] }, COMMITTED)
+  },
+  resolve(write: DataOperation): void {
+    prepare(write)
+    resolve(true)
+  }
+}
+
+test.each(Object.entries(COPIES))('a counter continues from a value that %s copies', (_, copy) => {
+  incrementTo(1)()
+  copy(copied(40))
+  incrementTo(41)()
+  // A duplicate takes no effect.
+  copy(copied(40))
+  incrementTo(42)()
+  expect(incrementTo(44)).toThrow(/count = 44 at index \d+, but the increments add up to 43/)
+})
+
+test('a counter that the copier deletes begins at 0', () => {
+  incrementTo(1)()
+  COPIES.transact({ type: 'delete', key })
+  expect(incrementTo(2)).toThrow(/add up to 1/)
+})
+
+test('an aborted copy leaves the counter as it was', () => {
+  incrementTo(1)()
+  prepare(copied(40))
+  resolve(false)
+  expect(incrementTo(41)).toThrow(/add up to 2/)
+})
+
+test('a copied counter with a TTL may expire', () => {
+  COPIES.transact(copied(40, 5))
+  expect(incrementTo(1)).not.toThrow()
+})
