@@ -8,9 +8,10 @@ import { withoutPeerId } from '../../base/transport/transport.ts'
 import { delaysOf } from '../../core/placement/advice.ts'
 import { clusterStatus } from '../../core/placement/cluster-status.ts'
 import { hasLogChanges } from '../../core/placement/log-planner.ts'
+import { hostAndPort } from '../access/changes.ts'
 import { withRouter } from '../connection.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
-import { formatTable } from '../table.ts'
+import { escapeControls, formatTable } from '../table.ts'
 import { formatAdvice } from './advice.ts'
 import { formatHistory, type HistorySummary, summarizeHistory } from './history.ts'
 import { formatLoad, type LoadSummary, summarizeLoad } from './load.ts'
@@ -70,6 +71,10 @@ export interface Summary extends Pick<ClusterStatus, 'warnings' | 'delays' | 'cl
   readonly lagging?: readonly string[]
   /** The nodes with a replica that has discarded its data; absent if there are none. */
   readonly discarded?: readonly string[]
+  /** The first address of each node that is down, by its id; absent if there are none. */
+  readonly downAddresses?: Readonly<Record<string, string>>
+  /** The running nodes with an older protocol version than another; absent if there are none. */
+  readonly notUpdated?: readonly string[]
   readonly load?: LoadSummary
   /** Absent while history is off. */
   readonly history?: HistorySummary
@@ -105,8 +110,17 @@ export async function status(invocation: Invocation): Promise<CommandResult> {
 export function summarizeView(view: ClusterView): Summary {
   const status = clusterStatus(view)
   const { warnings, delays, clock, standby } = status
+  const summary = summarize(status)
+  const down = status.nodes.filter(({ id }) => summary.nodes.down.includes(id))
+  const addresses = down.flatMap(({ id, addresses: [first] }) =>
+    first === undefined ? [] : [[id, hostAndPort(withoutPeerId(first))]]
+  )
+  const newest = Math.max(...status.nodes.map(({ version = 0 }) => version))
+  const notUpdated = status.nodes.filter(({ version = newest }) => version < newest)
   return {
-    ...summarize(status),
+    ...summary,
+    ...(addresses.length > 0 && { downAddresses: Object.fromEntries(addresses) }),
+    ...(notUpdated.length > 0 && { notUpdated: notUpdated.map(({ id }) => id) }),
     ...(standby && { standby }),
     ...(warnings && { warnings }),
     ...(delays && { delays }),
@@ -152,12 +166,21 @@ function formatClock({ clock }: Summary): readonly string[] {
   ]
 }
 
-function formatVersion({ clusterVersion, upgradeTo }: Summary): readonly string[] {
+function formatVersion(
+  { clusterVersion, upgradeTo, notUpdated }: Summary,
+  name: (id: string) => string
+): readonly string[] {
   if (!isServedVersion(clusterVersion)) {
     const goal = `until they have upgraded the cluster to ${SERVED_VERSION_MIN}`
     return [
       `version     ${clusterVersion}; updated nodes serve no data ${goal}`,
       'hint        start the nodes that are down, or update the others too'
+    ]
+  }
+  if (notUpdated !== undefined) {
+    const names = notUpdated.map(name).join(', ')
+    return [
+      `version     ${clusterVersion}; the nodes run different releases; not updated: ${names}`
     ]
   }
   if (upgradeTo === undefined) return []
@@ -167,14 +190,16 @@ function formatVersion({ clusterVersion, upgradeTo }: Summary): readonly string[
 function formatSummary(summary: Summary): readonly string[] {
   const { state, clusterId, epoch, replicas, nodes, partitions, moves } = summary
   const { brokenLinks = [], load } = summary
-  const { warnings = [], delays = [] } = summary
+  const { warnings = [], delays = [], notUpdated = [], downAddresses = {} } = summary
   const advised = [...warnings, ...delays].flatMap(({ node }) => node ?? [])
   const { spares = [] } = nodes
   const problems = nodesByProblem(summary)
-  const listed = [...Object.values(problems), ...brokenLinks, spares, advised].flat()
+  const listed = [...Object.values(problems), ...brokenLinks, spares, advised, notUpdated].flat()
   const name = shortNames([...listed, ...Object.keys(load?.nodes ?? {})])
+  const locate = (id: string): string =>
+    id in downAddresses ? `${name(id)} (${escapeControls(String(downAddresses[id]))})` : name(id)
   const nodeProblems = Object.entries(problems)
-    .map(([label, ids]) => (ids.length === 0 ? '' : `; ${label}: ${ids.map(name).join(', ')}`))
+    .map(([label, ids]) => (ids.length === 0 ? '' : `; ${label}: ${ids.map(locate).join(', ')}`))
     .join('')
   const links = brokenLinks.slice(0, LISTED_LINKS_MAX).map((link) => link.map(name).join(' and '))
   if (brokenLinks.length > links.length) links.push(`${brokenLinks.length - links.length} more`)
@@ -198,7 +223,7 @@ function formatSummary(summary: Summary): readonly string[] {
     `replicas    ${replicas} per partition${tooFewNodes}`,
     ...(summary.history ? [`history     ${formatHistory(summary.history)}`] : []),
     ...formatClock(summary),
-    ...formatVersion(summary),
+    ...formatVersion(summary, name),
     ...(moves.running + moves.waiting === 0
       ? []
       : [`moves       ${moves.running} running, ${moves.waiting} waiting`]),

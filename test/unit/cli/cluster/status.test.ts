@@ -133,6 +133,19 @@ test('status of a cluster that can be upgraded', () => {
   )
 })
 
+test('status names the nodes that run an older release than others', () => {
+  const current = view([A, B, B], [C])
+  const { clusterVersion } = current.map
+  const versions = new Map([A, B].map((id, i) => [id, clusterVersion + i]))
+  expect(statusText({ ...current, versions })).toContain(
+    `\nversion     ${clusterVersion}; the nodes run different releases; not updated: AAAA1111\n`
+  )
+  expect(summarizeView({ ...current, versions })).toMatchObject({
+    notUpdated: [A],
+    downAddresses: { [C]: '10.0.0.1:7103' }
+  })
+})
+
 test('status says that the upgrade of an old cluster waits', () => {
   const current = view([A, B, C])
   const old = { ...current, map: { ...current.map, clusterVersion: 3 } }
@@ -145,7 +158,7 @@ test('status says that the upgrade of an old cluster waits', () => {
 test('status with a node down is degraded and exits with 0', () => {
   expect(statusText(view([A, B, B], [C]))).toBe(`degraded: 1 node is down
 cluster     ${CLUSTER}, epoch 7
-nodes       2 of 3 up; down: CCCC3333
+nodes       2 of 3 up; down: CCCC3333 (10.0.0.1:7103)
 partitions  2 of 2 have a leader
 logs        2, one for each partition
 replicas    3 per partition
@@ -173,7 +186,7 @@ test('status exits with 1 if a leader is missing or unreachable', () => {
   expect(statusText(view(['', C, ''], [B, C])).split('\n')).toMatchObject([
     'unavailable: 2 partitions have no leader; 2 nodes are down; the system group is unavailable',
     expect.anything(),
-    'nodes       1 of 3 up; down: BBBB2222, CCCC3333',
+    'nodes       1 of 3 up; down: BBBB2222 (10.0.0.1:7102), CCCC3333 (10.0.0.1:7103)',
     'partitions  0 of 2 have a leader',
     'logs        2, one for each partition',
     expect.anything(),
