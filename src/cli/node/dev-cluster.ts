@@ -2,6 +2,7 @@ import process from 'node:process'
 import type { LogLevel } from '../../base/platform/logger.ts'
 import { historyMsOf } from '../../base/protocol/history.ts'
 import { awaitHistorySettings } from '../../client/operations/cluster/history-status.ts'
+import { Majorities } from '../../core/placement/majorities.ts'
 import { StoreLocked } from '../../core/storage/errors.ts'
 import type { NodeOptions } from '../../node/options.ts'
 import { type RunningNode, startNode } from '../../node/start-node.ts'
@@ -16,7 +17,7 @@ import { exitWithError, start } from './start.ts'
 const SLOW_START_MS = 5_000
 /** The smallest cluster that keeps a majority after losing a node. */
 const FAILOVER_NODES_MIN = 3
-const REPLICATED_POLL_MS = 200
+const VIEW_POLL_MS = 200
 /** The settings of a new cluster. The size suits a developer's disk. */
 const HISTORY = { historyMs: 24 * 3_600_000, historyBytes: 1024 ** 3 }
 const HISTORY_START_MS_MAX = 10_000
@@ -163,7 +164,7 @@ class DevCluster {
   printFailoverHint(first: RunningNode): void {
     if (this.#stopping?.aborted) return
     if (!isReplicated(first)) {
-      setTimeout(() => this.printFailoverHint(first), REPLICATED_POLL_MS)
+      setTimeout(() => this.printFailoverHint(first), VIEW_POLL_MS)
       return
     }
     const last = this.#nodes.at(-1) as DevNode
@@ -193,10 +194,28 @@ class DevCluster {
     if (!first.server.membership.isMember) {
       exitWithError(new Error(`node ${node.number} did not start: ${cause}`), this.#json)
     }
+    this.#reportExit(first, node, cause)
+  }
+
+  /** Waits until node 1 has noticed the exit, and with it any earlier one. */
+  #reportExit(first: RunningNode, node: DevNode, cause: string): void {
+    const view = first.server.view()
+    if (this.#stopping?.aborted || view === undefined) return
+    const seemsUp = view.map.nodes.some(
+      ({ id, state, addresses }) =>
+        state !== 'removed' && addresses.includes(node.listen) && !view.unreachable.includes(id)
+    )
+    if (seemsUp) {
+      setTimeout(() => this.#reportExit(first, node, cause), VIEW_POLL_MS)
+      return
+    }
+    const majorities = new Majorities(view)
+    const serves = view.map.placements.every((placement) => majorities.hasMajority(placement))
+    const consequence = serves
+      ? 'the others keep serving'
+      : 'some or all keys are unavailable, because too few nodes run'
     const restartArguments = startArguments(node, this.#nodes).map(quoteArgument).join(' ')
-    const consequence =
-      this.#nodes.length >= FAILOVER_NODES_MIN ? 'keep serving' : 'have no majority without it'
-    printMessage(`node ${node.number} exited: ${cause}; the others ${consequence}`)
+    printMessage(`node ${node.number} exited: ${cause}; ${consequence}`)
     printMessage(`to start it again: npx keymesh start ${restartArguments}`)
   }
 }

@@ -183,6 +183,9 @@ test('three nodes tolerate a killed node, which can be restarted', async () => {
   await once(restarted.stdout, 'data')
   restarted.kill('SIGINT')
   await once(restarted, 'exit')
+  process.kill(Number(/node 2 .* pid (\d+)/.exec(text)?.[1]), 'SIGKILL')
+  await expect.poll(() => grown.stderr).toContain('node 2 exited')
+  expect(grown.stderr).toContain('node 2 exited: its exit status is SIGKILL; some or all keys are')
   expect(await grown.stop()).toBe(0)
 
   const fewer = new DevProcess('--nodes', '1')
