@@ -16,6 +16,8 @@ import {
 
 export const JSON_OUTPUT = flag('json', 'print results and errors as JSON on standard output')
 
+export const YES = flag('yes', 'do not ask for confirmation')
+
 export const CLIENT_SETTINGS: readonly Setting[] = [
   list(
     'seed',

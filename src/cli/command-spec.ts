@@ -12,6 +12,8 @@ interface CommandSpec {
   /** The help text, wrapped at 80 columns. Indented lines are printed unchanged. */
   readonly description: string
   readonly options: OptionSpec
+  /** The headings of the help, each with its settings. Any other setting goes below the last. */
+  readonly settingSections?: Readonly<Record<string, readonly Setting[]>>
   /** Shell commands, each with an optional `#` comment. */
   readonly examples: readonly string[]
 }

@@ -1,6 +1,6 @@
 import { ACCESS_COMMANDS, ACCESS_GROUPS } from './access/commands.ts'
 import { BACKUP_COMMANDS } from './backup/commands.ts'
-import { CLIENT_SETTINGS, CONSISTENCY, JSON_OUTPUT, READ_AT } from './client-settings.ts'
+import { CLIENT_SETTINGS, CONSISTENCY, JSON_OUTPUT, READ_AT, YES } from './client-settings.ts'
 import { CLUSTER_COMMANDS } from './cluster/commands.ts'
 import {
   type CliCommand,
@@ -20,6 +20,7 @@ import {
   LOG_LEVEL,
   S3_DOMAIN,
   S3_MASTER_KEY_FILE,
+  START_SECTIONS,
   START_SETTINGS,
   WARM_UP
 } from './node/start-settings.ts'
@@ -48,6 +49,7 @@ const start: NodeCommand = {
 when it serves requests. A new node needs --bootstrap or --seed. Exits with 1
 after a failure that a restart may fix, and with 2 if an operator must act.`,
   options: { settings: START_SETTINGS, flags: [], fileSettings: CONFIG_FILE_SETTINGS },
+  settingSections: START_SECTIONS,
   examples: [
     'keymesh start --bootstrap  # form a new cluster',
     'keymesh start --data node2 --listen 127.0.0.1:7102 --http off --seed 127.0.0.1:7101'
@@ -81,7 +83,11 @@ try. The data is kept between runs. A new cluster keeps 24 hours of history.`,
     ],
     flags: [
       count('nodes', 'N', 'number of nodes, 1 to 9 (default: as in the last run, or 1)'),
-      setting('listen', 'HOST:PORT', 'client address of node 1 (default: port 7101 if free)')
+      setting(
+        'listen',
+        'HOST:PORT',
+        'address of node 1 for nodes and clients (default: port 7101 if free)'
+      )
     ],
     fileSettings: CONFIG_FILE_SETTINGS
   },
@@ -175,8 +181,9 @@ const remove: ClientCommand = {
   name: 'delete',
   args: [['[KEY]', KEY[1]]],
   summary: 'delete a key, or all keys with a prefix',
-  description: 'Deletes KEY, or all keys with a prefix. Exits with 1 if nothing was deleted.',
-  options: options(CLIENT_SETTINGS, [PREFIX, IF_REVISION, BASE64URL]),
+  description: `Deletes KEY, or all keys with a prefix. On a terminal, it asks before it deletes
+by prefix. Exits with 1 if nothing was deleted.`,
+  options: options(CLIENT_SETTINGS, [PREFIX, IF_REVISION, YES, BASE64URL]),
   examples: [
     'keymesh delete user:1',
     'keymesh delete user:1 --if-revision 17',
@@ -345,7 +352,17 @@ export const GROUPS: Readonly<Record<string, string>> = {
   redis: 'inspect Redis databases'
 }
 
-/** The help lists the commands in this order. */
+/** The main help. */
+export const SECTIONS: Readonly<Record<string, readonly string[]>> = {
+  'Commands to begin with:': ['dev', 'start', 'status'],
+  'Commands for keys:': ['get', 'put', 'delete', 'scan', 'watch', 'txn', 'lock'],
+  'Commands for operators:': ['cluster', 'backup', 'restore', 'user', 'role', 'auth'],
+  'Commands for history and copies:': ['changes', 'undo', 'standby', 'copy', 'import', 'export'],
+  'Commands for features:': ['queue', 'table', 'sql', 'files', 's3', 'redis'],
+  'Commands for emergencies and probes:': ['recover', 'probe']
+}
+
+/** The help of a group lists its commands in this order. */
 export const COMMANDS: readonly CliCommand[] = [
   dev,
   start,

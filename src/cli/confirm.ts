@@ -1,6 +1,8 @@
 import process from 'node:process'
 import { createInterface } from 'node:readline'
 import { sinkFor } from './log-sink.ts'
+import { type CommandResult, EXIT } from './result.ts'
+import type { SettingValues } from './settings.ts'
 import { escapeControls } from './table.ts'
 
 /** Asks on the terminal. Anything but "y" or "yes" declines. */
@@ -11,4 +13,20 @@ export async function confirm(question: string, signal: AbortSignal): Promise<bo
   lines.close()
   signal.throwIfAborted()
   return /^y(es)?$/i.test(answer.trim())
+}
+
+/**
+ * Whether to ask before a command that needs no `--yes` in a script. Scripts that a person starts
+ * inherit the terminal, so any redirection and `--json` count as a script too.
+ */
+export function isInteractive(values: SettingValues): boolean {
+  const isTerminal = [process.stdin, process.stdout, process.stderr].every(({ isTTY }) => isTTY)
+  return isTerminal && values.get('yes') !== true && values.get('json') !== true
+}
+
+/** The result if the answer is no. */
+export const DECLINED: CommandResult = {
+  json: () => ({}),
+  plain: () => 'nothing was changed',
+  exitCode: EXIT.no
 }

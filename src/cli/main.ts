@@ -3,7 +3,7 @@ import process from 'node:process'
 import { CommanderError } from 'commander'
 import { readConnectionSettings } from './client-settings.ts'
 import type { CliCommand } from './command-spec.ts'
-import { COMMANDS, GROUPS } from './commands.ts'
+import { COMMANDS, GROUPS, SECTIONS } from './commands.ts'
 import { ignoresHangUp } from './hang-up.ts'
 import { ignoreOutputErrors, printFailure, printMessage, printResult } from './output.ts'
 import { buildProgram } from './program.ts'
@@ -37,7 +37,7 @@ export async function main(): Promise<void> {
   ignoreOutputErrors()
   const state: RunState = { json: wantsJson(), signal: undefined, isNode: false }
   const program = buildProgram(
-    { commands: COMMANDS, groups: GROUPS },
+    { commands: COMMANDS, groups: GROUPS, sections: SECTIONS },
     readVersion(),
     (command, args, flags) => run(state, command, args, flags)
   )

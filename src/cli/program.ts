@@ -1,4 +1,4 @@
-import { Command, type CommanderError, Option } from 'commander'
+import { Command, type CommanderError, type Help, Option } from 'commander'
 import { InvalidOptions } from '../node/options.ts'
 import { CLIENT_SETTINGS } from './client-settings.ts'
 import type { CliCommand } from './command-spec.ts'
@@ -10,6 +10,14 @@ export type Runner = (
   args: readonly string[],
   flags: Sources['flags']
 ) => Promise<void>
+
+interface Catalogue {
+  readonly commands: readonly CliCommand[]
+  /** The summary of each word that has subcommands. */
+  readonly groups: Readonly<Record<string, string>>
+  /** The headings of the main help, each with the commands and groups below it. */
+  readonly sections: Readonly<Record<string, readonly string[]>>
+}
 
 const SETTINGS_HELP = `
 Settings can also come from the environment (--cluster-key-file is
@@ -43,10 +51,7 @@ const SYNONYMS: readonly (readonly string[])[] = [
  * printing the help (with exit code 0 if the user requested it).
  */
 export function buildProgram(
-  {
-    commands,
-    groups
-  }: { commands: readonly CliCommand[]; groups: Readonly<Record<string, string>> },
+  { commands, groups, sections }: Catalogue,
   version: string,
   run: Runner
 ): Command {
@@ -61,7 +66,38 @@ export function buildProgram(
     addSettings(addSubcommand(program, name).description(summary), CLIENT_SETTINGS)
   }
   for (const command of commands) addCommand(program, command, run)
-  return program
+  // Only now, because a new subcommand inherits this configuration.
+  return program.configureHelp({ formatHelp: (_, help) => formatMainHelp(program, sections, help) })
+}
+
+/** Unlike commander's own layout, this begins with the commands. */
+function formatMainHelp(program: Command, sections: Catalogue['sections'], help: Help): string {
+  const format = (heading: string, rows: readonly (readonly [string, string])[]): string[] => {
+    const width = Math.max(...rows.map(([term]) => term.length))
+    const items = rows.map(([term, text]) => help.formatItem(term, width, text, help))
+    return help.formatItemList(heading, items, help)
+  }
+  const summaries = new Map(
+    program.commands.map((command) => [command.name(), help.subcommandDescription(command)])
+  )
+  const width = Math.max(...[...summaries.keys()].map(({ length }) => length))
+  const options = Map.groupBy(help.visibleOptions(program), (one) => one.helpGroupHeading)
+  return [
+    'Usage: keymesh COMMAND [options]\n',
+    `${program.description()}\nRun "keymesh COMMAND --help" for the options of a command, and for examples.\n`,
+    ...Object.entries(sections).flatMap(([heading, names]) =>
+      format(
+        heading,
+        names.map((name) => [name.padEnd(width), summaries.get(name) ?? ''])
+      )
+    ),
+    ...[...options].flatMap(([heading = 'Options:', members]) =>
+      format(
+        heading,
+        members.map((option) => [help.optionTerm(option), help.optionDescription(option)])
+      )
+    )
+  ].join('\n')
 }
 
 function addCommand(program: Command, command: CliCommand, run: Runner): void {
@@ -75,7 +111,7 @@ function addCommand(program: Command, command: CliCommand, run: Runner): void {
   }
   const { flags, settings } = command.options
   for (const flag of flags) subcommand.addOption(toOption(flag))
-  addSettings(subcommand, settings)
+  addSettings(subcommand, settings, command.settingSections)
   const examples = command.examples.map((line) => `  ${line}\n`).join('')
   subcommand.addHelpText('after', `\nExamples:\n${examples}${SETTINGS_HELP}`)
   reportRepeatedFlags(subcommand, flags)
@@ -109,9 +145,16 @@ function addSubcommand(parent: Command, name: string): Command {
   return command.exitOverride(usageErrorHandler(command))
 }
 
-function addSettings(command: Command, settings: readonly Setting[]): void {
+function addSettings(
+  command: Command,
+  settings: readonly Setting[],
+  sections: CliCommand['settingSections'] = {}
+): void {
+  const entries = Object.entries(sections)
+  const otherwise = entries.at(-1)?.[0] ?? 'Settings:'
   for (const setting of [...settings, CONFIG]) {
-    command.addOption(toOption(setting).helpGroup('Settings:'))
+    const heading = entries.find(([, members]) => members.includes(setting))?.[0]
+    command.addOption(toOption(setting).helpGroup(heading ?? otherwise))
   }
 }
 

@@ -1,5 +1,5 @@
 import { InvalidOptions } from '../../node/options.ts'
-import { CLIENT_SETTINGS, JSON_OUTPUT } from '../client-settings.ts'
+import { CLIENT_SETTINGS, JSON_OUTPUT, YES } from '../client-settings.ts'
 import { type CliCommand, options } from '../command-spec.ts'
 import { anyText, count, duration, flag, setting } from '../settings.ts'
 
@@ -83,10 +83,10 @@ const restore: CliCommand = {
   args: [['[FILE...]', FILES[1]]],
   summary: 'write a backup into a cluster, or return to an earlier moment',
   description: `Checks the backup, then writes its keys over those in the cluster. Other keys
-stay. The restore ends all locks and watches on the restored range. For an
-incremental backup, earlier backups in the same directory are found
-automatically. Files and tables stay consistent, and may be in use. An
-interrupted restore can be run again.
+stay. On a terminal, it asks first if the restored range already has keys. The
+restore ends all locks and watches on that range. For an incremental backup,
+earlier backups in the same directory are found automatically. Files and tables
+stay consistent, and may be in use. An interrupted restore can be run again.
 
 With --at, reads the cluster's history instead of a file. It writes only what
 differs, deletes what was created since, and leaves locks and watches alone.
@@ -107,7 +107,7 @@ to its end or to --at. The command prints the moment that it has reached.`,
     setting('to', 'NAME', 'restore the table, folder or file under this name'),
     flag('deleteOthers', 'delete keys that have the prefix but are not in the backup'),
     flag('splitTransactions', 'with --at, restore even if a transaction then loses a part'),
-    flag('yes', 'do not ask for confirmation'),
+    YES,
     flag('withUsers', 'restore the users of the backup even if a prefix is given'),
     BASE64URL
   ]),
@@ -145,7 +145,7 @@ undo can be run again.`,
     setting('table', 'NAME', 'revert only this table; P is then the prefix of its store'),
     flag('dryRun', 'list what would change, and write nothing'),
     count('limit', 'N', 'list at most N changes and N skipped transactions (default 100)'),
-    flag('yes', 'do not ask for confirmation'),
+    YES,
     BASE64URL
   ]),
   examples: [

@@ -1,4 +1,4 @@
-import { CLIENT_SETTINGS } from '../client-settings.ts'
+import { CLIENT_SETTINGS, YES } from '../client-settings.ts'
 import { type ClientCommand, options } from '../command-spec.ts'
 import { anyText, count, flag, list, setting } from '../settings.ts'
 
@@ -120,7 +120,7 @@ const set: ClientCommand = {
   kind: 'client',
   name: 'cluster set',
   args: [
-    ['[NAME]', 'the setting to change; without it, all settings are listed'],
+    ['[NAME]', 'the setting to change; without it, all settings but joining are listed'],
     ['[VALUE]', 'the new value']
   ],
   summary: 'show or change cluster settings',
@@ -138,8 +138,10 @@ const set: ClientCommand = {
   placement MODE       sets (few logs) or partitions (less data moves)
   spares on|off        nodes beyond a whole number of sets stay empty
   balance size|count   whether partitions are spread by their size or number
-  joining MODE         open or approved; "auth status" shows if it is approved`,
-  options: options(CLIENT_SETTINGS, [WAIT]),
+  joining MODE         open or approved; "auth status" shows if it is approved
+
+On a terminal, it asks before "history 0" and "replicas 1", which delete data.`,
+  options: options(CLIENT_SETTINGS, [WAIT, YES]),
   examples: [
     'keymesh cluster set',
     'keymesh cluster set replicas 5 --wait',

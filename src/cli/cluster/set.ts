@@ -2,6 +2,7 @@ import { formatDuration, formatSize, parseDuration, parseSize } from '../../base
 import type { SettingName } from '../../base/protocol/cluster-map.ts'
 import type { NewSettings } from '../../base/protocol/cluster-operation.ts'
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
+import { historyMsOf } from '../../base/protocol/history.ts'
 import {
   BALANCE_MODES,
   FIXED_MOVE_RATE_MAX,
@@ -14,6 +15,7 @@ import { settingsStatus } from '../../core/placement/cluster-status.ts'
 import { candidateNodes } from '../../core/state/cluster.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { setJoining } from '../access/joining.ts'
+import { confirm, DECLINED, isInteractive } from '../confirm.ts'
 import { permittedView, withRouter } from '../connection.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import { formatTable } from '../table.ts'
@@ -54,7 +56,7 @@ const RATE: ValueFormat = {
 }
 
 /** Keyed by the name used on the command line. */
-const SETTINGS: Readonly<
+export const SETTINGS: Readonly<
   Record<
     string,
     { readonly setting: SettingName; readonly type: ValueFormat; readonly help: string }
@@ -96,16 +98,32 @@ const NAMES = [...Object.keys(SETTINGS), LEADER_ZONES, 'placement', 'spares', 'b
 /** Without arguments, lists the current settings. */
 export async function set(invocation: Invocation): Promise<CommandResult> {
   const [name, value] = invocation.args
-  if (name === undefined) {
-    const { connection, signal } = invocation
-    const view = await withRouter(connection, signal, (router) => permittedView(router, connection))
-    return settingsResult(view)
-  }
+  const { values, connection, signal } = invocation
+  const fetchView = () =>
+    withRouter(connection, signal, (router) => permittedView(router, connection))
+  if (name === undefined) return settingsResult(await fetchView())
   if (name === 'joining')
     return setJoining(parseChoice(name, value, ['open', 'approved'] as const), invocation)
   const settings = parseSetting(name, value)
+  if (isInteractive(values) && (settings.historyMs === 0 || settings.replicas === 1)) {
+    const loss = describeLoss(settings, await fetchView())
+    if (loss !== undefined && !(await confirm(`${loss}. Continue?`, signal))) return DECLINED
+  }
   const { view } = await applyChange(invocation, () => ({ type: 'set', settings }))
   return settingsResult(view)
+}
+
+/** Returns undefined if the change deletes nothing from this cluster. */
+function describeLoss(settings: NewSettings, { map }: ClusterView): string | undefined {
+  if (settings.historyMs === 0 && historyMsOf(map) > 0) {
+    return (
+      `This erases the history of up to ${formatDuration(historyMsOf(map))}. No earlier change ` +
+      'can then be undone, and standbys and continuous backups stop'
+    )
+  }
+  if (settings.replicas === 1 && map.placements.some(({ members }) => members.length > 1))
+    return 'This deletes all copies of each partition but one. The loss of one disk then loses data'
+  return undefined
 }
 
 export function parseSetting(name: string, value: string | undefined): NewSettings {
@@ -163,7 +181,7 @@ function parseZones(value: string | undefined): readonly string[] {
   throw new InvalidOptions(`${LEADER_ZONES}: ${problem}`)
 }
 
-function settingsResult(view: ClusterView): CommandResult {
+export function settingRows(view: ClusterView): { name: string; value: string; help: string }[] {
   const settings = settingsStatus(view)
   const rows = Object.entries(SETTINGS).map(([name, { setting, type, help }]) => {
     return { name, value: type.format(settings[setting]), help }
@@ -183,8 +201,12 @@ function settingsResult(view: ClusterView): CommandResult {
       help: 'whether partitions are spread by size or by count'
     }
   )
+  return rows
+}
+
+function settingsResult(view: ClusterView): CommandResult {
   return {
-    json: () => ({ epoch: view.map.epoch, settings }),
+    json: () => ({ epoch: view.map.epoch, settings: settingsStatus(view) }),
     plain: () =>
       formatTable(
         [
@@ -192,7 +214,7 @@ function settingsResult(view: ClusterView): CommandResult {
           { header: 'VALUE', cell: ({ value }) => value },
           { header: 'MEANS', cell: ({ help }) => help }
         ],
-        rows
+        settingRows(view)
       ),
     exitCode: EXIT.done
   }

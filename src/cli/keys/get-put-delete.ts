@@ -7,12 +7,15 @@ import { type DeleteRangeOutcome, deleteRange } from '../../client/operations/sc
 import { toPromise } from '../../client/promises.ts'
 import { jsonBytes } from '../../interfaces/http/json-bytes.ts'
 import { readKeyAt } from '../../layers/backup/key-at-moment.ts'
+import { quoteKey } from '../../layers/backup/selection.ts'
 import { InvalidOptions } from '../../node/options.ts'
+import { confirm, DECLINED, isInteractive } from '../confirm.ts'
 import { withClient, withRouter } from '../connection.ts'
 import { argumentBytes, NO_PREFIX, parseKey, parseKeyPart, readStdinValue } from '../input.ts'
 import { momentOption } from '../moment-option.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import type { SettingValues } from '../settings.ts'
+import { describeExistingKeys } from './existing-keys.ts'
 
 const STDIN = '-'
 
@@ -116,6 +119,13 @@ async function removeAll(call: Invocation, prefix: string): Promise<CommandResul
     throw new InvalidOptions('--if-revision and --prefix cannot be combined')
   const bytes = parseKeyPart('--prefix', prefix, values.get('base64url') === true)
   const range = resolveRange(NO_PREFIX, { prefix: bytes })
+  if (isInteractive(values)) {
+    const keys = await withClient(connection, signal, (kv) =>
+      describeExistingKeys(kv, bytes, signal)
+    )
+    const question = `Delete ${keys} with the prefix ${quoteKey(bytes)}?`
+    if (keys !== undefined && !(await confirm(question, signal))) return DECLINED
+  }
   const { deleted: count } = await withRouter(connection, signal, async (router) => {
     const partitions = router.view?.map.settings.partitions ?? 0
     const request = { groups: groupsOf(range, partitions), span: range.span }

@@ -35,7 +35,6 @@ export const LISTENER_SETTINGS: Readonly<Record<ListenerName, Setting>> = {
     'additional address for probes and metrics, without TLS or a token (default off)'
   )
 }
-const { http: HTTP, ...OTHER_LISTENERS } = LISTENER_SETTINGS
 export const S3_MASTER_KEY_FILE = path(
   's3MasterKeyFile',
   'FILE',
@@ -62,107 +61,128 @@ export const WARM_UP: Setting = {
   value: 'MODE'
 }
 
-export const START_SETTINGS: readonly Setting[] = [
-  DATA,
-  list(
-    'listen',
-    'ADDRESS',
-    `address to listen on for nodes and clients (default ${NODE_DEFAULTS.listen})`
-  ),
-  list(
-    'announce',
-    'ADDRESS',
-    'address that other nodes and clients dial (default: the --listen addresses)'
-  ),
-  list('seed', 'ADDRESS', 'node of the cluster to join, as HOST:PORT or multiaddr'),
-  flag(
-    'bootstrap',
-    'form a new cluster (ignored once the node is a member). Pass --bootstrap to exactly one ' +
-      'node, or pass --bootstrap auto and the same seeds to all nodes',
-    ['auto']
-  ),
-  count(
-    'expect',
-    'N',
-    'wait for N nodes before forming the cluster (default 1). Requires --bootstrap, and ' +
-      'cannot be combined with --bootstrap auto'
-  ),
-  count(
-    'replicas',
-    'N',
-    `replicas of each partition in a new cluster, 1 to 9 (default ${NODE_DEFAULTS.replicas})`
-  ),
-  count(
-    'partitions',
-    'P',
-    'number of partitions in a new cluster, a power of two up to 4096; cannot be changed ' +
-      `later (default ${NODE_DEFAULTS.partitions})`
-  ),
-  {
-    ...count('processes', 'N', 'run N nodes on this machine; auto runs one per core (default 1)'),
-    choices: ['auto']
-  },
-  HTTP,
-  path('httpTokenFile', 'FILE', 'file with the bearer token that HTTP clients must send'),
-  flag('noUi', 'do not serve the console at /ui/'),
-  ALLOW_ORIGIN,
-  path('tlsCert', 'FILE', 'certificate chain (PEM); turns on TLS for HTTP, Redis and S3'),
-  path('tlsKey', 'FILE', 'private key of --tls-cert (PEM)'),
-  path(
-    'tlsClientCa',
-    'FILE',
-    'require TLS clients to present a certificate signed by a CA in this file (PEM)'
-  ),
-  ...Object.values(OTHER_LISTENERS),
-  flag('noMonitorMetrics', 'serve only the probes on --monitor'),
-  S3_MASTER_KEY_FILE,
-  S3_DOMAIN,
-  setting('zone', 'NAME', 'failure domain of this node; replicas are spread across zones'),
-  path('clusterKeyFile', 'FILE', 'file with the pre-shared key of the cluster (64 hex digits)'),
-  flag('insecure', 'allow listening beyond loopback without a cluster key or HTTP token'),
-  list(
-    'clientListen',
-    'ADDRESS',
-    'address to listen on for clients that use a token; opens once the cluster has users ' +
-      '(default: --listen port + 100)'
-  ),
-  list(
-    'clientAnnounce',
-    'ADDRESS',
-    'address to advertise to clients that use a token (default: derived from --announce)'
-  ),
-  path(
-    'audit',
-    'FILE',
-    'append an audit log (JSON lines) to FILE or stderr. It records logins, refused requests, ' +
-      'and changes to users, roles and the cluster'
-  ),
-  flag('auditReads', 'also record each read of a key in the audit log'),
-  flag('auditWrites', 'also record each write to a key in the audit log'),
-  flag('auditHashKeys', 'replace each key in the audit log with its SHA-256 hash'),
-  flag('auditRequired', 'refuse requests while the audit log cannot be written'),
-  count(
-    'slowMs',
-    'MS',
-    'log requests that take at least MS milliseconds; 0 logs none (default ' +
-      `${NODE_DEFAULTS.slowMs})`
-  ),
-  count(
-    'redisScriptMs',
-    'MS',
-    `stop a Redis script after MS milliseconds (default ${NODE_LIMITS.redisScriptMsMax})`
-  ),
-  duration(
-    'scrubInterval',
-    `verify all stored data this often; 0s for never (default ${NODE_LIMITS.scrubMs / 3_600_000}h)`
-  ),
-  duration(
-    'startTimeout',
-    'how long to wait for addresses, ports and files to become available (default 2m)'
-  ),
-  WARM_UP,
-  LOG_LEVEL
-]
+/** The settings of `keymesh start`, by their headings in the help. */
+export const START_SECTIONS: Readonly<Record<string, readonly Setting[]>> = {
+  'Settings of a production node:': [
+    DATA,
+    list(
+      'listen',
+      'ADDRESS',
+      `address to listen on for nodes and clients (default ${NODE_DEFAULTS.listen})`
+    ),
+    list('seed', 'ADDRESS', 'node of the cluster to join, as HOST:PORT or multiaddr'),
+    flag(
+      'bootstrap',
+      'form a new cluster (ignored once the node is a member). Pass --bootstrap to exactly one ' +
+        'node, or pass --bootstrap auto and the same seeds to all nodes',
+      ['auto']
+    ),
+    path('clusterKeyFile', 'FILE', 'file with the pre-shared key of the cluster (64 hex digits)'),
+    LISTENER_SETTINGS.http,
+    path('httpTokenFile', 'FILE', 'file with the bearer token that HTTP clients must send')
+  ],
+  'Settings for a new cluster:': [
+    count(
+      'partitions',
+      'P',
+      'number of partitions in a new cluster, a power of two up to 4096; only a switch to a ' +
+        `standby can raise it later (default ${NODE_DEFAULTS.partitions})`
+    ),
+    count(
+      'replicas',
+      'N',
+      `replicas of each partition in a new cluster, 1 to 9 (default ${NODE_DEFAULTS.replicas})`
+    ),
+    count(
+      'expect',
+      'N',
+      'wait for N nodes before forming the cluster (default 1). Requires --bootstrap, and ' +
+        'cannot be combined with --bootstrap auto'
+    )
+  ],
+  'Settings for this machine:': [
+    setting('zone', 'NAME', 'failure domain of this node; replicas are spread across zones'),
+    list(
+      'announce',
+      'ADDRESS',
+      'address that other nodes and clients dial (default: the --listen addresses)'
+    ),
+    list(
+      'clientListen',
+      'ADDRESS',
+      'address to listen on for clients that use a token; opens once the cluster has users ' +
+        '(default: --listen port + 100)'
+    ),
+    list(
+      'clientAnnounce',
+      'ADDRESS',
+      'address to advertise to clients that use a token (default: derived from --announce)'
+    ),
+    {
+      ...count('processes', 'N', 'run N nodes on this machine; auto runs one per core (default 1)'),
+      choices: ['auto']
+    }
+  ],
+  'Settings for TLS and access:': [
+    path('tlsCert', 'FILE', 'certificate chain (PEM); turns on TLS for HTTP, Redis and S3'),
+    path('tlsKey', 'FILE', 'private key of --tls-cert (PEM)'),
+    path(
+      'tlsClientCa',
+      'FILE',
+      'require TLS clients to present a certificate signed by a CA in this file (PEM)'
+    ),
+    ALLOW_ORIGIN,
+    flag('noUi', 'do not serve the console at /ui/'),
+    flag('insecure', 'allow listening beyond loopback without a cluster key or HTTP token')
+  ],
+  'Settings for Redis and S3:': [
+    LISTENER_SETTINGS.redis,
+    count(
+      'redisScriptMs',
+      'MS',
+      `stop a Redis script after MS milliseconds (default ${NODE_LIMITS.redisScriptMsMax})`
+    ),
+    LISTENER_SETTINGS.s3,
+    S3_MASTER_KEY_FILE,
+    S3_DOMAIN
+  ],
+  'Settings for monitoring:': [
+    LISTENER_SETTINGS.monitor,
+    flag('noMonitorMetrics', 'serve only the probes on --monitor'),
+    LOG_LEVEL,
+    count(
+      'slowMs',
+      'MS',
+      'log requests that take at least MS milliseconds; 0 logs none (default ' +
+        `${NODE_DEFAULTS.slowMs})`
+    )
+  ],
+  'Settings for the audit log:': [
+    path(
+      'audit',
+      'FILE',
+      'append an audit log (JSON lines) to FILE or stderr. It records logins, refused requests, ' +
+        'and changes to users, roles and the cluster'
+    ),
+    flag('auditReads', 'also record each read of a key in the audit log'),
+    flag('auditWrites', 'also record each write to a key in the audit log'),
+    flag('auditHashKeys', 'replace each key in the audit log with its SHA-256 hash'),
+    flag('auditRequired', 'refuse requests while the audit log cannot be written')
+  ],
+  'Other settings:': [
+    duration(
+      'scrubInterval',
+      `verify all stored data this often; 0s for never (default ${NODE_LIMITS.scrubMs / 3_600_000}h)`
+    ),
+    duration(
+      'startTimeout',
+      'how long to wait for addresses, ports and files to become available (default 2m)'
+    ),
+    WARM_UP
+  ]
+}
+
+export const START_SETTINGS: readonly Setting[] = Object.values(START_SECTIONS).flat()
 
 /**
  * How long startup is retried by default, for example while a booting machine has no IP address.

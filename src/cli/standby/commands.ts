@@ -1,4 +1,4 @@
-import { CLIENT_SETTINGS } from '../client-settings.ts'
+import { CLIENT_SETTINGS, YES } from '../client-settings.ts'
 import { type CliCommand, options } from '../command-spec.ts'
 import { flag, list, path } from '../settings.ts'
 
@@ -15,7 +15,6 @@ const SOURCE = [
     "file with the pre-shared key of the source (default: the standby's)"
   )
 ]
-const YES = flag('yes', 'do not ask for confirmation')
 
 export const STANDBY_COMMANDS: readonly CliCommand[] = [
   {

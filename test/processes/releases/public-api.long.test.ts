@@ -54,7 +54,7 @@ async function flagsOf(build: Build, command: readonly string[] = []): Promise<s
   const help = String((await runCommand([...command, '--help'], { program: build.program })).stdout)
   const flags = help.match(/(?<=^ {2}(?:-\w, )?)--?[\w-]+/gm) ?? []
   const names = flags.map((flag) => [...command, flag].join(' '))
-  const [subcommands = ''] = /^Commands:\n(?: .*\n)+/m.exec(help) ?? []
+  const subcommands = help.match(/^Commands.*:\n(?: .*\n)+/gm)?.join('') ?? ''
   for (const name of subcommands.match(/(?<=^ {2})(?!help\b)[\w-]+/gm) ?? [])
     names.push(...(await flagsOf(build, [...command, name])))
   return names
