@@ -71,7 +71,8 @@ export interface PutOptions extends KeyOptions, Condition {
 export interface LeasedPutOptions extends Omit<PutOptions, 'fence' | 'lease'> {
   /**
    * Like `fence`, and deletes the key when this grant of the lock ends. The key must equal the
-   * lock's name or share its `{tag}`. A `put` without `lease` removes any previous lease.
+   * lock's name or share its `{tag}`. A holder can lease at most 128 keys. `increment` and `touch`
+   * keep the lease, and any other write without `lease` removes it.
    */
   lease: Fence
   /** Not allowed, because `lease` already fences the write. */
@@ -216,7 +217,8 @@ export interface LockOptions extends CallOptions {
 export interface Lock extends AsyncDisposable, Fence {
   /**
    * Aborted when the lock is lost (`lock_lost`) or the client closes (`closed`), but not by
-   * `release`. A paused process may notice too late, so pass the lock as `fence` to writes.
+   * `release`. A paused process may notice too late, so pass the lock as `fence` to writes. It
+   * learns of the loss when it reads this property, or within 200 ms of resuming.
    */
   readonly signal: AbortSignal
   /** Releases the lock. Unlike `await using`, rejects with `lock_lost` if it was already lost. */
@@ -225,7 +227,7 @@ export interface Lock extends AsyncDisposable, Fence {
 
 /** The result of `lockStatus`. If the lock has several holders, it describes the oldest. */
 export type LockStatus =
-  /** `token` is that of the last grant, or 0 if it is no longer stored. */
+  /** `token` is that of the last grant, or 0 once the partition has freed 1,000 other locks. */
   | { readonly held: false; readonly token: number }
   | {
       readonly held: true
@@ -384,6 +386,11 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
   /**
    * Opens a view of the keys at one moment, now or `at` an earlier one. It takes no locks, and has
    * no limit on its size. Without history, opening it pauses writes for a few round trips.
+   *
+   * Opening needs a majority in every partition, and over a WebSocket a user's token. TTLs and
+   * leases are judged at the snapshot's time. The snapshot survives elections, moves, restarts and
+   * the trimming of the history. It ends 30 s after the client's last renewal reached a partition,
+   * and reads then fail with `unavailable`.
    * @example
    * await using orders = await kv.snapshot({ prefix: 'order/' })
    * for await (const { key, value } of orders.scan()) console.log(key, value)

@@ -37,7 +37,11 @@ export interface KeyMetadata {
 
 /** What all items of the change feed have. */
 export interface BatchContents<V> {
-  /** Whole transactions in commit order. */
+  /**
+   * Whole transactions in commit order: up to 256 events and 256 KiB, or more if they were
+   * committed at the same instant. An expiry or a Redis flush appears when the key is deleted from
+   * the disk. Until then `initial` includes the key, whereas a snapshot omits it.
+   */
   readonly events: readonly (KeyEvent<V> & KeyMetadata)[]
   /** The moment that the feed has reached, in Unix ms of cluster time. */
   readonly time: number

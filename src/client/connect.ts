@@ -48,7 +48,8 @@ const OPTIONS: readonly (keyof ConnectOptions | 'codec')[] = [
 export interface ConnectOptions {
   /**
    * Nodes to connect to first; one reachable node is enough. Default: `127.0.0.1:7101`. With
-   * `ws://` or `wss://` and HTTP addresses, the client uses one WebSocket, as browsers must.
+   * `ws://` or `wss://` and HTTP addresses, the client uses one WebSocket, as browsers must. A
+   * multiaddr that ends with `/p2p/ID` verifies the identity of its node.
    */
   seeds?: Multiaddr | readonly Multiaddr[]
   /**
@@ -58,12 +59,16 @@ export interface ConnectOptions {
   clusterKey?: string | Uint8Array
   /**
    * The token that `keymesh user add` printed, or one from `issueToken`. With it, `seeds` must be
-   * WebSocket URLs or client addresses (default: `127.0.0.1:7201`), and `clusterKey` is not used. A
+   * WebSocket URLs or token ports (default: `127.0.0.1:7201`), and `clusterKey` is not used. A
    * function is called again before a visitor's token expires, when a node refuses the token, and
    * by `refreshToken`. It returns null if nobody is logged in.
    */
   token?: string | (() => string | null | Promise<string | null>) | undefined
-  /** Time limit in milliseconds for `connect` and, by default, for each call. Default: 5,000. */
+  /**
+   * Time limit in milliseconds for `connect` and, by default, for each call. `connect` takes about
+   * seven round trips, each of which may take up to 8 s. The clients of one process connect eight
+   * at a time, and their wait does not count while those succeed. Default: 5,000.
+   */
   timeout?: number
   /**
    * Whether `connect` retries until `timeout` while no node is reachable. If false, it rejects as

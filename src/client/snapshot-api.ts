@@ -8,7 +8,8 @@ export interface SnapshotOptions extends CallOptions {
   prefix?: Key
   /**
    * A time, or the `cursor` of a snapshot or of a batch of changes. It needs history, and rejects
-   * with `compacted` if that no longer has the moment. Default: now.
+   * with `compacted` if that no longer reaches so far back. A `Date` excludes the writes of its own
+   * millisecond, whereas a cursor is exact. Default: now.
    */
   at?: Date | string
   /** Called with a fraction from 0 to 1 while the cluster rewinds the changes since the moment. */

@@ -6,7 +6,9 @@ export interface Watching {
   from?: string
   /**
    * Starts in the past: at a time, or after the `cursor` of a snapshot or of a batch of changes. It
-   * needs history, and cannot be combined with `from` or `initial`.
+   * needs history, and cannot be combined with `from` or `initial`. A restore does not end such a
+   * watch. Its cursors do not include the start, so a watch that resumes from one may also deliver
+   * changes from just before the start, if their replica applied them late.
    */
   since?: Date | string
   /** Gives each event the entry that it replaced. It needs history. */
@@ -28,7 +30,8 @@ export type Change<V> =
       readonly revision: number
       /**
        * When the change was committed, in Unix ms of cluster time. The initial keys have none, nor
-       * has a change from before cluster version 4.
+       * has a change from before cluster version 4. It never falls for one key. It can fall between
+       * keys, because all parts of a transaction have the time of its commit.
        */
       readonly time?: number
       /** With the option `previous`: the entry before the change, unless the key did not exist. */

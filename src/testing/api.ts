@@ -40,6 +40,7 @@ export interface SimulateOptions {
 
 /** A node of a simulated cluster. */
 export interface TestNode {
+  /** The name that the list of faults uses, such as `node2`. */
   readonly name: string
   readonly isRunning: boolean
   /** Cuts the power, which may lose unsynced data. The node stays down until it is restarted. */
@@ -87,6 +88,7 @@ export interface Simulation extends Runtime {
 
 /** Describes a run. The same seed, options and code always give the same report. */
 export interface SimulationReport {
+  /** Pass it to `simulate` to replay the run. */
   readonly seed: string
   /** A hash of all events. */
   readonly trace: string

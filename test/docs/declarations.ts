@@ -9,6 +9,12 @@ type Statement = ReturnType<typeof parse>['program']['body'][number]
 type Container = Extract<Statement, { type: 'ClassDeclaration' | 'TSInterfaceDeclaration' }>
 type Span = Pick<Statement, 'start' | 'end' | 'leadingComments'>
 
+/** A name with its overloads, and the file that declares it. */
+interface Definition {
+  readonly file: SourceFile
+  readonly declarations: readonly Declaration[]
+}
+
 /** One declaration, or one overload of it. */
 export interface Signature {
   readonly name: string
@@ -32,25 +38,28 @@ export interface Api {
   readonly supporting: readonly Declaration[]
 }
 
-/** `entryPoint` must consist of statements like `export { name } from './file.ts'`. */
-export function readApi(entryPoint: string): Api {
-  const exported: Declaration[] = []
-  const others: Declaration[] = []
-  for (const statement of new SourceFile(entryPoint).statements) {
-    if (statement.type !== 'ExportNamedDeclaration' || !statement.source)
-      throw new Error(`${entryPoint}:${statement.loc?.start.line} is not a named re-export`)
-    const names = statement.specifiers.map(({ exported: id }) =>
-      'name' in id ? id.name : id.value
-    )
-    const file = new SourceFile(join(dirname(entryPoint), statement.source.value))
-    for (const declaration of file.declarations()) {
-      if (names.includes(declaration.name)) exported.push(declaration)
-      else if (declaration.kind === 'type' || declaration.kind === 'interface')
-        others.push(declaration)
+/** `documented` has the names that another page describes, so they are not followed. */
+export function readApi(entryPoint: string, documented: readonly string[] = []): Api {
+  const entry = SourceFile.at(entryPoint)
+  const found = entry.exportedNames().map((name) => {
+    const definition = entry.find(name)
+    if (definition === undefined) throw new Error(`cannot find ${name} of ${entryPoint}`)
+    return definition
+  })
+  const exported = found.flatMap(({ declarations }) => declarations)
+  const supporting: Declaration[] = []
+  const seen = new Set([...documented, ...exported.map(({ name }) => name)])
+  // The loop also visits the definitions that it appends.
+  for (const { file, declarations } of found) {
+    for (const name of declarations.flatMap((one) => [one, ...one.members]).flatMap(typeNamesIn)) {
+      const definition = seen.has(name) ? undefined : file.find(name)
+      if (definition === undefined) continue
+      seen.add(name)
+      found.push(definition)
+      supporting.push(...definition.declarations)
     }
   }
-  const used = new Set(exported.flatMap((one) => [one, ...one.members]).flatMap(typeNamesIn))
-  return { exported, supporting: others.filter(({ name }) => used.has(name)) }
+  return { exported, supporting }
 }
 
 /** The classes or interfaces among `all` that `declaration` extends, also indirectly. */
@@ -64,24 +73,63 @@ export function typeNamesIn({ code }: Pick<Signature, 'code'>): string[] {
   return code.replace(/\/\*.*?\*\/|'[^']*'/gs, '').match(/\b[A-Z]\w+/g) ?? []
 }
 
+function nameOf(id: { name: string } | { value: string }): string {
+  return 'name' in id ? id.name : id.value
+}
+
 class SourceFile {
-  readonly statements: readonly Statement[]
+  static readonly #parsed = new Map<string, SourceFile>()
+  readonly #statements: readonly Statement[]
+  readonly #path: string
   readonly #text: string
 
-  constructor(path: string) {
-    this.#text = readFileSync(path, 'utf8')
-    const { program } = parse(this.#text, { sourceType: 'module', plugins: ['typescript'] })
-    this.statements = program.body
+  static at(path: string): SourceFile {
+    const file = SourceFile.#parsed.get(path) ?? new SourceFile(path)
+    SourceFile.#parsed.set(path, file)
+    return file
   }
 
-  declarations(): Declaration[] {
+  private constructor(path: string) {
+    this.#path = path
+    this.#text = readFileSync(path, 'utf8')
+    const { program } = parse(this.#text, { sourceType: 'module', plugins: ['typescript'] })
+    this.#statements = program.body
+  }
+
+  exportedNames(): string[] {
+    const names = this.#statements.flatMap((statement) => {
+      if (statement.type === 'ExportAllDeclaration')
+        throw new Error(`${this.#path} must name what it exports`)
+      if (statement.type !== 'ExportNamedDeclaration') return []
+      const { declaration, specifiers } = statement
+      if (declaration) return this.#describe(declaration)?.name ?? []
+      return specifiers.map(({ exported }) => nameOf(exported))
+    })
+    return [...new Set(names)]
+  }
+
+  /** Follows imports and re-exports within the package. */
+  find(name: string): Definition | undefined {
+    const declarations = this.#declarations(name)
+    if (declarations.length > 0) return { file: this, declarations }
+    for (const statement of this.#statements) {
+      if (!('specifiers' in statement) || !statement.source?.value.startsWith('.')) continue
+      const names = (statement.specifiers ?? []).map((one) =>
+        nameOf('exported' in one ? one.exported : one.local)
+      )
+      if (names.includes(name))
+        return SourceFile.at(join(dirname(this.#path), statement.source.value)).find(name)
+    }
+    return undefined
+  }
+
+  #declarations(name: string): Declaration[] {
     const found: Declaration[] = []
-    for (const statement of this.statements) {
+    for (const statement of this.#statements) {
       const node = statement.type === 'ExportNamedDeclaration' ? statement.declaration : statement
-      const declaration = node && this.#describe(node)
-      if (!declaration) continue
-      const implementsOverloads =
-        node.type === 'FunctionDeclaration' && found.at(-1)?.name === declaration.name
+      const declaration = node ? this.#describe(node) : undefined
+      if (!node || declaration?.name !== name) continue
+      const implementsOverloads = node.type === 'FunctionDeclaration' && found.length > 0
       if (!implementsOverloads) found.push({ ...declaration, comment: docComment(statement) })
     }
     return found
@@ -113,12 +161,13 @@ class SourceFile {
     }
   }
 
-  /** Omits private members, and constructors because only the library creates its errors. */
+  /**
+   * Omits private members, and constructors without a doc comment, which only the library calls.
+   */
   #members({ body }: Container): Member[] {
     return body.body.flatMap((node) => {
-      if (!('key' in node)) throw new Error(`cannot document the member ${this.#code(node)}`)
-      const name = this.#code(node.key)
-      if (name.startsWith('#') || name === 'constructor') return []
+      const name = 'key' in node ? this.#code(node.key) : ''
+      if (name.startsWith('#') || (name === 'constructor' && docComment(node) === '')) return []
       const end = node.type === 'ClassMethod' ? node.body.start : node.end
       const code = this.#code(node, end).replace(/^ {2}/gm, '')
       return { name, code, comment: docComment(node), isMethod: node.type.includes('Method') }

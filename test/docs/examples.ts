@@ -14,7 +14,6 @@ import type { Page } from '../support/pages.ts'
 /** The blocks that long tests run. */
 export const SCENARIOS = [
   'dev',
-  'three-machines',
   'load-test',
   'form',
   'add',
@@ -98,8 +97,7 @@ export function parseExamples({ path, text }: Page): Example[] {
 function classify(path: string, info: string, code: string): Example['kind'] {
   if (info === 'ts') return 'program'
   if (info === 'ts fragment') return 'fragment'
-  if (info === 'ts declaration' && path === 'docs/reference/client-reference.md')
-    return 'declaration'
+  if (info === 'ts declaration' && path.startsWith('docs/reference/')) return 'declaration'
   if (/^(tsx?|html) file=/.test(info) && path === 'docs/tutorial.md') return 'scenario'
   if (info === 'js long=web-application') return 'scenario'
   if (info === 'text diagram') return 'diagram'

@@ -5,8 +5,6 @@ import type { CliCommand } from '../../src/cli/command-spec.ts'
 import { COMMANDS } from '../../src/cli/commands.ts'
 import { CONFIG, kebab, type Setting, variableOf } from '../../src/cli/settings.ts'
 import { NODE_METRICS } from '../../src/core/server/metrics/node.ts'
-import { API } from '../../src/interfaces/http/api/table.ts'
-import type { Endpoint } from '../../src/interfaces/http/api/types.ts'
 import { HTTP_METRICS } from '../../src/interfaces/http/metrics.ts'
 import { QUEUE_METRICS } from '../../src/interfaces/queues/metrics.ts'
 import { CommandTable } from '../../src/interfaces/redis/evaluation/commands.ts'
@@ -14,10 +12,11 @@ import { REDIS_DATABASE_METRICS } from '../../src/interfaces/redis/feature.ts'
 import { scriptCommands } from '../../src/interfaces/redis/scripting/commands.ts'
 import { REDIS_SERVER_METRICS } from '../../src/interfaces/redis/server/metrics.ts'
 import { allCommands } from '../../src/interfaces/redis/server/redis-server.ts'
-import { formatClientReference } from './client-reference.ts'
+import { ENTRY_POINTS, formatApiReference } from './api-reference.ts'
+import { formatRoutes } from './http-reference.ts'
 import { code, formatTable } from './markdown.ts'
 
-/** An argument, an option or an HTTP call. */
+/** An argument, an option or a metric. */
 interface Item {
   readonly term: string
   readonly text: string
@@ -45,7 +44,7 @@ const PAGES: Readonly<Record<string, string>> = {
   restore: 'backup.md#restoring',
   export: 'backup.md#export-and-import',
   import: 'backup.md#export-and-import',
-  queue: 'recipes.md#work-queue',
+  queue: 'queue.md',
   table: 'tables.md#the-command-line-and-sql',
   sql: 'tables.md#the-command-line-and-sql',
   files: 'files.md',
@@ -84,8 +83,10 @@ const CAUSES: Readonly<Partial<Record<Code, string>>> = {
 }
 
 export const GENERATORS: Readonly<Record<string, () => string>> = {
-  calls: () => formatList(Object.values(API).map(callItem)),
-  client: formatClientReference,
+  ...Object.fromEntries(
+    [...ENTRY_POINTS.keys()].map((page) => [`api/${page}`, () => formatApiReference(page)])
+  ),
+  routes: formatRoutes,
   commands: formatCommands,
   errors: () =>
     formatTable(
@@ -109,13 +110,6 @@ export function regenerate(page: string): string {
     if (generate === undefined) throw new Error(`there is no generator for the section ${name}`)
     return `${start}\n${generate()}\n\n${end}`
   })
-}
-
-/** Omits the parameters that nearly all calls take, which the page explains once. */
-function callItem({ method, path, summary, query }: Endpoint): Item {
-  const names = Object.keys(query).filter((name) => name !== 'timeout' && name !== 'encoding')
-  const parameters = names.length > 0 ? ` (${names.map(code).join(', ')})` : ''
-  return { term: code(`${method} ${path}`), text: summary + parameters }
 }
 
 /** Omits what the page says once for all metrics: the node, and the values of a boolean. */

@@ -12,9 +12,13 @@ export interface StoreOptions {
 export interface EmitterOptions extends StoreOptions {
   /** Milliseconds for which a broker can still fetch a message that it missed. Default: 120,000. */
   retention?: number
+  /** Separates the levels of a topic. Default: `/`. */
   separator?: string
+  /** Matches one level. Default: `+`. */
   wildcardOne?: string
+  /** Matches any number of levels. Default: `#`. */
   wildcardSome?: string
+  /** Whether `wildcardOne` matches an empty level. Default: true. */
   matchEmptyLevels?: boolean
 }
 

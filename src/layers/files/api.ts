@@ -13,6 +13,7 @@ export interface FilesOptions extends FileCallOptions {
   grace?: number
 }
 
+/** Options of every call of a store. */
 export interface FileCallOptions {
   /** Cancels the call. A cancelled write leaves the previous file in place. */
   signal?: AbortSignal
@@ -32,11 +33,13 @@ interface ChangeOptions extends FileCallOptions {
   ifMatch?: string
 }
 
+/** Options of `delete`. */
 export interface DeleteFileOptions extends ChangeOptions {
   /** Frees the space now instead of after `grace`, so running reads fail. */
   immediate?: boolean
 }
 
+/** Options of `write`. */
 export interface WriteFileOptions extends ChangeOptions {
   /** Rejects with `ConflictError` if the file exists. */
   ifNoneMatch?: '*'
@@ -46,6 +49,7 @@ export interface WriteFileOptions extends ChangeOptions {
   metadata?: Readonly<Record<string, string>>
 }
 
+/** Options of `stream`, `bytes` and `text`. */
 export interface ReadFileOptions extends FileCallOptions {
   /** The offset of the first byte. Default: 0. */
   start?: number
@@ -53,6 +57,7 @@ export interface ReadFileOptions extends FileCallOptions {
   end?: number
 }
 
+/** Options of `list`. */
 export interface ListFilesOptions extends FileCallOptions {
   /** Lists the files at any depth, and no folders. */
   recursive?: boolean
@@ -62,20 +67,25 @@ export interface ListFilesOptions extends FileCallOptions {
   limit?: number
 }
 
+/** Options of `collect`. */
 export interface CollectOptions extends FileCallOptions {
   /** Does not wait for the `grace` of replaced and deleted files, so their readers may fail. */
   immediate?: boolean
 }
 
+/** Describes one version of a file. */
 export interface FileInfo {
+  /** The path within the store, without a leading slash. */
   readonly path: string
   /** The length in bytes. */
   readonly size: number
   /** The MD5 of the content in hex; after an S3 multipart upload, a digest of the parts. */
   readonly etag: string
+  /** The media type. */
   readonly type: string
   /** When the file was written, in Unix ms on the writer's clock. */
   readonly modified: number
+  /** The fields that the writer passed as `metadata`. */
   readonly metadata: Readonly<Record<string, string>>
 }
 
@@ -107,6 +117,7 @@ export interface Files {
    * closed.
    */
   open(path: string, options?: FileCallOptions): Promise<StoredFile | undefined>
+  /** Deletes a file. Its chunks are collected after `grace`, unless `immediate` is set. */
   delete(path: string, options?: DeleteFileOptions): Promise<{ readonly existed: boolean }>
   /**
    * Lists a folder, by default the root, in the byte order of the paths. The list is not a

@@ -18,7 +18,11 @@ export interface Telemetry {
 export interface QueueOptions<T> {
   /** The codec of the jobs' values. Default: that of the client. */
   codec?: Codec<T>
-  /** The module `@opentelemetry/api`. A handler then runs in the trace context of its `add`. */
+  /**
+   * The module `@opentelemetry/api`. A handler then runs in the trace context of its `add`. The
+   * context costs one more operation in that transaction, and expires seven days after the job was
+   * first due. Recurring jobs have none.
+   */
   telemetry?: Telemetry
 }
 
@@ -34,7 +38,10 @@ export interface KeyedAddOptions extends AddOptions {
   key: string
   /**
    * Ensures that a run begins after this call. A job with the key that has not begun gets the new
-   * value. One that has begun is followed by one more job. Default: false.
+   * value, and keeps its id and its due time. One that has begun, waits for another attempt or is a
+   * retried dead letter is followed by one more job. That job is blocked until the first is
+   * complete or a dead letter, and `cancel` removes both. A dead letter that is retried does not
+   * wait for newer jobs with its key. Default: false.
    */
   rerun?: boolean
 }
@@ -43,7 +50,12 @@ export interface KeyedAddOptions extends AddOptions {
 export interface ScheduleOptions {
   /** Identifies the schedule within its queue, across processes and restarts. Up to 256 bytes. */
   name: string
-  /** Five fields, as in `30 2 * * MON-FRI`, or six with the seconds first. */
+  /**
+   * Five fields, as in `30 2 * * MON-FRI`, or six with the seconds first, in the syntax of the
+   * package croner. A fixed time of day gets one job when the clocks change: at the end of the gap
+   * if they skip it, and at its first occurrence if they repeat it. With a `*` or a step, a skipped
+   * time gets no job, and a repeated time gets two.
+   */
   cron: string
   /** An IANA name, such as `Europe/Berlin`. Default: `UTC`. */
   timeZone?: string
@@ -60,6 +72,7 @@ export interface ScheduleOptions {
 /** The job that an error concerns. */
 export interface FailedJob {
   readonly id: string
+  /** The number of the attempt, starting at 1. */
   readonly attempt: number
   /** Whether this error has made the job a dead letter. */
   readonly dead: boolean
@@ -91,7 +104,8 @@ export interface WorkOptions {
   grace?: number
   /**
    * Gets every error that the worker survives. Without it, they become process warnings, except
-   * for a failed attempt that will be repeated.
+   * for a failed attempt that will be repeated. The warnings have the code `KEYMESH_QUEUE`, and
+   * come once per kind and minute.
    */
   onError?: (error: unknown, job: FailedJob | undefined) => unknown
 }
@@ -100,6 +114,7 @@ export interface WorkOptions {
 export interface Job<T, V = unknown> {
   /** The same in every attempt. Pass it to other services as an idempotency key. */
   readonly id: string
+  /** The value that was passed to `add`. */
   readonly value: T
   /** The number of this attempt, from 1 to `attempts`. */
   readonly attempt: number
@@ -130,6 +145,7 @@ export interface PendingJob<T> {
 
 /** A job that has used up its attempts, or whose handler threw `PermanentError`. */
 export interface DeadLetter<T> {
+  /** Pass it to `retry` or `discard`. */
   readonly id: string
   /** Throws `UndecodableError` if the codec cannot read it. */
   readonly value: T
@@ -151,6 +167,7 @@ export interface JobCounts {
   readonly pending: number
   /** The pending jobs that are not due yet, including those that wait for their next attempt. */
   readonly delayed: number
+  /** The dead letters. */
   readonly dead: number
 }
 

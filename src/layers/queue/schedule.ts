@@ -38,6 +38,10 @@ interface Progress {
  * Adds a job at each time of a cron expression, until `signal` aborts or the client closes. Each
  * time gives one job, however many processes run the schedule. `valueAt` gets the time in Unix ms,
  * and may be called more than once for it. If it throws, the call rejects.
+ *
+ * While processes have different expressions for one name, the times of both get jobs, and a common
+ * time gets one. The progress is stored in the key `queue/{QUEUE}/cron/NAME`, so no time is
+ * repeated when the clocks are set back. A restore sets the progress back together with the jobs.
  * @example
  * const nightly = { name: 'nightly', cron: '30 2 * * *', timeZone: 'Europe/Berlin', signal }
  * await schedule(reports, nightly, (time) => ({ until: time }))

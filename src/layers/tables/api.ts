@@ -37,6 +37,7 @@ export interface TableOptions<Input, Row, Key extends string, Indexes> {
   readonly shardBy?: Columns<NoInfer<Key>>
   /** A power of two up to 256. Default: 8. Cannot be changed. */
   readonly shards?: number
+  /** By name: a column, a list of columns, or `{ on, unique: true }`. */
   readonly indexes?: Indexes
   /**
    * Converts a row that older code stored. It runs on every read row, so it must accept current
@@ -64,6 +65,7 @@ export interface TableDefinition<T extends TableTypes = TableTypes> {
 /** The type of a table's rows, as in `RowOf<typeof orders>`. */
 export type RowOf<D extends TableDefinition> = NonNullable<D['types']>['row']
 
+/** The columns of any one unique index, with their values. */
 export type UniqueValues<Row, Indexes> = {
   [N in keyof Indexes]: Indexes[N] extends { readonly on: infer On; readonly unique: true }
     ? { [C in (On extends readonly unknown[] ? On[number] : On) & keyof Row]: NonNullable<Row[C]> }
@@ -72,10 +74,15 @@ export type UniqueValues<Row, Indexes> = {
 
 /** Matches the values that are within all bounds and have the same type as the bounds. */
 export interface Bounds<V> {
+  /** Greater than this value. */
   readonly gt?: V
+  /** Greater than or equal to this value. */
   readonly gte?: V
+  /** Less than this value. */
   readonly lt?: V
+  /** Less than or equal to this value. */
   readonly lte?: V
+  /** A string that begins with this text. */
   readonly startsWith?: V extends string ? string : never
 }
 
@@ -93,7 +100,9 @@ export type Where<Row> = {
       })
 }
 
+/** Selects and orders rows. */
 export interface Query<Row> {
+  /** Default: all rows. `undefined` as the value of a column is an error. */
   readonly where?: Where<Row> | undefined
   /** Default: the order of the index that serves the query. */
   readonly orderBy?: Columns<Column<Row>> | undefined
@@ -113,9 +122,14 @@ export type Filter<Row> = Pick<Query<Row>, 'where' | 'allowScan'>
 /** Selects the rows for `deleteMany`. `{ where: {} }` selects all. */
 export type Deletion<Row> = Filter<Row> & { readonly where: Where<Row> }
 
+/** The result of `find`. */
 export interface Page<Row> {
+  /** The matching rows, up to `limit`. */
   readonly rows: Row[]
-  /** Present if more rows match. Pass it as `after` to get them. */
+  /**
+   * Present if more rows match. Pass it as `after` to get them. It is safe in a URL, but reveals
+   * the key and the indexed values of the last row.
+   */
   readonly next?: string
 }
 
@@ -162,13 +176,28 @@ export interface Table<T extends TableTypes> {
   count(filter?: Filter<T['row']>, options?: CallOptions): Promise<number>
   /** Like `find`, but yields the rows one by one instead of collecting them. */
   scan(query?: Query<T['row']>, options?: CallOptions): AsyncIterableIterator<T['row']>
-  /** Yields all matching rows, and again whenever they have changed, until the loop is left. */
+  /**
+   * Yields all matching rows, and again whenever they have changed, until the loop is left.
+   *
+   * It has one watch per shard that it reads, on the range that `where` selects in the primary key.
+   * An `in` with over 64 values does not narrow that range. Queries with the same range share their
+   * watches. Once a table has 512 watches, further queries share one watch of all rows, unless the
+   * table was opened with `lazy`. Queries without rows share one more watch, which tells them if
+   * the table is dropped. With `lazy`, an idle watch polls every 5 s instead of every 2 s, and so
+   * leaves a silent node after up to 8 s.
+   */
   live(query?: Query<T['row']>, options?: LiveOptions): LiveResults<T['row']>
   /**
    * Resolves with the prefixes that let a visitor read and follow the rows with these values in the
-   * leading key columns, and no others.
+   * leading key columns, and no others. It costs one read.
+   *
+   * If the columns are those of `shardBy`, there is one prefix for the rows and one per index, or
+   * two for a unique index. Otherwise there are as many for each shard. A grant does not cover a
+   * later table of the same name. For a missing table that was opened with `lazy`, it covers no
+   * rows and only lets a page wait; a waiting live query calls the `token` function when the table
+   * appears.
    * @example
-   * await issueToken(issuerToken, { subject: id, read: await db.orders.grant({ customer: id }) })
+   * await issueToken(issuerToken, { subject: id, read: await db.orders.grant({ owner: id }) })
    */
   grant(columns: Partial<T['key']>, options?: CallOptions): Promise<Grant>
   /** Adds a row. Rejects with `DuplicateError` if its key or a unique value exists. */
@@ -180,6 +209,19 @@ export interface Table<T extends TableTypes> {
   /**
    * Changes a row, or rejects with `not_found`. If `change` is a function, it is called again after
    * a conflict. Further columns of `key` are conditions, as for `delete`.
+   *
+   * The whole new row is validated, so the schema must accept its own output. At any depth:
+   * - A value that is left unchanged is not transformed again, unless the schema computes it from a
+   *   changed one.
+   * - A field that the schema strips, such as one that newer code added, stays even if its object
+   *   is built anew. To remove it, set it to `undefined`, or `delete` it in the function. An object
+   *   that becomes another member of a union keeps none of these fields.
+   * - A field that a strict schema rejects makes the update fail, unless its object is replaced,
+   *   which removes the field.
+   * - An array element that is copied, as with `{ ...item, count: 2 }`, keeps its fields wherever
+   *   it moves. One that is built anew inherits those of the element with the same `id` or, without
+   *   ids, the same first field. If several elements match, it inherits only from one that agrees
+   *   in all the given fields.
    */
   update(
     key: Lookup<T['key'], T['row']>,
@@ -209,6 +251,7 @@ export interface Table<T extends TableTypes> {
 
 export type Definitions = Readonly<Record<string, TableDefinition>>
 
+/** The tables within a transaction. */
 export type TablesTx<D extends Definitions> = {
   readonly [N in keyof D]: TableTx<NonNullable<D[N]['types']>>
 }

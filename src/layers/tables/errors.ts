@@ -32,6 +32,7 @@ export class MissingRowError extends KeyMeshError {
  */
 export class ColumnMismatchError extends ConflictError {
   readonly table: string
+  /** The column in which the row differs. */
   readonly column: string
 
   constructor(message: string, place: { table: string; column: string; revision: number }) {

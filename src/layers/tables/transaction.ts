@@ -10,7 +10,7 @@ export const JOIN: unique symbol = Symbol.for('keymesh.tables.join')
 /**
  * Returns the tables of `db` as part of `tx`, so that rows commit with its keys and jobs.
  * @example
- * await job.complete((tx) => within(tx, db).orders.update({ id: 7 }, { status: 'paid' }))
+ * await job.complete((tx) => within(tx, db).orders.update({ owner, id: 7 }, { status: 'paid' }))
  */
 export function within<D extends Definitions, V, W>(tx: Tx<W>, db: Tables<D, V>): TablesTx<D> {
   const join = (db as { readonly [JOIN]?: (tx: Tx<W>) => TablesTx<D> } | undefined)?.[JOIN]

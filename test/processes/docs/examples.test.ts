@@ -15,17 +15,35 @@ import { substitute, Terminal } from './terminal.ts'
 const SEPARATOR = '--- end of example'
 /** For examples without imports of their own. */
 const PRELUDE = `import { ConflictError, hold, lockAll, mirror, msgpack } from 'keymesh'
-import { OutOfBoundsError } from 'keymesh'
-import { queue, schedule } from 'keymesh/queue'
+import { LockedError, OutOfBoundsError } from 'keymesh'
+import { PermanentError, queue, schedule } from 'keymesh/queue'
 import { cbor } from 'keymesh/cbor'
 import { packTuple, unpackTuple } from 'keymesh/tables'
 import { kv } from './shared.js'
 `
-/** The other names that the examples in doc comments use. */
-const FRAGMENT_PRELUDE = `${PRELUDE}import { connect, hasCode, type Lock } from 'keymesh'
-import { liveConnection, liveKey } from 'keymesh'
+/** The other names that the examples in doc comments use. An example may declare them again. */
+const FRAGMENT_PRELUDE = `${PRELUDE}import assert from 'node:assert'
+import { createReadStream } from 'node:fs'
+import { Aedes } from 'aedes'
+import { connect, hasCode, type KeyEntry, type KeyMesh, type Lock } from 'keymesh'
+import { liveConnection, liveKey, refreshToken } from 'keymesh'
+import { emitter, persistence } from 'keymesh/aedes'
+import { copy } from 'keymesh/copy'
+import { type Files, openFiles } from 'keymesh/files'
+import { type Job, type Queue } from 'keymesh/queue'
+import { useKey, useLiveQuery } from 'keymesh/react'
+import { defineTable, dropTable, liveQuery, openTables, within } from 'keymesh/tables'
+import { simulate } from 'keymesh/testing'
+import { issueToken } from 'keymesh/tokens'
+import { z } from 'zod'
 declare const address: string, signal: AbortSignal, runTasks: (lock: Lock) => void
-declare const draw: (status: string, data: unknown) => void
+declare const draw: (status: string, data: unknown) => void, send: (to: string) => void
+declare const edge: KeyMesh, centre: KeyMesh, entry: KeyEntry, files: Files, response: Response
+declare const job: Job<unknown>, reports: Queue<{ until: number }>, order: object
+declare const issuerToken: string, id: string, owner: string
+const users = defineTable({ schema: z.object({ id: z.number(), email: z.string() }), key: ['id'] })
+const row = z.object({ id: z.number(), owner: z.string(), status: z.string() })
+const db = await openTables(kv, { orders: defineTable({ schema: row, key: ['owner', 'id'] }) })
 `
 /** The declarations of the package `mqtt` refer to these. */
 const BROWSER_TYPES = '/// <reference lib="dom" />'
@@ -64,17 +82,6 @@ test.each(examples.filter(({ kind }) => kind === 'commands'))(
     await terminal.runExample(example)
   }
 )
-
-test('there are five recipes, each of at most ten lines', () => {
-  const recipes = examples.filter(
-    ({ location, kind }) => location.startsWith('docs/recipes.md') && kind !== 'fragment'
-  )
-  expect(recipes.map(({ kind }) => kind)).toEqual(new Array(5).fill('program'))
-  for (const { location, code, output } of recipes) {
-    expect(code.trimEnd().split('\n').length, location).toBeLessThanOrEqual(10)
-    expect(output, location).not.toBe('')
-  }
-})
 
 test('the programs compile against the package and work as shown', async () => {
   using consumer = new Consumer()

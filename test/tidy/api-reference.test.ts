@@ -1,7 +1,7 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import { expect, test } from 'vitest'
-import { CLIENT_ENTRY_POINT } from '../docs/client-reference.ts'
-import { readApi, typeNamesIn } from '../docs/declarations.ts'
+import { apiOf, ENTRY_POINTS } from '../docs/api-reference.ts'
+import { typeNamesIn } from '../docs/declarations.ts'
 
 // docs.test.ts checks that the reference is current. These tests check that it is complete. The
 // first two read the sources as text, so that they share no mistake with the generator.
@@ -11,8 +11,8 @@ const BUILT_IN = `AbortSignal AsyncDisposable AsyncIterableIterator Date Error E
   Iterable IterableIterator Omit Other Pick Promise PropertyKey ReadonlyMap Record
   Uint8Array`.split(/\s+/)
 
-const page = readFileSync('docs/reference/client-reference.md', 'utf8')
-const { exported, supporting } = readApi(CLIENT_ENTRY_POINT)
+const page = readFileSync('docs/reference/client.md', 'utf8')
+const { exported, supporting } = apiOf('client')
 
 function findAll(pattern: RegExp, text: string): string[] {
   const found = Array.from(text.matchAll(pattern), ([, group = '']) => group)
@@ -20,11 +20,18 @@ function findAll(pattern: RegExp, text: string): string[] {
   return found
 }
 
-test('the reference has a section for each export', () => {
-  const lists = findAll(/\{([^}]+)\}/g, readFileSync(CLIENT_ENTRY_POINT, 'utf8'))
-  const names = findAll(/(?:type )?(\w+)/g, lists.join())
-  const [sections = ''] = page.split('\n## Types that are not exported')
+test.each([...ENTRY_POINTS])('the reference of %s has a section for each export', (name, path) => {
+  const source = readFileSync(path, 'utf8')
+  const exports = findAll(/^export (?:type |async )?(\{[^}]+\}|\w+ \w+)/gm, source)
+  const names = findAll(/(?:type |function |interface )?(\w+)/g, exports.join())
+  const text = readFileSync(`docs/reference/${name}.md`, 'utf8')
+  const [sections = ''] = text.split('\n## Types that are not exported')
   expect(findAll(/^### \w+ (\w+)$/gm, sections).sort()).toEqual(names.sort())
+})
+
+test.each([...ENTRY_POINTS.keys()])('each export of %s has a doc comment', (name) => {
+  const missing = apiOf(name).exported.filter(({ comment }) => comment === '')
+  expect(missing.map(({ code }) => code)).toEqual([])
 })
 
 const apiFiles = readdirSync('src/client').filter((file) => file.endsWith('api.ts'))
@@ -66,8 +73,8 @@ test('a parameter with a default value is shown as optional', () => {
   expect(page).toContain('run?: (lock: Lock) => unknown\n')
 })
 
-test('each export and each method has a doc comment', () => {
+test('each method of the client has a doc comment', () => {
   const methods = exported.flatMap(({ members }) => members.filter(({ isMethod }) => isMethod))
-  const missing = [...exported, ...methods].filter(({ comment }) => comment === '')
+  const missing = methods.filter(({ comment }) => comment === '')
   expect(missing.map(({ code }) => code)).toEqual([])
 })
