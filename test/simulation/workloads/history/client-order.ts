@@ -70,7 +70,7 @@ export class ClientOrder {
     ])
   }
 
-  /** Nodes do not take a higher stamp from a client (docs/guarantees.md). */
+  /** Nodes do not take a higher stamp from a client (docs/reference/edge-cases.md). */
   #trustedUpTo(): Stamp {
     const { nodes } = this.#reference.cluster
     const times = nodes.flatMap(({ server }) => (server?.time.isKnown ? server.time.now() : []))
