@@ -130,16 +130,17 @@ test.each([
   expect(readFileSync(path, 'utf8')).toContain(heading ? `# ${heading}\n` : '# ')
 })
 
-test('the load test of the README has the figures of docs/performance.md', () => {
-  const readme = readFileSync('README.md', 'utf8')
-  const performance = readFileSync('docs/performance.md', 'utf8')
-  for (const pattern of [
-    /(\S+ requests in \S+s)/g,
-    /(\S+)\swrites\sper\ssecond,/g,
-    /median\slatency\sof\s(\d+)/g
-  ]) {
-    expect(findAll(pattern, readme)).toEqual(findAll(pattern, performance))
-  }
+test('docs/performance.md measures the load test of the README', () => {
+  const loadTests = examples.filter(({ info }) => info.endsWith(' long=load-test'))
+  const [readme, measured] = loadTests.flatMap(parseCommands)
+  expect(measured?.line).toBe(readme?.line)
+  expect(measured?.output).toMatch(/^\S+ requests in .* read\n$/m)
+})
+
+test('the rates of the README are those of the plot', () => {
+  const rates = findAll(/(?<=\| )([\d,]+) \|/g, readFileSync('README.md', 'utf8'))
+  const plotted = findAll(/label: ([\d,]+)/g, readFileSync('docs/images/ycsb.svg', 'utf8'))
+  expect(plotted).toEqual(expect.arrayContaining(rates))
 })
 
 test('the metrics that the manual names exist', () => {

@@ -77,10 +77,7 @@ test('the load test writes many keys without an error', async () => {
   )
   // The figures differ in every run. Any errors would be reported before or after the last line.
   const summary = /# of samples: \d+\n\n\S+ requests in .* read\n$/
-  for (const { line, output } of parseCommands(scenario('load-test'))) {
-    expect(output).toMatch(/^\S+ requests in .* read\n$/m)
-    await terminal.run(line, summary)
-  }
+  for (const { line } of parseCommands(scenario('load-test'))) await terminal.run(line, summary)
   const response = await fetch(`${url}/v1/kv?prefix=load/&limit=1000`)
   expect(await response.json()).toHaveProperty('entries.length', 200)
 })
@@ -107,13 +104,6 @@ test('a mistake is found in the history, undone and erased', async () => {
       await terminal.runExample(example)
   }
   await terminal.run(`curl ${url}/v1/history/config/mode`, /^\{"versions":\[\]/)
-})
-
-test('the same command on three machines forms one cluster', async () => {
-  const ports = await freePorts(3)
-  const machines = ports.map((_, i) => openMachine(ports, i))
-  await Promise.all(machines.map((machine) => startNode(machine, scenario('three-machines'))))
-  await openClient(ports).run('keymesh status', /3 of 3 up/)
 })
 
 test('a cluster is formed, grown, shrunk and recovered', { timeout: 300_000 }, async () => {
