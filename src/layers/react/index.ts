@@ -16,6 +16,7 @@ import { LOADING } from '../../client/shared-subscription.ts'
 import type { LiveOptions, Query, Table, TableTypes } from '../tables/api.ts'
 import { liveQuery } from '../tables/live-rows.ts'
 
+/** The option that all hooks for data have. */
 export interface InitialData<T> {
   /** The `data` while the status is `loading`, as on the server and during hydration. */
   initial?: T | undefined
