@@ -12,26 +12,31 @@ import {
   SYSTEM_GROUP
 } from '../../../base/protocol/ids.ts'
 import type { LogChange } from '../../../base/protocol/log-change.ts'
-import { ELECTION_TICKS, LOCAL_COMMIT_MS, REQUEST_HOLD_MS } from '../../../base/protocol/timing.ts'
+import {
+  ELECTION_TICKS,
+  LOCAL_COMMIT_MS,
+  REQUEST_HOLD_MS,
+  TICK_MS
+} from '../../../base/protocol/timing.ts'
 import type { Raft } from '../../raft/raft.ts'
 import type { Entry, Index, Input, Message, Ready, ReplicaLinks, Term } from '../../raft/types.ts'
 import { StateDamaged } from '../../state/damage.ts'
 import type { AppliedEntry, LogState } from '../../state/log-state.ts'
 import type { ApplyResult } from '../../state/state-machine.ts'
+import { EntriesDamaged } from '../../storage/errors.ts'
+import type { NodeLog } from '../../storage/log/log.ts'
 import { ApplyWaits } from '../partition/apply-waits.ts'
 import { Proposal, type Proposer } from '../partition/proposals.ts'
 import type { Write } from '../partition/write.ts'
-import { Replica, type ReplicaLog } from '../replica.ts'
-import { leaderCommand, type ReplyContent, type Responder, unknown } from '../replies.ts'
-import { GroupClock } from '../time/group-clock.ts'
-import { replicaLinks } from '../time/link-times.ts'
+import type { ReplicaObserver } from '../ports.ts'
+import { Replica, type ReplicaDeps, type ReplicaLog } from '../replica.ts'
+import { leaderCommand, type ReplyContent, type Responder, rejected, unknown } from '../replies.ts'
+import { GroupClock, type TrustedClock } from '../time/group-clock.ts'
+import { type LinkTimes, replicaLinks } from '../time/link-times.ts'
 import { mustDropAppend } from '../writes/disk-space.ts'
 import { LargeWrites } from '../writes/large-writes.ts'
 import { withoutEarlyLogChange } from '../writes/log-change-order.ts'
 import { EntryPrefetcher, exceedsBacklog } from './entry-prefetcher.ts'
-import type { LogDepsOf } from './log-deps.ts'
-import { nextReady } from './next-ready.ts'
-import { refuseProposal } from './refused-proposals.ts'
 import { ReplicaLocations } from './replica-locations.ts'
 import { type PersistBatch, UnsyncedBatches } from './unsynced-batches.ts'
 
@@ -40,7 +45,34 @@ const ENTRY_BYTES_MAX = 512 * 1024
 
 export type SnapshotReceived = Extract<Input, { readonly type: 'snapshot-received' }>
 
-export type LogDeps = LogDepsOf<LogReplica>
+/** What the replica of a log needs from its node. */
+export interface LogDeps extends ReplicaDeps {
+  readonly trusted: TrustedClock
+  readonly log: NodeLog
+  readonly links: LinkTimes
+  readonly tickMs: number
+  readonly observer: ReplicaObserver | undefined
+  /** Queues a message for the end of this turn. */
+  send(node: NodeId, group: LogId, message: Message): void
+  /** Schedules `log.advance` for the end of this turn. */
+  markDirty(log: LogReplica): void
+  /** Syncs the node's log at the end of this turn, then calls `log.onPersisted`. */
+  persist(log: LogReplica, batch: PersistBatch): void
+  snapshotsNeeded(log: LogReplica, to: readonly ReplicaId[]): void
+  /** The local replica of the log `group`. */
+  getLog(group: LogId): LogReplica | undefined
+  /** Whether a log that `log` may adopt is switching to a snapshot. */
+  awaitsSource(log: LogReplica): boolean
+  /** Whether `log` must apply no entry until more of the state is flushed. */
+  awaitsFlush(log: LogReplica): boolean
+  /** `replicas` are those that `entries` have advanced. */
+  onApplied(log: LogReplica, entries: readonly Entry[], replicas: ReadonlySet<Replica>): void
+  onLogLeadershipChanged(log: LogReplica): void
+  /** `log` has released its partitions, adopted those of `source`, or split off `states`. */
+  onReleased(log: LogReplica): void
+  onAdopted(log: LogReplica, source: LogReplica): void
+  onSplit(log: LogReplica, states: LogState): void
+}
 
 interface LogOptions {
   readonly placement: Placement
@@ -323,9 +355,7 @@ export class LogReplica implements ReplicaLog {
   advance(): void {
     do {
       if (!this.#collectsCommands) this.#proposeCommands()
-      const { raft } = this
-      for (let ready = nextReady(raft, this.#deps); ready; ready = nextReady(raft, this.#deps))
-        this.#handleReady(ready)
+      for (let ready = this.#nextReady(); ready; ready = this.#nextReady()) this.#handleReady(ready)
       this.#checkLeadership()
       this.largeWrites.release()
     } while (this.#nextProposal !== undefined && !this.#collectsCommands)
@@ -420,7 +450,7 @@ export class LogReplica implements ReplicaLog {
 
   #propose(proposal: Proposal): void {
     this.#checkLeadership()
-    if (this.#damage !== undefined) return refuseProposal(this, proposal, false)
+    if (this.#damage !== undefined) return proposal.respondAll((group) => this.#notLeader(group))
     const head = this.#deps.stamps.headAt(this.clock.now())
     const data = proposal.encode(head, this.states.layout !== undefined)
     const result = this.raft.propose(data)
@@ -430,7 +460,19 @@ export class LogReplica implements ReplicaLog {
       proposal.proposedAt = this.#deps.clock.monotonic()
       this.#proposals.push(proposal)
       this.#deps.counts.entryCommands.observe(proposal.size)
-    } else refuseProposal(this, proposal, result.reason === 'overloaded')
+    } else if (result.reason === 'overloaded')
+      proposal.respondAll((group) => this.#overloaded(group))
+    else proposal.respondAll((group) => this.#notLeader(group))
+  }
+
+  #notLeader(group: GroupId): ReplyContent {
+    const replica = this.get(group)
+    return replica?.notLeader() ?? rejected('not_leader', `${groupName(group)} changed its log`)
+  }
+
+  #overloaded(group: GroupId): ReplyContent {
+    const details = { waitMs: TICK_MS, applied: this.states.get(group)?.applied.index ?? 0 }
+    return rejected('overloaded', `${groupName(group)} has too many uncommitted writes`, details)
   }
 
   #completeProposal({ index, term }: Entry, results: readonly ApplyResult[]): void {
@@ -453,6 +495,22 @@ export class LogReplica implements ReplicaLog {
     const replyFor = (group: GroupId): ReplyContent =>
       unknown(`${groupName(group)} changed its leader before the write was confirmed`)
     for (const proposal of this.#proposals.splice(0)) proposal.respondAll(replyFor)
+  }
+
+  /**
+   * Like `raft.ready`, but survives a damaged log record. If Raft cannot read the entries for a
+   * follower, `onFault` may compact the log past them, and the follower then gets a snapshot.
+   * Calling `ready` again is safe, because the failed call has handed out nothing.
+   */
+  #nextReady(): Ready | undefined {
+    try {
+      return this.raft.ready()
+    } catch (error) {
+      if (!(error instanceof EntriesDamaged)) throw error
+      this.#deps.onFault(error)
+      if (error.index >= this.raft.status.firstIndex) throw error
+      return this.#nextReady()
+    }
   }
 
   #handleReady(ready: Ready): void {
