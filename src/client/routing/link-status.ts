@@ -4,7 +4,7 @@ import type { Connections } from './connections.ts'
 /** A link that is replaced within this time, as for a new token, causes no outage. */
 const RECONNECT_MS = 1_000
 /** Longer than a node holds a short poll, so a client that watches keys sends no heartbeats. */
-const HEARTBEAT_MS = 4_000
+const LINK_HEARTBEAT_MS = 4_000
 
 /** Tells from the events of a client's links whether it is connected. */
 export class LinkStatus {
@@ -36,7 +36,7 @@ export class LinkStatus {
   }
 
   isHeartbeatDue(now: number): boolean {
-    return this.#heardAt <= this.#lostAt || now - this.#heardAt >= HEARTBEAT_MS
+    return this.#heardAt <= this.#lostAt || now - this.#heardAt >= LINK_HEARTBEAT_MS
   }
 
   outage(now: number): Failure | undefined {

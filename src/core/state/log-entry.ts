@@ -5,12 +5,12 @@ import { decodeCommand } from '../../base/protocol/command.ts'
 import {
   ATTRIBUTES_SINCE,
   commandSince,
+  DATABASE_COUNTS_SINCE,
   HISTORY_SINCE,
   isOlderVersion,
   LARGE_TABLES_SINCE,
   LOST_VALUES_SINCE,
   REPLY_RESERVATIONS_SINCE,
-  SECTIONS_SINCE,
   SHARED_LOGS_SINCE
 } from '../../base/protocol/formats.ts'
 import { PROTOCOL_VERSION } from '../../base/protocol/handshake.ts'
@@ -133,7 +133,7 @@ export function decodeBody(bytes: Uint8Array): EntryBody {
   return {
     flagsCounters: version >= ATTRIBUTES_SINCE,
     separatesReplies,
-    countsDatabases: version >= SECTIONS_SINCE,
+    countsDatabases: version >= DATABASE_COUNTS_SINCE,
     hasLargeTables: version >= LARGE_TABLES_SINCE,
     recordsOrigins: version >= ORIGINS_SINCE,
     recordsLostValues: version >= LOST_VALUES_SINCE,

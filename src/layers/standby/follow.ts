@@ -30,7 +30,7 @@ import {
   Standby,
   type StandbyOptions
 } from './standby.ts'
-import { HEARTBEAT_MS, type StepQuery } from './step-reader.ts'
+import { EMPTY_STEP_MS, type StepQuery } from './step-reader.ts'
 import { copyUsers, fullMapOf, ownUsersOf } from './users.ts'
 
 export type FollowEvent =
@@ -127,7 +127,7 @@ class Copier {
 
   /** Users are part of the cluster map, whose epoch comes with every reply. */
   async keepUsers(): Promise<never> {
-    for (let copied = ''; ; await sleep(this.#target, HEARTBEAT_MS)) {
+    for (let copied = ''; ; await sleep(this.#target, EMPTY_STEP_MS)) {
       const epochs = `${this.#source.context.map?.epoch} ${this.#target.context.map?.epoch}`
       if (this.#standby?.cursor.phase !== 'following' || epochs === copied) continue
       try {
@@ -171,7 +171,7 @@ class Copier {
     const { clock, random } = this.#target.context
     const deadline = clock.monotonic() + backOff(Math.max(0, this.#lostRaces - 1), random, PATIENCE)
     while (clock.monotonic() < deadline) {
-      await sleep(this.#target, HEARTBEAT_MS)
+      await sleep(this.#target, EMPTY_STEP_MS)
       if ((await readRole(this.#target)).revision !== revision) return true
     }
     return false

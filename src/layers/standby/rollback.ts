@@ -4,7 +4,7 @@ import { type Stamp, timeOfStamp } from '../../base/protocol/stamp.ts'
 import { hasCode } from '../../client/promises.ts'
 import { type Cluster, recordedPresentOf } from './cluster.ts'
 import { highestCounter } from './seals.ts'
-import { HEARTBEAT_MS, readSteps, type StepQuery } from './step-reader.ts'
+import { EMPTY_STEP_MS, readSteps, type StepQuery } from './step-reader.ts'
 import type { Step } from './steps.ts'
 
 // A cluster on older copies of its data directories keeps its id, and its history shows the lost
@@ -27,7 +27,7 @@ export class RolledBack extends KeyMeshError {
 }
 
 /** Between steps that are further apart, the cluster may have been stopped. */
-const PAUSE_MS = 2 * HEARTBEAT_MS
+const PAUSE_MS = 2 * EMPTY_STEP_MS
 
 export const hasChanges = ({ writes, flushes }: Step): boolean => writes.length + flushes.length > 0
 

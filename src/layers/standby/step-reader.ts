@@ -38,7 +38,7 @@ export interface StepQuery extends Pick<FoldOptions, 'targetPartitions'> {
 }
 
 /** An idle source yields an empty step this often, so that each status shows a later moment. */
-export const HEARTBEAT_MS = STATUS_MS / 2
+export const EMPTY_STEP_MS = STATUS_MS / 2
 /** Enough for the next steps, which are read while one commits. */
 const BUFFER_BYTES = 8 * 1024 * 1024
 const BUFFER_BYTES_PER_GROUP = 16 * 1024
@@ -195,7 +195,7 @@ class ChangeReader {
   /** Asks for the present. A failure needs no report: the partition then stops the merge. */
   #beat(): void {
     const { context, timeoutMs } = this.#source
-    this.#stopBeat = context.timers.after(HEARTBEAT_MS, () => this.#beat())
+    this.#stopBeat = context.timers.after(EMPTY_STEP_MS, () => this.#beat())
     this.#wake()
     if (this.#isAsking) return
     this.#isAsking = true
