@@ -8,7 +8,6 @@ import { type Delay, type DelayCause, isBlocked } from '../../base/protocol/heal
 import type { FullTable, SharedTable } from '../../base/protocol/health/full-tables.ts'
 import { groupName, type NodeId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import type { DelayStatus, NodeStatus, Warning } from '../../base/protocol/inspection/api.ts'
-import { ELECTION_MS } from '../../base/protocol/timing.ts'
 import { candidateNodes } from '../state/cluster.ts'
 import { costsOf, IMBALANCE_BYTES_MIN, RATIO_MAX } from './costs.ts'
 import { Majorities } from './majorities.ts'
@@ -18,7 +17,7 @@ import { layoutInputOf } from './target.ts'
 /** With fewer zones or replicas, no placement survives the loss of every zone. */
 const SPREAD_MIN = 3
 /** Elections in either cluster delay a copier by much less. */
-const STANDBY_LAG_MS_MAX = 60 * ELECTION_MS
+const STANDBY_LAG_MS_MAX = 60_000
 const SLOW_DISK_REMEDY = 'check the disk and what else uses it, or replace the node'
 
 /** A reason follows the name of the node, if the delay has one. */

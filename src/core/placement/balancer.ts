@@ -3,7 +3,6 @@ import { sum } from '../../base/platform/sum.ts'
 import { SIZE_PRECISION_BYTES } from '../../base/protocol/balance.ts'
 import type { NodeId } from '../../base/protocol/ids.ts'
 import { changingLogs } from '../../base/protocol/log-placement.ts'
-import { BACKOFF_MS_MAX } from '../../base/protocol/timing.ts'
 import type { ClusterHealth } from './cluster-health.ts'
 import { fingerprintOf, type LayoutInput, rebalance } from './cost-planner.ts'
 import { costsOf, excessesOf, heldBy, IMBALANCE_BYTES_MIN, RATIO_MAX } from './costs.ts'
@@ -12,7 +11,7 @@ import { countCopies, keyOf, type Layout, setsOf } from './layout.ts'
 import { layoutInputOf, type PlannedTarget, targetFrom } from './target.ts'
 
 /** How long a node must be too full before partitions move. */
-export const BALANCE_AFTER_MS = BACKOFF_MS_MAX
+export const BALANCE_AFTER_MS = 600_000
 /** The other durations, as multiples of that one. */
 const TIMES = {
   check: 1 / 60,

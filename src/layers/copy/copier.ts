@@ -4,7 +4,7 @@ import type { HistoryRange } from '../../base/protocol/history-range.ts'
 import type { ClusterId } from '../../base/protocol/ids.ts'
 import { ORIGINS_SINCE } from '../../base/protocol/origin.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
-import { DEAD_LINK_MS, QUICK_RETRY_MS } from '../../base/protocol/timing.ts'
+import { QUICK_RETRY_MS } from '../../base/protocol/timing.ts'
 import type { Runtime } from '../../client/api.ts'
 import { type MomentOutcome, resolveMoment } from '../../client/operations/moments/history-range.ts'
 import { formatMomentCursor } from '../../client/operations/moments/moment-cursor.ts'
@@ -26,7 +26,7 @@ interface CopierOptions extends Required<Pick<CopyOptions, 'keep' | 'once' | 'on
   readonly runtime: Runtime
 }
 
-const BACK_OFF: BackOffPolicy = { firstMs: QUICK_RETRY_MS, maxMs: DEAD_LINK_MS, jitter: 'full' }
+const BACK_OFF: BackOffPolicy = { firstMs: QUICK_RETRY_MS, maxMs: 5_000, jitter: 'full' }
 /** How often the source's time is read, and a cursor is saved although no key has changed. */
 const REFRESH_MS = 60_000
 const DAMAGED_HISTORY = failure('unavailable', 'a block of the history cannot be read')

@@ -2,7 +2,7 @@ import { leaseKey } from './layout.ts'
 import { scanMarks } from './marks.ts'
 import { REQUEST_TIMEOUT_MS, type Store } from './store.ts'
 
-const POLL_MS = REQUEST_TIMEOUT_MS / 30
+const POLL_MS = 1_000
 
 interface Lease {
   readonly key: string

@@ -1,13 +1,7 @@
 import type { Random } from '../../../base/platform/random.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { KnownPeer } from '../../../base/protocol/node-messages.ts'
-import {
-  ABSENT_MS,
-  REDIAL_MS,
-  RETRY_MS,
-  ROUND_TRIP_MS,
-  TICK_MS
-} from '../../../base/protocol/timing.ts'
+import { ABSENT_MS, REDIAL_MS, ROUND_TRIP_MS, TICK_MS } from '../../../base/protocol/timing.ts'
 import type { DialFailure, Link, PeerId, Transport } from '../../../base/transport/transport.ts'
 
 /** The origin of a request: a client, another node, or this node's local client. */
@@ -57,7 +51,7 @@ interface SeedState {
 }
 
 /** The longest back-off for a peer that closes every link immediately. */
-const REFUSED_BACKOFF_MS_MAX = 2 * RETRY_MS
+const REFUSED_BACKOFF_MS_MAX = 2_000
 
 /**
  * Maintains links to the seeds and to all members. It has its own back-off because libp2p's

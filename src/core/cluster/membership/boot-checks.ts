@@ -8,7 +8,7 @@ import {
   encodeBootReply
 } from '../../../base/protocol/health/frames.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
-import { HEARTBEAT_MS, REPLY_MS } from '../../../base/protocol/timing.ts'
+import { REPLY_MS } from '../../../base/protocol/timing.ts'
 import type { LinkTimes } from '../../replication/time/link-times.ts'
 import type { FrameHandlers, Part } from '../../runtime/part.ts'
 import type { NodeDeps } from '../../runtime/ports.ts'
@@ -18,6 +18,9 @@ import { bootFilterFor, recordsFor } from './boot-filters.ts'
 import type { InitialLinks } from './initial-links.ts'
 import type { Membership } from './membership.ts'
 import type { Versions } from './versions.ts'
+
+/** A member that has not answered is asked again at this interval. */
+const RESEND_MS = 200
 
 /** Further and larger frames of an unchecked node are dropped, and it sends them again. */
 const HELD_FRAMES_MAX = 32
@@ -181,12 +184,12 @@ export class BootChecks implements Part {
     )
     const isLinking = initialLinks.isRestarting || this.#hasLateHandshake(now)
     return others.filter((id) => {
-      const member = this.#members.get(id) ?? { reachableAt: now, askedAt: -HEARTBEAT_MS, round: 0 }
+      const member = this.#members.get(id) ?? { reachableAt: now, askedAt: -RESEND_MS, round: 0 }
       this.#members.set(id, member)
       const isExpected = isLinking || initialLinks.isSettling(id) || detector.awaitsReportOf(id)
       if (isExpected || detector.isReachable(id)) member.reachableAt = now
       const isOwed = due.some((check) => this.#owesReply(id, check))
-      if (isOwed && now >= member.askedAt + HEARTBEAT_MS) {
+      if (isOwed && now >= member.askedAt + RESEND_MS) {
         if (relays.send(id, this.#queryFor(member.round))) member.askedAt = now
       }
       // A restart waits this long if a member is dead.

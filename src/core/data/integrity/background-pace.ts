@@ -1,10 +1,9 @@
 import { Utilization } from '../../../base/platform/utilization.ts'
-import { STATUS_MS, TICK_MS } from '../../../base/protocol/timing.ts'
 import type { NodeDeps } from '../../runtime/ports.ts'
 
-const PAUSE_MS_MIN = TICK_MS / 5
+const PAUSE_MS_MIN = 20
 /** A check must end under any load, because its view keeps old values on the disk. */
-const PAUSE_MS_MAX = STATUS_MS
+const PAUSE_MS_MAX = 1_000
 /** On a thread that is always busy, a pause is this many times as long as the step before it. */
 const PAUSE_FACTOR = 30
 

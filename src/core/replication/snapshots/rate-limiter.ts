@@ -1,8 +1,9 @@
 import type { Clock, Timers } from '../../../base/platform/clock.ts'
-import { TICK_MS } from '../../../base/protocol/timing.ts'
 
 /** An idle rate limiter saves up at most this many milliseconds' worth of bytes. */
-const BURST_MS = TICK_MS / 2
+const BURST_MS = 50
+/** A waiting sender notices a new rate within this time. */
+const WAIT_MS_MAX = 100
 
 interface RateLimiterOptions {
   readonly clock: Clock
@@ -46,7 +47,7 @@ export class RateLimiter {
       const waitMs = this.#waitMs()
       if (waitMs > 0) {
         // The wait is bounded, so that a new rate limit takes effect quickly.
-        this.#options.timers.after(Math.min(waitMs, TICK_MS), () => this.#run())
+        this.#options.timers.after(Math.min(waitMs, WAIT_MS_MAX), () => this.#run())
         return
       }
       this.spend(this.#waiting.shift()?.() ?? 0)

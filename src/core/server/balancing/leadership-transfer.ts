@@ -3,7 +3,7 @@ import { probe } from '../../../base/platform/code-probe.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import type { LogId, NodeId, ReplicaId } from '../../../base/protocol/ids.ts'
 import { nodesInLeaderZones } from '../../../base/protocol/log-placement.ts'
-import { SETTLE_MS, TICK_MS } from '../../../base/protocol/timing.ts'
+import { SETTLE_MS } from '../../../base/protocol/timing.ts'
 import type { FailureDetector } from '../../cluster/links/failure-detector.ts'
 import type { PeerLinks } from '../../cluster/links/peer-links.ts'
 import type { DiskMonitor } from '../../data/disk-monitor.ts'
@@ -17,7 +17,7 @@ const TRANSFERS_MAX = 8
 
 /** Fixed, because the whole shutdown must fit into 10 s. An election replaces a slower transfer. */
 const HANDOVER_MS_MAX = 2_000
-const HANDOVER_POLL_MS = TICK_MS / 2
+const HANDOVER_POLL_MS = 50
 /**
  * The wait before leadership is returned to a preferred leader that gave it up. That node may be
  * stopping, and a transfer to a node that exits blocks the group for an election timeout.

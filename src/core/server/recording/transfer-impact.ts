@@ -1,12 +1,13 @@
 import { Histogram } from '../../../base/platform/metrics.ts'
 import type { HealthReport } from '../../../base/protocol/health/report.ts'
-import { ABSENT_MS, LOCAL_COMMIT_MS } from '../../../base/protocol/timing.ts'
+import { LOCAL_COMMIT_MS } from '../../../base/protocol/timing.ts'
 import { PACE_STEP_MS } from '../../replication/snapshots/transfer-pace.ts'
 
 /** From 2 ms to 16 s, with four buckets for each doubling. */
 const BOUNDS_MS = Array.from({ length: 53 }, (_, i) => 2 ** (1 + i / 4))
 const SLOWDOWN_MAX = 1.5
-/** An interval lasts until it has this many requests, or for ABSENT_MS. */
+const INTERVAL_MS_MAX = 10_000
+/** An interval lasts until it has this many requests, or for INTERVAL_MS_MAX. */
 const REQUESTS_MIN = 4
 const USUAL_INTERVALS = 40
 /** Single slow intervals are common, and those of all nodes would add up. */
@@ -33,7 +34,7 @@ export class TransferImpact {
 
   /** `reports` returns those of all reachable nodes, including this one. */
   tick(now: number, reports: () => readonly HealthReport[]): void {
-    const lengthMs = this.#latencies.count < REQUESTS_MIN ? ABSENT_MS : PACE_STEP_MS
+    const lengthMs = this.#latencies.count < REQUESTS_MIN ? INTERVAL_MS_MAX : PACE_STEP_MS
     if (now - this.#intervalStart < lengthMs) return
     this.#intervalStart = now
     const ms = this.#takeP99Ms()

@@ -2,7 +2,6 @@ import { Tally } from '../../../base/platform/tally.ts'
 import { TransientMap } from '../../../base/platform/transient-map.ts'
 import { issuerOf } from '../../../base/protocol/access/principal.ts'
 import { COMMAND_BYTES_MAX } from '../../../base/protocol/limits.ts'
-import { TICK_MS } from '../../../base/protocol/timing.ts'
 import { type ReplyContent, rejected } from '../../replication/replies.ts'
 import { isLargeWrite } from '../../replication/writes/large-writes.ts'
 
@@ -97,6 +96,8 @@ export const CONCURRENCY_MIN = 160
 /** Above this event-loop lag the concurrency is reduced, because lag delays every reply. */
 const LAG_MS_HIGH = 16
 const LAG_MS_LOW = LAG_MS_HIGH / 2
+/** One long pause counts as at most this much lag. */
+const LAG_MS_MAX = 100
 const SMOOTHING = 0.3
 const GROWTH_FACTOR = 1.25
 const SHRINK_FACTOR = 0.8
@@ -308,7 +309,7 @@ export class RequestQueue<T extends Weighted> {
   /** Adjusts the concurrency to the event-loop lag. Call it at each tick. */
   tick(lagMs: number, admissionLimit: number): void {
     // A longer lag indicates a paused process rather than overload.
-    this.#lagMs += (Math.min(TICK_MS, Math.max(0, lagMs)) - this.#lagMs) * SMOOTHING
+    this.#lagMs += (Math.min(LAG_MS_MAX, Math.max(0, lagMs)) - this.#lagMs) * SMOOTHING
     if (this.#lagMs > LAG_MS_HIGH) {
       const concurrency = Math.min(this.#concurrency, this.#runningWeight) * SHRINK_FACTOR
       this.#concurrency = Math.max(CONCURRENCY_MIN, Math.round(concurrency))

@@ -1,7 +1,9 @@
-import { STATUS_MS, TICK_MS } from '../../../base/protocol/timing.ts'
-
 /** A read from the page cache is faster, unless the process was not running. */
-const SLOW_READ_MS = TICK_MS / 1_000
+const SLOW_READ_MS = 0.1
+/** Waits add up over this time. */
+const PERIOD_MS = 100
+/** A cold store is judged again at this interval. */
+const COLD_PERIOD_MS = 1_000
 /** The share of its time that the main thread may wait for the device. */
 const WAIT_SHARE_MAX = 0.1
 
@@ -9,7 +11,7 @@ const WAIT_SHARE_MAX = 0.1
  * Decides whether reads should be prefetched. Passing a read to another thread costs about as much
  * CPU time as a whole get, so a few misses of the page cache do not justify it.
  *
- * The store turns cold once the main thread has waited too long within one tick. It then waits no
+ * The store turns cold once the main thread has waited too long in one period. It then waits no
  * more, so the wait that prefetching avoids is estimated from the blocks that the device reads.
  *
  * After a miss, the thread may also wait for a core. That time does not count, because prefetching
@@ -42,9 +44,9 @@ export class ColdDetector {
     const [before, blocks] = [this.#lastBlocks, this.#countBlocks()]
     this.#lastBlocks = blocks
     if (blocks === before) return
-    if (startedAt - this.#since > TICK_MS) this.#beginPeriod(startedAt, before)
+    if (startedAt - this.#since > PERIOD_MS) this.#beginPeriod(startedAt, before)
     this.#waitedMs += Math.max(0, now - startedAt - this.#takeCoreWaitMs())
-    if (this.#waitedMs < WAIT_SHARE_MAX * TICK_MS) return
+    if (this.#waitedMs < WAIT_SHARE_MAX * PERIOD_MS) return
     this.#isCold = true
     this.#msPerBlock = this.#waitedMs / (blocks - this.#blocksBefore)
     this.#beginPeriod(now, blocks)
@@ -53,7 +55,7 @@ export class ColdDetector {
   isCold(now: () => number): boolean {
     if (!this.#isCold) return false
     const [at, since] = [now(), this.#since]
-    if (at - since < STATUS_MS) return true
+    if (at - since < COLD_PERIOD_MS) return true
     this.#lastBlocks = this.#countBlocks()
     const avoidedMs = this.#msPerBlock * (this.#lastBlocks - this.#blocksBefore)
     this.#isCold = avoidedMs >= (WAIT_SHARE_MAX / 2) * (at - since)

@@ -1,8 +1,10 @@
 import fs from 'node:fs'
 import { allocateUninitialized } from '../../../base/platform/large-buffers.ts'
-import { TICK_MS } from '../../../base/protocol/timing.ts'
 import { inReadThread, onBlockingRead } from './disk-waits.ts'
 import { isFileError } from './file-errors.ts'
+
+/** `readInto` checks at this interval that a file still exists. */
+const RECHECK_MS = 100
 
 /** Takes the bytes of all prefetches, which nobody reads. */
 let discarded = new Uint8Array(0)
@@ -36,10 +38,10 @@ export class FileReaders {
     return bytes
   }
 
-  /** Checks only once per tick that the file exists, which costs as much as a short read. */
+  /** Does not check each time that the file exists, which costs as much as a short read. */
   readInto(name: string, offset: number, space: Uint8Array): Uint8Array {
     const startedAt = this.#now()
-    if (startedAt - this.#open(name).checkedAt >= TICK_MS) this.#checkedSize(name)
+    if (startedAt - this.#open(name).checkedAt >= RECHECK_MS) this.#checkedSize(name)
     const bytes = fill(space, this.#open(name).fd, offset)
     onBlockingRead(startedAt)
     return bytes

@@ -21,7 +21,7 @@ import { RowExchange } from './row-exchange.ts'
 /** Each repair holds a few pages of rows in memory. */
 const CONCURRENT_REPAIRS_MAX = 4
 /** The pause after a failed attempt doubles within these bounds. */
-const PAUSE_MS = { min: RETRY_MS / 4, max: 8 * RETRY_MS }
+const PAUSE_MS = { min: 250, max: 8_000 }
 
 interface RepairsDeps
   extends Omit<LogRepairDeps, 'exchange' | 'findings'>,

@@ -19,7 +19,7 @@ import type { WriteBackCache } from '../../../storage/write-back-cache.ts'
 import { localPeer } from './peer.ts'
 
 /** A node's time limit doubles whenever a reply comes too late, as on a thin link. */
-const REPLY_MS_MAX = 32 * SLOW_REPLY_MS
+const REPLY_MS_MAX = 64_000
 
 export interface ExchangeDeps {
   readonly nodeReplicas: NodeReplicas
