@@ -99,7 +99,14 @@ async function measure(
   const realMicros = seconds * slowdown * 1e6
   const nodesMicros = sum(outcome.cpuMicros.map((micros) => micros ?? Number.NaN))
   return {
-    ...{ ...workload, ...after, kind, variant, nodes, callers, calls, failed },
+    ...workload,
+    ...after,
+    kind,
+    variant,
+    nodes,
+    callers,
+    calls,
+    failed,
     perSecond: calls / seconds,
     started: after.started - before.started,
     oneEntry: after.oneEntry - before.oneEntry,

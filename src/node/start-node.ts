@@ -119,10 +119,9 @@ export async function startNode(
 async function openNode(options: NodeOptions, checked: CheckedOptions, internal: InternalOptions) {
   const { formation, machine, machineMetrics } = internal
   const { logger = silentLogger, onFatal = () => {} } = options
-  const limits = limitsOf(checked)
-  const resources = await openResources(checked, limits, logger)
+  const platform = { clock: realClock, timers: realTimers, logger, limits: limitsOf(checked) }
+  const resources = await openResources(checked, platform.limits, logger)
   const { transport, listeners, store } = resources
-  const platform = { clock: realClock, timers: realTimers, logger }
   const lifecycle = new Lifecycle({ ...platform, resources, onFatal, data: checked.data })
   const disk = new DiskCounts()
   let server: NodeServer
@@ -130,13 +129,14 @@ async function openNode(options: NodeOptions, checked: CheckedOptions, internal:
   try {
     server = new NodeServer({
       ...platform,
-      ...{ transport, store, valueDisk: store.valueDisk },
+      transport,
+      store,
+      valueDisk: store.valueDisk,
       disk: meteredDisk(openFiles(logDirectory(checked.data)), realClock, disk),
       keyFile: nodeKeyFile(checked.data, resources.privateKey),
       boot: machineBoot(),
       busyMs: eventLoopBusyMs,
       random: systemRandom(),
-      limits,
       seeds: checked.seeds,
       formation: { ...checked.formation, ...formation },
       http: announcedUrl(listeners.get('http')?.url, transport.addresses()),

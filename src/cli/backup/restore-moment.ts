@@ -77,8 +77,15 @@ export async function restoreMoment(invocation: Invocation): Promise<CommandResu
     const moment = { time, cursor: formatMomentCursor(target.map, stamp) }
     return await withCuts(router, signal, (openCut) => {
       const restore = new MomentRestore({
-        ...{ ...target, context: createCallContext(router), openCut },
-        ...{ stamp, choices, deletesOthers, splitsTransactions, onRead, onSkipped }
+        ...target,
+        context: createCallContext(router),
+        openCut,
+        stamp,
+        choices,
+        deletesOthers,
+        splitsTransactions,
+        onRead,
+        onSkipped
       })
       return run({ ...invocation, router, target, restore, coversAllKeys, copies, moment, tally })
     })
@@ -131,8 +138,12 @@ async function run(job: Job): Promise<CommandResult> {
   const report = [...planned.lines(), effect, ...warnings, `to restore this moment: ${command}`]
   return {
     json: () => ({
-      ...{ ...moment, dryRun: true, ...planned.counts },
-      ...{ changes: planned.json(), command, warnings }
+      ...moment,
+      dryRun: true,
+      ...planned.counts,
+      changes: planned.json(),
+      command,
+      warnings
     }),
     plain: () => (isDryRun ? report.join('\n') : 'nothing was changed'),
     exitCode: isDryRun ? EXIT.done : EXIT.no
@@ -178,7 +189,11 @@ async function write(job: Job, planned: ChangeSummary): Promise<CommandResult> {
   const outcome = `restored ${moment.time}: ${done.describe('past')}${rest}`
   return {
     json: () => ({
-      ...{ ...moment, dryRun: false, ...done.counts, skipped, ...(canUndo && undoing) },
+      ...moment,
+      dryRun: false,
+      ...done.counts,
+      skipped,
+      ...(canUndo && undoing),
       warnings: [...tally.skips, ...warnings, ...notes]
     }),
     plain: () =>

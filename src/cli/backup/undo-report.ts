@@ -75,8 +75,12 @@ export class UndoReport {
 
   json(): object {
     const skips = this.#skips.map(({ time, skip: { reason, kind, name }, changes }) => ({
-      ...{ time, reason, kind, name: typeof name === 'string' ? name : jsonBytes(name) },
-      ...{ writes: changes.total, changes: changes.json() }
+      time,
+      reason,
+      kind,
+      name: typeof name === 'string' ? name : jsonBytes(name),
+      writes: changes.total,
+      changes: changes.json()
     }))
     return { ...this.counts, ...this.#changes.counts, changes: this.#changes.json(), skips }
   }

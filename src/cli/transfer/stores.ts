@@ -38,8 +38,13 @@ const RUN_BYTES = 16 * 1024 * 1024
 const ROW_KEY = /^([^{]*)r\/([^/{]+)\/\{\2\.\d+\}/
 const NO_ID = '0'.repeat(32)
 const HEADER: BackupHeader = {
-  ...{ id: NO_ID, cluster: NO_ID, time: 0, counter: 0 },
-  ...{ prefix: NO_PREFIX, base: undefined, settledUpTo: [] }
+  id: NO_ID,
+  cluster: NO_ID,
+  time: 0,
+  counter: 0,
+  prefix: NO_PREFIX,
+  base: undefined,
+  settledUpTo: []
 }
 
 /**

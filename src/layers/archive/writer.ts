@@ -6,7 +6,7 @@ import { clockOffsetOf, dateOfMoment } from '../../base/protocol/dates.ts'
 import { errorOf, failure, invalid } from '../../base/protocol/errors.ts'
 import { type ClusterId, hex } from '../../base/protocol/ids.ts'
 import { type Stamp, timeOfStamp } from '../../base/protocol/stamp.ts'
-import { CHECK_MS, QUICK_RETRY_MS, RECENT_MS } from '../../base/protocol/timing.ts'
+import { QUICK_RETRY_MS } from '../../base/protocol/timing.ts'
 import { exportedUsersOf } from '../../client/auth/administration.ts'
 import { hasCode, isTemporary } from '../../client/promises.ts'
 import { backOff } from '../../client/routing/retry.ts'
@@ -67,8 +67,8 @@ type Contents = Omit<StepBatch, 'stamp'>
 
 const RETRY = { firstMs: QUICK_RETRY_MS, maxMs: BATCH_MS, jitter: 'equal' } as const
 /** A failed full backup may have read all data, so it is repeated less often. */
-const FULL_RETRY = { ...RETRY, firstMs: 2 * BATCH_MS, maxMs: RECENT_MS } as const
-const POLL_MS = CHECK_MS
+const FULL_RETRY = { ...RETRY, firstMs: 2 * BATCH_MS, maxMs: 60_000 } as const
+const POLL_MS = 1_000
 
 const NO_HISTORY = failure('unavailable', 'the cluster has no history now; see "keymesh status"')
 
@@ -276,9 +276,15 @@ export class ArchiveWriter {
   #create(link: ArchiveLink, batch: Omit<Contents, 'changedAt'>): Promise<boolean> {
     const map = this.#map()
     const header = {
-      ...{ id: hex(this.#source.context.random.bytes(16)), cluster: this.#cluster, link },
-      ...{ time: dateOfMoment(map, link.stamp), clockOffsetMs: clockOffsetOf(map) },
-      ...{ counter: batch.counter, prefix: ALL_KEYS, base: undefined, settledUpTo: [] }
+      id: hex(this.#source.context.random.bytes(16)),
+      cluster: this.#cluster,
+      link,
+      time: dateOfMoment(map, link.stamp),
+      clockOffsetMs: clockOffsetOf(map),
+      counter: batch.counter,
+      prefix: ALL_KEYS,
+      base: undefined,
+      settledUpTo: []
     }
     // The first file is never deleted, so it must not keep the hashes of tokens.
     const users = link.after === ORIGIN ? undefined : this.#users
@@ -308,8 +314,14 @@ export class ArchiveWriter {
     const { context, timeoutMs, signal } = this.#source
     const { onEvent } = this.#options
     const options = {
-      ...{ cluster: this.#cluster, map: this.#map(), partitions: partitionsOf(this.#source) },
-      ...{ prefix: ALL_KEYS, stamp, users: this.#users, timeoutMs, ...(signal && { signal }) },
+      cluster: this.#cluster,
+      map: this.#map(),
+      partitions: partitionsOf(this.#source),
+      prefix: ALL_KEYS,
+      stamp,
+      users: this.#users,
+      timeoutMs,
+      ...(signal && { signal }),
       link: { kind: 'full', after: stamp, stamp, fullAt: stamp } as const,
       onProgress: (keys: number, total: number) => onEvent({ type: 'saving', keys, total })
     }

@@ -260,9 +260,19 @@ export async function wholeMomentOf(cluster: Cluster): Promise<Stamp> {
 export function newCursor(cluster: Cluster, epoch: number, source: SourceInfo): StandbyCursor {
   const { id, clockOffsetMs = 0 } = infoOf(cluster)
   return {
-    ...{ cluster: id, epoch, source: source.id, phase: 'following' as const },
-    ...{ stamp: 0, time: 0, counter: 0, pieces: 1, incompletePeriods: 0, wholeAt: 0 },
-    ...{ shiftMs: (source.clockOffsetMs ?? 0) - clockOffsetMs, ownUsers: [], writeId: '' }
+    cluster: id,
+    epoch,
+    source: source.id,
+    phase: 'following' as const,
+    stamp: 0,
+    time: 0,
+    counter: 0,
+    pieces: 1,
+    incompletePeriods: 0,
+    wholeAt: 0,
+    shiftMs: (source.clockOffsetMs ?? 0) - clockOffsetMs,
+    ownUsers: [],
+    writeId: ''
   }
 }
 

@@ -25,7 +25,10 @@ export async function* readStoredRows(
 ): AsyncGenerator<{ readonly row: Row; readonly cursor: string }> {
   const { key, shardBy, columns, indexes } = table.descriptor
   const schema = new RowSchema(table.name, {
-    ...{ key, shardBy, columns, indexes },
+    key,
+    shardBy,
+    columns,
+    indexes,
     schema: ANY_ROW,
     jsonSchema: {},
     shards: undefined,

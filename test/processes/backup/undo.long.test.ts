@@ -169,7 +169,11 @@ test('an undo reverts only the mistake, and lists what it skips', async () => {
   await set(2, 'price/b')
   expect(await keymesh(undo, 2)).toContain('or --yes to confirm')
   expect(JSON.parse(await keymesh([...undo, '--dry-run', '--json']))).toMatchObject({
-    ...{ dryRun: true, reverted: 1, skipped: 2, replace: { key: 1 }, delete: { key: 1 } },
+    dryRun: true,
+    reverted: 1,
+    skipped: 2,
+    replace: { key: 1 },
+    delete: { key: 1 },
     skips: [
       { reason: 'outside', name: 'sale', writes: 1 },
       { reason: 'changed', name: 'price/b', writes: 2 }

@@ -31,8 +31,13 @@ const FIELDS = Object.fromEntries([...VALUES].slice(1).map(([key, text]) => [key
 async function withNode<T>(data: string, use: (node: Node) => Promise<T>) {
   const failure = Promise.withResolvers<never>()
   await using node = await createNode({
-    ...{ data, bootstrap: true, partitions: 4, scrubInterval: 1_000 },
-    ...{ listen: ['/ip4/127.0.0.1/tcp/0'], http: '127.0.0.1:0', redis: '127.0.0.1:0' },
+    data,
+    bootstrap: true,
+    partitions: 4,
+    scrubInterval: 1_000,
+    listen: ['/ip4/127.0.0.1/tcp/0'],
+    http: '127.0.0.1:0',
+    redis: '127.0.0.1:0',
     onFatal: failure.reject
   })
   const ready = node.ready.catch(() => failure.promise)

@@ -97,8 +97,16 @@ describe('the report', () => {
       logs: 1,
       failed: []
     } as const),
-    ...{ callers: 10, calls: 100, perSecond: 100, started: 100, recovered: 0, aborted: 0 },
-    ...{ residentBytes: [2 ** 20], nodesMicros: 50, machineBusy: 0.3, generatorBusy: 0.1 }
+    callers: 10,
+    calls: 100,
+    perSecond: 100,
+    started: 100,
+    recovered: 0,
+    aborted: 0,
+    residentBytes: [2 ** 20],
+    nodesMicros: 50,
+    machineBusy: 0.3,
+    generatorBusy: 0.1
   }
 
   test('compares sizes round by round', () => {

@@ -70,7 +70,9 @@ scenario('a transaction just before the barrier is never split', async (kv, s) =
 
 scenario('rows count, but not index entries or the chunks of files', async (kv) => {
   const users = defineTable({
-    ...{ schema: z.object({ id: z.number(), email: z.string() }), key: 'id', shards: 2 },
+    schema: z.object({ id: z.number(), email: z.string() }),
+    key: 'id',
+    shards: 2,
     indexes: { byEmail: { on: ['email'], unique: true } }
   } as const)
   const db = await openTables(kv, { users, others: users })

@@ -34,8 +34,13 @@ export async function undoWindow(kv: KeyMesh, options: UndoOptions): Promise<str
     (await findMoment(context, { map, timeoutMs, at }, signal)).stamp
   const window = { since: await stampOf(options.since), until: await stampOf(options.until) }
   const undo = new Undo({
-    ...{ ...options, ...window, context, map },
-    ...{ prefix: utf8(prefix), isDryRun, timeoutMs }
+    ...options,
+    ...window,
+    context,
+    map,
+    prefix: utf8(prefix),
+    isDryRun,
+    timeoutMs
   })
   const lines: string[] = []
   await undo.open()

@@ -34,17 +34,20 @@ function start() {
     seal: (epoch: number) => mutate({ type: 'seal', epoch }),
     write(epoch: number, fields: Partial<StandbyCursor>): void {
       const value = encodeCursor({
-        ...{ cluster: statusAt(cluster, 1).clusterId, epoch, source: SOURCE, phase: 'following' },
-        ...{
-          stamp: 0,
-          time: 0,
-          counter: 0,
-          pieces: 0,
-          incompletePeriods: 0,
-          wholeAt: 0,
-          shiftMs: 0
-        },
-        ...{ ownUsers: [], writeId: '', ...fields }
+        cluster: statusAt(cluster, 1).clusterId,
+        epoch,
+        source: SOURCE,
+        phase: 'following',
+        stamp: 0,
+        time: 0,
+        counter: 0,
+        pieces: 0,
+        incompletePeriods: 0,
+        wholeAt: 0,
+        shiftMs: 0,
+        ownUsers: [],
+        writeId: '',
+        ...fields
       })
       mutate({ type: 'put', key: CURSOR_KEY, value }, epoch)
     },

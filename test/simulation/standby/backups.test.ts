@@ -142,8 +142,13 @@ test('neither a restore nor an undo returns to an incomplete moment', async () =
   await expect(undo(whole, partial)).rejects.toThrow(WAS_INCOMPLETE)
   expect(await undo(whole, now)).toMatchObject({ writes: 0 })
   const restore = new MomentRestore({
-    ...{ ...request, stamp: partial, choices: [], deletesOthers: true, splitsTransactions: true },
-    ...{ openCut: () => expect.unreachable(), onSkipped: expect.unreachable }
+    ...request,
+    stamp: partial,
+    choices: [],
+    deletesOthers: true,
+    splitsTransactions: true,
+    openCut: () => expect.unreachable(),
+    onSkipped: expect.unreachable
   })
   await expect(run(restore.open())).rejects.toThrow(WAS_INCOMPLETE)
 })

@@ -115,7 +115,10 @@ export class S3Client {
     // Buffers on the way take a body at once, so a slow link looks like a silent server.
     const timeout = SILENCE_MS_MAX + (attempt + 1) * transferMsMax(body?.length ?? 0)
     const request = (url.protocol === 'https:' ? sendHttps : sendHttp)(url, {
-      ...{ method, ca, signal, timeout },
+      method,
+      ca,
+      signal,
+      timeout,
       path: search === '' ? urlPath : `${urlPath}?${search}`,
       headers: { ...signed, authorization }
     })

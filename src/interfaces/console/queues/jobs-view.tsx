@@ -48,7 +48,13 @@ export function JobsView({ queue, parameters }: ViewProps) {
         )}
       </header>
       {mayRead ? (
-        <Jobs key={keys + parameters.list} {...{ queue, parameters, version, refresh }} />
+        <Jobs
+          key={keys + parameters.list}
+          queue={queue}
+          parameters={parameters}
+          version={version}
+          refresh={refresh}
+        />
       ) : (
         <Empty title="Your roles do not let you read the jobs of this queue" />
       )}

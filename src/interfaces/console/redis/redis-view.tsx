@@ -63,7 +63,8 @@ export function RedisView({ parameters }: { parameters: Parameters }) {
           {key ? (
             <RedisDetail
               key={`${database} ${key}`}
-              {...{ database, version }}
+              database={database}
+              version={version}
               name={unescapeBytes(key)}
               onChange={refresh}
             />
@@ -108,7 +109,7 @@ function KeyList({ page: { value: page, error, isLoading }, parameters, version 
       >
         {isSearching ? 'Searching…' : plural(keys.length, 'key')}
         {!isSearching && (start ?? next) && ' on this page'}
-        {(match ?? start ?? next) && <Total key={database} {...{ database, version }} />}
+        {(match ?? start ?? next) && <Total key={database} database={database} version={version} />}
       </Pager>
     </section>
   )

@@ -89,8 +89,11 @@ export class MomentRestore {
     this.#barrier = new WriteBarrier(context, { partitions, prefixes, timeoutMs, signal })
     this.#kv = bytesClient(this.#barrier.context, timeoutMs)
     this.#restorer = new Restorer(this.#barrier.context, {
-      ...{ cluster: map.clusterId, partitions },
-      ...{ prefix: new Uint8Array(0), timeoutMs, ...(signal && { signal }) }
+      cluster: map.clusterId,
+      partitions,
+      prefix: new Uint8Array(0),
+      timeoutMs,
+      ...(signal && { signal })
     })
   }
 

@@ -57,7 +57,9 @@ export class WriteBarrier {
     this.#id = hex(base.random.bytes(16))
     const { clock, timers, random, merging } = base
     this.context = createCallContext({
-      ...{ clock, timers, call: this.#call },
+      clock,
+      timers,
+      call: this.#call,
       // Clients on the same stream would choose the same ids, such as those of file chunks.
       random: random.fork(this.#id),
       ...(merging && { mergeableGroups: merging.mergeableGroups }),

@@ -127,8 +127,11 @@ export class Undo {
   async run(onTransaction: (transaction: UndoneTransaction) => void): Promise<void> {
     const { context, isDryRun } = this.#request
     const reverter = new Reverter({
-      ...{ ...this.#request, cluster: this.#cluster },
-      ...{ states: this.#states, stores: this.#stores, rows: this.#rows },
+      ...this.#request,
+      cluster: this.#cluster,
+      states: this.#states,
+      stores: this.#stores,
+      rows: this.#rows,
       unwrittenClaims: isDryRun ? new KeyStates() : undefined,
       now: () => context.clock.monotonic() + this.#timeOffsetMs,
       catchUp: () => this.#catchUp(),

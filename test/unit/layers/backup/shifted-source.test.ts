@@ -10,8 +10,14 @@ import { capture, collect, readerOf, sourceOf } from '../../../support/backup/fi
 import { toArray } from '../../../support/files/workload.ts'
 
 const HEADER: BackupHeader = {
-  ...{ id: 'a'.repeat(32), cluster: 'b'.repeat(32), time: 9_000, clockOffsetMs: -2_000 },
-  ...{ counter: 7, prefix: utf8(''), base: undefined, settledUpTo: [6] }
+  id: 'a'.repeat(32),
+  cluster: 'b'.repeat(32),
+  time: 9_000,
+  clockOffsetMs: -2_000,
+  counter: 7,
+  prefix: utf8(''),
+  base: undefined,
+  settledUpTo: [6]
 }
 const RECORDS: readonly BackupRecord[] = [
   { type: 'put', key: utf8('a'), value: utf8('') },

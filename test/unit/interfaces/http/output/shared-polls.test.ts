@@ -13,7 +13,12 @@ function setUp() {
   const watch = (after: number, more: Partial<Poll> = {}) => {
     const seen = { pages: [] as WatchPage[], heartbeats: 0 }
     const poll: Poll = {
-      ...{ node: 'a', group: 1, graceMs: 1, holdMs: 1, mayHoldLong: true, bytesMax: 1 },
+      node: 'a',
+      group: 1,
+      graceMs: 1,
+      holdMs: 1,
+      mayHoldLong: true,
+      bytesMax: 1,
       span: { start: utf8('k'), end: undefined },
       positions: [{ group: 1, after }],
       onHeld: () => seen.heartbeats++,
