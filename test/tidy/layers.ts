@@ -165,7 +165,7 @@ export const PACKAGE_IMPORTERS: readonly (readonly [name: RegExp, importers: Reg
   [/^classic-level$/, /^src\/core\/storage\/leveldb\/database\/(addon|pages)\.ts$/],
   [/^snappyjs$/, /^src\/core\/storage\//],
   [/^(libp2p|@libp2p\/.*|@chainsafe\/libp2p-.*|@multiformats\/.*)$/, /^src\/base\/transport\//],
-  [/^(fastify|ws)$/, /^src\/interfaces\/http\//],
+  [/^ws$/, /^src\/interfaces\/http\//],
   [/^typebox\/schema$/, /^src\/interfaces\/http\/json-body\.ts$/],
   [/^pino$/, /^src\/(base\/platform|cli)\//],
   [/^@noble\/hashes\/legacy\.js$/, /^src\/interfaces\/redis\/scripting\/sha1\.ts$/],

@@ -14,7 +14,7 @@ export interface Syntax {
 }
 
 export interface Import {
-  /** As written: `./x.ts`, `node:fs`, `fastify`. */
+  /** As written: `./x.ts`, `node:fs`, `ws`. */
   readonly specifier: string
   /** The imported file, relative to the checkout; undefined for packages and node: modules. */
   readonly target: string | undefined

@@ -1,10 +1,10 @@
 import type { ServerResponse } from 'node:http'
-import type { FastifyReply, FastifyRequest } from 'fastify'
 import type { Cancel } from '../../base/platform/clock.ts'
 import type { InputBudget, Sender } from '../../base/platform/input-budget.ts'
 import { GUARANTEED_BYTES } from '../../base/platform/output-budget.ts'
 import { realClock, realTimers } from '../../base/platform/system.ts'
 import { type Failure, failure } from '../../base/protocol/errors.ts'
+import type { HttpReply, HttpRequest } from './exchange.ts'
 import { uploading } from './files/uploading.ts'
 import { ABORT_FAILURES, DISCONNECTED, RequestInput } from './request-input.ts'
 import { catchBadRequest, echoSessionToken, sendError } from './response.ts'
@@ -42,8 +42,8 @@ export class RequestBodies {
 
   /** Reads the body, which counts against the budget until the response closes. */
   read(
-    { raw }: FastifyRequest,
-    reply: FastifyReply,
+    { raw }: HttpRequest,
+    reply: HttpReply,
     limits: BodyLimits,
     onBody: (bytes: Uint8Array, remainingMs: number) => void
   ): void {
@@ -52,9 +52,7 @@ export class RequestBodies {
       if (body instanceof Uint8Array) {
         const elapsedMs = body.length === 0 ? 0 : Math.floor(realClock.monotonic() - startedAt)
         catchBadRequest(reply, () => onBody(body, Math.max(1, limits.timeoutMs - elapsedMs)))
-      } else if (body === DISCONNECTED) {
-        reply.hijack()
-      } else {
+      } else if (body !== DISCONNECTED) {
         // Discard the rest. Closing while the client is sending would lose the response.
         raw.resume()
         echoSessionToken(reply)

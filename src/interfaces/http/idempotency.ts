@@ -1,5 +1,4 @@
 import { createHash } from 'node:crypto'
-import type { FastifyRequest } from 'fastify'
 import type { Cancel, Clock } from '../../base/platform/clock.ts'
 import { ByteWriter } from '../../base/protocol/bytes.ts'
 import { type Failure, failure } from '../../base/protocol/errors.ts'
@@ -18,6 +17,7 @@ import type { Backend, OperationOptions } from '../backend/backend.ts'
 import { scopedIdempotencyKey } from './access/credentials.ts'
 import type { EndpointName } from './api/table.ts'
 import { BadRequest } from './bad-request.ts'
+import type { HttpRequest } from './exchange.ts'
 
 /** `notAfter` is the cluster time after which the request must not run. */
 export interface IdempotencyKey {
@@ -131,7 +131,7 @@ export function idempotencyKeyOf(text: string, time: number): IdempotencyKey {
 
 /** Throws BadRequest if the header occurs more than once. */
 export function readIdempotencyKey(
-  { raw }: FastifyRequest,
+  { raw }: HttpRequest,
   { 'idempotency-key': key }: { readonly 'idempotency-key'?: string },
   time: () => number
 ): IdempotencyKey | undefined {

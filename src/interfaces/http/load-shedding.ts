@@ -25,8 +25,8 @@ interface LoadShedderDeps {
 }
 
 /**
- * Sends 429 responses under overload without going through Fastify, which makes a rejection three
- * times cheaper. Requests for which this fixed response might be wrong are left to Fastify.
+ * Sends a prebuilt 429 response under overload, which is much cheaper than the ordinary path. It
+ * lets all requests pass for which that response might be wrong.
  */
 export class LoadShedder {
   readonly #deps: LoadShedderDeps

@@ -1,5 +1,4 @@
 import type { ServerResponse } from 'node:http'
-import type { FastifyInstance, FastifyReply } from 'fastify'
 import type { Logger } from '../../base/platform/logger.ts'
 import {
   counter,
@@ -15,8 +14,8 @@ import type { Backend } from '../backend/backend.ts'
 import { errorCodesOf } from './api/openapi.ts'
 import { API, type EndpointName } from './api/table.ts'
 import type { Endpoint } from './api/types.ts'
+import type { HttpReply } from './exchange.ts'
 import { PROCESS_METRICS, sampleProcess } from './process-metrics.ts'
-import { internalPath } from './request.ts'
 import { beginTrace } from './tracing.ts'
 
 /** The status that nginx logs when the client disconnects before the response is sent. */
@@ -40,7 +39,7 @@ export function recordErrorCode(response: ServerResponse, code: string): void {
 }
 
 export class HttpMetrics {
-  /** Request counts by `internalPath` and by outcome, such as `200` or `404 not_found`. */
+  /** Request counts by endpoint and by outcome, such as `200` or `404 not_found`. */
   readonly requests = new OperationMetrics()
   inFlight = 0
   direct = 0
@@ -50,20 +49,17 @@ export class HttpMetrics {
     this.#verbose = logger.isEnabled?.('debug') ?? false
     // Start every series at 0; otherwise `rate()` misses its first increase.
     for (const name of Object.keys(API) as EndpointName[]) {
-      this.requests.register(internalPath(name), outcomesOf(API[name]))
+      this.requests.register(name, outcomesOf(API[name]))
     }
-    this.requests.register('/', [errorOutcome('unknown_route')])
+    this.requests.register('unknown', [errorOutcome('unknown_route')])
   }
 
-  /** Must be called before other hooks are added, so that their time is measured. */
-  attach(app: FastifyInstance): void {
-    app.addHook('onRequest', (request, reply, next) => {
-      const startedAt = realClock.monotonic()
-      this.inFlight++
-      reply.raw.on('close', () => this.#onClose(request.url, reply.raw, startedAt))
-      beginTrace(request, reply, this.#verbose)
-      next()
-    })
+  /** Counts the request under `endpoint` when its response closes. */
+  begin(endpoint: string, reply: HttpReply): void {
+    const startedAt = realClock.monotonic()
+    this.inFlight++
+    reply.raw.on('close', () => this.#onClose(endpoint, reply.raw, startedAt))
+    beginTrace(reply.request, reply, this.#verbose)
   }
 
   /**
@@ -71,37 +67,34 @@ export class HttpMetrics {
    */
   *errors(): Iterable<readonly [code: string, count: number]> {
     for (const name of DATA_ENDPOINTS) {
-      for (const [outcome, count] of this.requests.kinds.get(internalPath(name))?.outcomes ?? []) {
+      for (const [outcome, count] of this.requests.kinds.get(name)?.outcomes ?? []) {
         const code = count > 0 ? outcome.split(' ')[1] : undefined
         if (code !== undefined) yield [code, count]
       }
     }
   }
 
-  /** Counts a request that was rejected before it reached Fastify. */
-  recordRejection(path: string, code: Code): void {
-    this.requests.record(path, errorOutcome(code), 0)
+  /** Counts a request that was rejected by `LoadShedder`. */
+  recordRejection(endpoint: string, code: Code): void {
+    this.requests.record(endpoint, errorOutcome(code), 0)
   }
 
-  /**
-   * Counts a finished request that bypassed Fastify. `sent` is undefined if the client has
-   * disconnected.
-   */
-  recordDirect(path: string, sent: SentResponse | undefined, startedAt: number): void {
+  /** Counts a request of the direct path. `sent` is undefined if the client has disconnected. */
+  recordDirect(endpoint: string, sent: SentResponse | undefined, startedAt: number): void {
     this.direct++
     const status = sent === undefined ? CLIENT_CLOSED_STATUS : String(sent.status)
-    this.#record(path, status, sent?.code, startedAt)
+    this.#record(endpoint, status, sent?.code, startedAt)
   }
 
-  #onClose(path: string, response: ServerResponse, startedAt: number): void {
+  #onClose(endpoint: string, response: ServerResponse, startedAt: number): void {
     const status = response.writableFinished ? String(response.statusCode) : CLIENT_CLOSED_STATUS
-    this.#record(path, status, errorCodes.get(response), startedAt)
+    this.#record(endpoint, status, errorCodes.get(response), startedAt)
   }
 
-  #record(path: string, status: string, code: string | undefined, startedAt: number): void {
+  #record(endpoint: string, status: string, code: string | undefined, startedAt: number): void {
     this.inFlight--
     const outcome = code === undefined ? status : `${status} ${code}`
-    this.requests.record(path, outcome, realClock.monotonic() - startedAt)
+    this.requests.record(endpoint, outcome, realClock.monotonic() - startedAt)
   }
 }
 
@@ -120,10 +113,10 @@ export const HTTP_METRICS: readonly Metric<HttpMetrics>[] = [
       labels: ['call', 'status', 'code']
     },
     ({ requests }) =>
-      [...requests.kinds].flatMap(([path, { outcomes }]) =>
+      [...requests.kinds].flatMap(([endpoint, { outcomes }]) =>
         [...outcomes].map(([outcome, value]) => {
           const [status = '', code = ''] = outcome.split(' ')
-          return { labels: [endpointLabel(path), status, code], value }
+          return { labels: [endpoint, status, code], value }
         })
       )
   ),
@@ -135,8 +128,8 @@ export const HTTP_METRICS: readonly Metric<HttpMetrics>[] = [
       labels: ['call']
     },
     ({ requests }) =>
-      [...requests.kinds].map(([path, { latency }]) => ({
-        labels: [endpointLabel(path)],
+      [...requests.kinds].map(([endpoint, { latency }]) => ({
+        labels: [endpoint],
         value: latency
       }))
   ),
@@ -148,16 +141,13 @@ export const HTTP_METRICS: readonly Metric<HttpMetrics>[] = [
   gauge('keymesh_http_requests_inside', 'HTTP requests in progress.', (metrics) => metrics.inFlight)
 ]
 
-/** The inverse of `internalPath`. */
-const endpointLabel = (path: string): string => (path === '/' ? 'unknown' : path.slice(1))
-
 export async function sendMetrics(
-  reply: FastifyReply,
+  reply: HttpReply,
   metrics: HttpMetrics,
   backend: Backend
 ): Promise<void> {
   const text = await (backend.machineMetrics?.() ?? ownMetrics(metrics, backend))
-  await reply.type(METRICS_TYPE).send(text)
+  reply.type(METRICS_TYPE).send(text)
 }
 
 export function ownMetrics(metrics: HttpMetrics, backend: Backend): string {

@@ -8,7 +8,7 @@ import { authorityOf } from './url-router.ts'
 export type AccessCheck = (headers: IncomingHttpHeaders, url: string) => Failure | undefined
 
 interface ParserError extends Error {
-  readonly code?: string
+  readonly code?: string | undefined
   readonly reason?: string
 }
 

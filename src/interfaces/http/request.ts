@@ -1,17 +1,13 @@
 import type { IncomingMessage } from 'node:http'
-import type { FastifyRequest } from 'fastify'
 import type { DataOperation } from '../../base/protocol/key-operation.ts'
 import { TIMEOUT_MS_DEFAULT } from '../../base/protocol/limits.ts'
 import { SESSION_HEADERS } from './api/schemas.ts'
 import { API, type EndpointName } from './api/table.ts'
 import type { Endpoint, IntegerSchema, ParameterSchema, Parameters, ValuesOf } from './api/types.ts'
 import { BadRequest, quote, quoteValue, truncate } from './bad-request.ts'
+import type { HttpRequest } from './exchange.ts'
 import { decodeUrlKey } from './url-keys.ts'
-import { createRouter, type Target } from './url-router.ts'
-
-const TARGET = Symbol('target')
-
-type RoutedRequest = IncomingMessage & { [TARGET]?: Target<EndpointName> }
+import { createRouter } from './url-router.ts'
 
 const route = createRouter<EndpointName>(API)
 
@@ -75,28 +71,11 @@ type Headers = Readonly<Record<string, string | readonly string[] | undefined>>
 
 const NONE: Readonly<Record<string, never>> = Object.freeze({})
 
-/**
- * Routes `request` and returns the path under which Fastify knows its endpoint. Fastify must not
- * see the real path: it would reject keys that are long or not UTF-8.
- */
-export function internalUrl(request: RoutedRequest): string {
-  const target = route(request.method ?? '', request.url ?? '')
-  if (target === undefined) return '/'
-  request[TARGET] = target
-  return internalPath(target.endpoint)
-}
-
-export function internalPath(endpoint: EndpointName): string {
-  return `/${endpoint}`
-}
-
-export function endpointOf(request: FastifyRequest): EndpointName | undefined {
-  return (request.raw as RoutedRequest)[TARGET]?.endpoint
-}
-
-/** Returns the `{key}` or `{id}` of the path, still percent-encoded. */
-export function pathParameterOf(request: FastifyRequest): string {
-  return (request.raw as RoutedRequest)[TARGET]?.key ?? ''
+/** Finds the endpoint of a request. */
+export function routeRequest(raw: IncomingMessage): HttpRequest {
+  const { method = '', url = '', headers } = raw
+  const { endpoint, key = '' } = route(method, url) ?? {}
+  return { raw, method, headers, url, endpoint, parameter: key }
 }
 
 /**
@@ -120,7 +99,7 @@ export function leaderRequestOf(request: IncomingMessage): LeaderRequest | undef
 /** Returns a parser for the query and headers of `endpoint`. The parser throws BadRequest. */
 export function requestReader<C extends Endpoint>(
   endpoint: C
-): (request: Pick<FastifyRequest, 'headers' | 'originalUrl'>) => ParsedRequest<C> {
+): (request: Pick<HttpRequest, 'headers' | 'url'>) => ParsedRequest<C> {
   const readQuery = queryReader<C['query']>(endpoint.query)
   // Reads are idempotent anyway, so they ignore an Idempotency-Key.
   const semanticHeaders =
@@ -130,7 +109,7 @@ export function requestReader<C extends Endpoint>(
   const readHeaders = headerReader<C['headers']>(endpoint.headers, semanticHeaders)
   return (request) => {
     const headers = readHeaders(request.headers)
-    const query = readQuery(request.originalUrl)
+    const query = readQuery(request.url)
     const { timeout }: { readonly timeout?: number } = query
     return { query, headers, timeoutMs: timeout ?? TIMEOUT_MS_DEFAULT }
   }
@@ -139,12 +118,12 @@ export function requestReader<C extends Endpoint>(
 /** Like `requestReader`, but also decodes the key in the path. */
 export function keyRequestReader<
   C extends Endpoint & { readonly query: Parameters & EncodingParameter }
->(endpoint: C): (request: FastifyRequest) => ParsedKeyRequest<C> {
+>(endpoint: C): (request: HttpRequest) => ParsedKeyRequest<C> {
   const read = requestReader(endpoint)
   return (request) => {
     const { query, headers, timeoutMs } = read(request)
     const { encoding }: { readonly encoding?: 'base64url' } = query
-    const key = decodeUrlKey(pathParameterOf(request), encoding)
+    const key = decodeUrlKey(request.parameter, encoding)
     return { query, headers, timeoutMs, key }
   }
 }

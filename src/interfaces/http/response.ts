@@ -1,4 +1,3 @@
-import type { FastifyReply } from 'fastify'
 import type { Cancel } from '../../base/platform/clock.ts'
 import { isError } from '../../base/platform/errors.ts'
 import type { Logger } from '../../base/platform/logger.ts'
@@ -13,6 +12,7 @@ import {
 import { formatTransactionId, type TransactionRef } from '../../base/protocol/transaction.ts'
 import type { Backend } from '../backend/backend.ts'
 import { BadRequest } from './bad-request.ts'
+import type { HttpReply } from './exchange.ts'
 import { recordErrorCode } from './metrics.ts'
 import {
   decodeToken,
@@ -58,15 +58,11 @@ interface ErrorResponse {
 
 const RETRY_AFTER_MS_DEFAULT = 1_000
 
-export function sendError(
-  reply: FastifyReply,
-  failed: Failure,
-  transaction?: TransactionRef
-): void {
+export function sendError(reply: HttpReply, failed: Failure, transaction?: TransactionRef): void {
   send(reply, failureResponse(failed, transaction))
 }
 
-export function send(reply: FastifyReply, { status, code, headers, body }: ResponseParts): void {
+export function send(reply: HttpReply, { status, code, headers, body }: ResponseParts): void {
   if (code !== undefined) recordErrorCode(reply.raw, code)
   reply.code(status).headers(headers).send(body)
 }
@@ -93,7 +89,7 @@ export function internalFailure(
   return failure('internal', message, 'unknown')
 }
 
-export function catchBadRequest(reply: FastifyReply, run: () => void): void {
+export function catchBadRequest(reply: HttpReply, run: () => void): void {
   try {
     run()
   } catch (error) {
@@ -102,19 +98,19 @@ export function catchBadRequest(reply: FastifyReply, run: () => void): void {
   }
 }
 
-export function sendBadRequest(reply: FastifyReply, error: BadRequest): void {
+export function sendBadRequest(reply: HttpReply, error: BadRequest): void {
   if (!error.isBadSessionToken) echoSessionToken(reply)
   sendError(reply, failure(error.code, error.message))
 }
 
 /** Copies the request's session token to the response, so that the session survives an error. */
-export function echoSessionToken(reply: FastifyReply): void {
+export function echoSessionToken(reply: HttpReply): void {
   const token = reply.request.headers['keymesh-session']?.toString()
   if (token !== undefined && isToken(token)) reply.header('keymesh-session', token)
 }
 
 /** Throws BadRequest if the token is invalid. */
-export function readSession(reply: FastifyReply, backend: Backend): HttpSession {
+export function readSession(reply: HttpReply, backend: Backend): HttpSession {
   const token = reply.request.headers['keymesh-session']?.toString()
   const cluster = clusterOf(backend)
   const state = decodeToken(token, cluster.id)
@@ -128,7 +124,7 @@ export function clusterOf(backend: Backend): TokenCluster {
 
 /** Adds the applied indexes in `groups` to the session, and sets the new token on the response. */
 export function advanceSession(
-  reply: FastifyReply,
+  reply: HttpReply,
   { state, cluster }: HttpSession,
   groups: Parameters<typeof stateAfter>[1] = [],
   isEventual = false
@@ -139,15 +135,14 @@ export function advanceSession(
 
 /** If the client disconnects, cancels the work and does not call `done`. */
 export function runCancellable<O>(
-  reply: FastifyReply,
+  reply: HttpReply,
   start: (finish: (outcome: O) => void) => Cancel,
   done: (outcome: O) => void
 ): void {
   let isDone = false
   const cancel = start((outcome) => {
     isDone = true
-    if (reply.raw.destroyed) reply.hijack()
-    else done(outcome)
+    if (!reply.raw.destroyed) done(outcome)
   })
   if (isDone) return
   reply.raw.on('close', () => {

@@ -1,15 +1,9 @@
+import { once } from 'node:events'
 import { createServer, type RequestListener, type Server } from 'node:http'
 import { createServer as createHttpsServer } from 'node:https'
 import type { Socket } from 'node:net'
-import Fastify, {
-  type FastifyError,
-  type FastifyInstance,
-  type FastifyReply,
-  type FastifyRequest
-} from 'fastify'
 import type { Logger } from '../../base/platform/logger.ts'
 import { failure } from '../../base/protocol/errors.ts'
-import { SOCKET_PATH } from '../../base/protocol/socket-login.ts'
 import type { Certificates } from '../../base/transport/tls/certificates.ts'
 import { type Backend, STARTING_BACKEND } from '../backend/backend.ts'
 import { type BackendOf, HttpAccess } from './access/http-access.ts'
@@ -19,22 +13,20 @@ import type { InspectionEndpoint } from './api/inspection.ts'
 import { openApiDocument } from './api/openapi.ts'
 import type { QUEUE_ENDPOINTS } from './api/queues.ts'
 import { API, type EndpointName } from './api/table.ts'
-import type { Endpoint } from './api/types.ts'
-import { BadRequest, quoteValue } from './bad-request.ts'
 import { RequestBodies } from './body.ts'
 import { Connections, closeGracefully, finalResponse } from './connections.ts'
-import { allowOrigins } from './cors.ts'
 import { serveDirectly } from './direct/connection.ts'
 import { DirectRoutes } from './direct/routes.ts'
+import type { Handler, HttpReply } from './exchange.ts'
 import { uploading } from './files/uploading.ts'
 import { InspectionLoader } from './inspection/loader.ts'
 import { LoadShedder } from './load-shedding.ts'
 import { HttpMetrics, ownMetrics, sendMetrics } from './metrics.ts'
 import { countUnsent } from './output/response-output.ts'
 import { RequestPipeline } from './pipeline.ts'
-import { endpointOf, internalPath, internalUrl, requestReader } from './request.ts'
-import { checkFraming, originsOf, parserFailure, type TrustedOrigins } from './request-checks.ts'
-import { clusterOf, internalFailure, sendBadRequest, sendError } from './response.ts'
+import { requestReader } from './request.ts'
+import { originsOf, parserFailure } from './request-checks.ts'
+import { type Handlers, requestListener } from './request-listener.ts'
 import { ClusterRoutes } from './routes/cluster.ts'
 import type { FileRoutes } from './routes/files.ts'
 import { getKeyHistory } from './routes/key-history.ts'
@@ -45,10 +37,8 @@ import { getRedisValue } from './routes/redis.ts'
 import { ScanRoutes } from './routes/scans.ts'
 import { TransactionRoutes } from './routes/transactions.ts'
 import { WatchRoutes } from './routes/watch.ts'
-import { shortenToken, TOKEN_LENGTH_MAX } from './session-token.ts'
-import { NOT_AN_UPGRADE, SocketUpgrades } from './sockets/upgrades.ts'
-import { ensureTrace } from './tracing.ts'
-import { CONSOLE_ROUTE, isConsoleRequest, serveConsole } from './ui/console-files.ts'
+import { SocketUpgrades } from './sockets/upgrades.ts'
+import { serveConsole } from './ui/console-files.ts'
 import { ConsoleOrigins } from './ui/console-origins.ts'
 
 interface HttpOptions {
@@ -87,12 +77,8 @@ const REQUEST_TIMEOUT_MS = 60_000
 const KEEP_ALIVE_MS = 620_000
 const TIMEOUT_CHECK_MS = 2_000
 
-type Handler = (request: FastifyRequest, reply: FastifyReply) => void | Promise<void>
-
 type FileEndpoint = keyof typeof FILE_ENDPOINTS
 type QueueEndpoint = keyof typeof QUEUE_ENDPOINTS
-
-type Handlers = Readonly<Record<EndpointName, Handler>>
 
 const CONNECTIONS_MAX = 12_000
 
@@ -108,24 +94,20 @@ export async function startHttpServer(options: HttpOptions): Promise<HttpServer>
   const trusted = originsOf(options.allowedOrigins ?? [], origins)
   const access = new HttpAccess(() => backend, address.host, token, trusted)
   const backendOf: BackendOf = (request) => access.backendOf(request)
-  const onRejected = (endpoint: EndpointName): void =>
-    metrics.recordRejection(internalPath(endpoint), 'overloaded')
+  const onRejected = (name: EndpointName): void => metrics.recordRejection(name, 'overloaded')
   const shedder = new LoadShedder({ backend: () => backend, access, onRejected })
-  const app = createApp(pipeline, shedder, options)
-  const connections = new Connections(app.server, pipeline)
-  metrics.attach(app)
-  addPipelining(app, pipeline)
-  rejectTunnels(app, pipeline)
-  shortenSessionTokens(app, () => backend)
-  addRequestChecks(app, access, trusted)
-  if (origins !== undefined) serveConsole(app, origins, address.host)
   const bodies = new RequestBodies(() => backend.input)
-  const { watches, inspection } = addAllRoutes(app, backendOf, { metrics, bodies, logger })
+  const { handlers, watches, inspection } = createRoutes(backendOf, metrics, bodies, logger)
+  const ui = origins && serveConsole(origins, address.host)
+  const checks = { backend: () => backend, pipeline, shedder, metrics, trusted, access, logger }
+  const server = openServer(certificates, requestListener({ ...checks, handlers, ui }))
+  answerMalformed(server, pipeline, logger)
+  const connections = new Connections(server, pipeline)
   const routes = new DirectRoutes(access.known.bind(access), logger)
-  const parts = { server: app.server, pipeline, connections }
+  const parts = { server, pipeline, connections }
   serveDirectly({ ...parts, routes, bodies, metrics })
   const sockets = new SocketUpgrades({ ...options, ...parts, backend: () => backend })
-  const authority = await listen(app, options)
+  const authority = await listen(server, options)
   return {
     url: new URL(`${certificates === undefined ? 'http' : 'https'}://${authority}`),
     serve: (nodeBackend) => {
@@ -139,76 +121,65 @@ export async function startHttpServer(options: HttpOptions): Promise<HttpServer>
       inspection.end()
       backend.onStopping()
       await connections.end(graceMs)
-      await app.close()
+      // The listener is closed already. This stops the timer with which Node.js checks time-outs.
+      server.close()
     }
   }
 }
 
-function addAllRoutes(
-  app: FastifyInstance,
-  backendOf: BackendOf,
-  { metrics, bodies, logger }: { metrics: HttpMetrics; bodies: RequestBodies; logger: Logger }
+function createRoutes(
+  backend: BackendOf,
+  metrics: HttpMetrics,
+  bodies: RequestBodies,
+  logger: Logger
 ) {
-  const watches = new WatchRoutes(backendOf)
-  const inspection = new InspectionLoader({ backend: backendOf, bodies, logger })
-  addRoutes(app, { ...createKeyHandlers(backendOf, bodies, inspection), ...inspection.handlers })
-  addRoutes(app, createHandlers(backendOf, metrics, watches, bodies))
-  addRoutes(app, createFileHandlers(backendOf, logger))
-  addRoutes(app, createQueueHandlers(backendOf, bodies))
-  addErrorHandlers(app, logger)
-  return { watches, inspection }
+  const watches = new WatchRoutes(backend)
+  const inspection = new InspectionLoader({ backend, bodies, logger })
+  const handlers: Handlers = {
+    ...createKeyHandlers(backend, bodies, inspection),
+    ...inspection.handlers,
+    ...createHandlers(backend, metrics, watches, bodies),
+    ...createFileHandlers(backend, logger),
+    ...createQueueHandlers(backend, bodies)
+  }
+  return { handlers, watches, inspection }
 }
 
 /** Starts listening, and resolves to `host:port` for use in a URL. */
-async function listen(app: FastifyInstance, options: HttpOptions): Promise<string> {
+async function listen(server: Server, options: HttpOptions): Promise<string> {
   const { address, socketsMax = CONNECTIONS_MAX } = options
-  app.server.maxConnections = Math.min(CONNECTIONS_MAX, socketsMax)
+  server.maxConnections = Math.min(CONNECTIONS_MAX, socketsMax)
   // Disable the limit on the number of headers. Some Node.js versions silently drop the excess
   // headers, which could include a condition such as If-Match.
-  app.server.maxHeadersCount = 0
-  await app.listen({ ...address })
-  const bound = app.server.address()
+  server.maxHeadersCount = 0
+  await once(server.listen({ ...address }), 'listening')
+  const bound = server.address()
   const port = typeof bound === 'object' && bound !== null ? bound.port : address.port
   return `${address.host.includes(':') ? `[${address.host}]` : address.host}:${port}`
 }
 
-function createApp(
-  pipeline: RequestPipeline,
-  shedder: LoadShedder,
-  { certificates, ui, logger }: HttpOptions
-): FastifyInstance {
-  return Fastify({
-    serverFactory: (handler) =>
-      openServer(certificates, (request, response) => {
-        if (shedder.tryReject(request, response)) pipeline.markAnswered(request, response)
-        else handler(request, response)
-      }),
-    rewriteUrl: (request) =>
-      ui && isConsoleRequest(request) ? CONSOLE_ROUTE : internalUrl(request),
-    // Requests are validated by our own schemas, so keep Fastify from loading its compilers.
-    schemaController: {
-      compilersFactory: { buildValidator: noCompiler, buildSerializer: noCompiler }
-    },
-    forceCloseConnections: 'idle',
-    // Keep serving requests while closing. Fastify would otherwise send a 503 that is not in our
-    // error format.
-    return503OnClosing: false,
-    clientErrorHandler: (error, socket) => {
-      if (error.code === 'ERR_HTTP_REQUEST_TIMEOUT' && mayBeLate(socket, pipeline)) return
-      logger.log('debug', 'cannot parse HTTP request', { reason: error.code ?? error.message })
-      if (error.code === 'ECONNRESET') socket.destroy()
-      // No request has arrived, so close silently. The client would mistake an error for the
-      // response to its first request.
-      else if (socket.bytesRead === 0) closeGracefully(socket)
-      else
-        pipeline.end(socket, (needsResponse) =>
-          closeGracefully(
-            socket,
-            needsResponse ? parserFailure(error, HEADER_BYTES_MAX) : undefined
-          )
-        )
-    }
+/** Gives what Node.js would answer by itself, or not at all, the error format of the API. */
+function answerMalformed(server: Server, pipeline: RequestPipeline, logger: Logger): void {
+  server.on('clientError', (error: NodeJS.ErrnoException, socket: Socket) => {
+    if (error.code === 'ERR_HTTP_REQUEST_TIMEOUT' && mayBeLate(socket, pipeline)) return
+    logger.log('debug', 'cannot parse HTTP request', { reason: error.code ?? error.message })
+    if (error.code === 'ECONNRESET') socket.destroy()
+    // No request has arrived, so close silently. The client would mistake an error for the
+    // response to its first request.
+    else if (socket.bytesRead === 0) closeGracefully(socket)
+    else
+      pipeline.end(socket, (needsResponse) =>
+        closeGracefully(socket, needsResponse ? parserFailure(error, HEADER_BYTES_MAX) : undefined)
+      )
   })
+  server.on('connect', (_request, socket: Socket) => {
+    // Handle errors here, because Node.js has removed its own listeners from this socket.
+    socket.on('error', () => socket.destroy())
+    const refusal = failure('unknown_route', 'CONNECT is not supported; this node is not a proxy')
+    pipeline.end(socket, () => closeGracefully(socket, refusal))
+  })
+  // `checkFraming` answers unknown Expect values. Node.js itself answers 100-continue.
+  server.on('checkExpectation', (request, response) => server.emit('request', request, response))
 }
 
 /** Whether a request may be late: it uploads a file, or the node has stopped reading it. */
@@ -234,74 +205,6 @@ export function openServer(
     createHttpsServer({ ...options, ...certificates.serverOptions, allowHalfOpen: true }, listener),
     finalResponse(failure('invalid_argument', 'this address requires TLS; use https://'))
   )
-}
-
-function noCompiler(): never {
-  throw new Error('routes must not have a Fastify schema')
-}
-
-function addPipelining(app: FastifyInstance, pipeline: RequestPipeline): void {
-  app.addHook('onRequest', (request, reply, next) => {
-    // Prevents heuristic caching (RFC 9111, 4.2.2).
-    reply.header('cache-control', 'no-store')
-    pipeline.enqueue(request.raw, reply.raw, next)
-  })
-}
-
-/** Shortens long session tokens on arrival: echoing them could exceed a proxy's header limit. */
-function shortenSessionTokens(app: FastifyInstance, backend: () => Backend): void {
-  app.addHook('onRequest', ({ raw: { headers } }, _reply, next) => {
-    const token = headers['keymesh-session']?.toString() ?? ''
-    if (token.length > TOKEN_LENGTH_MAX) {
-      headers['keymesh-session'] = shortenToken(token, clusterOf(backend()))
-    }
-    next()
-  })
-}
-
-/** Answers CONNECT with an error. By default, Node.js closes the connection without a response. */
-function rejectTunnels(app: FastifyInstance, pipeline: RequestPipeline): void {
-  app.server.on('connect', (_request, socket: Socket) => {
-    // Handle errors here, because Node.js has removed its own listeners from this socket.
-    socket.on('error', () => socket.destroy())
-    pipeline.end(socket, () => {
-      closeGracefully(
-        socket,
-        failure('unknown_route', 'CONNECT is not supported; this node is not a proxy')
-      )
-    })
-  })
-}
-
-function addRequestChecks(app: FastifyInstance, access: HttpAccess, trusted: TrustedOrigins): void {
-  allowOrigins(app, trusted)
-  app.addHook('onRequest', (request, reply, next) => {
-    const name = endpointOf(request)
-    const endpoint: Endpoint | undefined = name && API[name]
-    const failed = checkFraming(request.raw)
-    if (failed !== undefined) sendError(reply, failed)
-    else if (endpoint?.anonymous || request.url === CONSOLE_ROUTE) next()
-    else access.admit(request, reply, next)
-  })
-  // Pass unknown Expect values on to `checkFraming`, which responds in our error format.
-  app.server.on('checkExpectation', (request, response) => {
-    app.server.emit('request', request, response)
-  })
-  // Keep Fastify from parsing bodies: routes read raw bytes, whatever the Content-Type.
-  for (const method of ['PUT', 'POST', 'DELETE', 'PATCH', 'QUERY']) {
-    app.addHttpMethod(method, { hasBody: false, overrideExisting: true })
-  }
-}
-
-function addRoutes<N extends EndpointName>(
-  app: FastifyInstance,
-  handlers: Pick<Handlers, N>
-): void {
-  for (const name of Object.keys(handlers) as N[]) {
-    const { method, head }: Endpoint = API[name]
-    const url = internalPath(name)
-    app.route({ method, url, exposeHeadRoute: head === true, handler: handlers[name] })
-  }
 }
 
 function createKeyHandlers(
@@ -391,11 +294,10 @@ function createQueueHandlers(
 ): Pick<Handlers, QueueEndpoint> {
   let loaded: Promise<QueueRoutes> | undefined
   const handler =
-    (serve: (routes: QueueRoutes, reply: FastifyReply) => void): Handler =>
+    (serve: (routes: QueueRoutes, reply: HttpReply) => void): Handler =>
     async (_request, reply) => {
       loaded ??= import('./routes/queues.ts').then((it) => new it.QueueRoutes(backend, bodies))
       serve(await loaded, reply)
-      await reply
     }
   return {
     addJob: handler((routes, reply) => routes.add(reply)),
@@ -419,24 +321,4 @@ function createBrowsingHandlers(backend: BackendOf): Pick<Handlers, BrowsingEndp
     listRows: browse('listRows'),
     findLayer: browse('findLayer')
   }
-}
-
-function addErrorHandlers(app: FastifyInstance, logger: Logger): void {
-  app.setNotFoundHandler((request, reply) => {
-    const message =
-      `no endpoint matches ${request.method} ${quoteValue(request.originalUrl)}; see ` +
-      '/openapi.json'
-    const isSocket = request.originalUrl.split('?')[0] === SOCKET_PATH
-    sendError(reply, isSocket ? NOT_AN_UPGRADE : failure('unknown_route', message))
-  })
-  app.setErrorHandler((error: FastifyError, request: FastifyRequest, reply: FastifyReply) => {
-    if (error instanceof BadRequest) {
-      sendBadRequest(reply, error)
-    } else if (error.statusCode !== undefined && error.statusCode < 500) {
-      sendError(reply, failure('invalid_argument', error.message))
-    } else {
-      const trace = ensureTrace(request, reply)
-      sendError(reply, internalFailure(logger, request.method, trace, error))
-    }
-  })
 }

@@ -1,4 +1,3 @@
-import type { FastifyReply } from 'fastify'
 import type { Cancel, Clock } from '../../base/platform/clock.ts'
 import { realClock } from '../../base/platform/system.ts'
 import { ByteReader, ByteWriter, utf8, utf8Text } from '../../base/protocol/bytes.ts'
@@ -11,6 +10,7 @@ import type { Grant, LockSpec } from '../../client/operations/locks/lock-renewal
 import { notRunFailure } from '../../client/operations/transactions/transaction.ts'
 import type { CallOutcome, ObservedGroup, RequestOptions } from '../../client/routing/types.ts'
 import type { Backend } from '../backend/backend.ts'
+import type { HttpReply } from './exchange.ts'
 import { claimFailure, markRepeatable } from './idempotency.ts'
 import { advanceSession, readSession, runCancellable, sendError } from './response.ts'
 
@@ -224,7 +224,7 @@ function decodeResponse(bytes: Uint8Array): StoredResponse {
 }
 
 export function serveChange(
-  reply: FastifyReply,
+  reply: HttpReply,
   backend: Backend,
   change: Change,
   options: RequestOptions

@@ -1,5 +1,5 @@
 import type { IncomingMessage } from 'node:http'
-import type { FastifyReply, FastifyRequest } from 'fastify'
+import type { HttpReply, HttpRequest } from './exchange.ts'
 
 const TRACE = Symbol('trace')
 const TRACE_BYTES = 16
@@ -23,18 +23,18 @@ type Headers = Readonly<Record<string, string | readonly string[] | undefined>>
  * Reads the trace id and echoes it in the response. If the request has none and `always` is true,
  * generates one.
  */
-export function beginTrace(request: FastifyRequest, reply: FastifyReply, always: boolean): void {
+export function beginTrace(request: HttpRequest, reply: HttpReply, always: boolean): void {
   const trace = parseTraceId(request.headers)
   if (trace !== '') setTrace(request, reply, trace)
   else if (always) ensureTrace(request, reply)
 }
 
 /** Returns an empty string if the request has no trace id. */
-export function traceOf(request: FastifyRequest): string {
+export function traceOf(request: HttpRequest): string {
   return (request.raw as TracedRequest)[TRACE] ?? ''
 }
 
-export function ensureTrace(request: FastifyRequest, reply: FastifyReply): string {
+export function ensureTrace(request: HttpRequest, reply: HttpReply): string {
   const existing = traceOf(request)
   if (existing !== '') return existing
   return setTrace(request, reply, newTraceId())
@@ -44,7 +44,7 @@ export function newTraceId(): string {
   return crypto.getRandomValues(Buffer.allocUnsafe(TRACE_BYTES)).toString('hex')
 }
 
-function setTrace(request: FastifyRequest, reply: FastifyReply, trace: string): string {
+function setTrace(request: HttpRequest, reply: HttpReply, trace: string): string {
   ;(request.raw as TracedRequest)[TRACE] = trace
   reply.header(TRACE_HEADER, trace)
   return trace

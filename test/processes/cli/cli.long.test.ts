@@ -340,7 +340,7 @@ test('a client command loads no server modules', async () => {
   const execArguments = PRINT_MODULES
   const { stderr: getModules } = await keymesh(['get', 'nothing'], { execArguments })
   expect(getModules).toMatch(/\/libp2p\//)
-  for (const serverModule of ['classic-level', 'fastify', 'pino', 'start.js', 'machine.js']) {
+  for (const serverModule of ['classic-level', 'pino', 'start.js', 'machine.js']) {
     const loaded = getModules.split(' ').filter((url) => url.includes(serverModule))
     expect(
       loaded.filter((url) => !url.includes('/client/')),

@@ -1,6 +1,5 @@
 import type { IncomingHttpHeaders } from 'node:http'
 import type { Socket } from 'node:net'
-import type { FastifyReply, FastifyRequest } from 'fastify'
 import { type Failure, failure } from '../../../base/protocol/errors.ts'
 import { TOKEN_PREFIX } from '../../../client/auth/token.ts'
 import { isVisitorToken } from '../../../client/auth/visitor-token.ts'
@@ -12,7 +11,7 @@ import { type Backend, NO_MAP } from '../../backend/backend.ts'
 import { guardBackend } from '../../backend/guarded-backend.ts'
 import { INSPECTION_PERMISSIONS } from '../api/inspection.ts'
 import type { EndpointName } from '../api/table.ts'
-import { endpointOf } from '../request.ts'
+import type { HttpReply, HttpRequest } from '../exchange.ts'
 import { type AccessCheck, createAccessCheck, type TrustedOrigins } from '../request-checks.ts'
 import { failureResponse, send, sendError } from '../response.ts'
 import { ensureTrace } from '../tracing.ts'
@@ -25,7 +24,7 @@ import {
   tokenIn
 } from './credentials.ts'
 
-export type BackendOf = (request: FastifyRequest) => Backend
+export type BackendOf = (request: HttpRequest) => Backend
 
 /**
  * The permission that each endpoint needs. `user` admits any authenticated caller; the guarded
@@ -141,7 +140,7 @@ export class HttpAccess {
    * `admit`.
    */
   known(socket: Socket, headers: IncomingHttpHeaders, url: string): Backend | undefined {
-    // The response to a web page may need CORS headers, which only Fastify adds.
+    // The response to a web page may need CORS headers, which only `requestListener` adds.
     if (headers.origin !== undefined) return undefined
     const backend = this.#backend()
     if (backend.access?.isActive !== true) {
@@ -154,7 +153,7 @@ export class HttpAccess {
   }
 
   /** Calls `next`, or sends the refusal. */
-  admit(request: FastifyRequest, reply: FastifyReply, next: () => void): void {
+  admit(request: HttpRequest, reply: HttpReply, next: () => void): void {
     const { access } = this.#backend()
     const done = (refusal: Failure | undefined): void => {
       if (refusal === undefined) next()
@@ -162,17 +161,17 @@ export class HttpAccess {
         sendChallenge(reply, refusal)
       else sendError(reply, refusal)
     }
-    const { headers, originalUrl } = request
+    const { headers, url } = request
     const hasNoMap = access === undefined || access.epoch === 0
     if (hasNoMap && isClusterToken(tokenIn(headers.authorization ?? ''))) done(NO_MAP)
     else if (access?.audit !== undefined)
       this.#authenticate(access, request, ensureTrace(request, reply), done)
     else if (access?.isActive && !hasNoMap) this.#authenticate(access, request, '', done)
-    else done(this.#checkWithoutUsers(headers, originalUrl))
+    else done(this.#checkWithoutUsers(headers, url))
   }
 
   /** Returns the backend for a request that `admit` has accepted. */
-  backendOf(request: FastifyRequest): Backend {
+  backendOf(request: HttpRequest): Backend {
     const login = loginOf(request.raw)
     if (login !== undefined) return login.backend
     const backend = this.#backend()
@@ -180,20 +179,20 @@ export class HttpAccess {
     if (access === undefined || this.#hasHttpToken) return backend
     // The request was admitted without a token. Add permission checks if needed, so that it is
     // stopped if authentication is enabled while it runs.
-    const endpoint = endpointOf(request)
+    const { endpoint } = request
     const mayNeedToken = access.isActive || LONG_RUNNING.includes(endpoint)
     return mayNeedToken ? guardBackend(backend, access.anonymous(originOf(request))) : backend
   }
 
   #authenticate(
     access: AccessControl,
-    request: FastifyRequest,
+    request: HttpRequest,
     requestId: string,
     done: (refusal: Failure | undefined) => void
   ): void {
     const { headers, raw } = request
     const { authorization = '' } = headers
-    const action = actionOf(endpointOf(request))
+    const action = actionOf(request.endpoint)
     const finish = (
       login: Login,
       refusal = isCrossSiteBasic(headers) ? CROSS_SITE : undefined
@@ -212,9 +211,7 @@ export class HttpAccess {
     // A node that requires no token ignores other credentials, such as those of a proxy.
     const isIgnored = !access.isEnabled && !this.#hasHttpToken && !isClusterToken(token)
     if (token === '' || isIgnored) {
-      const refusal = access.isEnabled
-        ? undefined
-        : this.#checkWithoutUsers(headers, request.originalUrl)
+      const refusal = access.isEnabled ? undefined : this.#checkWithoutUsers(headers, request.url)
       if (refusal === undefined) access.onTokenlessUse(origin)
       finish(this.#loginFor(access.anonymous(origin), ''), refusal)
       return
@@ -246,8 +243,8 @@ function actionOf(endpoint: EndpointName | undefined): Action {
   return { call: endpoint ?? 'unknown', category: 'other', needs, excludesVisitors }
 }
 
-function throttle(caller: Caller, request: FastifyRequest): Failure | undefined {
-  const endpoint = caller.rate === undefined ? undefined : endpointOf(request)
+function throttle(caller: Caller, request: HttpRequest): Failure | undefined {
+  const endpoint = caller.rate === undefined ? undefined : request.endpoint
   const isLimited = endpoint && REQUIRED[endpoint] === 'user' && !UNLIMITED.includes(endpoint)
   if (!isLimited) return undefined
   const refusal = caller.throttle()
@@ -260,13 +257,13 @@ function throttle(caller: Caller, request: FastifyRequest): Failure | undefined 
 const isClusterToken = (token: string): boolean =>
   token.startsWith(TOKEN_PREFIX) || isVisitorToken(token)
 
-const originOf = ({ raw }: FastifyRequest): Origin => ({
+const originOf = ({ raw }: HttpRequest): Origin => ({
   address: raw.socket.remoteAddress ?? '',
   via: 'http'
 })
 
 /** Offers Basic too, because some tools send credentials only after a challenge. */
-function sendChallenge(reply: FastifyReply, refusal: Failure): void {
+function sendChallenge(reply: HttpReply, refusal: Failure): void {
   const response = failureResponse(refusal)
   // Do not offer Basic to the console, which sends this header: the browser would open a login
   // dialog.

@@ -107,8 +107,7 @@ const KEY_WRITE_HEADERS = {
 
 /**
  * All endpoints of the HTTP API, by operation id. Routing, validation and `/openapi.json` are
- * derived from this table, so they cannot diverge. Fastify's own schemas would require Fastify to
- * parse the URL, which fails for binary keys.
+ * derived from this table, so they cannot diverge.
  */
 export const API = {
   get: {

@@ -1,11 +1,11 @@
-import type { FastifyReply, FastifyRequest } from 'fastify'
 import { errorOf, type Failure, failure, KeyMeshError } from '../../../base/protocol/errors.ts'
 import { type Backend, NO_MAP } from '../../backend/backend.ts'
 import { clientOf } from '../../backend/client.ts'
 import { BROWSING_API, type BrowsingEndpoint } from '../api/browsing.ts'
+import type { HttpReply, HttpRequest } from '../exchange.ts'
 import { withListingBudget } from '../files/transfers.ts'
 import { targetOf } from '../output/response-output.ts'
-import { pathParameterOf, requestReader } from '../request.ts'
+import { requestReader } from '../request.ts'
 import { DISCONNECTED } from '../request-input.ts'
 import { failureOfError, sendError } from '../response.ts'
 import { traceOf } from '../tracing.ts'
@@ -24,7 +24,7 @@ const readRows = requestReader(BROWSING_API.listRows)
 const readLayer = requestReader(BROWSING_API.findLayer)
 
 /** Resolves with the body as JSON text. */
-type Read = (request: FastifyRequest, open: (timeoutMs: number) => Reading) => Promise<string>
+type Read = (request: HttpRequest, open: (timeoutMs: number) => Reading) => Promise<string>
 
 const READS: Readonly<Record<BrowsingEndpoint, Read>> = {
   listRedisKeys: async (request, open) => {
@@ -37,7 +37,7 @@ const READS: Readonly<Record<BrowsingEndpoint, Read>> = {
   },
   listRows: async (request, open) => {
     const { query, timeoutMs } = readRows(request)
-    const name = Buffer.from(decodeUrlKey(pathParameterOf(request), undefined)).toString()
+    const name = Buffer.from(decodeUrlKey(request.parameter, undefined)).toString()
     return await listRows(open(timeoutMs), name, query)
   },
   findLayer: async (request, open) => {
@@ -49,7 +49,7 @@ const READS: Readonly<Record<BrowsingEndpoint, Read>> = {
 export async function browse(
   name: BrowsingEndpoint,
   backend: Backend,
-  reply: FastifyReply
+  reply: HttpReply
 ): Promise<void> {
   const { request, raw } = reply
   const trace = traceOf(request)
@@ -74,5 +74,4 @@ export async function browse(
   } finally {
     clearTimeout(timer)
   }
-  if (!reply.sent) await reply
 }

@@ -33,7 +33,7 @@ interface Parser {
 
 /**
  * Answers simple single-key requests straight from the socket. The request and response objects of
- * Node.js and Fastify cost more than a read itself.
+ * Node.js cost more than a read itself.
  */
 export function serveDirectly(deps: DirectDeps): void {
   const event = deps.server instanceof TlsServer ? 'secureConnection' : 'connection'
@@ -133,7 +133,7 @@ class DirectConnection {
     const cancel = routes.run(call, (response, output) => {
       if (this.#call !== call) return
       release()
-      metrics.recordDirect(call.path, socket.writable ? response : undefined, startedAt)
+      metrics.recordDirect(call.endpoint, socket.writable ? response : undefined, startedAt)
       this.#finish(response, output)
     })
     if (this.#call === call) this.#cancel = cancel

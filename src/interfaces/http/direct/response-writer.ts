@@ -8,7 +8,7 @@ const COPIED_BYTES_MAX = 4 * 1024
 let dateSecond = 0
 let dateText = ''
 
-/** Writes what Fastify would send for `response`. Header values must be printable ASCII. */
+/** Writes what `HttpReply` would send for `response`. Header values must be printable ASCII. */
 export function writeResponse(socket: Socket, response: ResponseParts, keepAliveMs: number): void {
   const { status, headers, body } = response
   let head =

@@ -4,10 +4,10 @@ import type { Cancel } from '../../../base/platform/clock.ts'
 import type { Logger } from '../../../base/platform/logger.ts'
 import { LARGE_WRITE_BYTES } from '../../../base/protocol/limits.ts'
 import type { Backend } from '../../backend/backend.ts'
-import { API } from '../api/table.ts'
+import { API, type EndpointName } from '../api/table.ts'
 import { BadRequest } from '../bad-request.ts'
 import { LEADER_OVERLOADED } from '../load-shedding.ts'
-import { internalPath, requestReader } from '../request.ts'
+import { requestReader } from '../request.ts'
 import { internalFailure } from '../response.ts'
 import {
   failedResponse,
@@ -22,25 +22,25 @@ import { newTraceId, parseTraceId } from '../tracing.ts'
 import { decodeUrlKey } from '../url-keys.ts'
 import type { RequestHead } from './request-head.ts'
 
-/** Returns the backend for this caller, or undefined to leave the request to Fastify. */
+/** Returns the backend for this caller, or undefined to leave the request to `node:http`. */
 type Authorize = (socket: Socket, headers: IncomingHttpHeaders, url: string) => Backend | undefined
 
 export interface DirectCall extends KeyRequest {
   readonly method: string
   /** The route under which the request is counted in the metrics. */
-  readonly path: string
+  readonly endpoint: EndpointName
 }
 
-type Parsed = Pick<DirectCall, 'path' | 'operation' | 'timeoutMs'>
+type Parsed = Pick<DirectCall, 'endpoint' | 'operation' | 'timeoutMs'>
 
 const KEY_PREFIX = API.get.path.replace('{key}', '')
-const GET = { path: internalPath('get'), read: requestReader(API.get) }
-const PUT = { path: internalPath('put'), read: requestReader(API.put) }
-const DELETE = { path: internalPath('delete'), read: requestReader(API.delete) }
+const GET = { endpoint: 'get', read: requestReader(API.get) } as const
+const PUT = { endpoint: 'put', read: requestReader(API.put) } as const
+const DELETE = { endpoint: 'delete', read: requestReader(API.delete) } as const
 
 /**
- * Gets, puts and deletes without Fastify. A request that is invalid or unauthorized, or that uses a
- * session, a fence, an idempotency key or a content encoding, is left to `KeyRoutes`.
+ * Gets, puts and deletes without `node:http`. A request that is invalid or unauthorized, or that
+ * uses a session, a fence, an idempotency key or a content encoding, is left to `KeyRoutes`.
  */
 export class DirectRoutes {
   readonly #authorize: Authorize
@@ -53,7 +53,7 @@ export class DirectRoutes {
     this.#verbose = logger.isEnabled?.('debug') ?? false
   }
 
-  /** Returns undefined if the request must go to Fastify. */
+  /** Returns undefined if the request must go to `node:http`. */
   prepare(socket: Socket, head: RequestHead, body: Uint8Array): DirectCall | undefined {
     if (!head.url.startsWith(KEY_PREFIX) || 'keymesh-session' in head.headers) return undefined
     let request: Parsed | undefined
@@ -70,8 +70,8 @@ export class DirectRoutes {
     // `run` rejects early if the key's leader is overloaded. With a query string, leave that to the
     // router, because the query may allow a read from a follower. A large write waits there.
     const admitted = backend.isShedding() && !url.includes('?') && body.length < LARGE_WRITE_BYTES
-    const { path, operation, timeoutMs } = request
-    return { backend, socket, headers, operation, timeoutMs, trace, admitted, method, path }
+    const { endpoint, operation, timeoutMs } = request
+    return { backend, socket, headers, operation, timeoutMs, trace, admitted, method, endpoint }
   }
 
   /** Calls `respond` once: possibly synchronously, and also after cancellation. */
@@ -96,7 +96,7 @@ export class DirectRoutes {
 /** Throws BadRequest. */
 function readRequest(head: RequestHead, value: Uint8Array): Parsed | undefined {
   const { method, url } = head
-  const request = { headers: head.headers, originalUrl: url }
+  const request = { headers: head.headers, url }
   const queryStart = url.indexOf('?')
   const keyText = url.slice(KEY_PREFIX.length, queryStart < 0 ? url.length : queryStart)
   if (method === 'GET') {
@@ -104,17 +104,17 @@ function readRequest(head: RequestHead, value: Uint8Array): Parsed | undefined {
     const { consistency = 'strong' } = query
     if (!hasOnlyConditions(headers) || consistency === 'session' || isPart(query)) return undefined
     const key = decodeUrlKey(keyText, query.encoding)
-    return { path: GET.path, operation: { kind: 'get', key, consistency }, timeoutMs }
+    return { endpoint: GET.endpoint, operation: { kind: 'get', key, consistency }, timeoutMs }
   }
   if (method !== 'PUT' && method !== 'DELETE') return undefined
-  const { path, read } = method === 'PUT' ? PUT : DELETE
+  const { endpoint, read } = method === 'PUT' ? PUT : DELETE
   const { query, headers, timeoutMs } = read(request)
   if (!hasOnlyConditions(headers) || 'lease' in query) return undefined
   const key = decodeUrlKey(keyText, query.encoding)
   let operation = writeOf(method === 'PUT' ? 'put' : 'delete', key, query, value)
   const { ifRevision } = conditionOf(headers)
   if (ifRevision !== undefined) operation = { ...operation, ifRevision }
-  return { path, operation: { kind: 'mutate', operation }, timeoutMs }
+  return { endpoint, operation: { kind: 'mutate', operation }, timeoutMs }
 }
 
 /**

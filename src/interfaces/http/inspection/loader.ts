@@ -1,8 +1,6 @@
-import type { FastifyReply, FastifyRequest } from 'fastify'
 import { INSPECTION_API, type InspectionEndpoint } from '../api/inspection.ts'
+import type { Handler, HttpReply } from '../exchange.ts'
 import type { InspectionRoutes, RouteDeps } from './routes.ts'
-
-type Handler = (request: FastifyRequest, reply: FastifyReply) => void
 
 /** Loads the routes that inspect the cluster when the first of them is called. */
 export class InspectionLoader {
@@ -22,15 +20,11 @@ export class InspectionLoader {
     return handlers
   }
 
-  handle(name: InspectionEndpoint | 'scan', reply: FastifyReply): void {
-    import('./routes.ts').then(
-      ({ InspectionRoutes }) => {
-        this.#routes ??= new InspectionRoutes(this.#deps)
-        this.#routes.handle(name, reply)
-        if (this.#hasEnded) this.#routes.end()
-      },
-      (error: unknown) => void reply.send(error)
-    )
+  async handle(name: InspectionEndpoint | 'scan', reply: HttpReply): Promise<void> {
+    const { InspectionRoutes } = await import('./routes.ts')
+    this.#routes ??= new InspectionRoutes(this.#deps)
+    this.#routes.handle(name, reply)
+    if (this.#hasEnded) this.#routes.end()
   }
 
   /** Ends all live streams. */

@@ -1,4 +1,3 @@
-import type { FastifyReply, FastifyRequest } from 'fastify'
 import type { Logger } from '../../../base/platform/logger.ts'
 import { utf8 } from '../../../base/protocol/bytes.ts'
 import { errorOf, type Failure, failure, KeyMeshError } from '../../../base/protocol/errors.ts'
@@ -18,10 +17,11 @@ import { type InspectionEndpoint, LISTED_MAX } from '../api/inspection.ts'
 import { API } from '../api/table.ts'
 import { BadRequest, quoteValue } from '../bad-request.ts'
 import type { RequestBodies } from '../body.ts'
+import type { HttpReply, HttpRequest } from '../exchange.ts'
 import { JSON_BYTES_MAX, jsonReader } from '../json-body.ts'
 import { startEventStream } from '../output/event-stream.ts'
 import { encodeCursor, rangeOf, remainingSpan } from '../ranges.ts'
-import { pathParameterOf, requestReader } from '../request.ts'
+import { requestReader } from '../request.ts'
 import { echoSessionToken, failureOfError, internalFailure, sendError } from '../response.ts'
 import { traceOf } from '../tracing.ts'
 import { LiveStreams } from './live.ts'
@@ -66,7 +66,7 @@ export class InspectionRoutes {
   }
 
   /** `name` is `scan` only for a folder listing, that is, a scan with the `delimiter` parameter. */
-  handle(name: InspectionEndpoint | 'scan', reply: FastifyReply): void {
+  handle(name: InspectionEndpoint | 'scan', reply: HttpReply): void {
     const { request } = reply
     try {
       if (name === 'live') this.#live(reply)
@@ -84,10 +84,10 @@ export class InspectionRoutes {
     this.#streams?.end()
   }
 
-  async #respond(reply: FastifyReply, read: () => Promise<unknown>): Promise<void> {
+  async #respond(reply: HttpReply, read: () => Promise<unknown>): Promise<void> {
     try {
       if (++this.#calls > CALLS_MAX) throw limitReached(`${CALLS_MAX} concurrent inspection calls`)
-      reply.send(await read())
+      reply.send((await read()) as object)
     } catch (error) {
       sendError(reply, this.#failureOf(error, reply.request))
     } finally {
@@ -95,7 +95,7 @@ export class InspectionRoutes {
     }
   }
 
-  #failureOf(error: unknown, request?: FastifyRequest): Failure {
+  #failureOf(error: unknown, request?: HttpRequest): Failure {
     if (error instanceof BadRequest) return failure(error.code, error.message)
     if (error instanceof KeyMeshError) return failureOfError(error)
     return internalFailure(
@@ -106,18 +106,18 @@ export class InspectionRoutes {
     )
   }
 
-  #viewerOf(request: FastifyRequest, query: ViewerQuery): Viewer {
+  #viewerOf(request: HttpRequest, query: ViewerQuery): Viewer {
     return new Viewer(this.#deps.backend(request), query, traceOf(request))
   }
 
-  #readTopic(name: keyof typeof TOPIC_OF, request: FastifyRequest): Promise<unknown> {
+  #readTopic(name: keyof typeof TOPIC_OF, request: HttpRequest): Promise<unknown> {
     const viewer = this.#viewerOf(request, requestReader(API[name])(request).query)
     const topic: Topic = TOPICS[viewer.key === undefined ? TOPIC_OF[name] : 'lock']
     const context = { ...roundOf(viewer.survey()), viewer, positions: new Map() }
     return viewer.perform(topic.action(viewer), async () => await topic.read(context))
   }
 
-  #live(reply: FastifyReply): void {
+  #live(reply: HttpReply): void {
     const { request, raw } = reply
     const { topics = 'cluster,stats', ...query } = requestReader(API.live)(request).query
     const names = [...new Set(itemsOf(topics))] as TopicName[]
@@ -131,7 +131,7 @@ export class InspectionRoutes {
     else this.#streams.add(viewer, names, raw)
   }
 
-  #locate(request: FastifyRequest): KeyLocation {
+  #locate(request: HttpRequest): KeyLocation {
     const viewer = this.#viewerOf(request, requestReader(API.locate)(request).query)
     if (viewer.key === undefined)
       throw new BadRequest('key is missing; add ?key= with the key to locate')
@@ -140,7 +140,7 @@ export class InspectionRoutes {
     return { partition, leader: deps.leaderOf(groupOfPartition(partition)) || null }
   }
 
-  #plan(request: FastifyRequest): Promise<MovePlan> {
+  #plan(request: HttpRequest): Promise<MovePlan> {
     const { query } = requestReader(API.plan)(request)
     const { replicas, placement, spares, balance, regroup, add = 0, zone = '' } = query
     const settings = {
@@ -161,10 +161,10 @@ export class InspectionRoutes {
     return readPlan(this.#viewerOf(request, query).survey(), { changes, added })
   }
 
-  #transferLeader(reply: FastifyReply): void {
+  #transferLeader(reply: HttpReply): void {
     const { request } = reply
     const { timeoutMs } = requestReader(API.transferLeader)(request)
-    const text = pathParameterOf(request)
+    const text = request.parameter
     if (!/^\d{1,9}$/.test(text))
       throw new BadRequest(`the partition must be a whole number, not ${quoteValue(text)}`)
     this.#deps.bodies.read(
@@ -189,7 +189,7 @@ export class InspectionRoutes {
     )
   }
 
-  async #list(reply: FastifyReply): Promise<KeyListing> {
+  async #list(reply: HttpReply): Promise<KeyListing> {
     const { query } = requestReader(API.scan)(reply.request)
     const { delimiter = '', cursor = '', encoding, reverse, consistency = 'eventual' } = query
     echoSessionToken(reply)

@@ -1,9 +1,9 @@
 import type { ServerResponse } from 'node:http'
-import type { FastifyReply } from 'fastify'
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { realTimers } from '../../../base/platform/system.ts'
 import type { Failure } from '../../../base/protocol/errors.ts'
 import type { Source } from '../../backend/backend.ts'
+import type { HttpReply } from '../exchange.ts'
 import { probeOnHalfClose } from '../half-close.ts'
 import { recordErrorCode } from '../metrics.ts'
 import { errorResponseOf, sendError } from '../response.ts'
@@ -43,7 +43,7 @@ interface EventStreamOptions {
 
 /** Writes the server-sent events of a watch or a feed, as fast as its client reads them. */
 export class EventStream {
-  readonly #reply: FastifyReply
+  readonly #reply: HttpReply
   readonly #response: ServerResponse
   readonly #options: EventStreamOptions
   readonly #output: WatchOutput
@@ -54,7 +54,7 @@ export class EventStream {
   #isClosed = false
   #isStalled = false
 
-  constructor(reply: FastifyReply, options: EventStreamOptions) {
+  constructor(reply: HttpReply, options: EventStreamOptions) {
     this.#reply = reply
     this.#response = reply.raw
     this.#options = options
@@ -194,12 +194,6 @@ export class EventStream {
   }
 }
 
-export function startEventStream(reply: FastifyReply): ServerResponse {
-  reply.hijack()
-  return reply.raw.writeHead(200, { ...pendingHeaders(reply), ...HEADERS })
-}
-
-/** Returns the headers set by hooks, which Fastify does not send for a hijacked reply. */
-function pendingHeaders(reply: FastifyReply): Readonly<Record<string, string>> {
-  return Object.fromEntries(Object.entries(reply.getHeaders()).map(([k, v]) => [k, String(v)]))
+export function startEventStream(reply: HttpReply): ServerResponse {
+  return reply.raw.writeHead(200, HEADERS)
 }

@@ -1,4 +1,3 @@
-import type { FastifyReply, FastifyRequest } from 'fastify'
 import { realClock, realTimers } from '../../../base/platform/system.ts'
 import { utf8 } from '../../../base/protocol/bytes.ts'
 import type { OperatorChange } from '../../../base/protocol/cluster-operation.ts'
@@ -13,9 +12,10 @@ import type { BackendOf } from '../access/http-access.ts'
 import { API } from '../api/table.ts'
 import { BadRequest } from '../bad-request.ts'
 import type { RequestBodies } from '../body.ts'
+import type { HttpReply, HttpRequest } from '../exchange.ts'
 import { idempotentRequestOf, readIdempotencyKey } from '../idempotency.ts'
 import { JSON_BYTES_MAX, jsonReader } from '../json-body.ts'
-import { pathParameterOf, requestReader } from '../request.ts'
+import { requestReader } from '../request.ts'
 import { runCancellable, sendError } from '../response.ts'
 import { type Change, type ChangeOutcome, runChange } from '../stored-responses.ts'
 import { traceOf } from '../tracing.ts'
@@ -69,7 +69,7 @@ export class ClusterRoutes {
     this.#bodies = bodies
   }
 
-  seeds(request: FastifyRequest, reply: FastifyReply): void {
+  seeds(request: HttpRequest, reply: HttpReply): void {
     const backend = this.#backend(request)
     const { nodeId, access } = backend
     const record = backend.map()?.nodes.find(({ id }) => id === nodeId)
@@ -80,14 +80,14 @@ export class ClusterRoutes {
     else reply.send({ seeds: withId(record.addresses), tokenSeeds: withId(listener?.addresses) })
   }
 
-  state(request: FastifyRequest, reply: FastifyReply): void {
+  state(request: HttpRequest, reply: HttpReply): void {
     READERS.cluster(request)
     const view = this.#backend(request).view()
     if (view !== undefined) reply.send(clusterStatus(view))
     else sendError(reply, NO_MAP)
   }
 
-  set(request: FastifyRequest, reply: FastifyReply): void {
+  set(request: HttpRequest, reply: HttpReply): void {
     const { headers, timeoutMs } = READERS.setCluster(request)
     const idempotencyKey = readIdempotencyKey(request, headers, () => this.#backend(request).time())
     this.#bodies.read(
@@ -105,11 +105,7 @@ export class ClusterRoutes {
     )
   }
 
-  request(
-    endpoint: keyof typeof FIXED_CHANGES,
-    request: FastifyRequest,
-    reply: FastifyReply
-  ): void {
+  request(endpoint: keyof typeof FIXED_CHANGES, request: HttpRequest, reply: HttpReply): void {
     const { headers, timeoutMs } = READERS[endpoint](request)
     const idempotencyKey = readIdempotencyKey(request, headers, () => this.#backend(request).time())
     const change = FIXED_CHANGES[endpoint]
@@ -117,17 +113,17 @@ export class ClusterRoutes {
     this.#applyChange(reply, { change, timeoutMs, idempotency }, settingsBody)
   }
 
-  change(type: 'drain' | 'undrain' | 'remove', request: FastifyRequest, reply: FastifyReply): void {
+  change(type: 'drain' | 'undrain' | 'remove', request: HttpRequest, reply: HttpReply): void {
     const { headers, timeoutMs } = READERS[type](request)
-    const node = pathParameterOf(request)
+    const node = request.parameter
     const idempotencyKey = readIdempotencyKey(request, headers, () => this.#backend(request).time())
     const idempotency = idempotentRequestOf(idempotencyKey, NODE_ENDPOINTS[type], utf8(node), {})
     this.#applyChange(reply, { change: { type, node }, timeoutMs, idempotency }, nodeBody(node))
   }
 
-  setWeight(request: FastifyRequest, reply: FastifyReply): void {
+  setWeight(request: HttpRequest, reply: HttpReply): void {
     const { headers, timeoutMs } = READERS.weight(request)
-    const node = pathParameterOf(request)
+    const node = request.parameter
     const idempotencyKey = readIdempotencyKey(request, headers, () => this.#backend(request).time())
     const limits = { bytesMax: JSON_BYTES_MAX, timeoutMs }
     this.#bodies.read(request, reply, limits, (body, remainingMs) => {
@@ -141,7 +137,7 @@ export class ClusterRoutes {
 
   /** `bodyOf` receives the cluster view after the change. */
   #applyChange(
-    reply: FastifyReply,
+    reply: HttpReply,
     { change, timeoutMs, idempotency }: ChangeRequest,
     bodyOf: (view: ClusterView) => object
   ): void {

@@ -1,4 +1,3 @@
-import type { FastifyReply, FastifyRequest } from 'fastify'
 import { errorMessage } from '../../../base/platform/errors.ts'
 import type { Logger } from '../../../base/platform/logger.ts'
 import { errorOf, failure, KeyMeshError } from '../../../base/protocol/errors.ts'
@@ -18,12 +17,13 @@ import type { BackendOf } from '../access/http-access.ts'
 import { LIST_LIMIT } from '../api/files.ts'
 import { API } from '../api/table.ts'
 import { BadRequest, quote, quoteValue } from '../bad-request.ts'
+import type { HttpReply, HttpRequest } from '../exchange.ts'
 import { writeConditionOf } from '../files/conditions.ts'
 import { verifyDigests } from '../files/digests.ts'
 import { Stores } from '../files/stores.ts'
 import { discardBody, pickHeaders, Transfers, withListingBudget } from '../files/transfers.ts'
 import { targetOf } from '../output/response-output.ts'
-import { pathParameterOf, requestReader } from '../request.ts'
+import { requestReader } from '../request.ts'
 import { RequestInput } from '../request-input.ts'
 import { echoSessionToken, failureOfError, failureResponse, send } from '../response.ts'
 import { traceOf } from '../tracing.ts'
@@ -46,7 +46,7 @@ export class FileRoutes {
     this.#logger = logger
   }
 
-  async handle(request: FastifyRequest, reply: FastifyReply): Promise<void> {
+  async handle(request: HttpRequest, reply: HttpReply): Promise<void> {
     echoSessionToken(reply)
     try {
       if (request.method === 'PUT') await this.#put(request, reply)
@@ -55,10 +55,9 @@ export class FileRoutes {
     } catch (error) {
       this.#fail(reply, error)
     }
-    if (!reply.sent) await reply
   }
 
-  async #get(request: FastifyRequest, reply: FastifyReply): Promise<void> {
+  async #get(request: HttpRequest, reply: HttpReply): Promise<void> {
     const { query } = readGet(request)
     const name = pathOf(request)
     const store = await this.#open(reply, query)
@@ -78,12 +77,11 @@ export class FileRoutes {
       const message = `the file ${quote(path)} does not exist; to list a folder, append a slash`
       throw errorOf(failure('not_found', message))
     }
-    const common = reply.getHeaders() as Record<string, string>
-    const headers = { ...common, 'cache-control': record.headers?.['cache-control'] ?? 'no-cache' }
+    const headers = { 'cache-control': record.headers?.['cache-control'] ?? 'no-cache' }
     await this.#transfers.send(reply.raw, { store, path, record, headers, budget })
   }
 
-  async #put(request: FastifyRequest, reply: FastifyReply): Promise<void> {
+  async #put(request: HttpRequest, reply: HttpReply): Promise<void> {
     const { query } = readPut(withoutDateCondition(request))
     const { headers } = request
     const path = checkNewPath(pathOf(request))
@@ -103,7 +101,7 @@ export class FileRoutes {
     reply.header('etag', `"${record.etag}"`).send(infoOf(path, record))
   }
 
-  async #delete(request: FastifyRequest, reply: FastifyReply): Promise<void> {
+  async #delete(request: HttpRequest, reply: HttpReply): Promise<void> {
     const { query } = readDelete(withoutDateCondition(request))
     const path = checkPath(pathOf(request))
     const target = { path, condition: writeConditionOf(request.headers) }
@@ -116,7 +114,7 @@ export class FileRoutes {
   }
 
   #open(
-    { request, raw: response }: FastifyReply,
+    { request, raw: response }: HttpReply,
     { prefix = PREFIX_DEFAULT, timeout }: { readonly prefix?: string; readonly timeout?: number },
     input?: RequestInput
   ): Promise<Store> {
@@ -124,7 +122,7 @@ export class FileRoutes {
     return this.#stores.open(kv, { prefix, timeout, response, input })
   }
 
-  #fail(reply: FastifyReply, error: unknown): void {
+  #fail(reply: HttpReply, error: unknown): void {
     const { raw, request } = reply
     const isConnected = !request.raw.socket.destroyed
     if (raw.headersSent || !isConnected) {
@@ -133,7 +131,7 @@ export class FileRoutes {
       const reason = error instanceof KeyMeshError ? error.code : errorMessage(error)
       if (isConnected)
         this.#logger.log('warn', 'download failed', { reason, trace: traceOf(request) })
-      reply.hijack().raw.destroy()
+      raw.destroy()
       return
     }
     discardBody(raw)
@@ -147,12 +145,12 @@ export class FileRoutes {
  * Hides If-Unmodified-Since from `requestReader`, which rejects it in all writes because keys have
  * no modification time. Files do have one.
  */
-function withoutDateCondition({ headers, originalUrl }: FastifyRequest) {
-  return { originalUrl, headers: { ...headers, 'if-unmodified-since': undefined } }
+function withoutDateCondition({ headers, url }: HttpRequest) {
+  return { url, headers: { ...headers, 'if-unmodified-since': undefined } }
 }
 
-function pathOf(request: FastifyRequest): string {
-  const text = pathParameterOf(request)
+function pathOf(request: HttpRequest): string {
+  const text = request.parameter
   try {
     return decodeURIComponent(text)
   } catch (error) {

@@ -34,7 +34,7 @@ const readTouch = jsonReader(API.touch.body.schema)
 
 type Get = CallOf<'get'>
 
-/** A request for one key, from the direct connection or from Fastify. */
+/** A request for one key, from the direct connection or from `KeyRoutes`. */
 export interface KeyRequest {
   readonly backend: Backend
   readonly socket: Socket

@@ -1,4 +1,3 @@
-import type { FastifyReply, FastifyRequest } from 'fastify'
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { type Corrected, dateOfStamp } from '../../../base/protocol/dates.ts'
 import { bytesOfChange, type WatchedChange } from '../../../base/protocol/watch.ts'
@@ -13,6 +12,7 @@ import { type Backend, NO_MAP } from '../../backend/backend.ts'
 import { contextOf } from '../../backend/client.ts'
 import { API } from '../api/table.ts'
 import { typeOfChange } from '../change-json.ts'
+import type { HttpReply, HttpRequest } from '../exchange.ts'
 import { BudgetedRead, NO_BUDGET } from '../output/budgeted-read.ts'
 import { jsonStream } from '../output/json-stream.ts'
 import { targetOf } from '../output/response-output.ts'
@@ -29,11 +29,7 @@ type Done = (outcome: KeyHistoryOutcome) => void
 
 const read = keyRequestReader(API.keyHistory)
 
-export function getKeyHistory(
-  backend: Backend,
-  request: FastifyRequest,
-  reply: FastifyReply
-): void {
+export function getKeyHistory(backend: Backend, request: HttpRequest, reply: HttpReply): void {
   const { key, query, timeoutMs } = read(request)
   const { limit = API.keyHistory.query.limit.default, before } = query
   const map = backend.map()

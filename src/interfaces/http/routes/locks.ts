@@ -1,5 +1,4 @@
 import type { ServerResponse } from 'node:http'
-import type { FastifyReply, FastifyRequest } from 'fastify'
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { realClock } from '../../../base/platform/system.ts'
 import { utf8 } from '../../../base/protocol/bytes.ts'
@@ -16,6 +15,7 @@ import type { BackendOf } from '../access/http-access.ts'
 import { API } from '../api/table.ts'
 import { BadRequest, quoteValue } from '../bad-request.ts'
 import type { RequestBodies } from '../body.ts'
+import type { HttpReply, HttpRequest } from '../exchange.ts'
 import { afterProbe, probeOnHalfClose, sendInterim } from '../half-close.ts'
 import { idempotentRequestOf, readIdempotencyKey } from '../idempotency.ts'
 import { JSON_BYTES_MAX, jsonReader } from '../json-body.ts'
@@ -61,7 +61,7 @@ export class LockRoutes {
     this.#bodies = bodies
   }
 
-  lock(request: FastifyRequest, reply: FastifyReply): void {
+  lock(request: HttpRequest, reply: HttpReply): void {
     const { key, headers, timeoutMs } = READERS.lock(request)
     const idempotencyKey = readIdempotencyKey(request, headers, () => this.#backend(request).time())
     const limits = { bytesMax: JSON_BYTES_MAX, timeoutMs }
@@ -89,7 +89,7 @@ export class LockRoutes {
     })
   }
 
-  renew(request: FastifyRequest, reply: FastifyReply): void {
+  renew(request: HttpRequest, reply: HttpReply): void {
     const { key, headers, timeoutMs } = READERS.keepLock(request)
     const idempotencyKey = readIdempotencyKey(request, headers, () => this.#backend(request).time())
     const limits = { bytesMax: JSON_BYTES_MAX, timeoutMs }
@@ -109,7 +109,7 @@ export class LockRoutes {
     })
   }
 
-  unlock(request: FastifyRequest, reply: FastifyReply): void {
+  unlock(request: HttpRequest, reply: HttpReply): void {
     const { key, query, headers, timeoutMs } = READERS.unlock(request)
     const { token } = query
     if (token === undefined)
@@ -122,7 +122,7 @@ export class LockRoutes {
     serveChange(reply, backend, { idempotency, run }, options)
   }
 
-  state(request: FastifyRequest, reply: FastifyReply): void {
+  state(request: HttpRequest, reply: HttpReply): void {
     const { key, timeoutMs } = READERS.lockState(request)
     const backend = this.#backend(request)
     const session = readSession(reply, backend)
@@ -145,7 +145,7 @@ export class LockRoutes {
  * lock if it was already granted.
  */
 function acquireWhileConnected(
-  { raw }: FastifyReply,
+  { raw }: HttpReply,
   backend: Backend,
   { spec, options }: { readonly spec: LockSpec; readonly options: RequestOptions },
   finish: Parameters<Change['run']>[0]

@@ -1,5 +1,4 @@
 import { createHash } from 'node:crypto'
-import type { FastifyReply } from 'fastify'
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { realClock, realTimers } from '../../../base/platform/system.ts'
 import { concatBytes, utf8 } from '../../../base/protocol/bytes.ts'
@@ -20,6 +19,7 @@ import { JOBS_LIMIT } from '../api/queues.ts'
 import { API } from '../api/table.ts'
 import { BadRequest, quoteValue } from '../bad-request.ts'
 import type { RequestBodies } from '../body.ts'
+import type { HttpReply } from '../exchange.ts'
 import {
   digestOfTransaction,
   type IdempotencyKey,
@@ -29,7 +29,7 @@ import {
   transactIdempotent
 } from '../idempotency.ts'
 import { jsonBytes } from '../json-bytes.ts'
-import { pathParameterOf, requestReader } from '../request.ts'
+import { requestReader } from '../request.ts'
 import { failureOfError, runCancellable, sendError } from '../response.ts'
 import { type Change, type ChangeOutcome, runChange, serveChange } from '../stored-responses.ts'
 import { parseTraceId, traceOf } from '../tracing.ts'
@@ -90,7 +90,7 @@ export class QueueRoutes {
    * With an idempotency key, it first stores the job's id as the response, so that every repeat
    * writes the same keys. That write is then applied once, even if this node crashes in between.
    */
-  add(reply: FastifyReply): void {
+  add(reply: HttpReply): void {
     const { request } = reply
     const { query, headers, timeoutMs } = READERS.add(request)
     const { delay: delayMs = 0 } = query
@@ -114,11 +114,11 @@ export class QueueRoutes {
     })
   }
 
-  count(reply: FastifyReply): void {
+  count(reply: HttpReply): void {
     this.#read(reply, READERS.count(reply.request), (jobs, options) => jobs.counts(options))
   }
 
-  list(call: 'pendingJobs' | 'deadLetters', reply: FastifyReply): void {
+  list(call: 'pendingJobs' | 'deadLetters', reply: HttpReply): void {
     const parsed = READERS[call](reply.request)
     const { after, limit = JOBS_LIMIT.default } = parsed.query
     this.#read(reply, parsed, async (jobs, options) => {
@@ -136,7 +136,7 @@ export class QueueRoutes {
     })
   }
 
-  removeDead(call: 'retry' | 'discard', reply: FastifyReply): void {
+  removeDead(call: 'retry' | 'discard', reply: HttpReply): void {
     const { request } = reply
     const { query, headers, timeoutMs } = READERS[call](request)
     const { id } = query
@@ -153,7 +153,7 @@ export class QueueRoutes {
     serveChange(reply, backend, { idempotency, run }, { timeoutMs, trace: traceOf(request) })
   }
 
-  #read(reply: FastifyReply, request: QueueRequest, use: Use): void {
+  #read(reply: HttpReply, request: QueueRequest, use: Use): void {
     prefixOf(reply, request.query)
     const start = (finish: Finish): Cancel =>
       this.#slots.acquire(
@@ -176,7 +176,7 @@ export class QueueRoutes {
   }
 
   /** Runs `use` with the caller's permissions. Aborting the result cancels it. */
-  #start(reply: FastifyReply, { query, timeoutMs }: QueueRequest, use: Use, finish: Finish) {
+  #start(reply: HttpReply, { query, timeoutMs }: QueueRequest, use: Use, finish: Finish) {
     const { request } = reply
     const stop = new AbortController()
     const run = async (): Promise<object> => {
@@ -269,14 +269,14 @@ function traceStepsOf({ prefix, id, delayMs, traceContext: value }: NewJob) {
 }
 
 /** W3C Trace Context says to ignore both headers if `traceparent` is invalid. */
-function traceContextOf({ request }: FastifyReply): Uint8Array | undefined {
+function traceContextOf({ request }: HttpReply): Uint8Array | undefined {
   const { traceparent, tracestate } = request.headers
   if (typeof traceparent !== 'string' || parseTraceId({ traceparent }) === '') return undefined
   return encodeTraceContext({ traceparent, ...(typeof tracestate === 'string' && { tracestate }) })
 }
 
 /** Returns the prefix of the queue's keys. Throws BadRequest if there can be no such queue. */
-function prefixOf(reply: FastifyReply, { prefix = '' }: QueueRequest['query']): string {
+function prefixOf(reply: HttpReply, { prefix = '' }: QueueRequest['query']): string {
   try {
     const full = prefix + prefixOfQueue(nameOf(reply))
     checkOnePartition(utf8(full))
@@ -287,8 +287,8 @@ function prefixOf(reply: FastifyReply, { prefix = '' }: QueueRequest['query']): 
   }
 }
 
-function nameOf({ request }: FastifyReply): string {
-  const text = pathParameterOf(request)
+function nameOf({ request }: HttpReply): string {
+  const text = request.parameter
   try {
     return decodeURIComponent(text)
   } catch (error) {

@@ -1,4 +1,3 @@
-import type { FastifyReply, FastifyRequest } from 'fastify'
 import { realClock, realTimers, systemRandom } from '../../../base/platform/system.ts'
 import { type Failure, failure } from '../../../base/protocol/errors.ts'
 import { DATABASES } from '../../../base/protocol/redis/databases.ts'
@@ -9,10 +8,11 @@ import type { MayHold } from '../../../client/routing/types.ts'
 import type { Backend } from '../../backend/backend.ts'
 import { API } from '../api/table.ts'
 import { BadRequest } from '../bad-request.ts'
+import type { HttpReply, HttpRequest } from '../exchange.ts'
 import { redisJson } from '../json-bytes.ts'
 import { BudgetedRead } from '../output/budgeted-read.ts'
 import { targetOf } from '../output/response-output.ts'
-import { pathParameterOf, requestReader } from '../request.ts'
+import { requestReader } from '../request.ts'
 import { failureResponse, type ResponseParts, send } from '../response.ts'
 import { traceOf } from '../tracing.ts'
 import { decodeUrlKey } from '../url-keys.ts'
@@ -24,11 +24,11 @@ const JSON_TYPE = 'application/json; charset=utf-8'
 
 export async function getRedisValue(
   backend: Backend,
-  request: FastifyRequest,
-  reply: FastifyReply
+  request: HttpRequest,
+  reply: HttpReply
 ): Promise<void> {
   const { query, timeoutMs } = readRequest(request)
-  const [, databaseText, keyText] = /^(\d{1,2})\/(.*)$/s.exec(pathParameterOf(request)) ?? []
+  const [, databaseText, keyText] = /^(\d{1,2})\/(.*)$/s.exec(request.parameter) ?? []
   const database = Number(databaseText)
   if (keyText === undefined || database >= DATABASES) {
     throw new BadRequest(`the path must be /v1/redis/N/KEY, with N from 0 to ${DATABASES - 1}`)
@@ -58,7 +58,6 @@ export async function getRedisValue(
     new BudgetedRead(targetOf(backend.output, reply.raw), { timeoutMs, start, done, fail }).start()
   })
   send(reply, response)
-  await reply
 }
 
 export async function remoteOf(backend: Backend): Promise<RemoteRedis> {

@@ -1,6 +1,5 @@
 import { Buffer } from 'node:buffer'
 import type { Readable } from 'node:stream'
-import type { FastifyReply, FastifyRequest } from 'fastify'
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { realClock, realTimers } from '../../../base/platform/system.ts'
 import { failure } from '../../../base/protocol/errors.ts'
@@ -22,6 +21,7 @@ import type { BackendOf } from '../access/http-access.ts'
 import { PAGE_ENTRIES_DEFAULT } from '../api/scans.ts'
 import { API } from '../api/table.ts'
 import { BadRequest } from '../bad-request.ts'
+import type { HttpReply, HttpRequest } from '../exchange.ts'
 import { idempotentRequestOf, readIdempotencyKey } from '../idempotency.ts'
 import { jsonBytes } from '../json-bytes.ts'
 import { BudgetedRead } from '../output/budgeted-read.ts'
@@ -74,23 +74,20 @@ interface PageFormat {
 
 export class ScanRoutes {
   readonly #backend: BackendOf
-  readonly #list: (reply: FastifyReply) => void
+  readonly #list: (reply: HttpReply) => Promise<void>
   readonly #slots = new ScanSlots(realClock, realTimers)
   /** The pages of a count are outside the output budget, so counts take turns. */
   readonly #countSlots = new ScanSlots(realClock, realTimers)
 
   /** `list` serves the scans that have a delimiter. */
-  constructor(backend: BackendOf, list: (reply: FastifyReply) => void) {
+  constructor(backend: BackendOf, list: (reply: HttpReply) => Promise<void>) {
     this.#list = list
     this.#backend = backend
   }
 
-  read(request: FastifyRequest, reply: FastifyReply): void {
+  read(request: HttpRequest, reply: HttpReply): void | Promise<void> {
     const { query } = READERS.scan(request)
-    if (query.delimiter !== undefined) {
-      this.#list(reply)
-      return
-    }
+    if (query.delimiter !== undefined) return this.#list(reply)
     if (query.partialAfter !== undefined) throw new BadRequest('partialAfter needs a delimiter')
     const { encoding, cursor = '', keysOnly = false, reverse = false } = query
     const { consistency = 'strong', limit = PAGE_ENTRIES_DEFAULT } = query
@@ -132,7 +129,7 @@ export class ScanRoutes {
     )
   }
 
-  count(request: FastifyRequest, reply: FastifyReply): void {
+  count(request: HttpRequest, reply: HttpReply): void {
     const { query, timeoutMs } = READERS.count(request)
     const backend = this.#backend(request)
     const range = rangeOf(query, query.encoding)
@@ -160,7 +157,7 @@ export class ScanRoutes {
     })
   }
 
-  delete(request: FastifyRequest, reply: FastifyReply): void {
+  delete(request: HttpRequest, reply: HttpReply): void {
     const { query, headers, timeoutMs } = READERS.deleteRange(request)
     const { prefix = '', encoding } = query
     // Reject an empty prefix. Otherwise an unset variable in a user's script would delete all keys.
@@ -191,7 +188,7 @@ export class ScanRoutes {
   }
 
   #scanWithinBudget(
-    { request, raw }: FastifyReply,
+    { request, raw }: HttpReply,
     scan: Parameters<typeof scanPage>[1],
     timeoutMs: number,
     finish: (page: MergedPage) => void

@@ -1,4 +1,3 @@
-import type { FastifyReply, FastifyRequest } from 'fastify'
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { failure } from '../../../base/protocol/errors.ts'
 import { partitionOfGroup } from '../../../base/protocol/ids.ts'
@@ -14,12 +13,13 @@ import type { BackendOf } from '../access/http-access.ts'
 import { API } from '../api/table.ts'
 import { BadRequest, quoteValue } from '../bad-request.ts'
 import type { RequestBodies } from '../body.ts'
+import type { HttpReply, HttpRequest } from '../exchange.ts'
 import { digestOfTransaction, readIdempotencyKey, transactIdempotent } from '../idempotency.ts'
 import { jsonBytes } from '../json-bytes.ts'
 import { BudgetedRead } from '../output/budgeted-read.ts'
 import { jsonStream } from '../output/json-stream.ts'
 import { type OutputTarget, ResponseOutput, targetOf } from '../output/response-output.ts'
-import { pathParameterOf, requestReader } from '../request.ts'
+import { requestReader } from '../request.ts'
 import {
   advanceSession,
   type HttpSession,
@@ -53,7 +53,7 @@ export class TransactionRoutes {
     this.#bodies = bodies
   }
 
-  run(request: FastifyRequest, reply: FastifyReply): void {
+  run(request: HttpRequest, reply: HttpReply): void {
     const { query, headers, timeoutMs } = READERS.txn(request)
     // Parse the idempotency key before reading the body, so that its deadline counts from the
     // arrival of the headers.
@@ -83,9 +83,9 @@ export class TransactionRoutes {
     })
   }
 
-  state(request: FastifyRequest, reply: FastifyReply): void {
+  state(request: HttpRequest, reply: HttpReply): void {
     const { timeoutMs } = READERS.txnState(request)
-    const of = readTransactionId(pathParameterOf(request))
+    const of = readTransactionId(request.parameter)
     const backend = this.#backend(request)
     const session = readSession(reply, backend)
     const partitions = backend.map()?.settings.partitions
@@ -106,7 +106,7 @@ export class TransactionRoutes {
 }
 
 function sendOutcome(
-  reply: FastifyReply,
+  reply: HttpReply,
   outcome: TransactionOutcome,
   session: HttpSession,
   target: OutputTarget
@@ -144,7 +144,7 @@ function readTransactionId(text: string): TransactionRef {
 }
 
 function sendState(
-  reply: FastifyReply,
+  reply: HttpReply,
   outcome: ObservedGroup & { readonly result: Result },
   { of, session }: { readonly of: TransactionRef; readonly session: HttpSession }
 ): void {

@@ -1,4 +1,3 @@
-import type { FastifyReply, FastifyRequest } from 'fastify'
 import { realTimers } from '../../../base/platform/system.ts'
 import { Holdings } from '../../../base/protocol/access/holdings.ts'
 import { failure } from '../../../base/protocol/errors.ts'
@@ -14,6 +13,7 @@ import { usageOf } from '../../../core/server/shares/shares.ts'
 import type { BackendOf } from '../access/http-access.ts'
 import { API } from '../api/table.ts'
 import { BadRequest, quoteValue } from '../bad-request.ts'
+import type { HttpReply, HttpRequest } from '../exchange.ts'
 import { EventStream, type OpenEvents, startEventStream } from '../output/event-stream.ts'
 import { END_ID, feedEvents } from '../output/feed-events.ts'
 import { ResponseOutput, targetOf } from '../output/response-output.ts'
@@ -43,7 +43,7 @@ export class WatchRoutes {
     this.#backend = backend
   }
 
-  watch(request: FastifyRequest, reply: FastifyReply): void {
+  watch(request: HttpRequest, reply: HttpReply): void {
     const { query, headers, timeoutMs } = readWatch(request)
     const { encoding, initial, previous = false } = query
     const { from, since: text } = startOf(query, headers['last-event-id'])
@@ -61,7 +61,7 @@ export class WatchRoutes {
     })
   }
 
-  changes(request: FastifyRequest, reply: FastifyReply): void {
+  changes(request: HttpRequest, reply: HttpReply): void {
     const { query, headers, timeoutMs } = readChanges(request)
     const { encoding, initial = false, previous = true } = query
     const { from, since: text } = startOf(query, headers['last-event-id'])
@@ -95,14 +95,14 @@ export class WatchRoutes {
     for (const stream of [...this.#streams]) stream.end()
   }
 
-  #outputOf({ request, raw }: FastifyReply): ResponseOutput {
+  #outputOf({ request, raw }: HttpReply): ResponseOutput {
     return ResponseOutput.of(targetOf(this.#backend(request).output, raw))
   }
 
-  #serve(reply: FastifyReply, open: OpenEvents): void {
+  #serve(reply: HttpReply, open: OpenEvents): void {
     const { request } = reply
     if (request.method === 'HEAD') {
-      // Bypass Fastify, which would add a Content-Length that the real stream does not have.
+      // `reply.send` would add a Content-Length that the real stream does not have.
       startEventStream(reply).end()
       return
     }

@@ -2,16 +2,15 @@ import { hash, randomBytes } from 'node:crypto'
 import type { IncomingMessage } from 'node:http'
 import { promisify } from 'node:util'
 import { gzip } from 'node:zlib'
-import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
 import { errorCode } from '../../../base/platform/errors.ts'
-import { type Failure, failure } from '../../../base/protocol/errors.ts'
+import { failure } from '../../../base/protocol/errors.ts'
+import type { Handler, HttpReply, HttpRequest } from '../exchange.ts'
 import { createAccessCheck } from '../request-checks.ts'
 import { sendError } from '../response.ts'
 import { pathOf } from '../url-router.ts'
 import type { ConsoleOrigins } from './console-origins.ts'
 
-/** The single Fastify route to which all requests for console files are rewritten. */
-export const CONSOLE_ROUTE = '/ui'
+const CONSOLE_ROUTE = '/ui'
 
 /** The files by URL path. No part of a request ever becomes a file name. */
 const FILES: ReadonlyMap<string, readonly [name: string, type: string]> = new Map([
@@ -56,30 +55,25 @@ export function isConsoleRequest({ method, url = '', headers }: IncomingMessage)
  * Serves the console's files, reading each on first use. They require no token, because they
  * contain the sign-in form.
  */
-export function serveConsole(app: FastifyInstance, origins: ConsoleOrigins, host: string): void {
+export function serveConsole(origins: ConsoleOrigins, host: string): Handler {
   const checkHost = createAccessCheck(host, undefined, origins)
   const loaded = new Map<string, LoadedFile>()
-  app.get(CONSOLE_ROUTE, async (request, reply) => {
-    const { headers, originalUrl } = request
+  return async (request, reply) => {
+    const { headers, url } = request
     // Pass a fixed `sec-fetch-site` to check only the host: other sites may link to the console.
-    const refusal = checkHost({ host: headers.host, 'sec-fetch-site': 'none' }, originalUrl)
-    if (refusal !== undefined && !origins.requiresToken) return refuse(reply, refusal)
-    const [name, type] = FILES.get(pathOf(originalUrl)) ?? []
+    const refusal = checkHost({ host: headers.host, 'sec-fetch-site': 'none' }, url)
+    if (refusal !== undefined && !origins.requiresToken) return sendError(reply, refusal)
+    const [name, type = ''] = FILES.get(pathOf(url)) ?? []
     // Redirect to a relative URL, which also works if a proxy adds a path prefix.
-    if (name === undefined) return reply.redirect('ui/')
+    if (name === undefined) return reply.code(302).header('location', 'ui/').send()
     const file = loaded.get(name) ?? (await load(name))
-    if (file === undefined) return refuse(reply, NOT_BUILT)
+    if (file === undefined) return sendError(reply, NOT_BUILT)
     loaded.set(name, file)
     const nonce = randomBytes(NONCE_BYTES).toString('base64')
     reply.headers({ 'content-type': type, ...securityHeaders(origins.members(), nonce) })
     if (name !== 'index.html') return sendFile(request, reply, file)
     return reply.send(file.plain.toString().replaceAll('{nonce}', nonce))
-  })
-}
-
-function refuse(reply: FastifyReply, refusal: Failure): FastifyReply {
-  sendError(reply, refusal)
-  return reply
+  }
 }
 
 async function load(name: string): Promise<LoadedFile | undefined> {
@@ -94,7 +88,7 @@ async function load(name: string): Promise<LoadedFile | undefined> {
   }
 }
 
-function sendFile({ headers }: FastifyRequest, reply: FastifyReply, file: LoadedFile) {
+function sendFile({ headers }: HttpRequest, reply: HttpReply, file: LoadedFile) {
   reply.headers({ etag: file.etag, 'cache-control': 'no-cache', vary: 'accept-encoding' })
   if (headers['if-none-match'] === file.etag) return reply.code(304).send()
   const acceptsGzip = /\bgzip\s*(,|$)/.test(headers['accept-encoding'] ?? '')

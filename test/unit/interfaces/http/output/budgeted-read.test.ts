@@ -32,16 +32,16 @@ async function exhaust(): Promise<() => void> {
   }
 }
 
-/** A connection's first request goes through Fastify, and a later one may bypass it. */
-async function connect(path: 'Fastify' | 'direct'): Promise<RawHttp> {
+/** A connection's first request goes through `node:http`, and a later one may bypass it. */
+async function connect(path: 'node:http' | 'direct'): Promise<RawHttp> {
   const connection = new RawHttp(server.url)
-  if (path === 'Fastify') return connection
+  if (path === 'node:http') return connection
   connection.write(rawRequest('GET /livez'))
   await poll(() => connection.statuses).toHaveLength(1)
   return connection
 }
 
-const PATHS = ['Fastify', 'direct'] as const
+const PATHS = ['node:http', 'direct'] as const
 
 test.each(PATHS)(
   '%s: a large value waits for the budget, and a small one does not',

@@ -1,0 +1,97 @@
+import type { IncomingHttpHeaders, IncomingMessage, ServerResponse } from 'node:http'
+import { finished, Readable } from 'node:stream'
+import type { EndpointName } from './api/table.ts'
+
+const JSON_TYPE = 'application/json; charset=utf-8'
+
+export interface HttpRequest {
+  readonly raw: IncomingMessage
+  readonly method: string
+  readonly headers: IncomingHttpHeaders
+  readonly url: string
+  /** Undefined for an unknown route, and for the files of the console. */
+  readonly endpoint: EndpointName | undefined
+  /** The `{key}` or `{id}` of the path, still percent-encoded. */
+  readonly parameter: string
+}
+
+/** Must answer, now or later. What it throws or rejects with becomes an error response. */
+export type Handler = (request: HttpRequest, reply: HttpReply) => void | Promise<void>
+
+type OnError = (reply: HttpReply, error: unknown) => void
+
+/** The response to one request. A route may also write to `raw` itself. */
+export class HttpReply {
+  readonly request: HttpRequest
+  readonly raw: ServerResponse
+  readonly #onError: OnError
+
+  /** `onError` gets the failure to serialize or stream a body, which no caller could catch. */
+  constructor(request: HttpRequest, raw: ServerResponse, onError: OnError) {
+    this.request = request
+    this.raw = raw
+    this.#onError = onError
+  }
+
+  code(status: number): this {
+    if (!this.raw.headersSent) this.raw.statusCode = status
+    return this
+  }
+
+  header(name: string, value: string | number): this {
+    if (!this.raw.headersSent) this.raw.setHeader(name, value)
+    return this
+  }
+
+  headers(all: Readonly<Record<string, string | number>>): this {
+    for (const name in all) this.header(name, all[name] as string | number)
+    return this
+  }
+
+  type(contentType: string): this {
+    return this.header('content-type', contentType)
+  }
+
+  /**
+   * Text, bytes and streams need a `type`; any other object is sent as JSON. Does nothing once a
+   * response has begun. For HEAD, Node.js omits the body.
+   */
+  send(body?: string | object): void {
+    if (this.raw.headersSent) return
+    if (body === undefined) this.#sendEmpty()
+    else if (typeof body === 'string' || body instanceof Uint8Array) this.#sendWhole(body)
+    else if (body instanceof Readable) this.#sendStream(body)
+    else this.#sendJson(body)
+  }
+
+  #sendEmpty(): void {
+    const { raw } = this
+    if (raw.statusCode === 204 || raw.statusCode === 304) raw.end()
+    else this.#sendWhole('')
+  }
+
+  /** Node.js would not state the length for HEAD or HTTP/1.0. */
+  #sendWhole(body: string | Uint8Array): void {
+    this.raw.setHeader('content-length', Buffer.byteLength(body)).end(body)
+  }
+
+  #sendJson(body: object): void {
+    let text: string
+    try {
+      text = JSON.stringify(body)
+    } catch (error) {
+      this.#onError(this, error)
+      return
+    }
+    this.type(JSON_TYPE).#sendWhole(text)
+  }
+
+  /** Not `pipeline`, which would destroy a response that can still report the failure. */
+  #sendStream(body: Readable): void {
+    const { raw } = this
+    finished(raw, () => body.destroy())
+    body.on('error', (error) => this.#onError(this, error))
+    if (this.request.method === 'HEAD') raw.end()
+    else body.pipe(raw)
+  }
+}

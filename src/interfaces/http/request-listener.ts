@@ -1,0 +1,97 @@
+import type { IncomingHttpHeaders, RequestListener } from 'node:http'
+import type { Logger } from '../../base/platform/logger.ts'
+import { failure } from '../../base/protocol/errors.ts'
+import { SOCKET_PATH } from '../../base/protocol/socket-login.ts'
+import type { Backend } from '../backend/backend.ts'
+import type { HttpAccess } from './access/http-access.ts'
+import { API, type EndpointName } from './api/table.ts'
+import type { Endpoint } from './api/types.ts'
+import { BadRequest, quoteValue } from './bad-request.ts'
+import { allowOrigin } from './cors.ts'
+import { type Handler, HttpReply } from './exchange.ts'
+import type { LoadShedder } from './load-shedding.ts'
+import type { HttpMetrics } from './metrics.ts'
+import type { RequestPipeline } from './pipeline.ts'
+import { routeRequest } from './request.ts'
+import { checkFraming, type TrustedOrigins } from './request-checks.ts'
+import { clusterOf, internalFailure, sendBadRequest, sendError } from './response.ts'
+import { shortenToken, TOKEN_LENGTH_MAX } from './session-token.ts'
+import { NOT_AN_UPGRADE } from './sockets/upgrades.ts'
+import { ensureTrace } from './tracing.ts'
+import { isConsoleRequest } from './ui/console-files.ts'
+
+export type Handlers = Readonly<Record<EndpointName, Handler>>
+
+interface ListenerDeps {
+  readonly backend: () => Backend
+  readonly pipeline: RequestPipeline
+  readonly shedder: LoadShedder
+  readonly metrics: HttpMetrics
+  readonly trusted: TrustedOrigins
+  readonly access: HttpAccess
+  readonly handlers: Handlers
+  /** Serves the console's files, if the node has the console on. */
+  readonly ui: Handler | undefined
+  readonly logger: Logger
+}
+
+/** Everything that happens to a request between the parser of Node.js and its handler, in order. */
+export function requestListener(deps: ListenerDeps): RequestListener {
+  const { pipeline, shedder, metrics, trusted, access, handlers, logger } = deps
+  const fail = (reply: HttpReply, error: unknown): void => sendThrown(reply, error, logger)
+  const run = (step: Handler, reply: HttpReply): void => {
+    try {
+      step(reply.request, reply)?.catch((error: unknown) => fail(reply, error))
+    } catch (error) {
+      fail(reply, error)
+    }
+  }
+  return (raw, response) => {
+    if (shedder.tryReject(raw, response)) return pipeline.markAnswered(raw, response)
+    const request = routeRequest(raw)
+    const reply = new HttpReply(request, response, fail)
+    const { endpoint } = request
+    const ui = isConsoleRequest(raw) ? deps.ui : undefined
+    const handler = ui ?? (endpoint === undefined ? sendUnknownRoute : handlers[endpoint])
+    metrics.begin(ui === undefined ? (endpoint ?? 'unknown') : 'ui', reply)
+    // Prevents heuristic caching (RFC 9111, 4.2.2).
+    reply.header('cache-control', 'no-store')
+    const admit = (): void => {
+      shortenSessionToken(raw.headers, deps.backend)
+      if (allowOrigin(reply, trusted)) return
+      const failed = checkFraming(raw)
+      if (failed !== undefined) sendError(reply, failed)
+      else if (ui !== undefined || isAnonymous(endpoint)) run(handler, reply)
+      else access.admit(request, reply, () => run(handler, reply))
+    }
+    pipeline.enqueue(raw, response, () => run(admit, reply))
+  }
+}
+
+function isAnonymous(name: EndpointName | undefined): boolean {
+  const endpoint: Endpoint | undefined = name && API[name]
+  return endpoint?.anonymous === true
+}
+
+/** Shortens a long session token on arrival: echoing it could exceed a proxy's header limit. */
+function shortenSessionToken(headers: IncomingHttpHeaders, backend: () => Backend): void {
+  const token = headers['keymesh-session']?.toString() ?? ''
+  if (token.length > TOKEN_LENGTH_MAX)
+    headers['keymesh-session'] = shortenToken(token, clusterOf(backend()))
+}
+
+const sendUnknownRoute: Handler = ({ method, url }, reply) => {
+  const message = `no endpoint matches ${method} ${quoteValue(url)}; see /openapi.json`
+  const isSocket = url.split('?')[0] === SOCKET_PATH
+  sendError(reply, isSocket ? NOT_AN_UPGRADE : failure('unknown_route', message))
+}
+
+/** Anything but a BadRequest is a bug. It is logged, and fails only this request. */
+function sendThrown(reply: HttpReply, error: unknown, logger: Logger): void {
+  const { request, raw } = reply
+  const hasBegun = raw.headersSent
+  if (error instanceof BadRequest) sendBadRequest(reply, error)
+  else sendError(reply, internalFailure(logger, request.method, ensureTrace(request, reply), error))
+  // Only a closed connection still tells the client that the response is incomplete.
+  if (hasBegun && !raw.writableEnded) raw.destroy()
+}
