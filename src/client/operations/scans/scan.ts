@@ -8,6 +8,7 @@ import type { Folders } from '../../../base/protocol/merged-scan.ts'
 import type { Consistency } from '../../../base/protocol/request.ts'
 import {
   type KeySpan,
+  keyAfter,
   prefixedSpan,
   type ScanEntry,
   type ScanPage
@@ -82,6 +83,11 @@ export interface StreamQuery extends ScanQuery {
   readonly isRaw?: boolean
   /** As in MergedScanRequest. Pages that no node merges have all keys. */
   readonly folders?: Folders | undefined
+  /**
+   * Reads only the first page of each group. The scan then has one batch, which may be empty, and
+   * `ScanStream.rest` says where it ends.
+   */
+  readonly isOneRound?: boolean
 }
 
 export interface StreamEntry extends ScanEntry {
@@ -180,7 +186,7 @@ export function entriesFor(limit: number, groups: number, spare = 8): number {
  * How many of the first `limit` entries a fraction of the groups has at most, in 999 of 1,000
  * scans.
  */
-export function entriesOfPart(limit: number, fraction: number): number {
+function entriesOfPart(limit: number, fraction: number): number {
   const mean = limit * fraction
   return Math.min(limit, Math.ceil(mean + 3 * Math.sqrt(mean * (1 - fraction))) + 1)
 }
@@ -203,6 +209,10 @@ export class ScanStream {
   readonly observed = new Map<GroupId, number>()
   #onBatch: ((batch: ScanBatch) => void) | undefined
   #isDone = false
+  #isStepping = false
+  #isStepDue = false
+  /** After the batch of `isOneRound`: the span that remains to be read; undefined at the end. */
+  rest: KeySpan | undefined
 
   constructor(context: ScanContext, query: StreamQuery, options: StreamOptions) {
     const { span, limit, prefixes = [undefined] } = query
@@ -227,7 +237,7 @@ export class ScanStream {
     rest: KeySpan,
     { wanted, min }: PageSize
   ): StreamSource[] {
-    const { limit, folders } = this.#query
+    const { limit, folders, isOneRound } = this.#query
     const mayMerge = mergedEntriesLeft > 0 && (groups.length > 1 || folders !== undefined)
     const sets =
       (mayMerge && this.#context.merging?.mergeableGroups({ ...this.#query, groups })) || []
@@ -253,7 +263,7 @@ export class ScanStream {
     const entriesMax =
       limit === undefined
         ? FIRST_PAGE_ENTRIES
-        : entriesFor(wanted, this.#groupCount, STREAM_SPARE_ENTRIES)
+        : entriesFor(wanted, this.#groupCount, isOneRound ? undefined : STREAM_SPARE_ENTRIES)
     for (const group of groupsOutside(sets, groups))
       sources.push(sourceOf([group], undefined, entriesMax))
     return sources
@@ -274,7 +284,22 @@ export class ScanStream {
     }
   }
 
+  /**
+   * A page may arrive, or `next` be called, during a step. A nested step would then overtake the
+   * entries that the outer one has taken, so it runs afterwards.
+   */
   #advance(): void {
+    this.#isStepDue = true
+    if (this.#isStepping) return
+    this.#isStepping = true
+    while (this.#isStepDue) {
+      this.#isStepDue = false
+      this.#step()
+    }
+    this.#isStepping = false
+  }
+
+  #step(): void {
     const entries = this.#isDone ? [] : this.#take()
     const isDone = this.#isDone
     if (!isDone) this.#prefetch()
@@ -295,8 +320,8 @@ export class ScanStream {
    * entries if no call of `next` is pending.
    */
   #take(): readonly ScanEntry[] {
-    if (this.#onBatch === undefined) return []
-    const { reverse } = this.#query
+    const { span, reverse, isOneRound } = this.#query
+    if (this.#onBatch === undefined || (isOneRound && this.#awaitedPages > 0)) return []
     const frontier = frontierOf(this.#sources, reverse)
     if (frontier.type === 'stuck') return []
     const bound = frontier.type === 'at' ? frontier.bound : undefined
@@ -309,7 +334,15 @@ export class ScanStream {
     }
     const merged = sortEntries(all, reverse).slice(0, this.#remaining)
     this.#remaining -= merged.length
-    if (this.#remaining === 0 || frontier.type === 'end') this.stop()
+    if (isOneRound) {
+      const key = all[merged.length]?.key
+      this.rest = restAfter(
+        span,
+        key === undefined ? bound : reverse ? keyAfter(key) : key,
+        reverse
+      )
+    }
+    if (isOneRound || this.#remaining === 0 || frontier.type === 'end') this.stop()
     return merged
   }
 
@@ -321,10 +354,13 @@ export class ScanStream {
     }
     const isEnough = expected >= this.#remaining
     const entryBytes = this.#context.entryBytes?.()
-    const { reverse } = this.#query
+    const { span, reverse, isOneRound } = this.#query
     const frontier = frontierOf(this.#sources, reverse)
     for (const source of this.#sources) {
-      if (this.#isDone || this.#inFlight >= PAGES_IN_FLIGHT_MAX) return
+      // A single round asks all nodes at once, since it sends each of them only one merged request.
+      const isLimited = !isOneRound || source.set === undefined
+      if (this.#isDone || (isLimited && this.#inFlight >= PAGES_IN_FLIGHT_MAX)) return
+      if (isOneRound && source.rest !== span) continue
       if (source.rest === undefined || source.cancel !== undefined) continue
       if (source.set !== undefined && 2 * source.entries.length >= source.entriesMax) continue
       // With enough entries buffered or requested, fetch only from the groups that are furthest
@@ -405,7 +441,8 @@ export class ScanStream {
     this.#addPage(source, rest, page, groups)
     const { prefix, entries, entriesMax } = source
     // In the usual case the scan ends with this page, and nothing needs to be planned.
-    if (unserved.length === 0 && entries.length >= this.#remaining) return
+    const isLast = this.#query.isOneRound || entries.length >= this.#remaining
+    if (unserved.length === 0 && isLast) return
     const share = source.groups.length / (prefix ?? this.#query).groups.length
     const spent = Math.max(MERGED_PAGE_ENTRIES_MIN, page.entries.length / share)
     // Without key indexes, every merged page costs an iterator for each group.
@@ -430,10 +467,19 @@ export class ScanStream {
     )
   }
 
+  /** The number of groups whose first page has not arrived, at least. */
+  get #awaitedPages(): number {
+    return this.#groupCount - this.#pagesReceived
+  }
+
+  /**
+   * No entry can be returned before all first pages have arrived. Until then a step only requests
+   * more of them, and since it visits every source, it waits until it can request many.
+   */
   #onPages(): void {
-    // Wait for the first pages still in flight: no entry can be returned before all have arrived.
-    const awaited = this.#groupCount - this.#pagesReceived
-    if (this.#isDone || awaited <= 0 || awaited !== this.#inFlight) this.#advance()
+    const awaited = this.#awaitedPages
+    const hasRoom = awaited !== this.#inFlight && this.#inFlight <= PAGES_IN_FLIGHT_MAX / 2
+    if (this.#isDone || awaited <= 0 || hasRoom) this.#advance()
   }
 
   #fail(failed: Failure): void {
@@ -474,7 +520,7 @@ function isBefore(key: Uint8Array, bound: Uint8Array, reverse: boolean): boolean
   return reverse ? compareBytes(key, bound) >= 0 : compareBytes(key, bound) < 0
 }
 
-export function frontierOf(sources: Iterable<MergeSource>, reverse: boolean): Frontier {
+function frontierOf(sources: Iterable<MergeSource>, reverse: boolean): Frontier {
   let least: Uint8Array | undefined
   for (const { rest } of sources) {
     if (rest === undefined) continue
@@ -491,7 +537,7 @@ function isFurther(one: Uint8Array, other: Uint8Array, reverse: boolean): boolea
 }
 
 /** Counts the entries before `bound` in scan order. Without a `bound`, counts all entries. */
-export function countBefore(
+function countBefore(
   entries: readonly ScanEntry[],
   bound: Uint8Array | undefined,
   reverse: boolean
@@ -500,7 +546,7 @@ export function countBefore(
   return indexOfFirst(entries, ({ key }) => !isBefore(key, bound, reverse))
 }
 
-export function sortEntries(entries: ScanEntry[], reverse: boolean): readonly ScanEntry[] {
+function sortEntries(entries: ScanEntry[], reverse: boolean): readonly ScanEntry[] {
   const sign = reverse ? -1 : 1
   return entries.sort((a, b) => sign * compareBytes(a.key, b.key))
 }

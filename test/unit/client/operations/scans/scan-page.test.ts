@@ -1,7 +1,8 @@
-import { expect, test } from 'vitest'
+import { assert, expect, test } from 'vitest'
 import type { Cancel } from '../../../../../src/base/platform/clock.ts'
 import { compareBytes, utf8, utf8Text } from '../../../../../src/base/protocol/bytes.ts'
-import type { ScanEntry } from '../../../../../src/base/protocol/scan.ts'
+import { keyAfter, type ScanEntry } from '../../../../../src/base/protocol/scan.ts'
+import type { ScanContext } from '../../../../../src/client/operations/scans/scan.ts'
 import { type MergedPage, scanPage } from '../../../../../src/client/operations/scans/scan-page.ts'
 import type { CallOperation, CallOutcome } from '../../../../../src/client/routing/types.ts'
 import { Simulator } from '../../../../../src/testing/simulation/simulator.ts'
@@ -90,4 +91,71 @@ test('a cancelled scan sends no more requests', () => {
   node.run(5_000)
   expect(scan.page).toMatchObject({ ok: false })
   expect(node.calls).toBe(calls)
+})
+
+/** Reads a page from groups with these keys. Each read gives its entries a revision of its own. */
+function pageOfChanging(keys: readonly (readonly string[])[], limit: number, reverse: boolean) {
+  const sim = new Simulator('changing')
+  const { clock, timers } = sim.spawn('client')
+  const reads: number[] = []
+  const call: ScanContext['call'] = ({ group, scan }, _options, done) => {
+    const revision = reads.push(group)
+    const all = (keys[group - 1] ?? []).map((key) => ({
+      key: utf8(key),
+      value: utf8(''),
+      revision
+    }))
+    if (reverse) all.reverse()
+    const key = all[scan.entriesMax]?.key
+    const page = {
+      entries: all.slice(0, scan.entriesMax),
+      next: key && reverse ? keyAfter(key) : key
+    }
+    const result = {
+      ok: true,
+      kind: 'scan',
+      page,
+      group,
+      applied: revision,
+      stalenessMs: 0
+    } as const
+    return timers.after(1, () => done(result))
+  }
+  const groups = keys.map((_, i) => i + 1)
+  const span = { start: utf8(''), end: undefined }
+  const query = { groups, span, reverse, keysOnly: false, consistency: 'strong', limit } as const
+  const pages: MergedPage[] = []
+  scanPage({ call, clock, timers }, query, { timeoutMs: 5_000 }, (page) => pages.push(page))
+  sim.runUntil(sim.now + 5_000)
+  const [page] = pages
+  assert(page?.ok === true && pages.length === 1)
+  return { page, reads }
+}
+
+const numbered = (count: number): string[] =>
+  Array.from({ length: count }, (_, i) => `k${1000 + i}`)
+
+test.each([false, true])(
+  'a page shows a group with most keys at one moment, also if reverse is %s',
+  (reverse) => {
+    const keys = numbered(300)
+    const others = Array.from({ length: 15 }, () => [])
+    const { page, reads } = pageOfChanging([keys, ...others], 100, reverse)
+    expect(keysOf(page)).toEqual((reverse ? keys.toReversed() : keys).slice(0, 100))
+    expect(new Set(page.entries.map(({ revision }) => revision))).toEqual(new Set([17]))
+    // Only that group is read again.
+    expect([reads.length, reads.at(-1)]).toEqual([17, 1])
+    expect(page.groups).toContainEqual({ group: 1, applied: 17 })
+    expect(page.groups).toHaveLength(16)
+    const start = utf8(reverse ? '' : 'k1100')
+    expect(page.rest).toEqual({ start, end: reverse ? keyAfter(utf8('k1199')) : undefined })
+  }
+)
+
+test('a full page has a rest only if more keys follow', () => {
+  const restOf = (count: number) => {
+    const keys = numbered(count)
+    return pageOfChanging([keys.slice(0, 5), keys.slice(5)], 10, false).page.rest?.start
+  }
+  expect([restOf(10), restOf(11)]).toEqual([undefined, utf8('k1010')])
 })

@@ -22,6 +22,10 @@ class Groups {
   calls = 0
   cancelled = 0
   failed = false
+  /** Whether some pages arrive before their call returns, as those of a node's own replicas can. */
+  answersAtOnce = false
+  /** A stream asks for the size of entries whenever it looks through its sources for work. */
+  steps = 0
   readonly #random: Simulator['random']
 
   constructor(seed: string, groups: number) {
@@ -44,6 +48,10 @@ class Groups {
     if (operation.kind !== 'scan') throw new Error(operation.kind)
     const { group, scan } = operation
     this.calls++
+    if (this.answersAtOnce && this.#random.below(4) > 0) {
+      done(this.#answer(group, scan))
+      return () => {}
+    }
     this.inFlight.set(group, (this.inFlight.get(group) ?? 0) + 1)
     expect(this.inFlight.get(group)).toBe(1)
     let isDone = false
@@ -99,7 +107,11 @@ function query(groups: number, more: Partial<ScanQuery> = {}): ScanQuery {
 /** Reads batches until the end, or until it has `max` entries. */
 function consume(groups: Groups, expected: ScanQuery, max = Number.POSITIVE_INFINITY) {
   const { call, process } = groups
-  const context = { call, clock: process.clock, timers: process.timers }
+  const entryBytes = (): number => {
+    groups.steps++
+    return 0
+  }
+  const context = { call, clock: process.clock, timers: process.timers, entryBytes }
   const stream = new ScanStream(context, expected, { timeoutMs: 1_000 })
   const keys: string[] = []
   let last: ScanBatch | undefined
@@ -134,6 +146,22 @@ test('a scan returns every key once and in order, for any number of groups', () 
     expect(keys).toEqual(expected.slice(0, limit))
     expect([...groups.inFlight.values()].every((inFlight) => inFlight === 0)).toBe(true)
   }
+})
+
+test('a scan loses no entries if pages arrive synchronously', () => {
+  for (let seed = 0; seed < 100; seed++) {
+    const count = 1 + (seed % 9)
+    const groups = new Groups(`at once ${seed}`, count)
+    groups.answersAtOnce = true
+    expect(consume(groups, query(count)).keys).toEqual(groups.keys.flat().sort())
+  }
+})
+
+test('the first round does not visit all groups for each page that arrives', () => {
+  const groups = new Groups('many', 4_096)
+  const { last } = consume(groups, query(4_096, { span: { start: utf8('x'), end: utf8('y') } }))
+  expect([last, groups.calls]).toEqual([{ ok: true, entries: [] }, 4_096])
+  expect(groups.steps).toBeLessThan(100)
 })
 
 test('stopping a scan cancels its requests', () => {
