@@ -16,6 +16,33 @@ import { TransactionMap } from '../state/transaction-map.ts'
 import type { TransactionRecord } from '../state/transaction-records.ts'
 import { TransactionCounts } from './counts.ts'
 
+/*
+ * Two-phase commit with presumed abort, for transactions whose partitions are in several logs. One
+ * of the partitions is the anchor, and its leader coordinates.
+ *
+ * An active transaction is in one of three phases:
+ * - preparing: the other partitions get PREPARE. Each checks its conditions, stores its writes as
+ *   intents, and votes. One that finds a key held refuses instead of waiting, so none can deadlock.
+ * - deciding: the outcome is proposed in the anchor's log. Usually one DECIDE also runs the
+ *   anchor's own part. With an idempotency key, a scanned range or ordered PREPAREs, the anchor has
+ *   prepared first, with CREATE, and the command is COMMIT. A missing vote leads to DECLINE or
+ *   ABORT.
+ * - resolving: the client has its answer, and RESOLVE applies or discards the intents. Later,
+ *   FORGET deletes the anchor's record.
+ *
+ * Invariants:
+ * 1. Only the anchor's log decides. The coordinator acts on the result of its command, which may
+ *    differ from what it proposed, because a participant or another attempt can have been first.
+ * 2. A missing record counts as aborted. So the record of a commit is deleted only after every
+ *    participant has confirmed RESOLVE, while an abort needs no confirmation.
+ *
+ * Nothing in this class has to survive. The anchor's next leader aborts the pending records that it
+ * finds, and resolves the decided ones. Participants find the transactions that have neither a
+ * record nor a coordinator (orphan-checks.ts). So no key stays blocked because one node has died.
+ *
+ * test/model/commit.ts checks the protocol. Change the model first.
+ */
+
 /** While this many transactions are active, the coordinator takes over no orphaned ones. */
 const RUNNING_MAX = 4_096
 /**
@@ -106,12 +133,7 @@ export interface CoordinatorDeps extends StepSender {
   verifyRanges(checks: readonly RangeCheck[], done: (why?: AbortReason) => void): void
 }
 
-/**
- * Runs two-phase commit for the transactions whose anchors this node leads
- * (docs/contributing/internals.md). Only the anchor's log decides; the state in this class may be
- * lost at any moment. The protocol is model-checked in test/model/commit.ts, so change the model
- * first.
- */
+/** Coordinates the transactions whose anchors this node leads. */
 export class Coordinator {
   readonly counts = new TransactionCounts()
   readonly #sender: CoordinatorDeps

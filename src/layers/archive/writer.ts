@@ -32,6 +32,33 @@ import { type Archive, ORIGIN } from './archive.ts'
 import { BATCH_MS, type StepBatch, stepBatches } from './step-batches.ts'
 import { stepsOf } from './step-blocks.ts'
 
+/*
+ * An archive is a continuous backup in a directory or bucket. It has a chain of files with the
+ * changes between two moments of the cluster, and full backups of some moments on that chain. A
+ * restore loads a full backup, and applies the changes up to the wanted moment (restore.ts).
+ *
+ * A link of the chain is one of:
+ * - changes: all steps after the previous link, as read from the cluster's history.
+ * - a gap: those steps could not be read (see GapCause). The moments within it cannot be restored,
+ *   and later ones only once the full backup of its end exists. The chain begins with a gap.
+ *
+ * Each link also names the moment of the latest full backup that is due. Separate loops append
+ * links, write that backup and delete old files, and read the users, so a slow backup delays no
+ * changes.
+ *
+ * Invariants:
+ * 1. A file appears complete or not at all, and never changes.
+ * 2. A link is named after the stamp at which its predecessor ends, and is created only if that
+ *    name is free. So any number of writers build one chain, and one that loses continues from its
+ *    end.
+ * 3. Retention deletes a full backup before the changes that follow it, so an interruption leaves
+ *    no backup without its changes.
+ *
+ * The store thus needs only conditional creation: there is no lock, and no index file that could be
+ * lost or outdated. A writer finds its position by listing the files. test/model/archive.ts checks
+ * the rules.
+ */
+
 /**
  * The history no longer had the changes, the cluster has lost some that the archive has, or it was
  * an incomplete standby.
@@ -80,7 +107,7 @@ function gapCauseOf(error: unknown): GapCause {
   return error instanceof RolledBack ? 'rollback' : 'history'
 }
 
-/** Keeps an archive up to date. Changes do not wait for a full backup, nor for retention. */
+/** Keeps an archive up to date. */
 export class ArchiveWriter {
   readonly #source: Cluster
   readonly #cluster: ClusterId

@@ -22,6 +22,31 @@ import { type Step, stepsOf } from './steps.ts'
 import { Target } from './target.ts'
 import { fitsTransaction, fold, piecesOf, type Update, writesOf } from './updates.ts'
 
+/*
+ * A copy keeps a prefix of one cluster in a prefix of another, which stays an ordinary cluster. The
+ * copier is a client of both. It writes each step of the source's change feed as one transaction of
+ * the target, together with a cursor that has all its progress.
+ *
+ * By the position in that cursor (cursor.ts), the target is:
+ * - scanning: there was no cursor, or the history no longer reaches it. The copier compares all
+ *   keys, and writes the differences. They come from different times, so the target shows no
+ *   moment.
+ * - catching up: it applies the changes since before that scan, up to the stamp at which the scan
+ *   ended. The same holds between the pieces of a step that exceeds one transaction.
+ * - complete: it shows the source at the cursor's stamp. With `keep`, it also has the keys that the
+ *   source has deleted.
+ *
+ * Invariants:
+ * 1. Each transaction checks and replaces the cursor (target.ts). So neither a second copier nor a
+ *    late commit can repeat a step, and after a failure the copier continues from the cursor.
+ * 2. The cursor says `complete` only while the target shows a moment of the source.
+ * 3. The cursor names its source, and what the copier has seen of it. Another source, or one that
+ *    has lost changes (rollback.ts), is refused instead of being mixed with the copy.
+ *
+ * The first copy is a scan because a scan can continue after any outage, unlike a snapshot or the
+ * feed's own load. So a link that keeps failing still gets the copy through.
+ */
+
 interface CopierOptions extends Required<Pick<CopyOptions, 'keep' | 'once' | 'onProgress'>> {
   readonly runtime: Runtime
 }
@@ -33,13 +58,7 @@ const DAMAGED_HISTORY = failure('unavailable', 'a block of the history cannot be
 const ROLLED_BACK =
   'is newer than the source, whose data directories must have been replaced by older copies'
 
-/**
- * Writes each step of the source's feed as one transaction of the target.
- *
- * Without a cursor that the history reaches, it compares all keys, and then applies the changes
- * since before that scan. Unlike a snapshot or the feed's own load, such a scan can continue after
- * any outage, so a link that keeps failing still gets the copy through.
- */
+/** Runs one copy, and waits out failures of either cluster. */
 export class Copier {
   readonly #from: Endpoint
   readonly #to: Endpoint

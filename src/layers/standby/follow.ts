@@ -33,6 +33,32 @@ import {
 import { EMPTY_STEP_MS, type StepQuery } from './step-reader.ts'
 import { copyUsers, fullMapOf, ownUsersOf } from './users.ts'
 
+/*
+ * A standby is a sealed cluster: it refuses all writes but those of a copier. The copier is a
+ * client of both clusters. It reads the source's history in steps, each of which leads from one
+ * moment to a later one, and writes a step as one transaction (standby.ts).
+ *
+ * The cursor, a key of the standby, has all progress. By the cursor, a standby is:
+ * - whole: its data is that of the source at the cursor's stamp.
+ * - incomplete: work that exceeds one transaction has begun. That is a large step, or an alignment,
+ *   which compares all keys with a moment of the source (align.ts). The first copy is an alignment,
+ *   and so is the recovery after a crash in such work, or after the history has dropped the next
+ *   step.
+ * - handing over or handed over: it was the source, and is changing roles (switch-roles.ts).
+ * - promoting: no copier writes any more, and the seal is being lifted (promote.ts). An incomplete
+ *   standby first returns to its last whole moment.
+ *
+ * Invariants:
+ * 1. Each transaction of a copier checks and replaces the cursor. So a repeated attempt, a second
+ *    copier or a copier that has missed a promotion writes nothing.
+ * 2. The transaction that begins larger work marks the cursor as incomplete, and the one that ends
+ *    it clears the mark. A whole standby therefore never shows part of a transaction of the source.
+ * 3. A source that has lost changes which the standby has is refused (rollback.ts).
+ *
+ * Because a copier keeps nothing of its own, it can run anywhere, die at any time, and have spares.
+ * The two clusters need not have the same partitions. test/model/standby.ts checks the rules.
+ */
+
 export type FollowEvent =
   /** The standby is compared with a moment of the source, because steps cannot bring it there. */
   | { readonly type: 'aligning'; readonly why: 'first' | 'incomplete' | 'compacted' }

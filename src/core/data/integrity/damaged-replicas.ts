@@ -18,6 +18,33 @@ import { IndexDamaged, StoreDamaged } from '../../storage/errors.ts'
 import type { WriteBackCache } from '../../storage/write-back-cache.ts'
 import { Findings } from './repair/findings.ts'
 
+/*
+ * Damage to stored data takes one replica out of service, and the node serves its other logs.
+ * Reads, entries, the check at the start (state-verifier.ts) and scrubs (scrubber.ts) all report it
+ * here. Damage to the Raft log is handled apart, in lost-records/.
+ *
+ * The replica of a log is in one of these states:
+ * - intact.
+ * - repairable: its unflushed changes are given up, and repair/ restores the rows of its last flush
+ *   from any peer. It is then opened as after a restart, and applies its log again.
+ * - distrusted: only a snapshot can replace its state. No checksum can refute the damage, or a
+ *   split or merge that other logs build on has followed its last flush.
+ * - in quarantine: no peer could supply some rows, so it serves without them, and requests that
+ *   need them fail (repair/quarantines.ts). It becomes repairable again when a retry is due.
+ *
+ * A repairable or distrusted replica still votes and stores entries, because its log is intact and
+ * a majority may depend on it. Its mark is saved, so that a restart does not put it back into
+ * service. An only voter saves none, since no peer could clear it. If it can neither repair itself
+ * nor use a quarantine, the node stops.
+ *
+ * The invariant is that known damage changes no result: a replica answers as an intact one would,
+ * or not at all. A repair therefore trusts no peer. Each flush stores the sum of the hashes of a
+ * partition's rows, and that sum decides whether the fetched rows are the right ones.
+ *
+ * Rows are repaired in place because a snapshot copies the whole log's state, and needs a leader
+ * with an intact copy. Replicas that are damaged in different rows can still repair each other.
+ */
+
 /** A damaged replica campaigns only after this many election timeouts without a leader. */
 const TIMEOUTS_BEFORE_CAMPAIGN = 5
 
@@ -46,10 +73,7 @@ interface Mark {
   readonly isRepairable: boolean
 }
 
-/**
- * Takes replicas with a damaged state out of service, while the node serves its other groups.
- * `Repairs` brings them back.
- */
+/** Takes replicas with a damaged state out of service. `Repairs` brings them back. */
 export class DamagedReplicas {
   readonly counts = { marks: 0 }
   readonly findings: Findings

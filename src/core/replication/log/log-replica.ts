@@ -40,6 +40,30 @@ import { EntryPrefetcher, exceedsBacklog } from './entry-prefetcher.ts'
 import { ReplicaLocations } from './replica-locations.ts'
 import { type PersistBatch, UnsyncedBatches } from './unsynced-batches.ts'
 
+/*
+ * The replica of one Raft log on this node. It connects Raft, which does no I/O, to the node's log
+ * on disk, to the network and to the states of the log's partitions.
+ *
+ * Inputs such as commands, messages and ticks only change memory and mark the replica as dirty. At
+ * the end of the turn the node calls `advance`, which proposes the collected commands as one entry
+ * and handles Raft's Ready. So all requests of a turn share an entry, and all logs share a sync.
+ *
+ * Besides its role in Raft, a replica can be:
+ * - dormant: split from another log, and not flushed yet. It takes no part in Raft.
+ * - installing: its states are being replaced by a snapshot. Committed entries wait.
+ * - waiting: committed entries wait for a flush, for their rows to be read from the disk, or for a
+ *   log that this one may adopt. Unless they wait only for rows, it does not campaign by itself.
+ * - damaged: it applies and serves nothing more, but votes and stores entries. A repair replaces it
+ *   with a new LogReplica.
+ *
+ * Invariants:
+ * 1. A message that promises something, such as a vote or an acknowledgement, is sent only after
+ *    all that this replica wrote before it is durable.
+ * 2. Committed entries are applied in order. Waiting changes when one is applied, never its effect.
+ * 3. A proposal that became an entry gets the results of that very entry, or `unknown` if the
+ *    leadership ends first. It is never rejected then, because a later leader may commit it.
+ */
+
 /** A proposal is submitted before the end of the turn once it reaches this size. */
 const ENTRY_BYTES_MAX = 512 * 1024
 
@@ -83,10 +107,7 @@ interface LogOptions {
   readonly parent?: LogReplica | undefined
 }
 
-/**
- * One replica of one Raft log: proposes the commands of its partitions, handles Raft's Ready and
- * applies committed entries. All methods are synchronous; the host calls `advance` to end a turn.
- */
+/** All methods are synchronous. */
 export class LogReplica implements ReplicaLog {
   readonly group: LogId
   readonly id: ReplicaId

@@ -23,6 +23,30 @@ import {
   type SnapshotSpaceDeps
 } from './snapshot-space.ts'
 
+/*
+ * A snapshot is the flushed state of a log's partitions. A follower needs one if the log no longer
+ * has its next entry, or if its own state is damaged. snapshots.ts chooses the sender, and
+ * snapshot-sender.ts streams the chunks. A flushed state is committed, so any replica may send it,
+ * and it stays valid when the leader changes.
+ *
+ * At the receiver, each log has at most one transfer, which is:
+ * - receiving: the rows are verified, and stored as a new generation beside the state in use. The
+ *   sender may go silent, or the replica catch up from the log; the rows are then deleted.
+ * - paused: the disk has no room. snapshot-space.ts decides whether to wait, to discard the old
+ *   state, to only verify the rest, or to give up.
+ * - installing: all rows are durable, and the transfer can no longer be aborted. One batch switches
+ *   all partitions, and Raft continues after the snapshot's index. A damaged replica is instead
+ *   opened again, as after a restart.
+ *
+ * Invariants:
+ * 1. After a crash, the store has the old states or the new ones, never a mixture. The exception is
+ *    a discarded state, which is durably marked as missing before it is deleted.
+ * 2. A replica keeps its log and its vote throughout, so a transfer costs the group no majority.
+ * 3. A snapshot may replace partitions that splits and merges have put into other local logs. It is
+ *    refused while such a log still needs them (`#mayReplace`), which is checked at its first chunk
+ *    and again before the switch.
+ */
+
 /** A sender that is silent for this long has given up or crashed. */
 const SILENT_MS_MAX = DISCONNECTED_MS_MAX + 3 * ABSENT_MS
 
@@ -60,10 +84,7 @@ interface IncomingDeps extends SnapshotSpaceDeps {
   readonly fatal: (fault: Error) => void
 }
 
-/**
- * Receives and installs snapshots. One also repairs a damaged replica, which keeps its log and
- * votes until the copy is complete. So does a replica that deletes its state for lack of space.
- */
+/** Receives and installs snapshots. */
 export class IncomingSnapshots {
   /** `received` counts finished transfers. */
   readonly counts = { received: 0, receivedBytes: 0 }

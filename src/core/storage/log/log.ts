@@ -22,6 +22,29 @@ import { type LogDamage, type RecoveredLog, readOnlyDisk, recover } from './log-
 import { type Segment, type Segments, segmentName } from './log-segments.ts'
 import { verifySegments } from './log-verification.ts'
 
+/*
+ * The Raft logs of all groups of a node are one series of records in append-only segment files, so
+ * one sync serves them all (docs/contributing/storage-format.md). Memory holds an index for each
+ * group. LevelDB is not used, because it drops damaged records without an error, which could undo a
+ * vote.
+ *
+ * A change updates the index at once, and its record is then:
+ * - buffered: readable, but lost in a crash.
+ * - in flight: `commit` has written its batch, and waits for the sync. Later records are buffered.
+ * - durable: the callbacks of `commit` have been called.
+ * - obsolete: replaced, or dropped after a flush. A segment without live records can be deleted.
+ *
+ * Invariants:
+ * 1. A batch is written only after the previous one is durable. So only the last batch can be torn,
+ *    and a bad record that a later batch follows is damage, which recovery reports instead of
+ *    truncating it.
+ * 2. Each segment begins with a checkpoint of all groups, so their terms, votes and tombstones
+ *    outlive the segments before it.
+ * 3. Segments are deleted oldest first, and only after the batch that made them obsolete is
+ *    durable. Live entries that would keep an old segment are copied to the end (`moveOldest`).
+ * 4. After an I/O error every commit fails, because the contents of the file are unknown.
+ */
+
 const SEGMENT_BYTES = 64 * 1024 * 1024
 /**
  * A record takes no more entries once it has this size, because reading one entry reads them all.
@@ -133,12 +156,6 @@ export function readLog(disk: Disk, syncedSequence: number): NodeLog {
   return new SegmentedLog(recover(readOnlyDisk(disk), syncedSequence), SEGMENT_BYTES)
 }
 
-/**
- * All groups share one log, so one sync serves them all (docs/contributing/storage-format.md).
- * LevelDB is not used, because it drops damaged records without an error, which could undo a vote.
- * A batch is written only after the previous one is durable, so recovery can tell a torn write from
- * damage.
- */
 class SegmentedLog implements NodeLog {
   readonly damage: LogDamage
   readonly #disk: Disk
