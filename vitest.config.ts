@@ -1,5 +1,14 @@
 import { defineConfig } from 'vitest/config'
+import { ProgressReporter, STEP_VARIABLE } from './test/report/progress.ts'
 import { IS_LONG, scaled } from './test/scale.ts'
+import { LENGTHS_VARIABLE, type Length, suiteOf, testFiles } from './test/test-files.ts'
+
+/** Removes a variable that test/run.ts has set, so that the programs of a test do not inherit it. */
+function takeVariable(name: string): string | undefined {
+  const value = process.env[name]
+  delete process.env[name]
+  return value
+}
 
 /** The suites that contain fast-check properties. */
 const WITH_PROPERTIES = ['unit', 'fuzz']
@@ -14,12 +23,16 @@ const UNTRANSFORMED =
 /** A long file also runs, with the short counts, if the command names it. Mutants rely on that. */
 const INCLUDES_LONG_FILES = IS_LONG || process.argv.some((word) => word.includes('.long'))
 
+const LENGTHS =
+  takeVariable(LENGTHS_VARIABLE) ?? (INCLUDES_LONG_FILES ? 'short,slow,long' : 'short,slow')
+const FILES = Map.groupBy(testFiles(...(LENGTHS.split(',') as Length[])), suiteOf)
+const STEP = takeVariable(STEP_VARIABLE)
+
 /** One project per kind of test (docs/contributing/testing.md). */
-const suite = (name: string, testTimeout: number, include = [`test/${name}/**/*.test.ts`]) => ({
+const suite = (name: string, testTimeout: number) => ({
   test: {
     name,
-    include,
-    exclude: INCLUDES_LONG_FILES ? [] : ['**/*.long.test.ts'],
+    include: FILES.get(name) ?? [],
     testTimeout,
     hookTimeout: testTimeout,
     // Files share a process, because loading the modules takes longer than most tests. Long process
@@ -44,8 +57,9 @@ export default defineConfig({
   test: {
     pool: 'forks',
     maxWorkers: 2,
+    ...(STEP === undefined ? {} : { reporters: ['dot', 'json', new ProgressReporter(STEP)] }),
     projects: [
-      suite('tidy', 60_000, ['test/tidy.test.ts', 'test/tidy/*.test.ts']),
+      suite('tidy', 60_000),
       suite('ci', 20_000),
       suite('unit', scaled(20_000, 120_000)),
       suite('scenario', 20_000),

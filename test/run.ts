@@ -1,26 +1,43 @@
 import { spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
-import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { getPriority, setPriority, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { parseChoices, parseCommandLine, parseFlags, UserError } from '../cluster/arguments.ts'
-import { groupOf, longParts, PART_MINUTES } from './long-parts.ts'
+import { changedSteps } from './ci/changed.ts'
+import { openCheckout } from './ci/checkout.ts'
+import { groupOf, longParts, PART_MINUTES, type Part } from './long-parts.ts'
 import { FACTS_FILE, sumFacts } from './report/facts.ts'
+import { STEP_VARIABLE } from './report/progress.ts'
 import {
   countReport,
+  describeSlowFiles,
   formatDuration,
   formatSummary,
   type SuiteResult,
   type VitestReport
 } from './report/summary.ts'
-import { BUILD, SHORT_SEEDS, type Step, SUITES, type Suite, shortSteps } from './steps.ts'
+import {
+  BUILD,
+  fileSteps,
+  furtherSeeds,
+  SHORT_SEEDS,
+  type Step,
+  SUITES,
+  type Suite
+} from './steps.ts'
+import { LENGTHS_VARIABLE, type Length, testFiles } from './test-files.ts'
 
-// Runs `npm test` and `npm run test:long`. A step's output is printed only if the step fails. The
-// remaining steps still run, so one run shows every failure.
+// Runs `npm test`, `test:full`, `test:changed` and `test:long`. A step's output is printed only if
+// the step fails. The remaining steps still run, so one run shows every failure.
 
 interface Options {
+  /** These run first, in their lanes. */
   readonly steps: readonly Step[]
-  readonly isLong: boolean
+  /** Then these run one at a time, with the long counts. */
+  readonly parts: readonly Part[]
+  /** What the summary names as left out. */
+  readonly omitted: readonly string[]
 }
 
 interface RunContext {
@@ -42,47 +59,89 @@ const PARTS = longParts()
 const GROUPS = [...new Set(PARTS.map(groupOf))]
 const PART_NAMES = [...new Set(PARTS.flatMap((part) => [groupOf(part), part.name]))]
 
-const HELP = `npm test -- [--seeds ${SHORT_SEEDS}]
-npm test -- SUITE [ARGUMENTS]
-npm run test:long -- [--part NAME,NAME] [--packages | --conda]
+const HELP = `npm test -- [--seeds ${SHORT_SEEDS}]             the short test files
+npm test -- SUITE [ARGUMENTS]       the short and the slow files of one suite
+npm run test:full -- [--rest]       the short and the slow files
+npm run test:changed -- [--since COMMIT] [--no-parts]
+                                    the slow files and long parts whose subject has changed
+npm run test:long -- [--part NAME,NAME]
   SUITE            one of ${Object.keys(SUITES).join(', ')}
   ARGUMENTS        for vitest, such as a part of a file's path, or for the suite's program
   --seeds N        number of simulated seeds, at least ${SHORT_SEEDS}
+  --rest           only the slow files
+  --since COMMIT   default: HEAD, which selects by the uncommitted changes
+  --no-parts       only the slow files
   --part NAME      default: all of ${GROUPS.join(', ')};
                    some are divided further, as in seeds:1 or simulation:redis
-  --packages       only print the Debian packages that these parts need
+  --packages       only print the Debian packages that the long parts need
   --conda          only print the packages of conda-forge that they need in the PATH`
 
 const FLAGS = {
-  seeds: { type: 'string', default: String(SHORT_SEEDS) },
-  long: { type: 'boolean', default: false },
+  full: { type: 'boolean' },
+  changed: { type: 'boolean' },
+  long: { type: 'boolean' },
+  seeds: { type: 'string' },
+  rest: { type: 'boolean' },
+  since: { type: 'string' },
+  'no-parts': { type: 'boolean' },
   part: { type: 'string' },
-  packages: { type: 'boolean', default: false },
-  conda: { type: 'boolean', default: false },
-  help: { type: 'boolean', default: false }
+  packages: { type: 'boolean' },
+  conda: { type: 'boolean' },
+  help: { type: 'boolean' }
 } as const
 
-function parseOptions(args: readonly string[]): Options | undefined {
-  const { seeds, long, part, help } = parseFlags(args, FLAGS, HELP)
-  if (help) return undefined
-  if (part !== undefined) {
-    const names = parseChoices('part', part, PART_NAMES)
-    const steps = PARTS.filter((one) => names.includes(one.name) || names.includes(groupOf(one)))
-    return { steps, isLong: true }
-  }
-  if (!/^\d+$/.test(seeds) || Number(seeds) < SHORT_SEEDS)
-    throw new UserError(`--seeds must be an integer of at least ${SHORT_SEEDS}; got ${seeds}`)
-  return { steps: long ? PARTS : shortSteps(Number(seeds)), isLong: long }
+/** The flags of each script of package.json. */
+const SCRIPT_FLAGS: Readonly<Record<string, readonly string[]>> = {
+  test: ['seeds'],
+  'test:full': ['full', 'seeds', 'rest'],
+  'test:changed': ['changed', 'since', 'no-parts', 'packages', 'conda'],
+  'test:long': ['long', 'part', 'packages', 'conda']
 }
 
-async function main({ steps, isLong }: Options): Promise<number> {
+function parseOptions(args: readonly string[]): Options | undefined {
+  const flags = parseFlags(args, FLAGS, HELP)
+  if (flags.help) return undefined
+  const mode = (['long', 'changed', 'full'] as const).find((name) => flags[name])
+  const script = mode === undefined ? 'test' : `test:${mode}`
+  const foreign = Object.keys(flags).find((name) => !SCRIPT_FLAGS[script]?.includes(name))
+  if (foreign !== undefined) throw new UserError(`${script} has no flag --${foreign}\n${HELP}`)
+  if (mode === 'long') return { steps: [], parts: parseParts(flags.part), omitted: [] }
+  if (mode === 'changed') return changedOptions(flags.since ?? 'HEAD', !flags['no-parts'])
+  const seeds = flags.seeds ?? String(SHORT_SEEDS)
+  if (!/^\d+$/.test(seeds) || Number(seeds) < SHORT_SEEDS)
+    throw new UserError(`--seeds must be an integer of at least ${SHORT_SEEDS}; got ${seeds}`)
+  const lengths: Length[] = flags.rest ? ['slow'] : flags.full ? ['short', 'slow'] : ['short']
+  const steps = [...furtherSeeds(Number(seeds)), ...fileSteps(lengths)]
+  const slow = flags.full ? [] : [describeFiles('slow', 'test:full')]
+  return { steps, parts: [], omitted: [...slow, describeFiles('long', 'test:long')] }
+}
+
+function parseParts(text: string | undefined): Part[] {
+  if (text === undefined) return PARTS
+  const names = parseChoices('part', text, PART_NAMES)
+  return PARTS.filter((part) => names.includes(part.name) || names.includes(groupOf(part)))
+}
+
+function changedOptions(since: string, runsParts: boolean): Options {
+  const changes = openCheckout(process.cwd(), since).changesSince()
+  if (changes === undefined) throw new UserError(`--since must name a commit; got ${since}`)
+  const { steps, parts } = changedSteps(PARTS, changes)
+  if (runsParts || parts.length === 0) return { steps, parts, omitted: [] }
+  return { steps, parts: [], omitted: [`the long parts ${namesOf(parts)}`] }
+}
+
+const namesOf = (steps: readonly Step[]): string => steps.map(({ name }) => name).join(', ')
+
+const describeFiles = (length: Length, script: string): string =>
+  `${testFiles(length).length} ${length} test files; npm run ${script} runs them`
+
+async function main({ steps, parts, omitted }: Options): Promise<number> {
   const startedAt = performance.now()
   const directory = mkdtempSync(join(tmpdir(), 'keymesh-test-'))
   const factsFile = join(directory, 'facts.jsonl')
   writeFileSync(factsFile, '')
   const env = {
     ...process.env,
-    ...(isLong ? { KEYMESH_LONG: '1' } : {}),
     [FACTS_FILE]: factsFile,
     // Hundreds of processes load the same modules.
     NODE_COMPILE_CACHE: process.env.NODE_COMPILE_CACHE ?? join(directory, 'compiled'),
@@ -90,23 +149,39 @@ async function main({ steps, isLong }: Options): Promise<number> {
     GOGC: '300'
   }
   const context = { directory, env }
-  console.log(`running ${steps.map(({ name }) => name).join(', ')}`)
-  const build = await runStep(BUILD, context)
-  const byLane = Map.groupBy(steps, ({ lane }) => lane)
-  const lanes = await Promise.all([...byLane.values()].map((lane) => runSteps(lane, context)))
-  const results = [...build, ...lanes.flat()]
+  console.log(`running ${namesOf([BUILD, ...steps, ...parts])}`)
+  const building = runStep(BUILD, context)
+  // The build belongs to the default lane. The others need only the source.
+  const lanes = Array.from(
+    Map.groupBy(steps, ({ lane }) => lane),
+    async ([lane, own]) => {
+      if (lane === undefined) await building
+      return await runSteps(own, context)
+    }
+  )
+  const results = [
+    ...(await Promise.all([building, ...lanes])).flat(),
+    ...(await runSteps(parts, { directory, env: { ...env, KEYMESH_LONG: '1' } }))
+  ]
+  printSlowFiles(steps, directory)
   const facts = sumFacts(factsFile)
-  const omitted = isLong ? facts.omitted : [...facts.omitted, describeLongFiles()]
-  console.log(formatSummary(results, { ...facts, omitted }, performance.now() - startedAt))
+  const allFacts = { ...facts, omitted: [...facts.omitted, ...omitted] }
+  console.log(formatSummary(results, allFacts, performance.now() - startedAt))
   rmSync(directory, { recursive: true })
   return results.some((suite) => suite.failed > 0) ? 1 : 0
 }
 
-function describeLongFiles(): string {
-  const files = readdirSync(import.meta.dirname, { recursive: true, encoding: 'utf8' })
-  const count = (suffix: string): number => files.filter((file) => file.endsWith(suffix)).length
-  return `${count('.long.test.ts')} of ${count('.test.ts')} test files; npm run test:long runs them`
+/** Leaves out the process tests, whose short files all check promises of the README. */
+function printSlowFiles(steps: readonly Step[], directory: string): void {
+  const testResults = steps
+    .filter(({ suites }) => !suites?.includes('processes'))
+    .flatMap((step) => readReport(reportFile(directory, step)).testResults)
+  const lines = describeSlowFiles({ testResults }, process.cwd())
+  if (lines.length === 0) return
+  console.log(`\nshort files that took over a second:\n${lines.join('\n')}`)
 }
+
+const reportFile = (directory: string, { name }: Step): string => join(directory, `${name}.json`)
 
 async function runSteps(steps: readonly Step[], context: RunContext): Promise<SuiteResult[]> {
   const results: SuiteResult[] = []
@@ -115,11 +190,13 @@ async function runSteps(steps: readonly Step[], context: RunContext): Promise<Su
 }
 
 async function runStep(step: Step, { directory, env }: RunContext): Promise<SuiteResult[]> {
-  const { name, suites } = step
+  const { name, suites, lengths } = step
   const startedAt = performance.now()
-  const json = join(directory, `${name}.json`)
-  const reporters = ['--reporter=dot', '--reporter=json', `--outputFile.json=${json}`]
-  const result = await runCommand(step, suites ? reporters : [], env)
+  const json = reportFile(directory, step)
+  const vitestEnv = { ...env, [STEP_VARIABLE]: name, [LENGTHS_VARIABLE]: lengths?.join() }
+  const result = suites
+    ? await runCommand(step, [`--outputFile.json=${json}`], vitestEnv)
+    : await runCommand(step, [], env)
   const ms = performance.now() - startedAt
   const results = suites
     ? countReport(readReport(json), suites, result.code, process.cwd())
@@ -153,14 +230,15 @@ function runCommand(
   env: NodeJS.ProcessEnv
 ): Promise<CommandResult> {
   const [program = '', ...args] = [...step.command, ...extraArgs]
-  const child = spawn(program, args, { env, stdio: ['ignore', 'pipe', 'pipe'] })
+  // The fourth descriptor takes the lines of report/progress.ts.
+  const child = spawn(program, args, { env, stdio: ['ignore', 'pipe', 'pipe', process.stdout.fd] })
   if (step.lane === 'background' && child.pid !== undefined) {
     // A higher number is a lower priority, and only root may raise a priority.
     setPriority(child.pid, Math.max(getPriority(), BACKGROUND_NICE))
   }
   const chunks: Buffer[] = []
-  child.stdout.on('data', (chunk: Buffer) => chunks.push(chunk))
-  child.stderr.on('data', (chunk: Buffer) => chunks.push(chunk))
+  child.stdout?.on('data', (chunk: Buffer) => chunks.push(chunk))
+  child.stderr?.on('data', (chunk: Buffer) => chunks.push(chunk))
   const limit = setTimeout(() => {
     chunks.push(Buffer.from(`\nthe step took more than ${STEP_MINUTES_MAX} minutes`))
     if (child.pid !== undefined) killTree(child.pid)
@@ -211,10 +289,10 @@ async function runAll(): Promise<number> {
   if (options === undefined) return 0
   const isConda = process.argv.includes('--conda')
   if (!isConda && !process.argv.includes('--packages')) return await main(options)
-  const parts = PARTS.filter((part) => options.steps.includes(part))
-  console.log(
-    parts.flatMap((part) => (isConda ? part.condaPackages : part.packages) ?? []).join(' ')
+  const packages = options.parts.flatMap(
+    (part) => (isConda ? part.condaPackages : part.packages) ?? []
   )
+  console.log([...new Set(packages)].join(' '))
   return 0
 }
 

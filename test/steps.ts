@@ -1,9 +1,15 @@
+import { type Length, suiteOf, testFiles } from './test-files.ts'
+
 /** A step without `suites` and `printsCounts` counts as one test, which passes on exit code 0. */
 export interface Step {
   readonly name: string
   readonly command: readonly string[]
   /** The vitest projects that the command runs. */
   readonly suites?: readonly string[]
+  /** The lengths of the files that it runs. Default: all. */
+  readonly lengths?: readonly Length[]
+  /** Parts of the paths of those files. Default: all files of the suites. */
+  readonly filters?: readonly string[]
   /** The command's last line is `N passed, N failed`. */
   readonly printsCounts?: true
   /**
@@ -51,21 +57,46 @@ export const BUILD: Step = {
   command: ['npm', 'run', '--silent', 'build', '--', '--noCheck']
 }
 
-/** The steps of `npm test`. Together they take about five minutes on two cores. */
-export function shortSteps(seedCount: number): Step[] {
-  const moreSeeds = seeds(SHORT_SEEDS + 1, seedCount - SHORT_SEEDS, '--workers', '1')
+/**
+ * The steps that run the files with one of `lengths`, or only those that `isChosen` accepts. The
+ * short files take about two minutes on two cores.
+ */
+export function fileSteps(
+  lengths: readonly Length[],
+  isChosen?: (file: string) => boolean
+): Step[] {
+  const files = testFiles(...lengths).filter(isChosen ?? (() => true))
+  const step = (name: string, all: readonly string[], ...args: readonly string[]): Step[] => {
+    const own = files.filter((file) => all.includes(suiteOf(file)))
+    const suites = all.filter((suite) => own.some((file) => suiteOf(file) === suite))
+    if (suites.length === 0) return []
+    return [{ ...vitest(name, suites, ...args, ...(isChosen ? own : [])), lengths }]
+  }
+  // A third of a new worker's CPU time goes into compiling, which each worker would repeat.
+  const simulation = step('simulation', ['simulation'], '--maxWorkers=1')
   return [
-    ...(seedCount > SHORT_SEEDS ? [{ ...moreSeeds, lane: 'background' } as const] : []),
-    // A third of a new worker's CPU time goes into compiling, which each worker would repeat.
-    { ...vitest('simulation', ['simulation'], '--maxWorkers=1'), lane: 'simulation' },
-    vitest('processes', ['processes']),
-    vitest('in-process', IN_PROCESS)
+    ...simulation.map((one) => ({ ...one, lane: 'simulation' as const })),
+    ...step('processes', ['processes']),
+    ...step('in-process', IN_PROCESS)
   ]
+}
+
+/** Simulates the seeds after the first SHORT_SEEDS, up to `seedCount`. */
+export function furtherSeeds(seedCount: number): Step[] {
+  const step = seeds(SHORT_SEEDS + 1, seedCount - SHORT_SEEDS, '--workers', '1')
+  return seedCount > SHORT_SEEDS ? [{ ...step, lane: 'background' }] : []
 }
 
 export function vitest(name: string, suites: readonly string[], ...args: readonly string[]): Step {
   const projects = suites.flatMap((suite) => ['--project', suite])
-  return { name, suites, command: ['vitest', 'run', ...projects, ...args] }
+  const filters = args.filter((word) => !word.startsWith('-'))
+  const command = ['vitest', 'run', ...projects, ...args]
+  return { name, suites, command, ...(filters.length > 0 && { filters }) }
+}
+
+/** Whether `step` selects the test file `file`, whatever its length. */
+export function selects({ suites = [], filters }: Step, file: string): boolean {
+  return suites.includes(suiteOf(file)) && (filters?.some((part) => file.includes(part)) ?? true)
 }
 
 export function seeds(first: number, count: number, ...args: readonly string[]): Step {

@@ -16,9 +16,9 @@ export function openCheckout(directory: string, base: string | undefined): Check
     changesSince: (commit = start) => {
       if (!commit) return undefined
       const flags = ['--name-only', '--no-renames', '-z', '--end-of-options']
-      return git('diff', ...flags, commit, 'HEAD', '--')
-        ?.split('\0')
-        .slice(0, -1)
+      const changed = git('diff', ...flags, commit, '--')
+      const untracked = git('ls-files', '--others', '--exclude-standard', '-z') ?? ''
+      return changed === undefined ? undefined : (changed + untracked).split('\0').slice(0, -1)
     }
   }
 }

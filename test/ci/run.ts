@@ -1,24 +1,31 @@
 import { existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { homedir } from 'node:os'
 import { dirname, join } from 'node:path'
-import { longParts } from '../long-parts.ts'
+import { longParts, PART_MINUTES } from '../long-parts.ts'
 import { openCheckout } from './checkout.ts'
 import { type LastRun, schedule, withRun } from './schedule.ts'
 
 // Chooses the long parts for .ci/run, and remembers which have run.
 
-const HELP = `node test/ci/run.ts schedule               print "PART REASON" for each part, in order
-node test/ci/run.ts record PART FAILURES   add a run to the history`
+const HELP = `node test/ci/run.ts schedule                       print "PART REASON SECONDS" for each part, in order
+node test/ci/run.ts record PART FAILURES SECONDS   add a run to the history`
+
+/** The time to plan for a part that has never run. */
+const UNKNOWN_SECONDS = 2 * PART_MINUTES * 60
 
 const file = process.env.CI_HISTORY || join(homedir(), '.cache', 'keymesh', 'ci-history.json')
 const history: readonly LastRun[] = existsSync(file) ? JSON.parse(readFileSync(file, 'utf8')) : []
 const checkout = openCheckout(process.cwd(), process.env.CI_BASE)
-const [command, part, failures] = process.argv.slice(2)
+const [command, part, failures, seconds] = process.argv.slice(2)
 
 if (command === 'schedule') {
-  for (const { name, reason } of schedule(longParts(), history, checkout)) console.log(name, reason)
-} else if (command === 'record' && part !== undefined && failures !== undefined) {
-  const run = { part, commit: checkout.commit, hasPassed: failures === '0' }
+  for (const { name, reason } of schedule(longParts(), history, checkout)) {
+    const planned = history.find((run) => run.part === name)?.seconds ?? UNKNOWN_SECONDS
+    console.log(`${name} ${reason} ${planned}`)
+  }
+} else if (command === 'record' && part !== undefined && seconds !== undefined) {
+  const { commit } = checkout
+  const run = { part, commit, hasPassed: failures === '0', seconds: Number(seconds) }
   const partial = `${file}.${process.pid}`
   mkdirSync(dirname(file), { recursive: true })
   writeFileSync(partial, JSON.stringify(withRun(history, run), undefined, 2), { flush: true })

@@ -42,12 +42,13 @@ test.each([
   ['nothing', []],
   ['the same file', ['src/core/storage/file.ts']],
   ['everything', undefined]
-])('N runs reach all N parts if each changes %s', (_, changes) => {
+])('N runs reach all N parts of the rotation if each changes %s', (_, changes) => {
   const parts = longParts()
+  const rotating = parts.filter((part) => groupOf(part) !== 'mutants')
   let history: LastRun[] = []
   for (let round = 0; round < 2; round++) {
-    const waiting = new Set(parts.map(({ name }) => name))
-    for (let run = 0; run < parts.length; run++) {
+    const waiting = new Set(rotating.map(({ name }) => name))
+    for (let run = 0; run < rotating.length; run++) {
       const checkout = { commit: `${round}.${run}`, offset: run ** 2, changesSince: () => changes }
       for (const { name } of schedule(parts, history, checkout).slice(0, 2)) {
         history = withRun(history, { part: name, commit: checkout.commit, hasPassed: true })
@@ -56,6 +57,17 @@ test.each([
     }
     expect([...waiting]).toEqual([])
   }
+})
+
+test('mutants run only after a change of their files, or after they failed', () => {
+  const parts = ['mutants:1', 'mutants:2', 'other'].map((name, i) => ({ name, paths: [`${i}/`] }))
+  const names = (changes: readonly string[], history: readonly LastRun[] = []) =>
+    schedule(parts, history, { commit: 'new', offset: 0, changesSince: () => changes }).map(
+      ({ name }) => name
+    )
+  expect(names([])).toEqual(['other'])
+  expect(names(['1/file.ts'])).toEqual(['mutants:2', 'other'])
+  expect(names([], [{ part: 'mutants:1', hasPassed: false }])).toEqual(['mutants:1', 'other'])
 })
 
 test('the parts name only paths that exist, and every mutant once', () => {
@@ -85,4 +97,6 @@ test('a checkout lists its changes, or says that it cannot', () => {
   commit('c', '2020-01-05')
   expect([changes(), changes('HEAD~'), changes('HEAD')]).toEqual([['b', 'c'], ['c'], []])
   expect(changes('0'.repeat(40))).toBeUndefined()
+  for (const file of ['a', 'untracked']) writeFileSync(join(cwd, file), 'uncommitted')
+  expect(changes('HEAD')).toEqual(['a', 'untracked'])
 })

@@ -5,13 +5,15 @@ export interface LastRun {
   /** Absent if the checkout was not a git repository. */
   readonly commit?: string | undefined
   readonly hasPassed: boolean
+  /** How long it took, including the installation of its packages. */
+  readonly seconds?: number
 }
 
 export interface Checkout {
   readonly commit: string | undefined
   /** Where the rotation begins among the parts that have never run. */
   readonly offset: number
-  /** The paths that differ from `commit`, or by default from the base. Undefined if unknown. */
+  /** The paths that now differ from `commit`, or by default from the base. Undefined if unknown. */
   changesSince(commit?: string): readonly string[] | undefined
 }
 
@@ -23,11 +25,12 @@ export interface ScheduledPart {
 type Candidate = Pick<Part, 'name' | 'paths'>
 
 /**
- * Orders all parts. CI runs at least two of them, and more as its time allows.
+ * Orders the parts. CI runs at least two of them, and more as its time allows.
  *
  * A part that failed, or that ran on this commit, comes first: repeating a run must not hide a
  * failure. The parts whose paths have changed since they last passed precede the others. The second
  * place belongs to the part that has waited longest, so that every part runs whatever changes.
+ * Mutants have no such turn: they run only after a change of their files.
  */
 export function schedule(
   parts: readonly Candidate[],
@@ -41,9 +44,11 @@ export function schedule(
       name: part.name,
       reason: reasonFor(part, history[position(part)], checkout)
     }))
+    .filter((part) => !isMutants(part) || part.reason !== 'rotation')
+  const longestWaiting = byAge.filter((part) => !isMutants(part)).slice(0, 1)
   const { repeated = [], touched = [] } = Object.groupBy(byAge, ({ reason }) => reason)
   const failed = repeated.filter((part) => !history[position(part)]?.hasPassed)
-  const first = [...failed, ...repeated, ...touched.slice(0, 1), ...byAge.slice(0, 1)]
+  const first = [...failed, ...repeated, ...touched.slice(0, 1), ...longestWaiting]
   return [...new Set([...first, ...touched, ...byAge])]
 }
 
@@ -53,19 +58,23 @@ export function withRun(history: readonly LastRun[], run: LastRun): LastRun[] {
 }
 
 function reasonFor(
-  { paths }: Candidate,
+  part: Candidate,
   last: LastRun | undefined,
   { commit, changesSince }: Checkout
 ): ScheduledPart['reason'] {
   if (last?.hasPassed === false || (commit && last?.commit === commit)) return 'repeated'
   const changes = changesSince(last?.commit) ?? changesSince()
-  const isTouched = changes?.some((file) => paths.some((path) => file.startsWith(path))) ?? true
-  return isTouched ? 'touched' : 'rotation'
+  return changes === undefined || isTouched(part, changes) ? 'touched' : 'rotation'
 }
+
+export const isTouched = ({ paths }: Candidate, changes: readonly string[]): boolean =>
+  changes.some((file) => paths.some((path) => file.startsWith(path)))
+
+const isMutants = (part: Pick<Part, 'name'>): boolean => groupOf(part) === 'mutants'
 
 /** Spreads the mutants among the other parts, so that no run consists of them alone. */
 function interleave(parts: readonly Candidate[]): Candidate[] {
-  const kinds = Map.groupBy(parts, (part) => groupOf(part) === 'mutants')
+  const kinds = Map.groupBy(parts, isMutants)
   return [...kinds.values()]
     .flatMap((kind) => kind.map((part, i) => ({ part, fraction: i / kind.length })))
     .sort((a, b) => a.fraction - b.fraction)

@@ -1,6 +1,9 @@
 import { relative, sep } from 'node:path'
+import { lengthOf, suiteOf } from '../test-files.ts'
 import type { Facts } from './facts.ts'
 import { spreadLines } from './spread.ts'
+
+const SHORT_MS_MAX = 1_000
 
 /** One row of the summary. */
 export interface SuiteResult {
@@ -35,7 +38,7 @@ export function countReport(
   const suites = new Map<string, SuiteResult>()
   for (const name of names) suites.set(name, { name, passed: 0, failed: 0, skipped: 0, ms: 0 })
   for (const file of report.testResults) {
-    const name = suiteOf(relative(root, file.name))
+    const name = suiteOf(pathOf(file.name, root))
     const suite = suites.get(name) ?? { name, passed: 0, failed: 0, skipped: 0, ms: 0 }
     suites.set(name, suite)
     addFile(suite, file)
@@ -45,6 +48,17 @@ export function countReport(
   const last = results.at(-1)
   if (exitCode !== 0 && results.every((s) => s.failed === 0) && last) last.failed = 1
   return results
+}
+
+const pathOf = (file: string, root: string): string => relative(root, file).replaceAll(sep, '/')
+
+/** Names the short files that took over a second, the slowest first. */
+export function describeSlowFiles(report: VitestReport, root: string): string[] {
+  return report.testResults
+    .map(({ name, startTime, endTime }) => ({ path: pathOf(name, root), ms: endTime - startTime }))
+    .filter(({ path, ms }) => lengthOf(path) === 'short' && ms > SHORT_MS_MAX)
+    .sort((a, b) => b.ms - a.ms)
+    .map(({ path, ms }) => `${formatDuration(ms).padStart(8)}  ${path}`)
 }
 
 function addFile(suite: SuiteResult, file: VitestReport['testResults'][number]): void {
@@ -95,9 +109,4 @@ export function formatDuration(ms: number): string {
   if (ms < 60_000) return `${(ms / 1_000).toFixed(1)} s`
   const seconds = Math.round(ms / 1_000)
   return `${Math.floor(seconds / 60)} min ${seconds % 60} s`
-}
-
-/** `test/unit/core/raft/log.test.ts` belongs to `unit`, and `test/tidy.test.ts` to `tidy`. */
-function suiteOf(path: string): string {
-  return (path.split(sep)[1] ?? path).replace('.test.ts', '')
 }

@@ -3,8 +3,8 @@ import { expect, test } from 'vitest'
 import { MUTANTS } from '../mutants/all.ts'
 import { applyMutant } from '../mutants/apply.ts'
 
-// A mutant whose text is missing from the source would test nothing, so `npm test` applies each one
-// in memory.
+// A mutant whose text is missing from the source would test nothing, so each one is applied in
+// memory.
 
 /** The numbers of the mutants that cover the safety rules of Raft, storage and transactions. */
 const REQUIRED = [
@@ -13,10 +13,17 @@ const REQUIRED = [
 
 const root = process.cwd()
 
-test.each(MUTANTS)('$id still applies: $description', (mutant) => {
-  for (const [file, text] of applyMutant(root, mutant)) {
-    expect(() => parse(text, { sourceType: 'module', plugins: ['typescript'] }), file).not.toThrow()
-  }
+test('every mutant still applies, and yields valid TypeScript', () => {
+  const outdated = MUTANTS.flatMap((mutant) => {
+    try {
+      for (const text of applyMutant(root, mutant).values())
+        parse(text, { sourceType: 'module', plugins: ['typescript'] })
+      return []
+    } catch (error) {
+      return `${mutant.id}: ${error}`
+    }
+  })
+  expect(outdated).toEqual([])
 })
 
 test('every required mutant exists, and ids are unique', () => {

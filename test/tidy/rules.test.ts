@@ -8,18 +8,18 @@ import {
   missingScriptFiles,
   type Page,
   unlistedPages
-} from './support/pages.ts'
-import * as bans from './tidy/bans.ts'
-import { redefinedDurations } from './tidy/durations.ts'
-import * as imports from './tidy/imports.ts'
-import { partitionAccessViolations } from './tidy/partition-access.ts'
-import { reasonViolations } from './tidy/reasons.ts'
-import { layersOf, mirrorViolations, nameViolations, sizeViolations } from './tidy/sizes.ts'
-import { filesUnder, readSources, type Source } from './tidy/source.ts'
-import { obsoleteGates } from './tidy/version-gates.ts'
+} from '../support/pages.ts'
+import * as bans from './bans.ts'
+import { redefinedDurations } from './durations.ts'
+import * as imports from './imports.ts'
+import { partitionAccessViolations } from './partition-access.ts'
+import { reasonViolations } from './reasons.ts'
+import { layersOf, mirrorViolations, nameViolations, sizeViolations } from './sizes.ts'
+import { filesUnder, readSources, type Source } from './source.ts'
+import { obsoleteGates } from './version-gates.ts'
 
 // Checks the rules of CONTRIBUTING.md and the layers of docs/contributing/architecture.md on the
-// whole checkout. tidy/planted.test.ts shows that each rule can fail.
+// whole checkout. planted.test.ts shows that each rule can fail.
 
 const FOLDERS = ['src', 'test', 'bench', 'cluster'].filter((folder) => existsSync(folder))
 const all = readSources(FOLDERS)
