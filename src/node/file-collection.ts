@@ -3,6 +3,7 @@ import { errorMessage } from '../base/platform/errors.ts'
 import type { Logger } from '../base/platform/logger.ts'
 import { utf8 } from '../base/protocol/bytes.ts'
 import { TIMEOUT_MS_DEFAULT } from '../base/protocol/limits.ts'
+import { withoutUserData } from '../base/protocol/redaction.ts'
 import type { Backend } from '../interfaces/backend/backend.ts'
 import { CLAIM_KEY, PREFIX_DEFAULT } from '../layers/files/layout.ts'
 
@@ -12,6 +13,8 @@ const READ_MARKER = {
   key: utf8(PREFIX_DEFAULT + CLAIM_KEY),
   consistency: 'strong'
 } as const
+
+const reasonOf = (error: unknown): string => withoutUserData(errorMessage(error))
 
 /**
  * Periodically deletes the unused chunks of the default file store, even if nobody writes to that
@@ -24,7 +27,7 @@ export function scheduleFileCollection(
 ): Cancel {
   const repeat = (): void => void timer.refresh()
   const onFailure = (error: unknown): void =>
-    logger.log('warn', 'cannot collect unused chunks', { reason: errorMessage(error) })
+    logger.log('warn', 'cannot collect unused chunks', { reason: reasonOf(error) })
   const timer = setTimeout(() => {
     backend.call(READ_MARKER, { timeoutMs: TIMEOUT_MS_DEFAULT }, (outcome) => {
       const hasFiles = outcome.ok && outcome.record !== undefined
@@ -45,7 +48,7 @@ export function unusedKeyDeletion(backend: () => Backend, logger: Logger, signal
   return (done: (isComplete: boolean) => void): void =>
     void run().then(done, (error: unknown) => {
       if (signal.aborted) return
-      const fields = { reason: errorMessage(error), willRetry: false }
+      const fields = { reason: reasonOf(error), willRetry: false }
       logger.log('warn', 'cannot erase unused keys', fields)
       done(false)
     })

@@ -9,6 +9,7 @@ import {
   isRetryable,
   type KeyMeshError
 } from '../../base/protocol/errors.ts'
+import { withoutUserData } from '../../base/protocol/redaction.ts'
 import { formatTransactionId, type TransactionRef } from '../../base/protocol/transaction.ts'
 import type { Backend } from '../backend/backend.ts'
 import { BadRequest } from './bad-request.ts'
@@ -83,7 +84,7 @@ export function internalFailure(
   trace: string,
   error: unknown
 ): Failure {
-  const stack = isError(error) ? error.stack : String(error)
+  const stack = withoutUserData((isError(error) && error.stack) || String(error))
   logger.log('error', 'request failed', { method, trace, stack })
   const message = `internal error; the node's log has the details under trace id ${trace}`
   return failure('internal', message, 'unknown')

@@ -6,7 +6,7 @@ import { decodeCommand, operationTypeOf } from '../../../base/protocol/command.t
 import { decodeKeys } from '../../../base/protocol/get-many.ts'
 import { partitionOfGroup, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { keyOf, partsOf } from '../../../base/protocol/operations.ts'
-import { hash64 } from '../../../base/protocol/partitioning.ts'
+import { keyFields, withoutUserData } from '../../../base/protocol/redaction.ts'
 import type { Request } from '../../../base/protocol/request.ts'
 import { REQUESTS } from '../../../base/protocol/request.ts'
 import { isScanOfMany } from '../../../base/protocol/scan-batch.ts'
@@ -210,7 +210,7 @@ function callFields(
     ...groupFields(operation, outcome),
     ...keyFields(keyOfCall(operation)),
     code: outcome.ok ? 'ok' : outcome.failure.code,
-    ...(outcome.ok ? {} : { reason: outcome.failure.message }),
+    ...(outcome.ok ? {} : { reason: withoutUserData(outcome.failure.message) }),
     ...(trace === undefined || trace === '' ? {} : { trace }),
     tookMs: rounded(tookMs)
   }
@@ -261,12 +261,6 @@ function keysOfServed({ kind, body }: Request): readonly Uint8Array[] {
   const written = partsOf(operation).flatMap(({ writes }) => writes.map(({ key }) => key))
   const key = keyOf(operation)
   return key === undefined || written.length > 0 ? written : [key]
-}
-
-/** Returns log fields that identify a key by its hash, without revealing the key. */
-function keyFields(key: Uint8Array | undefined): Fields {
-  if (key === undefined) return {}
-  return { keyHash: hash64(key).toString(16).padStart(16, '0'), keyBytes: key.length }
 }
 
 function rounded(ms: number): number {

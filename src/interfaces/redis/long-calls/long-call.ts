@@ -1,6 +1,7 @@
 import { assert, unreachable } from '../../../base/platform/assert.ts'
 import type { Cancel, Timers } from '../../../base/platform/clock.ts'
 import { decodeCommand } from '../../../base/protocol/command.ts'
+import { withoutUserData } from '../../../base/protocol/redaction.ts'
 import type { StoreChunks } from '../../../base/protocol/redis/operations.ts'
 import type { Call, Outcome } from '../../../client/redis/call.ts'
 import { encodeOutcomes, encodeProgram } from '../../../client/redis/messages.ts'
@@ -90,7 +91,7 @@ export function evaluateLong(
   }
   const log = (reason: string): void => {
     const command = deps.commands.find(long.call.commands[0]?.[0])?.spec.name
-    deps.logger.log('error', 'redis command failed', { command, reason })
+    deps.logger.log('error', 'redis command failed', { command, reason: withoutUserData(reason) })
   }
   const stopJob = deps.workers.run(jobOf(deps, long), {
     onQuestion: (question, reply) => {
