@@ -241,7 +241,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/storage/leveldb/verification/verified-store.ts',
-        from: 'verification.hasUnverifiedTables ? verification.verifyRange(key, key) : undefined',
+        from: 'verification.verifyGet(key)',
         to: 'undefined'
       }
     ]

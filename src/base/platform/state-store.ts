@@ -74,7 +74,10 @@ export interface StateStore {
    * not change until then. Only one write may be in progress at a time.
    */
   write(batch: readonly StateWrite[], done: (fault: DiskFault | undefined) => void): void
-  /** Reclaims the disk space of deleted keys in the range. This can take seconds. */
+  /**
+   * Moves all earlier writes from the write-ahead log to tables, and reclaims the disk space of
+   * deleted keys in the range. This can take seconds.
+   */
   compact(first: Uint8Array, last: Uint8Array, done: (fault: DiskFault | undefined) => void): void
   /** Estimates the disk space of the range. The estimate may leave out recent writes. */
   estimateBytes(range: KeyRange, done: (fault: DiskFault | undefined, bytes: number) => void): void
@@ -95,8 +98,8 @@ export type TableCheck = (done: (fault: DiskFault | undefined) => void) => void
 /** Remembers across restarts that all rows have been verified. */
 export interface StoreVerification {
   /**
-   * Whether an earlier process has verified the rows. If so, every read fails with a DiskFault if
-   * it depends on a block that does not match its checksum.
+   * Whether an earlier process has verified the rows. If so, no read relies on a block that was
+   * damaged before this start. A page never relies on a damaged block without reporting it.
    */
   readonly isInherited: boolean
   /**
@@ -111,6 +114,8 @@ export interface StoreVerification {
    * reports the rest.
    */
   verifyFiles(): DiskFault | undefined
+  /** Checks the blocks that a `get` has read, as those under a page are checked. */
+  verifyKey(key: Uint8Array): DiskFault | undefined
   /** One check for each file in use. Each reports like `verifyFiles`. Throws DiskFault. */
   tableChecks(): readonly TableCheck[]
   /** Makes the next process verify all rows before it uses them, even after a later `confirm`. */

@@ -522,6 +522,7 @@ export class WriteBackCache {
         keyFilterBudget: this.#keyFilterBudget,
         largeRowSizes: this.#largeRowSizes,
         isIntact: this.#isIntact,
+        verifyAbsence: (key: Uint8Array) => this.keyIndex.verifyAbsence(key),
         onDamage: this.#onFault,
         onDirty,
         onStoreChanged: (): void => void this.#storeChanges++

@@ -3,12 +3,15 @@ import { indexOfFirst } from '../../base/platform/binary-search.ts'
 import { DiskFault, type DiskSpace } from '../../base/platform/disk.ts'
 import type { Random } from '../../base/platform/random.ts'
 import {
+  isLastPage,
   type KeyRange,
   PAGE_BYTES,
   type StateStore,
   type StateView,
-  type StateWrite
+  type StateWrite,
+  type StoreVerification
 } from '../../base/platform/state-store.ts'
+import { DamagedBlocks } from './damaged-blocks.ts'
 import { batchBytes, survivingBatches, type WalDamage, walBytes } from './leveldb-wal.ts'
 import { PageCache } from './page-cache.ts'
 import type { Process, Simulator } from './simulator.ts'
@@ -69,6 +72,8 @@ export class SimulatedStore implements StateStore {
   /** Capacity. A write fails unless the whole batch fits beside the existing data. */
   bytesMax = Number.POSITIVE_INFINITY
   readonly pageCache: PageCache
+  readonly blocks = new DamagedBlocks()
+  readonly verification: StoreVerification = this.blocks
   readonly #sim: Simulator
   readonly #random: Random
   readonly #delayMs: readonly [number, number]
@@ -110,6 +115,7 @@ export class SimulatedStore implements StateStore {
     this.#process = process
     this.#isClosed = false
     this.#wals = [[]]
+    this.blocks.reset()
   }
 
   /** Makes the next write fail. The batch may still appear after a crash. */
@@ -161,10 +167,34 @@ export class SimulatedStore implements StateStore {
       const found = survivingBatches(sizesOf(batches), damage, this.#blockBytes)
       return found.map((at) => batches[at] as WalBatch)
     })
-    for (const { writes, before } of logs.flat().reverse()) {
+    this.#replaceLogs(kept)
+  }
+
+  /**
+   * Drops a random batch of the write-ahead logs and all later ones, if the store then
+   * `isAcceptable`. Returns whether it did. No process may be attached.
+   */
+  rollBack(random: Random, isAcceptable: () => boolean): boolean {
+    assert(this.#process === undefined, 'cannot roll back an open store')
+    const batches = this.#wals.flat()
+    if (batches.length === 0) return false
+    this.#replaceLogs([batches.slice(0, random.below(batches.length))])
+    if (isAcceptable()) return true
+    this.#replaceLogs([batches])
+    return false
+  }
+
+  #replaceLogs(kept: readonly (readonly WalBatch[])[]): void {
+    for (const { writes, before } of this.#wals.flat().reverse()) {
       this.#apply(writes.map(({ key }, i) => ({ key, value: before[i] })).reverse())
     }
     this.#wals = kept.map((batches) => batches.map(({ writes }) => this.#applyBatch(writes)))
+  }
+
+  /** Hides the consecutive `keys`, as one wrong bit in their block does. */
+  hideBlock(keys: readonly Uint8Array[]): void {
+    this.#apply(keys.map((key) => ({ key, value: undefined })))
+    this.blocks.add({ first: keys[0] as Uint8Array, last: keys.at(-1) as Uint8Array })
   }
 
   /** Damages a random table record that matches `filter`. Returns false if there is none. */
@@ -254,8 +284,8 @@ export class SimulatedStore implements StateStore {
           const entries = page(content, range, limit)
           const bad = this.#unreadable.size > 0 && entries.some(([key]) => this.#isBad(key))
           if (this.#isClosed) return
-          if (bad) done(unreadable(), [])
-          else done(undefined, entries)
+          const fault = bad ? unreadable() : this.#verifyPage(range, limit, entries)
+          done(fault, fault === undefined ? entries : [])
         })
       },
       release: () => {
@@ -285,9 +315,11 @@ export class SimulatedStore implements StateStore {
     })
   }
 
-  /** Simulates only the delay, because deleted keys use no space in this store. */
+  /** Only empties the write-ahead logs, because deleted keys use no space in this store. */
   compact(_first: Uint8Array, _last: Uint8Array, done: Done): void {
+    const earlier = new Set(this.#wals.flat())
     this.#later(this.#delay() + this.delayMs, 'compact state', () => {
+      this.#wals = this.#wals.map((log) => log.filter((batch) => !earlier.has(batch)))
       if (!this.#isClosed) done(undefined)
     })
   }
@@ -337,6 +369,13 @@ export class SimulatedStore implements StateStore {
       this.#apply([write])
     }
     return { writes, before, bytes: batchBytes(writes) }
+  }
+
+  #verifyPage(range: KeyRange, limit: number, entries: readonly Entry[]): DiskFault | undefined {
+    const { gte, lt, reverse } = range
+    const reached = isLastPage(entries, limit) ? undefined : entries.at(-1)?.[0]
+    const [first, last] = reverse ? [reached ?? gte, lt] : [gte, reached ?? lt]
+    return this.blocks.verifyRange(first, last)
   }
 
   #isBad(key: Uint8Array): boolean {

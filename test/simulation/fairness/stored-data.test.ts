@@ -66,6 +66,7 @@ function bootWithVerification(node: SimulatedNode, isInherited: boolean): string
     isInherited,
     confirm: () => reports.push('confirm'),
     verifyFiles: () => undefined,
+    verifyKey: () => undefined,
     tableChecks: () => [],
     revoke: () => reports.push('revoke'),
     suspend: () => () => {}
@@ -100,7 +101,9 @@ test('a store can have all rows verified again, except while a snapshot arrives'
     verifyRows = check
   }
   const suspend: StoreVerification['suspend'] = () => () => {}
-  Object.assign(node.store, { verification: { isInherited: false, confirm, suspend } })
+  Object.assign(node.store, {
+    verification: { isInherited: false, confirm, suspend, verifyKey: () => undefined }
+  })
   node.boot()
   cluster.run(1_000)
   const pages = recordPages(node)

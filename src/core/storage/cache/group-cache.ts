@@ -2,10 +2,10 @@ import { assert, panic } from '../../../base/platform/assert.ts'
 import type { StateWrite } from '../../../base/platform/state-store.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { StateDamaged } from '../../state/damage.ts'
-import { hasShortHeader } from '../../state/keys.ts'
+import { hasWholeHeader } from '../../state/keys.ts'
 import { substituteFor } from '../../state/lost-record.ts'
-import type { Quarantine } from '../../state/quarantine.ts'
-import { isBlockKey, isHistoryKey } from '../../state/row-keys.ts'
+import { Quarantine } from '../../state/quarantine.ts'
+import { DATA_PREFIX, isBlockKey, isHistoryKey } from '../../state/row-keys.ts'
 import type { RecordPart, Table, UsedRow } from '../../state/rows.ts'
 import type { LargeRowSizes } from '../compaction/stale-data.ts'
 import {
@@ -27,6 +27,7 @@ import { isCacheable, type RecordCache, RecordMap, type Slot, slotBytes } from '
 import { HeldRows, type RowMemory } from './row-memory.ts'
 
 const NONE: readonly Slot[] = []
+const ANY_HEAD = (): boolean => true
 
 export interface GroupCacheDeps {
   readonly store: SeparatedStore
@@ -36,6 +37,8 @@ export interface GroupCacheDeps {
   readonly keyFilterBudget: KeyFilterBudget
   readonly largeRowSizes: LargeRowSizes
   readonly isIntact: (key: Uint8Array, record: Uint8Array) => boolean
+  /** Throws DiskFault if damage hides the row that a lookup has not found. */
+  readonly verifyAbsence: (storeKey: Uint8Array) => void
   readonly onDirty: () => void
   /** Called when a flush has ended, or the group's state has been replaced. */
   readonly onStoreChanged: () => void
@@ -58,6 +61,7 @@ export class GroupCache implements Table {
   readonly #storedKeys: KeyFilter
   readonly #largeRowSizes: LargeRowSizes
   readonly #isIntact: GroupCacheDeps['isIntact']
+  readonly #verifyAbsence: GroupCacheDeps['verifyAbsence']
   readonly #onDirty: () => void
   readonly #onStoreChanged: () => void
   readonly #onDamage: GroupCacheDeps['onDamage']
@@ -103,6 +107,7 @@ export class GroupCache implements Table {
     this.#storedKeys = new KeyFilter(deps.keyFilterBudget)
     this.#largeRowSizes = deps.largeRowSizes
     this.#isIntact = deps.isIntact
+    this.#verifyAbsence = deps.verifyAbsence
     this.#onDirty = deps.onDirty
     this.#onStoreChanged = deps.onStoreChanged
     this.#onDamage = deps.onDamage
@@ -150,7 +155,10 @@ export class GroupCache implements Table {
 
   get(key: Uint8Array, part: RecordPart = 'whole'): Uint8Array | undefined {
     const slot = this.#records.find(key)
-    if (slot !== undefined) return this.#valueOf(slot)
+    if (slot !== undefined) {
+      if (part === 'whole' && this.quarantine?.valueAt(key)) throw this.reportBadRow(key)
+      return this.#valueOf(slot)
+    }
     if (this.quarantine?.covers(key)) return this.#getQuarantined(key, part)
     if (isHistoryKey(key)) return this.#getUncached(key, isBlockKey(key))
     if (!this.#storedKeys.mayContain(this.#records.lastHash)) return undefined
@@ -158,9 +166,10 @@ export class GroupCache implements Table {
     const { reader } = this.#store
     const located = reader.atCachedLocation(storeKey, part !== 'head')
     if (located !== undefined) return this.#onLocated(key, storeKey, located)
-    const stored =
-      part === 'head' ? reader.getHead(storeKey, hasShortHeader) : reader.lookUp(storeKey)
+    const isEnough = key[0] === DATA_PREFIX[0] ? hasWholeHeader : ANY_HEAD
+    const stored = part === 'head' ? reader.getHead(storeKey, isEnough) : reader.lookUp(storeKey)
     if (stored === undefined) {
+      this.#verifyAbsence(storeKey)
       // A transaction looks each key up again to evaluate its write, and to apply it.
       this.#records.addAbsent(key)
       this.#storedKeys.onMiss(this.#prefix, this.#flushing ?? NONE)
@@ -256,6 +265,11 @@ export class GroupCache implements Table {
       this.unflushed.add(added)
       this.#dirtyBytes += slotBytes(added)
     }
+  }
+
+  onLost(key: Uint8Array, placeholder: Uint8Array): void {
+    this.quarantine ??= new Quarantine({ values: [], blocks: [] }, 'alone')
+    this.quarantine.add(key, placeholder)
   }
 
   /** Starts a flush by appending the changes to `batch`. */

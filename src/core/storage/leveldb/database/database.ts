@@ -14,7 +14,7 @@ import { loadLevel } from './addon.ts'
 import { awaitRoomForBacklog, awaitSmallBacklog } from './backlog.ts'
 import { isEmptyPut, withMarker, withoutMarker } from './empty-values.ts'
 import { toDiskFault } from './faults.ts'
-import { type Entry, type Level, readPage, toUint8Array } from './pages.ts'
+import { type Entry, type Level, readVerifiedPage, toUint8Array, type VerifyRead } from './pages.ts'
 import type { LevelReader } from './run-finder.ts'
 import { RUN_LIMITS, type RunLimits, TombstoneRuns } from './tombstone-runs.ts'
 
@@ -33,6 +33,8 @@ interface DatabaseOptions {
   readonly sync: boolean
   /** Fail if the database exists, after taking its lock and before reading any file. */
   readonly errorIfExists?: boolean
+  /** Default: the blocks under a page are not verified. */
+  readonly verifyRead?: VerifyRead | undefined
   /** Default RUN_LIMITS. */
   readonly runLimits?: RunLimits | undefined
   /** Default: LevelDB's 1,000. */
@@ -78,10 +80,15 @@ export class Database {
   private constructor(level: Level, options: DatabaseOptions) {
     this.#level = level
     this.#sync = options.sync
+    const { verifyRead = () => {} } = options
     const reader: LevelReader = {
-      get: (key) => this.get(key),
+      get: (key) => {
+        const value = this.get(key)
+        verifyRead([[key, key]])
+        return value
+      },
       page: (range, limit) => {
-        const read = (): Promise<Entry[]> => readPage(level, range, limit)
+        const read = (): Promise<Entry[]> => readVerifiedPage(level, range, limit, verifyRead)
         return (isCold() ? awaitInReadThread(read) : read()).catch(failRead)
       },
       estimateBytes: (range) => this.estimateBytes(range).catch(failRead)

@@ -8,6 +8,7 @@ import { spaceUnder } from '../../disk/files.ts'
 import { StoreLocked, StoreUnsupported } from '../../errors.ts'
 import { Database } from './database.ts'
 import { toDiskFault } from './faults.ts'
+import type { VerifyRead } from './pages.ts'
 import type { RunLimits } from './tombstone-runs.ts'
 import { Views } from './views.ts'
 
@@ -26,6 +27,7 @@ export interface LevelOptions {
   readonly diskFullBytes?: number
   /** Beyond this many tables, a read must open one and parse its index. Default 1,000. */
   readonly openTablesMax?: number
+  readonly verifyRead?: VerifyRead
   /** Overrides RUN_LIMITS, for tests. */
   readonly runLimits?: RunLimits
 }
@@ -38,9 +40,9 @@ export async function openLevel(
   directory: string,
   { writeBufferBytes = WRITE_BUFFER_BYTES, diskFullBytes = 0, ...limits }: LevelOptions = {}
 ): Promise<StateStore> {
-  const { runLimits, openTablesMax } = limits
+  const { runLimits, openTablesMax, verifyRead } = limits
   // After a power failure, an unsynced LevelDB may not even hold a prefix of its writes.
-  const options = { writeBufferBytes, sync: true, runLimits, openTablesMax }
+  const options = { writeBufferBytes, sync: true, runLimits, openTablesMax, verifyRead }
   const database = await Database.open(directory, options).catch((error: unknown) =>
     Promise.reject(toOpenError(directory, error))
   )

@@ -1,7 +1,7 @@
 import { isAscii } from 'node:buffer'
 import type { ClassicLevel, Iterator, IteratorOptions } from 'classic-level'
 import { errorCode } from '../../../../base/platform/errors.ts'
-import { type KeyRange, PAGE_BYTES } from '../../../../base/platform/state-store.ts'
+import { isLastPage, type KeyRange, PAGE_BYTES } from '../../../../base/platform/state-store.ts'
 import { compareBytes } from '../../../../base/protocol/bytes.ts'
 import { transientSlab } from '../../../../base/protocol/slab.ts'
 import { keyText } from '../../structures/key-text.ts'
@@ -10,6 +10,10 @@ import { withoutMarker } from './empty-values.ts'
 export type Level = ClassicLevel<Uint8Array, Uint8Array>
 type LevelIterator<Field = Uint8Array> = Iterator<unknown, Field, Field>
 export type Entry = readonly [key: Uint8Array, value: Uint8Array]
+/** The keys that an iterator has passed without a seek, including both bounds. */
+export type Stretch = readonly [first: Uint8Array, last: Uint8Array]
+/** Gets the ascending stretches of a read before its result is used. Throws DiskFault. */
+export type VerifyRead = (stretches: readonly Stretch[]) => void
 
 /** The rows that a page of up to 1,024 fetches in one turn of the event loop. */
 const ROWS_PER_TURN = 128
@@ -27,6 +31,30 @@ const RETAINED_BYTES_MAX = 16 * 1024
 /** Views a Buffer as a plain Uint8Array, so that `slice` copies. `Buffer.slice` does not. */
 export function toUint8Array(bytes: Uint8Array): Uint8Array {
   return new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.length)
+}
+
+export async function readVerifiedPage(
+  level: Level,
+  range: KeyRange,
+  limit: number,
+  verify: VerifyRead
+): Promise<Entry[]> {
+  const { gte, lt, reverse, skip } = range
+  const stretches: Stretch[] = []
+  let first = gte
+  const recordSkip: KeyRange['skip'] = (key, value) => {
+    const next = skip?.(key, value)
+    if (next !== undefined) stretches.push([first, key])
+    first = next ?? first
+    return next
+  }
+  const page = await readPage(level, skip ? { ...range, skip: recordSkip } : range, limit)
+  const reached = isLastPage(page, limit) ? undefined : page.at(-1)?.[0]
+  const last: Stretch = reverse ? [reached ?? gte, lt] : [first, reached ?? lt]
+  if (compareBytes(...last) <= 0) stretches.push(last)
+  // A damaged key can lie outside the range.
+  verify(stretches.length > 0 ? stretches : [[gte, lt]])
+  return page
 }
 
 /** Reads a page as `StateView.page` defines it. */

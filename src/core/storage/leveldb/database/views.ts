@@ -7,6 +7,7 @@ import {
   type StateWrite,
   ViewExpired
 } from '../../../../base/platform/state-store.ts'
+import { StateDamaged } from '../../../state/damage.ts'
 import { spaceUnder } from '../../disk/files.ts'
 import type { Database, ReadPage } from './database.ts'
 import { toDiskFault } from './faults.ts'
@@ -88,8 +89,9 @@ export class Views {
       if (!this.#open.has(view)) return
       const cause = isError(error) && !(error instanceof DiskFault) ? (error.cause ?? error) : error
       const fault = toDiskFault('keep old values for a long read', cause)
+      const isDamage = fault instanceof StateDamaged
       if (fault instanceof ViewExpired) view.expire(fault)
-      else if (isOutOfSpace(fault) || isTemporaryFault(fault)) {
+      else if (isOutOfSpace(fault) || isTemporaryFault(fault) || isDamage) {
         view.expire(new ViewExpired(fault.message, { cause }))
       } else throw fault
     }

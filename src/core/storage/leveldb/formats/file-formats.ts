@@ -242,7 +242,9 @@ export function checkTable(file: Uint8Array, table: TableFile, confine?: Confine
 export class TableIndex {
   readonly #fileBytes: number
   /** One entry per data block. The entry's key separates its block from the next block. */
-  readonly #index: Uint8Array
+  readonly contents: Uint8Array
+  /** Where the file has the index, with its trailer. */
+  readonly position: { readonly start: number; readonly end: number }
 
   /** Checks the footer, the index and by default the Bloom filter, but not the data blocks. */
   constructor(fileBytes: number, read: ReadFile, { checksFilter = true } = {}) {
@@ -257,21 +259,24 @@ export class TableIndex {
       const filters = uncompressed(this.#checkedBlock(read, footer))
       this.#checkedBlock(read, indexEntry(filters, 0).location)
     } else this.#block(read, footer)
-    this.#index = uncompressed(this.#checkedBlock(read, footer))
+    const { offset, block } = this.#block(read, footer)
+    if (!isIntactBlock(block)) throw wrongChecksum(offset)
+    this.contents = uncompressed(block)
+    this.position = { start: offset, end: offset + block.length }
   }
 
   get blockCount(): number {
-    return entryCount(this.#index)
+    return entryCount(this.contents)
   }
 
   /** A key with a suffix. No entry of block `i` comes after it, and all of the next block do. */
   separator(i: number): Uint8Array {
-    return indexEntry(this.#index, i).separator
+    return indexEntry(this.contents, i).separator
   }
 
   /** Returns data block `i` as it is stored, with its trailer. Does not check its checksum. */
   uncheckedBlock(read: ReadFile, i: number): Uint8Array {
-    return this.#block(read, indexEntry(this.#index, i).location).block
+    return this.#block(read, indexEntry(this.contents, i).location).block
   }
 
   /** Checks the blocks that may hold keys from `first` to `last`, or to the end without `last`. */
@@ -281,13 +286,13 @@ export class TableIndex {
     last: Uint8Array | undefined,
     confine: (block: DamagedBlock) => boolean
   ): void {
-    const count = entryCount(this.#index)
+    const count = entryCount(this.contents)
     const start = firstIndex(
       count,
       (i) => compareBytes(withoutSuffix(this.separator(i)), first) >= 0
     )
     for (let i = start; i < count; i++) {
-      const { separator, location } = indexEntry(this.#index, i)
+      const { separator, location } = indexEntry(this.contents, i)
       const { offset, block: bytes } = this.#block(read, location)
       const upTo = withoutSuffix(separator)
       if (!isIntactBlock(bytes)) {

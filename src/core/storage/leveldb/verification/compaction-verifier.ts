@@ -1,19 +1,19 @@
 import fs from 'node:fs'
 import path from 'node:path'
 import type { DiskFault } from '../../../../base/platform/disk.ts'
-import { compareBytes, Malformed } from '../../../../base/protocol/bytes.ts'
+import { Malformed } from '../../../../base/protocol/bytes.ts'
 import { damagedFile, isFileError } from '../../disk/file-errors.ts'
+import type { Stretch } from '../database/pages.ts'
 import {
   type ConfineDamage,
   checkTable,
   Manifest,
-  type TableFile,
-  TableIndex
+  type TableFile
 } from '../formats/file-formats.ts'
 import { currentManifest, fileName, LINK_PREFIX } from '../formats/file-names.ts'
-import { withFileReader } from '../formats/file-reader.ts'
 import type { KnownManifest } from '../repair/manifest-repair.ts'
 import type { Marker } from '../repair/marker.ts'
+import { ReadVerifier } from './read-verifier.ts'
 import type { TableLinks } from './table-links.ts'
 
 /**
@@ -35,6 +35,7 @@ export class CompactionVerifier {
   readonly #links: TableLinks
   readonly #onProgress: () => void
   readonly #confine: ConfineDamage
+  readonly #reads: ReadVerifier
   readonly #manifest = new Manifest()
   #manifestName: string | undefined
   readonly #queue: TableFile[] = []
@@ -56,6 +57,7 @@ export class CompactionVerifier {
     this.#confine = confine
     this.#directory = directory
     this.#links = links
+    this.#reads = new ReadVerifier(directory, links, confine)
     this.#onProgress = onProgress
   }
 
@@ -97,26 +99,22 @@ export class CompactionVerifier {
   }
 
   /**
-   * Verifies the blocks that may hold keys from `first` to `last`, in the tables in use and in
-   * those that wait in the queue. Call after reading these keys.
+   * Verifies the blocks that may hold keys of `stretches`, in the tables in use and in those that
+   * wait in the queue. Call after reading these keys.
    */
-  verifyRange(first: Uint8Array, last: Uint8Array): DiskFault | undefined {
-    this.#readManifest()
+  verifyRead(stretches: readonly Stretch[]): DiskFault | undefined {
+    const name = this.#manifestName
+    if (name === undefined || this.#reads.mayBeLonger(name, this.#manifest.bytes))
+      this.#readManifest()
     if (this.#queue.length > 0) this.poll()
-    for (const table of [...this.#manifest.tables.values(), ...this.#queue]) {
-      const { start, end = last } = table.span
-      if (compareBytes(start, last) > 0 || compareBytes(first, end) > 0) continue
-      const name = fileName(table.number, 'ldb')
-      const link = this.#links.pathOf(table.number)
-      const file = fs.existsSync(link) ? link : path.join(this.#directory, name)
-      this.#attempt(name, () =>
-        withFileReader(file, (read) => {
-          const index = new TableIndex(table.bytes, read)
-          index.checkBlocks(read, first, last, (block) => this.#confine(table, block))
-        })
-      )
-    }
+    for (const table of this.#reads.tablesOf(stretches))
+      this.#attempt(fileName(table.number, 'ldb'), () => this.#reads.verify(table, stretches))
     return this.fault
+  }
+
+  close(): void {
+    this.drain()
+    this.#reads.close()
   }
 
   /** Verifies all tables that were compacted so far, and leaves no work scheduled. */
@@ -136,7 +134,10 @@ export class CompactionVerifier {
       this.#manifestName ??= currentManifest(this.#directory)
       const tail = readFrom(path.join(this.#directory, this.#manifestName), this.#manifest.bytes)
       const { added, compacted } = this.#manifest.append(tail)
-      for (const table of added) this.#links.add(table.number)
+      for (const table of added) {
+        this.#links.add(table.number)
+        this.#reads.add(table)
+      }
       for (const table of compacted) {
         this.#queue.push(table)
         this.#queueBytes += table.bytes
@@ -157,6 +158,7 @@ export class CompactionVerifier {
       const last = this.#position++
       if (!isIntact) this.#missed = { first: this.#missed?.first ?? last, last }
       this.#onProgress()
+      this.#reads.remove(table.number)
       this.#links.remove(table.number)
     }
   }

@@ -64,7 +64,7 @@ export class TableVerifier {
 
   /** Call after reading the keys from `first` to `last`, and before using the result. */
   verifyRange(first: Uint8Array, last: Uint8Array): DiskFault | undefined {
-    let fault = this.#verifyCompacted()
+    let fault = this.verifyCompacted()
     for (const table of this.#unverified.overlapping(first, last)) {
       fault ??= this.#verifyBlocks(table, first, last)
     }
@@ -75,7 +75,7 @@ export class TableVerifier {
    * Verifies the tables that a compaction has replaced, because it could have spread damage from
    * them to other key ranges.
    */
-  #verifyCompacted(): DiskFault | undefined {
+  verifyCompacted(): DiskFault | undefined {
     if (this.isDone) return undefined
     try {
       this.#manifest ??= currentManifest(this.#directory)

@@ -2,19 +2,18 @@ import fs from 'node:fs'
 import path from 'node:path'
 import type { Cancel, Timers } from '../../../../base/platform/clock.ts'
 import type { DiskFault } from '../../../../base/platform/disk.ts'
-import {
-  isLastPage,
-  type RowCheck,
-  type StateStore,
-  type StateView,
-  type StoreVerification,
-  type TableCheck
+import type {
+  RowCheck,
+  StateStore,
+  StoreVerification,
+  TableCheck
 } from '../../../../base/platform/state-store.ts'
 import { realTimers } from '../../../../base/platform/system.ts'
 import { Malformed } from '../../../../base/protocol/bytes.ts'
 import { TICK_MS } from '../../../../base/protocol/timing.ts'
 import { ignoringFileErrors, isFileError } from '../../disk/file-errors.ts'
 import { StoreDamaged, StoreNeedsRestart } from '../../errors.ts'
+import type { Stretch, VerifyRead } from '../database/pages.ts'
 import { Manifest } from '../formats/file-formats.ts'
 import { currentManifest, fileName, LINK_PREFIX } from '../formats/file-names.ts'
 import { BlockDamage } from '../repair/block-damage.ts'
@@ -81,13 +80,14 @@ export async function openVerifiedLevel(
   let tables: TableVerifier | undefined
   let store: StateStore
   let hasDamage: boolean
+  let verifyRead: VerifyRead = () => {}
   try {
     await correctLogFiles(directory, options.logger)
     await options.repairLogs?.()
     if (isLarge()) tables = inheritVerification(directory, prefix, links)
     hasDamage = tables === undefined && (await repairTables(directory, options))
     await watching
-    store = await openSafeLevel(directory, options)
+    store = await openSafeLevel(directory, { ...options, verifyRead: (read) => verifyRead(read) })
   } catch (error) {
     await release()
     throw error
@@ -95,6 +95,12 @@ export async function openVerifiedLevel(
   removeLinks(directory, (name) => !name.startsWith(prefix))
   const blocks = new BlockDamage(directory, store)
   const verification = new Verification(directory, { tables, links, blocks, hasDamage }, timers)
+  verifyRead = (stretches) => throwIfAny(verification.verifyRead(stretches))
+  const get = (key: Uint8Array): Uint8Array | undefined => {
+    const value = store.get(key)
+    if (verification.hasUnverifiedTables) throwIfAny(verification.verifyGet(key))
+    return value
+  }
   const write: StateStore['write'] = (batch, done) => {
     if (!isLarge()) for (const { key, value } of batch) bytes += key.length + (value?.length ?? 0)
     if (isLarge()) void links.watch()
@@ -108,7 +114,11 @@ export async function openVerifiedLevel(
       void release().then(done)
     })
   }
-  return { ...verifyingReads(store, verification), verification, write, close }
+  return { ...store, verification, get, write, close }
+}
+
+function throwIfAny(fault: DiskFault | undefined): void {
+  if (fault !== undefined) throw fault
 }
 
 /**
@@ -150,34 +160,6 @@ function storedBytes(directory: string, bytesMax: number): number {
     }
   })
   return bytes
-}
-
-function verifyingReads(store: StateStore, verification: Verification): StateStore {
-  const get = (key: Uint8Array): Uint8Array | undefined => {
-    const value = store.get(key)
-    const fault = verification.hasUnverifiedTables ? verification.verifyRange(key, key) : undefined
-    if (fault !== undefined) throw fault
-    return value
-  }
-  const verifying = (view: StateView): StateView => ({
-    // Ignore `skip`: with it, one page could span many LevelDB tables, which would all have to be
-    // verified at once.
-    page: (range, limit, done) =>
-      view.page({ ...range, skip: undefined }, limit, (failed, entries) => {
-        const reached = isLastPage(entries, limit) ? undefined : entries.at(-1)?.[0]
-        const [first = range.gte, last = range.lt] = range.reverse
-          ? [reached, undefined]
-          : [undefined, reached]
-        const fault = failed ?? verification.verifyRange(first, last, range.isRechecked)
-        done(fault, fault === undefined ? entries : [])
-      }),
-    release: () => view.release()
-  })
-  const view: StateStore['view'] = (range) =>
-    verification.hasUnverifiedTables || range?.isRechecked
-      ? verifying(store.view(range))
-      : store.view(range)
-  return { ...store, get, view }
 }
 
 interface VerificationParts {
@@ -235,13 +217,22 @@ class Verification implements StoreVerification {
     return this.#tables?.isDone === false
   }
 
-  /** Call after reading the keys from `first` to `last`, and before using the result. */
-  verifyRange(first: Uint8Array, last: Uint8Array, isRechecked = false): DiskFault | undefined {
+  /** Verifies only the tables of an earlier process, because all would cost several gets. */
+  verifyGet(key: Uint8Array): DiskFault | undefined {
     this.#checkedReads++
-    return this.#blocks.during(first, () => {
-      const fault = this.#tables?.verifyRange(first, last)
-      return fault ?? (isRechecked ? this.#compactions.verifyRange(first, last) : undefined)
-    })
+    return this.#blocks.during(key, () => this.#tables?.verifyRange(key, key))
+  }
+
+  verifyRead(stretches: readonly Stretch[]): DiskFault | undefined {
+    const [first] = stretches[0] as Stretch
+    return this.#blocks.during(
+      first,
+      () => this.#tables?.verifyCompacted() ?? this.#compactions.verifyRead(stretches)
+    )
+  }
+
+  verifyKey(key: Uint8Array): DiskFault | undefined {
+    return this.verifyRead([[key, key]])
   }
 
   confirm(onFault: (fault: DiskFault) => void, verifyRows?: RowCheck): void {
@@ -295,7 +286,7 @@ class Verification implements StoreVerification {
   }
 
   onClosed(): void {
-    this.#compactions.drain()
+    this.#compactions.close()
     this.#confirmed = undefined
     const known = this.#compactions.knownManifest
     if (known !== undefined) restoreManifest(known)

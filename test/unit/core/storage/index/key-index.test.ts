@@ -236,7 +236,11 @@ function withVerification(harness: IndexHarness): { restart(): void } {
     return () => void suspensions--
   }
   const restart = (): void => {
-    const verification: Partial<StoreVerification> = { isInherited: suspensions === 0, suspend }
+    const verification: Partial<StoreVerification> = {
+      isInherited: suspensions === 0,
+      suspend,
+      verifyKey: () => undefined
+    }
     suspensions = 0
     Object.assign(harness.base.store, { verification })
     harness.base.crash()

@@ -123,7 +123,7 @@ test('damage in a state that was replaced is not reported', async () => {
   await closeStore(store)
 })
 
-test('a page for a backup shows a row that was lost after the store was verified', async () => {
+test('a page reports a row that was lost after the store was verified', async () => {
   const directory = copyOf(original, false)
   const store = await open(directory)
   // The byte after a key says whether the row is a put or a delete.
@@ -131,15 +131,8 @@ test('a page for a backup shows a row that was lost after the store was verified
   const faults: DiskFault[] = []
   store.verification.confirm((fault) => faults.push(fault))
   const range = prefixRange(statePrefix(2, 0))
-  const read = (isRechecked: boolean): Promise<DiskFault | number> =>
-    new Promise((done) =>
-      readLatestPage(store, { ...range, isRechecked }, 1_000, (fault, rows) =>
-        done(fault ?? rows.length)
-      )
-    )
-  // The group has one row besides NAMES.
-  expect(await read(false)).toBe(NAMES.length)
-  expect(await read(true)).toBeInstanceOf(StateDamaged)
+  const fault = await new Promise((done) => readLatestPage(store, range, 1_000, done))
+  expect(fault).toBeInstanceOf(StateDamaged)
   expect(faults.map(describe)).toEqual([2])
   await closeStore(store)
 })

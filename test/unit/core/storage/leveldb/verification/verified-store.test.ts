@@ -98,16 +98,18 @@ test('opening verifies no table, and a read only the blocks that may hold its ke
 })
 
 test('every read that depends on a damaged block fails, also for an absent key', async () => {
-  const store = await open(withDamagedB())
   const all = { gte: utf8('a'), lt: utf8('z') }
   for (const [range, upToDamage] of [
     [all, 26],
     [{ ...all, reverse: true }, 35]
   ] as const) {
+    const store = await open(withDamagedB())
     expect(await pageFault(store, range, upToDamage - 2)).toBeUndefined()
     expect(await pageFault(store, range, upToDamage)).toMatchObject({ isDamage: true })
     expect(await pageFault(store, range, 100)).toMatchObject({ isDamage: true })
+    await closeStore(store)
   }
+  const store = await open(withDamagedB())
   for (const key of ['b15', 'b14 absent']) {
     expect(() => store.get(utf8(key))).toThrow(/\.ldb is damaged.*empty data directory/)
   }
