@@ -21,8 +21,8 @@ export const LEASE_MUTANTS: readonly Mutant[] = [
   }),
   mutant('M1801', 'an overwritten key stays with its old grant', STATE_TEST, {
     file: 'src/core/state/keys.ts',
-    from: 'this.leases.update(key, previous.record?.lease, next?.lease)',
-    to: 'if (next?.lease) this.leases.update(key, previous.record?.lease, next.lease)'
+    from: 'this.leases.update(key, before?.lease, next?.lease)',
+    to: 'if (next?.lease) this.leases.update(key, before?.lease, next.lease)'
   }),
   mutant('M1802', 'a leased key expires while a transaction holds it', STATE_TEST, {
     file: LEASES,

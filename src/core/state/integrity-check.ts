@@ -103,6 +103,11 @@ export class IntegrityCheck {
     this.#data.add(recordHash(row))
   }
 
+  /** The same for a row that a backup has saved. */
+  countSavedRow(key: Uint8Array, row: Uint8Array): void {
+    this.#data.add(hashOfBackupRow(key, row))
+  }
+
   /** Adds a block of the history without verifying it. */
   countBlock(key: Uint8Array): void {
     this.#data.add(hashOfBlock(key))

@@ -1,10 +1,13 @@
 import { assert, unreachable } from '../../base/platform/assert.ts'
+import { probe } from '../../base/platform/code-probe.ts'
+import { VALUE_HEAD_BYTES } from '../../base/platform/state-store.ts'
 import {
   type Attributes,
   COUNTER,
   encodeAttributes,
   integerIn
 } from '../../base/protocol/attributes.ts'
+import { equalBytes, Malformed } from '../../base/protocol/bytes.ts'
 import { type DataOperation, isWithinBounds, WRITES } from '../../base/protocol/key-operation.ts'
 import {
   decodeRecord,
@@ -24,6 +27,7 @@ import { stateSlab, transientSlab } from '../../base/protocol/slab.ts'
 import type { KeyCheck } from '../../base/protocol/transaction.ts'
 import { ExpiryIndex } from './expiry-index.ts'
 import { LeaseIndex } from './lease-index.ts'
+import { isPlaceholder, markAsPlaceholder } from './lost-record.ts'
 import type { MultisetHash } from './multiset-hash.ts'
 import { hasValidHash, recordHash, sealRecord } from './record-hash.ts'
 import type { SavedDatabases } from './redis/databases.ts'
@@ -65,6 +69,10 @@ const SEALED_KINDS = [DATA_PREFIX, PAGE_PREFIX, CHUNK_PREFIX, BACKUP_PREFIX, HIS
 const NO_BYTES = new Uint8Array(0)
 export const NO_LATER_REVISIONS: LaterRevisions = {}
 const ABSENT = { type: 'absent' } as const
+const VALUE_LOST: KeyResult = {
+  type: 'refused',
+  reason: 'the value is damaged, and has no other replica. Put or delete the key'
+}
 const NOT_A_NUMBER = { type: 'not-a-number' } as const
 interface StoredKey {
   readonly rowKey: Uint8Array
@@ -150,6 +158,7 @@ export class Keys {
   }
 
   apply(operation: DataOperation, context: CommandContext): KeyResult {
+    if (this.dependsOnLoss(operation)) return this.#refuse(operation, context)
     const rowKey = dataKey(operation.key)
     const stored = this.#load(operation.key, rowKey, context, partNeededBy(operation))
     const record = stored && decodeRecord(stored)
@@ -184,6 +193,52 @@ export class Keys {
       }
     }
     return laterRevisions === undefined ? NO_LATER_REVISIONS : { laterRevisions }
+  }
+
+  /**
+   * Whether the outcome of `item` depends on a record that the only voter has lost. A leader
+   * proposes no such command, so the record was intact then, and the command may have been applied
+   * and answered before a crash. It cannot wait for a repair, and to guess its outcome could undo
+   * an acknowledged write unnoticed. So the keys that it writes count as lost too.
+   */
+  dependsOnLoss(item: DataOperation | KeyCheck): boolean {
+    const { quarantine } = this.#table
+    const head = quarantine?.mode === 'alone' && quarantine.valueAt(dataLookup(item.key))?.head
+    if (!head) return false
+    return isPlaceholder(head) ? !isBlindWrite(item) : partNeededBy(item) === 'whole'
+  }
+
+  anyDependsOnLoss(writes: readonly DataOperation[]): boolean {
+    return this.#table.quarantine !== undefined && writes.some((one) => this.dependsOnLoss(one))
+  }
+
+  /** Decides a check that `dependsOnLoss` by the hash of the lost record, if that can. */
+  compareLost(check: KeyCheck, head: KeyRecord): boolean | undefined {
+    const rowKey = dataLookup(check.key)
+    const lost = this.#table.quarantine?.valueAt(rowKey)
+    if (check.type !== 'value' || !lost?.head || isPlaceholder(lost.head)) return undefined
+    const hash = encodeRecord(rowKey, { ...head, value: check.value }).subarray(0, HASH_BYTES)
+    if (equalBytes(hash, lost.head.subarray(0, HASH_BYTES))) return true
+    return lost.isProven ? false : undefined
+  }
+
+  /** Replaces the record with one that cannot be read, and that never expires. */
+  lose(key: Uint8Array, { number }: CommandPosition): void {
+    probe('state: a key is lost with the outcome of a command')
+    const rowKey = dataKey(key)
+    const stored = this.#table.get(rowKey, 'head')
+    const next = { value: NO_BYTES, revision: number, created: number }
+    this.#updateIndexes(key, stored && decodeRecord(stored), next, false)
+    const placeholder = markAsPlaceholder(encodeRecord(rowKey, next))
+    this.#write(rowKey, stored, placeholder)
+    this.#table.onLost?.(rowKey, placeholder)
+  }
+
+  #refuse(operation: DataOperation, context: CommandContext): KeyResult {
+    // Later commands must get the revisions that they had the first time.
+    const isExpired = this.isExpired(operation.key, context.time)
+    this.lose(operation.key, isExpired ? contextAfterExpiry(operation, context) : context)
+    return VALUE_LOST
   }
 
   /** Whether `key` is still stored although it has expired at `time`. */
@@ -265,7 +320,7 @@ export class Keys {
     const end = this.#history.isRecording ? keys.findIndex(hasIntent) : -1
     const allowed = end < 0 ? step : { ...step, keys: keys.slice(0, end), next: keys[end] }
     this.databases.sweep(allowed, (key) => {
-      const stored = this.#load(key, dataKey(key), context, 'whole')
+      const stored = this.#load(key, dataKey(key), context, 'head')
       return stored && decodeRecord(stored)
     })
   }
@@ -321,13 +376,7 @@ export class Keys {
       }
       this.#report(change, stored)
     }
-    const pageSet = next?.attributes?.pageSet
-    const storedPageSet = previous.record?.attributes?.pageSet
-    if (pageSet !== storedPageSet) this.pages.reassign(key, storedPageSet, pageSet)
-    if (pageSet && next?.pages !== undefined) this.pages.change(pageSet, next.pages)
-    this.databases.onChange(key, previous.record, next, isExpired)
-    this.expiries.update(key, previous.record?.expiresAt, next?.expiresAt)
-    this.leases.update(key, previous.record?.lease, next?.lease)
+    this.#updateIndexes(key, previous.record, next, isExpired)
     if (next === undefined) {
       if (stored === undefined) return
       this.#remove(rowKey, stored)
@@ -336,9 +385,25 @@ export class Keys {
       return
     }
     if (next.created === next.revision) this.creations.record(key, context.index)
-    const record = this.#write(rowKey, stored, next)
+    const record = encodeRecord(rowKey, next)
+    this.#write(rowKey, stored, record)
     const change = { position, rowKey, record, revision: next.revision, expired: false }
     this.#report(change, isExpired ? undefined : stored)
+  }
+
+  #updateIndexes(
+    key: Uint8Array,
+    before: KeyRecord | undefined,
+    next: KeyRecord | undefined,
+    isExpired: boolean
+  ): void {
+    const pageSet = next?.attributes?.pageSet
+    const storedPageSet = before?.attributes?.pageSet
+    if (pageSet !== storedPageSet) this.pages.reassign(key, storedPageSet, pageSet)
+    if (pageSet && next?.pages !== undefined) this.pages.change(pageSet, next.pages)
+    this.databases.onChange(key, before, next, isExpired)
+    this.expiries.update(key, before?.expiresAt, next?.expiresAt)
+    this.leases.update(key, before?.lease, next?.lease)
   }
 
   #report(change: KeyChange, previous: Uint8Array | undefined): void {
@@ -356,13 +421,11 @@ export class Keys {
     this.listener?.(change, previous === undefined)
   }
 
-  #write(rowKey: Uint8Array, stored: Uint8Array | undefined, record: KeyRecord): Uint8Array {
+  #write(rowKey: Uint8Array, stored: Uint8Array | undefined, bytes: Uint8Array): void {
     if (stored === undefined) this.count++
     else this.#hash.remove(recordHash(stored))
-    const bytes = encodeRecord(rowKey, record)
     this.#hash.add(recordHash(bytes))
     this.#table.set(rowKey, bytes)
-    return bytes
   }
 
   #remove(rowKey: Uint8Array, stored: Uint8Array): void {
@@ -410,6 +473,18 @@ export function withoutValue(stored: Uint8Array): Uint8Array {
 export const hasShortHeader = (head: Uint8Array): boolean =>
   ((head[HASH_BYTES] as number) & (HAS_ATTRIBUTES | HAS_LEASE)) === 0
 
+/** Whether all fields before the value lie within the head of a record. */
+export function hasWholeHeader(head: Uint8Array): boolean {
+  if (hasShortHeader(head)) return true
+  try {
+    decodeRecord(head.subarray(0, VALUE_HEAD_BYTES))
+    return true
+  } catch (error) {
+    if (error instanceof Malformed) return false
+    throw error
+  }
+}
+
 export function hasExpired(stored: Uint8Array | undefined, time: number): boolean {
   return time >= (expiryIn(stored) ?? Number.POSITIVE_INFINITY)
 }
@@ -432,6 +507,10 @@ export function isIntactRow(subKey: Uint8Array, record: Uint8Array): boolean {
 /** What a write or a check reads of the key's present record. */
 export const partNeededBy = ({ type }: DataOperation | KeyCheck): RecordPart =>
   type === 'put' || type === 'delete' || type === 'revision' || type === 'exists' ? 'head' : 'whole'
+
+/** A put or delete without a condition has the same effect whatever the present record is. */
+export const isBlindWrite = (item: DataOperation | KeyCheck): boolean =>
+  (item.type === 'put' || item.type === 'delete') && item.ifRevision === undefined
 
 /** Computes the effect of `operation` on `current`, ignoring `ifRevision`. */
 export function evaluateWrite(

@@ -19,6 +19,12 @@ export const isLargeCopy = ({ length }: { readonly length: number }): boolean =>
 export const isPlaceholder = (record: Uint8Array): boolean =>
   ((record[HASH_BYTES] as number) & IS_LOST) !== 0
 
+/** Changes `record`, which then no longer matches its hash. */
+export function markAsPlaceholder(record: Uint8Array): Uint8Array {
+  record[HASH_BYTES] = (record[HASH_BYTES] as number) | IS_LOST
+  return record
+}
+
 /** Whether a placeholder may stand in for the lost record of `rowKey`. */
 export function mayCopy(quarantine: Quarantine, rowKey: Uint8Array): boolean {
   const value = quarantine.valueAt(rowKey)
@@ -39,6 +45,5 @@ export function substituteFor(
   if (!mayCopy(quarantine, rowKey)) return undefined
   const placeholder = new Uint8Array(value.length)
   placeholder.set(value.head)
-  placeholder[HASH_BYTES] = (placeholder[HASH_BYTES] as number) | IS_LOST
-  return placeholder
+  return markAsPlaceholder(placeholder)
 }

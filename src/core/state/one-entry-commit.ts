@@ -4,7 +4,7 @@ import type { Part, TransactionId } from '../../base/protocol/transaction.ts'
 import type { CommandContext } from './keys.ts'
 import type { Admission, ApplyResult, StateMachine } from './state-machine.ts'
 import type { Evaluation } from './transactions.ts'
-import { BLOCKED, COMMITTED } from './transactions.ts'
+import { BLOCKED, COMMITTED, UNDECIDABLE } from './transactions.ts'
 
 export const SKIPPED: ApplyResult = { type: 'skipped' }
 
@@ -56,9 +56,15 @@ function run(
   const evaluations: Evaluation[] = []
   for (const [i, { transactions }] of states.entries()) {
     const evaluation = transactions.evaluate(parts[i] as Part, contextOf(i))
+    if (evaluation === UNDECIDABLE) continue
     if ('why' in evaluation) return evaluation
     if ('by' in evaluation) return BLOCKED
     evaluations.push(evaluation)
+  }
+  if (evaluations.length < states.length) {
+    for (const [i, { transactions }] of states.entries())
+      transactions.loseWrites(parts[i] as Part, contextOf(i))
+    return UNDECIDABLE
   }
   const votes = states.map(({ transactions }, i) =>
     transactions.commitPart(evaluations[i] as Evaluation, contextOf(i))

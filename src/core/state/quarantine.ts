@@ -10,7 +10,10 @@ export interface LostValue {
   readonly isProven: boolean
   /** Whether all members of the log have lost the record, and use the same unproven head. */
   readonly isAgreed?: boolean
-  /** The first bytes of the record, with all fields before the value. Undefined if unknown. */
+  /**
+   * The first bytes of the record, with all fields before the value. Undefined if unknown. It is
+   * marked as a placeholder if even its revisions are made up.
+   */
   readonly head: Uint8Array | undefined
   /** The length of the whole record. */
   readonly length: number
@@ -38,6 +41,8 @@ export type QuarantineMode = 'shared' | 'alone' | 'catching-up'
 export class Quarantine {
   /** Set while a peer may have the lost rows, and is about to be asked for them. */
   awaitsRepair = false
+  /** Set until the node has reported the keys. */
+  hasNewKeys = true
   readonly mode: QuarantineMode
   readonly #stored: Map<string, LostValue>
   /** Those of `#stored` that no unflushed write has replaced. */
@@ -91,6 +96,15 @@ export class Quarantine {
     return this.#current.get(keyText(rowKey))
   }
 
+  /** Call after `placeholder` has been written in place of a record. */
+  add(rowKey: Uint8Array, placeholder: Uint8Array): void {
+    const name = keyText(rowKey)
+    const value = { rowKey, isProven: false, head: placeholder, length: placeholder.length }
+    for (const values of [this.#stored, this.#current]) values.set(name, value)
+    this.#unproven.add(name)
+    this.hasNewKeys = true
+  }
+
   onWritten(rowKey: Uint8Array): void {
     const name = keyText(rowKey)
     this.#current.delete(name)
@@ -101,7 +115,7 @@ export class Quarantine {
   onFlushed(rows: readonly { readonly key: Uint8Array }[]): void {
     for (const { key } of rows) {
       if (isBlockKey(key)) this.#blocks.delete(numberInKey(key))
-      else this.#stored.delete(keyText(key))
+      else if (this.valueAt(key) === undefined) this.#stored.delete(keyText(key))
     }
   }
 }

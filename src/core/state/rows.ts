@@ -13,7 +13,8 @@ export interface Table {
   readonly quarantine?: Quarantine | undefined
   /**
    * The table may keep `key`, so the caller must not modify it afterwards. A caller that needs only
-   * the `head` of a key record must not use its value, which may be incomplete.
+   * the `head` of a row must not use its value, which may be incomplete. The head of a key record
+   * has all other fields, and that of any other row its first VALUE_HEAD_BYTES.
    */
   get(key: Uint8Array, part?: RecordPart): Uint8Array | undefined
   /**
@@ -21,6 +22,8 @@ export interface Table {
    * later, and must not be views into a large buffer such as a frame.
    */
   set(key: Uint8Array, value: Uint8Array | undefined): void
+  /** Puts the record that was just `set` in quarantine, because it is only a placeholder. */
+  onLost?(key: Uint8Array, placeholder: Uint8Array): void
 }
 
 /** A row that is about to be read. */

@@ -70,6 +70,8 @@ const PENDING: Result = { type: 'pending' }
 const RECORDS_MAX = 10_000
 const PARTS_MAX = 10_000
 export const BLOCKED: Result = { type: 'aborted', why: 'blocked' }
+/** The outcome depends on a value that the only voter has lost; see `Keys.dependsOnLoss`. */
+export const UNDECIDABLE = aborted('ended')
 const LEASE_FULL = { type: 'aborted', why: 'lease_full' } as const
 const OVERLOADED: Result = { type: 'aborted', why: 'overloaded' }
 const SESSIONS_FULL: Result = {
@@ -218,6 +220,7 @@ export class Transactions {
     const before = idempotent === undefined ? undefined : this.claim(idempotent, context)
     if (before !== undefined) return before
     const evaluation = this.evaluate(work, context)
+    if (evaluation === UNDECIDABLE) this.loseWrites(work, context)
     if ('why' in evaluation) return evaluation
     if ('by' in evaluation) return evaluation
     const votes = [this.commitPart(evaluation, context)]
@@ -230,6 +233,11 @@ export class Transactions {
     const vote = this.#vote(evaluation, context)
     this.#applyWrites({ holds: evaluation.holds, time: context.time, vote }, context)
     return vote
+  }
+
+  /** Call for each part of a transaction that is UNDECIDABLE. */
+  loseWrites({ writes }: Work, context: CommandPosition): void {
+    for (const { key } of writes) this.#keys.lose(key, context)
   }
 
   /** Stores the result of a transaction that committed in one phase under its idempotency key. */
@@ -449,6 +457,7 @@ export class Transactions {
 
   #preparePart(ref: AnchoredTransaction, work: Work, context: CommandContext): Result {
     const evaluation = this.evaluate(work, context)
+    if (evaluation === UNDECIDABLE) this.loseWrites(work, context)
     if ('why' in evaluation) return evaluation
     if ('by' in evaluation) return BLOCKED
     if (this.#prepared.count >= PARTS_MAX) return OVERLOADED
@@ -497,13 +506,16 @@ export class Transactions {
     const by =
       this.blockerOfWork({ checks, writes }) ?? this.#holderOfExpiredKey(keyChecks, context.time)
     if (by !== undefined) return { by }
+    let isUndecidable = false
     for (const check of keyChecks) {
-      if (!isSatisfied(check, this.read(check.key, context.time, partNeededBy(check))))
-        return aborted('moved')
+      const verdict = this.#verdictOf(check, context.time)
+      if (verdict === false) return aborted('moved')
+      isUndecidable ||= verdict === undefined
     }
     const overwritesExpired = writes.some(({ key }) => this.#keys.isExpired(key, context.time))
     // Overwriting an expired key takes two revisions: one for the expiry and one for the write.
     const own = overwritesExpired ? { ...context, number: context.nextNumber() } : context
+    if (isUndecidable || this.#keys.anyDependsOnLoss(writes)) return UNDECIDABLE
     // No transaction holds a written key, or it would have blocked this one.
     const tentative = dryRun({ group: this.#group, writes }, this.#keys, own)
     if ('why' in tentative) return tentative
@@ -519,6 +531,14 @@ export class Transactions {
       reads.set(lockText({ isInternal, key }), { type: 'lock', isInternal, key })
     }
     return { results, holds: [...reads.values(), ...written.values()] }
+  }
+
+  /** Whether the check is satisfied. Undefined if that depends on a lost value. */
+  #verdictOf(check: KeyCheck, time: number): boolean | undefined {
+    if (!this.#keys.dependsOnLoss(check))
+      return isSatisfied(check, this.read(check.key, time, partNeededBy(check)))
+    const head = this.read(check.key, time, 'head')
+    return head !== undefined && this.#keys.compareLost(check, head)
   }
 
   /**

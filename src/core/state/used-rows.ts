@@ -36,7 +36,7 @@ export function rowsUsedBy(command: Command, state: StateMachine): UsedRow[] {
       break
     case 'sweep':
     case 'sweep-sections':
-      for (const key of operation.keys) rows.addKey(key, 'whole')
+      for (const key of operation.keys) rows.addKey(key, 'head')
       break
     case 'restore':
       for (const { key } of operation.records) rows.addKey(key, 'head')

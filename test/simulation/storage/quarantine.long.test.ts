@@ -237,7 +237,7 @@ test.each<RowDamage>(['value', 'key'])(
     const fixture = new LossFixture('small', kind).awaitQuarantine()
     const { key, marks } = fixture
     expect(fixture.get()).toContain(`"${key}" may be a key of partition 1 that is damaged`)
-    expect(fixture.scan(true)).toContain('unavailable: the request may need a key of partition 1')
+    expect(fixture.scan(true)).toMatch(/unavailable: ".*" may be a key of partition 1/)
     expect(fixture.mutate('delete')).toContain(`unavailable: "${key}" may be a key of partition 1`)
     for (const other of keysIn(2).slice(1)) fixture.data.calls.get(other)
     fixture.data.calls.finish()
@@ -272,8 +272,7 @@ test('a quarantine outlasts the repair of another partition and a restart', () =
   for (const node of fixture.running) {
     node.kill()
     // Such a store serves before its rows are read.
-    const verification = { isInherited: true, confirm: () => {}, tableChecks: () => [] }
-    Object.assign(node.store, { verification })
+    Object.assign(node.store.verification, { isInherited: true })
     node.boot()
     const { sim } = fixture.cluster
     sim.runWhile(sim.now + 5_000, () => node.server?.nodeReplicas.getLog(HOST) !== undefined)

@@ -6,7 +6,7 @@ import { type KeySpan, spanOfPrefix } from '../../../base/protocol/scan.ts'
 import type { Work } from '../../../base/protocol/transaction.ts'
 import { isWithin } from '../../../base/protocol/watch.ts'
 import { runUnlessDamaged } from '../../state/damage.ts'
-import { partNeededBy } from '../../state/keys.ts'
+import { isBlindWrite, partNeededBy } from '../../state/keys.ts'
 import { mayCopy } from '../../state/lost-record.ts'
 import type { Quarantine } from '../../state/quarantine.ts'
 import { dataLookup } from '../../state/row-keys.ts'
@@ -109,15 +109,11 @@ function lossInOperation(state: StateMachine, operation: Operation) {
       if (operation.step !== 'begin' || mayReplace) return undefined
       return lossInSpan(state, spanOfPrefix(operation.prefix))
     case 'sweep':
+    case 'sweep-sections':
     case 'restore':
     case 'store-batch':
     case 'store-chunks':
       return mayReplace ? undefined : lostIn(state)
-    case 'sweep-sections':
-      if (quarantine.forbidsAbsence) return lostIn(state)
-      return operation.keys.some((key) => quarantine.valueAt(dataLookup(key)))
-        ? lostIn(state)
-        : undefined
     default:
       return undefined
   }
@@ -148,9 +144,7 @@ function lossInItem(state: StateMachine, view: KeyView, item: KeyItem): Lost | u
     if (partNeededBy(item) === 'whole') return loss
     return isWrite ? lossInReplacing(state, key) : undefined
   }
-  // A put or delete without a condition has the same result whatever the lost record was.
-  const isBlind = isWrite && item.ifRevision === undefined
-  if (!isBlind || quarantine.forbidsAbsence) return loss
+  if (!isBlindWrite(item) || quarantine.forbidsAbsence) return loss
   return value && lossInReplacing(state, key)
 }
 
@@ -164,9 +158,10 @@ function lossInReplacing(state: StateMachine, key: Uint8Array): Lost | undefined
 export const lossOfAnyKey = (state: StateMachine): Lost | undefined =>
   state.quarantine?.hasUnknownKeys ? lostIn(state) : undefined
 
-function lossInSpan(state: StateMachine, span: KeySpan): Lost | undefined {
+/** Names a lost key of the span if there is one, because nothing else tells a user its name. */
+export function lossInSpan(state: StateMachine, span: KeySpan): Lost | undefined {
   const key = state.quarantine?.keys.find((one) => isWithin(one, span))
-  return lossOfAnyKey(state) ?? (key && lostIn(state, key))
+  return key === undefined ? lossOfAnyKey(state) : lostIn(state, key)
 }
 
 /**
@@ -185,10 +180,10 @@ export function lossRejection(replica: ReplicaPort, { group, key }: Lost): Reply
   const isAgreed = !quarantine?.forbidsAbsence && !value?.isProven && quarantine?.hasUnknownKeys
   if (quarantine?.mode === 'alone' || isAgreed) {
     const state = quarantine?.mode === 'alone' ? ', and has no other replica' : ' on all replicas'
-    // The caller may lack the right to know other keys, so only the log names them.
+    // The caller may lack the right to know other keys.
     const message = isKnown
       ? `the value of ${name} is damaged${state}. Put or delete the key`
-      : `${anyKey} damaged. Put or delete the keys in the log message "keys quarantined"`
+      : `${anyKey} damaged. Scan all keys, and put or delete each key that the error names`
     return rejected('unavailable', message)
   }
   const where = 'damaged on all reachable replicas. Start any node that is down'

@@ -12,7 +12,7 @@ import type { StateMachine } from '../../state/state-machine.ts'
 import type { RangeOptions, RangePage } from '../../storage/cache/range-read.ts'
 import type { WriteBackCache } from '../../storage/write-back-cache.ts'
 import type { GroupClock } from '../time/group-clock.ts'
-import { type Lost, lossOfAnyKey, lossOfKey } from './lost-rows.ts'
+import { type Lost, lossInSpan, lossOfAnyKey, lossOfKey } from './lost-rows.ts'
 import { EXPIRY } from './obstacles.ts'
 
 /** Why the stored record of a key may not be its value. */
@@ -168,8 +168,11 @@ export class PartitionView implements ReadView {
   range(options: RangeOptions, done: OnRange): void {
     const deps = this.#deps
     if (deps.isStopped) return
-    const hidden = options.range.gte[0] === DATA_PREFIX[0] && lossOfAnyKey(this.#replica.state)
-    if (hidden) return done(undefined, hidden)
+    const [{ state }, { gte, lt }] = [this.#replica, options.range]
+    if (gte[0] === DATA_PREFIX[0] && lossOfAnyKey(state)) {
+      const end = lt[0] === DATA_PREFIX[0] ? userKeyOf(lt) : undefined
+      return done(undefined, lossInSpan(state, { start: userKeyOf(gte), end }))
+    }
     deps.cache.readRange(this.#replica.group, options, (fault, page) => {
       if (fault !== undefined) deps.onFault(fault)
       // A removed replica counts as damaged. Its state may have been dropped during the read.

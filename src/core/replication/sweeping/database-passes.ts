@@ -1,18 +1,20 @@
 import { equalBytes } from '../../../base/protocol/bytes.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { decodeRecord } from '../../../base/protocol/key-record.ts'
+import { KEY_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import type { SweepSections } from '../../../base/protocol/redis/databases.ts'
 import { spanOfPrefix } from '../../../base/protocol/scan.ts'
-import { hasShortHeader, withoutValue } from '../../state/keys.ts'
+import { hasWholeHeader, withoutValue } from '../../state/keys.ts'
 import type { Pass } from '../../state/redis/databases.ts'
 import { prefixOfPass } from '../../state/redis/databases.ts'
-import { dataSpan, userKeyOf } from '../../state/row-keys.ts'
+import { dataLookup, dataSpan, userKeyOf } from '../../state/row-keys.ts'
 import type { StateMachine } from '../../state/state-machine.ts'
 import type { RangePage } from '../../storage/cache/range-read.ts'
 import type { Step, SweepJob } from './sweeper.ts'
 
 const STEP_BYTES_MAX = 128 * 1024
 const STEP_KEYS_MAX = 512
+const LOST_KEYS_MAX = STEP_BYTES_MAX / KEY_BYTES_MAX
 /** It matches no pass. Its entry makes an idle partition begin to count after an upgrade. */
 const BEGIN: SweepSections = {
   type: 'sweep-sections',
@@ -32,10 +34,25 @@ export const DATABASE_PASSES: SweepJob = {
     if (group === SYSTEM_GROUP) return undefined
     if (!hasBegun && state.keyCount > 0)
       return { limit: 1, plan: () => ({ deletion: { operation: BEGIN, rows: 1 }, next: [] }) }
+    const keys = flushedLostKeys(state)
+    if (keys.length > 0) {
+      const deletion = { operation: { type: 'sweep', keys }, rows: keys.length } as const
+      return { limit: keys.length, plan: () => ({ deletion, next: [], backsOff: true }) }
+    }
     for (const [number, pass] of passes)
       if (!hasOlderIntents(state, pass)) return stepOf(state, number, pass)
     return undefined
   }
+}
+
+/** A pass cannot read a range with a lost record, so those are deleted first. */
+function flushedLostKeys({ quarantine, databases: { flushed } }: StateMachine): Uint8Array[] {
+  if (quarantine === undefined || flushed.isEmpty) return []
+  const isFlushed = (key: Uint8Array): boolean => {
+    const head = quarantine.valueAt(dataLookup(key))?.head
+    return head !== undefined && flushed.has(key, decodeRecord(head).revision)
+  }
+  return quarantine.keys.filter(isFlushed).slice(0, LOST_KEYS_MAX)
 }
 
 /** Until such an intent is resolved, a key that the pass must visit can still appear. */
@@ -48,7 +65,7 @@ function hasOlderIntents({ transactions }: StateMachine, { floor }: Pass): boole
 function stepOf(state: StateMachine, pass: number, { floor, cursor }: Pass): Step {
   const [gte, lt] = dataSpan({ start: cursor, end: spanOfPrefix(prefixOfPass(pass)).end })
   return {
-    range: { gte, lt, isHeadEnough: hasShortHeader },
+    range: { gte, lt, isHeadEnough: hasWholeHeader },
     limit: STEP_KEYS_MAX,
     project: withoutValue,
     plan(page) {

@@ -36,7 +36,7 @@ const purgeInTurn = ([first, ...later]: readonly number[]): readonly Step[] =>
   first === undefined ? [] : [purge(first, savedKey(first, CUT_ROW), later)]
 
 const purge = (position: number, gte: Uint8Array, later: readonly number[]): Step => ({
-  range: { gte, lt: savedKey(position + 1, CUT_ROW) },
+  range: { gte, lt: savedKey(position + 1, CUT_ROW), isHeadEnough: () => true },
   limit: ROWS_MAX,
   plan({ entries, next }) {
     const rows = entries.map(([key]) => originalKey(key))

@@ -18,6 +18,7 @@ import type { KeyResult } from '../../../base/protocol/result.ts'
 import { spanOfPrefix } from '../../../base/protocol/scan.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
 import type { TransactionId } from '../../../base/protocol/transaction.ts'
+import { StateDamaged } from '../damage.ts'
 import type { PartitionHistory } from '../history/partition-history.ts'
 import type { Intent } from '../intents.ts'
 import { type CommandPosition, encodeRecord, type Keys } from '../keys.ts'
@@ -110,6 +111,14 @@ export class Backups implements Table {
     return this.all.some((backup) => this.#isLeased(backup))
   }
 
+  get quarantine(): Table['quarantine'] {
+    return this.#table.quarantine
+  }
+
+  onLost(rowKey: Uint8Array, placeholder: Uint8Array): void {
+    this.#table.onLost?.(rowKey, placeholder)
+  }
+
   get(rowKey: Uint8Array, part?: RecordPart): Uint8Array | undefined {
     return this.#table.get(rowKey, part)
   }
@@ -139,7 +148,7 @@ export class Backups implements Table {
   }
 
   hasSaved({ position }: OpenBackup, rowKey: Uint8Array): boolean {
-    return this.#table.get(savedKey(position, rowKey)) !== undefined
+    return this.#table.get(savedKey(position, rowKey), 'head') !== undefined
   }
 
   rowAtCut({ position }: OpenBackup, rowKey: Uint8Array): SavedRow {
@@ -170,7 +179,8 @@ export class Backups implements Table {
   rewind({ position }: RewindBackup, history: PartitionHistory): void {
     const backup = this.all.find((one) => one.position === position)
     if (backup === undefined || !this.#isLeased(backup) || !canRewind(backup, history)) return
-    const step = this.nextRewind(backup, history)
+    const step = this.#rewindOrEnd(backup, history)
+    if (step === undefined) return
     const replace = (rowKey: Uint8Array, content: Uint8Array): void =>
       this.#rows.replace(savedKey(position, rowKey), content)
     const part = this.#entry.copiedPart()
@@ -186,6 +196,20 @@ export class Backups implements Table {
     replace(CUT_ROW, encodeBackupReply({ ...cut, settledUpTo, keys }))
     backup.rewoundTo = step.rewoundTo
     this.#rows.saveRegistry()
+  }
+
+  /** The only voter ends a backup that needs a lost block. Any other replica waits for a peer. */
+  #rewindOrEnd(backup: OpenBackup, history: PartitionHistory): RewindStep | undefined {
+    try {
+      return this.nextRewind(backup, history)
+    } catch (error) {
+      const row = error instanceof StateDamaged ? error.place.row : undefined
+      if (row === undefined || this.quarantine?.mode !== 'alone' || !this.quarantine.covers(row))
+        throw error
+      backup.expiresAt = 0
+      this.#rows.saveRegistry()
+      return undefined
+    }
   }
 
   purge({ position, rows, isLast }: PurgeBackup): void {
@@ -272,7 +296,7 @@ export class Backups implements Table {
 
   #save({ position }: OpenBackup, rowKey: Uint8Array, intent: SavedRow['intent']): void {
     const at = savedKey(position, rowKey)
-    if (this.#table.get(at) !== undefined) return
+    if (this.#table.get(at, 'head') !== undefined) return
     const part = this.#entry.copiedPart()
     this.#rows.add(at, encodeSavedRow(at, { stored: this.#table.get(rowKey, part), intent }, part))
   }

@@ -127,7 +127,7 @@ export class BackupRows {
   }
 
   delete(rowKey: Uint8Array): void {
-    const row = this.#table.get(rowKey)
+    const row = this.#table.get(rowKey, 'head')
     if (row === undefined) return
     this.#hash.remove(hashOfBackupRow(rowKey, row))
     this.#table.set(rowKey, undefined)
@@ -169,6 +169,10 @@ export function decodeSavedRow(row: Uint8Array): SavedRow {
   const start = row[HASH_BYTES] === HAS_OWN_HASH ? 2 * HASH_BYTES + 1 : HASH_BYTES
   return readVersions(new ByteReader(row.subarray(start)), (reader) => reader.bytes())
 }
+
+/** Whether the row is a backup's copy of a record or a page. */
+export const isSavedRow = (rowKey: Uint8Array): boolean =>
+  rowKey[0] === BACKUP_PREFIX[0] && rowKey.length > SAVED_HEAD_BYTES + FLUSHED_ROW.length
 
 const isSavedKey = (rowKey: Uint8Array): boolean => rowKey[SAVED_HEAD_BYTES] === DATA_PREFIX[0]
 

@@ -81,7 +81,7 @@ function isCurrent(
   if (batch.type === 'store-chunks') return false
   const isAt = (key: Uint8Array, revision: number | undefined): boolean => {
     if (transactions.holdsAny && transactions.blockerOf(key) !== undefined) return false
-    return (transactions.read(key, time)?.revision ?? 0) === revision
+    return (transactions.read(key, time, 'head')?.revision ?? 0) === revision
   }
   return (
     batch.reads.every(({ key, revision }) => isAt(key, revision)) &&

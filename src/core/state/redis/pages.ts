@@ -102,14 +102,14 @@ export class Pages {
     parts: readonly Uint8Array[] | undefined,
     kept?: PageChange['kept']
   ): void {
-    const stored = this.#table.get(rowKey)
+    const history = rowKey[0] === PAGE_PREFIX[0] && this.#history?.isRecording && this.#history
+    const stored = this.#table.get(rowKey, history ? 'whole' : 'head')
     const row = parts && sealedRow(rowKey, parts)
     if (stored === undefined && row === undefined) return
     if (stored !== undefined) this.#hash.remove(recordHash(stored))
     if (row !== undefined) this.#hash.add(recordHash(row))
     this.#table.set(rowKey, row)
-    if (this.#history?.isRecording && rowKey[0] === PAGE_PREFIX[0])
-      this.#history.recordPage(differenceOf(rowKey, stored, row, kept))
+    if (history) history.recordPage(differenceOf(rowKey, stored, row, kept))
   }
 }
 

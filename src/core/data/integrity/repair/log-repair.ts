@@ -2,10 +2,12 @@ import { type Coroutine, suspend } from '../../../../base/platform/coroutine.ts'
 import type { Logger } from '../../../../base/platform/logger.ts'
 import type { ClusterMap } from '../../../../base/protocol/cluster-map.ts'
 import { type GroupId, groupName, type NodeId } from '../../../../base/protocol/ids.ts'
+import { keyListFields } from '../../../../base/protocol/redaction.ts'
 import type { Index } from '../../../raft/types.ts'
 import type { LogReplica } from '../../../replication/log/log-replica.ts'
 import type { Flusher } from '../../../replication/maintenance/flusher.ts'
 import type { NodeReplicas } from '../../../replication/node-replicas.ts'
+import { isSavedRow } from '../../../state/backup/rows.ts'
 import type { BlockKeys } from '../../../state/damage.ts'
 import { latestCopy } from '../../../state/log-layout.ts'
 import { logPositionOf } from '../../../state/meta.ts'
@@ -21,7 +23,6 @@ import { lostValueAt, withRebuiltHeads } from './lost-values.ts'
 import { flushedMeta, guestRule, hostRule, type MetaRule } from './meta-rules.ts'
 import { PartitionRepair } from './partition-repair.ts'
 import type { Peer } from './peer.ts'
-import { LOGGED_KEYS_MAX } from './quarantines.ts'
 import type { RowExchange } from './row-exchange.ts'
 import type { RowVersion } from './row-hashes.ts'
 
@@ -206,19 +207,20 @@ export class LogRepair {
     if (this.#peersOf(rows).length > 0) return false
     const keys = yield* dropLostPages(rows, pages)
     this.writtenRows += pages.length
-    const named = { count: keys.length, keys: JSON.stringify(keys.slice(0, LOGGED_KEYS_MAX)) }
-    this.#deps.logger.log('error', 'Redis values damaged', {
-      partition: groupName(rows.group),
-      ...named
-    })
+    const [{ logger }, partition] = [this.#deps, groupName(rows.group)]
+    if (keys.length > 0)
+      logger.log('error', 'Redis values damaged', { partition, ...keyListFields(keys) })
+    if (pages.some(({ key }) => isSavedRow(key)))
+      logger.log('error', 'open backups ended by damage', { partition })
     return true
   }
 
   /** A replica may use a head that is not proven only if no other replica can differ from it. */
   *#withHeads(rows: FlushedRows, losses: Losses): Coroutine<Losses> {
     const { counter = 0 } = flushedMeta(rows) ?? {}
-    const values = yield* withRebuiltHeads(rows, losses.values, counter)
-    if (isOnlyVoter(this.#replica)) return { ...losses, values }
+    const isAlone = isOnlyVoter(this.#replica)
+    const values = yield* withRebuiltHeads(rows, losses.values, { counter, isAlone })
+    if (isAlone) return { ...losses, values }
     const open = values.filter(({ isProven, isAgreed }) => !isProven && !isAgreed)
     if ((yield* agreeOnHeads(rows, this.#peersOf(rows), open)) === 0) return losses
     this.hasAgreedOnHeads = true

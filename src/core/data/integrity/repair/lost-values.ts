@@ -2,7 +2,7 @@ import type { Coroutine } from '../../../../base/platform/coroutine.ts'
 import { Malformed } from '../../../../base/protocol/bytes.ts'
 import { decodeRecord, HASH_BYTES, type KeyRecord } from '../../../../base/protocol/key-record.ts'
 import { encodeRecord } from '../../../state/keys.ts'
-import { isPlaceholder } from '../../../state/lost-record.ts'
+import { isPlaceholder, markAsPlaceholder } from '../../../state/lost-record.ts'
 import type { LostValue } from '../../../state/quarantine.ts'
 import { dataKey, keyText } from '../../../state/row-keys.ts'
 import type { FlushedRows } from '../../../storage/cache/flushed-rows.ts'
@@ -22,13 +22,13 @@ export function lostValueAt(rows: FlushedRows, rowKey: Uint8Array): LostValue {
 /**
  * Gives the values without a head one with which a write can replace them. The expiry, the lease
  * and the pages come from the indexes, which are proven intact, so that the write removes those
- * rows too. The revisions come from the damaged record if they are possible. `counter` is that of
- * the partition.
+ * rows too. The revisions come from the damaged record if they are possible. Otherwise the only
+ * voter marks the head as a placeholder. `counter` is that of the partition.
  */
 export function* withRebuiltHeads(
   rows: FlushedRows,
   values: readonly LostValue[],
-  counter: number
+  { counter, isAlone }: { readonly counter: number; readonly isAlone: boolean }
 ): Coroutine<readonly LostValue[]> {
   const unproven = values.filter(({ head }) => head === undefined)
   if (unproven.length === 0) return values
@@ -41,9 +41,17 @@ export function* withRebuiltHeads(
     const { rowKey } = value
     const [indexed, damaged] = [fields.get(keyText(rowKey)), rows.get(rowKey)?.value]
     if (indexed === undefined || damaged === undefined) return value
-    const record = { value: NO_BYTES, ...revisionsIn(damaged, counter), ...indexed }
+    const revisions = revisionsIn(damaged, counter)
+    const record = {
+      value: NO_BYTES,
+      revision: counter,
+      created: counter,
+      ...revisions,
+      ...indexed
+    }
     const head = encodeRecord(rowKey, record).slice()
     head.fill(0, 0, HASH_BYTES).set(damaged.subarray(0, HASH_BYTES))
+    if (isAlone && revisions === undefined) markAsPlaceholder(head)
     return { ...value, head, length: head.length }
   })
 }
@@ -51,7 +59,7 @@ export function* withRebuiltHeads(
 function revisionsIn(damaged: Uint8Array, counter: number) {
   const { revision = 0, created = 0 } = readableRecord(damaged) ?? {}
   const isPossible = created > 0 && created <= revision && revision <= counter
-  return isPossible ? { revision, created } : { revision: counter, created: counter }
+  return isPossible ? { revision, created } : undefined
 }
 
 function readableRecord(bytes: Uint8Array): KeyRecord | undefined {

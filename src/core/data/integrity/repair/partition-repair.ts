@@ -1,6 +1,7 @@
 import { probe } from '../../../../base/platform/code-probe.ts'
 import type { Coroutine } from '../../../../base/platform/coroutine.ts'
 import type { StateWrite } from '../../../../base/platform/state-store.ts'
+import { isSavedRow } from '../../../state/backup/rows.ts'
 import { isSealedRow } from '../../../state/keys.ts'
 import { encodeMeta, type Meta } from '../../../state/meta.ts'
 import type { Losses } from '../../../state/quarantine.ts'
@@ -18,6 +19,7 @@ import { hashOfPartition, hashOfRow, isVersion, type RowVersion } from './row-ha
 type RepairResult = 'intact' | 'damaged' | RepairLosses
 
 interface RepairLosses extends Losses {
+  /** Of Redis values, and the rows that backups have saved. */
   readonly pages: readonly RowVersion[]
   readonly hasOnlyBlocks: boolean
 }
@@ -69,7 +71,7 @@ export class PartitionRepair {
     const keys = invalid.map(({ key }) => key)
     return {
       hasOnlyBlocks: keys.every((key) => isBlockKey(key)),
-      pages: invalid.filter(({ key }) => isPageRow(key)),
+      pages: invalid.filter(({ key }) => isPageRow(key) || isSavedRow(key)),
       values: keys
         .filter((key) => key[0] === DATA_PREFIX[0])
         .map((key) => lostValueAt(this.#rows, key)),

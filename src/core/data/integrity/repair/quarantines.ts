@@ -1,5 +1,6 @@
 import type { Random } from '../../../../base/platform/random.ts'
 import { type GroupId, groupName, type NodeId } from '../../../../base/protocol/ids.ts'
+import { keyListFields } from '../../../../base/protocol/redaction.ts'
 import { BACKOFF_MS_MAX, REPLY_MS } from '../../../../base/protocol/timing.ts'
 import type { Relays } from '../../../cluster/links/relays.ts'
 import type { NodeReplicas } from '../../../replication/node-replicas.ts'
@@ -11,8 +12,6 @@ import { StateDamaged } from '../../../state/damage.ts'
 import type { Quarantine } from '../../../state/quarantine.ts'
 import type { WriteBackCache } from '../../../storage/write-back-cache.ts'
 import type { DamageDeps, DamagedReplicas } from '../damaged-replicas.ts'
-
-export const LOGGED_KEYS_MAX = 20
 
 export interface QuarantinesDeps
   extends Pick<DamageDeps, 'marks' | 'saveMarks'>,
@@ -65,19 +64,21 @@ export class Quarantines {
     // Without news, a repair is rarely tried again, because it pauses a replica.
     const at = beganAt + BACKOFF_MS_MAX + this.#random.below(BACKOFF_MS_MAX)
     this.#retries.set(quarantine, { asked, beganAt, at })
-    const { keys, hasUnknownKeys } = quarantine
-    const first = keys.slice(0, LOGGED_KEYS_MAX).map((key) => new TextDecoder().decode(key))
-    const named = { count: keys.length, keys: JSON.stringify(first) }
-    const doubt = hasUnknownKeys ? { note: 'the names may be damaged too' } : {}
+    quarantine.hasNewKeys = false
+    const { keys } = quarantine
+    const fields = { ...keyListFields(keys), advice: 'the error of a scan names each key' }
     if (quarantine.mode === 'catching-up') return
     if (quarantine.lastBlock >= 0)
       logger.log('error', 'history damaged', { partition: groupName(group) })
     if (keys.length > 0)
-      logger.log('error', 'keys quarantined', { partition: groupName(group), ...named, ...doubt })
+      logger.log('error', 'keys quarantined', { partition: groupName(group), ...fields })
   }
 
   tick(now: number): void {
     const { nodeReplicas, cache } = this.#deps
+    // An entry may have added keys, also in another partition of its log.
+    for (const { group, state } of this.#saved.length > 0 ? nodeReplicas.replicas() : [])
+      if (state.quarantine?.hasNewKeys) this.begin(group, state.quarantine, [])
     for (const group of this.#saved) {
       const replica = nodeReplicas.get(group)
       const { quarantine } = cache.table(group)

@@ -2,6 +2,7 @@ import type { Coroutine } from '../../../../base/platform/coroutine.ts'
 import { compareBytes } from '../../../../base/protocol/bytes.ts'
 import { decodeRecord } from '../../../../base/protocol/key-record.ts'
 import { keyAfter } from '../../../../base/protocol/scan.ts'
+import { isSavedRow } from '../../../state/backup/rows.ts'
 import { IntegrityCheck } from '../../../state/integrity-check.ts'
 import { isSealedRow } from '../../../state/keys.ts'
 import { MultisetHash } from '../../../state/multiset-hash.ts'
@@ -18,8 +19,8 @@ export interface Survey {
   /** Whether the rows are exactly those that the meta row describes. */
   readonly isIntact: boolean
   /**
-   * Whether they are, if the `invalid` ones are blocks, or key records and pages with the hashes
-   * that they claim.
+   * Whether they are, if the `invalid` ones are blocks, or key records, pages and their saved
+   * copies with the hashes that they claim.
    */
   readonly isAccountedFor: boolean
   /** The first ROWS_MAX rows that are invalid by themselves, with the hashes that they claim. */
@@ -65,6 +66,7 @@ export function* surveyRows(rows: FlushedRows): Coroutine<Survey> {
 function countInvalid(check: IntegrityCheck, key: Uint8Array, value: Uint8Array): boolean {
   if (key[0] === DATA_PREFIX[0]) check.countKey(value)
   else if (isPageRow(key)) check.countPage(value)
+  else if (isSavedRow(key)) check.countSavedRow(key, value)
   else if (isBlockKey(key)) check.countBlock(key)
   else return false
   return true
