@@ -1,5 +1,5 @@
 import { type Operation, operationTypeOf } from '../../base/protocol/command.ts'
-import type { Ready } from '../../core/raft/types.ts'
+import type { Entry, Ready } from '../../core/raft/types.ts'
 import type { LogPort } from '../../core/replication/partition/replica-port.ts'
 import type { ReplicaEvent } from '../../core/replication/ports.ts'
 import { decodeBody } from '../../core/state/log-entry.ts'
@@ -18,12 +18,15 @@ export type ProtocolStep =
   | 'blank'
   | ReplicaEvent
 
+type EntryListener = (at: SimulatedNode, log: LogPort, entry: Entry) => void
+
 /** Reports the protocol steps of replicas, so that faults can be injected between two steps. */
 export class ProtocolSteps {
   readonly #subscribers = new Set<{
     readonly step: ProtocolStep
     readonly inject: (at: SimulatedNode) => void
   }>()
+  readonly #entryListeners = new Set<EntryListener>()
 
   /** Calls `inject` whenever a replica is about to take `step`. Returns a function to cancel. */
   subscribe(step: ProtocolStep, inject: (at: SimulatedNode) => void): () => void {
@@ -31,6 +34,14 @@ export class ProtocolSteps {
     this.#subscribers.add(one)
     return () => {
       this.#subscribers.delete(one)
+    }
+  }
+
+  /** Calls `listener` for each committed entry that a replica is about to apply. */
+  beforeApply(listener: EntryListener): () => void {
+    this.#entryListeners.add(listener)
+    return () => {
+      this.#entryListeners.delete(listener)
     }
   }
 
@@ -42,9 +53,11 @@ export class ProtocolSteps {
     this.#notify(node, new Set([event]))
   }
 
-  onReady(node: SimulatedNode, { raft }: Pick<LogPort, 'raft'>, ready: Ready): void {
+  onReady(node: SimulatedNode, log: LogPort, ready: Ready): void {
+    for (const entry of ready.committed)
+      for (const listener of this.#entryListeners) listener(node, log, entry)
     if (this.#subscribers.size === 0) return
-    const steps = raft.isLeader ? appended(ready) : new Set<ProtocolStep | undefined>()
+    const steps = log.raft.isLeader ? appended(ready) : new Set<ProtocolStep | undefined>()
     if (ready.entries.length > 0 && ready.hardState !== undefined) steps.add('term')
     if (ready.committed.some(({ kind }) => kind === 'configuration')) steps.add('members-committed')
     this.#notify(node, steps)

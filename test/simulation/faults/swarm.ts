@@ -25,6 +25,7 @@ import { injectStepFault, STEP_FAULTS, type StepFault } from './protocol-step.ts
 import { Redundancy } from './redundancy.ts'
 import { injectReplicaFault, REPLICA_FAULTS, type ReplicaFault } from './replica.ts'
 import { injectSpaceFault } from './space.ts'
+import { StoreDamage } from './store-damage.ts'
 import { Upgrades } from './upgrades.ts'
 
 const IO_FAULTS = ['slow-disk', 'hang-disk', 'fail-append', 'fail-sync', 'fail-store'] as const
@@ -75,6 +76,7 @@ const PAUSE_MS_MAX = 5_000
  */
 export class Swarm {
   readonly disks: DiskFaults
+  readonly stores: StoreDamage
   readonly membership: MembershipFaults
   readonly logs: LogFaults
   readonly upgrades: Upgrades
@@ -110,6 +112,7 @@ export class Swarm {
     drawReboots(cluster, cluster.sim.random.fork('reboots'), this.kinds.includes('clock-jump'))
     this.#redundancy = new Redundancy(cluster)
     this.disks = new DiskFaults(cluster, this.#redundancy)
+    this.stores = new StoreDamage(this.#context, this.#redundancy)
     this.membership = new MembershipFaults(cluster, this.#redundancy)
     this.logs = new LogFaults(cluster)
     this.upgrades = new Upgrades(cluster)
@@ -121,13 +124,15 @@ export class Swarm {
   }
 
   get count(): number {
-    const others = [this.disks, this.membership, this.logs, this.upgrades, this.#history]
+    const { disks, stores, membership, logs, upgrades } = this
+    const others = [disks, stores, membership, logs, upgrades, this.#history]
     return others.reduce((sum, { count }) => sum + count, this.#count)
   }
 
   start(): void {
     this.#next(between(this.#random, this.#pauseMs))
     this.disks.start()
+    this.stores.start()
     this.membership.start()
     this.logs.start()
     this.upgrades.start()
@@ -188,6 +193,7 @@ export class Swarm {
     this.#stopped = true
     for (const undo of [...this.#undo]) undo()
     this.disks.stop()
+    this.stores.stop()
     this.membership.stop()
     this.logs.stop()
     this.upgrades.stop()

@@ -1,0 +1,154 @@
+import { unreachable } from '../../../src/base/platform/assert.ts'
+import type { Random } from '../../../src/base/platform/random.ts'
+import { isPermanentFault } from '../../../src/core/runtime/fault-guard.ts'
+import { isSealedRow } from '../../../src/core/state/keys.ts'
+import { DATA_PREFIX } from '../../../src/core/state/row-keys.ts'
+import { decodeReference } from '../../../src/core/storage/layout/reference.ts'
+import {
+  KEY_INDEX_PREFIX,
+  prefixRange,
+  subKeyOf
+} from '../../../src/core/storage/layout/store-keys.ts'
+import { valueFileName } from '../../../src/core/storage/values/value-files.ts'
+import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { between, pick, shuffled } from '../../../src/testing/simulation/draws.ts'
+import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
+import type { Process } from '../../../src/testing/simulation/simulator.ts'
+import { Violation } from '../../../src/testing/simulation/violation.ts'
+import { damageRow, storeKeyOf } from '../storage/row-damage.ts'
+import { storedRowsOf, TYPES_WITH_ROWS } from './entry-rows.ts'
+import type { DurationRange, FaultContext } from './fault.ts'
+import { restartIfDown } from './process.ts'
+import type { Redundancy } from './redundancy.ts'
+
+const NAMES = ['entry-rows', 'index-block', 'record-block'] as const
+type StoreDamageName = (typeof NAMES)[number]
+
+const PAUSE_MS: DurationRange = [300, 3_000]
+const ARMED_MS: DurationRange = [1_000, 5_000]
+const DOWNTIME_MS: DurationRange = [20, 2_000]
+/** The entry is applied and answered by then, but seldom flushed. */
+const CRASH_MS: DurationRange = [0, 30]
+const BLOCK_ROWS_MAX = 12
+const DAMAGED_ROWS_MAX = 8
+
+/**
+ * Damages the state store where a node is about to rely on it:
+ *
+ * - `entry-rows`: the rows of a committed entry, before it is applied or applied again;
+ * - `index-block`: a block of the key index, which hides its entries;
+ * - `record-block`: a block of records, which hides them from lookups.
+ *
+ * None of these may end a node. Those that no single node can repair need other replicas.
+ */
+export class StoreDamage {
+  readonly kinds: readonly StoreDamageName[]
+  count = 0
+  readonly #cluster: SimulatedCluster
+  readonly #redundancy: Redundancy
+  readonly #random: Random
+  readonly #process: Process
+  readonly #later: FaultContext['later']
+  #isStopped = false
+
+  constructor({ cluster, later }: FaultContext, redundancy: Redundancy) {
+    this.#cluster = cluster
+    this.#redundancy = redundancy
+    this.#later = later
+    this.#random = cluster.sim.random.fork('store damage')
+    this.#process = cluster.sim.spawn('store damage')
+    const isEnabled = this.#random.below(2) === 0
+    this.kinds = isEnabled ? NAMES.filter(() => this.#random.below(2) === 0) : []
+  }
+
+  start(): void {
+    if (this.kinds.length > 0) this.#schedule()
+  }
+
+  stop(): void {
+    this.#isStopped = true
+    for (const { name, diskLoss, fault, absence } of this.#cluster.nodes) {
+      const isMine = NAMES.some((one) => one === diskLoss) && absence === undefined
+      if (isMine && fault !== undefined && isPermanentFault(fault))
+        throw new Violation(`${name} exited after the damage ${diskLoss}: ${fault.message}`)
+    }
+  }
+
+  #after(ms: number, label: string, run: () => void): void {
+    this.#cluster.sim.schedule(this.#process, ms, label, () => {
+      if (!this.#isStopped) run()
+    })
+  }
+
+  #schedule(): void {
+    this.#after(between(this.#random, PAUSE_MS), 'next store damage', () => {
+      const name = pick(this.#random, this.kinds)
+      const node = pick(this.#random, this.#cluster.intactNodes)
+      if (name === 'entry-rows') this.#armEntries()
+      else if (name === 'index-block' || name === 'record-block') this.#damageBlock(node, name)
+      else unreachable(name)
+      this.#schedule()
+    })
+  }
+
+  #onInjected(node: SimulatedNode, name: StoreDamageName): void {
+    this.count++
+    this.#cluster.sim.trace(`${name} ${node.name}`)
+  }
+
+  #damageBlock(node: SimulatedNode, name: 'index-block' | 'record-block'): void {
+    const { store, server } = node
+    if (server === undefined || server.stopping || !store.blocks.isConfirmed) return
+    const isOfRecords = name === 'record-block'
+    const replica = pick(this.#random, [...server.nodeReplicas.replicas()])
+    if (isOfRecords && !(replica?.hasState && this.#redundancy.canLose([node]))) return
+    const prefix = isOfRecords ? storeKeyOf(node, replica.group, DATA_PREFIX) : KEY_INDEX_PREFIX
+    const keys = store.all(prefixRange(prefix)).map(([key]) => key)
+    if (keys.length === 0) return
+    const first = this.#random.below(keys.length)
+    store.hideBlock(keys.slice(first, first + 1 + this.#random.below(BLOCK_ROWS_MAX)))
+    if (isOfRecords) node.markDiskLost(name)
+    this.#onInjected(node, name)
+  }
+
+  /** Waits for the next entry of a few kinds, so that the frequent kinds do not take every turn. */
+  #armEntries(): void {
+    const types = shuffled(this.#random, TYPES_WITH_ROWS).slice(0, 1 + this.#random.below(8))
+    const disarm = this.#cluster.steps.beforeApply((node, log, entry) => {
+      if (!this.#cluster.intactNodes.includes(node)) return
+      const all = storedRowsOf(node, log, entry, types)
+      if (all.length === 0) return
+      disarm()
+      const rows = shuffled(this.#random, all).slice(0, DAMAGED_ROWS_MAX)
+      // A running node notices damage only in the rows that have a hash of their own.
+      const sealed = rows.filter((key) => isSealedRow(subKeyOf(key)))
+      if (this.#random.below(2) === 0) return this.#damageRows(node, sealed)
+      this.#after(between(this.#random, CRASH_MS), 'crash after an entry', () => {
+        if (!this.#cluster.intactNodes.includes(node)) return
+        node.kill(this.#random.below(2) === 0)
+        this.#damageRows(node, rows)
+        this.#later(DOWNTIME_MS, 'damaged rows', () => restartIfDown(node))
+      })
+    })
+    this.#later(ARMED_MS, 'wait for an entry', disarm)
+  }
+
+  /** A node whose replicas may be the only ones gets damage that it can correct by itself. */
+  #damageRows(node: SimulatedNode, keys: readonly Uint8Array[]): void {
+    const { store, disk } = node
+    const mayLose = this.#redundancy.canLose([node])
+    let isDone = false
+    for (const key of new Map(keys.map((one) => [one.join(), one])).values()) {
+      const row = store.get(key)
+      if (row === undefined || row.length === 0) continue
+      const at = decodeReference(key, row)
+      if (mayLose) damageRow(node, key, 'value')
+      else if (at === undefined || !isSealedRow(subKeyOf(key))) continue
+      // The same bit, so that a second fault does not add to the first.
+      else disk.flipBit(valueFileName(at.file), 8 * (at.offset + at.length) - 1)
+      isDone = true
+    }
+    if (isDone && mayLose) node.markDiskLost('entry-rows')
+    if (isDone) this.#onInjected(node, 'entry-rows')
+  }
+}
