@@ -3,7 +3,6 @@ import { sum } from '../../../base/platform/sum.ts'
 import type { SnapshotTransfer, TransferProgress } from '../../../base/protocol/health/report.ts'
 import type { LogId, NodeId, ReplicaId } from '../../../base/protocol/ids.ts'
 import type { SnapshotOrder, SnapshotReply } from '../../../base/protocol/node-messages.ts'
-import { RETRY_MS, TICK_MS } from '../../../base/protocol/timing.ts'
 import type { Index } from '../../raft/types.ts'
 import type { WriteBackCache } from '../../storage/write-back-cache.ts'
 import type { LogReplica } from '../log/log-replica.ts'
@@ -21,6 +20,9 @@ import {
 import { type SnapshotLimits, SnapshotSender } from './snapshot-sender.ts'
 import { mayUseLowDisk } from './snapshot-space.ts'
 import { TransferPace, type TransferPaceDeps } from './transfer-pace.ts'
+
+/** The pause after a failed transfer doubles within these bounds, since each costs a window. */
+const PAUSE_MS = { min: 100, max: 3_000 }
 
 interface SnapshotsDeps
   extends PeerTransfersDeps,
@@ -255,8 +257,7 @@ export class Snapshots {
 
   #delayRetry(replica: LogReplica, to: ReplicaId): void {
     const retries = this.#retries.get(replica) ?? new Map<ReplicaId, Retry>()
-    // The wait doubles, because each attempt costs a window.
-    const waitMs = Math.min(3 * RETRY_MS, 2 * (retries.get(to)?.waitMs ?? TICK_MS / 2))
+    const waitMs = Math.min(PAUSE_MS.max, 2 * (retries.get(to)?.waitMs ?? PAUSE_MS.min / 2))
     this.#retries.set(
       replica,
       retries.set(to, { at: this.#deps.clock.monotonic() + waitMs, waitMs })
