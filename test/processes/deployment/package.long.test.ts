@@ -101,6 +101,13 @@ test('the bill of materials lists exactly the packages in the bundles', () => {
   expect(listed.sort()).toEqual([...new Set(expected)].sort())
 })
 
+test('package.json marks exactly the development dependencies that are bundled', () => {
+  const { devDependencies, bundledDevDependencies } = JSON.parse(packed('package.json'))
+  const components: { name: string }[] = JSON.parse(packed('dist/sbom.cdx.json')).components
+  const isBundled = (name: string): boolean => components.some((one) => one.name === name)
+  expect(bundledDevDependencies).toEqual(Object.keys(devDependencies).filter(isBundled))
+})
+
 test('the package names the code that bundled packages have copied', () => {
   const components: { name: string; pedigree?: { ancestors: { name: string }[] } }[] = JSON.parse(
     packed('dist/sbom.cdx.json')
