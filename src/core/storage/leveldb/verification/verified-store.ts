@@ -10,7 +10,6 @@ import type {
 } from '../../../../base/platform/state-store.ts'
 import { realTimers } from '../../../../base/platform/system.ts'
 import { Malformed } from '../../../../base/protocol/bytes.ts'
-import { TICK_MS } from '../../../../base/protocol/timing.ts'
 import { ignoringFileErrors, isFileError } from '../../disk/file-errors.ts'
 import { StoreDamaged, StoreNeedsRestart } from '../../errors.ts'
 import type { Stretch, VerifyRead } from '../database/pages.ts'
@@ -35,6 +34,8 @@ import { TableVerifier, tableChecks, verifyAllTables } from './table-verifier.ts
 const INHERIT_BYTES_MIN = 4 * 1024 * 1024
 /** The pause between tables that are verified in the background. Verifying one takes about 3 ms. */
 const PAUSE_MS = 10
+/** The same if the check need not hurry. */
+const IDLE_PAUSE_MS = 200
 /**
  * The check hurries only while it saves reads from verifying their own blocks: at least this many
  * since the last table. Reads at a cached location need no table, and are only slowed down by it.
@@ -241,7 +242,7 @@ class Verification implements StoreVerification {
       if (this.#isStopped) return
       if (fault !== undefined) this.#fail(fault)
       else if (tables?.isDone === false) {
-        const pauseMs = this.#checkedReads >= HURRYING_READS_MIN ? PAUSE_MS : 2 * TICK_MS
+        const pauseMs = this.#checkedReads >= HURRYING_READS_MIN ? PAUSE_MS : IDLE_PAUSE_MS
         this.#checkedReads = 0
         this.#cancelTableCheck = this.#timers.after(pauseMs, () => tables.verifyNext(proceed))
       }
