@@ -15,6 +15,7 @@ import { allCommands } from '../../src/interfaces/redis/server/redis-server.ts'
 import { ENTRY_POINTS, formatApiReference } from './api-reference.ts'
 import { formatRoutes } from './http-reference.ts'
 import { code, formatTable } from './markdown.ts'
+import { OPERATOR_GENERATORS } from './operator-reference.ts'
 
 /** An argument, an option or a metric. */
 interface Item {
@@ -38,12 +39,12 @@ const EXPLAINED =
 
 /** The pages that describe these commands. The reference shows their summary and links there. */
 const PAGES: Readonly<Record<string, string>> = {
-  start: 'operations.md#starting-a-node',
-  status: 'operations.md#health',
+  start: 'deployment.md#forming-a-cluster',
+  status: 'monitoring.md#health',
   backup: 'backup.md#backing-up',
   restore: 'backup.md#restoring',
-  export: 'backup.md#export-and-import',
-  import: 'backup.md#export-and-import',
+  export: 'import-and-export.md',
+  import: 'import-and-export.md',
   queue: 'queue.md',
   table: 'tables.md#the-command-line-and-sql',
   sql: 'tables.md#the-command-line-and-sql',
@@ -70,7 +71,8 @@ const CAUSES: Readonly<Partial<Record<Code, string>>> = {
   lock_lost: 'The lock has expired or was released.',
   too_few_nodes: 'Too few nodes would remain, or one is too old.',
   conflict: 'The key is not at the expected revision.',
-  overloaded: 'The node is [overloaded](operations.md#overload), or a queue or table is full.',
+  overloaded:
+    'The node is [overloaded](troubleshooting.md#keymeshoverloaded), or a queue or table is full.',
   internal: 'KeyMesh has a bug.',
   unavailable:
     'No node or leader is reachable, or too many ' +
@@ -86,6 +88,7 @@ export const GENERATORS: Readonly<Record<string, () => string>> = {
   ...Object.fromEntries(
     [...ENTRY_POINTS.keys()].map((page) => [`api/${page}`, () => formatApiReference(page)])
   ),
+  ...OPERATOR_GENERATORS,
   routes: formatRoutes,
   commands: formatCommands,
   errors: () =>

@@ -1,0 +1,202 @@
+import { readFileSync } from 'node:fs'
+import { seededRandom } from '../../src/base/platform/random.ts'
+import { formatDuration, formatRoundedSize } from '../../src/base/platform/units.ts'
+import type { ClusterView } from '../../src/base/protocol/cluster-view.ts'
+import type { Code } from '../../src/base/protocol/errors.ts'
+import { PROTOCOL_VERSION } from '../../src/base/protocol/handshake.ts'
+import * as limits from '../../src/base/protocol/limits.ts'
+import { SETTINGS, settingRows } from '../../src/cli/cluster/setting-table.ts'
+import { createBootstrapMap } from '../../src/core/cluster/membership/membership.ts'
+import { WAITING_MAX } from '../../src/core/replication/partition/held-requests.ts'
+import { POLLS_MAX } from '../../src/core/replication/watches/watches.ts'
+import { LOCK_SETS_MAX } from '../../src/core/replication/writes/lock-sets.ts'
+import {
+  limitsForMemory,
+  NODE_DEFAULTS,
+  NODE_LIMITS,
+  type NodeLimits
+} from '../../src/core/runtime/limits.ts'
+import { clientSessionsMax } from '../../src/core/state/sessions.ts'
+import { VersionedLimits } from '../../src/core/state/state-limits.ts'
+import { SETTINGS_BODY } from '../../src/interfaces/http/api/cluster.ts'
+import { NOTHING_KNOWN } from '../support/state/cluster-maps.ts'
+import { code, formatTable } from './markdown.ts'
+
+const MIB = 1024 ** 2
+const STATE_LIMITS = new VersionedLimits(undefined).large
+
+/** The generated sections of the reference for operators. */
+export const OPERATOR_GENERATORS: Readonly<Record<string, () => string>> = {
+  alerts: formatAlerts,
+  'cluster-settings': formatSettings,
+  'memory-limits': formatMemoryLimits,
+  quotas: formatQuotas,
+  'request-limits': formatRequestLimits,
+  'watch-limits': formatWatchLimits
+}
+
+const count = (amount: number): string => amount.toLocaleString('en')
+const size = (bytes: number): string => formatRoundedSize(bytes).replace('.0 ', ' ')
+
+interface Alert {
+  readonly name: string
+  readonly expression: string
+  /** How long the expression must hold; undefined if the alert fires at once. */
+  readonly duration: string | undefined
+  readonly severity: string
+  /** Relative to the root of the repository. */
+  readonly runbook: string
+}
+
+function readAlerts(): Alert[] {
+  const [, ...rules] = readFileSync('cluster/deploy/alerts.yaml', 'utf8').split('- alert: ')
+  return rules.map((rule) => {
+    const field = (pattern: RegExp): string | undefined => pattern.exec(rule)?.[1]
+    return {
+      name: field(/^(\w+)/) ?? '',
+      expression: field(/expr: (?:>-\s+)?(.+?)\n {8}\w/s)?.replace(/\s+/g, ' ') ?? '',
+      duration: field(/^ +for: (\w+)/m),
+      severity: field(/severity: (\w+)/) ?? '',
+      runbook: field(/runbook_url: (\S+)/) ?? ''
+    }
+  })
+}
+
+function formatAlerts(): string {
+  return formatTable(
+    ['alert and remedy', 'severity', 'condition', 'for'],
+    readAlerts().map(({ name, expression, duration = '', severity, runbook }) => [
+      `[${name}](${runbook.replace('docs/', '../')})`,
+      severity,
+      code(expression),
+      duration
+    ])
+  )
+}
+
+function newCluster(): ClusterView {
+  const node = { id: 'a', storeId: 'a', addresses: [], http: '', zone: '', state: 'up' } as const
+  const map = createBootstrapMap([node], NODE_DEFAULTS, {
+    random: seededRandom('settings'),
+    wallMs: 0,
+    version: PROTOCOL_VERSION
+  })
+  return { map, leaders: [], ...NOTHING_KNOWN }
+}
+
+const CHOICES: Readonly<Record<string, string>> = {
+  'leader-zones': "names such as `a,b`, or `''` for all",
+  placement: limits.PLACEMENT_MODES.map(code).join(' or '),
+  spares: '`on` or `off`',
+  balance: limits.BALANCE_MODES.map(code).join(' or ')
+}
+
+function valuesOf(name: string): string {
+  const definition = SETTINGS[name]
+  if (definition === undefined) return CHOICES[name] ?? fail(`the values of ${name} are unknown`)
+  const { setting, type } = definition
+  const [min, max] = limits.SETTING_BOUNDS[setting]
+  const format = (amount: number): string => code(type.format(amount))
+  if (setting === 'logs') return `${format(min)} to the number of partitions`
+  if (setting !== 'moveBytesPerSecond') return `${format(min)} to ${format(max)}`
+  return `${format(min)} to ${format(limits.FIXED_MOVE_RATE_MAX)}, or ${format(max)}`
+}
+
+function fieldOf(name: string): string {
+  const field = SETTINGS[name]?.setting ?? name.replace(/-(.)/g, (_, first) => first.toUpperCase())
+  return field in SETTINGS_BODY.schema.properties ? code(field) : fail(`HTTP lacks ${field}`)
+}
+
+function formatSettings(): string {
+  return formatTable(
+    ['setting', 'meaning', 'default', 'values', 'over HTTP'],
+    settingRows(newCluster()).map(({ name, value, help }) => [
+      code(name),
+      help,
+      value.startsWith('(') ? value : code(value),
+      valuesOf(name),
+      fieldOf(name)
+    ])
+  )
+}
+
+function formatRequestLimits(): string {
+  const lockTtl = [limits.LOCK_TTL_MS_MIN, limits.LOCK_TTL_MS_MAX].map(formatDuration).join(' to ')
+  const rows: readonly (readonly [string, string, Code])[] = [
+    ['a key', `${count(limits.KEY_BYTES_MAX)} bytes`, 'too_large'],
+    ['a value', size(limits.VALUE_BYTES_MAX), 'too_large'],
+    ['the operations of a transaction', count(limits.TRANSACTION_OPERATIONS_MAX), 'too_large'],
+    ['its conditions', count(limits.TRANSACTION_OPERATIONS_MAX), 'too_large'],
+    ['its keys and values', `${count(limits.TRANSACTION_BYTES_MAX)} bytes`, 'too_large'],
+    ['the TTL of a key', `1ms to ${formatDuration(limits.TTL_MS_MAX)}`, 'invalid_argument'],
+    ['the timeout of a request', formatDuration(limits.TIMEOUT_MS_MAX), 'invalid_argument'],
+    ['the TTL of a lock', lockTtl, 'invalid_argument'],
+    ['a finite wait for a lock', formatDuration(limits.LOCK_WAIT_MS_MAX), 'invalid_argument'],
+    ['the `owner` of a lock', `${limits.LOCK_OWNER_BYTES_MAX} bytes`, 'invalid_argument'],
+    ['the `limit` of a shared lock', count(limits.SEMAPHORE_LIMIT_MAX), 'invalid_argument'],
+    ['holders and waiters of one lock', count(STATE_LIMITS.entriesPerLockMax), 'overloaded']
+  ]
+  return formatTable(
+    ['what', 'limit', 'beyond it'],
+    rows.map(([what, limit, error]) => [what, limit, code(error)])
+  )
+}
+
+function formatQuotas(): string {
+  const { resultsMax, lockEntriesMax, idempotencyKeysMax, backupsMax, snapshotsMax } = STATE_LIMITS
+  const bytes = size(STATE_LIMITS.idempotencyBytesMax)
+  const perPartition = (amount: number): string => `${count(amount)} per partition`
+  return formatTable(
+    ['name in `keymesh status`', 'counts', 'room', 'one user alone gets'],
+    [
+      [
+        'sessions',
+        'retry records, one for each client that has written recently',
+        perPartition(clientSessionsMax(STATE_LIMITS)),
+        '60%'
+      ],
+      [
+        'stored results',
+        'results that clients have not confirmed',
+        perPartition(resultsMax),
+        '60%'
+      ],
+      ['locks', 'holders and waiters', perPartition(lockEntriesMax), '60%'],
+      ['idempotency keys', '', `${perPartition(idempotencyKeysMax)}, or ${bytes}`, '60%'],
+      ['backups', 'running backups', count(backupsMax), '60%'],
+      ['snapshots', 'open snapshots', count(snapshotsMax), '60%'],
+      ['pessimistic locks', 'contended transactions', perPartition(LOCK_SETS_MAX), '90%'],
+      ['waiting requests', 'waits for locks or transactions', perPartition(WAITING_MAX), '90%'],
+      ['watches', 'waiting polls of watches', `${count(POLLS_MAX)} per node`, '90%']
+    ]
+  )
+}
+
+function formatMemoryLimits(): string {
+  const rows: readonly (readonly [string, keyof NodeLimits])[] = [
+    ['small writes in progress, and likewise large ones', 'admittedBytesMax'],
+    ['large requests that are arriving or running', 'inputBytesMax'],
+    ['replies that their callers have not read', 'outputBytesMax'],
+    ['the reply to one Redis command', 'redisReplyBytesMax']
+  ]
+  const machines = [2048, 1024, 512].map((mebibytes) => limitsForMemory(mebibytes * MIB))
+  return formatTable(
+    ['memory for', 'from 2 GiB', 'at 1 GiB', 'at 512 MiB'],
+    rows.map(([what, limit]) => [what, ...machines.map((one) => size(Number(one[limit])))])
+  )
+}
+
+function formatWatchLimits(): string {
+  const { recentChangesMax, recentBytesMax, nodeRecentBytesMax } = NODE_LIMITS
+  return formatTable(
+    ['recent changes', 'limit'],
+    [
+      ['per partition', `${count(recentChangesMax)}, or ${size(recentBytesMax)}`],
+      ['per node', size(nodeRecentBytesMax)]
+    ]
+  )
+}
+
+function fail(message: string): never {
+  throw new Error(message)
+}
