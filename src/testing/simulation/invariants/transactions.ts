@@ -32,7 +32,7 @@ import { endedTokens } from './grant-ends.ts'
 import { type KeyChange, KeyHistories, type KeyRead } from './key-histories.ts'
 import { changeOf, keyNameOf, type Part, Parts, partOf } from './transaction-parts.ts'
 
-/** The limit in docs/regions.md, whatever round trips a node has measured. */
+/** The limit in docs/contributing/node-behaviour.md, whatever round trips a node has measured. */
 const BLOCKING_MS_MAX = 20_000
 
 /** The operations that this invariant ignores. */
