@@ -57,7 +57,7 @@ const PARTITIONS_MAX = 4_096
 const EXPECT_MAX = 1_000
 const ZONE_BYTES_MAX = 256
 
-/** Options for starting a node; see docs/operations.md. Only `data` is required. */
+/** Options for starting a node; see docs/deployment.md. Only `data` is required. */
 export interface NodeOptions {
   /** The directory for the node's data and private key. It is created if it does not exist. */
   readonly data: string
