@@ -132,8 +132,8 @@ test('no link between pages is broken', () => {
 
 test('the index links to every page', () => {
   const names = readdirSync('docs', { encoding: 'utf8', recursive: true })
-    // Released alerts name this page, which only points to others.
-    .filter((name) => name !== 'metrics.md')
+    // Released alerts and messages name these pages, which only point to others.
+    .filter((name) => name !== 'metrics.md' && name !== 'operations.md')
   expect(unlistedPages(names, readFileSync('docs/README.md', 'utf8'))).toEqual([])
 })
 
