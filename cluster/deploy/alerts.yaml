@@ -5,10 +5,11 @@ groups:
   - name: keymesh
     rules:
       - alert: KeyMeshNodeDown
-        expr: up{job="keymesh"} == 0
+        expr: up{job=~"keymesh.*"} == 0
         for: 1m
         labels: { severity: critical }
         annotations:
+          runbook_url: docs/troubleshooting.md#keymeshnodedown
           summary: "Prometheus cannot scrape {{ $labels.instance }}"
 
       - alert: KeyMeshNodeMissing
@@ -19,6 +20,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
+          runbook_url: docs/troubleshooting.md#keymeshnodemissing
           summary: "Prometheus scrapes fewer than the {{ $value }} nodes of the cluster"
 
       - alert: KeyMeshNotReady
@@ -26,6 +28,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
+          runbook_url: docs/troubleshooting.md#keymeshnotready
           summary: "{{ $labels.instance }} is not ready; see /readyz for the reason"
 
       - alert: KeyMeshNoLeader
@@ -33,6 +36,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
+          runbook_url: docs/troubleshooting.md#keymeshnoleader
           summary: "{{ $labels.instance }} knows no leader for {{ $value }} Raft groups"
 
       - alert: KeyMeshDegraded
@@ -40,18 +44,21 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
+          runbook_url: docs/troubleshooting.md#keymeshdegraded
           summary: "The cluster is not healthy; keymesh status names the cause"
 
       - alert: KeyMeshDamage
         expr: keymesh_groups_damaged > 0
         labels: { severity: critical }
         annotations:
+          runbook_url: docs/troubleshooting.md#keymeshdamage
           summary: "{{ $labels.instance }} has {{ $value }} damaged replicas"
 
       - alert: KeyMeshDamageFound
         expr: increase(keymesh_damage_reports_total[1h]) > 0
         labels: { severity: warning }
         annotations:
+          runbook_url: docs/troubleshooting.md#keymeshdamagefound
           summary: "{{ $labels.instance }} has found damaged data within an hour"
 
       - alert: KeyMeshErrors
@@ -60,24 +67,28 @@ groups:
           > 0.01 * sum by (job, instance) (rate(keymesh_http_requests_total[5m]))
         labels: { severity: warning }
         annotations:
+          runbook_url: docs/troubleshooting.md#keymesherrors
           summary: "{{ $labels.instance }} fails over 1 % of its HTTP requests"
 
       - alert: KeyMeshOverloaded
         expr: sum by (job, instance) (rate(keymesh_http_requests_total{code="overloaded"}[5m])) > 0
         labels: { severity: warning }
         annotations:
+          runbook_url: docs/troubleshooting.md#keymeshoverloaded
           summary: "{{ $labels.instance }} is overloaded and rejects HTTP requests"
 
       - alert: KeyMeshDiskLow
         expr: keymesh_disk_level > 0
         labels: { severity: critical }
         annotations:
+          runbook_url: docs/troubleshooting.md#keymeshdisklow
           summary: "the disk of {{ $labels.instance }} is almost full"
 
       - alert: KeyMeshHistoryDropped
         expr: increase(keymesh_history_dropped_bytes_total[1h]) > 0
         labels: { severity: warning }
         annotations:
+          runbook_url: docs/troubleshooting.md#keymeshhistorydropped
           summary: "{{ $labels.instance }} has dropped history early, because a disk lacked space"
 
       - alert: KeyMeshSlowDisk
@@ -87,6 +98,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
+          runbook_url: docs/troubleshooting.md#keymeshslowdisk
           summary: "the 99th percentile of log syncs on {{ $labels.instance }} is {{ $value | humanizeDuration }}"
 
       - alert: KeyMeshElections
@@ -94,6 +106,7 @@ groups:
         expr: increase(keymesh_raft_elections_total[10m]) > 3 * (keymesh_logs or keymesh_groups)
         labels: { severity: warning }
         annotations:
+          runbook_url: docs/troubleshooting.md#keymeshelections
           summary: "{{ $labels.instance }} started more than three elections per Raft log in ten minutes"
 
       - alert: KeyMeshFollowerBehind
@@ -101,6 +114,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
+          runbook_url: docs/troubleshooting.md#keymeshfollowerbehind
           summary: "node {{ $labels.peer }} is {{ $value }} entries behind"
 
       - alert: KeyMeshClock
@@ -108,6 +122,7 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
+          runbook_url: docs/troubleshooting.md#keymeshclock
           summary: "the clock of {{ $labels.instance }} is off by {{ $value | humanizeDuration }}"
 
       - alert: KeyMeshClocksSet
@@ -115,6 +130,7 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
+          runbook_url: docs/troubleshooting.md#keymeshclocksset
           summary: "Most clocks were set by {{ $value | humanizeDuration }}; check that they are right"
 
       - alert: KeyMeshClusterTime
@@ -122,30 +138,35 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
+          runbook_url: docs/troubleshooting.md#keymeshclustertime
           summary: "Cluster time is off by {{ $value | humanizeDuration }}, so dates are refused; see keymesh status"
 
       - alert: KeyMeshLongPauses
-        expr: nodejs_eventloop_lag_max_seconds{job="keymesh"} > 0.5
+        expr: nodejs_eventloop_lag_max_seconds{job=~"keymesh.*"} > 0.5
         labels: { severity: warning }
         annotations:
+          runbook_url: docs/troubleshooting.md#keymeshlongpauses
           summary: "{{ $labels.instance }} stalled for {{ $value | humanizeDuration }}"
 
       - alert: KeyMeshTableFull
         expr: keymesh_tables_full > 0
         labels: { severity: warning }
         annotations:
+          runbook_url: docs/troubleshooting.md#keymeshtablefull
           summary: "{{ $labels.instance }} has {{ $value }} tables that are full for some callers; see keymesh status"
 
       - alert: KeyMeshSessions
         expr: keymesh_group_sessions_kept_max > 8000
         labels: { severity: warning }
         annotations:
+          runbook_url: docs/troubleshooting.md#keymeshsessions
           summary: "a partition on {{ $labels.instance }} has {{ $value }} sessions that were active in the last ten minutes"
 
       - alert: KeyMeshIdempotencyKeys
         expr: keymesh_group_idempotency_keys_max > 40000
         labels: { severity: warning }
         annotations:
+          runbook_url: docs/troubleshooting.md#keymeshidempotencykeys
           summary: "a partition on {{ $labels.instance }} has {{ $value }} idempotency keys"
 
       - alert: KeyMeshLogGrowth
@@ -153,6 +174,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
+          runbook_url: docs/troubleshooting.md#keymeshloggrowth
           summary: "the log of {{ $labels.instance }} has {{ $value | humanize1024 }}B"
 
       - alert: KeyMeshCertificateExpiry
@@ -164,6 +186,7 @@ groups:
           "certificate", "client CA", "", "")
         labels: { severity: warning }
         annotations:
+          runbook_url: docs/troubleshooting.md#keymeshcertificateexpiry
           summary: >-
             the TLS {{ or $labels.certificate "certificate" }} of {{ $labels.instance }}
             expires soon
@@ -172,12 +195,14 @@ groups:
         expr: keymesh_tls_reload_failed > 0
         labels: { severity: warning }
         annotations:
+          runbook_url: docs/troubleshooting.md#keymeshcertificatefiles
           summary: "{{ $labels.instance }} cannot use its new TLS files"
 
       - alert: KeyMeshAuditLog
         expr: keymesh_audit_failing > 0
         labels: { severity: warning }
         annotations:
+          runbook_url: docs/troubleshooting.md#keymeshauditlog
           summary: "{{ $labels.instance }} cannot write its audit log"
 
       - alert: KeyMeshDiskSlowerThanPeers
@@ -185,6 +210,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
+          runbook_url: docs/troubleshooting.md#keymeshdiskslowerthanpeers
           summary: "the disk of {{ $labels.instance }} is much slower than its peers"
 
       - alert: KeyMeshPacketLoss
@@ -192,6 +218,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
+          runbook_url: docs/troubleshooting.md#keymeshpacketloss
           summary: "the network of {{ $labels.instance }} loses packets"
 
       - alert: KeyMeshCriticalZone
@@ -199,6 +226,7 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
+          runbook_url: docs/troubleshooting.md#keymeshcriticalzone
           summary: "The loss of one zone would stop partitions; keymesh status names it"
 
       - alert: KeyMeshChangeBlocked
@@ -206,13 +234,15 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
+          runbook_url: docs/troubleshooting.md#keymeshchangeblocked
           summary: "A {{ $labels.work }} is blocked; keymesh status names the cause"
 
       - alert: KeyMeshFileDescriptors
-        expr: process_open_fds{job="keymesh"} / process_max_fds > 0.8
+        expr: process_open_fds{job=~"keymesh.*"} / process_max_fds > 0.8
         for: 1m
         labels: { severity: warning }
         annotations:
+          runbook_url: docs/troubleshooting.md#keymeshfiledescriptors
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors"
 
       - alert: KeyMeshBackupAge
@@ -220,6 +250,7 @@ groups:
         for: 1h
         labels: { severity: warning }
         annotations:
+          runbook_url: docs/troubleshooting.md#keymeshbackupage
           summary: "The cluster has no backup from the last 26 hours"
 
       - alert: KeyMeshStandbyLag
@@ -228,6 +259,7 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
+          runbook_url: docs/troubleshooting.md#keymeshstandbylag
           summary: "The standby is {{ $value | humanizeDuration }} behind its source; check the copier"
 
       - alert: KeyMeshStandbyIncomplete
@@ -235,6 +267,7 @@ groups:
         for: 1h
         labels: { severity: warning }
         annotations:
+          runbook_url: docs/troubleshooting.md#keymeshstandbyincomplete
           summary: "The standby has been incomplete for an hour; check the copier"
 
       - alert: KeyMeshStandbyInterrupted
@@ -242,4 +275,5 @@ groups:
         for: 5m
         labels: { severity: critical }
         annotations:
+          runbook_url: docs/troubleshooting.md#keymeshstandbyinterrupted
           summary: "A standby command has not finished; see keymesh status"

@@ -17,6 +17,7 @@ import { parseMetrics } from '../../support/http/metrics-parser.ts'
 const FILE = 'cluster/deploy/alerts.yaml'
 const TEXT = readFileSync(FILE, 'utf8')
 const NAMES = [...TEXT.matchAll(/- alert: (\w+)/g)].map(([, name = '']) => name)
+const runbookOf = (name: string): string => `docs/troubleshooting.md#${name.toLowerCase()}`
 
 const METRICS = new Map(
   [...HTTP_METRICS, ...NODE_METRICS, ...REDIS_DATABASE_METRICS, ...PROCESS_METRICS].map(
@@ -24,11 +25,10 @@ const METRICS = new Map(
   )
 )
 
-test('docs/reference/metrics.md lists every alert', () => {
-  const explained = readFileSync('docs/reference/metrics.md', 'utf8').matchAll(
-    /^\| `(KeyMesh\w+)` \|/gm
-  )
-  expect([...explained].map(([, name]) => name)).toEqual(NAMES)
+test('each alert links to its own section of the troubleshooting page', () => {
+  const page = readFileSync('docs/troubleshooting.md', 'utf8')
+  expect(page.match(/(?<=^### )KeyMesh\w+$/gm)?.sort()).toEqual(NAMES.toSorted())
+  expect(TEXT.match(/(?<=runbook_url: ).+/g)).toEqual(NAMES.map(runbookOf))
   expect(NAMES).toContain('KeyMeshNodeDown')
 })
 
@@ -330,10 +330,19 @@ const EXPIRING_CLIENT_CA: Case = {
   at: '2m'
 }
 
+/** A node of a second cluster, whose job has a longer name. */
+const DOWN_IN_SECOND_CLUSTER: Case = {
+  series: { [`up{${OF}}`]: '1x80', 'up{job="keymesh-west",instance="b"}': '1x5 0x80' },
+  labels: { job: 'keymesh-west', instance: 'b' },
+  summary: 'Prometheus cannot scrape b',
+  at: '3m'
+}
+
 /** Expects no alert after one minute, and only the alert `name` at the time `at`. */
 function ruleTest(name: string, { series, labels, summary, at }: Case): object {
   const severity = new RegExp(`alert: ${name}\\n[^]*?severity: (\\w+)`).exec(TEXT)?.[1]
-  const fired = { exp_labels: { ...labels, severity }, exp_annotations: { summary } }
+  const annotations = { summary, runbook_url: runbookOf(name) }
+  const fired = { exp_labels: { ...labels, severity }, exp_annotations: annotations }
   return {
     name,
     interval: '15s',
@@ -358,6 +367,7 @@ test('each problem fires its own alert and no other', (context) => {
   const healthy = { series: machine('2x80'), labels: {}, summary: '', at: '15m' }
   tests.push(ruleTest('no alert for a healthy machine with two processes', healthy))
   tests.push(ruleTest('KeyMeshCertificateExpiry', EXPIRING_CLIENT_CA))
+  tests.push(ruleTest('KeyMeshNodeDown', DOWN_IN_SECOND_CLUSTER))
   // JSON is YAML.
   writeFileSync(file, JSON.stringify({ rule_files: [resolve(FILE)], tests }))
   const { status, stdout, stderr } = spawnSync('promtool', ['test', 'rules', file], {
