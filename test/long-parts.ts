@@ -72,7 +72,7 @@ const PROCESS_FOLDERS: Readonly<Record<string, ProcessFolder>> = {
     ],
     packages: ['chromium']
   },
-  deployment: { paths: [...PACKAGE, 'cluster/deploy/'] },
+  deployment: { paths: [...PACKAGE, 'cluster/deploy/'], packages: ['prometheus'] },
   docs: { paths: ['README.md', 'docs/', 'test/docs/'], packages: ['chromium'] },
   files: {
     paths: src('layers/files', 'interfaces/s3', 'cli/files'),
