@@ -36,7 +36,7 @@ services:
     environment:
       <<: *environment
       KEYMESH_ANNOUNCE: /dns4/node-1/tcp/7101
-    ports: ["127.0.0.1:8101:8101"]
+    ports: ["127.0.0.1:7101:7101", "127.0.0.1:7201:7201", "127.0.0.1:8101:8101"]
     volumes: ["node-1:/var/lib/keymesh", /tmp]
 
   node-2:
@@ -44,7 +44,7 @@ services:
     environment:
       <<: *environment
       KEYMESH_ANNOUNCE: /dns4/node-2/tcp/7101
-    ports: ["127.0.0.1:8102:8101"]
+    ports: ["127.0.0.1:7102:7101", "127.0.0.1:7202:7201", "127.0.0.1:8102:8101"]
     volumes: ["node-2:/var/lib/keymesh", /tmp]
 
   node-3:
@@ -52,7 +52,7 @@ services:
     environment:
       <<: *environment
       KEYMESH_ANNOUNCE: /dns4/node-3/tcp/7101
-    ports: ["127.0.0.1:8103:8101"]
+    ports: ["127.0.0.1:7103:7101", "127.0.0.1:7203:7201", "127.0.0.1:8103:8101"]
     volumes: ["node-3:/var/lib/keymesh", /tmp]
 
   node-4:
@@ -61,7 +61,7 @@ services:
     environment:
       <<: *environment
       KEYMESH_ANNOUNCE: /dns4/node-4/tcp/7101
-    ports: ["127.0.0.1:8104:8101"]
+    ports: ["127.0.0.1:7104:7101", "127.0.0.1:7204:7201", "127.0.0.1:8104:8101"]
     volumes: ["node-4:/var/lib/keymesh", /tmp]
 
 volumes:

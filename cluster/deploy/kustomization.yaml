@@ -1,4 +1,4 @@
-# kubectl apply -k cluster/deploy. See docs/deployment.md.
+# kubectl apply -k cluster/deploy. See docs/kubernetes.md.
 
 resources: [kubernetes.yaml]
 

@@ -61,7 +61,11 @@ test('the deployment files use only variables that keymesh reads', () => {
   const known = new Set([...START_SETTINGS, ...CLIENT_SETTINGS].map(({ name }) => variableOf(name)))
   const all = readdirSync(SOURCE, { recursive: true, encoding: 'utf8' })
   const files = all.filter((name) => /^(?!secrets).*(Dockerfile|\.\w+)$/.test(name))
-  for (const file of [...files.map((name) => `${SOURCE}/${name}`), 'docs/deployment.md']) {
+  for (const file of [
+    ...files.map((name) => `${SOURCE}/${name}`),
+    'docs/deployment.md',
+    'docs/kubernetes.md'
+  ]) {
     const named = readFileSync(file, 'utf8').match(/KEYMESH_\w*[A-Z\d]/g) ?? []
     expect(
       named.filter((name) => !known.has(name)),
@@ -135,6 +139,12 @@ test('Docker Compose: one service builds the image, and none pulls it', (context
   expect(services.map(({ pull_policy }) => pull_policy)).toEqual(Array(5).fill('never'))
   expect(services.filter(({ build }) => build !== undefined)).toHaveLength(1)
   for (const { command, environment } of services) if (command === null) check(environment)
+})
+
+test('Docker Compose: programs on the host reach the ports for clients', (context) => {
+  if (!COMPOSE.isInstalled()) context.skip('docker compose is not installed')
+  for (const { ports } of COMPOSE.read(directory, []).nodes)
+    expect(ports).toEqual([7101, 7201, 8101])
 })
 
 const NEEDED: Partial<Record<Option, Option>> = {
