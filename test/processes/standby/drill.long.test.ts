@@ -19,7 +19,9 @@ const COMMAND_MS_MAX = 2 * READY_MS_MAX + RECORDS
 const ENVIRONMENT = { KEYMESH_TIMEOUT: '30s' }
 const ARCHIVE = `s3://${BUCKET}/drill`
 const PAGE = 'docs/standby.md'
-const blocks = parseExamples({ path: PAGE, text: readFileSync(PAGE, 'utf8') })
+const blocks = parseExamples({ path: PAGE, text: readFileSync(PAGE, 'utf8') }).filter(
+  ({ info }) => info === 'console long=standby'
+)
 const [setUp, promote, rejoin, goBack] = blocks as [Example, Example, Example, Example]
 
 type Drill = Awaited<ReturnType<typeof prepare>>
