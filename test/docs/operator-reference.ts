@@ -76,7 +76,8 @@ function formatAlerts(): string {
 
 function newCluster(): ClusterView {
   const node = { id: 'a', storeId: 'a', addresses: [], http: '', zone: '', state: 'up' } as const
-  const map = createBootstrapMap([node], NODE_DEFAULTS, {
+  const formation = { ...NODE_DEFAULTS, bootstrap: true }
+  const map = createBootstrapMap([node], formation, {
     random: seededRandom('settings'),
     wallMs: 0,
     version: PROTOCOL_VERSION

@@ -147,7 +147,7 @@ test('the rates of the README are those of the plot', () => {
 test('the metrics that the manual names exist', () => {
   const reference = readFileSync('docs/reference/metrics.md', 'utf8')
   const metrics = findAll(/^- `(keymesh_\w+)/gm, reference)
-  const named = findAll(/\b(keymesh_\w+)\b(?!\*)/g)
+  const named = findAll(/\b(keymesh_\w+?)(?:_bucket)?\b(?!\*)/g)
   expect(named.filter((name) => !metrics.includes(name))).toEqual([])
 })
 

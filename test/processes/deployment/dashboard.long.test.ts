@@ -57,9 +57,9 @@ async function startPrometheus(directory: string, target: string, token: string)
     ],
     { cwd: directory, stdio: ['ignore', 'ignore', 'pipe'] }
   )
-  onTestFinished(() => {
+  onTestFinished(async () => {
     child.kill('SIGKILL')
-    return manageChild(child).exited()
+    await manageChild(child).exited()
   })
   let log = ''
   child.stderr.on('data', (chunk) => {
