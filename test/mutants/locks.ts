@@ -78,7 +78,6 @@ const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M131',
-    detectedBy: 'test/unit/core/state/locks.test.ts',
     description: 'a lock is released while a prepared transaction depends on it',
     edits: [
       {
@@ -149,7 +148,6 @@ const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M134',
-    detectedBy: 'test/unit/core/state/locks.test.ts',
     description: 'transactions ignore the pessimistic locks of other transactions',
     edits: [
       {

@@ -14,7 +14,6 @@ export const ROUTING_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M26b',
-    detectedBy: 'test/simulation/requests/request-queue.test.ts',
     description: 'a leader that steps down rejects proposals that it has already appended',
     edits: [
       {

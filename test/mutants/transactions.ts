@@ -201,7 +201,6 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M105',
-    detectedBy: 'test/simulation/requests/unresolved-intents.test.ts',
     description: 'a session read at a follower ignores intents',
     edits: [
       {

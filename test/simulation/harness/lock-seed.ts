@@ -5,9 +5,11 @@ import { Violation } from '../../../src/testing/simulation/violation.ts'
 import { Swarm } from '../faults/swarm.ts'
 import { BURST_MS_MAX, ContentionWorkload } from '../workloads/contention.ts'
 import { LockWorkload } from '../workloads/locks.ts'
+import { LoggedLockWorkload } from '../workloads/logged-locks.ts'
 import { checkNobodyStarves } from '../workloads/wide-transactions.ts'
 import { awaitQuiescence, awaitRecovery, settle } from './liveness.ts'
 import { drawShape, hasDefaultLimits } from './shape.ts'
+import type { ShapedDeps } from './workers.ts'
 
 export interface LockSeedReport {
   readonly seed: string
@@ -31,24 +33,24 @@ export function runLockSeed(seed: string): LockSeedReport {
   const few = { ...shape, ...three, partitions: Math.min(2, shape.partitions) }
   const cluster = new SimulatedCluster(sim, few)
   const swarm = new Swarm(cluster)
-  const deps = { random: sim.random.fork('locksmiths'), process: sim.spawn('locksmiths') }
-  const locks = new LockWorkload(cluster, deps)
-  const contentionDeps = { random: sim.random.fork('rush'), process: sim.spawn('rush') }
-  const contention = new ContentionWorkload(cluster, contentionDeps)
+  const depsOf = (name: string): ShapedDeps => {
+    return { random: sim.random.fork(name), process: sim.spawn(name), shape: few }
+  }
+  const locks = new LockWorkload(cluster, depsOf('locksmiths'))
+  const contention = new ContentionWorkload(cluster, depsOf('rush'))
+  const workloads = [locks, contention, new LoggedLockWorkload(cluster, depsOf('logged locks'))]
   let failure: string | undefined
   try {
     cluster.boot()
     cluster.runTo(HEALTHY_MS_MAX, () => cluster.isHealthy)
-    locks.start()
-    contention.start()
+    for (const workload of workloads) workload.start()
     swarm.start()
     cluster.run(CHAOS_MS)
     swarm.stop(true)
     awaitRecovery(cluster, few.limits)
-    locks.stop()
-    contention.stop()
+    for (const workload of workloads) workload.stop()
     const busy = (): string | undefined => {
-      const inFlight = locks.inFlight + contention.inFlight
+      const inFlight = workloads.reduce((sum, workload) => sum + workload.inFlight, 0)
       return inFlight === 0 ? undefined : `${inFlight} lock operations are still in flight`
     }
     settle(cluster, SETTLED_MS_MAX, busy)
@@ -66,6 +68,6 @@ export function runLockSeed(seed: string): LockSeedReport {
     if (!(error instanceof Error)) throw error
     failure = error instanceof Violation ? error.message : (error.stack ?? error.message)
   }
-  const calls = locks.calls + contention.calls
+  const calls = workloads.reduce((sum, workload) => sum + workload.calls, 0)
   return { seed, simulatedMs: sim.now, faults: swarm.count, calls, failure }
 }

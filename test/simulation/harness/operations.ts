@@ -1,4 +1,5 @@
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
+import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
 import type { Consistency } from '../../../src/base/protocol/request.ts'
 import type { KeyResult } from '../../../src/base/protocol/result.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
@@ -40,4 +41,18 @@ function answerOf(result: KeyResult): Answer {
     throw new Violation(`unexpected result ${JSON.stringify(result)}`)
   }
   return result
+}
+
+/**
+ * Two keys with the prefix: one in the first partition, which anchors a transaction on both, and one
+ * in the last.
+ */
+export function keysAtBothEnds(prefix: string, partitions: number): readonly [string, string] {
+  const keyIn = (partition: number, name: string): string => {
+    for (let i = 0; ; i++) {
+      const key = `${prefix}${name}${i}`
+      if (partitionOf(utf8(key), partitions) === partition) return key
+    }
+  }
+  return [keyIn(0, 'first'), keyIn(partitions - 1, 'last')]
 }

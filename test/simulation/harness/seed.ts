@@ -33,6 +33,8 @@ import { HistoryWorkload } from '../workloads/history/workload.ts'
 import { IdempotentIncrementWorkload } from '../workloads/idempotent-increments.ts'
 import { IdempotentTransferWorkload } from '../workloads/idempotent-transfers.ts'
 import { LockWorkload } from '../workloads/locks.ts'
+import { LoggedLockWorkload } from '../workloads/logged-locks.ts'
+import { checkRefusedWrite } from '../workloads/refused-writes.ts'
 import { ScanWorkload } from '../workloads/scans.ts'
 import { SetWorkload } from '../workloads/sets.ts'
 import { StaleReadWorkload } from '../workloads/stale-reads.ts'
@@ -47,7 +49,7 @@ import { Firewalls } from './firewalls.ts'
 import { awaitQuiescence, awaitRecovery, settle } from './liveness.ts'
 import { operationOf, outcomeOf } from './operations.ts'
 import { DEFAULT_STEP_MS, drawShape, factsOf, hasDefaultLimits, type Shape } from './shape.ts'
-import type { Workload, WorkloadDeps } from './workers.ts'
+import type { ShapedDeps, Workload } from './workers.ts'
 
 /** The result of one seed. Identical in every run of the same code. */
 export interface SeedReport {
@@ -99,6 +101,7 @@ export function runSeed(seed: string, chaosMs = CHAOS_MS, choices: SeedChoices =
     run.recover()
     run.check()
     run.checkDates()
+    run.checkRefusals()
   } catch (error) {
     if (!(error instanceof Error)) throw error
     failure = error instanceof Violation ? error.message : (error.stack ?? error.message)
@@ -143,6 +146,7 @@ class SeedScenario {
   readonly #scans: ScanWorkload | undefined
   readonly #followerReads: FollowerReadWorkload | undefined
   readonly #locks: LockWorkload | undefined
+  readonly #loggedLocks: LoggedLockWorkload | undefined
   readonly #historyMode: HistoryMode
   readonly #moments: HistoryWorkload | undefined
   #working = true
@@ -177,6 +181,7 @@ class SeedScenario {
     this.#scans = this.#drawWorkload(ScanWorkload, 'ranges', 'scanners')
     this.#followerReads = this.#drawWorkload(FollowerReadWorkload, 'glances', 'glancers')
     this.#locks = this.#drawWorkload(LockWorkload, 'locksmiths')
+    this.#loggedLocks = this.#drawWorkload(LoggedLockWorkload, 'logged locks')
     this.#moments =
       mode === 'off' ? undefined : new HistoryWorkload(this.#cluster, this.#shape.partitions)
     this.#keys = Array.from({ length: 1 + this.#random.below(6) }, (_, i) => `key${i}`)
@@ -184,7 +189,7 @@ class SeedScenario {
 
   /** The two names seed the workload's random streams, so changing them changes every run. */
   #drawWorkload<T>(
-    Kind: new (cluster: SimulatedCluster, deps: WorkloadDeps & { shape: Shape }) => T,
+    Kind: new (cluster: SimulatedCluster, deps: ShapedDeps) => T,
     streamName: string,
     processName = streamName
   ): T | undefined {
@@ -200,6 +205,7 @@ class SeedScenario {
       this.#sets,
       this.#expiring,
       this.#locks,
+      this.#loggedLocks,
       this.#scans,
       this.#backups,
       this.#transactions,
@@ -251,6 +257,7 @@ class SeedScenario {
     this.#followerReads?.start()
     this.#expiring?.start()
     this.#locks?.start()
+    this.#loggedLocks?.start()
     this.#watchers?.start()
     this.#scans?.start()
     this.#backups?.start()
@@ -352,6 +359,11 @@ class SeedScenario {
     const random = this.#sim.random.fork('dates')
     if (random.below(3) === 0) checkDatesFollowClocks(this.#cluster, random)
     this.#checkFrames()
+  }
+
+  /** Comes last, because its election could free a cluster that an earlier check must find stuck. */
+  checkRefusals(): void {
+    checkRefusedWrite(this.#cluster, this.#shape)
   }
 
   #checkFrames(): void {

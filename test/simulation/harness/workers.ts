@@ -4,6 +4,7 @@ import type { CallOperation, CallOutcome } from '../../../src/client/routing/typ
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { Process } from '../../../src/testing/simulation/simulator.ts'
 import { type Caller, clientCaller, HttpCaller, KILLED, withChecks } from './callers.ts'
+import type { Shape } from './shape.ts'
 
 /** A load generator with its own checks. A run calls the methods in this order. */
 export interface Workload {
@@ -20,6 +21,10 @@ export interface Workload {
 export interface WorkloadDeps {
   readonly random: Random
   readonly process: Process
+}
+
+export interface ShapedDeps extends WorkloadDeps {
+  readonly shape: Shape
 }
 
 /** Returns all clients and one HTTP caller, with invariant checks. */

@@ -4,12 +4,13 @@ import type { CallOutcome } from '../../../src/client/routing/types.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
 import type { Caller } from '../harness/callers.ts'
-import { callersOf, Workers, type Workload, type WorkloadDeps } from '../harness/workers.ts'
+import { keysAtBothEnds } from '../harness/operations.ts'
+import { callersOf, type ShapedDeps, Workers, type Workload } from '../harness/workers.ts'
 
 const TIMEOUT_MS = 4_000
 const PAUSE_MS_MAX = 250
-/** Two lists that grow together, in different partitions if possible. */
-const LISTS: readonly string[] = ['glance/left', 'glance/right']
+/** Only a read that begins later than an acknowledgement must reflect it. */
+const READ_AFTER_COMMIT_MS = 0.01
 /** Appends stop at this length. */
 const ELEMENTS_MAX = 60
 
@@ -32,18 +33,21 @@ interface FollowerRead {
 /**
  * Goal: despite pending intents, a `session` read sees the session's commits and an `eventual` read
  * is no staler than it reports. Method: append to two lists in transactions and read them from the
- * nearest replica.
+ * nearest replica, also right after the commit, when that may not have resolved the intent yet.
  */
 export class FollowerReadWorkload implements Workload {
   readonly #workers: Workers
   readonly #now: () => number
+  /** Two lists that grow together, in different partitions if possible. */
+  readonly #lists: readonly string[]
   readonly #added: Added[] = []
   readonly #reads: FollowerRead[] = []
   #drawn = 0
 
-  constructor(cluster: SimulatedCluster, deps: WorkloadDeps) {
+  constructor(cluster: SimulatedCluster, deps: ShapedDeps) {
     this.#workers = new Workers(callersOf(cluster, deps.process), deps)
     this.#now = () => cluster.sim.now
+    this.#lists = keysAtBothEnds('glance/', deps.shape.partitions)
   }
 
   get calls(): number {
@@ -84,8 +88,9 @@ export class FollowerReadWorkload implements Workload {
 
   #step(caller: Caller, done: () => void): void {
     const drawn = this.#workers.random.below(6)
-    if (drawn < 2 && this.#drawn < ELEMENTS_MAX) this.#append(caller, done)
-    else this.#followerRead(caller, drawn < 4 ? 'session' : 'eventual', done)
+    if (drawn < 2 && this.#drawn < ELEMENTS_MAX) return this.#append(caller, done)
+    const list = this.#workers.oneOf(this.#lists)
+    this.#followerRead(caller, { list, consistency: drawn < 4 ? 'session' : 'eventual' }, done)
   }
 
   /** Appends to both lists atomically. */
@@ -106,10 +111,15 @@ export class FollowerReadWorkload implements Workload {
       const operation = { kind: 'transact', checks, writes, inOrder: false } as const
       this.#workers.call(caller, { operation, timeoutMs: TIMEOUT_MS }, (outcome) => {
         const isDone = outcome.ok && outcome.kind === 'transact'
-        if (isDone && outcome.decision.type === 'committed') {
-          this.#added.push({ element, session, at: this.#now() })
-        }
-        done()
+        if (!isDone || outcome.decision.type !== 'committed') return done()
+        this.#added.push({ element, session, at: this.#now() })
+        // The participant that is not the anchor resolves its intent after the reply.
+        const list = this.#lists[1] as string
+        const end = this.#workers.begin()
+        this.#workers.process.timers.after(READ_AFTER_COMMIT_MS, () => {
+          this.#followerRead(caller, { list, consistency: 'session' }, done)
+          end()
+        })
       })
     })
   }
@@ -119,23 +129,26 @@ export class FollowerReadWorkload implements Workload {
     done: (lists: readonly { list: string; text: string; revision: number }[] | undefined) => void
   ): void {
     const lists: { list: string; text: string; revision: number }[] = []
-    let left = LISTS.length
-    for (const list of LISTS) {
+    let left = this.#lists.length
+    for (const list of this.#lists) {
       this.#get(caller, list, 'strong', (outcome) => {
         if (outcome.ok && outcome.kind === 'get') {
           const { record } = outcome
           const text = record === undefined ? '' : (utf8Text(record.value) ?? '')
           lists.push({ list, text, revision: record?.revision ?? 0 })
         }
-        if (--left === 0) done(lists.length === LISTS.length ? lists : undefined)
+        if (--left === 0) done(lists.length === this.#lists.length ? lists : undefined)
       })
     }
   }
 
-  #followerRead(caller: Caller, consistency: FollowerRead['consistency'], done: () => void): void {
+  #followerRead(
+    caller: Caller,
+    { list, consistency }: Pick<FollowerRead, 'list' | 'consistency'>,
+    done: () => void
+  ): void {
     const { session } = caller
     const called = this.#now()
-    const list = this.#workers.oneOf(LISTS)
     this.#get(caller, list, consistency, (outcome) => {
       // Ignore the reply if the client has restarted.
       if (outcome.ok && outcome.kind === 'get' && caller.session === session) {

@@ -3,6 +3,7 @@ import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import type { LockOperation, LockResult, RenewalStatus } from '../../../src/base/protocol/lock.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { between, pick } from '../../../src/testing/simulation/draws.ts'
 import { UNIQUE_OWNER_PREFIX } from '../../../src/testing/simulation/invariants/locks.ts'
 import type { Process } from '../../../src/testing/simulation/simulator.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
@@ -15,7 +16,8 @@ import {
   type LostWaiter
 } from '../checkers/locks.ts'
 import { type Caller, clientCaller, HttpCaller, withChecks } from '../harness/callers.ts'
-import type { Workload, WorkloadDeps } from '../harness/workers.ts'
+import { keysAtBothEnds } from '../harness/operations.ts'
+import type { ShapedDeps, Workload } from '../harness/workers.ts'
 
 const TIMEOUT_MS = 2_000
 /** A read may wait for the recovery of a transaction whose coordinator died. */
@@ -25,8 +27,9 @@ const TTL_MS_MIN = 300
 const TTL_MS_MAX = 2_000
 /** A waiter leaves the queue after this many polls. */
 const POLLS_MAX = 12
-/** About the duration of a transaction over two partitions. */
-const EARLY_RELEASE_MS_MAX = 20
+/** About the duration of a transaction over two partitions, in durations of a read. */
+const EARLY_RELEASE_READS_MAX = 4
+/** With several partitions, one of these shares the partition of its list, and the other does not. */
 const NAMES = ['lock/a', 'lock/b'] as const
 
 /** One attempt to acquire a lock. */
@@ -35,6 +38,8 @@ interface Attempt {
   readonly lock: string
   readonly owner: string
   readonly shared: boolean
+  /** Whether the holder appends at once, and releases the lock while its write is in flight. */
+  readonly isHasty: boolean
   readonly ttlMs: number
   readonly called: number
   ticket: number | undefined
@@ -45,7 +50,7 @@ interface Attempt {
 
 /**
  * Goal: locks are mutually exclusive and fair, and no fenced write is lost when holders fail.
- * Method: workers acquire two locks and append to the lists that the locks protect. They also leave
+ * Method: workers acquire three locks and append to the lists that the locks protect. They also leave
  * queues, renew late, stall for three TTLs and disappear.
  */
 export class LockWorkload implements Workload {
@@ -58,17 +63,36 @@ export class LockWorkload implements Workload {
   readonly #process: Process
   readonly #tenures: Grant[] = []
   readonly #lostWaiters: LostWaiter[] = []
-  readonly #appends = new Map<string, Append[]>(NAMES.map((name) => [name, []]))
+  /** Its partition prepares before that of its list decides, if they are in different logs. */
+  readonly #hastyLock: string
+  /** The key of each lock's list. */
+  readonly #listKeys: ReadonlyMap<string, string>
+  readonly #appends: ReadonlyMap<string, Append[]>
   readonly #lists = new Map<string, readonly string[]>()
   #working = true
   #drawn = 0
 
-  constructor(cluster: SimulatedCluster, { random, process }: WorkloadDeps) {
+  constructor(cluster: SimulatedCluster, { random, process, shape }: ShapedDeps) {
     const callers = [...cluster.clients.map(clientCaller), new HttpCaller(cluster, process)]
     this.#cluster = cluster
     this.#callers = callers.map((caller) => withChecks(cluster, caller))
     this.#random = random
     this.#process = process
+    const [list, lock] = keysAtBothEnds('lock/hasty/', shape.partitions)
+    this.#hastyLock = lock
+    this.#listKeys = new Map(NAMES.map((name) => [name as string, `guarded/${name}`])).set(
+      lock,
+      list
+    )
+    this.#appends = new Map(this.#names.map((name) => [name, []]))
+  }
+
+  get #names(): readonly string[] {
+    return [...this.#listKeys.keys()]
+  }
+
+  #listOf(lock: string): Uint8Array {
+    return utf8(this.#listKeys.get(lock) as string)
   }
 
   start(): void {
@@ -81,7 +105,7 @@ export class LockWorkload implements Workload {
 
   readAll(): void {
     const caller = this.#callers[0] as Caller
-    for (const lock of NAMES) {
+    for (const lock of this.#names) {
       this.inFlight++
       this.#read(caller, lock, LAST_READ_MS, (elements) => {
         this.inFlight--
@@ -92,7 +116,7 @@ export class LockWorkload implements Workload {
 
   check(): void {
     const violations = [...checkGrants(this.#tenures), ...checkWaiters(this.#lostWaiters)]
-    for (const lock of NAMES) {
+    for (const lock of this.#names) {
       const elements = this.#lists.get(lock)
       if (elements === undefined) violations.push(`the list protected by ${lock} cannot be read`)
       else violations.push(...checkFencedList(elements, this.#appends.get(lock) ?? []))
@@ -114,11 +138,14 @@ export class LockWorkload implements Workload {
 
   #acquire(caller: Caller): void {
     this.inFlight++
+    const lock = pick(this.#random, this.#names)
+    const isHasty = lock === this.#hastyLock
     const attempt: Attempt = {
       caller,
-      lock: NAMES[this.#random.below(NAMES.length)] as string,
+      lock,
+      isHasty,
       owner: `${UNIQUE_OWNER_PREFIX}${caller.name} ${this.#drawn++}`,
-      shared: this.#random.below(4) === 0,
+      shared: !isHasty && this.#random.below(4) === 0,
       ttlMs: TTL_MS_MIN + this.#random.below(TTL_MS_MAX - TTL_MS_MIN),
       called: this.#now,
       ticket: undefined,
@@ -205,6 +232,7 @@ export class LockWorkload implements Workload {
   }
 
   #hold(attempt: Attempt, tenure: Grant): void {
+    if (attempt.isHasty && this.#working) return this.#append(attempt, tenure)
     const drawn = this.#working ? this.#random.below(10) : 5
     // Abandon the lock, as a crashed holder would.
     if (drawn < 1) this.#finish(attempt.caller)
@@ -215,7 +243,8 @@ export class LockWorkload implements Workload {
   }
 
   /** One pause in four is far longer than the lease. */
-  #pause({ ttlMs }: Attempt, _: Grant, next: () => void): void {
+  #pause({ ttlMs, isHasty }: Attempt, _: Grant, next: () => void): void {
+    if (isHasty) return next()
     const isLong = this.#random.below(4) === 0
     this.#process.timers.after(isLong ? 3 * ttlMs : this.#random.below(ttlMs), next)
   }
@@ -252,22 +281,27 @@ export class LockWorkload implements Workload {
   #append(attempt: Attempt, tenure: Grant): void {
     const { caller, lock } = attempt
     const { token } = tenure
+    const called = this.#now
     this.#read(caller, lock, TIMEOUT_MS, (elements) => {
       if (elements === undefined) {
         this.#finish(caller)
         return
       }
+      const earlyMs = between(this.#random, [
+        0,
+        EARLY_RELEASE_READS_MAX * Math.ceil(this.#now - called)
+      ])
       this.#pause(attempt, tenure, () => {
         const element = `${token}.${this.#drawn++}`
         const value = utf8([...elements, element].join(' '))
         const operation = {
           kind: 'transact',
           checks: [{ type: 'lock', ...nameOf(attempt), token }],
-          writes: [{ type: 'put', key: listOf(lock), value }],
+          writes: [{ type: 'put', key: this.#listOf(lock), value }],
           inOrder: this.#random.below(4) === 0
         } as const
         // Some holders release the lock while their write is in flight.
-        const releasesEarly = this.#random.below(6) === 0
+        const releasesEarly = attempt.isHasty || this.#random.below(6) === 0
         this.inFlight += releasesEarly ? 1 : 0
         this.#call(caller, operation, TIMEOUT_MS, (outcome) => {
           const known = outcomeOf(outcome)
@@ -277,11 +311,7 @@ export class LockWorkload implements Workload {
           else if (known === 'unknown') this.#release(attempt, tenure)
           else this.#hold(attempt, tenure)
         })
-        if (releasesEarly) {
-          this.#process.timers.after(this.#random.below(EARLY_RELEASE_MS_MAX), () => {
-            this.#release(attempt, tenure)
-          })
-        }
+        if (releasesEarly) this.#process.timers.after(earlyMs, () => this.#release(attempt, tenure))
       })
     })
   }
@@ -292,7 +322,7 @@ export class LockWorkload implements Workload {
     timeoutMs: number,
     done: (elements: readonly string[] | undefined) => void
   ): void {
-    const operation = { kind: 'get', key: listOf(lock), consistency: 'strong' } as const
+    const operation = { kind: 'get', key: this.#listOf(lock), consistency: 'strong' } as const
     this.#call(caller, operation, timeoutMs, (outcome) => {
       if (!outcome?.ok || outcome.kind !== 'get') done(undefined)
       else done((utf8Text(outcome.record?.value ?? utf8('')) ?? '').split(' ').filter(Boolean))
@@ -342,8 +372,6 @@ export class LockWorkload implements Workload {
 }
 
 const nameOf = ({ lock }: Attempt) => ({ isInternal: false, key: utf8(lock) })
-/** With several partitions, one list is in the partition of its lock and the other is not. */
-const listOf = (lock: string): Uint8Array => utf8(`guarded/${lock}`)
 
 function outcomeOf(outcome: CallOutcome | undefined): Append['outcome'] {
   if (outcome === undefined) return 'unknown'
