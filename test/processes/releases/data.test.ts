@@ -1,4 +1,4 @@
-import { readdirSync, readFileSync } from 'node:fs'
+import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { scaled } from '../../scale.ts'
@@ -19,10 +19,12 @@ test.for(RELEASES)('the data directories of version %i open', async (version, { 
   const before = await sandbox.cluster({ ...options, program: old.programUrl }).start()
   const hasHistory = version >= 4
   if (hasHistory) await before.run('cluster', 'set', 'history', '1h')
-  const { token, cursors } = await withSampleData(old, before.nodes[0], async (data) => ({
-    token: await data.write(),
-    cursors: hasHistory ? await data.takeCursors() : undefined
-  }))
+  const { token, cursors, tokens } = await withSampleData(old, before.nodes[0], async (data) => {
+    const token = await data.write()
+    if (version >= 5) await data.awaitKeyIndex()
+    if (!hasHistory) return { token }
+    return { token, tokens: await data.takeTokens(), cursors: await data.takeCursors() }
+  })
   // A shutdown flushes the first writes to the state store. The kill leaves later ones in the log.
   await before.stop()
   await before.restartExited()
@@ -40,11 +42,17 @@ test.for(RELEASES)('the data directories of version %i open', async (version, { 
   expect(new Set(partitions.map(({ log }) => log)).size).toBe(options.logs)
   await withSampleData(old, after.nodes[0], (data) => data.check(token))
   await withSampleData(CURRENT_BUILD, after.nodes[0], async (data) => {
-    await data.check(token)
-    if (cursors) await data.checkHistory(cursors)
+    const checkAll = async (): Promise<void> => {
+      await data.check(token)
+      await data.checkMediumValue()
+      await data.checkKeyIndex()
+      if (tokens) await data.checkTokens(tokens)
+      if (cursors) await data.checkHistory(cursors)
+    }
+    await checkAll()
     await data.run('cluster', 'upgrade')
-    await data.check(token)
-    if (cursors) await data.checkHistory(cursors)
+    await checkAll()
+    if (cursors) await data.checkOrigins(cursors, version >= 5)
     const { kv } = data
     expect(await kv.getEntry('lock')).toMatchObject({ value: 'leased', ...leased })
     expect(await kv.increment('counter', 1, { fence })).toMatchObject({ value: 9 })
@@ -53,12 +61,23 @@ test.for(RELEASES)('the data directories of version %i open', async (version, { 
   })
 })
 
-test.each(readdirSync(BACKUPS))('the backups in %s are restored', async (name) => {
+const SOURCES = readdirSync(BACKUPS).flatMap((folder) =>
+  ['increment.backup', 'archive']
+    .filter((name) => existsSync(join(BACKUPS, folder, name)))
+    .map((name) => [folder, name] as const)
+)
+
+test.each(SOURCES)('%s/%s is restored', async (folder, name) => {
   await using sandbox = new NodeSandbox()
-  const cluster = await sandbox.cluster({ nodes: 1, partitions: 4, portsOf }).start()
-  await cluster.run('restore', join(BACKUPS, name, 'increment.backup'), '--timeout', '60s')
-  const token = readFileSync(join(BACKUPS, name, 'sample-token.txt'), 'utf8')
-  await withSampleData(CURRENT_BUILD, cluster.nodes[0], (data) => data.check(token))
+  const cluster = await sandbox
+    .cluster({ nodes: 1, partitions: name === 'archive' ? 8 : 4, portsOf })
+    .start()
+  await cluster.run('restore', join(BACKUPS, folder, name), '--timeout', '60s')
+  const token = readFileSync(join(BACKUPS, folder, 'sample-token.txt'), 'utf8')
+  await withSampleData(CURRENT_BUILD, cluster.nodes[0], async (data) => {
+    await data.check(token)
+    if (Number(folder.replace('version-', '')) >= 5) await data.checkMediumValue()
+  })
 })
 
 /** Uses HTTP, because a client releases its locks when it closes. */

@@ -1,13 +1,15 @@
-import { deepEqual, equal, ok, rejects } from 'node:assert/strict'
+import { deepEqual, equal, match, ok, rejects } from 'node:assert/strict'
 import { createHash } from 'node:crypto'
+import { setTimeout as pause } from 'node:timers/promises'
 import { Redis } from 'ioredis'
 import { z } from 'zod'
 import type { NodeProcess } from '../../../cluster/nodes.ts'
 import type * as ClientModule from '../../../src/client/index.ts'
 import type * as FilesModule from '../../../src/layers/files/index.ts'
 import type * as TablesModule from '../../../src/layers/tables/index.ts'
-import { runCommand } from '../../support/processes/command.ts'
-import { READY_MS_MAX } from '../../support/processes/harness.ts'
+import type * as TokensModule from '../../../src/layers/tokens/index.ts'
+import { type Run, runCommand } from '../../support/processes/command.ts'
+import { metric, READY_MS_MAX } from '../../support/processes/harness.ts'
 import type { Build } from '../../support/processes/released.ts'
 
 /** The committed backups must not expire. */
@@ -16,6 +18,8 @@ const TTL_MS = 500 * 365 * 24 * 3_600_000
 const KEYS = Array.from({ length: 40 }, (_, i) => `app/${i}`)
 /** Stored in a value file, even if compressed. */
 const LARGE_VALUE = createHash('shake128', { outputLength: 18_000 }).digest('base64')
+/** From cluster version 5 on, stored in a value file too. */
+const MEDIUM_VALUE = LARGE_VALUE.slice(0, 1_000)
 /** Stored in several chunks. */
 const LARGE_FILE = '0123456'.repeat(50_000)
 /** Stored in several pages. */
@@ -25,6 +29,9 @@ const APP = { prefix: 'app/' }
 
 /** The cursors of a snapshot and of a watch, for the same state. */
 type Cursors = Readonly<Record<'moment' | 'watch', string>>
+
+/** What programs keep outside the cluster. */
+type Tokens = Readonly<Record<'session' | 'scan' | 'visitor', string>>
 
 /** Writes and checks one example of each kind of data, with the library and command of a build. */
 export class SampleData {
@@ -51,6 +58,7 @@ export class SampleData {
     const [kv, redis, files, people] = await this.#stores()
     await kv.batch([...KEYS, 'deleted'].map((put) => ({ put, value: 'first' })))
     await kv.put('large', LARGE_VALUE)
+    await kv.put('medium', MEDIUM_VALUE)
     await kv.put('expiring', 1, { ttl: TTL_MS })
     await kv.put('expired', 1, { ttl: 1 })
     await kv.increment('counter', 7)
@@ -101,10 +109,59 @@ export class SampleData {
     deepEqual(await people.get({ email: 'b' }), { id: 2, email: 'b' })
     await rejects(people.insert({ id: 3, email: 'a' }), { code: 'conflict', index: 'byEmail' })
 
-    const url = await this.#node.ready(READY_MS_MAX)
     const headers = { authorization: `Bearer ${token}` }
-    equal((await fetch(`${url}/v1/kv/app/0`, { headers })).status, 200)
-    equal((await fetch(`${url}/v1/kv/counter`, { headers })).status, 403)
+    equal((await this.#fetch('/app/0', { headers })).status, 200)
+    equal((await this.#fetch('/counter', { headers })).status, 403)
+  }
+
+  /** Not part of `check`, because the backups before version 5 lack this value. */
+  async checkMediumValue(): Promise<void> {
+    equal(await this.kv.get('medium'), MEDIUM_VALUE)
+  }
+
+  async awaitKeyIndex(): Promise<void> {
+    const url = await this.#node.ready(READY_MS_MAX)
+    const deadline = performance.now() + READY_MS_MAX
+    while ((await metric(url, 'keymesh_key_index_complete')) !== 1) {
+      ok(performance.now() < deadline, 'the key index is not complete')
+      await pause(50)
+    }
+  }
+
+  /** Short scans read the key index. */
+  async checkKeyIndex(): Promise<void> {
+    await this.awaitKeyIndex()
+    const keysOf = async (entries: AsyncIterable<{ readonly key: unknown }>) => {
+      const keys: unknown[] = []
+      for await (const { key } of entries) keys.push(key)
+      return keys
+    }
+    const { kv } = this
+    deepEqual(await keysOf(kv.scan({ ...APP, limit: KEYS.length })), KEYS.toSorted())
+    deepEqual(await keysOf(kv.scan({ start: 'counter', limit: 2 })), ['counter', 'expiring'])
+  }
+
+  /** Call it after `write`. Needs version 4. */
+  async takeTokens(): Promise<Tokens> {
+    const tokens: typeof TokensModule = await import(this.#build.module('layers/tokens/index.js'))
+    const issuer = await this.run('user', 'add', 'shop', '--role', 'reader', '--issuer')
+    const written = await this.#fetch('/session', { method: 'PUT', body: 'seen' })
+    const page = await this.#fetch('?prefix=app/&limit=1')
+    return {
+      session: written.headers.get('keymesh-session') ?? '',
+      scan: ((await page.json()) as { cursor: string }).cursor,
+      visitor: await tokens.issueToken(issuer, { subject: 'guest', read: ['app/1'] })
+    }
+  }
+
+  async checkTokens({ session, scan, visitor }: Tokens): Promise<void> {
+    const inSession = { headers: { 'keymesh-session': session } }
+    equal(await (await this.#fetch('/session?consistency=session', inSession)).text(), 'seen')
+    const page = await this.#fetch(`?prefix=app/&limit=1&cursor=${encodeURIComponent(scan)}`)
+    match(await page.text(), /"key":"app\/1"/)
+    const asVisitor = { headers: { authorization: `Bearer ${visitor}` } }
+    equal((await this.#fetch('/app/1', asVisitor)).status, 200)
+    equal((await this.#fetch('/app/0', asVisitor)).status, 403)
   }
 
   /** Call it between `write` and `change`, in a cluster with history. */
@@ -136,10 +193,21 @@ export class SampleData {
     deepEqual(watched.sort(), expected)
   }
 
+  /**
+   * The batch of `change` also deleted a key outside `app/`. Only a history with origins proves
+   * that one transaction did so.
+   */
+  async checkOrigins({ moment }: Cursors, hasOrigins: boolean): Promise<void> {
+    const run = await this.#start(['restore', '--at', moment, '--prefix', APP.prefix, '--dry-run'])
+    const finding = hasOrigins
+      ? /the transaction of .* and also "deleted"/
+      : /the writes of .* and also "deleted".* if one transaction made both/
+    match(run.stdout + run.stderr, finding)
+  }
+
   /** Runs a `keymesh` command, and returns its output. */
   async run(...args: readonly string[]): Promise<string> {
-    const environment = { KEYMESH_SEED: await this.#node.listening(), KEYMESH_TIMEOUT: '60s' }
-    const run = await runCommand(args, { program: this.#build.program, environment })
+    const run = await this.#start(args)
     equal(run.code, 0, run.stderr)
     return run.stdout.toString().trim()
   }
@@ -147,6 +215,15 @@ export class SampleData {
   async close(): Promise<void> {
     this.#redis.disconnect()
     await this.kv.close()
+  }
+
+  async #start(args: readonly string[]): Promise<Run> {
+    const environment = { KEYMESH_SEED: await this.#node.listening(), KEYMESH_TIMEOUT: '60s' }
+    return await runCommand(args, { program: this.#build.program, environment })
+  }
+
+  async #fetch(path: string, request: RequestInit = {}): Promise<Response> {
+    return await fetch(`${await this.#node.ready(READY_MS_MAX)}/v1/kv${path}`, request)
   }
 
   async #stores() {
