@@ -25,9 +25,9 @@ export type ChangesOptions = (Range | { key: Key }) & {
 
 /** What a put in the change feed says about its key, beside the value. */
 export interface KeyMetadata {
-  /** When the TTL runs out, in Unix ms. The feed must have been opened at cluster version 5. */
+  /** When the TTL runs out, in Unix ms. */
   readonly expiresAt?: number
-  /** The key is leased to a lock. The feed must have been opened at cluster version 5. */
+  /** The key is leased to a lock. */
   readonly leased?: true
   /** `increment` wrote the value. */
   readonly counter?: true

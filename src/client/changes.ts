@@ -1,6 +1,5 @@
 import { type Corrected, dateOf, dateOfStamp } from '../base/protocol/dates.ts'
 import { invalid } from '../base/protocol/errors.ts'
-import { ORIGINS_SINCE } from '../base/protocol/origin.ts'
 import type { WatchedChange } from '../base/protocol/watch.ts'
 import { checkFlag, checkNames, checkSignal } from './arguments.ts'
 import type { ChangeBatch, ChangesOptions, KeyMetadata } from './changes-api.ts'
@@ -32,7 +31,7 @@ export function iterateChanges<V, T extends V>(
     from: from === NO_CURSOR ? undefined : checkMoment(from, 'from'),
     until: checkMoment(until, 'until'),
     initial: checkFlag(initial, 'initial'),
-    details: (context.map?.clusterVersion ?? 0) >= ORIGINS_SINCE,
+    details: true,
     timeoutMs
   }
   const decode = ({ stamp, changes, ...item }: FeedItem): ChangeBatch<T> => ({

@@ -19,9 +19,6 @@ const EXEMPT = [
   /^src\/core\/server\/requests\/(map-queries|request-frames)\.ts$/
 ]
 
-/** These still have code for version 4. */
-const PENDING = [/^src\/(cli|client|interfaces|layers)\//]
-
 /**
  * The comparisons with a version of at most SERVED_VERSION_MIN. That is a constant `…_SINCE`, the
  * `since` of a request or operation, or a number that is compared with `clusterVersion`.
@@ -30,7 +27,7 @@ export function obsoleteGates(sources: readonly Source[]): string[] {
   const versions = versionsByName(sources)
   const found: string[] = []
   for (const { path, tree } of sources) {
-    if ([...EXEMPT, ...PENDING].some((pattern) => pattern.test(path))) continue
+    if (EXEMPT.some((pattern) => pattern.test(path))) continue
     walk(tree, (node) => {
       if (node.type !== 'BinaryExpression' || !/^[<>]=?$/.test(String(node.operator))) return
       const [left, right] = [node.left, node.right] as [Syntax, Syntax]

@@ -16,7 +16,7 @@ import { BATCH_PAGES_MAX } from './scan-batch.ts'
 /** The cluster version from which a request may have `folders`. */
 const FOLDER_SCANS_SINCE = 4
 /** The cluster version from which a request may be `isOrdered`. */
-export const ORDERED_SCANS_SINCE = 5
+const ORDERED_SCANS_SINCE = 5
 /** These take the place of the number of groups, which is never 0 or above BATCH_PAGES_MAX. */
 const HAS_FOLDERS = 0
 const IS_ORDERED = 255

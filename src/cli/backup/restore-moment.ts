@@ -50,9 +50,6 @@ const NO_UNDO =
 const CROSSINGS_UNKNOWN =
   'a transaction may also have written outside the selection; checking that needs the read ' +
   'permission on all keys'
-const OTHER_WRITERS =
-  'other programs wrote to the selection during the restore, so a transaction may have lost a ' +
-  'part. Stop them, or run "keymesh cluster upgrade", which lets a restore keep them out. Then run'
 
 /** `keymesh restore --at WHEN`. */
 export async function restoreMoment(invocation: Invocation): Promise<CommandResult> {
@@ -177,15 +174,14 @@ async function isConfirmed({ values, signal }: Job, effect: string): Promise<boo
 }
 
 async function write(job: Job, planned: ChangeSummary): Promise<CommandResult> {
-  const { router, target, restore, values, moment, tally } = job
+  const { router, target, restore, moment, tally } = job
   const warnings = [...(await restore.placements.apply(router, target.timeoutMs))]
   for (const warning of warnings) printMessage(warning)
-  const { done, undoing, isExact } = await writeChanges(job, planned, warnings)
+  const { done, undoing } = await writeChanges(job, planned, warnings)
   const { skipped } = tally
   const rest = skipped > 0 ? `; ${formatCount(skipped, 'item')} could not be restored` : ''
   const canUndo = !(await isDropped(router, target, undoing.undoCursor))
   const notes = canUndo ? [...undoWarnings(job, done)] : [NO_UNDO]
-  if (!isExact) notes.unshift(`${OTHER_WRITERS} "${repeatCommand(values, moment.cursor)}"`)
   const outcome = `restored ${moment.time}: ${done.describe('past')}${rest}`
   return {
     json: () => ({
@@ -198,7 +194,7 @@ async function write(job: Job, planned: ChangeSummary): Promise<CommandResult> {
     }),
     plain: () =>
       [outcome, ...notes, ...(canUndo ? [`to undo this: ${undoing.undo}`] : [])].join('\n'),
-    exitCode: skipped > 0 || !isExact ? EXIT.no : EXIT.done
+    exitCode: skipped > 0 ? EXIT.no : EXIT.done
   }
 }
 
@@ -219,13 +215,13 @@ async function writeChanges(job: Job, planned: ChangeSummary, warnings: string[]
     // A process that is killed cannot say this afterwards, and "10m" would then be another moment.
     printMessage(`if the restore is interrupted, ${advice}`)
   }
-  const isExact = await withProgress({ label: 'restoring', ...connection }, (progress) => {
+  await withProgress({ label: 'restoring', ...connection }, (progress) => {
     Object.defineProperty(progress, 'fraction', { get: () => done.total / (planned.total || 1) })
     return restore.run({ beforeWrites, onChange: done.add })
   }).catch((error: unknown) => {
     throw advice === undefined ? error : incomplete('restore', error, signal, advice)
   })
-  return { done, undoing, isExact }
+  return { done, undoing }
 }
 
 function undoWarnings({ copies }: Job, done: ChangeSummary): readonly string[] {

@@ -1,12 +1,7 @@
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
-import { errorOf, failure } from '../../base/protocol/errors.ts'
-import { CLOCK_CORRECTIONS_SINCE, upgradeRequiredMessage } from '../../base/protocol/formats.ts'
 import type { ClusterId } from '../../base/protocol/ids.ts'
 import { KEY_BYTES_MAX } from '../../base/protocol/limits.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
-import { hasShiftedExpiries } from '../../interfaces/redis/engine/values/expiry-header.ts'
-import type { RestoreRequest } from '../../layers/backup/restore-plan.ts'
-import { quoteKey } from '../../layers/backup/selection.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { parseKeyPart } from '../input.ts'
 import type { Invocation } from '../result.ts'
@@ -18,7 +13,6 @@ const REQUEST_TIMEOUT_MS = 60_000
 export interface Target {
   readonly map: ClusterMap
   readonly cluster: ClusterId
-  readonly clusterVersion: number
   readonly partitions: number
   readonly timeoutMs: number
   readonly signal: AbortSignal
@@ -27,21 +21,11 @@ export interface Target {
 /** Describes the connected cluster. */
 export function targetOf({ view }: RequestRouter, invocation: Invocation): Target {
   if (view === undefined) throw new TypeError('the connected client has no cluster view')
-  const { clusterId, clusterVersion, settings } = view.map
+  const { clusterId, settings } = view.map
   const { values, connection, signal } = invocation
   const timeoutMs = values.has('timeout') ? connection.timeoutMs : REQUEST_TIMEOUT_MS
   const { partitions } = settings
-  return { map: view.map, cluster: clusterId, clusterVersion, partitions, timeoutMs, signal }
-}
-
-/** The check throws KeyMeshError for a Redis value that an older node would misread. */
-export function pagedValueCheck(clusterVersion: number): RestoreRequest['checkPagedValue'] {
-  return (key, head) => {
-    if (clusterVersion >= CLOCK_CORRECTIONS_SINCE || !hasShiftedExpiries(head)) return
-    const reason = upgradeRequiredMessage(CLOCK_CORRECTIONS_SINCE, clusterVersion)
-    const message = `cannot restore the Redis key ${quoteKey(key)}: ${reason}. Nothing was changed`
-    throw errorOf(failure('too_few_nodes', message))
-  }
+  return { map: view.map, cluster: clusterId, partitions, timeoutMs, signal }
 }
 
 /** Throws InvalidOptions. */

@@ -3,10 +3,10 @@ import type { OperatorChange } from '../../base/protocol/cluster-operation.ts'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
 import { computePlan, lackOfRoom } from '../../core/placement/preview.ts'
+import { readUsage } from '../../interfaces/inspection/cluster/usage.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import { applyChange, isPlacementSettled } from './change.ts'
-import { readPartitionUsage } from './usage.ts'
 
 /** The map stores the shares of the work in millionths. */
 const WORK_UNITS = 1_000_000
@@ -43,7 +43,7 @@ export async function balanceChange(
   timeoutMs: number
 ): Promise<OperatorChange> {
   if (by === 'size') return { type: 'balance', work: [] }
-  const { partitions, unreachable } = await readPartitionUsage(router, map, timeoutMs)
+  const { partitions, unreachable } = await readUsage(router, map, timeoutMs)
   const holders = new Set(map.placements.flatMap(({ members }) => members.map(({ node }) => node)))
   const missing = unreachable.find((node) => holders.has(node))
   if (missing !== undefined)

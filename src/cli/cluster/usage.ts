@@ -1,9 +1,6 @@
 import { formatRoundedSize } from '../../base/platform/units.ts'
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
-import { errorOf, failure } from '../../base/protocol/errors.ts'
-import { BALANCE_SINCE } from '../../base/protocol/formats.ts'
 import { CAUSE_LABELS, type Cause } from '../../base/protocol/inspection/causes.ts'
-import type { RequestRouter } from '../../client/routing/request-router.ts'
 import { jsonBytes } from '../../interfaces/http/json-bytes.ts'
 import {
   type PartitionUsage,
@@ -56,7 +53,7 @@ export function formatUsage({ users, keys, partitions, unreachable }: ClusterUsa
 export async function topPartitions({ connection, signal }: Invocation): Promise<CommandResult> {
   const usage = await withRouter(connection, signal, async (router) => {
     const { map } = await permittedView(router, connection)
-    return readPartitionUsage(router, map, connection.timeoutMs)
+    return readUsage(router, map, connection.timeoutMs)
   })
   const { partitions, unreachable } = usage
   const table =
@@ -66,19 +63,6 @@ export async function topPartitions({ connection, signal }: Invocation): Promise
     plain: () => [table, ...notCounted(unreachable)].join('\n\n'),
     exitCode: EXIT.done
   }
-}
-
-/** Like `readUsage`, but fails if the cluster is too old to report its partitions. */
-export function readPartitionUsage(
-  router: RequestRouter,
-  map: ClusterMap,
-  timeoutMs: number
-): Promise<ClusterUsage> {
-  if (map.clusterVersion >= BALANCE_SINCE) return readUsage(router, map, timeoutMs)
-  const message =
-    `the work of partitions needs cluster version ${BALANCE_SINCE}; ` +
-    'update all nodes and run "keymesh cluster upgrade"'
-  throw errorOf(failure('too_few_nodes', message))
 }
 
 const notCounted = (nodes: readonly string[]): readonly string[] =>

@@ -4,11 +4,9 @@ import { realClock } from '../../base/platform/system.ts'
 import { formatRoundedDuration } from '../../base/platform/units.ts'
 import { utf8 } from '../../base/protocol/bytes.ts'
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
-import { errorOf, failure } from '../../base/protocol/errors.ts'
 import type { ListedQueue } from '../../base/protocol/inspection/api.ts'
 import { listQueues } from '../../base/protocol/inspection/queue-selection.ts'
 import type { QueueReport } from '../../base/protocol/queue.ts'
-import { REQUESTS } from '../../base/protocol/request.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
 import { fetchReport } from '../../interfaces/inspection/cluster/usage.ts'
 import { decodeNodeQueueReport, REPORTED_QUEUES_MAX } from '../../interfaces/queues/node-report.ts'
@@ -20,11 +18,6 @@ import { type Column, formatBytes, formatTable } from '../table.ts'
 const POLL_MS = 250
 /** A node that has just failed must leave time to ask the new leaders of its partitions. */
 const ROUNDS_MIN = 4
-const TOO_OLD = failure(
-  'too_few_nodes',
-  `the list of queues needs cluster version ${REQUESTS.queues.since}; ` +
-    'update all nodes and run "keymesh cluster upgrade", or use the console'
-)
 
 const COLUMNS: readonly Column<ListedQueue>[] = [
   { header: 'QUEUE', cell: ({ name }) => formatBytes(utf8(name)) },
@@ -56,7 +49,6 @@ async function readQueues(
   { map, unreachable }: ClusterView,
   timeoutMs: number
 ): Promise<QueueReport> {
-  if (map.clusterVersion < REQUESTS.queues.since) throw errorOf(TOO_OLD)
   const nodes = map.nodes.filter(
     ({ id, state }) => state !== 'removed' && !unreachable.includes(id)
   )

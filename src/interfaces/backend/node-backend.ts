@@ -1,5 +1,4 @@
 import { type Failure, failure } from '../../base/protocol/errors.ts'
-import { ORIGINS_SINCE } from '../../base/protocol/origin.ts'
 import { ChangeFeed } from '../../client/operations/changes/change-feed.ts'
 import { writeFenced } from '../../client/operations/transactions/fenced-write.ts'
 import { runTransaction } from '../../client/operations/transactions/transaction.ts'
@@ -41,8 +40,7 @@ export function createBackend(server: NodeServer): NodeBackend {
       )
     },
     changes: (request, onChanges) => {
-      const details = (server.membership.map?.clusterVersion ?? 0) >= ORIGINS_SINCE
-      const spec = { ...request, details, preferredNode: server.localTransport.self }
+      const spec = { ...request, details: true, preferredNode: server.localTransport.self }
       return new ChangeFeed(context, spec, onChanges)
     },
     writeFenced: (change, call, done) => writeFenced(context, change, call, done),

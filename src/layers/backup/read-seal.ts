@@ -1,5 +1,5 @@
 import { type GroupId, groupOfPartition } from '../../base/protocol/ids.ts'
-import { isSealedEpoch, STANDBY_SINCE, type StoredSeal } from '../../base/protocol/seal.ts'
+import { isSealedEpoch, type StoredSeal } from '../../base/protocol/seal.ts'
 import { decodeCursor, isAuthentic, type StandbyCursor } from '../../base/protocol/standby.ts'
 import type { CallContext } from '../../client/operations/call-context.ts'
 import { allGroups } from '../../client/operations/moments/call-all.ts'
@@ -7,7 +7,7 @@ import { toPromise, unexpectedReply } from '../../client/promises.ts'
 import type { CallOutcome } from '../../client/routing/types.ts'
 
 export interface SealReader {
-  readonly context: Pick<CallContext, 'call'> & Partial<Pick<CallContext, 'map'>>
+  readonly context: Pick<CallContext, 'call'>
   readonly timeoutMs: number
   readonly signal?: AbortSignal | undefined
 }
@@ -26,7 +26,7 @@ export async function sealOf(
 }
 
 export async function isStandby(cluster: SealReader): Promise<boolean> {
-  return hasSeals(cluster) && isSealedEpoch((await sealOf(cluster)).epoch)
+  return isSealedEpoch((await sealOf(cluster)).epoch)
 }
 
 export async function hasLostPartitions(cluster: SealReader, partitions: number): Promise<boolean> {
@@ -40,9 +40,6 @@ export async function authenticCursor(
   record: { readonly value: Uint8Array | undefined; readonly revision: number } | undefined
 ): Promise<StandbyCursor | undefined> {
   const cursor = decodeCursor(record?.value)
-  if (record === undefined || cursor === undefined || !hasSeals(cluster)) return undefined
+  if (record === undefined || cursor === undefined) return undefined
   return isAuthentic(cursor, record.revision, await sealOf(cluster)) ? cursor : undefined
 }
-
-export const hasSeals = ({ context: { map } }: SealReader): boolean =>
-  map === undefined || map.clusterVersion >= STANDBY_SINCE

@@ -10,13 +10,7 @@ import { clusterMapOf } from '../../client/scan.ts'
 import { bytesClient } from './bytes-client.ts'
 import { readRecordAt } from './key-at-moment.ts'
 import type { OpenCut } from './open-cuts.ts'
-import {
-  authenticCursor,
-  hasLostPartitions,
-  hasSeals,
-  type SealReader,
-  sealOf
-} from './read-seal.ts'
+import { authenticCursor, hasLostPartitions, type SealReader, sealOf } from './read-seal.ts'
 
 interface Cluster extends SealReader {
   readonly context: CallContext
@@ -46,7 +40,6 @@ export async function openWholeMoment(
   open: OpenCut,
   options: CutOptions
 ): Promise<Moment> {
-  if (!hasSeals(cluster)) return await open(options)
   const { epoch } = await sealOf(cluster)
   if (options.stamp !== undefined) await requireWholeAt(cluster, options.stamp)
   const moment = await (isSealedEpoch(epoch)
@@ -61,7 +54,6 @@ export async function requireWholeAt(
   cluster: Cluster,
   stamp: Stamp
 ): Promise<StandbyCursor | undefined> {
-  if (!hasSeals(cluster)) return undefined
   const { epoch, beganAt } = await sealOf(cluster)
   const mayBeStandby = isSealedEpoch(epoch) || stamp < beganAt
   const cursor = mayBeStandby ? await readCursor(cluster, stamp) : undefined

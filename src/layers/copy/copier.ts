@@ -2,7 +2,6 @@ import { dateOfStamp } from '../../base/protocol/dates.ts'
 import { failure, invalid, KeyMeshError } from '../../base/protocol/errors.ts'
 import type { HistoryRange } from '../../base/protocol/history-range.ts'
 import type { ClusterId } from '../../base/protocol/ids.ts'
-import { ORIGINS_SINCE } from '../../base/protocol/origin.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
 import { QUICK_RETRY_MS } from '../../base/protocol/timing.ts'
 import type { Runtime } from '../../client/api.ts'
@@ -85,10 +84,6 @@ export class Copier {
     this.#target = new Target(to, { cluster, prefix: nameOfKey(from.prefix), keep: options.keep })
     if (cluster === to.map.clusterId && overlaps(from.prefix, to.prefix))
       throw invalid('the source and the target are the same cluster, and their prefixes overlap')
-    if (from.map.clusterVersion < ORIGINS_SINCE) {
-      const message = `a copy needs cluster version ${ORIGINS_SINCE}; run "keymesh cluster upgrade"`
-      throw from.errorOf(failure('too_few_nodes', message))
-    }
   }
 
   async run(): Promise<void> {

@@ -23,7 +23,7 @@ import {
 import { toPromise } from '../../client/promises.ts'
 import { clusterMapOf } from '../../client/scan.ts'
 import { type Batches, itemsOf, mapBatches } from '../backup/merge.ts'
-import { hasSeals, sealOf } from '../backup/read-seal.ts'
+import { sealOf } from '../backup/read-seal.ts'
 import { batchesOf, WHOLE_SCAN } from '../backup/scan-batches.ts'
 
 /** Timeouts allow for a link of 64 kbit/s. With shorter ones, a step would be repeated for ever. */
@@ -92,7 +92,6 @@ export class Endpoint {
    * stamp of that, or 0 if the cluster has never been sealed.
    */
   async requireOpen(): Promise<Stamp> {
-    if (!hasSeals(this)) return 0
     const { epoch, beganAt } = await sealOf(this, this.groups[0]).catch(this.rethrow)
     if (isSealedEpoch(epoch)) throw this.errorOf(IS_STANDBY)
     return beganAt

@@ -56,7 +56,7 @@ export async function restoreToMoment<V>(client: KeyMesh<V>, options: MomentOpti
     options.afterCheck?.()
     let undoCursor = ''
     let doubt: Crossing | undefined
-    const isExact = await restore.run({
+    await restore.run({
       async beforeWrites(crossing) {
         doubt = crossing
         undoCursor = String(await momentOf(kv))
@@ -68,7 +68,7 @@ export async function restoreToMoment<V>(client: KeyMesh<V>, options: MomentOpti
       }
     })
     const lines = { planned: planned.sort(), changes: changes.sort() }
-    return { ...lines, skipped, undoCursor, isExact, doubt }
+    return { ...lines, skipped, undoCursor, doubt }
   })
 }
 

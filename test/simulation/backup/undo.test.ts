@@ -45,7 +45,7 @@ function scenario(name: string, run: (kv: KeyMesh, s: Simulation) => Promise<voi
 /** Also checks that the dry run was right, and that a repetition changes nothing. */
 async function expectChanges(kv: KeyMesh, options: MomentOptions, changes: readonly string[]) {
   const { undoCursor, ...outcome } = await restoreToMoment(kv, options)
-  expect(outcome).toEqual({ planned: changes, changes, skipped: [], isExact: true })
+  expect(outcome).toEqual({ planned: changes, changes, skipped: [] })
   const before = await revisionsOf(kv)
   expect(await restoreToMoment(kv, options)).toMatchObject({ planned: [], changes: [] })
   expect(await revisionsOf(kv)).toEqual(before)

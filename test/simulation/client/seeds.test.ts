@@ -24,7 +24,7 @@ function runSeed(seed: number): Promise<Workload['counts']> {
   const options = { ...shape, partitions: PARTITIONS, logs, limits, beforeBoot }
   return runProgram(`client ${seed}`, options, async (program) => {
     const { cluster, runtime } = program
-    const workload = new Workload(program, swarm.upgrades.isMixed)
+    const workload = new Workload(program)
     const { knobs } = cluster.network
     const drawn = { ...knobs }
     Object.assign(knobs, { loss: 0, duplicate: 0, reorder: 0, replay: 0 })

@@ -31,7 +31,6 @@ type View = Pick<Mirror<unknown>, 'get'>
 export class Workload {
   readonly counts = { loads: 0, reloads: 0, admitted: 0, refused: 0, transfers: 0, overdrafts: 0 }
   readonly #program: Program
-  readonly #isUpgrading: boolean
   #reader!: KeyMesh
   #mirror!: Mirror<unknown>
   readonly #quotaValues: number[] = []
@@ -41,9 +40,7 @@ export class Workload {
   #login = 0
   #isStopped = false
 
-  /** With `isUpgrading`, the cluster may be too old for bounds. */
-  constructor(program: Program, isUpgrading: boolean) {
-    this.#isUpgrading = isUpgrading
+  constructor(program: Program) {
     this.#program = program
   }
 
@@ -208,8 +205,7 @@ export class Workload {
 
   #ignoreFault(error: unknown): void {
     if (!(error instanceof KeyMeshError)) throw error
-    const isTooOld = this.#isUpgrading && error.code === 'too_few_nodes'
-    if (!error.retryable && error.outcome !== 'unknown' && !isTooOld) throw error
+    if (!error.retryable && error.outcome !== 'unknown') throw error
   }
 
   #pick<T>(items: readonly T[]): T {

@@ -2,7 +2,6 @@ import type { Cancel } from '../../../src/base/platform/clock.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
 import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
-import { ORDERED_SCANS_SINCE } from '../../../src/base/protocol/merged-scan.ts'
 import type { KeySpan } from '../../../src/base/protocol/scan.ts'
 import {
   type ScanBatch,
@@ -185,11 +184,10 @@ export class ScanWorkload implements Workload {
   }
 
   /** Often merges all groups, wherever they are. Few seeds have enough groups on one node. */
-  #setsOf({ mergeableGroups, view }: Caller, query: GroupsQuery): MergedSet[] {
+  #setsOf({ mergeableGroups }: Caller, query: GroupsQuery): MergedSet[] {
     if (query.consistency === 'session' || this.#workers.random.below(2) === 0)
       return mergeableGroups?.(query) ?? []
-    const isOrdered = (view?.map.clusterVersion ?? 0) >= ORDERED_SCANS_SINCE
-    return [{ groups: query.groups.map((group) => ({ group, applied: 0 })), isOrdered }]
+    return [{ groups: query.groups.map((group) => ({ group, applied: 0 })), isOrdered: true }]
   }
 
   /** Lowers the page size, so that few keys span several pages. */
@@ -199,7 +197,7 @@ export class ScanWorkload implements Workload {
       const entriesMax = Math.min(operation.scan.entriesMax, 1 + random.below(KEYS))
       const share = 1 + random.below(Math.min(entriesMax, operation.share))
       // Released clients ask for a page of each group.
-      const isOrdered = operation.isOrdered && random.below(4) > 0
+      const isOrdered = random.below(4) > 0
       return { ...operation, scan: { ...operation.scan, entriesMax }, share, isOrdered }
     }
     if (operation.kind !== 'scan') return operation

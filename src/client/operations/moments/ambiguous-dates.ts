@@ -7,23 +7,15 @@ import {
   describeOffset,
   isSameOffset
 } from '../../../base/protocol/dates.ts'
-import { CLOCK_CORRECTIONS_SINCE } from '../../../base/protocol/formats.ts'
 import type { HistoryRange } from '../../../base/protocol/history-range.ts'
 import { timeOfStamp } from '../../../base/protocol/stamp.ts'
 
 /** Returns why wall clocks that were set may have given `date` another meaning, or undefined. */
-export function ambiguityOf(
-  date: number,
-  range: HistoryRange,
-  clusterVersion: number
-): string | undefined {
+export function ambiguityOf(date: number, range: HistoryRange): string | undefined {
   const { unrecordedOffsetMs } = range
   if (unrecordedOffsetMs === undefined) return correctionAround(date, range)
-  const isUpgraded = clusterVersion >= CLOCK_CORRECTIONS_SINCE
-  const why = isUpgraded
-    ? 'the cluster has yet to record'
-    : 'is recorded only after "keymesh cluster upgrade"'
-  return `cluster time is ${describeOffset(unrecordedOffsetMs)}, which ${why}`
+  const offset = describeOffset(unrecordedOffsetMs)
+  return `cluster time is ${offset}, which the cluster has yet to record`
 }
 
 /**

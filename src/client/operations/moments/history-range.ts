@@ -122,7 +122,7 @@ function stampIn(range: HistoryRange, { map, at }: RangeQuery): Stamp | Failure 
   const date = cursor ? dateOfMoment(range, stamp) : Number(at)
   const explain = (problem: string): string =>
     `${isoTime(date)} is ${problem}; ${describeRange(range)}`
-  const reason = at instanceof Date && ambiguityOf(at.getTime(), range, map.clusterVersion)
+  const reason = at instanceof Date && ambiguityOf(at.getTime(), range)
   if (reason)
     return refusal(explain(`ambiguous, because ${reason}; use a cursor, or a duration such as 10m`))
   if (stamp < oldest) return failure('compacted', explain('too old'))

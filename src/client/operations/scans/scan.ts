@@ -445,8 +445,7 @@ export class ScanStream {
     if (unserved.length === 0 && isLast) return
     const share = source.groups.length / (prefix ?? this.#query).groups.length
     const spent = Math.max(MERGED_PAGE_ENTRIES_MIN, page.entries.length / share)
-    // Without key indexes, every merged page costs an iterator for each group.
-    const mergedEntriesLeft = source.set?.isOrdered ? source.mergedEntriesLeft - spent : 0
+    const mergedEntriesLeft = source.mergedEntriesLeft - spent
     const served = { prefix, groups: groups.map(({ group }) => group), mergedEntriesLeft }
     const wanted = Math.max(1, this.#remaining - entries.length)
     // Deleted or expired keys have filled an empty page, and more of them may follow.

@@ -79,7 +79,7 @@ function tasksOf({ mergeableGroups }: Verification, checks: readonly RangeCheck[
       []) {
       const own = set.groups.map(({ group }) => byGroup.get(group) as RangeCheck)
       const count = own.reduce((sum, check) => sum + check.count, 0)
-      if (!set.isOrdered || count >= MERGED_LIMIT_MAX) continue
+      if (count >= MERGED_LIMIT_MAX) continue
       merged.push({ set, span: { start, end }, checks: byGroup })
       for (const check of own) alone.delete(check)
     }

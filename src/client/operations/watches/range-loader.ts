@@ -96,7 +96,7 @@ export class RangeLoader {
     const { merging } = this.#context
     const groups = [...this.#unread.keys()]
     const sets = merging?.mergeableGroups({ groups, consistency: 'strong' }) ?? []
-    if (merging === undefined || !sets[0]?.isOrdered) return undefined
+    if (merging === undefined || sets.length === 0) return undefined
     const bytesMax = Math.min(PAGE_BYTES_MAX, Math.floor(ROUND_BYTES / groups.length))
     const scan = {
       ...this.#scanFrom(this.#spec.span.start),

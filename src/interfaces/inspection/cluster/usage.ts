@@ -7,7 +7,6 @@ import {
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import { errorOf, isDenial } from '../../../base/protocol/errors.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
-import { REQUESTS } from '../../../base/protocol/request.ts'
 import type { RequestRouter } from '../../../client/routing/request-router.ts'
 import type { CallOutcome } from '../../../client/routing/types.ts'
 import { keyText } from '../../../core/state/row-keys.ts'
@@ -17,7 +16,6 @@ import { mergePartitions, type PartitionUsage } from './partition-usage.ts'
 type Kind = 'usage' | 'partition-usage' | 'queues'
 
 export interface ClusterUsage extends UsageReport {
-  /** Empty before cluster version 5. */
   readonly partitions: readonly PartitionUsage[]
   readonly unreachable: readonly NodeId[]
 }
@@ -25,17 +23,13 @@ export interface ClusterUsage extends UsageReport {
 /** Adds up the reports of all nodes, the busiest users and keys first. Throws KeyMeshError. */
 export async function readUsage(
   router: Pick<RequestRouter, 'call'>,
-  { nodes, clusterVersion }: ClusterMap,
+  { nodes }: ClusterMap,
   timeoutMs: number
 ): Promise<ClusterUsage> {
   const members = nodes.filter(({ state }) => state !== 'removed').map(({ id }) => id)
   const ask = (kind: Kind) =>
     Promise.all(members.map((node) => fetchReport(router, { kind, node }, timeoutMs)))
-  const hasPartitions = clusterVersion >= REQUESTS['partition-usage'].since
-  const [bodies, details] = await Promise.all([
-    ask('usage'),
-    hasPartitions ? ask('partition-usage') : []
-  ])
+  const [bodies, details] = await Promise.all([ask('usage'), ask('partition-usage')])
   const reports = bodies.flatMap((body) => (body ? decodeUsageReport(body) : []))
   return {
     users: mergeUsers(reports.flatMap(({ users }) => users)),
@@ -43,7 +37,7 @@ export async function readUsage(
     partitions: mergePartitions(
       details.flatMap((body) => (body ? decodeJson<PartitionReport[]>(body) : []))
     ),
-    unreachable: members.filter((_, i) => !bodies[i] || (hasPartitions && !details[i]))
+    unreachable: members.filter((_, i) => !bodies[i] || !details[i])
   }
 }
 

@@ -1,7 +1,7 @@
 import { startsWith, utf8 } from '../../../base/protocol/bytes.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import { dateOfStamp } from '../../../base/protocol/dates.ts'
-import { ORIGINS_SINCE, SINGLE_COMMAND } from '../../../base/protocol/origin.ts'
+import { SINGLE_COMMAND } from '../../../base/protocol/origin.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
 import type { WatchedChange } from '../../../base/protocol/watch.ts'
 import type { CallContext } from '../../../client/operations/call-context.ts'
@@ -45,7 +45,6 @@ const ALL_KEYS = new Uint8Array(0)
 /** Searches the history for a transaction of which a restore would revert only a part. */
 export class CrossingSearch {
   readonly #query: CrossingQuery
-  readonly #hasOrigins: boolean
   /** Those that are selected only in part. */
   readonly #stores: readonly StorePrefixes[]
   #searchedUpTo: Stamp
@@ -53,7 +52,6 @@ export class CrossingSearch {
 
   constructor(query: CrossingQuery) {
     this.#query = query
-    this.#hasOrigins = query.map.clusterVersion >= ORIGINS_SINCE
     this.#stores = query.stores.filter(({ to }) => to !== '').map(prefixesOf)
     this.#searchedUpTo = query.since
   }
@@ -77,7 +75,7 @@ export class CrossingSearch {
   }
 
   get #isSettled(): boolean {
-    return this.#found !== undefined && (this.#found.isCertain || !this.#hasOrigins)
+    return this.#found?.isCertain === true
   }
 
   /** The changes of all keys can be far more than those of the selection, so read few of them. */
@@ -122,7 +120,7 @@ export class CrossingSearch {
   #changes(since: Stamp, upTo: Stamp, prefix: Uint8Array): Batches<WatchedChange> {
     const { context, map, timeoutMs, signal } = this.#query
     const query = { since, upTo, prefix, timeoutMs, signal, partitions: map.settings.partitions }
-    return changesBetween(context, { ...query, previous: false, details: this.#hasOrigins })
+    return changesBetween(context, { ...query, previous: false, details: true })
   }
 }
 

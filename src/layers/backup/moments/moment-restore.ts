@@ -1,4 +1,3 @@
-import { BARRIERS_SINCE } from '../../../base/protocol/barrier.ts'
 import { equalBytes, utf8 } from '../../../base/protocol/bytes.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import { dateOfMoment } from '../../../base/protocol/dates.ts'
@@ -22,7 +21,6 @@ import { checkTarget, type LocatedStore, locateStores, storeAround } from '../st
 import { actionOf, type OnChange, refusal, type StoreContext } from '../stores/store-restore.ts'
 import { StoreSet } from '../stores/store-set.ts'
 import { requireWholeAt } from '../whole-moment.ts'
-import { changesBetween } from './changes-between.ts'
 import { type Crossing, CrossingSearch, describeCrossing } from './crossings.ts'
 import { differencesOf, type KeyPair, recordsOf } from './key-differences.ts'
 import { MomentSource, type SourceOptions } from './moment-source.ts'
@@ -143,40 +141,11 @@ export class MomentRestore {
     return this.#restorer.authorize()
   }
 
-  /**
-   * Must follow `check`. It compares again, because the keys may have changed meanwhile. Resolves
-   * with false if other writers may have interfered, which only a cluster without barriers allows.
-   */
-  async run(hooks: RunHooks): Promise<boolean> {
+  /** Must follow `check`. It compares again, because the keys may have changed meanwhile. */
+  async run(hooks: RunHooks): Promise<void> {
     // Leave little of the search for the time in which writers wait.
     await this.checkCrossings()
-    if (this.#request.map.clusterVersion >= BARRIERS_SINCE) {
-      await this.#barrier.hold(() => this.#write(hooks))
-      return true
-    }
-    await this.#write(hooks)
-    return await this.#isAtMoment()
-  }
-
-  /** Whether the selection equals the moment, and has stood still while it was compared. */
-  async #isAtMoment(): Promise<boolean> {
-    const { context, map, timeoutMs, signal } = this.#request
-    const since = (await this.#findPresent()).stamp
-    let differs = false
-    this.#onChange = () => {
-      differs = true
-    }
-    for (const part of this.#parts) {
-      for await (const _ of this.#differences(part)) if (differs) return false
-      await new StoreSet(part.job, part.stores).check()
-    }
-    const upTo = (await this.#findPresent()).stamp
-    const query = { since, upTo, partitions: map.settings.partitions, timeoutMs, signal }
-    for (const { selection } of this.#parts) {
-      for await (const changes of changesBetween(context, { ...query, prefix: selection.to }))
-        if (changes.some(({ expired }) => !expired)) return false
-    }
-    return !differs
+    await this.#barrier.hold(() => this.#write(hooks))
   }
 
   #findPresent() {

@@ -1,8 +1,5 @@
 import { startsWith } from '../../../base/protocol/bytes.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
-import { errorOf, failure } from '../../../base/protocol/errors.ts'
-import { upgradeRequiredMessage } from '../../../base/protocol/formats.ts'
-import { ORIGINS_SINCE } from '../../../base/protocol/origin.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
 import { decodeCursor, isCursorKey } from '../../../base/protocol/standby.ts'
 import type { WatchedChange } from '../../../base/protocol/watch.ts'
@@ -96,11 +93,7 @@ export class Undo {
 
   /** Writes nothing. Must be called first, and rejects if the selection cannot be undone. */
   async open(onProgress: (fraction: number) => void = () => {}): Promise<WindowSummary> {
-    const { map, since, until, prefix } = this.#request
-    if (map.clusterVersion < ORIGINS_SINCE) {
-      const message = upgradeRequiredMessage(ORIGINS_SINCE, map.clusterVersion)
-      throw errorOf(failure('too_few_nodes', message))
-    }
+    const { since, until, prefix } = this.#request
     const cursor = await requireWholeAt(this.#request, since)
     await requireWholeAt(this.#request, until)
     const summary = { writes: 0, hasCreations: false, sourceTime: cursor?.time || undefined }

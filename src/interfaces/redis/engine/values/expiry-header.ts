@@ -1,4 +1,4 @@
-import { ByteReader, ByteWriter, Malformed } from '../../../../base/protocol/bytes.ts'
+import { ByteReader, ByteWriter } from '../../../../base/protocol/bytes.ts'
 import { shiftedExpiry } from '../../../../base/protocol/dates.ts'
 import { EXPIRY_HEADER_MARKER, hasExpiryHeader } from '../../../../base/protocol/redis/databases.ts'
 
@@ -53,16 +53,6 @@ export function shiftFieldExpiries(head: Uint8Array, byMs: number): Uint8Array {
   const shift = (time: number): number => (time === Infinity ? time : shiftedExpiry(time, byMs))
   const times = { nextMs: shift(nextMs), lastMs: shift(lastMs), keyMs: shift(keyMs) }
   return withExpiryHeader({ ...times, hasBacklog, shiftMs: shiftMs + byMs }, rest)
-}
-
-/** Whether the head is the result of `shiftFieldExpiries`. False if it is damaged. */
-export function hasShiftedExpiries(head: Uint8Array): boolean {
-  try {
-    return hasExpiryHeader(head) && splitExpiryHeader(head)[0].shiftMs !== 0
-  } catch (error) {
-    if (error instanceof Malformed) return false
-    throw error
-  }
 }
 
 export function storedExpiry({ lastMs, keyMs }: ExpiryHeader): number | undefined {

@@ -1,9 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import type { Head } from '../../../../../src/interfaces/redis/engine/rows.ts'
-import {
-  hasShiftedExpiries,
-  shiftFieldExpiries
-} from '../../../../../src/interfaces/redis/engine/values/expiry-header.ts'
+import { shiftFieldExpiries } from '../../../../../src/interfaces/redis/engine/values/expiry-header.ts'
 import { MemoryEngine } from '../../../../support/redis/memory-engine.ts'
 import { type PlainReply, plainReply } from '../../../../support/redis/plain-reply.ts'
 
@@ -67,7 +64,6 @@ describe.each([-20_000, 20 * YEAR_MS, -20 * YEAR_MS])(
       const rows = shifted.database(0)
       const head = rows.head('h') as Head
       const bytes = shiftFieldExpiries(head.bytes, -offsetMs)
-      expect([head.bytes, bytes].map(hasShiftedExpiries)).toEqual([false, true])
       rows.setHead('h', { ...head, bytes })
       Object.assign(shifted, { clockOffsetMs: offsetMs, nowMs: shifted.nowMs - offsetMs })
       both('hlen h; hpexpire h 30 fields 2 b f399; copy h i; hpexpiretime i fields 3 a b c')
