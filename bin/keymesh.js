@@ -1,13 +1,21 @@
 #!/usr/bin/env node
-// Plain JavaScript without recent syntax, so that an old Node.js can print the version error.
+// Plain JavaScript without recent syntax, so that an old Node.js can print the version error. It is
+// CommonJS, because Node.js 22.12 starts the thread pool to load a module (see enlargeThreadPool).
 
-const main = new URL('../dist/cli/run-bundle.js', import.meta.url)
+const fs = require('node:fs')
+const { pathToFileURL } = require('node:url')
+
+const main = new URL('../dist/cli/run-bundle.js', pathToFileURL(__filename))
 const [major, minor] = process.versions.node.split('.').map(Number)
 if (major < 22 || (major === 22 && minor < 12)) {
   fail(`keymesh needs Node.js 22.12 or newer; this is ${process.versions.node}`)
-} else if (!process.getBuiltinModule('node:fs').existsSync(main)) {
+} else if (!fs.existsSync(main)) {
   fail('keymesh is not built yet: run `npm run build`')
 } else {
+  void run()
+}
+
+async function run() {
   // While its modules load, a node has nothing to shut down. start.ts replaces these listeners.
   const isNode = ['start', 'dev'].includes(process.argv[2])
   const exit = () => process.exit(0)
@@ -22,13 +30,20 @@ if (major < 22 || (major === 22 && minor < 12)) {
 
 // Reads that miss the page cache wait in libuv's thread pool, which has only four threads by
 // default. But `ulimit -d` counts 8 MiB for the stack of each, which a small limit cannot spare.
-// The pool starts with the first import, so this cannot use a module.
+// The pool reads its size at its first use, and the node believes the same variable.
 function enlargeThreadPool() {
-  const { existsSync, readFileSync } = process.getBuiltinModule('node:fs')
-  const limits = existsSync('/proc/self/limits') ? readFileSync('/proc/self/limits', 'utf8') : ''
+  const hasProc = fs.existsSync('/proc/self/limits')
+  const limits = hasProc ? fs.readFileSync('/proc/self/limits', 'utf8') : ''
   const dataLimit = /^Max data size +(\d+)/m.exec(limits)
   const hasRoom = dataLimit === null || Number(dataLimit[1]) >= 2 * 1024 ** 3
-  if (hasRoom && !process.env.UV_THREADPOOL_SIZE) process.env.UV_THREADPOOL_SIZE = '16'
+  if (!hasRoom || process.env.UV_THREADPOOL_SIZE) return
+  process.env.UV_THREADPOOL_SIZE = '16'
+  if (!hasProc) return
+  const threadCount = () => fs.readdirSync('/proc/self/task').length
+  const before = threadCount()
+  fs.access(__filename, () => {})
+  // A preloaded module has started the pool with its default size.
+  if (threadCount() - before < 8) delete process.env.UV_THREADPOOL_SIZE
 }
 
 function fail(reason) {
