@@ -125,6 +125,7 @@ function parseParts(text: string | undefined): Part[] {
 function changedOptions(since: string, runsParts: boolean): Options {
   const changes = openCheckout(process.cwd(), since).changesSince()
   if (changes === undefined) throw new UserError(`--since must name a commit; got ${since}`)
+  if (changes.length === 0) throw new UserError(`nothing has changed since ${since}; use --since`)
   const { steps, parts } = changedSteps(PARTS, changes)
   if (runsParts || parts.length === 0) return { steps, parts, omitted: [] }
   return { steps, parts: [], omitted: [`the long parts ${namesOf(parts)}`] }
