@@ -34,6 +34,7 @@ import { CompactionScheduler } from './compaction/scheduler.ts'
 import { LargeRowSizes } from './compaction/stale-data.ts'
 import { fetchAll } from './disk/fetch-all.ts'
 import { StoreNewer } from './errors.ts'
+import { DeletedHeads } from './index/deleted-heads.ts'
 import { type FirstKeys, type FirstKeysQuery, FirstKeysRead } from './index/first-keys.ts'
 import { KeyIndex } from './index/key-index.ts'
 import type { Pointer } from './layout/store-keys.ts'
@@ -125,6 +126,7 @@ export class WriteBackCache {
   readonly #dirty = new Set<GroupId>()
   #flushing = false
   #storeChanges = 0
+  readonly #deletedHeads = new DeletedHeads()
   #isClosing = false
   #purge: Iterator<void> | undefined
   #version: number
@@ -361,6 +363,7 @@ export class WriteBackCache {
     const deps = {
       rows: this.#rows,
       index: this.keyIndex,
+      deletedHeads: this.#deletedHeads,
       storeChanges: () => this.#storeChanges,
       prefetch: (rows: readonly UsedRow[], end: () => void) => this.prefetch(rows, end, PAGE_BYTES),
       onFault: this.#onFault
@@ -525,7 +528,10 @@ export class WriteBackCache {
         verifyAbsence: (key: Uint8Array) => this.keyIndex.verifyAbsence(key),
         onDamage: this.#onFault,
         onDirty,
-        onStoreChanged: (): void => void this.#storeChanges++
+        onStoreChanged: (): void => {
+          this.#storeChanges++
+          this.#deletedHeads.clear()
+        }
       }
       found = new GroupCache(group, deps)
       this.#groups.set(group, found)

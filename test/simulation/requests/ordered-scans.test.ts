@@ -142,6 +142,18 @@ test.each<[string, (kv: KeyMesh) => Promise<unknown>, unknown, number]>([
   })
 })
 
+test('the first key after many deleted ones takes one request', async () => {
+  await runProgram('head', SINGLE, async (program) => {
+    const [kv] = program.clients
+    await fill(program, 600)
+    for (let from = 0; from < 500; from += 100)
+      await kv.batch(Array.from({ length: 100 }, (_, i) => ({ delete: keyAt(from + i) })))
+    const requests = recordScans(program.cluster)
+    expect(await keysOf(kv.scan({ limit: 1 }))).toEqual([keyAt(500)])
+    expect(requests.map(formatOf)).toEqual(['ordered'])
+  })
+})
+
 test('a long scan goes on with an iterator for each partition', async () => {
   await runProgram('long', SINGLE, async (program) => {
     await fill(program, 1_200)

@@ -1,6 +1,6 @@
 import { indexOfFirst } from '../../../base/platform/binary-search.ts'
 import { type KeyRange, PAGE_BYTES } from '../../../base/platform/state-store.ts'
-import { compareBytes } from '../../../base/protocol/bytes.ts'
+import { compareBytes, equalBytes } from '../../../base/protocol/bytes.ts'
 import { OffloadedRow } from '../values/offloaded-row.ts'
 import type { Slot } from './record-cache.ts'
 
@@ -85,6 +85,13 @@ export class ChangeOrder {
       if (slot.value !== undefined && slot !== this.#sorted[at - step]) keys.push(slot.key)
     }
     return keys
+  }
+
+  /** Whether the changes leave `key` without a value. */
+  deletes(key: Uint8Array): boolean {
+    this.#sort()
+    const slot = this.#sorted[this.#countBelow(key)]
+    return slot !== undefined && slot.value === undefined && equalBytes(slot.key, key)
   }
 
   #sort(): void {

@@ -13,6 +13,7 @@ import type { RecordPart, UsedRow } from '../../state/rows.ts'
 import type { ChangeOrder } from '../cache/change-order.ts'
 import type { GroupCache } from '../cache/group-cache.ts'
 import { decodeEntry, entryRange } from '../layout/index-keys.ts'
+import type { DeletedHeads } from './deleted-heads.ts'
 import type { KeyIndex } from './key-index.ts'
 
 /** The keys that several groups have at the beginning of a range, as they are at one moment. */
@@ -35,6 +36,7 @@ export interface FirstKeysQuery {
 interface FirstKeysDeps {
   readonly rows: StateStore
   readonly index: KeyIndex
+  readonly deletedHeads: DeletedHeads
   /** Rises whenever unflushed changes are forgotten, or a group gets other rows. */
   readonly storeChanges: () => number
   /** As in WriteBackCache. */
@@ -51,6 +53,11 @@ interface Changes {
 const ATTEMPTS_MAX = 3
 /** The last key of a page may have an entry in another generation, so it is left for the next. */
 const SPARE_ENTRIES = 2
+/** A page of mostly deleted keys is read again with this many times the entries. */
+const PAGE_GROWTH = 16
+const GROWN_ENTRIES_MAX = 1_024
+/** Beyond this many pages of deleted keys, the caller goes on with another read. */
+const PAGES_MAX = 16
 
 /** One read of the key index, which the unflushed changes of the groups complete. */
 export class FirstKeysRead {
@@ -59,6 +66,7 @@ export class FirstKeysRead {
   readonly #query: FirstKeysQuery
   readonly #done: (keys: FirstKeys | undefined) => void
   #attempts = 0
+  #pageCount = 0
   #hasPrefetched = false
 
   /** `done` gets the keys as they are at that call, or undefined if the index cannot tell them. */
@@ -75,19 +83,59 @@ export class FirstKeysRead {
   }
 
   start(): void {
-    const { rows, index, onFault } = this.#deps
-    if (!index.isComplete || ++this.#attempts > ATTEMPTS_MAX) return this.#done(undefined)
+    if (++this.#attempts > ATTEMPTS_MAX) this.#done(undefined)
+    else this.#readPage(this.#query.limit + SPARE_ENTRIES)
+  }
+
+  #readPage(limit: number): void {
+    const { rows, index, deletedHeads, storeChanges, onFault } = this.#deps
+    if (!index.isComplete) return this.#done(undefined)
     const before: Changes[] = []
     for (const { group, unflushed } of this.#groups.values()) before.push({ group, unflushed })
-    const limit = this.#query.limit + SPARE_ENTRIES
-    readLatestPage(rows, entryRange(this.#query.range), limit, (fault, entries) => {
+    const storeChangesBefore = storeChanges()
+    const range = deletedHeads.rest(this.#groups, this.#query.range)
+    this.#pageCount++
+    readLatestPage(rows, entryRange(range), limit, (fault, entries) => {
       if (fault !== undefined) return onFault(fault)
-      const stored = this.#decode(entries, isLastPage(entries, limit))
+      const stored = this.#decode(entries, range, isLastPage(entries, limit))
       if (stored === undefined || !index.isComplete) return this.#done(undefined)
       const changes = this.#changesSince(before)
-      if (changes === undefined) this.start()
-      else this.#finish(this.#withUnflushed(stored, changes))
+      if (changes === undefined) return this.start()
+      const kept = storeChanges() === storeChangesBefore ? this.#withoutDeleted(stored) : stored
+      const nextLimit = this.#nextLimit(stored, kept, limit)
+      if (nextLimit === undefined) this.#finish(this.#withUnflushed(kept, changes))
+      else this.#readPage(nextLimit)
     })
+  }
+
+  /** Also remembers where the deleted keys at the start of the range end. */
+  #withoutDeleted(stored: FirstKeys): FirstKeys {
+    const { range } = this.#query
+    const rows = stored.rows.filter(
+      ({ group, key }) => !this.#groups.get(group)?.unflushed.deletes(key)
+    )
+    const last = stored.rows.at(-1)
+    if (last !== undefined && rows[0] !== stored.rows[0]) {
+      const afterLast = range.reverse ? last.key : keyAfter(last.key)
+      const end = rows[0] === undefined ? (stored.bound ?? afterLast) : this.#boundAt(rows[0].key)
+      this.#deps.deletedHeads.add(this.#groups, range, end)
+    }
+    return { rows, bound: stored.bound }
+  }
+
+  /** The size of a further page, if deleted keys have left too few in this one. */
+  #nextLimit(stored: FirstKeys, kept: FirstKeys, limit: number): number | undefined {
+    const isShort =
+      kept.rows.length < this.#query.limit && 2 * kept.rows.length < stored.rows.length
+    if (!isShort || stored.bound === undefined || this.#pageCount >= PAGES_MAX) return undefined
+    const grown = Math.max(limit, Math.min(GROWN_ENTRIES_MAX, PAGE_GROWTH * limit))
+    const startsLater = kept.rows[0] !== stored.rows[0]
+    return grown > limit || startsLater ? grown : undefined
+  }
+
+  /** The `bound` of keys that end just before `key`. */
+  #boundAt(key: Uint8Array): Uint8Array {
+    return this.#query.range.reverse ? keyAfter(key) : key
   }
 
   /**
@@ -119,8 +167,8 @@ export class FirstKeysRead {
   }
 
   /** Returns undefined if an entry is damaged, or the page has got no further than its start. */
-  #decode(entries: readonly PageEntry[], isLast: boolean): FirstKeys | undefined {
-    const { range, part } = this.#query
+  #decode(entries: readonly PageEntry[], range: KeyRange, isLast: boolean): FirstKeys | undefined {
+    const { part } = this.#query
     const rows: UsedRow[] = []
     let lastKey: Uint8Array | undefined
     for (const [key, value] of entries) {
@@ -136,7 +184,7 @@ export class FirstKeysRead {
     }
     if (isLast || lastKey === undefined) return { rows, bound: undefined }
     if (rows.length > 0 && equalBytes((rows.at(-1) as UsedRow).key, lastKey)) rows.pop()
-    const bound = range.reverse ? keyAfter(lastKey) : lastKey
+    const bound = this.#boundAt(lastKey)
     return equalBytes(bound, range.reverse ? range.lt : range.gte) ? undefined : { rows, bound }
   }
 
@@ -148,7 +196,7 @@ export class FirstKeysRead {
     for (const { group, unflushed } of changes)
       for (const key of unflushed.writtenKeys(covered, limit + 1))
         written.push({ group, key, part })
-    if (written.length === 0) return { rows, bound }
+    if (written.length === 0 && rows.length <= limit + SPARE_ENTRIES) return { rows, bound }
     const sign = reverse ? -1 : 1
     const all = rows.concat(written).sort((a, b) => sign * compareBytes(a.key, b.key))
     const isRepeated = ({ key }: UsedRow, i: number): boolean =>
@@ -157,6 +205,6 @@ export class FirstKeysRead {
     // Beyond this key, a group may have further unflushed ones.
     const next = distinct[limit]?.key
     if (next === undefined) return { rows: distinct, bound }
-    return { rows: distinct.slice(0, limit), bound: reverse ? keyAfter(next) : next }
+    return { rows: distinct.slice(0, limit), bound: this.#boundAt(next) }
   }
 }

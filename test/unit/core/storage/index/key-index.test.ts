@@ -297,3 +297,46 @@ test('a conversion that crashes again and again ends with every record and entry
     expect(Buffer.compare(harness.cache.table(groupOf(name)).get(key) as Uint8Array, row)).toBe(0)
   }
 })
+
+test.each([false, true])(
+  'the head of a queue is read once despite deletes; reverse: %s',
+  (reverse) => {
+    const names = Array.from({ length: 1_500 }, (_, i) => `q${reverse ? 9_999 - i : 1_000 + i}`)
+    const harness = indexed('queue', names)
+    const { store } = harness.base
+    const view = store.view.bind(store)
+    let entryCount = 0
+    store.view = (scope) => {
+      const opened = view(scope)
+      const page: typeof opened.page = (range, limit, done) =>
+        opened.page(range, limit, (fault, entries) => {
+          entryCount += entries.length
+          done(fault, entries)
+        })
+      return { page, release: () => opened.release() }
+    }
+    const [gte, lt] = dataSpan({ start: utf8('q'), end: undefined })
+    const query = { range: { gte, lt, reverse }, limit: 1, part: 'whole' } as const
+    const head = (): string | undefined => {
+      const keys = harness.base.wait<FirstKeys | undefined>((done) =>
+        harness.cache.readFirstKeys(GROUPS, query, done)
+      )
+      const key = keys?.rows[0]?.key
+      return key && keyText(key.subarray(1))
+    }
+    for (const name of names.slice(0, 1_200)) harness.delete(name)
+    expect(head()).toBe(names[1_200])
+    entryCount = 0
+    for (const name of names.slice(1_200)) {
+      expect(head()).toBe(name)
+      harness.delete(name)
+    }
+    expect([head(), head()]).toEqual([undefined, undefined])
+    expect(entryCount).toBeLessThanOrEqual(3 * 302)
+    // A key returns among the deleted ones, and stays when its change is no longer in memory.
+    harness.put(names[7] as string)
+    expect(head()).toBe(names[7])
+    harness.base.flush()
+    expect(head()).toBe(names[7])
+  }
+)
