@@ -13,11 +13,13 @@ import type { StateStore } from '../base/platform/state-store.ts'
 import { generateIdentity, isKeyPair } from '../base/transport/libp2p-host.ts'
 import { fileDamaged } from '../core/cluster/identity/identity.ts'
 import { OLD_STORES } from '../core/migration/stores/old-stores.ts'
-import { MAPPED_TABLES, type NodeLimits } from '../core/runtime/limits.ts'
+import type { NodeLimits } from '../core/runtime/limits.ts'
 import { makeDirectory, syncDirectoryNow } from '../core/storage/disk/directory-sync.ts'
 import { releaseAll, releaseToStart } from '../core/storage/disk/disk-reserve.ts'
 import { openFiles } from '../core/storage/disk/files.ts'
 import { EntriesDamaged, StoreDamaged, StoreNeedsRestart } from '../core/storage/errors.ts'
+import { MAPPED_TABLES } from '../core/storage/leveldb/database/table-options.ts'
+import { openWithinIndexMemory } from '../core/storage/leveldb/repair/index-memory.ts'
 import { awaitsTableRepair } from '../core/storage/leveldb/repair/table-repair.ts'
 import { openVerifiedLevel } from '../core/storage/leveldb/verification/verified-store.ts'
 import { extraStorageFiles, openValueFilesMax } from './connection-limits.ts'
@@ -78,11 +80,13 @@ async function openWithReserve(data: string, limits: StoreOptions): Promise<Stat
   const directory = stateDirectory(data)
   const repairLogs = () => rollBackDamagedBatch(directory, files, limits.logger)
   const options = { ...limits, migration: OLD_STORES, repairLogs }
+  const open = () =>
+    openWithinIndexMemory(directory, limits, () => openVerifiedLevel(directory, options))
   try {
-    return await openVerifiedLevel(directory, options)
+    return await open()
   } catch (error) {
     if (!isOutOfSpace(error) || !releaseAll(files)) throw error
-    return openVerifiedLevel(directory, options)
+    return open()
   }
 }
 

@@ -1,7 +1,7 @@
 import process from 'node:process'
 import { setTimeout as pause } from 'node:timers/promises'
 import { isatty } from 'node:tty'
-import { isTemporaryFault, isUnwritable } from '../../base/platform/disk.ts'
+import { isDiskDamage, isTemporaryFault, isUnwritable } from '../../base/platform/disk.ts'
 import { errorMessage, isError } from '../../base/platform/errors.ts'
 import type { Logger, LogLevel } from '../../base/platform/logger.ts'
 import { memoryLimit } from '../../base/platform/memory-limit.ts'
@@ -67,7 +67,8 @@ export async function start<N extends StartedNode>(startOptions: StartOptions<N>
     const onFatal = (fault: Error, exitCode: 1 | 2): void => {
       const mayReopen = reopens && fault instanceof StoreNeedsRestart && !signal.aborted
       if (!mayReopen) exitOnFatal(fault, exitCode)
-      logger.log('warn', 'restarting to repair the store')
+      if (isDiskDamage(fault)) logger.log('warn', 'restarting to repair the store')
+      else logger.log('warn', 'restarting to reopen the store')
       wait.deadline = performance.now() + timeoutMs
       starting = openNode()
       starting.catch((error) => exitWithError(error, json))

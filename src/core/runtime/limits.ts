@@ -110,6 +110,8 @@ export interface NodeLimits extends ValueLimits, RowMemoryLimits {
   readonly writeBufferBytes: number
   /** LevelDB's open tables, each of which holds 2 MiB of rows. */
   readonly openTablesMax: number
+  /** The further memory that the indexes of those tables may take, if keys are long. */
+  readonly indexExcessBytesMax: number
 }
 
 const MIB = 1024 * 1024
@@ -166,7 +168,8 @@ export const NODE_LIMITS: NodeLimits = {
   diskReserveBytes: 32 * MIB,
   flushOverheadBytes: 16 * MIB,
   writeBufferBytes: 16 * MIB,
-  openTablesMax: 8_000
+  openTablesMax: 8_000,
+  indexExcessBytesMax: 512 * MIB
 }
 
 /** Even a small disk needs this much free space for a LevelDB compaction. */
@@ -217,13 +220,13 @@ const MEMORY_FACTOR_MIN = 1 / 8
 const WRITE_BUFFER_BYTES_MIN = 4 * MIB
 /** The index and filter of an open table take 60 KiB for references, and 250 for index entries. */
 const OPEN_TABLE_BYTES = 100 * 1024
-/** LevelDB's default. It maps these tables, so that the system can take their memory back. */
-export const MAPPED_TABLES = 1_000
+/** LevelDB maps this many tables, so that the system can take their memory back. */
+const OPEN_TABLES_MIN = 1_000
 
 /** Open tables may take an eighth of the memory. */
 function openTablesFor(memoryBytes: number): number {
   const count = Math.floor(memoryBytes / 8 / OPEN_TABLE_BYTES)
-  return Math.max(MAPPED_TABLES, Math.min(NODE_LIMITS.openTablesMax, count))
+  return Math.max(OPEN_TABLES_MIN, Math.min(NODE_LIMITS.openTablesMax, count))
 }
 
 /**
@@ -232,8 +235,11 @@ function openTablesFor(memoryBytes: number): number {
  * new changes accumulate.
  */
 export function limitsForMemory(memoryBytes: number): NodeLimits {
-  const openTablesMax = openTablesFor(memoryBytes)
-  if (memoryBytes >= MEMORY_BYTES_AMPLE) return { ...NODE_LIMITS, openTablesMax }
+  const tables = {
+    openTablesMax: openTablesFor(memoryBytes),
+    indexExcessBytesMax: Math.min(NODE_LIMITS.indexExcessBytesMax, Math.floor(memoryBytes / 16))
+  }
+  if (memoryBytes >= MEMORY_BYTES_AMPLE) return { ...NODE_LIMITS, ...tables }
   const factor = (memoryBytes - MEMORY_BYTES_FIXED) / (MEMORY_BYTES_AMPLE - MEMORY_BYTES_FIXED)
   const scale = (bytes: number): number => Math.floor(bytes * Math.max(factor, MEMORY_FACTOR_MIN))
   const { unflushedBytesMax, inputBytesMax, outputBytesMax, redisReplyBytesMax } = NODE_LIMITS
@@ -248,7 +254,7 @@ export function limitsForMemory(memoryBytes: number): NodeLimits {
     outputBytesMax: scale(outputBytesMax),
     redisReplyBytesMax: scale(redisReplyBytesMax),
     writeBufferBytes: Math.max(WRITE_BUFFER_BYTES_MIN, scale(NODE_LIMITS.writeBufferBytes)),
-    openTablesMax,
+    ...tables,
     locationCacheBytes: scale(NODE_LIMITS.locationCacheBytes),
     nodeRecentBytesMax: Math.max(recentBytesMax, scale(nodeRecentBytesMax)),
     redisThreadsMax: Math.max(1, scale(NODE_LIMITS.redisThreadsMax))

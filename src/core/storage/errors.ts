@@ -53,11 +53,14 @@ export class StoreDamaged extends DiskFault {
   }
 }
 
-/** The node cannot go on with a damaged file, which is repaired when it is opened again. */
+/** The node cannot go on until it opens its store again, which repairs or adapts it. */
 export class StoreNeedsRestart extends DiskFault {
-  constructor(cause: StoreDamaged | EntriesDamaged) {
-    const advice = 'Start the node again with the same directory: it then repairs the file.'
-    super(`${cause.problem}. ${advice}`, { cause, isDamage: true })
+  /** A text names a problem that is no damage. */
+  constructor(cause: StoreDamaged | EntriesDamaged | string) {
+    const isDamage = typeof cause !== 'string'
+    const remedy = isDamage ? 'repairs the file' : 'stores them in another way'
+    const advice = `Start the node again with the same directory: it then ${remedy}.`
+    super(`${isDamage ? cause.problem : cause}. ${advice}`, isDamage ? { cause, isDamage } : {})
   }
 }
 

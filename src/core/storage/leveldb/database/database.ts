@@ -16,6 +16,7 @@ import { isEmptyPut, withMarker, withoutMarker } from './empty-values.ts'
 import { toDiskFault } from './faults.ts'
 import { type Entry, type Level, readVerifiedPage, toUint8Array, type VerifyRead } from './pages.ts'
 import type { LevelReader } from './run-finder.ts'
+import { tableOptions } from './table-options.ts'
 import { RUN_LIMITS, type RunLimits, TombstoneRuns } from './tombstone-runs.ts'
 
 export type ReadPage = (range: KeyRange, limit: number) => Promise<Entry[]>
@@ -35,6 +36,8 @@ interface DatabaseOptions {
   readonly errorIfExists?: boolean
   /** Default: the blocks under a page are not verified. */
   readonly verifyRead?: VerifyRead | undefined
+  /** For a temporary database: the store whose keys it has, and whose kind of tables it needs. */
+  readonly storeDirectory?: string
   /** Default RUN_LIMITS. */
   readonly runLimits?: RunLimits | undefined
   /** Default: LevelDB's 1,000. */
@@ -107,7 +110,7 @@ export class Database {
       valueEncoding: 'view',
       errorIfExists: options.errorIfExists ?? false,
       writeBufferSize: options.writeBufferBytes,
-      ...(options.openTablesMax && { maxOpenFiles: options.openTablesMax }),
+      ...tableOptions(options.storeDirectory ?? directory, options.openTablesMax),
       maxFileSize: Math.min(TABLE_BYTES_MAX, options.writeBufferBytes)
     })
     await level.open()

@@ -37,7 +37,7 @@ export class OldValues {
   constructor(store: Database, storeDirectory: string) {
     this.#store = store
     this.#directory = path.join(storeDirectory, DIRECTORY_PREFIX + crypto.randomUUID().slice(0, 8))
-    const options = { writeBufferBytes: WRITE_BUFFER_BYTES, sync: false }
+    const options = { writeBufferBytes: WRITE_BUFFER_BYTES, sync: false, storeDirectory }
     this.#opening = Database.open(this.#directory, options)
   }
 

@@ -63,7 +63,7 @@ export const TABLE_MAGIC: Uint8Array = Uint8Array.of(0x57, 0xfb, 0x80, 0x8b, 0x2
 export const BLOCK_TRAILER_BYTES = 5
 const COMPRESSION = { none: 0, snappy: 1 } as const
 /** Snappy encodes at most 64 bytes in 3, so a block that claims a larger ratio is damaged. */
-const SNAPPY_RATIO_MAX = 22
+export const SNAPPY_RATIO_MAX = 22
 
 /** The contents of a LevelDB manifest, the append-only file that lists the tables in use. */
 export class Manifest {

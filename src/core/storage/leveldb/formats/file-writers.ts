@@ -31,6 +31,10 @@ const COMPARATOR = 'leveldb.BytewiseComparator'
 
 /** Every entry is a restart point, as an index requires. Compression makes up for that. */
 export function encodeBlock(entries: readonly TableEntry[]): Uint8Array {
+  return withTrailer(snappy.compress(blockContents(entries)), COMPRESSION.snappy)
+}
+
+function blockContents(entries: readonly TableEntry[]): Uint8Array {
   const writer = new ByteWriter()
   const offsets: number[] = []
   for (const [key, value] of entries) {
@@ -38,7 +42,7 @@ export function encodeBlock(entries: readonly TableEntry[]): Uint8Array {
     writer.varint(0).varint(key.length).varint(value.length).raw(key).raw(value)
   }
   for (const offset of [...offsets, offsets.length]) writeFixed32(writer, offset)
-  return withTrailer(snappy.compress(writer.finish()), COMPRESSION.snappy)
+  return writer.finish()
 }
 
 function withTrailer(contents: Uint8Array, compression: number): Uint8Array {
@@ -46,7 +50,10 @@ function withTrailer(contents: Uint8Array, compression: number): Uint8Array {
   return writeFixed32(writer, checksumOf(writer.written)).finish()
 }
 
-/** Layout: data blocks · filter block · metaindex block · index block · footer. */
+/**
+ * Layout: data blocks · filter block · metaindex block · index block · footer. The index is not
+ * compressed, so that LevelDB need not copy it.
+ */
 export function encodeTable(blocks: readonly DataBlock[]): Uint8Array {
   const parts: Uint8Array[] = []
   let size = 0
@@ -64,7 +71,8 @@ export function encodeTable(blocks: readonly DataBlock[]): Uint8Array {
   }
   const filter = append(withTrailer(filterBlock(filtered), COMPRESSION.none))
   const footer = new ByteWriter()
-  footer.raw(append(encodeBlock([[utf8(FILTER_NAME), filter]]))).raw(append(encodeBlock(index)))
+  footer.raw(append(encodeBlock([[utf8(FILTER_NAME), filter]])))
+  footer.raw(append(withTrailer(blockContents(index), COMPRESSION.none)))
   footer.raw(new Uint8Array(FOOTER_BYTES - TABLE_MAGIC.length - footer.length))
   return concatBytes([...parts, footer.finish(), TABLE_MAGIC])
 }

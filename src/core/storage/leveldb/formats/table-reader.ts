@@ -1,13 +1,46 @@
 import fs from 'node:fs'
 import path from 'node:path'
-import { ByteReader } from '../../../../base/protocol/bytes.ts'
-import { KEY_SUFFIX_BYTES, type ReadFile, type TableFile, TableIndex } from './file-formats.ts'
+import { ByteReader, equalBytes, Malformed } from '../../../../base/protocol/bytes.ts'
+import {
+  FOOTER_BYTES,
+  KEY_SUFFIX_BYTES,
+  type ReadFile,
+  SNAPPY_RATIO_MAX,
+  TABLE_MAGIC,
+  type TableFile,
+  TableIndex
+} from './file-formats.ts'
 import { fileName } from './file-names.ts'
+import { withFileReader } from './file-reader.ts'
 import { fixed32At } from './little-endian.ts'
 
 export interface LoadedTable {
   readonly index: TableIndex
   readonly read: ReadFile
+}
+
+/**
+ * The size of the index of the table `file` in memory, or 0 if it is not compressed. Reads only a
+ * few bytes, and checks no checksum. Throws Malformed or an error of the file system.
+ */
+export function compressedIndexBytes(file: string): number {
+  const { size } = fs.statSync(file)
+  if (size < FOOTER_BYTES) throw new Malformed('the table has no footer')
+  let bytes = 0
+  withFileReader(file, (read) => {
+    const end = read(size - FOOTER_BYTES, size)
+    if (!equalBytes(end.subarray(-TABLE_MAGIC.length), TABLE_MAGIC))
+      throw new Malformed('the footer has a wrong magic number')
+    const footer = new ByteReader(end)
+    // The first two numbers locate the metaindex.
+    const [, , offset = 0, length = 0] = Array.from({ length: 4 }, () => footer.varint())
+    if (offset + length >= size) throw new Malformed('the index ends beyond the file')
+    const [compression] = read(offset + length, offset + length + 1)
+    // Snappy begins with the original length.
+    if (compression !== 0) bytes = new ByteReader(read(offset, offset + 8)).varint()
+    if (bytes > SNAPPY_RATIO_MAX * length) throw new Malformed('the index has a wrong length')
+  })
+  return bytes
 }
 
 /** Reads a whole table into memory. Throws Malformed or an error of the file system. */

@@ -2,6 +2,7 @@ import fs from 'node:fs'
 import path from 'node:path'
 import { DiskFault } from '../../../../base/platform/disk.ts'
 import { errorCode, errorMessage } from '../../../../base/platform/errors.ts'
+import { LruMap } from '../../../../base/platform/lru-map.ts'
 import type { TableCheck } from '../../../../base/platform/state-store.ts'
 import { Malformed } from '../../../../base/protocol/bytes.ts'
 import { damagedFile } from '../../disk/file-errors.ts'
@@ -20,8 +21,8 @@ import { currentManifest, fileName, writeAheadLogs } from '../formats/file-names
 import { withFileReader } from '../formats/file-reader.ts'
 import type { TableLinks } from './table-links.ts'
 
-/** The most indexes of unverified tables to keep in memory. Each takes about 20 KiB. */
-const INDEXES_MAX = 2_000
+/** The memory for the indexes of unverified tables. One usually takes about 20 KiB. */
+const INDEX_BYTES_MAX = 32 * 1024 * 1024
 
 /**
  * Verifies the LevelDB tables that existed before the store was opened. Each block is verified
@@ -36,7 +37,10 @@ export class TableVerifier {
   readonly #linkPrefix: string
   readonly #links: TableLinks
   readonly #unverified = new IntervalTree<TableFile>()
-  readonly #indexes = new Map<TableFile, TableIndex>()
+  readonly #indexes = new LruMap<TableFile, TableIndex>(
+    INDEX_BYTES_MAX,
+    (_, { contents }) => contents.length
+  )
   #manifest: string | undefined
   #manifestBytes = 0
 
@@ -133,8 +137,8 @@ export class TableVerifier {
   #verifyBlocks(table: TableFile, first: Uint8Array, last: Uint8Array): DiskFault | undefined {
     try {
       withFileReader(this.#linkOf(table), (read) => {
-        const index = this.#indexes.get(table) ?? new TableIndex(table.bytes, read)
-        if (this.#indexes.size < INDEXES_MAX) this.#indexes.set(table, index)
+        const index =
+          this.#indexes.get(table) ?? this.#indexes.set(table, new TableIndex(table.bytes, read))
         index.checkBlocks(read, first, last, (block) => this.confine(table, block))
       })
       return undefined
