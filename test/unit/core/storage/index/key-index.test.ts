@@ -306,8 +306,8 @@ test.each([false, true])(
     const { store } = harness.base
     const view = store.view.bind(store)
     let entryCount = 0
-    store.view = (scope) => {
-      const opened = view(scope)
+    store.view = () => {
+      const opened = view()
       const page: typeof opened.page = (range, limit, done) =>
         opened.page(range, limit, (fault, entries) => {
           entryCount += entries.length
