@@ -52,6 +52,28 @@ import type { StateSpace } from './values/background-room.ts'
 import type { RowWrite, UnflushedRow } from './values/offloaded-row.ts'
 import { SeparatedStore, VALUE_LIMITS, type ValueLimits } from './values/separated-store.ts'
 
+/*
+ * The states of all groups of a node are in one LevelDB, and this cache is in front of it. Applying
+ * an entry writes only to the cache, synchronously, and LevelDB is written later. That loses
+ * nothing, because the Raft log keeps every entry until its changes are flushed. It saves a second
+ * sync per write, and a key that changes often is stored once per flush.
+ *
+ * A changed row is:
+ * - dirty: only in the cache, where reads find it first.
+ * - frozen: in the batch of the flush in progress. A further write makes a new dirty version.
+ * - flushed: in the store, and perhaps in the cache of records, which may drop it at any time.
+ *
+ * The invariant is that the store has each group's state exactly as it was at some applied index. A
+ * flush is one atomic batch with the changes of all groups and their applied indexes, so they share
+ * one sync, and a crash cannot separate a state from its index. The changes of an abandoned group,
+ * such as a damaged one, are never flushed.
+ *
+ * A snapshot is too large for one batch. So the keys of a state begin with its group and a
+ * generation, and a pointer record names the generation in use. A snapshot is written as another
+ * generation, and one batch then switches the pointer. A generation that is unfinished or replaced
+ * has a marker, by which it is deleted in the background, also after a crash.
+ */
+
 type Done = (fault: DiskFault | undefined) => void
 
 export interface WriteBackCacheOptions {
@@ -103,11 +125,7 @@ const KEY_FILTER_BYTES = 12 * 1024 * 1024
 const PREFETCH_BYTES_MAX = 32 * 1024 * 1024
 const CACHE_BYTES = 16 * 1024 * 1024
 
-/**
- * Holds the unflushed changes of all groups in front of one LevelDB. A flush writes them, with
- * their applied indexes, as a single atomic batch: all groups share one sync, and a crash cannot
- * separate a state from its applied index.
- */
+/** Holds the unflushed changes of all groups. */
 export class WriteBackCache {
   readonly compactions: CompactionScheduler
   readonly keyIndex: KeyIndex
