@@ -2,7 +2,7 @@ import { measureNothing } from '../../src/base/platform/resource-usage.ts'
 import { CODES, type Code } from '../../src/base/protocol/errors.ts'
 import { CLIENT_SETTINGS } from '../../src/cli/client-settings.ts'
 import type { CliCommand } from '../../src/cli/command-spec.ts'
-import { COMMANDS } from '../../src/cli/commands.ts'
+import { COMMANDS, SECTIONS } from '../../src/cli/commands.ts'
 import { CONFIG, kebab, type Setting, variableOf } from '../../src/cli/settings.ts'
 import { NODE_METRICS } from '../../src/core/server/metrics/node.ts'
 import { HTTP_METRICS } from '../../src/interfaces/http/metrics.ts'
@@ -133,7 +133,13 @@ function formatCommands(): string {
     .flatMap((uses) => uses.slice(0, 1))
     .filter((item) => options.filter((items) => includes(items, item)).length > 1)
     .filter(({ text }) => !EXPLAINED.test(text))
-  const sections = families.map(([family, commands]) => formatFamily(family, commands, common))
+  const texts = new Map(
+    families.map(([family, commands]) => [family, formatFamily(family, commands, common)])
+  )
+  const sections = Object.entries(SECTIONS).flatMap(([heading, names]) => [
+    `### ${heading.replace(':', '')}`,
+    ...names.map((name) => texts.get(name))
+  ])
   return [formatList(common), ...sections].join('\n\n')
 }
 
@@ -149,7 +155,7 @@ function formatFamily(
     .flatMap((items) => items.slice(1, 2))
     .filter((item) => !EXPLAINED.test(item.text) && !includes(common, item))
   return [
-    `### keymesh ${family}`,
+    `#### keymesh ${family}`,
     ...(page === undefined ? [] : [`See [${page.split('#')[0]}](../${page}).`]),
     ...commands.map((command) =>
       formatCommand(command, page !== undefined, [...common, ...shared])
