@@ -59,6 +59,8 @@ function run(context: TestContext, line: string, input = ''): string {
 
 test('the deployment files use only variables that keymesh reads', () => {
   const known = new Set([...START_SETTINGS, ...CLIENT_SETTINGS].map(({ name }) => variableOf(name)))
+  // A secret itself has a variable, but no flag.
+  known.add(variableOf('token'))
   const all = readdirSync(SOURCE, { recursive: true, encoding: 'utf8' })
   const files = all.filter((name) => /^(?!secrets).*(Dockerfile|\.\w+)$/.test(name))
   for (const file of [
