@@ -65,7 +65,7 @@ async function losesNothing(directory: string, batch: SkippedBatch, disk: Disk):
     return await withCopy(directory, batch, async (store) => {
       const files = openFiles(directory)
       const hasFiles = await new Promise<boolean>((done) => hasAllValueFiles(store, files, done))
-      return hasFiles && isReplayable(store, disk, logEnd)
+      return hasFiles && isReplayable(store, { logDisk: disk, valueDisk: files }, logEnd)
     })
   } catch (error) {
     // The start meets this further damage again, and reports it.

@@ -2,6 +2,7 @@ import type { Disk } from '../../../base/platform/disk.ts'
 import { readLatestPage, type StateStore } from '../../../base/platform/state-store.ts'
 import { decodeMeta, logPositionOf } from '../../state/meta.ts'
 import { META_KEY } from '../../state/row-keys.ts'
+import { isReference } from '../../storage/layout/reference.ts'
 import {
   currentGeneration,
   fileOfValueIndexKey,
@@ -12,22 +13,27 @@ import {
   valueIndexRange
 } from '../../storage/layout/store-keys.ts'
 import { readLog } from '../../storage/log/log.ts'
-import { valueFileName } from '../../storage/values/value-files.ts'
+import { readValue, valueFileName } from '../../storage/values/value-files.ts'
 import { INITIAL_POSITION } from '../replicas/stored-states.ts'
 
 // After a flush, a node drops log entries and value files. These functions tell whether it still
 // has all that an earlier state of its store needs.
 
 /**
- * Whether each log on `disk` continues its state, without a loss up to the record `logEnd`. A log
+ * Whether each Raft log continues its state, without a loss up to the record `logEnd`. A log
  * that was split off, merged or deleted since does not. Throws DiskFault, LogCorrupt or Malformed.
  */
-export function isReplayable(store: StateStore, disk: Disk, logEnd: number): boolean {
-  const log = readLog(disk, logEnd)
+export function isReplayable(
+  store: StateStore,
+  { logDisk, valueDisk }: { readonly logDisk: Disk; readonly valueDisk: Disk },
+  logEnd: number
+): boolean {
+  const log = readLog(logDisk, logEnd)
   if (log.damage.refusal !== undefined || log.damage.losses.size > 0) return false
   return log.groups().every(({ group, replica, start }) => {
-    const row = store.get(stateKey(statePrefix(group, currentGeneration(store, group)), META_KEY))
-    const meta = row && decodeMeta(row)
+    const key = stateKey(statePrefix(group, currentGeneration(store, group)), META_KEY)
+    const row = store.get(key)
+    const meta = row && decodeMeta(isReference(row) ? readValue(valueDisk, key, row) : row)
     if (replica === 0) return meta === undefined || meta.role === 'guest'
     if (meta?.role === 'guest') return false
     return (meta ? logPositionOf(meta) : INITIAL_POSITION).index >= start.snapshot.index
