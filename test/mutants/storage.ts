@@ -409,5 +409,41 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
         to: 'false'
       }
     ]
+  },
+  {
+    id: 'M8700',
+    detectedBy: 'test/unit/core/storage/leveldb/verification/read-verifier.long.test.ts',
+    description: 'a page of an iterator is used without a check of its blocks',
+    edits: [
+      {
+        file: 'src/core/storage/leveldb/database/pages.ts',
+        from: 'verify(stretches.length > 0 ? stretches : [[gte, lt]])',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M8701',
+    detectedBy: 'test/simulation/storage/hidden-rows.test.ts',
+    description: 'a get trusts a miss although the key index lists the key',
+    edits: [
+      {
+        file: 'src/core/storage/index/key-index.ts',
+        from: 'rows.verification?.verifyKey(key)',
+        to: 'undefined'
+      }
+    ]
+  },
+  {
+    id: 'M8702',
+    detectedBy: 'test/simulation/storage/lost-rows.long.test.ts',
+    description: 'the sweep after a flush reads the values that it deletes',
+    edits: [
+      {
+        file: 'src/core/state/keys.ts',
+        from: "this.#load(key, dataKey(key), context, 'head')\n      return stored &&",
+        to: "this.#load(key, dataKey(key), context, 'whole')\n      return stored &&"
+      }
+    ]
   }
 ]

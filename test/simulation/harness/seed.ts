@@ -25,6 +25,7 @@ import {
 } from '../health/slow-disks.ts'
 import { checkProgressOnPoorLinks } from '../links/progress.ts'
 import { checkRepairOfAllLogs } from '../storage/log-damage.ts'
+import { checkRandomLoss } from '../storage/lost-rows.ts'
 import { checkProgressOnLowDisks } from '../storage/progress.ts'
 import { checkRepairOfAllReplicas } from '../storage/row-damage.ts'
 import { BackupWorkload } from '../workloads/backups.ts'
@@ -37,6 +38,7 @@ import { LoggedLockWorkload } from '../workloads/logged-locks.ts'
 import { checkRefusedWrite } from '../workloads/refused-writes.ts'
 import { ScanWorkload } from '../workloads/scans.ts'
 import { SetWorkload } from '../workloads/sets.ts'
+import { StableKeyWorkload } from '../workloads/stable-keys.ts'
 import { StaleReadWorkload } from '../workloads/stale-reads.ts'
 import { TransactionWorkload } from '../workloads/transactions.ts'
 import { TtlWorkload } from '../workloads/ttl.ts'
@@ -102,6 +104,8 @@ export function runSeed(seed: string, chaosMs = CHAOS_MS, choices: SeedChoices =
     run.check()
     run.checkDates()
     run.checkRefusals()
+    const loss = sim.random.fork('lost rows')
+    if (loss.below(3) === 0) checkRandomLoss(loss)
   } catch (error) {
     if (!(error instanceof Error)) throw error
     failure = error instanceof Violation ? error.message : (error.stack ?? error.message)
@@ -144,6 +148,7 @@ class SeedScenario {
   readonly #watchers: WatchWorkload | undefined
   readonly #backups: BackupWorkload | undefined
   readonly #scans: ScanWorkload | undefined
+  readonly #stableKeys: StableKeyWorkload | undefined
   readonly #followerReads: FollowerReadWorkload | undefined
   readonly #locks: LockWorkload | undefined
   readonly #loggedLocks: LoggedLockWorkload | undefined
@@ -179,6 +184,7 @@ class SeedScenario {
     this.#watchers = this.#drawWorkload(WatchWorkload, 'watchers')
     this.#backups = this.#drawWorkload(BackupWorkload, 'backups')
     this.#scans = this.#drawWorkload(ScanWorkload, 'ranges', 'scanners')
+    this.#stableKeys = this.#drawWorkload(StableKeyWorkload, 'stable keys')
     this.#followerReads = this.#drawWorkload(FollowerReadWorkload, 'glances', 'glancers')
     this.#locks = this.#drawWorkload(LockWorkload, 'locksmiths')
     this.#loggedLocks = this.#drawWorkload(LoggedLockWorkload, 'logged locks')
@@ -207,6 +213,7 @@ class SeedScenario {
       this.#locks,
       this.#loggedLocks,
       this.#scans,
+      this.#stableKeys,
       this.#backups,
       this.#transactions,
       this.#followerReads,
@@ -260,6 +267,7 @@ class SeedScenario {
     this.#loggedLocks?.start()
     this.#watchers?.start()
     this.#scans?.start()
+    this.#stableKeys?.start()
     this.#backups?.start()
     this.#staleReads?.start()
     this.#moments?.start()

@@ -1,3 +1,4 @@
+import type { Random } from '../../../src/base/platform/random.ts'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import type { Operation } from '../../../src/base/protocol/command.ts'
 import { type GroupId, groupOfPartition } from '../../../src/base/protocol/ids.ts'
@@ -12,6 +13,7 @@ import type { StateMachine } from '../../../src/core/state/state-machine.ts'
 import { subKeyOf } from '../../../src/core/storage/layout/store-keys.ts'
 import type { RedisService } from '../../../src/interfaces/redis/service.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { pick } from '../../../src/testing/simulation/draws.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
@@ -217,6 +219,17 @@ function isVictim(row: Uint8Array, { after }: Case): boolean {
   if (row[0] !== DATA_PREFIX[0]) return isPageRow(row) || isBlockKey(row) || isSavedRow(row)
   const names = Object.keys(after).map((key) => key.replace(/^\w+ (\w+).*/, '{redis:0}$1'))
   return (names.length > 0 ? names : ['a']).includes(utf8Text(userKeyOf(row)) ?? '')
+}
+
+/** Runs one case of a random kind of entry. */
+export function checkRandomLoss(random: Random): void {
+  const [type, cases] = pick(
+    random,
+    Object.entries(CASES).filter(([, all]) => all.length > 0)
+  )
+  const moment = pick(random, ['apply', 'replay'] as const)
+  const options = { moment, isInFiles: random.below(2) === 0, hasHistory: random.below(2) === 0 }
+  checkLoss(`${random.below(2 ** 30)}`, type as TypeWithRows, pick(random, cases), options)
 }
 
 export function checkLoss(seed: string, type: TypeWithRows, one: Case, options: LossOptions): void {
