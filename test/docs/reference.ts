@@ -1,3 +1,4 @@
+import { readFileSync } from 'node:fs'
 import { measureNothing } from '../../src/base/platform/resource-usage.ts'
 import { CODES, type Code } from '../../src/base/protocol/errors.ts'
 import { CLIENT_SETTINGS } from '../../src/cli/client-settings.ts'
@@ -33,6 +34,16 @@ const METRICS = [
   ...REDIS_DATABASE_METRICS,
   ...REDIS_SERVER_METRICS
 ]
+/** A metric is listed under the first topic that matches its name, or else under "Cluster". */
+const TOPICS: Readonly<Record<string, RegExp>> = {
+  Requests: /^(http|request|gateway|busy|busiest|input|output|sessions|idempotency)/,
+  'Transactions, locks and watches': /^(transaction|lock|watch)/,
+  Replication: /^(raft|read_|follower|snapshot|group|logs|peer_)/,
+  Storage: /^(disk|damage|rows|scrub|key|value|log_(?!lines)|overlay|flush|largest)/,
+  'History, backups and standbys': /^(history|last_backup|standby)/,
+  Security: /^(tls|auth|audit|peers_refused)/,
+  'Queues and Redis': /^(queue|redis)/
+}
 /** The help of arguments and options that the synopsis or the top of the page already explains. */
 const EXPLAINED =
   /^the (name|id) of the [\w ]+$|^the key, |^the new value$| as unpadded base64|^print results and/
@@ -72,7 +83,7 @@ const CAUSES: Readonly<Partial<Record<Code, string>>> = {
   too_few_nodes: 'Too few nodes would remain, or one is too old.',
   conflict: 'The key is not at the expected revision.',
   overloaded:
-    'The node is [overloaded](troubleshooting.md#keymeshoverloaded), or a queue or table is full.',
+    'The node is [overloaded](troubleshooting.md#keymeshoverloaded), or a quota is used up.',
   internal: 'KeyMesh has a bug.',
   unavailable:
     'No node or leader is reachable, or too many ' +
@@ -101,7 +112,7 @@ export const GENERATORS: Readonly<Record<string, () => string>> = {
         `${CAUSES[name as Code] ?? ''} ${advice.replaceAll('"', '`')}`.trim()
       ])
     ),
-  metrics: () => formatList(METRICS.map(metricItem)),
+  metrics: formatMetrics,
   'redis-commands': formatRedisCommands,
   settings: () => formatList([CONFIG, ...CLIENT_SETTINGS].map(settingItem))
 }
@@ -113,6 +124,22 @@ export function regenerate(page: string): string {
     if (generate === undefined) throw new Error(`there is no generator for the section ${name}`)
     return `${start}\n${generate()}\n\n${end}`
   })
+}
+
+function formatMetrics(): string {
+  const dashboard = readFileSync('cluster/deploy/keymesh.grafana.json', 'utf8')
+  const primary = METRICS.filter(({ name }) => new RegExp(`${name}(_bucket)?\\b`).test(dashboard))
+  const topics = Map.groupBy(METRICS, ({ name }) => {
+    const rest = name.replace('keymesh_', '')
+    return Object.entries(TOPICS).find(([, pattern]) => pattern.test(rest))?.[0] ?? 'Cluster'
+  })
+  return [
+    `Begin with those of the dashboard: ${primary.map(({ name }) => code(name)).join(', ')}.`,
+    ...['Cluster', ...Object.keys(TOPICS)].flatMap((topic) => [
+      `## ${topic}`,
+      formatList((topics.get(topic) ?? []).map(metricItem))
+    ])
+  ].join('\n\n')
 }
 
 /** Omits what the page says once for all metrics: the node, and the values of a boolean. */
