@@ -384,8 +384,8 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
   /** Counts the keys of a range, by default all. It takes as long as a scan with `keysOnly`. */
   count(options?: CountOptions): Promise<number>
   /**
-   * Opens a view of the keys at one moment, now or `at` an earlier one. It takes no locks, and has
-   * no limit on its size. Without history, opening it pauses writes for a few round trips.
+   * Opens a view of the keys at one point in time, now or `at` an earlier one. It takes no locks,
+   * and has no limit on its size. Without history, opening it pauses writes for a few round trips.
    *
    * Opening needs a majority in every partition, and over a WebSocket a user's token. TTLs and
    * leases are judged at the snapshot's time. The snapshot survives elections, moves, restarts and

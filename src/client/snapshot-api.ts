@@ -12,7 +12,7 @@ export interface SnapshotOptions extends CallOptions {
    * millisecond, whereas a cursor is exact. Default: now.
    */
   at?: Date | string
-  /** Called with a fraction from 0 to 1 while the cluster rewinds the changes since the moment. */
+  /** Called with a fraction from 0 to 1 while the cluster rewinds the changes since `at`. */
   onProgress?: (fraction: number) => void
 }
 
@@ -20,15 +20,15 @@ export interface SnapshotOptions extends CallOptions {
 export interface SnapshotScanOptions extends TxScanOptions, CallOptions {}
 
 /**
- * The keys as they were at one moment. The client keeps it open until `close`, so use `await
+ * The keys as they were at one point in time. The client keeps it open until `close`, so use `await
  * using`. Keys and prefixes outside its prefix are rejected with `invalid_argument`.
  */
 export interface Snapshot<V = unknown> extends AsyncDisposable {
-  /** The moment, by the cluster's clock. `expiresIn` counts from it. */
+  /** The point in time, by the cluster's clock. `expiresIn` counts from it. */
   readonly time: Date
   /**
-   * The exact moment, to pass as `at` to `snapshot` or as `from` to `changes`. Undefined if the
-   * snapshot was taken without history.
+   * The exact point in time, to pass as `at` to `snapshot` or as `from` to `changes`. Undefined if
+   * the snapshot was taken without history.
    */
   readonly cursor: string | undefined
   /** Reads a value, or undefined if the key did not exist. */

@@ -29,9 +29,9 @@ export type Change<V> =
       readonly value: V
       readonly revision: number
       /**
-       * When the change was committed, in Unix ms of cluster time. The initial keys have none, nor
-       * has a change from before cluster version 4. It never falls for one key. It can fall between
-       * keys, because all parts of a transaction have the time of its commit.
+       * When the change was committed, in Unix ms on the cluster's clock. The initial keys have
+       * none, nor has a change from before cluster version 4. It never falls for one key. It can
+       * fall between keys, because all parts of a transaction have the time of its commit.
        */
       readonly time?: number
       /** With the option `previous`: the entry before the change, unless the key did not exist. */

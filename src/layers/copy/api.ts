@@ -26,7 +26,10 @@ export type CopyProgress =
       readonly time: number
       readonly cursor: string
     }
-  /** The target shows no single moment: all keys are being compared, or a step has been divided. */
+  /**
+   * The target shows no single point in time: all keys are being compared, or a step has been
+   * divided.
+   */
   | { readonly type: 'incomplete'; readonly changes: number }
   /** The source's history no longer reaches back to `time`, so all keys will be compared. */
   | { readonly type: 'gap'; readonly changes: number; readonly time: number }

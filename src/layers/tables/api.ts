@@ -286,7 +286,10 @@ export interface OpenOptions extends CallOptions {
 
 /** Options of `live`. */
 export interface LiveOptions extends CallOptions {
-  /** Each result shows one moment, and so whole transactions. The cluster must keep a history. */
+  /**
+   * Each result shows one point in time, and so whole transactions. The cluster must keep a
+   * history.
+   */
   consistent?: boolean
 }
 
