@@ -180,7 +180,8 @@ function seedPart(shard: number): Part {
     (name) => `test/simulation/${name}/`
   )
   const paths = [...src('core', 'client', 'testing/simulation'), ...tests, 'test/support/checkers/']
-  return { ...seeds(first, SEEDS_PER_PART), name: `seeds:${shard}`, paths }
+  const flags = shard === 1 ? ['--all-probes'] : []
+  return { ...seeds(first, SEEDS_PER_PART, ...flags), name: `seeds:${shard}`, paths }
 }
 
 function seededParts({ name, file, count, paths }: (typeof SEEDED_FILES)[number]): Part[] {

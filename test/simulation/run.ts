@@ -10,13 +10,21 @@ import { SeedPool, type SeedRun } from './harness/seed-pool.ts'
 
 await loadHash()
 
+/**
+ * Any change of the code changes the run of each seed, so a fixed number of them would miss some
+ * probe by chance. This many miss one that every 25th seed reaches about once in 200,000 runs.
+ */
+const PROBE_SEEDS_MAX = 300
+
 const HELP = `npm run simulate -- [options]
   --seeds 100     the number of seeds to run
   --from 1        the first of them
   --workers 2     the number of processes
   --placement P   use only this one: ${PLACEMENT_NAMES.join(', ')}
   --history A,B   use only some of: ${HISTORY_MODES.join(', ')}
-  --all-probes    fail if no seed has reached some code probe
+  --all-probes    run up to ${PROBE_SEEDS_MAX} seeds until all code probes are reached, or fail;
+                  harness/rare-probes.ts lists the exceptions
+  --count-probes  print how many seeds have reached each code probe
   --seed NAME     replay only this seed, and print its report`
 const FLAGS = {
   seeds: { type: 'string', default: '100' },
@@ -26,6 +34,7 @@ const FLAGS = {
   history: { type: 'string' },
   workers: { type: 'string', default: '2' },
   'all-probes': { type: 'boolean', default: false },
+  'count-probes': { type: 'boolean', default: false },
   help: { type: 'boolean', default: false }
 } as const
 const REPLAY_EVERY = 20
@@ -51,10 +60,14 @@ function parseOptions(args: readonly string[]) {
 async function main(values: NonNullable<ReturnType<typeof parseOptions>>): Promise<number> {
   const { choices } = values
   if (values.seed !== undefined) return replay(values.seed, choices)
-  const campaign = new Campaign(values['all-probes'], choices)
+  const campaign = new Campaign(
+    { demandsAll: values['all-probes'], countsAll: values['count-probes'] },
+    choices
+  )
   const seeds = { from: Number(values.from), count: Number(values.seeds), choices }
   const workers = Number(values.workers)
-  const pool = new SeedPool({ ...seeds, workers, replayEvery: REPLAY_EVERY }, (run) =>
+  const needsMore = (begun: number): boolean => begun < PROBE_SEEDS_MAX && campaign.lacksProbes
+  const pool = new SeedPool({ ...seeds, needsMore, workers, replayEvery: REPLAY_EVERY }, (run) =>
     campaign.take(run)
   )
   await pool.run()
@@ -67,21 +80,30 @@ function replay(seed: string, choices: SeedChoices): number {
   return report.failure === undefined ? 0 : 1
 }
 
+interface ProbeOptions {
+  readonly demandsAll: boolean
+  readonly countsAll: boolean
+}
+
 /** Prints failures as they occur, and a summary at the end. */
 class Campaign {
   readonly #began = performance.now()
   readonly #reports = new Map<string, SeedReport>()
   readonly #coverage = new ProbeCoverage()
-  readonly #allProbes: boolean
+  readonly #probes: ProbeOptions
   readonly #replayFlags: string
   #replayed = 0
   #mismatches = 0
 
-  constructor(allProbes: boolean, choices: SeedChoices) {
+  constructor(probes: ProbeOptions, choices: SeedChoices) {
     this.#replayFlags = Object.entries(choices)
       .map(([flag, value]) => (value === undefined ? '' : ` --${flag} ${value}`))
       .join('')
-    this.#allProbes = allProbes
+    this.#probes = probes
+  }
+
+  get lacksProbes(): boolean {
+    return this.#probes.demandsAll && this.#coverage.missed.length > 0
   }
 
   take({ report, probes, isReplay }: SeedRun): void {
@@ -112,9 +134,9 @@ class Campaign {
     const operations = sum((one) => one.operations)
     const clusters = spreadOf(reports.map(({ cluster }) => cluster))
     const kinds = new Set(reports.flatMap(({ compared }) => Object.keys(compared)))
-    const { unreached } = this.#coverage
-    const missed = this.#allProbes ? unreached.length : 0
-    const bad = failure + this.#mismatches + missed
+    const { missed, unknown } = this.#coverage
+    const badProbes = this.#probes.demandsAll ? missed.length + unknown.length : 0
+    const bad = failure + this.#mismatches + badProbes
     console.log(
       [
         `${reports.length} seeds, ${failure} broken`,
@@ -125,14 +147,14 @@ class Campaign {
         `${sum((one) => one.ok)} answered, ${sum((one) => one.unknown)} unknown`,
         ...[...kinds].map((kind) => `  compared ${sum((one) => one.compared[kind] ?? 0)} ${kind}`),
         ...spreadLines(clusters).map((line) => `  ${line}`),
-        ...this.#coverage.report(),
+        ...this.#coverage.report(this.#probes.countsAll),
         `${((performance.now() - this.#began) / 1_000).toFixed(1)} s`
       ].join('\n')
     )
     reportFacts({ seeds: reports.length, simulatedMs, faults, operations, clusters })
     // `npm test` reads its counts from this line.
     console.log(`${reports.length - failure} passed, ${bad} failed`)
-    return bad === 0 && reports.length === count ? 0 : 1
+    return bad === 0 && reports.length >= count ? 0 : 1
   }
 }
 

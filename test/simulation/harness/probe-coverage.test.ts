@@ -3,6 +3,7 @@ import { expect, test } from 'vitest'
 import { probe, recordProbes } from '../../../src/base/platform/code-probe.ts'
 import { filesUnder } from '../../tidy/source.ts'
 import { listProbes, ProbeCoverage } from './probe-coverage.ts'
+import { RARE_PROBES } from './rare-probes.ts'
 
 /** The folder below one of the eight, such as `raft`. */
 const folderOf = (path: string): string | undefined => path.split('/')[2]
@@ -36,15 +37,23 @@ test('only the latest recorder receives probes', () => {
   expect([[...first], [...second]]).toEqual([['one'], ['two']])
 })
 
-test('the coverage report lists unreached and rare probes', () => {
-  const coverage = new ProbeCoverage(['a', 'b', 'c'])
+test('the seeds must reach the probes that are not listed as rare', () => {
+  const coverage = new ProbeCoverage(['a', 'b', 'c', 'rare'], ['rare', 'deleted'])
   coverage.add(['a', 'b'])
   coverage.add(['a'])
-  expect(coverage.unreached).toEqual(['c'])
+  expect([coverage.missed, coverage.unknown]).toEqual([['c'], ['deleted']])
   expect(coverage.report()).toEqual([
-    '2 of 3 code probes reached',
-    '  never: c',
+    '2 of 4 code probes reached',
+    '  by 0 seeds: c',
     '  by 1 seeds: b',
-    '  by 2 seeds: a'
+    '  by 2 seeds: a',
+    '  listed as rare, but does not exist: deleted'
   ])
+  expect(coverage.report(true)).toContain('  by 0 seeds, listed as rare: rare')
+})
+
+test('the probes that are listed as rare exist, and their list only shrinks', () => {
+  expect(new ProbeCoverage().unknown).toEqual([])
+  // Lower this number with the list, and never raise it.
+  expect(RARE_PROBES).toHaveLength(69)
 })

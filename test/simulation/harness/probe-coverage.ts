@@ -1,7 +1,9 @@
 import { readFileSync } from 'node:fs'
 import { filesUnder } from '../../tidy/source.ts'
+import { RARE_PROBES } from './rare-probes.ts'
 
 const PROBE = /\bprobe\('([^']+)'\)/g
+const RAREST = 5
 
 /** Returns the name of every code probe in `folder`, including duplicates. */
 export function listProbes(folder = 'src'): string[] {
@@ -13,12 +15,18 @@ export function listProbes(folder = 'src'): string[] {
 /** Counts the seeds that reached each code probe. */
 export class ProbeCoverage {
   readonly #seeds = new Map<string, number>()
+  readonly #rare: ReadonlySet<string>
 
-  /** The Redis workload has its own seeds, in test/simulation/redis. */
+  /**
+   * The seeds need not reach the probes in `rare`. The Redis workload has its own seeds, in
+   * test/simulation/redis.
+   */
   constructor(
-    probes: readonly string[] = listProbes().filter((name) => !name.startsWith('redis'))
+    probes: readonly string[] = listProbes().filter((name) => !name.startsWith('redis')),
+    rare: readonly string[] = RARE_PROBES
   ) {
     for (const name of probes) this.#seeds.set(name, 0)
+    this.#rare = new Set(rare)
   }
 
   /** Adds the probes that one seed reached. */
@@ -26,20 +34,28 @@ export class ProbeCoverage {
     for (const name of probes) this.#seeds.set(name, (this.#seeds.get(name) ?? 0) + 1)
   }
 
-  get unreached(): string[] {
-    return [...this.#seeds].flatMap(([name, seeds]) => (seeds === 0 ? [name] : []))
+  /** The probes that the seeds must reach, and have not. */
+  get missed(): string[] {
+    return [...this.#seeds.keys()].filter((name) => !this.#seeds.get(name) && !this.#rare.has(name))
   }
 
-  /** Returns lines with the total, the unreached probes and the rarest ones. */
-  report(): string[] {
-    const { unreached } = this
-    const rare = [...this.#seeds].filter(([, seeds]) => seeds > 0).sort((a, b) => a[1] - b[1])
+  /** The probes that are listed as rare, but do not exist. */
+  get unknown(): string[] {
+    return [...this.#rare].filter((name) => !this.#seeds.has(name))
+  }
+
+  /** Returns lines with the total, and with all probes or the rarest that the seeds must reach. */
+  report(showsAll = false): string[] {
+    const all = [...this.#seeds].sort((a, b) => a[1] - b[1])
+    const reached = all.filter(([, seeds]) => seeds > 0)
+    const required = all.filter(([name]) => !this.#rare.has(name))
+    const shown = showsAll ? all : required.slice(0, this.missed.length + RAREST)
+    const lineOf = ([name, seeds]: readonly [string, number]): string =>
+      `  by ${seeds} seeds${this.#rare.has(name) ? ', listed as rare' : ''}: ${name}`
     return [
-      `${this.#seeds.size - unreached.length} of ${this.#seeds.size} code probes reached`,
-      ...unreached.map((name) => `  never: ${name}`),
-      ...rare.slice(0, RAREST).map(([name, seeds]) => `  by ${seeds} seeds: ${name}`)
+      `${reached.length} of ${all.length} code probes reached`,
+      ...shown.map(lineOf),
+      ...this.unknown.map((name) => `  listed as rare, but does not exist: ${name}`)
     ]
   }
 }
-
-const RAREST = 5

@@ -6,6 +6,8 @@ import type { SeedAnswer } from './seed-worker.ts'
 export interface Seeds {
   readonly from: number
   readonly count: number
+  /** Whether to run another seed after `count`, given how many have begun. */
+  readonly needsMore: (begun: number) => boolean
   /** Number of processes that run new seeds. */
   readonly workers: number
   /** Seeds divisible by this are replayed in another process. */
@@ -97,8 +99,9 @@ export class SeedPool {
       this.#replays = this.#replays.filter((one) => one !== replay)
       return { seed: replay.seed, isReplay: true }
     }
-    const { from, count } = this.#seeds
-    if (!worker.takesNew || this.#next >= from + count) return undefined
+    const { from, count, needsMore } = this.#seeds
+    const begun = this.#next - from
+    if (!worker.takesNew || (begun >= count && !needsMore(begun))) return undefined
     return { seed: String(this.#next++), isReplay: false }
   }
 }
