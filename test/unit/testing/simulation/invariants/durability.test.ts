@@ -204,7 +204,7 @@ test('spoiled entries are not excused without a recorded loss', () => {
   expect(committed(fixture, 3)).toThrow(/0 of 1/)
 })
 
-test('an excuse ends when the log has the entries again, although the loss is still recorded', () => {
+test('an excuse ends when the log has the entries again, despite a recorded loss', () => {
   const fixture = withSpoiledEntries()
   fixture.log.append(1, [entry(2), entry(3)])
   fixture.sync()
