@@ -30,6 +30,7 @@ export const TRANSLATIONS: Readonly<Record<string, string>> = {
 /** The places that shorten, redact or punctuate any message, whatever its words. */
 const FORMATTERS = [
   'src/base/protocol/inspection/advice.ts#reasonOf',
+  'src/base/protocol/redaction.ts#withoutUserData',
   'src/base/protocol/request.ts#encodeReply',
   'src/cli/keys/txn.ts#UnknownTransactionError',
   'src/cli/output.ts#printMessage',

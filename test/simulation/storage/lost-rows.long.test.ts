@@ -11,7 +11,7 @@ const OPTIONS = (['apply', 'replay'] as const).flatMap((moment) =>
 for (const [type, cases] of Object.entries(CASES)) {
   for (const [i, one] of cases.entries()) {
     test.each(OPTIONS)(
-      `${type} (case ${i + 1}) ends no only replica: $moment, files $isInFiles, history $hasHistory`,
+      `${type} (case ${i + 1}) ends no node: $moment, files $isInFiles, history $hasHistory`,
       (options) => checkLoss(type, type as TypeWithRows, one, options)
     )
   }

@@ -108,14 +108,21 @@ export async function openVerifiedLevel(
     links.onChange?.()
     store.write(batch, done)
   }
-  const close = (done: () => void): void => {
+  return { ...store, verification, get, write, close: closerOf(store, verification, release) }
+}
+
+function closerOf(
+  store: StateStore,
+  verification: Verification,
+  release: () => Promise<void>
+): StateStore['close'] {
+  return (done) => {
     verification.stop()
     store.close(() => {
       verification.onClosed()
       void release().then(done)
     })
   }
-  return { ...store, verification, get, write, close }
 }
 
 function throwIfAny(fault: DiskFault | undefined): void {
