@@ -70,14 +70,22 @@ const TABLE_REMEDIES: Readonly<Record<SharedTable, string>> = {
 
 /** Each node knows its own repairs, and only the leader of the system group all other work. */
 export function delaysOf({ reports, leaders }: ClusterView): readonly DelayStatus[] {
-  return [...(reports ?? [])].flatMap(([node, { delays = [] }]) =>
-    delays.filter(({ work }) => work === 'repair' || node === leaders[SYSTEM_GROUP]).map(explain)
+  return [...(reports ?? [])].flatMap(([node, { delays = [], missingRoom }]) =>
+    delays
+      .filter(({ work }) => work === 'repair' || node === leaders[SYSTEM_GROUP])
+      .map((delay) => explain(delay, missingRoom?.get(delay.node ?? '')))
   )
 }
 
-function explain(delay: Delay): DelayStatus {
+function explain(delay: Delay, missingBytes: number | undefined): DelayStatus {
   const { work, count, cause, node } = delay
-  const [text, remedy] = ADVICE[cause]
+  const [text, remedy] =
+    work === 'move' && cause === 'low-disk' && missingBytes !== undefined
+      ? [
+          `needs ${formatRoundedSize(missingBytes)} more disk space for its new replicas`,
+          'free space there, enlarge its disk, or add a node'
+        ]
+      : ADVICE[cause]
   const subject = count === 1 ? `1 ${work} waits` : `${count} ${work}s wait`
   const reason = `${subject} because ${node === undefined ? '' : `node ${node} `}${text}`
   return { ...delay, blocked: isBlocked(delay), reason, remedy }

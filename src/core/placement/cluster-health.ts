@@ -16,8 +16,12 @@ export interface ClusterHealth {
   readonly votersInMove: (group: LogId) => readonly NodeId[] | undefined
   readonly isDamaged: (node: NodeId, group: LogId) => boolean
   readonly hasDiskSpace: (node: NodeId) => boolean
-  /** How much more its disk can take before it is low. */
+  /** How much more its disk can take before it is low; 0 if the node has not reported that. */
   readonly roomBytesOf: (node: NodeId) => number
+  /** The disk space of one replica, and how much of it a running snapshot has copied. */
+  readonly footprintOf: (
+    log: LogId
+  ) => { readonly bytes: number; readonly copiedBytes: number } | undefined
   /** Whether its disk is so much slower than the others that a merge would time out. */
   readonly isTooSlowToMerge: (node: NodeId) => boolean
   /** Whether two other nodes reach each other only through this one. */

@@ -25,7 +25,7 @@ export interface LayoutInput extends PlanInput {
   readonly settings: Pick<ClusterSettings, 'partitions' | 'replicas' | 'placement'>
   /** The target to adapt. Without one, the number of copies is not limited. */
   readonly previous: Layout | undefined
-  /** 0 sets no limit: the node is unreachable or its disk is low, so it gets a substitute. */
+  /** 0 for a node that is unreachable or has a low disk. Default: no limits. */
   readonly roomBytesOf?: ((node: NodeId) => number) | undefined
 }
 
@@ -35,12 +35,15 @@ export function planByCount(input: LayoutInput): Layout {
   return previous === undefined ? regroup(input) : adaptSets(input, previous)
 }
 
-/** Ignores the room of the receivers if it finds no layout that fits, so no repair is omitted. */
+/**
+ * Ignores the room of the receivers if it finds no layout that fits, so no repair is omitted. Its
+ * moves then wait for room; see CopyRoom.
+ */
 export function planByCost(input: LayoutInput, costs: Costs): Layout {
-  const roomOf = (node: NodeId): number => input.roomBytesOf?.(node) || Number.POSITIVE_INFINITY
+  const roomOf = (node: NodeId): number => input.roomBytesOf?.(node) ?? Number.POSITIVE_INFINITY
   const before = heldBy(input.current, costs.bytes)
   const fits = (layout: Layout): boolean =>
-    [...heldBy(layout, costs.bytes)].every(([id, own]) => own - (before.get(id) ?? 0) < roomOf(id))
+    [...heldBy(layout, costs.bytes)].every(([id, own]) => own - (before.get(id) ?? 0) <= roomOf(id))
   const even = planWithin(input, costs)
   if (fits(even)) return even
   const limited = planWithin(input, costs, { roomOf: (node) => ROOM_SHARE * roomOf(node) })

@@ -18,8 +18,8 @@ export interface DelayHealth
   /** Why the node is not working, if it is not. */
   readonly failureOf: (node: NodeId) => DelayCause | undefined
   readonly isVerified: (node: NodeId) => boolean
-  /** Whether moves avoid the node for now, because a copy did not fit on its disk. */
-  readonly wasOverfilled: (node: NodeId) => boolean
+  /** Whether moves avoid the node, because a copy would not fit on its disk, or did not. */
+  readonly lacksRoom: (node: NodeId) => boolean
 }
 
 export interface PendingMerge extends Merge {
@@ -112,7 +112,7 @@ function reasonOfWaiting(health: DelayHealth, { group, nodes }: PlacementTarget)
   const held = nodesOf(health, group)
   const added = nodes.filter((node) => !held.includes(node))
   const causeAt = (node: NodeId): DelayCause | undefined =>
-    faultOf(health, node, group) ?? (health.wasOverfilled(node) ? 'low-disk' : undefined)
+    faultOf(health, node, group) ?? (health.lacksRoom(node) ? 'low-disk' : undefined)
   return firstOf(added, causeAt) ?? QUEUED
 }
 

@@ -1,10 +1,11 @@
 import type { Placement } from '../../base/protocol/cluster-map.ts'
 import type { PlacementTarget } from '../../base/protocol/cluster-operation.ts'
-import type { GroupId, NodeId } from '../../base/protocol/ids.ts'
+import type { GroupId, LogId, NodeId } from '../../base/protocol/ids.ts'
 import { changingLogs, logOf, placementOf } from '../../base/protocol/log-placement.ts'
 import { candidateNodes } from '../state/cluster.ts'
 import type { PlannedNode } from './balancing.ts'
 import type { ClusterHealth } from './cluster-health.ts'
+import type { CopyRoom } from './copy-room.ts'
 import { plan, zoneOf } from './planner.ts'
 import type { Target } from './target.ts'
 
@@ -15,7 +16,8 @@ import type { Target } from './target.ts'
 export function repairsFirst(
   health: ClusterHealth,
   target: Target,
-  moves: readonly PlacementTarget[]
+  moves: readonly PlacementTarget[],
+  room: CopyRoom
 ): readonly PlacementTarget[] {
   const { map, isSettled, isWorking, hasDiskSpace } = health
   if (map.destinations === undefined) return moves
@@ -24,6 +26,8 @@ export function repairsFirst(
   const lost = new Set(leaving.map(({ id }) => id).filter((id) => !isWorking(id)))
   if (lost.size === 0 || moves.length === 0) return moves
   const canReceive = (node: NodeId): boolean => isWorking(node) && hasDiskSpace(node)
+  const canTake = (node: NodeId, log: LogId): boolean =>
+    canReceive(node) && room.fits(node, room.bytesOfLog(log))
   const nodesOf = (group: GroupId): readonly NodeId[] =>
     placementOf(map, group)?.members.map(({ node }) => node) ?? []
   const needsRepair = (group: GroupId): boolean => nodesOf(group).some((node) => lost.has(node))
@@ -35,7 +39,7 @@ export function repairsFirst(
     if (!needsRepair(log)) return isSettled(log) === false && held.every(canReceive)
     const added = target.get(placement.group)?.filter((node) => !held.includes(node)) ?? []
     const awaitsLeader = changing.has(log) && 2 * held.filter(isWorking).length > held.length
-    return (isSettled(log) !== undefined || awaitsLeader) && added.every(canReceive)
+    return (isSettled(log) !== undefined || awaitsLeader) && added.every((id) => canTake(id, log))
   }
   /** Keeps the remaining replicas, and adds only nodes that the log needs in the end. */
   const repairOf = ({ group, nodes: wanted }: PlacementTarget): PlacementTarget => {
@@ -43,7 +47,7 @@ export function repairsFirst(
     const nodes = candidates.filter(({ id }) => wanted.includes(id) || held.includes(id))
     if (nodes.length === wanted.length) return { group, nodes: wanted }
     const settings = { partitions: 1, replicas: wanted.length }
-    const usable = nodes.filter(({ id }) => held.includes(id) || canReceive(id))
+    const usable = nodes.filter(({ id }) => held.includes(id) || canTake(id, group))
     // Waiting is better than putting a second replica into a zone.
     const among = countZones(usable) >= wanted.length ? usable : nodes
     return { group, nodes: plan({ nodes: among, settings, current: [held] }).desired[0] ?? wanted }

@@ -21,6 +21,5 @@ export function roomAfterMoves(
     for (const { node } of placement.members)
       if (!voters.includes(node)) incoming.set(node, (incoming.get(node) ?? 0) + bytes)
   }
-  // One byte remains, because the planner takes 0 for an unknown room.
-  return (node) => roomBytesOf(node) && Math.max(1, roomBytesOf(node) - (incoming.get(node) ?? 0))
+  return (node) => Math.max(0, roomBytesOf(node) - (incoming.get(node) ?? 0))
 }

@@ -5,6 +5,7 @@ import { BACKOFF_MS_MAX } from '../../base/protocol/timing.ts'
 import { candidateNodes } from '../state/cluster.ts'
 import type { PlannedNode } from './balancing.ts'
 import type { ClusterHealth } from './cluster-health.ts'
+import { CopyRoom } from './copy-room.ts'
 import { keyOf } from './layout.ts'
 import { machineOf, zoneOf } from './planner.ts'
 import { layoutOf, type Target } from './target.ts'
@@ -26,6 +27,7 @@ type Loads = Map<NodeId, number>
 export class Substitutes {
   /** The nodes that lack disk space, or have been unreachable for a while. */
   unusable: ReadonlySet<NodeId> = new Set()
+  readonly room = new CopyRoom()
   #dead: ReadonlySet<NodeId> = new Set()
   /** The voters of the logs that are moving. */
   readonly #voters = new Map<LogId, readonly NodeId[]>()
@@ -45,6 +47,7 @@ export class Substitutes {
     this.unusable = new Set(
       nodes.filter((node) => isDead(node) || !hasDiskSpace(node) || this.wasOverfilled(node, now))
     )
+    this.room.observe(health)
     this.#applied = undefined
     this.#voters.clear()
     for (const placement of map.placements) {
@@ -84,7 +87,6 @@ export class Substitutes {
 
   /** Returns `planned` itself if no move gets another node. */
   applyTo(map: ClusterMap, planned: Target): Target {
-    if (this.unusable.size === 0) return planned
     if (this.#applied?.map !== map || this.#applied.planned !== planned)
       this.#applied = { map, planned, target: this.#substituteAll(map, planned) }
     return this.#applied.target
@@ -100,7 +102,10 @@ export class Substitutes {
     nodes: readonly NodeId[]
   ): readonly NodeId[] {
     const members = placement.members.map(({ node }) => node)
-    const blocked = nodes.filter((node) => this.unusable.has(node) && !members.includes(node))
+    const bytes = this.room.bytesOfLog(placement.group)
+    const blocked = nodes.filter(
+      (node) => !members.includes(node) && (this.unusable.has(node) || !this.room.fits(node, bytes))
+    )
     if (blocked.length === 0) return nodes
     const candidates = candidateNodes(map.nodes)
     const leaving = map.nodes
@@ -124,7 +129,7 @@ export class Substitutes {
     for (const placements of moves.values()) {
       const first = placements[0] as Placement
       const wanted = planned.get(first.group) ?? []
-      const nodes = this.#substitute(map, first, wanted, loads)
+      const nodes = this.#substitute(map, placements, wanted, loads)
       if (nodes === wanted) continue
       addLoad(loads, wanted, -placements.length)
       addLoad(loads, nodes, placements.length)
@@ -137,16 +142,20 @@ export class Substitutes {
   /** Prefers a node that has the data already, and then the one with the least load. */
   #substitute(
     map: ClusterMap,
-    placement: Placement,
+    placements: readonly Placement[],
     wanted: readonly NodeId[],
     loads: Loads
   ): readonly NodeId[] {
+    const placement = placements[0] as Placement
     const log = logOf(placement)
     const members = placement.members.map(({ node }) => node)
     const voters = this.#voters.get(log) ?? members
+    const bytes = this.room.bytesOf(placements.map(({ group }) => group))
     const isAvoided = (node: NodeId): boolean =>
       !voters.includes(node) &&
-      (this.unusable.has(node) || this.#failed.get(log)?.has(node) === true)
+      (this.unusable.has(node) ||
+        this.#failed.get(log)?.has(node) === true ||
+        !(members.includes(node) || this.room.fits(node, bytes)))
     if (!wanted.some(isAvoided)) return wanted
     const costOf = ({ id, weight = 1 }: PlannedNode): number => {
       if (members.includes(id) || voters.includes(id)) return this.unusable.has(id) ? -1 : -2

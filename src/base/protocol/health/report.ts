@@ -11,6 +11,8 @@ import { readStandby, type StandbyReport, writeStandby } from './standby.ts'
 export const SYNC_TIMES_SINCE = 4
 /** The first version that reads the sections at the end of a report. */
 export const SECTIONS_SINCE = 5
+/** The first version that reads how much disk space is missing for moves and writes. */
+export const MISSING_ROOM_SINCE = 6
 
 /** The bounds of the time that a disk has recently taken for a sync, in whole ms. */
 export interface SyncTime {
@@ -78,6 +80,8 @@ export interface HealthReport {
   readonly loss?: LossReport | undefined
   /** How much more its disk can take before it is low. */
   readonly roomBytes?: number
+  /** From the leader of the system group: the disk space that nodes lack for the waiting moves. */
+  readonly missingRoom?: ReadonlyMap<NodeId, number> | undefined
   /** Present if it has a sealed replica of partition 0. */
   readonly standby?: StandbyReport | undefined
 }
@@ -103,7 +107,14 @@ const FLAGS = {
   flush: 64,
   lists: 128
 } as const
-const SECTION_TAGS = { space: 1, loss: 2, room: 3, transfers: 4, standby: 5 } as const
+const SECTION_TAGS = {
+  space: 1,
+  loss: 2,
+  room: 3,
+  transfers: 4,
+  standby: 5,
+  missingRoom: 6
+} as const
 
 /**
  * Layout: flags u8 · count, node ids · count, unlinked nodes ·
@@ -154,13 +165,14 @@ export function encodeHealthReport(report: HealthReport, reader: number): Uint8A
   for (const { id, log, node } of snapshots) writer.varint(id).varint(log).varint(indexOf(node))
   if (hasLists) writer.varint(fullTables.length)
   for (const full of fullTables) writeFullTable(writer, full)
-  if (reader >= SECTIONS_SINCE) writeSections(writer, report)
+  if (reader >= SECTIONS_SINCE) writeSections(writer, report, reader)
   return writer.finish()
 }
 
 /** Layout of each section: tag u8 · content with its length. Readers skip unknown tags. */
-function writeSections(writer: ByteWriter, report: HealthReport): void {
+function writeSections(writer: ByteWriter, report: HealthReport, reader: number): void {
   const { space, loss, roomBytes, snapshots, isSlowedByTransfers, standby } = report
+  const { missingRoom } = reader >= MISSING_ROOM_SINCE ? report : NO_PROBLEMS
   const section = (tag: number, write: (content: ByteWriter) => void): void => {
     const content = new ByteWriter(64)
     write(content)
@@ -172,6 +184,8 @@ function writeSections(writer: ByteWriter, report: HealthReport): void {
   if (snapshots?.length || isSlowedByTransfers)
     section(SECTION_TAGS.transfers, (content) => writeTransfers(content, report))
   if (standby) section(SECTION_TAGS.standby, (content) => writeStandby(content, standby))
+  if (missingRoom?.size)
+    section(SECTION_TAGS.missingRoom, (content) => writeMissingRoom(content, missingRoom))
 }
 
 function readSections(reader: ByteReader, report: HealthReport): Partial<HealthReport> {
@@ -182,14 +196,25 @@ function readSections(reader: ByteReader, report: HealthReport): Partial<HealthR
   const room = sections.get(SECTION_TAGS.room)
   const transfers = sections.get(SECTION_TAGS.transfers)
   const standby = sections.get(SECTION_TAGS.standby)
+  const missingRoom = sections.get(SECTION_TAGS.missingRoom)
   return {
     ...(space && { space: readSpaceReport(space) }),
     ...(loss && { loss: readLoss(loss) }),
     ...(room && { roomBytes: room.varint() }),
     ...(transfers && readTransfers(transfers, report)),
-    ...(standby && { standby: readStandby(standby) })
+    ...(standby && { standby: readStandby(standby) }),
+    ...(missingRoom && { missingRoom: readMissingRoom(missingRoom) })
   }
 }
+
+/** Layout: count, nodes (id, bytes). */
+function writeMissingRoom(writer: ByteWriter, missing: ReadonlyMap<NodeId, number>): void {
+  writer.varint(missing.size)
+  for (const [node, bytes] of missing) writer.text(node).figure(bytes)
+}
+
+const readMissingRoom = (reader: ByteReader): ReadonlyMap<NodeId, number> =>
+  new Map(reader.list(ITEMS_MAX, () => [reader.text(ID_BYTES_MAX), reader.varint()] as const))
 
 /**
  * Layout: isAtLowestRate u8 · isSlowedByTransfers u8 · for each of the report's snapshots: index,

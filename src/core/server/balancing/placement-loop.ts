@@ -5,6 +5,7 @@ import type { PlacementChange, PlacementStatus } from '../../../base/protocol/cl
 import { type GroupMove, movesBetween } from '../../../base/protocol/cluster-view.ts'
 import { isServedVersion } from '../../../base/protocol/handshake.ts'
 import type { Delay } from '../../../base/protocol/health/delays.ts'
+import type { HealthReport } from '../../../base/protocol/health/report.ts'
 import { type GroupId, type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { TIMEOUT_MS_DEFAULT } from '../../../base/protocol/limits.ts'
 import { changingLogs } from '../../../base/protocol/log-placement.ts'
@@ -65,7 +66,10 @@ interface PlacementLoopDeps {
   readonly moveTracker: MoveTracker
   readonly calendar: Pick<Calendar, 'correctionOf'>
   readonly map: () => ClusterMap | undefined
-  readonly health: NodeChecks & { slowSyncMsOf(node: NodeId): number | undefined }
+  readonly health: NodeChecks & {
+    readonly reports: readonly HealthReport[]
+    slowSyncMsOf(node: NodeId): number | undefined
+  }
   readonly isDamaged: (node: NodeId, group: GroupId) => boolean
   readonly hasDiskSpace: (node: NodeId) => boolean
   readonly services: Pick<ReplicaServices, 'snapshots' | 'flusher' | 'cache'>
@@ -104,6 +108,7 @@ export class PlacementLoop {
   readonly #logSizes: LogSizes
   /** Set while this node leads the system group. */
   #delayTracker: DelayTracker | undefined
+  #missingRoom: ReadonlyMap<NodeId, number> = new Map()
   #measureAt = 0
   #decideAt = 0
   /** The number of groups waiting to move, as of the last decision. */
@@ -136,6 +141,11 @@ export class PlacementLoop {
   /** Undefined unless this node leads the system group. */
   get delays(): readonly Delay[] | undefined {
     return this.#delayTracker?.latest
+  }
+
+  /** The disk space that nodes lack for the waiting moves. Known where `delays` is. */
+  get missingRoom(): ReadonlyMap<NodeId, number> | undefined {
+    return this.#delayTracker && this.#missingRoom
   }
 
   get report(): LeaderReport {
@@ -239,13 +249,28 @@ export class PlacementLoop {
     this.#waiting = waiting.length
     const isMoving = (group: GroupId): boolean => moveTracker.isMoving(group)
     const votersInMove = (group: GroupId) => moveTracker.votersInMove(group)
-    const wasOverfilled = (node: NodeId): boolean => this.#driver.wasOverfilled(node, now)
-    const health = { ...this.#deps, map, now, isSettled, isMoving, votersInMove, wasOverfilled }
+    this.#missingRoom = this.#driver.missingRoom(map, waiting)
+    const lacksRoom = (node: NodeId): boolean =>
+      this.#missingRoom.has(node) || this.#driver.wasOverfilled(node, now)
+    const logs = { isSettled, isMoving, votersInMove, footprintOf: this.#footprints() }
+    const health = { ...this.#deps, ...logs, map, now, lacksRoom }
     const merges = this.#driver.pendingMerges(map)
     this.#delayTracker ??= new DelayTracker()
     this.#delayTracker.update(health, { running: moveTracker.movesIn(map), waiting, merges })
     const change = this.#deps.calendar.correctionOf(map) ?? this.#driver.decide(health)
     if (change !== undefined) this.#propose(change)
+  }
+
+  #footprints(): DelayHealth['footprintOf'] {
+    const { health, limits } = this.#deps
+    const reported = health.reports.flatMap(({ space }) => space?.footprints ?? [])
+    const byLog = new Map(reported.map((footprint) => [footprint.log, footprint]))
+    return (log) => {
+      const found = byLog.get(log)
+      if (found === undefined) return undefined
+      const bytes = limits.sizeFactor * (found.dataBytes + found.historyDiskBytes)
+      return { bytes, copiedBytes: limits.sizeFactor * found.copiedBytes }
+    }
   }
 
   /** Proposes `change` once. After a failure, the driver decides again from the unchanged map. */

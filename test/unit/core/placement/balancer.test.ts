@@ -246,15 +246,30 @@ test.each([
   expect(receivedWith(4 * GIB)).toBeLessThan(4 * GIB)
 })
 
-test('a repair is planned as usual if no node has the room', () => {
+test('a repair that no node has room for waits, and then goes on as usual', () => {
   const layoutWith = (room: number) => {
     const { cluster, pass } = start(6)
     cluster.resize(sizesOf(() => GIB)).lose('n0')
+    const before = cluster.layout
     pass(1, { roomBytesOf: () => room })
+    if (room < GIB) expect(cluster.layout).toEqual(before)
+    pass(1, { roomBytesOf: () => 100 * GIB })
     expect(cluster.loadOf('n0')).toBe(0)
     return cluster.layout
   }
-  expect(layoutWith(2 * GIB)).toEqual(layoutWith(100 * GIB))
+  expect(layoutWith(GIB / 2)).toEqual(layoutWith(100 * GIB))
+})
+
+test('a member that is unreachable during the plan gets no more than it had', () => {
+  const { cluster } = start(6)
+  cluster.resize(sizesOf(() => GIB)).apply({ type: 'remove', node: 'n0' })
+  const before = cluster.loadOf('n1')
+  cluster.dead.add('n1')
+  cluster.step({ roomBytesOf: (node) => (node === 'n1' ? 0 : 100 * GIB) })
+  cluster.dead.clear()
+  cluster.settle()
+  expect(cluster.loadOf('n0')).toBe(0)
+  expect(cluster.loadOf('n1')).toBeLessThanOrEqual(before)
 })
 
 test('a new leader respects the room, although it has listed its moves before', () => {

@@ -18,6 +18,7 @@ const HEALTHY: DelayHealth = {
   isDamaged: () => false,
   isLastRelay: () => false,
   roomBytesOf: () => 0,
+  footprintOf: () => undefined,
   isMoving: () => false,
   isSettled: () => true,
   isTooSlowToMerge: () => false,
@@ -25,7 +26,7 @@ const HEALTHY: DelayHealth = {
   isWorking: () => true,
   snapshotsFrom: () => [],
   votersInMove: () => undefined,
-  wasOverfilled: () => false
+  lacksRoom: () => false
 }
 const NONE: PendingWork = { running: [], waiting: [], merges: [] }
 const WAITING = { ...NONE, waiting: [1, 2].map((group) => ({ group, nodes: [...'abd'] })) }

@@ -89,6 +89,7 @@ export class DrivenMap {
       isDamaged: () => false,
       hasDiskSpace: () => true,
       roomBytesOf: () => Number.POSITIVE_INFINITY,
+      footprintOf: () => undefined,
       isLastRelay: () => false,
       isTooSlowToMerge: () => false,
       ...overrides

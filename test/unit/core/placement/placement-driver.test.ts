@@ -17,6 +17,7 @@ test('no move to an unreachable node starts', () => {
       isDamaged: () => false,
       isLastRelay: () => false,
       roomBytesOf: () => 0,
+      footprintOf: () => undefined,
       isTooSlowToMerge: () => false,
       hasDiskSpace: () => true
     })
@@ -43,6 +44,7 @@ test('movesMax holds even if an existing member is low on disk space', () => {
       isDamaged: () => false,
       isLastRelay: () => false,
       roomBytesOf: () => 0,
+      footprintOf: () => undefined,
       isTooSlowToMerge: () => false,
       hasDiskSpace: (node) => node !== low
     })
@@ -75,6 +77,7 @@ test.each([
     isDamaged: () => false,
     isLastRelay: () => false,
     roomBytesOf: () => 0,
+    footprintOf: () => undefined,
     isTooSlowToMerge: () => false,
     hasDiskSpace: () => true
   }
@@ -95,6 +98,7 @@ test('a merge waits until a node that has returned has had time to catch up', ()
     isDamaged: () => false,
     isLastRelay: () => false,
     roomBytesOf: () => 0,
+    footprintOf: () => undefined,
     isTooSlowToMerge: () => false,
     hasDiskSpace: () => true
   }
