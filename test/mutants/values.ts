@@ -48,7 +48,7 @@ export const VALUE_MUTANTS: readonly Mutant[] = [
     '>= 0'
   ]),
   mutant('M1606', 'the index does not list a new value', 'separated-store', [
-    '    rows.push({ key: valueIndexKey(at.file, key), value: NO_BYTES })\n',
+    '    if (!isKept(large)) rows.push({ key: valueIndexKey(at.file, key), value: NO_BYTES })\n',
     ''
   ]),
   mutant('M1607', 'a value file is deleted while a view needs it', 'collector', [
@@ -65,9 +65,9 @@ export const VALUE_MUTANTS: readonly Mutant[] = [
   ]),
   mutant('M1610', 'a write can run between the check of a value and its move', 'separated-store', [
     `      exclusively: (work, done) => this.#exclusively(work, done),
-      write: (batch, done) => this.#writeIfRoom(batch, done, true),`,
+      write: (batch, roomBytes, done) => this.#writeIfRoom(batch, done, true, roomBytes),`,
     `      exclusively: (work, done) => work(done),
-      write: (batch, done) => 
+      write: (batch, _roomBytes, done) => 
         this.#exclusively((end) => this.#write(batch, end, true), (fault) => done(fault, true)),`
   ]),
   mutant('M1611', 'a view expires during its first consecutive pages', 'value-views', [

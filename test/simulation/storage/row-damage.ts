@@ -5,7 +5,7 @@ import { type GroupId, groupOfPartition } from '../../../src/base/protocol/ids.t
 import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
 import { dataKey } from '../../../src/core/state/row-keys.ts'
-import { decodeReference } from '../../../src/core/storage/layout/reference.ts'
+import { decodeReference, type Location } from '../../../src/core/storage/layout/reference.ts'
 import { currentGeneration, statePrefix } from '../../../src/core/storage/layout/store-keys.ts'
 import { valueFileName } from '../../../src/core/storage/values/value-files.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
@@ -27,6 +27,10 @@ export function storeKeyOf({ store }: SimulatedNode, group: GroupId, row: Uint8A
   return concatBytes([statePrefix(group, currentGeneration(store, group)), row])
 }
 
+/** The first bytes of a kept value are outdated, so their damage would harm nothing. */
+const usedOffset = ({ offset, length, shift }: Location): number =>
+  shift === undefined ? offset : offset + length - 1
+
 export function damageRow({ store, disk }: SimulatedNode, key: Uint8Array, kind: RowDamage): void {
   const value = store.get(key)
   if (value === undefined) throw new Error('the row to damage is not stored')
@@ -37,8 +41,8 @@ export function damageRow({ store, disk }: SimulatedNode, key: Uint8Array, kind:
     case 'value':
       if (reference === undefined) return store.alter([{ key, value: flipped(value) }])
       // A node would correct a single bit.
-      disk.flipBit(valueFileName(reference.file), 8 * reference.offset + 1)
-      return disk.flipBit(valueFileName(reference.file), 8 * reference.offset)
+      disk.flipBit(valueFileName(reference.file), 8 * usedOffset(reference) + 1)
+      return disk.flipBit(valueFileName(reference.file), 8 * usedOffset(reference))
     case 'key':
       return store.alter([lost, { key: flipped(key), value }])
     case 'lost':

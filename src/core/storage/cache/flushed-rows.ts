@@ -12,7 +12,13 @@ import {
 import { concatBytes } from '../../../base/protocol/bytes.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { BlockKeys } from '../../state/damage.ts'
-import { decodeReference, type FileNumber, headOf, isReference } from '../layout/reference.ts'
+import {
+  decodeReference,
+  type FileNumber,
+  headOf,
+  isReference,
+  valueLengthOf
+} from '../layout/reference.ts'
 import {
   keyOfValueIndexKey,
   prefixRange,
@@ -74,8 +80,9 @@ export class FlushedRows {
   head(key: Uint8Array): { readonly head: Uint8Array; readonly length: number } | undefined {
     const storeKey = this.#storeKey(key)
     const row = this.#stores.rows.get(storeKey)
-    const length = row && decodeReference(storeKey, row)?.length
-    if (row === undefined || length === undefined) return undefined
+    const reference = row && decodeReference(storeKey, row)
+    if (row === undefined || reference === undefined) return undefined
+    const length = valueLengthOf(reference)
     return { head: headOf(row).subarray(0, Math.min(length, VALUE_HEAD_BYTES)), length }
   }
 

@@ -19,7 +19,7 @@ import {
 } from '../layout/store-keys.ts'
 import { OffloadedRow, type RowWrite } from '../values/offloaded-row.ts'
 import type { SeparatedStore } from '../values/separated-store.ts'
-import type { PrefetchBudget } from '../values/value-reader.ts'
+import type { PrefetchBudget, ValueHead } from '../values/value-reader.ts'
 import { ChangeOrder } from './change-order.ts'
 import { KeyFilter, type KeyFilterBudget } from './key-filter.ts'
 import { type KeyOrderBudget, KeyOrderCache } from './key-order-cache.ts'
@@ -85,6 +85,8 @@ export class GroupCache implements Table {
    * whenever the store changes.
    */
   #uncached: { readonly key: Uint8Array; readonly bytes: number } | undefined
+  /** The changes in `#dirty` that probably leave a value in its file as it is. */
+  readonly #keepingValues = new Set<Slot>()
   /** Whether the group's stored state is being replaced or dropped. */
   #switching = false
   /** Whether the changes must never be flushed. Ends when the state is replaced or dropped. */
@@ -194,8 +196,9 @@ export class GroupCache implements Table {
     return record
   }
 
-  #onUncached(key: Uint8Array, stored: { readonly length: number }): void {
+  #onUncached(key: Uint8Array, stored: Uint8Array | ValueHead): void {
     this.#uncached = { key, bytes: stored.length }
+    this.#store.keptValues.onRead(key, stored)
     if (!isCacheable(stored)) this.#largeRowSizes.set(this.#records.lastHash, stored.length)
   }
 
@@ -248,10 +251,13 @@ export class GroupCache implements Table {
     this.quarantine?.onWritten(key)
     const slot = this.#records.find(key)
     const before = slot?.value?.length
+    const keepsValue =
+      value !== undefined && this.#store.keptValues.isLikely(key, slot?.value, value)
     if (slot?.flush === this.#flushNumber && slot.value) this.#dirtyRows.delete(slot.value)
     const row = value && this.#rowMemory.offloadIfFull(this.group, value)
     if (row !== undefined) this.#dirtyRows.add(row)
     const added = this.#records.set(key, row, this.#flushNumber)
+    if (keepsValue) this.#keepingValues.add(added ?? (slot as Slot))
     if (isBlockKey(key)) this.#dirtyBlockBytes += (value?.length ?? 0) - (added ? 0 : (before ?? 0))
     if (added === undefined) this.#dirtyBytes += (value?.length ?? 0) - (before ?? 0)
     else {
@@ -300,9 +306,12 @@ export class GroupCache implements Table {
       if (isTracked && !isCacheable(value)) this.#largeRowSizes.set(slot.hash, value.length)
       // Every deleted row is stale data, even if its size is unknown.
       const replacedBytes = slot.replacedBytes ?? (value === undefined ? 0 : undefined)
-      if (slot.mayBeStored)
-        batch.push({ key: stateKey(this.#prefix, key), value, replacedBytes, wasStored })
+      if (!slot.mayBeStored) continue
+      const write = { key: stateKey(this.#prefix, key), value, replacedBytes, wasStored }
+      const isKeeping = this.#keepingValues.size > 0 && this.#keepingValues.delete(slot)
+      batch.push(isKeeping ? { ...write, mayKeepValue: true } : write)
     }
+    this.#keepingValues.clear()
   }
 
   onFlushed(): void {
@@ -376,6 +385,7 @@ export class GroupCache implements Table {
     this.unflushed = new ChangeOrder((slot) => this.#valueOf(slot))
     this.#onStoreChanged()
     this.#records.clear()
+    this.#keepingValues.clear()
     this.#uncached = undefined
     this.#storedKeys.clear()
     this.keyOrder.clear()

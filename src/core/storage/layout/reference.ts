@@ -1,6 +1,6 @@
 import { crc32 } from 'node:zlib'
 import { VALUE_HEAD_BYTES } from '../../../base/platform/state-store.ts'
-import { putU32, u32At } from '../../../base/protocol/bytes.ts'
+import { concatBytes, putU32, u32At } from '../../../base/protocol/bytes.ts'
 import { transientSlab } from '../../../base/protocol/slab.ts'
 
 /*
@@ -11,8 +11,17 @@ import { transientSlab } from '../../../base/protocol/slab.ts'
  * The head is a copy of the value's first bytes. The last CRC covers the row's key and the rest of
  * the reference. Rows begin with a version, a kind or their hash, so none of older data looks like
  * a reference. A new value that does is stored in a value file itself.
+ *
+ * From version 6 on, the marker may instead be 10 × ff | fe | 128 + shift u8. The place in the file
+ * then has an earlier value, which is `shift` bytes longer and ends in the same bytes. The value is
+ * the head, followed by as many of those last bytes as it needs (values/kept-values.ts).
  */
 const MARKER_BYTES = 12
+const KIND_AT = 10
+const SHIFT_AT = 11
+const WITH_NEW_HEAD = 0xfe
+const SHIFT_ZERO = 128
+export const SHIFT_MAX = 24
 const HEAD_AT = MARKER_BYTES + 16
 const CHECKSUM_AT = HEAD_AT + VALUE_HEAD_BYTES
 export const REFERENCE_BYTES: number = CHECKSUM_AT + 4
@@ -23,20 +32,25 @@ export interface Location {
   readonly file: FileNumber
   readonly offset: number
   readonly length: number
+  /** Present if the file has an outdated head: by how many bytes the value is shorter now. */
+  readonly shift?: number
 }
 
 export interface Reference extends Location {
   readonly checksum: number
 }
 
+export const valueLengthOf = ({ length, shift = 0 }: Location): number => length - shift
+
 export function isReference(row: Uint8Array): boolean {
   if (row.length !== REFERENCE_BYTES) return false
-  for (let i = 0; i < MARKER_BYTES; i++) if (row[i] !== 0xff) return false
-  return true
+  for (let i = 0; i < KIND_AT; i++) if (row[i] !== 0xff) return false
+  return row[KIND_AT] === WITH_NEW_HEAD || (row[KIND_AT] === 0xff && row[SHIFT_AT] === 0xff)
 }
 
 export function encodeReference(key: Uint8Array, value: Uint8Array, at: Reference): Uint8Array {
   const row = transientSlab.allocate(REFERENCE_BYTES).fill(0xff, 0, MARKER_BYTES)
+  if (at.shift !== undefined) row.set([WITH_NEW_HEAD, SHIFT_ZERO + at.shift], KIND_AT)
   putU32(row, MARKER_BYTES, at.file)
   putU32(row, MARKER_BYTES + 4, at.offset)
   putU32(row, MARKER_BYTES + 8, at.length)
@@ -50,17 +64,28 @@ export function encodeReference(key: Uint8Array, value: Uint8Array, at: Referenc
 /** Returns undefined unless `row` is an intact reference. */
 export function decodeReference(key: Uint8Array, row: Uint8Array): Reference | undefined {
   if (!isReference(row) || fieldAt(row, CHECKSUM_AT) !== checksumOf(key, row)) return undefined
-  return {
+  const reference = {
     file: fieldAt(row, MARKER_BYTES),
     offset: fieldAt(row, MARKER_BYTES + 4),
     length: fieldAt(row, MARKER_BYTES + 8),
     checksum: fieldAt(row, MARKER_BYTES + 12)
   }
+  if (row[KIND_AT] !== WITH_NEW_HEAD) return reference
+  return { ...reference, shift: (row[SHIFT_AT] as number) - SHIFT_ZERO }
 }
 
-/** Where `row` points, unverified, or undefined if it is no reference. */
+/** The value of a reference with `head`, given the bytes at its location. */
+export function joinedValue(stored: Uint8Array, { shift }: Location, head: Uint8Array): Uint8Array {
+  if (shift === undefined) return stored
+  return concatBytes([
+    head.subarray(0, VALUE_HEAD_BYTES),
+    stored.subarray(VALUE_HEAD_BYTES + shift)
+  ])
+}
+
+/** The place that has the whole value of `row`, unverified, if there is one. */
 export function locationIn(row: Uint8Array): Location | undefined {
-  if (!isReference(row)) return undefined
+  if (!isReference(row) || row[KIND_AT] === WITH_NEW_HEAD) return undefined
   const [file, offset] = [fieldAt(row, MARKER_BYTES), fieldAt(row, MARKER_BYTES + 4)]
   return { file, offset, length: fieldAt(row, MARKER_BYTES + 8) }
 }

@@ -3,6 +3,13 @@ import type { DiskLevel } from '../../../base/protocol/limits.ts'
 import { REFERENCE_BYTES } from '../layout/reference.ts'
 import type { RowWrite } from './offloaded-row.ts'
 
+/** A disk stops being `full` at this multiple of that threshold, which prevents flapping. */
+export const FULL_EXIT_FACTOR = 1.25
+/** Below this multiple of the threshold of `full`, writes are about to wait for the collector. */
+const SCARCE_FACTOR = 2
+/** Garbage below this share of the threshold of `full` is not worth the last free space. */
+const SLIGHT_SHARE = 1 / 16
+
 /** Without a fault, `isWritten` is false if the batch did not fit. */
 export type OnBackgroundWrite = (fault: DiskFault | undefined, isWritten: boolean) => void
 
@@ -13,11 +20,26 @@ export interface StateSpace {
   /** Below this many usable bytes, the disk is `low`. */
   readonly lowBytes: number
   readonly fullBytes: number
+  /** The size that the snapshots which are arriving have on the disks of their leaders. */
+  readonly expectedBytes?: () => number
+  /** Space that is set aside for a full disk. Both functions throw DiskFault. */
+  readonly reserve?: {
+    readonly bytes: () => number
+    /** Returns whether a write of `bytes` fits then. */
+    readonly releaseFor: (bytes: number) => boolean
+  }
+}
+
+/** The disk space that the collector may take, and how much of it the values of one file may. */
+export interface CollectionRoom {
+  readonly bytes: number
+  readonly movableBytes: number
 }
 
 /**
  * The disk space that background work may take. Such work must never make the disk `full`: the node
- * would then refuse even deletes, and a failed write would end it. All methods throw DiskFault.
+ * would then refuse even deletes, and a failed write would end it. Only a collection that ends a
+ * shortage may use the last free space, because nothing else could. All methods throw DiskFault.
  */
 export class BackgroundRoom {
   /** The level at the latest tick. It stays `full` until well above that threshold. */
@@ -33,13 +55,37 @@ export class BackgroundRoom {
     return this.level === 'full' ? 0 : Math.max(0, usableBytes() - fullBytes)
   }
 
+  get expectedBytes(): number {
+    return this.#space.expectedBytes?.() ?? 0
+  }
+
+  /** The most garbage that a `low` disk may keep, so that writes need not wait for its space. */
+  get garbageBytesMax(): number {
+    const { usableBytes, fullBytes } = this.#space
+    return Math.max(SLIGHT_SHARE * fullBytes, (usableBytes() - SCARCE_FACTOR * fullBytes) / 2)
+  }
+
+  /** A file returns its space only after all its values have been copied. */
+  forCollecting(garbageBytes: number): CollectionRoom {
+    const { usableBytes, fullBytes, reserve } = this.#space
+    const usable = usableBytes()
+    const endsShortage =
+      usable < SCARCE_FACTOR * fullBytes &&
+      garbageBytes > SLIGHT_SHARE * fullBytes &&
+      usable + garbageBytes >= FULL_EXIT_FACTOR * fullBytes
+    const bytes = endsShortage ? Math.max(0, usable + (reserve?.bytes() ?? 0)) : this.bytes
+    // Further writes take a part of the space meanwhile, unless they wait for it.
+    return { bytes, movableBytes: (endsShortage ? 3 / 4 : 1 / 2) * bytes }
+  }
+
   /** Deletes return more space than they take, so they wait only while the disk is `full`. */
-  fits(batch: readonly RowWrite[]): boolean {
+  fits(batch: readonly RowWrite[], roomBytes = this.bytes): boolean {
     let neededBytes = 0
     // A value in a file has two rows with its key, and LevelDB writes each row twice.
     for (const { key, value } of batch)
       if (value !== undefined) neededBytes += value.length + 4 * key.length + 2 * REFERENCE_BYTES
-    return neededBytes < this.bytes
+    if (neededBytes >= roomBytes) return false
+    return neededBytes < this.bytes || (this.#space.reserve?.releaseFor(neededBytes) ?? true)
   }
 
   /**

@@ -12,7 +12,7 @@ import { StateDamaged } from '../../state/damage.ts'
 import { fetchAll } from '../disk/fetch-all.ts'
 import type { FileNumber } from '../layout/reference.ts'
 import { keyOfValueIndexKey, rangeAfter, valueIndexRange } from '../layout/store-keys.ts'
-import type { BackgroundRoom, OnBackgroundWrite } from './background-room.ts'
+import type { BackgroundRoom, CollectionRoom, OnBackgroundWrite } from './background-room.ts'
 import type { LiveBytes } from './live-bytes.ts'
 import type { RowWrite } from './offloaded-row.ts'
 import { attempt, type ValueFiles } from './value-files.ts'
@@ -32,8 +32,8 @@ export interface CollectorDeps {
   readonly garbageBytesMin: number
   /** Runs `work` while nothing else writes. */
   readonly exclusively: (work: (end: Done) => void, done: Done) => void
-  /** Writes a batch from within `exclusively`, if it fits into `room`. */
-  readonly write: (batch: readonly RowWrite[], done: OnBackgroundWrite) => void
+  /** Writes a batch from within `exclusively`, if it fits into `roomBytes`. */
+  readonly write: (batch: readonly RowWrite[], roomBytes: number, done: OnBackgroundWrite) => void
   /** Whether a batch would store live bytes that have changed. */
   readonly hasUnsavedCounts: () => boolean
   /** Whether a repair may need values that the index of their file has lost. */
@@ -211,10 +211,12 @@ export class Collector {
     const unmeasured = this.#count?.file ?? this.#unmeasuredFile()
     if (unmeasured !== undefined) return this.#measure(unmeasured, done)
     // Without room for moves, only a file without live values can be deleted.
-    const roomBytes = this.#deps.room.bytes
-    const hasRoom = roomBytes > 0
-    if (!hasRoom) this.#pass = undefined
-    const file = this.#pass?.file ?? this.#fileToCollect(roomBytes)
+    const { bytes, movableBytes } = this.#room
+    const hasRoom = bytes > 0
+    // Moves return no space unless all values of their file fit.
+    const leftBytes = this.#pass && this.#deps.live.ofFile(this.#pass.file)
+    if (!hasRoom || (leftBytes ?? 0) > bytes) this.#pass = undefined
+    const file = this.#pass?.file ?? this.#fileToCollect(movableBytes)
     if (file === undefined) return this.#idleStep(hasRoom, done)
     this.#pass ??= passOver(file)
     if (this.#mayMove(file)) this.#collect(this.#pass, done)
@@ -232,10 +234,14 @@ export class Collector {
 
   /** Ends the work of this tick. */
   #rest(done: Done): void {
-    const { hasUnsavedCounts, write } = this.#deps
+    const { hasUnsavedCounts, write, room } = this.#deps
     this.#budgetBytes = 0
-    if (hasUnsavedCounts()) write([], done)
+    if (hasUnsavedCounts()) write([], room.bytes, done)
     else done(undefined)
+  }
+
+  get #room(): CollectionRoom {
+    return this.#deps.room.forCollecting(this.garbageBytes)
   }
 
   get #isLow(): boolean {
@@ -285,10 +291,8 @@ export class Collector {
     return undefined
   }
 
-  #fileToCollect(roomBytes: number): FileNumber | undefined {
+  #fileToCollect(movableBytes: number): FileNumber | undefined {
     const { files, live } = this.#deps
-    // A file returns its space only after all its values have been copied.
-    const movableBytes = roomBytes / 2
     let garbageBytes = 0
     let best: { readonly file: FileNumber; readonly share: number } | undefined
     for (const [file, size] of files.sizes) {
@@ -313,7 +317,7 @@ export class Collector {
    */
   #garbageBytesMax(isBusy: boolean): number {
     const { live, room, garbageBytesMin } = this.#deps
-    if (this.#isLow) return GARBAGE_RATIO.low * live.total
+    if (this.#isLow) return Math.min(GARBAGE_RATIO.low * live.total, room.garbageBytesMax)
     const roomBytes = room.bytes
     // Garbage that takes scarce room must go before new values join its file and have to be moved.
     const negligible = Math.min(garbageBytesMin, roomBytes / 16)
@@ -362,8 +366,8 @@ export class Collector {
 
   /** Moves the next values of the pass, or ends it if the index lists no more. */
   #collect(pass: Pass, done: Done): void {
-    const { files, room, rows } = this.#deps
-    const bytesMax = Math.min(STEP_BYTES, room.bytes / 8)
+    const { files, rows } = this.#deps
+    const bytesMax = Math.min(STEP_BYTES, this.#room.bytes / 8)
     const moves = { batch: [], bytes: 0, bytesMax, pagesLeft: this.#stepPages() }
     const gather = (): void => this.#gather(pass, moves, done)
     files.seal(pass.file)
@@ -422,7 +426,7 @@ export class Collector {
   #move({ batch, bytes }: Moves, done: Done): void {
     this.#budgetBytes -= Math.max(0, bytes - STEP_COST_MIN)
     this.#creditBytes = Math.max(-STEP_BYTES, this.#creditBytes - bytes)
-    this.#deps.write(batch, (fault, isWritten) => {
+    this.#deps.write(batch, this.#room.bytes, (fault, isWritten) => {
       if (!isWritten) {
         // The pass has gone beyond values that are still in its file.
         this.#pass = undefined

@@ -174,8 +174,9 @@ export class LocationCache {
   }
 }
 
-export const isCacheable = ({ length, offset }: Location): boolean =>
-  length <= LENGTH_MAX && offset <= OFFSET_MAX
+/** A file with an outdated head has an earlier record of the key, whose hash is valid too. */
+export const isCacheable = ({ length, offset, shift }: Location): boolean =>
+  length <= LENGTH_MAX && offset <= OFFSET_MAX && shift === undefined
 
 const groupOf = (key: Uint8Array): GroupId => u32At(key, 1)
 

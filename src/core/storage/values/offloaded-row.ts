@@ -48,4 +48,6 @@ export interface RowWrite extends Omit<StateWrite, 'value'> {
   readonly value: UnflushedRow | undefined
   /** Whether the store has the key before this write. Undefined if that is not certain. */
   readonly wasStored?: boolean | undefined
+  /** A hint that the value differs from the stored one only in its head. */
+  readonly mayKeepValue?: boolean
 }

@@ -11,10 +11,11 @@ import { equalBytes, startsWith } from '../../../base/protocol/bytes.ts'
 import { MEDIUM_VALUES_SINCE, VALUE_FILES_SINCE } from '../../../base/protocol/formats.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { DiskLevel } from '../../../base/protocol/limits.ts'
-import { StateDamaged } from '../../state/damage.ts'
+import { resultUnlessDamaged, StateDamaged } from '../../state/damage.ts'
 import { DATA_PREFIX, isBlockKey } from '../../state/row-keys.ts'
 import { fetchAll } from '../disk/fetch-all.ts'
 import {
+  decodeReference,
   encodeReference,
   type FileNumber,
   isReference,
@@ -33,6 +34,8 @@ import {
 import { keyText } from '../structures/key-text.ts'
 import { BackgroundRoom, type OnBackgroundWrite, type StateSpace } from './background-room.ts'
 import { Collector } from './collector.ts'
+import { areCompressible } from './compression.ts'
+import { KEPT_VALUES_SINCE, KeptValueHints, keptReference } from './kept-values.ts'
 import { LiveBytes } from './live-bytes.ts'
 import { readLiveRecord } from './live-records.ts'
 import type { LocationCache } from './location-cache.ts'
@@ -86,7 +89,7 @@ interface SeparatedStoreOptions {
 interface LargeWrite {
   readonly write: RowWrite
   readonly replaced: Location | undefined
-  /** Where the new value is, once it has been appended to a file. */
+  /** Where the new value is, once it has been appended to a file or has been found there. */
   placed: Reference | undefined
 }
 
@@ -104,11 +107,17 @@ const NO_BYTES = new Uint8Array(0)
  *
  * So do offloaded rows, which are read one by one. A batch would have them all in memory.
  *
+ * Value files are not compressed. So medium values that compress well stay in `rows` unless the
+ * disk has ample room, and a store that fits with compression does not outgrow its disk.
+ *
  * The store's own records, whose keys begin with a zero byte, always stay in `rows`.
  */
 export class SeparatedStore implements StateStore {
   readonly reader: ValueReader
   readonly room: BackgroundRoom
+  readonly keptValues = new KeptValueHints(() =>
+    this.#version >= KEPT_VALUES_SINCE ? this.#separatedBytesMin(true) : Number.POSITIVE_INFINITY
+  )
   readonly #rows: StateStore
   readonly #options: SeparatedStoreOptions
   readonly #files: ValueFiles
@@ -157,7 +166,7 @@ export class SeparatedStore implements StateStore {
       views: this.#views,
       garbageBytesMin: limits.valueFileBytes / 8,
       exclusively: (work, done) => this.#exclusively(work, done),
-      write: (batch, done) => this.#writeIfRoom(batch, done, true),
+      write: (batch, roomBytes, done) => this.#writeIfRoom(batch, done, true, roomBytes),
       hasUnsavedCounts: () => this.#version >= MEDIUM_VALUES_SINCE && this.#live.hasUnsaved,
       awaitsRepair: options.awaitsRepair ?? (() => false),
       onDamage: (key, damage) => this.#report(key, damage),
@@ -260,10 +269,11 @@ export class SeparatedStore implements StateStore {
 
   write(batch: readonly RowWrite[], done: Done): void {
     this.#exclusively((end) => {
-      const unread = this.isCold() && this.#files.sizes.size > 0 ? batch.filter(isBlindDelete) : []
+      const unread = this.isCold() && this.#files.sizes.size > 0 ? batch.filter(needsRead) : []
       fetchAll(
         unread,
-        ({ key }, fetched) => this.#rows.prefetch(key, fetched),
+        ({ key, mayKeepValue }, fetched) =>
+          mayKeepValue ? this.prefetch(key, fetched) : this.#rows.prefetch(key, fetched),
         () => this.#write(batch, end, false)
       )
     }, done)
@@ -346,9 +356,15 @@ export class SeparatedStore implements StateStore {
   }
 
   /** All background work writes through this. */
-  #writeIfRoom(batch: readonly RowWrite[], done: OnBackgroundWrite, isMove: boolean): void {
+  #writeIfRoom(
+    batch: readonly RowWrite[],
+    done: OnBackgroundWrite,
+    isMove: boolean,
+    roomBytes?: number
+  ): void {
     if (this.#isClosed) return
-    if (this.room.fits(batch)) return this.#write(batch, (fault) => done(fault, !fault), isMove)
+    if (this.room.fits(batch, roomBytes))
+      return this.#write(batch, (fault) => done(fault, !fault), isMove)
     probe('storage: background work waits for disk space')
     done(undefined, false)
   }
@@ -360,8 +376,11 @@ export class SeparatedStore implements StateStore {
     const large = new Map<string, LargeWrite>()
     if (!attempt(() => this.#split(batch, rows, large, isMove), done)) return
     const writes = [...large.values()]
-    const separated: LargeWrite[] = []
-    for (const one of writes) if (this.#isSeparated(one.write, isMove)) separated.push(one)
+    let separated: readonly LargeWrite[] = []
+    const choose = (): void => {
+      separated = this.#valuesToAppend(writes, isMove)
+    }
+    if (!attempt(choose, done)) return
     // The loops are in methods, because V8 compiles a closure again after each full collection.
     this.#files.append(separated.map(newValueOf), (fault, references) => {
       if (fault !== undefined) return done(fault)
@@ -376,18 +395,57 @@ export class SeparatedStore implements StateStore {
     })
   }
 
-  #place(separated: readonly LargeWrite[], references: readonly Reference[]): void {
-    for (const [i, large] of separated.entries()) {
-      const { value } = large.write
-      large.placed = references[i] as Reference
-      if (value instanceof OffloadedRow) value.onCopied(this.#files.readerOf(large.placed))
+  /** Places the values that their files have already. Throws DiskFault. */
+  #valuesToAppend(writes: readonly LargeWrite[], isMove: boolean): readonly LargeWrite[] {
+    const separated: LargeWrite[] = []
+    for (const one of writes) {
+      if (!this.#isSeparated(one.write, isMove)) continue
+      const kept = one.write.mayKeepValue ? this.#keptReference(one) : undefined
+      if (kept === undefined) separated.push(one)
+      else this.#placeAt(one, kept)
     }
+    return isMove || separated.length === 0 ? separated : this.#withoutCompressible(separated)
+  }
+
+  #keptReference(large: LargeWrite): Reference | undefined {
+    const { key } = large.write
+    const row = resultUnlessDamaged(() => this.#rows.get(key))
+    const stored = row && decodeReference(key, row)
+    const value = newValueOf(large)
+    const bytes = stored && (value instanceof OffloadedRow ? value.read() : value)
+    return stored && bytes && keptReference(this.#options.disk, stored, bytes)
+  }
+
+  /** The files may take about half of the spare space, as in the build of the key index. */
+  #withoutCompressible(separated: readonly LargeWrite[]): readonly LargeWrite[] {
+    if (this.room.isAmple(this.fileBytes + this.room.expectedBytes)) return separated
+    const { largeValueBytes } = this.#options.limits
+    const isMedium = ({ write: { key, value } }: LargeWrite): boolean =>
+      value instanceof Uint8Array &&
+      value.length < largeValueBytes &&
+      isUserKey(key) &&
+      !isReference(value)
+    const medium = separated.filter(isMedium).map(newValueOf) as Uint8Array[]
+    if (medium.length === 0 || !areCompressible(medium)) return separated
+    probe('storage: compressible values stay in the tables')
+    return separated.filter((one) => !isMedium(one))
+  }
+
+  #place(separated: readonly LargeWrite[], references: readonly Reference[]): void {
+    for (const [i, large] of separated.entries()) this.#placeAt(large, references[i] as Reference)
+  }
+
+  #placeAt(large: LargeWrite, at: Reference): void {
+    const { value } = large.write
+    large.placed = at
+    if (value instanceof OffloadedRow) value.onCopied(this.#files.readerOf(at, value.head))
   }
 
   #addRowsOf(writes: readonly LargeWrite[], rows: StateWrite[], isMove: boolean): void {
     for (const one of writes) {
       addRows(rows, one)
-      this.#count(one, isMove)
+      if (isKept(one)) probe('storage: a value stays in its file')
+      else this.#count(one, isMove)
     }
     if (this.#version >= MEDIUM_VALUES_SINCE && this.#live.hasUnsaved)
       rows.push(...this.#live.takeRecords(LIVE_RECORD_BYTES_MAX))
@@ -482,22 +540,26 @@ export class SeparatedStore implements StateStore {
   }
 }
 
-/** Whether the write looks up a row that nobody has read before, to find its value in a file. */
-const isBlindDelete = ({ key, value, replacedBytes, wasStored }: RowWrite): boolean =>
-  key[0] !== 0 && value === undefined && !replacedBytes && wasStored !== false
+/** Whether the write reads a value to keep it, or deletes a row that nobody has read before. */
+const needsRead = ({ key, value, replacedBytes, wasStored, mayKeepValue }: RowWrite): boolean =>
+  mayKeepValue ?? (key[0] !== 0 && value === undefined && !replacedBytes && wasStored !== false)
+
+/** A kept value has its index record, and its bytes stay live. */
+const isKept = ({ placed }: LargeWrite): boolean => placed?.shift !== undefined
 
 const newValueOf = ({ write }: LargeWrite): UnflushedRow => write.value as UnflushedRow
 
 /** Adds the writes that store a value, which is in a file or else in its row. */
-function addRows(rows: StateWrite[], { write, replaced, placed: at }: LargeWrite): void {
+function addRows(rows: StateWrite[], large: LargeWrite): void {
+  const { write, replaced, placed: at } = large
   const { key, value } = write
   const replacedBytes = replaced === undefined ? write.replacedBytes : REFERENCE_BYTES
-  if (replaced !== undefined)
+  if (replaced !== undefined && !isKept(large))
     rows.push({ key: valueIndexKey(replaced.file, key), value: undefined })
   const bytes = value instanceof OffloadedRow ? value.head : value
   if (at === undefined || bytes === undefined) rows.push({ key, value: bytes, replacedBytes })
   else {
     rows.push({ key, value: encodeReference(key, bytes, at), replacedBytes })
-    rows.push({ key: valueIndexKey(at.file, key), value: NO_BYTES })
+    if (!isKept(large)) rows.push({ key: valueIndexKey(at.file, key), value: NO_BYTES })
   }
 }

@@ -14,8 +14,11 @@ import { StoreDamaged } from '../errors.ts'
 import {
   decodeReference,
   type FileNumber,
+  headOf,
+  joinedValue,
   type Location,
-  type Reference
+  type Reference,
+  valueLengthOf
 } from '../layout/reference.ts'
 import { groupOfStateKey, subKeyOf } from '../layout/store-keys.ts'
 import { OffloadedRow, type UnflushedRow } from './offloaded-row.ts'
@@ -158,8 +161,9 @@ export class ValueFiles {
   }
 
   /** Returns a function that reads the value without checking it, and throws DiskFault. */
-  readerOf({ file, offset, length }: Reference): () => Uint8Array {
-    return () => this.#disk.read(valueFileName(file), offset, length)
+  readerOf(at: Reference, head: Uint8Array): () => Uint8Array {
+    return () =>
+      joinedValue(this.#disk.read(valueFileName(at.file), at.offset, at.length), at, head)
   }
 
   /** Throws DiskFault. */
@@ -209,7 +213,8 @@ export function attempt(work: () => void, onFault: (fault: DiskFault) => void): 
 /** To read a value up to this size costs less than to look up its reference. */
 const SHORT_VALUE_BYTES_MAX = 8 * 1024
 
-export const isShort = ({ length }: Location): boolean => length <= SHORT_VALUE_BYTES_MAX
+export const isShort = ({ length }: Pick<Location, 'length'>): boolean =>
+  length <= SHORT_VALUE_BYTES_MAX
 
 /** For a value that is not kept. A buffer of its own would cost more than a short read. */
 export const transientSpace = (at: Location): Uint8Array | undefined =>
@@ -234,7 +239,8 @@ export function readValue(
   } catch (error) {
     throw isDamage(error) ? damageAt(key, error.message) : error
   }
-  if (value.length === length && crc32(value) === checksum) return value
+  if (reference.shift !== undefined) value = joinedValue(value, reference, headOf(row))
+  if (value.length === valueLengthOf(reference) && crc32(value) === checksum) return value
   throw damageAt(key, `${valueFileName(file)} at offset ${offset} does not match its checksum`)
 }
 
@@ -255,7 +261,8 @@ export function correctedValue(
     throw error
   }
   if (value.length < length) return undefined
-  const bit = locateFlippedBit(CRC_32, crc32(value) ^ checksum, length)
+  value = joinedValue(value, reference, headOf(row))
+  const bit = locateFlippedBit(CRC_32, crc32(value) ^ checksum, value.length)
   if (bit === undefined) return undefined
   flipBit(value, bit)
   return value

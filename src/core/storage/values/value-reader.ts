@@ -8,7 +8,8 @@ import {
   type FileNumber,
   headOf,
   isReference,
-  type Location
+  type Location,
+  valueLengthOf
 } from '../layout/reference.ts'
 import { subKeyOf, valueIndexKey } from '../layout/store-keys.ts'
 import { isCacheable, type LocationCache } from './location-cache.ts'
@@ -76,7 +77,7 @@ export class ValueReader {
     if (row === undefined || !isReference(row)) return row
     const reference = decodeReference(key, row)
     if (reference && isCacheable(reference) && !this.hasLocation(key)) this.#deps.onMiss(key)
-    const length = reference?.length
+    const length = reference && valueLengthOf(reference)
     const head = headOf(row).subarray(0, Math.min(length ?? 0, VALUE_HEAD_BYTES))
     return length !== undefined && isEnough(head) ? { head, length } : this.#follow(key, row)
   }

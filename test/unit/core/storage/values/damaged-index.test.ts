@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import { runCoroutine } from '../../../../../src/base/platform/coroutine.ts'
+import { seededRandom } from '../../../../../src/base/platform/random.ts'
 import { startsWith, utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import { sealedRow } from '../../../../../src/core/state/record-hash.ts'
 import { dataKey } from '../../../../../src/core/state/row-keys.ts'
@@ -10,7 +11,7 @@ import {
 import { CacheHarness } from '../cache/cache-harness.ts'
 
 const [KEPT, DELETED] = [dataKey(utf8('kept')), dataKey(utf8('deleted'))]
-const RECORD = sealedRow(KEPT, [new Uint8Array(992)])
+const RECORD = sealedRow(KEPT, [seededRandom('record').bytes(992)])
 
 /**
  * The index of the only value file has lost a live value. Only a check of its blocks tells that.
