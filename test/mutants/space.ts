@@ -2,6 +2,7 @@ import type { Mutant } from './mutant.ts'
 
 const CATCH_UP = 'test/simulation/storage/catch-up.long.test.ts'
 const SUBSTITUTES = 'test/unit/core/placement/substitutes.test.ts'
+const OWN_WRITES = 'test/simulation/storage/own-writes.slow.test.ts'
 const WRITES = 'test/simulation/storage/low-disk-writes.test.ts'
 
 export const SPACE_MUTANTS: readonly Mutant[] = [
@@ -167,8 +168,8 @@ export const SPACE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/base/protocol/operations.ts',
-        from: "'frees' : spaceOfWork(parts)",
-        to: "'frees' : 'grows'"
+        from: "'keeps' : spaceOfWork(parts)",
+        to: "'keeps' : 'grows'"
       }
     ]
   },
@@ -217,6 +218,42 @@ export const SPACE_MUTANTS: readonly Mutant[] = [
         file: 'src/layers/aedes/publications.ts',
         from: 'this.#willPayloads.has(payload)',
         to: 'false'
+      }
+    ]
+  },
+  {
+    id: 'M8600',
+    detectedBy: OWN_WRITES,
+    description: 'a write is not charged to the free space',
+    edits: [
+      {
+        file: 'src/core/replication/writes/disk-space.ts',
+        from: 'if (shortfall === undefined) {',
+        to: 'if (true) {'
+      }
+    ]
+  },
+  {
+    id: 'M8601',
+    detectedBy: OWN_WRITES,
+    description: 'a full disk keeps its garbage',
+    edits: [
+      {
+        file: 'src/core/storage/values/background-room.ts',
+        from: 'usable < SCARCE_FACTOR * fullBytes &&',
+        to: 'false &&'
+      }
+    ]
+  },
+  {
+    id: 'M8602',
+    detectedBy: 'test/unit/core/storage/values/kept-values.test.ts',
+    description: 'a get finds the earlier record of a kept value',
+    edits: [
+      {
+        file: 'src/core/storage/values/location-cache.ts',
+        from: ' && shift === undefined',
+        to: ''
       }
     ]
   },

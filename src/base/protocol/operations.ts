@@ -7,10 +7,11 @@ import { REQUESTS, type Request, type Sender } from './request.ts'
 import type { Work } from './transaction.ts'
 
 /**
- * When a leader accepts an operation: one that `grows` the data needs free disk space, one that
- * `frees` or keeps space is accepted until the disk is full, and some are accepted `always`.
+ * The rank of an operation on a disk that is short of space. One that `grows` the data needs a disk
+ * that is not low. One that `keeps` about the same space is accepted as long as the node retains
+ * the room to delete, and so gives way to one that `frees` space. Some are accepted `always`.
  */
-export type Space = 'grows' | 'frees' | 'always'
+export type Space = 'grows' | 'keeps' | 'frees' | 'always'
 
 /** What the code outside the state machine must know about one type of operation. */
 interface OperationRule<O> {
@@ -37,7 +38,7 @@ const firstKey = ({ entries }: { readonly entries: readonly LockName[] }) => ent
 const ownWork = ({ work }: { readonly work: Work }): readonly Work[] => [work]
 const asWork = (write: DataOperation): readonly Work[] => [{ checks: NONE, writes: [write] }]
 const spaceOfWork = (parts: readonly Work[]): Space =>
-  parts.some(({ writes }) => writes.some(({ type }) => WRITES[type].createsKey)) ? 'grows' : 'frees'
+  parts.some(({ writes }) => writes.some(({ type }) => WRITES[type].createsKey)) ? 'grows' : 'keeps'
 
 const INTERNAL = {
   sender: 'node',
@@ -50,7 +51,7 @@ const INTERNAL = {
 } as const
 const DECISION = { ...INTERNAL, admission: 'exempt', space: 'always' } as const
 /** The disks were checked before: by the anchor of the transaction, or for each Redis command. */
-const ADMITTED = { ...INTERNAL, space: 'frees' } as const
+const ADMITTED = { ...INTERNAL, space: 'keeps' } as const
 const CLIENT = { ...INTERNAL, sender: 'client' } as const
 const WRITE = { ...CLIENT, traffic: 'writes', key: ownKey, parts: asWork } as const
 
@@ -58,7 +59,7 @@ export const OPERATIONS = {
   put: { ...WRITE, since: 1 },
   delete: { ...WRITE, since: 1, space: 'frees' },
   increment: { ...WRITE, since: 1 },
-  touch: { ...WRITE, since: 1, space: 'frees' },
+  touch: { ...WRITE, since: 1, space: 'keeps' },
   // A client that chose the idempotency key could read another user's stored response.
   claim: {
     ...INTERNAL,
@@ -87,7 +88,7 @@ export const OPERATIONS = {
   transact: {
     ...CLIENT,
     since: 1,
-    space: ({ parts, allowsLowDisk }) => (allowsLowDisk ? 'frees' : spaceOfWork(parts)),
+    space: ({ parts, allowsLowDisk }) => (allowsLowDisk ? 'keeps' : spaceOfWork(parts)),
     traffic: 'transactions',
     unlocks: true,
     parts: ({ parts }) => parts
@@ -96,14 +97,14 @@ export const OPERATIONS = {
   create: { ...ADMITTED, since: 1, parts: ownWork },
   prepare: { ...ADMITTED, since: 1, parts: ownWork },
   decide: { ...ADMITTED, since: 2, unlocks: true, parts: ownWork },
-  decline: { ...ADMITTED, since: 2 },
+  decline: { ...ADMITTED, since: 2, space: 'frees' },
   commit: { ...DECISION, since: 1, unlocks: true },
   abort: { ...DECISION, since: 1 },
   resolve: { ...DECISION, since: 1, unlocks: true },
   forget: { ...DECISION, since: 1 },
 
   // A lock is small and expires. Workers need one for each job that they remove from a queue.
-  acquire: { ...CLIENT, since: 1, space: 'frees', traffic: 'writes', key: ownKey },
+  acquire: { ...CLIENT, since: 1, space: 'keeps', traffic: 'writes', key: ownKey },
   renew: {
     ...CLIENT,
     since: 1,
@@ -137,7 +138,11 @@ export const OPERATIONS = {
 
   evaluate: { ...CLIENT, since: 2, traffic: 'writes' },
   'store-batch': { ...ADMITTED, since: 2 },
-  'store-chunks': { ...ADMITTED, since: 3 },
+  'store-chunks': {
+    ...ADMITTED,
+    since: 3,
+    space: ({ onlyDeletes }) => (onlyDeletes ? 'frees' : 'keeps')
+  },
   'apply-chunk': { ...DECISION, since: 3 },
   'sweep-pages': { ...INTERNAL, since: 2, space: 'frees' },
   'flush-sections': { ...INTERNAL, since: 3, space: 'frees', traffic: 'writes' },

@@ -1,12 +1,16 @@
 import { type Disk, DiskFault, isOutOfSpace } from '../../base/platform/disk.ts'
 import type { Random } from '../../base/platform/random.ts'
 import type { StateStore } from '../../base/platform/state-store.ts'
+import type { HealthReport } from '../../base/protocol/health/report.ts'
+import type { Shortfall } from '../../base/protocol/health/space.ts'
 import type { NodeId } from '../../base/protocol/ids.ts'
 import type { DiskLevel } from '../../base/protocol/limits.ts'
-import { type DiskSpace, LOW_EXIT_FACTOR } from '../replication/writes/disk-space.ts'
+import { type DiskSpace, LOW_EXIT_FACTOR, type Room } from '../replication/writes/disk-space.ts'
+import { WriteBudget } from '../replication/writes/write-budget.ts'
 import type { NodeLimits } from '../runtime/limits.ts'
 import type { NodeDeps } from '../runtime/ports.ts'
 import { DiskReserve } from '../storage/disk/disk-reserve.ts'
+import { FULL_EXIT_FACTOR } from '../storage/values/background-room.ts'
 
 interface DiskMonitorOptions {
   readonly self: NodeId
@@ -15,10 +19,10 @@ interface DiskMonitorOptions {
   readonly random: Random
   readonly limits: NodeLimits
   readonly fatal: (fault: Error) => void
+  /** Returns undefined for a peer that is unreachable. */
+  readonly reportOf: (peer: NodeId) => Pick<HealthReport, 'shortfall'> | undefined
 }
 
-/** A disk stops being `full` at this multiple of that threshold, which prevents flapping. */
-const FULL_EXIT_FACTOR = 2
 /** A snapshot stays this far above the threshold of `full`, which leaves room for compactions. */
 const CATCH_UP_FACTOR = 1.5
 /**
@@ -42,11 +46,15 @@ export class DiskMonitor implements DiskSpace {
   level: DiskLevel = 'ok'
   /** The bytes of applied changes that are not yet in the store. Updated at each tick. */
   unflushedBytes = 0
+  /** The space that the store can get back. Updated at each tick. */
+  garbageBytes = 0
+  readonly budget = new WriteBudget(this)
   readonly #options: DiskMonitorOptions
   /** The disk levels of the peers that are short of space. */
   readonly #peerLevels = new Map<NodeId, DiskLevel>()
   #ticksSinceRetry = 0
   #reportedLevel: DiskLevel = 'ok'
+  #reportedShortfall: Shortfall | undefined
 
   /** Throws DiskFault. */
   constructor(options: DiskMonitorOptions) {
@@ -114,6 +122,23 @@ export class DiskMonitor implements DiskSpace {
     return node === this.#options.self ? this.level : (this.#peerLevels.get(node) ?? 'ok')
   }
 
+  /** Why the node cannot take even a small write that stores something, if it cannot. */
+  get shortfall(): Shortfall | undefined {
+    return this.budget.shortfallOf(0, 'stores')
+  }
+
+  roomOf(node: NodeId): Room {
+    const report = node === this.#options.self ? this : this.#options.reportOf(node)
+    if (report === undefined) return 'unknown'
+    return report.shortfall ?? (this.levelOf(node) === 'full' ? 'lasting' : 'enough')
+  }
+
+  /** The part of the reserve whose release would give space to the state. */
+  get stateReserveBytes(): number {
+    const { disk, store } = this.#options
+    return disk.space().totalBytes === store.space().totalBytes ? this.reserve.reservedBytes : 0
+  }
+
   onPeerLevel(node: NodeId, level: DiskLevel): void {
     if (level === 'ok') this.#peerLevels.delete(node)
     else this.#peerLevels.set(node, level)
@@ -144,9 +169,12 @@ export class DiskMonitor implements DiskSpace {
     }
   }
 
+  /** Whether the peers need to hear of a new level or shortfall. */
   takeLevelChange(): boolean {
-    const hasChanged = this.level !== this.#reportedLevel
-    this.#reportedLevel = this.level
+    const { level, shortfall } = this
+    const hasChanged = level !== this.#reportedLevel || shortfall !== this.#reportedShortfall
+    this.#reportedLevel = level
+    this.#reportedShortfall = shortfall
     return hasChanged
   }
 
@@ -178,8 +206,9 @@ export class DiskMonitor implements DiskSpace {
 /** Also returns a copy of `deps` whose `disk` is the monitored one. Throws DiskFault. */
 export function openDiskMonitor(
   deps: NodeDeps,
-  fatal: (fault: Error) => void
+  fatal: (fault: Error) => void,
+  reportOf: DiskMonitorOptions['reportOf']
 ): { readonly diskMonitor: DiskMonitor; readonly options: NodeDeps } {
-  const diskMonitor = new DiskMonitor({ ...deps, self: deps.transport.self, fatal })
+  const diskMonitor = new DiskMonitor({ ...deps, self: deps.transport.self, fatal, reportOf })
   return { diskMonitor, options: { ...deps, disk: diskMonitor.disk } }
 }

@@ -31,7 +31,6 @@ import { REWINDS } from '../replication/sweeping/rewinds.ts'
 import { Sweeper } from '../replication/sweeping/sweeper.ts'
 import { UNREFERENCED_PAGES } from '../replication/sweeping/unreferenced-pages.ts'
 import type { LinkTimes } from '../replication/time/link-times.ts'
-import type { DiskSpace } from '../replication/writes/disk-space.ts'
 import { MOVE_DEFAULTS } from '../runtime/limits.ts'
 import { LOG_END_KEY, readRecord } from '../runtime/node-records.ts'
 import type { NodeDeps } from '../runtime/ports.ts'
@@ -41,6 +40,7 @@ import { isIntactRow } from '../state/keys.ts'
 import { EntriesDamaged, KEEP_DIRECTORY } from '../storage/errors.ts'
 import { type NodeLog, openLog } from '../storage/log/log.ts'
 import { WriteBackCache } from '../storage/write-back-cache.ts'
+import type { DiskMonitor } from './disk-monitor.ts'
 import { Erasure } from './erasure.ts'
 import { type DamageDeps, DamagedReplicas } from './integrity/damaged-replicas.ts'
 import { EntryExchange } from './integrity/lost-records/entry-exchange.ts'
@@ -84,7 +84,7 @@ interface ReplicaServicesDeps extends DamageDeps, Pick<SnapshotSpaceDeps, 'copyO
   readonly bootNonce: number
   readonly time: ClusterClock
   readonly clockRecord: ClockRecord
-  readonly diskMonitor: DiskSpace & { unflushedBytes: number }
+  readonly diskMonitor: DiskMonitor
   readonly transactions: TransactionDeps
   readonly onLeadership: (group: GroupId) => void
   readonly versions: Versions
@@ -105,7 +105,8 @@ interface ReplicaServicesDeps extends DamageDeps, Pick<SnapshotSpaceDeps, 'copyO
 function openCache(
   { store, valueDisk, limits, random }: NodeDeps,
   deps: ReplicaServicesDeps,
-  onFault: (fault: Error) => void
+  onFault: (fault: Error) => void,
+  expectedBytes: () => number
 ): WriteBackCache {
   const { diskMonitor } = deps
   const usableBytes = (): number => {
@@ -114,7 +115,16 @@ function openCache(
   }
   return new WriteBackCache(store, {
     onFault,
-    space: { usableBytes, lowBytes: limits.diskLowBytes, fullBytes: limits.diskFullBytes },
+    space: {
+      usableBytes,
+      expectedBytes,
+      lowBytes: limits.diskLowBytes,
+      fullBytes: limits.diskFullBytes,
+      reserve: {
+        bytes: () => diskMonitor.stateReserveBytes,
+        releaseFor: (bytes) => diskMonitor.fits(bytes)
+      }
+    },
     valueDisk,
     valueLimits: limits,
     rowMemoryLimits: limits,
@@ -134,7 +144,7 @@ export function openReplicaServices(
   const onFault = (fault: Error): void =>
     fault instanceof EntriesDamaged ? checks.losses.onEntriesDamaged(fault) : damaged.onFault(fault)
   const log = openVerifiedLog(options, identity)
-  const cache = openCache(options, deps, onFault)
+  const cache = openCache(options, deps, onFault, () => space.arrivingBytes)
   const nodeReplicas = createNodeReplicas(options, deps, {
     log,
     snapshotsNeeded: (replica, to) => snapshots.request(replica, to),
@@ -173,6 +183,8 @@ function createTick(
   const trimming = new Sweeper(trimJob, nodeReplicas)
   return (now) => {
     diskMonitor.unflushedBytes = flusher.unflushedBytes
+    diskMonitor.garbageBytes = cache.values.garbageBytes + cache.compactions.stale.bytes
+    diskMonitor.budget.tick(flusher.count, (log) => nodeReplicas.getLog(log.group) === log)
     const { level } = diskMonitor
     cache.tick(now, level === 'ok' && incoming.needsSpace ? 'low' : level)
     space.tick(now)

@@ -70,6 +70,16 @@ export class SpaceKeeper {
     }
   }
 
+  /** The disk space of the snapshots that are arriving, as their leaders have measured it. */
+  get arrivingBytes(): number {
+    const { incoming, nodeReplicas } = this.#deps
+    if (incoming.receiving === 0) return 0
+    const { groups } = incoming
+    const logs = [...nodeReplicas.logs()].filter(({ group }) => groups.has(group))
+    const footprints = logs.flatMap((log) => this.#footprintOf(log) ?? [])
+    return footprints.reduce((sum, one) => sum + one.dataBytes + one.historyDiskBytes, 0)
+  }
+
   /** Whether a follower should ask for a snapshot in place of the entries that it has missed. */
   wantsSnapshot({ suspension }: LogReplica): boolean {
     return suspension !== undefined && this.shortage.hasRoomForSnapshots

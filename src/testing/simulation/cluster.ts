@@ -75,6 +75,7 @@ export interface ClusterOptions {
 export class SimulatedCluster {
   readonly sim: Simulator
   readonly network: SimulatedNetwork
+  readonly limits: Partial<NodeLimits>
   readonly stateLimits: Partial<StateLimits> | undefined
   readonly invariants = new Invariants()
   readonly steps = new ProtocolSteps()
@@ -92,6 +93,7 @@ export class SimulatedCluster {
   constructor(sim: Simulator, options: ClusterOptions) {
     this.sim = sim
     this.network = new SimulatedNetwork(sim, options.knobs)
+    this.limits = options.limits
     this.stateLimits = options.stateLimits
     const names = Array.from({ length: options.nodes }, (_, i) => `node${i + 1}`)
     const { nodes, spares = 0, replicas, partitions, placement = 'sets' } = options

@@ -1,3 +1,4 @@
+import { NODE_LIMITS } from '../../../src/core/runtime/limits.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 
 export function setFreeBytes({ disk, store }: SimulatedNode, bytes: number): void {
@@ -13,6 +14,9 @@ export function usedBy(of: SimulatedNode['disk'] | SimulatedNode['store']): numb
   of.bytesMax = before
   return used
 }
+
+export const lowBytesOf = ({ server }: SimulatedNode): number =>
+  (server?.deps.limits ?? NODE_LIMITS).diskLowBytes
 
 /** Leaves `freeBytes` for rows and value files. Returns a function that lifts the limit. */
 export function limitStore({ store }: SimulatedNode, freeBytes: number): () => void {

@@ -24,6 +24,7 @@ import {
 import { injectStepFault, STEP_FAULTS, type StepFault } from './protocol-step.ts'
 import { Redundancy } from './redundancy.ts'
 import { injectReplicaFault, REPLICA_FAULTS, type ReplicaFault } from './replica.ts'
+import { injectSmallDisks, SMALL_DISK_LIMITS } from './small-disks.ts'
 import { injectSpaceFault } from './space.ts'
 import { StoreDamage } from './store-damage.ts'
 import { Upgrades } from './upgrades.ts'
@@ -143,7 +144,10 @@ export class Swarm {
   #scheduleSpaceFaults(): void {
     const random = this.#cluster.sim.random.fork('low disks')
     const count = random.below(3) === 0 ? 1 + random.below(3) : 0
-    for (let i = 0; i < count; i++) {
+    const faults = Array.from({ length: count }, () => injectSpaceFault)
+    if (this.#cluster.limits.diskLowBytes === SMALL_DISK_LIMITS.diskLowBytes)
+      faults.push(injectSmallDisks)
+    for (const inject of faults) {
       this.#cluster.sim.schedule(
         this.#process,
         between(random, SPACE_FAULT_AT_MS),
@@ -151,7 +155,7 @@ export class Swarm {
         () => {
           if (this.#stopped) return
           this.#count++
-          injectSpaceFault({ ...this.#context, random })
+          inject({ ...this.#context, random })
         }
       )
     }

@@ -4,6 +4,7 @@ import type { FormationOptions } from '../../../src/core/runtime/ports.ts'
 import type { StateLimits } from '../../../src/core/state/state-limits.ts'
 import type { PlacementName } from '../../../src/testing/simulation/cluster.ts'
 import { pick } from '../../../src/testing/simulation/draws.ts'
+import { SMALL_DISK_LIMITS } from '../faults/small-disks.ts'
 
 /** The cluster of one seed. */
 export interface Shape {
@@ -72,6 +73,8 @@ export function drawShape(random: Random, placement?: PlacementName): Shape {
     random.below(2) === 0 ? { ...elections, ...drawTransactionTimeouts(random) } : elections
   const scrubs = drawScrubs(random.fork('scrubs'))
   const memory = drawMemory(random.fork('memory'))
+  // With tiny limits, snapshots of the sessions on such disks would take minutes.
+  const disks = !isTiny && random.fork('disks').below(2) === 0 ? SMALL_DISK_LIMITS : {}
   const shape = {
     nodes,
     spares: 0,
@@ -84,7 +87,7 @@ export function drawShape(random: Random, placement?: PlacementName): Shape {
     clients: 2 + random.below(4),
     // A low limit makes transactions queue.
     transactionCallsMax: 1 + random.fork('turns').below(4),
-    limits: { ...timing, ...scrubs, ...memory, ...(isTiny && drawTiny(random)) },
+    limits: { ...timing, ...scrubs, ...memory, ...disks, ...(isTiny && drawTiny(random)) },
     stateLimits: isTiny && random.below(2) === 0 ? drawSessions(random) : {},
     isTiny,
     moves: undefined
@@ -226,7 +229,7 @@ export function factsOf(
     partitions: String(partitions),
     placement,
     logs: changesLogs ? 'changing' : logs === partitions ? 'one per partition' : 'shared',
-    limits: isTiny ? 'tiny' : 'plain',
+    limits: isTiny ? 'tiny' : shape.limits.diskLowBytes === undefined ? 'plain' : 'small disks',
     'absent nodes': String(gone),
     'lost disks': String(lost)
   }

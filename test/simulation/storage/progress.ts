@@ -7,7 +7,6 @@ import type { DiskLevel } from '../../../src/base/protocol/limits.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
 import { delaysOf } from '../../../src/core/placement/advice.ts'
 import { linksThatNeed } from '../../../src/core/placement/last-relays.ts'
-import { NODE_LIMITS } from '../../../src/core/runtime/limits.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
 import { candidateNodes } from '../../../src/core/state/cluster.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
@@ -15,12 +14,12 @@ import { pick } from '../../../src/testing/simulation/draws.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
 import { legalReceivers } from '../../support/simulation/receivers.ts'
-import { limitStore, usedBy } from '../faults/disk-space.ts'
+import { limitStore, lowBytesOf, usedBy } from '../faults/disk-space.ts'
 import { settle } from '../harness/liveness.ts'
 import type { Shape } from '../harness/shape.ts'
 import { newestMap } from '../invariants/placement.ts'
+import { checkRebuildWithoutRoom } from './rebuild-room.ts'
 
-const LOW_BYTES = 0.9 * NODE_LIMITS.diskLowBytes
 const TIMEOUT_MS = 30_000
 const COPIED_MS_MAX = 120_000
 /** Longer than tiny limits keep entries for a node that is down. */
@@ -48,10 +47,15 @@ export function checkProgressOnLowDisks(
     const others = nodes.filter((other) => other !== node)
     const keepsMajority = Math.min(replicas, nodes.length) >= 3 && !cluster.isElastic
     if (shape.isTiny && keepsMajority) checkCatchUp(cluster, node)
-    else if (others.length >= replicas) checkDrain(cluster, node, pick(random, others))
+    else if (others.length >= replicas && random.below(2) === 0)
+      checkDrain(cluster, node, pick(random, others))
+    else if (others.length >= replicas)
+      checkRebuildWithoutRoom(cluster, dispensable, { random, call: (one) => call(cluster, one) })
   }
   checkCleanup(cluster, nodes)
 }
+
+const makeLow = (node: SimulatedNode): (() => void) => limitStore(node, 0.9 * lowBytesOf(node))
 
 function isLastRelay({ name, server }: SimulatedNode): boolean {
   const view = server?.view()
@@ -84,7 +88,7 @@ function checkCatchUp(cluster: SimulatedCluster, node: SimulatedNode): void {
 
 function checkDrain(cluster: SimulatedCluster, drained: SimulatedNode, low: SimulatedNode): void {
   const { name } = drained
-  const restore = limitStore(low, LOW_BYTES)
+  const restore = makeLow(low)
   const operation = { type: 'change-cluster', change: { type: 'drain', node: name } } as const
   call(cluster, { kind: 'mutate', group: SYSTEM_GROUP, operation })
   settle(cluster, COPIED_MS_MAX, () => {
@@ -120,7 +124,7 @@ function checkCleanup(cluster: SimulatedCluster, nodes: readonly SimulatedNode[]
   const put = { type: 'put', key, value: key, ttlMs: 10 * TIMEOUT_MS } as const
   awaitLevel(cluster, nodes, 'ok')
   write(cluster, put)
-  const restores = nodes.map((node) => limitStore(node, LOW_BYTES))
+  const restores = nodes.map(makeLow)
   awaitLevel(cluster, nodes, 'low')
   write(cluster, put)
   write(cluster, { type: 'touch', key })

@@ -2,7 +2,13 @@ import { ByteReader, ByteWriter, Malformed } from '../bytes.ts'
 import type { GroupId, LogId, NodeId } from '../ids.ts'
 import { type Delay, readDelay, writeDelay } from './delays.ts'
 import { type FullTable, readFullTable, writeFullTable } from './full-tables.ts'
-import { readSpaceReport, type SpaceReport, writeSpaceReport } from './space.ts'
+import {
+  readSpaceReport,
+  SHORTFALLS,
+  type Shortfall,
+  type SpaceReport,
+  writeSpaceReport
+} from './space.ts'
 import { readStandby, type StandbyReport, writeStandby } from './standby.ts'
 
 /**
@@ -80,6 +86,8 @@ export interface HealthReport {
   readonly loss?: LossReport | undefined
   /** How much more its disk can take before it is low. */
   readonly roomBytes?: number
+  /** Present while it has no room for writes that store something. */
+  readonly shortfall?: Shortfall | undefined
   /** From the leader of the system group: the disk space that nodes lack for the waiting moves. */
   readonly missingRoom?: ReadonlyMap<NodeId, number> | undefined
   /** Present if it has a sealed replica of partition 0. */
@@ -113,7 +121,8 @@ const SECTION_TAGS = {
   room: 3,
   transfers: 4,
   standby: 5,
-  missingRoom: 6
+  missingRoom: 6,
+  shortfall: 7
 } as const
 
 /**
@@ -172,7 +181,7 @@ export function encodeHealthReport(report: HealthReport, reader: number): Uint8A
 /** Layout of each section: tag u8 · content with its length. Readers skip unknown tags. */
 function writeSections(writer: ByteWriter, report: HealthReport, reader: number): void {
   const { space, loss, roomBytes, snapshots, isSlowedByTransfers, standby } = report
-  const { missingRoom } = reader >= MISSING_ROOM_SINCE ? report : NO_PROBLEMS
+  const { missingRoom, shortfall } = reader >= MISSING_ROOM_SINCE ? report : NO_PROBLEMS
   const section = (tag: number, write: (content: ByteWriter) => void): void => {
     const content = new ByteWriter(64)
     write(content)
@@ -186,6 +195,8 @@ function writeSections(writer: ByteWriter, report: HealthReport, reader: number)
   if (standby) section(SECTION_TAGS.standby, (content) => writeStandby(content, standby))
   if (missingRoom?.size)
     section(SECTION_TAGS.missingRoom, (content) => writeMissingRoom(content, missingRoom))
+  if (shortfall)
+    section(SECTION_TAGS.shortfall, (content) => content.u8(SHORTFALLS.indexOf(shortfall)))
 }
 
 function readSections(reader: ByteReader, report: HealthReport): Partial<HealthReport> {
@@ -197,13 +208,15 @@ function readSections(reader: ByteReader, report: HealthReport): Partial<HealthR
   const transfers = sections.get(SECTION_TAGS.transfers)
   const standby = sections.get(SECTION_TAGS.standby)
   const missingRoom = sections.get(SECTION_TAGS.missingRoom)
+  const shortfall = sections.get(SECTION_TAGS.shortfall)
   return {
     ...(space && { space: readSpaceReport(space) }),
     ...(loss && { loss: readLoss(loss) }),
     ...(room && { roomBytes: room.varint() }),
     ...(transfers && readTransfers(transfers, report)),
     ...(standby && { standby: readStandby(standby) }),
-    ...(missingRoom && { missingRoom: readMissingRoom(missingRoom) })
+    ...(missingRoom && { missingRoom: readMissingRoom(missingRoom) }),
+    ...(shortfall && { shortfall: SHORTFALLS[shortfall.u8()] })
   }
 }
 

@@ -21,6 +21,13 @@ export interface LogFootprint {
  */
 export type HistoryLimit = 'frozen' | number
 
+/**
+ * Why a node has no room for a write. A `passing` shortfall ends with its flushes and garbage
+ * collection. A `lasting` one needs deletes, or space from elsewhere. Encoded as the index.
+ */
+export const SHORTFALLS = ['passing', 'lasting'] as const
+export type Shortfall = (typeof SHORTFALLS)[number]
+
 /** The history that a leader has recently dropped because `node` was short of disk space. */
 export interface HistoryDrop {
   readonly node: NodeId

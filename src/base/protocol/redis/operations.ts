@@ -55,7 +55,7 @@ export interface StoreChunks extends Pick<StoreBatch, 'index' | 'counter' | 'ans
   readonly time: number
   /** Encoded `Chunk`s, which the leader has checked. There is at most one write per key. */
   readonly chunks: readonly Uint8Array[]
-  /** Part of the released format. Only leaders of version 3 use it. */
+  /** A disk that is almost full still accepts such a write. */
   readonly onlyDeletes: boolean
 }
 

@@ -43,6 +43,8 @@ export class Flusher {
   readonly latency = new Histogram()
   readonly spans = new RecentSpans()
   bytes = 0
+  /** How many flushes have begun, including empty ones. */
+  count = 0
   readonly truncator: LogTruncator
   readonly #nodeReplicas: NodeReplicas
   readonly #cache: WriteBackCache
@@ -107,7 +109,11 @@ export class Flusher {
     const { dirtyBytes, dirtyBlockBytes } = this.#cache
     const uncounted = Math.min(dirtyBlockBytes, UNCOUNTED_BLOCKS_SHARE * unflushedBytesMax)
     const due = clock.monotonic() - this.#lastFlushAt >= flushMs
-    if (due || dirtyBytes - uncounted >= flushBytes)
+    if (
+      due ||
+      this.#nodeReplicas.diskSpace.budget.wantsFlush ||
+      dirtyBytes - uncounted >= flushBytes
+    )
       this.#flush(() => {}, this.#options.nodeRecords.due)
   }
 
@@ -160,6 +166,7 @@ export class Flusher {
     const startedAt = this.#options.clock.monotonic()
     this.#writingBytes = this.#cache.dirtyBytes
     this.bytes += this.#writingBytes
+    this.count++
     const onWritten = (fault: DiskFault | undefined): void => {
       if (fault !== undefined) {
         this.#options.fatal(fault)

@@ -191,7 +191,7 @@ export class LogTruncator {
     const excessBytes = log.newestSegmentBytes - this.#retainedBytes
     const isWorthIt = excessBytes > this.#options.segmentBytes * EARLY_ROTATION_RATIO
     const isUnwanted = log.segmentRange()[1] < this.#firstWantedSegment
-    if (!isUnwanted && (!isWorthIt || diskSpace.level !== 'ok')) return false
+    if (!isUnwanted && (!isWorthIt || diskSpace.level === 'full')) return false
     probe('replication: a segment is ended early')
     log.rotate()
     return true

@@ -1,15 +1,21 @@
+import { probe } from '../../../base/platform/code-probe.ts'
+import { formatRoundedSize } from '../../../base/platform/units.ts'
 import { equalBytes } from '../../../base/protocol/bytes.ts'
 import { type Operation, operationTypeOf } from '../../../base/protocol/command.ts'
+import type { Shortfall } from '../../../base/protocol/health/space.ts'
 import { type GroupId, type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { DiskLevel } from '../../../base/protocol/limits.ts'
 import { partsOf, type Space, singleWriteOf, spaceOf } from '../../../base/protocol/operations.ts'
+import { TICK_MS } from '../../../base/protocol/timing.ts'
 import { holdsForMajority } from '../../raft/quorum.ts'
 import type { Configuration, Entry, Message } from '../../raft/types.ts'
 import { resultUnlessDamaged } from '../../state/damage.ts'
 import { decodeBody } from '../../state/log-entry.ts'
-import type { PeekView } from '../partition/read-view.ts'
-import type { LogPort, ReplicaPort } from '../partition/replica-port.ts'
+import type { LogPort } from '../partition/replica-port.ts'
+import type { Write } from '../partition/write.ts'
 import { type ReplyContent, rejected } from '../replies.ts'
+import { costOf, type WriteBudget } from './write-budget.ts'
+import { removesMore, rewrittenBytes, type WrittenPartition } from './write-cost.ts'
 
 /** Enough for the address and the metadata of a service. */
 const REGISTRATION_BYTES_MAX = 4_096
@@ -17,11 +23,16 @@ const REGISTRATION_BYTES_MAX = 4_096
 /** A disk stops being `low` at this multiple of `lowBytes`, which prevents flapping. */
 export const LOW_EXIT_FACTOR = 1.25
 
+/** Whether a node can take writes that store something. It is `unknown` if it is unreachable. */
+export type Room = 'enough' | Shortfall | 'unknown'
+
 export interface DiskSpace {
   readonly level: DiskLevel
   /** Whether any node's level is not `ok`. */
   readonly isLow: boolean
   levelOf(node: NodeId): DiskLevel
+  roomOf(node: NodeId): Room
+  readonly budget: WriteBudget
   /** The reserved bytes that the node can still use when its disk is full. */
   readonly spareBytes: number
   /** Below this many usable bytes, the disk is `low`. */
@@ -55,19 +66,22 @@ function isNeededByReads({ kind, data }: Entry): boolean {
   )
 }
 
-/** The members of Replica that decide whether a write has space. */
-export interface WrittenPartition extends ReplicaPort {
-  tryPeek(): PeekView | undefined
-}
-
 export interface SpaceDeps {
   readonly diskSpace: DiskSpace
   /** The members of any partition: those of the local replica, or else those in the map. */
   configurationOf(group: GroupId): Configuration | undefined
+  get(group: GroupId): WrittenPartition | undefined
 }
 
 const accepts = (level: DiskLevel, space: Space): boolean =>
-  level === 'ok' || (level === 'low' && space === 'frees')
+  level === 'ok' || (level === 'low' && space !== 'grows')
+
+const AWAITS_SPACE = rejected(
+  'overloaded',
+  'the disks of this partition have no room until they have flushed and collected their garbage. ' +
+    'The request was not run; retry later',
+  { waitMs: TICK_MS }
+)
 
 /** Says why the partition cannot take a write, unless a majority of its voters has disk space. */
 export function spaceProblem(deps: SpaceDeps, group: GroupId, space: Space): string | undefined {
@@ -75,8 +89,16 @@ export function spaceProblem(deps: SpaceDeps, group: GroupId, space: Space): str
   if (configuration === undefined) return undefined
   const hasSpace = (node: NodeId): boolean => accepts(deps.diskSpace.levelOf(node), space)
   if (holdsForMajority(configuration, hasSpace)) return undefined
-  const voters = configuration.members.filter(({ voter }) => voter)
-  const lacking = voters.filter(({ node }) => !hasSpace(node)).length
+  return problemOf(configuration, (node) => !hasSpace(node), space)
+}
+
+function problemOf(
+  { members }: Configuration,
+  lacks: (node: NodeId) => boolean,
+  space: Space
+): string {
+  const voters = members.filter(({ voter }) => voter)
+  const lacking = voters.filter(({ node }) => lacks(node)).length
   const advice =
     space === 'frees'
       ? 'are full: free disk space'
@@ -85,31 +107,84 @@ export function spaceProblem(deps: SpaceDeps, group: GroupId, space: Space): str
 }
 
 /**
- * Rejects a write unless the leader and a majority of the voters have disk space. If only the
- * leader lacks space, the reply is `not_leader`. Cluster changes are always accepted. The anchor of
- * a transaction decides for all its partitions, because only it sees all the writes.
+ * Rejects a write unless the leader and a majority of the voters have disk space, and charges it to
+ * the budget otherwise. Cluster changes are always accepted. The anchor of a transaction decides
+ * for all its partitions, because only it sees all the writes.
  */
 export function diskSpaceRejection(
   replica: WrittenPartition,
-  operation: Operation,
+  { command: { operation }, bytes }: Pick<Write, 'command' | 'bytes'>,
   deps: SpaceDeps
 ): ReplyContent | undefined {
   const space = spaceOf(operation)
   if (replica.group === SYSTEM_GROUP || space === 'always') return undefined
+  const { isLow, budget } = deps.diskSpace
+  const isRemoval = space === 'frees' || (isLow && removesMore(replica, operation, deps))
+  const rank = isRemoval && space !== 'grows' ? 'frees' : space
+  const rejection = isLow ? levelRejection(replica, operation, rank, deps) : undefined
+  // A CREATE directly follows its `transact`, which was charged.
+  if (rejection !== undefined || operation.type === 'create') return rejection
+  for (const { group } of isLow && rank !== 'frees' ? partitionsOf(replica, operation) : []) {
+    const ofVoters = shortfallRejection(deps, group)
+    if (ofVoters !== undefined) return ofVoters
+  }
+  const cost = costOf(bytes.length + rewrittenBytes(replica, operation, deps, isLow))
+  const shortfall = budget.shortfallOf(cost, rank === 'frees' ? 'removes' : 'stores')
+  if (shortfall === undefined) {
+    budget.charge(replica.log, cost)
+    return undefined
+  }
+  probe('replication: a write would take the room to delete')
+  budget.wantsFlush ||= shortfall === 'passing'
+  if (shortfall === 'passing') return AWAITS_SPACE
+  return rejected(
+    'unavailable',
+    `the disk of this partition's leader is almost full, and has no room for a write that takes ` +
+      `${formatRoundedSize(cost)}: free disk space or delete keys, then retry`
+  )
+}
+
+function partitionsOf(
+  replica: WrittenPartition,
+  operation: Operation
+): readonly { readonly group: GroupId }[] {
+  return operation.type === 'transact' ? operation.parts : [replica]
+}
+
+/** If only the leader lacks space, the reply is `not_leader`. */
+function levelRejection(
+  replica: WrittenPartition,
+  operation: Operation,
+  space: Space,
+  deps: SpaceDeps
+): ReplyContent | undefined {
   const rejectionOf = (needed: Space): ReplyContent | undefined => {
-    for (const { group } of operation.type === 'transact' ? operation.parts : [replica]) {
+    for (const { group } of partitionsOf(replica, operation)) {
       const problem = spaceProblem(deps, group, needed)
       if (problem !== undefined) return rejected('unavailable', problem)
     }
     if (accepts(deps.diskSpace.level, needed)) return undefined
     return rejected('not_leader', 'the disk of this node is almost full')
   }
-  const rejection = rejectionOf(space)
+  const rejection = rejectionOf(space === 'grows' ? 'grows' : 'frees')
   if (rejection === undefined) return undefined
   if (isRenewal(replica, operation) || isRegistration(operation)) return rejectionOf('frees')
   // A new leader may not have applied the value that a put renews.
   const isUndecided = !replica.log.isCurrent && singleWriteOf(operation)?.type === 'put'
   return isUndecided && rejectionOf('frees') === undefined ? replica.notLeader() : rejection
+}
+
+/** A voter that is unreachable has no room, so that the others are not filled in its place. */
+function shortfallRejection(deps: SpaceDeps, group: GroupId): ReplyContent | undefined {
+  const configuration = deps.configurationOf(group)
+  const roomOf = (node: NodeId): Room => deps.diskSpace.roomOf(node)
+  const isShort = (node: NodeId): boolean => !['enough', 'unknown'].includes(roomOf(node))
+  if (!configuration?.members.some(({ node, voter }) => voter && isShort(node))) return undefined
+  if (holdsForMajority(configuration, (node) => roomOf(node) === 'enough')) return undefined
+  probe('replication: a majority has no room for a write')
+  const willHaveRoom = (node: NodeId): boolean => ['enough', 'passing'].includes(roomOf(node))
+  if (holdsForMajority(configuration, willHaveRoom)) return AWAITS_SPACE
+  return rejected('unavailable', problemOf(configuration, isShort, 'keeps'))
 }
 
 /**
@@ -155,9 +230,11 @@ export function mustDropAppend(log: LogPort, message: Message, diskSpace: DiskSp
   // Entries that wait for a flush to be applied must not take the space that the flush needs.
   const isOutrun =
     diskSpace.level === 'low' && diskSpace.isBehind && log.states.host.history.isRecording
+  if (message.type !== 'append' || log.group === SYSTEM_GROUP) return false
   const isLow =
     diskSpace.level === 'full' || diskSpace.isBacklogged || isOutrun || log.suspension === 'all'
-  if (!isLow || message.type !== 'append' || log.group === SYSTEM_GROUP) return false
+  const bytes = message.entries.reduce((sum, { data }) => sum + data.length, 0)
+  if (!isLow && takesBudget(log, bytes, diskSpace)) return false
   if (message.entries.every(isNeededByReads)) return false
   if (diskSpace.level !== 'full') return true
   const leader = log.nodeOf(message.from)
@@ -167,5 +244,24 @@ export function mustDropAppend(log: LogPort, message: Message, diskSpace: DiskSp
     (hasSpace(leader) && holdsForMajority(log.raft.configuration, hasSpace))
   )
     return true
-  return message.entries.reduce((sum, { data }) => sum + data.length, 0) > diskSpace.spareBytes
+  return bytes > diskSpace.spareBytes
+}
+
+/**
+ * Charges a follower's entries to the budget, if they fit. One that its log needs takes them a few
+ * at a time even below the floor, because the deletes that end the shortage come after them.
+ */
+function takesBudget(log: LogPort, bytes: number, diskSpace: DiskSpace): boolean {
+  if (bytes === 0) return true
+  const { budget } = diskSpace
+  const cost = costOf(bytes)
+  if (budget.shortfallOf(cost, 'follows') !== undefined) {
+    budget.wantsFlush = true
+    const self = log.nodeOf(log.id)
+    const hasRoom = (node: NodeId): boolean => node !== self && diskSpace.roomOf(node) === 'enough'
+    const isNeeded = !holdsForMajority(log.raft.configuration, hasRoom)
+    if (!isNeeded || budget.shortfallOf(cost, 'removes') !== undefined) return false
+  }
+  budget.charge(log, cost)
+  return true
 }

@@ -1,9 +1,11 @@
-import type { Command, Operation } from '../../../base/protocol/command.ts'
+import type { Operation } from '../../../base/protocol/command.ts'
 import { SEALED_RETRY_MS } from '../../../base/protocol/rejection-reason.ts'
 import { type GuardedReplica, lostRowRefusal } from '../partition/lost-rows.ts'
+import type { Write } from '../partition/write.ts'
 import { type ReplyContent, rejected } from '../replies.ts'
-import { diskSpaceRejection, type SpaceDeps, type WrittenPartition } from './disk-space.ts'
+import { diskSpaceRejection, type SpaceDeps } from './disk-space.ts'
 import { touchRejection } from './touched-values.ts'
+import type { WrittenPartition } from './write-cost.ts'
 
 type RefusingReplica = WrittenPartition &
   GuardedReplica & {
@@ -29,9 +31,10 @@ export const SEALED = rejected(
  */
 export function refusalOf(
   replica: RefusingReplica,
-  command: Command,
+  write: Write,
   deps: RefusalDeps
 ): ReplyContent | undefined {
+  const { command } = write
   const { operation } = command
   const { log, writes } = replica
   const problem = deps.checkOperation(operation)
@@ -41,6 +44,6 @@ export function refusalOf(
   return (
     lostRowRefusal(replica, operation, writes.lacksVoter) ??
     touchRejection(replica, command, log) ??
-    (deps.diskSpace.isLow ? diskSpaceRejection(replica, operation, deps) : undefined)
+    diskSpaceRejection(replica, write, deps)
   )
 }

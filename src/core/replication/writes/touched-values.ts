@@ -1,10 +1,9 @@
 import type { Command, Operation } from '../../../base/protocol/command.ts'
 import { TRANSACTION_BYTES_MAX, VALUE_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import { partsOf } from '../../../base/protocol/operations.ts'
-import { resultUnlessDamaged } from '../../state/damage.ts'
 import type { LogState } from '../../state/log-state.ts'
 import { type ReplyContent, rejected } from '../replies.ts'
-import type { WrittenPartition } from './disk-space.ts'
+import { storedBytes, type WrittenPartition } from './write-cost.ts'
 
 // A transaction keeps its new values in memory until it is decided. Those of a put count towards
 // the size of its request, but a touch takes its value from the store.
@@ -27,8 +26,7 @@ export function touchedBytes(replica: WrittenPartition, operation: Operation): n
   if (operation.type !== 'prepare' && operation.type !== 'create') return 0
   let bytes = 0
   for (const { type, key } of partsOf(operation)[0]?.writes ?? []) {
-    if (type === 'touch')
-      bytes += resultUnlessDamaged(() => replica.tryPeek()?.peek(key, 0))?.value.length ?? 0
+    if (type === 'touch') bytes += storedBytes(replica, key)
   }
   return bytes
 }

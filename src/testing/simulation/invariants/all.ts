@@ -9,6 +9,7 @@ import type { SimulatedNode } from '../node.ts'
 import { Violation } from '../violation.ts'
 import { AnswerInvariants } from './answers.ts'
 import { CommitInvariants } from './commits.ts'
+import { DiskSpaceInvariants } from './disk-space.ts'
 import { DurabilityInvariants, type NodeStorage } from './durability.ts'
 import { ExactlyOnceInvariants } from './exactly-once.ts'
 import { HandoverInvariants } from './handovers.ts'
@@ -52,6 +53,7 @@ export class Invariants {
   readonly #reads: ReadInvariants
   readonly #behaviour = new ProcessInvariants()
   readonly #memory = new MemoryInvariants()
+  readonly #space = new DiskSpaceInvariants()
   readonly #corrupted = new Set<NodeId>()
   #nextDurabilityCheck = 0
   readonly #listeners: ReplicaObserver['onApplied'][] = []
@@ -175,6 +177,7 @@ export class Invariants {
 
   /** Call after every step. `now` is in virtual milliseconds. */
   check(nodes: readonly SimulatedNode[], now: number): void {
+    this.#space.check(nodes, now)
     for (const node of nodes) this.#behaviour.check(node, now)
     if (now < this.#nextDurabilityCheck) return
     this.#nextDurabilityCheck = now + DURABILITY_CHECK_MS

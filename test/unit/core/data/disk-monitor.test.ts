@@ -31,7 +31,8 @@ function openMonitor(reserve = MIB) {
     store,
     random: process.random,
     limits: { ...LIMITS, diskReserveBytes: reserve },
-    fatal: (fault) => faults.push(fault)
+    fatal: (fault) => faults.push(fault),
+    reportOf: () => ({})
   })
   /** Sets the free space excluding the reserve, and returns the new level. */
   const setFreeMib = (mib: number): string => {
@@ -50,8 +51,8 @@ test('a level starts at its threshold and ends only well above it', () => {
   expect(setFreeMib(9.9)).toBe('low')
   expect(setFreeMib(2)).toBe('low')
   expect(setFreeMib(1.9)).toBe('full')
-  expect(setFreeMib(3.9)).toBe('full')
-  expect(setFreeMib(4)).toBe('low')
+  expect(setFreeMib(2.4)).toBe('full')
+  expect(setFreeMib(2.5)).toBe('low')
   expect(setFreeMib(10)).toBe('ok')
   expect(setFreeMib(1)).toBe('full')
   expect(setFreeMib(10)).toBe('ok')

@@ -1,0 +1,107 @@
+import type { Shortfall } from '../../../base/protocol/health/space.ts'
+import type { LogPort } from '../partition/replica-port.ts'
+
+/*
+ * Keeps a node's own writes from making its disk `full`, where it could no longer delete.
+ *
+ * Every write takes space at first, even one that renews or deletes a key: for its entry, for its
+ * new rows and for the copies in the history. The space of the old rows returns only when the
+ * collector has copied their live neighbours, for which it needs room too. So each write is charged
+ * its size before it enters a log, and is refused if the free space, less all that is not on the
+ * disk yet, would fall below a floor. The floors are multiples of the threshold of `full`.
+ */
+const FLOORS = {
+  /** Leaves the collector room for a value file, which has up to half the threshold. */
+  stores: 1.75,
+  /** Writes that remove more than they store. Below this, they pass a few at a time. */
+  removes: 1.5,
+  /** A follower that its log does not need. A snapshot leaves more than this. */
+  follows: 1.25
+} as const
+/** Below its floor, a removal waits while this share of the remaining space is pending. */
+const PENDING_SHARE_MAX = 1 / 16
+/** The collector may leave this share of the threshold of `full` as garbage. */
+const UNCOLLECTED_SHARE = 1 / 8
+
+/**
+ * A byte is charged twice. It is written to the log and to the store, and a flush starts only if
+ * the disk has room for twice its size.
+ */
+const COPIES = 2
+/** What a command adds beside its own bytes: a session's result, index records and framing. */
+const OVERHEAD_BYTES = 128
+
+/** The charge for a command or an append that writes `bytes`. */
+export const costOf = (bytes: number): number => COPIES * (bytes + OVERHEAD_BYTES)
+
+export type Purpose = keyof typeof FLOORS
+
+export interface BudgetedDisk {
+  readonly usableBytes: number
+  readonly unflushedBytes: number
+  readonly garbageBytes: number
+  readonly fullBytes: number
+}
+
+/** The charges of one log that `unflushedBytes` may not include yet. */
+interface Charges {
+  sinceTickBytes: number
+  earlierBytes: number
+  /** The earlier charges end when the log has applied this entry. */
+  index: number
+}
+
+export class WriteBudget {
+  /** Set while refused writes wait for the next flush, which ends the pending charges. */
+  wantsFlush = false
+  readonly #disk: BudgetedDisk
+  readonly #charges = new Map<LogPort, Charges>()
+  #chargedBytes = 0
+  /** The charges that have ended since the last flush began. */
+  #appliedBytes = 0
+  #flushCount = 0
+
+  constructor(disk: BudgetedDisk) {
+    this.#disk = disk
+  }
+
+  /** Why a write that costs `bytes` cannot start now, if it cannot. */
+  shortfallOf(bytes: number, purpose: Purpose): Shortfall | undefined {
+    const { usableBytes, unflushedBytes, garbageBytes, fullBytes } = this.#disk
+    // Locks, sessions and intents become rows only in a flush, so only their charges show them.
+    const pendingBytes = Math.max(COPIES * unflushedBytes, this.#appliedBytes) + this.#chargedBytes
+    const spareBytes = usableBytes - FLOORS[purpose] * fullBytes - bytes
+    if (spareBytes >= pendingBytes) return undefined
+    if (purpose === 'removes')
+      return pendingBytes <= PENDING_SHARE_MAX * (usableBytes - fullBytes) ? undefined : 'passing'
+    const returningBytes = Math.max(0, garbageBytes - UNCOLLECTED_SHARE * fullBytes)
+    return spareBytes + returningBytes >= 0 ? 'passing' : 'lasting'
+  }
+
+  charge(log: LogPort, bytes: number): void {
+    const charges = this.#charges.get(log)
+    if (charges !== undefined) charges.sinceTickBytes += bytes
+    else this.#charges.set(log, { sinceTickBytes: bytes, earlierBytes: 0, index: 0 })
+    this.#chargedBytes += bytes
+  }
+
+  /** Call when `unflushedBytes` has been updated. */
+  tick(flushCount: number, isOpen: (log: LogPort) => boolean): void {
+    if (flushCount !== this.#flushCount) [this.#appliedBytes, this.wantsFlush] = [0, false]
+    this.#flushCount = flushCount
+    this.#chargedBytes = 0
+    for (const [log, charges] of this.#charges) {
+      // A follower may never apply its entries, and has to store no more than the leader allows.
+      const isPending = log.isLeader && isOpen(log) && log.states.applied.index < charges.index
+      if (!isPending) {
+        this.#appliedBytes += charges.earlierBytes
+        charges.earlierBytes = charges.sinceTickBytes
+        charges.sinceTickBytes = 0
+        charges.index = log.raft.status.lastIndex
+      }
+      const bytes = charges.earlierBytes + charges.sinceTickBytes
+      if (bytes === 0) this.#charges.delete(log)
+      this.#chargedBytes += bytes
+    }
+  }
+}

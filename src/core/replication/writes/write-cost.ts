@@ -1,0 +1,80 @@
+import type { Operation } from '../../../base/protocol/command.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
+import { DATA_CODEC, type DataOperation } from '../../../base/protocol/key-operation.ts'
+import { partsOf } from '../../../base/protocol/operations.ts'
+import { resultUnlessDamaged } from '../../state/damage.ts'
+import type { PeekView } from '../partition/read-view.ts'
+import type { ReplicaPort } from '../partition/replica-port.ts'
+
+/** The members of Replica that decide whether a write has space. */
+export interface WrittenPartition extends ReplicaPort {
+  tryPeek(): PeekView | undefined
+}
+
+interface LocalPartitions {
+  get(group: GroupId): WrittenPartition | undefined
+}
+
+type Visitor = (key: Uint8Array, owner: WrittenPartition | undefined, write?: DataOperation) => void
+
+/**
+ * The size of the stored values that the operation writes again: for a touch, or as a copy for the
+ * history or a backup. Those copies are counted only if `countsCopies`, as that needs a read.
+ */
+export function rewrittenBytes(
+  replica: WrittenPartition,
+  operation: Operation,
+  local: LocalPartitions,
+  countsCopies: boolean
+): number {
+  let bytes = 0
+  visitKeys(replica, operation, local, (key, owner, write) => {
+    if (owner === undefined) return
+    const { history, backups } = owner.state
+    const copies = countsCopies ? Number(history.isRecording) + backups.all.length : 0
+    const count = write?.type === 'touch' ? 1 + 2 * copies : copies
+    if (count > 0) bytes += count * storedBytes(owner, key)
+  })
+  return bytes
+}
+
+/** Whether the operation changes keys, and deletes at least as much as it stores. */
+export function removesMore(
+  replica: WrittenPartition,
+  operation: Operation,
+  local: LocalPartitions
+): boolean {
+  if (operation.type !== 'store-batch' && partsOf(operation).length === 0) return false
+  let addedBytes = 0
+  const deleted: [WrittenPartition, Uint8Array][] = []
+  visitKeys(replica, operation, local, (key, owner, write) => {
+    if (write !== undefined && write.type !== 'delete') addedBytes += DATA_CODEC.size(write)
+    else if (owner !== undefined) deleted.push([owner, key])
+  })
+  for (const [owner, key] of deleted) {
+    if (addedBytes <= 0) break
+    const bytes = storedBytes(owner, key)
+    if (bytes > 0) addedBytes -= key.length + bytes
+  }
+  return addedBytes <= 0
+}
+
+function visitKeys(
+  replica: WrittenPartition,
+  operation: Operation,
+  local: LocalPartitions,
+  visit: Visitor
+): void {
+  if (operation.type === 'sweep') for (const key of operation.keys) visit(key, replica)
+  else if (operation.type === 'transact') {
+    for (const { group, writes } of operation.parts)
+      for (const write of writes) visit(write.key, local.get(group), write)
+  } else {
+    const work = operation.type === 'store-batch' ? operation : partsOf(operation)[0]
+    for (const write of work?.writes ?? []) visit(write.key, replica, write)
+  }
+}
+
+/** The size of a key's value, even if it has expired. */
+export const storedBytes = (replica: WrittenPartition, key: Uint8Array): number =>
+  resultUnlessDamaged(() => replica.tryPeek()?.peek(key, 0))?.value.length ?? 0

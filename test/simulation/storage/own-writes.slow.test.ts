@@ -1,0 +1,193 @@
+import { expect, test } from 'vitest'
+import { seededRandom } from '../../../src/base/platform/random.ts'
+import type { KeyMesh } from '../../../src/client/api.ts'
+import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
+import { longTest } from '../../long-test.ts'
+import { startCluster } from '../../support/simulation/cluster.ts'
+import { errorOf, ONE_NODE, type Program, runProgram } from '../../support/simulation/program.ts'
+import { limitStore } from '../faults/disk-space.ts'
+import { FULL_HISTORY } from '../faults/history.ts'
+import { SMALL_DISK_LIMITS } from '../faults/small-disks.ts'
+import { Connection } from '../redis/connection.ts'
+
+// Goal: whatever callers do, a node keeps the room to delete and to collect. The invariants of the
+// simulator fail a run in which a disk stays full.
+
+const { diskLowBytes: LOW_BYTES, diskFullBytes: FULL_BYTES } = SMALL_DISK_LIMITS
+const KEYS = Array.from({ length: 100 }, (_, i) => `session/${i}`)
+const VALUE_BYTES = 4_000
+const ttl = 3_600_000
+const SMALL = { limits: SMALL_DISK_LIMITS, logs: 1 }
+const random = seededRandom('values')
+const newValue = (): string => Buffer.from(random.bytes(0.75 * VALUE_BYTES)).toString('base64')
+const fileBytesOf = ({ server }: SimulatedNode) => server?.services.cache.values.fileBytes ?? 0
+
+type Write = (kv: KeyMesh, key: string, round: number) => Promise<unknown>
+
+const WRITES: Readonly<Record<string, Write>> = {
+  renewals: (kv, key) => kv.put(key, newValue(), { ttl }),
+  touches: (kv, key) => kv.touch(key, ttl),
+  'leased puts': async (kv, key, round) =>
+    await kv.put(`${key}/${round}`, newValue(), { lease: await kv.lock(`${key}/${round}`) }),
+  locks: (kv, key, round) => kv.lock(`${key}/${round}`.padEnd(1_000, '.')),
+  'cleanups that add keys': (kv, key, round) =>
+    kv.txn({ ops: [{ put: `${key}/${round}`, value: newValue() }] }, { allowLowDisk: true })
+}
+
+async function fill({ clients: [kv], runtime }: Program): Promise<void> {
+  await Promise.all(KEYS.map((key) => kv.put(key, newValue(), { ttl })))
+  await runtime.sleep(2_000)
+}
+
+/** Sends all keys at once, round after round. Returns how many writes succeeded. */
+async function flood({ clients: [kv] }: Program, write: Write, rounds = 3): Promise<number> {
+  let count = 0
+  for (let round = 0; round < rounds; round++) {
+    for (const outcome of await Promise.allSettled(KEYS.map((key) => write(kv, key, round)))) {
+      if (outcome.status === 'fulfilled') count++
+      else expect(outcome.reason.code).toMatch(/unavailable|overloaded|timeout|unknown_outcome/)
+    }
+  }
+  return count
+}
+
+async function expectDeletesFreeSpace({ clients, runtime, cluster }: Program): Promise<void> {
+  await runtime.sleep(3_000)
+  await Promise.all(KEYS.map((key) => clients[1].delete(key)))
+  await runtime.sleep(5_000)
+  for (const { store } of cluster.nodes) expect(store.space().freeBytes).toBeGreaterThan(LOW_BYTES)
+}
+
+async function floodLowDisks(name: string, shape: object): Promise<void> {
+  await runProgram(name, { ...SMALL, ...shape }, async (program) => {
+    await fill(program)
+    // The disks differ, so that a follower may have less room than its leader.
+    for (const [i, node] of program.cluster.nodes.entries())
+      limitStore(node, (0.9 - 0.1 * i) * LOW_BYTES)
+    await program.runtime.sleep(1_500)
+    const count = await flood(program, WRITES[name] as Write)
+    expect(count).toBeGreaterThan(name === 'renewals' || name === 'touches' ? KEYS.length : 0)
+    await expectDeletesFreeSpace(program)
+  })
+}
+
+test('renewals that outrun the collector leave a low disk the room to delete', async () => {
+  await runProgram('outrun', { ...SMALL, ...ONE_NODE }, async (program) => {
+    const { clients, cluster, runtime } = program
+    const [node] = cluster.nodes as [SimulatedNode]
+    await fill(program)
+    limitStore(node, 0.9 * LOW_BYTES)
+    node.store.delayMs = 60
+    const renewals: Promise<unknown>[] = []
+    // The garbage spreads over all files.
+    for (let round = 0; round < 80; round++) {
+      for (const key of KEYS.filter((_, i) => i % 34 === (7 * round) % 34))
+        renewals.push(errorOf(clients[0].put(key, newValue(), { ttl })))
+      await runtime.sleep(100)
+      expect(node.store.space().freeBytes).toBeGreaterThan(FULL_BYTES)
+    }
+    node.store.delayMs = 0
+    await Promise.all(renewals)
+    await expectDeletesFreeSpace(program)
+  })
+})
+
+for (const name of Object.keys(WRITES)) {
+  longTest(`${name} leave three low disks the room to delete`, () => floodLowDisks(name, {}))
+  longTest(`${name} leave the room to delete before the upgrade`, () =>
+    floodLowDisks(name, { ...ONE_NODE, version: 5 })
+  )
+}
+
+longTest('puts leave a follower the room to delete while the third node is down', async () => {
+  await runProgram('node down', SMALL, async (program) => {
+    await fill(program)
+    const { nodes } = program.cluster
+    const [down, small] = nodes.filter(({ server }) => !server?.nodeReplicas.get(1)?.isLeader)
+    down?.kill()
+    limitStore(small as SimulatedNode, 0.9 * LOW_BYTES)
+    await program.runtime.sleep(1_500)
+    const add = async (): Promise<void> => {
+      for (const key of KEYS) {
+        await program.clients[0].put(`${key}/new`, newValue())
+        await program.runtime.sleep(20)
+      }
+    }
+    await expect(add()).rejects.toThrow(/almost full/)
+    await expectDeletesFreeSpace(program)
+  })
+})
+
+longTest('deletes that the history copies do not fill a low disk', async () => {
+  await runProgram('history', { ...SMALL, ...ONE_NODE, history: FULL_HISTORY }, async (program) => {
+    await fill(program)
+    const [node] = program.cluster.nodes as [SimulatedNode]
+    limitStore(node, 0.9 * LOW_BYTES)
+    await program.runtime.sleep(500)
+    let leastBytes = Number.POSITIVE_INFINITY
+    const remove: Write = async (kv, key) => {
+      await kv.delete(key)
+      leastBytes = Math.min(leastBytes, node.store.space().freeBytes)
+    }
+    await flood(program, remove, 4)
+    await program.runtime.sleep(3_000)
+    expect(await program.clients[0].count()).toBe(0)
+    expect(leastBytes).toBeGreaterThan(FULL_BYTES)
+  })
+})
+
+test('a node whose garbage has made it full gets out by itself', async () => {
+  await runProgram('wedged', { ...SMALL, ...ONE_NODE }, async (program) => {
+    const { clients, cluster, runtime } = program
+    const [node] = cluster.nodes as [SimulatedNode]
+    await fill(program)
+    await Promise.all(KEYS.map((key, i) => i % 4 === 0 && clients[0].put(key, newValue(), { ttl })))
+    while (node.server?.services.flusher.unflushedBytes !== 0) await runtime.sleep(1)
+    node.kill(false)
+    limitStore(node, 0.6 * FULL_BYTES)
+    node.boot()
+    expect(node.server?.diskMonitor.level).toBe('full')
+    await expectDeletesFreeSpace(program)
+  })
+})
+
+test.each([
+  ['a touch', (kv, key) => kv.touch(key, ttl)],
+  ['a touch that ends the expiry', (kv, key) => kv.touch(key, null)]
+] as [string, Write][])('%s does not write its value again', async (_, write) => {
+  await runProgram('touch', { ...ONE_NODE, logs: 1 }, async (program) => {
+    const { clients, cluster, runtime } = program
+    const [node] = cluster.nodes as [SimulatedNode]
+    const values = [600, 5_000, 50_000, 600_000].map((length) =>
+      newValue().padEnd(length, '.').slice(0, length)
+    )
+    for (const [i, value] of values.entries()) await clients[0].put(`${i}`, value, { ttl })
+    await runtime.sleep(2_000)
+    const before = fileBytesOf(node)
+    for (const i of values.keys()) await write(clients[0], `${i}`, 0)
+    await runtime.sleep(2_000)
+    expect(fileBytesOf(node)).toBe(before)
+    node.kill()
+    node.boot()
+    for (const [i, value] of values.entries()) expect(await clients[0].get(`${i}`)).toBe(value)
+  })
+})
+
+test("Redis's EXPIRE does not write its value again, and DEL works without room for it", () => {
+  const cluster = startCluster('expire', 1, 0, { ...SMALL, replicas: 1 })
+  const [node] = cluster.nodes as [SimulatedNode]
+  const redis = new Connection(cluster)
+  redis.pipeline([
+    ['SET', 'a', newValue()],
+    ['SET', 'b', newValue().repeat(5)]
+  ])
+  cluster.run(2_000)
+  const before = fileBytesOf(node)
+  expect(redis.pipeline(['EXPIRE a 100', 'EXPIRE b 100'])).toEqual([1, 1])
+  cluster.run(2_000)
+  expect(fileBytesOf(node)).toBe(before)
+  limitStore(node, 1.2 * FULL_BYTES)
+  cluster.run(500)
+  expect(JSON.stringify(redis.pipeline(['EXPIRE a 200']))).toMatch(/almost full/)
+  expect(redis.pipeline(['DEL a b'])).toEqual([2])
+})
