@@ -44,8 +44,8 @@ function answerOf(result: KeyResult): Answer {
 }
 
 /**
- * Two keys with the prefix: one in the first partition, which anchors a transaction on both, and one
- * in the last.
+ * Two keys with the prefix: one in the first partition, which anchors a transaction on both, and
+ * one in the last.
  */
 export function keysAtBothEnds(prefix: string, partitions: number): readonly [string, string] {
   const keyIn = (partition: number, name: string): string => {

@@ -369,7 +369,7 @@ class SeedScenario {
     this.#checkFrames()
   }
 
-  /** Comes last, because its election could free a cluster that an earlier check must find stuck. */
+  /** Comes last, because its election could hide a stuck cluster from the other checks. */
   checkRefusals(): void {
     checkRefusedWrite(this.#cluster, this.#shape)
   }

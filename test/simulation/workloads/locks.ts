@@ -29,7 +29,7 @@ const TTL_MS_MAX = 2_000
 const POLLS_MAX = 12
 /** About the duration of a transaction over two partitions, in durations of a read. */
 const EARLY_RELEASE_READS_MAX = 4
-/** With several partitions, one of these shares the partition of its list, and the other does not. */
+/** With several partitions, only one of these shares the partition of its list. */
 const NAMES = ['lock/a', 'lock/b'] as const
 
 /** One attempt to acquire a lock. */
@@ -50,8 +50,8 @@ interface Attempt {
 
 /**
  * Goal: locks are mutually exclusive and fair, and no fenced write is lost when holders fail.
- * Method: workers acquire three locks and append to the lists that the locks protect. They also leave
- * queues, renew late, stall for three TTLs and disappear.
+ * Method: workers acquire three locks and append to the lists that the locks protect. They also
+ * leave queues, renew late, stall for three TTLs and disappear.
  */
 export class LockWorkload implements Workload {
   calls = 0

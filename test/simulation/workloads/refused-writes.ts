@@ -18,9 +18,9 @@ const COMMAND = {
 const ELECTION_TIMEOUTS = 3
 
 /**
- * Goal: a write that a leader rejects never takes effect. Method: make the leader deaf to its peers,
- * so that they store the entry and it steps down without knowing that. The write bypasses the client,
- * whose retries would hide the rejection. Requires a cluster that has recovered.
+ * Goal: a write that a leader rejects never takes effect. Method: make the leader deaf to its
+ * peers, so that they store the entry and it steps down without knowing that. The write bypasses
+ * the client, whose retries would hide the rejection. Requires a cluster that has recovered.
  */
 export function checkRefusedWrite(cluster: SimulatedCluster, { partitions, limits }: Shape): void {
   const { intactNodes, invariants, network, nodes } = cluster
