@@ -46,6 +46,35 @@ import { attempt, ValueFiles } from './value-files.ts'
 import { ValueReader } from './value-reader.ts'
 import { ValueView } from './value-views.ts'
 
+/*
+ * LevelDB rewrites each row in every compaction. So large values are kept out of it, as in WiscKey
+ * (Lu et al., FAST 2016): a value is appended to a value file, and its row holds a reference.
+ * LevelDB also has an index of each file, which lists the keys whose values are there.
+ *
+ * A value file goes through these states:
+ * - open: new values are appended to it. A process never continues the file of an earlier one.
+ * - sealed: its values turn into garbage as their keys are overwritten or deleted.
+ * - being collected: collector.ts writes its live values again, which puts them into the open file.
+ * - emptied: its index lists nothing. It is deleted once no view or repair can need it.
+ *
+ * The invariant is that every durable reference points to durable bytes:
+ * 1. A value is synced before the batch that stores its reference and its index record. A crash in
+ *    between leaves only garbage.
+ * 2. Batches and the collector's steps take turns, so a moved value never replaces a newer one.
+ * 3. The index may list too much, because a write does not always look up what it replaces. The
+ *    collector therefore checks each listed key against its row. The counts of live bytes only
+ *    choose the file to collect.
+ *
+ * Value files are not compressed. So medium values that compress well stay in LevelDB unless the
+ * disk has ample room, and a store that fits with compression does not outgrow its disk. A record
+ * of which only the head changes, as with a new expiry, can keep its place (kept-values.ts).
+ *
+ * Blocks of the history count as large at any size. They are deleted in the order in which they
+ * were written, so their files become empty without any copying. Offloaded rows count as large too,
+ * since a batch would have them all in memory. The store's own records, whose keys begin with a
+ * zero byte, always stay in LevelDB.
+ */
+
 type Done = (fault: DiskFault | undefined) => void
 
 export interface ValueLimits {
@@ -97,21 +126,7 @@ interface LargeWrite {
 const LIVE_RECORD_BYTES_MAX = 16 * 1024
 const NO_BYTES = new Uint8Array(0)
 
-/**
- * Keeps large values out of the compactions of `rows`, as in WiscKey (Lu et al., FAST 2016). A
- * value is appended to a value file, and once that is durable, one batch stores a reference in its
- * place and lists its key in the file's index. A crash in between leaves only garbage.
- *
- * Blocks of the history count as large at any size. They are deleted in the order in which they
- * were written, so their files become empty without any copying.
- *
- * So do offloaded rows, which are read one by one. A batch would have them all in memory.
- *
- * Value files are not compressed. So medium values that compress well stay in `rows` unless the
- * disk has ample room, and a store that fits with compression does not outgrow its disk.
- *
- * The store's own records, whose keys begin with a zero byte, always stay in `rows`.
- */
+/** A store that keeps its large values in value files, and all else in `rows`. */
 export class SeparatedStore implements StateStore {
   readonly reader: ValueReader
   readonly room: BackgroundRoom
