@@ -7,8 +7,10 @@ import { type LastRun, schedule, withRun } from './schedule.ts'
 
 // Chooses the long parts for .ci/run, and remembers which have run.
 
-const HELP = `node test/ci/run.ts schedule                       print "PART REASON SECONDS" for each part, in order
-node test/ci/run.ts record PART FAILURES SECONDS   add a run to the history`
+const HELP = `node test/ci/run.ts schedule
+  print "PART REASON SECONDS" for each part, in order
+node test/ci/run.ts record PART FAILURES SECONDS
+  add a run to the history`
 
 /** The time to plan for a part that has never run. */
 const UNKNOWN_SECONDS = 2 * PART_MINUTES * 60

@@ -116,8 +116,8 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/storage/index/first-keys.ts',
-        from: 'this.#withUnflushed(stored, changes)',
-        to: 'this.#withUnflushed(stored, this.#groups.values())'
+        from: 'this.#withUnflushed(kept, changes)',
+        to: 'this.#withUnflushed(kept, this.#groups.values())'
       }
     ]
   },
