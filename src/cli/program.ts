@@ -84,7 +84,8 @@ function formatMainHelp(program: Command, sections: Catalogue['sections'], help:
   const options = Map.groupBy(help.visibleOptions(program), (one) => one.helpGroupHeading)
   return [
     'Usage: keymesh COMMAND [options]\n',
-    `${program.description()}\nRun "keymesh COMMAND --help" for the options of a command, and for examples.\n`,
+    program.description(),
+    'Run "keymesh COMMAND --help" for the options of a command, and for examples.\n',
     ...Object.entries(sections).flatMap(([heading, names]) =>
       format(
         heading,

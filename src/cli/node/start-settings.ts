@@ -172,7 +172,8 @@ export const START_SECTIONS: Readonly<Record<string, readonly Setting[]>> = {
   'Other settings:': [
     duration(
       'scrubInterval',
-      `verify all stored data this often; 0s for never (default ${NODE_LIMITS.scrubMs / 3_600_000}h)`
+      'verify all stored data this often; 0s for never ' +
+        `(default ${NODE_LIMITS.scrubMs / 3_600_000}h)`
     ),
     duration(
       'startTimeout',

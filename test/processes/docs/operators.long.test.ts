@@ -107,9 +107,9 @@ function compareStates(a: string, b: string): number {
 }
 
 test('users are set up, audited and recovered', async () => {
-  const { replacements, tokenPort } = await localAddresses()
+  const { replacements } = await localAddresses()
   const terminal = openTerminal({ 'keymesh:7201': '127.0.0.1:7201', ...replacements })
-  const addresses = `--listen 127.0.0.1:7101 --client-listen 127.0.0.1:${tokenPort} --http 127.0.0.1:8101`
+  const addresses = '--listen 127.0.0.1:7101 --client-listen 127.0.0.1:7201 --http 127.0.0.1:8101'
   await terminal.run(
     `keymesh start --data data --bootstrap --partitions 4 --audit audit.log ${addresses}`,
     /^ready: /m
