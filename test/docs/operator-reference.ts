@@ -35,7 +35,7 @@ export const OPERATOR_GENERATORS: Readonly<Record<string, () => string>> = {
   'watch-limits': formatWatchLimits
 }
 
-const count = (amount: number): string => amount.toLocaleString('en')
+const count = (amount: number): string => String(amount).replace(/\B(?=(\d{3})+$)/g, ',')
 const size = (bytes: number): string => formatRoundedSize(bytes).replace('.0 ', ' ')
 
 interface Alert {
