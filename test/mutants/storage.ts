@@ -445,5 +445,17 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
         to: "this.#load(key, dataKey(key), context, 'whole')\n      return stored &&"
       }
     ]
+  },
+  {
+    id: 'M8703',
+    detectedBy: 'test/unit/core/storage/values/rollback.test.ts',
+    description: 'a value file is deleted although a rollback of the store can need it',
+    edits: [
+      {
+        file: 'src/core/storage/values/collector.ts',
+        from: 'if (!isFull && !this.#settled.has(file)) continue',
+        to: ''
+      }
+    ]
   }
 ]

@@ -1,5 +1,5 @@
 import { assert } from '../../base/platform/assert.ts'
-import { indexOfFirst } from '../../base/platform/binary-search.ts'
+import { firstIndex, indexOfFirst } from '../../base/platform/binary-search.ts'
 import { DiskFault, type DiskSpace } from '../../base/platform/disk.ts'
 import type { Random } from '../../base/platform/random.ts'
 import {
@@ -171,15 +171,19 @@ export class SimulatedStore implements StateStore {
   }
 
   /**
-   * Drops a random batch of the write-ahead logs and all later ones, if the store then
-   * `isAcceptable`. Returns whether it did. No process may be attached.
+   * Drops a batch of the write-ahead logs and all later ones, so that the store still
+   * `isAcceptable`; often as many as possible. Returns whether it did. No process may be attached.
    */
   rollBack(random: Random, isAcceptable: () => boolean): boolean {
     assert(this.#process === undefined, 'cannot roll back an open store')
     const batches = this.#wals.flat()
-    if (batches.length === 0) return false
-    this.#replaceLogs([batches.slice(0, random.below(batches.length))])
-    if (isAcceptable()) return true
+    const keep = (count: number): boolean => {
+      this.#replaceLogs([batches.slice(0, count)])
+      return isAcceptable()
+    }
+    const fewest = firstIndex(batches.length, keep)
+    const choices = batches.length - fewest
+    if (choices > 0 && keep(fewest + random.below(2) * random.below(choices))) return true
     this.#replaceLogs([batches])
     return false
   }

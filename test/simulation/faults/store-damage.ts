@@ -1,15 +1,21 @@
 import { unreachable } from '../../../src/base/platform/assert.ts'
+import { DiskFault } from '../../../src/base/platform/disk.ts'
 import type { Random } from '../../../src/base/platform/random.ts'
+import { Malformed } from '../../../src/base/protocol/bytes.ts'
+import { isReplayable } from '../../../src/core/data/recovery/replayability.ts'
 import { isPermanentFault } from '../../../src/core/runtime/fault-guard.ts'
+import { LOG_END_KEY, readRecord } from '../../../src/core/runtime/node-records.ts'
 import { isSealedRow } from '../../../src/core/state/keys.ts'
 import { DATA_PREFIX } from '../../../src/core/state/row-keys.ts'
+import { LogCorrupt } from '../../../src/core/storage/errors.ts'
 import { decodeReference } from '../../../src/core/storage/layout/reference.ts'
 import {
+  ALL_STATES,
   KEY_INDEX_PREFIX,
   prefixRange,
   subKeyOf
 } from '../../../src/core/storage/layout/store-keys.ts'
-import { valueFileName } from '../../../src/core/storage/values/value-files.ts'
+import { isValueFile, valueFileName } from '../../../src/core/storage/values/value-files.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { between, pick, shuffled } from '../../../src/testing/simulation/draws.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
@@ -21,7 +27,7 @@ import type { DurationRange, FaultContext } from './fault.ts'
 import { restartIfDown } from './process.ts'
 import type { Redundancy } from './redundancy.ts'
 
-const NAMES = ['entry-rows', 'index-block', 'record-block'] as const
+const NAMES = ['entry-rows', 'index-block', 'record-block', 'log-after-collection'] as const
 type StoreDamageName = (typeof NAMES)[number]
 
 const PAUSE_MS: DurationRange = [300, 3_000]
@@ -29,15 +35,27 @@ const ARMED_MS: DurationRange = [1_000, 5_000]
 const DOWNTIME_MS: DurationRange = [20, 2_000]
 /** The entry is applied and answered by then, but seldom flushed. */
 const CRASH_MS: DurationRange = [0, 30]
+const POLL_MS = 20
 const BLOCK_ROWS_MAX = 12
 const DAMAGED_ROWS_MAX = 8
+
+/** Another fault may have damaged what `read` needs. */
+function unlessDamaged<T>(read: () => T): T | undefined {
+  try {
+    return read()
+  } catch (error) {
+    if ([DiskFault, LogCorrupt, Malformed].some((kind) => error instanceof kind)) return undefined
+    throw error
+  }
+}
 
 /**
  * Damages the state store where a node is about to rely on it:
  *
  * - `entry-rows`: the rows of a committed entry, before it is applied or applied again;
  * - `index-block`: a block of the key index, which hides its entries;
- * - `record-block`: a block of records, which hides them from lookups.
+ * - `record-block`: a block of records, which hides them from lookups;
+ * - `log-after-collection`: LevelDB's write-ahead log, once a value file has been deleted.
  *
  * None of these may end a node. Those that no single node can repair need other replicas.
  */
@@ -49,6 +67,9 @@ export class StoreDamage {
   readonly #random: Random
   readonly #process: Process
   readonly #later: FaultContext['later']
+  /** The value files of each process at the last poll. Undefined once its disk has been full. */
+  readonly #valueFiles = new WeakMap<Process, readonly string[] | undefined>()
+  #isLogArmed = false
   #isStopped = false
 
   constructor({ cluster, later }: FaultContext, redundancy: Redundancy) {
@@ -63,6 +84,7 @@ export class StoreDamage {
 
   start(): void {
     if (this.kinds.length > 0) this.#schedule()
+    if (this.kinds.includes('log-after-collection')) this.#pollValueFiles()
   }
 
   stop(): void {
@@ -85,6 +107,7 @@ export class StoreDamage {
       const name = pick(this.#random, this.kinds)
       const node = pick(this.#random, this.#cluster.intactNodes)
       if (name === 'entry-rows') this.#armEntries()
+      else if (name === 'log-after-collection') this.#isLogArmed = true
       else if (name === 'index-block' || name === 'record-block') this.#damageBlock(node, name)
       else unreachable(name)
       this.#schedule()
@@ -111,18 +134,19 @@ export class StoreDamage {
     this.#onInjected(node, name)
   }
 
-  /** Waits for the next entry of a few kinds, so that the frequent kinds do not take every turn. */
+  /** Waits for the next entry of some kinds, so that the frequent kinds do not take every turn. */
   #armEntries(): void {
-    const types = shuffled(this.#random, TYPES_WITH_ROWS).slice(0, 1 + this.#random.below(8))
+    const types = TYPES_WITH_ROWS.filter(() => this.#random.below(3) === 0)
+    const isReplayed = this.#random.below(2) === 0
     const disarm = this.#cluster.steps.beforeApply((node, log, entry) => {
       if (!this.#cluster.intactNodes.includes(node)) return
       const all = storedRowsOf(node, log, entry, types)
       if (all.length === 0) return
-      disarm()
       const rows = shuffled(this.#random, all).slice(0, DAMAGED_ROWS_MAX)
       // A running node notices damage only in the rows that have a hash of their own.
       const sealed = rows.filter((key) => isSealedRow(subKeyOf(key)))
-      if (this.#random.below(2) === 0) return this.#damageRows(node, sealed)
+      if (isReplayed || this.#damageRows(node, sealed)) disarm()
+      if (!isReplayed) return
       this.#after(between(this.#random, CRASH_MS), 'crash after an entry', () => {
         if (!this.#cluster.intactNodes.includes(node)) return
         node.kill(this.#random.below(2) === 0)
@@ -134,7 +158,7 @@ export class StoreDamage {
   }
 
   /** A node whose replicas may be the only ones gets damage that it can correct by itself. */
-  #damageRows(node: SimulatedNode, keys: readonly Uint8Array[]): void {
+  #damageRows(node: SimulatedNode, keys: readonly Uint8Array[]): boolean {
     const { store, disk } = node
     const mayLose = this.#redundancy.canLose([node])
     let isDone = false
@@ -150,5 +174,40 @@ export class StoreDamage {
     }
     if (isDone && mayLose) node.markDiskLost('entry-rows')
     if (isDone) this.#onInjected(node, 'entry-rows')
+    return isDone
+  }
+
+  #pollValueFiles(): void {
+    this.#after(POLL_MS, 'poll the value files', () => this.#pollValueFiles())
+    for (const node of this.#cluster.intactNodes) {
+      const { process, server, disk } = node
+      if (process === undefined || server === undefined) continue
+      const before = this.#valueFiles.has(process) ? this.#valueFiles.get(process) : []
+      // A full disk gets its space back first.
+      const isExempt = before === undefined || server.diskMonitor.level === 'full'
+      const names = disk.list().filter(isValueFile)
+      this.#valueFiles.set(process, isExempt ? undefined : names)
+      if (!isExempt && this.#isLogArmed && before.some((name) => !names.includes(name)))
+        this.#damageLog(node)
+    }
+  }
+
+  /** The start of a real node drops the damaged batch and all later ones (store-rollback.ts). */
+  #damageLog(node: SimulatedNode): void {
+    const { name, store, disk } = node
+    this.#isLogArmed = false
+    node.kill(this.#random.below(2) === 0)
+    this.#later(DOWNTIME_MS, 'damaged write-ahead log', () => restartIfDown(node))
+    const logEnd = unlessDamaged(() => readRecord(store, LOG_END_KEY, 1)?.[0] ?? 0)
+    if (logEnd === undefined) return
+    const disks = { logDisk: disk, valueDisk: disk }
+    const losesNothing = () => unlessDamaged(() => isReplayable(store, disks, logEnd)) === true
+    if (!store.rollBack(this.#random, losesNothing)) return
+    this.#onInjected(node, 'log-after-collection')
+    for (const [key, row] of store.all(ALL_STATES)) {
+      const file = decodeReference(key, row)?.file
+      if (file !== undefined && disk.size(valueFileName(file)) < 0)
+        throw new Violation(`${name} has deleted ${valueFileName(file)}, which a rollback needs`)
+    }
   }
 }

@@ -67,14 +67,14 @@ interface Count {
   rest: KeyRange
 }
 
-/**
- * A value that a damaged block hides would be deleted with its file, so the blocks are verified.
- */
 const passOver = (file: FileNumber): Pass => ({
   file,
-  rest: { ...valueIndexRange(file), isRechecked: true },
+  rest: valueIndexRange(file),
   isBlocked: false
 })
+
+/** A compaction of this key, which no row has, only empties the write-ahead log. */
+const NO_ROW = Uint8Array.of(0xff)
 
 const MIB = 1024 * 1024
 /** The most bytes that a step moves. Flushes wait for the step. */
@@ -111,7 +111,9 @@ const MOVES_PER_DELETED_BYTE = 4
  * Returns the space of deleted and replaced values. It moves the live values out of the file with
  * the largest share of garbage, and deletes the file once
  *
- * - the durable index lists no value in it, and
+ * - the durable index lists no value in it,
+ * - the batches that emptied it have left LevelDB's write-ahead log, because damage there returns
+ *   the store to an earlier batch (node/store-rollback.ts), and
  * - the views that could still have a reference to it have ended.
  *
  * No other write runs between the check that a value is live and the write of its new reference.
@@ -120,6 +122,9 @@ export class Collector {
   readonly #deps: CollectorDeps
   /** The emptied files, with the views that were open when they became empty. */
   readonly #emptied = new Map<FileNumber, readonly ValueView[]>()
+  /** The emptied files that no rollback of the store can need. */
+  readonly #settled = new Set<FileNumber>()
+  #isSettling = false
   /** Files that could not be emptied. Each is retried once it has changed or been measured. */
   readonly #blocked = new Map<FileNumber, number | undefined>()
   /** The files that `purge` has neither deleted nor found to be without garbage. */
@@ -259,7 +264,11 @@ export class Collector {
     const { views, files, live, awaitsRepair } = this.#deps
     // A replica that lacks the space for a snapshot drops its state, which ends this wait.
     if (this.#emptied.size === 0 || awaitsRepair()) return
+    // A full disk may lack the room for a table, and needs the space more than a rollback.
+    const isFull = this.#deps.room.level === 'full'
+    if (!isFull) this.#settle()
     for (const [file, earlier] of this.#emptied) {
+      if (!isFull && !this.#settled.has(file)) continue
       const readers = earlier.filter((view) => views.has(view))
       if (this.#isLow) for (const view of readers) view.expire()
       if (readers.some((view) => views.has(view))) continue
@@ -267,8 +276,20 @@ export class Collector {
       files.remove(file)
       live.forget(file)
       this.#emptied.delete(file)
+      this.#settled.delete(file)
       this.#unpurged.delete(file)
     }
+  }
+
+  #settle(): void {
+    const files = [...this.#emptied.keys()].filter((file) => !this.#settled.has(file))
+    if (this.#isSettling || files.length === 0) return
+    this.#isSettling = true
+    this.#deps.rows.compact(NO_ROW, NO_ROW, (fault) => {
+      if (fault !== undefined) return this.#deps.onFault(fault)
+      this.#isSettling = false
+      for (const file of files) if (this.#emptied.has(file)) this.#settled.add(file)
+    })
   }
 
   #unmeasuredFile(): FileNumber | undefined {

@@ -150,5 +150,6 @@ test('a purge compacts the tables after it has dropped the last records that nam
   }
   node.base.cache.purge()
   node.tickFor(1_000)
-  expect([node.base.cache.isPurging, listed]).toEqual([false, [1, 1]])
+  // One compaction only empties the write-ahead log, before the value file is deleted.
+  expect([node.base.cache.isPurging, listed]).toEqual([false, [1, 1, 1]])
 })
