@@ -25,8 +25,6 @@ export interface KeyRange {
   readonly isAscii?: boolean | undefined
   /** For a view: it may expire after its first page, rather than have old values kept for it. */
   readonly isBrief?: boolean | undefined
-  /** Verifies the checksums of the files under a page, even if they were verified before. */
-  readonly isRechecked?: boolean | undefined
   /**
    * Given the head of a large value, tells whether the reader can do without the rest. A store may
    * ignore this hint.

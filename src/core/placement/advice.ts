@@ -48,7 +48,7 @@ const ADVICE: Readonly<Record<DelayCause, readonly [reason: string, remedy: stri
   ],
   'no-intact-copy': [
     'has damaged keys, and finds no intact copy',
-    'start any node that is down; otherwise look for the log message "keys quarantined"'
+    'start any node that is down; otherwise scan all keys, and replace each that the error names'
   ]
 }
 

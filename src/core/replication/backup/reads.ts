@@ -110,7 +110,7 @@ export class BackupReads {
     const { applied } = view
     const rows = rangeOf(replica.state.backups, backup, query)
     const { gte, lt, reverse, keysOnly } = rows
-    const { position, isSnapshot } = backup
+    const { position } = backup
     const ranges = [
       { gte, lt, isHeadEnough: keysOnly ? () => true : undefined },
       { gte: savedKey(position, gte), lt: savedKey(position, lt) }
@@ -121,7 +121,7 @@ export class BackupReads {
     this.#reads[query.type]++
     for (const [i, bounds] of ranges.entries()) {
       // A row's own hash cannot show that another row is missing, and a backup would keep the gap.
-      const range = { ...bounds, reverse, isRechecked: !isSnapshot }
+      const range = { ...bounds, reverse }
       view.range({ range, limit: query.entriesMax }, (page, loss) => {
         pages[i] = page
         lost ??= loss

@@ -132,15 +132,6 @@ export class FlushedRows {
     }
   }
 
-  /** Makes the store verify the blocks of all rows again, and report the damaged ones. */
-  *recheckBlocks(): Coroutine {
-    for (let range = prefixRange(this.#prefix); ; ) {
-      const last = (yield* this.#read({ ...range, isRechecked: true })).at(-1)
-      if (last === undefined) return
-      range = rangeAfter(range, last[0])
-    }
-  }
-
   /** The group must be out of service, and its cache must be reverted before it serves again. */
   *write(writes: readonly StateWrite[]): Coroutine {
     const batch = writes.map(({ key, value }) => ({ key: this.#storeKey(key), value }))

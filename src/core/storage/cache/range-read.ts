@@ -87,7 +87,6 @@ function readKnownStart(
   group: GroupCache,
   { range, limit, cachesKeys }: RangeOptions
 ): { readonly entries: RangePage['entries'] | DiskFault; readonly rest: KeyRange } {
-  if (range.isRechecked) return { entries: [], rest: range }
   const keysMax = cachesKeys && !group.isCold ? limit - 1 : 0
   const { keys, rest } = group.keyOrder.knownStart(range, keysMax)
   try {
@@ -236,13 +235,12 @@ export function readAll(
 
 /** Adds the group's prefix to the keys of `range`. */
 function storedRange(group: GroupCache, range: KeyRange, changes: readonly Change[]): KeyRange {
-  const { gte, lt, reverse = false, skip, isRechecked, isHeadEnough } = range
+  const { gte, lt, reverse = false, skip, isHeadEnough } = range
   const { prefix } = group
   const stored = {
     gte: stateKey(prefix, gte).slice(),
     lt: stateKey(prefix, lt).slice(),
     reverse,
-    isRechecked,
     isHeadEnough
   }
   if (skip === undefined) return stored

@@ -1,7 +1,7 @@
 import { type Disk, DiskFault } from '../../../base/platform/disk.ts'
 import { type StateStore, VALUE_HEAD_BYTES } from '../../../base/platform/state-store.ts'
 import { StateDamaged } from '../../state/damage.ts'
-import { hasShortHeader } from '../../state/keys.ts'
+import { hasWholeHeader } from '../../state/keys.ts'
 import { hasValidHash } from '../../state/record-hash.ts'
 import {
   decodeReference,
@@ -137,7 +137,7 @@ export class ValueReader {
       return fetch(cached)
     rows.prefetch(key, (row) => {
       const at = row && decodeReference(key, row)
-      const isNeeded = row && at && budget.bytes > 0 && (needsValue || !hasShortHeader(headOf(row)))
+      const isNeeded = row && at && budget.bytes > 0 && (needsValue || !hasWholeHeader(headOf(row)))
       if (isNeeded) fetch(at)
       else done()
     })

@@ -186,8 +186,6 @@ export class LogRepair {
       this.#rewritten.add(block)
     }
     const result = yield* this.#repairOf(rows).run(rule)
-    // A flipped bit in a table is better corrected, and only the report of its block starts that.
-    if (result !== 'intact' && isOnlyVoter(this.#replica)) yield* rows.recheckBlocks()
     if (result === 'damaged') return false
     if (
       result !== 'intact' &&

@@ -33,8 +33,7 @@ function withLostIndexRecord(seed: string, isRepairable = true): CacheHarness {
   store.view = () => {
     const rows = view()
     const page: typeof rows.page = (range, limit, done) => {
-      if (range.isRechecked && startsWith(range.gte, VALUE_INDEX_PREFIX))
-        cache.abandon(1, { isRepairable })
+      if (startsWith(range.gte, VALUE_INDEX_PREFIX)) cache.abandon(1, { isRepairable })
       rows.page(range, limit, done)
     }
     return { ...rows, page }
