@@ -16,11 +16,17 @@ test('a value file outlasts the write-ahead log with the batches that emptied it
     harness.flush()
   }
   const before = store.logSizes[0] as number
+  let atDeletion: number | undefined
+  const remove = disk.remove.bind(disk)
+  disk.remove = (name) => {
+    atDeletion = store.logSizes[0]
+    remove(name)
+  }
   cache.purge()
   for (let tick = 0; tick < 10 && disk.list().length > 0; tick++) {
     cache.tick(harness.sim.now, 'ok')
     harness.run(100)
   }
   expect(disk.list()).toEqual([])
-  expect(store.logSizes[0]).toBeLessThan(before / 2)
+  expect(atDeletion).toBeLessThan(before / 2)
 })
