@@ -81,7 +81,9 @@ async function openWithReserve(data: string, limits: StoreOptions): Promise<Stat
   const repairLogs = () => rollBackDamagedBatch(directory, files, limits.logger)
   const options = { ...limits, migration: OLD_STORES, repairLogs }
   const open = () =>
-    openWithinIndexMemory(directory, limits, () => openVerifiedLevel(directory, options))
+    openWithinIndexMemory(directory, limits, (openTablesMax) =>
+      openVerifiedLevel(directory, { ...options, openTablesMax })
+    )
   try {
     return await open()
   } catch (error) {

@@ -110,8 +110,8 @@ export interface NodeLimits extends ValueLimits, RowMemoryLimits {
   readonly writeBufferBytes: number
   /** LevelDB's open tables, each of which holds 2 MiB of rows. */
   readonly openTablesMax: number
-  /** The further memory that the indexes of those tables may take, if keys are long. */
-  readonly indexExcessBytesMax: number
+  /** The memory for their indexes. Fewer tables are open if that is not enough. */
+  readonly tableIndexBytes: number
 }
 
 const MIB = 1024 * 1024
@@ -169,7 +169,7 @@ export const NODE_LIMITS: NodeLimits = {
   flushOverheadBytes: 16 * MIB,
   writeBufferBytes: 16 * MIB,
   openTablesMax: 8_000,
-  indexExcessBytesMax: 512 * MIB
+  tableIndexBytes: 4096 * MIB
 }
 
 /** Even a small disk needs this much free space for a LevelDB compaction. */
@@ -237,7 +237,7 @@ function openTablesFor(memoryBytes: number): number {
 export function limitsForMemory(memoryBytes: number): NodeLimits {
   const tables = {
     openTablesMax: openTablesFor(memoryBytes),
-    indexExcessBytesMax: Math.min(NODE_LIMITS.indexExcessBytesMax, Math.floor(memoryBytes / 16))
+    tableIndexBytes: Math.min(NODE_LIMITS.tableIndexBytes, Math.floor(memoryBytes / 8))
   }
   if (memoryBytes >= MEMORY_BYTES_AMPLE) return { ...NODE_LIMITS, ...tables }
   const factor = (memoryBytes - MEMORY_BYTES_FIXED) / (MEMORY_BYTES_AMPLE - MEMORY_BYTES_FIXED)

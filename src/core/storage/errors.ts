@@ -58,7 +58,7 @@ export class StoreNeedsRestart extends DiskFault {
   /** A text names a problem that is no damage. */
   constructor(cause: StoreDamaged | EntriesDamaged | string) {
     const isDamage = typeof cause !== 'string'
-    const remedy = isDamage ? 'repairs the file' : 'stores them in another way'
+    const remedy = isDamage ? 'repairs the file' : 'reduces them'
     const advice = `Start the node again with the same directory: it then ${remedy}.`
     super(`${isDamage ? cause.problem : cause}. ${advice}`, isDamage ? { cause, isDamage } : {})
   }

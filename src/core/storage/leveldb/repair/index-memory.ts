@@ -21,87 +21,133 @@ import { withNewIndex } from './table-rewrite.ts'
 
 /*
  * LevelDB keeps the index of each open table in memory, and limits only the number of those tables.
- * An index has a key for each block of 4 KiB. That key is as long as the prefix which the keys
- * around it share, so with long keys an index can be twenty times as large as its compressed table.
+ * An index has a key for each 4 KiB of rows before compression. That key is as long as the prefix
+ * which the keys around it share. This file bounds the indexes in bytes, in two ways:
  *
- * The limit on open tables allows for INDEX_BYTES_USUAL each. This file bounds the *excess* above
- * that. Once it reaches half of its limit, the store is marked as uncompressed for good, and its
- * new tables have no excess (database/table-options.ts). The other half is for the tables that
- * LevelDB writes meanwhile. LevelDB takes its options only when it opens, so that costs a running
- * node one restart. A store beyond the limit, which an earlier release or a larger machine has
- * written, first gets uncompressed indexes for its existing tables.
+ * - Ordinary indexes are bounded by opening no more tables than the largest of them allow.
+ * - That cannot bound *oversized* indexes: LevelDB keeps at least 64 tables open, and with long keys
+ *   an index can be twenty times as large as its table. So the store is marked as uncompressed for
+ *   good, and uses its new indexes from the page cache (database/table-options.ts). A store far
+ *   beyond the limit, which an earlier release or a larger machine has written, also gets
+ *   uncompressed indexes for its existing tables.
+ *
+ * LevelDB takes its options only when it opens, so either step costs a running node a restart.
  */
 
-const INDEX_BYTES_USUAL = 100 * 1024
-/** An index grows by at most the keys written. They may fill this share of the limit unmeasured. */
-const UNMEASURED_SHARE = 1 / 8
+/** An index is oversized above this share of its table. JSON with keys of 200 bytes has 0.3. */
+const OVERSIZED_SHARE = 1 / 2
+/** LevelDB raises a lower limit to this one, which includes ten other files. */
+const OPEN_TABLES_MIN = 74
+
+/** Multiples of `tableIndexBytes`. */
+const FACTORS = {
+  /** A running store reopens with fewer tables if its ordinary indexes can exceed this. */
+  reopen: 3 / 2,
+  /** Compression ends at this size of the oversized indexes. */
+  uncompress: 1 / 4,
+  /** They are rewritten above this size, which leaves room for the tables written meanwhile. */
+  rewrite: 1 / 2,
+  /** An index grows by at most the keys written. This many may be written between measurements. */
+  unmeasured: 1 / 16
+} as const
 
 export interface IndexMemoryOptions {
-  readonly indexExcessBytesMax: number
+  /** The memory for the ordinary indexes of the open tables. */
+  readonly tableIndexBytes: number
+  readonly openTablesMax: number
   /** An index is not rewritten if that would leave less free space. */
   readonly diskLowBytes: number
   readonly logger: Logger
 }
 
-/** The excess of each table, by its number. */
-type Excess = ReadonlyMap<number, number>
+interface IndexSize {
+  readonly table: number
+  /** 0 for an uncompressed index. */
+  readonly bytes: number
+  readonly isOversized: boolean
+}
 
-/** Tables in `known` are not read again. */
-function measureExcess(directory: string, known: Excess): Excess {
-  const excess = new Map<number, number>()
+/** The largest index first. Tables in `known` are not read again. */
+function measureIndexes(directory: string, known: readonly IndexSize[]): IndexSize[] {
+  const byTable = new Map(known.map((size) => [size.table, size]))
+  const sizes: IndexSize[] = []
   for (const name of fs.readdirSync(directory)) {
     if (!/^\d+\.ldb$/.test(name)) continue
-    const number = Number.parseInt(name, 10)
+    const table = Number.parseInt(name, 10)
+    const measure = (file: string): IndexSize => {
+      const bytes = compressedIndexBytes(file)
+      return { table, bytes, isOversized: bytes > OVERSIZED_SHARE * fs.statSync(file).size }
+    }
     try {
-      const measure = () => compressedIndexBytes(path.join(directory, name)) - INDEX_BYTES_USUAL
-      excess.set(number, known.get(number) ?? Math.max(0, measure()))
+      sizes.push(byTable.get(table) ?? measure(path.join(directory, name)))
     } catch (error) {
       // The table is being written or deleted, or its verification reports it.
       if (!(error instanceof Malformed || isFileError(error))) throw error
     }
   }
-  return excess
+  return sizes.sort((a, b) => b.bytes - a.bytes)
+}
+
+const oversizedBytes = (sizes: readonly IndexSize[]): number =>
+  sum(sizes.filter(({ isOversized }) => isOversized).map(({ bytes }) => bytes))
+
+/** How many tables may be open, whichever they are, if their ordinary indexes get `bytesMax`. */
+function tablesThatFit(sizes: readonly IndexSize[], bytesMax: number): number {
+  let total = 0
+  const count = sizes
+    .filter(({ isOversized }) => !isOversized)
+    .findIndex(({ bytes }) => {
+      total += bytes
+      return total > bytesMax
+    })
+  return count < 0 ? Infinity : Math.max(OPEN_TABLES_MIN, count)
 }
 
 const markUncompressed = (directory: string): void =>
   replaceFile(directory, UNCOMPRESSED_FILE, new Uint8Array(0))
 
-/** Opens the store with `open`, and keeps it within the limit. Throws DiskFault or StoreLocked. */
+/** Opens the store with `open`, and keeps it within the limits. Throws DiskFault or StoreLocked. */
 export async function openWithinIndexMemory(
   directory: string,
   options: IndexMemoryOptions,
-  open: () => Promise<StateStore>
+  open: (openTablesMax: number) => Promise<StateStore>
 ): Promise<StateStore> {
-  let excess: Excess = new Map()
+  let sizes: readonly IndexSize[] = []
   try {
-    if (fs.existsSync(path.join(directory, 'CURRENT'))) excess = measureExcess(directory, excess)
-    await reduceExcess(directory, excess, options)
+    if (fs.existsSync(path.join(directory, 'CURRENT'))) sizes = measureIndexes(directory, sizes)
+    await reduceOversized(directory, sizes, options)
   } catch (cause) {
     if (!isFileError(cause)) throw cause
     throw new DiskFault(`cannot open ${directory}: ${errorMessage(cause)}`, { cause })
   }
-  const store = await open()
-  return isUncompressed(directory) ? store : watchingExcess(store, directory, excess, options)
+  const openTablesMax = Math.min(
+    options.openTablesMax,
+    tablesThatFit(sizes, options.tableIndexBytes)
+  )
+  const store = await open(openTablesMax)
+  if (isUncompressed(directory)) return store
+  return watchingIndexes(store, directory, sizes, { ...options, openTablesMax })
 }
 
-async function reduceExcess(
+async function reduceOversized(
   directory: string,
-  excess: Excess,
-  options: IndexMemoryOptions
+  sizes: readonly IndexSize[],
+  { tableIndexBytes, diskLowBytes, logger }: IndexMemoryOptions
 ): Promise<void> {
-  const { indexExcessBytesMax, diskLowBytes, logger } = options
-  let total = sum([...excess.values()])
-  if (total <= indexExcessBytesMax / (isUncompressed(directory) ? 1 : 2)) return
+  const indexBytesMax = FACTORS.rewrite * tableIndexBytes
+  let indexBytes = oversizedBytes(sizes)
+  const dueBytes = isUncompressed(directory) ? indexBytesMax : FACTORS.uncompress * tableIndexBytes
+  if (indexBytes <= dueBytes) return
   await withStoreLock(directory, () => {
     markUncompressed(directory)
-    for (const [number, bytes] of [...excess].sort(([, a], [, b]) => b - a)) {
-      if (total <= indexExcessBytesMax) break
+    for (const { table, bytes } of sizes.filter(({ isOversized }) => isOversized)) {
+      if (indexBytes <= indexBytesMax) break
       const hasRoom = spaceUnder(directory).freeBytes - 2 * bytes > diskLowBytes
-      if (hasRoom && uncompressIndex(directory, number)) total -= bytes
+      if (hasRoom && uncompressIndex(directory, table)) indexBytes -= bytes
     }
   })
-  const fields = { indexBytes: total, indexBytesMax: indexExcessBytesMax }
-  if (total <= indexExcessBytesMax) logger.log('info', 'compression ended for long keys', fields)
+  const fields = { indexBytes, indexBytesMax }
+  if (indexBytes <= indexBytesMax) logger.log('info', 'compression ended for long keys', fields)
   else logger.log('warn', 'long keys need more memory until the disk has room', fields)
 }
 
@@ -132,22 +178,23 @@ function uncompressIndex(directory: string, number: number): boolean {
   }
 }
 
-/** Makes a write fail with StoreNeedsRestart once `store` must be opened as uncompressed. */
-function watchingExcess(
+/** Makes a write fail with StoreNeedsRestart once `store` needs other options. */
+function watchingIndexes(
   store: StateStore,
   directory: string,
-  known: Excess,
-  { indexExcessBytesMax }: IndexMemoryOptions
+  known: readonly IndexSize[],
+  { tableIndexBytes, openTablesMax }: IndexMemoryOptions
 ): StateStore {
-  let excess = known
+  let sizes = known
   let unmeasuredBytes = 0
   const check = (): DiskFault | undefined => {
     unmeasuredBytes = 0
     try {
-      excess = measureExcess(directory, excess)
-      if (sum([...excess.values()]) <= indexExcessBytesMax / 2) return undefined
-      markUncompressed(directory)
-      return new StoreNeedsRestart(`long keys in ${directory} need too much memory`)
+      sizes = measureIndexes(directory, sizes)
+      if (oversizedBytes(sizes) > FACTORS.uncompress * tableIndexBytes) markUncompressed(directory)
+      else if (tablesThatFit(sizes, FACTORS.reopen * tableIndexBytes) >= openTablesMax)
+        return undefined
+      return new StoreNeedsRestart(`the indexes of the tables in ${directory} need too much memory`)
     } catch (cause) {
       if (!isFileError(cause)) throw cause
       return new DiskFault(`cannot measure ${directory}: ${errorMessage(cause)}`, { cause })
@@ -155,7 +202,7 @@ function watchingExcess(
   }
   const write: StateStore['write'] = (batch, done) => {
     for (const { key } of batch) unmeasuredBytes += key.length
-    if (unmeasuredBytes < UNMEASURED_SHARE * indexExcessBytesMax) store.write(batch, done)
+    if (unmeasuredBytes < FACTORS.unmeasured * tableIndexBytes) store.write(batch, done)
     else store.write(batch, (fault) => done(fault ?? check()))
   }
   return { ...store, write }

@@ -18,24 +18,32 @@ import { temporaryDirectory } from '../../../../../support/storage/layouts.ts'
 const MIB = 1024 * 1024
 const LIMIT_BYTES = 4 * MIB
 const BATCH_KEYS = 50
+const VALUE = utf8('value')
 const longKey = (i: number): Uint8Array => utf8(`${'folder/'.repeat(580)}${100_000 + i}`)
 
-function open(directory: string, indexExcessBytesMax = LIMIT_BYTES, diskLowBytes = 0) {
+/** `oversizedBytesMax` is half of the memory for ordinary indexes. */
+function open(directory: string, oversizedBytesMax = LIMIT_BYTES, diskLowBytes = 0) {
   const options = { migration: OLD_STORES, writeBufferBytes: MIB }
-  const limits = { indexExcessBytesMax, diskLowBytes, logger: silentLogger }
-  return openWithinIndexMemory(directory, limits, () => openVerifiedLevel(directory, options))
+  const limits = { tableIndexBytes: 2 * oversizedBytesMax, openTablesMax: 1_000, diskLowBytes }
+  return openWithinIndexMemory(directory, { ...limits, logger: silentLogger }, (openTablesMax) =>
+    openVerifiedLevel(directory, { ...options, openTablesMax })
+  )
 }
 
 /** Writes the keys from `from` up to `to`, and stops after a batch that reports a fault. */
-async function fill(store: StateStore, from: number, to: number, keyOf = longKey) {
+async function fill(
+  store: StateStore,
+  from: number,
+  to: number,
+  { keyOf = longKey, value = VALUE } = {}
+) {
   for (let next = from; next < to; ) {
-    const batch = Array.from({ length: BATCH_KEYS }, () => ({ key: keyOf(next++), value: VALUE }))
+    const batch = Array.from({ length: BATCH_KEYS }, () => ({ key: keyOf(next++), value }))
     const fault = await new Promise<DiskFault | undefined>((done) => store.write(batch, done))
     if (fault !== undefined) return { fault, next }
   }
   return undefined
 }
-const VALUE = utf8('value')
 
 function indexBytes(directory: string): number {
   const tables = fs.readdirSync(directory).filter((name) => /^\d+\.ldb$/.test(name))
@@ -96,10 +104,24 @@ test('such a store opens whole after a crash between a manifest and its table', 
   await expectKeys(await open(directory), 7_000)
 })
 
-test('a store with short keys stays compressed', async () => {
+test('compressible rows with ordinary keys stay compressed, and open fewer tables', async () => {
   const directory = temporaryDirectory()
-  const store = await open(directory, MIB / 4)
-  expect(await fill(store, 0, 20_000, (i) => utf8(`${'folder/'.repeat(14)}${i}`))).toBeUndefined()
-  await closeStore(store)
-  expect([indexBytes(directory) > 0, isUncompressed(directory)]).toEqual([true, false])
+  const limits = { tableIndexBytes: 256 * 1024, openTablesMax: 1_000, diskLowBytes: 0 }
+  const counts: number[] = []
+  const reopen = () =>
+    openWithinIndexMemory(directory, { ...limits, logger: silentLogger }, (openTablesMax) => {
+      counts.push(openTablesMax)
+      const options = { migration: OLD_STORES, writeBufferBytes: MIB, openTablesMax }
+      return openVerifiedLevel(directory, options)
+    })
+  const keyOf = (i: number): Uint8Array => utf8(`${'folder/'.repeat(8)}${100_000 + i}`)
+  const json = utf8('{"status":"active","tags":["one","two"]},'.repeat(25))
+  const first = await reopen()
+  const { fault, next = 0 } = (await fill(first, 0, 40_000, { keyOf, value: json })) ?? {}
+  await closeStore(first)
+  expect(fault).toBeInstanceOf(StoreNeedsRestart)
+  const second = await reopen()
+  expect(await fill(second, next, next + 5_000, { keyOf, value: json })).toBeUndefined()
+  await closeStore(second)
+  expect([counts, isUncompressed(directory)]).toEqual([[1_000, 74], false])
 })
