@@ -10,7 +10,8 @@ export type ChangesOptions = (Range | { key: Key }) & {
   from?: Date | string | undefined
   /**
    * Ends the feed at a time that has passed, or at a cursor. The `cursor` of the last item is that
-   * moment. It needs `from`, and cannot be combined with `initial`. Default: the feed never ends.
+   * point in time. It needs `from`, and cannot be combined with `initial`. Default: the feed never
+   * ends.
    */
   until?: Date | string
   /**
@@ -43,7 +44,7 @@ export interface BatchContents<V> {
    * the disk. Until then `initial` includes the key, whereas a snapshot omits it.
    */
   readonly events: readonly (KeyEvent<V> & KeyMetadata)[]
-  /** The moment that the feed has reached, in Unix ms of cluster time. */
+  /** How far the feed has come, in Unix ms on the cluster's clock. */
   readonly time: number
   /** Pass it as `from` to resume after this batch. It is empty from `reset` until `synced`. */
   readonly cursor: string
