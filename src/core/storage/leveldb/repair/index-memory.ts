@@ -25,7 +25,7 @@ import { withNewIndex } from './table-rewrite.ts'
  * which the keys around it share. This file bounds the indexes in bytes, in two ways:
  *
  * - Ordinary indexes are bounded by opening no more tables than the largest of them allow.
- * - That cannot bound *oversized* indexes: LevelDB keeps at least 64 tables open, and with long keys
+ * - That cannot bound *oversized* indexes: LevelDB allows at least 64 open tables. With long keys
  *   an index can be twenty times as large as its table. So the store is marked as uncompressed for
  *   good, and uses its new indexes from the page cache (database/table-options.ts). A store far
  *   beyond the limit, which an earlier release or a larger machine has written, also gets
