@@ -9,6 +9,7 @@ import type { HeldRequests } from './held-requests.ts'
 
 /** The members of LogReplica that its components and observers use. */
 export interface LogPort {
+  readonly clusterVersion: number
   /** The id of the log, which is that of its host partition. */
   readonly group: LogId
   readonly id: ReplicaId

@@ -2,6 +2,7 @@ import { probe } from '../../../base/platform/code-probe.ts'
 import { formatRoundedSize } from '../../../base/platform/units.ts'
 import { equalBytes } from '../../../base/protocol/bytes.ts'
 import { type Operation, operationTypeOf } from '../../../base/protocol/command.ts'
+import { MISSING_ROOM_SINCE } from '../../../base/protocol/health/report.ts'
 import type { Shortfall } from '../../../base/protocol/health/space.ts'
 import { type GroupId, type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { DiskLevel } from '../../../base/protocol/limits.ts'
@@ -258,7 +259,11 @@ function takesBudget(log: LogPort, bytes: number, diskSpace: DiskSpace): boolean
   if (budget.shortfallOf(cost, 'follows') !== undefined) {
     budget.wantsFlush = true
     const self = log.nodeOf(log.id)
-    const hasRoom = (node: NodeId): boolean => node !== self && diskSpace.roomOf(node) === 'enough'
+    // Before that version, a peer whose disk is `low` may be just as short without saying so.
+    const isKnown = (node: NodeId): boolean =>
+      log.clusterVersion >= MISSING_ROOM_SINCE || diskSpace.levelOf(node) === 'ok'
+    const hasRoom = (node: NodeId): boolean =>
+      node !== self && isKnown(node) && diskSpace.roomOf(node) === 'enough'
     const isNeeded = !holdsForMajority(log.raft.configuration, hasRoom)
     if (!isNeeded || budget.shortfallOf(cost, 'removes') !== undefined) return false
   }
