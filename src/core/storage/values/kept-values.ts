@@ -1,7 +1,8 @@
 import { crc32 } from 'node:zlib'
 import { type Disk, DiskFault } from '../../../base/platform/disk.ts'
 import { VALUE_HEAD_BYTES } from '../../../base/platform/state-store.ts'
-import { HAS_EXPIRY, HASH_BYTES } from '../../../base/protocol/key-record.ts'
+import { Malformed } from '../../../base/protocol/bytes.ts'
+import { decodeRecord, HAS_EXPIRY, HASH_BYTES } from '../../../base/protocol/key-record.ts'
 import { DATA_PREFIX } from '../../state/row-keys.ts'
 import { type Reference, SHIFT_MAX } from '../layout/reference.ts'
 import type { UnflushedRow } from './offloaded-row.ts'
@@ -64,24 +65,25 @@ function differsOnlyInHead(previous: Uint8Array, length: number, next: Uint8Arra
 }
 
 /**
- * A reference for `value` to the place of `stored`, if the file has all bytes after its head. They
- * are read again, so a value that the disk has damaged is not kept.
+ * A reference for the record `row` to the place of `stored`, if the file has all bytes after its
+ * head. They are read again, so a value that the disk has damaged is not kept. Nor is one that has
+ * changed within the head, because an erasure would never find its earlier bytes.
  */
 export function keptReference(
   disk: Pick<Disk, 'read'>,
   { file, offset, length }: Reference,
-  value: Uint8Array
+  row: Uint8Array
 ): Reference | undefined {
-  const shift = length - value.length
-  if (Math.abs(shift) > SHIFT_MAX || value.length <= VALUE_HEAD_BYTES) return undefined
-  const tail = value.subarray(VALUE_HEAD_BYTES)
+  const shift = length - row.length
+  if (Math.abs(shift) > SHIFT_MAX || row.length <= VALUE_HEAD_BYTES) return undefined
   try {
-    const found = disk.read(valueFileName(file), offset + length - tail.length, tail.length)
-    return areEqual(found, tail)
-      ? { file, offset, length, shift, checksum: crc32(value) }
-      : undefined
+    const found = disk.read(valueFileName(file), offset, length)
+    const isKept =
+      areEqual(found.subarray(VALUE_HEAD_BYTES + shift), row.subarray(VALUE_HEAD_BYTES)) &&
+      areEqual(decodeRecord(found).value, decodeRecord(row).value)
+    return isKept ? { file, offset, length, shift, checksum: crc32(row) } : undefined
   } catch (error) {
-    if (error instanceof DiskFault) return undefined
+    if (error instanceof DiskFault || error instanceof Malformed) return undefined
     throw error
   }
 }

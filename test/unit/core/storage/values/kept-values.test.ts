@@ -113,3 +113,10 @@ test.each([
     isKept
   )
 })
+
+test('a value that changes within the head is written again, so that an erasure finds it', () => {
+  const harness = stored(recordOf(1, EXPIRY))
+  const changed = recordOf(2, EXPIRY, VALUE.with(0, (VALUE[0] as number) ^ 1))
+  renew(harness, changed)
+  expect([harness.store.get(KEY), harness.store.garbageBytes]).toEqual([changed, changed.length])
+})
