@@ -2,7 +2,12 @@ import type { KeyRange, StateWrite } from '../../../base/platform/state-store.ts
 import { compareBytes, startsWith } from '../../../base/protocol/bytes.ts'
 import { keyAfter } from '../../../base/protocol/scan.ts'
 import { referredBytes } from '../layout/reference.ts'
-import { groupOfStateKey, KEY_INDEX_PREFIX, PREFIX_BYTES } from '../layout/store-keys.ts'
+import {
+  groupOfStateKey,
+  KEY_INDEX_PREFIX,
+  PREFIX_BYTES,
+  VALUE_INDEX_PREFIX
+} from '../layout/store-keys.ts'
 
 export interface StaleRange extends KeyRange {
   /** The size of the deleted and replaced rows, before compression. */
@@ -16,7 +21,15 @@ interface Extent {
 }
 
 const ROW_TYPES = 256
-const KEY_INDEX_ID = -1
+const INDEX_PREFIXES = [KEY_INDEX_PREFIX, VALUE_INDEX_PREFIX]
+
+/** Undefined for the store's own records, which are few. */
+function extentIdOf(key: Uint8Array): number | undefined {
+  const group = groupOfStateKey(key)
+  if (group !== undefined) return group * ROW_TYPES + (key[PREFIX_BYTES] ?? 0)
+  const index = INDEX_PREFIXES.findIndex((prefix) => startsWith(key, prefix))
+  return index < 0 ? undefined : -1 - index
+}
 
 /**
  * Tracks where the store may still hold deleted and replaced rows. It overestimates, because it
@@ -68,9 +81,8 @@ export class StaleData {
   }
 
   #addRow(key: Uint8Array, bytes: number): Extent | undefined {
-    const group = groupOfStateKey(key)
-    if (group === undefined && !startsWith(key, KEY_INDEX_PREFIX)) return undefined
-    const id = group === undefined ? KEY_INDEX_ID : group * ROW_TYPES + (key[PREFIX_BYTES] ?? 0)
+    const id = extentIdOf(key)
+    if (id === undefined) return undefined
     let extent = this.#extents.get(id)
     // Copy the keys, because a long-lived view would keep its whole slab alive.
     if (extent === undefined) {

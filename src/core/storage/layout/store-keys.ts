@@ -106,6 +106,8 @@ export function currentGeneration(store: Pick<StateStore, 'get'>, group: GroupId
 }
 
 export const ALL_STATES: KeyRange = prefixRange(Uint8Array.of(1))
+/** No table has this key, so its compaction only empties the write-ahead log. */
+export const AFTER_ALL_KEYS: Uint8Array = Uint8Array.of(0xff)
 
 /** The keys of all generations of `group`. */
 export const groupRange = (group: GroupId): KeyRange => ({

@@ -11,7 +11,12 @@ import { sum } from '../../../base/platform/sum.ts'
 import { StateDamaged } from '../../state/damage.ts'
 import { fetchAll } from '../disk/fetch-all.ts'
 import type { FileNumber } from '../layout/reference.ts'
-import { keyOfValueIndexKey, rangeAfter, valueIndexRange } from '../layout/store-keys.ts'
+import {
+  AFTER_ALL_KEYS,
+  keyOfValueIndexKey,
+  rangeAfter,
+  valueIndexRange
+} from '../layout/store-keys.ts'
 import type { BackgroundRoom, CollectionRoom, OnBackgroundWrite } from './background-room.ts'
 import type { LiveBytes } from './live-bytes.ts'
 import type { RowWrite } from './offloaded-row.ts'
@@ -72,9 +77,6 @@ const passOver = (file: FileNumber): Pass => ({
   rest: valueIndexRange(file),
   isBlocked: false
 })
-
-/** A compaction of this key, which no row has, only empties the write-ahead log. */
-const NO_ROW = Uint8Array.of(0xff)
 
 const MIB = 1024 * 1024
 /** The most bytes that a step moves. Flushes wait for the step. */
@@ -285,7 +287,7 @@ export class Collector {
     const files = [...this.#emptied.keys()].filter((file) => !this.#settled.has(file))
     if (this.#isSettling || files.length === 0) return
     this.#isSettling = true
-    this.#deps.rows.compact(NO_ROW, NO_ROW, (fault) => {
+    this.#deps.rows.compact(AFTER_ALL_KEYS, AFTER_ALL_KEYS, (fault) => {
       if (fault !== undefined) return this.#deps.onFault(fault)
       this.#isSettling = false
       for (const file of files) if (this.#emptied.has(file)) this.#settled.add(file)
@@ -438,7 +440,7 @@ export class Collector {
         probe('storage: a live value is moved to another file')
         moves.batch.push({ key, value, wasStored: true })
         moves.bytes += value.length
-      } else moves.batch.push({ key: indexKey, value: undefined })
+      } else moves.batch.push({ key: indexKey, value: undefined, replacedBytes: 0 })
     })
     pass.isBlocked ||= !isIntact
     pass.rest = rangeAfter(pass.rest, indexKey)

@@ -570,7 +570,7 @@ function addRows(rows: StateWrite[], large: LargeWrite): void {
   const { key, value } = write
   const replacedBytes = replaced === undefined ? write.replacedBytes : REFERENCE_BYTES
   if (replaced !== undefined && !isKept(large))
-    rows.push({ key: valueIndexKey(replaced.file, key), value: undefined })
+    rows.push({ key: valueIndexKey(replaced.file, key), value: undefined, replacedBytes: 0 })
   const bytes = value instanceof OffloadedRow ? value.head : value
   if (at === undefined || bytes === undefined) rows.push({ key, value: bytes, replacedBytes })
   else {

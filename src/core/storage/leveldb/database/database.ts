@@ -1,6 +1,7 @@
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { assert } from '../../../../base/platform/assert.ts'
 import type { KeyRange, StateWrite } from '../../../../base/platform/state-store.ts'
+import { equalBytes } from '../../../../base/protocol/bytes.ts'
 import { EMPTY_MARKER_SINCE } from '../../../../base/protocol/formats.ts'
 import {
   awaitInReadThread,
@@ -9,7 +10,7 @@ import {
   isCold,
   onBlockingRead
 } from '../../disk/disk-waits.ts'
-import { VERSION_KEY } from '../../layout/store-keys.ts'
+import { AFTER_ALL_KEYS, VERSION_KEY } from '../../layout/store-keys.ts'
 import { loadLevel } from './addon.ts'
 import { awaitRoomForBacklog, awaitSmallBacklog } from './backlog.ts'
 import { isEmptyPut, withMarker, withoutMarker } from './empty-values.ts'
@@ -174,7 +175,7 @@ export class Database {
   }
 
   async compact(first: Uint8Array, last: Uint8Array): Promise<void> {
-    await awaitSmallBacklog(this.#level)
+    if (!equalBytes(first, AFTER_ALL_KEYS)) await awaitSmallBacklog(this.#level)
     await this.#level.compactRange(first, last)
   }
 

@@ -8,7 +8,11 @@ import { compareBytes, utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import type { DiskLevel } from '../../../../../src/base/protocol/limits.ts'
 import { CompactionScheduler } from '../../../../../src/core/storage/compaction/scheduler.ts'
 import { SLICE_BYTES } from '../../../../../src/core/storage/compaction/slices.ts'
-import { stateKey, statePrefix } from '../../../../../src/core/storage/layout/store-keys.ts'
+import {
+  stateKey,
+  statePrefix,
+  valueIndexKey
+} from '../../../../../src/core/storage/layout/store-keys.ts'
 import { CacheHarness } from '../cache/cache-harness.ts'
 
 const MIB = 1024 * 1024
@@ -189,4 +193,11 @@ test('the cache reports the size of each stored row that a flush replaces', () =
     harness.run(100)
   }
   expect(replacedBytes(drop)).toBe(2)
+})
+
+test('deleted records of the value index are stale data of their own', () => {
+  const { stale } = new Fixture().scheduler
+  const keys = [1, 2].map((file) => valueIndexKey(file, utf8('key')))
+  stale.onWritten(keys.map((key) => ({ key, value: undefined, replacedBytes: 0 })))
+  expect(stale.take()).toMatchObject([{ gte: keys[0], bytes: 18 }])
 })
