@@ -128,7 +128,7 @@ export class SimulatedCluster {
         program: options.program,
         slowMs: options.slowMs,
         observer: options.checksInvariants === false ? undefined : (node) => this.#observerOf(node),
-        onDiskLost: (node) => this.invariants.markDiskLost(node.name),
+        onDiskLost: (node, extent) => this.invariants.markDiskLost(node.name, extent),
         onFatal: (node, fault) => this.#fatal(node, fault)
       })
     })

@@ -14,6 +14,7 @@ import { RedisService } from '../../interfaces/redis/service.ts'
 import { addFeatures, type Features } from '../../node/features.ts'
 import { ClockObserver } from './clock-observer.ts'
 import { SimulatedDisk } from './disk.ts'
+import type { LossExtent } from './invariants/durability.ts'
 import type { SimulatedNetwork } from './network.ts'
 import { PageCache } from './page-cache.ts'
 import { SimulatedWorkers } from './redis-workers.ts'
@@ -42,7 +43,7 @@ interface SimulatedNodeOptions {
   readonly observer?: ((node: SimulatedNode) => ReplicaObserver) | undefined
   readonly logger?: Logger | undefined
   readonly slowMs?: number | undefined
-  readonly onDiskLost?: (node: SimulatedNode) => void
+  readonly onDiskLost?: (node: SimulatedNode, extent?: LossExtent) => void
   /** Called when the node exits by itself, but not when it is killed. */
   readonly onFatal: (node: SimulatedNode, fault: Error) => void
 }
@@ -142,9 +143,9 @@ export class SimulatedNode {
   }
 
   /** Records disk damage. From now on the node may refuse to start or be rejected by its peers. */
-  markDiskLost(reason: string): void {
+  markDiskLost(reason: string, extent?: LossExtent): void {
     this.#diskLoss ??= reason
-    this.#options.onDiskLost?.(this)
+    this.#options.onDiskLost?.(this, extent)
   }
 
   /** Records that the node is permanently unavailable. The cluster must progress without it. */

@@ -130,7 +130,7 @@ export class StoreDamage {
     if (keys.length === 0) return
     const first = this.#random.below(keys.length)
     store.hideBlock(keys.slice(first, first + 1 + this.#random.below(BLOCK_ROWS_MAX)))
-    if (isOfRecords) node.markDiskLost(name)
+    if (isOfRecords) node.markDiskLost(name, 'store')
     this.#onInjected(node, name)
   }
 
@@ -172,7 +172,7 @@ export class StoreDamage {
       else disk.flipBit(valueFileName(at.file), 8 * (at.offset + at.length) - 1)
       isDone = true
     }
-    if (isDone && mayLose) node.markDiskLost('entry-rows')
+    if (isDone && mayLose) node.markDiskLost('entry-rows', 'store')
     if (isDone) this.#onInjected(node, 'entry-rows')
     return isDone
   }

@@ -10,7 +10,7 @@ import { Violation } from '../violation.ts'
 import { AnswerInvariants } from './answers.ts'
 import { CommitInvariants } from './commits.ts'
 import { DiskSpaceInvariants } from './disk-space.ts'
-import { DurabilityInvariants, type NodeStorage } from './durability.ts'
+import { DurabilityInvariants, type LossExtent, type NodeStorage } from './durability.ts'
 import { ExactlyOnceInvariants } from './exactly-once.ts'
 import { HandoverInvariants } from './handovers.ts'
 import { LeaseInvariants } from './leases.ts'
@@ -166,8 +166,8 @@ export class Invariants {
   }
 
   /** Call when `node` has lost durable data through disk damage or replacement. */
-  markDiskLost(node: NodeId): void {
-    this.#durability.markDiskLost(node)
+  markDiskLost(node: NodeId, extent?: LossExtent): void {
+    this.#durability.markDiskLost(node, extent)
   }
 
   /** Call when a test has changed the files of `node`. */

@@ -21,6 +21,9 @@ import { SpoiledLog } from './spoiled-log.ts'
 
 type Reply = Extract<Message, { type: 'append-reply' }>
 
+/** Whether a fault may have changed any file of a node, or only rows of its store. */
+export type LossExtent = 'disk' | 'store'
+
 export interface NodeStorage {
   readonly name: NodeId
   readonly disk: SimulatedDisk
@@ -50,6 +53,8 @@ export class DurabilityInvariants {
   readonly #acknowledgedTerms = new WeakMap<Message, Term>()
   /** Nodes with a damaged or replaced disk, which are exempt from the checks. */
   readonly #lost = new Set<NodeId>()
+  /** Nodes with damaged rows. Only their states are exempt, not their logs and votes. */
+  readonly #damagedStores = new Set<NodeId>()
   /** By node and log: the flushed index of the state that made way for a snapshot. */
   readonly #discarded = new Map<string, Index>()
 
@@ -60,7 +65,8 @@ export class DurabilityInvariants {
   /** Call after a restart or a disk replacement, so that the log is read again. */
   onOpened({ name, disk, store }: NodeStorage): void {
     const onCompact = (group: GroupId, snapshot: SnapshotMetadata, replica: ReplicaId): void => {
-      if (!this.#lost.has(name)) this.#checkCompaction(name, this.#ids.of(group, replica), snapshot)
+      if (!this.isStoreLost(name))
+        this.#checkCompaction(name, this.#ids.of(group, replica), snapshot)
     }
     const known = this.#spoiled.get(name)
     const spoiled = known?.disk === disk ? known : new SpoiledLog(disk)
@@ -73,8 +79,13 @@ export class DurabilityInvariants {
     this.#logs.set(name, new DurableLog(disk, onCompact))
   }
 
-  markDiskLost(name: NodeId): void {
-    this.#lost.add(name)
+  markDiskLost(name: NodeId, extent: LossExtent = 'disk'): void {
+    if (extent === 'disk') this.#lost.add(name)
+    else this.#damagedStores.add(name)
+  }
+
+  isStoreLost(name: NodeId): boolean {
+    return this.#lost.has(name) || this.#damagedStores.has(name)
   }
 
   isLost(name: NodeId): boolean {
@@ -160,12 +171,14 @@ export class DurabilityInvariants {
    * Checks that a majority has the flushed state of `node`, without the copies that are deleted.
    */
   onDiscarded(node: NodeId, group: GroupId, configurations: readonly Configuration[]): void {
-    const meta = this.#lost.has(node) ? undefined : this.#states.get(node)?.meta(groupOfLog(group))
+    const meta = this.isStoreLost(node)
+      ? undefined
+      : this.#states.get(node)?.meta(groupOfLog(group))
     if (meta === undefined) return
     const flushed = logPositionOf(meta)
     this.#discarded.set(`${node}/${group}`, flushed.index)
     const hasNoState = (other: NodeId): boolean =>
-      !this.#lost.has(other) &&
+      !this.isStoreLost(other) &&
       this.#discarded.has(`${other}/${group}`) &&
       this.#flushedIndex(other, group) === 0
     const shortfall = shortfallOf(

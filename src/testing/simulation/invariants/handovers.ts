@@ -62,7 +62,7 @@ export class HandoverInvariants {
   }
 
   #has(node: NodeId, group: GroupId, { index, split }: Handover): boolean {
-    if (this.#durability.isLost(node)) return true
+    if (this.#durability.isStoreLost(node)) return true
     const stored = this.#durability.partitionIndex(node, group)
     if (stored >= index) return true
     if (split === undefined || stored < split.since) return false

@@ -220,3 +220,10 @@ test('a node cannot renew an excuse by recording the loss again', () => {
   fixture.saveLoss(true)
   expect(committed(fixture, 3)).toThrow(/0 of 1/)
 })
+
+test('damaged rows excuse neither a vote nor an entry that the log lacks', () => {
+  const { invariants } = setUp()
+  invariants.markDiskLost('a', 'store')
+  expect(invariants.has('a', 1, entry(2))).toBe(false)
+  expect(() => invariants.onSend('a', 1, vote(2, 5))).toThrow('but its disk has term 1')
+})
