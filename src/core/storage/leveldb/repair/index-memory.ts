@@ -1,3 +1,4 @@
+import { randomInt } from 'node:crypto'
 import fs from 'node:fs'
 import path from 'node:path'
 import { DiskFault } from '../../../../base/platform/disk.ts'
@@ -16,7 +17,7 @@ import { encodeManifest } from '../formats/file-writers.ts'
 import { compressedIndexBytes } from '../formats/table-reader.ts'
 import { removeMarker } from './marker.ts'
 import { withStoreLock } from './store-lock.ts'
-import { replaceFile } from './table-repair.ts'
+import { correctLogFiles, replaceFile } from './table-repair.ts'
 import { withNewIndex } from './table-rewrite.ts'
 
 /*
@@ -38,6 +39,9 @@ import { withNewIndex } from './table-rewrite.ts'
 const OVERSIZED_SHARE = 1 / 2
 /** LevelDB raises a lower limit to this one, which includes ten other files. */
 const OPEN_TABLES_MIN = 74
+
+/** A running store exceeds its limits by a random share up to this one before it reopens. */
+const SPREAD_PERCENT = 30
 
 /** Multiples of `tableIndexBytes`. */
 const FACTORS = {
@@ -138,6 +142,8 @@ async function reduceOversized(
   let indexBytes = oversizedBytes(sizes)
   const dueBytes = isUncompressed(directory) ? indexBytesMax : FACTORS.uncompress * tableIndexBytes
   if (indexBytes <= dueBytes) return
+  // A new manifest would give a flipped bit a valid checksum.
+  await correctLogFiles(directory, logger)
   await withStoreLock(directory, () => {
     markUncompressed(directory)
     for (const { table, bytes } of sizes.filter(({ isOversized }) => isOversized)) {
@@ -183,8 +189,10 @@ function watchingIndexes(
   store: StateStore,
   directory: string,
   known: readonly IndexSize[],
-  { tableIndexBytes, openTablesMax }: IndexMemoryOptions
+  { openTablesMax, ...options }: IndexMemoryOptions
 ): StateStore {
+  // Replicas have equal tables, and should not all restart at the same time.
+  const tableIndexBytes = options.tableIndexBytes * (1 + randomInt(SPREAD_PERCENT) / 100)
   let sizes = known
   let unmeasuredBytes = 0
   const check = (): DiskFault | undefined => {
