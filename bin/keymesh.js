@@ -12,7 +12,12 @@ if (major < 22 || (major === 22 && minor < 12)) {
 } else if (!fs.existsSync(main)) {
   fail('keymesh is not built yet: run `npm run build`')
 } else {
-  void run()
+  // Node.js would exit with 0 if a command waited for something that can no longer happen.
+  const unfinished = () => {
+    process.exitCode = 13
+  }
+  process.once('beforeExit', unfinished)
+  void run().then(() => process.off('beforeExit', unfinished))
 }
 
 async function run() {
