@@ -170,7 +170,7 @@ function simulations(): Part[] {
   const rest = readdirSync(new URL('simulation', import.meta.url))
     .filter((name) => !SIMULATIONS.some(({ folders }) => folders.includes(name)))
     .map((name) => `test/simulation/${name}`)
-  const paths = [...src('testing', 'client', 'core/auth'), ...rest]
+  const paths = [...src('testing', 'client', 'core', 'layers/copy'), ...rest]
   return [...grouped, { ...vitest('simulation:other', ['simulation'], ...rest), paths }]
 }
 

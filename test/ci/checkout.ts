@@ -12,6 +12,7 @@ export function openCheckout(directory: string, base: string | undefined): Check
   const start = base || git('rev-list', '-1', `--before=@${seconds - 24 * 3_600}`, 'HEAD')
   return {
     commit: git('rev-parse', '--verify', 'HEAD'),
+    base: start ? git('rev-parse', '--verify', '--end-of-options', `${start}^{commit}`) : undefined,
     offset: Math.floor(seconds / 3_600),
     changesSince: (commit = start) => {
       if (!commit) return undefined

@@ -6,7 +6,7 @@ import { expect, onTestFinished, test } from 'vitest'
 import { groupOf, longParts } from '../long-parts.ts'
 import { MUTANTS } from '../mutants/all.ts'
 import { openCheckout } from './checkout.ts'
-import { type Checkout, type LastRun, schedule, withRun } from './schedule.ts'
+import { type Checkout, type LastRun, schedule, withPostponed, withRun } from './schedule.ts'
 
 const PARTS = [...'abcde'].map((name) => ({ name, paths: [`${name}/`] }))
 const PASSED = PARTS.map(({ name }) => ({ part: name, commit: 'old', hasPassed: true }))
@@ -68,6 +68,15 @@ test('mutants run only after a change of their files, or after they failed', () 
   expect(names([])).toEqual(['other'])
   expect(names(['1/file.ts'])).toEqual(['mutants:2', 'other'])
   expect(names([], [{ part: 'mutants:1', hasPassed: false }])).toEqual(['mutants:1', 'other'])
+})
+
+test('postponed mutants stay touched when the base has moved on', () => {
+  const parts = [{ name: 'mutants:1', paths: ['a/'] }]
+  const changesSince = (commit = 'newer base') => (commit === 'base' ? ['a/file.ts'] : [])
+  const checkout = { commit: 'new', base: 'base', offset: 0, changesSince }
+  expect(schedule(parts, [], checkout)).toEqual([])
+  const history = withPostponed([], 'mutants:1', checkout)
+  expect(schedule(parts, history, checkout)).toEqual([{ name: 'mutants:1', reason: 'touched' }])
 })
 
 test('the parts name only paths that exist, and every mutant once', () => {

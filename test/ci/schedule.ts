@@ -11,6 +11,8 @@ export interface LastRun {
 
 export interface Checkout {
   readonly commit: string | undefined
+  /** The commit to compare with, for a part without a record. */
+  readonly base?: string | undefined
   /** Where the rotation begins among the parts that have never run. */
   readonly offset: number
   /** The paths that now differ from `commit`, or by default from the base. Undefined if unknown. */
@@ -55,6 +57,16 @@ export function schedule(
 /** A history has one run per part, the oldest first. */
 export function withRun(history: readonly LastRun[], run: LastRun): LastRun[] {
   return [...history.filter(({ part }) => part !== run.part), run]
+}
+
+/** Keeps a part without a record touched, although `base` moves on before it has had its turn. */
+export function withPostponed(
+  history: readonly LastRun[],
+  part: string,
+  { base }: Checkout
+): LastRun[] {
+  const needsRecord = base !== undefined && !history.some((run) => run.part === part)
+  return needsRecord ? [{ part, commit: base, hasPassed: true }, ...history] : [...history]
 }
 
 function reasonFor(
