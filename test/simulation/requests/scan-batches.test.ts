@@ -128,10 +128,13 @@ test('a node that leads all partitions sends only the limit, in one reply', () =
   expect([scan(cluster, QUERY), requests.length]).toEqual([10, 5])
 })
 
-test.each([4, 5])(
-  'a merged scan of version %i skips no key when large values end pages',
-  (version) => {
-    const cluster = startCluster('short pages', 1, 0, { replicas: 1, version })
+test.each([false, true])(
+  'a merged scan skips no key when large values end pages; with the key index: %s',
+  (hasIndex) => {
+    const cluster = startCluster('short pages', 1, 0, { replicas: 1 })
+    const keyIndex = cluster.nodes[0]?.server?.services.cache.keyIndex
+    assert(keyIndex !== undefined)
+    keyIndex.isHeldBack = !hasIndex
     const keys = Array.from({ length: 24 }, (_, i) => `k${10 + i}{${i % 6 === 0 ? 'a' : 'b'}}`)
     for (const key of keys)
       write(cluster, { type: 'put', key: utf8(key), value: new Uint8Array(1_000) })
