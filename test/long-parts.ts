@@ -130,7 +130,7 @@ const SIMULATIONS = [
 /** Simulations with so many seeds that two parts of their own each run `count` of them. */
 const SEEDED_FILES = [
   { name: 'moves', file: 'cluster/move-seeds.test.ts', count: 150, paths: CLUSTER },
-  { name: 'balance', file: 'cluster/balance-seeds.test.ts', count: 50, paths: CLUSTER },
+  { name: 'balance', file: 'cluster/balance-seeds.slow.test.ts', count: 50, paths: CLUSTER },
   { name: 'textbook', file: 'testing/textbook.test.ts', count: 250, paths: src('testing') }
 ]
 

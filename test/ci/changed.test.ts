@@ -24,6 +24,7 @@ test('a change selects the parts about it, and their slow files', () => {
   const isExpected = (file: string): boolean =>
     file.startsWith('test/processes/docs/') || ['tidy', 'ci'].includes(suiteOf(file))
   expect(filesOf(steps).sort()).toEqual(testFiles('slow').filter(isExpected))
+  expect(filesOf(steps)).toContain('test/processes/docs/examples.slow.test.ts')
 })
 
 test('no change selects nothing', () => {

@@ -1,6 +1,6 @@
 import type { Mutant } from './mutant.ts'
 
-const detectedBy = 'test/simulation/access/users.test.ts'
+const detectedBy = 'test/simulation/access/users.slow.test.ts'
 
 export const ACCESS_MUTANTS: readonly Mutant[] = [
   {
@@ -59,7 +59,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2820',
-    detectedBy: 'test/processes/node/visitors.test.ts',
+    detectedBy: 'test/processes/node/visitors.slow.test.ts',
     description: 'a visitor token needs no valid signature',
     edits: [
       {
@@ -71,7 +71,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2821',
-    detectedBy: 'test/processes/node/visitors.test.ts',
+    detectedBy: 'test/processes/node/visitors.slow.test.ts',
     description: 'a visitor may do more than its issuer',
     edits: [
       {
@@ -83,7 +83,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2822',
-    detectedBy: 'test/processes/node/visitors.test.ts',
+    detectedBy: 'test/processes/node/visitors.slow.test.ts',
     description: 'a visitor locks keys that it only reads',
     edits: [
       { file: 'src/core/auth/rules.ts', from: 'shared.length + spans.length > 0', to: 'false' }
@@ -109,13 +109,13 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2825',
-    detectedBy: 'test/processes/node/rates.test.ts',
+    detectedBy: 'test/processes/node/rates.slow.test.ts',
     description: 'a rate delays the release of a lock',
     edits: [{ file: 'src/core/auth/rate-limits.ts', from: "'release',", to: '' }]
   },
   {
     id: 'M2826',
-    detectedBy: 'test/simulation/access/joining.test.ts',
+    detectedBy: 'test/simulation/access/joining.slow.test.ts',
     description: 'a node joins without admission',
     edits: [
       {
@@ -127,7 +127,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2827',
-    detectedBy: 'test/simulation/access/joining.test.ts',
+    detectedBy: 'test/simulation/access/joining.slow.test.ts',
     description: 'a refused node forms its own cluster',
     edits: [
       {
@@ -151,7 +151,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2829',
-    detectedBy: 'test/processes/node/rates.test.ts',
+    detectedBy: 'test/processes/node/rates.slow.test.ts',
     description: 'HTTP requests without keys are not counted',
     edits: [
       {
@@ -163,7 +163,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M4001',
-    detectedBy: 'test/processes/node/visitors.test.ts',
+    detectedBy: 'test/processes/node/visitors.slow.test.ts',
     description: "a visitor may release another's lock",
     edits: [
       {
@@ -175,7 +175,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M4002',
-    detectedBy: 'test/processes/node/visitors.test.ts',
+    detectedBy: 'test/processes/node/visitors.slow.test.ts',
     description: 'a visitor may name a grant that does not exist yet',
     edits: [
       { file: 'src/core/server/requests/lock-owners.ts', from: 'id.number <= counter', to: 'true' }
@@ -183,7 +183,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M7060',
-    detectedBy: 'test/processes/node/rates.test.ts',
+    detectedBy: 'test/processes/node/rates.slow.test.ts',
     description: 'reads of the history cost nothing',
     edits: [
       {
@@ -203,7 +203,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M7062',
-    detectedBy: 'test/processes/node/visitors.test.ts',
+    detectedBy: 'test/processes/node/visitors.slow.test.ts',
     description: 'a visitor token is valid before its nbf',
     edits: [{ file: 'src/core/auth/visitors.ts', from: 'now < nbf * 1_000', to: 'false' }]
   },
@@ -230,7 +230,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   {
     id: 'M7092',
     description: 'a resumed HTTP watch reads the history beyond its rate',
-    detectedBy: 'test/processes/node/rates.test.ts',
+    detectedBy: 'test/processes/node/rates.slow.test.ts',
     edits: [{ file: 'src/interfaces/backend/guarded-backend.ts', from: ' || spec.from', to: '' }]
   }
 ]

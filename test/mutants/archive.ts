@@ -1,7 +1,7 @@
 import type { Mutant } from './mutant.ts'
 
-const detectedBy = 'test/simulation/archive/archive.test.ts'
-const INTERRUPTIONS = 'test/simulation/archive/interruptions.test.ts'
+const detectedBy = 'test/simulation/archive/archive.slow.test.ts'
+const INTERRUPTIONS = 'test/simulation/archive/interruptions.slow.test.ts'
 
 export const ARCHIVE_MUTANTS: readonly Mutant[] = [
   {

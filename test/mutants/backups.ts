@@ -1,7 +1,7 @@
 import type { Mutant } from './mutant.ts'
 
 const MOMENT = 'test/simulation/backup/moment.long.test.ts'
-const RESTORE = 'test/simulation/backup/restore.test.ts'
+const RESTORE = 'test/simulation/backup/restore.slow.test.ts'
 const STATE = 'test/unit/layers/backup/state.test.ts'
 
 export const BACKUP_MUTANTS: readonly Mutant[] = [

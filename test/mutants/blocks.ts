@@ -1,6 +1,6 @@
 import type { Mutant } from './mutant.ts'
 
-const STATE = 'test/unit/core/state/history/partition-history.test.ts'
+const STATE = 'test/unit/core/state/history/partition-history.slow.test.ts'
 const TRIMMING = 'test/unit/core/replication/sweeping/history-trimming.test.ts'
 const CACHE = 'test/unit/core/storage/cache/history-rows.test.ts'
 const SETTINGS = 'test/simulation/storage/history.test.ts'

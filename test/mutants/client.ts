@@ -6,7 +6,7 @@ const HOLD = 'test/simulation/recipes/hold.test.ts'
 const STACKS = 'test/simulation/client/stacks.test.ts'
 const SUBSCRIPTIONS = 'test/simulation/client/subscriptions.test.ts'
 const POLLS = 'test/unit/client/routing/repeated-polls.test.ts'
-const PAGES = 'test/simulation/tables/pages.test.ts'
+const PAGES = 'test/simulation/tables/pages.slow.test.ts'
 const LOGINS = 'test/processes/node/logins.long.test.ts'
 const LOAD = 'src/client/operations/watches/watch-load.ts'
 
@@ -71,7 +71,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     from: 'iterator.add(name, before, after)',
     to: 'iterator.add(name, before, after), iterator.deliver()'
   }),
-  mutant('M1861', 'a forbidden watch starts', 'test/simulation/access/users.test.ts', {
+  mutant('M1861', 'a forbidden watch starts', 'test/simulation/access/users.slow.test.ts', {
     file: 'src/client/operations/watches/watcher.ts',
     from: 'this.#spec.checksPermission ? 1 : 0',
     to: '0'

@@ -1,6 +1,6 @@
 import type { Mutant } from './mutant.ts'
 
-const COPY = 'test/simulation/copy/copy.test.ts'
+const COPY = 'test/simulation/copy/copy.slow.test.ts'
 
 export const COPY_MUTANTS: readonly Mutant[] = [
   {

@@ -1,7 +1,7 @@
 import type { Edit, Mutant } from './mutant.ts'
 
-const RESTORES = 'test/simulation/backup/corrected-clocks.test.ts'
-const OFFSETS = 'test/simulation/health/clock-offset.test.ts'
+const RESTORES = 'test/simulation/backup/corrected-clocks.slow.test.ts'
+const OFFSETS = 'test/simulation/health/clock-offset.slow.test.ts'
 const AMBIGUITY = 'src/client/operations/moments/ambiguous-dates.ts'
 
 function mutant(id: string, description: string, edit: Edit, detectedBy = RESTORES): Mutant {

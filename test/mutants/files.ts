@@ -1,7 +1,7 @@
 import type { Mutant } from './mutant.ts'
 
 const API = 'test/simulation/files/api.test.ts'
-const COLLECTOR = 'test/simulation/files/collector.test.ts'
+const COLLECTOR = 'test/simulation/files/collector.slow.test.ts'
 
 export const FILE_MUTANTS: readonly Mutant[] = [
   {
@@ -36,7 +36,7 @@ export const FILE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M763',
-    detectedBy: 'test/simulation/backup/files.test.ts',
+    detectedBy: 'test/simulation/backup/files.slow.test.ts',
     description: 'the collector deletes chunks that a file refers to',
     edits: [
       { file: 'src/layers/files/references.ts', from: 'unused.delete(id)', to: 'unused.has(id)' }
@@ -62,7 +62,7 @@ export const FILE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2941',
-    detectedBy: 'test/simulation/files/listing.test.ts',
+    detectedBy: 'test/simulation/files/listing.slow.test.ts',
     description: 'a scan that skips a folder also skips the key after it',
     edits: [
       {

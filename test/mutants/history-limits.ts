@@ -1,11 +1,11 @@
 import type { Mutant } from './mutant.ts'
 
-const BLOCKS = 'test/unit/core/state/history/partition-history.test.ts'
+const BLOCKS = 'test/unit/core/state/history/partition-history.slow.test.ts'
 const REWIND = 'test/unit/core/state/history/rewind.test.ts'
 const DAMAGE = 'test/simulation/storage/history.long.test.ts'
 const MEMORY = 'test/simulation/storage/history-memory.long.test.ts'
 const APPLIED = 'test/simulation/storage/applied-memory.long.test.ts'
-const OFFLOADING = 'test/unit/core/storage/cache/row-memory.test.ts'
+const OFFLOADING = 'test/unit/core/storage/cache/row-memory.slow.test.ts'
 
 export const HISTORY_LIMIT_MUTANTS: readonly Mutant[] = [
   {

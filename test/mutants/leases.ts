@@ -39,7 +39,7 @@ export const LEASE_MUTANTS: readonly Mutant[] = [
     from: 'holders.length >= first.limit',
     to: 'holders.length > first.limit'
   }),
-  mutant('M1805', 'a backup has leased keys', 'test/simulation/backup/restore.test.ts', {
+  mutant('M1805', 'a backup has leased keys', 'test/simulation/backup/restore.slow.test.ts', {
     file: 'src/core/replication/backup/row-replies.ts',
     from: 'if (record.lease !== undefined && !backup.isSnapshot) return undefined',
     to: ''

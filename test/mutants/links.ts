@@ -1,7 +1,7 @@
 import type { Mutant } from './mutant.ts'
 
-const LEADERS = 'test/simulation/links/leaders.test.ts'
-const RELAYS = 'test/simulation/links/relays.test.ts'
+const LEADERS = 'test/simulation/links/leaders.slow.test.ts'
+const RELAYS = 'test/simulation/links/relays.slow.test.ts'
 const CLIENTS = 'test/simulation/links/clients.test.ts'
 const FEATURES = 'test/simulation/links/features.long.test.ts'
 const TRANSFERS = 'test/simulation/links/transfers.long.test.ts'
@@ -356,7 +356,7 @@ export const LINK_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2666',
-    detectedBy: 'test/simulation/cluster/restart-checks.test.ts',
+    detectedBy: 'test/simulation/cluster/restart-checks.slow.test.ts',
     description: 'the check for an old copy ends during a handshake',
     edits: [
       {

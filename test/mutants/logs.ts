@@ -1,8 +1,8 @@
 import type { Mutant } from './mutant.ts'
 
-const CHANGES = 'test/simulation/logs/changes.test.ts'
-const REPAIRS = 'test/simulation/logs/repairs.test.ts'
-const REQUESTS = 'test/simulation/logs/requests.test.ts'
+const CHANGES = 'test/simulation/logs/changes.slow.test.ts'
+const REPAIRS = 'test/simulation/logs/repairs.slow.test.ts'
+const REQUESTS = 'test/simulation/logs/requests.slow.test.ts'
 
 export const LOG_MUTANTS: readonly Mutant[] = [
   {

@@ -1,6 +1,6 @@
 import type { Edit, Mutant } from './mutant.ts'
 
-const CLUSTERS = 'test/simulation/migration.test.ts'
+const CLUSTERS = 'test/simulation/migration.slow.test.ts'
 
 function mutant(id: string, description: string, edit: Edit, detectedBy = CLUSTERS): Mutant {
   return { id, description, detectedBy, edits: [edit] }

@@ -1,7 +1,7 @@
 import type { Edit, Mutant } from './mutant.ts'
 
-const BROKERS = 'test/simulation/mqtt/brokers.test.ts'
-const PROTOCOL = 'test/simulation/mqtt/protocol.test.ts'
+const BROKERS = 'test/simulation/mqtt/brokers.slow.test.ts'
+const PROTOCOL = 'test/simulation/mqtt/protocol.slow.test.ts'
 
 function mutant(id: string, description: string, edit: Edit, detectedBy = BROKERS): Mutant {
   return { id, description, detectedBy, edits: [edit] }

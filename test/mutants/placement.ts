@@ -4,7 +4,7 @@ import type { Mutant } from './mutant.ts'
 export const PLACEMENT_MUTANTS: readonly Mutant[] = [
   {
     id: 'M2480',
-    detectedBy: 'test/unit/core/placement/sets.test.ts',
+    detectedBy: 'test/unit/core/placement/sets.slow.test.ts',
     description: 'a removal regroups however much that copies',
     edits: [
       {
@@ -16,7 +16,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2481',
-    detectedBy: 'test/unit/core/placement/sets.test.ts',
+    detectedBy: 'test/unit/core/placement/sets.slow.test.ts',
     description: 'a new leader forgets the recorded target',
     edits: [
       {
@@ -28,7 +28,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2482',
-    detectedBy: 'test/unit/core/placement/sets.test.ts',
+    detectedBy: 'test/unit/core/placement/sets.slow.test.ts',
     description: 'a regrouping competes with repairs',
     edits: [
       {
@@ -40,13 +40,13 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2483',
-    detectedBy: 'test/unit/core/placement/sets.test.ts',
+    detectedBy: 'test/unit/core/placement/sets.slow.test.ts',
     description: 'a repair also makes the copies of a regrouping',
     edits: [{ file: 'src/core/placement/repairs.ts', from: '.map(repairOf)', to: '' }]
   },
   {
     id: 'M2484',
-    detectedBy: 'test/unit/core/placement/sets.test.ts',
+    detectedBy: 'test/unit/core/placement/sets.slow.test.ts',
     description: 'one set gets the low partitions, which coordinate most transactions',
     edits: [
       {
@@ -58,7 +58,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2485',
-    detectedBy: 'test/unit/core/placement/sets.test.ts',
+    detectedBy: 'test/unit/core/placement/sets.slow.test.ts',
     description: 'the loss of a node turns others into spares',
     edits: [
       {
@@ -70,13 +70,13 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2490',
-    detectedBy: 'test/simulation/invariants/placement.test.ts',
+    detectedBy: 'test/simulation/invariants/placement.slow.test.ts',
     description: 'a whole set of nodes stays spare',
     edits: [{ file: 'src/core/placement/spares.ts', from: 'sets * replicas, kept)', to: 'kept)' }]
   },
   {
     id: 'M2491',
-    detectedBy: 'test/unit/core/placement/sets.test.ts',
+    detectedBy: 'test/unit/core/placement/sets.slow.test.ts',
     description: 'an older program assumes its own default number of logs',
     edits: [
       { file: 'src/base/protocol/map-downgrade.ts', from: '{ logs, ...settings }', to: 'settings' }
@@ -84,7 +84,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2486',
-    detectedBy: 'test/unit/core/placement/sets.test.ts',
+    detectedBy: 'test/unit/core/placement/sets.slow.test.ts',
     description: 'the halves of a large log get different leaders',
     edits: [
       {
@@ -96,7 +96,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2487',
-    detectedBy: 'test/unit/core/placement/sets.test.ts',
+    detectedBy: 'test/unit/core/placement/sets.slow.test.ts',
     description: 'a log that must split moves as a whole after any change of the map',
     edits: [
       {
@@ -108,7 +108,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2488',
-    detectedBy: 'test/simulation/cluster/sets.test.ts',
+    detectedBy: 'test/simulation/cluster/sets.slow.test.ts',
     description: 'the halves of a large log stay apart after a failover',
     edits: [
       {
@@ -120,7 +120,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2489',
-    detectedBy: 'test/simulation/cluster/sets.test.ts',
+    detectedBy: 'test/simulation/cluster/sets.slow.test.ts',
     description: 'an older client gets a forwarded map that it cannot read',
     edits: [
       {
@@ -194,7 +194,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M30',
-    detectedBy: 'test/simulation/cluster/bootstrap.test.ts',
+    detectedBy: 'test/simulation/cluster/bootstrap.slow.test.ts',
     description: 'a node with a wiped disk is admitted under its old id',
     edits: [
       {
@@ -233,7 +233,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M908',
-    detectedBy: 'test/simulation/cluster/joint-consensus.test.ts',
+    detectedBy: 'test/simulation/cluster/joint-consensus.slow.test.ts',
     description: 'a leader changes to voters that it has not confirmed',
     edits: [
       {
@@ -281,7 +281,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M6901',
-    detectedBy: 'test/simulation/storage/snapshot-transfer.test.ts',
+    detectedBy: 'test/simulation/storage/snapshot-transfer.slow.test.ts',
     description: 'a snapshot ends when its sender stops leading',
     edits: [
       {
@@ -293,7 +293,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M6902',
-    detectedBy: 'test/simulation/storage/snapshot-transfer.test.ts',
+    detectedBy: 'test/simulation/storage/snapshot-transfer.slow.test.ts',
     description: 'a receiver refuses the rest of a snapshot after an election',
     edits: [
       {
@@ -305,7 +305,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M6903',
-    detectedBy: 'test/simulation/storage/snapshot-transfer.test.ts',
+    detectedBy: 'test/simulation/storage/snapshot-transfer.slow.test.ts',
     description: 'followers drop the entries that follow a running snapshot',
     edits: [
       {
@@ -317,7 +317,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M6904',
-    detectedBy: 'test/simulation/storage/snapshot-transfer.test.ts',
+    detectedBy: 'test/simulation/storage/snapshot-transfer.slow.test.ts',
     description: 'a burst of writes truncates the log past a running snapshot',
     edits: [
       {
@@ -329,7 +329,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M6905',
-    detectedBy: 'test/unit/core/placement/balancer.test.ts',
+    detectedBy: 'test/unit/core/placement/balancer.slow.test.ts',
     description: 'a plan by size does not wait for the room of a new node',
     edits: [
       {
@@ -341,13 +341,13 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M6906',
-    detectedBy: 'test/unit/core/placement/balancer.test.ts',
+    detectedBy: 'test/unit/core/placement/balancer.slow.test.ts',
     description: 'running copies take up no room in a plan',
     edits: [{ file: 'src/core/placement/room.ts', from: '!voters.includes(node)', to: 'false' }]
   },
   {
     id: 'M6907',
-    detectedBy: 'test/simulation/cluster/replacement-wait.test.ts',
+    detectedBy: 'test/simulation/cluster/replacement-wait.slow.test.ts',
     description: 'a status omits a move until its leader reports it',
     edits: [
       {

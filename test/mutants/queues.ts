@@ -1,8 +1,8 @@
 import type { Mutant } from './mutant.ts'
 
-const FAILURES = 'test/simulation/recipes/queue-failures.test.ts'
-const RERUNS = 'test/simulation/recipes/queue-reruns.test.ts'
-const SCHEDULES = 'test/simulation/recipes/queue-schedules.test.ts'
+const FAILURES = 'test/simulation/recipes/queue-failures.slow.test.ts'
+const RERUNS = 'test/simulation/recipes/queue-reruns.slow.test.ts'
+const SCHEDULES = 'test/simulation/recipes/queue-schedules.slow.test.ts'
 const STATISTICS = 'test/simulation/recipes/queue-statistics.test.ts'
 
 export const QUEUE_MUTANTS: readonly Mutant[] = [
@@ -157,7 +157,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   {
     id: 'M7090',
     description: 'a time gets no job if the clocks skip it up to midnight',
-    detectedBy: 'test/unit/layers/queue/cron-times.test.ts',
+    detectedBy: 'test/unit/layers/queue/cron-times.slow.test.ts',
     edits: [{ file: 'src/layers/queue/cron-times.ts', from: 'if (isSkipped)', to: 'if (false)' }]
   },
   {

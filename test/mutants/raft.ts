@@ -72,7 +72,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M32',
-    detectedBy: 'test/simulation/cluster/leadership-transfer.test.ts',
+    detectedBy: 'test/simulation/cluster/leadership-transfer.slow.test.ts',
     description: 'a leader keeps leading while its disk is stalled',
     edits: [
       {
@@ -103,7 +103,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M900',
-    detectedBy: 'test/unit/core/raft/swarm.test.ts',
+    detectedBy: 'test/unit/core/raft/swarm.slow.test.ts',
     description: 'a joint configuration commits with its outgoing voters alone',
     edits: [
       {
@@ -163,7 +163,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M903',
-    detectedBy: 'test/unit/core/raft/swarm.test.ts',
+    detectedBy: 'test/unit/core/raft/swarm.slow.test.ts',
     description: 'a leader leaves a joint configuration before it is committed',
     edits: [{ file: 'src/core/raft/leader.ts', from: ' || !mayChangeConfiguration(core)', to: '' }]
   },

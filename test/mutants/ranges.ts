@@ -1,8 +1,8 @@
 import type { Mutant } from './mutant.ts'
 
-const SCANS = 'test/simulation/testing/transaction-scans.test.ts'
-const STARVATION = 'test/simulation/requests/starvation.test.ts'
-const LOCK_SETS = 'test/simulation/requests/lock-sets.test.ts'
+const SCANS = 'test/simulation/testing/transaction-scans.slow.test.ts'
+const STARVATION = 'test/simulation/requests/starvation.slow.test.ts'
+const LOCK_SETS = 'test/simulation/requests/lock-sets.slow.test.ts'
 const LOCKS = 'test/unit/core/state/range-locks.test.ts'
 
 export const RANGE_MUTANTS: readonly Mutant[] = [

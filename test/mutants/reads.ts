@@ -1,7 +1,7 @@
 import type { Mutant } from './mutant.ts'
 
-const STRONG = 'test/simulation/requests/strong-reads.test.ts'
-const MANY = 'test/simulation/requests/get-many.test.ts'
+const STRONG = 'test/simulation/requests/strong-reads.slow.test.ts'
+const MANY = 'test/simulation/requests/get-many.slow.test.ts'
 const RAFT = 'test/unit/core/raft/raft.test.ts'
 
 export const READ_MUTANTS: readonly Mutant[] = [

@@ -6,9 +6,9 @@ const COMMANDS = 'test/simulation/redis/commands.long.test.ts'
 const DATABASES = 'test/unit/core/state/redis/databases.test.ts'
 const FIELDS = 'test/simulation/redis/field-expiry.test.ts'
 const CACHE = 'test/unit/core/storage/cache/write-back-cache.test.ts'
-const ROUND_TRIPS = 'test/simulation/redis/round-trips.test.ts'
-const PIPELINES = 'test/simulation/redis/pipelines.test.ts'
-const CHUNKS = 'test/simulation/redis/chunked-writes.test.ts'
+const ROUND_TRIPS = 'test/simulation/redis/round-trips.slow.test.ts'
+const PIPELINES = 'test/simulation/redis/pipelines.slow.test.ts'
+const CHUNKS = 'test/simulation/redis/chunked-writes.slow.test.ts'
 const CHUNK_STATE = 'test/unit/core/state/redis/chunked-write.test.ts'
 const MESSAGES = 'test/simulation/redis/message-order.test.ts'
 const READS = 'test/unit/interfaces/redis/read-queue.test.ts'
@@ -157,7 +157,7 @@ export const REDIS_MUTANTS: readonly Mutant[] = [
   mutant(
     'M1906',
     'a slow script skips the checks of its batch',
-    'test/simulation/redis/long-calls.test.ts',
+    'test/simulation/redis/long-calls.slow.test.ts',
     {
       file: 'src/interfaces/redis/leader/long-write.ts',
       from: 'else if (this.rows.isCurrent(result.changes))',

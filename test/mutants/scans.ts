@@ -3,7 +3,7 @@ import type { Mutant } from './mutant.ts'
 export const SCAN_MUTANTS: readonly Mutant[] = [
   {
     id: 'M140',
-    detectedBy: 'test/unit/core/storage/cache/range-read.test.ts',
+    detectedBy: 'test/unit/core/storage/cache/range-read.slow.test.ts',
     description: 'a page omits the writes of a flush in progress',
     edits: [
       {
@@ -15,7 +15,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M141',
-    detectedBy: 'test/unit/core/storage/cache/range-read.test.ts',
+    detectedBy: 'test/unit/core/storage/cache/range-read.slow.test.ts',
     description: 'a range read collects the cached changes after the store read, not before',
     edits: [
       {
@@ -111,7 +111,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M1620',
-    detectedBy: 'test/unit/core/storage/index/key-index.test.ts',
+    detectedBy: 'test/unit/core/storage/index/key-index.slow.test.ts',
     description: 'a read of the key index misses the keys of a flush that ends meanwhile',
     edits: [
       {
@@ -123,7 +123,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M6801',
-    detectedBy: 'test/unit/core/storage/index/key-index.test.ts',
+    detectedBy: 'test/unit/core/storage/index/key-index.slow.test.ts',
     description: 'a repaired or converted record gets no entry in the key index',
     edits: [
       {
@@ -135,7 +135,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M1621',
-    detectedBy: 'test/simulation/requests/scan-batches.test.ts',
+    detectedBy: 'test/simulation/requests/scan-batches.slow.test.ts',
     description: 'a merged scan goes on beyond the end of the shortest page',
     edits: [
       {
@@ -159,7 +159,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M6860',
-    detectedBy: 'test/unit/core/storage/index/key-index.test.ts',
+    detectedBy: 'test/unit/core/storage/index/key-index.slow.test.ts',
     description: 'a read of the key index misses the keys of a flush that ends during its prefetch',
     edits: [
       {
@@ -171,7 +171,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M6861',
-    detectedBy: 'test/unit/core/storage/index/key-index.test.ts',
+    detectedBy: 'test/unit/core/storage/index/key-index.slow.test.ts',
     description:
       'a read of the key index misses the keys of a snapshot that is installed meanwhile',
     edits: [
@@ -184,7 +184,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M6862',
-    detectedBy: 'test/simulation/requests/ordered-scans.test.ts',
+    detectedBy: 'test/simulation/requests/ordered-scans.slow.test.ts',
     description: 'a merged scan serves a log whose leader is not confirmed',
     edits: [
       {
@@ -196,7 +196,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M6863',
-    detectedBy: 'test/simulation/requests/ordered-scans.test.ts',
+    detectedBy: 'test/simulation/requests/ordered-scans.slow.test.ts',
     description: 'a merged scan serves a partition that has left the confirmed log',
     edits: [
       {
@@ -208,7 +208,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M6864',
-    detectedBy: 'test/simulation/requests/ordered-scans.test.ts',
+    detectedBy: 'test/simulation/requests/ordered-scans.slow.test.ts',
     description: 'a merged scan omits a key whose expiry is not committed',
     edits: [
       {
@@ -220,7 +220,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M6865',
-    detectedBy: 'test/simulation/requests/obstacles.test.ts',
+    detectedBy: 'test/simulation/requests/obstacles.slow.test.ts',
     description: 'a merged scan omits a key that is in quarantine',
     edits: [
       {
@@ -232,7 +232,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M6866',
-    detectedBy: 'test/simulation/requests/ordered-scans.test.ts',
+    detectedBy: 'test/simulation/requests/ordered-scans.slow.test.ts',
     description: 'a scan forgets the partitions that a node has not served',
     edits: [
       { file: 'src/client/operations/scans/scan.ts', from: 'groups: unserved,', to: 'groups: [],' }
@@ -264,7 +264,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M1950',
-    detectedBy: 'test/unit/core/storage/leveldb/database/database.test.ts',
+    detectedBy: 'test/unit/core/storage/leveldb/database/database.slow.test.ts',
     description: 'a new row within a run of tombstones is not noticed',
     edits: [
       {
@@ -276,7 +276,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M1951',
-    detectedBy: 'test/unit/core/storage/leveldb/database/tombstone-runs.test.ts',
+    detectedBy: 'test/unit/core/storage/leveldb/database/tombstone-runs.slow.test.ts',
     description: 'a run of tombstones keeps a deleted upper bound',
     edits: [
       {
@@ -288,7 +288,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M1952',
-    detectedBy: 'test/unit/core/storage/leveldb/database/tombstone-runs.test.ts',
+    detectedBy: 'test/unit/core/storage/leveldb/database/tombstone-runs.slow.test.ts',
     description: 'a run of tombstones keeps a deleted lower bound',
     edits: [
       {
@@ -300,7 +300,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M1953',
-    detectedBy: 'test/unit/core/storage/leveldb/database/tombstone-runs.test.ts',
+    detectedBy: 'test/unit/core/storage/leveldb/database/tombstone-runs.slow.test.ts',
     description: 'a skipped row counts as part of a run of tombstones',
     edits: [
       {
@@ -312,7 +312,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M1954',
-    detectedBy: 'test/unit/core/storage/cache/range-read.test.ts',
+    detectedBy: 'test/unit/core/storage/cache/range-read.slow.test.ts',
     description: 'a page that omits later unflushed changes counts as the last',
     edits: [
       {

@@ -50,7 +50,7 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M983',
-    detectedBy: 'test/simulation/storage/old-copy.test.ts',
+    detectedBy: 'test/simulation/storage/old-copy.slow.test.ts',
     description: 'a node ignores the earlier boots of a peer',
     edits: [
       {
@@ -62,7 +62,7 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M1350',
-    detectedBy: 'test/simulation/storage/old-copy.test.ts',
+    detectedBy: 'test/simulation/storage/old-copy.slow.test.ts',
     description: 'a node counts a peer before the other members have checked its boot',
     edits: [
       {
@@ -74,7 +74,7 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M1470',
-    detectedBy: 'test/simulation/cluster/initial-links.test.ts',
+    detectedBy: 'test/simulation/cluster/initial-links.slow.test.ts',
     description: 'a member of a new cluster is not asked about a node to which it has no link',
     edits: [
       {
@@ -86,7 +86,7 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M1351',
-    detectedBy: 'test/simulation/storage/old-copy.test.ts',
+    detectedBy: 'test/simulation/storage/old-copy.slow.test.ts',
     description: 'a node does not check the hello that a relay passes on',
     edits: [
       {
@@ -170,7 +170,7 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M984',
-    detectedBy: 'test/simulation/storage/old-copy.test.ts',
+    detectedBy: 'test/simulation/storage/old-copy.slow.test.ts',
     description: 'the log of an idle node does not grow',
     edits: [
       {

@@ -27,7 +27,7 @@ export const SHARE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2842',
-    detectedBy: 'test/unit/core/server/shares/session-eviction.test.ts',
+    detectedBy: 'test/unit/core/server/shares/session-eviction.slow.test.ts',
     description: 'visitors displace the session of their backend',
     edits: [
       {
@@ -39,7 +39,7 @@ export const SHARE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2843',
-    detectedBy: 'test/unit/core/server/requests/request-shares.test.ts',
+    detectedBy: 'test/unit/core/server/requests/request-shares.slow.test.ts',
     description: 'a retry is refused for its share',
     edits: [
       {
@@ -51,7 +51,7 @@ export const SHARE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2844',
-    detectedBy: 'test/unit/core/server/requests/request-shares.test.ts',
+    detectedBy: 'test/unit/core/server/requests/request-shares.slow.test.ts',
     description: 'requests in flight do not count against a share',
     edits: [
       {
@@ -63,7 +63,7 @@ export const SHARE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2845',
-    detectedBy: 'test/unit/core/server/requests/request-shares.test.ts',
+    detectedBy: 'test/unit/core/server/requests/request-shares.slow.test.ts',
     description: 'a restart forgets whose locks fill the table',
     edits: [
       {
@@ -75,7 +75,7 @@ export const SHARE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2846',
-    detectedBy: 'test/unit/core/server/requests/request-shares.test.ts',
+    detectedBy: 'test/unit/core/server/requests/request-shares.slow.test.ts',
     description: 'expired idempotency keys keep users out',
     edits: [
       {
@@ -111,7 +111,7 @@ export const SHARE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2980',
-    detectedBy: 'test/unit/core/server/shares/session-eviction.test.ts',
+    detectedBy: 'test/unit/core/server/shares/session-eviction.slow.test.ts',
     description: 'newcomers displace the oldest sessions',
     edits: [
       {
@@ -123,7 +123,7 @@ export const SHARE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2981',
-    detectedBy: 'test/unit/core/server/shares/session-eviction.test.ts',
+    detectedBy: 'test/unit/core/server/shares/session-eviction.slow.test.ts',
     description: 'a session is evicted while its client may retry',
     edits: [
       {
@@ -135,7 +135,7 @@ export const SHARE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2982',
-    detectedBy: 'test/unit/core/server/shares/session-eviction.test.ts',
+    detectedBy: 'test/unit/core/server/shares/session-eviction.slow.test.ts',
     description: 'a new leader evicts sessions before their retries arrive',
     edits: [
       {

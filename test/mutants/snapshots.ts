@@ -1,7 +1,7 @@
 import type { Mutant } from './mutant.ts'
 
 const REWIND = 'test/unit/core/state/history/rewind.test.ts'
-const API = 'test/simulation/backup/snapshots.test.ts'
+const API = 'test/simulation/backup/snapshots.slow.test.ts'
 const ACCESS = 'test/simulation/access/snapshots.test.ts'
 
 export const SNAPSHOT_MUTANTS: readonly Mutant[] = [

@@ -1,9 +1,9 @@
 import type { Mutant } from './mutant.ts'
 
 const CATCH_UP = 'test/simulation/storage/catch-up.long.test.ts'
-const SUBSTITUTES = 'test/unit/core/placement/substitutes.test.ts'
+const SUBSTITUTES = 'test/unit/core/placement/substitutes.slow.test.ts'
 const OWN_WRITES = 'test/simulation/storage/own-writes.slow.test.ts'
-const WRITES = 'test/simulation/storage/low-disk-writes.test.ts'
+const WRITES = 'test/simulation/storage/low-disk-writes.slow.test.ts'
 
 export const SPACE_MUTANTS: readonly Mutant[] = [
   {

@@ -1,7 +1,7 @@
 import type { Edit, Mutant } from './mutant.ts'
 
 const STATE = 'test/unit/core/state/stamps.test.ts'
-const NODES = 'test/simulation/logs/stamps.test.ts'
+const NODES = 'test/simulation/logs/stamps.slow.test.ts'
 
 function mutant(id: string, description: string, detectedBy: string, edit: Edit): Mutant {
   return { id, description, detectedBy, edits: [edit] }

@@ -1,9 +1,9 @@
 import type { Mutant } from './mutant.ts'
 
-const BACKUPS = 'test/simulation/standby/backups.test.ts'
+const BACKUPS = 'test/simulation/standby/backups.slow.test.ts'
 const PROMOTION = 'test/simulation/standby/promotion.test.ts'
-const RECOVERY = 'test/simulation/standby/recovery.test.ts'
-const STEPS = 'test/simulation/standby/steps.test.ts'
+const RECOVERY = 'test/simulation/standby/recovery.slow.test.ts'
+const STEPS = 'test/simulation/standby/steps.slow.test.ts'
 const ROLES = 'test/simulation/standby/roles.long.test.ts'
 
 export const STANDBY_MUTANTS: readonly Mutant[] = [

@@ -31,7 +31,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M12',
-    detectedBy: 'test/unit/core/storage/cache/write-back-cache-crash.test.ts',
+    detectedBy: 'test/unit/core/storage/cache/write-back-cache-crash.slow.test.ts',
     description: 'the applied index and the state are written in separate batches',
     edits: [
       {
@@ -72,7 +72,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M29',
-    detectedBy: 'test/unit/core/storage/log/log-crash.test.ts',
+    detectedBy: 'test/unit/core/storage/log/log-crash.slow.test.ts',
     description: 'recovery truncates the log at a damaged record even if synced records follow',
     edits: [
       {
@@ -164,7 +164,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M890',
-    detectedBy: 'test/unit/core/storage/leveldb/database/views.test.ts',
+    detectedBy: 'test/unit/core/storage/leveldb/database/views.slow.test.ts',
     description: 'a snapshot is open while batches are written',
     edits: [
       {
@@ -176,7 +176,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M891',
-    detectedBy: 'test/unit/core/storage/leveldb/database/database.test.ts',
+    detectedBy: 'test/unit/core/storage/leveldb/database/database.slow.test.ts',
     description: 'a batch does not wait for the running reads',
     edits: [
       {
@@ -188,7 +188,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M892',
-    detectedBy: 'test/unit/core/storage/leveldb/database/views.test.ts',
+    detectedBy: 'test/unit/core/storage/leveldb/database/views.slow.test.ts',
     description: 'a second write replaces the old value that a view needs',
     edits: [
       {
@@ -236,7 +236,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M170',
-    detectedBy: 'test/unit/core/storage/leveldb/verification/verified-store.test.ts',
+    detectedBy: 'test/unit/core/storage/leveldb/verification/verified-store.slow.test.ts',
     description: 'a read uses a table whose checksums are not verified',
     edits: [
       {
@@ -248,7 +248,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M171',
-    detectedBy: 'test/unit/core/storage/leveldb/verification/verified-store.test.ts',
+    detectedBy: 'test/unit/core/storage/leveldb/verification/verified-store.slow.test.ts',
     description: 'a compaction may copy a table that is not verified',
     edits: [
       {
@@ -260,7 +260,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M172',
-    detectedBy: 'test/unit/core/storage/leveldb/verification/verified-store.test.ts',
+    detectedBy: 'test/unit/core/storage/leveldb/verification/verified-store.slow.test.ts',
     description: 'a store with a damaged write-ahead log counts as verified',
     edits: [
       {
@@ -272,7 +272,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M173',
-    detectedBy: 'test/unit/core/storage/leveldb/verification/verified-store.test.ts',
+    detectedBy: 'test/unit/core/storage/leveldb/verification/verified-store.slow.test.ts',
     description: 'a store stays verified when another program has opened it',
     edits: [
       {
@@ -284,7 +284,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M180',
-    detectedBy: 'test/unit/core/storage/leveldb/verification/verified-store.test.ts',
+    detectedBy: 'test/unit/core/storage/leveldb/verification/verified-store.slow.test.ts',
     description: 'damage that a compaction has copied is served after a restart',
     edits: [
       {
@@ -296,7 +296,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M181',
-    detectedBy: 'test/unit/core/storage/leveldb/verification/verified-store.test.ts',
+    detectedBy: 'test/unit/core/storage/leveldb/verification/verified-store.slow.test.ts',
     description: 'damage that a compaction has copied is served after a crash',
     edits: [
       {
@@ -308,7 +308,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M182',
-    detectedBy: 'test/unit/core/storage/leveldb/verification/verified-store.test.ts',
+    detectedBy: 'test/unit/core/storage/leveldb/verification/verified-store.slow.test.ts',
     description: 'a compacted table that could not be read counts as verified',
     edits: [
       {
@@ -320,7 +320,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M183',
-    detectedBy: 'test/unit/core/storage/leveldb/verification/verified-store.test.ts',
+    detectedBy: 'test/unit/core/storage/leveldb/verification/verified-store.slow.test.ts',
     description: 'a row check covers compactions that happened after it began',
     edits: [
       {
@@ -332,7 +332,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M174',
-    detectedBy: 'test/simulation/fairness/stored-data.test.ts',
+    detectedBy: 'test/simulation/fairness/stored-data.slow.test.ts',
     description: 'the rows of a store with intact files are never verified',
     edits: [
       {
@@ -344,7 +344,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M175',
-    detectedBy: 'test/simulation/fairness/stored-data.test.ts',
+    detectedBy: 'test/simulation/fairness/stored-data.slow.test.ts',
     description: 'a node that found damage trusts its store at the next start',
     edits: [
       {
@@ -356,7 +356,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M850',
-    detectedBy: 'test/unit/core/storage/cache/key-filter.test.ts',
+    detectedBy: 'test/unit/core/storage/cache/key-filter.slow.test.ts',
     description: 'a key filter lacks the keys of the flush in progress',
     edits: [
       {
@@ -368,7 +368,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M851',
-    detectedBy: 'test/unit/core/storage/cache/key-filter.test.ts',
+    detectedBy: 'test/unit/core/storage/cache/key-filter.slow.test.ts',
     description: 'a key filter lacks the keys that are flushed during its scan',
     edits: [
       {
@@ -380,7 +380,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M852',
-    detectedBy: 'test/unit/core/storage/cache/key-filter.test.ts',
+    detectedBy: 'test/unit/core/storage/cache/key-filter.slow.test.ts',
     description: 'a key filter outlasts a snapshot',
     edits: [
       { file: 'src/core/storage/cache/group-cache.ts', from: 'this.#storedKeys.clear()', to: '' }
@@ -388,7 +388,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M1560',
-    detectedBy: 'test/simulation/cluster/restart-checks.test.ts',
+    detectedBy: 'test/simulation/cluster/restart-checks.slow.test.ts',
     description: 'a member omits its records whatever the digest of a boot query',
     edits: [
       {
@@ -400,7 +400,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M1561',
-    detectedBy: 'test/simulation/cluster/restart-checks.test.ts',
+    detectedBy: 'test/simulation/cluster/restart-checks.slow.test.ts',
     description: 'a member that holds back its first report is not awaited in a boot check',
     edits: [
       {

@@ -1,7 +1,7 @@
 import type { Mutant } from './mutant.ts'
 
-const INDEXES = 'test/simulation/tables/indexes.test.ts'
-const VISITORS = 'test/simulation/tables/visitors.test.ts'
+const INDEXES = 'test/simulation/tables/indexes.slow.test.ts'
+const VISITORS = 'test/simulation/tables/visitors.slow.test.ts'
 
 export const TABLE_MUTANTS: readonly Mutant[] = [
   {

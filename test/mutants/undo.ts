@@ -1,9 +1,9 @@
 import type { Mutant } from './mutant.ts'
 
-const UNDO = 'test/simulation/backup/undo.test.ts'
-const BARRIER = 'test/simulation/backup/barrier.test.ts'
-const WINDOW = 'test/simulation/backup/undo-window.test.ts'
-const CROSSINGS = 'test/simulation/backup/crossings.test.ts'
+const UNDO = 'test/simulation/backup/undo.slow.test.ts'
+const BARRIER = 'test/simulation/backup/barrier.slow.test.ts'
+const WINDOW = 'test/simulation/backup/undo-window.slow.test.ts'
+const CROSSINGS = 'test/simulation/backup/crossings.slow.test.ts'
 const READS = 'test/simulation/backup/consistent-read.long.test.ts'
 
 export const UNDO_MUTANTS: readonly Mutant[] = [

@@ -6,7 +6,7 @@ const FOLDER = 'src/core/storage/values'
 /** A mutant with one edit, which the unit test of the value files detects. */
 function mutant(id: string, description: string, file: string, edit: [string, string]): Mutant {
   const [from, to] = edit
-  const detectedBy = 'test/unit/core/storage/values/separated-store.test.ts'
+  const detectedBy = 'test/unit/core/storage/values/separated-store.slow.test.ts'
   return {
     id,
     description,
@@ -80,13 +80,13 @@ export const VALUE_MUTANTS: readonly Mutant[] = [
   ]),
   {
     id: 'M6820',
-    detectedBy: 'test/unit/core/storage/values/background-room.test.ts',
+    detectedBy: 'test/unit/core/storage/values/background-room.slow.test.ts',
     description: 'a pass goes on beyond the values that the disk had no room to move',
     edits: [{ file: `${FOLDER}/collector.ts`, from: 'if (!isWritten) {', to: 'if (fault) {' }]
   },
   {
     id: 'M6830',
-    detectedBy: 'test/unit/core/storage/values/saved-locations.test.ts',
+    detectedBy: 'test/unit/core/storage/values/saved-locations.slow.test.ts',
     description: 'saved locations stay valid after a write',
     edits: [
       {
@@ -104,7 +104,7 @@ export const VALUE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M6821',
-    detectedBy: 'test/unit/core/storage/index/key-index.test.ts',
+    detectedBy: 'test/unit/core/storage/index/key-index.slow.test.ts',
     description: 'a restart trusts a key index that was found to be damaged',
     edits: [
       {
@@ -116,7 +116,7 @@ export const VALUE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M6800',
-    detectedBy: 'test/unit/core/storage/values/medium-values.test.ts',
+    detectedBy: 'test/unit/core/storage/values/medium-values.slow.test.ts',
     description: 'a small value or a delete leaves the old location in the cache',
     edits: [
       {

@@ -30,7 +30,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M151',
-    detectedBy: 'test/simulation/requests/watch.test.ts',
+    detectedBy: 'test/simulation/requests/watch.slow.test.ts',
     description: 'the watch history continues across a snapshot and hides the gap',
     edits: [
       {
@@ -47,7 +47,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M152',
-    detectedBy: 'test/simulation/requests/watch.test.ts',
+    detectedBy: 'test/simulation/requests/watch.slow.test.ts',
     description: 'a watch from a compacted position is served from the remaining history',
     edits: [
       {
@@ -59,7 +59,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M153',
-    detectedBy: 'test/simulation/requests/watch.test.ts',
+    detectedBy: 'test/simulation/requests/watch.slow.test.ts',
     description: 'a watch that resumes within a transaction repeats its first changes',
     edits: [
       {
@@ -82,31 +82,31 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2001',
-    detectedBy: 'test/simulation/requests/full-history.test.ts',
+    detectedBy: 'test/simulation/requests/full-history.slow.test.ts',
     description: 'a watch skips a change that another partition of its entry has evicted',
     edits: [EVICT_BEFORE_MATCHING, IGNORE_GAP]
   },
   {
     id: 'M2001b',
-    detectedBy: 'test/simulation/requests/full-history.test.ts',
+    detectedBy: 'test/simulation/requests/full-history.slow.test.ts',
     description: 'one partition evicts the changes of the next before they are matched',
     edits: [EVICT_BEFORE_MATCHING]
   },
   {
     id: 'M2001c',
-    detectedBy: 'test/simulation/requests/full-history.test.ts',
+    detectedBy: 'test/simulation/requests/full-history.slow.test.ts',
     description: 'a waiting poll passes changes that were evicted unmatched',
     edits: [IGNORE_GAP]
   },
   {
     id: 'M176',
-    detectedBy: 'test/simulation/fairness/watches.test.ts',
+    detectedBy: 'test/simulation/fairness/watches.slow.test.ts',
     description: 'a new watch shares position reads that were sent before it was requested',
     edits: [JOIN_BEGUN_ROUND]
   },
   {
     id: 'M177',
-    detectedBy: 'test/simulation/fairness/watches.test.ts',
+    detectedBy: 'test/simulation/fairness/watches.slow.test.ts',
     description: 'a poll that is answered in a later turn skips the changes that ended its wait',
     edits: [
       {
@@ -118,7 +118,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M178',
-    detectedBy: 'test/simulation/fairness/watches.test.ts',
+    detectedBy: 'test/simulation/fairness/watches.slow.test.ts',
     description: 'a long poll keeps its position until no other replica can resume from it',
     edits: [
       {
@@ -142,7 +142,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M985',
-    detectedBy: 'test/simulation/requests/watch.test.ts',
+    detectedBy: 'test/simulation/requests/watch.slow.test.ts',
     description: 'a saved history is restored although later changes are missing from it',
     edits: [
       {

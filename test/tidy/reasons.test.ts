@@ -36,6 +36,8 @@ test('an exception covers one declaration, and is reported once it is needless',
 
 test('each translation has a test', () => {
   const exists = (name: string): boolean =>
-    ['.ts', '.test.ts', '.long.test.ts'].some((ending) => existsSync(`test/${name}${ending}`))
+    ['.ts', '.test.ts', '.slow.test.ts', '.long.test.ts'].some((ending) =>
+      existsSync(`test/${name}${ending}`)
+    )
   expect(Object.values(TRANSLATIONS).filter((name) => !exists(name))).toEqual([])
 })

@@ -11,7 +11,7 @@ import { READY_MS_MAX } from '../../support/processes/harness.ts'
 
 /** Commands that run until they are stopped. */
 const ENDLESS = /^(keymesh (start|dev|watch|changes|standby follow)|curl -N|esbuild)\b/
-/** These would rebuild or test the checkout. test/tidy/docs.test.ts checks their scripts. */
+/** These would rebuild or test the checkout. test/tidy/docs.slow.test.ts checks their scripts. */
 const NPM = /^(\w+=\S+ )*npm /
 
 type Strings = Readonly<Record<string, string>>

@@ -9,7 +9,7 @@ import { ALL_RELEASES, CURRENT_BUILD, releasedBuild } from '../../support/proces
 
 // The current build takes over the real directories of each release after SIGKILL of all nodes, in
 // the middle of a move and of prepared transactions, with a member down and a further kill at its
-// start. test/simulation/migration.test.ts chooses the exact moments.
+// start. test/simulation/migration.slow.test.ts chooses the exact moments.
 
 const NODES = [0, 1, 2, 3]
 const DRAINED = 3

@@ -8,7 +8,7 @@ import { NodeSandbox } from '../../support/processes/harness.ts'
 import { LATEST_RELEASE, releasedBuild } from '../../support/processes/released.ts'
 import { withSampleData } from './sample-data.ts'
 
-// Has the latest release write the backups and the archive that data.test.ts restores. Run it once
+// Has the latest release write the backups and the archive for data.slow.test.ts. Run it once
 // per release.
 
 const build = releasedBuild(LATEST_RELEASE)

@@ -1,3 +1,4 @@
+import { existsSync } from 'node:fs'
 import { parse } from '@babel/parser'
 import { expect, test } from 'vitest'
 import { MUTANTS } from '../mutants/all.ts'
@@ -24,6 +25,11 @@ test('every mutant still applies, and yields valid TypeScript', () => {
     }
   })
   expect(outdated).toEqual([])
+})
+
+test('every test file that a mutant names exists', () => {
+  const files = new Set(MUTANTS.flatMap(({ detectedBy }) => detectedBy ?? []))
+  expect([...files].filter((file) => !existsSync(file))).toEqual([])
 })
 
 test('every required mutant exists, and ids are unique', () => {

@@ -3,7 +3,7 @@ import { expect, test } from 'vitest'
 import { apiOf, ENTRY_POINTS } from '../docs/api-reference.ts'
 import { typeNamesIn } from '../docs/declarations.ts'
 
-// docs.test.ts checks that the reference is current. These tests check that it is complete. The
+// The docs test checks that the reference is current. These tests check that it is complete. The
 // first two read the sources as text, so that they share no mistake with the generator.
 
 /** The types of JavaScript and TypeScript, and the type parameters that have long names. */
