@@ -129,9 +129,9 @@ const SIMULATIONS = [
 
 /** Simulations with so many seeds that two parts of their own each run `count` of them. */
 const SEEDED_FILES = [
-  { name: 'moves', file: 'cluster/move-seeds.test.ts', count: 150, paths: CLUSTER },
+  { name: 'moves', file: 'cluster/move-seeds.slow.test.ts', count: 150, paths: CLUSTER },
   { name: 'balance', file: 'cluster/balance-seeds.slow.test.ts', count: 50, paths: CLUSTER },
-  { name: 'textbook', file: 'testing/textbook.test.ts', count: 250, paths: src('testing') }
+  { name: 'textbook', file: 'testing/textbook.slow.test.ts', count: 250, paths: src('testing') }
 ]
 
 /** The parts of `npm run test:long`, which run with KEYMESH_LONG=1. */

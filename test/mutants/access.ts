@@ -47,7 +47,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M484',
-    detectedBy: 'test/unit/core/auth/permissions.test.ts',
+    detectedBy: 'test/unit/core/auth/permissions.slow.test.ts',
     description: 'only the start of a range is checked',
     edits: [
       {
@@ -139,7 +139,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2828',
-    detectedBy: 'test/simulation/client/single-link.test.ts',
+    detectedBy: 'test/simulation/client/single-link.slow.test.ts',
     description: 'each replaced link delays the next one more',
     edits: [
       {
@@ -195,7 +195,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M7061',
-    detectedBy: 'test/simulation/access/rates.test.ts',
+    detectedBy: 'test/simulation/access/rates.slow.test.ts',
     description: 'each partition of a scan costs a request',
     edits: [
       { file: 'src/core/auth/caller.ts', from: 'pages / this.#context.partitions()', to: 'pages' }
@@ -209,7 +209,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M7063',
-    detectedBy: 'test/unit/layers/cbor/codec.test.ts',
+    detectedBy: 'test/unit/layers/cbor/codec.slow.test.ts',
     description: 'the cbor codec drops the class of a value',
     edits: [
       { file: 'src/layers/cbor/encode.ts', from: 'object.constructor?.name === name', to: 'true' }

@@ -15,7 +15,7 @@ const mutant = (id: string, description: string, test: string, edit: Edit): Muta
 
 /** The change feed, and the live queries that follow it. */
 export const FEED_MUTANTS: readonly Mutant[] = [
-  mutant('M3250', 'a feed releases what only one partition has closed', 'logs', {
+  mutant('M3250', 'a feed releases what only one partition has closed', 'logs.slow', {
     file: MERGER,
     from: 'this.#buffer.take(this.#closed)',
     to: 'this.#buffer.take(Infinity)'

@@ -1,6 +1,6 @@
 import type { Mutant } from './mutant.ts'
 
-const API = 'test/simulation/files/api.test.ts'
+const API = 'test/simulation/files/api.slow.test.ts'
 const COLLECTOR = 'test/simulation/files/collector.slow.test.ts'
 
 export const FILE_MUTANTS: readonly Mutant[] = [

@@ -2,7 +2,7 @@ import type { Edit, Mutant } from './mutant.ts'
 
 // Each of these fails another check of the simulator's history workloads.
 
-const WORKLOAD = 'test/simulation/history/crash.test.ts'
+const WORKLOAD = 'test/simulation/history/crash.slow.test.ts'
 const AUDIT = 'test/simulation/history/seeds.long.test.ts'
 const REWIND = 'src/core/state/backup/rewind.ts'
 const MERGER = 'src/client/operations/changes/change-merger.ts'

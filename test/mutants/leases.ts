@@ -3,11 +3,11 @@ import type { Edit, Mutant } from './mutant.ts'
 const LEASES = 'src/core/state/leases.ts'
 const LOCKS = 'src/core/state/locks.ts'
 const STATE_TEST = 'test/unit/core/state/leases.test.ts'
-const HOLD_TEST = 'test/simulation/recipes/hold.test.ts'
+const HOLD_TEST = 'test/simulation/recipes/hold.slow.test.ts'
 const SCAN_TEST = 'test/simulation/requests/leased-scans.test.ts'
 const CLAIM = 'src/layers/queue/claim.ts'
 const DISPATCH_TEST = 'test/simulation/recipes/dispatch.test.ts'
-const QUEUE_TEST = 'test/simulation/recipes/queue.test.ts'
+const QUEUE_TEST = 'test/simulation/recipes/queue.slow.test.ts'
 
 function mutant(id: string, description: string, detectedBy: string, edit: Edit): Mutant {
   return { id, description, detectedBy, edits: [edit] }

@@ -2,7 +2,7 @@ import type { Mutant } from './mutant.ts'
 
 const LEADERS = 'test/simulation/links/leaders.slow.test.ts'
 const RELAYS = 'test/simulation/links/relays.slow.test.ts'
-const CLIENTS = 'test/simulation/links/clients.test.ts'
+const CLIENTS = 'test/simulation/links/clients.slow.test.ts'
 const FEATURES = 'test/simulation/links/features.long.test.ts'
 const TRANSFERS = 'test/simulation/links/transfers.long.test.ts'
 

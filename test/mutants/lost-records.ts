@@ -3,7 +3,7 @@ import type { Mutant } from './mutant.ts'
 const RAFT = 'test/unit/core/raft/loss.slow.test.ts'
 const STORAGE = 'test/unit/core/storage/log/log-damage.slow.test.ts'
 const NODES = 'test/simulation/storage/log-repair.slow.test.ts'
-const RECOVERY = 'test/simulation/cluster/log-recovery.test.ts'
+const RECOVERY = 'test/simulation/cluster/log-recovery.slow.test.ts'
 
 type Edit = readonly [file: string, from: string, to: string]
 

@@ -132,7 +132,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M1862',
-    detectedBy: 'test/simulation/cluster/preferences.test.ts',
+    detectedBy: 'test/simulation/cluster/preferences.slow.test.ts',
     description: 'a leader outside the leader zones waits for the first preferred replica',
     edits: [
       {
@@ -275,7 +275,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M1750',
-    detectedBy: 'test/simulation/storage/fewer-replicas.test.ts',
+    detectedBy: 'test/simulation/storage/fewer-replicas.slow.test.ts',
     description: 'a log shrinks before the nodes that stay have verified their data',
     edits: [{ file: 'src/core/placement/joint-steps.ts', from: '!isVerified(node) || ', to: '' }]
   },

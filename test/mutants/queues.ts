@@ -3,7 +3,7 @@ import type { Mutant } from './mutant.ts'
 const FAILURES = 'test/simulation/recipes/queue-failures.slow.test.ts'
 const RERUNS = 'test/simulation/recipes/queue-reruns.slow.test.ts'
 const SCHEDULES = 'test/simulation/recipes/queue-schedules.slow.test.ts'
-const STATISTICS = 'test/simulation/recipes/queue-statistics.test.ts'
+const STATISTICS = 'test/simulation/recipes/queue-statistics.slow.test.ts'
 
 export const QUEUE_MUTANTS: readonly Mutant[] = [
   {
@@ -47,7 +47,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   {
     id: 'M2864',
     description: 'a retried job deletes the key of a newer job',
-    detectedBy: 'test/simulation/recipes/queue.test.ts',
+    detectedBy: 'test/simulation/recipes/queue.slow.test.ts',
     edits: [
       { file: 'src/layers/queue/keyed-job.ts', from: 'equalBytes(holder.value, id)', to: 'true' }
     ]

@@ -10,7 +10,7 @@ const ROUND_TRIPS = 'test/simulation/redis/round-trips.slow.test.ts'
 const PIPELINES = 'test/simulation/redis/pipelines.slow.test.ts'
 const CHUNKS = 'test/simulation/redis/chunked-writes.slow.test.ts'
 const CHUNK_STATE = 'test/unit/core/state/redis/chunked-write.test.ts'
-const MESSAGES = 'test/simulation/redis/message-order.test.ts'
+const MESSAGES = 'test/simulation/redis/message-order.slow.test.ts'
 const READS = 'test/unit/interfaces/redis/read-queue.test.ts'
 
 function mutant(id: string, description: string, detectedBy: string, edit: Edit): Mutant {

@@ -28,7 +28,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M142',
-    detectedBy: 'test/simulation/requests/unresolved-intents.test.ts',
+    detectedBy: 'test/simulation/requests/unresolved-intents.slow.test.ts',
     description: 'a page ignores the intents of a committed transaction',
     edits: [
       {
@@ -78,7 +78,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M146',
-    detectedBy: 'test/unit/core/state/expiries.test.ts',
+    detectedBy: 'test/unit/core/state/expiries.slow.test.ts',
     description: 'the sweeper deletes keys that a transaction holds',
     edits: [
       {
@@ -147,7 +147,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M1622',
-    detectedBy: 'test/simulation/requests/unresolved-intents.test.ts',
+    detectedBy: 'test/simulation/requests/unresolved-intents.slow.test.ts',
     description: 'a merged scan skips a group whose only key in the span is an intent',
     edits: [
       {

@@ -134,7 +134,7 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2104',
-    detectedBy: 'test/simulation/redis/large-writes.test.ts',
+    detectedBy: 'test/simulation/redis/large-writes.slow.test.ts',
     description: 'large writes may fill the limit of unflushed changes',
     edits: [
       {
@@ -146,7 +146,7 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2105',
-    detectedBy: 'test/simulation/redis/large-writes.test.ts',
+    detectedBy: 'test/simulation/redis/large-writes.slow.test.ts',
     description: 'a large Redis write spends its timeout on an overloaded leader',
     edits: [
       {
@@ -158,7 +158,7 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2106',
-    detectedBy: 'test/simulation/redis/large-writes.test.ts',
+    detectedBy: 'test/simulation/redis/large-writes.slow.test.ts',
     description: 'a large Redis write keeps waiting after its client has gone',
     edits: [
       {

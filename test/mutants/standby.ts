@@ -1,7 +1,7 @@
 import type { Mutant } from './mutant.ts'
 
 const BACKUPS = 'test/simulation/standby/backups.slow.test.ts'
-const PROMOTION = 'test/simulation/standby/promotion.test.ts'
+const PROMOTION = 'test/simulation/standby/promotion.slow.test.ts'
 const RECOVERY = 'test/simulation/standby/recovery.slow.test.ts'
 const STEPS = 'test/simulation/standby/steps.slow.test.ts'
 const ROLES = 'test/simulation/standby/roles.long.test.ts'
@@ -106,7 +106,7 @@ export const STANDBY_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M7109',
-    detectedBy: 'test/simulation/standby/cursor.test.ts',
+    detectedBy: 'test/simulation/standby/cursor.slow.test.ts',
     description: 'a cursor from before the seal is trusted',
     edits: [
       {
@@ -142,7 +142,7 @@ export const STANDBY_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M7112',
-    detectedBy: 'test/simulation/standby/background.test.ts',
+    detectedBy: 'test/simulation/standby/background.slow.test.ts',
     description: 'a standby offers jobs',
     edits: [
       {
@@ -154,7 +154,7 @@ export const STANDBY_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M7113',
-    detectedBy: 'test/simulation/standby/background.test.ts',
+    detectedBy: 'test/simulation/standby/background.slow.test.ts',
     description: 'an erasure waits for the expired keys of a standby',
     edits: [
       {
@@ -166,7 +166,7 @@ export const STANDBY_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M7114',
-    detectedBy: 'test/simulation/standby/background.test.ts',
+    detectedBy: 'test/simulation/standby/background.slow.test.ts',
     description: 'an erasure keeps trying to delete the chunks of a standby',
     edits: [{ file: 'src/node/unused-keys.ts', from: '(await isStandby(cluster)) || ', to: '' }]
   },

@@ -424,7 +424,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M8701',
-    detectedBy: 'test/simulation/storage/hidden-rows.test.ts',
+    detectedBy: 'test/simulation/storage/hidden-rows.slow.test.ts',
     description: 'a get trusts a miss although the key index lists the key',
     edits: [
       {

@@ -212,7 +212,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M106',
-    detectedBy: 'test/simulation/requests/unresolved-intents.test.ts',
+    detectedBy: 'test/simulation/requests/unresolved-intents.slow.test.ts',
     description: 'the staleness of an eventual read ignores the age of an intent',
     edits: [
       {

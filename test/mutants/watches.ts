@@ -130,7 +130,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M190',
-    detectedBy: 'test/simulation/requests/unresolved-intents.test.ts',
+    detectedBy: 'test/simulation/requests/unresolved-intents.slow.test.ts',
     description: 'a new watch starts before the writes of a committed transaction',
     edits: [
       {
