@@ -317,7 +317,7 @@ export class SimulatedCluster {
   }
 
   /** Whether a cluster map lists the node as removed. Reads the maps on disk if no node runs. */
-  #isRemoved({ name }: SimulatedNode): boolean {
+  isRemoved({ name }: SimulatedNode): boolean {
     const alive = this.nodes.map(({ server }) => server?.membership.map)
     const written = (): typeof alive => {
       return this.nodes
@@ -334,7 +334,7 @@ export class SimulatedCluster {
     const isDiskFault = fault instanceof DiskFault && !(fault instanceof StateDamaged)
     if (isDiskFault && !isPermanentFault(fault)) return
     if (node.diskLoss !== undefined && isPermanentFault(fault)) return
-    if (this.#isRemoved(node)) {
+    if (this.isRemoved(node)) {
       node.markAbsent('removed')
       return
     }

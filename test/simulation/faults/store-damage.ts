@@ -89,9 +89,15 @@ export class StoreDamage {
 
   stop(): void {
     this.#isStopped = true
-    for (const { name, diskLoss, fault, absence } of this.#cluster.nodes) {
+    for (const node of this.#cluster.nodes) {
+      const { name, diskLoss, fault, absence } = node
       const isMine = NAMES.some((one) => one === diskLoss) && absence === undefined
-      if (isMine && fault !== undefined && isPermanentFault(fault))
+      if (
+        isMine &&
+        fault !== undefined &&
+        isPermanentFault(fault) &&
+        !this.#cluster.isRemoved(node)
+      )
         throw new Violation(`${name} exited after the damage ${diskLoss}: ${fault.message}`)
     }
   }
