@@ -10,6 +10,7 @@ import { temporaryDirectory } from '../../support/storage/layouts.ts'
 
 const linuxTest = test.runIf(process.platform === 'linux')
 const REPORT = `import fs from 'node:fs'
+await fs.promises.access('.')
 const threads = fs.readdirSync('/proc/self/task').length
 console.log(JSON.stringify({ threads, assumed: process.env.UV_THREADPOOL_SIZE ?? '4' }))`
 
