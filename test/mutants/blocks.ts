@@ -189,7 +189,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M3156',
-    detectedBy: FAULTS,
+    detectedBy: 'test/simulation/storage/lost-values.long.test.ts',
     description: 'a write that must record a lost value stops the log',
     edits: [
       {

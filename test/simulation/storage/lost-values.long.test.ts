@@ -196,6 +196,25 @@ test('a committed put over a lost small value waits for a replica that may be in
   fixture.expectIntact()
 })
 
+test('a put that would record a lost value is refused, and other keys go on', () => {
+  const fixture = new Fixture(WITH_HISTORY)
+  const { cluster, nodes } = fixture
+  // It lies in a value file, but is too small for a placeholder.
+  fixture.write([KEY], 'v'.repeat(1_000))
+  const [away] = nodes
+  fixture.restartAll((node) => node !== away && damage(node, KEY))
+  away.kill()
+  cluster.run(10_000)
+  const operation = { type: 'put', key: utf8(KEY), value: utf8('new') } as const
+  const outcome = awaitResult(cluster, (done) =>
+    cluster.clients[0]?.call({ kind: 'mutate', operation }, 5_000, done)
+  )
+  expect(outcome).toMatchObject({ failure: { code: 'unavailable' } })
+  const calls = new CheckedCalls(cluster)
+  for (const key of OTHERS) calls.put(key, 'second')
+  calls.finish()
+})
+
 test('a small value that all replicas have lost can be replaced, also while one is down', () => {
   const fixture = new Fixture(WITH_HISTORY)
   const { cluster, nodes } = fixture
