@@ -65,7 +65,7 @@ function calledName(node: Syntax | undefined): string | undefined {
 }
 
 /** Matches the suffixes of `log.property.test.ts` and `disk.contract.ts`. */
-const KIND = /(\.(contract|property|slow|long))?(\.(test|bench|config))?\.\w+$/
+const KIND = /(\.(contract|property))?(\.(slow|long))?(\.(test|bench|config))?\.\w+$/
 const VAGUE_NAMES = /^(utils?|common|helpers?|misc|shared|stuff|lib|general)$/
 
 export function nameViolations(paths: readonly string[]): string[] {

@@ -6,8 +6,9 @@ import { formatCount } from '../progress.ts'
 const COUNTED_KEYS_MAX = 10_000
 
 /**
- * Says how many keys begin with `prefix`, as in "3 keys". Resolves with undefined for none. A key in
- * quarantine fails every scan of its partition, and must not prevent the restore that replaces it.
+ * Says how many keys begin with `prefix`, as in "3 keys". Resolves with undefined for none. A key
+ * in quarantine fails every scan of its partition, and must not prevent the restore that replaces
+ * it.
  */
 export async function describeExistingKeys(
   kv: KeyMesh<Uint8Array>,

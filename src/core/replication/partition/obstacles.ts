@@ -10,7 +10,8 @@ import type { HeldSet } from './claims.ts'
 
 /**
  * What keeps a request out of a partition for a while. Each path reacts in its own way, in a
- * `switch` over all types. test/simulation/requests/obstacles.slow.test.ts has the table of reactions.
+ * `switch` over all types. test/simulation/requests/obstacles.slow.test.ts has the table of
+ * reactions.
  */
 export type Obstacle =
   /** A large write is being applied in chunks. */
