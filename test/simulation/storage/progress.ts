@@ -122,26 +122,34 @@ function drainProblem(leader: NodeServer, drained: SimulatedNode, low: NodeId): 
 function checkCleanup(cluster: SimulatedCluster, nodes: readonly SimulatedNode[]): void {
   const key = utf8('renewed')
   const put = { type: 'put', key, value: key, ttlMs: 10 * TIMEOUT_MS } as const
-  awaitLevel(cluster, nodes, 'ok')
+  settle(cluster, TIMEOUT_MS, () => levelProblem(nodes, 'ok'))
   write(cluster, put)
+  // The checks before write values larger than a small disk's threshold, which no real disk has.
+  settle(cluster, TIMEOUT_MS, () => cluster.divergence ?? flushProblem(nodes))
   const restores = nodes.map(makeLow)
-  awaitLevel(cluster, nodes, 'low')
+  settle(cluster, TIMEOUT_MS, () => {
+    // The collector may give space back, which is taken away again.
+    for (const node of nodes) if (node.store.space().freeBytes >= lowBytesOf(node)) makeLow(node)
+    return levelProblem(nodes, 'low')
+  })
   write(cluster, put)
   write(cluster, { type: 'touch', key })
   call(cluster, { kind: 'transact', checks: [], writes: [{ type: 'delete', key }], inOrder: false })
   for (const restore of restores) restore()
 }
 
-function awaitLevel(
-  cluster: SimulatedCluster,
-  nodes: readonly SimulatedNode[],
-  level: DiskLevel
-): void {
+function levelProblem(nodes: readonly SimulatedNode[], level: DiskLevel): string | undefined {
   const knows = ({ server }: SimulatedNode): boolean =>
     nodes.every(({ name }) => server?.diskMonitor.levelOf(name) === level)
-  settle(cluster, TIMEOUT_MS, () =>
-    nodes.every(knows) ? undefined : `a disk is not reported as ${level}`
+  return nodes.every(knows) ? undefined : `a disk is not reported as ${level}`
+}
+
+/** `limitsForDisk` lets a node hold two fifths of the threshold unflushed. */
+function flushProblem(nodes: readonly SimulatedNode[]): string | undefined {
+  const behind = nodes.find(
+    (node) => (node.server?.services.flusher.unflushedBytes ?? 0) > 0.4 * lowBytesOf(node)
   )
+  return behind && `${behind.name} does not flush`
 }
 
 function write(cluster: SimulatedCluster, operation: DataOperation, sender?: SimulatedNode): void {
