@@ -70,7 +70,9 @@ class Fixture {
     const { cluster } = this
     for (let left = bytes; left > 0; left -= 2 * VALUE.length) {
       const key = utf8(`k${this.#writes++ % KEYS}`)
-      const call = { kind: 'mutate', operation: { type: 'put', key, value: VALUE } } as const
+      // An equal value would keep its place in the value file, and leave no garbage.
+      const value = VALUE.with(-1, this.#writes)
+      const call = { kind: 'mutate', operation: { type: 'put', key, value } } as const
       expect(
         awaitResult(cluster, (done) => cluster.clients[0]?.call(call, 10_000, done))
       ).toMatchObject({ ok: true })
@@ -287,8 +289,12 @@ test.each(['full', 'down'])('a voter that is %s does not limit the history', (fa
   const fixture = new Fixture()
   fixture.record(2 * LOW)
   const { historyBytes } = fixture
-  limitStore(fixture.small, fault === 'full' ? LOW / 8 : LOW / 2)
-  fixture.cluster.run(2_000)
+  // The store returns its garbage, which would end the shortage.
+  for (let i = 0; i < 4; i++) {
+    limitStore(fixture.small, fault === 'full' ? LOW / 8 : LOW / 2)
+    fixture.cluster.run(500)
+  }
+  expect(serverOf(fixture.small).diskMonitor.level).toBe(fault === 'full' ? 'full' : 'low')
   if (fault === 'down') fixture.small.kill()
   fixture.cluster.run(45_000)
   fixture.record(LOW)
