@@ -6,7 +6,7 @@ import type { DataOperation } from '../../../base/protocol/key-operation.ts'
 import { partsOf, singleWriteOf } from '../../../base/protocol/operations.ts'
 import { decodeChunk } from '../../../base/protocol/redis/chunks.ts'
 import type { Result } from '../../../base/protocol/result.ts'
-import { isSealBarrier } from '../../../base/protocol/seal.ts'
+import { barrierOfSeal, isSealBarrier } from '../../../base/protocol/seal.ts'
 import type { Entry, Index } from '../../../core/raft/types.ts'
 import { decodeBody } from '../../../core/state/log-entry.ts'
 import { transactionName } from '../../../core/state/row-keys.ts'
@@ -34,6 +34,8 @@ interface GroupEffects {
   readonly counters: Map<string, Counter | undefined>
   /** The writes of the copier's transactions, by name. They are emptied when they take effect. */
   readonly copies: Map<string, readonly DataOperation[]>
+  /** The highest epoch that a `seal` command has named. */
+  epoch: number
 }
 
 /**
@@ -43,6 +45,10 @@ interface GroupEffects {
  *
  * A sequence number takes effect on its first appearance, unless the session has already
  * acknowledged it or the command is rejected.
+ *
+ * The log decides whether a copier's write may take effect: its seal must not have ended. Such a
+ * write may still abort. Whichever outcome the replica reports, its state must show it at the same
+ * entry. transactions.ts checks the conditions of a commit.
  */
 export class ExactlyOnceInvariants {
   readonly #groups = new Map<GroupId, GroupEffects>()
@@ -70,7 +76,7 @@ export class ExactlyOnceInvariants {
   #of(group: GroupId): GroupEffects {
     let found = this.#groups.get(group)
     if (found === undefined) {
-      found = { applied: 0, sessions: new Map(), counters: new Map(), copies: new Map() }
+      found = { applied: 0, sessions: new Map(), counters: new Map(), copies: new Map(), epoch: 0 }
       this.#groups.set(group, found)
     }
     return found
@@ -95,7 +101,11 @@ export class ExactlyOnceInvariants {
       // This command acknowledges nothing, so those that it overtook may still take effect.
       if (command.operation.type === 'close-session') continue
       const isFirst = isNew && takesEffect(effects.sessions, command, answers[i])
-      if (isNew) replaceCounters(effects, command, answers[i], index)
+      if (isFirst && command.operation.type === 'seal')
+        effects.epoch = Math.max(effects.epoch, command.operation.epoch)
+      if (isNew) {
+        for (const key of replaceCounters(effects, command, answers[i], index)) touched.add(key)
+      }
       const operation = singleWriteOf(command.operation)
       if (operation === undefined) continue
       const key = textOf(operation.key)
@@ -105,15 +115,23 @@ export class ExactlyOnceInvariants {
   }
 }
 
+/** Returns the counters that a copier has written or tried to write. */
 function replaceCounters(
-  { counters, copies }: GroupEffects,
+  effects: GroupEffects,
   command: Command,
   answer: ApplyResult | undefined,
   index: Index
-): void {
+): readonly string[] {
+  const { counters, copies } = effects
   for (const { key } of batchWritesOf(command)) counters.set(textOf(key), undefined)
-  if (answer?.type !== 'result') return
-  for (const write of committedCopies(copies, command, answer.result)) {
+  const own = copierWritesOf(command)
+  if (own.length === 0 && copies.size === 0) return []
+  const named = [...own, ...(copies.get(transactionName(command)) ?? [])]
+  const keys = named.map(({ key }) => textOf(key))
+  // Ordinary transactions may have changed the copied keys that nobody increments.
+  const touched = keys.filter((key) => counters.get(key)?.increments.length)
+  const result = answer?.type === 'result' ? answer.result : undefined
+  for (const write of committedCopies(effects, command, result)) {
     const [key, total] = [textOf(write.key), totalAfterCopy(write)]
     const counter: Counter = counters.get(key) ?? {
       key: write.key.slice(),
@@ -122,24 +140,37 @@ function replaceCounters(
     }
     counter.totals.push([index, total])
     counters.set(key, total === undefined ? undefined : counter)
+    touched.push(key)
   }
+  return touched
+}
+
+function copierWritesOf({ operation, barrier }: Command): readonly DataOperation[] {
+  const isCopier = barrier !== undefined && isSealBarrier(barrier)
+  return (isCopier ? partsOf(operation)[0]?.writes : undefined) ?? []
 }
 
 /** Returns the writes of a copier that take effect in the group with this command. */
 function committedCopies(
-  copies: GroupEffects['copies'],
+  { copies, epoch }: GroupEffects,
   command: Command,
-  result: Result
+  result: Result | undefined
 ): readonly DataOperation[] {
-  const { operation, barrier } = command
-  const isCopier = barrier !== undefined && isSealBarrier(barrier)
-  if (!isCopier && copies.size === 0) return []
+  const { operation, barrier = '' } = command
   const name = transactionName(command)
-  const [part] = isCopier ? partsOf(operation) : []
-  const isAccepted = result.type === 'prepared' || result.type === 'transacted'
-  if (part !== undefined && isAccepted && !copies.has(name)) copies.set(name, part.writes)
+  const own = copierWritesOf(command)
+  const isAccepted = result?.type === 'prepared' || result?.type === 'transacted'
+  if (own.length > 0 && isAccepted && !copies.has(name)) {
+    // The barriers of seals are numbers of equal length.
+    if (barrier < barrierOfSeal(epoch))
+      throw new Violation(`transaction ${name} of a copier is accepted after its seal has ended`)
+    copies.set(name, own)
+  }
   const writes = copies.get(name)
-  const commits = operation.type === 'resolve' ? operation.committed : result.type === 'transacted'
+  const commits =
+    operation.type === 'resolve'
+      ? operation.committed && result !== undefined
+      : result?.type === 'transacted'
   if (writes === undefined || !commits) return []
   copies.set(name, [])
   return writes

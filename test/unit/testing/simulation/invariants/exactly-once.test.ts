@@ -25,6 +25,7 @@ let stored: number
 beforeEach(() => {
   invariants = new ExactlyOnceInvariants()
   index = 0
+  stored = 0
 })
 
 function run(id: typeof RESOLVER, operation: Operation, result: Result): void {
@@ -57,37 +58,49 @@ function prepare(write: DataOperation): void {
 const resolve = (committed: boolean): void =>
   run(RESOLVER, { type: 'resolve', committed }, { type: 'ended', committed })
 
+const transact = (write: DataOperation, result: Result): void => {
+  const parts = [{ group: GROUP, knownApplied: 0, ...workOf(write) }]
+  run(COPIER, { type: 'transact', inOrder: false, parts }, result)
+}
+
+const seal = (epoch: number): void =>
+  run({ session: '33'.repeat(16), seq: index + 1 }, { type: 'seal', epoch }, { type: 'done' })
+
+/** Each reports `write` as committed, after which the replica has `value`. */
 const COPIES = {
-  transact(write: DataOperation): void {
-    const parts = [{ group: GROUP, knownApplied: 0, ...workOf(write) }]
-    run(COPIER, { type: 'transact', inOrder: false, parts }, COMMITTED)
+  transact(write: DataOperation, value: number): void {
+    stored = value
+    transact(write, COMMITTED)
   },
-  decide(write: DataOperation): void {
+  decide(write: DataOperation, value: number): void {
+    stored = value
     run(COPIER, { type: 'decide', votes: [], work: workOf(write) }, COMMITTED)
   },
-  commit(write: DataOperation): void {
+  commit(write: DataOperation, value: number): void {
     run(COPIER, { type: 'create', others: [2], work: workOf(write) }, PREPARED)
+    stored = value
     run(RESOLVER, { type: 'commit', term: 1, votes: [] }, COMMITTED)
   },
-  resolve(write: DataOperation): void {
+  resolve(write: DataOperation, value: number): void {
     prepare(write)
+    stored = value
     resolve(true)
   }
 }
 
 test.each(Object.entries(COPIES))('a counter continues from a value that %s copies', (_, copy) => {
   incrementTo(1)()
-  copy(copied(40))
+  copy(copied(40), 40)
   incrementTo(41)()
   // A duplicate takes no effect.
-  copy(copied(40))
+  copy(copied(40), 41)
   incrementTo(42)()
   expect(incrementTo(44)).toThrow(/count = 44 at index \d+, but the increments add up to 43/)
 })
 
 test('a counter that the copier deletes begins at 0', () => {
   incrementTo(1)()
-  COPIES.transact({ type: 'delete', key })
+  COPIES.transact({ type: 'delete', key }, 0)
   expect(incrementTo(2)).toThrow(/add up to 1/)
 })
 
@@ -99,6 +112,34 @@ test('an aborted copy leaves the counter as it was', () => {
 })
 
 test('a copied counter with a TTL may expire', () => {
-  COPIES.transact(copied(40, 5))
+  COPIES.transact(copied(40, 5), 40)
   expect(incrementTo(1)).not.toThrow()
+})
+
+test.each(Object.entries(COPIES))(
+  'detects a copy that %s reports but does not store',
+  (_, copy) => {
+    expect(() => copy(copied(40), 0)).toThrow(/count = 0 at index \d+, but .* add up to 40/)
+  }
+)
+
+test('detects a copy that is stored although it is reported as aborted', () => {
+  incrementTo(1)()
+  stored = 40
+  expect(() => transact(copied(40), { type: 'aborted', why: 'moved' })).toThrow(/add up to 1/)
+})
+
+test.each(Object.entries(COPIES))('detects a copy that %s commits after a promotion', (_, copy) => {
+  seal(1)
+  seal(2)
+  incrementTo(1)()
+  expect(() => copy(copied(40), 40)).toThrow(/accepted after its seal has ended/)
+})
+
+test('a copy that was prepared before a promotion may be repeated and resolved after it', () => {
+  seal(1)
+  prepare(copied(40))
+  seal(2)
+  COPIES.resolve(copied(40), 40)
+  expect(incrementTo(42)).toThrow(/add up to 41/)
 })
