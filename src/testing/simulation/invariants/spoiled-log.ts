@@ -19,8 +19,8 @@ export class SpoiledLog {
   #unrepaired = new Set<GroupId>()
   /** By log: its durable entries each time that a segment was spoiled. */
   readonly #copies = new Map<GroupId, readonly DurableGroup[]>()
-  /** By log: its durable term the last time that a segment was spoiled. */
-  readonly #terms = new Map<GroupId, Term>()
+  /** By log: its latest replica and highest durable term when a segment was spoiled. */
+  readonly #terms = new Map<GroupId, { readonly replica: ReplicaId; readonly term: Term }>()
 
   constructor(disk: SimulatedDisk) {
     this.disk = disk
@@ -32,7 +32,11 @@ export class SpoiledLog {
     this.#segments.add(name)
     for (const [group, copy] of this.#read()) {
       this.#copies.set(group, [...(this.#copies.get(group) ?? []), copy])
-      this.#terms.set(group, Math.max(copy.hardState.term, this.#terms.get(group) ?? 0))
+      const { replica = 0, term = 0 } = this.#terms.get(group) ?? {}
+      this.#terms.set(group, {
+        replica: Math.max(copy.replica, replica),
+        term: Math.max(copy.hardState.term, term)
+      })
     }
   }
 
@@ -47,21 +51,26 @@ export class SpoiledLog {
     if (this.#segments.size > 0) return
     const listed = this.#savedLosses().map(([group]) => group)
     this.#unrepaired = new Set(listed.filter((group) => hadSegments || this.#unrepaired.has(group)))
-    for (const group of this.#terms.keys()) {
-      if (!this.#unrepaired.has(group)) this.#terms.delete(group)
-    }
-    if (this.#copies.size === 0) return
+    if (this.#terms.size + this.#copies.size === 0) return
     const logs = this.#read()
+    for (const [group, { replica, term }] of this.#terms) {
+      const now = logs.get(group)
+      const isRegained = now !== undefined && now.replica >= replica && now.hardState.term >= term
+      if (isRegained || !this.#unrepaired.has(group)) this.#terms.delete(group)
+    }
     for (const [group, copies] of this.#copies) {
       const isRegained = copies.every((copy) => replaces(logs.get(group), copy))
       if (isRegained || !this.#unrepaired.has(group)) this.#copies.delete(group)
     }
   }
 
-  /** The highest term that the log may have forgotten, or undefined if the log is intact. */
+  /**
+   * The highest term that the log may have forgotten, or undefined if the log is intact. It is 0
+   * once the remaining segments have that term again, although the node may not know it yet.
+   */
   forgettableTerm(group: GroupId): Term | undefined {
     const isSpoiled = this.#segments.size > 0 || this.#unrepaired.has(group)
-    return isSpoiled ? (this.#terms.get(group) ?? 0) : undefined
+    return isSpoiled ? (this.#terms.get(group)?.term ?? 0) : undefined
   }
 
   /**

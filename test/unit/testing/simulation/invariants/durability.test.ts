@@ -1,11 +1,12 @@
 import { expect, test } from 'vitest'
 import { openIdentity, saveIdentity } from '../../../../../src/core/cluster/identity/identity.ts'
-import { UNKNOWN_INDEX } from '../../../../../src/core/raft/loss.ts'
+import { UNKNOWN_INDEX, UNKNOWN_LOSS } from '../../../../../src/core/raft/loss.ts'
 import type { Message } from '../../../../../src/core/raft/types.ts'
 import { type NodeLog, openLog } from '../../../../../src/core/storage/log/log.ts'
 import { segmentName } from '../../../../../src/core/storage/log/log-segments.ts'
 import { SimulatedDisk } from '../../../../../src/testing/simulation/disk.ts'
 import { DurabilityInvariants } from '../../../../../src/testing/simulation/invariants/durability.ts'
+import { MembershipInvariants } from '../../../../../src/testing/simulation/invariants/members.ts'
 import { Simulator } from '../../../../../src/testing/simulation/simulator.ts'
 import { SimulatedStore } from '../../../../../src/testing/simulation/state-store.ts'
 
@@ -219,6 +220,30 @@ test('a node cannot renew an excuse by recording the loss again', () => {
   fixture.reopen()
   fixture.saveLoss(true)
   expect(committed(fixture, 3)).toThrow(/0 of 1/)
+})
+
+test('the excuse for a term ends when the disk has it again, despite a recorded loss', () => {
+  const fixture = setUp()
+  const { log, disk, invariants, sync } = fixture
+  const members = new MembershipInvariants(invariants)
+  const saveTerm = (term: number): void => {
+    log.setHardState(1, { term, vote: 0 })
+    sync()
+  }
+  const startInTerm1 = (): void => {
+    fixture.reopen()
+    const raft = { loss: UNKNOWN_LOSS, currentTerm: 1, status: { firstIndex: 1 } }
+    members.onOpened('a', { group: 1, id: 1, raft } as never)
+  }
+  saveTerm(5)
+  members.onPromise(1, 1, 5)
+  disk.spoil(segmentName(1), 0, new Uint8Array(100))
+  fixture.saveLoss(true)
+  saveTerm(1)
+  dropEntries(fixture)
+  expect(startInTerm1).not.toThrow()
+  saveTerm(5)
+  expect(startInTerm1).toThrow(/with a term below its earlier term 5/)
 })
 
 test('damaged rows excuse neither a vote nor an entry that the log lacks', () => {
