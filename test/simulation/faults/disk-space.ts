@@ -25,3 +25,11 @@ export function limitStore({ store }: SimulatedNode, freeBytes: number): () => v
     store.bytesMax = Number.POSITIVE_INFINITY
   }
 }
+
+/** Like `limitStore`, but leaves as little for the log and the value files. */
+export function limitStoreAndLog(node: SimulatedNode, freeBytes: number): () => void {
+  setFreeBytes(node, freeBytes)
+  return () => {
+    node.disk.bytesMax = node.store.bytesMax = Number.POSITIVE_INFINITY
+  }
+}

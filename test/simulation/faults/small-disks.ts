@@ -2,7 +2,7 @@ import type { Random } from '../../../src/base/platform/random.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type { CallOperation } from '../../../src/client/routing/types.ts'
 import { between, pick } from '../../../src/testing/simulation/draws.ts'
-import { limitStore } from './disk-space.ts'
+import { limitStoreAndLog } from './disk-space.ts'
 import type { DurationRange, FaultContext } from './fault.ts'
 
 const KIB = 1_024
@@ -13,6 +13,12 @@ export const SMALL_DISK_LIMITS = {
   valueFileBytes: 32 * KIB,
   uncommittedBytesMax: 32 * KIB,
   flushBytes: 4 * KIB
+} as const
+/** The same proportions for a log that shares such a disk. */
+export const SMALL_LOG_LIMITS = {
+  ...SMALL_DISK_LIMITS,
+  logBytesMax: 256 * KIB,
+  segmentBytes: 32 * KIB
 } as const
 
 const { diskLowBytes: LOW_BYTES, diskFullBytes: FULL_BYTES } = SMALL_DISK_LIMITS
@@ -44,7 +50,7 @@ export function injectSmallDisks(context: FaultContext): void {
     const free = isLow
       ? ([1.5 * FULL_BYTES, LOW_BYTES] as const)
       : ([LOW_BYTES, 1.25 * LOW_BYTES] as const)
-    const restores = nodes.map((node) => limitStore(node, between(random, free)))
+    const restores = nodes.map((node) => limitStoreAndLog(node, between(random, free)))
     const kinds = [pick(random, WRITES), ...WRITES.filter(() => random.below(2) === 0)]
     let isOver = false
     later(LOAD_MS, 'small disks', () => {

@@ -4,7 +4,7 @@ import type { FormationOptions } from '../../../src/core/runtime/ports.ts'
 import type { StateLimits } from '../../../src/core/state/state-limits.ts'
 import type { PlacementName } from '../../../src/testing/simulation/cluster.ts'
 import { pick } from '../../../src/testing/simulation/draws.ts'
-import { SMALL_DISK_LIMITS } from '../faults/small-disks.ts'
+import { SMALL_LOG_LIMITS } from '../faults/small-disks.ts'
 
 /** The cluster of one seed. */
 export interface Shape {
@@ -74,7 +74,7 @@ export function drawShape(random: Random, placement?: PlacementName): Shape {
   const scrubs = drawScrubs(random.fork('scrubs'))
   const memory = drawMemory(random.fork('memory'))
   // With tiny limits, snapshots of the sessions on such disks would take minutes.
-  const disks = !isTiny && random.fork('disks').below(2) === 0 ? SMALL_DISK_LIMITS : {}
+  const disks = !isTiny && random.fork('disks').below(2) === 0 ? SMALL_LOG_LIMITS : {}
   const shape = {
     nodes,
     spares: 0,

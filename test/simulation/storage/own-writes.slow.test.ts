@@ -1,13 +1,14 @@
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../src/base/platform/random.ts'
 import type { KeyMesh } from '../../../src/client/api.ts'
+import type { NodeServer } from '../../../src/core/server/node.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { longTest } from '../../long-test.ts'
 import { startCluster } from '../../support/simulation/cluster.ts'
 import { errorOf, ONE_NODE, type Program, runProgram } from '../../support/simulation/program.ts'
-import { limitStore } from '../faults/disk-space.ts'
+import { limitStore, limitStoreAndLog } from '../faults/disk-space.ts'
 import { FULL_HISTORY } from '../faults/history.ts'
-import { SMALL_DISK_LIMITS } from '../faults/small-disks.ts'
+import { SMALL_DISK_LIMITS, SMALL_LOG_LIMITS } from '../faults/small-disks.ts'
 import { Connection } from '../redis/connection.ts'
 
 // Goal: whatever callers do, a node keeps the room to delete and to collect. The invariants of the
@@ -16,10 +17,12 @@ import { Connection } from '../redis/connection.ts'
 const { diskLowBytes: LOW_BYTES, diskFullBytes: FULL_BYTES } = SMALL_DISK_LIMITS
 const KEYS = Array.from({ length: 100 }, (_, i) => `session/${i}`)
 const VALUE_BYTES = 4_000
+const CHECK_MS = 50
 const ttl = 3_600_000
 const SMALL = { limits: SMALL_DISK_LIMITS, logs: 1 }
 const random = seededRandom('values')
 const newValue = (): string => Buffer.from(random.bytes(0.75 * VALUE_BYTES)).toString('base64')
+const freeBytesOf = (of: SimulatedNode['disk' | 'store']): number => of.space().freeBytes
 const fileBytesOf = ({ server }: SimulatedNode) => server?.services.cache.values.fileBytes ?? 0
 
 type Write = (kv: KeyMesh, key: string, round: number) => Promise<unknown>
@@ -33,6 +36,19 @@ const WRITES: Readonly<Record<string, Write>> = {
   'cleanups that add keys': (kv, key, round) =>
     kv.txn({ ops: [{ put: `${key}/${round}`, value: newValue() }] }, { allowLowDisk: true })
 }
+
+/** `runProgram` omits the checks that follow no event of a replica, such as that of the disks. */
+const runChecked: typeof runProgram = (seed, options, run) =>
+  runProgram(seed, options, (program) => {
+    const { invariants, nodes, sim } = program.cluster
+    const { timers } = sim.spawn('checks')
+    const check = (): void => {
+      invariants.check(nodes, sim.now)
+      timers.after(CHECK_MS, check)
+    }
+    timers.after(CHECK_MS, check)
+    return run(program)
+  })
 
 async function fill({ clients: [kv], runtime }: Program): Promise<void> {
   await Promise.all(KEYS.map((key) => kv.put(key, newValue(), { ttl })))
@@ -59,7 +75,7 @@ async function expectDeletesFreeSpace({ clients, runtime, cluster }: Program): P
 }
 
 async function floodLowDisks(name: string, shape: object): Promise<void> {
-  await runProgram(name, { ...SMALL, ...shape }, async (program) => {
+  await runChecked(name, { ...SMALL, ...shape }, async (program) => {
     await fill(program)
     // The disks differ, so that a follower may have less room than its leader.
     for (const [i, node] of program.cluster.nodes.entries())
@@ -71,8 +87,26 @@ async function floodLowDisks(name: string, shape: object): Promise<void> {
   })
 }
 
+/** A follower may need a snapshot here, and gives up one that does not fit only after 15 s. */
+async function floodLowLogs(name: string): Promise<void> {
+  await runChecked(name, { ...SMALL, limits: SMALL_LOG_LIMITS }, async (program) => {
+    const { clients, cluster, runtime } = program
+    await fill(program)
+    for (const [i, node] of cluster.nodes.entries())
+      limitStoreAndLog(node, (0.9 - 0.1 * i) * LOW_BYTES)
+    await runtime.sleep(1_500)
+    expect(await flood(program, WRITES[name] as Write)).toBeGreaterThan(0)
+    await runtime.sleep(3_000)
+    await Promise.all(KEYS.map((key) => clients[1].delete(key)))
+    const leastBytes = (): number =>
+      Math.min(...cluster.nodes.flatMap(({ disk, store }) => [disk, store]).map(freeBytesOf))
+    for (let i = 0; i < 30 && leastBytes() <= LOW_BYTES; i++) await runtime.sleep(1_000)
+    expect(leastBytes()).toBeGreaterThan(LOW_BYTES)
+  })
+}
+
 test('renewals that outrun the collector leave a low disk the room to delete', async () => {
-  await runProgram('outrun', { ...SMALL, ...ONE_NODE }, async (program) => {
+  await runChecked('outrun', { ...SMALL, ...ONE_NODE }, async (program) => {
     const { clients, cluster, runtime } = program
     const [node] = cluster.nodes as [SimulatedNode]
     await fill(program)
@@ -92,15 +126,41 @@ test('renewals that outrun the collector leave a low disk the room to delete', a
   })
 })
 
+test.each([
+  ['stays full', 0.5 * FULL_BYTES, /has filled the disk of its log: for 2000 ms/],
+  ['exits', 0, /has filled the disk of its log, and has exited/]
+])('the invariants detect a node that wastes space in its log and %s', async (_, free, message) => {
+  const run = runChecked('waste', { ...SMALL, ...ONE_NODE }, async (program) => {
+    const { clients, cluster, runtime } = program
+    const [node] = cluster.nodes as [SimulatedNode]
+    await clients[0].put('key', '')
+    limitStoreAndLog(node, 0.9 * LOW_BYTES)
+    await runtime.sleep(500)
+    const { disk } = node
+    const write = clients[0].delete('key').catch(() => {})
+    // The waste comes after the node has accepted the write.
+    const { log } = (node.server as NodeServer).nodeReplicas
+    const append = log.append.bind(log)
+    log.append = (...args) => {
+      disk.replace('waste', new Uint8Array(disk.space().freeBytes - free))
+      log.append = append
+      append(...args)
+    }
+    await Promise.all([write, runtime.sleep(3_000)])
+  })
+  await expect(run).rejects.toThrow(message)
+})
+
 for (const name of Object.keys(WRITES)) {
   longTest(`${name} leave three low disks the room to delete`, () => floodLowDisks(name, {}))
+  longTest(`${name} do not fill the disks of three logs`, () => floodLowLogs(name))
   longTest(`${name} leave the room to delete before the upgrade`, () =>
     floodLowDisks(name, { ...ONE_NODE, version: 5 })
   )
 }
 
 longTest('puts leave a follower the room to delete while the third node is down', async () => {
-  await runProgram('node down', SMALL, async (program) => {
+  await runChecked('node down', SMALL, async (program) => {
     await fill(program)
     const { nodes } = program.cluster
     const [down, small] = nodes.filter(({ server }) => !server?.nodeReplicas.get(1)?.isLeader)
@@ -119,7 +179,7 @@ longTest('puts leave a follower the room to delete while the third node is down'
 })
 
 longTest('deletes that the history copies do not fill a low disk', async () => {
-  await runProgram('history', { ...SMALL, ...ONE_NODE, history: FULL_HISTORY }, async (program) => {
+  await runChecked('history', { ...SMALL, ...ONE_NODE, history: FULL_HISTORY }, async (program) => {
     await fill(program)
     const [node] = program.cluster.nodes as [SimulatedNode]
     limitStore(node, 0.9 * LOW_BYTES)
@@ -137,7 +197,7 @@ longTest('deletes that the history copies do not fill a low disk', async () => {
 })
 
 test('a node whose garbage has made it full gets out by itself', async () => {
-  await runProgram('wedged', { ...SMALL, ...ONE_NODE }, async (program) => {
+  await runChecked('wedged', { ...SMALL, ...ONE_NODE }, async (program) => {
     const { clients, cluster, runtime } = program
     const [node] = cluster.nodes as [SimulatedNode]
     await fill(program)
@@ -155,7 +215,7 @@ test.each([
   ['a touch', (kv, key) => kv.touch(key, ttl)],
   ['a touch that ends the expiry', (kv, key) => kv.touch(key, null)]
 ] as [string, Write][])('%s does not write its value again', async (_, write) => {
-  await runProgram('touch', { ...ONE_NODE, logs: 1 }, async (program) => {
+  await runChecked('touch', { ...ONE_NODE, logs: 1 }, async (program) => {
     const { clients, cluster, runtime } = program
     const [node] = cluster.nodes as [SimulatedNode]
     const values = [600, 5_000, 50_000, 600_000].map((length) =>
