@@ -1,5 +1,7 @@
 import { setTimeout as wait } from 'node:timers/promises'
+import { equalBytes } from '../../../../base/protocol/bytes.ts'
 import { spaceUnder } from '../../disk/files.ts'
+import { AFTER_ALL_KEYS } from '../../layout/store-keys.ts'
 import type { Level } from './pages.ts'
 
 // LevelDB merges all of level 0 with all of level 1 in one compaction, which needs their size again
@@ -12,9 +14,16 @@ const RANGE = { level1BytesMax: 32 * MIB, pollMs: 100 } as const
 /** The wait is bounded, because only a write reports that a compaction has failed. */
 const WRITE = { spaceFactor: 2, pollMs: 10, pollsMax: 200 } as const
 
-/** Call before compacting a range, which would otherwise rewrite the whole backlog. */
-export async function awaitSmallBacklog(level: Level): Promise<void> {
-  while (sizeOf(statsOf(level), 1).bytes > RANGE.level1BytesMax) await wait(RANGE.pollMs)
+/** Waits for a small backlog, because compacting a range of tables would rewrite all of it. */
+export async function compactAfterBacklog(
+  level: Level,
+  first: Uint8Array,
+  last: Uint8Array
+): Promise<void> {
+  const touchesTables = !equalBytes(first, AFTER_ALL_KEYS)
+  while (touchesTables && sizeOf(statsOf(level), 1).bytes > RANGE.level1BytesMax)
+    await wait(RANGE.pollMs)
+  await level.compactRange(first, last)
 }
 
 /** Call before a write, so that the backlog never outgrows the free space. */

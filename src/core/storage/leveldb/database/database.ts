@@ -1,7 +1,6 @@
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { assert } from '../../../../base/platform/assert.ts'
 import type { KeyRange, StateWrite } from '../../../../base/platform/state-store.ts'
-import { equalBytes } from '../../../../base/protocol/bytes.ts'
 import { EMPTY_MARKER_SINCE } from '../../../../base/protocol/formats.ts'
 import {
   awaitInReadThread,
@@ -10,9 +9,9 @@ import {
   isCold,
   onBlockingRead
 } from '../../disk/disk-waits.ts'
-import { AFTER_ALL_KEYS, VERSION_KEY } from '../../layout/store-keys.ts'
+import { VERSION_KEY } from '../../layout/store-keys.ts'
 import { loadLevel } from './addon.ts'
-import { awaitRoomForBacklog, awaitSmallBacklog } from './backlog.ts'
+import { awaitRoomForBacklog, compactAfterBacklog } from './backlog.ts'
 import { isEmptyPut, withMarker, withoutMarker } from './empty-values.ts'
 import { toDiskFault } from './faults.ts'
 import { type Entry, type Level, readVerifiedPage, toUint8Array, type VerifyRead } from './pages.ts'
@@ -174,9 +173,8 @@ export class Database {
     }
   }
 
-  async compact(first: Uint8Array, last: Uint8Array): Promise<void> {
-    if (!equalBytes(first, AFTER_ALL_KEYS)) await awaitSmallBacklog(this.#level)
-    await this.#level.compactRange(first, last)
+  compact(first: Uint8Array, last: Uint8Array): Promise<void> {
+    return compactAfterBacklog(this.#level, first, last)
   }
 
   estimateBytes({ gte, lt }: KeyRange): Promise<number> {

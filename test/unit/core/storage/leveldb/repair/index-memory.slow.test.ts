@@ -9,6 +9,11 @@ import { utf8 } from '../../../../../../src/base/protocol/bytes.ts'
 import { OLD_STORES } from '../../../../../../src/core/migration/stores/old-stores.ts'
 import { StoreNeedsRestart } from '../../../../../../src/core/storage/errors.ts'
 import { isUncompressed } from '../../../../../../src/core/storage/leveldb/database/table-options.ts'
+import {
+  FRAGMENT_HEADER_BYTES,
+  LOG_BLOCK_BYTES
+} from '../../../../../../src/core/storage/leveldb/formats/file-formats.ts'
+import { currentManifest } from '../../../../../../src/core/storage/leveldb/formats/file-names.ts'
 import { compressedIndexBytes } from '../../../../../../src/core/storage/leveldb/formats/table-reader.ts'
 import { openWithinIndexMemory } from '../../../../../../src/core/storage/leveldb/repair/index-memory.ts'
 import { openVerifiedLevel } from '../../../../../../src/core/storage/leveldb/verification/verified-store.ts'
@@ -90,6 +95,21 @@ test('such a store opens unchanged if its disk has no room', async () => {
   const directory = await oversizedStore()
   await expectKeys(await open(directory, LIMIT_BYTES, Infinity), 7_000)
   expect(isUncompressed(directory)).toBe(true)
+})
+
+test('a flipped bit that hides the end of the manifest is corrected first', async () => {
+  const directory = await oversizedStore()
+  const file = path.join(directory, currentManifest(directory))
+  const manifest = fs.readFileSync(file)
+  const lengthAt = (at: number): number => manifest.readUint16LE(at + 4)
+  let last = manifest.length - 1 - ((manifest.length - 1) % LOG_BLOCK_BYTES)
+  while (last + 2 * FRAGMENT_HEADER_BYTES + lengthAt(last) <= manifest.length)
+    last += FRAGMENT_HEADER_BYTES + lengthAt(last)
+  // With its lowest zero bit set, the last fragment looks like one that a crash has cut short.
+  manifest.writeUint16LE(lengthAt(last) | (lengthAt(last) + 1), last + 4)
+  fs.writeFileSync(file, manifest)
+  await expectKeys(await open(directory), 7_000)
+  expect(indexBytes(directory)).toBeLessThan(1.2 * LIMIT_BYTES)
 })
 
 test('such a store opens whole after a crash between a manifest and its table', async () => {
