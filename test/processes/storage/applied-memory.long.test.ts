@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { Redis } from 'ioredis'
 import { expect, test } from 'vitest'
 import type { NodeProcess } from '../../../cluster/nodes.ts'
-import { connect, type KeyMesh } from '../../../src/client/index.ts'
+import type { connect, KeyMesh } from '../../../src/client/index.ts'
 import { runCommand } from '../../support/processes/command.ts'
 import { metric, NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
 import { type Build, CURRENT_BUILD, releasedBuild } from '../../support/processes/released.ts'
@@ -23,6 +23,7 @@ interface Running {
   readonly node: NodeProcess
   readonly url: string
   readonly seed: string
+  readonly program: string
   readonly kv: KeyMesh
 }
 
@@ -33,11 +34,15 @@ async function start(sandbox: NodeSandbox, build: Build): Promise<Running> {
   const node = sandbox.run('node', args, { environment, launcher: LAUNCHER })
   const url = await node.ready(READY_MS_MAX)
   const seed = await node.listening()
-  return { node, url, seed, kv: await connect({ seeds: [seed], timeout: READY_MS_MAX }) }
+  // The current client no longer speaks the protocol of version 4.
+  const client: { connect: typeof connect } = await import(build.module('client/index.js'))
+  const kv = await client.connect({ seeds: [seed], timeout: READY_MS_MAX })
+  return { node, url, seed, program: build.program, kv }
 }
 
-async function startHistory({ seed }: Running): Promise<void> {
-  const { code, stderr } = await runCommand(['cluster', 'set', 'history', '1h', '--seed', seed])
+async function startHistory({ seed, program }: Running): Promise<void> {
+  const args = ['cluster', 'set', 'history', '1h', '--seed', seed]
+  const { code, stderr } = await runCommand(args, { program })
   expect(code, stderr).toBe(0)
 }
 
