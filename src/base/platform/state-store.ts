@@ -77,6 +77,13 @@ export interface StateStore {
    * deleted keys in the range. This can take seconds.
    */
   compact(first: Uint8Array, last: Uint8Array, done: (fault: DiskFault | undefined) => void): void
+  /**
+   * Deletes the files that compactions have replaced but left on the disk, if they were there at the
+   * previous call too. Absent if the store never leaves any.
+   */
+  readonly deleteObsoleteFiles?:
+    | ((done: (fault: DiskFault | undefined) => void) => void)
+    | undefined
   /** Estimates the disk space of the range. The estimate may leave out recent writes. */
   estimateBytes(range: KeyRange, done: (fault: DiskFault | undefined, bytes: number) => void): void
   /** Throws DiskFault. */

@@ -137,6 +137,9 @@ export class FaultGuard {
       compact: (first, last, done) => {
         store.compact(first, last, (fault) => this.run(() => done(fault)))
       },
+      deleteObsoleteFiles:
+        store.deleteObsoleteFiles &&
+        ((done) => store.deleteObsoleteFiles?.((fault) => this.run(() => done(fault)))),
       estimateBytes: (range, done) => {
         store.estimateBytes(range, (fault, bytes) => this.run(() => done(fault, bytes)))
       },

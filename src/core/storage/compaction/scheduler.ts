@@ -8,7 +8,7 @@ import { ALL_STATES, groupRange, KEY_INDEX_PREFIX, prefixRange } from '../layout
 import { type EstimateBytes, findSliceEnd } from './slices.ts'
 import { StaleData, type StaleRange } from './stale-data.ts'
 
-type Store = Pick<StateStore, 'estimateBytes' | 'compact'>
+type Store = Pick<StateStore, 'estimateBytes' | 'compact' | 'deleteObsoleteFiles'>
 
 const MIB = 1024 * 1024
 
@@ -31,6 +31,8 @@ const POLICIES = {
 const BUSY_BYTES_PER_MS = 1_000
 /** A slice that takes longer has mostly waited for LevelDB's own compactions. */
 const SLICE_MS_MAX = 2_000
+/** A disk that is short of space looks for obsolete files this often. */
+const OBSOLETE_CHECK_MS = 5_000
 /** Two ranges are compacted as one if less than a table lies between them. */
 const GAP_BYTES_MAX = 2 * MIB
 
@@ -61,6 +63,7 @@ export class CompactionScheduler {
   #isWorking = false
   #now = 0
   #resumeAt = 0
+  #obsoleteCheckAt = Number.NEGATIVE_INFINITY
   #lastCheck = { at: Number.NEGATIVE_INFINITY, changedBytes: 0 }
 
   /**
@@ -93,6 +96,7 @@ export class CompactionScheduler {
   /** Call a few times a second. A `full` disk has no space to rewrite files. */
   tick(now: number, level: DiskLevel): void {
     this.#now = now
+    if (level !== 'ok' && !this.#isWorking) this.#deleteObsoleteFiles()
     if (this.#isWorking || level === 'full') return
     const { at, changedBytes } = this.#lastCheck
     if (now - at >= (level === 'low' ? POLICIES.low : POLICIES.quiet).checkMs) {
@@ -107,6 +111,13 @@ export class CompactionScheduler {
     if (ranges !== undefined && now >= this.#resumeAt) {
       this.#work((done) => this.#compactSlice(ranges, done))
     }
+  }
+
+  #deleteObsoleteFiles(): void {
+    const { deleteObsoleteFiles } = this.#store
+    if (deleteObsoleteFiles === undefined || this.#now < this.#obsoleteCheckAt) return
+    this.#obsoleteCheckAt = this.#now + OBSOLETE_CHECK_MS
+    this.#work((done) => deleteObsoleteFiles((fault) => (fault ? this.#onFault(fault) : done())))
   }
 
   #work(run: (done: () => void) => void): void {

@@ -14,6 +14,7 @@ import { loadLevel } from './addon.ts'
 import { awaitRoomForBacklog, compactAfterBacklog } from './backlog.ts'
 import { isEmptyPut, withMarker, withoutMarker } from './empty-values.ts'
 import { toDiskFault } from './faults.ts'
+import { deleteObsoleteTables } from './obsolete-tables.ts'
 import { type Entry, type Level, readVerifiedPage, toUint8Array, type VerifyRead } from './pages.ts'
 import type { LevelReader } from './run-finder.ts'
 import { tableOptions } from './table-options.ts'
@@ -76,6 +77,7 @@ export class Database {
   readonly #gets = createReadSlots()
   #readCount = 0
   #usesMarkers = false
+  #tableListing = ''
   /** The reads that wait for the current write. Undefined if there is no write. */
   #waitingReads: (() => void)[] | undefined
   #onReadsEnded: (() => void) | undefined
@@ -175,6 +177,10 @@ export class Database {
 
   compact(first: Uint8Array, last: Uint8Array): Promise<void> {
     return compactAfterBacklog(this.#level, first, last)
+  }
+
+  async deleteObsoleteFiles(): Promise<void> {
+    this.#tableListing = await deleteObsoleteTables(this.#level, this.#tableListing)
   }
 
   estimateBytes({ gte, lt }: KeyRange): Promise<number> {

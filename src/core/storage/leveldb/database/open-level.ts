@@ -80,6 +80,9 @@ function storeOf(database: Database, views: Views, directory: string): StateStor
     compact: (first, last, done) => {
       settle(database.compact(first, last), 'compact the state store', unlessClosed(done))
     },
+    deleteObsoleteFiles: (done) => {
+      settle(database.deleteObsoleteFiles(), 'compact the state store', unlessClosed(done))
+    },
     estimateBytes: (range, done) => {
       const report = unlessClosed(done)
       database.estimateBytes(range).then(
