@@ -78,8 +78,8 @@ export interface StateStore {
    */
   compact(first: Uint8Array, last: Uint8Array, done: (fault: DiskFault | undefined) => void): void
   /**
-   * Deletes the files that compactions have replaced but left on the disk, if they were there at the
-   * previous call too. Absent if the store never leaves any.
+   * Deletes the files that compactions have replaced but left on the disk, if they were there at
+   * the previous call too. Absent if the store never leaves any.
    */
   readonly deleteObsoleteFiles?:
     | ((done: (fault: DiskFault | undefined) => void) => void)

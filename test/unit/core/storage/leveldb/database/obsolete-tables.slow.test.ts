@@ -1,54 +1,71 @@
-import { randomBytes } from 'node:crypto'
 import fs from 'node:fs'
 import os from 'node:os'
 import path from 'node:path'
 import { ClassicLevel } from 'classic-level'
-import { expect, onTestFinished, test, vi } from 'vitest'
-import type { DiskFault } from '../../../../../../src/base/platform/disk.ts'
+import { expect, onTestFinished, test } from 'vitest'
 import { OLD_STORES } from '../../../../../../src/core/migration/stores/old-stores.ts'
 import { CompactionScheduler } from '../../../../../../src/core/storage/compaction/scheduler.ts'
+import { deleteObsoleteTables } from '../../../../../../src/core/storage/leveldb/database/obsolete-tables.ts'
 import { openVerifiedLevel } from '../../../../../../src/core/storage/leveldb/verification/verified-store.ts'
 
 const KEY = Uint8Array.of(1, 2, 3)
 
+function temporaryDirectory(): string {
+  const directory = fs.mkdtempSync(path.join(os.tmpdir(), 'keymesh-obsolete-'))
+  onTestFinished(() => fs.rmSync(directory, { recursive: true }))
+  return directory
+}
+
+const tablesIn = (directory: string): readonly string[] =>
+  fs.readdirSync(directory).filter((name) => name.endsWith('.ldb'))
+
 test.each(['low', 'full'] as const)(
   'a %s disk gets back the tables that a read has kept beyond their compaction',
-  async (level) => {
-    const directory = fs.mkdtempSync(path.join(os.tmpdir(), 'keymesh-obsolete-'))
-    const opens = vi.spyOn(ClassicLevel.prototype, 'open')
-    const store = await openVerifiedLevel(directory, { migration: OLD_STORES })
-    const database = opens.mock.contexts.at(-1) as ClassicLevel
-    opens.mockRestore()
-    onTestFinished(async () => {
-      await new Promise<void>((done) => store.close(done))
-      fs.rmSync(directory, { recursive: true })
-    })
-    const run = async (work: (done: (fault: DiskFault | undefined) => void) => void) =>
-      expect(await new Promise(work)).toBeUndefined()
-    const tables = () => fs.readdirSync(directory).filter((name) => name.endsWith('.ldb'))
-    const value = new Uint8Array(randomBytes(1_000))
-    const rewrite = async () => {
-      await run((done) => store.write([{ key: KEY, value }], done))
-      await run((done) => store.compact(KEY, KEY, done))
+  async (diskLevel) => {
+    const directory = temporaryDirectory()
+    const encodings = { keyEncoding: 'view', valueEncoding: 'view' }
+    const level = new ClassicLevel<Uint8Array, Uint8Array>(directory, encodings)
+    const rewrite = async (): Promise<void> => {
+      await level.put(KEY, KEY)
+      await level.compactRange(KEY, KEY)
     }
     await rewrite()
-    const read = database.iterator()
+    const read = level.iterator()
     await rewrite()
     await read.close()
-    expect(tables()).toHaveLength(2)
 
-    const scheduler = new CompactionScheduler({ ...store, compact: () => {} }, (fault) =>
-      expect.unreachable(fault.message)
-    )
-    let now = 0
-    await vi.waitFor(
-      () => {
-        now += 5_000
-        scheduler.tick(now, level)
-        expect(tables()).toHaveLength(1)
-      },
-      { timeout: 3_000 }
-    )
-    expect(store.get(KEY)).toEqual(value)
+    let listing = Promise.resolve('')
+    const store: ConstructorParameters<typeof CompactionScheduler>[0] = {
+      estimateBytes: (_, done) => done(undefined, 0),
+      compact: () => expect.unreachable(),
+      deleteObsoleteFiles: (done) => {
+        listing = listing
+          .then((earlier) => deleteObsoleteTables(level, earlier))
+          .finally(() => done(undefined))
+      }
+    }
+    const scheduler = new CompactionScheduler(store, (fault) => expect.unreachable(fault.message))
+    const counts: number[] = []
+    for (const now of [0, 5_000]) {
+      scheduler.tick(now, diskLevel)
+      await listing
+      counts.push(tablesIn(directory).length)
+    }
+    expect(counts).toEqual([2, 1])
+    expect(await level.get(KEY)).toHaveLength(KEY.length)
+    await level.close()
   }
 )
+
+test("a node's store writes no table if none is obsolete", async () => {
+  const directory = temporaryDirectory()
+  const store = await openVerifiedLevel(directory, { migration: OLD_STORES })
+  const { deleteObsoleteFiles = () => expect.unreachable() } = store
+  const faults = [
+    await new Promise((done) => store.write([{ key: KEY, value: KEY }], done)),
+    await new Promise(deleteObsoleteFiles),
+    await new Promise(deleteObsoleteFiles)
+  ]
+  await new Promise<void>((done) => store.close(done))
+  expect([faults.filter(Boolean), tablesIn(directory)]).toEqual([[], []])
+})
