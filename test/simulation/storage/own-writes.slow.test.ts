@@ -251,3 +251,15 @@ test("Redis's EXPIRE does not write its value again, and DEL works without room 
   expect(JSON.stringify(redis.pipeline(['EXPIRE a 200']))).toMatch(/almost full/)
   expect(redis.pipeline(['DEL a b'])).toEqual([2])
 })
+
+test('a burst does not fill a disk that has become low since the last tick', async () => {
+  const options = { ...SMALL, ...ONE_NODE, limits: { ...SMALL_LOG_LIMITS, tickMs: 500 } }
+  await runChecked('sudden', options, async (program) => {
+    const [node] = program.cluster.nodes as [SimulatedNode]
+    await fill(program)
+    limitStoreAndLog(node, 0.6 * LOW_BYTES)
+    expect(await flood(program, (kv, key) => kv.put(`${key}/new`, newValue()), 1)).toBeLessThan(10)
+    await program.runtime.sleep(1_000)
+    expect(freeBytesOf(node.disk)).toBeGreaterThan(FULL_BYTES)
+  })
+})

@@ -22,6 +22,11 @@ const FLOORS = {
 const PENDING_SHARE_MAX = 1 / 16
 /** The collector may leave this share of the threshold of `full` as garbage. */
 const UNCOLLECTED_SHARE = 1 / 8
+/**
+ * Another program may have taken the free space since the last tick. So the disk is measured again
+ * whenever the charges reach this share of the threshold of `full`.
+ */
+const UNMEASURED_SHARE_MAX = 1 / 8
 
 /**
  * A byte is charged twice. It is written to the log and to the store, and a flush starts only if
@@ -41,6 +46,8 @@ export interface BudgetedDisk {
   readonly unflushedBytes: number
   readonly garbageBytes: number
   readonly fullBytes: number
+  /** Updates `usableBytes`. */
+  measure(): void
 }
 
 /** The charges of one log that `unflushedBytes` may not include yet. */
@@ -57,6 +64,7 @@ export class WriteBudget {
   readonly #disk: BudgetedDisk
   readonly #charges = new Map<LogPort, Charges>()
   #chargedBytes = 0
+  #unmeasuredBytes = 0
   /** The charges that have ended since the last flush began. */
   #appliedBytes = 0
   #flushCount = 0
@@ -83,6 +91,10 @@ export class WriteBudget {
     if (charges !== undefined) charges.sinceTickBytes += bytes
     else this.#charges.set(log, { sinceTickBytes: bytes, earlierBytes: 0, index: 0 })
     this.#chargedBytes += bytes
+    this.#unmeasuredBytes += bytes
+    if (this.#unmeasuredBytes < UNMEASURED_SHARE_MAX * this.#disk.fullBytes) return
+    this.#unmeasuredBytes = 0
+    this.#disk.measure()
   }
 
   /** Call when `unflushedBytes` has been updated. */
