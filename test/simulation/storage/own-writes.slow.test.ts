@@ -253,13 +253,17 @@ test("Redis's EXPIRE does not write its value again, and DEL works without room 
 })
 
 test('a burst does not fill a disk that has become low since the last tick', async () => {
-  const options = { ...SMALL, ...ONE_NODE, limits: { ...SMALL_LOG_LIMITS, tickMs: 500 } }
+  const options = { ...SMALL, ...ONE_NODE, limits: SMALL_LOG_LIMITS }
   await runChecked('sudden', options, async (program) => {
     const [node] = program.cluster.nodes as [SimulatedNode]
     await fill(program)
+    // Just after a tick, which has seen the first limit.
+    limitStoreAndLog(node, 100 * LOW_BYTES)
+    while (node.server?.diskMonitor.usableBytes === Infinity) await program.runtime.sleep(1)
     limitStoreAndLog(node, 0.6 * LOW_BYTES)
     expect(await flood(program, (kv, key) => kv.put(`${key}/new`, newValue()), 1)).toBeLessThan(10)
     await program.runtime.sleep(1_000)
+    expect(node.fault).toBeUndefined()
     expect(freeBytesOf(node.disk)).toBeGreaterThan(FULL_BYTES)
   })
 })
