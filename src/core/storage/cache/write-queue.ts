@@ -64,10 +64,11 @@ export class WriteQueue {
     const onWritten = (fault: DiskFault | undefined, isWritten = fault === undefined): void => {
       this.#busy = false
       if (fault !== undefined) this.#fault = fault
-      // Start the next write before `done`, which may stop the node.
+      // Start the next write before `done`, which may stop the node. If that write fails at once,
+      // `done` gets its fault, so that it starts no work on the stopped node.
       const hasMore = fault === undefined && this.#waiting.length > 0
       if (hasMore) this.#next()
-      done(fault, isWritten)
+      done(this.#fault, isWritten && this.#fault === undefined)
       if (fault !== undefined) this.#failRest(fault)
       else if (!hasMore) this.#next()
     }
