@@ -267,3 +267,22 @@ test('a burst does not fill a disk that has become low since the last tick', asy
     expect(freeBytesOf(node.disk)).toBeGreaterThan(FULL_BYTES)
   })
 })
+
+test('a needed follower takes no append that would fill its disk', async () => {
+  await runChecked('oversized', { ...SMALL, limits: SMALL_LOG_LIMITS }, async (program) => {
+    const { clients, cluster, runtime } = program
+    await clients[0].put('first', 'value')
+    const leads = ({ server }: SimulatedNode): boolean =>
+      server?.nodeReplicas.get(1)?.isLeader === true
+    const [down, small] = cluster.nodes.filter((node) => !leads(node)) as SimulatedNode[]
+    down?.kill()
+    await runtime.sleep(3_000)
+    const restore = limitStoreAndLog(small as SimulatedNode, 1.1 * LOW_BYTES)
+    await runtime.sleep(1_000)
+    const put = clients[0].put('large', 'v'.repeat(0.9 * LOW_BYTES), { timeout: 30_000 })
+    await runtime.sleep(4_000)
+    expect(freeBytesOf((small as SimulatedNode).disk)).toBeGreaterThan(FULL_BYTES)
+    restore()
+    await put
+  })
+})

@@ -86,6 +86,12 @@ export class WriteBudget {
     return spareBytes + returningBytes >= 0 ? 'passing' : 'lasting'
   }
 
+  /** Whether this write alone would make the disk `full`, and is too large to risk that. */
+  isTooLarge(bytes: number): boolean {
+    const { usableBytes, fullBytes } = this.#disk
+    return bytes > Math.max(usableBytes - fullBytes, PENDING_SHARE_MAX * fullBytes)
+  }
+
   charge(log: LogPort, bytes: number): void {
     const charges = this.#charges.get(log)
     if (charges !== undefined) charges.sinceTickBytes += bytes
