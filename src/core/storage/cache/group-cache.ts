@@ -27,6 +27,12 @@ import { isCacheable, type RecordCache, RecordMap, type Slot, slotBytes } from '
 import { HeldRows, type RowMemory } from './row-memory.ts'
 
 const NONE: readonly Slot[] = []
+/**
+ * A flush copies a key into the key index and the index of its value file, and LevelDB copies those
+ * again. The overhead of a slot covers that only for a short key.
+ */
+const KEY_COPIES = 4
+const SHORT_KEY_BYTES = 128
 const ANY_HEAD = (): boolean => true
 
 export interface GroupCacheDeps {
@@ -269,7 +275,7 @@ export class GroupCache implements Table {
       this.#uncached = undefined
       this.#dirty.push(added)
       this.unflushed.add(added)
-      this.#dirtyBytes += slotBytes(added)
+      this.#dirtyBytes += slotBytes(added) + KEY_COPIES * Math.max(0, key.length - SHORT_KEY_BYTES)
     }
   }
 
