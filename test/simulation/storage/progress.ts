@@ -7,6 +7,7 @@ import type { DiskLevel } from '../../../src/base/protocol/limits.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
 import { delaysOf } from '../../../src/core/placement/advice.ts'
 import { linksThatNeed } from '../../../src/core/placement/last-relays.ts'
+import { NODE_LIMITS } from '../../../src/core/runtime/limits.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
 import { candidateNodes } from '../../../src/core/state/cluster.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
@@ -126,6 +127,8 @@ function checkCleanup(cluster: SimulatedCluster, nodes: readonly SimulatedNode[]
   write(cluster, put)
   // The checks before write values larger than a small disk's threshold, which no real disk has.
   settle(cluster, TIMEOUT_MS, () => cluster.divergence ?? flushProblem(nodes))
+  // Their charges in the write budget end with the next flush.
+  cluster.run(NODE_LIMITS.flushMs)
   const restores = nodes.map(makeLow)
   settle(cluster, TIMEOUT_MS, () => {
     // The collector may give space back, which is taken away again.

@@ -178,7 +178,11 @@ export class Invariants {
   /** Call after every step. `now` is in virtual milliseconds. */
   check(nodes: readonly SimulatedNode[], now: number): void {
     this.#space.check(nodes, now)
-    for (const node of nodes) this.#behaviour.check(node, now)
+    for (const node of nodes) {
+      this.#behaviour.check(node, now)
+      // A start or a flush also adds rows, for which a limited disk may have no spill file.
+      if (Number.isFinite(node.disk.bytesMax)) this.#memory.onExecuted(node)
+    }
     if (now < this.#nextDurabilityCheck) return
     this.#nextDurabilityCheck = now + DURABILITY_CHECK_MS
     this.checkDurable()
