@@ -94,6 +94,12 @@ test('a key that is damaged and then compacted is never served after a restart',
   await node.exited()
   node = start()
   url = await node.ready(WAIT_MS)
+  // New keys would make the node scan for its key filter, and find the damage before a compaction.
+  const batches = Array.from({ length: 24 }, () => Array.from({ length: 32 }, longSuffix))
+  const putBatch = (i: number) =>
+    Promise.allSettled(batches[i % batches.length]?.map((end) => put(`key-${end}`)) ?? [])
+  await put('an-intact-key')
+  for (const i of batches.keys()) await putBatch(i)
   const table = join(state, fs.readdirSync(state).find((name) => /^\d+\.ldb$/.test(name)) as string)
   const bytes = fs.readFileSync(table)
   // The key index has the key too, but without the value.
@@ -101,9 +107,8 @@ test('a key that is damaged and then compacted is never served after a restart',
   fs.writeFileSync(table, bytes, { flag: 'r+' })
 
   // The last puts fail if the node exits before it responds.
-  await put('an-intact-key')
-  for (let i = 0; i < 1_000 && node.exitStatus === undefined; i++)
-    await Promise.allSettled(Array.from({ length: 32 }, () => put(`key-${longSuffix()}`)))
+  const hasFound = (): boolean => node.log.includes('does not match its checksum')
+  for (let i = 0; i < 1_000 && !hasFound(); i++) await putBatch(i)
   expect(isInUse(table), `the table was never compacted: ${node.log}`).toBe(false)
   expect([await node.exited(), node.log]).toEqual([
     2,
