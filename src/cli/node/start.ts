@@ -116,7 +116,7 @@ async function warmUpNode({ server, ready }: StartedNode, logger: Logger, signal
   const { incoming, snapshots } = server.services
   const realWork = (): number =>
     server.requestLog.finished +
-    server.nodeReplicas.counts.entriesApplied +
+    server.nodeReplicas.counts.commandsApplied +
     (incoming.counts.receivedBytes + snapshots.counts.sentBytes) / 1024
   await warmUp({ logger, signal, realWork })
 }

@@ -13,14 +13,14 @@ export interface WarmUpOptions {
   readonly logger: Logger
   /** Ends the warm-up early. */
   readonly signal: AbortSignal
-  /** Counts the work of the real node, in requests, log entries and KiB of snapshots. */
+  /** Counts the work of the real node, in requests, applied commands and KiB of snapshots. */
   readonly realWork: () => number
   readonly limits?: Partial<typeof LIMITS>
 }
 
 /** The warm-up ends at the first of these limits. The CPU time is that of the whole process. */
 const LIMITS = { requests: 20_000, cpuMs: 8_000, durationMs: 60_000 }
-/** The warm-up pauses while the real node handles more requests and log entries per INTERVAL_MS. */
+/** The warm-up pauses while the real node handles more requests and commands per INTERVAL_MS. */
 const IDLE_WORK_MAX = 5
 /**
  * With this many, it ends. That load warms the node up, and a second cluster would slow it down.

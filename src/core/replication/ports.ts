@@ -41,6 +41,7 @@ export class ReplicaCounts {
   leadershipsLost = 0
   readonly entryCommands = new Histogram(BATCH_SIZES)
   entriesApplied = 0
+  commandsApplied = 0
   /** Counts an entry once for each partition that it concerns. */
   partitionEntriesApplied = 0
   keysExpired = 0

@@ -585,6 +585,7 @@ export class LogReplica implements ReplicaLog {
       const wasReleased = this.states.release !== undefined
       const applied = this.states.apply(entry, this.#findLog)
       stamps.observe(this.states.stamp)
+      counts.commandsApplied += applied.results.length
       counts.partitionEntriesApplied += applied.touched.length
       for (const state of applied.touched) {
         const replica = this.#replicas.get(state.group) as Replica
