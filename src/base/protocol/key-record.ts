@@ -49,6 +49,16 @@ const FLAGS = HAS_EXPIRY | HAS_ATTRIBUTES | HAS_LEASE
 /** A flag in the version byte of a record. No stored key has it. */
 export const IS_LOST = 0x10
 
+/** Where the value begins in a record that starts with `head`. Infinity if that is beyond it. */
+export function headerLength(head: Uint8Array): number {
+  try {
+    return head.length - decodeRecord(head).value.length
+  } catch (error) {
+    if (error instanceof Malformed) return Number.POSITIVE_INFINITY
+    throw error
+  }
+}
+
 /** Throws Malformed. The value is a view into `bytes`. */
 export function decodeRecord(bytes: Uint8Array): KeyRecord {
   const reader = new ByteReader(bytes)

@@ -7,7 +7,7 @@ import {
   encodeAttributes,
   integerIn
 } from '../../base/protocol/attributes.ts'
-import { equalBytes, Malformed } from '../../base/protocol/bytes.ts'
+import { equalBytes } from '../../base/protocol/bytes.ts'
 import { type DataOperation, isWithinBounds, WRITES } from '../../base/protocol/key-operation.ts'
 import {
   decodeRecord,
@@ -15,6 +15,7 @@ import {
   HAS_EXPIRY,
   HAS_LEASE,
   HASH_BYTES,
+  headerLength,
   type KeyChange,
   type KeyRecord,
   RECORD_VERSION
@@ -474,16 +475,8 @@ export const hasShortHeader = (head: Uint8Array): boolean =>
   ((head[HASH_BYTES] as number) & (HAS_ATTRIBUTES | HAS_LEASE)) === 0
 
 /** Whether all fields before the value lie within the head of a record. */
-export function hasWholeHeader(head: Uint8Array): boolean {
-  if (hasShortHeader(head)) return true
-  try {
-    decodeRecord(head.subarray(0, VALUE_HEAD_BYTES))
-    return true
-  } catch (error) {
-    if (error instanceof Malformed) return false
-    throw error
-  }
-}
+export const hasWholeHeader = (head: Uint8Array): boolean =>
+  hasShortHeader(head) || headerLength(head) <= VALUE_HEAD_BYTES
 
 export function hasExpired(stored: Uint8Array | undefined, time: number): boolean {
   return time >= (expiryIn(stored) ?? Number.POSITIVE_INFINITY)

@@ -272,7 +272,7 @@ export class WriteBackCache {
   }
 
   hasInMemory(rows: readonly UsedRow[]): boolean {
-    return !rows.some(({ group, key }) => this.#group(group).needsStore(key))
+    return !rows.some(({ group, key, part }) => this.#group(group).needsStore(key, part))
   }
 
   /**
@@ -280,7 +280,7 @@ export class WriteBackCache {
    * calls `done`, if none of them needs the store.
    */
   prefetch(rows: readonly UsedRow[], done: () => void, bytesMax = PREFETCH_BYTES_MAX): boolean {
-    const needed = rows.filter(({ group, key }) => this.#group(group).needsStore(key))
+    const needed = rows.filter(({ group, key, part }) => this.#group(group).needsStore(key, part))
     if (needed.length === 0) return false
     const budget = { bytes: bytesMax }
     fetchAll(needed, (row, end) => this.#group(row.group).prefetch(row, budget, end), done)

@@ -17,9 +17,10 @@ import {
   stateKey,
   statePrefix
 } from '../layout/store-keys.ts'
+import type { ValueHead } from '../values/head-cache.ts'
 import { OffloadedRow, type RowWrite } from '../values/offloaded-row.ts'
 import type { SeparatedStore } from '../values/separated-store.ts'
-import type { PrefetchBudget, ValueHead } from '../values/value-reader.ts'
+import type { PrefetchBudget } from '../values/value-reader.ts'
 import { ChangeOrder } from './change-order.ts'
 import { KeyFilter, type KeyFilterBudget } from './key-filter.ts'
 import { type KeyOrderBudget, KeyOrderCache } from './key-order-cache.ts'
@@ -125,6 +126,7 @@ export class GroupCache implements Table {
     this.#live = pointer?.live ?? false
     this.#highestGeneration = this.#generation
     this.#prefix = statePrefix(group, this.#generation)
+    if (stored === undefined) this.#storedKeys.beginEmpty()
   }
 
   get generation(): Generation {
@@ -171,7 +173,12 @@ export class GroupCache implements Table {
     if (isHistoryKey(key)) return this.#getUncached(key, isBlockKey(key))
     if (!this.#storedKeys.mayContain(this.#records.lastHash)) return undefined
     const storeKey = stateKey(this.#prefix, key)
-    const { reader } = this.#store
+    const { reader, heads } = this.#store
+    const known = part === 'head' ? heads.find(storeKey) : undefined
+    if (known !== undefined) {
+      this.#onUncached(key, known)
+      return known.head
+    }
     const located = reader.atCachedLocation(storeKey, part !== 'head')
     if (located !== undefined) return this.#onLocated(key, storeKey, located)
     const isEnough = key[0] === DATA_PREFIX[0] ? hasWholeHeader : ANY_HEAD
@@ -213,9 +220,11 @@ export class GroupCache implements Table {
   }
 
   /** Whether `get` would read the store. */
-  needsStore(key: Uint8Array): boolean {
+  needsStore(key: Uint8Array, part: RecordPart = 'whole'): boolean {
     if (this.#records.find(key) !== undefined) return false
-    return isHistoryKey(key) || this.#storedKeys.mayContain(this.#records.lastHash)
+    if (isHistoryKey(key)) return true
+    if (!this.#storedKeys.mayContain(this.#records.lastHash)) return false
+    return part !== 'head' || !this.#store.heads.find(stateKey(this.#prefix, key))
   }
 
   /** Prepares `get` without blocking, and calls `done` later. */

@@ -118,6 +118,12 @@ export class KeyFilter {
     this.#scan({ gte: prefix, lt: stateKey(prefix, HISTORY_PREFIX) }, this.#build)
   }
 
+  /** For a group that has no stored rows, which needs no scan. */
+  beginEmpty(): void {
+    const length = wordsFor(0, this.#budget)
+    if (length !== undefined) this.#setWords(new Int32Array(length))
+  }
+
   #mayGrow(): boolean {
     const length = this.#words?.length ?? 0
     const isOutgrown = this.#keyCount > KEYS_PER_WORD_MAX * length

@@ -5,9 +5,9 @@ import { Malformed } from '../../../base/protocol/bytes.ts'
 import { decodeRecord, HAS_EXPIRY, HASH_BYTES } from '../../../base/protocol/key-record.ts'
 import { DATA_PREFIX } from '../../state/row-keys.ts'
 import { type Reference, SHIFT_MAX } from '../layout/reference.ts'
+import type { ValueHead } from './head-cache.ts'
 import type { UnflushedRow } from './offloaded-row.ts'
 import { isShort, valueFileName } from './value-files.ts'
-import type { ValueHead } from './value-reader.ts'
 
 // A new expiry changes only the hash, the revision and the expiry of a record, which all lie in
 // its head. So the record keeps its place in the value file, and only its reference gets the new

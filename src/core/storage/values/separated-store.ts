@@ -35,6 +35,7 @@ import { keyText } from '../structures/key-text.ts'
 import { BackgroundRoom, type OnBackgroundWrite, type StateSpace } from './background-room.ts'
 import { Collector } from './collector.ts'
 import { areCompressible } from './compression.ts'
+import { HeadCache } from './head-cache.ts'
 import { KEPT_VALUES_SINCE, KeptValueHints, keptReference } from './kept-values.ts'
 import { LiveBytes } from './live-bytes.ts'
 import { readLiveRecord } from './live-records.ts'
@@ -82,7 +83,7 @@ export interface ValueLimits {
   readonly largeValueBytes: number
   /** From cluster version 5 on, so is the record of a user key of this size or more. */
   readonly mediumValueBytes: number
-  /** The memory for the locations of such records. */
+  /** The memory for the locations of such records. Their heads get what the locations leave. */
   readonly locationCacheBytes: number
   /** All locations of a group are loaded after at least this many lookups of single ones. */
   readonly locationMisses: number
@@ -129,6 +130,7 @@ const NO_BYTES = new Uint8Array(0)
 /** A store that keeps its large values in value files, and all else in `rows`. */
 export class SeparatedStore implements StateStore {
   readonly reader: ValueReader
+  readonly heads: HeadCache
   readonly room: BackgroundRoom
   readonly keptValues = new KeptValueHints(() =>
     this.#version >= KEPT_VALUES_SINCE ? this.#separatedBytesMin(true) : Number.POSITIVE_INFINITY
@@ -164,6 +166,8 @@ export class SeparatedStore implements StateStore {
     }
     this.#saved = this.#openLocations()
     this.#locations = this.#saved.cache
+    const headBytesMax = (): number => limits.locationCacheBytes - this.#locations.bytes
+    this.heads = new HeadCache(options.hashSeed ?? 0, headBytesMax)
     const shared = { rows, locations: this.#locations, onFault }
     this.#loader = new LocationLoader({
       ...shared,
@@ -269,6 +273,7 @@ export class SeparatedStore implements StateStore {
   forgetLocations(group: GroupId): void {
     this.#locations.clear(group)
     this.#loader.forget(group)
+    this.heads.clear()
   }
 
   view(range?: KeyRange): StateView {
@@ -469,13 +474,20 @@ export class SeparatedStore implements StateStore {
   /** The first `smallCount` of `rows` were stored as they came. The others stem from `writes`. */
   #onWritten(rows: readonly StateWrite[], smallCount: number, writes: readonly LargeWrite[]): void {
     for (let i = 0; i < smallCount; i++) this.#onSmallWrite(rows[i] as StateWrite)
-    for (const { write, placed } of writes) this.#locations.update(write.key, placed)
+    for (const { write, placed } of writes) this.#onStored(write, placed)
     this.#options.onRowsWritten?.(rows)
   }
 
-  #onSmallWrite({ key, value }: StateWrite): void {
-    if (key[0] !== 0) this.#locations.update(key, undefined)
-    else if (equalBytes(key, VERSION_KEY)) this.#version = value?.[0] ?? 0
+  #onSmallWrite(write: StateWrite): void {
+    if (write.key[0] !== 0) this.#onStored(write, undefined)
+    else if (equalBytes(write.key, VERSION_KEY)) this.#version = write.value?.[0] ?? 0
+  }
+
+  #onStored({ key, value }: RowWrite, placed: Location | undefined): void {
+    this.#locations.update(key, placed)
+    if (!isUserKey(key)) return
+    if (placed === undefined || value === undefined) this.heads.delete(key)
+    else this.heads.set(key, value instanceof OffloadedRow ? value.head : value, value.length)
   }
 
   /** Sorts the writes of `batch` into `rows`, which are stored as they are, and `large`. */

@@ -12,6 +12,7 @@ import {
   valueLengthOf
 } from '../layout/reference.ts'
 import { subKeyOf, valueIndexKey } from '../layout/store-keys.ts'
+import type { ValueHead } from './head-cache.ts'
 import { isCacheable, type LocationCache } from './location-cache.ts'
 import { correctedValue, isShort, readValue, transientSpace, valueFileName } from './value-files.ts'
 
@@ -22,12 +23,6 @@ export interface SalvagedValue {
    * stored again: its file has a flipped bit, or the index of the file has lost it.
    */
   readonly condition: 'whole' | 'unreadable' | 'unlisted'
-}
-
-/** The verified first bytes of a value that was not read. */
-export interface ValueHead {
-  readonly head: Uint8Array
-  readonly length: number
 }
 
 /** How many more bytes of values several prefetches may read together. */

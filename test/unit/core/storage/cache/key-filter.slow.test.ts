@@ -5,8 +5,16 @@ const MISSES = 64
 let nextKey = 0
 
 /** Without a record cache, only the filter can answer a lookup without the store. */
-const start = (seed: string): CacheHarness =>
+const startEmpty = (seed: string): CacheHarness =>
   new CacheHarness(seed, { cacheBytes: 0, keyFilterMisses: MISSES })
+
+/** A group that has stored rows at the start begins without a filter. */
+function start(seed: string): CacheHarness {
+  const harness = startEmpty(seed)
+  write(harness, 'first', 1, 'value')
+  harness.crash()
+  return harness
+}
 
 /** Looks up keys that have never existed, and returns how many lookups reached the store. */
 function lookUpAbsent(harness: CacheHarness, count: number): number {
@@ -38,6 +46,13 @@ test('after many lookups of absent keys, further ones do not reach the store', (
   expect(lookUpAbsent(harness, MISSES)).toBe(MISSES)
   harness.run(1_000)
   expect(lookUpAbsent(harness, 1_000)).toBeLessThan(20)
+  for (let i = 0; i < 50; i++) expect(harness.get(1, `old${i}`)).toBe('value')
+})
+
+test('a new group has a filter from the start', () => {
+  const harness = startEmpty('new')
+  write(harness, 'old', 50, 'value')
+  expect(lookUpAbsent(harness, MISSES)).toBeLessThan(3)
   for (let i = 0; i < 50; i++) expect(harness.get(1, `old${i}`)).toBe('value')
 })
 

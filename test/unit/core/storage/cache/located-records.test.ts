@@ -1,7 +1,10 @@
 import { expect, test } from 'vitest'
 import { concatBytes, utf8 } from '../../../../../src/base/protocol/bytes.ts'
+import { decodeRecord } from '../../../../../src/base/protocol/key-record.ts'
+import { encodeRecord } from '../../../../../src/core/state/keys.ts'
 import { sealedRow } from '../../../../../src/core/state/record-hash.ts'
 import { DATA_PREFIX } from '../../../../../src/core/state/row-keys.ts'
+import type { RecordPart } from '../../../../../src/core/state/rows.ts'
 import { CacheHarness } from './cache-harness.ts'
 
 const COUNT = 400
@@ -48,9 +51,10 @@ test('overwriting a record that was read but not cached counts its value as garb
   expect(harness.cache.values.garbageBytes).toBe(COUNT * RECORD_BYTES)
 })
 
+// Its first bytes are no valid header, so its head is not cached.
 test('a get of a large record looks up no row, and a put does not read its value', () => {
   const { harness, table } = loaded('large')
-  const record = sealedRow(keyOf(0), [new Uint8Array(64_000).fill(1)])
+  const record = sealedRow(keyOf(0), [new Uint8Array(64_000).fill(2)])
   table.set(keyOf(0), record)
   harness.flush()
   const { pageCache } = harness.store
@@ -61,4 +65,24 @@ test('a get of a large record looks up no row, and a put does not read its value
   expect(takeReads()).toEqual(['row'])
   expect(Buffer.compare(table.get(keyOf(0)) as Uint8Array, record)).toBe(0)
   expect(takeReads()).toEqual(['file'])
+})
+
+test('a put reads nothing if this process has written the record, and else reads it', () => {
+  const { harness, table } = loaded('heads')
+  const key = keyOf(COUNT)
+  const fields = { revision: 7, created: 5 }
+  table.set(key, encodeRecord(key, { value: new Uint8Array(RECORD_BYTES), ...fields }).slice())
+  harness.flush()
+  for (const number of NUMBERS) table.set(keyOf(number), recordOf(number, 1))
+  harness.flush()
+  const { pageCache } = harness.store
+  pageCache.isRecording = true
+  const isInMemory = (part: RecordPart): boolean =>
+    harness.cache.hasInMemory([{ group: 1, key, part }])
+  expect([isInMemory('head'), isInMemory('whole')]).toEqual([true, false])
+  expect(decodeRecord(table.get(key, 'head') as Uint8Array)).toMatchObject(fields)
+  expect(pageCache.blockingReads).toEqual([])
+  harness.cache.revert([1])
+  expect(decodeRecord(table.get(key, 'head') as Uint8Array)).toMatchObject(fields)
+  expect(pageCache.blockingReads).not.toEqual([])
 })
