@@ -90,7 +90,7 @@ export class Scheduler {
       }
     }
     const soon = (run: () => void): void => void after(0, run)
-    return { after, soon, nextTurn: soon }
+    return { after, soon, afterOutput: soon, nextTurn: soon }
   }
 
   /** Stops virtual time until `run` has settled, and delivers its result through `timers`. */

@@ -25,6 +25,8 @@ export interface Timers {
    * how the frames, log records and proposals of one turn are batched.
    */
   soon(run: () => void): void
+  /** Like `soon`, but after the frames that this turn has sent so far have left. */
+  afterOutput(run: () => void): void
   /** Like `soon`, but in a later turn, so that the output of this turn is sent first. */
   nextTurn(run: () => void): void
 }

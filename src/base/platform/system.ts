@@ -103,6 +103,7 @@ function timersOf(tasks: TurnEnd): Timers {
       return () => clearTimeout(timer)
     },
     soon: (run) => tasks.soon(run),
+    afterOutput: (run) => tasks.last(run),
     nextTurn: (run) => tasks.nextTurn(run)
   }
 }

@@ -226,14 +226,17 @@ export class Raft {
   }
 
   /**
-   * If a follower has entries to persist, and BATCH_BYTES of entries in memory, it delivers nothing
-   * until `resumeDelivery` or `deliverInBatches`. The leader then need not wait for the follower's
-   * state machine.
+   * If a follower has entries to persist, it delivers nothing until `resumeDelivery` or
+   * `deliverInBatches`. The leader then need not wait for the follower's state machine.
    */
-  pauseLargeDelivery(): void {
+  pauseDelivery(): void {
     const { log } = this.#core
-    if (log.hasUnsubmitted && log.hasDeliverable && log.bytesInMemory >= BATCH_BYTES)
-      this.#isDeliveryPaused = true
+    if (log.hasUnsubmitted && log.hasDeliverable) this.#isDeliveryPaused = true
+  }
+
+  /** Whether applying the entries in memory may take longer than a sync. */
+  get holdsLargeBatch(): boolean {
+    return this.#core.log.bytesInMemory >= BATCH_BYTES
   }
 
   get isDeliveryPaused(): boolean {

@@ -116,6 +116,7 @@ export class NodeReplicas implements LogDeps {
   #lastTick = { entries: 0, reads: 0 }
   #ticks = 0
   #turnDue = false
+  #commitDue = false
   #stopped = false
 
   constructor(options: NodeReplicasOptions) {
@@ -456,11 +457,16 @@ export class NodeReplicas implements LogDeps {
       this.readIndex.endTurn(this.clock.monotonic())
       this.indexQueries.endTurn()
     } while (this.#options.admitQueued() || this.#dirty.length > 0)
-    if (this.#batches.length > 0) this.#commit()
     this.#options.outbox.flush()
+    if (this.#batches.length === 0 || this.#commitDue) return
+    // The followers' path is the longer one, so their frames leave before the leader writes.
+    this.#commitDue = true
+    this.#options.timers.afterOutput(this.#commit)
   }
 
-  #commit(): void {
+  readonly #commit = (): void => {
+    this.#commitDue = false
+    if (this.#stopped) return
     const batches = this.#batches
     this.#batches = []
     const startedAt = this.clock.monotonic()
@@ -482,15 +488,20 @@ export class NodeReplicas implements LogDeps {
       // sync.
       this.#scheduleTurn()
     })
+    // A follower applies a few entries while its disk works.
+    for (const { log } of batches)
+      if (log.raft.isDeliveryPaused && !log.raft.holdsLargeBatch) this.#resumeDelivery(log)
   }
 
   /** This turn sends the follower's acknowledgement. It applies its entries in the next one. */
   #applyAfterSending(log: LogReplica): void {
     probe('replication: a follower acknowledges before it applies')
-    this.#options.timers.nextTurn(() => {
-      log.raft.resumeDelivery()
-      this.markDirty(log)
-    })
+    this.#options.timers.nextTurn(() => this.#resumeDelivery(log))
+  }
+
+  #resumeDelivery(log: LogReplica): void {
+    log.raft.resumeDelivery()
+    this.markDirty(log)
   }
 
   #isOpen(log: LogReplica): boolean {

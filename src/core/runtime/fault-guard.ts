@@ -58,6 +58,7 @@ export class FaultGuard {
     return {
       after: (delayMs, run) => timers.after(delayMs, () => this.run(run)),
       soon: (run) => timers.soon(() => this.run(run)),
+      afterOutput: (run) => timers.afterOutput(() => this.run(run)),
       nextTurn: (run) => timers.nextTurn(() => this.run(run))
     }
   }
@@ -70,6 +71,7 @@ export class FaultGuard {
     return {
       after: (delayMs, run) => timers.after(delayMs, () => this.#attempt(run)),
       soon: (run) => timers.soon(() => this.#attempt(run)),
+      afterOutput: (run) => timers.afterOutput(() => this.#attempt(run)),
       nextTurn: (run) => timers.nextTurn(() => this.#attempt(run))
     }
   }

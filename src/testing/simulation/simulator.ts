@@ -275,6 +275,9 @@ class SimulatedProcess implements Process {
       soon: (run) => {
         sim.schedule(this, 0, 'soon', run)
       },
+      afterOutput: (run) => {
+        sim.schedule(this, 0, 'after output', run)
+      },
       nextTurn: (run) => void sim.timer(this, TURN_MS, run)
     }
     this.pausedUntil = sim.now

@@ -326,7 +326,7 @@ export class LogReplica implements ReplicaLog {
     this.locations.record(message.from, from)
     const storable = withoutEarlyLogChange(this, message, this.#deps.diskSpace)
     this.raft.step({ type: 'receive', message: storable })
-    if (message.type === 'append') this.raft.pauseLargeDelivery()
+    if (message.type === 'append') this.raft.pauseDelivery()
     this.#afterStep()
   }
 

@@ -269,6 +269,7 @@ export class ModelCluster {
     return {
       after: (ms, run) => timers.after(ms, () => wake(run)),
       soon: (run) => timers.soon(() => wake(run)),
+      afterOutput: (run) => timers.afterOutput(() => wake(run)),
       nextTurn: (run) => timers.nextTurn(() => wake(run))
     }
   }

@@ -48,7 +48,7 @@ test('the removal of a link is repeated until it succeeds', async () => {
     retries.push(run)
     return () => {}
   }
-  const timers = { after, soon: setImmediate, nextTurn: setImmediate }
+  const timers = { after, soon: setImmediate, afterOutput: setImmediate, nextTurn: setImmediate }
   const links = new TableLinks({ directory, prefix: 'link-', freeBytesMin: 0 }, timers)
   // A directory cannot be unlinked.
   fs.mkdirSync(links.pathOf(7))

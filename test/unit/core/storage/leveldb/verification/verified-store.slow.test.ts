@@ -145,7 +145,7 @@ async function openUnwatched(verifyRows?: RowCheck) {
   }
   const store = await openVerifiedLevel(directory, {
     migration: OLD_STORES,
-    timers: { after, soon: setImmediate, nextTurn: setImmediate }
+    timers: { after, soon: setImmediate, afterOutput: setImmediate, nextTurn: setImmediate }
   })
   store.verification.confirm(fail, verifyRows)
   return { directory, store, scheduled }
