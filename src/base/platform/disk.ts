@@ -91,8 +91,14 @@ export interface Disk {
    * because `read` meets it again.
    */
   prefetch(name: string, offset: number, length: number, done: () => void): void
-  /** Opens or creates `name` for appending. A new file is durable only after `syncDirectory`. */
-  open(name: string): AppendFile
+  /**
+   * Opens or creates `name` for appending. A new file is durable only after `syncDirectory`.
+   *
+   * A `padded` file may have zeros after its last append, which later appends overwrite. Their
+   * syncs are then faster, because the file's size stays the same. A crash leaves the zeros.
+   * `close` removes them, and blocks until that is durable.
+   */
+  open(name: string, mode?: 'padded'): AppendFile
   /** Blocks until the new size is durable, so use it only at startup. */
   truncate(name: string, size: number): void
   /**
@@ -105,7 +111,7 @@ export interface Disk {
   remove(name: string): void
   /** Replaces the whole content of `name`, atomically and durably, before it returns. */
   replace(name: string, bytes: Uint8Array): void
-  /** Cheap enough (2 us) to call before every write. Throws DiskFault. */
+  /** Throws DiskFault. */
   space(): DiskSpace
   /** Makes creations and removals so far durable. */
   syncDirectory(done: (fault: DiskFault | undefined) => void): void
@@ -129,7 +135,7 @@ export function overrideDisk(disk: Disk, overrides: Partial<Disk>): Disk {
     size: (name) => disk.size(name),
     read: (name, offset, length, space) => disk.read(name, offset, length, space),
     prefetch: (name, offset, length, done) => disk.prefetch(name, offset, length, done),
-    open: (name) => disk.open(name),
+    open: (name, mode) => disk.open(name, mode),
     truncate: (name, size) => disk.truncate(name, size),
     settle: (name, from) => disk.settle(name, from),
     remove: (name) => disk.remove(name),

@@ -92,8 +92,8 @@ export class FaultGuard {
 
   disk(disk: Disk): Disk {
     return overrideDisk(disk, {
-      open: (name) => {
-        const file = disk.open(name)
+      open: (name, mode) => {
+        const file = disk.open(name, mode)
         return {
           append: (bytes) => file.append(bytes),
           sync: (done) => file.sync((fault) => this.run(() => done(fault))),

@@ -32,6 +32,7 @@ interface SimulatedFile {
 }
 
 const SECTOR_BYTES = 512
+const PADDING_BYTES = 2 * SECTOR_BYTES
 
 /** The possible effects of a power loss on the unsynced bytes of a file. */
 export const POWER_LOSS_OUTCOMES = [
@@ -67,6 +68,8 @@ export class SimulatedDisk implements Disk {
   readonly #syncMs: readonly [number, number]
   #files = new Map<string, SimulatedFile>()
   #durableFiles = new Map<string, SimulatedFile>()
+  /** The open files that a kill leaves with zeros at their end. */
+  readonly #padded = new Set<SimulatedFile>()
   #process: Process | undefined
   #directoryVersion = 0
   #durableVersion = 0
@@ -190,6 +193,11 @@ export class SimulatedDisk implements Disk {
 
   /** Simulates a process kill: unsynced bytes stay in the page cache. */
   kill(): void {
+    for (const file of this.#padded) {
+      const room = Math.min(PADDING_BYTES - (file.length % PADDING_BYTES), this.#freeBytes())
+      if (file.length > 0) resize(file, file.length + Math.floor(room))
+    }
+    this.#padded.clear()
     this.#process = undefined
     this.#hungSyncs = undefined
     this.#changesLeft = Number.POSITIVE_INFINITY
@@ -250,13 +258,14 @@ export class SimulatedDisk implements Disk {
     })
   }
 
-  open(name: string): AppendFile {
+  open(name: string, mode?: 'padded'): AppendFile {
     const process = this.#attached()
     const file = this.#files.get(name) ?? emptyFile()
     if (this.size(name) < 0) {
       this.#setEntry(name, file)
       this.#countChange()
     }
+    if (mode === 'padded') this.#padded.add(file)
     let syncing = false
     return {
       append: (bytes) => {
@@ -287,7 +296,10 @@ export class SimulatedDisk implements Disk {
           file.durable = Math.max(file.durable, length)
         })
       },
-      close: () => assert(!syncing, `${name} was closed during a sync`)
+      close: () => {
+        assert(!syncing, `${name} was closed during a sync`)
+        this.#padded.delete(file)
+      }
     }
   }
 

@@ -18,7 +18,7 @@ export function meteredDisk(disk: Disk, clock: Clock, counts: DiskCounts): Disk 
 }
 
 export function observeSyncs(disk: Disk, onStart: SyncObserver): Disk {
-  return overrideDisk(disk, { open: (name) => observedFile(disk.open(name), onStart) })
+  return overrideDisk(disk, { open: (name, mode) => observedFile(disk.open(name, mode), onStart) })
 }
 
 function observedFile(file: AppendFile, onStart: SyncObserver): AppendFile {

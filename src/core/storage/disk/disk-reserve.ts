@@ -10,6 +10,8 @@ interface ReserveOptions {
 
 const NAME = /^reserve-\d\d$/
 const PIECES = 32
+/** No disk loses this much between two ticks, so an append need not measure it first. */
+const AMPLE_FREE_BYTES = 1024 ** 3
 /** This file stores `missingBytes` across a restart, as decimal text. */
 const MISSING_SPACE_FILE = 'missing-space'
 
@@ -28,6 +30,8 @@ export class DiskReserve {
   #reservedBytes = 0
   #missingBytes = 0
   #appendedBytes = 0
+  /** The free space at the last measurement, which each tick makes, less the later appends. */
+  #knownFreeBytes = 0
   #wasFull = false
   /** Whether the previous process exited for lack of disk space. */
   ranOutOfSpace = false
@@ -120,7 +124,8 @@ export class DiskReserve {
   }
 
   #freeBytes(): number {
-    return Math.max(0, this.#disk.space().freeBytes - this.#missingBytes)
+    this.#knownFreeBytes = Math.max(0, this.#disk.space().freeBytes - this.#missingBytes)
+    return this.#knownFreeBytes
   }
 
   /**
@@ -145,11 +150,12 @@ export class DiskReserve {
   wrapDisk(): Disk {
     const disk = this.#disk
     return overrideDisk(disk, {
-      open: (name) => {
-        const file = disk.open(name)
+      open: (name, mode) => {
+        const file = disk.open(name, mode)
         return {
           append: (bytes) => {
-            this.ensureFree(bytes.length)
+            this.#knownFreeBytes -= bytes.length
+            if (this.#knownFreeBytes < AMPLE_FREE_BYTES) this.ensureFree(bytes.length)
             this.#retryWithReserve(() => file.append(bytes))
             this.#appendedBytes += bytes.length
           },

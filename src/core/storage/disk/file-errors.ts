@@ -1,5 +1,5 @@
-import type { DiskFault } from '../../../base/platform/disk.ts'
-import { errorCode } from '../../../base/platform/errors.ts'
+import { DiskFault } from '../../../base/platform/disk.ts'
+import { errorCode, errorMessage } from '../../../base/platform/errors.ts'
 import type { Malformed } from '../../../base/protocol/bytes.ts'
 import { StoreDamaged } from '../errors.ts'
 
@@ -15,4 +15,17 @@ export function ignoringFileErrors(run: () => void): void {
   } catch (error) {
     if (!isFileError(error)) throw error
   }
+}
+
+/** Runs `run`, and turns its error into a DiskFault that says "cannot `action`". */
+export function attempt<T>(action: string, run: () => T): T {
+  try {
+    return run()
+  } catch (cause) {
+    throw toDiskFault(action, cause)
+  }
+}
+
+export function toDiskFault(action: string, cause: unknown): DiskFault {
+  return new DiskFault(`cannot ${action}: ${errorMessage(cause)}`, { cause })
 }

@@ -2,15 +2,10 @@ import { spawnSync } from 'node:child_process'
 import fs from 'node:fs'
 import path from 'node:path'
 import { assert } from '../../../base/platform/assert.ts'
-import {
-  type AppendFile,
-  type Disk,
-  DiskFault,
-  type DiskSpace
-} from '../../../base/platform/disk.ts'
-import { errorMessage } from '../../../base/platform/errors.ts'
+import type { Disk, DiskSpace } from '../../../base/platform/disk.ts'
+import { openAppendFile } from './append-file.ts'
 import { syncDirectory, syncDirectoryNow } from './directory-sync.ts'
-import { ignoringFileErrors } from './file-errors.ts'
+import { attempt, ignoringFileErrors, toDiskFault } from './file-errors.ts'
 import { FileReaders, readFully } from './file-readers.ts'
 
 const NAME = /^[a-z0-9.-]+$/
@@ -50,7 +45,7 @@ export function openFiles(
       attempt(`stat ${name}`, () => fs.statSync(at(name), { throwIfNoEntry: false })?.size ?? -1),
     read: readWith(readers),
     prefetch: (name, offset, length, done) => readers.prefetch(name, offset, length, done),
-    open: (name) => openAppend(at(name)),
+    open: (name, mode) => openAppendFile(at(name), mode === 'padded'),
     truncate: (name, size) => {
       attempt(`truncate ${name}`, () => {
         fs.truncateSync(at(name), size)
@@ -87,19 +82,6 @@ function readWith(readers: FileReaders): Disk['read'] {
       throw toDiskFault(`read ${name}`, cause)
     }
   }
-}
-
-function attempt<T>(action: string, run: () => T): T {
-  try {
-    return run()
-  } catch (cause) {
-    throw toDiskFault(action, cause)
-  }
-}
-
-function toDiskFault(action: string, cause: unknown): DiskFault {
-  const reason = errorMessage(cause)
-  return new DiskFault(`cannot ${action}: ${reason}`, { cause })
 }
 
 function listFiles(directory: string): string[] {
@@ -160,38 +142,6 @@ function rewrite(file: string, from: number): void {
     fs.fsyncSync(fd)
   } finally {
     fs.closeSync(fd)
-  }
-}
-
-function openAppend(file: string): AppendFile {
-  const fd = attempt(`open ${file}`, () => fs.openSync(file, 'a'))
-  let syncing = false
-  return {
-    append: (bytes) =>
-      attempt(`append to ${file}`, () => {
-        let written = 0
-        try {
-          while (written < bytes.length) {
-            written += fs.writeSync(fd, bytes, written, bytes.length - written)
-          }
-        } catch (error) {
-          // Undo a partial write, which a full disk can cause.
-          if (written > 0) fs.ftruncateSync(fd, fs.fstatSync(fd).size - written)
-          throw error
-        }
-      }),
-    sync: (done) => {
-      assert(!syncing, `${file} is already being synced`)
-      syncing = true
-      fs.fdatasync(fd, (error) => {
-        syncing = false
-        done(error === null ? undefined : toDiskFault(`sync ${file}`, error))
-      })
-    },
-    close: () => {
-      assert(!syncing, `${file} was closed during a sync`)
-      attempt(`close ${file}`, () => fs.closeSync(fd))
-    }
   }
 }
 

@@ -42,7 +42,8 @@ import { verifySegments } from './log-verification.ts'
  *    outlive the segments before it.
  * 3. Segments are deleted oldest first, and only after the batch that made them obsolete is
  *    durable. Live entries that would keep an old segment are copied to the end (`moveOldest`).
- * 4. After an I/O error every commit fails, because the contents of the file are unknown.
+ * 4. Only the newest segment can end in padding, which recovery takes for a torn batch.
+ * 5. After an I/O error every commit fails, because the contents of the file are unknown.
  */
 
 const SEGMENT_BYTES = 64 * 1024 * 1024
@@ -498,7 +499,7 @@ class SegmentedLog implements NodeLog {
       if (opened) this.#file?.close()
       file =
         opened || this.#file === undefined
-          ? this.#disk.open(segmentName(target.number))
+          ? this.#disk.open(segmentName(target.number), 'padded')
           : this.#file
       this.#openSegment = target
       this.#file = file

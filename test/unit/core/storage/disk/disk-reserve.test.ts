@@ -16,6 +16,7 @@ function setUp(bytesMax = WHOLE): { disk: SimulatedDisk; reserve: DiskReserve } 
   const sim = new Simulator('reserve')
   const disk = new SimulatedDisk(sim, 'disk')
   disk.attach(sim.spawn('first'))
+  disk.bytesMax = 10 * WHOLE
   return { disk, reserve: new DiskReserve(disk, { bytesMax, randomBytes }) }
 }
 
@@ -80,9 +81,21 @@ test('writes succeed while another process keeps filling the disk', () => {
     disk.bytesMax -= disk.space().freeBytes
     file.append(new Uint8Array(100))
   }
-  expect(writes).toBe(31)
+  // Each write releases a piece for itself, and one that stays free.
+  expect(writes).toBe(16)
   wrapped.replace('map', new Uint8Array(1_000))
   expect(disk.list()).toContain('map')
+})
+
+test('a write succeeds on a disk that was ample at the last measurement', () => {
+  const { disk, reserve } = setUp()
+  disk.bytesMax = 2 ** 31
+  fill(reserve)
+  const wrapped = reserve.wrapDisk()
+  wrapped.space()
+  disk.bytesMax = WHOLE
+  wrapped.open('log').append(new Uint8Array(100))
+  expect([disk.size('log'), reserve.reservedBytes]).toEqual([100, WHOLE - PIECE])
 })
 
 test('a write fails once the reserve is empty', () => {
@@ -194,4 +207,25 @@ test('if a piece cannot be removed, the next one is released', () => {
   expect(disk.space().freeBytes).toBe(2 * PIECE)
   expect(releaseAll(disk)).toBe(true)
   expect(disk.list()).toEqual(['reserve-00'])
+})
+
+test('an append measures the disk only if the space may be short', () => {
+  const { disk, reserve } = setUp()
+  fill(reserve)
+  const wrapped = reserve.wrapDisk()
+  const file = wrapped.open('log')
+  const space = disk.space.bind(disk)
+  let measurements = 0
+  disk.space = () => {
+    measurements++
+    return space()
+  }
+  const measurementsWith = (bytesMax: number): number => {
+    disk.bytesMax = bytesMax
+    wrapped.space()
+    measurements = 0
+    for (let i = 0; i < 3; i++) file.append(new Uint8Array(10))
+    return measurements
+  }
+  expect([2 ** 31, 2 ** 29].map(measurementsWith)).toEqual([0, 3])
 })
