@@ -58,6 +58,8 @@ function differsOnlyInHead(previous: Uint8Array, length: number, next: Uint8Arra
   // A kept value has no cached location, which the gets of short values without expiry would miss.
   const expires = ((previous[HASH_BYTES] as number) | (next[HASH_BYTES] as number)) & HAS_EXPIRY
   if (!expires && (!isWhole || isShort(next))) return false
+  // The cached head of a record without an expiry has none of its value (head-cache.ts).
+  if (!isWhole && !((previous[HASH_BYTES] as number) & HAS_EXPIRY)) return true
   const from = isWhole
     ? VALUE_HEAD_BYTES + shift
     : Math.max(CHANGED_BYTES_MAX, CHANGED_BYTES_MAX + shift)
