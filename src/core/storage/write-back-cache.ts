@@ -178,7 +178,7 @@ export class WriteBackCache {
           `this one knows ${supported}. Start the version that wrote it, or a newer one.`
       )
     }
-    this.#rowMemory = openRowMemory(store.reader, options.valueDisk, {
+    this.#rowMemory = openRowMemory(store, options.valueDisk, {
       ...(options.valueLimits ?? VALUE_LIMITS),
       ...(options.rowMemoryLimits ?? ROW_MEMORY_LIMITS)
     })
@@ -334,6 +334,7 @@ export class WriteBackCache {
   flush(done: Done, nodeRecords: readonly StateWrite[] = []): void {
     assert(!this.#flushing, 'a flush is already in progress')
     const frozen = this.dirtyGroups.map((group) => this.#group(group))
+    const { flushSpaceBytes } = this
     this.#dirty.clear()
     const batch: RowWrite[] = [...nodeRecords]
     for (const group of frozen) group.freeze(batch)
@@ -343,8 +344,10 @@ export class WriteBackCache {
       return
     }
     this.#flushing = true
+    this.#store.room.flushBytes = 2 * flushSpaceBytes
     this.#write(batch, (fault) => {
       this.#flushing = false
+      this.#store.room.flushBytes = 0
       if (fault === undefined) for (const group of frozen) group.onFlushed()
       done(fault)
     })

@@ -162,6 +162,11 @@ export class Flusher {
   #write(done: () => void, withNodeRecords: boolean): void {
     const flushed = new Map(this.#changedLogs().map((log) => [log, log.states.applied]))
     for (const { states } of flushed.keys()) states.prepareFlush()
+    // That has added rows. They stay in the cache if they no longer fit.
+    if (!this.#nodeReplicas.diskSpace.fits(this.#cache.flushSpaceBytes)) {
+      this.#busy = false
+      return this.#end(done)
+    }
     const nodeRecords = withNodeRecords || flushed.size > 0 ? this.#options.nodeRecords.take() : []
     const startedAt = this.#options.clock.monotonic()
     this.#writingBytes = this.#cache.dirtyBytes
@@ -186,12 +191,16 @@ export class Flusher {
         this.#options.onFlushed()
         this.truncator.truncate()
       }
-      done()
-      const waiting = this.#waiters
-      this.#waiters = []
-      if (waiting.length > 0) this.flush(() => waiting.forEach((waiter) => void waiter()))
+      this.#end(done)
     }
     this.#cache.flush(onWritten, nodeRecords)
+  }
+
+  #end(done: () => void): void {
+    done()
+    const waiting = this.#waiters
+    this.#waiters = []
+    if (waiting.length > 0) this.flush(() => waiting.forEach((waiter) => void waiter()))
   }
 
   /**

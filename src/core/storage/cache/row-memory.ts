@@ -4,6 +4,7 @@ import { VALUE_HEAD_BYTES } from '../../../base/platform/state-store.ts'
 import { concatBytes } from '../../../base/protocol/bytes.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { resultUnlessDamaged } from '../../state/damage.ts'
+import type { BackgroundRoom } from '../values/background-room.ts'
 import { OffloadedRow, type RowLocation, type UnflushedRow } from '../values/offloaded-row.ts'
 import type { ValueLimits } from '../values/separated-store.ts'
 import type { ValueReader } from '../values/value-reader.ts'
@@ -99,16 +100,22 @@ export class RowMemory {
 
 /** Throws DiskFault. */
 export function openRowMemory(
-  store: Pick<ValueReader, 'salvage'>,
+  {
+    reader,
+    room
+  }: { reader: Pick<ValueReader, 'salvage'>; room: Pick<BackgroundRoom, 'flushBytes'> },
   disk: Disk,
   limits: RowMemoryLimits & ValueLimits
 ): RowMemory {
-  const spillLimits = { fileBytes: limits.valueFileBytes, freeBytesMin: 2 * limits.diskFullBytes }
+  const spillLimits = {
+    fileBytes: limits.valueFileBytes,
+    freeBytesMin: () => Math.max(2 * limits.diskFullBytes, room.flushBytes)
+  }
   return new RowMemory({
     bytesMax: limits.rowMemoryBytesMax,
     rowBytesMin: offloadedBytesMin(limits),
     spillFiles: new SpillFiles(disk, spillLimits),
-    readStored: (storeKey) => resultUnlessDamaged(() => store.salvage(storeKey))?.value ?? NO_BYTES
+    readStored: (storeKey) => resultUnlessDamaged(() => reader.salvage(storeKey))?.value ?? NO_BYTES
   })
 }
 

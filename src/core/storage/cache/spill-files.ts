@@ -12,7 +12,7 @@ export interface SpillLimits {
   /** A file ends with the row that takes it to this size. */
   readonly fileBytes: number
   /** No row is written that would leave less free space. */
-  readonly freeBytesMin: number
+  readonly freeBytesMin: () => number
 }
 
 export const isSpillFile = (name: string): boolean => /^spill-\d+\.tmp$/.test(name)
@@ -37,7 +37,7 @@ export class SpillFiles {
   /** Returns undefined if the disk has no room. Throws DiskFault. */
   write(row: Uint8Array): RowLocation | undefined {
     const { length } = row
-    if (this.#disk.space().freeBytes - length < this.#limits.freeBytesMin) return undefined
+    if (this.#disk.space().freeBytes - length < this.#limits.freeBytesMin()) return undefined
     const file = this.#current ?? { name: `spill-${++this.#count}.tmp`, bytes: 0, rows: 0 }
     const offset = file.bytes
     if (!this.#append(file, row)) return undefined

@@ -44,6 +44,8 @@ export interface CollectionRoom {
 export class BackgroundRoom {
   /** The level at the latest tick. It stays `full` until well above that threshold. */
   level: DiskLevel = 'ok'
+  /** The space that the flush in progress was found to have, and may not have used yet. */
+  flushBytes = 0
   readonly #space: StateSpace
 
   constructor(space: StateSpace) {
@@ -85,7 +87,15 @@ export class BackgroundRoom {
     for (const { key, value } of batch)
       if (value !== undefined) neededBytes += value.length + 4 * key.length + 2 * REFERENCE_BYTES
     if (neededBytes >= roomBytes) return false
+    if (neededBytes > 0 && this.isNeededByFlush(neededBytes)) return false
     return neededBytes < this.bytes || (this.#space.reserve?.releaseFor(neededBytes) ?? true)
+  }
+
+  /** Whether the flush in progress could fail if other work took `bytes` now. */
+  isNeededByFlush(bytes: number): boolean {
+    const { usableBytes, reserve } = this.#space
+    if (this.flushBytes === 0) return false
+    return bytes + this.flushBytes > usableBytes() + (reserve?.bytes() ?? 0)
   }
 
   /**

@@ -84,10 +84,14 @@ test('a key that never reached the store gets no tombstone', () => {
     keyFilterBudget: new KeyFilterBudget(noFilters),
     keyOrderBudget: new KeyOrderBudget(0),
     cache: new RecordCache(0),
-    rowMemory: openRowMemory({ salvage: () => undefined }, disk, {
-      ...VALUE_LIMITS,
-      ...ROW_MEMORY_LIMITS
-    }),
+    rowMemory: openRowMemory(
+      { reader: { salvage: () => undefined }, room: { flushBytes: 0 } },
+      disk,
+      {
+        ...VALUE_LIMITS,
+        ...ROW_MEMORY_LIMITS
+      }
+    ),
     isIntact: () => true,
     onDirty: () => {},
     onStoreChanged: () => {},

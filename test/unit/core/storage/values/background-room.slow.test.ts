@@ -3,6 +3,7 @@ import { equalBytes, startsWith, utf8 } from '../../../../../src/base/protocol/b
 import { sealedRow } from '../../../../../src/core/state/record-hash.ts'
 import { dataKey } from '../../../../../src/core/state/row-keys.ts'
 import { VALUE_INDEX_PREFIX } from '../../../../../src/core/storage/layout/store-keys.ts'
+import { BackgroundRoom } from '../../../../../src/core/storage/values/background-room.ts'
 import { VALUE_LIMITS } from '../../../../../src/core/storage/values/separated-store.ts'
 import { CacheHarness } from '../cache/cache-harness.ts'
 
@@ -152,4 +153,12 @@ test('a purge compacts the tables after it has dropped the last records that nam
   node.tickFor(1_000)
   // One compaction only empties the write-ahead log, before the value file is deleted.
   expect([node.base.cache.isPurging, listed]).toEqual([false, [1, 1, 1]])
+})
+
+test('background work leaves a flush in progress its space', () => {
+  const room = new BackgroundRoom({ usableBytes: () => 10_000, lowBytes: 0, fullBytes: 0 })
+  const move = [{ key: keyAt(0), value: new Uint8Array(2_000) }]
+  const fitsBeside = (flushBytes: number): boolean => Object.assign(room, { flushBytes }).fits(move)
+  expect([0, 7_000, 9_000].map(fitsBeside)).toEqual([true, true, false])
+  expect(room.fits([{ key: keyAt(1), value: undefined }])).toBe(true)
 })
