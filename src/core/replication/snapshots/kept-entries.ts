@@ -1,5 +1,5 @@
 import type { LogId, NodeId } from '../../../base/protocol/ids.ts'
-import { RECENT_MS } from '../../../base/protocol/timing.ts'
+import { ABSENT_MS, RECENT_MS } from '../../../base/protocol/timing.ts'
 import type { Index } from '../../raft/types.ts'
 import type { LogReplica } from '../log/log-replica.ts'
 import type { LogTruncator } from '../maintenance/log-truncation.ts'
@@ -10,7 +10,7 @@ const LAG_ENTRIES_MAX = 256
 
 export interface KeptEntriesDeps {
   readonly nodeReplicas: Pick<NodeReplicas, 'getLog' | 'clock'>
-  readonly truncator: Pick<LogTruncator, 'pin' | 'unpin'>
+  readonly truncator: Pick<LogTruncator, 'pin' | 'unpin' | 'isOverUsualLimit'>
   readonly isLinked: (node: NodeId) => boolean
   /** Whether `node` reports that it has caught up, however poorly it is connected. */
   readonly isCurrent: (node: NodeId, log: LogId) => boolean
@@ -22,6 +22,7 @@ interface Receiver {
   readonly pin: number
   /** When its transfer was last seen running. */
   readonly seenAt: number
+  readonly linkedAt: number
   /** The index with which it has caught up. Set once it lags only slightly. */
   caughtUpAt?: Index
 }
@@ -43,11 +44,16 @@ export class KeptEntries {
    * Call when a transfer of the snapshot at `index` begins, and before each `tick` while it runs.
    */
   keep(replica: LogReplica, node: NodeId, index: Index): void {
-    const { nodeReplicas, truncator } = this.#deps
+    const { nodeReplicas, truncator, isLinked } = this.#deps
     const key = keyOf(replica, node)
-    const pin = this.#receivers.get(key)?.pin ?? ++this.#pins
-    this.#receivers.set(key, { replica, node, pin, seenAt: nodeReplicas.clock.monotonic() })
-    truncator.pin(pin, replica.group, index)
+    const seenAt = nodeReplicas.clock.monotonic()
+    const known = this.#receivers.get(key)
+    const pin = known?.pin ?? ++this.#pins
+    const linkedAt = known === undefined || isLinked(node) ? seenAt : known.linkedAt
+    this.#receivers.set(key, { replica, node, pin, seenAt, linkedAt })
+    // The sender may be another node, which waits longer because its own log is smaller.
+    if (seenAt - linkedAt > ABSENT_MS && truncator.isOverUsualLimit) truncator.unpin(pin)
+    else truncator.pin(pin, replica.group, index)
   }
 
   release(replica: LogReplica, node: NodeId): void {
