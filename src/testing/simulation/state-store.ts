@@ -71,6 +71,8 @@ export class SimulatedStore implements StateStore {
   delayMs = 0
   /** Capacity. A write fails unless the whole batch fits beside the existing data. */
   bytesMax = Number.POSITIVE_INFINITY
+  /** A disk on the same file system, whose free space also limits that of a limited store. */
+  sharedDisk: { space(): DiskSpace } | undefined
   readonly pageCache: PageCache
   readonly blocks = new DamagedBlocks()
   readonly verification: StoreVerification = this.blocks
@@ -342,11 +344,20 @@ export class SimulatedStore implements StateStore {
     })
   }
 
-  space(): DiskSpace {
-    if (this.bytesMax === Number.POSITIVE_INFINITY) return UNLIMITED
+  get usedBytes(): number {
     let bytes = this.#otherBytes()
     for (const [key, value] of this.#content.values) bytes += key.length + value.length
-    return { freeBytes: Math.max(0, this.bytesMax - bytes), totalBytes: this.bytesMax }
+    return bytes
+  }
+
+  space(): DiskSpace {
+    if (this.bytesMax === Number.POSITIVE_INFINITY) return UNLIMITED
+    const bytes = this.usedBytes
+    const freeBytes = Math.min(
+      this.bytesMax - bytes,
+      this.sharedDisk?.space().freeBytes ?? Infinity
+    )
+    return { freeBytes: Math.max(0, freeBytes), totalBytes: this.bytesMax }
   }
 
   /** Like LevelDB, waits for pending operations. */

@@ -8,6 +8,7 @@ export function setFreeBytes({ disk, store }: SimulatedNode, bytes: number): voi
 }
 
 export function usedBy(of: SimulatedNode['disk'] | SimulatedNode['store']): number {
+  if ('usedBytes' in of) return of.usedBytes
   const before = of.bytesMax
   of.bytesMax = 1e9
   const used = 1e9 - of.space().freeBytes
@@ -29,7 +30,9 @@ export function limitStore({ store }: SimulatedNode, freeBytes: number): () => v
 /** Like `limitStore`, but leaves as little for the log and the value files. */
 export function limitStoreAndLog(node: SimulatedNode, freeBytes: number): () => void {
   setFreeBytes(node, freeBytes)
+  node.store.sharedDisk = node.disk
   return () => {
+    node.store.sharedDisk = undefined
     node.disk.bytesMax = node.store.bytesMax = Number.POSITIVE_INFINITY
   }
 }

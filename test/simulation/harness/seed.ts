@@ -48,7 +48,7 @@ import { checkNobodyStarves } from '../workloads/wide-transactions.ts'
 import { type Caller, clientCaller, HttpCaller, withChecks } from './callers.ts'
 import { checkDatesFollowClocks } from './dates.ts'
 import { Firewalls } from './firewalls.ts'
-import { awaitQuiescence, awaitRecovery, settle } from './liveness.ts'
+import { awaitQuiescence, awaitRecovery, electionTimeoutMs, settle } from './liveness.ts'
 import { operationOf, outcomeOf } from './operations.ts'
 import { DEFAULT_STEP_MS, drawShape, factsOf, hasDefaultLimits, type Shape } from './shape.ts'
 import type { ShapedDeps, Workload } from './workers.ts'
@@ -302,7 +302,11 @@ class SeedScenario {
     // No transaction could finish with a step timeout below the round-trip time.
     if ((limits.stepMsMax ?? DEFAULT_STEP_MS) < DEFAULT_STEP_MS) cluster.network.resetLatency()
     const links = this.#sim.random.fork('broken link')
-    if (links.below(2) === 0) breakLinks(cluster, links)
+    if (links.below(2) === 0) {
+      breakLinks(cluster, links)
+      // A leader that has just lost its majority would still pass for one.
+      cluster.run(electionTimeoutMs(cluster, limits))
+    }
     this.#firewalls.replaceLostRelays()
     awaitRecovery(cluster, limits)
     this.#working = false
