@@ -10,10 +10,12 @@ import { withSampleData } from './sample-data.ts'
 
 const BACKUPS = join(import.meta.dirname, 'backups')
 const RELEASES = scaled<Release[]>([5], [3, 4, 5])
+/** Building a release takes minutes on a busy machine, which must not count towards a test. */
+const BUILDS = new Map(RELEASES.map((version) => [version, releasedBuild(version)]))
 const portsOf = () => ({ redis: 0 })
 
 test.for(RELEASES)('the data directories of version %i open', async (version, { skip }) => {
-  const old = releasedBuild(version) ?? skip()
+  const old = BUILDS.get(version) ?? skip()
   await using sandbox = new NodeSandbox()
   const options = { nodes: scaled(1, 3), partitions: 8, logs: 2, portsOf }
   const before = await sandbox.cluster({ ...options, program: old.programUrl }).start()
