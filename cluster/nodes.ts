@@ -6,6 +6,9 @@ import process from 'node:process'
 import { setTimeout as wait } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 
+const { TEST_NODE } = process.env
+/** A test may choose another Node.js. The oldest needs a flag to run TypeScript. */
+const NODE = TEST_NODE ? [TEST_NODE, '--experimental-strip-types'] : [process.execPath]
 const MEMBER = fileURLToPath(new URL('./member.ts', import.meta.url))
 const POLL_MS = 25
 
@@ -36,7 +39,7 @@ export class NodeProcess {
     this.#logOffset = existsSync(logFile) ? readFileSync(logFile).length : 0
     const log = openSync(logFile, 'a')
     const { environment = {}, launcher = [] } = options
-    const argv = [...launcher, process.execPath, '--no-warnings', MEMBER, 'start', ...args]
+    const argv = [...launcher, ...NODE, '--no-warnings', MEMBER, 'start', ...args]
     this.#child = spawn(argv[0] as string, argv.slice(1), {
       stdio: ['ignore', 'pipe', log, 'ipc'],
       // Tests and benchmarks should not share the CPU with a warm-up that they did not ask for.

@@ -11,6 +11,7 @@ import {
   TENANTS,
   vitest
 } from './steps.ts'
+import { OTHER_NODE_VERSIONS } from './support/processes/node-versions.ts'
 
 /** A step of `npm run test:long`. Parts named `GROUP:NAME` can be selected together as `GROUP`. */
 export interface Part extends Step {
@@ -147,6 +148,7 @@ export function longParts(): Part[] {
     ...readdirSync(new URL('processes', import.meta.url), { withFileTypes: true })
       .filter((entry) => entry.isDirectory())
       .flatMap(({ name }) => processTests(name)),
+    ...OTHER_NODE_VERSIONS.map(runtimePart),
     {
       name: 'rolling-update',
       command: ROLLING_UPDATE,
@@ -203,6 +205,17 @@ function processTests(folder: string): Part[] {
     const step = vitest(name, ['processes'], path, `--shard=${i + 1}/${shards}`, ...args)
     return { ...step, paths: [...paths, path], packages, condaPackages }
   })
+}
+
+/** Checks the promises of the README with nodes on another version of Node.js. */
+function runtimePart(version: string): Part {
+  const step = vitest(`runtime:${Number.parseInt(version, 10)}`, ['processes'])
+  return {
+    ...step,
+    command: ['node', 'test/with-node.ts', version, ...step.command],
+    lengths: ['short'],
+    paths: [...PACKAGE, ...src('base/platform', 'base/transport', 'interfaces/http', 'node')]
+  }
 }
 
 /** Keeps the mutants of neighbouring files together, so that a change concerns few parts. */

@@ -7,6 +7,7 @@ import { join } from 'node:path'
 import process from 'node:process'
 import { pipeline } from 'node:stream/promises'
 import { fileURLToPath } from 'node:url'
+import { memoryLauncher } from '../../cluster/memory-launcher.ts'
 import { NodeProcess } from '../../cluster/nodes.ts'
 import { manageChild, type Sandbox } from '../../cluster/sandbox.ts'
 import { digits, whole } from '../rig/figures.ts'
@@ -23,13 +24,12 @@ const NODE_FLAGS = '--bootstrap --replicas 1 --listen 127.0.0.1:0 --http off'.sp
  * each process more than `memory` bytes of private writable memory (RLIMIT_DATA).
  */
 export async function transferLargeFile(sandbox: Sandbox, size: number, memory: number) {
-  const limit = `--data=${memory}`
   const data = join(sandbox.directory, 'node')
-  const launcher = ['prlimit', limit]
+  const launcher = memoryLauncher(memory)
   const node = new NodeProcess(['--data', data, ...NODE_FLAGS], `${data}.log`, { launcher })
   sandbox.add(node)
   await node.ready(READY_MS_MAX)
-  const keymesh = [limit, process.execPath, fileURLToPath(CURRENT_BUILD.program)]
+  const keymesh = [...launcher.slice(1), process.execPath, fileURLToPath(CURRENT_BUILD.program)]
   const seed = ['--seed', await node.listening()]
 
   const run = async (args: readonly string[], input: Iterable<Buffer>) => {

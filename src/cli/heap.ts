@@ -5,6 +5,12 @@ import { getHeapStatistics, setFlagsFromString } from 'node:v8'
 const GROWTH_FLAG = 'heap-growing-percent'
 const PRETENURING_FLAG = 'allocation-site-pretenuring'
 const SIZE_FLAG = 'optimize-for-size'
+const TURBOFAN_FLAG = 'invocation-count-for-turbofan'
+const TURBOFAN_CALLS = 40_000
+const FAST_CALLS_FLAG = 'turbo-fast-api-calls'
+const NODE_MAJOR = Number.parseInt(process.versions.node, 10)
+const MAGLEV_NODE_MIN = 24
+const FAST_CRC_NODE_MIN = 24
 const SMALL_MEMORY_BYTES = 768 * 1024 ** 2
 /** With less memory, V8's own limit is kept. */
 const MEMORY_BYTES_MIN = 1024 ** 3
@@ -74,6 +80,25 @@ export function keepHeapSmall(memoryBytes: number): void {
  */
 export function disablePretenuring(): void {
   if (!isChosen(PRETENURING_FLAG)) setFlagsFromString(`--no-${PRETENURING_FLAG}`)
+}
+
+/**
+ * Leaves functions to Maglev, the cheap optimizer, until they are very hot. With its default of
+ * 3,000 calls, TurboFan takes a quarter of the CPU time of a new node under load. Node.js 22 has no
+ * Maglev.
+ */
+export function postponeTurboFan(): void {
+  if (NODE_MAJOR >= MAGLEV_NODE_MIN && !isChosen(TURBOFAN_FLAG))
+    setFlagsFromString(`--${TURBOFAN_FLAG}=${TURBOFAN_CALLS}`)
+}
+
+/**
+ * From Node.js 24 on, optimized code calls `zlib.crc32` directly. Node.js 26.15 then aborts if a
+ * garbage collection discards that code during the call: "Lazy deopt after a fast API call".
+ */
+export function avoidFastApiCalls(): void {
+  if (NODE_MAJOR >= FAST_CRC_NODE_MIN && !isChosen(FAST_CALLS_FLAG))
+    setFlagsFromString(`--no-${FAST_CALLS_FLAG}`)
 }
 
 function isChosen(name: string): boolean {

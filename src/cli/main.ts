@@ -66,7 +66,11 @@ async function run(
     process.exitCode = await printResult(await command.run(values, args), state.json)
     return
   }
-  if (command.copiesData) (await import('./heap.ts')).limitHeapGrowth()
+  if (command.copiesData) {
+    const { avoidFastApiCalls, limitHeapGrowth } = await import('./heap.ts')
+    avoidFastApiCalls()
+    limitHeapGrowth()
+  }
   const connection = readConnectionSettings(values, sources)
   const signal = abortOnSignals()
   state.signal = signal

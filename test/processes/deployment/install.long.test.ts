@@ -1,9 +1,10 @@
 import { execFile } from 'node:child_process'
-import { cpSync, existsSync, mkdirSync, writeFileSync } from 'node:fs'
+import { cpSync, existsSync, writeFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { promisify } from 'node:util'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { NodeSandbox } from '../../support/processes/harness.ts'
+import { installNode, OTHER_NODE_VERSIONS } from '../../support/processes/node-versions.ts'
 import { Consumer } from '../consumer.ts'
 
 // The package builds from a clone without node_modules, as in `npm install git+…` and `npm pack`,
@@ -12,7 +13,7 @@ import { Consumer } from '../consumer.ts'
 const run = promisify(execFile)
 const ROOT = resolve(import.meta.dirname, '../../..')
 const SOURCES = ['package.json', 'package-lock.json', 'tsconfig.json', 'tsconfig.build.json']
-const NODE_VERSIONS = ['22.23.3', '24.21.0', '26.10.0']
+const NODE_VERSIONS = [...OTHER_NODE_VERSIONS, process.versions.node]
 
 const sandbox = new NodeSandbox()
 const consumer = new Consumer()
@@ -36,18 +37,6 @@ test('a clone without node_modules builds the complete package', async () => {
   }
   expect(existsSync(join(clone, 'node_modules'))).toBe(false)
 })
-
-/** Installs a version of Node.js from npm unless it is cached, and returns the executable. */
-async function installNode(version: string): Promise<string> {
-  const directory = join(ROOT, 'node_modules', '.cache', 'keymesh', `node-${version}`)
-  const program = join(directory, 'node_modules', 'node', 'bin', 'node')
-  if (!existsSync(program)) {
-    mkdirSync(directory, { recursive: true })
-    writeFileSync(join(directory, 'package.json'), '{}')
-    await run('npm', ['install', '--no-save', `node@${version}`], { cwd: directory })
-  }
-  return program
-}
 
 test.each(NODE_VERSIONS)('a node and a client run on Node.js %s', async (version) => {
   writeFileSync(

@@ -3,6 +3,7 @@ import { once } from 'node:events'
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect } from 'vitest'
+import { memoryLauncher } from '../../../cluster/memory-launcher.ts'
 import type { NodeProcess } from '../../../cluster/nodes.ts'
 import { NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
 
@@ -38,7 +39,7 @@ export class LimitedCluster implements AsyncDisposable {
     argsOf = (_node: number) => ['--listen', '127.0.0.1:0']
   ): Promise<this> {
     writeFileSync(this.environment.KEYMESH_S3_MASTER_KEY_FILE ?? '', 'ab'.repeat(32))
-    const launcher = ['prlimit', `--data=${this.#memoryBytes}`]
+    const launcher = memoryLauncher(this.#memoryBytes)
     const options = { environment: this.environment, launcher }
     const shape = ['--expect', `${count}`, '--replicas', `${count}`, '--partitions', '8']
     for (let i = 0; i < count; i++) {

@@ -39,12 +39,19 @@ const EDGE_GLOBALS = {
   process: { emitWarning: unsupported, getBuiltinModule: unsupported, nextTick: unsupported }
 }
 
+/** The symbols cannot be deleted, so this replaces `Symbol` with a copy that lacks them. */
+const WITHOUT_DISPOSE = `{
+  const { dispose, asyncDispose, ...others } = Object.getOwnPropertyDescriptors(Symbol)
+  globalThis.Symbol = Object.defineProperties(Symbol.bind(), others)
+}`
+
 test.each([
   ['browser', { MessageChannel }],
   ['edge-light', EDGE_GLOBALS]
 ])('the client works in a context like %s, without Symbol.asyncDispose', async (name, globals) => {
   const web = Object.fromEntries(WEB_GLOBALS.map((key) => [key, Reflect.get(globalThis, key)]))
   const context = createContext({ ...web, ...globals })
+  runInContext(WITHOUT_DISPOSE, context)
   expect(runInContext('Symbol.asyncDispose', context)).toBeUndefined()
   const options = { platform: 'neutral', format: 'iife', globalName: 'program' } as const
   runInContext(await bundle(consumer, PROGRAM, { ...options, conditions: [name] }), context)

@@ -1,9 +1,10 @@
 import { execFileSync } from 'node:child_process'
-import { cpSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { cpSync, mkdirSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import process from 'node:process'
 import { expect, test } from 'vitest'
 import { BIN } from '../../support/processes/command.ts'
+import { installNode, OTHER_NODE_VERSIONS } from '../../support/processes/node-versions.ts'
 import { temporaryDirectory } from '../../support/storage/layouts.ts'
 
 // Goal: `keymesh start` has as many threads as its node assumes. Only Linux shows them.
@@ -27,18 +28,8 @@ function launch(node: string, flags: readonly string[], size?: string): unknown 
   return JSON.parse(execFileSync(node, args, { env, encoding: 'utf8' }))
 }
 
-/** Fetches the oldest supported Node.js from the npm registry. */
-function oldestNode(): string {
-  const cwd = temporaryDirectory()
-  const { engines } = JSON.parse(readFileSync('package.json', 'utf8'))
-  const name = `node-linux-${process.arch}@${engines.node.replace('>=', '')}.0`
-  const archive = execFileSync('npm', ['pack', '--silent', name], { cwd, encoding: 'utf8' })
-  execFileSync('tar', ['-xzf', archive.trim(), 'package/bin/node'], { cwd })
-  return join(cwd, 'package/bin/node')
-}
-
-linuxTest('the oldest Node.js and this one get 16 threads', () => {
-  for (const node of [oldestNode(), process.execPath])
+linuxTest('the oldest Node.js and this one get 16 threads', async () => {
+  for (const node of [await installNode(OTHER_NODE_VERSIONS[0]), process.execPath])
     expect(launch(node, [])).toEqual(launch(node, [], '16'))
 })
 

@@ -2,10 +2,11 @@
 import { randomBytes } from 'node:crypto'
 import process from 'node:process'
 import { expect, test } from 'vitest'
+import { memoryLauncher } from '../../../cluster/memory-launcher.ts'
 import { rawOf } from '../../support/backup/stores-fixture.ts'
 import { type Command, catchUp, type Site, startSite } from './site.ts'
 
-const LIMITED = { launcher: ['prlimit', `--data=${512 * 1024 * 1024}`, '--core=0'] }
+const LIMITED = { launcher: memoryLauncher(512 * 1024 * 1024) }
 const COPIER_MIB_MAX = 256
 const TIMEOUT = { timeout: 600_000 }
 

@@ -31,7 +31,8 @@ export interface RunOptions {
 export function spawnCommand(args: readonly string[], options: RunOptions = {}): ChildProcess {
   const own = Object.entries(process.env).filter(([name]) => !name.startsWith('KEYMESH_'))
   const { launcher = [], execArguments = [], program: bin = BIN } = options
-  const [program = '', ...rest] = [...launcher, process.execPath, ...execArguments, bin, ...args]
+  const node = process.env.TEST_NODE ?? process.execPath
+  const [program = '', ...rest] = [...launcher, node, ...execArguments, bin, ...args]
   return spawn(program, rest, {
     env: { ...Object.fromEntries(own), KEYMESH_WARM_UP: 'off', ...options.environment },
     stdio: [typeof options.stdin === 'number' ? options.stdin : 'pipe', 'pipe', 'pipe']

@@ -9,8 +9,7 @@ const GIB = 1024 ** 3
 function changesFlags(call: string, flags: readonly string[] = []): boolean {
   const program = `
     const { cachedDataVersionTag } = await import('node:v8')
-    const { disablePretenuring, keepHeapSmall, letHeapGrow, limitHeapGrowth } =
-      await import('${MODULE}')
+    Object.assign(globalThis, await import('${MODULE}'))
     const before = cachedDataVersionTag()
     ${call}
     console.log(cachedDataVersionTag() !== before)`
@@ -43,6 +42,12 @@ test('the heap is kept small only if memory is scarce', () => {
 test('pretenuring is disabled, unless the user has asked for it', () => {
   expect(changesFlags('disablePretenuring()')).toBe(true)
   expect(changesFlags('disablePretenuring()', ['--allocation-site-pretenuring'])).toBe(false)
+})
+
+test('the flags for the optimizer of newer versions are set only there', () => {
+  const isNewer = Number.parseInt(process.versions.node, 10) >= 24
+  expect(changesFlags('postponeTurboFan()')).toBe(isNewer)
+  expect(changesFlags('avoidFastApiCalls()')).toBe(isNewer)
 })
 
 /** The growth in MiB that V8 allows a heap of about 20 MiB before the next full collection. */

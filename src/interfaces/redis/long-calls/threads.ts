@@ -13,6 +13,8 @@ const IDLE_MS_MAX = 10_000
 const LARGE_OUTCOME_BYTES = 8 * 1024 * 1024
 /** About as much as the main thread has, so that a script may nest equally deep in both. */
 const STACK_MIB = 1.2
+/** `ulimit -d` counts the whole range for compiled code, which has 512 MiB by default. */
+const CODE_MIB = 16
 
 export interface ThreadData {
   /** Carries the answers. Undefined cancels the job. */
@@ -98,7 +100,7 @@ export class Threads implements Workers {
       eval: typeof script === 'string',
       execArgv: ['--no-warnings'],
       env: {},
-      resourceLimits: { stackSizeMb: STACK_MIB },
+      resourceLimits: { stackSizeMb: STACK_MIB, codeRangeSizeMb: CODE_MIB },
       workerData: { answers: port2, signal } satisfies ThreadData,
       transferList: [port2]
     })

@@ -13,6 +13,9 @@ const POLL_MS = 20
 /** How long to wait before the next attempt to remove a link. */
 const UNLINK_RETRY_MS = 10_000
 
+/** `ulimit -d` counts the whole range for compiled code, which has 512 MiB by default. */
+const WATCHER_LIMITS = { codeRangeSizeMb: 4 }
+
 /**
  * The code of the worker thread that links new tables. The main thread could miss a table that
  * LevelDB creates and deletes within one long turn of the event loop. The code is a string so that
@@ -110,7 +113,8 @@ export class TableLinks {
     }
     try {
       const options = { eval: true, execArgv: [], env: {}, workerData: this.#options }
-      const worker = new Worker(WATCHER, options).on('message', onChange).once('error', poll)
+      const worker = new Worker(WATCHER, { ...options, resourceLimits: WATCHER_LIMITS })
+      worker.on('message', onChange).once('error', poll)
       this.#worker = worker
       await new Promise((resolve) => worker.once('message', resolve).once('exit', resolve))
     } catch {

@@ -1,0 +1,9 @@
+import { spawnSync } from 'node:child_process'
+import { installNode } from './support/processes/node-versions.ts'
+
+// `node test/with-node.ts VERSION COMMAND...` runs tests whose nodes and `keymesh` commands use
+// that version of Node.js.
+
+const [version = '', program = '', ...args] = process.argv.slice(2)
+const env = { ...process.env, TEST_NODE: await installNode(version) }
+process.exitCode = spawnSync(program, args, { env, stdio: 'inherit' }).status ?? 1
