@@ -53,6 +53,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
         file: 'src/core/storage/write-back-cache.ts',
         from: `    this.#write(batch, (fault) => {
       this.#flushing = false
+      this.#store.room.flushBytes = 0
       if (fault === undefined) for (const group of frozen) group.onFlushed()
       done(fault)
     })`,
@@ -63,6 +64,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
       }
       this.#write(metaWrites, (fault) => {
         this.#flushing = false
+        this.#store.room.flushBytes = 0
         if (fault === undefined) for (const group of frozen) group.onFlushed()
         done(fault)
       })
