@@ -40,6 +40,10 @@ export function checkProgressOnLowDisks(
   const map = newestMap(cluster) as ClusterMap
   const candidates = candidateNodes(map.nodes)
   const nodes = cluster.intactNodes.filter(({ name }) => candidates.some(({ id }) => id === name))
+  // The checks before write values larger than a small disk's threshold, which no real disk has.
+  settle(cluster, TIMEOUT_MS, () => cluster.divergence ?? flushProblem(nodes))
+  // Their charges in the write budget end with the next flush.
+  cluster.run(NODE_LIMITS.flushMs)
   // The cluster needs the last relay of a broken link, and refuses to drain it.
   const dispensable = nodes.filter((node) => !isLastRelay(node))
   if (nodes.length === candidates.length && dispensable.length > 0) {
@@ -125,10 +129,6 @@ function checkCleanup(cluster: SimulatedCluster, nodes: readonly SimulatedNode[]
   const put = { type: 'put', key, value: key, ttlMs: 10 * TIMEOUT_MS } as const
   settle(cluster, TIMEOUT_MS, () => levelProblem(nodes, 'ok'))
   write(cluster, put)
-  // The checks before write values larger than a small disk's threshold, which no real disk has.
-  settle(cluster, TIMEOUT_MS, () => cluster.divergence ?? flushProblem(nodes))
-  // Their charges in the write budget end with the next flush.
-  cluster.run(NODE_LIMITS.flushMs)
   const restores = nodes.map(makeLow)
   settle(cluster, TIMEOUT_MS, () => {
     // The collector may give space back, which is taken away again.
