@@ -372,7 +372,8 @@ export class SimulatedStore implements StateStore {
     const full = walBytes(sizesOf(log ?? []), this.#blockBytes) >= this.#walBytesMax
     if (full && next === undefined) {
       this.#wals.push([])
-      this.#later(TABLE_MS, 'write table', () => this.#wals.shift())
+      // A write may end while the store closes, which then keeps both logs.
+      if (!this.#isClosed) this.#later(TABLE_MS, 'write table', () => this.#wals.shift())
     }
     this.#wals.at(-1)?.push(this.#applyBatch(batch))
   }
