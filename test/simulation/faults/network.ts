@@ -125,7 +125,11 @@ export function breakLinks(cluster: SimulatedCluster, random: Random): void {
   if (relay === undefined) return
   const others = names.filter((name) => name !== relay)
   const pairs = others.flatMap((a, i) => others.slice(i + 1).map((b) => [a, b] as const))
+  // A node that has never joined knows only its seeds.
+  const isOnlyWayIn = (name: string, seed: string): boolean =>
+    seed === cluster.nodes[0]?.name && !nodes.some(({ id }) => id === name)
   for (const [a, b] of shuffled(random, pairs).slice(0, 1 + random.below(pairs.length || 1))) {
+    if (isOnlyWayIn(a, b) || isOnlyWayIn(b, a)) continue
     sim.trace(`no link between ${a} and ${b}`)
     network.partition([a], [b], random.below(4) === 0 ? 'one' : 'both')
     if (random.below(2) === 0) network.reset(a, b)
