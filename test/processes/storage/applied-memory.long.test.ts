@@ -4,7 +4,6 @@ import { Redis } from 'ioredis'
 import { expect, test } from 'vitest'
 import { memoryLauncher } from '../../../cluster/memory-launcher.ts'
 import type { NodeProcess } from '../../../cluster/nodes.ts'
-import { reservedCodeBytes } from '../../../src/base/platform/memory-limit.ts'
 import type { connect, KeyMesh } from '../../../src/client/index.ts'
 import { runCommand } from '../../support/processes/command.ts'
 import { metric, NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
@@ -17,7 +16,7 @@ const VALUE = randomBytes(1_000_000)
   .toString('latin1')
   .replace(/[^!-~]/g, '-')
 const KEYS = Array.from({ length: 450 }, (_, i) => `image/${i}`)
-const MEMORY_BYTES = 512 * 1024 * 1024
+const LAUNCHER = memoryLauncher(512 * 1024 * 1024)
 const TEST_MS = 600_000
 const POLL = { timeout: READY_MS_MAX, interval: 250 }
 
@@ -33,11 +32,7 @@ async function start(sandbox: NodeSandbox, build: Build): Promise<Running> {
   const ports = ['--listen', '--http', '--redis'].flatMap((flag) => [flag, '127.0.0.1:0'])
   const args = ['--data', join(sandbox.directory, 'data'), '--bootstrap', ...ports]
   const environment = { MEMBER_PROGRAM: build.programUrl }
-  // The thread of a released build reserves a second range for code.
-  const launcher = memoryLauncher(
-    MEMORY_BYTES + (build === CURRENT_BUILD ? 0 : reservedCodeBytes())
-  )
-  const node = sandbox.run('node', args, { environment, launcher })
+  const node = sandbox.run('node', args, { environment, launcher: LAUNCHER })
   const url = await node.ready(READY_MS_MAX)
   const seed = await node.listening()
   // The current client no longer speaks the protocol of version 4.
