@@ -7,8 +7,8 @@ const CHECK_MS = 100
 /** The collector may borrow the last free space, but only until it has deleted a file. */
 const FULL_MS_MAX = 2_000
 
-/** Each has a capacity of its own. Value files count toward both. */
-const VOLUMES = ['store', 'disk'] as const
+/** Each has a capacity of its own. Value files count toward both, and a full disk fills both. */
+const VOLUMES = ['disk', 'store'] as const
 type Volume = (typeof VOLUMES)[number]
 
 interface Capacity {
