@@ -225,9 +225,9 @@ export class WriteBackCache {
    * byte twice, but an offloaded row is written once, to a value file.
    */
   get flushSpaceBytes(): number {
-    let offloadedBytes = 0
-    for (const group of this.#dirty) offloadedBytes += this.#group(group).offloadedBytes
-    return this.dirtyBytes - offloadedBytes / 2
+    let bytes = 0
+    for (const group of this.#dirty) bytes += this.#group(group).flushSpaceBytes
+    return bytes
   }
 
   /** The latest value of each row that is not in the store yet. */

@@ -29,11 +29,13 @@ import { HeldRows, type RowMemory } from './row-memory.ts'
 
 const NONE: readonly Slot[] = []
 /**
- * A flush copies a key into the key index and the index of its value file, and LevelDB copies those
+ * A flush copies a user key into the key index and the index of its value file, and LevelDB copies those
  * again. The overhead of a slot covers that only for a short key.
  */
 const KEY_COPIES = 4
 const SHORT_KEY_BYTES = 128
+const copiedBytesOf = (key: Uint8Array): number =>
+  key[0] === DATA_PREFIX[0] ? KEY_COPIES * Math.max(0, key.length - SHORT_KEY_BYTES) : 0
 const ANY_HEAD = (): boolean => true
 
 export interface GroupCacheDeps {
@@ -81,6 +83,7 @@ export class GroupCache implements Table {
   #dirty: Slot[] = []
   #dirtyBytes = 0
   #dirtyBlockBytes = 0
+  #keyCopyBytes = 0
   #flushNumber = 1
   /** The changes of the flush in progress. */
   #flushing: readonly Slot[] | undefined
@@ -142,17 +145,17 @@ export class GroupCache implements Table {
   }
 
   get dirtyBytes(): number {
-    return this.#dirtyBytes
+    return this.#dirtyBytes + this.#keyCopyBytes
+  }
+
+  /** What the next flush writes. An offloaded row counts half, because it is written only once. */
+  get flushSpaceBytes(): number {
+    return this.#dirtyBytes - this.#dirtyRows.offloadedBytes / 2
   }
 
   /** The part of `dirtyBytes` that is in blocks of the history. */
   get dirtyBlockBytes(): number {
     return this.#dirtyBlockBytes
-  }
-
-  /** The part of `dirtyBytes` that is not in memory. */
-  get offloadedBytes(): number {
-    return this.#dirtyRows.offloadedBytes
   }
 
   get unflushedSlots(): ReadonlySet<Slot> {
@@ -284,7 +287,8 @@ export class GroupCache implements Table {
       this.#uncached = undefined
       this.#dirty.push(added)
       this.unflushed.add(added)
-      this.#dirtyBytes += slotBytes(added) + KEY_COPIES * Math.max(0, key.length - SHORT_KEY_BYTES)
+      this.#keyCopyBytes += copiedBytesOf(key)
+      this.#dirtyBytes += slotBytes(added)
     }
   }
 
@@ -305,6 +309,7 @@ export class GroupCache implements Table {
     this.#dirty = []
     this.#dirtyBytes = 0
     this.#dirtyBlockBytes = 0
+    this.#keyCopyBytes = 0
     this.#flushNumber++
     this.#uncached = undefined
     if (!this.#live) {
@@ -396,6 +401,7 @@ export class GroupCache implements Table {
     this.#dirty = []
     this.#dirtyBytes = 0
     this.#dirtyBlockBytes = 0
+    this.#keyCopyBytes = 0
     this.#flushing = undefined
     this.unflushed = new ChangeOrder((slot) => this.#valueOf(slot))
     this.#onStoreChanged()
