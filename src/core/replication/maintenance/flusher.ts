@@ -162,8 +162,9 @@ export class Flusher {
   #write(done: () => void, withNodeRecords: boolean): void {
     const flushed = new Map(this.#changedLogs().map((log) => [log, log.states.applied]))
     for (const { states } of flushed.keys()) states.prepareFlush()
-    // That has added rows. They stay in the cache if they no longer fit.
-    if (!this.#nodeReplicas.diskSpace.fits(this.#cache.flushSpaceBytes)) {
+    // That has added rows, which may use up the margin. They stay in the cache only if they do not
+    // fit even once, because no delete can free space without a flush.
+    if (!this.#nodeReplicas.diskSpace.fits(this.#cache.dirtyBytes / 2)) {
       this.#busy = false
       return this.#end(done)
     }

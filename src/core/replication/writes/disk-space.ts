@@ -265,7 +265,7 @@ function takesBudget(log: LogPort, bytes: number, diskSpace: DiskSpace): boolean
     const hasRoom = (node: NodeId): boolean =>
       node !== self && isKnown(node) && diskSpace.roomOf(node) === 'enough'
     const isNeeded = !holdsForMajority(log.raft.configuration, hasRoom)
-    if (!isNeeded || budget.isTooLarge(cost) || budget.shortfallOf(cost, 'removes')) return false
+    if (!isNeeded || budget.isTooLarge(bytes) || budget.shortfallOf(cost, 'removes')) return false
   }
   budget.charge(log, cost)
   return true

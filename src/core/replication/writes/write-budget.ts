@@ -86,7 +86,7 @@ export class WriteBudget {
     return spareBytes + returningBytes >= 0 ? 'passing' : 'lasting'
   }
 
-  /** Whether this write alone would make the disk `full`, and is too large to risk that. */
+  /** Whether appending `bytes` alone would make the disk `full`, and is too much to risk that. */
   isTooLarge(bytes: number): boolean {
     const { usableBytes, fullBytes } = this.#disk
     return bytes > Math.max(usableBytes - fullBytes, PENDING_SHARE_MAX * fullBytes)
