@@ -279,7 +279,7 @@ test('a needed follower takes no append that would fill its disk', async () => {
     await runtime.sleep(3_000)
     const restore = limitStoreAndLog(small as SimulatedNode, 1.1 * LOW_BYTES)
     await runtime.sleep(1_000)
-    const put = clients[0].put('large', 'v'.repeat(0.9 * LOW_BYTES), { timeout: 30_000 })
+    const put = clients[0].put('large', 'v'.repeat(LOW_BYTES), { timeout: 30_000 })
     await runtime.sleep(4_000)
     expect(freeBytesOf((small as SimulatedNode).disk)).toBeGreaterThan(FULL_BYTES)
     restore()

@@ -86,10 +86,13 @@ export class WriteBudget {
     return spareBytes + returningBytes >= 0 ? 'passing' : 'lasting'
   }
 
-  /** Whether appending `bytes` alone would make the disk `full`, and is too much to risk that. */
+  /**
+   * Whether appending `bytes` would leave too little even for votes and deletes. A smaller append
+   * may make the disk `full` for a moment, because the deletes that end that come after it.
+   */
   isTooLarge(bytes: number): boolean {
     const { usableBytes, fullBytes } = this.#disk
-    return bytes > Math.max(usableBytes - fullBytes, PENDING_SHARE_MAX * fullBytes)
+    return bytes > usableBytes - fullBytes / 2
   }
 
   charge(log: LogPort, bytes: number): void {
