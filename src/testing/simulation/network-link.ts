@@ -124,7 +124,10 @@ export class SimulatedLink {
 
   queuedBytes(from: End, channel: Channel): number {
     const to = this.other(from)
-    const { queuedBytes, stuckBytes, blocked } = this.#pipeTo(to, channel)
+    const pipe = this.#pipeTo(to, channel)
+    // A socket drains when its partition heals, also if nothing more is sent.
+    if (pipe.stuckBytes > 0 && !this.#isBlockedTo(to)) pipe.stuckBytes = 0
+    const { queuedBytes, stuckBytes, blocked } = pipe
     const unsentBytes = this.#bottleneckTo(to)?.unsentBytes(channel)
     if (unsentBytes === undefined) return queuedBytes + stuckBytes
     return unsentBytes + stuckBytes + (blocked.length > 0 ? queuedBytes : 0)
