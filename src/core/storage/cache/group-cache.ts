@@ -29,8 +29,8 @@ import { HeldRows, type RowMemory } from './row-memory.ts'
 
 const NONE: readonly Slot[] = []
 /**
- * A flush copies a user key into the key index and the index of its value file, and LevelDB copies those
- * again. The overhead of a slot covers that only for a short key.
+ * A flush copies a user key into the key index and the index of its value file, and LevelDB copies
+ * those again. The overhead of a slot covers that only for a short key.
  */
 const KEY_COPIES = 4
 const SHORT_KEY_BYTES = 128
