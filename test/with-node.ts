@@ -1,4 +1,5 @@
 import { spawnSync } from 'node:child_process'
+import { RUNNER_OUTPUT, STEP_VARIABLE } from './report/progress.ts'
 import { installNode } from './support/processes/node-versions.ts'
 
 // `node test/with-node.ts VERSION COMMAND...` runs tests whose nodes and `keymesh` commands use
@@ -6,4 +7,5 @@ import { installNode } from './support/processes/node-versions.ts'
 
 const [version = '', program = '', ...args] = process.argv.slice(2)
 const env = { ...process.env, TEST_NODE: await installNode(version) }
-process.exitCode = spawnSync(program, args, { env, stdio: 'inherit' }).status ?? 1
+const stdio = [0, 1, 2, ...(STEP_VARIABLE in env ? [RUNNER_OUTPUT] : [])]
+process.exitCode = spawnSync(program, args, { env, stdio }).status ?? 1

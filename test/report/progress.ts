@@ -5,7 +5,7 @@ import type { Reporter, TestModule, TestSpecification } from 'vitest/node'
 /** test/run.ts sets this to the name of the step that runs vitest. */
 export const STEP_VARIABLE = 'KEYMESH_TEST_STEP'
 /** test/run.ts collects the output of a step, and passes its own as this file descriptor. */
-const RUNNER_OUTPUT = 3
+export const RUNNER_OUTPUT = 3
 const PAUSE_MS_MIN = 10_000
 
 /** A vitest reporter that prints how many files have run, and names a failed file at once. */
