@@ -72,14 +72,17 @@ export class BlockReader {
     const restarts = fixed32At(contents, contents.length - 4)
     this.#block = contents.subarray(0, -4 * (restarts + 1))
     this.#reader = new ByteReader(this.#block)
+    this.#keyBytes = 0
     return this
   }
 
-  /** Returns false at the end of the block. */
+  /** Returns false at the end of the block. Throws Malformed. */
   next(): boolean {
     const reader = this.#reader
     if (reader.remaining === 0) return false
     const shared = reader.varint()
+    if (shared > this.#keyBytes)
+      throw new Malformed(`a key shares ${shared} bytes with one of ${this.#keyBytes}`)
     const keyBytes = shared + reader.varint()
     this.#valueBytes = reader.varint()
     const shift = reader.offset - shared

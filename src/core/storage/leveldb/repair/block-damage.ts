@@ -202,18 +202,17 @@ export function isSafeToRead(
     const reader = new BlockReader().reset(contents)
     let previous = first
     let restarts = 0
-    for (let offset = 0, keyBytes = 0; offset < contents.length - 4 * (count + 1); ) {
+    for (let offset = 0; offset < contents.length - 4 * (count + 1); ) {
       // An entry begins with the number of bytes that it shares with the previous key.
       const sharedBytes = new ByteReader(contents.subarray(offset)).varint()
       const isRestart = offset === restartAt(restarts)
       if (isRestart) restarts++
-      if (sharedBytes > (isRestart ? 0 : keyBytes)) return false
+      if (isRestart && sharedBytes > 0) return false
       reader.next()
       const { key, value } = reader
       if (!hasValidSuffix(key, manifest.lastSequence)) return false
       if (compareBytes(previous, withoutSuffix(key)) > 0) return false
       previous = withoutSuffix(key).slice()
-      keyBytes = key.length
       offset = value.byteOffset + value.length - contents.byteOffset
     }
     return restartAt(0) === 0 && restarts === count && compareBytes(previous, last) <= 0
