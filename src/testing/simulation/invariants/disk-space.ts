@@ -12,7 +12,8 @@ const VOLUMES = ['disk', 'store'] as const
 type Volume = (typeof VOLUMES)[number]
 
 interface Capacity {
-  readonly bytesMax: number
+  /** The sizes that bound the volume. A fault has changed one if they differ. */
+  readonly limits: string
   /** False while a fault is the reason for the lack of space. */
   hadRoom: boolean
   fullSince: number | undefined
@@ -40,10 +41,11 @@ export class DiskSpaceInvariants {
 
   #check(node: SimulatedNode, volume: Volume, nodes: readonly SimulatedNode[], now: number): void {
     const { name, server, process, program, store, disk } = node
-    const { bytesMax } = node[volume]
+    const isShared = volume === 'store' && store.sharedDisk !== undefined
+    const limits = (isShared ? [store.bytesMax, disk.bytesMax] : [node[volume].bytesMax]).join()
     let capacity = this.#capacities.get(node[volume])
-    if (capacity?.bytesMax !== bytesMax) {
-      capacity = { bytesMax, hadRoom: false, fullSince: undefined, earlierFault: node.fault }
+    if (capacity?.limits !== limits) {
+      capacity = { limits, hadRoom: false, fullSince: undefined, earlierFault: node.fault }
       this.#capacities.set(node[volume], capacity)
     }
     const overreportedBytes = volume === 'disk' ? disk.overreportedBytes : 0
