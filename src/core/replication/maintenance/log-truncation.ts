@@ -70,6 +70,7 @@ export class LogTruncator {
   readonly #startedAt: number
   #isOverLimit = false
   #bytesAtLastTick = 0
+  #unsyncedMoves = 0
   /** The segments below this number are to be deleted as soon as possible. */
   #firstWantedSegment = 0
 
@@ -130,21 +131,24 @@ export class LogTruncator {
    * so that those segments can be deleted. Call a few times a second.
    */
   tick(): void {
-    const { log } = this.#nodeReplicas
+    const { log, diskSpace } = this.#nodeReplicas
     const incomingBytes = log.bytesWritten - this.#bytesAtLastTick
     this.#bytesAtLastTick = log.bytesWritten
     if (!this.#isOverLimit || log.bytes < this.#bytesMax) return
-    const isFull = this.#nodeReplicas.diskSpace.level === 'full'
+    // Until its sync, a move has freed nothing, and the disk may not even show what it takes.
+    if (this.#unsyncedMoves > 0 && diskSpace.level !== 'ok') return
+    const isFull = diskSpace.level === 'full'
     const budget = isFull
       ? MOVED_BYTES_FULL
       : Math.min(MOVED_BYTES_MAX, Math.max(MOVED_BYTES_MIN, 2 * incomingBytes))
-    const moved = log.moveOldest(this.#retainedBytes, budget)
+    const moved = log.moveOldest(this.#retainedBytes, budget, diskSpace.spareBytes / 2)
     if (moved === 0) return
     probe('replication: entries are moved out of an old segment')
     this.movedBytes += moved
     // Exclude the moved bytes from the next tick's `incomingBytes`.
     this.#bytesAtLastTick += moved
-    this.#commit(log)
+    this.#unsyncedMoves++
+    this.#commit(log, () => this.#unsyncedMoves--)
   }
 
   /**
@@ -267,9 +271,10 @@ export class LogTruncator {
     return from
   }
 
-  #commit(log: NodeLog): void {
+  #commit(log: NodeLog, onSynced?: () => void): void {
     log.commit((fault) => {
       if (fault !== undefined) this.#options.fatal(fault)
+      else onSynced?.()
     })
   }
 }

@@ -93,9 +93,10 @@ export class Segments implements SegmentUsage {
 
   /**
    * Returns the oldest segment before `first` with records that are still needed. Returns undefined
-   * if such records fill more than LIVE_RATIO_MAX of all segments before `first`.
+   * if such records fill more than LIVE_RATIO_MAX of all segments before `first`, or if those of
+   * that segment exceed `roomBytes`.
    */
-  segmentToEmpty(first: number): number | undefined {
+  segmentToEmpty(first: number, roomBytes: number): number | undefined {
     let bytes = 0
     let needed = 0
     let oldest: number | undefined
@@ -104,6 +105,7 @@ export class Segments implements SegmentUsage {
       bytes += segment.bytes
       const live = this.#needed.get(segment.number)
       if (live === undefined || live.records === 0) continue
+      if (oldest === undefined && live.bytes > roomBytes) return undefined
       needed += live.bytes
       oldest ??= segment.number
     }

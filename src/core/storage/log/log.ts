@@ -103,9 +103,10 @@ export interface NodeLog {
   /**
    * Copies about `bytesMax` of live entries from the oldest segment in use to the end of the log,
    * so that the segment can be deleted. Only old segments qualify (see `oldEntries`), and only if
-   * at most half of their bytes are live. Returns the size of the records that were replaced.
+   * at most half of their bytes are live. Nothing is copied unless all live entries of that segment
+   * fit into `roomBytes`. Returns the size of the records that were replaced.
    */
-  moveOldest(bytes: number, bytesMax: number): number
+  moveOldest(bytes: number, bytesMax: number, roomBytes?: number): number
   /** Begins a new segment, so that the newest one can become old. Does nothing amid a batch. */
   rotate(): void
   /** Appends a record that changes nothing, so that the next commit raises `durableSequence`. */
@@ -296,8 +297,8 @@ class SegmentedLog implements NodeLog {
     return old
   }
 
-  moveOldest(bytes: number, bytesMax: number): number {
-    const oldest = this.#segments.segmentToEmpty(this.#segments.firstOfNewest(bytes))
+  moveOldest(bytes: number, bytesMax: number, roomBytes = Number.POSITIVE_INFINITY): number {
+    const oldest = this.#segments.segmentToEmpty(this.#segments.firstOfNewest(bytes), roomBytes)
     if (oldest === undefined) return 0
     let moved = 0
     for (const index of this.#groups.values()) {

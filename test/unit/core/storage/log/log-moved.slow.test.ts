@@ -71,6 +71,13 @@ test('moved entries free their segments and survive a crash', () => {
   expect(describeLog(harness.log)).toBe(before)
 })
 
+test('no entry is moved unless the disk has room for all of its segment', () => {
+  const liveBytes = pinnedLog(100).log.moveOldest(0, 10_000)
+  const { log } = pinnedLog(100)
+  expect(log.moveOldest(0, 1, liveBytes - 1)).toBe(0)
+  expect(log.moveOldest(0, 10_000, liveBytes)).toBe(liveBytes)
+})
+
 test('moved entries may be stored after entries with higher indexes', () => {
   const harness = pinnedLog(50)
   harness.log.append(2, entries(8, 3, 4))
