@@ -87,7 +87,7 @@ export interface StateStore {
   /** Estimates the disk space of the range. The estimate may leave out recent writes. */
   estimateBytes(range: KeyRange, done: (fault: DiskFault | undefined, bytes: number) => void): void
   /** Throws DiskFault. */
-  space(): DiskSpace
+  space(): StoreSpace
   /**
    * Closes the store; no method may be called afterwards. Pending callbacks are dropped, because a
    * scan would otherwise request its next page from the closed store.
@@ -170,4 +170,9 @@ export function readLatestPage(
     view.release()
     done(fault, entries)
   })
+}
+
+export interface StoreSpace extends DiskSpace {
+  /** The free space that the store needs for a compaction. May be absent if far more is free. */
+  readonly compactionBytes?: number
 }

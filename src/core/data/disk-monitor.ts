@@ -6,11 +6,10 @@ import type { Shortfall } from '../../base/protocol/health/space.ts'
 import type { NodeId } from '../../base/protocol/ids.ts'
 import type { DiskLevel } from '../../base/protocol/limits.ts'
 import { type DiskSpace, LOW_EXIT_FACTOR, type Room } from '../replication/writes/disk-space.ts'
-import { WriteBudget } from '../replication/writes/write-budget.ts'
+import { marginFor, WriteBudget } from '../replication/writes/write-budget.ts'
 import type { NodeLimits } from '../runtime/limits.ts'
 import type { NodeDeps } from '../runtime/ports.ts'
 import { DiskReserve } from '../storage/disk/disk-reserve.ts'
-import { FULL_EXIT_FACTOR } from '../storage/values/background-room.ts'
 
 interface DiskMonitorOptions {
   readonly self: NodeId
@@ -23,6 +22,8 @@ interface DiskMonitorOptions {
   readonly reportOf: (peer: NodeId) => Pick<HealthReport, 'shortfall'> | undefined
 }
 
+/** A disk stops being `full` at this multiple of that threshold, which prevents flapping. */
+const FULL_EXIT_FACTOR = 1.25
 /** A snapshot stays this far above the threshold of `full`, which leaves room for compactions. */
 const CATCH_UP_FACTOR = 1.5
 /**
@@ -30,6 +31,11 @@ const CATCH_UP_FACTOR = 1.5
  * reported free space ignores quotas, so only a trial write can detect that the quota was raised.
  */
 const RETRY_TICKS = 600
+/**
+ * A disk also stops being `full` after this many ticks just above that threshold. Only deletes
+ * could take it further up, after a collection or a compaction has borrowed its last space.
+ */
+const RECOVERY_TICKS = 50
 
 /**
  * Tracks free disk space on this node and its peers, and keeps some space preallocated as a
@@ -48,11 +54,13 @@ export class DiskMonitor implements DiskSpace {
   unflushedBytes = 0
   /** The space that the store can get back. Updated at each tick. */
   garbageBytes = 0
+  marginBytes = 0
   readonly budget = new WriteBudget(this)
   readonly #options: DiskMonitorOptions
   /** The disk levels of the peers that are short of space. */
   readonly #peerLevels = new Map<NodeId, DiskLevel>()
   #ticksSinceRetry = 0
+  #ticksAboveFull = 0
   #reportedLevel: DiskLevel = 'ok'
   #reportedShortfall: Shortfall | undefined
 
@@ -154,6 +162,7 @@ export class DiskMonitor implements DiskSpace {
   /** Call it a few times a second. */
   tick(): void {
     try {
+      this.#ticksAboveFull++
       this.measure()
       const { diskLowBytes } = this.#options.limits
       const hasSpace = this.usableBytes >= diskLowBytes * LOW_EXIT_FACTOR
@@ -182,14 +191,17 @@ export class DiskMonitor implements DiskSpace {
    * The free space on the store's disk. If the log's disk has less space than it reports, as under
    * a quota, the same shortfall is subtracted here.
    */
-  #storeFreeBytes(): number {
-    return Math.max(0, this.#options.store.space().freeBytes - this.reserve.missingBytes)
+  #storeFreeBytes({ freeBytes } = this.#options.store.space()): number {
+    return Math.max(0, freeBytes - this.reserve.missingBytes)
   }
 
   measure(): number {
     const owedBytes = this.reserve.bytesMax - this.reserve.reservedBytes
-    this.stateUsableBytes = this.#storeFreeBytes() - owedBytes
+    const space = this.#options.store.space()
+    this.marginBytes = marginFor(space.compactionBytes ?? 0, this.fullBytes)
+    this.stateUsableBytes = this.#storeFreeBytes(space) - owedBytes
     this.usableBytes = Math.min(this.disk.space().freeBytes - owedBytes, this.stateUsableBytes)
+    if (this.usableBytes < this.fullBytes) this.#ticksAboveFull = 0
     this.level = this.#nextLevel()
     return this.usableBytes
   }
@@ -197,7 +209,7 @@ export class DiskMonitor implements DiskSpace {
   #nextLevel(): DiskLevel {
     const { diskLowBytes, diskFullBytes } = this.#options.limits
     const wasLow = this.level !== 'ok'
-    const wasFull = this.level === 'full'
+    const wasFull = this.level === 'full' && this.#ticksAboveFull < RECOVERY_TICKS
     if (this.usableBytes < diskFullBytes * (wasFull ? FULL_EXIT_FACTOR : 1)) return 'full'
     return this.usableBytes < diskLowBytes * (wasLow ? LOW_EXIT_FACTOR : 1) ? 'low' : 'ok'
   }

@@ -120,6 +120,7 @@ function openCache(
       expectedBytes,
       lowBytes: limits.diskLowBytes,
       fullBytes: limits.diskFullBytes,
+      marginBytes: () => diskMonitor.marginBytes,
       reserve: {
         bytes: () => diskMonitor.stateReserveBytes,
         releaseFor: (bytes) => diskMonitor.fits(bytes)

@@ -184,8 +184,14 @@ export class WriteBackCache {
     })
     this.#versionWritten = version
     this.#version = Math.max(1, version)
-    this.compactions = new CompactionScheduler(rows, onFault, (range) =>
-      store.separatedBytes(range)
+    this.compactions = new CompactionScheduler(
+      {
+        estimateBytes: (range, done) => rows.estimateBytes(range, done),
+        compact: (first, last, done) => store.compact(first, last, done),
+        deleteObsoleteFiles: rows.deleteObsoleteFiles
+      },
+      onFault,
+      (range) => store.separatedBytes(range)
     )
     this.#queue = new WriteQueue({
       write: (batch, done) => store.write(this.keyIndex.withEntries(batch), done),

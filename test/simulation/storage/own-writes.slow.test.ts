@@ -286,3 +286,58 @@ test('a needed follower takes no append that would fill its disk', async () => {
     await put
   })
 })
+
+test.each([5, 6])(
+  'a leader with room does not outrun two low followers at version %i',
+  async (version) => {
+    await runChecked('outrun', { ...SMALL, version, history: FULL_HISTORY }, async (program) => {
+      const { cluster, runtime } = program
+      await fill(program)
+      const small = cluster.nodes.filter(({ server }) => !server?.nodeReplicas.get(1)?.isLeader)
+      for (const node of small) limitStore(node, 0.7 * LOW_BYTES)
+      await runtime.sleep(1_500)
+      // The entries are short, but the history gets two copies of each value.
+      const touches = KEYS.slice(0, 15).map((key) => program.clients[0].touch(key, ttl))
+      await Promise.any(touches)
+      await Promise.allSettled(touches)
+      await runtime.sleep(3_000)
+      for (const { store } of small) expect(freeBytesOf(store)).toBeGreaterThan(FULL_BYTES)
+      // A flush that does not fit would also leave the space free.
+      for (const { server } of small)
+        expect(server?.services.flusher.unflushedBytes).toBeLessThan(VALUE_BYTES)
+    })
+  }
+)
+
+test('deletes that two snapshots copy wait for them instead of filling the disk', async () => {
+  await runChecked('copied twice', { ...SMALL, ...ONE_NODE }, async (program) => {
+    const { clients, cluster, runtime } = program
+    const [node] = cluster.nodes as [SimulatedNode]
+    await fill(program)
+    const snapshots = [await clients[1].snapshot(), await clients[1].snapshot()]
+    limitStore(node, 0.9 * LOW_BYTES)
+    await runtime.sleep(500)
+    const deleteAll = async (): Promise<void> => {
+      for (const key of KEYS) await clients[0].delete(key)
+    }
+    await expect(deleteAll()).rejects.toThrow(/copies that a backup or snapshot keeps/)
+    for (const snapshot of snapshots) await snapshot.close()
+    await expectDeletesFreeSpace(program)
+  })
+})
+
+test('a disk that was full for a moment takes deletes again', async () => {
+  await runChecked('dip', { ...SMALL, ...ONE_NODE }, async (program) => {
+    const { clients, cluster, runtime } = program
+    const [node] = cluster.nodes as [SimulatedNode]
+    await fill(program)
+    for (const share of [0.9, 1.2]) {
+      limitStore(node, share * FULL_BYTES)
+      await runtime.sleep(1_000)
+      expect(node.server?.diskMonitor.level).toBe('full')
+    }
+    await runtime.sleep(5_000)
+    await clients[0].delete('session/0')
+    expect(await clients[0].count()).toBe(KEYS.length - 1)
+  })
+})

@@ -180,8 +180,8 @@ export function encodeHealthReport(report: HealthReport, reader: number): Uint8A
 
 /** Layout of each section: tag u8 · content with its length. Readers skip unknown tags. */
 function writeSections(writer: ByteWriter, report: HealthReport, reader: number): void {
-  const { space, loss, roomBytes, snapshots, isSlowedByTransfers, standby } = report
-  const { missingRoom, shortfall } = reader >= MISSING_ROOM_SINCE ? report : NO_PROBLEMS
+  const { space, loss, roomBytes, snapshots, isSlowedByTransfers, standby, shortfall } = report
+  const { missingRoom } = reader >= MISSING_ROOM_SINCE ? report : NO_PROBLEMS
   const section = (tag: number, write: (content: ByteWriter) => void): void => {
     const content = new ByteWriter(64)
     write(content)

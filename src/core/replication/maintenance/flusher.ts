@@ -166,6 +166,7 @@ export class Flusher {
     // fit even once, because no delete can free space without a flush.
     if (!this.#nodeReplicas.diskSpace.fits(this.#cache.dirtyBytes / 2)) {
       this.#busy = false
+      this.truncator.truncate()
       return this.#end(done)
     }
     const nodeRecords = withNodeRecords || flushed.size > 0 ? this.#options.nodeRecords.take() : []

@@ -15,8 +15,15 @@ import { decodeBody } from '../../state/log-entry.ts'
 import type { LogPort } from '../partition/replica-port.ts'
 import type { Write } from '../partition/write.ts'
 import { type ReplyContent, rejected } from '../replies.ts'
-import { costOf, type WriteBudget } from './write-budget.ts'
-import { removesMore, rewrittenBytes, type WrittenPartition } from './write-cost.ts'
+import { costOf, type Purpose, type WriteBudget } from './write-budget.ts'
+import {
+  copiesIn,
+  type LocalPartitions,
+  removesMore,
+  rewrittenByEntry,
+  rewrittenBytes,
+  type WrittenPartition
+} from './write-cost.ts'
 
 /** Enough for the address and the metadata of a service. */
 const REGISTRATION_BYTES_MAX = 4_096
@@ -74,6 +81,8 @@ export interface SpaceDeps {
   get(group: GroupId): WrittenPartition | undefined
 }
 
+type FollowingLog = LogPort & LocalPartitions
+
 const accepts = (level: DiskLevel, space: Space): boolean =>
   level === 'ok' || (level === 'low' && space !== 'grows')
 
@@ -81,6 +90,13 @@ const AWAITS_SPACE = rejected(
   'overloaded',
   'the disks of this partition have no room until they have flushed and collected their garbage. ' +
     'The request was not run; retry later',
+  { waitMs: TICK_MS }
+)
+
+const AWAITS_BACKUPS = rejected(
+  'overloaded',
+  'the disks of this partition have no room for the copies that a backup or snapshot keeps of ' +
+    'deleted values. The request was not run; retry when those have ended',
   { waitMs: TICK_MS }
 )
 
@@ -125,14 +141,27 @@ export function diskSpaceRejection(
   const rejection = isLow ? levelRejection(replica, operation, rank, deps) : undefined
   // A CREATE directly follows its `transact`, which was charged.
   if (rejection !== undefined || operation.type === 'create') return rejection
-  for (const { group } of isLow && rank !== 'frees' ? partitionsOf(replica, operation) : []) {
-    const ofVoters = shortfallRejection(deps, group)
-    if (ofVoters !== undefined) return ofVoters
-  }
-  const cost = costOf(bytes.length + rewrittenBytes(replica, operation, deps, isLow))
-  const shortfall = budget.shortfallOf(cost, rank === 'frees' ? 'removes' : 'stores')
+  const rewritten = rewrittenBytes(replica, operation, deps, isLow)
+  // One copy only takes the place of the deleted value.
+  const isCopiedTwice = rank === 'frees' && rewritten > 0 && copiesIn(replica) > 1
+  const purpose = rank === 'frees' && !isCopiedTwice ? 'removes' : 'stores'
+  const cost = costOf(bytes.length + rewritten)
+  let refusal: ReplyContent | undefined
+  for (const { group } of isLow && purpose === 'stores' ? partitionsOf(replica, operation) : [])
+    refusal ??= shortfallRejection(deps, group, cost)
+  refusal ??= chargeOrReject(budget, replica.log, cost, purpose)
+  return refusal && isCopiedTwice ? AWAITS_BACKUPS : refusal
+}
+
+function chargeOrReject(
+  budget: WriteBudget,
+  log: LogPort,
+  cost: number,
+  purpose: Purpose
+): ReplyContent | undefined {
+  const shortfall = budget.shortfallOf(cost, purpose)
   if (shortfall === undefined) {
-    budget.charge(replica.log, cost)
+    budget.charge(log, cost)
     return undefined
   }
   probe('replication: a write would take the room to delete')
@@ -176,12 +205,22 @@ function levelRejection(
 }
 
 /** A voter that is unreachable has no room, so that the others are not filled in its place. */
-function shortfallRejection(deps: SpaceDeps, group: GroupId): ReplyContent | undefined {
+function shortfallRejection(
+  deps: SpaceDeps,
+  group: GroupId,
+  cost: number
+): ReplyContent | undefined {
   const configuration = deps.configurationOf(group)
+  if (configuration === undefined) return undefined
   const roomOf = (node: NodeId): Room => deps.diskSpace.roomOf(node)
   const isShort = (node: NodeId): boolean => !['enough', 'unknown'].includes(roomOf(node))
-  if (!configuration?.members.some(({ node, voter }) => voter && isShort(node))) return undefined
-  if (holdsForMajority(configuration, (node) => roomOf(node) === 'enough')) return undefined
+  const hasShort = configuration.members.some(({ node, voter }) => voter && isShort(node))
+  if (!hasShort || holdsForMajority(configuration, (node) => roomOf(node) === 'enough')) {
+    const isAmple = (node: NodeId): boolean =>
+      deps.diskSpace.levelOf(node) === 'ok' && roomOf(node) === 'enough'
+    const needsLow = configuration.members.length > 1 && !holdsForMajority(configuration, isAmple)
+    return needsLow && deps.diskSpace.budget.outrunsFollowers(cost) ? AWAITS_SPACE : undefined
+  }
   probe('replication: a majority has no room for a write')
   const willHaveRoom = (node: NodeId): boolean => ['enough', 'passing'].includes(roomOf(node))
   if (holdsForMajority(configuration, willHaveRoom)) return AWAITS_SPACE
@@ -221,7 +260,7 @@ function isRenewal(replica: WrittenPartition, operation: Operation): boolean {
  * A replica without a state must not count towards a majority. It only helps a new leader to commit
  * as far as a snapshot for it must reach.
  */
-export function mustDropAppend(log: LogPort, message: Message, diskSpace: DiskSpace): boolean {
+export function mustDropAppend(log: FollowingLog, message: Message, diskSpace: DiskSpace): boolean {
   if (
     log.isDiscarded &&
     message.type === 'append' &&
@@ -234,8 +273,7 @@ export function mustDropAppend(log: LogPort, message: Message, diskSpace: DiskSp
   if (message.type !== 'append' || log.group === SYSTEM_GROUP) return false
   const isLow =
     diskSpace.level === 'full' || diskSpace.isBacklogged || isOutrun || log.suspension === 'all'
-  const bytes = message.entries.reduce((sum, { data }) => sum + data.length, 0)
-  if (!isLow && takesBudget(log, bytes, diskSpace)) return false
+  if (!isLow && takesBudget(log, message.entries, diskSpace)) return false
   if (message.entries.every(isNeededByReads)) return false
   if (diskSpace.level !== 'full') return true
   const leader = log.nodeOf(message.from)
@@ -245,17 +283,23 @@ export function mustDropAppend(log: LogPort, message: Message, diskSpace: DiskSp
     (hasSpace(leader) && holdsForMajority(log.raft.configuration, hasSpace))
   )
     return true
-  return bytes > diskSpace.spareBytes
+  return bytesOf(message.entries) > diskSpace.spareBytes
 }
+
+const bytesOf = (entries: readonly Entry[]): number =>
+  entries.reduce((sum, { data }) => sum + data.length, 0)
 
 /**
  * Charges a follower's entries to the budget, if they fit. One that its log needs takes them a few
  * at a time even below the floor, because the deletes that end the shortage come after them.
  */
-function takesBudget(log: LogPort, bytes: number, diskSpace: DiskSpace): boolean {
+function takesBudget(log: FollowingLog, entries: readonly Entry[], diskSpace: DiskSpace): boolean {
+  const bytes = bytesOf(entries)
   if (bytes === 0) return true
   const { budget } = diskSpace
-  const cost = costOf(bytes)
+  // A touch or a delete is short in the log, but the history and backups copy its value.
+  const copying = diskSpace.level === 'ok' ? [] : entries
+  const cost = costOf(copying.reduce((sum, entry) => sum + rewrittenByEntry(log, entry), bytes))
   if (budget.shortfallOf(cost, 'follows') !== undefined) {
     budget.wantsFlush = true
     const self = log.nodeOf(log.id)

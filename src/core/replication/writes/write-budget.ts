@@ -39,6 +39,13 @@ const OVERHEAD_BYTES = 128
 /** The charge for a command or an append that writes `bytes`. */
 export const costOf = (bytes: number): number => COPIES * (bytes + OVERHEAD_BYTES)
 
+/**
+ * By how much the floors rise, so that a compaction does not make the disk `full`. That concerns
+ * disks of up to 1 GiB, because LevelDB's tables do not shrink in proportion.
+ */
+export const marginFor = (compactionBytes: number, fullBytes: number): number =>
+  Math.max(0, fullBytes + compactionBytes - FLOORS.stores * fullBytes)
+
 export type Purpose = keyof typeof FLOORS
 
 export interface BudgetedDisk {
@@ -46,6 +53,8 @@ export interface BudgetedDisk {
   readonly unflushedBytes: number
   readonly garbageBytes: number
   readonly fullBytes: number
+  /** See `marginFor`. */
+  readonly marginBytes: number
   /** Updates `usableBytes`. */
   measure(): void
 }
@@ -75,10 +84,10 @@ export class WriteBudget {
 
   /** Why a write that costs `bytes` cannot start now, if it cannot. */
   shortfallOf(bytes: number, purpose: Purpose): Shortfall | undefined {
-    const { usableBytes, unflushedBytes, garbageBytes, fullBytes } = this.#disk
+    const { usableBytes, unflushedBytes, garbageBytes, fullBytes, marginBytes } = this.#disk
     // Locks, sessions and intents become rows only in a flush, so only their charges show them.
     const pendingBytes = Math.max(COPIES * unflushedBytes, this.#appliedBytes) + this.#chargedBytes
-    const spareBytes = usableBytes - FLOORS[purpose] * fullBytes - bytes
+    const spareBytes = usableBytes - FLOORS[purpose] * fullBytes - marginBytes - bytes
     if (spareBytes >= pendingBytes) return undefined
     if (purpose === 'removes')
       return pendingBytes <= PENDING_SHARE_MAX * (usableBytes - fullBytes) ? undefined : 'passing'
@@ -93,6 +102,15 @@ export class WriteBudget {
   isTooLarge(bytes: number): boolean {
     const { usableBytes, fullBytes } = this.#disk
     return bytes > usableBytes - fullBytes / 2
+  }
+
+  /**
+   * Whether a leader must wait before it sends a write to followers that are `low`. Their reports
+   * lag behind its recent writes, and promise only the space between the floors.
+   */
+  outrunsFollowers(bytes: number): boolean {
+    const promisedBytes = (FLOORS.stores - FLOORS.follows) * this.#disk.fullBytes
+    return this.#chargedBytes + bytes > Math.max(promisedBytes, 2 * bytes)
   }
 
   charge(log: LogPort, bytes: number): void {

@@ -2,16 +2,18 @@ import type { Operation } from '../../../base/protocol/command.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { DATA_CODEC, type DataOperation } from '../../../base/protocol/key-operation.ts'
 import { partsOf } from '../../../base/protocol/operations.ts'
+import type { Entry } from '../../raft/types.ts'
 import { resultUnlessDamaged } from '../../state/damage.ts'
+import { decodeBody, keepCommands, takeCommands } from '../../state/log-entry.ts'
 import type { PeekView } from '../partition/read-view.ts'
-import type { ReplicaPort } from '../partition/replica-port.ts'
+import type { LogPort, ReplicaPort } from '../partition/replica-port.ts'
 
 /** The members of Replica that decide whether a write has space. */
 export interface WrittenPartition extends ReplicaPort {
   tryPeek(): PeekView | undefined
 }
 
-interface LocalPartitions {
+export interface LocalPartitions {
   get(group: GroupId): WrittenPartition | undefined
 }
 
@@ -30,11 +32,30 @@ export function rewrittenBytes(
   let bytes = 0
   visitKeys(replica, operation, local, (key, owner, write) => {
     if (owner === undefined) return
-    const { history, backups } = owner.state
-    const copies = countsCopies ? Number(history.isRecording) + backups.all.length : 0
+    const copies = countsCopies ? copiesIn(owner) : 0
+    if (countsCopies && write?.type === 'put' && owner.state.history.isRecording)
+      bytes += write.value.length
     const count = write?.type === 'touch' ? 1 + 2 * copies : copies
     if (count > 0) bytes += count * storedBytes(owner, key)
   })
+  return bytes
+}
+
+/** How many copies a partition may keep of a value that is deleted or replaced. */
+export const copiesIn = ({ state: { history, backups } }: WrittenPartition): number =>
+  Number(history.isRecording) + backups.all.length
+
+/** Like `rewrittenBytes` with the copies, for an entry that a follower receives. */
+export function rewrittenByEntry(log: LogPort & LocalPartitions, { kind, data }: Entry): number {
+  if (kind !== 'command') return 0
+  const body = decodeBody(data)
+  const commands = takeCommands(data, body)
+  keepCommands(data, commands)
+  let bytes = 0
+  for (const [i, command] of commands.entries()) {
+    const replica = log.get(body.groups?.[i] ?? log.group)
+    if (command && replica) bytes += rewrittenBytes(replica, command.operation, log, true)
+  }
   return bytes
 }
 

@@ -1,10 +1,9 @@
 import type { DiskFault } from '../../../base/platform/disk.ts'
+import type { StoreSpace } from '../../../base/platform/state-store.ts'
 import type { DiskLevel } from '../../../base/protocol/limits.ts'
 import { REFERENCE_BYTES } from '../layout/reference.ts'
 import type { RowWrite } from './offloaded-row.ts'
 
-/** A disk stops being `full` at this multiple of that threshold, which prevents flapping. */
-export const FULL_EXIT_FACTOR = 1.25
 /** Below this multiple of the threshold of `full`, writes are about to wait for the collector. */
 const SCARCE_FACTOR = 2
 /** Garbage below this share of the threshold of `full` is not worth the last free space. */
@@ -20,6 +19,8 @@ export interface StateSpace {
   /** Below this many usable bytes, the disk is `low`. */
   readonly lowBytes: number
   readonly fullBytes: number
+  /** By how much earlier writes wait, because a small disk keeps room for a compaction. */
+  readonly marginBytes?: () => number
   /** The size that the snapshots which are arriving have on the disks of their leaders. */
   readonly expectedBytes?: () => number
   /** Space that is set aside for a full disk. Both functions throw DiskFault. */
@@ -42,7 +43,7 @@ export interface CollectionRoom {
  * shortage may use the last free space, because nothing else could. All methods throw DiskFault.
  */
 export class BackgroundRoom {
-  /** The level at the latest tick. It stays `full` until well above that threshold. */
+  /** The level at the latest tick. It can stay `full` for a while above that threshold. */
   level: DiskLevel = 'ok'
   /** The space that the flush in progress was found to have, and may not have used yet. */
   flushBytes = 0
@@ -63,8 +64,9 @@ export class BackgroundRoom {
 
   /** The most garbage that a `low` disk may keep, so that writes need not wait for its space. */
   get garbageBytesMax(): number {
-    const { usableBytes, fullBytes } = this.#space
-    return Math.max(SLIGHT_SHARE * fullBytes, (usableBytes() - SCARCE_FACTOR * fullBytes) / 2)
+    const { usableBytes, fullBytes, marginBytes } = this.#space
+    const spareBytes = usableBytes() - SCARCE_FACTOR * fullBytes - (marginBytes?.() ?? 0)
+    return Math.max(SLIGHT_SHARE * fullBytes, spareBytes / 2)
   }
 
   /** A file returns its space only after all its values have been copied. */
@@ -74,7 +76,7 @@ export class BackgroundRoom {
     const endsShortage =
       usable < SCARCE_FACTOR * fullBytes &&
       garbageBytes > SLIGHT_SHARE * fullBytes &&
-      usable + garbageBytes >= FULL_EXIT_FACTOR * fullBytes
+      usable + garbageBytes >= fullBytes
     const bytes = endsShortage ? Math.max(0, usable + (reserve?.bytes() ?? 0)) : this.bytes
     // Further writes take a part of the space meanwhile, unless they wait for it.
     return { bytes, movableBytes: (endsShortage ? 3 / 4 : 1 / 2) * bytes }
@@ -89,6 +91,12 @@ export class BackgroundRoom {
     if (neededBytes >= roomBytes) return false
     if (neededBytes > 0 && this.isNeededByFlush(neededBytes)) return false
     return neededBytes < this.bytes || (this.#space.reserve?.releaseFor(neededBytes) ?? true)
+  }
+
+  /** Draws on the reserve if deletes or another program have taken the room for a compaction. */
+  prepareCompaction({ compactionBytes }: StoreSpace): void {
+    // `releaseFor` expects that each byte is written twice.
+    if (compactionBytes) this.#space.reserve?.releaseFor(compactionBytes / 2)
   }
 
   /** Whether the flush in progress could fail if other work took `bytes` now. */

@@ -314,7 +314,8 @@ export class SeparatedStore implements StateStore {
 
   /** Compacts only the rows. Values are collected by `tick`. */
   compact(first: Uint8Array, last: Uint8Array, done: Done): void {
-    this.#rows.compact(first, last, done)
+    if (attempt(() => this.room.prepareCompaction(this.#rows.space()), done))
+      this.#rows.compact(first, last, done)
   }
 
   estimateBytes(

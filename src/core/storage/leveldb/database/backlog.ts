@@ -1,4 +1,5 @@
 import { setTimeout as wait } from 'node:timers/promises'
+import { sum } from '../../../../base/platform/sum.ts'
 import { equalBytes } from '../../../../base/protocol/bytes.ts'
 import { spaceUnder } from '../../disk/files.ts'
 import { AFTER_ALL_KEYS } from '../../layout/store-keys.ts'
@@ -7,6 +8,7 @@ import type { Level } from './pages.ts'
 // LevelDB merges all of level 0 with all of level 1 in one compaction, which needs their size again
 // in free space. A bulk load can grow level 1 to hundreds of megabytes.
 
+export const LEVELS: readonly number[] = [0, 1, 2, 3, 4, 5, 6]
 const MIB = 1024 * 1024
 /** Beyond these, LevelDB compacts by itself. */
 const SETTLED = { level0Files: 3, level1Bytes: 10 * MIB } as const
@@ -14,16 +16,11 @@ const RANGE = { level1BytesMax: 32 * MIB, pollMs: 100 } as const
 /** The wait is bounded, because only a write reports that a compaction has failed. */
 const WRITE = { spaceFactor: 2, pollMs: 10, pollsMax: 200 } as const
 
-/** Waits for a small backlog, because compacting a range of tables would rewrite all of it. */
-export async function compactAfterBacklog(
-  level: Level,
-  first: Uint8Array,
-  last: Uint8Array
-): Promise<void> {
+/** Call before compacting from the key `first` on, which would rewrite the whole backlog. */
+export async function awaitSmallBacklog(level: Level, first: Uint8Array): Promise<void> {
   const touchesTables = !equalBytes(first, AFTER_ALL_KEYS)
   while (touchesTables && sizeOf(statsOf(level), 1).bytes > RANGE.level1BytesMax)
     await wait(RANGE.pollMs)
-  await level.compactRange(first, last)
 }
 
 /** Call before a write, so that the backlog never outgrows the free space. */
@@ -36,6 +33,12 @@ function lacksRoom(level: Level): boolean {
   const [level0, level1] = [sizeOf(stats, 0), sizeOf(stats, 1)]
   if (level0.files <= SETTLED.level0Files && level1.bytes <= SETTLED.level1Bytes) return false
   return spaceUnder(level.location).freeBytes < WRITE.spaceFactor * (level0.bytes + level1.bytes)
+}
+
+/** The size of all tables, to the nearest MiB of each level. */
+export function storedBytes(level: Level): number {
+  const stats = statsOf(level)
+  return sum(LEVELS.map((number) => sizeOf(stats, number).bytes))
 }
 
 const statsOf = (level: Level): string => level.getProperty('leveldb.stats')

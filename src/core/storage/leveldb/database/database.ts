@@ -1,6 +1,7 @@
 import { setImmediate as nextTurn } from 'node:timers/promises'
-import { assert } from '../../../../base/platform/assert.ts'
-import type { KeyRange, StateWrite } from '../../../../base/platform/state-store.ts'
+import { Semaphore } from '../../../../base/platform/semaphore.ts'
+import type { KeyRange, StateWrite, StoreSpace } from '../../../../base/platform/state-store.ts'
+import { equalBytes } from '../../../../base/protocol/bytes.ts'
 import { EMPTY_MARKER_SINCE } from '../../../../base/protocol/formats.ts'
 import {
   awaitInReadThread,
@@ -9,14 +10,16 @@ import {
   isCold,
   onBlockingRead
 } from '../../disk/disk-waits.ts'
+import { spaceUnder } from '../../disk/files.ts'
 import { VERSION_KEY } from '../../layout/store-keys.ts'
 import { loadLevel } from './addon.ts'
-import { awaitRoomForBacklog, compactAfterBacklog } from './backlog.ts'
+import { awaitRoomForBacklog, awaitSmallBacklog } from './backlog.ts'
 import { isEmptyPut, withMarker, withoutMarker } from './empty-values.ts'
 import { toDiskFault } from './faults.ts'
 import { deleteObsoleteTables } from './obsolete-tables.ts'
 import { type Entry, type Level, readVerifiedPage, toUint8Array, type VerifyRead } from './pages.ts'
 import type { LevelReader } from './run-finder.ts'
+import { compactInSteps, stepBytes } from './small-compactions.ts'
 import { tableOptions } from './table-options.ts'
 import { RUN_LIMITS, type RunLimits, TombstoneRuns } from './tombstone-runs.ts'
 
@@ -26,8 +29,10 @@ export type ReadPage = (range: KeyRange, limit: number) => Promise<Entry[]>
 const WRITES_PER_TURN = 500
 /** The pages of one large Redis value make such a batch. */
 const FEW_LARGE_VALUES = { countMax: 4_096, meanBytesMin: 2_048 } as const
-/** LevelDB's default. Smaller tables make the compactions of a small disk smaller. */
-const TABLE_BYTES_MAX = 2 * 1024 * 1024
+/** LevelDB's minimum and default. Smaller tables make the compactions of a small disk smaller. */
+const TABLE_BYTES = { min: 1024 * 1024, max: 2 * 1024 * 1024 } as const
+/** With this much free space, the size of a compaction does not matter. */
+const AMPLE_FREE_BYTES = 1024 ** 3
 
 interface DatabaseOptions {
   readonly writeBufferBytes: number
@@ -72,6 +77,9 @@ interface WriteHooks {
 export class Database {
   readonly #level: Level
   readonly #sync: boolean
+  readonly #tableBytes: number
+  /** Taken by each batch, and by a compaction in steps. */
+  readonly #writer = new Semaphore(1)
   readonly #runs: TombstoneRuns
   /** Limits the gets for which a batch waits. */
   readonly #gets = createReadSlots()
@@ -85,6 +93,7 @@ export class Database {
   private constructor(level: Level, options: DatabaseOptions) {
     this.#level = level
     this.#sync = options.sync
+    this.#tableBytes = tableBytesOf(options)
     const { verifyRead = () => {} } = options
     const reader: LevelReader = {
       get: (key) => {
@@ -113,7 +122,7 @@ export class Database {
       errorIfExists: options.errorIfExists ?? false,
       writeBufferSize: options.writeBufferBytes,
       ...tableOptions(options.storeDirectory ?? directory, options.openTablesMax),
-      maxFileSize: Math.min(TABLE_BYTES_MAX, options.writeBufferBytes)
+      maxFileSize: tableBytesOf(options)
     })
     await level.open()
     return new Database(level, options)
@@ -156,11 +165,14 @@ export class Database {
     }
   }
 
-  /** Writes one batch atomically. Calls must not overlap. */
-  async write(batch: readonly StateWrite[], hooks?: WriteHooks): Promise<void> {
+  /** Writes one batch atomically. */
+  write(batch: readonly StateWrite[], hooks?: WriteHooks): Promise<void> {
+    return awaitInSlot(this.#writer, () => this.#write(batch, hooks))
+  }
+
+  async #write(batch: readonly StateWrite[], hooks: WriteHooks | undefined): Promise<void> {
     await awaitRoomForBacklog(this.#level)
     const commit = await this.#prepare(this.#withMarkers(batch))
-    assert(this.#waitingReads === undefined, 'a write is already in progress')
     const waiting: (() => void)[] = []
     this.#waitingReads = waiting
     try {
@@ -175,8 +187,26 @@ export class Database {
     }
   }
 
-  compact(first: Uint8Array, last: Uint8Array): Promise<void> {
-    return compactAfterBacklog(this.#level, first, last)
+  async compact(first: Uint8Array, last: Uint8Array): Promise<void> {
+    const level = this.#level
+    await awaitSmallBacklog(level, first)
+    if (equalBytes(first, last) || (await this.#fitsAtOnce({ gte: first, lt: last })))
+      await level.compactRange(first, last)
+    else await awaitInSlot(this.#writer, () => compactInSteps(level, first, last))
+  }
+
+  /** Leaves half of the free space to the writes that go on meanwhile. */
+  async #fitsAtOnce(range: KeyRange): Promise<boolean> {
+    const { freeBytes, compactionBytes } = this.space()
+    if (compactionBytes === undefined) return true
+    return (await this.estimateBytes(range)) + 2 * compactionBytes <= freeBytes / 2
+  }
+
+  /** Throws DiskFault. */
+  space(): StoreSpace {
+    const space = spaceUnder(this.#level.location)
+    if (space.freeBytes >= AMPLE_FREE_BYTES || this.#level.status !== 'open') return space
+    return { ...space, compactionBytes: stepBytes(this.#level, this.#tableBytes) }
   }
 
   async deleteObsoleteFiles(): Promise<void> {
@@ -230,6 +260,9 @@ export class Database {
     return () => chain.write(options)
   }
 }
+
+const tableBytesOf = ({ writeBufferBytes }: DatabaseOptions): number =>
+  Math.max(TABLE_BYTES.min, Math.min(TABLE_BYTES.max, writeBufferBytes))
 
 function hasFewLargeValues(batch: readonly StateWrite[]): boolean {
   if (batch.length > FEW_LARGE_VALUES.countMax) return false

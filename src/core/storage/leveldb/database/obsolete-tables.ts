@@ -3,6 +3,7 @@ import path from 'node:path'
 import { sum } from '../../../../base/platform/sum.ts'
 import { spaceUnder } from '../../disk/files.ts'
 import { AFTER_ALL_KEYS } from '../../layout/store-keys.ts'
+import { LEVELS } from './backlog.ts'
 import type { Level } from './pages.ts'
 
 // LevelDB deletes the tables that a compaction has replaced, unless a read uses them at that
@@ -11,7 +12,6 @@ import type { Level } from './pages.ts'
 
 /** Emptying the write-ahead log needs its size for a table, and this much for the manifest. */
 const SPARE_BYTES = 256 * 1024
-const LEVELS = [0, 1, 2, 3, 4, 5, 6]
 
 /**
  * Makes LevelDB delete the tables that it has replaced, unless its tables have changed since the

@@ -4,7 +4,6 @@ import { errorCode, isError } from '../../../../base/platform/errors.ts'
 import type { StateStore } from '../../../../base/platform/state-store.ts'
 import { syncDirectoryNow } from '../../disk/directory-sync.ts'
 import { isCold } from '../../disk/disk-waits.ts'
-import { spaceUnder } from '../../disk/files.ts'
 import { StoreLocked, StoreUnsupported } from '../../errors.ts'
 import { Database } from './database.ts'
 import { toDiskFault } from './faults.ts'
@@ -46,14 +45,10 @@ export async function openLevel(
   const database = await Database.open(directory, options).catch((error: unknown) =>
     Promise.reject(toOpenError(directory, error))
   )
-  return storeOf(
-    database,
-    new Views(database, { directory, freeBytesMin: 2 * diskFullBytes }),
-    directory
-  )
+  return storeOf(database, new Views(database, { directory, freeBytesMin: 2 * diskFullBytes }))
 }
 
-function storeOf(database: Database, views: Views, directory: string): StateStore {
+function storeOf(database: Database, views: Views): StateStore {
   let isClosed = false
   const unlessClosed: CallbackFilter = (done) => {
     return (...args) => {
@@ -90,7 +85,7 @@ function storeOf(database: Database, views: Views, directory: string): StateStor
         (error: unknown) => report(toDiskFault('read the state store', error), 0)
       )
     },
-    space: () => spaceUnder(directory),
+    space: () => database.space(),
     close: (done) => {
       isClosed = true
       const closing = views.close().then(() => database.close())

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { AFTER_ALL_KEYS } from '../../../../../../src/core/storage/layout/store-keys.ts'
-import { compactAfterBacklog } from '../../../../../../src/core/storage/leveldb/database/backlog.ts'
+import { awaitSmallBacklog } from '../../../../../../src/core/storage/leveldb/database/backlog.ts'
 
 /** Simulates LevelDB during a bulk load. A real backlog takes seconds to write. */
 class LoadedLevel {
@@ -20,7 +20,9 @@ class LoadedLevel {
 test("a range waits for LevelDB's backlog, but emptying the write-ahead log does not", async () => {
   const level = new LoadedLevel()
   const key = Uint8Array.of(1)
-  const compactions = [key, AFTER_ALL_KEYS].map((at) => compactAfterBacklog(level as never, at, at))
+  const compactions = [key, AFTER_ALL_KEYS].map((at) =>
+    awaitSmallBacklog(level as never, at).then(() => level.compactRange(at))
+  )
   await new Promise(setImmediate)
   const early = [...level.compacted]
   level.level1Mib = 10
