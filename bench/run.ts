@@ -27,6 +27,7 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   },
   compare: { about: 'this build against another commit' },
   peers: { about: 'KeyMesh against etcd, ZooKeeper, NATS and Redis' },
+  'load-test': { about: "the README's autocannon command on new clusters, against etcd" },
   ycsb: { about: 'the YCSB workloads on a million records, warm and cold, against etcd' },
   'ycsb:limits': {
     about: 'disk writes, space, memory and restarts of one node with five million records',

@@ -19,6 +19,10 @@ export interface Turn {
   readonly workload: WorkloadName | 'load' | 'updates' | 'warm-up'
   readonly job: Job
   readonly isCold?: boolean
+  /** The next turn begins before the background work of this one has ended. */
+  readonly skipsSettling?: boolean
+  /** The files are not read into the page cache first, which would be a pause. */
+  readonly followsLoad?: boolean
 }
 
 /** Two counts of the bytes written, each of which can only be too high. */
@@ -64,11 +68,11 @@ const SETTLE_FACTOR_MAX = 6
 export async function measure(
   subject: Subject,
   waiting: readonly Subject[],
-  { workload, job, isCold }: Turn,
+  { workload, job, isCold, skipsSettling, followsLoad }: Turn,
   options: Pick<Options, 'seconds' | 'valueBytes'>
 ): Promise<Sample> {
   const offeredPerSecond = job.pace.type === 'fixed' ? job.pace.perSecond : undefined
-  if (!isCold) for (const node of subject.nodes) readIntoPageCache(node)
+  if (!isCold && !followsLoad) for (const node of subject.nodes) readIntoPageCache(node)
   const eviction = isCold ? await startEviction(subject.nodes) : undefined
   const name = `${subject.name}-${workload}${offeredPerSecond === undefined ? '' : '-fixed'}`
   const stopProfile = await subject.profiler?.start(name, subject.nodes)
@@ -77,7 +81,9 @@ export async function measure(
   const after = countersOf(subject, waiting)
   await stopProfile?.()
   await eviction?.stop()
-  const settling = await settle(subject, options.seconds)
+  const settling = skipsSettling
+    ? { settleSeconds: 0, isSettled: false }
+    : await settle(subject, options.seconds)
   const settled = countersOf(subject, waiting)
   const per = (counter: keyof typeof before, divisor: number, end = after): number =>
     rounded((end[counter] - before[counter]) / divisor)

@@ -15,6 +15,7 @@ export interface Options extends DataSet {
   readonly keys: Distribution
   readonly nodes: number
   readonly seconds: number
+  readonly rounds: number
   readonly workloads: readonly WorkloadName[]
   readonly measuresLatency: boolean
   readonly profile: string | undefined
@@ -31,6 +32,7 @@ export const HELP = `npm run bench -- ycsb [options]
   --keys zipfian       zipfian or uniform, for A, B, C, E and F
   --nodes 3            nodes of each subject, all on this machine
   --seconds 10         length of each measurement
+  --rounds 1           measurements of each workload; the table has their median
   --workloads LIST     of ${WORKLOAD_NAMES.join(', ')} (default: all)
   --no-latency         skip the measurements at a fixed rate
   --profile DIR        write a V8 CPU profile of each KeyMesh node and measurement to DIR
@@ -47,6 +49,7 @@ const FLAGS = {
   keys: { type: 'string', default: 'zipfian' },
   nodes: { type: 'string', default: '3' },
   seconds: { type: 'string' },
+  rounds: { type: 'string', default: '1' },
   workloads: { type: 'string', default: WORKLOAD_NAMES.join() },
   'no-latency': { type: 'boolean', default: false },
   profile: { type: 'string' },
@@ -84,6 +87,7 @@ export function parseOptions(args: readonly string[]): Options | undefined {
     keys: parseChoice('keys', flags.keys, DISTRIBUTIONS),
     nodes: count('nodes', flags.nodes, 9),
     seconds: parseNumber('seconds', secondsFlag(flags.quick ? 1 : 10), flags.seconds),
+    rounds: count('rounds', flags.rounds, 100),
     workloads: parseChoices('workloads', flags.workloads, WORKLOAD_NAMES),
     measuresLatency: !flags['no-latency'],
     profile: flags.profile,

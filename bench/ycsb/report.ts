@@ -1,4 +1,4 @@
-import { digits, whole } from '../rig/figures.ts'
+import { digits, spread, whole } from '../rig/figures.ts'
 import { markdown } from '../rig/markdown.ts'
 import type { Footprint, Sample, Written } from './measure.ts'
 import type { Recording } from './recorder.ts'
@@ -31,7 +31,7 @@ export function sampleLines(sample: Sample): string {
 function remarksOn(sample: Sample): string[] {
   const { settleSeconds, waitingCores, cachedKey } = sample
   const remarks: string[] = []
-  if (sample.workload === 'load') {
+  if (sample.workload === 'load' || sample.workload === 'A-loaded') {
     const intervalSeconds = Math.ceil(sample.seconds / INTERVALS_MAX)
     const rates = ratesOverTime(sample, intervalSeconds).map(whole)
     remarks.push(`per second, in intervals of ${intervalSeconds} s: ${rates.join('  ')}`)
@@ -40,7 +40,8 @@ function remarksOn(sample: Sample): string[] {
     remarks.push(
       `${failuresOf(sample)} calls FAILED: ${sample.firstError ?? cachedKey?.firstError}`
     )
-  if (!sample.isSettled) remarks.push(`the nodes were still busy ${whole(settleSeconds)} s later`)
+  if (!sample.isSettled && settleSeconds > 0)
+    remarks.push(`the nodes were still busy ${whole(settleSeconds)} s later`)
   else if (settleSeconds >= 2) remarks.push(`the nodes were idle ${whole(settleSeconds)} s later`)
   if (waitingCores > WAITING_CORES_MAX)
     remarks.push(`the waiting subjects used ${waitingCores.toFixed(2)} cores`)
@@ -77,13 +78,18 @@ export function footprintLine({ subject, nodes }: Footprint): string {
 export type Rate = Pick<Sample, 'subject' | 'workload' | 'offeredPerSecond' | 'perSecond'>
 
 /**
- * The rates of the closed loops. The ratios are to the last subject, which is etcd if it was
+ * The median rates of the closed loops. The ratios are to the last subject, which is etcd if it was
  * measured, and otherwise the other commit.
  */
 export function peakRates(samples: readonly Rate[]) {
-  const peaks = samples.filter(
+  const all = samples.filter(
     ({ workload, offeredPerSecond }) => workload !== 'warm-up' && offeredPerSecond === undefined
   )
+  const rounds = Map.groupBy(all, ({ workload, subject }) => `${workload} ${subject}`)
+  const peaks = Array.from(rounds.values(), (own) => ({
+    ...(own[0] as Rate),
+    perSecond: spread(own.map(({ perSecond }) => perSecond)).median
+  }))
   const subjects = [...new Set(peaks.map(({ subject }) => subject))]
   const baseline = subjects.at(-1)
   const rates = peaks.map(({ subject, workload, perSecond }) => {

@@ -21,6 +21,8 @@ const SMALL_VALUE_BYTES_MAX = 4_000
 
 /** V8 needs about 50,000 calls to compile their code, so a warm-up outlasts a measurement. */
 const WARM_UP_FACTOR = 2
+/** So does the background work of a load. */
+const AFTER_LOAD_FACTOR = 3
 
 const LEGEND = [
   'CPU is per call, of all nodes + the client. Bytes written are those of the whole machine,',
@@ -43,8 +45,9 @@ async function run(sandbox: Sandbox, options: Options): Promise<number> {
     if (json !== undefined)
       writeResults(json, { ...header, settings: options, samples, footprints })
   }
-  const rounds = [[loadTurn(options)], warmUpTurns(options)]
-  rounds.push(...options.workloads.map((name) => turnsOf(name, options)))
+  const rounds = [loadTurns(options), warmUpTurns(options)]
+  for (const name of options.workloads.filter((one) => !WORKLOADS[one].followsLoad))
+    rounds.push(...Array.from({ length: options.rounds }, () => turnsOf(name, options)))
   for (const [round, turns] of rounds.entries()) {
     for (const subject of orderOf(subjects, round)) {
       const waiting = subjects.filter((other) => other !== subject)
@@ -64,15 +67,22 @@ async function run(sandbox: Sandbox, options: Options): Promise<number> {
   return failures === 0 ? 0 : 1
 }
 
-function loadTurn({ records, valueBytes, keys }: Options): Turn {
+function loadTurns({ records, valueBytes, keys, workloads, seconds }: Options): Turn[] {
   const callers = valueBytes > SMALL_VALUE_BYTES_MAX ? CALLERS : LOAD_CALLERS
   const pace = { type: 'counted', callers, calls: records } as const
-  return { workload: 'load', job: { mix: { insert: 100 }, keys, pace } }
+  const peak = { type: 'timed', callers: CALLERS, seconds: AFTER_LOAD_FACTOR * seconds } as const
+  const following = workloads.flatMap((workload) => {
+    const { mix, followsLoad } = WORKLOADS[workload]
+    return followsLoad ? [{ workload, job: { mix, keys, pace: peak }, followsLoad }] : []
+  })
+  const job = { mix: { insert: 100 }, keys, pace }
+  return [{ workload: 'load', job, skipsSettling: following.length > 0 }, ...following]
 }
 
 /** Lets V8 compile the code of reads and updates, and that of scans if they will be measured. */
 function warmUpTurns({ workloads, keys, seconds }: Options): Turn[] {
-  const mixes = [WORKLOADS.A.mix, ...(workloads.includes('E') ? [{ scan: 100 }] : [])]
+  const hasScans = workloads.some((name) => WORKLOADS[name].mix.scan)
+  const mixes = [WORKLOADS.A.mix, ...(hasScans ? [{ scan: 100 }] : [])]
   const pace = { type: 'timed', callers: CALLERS, seconds: WARM_UP_FACTOR * seconds } as const
   return mixes.map((mix) => ({ workload: 'warm-up', job: { mix, keys, pace } }))
 }

@@ -22,10 +22,13 @@ export interface Workload {
   readonly keys?: Distribution
   /** The data files are evicted from the page cache while the workload runs. */
   readonly isCold?: true
+  /** It runs once, at its peak rate, as soon as the records are loaded. */
+  readonly followsLoad?: true
 }
 
 const A = { about: '50% updates', mix: { read: 50, update: 50 }, perSecond: 1_000 }
 const C = { about: 'reads', mix: { read: 100 }, perSecond: 1_500 }
+const E = { about: 'short scans', mix: { scan: 95, insert: 5 }, perSecond: 20 }
 
 /** In the order in which they run: D and E add records, and the cold ones empty the page cache. */
 const TABLE = {
@@ -36,9 +39,11 @@ const TABLE = {
   'C-uniform': { ...C, keys: 'uniform' },
   F: { about: 'read, then update', mix: { read: 50, readAndUpdate: 50 }, perSecond: 700 },
   D: { about: 'latest records', mix: { readLatest: 95, insert: 5 }, perSecond: 1_500 },
-  E: { about: 'short scans', mix: { scan: 95, insert: 5 }, perSecond: 20 },
+  E,
   'C-cold': { ...C, perSecond: 1_000, keys: 'uniform', isCold: true },
-  'A-cold': { ...A, perSecond: 500, keys: 'uniform', isCold: true }
+  'A-cold': { ...A, perSecond: 500, keys: 'uniform', isCold: true },
+  'E-cold': { ...E, keys: 'uniform', isCold: true },
+  'A-loaded': { ...A, followsLoad: true }
 } as const
 
 export type WorkloadName = keyof typeof TABLE

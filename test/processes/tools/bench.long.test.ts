@@ -20,6 +20,7 @@ const FAIRNESS = fileURLToPath(new URL('../../../bench/fairness/run.ts', import.
 const FAULTS = fileURLToPath(new URL('../../../bench/faults/run.ts', import.meta.url))
 const COMPARE = fileURLToPath(new URL('../../../bench/compare/run.ts', import.meta.url))
 const HISTORY = fileURLToPath(new URL('../../../bench/history/run.ts', import.meta.url))
+const LOAD_TEST = fileURLToPath(new URL('../../../bench/load-test/run.ts', import.meta.url))
 const PEERS = fileURLToPath(new URL('../../../bench/peers/run.ts', import.meta.url))
 const STANDBY = fileURLToPath(new URL('../../../bench/standby/run.ts', import.meta.url))
 const YCSB = fileURLToPath(new URL('../../../bench/ycsb/run.ts', import.meta.url))
@@ -189,10 +190,19 @@ test('the standby benchmark measures an archive and two standbys', async () => {
   expect([code, output()]).toEqual([expect.toBeOneOf([0, 1]), expect.stringMatching(figures)])
 }, 240_000)
 
+test('the load test measures a cluster at once, after a pause and after a load', async () => {
+  const { child, output } = start(LOAD_TEST, ['--rounds', '1', '--seconds', '2'])
+  const [code] = await once(child, 'close')
+  expect(code, output()).toBe(0)
+  const phases = output().match(/(?<=^\| ).*(?= \| KeyMesh \| [1-9])/gm)
+  expect(phases).toEqual(['at once', 'after 4 idle seconds', 'after 6 s of load'])
+}, 240_000)
+
 test('the YCSB benchmark measures warm and cold workloads, and profiles the nodes', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'keymesh-bench-test-'))
   const file = join(directory, 'out.json')
-  const small = '--subjects keymesh --nodes 1 --records 1000 --seconds 0.3 --workloads E,A-cold'
+  const small =
+    '--subjects keymesh --nodes 1 --records 1000 --seconds 0.3 --workloads E,A-cold,A-loaded'
   const paths = ['--dir', directory, '--json', file, '--profile', join(directory, 'profiles')]
   const { child, output } = start(YCSB, [...small.split(' '), ...paths])
   const [code] = await once(child, 'close')
@@ -200,7 +210,16 @@ test('the YCSB benchmark measures warm and cold workloads, and profiles the node
   expect(output()).toContain('cached key p50')
   const { samples } = JSON.parse(readFileSync(file, 'utf8')) as { samples: YcsbSample[] }
   const workloads = samples.map(({ workload }) => workload)
-  expect(workloads).toEqual(['load', 'warm-up', 'warm-up', 'E', 'E', 'A-cold', 'A-cold'])
+  expect(workloads).toEqual([
+    'load',
+    'A-loaded',
+    'warm-up',
+    'warm-up',
+    'E',
+    'E',
+    'A-cold',
+    'A-cold'
+  ])
   expect(samples[0]).toMatchObject({ calls: 1_000, writes: 1_000 })
   for (const { perSecond } of samples) expect(perSecond).toBeGreaterThan(0)
   expect(readdirSync(join(directory, 'profiles'))).toContain('KeyMesh-E-node-1.cpuprofile')

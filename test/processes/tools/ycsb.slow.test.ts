@@ -86,7 +86,7 @@ test('the rate of the last interval takes its length into account', () => {
   expect(ratesOverTime({ callsBySecond: [10, 30, 5], seconds: 2.5 }, 2)).toEqual([20, 10])
 })
 
-test('the table and the plot compare the closed loops with the last subject', async () => {
+test('the table and the plot compare the median rates with the last subject', async () => {
   const peak = { offeredPerSecond: undefined }
   const samples: Rate[] = [
     { ...peak, workload: 'load', subject: 'KeyMesh', perSecond: 3_000 },
@@ -94,7 +94,9 @@ test('the table and the plot compare the closed loops with the last subject', as
     { ...peak, workload: 'warm-up', subject: 'etcd', perSecond: 1 },
     { workload: 'C-cold', subject: 'etcd', perSecond: 50, offeredPerSecond: 50 },
     { ...peak, workload: 'C-cold', subject: 'etcd', perSecond: 400 },
-    { ...peak, workload: 'C-cold', subject: 'KeyMesh', perSecond: 100 }
+    { ...peak, workload: 'C-cold', subject: 'KeyMesh', perSecond: 900 },
+    { ...peak, workload: 'C-cold', subject: 'KeyMesh', perSecond: 100 },
+    { ...peak, workload: 'C-cold', subject: 'KeyMesh', perSecond: 90 }
   ]
   expect(ratesTable(samples).split('\n').slice(2)).toEqual([
     '| load | 3,000 | 2,000 | 1.50 |',
