@@ -41,8 +41,17 @@ export class SyncTimer {
       this.#samples.map((sample) => sample[bound]).sort((a, b) => a - b)[rank] as number
     return {
       leastMs: Math.floor(ranked('leastMs', OUTLIERS)),
-      mostMs: Math.ceil(ranked('mostMs', SAMPLES - 1 - OUTLIERS))
+      mostMs: Math.ceil(Math.max(ranked('mostMs', SAMPLES - 1 - OUTLIERS), this.#sustainedMs))
     }
+  }
+
+  /**
+   * The time that has held for longer than the outliers could last. An idle node syncs a slow disk
+   * only every few seconds, so by its samples alone it would seem fast for too long.
+   */
+  get #sustainedMs(): number {
+    const from = this.#samples.findLastIndex(({ at }) => this.#tickAt - at >= OUTLIERS * STATUS_MS)
+    return Math.min(...this.#samples.slice(Math.max(0, from)).map(({ mostMs }) => mostMs))
   }
 
   tick(now: number): void {

@@ -52,3 +52,12 @@ test('old samples expire', () => {
   timer.tick(200_000)
   expect(timer.latest).toBeUndefined()
 })
+
+test('one slow second raises the upper bound only if no later sync corrects it', () => {
+  const afterSlowSecond = (laterMs: number): number | undefined => {
+    const syncMs = (now: number): number => (now < 16_000 ? 1 : now < 16_500 ? 400 : laterMs)
+    return measure({ turnMs: 1, isBusy: false, syncMs }).latest?.mostMs
+  }
+  expect(afterSlowSecond(1)).toBe(1)
+  expect(afterSlowSecond(Number.POSITIVE_INFINITY)).toBeGreaterThan(200)
+})
