@@ -326,6 +326,30 @@ test('deletes that two snapshots copy wait for them instead of filling the disk'
   })
 })
 
+test('snapshots of other keys hold up no delete', async () => {
+  await runChecked('other keys', { ...SMALL, ...ONE_NODE }, async (program) => {
+    await fill(program)
+    for (const prefix of ['order/', 'user/']) await program.clients[0].snapshot({ prefix })
+    limitStore(program.cluster.nodes[0] as SimulatedNode, 1.6 * FULL_BYTES)
+    await expectDeletesFreeSpace(program)
+  })
+})
+
+test('writes leave the room that the store needs for a compaction', async () => {
+  await runChecked('margin', { ...SMALL, ...ONE_NODE }, async (program) => {
+    const [node] = program.cluster.nodes as [SimulatedNode]
+    const compactionBytes = 1.75 * FULL_BYTES
+    const space = node.store.space.bind(node.store)
+    node.store.space = () => ({ ...space(), compactionBytes })
+    await fill(program)
+    limitStore(node, 0.9 * LOW_BYTES)
+    expect(await flood(program, WRITES['cleanups that add keys'] as Write, 1)).toBeGreaterThan(0)
+    await program.runtime.sleep(2_000)
+    expect(space().freeBytes).toBeGreaterThan(FULL_BYTES + compactionBytes)
+    await expectDeletesFreeSpace(program)
+  })
+})
+
 test('a disk that was full for a moment takes deletes again', async () => {
   await runChecked('dip', { ...SMALL, ...ONE_NODE }, async (program) => {
     const { clients, cluster, runtime } = program

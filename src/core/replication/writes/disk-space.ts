@@ -17,7 +17,7 @@ import type { Write } from '../partition/write.ts'
 import { type ReplyContent, rejected } from '../replies.ts'
 import { costOf, type Purpose, type WriteBudget } from './write-budget.ts'
 import {
-  copiesIn,
+  copiesTwice,
   type LocalPartitions,
   removesMore,
   rewrittenByEntry,
@@ -96,7 +96,7 @@ const AWAITS_SPACE = rejected(
 const AWAITS_BACKUPS = rejected(
   'overloaded',
   'the disks of this partition have no room for the copies that a backup or snapshot keeps of ' +
-    'deleted values. The request was not run; retry when those have ended',
+    'deleted values. The request was not run; free disk space, or retry when those have ended',
   { waitMs: TICK_MS }
 )
 
@@ -141,11 +141,9 @@ export function diskSpaceRejection(
   const rejection = isLow ? levelRejection(replica, operation, rank, deps) : undefined
   // A CREATE directly follows its `transact`, which was charged.
   if (rejection !== undefined || operation.type === 'create') return rejection
-  const rewritten = rewrittenBytes(replica, operation, deps, isLow)
-  // One copy only takes the place of the deleted value.
-  const isCopiedTwice = rank === 'frees' && rewritten > 0 && copiesIn(replica) > 1
+  const isCopiedTwice = isLow && rank === 'frees' && copiesTwice(replica, operation, deps)
   const purpose = rank === 'frees' && !isCopiedTwice ? 'removes' : 'stores'
-  const cost = costOf(bytes.length + rewritten)
+  const cost = costOf(bytes.length + rewrittenBytes(replica, operation, deps, isLow))
   let refusal: ReplyContent | undefined
   for (const { group } of isLow && purpose === 'stores' ? partitionsOf(replica, operation) : [])
     refusal ??= shortfallRejection(deps, group, cost)
@@ -296,21 +294,28 @@ const bytesOf = (entries: readonly Entry[]): number =>
 function takesBudget(log: FollowingLog, entries: readonly Entry[], diskSpace: DiskSpace): boolean {
   const bytes = bytesOf(entries)
   if (bytes === 0) return true
-  const { budget } = diskSpace
+  // This comes first, because the copies can be counted only by reading their values.
+  if (!mayFollow(log, bytes, costOf(bytes), diskSpace)) return false
   // A touch or a delete is short in the log, but the history and backups copy its value.
-  const copying = diskSpace.level === 'ok' ? [] : entries
-  const cost = costOf(copying.reduce((sum, entry) => sum + rewrittenByEntry(log, entry), bytes))
-  if (budget.shortfallOf(cost, 'follows') !== undefined) {
-    budget.wantsFlush = true
-    const self = log.nodeOf(log.id)
-    // Before that version, a peer whose disk is `low` may be just as short without saying so.
-    const isKnown = (node: NodeId): boolean =>
-      log.clusterVersion >= MISSING_ROOM_SINCE || diskSpace.levelOf(node) === 'ok'
-    const hasRoom = (node: NodeId): boolean =>
-      node !== self && isKnown(node) && diskSpace.roomOf(node) === 'enough'
-    const isNeeded = !holdsForMajority(log.raft.configuration, hasRoom)
-    if (!isNeeded || budget.isTooLarge(bytes) || budget.shortfallOf(cost, 'removes')) return false
-  }
-  budget.charge(log, cost)
+  let copiedBytes = 0
+  if (diskSpace.level !== 'ok')
+    for (const entry of entries) copiedBytes += rewrittenByEntry(log, entry)
+  const cost = costOf(bytes + copiedBytes)
+  if (copiedBytes > 0 && !mayFollow(log, bytes, cost, diskSpace)) return false
+  diskSpace.budget.charge(log, cost)
   return true
+}
+
+function mayFollow(log: LogPort, bytes: number, cost: number, diskSpace: DiskSpace): boolean {
+  const { budget } = diskSpace
+  if (budget.shortfallOf(cost, 'follows') === undefined) return true
+  budget.wantsFlush = true
+  const self = log.nodeOf(log.id)
+  // Before that version, a peer whose disk is `low` may be just as short without saying so.
+  const isKnown = (node: NodeId): boolean =>
+    log.clusterVersion >= MISSING_ROOM_SINCE || diskSpace.levelOf(node) === 'ok'
+  const hasRoom = (node: NodeId): boolean =>
+    node !== self && isKnown(node) && diskSpace.roomOf(node) === 'enough'
+  const isNeeded = !holdsForMajority(log.raft.configuration, hasRoom)
+  return isNeeded && !budget.isTooLarge(bytes) && !budget.shortfallOf(cost, 'removes')
 }

@@ -27,6 +27,8 @@ const UNCOLLECTED_SHARE = 1 / 8
  * whenever the charges reach this share of the threshold of `full`.
  */
 const UNMEASURED_SHARE_MAX = 1 / 8
+/** The threshold of `full` on a disk of 256 MiB. A leader does not know that of its followers. */
+const SMALL_FULL_BYTES = 8 * 1024 * 1024
 
 /**
  * A byte is charged twice. It is written to the log and to the store, and a flush starts only if
@@ -40,8 +42,8 @@ const OVERHEAD_BYTES = 128
 export const costOf = (bytes: number): number => COPIES * (bytes + OVERHEAD_BYTES)
 
 /**
- * By how much the floors rise, so that a compaction does not make the disk `full`. That concerns
- * disks of up to 1 GiB, because LevelDB's tables do not shrink in proportion.
+ * By how much a leader's floors rise, so that a compaction does not make the disk `full`. That
+ * concerns disks of up to 1 GiB, because LevelDB's tables do not shrink in proportion.
  */
 export const marginFor = (compactionBytes: number, fullBytes: number): number =>
   Math.max(0, fullBytes + compactionBytes - FLOORS.stores * fullBytes)
@@ -84,7 +86,8 @@ export class WriteBudget {
 
   /** Why a write that costs `bytes` cannot start now, if it cannot. */
   shortfallOf(bytes: number, purpose: Purpose): Shortfall | undefined {
-    const { usableBytes, unflushedBytes, garbageBytes, fullBytes, marginBytes } = this.#disk
+    const { usableBytes, unflushedBytes, garbageBytes, fullBytes } = this.#disk
+    const marginBytes = purpose === 'follows' ? 0 : this.#disk.marginBytes
     // Locks, sessions and intents become rows only in a flush, so only their charges show them.
     const pendingBytes = Math.max(COPIES * unflushedBytes, this.#appliedBytes) + this.#chargedBytes
     const spareBytes = usableBytes - FLOORS[purpose] * fullBytes - marginBytes - bytes
@@ -109,7 +112,8 @@ export class WriteBudget {
    * lag behind its recent writes, and promise only the space between the floors.
    */
   outrunsFollowers(bytes: number): boolean {
-    const promisedBytes = (FLOORS.stores - FLOORS.follows) * this.#disk.fullBytes
+    const fullBytes = Math.min(this.#disk.fullBytes, SMALL_FULL_BYTES)
+    const promisedBytes = (FLOORS.stores - FLOORS.follows) * fullBytes
     return this.#chargedBytes + bytes > Math.max(promisedBytes, 2 * bytes)
   }
 

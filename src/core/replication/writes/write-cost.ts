@@ -5,6 +5,8 @@ import { partsOf } from '../../../base/protocol/operations.ts'
 import type { Entry } from '../../raft/types.ts'
 import { resultUnlessDamaged } from '../../state/damage.ts'
 import { decodeBody, keepCommands, takeCommands } from '../../state/log-entry.ts'
+import { pageSpan } from '../../state/redis/pages.ts'
+import { dataLookup } from '../../state/row-keys.ts'
 import type { PeekView } from '../partition/read-view.ts'
 import type { LogPort, ReplicaPort } from '../partition/replica-port.ts'
 
@@ -32,7 +34,7 @@ export function rewrittenBytes(
   let bytes = 0
   visitKeys(replica, operation, local, (key, owner, write) => {
     if (owner === undefined) return
-    const copies = countsCopies ? copiesIn(owner) : 0
+    const copies = countsCopies ? copiesOf(owner, dataLookup(key)) : 0
     if (countsCopies && write?.type === 'put' && owner.state.history.isRecording)
       bytes += write.value.length
     const count = write?.type === 'touch' ? 1 + 2 * copies : copies
@@ -41,9 +43,24 @@ export function rewrittenBytes(
   return bytes
 }
 
-/** How many copies a partition may keep of a value that is deleted or replaced. */
-export const copiesIn = ({ state: { history, backups } }: WrittenPartition): number =>
-  Number(history.isRecording) + backups.all.length
+/** How many copies a partition may keep of a row that is deleted or replaced. */
+const copiesOf = ({ state: { history, backups } }: WrittenPartition, rowKey: Uint8Array): number =>
+  Number(history.isRecording) + backups.saversOf(rowKey)
+
+/** Whether a removal may take more space than it frees. One copy only replaces the deleted row. */
+export function copiesTwice(
+  replica: WrittenPartition,
+  operation: Operation,
+  local: LocalPartitions
+): boolean {
+  if (operation.type === 'sweep-pages')
+    return copiesOf(replica, pageSpan(operation.pageSet).gte) > 1
+  let isFound = false
+  visitKeys(replica, operation, local, (key, owner) => {
+    isFound ||= owner !== undefined && copiesOf(owner, dataLookup(key)) > 1
+  })
+  return isFound
+}
 
 /** Like `rewrittenBytes` with the copies, for an entry that a follower receives. */
 export function rewrittenByEntry(log: LogPort & LocalPartitions, { kind, data }: Entry): number {
@@ -86,7 +103,8 @@ function visitKeys(
   local: LocalPartitions,
   visit: Visitor
 ): void {
-  if (operation.type === 'sweep') for (const key of operation.keys) visit(key, replica)
+  if (operation.type === 'sweep' || operation.type === 'sweep-sections')
+    for (const key of operation.keys) visit(key, replica)
   else if (operation.type === 'transact') {
     for (const { group, writes } of operation.parts)
       for (const write of writes) visit(write.key, local.get(group), write)

@@ -111,6 +111,11 @@ export class Backups implements Table {
     return this.all.some((backup) => this.#isLeased(backup))
   }
 
+  /** How many backups may save the row when it changes. */
+  saversOf(rowKey: Uint8Array): number {
+    return this.all.filter((backup) => this.#isLeased(backup) && covers(backup, rowKey)).length
+  }
+
   get quarantine(): Table['quarantine'] {
     return this.#table.quarantine
   }

@@ -192,7 +192,7 @@ export class Database {
     await awaitSmallBacklog(level, first)
     if (equalBytes(first, last) || (await this.#fitsAtOnce({ gte: first, lt: last })))
       await level.compactRange(first, last)
-    else await awaitInSlot(this.#writer, () => compactInSteps(level, first, last))
+    else await compactInSteps(level, first, last, (work) => awaitInSlot(this.#writer, work))
   }
 
   /** Leaves half of the free space to the writes that go on meanwhile. */

@@ -12,8 +12,10 @@ import type { Level } from './pages.ts'
  * one table of each level. So on a disk with little room, a range is compacted key by key.
  */
 
-/** The input of one such step: ten tables, one at each end, and two of the level above. */
+/** The usual maximum of one such step: ten tables, one at each end, and two of the level above. */
 const STEP_TABLES = 14
+/** Batches wait for a part of the range that has about this many tables. */
+const PART_TABLES = 32
 /** `number:bytes['first' @ sequence : type .. 'last' @ sequence : type]` */
 const TABLE_LINE = /^ (\d+):\d+\['(.*?)' @ \d+ : \d \.\. '(.*)' @ \d+ : \d\]$/gm
 
@@ -28,12 +30,24 @@ interface Table {
 export const stepBytes = (level: Level, tableBytes: number): number =>
   Math.min(storedBytes(level), STEP_TABLES * tableBytes)
 
-/** Like `compactRange`. No batch may be written meanwhile, because it would add to each step. */
+/** Like `compactRange`. No batch may be written during `exclusively`: it would add to each step. */
 export async function compactInSteps(
   level: Level,
   first: Uint8Array,
-  last: Uint8Array
+  last: Uint8Array,
+  exclusively: (work: () => Promise<void>) => Promise<void>
 ): Promise<void> {
+  const ends = tablesIn(level, first, last)
+    .map((table) => table.last)
+    .sort(compareBytes)
+  let from = first
+  for (const to of [...ends.filter((_, i) => (i + 1) % PART_TABLES === 0), last]) {
+    await exclusively(() => compactPart(level, from, to))
+    from = to
+  }
+}
+
+async function compactPart(level: Level, first: Uint8Array, last: Uint8Array): Promise<void> {
   const tried = new Set<number>()
   let key: Uint8Array | undefined = first
   while (key !== undefined) {
