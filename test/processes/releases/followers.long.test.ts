@@ -18,6 +18,7 @@ const LONG = { timeout: 600_000 }
 
 const update = ({ cluster }: Site) => cluster.update(0, CURRENT_BUILD.programUrl)
 const upgrade = ({ start }: Site) => start('cluster upgrade --timeout 60s').exits()
+const usersOf = ({ start }: Site) => start('user list').exits()
 
 async function startSites(old: Build): Promise<[source: Site, target: Site]> {
   const options = { program: old.programUrl }
@@ -32,6 +33,8 @@ test.for(RELEASES)('a standby of version %i continues', LONG, async (version, { 
   const follow = async ({ program }: Build): Promise<string> => {
     const copier = standby.start(`standby follow --from ${source.seed}`, { program })
     await catchUp(copier, source, standby)
+    // The users are copied beside the keys, and may arrive later.
+    await copier.until(async () => (await usersOf(standby)) === (await usersOf(source)))
     await copier.stop('SIGKILL')
     return copier.output
   }
