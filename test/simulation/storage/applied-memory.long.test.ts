@@ -79,8 +79,8 @@ test('deletes need neither memory nor spill files for their copies', () =>
     const kv = await fill(program)
     const [node] = program.cluster.nodes
     if (node === undefined) throw new Error('no node')
-    // The disk stays above `full`, but below the space that spill files must leave.
-    setFreeBytes(node, 200 * MIB)
+    // The disk has room for the copies, but less than spill files must leave.
+    setFreeBytes(node, 240 * MIB)
     await kv.snapshot()
     const server = serverOf(node)
     let [unflushedBytes, heldBytes] = [0, 0]
