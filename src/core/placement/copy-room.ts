@@ -91,13 +91,18 @@ export class CopyRoom {
     const inMap = (group: GroupId): number => map.balance?.bytes?.[partitionOfGroup(group)] ?? 0
     for (const [log, groups] of this.#partitionsOfLogs) {
       const logBytes = footprintOf(log)?.bytes
+      if (logBytes === undefined) continue
       const total = sum(groups.map(inMap))
       for (const group of groups) {
         const share = total === 0 ? 1 / groups.length : inMap(group) / total
-        const known = this.#partitionBytes.get(group) ?? inMap(group)
-        this.#partitionBytes.set(group, logBytes === undefined ? known : share * logBytes)
+        this.#partitionBytes.set(group, share * logBytes)
       }
     }
+    // A new leader of the cluster has no report of a log that has just been split off.
+    const largestBytes = Math.max(0, ...this.#partitionBytes.values())
+    for (const { group } of placements)
+      if (!this.#partitionBytes.has(group))
+        this.#partitionBytes.set(group, inMap(group) || largestBytes)
   }
 
   #incomingBytes({ map, votersInMove, footprintOf }: ClusterHealth): ReadonlyMap<NodeId, number> {
