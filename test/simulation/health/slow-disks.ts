@@ -8,6 +8,7 @@ import { between, pick } from '../../../src/testing/simulation/draws.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
 import { settle } from '../harness/liveness.ts'
+import { newestMap } from '../invariants/placement.ts'
 import { awaitStableLeaders } from '../links/progress.ts'
 
 export const HANDOVER_MS_MAX = 30_000
@@ -55,11 +56,8 @@ export function checkProgressOnSlowDisks(
   cluster.network.resetLatency()
   const leaderChanges = awaitStableLeaders(cluster)
   const leaders = cluster.intactNodes.filter((node) => canHandOver(cluster, node))
-  if (leaders.length === 0 || random.below(3) === 0) {
-    setSyncMs(cluster.nodes, syncMs)
-    cluster.run(OBSERVED_MS)
-    if (leaderChanges() > 0) throw new Violation(`leaders changed on equal disks of ${syncMs} ms`)
-  } else {
+  if (leaders.length === 0 || random.below(3) === 0) checkEqualDisks(cluster, syncMs, leaderChanges)
+  else {
     const node = pick(random, leaders)
     const problem = `${node.name} leads on a disk of ${syncMs} ms`
     setSyncMs([node], syncMs)
@@ -70,6 +68,25 @@ export function checkProgressOnSlowDisks(
   timePut(cluster, pick(random, cluster.intactNodes), 'slow disks')
   setSyncMs(cluster.nodes, 0)
   checkDisksRecover(cluster)
+}
+
+/** Partitions may still move for the size of earlier writes. The check is then repeated once. */
+function checkEqualDisks(
+  cluster: SimulatedCluster,
+  syncMs: number,
+  leaderChanges: () => number,
+  isRepeated = false
+): void {
+  const placements = (): string => JSON.stringify(newestMap(cluster)?.placements)
+  const before = placements()
+  setSyncMs(cluster.nodes, syncMs)
+  cluster.run(OBSERVED_MS)
+  if (leaderChanges() === 0) return
+  if (isRepeated || placements() === before)
+    throw new Violation(`leaders changed on equal disks of ${syncMs} ms`)
+  setSyncMs(cluster.nodes, 0)
+  cluster.run(OBSERVED_MS)
+  checkEqualDisks(cluster, syncMs, awaitStableLeaders(cluster), true)
 }
 
 function canHandOver({ intactNodes }: SimulatedCluster, node: SimulatedNode): boolean {
