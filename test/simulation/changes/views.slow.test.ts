@@ -79,15 +79,16 @@ test('a consistent live query refills its limit, reloads, and ends with its tabl
     await db.accounts.insertMany(rowsOf(10))
     const live = db.accounts.live({ orderBy: 'balance', limit: 2 }, CONSISTENT)
     const ids = async (): Promise<number[]> => (await nextOf(live)).map(({ id }) => id)
-    const remove = (...all: number[]) =>
-      db.transaction((tx) => Promise.all(all.map((id) => tx.accounts.delete({ id }))))
     expect(await ids()).toEqual([0, 1])
     await db.accounts.insertMany([-1, -2, 20, 21].map((id) => ({ id, balance: id })))
     expect(await ids()).toEqual([-2, -1])
-    await db.accounts.update({ id: 3 }, { balance: 2.5 })
-    await remove(-2, -1, 0)
+    // Row 3 must not take the place of row 2, which the query has dropped.
+    await db.transaction(async (tx) => {
+      await tx.accounts.update({ id: 3 }, { balance: 2.5 })
+      for (const id of [-2, -1, 0]) await tx.accounts.delete({ id })
+    })
     expect(await ids()).toEqual([1, 2])
-    await eraseHistory(program, () => remove(1))
+    await eraseHistory(program, () => db.accounts.delete({ id: 1 }))
     expect(await ids()).toEqual([2, 3])
     await dropTable(program.clients[1], 'accounts')
     await expect(ids()).rejects.toMatchObject({ code: 'not_found' })

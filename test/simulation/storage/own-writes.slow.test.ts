@@ -326,6 +326,19 @@ test('deletes that two snapshots copy wait for them instead of filling the disk'
   })
 })
 
+test('a disk with room for small writes refuses a large one', async () => {
+  await runChecked(
+    'large',
+    { ...SMALL, ...ONE_NODE },
+    async ({ clients: [kv], cluster, runtime }) => {
+      limitStore(cluster.nodes[0] as SimulatedNode, 1.3 * LOW_BYTES)
+      await runtime.sleep(500)
+      await kv.put('small', newValue())
+      await expect(kv.put('large', 'v'.repeat(LOW_BYTES))).rejects.toThrow(/no room for a write/)
+    }
+  )
+})
+
 test('snapshots of other keys hold up no delete', async () => {
   await runChecked('other keys', { ...SMALL, ...ONE_NODE }, async (program) => {
     await fill(program)
