@@ -32,8 +32,8 @@ const CATCH_UP_FACTOR = 1.5
  */
 const RETRY_TICKS = 600
 /**
- * A disk also stops being `full` after this many ticks just above that threshold. Only deletes
- * could take it further up, after a collection or a compaction has borrowed its last space.
+ * A disk also stops being `full` after this many ticks above that threshold. Otherwise a brief dip
+ * would leave it `full` for good, because it refuses the deletes that could free more space.
  */
 const RECOVERY_TICKS = 50
 

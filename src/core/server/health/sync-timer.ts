@@ -46,7 +46,7 @@ export class SyncTimer {
   }
 
   /**
-   * The time that has held for longer than the outliers could last. An idle node syncs a slow disk
+   * The lowest upper bound that was current in the last two seconds. An idle node syncs a slow disk
    * only every few seconds, so by its samples alone it would seem fast for too long.
    */
   get #sustainedMs(): number {

@@ -19,7 +19,7 @@ export interface StateSpace {
   /** Below this many usable bytes, the disk is `low`. */
   readonly lowBytes: number
   readonly fullBytes: number
-  /** By how much earlier writes wait, because a small disk keeps room for a compaction. */
+  /** The extra space that writes leave free on a small disk, for a compaction. */
   readonly marginBytes?: () => number
   /** The size that the snapshots which are arriving have on the disks of their leaders. */
   readonly expectedBytes?: () => number

@@ -9,7 +9,7 @@ import type { Level } from './pages.ts'
  * LevelDB ends a table once that overlaps ten tables of the next level, which bounds its own
  * compactions. But for a range, it takes small tables until they fill a large one, with all that
  * they overlap: possibly the whole range and twenty tables more. For a single key, it takes only
- * one table of each level. So on a disk with little room, a range is compacted key by key.
+ * one table of each level. So on a disk with little room, each step compacts a single key.
  */
 
 /** The usual maximum of one such step: ten tables, one at each end, and two of the level above. */
@@ -54,7 +54,7 @@ async function compactPart(level: Level, first: Uint8Array, last: Uint8Array): P
     await level.compactRange(key, key)
     key = nextKey(tablesIn(level, first, last), tried)
   }
-  // The steps have left next to nothing. But the listing is ambiguous for keys with a backslash.
+  // The steps can miss a table, because LevelDB does not escape a backslash in its list of tables.
   await level.compactRange(first, last)
 }
 
