@@ -15,7 +15,7 @@ const WITH_PROPERTIES = ['unit', 'fuzz']
 
 /**
  * Node.js loads these files itself, which takes much less CPU time than Vite's transform, also when
- * the code runs. Test files and the command are left to Vite, because Node.js 22 lacks `using`.
+ * the code runs. Test files and the command are left to Vite, so that Node.js 22 can run them.
  */
 const UNTRANSFORMED =
   /^(?!.*\/(node_modules|cli|docs)\/|.*\.test\.ts$).*\/(src|test|bench|cluster|dist)\//
@@ -38,8 +38,8 @@ const suite = (name: string, testTimeout: number) => ({
     // Files share a process, because loading the modules takes longer than most tests. Long process
     // tests do not, since some measure their own memory.
     isolate: IS_LONG && name === 'processes',
-    // A larger young generation saves collections.
-    execArgv: ['--max-semi-space-size=64'],
+    // A larger young generation saves collections, and a later TurboFan saves compilations.
+    execArgv: ['--max-semi-space-size=64', '--invocation-count-for-turbofan=40000'],
     env: { KEYMESH_WARM_UP: 'off' },
     server: { deps: { external: [UNTRANSFORMED] } },
     setupFiles: [

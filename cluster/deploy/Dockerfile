@@ -1,6 +1,6 @@
 # docker build -f cluster/deploy/Dockerfile -t keymesh .
 
-FROM node:22-bookworm-slim AS build
+FROM node:26-bookworm-slim AS build
 WORKDIR /keymesh
 COPY package.json package-lock.json .npmrc ./
 # Native addons are prebuilt, so no install scripts are needed.
@@ -10,7 +10,7 @@ COPY scripts scripts
 COPY src src
 RUN npm run build && npm prune --omit=dev --ignore-scripts
 
-FROM node:22-bookworm-slim
+FROM node:26-bookworm-slim
 WORKDIR /keymesh
 COPY --from=build /keymesh/node_modules node_modules
 COPY --from=build /keymesh/dist dist

@@ -7,10 +7,8 @@ const PRETENURING_FLAG = 'allocation-site-pretenuring'
 const SIZE_FLAG = 'optimize-for-size'
 const TURBOFAN_FLAG = 'invocation-count-for-turbofan'
 const TURBOFAN_CALLS = 40_000
-const FAST_CALLS_FLAG = 'turbo-fast-api-calls'
 const NODE_MAJOR = Number.parseInt(process.versions.node, 10)
 const MAGLEV_NODE_MIN = 24
-const FAST_CRC_NODE_MIN = 24
 const SMALL_MEMORY_BYTES = 768 * 1024 ** 2
 /** With less memory, V8's own limit is kept. */
 const MEMORY_BYTES_MIN = 1024 ** 3
@@ -90,15 +88,6 @@ export function disablePretenuring(): void {
 export function postponeTurboFan(): void {
   if (NODE_MAJOR >= MAGLEV_NODE_MIN && !isChosen(TURBOFAN_FLAG))
     setFlagsFromString(`--${TURBOFAN_FLAG}=${TURBOFAN_CALLS}`)
-}
-
-/**
- * From Node.js 24 on, optimized code calls `zlib.crc32` directly. Node.js 26.15 then aborts if a
- * garbage collection discards that code during the call: "Lazy deopt after a fast API call".
- */
-export function avoidFastApiCalls(): void {
-  if (NODE_MAJOR >= FAST_CRC_NODE_MIN && !isChosen(FAST_CALLS_FLAG))
-    setFlagsFromString(`--no-${FAST_CALLS_FLAG}`)
 }
 
 function isChosen(name: string): boolean {

@@ -67,8 +67,7 @@ async function run(
     return
   }
   if (command.copiesData) {
-    const { avoidFastApiCalls, limitHeapGrowth } = await import('./heap.ts')
-    avoidFastApiCalls()
+    const { limitHeapGrowth } = await import('./heap.ts')
     limitHeapGrowth()
   }
   const connection = readConnectionSettings(values, sources)

@@ -204,6 +204,7 @@ export const ASYNC_LOADERS: ReadonlySet<string> = new Set(['src/base/protocol/pa
 
 /** These files use only deterministic functions of Node.js modules, so they are not adapters. */
 export const DETERMINISTIC_FILES: ReadonlySet<string> = new Set([
+  'src/base/platform/crc32.ts',
   'src/layers/aedes/api.ts',
   'src/layers/aedes/emitter.ts',
   'src/layers/aedes/persistence.ts',

@@ -10,13 +10,7 @@ import { StoreLocked, StoreNeedsRestart } from '../../core/storage/errors.ts'
 import { mapListeners, urlText } from '../../node/listener-urls.ts'
 import { InvalidOptions, type NodeOptions, TemporaryFailure } from '../../node/options.ts'
 import { nodeIgnoresHangUp } from '../hang-up.ts'
-import {
-  avoidFastApiCalls,
-  disablePretenuring,
-  keepHeapSmall,
-  letHeapGrow,
-  postponeTurboFan
-} from '../heap.ts'
+import { disablePretenuring, keepHeapSmall, letHeapGrow, postponeTurboFan } from '../heap.ts'
 import { sinkFor } from '../log-sink.ts'
 import { printMessage } from '../output.ts'
 import { isMissingFile } from '../settings.ts'
@@ -84,7 +78,6 @@ export async function start<N extends StartedNode>(startOptions: StartOptions<N>
     const reading = Promise.resolve().then(() => retryWhileTemporary(readNode, wait))
     let starting = openNode()
     stopOnSignals(() => starting, stopping, logger)
-    avoidFastApiCalls()
     const node = await starting
     letHeapGrow(memoryLimit())
     keepHeapSmall(memoryLimit())

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
-import { crc32 } from 'node:zlib'
 import crc32c from 'crc-32/crc32c.js'
+import { crc32 } from '../../base/platform/crc32.ts'
 import type { NewContent } from '../../layers/files/changes.ts'
 import { quote } from '../http/bad-request.ts'
 import { CrcCombiner } from './crc-combination.ts'

@@ -1,4 +1,5 @@
-import { crc32, deflateRawSync } from 'node:zlib'
+import { deflateRawSync } from 'node:zlib'
+import { crc32 } from '../../base/platform/crc32.ts'
 import { readToEnd } from '../../base/protocol/backup/query.ts'
 import { type BackupRecord, writeRecord } from '../../base/protocol/backup/records.ts'
 import {

@@ -1,4 +1,5 @@
-import { crc32, inflateRawSync } from 'node:zlib'
+import { inflateRawSync } from 'node:zlib'
+import { crc32 } from '../../base/platform/crc32.ts'
 import { errorMessage } from '../../base/platform/errors.ts'
 import { readToEnd } from '../../base/protocol/backup/query.ts'
 import { type BackupRecord, readRecord } from '../../base/protocol/backup/records.ts'

@@ -6,7 +6,7 @@ import { promisify } from 'node:util'
 const CACHE = resolve(import.meta.dirname, '../../../node_modules/.cache/keymesh')
 
 /** The supported versions beside that of `npm ci`. The first is the oldest that works. */
-export const OTHER_NODE_VERSIONS = ['22.12.0', '24.21.0', '26.15.1'] as const
+export const OTHER_NODE_VERSIONS = ['22.12.0', '24.21.0'] as const
 
 /** Installs a version of Node.js from npm unless it is cached, and returns the executable. */
 export async function installNode(version: string): Promise<string> {

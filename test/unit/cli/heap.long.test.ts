@@ -47,7 +47,6 @@ test('pretenuring is disabled, unless the user has asked for it', () => {
 test('the flags for the optimizer of newer versions are set only there', () => {
   const isNewer = Number.parseInt(process.versions.node, 10) >= 24
   expect(changesFlags('postponeTurboFan()')).toBe(isNewer)
-  expect(changesFlags('avoidFastApiCalls()')).toBe(isNewer)
 })
 
 /** The growth in MiB that V8 allows a heap of about 20 MiB before the next full collection. */

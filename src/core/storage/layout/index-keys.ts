@@ -1,4 +1,4 @@
-import { crc32 } from 'node:zlib'
+import { crc32 } from '../../../base/platform/crc32.ts'
 import type { KeyRange } from '../../../base/platform/state-store.ts'
 import { u32At } from '../../../base/protocol/bytes.ts'
 import { transientSlab } from '../../../base/protocol/slab.ts'

@@ -1,4 +1,4 @@
-import { crc32 } from 'node:zlib'
+import { crc32 } from '../../../base/platform/crc32.ts'
 import { VALUE_HEAD_BYTES } from '../../../base/platform/state-store.ts'
 import { concatBytes, putU32, u32At } from '../../../base/protocol/bytes.ts'
 import { transientSlab } from '../../../base/protocol/slab.ts'

@@ -1,5 +1,5 @@
-import { crc32 } from 'node:zlib'
 import { assert } from '../../../base/platform/assert.ts'
+import { crc32 } from '../../../base/platform/crc32.ts'
 import { ByteReader, ByteWriter, Malformed } from '../../../base/protocol/bytes.ts'
 import type { LogId, ReplicaId } from '../../../base/protocol/ids.ts'
 import { decodeSnapshotMetadata, encodeSnapshotMetadata } from '../../raft/codec.ts'

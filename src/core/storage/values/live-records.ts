@@ -1,4 +1,4 @@
-import { crc32 } from 'node:zlib'
+import { crc32 } from '../../../base/platform/crc32.ts'
 import type { StateStore, StateWrite } from '../../../base/platform/state-store.ts'
 import { ByteReader, ByteWriter, u32At } from '../../../base/protocol/bytes.ts'
 import type { FileNumber } from '../layout/reference.ts'

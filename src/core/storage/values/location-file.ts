@@ -1,5 +1,5 @@
-import { crc32 } from 'node:zlib'
 import { probe } from '../../../base/platform/code-probe.ts'
+import { crc32 } from '../../../base/platform/crc32.ts'
 import { type Disk, DiskFault } from '../../../base/platform/disk.ts'
 import { free } from '../../../base/platform/large-buffers.ts'
 import type { StateStore } from '../../../base/platform/state-store.ts'

@@ -1,4 +1,4 @@
-import { crc32 } from 'node:zlib'
+import { crc32 } from '../../../base/platform/crc32.ts'
 import { type Disk, DiskFault } from '../../../base/platform/disk.ts'
 import type { StateStore, StateWrite } from '../../../base/platform/state-store.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'

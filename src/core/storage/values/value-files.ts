@@ -1,4 +1,4 @@
-import { crc32 } from 'node:zlib'
+import { crc32 } from '../../../base/platform/crc32.ts'
 import {
   type AppendFile,
   type Disk,

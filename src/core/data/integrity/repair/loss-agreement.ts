@@ -1,5 +1,5 @@
-import { crc32 } from 'node:zlib'
 import type { Coroutine } from '../../../../base/platform/coroutine.ts'
+import { crc32 } from '../../../../base/platform/crc32.ts'
 import type { StateWrite } from '../../../../base/platform/state-store.ts'
 import { ByteWriter, compareBytes, equalBytes } from '../../../../base/protocol/bytes.ts'
 import { HASH_BYTES } from '../../../../base/protocol/key-record.ts'
