@@ -1,10 +1,12 @@
 import { constants, PerformanceObserver } from 'node:perf_hooks'
 import process from 'node:process'
-import { getHeapStatistics, setFlagsFromString } from 'node:v8'
+import { getHeapSpaceStatistics, getHeapStatistics, setFlagsFromString } from 'node:v8'
 
 const GROWTH_FLAG = 'heap-growing-percent'
 const PRETENURING_FLAG = 'allocation-site-pretenuring'
 const SIZE_FLAG = 'optimize-for-size'
+const SWEEPING_FLAG = 'concurrent-array-buffer-sweeping'
+const SEMI_SPACE_BYTES_MAX = 16 * 1024 ** 2
 const TURBOFAN_FLAG = 'invocation-count-for-turbofan'
 const TURBOFAN_CALLS = 40_000
 const NODE_MAJOR = Number.parseInt(process.versions.node, 10)
@@ -48,6 +50,7 @@ export function letHeapGrow(memoryBytes: number): void {
 
 /** With ample memory, V8 would let the heap of a busy command grow to four times its live data. */
 export function limitHeapGrowth(): void {
+  limitYoungGeneration()
   if (!isChosen(GROWTH_FLAG)) setFlagsFromString(`--${GROWTH_FLAG}=${COMMAND_PERCENT}`)
 }
 
@@ -68,7 +71,26 @@ function afterFullCollections(run: () => void): void {
  * then takes about 50 MiB instead of 110.
  */
 export function keepHeapSmall(memoryBytes: number): void {
-  if (!isChosen(SIZE_FLAG) && memoryBytes < SMALL_MEMORY_BYTES) setFlagsFromString(`--${SIZE_FLAG}`)
+  if (memoryBytes >= SMALL_MEMORY_BYTES) return
+  if (!isChosen(SIZE_FLAG)) setFlagsFromString(`--${SIZE_FLAG}`)
+  // On a busy machine, another thread would free the collected buffers too late.
+  if (!isChosen(SWEEPING_FLAG)) setFlagsFromString(`--no-${SWEEPING_FLAG}`)
+}
+
+/**
+ * Keeps the young generation at its size in Node.js 22. Later versions let it grow further, which
+ * gains a node no speed. Its maximum is fixed at the start, so this stops its growth instead.
+ */
+export function limitYoungGeneration(): void {
+  if (isChosen('semi-space')) return
+  let factor = 2
+  new PerformanceObserver(() => {
+    const young = getHeapSpaceStatistics().find((space) => space.space_name === 'new_space')
+    const halfBytes = (young?.space_used_size ?? 0) + (young?.space_available_size ?? 0)
+    const wanted = 2 * halfBytes > SEMI_SPACE_BYTES_MAX ? 1 : 2
+    if (wanted !== factor) setFlagsFromString(`--semi-space-growth-factor=${wanted}`)
+    factor = wanted
+  }).observe({ entryTypes: ['gc'] })
 }
 
 /**

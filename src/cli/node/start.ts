@@ -10,7 +10,13 @@ import { StoreLocked, StoreNeedsRestart } from '../../core/storage/errors.ts'
 import { mapListeners, urlText } from '../../node/listener-urls.ts'
 import { InvalidOptions, type NodeOptions, TemporaryFailure } from '../../node/options.ts'
 import { nodeIgnoresHangUp } from '../hang-up.ts'
-import { disablePretenuring, keepHeapSmall, letHeapGrow, postponeTurboFan } from '../heap.ts'
+import {
+  disablePretenuring,
+  keepHeapSmall,
+  letHeapGrow,
+  limitYoungGeneration,
+  postponeTurboFan
+} from '../heap.ts'
 import { sinkFor } from '../log-sink.ts'
 import { printMessage } from '../output.ts'
 import { isMissingFile } from '../settings.ts'
@@ -81,6 +87,7 @@ export async function start<N extends StartedNode>(startOptions: StartOptions<N>
     const node = await starting
     letHeapGrow(memoryLimit())
     keepHeapSmall(memoryLimit())
+    limitYoungGeneration()
     disablePretenuring()
     postponeTurboFan()
     if (startOptions.warmsUp) void warmUpNode(node, logger, signal)

@@ -49,6 +49,20 @@ test('the flags for the optimizer of newer versions are set only there', () => {
   expect(changesFlags('postponeTurboFan()')).toBe(isNewer)
 })
 
+test('the young generation stays within 32 MiB although many objects survive', () => {
+  const program = `
+    const { getHeapSpaceStatistics } = await import('node:v8')
+    const { limitYoungGeneration } = await import('${MODULE}')
+    limitYoungGeneration()
+    const kept = []
+    for (let i = 0; i < 8_000_000; i++) {
+      kept[i % 300_000] = { list: [i] }
+      if (i % 10_000 === 0) await new Promise(setImmediate)
+    }
+    console.log(getHeapSpaceStatistics().find((one) => one.space_name === 'new_space').space_size)`
+  expect(Number(run(program, ['--no-allocation-site-pretenuring']))).toBeLessThanOrEqual(GIB / 32)
+})
+
 /** The growth in MiB that V8 allows a heap of about 20 MiB before the next full collection. */
 function allowedGrowthMib(memoryBytes: number, bufferMib = 0): number {
   const program = `
