@@ -70,7 +70,7 @@ const elapsedTime = new SuspendAwareClock({
 })
 
 export const realClock: Clock = {
-  monotonic: () => elapsedTime.elapsed(),
+  monotonic: elapsedTime.elapsed.bind(elapsedTime),
   wall: () => Date.now()
 }
 

@@ -15,6 +15,7 @@ import {
 import { type CallContext, createCallContext } from '../../client/operations/call-context.ts'
 import { RequestRouter } from '../../client/routing/request-router.ts'
 import type { LocalNode, RouterTransport } from '../../client/routing/types.ts'
+import type { ReplyContent } from '../replication/replies.ts'
 
 /**
  * Large requests are forwarded only while the link's send queue is at most this full, because they
@@ -41,7 +42,13 @@ const NEWLY_ENCODED: ReadonlySet<Request['kind']> = new Set([
   'merged-scan'
 ])
 
-type LocalHandler = Omit<LocalNode, 'self'>
+interface LocalHandler extends Omit<LocalNode, 'self' | 'request'> {
+  handle(request: Request, respond: (answer: ReplyContent) => void): void
+  toReply(request: Request, answer: ReplyContent): Reply
+}
+
+/** A request for this node, or the id of one to cancel. */
+type Queued = { readonly request: Request; respond(answer: ReplyContent): void } | number
 
 /** Whether a request can be queued for `peer` without delaying Raft messages. */
 export function mayForward(
@@ -86,8 +93,8 @@ export class LocalTransport implements RouterTransport, LocalNode {
   readonly #timers: Timers
   readonly #node: LocalHandler
   #handlers: TransportHandlers | undefined
-  readonly #requests: (() => void)[] = []
-  readonly #replies: (() => void)[] = []
+  readonly #requests: Queued[] = []
+  readonly #replies: { readonly reply: Reply; onReply(reply: Reply): void }[] = []
   #isScheduled = false
 
   constructor(outer: Transport, timers: Timers, node: LocalHandler) {
@@ -103,17 +110,18 @@ export class LocalTransport implements RouterTransport, LocalNode {
     // other requests are never modified and need no copy.
     const own =
       request.kind === 'get' ? { ...request, body: new Uint8Array(request.body) } : request
-    const respond = (reply: Reply): void => {
+    const respond = (answer: ReplyContent): void => {
+      const reply = this.#node.toReply(request, answer)
       // Copy the body, so that the caller cannot modify the node's cache or shared buffers.
       const isOwn = reply.body.length >= LARGE_BYTES && NEWLY_ENCODED.has(request.kind)
       const copy = isOwn ? reply : { ...reply, body: new Uint8Array(reply.body) }
-      this.#defer(this.#replies, () => onReply(copy))
+      this.#defer(this.#replies, { reply: copy, onReply })
     }
-    this.#defer(this.#requests, () => this.#node.request(own, respond))
+    this.#defer(this.#requests, { request: own, respond })
   }
 
   cancel(id: number): void {
-    this.#defer(this.#requests, () => this.#node.cancel(id))
+    this.#defer(this.#requests, id)
   }
 
   relayFor(node: PeerId): PeerId | undefined {
@@ -167,15 +175,18 @@ export class LocalTransport implements RouterTransport, LocalNode {
     this.#handlers?.frame(peer, frame, 'main')
   }
 
-  #defer(queue: (() => void)[], task: () => void): void {
-    queue.push(task)
+  #defer<T>(queue: T[], item: T): void {
+    queue.push(item)
     if (this.#isScheduled) return
     this.#isScheduled = true
     this.#timers.soon(() => {
       this.#isScheduled = false
       const replies = this.#replies.splice(0)
-      for (const run of this.#requests.splice(0)) run()
-      for (const run of replies) run()
+      for (const queued of this.#requests.splice(0)) {
+        if (typeof queued === 'number') this.#node.cancel(queued)
+        else this.#node.handle(queued.request, queued.respond)
+      }
+      for (const { reply, onReply } of replies) onReply(reply)
     })
   }
 }

@@ -38,7 +38,6 @@ import type { Membership } from '../../cluster/membership/membership.ts'
 import type { Versions } from '../../cluster/membership/versions.ts'
 import type { NodeReplicas } from '../../replication/node-replicas.ts'
 import { ok, type ReplyContent, rejected } from '../../replication/replies.ts'
-import type { LocalTransport } from '../../runtime/local-client.ts'
 import type { ClientLinks } from '../access/client-links.ts'
 import { OVERLOAD_RETRY } from './admission-control.ts'
 import { DuplicateFilter } from './duplicate-filter.ts'
@@ -51,7 +50,6 @@ interface RequestFramesDeps {
   readonly detector: FailureDetector
   readonly forwarder: Forwarder
   readonly nodeReplicas: NodeReplicas
-  readonly localTransport: LocalTransport
   readonly membership: Membership
   readonly output: OutputBudget
   readonly peerLinks: PeerLinks
@@ -146,13 +144,6 @@ export class RequestFrames {
         this.#refuse(peer, request, NO_MEMORY)
       }
     }
-  }
-
-  onLocalRequest(request: Request, onReply: (reply: Reply) => void): void {
-    const { requestHandler, localTransport, versions } = this.#node
-    requestHandler.handle(localTransport.self, request, (answer) => {
-      onReply(this.#toReply(versions.own, request, answer))
-    })
   }
 
   onRequest(peer: PeerId, { head, body }: Frame, channel: Channel): void {
@@ -298,7 +289,7 @@ export class RequestFrames {
     // Only the reply of another node has a stamp already.
     if (answer.stamp !== undefined) this.#node.nodeReplicas.stamps.observe(answer.stamp)
     const stamp = version < HISTORY_SINCE ? 0 : this.#stampFor(request)
-    return encodeReply(this.#toReply(version, request, sent), version, stamp)
+    return encodeReply(this.toReply(version, request, sent), version, stamp)
   }
 
   /** A vote always has a stamp, because history may be turned on before its transaction ends. */
@@ -309,7 +300,7 @@ export class RequestFrames {
   }
 
   /** A reply forwarded from another node keeps that node's map epoch. */
-  #toReply(version: number, { id, kind }: Request, answer: Answer): Reply {
+  toReply(version: number, { id, kind }: Request, answer: Answer): Reply {
     const body = answer.outcome === 'ok' ? downgradeBody(version, kind, answer.body) : answer.body
     const epoch = 'epoch' in answer ? answer.epoch : (this.#node.membership.map?.epoch ?? 0)
     const { outcome, code, message, applied, leader, waitMs } = answer

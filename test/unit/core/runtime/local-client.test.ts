@@ -23,7 +23,8 @@ function createTransport(
     stop: (done) => done()
   }
   return new LocalTransport(outer, realTimers, {
-    request,
+    handle: request,
+    toReply: (_, answer) => answer as Reply,
     cancel: () => {},
     relayFor: () => undefined,
     stamps: { outgoing: 0, observe: () => {} },
