@@ -6,7 +6,7 @@ const POOLED_BYTES_MAX = 4 * 1024
  * plus garbage collection. Any view keeps its whole block alive, so use one slab for data of
  * similar lifetime, and copy bytes that are kept for long.
  */
-class Slab {
+export class Slab {
   #block = new ArrayBuffer(BLOCK_BYTES)
   #used = 0
   /** The bytes that have been taken from blocks so far. */

@@ -21,6 +21,8 @@ const TURNS_PER_PAGE_MAX = 8
 /** How many rows to read after a seek. If the second one is skipped, the iterator seeks again. */
 const PROBE_ROWS = 2
 const READ_AHEAD_ROWS = 16
+/** A read that stops at its limit of bytes does not check LevelDB's status. */
+const UNLIMITED_BYTES = 2 ** 31
 /**
  * After a page above this size, the iterator is made to free its native copy of the last read. Even
  * a closed iterator keeps that copy until a full garbage collection, and native memory does not
@@ -102,10 +104,37 @@ async function readAscii(
     keyEncoding: 'utf8',
     valueEncoding: 'utf8'
   }
-  const page = await iterate<string>(level, options, keyText, (iterator, entries) =>
-    readRows(iterator, limit, entries, toBytes)
-  )
+  const page =
+    limit <= ROWS_PER_TURN
+      ? await readAtOnce(level, { ...options, limit }, toBytes)
+      : await iterate<string>(level, options, keyText, (iterator, entries) =>
+          readRows(iterator, limit, entries, toBytes)
+        )
   return allBits < 0x80 ? page : undefined
+}
+
+/**
+ * Reads a short page in one job of the thread pool. A read that asks for more rows than the limit
+ * of its iterator reaches the end, and so needs no `checkStatus`. Only `_nextv` allows that.
+ */
+async function readAtOnce(
+  level: Level,
+  options: IteratorOptions<string, string> & { readonly limit: number },
+  toBytes: (text: string) => Uint8Array
+): Promise<Entry[]> {
+  const iterator = level.iterator({ ...options, highWaterMarkBytes: UNLIMITED_BYTES })
+  const native = iterator as unknown as { _nextv(size: number): Promise<[string, string][]> }
+  try {
+    const entries: Entry[] = []
+    const rows = await native._nextv(options.limit + 1)
+    if (addRows(entries, 0, rows, toBytes) > RETAINED_BYTES_MAX) {
+      iterator.seek(rows[0]?.[0] as string)
+      await native._nextv(1)
+    }
+    return entries
+  } finally {
+    await iterator.close()
+  }
 }
 
 /** Opens an iterator for `read`, which fills `entries` and resolves to their size in bytes. */
@@ -165,12 +194,24 @@ async function readRows<Field extends Uint8Array | string>(
   while (entries.length < limit && bytes < PAGE_BYTES) {
     const rows = await iterator.nextv(Math.min(rowsPerTurn, limit - entries.length))
     if (rows.length === 0) break
-    for (const [key, value] of rows) {
-      if (bytes >= PAGE_BYTES) break
-      const entry = [toBytes(key), withoutMarker(toBytes(value))] as const
-      entries.push(entry)
-      bytes += key.length + entry[1].length
-    }
+    bytes = addRows(entries, bytes, rows, toBytes)
+  }
+  return bytes
+}
+
+/** Adds `rows` until `entries` fill a page, and returns their new size. */
+function addRows<Field extends Uint8Array | string>(
+  entries: Entry[],
+  bytesBefore: number,
+  rows: readonly (readonly [Field, Field])[],
+  toBytes: (field: Field) => Uint8Array
+): number {
+  let bytes = bytesBefore
+  for (const [key, value] of rows) {
+    if (bytes >= PAGE_BYTES) break
+    const entry = [toBytes(key), withoutMarker(toBytes(value))] as const
+    entries.push(entry)
+    bytes += key.length + entry[1].length
   }
   return bytes
 }

@@ -43,6 +43,12 @@ describe.each([
   { page: 'the last page', range: ALL, limit: 9, valueBytes: 1 },
   { page: 'a full page', range: ALL, limit: 3, valueBytes: 1 },
   { page: 'a page of ASCII rows', range: { ...ALL, isAscii: true }, limit: 3, valueBytes: 1 },
+  {
+    page: 'a page of large ASCII rows',
+    range: { ...ALL, isAscii: true },
+    limit: 4,
+    valueBytes: Math.ceil(PAGE_BYTES / 3)
+  },
   { page: 'a full reverse page', range: { ...ALL, reverse: true }, limit: 3, valueBytes: 1 },
   { page: 'a page of large rows', range: ALL, limit: 9, valueBytes: Math.ceil(PAGE_BYTES / 3) },
   {
