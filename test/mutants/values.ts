@@ -35,8 +35,8 @@ export const VALUE_MUTANTS: readonly Mutant[] = [
     '      this.sizes.set(this.last, disk.size(name))',
     '      this.sizes.set(this.last, disk.size(name))\n      this.#isLastOpen = true'
   ]),
-  mutant('M1603', 'the checksum of a value is not verified', 'value-files', [
-    ' && crc32(value) === checksum',
+  mutant('M1603', 'the checksum of a value is not verified', '../layout/reference', [
+    ' && crc32(value) === at.checksum',
     ''
   ]),
   mutant('M1604', 'the checksum of a reference leaves out its key', '../layout/reference', [

@@ -35,8 +35,11 @@ export interface KeyRange {
 /** The head of a value is this many of its first bytes, followed by bytes without a meaning. */
 export const VALUE_HEAD_BYTES = 40
 
-/** With `part`, the store has verified the value's head, and returns only that. */
-export type PageEntry = readonly [key: Uint8Array, value: Uint8Array, part?: 'head']
+/**
+ * `verified` tells what the store has checked: the `head` of the value, which is then all that it
+ * returns, or the hash of a whole `record`.
+ */
+export type PageEntry = readonly [key: Uint8Array, value: Uint8Array, verified?: 'head' | 'record']
 
 /** The approximate maximum size of a page returned by `StateView.page`. */
 export const PAGE_BYTES: number = 1024 * 1024

@@ -470,7 +470,9 @@ export type StateEntry = readonly [key: Uint8Array, value: Uint8Array]
 const PAGE_ENTRIES_MAX = 65_536
 
 /** Layout: count varint, then per entry key and value, each with its length. */
-export function encodeStatePage(entries: readonly StateEntry[]): Uint8Array {
+export function encodeStatePage(
+  entries: readonly (readonly [...StateEntry, unknown?])[]
+): Uint8Array {
   let bytes = 8
   for (const [key, value] of entries) bytes += key.length + value.length + 16
   const writer = new ByteWriter(bytes).varint(entries.length)

@@ -1,3 +1,4 @@
+import type { PageEntry } from '../../base/platform/state-store.ts'
 import { Malformed } from '../../base/protocol/bytes.ts'
 import { decodeClusterMap } from '../../base/protocol/cluster-map.ts'
 import type { SessionId } from '../../base/protocol/ids.ts'
@@ -114,9 +115,12 @@ export class IntegrityCheck {
   }
 
   /** Adds the next page of a state, and returns the damage found. An empty page ends the state. */
-  addPage(rows: readonly Row[]): Malformed | undefined {
+  addPage(rows: readonly PageEntry[]): Malformed | undefined {
     try {
-      for (const [key, value] of rows) this.add(key, value)
+      for (const [key, value, verified] of rows) {
+        if (verified === 'record') this.countKey(value)
+        else this.add(key, value)
+      }
       if (rows.length === 0) this.finish()
       return undefined
     } catch (error) {

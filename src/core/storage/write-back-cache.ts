@@ -1,7 +1,12 @@
 import { assert } from '../../base/platform/assert.ts'
 import { probe } from '../../base/platform/code-probe.ts'
 import type { Disk, DiskFault } from '../../base/platform/disk.ts'
-import { PAGE_BYTES, type StateStore, type StateWrite } from '../../base/platform/state-store.ts'
+import {
+  PAGE_BYTES,
+  type PageEntry,
+  type StateStore,
+  type StateWrite
+} from '../../base/platform/state-store.ts'
 import { PROTOCOL_VERSION } from '../../base/protocol/handshake.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import type { DiskLevel } from '../../base/protocol/limits.ts'
@@ -105,7 +110,7 @@ export interface WriteBackCacheOptions {
 /** Writes a snapshot next to the state that it will replace. */
 export interface SnapshotWriter {
   /** Calls may overlap. The entries are durable when `done` is called. */
-  put(entries: readonly StateEntry[], done: Done): void
+  put(entries: readonly PageEntry[], done: Done): void
   /**
    * Atomically replaces the states of the groups with the written entries, and empties the groups
    * in `dropped`. Their tables must not be changed until `done` is called.
@@ -429,7 +434,7 @@ export class WriteBackCache {
         const batch: RowWrite[] = [staleMarker(copies[at] as Copy)]
         let prefix = prefixOf(copies[at] as Copy)
         for (const [key, value] of entries) {
-          if (key.length > 0) batch.push({ key: stateKey(prefix, key), value, wasStored: false })
+          if (key.length > 0) batch.push({ key: stateKey(prefix, key), value, isReceived: true })
           else {
             batch.push(staleMarker(copies[++at] as Copy))
             prefix = prefixOf(copies[at] as Copy)

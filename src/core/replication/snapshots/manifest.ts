@@ -1,3 +1,4 @@
+import type { PageEntry } from '../../../base/platform/state-store.ts'
 import { ByteReader, ByteWriter, compareBytes, Malformed } from '../../../base/protocol/bytes.ts'
 import { GROUPS_MAX } from '../../../base/protocol/cluster-map.ts'
 import type { GroupId, LogId } from '../../../base/protocol/ids.ts'
@@ -14,7 +15,6 @@ import type { Guest, LogLayout } from '../../state/log-layout.ts'
 import { readPosition, writePosition } from '../../state/log-layout.ts'
 import type { Meta } from '../../state/meta.ts'
 import { logPositionOf } from '../../state/meta.ts'
-import type { StateEntry } from '../../storage/cache/group-view.ts'
 
 /** Describes a snapshot. Its rows are those of `groups`, in that order. */
 export interface Manifest extends SnapshotMetadata {
@@ -68,9 +68,9 @@ export class SnapshotCheck {
   }
 
   /** Returns the damage found. */
-  add(entries: readonly StateEntry[], isLast: boolean): Malformed | undefined {
+  add(entries: readonly PageEntry[], isLast: boolean): Malformed | undefined {
     try {
-      for (const [key, value] of entries) this.#addRow(key, value)
+      for (const entry of entries) this.#addRow(entry)
       if (isLast) this.#finish()
       return undefined
     } catch (error) {
@@ -79,7 +79,7 @@ export class SnapshotCheck {
     }
   }
 
-  #addRow(key: Uint8Array, value: Uint8Array): void {
+  #addRow([key, value, verified]: PageEntry): void {
     if (key.length === 0) {
       this.#endGroup()
       if (this.#metas.size === this.#manifest.groups.length)
@@ -89,7 +89,8 @@ export class SnapshotCheck {
     if (this.#previousKey !== undefined && compareBytes(this.#previousKey, key) >= 0)
       throw new Malformed('the rows are out of order')
     this.#previousKey = key
-    this.#check.add(key, value)
+    if (verified === 'record') this.#check.countKey(value)
+    else this.#check.add(key, value)
   }
 
   #endGroup(): void {

@@ -1,13 +1,12 @@
 import { probe } from '../../../base/platform/code-probe.ts'
-import { ViewExpired } from '../../../base/platform/state-store.ts'
+import { type PageEntry, ViewExpired } from '../../../base/platform/state-store.ts'
 import type { TransferProgress } from '../../../base/protocol/health/report.ts'
 import type { NodeId, ReplicaId } from '../../../base/protocol/ids.ts'
 import { transferMsMax } from '../../../base/protocol/limits.ts'
 import {
   encodeSnapshotChunk,
   encodeStatePage,
-  type SnapshotReply,
-  type StateEntry
+  type SnapshotReply
 } from '../../../base/protocol/node-messages.ts'
 import { ABSENT_MS, RETRY_MS } from '../../../base/protocol/timing.ts'
 import type { Term } from '../../raft/types.ts'
@@ -101,7 +100,7 @@ export class SnapshotSender {
   /** The first chunk that is still to be sent again. */
   #resendFrom = Number.POSITIVE_INFINITY
   /** Entries read from the store but not sent yet. */
-  #waiting: StateEntry[] = []
+  #waiting: PageEntry[] = []
   #waitingBytes = 0
   #isQueued = false
   #lastKey: Uint8Array | undefined
@@ -264,7 +263,7 @@ export class SnapshotSender {
     let count = 0
     let bytes = 0
     while (count < this.#waiting.length && bytes < snapshotChunkBytes) {
-      const entry = this.#waiting[count++] as StateEntry
+      const entry = this.#waiting[count++] as PageEntry
       const endsPartition = entry[0].length === 0
       bytes += entryBytes(entry)
       this.#sent.partitions += Number(endsPartition)
@@ -320,7 +319,7 @@ export class SnapshotSender {
    * Verifies the rows as the follower will, so that this replica is replaced instead of repeatedly
    * sending a snapshot that the follower refuses.
    */
-  #findDamage(entries: readonly StateEntry[]): StateDamaged | undefined {
+  #findDamage(entries: readonly PageEntry[]): StateDamaged | undefined {
     const problem = this.#check.add(entries, entries.length === 0)
     return problem && new StateDamaged(this.options.replica.group, problem.message)
   }
@@ -332,4 +331,4 @@ export class SnapshotSender {
   }
 }
 
-const entryBytes = ([key, value]: StateEntry): number => key.length + value.length
+const entryBytes = ([key, value]: PageEntry): number => key.length + value.length

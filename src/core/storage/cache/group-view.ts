@@ -17,13 +17,16 @@ export interface GroupView {
   page(
     after: Uint8Array | undefined,
     limit: number,
-    done: (fault: DiskFault | undefined, entries: readonly StateEntry[]) => void
+    done: (fault: DiskFault | undefined, entries: readonly PageEntry[]) => void
   ): void
   /** Must be called. Idempotent. */
   release(): void
 }
 
 export const withSubKey = ([key, value]: PageEntry): StateEntry => [subKeyOf(key), value]
+
+const keepingVerified = (entry: PageEntry): PageEntry =>
+  entry[2] === undefined ? withSubKey(entry) : [subKeyOf(entry[0]), entry[1], entry[2]]
 
 /** `prefixes` are those of the groups' generations, in ascending order. */
 export function openGroupView(store: StateStore, prefixes: readonly Uint8Array[]): GroupView {
@@ -41,7 +44,7 @@ export function openGroupView(store: StateStore, prefixes: readonly Uint8Array[]
         const entries = isLast ? found : found.filter(([key]) => compareBytes(key, own.lt) < 0)
         const hasEnded = !isLast && (entries.length < found.length || found.length === 0)
         if (hasEnded) at++
-        done(fault, [...entries.map(withSubKey), ...(hasEnded && !fault ? [NEXT_GROUP] : [])])
+        done(fault, [...entries.map(keepingVerified), ...(hasEnded && !fault ? [NEXT_GROUP] : [])])
       })
     },
     release: () => view.release()

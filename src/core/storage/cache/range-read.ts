@@ -144,14 +144,14 @@ function readStored(
 }
 
 function takeEntry(
-  [key, value, part]: PageEntry,
+  [key, value, verified]: PageEntry,
   budget: ReadBudget,
   project: RangeOptions['project']
 ): RangePage['entries'][number] {
   // Copy the key, because the store's separate buffer for each key is expensive to keep.
   const subKey = transientSlab.copy(subKeyOf(key))
   budget.count(subKey, value)
-  budget.hasLargeValues ||= part !== undefined
+  budget.hasLargeValues ||= verified === 'head'
   return [subKey, project?.(value) ?? value]
 }
 
@@ -206,7 +206,9 @@ function checkPage(
   entries: readonly PageEntry[]
 ): DiskFault | undefined {
   if (fault !== undefined) return fault instanceof StateDamaged ? group.reportDamage(fault) : fault
-  const bad = entries.find(([key, value, part]) => !part && !group.isIntact(subKeyOf(key), value))
+  const bad = entries.find(
+    ([key, value, verified]) => !verified && !group.isIntact(subKeyOf(key), value)
+  )
   return bad && group.reportBadRow(subKeyOf(bad[0]))
 }
 

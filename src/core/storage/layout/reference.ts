@@ -101,6 +101,13 @@ export function headOf(row: Uint8Array): Uint8Array {
   return head
 }
 
+export const matchesChecksum = (at: Reference, value: Uint8Array): boolean =>
+  value.length === valueLengthOf(at) && crc32(value) === at.checksum
+
+/** Whether the head in `row` begins with the same hash as `record`. */
+export const hasHashOf = (row: Uint8Array, record: Uint8Array): boolean =>
+  u32At(row, HEAD_AT) === u32At(record, 0) && u32At(row, HEAD_AT + 4) === u32At(record, 4)
+
 const fieldAt = (row: Uint8Array, offset: number): number => u32At(row, offset) >>> 0
 
 const checksumOf = (key: Uint8Array, row: Uint8Array): number =>

@@ -158,7 +158,15 @@ export class LiveBytes {
   }
 }
 
-const sectionOf = (key: Uint8Array): string => keyText(key.subarray(0, PREFIX_BYTES + 1))
+let lastSection = ''
+
+/** The keys of a batch are mostly in the same section, whose name is then built and hashed once. */
+function sectionOf(key: Uint8Array): string {
+  let same = 0
+  while (same <= PREFIX_BYTES && key[same] === lastSection.charCodeAt(same)) same++
+  if (same <= PREFIX_BYTES) lastSection = keyText(key.subarray(0, PREFIX_BYTES + 1))
+  return lastSection
+}
 
 /** Returns the actual change, because no sum falls below zero. */
 function addTo(sums: Map<string, number>, name: string, bytes: number): number {

@@ -50,4 +50,6 @@ export interface RowWrite extends Omit<StateWrite, 'value'> {
   readonly wasStored?: boolean | undefined
   /** A hint that the value differs from the stored one only in its head. */
   readonly mayKeepValue?: boolean
+  /** A row of an incoming snapshot: its key is new, occurs once, and belongs in no cache yet. */
+  readonly isReceived?: true
 }

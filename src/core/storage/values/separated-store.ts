@@ -394,9 +394,8 @@ export class SeparatedStore implements StateStore {
   #write(batch: readonly RowWrite[], done: Done, isMove: boolean): void {
     if (this.#isClosed) return
     const rows: StateWrite[] = []
-    const large = new Map<string, LargeWrite>()
-    if (!attempt(() => this.#split(batch, rows, large, isMove), done)) return
-    const writes = [...large.values()]
+    const writes: LargeWrite[] = []
+    if (!attempt(() => this.#split(batch, rows, writes, isMove), done)) return
     let separated: readonly LargeWrite[] = []
     const choose = (): void => {
       separated = this.#valuesToAppend(writes, isMove)
@@ -484,20 +483,22 @@ export class SeparatedStore implements StateStore {
     else if (equalBytes(write.key, VERSION_KEY)) this.#version = write.value?.[0] ?? 0
   }
 
-  #onStored({ key, value }: RowWrite, placed: Location | undefined): void {
+  #onStored({ key, value, isReceived }: RowWrite, placed: Location | undefined): void {
+    if (isReceived) return
     this.#locations.update(key, placed)
     if (!isUserKey(key)) return
     if (placed === undefined || value === undefined) this.heads.delete(key)
     else this.heads.set(key, value instanceof OffloadedRow ? value.head : value, value.length)
   }
 
-  /** Sorts the writes of `batch` into `rows`, which are stored as they are, and `large`. */
+  /** Sorts the writes of `batch` into `rows`, which are stored as they are, and `writes`. */
   #split(
     batch: readonly RowWrite[],
     rows: StateWrite[],
-    large: Map<string, LargeWrite>,
+    writes: LargeWrite[],
     isMove: boolean
   ): void {
+    const large = new Map<string, LargeWrite>()
     const hasFiles = this.#files.sizes.size > 0
     // With history, every batch has blocks. They must not make all other keys pay for a lookup.
     let hasLargeRows = false
@@ -506,11 +507,14 @@ export class SeparatedStore implements StateStore {
       const isBlock = isBlockKey(key, PREFIX_BYTES)
       const earlier = hasLargeRows || isBlock ? large.get(keyText(key)) : undefined
       if (earlier !== undefined) large.set(keyText(key), { ...earlier, write })
+      else if (write.isReceived && this.#isSeparated(write, isMove))
+        writes.push({ write, replaced: undefined, placed: undefined })
       else if (this.#isSeparated(write, isMove) || (hasFiles && this.#mayReplaceLarge(write))) {
         large.set(keyText(key), { write, replaced: this.#replacedBy(write), placed: undefined })
         hasLargeRows ||= !isBlock
       } else rows.push(write as StateWrite)
     }
+    for (const one of large.values()) writes.push(one)
   }
 
   #isSeparated({ key, value }: RowWrite, isMove: boolean): boolean {

@@ -17,8 +17,8 @@ import {
   headOf,
   joinedValue,
   type Location,
-  type Reference,
-  valueLengthOf
+  matchesChecksum,
+  type Reference
 } from '../layout/reference.ts'
 import { groupOfStateKey, subKeyOf } from '../layout/store-keys.ts'
 import { OffloadedRow, type UnflushedRow } from './offloaded-row.ts'
@@ -232,7 +232,7 @@ export function readValue(
 ): Uint8Array {
   const reference = decodeReference(key, row)
   if (reference === undefined) throw damageAt(key, 'a reference does not match its checksum')
-  const { file, offset, length, checksum } = reference
+  const { file, offset, length } = reference
   let value: Uint8Array
   try {
     value = disk.read(valueFileName(file), offset, length, spaceFor?.(reference))
@@ -240,7 +240,7 @@ export function readValue(
     throw isDamage(error) ? damageAt(key, error.message) : error
   }
   if (reference.shift !== undefined) value = joinedValue(value, reference, headOf(row))
-  if (value.length === valueLengthOf(reference) && crc32(value) === checksum) return value
+  if (matchesChecksum(reference, value)) return value
   throw damageAt(key, `${valueFileName(file)} at offset ${offset} does not match its checksum`)
 }
 

@@ -10,22 +10,31 @@ import {
   ViewExpired
 } from '../../../base/platform/state-store.ts'
 import { equalBytes } from '../../../base/protocol/bytes.ts'
+import { hasValidHash } from '../../state/record-hash.ts'
 import { isBlockKey, PAGE_PREFIX } from '../../state/row-keys.ts'
 import { fetchAll } from '../disk/fetch-all.ts'
 import {
   decodeReference,
   type FileNumber,
+  hasHashOf,
   headOf,
   isReference,
-  type Location
+  joinedValue,
+  matchesChecksum,
+  type Reference
 } from '../layout/reference.ts'
-import { isUserKey, PREFIX_BYTES, rangeAfter } from '../layout/store-keys.ts'
+import { isUserKey, PREFIX_BYTES, rangeAfter, subKeyOf } from '../layout/store-keys.ts'
 import { attempt, readValue, transientSpace, valueFileName } from './value-files.ts'
+import { type Run, readRuns, runsOf } from './value-runs.ts'
 
 type OnPage = Parameters<StateView['page']>[2]
 
-/** One prefetch of several values. A gap of less than a memory page adds no read of the device. */
-const RUN = { gapBytesMax: 4_095, bytesMax: 256 * 1024 }
+/** The rows of a page, and where their values are. */
+interface Needed {
+  readonly rows: readonly PageEntry[]
+  readonly references: readonly (Reference | undefined)[]
+  readonly runs: readonly Run[]
+}
 
 /** Rows that were read for one page, but whose values did not fit into it. */
 interface Leftover {
@@ -87,41 +96,45 @@ export class ValueView implements StateView {
     const known = this.#takeLeftover(range, limit)
     // Even if the rows are known, one is read: that moves the view on, and makes the call wait.
     const count = known === undefined ? limit - entries.length : 1
-    const onRows: OnPage = (failed, found) => {
+    const onRows = (failed: DiskFault | undefined, isLast: boolean, needed: Needed): void => {
       if (this.#isReleased) return
       const fault = failed ?? this.#expiry
       if (fault !== undefined) return done(fault, [])
-      const rows = known ?? found
       const before = entries.length
       const fail = (damage: DiskFault): void => done(damage, [])
-      if (!attempt(() => this.#resolve(rows, entries, range, limit), fail)) return
+      if (!attempt(() => this.#resolve(needed, entries, range, limit), fail)) return
       const last = entries.at(-1)
-      if (last === undefined || (isLastPage(found, count) && isLastPage(entries, limit))) {
+      if (last === undefined || (isLast && isLastPage(entries, limit))) {
         return done(undefined, entries)
       }
       const rest = { ...range, ...rangeAfter(range, last[0]) }
       // Only values that are smaller than their references can leave a full page of rows short.
       if (isLastPage(entries, limit)) return this.#fill(entries, rest, limit, done)
-      const unused = rows.slice(entries.length - before)
+      const unused = needed.rows.slice(entries.length - before)
       if (unused.length > 0) this.#leftover = { range: rest, rows: unused }
       done(undefined, entries)
     }
     this.#rows.page(range, count, (fault, found) => {
       const { disk, isCold } = this.#deps
+      const needed = neededValues(known ?? found, range, limit)
       fetchAll(
-        fault === undefined && isCold() ? joined(neededValues(known ?? found, range)) : [],
+        fault === undefined && isCold() ? needed.runs : [],
         ({ file, offset, length }, end) => disk.prefetch(valueFileName(file), offset, length, end),
-        () => onRows(fault, found)
+        () => onRows(fault, isLastPage(found, count), needed)
       )
     })
   }
 
-  #resolve(rows: readonly PageEntry[], entries: PageEntry[], range: KeyRange, limit: number): void {
+  #resolve(needed: Needed, entries: PageEntry[], range: KeyRange, limit: number): void {
+    const values = readRuns(this.#deps.disk, needed.runs)
     let bytes = 0
     for (const [key, value] of entries) bytes += key.length + value.length
-    for (const row of rows) {
+    for (const [i, row] of needed.rows.entries()) {
       if (bytes >= PAGE_BYTES || entries.length === limit) return
-      const entry = isReference(row[1]) ? this.#entryOf(row, range) : row
+      const at = needed.references[i]
+      const stored = at && values.get(at)
+      const verified = at && stored && verifiedEntry(row, at, stored)
+      const entry = verified ?? (isReference(row[1]) ? this.#entryOf(row, range) : row)
       entries.push(entry)
       bytes += entry[0].length + entry[1].length
     }
@@ -155,39 +168,40 @@ export class ValueView implements StateView {
   }
 }
 
-/**
- * The values of user data that a page of `rows` will read. While they are fetched, writes no longer
- * wait for the view, so that its next page may fail with ViewExpired.
- */
-function neededValues(rows: readonly PageEntry[], { isHeadEnough }: KeyRange): Location[] {
-  const locations: Location[] = []
+/** For each of the rows that fill a page, its reference if the page needs that value. */
+function neededValues(
+  rows: readonly PageEntry[],
+  { isHeadEnough }: KeyRange,
+  limit: number
+): Needed {
+  const references: (Reference | undefined)[] = []
   let bytes = 0
   for (const [key, row] of rows) {
-    if (bytes >= PAGE_BYTES) break
+    if (bytes >= PAGE_BYTES || references.length === limit) break
     const reference = isUserData(key) ? decodeReference(key, row) : undefined
     const isNeeded = reference !== undefined && !isHeadEnough?.(headOf(row))
-    if (isNeeded) locations.push(reference)
+    references.push(isNeeded ? reference : undefined)
     bytes += key.length + (isNeeded ? reference : row).length
   }
-  return locations
+  return { rows, references, runs: runsOf(references.filter((at) => at !== undefined)) }
 }
 
 /**
- * Joins locations that lie close together, as values do that were written in the order of their
- * keys. Handing each to a thread would cost as much as all other work on a page.
+ * Returns undefined unless `stored` is intact. A record is verified by its own hash, which the
+ * reference repeats in its head, so that the reader need not verify it again.
  */
-function joined(locations: readonly Location[]): Location[] {
-  const runs: Location[] = []
-  for (const next of locations.toSorted((a, b) => a.file - b.file || a.offset - b.offset)) {
-    const run = runs.at(-1)
-    const length = next.offset + next.length - (run?.offset ?? 0)
-    const isClose = run?.file === next.file && length - next.length - run.length <= RUN.gapBytesMax
-    if (isClose && length <= RUN.bytesMax) runs[runs.length - 1] = { ...run, length }
-    else runs.push(next)
-  }
-  return runs
+function verifiedEntry(entry: PageEntry, at: Reference, stored: Uint8Array): PageEntry | undefined {
+  const [key, row] = entry
+  const value = at.shift === undefined ? stored : joinedValue(stored, at, headOf(row))
+  if (isUserKey(key) && hasHashOf(row, value) && hasValidHash(subKeyOf(key), value))
+    return [key, value, 'record']
+  return matchesChecksum(at, value) ? [key, value] : undefined
 }
 
+/**
+ * Only these values are prefetched. Meanwhile writes no longer wait for the view, so that its next
+ * page may fail with ViewExpired.
+ */
 const isUserData = (key: Uint8Array): boolean =>
   isUserKey(key) || isBlockKey(key, PREFIX_BYTES) || key[PREFIX_BYTES] === PAGE_PREFIX[0]
 

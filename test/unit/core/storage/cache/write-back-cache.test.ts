@@ -34,7 +34,7 @@ function pages(harness: CacheHarness, view: GroupView, limit: number): StateEntr
   for (;;) {
     const after = all.at(-1)?.at(-1)?.[0]
     const page = harness.wait<readonly StateEntry[]>((done) =>
-      view.page(after, limit, (_, entries) => done(entries))
+      view.page(after, limit, (_, entries) => done(entries.map(([key, value]) => [key, value])))
     )
     if (page.length === 0) return all
     all.push([...page])

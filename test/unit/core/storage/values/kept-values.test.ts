@@ -75,9 +75,11 @@ describe.each([
     const view = harness.store.view(ALL_STATES)
     renew(harness, second)
     harness.write([{ key: other, value: undefined }])
-    expect(harness.page(view, ALL_STATES, 1)).toEqual([[KEY, first]])
+    expect(harness.page(view, ALL_STATES, 1)).toEqual([[KEY, first, 'record']])
     view.release()
-    expect(harness.page(harness.store.view(ALL_STATES), ALL_STATES, 1)).toEqual([[KEY, second]])
+    expect(harness.page(harness.store.view(ALL_STATES), ALL_STATES, 1)).toEqual([
+      [KEY, second, 'record']
+    ])
     harness.crash()
     harness.store.purge()
     harness.collect()
