@@ -2,11 +2,12 @@ import process from 'node:process'
 import { setTimeout as wait } from 'node:timers/promises'
 import { pathToFileURL } from 'node:url'
 import { parseCommandLine, parseFlags, UserError } from '../../cluster/arguments.ts'
-import { runInSandbox, Sandbox } from '../../cluster/sandbox.ts'
+import { runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
 import { buildCommit } from '../compare/build.ts'
 import { orderOf } from '../compare/measure.ts'
 import { NODES } from '../compare/options.ts'
 import { withRange } from '../compare/report.ts'
+import { childSandbox } from '../rig/child-sandbox.ts'
 import { etcdVersion, startEtcd } from '../rig/etcd.ts'
 import { spread, whole } from '../rig/figures.ts'
 import { count, PARTITIONS_FLAG } from '../rig/flags.ts'
@@ -95,9 +96,8 @@ async function measureRound(parent: Sandbox, subject: Subject, seconds: number):
 }
 
 async function startCluster(parent: Sandbox, { name, build }: Subject) {
-  const sandbox = new Sandbox(parent.directory)
+  const sandbox = childSandbox(parent)
   const stop = (): void => sandbox.disposeSync()
-  parent.add({ kill: stop, exited: async () => {} })
   const { urls } = await (build === undefined
     ? startEtcd(sandbox, NODES)
     : startKeyMesh(sandbox, NODES, PARTITIONS_FLAG.default, { program: build.program }))
