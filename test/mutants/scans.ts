@@ -333,5 +333,25 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
         to: ''
       }
     ]
+  },
+  {
+    id: 'M8790',
+    detectedBy: 'test/unit/core/storage/leveldb/database/pages.test.ts',
+    description: 'a short page of the key index omits the rows of an unreadable table',
+    edits: [
+      {
+        file: 'src/core/storage/leveldb/database/pages.ts',
+        from: 'read(limit + 1)',
+        to: 'read(limit)'
+      }
+    ]
+  },
+  {
+    id: 'M8791',
+    detectedBy: 'test/unit/core/storage/values/value-runs.test.ts',
+    description: 'a page accepts an earlier record of the same key',
+    edits: [
+      { file: 'src/core/storage/values/value-views.ts', from: 'hasHashOf(row, value) && ', to: '' }
+    ]
   }
 ]

@@ -15,6 +15,12 @@ export type Stretch = readonly [first: Uint8Array, last: Uint8Array]
 /** Gets the ascending stretches of a read before its result is used. Throws DiskFault. */
 export type VerifyRead = (stretches: readonly Stretch[]) => void
 
+/** The methods with which classic-level implements an iterator of abstract-level. */
+interface NativeIterator {
+  _nextv(size: number): Promise<[key: string, value: string][]>
+  _seek(key: string): void
+}
+
 /** The rows that a page of up to 1,024 fetches in one turn of the event loop. */
 const ROWS_PER_TURN = 128
 const TURNS_PER_PAGE_MAX = 8
@@ -115,7 +121,8 @@ async function readAscii(
 
 /**
  * Reads a short page in one job of the thread pool. A read that asks for more rows than the limit
- * of its iterator reaches the end, and so needs no `checkStatus`. Only `_nextv` allows that.
+ * of its iterator reaches the end, and so needs no `checkStatus`. Only `_nextv` allows that. It
+ * must run within `nextv`, for which a closing database waits; otherwise the process would abort.
  */
 async function readAtOnce(
   level: Level,
@@ -123,14 +130,19 @@ async function readAtOnce(
   toBytes: (text: string) => Uint8Array
 ): Promise<Entry[]> {
   const iterator = level.iterator({ ...options, highWaterMarkBytes: UNLIMITED_BYTES })
-  const native = iterator as unknown as { _nextv(size: number): Promise<[string, string][]> }
-  try {
-    const entries: Entry[] = []
-    const rows = await native._nextv(options.limit + 1)
+  const native = iterator as unknown as NativeIterator
+  const read = native._nextv.bind(native)
+  const entries: Entry[] = []
+  native._nextv = async (limit) => {
+    const rows = await read(limit + 1)
     if (addRows(entries, 0, rows, toBytes) > RETAINED_BYTES_MAX) {
-      iterator.seek(rows[0]?.[0] as string)
-      await native._nextv(1)
+      native._seek(rows[0]?.[0] as string)
+      await read(1)
     }
+    return []
+  }
+  try {
+    await iterator.nextv(options.limit)
     return entries
   } finally {
     await iterator.close()

@@ -92,3 +92,12 @@ test.each([[[0, 0x7f]], [[0xc3, 0xa4]], [[0xff]], [[0xef, 0xbb, 0xbf]]])(
     expect(await read({ reverse: true })).toEqual(rows.toReversed())
   }
 )
+
+test.each([3, 200])('a database may close while it reads %i ASCII rows', async (limit) => {
+  await writeAroundTable(PAGE_BYTES / 16)
+  const reads = Array.from({ length: 8 }, () =>
+    keysOf({ ...ALL, isAscii: true }, limit).catch((error) => error.name)
+  )
+  await database.close()
+  for (const keys of await Promise.all(reads)) expect(keys).toMatch(/^abc|^DiskFault$/)
+})
