@@ -77,11 +77,13 @@ function drawDamage(random: Random, data: string): Damage {
     .filter((file) => readFileSync(file).length > 0)
   const segments = files.filter((file) => file.endsWith('.segment')).sort()
   const newest = segments.at(-1)
-  const candidates = files.filter((file) => file !== newest || sizeOf(file) >= NEWEST_BYTES_MIN)
+  const candidates = files.filter(
+    (file) => file !== newest || unpaddedBytes(file) >= NEWEST_BYTES_MIN
+  )
   const file = pick(random, candidates)
   const name = relative(data, file)
   const bytes = readFileSync(file)
-  const length = file === newest ? Math.floor(bytes.length * NEWEST_SHARE) : bytes.length
+  const length = file === newest ? Math.floor(unpaddedBytes(file) * NEWEST_SHARE) : bytes.length
   const undo = (): void => writeFileSync(file, bytes)
   const common = { isInLog: name.endsWith('.segment'), isInState: name.startsWith('state/'), undo }
   const at = random.below(length)
@@ -107,7 +109,8 @@ function drawDamage(random: Random, data: string): Damage {
   }
 }
 
-const sizeOf = (file: string): number => readFileSync(file).length
+const unpaddedBytes = (file: string): number =>
+  readFileSync(file).findLastIndex((byte) => byte !== 0) + 1
 
 /** Excludes directories and LevelDB's LOG and LOCK files. */
 function isDataFile(name: string): boolean {
