@@ -84,10 +84,10 @@ export async function start<N extends StartedNode>(startOptions: StartOptions<N>
     const reading = Promise.resolve().then(() => retryWhileTemporary(readNode, wait))
     let starting = openNode()
     stopOnSignals(() => starting, stopping, logger)
+    limitYoungGeneration()
     const node = await starting
     letHeapGrow(memoryLimit())
     keepHeapSmall(memoryLimit())
-    limitYoungGeneration()
     disablePretenuring()
     postponeTurboFan()
     if (startOptions.warmsUp) void warmUpNode(node, logger, signal)
