@@ -26,6 +26,12 @@ interface Worker {
   running: { readonly seed: string; readonly isReplay: boolean } | undefined
 }
 
+/** These save compilations and garbage collections. */
+const V8_FLAGS = [
+  '--invocation-count-for-turbofan=40000',
+  '--min-semi-space-size=64',
+  '--max-semi-space-size=64'
+]
 const SCRIPT = fileURLToPath(new URL('./seed-worker.ts', import.meta.url))
 
 /** Runs consecutive seeds in child processes. */
@@ -42,7 +48,10 @@ export class SeedPool {
     this.#onRun = onRun
     this.#next = seeds.from
     this.#workers = Array.from({ length: Math.max(2, seeds.workers) }, (_, i) => ({
-      child: fork(SCRIPT, [JSON.stringify(seeds.choices)], { stdio: 'inherit' }),
+      child: fork(SCRIPT, [JSON.stringify(seeds.choices)], {
+        stdio: 'inherit',
+        execArgv: V8_FLAGS
+      }),
       takesNew: i < seeds.workers,
       running: undefined
     }))
