@@ -21,8 +21,8 @@ const SMALL_VALUE_BYTES_MAX = 4_000
 
 /** V8 needs about 50,000 calls to compile their code, so a warm-up outlasts a measurement. */
 const WARM_UP_FACTOR = 2
-/** So does the background work of a load. */
-const AFTER_LOAD_FACTOR = 3
+/** The background work after a load grows with it: 30 s cover that of 500,000 records. */
+const AFTER_LOAD_SECONDS_PER_RECORD = 30 / 500_000
 
 const LEGEND = [
   'CPU is per call, of all nodes + the client. Bytes written are those of the whole machine,',
@@ -70,7 +70,8 @@ async function run(sandbox: Sandbox, options: Options): Promise<number> {
 function loadTurns({ records, valueBytes, keys, workloads, seconds }: Options): Turn[] {
   const callers = valueBytes > SMALL_VALUE_BYTES_MAX ? CALLERS : LOAD_CALLERS
   const pace = { type: 'counted', callers, calls: records } as const
-  const peak = { type: 'timed', callers: CALLERS, seconds: AFTER_LOAD_FACTOR * seconds } as const
+  const afterLoad = Math.max(seconds, Math.round(AFTER_LOAD_SECONDS_PER_RECORD * records))
+  const peak = { type: 'timed', callers: CALLERS, seconds: afterLoad } as const
   const following = workloads.flatMap((workload) => {
     const { mix, followsLoad } = WORKLOADS[workload]
     return followsLoad ? [{ workload, job: { mix, keys, pace: peak }, followsLoad }] : []
