@@ -86,12 +86,12 @@ function sharePackages(cwd: string, output: string): boolean {
   return true
 }
 
-/** `PATH@VERSION` of every dependency in the lock file. */
+/** `PATH@VERSION` of every dependency in the lock file. All builds run on the same Node.js. */
 function lockedPackages(directory: string): string[] {
   const { packages } = JSON.parse(readFileSync(join(directory, 'package-lock.json'), 'utf8')) as {
     readonly packages: Readonly<Record<string, { readonly version?: string }>>
   }
   return Object.entries(packages)
-    .filter(([path]) => path !== '')
+    .filter(([path]) => path !== '' && path !== 'node_modules/node')
     .map(([path, { version }]) => `${path}@${version}`)
 }
