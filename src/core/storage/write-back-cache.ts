@@ -546,29 +546,30 @@ export class WriteBackCache {
   }
 
   #group(group: GroupId): GroupCache {
-    let found = this.#groups.get(group)
-    if (found === undefined) {
-      const onDirty = (): void => void this.#dirty.add(group)
-      const deps = {
-        store: this.#store,
-        cache: this.#recordCache,
-        rowMemory: this.#rowMemory,
-        keyOrderBudget: this.#keyOrderBudget,
-        keyFilterBudget: this.#keyFilterBudget,
-        largeRowSizes: this.#largeRowSizes,
-        isIntact: this.#isIntact,
-        verifyAbsence: (key: Uint8Array) => this.keyIndex.verifyAbsence(key),
-        onDamage: this.#onFault,
-        onDirty,
-        onStoreChanged: (): void => {
-          this.#storeChanges++
-          this.#deletedHeads.clear()
-        }
+    return this.#groups.get(group) ?? this.#openGroup(group)
+  }
+
+  #openGroup(group: GroupId): GroupCache {
+    const onDirty = (): void => void this.#dirty.add(group)
+    const deps = {
+      store: this.#store,
+      cache: this.#recordCache,
+      rowMemory: this.#rowMemory,
+      keyOrderBudget: this.#keyOrderBudget,
+      keyFilterBudget: this.#keyFilterBudget,
+      largeRowSizes: this.#largeRowSizes,
+      isIntact: this.#isIntact,
+      verifyAbsence: (key: Uint8Array) => this.keyIndex.verifyAbsence(key),
+      onDamage: this.#onFault,
+      onDirty,
+      onStoreChanged: (): void => {
+        this.#storeChanges++
+        this.#deletedHeads.clear()
       }
-      found = new GroupCache(group, deps)
-      this.#groups.set(group, found)
     }
-    return found
+    const opened = new GroupCache(group, deps)
+    this.#groups.set(group, opened)
+    return opened
   }
 
   /** Atomically makes `copies` the current ones, and marks the old copies as stale. */

@@ -1,4 +1,3 @@
-import { indexOfFirst } from '../../../base/platform/binary-search.ts'
 import { type KeyRange, PAGE_BYTES } from '../../../base/platform/state-store.ts'
 import { compareBytes, equalBytes } from '../../../base/protocol/bytes.ts'
 import { OffloadedRow } from '../values/offloaded-row.ts'
@@ -73,7 +72,11 @@ export class ChangeOrder {
   writtenKeys({ gte, lt, reverse }: KeyRange, limit: number): readonly Uint8Array[] {
     if (this.#sorted.length + this.#unsorted.length === 0) return NO_KEYS
     this.#sort()
-    const [from, to] = [this.#countBelow(gte), this.#countBelow(lt)]
+    const from = this.#countBelow(gte)
+    // A short scan asks every group, and most of them have no change in its range.
+    const first = this.#sorted[from]
+    if (first === undefined || compareBytes(first.key, lt) >= 0) return NO_KEYS
+    const to = this.#countBelow(lt)
     const step = reverse ? -1 : 1
     const keys: Uint8Array[] = []
     for (
@@ -104,6 +107,14 @@ export class ChangeOrder {
   }
 
   #countBelow(bound: Uint8Array): number {
-    return indexOfFirst(this.#sorted, ({ key }) => compareBytes(key, bound) >= 0)
+    // A scan searches a hundred times, and `indexOfFirst` would allocate two closures for each.
+    let low = 0
+    let high = this.#sorted.length
+    while (low < high) {
+      const middle = (low + high) >>> 1
+      if (compareBytes((this.#sorted[middle] as Slot).key, bound) < 0) low = middle + 1
+      else high = middle
+    }
+    return low
   }
 }

@@ -119,34 +119,36 @@ async function readAscii(
   return allBits < 0x80 ? page : undefined
 }
 
-/**
- * Reads a short page in one job of the thread pool. A read that asks for more rows than the limit
- * of its iterator reaches the end, and so needs no `checkStatus`. Only `_nextv` allows that. It
- * must run within `nextv`, for which a closing database waits; otherwise the process would abort.
- */
+/** Reads a short page in one job of the thread pool. */
 async function readAtOnce(
   level: Level,
   options: IteratorOptions<string, string> & { readonly limit: number },
   toBytes: (text: string) => Uint8Array
 ): Promise<Entry[]> {
   const iterator = level.iterator({ ...options, highWaterMarkBytes: UNLIMITED_BYTES })
-  const native = iterator as unknown as NativeIterator
-  const read = native._nextv.bind(native)
-  const entries: Entry[] = []
-  native._nextv = async (limit) => {
-    const rows = await read(limit + 1)
-    if (addRows(entries, 0, rows, toBytes) > RETAINED_BYTES_MAX) {
-      native._seek(rows[0]?.[0] as string)
-      await read(1)
-    }
-    return []
-  }
   try {
-    await iterator.nextv(options.limit)
+    const entries: Entry[] = []
+    Object.assign(iterator, { _nextv: readToEnd })
+    addRows(entries, 0, await iterator.nextv(options.limit), toBytes)
     return entries
   } finally {
     await iterator.close()
   }
+}
+
+/**
+ * A read that asks for more rows than the limit of its iterator reaches the end, and so needs no
+ * `checkStatus`. Only `_nextv` allows that. It must run within `nextv`, for which a closing
+ * database waits; otherwise the process would abort.
+ */
+async function readToEnd(this: NativeIterator, limit: number): Promise<[string, string][]> {
+  const read = (Object.getPrototypeOf(this) as NativeIterator)._nextv.bind(this)
+  const rows = await read(limit + 1)
+  if (rows.reduce((sum, row) => sum + row[0].length + row[1].length, 0) > RETAINED_BYTES_MAX) {
+    this._seek(rows[0]?.[0] as string)
+    await read(1)
+  }
+  return rows
 }
 
 /** Opens an iterator for `read`, which fills `entries` and resolves to their size in bytes. */
