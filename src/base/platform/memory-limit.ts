@@ -5,6 +5,8 @@ const PROCESS_LIMITS = '/proc/self/limits'
 const MAPPINGS = '/proc/self/maps'
 /** No process compiles this much code, so a larger mapping for code is mostly unused. */
 const USED_CODE_BYTES_MAX = 64 * 1024 ** 2
+/** Two threads, for LevelDB's files and for long Redis calls, each map at least 64 MiB. */
+const THREADS_CODE_BYTES = 2 * 64 * 1024 ** 2
 
 /** The bytes that this process may use: the least of physical memory, cgroup and `ulimit -d`. */
 export function memoryLimit(): number {
@@ -16,8 +18,8 @@ export function memoryLimit(): number {
 }
 
 /**
- * Node.js 26 maps 512 MiB for compiled code as writable. That takes no memory, but `ulimit -d`
- * counts it. Needs Linux.
+ * Node.js 26 maps 512 MiB for compiled code as writable, and more for each thread. That takes no
+ * memory, but `ulimit -d` counts it. Needs Linux.
  */
 export function reservedCodeBytes(): number {
   let reserved = 0
@@ -25,5 +27,5 @@ export function reservedCodeBytes(): number {
     const bytes = Number(BigInt(`0x${to}`) - BigInt(`0x${from}`))
     if (bytes > USED_CODE_BYTES_MAX) reserved += bytes
   }
-  return reserved
+  return reserved === 0 ? 0 : reserved + THREADS_CODE_BYTES
 }

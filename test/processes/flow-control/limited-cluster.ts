@@ -102,6 +102,8 @@ export class LimitedCluster implements AsyncDisposable {
       })
       process.stdout.write(`${summary}\n`)
       expect(errors, summary).toEqual([])
+      // The kernel's limit includes the code of threads that may not be running.
+      expect(peakMiB * MIB, summary).toBeLessThan(this.#memoryBytes)
       expect(Math.max(...Object.values<number>(slowestMs)), summary).toBeLessThan(callMsMax)
     } finally {
       clearInterval(sampler)
@@ -119,11 +121,14 @@ export class LimitedCluster implements AsyncDisposable {
   }
 }
 
-/** The memory that counts against the limit. */
+/** The memory that counts against the limit, without the ranges that are reserved for code. */
 function dataMiBOf({ pid, exitStatus }: NodeProcess): number {
-  const file = `/proc/${pid}/status`
-  const status = exitStatus === undefined && existsSync(file) ? readFileSync(file, 'utf8') : ''
-  return Math.round(Number(/VmData:\s+(\d+)/.exec(status)?.[1] ?? 0) / 1024)
+  const file = `/proc/${pid}/maps`
+  const maps = exitStatus === undefined && existsSync(file) ? readFileSync(file, 'utf8') : ''
+  let bytes = 0
+  for (const [, from, to] of maps.matchAll(/^(\w+)-(\w+) rw-p/gm))
+    bytes += Number(`0x${to}`) - Number(`0x${from}`)
+  return Math.round(bytes / MIB)
 }
 
 /** How much of the CPU time that the node wanted it got. Far below 1, the machine is too busy. */
