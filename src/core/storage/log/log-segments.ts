@@ -81,14 +81,19 @@ export class Segments implements SegmentUsage {
   /**
    * Adds up segment sizes, newest first, and returns the number of the segment that brings the
    * total to `bytes`. Returns the oldest if the log is smaller.
+   *
+   * One large batch can take a segment far beyond `segmentBytes`. If such a segment would more than
+   * double `bytes`, this returns the one after it.
    */
-  firstOfNewest(bytes: number): number {
-    let at = this.#list.length - 1
-    for (let newer = 0; at > 0; at--) {
-      newer += this.#list[at]?.bytes ?? 0
-      if (newer >= bytes) break
+  firstOfNewest(bytes: number, segmentBytes: number): number {
+    let total = 0
+    for (const segment of this.#list.toReversed()) {
+      total += segment.bytes
+      if (total < bytes) continue
+      const isOversized = total - bytes > Math.max(bytes, 2 * segmentBytes)
+      return isOversized && segment !== this.newest ? segment.number + 1 : segment.number
     }
-    return this.#list[at]?.number ?? 0
+    return this.#list[0]?.number ?? 0
   }
 
   /**

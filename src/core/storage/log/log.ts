@@ -97,7 +97,8 @@ export interface NodeLog {
   compact(group: LogId, snapshot: SnapshotMetadata): void
   /**
    * Returns, for each group, the highest entry index in the old segments. A segment is old if the
-   * segments after it total at least `bytes`. The newest segment is never old.
+   * segments after it total at least `bytes`, or if it would take that total far beyond. The newest
+   * segment is never old.
    */
   oldEntries(bytes: number): ReadonlyMap<LogId, Index>
   /**
@@ -287,7 +288,7 @@ class SegmentedLog implements NodeLog {
   }
 
   oldEntries(bytes: number): ReadonlyMap<LogId, Index> {
-    const first = this.#segments.firstOfNewest(bytes)
+    const first = this.#segments.firstOfNewest(bytes, this.#segmentBytes)
     const old = new Map<LogId, Index>()
     if (this.#segments.oldestNeeded >= first) return old
     for (const index of this.#groups.values()) {
@@ -298,7 +299,8 @@ class SegmentedLog implements NodeLog {
   }
 
   moveOldest(bytes: number, bytesMax: number, roomBytes = Number.POSITIVE_INFINITY): number {
-    const oldest = this.#segments.segmentToEmpty(this.#segments.firstOfNewest(bytes), roomBytes)
+    const first = this.#segments.firstOfNewest(bytes, this.#segmentBytes)
+    const oldest = this.#segments.segmentToEmpty(first, roomBytes)
     if (oldest === undefined) return 0
     let moved = 0
     for (const index of this.#groups.values()) {
