@@ -110,7 +110,7 @@ function receivePage(bytes: Uint8Array): readonly StateEntry[] | undefined {
   let ended: 'complete' | 'damaged' | undefined
   const into: SnapshotWriter = {
     put: (entries, done) => {
-      kept = entries
+      kept = entries.map(([key, value]) => [key, value])
       done(undefined)
     },
     finish: (_, done) => done(undefined),
