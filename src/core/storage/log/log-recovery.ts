@@ -231,9 +231,6 @@ class SegmentScan {
    * and is now damaged.
    */
   #mayBeTorn(reader: RecordReader, offset: number): boolean {
-    // Padding holds no records. As a gap, it would hide that this is an old copy of the log.
-    const isAfterRecord = offset > 0 && this.#after === 'record'
-    if (isAfterRecord && reader.bytes.subarray(offset).every((byte) => byte === 0)) return true
     const bad = this.#sequence + 1
     if (bad <= this.#syncedSequence || this.#after === 'gap') return false
     for (const [, { batch }] of this.#recordsAfter(reader, offset)) if (batch > bad) return false

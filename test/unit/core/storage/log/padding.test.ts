@@ -6,7 +6,7 @@ import { openFiles } from '../../../../../src/core/storage/disk/files.ts'
 import { LogCorrupt } from '../../../../../src/core/storage/errors.ts'
 import { openLog } from '../../../../../src/core/storage/log/log.ts'
 
-test('the padding of a copied log does not pass for the records that came later', async () => {
+test('padding is no damage, unless it is where synced records should be', async () => {
   const root = fs.mkdtempSync(path.join(os.tmpdir(), 'keymesh-padding-'))
   onTestFinished(() => fs.rmSync(root, { recursive: true }))
   const log = openLog(openFiles(path.join(root, 'live')))
@@ -23,5 +23,6 @@ test('the padding of a copied log does not pass for the records that came later'
   }
   const { durableSequence } = log
   expect(openCopy(durableSequence)).toMatchObject({ durableSequence, damage: { findings: [] } })
-  expect(() => openCopy(durableSequence + 1)).toThrow(LogCorrupt)
+  expect(openCopy(durableSequence + 1).damage.findings).toHaveLength(1)
+  expect(() => openCopy(durableSequence + 10_000)).toThrow(LogCorrupt)
 })
