@@ -79,7 +79,7 @@ export function keepHeapSmall(memoryBytes: number): void {
 
 /**
  * Keeps the young generation at its size in Node.js 22. Later versions let it grow further, which
- * gains a node no speed. Its maximum is fixed at the start, so this stops its growth instead. That
+ * takes more memory. Its maximum is fixed at the start, so this stops its growth instead. That
  * happens between turns of the event loop, so a very long turn can overshoot.
  */
 export function limitYoungGeneration(): void {
