@@ -94,9 +94,9 @@ export interface Disk {
   /**
    * Opens or creates `name` for appending. A new file is durable only after `syncDirectory`.
    *
-   * A `padded` file may have zeros after its last append, which later appends overwrite. Their
-   * syncs are then faster, because the file's size stays the same. A crash leaves the zeros.
-   * `close` removes them, and blocks until that is durable.
+   * A `padded` file may have PADDING_BYTE after its last append, which later appends overwrite.
+   * Their syncs are then faster, because the file's size stays the same. A crash leaves the
+   * padding. `close` removes it, and blocks until that is durable.
    */
   open(name: string, mode?: 'padded'): AppendFile
   /** Blocks until the new size is durable, so use it only at startup. */
@@ -153,3 +153,6 @@ export interface RestorableFile {
   isIntact(): boolean
   restore(): void
 }
+
+/** Not 0 or 0xff, so that padding differs from the sectors that a disk has erased. */
+export const PADDING_BYTE = 0xa5

@@ -1,5 +1,11 @@
 import { assert } from '../../base/platform/assert.ts'
-import { type AppendFile, type Disk, DiskFault, type DiskSpace } from '../../base/platform/disk.ts'
+import {
+  type AppendFile,
+  type Disk,
+  DiskFault,
+  type DiskSpace,
+  PADDING_BYTE
+} from '../../base/platform/disk.ts'
 import type { Random } from '../../base/platform/random.ts'
 import { PageCache } from './page-cache.ts'
 import { type Process, ProcessKilled, type Simulator } from './simulator.ts'
@@ -195,7 +201,9 @@ export class SimulatedDisk implements Disk {
   kill(): void {
     for (const file of this.#padded) {
       const room = Math.min(PADDING_BYTES - (file.length % PADDING_BYTES), this.#freeBytes())
-      if (file.length > 0) resize(file, file.length + Math.floor(room))
+      const end = file.length
+      if (end > 0) resize(file, end + Math.floor(room))
+      file.bytes.fill(PADDING_BYTE, end, file.length)
     }
     this.#padded.clear()
     this.#process = undefined

@@ -1,6 +1,7 @@
 import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join, relative } from 'node:path'
 import type { NodeProcess } from '../../../cluster/nodes.ts'
+import { PADDING_BYTE } from '../../../src/base/platform/disk.ts'
 import type { Random } from '../../../src/base/platform/random.ts'
 import { pick } from '../../../src/testing/simulation/draws.ts'
 import { ALWAYS_SUPPORTED, type Fault } from './fault.ts'
@@ -110,7 +111,7 @@ function drawDamage(random: Random, data: string): Damage {
 }
 
 const unpaddedBytes = (file: string): number =>
-  readFileSync(file).findLastIndex((byte) => byte !== 0) + 1
+  readFileSync(file).findLastIndex((byte) => byte !== PADDING_BYTE) + 1
 
 /** Excludes directories and LevelDB's LOG and LOCK files. */
 function isDataFile(name: string): boolean {

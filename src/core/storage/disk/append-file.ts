@@ -1,10 +1,10 @@
 import fs from 'node:fs'
 import { assert } from '../../../base/platform/assert.ts'
-import { type AppendFile, isOutOfSpace } from '../../../base/platform/disk.ts'
+import { type AppendFile, isOutOfSpace, PADDING_BYTE } from '../../../base/platform/disk.ts'
 import { attempt, toDiskFault } from './file-errors.ts'
 
-const PADDING = new Uint8Array(256 * 1024)
-/** For larger appends, writing the zeros costs more than the syncs save. */
+const PADDING = new Uint8Array(256 * 1024).fill(PADDING_BYTE)
+/** For larger appends, writing the padding costs more than the syncs save. */
 const PADDED_APPEND_BYTES_MAX = 16 * 1024
 
 /** Opens a file of the real file system for appending; see `Disk.open`. Throws DiskFault. */

@@ -1,6 +1,6 @@
 import { AssertionError, assert } from '../../../base/platform/assert.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
-import { type Disk, overrideDisk } from '../../../base/platform/disk.ts'
+import { type Disk, overrideDisk, PADDING_BYTE } from '../../../base/platform/disk.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
 import { groupName, type LogId } from '../../../base/protocol/ids.ts'
 import type { Loss } from '../../raft/types.ts'
@@ -231,6 +231,8 @@ class SegmentScan {
    * and is now damaged.
    */
   #mayBeTorn(reader: RecordReader, offset: number): boolean {
+    // Padding never held records. As a gap, it would hide that this is an old copy of the log.
+    if (reader.bytes.subarray(offset).every((byte) => byte === PADDING_BYTE)) return true
     const bad = this.#sequence + 1
     if (bad <= this.#syncedSequence || this.#after === 'gap') return false
     for (const [, { batch }] of this.#recordsAfter(reader, offset)) if (batch > bad) return false

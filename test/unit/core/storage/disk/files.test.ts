@@ -137,14 +137,15 @@ test('flushes and snapshots on a real LevelDB survive a restart', async () => {
   expect(faults).toEqual([])
 })
 
-test('appends overwrite the zeros of a padded file, and closing it removes the rest', () => {
+test('appends overwrite the padding of a file, and closing it removes the rest', () => {
   const disk = openFiles(path.join(root, 'padded'))
   const file = disk.open('log', 'padded')
   file.append(utf8('one '))
   const size = disk.size('log')
   file.append(utf8('two'))
   expect(disk.size('log')).toBe(size)
-  expect(utf8Text(disk.read('log', 0, size))).toBe('one two'.padEnd(size, '\0'))
+  const content = Buffer.from(disk.read('log', 0, size)).toString('latin1')
+  expect(content).toBe('one two'.padEnd(size, '\xa5'))
   file.append(new Uint8Array(size).fill(1))
   expect(disk.size('log')).toBe(7 + size)
   file.append(utf8('end'))

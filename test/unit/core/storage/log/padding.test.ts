@@ -6,7 +6,7 @@ import { openFiles } from '../../../../../src/core/storage/disk/files.ts'
 import { LogCorrupt } from '../../../../../src/core/storage/errors.ts'
 import { openLog } from '../../../../../src/core/storage/log/log.ts'
 
-test('padding is no damage, unless it is where synced records should be', async () => {
+test('padding in the place of synced records is an old copy, and zeros there are damage', async () => {
   const root = fs.mkdtempSync(path.join(os.tmpdir(), 'keymesh-padding-'))
   onTestFinished(() => fs.rmSync(root, { recursive: true }))
   const log = openLog(openFiles(path.join(root, 'live')))
@@ -14,15 +14,19 @@ test('padding is no damage, unless it is where synced records should be', async 
     log.touch()
     await new Promise((done) => log.commit(done))
   }
-  const openCopy = (syncedSequence: number) => {
-    const copy = path.join(root, `copy-${syncedSequence}`)
+  const openCopy = (syncedSequence: number, erasedTo?: number) => {
+    const copy = path.join(root, `copy-${syncedSequence}-${erasedTo}`)
     fs.cpSync(path.join(root, 'live'), copy, { recursive: true })
     const disk = openFiles(copy)
-    expect(disk.size(disk.list()[0] as string)).toBeGreaterThan(log.bytes)
+    const file = path.join(copy, disk.list()[0] as string)
+    const bytes = fs.readFileSync(file)
+    expect(bytes.length).toBeGreaterThan(log.bytes)
+    if (erasedTo !== undefined) fs.writeFileSync(file, bytes.fill(erasedTo, log.bytes))
     return openLog(disk, { syncedSequence })
   }
   const { durableSequence } = log
   expect(openCopy(durableSequence)).toMatchObject({ durableSequence, damage: { findings: [] } })
-  expect(openCopy(durableSequence + 1).damage.findings).toHaveLength(1)
-  expect(() => openCopy(durableSequence + 10_000)).toThrow(LogCorrupt)
+  for (const byte of [0, 0xff])
+    expect(openCopy(durableSequence + 1, byte).damage.findings).toHaveLength(1)
+  expect(() => openCopy(durableSequence + 1)).toThrow(LogCorrupt)
 })
