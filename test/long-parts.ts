@@ -45,7 +45,13 @@ const COMMITS = src('core/state', 'core/two-phase-commit', 'client/operations')
 const REQUESTS = [...COMMITS, ...NODE, ...src('core/replication', 'client/routing')]
 const STORAGE = src('core/data', 'core/storage', 'core/migration')
 const FORMATS = [...STORAGE, ...src('base/protocol', 'core/state')]
-const BACKUP = src('layers/backup', 'cli/backup', 'core/state/backup', 'core/replication/backup')
+const BACKUP = src(
+  'layers/moments',
+  'layers/backup',
+  'cli/backup',
+  'core/state/backup',
+  'core/replication/backup'
+)
 const REDIS = src(
   'interfaces/redis',
   'client/redis',

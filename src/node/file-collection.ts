@@ -57,7 +57,7 @@ export function unusedKeyDeletion(backend: () => Backend, logger: Logger, signal
 async function collect(backend: Backend): Promise<void> {
   const { openFiles } = await import('../layers/files/files.ts')
   const { clientOf, contextOf } = await import('../interfaces/backend/client.ts')
-  const { isStandby } = await import('../layers/backup/read-seal.ts')
+  const { isStandby } = await import('../layers/moments/read-seal.ts')
   if (await isStandby({ context: contextOf(backend), timeoutMs: TIMEOUT_MS_DEFAULT })) return
   await (await openFiles(clientOf(backend))).collect()
 }

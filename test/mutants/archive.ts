@@ -66,7 +66,7 @@ export const ARCHIVE_MUTANTS: readonly Mutant[] = [
     id: 'M7147',
     detectedBy: INTERRUPTIONS,
     description: 'an archive continues on old disks whose revisions have caught up',
-    edits: [{ file: 'src/layers/standby/rollback.ts', from: 'seen.changedAt > 0', to: 'false' }]
+    edits: [{ file: 'src/layers/moments/rollback.ts', from: 'seen.changedAt > 0', to: 'false' }]
   },
   {
     id: 'M7148',

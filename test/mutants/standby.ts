@@ -29,7 +29,7 @@ export const STANDBY_MUTANTS: readonly Mutant[] = [
     detectedBy: STEPS,
     description: 'a rename into another partition of the standby brings no pages',
     edits: [
-      { file: 'src/layers/standby/fold.ts', from: ' && this.#areTogether(set.owner, key)', to: '' }
+      { file: 'src/layers/moments/fold.ts', from: ' && this.#areTogether(set.owner, key)', to: '' }
     ]
   },
   {
@@ -62,7 +62,7 @@ export const STANDBY_MUTANTS: readonly Mutant[] = [
     description: 'a copier takes a write that an earlier flush hides',
     edits: [
       {
-        file: 'src/layers/standby/history-decoder.ts',
+        file: 'src/layers/moments/history-decoder.ts',
         from: 'if (!isHidden) return false',
         to: 'return false'
       }
@@ -196,7 +196,7 @@ export const STANDBY_MUTANTS: readonly Mutant[] = [
     description: 'the reads of a comparison time out on a thin link',
     edits: [
       {
-        file: 'src/layers/standby/moment-data.ts',
+        file: 'src/layers/moments/moment-data.ts',
         from: ' + transferMsMax(IN_FLIGHT_BYTES)',
         to: ''
       }
@@ -230,7 +230,7 @@ export const STANDBY_MUTANTS: readonly Mutant[] = [
     id: 'M7192',
     detectedBy: 'test/simulation/standby/rollback.test.ts',
     description: 'a running copier follows a source that was rolled back',
-    edits: [{ file: 'src/layers/standby/rollback.ts', from: '> PAUSE_MS', to: '> Infinity' }]
+    edits: [{ file: 'src/layers/moments/rollback.ts', from: '> PAUSE_MS', to: '> Infinity' }]
   },
   {
     id: 'M7193',
@@ -242,7 +242,7 @@ export const STANDBY_MUTANTS: readonly Mutant[] = [
     id: 'M7194',
     detectedBy: BACKUPS,
     description: 'an increment omits the keys of an alignment',
-    edits: [{ file: 'src/layers/backup/whole-moment.ts', from: ', settledUpTo: 0', to: '' }]
+    edits: [{ file: 'src/layers/moments/whole-moment.ts', from: ', settledUpTo: 0', to: '' }]
   },
   {
     id: 'M7195',
@@ -250,7 +250,7 @@ export const STANDBY_MUTANTS: readonly Mutant[] = [
     description: 'a backup misses the pieces around its cut',
     edits: [
       {
-        file: 'src/layers/backup/whole-moment.ts',
+        file: 'src/layers/moments/whole-moment.ts',
         from: ' && isSamePeriod(before, after)',
         to: ''
       }
@@ -260,14 +260,14 @@ export const STANDBY_MUTANTS: readonly Mutant[] = [
     id: 'M7196',
     detectedBy: BACKUPS,
     description: 'an incomplete moment is backed up after a promotion',
-    edits: [{ file: 'src/layers/backup/whole-moment.ts', from: ' || stamp < beganAt', to: '' }]
+    edits: [{ file: 'src/layers/moments/whole-moment.ts', from: ' || stamp < beganAt', to: '' }]
   },
   {
     id: 'M7203',
     detectedBy: BACKUPS,
     description: 'the cursor of an earlier seal hides a first copy from a backup',
     edits: [
-      { file: 'src/layers/backup/whole-moment.ts', from: 'a?.epoch === b?.epoch && ', to: '' }
+      { file: 'src/layers/moments/whole-moment.ts', from: 'a?.epoch === b?.epoch && ', to: '' }
     ]
   },
   {

@@ -105,7 +105,7 @@ export const UNDO_MUTANTS: readonly Mutant[] = [
     description: 'a large export uses plain scans',
     edits: [
       {
-        file: 'src/layers/backup/moments/consistent-read.ts',
+        file: 'src/layers/moments/consistent-read.ts',
         from: "error.code === 'unavailable'",
         to: "error.code === 'too_large'"
       }

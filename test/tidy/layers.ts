@@ -64,9 +64,9 @@ export const SUBFOLDERS: Readonly<Record<string, Order>> = {
     ['metrics']
   ],
   layers: [
-    ['aedes', 'cbor', 'files', 'queue', 'tables', 'tokens'],
-    ['backup', 'react'],
-    ['copy', 'standby'],
+    ['aedes', 'cbor', 'files', 'moments', 'queue', 'tables', 'tokens'],
+    ['backup', 'copy', 'react'],
+    ['standby'],
     ['archive']
   ],
   interfaces: [['inspection', 'queues', 'redis'], ['backend'], ['http'], ['s3'], ['console']],

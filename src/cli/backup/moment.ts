@@ -2,7 +2,7 @@ import type { Stamp } from '../../base/protocol/stamp.ts'
 import { hasCode } from '../../client/promises.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
 import { resolveTypedTime } from '../../client/typed-time.ts'
-import { findMoment } from '../../layers/backup/open-cuts.ts'
+import { findMoment } from '../../layers/moments/open-cuts.ts'
 import type { Target } from './target.ts'
 
 /** Rejects with KeyMeshError unless the history has the moment that the flag `name` gives. */

@@ -14,9 +14,9 @@ import {
   isCopy,
   MomentRestore
 } from '../../layers/backup/moments/moment-restore.ts'
-import { withCuts } from '../../layers/backup/open-cuts.ts'
 import { SCOPE_KINDS } from '../../layers/backup/scope.ts'
 import { selectionOf } from '../../layers/backup/selection.ts'
+import { withCuts } from '../../layers/moments/open-cuts.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { confirm } from '../confirm.ts'
 import { withRouter } from '../connection.ts'

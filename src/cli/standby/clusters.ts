@@ -1,7 +1,6 @@
 import { type Code, errorOf, failure, KeyMeshError } from '../../base/protocol/errors.ts'
 import { createCallContext } from '../../client/operations/call-context.ts'
-import { type Cluster, refusal } from '../../layers/standby/cluster.ts'
-import { fullMapOf } from '../../layers/standby/users.ts'
+import { type Cluster, fullMapOf, refusal } from '../../layers/moments/cluster.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { unquote } from '../../node/setting-text.ts'
 import type { ConnectionSettings } from '../client-settings.ts'

@@ -1,7 +1,7 @@
 import { hasCode } from '../../client/promises.ts'
+import { type Cluster, mapOf, refusal } from '../../layers/moments/cluster.ts'
+import { readRole } from '../../layers/moments/seals.ts'
 import { isEmpty } from '../../layers/standby/begin.ts'
-import { type Cluster, mapOf, refusal } from '../../layers/standby/cluster.ts'
-import { readRole } from '../../layers/standby/seals.ts'
 import { CursorMoved } from '../../layers/standby/standby.ts'
 
 /**

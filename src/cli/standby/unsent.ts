@@ -4,15 +4,15 @@ import { sectionOfKey } from '../../base/protocol/redis/databases.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
 import { formatMomentCursor } from '../../client/operations/moments/moment-cursor.ts'
 import { hasCode } from '../../client/promises.ts'
-import { bytesClient } from '../../layers/backup/bytes-client.ts'
 import { createBackup } from '../../layers/backup/create.ts'
+import { bytesClient } from '../../layers/moments/bytes-client.ts'
 import {
   ALL_KEYS,
   type Cluster,
   mapOf,
   partitionsOf,
   recordedPresentOf
-} from '../../layers/standby/cluster.ts'
+} from '../../layers/moments/cluster.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { isStandardOutput, withOutput } from '../backup/output-file.ts'
 import { formatBatch } from '../keys/watch-output.ts'

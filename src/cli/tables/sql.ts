@@ -8,8 +8,8 @@ import type { CallOptions } from '../../client/key-api.ts'
 import type { At } from '../../client/operations/moments/moment-cursor.ts'
 import { partitionCount, scanTarget } from '../../client/scan.ts'
 import { rowJson } from '../../interfaces/http/row-json.ts'
-import { readConsistently, type View } from '../../layers/backup/moments/consistent-read.ts'
-import { WHOLE_SCAN } from '../../layers/backup/scan-batches.ts'
+import { readConsistently, type View } from '../../layers/moments/consistent-read.ts'
+import { WHOLE_SCAN } from '../../layers/moments/scan-batches.ts'
 import {
   CATALOGUE,
   DESCRIPTOR_CODEC,

@@ -7,8 +7,8 @@ import { type RemoteRedis, TOO_LARGE } from '../../client/redis/remote-call.ts'
 import { FIRST_CURSOR, readValue, type ValueOutcome } from '../../client/redis/value-reader.ts'
 import type { RedisEntry } from '../../client/redis/value-types.ts'
 import { type DetachedValue, readDetached } from '../../interfaces/redis/engine/detached-value.ts'
-import type { View } from '../../layers/backup/moments/consistent-read.ts'
-import { pagesOf } from '../../layers/backup/moments/moment-source.ts'
+import type { View } from '../../layers/moments/consistent-read.ts'
+import { pagesOf } from '../../layers/moments/contents.ts'
 import { PageSpool } from './page-spool.ts'
 
 /** A part is one line of an export, which an import must be able to hold. */

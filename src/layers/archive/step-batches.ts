@@ -1,8 +1,8 @@
 import type { Stamp } from '../../base/protocol/stamp.ts'
-import type { Cluster } from '../standby/cluster.ts'
-import { checkedSteps, hasChanges, type Seen, seenAfter } from '../standby/rollback.ts'
-import type { StepQuery } from '../standby/step-reader.ts'
-import type { Step } from '../standby/steps.ts'
+import type { Cluster } from '../moments/cluster.ts'
+import { checkedSteps, hasChanges, type Seen, seenAfter } from '../moments/rollback.ts'
+import type { StepQuery } from '../moments/step-reader.ts'
+import type { Step } from '../moments/steps.ts'
 import { StepEncoder } from './step-blocks.ts'
 
 /** The contents of one file of changes. */

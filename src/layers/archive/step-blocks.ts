@@ -11,7 +11,7 @@ import {
 import type { Stamp } from '../../base/protocol/stamp.ts'
 import { BLOCK_BYTES } from '../backup/file-format.ts'
 import { BackupReader, InvalidBackup } from '../backup/file-reader.ts'
-import { type Step, type StepFlush, type StepWrite, TRANSACTION_SIZE } from '../standby/steps.ts'
+import { type Step, type StepFlush, type StepWrite, TRANSACTION_SIZE } from '../moments/steps.ts'
 import type { ArchiveFile } from './archive.ts'
 
 // A step can exceed a block, so it is a series of entries. docs/contributing/storage-format.md

@@ -13,21 +13,21 @@ import { backOff } from '../../client/routing/retry.ts'
 import { type BackupSummary, createBackup } from '../backup/create.ts'
 import { type ArchiveLink, writeBackupFile } from '../backup/file-format.ts'
 import { usersOf } from '../backup/file-reader.ts'
-import { requireWhole } from '../backup/whole-moment.ts'
 import {
   ALL_KEYS,
   type Cluster,
+  fullMapOf,
   mapOf,
   partitionsOf,
   presentOf,
   recordedPresentOf,
   refusal,
   sleep
-} from '../standby/cluster.ts'
-import { checkNoRollback, RolledBack, type Seen } from '../standby/rollback.ts'
-import { highestCounter, readRole } from '../standby/seals.ts'
-import { SourceWasIncomplete } from '../standby/step-reader.ts'
-import { fullMapOf } from '../standby/users.ts'
+} from '../moments/cluster.ts'
+import { checkNoRollback, RolledBack, type Seen } from '../moments/rollback.ts'
+import { highestCounter, readRole } from '../moments/seals.ts'
+import { SourceWasIncomplete } from '../moments/step-reader.ts'
+import { requireWhole } from '../moments/whole-moment.ts'
 import { type Archive, ORIGIN } from './archive.ts'
 import { BATCH_MS, type StepBatch, stepBatches } from './step-batches.ts'
 import { stepsOf } from './step-blocks.ts'

@@ -7,6 +7,11 @@ import type { CallContext } from '../../client/operations/call-context.ts'
 import type { CutOptions, Moment } from '../../client/operations/moments/cut.ts'
 import { type MomentEntry, MomentReader } from '../../client/operations/moments/moment-reader.ts'
 import { mapConcurrently } from '../files/window.ts'
+import { pagesOf } from '../moments/contents.ts'
+import { type Batches, itemsOf, mapBatches, mergeByKey } from '../moments/merge.ts'
+import { withCuts } from '../moments/open-cuts.ts'
+import { batchesOf, deletionsOf } from '../moments/scan-batches.ts'
+import { openWholeMoment } from '../moments/whole-moment.ts'
 import {
   type ArchiveLink,
   type BackupHeader,
@@ -15,13 +20,8 @@ import {
   writeBackupFile
 } from './file-format.ts'
 import { type BackupReader, readChain } from './file-reader.ts'
-import { type Batches, itemsOf, mapBatches, mergeByKey } from './merge.ts'
-import { pagesOf } from './moments/moment-source.ts'
-import { withCuts } from './open-cuts.ts'
-import { batchesOf, deletionsOf } from './scan-batches.ts'
 import type { Scope } from './scope.ts'
 import { entriesOfScope, type UnreadChunk } from './scope-entries.ts'
-import { openWholeMoment } from './whole-moment.ts'
 
 export interface BackupOptions extends CutOptions {
   readonly cluster: ClusterId

@@ -12,7 +12,7 @@ import {
 import { type ClusterId, readSession, writeSession } from '../../base/protocol/ids.ts'
 import { KEY_BYTES_MAX } from '../../base/protocol/limits.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
-import type { Batches } from './merge.ts'
+import type { Batches } from '../moments/merge.ts'
 import { SCOPE_KINDS, type Scope } from './scope.ts'
 
 // docs/contributing/storage-format.md specifies this format.

@@ -11,6 +11,7 @@ import {
   startsWith
 } from '../../base/protocol/bytes.ts'
 import { failure, KeyMeshError } from '../../base/protocol/errors.ts'
+import { type Batches, mapBatches, mergeByKey } from '../moments/merge.ts'
 import {
   type BackupHeader,
   BLOCK,
@@ -23,7 +24,6 @@ import {
   type RevisedRecord,
   readHeader
 } from './file-format.ts'
-import { type Batches, mapBatches, mergeByKey } from './merge.ts'
 
 /** A file is damaged, incomplete or not a backup, or the backup that it builds on is missing. */
 export class InvalidBackup extends KeyMeshError {

@@ -4,6 +4,7 @@ import type { BackupRecord } from '../../base/protocol/backup/records.ts'
 import { compareBytes, equalBytes } from '../../base/protocol/bytes.ts'
 import { type KeySpan, spanOfPrefix } from '../../base/protocol/scan.ts'
 import { isWithin } from '../../base/protocol/watch.ts'
+import { type Batches, itemsOf, mapBatches } from '../moments/merge.ts'
 import {
   BackupReader,
   type BlockPosition,
@@ -11,7 +12,6 @@ import {
   mergeChain,
   readBlockAt
 } from './file-reader.ts'
-import { type Batches, itemsOf, mapBatches } from './merge.ts'
 import { type Put, prefixOfMarker, type RestoreSource, readMarkers } from './restore-source.ts'
 
 interface Block {

@@ -22,10 +22,10 @@ import type { BackupContext } from '../../client/operations/moments/cut.ts'
 import { ScanStream } from '../../client/operations/scans/scan.ts'
 import { toPromise, unexpectedReply } from '../../client/promises.ts'
 import type { CallOutcome } from '../../client/routing/types.ts'
+import { type Batches, mapBatches, mergeByKey } from '../moments/merge.ts'
+import { batchesOf, deletionsOf, WHOLE_SCAN } from '../moments/scan-batches.ts'
 import type { BackupHeader } from './file-format.ts'
-import { type Batches, mapBatches, mergeByKey } from './merge.ts'
 import { isRedisSettings } from './redis-placements.ts'
-import { batchesOf, deletionsOf, WHOLE_SCAN } from './scan-batches.ts'
 
 export interface RestoreTarget {
   readonly cluster: ClusterId

@@ -3,9 +3,9 @@ import { type KeySpan, keyAfter, spanOfPrefix } from '../../base/protocol/scan.t
 import { MARKER } from '../../client/claim-prefix.ts'
 import type { MomentEntry, MomentReader } from '../../client/operations/moments/moment-reader.ts'
 import { chunkKeys, type Extent, parseRecord } from '../files/layout.ts'
+import { type Batches, itemsOf } from '../moments/merge.ts'
+import { batchesOf } from '../moments/scan-batches.ts'
 import { descriptorKey } from '../tables/catalogue.ts'
-import { type Batches, itemsOf } from './merge.ts'
-import { batchesOf } from './scan-batches.ts'
 import { keyPrefixOf, type Scope } from './scope.ts'
 
 export interface UnreadChunk {

@@ -2,7 +2,7 @@ import type { BackupRecord } from '../../base/protocol/backup/records.ts'
 import { concatBytes, startsWith } from '../../base/protocol/bytes.ts'
 import { errorOf, failure, invalid } from '../../base/protocol/errors.ts'
 import { KEY_BYTES_MAX } from '../../base/protocol/limits.ts'
-import { type Batches, mapBatches } from './merge.ts'
+import { type Batches, mapBatches } from '../moments/merge.ts'
 
 /** A restore takes the keys that begin with `from`, and replaces that prefix with `to`. */
 export interface Selection {

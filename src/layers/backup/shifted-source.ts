@@ -1,8 +1,9 @@
 import type { BackupRecord, Content } from '../../base/protocol/backup/records.ts'
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
-import { clockOffsetOf, shiftedExpiry } from '../../base/protocol/dates.ts'
+import { clockOffsetOf } from '../../base/protocol/dates.ts'
+import { shiftedContent } from '../moments/contents.ts'
+import { mapBatches } from '../moments/merge.ts'
 import type { BackupHeader } from './file-format.ts'
-import { mapBatches } from './merge.ts'
 import type { RestoreSource } from './restore-source.ts'
 
 /**
@@ -26,18 +27,5 @@ export function inClusterTimeOf(
       for await (const put of source.puts(prefix)) yield shift(put)
     },
     get: (key) => source.get(key).then((put) => put && shift(put))
-  }
-}
-
-export function shiftedContent<T extends Content>(
-  content: T,
-  byMs: number,
-  shiftHead: (head: Uint8Array, byMs: number) => Uint8Array
-): T {
-  const { expiresAt, attributes, value } = content
-  return {
-    ...content,
-    value: attributes?.pageSet === undefined ? value : shiftHead(value, byMs),
-    expiresAt: expiresAt === undefined ? undefined : shiftedExpiry(expiresAt, byMs)
   }
 }

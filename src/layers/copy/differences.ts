@@ -1,7 +1,7 @@
 import { concatBytes, equalBytes } from '../../base/protocol/bytes.ts'
 import { keyAfter } from '../../base/protocol/scan.ts'
 import { hasCode } from '../../client/promises.ts'
-import { type Batches, mapBatches, mergeByKey } from '../backup/merge.ts'
+import { type Batches, mapBatches, mergeByKey } from '../moments/merge.ts'
 import type { Endpoint } from './endpoint.ts'
 import { bytesOf, piecesOf, type Update } from './updates.ts'
 

@@ -22,9 +22,9 @@ import {
 } from '../../client/operations/transactions/consistent-get.ts'
 import { toPromise } from '../../client/promises.ts'
 import { clusterMapOf } from '../../client/scan.ts'
-import { type Batches, itemsOf, mapBatches } from '../backup/merge.ts'
-import { sealOf } from '../backup/read-seal.ts'
-import { batchesOf, WHOLE_SCAN } from '../backup/scan-batches.ts'
+import { type Batches, itemsOf, mapBatches } from '../moments/merge.ts'
+import { sealOf } from '../moments/read-seal.ts'
+import { batchesOf, WHOLE_SCAN } from '../moments/scan-batches.ts'
 
 /** Timeouts allow for a link of 64 kbit/s. With shorter ones, a step would be repeated for ever. */
 const BYTES_PER_MS_MIN = 8

@@ -4,21 +4,28 @@ import { spanOfPrefix } from '../../base/protocol/scan.ts'
 import { transientSlab } from '../../base/protocol/slab.ts'
 import { isCursorKey, type Loaded, type SourceMoment } from '../../base/protocol/standby.ts'
 import { allGroups } from '../../client/operations/moments/call-all.ts'
-import { type Batches, mapBatches } from '../backup/merge.ts'
-import { ALL_KEYS, type Cluster, partitionsOf, storedKeys } from './cluster.ts'
-import { type ComparedKey, compare, SCANNED_PARTITIONS_MAX } from './comparison.ts'
-import type { WriteOptions } from './copied-writes.ts'
+import { ALL_KEYS, type Cluster, partitionsOf, storedKeys } from '../moments/cluster.ts'
+import { type Batches, mapBatches } from '../moments/merge.ts'
 import {
   type HashRange,
   type MomentData,
   type StoredKey,
   shifted,
   withData
-} from './moment-data.ts'
+} from '../moments/moment-data.ts'
+import { highestCounter } from '../moments/seals.ts'
+import {
+  deletionOf,
+  piecesOf,
+  STEP_SIZE,
+  type StepWrite,
+  stepSizeOf,
+  withPages
+} from '../moments/steps.ts'
+import { type ComparedKey, compare, SCANNED_PARTITIONS_MAX } from './comparison.ts'
+import type { WriteOptions } from './copied-writes.ts'
 import { RevisionScale, RewrittenTags } from './revision-order.ts'
-import { highestCounter } from './seals.ts'
 import { counterAbove, type Standby } from './standby.ts'
-import { deletionOf, piecesOf, STEP_SIZE, type StepWrite, stepSizeOf, withPages } from './steps.ts'
 
 export interface Progress {
   readonly phase: 'comparing' | 'copying'

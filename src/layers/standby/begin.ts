@@ -9,16 +9,22 @@ import { hasCode, toPromise } from '../../client/promises.ts'
 import {
   ALL_KEYS,
   type Cluster,
+  fullMapOf,
   inAllGroups,
   infoOf,
   refusal,
   type SourceInfo,
   storedKeys
-} from './cluster.ts'
+} from '../moments/cluster.ts'
+import {
+  type ClusterRole,
+  readRole,
+  sealAll,
+  sealedEpochOf,
+  wasRecovered
+} from '../moments/seals.ts'
 import { reopen } from './promote.ts'
-import { type ClusterRole, readRole, sealAll, sealedEpochOf, wasRecovered } from './seals.ts'
 import { CursorMoved, newCursor, Standby, type StandbyOptions } from './standby.ts'
-import { fullMapOf } from './users.ts'
 
 export interface BeginOptions extends StandbyOptions {
   /** Is asked only for a new standby. See `StandbyCursor`. */

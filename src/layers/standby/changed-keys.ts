@@ -7,9 +7,9 @@ import { isCursorKey } from '../../base/protocol/standby.ts'
 import { bytesOfChange } from '../../base/protocol/watch.ts'
 import { toByteString } from '../../client/redis/byte-string.ts'
 import { groupOf } from '../../client/routing/transaction-plan.ts'
-import { changesBetween } from '../backup/moments/changes-between.ts'
-import { ALL_KEYS, type Cluster, partitionsOf, recordedPresentOf } from './cluster.ts'
-import type { KeySelection, SelectedKey } from './moment-data.ts'
+import { changesBetween } from '../moments/changes-between.ts'
+import { ALL_KEYS, type Cluster, partitionsOf, recordedPresentOf } from '../moments/cluster.ts'
+import type { KeySelection, SelectedKey } from '../moments/moment-data.ts'
 import { hasOrderedRevision } from './revision-order.ts'
 
 /** The memory for single keys. Beyond it, their partitions are selected. */

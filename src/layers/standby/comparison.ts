@@ -1,8 +1,8 @@
 import { equalBytes } from '../../base/protocol/bytes.ts'
 import type { PageChange } from '../../base/protocol/redis/pages.ts'
-import { type Batches, itemsOf, mapBatches, mergeByKey } from '../backup/merge.ts'
 import { hasSameContent } from '../backup/moments/key-differences.ts'
-import type { HashRange, MomentData, StoredKey } from './moment-data.ts'
+import { type Batches, itemsOf, mapBatches, mergeByKey } from '../moments/merge.ts'
+import type { HashRange, MomentData, StoredKey } from '../moments/moment-data.ts'
 
 /** A key as the source has it, as the standby has it, or both. */
 export interface ComparedKey {

@@ -5,9 +5,9 @@ import { partitionOf } from '../../base/protocol/partitioning.ts'
 import { prefixOfSection, sectionOfKey } from '../../base/protocol/redis/databases.ts'
 import { spanOfPrefix } from '../../base/protocol/scan.ts'
 import { toByteString } from '../../client/redis/byte-string.ts'
-import type { Batches } from '../backup/merge.ts'
-import { type Cluster, partitionsOf, storedKeys } from './cluster.ts'
-import { byRevision, deletionOf, type Step, type StepWrite } from './steps.ts'
+import { type Cluster, partitionsOf, storedKeys } from '../moments/cluster.ts'
+import type { Batches } from '../moments/merge.ts'
+import { byRevision, deletionOf, type Step, type StepWrite } from '../moments/steps.ts'
 
 export interface CopiedWrite extends StepWrite {
   /** The revision that other writes of the same transaction already have in the standby. */

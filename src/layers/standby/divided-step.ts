@@ -1,7 +1,7 @@
 import { partitionOf } from '../../base/protocol/partitioning.ts'
-import { type Cluster, call, partitionsOf } from './cluster.ts'
+import { type Cluster, call, partitionsOf } from '../moments/cluster.ts'
+import type { StepWrite } from '../moments/steps.ts'
 import type { CopiedWrite } from './copied-writes.ts'
-import type { StepWrite } from './steps.ts'
 
 type Put = Pick<StepWrite, 'key' | 'revision'>
 

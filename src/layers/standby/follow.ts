@@ -8,21 +8,23 @@ import { isIncomplete, type StandbyCursor } from '../../base/protocol/standby.ts
 import { FAILOVER_MS, RETRY_MS, TICK_MS } from '../../base/protocol/timing.ts'
 import { hasCode, isTemporary } from '../../client/promises.ts'
 import { backOff } from '../../client/routing/retry.ts'
-import { align, type Progress } from './align.ts'
-import { beginStandby, checkPair, ensureHistory } from './begin.ts'
 import {
   type Cluster,
+  fullMapOf,
   infoOf,
   mapOf,
   partitionsOf,
   recordedPresentOf,
   refusal,
   sleep
-} from './cluster.ts'
-import { shiftedData, withData } from './moment-data.ts'
+} from '../moments/cluster.ts'
+import { shiftedData, withData } from '../moments/moment-data.ts'
+import { checkedSteps, checkNoRollback, RolledBack, type Seen } from '../moments/rollback.ts'
+import { type ClusterRole, readRole, sealedEpochOf } from '../moments/seals.ts'
+import { EMPTY_STEP_MS, type StepQuery } from '../moments/step-reader.ts'
+import { align, type Progress } from './align.ts'
+import { beginStandby, checkPair, ensureHistory } from './begin.ts'
 import { type RejoinHooks, rejoin, replacementOf } from './rejoin.ts'
-import { checkedSteps, checkNoRollback, RolledBack, type Seen } from './rollback.ts'
-import { type ClusterRole, readRole, sealedEpochOf } from './seals.ts'
 import {
   CursorMoved,
   counterAbove,
@@ -30,8 +32,7 @@ import {
   Standby,
   type StandbyOptions
 } from './standby.ts'
-import { EMPTY_STEP_MS, type StepQuery } from './step-reader.ts'
-import { copyUsers, fullMapOf, ownUsersOf } from './users.ts'
+import { copyUsers, ownUsersOf } from './users.ts'
 
 /*
  * A standby is a sealed cluster: it refuses all writes but those of a copier. The copier is a

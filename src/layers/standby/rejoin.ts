@@ -1,8 +1,8 @@
 import type { ClusterId } from '../../base/protocol/ids.ts'
 import type { Promotion } from '../../base/protocol/seal.ts'
+import { type Cluster, mapOf, type SourceInfo } from '../moments/cluster.ts'
+import { type ClusterRole, sealAll, sealedEpochOf } from '../moments/seals.ts'
 import { ensureHistory } from './begin.ts'
-import { type Cluster, mapOf, type SourceInfo } from './cluster.ts'
-import { type ClusterRole, sealAll, sealedEpochOf } from './seals.ts'
 import { newCursor, Standby, type StandbyOptions, wholeMomentOf } from './standby.ts'
 
 /** What to do if the target is the cluster that its source has replaced. */

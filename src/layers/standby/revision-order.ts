@@ -1,7 +1,7 @@
 import { NUMBERS_PER_CLUSTER } from '../../base/protocol/limits.ts'
 import { partitionOfPrefix } from '../../base/protocol/partitioning.ts'
 import { sectionOfKey } from '../../base/protocol/redis/databases.ts'
-import type { StoredKey } from './moment-data.ts'
+import type { StoredKey } from '../moments/moment-data.ts'
 
 const RANGE_REVISIONS = 2 ** 24
 const TAG_BUCKETS = 2 ** 16

@@ -27,16 +27,9 @@ import {
   recordedPresentOf,
   type SourceInfo,
   sleep
-} from './cluster.ts'
-import {
-  type CopiedWrite,
-  operationsOf,
-  type WriteOptions,
-  withFlushedKeys
-} from './copied-writes.ts'
-import { DividedStep } from './divided-step.ts'
-import { type ShiftHead, shifted } from './moment-data.ts'
-import { readRole } from './seals.ts'
+} from '../moments/cluster.ts'
+import { type ShiftHead, shifted } from '../moments/moment-data.ts'
+import { readRole } from '../moments/seals.ts'
 import {
   isRename,
   piecesOf,
@@ -44,7 +37,14 @@ import {
   type StepWrite,
   TRANSACTION_SIZE,
   transactionSizeOf
-} from './steps.ts'
+} from '../moments/steps.ts'
+import {
+  type CopiedWrite,
+  operationsOf,
+  type WriteOptions,
+  withFlushedKeys
+} from './copied-writes.ts'
+import { DividedStep } from './divided-step.ts'
 
 export interface StandbyOptions {
   /** Converts the expiry times in the head of a Redis hash. Layers cannot import that code. */

@@ -4,11 +4,17 @@ import { dateOfMoment } from '../../base/protocol/dates.ts'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
 import { isSealedEpoch } from '../../base/protocol/seal.ts'
 import type { StandbyCursor } from '../../base/protocol/standby.ts'
+import { type Cluster, closeUpTo, infoOf, mapOf, presentOf, refusal } from '../moments/cluster.ts'
+import {
+  type ClusterRole,
+  highestCounter,
+  readRole,
+  sealAll,
+  sealedEpochOf
+} from '../moments/seals.ts'
 import { checkPair } from './begin.ts'
-import { type Cluster, closeUpTo, infoOf, mapOf, presentOf, refusal } from './cluster.ts'
 import { type FollowEvent, type FollowOptions, follow } from './follow.ts'
 import { promote, reopen } from './promote.ts'
-import { type ClusterRole, highestCounter, readRole, sealAll, sealedEpochOf } from './seals.ts'
 import { CursorMoved, newCursor, Standby } from './standby.ts'
 import { copyUsers } from './users.ts'
 

@@ -7,18 +7,13 @@ import {
   writeRole
 } from '../../base/protocol/access/policy.ts'
 import { ByteWriter, equalBytes } from '../../base/protocol/bytes.ts'
-import { type ClusterMap, decodeClusterMap } from '../../base/protocol/cluster-map.ts'
+import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import { errorOf } from '../../base/protocol/errors.ts'
 import type { StandbyCursor } from '../../base/protocol/standby.ts'
 import { policyCall } from '../../client/auth/administration.ts'
 import { parseRejection } from '../../client/operations/cluster/cluster-admin.ts'
-import { type Cluster, call, refusal } from './cluster.ts'
-import { readRole } from './seals.ts'
-
-/** The cluster map with its policy. */
-export async function fullMapOf(cluster: Cluster): Promise<ClusterMap> {
-  return decodeClusterMap((await call<'policy'>(cluster, { kind: 'policy' })).body)
-}
+import { type Cluster, call, fullMapOf, refusal } from '../moments/cluster.ts'
+import { readRole } from '../moments/seals.ts'
 
 /** The users of a new standby that its source lacks. Rejects if the copy would change one. */
 export async function ownUsersOf(source: Cluster, target: Cluster): Promise<readonly string[]> {

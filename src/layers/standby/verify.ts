@@ -1,14 +1,14 @@
 import { errorOf, failure } from '../../base/protocol/errors.ts'
 import { isIncomplete, type StandbyCursor } from '../../base/protocol/standby.ts'
 import { hasCode } from '../../client/promises.ts'
+import { type Cluster, fullMapOf, infoOf, refusal } from '../moments/cluster.ts'
+import { type MomentData, shiftedData, withData } from '../moments/moment-data.ts'
+import { readRole } from '../moments/seals.ts'
 import type { OnProgress } from './align.ts'
 import { checkPair } from './begin.ts'
-import { type Cluster, infoOf, refusal } from './cluster.ts'
 import { compare } from './comparison.ts'
-import { type MomentData, shiftedData, withData } from './moment-data.ts'
-import { readRole } from './seals.ts'
 import type { StandbyOptions } from './standby.ts'
-import { changedUsers, fullMapOf } from './users.ts'
+import { changedUsers } from './users.ts'
 
 export interface Difference {
   readonly key: Uint8Array

@@ -13,10 +13,10 @@ import {
   ArchiveWriter,
   type WriterOptions
 } from '../../../src/layers/archive/writer.ts'
-import { itemsOf } from '../../../src/layers/backup/merge.ts'
+import { type Cluster, presentOf } from '../../../src/layers/moments/cluster.ts'
+import { itemsOf } from '../../../src/layers/moments/merge.ts'
+import { withData } from '../../../src/layers/moments/moment-data.ts'
 import { beginStandby } from '../../../src/layers/standby/begin.ts'
-import { type Cluster, presentOf } from '../../../src/layers/standby/cluster.ts'
-import { withData } from '../../../src/layers/standby/moment-data.ts'
 import { capture } from '../../support/backup/fixture.ts'
 import { ONE_NODE, PARTITIONS, runProgram } from '../../support/simulation/program.ts'
 

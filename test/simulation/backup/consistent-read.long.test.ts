@@ -8,8 +8,8 @@ import { scanTarget } from '../../../src/client/scan.ts'
 import {
   readConsistently,
   TRANSACTION_KEYS_MAX
-} from '../../../src/layers/backup/moments/consistent-read.ts'
-import { WHOLE_SCAN } from '../../../src/layers/backup/scan-batches.ts'
+} from '../../../src/layers/moments/consistent-read.ts'
+import { WHOLE_SCAN } from '../../../src/layers/moments/scan-batches.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 import { HOUR_MS, setHistory } from '../../support/backup/snapshot-fixture.ts'
 import { rawOf } from '../../support/backup/stores-fixture.ts'

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { readKeyAt } from '../../../src/layers/backup/key-at-moment.ts'
+import { readKeyAt } from '../../../src/layers/moments/key-at-moment.ts'
 import { cursorOf } from '../../support/backup/snapshot-fixture.ts'
 import { keyIn } from '../../support/simulation/program.ts'
 import { withHistory } from '../changes/fixture.ts'

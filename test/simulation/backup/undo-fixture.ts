@@ -3,8 +3,8 @@ import type { ClusterMap } from '../../../src/base/protocol/cluster-map.ts'
 import type { KeyMesh } from '../../../src/client/api.ts'
 import { internalsOf } from '../../../src/client/internals.ts'
 import type { At } from '../../../src/client/operations/moments/moment-cursor.ts'
-import { findMoment } from '../../../src/layers/backup/open-cuts.ts'
 import { Undo, type UndoRequest } from '../../../src/layers/backup/undo/undo.ts'
+import { findMoment } from '../../../src/layers/moments/open-cuts.ts'
 import { momentOf } from './moment-fixture.ts'
 
 export interface Window {

@@ -4,7 +4,7 @@ import { requestSince } from '../../../src/base/protocol/formats.ts'
 import { encodeScan, spanOfPrefix } from '../../../src/base/protocol/scan.ts'
 import { internalsOf } from '../../../src/client/internals.ts'
 import { ScanStream } from '../../../src/client/operations/scans/scan.ts'
-import { batchesOf } from '../../../src/layers/backup/scan-batches.ts'
+import { batchesOf } from '../../../src/layers/moments/scan-batches.ts'
 import { simulate } from '../../../src/testing/index.ts'
 
 const SCAN = { reverse: false, keysOnly: false, consistency: 'session' } as const

@@ -3,13 +3,17 @@ import { EMPTY_POLICY, policyOf, type Role } from '../../../src/base/protocol/ac
 import { changePolicy } from '../../../src/client/auth/administration.ts'
 import { sha256 } from '../../../src/client/auth/cryptography.ts'
 import { createCallContext } from '../../../src/client/operations/call-context.ts'
-import { bytesClient } from '../../../src/layers/backup/bytes-client.ts'
-import { ALL_KEYS, type Cluster, recordedPresentOf } from '../../../src/layers/standby/cluster.ts'
+import { bytesClient } from '../../../src/layers/moments/bytes-client.ts'
+import {
+  ALL_KEYS,
+  type Cluster,
+  fullMapOf,
+  recordedPresentOf
+} from '../../../src/layers/moments/cluster.ts'
+import { readRole, sealAll } from '../../../src/layers/moments/seals.ts'
 import { follow } from '../../../src/layers/standby/follow.ts'
 import { promote } from '../../../src/layers/standby/promote.ts'
-import { readRole, sealAll } from '../../../src/layers/standby/seals.ts'
 import { switchRoles } from '../../../src/layers/standby/switch-roles.ts'
-import { fullMapOf } from '../../../src/layers/standby/users.ts'
 import { verify } from '../../../src/layers/standby/verify.ts'
 import { tokenOf } from '../../support/server/users.ts'
 import { SecuredCluster } from '../access/secured-cluster.ts'

@@ -3,21 +3,21 @@ import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import type { KeyMesh } from '../../../src/client/api.ts'
 import { readChain } from '../../../src/layers/backup/file-reader.ts'
 import { MomentRestore } from '../../../src/layers/backup/moments/moment-restore.ts'
-import { type OpenCut, withCuts } from '../../../src/layers/backup/open-cuts.ts'
 import { Undo } from '../../../src/layers/backup/undo/undo.ts'
-import { openWholeMoment } from '../../../src/layers/backup/whole-moment.ts'
-import { align } from '../../../src/layers/standby/align.ts'
-import { beginStandby } from '../../../src/layers/standby/begin.ts'
 import {
   type Cluster,
   infoOf,
   mapOf,
   partitionsOf,
   presentOf
-} from '../../../src/layers/standby/cluster.ts'
-import { withData } from '../../../src/layers/standby/moment-data.ts'
+} from '../../../src/layers/moments/cluster.ts'
+import { withData } from '../../../src/layers/moments/moment-data.ts'
+import { type OpenCut, withCuts } from '../../../src/layers/moments/open-cuts.ts'
+import { sealAll, unsealAll } from '../../../src/layers/moments/seals.ts'
+import { openWholeMoment } from '../../../src/layers/moments/whole-moment.ts'
+import { align } from '../../../src/layers/standby/align.ts'
+import { beginStandby } from '../../../src/layers/standby/begin.ts'
 import { promote } from '../../../src/layers/standby/promote.ts'
-import { sealAll, unsealAll } from '../../../src/layers/standby/seals.ts'
 import { newCursor, Standby, wholeMomentOf } from '../../../src/layers/standby/standby.ts'
 import { collect, readerOf } from '../../support/backup/fixture.ts'
 import { requestChange } from '../../support/simulation/cluster.ts'

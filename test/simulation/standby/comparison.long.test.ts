@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
+import { withData } from '../../../src/layers/moments/moment-data.ts'
 import { compare } from '../../../src/layers/standby/comparison.ts'
 import { type FollowEvent, follow } from '../../../src/layers/standby/follow.ts'
-import { withData } from '../../../src/layers/standby/moment-data.ts'
 import { verify } from '../../../src/layers/standby/verify.ts'
 import { numbered } from '../redis/connection.ts'
 import { dropHistory, putsOf, startPair } from './fixture.ts'

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import { presentOf } from '../../../src/layers/standby/cluster.ts'
-import { readSteps } from '../../../src/layers/standby/step-reader.ts'
+import { presentOf } from '../../../src/layers/moments/cluster.ts'
+import { readSteps } from '../../../src/layers/moments/step-reader.ts'
 import { startPair } from './fixture.ts'
 
 const VALUES = 200

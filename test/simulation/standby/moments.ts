@@ -5,8 +5,8 @@ import type { Stamp } from '../../../src/base/protocol/stamp.ts'
 import { isIncomplete } from '../../../src/base/protocol/standby.ts'
 import { isPageRow, pageOfRow, pageSetOfRow } from '../../../src/core/state/redis/pages.ts'
 import { shiftFieldExpiries } from '../../../src/interfaces/redis/engine/values/expiry-header.ts'
-import { shiftedContent } from '../../../src/layers/backup/shifted-source.ts'
-import { FIRST_GROUP } from '../../../src/layers/standby/cluster.ts'
+import { FIRST_GROUP } from '../../../src/layers/moments/cluster.ts'
+import { shiftedContent } from '../../../src/layers/moments/contents.ts'
 import type {
   ChangeInvariants,
   CommittedChange

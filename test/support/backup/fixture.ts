@@ -1,6 +1,6 @@
 import { concatBytes } from '../../../src/base/protocol/bytes.ts'
 import { BackupReader, type ByteSource } from '../../../src/layers/backup/file-reader.ts'
-import type { Batches } from '../../../src/layers/backup/merge.ts'
+import type { Batches } from '../../../src/layers/moments/merge.ts'
 
 /** Returns the bytes that `produce` writes. */
 export async function capture(

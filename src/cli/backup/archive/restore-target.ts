@@ -1,9 +1,9 @@
 import type { ClusterId } from '../../../base/protocol/ids.ts'
 import { isSealedEpoch } from '../../../base/protocol/seal.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
+import { type Cluster, refusal } from '../../../layers/moments/cluster.ts'
+import { readRole } from '../../../layers/moments/seals.ts'
 import { isEmpty } from '../../../layers/standby/begin.ts'
-import { type Cluster, refusal } from '../../../layers/standby/cluster.ts'
-import { readRole } from '../../../layers/standby/seals.ts'
 import type { Invocation } from '../../result.ts'
 
 export const NOT_EMPTY =

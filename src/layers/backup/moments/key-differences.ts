@@ -9,11 +9,12 @@ import {
 } from '../../../base/protocol/scan.ts'
 import { MARKER } from '../../../client/claim-prefix.ts'
 import { MESSAGE_COUNTERS } from '../../../client/redis/key-layout.ts'
-import { type Batches, itemsOf, mapBatches, mergeByKey } from '../merge.ts'
+import type { Page } from '../../moments/contents.ts'
+import { type Batches, itemsOf, mapBatches, mergeByKey } from '../../moments/merge.ts'
 import { isRedisSettings } from '../redis-placements.ts'
 import { rename, type Selection } from '../selection.ts'
 import type { LocatedStore } from '../stores/locate.ts'
-import type { MomentSource, Page, RevisedPut } from './moment-source.ts'
+import type { MomentSource, RevisedPut } from './moment-source.ts'
 
 /** A key as it was, as it is, or both. */
 export interface KeyPair {

@@ -1,15 +1,13 @@
-import type { BackupRecord } from '../../../base/protocol/backup/records.ts'
-import { ByteReader } from '../../../base/protocol/bytes.ts'
-import { type KeySpan, type ScanEntry, spanOfPrefix } from '../../../base/protocol/scan.ts'
+import { type KeySpan, spanOfPrefix } from '../../../base/protocol/scan.ts'
 import { groupsOf } from '../../../client/arguments.ts'
 import type { BackupContext, Moment } from '../../../client/operations/moments/cut.ts'
 import { MomentReader } from '../../../client/operations/moments/moment-reader.ts'
 import type { ScanStream } from '../../../client/operations/scans/scan.ts'
-import { type Batches, itemsOf, mapBatches } from '../merge.ts'
+import { type Page, pagesOf } from '../../moments/contents.ts'
+import { type Batches, itemsOf, mapBatches } from '../../moments/merge.ts'
+import { batchesOf, WHOLE_SCAN } from '../../moments/scan-batches.ts'
 import { type Put, prefixOfMarker, type RestoreSource, readMarkers } from '../restore-source.ts'
-import { batchesOf, WHOLE_SCAN } from '../scan-batches.ts'
 
-export type Page = Extract<BackupRecord, { readonly type: 'page' }>
 export type RevisedPut = Put & { readonly revision: number }
 
 export interface SourceOptions {
@@ -72,20 +70,4 @@ export class MomentSource implements RestoreSource {
       return entries.map((entry) => ({ type: 'put', ...entry }))
     })
   }
-}
-
-/** Yields the pages of a Redis value in order, and nothing for any other key. */
-export async function* pagesOf(
-  reader: MomentReader,
-  { key, attributes }: Pick<Put, 'key' | 'attributes'>,
-  signal: AbortSignal | undefined
-): Batches<Page> {
-  const pageSet = attributes?.pageSet
-  if (!pageSet) return
-  const pageOf = (entry: ScanEntry): Page => {
-    const number = new ByteReader(entry.key)
-    const page = number.u32() * 2 ** 32 + number.u32()
-    return { type: 'page', key, pageSet, page, value: entry.value }
-  }
-  yield* mapBatches(batchesOf(reader.pages(key, pageSet), signal), (all) => all.map(pageOf))
 }

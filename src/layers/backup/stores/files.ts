@@ -28,7 +28,7 @@ import { isRunning } from '../../files/references.ts'
 import { Store, StoreState } from '../../files/store.ts'
 import { uploadCopy } from '../../files/upload.ts'
 import { mapConcurrently } from '../../files/window.ts'
-import { batched, itemsOf, mergeByKey } from '../merge.ts'
+import { batched, itemsOf, mergeByKey } from '../../moments/merge.ts'
 import {
   actionOf,
   type Change,

@@ -2,7 +2,7 @@ import { equalBytes, utf8, utf8Text } from '../../../base/protocol/bytes.ts'
 import type { KeyMesh, Op } from '../../../client/api.ts'
 import { MARKER } from '../../../client/claim-prefix.ts'
 import { bookmarkOf, MESSAGES, RETAINED, STARTS, SUBSCRIPTIONS, WILLS } from '../../aedes/layout.ts'
-import { batched, itemsOf, mergeByKey } from '../merge.ts'
+import { batched, itemsOf, mergeByKey } from '../../moments/merge.ts'
 import type { Put } from '../restore-source.ts'
 import {
   actionOf,

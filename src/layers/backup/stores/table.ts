@@ -6,6 +6,7 @@ import {
   utf8Text
 } from '../../../base/protocol/bytes.ts'
 import { errorOf, failure, KeyMeshError } from '../../../base/protocol/errors.ts'
+import { batched, itemsOf, mergeByKey } from '../../moments/merge.ts'
 import {
   type Descriptor,
   type Index,
@@ -24,7 +25,6 @@ import { readerOf } from '../../tables/reader.ts'
 import { describeColumns, type Row } from '../../tables/row.ts'
 import { hasSameTags, StoredTable } from '../../tables/stored-table.ts'
 import { avoidDropped, type Tombstone } from '../../tables/tombstones.ts'
-import { batched, itemsOf, mergeByKey } from '../merge.ts'
 import { findDuplicate } from './duplicates.ts'
 import { keysIn, RowWriter, type WantedRow } from './row-writer.ts'
 import {

@@ -1,5 +1,6 @@
 import { concatBytes, utf8, utf8Text } from '../../../base/protocol/bytes.ts'
 import { spanOfPrefix } from '../../../base/protocol/scan.ts'
+import { batched, itemsOf } from '../../moments/merge.ts'
 import {
   DESCRIPTOR_CODEC,
   type Descriptor,
@@ -9,7 +10,6 @@ import {
 } from '../../tables/catalogue.ts'
 import { dropStoredTable } from '../../tables/drop-table.ts'
 import { outlivesDrop, tombstoneIn, tombstoneKey, tombstoneOf } from '../../tables/tombstones.ts'
-import { batched, itemsOf } from '../merge.ts'
 import {
   type Counts,
   originOf,

@@ -1,11 +1,11 @@
-import { errorOf, failure } from '../../../base/protocol/errors.ts'
-import { spanOfPrefix } from '../../../base/protocol/scan.ts'
-import type { Stamp } from '../../../base/protocol/stamp.ts'
-import type { WatchedChange } from '../../../base/protocol/watch.ts'
-import { groupsOf } from '../../../client/arguments.ts'
-import { ChangeMerger, type MergeSpec } from '../../../client/operations/changes/change-merger.ts'
-import type { WatchContext } from '../../../client/operations/watches/watch-context.ts'
-import type { Batches } from '../merge.ts'
+import { errorOf, failure } from '../../base/protocol/errors.ts'
+import { spanOfPrefix } from '../../base/protocol/scan.ts'
+import type { Stamp } from '../../base/protocol/stamp.ts'
+import type { WatchedChange } from '../../base/protocol/watch.ts'
+import { groupsOf } from '../../client/arguments.ts'
+import { ChangeMerger, type MergeSpec } from '../../client/operations/changes/change-merger.ts'
+import type { WatchContext } from '../../client/operations/watches/watch-context.ts'
+import type { Batches } from './merge.ts'
 
 export interface ChangesQuery
   extends Pick<MergeSpec, 'since' | 'previous' | 'details' | 'timeoutMs'> {

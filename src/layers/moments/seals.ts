@@ -7,8 +7,8 @@ import {
   isAuthentic,
   type StandbyCursor
 } from '../../base/protocol/standby.ts'
-import { sealOf } from '../backup/read-seal.ts'
 import { type Cluster, call, FIRST_GROUP, inAllGroups, mapOf } from './cluster.ts'
+import { sealOf } from './read-seal.ts'
 
 /** Whether a cluster is a standby. */
 export interface ClusterRole extends Seal {

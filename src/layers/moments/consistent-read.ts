@@ -1,26 +1,26 @@
-import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
-import { errorOf, failure, type KeyMeshError } from '../../../base/protocol/errors.ts'
-import { historyMsOf } from '../../../base/protocol/history.ts'
-import { MOMENT_DROPPED } from '../../../base/protocol/moment.ts'
-import type { KeyMesh } from '../../../client/api.ts'
-import { internalsOf } from '../../../client/internals.ts'
-import type { CallContext } from '../../../client/operations/call-context.ts'
+import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
+import { errorOf, failure, type KeyMeshError } from '../../base/protocol/errors.ts'
+import { historyMsOf } from '../../base/protocol/history.ts'
+import { MOMENT_DROPPED } from '../../base/protocol/moment.ts'
+import type { KeyMesh } from '../../client/api.ts'
+import { internalsOf } from '../../client/internals.ts'
+import type { CallContext } from '../../client/operations/call-context.ts'
 import {
   type RangeOutcome,
   readHistoryRange
-} from '../../../client/operations/moments/history-range.ts'
-import type { At } from '../../../client/operations/moments/moment-cursor.ts'
-import { MomentReader } from '../../../client/operations/moments/moment-reader.ts'
+} from '../../client/operations/moments/history-range.ts'
+import type { At } from '../../client/operations/moments/moment-cursor.ts'
+import { MomentReader } from '../../client/operations/moments/moment-reader.ts'
 import {
   ScanStream,
   type StreamEntry,
   type StreamQuery
-} from '../../../client/operations/scans/scan.ts'
-import { hasCode, isTemporary, toPromise } from '../../../client/promises.ts'
-import { type Attempt, attemptOf } from '../../../client/transaction-attempt.ts'
-import type { Batches } from '../merge.ts'
-import { findMoment, type OpenCut, withCuts } from '../open-cuts.ts'
-import { batchesOf } from '../scan-batches.ts'
+} from '../../client/operations/scans/scan.ts'
+import { hasCode, isTemporary, toPromise } from '../../client/promises.ts'
+import { type Attempt, attemptOf } from '../../client/transaction-attempt.ts'
+import type { Batches } from './merge.ts'
+import { findMoment, type OpenCut, withCuts } from './open-cuts.ts'
+import { batchesOf } from './scan-batches.ts'
 
 export type Entries = Batches<StreamEntry> | Iterable<readonly StreamEntry[]>
 

@@ -10,12 +10,12 @@ import { bytesOfChange } from '../../base/protocol/watch.ts'
 import { ChangeMerger } from '../../client/operations/changes/change-merger.ts'
 import { allGroups } from '../../client/operations/moments/call-all.ts'
 import type { PollSender } from '../../client/operations/watches/watch-polls.ts'
-import type { Batches } from '../backup/merge.ts'
-import { authenticCursor } from '../backup/read-seal.ts'
 import { ALL_KEYS, type Cluster, FIRST_GROUP, mapOf, partitionsOf } from './cluster.ts'
 import { type Folded, type FoldOptions, fold } from './fold.ts'
 import { newHistoryDecoder, type SourceChange } from './history-decoder.ts'
+import type { Batches } from './merge.ts'
 import { withAllPages } from './moment-data.ts'
+import { authenticCursor } from './read-seal.ts'
 import {
   bytesOfWrite,
   piecesOf,

@@ -9,7 +9,7 @@ import type { Section } from '../../base/protocol/redis/databases.ts'
 import { NO_PAGES, type PageChange, pageChangesSize } from '../../base/protocol/redis/pages.ts'
 import type { SourceMoment } from '../../base/protocol/standby.ts'
 import { toByteString } from '../../client/redis/byte-string.ts'
-import type { Batches } from '../backup/merge.ts'
+import type { Batches } from './merge.ts'
 
 /** The last record of a key within a step. */
 export interface StepWrite {

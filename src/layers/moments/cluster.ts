@@ -1,4 +1,5 @@
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
+import { decodeClusterMap } from '../../base/protocol/cluster-map.ts'
 import { clockOffsetOf } from '../../base/protocol/dates.ts'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
 import { type ClusterId, type GroupId, groupOfPartition } from '../../base/protocol/ids.ts'
@@ -14,8 +15,8 @@ import {
 import { toPromise } from '../../client/promises.ts'
 import type { CallKind, CallOf, CallOutcome, RequestOptions } from '../../client/routing/types.ts'
 import { runtimeOf } from '../../client/runtime.ts'
-import type { Batches } from '../backup/merge.ts'
-import { findMoment } from '../backup/open-cuts.ts'
+import type { Batches } from './merge.ts'
+import { findMoment } from './open-cuts.ts'
 
 /** One of the two clusters. Functions reject with KeyMeshError or the reason of the signal. */
 export interface Cluster {
@@ -39,6 +40,11 @@ export const ALL_KEYS: Uint8Array = new Uint8Array(0)
 export function mapOf({ context }: Cluster): ClusterMap {
   if (context.map !== undefined) return context.map
   throw errorOf(failure('unavailable', 'the cluster map is not known yet; retry shortly'))
+}
+
+/** The cluster map with its policy. */
+export async function fullMapOf(cluster: Cluster): Promise<ClusterMap> {
+  return decodeClusterMap((await call<'policy'>(cluster, { kind: 'policy' })).body)
 }
 
 export const partitionsOf = (cluster: Cluster): number => mapOf(cluster).settings.partitions

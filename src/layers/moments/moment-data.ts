@@ -12,13 +12,12 @@ import { ClusterCut, type CutOutcome, type Moment } from '../../client/operation
 import { type EntriesOutcome, MomentReader } from '../../client/operations/moments/moment-reader.ts'
 import { toPromise } from '../../client/promises.ts'
 import { groupOf } from '../../client/routing/transaction-plan.ts'
-import { type Batches, batched, mapBatches, mergeByKey } from '../backup/merge.ts'
-import { pagesOf } from '../backup/moments/moment-source.ts'
-import { withCuts } from '../backup/open-cuts.ts'
-import { authenticCursor } from '../backup/read-seal.ts'
-import { batchesOf, WHOLE_SCAN } from '../backup/scan-batches.ts'
-import { shiftedContent } from '../backup/shifted-source.ts'
 import { ALL_KEYS, type Cluster, partitionsOf, recordedPresentOf } from './cluster.ts'
+import { pagesOf, shiftedContent } from './contents.ts'
+import { type Batches, batched, mapBatches, mergeByKey } from './merge.ts'
+import { withCuts } from './open-cuts.ts'
+import { authenticCursor } from './read-seal.ts'
+import { batchesOf, WHOLE_SCAN } from './scan-batches.ts'
 import { STEP_SIZE, type StepWrite, withPages } from './steps.ts'
 
 export interface StoredKey extends Content {
