@@ -14,7 +14,7 @@ export const UNDO_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/layers/backup/moments/key-differences.ts',
-        from: '!stored?.isLeased && ',
+        from: 'one.stored ?? ',
         to: ''
       }
     ]

@@ -1,13 +1,11 @@
 import { isError } from '../platform/errors.ts'
-import { equalBytes, utf8, utf8Text } from './bytes.ts'
+import { utf8, utf8Text } from './bytes.ts'
 import type { ClusterId } from './ids.ts'
 import { isSealedEpoch, type StoredSeal } from './seal.ts'
 import type { Stamp } from './stamp.ts'
 
 /** Only a standby has this key. Its tag puts it into partition 0, which decides every step. */
 export const CURSOR_KEY: Uint8Array = utf8('.standby/{139070}cursor')
-
-export const isCursorKey = (key: Uint8Array): boolean => equalBytes(key, CURSOR_KEY)
 
 /**
  * - `following`: copiers write to the cluster.

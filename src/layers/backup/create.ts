@@ -2,7 +2,6 @@ import type { BackupRecord } from '../../base/protocol/backup/records.ts'
 import { type Corrected, clockOffsetOf } from '../../base/protocol/dates.ts'
 import { invalid } from '../../base/protocol/errors.ts'
 import type { ClusterId } from '../../base/protocol/ids.ts'
-import { isCursorKey } from '../../base/protocol/standby.ts'
 import type { CallContext } from '../../client/operations/call-context.ts'
 import type { CutOptions, Moment } from '../../client/operations/moments/cut.ts'
 import { type MomentEntry, MomentReader } from '../../client/operations/moments/moment-reader.ts'
@@ -10,6 +9,7 @@ import { mapConcurrently } from '../files/window.ts'
 import { pagesOf } from '../moments/contents.ts'
 import { type Batches, itemsOf, mapBatches, mergeByKey } from '../moments/merge.ts'
 import { withCuts } from '../moments/open-cuts.ts'
+import { isCopied } from '../moments/record-kinds.ts'
 import { batchesOf, deletionsOf } from '../moments/scan-batches.ts'
 import { openWholeMoment } from '../moments/whole-moment.ts'
 import {
@@ -95,7 +95,7 @@ export async function createBackup(
     const whole = new MomentReader(context, moment, { timeoutMs, knownUpTo: [] })
     const entries = scope
       ? entriesOfScope({ changes: reader, whole, prefix, signal }, scope)
-      : withoutCursor(batchesOf(reader.keys(), signal))
+      : mapBatches(batchesOf(reader.keys(), signal), (all) => all.filter(isCopied))
     let keys = 0
     const current = currentRecords(reader, entries, signal, (count) => {
       keys = count
@@ -113,10 +113,6 @@ const withExpiredKeys = (moment: Moment): Moment => ({
   ...moment,
   cuts: moment.cuts.map((cut) => ({ ...cut, time: 0 }))
 })
-
-/** The cursor of a standby is not data. */
-const withoutCursor = (entries: Batches<MomentEntry>): Batches<MomentEntry> =>
-  mapBatches(entries, (all) => all.filter(({ key }) => !isCursorKey(key)))
 
 /**
  * Yields a deletion for every key in the earlier backups. Merging with the current keys leaves only

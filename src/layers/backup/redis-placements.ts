@@ -1,4 +1,4 @@
-import { equalBytes, startsWith, utf8 } from '../../base/protocol/bytes.ts'
+import { startsWith, utf8 } from '../../base/protocol/bytes.ts'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
 import type { BackupContext } from '../../client/operations/moments/cut.ts'
 import { toByteString } from '../../client/redis/byte-string.ts'
@@ -12,20 +12,15 @@ import {
 } from '../../client/redis/key-layout.ts'
 import {
   parseSettings,
-  SETTINGS_KEY,
   type Settings,
   type SettingsOutcome,
   updateSettings
 } from '../../client/redis/settings.ts'
+import { kindOf } from '../moments/record-kinds.ts'
 
 const [HOME_START, SPREAD_START] = [utf8('{redis:'), utf8('redis:')]
 const BOOKKEEPING = /^(?:\{redis:catalog\}|redis:(?:catalog|messages):)/
 const UNSPREAD = new KeyLayout(NO_PLACEMENTS, 1)
-
-/**
- * A restore does not overwrite or delete the Redis settings key. RedisPlacements merges it instead.
- */
-export const isRedisSettings = (key: Uint8Array): boolean => equalBytes(key, SETTINGS_KEY)
 
 /** Whether the key belongs to the Redis interface, but to none of its databases. */
 export const isRedisBookkeeping = (key: Uint8Array): boolean => BOOKKEEPING.test(toByteString(key))
@@ -47,7 +42,7 @@ export class RedisPlacements {
   add({ key, value }: { readonly key: Uint8Array; readonly value: Uint8Array }): void {
     const isAtHome = startsWith(key, HOME_START)
     if (!isAtHome && !startsWith(key, SPREAD_START)) return
-    if (isRedisSettings(key)) this.#saved = parseSettings(toByteString(value))
+    if (kindOf({ key }) === 'redis-settings') this.#saved = parseSettings(toByteString(value))
     const storedKey = toByteString(key)
     const found = redisKeyOf(storedKey)
     if (found === undefined) return

@@ -23,9 +23,9 @@ import { ScanStream } from '../../client/operations/scans/scan.ts'
 import { toPromise, unexpectedReply } from '../../client/promises.ts'
 import type { CallOutcome } from '../../client/routing/types.ts'
 import { type Batches, mapBatches, mergeByKey } from '../moments/merge.ts'
+import { isRestored } from '../moments/record-kinds.ts'
 import { batchesOf, deletionsOf, WHOLE_SCAN } from '../moments/scan-batches.ts'
 import type { BackupHeader } from './file-format.ts'
-import { isRedisSettings } from './redis-placements.ts'
 
 export interface RestoreTarget {
   readonly cluster: ClusterId
@@ -97,7 +97,7 @@ export class Restorer {
     const span = spanOfPrefix(prefix)
     const query = { ...WHOLE_SCAN, groups: this.#groups, span, keysOnly: true }
     const keys = batchesOf(new ScanStream(this.#context, query, { timeoutMs }), signal)
-    const others = mapBatches(keys, (batch) => batch.filter(({ key }) => !isRedisSettings(key)))
+    const others = mapBatches(keys, (batch) => batch.filter(isRestored))
     return mergeByKey(records, deletionsOf(others))
   }
 
@@ -126,7 +126,7 @@ export class Restorer {
     for await (const batch of records) {
       signal?.throwIfAborted()
       for (const record of batch) {
-        if (isRedisSettings(record.key)) continue
+        if (!isRestored(record)) continue
         buffers[partitionOf(record.key, partitions)]?.records.push(this.#prepare(record))
         bytes += recordSize(record)
       }

@@ -23,9 +23,7 @@ export async function* differencesOf(
   { start, keep }: { readonly start: Uint8Array; readonly keep: boolean }
 ): AsyncGenerator<Differences> {
   // A raw scan also has the expired keys whose expiry is not in the history yet.
-  const wanted = mapBatches(source.entriesFrom(start, { isRaw: keep }), (entries) =>
-    entries.filter(({ isLeased }) => !isLeased)
-  )
+  const wanted = source.entriesFrom(start, { isRaw: keep })
   for await (const pairs of keep ? lookUp(wanted, target) : merge(wanted, target, start)) {
     for (const piece of piecesOf(pairs)) {
       const updates = piece.filter((pair) => !isEqual(pair, keep))

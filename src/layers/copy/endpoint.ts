@@ -24,6 +24,7 @@ import { toPromise } from '../../client/promises.ts'
 import { clusterMapOf } from '../../client/scan.ts'
 import { type Batches, itemsOf, mapBatches } from '../moments/merge.ts'
 import { sealOf } from '../moments/read-seal.ts'
+import { isCopied } from '../moments/record-kinds.ts'
 import { batchesOf, WHOLE_SCAN } from '../moments/scan-batches.ts'
 
 /** Timeouts allow for a link of 64 kbit/s. With shorter ones, a step would be repeated for ever. */
@@ -105,10 +106,12 @@ export class Endpoint {
     return records
   }
 
-  /** `start` and the keys of the entries omit the prefix. */
+  /** `start` and the keys of the entries omit the prefix. A source yields only what is copied. */
   entriesFrom(start: Uint8Array, { isRaw = false } = {}): Batches<ScanEntry> {
     return mapBatches(this.#scan(this.prefix, start, { marksLeases: true, isRaw }), (entries) =>
-      entries.map((entry) => ({ ...entry, key: entry.key.subarray(this.prefix.length) }))
+      entries
+        .filter((entry) => this.#role === 'target' || isCopied(entry))
+        .map((entry) => ({ ...entry, key: entry.key.subarray(this.prefix.length) }))
     )
   }
 
@@ -119,8 +122,7 @@ export class Endpoint {
   }
 
   async hasUnleasedKey(): Promise<boolean> {
-    for await (const entries of this.entriesFrom(NO_BYTES))
-      if (entries.some(({ isLeased }) => !isLeased)) return true
+    for await (const entries of this.entriesFrom(NO_BYTES)) if (entries.length > 0) return true
     return false
   }
 

@@ -10,6 +10,7 @@ import {
   type FeedSpec
 } from '../../client/operations/changes/change-feed.ts'
 import { formatMomentCursor } from '../../client/operations/moments/moment-cursor.ts'
+import { isCopied } from '../moments/record-kinds.ts'
 import type { Seen } from './cursor.ts'
 import type { Endpoint } from './endpoint.ts'
 import { fitsStep, type Update } from './updates.ts'
@@ -109,8 +110,8 @@ function specOf({ prefix, map, groups, timeoutMs }: Endpoint, query: StepQuery):
 function updateOf(change: WatchedChange, prefix: Uint8Array): Update {
   const { value, attributes, details, previous } = change
   const key = change.key.subarray(prefix.length)
-  // Nothing in the target would end a lease while the source is unreachable.
-  if (details?.isLeased && !details.endsLease) return { key }
+  const isLeased = details?.isLeased && !details.endsLease
+  if (!isCopied({ key: change.key, isLeased })) return { key }
   if (value === undefined && previous && !details?.isLeased)
     return { key, value: previous.value, attributes: previous.attributes }
   return { key, value, attributes, expiresAt: details?.expiresAt }

@@ -1,5 +1,5 @@
 import type { BackupRecord, Content } from '../../base/protocol/backup/records.ts'
-import { ByteReader } from '../../base/protocol/bytes.ts'
+import { ByteReader, equalBytes } from '../../base/protocol/bytes.ts'
 import { shiftedExpiry } from '../../base/protocol/dates.ts'
 import type { ScanEntry } from '../../base/protocol/scan.ts'
 import type { MomentReader } from '../../client/operations/moments/moment-reader.ts'
@@ -35,4 +35,16 @@ export function shiftedContent<T extends Content>(
     value: attributes?.pageSet === undefined ? value : shiftHead(value, byMs),
     expiresAt: expiresAt === undefined ? undefined : shiftedExpiry(expiresAt, byMs)
   }
+}
+
+/** Ignores the id of a page set, because a restored or copied collection gets a new one. */
+export function hasSameContent(saved: Content, stored: Content): boolean {
+  const [a, b] = [saved.attributes, stored.attributes]
+  return (
+    equalBytes(saved.value, stored.value) &&
+    saved.expiresAt === stored.expiresAt &&
+    a?.isCounter === b?.isCounter &&
+    a?.contentEncoding === b?.contentEncoding &&
+    a?.pageSet?.length === b?.pageSet?.length
+  )
 }

@@ -6,7 +6,7 @@ import { partitionOf } from '../../base/protocol/partitioning.ts'
 import type { PageChange } from '../../base/protocol/redis/pages.ts'
 import { spanOfPrefix } from '../../base/protocol/scan.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
-import { CURSOR_KEY, isCursorKey, type StandbyCursor } from '../../base/protocol/standby.ts'
+import { CURSOR_KEY, type StandbyCursor } from '../../base/protocol/standby.ts'
 import { allGroups } from '../../client/operations/moments/call-all.ts'
 import { ClusterCut, type CutOutcome, type Moment } from '../../client/operations/moments/cut.ts'
 import { type EntriesOutcome, MomentReader } from '../../client/operations/moments/moment-reader.ts'
@@ -17,6 +17,7 @@ import { pagesOf, shiftedContent } from './contents.ts'
 import { type Batches, batched, mapBatches, mergeByKey } from './merge.ts'
 import { withCuts } from './open-cuts.ts'
 import { authenticCursor } from './read-seal.ts'
+import { isCopied } from './record-kinds.ts'
 import { batchesOf, WHOLE_SCAN } from './scan-batches.ts'
 import { STEP_SIZE, type StepWrite, withPages } from './steps.ts'
 
@@ -134,7 +135,7 @@ function within(
 }
 
 const withoutCursor = (keys: Batches<StoredKey>): Batches<StoredKey> =>
-  mapBatches(keys, (all) => all.filter(({ key }) => !isCursorKey(key)))
+  mapBatches(keys, (all) => all.filter(isCopied))
 
 function selectedKeys(
   cluster: Cluster,

@@ -4,7 +4,7 @@ import { errorOf, failure, KeyMeshError } from '../../base/protocol/errors.ts'
 import { type PageChange, pageChangesSize } from '../../base/protocol/redis/pages.ts'
 import { spanOfPrefix } from '../../base/protocol/scan.ts'
 import { type Stamp, timeOfStamp } from '../../base/protocol/stamp.ts'
-import { decodeCursor, isCursorKey, isIncomplete } from '../../base/protocol/standby.ts'
+import { decodeCursor, isIncomplete } from '../../base/protocol/standby.ts'
 import { STATUS_MS } from '../../base/protocol/timing.ts'
 import { bytesOfChange } from '../../base/protocol/watch.ts'
 import { ChangeMerger } from '../../client/operations/changes/change-merger.ts'
@@ -16,6 +16,7 @@ import { newHistoryDecoder, type SourceChange } from './history-decoder.ts'
 import type { Batches } from './merge.ts'
 import { withAllPages } from './moment-data.ts'
 import { authenticCursor } from './read-seal.ts'
+import { isCopied, kindOf } from './record-kinds.ts'
 import {
   bytesOfWrite,
   piecesOf,
@@ -81,13 +82,13 @@ async function withoutCursor(
   source: Cluster,
   changes: readonly SourceChange[]
 ): Promise<readonly SourceChange[]> {
-  const own = changes.filter(({ key }) => isCursorKey(key))
+  const own = changes.filter(({ key }) => kindOf({ key }) === 'cursor')
   for (const change of own) {
     const cursor = decodeCursor(change.value)
     if (cursor && isIncomplete(cursor) && (await authenticCursor(source, change)))
       throw new SourceWasIncomplete()
   }
-  return own.length === 0 ? changes : changes.filter(({ key }) => !isCursorKey(key))
+  return own.length === 0 ? changes : changes.filter(isCopied)
 }
 
 async function* writesOf(

@@ -2,7 +2,7 @@ import { type BackupRecord, definedFields } from '../../base/protocol/backup/rec
 import { NO_PAGES } from '../../base/protocol/redis/pages.ts'
 import { spanOfPrefix } from '../../base/protocol/scan.ts'
 import { transientSlab } from '../../base/protocol/slab.ts'
-import { isCursorKey, type Loaded, type SourceMoment } from '../../base/protocol/standby.ts'
+import type { Loaded, SourceMoment } from '../../base/protocol/standby.ts'
 import { allGroups } from '../../client/operations/moments/call-all.ts'
 import { ALL_KEYS, type Cluster, partitionsOf, storedKeys } from '../moments/cluster.ts'
 import { type Batches, mapBatches } from '../moments/merge.ts'
@@ -13,6 +13,7 @@ import {
   shifted,
   withData
 } from '../moments/moment-data.ts'
+import { isCopied } from '../moments/record-kinds.ts'
 import { highestCounter } from '../moments/seals.ts'
 import {
   deletionOf,
@@ -210,7 +211,7 @@ async function writePieces(
 async function* deletionsOfAll(cluster: Cluster): Batches<StepWrite> {
   for (const group of allGroups(partitionsOf(cluster))) {
     for await (const keys of storedKeys(cluster, group, spanOfPrefix(ALL_KEYS)))
-      yield keys.filter((key) => !isCursorKey(key)).map((key) => deletionOf(key))
+      yield keys.filter((key) => isCopied({ key })).map((key) => deletionOf(key))
   }
 }
 
@@ -236,5 +237,5 @@ function writesOfRecords(standby: Standby, batches: Batches<RevisedRecord>): Bat
       pages: [{ page: record.page, bytes: record.value }]
     }
   }
-  return mapBatches(batches, (all) => all.filter(({ key }) => !isCursorKey(key)).map(writeOf))
+  return mapBatches(batches, (all) => all.filter(isCopied).map(writeOf))
 }

@@ -1,6 +1,5 @@
 import { historyMsOf } from '../../base/protocol/history.ts'
 import { spanOfPrefix } from '../../base/protocol/scan.ts'
-import { isCursorKey } from '../../base/protocol/standby.ts'
 import {
   changeCluster,
   type PlacementStatusOutcome
@@ -16,6 +15,7 @@ import {
   type SourceInfo,
   storedKeys
 } from '../moments/cluster.ts'
+import { kindOf } from '../moments/record-kinds.ts'
 import {
   type ClusterRole,
   readRole,
@@ -119,7 +119,7 @@ export async function ensureHistory(target: Cluster): Promise<void> {
 export async function isEmpty(cluster: Cluster): Promise<boolean> {
   const hasKeys = await inAllGroups(cluster, async (group) => {
     for await (const keys of storedKeys(cluster, group, spanOfPrefix(ALL_KEYS), 2))
-      if (!keys.every(isCursorKey)) return true
+      if (keys.some((key) => kindOf({ key }) !== 'cursor')) return true
     return false
   })
   return !hasKeys.includes(true)

@@ -3,13 +3,13 @@ import { errorOf, failure } from '../../base/protocol/errors.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import { MOMENT_DROPPED } from '../../base/protocol/moment.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
-import { isCursorKey } from '../../base/protocol/standby.ts'
 import { bytesOfChange } from '../../base/protocol/watch.ts'
 import { toByteString } from '../../client/redis/byte-string.ts'
 import { groupOf } from '../../client/routing/transaction-plan.ts'
 import { changesBetween } from '../moments/changes-between.ts'
 import { ALL_KEYS, type Cluster, partitionsOf, recordedPresentOf } from '../moments/cluster.ts'
 import type { KeySelection, SelectedKey } from '../moments/moment-data.ts'
+import { isCopied } from '../moments/record-kinds.ts'
 import { hasOrderedRevision } from './revision-order.ts'
 
 /** The memory for single keys. Beyond it, their partitions are selected. */
@@ -34,7 +34,7 @@ export async function changedKeys(cluster: Cluster, since: Stamp): Promise<KeySe
     for (const change of changes) {
       const { key, value, previous, previousLost } = change
       const [name, group] = [toByteString(key), groupOf(key, partitions)]
-      if (groups.has(group) || isCursorKey(key)) continue
+      if (groups.has(group) || !isCopied({ key })) continue
       const known = keys.get(name)
       if (known === undefined) memoryBytes += ENTRY_BYTES + 2 * key.length
       const isCreated = value !== undefined && previous === undefined && !previousLost

@@ -1,6 +1,6 @@
 import { equalBytes } from '../../base/protocol/bytes.ts'
 import type { PageChange } from '../../base/protocol/redis/pages.ts'
-import { hasSameContent } from '../backup/moments/key-differences.ts'
+import { hasSameContent } from '../moments/contents.ts'
 import { type Batches, itemsOf, mapBatches, mergeByKey } from '../moments/merge.ts'
 import type { HashRange, MomentData, StoredKey } from '../moments/moment-data.ts'
 

@@ -1,5 +1,5 @@
-import type { BackupRecord, Content } from '../../../base/protocol/backup/records.ts'
-import { compareBytes, equalBytes, startsWith, utf8 } from '../../../base/protocol/bytes.ts'
+import type { BackupRecord } from '../../../base/protocol/backup/records.ts'
+import { compareBytes, equalBytes, utf8 } from '../../../base/protocol/bytes.ts'
 import {
   type KeySpan,
   keyAfter,
@@ -8,10 +8,10 @@ import {
   spanOfPrefix
 } from '../../../base/protocol/scan.ts'
 import { MARKER } from '../../../client/claim-prefix.ts'
-import { MESSAGE_COUNTERS } from '../../../client/redis/key-layout.ts'
 import type { Page } from '../../moments/contents.ts'
+import { hasSameContent } from '../../moments/contents.ts'
 import { type Batches, itemsOf, mapBatches, mergeByKey } from '../../moments/merge.ts'
-import { isRedisSettings } from '../redis-placements.ts'
+import { isRestored } from '../../moments/record-kinds.ts'
 import { rename, type Selection } from '../selection.ts'
 import type { LocatedStore } from '../stores/locate.ts'
 import type { MomentSource, RevisedPut } from './moment-source.ts'
@@ -37,14 +37,12 @@ export interface Comparison {
   present(): Promise<MomentSource>
 }
 
-const MESSAGE_COUNTER_PREFIX = utf8(MESSAGE_COUNTERS)
-
 /** Yields the plain keys that differ from those of the past moment, in order. */
 export async function* differencesOf(comparison: Comparison): Batches<KeyPair> {
   for (const span of plainSpans(comparison)) {
     for await (const pairs of pairsIn(comparison, span)) {
       const differences: KeyPair[] = []
-      for (const pair of pairs.filter(isRestorable)) {
+      for (const pair of pairs.filter((one) => isRestored(one.stored ?? one))) {
         if (!hasSameRecord(pair)) differences.push(pair)
         else if (mayHaveOtherPages(pair) && !(await hasSamePages(comparison, pair)))
           differences.push(pair)
@@ -104,30 +102,11 @@ function pairsIn(comparison: Comparison, span: KeySpan): Batches<KeyPair> {
   })
 }
 
-/**
- * A leased key belongs to a running program. Redis databases keep their placement, and subscribers
- * order messages by counters that must not fall.
- */
-const isRestorable = ({ key, stored }: KeyPair): boolean =>
-  !stored?.isLeased && !isRedisSettings(key) && !startsWith(key, MESSAGE_COUNTER_PREFIX)
-
 type Both = KeyPair & { readonly saved: RevisedPut; readonly stored: ScanEntry }
 
 function hasSameRecord(pair: KeyPair): pair is Both {
   const { saved, stored } = pair
   return saved !== undefined && stored !== undefined && hasSameContent(saved, stored)
-}
-
-/** Ignores the id of a page set, because a restored or copied collection gets a new one. */
-export function hasSameContent(saved: Content, stored: Content): boolean {
-  const [a, b] = [saved.attributes, stored.attributes]
-  return (
-    equalBytes(saved.value, stored.value) &&
-    saved.expiresAt === stored.expiresAt &&
-    a?.isCounter === b?.isCounter &&
-    a?.contentEncoding === b?.contentEncoding &&
-    a?.pageSet?.length === b?.pageSet?.length
-  )
 }
 
 /** Every write of a page gives its key a new revision. */

@@ -1,7 +1,7 @@
 import { startsWith } from '../../../base/protocol/bytes.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
-import { decodeCursor, isCursorKey } from '../../../base/protocol/standby.ts'
+import { decodeCursor } from '../../../base/protocol/standby.ts'
 import type { WatchedChange } from '../../../base/protocol/watch.ts'
 import type { CallContext } from '../../../client/operations/call-context.ts'
 import { sizeOf } from '../../../client/operations/changes/change-buffer.ts'
@@ -9,6 +9,7 @@ import { bytesClient } from '../../moments/bytes-client.ts'
 import { changesBetween } from '../../moments/changes-between.ts'
 import { type Batches, mapBatches } from '../../moments/merge.ts'
 import { findMoment } from '../../moments/open-cuts.ts'
+import { kindOf } from '../../moments/record-kinds.ts'
 import { isWhole, requireWholeAt } from '../../moments/whole-moment.ts'
 import { isByUndo, type PastTransaction, transactionsOf } from '../moments/transactions.ts'
 import type { Cluster } from '../stores/locate.ts'
@@ -184,10 +185,11 @@ export class Undo {
 
   #obstacleIn(changes: readonly WatchedChange[]): Obstacle | undefined {
     for (const change of changes) {
+      const kind = kindOf({ key: change.key, isLeased: change.details?.isLeased })
       // A piece of a step may hold a part of a transaction of the standby's source.
-      if (isCursorKey(change.key)) return { reason: 'changed', change }
+      if (kind === 'cursor') return { reason: 'changed', change }
       if (change.previousLost) return { reason: 'lost', change }
-      if (change.details?.isLeased) return { reason: 'leased', change }
+      if (kind === 'leased') return { reason: 'leased', change }
       if (this.#stores.roleOf(change.key).type === 'definition')
         return { reason: 'definition', change }
     }
@@ -223,7 +225,9 @@ export class Undo {
 
 /** Whether the change moves the cursor of a standby from one whole moment to the next. */
 const isCursorOfStep = ({ key, value, previous }: WatchedChange): boolean =>
-  isCursorKey(key) && isWhole(decodeCursor(value)) && isWhole(decodeCursor(previous?.value))
+  kindOf({ key }) === 'cursor' &&
+  isWhole(decodeCursor(value)) &&
+  isWhole(decodeCursor(previous?.value))
 
 /** `change` is later than the window. */
 function stateAfter(state: KeyState, change: WatchedChange): KeyState {
