@@ -1,6 +1,6 @@
 import { type Code, errorOf, failure, KeyMeshError } from '../../base/protocol/errors.ts'
 import { createCallContext } from '../../client/operations/call-context.ts'
-import { type Cluster, fullMapOf, refusal } from '../../layers/moments/cluster.ts'
+import { type Cluster, fullMapOf, mapOf, refusal } from '../../layers/moments/cluster.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { unquote } from '../../node/setting-text.ts'
 import type { ConnectionSettings } from '../client-settings.ts'
@@ -74,3 +74,9 @@ export async function requireConsent(
 }
 
 export const isoTime = (time: number): string => new Date(time).toISOString()
+
+/** Operators know a cluster by its address rather than by its id. */
+export function nameOf({ values }: Invocation, flag: 'seed' | 'from', cluster: Cluster): string {
+  const addresses = values.get(flag) as readonly string[] | undefined
+  return `cluster ${mapOf(cluster).clusterId} at ${addresses?.join(',') ?? 'the default address'}`
+}

@@ -29,7 +29,8 @@ export const STANDBY_COMMANDS: readonly CliCommand[] = [
       'replaced can follow too: the command asks, and first saves its unsent changes.',
     options: options(CLIENT_SETTINGS, [
       ...SOURCE,
-      path('unsent', 'FILE', 'where to save those changes (default unsent-TIME.jsonl)'),
+      flag('afterRehearsal', 'overwrite a promoted standby, whose source has stayed in use'),
+      path('unsent', 'FILE', 'where to save the overwritten changes (default unsent-TIME.jsonl)'),
       YES
     ]),
     examples: ['keymesh standby follow --seed west-1:7101 --from east-1:7101'],

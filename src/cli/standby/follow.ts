@@ -4,13 +4,17 @@ import { shiftFieldExpiries } from '../../interfaces/redis/engine/values/expiry-
 import { type Cluster, fullMapOf, mapOf } from '../../layers/moments/cluster.ts'
 import { follow } from '../../layers/standby/follow.ts'
 import type { RejoinHooks } from '../../layers/standby/rejoin.ts'
+import { changedUsers } from '../../layers/standby/users.ts'
 import { sinkFor } from '../log-sink.ts'
 import { printMessage } from '../output.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
-import { isoTime, requireConsent, withBoth } from './clusters.ts'
+import { isoTime, nameOf, requireConsent, withBoth } from './clusters.ts'
 import { CopierReport } from './report.ts'
 import { checkUnsentPath, describeUnsent, saveUnsent, saveUsers, unsentPathOf } from './unsent.ts'
 import { describeDifferences, userDifferences } from './unsent-users.ts'
+
+const IF_REHEARSED =
+  'If the promotion was only a rehearsal, swap the addresses and add --after-rehearsal'
 
 export async function followCommand(invocation: Invocation): Promise<CommandResult> {
   const isJson = invocation.values.get('json') === true
@@ -40,24 +44,32 @@ export function rejoinHooks(
   print: (text: string, fields: object) => void
 ): RejoinHooks {
   let isConfirmed = false
+  const isAfterRehearsal = invocation.values.get('afterRehearsal') === true
   return {
-    async confirm({ stamp }) {
+    isAfterRehearsal,
+    async confirm({ since, ownUsers }) {
       // An attempt that follows a temporary failure may find the files of the first.
       if (isConfirmed) return
-      const time = isoTime(dateOfMoment(mapOf(target), stamp))
       checkUnsentPath(invocation)
+      const names = `${nameOf(invocation, 'seed', target)} with ${nameOf(invocation, 'from', source)}`
+      const time =
+        since === undefined ? 'its promotion' : isoTime(dateOfMoment(mapOf(target), since))
       const effect =
-        'the source has replaced this cluster. This would seal it, ' +
-        `save its changes since ${time} to a file, and overwrite them, its users and its roles`
-      await requireConsent(invocation, effect)
+        `this would overwrite ${names}. The first would become read-only, and lose its changes ` +
+        `of keys, users and roles since ${time}, which are saved to a file`
+      await requireConsent(invocation, isAfterRehearsal ? effect : `${effect}. ${IF_REHEARSED}`)
       isConfirmed = true
+      const kept = ownUsers.length === 0 ? '' : `, except for its users ${ownUsers.join(', ')}`
+      const cluster = mapOf(target).clusterId
+      print(`overwriting ${names}${kept}`, { type: 'overwriting', cluster, ownUsers })
     },
-    async saveUnsent({ stamp }) {
+    async saveUnsent({ since, ownUsers }) {
       const [own, theirs] = await Promise.all([fullMapOf(target), fullMapOf(source)])
       const path = unsentPathOf(invocation)
-      const saved = await saveUnsent(path, target, stamp)
+      const saved = await saveUnsent(path, target, since)
       print(describeUnsent(saved), { type: 'unsent', ...saved })
-      const differences = userDifferences(policyOf(own), policyOf(theirs))
+      const { policy = policyOf(own) } = changedUsers(theirs, own, { ownUsers })
+      const differences = userDifferences(policyOf(own), policy)
       if (differences.length === 0) return
       const file = await saveUsers(path, differences)
       const fields = { type: 'unsent-users', differences: differences.length, file }

@@ -4,12 +4,12 @@ import { isSealedEpoch } from '../../base/protocol/seal.ts'
 import type { StandbyCursor } from '../../base/protocol/standby.ts'
 import { isTemporary } from '../../client/promises.ts'
 import { shiftFieldExpiries } from '../../interfaces/redis/engine/values/expiry-header.ts'
-import { mapOf, partitionsOf } from '../../layers/moments/cluster.ts'
+import { partitionsOf } from '../../layers/moments/cluster.ts'
 import { readRole } from '../../layers/moments/seals.ts'
 import { promote } from '../../layers/standby/promote.ts'
 import { switchRoles } from '../../layers/standby/switch-roles.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
-import { isoTime, requireConsent, withBoth, withCluster } from './clusters.ts'
+import { isoTime, nameOf, requireConsent, withBoth, withCluster } from './clusters.ts'
 import { noticesOf } from './report.ts'
 
 export async function promoteCommand(invocation: Invocation): Promise<CommandResult> {
@@ -39,7 +39,7 @@ export async function promoteCommand(invocation: Invocation): Promise<CommandRes
 export function switchCommand(invocation: Invocation): Promise<CommandResult> {
   return withBoth(invocation, async (source, target) => {
     const canFollow = partitionsOf(source) >= partitionsOf(target)
-    const effect = `this would make cluster ${mapOf(source).clusterId} read-only`
+    const effect = `this would make ${nameOf(invocation, 'from', source)} read-only`
     let hasBegun = false
     const { pausedMs } = await switchRoles(source, target, {
       shiftFieldExpiries,

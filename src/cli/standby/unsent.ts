@@ -2,6 +2,7 @@ import { existsSync } from 'node:fs'
 import { utf8 } from '../../base/protocol/bytes.ts'
 import { sectionOfKey } from '../../base/protocol/redis/databases.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
+import { isCursorKey } from '../../base/protocol/standby.ts'
 import { formatMomentCursor } from '../../client/operations/moments/moment-cursor.ts'
 import { hasCode } from '../../client/promises.ts'
 import { createBackup } from '../../layers/backup/create.ts'
@@ -55,7 +56,11 @@ export async function saveUsers(file: string, all: readonly UserDifference[]): P
 }
 
 /** Saves what a sealed cluster has changed after `stamp`, as `keymesh changes --json` would. */
-export async function saveUnsent(file: string, cluster: Cluster, stamp: Stamp): Promise<Unsent> {
+export async function saveUnsent(
+  file: string,
+  cluster: Cluster,
+  stamp: Stamp | undefined
+): Promise<Unsent> {
   const { context, timeoutMs, signal } = cluster
   const listed = await listChanges(cluster, stamp, file).catch((error: unknown) => {
     if (!hasCode(error, 'compacted')) throw error
@@ -81,10 +86,10 @@ export function describeUnsent({ changes, file, backup }: Unsent): string {
   return `saved ${formatCount(changes, 'unsent change')} to ${file}${more}`
 }
 
-async function listChanges(cluster: Cluster, since: Stamp, file: string) {
+async function listChanges(cluster: Cluster, since: Stamp | undefined, file: string) {
   const { context, timeoutMs, signal } = cluster
   const upTo = await recordedPresentOf(cluster)
-  if (upTo === undefined || upTo < since) return undefined
+  if (since === undefined || upTo === undefined || upTo < since) return undefined
   const cursorOf = (stamp: Stamp): string => formatMomentCursor(mapOf(cluster), stamp)
   const range = {
     prefix: '',
@@ -96,11 +101,13 @@ async function listChanges(cluster: Cluster, since: Stamp, file: string) {
     let [changes, hasRedisKeys] = [0, false]
     for await (const batch of bytesClient(context, timeoutMs).changes(range)) {
       if (batch.type !== 'changes') continue
-      changes += batch.events.length
-      hasRedisKeys ||= batch.events.some(
+      const events = batch.events.filter(({ keyBytes }) => !isCursorKey(keyBytes))
+      if (events.length === 0) continue
+      changes += events.length
+      hasRedisKeys ||= events.some(
         ({ type, keyBytes }) => type === 'put' && sectionOfKey(keyBytes) !== undefined
       )
-      for (const text of formatBatch(batch, FORMAT)) await write(utf8(text))
+      for (const text of formatBatch({ ...batch, events }, FORMAT)) await write(utf8(text))
     }
     return { changes, hasRedisKeys }
   })

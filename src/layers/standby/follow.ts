@@ -24,7 +24,7 @@ import { type ClusterRole, readRole, sealedEpochOf } from '../moments/seals.ts'
 import { EMPTY_STEP_MS, type StepQuery } from '../moments/step-reader.ts'
 import { align, type Progress } from './align.ts'
 import { beginStandby, checkPair, ensureHistory } from './begin.ts'
-import { type RejoinHooks, rejoin, replacementOf } from './rejoin.ts'
+import { divergenceOf, type RejoinHooks, rejoin } from './rejoin.ts'
 import {
   CursorMoved,
   counterAbove,
@@ -161,10 +161,14 @@ class Copier {
         await copyUsers(this.#source, this.#target)
         copied = epochs
       } catch (error) {
-        if (!(error instanceof KeyMeshError)) throw error
-        this.#onTrouble(`cannot copy all users: ${error.message}`)
+        this.#onUsersFailed(error)
       }
     }
+  }
+
+  #onUsersFailed(error: unknown): void {
+    if (!(error instanceof KeyMeshError)) throw error
+    this.#onTrouble(`cannot copy all users: ${error.message}`)
   }
 
   async #copy(role: ClusterRole): Promise<void> {
@@ -183,6 +187,12 @@ class Copier {
       await standby.raiseCounters(counterAbove(standby, standby.cursor))
       await standby.update({ phase: 'following' })
     }
+    // A standby that is reported as following must accept the source's tokens.
+    if (until === undefined)
+      await copyUsers(this.#source, this.#target).catch((error: unknown) => {
+        if (isTemporary(error)) throw error
+        this.#onUsersFailed(error)
+      })
     if (isIncomplete(standby.cursor) || standby.cursor.stamp === this.#compactedAt)
       await this.#align(standby)
     // Not earlier, because a history would store the first copy twice.
@@ -212,17 +222,13 @@ class Copier {
       if (!until?.isChecked) await this.#checkSource(role.cursor)
       return new Standby(target, role.cursor, role.revision, options)
     }
-    const sourceRole = await this.#checkSource(undefined)
-    const info = infoOf(source)
-    const promotion = replacementOf(target, role, { id: info.id, role: sourceRole })
-    if (promotion && hooks) {
+    const roles = { source: await this.#checkSource(undefined), target: role }
+    const divergence = await divergenceOf(source, target, roles, hooks?.isAfterRehearsal)
+    if (divergence && hooks) {
       this.#firstEpoch ??= sealedEpochOf(role)
-      return await rejoin(target, { role, source: info, promotion }, hooks, options)
+      return await rejoin(source, target, { ...divergence, role }, { ...options, hooks })
     }
-    // A supervisor may restart the copier after a promotion.
-    if (role.promotion?.source === info.id)
-      throw refusal('the target was promoted, so it cannot follow this source again')
-    return await beginStandby(target, info, {
+    return await beginStandby(target, infoOf(source), {
       ...options,
       ownUsers: () => ownUsersOf(source, target)
     })

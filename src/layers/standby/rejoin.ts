@@ -1,47 +1,99 @@
-import type { ClusterId } from '../../base/protocol/ids.ts'
-import type { Promotion } from '../../base/protocol/seal.ts'
-import { type Cluster, mapOf, type SourceInfo } from '../moments/cluster.ts'
+import { policyOf } from '../../base/protocol/access/policy.ts'
+import { isSealedEpoch } from '../../base/protocol/seal.ts'
+import type { Stamp } from '../../base/protocol/stamp.ts'
+import { CURSOR_KEY, decodeCursor } from '../../base/protocol/standby.ts'
+import { hasCode } from '../../client/promises.ts'
+import { type Cluster, fullMapOf, inAllGroups, infoOf, mapOf, refusal } from '../moments/cluster.ts'
+import { readRecordAt } from '../moments/key-at-moment.ts'
+import { sealOf } from '../moments/read-seal.ts'
 import { type ClusterRole, sealAll, sealedEpochOf } from '../moments/seals.ts'
 import { ensureHistory } from './begin.ts'
 import { newCursor, Standby, type StandbyOptions, wholeMomentOf } from './standby.ts'
 
-/** What to do if the target is the cluster that its source has replaced. */
+/** After a promotion, both clusters have changes of their own. One of them gives these up. */
+export interface Divergence {
+  /** The target's own changes come after this stamp. Undefined if that is no longer known. */
+  readonly since: Stamp | undefined
+  /** See `StandbyCursor`. */
+  readonly ownUsers: readonly string[]
+}
+
 export interface RejoinHooks {
+  /** The target must be the promoted cluster. Otherwise it must be the one that was replaced. */
+  readonly isAfterRehearsal?: boolean
   /** Rejects to leave the cluster as it is. */
-  confirm(promotion: Promotion): Promise<void>
-  /** Must make the changes after the promotion durable. The cluster is sealed by then. */
-  saveUnsent(promotion: Promotion): Promise<void>
+  confirm(divergence: Divergence): Promise<void>
+  /** Must make the target's own changes durable. The cluster is sealed by then. */
+  saveUnsent(divergence: Divergence): Promise<void>
 }
 
-/** The promotion by which the source has replaced the target, unless that was reversed since. */
-export function replacementOf(
+/**
+ * Undefined if no promotion has parted the two clusters. Only the operator knows which of them has
+ * the real writes, so each direction refuses the command of the other.
+ */
+export async function divergenceOf(
+  source: Cluster,
   target: Cluster,
-  own: ClusterRole,
-  source: { readonly id: ClusterId; readonly role: ClusterRole }
-): Promotion | undefined {
-  const { promotion } = source.role
-  const isReversed =
-    own.promotion?.source === source.id && own.promotion.counter > (promotion?.counter ?? 0)
-  return promotion?.source === mapOf(target).clusterId && !isReversed ? promotion : undefined
+  roles: { readonly source: ClusterRole; readonly target: ClusterRole },
+  isAfterRehearsal = false
+): Promise<Divergence | undefined> {
+  const from = (other: Cluster, { promotion }: ClusterRole) =>
+    promotion?.source === mapOf(other).clusterId ? promotion : undefined
+  const [own, theirs] = [from(source, roles.target), from(target, roles.source)]
+  const isPromoted = own !== undefined && own.counter > (theirs?.counter ?? 0)
+  if (isPromoted && isAfterRehearsal) return await rehearsalOf(source, target)
+  // A supervisor may restart the copier after a promotion.
+  if (isPromoted)
+    throw refusal(
+      'the target was promoted, and a copier would overwrite its writes since then. If that ' +
+        'was only a rehearsal, add --after-rehearsal'
+    )
+  if (isAfterRehearsal)
+    throw refusal(
+      '--after-rehearsal: the cluster of --seed is not a promoted standby of the cluster of --from'
+    )
+  return theirs && { since: theirs.stamp, ownUsers: [] }
 }
 
-/** Seals an old source. Until it is aligned, a promotion returns it to its own data. */
+async function rehearsalOf(source: Cluster, target: Cluster): Promise<Divergence> {
+  const seals = await inAllGroups(target, (group) => sealOf(target, group))
+  // The seal of an interrupted attempt has replaced the stamp of the promotion.
+  const since = seals.some(({ epoch }) => isSealedEpoch(epoch))
+    ? undefined
+    : Math.min(...seals.map(({ beganAt }) => beganAt)) - 1
+  const namesIn = async (cluster: Cluster) =>
+    policyOf(await fullMapOf(cluster)).users.map(({ name }) => name)
+  const copied = new Set(await namesIn(source))
+  // Without the last cursor, any user that the source lacks may be the copier's own.
+  const candidates = (await ownUsersAt(target, since)) ?? (await namesIn(target))
+  return { since, ownUsers: candidates.filter((name) => !copied.has(name)) }
+}
+
+async function ownUsersAt(cluster: Cluster, stamp: Stamp | undefined) {
+  if (stamp === undefined) return undefined
+  try {
+    const record = await readRecordAt(cluster.context, CURSOR_KEY, { ...cluster, stamp })
+    return decodeCursor(record?.value)?.ownUsers
+  } catch (error) {
+    if (hasCode(error, 'compacted')) return undefined
+    throw error
+  }
+}
+
+/** Seals the target. Until it is aligned, a promotion returns it to its own data. */
 export async function rejoin(
+  source: Cluster,
   target: Cluster,
-  {
-    role,
-    source,
-    promotion
-  }: { readonly role: ClusterRole; readonly source: SourceInfo; readonly promotion: Promotion },
-  hooks: RejoinHooks,
-  options: StandbyOptions
+  { role, ...divergence }: Divergence & { readonly role: ClusterRole },
+  { hooks, ...options }: StandbyOptions & { readonly hooks: RejoinHooks }
 ): Promise<Standby> {
-  await hooks.confirm(promotion)
+  await hooks.confirm(divergence)
   const epoch = sealedEpochOf(role)
   await sealAll(target, epoch)
-  await hooks.saveUnsent(promotion)
+  await hooks.saveUnsent(divergence)
   await ensureHistory(target)
-  const standby = new Standby(target, newCursor(target, epoch, source), role.revision, options)
+  const cursor = { ...newCursor(target, epoch, infoOf(source)), ownUsers: divergence.ownUsers }
+  const standby = new Standby(target, cursor, role.revision, options)
   await standby.update({ wholeAt: await wholeMomentOf(target) })
   return standby
 }

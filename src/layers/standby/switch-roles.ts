@@ -48,8 +48,8 @@ export async function switchRoles(
     await promote(source, { epoch: old.cursor.epoch })
     return await switchRoles(source, target, options)
   }
-  const isHandedOver = phase === 'handed-over' || phase === 'following'
-  if (isHandedOver && !isSealedEpoch(own.epoch) && own.cursor === undefined)
+  // A source that is already `following` means swapped addresses rather than a repeated switch.
+  if (phase === 'handed-over' && !isSealedEpoch(own.epoch) && own.cursor === undefined)
     return { pausedMs: undefined }
   const { cursor } = own
   if (cursor === undefined) throw refusal('this cluster is not a standby')

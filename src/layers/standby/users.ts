@@ -90,7 +90,7 @@ export interface UserChanges {
 export function changedUsers(
   source: ClusterMap,
   target: ClusterMap,
-  { ownUsers }: StandbyCursor
+  { ownUsers }: Pick<StandbyCursor, 'ownUsers'>
 ): UserChanges {
   const [theirs, own] = [policyOf(source), policyOf(target)]
   const isOwn = ({ name }: { readonly name: string }): boolean => ownUsers.includes(name)

@@ -49,15 +49,15 @@ test('a rejoin accepts the file of its own earlier attempt, but no other', async
   const { source, target, copy, run } = await startPair('second attempt')
   await run(source.kv.put('a', '1'))
   await copy()
-  const { promotion = expect.unreachable() } = await run(promote(target))
+  const divergence = { since: (await run(promote(target))).promotion?.stamp, ownUsers: [] }
   const unsent = join(temporaryDirectory(), 'unsent.jsonl')
   const values: SettingValues = new Map(Object.entries({ unsent, yes: true }))
   const startCommand = () => rejoinHooks({ values } as Invocation, target, source, () => {})
   const first = startCommand()
-  await first.confirm(promotion)
+  await first.confirm(divergence)
   writeFileSync(unsent, '')
-  await expect(first.confirm(promotion)).resolves.toBeUndefined()
-  await expect(startCommand().confirm(promotion)).rejects.toThrow('is in use')
+  await expect(first.confirm(divergence)).resolves.toBeUndefined()
+  await expect(startCommand().confirm(divergence)).rejects.toThrow('is in use')
 })
 
 test.each(['fails', 'continues'])('a promotion ends a rejoin that then %s', async (next) => {

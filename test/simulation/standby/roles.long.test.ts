@@ -9,7 +9,7 @@ import { promote } from '../../../src/layers/standby/promote.ts'
 import { switchRoles } from '../../../src/layers/standby/switch-roles.ts'
 import { verify } from '../../../src/layers/standby/verify.ts'
 import { numbered } from '../redis/connection.ts'
-import { putsOf, startPair } from './fixture.ts'
+import { dropHistory, putsOf, startPair } from './fixture.ts'
 import { checkMoments } from './moments.ts'
 import { cursorOf, Site, World } from './sites.ts'
 
@@ -174,4 +174,41 @@ test('an old source follows only with consent, and never one that it replaced', 
   await run(promote(source))
   expect(await run(source.kv.count())).toBe(1)
   await expect(run(follow(target, source, { rejoin }))).rejects.toThrow('was promoted')
+})
+
+test.each([
+  ['with its history', ['own']],
+  ['without its history', ['own', 'trial']],
+  ['after an interruption', ['own', 'trial']]
+])('a rehearsed standby follows again %s', async (how, users) => {
+  const { west, source, target, copy, run } = await startPair('rehearsal')
+  await run(Promise.all([source.kv.put('a', '1'), addUser(target, 'own')]))
+  await copy()
+  await run(promote(target))
+  await run(Promise.all([source.kv.put('a', 'real'), addUser(target, 'trial', 2)]))
+  await run(target.kv.batch(putsOf(['a', 'b'], 'rehearsed')))
+  if (how === 'without its history') dropHistory(west)
+  if (how === 'after an interruption') await run(sealAll(target, 3))
+  const options = { rejoin: { ...rejoin, isAfterRehearsal: true } }
+  await expect(run(follow(source, target, { rejoin }))).rejects.toThrow('add --after-rehearsal')
+  await expect(run(follow(target, source, options))).rejects.toThrow('is not a promoted standby')
+  await copy(options)
+  expect(await run(target.kv.getMany(['a', 'b']))).toEqual(['real', undefined])
+  expect(policyOf(await run(fullMapOf(target))).users.map(({ name }) => name)).toEqual(users)
+})
+
+test('a switch with swapped addresses is refused', async () => {
+  const { source, target, copy, run } = await startPair('swapped')
+  await copy()
+  await expect(run(switchRoles(target, source))).rejects.toThrow('not a standby')
+})
+
+test('a copier has copied the users when it first reports a moment', async () => {
+  const { east, west, world, source, target, copy, run } = await startPair('users first')
+  await copy()
+  await run(addUser(source, 'ann'))
+  const copier = world.follow(east, west)
+  await world.until(() => copier.events.some(({ type }) => type === 'moment'))
+  copier.kill()
+  expect(policyOf(await run(fullMapOf(target))).users).toHaveLength(1)
 })
