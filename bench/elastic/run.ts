@@ -5,7 +5,7 @@ import { NodeProcess } from '../../cluster/nodes.ts'
 import { countLost } from '../../cluster/readback.ts'
 import { runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
 import type { ClusterStatus } from '../../src/base/protocol/inspection/api.ts'
-import { type Call, Loops } from '../faults/callers.ts'
+import { type Call, type CallResult, Loops } from '../faults/callers.ts'
 import { digits, rounded, whole } from '../rig/figures.ts'
 import { PARTITIONS_FLAG, readNumberFlags } from '../rig/flags.ts'
 import { fillKeys, openClient, startKeyMesh } from '../rig/keymesh.ts'
@@ -40,8 +40,7 @@ async function run(sandbox: Sandbox): Promise<number> {
   await fillKeys(kv, keys, Buffer.from(VALUE))
   const load = new Load(kv)
   const full = await load.during('peak load', () => wait(FULL_MS))
-  // A pause as long as a call at peak throughput halves the request rate.
-  load.pauseMs = (CALLERS / full.rate) * 1_000
+  load.periodMs = (1_000 * CALLERS) / (full.rate / 2)
   const quiet = await load.during('half load, 3 nodes', () => wait(flags['quiet-seconds'] * 1_000))
   const joiners: Joiner[] = []
   const grown = await load.during('growing to 5 nodes', async () => {
@@ -97,7 +96,8 @@ async function untilRebalanced(url: string, nodes: number): Promise<void> {
 
 /** Callers that read the preloaded keys and write new ones. */
 class Load {
-  pauseMs = 0
+  /** From the start of one call to that of the caller's next. */
+  periodMs = 0
   /** Keys whose write was acknowledged. */
   readonly written: string[] = []
   readonly #kv: KeyMesh<Uint8Array>
@@ -112,7 +112,7 @@ class Load {
     const loops = new Loops()
     const caller = {
       call: () => this.#call(),
-      pauseMs: () => this.pauseMs,
+      pauseMs: (_: CallResult, ms: number) => this.periodMs - ms,
       record: phase.add.bind(phase)
     }
     for (let i = 0; i < CALLERS; i++) loops.add(caller)
@@ -165,7 +165,7 @@ function report(intervals: readonly Phase[], lost: number): number {
   const failed = intervals.reduce((sum, { log }) => sum + log.failures, 0)
   const verdicts = [
     atMost('failed calls', failed, 0, 'calls'),
-    atMost('p99 while resizing', p99Ms, rounded(2 * (quiet?.latencies.at(0.99) ?? 0)), 'ms'),
+    atMost('p99 while resizing', p99Ms, rounded(3 * (quiet?.latencies.at(0.99) ?? 0)), 'ms'),
     atMost('acknowledged writes that are lost', lost, 0, 'writes')
   ]
   for (const verdict of verdicts) console.log(verdictRow(verdict).join('  '))

@@ -79,7 +79,7 @@ export interface Sample {
 export interface Caller {
   readonly call: Call
   /** Milliseconds until the next call. */
-  readonly pauseMs: (ended: CallResult) => number
+  readonly pauseMs: (ended: CallResult, tookMs: number) => number
   readonly record: (sample: Sample) => void
 }
 
@@ -103,8 +103,9 @@ export class Loops {
     while (!this.#isOver) {
       const began = performance.now()
       const ended = await call(this.#made++)
-      record({ began, ms: performance.now() - began, ended })
-      const pause = pauseMs(ended)
+      const ms = performance.now() - began
+      record({ began, ms, ended })
+      const pause = pauseMs(ended, ms)
       if (pause > 0) await wait(pause)
     }
   }
