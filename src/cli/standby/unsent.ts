@@ -1,8 +1,8 @@
 import { existsSync } from 'node:fs'
-import { utf8 } from '../../base/protocol/bytes.ts'
+import { equalBytes, utf8 } from '../../base/protocol/bytes.ts'
 import { sectionOfKey } from '../../base/protocol/redis/databases.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
-import { isCursorKey } from '../../base/protocol/standby.ts'
+import { CURSOR_KEY } from '../../base/protocol/standby.ts'
 import { formatMomentCursor } from '../../client/operations/moments/moment-cursor.ts'
 import { hasCode } from '../../client/promises.ts'
 import { createBackup } from '../../layers/backup/create.ts'
@@ -101,7 +101,7 @@ async function listChanges(cluster: Cluster, since: Stamp | undefined, file: str
     let [changes, hasRedisKeys] = [0, false]
     for await (const batch of bytesClient(context, timeoutMs).changes(range)) {
       if (batch.type !== 'changes') continue
-      const events = batch.events.filter(({ keyBytes }) => !isCursorKey(keyBytes))
+      const events = batch.events.filter(({ keyBytes }) => !equalBytes(keyBytes, CURSOR_KEY))
       if (events.length === 0) continue
       changes += events.length
       hasRedisKeys ||= events.some(
