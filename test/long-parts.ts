@@ -63,7 +63,10 @@ const HISTORY = [
   ...src('core/state/history', 'client/operations/moments', 'client/operations/changes')
 ]
 const ARCHIVE = [...BACKUP, ...src('layers/archive', 'layers/standby')]
-const STANDBY = [...HISTORY, ...src('layers/standby', 'cli/standby', 'core/state')]
+const STANDBY = [
+  ...HISTORY,
+  ...src('layers/standby', 'cli/standby', 'core/state', 'client/routing')
+]
 const PACKAGE = ['package.json', 'package-lock.json', 'scripts/', 'bin/']
 
 /** Every folder of test/processes. Each is also about its own files. */

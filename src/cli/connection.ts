@@ -14,18 +14,18 @@ export async function withClient<T>(
   signal: AbortSignal,
   work: (kv: KeyMesh<Uint8Array>, options: CallOptions) => Promise<T>
 ): Promise<T> {
-  const { router, defaults } = await open(connection, signal)
+  const { router, defaults } = await open(connection, signal, false)
   await using kv = openKeyMesh(backendOf(router), defaults, bytes)
   return await work(kv, { signal })
 }
 
-/** Like `withClient`, for requests that the public API does not offer. */
+/** Like `withClient`, for requests that the public API does not offer. It outlasts a switch. */
 export async function withRouter<T>(
   connection: ConnectionSettings,
   signal: AbortSignal,
   work: (router: RequestRouter) => Promise<T>
 ): Promise<T> {
-  const { router } = await open(connection, signal)
+  const { router } = await open(connection, signal, true)
   try {
     return await work(router)
   } finally {
@@ -52,7 +52,7 @@ export async function permittedView(
   throw errorOf(view.refusal)
 }
 
-async function open(connection: ConnectionSettings, signal: AbortSignal) {
+async function open(connection: ConnectionSettings, signal: AbortSignal, isTool: boolean) {
   const seeds = connection.seeds?.some(isUrl)
     ? await (await import('./url-seeds.ts')).resolveUrlSeeds(connection, signal)
     : connection.seeds
@@ -67,14 +67,20 @@ async function open(connection: ConnectionSettings, signal: AbortSignal) {
     wait: waits,
     signal
   }
-  if (isQuiet) return await openClient(options, {})
-  return await openClient(options, {
-    onWaiting: (situation) => {
-      printMessage(`waiting for the cluster (${situation}); use --no-wait to fail immediately`)
+  if (isQuiet) return await openClient(options, {}, isTool)
+  return await openClient(
+    options,
+    {
+      onWaiting: (situation) => {
+        printMessage(`waiting for the cluster (${situation}); use --no-wait to fail immediately`)
+      },
+      onOutOfReach: (addresses) => {
+        const list = addresses.join('; ')
+        printMessage(
+          `some nodes cannot be dialled, so other nodes forward requests to them: ${list}`
+        )
+      }
     },
-    onOutOfReach: (addresses) => {
-      const list = addresses.join('; ')
-      printMessage(`some nodes cannot be dialled, so other nodes forward requests to them: ${list}`)
-    }
-  })
+    isTool
+  )
 }

@@ -30,6 +30,7 @@ import { backendOf, type Defaults, openKeyMesh } from './keymesh.ts'
 import { openReader } from './reader.ts'
 import type { KeyMeshReader } from './reader-api.ts'
 import { RequestRouter } from './routing/request-router.ts'
+import { SiteSelector } from './routing/site-selector.ts'
 import type { RouterTransport } from './routing/types.ts'
 import { traceConnections } from './tracing.ts'
 
@@ -49,7 +50,9 @@ export interface ConnectOptions {
   /**
    * Nodes to connect to first; one reachable node is enough. Default: `127.0.0.1:7101`. With
    * `ws://` or `wss://` and HTTP addresses, the client uses one WebSocket, as browsers must. A
-   * multiaddr that ends with `/p2p/ID` verifies the identity of its node.
+   * multiaddr that ends with `/p2p/ID` verifies the identity of its node. Given the nodes of a
+   * source and of its standby, the client uses the cluster that accepts writes. When that changes,
+   * all calls fail with `wrong_cluster`; connect again.
    */
   seeds?: Multiaddr | readonly Multiaddr[]
   /**
@@ -135,7 +138,8 @@ export async function connectReader<V = unknown>(
 
 export async function openClient(
   options: ConnectOptions,
-  observer?: ConnectObserver
+  observer?: ConnectObserver,
+  isTool = false
 ): Promise<ClientConnection> {
   const connector = connectorFor(options)
   const { seeds, timers, hasSingleLink } = connector
@@ -153,14 +157,15 @@ export async function openClient(
   const start = async (queuedMs: number): Promise<RequestRouter> => {
     const stalledMs = tokenMs + queuedMs
     if (stalledMs >= timeoutMs) throw timeoutError(timeoutMs, `not connected; ${seeds.join(', ')}`)
+    const shared = { seeds, timers, clock: realClock }
+    const sites = new SiteSelector(await open(), { ...shared, timeoutMs, isTool })
     const router = new RequestRouter({
+      ...shared,
       random: systemRandom(),
-      seeds,
-      transport: traceConnections(await open()),
+      transport: traceConnections(tokens?.wrap(sites) ?? sites),
+      siteEvents: sites,
       tokenEvents: tokens,
-      timers,
       hasSingleLink,
-      clock: realClock,
       ...(onOutOfReach === undefined ? {} : { onOutOfReach })
     })
     const cancelNotice = timers.after(WAITING_NOTICE_MS, () =>
@@ -199,7 +204,7 @@ async function transportOpener(
     timers: connector.timers,
     random: systemRandom()
   })
-  return { tokens, open: async () => tokens.wrap(await connector.open(handshakeMs, tokens.source)) }
+  return { tokens, open: () => connector.open(handshakeMs, tokens.source) }
 }
 
 /** Starts the router. On failure, closes it before rejecting. */

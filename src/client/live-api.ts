@@ -25,7 +25,7 @@ export type LiveState<T> =
 /** Whether a client can reach its cluster. */
 export type ConnectionState =
   | { readonly status: 'connected'; readonly error?: undefined }
-  /** No node responds. The client keeps trying. */
+  /** No node responds, and the client keeps trying. With `wrong_cluster`, connect again. */
   | { readonly status: 'disconnected'; readonly error: KeyMeshError }
   /** The nodes refuse the token or the cluster key, or nobody is logged in. */
   | { readonly status: 'unauthenticated'; readonly error: KeyMeshError }

@@ -103,7 +103,7 @@ export const LISTENERS: { readonly [N in ListenerName]: OpenListener<N> } = {
       { ...address, socketsMax: socketLimit('monitor', options) },
       {
         notLiveReasons: async () => [],
-        notReadyReasons: async () => backend.notReadyReasons(),
+        notReadyReasons: async (forWrites) => backend.notReadyReasons(forWrites),
         metrics: () => scrapeProcess(listeners, backend)
       }
     )

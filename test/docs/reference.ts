@@ -90,7 +90,6 @@ const CAUSES: Readonly<Partial<Record<Code, string>>> = {
     '[disks are full](repairing-a-cluster.md#a-full-disk).',
   timeout: 'A read got no response in time.',
   unknown_outcome: 'A write was sent but not confirmed.',
-  wrong_cluster: 'Client library only.',
   closed: 'Client library only.',
   undecodable: 'Client library only.'
 }

@@ -5,6 +5,7 @@ import { BLOCK_MUTANTS } from './blocks.ts'
 import { CLIENT_MUTANTS } from './client.ts'
 import { COPY_MUTANTS } from './copy.ts'
 import { DATE_MUTANTS } from './dates.ts'
+import { FAILOVER_MUTANTS } from './failover.ts'
 import { FEED_MUTANTS } from './feed.ts'
 import { FILE_MUTANTS } from './files.ts'
 import { HEALTH_MUTANTS } from './health.ts'
@@ -61,6 +62,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...BACKUP_MUTANTS,
   ...UNDO_MUTANTS,
   ...STANDBY_MUTANTS,
+  ...FAILOVER_MUTANTS,
   ...ARCHIVE_MUTANTS,
   ...SNAPSHOT_MUTANTS,
   ...CLIENT_MUTANTS,

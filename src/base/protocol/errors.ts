@@ -148,6 +148,8 @@ export type RoutingCode =
   | 'session_expired'
   /** The sender has already acknowledged the result of this command. */
   | 'stale_request'
+  /** A switch has replaced the cluster. Users get `wrong_cluster`. */
+  | 'replaced'
 
 export interface Failure {
   readonly code: Code
@@ -178,6 +180,10 @@ export function failure(code: Code, message: string, outcome: Outcome = 'not_app
  */
 export const isDenial = ({ code }: { readonly code: string }): boolean =>
   code === 'unauthenticated' || code === 'forbidden'
+
+/** Whether the caller can keep neither a lock nor its place in the queue of one. */
+export const endsLocks = (failed: Failure): boolean =>
+  isDenial(failed) || failed.code === 'wrong_cluster'
 
 /** A failure with an unknown outcome is retryable only if the request is `repeatable`. */
 export function isRetryable(failed: Failure): boolean {

@@ -34,8 +34,8 @@ export const FRAME = {
   health: 33,
   envelope: 34,
   /**
-   * Sent twice a second, only in an envelope. Body: the sender's hello. Its other envelopes count
-   * only once this is accepted.
+   * Body: the sender's hello. A node gets it twice a second in an envelope, and other envelopes
+   * count only once it is accepted. From version 6, a client gets it when the role changes.
    */
   hello: 35,
   bootQuery: 36,

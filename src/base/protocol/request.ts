@@ -4,6 +4,7 @@ import { encodeFrame, FRAME } from './frame.ts'
 import type { ClusterId, GroupId, NodeId } from './ids.ts'
 import { PRINCIPAL_LENGTH_MAX, TIMEOUT_MS_MAX } from './limits.ts'
 import { asArray, asChoice, asHexId, asInteger, asText, asTuple } from './msgpack.ts'
+import { SITE_ROLES_SINCE } from './site-role.ts'
 import type { Stamp } from './stamp.ts'
 
 export type Consistency = 'strong' | 'session' | 'eventual'
@@ -176,7 +177,8 @@ const ROUTING_CODES: Readonly<Record<RoutingCode, true>> = {
   not_leader: true,
   wrong_epoch: true,
   session_expired: true,
-  stale_request: true
+  stale_request: true,
+  replaced: true
 }
 
 type AnyCode = Code | RoutingCode | ''
@@ -189,7 +191,8 @@ interface NewerCode {
 
 /** List codes added after version 1 here, because old clients disconnect on unknown codes. */
 const NEWER_CODES: { readonly [code in AnyCode]?: NewerCode } = {
-  out_of_bounds: { since: 3, fallback: 'not_a_number' }
+  out_of_bounds: { since: 3, fallback: 'not_a_number' },
+  replaced: { since: SITE_ROLES_SINCE, fallback: 'unavailable' }
 }
 
 const GROUP_MAX = 0xffff_ffff

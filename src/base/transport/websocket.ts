@@ -1,8 +1,8 @@
 import type { Cancel, Timers } from '../platform/clock.ts'
-import { concatBytes, Malformed, utf8Text } from '../protocol/bytes.ts'
-import { decodeHello } from '../protocol/handshake.ts'
+import { concatBytes, utf8Text } from '../protocol/bytes.ts'
+import { readHello } from '../protocol/handshake.ts'
 import { decodeVerdict, encodeSocketLogin, SOCKET_PATH } from '../protocol/socket-login.ts'
-import type { DialFailure, PeerId, Transport, TransportHandlers } from './transport.ts'
+import type { DialFailure, Link, PeerId, Transport, TransportHandlers } from './transport.ts'
 
 /** While this much is unsent, `send` returns false. */
 const QUEUED_BYTES_MAX = 4 * 1024 * 1024
@@ -34,6 +34,7 @@ export class WebSocketTransport
   readonly #options: WebSocketOptions
   /** By address: either the dials in progress, or only the link. */
   readonly #connections = new Map<string, Connection>()
+  readonly #probes = new Map<string, WebSocketTransport>()
   #link: Connection | undefined
   #handlers: TransportHandlers | undefined
 
@@ -80,6 +81,20 @@ export class WebSocketTransport
       socket.addEventListener(event, () => this.#onEnd(connection, failure))
   }
 
+  /** Reads a node's hello on a socket of its own. Does nothing while `address` is being probed. */
+  probe(address: string, done: (link?: Link) => void): void {
+    if (this.#handlers === undefined || this.#probes.has(address)) return
+    const probe = new WebSocketTransport(this.#options)
+    const end = (link?: Link): void => {
+      this.#probes.delete(address)
+      probe.stop(() => {})
+      done(link)
+    }
+    this.#probes.set(address, probe)
+    probe.start({ ...this.#handlers, up: end, dialFailed: () => end() })
+    probe.dial(address)
+  }
+
   send(peer: PeerId, parts: readonly Uint8Array[]): boolean {
     if (this.#link?.peer !== peer) return false
     const { socket } = this.#link
@@ -97,6 +112,7 @@ export class WebSocketTransport
 
   stop(done: () => void): void {
     this.#handlers = undefined
+    for (const probe of this.#probes.values()) probe.stop(() => {})
     for (const connection of this.#connections.values()) this.#drop(connection)
     this.#options.timers.soon(done)
   }
@@ -107,8 +123,8 @@ export class WebSocketTransport
 
   #onVerdict(connection: Connection, message: Uint8Array): void {
     const { verdict = 'not-keymesh', hello } = decodeVerdict(message)
-    const peer = verdict === 'accepted' ? nodeIdIn(hello) : undefined
-    if (peer === undefined) {
+    const peer = verdict === 'accepted' ? readHello(hello)?.nodeId : undefined
+    if (!peer) {
       const reason = (verdict === 'wrong-token' && utf8Text(hello)) || undefined
       this.#onEnd(connection, verdict === 'accepted' ? 'not-keymesh' : verdict, reason)
       return
@@ -144,14 +160,5 @@ function openSocket(address: string): WebSocket | undefined {
     return new WebSocket(address.replace(/\/$/, '') + SOCKET_PATH)
   } catch {
     return undefined
-  }
-}
-
-function nodeIdIn(hello: Uint8Array): PeerId | undefined {
-  try {
-    return decodeHello(hello).nodeId || undefined
-  } catch (error) {
-    if (error instanceof Malformed) return undefined
-    throw error
   }
 }

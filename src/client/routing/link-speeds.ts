@@ -31,7 +31,9 @@ export class LinkSpeeds {
   }
 
   onLinkUp(node: NodeId, address: string, now: number): void {
-    this.#handshakeMs.set(node, now - (this.#dialledAt.get(address) ?? now))
+    // The site selector makes dials of its own.
+    const dialledAt = this.#dialledAt.get(address)
+    if (dialledAt !== undefined) this.#handshakeMs.set(node, now - dialledAt)
     this.#dialledAt.delete(address)
   }
 

@@ -227,7 +227,7 @@ export class ReplyHandler {
     if (call.operation.kind === 'watch' && reply.code !== 'wrong_epoch') {
       // Fail the call instead of retrying it, because the watcher chooses another replica itself.
       const { code, message } = reply
-      const isFinal = code === 'invalid_argument' || isDenial(reply)
+      const isFinal = code === 'invalid_argument' || code === 'replaced' || isDenial(reply)
       const failed = isFinal ? rejectionFailure(call, reply) : undefined
       this.#dispatcher.fail(call, failed ?? failure('unavailable', `${code}: ${message}`), now)
       return

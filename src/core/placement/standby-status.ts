@@ -1,5 +1,5 @@
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
-import { groupOfPartition } from '../../base/protocol/ids.ts'
+import { type GroupId, groupOfPartition, type NodeId } from '../../base/protocol/ids.ts'
 import type { StandbyStatus } from '../../base/protocol/inspection/api.ts'
 
 /**
@@ -9,7 +9,9 @@ import type { StandbyStatus } from '../../base/protocol/inspection/api.ts'
 export function standbyOf({
   leaders,
   reports
-}: Pick<ClusterView, 'leaders' | 'reports'>): StandbyStatus | undefined {
+}: Pick<ClusterView, 'reports'> & { readonly leaders: Readonly<Record<GroupId, NodeId>> }):
+  | StandbyStatus
+  | undefined {
   const ofLeader = reports?.get(leaders[groupOfPartition(0)] ?? '')
   if (ofLeader !== undefined) return ofLeader.standby
   const all = [...(reports?.values() ?? [])].flatMap(({ standby }) => standby ?? [])

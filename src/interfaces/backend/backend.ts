@@ -97,7 +97,7 @@ export interface Backend {
   time(): number
   /** What most wall clocks of the cluster show, in Unix ms. */
   date(): number
-  notReadyReasons(): readonly string[]
+  notReadyReasons(forWrites?: boolean): readonly string[]
   /** The node's metrics in the Prometheus text format. */
   metrics(): string
   /** With `--processes`: the metrics of all processes that share the HTTP address. */

@@ -136,7 +136,7 @@ function uncheckedMethodsOf(backend: Backend) {
     clusterId: () => backend.clusterId(),
     time: () => backend.time(),
     date: () => backend.date(),
-    notReadyReasons: () => backend.notReadyReasons(),
+    notReadyReasons: (forWrites) => backend.notReadyReasons(forWrites),
     metrics: () => backend.metrics(),
     machineMetrics: backend.machineMetrics
   } satisfies Partial<Backend>

@@ -54,7 +54,10 @@ export function createBackend(server: NodeServer): NodeBackend {
     clusterId: () => server.membership.map?.clusterId ?? '',
     time: () => server.time.now(),
     date: () => server.calendar.now(),
-    notReadyReasons: () => server.readiness.problems,
+    notReadyReasons: (forWrites) => [
+      ...server.readiness.problems,
+      ...(forWrites ? server.site.writeProblems : [])
+    ],
     metrics: () => ''
   }
 }

@@ -13,7 +13,7 @@ import { errorResponseOf } from './response.ts'
 export interface Monitored {
   /** Why a restart is needed. */
   notLiveReasons(): Promise<readonly string[]>
-  notReadyReasons(): Promise<readonly string[]>
+  notReadyReasons(forWrites: boolean): Promise<readonly string[]>
   metrics(): Promise<string>
 }
 
@@ -93,7 +93,8 @@ async function answer(
     case '/healthz':
       return verdict('live', await monitored.notLiveReasons())
     case '/readyz':
-      return verdict('ready', await monitored.notReadyReasons())
+    case '/readyz/writable':
+      return verdict('ready', await monitored.notReadyReasons(path !== '/readyz'))
     case '/metrics': {
       const refusal = checkScrape(headers, url)
       if (refusal) return refuse(refusal)
@@ -103,7 +104,7 @@ async function answer(
     default: {
       const message =
         `no endpoint matches ${method} ${quoteValue(url)}; the monitor address serves only ` +
-        'GET /livez, /readyz and /metrics'
+        'GET /livez, /readyz, /readyz/writable and /metrics'
       return refuse(failure('unknown_route', message))
     }
   }

@@ -269,11 +269,16 @@ function createHandlers(
     metrics: (request, reply) => sendMetrics(reply, metrics, backend(request)),
     livez: live,
     healthz: live,
-    readyz: (request, reply) => {
-      const reasons = backend(request).notReadyReasons()
-      if (reasons.length === 0) reply.send({ ready: true })
-      else reply.code(503).send({ ready: false, reasons })
-    }
+    readyz: readinessHandler(backend, false),
+    readyzWritable: readinessHandler(backend, true)
+  }
+}
+
+function readinessHandler(backend: BackendOf, forWrites: boolean): Handlers['readyz'] {
+  return (request, reply) => {
+    const reasons = backend(request).notReadyReasons(forWrites)
+    if (reasons.length === 0) reply.send({ ready: true })
+    else reply.code(503).send({ ready: false, reasons })
   }
 }
 

@@ -114,7 +114,7 @@ test('only the probes and the seeds work without a token', async () => {
   expect(await anonymousWatch.text()).toContain('"unauthenticated"')
   for (const { method, path } of Object.values<Endpoint>(API)) {
     const { status } = await call('', `${method} ${path.replace(/\{\w+\}/, 'x')}`)
-    expect(status, path).toBe(/^\/(livez|healthz|readyz|v1\/seeds)$/.test(path) ? 200 : 401)
+    expect(status, path).toBe(/^\/(livez|healthz|readyz.*|v1\/seeds)$/.test(path) ? 200 : 401)
   }
   await waitForLeaders(`${node.urls.http?.origin}`, 0)
   await expect(connect({ seeds: node.p2p, timeout })).rejects.toThrow(/requires a token/)

@@ -5,7 +5,9 @@ import { peakMiB } from '../../../bench/rig/peak-memory.ts'
 import type { NodeProcess } from '../../../cluster/nodes.ts'
 import { type ClusterOptions, fixedPorts } from '../../../cluster/process-cluster.ts'
 import { CURSOR_KEY, type StandbyCursor } from '../../../src/base/protocol/standby.ts'
-import { connect } from '../../../src/client/connect.ts'
+import { jsonOrText } from '../../../src/client/codecs.ts'
+import { openClient } from '../../../src/client/connect.ts'
+import { backendOf, openKeyMesh } from '../../../src/client/keymesh.ts'
 import { type RunOptions, spawnCommand } from '../../support/processes/command.ts'
 import { NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
 
@@ -18,7 +20,9 @@ export async function startSite(options: Partial<ClusterOptions> = {}) {
   const ports = await fixedPorts(options.nodes ?? 1)
   const portsOf = (node: number) => ({ ...ports(node), redis: 0 })
   const cluster = await sandbox.cluster({ nodes: 1, partitions: 8, portsOf, ...options }).start()
-  const kv = await connect({ seeds: cluster.seeds, timeout: READY_MS_MAX })
+  // Like a tool, this client stays with its cluster in any role.
+  const client = await openClient({ seeds: cluster.seeds, timeout: READY_MS_MAX }, undefined, true)
+  const kv = openKeyMesh(backendOf(client.router), client.defaults, jsonOrText<unknown>())
   onTestFinished(() => kv.close())
   const seed = cluster.seeds[0] as string
   const start = (line: string, more: RunOptions = {}): Command =>

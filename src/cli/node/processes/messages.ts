@@ -33,6 +33,12 @@ type MetricsMessage =
   | { readonly type: 'scrape' }
   | { readonly type: 'metrics'; readonly text: string }
 
+export interface Readiness {
+  readonly type: 'readiness'
+  readonly problems: readonly string[]
+  readonly writeProblems: readonly string[]
+}
+
 export type ToWorker =
   | { readonly type: 'start'; readonly settings: WorkerSettings }
   | { readonly type: 'probe' }
@@ -43,5 +49,5 @@ export type ToSupervisor =
   | Listening
   /** The node knows a cluster of a version that it serves, so further processes may join. */
   | { readonly type: 'served' }
-  | { readonly type: 'readiness'; readonly problems: readonly string[] }
+  | Readiness
   | MetricsMessage

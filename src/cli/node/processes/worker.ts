@@ -78,7 +78,8 @@ class NodeWorker {
     if (message.type === 'scrape') {
       void node.metrics().then((text) => send({ type: 'metrics', text }))
     } else if (message.type === 'probe') {
-      send({ type: 'readiness', problems: node.server.readiness.problems })
+      const { readiness, site } = node.server
+      send({ type: 'readiness', problems: readiness.problems, writeProblems: site.writeProblems })
     } else if (message.type === 'metrics') {
       this.#scrape?.resolve(message.text)
       this.#scrape = undefined

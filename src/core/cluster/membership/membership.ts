@@ -2,7 +2,6 @@ import type { Clock } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { Random } from '../../../base/platform/random.ts'
 import { policyOf } from '../../../base/protocol/access/policy.ts'
-import { Malformed } from '../../../base/protocol/bytes.ts'
 import {
   ADDRESSES_MAX,
   type ClusterMap,
@@ -12,10 +11,10 @@ import {
   type NodeRecord
 } from '../../../base/protocol/cluster-map.ts'
 import {
-  decodeHello,
   type Hello,
   isClientCompatible,
-  isPeerCompatible
+  isPeerCompatible,
+  readHello
 } from '../../../base/protocol/handshake.ts'
 import {
   type ClusterId,
@@ -328,15 +327,6 @@ export class Membership {
 function refuse(reason: string, hello?: Hello): LinkRefusal {
   const { bootNonce = 0, clusterId = '' } = hello ?? {}
   return { type: 'refuse', reason, bootNonce, clusterId }
-}
-
-export function readHello(bytes: Uint8Array): Hello | undefined {
-  try {
-    return decodeHello(bytes)
-  } catch (error) {
-    if (error instanceof Malformed) return undefined
-    throw error
-  }
 }
 
 export function recordOf(hello: Hello): NodeRecord {

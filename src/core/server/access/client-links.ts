@@ -68,6 +68,10 @@ export class ClientLinks {
     return this.#transportOf(peer).send(peer, parts, channel)
   }
 
+  get peers(): Iterable<PeerId> {
+    return this.#guards.keys()
+  }
+
   queuedBytes(peer: PeerId, channel: Channel): number {
     return this.#transportOf(peer).queuedBytes(peer, channel)
   }

@@ -4,6 +4,7 @@ import { Malformed } from '../../../base/protocol/bytes.ts'
 import { frameSince } from '../../../base/protocol/formats.ts'
 import { fragmentsOf } from '../../../base/protocol/fragments.ts'
 import { FRAME } from '../../../base/protocol/frame.ts'
+import { readHello } from '../../../base/protocol/handshake.ts'
 import {
   decodeSocketLogin,
   encodeVerdict,
@@ -20,7 +21,6 @@ import { LOGIN_TIMEOUT_MS } from '../../../client/auth/token-transport.ts'
 import { isVisitorToken } from '../../../client/auth/visitor-token.ts'
 import type { AccessControl } from '../../auth/access-control.ts'
 import type { Caller } from '../../auth/caller.ts'
-import { readHello } from '../../cluster/membership/membership.ts'
 import { type Shares, usageOf } from '../shares/shares.ts'
 import { publicHello, requestIdOf } from './token-listener.ts'
 

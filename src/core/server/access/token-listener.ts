@@ -236,6 +236,6 @@ export const requestIdOf = (peer: PeerId, number: number): string => `${peer.sli
 
 /** Anyone can read the hello, so it contains only the fields that a client needs. */
 export function publicHello(hello: Uint8Array): Uint8Array {
-  const { version, clusterId, nodeId } = decodeHello(hello)
-  return encodeHello({ ...CLIENT_HELLO, client: false, version, clusterId, nodeId })
+  const { version, clusterId, nodeId, role } = decodeHello(hello)
+  return encodeHello({ ...CLIENT_HELLO, client: false, version, clusterId, nodeId, role })
 }

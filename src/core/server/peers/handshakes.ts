@@ -1,7 +1,13 @@
-import { encodeFrame, FRAME, type Frame } from '../../../base/protocol/frame.ts'
-import { encodeHello, type Hello } from '../../../base/protocol/handshake.ts'
+import { FRAME, type Frame } from '../../../base/protocol/frame.ts'
+import {
+  encodeHello,
+  encodeHelloFrame,
+  type Hello,
+  readHello
+} from '../../../base/protocol/handshake.ts'
 import { type ClusterId, isYounger } from '../../../base/protocol/ids.ts'
 import { decodeRefused, encodeRefused } from '../../../base/protocol/node-messages.ts'
+import { SITE_ROLES_SINCE, type SiteRole } from '../../../base/protocol/site-role.ts'
 import { REPLY_MS } from '../../../base/protocol/timing.ts'
 import type { DialFailure, Link, PeerId, Transport } from '../../../base/transport/transport.ts'
 import { otherClusterError } from '../../cluster/identity/identity.ts'
@@ -17,8 +23,7 @@ import {
   locationOf,
   type Membership,
   NOT_ADMITTED,
-  type NodeLocation,
-  readHello
+  type NodeLocation
 } from '../../cluster/membership/membership.ts'
 import type { Versions } from '../../cluster/membership/versions.ts'
 import type { ReplicaServices } from '../../data/replica-services.ts'
@@ -26,15 +31,18 @@ import type { LocalTransport } from '../../runtime/local-client.ts'
 import type { FrameHandlers, Part, Parts } from '../../runtime/part.ts'
 import type { NodeDeps } from '../../runtime/ports.ts'
 import { UnusableData } from '../../runtime/unusable-data.ts'
+import { isTokenPeer, publicHello } from '../access/token-listener.ts'
 import type { NodeHealth } from '../health/node-health.ts'
+import type { OwnSite } from '../health/own-site.ts'
 import type { RequestFrames } from '../requests/request-frames.ts'
 
 /** A refused link stays open at least this long, so that the peer can read the reason. */
 const REFUSAL_LINGER_MS = REPLY_MS / 2
+const NOWHERE: NodeLocation = { addresses: [], http: '', zone: '' }
 
 interface HandshakesDeps {
   readonly bootNonce: number
-  readonly clientLinks: Pick<Transport, 'send' | 'close'>
+  readonly clientLinks: Pick<Transport, 'send' | 'close'> & { readonly peers: Iterable<PeerId> }
   readonly deps: NodeDeps
   readonly formation: Formation
   readonly health: NodeHealth
@@ -48,6 +56,7 @@ interface HandshakesDeps {
   readonly relays: Relays
   readonly requestFrames: RequestFrames
   readonly services: Pick<ReplicaServices, 'log'>
+  readonly site: OwnSite
   readonly versions: Versions
   fail(fault: Error): void
 }
@@ -94,13 +103,23 @@ export class Handshakes implements Part {
     const own = this.ownHello()
     const peer = peerHello === undefined ? undefined : readHello(peerHello)
     if (peer?.client !== true) return encodeHello(own)
-    return encodeHello({ ...own, boots: [], version: Math.min(own.version, peer.version) })
+    const role = this.#node.site.refresh()
+    return encodeHello({ ...own, boots: [], role, version: Math.min(own.version, peer.version) })
+  }
+
+  /** Sends clients a new hello. One whose queue is full gets it with its next link. */
+  announce(role: SiteRole | undefined, peers = this.#node.clientLinks.peers): void {
+    const { clientLinks, versions } = this.#node
+    const frame = encodeHelloFrame(publicHello(encodeHello({ ...this.ownHello(NOWHERE), role })))
+    for (const peer of peers) {
+      if (Math.min(versions.own, versions.of(peer) ?? 0) < SITE_ROLES_SINCE) continue
+      if (!clientLinks.send(peer, frame)) clientLinks.close(peer, 'the role has changed')
+    }
   }
 
   /** The frame by which a node without a link to this one learns that it has restarted. */
   relayedHello(): readonly Uint8Array[] {
-    const hello = this.ownHello({ addresses: [], http: '', zone: '' })
-    return encodeFrame([FRAME.hello], [encodeHello(hello)])
+    return encodeHelloFrame(encodeHello(this.ownHello(NOWHERE)))
   }
 
   onLinkUp(link: Link): void {
@@ -193,6 +212,9 @@ export class Handshakes implements Part {
     requestFrames.onLinkUp(link)
     versions.onLinkUp(peer, hello.version)
     linkLog.onLinkUp(link)
+    // The role may have changed between the hello and the login.
+    const role = isTokenPeer(peer) ? this.#node.site.refresh() : undefined
+    if (role !== undefined) this.announce(role, [peer])
     if (link.role === 'client') return
     peerLinks.onLinkUp(link)
     health.onLinkUp(peer)

@@ -68,6 +68,7 @@ const REQUIRED: Readonly<Record<EndpointName, 'user' | 'monitor' | 'admin'>> = {
   livez: 'user',
   healthz: 'user',
   readyz: 'user',
+  readyzWritable: 'user',
   cluster: 'monitor',
   metrics: 'monitor',
   setCluster: 'admin',
@@ -105,7 +106,8 @@ const UNLIMITED: readonly EndpointName[] = [
   'seeds',
   'livez',
   'healthz',
-  'readyz'
+  'readyz',
+  'readyzWritable'
 ]
 
 const CROSS_SITE = failure(

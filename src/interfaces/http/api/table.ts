@@ -440,6 +440,12 @@ export const API = {
     path: '/readyz',
     summary: 'Check that the node is ready to serve requests',
     responses: READINESS_RESPONSES
+  },
+  readyzWritable: {
+    ...PROBE,
+    path: '/readyz/writable',
+    summary: 'Check that the node is ready, and that its cluster is not a standby',
+    responses: READINESS_RESPONSES
   }
 } as const satisfies Readonly<Record<string, Endpoint>>
 
