@@ -2,6 +2,7 @@ import type { Mutant } from './mutant.ts'
 
 const detectedBy = 'test/simulation/archive/archive.slow.test.ts'
 const INTERRUPTIONS = 'test/simulation/archive/interruptions.slow.test.ts'
+const STORE_FAULTS = 'test/simulation/archive/store-faults.slow.test.ts'
 
 export const ARCHIVE_MUTANTS: readonly Mutant[] = [
   {
@@ -88,6 +89,42 @@ export const ARCHIVE_MUTANTS: readonly Mutant[] = [
       {
         file: 'src/layers/archive/restore.ts',
         from: 'timeOfStamp(wanted) > timeOfStamp(last.stamp)',
+        to: 'false'
+      }
+    ]
+  },
+  {
+    id: 'M8840',
+    detectedBy: STORE_FAULTS,
+    description: 'two writers fork the chain after a loss',
+    edits: [
+      {
+        file: 'src/layers/archive/writer.ts',
+        from: 'this.#head.after <= this.#lostAt',
+        to: 'false'
+      }
+    ]
+  },
+  {
+    id: 'M8841',
+    detectedBy: STORE_FAULTS,
+    description: 'an archive that has lost a file counts as current',
+    edits: [
+      {
+        file: 'src/layers/archive/writer.ts',
+        from: 'lost !== undefined && this.#isRestorable',
+        to: 'false'
+      }
+    ]
+  },
+  {
+    id: 'M8842',
+    detectedBy: STORE_FAULTS,
+    description: 'an outage of the store passes for damage',
+    edits: [
+      {
+        file: 'src/layers/archive/archive.ts',
+        from: '!(await this.#readsOtherThan(path))',
         to: 'false'
       }
     ]

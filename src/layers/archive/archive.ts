@@ -3,7 +3,7 @@ import { type Stamp, stampAt, timeOfStamp } from '../../base/protocol/stamp.ts'
 import type { ArchiveLink, BackupHeader } from '../backup/file-format.ts'
 import { BackupReader, type ByteSource, InvalidBackup } from '../backup/file-reader.ts'
 import { mapConcurrently } from '../files/window.ts'
-import { type ArchiveStore, openSource, type Produce } from './store.ts'
+import { type ArchiveStore, isStoreFailure, openSource, type Produce } from './store.ts'
 
 // A file of changes is named after the stamp at which its predecessor ends, and is created only if
 // that name is free. So the files form one chain, however many writers there are. Full backups show
@@ -67,10 +67,13 @@ export async function checkFull(
 export class Archive {
   readonly location: string
   readonly #store: ArchiveStore
+  readonly #reader: Pick<ArchiveStore, 'read'>
 
-  constructor(store: ArchiveStore) {
+  /** `reader` may be a cache of the store. */
+  constructor(store: ArchiveStore, reader: Pick<ArchiveStore, 'read'> = store) {
     this.location = store.location
     this.#store = store
+    this.#reader = reader
   }
 
   describe(folder: Folder, stamp: Stamp): string {
@@ -97,7 +100,7 @@ export class Archive {
 
   /** Checks the header against the name and `cluster`. Returns undefined if the file is absent. */
   async find(folder: Folder, stamp: Stamp, cluster?: ClusterId): Promise<ArchiveFile | undefined> {
-    const source = await openSource(this.#store, pathOf(folder, stamp))
+    const source = await this.#openSource(pathOf(folder, stamp))
     if (source === undefined) return undefined
     const { header } = await BackupReader.open(source)
     const { link } = header
@@ -125,15 +128,19 @@ export class Archive {
     return this.#store.create(pathOf(folder, stamp), produce)
   }
 
-  /** The file at whose end the chain continues, or undefined if the archive is empty. */
-  async head(cluster?: ClusterId, from = ORIGIN): Promise<ArchiveFile | undefined> {
+  /** The file at whose end the chain continues, or undefined if none follows `known`. */
+  async head(
+    cluster?: ClusterId,
+    known = { after: ORIGIN, stamp: ORIGIN }
+  ): Promise<ArchiveFile | undefined> {
+    const from = Math.min(known.after + 1, known.stamp)
     const last = (await this.list('changes', from)).at(-1)
     const file = last === undefined ? undefined : await this.find('changes', last, cluster)
     // A paused writer may have taken a name that retention had freed. That takes a later full
     // backup, so these are listed last.
     const full = (await this.list('full')).at(-1)
     if (full === undefined || (file !== undefined && file.after >= full)) return file
-    return await this.open('full', full, cluster)
+    return full > known.stamp ? await this.open('full', full, cluster) : undefined
   }
 
   /**
@@ -171,13 +178,39 @@ export class Archive {
     return count
   }
 
-  /** A file with a damaged header is deleted, because no cluster can restore it. */
+  /** A file without a readable header is deleted, because no cluster can restore it. */
   async #deleteUnlessForeign(path: string, cluster: ClusterId): Promise<boolean> {
-    const source = await openSource(this.#store, path, HEADER_READ_BYTES)
-    if (source === undefined) return false
-    const reader = await orDamage(BackupReader.open(source))
+    const opening = this.#openSource(path, HEADER_READ_BYTES)
+    const reader = await orDamage(opening.then((source) => source && BackupReader.open(source)))
+    if (reader === undefined) return false
     if (reader instanceof BackupReader && reader.header.cluster !== cluster) return false
     await this.#store.delete(path)
     return true
+  }
+
+  /**
+   * A store that checks its data answers with an error instead of wrong bytes. So a file counts as
+   * damaged if it fails both before and after another one was read.
+   */
+  #openSource(path: string, readBytes?: number): Promise<ByteSource | undefined> {
+    const { location } = this
+    const read: ArchiveStore['read'] = async (...range) => {
+      for (let isRepeated = false; ; isRepeated = true) {
+        try {
+          return await this.#reader.read(...range)
+        } catch (cause) {
+          if (!isStoreFailure(cause) || !(await this.#readsOtherThan(path))) throw cause
+          if (isRepeated) throw new InvalidBackup(cause.message, { cause })
+        }
+      }
+    }
+    return openSource({ location, read }, path, readBytes)
+  }
+
+  async #readsOtherThan(path: string): Promise<boolean> {
+    const fulls = (await this.list('full')).slice(-2).map((stamp) => pathOf('full', stamp))
+    const others = [pathOf('changes', ORIGIN), ...fulls].filter((other) => other !== path)
+    const reads = await Promise.allSettled(others.map((other) => this.#store.read(other, 0, 1)))
+    return reads.some(({ status }) => status === 'fulfilled')
   }
 }

@@ -24,7 +24,7 @@ export interface Listing {
   readonly onProblem: (message: string) => void
 }
 
-const FILES_IN_FLIGHT_MAX = 8
+const FILES_IN_FLIGHT_MAX = 16
 
 /** Rejects with InvalidBackup if there is no full backup. */
 export async function listArchive(

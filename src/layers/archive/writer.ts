@@ -1,4 +1,3 @@
-import { DiskFault } from '../../base/platform/disk.ts'
 import { errorMessage } from '../../base/platform/errors.ts'
 import { equalBytes } from '../../base/protocol/bytes.ts'
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
@@ -12,7 +11,7 @@ import { hasCode, isTemporary } from '../../client/promises.ts'
 import { backOff } from '../../client/routing/retry.ts'
 import { type BackupSummary, createBackup } from '../backup/create.ts'
 import { type ArchiveLink, writeBackupFile } from '../backup/file-format.ts'
-import { usersOf } from '../backup/file-reader.ts'
+import { InvalidBackup, usersOf } from '../backup/file-reader.ts'
 import {
   ALL_KEYS,
   type Cluster,
@@ -28,9 +27,10 @@ import { checkNoRollback, RolledBack, type Seen } from '../moments/rollback.ts'
 import { highestCounter, readRole } from '../moments/seals.ts'
 import { SourceWasIncomplete } from '../moments/step-reader.ts'
 import { requireWhole } from '../moments/whole-moment.ts'
-import { type Archive, ORIGIN } from './archive.ts'
+import { type Archive, ORIGIN, orDamage } from './archive.ts'
 import { BATCH_MS, type StepBatch, stepBatches } from './step-batches.ts'
 import { stepsOf } from './step-blocks.ts'
+import { isStoreFailure } from './store.ts'
 
 /*
  * An archive is a continuous backup in a directory or bucket. It has a chain of files with the
@@ -43,8 +43,8 @@ import { stepsOf } from './step-blocks.ts'
  *   and later ones only once the full backup of its end exists. The chain begins with a gap.
  *
  * Each link also names the moment of the latest full backup that is due. Separate loops append
- * links, write that backup and delete old files, and read the users, so a slow backup delays no
- * changes.
+ * links, write that backup, delete old files, look for lost ones and read the users, so that none
+ * of these waits for another.
  *
  * Invariants:
  * 1. A file appears complete or not at all, and never changes.
@@ -71,6 +71,8 @@ export type ArchiveEvent =
   /** The moment can be restored. */
   | { readonly type: 'archived'; readonly stamp: Stamp }
   | { readonly type: 'gap'; readonly after: Stamp; readonly stamp: Stamp; readonly cause: GapCause }
+  /** The newest moment needed this file, so a full backup follows. */
+  | { readonly type: 'lost'; readonly name: string }
   | { readonly type: 'pruned'; readonly files: number }
   | { readonly type: 'waiting'; readonly partitions: readonly number[] }
   | { readonly type: 'retrying'; readonly message: string }
@@ -84,7 +86,7 @@ export interface WriterOptions {
 }
 
 /** The end of the chain. */
-interface Head extends Pick<ArchiveLink, 'stamp' | 'fullAt'>, Seen {
+interface Head extends Pick<ArchiveLink, 'after' | 'stamp' | 'fullAt'>, Seen {
   readonly users: Uint8Array | undefined
   /** Nothing has changed between `stamp` and this, so the history need reach back no further. */
   idleUntil: Stamp
@@ -96,11 +98,15 @@ const RETRY = { firstMs: QUICK_RETRY_MS, maxMs: BATCH_MS, jitter: 'equal' } as c
 /** A failed full backup may have read all data, so it is repeated less often. */
 const FULL_RETRY = { ...RETRY, firstMs: 2 * BATCH_MS, maxMs: 60_000 } as const
 const POLL_MS = 1_000
+export const CHECK_MS = 60_000
 
 const NO_HISTORY = failure('unavailable', 'the cluster has no history now; see "keymesh status"')
 
 const mayPass = (error: unknown): boolean =>
-  error instanceof DiskFault || isTemporary(error) || hasCode(error, 'compacted')
+  isStoreFailure(error) ||
+  error instanceof InvalidBackup ||
+  isTemporary(error) ||
+  hasCode(error, 'compacted')
 
 function gapCauseOf(error: unknown): GapCause {
   if (error instanceof SourceWasIncomplete) return 'incomplete'
@@ -115,6 +121,7 @@ export class ArchiveWriter {
   readonly #options: WriterOptions
   readonly #stop = new AbortController()
   #head: Head = {
+    after: ORIGIN,
     stamp: ORIGIN,
     fullAt: ORIGIN,
     idleUntil: ORIGIN,
@@ -124,11 +131,16 @@ export class ArchiveWriter {
   }
   #users: Uint8Array | undefined
   #newestFull = ORIGIN
-  /** The full backup of this stamp has failed or vanished, so the next file plans another. */
+  /** The full backup of this stamp has failed, so the next file plans another. */
   #abandonedFull = ORIGIN
   #prunedFor = ORIGIN
   /** The chain has no gap after this stamp. */
   #gapEnd = ORIGIN
+  /** A file has vanished, so only a full backup after this stamp leads to the head. */
+  #lostAt = ORIGIN
+  /** The files of changes that were seen since the newest full backup. */
+  readonly #links = new Set<Stamp>()
+  #isChecked = false
 
   constructor(source: Cluster, archive: Archive, options: WriterOptions) {
     const { signal } = this.#stop
@@ -143,35 +155,46 @@ export class ArchiveWriter {
     await this.#begin()
     await Promise.all([
       this.#repeat(() => this.#copyChanges()),
-      this.#repeat(() => this.#maintain(), FULL_RETRY),
+      this.#repeat(() => this.#writeDueFull(), FULL_RETRY),
+      this.#repeat(() => this.#prune(), FULL_RETRY),
+      this.#repeat(() => this.#checkFiles(), RETRY, CHECK_MS),
       this.#repeat(() => this.#readUsers())
     ])
     throw this.#source.signal?.reason
   }
 
   async #begin(): Promise<void> {
-    const archive = this.#archive
     const counter = await highestCounter(this.#source)
     const present = await presentOf(this.#source)
     await this.#readUsers()
     await this.#checkOwner()
-    const head = await archive.head(this.#cluster)
-    const stamp = head?.stamp ?? present
+    const stamp = (await this.#archive.head(this.#cluster))?.stamp ?? present
+    await this.#claim(stamp, counter).catch(async (error: unknown) => {
+      if (!isStoreFailure(error)) throw error
+      // The store may be full of backups that are no longer wanted.
+      await this.#listFulls()
+      await this.#prune()
+      await this.#claim(stamp, counter)
+    })
+    await this.#findHead()
+  }
+
+  async #claim(stamp: Stamp, counter: number): Promise<void> {
     const createOrigin = () =>
       this.#create({ kind: 'gap', after: ORIGIN, stamp, fullAt: stamp }, { counter })
     if ((await createOrigin()) && (await createOrigin())) {
       throw invalid(
-        `the server of ${archive.location} ignores If-None-Match, so two writers could damage ` +
-          'the archive; use a server with conditional writes'
+        `the server of ${this.#archive.location} ignores If-None-Match, so two writers could ` +
+          'damage the archive; use a server with conditional writes'
       )
     }
     await this.#checkOwner()
-    await this.#findHead()
   }
 
-  async #checkOwner(): Promise<void> {
+  /** Returns false if the archive has no owner. */
+  async #checkOwner(): Promise<boolean> {
     const owner = (await this.#archive.find('changes', ORIGIN))?.header.cluster
-    if (owner === undefined || owner === this.#cluster) return
+    if (owner === undefined || owner === this.#cluster) return owner !== undefined
     throw refusal(
       `${this.#archive.location} is the archive of cluster ${owner}, but this is cluster ` +
         `${this.#cluster}; give each cluster, also a restored one, a location of its own`
@@ -180,7 +203,8 @@ export class ArchiveWriter {
 
   async #repeat(
     task: () => Promise<void>,
-    policy: Parameters<typeof backOff>[2] = RETRY
+    policy: Parameters<typeof backOff>[2] = RETRY,
+    everyMs = POLL_MS
   ): Promise<void> {
     const { context, signal } = this.#source
     for (let failures = 0, pauseMs = 0; !signal?.aborted; ) {
@@ -188,7 +212,7 @@ export class ArchiveWriter {
         await sleep(this.#source, pauseMs)
         await task()
         failures = 0
-        pauseMs = POLL_MS
+        pauseMs = everyMs
       } catch (error) {
         if (!mayPass(error)) return this.#stop.abort(error)
         this.#options.onEvent({ type: 'retrying', message: errorMessage(error) })
@@ -202,13 +226,14 @@ export class ArchiveWriter {
   }
 
   async #findHead(): Promise<void> {
-    const file = await this.#archive.head(this.#cluster, this.#head.stamp)
+    const file = await this.#archive.head(this.#cluster, this.#head)
     if (file !== undefined && file.stamp > this.#head.stamp) {
-      const { stamp, fullAt } = file
+      const { after, stamp, fullAt } = file
       let changedAt = 0
       if (file.kind === 'changes') for await (const step of stepsOf(file)) changedAt = step.stamp
       this.#gapEnd = fullAt
       this.#head = {
+        after,
         stamp,
         fullAt,
         idleUntil: stamp,
@@ -223,8 +248,35 @@ export class ArchiveWriter {
   async #listFulls(): Promise<void> {
     const known = this.#newestFull
     const newest = (await this.#archive.list('full')).at(-1) ?? ORIGIN
-    if (newest < known) this.#abandonedFull = this.#head.fullAt
+    if (newest < known) this.#noteLoss(this.#archive.describe('full', known))
     this.#newestFull = newest < known ? newest : Math.max(newest, this.#newestFull)
+  }
+
+  /** A lifecycle rule or an operator may delete files, also while there is nothing to write. */
+  async #checkFiles(): Promise<void> {
+    const { stamp, counter } = this.#head
+    const seen = [...this.#links]
+    this.#isChecked = false
+    const listed = new Set(await this.#archive.list('changes', this.#newestFull))
+    // Retention deletes only what precedes a full backup, so those are listed last.
+    await this.#listFulls()
+    const full = this.#newestFull
+    const lost = [full, ...seen].find((one) => full <= one && one < stamp && !listed.has(one))
+    if (lost !== undefined && this.#isRestorable)
+      this.#noteLoss(this.#archive.describe('changes', lost))
+    for (const one of listed) this.#links.add(one)
+    for (const one of this.#links) if (one < full) this.#links.delete(one)
+    if (!(await orDamage(this.#checkOwner()))) await this.#claim(stamp, counter)
+    this.#isChecked = true
+  }
+
+  #noteLoss(name: string): void {
+    this.#lostAt = this.#head.stamp
+    this.#options.onEvent({ type: 'lost', name })
+  }
+
+  get #isRestorable(): boolean {
+    return this.#newestFull >= this.#gapEnd && this.#newestFull > this.#lostAt
   }
 
   /** Returns when the chain continues elsewhere: after a gap, or the file of another writer. */
@@ -248,7 +300,7 @@ export class ArchiveWriter {
   }
 
   #reportProgress(): void {
-    if (this.#newestFull < this.#gapEnd) return
+    if (!this.#isChecked || !this.#isRestorable) return
     this.#options.onEvent({ type: 'archived', stamp: this.#head.idleUntil })
   }
 
@@ -275,7 +327,7 @@ export class ArchiveWriter {
     const { stamp: after, fullAt, users } = this.#head
     const { stamp } = batch
     const hasFull = this.#newestFull >= fullAt
-    const needsFull = !hasFull && this.#abandonedFull === fullAt
+    const needsFull = fullAt <= this.#lostAt || (!hasFull && fullAt <= this.#abandonedFull)
     const hasNewUsers = this.#users !== undefined && !(users && equalBytes(users, this.#users))
     if (batch.blocks === undefined && !needsFull && !hasNewUsers) {
       this.#head.idleUntil = stamp
@@ -290,7 +342,10 @@ export class ArchiveWriter {
   /** Returns false if another writer has continued the chain. */
   async #append(link: ArchiveLink, batch: Contents): Promise<boolean> {
     const users = this.#users
-    if (!(await this.#create(link, batch))) return false
+    // A loss frees names, so another writer may have continued from an earlier or later one.
+    if (this.#head.after <= this.#lostAt) await this.#findHead()
+    if (this.#head.stamp !== link.after || !(await this.#create(link, batch))) return false
+    this.#links.add(link.after)
     await this.#listFulls()
     // Retention may have freed the name while this writer was paused.
     if (this.#newestFull > link.after) return false
@@ -319,14 +374,16 @@ export class ArchiveWriter {
     return this.#archive.create('changes', link.after, (write) => writeBackupFile(contents, write))
   }
 
-  async #maintain(): Promise<void> {
+  async #writeDueFull(): Promise<void> {
     const { fullAt } = this.#head
-    if (this.#newestFull < fullAt && this.#abandonedFull !== fullAt) {
-      await this.#writeFull(fullAt).catch((error: unknown) => {
-        this.#abandonedFull = fullAt
-        throw error
-      })
-    }
+    if (fullAt <= Math.max(this.#newestFull, this.#lostAt, this.#abandonedFull)) return
+    await this.#writeFull(fullAt).catch((error: unknown) => {
+      this.#abandonedFull = fullAt
+      throw error
+    })
+  }
+
+  async #prune(): Promise<void> {
     const newest = this.#newestFull
     if (this.#prunedFor === newest) return
     const { keep, fullEveryMs } = this.#options

@@ -5,8 +5,7 @@ import { expect, onTestFinished, test } from 'vitest'
 import { DirectoryStore } from '../../../src/cli/backup/archive/directory-store.ts'
 import { SILENCE_MS_MAX } from '../../../src/cli/backup/archive/s3-client.ts'
 import { S3Store } from '../../../src/cli/backup/archive/s3-store.ts'
-import type { Produce } from '../../../src/layers/archive/store.ts'
-import { InvalidOptions } from '../../../src/node/options.ts'
+import { type Produce, StoreError } from '../../../src/layers/archive/store.ts'
 
 const produce: Produce = (write) => write(new Uint8Array(4 * 1024 * 1024))
 
@@ -30,5 +29,7 @@ test('an upload outlasts a slow link that buffers it', {
 
 test('a directory that cannot be created is an error of the user', async () => {
   const store = new DirectoryStore(`${import.meta.filename}/archive`)
-  await expect(store.create('full/a', produce)).rejects.toThrow(InvalidOptions)
+  const creating = expect(store.create('full/a', produce)).rejects
+  await creating.toThrow(StoreError)
+  await creating.toMatchObject({ code: 'invalid_argument' })
 })

@@ -18,6 +18,7 @@ import {
 const sandbox = new NodeSandbox()
 afterAll(() => sandbox[Symbol.asyncDispose]())
 
+const PART_BYTES = 8 * 1024 * 1024
 const MULTIPART_BYTES = 9_000_000
 
 const contentOf =
@@ -75,7 +76,12 @@ describe.each(S3_SERVERS)('%s', (_, start) => {
     return server.stop
   }, 2 * READY_MS_MAX)
   const open = (settings = {}, bucket = BUCKET) =>
-    new S3Store(`s3://${bucket}/é a+b&(c)/`, { ...server.environment, ...settings })
+    new S3Store(
+      `s3://${bucket}/é a+b&(c)/`,
+      { ...server.environment, ...settings },
+      undefined,
+      PART_BYTES
+    )
 
   contract(open)
 

@@ -1,5 +1,6 @@
 import { exec } from 'node:child_process'
-import { errorOf, failure } from '../../../base/protocol/errors.ts'
+import { failure } from '../../../base/protocol/errors.ts'
+import { StoreError } from '../../../layers/archive/store.ts'
 import { InvalidOptions } from '../../../node/options.ts'
 import { type Environment, readProfile } from './aws-profile.ts'
 
@@ -20,23 +21,28 @@ const PROCESS_TIMEOUT_MS = 60_000
 /** Credentials are loaded again this long before they expire, or else at this interval. */
 const REFRESH_MS = 60_000
 
-/** The result rejects with InvalidOptions, or with `unavailable` if a credential process fails. */
-export function credentialsOf(environment: Environment): () => Promise<AwsCredentials> {
+/** Loads the keys again if they are the `refused` ones. Rejects with StoreError. */
+export type CredentialSource = (refused?: AwsCredentials) => Promise<AwsCredentials>
+
+export function credentialsOf(environment: Environment): CredentialSource {
   let current: Promise<AwsCredentials>
+  let loaded: AwsCredentials | undefined
   let refreshAt = 0
   const refresh = async (): Promise<AwsCredentials> => {
     refreshAt = Infinity
+    loaded = undefined
     try {
-      const loaded = await load(environment)
+      loaded = await load(environment)
       refreshAt = loaded.expiresAt ? loaded.expiresAt - REFRESH_MS : Date.now() + REFRESH_MS
       return loaded
-    } catch (error) {
+    } catch (cause) {
       refreshAt = 0
-      throw error
+      if (!(cause instanceof InvalidOptions)) throw cause
+      throw new StoreError(failure('invalid_argument', cause.message), { cause })
     }
   }
-  return () => {
-    if (Date.now() >= refreshAt) current = refresh()
+  return (refused) => {
+    if (Date.now() >= refreshAt || (refused && refused === loaded)) current = refresh()
     return current
   }
 }
@@ -84,7 +90,7 @@ async function runProcess(
     exec(command, { env, timeout: PROCESS_TIMEOUT_MS }, (error, stdout, stderr) => {
       if (error === null) return resolve(stdout)
       const message = `${origin} ended with ${error.signal ?? error.code}: ${stderr.trim()}`
-      reject(errorOf(failure('unavailable', message)))
+      reject(new StoreError(failure('unavailable', message)))
     })
   })
   let fields: Readonly<Record<string, unknown>>

@@ -1,4 +1,4 @@
-import { readFileSync } from 'node:fs'
+import { existsSync, readFileSync } from 'node:fs'
 import { homedir } from 'node:os'
 import { errorCode, errorMessage } from '../../../base/platform/errors.ts'
 import { InvalidOptions } from '../../../node/options.ts'
@@ -23,6 +23,11 @@ export function readProfile(environment: Environment): AwsProfile {
   const configPath = pathOf('AWS_CONFIG_FILE', 'config')
   const keysPath = pathOf('AWS_SHARED_CREDENTIALS_FILE', 'credentials')
   const name = environment.AWS_PROFILE || environment.AWS_DEFAULT_PROFILE || 'default'
+  // A service may have no access to its home directory. With keys of its own, it needs none.
+  const { AWS_ACCESS_KEY_ID, AWS_CONFIG_FILE, AWS_SHARED_CREDENTIALS_FILE } = environment
+  const isOptional = AWS_ACCESS_KEY_ID && !AWS_CONFIG_FILE && !AWS_SHARED_CREDENTIALS_FILE
+  if (isOptional && name === 'default' && ![configPath, keysPath].some(existsSync))
+    return { name, settings: new Map() }
   const config = readSections(configPath)
   const own = config.get(`profile ${name}`) ?? (name === 'default' ? config.get(name) : undefined)
   const keys = readSections(keysPath).get(name)

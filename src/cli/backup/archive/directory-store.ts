@@ -1,30 +1,42 @@
 import { existsSync } from 'node:fs'
 import { mkdir, open, opendir, rm, stat } from 'node:fs/promises'
 import { dirname, join, resolve } from 'node:path'
-import { DiskFault } from '../../../base/platform/disk.ts'
+import { DiskFault, isOutOfSpace } from '../../../base/platform/disk.ts'
 import { errorCode, errorMessage } from '../../../base/platform/errors.ts'
+import { failure } from '../../../base/protocol/errors.ts'
 import { syncParentNow } from '../../../core/storage/disk/directory-sync.ts'
-import type { ArchiveStore, Produce } from '../../../layers/archive/store.ts'
+import { type ArchiveStore, type Produce, StoreError } from '../../../layers/archive/store.ts'
+import { InvalidOptions } from '../../../node/options.ts'
 import { sourceOf } from '../input-files.ts'
 import { ABANDONED_MS, createOutput, refuseOutput, withDiskFault } from '../output-file.ts'
 
 const PARTIAL = /\.backup\.[0-9a-f]{8}\.partial$/
+/** On a full disk, a partial file that has not grown for this long is deleted. */
+const STALLED_MS = 60_000
 
-/** Methods reject with DiskFault, or with InvalidOptions if the directory is not writable. */
 export class DirectoryStore implements ArchiveStore {
   readonly location: string
-  /** When each folder was last prepared, on the monotonic clock. */
-  readonly #preparedAt = new Map<string, number>()
+  /** On the monotonic clock. */
+  #sweptAt = -Infinity
 
   constructor(directory: string) {
     this.location = directory.replace(/(?<=.)\/+$/, '')
   }
 
   async create(path: string, produce: Produce): Promise<boolean> {
-    const [action, folder] = [`write to ${this.location}`, dirname(path)]
-    await makeDurably(resolve(this.location, folder)).catch((cause) => refuseOutput(action, cause))
-    await withDiskFault(action, () => this.#prepare(folder))
-    return await createOutput(join(this.location, path), produce)
+    const [action, folder] = [`write to ${this.location}`, resolve(this.location, dirname(path))]
+    const sweep = (ageMs: number) => withDiskFault(action, () => this.#sweep(ageMs))
+    try {
+      await makeDurably(folder).catch((cause) => refuseOutput(action, cause))
+      if (performance.now() - this.#sweptAt > ABANDONED_MS) await sweep(ABANDONED_MS)
+      return await createOutput(join(this.location, path), produce)
+    } catch (cause) {
+      if (cause instanceof InvalidOptions)
+        throw new StoreError(failure('invalid_argument', cause.message), { cause })
+      if (!isOutOfSpace(cause)) throw cause
+      await sweep(STALLED_MS)
+      throw new DiskFault(`${cause.message}; add space, or restart with a lower --keep`, { cause })
+    }
   }
 
   async read(path: string, offset: number, length: number): Promise<Uint8Array | undefined> {
@@ -55,14 +67,15 @@ export class DirectoryStore implements ArchiveStore {
   }
 
   /** Deletes the partial files of killed writers. */
-  async #prepare(folder: string): Promise<void> {
-    if (performance.now() - (this.#preparedAt.get(folder) ?? -Infinity) < ABANDONED_MS) return
-    for await (const name of this.#names(folder)) {
-      const path = join(this.location, folder, name)
-      const status = PARTIAL.test(name) ? await stat(path).catch(ifAbsent) : undefined
-      if (status && Date.now() - status.mtimeMs > ABANDONED_MS) await rm(path, { force: true })
+  async #sweep(ageMs: number): Promise<void> {
+    for (const folder of ['full', 'changes']) {
+      for await (const name of this.#names(folder)) {
+        const path = join(this.location, folder, name)
+        const status = PARTIAL.test(name) ? await stat(path).catch(ifAbsent) : undefined
+        if (status && Date.now() - status.mtimeMs > ageMs) await rm(path, { force: true })
+      }
     }
-    this.#preparedAt.set(folder, performance.now())
+    this.#sweptAt = performance.now()
   }
 }
 

@@ -98,6 +98,9 @@ class Report {
         const line = `gap from ${from} to ${to}: ${GAP_CAUSES[cause]}, so a new full backup begins`
         return this.#print({ type, from, to, cause }, line)
       }
+      case 'lost':
+        this.#isFollowing = false
+        return this.#print(event, `${event.name} has vanished, so a new full backup begins`)
       case 'pruned':
         return this.#print(event, `deleted ${formatCount(event.files, 'old file')}`)
       case 'waiting':

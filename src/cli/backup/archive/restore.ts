@@ -18,7 +18,8 @@ import { kebab } from '../../settings.ts'
 import { incomplete } from '../incomplete.ts'
 import { restoreUsers } from '../restore.ts'
 import { targetOf } from '../target.ts'
-import { openStore } from './location.ts'
+import { isUrl, openStore } from './location.ts'
+import { ReadCache } from './read-cache.ts'
 import { checkTarget, NOT_EMPTY } from './restore-target.ts'
 
 const UNSUPPORTED = [
@@ -33,10 +34,9 @@ const USERS_REMEDY = 'the cluster has all keys; run it again with --yes --with-u
 export async function restoreArchive(invocation: Invocation): Promise<CommandResult> {
   const { args, values, connection, signal } = invocation
   const at = readOptions(invocation)
-  const listing = await listArchive(
-    new Archive(await openStore(args[0] ?? '', signal)),
-    printMessage
-  )
+  const store = await openStore(args[0] ?? '', signal)
+  await using cache = isUrl(store.location) ? new ReadCache(store) : undefined
+  const listing = await listArchive(new Archive(store, cache), printMessage)
   return await withRouter(connection, signal, async (router) => {
     const { context } = backendOf(router)
     const { timeoutMs } = targetOf(router, invocation)

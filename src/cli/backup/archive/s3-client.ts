@@ -1,17 +1,17 @@
 import { hash } from 'node:crypto'
-import { once } from 'node:events'
 import { type IncomingHttpHeaders, type IncomingMessage, request as sendHttp } from 'node:http'
 import { request as sendHttps } from 'node:https'
 import { setTimeout as delay } from 'node:timers/promises'
 import { errorCode, errorMessage } from '../../../base/platform/errors.ts'
 import { systemRandom } from '../../../base/platform/system.ts'
-import { errorOf, failure, type KeyMeshError } from '../../../base/protocol/errors.ts'
+import { failure } from '../../../base/protocol/errors.ts'
 import { transferMsMax } from '../../../base/protocol/limits.ts'
 import { backOff } from '../../../client/routing/retry.ts'
 import { uriEncode } from '../../../interfaces/s3/request.ts'
 import { authorizationOf } from '../../../interfaces/s3/signature.ts'
 import { BATCH_MS } from '../../../layers/archive/step-batches.ts'
-import { type AwsCredentials, credentialsOf } from './aws-credentials.ts'
+import { StoreError } from '../../../layers/archive/store.ts'
+import { type AwsCredentials, type CredentialSource, credentialsOf } from './aws-credentials.ts'
 import type { Environment } from './aws-profile.ts'
 import { endpointOf, type S3Endpoint } from './s3-endpoint.ts'
 
@@ -40,7 +40,8 @@ export const SILENCE_MS_MAX = 30_000
 const REPLY_BYTES_MAX = 8 * 1024 * 1024
 const RETRY = { firstMs: 100, maxMs: BATCH_MS, jitter: 'equal' } as const
 /** An error with the status 200 has interrupted the completion of an upload. */
-const TEMPORARY_STATUSES = [200, 408, 409, 429, 500, 502, 503, 504, 507]
+const TEMPORARY_STATUSES = [200, 408, 409, 429]
+const NOT_IMPLEMENTED = 501
 const TEMPORARY_CODES = ['RequestTimeout', 'NoSuchUpload', 'BadDigest', 'IncompleteBody']
 /** Not every server sends a document with these. */
 const CODES: Readonly<Record<number, string>> = { 412: 'PreconditionFailed', 416: 'InvalidRange' }
@@ -50,7 +51,7 @@ const VERBS = { GET: 'read', PUT: 'write', POST: 'write', DELETE: 'delete' } as 
 export class S3Client {
   readonly #bucket: string
   readonly #endpoint: S3Endpoint
-  readonly #credentials: () => Promise<AwsCredentials>
+  readonly #credentials: CredentialSource
 
   constructor(bucket: string, environment: Environment) {
     this.#bucket = bucket
@@ -58,18 +59,19 @@ export class S3Client {
     this.#credentials = credentialsOf(environment)
   }
 
-  /** Rejects with KeyMeshError, InvalidOptions or the reason of the signal. */
+  /** Rejects with StoreError or the reason of the signal. */
   async send(call: S3Call): Promise<S3Reply> {
     const { signal, expects } = call
     for (let attempt = 0; ; attempt++) {
-      const reply = await this.#exchange(call, await this.#credentials(), attempt).catch(
-        describeLoss
-      )
+      const keys = await this.#credentials()
+      const reply = await this.#exchange(call, keys, attempt).catch(describeLoss)
       signal?.throwIfAborted()
       const isLost = typeof reply === 'string'
       if (!isLost && (reply.code === undefined || expects?.includes(reply.code))) return reply
       const error = isLost ? this.error(call, reply) : this.#refusal(call, reply)
-      if (error.code !== 'unavailable' || attempt + 1 === this.#endpoint.attemptsMax) throw error
+      // Servers have many codes for expired keys, so any refusal loads them again.
+      const mayPass = error.code === 'unavailable' || differ(keys, await this.#credentials(keys))
+      if (!mayPass || attempt + 1 === this.#endpoint.attemptsMax) throw error
       await delay(backOff(attempt, systemRandom(), RETRY), undefined, { signal }).finally(() =>
         signal?.throwIfAborted()
       )
@@ -80,16 +82,21 @@ export class S3Client {
     { method, key, query }: Omit<S3Call, 'signal'>,
     reason: string,
     code: 'unavailable' | 'forbidden' | 'invalid_argument' = 'unavailable'
-  ): KeyMeshError {
+  ): StoreError {
     const action = `${key ? VERBS[method] : 'list'} s3://${this.#bucket}/${query?.prefix ?? key}`
-    return errorOf(failure(code, `cannot ${action} at ${this.#endpoint.url.origin}: ${reason}`))
+    const message = `cannot ${action} at ${this.#endpoint.url.origin}: ${reason}`
+    return new StoreError(failure(code, message))
   }
 
-  #refusal(call: S3Call, { status, code = '', headers, body }: S3Reply): KeyMeshError {
+  #refusal(call: S3Call, { status, code = '', headers, body }: S3Reply): StoreError {
     const region = headers['x-amz-bucket-region'] ?? errorField(body, 'Region')
     const advice = region && region !== this.#endpoint.region ? `; set AWS_REGION=${region}` : ''
     const reason = [code, errorField(body, 'Message') ?? []].flat().join(': ') + advice
-    if (TEMPORARY_STATUSES.includes(status) || TEMPORARY_CODES.includes(code))
+    if (status === NOT_IMPLEMENTED) {
+      const need = call.headers?.['if-none-match'] ? '; use a server with conditional writes' : ''
+      return this.error(call, reason + need, 'invalid_argument')
+    }
+    if (status >= 500 || TEMPORARY_STATUSES.includes(status) || TEMPORARY_CODES.includes(code))
       return this.error(call, reason)
     return this.error(call, reason, [401, 403].includes(status) ? 'forbidden' : 'invalid_argument')
   }
@@ -123,11 +130,20 @@ export class S3Client {
       headers: { ...signed, authorization }
     })
     request.on('timeout', () => request.destroy(new Error('the server has stopped answering')))
-    const [response] = (await once(request.end(body), 'response')) as [IncomingMessage]
-    request.on('error', (error) => response.destroy(error))
-    return await readReply(response, method)
+    // An error can follow the response at once, and a request can close with neither.
+    return await new Promise((resolve, reject) => {
+      const onClose = (): void => reject(new Error('the server sent no reply'))
+      request.on('response', (response) => {
+        request.off('close', onClose)
+        readReply(response, method).then(resolve, reject)
+      })
+      request.on('error', reject).on('close', onClose).end(body)
+    })
   }
 }
+
+const differ = (a: AwsCredentials, b: AwsCredentials): boolean =>
+  a.keyId !== b.keyId || a.secret !== b.secret || a.sessionToken !== b.sessionToken
 
 function describeLoss(error: unknown): string {
   const isUntrusted = /SELF_SIGNED|^UNABLE_TO_(GET_ISSUER|VERIFY)/.test(errorCode(error))

@@ -20,22 +20,22 @@ interface Upload {
   readonly parts: { readonly PartNumber: number; readonly ETag: string }[]
 }
 
-const PART_BYTES = 8 * 1024 * 1024
-/** Parts double in size after this many. S3 takes 10,000, which then hold 484 GiB. */
-const PARTS_PER_SIZE = 2_000
+/** Cloudflare R2 needs parts of equal size. S3 takes 10,000, which then hold 488 GiB. */
+const PART_BYTES = 50 * 1024 * 1024
 const ABORT_TIMEOUT_MS = 5_000
 const IF_ABSENT = { headers: { 'if-none-match': '*' }, expects: ['PreconditionFailed'] } as const
 
-/** Methods reject with KeyMeshError, InvalidOptions or the reason of the signal. */
+/** Methods reject with StoreError or the reason of the signal. */
 export class S3Store implements ArchiveStore {
   readonly location: string
   readonly #client: S3Client
   /** Empty, or ends with a slash. */
   readonly #prefix: string
   readonly #signal: AbortSignal | undefined
+  readonly #partBytes: number
 
   /** Throws InvalidOptions. */
-  constructor(url: string, environment: Environment, signal?: AbortSignal) {
+  constructor(url: string, environment: Environment, signal?: AbortSignal, partBytes = PART_BYTES) {
     this.location = url.replace(/\/+$/, '')
     const [bucket = '', ...folders] = this.location.split('/').slice(2)
     if (!/^\w[\w.-]*$/.test(bucket) || folders.some((name) => /^\.{0,2}$/.test(name)))
@@ -43,13 +43,15 @@ export class S3Store implements ArchiveStore {
     this.#client = new S3Client(bucket, environment)
     this.#prefix = folders.map((name) => `${name}/`).join('')
     this.#signal = signal
+    this.#partBytes = partBytes
   }
 
   async create(path: string, produce: Produce): Promise<boolean> {
     const key = this.#prefix + path
     let upload: Upload | undefined
     // All parts share a buffer, because the garbage collector would let many of them pile up.
-    let [part, size] = [Buffer.allocUnsafe(PART_BYTES), 0]
+    const part = Buffer.allocUnsafe(this.#partBytes)
+    let size = 0
     let isComplete = false
     try {
       await produce(async (bytes) => {
@@ -57,7 +59,6 @@ export class S3Store implements ArchiveStore {
           if (size === part.length) {
             upload ??= await this.#begin(key)
             await this.#addPart(upload, part)
-            if (upload.parts.length % PARTS_PER_SIZE === 0) part = Buffer.allocUnsafe(2 * size)
             size = 0
           }
           const piece = bytes.subarray(at, at + part.length - size)

@@ -1,0 +1,56 @@
+import { type FileHandle, statfs } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { errorMessage } from '../../../base/platform/errors.ts'
+import type { ArchiveStore } from '../../../layers/archive/store.ts'
+import { printMessage } from '../../output.ts'
+import { sourceOf } from '../input-files.ts'
+import { openTemporary } from '../temporary-file.ts'
+
+/** The cluster that is restored may need the same disk. */
+const SHARE_OF_FREE_SPACE = 1 / 4
+
+/** Keeps what a restore has checked in a temporary file, so that it is downloaded only once. */
+export class ReadCache implements AsyncDisposable {
+  readonly #store: ArchiveStore
+  readonly #extents = new Map<string, readonly [offset: number, length: number]>()
+  #file: FileHandle | undefined
+  #size = 0
+  #isGrowing = true
+  #appending = Promise.resolve()
+
+  constructor(store: ArchiveStore) {
+    this.#store = store
+  }
+
+  readonly read: ArchiveStore['read'] = async (path, offset, length) => {
+    const id = [path, offset, length].join()
+    const extent = this.#extents.get(id)
+    if (extent && this.#file) return await sourceOf(tmpdir(), this.#file).read(...extent)
+    const bytes = await this.#store.read(path, offset, length)
+    if (bytes !== undefined) this.#appending = this.#appending.then(() => this.#append(id, bytes))
+    await this.#appending
+    return bytes
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#isGrowing = false
+    await this.#appending
+    await this.#file?.close()
+  }
+
+  async #append(id: string, bytes: Uint8Array): Promise<void> {
+    if (!this.#isGrowing) return
+    try {
+      const { bavail, bsize } = await statfs(tmpdir())
+      if (this.#size + bytes.length > SHARE_OF_FREE_SPACE * (this.#size + bavail * bsize))
+        throw new Error(`${tmpdir()} has too little space`)
+      this.#file ??= await openTemporary()
+      await this.#file.writeFile(bytes)
+      this.#extents.set(id, [this.#size, bytes.length])
+      this.#size += bytes.length
+    } catch (error) {
+      this.#isGrowing = false
+      printMessage(`downloading the rest of the archive twice: ${errorMessage(error)}; see TMPDIR`)
+    }
+  }
+}
