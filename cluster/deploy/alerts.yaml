@@ -1,5 +1,6 @@
-# Alerting rules for Prometheus 2.0 or newer: list this file under `rule_files`.
-# The scrape job must be named keymesh. docs/reference/metrics.md explains each alert.
+# Alerting rules for Prometheus 2.7 or newer: list this file under `rule_files`.
+# The name of a scrape job must begin with keymesh. Clusters must differ in their job, or in the
+# target label `cluster`. docs/troubleshooting.md explains each alert.
 
 groups:
   - name: keymesh
@@ -15,8 +16,8 @@ groups:
       - alert: KeyMeshNodeMissing
         # With --processes, one target reports several nodes.
         expr: >-
-          max by (job) (sum by (job, instance, process) (keymesh_nodes{state!~"down|removed"}))
-          > count by (job) (keymesh_ready)
+          max by (job, cluster) (sum by (job, cluster, instance, process) (keymesh_nodes{state!~"down|removed"}))
+          > count by (job, cluster) (keymesh_ready)
         for: 10m
         labels: { severity: warning }
         annotations:
@@ -40,7 +41,7 @@ groups:
           summary: "{{ $labels.instance }} knows no leader for {{ $value }} Raft groups"
 
       - alert: KeyMeshDegraded
-        expr: max by (job) (keymesh_cluster_health) > 0
+        expr: max by (job, cluster) (keymesh_cluster_health) > 0
         for: 15m
         labels: { severity: warning }
         annotations:
@@ -63,19 +64,25 @@ groups:
 
       - alert: KeyMeshErrors
         expr: >-
-          sum by (job, instance) (rate(keymesh_http_requests_total{status=~"5..", call!="readyz"}[5m]))
-          > 0.01 * sum by (job, instance) (rate(keymesh_http_requests_total[5m]))
+          sum by (job, cluster, instance) (rate(keymesh_http_requests_total{status=~"5..", call!="readyz"}[5m]))
+          > 0.01 * sum by (job, cluster, instance) (rate(keymesh_http_requests_total[5m]))
+          or sum by (job, cluster, instance) (rate(keymesh_request_results_total{code=~"internal|unavailable|timeout|unknown_outcome"}[5m]))
+          > 0.01 * sum by (job, cluster, instance) (rate(keymesh_request_results_total[5m]))
         labels: { severity: warning }
         annotations:
           runbook_url: docs/troubleshooting.md#keymesherrors
-          summary: "{{ $labels.instance }} fails over 1 % of its HTTP requests"
+          summary: "{{ $labels.instance }} fails over 1 % of its requests"
 
       - alert: KeyMeshOverloaded
-        expr: sum by (job, instance) (rate(keymesh_http_requests_total{code="overloaded"}[5m])) > 0
+        # A few rejections are normal for the KeyMesh client, which adapts its rate to them.
+        expr: >-
+          sum by (job, cluster, instance) (rate(keymesh_http_requests_total{code="overloaded"}[5m])) > 0
+          or sum by (job, cluster, instance) (rate(keymesh_request_results_total{code="overloaded"}[5m]))
+          > 0.01 * sum by (job, cluster, instance) (rate(keymesh_request_results_total[5m]))
         labels: { severity: warning }
         annotations:
           runbook_url: docs/troubleshooting.md#keymeshoverloaded
-          summary: "{{ $labels.instance }} is overloaded and rejects HTTP requests"
+          summary: "{{ $labels.instance }} is overloaded and rejects requests"
 
       - alert: KeyMeshDiskLow
         expr: keymesh_disk_level > 0
@@ -94,7 +101,7 @@ groups:
       - alert: KeyMeshSlowDisk
         expr: >-
           histogram_quantile(0.99,
-          sum by (job, instance, le) (rate(keymesh_log_sync_duration_seconds_bucket[5m]))) > 0.1
+          sum by (job, cluster, instance, le) (rate(keymesh_log_sync_duration_seconds_bucket[5m]))) > 0.1
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -110,7 +117,7 @@ groups:
           summary: "{{ $labels.instance }} started more than three elections per Raft log in ten minutes"
 
       - alert: KeyMeshFollowerBehind
-        expr: max by (job, peer) (keymesh_raft_follower_lag_max_entries) > 10000
+        expr: max by (job, cluster, peer) (keymesh_raft_follower_lag_max_entries) > 10000
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -126,7 +133,7 @@ groups:
           summary: "the clock of {{ $labels.instance }} is off by {{ $value | humanizeDuration }}"
 
       - alert: KeyMeshClocksSet
-        expr: max by (job) (max_over_time(keymesh_cluster_time_offset_seconds[1h]) - min_over_time(keymesh_cluster_time_offset_seconds[1h])) > 1
+        expr: max by (job, cluster) (max_over_time(keymesh_cluster_time_offset_seconds[1h]) - min_over_time(keymesh_cluster_time_offset_seconds[1h])) > 1
         for: 1m
         labels: { severity: warning }
         annotations:
@@ -134,7 +141,7 @@ groups:
           summary: "Most clocks were set by {{ $value | humanizeDuration }}; check that they are right"
 
       - alert: KeyMeshClusterTime
-        expr: max by (job) (abs(keymesh_cluster_time_unrecorded_seconds)) > 1
+        expr: max by (job, cluster) (abs(keymesh_cluster_time_unrecorded_seconds)) > 1
         for: 1m
         labels: { severity: warning }
         annotations:
@@ -222,7 +229,7 @@ groups:
           summary: "the network of {{ $labels.instance }} loses packets"
 
       - alert: KeyMeshCriticalZone
-        expr: max by (job) (keymesh_zones_critical) > 0
+        expr: max by (job, cluster) (keymesh_zones_critical) > 0
         for: 15m
         labels: { severity: warning }
         annotations:
@@ -230,7 +237,7 @@ groups:
           summary: "The loss of one zone would stop partitions; keymesh status names it"
 
       - alert: KeyMeshChangeBlocked
-        expr: max by (job, work) (max_over_time(keymesh_changes_blocked[1m])) > 0
+        expr: max by (job, cluster, work) (max_over_time(keymesh_changes_blocked[1m])) > 0
         for: 15m
         labels: { severity: warning }
         annotations:
@@ -246,16 +253,26 @@ groups:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors"
 
       - alert: KeyMeshBackupAge
-        expr: time() - max by (job) (keymesh_last_backup_timestamp_seconds) > 25 * 3600
+        expr: time() - max by (job, cluster) (keymesh_last_backup_timestamp_seconds) > 25 * 3600
         for: 1h
         labels: { severity: warning }
         annotations:
           runbook_url: docs/troubleshooting.md#keymeshbackupage
           summary: "The cluster has no backup from the last 26 hours"
 
+      - alert: KeyMeshArchiveStopped
+        # A continuous backup is recognized by recording its time every minute or two.
+        expr: >-
+          time() - max by (job, cluster) (keymesh_last_backup_timestamp_seconds) > 300
+          and max by (job, cluster) (max_over_time(changes(keymesh_last_backup_timestamp_seconds[15m])[26h:5m])) >= 6
+        labels: { severity: warning }
+        annotations:
+          runbook_url: docs/troubleshooting.md#keymesharchivestopped
+          summary: "The continuous backup is over five minutes behind; repair it before the history ends"
+
       - alert: KeyMeshStandbyLag
         # A node that is cut off from the others reports too much.
-        expr: min by (job) (keymesh_standby_lag_seconds) > 60
+        expr: min by (job, cluster) (keymesh_standby_lag_seconds) > 60
         for: 1m
         labels: { severity: warning }
         annotations:
@@ -263,7 +280,7 @@ groups:
           summary: "The standby is {{ $value | humanizeDuration }} behind its source; check the copier"
 
       - alert: KeyMeshStandbyIncomplete
-        expr: max by (job) (keymesh_standby_incomplete) > 0
+        expr: max by (job, cluster) (keymesh_standby_incomplete) > 0
         for: 1h
         labels: { severity: warning }
         annotations:
@@ -271,7 +288,7 @@ groups:
           summary: "The standby has been incomplete for an hour; check the copier"
 
       - alert: KeyMeshStandbyInterrupted
-        expr: max by (job) (keymesh_standby_info{phase=~"sealed|handing-over|promoting"}) > 0
+        expr: max by (job, cluster) (keymesh_standby_info{phase=~"sealed|handing-over|promoting"}) > 0
         for: 5m
         labels: { severity: critical }
         annotations:

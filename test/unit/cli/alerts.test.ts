@@ -6,6 +6,7 @@ import { expect, test } from 'vitest'
 import { silentLogger } from '../../../src/base/platform/logger.ts'
 import type { Metric } from '../../../src/base/platform/metrics.ts'
 import { NODE_METRICS } from '../../../src/core/server/metrics/node.ts'
+import { noResults } from '../../../src/core/server/recording/request-log.ts'
 import { HTTP_METRICS, HttpMetrics, metricsText } from '../../../src/interfaces/http/metrics.ts'
 import { PROCESS_METRICS } from '../../../src/interfaces/http/process-metrics.ts'
 import { REDIS_DATABASE_METRICS } from '../../../src/interfaces/redis/feature.ts'
@@ -17,6 +18,7 @@ import { parseMetrics } from '../../support/http/metrics-parser.ts'
 const FILE = 'cluster/deploy/alerts.yaml'
 const TEXT = readFileSync(FILE, 'utf8')
 const NAMES = [...TEXT.matchAll(/- alert: (\w+)/g)].map(([, name = '']) => name)
+const RESULTS = 'keymesh_request_results_total'
 const runbookOf = (name: string): string => `docs/troubleshooting.md#${name.toLowerCase()}`
 
 const METRICS = new Map(
@@ -44,7 +46,8 @@ test('the rules use only series that a node exports from its start', () => {
       expect(metric?.labels, name).toContain(label)
       if (metric?.type !== 'counter' || sign?.startsWith('!')) continue
       // rate() misses the first event unless the series already exists.
-      const values = http.get(name)?.samples.map(({ labels }) => labels[label] ?? '') ?? []
+      const samples = http.get(name)?.samples ?? []
+      const values = name === RESULTS ? [...noResults().keys()] : samples.map(({ labels }) => labels[label] ?? '')
       const isThere = values.some((one) => new RegExp(`^(?:${value})$`).test(one))
       expect([name, label, value, isThere]).toEqual([name, label, value, true])
     }
@@ -78,6 +81,11 @@ const machine = (nodes: string): Case['series'] =>
       [`keymesh_nodes{${OF},process="${number}",state="up"}`, nodes]
     ])
   ])
+
+function backupsEvery(minutes: number, count: number): Case['series'] {
+  const times = Array.from({ length: count }, (_, i) => `${i * minutes * 60}x${4 * minutes - 1}`)
+  return { [`keymesh_last_backup_timestamp_seconds{${OF}}`]: times.join(' ') }
+}
 
 /** Samples are 15 seconds apart, and each problem begins after 90 seconds. */
 const CASES: Readonly<Record<string, Case>> = {
@@ -139,13 +147,13 @@ const CASES: Readonly<Record<string, Case>> = {
       [http('call="readyz",status="503",code=""')]: '0+100x80'
     },
     labels: NODE,
-    summary: 'a fails over 1 % of its HTTP requests',
+    summary: 'a fails over 1 % of its requests',
     at: '2m'
   },
   KeyMeshOverloaded: {
     series: { [PUT_OK]: '0x80', [http('call="put",status="429",code="overloaded"')]: '0x5 30x80' },
     labels: NODE,
-    summary: 'a is overloaded and rejects HTTP requests',
+    summary: 'a is overloaded and rejects requests',
     at: '2m'
   },
   KeyMeshDiskLow: {
@@ -294,6 +302,12 @@ const CASES: Readonly<Record<string, Case>> = {
     summary: 'The cluster has no backup from the last 26 hours',
     at: '62m'
   },
+  KeyMeshArchiveStopped: {
+    series: backupsEvery(2, 8),
+    labels: { job: 'keymesh' },
+    summary: 'The continuous backup is over five minutes behind; repair it before the history ends',
+    at: '20m'
+  },
   KeyMeshStandbyLag: {
     series: {
       ...gauge('keymesh_standby_lag_seconds', 90),
@@ -338,6 +352,19 @@ const DOWN_IN_SECOND_CLUSTER: Case = {
   at: '3m'
 }
 
+/** The callers use the KeyMesh client, Redis or S3. */
+const withoutHttp = (name: string, code: string): Case => ({
+  ...(CASES[name] as Case),
+  series: {
+    [`${RESULTS}{${OF},code="ok"}`]: '0x5 570x80',
+    [`${RESULTS}{${OF},code="${code}"}`]: '0x5 30x80'
+  }
+})
+
+test('no rule combines the series of two clusters', () => {
+  expect(TEXT.match(/\b(sum|min|max|count|avg)\b(?! by \(job, cluster\b).*/g)).toBeNull()
+})
+
 /** Expects no alert after one minute, and only the alert `name` at the time `at`. */
 function ruleTest(name: string, { series, labels, summary, at }: Case): object {
   const severity = new RegExp(`alert: ${name}\\n[^]*?severity: (\\w+)`).exec(TEXT)?.[1]
@@ -368,6 +395,10 @@ test('each problem fires its own alert and no other', (context) => {
   tests.push(ruleTest('no alert for a healthy machine with two processes', healthy))
   tests.push(ruleTest('KeyMeshCertificateExpiry', EXPIRING_CLIENT_CA))
   tests.push(ruleTest('KeyMeshNodeDown', DOWN_IN_SECOND_CLUSTER))
+  tests.push(ruleTest('KeyMeshErrors', withoutHttp('KeyMeshErrors', 'unavailable')))
+  tests.push(ruleTest('KeyMeshOverloaded', withoutHttp('KeyMeshOverloaded', 'overloaded')))
+  const scheduled = { ...healthy, series: backupsEvery(10, 3), at: '29m' }
+  tests.push(ruleTest('no alert between scheduled backups', scheduled))
   // JSON is YAML.
   writeFileSync(file, JSON.stringify({ rule_files: [resolve(FILE)], tests }))
   const { status, stdout, stderr } = spawnSync('promtool', ['test', 'rules', file], {

@@ -361,6 +361,15 @@ const REQUEST_METRICS: readonly Metric<MetricsSource>[] = [
     ({ server }) => requestCounts(server.requestLog)
   ),
   labelled(
+    'counter',
+    {
+      name: 'keymesh_request_results_total',
+      help: 'Results of the requests of clients, and of the calls made for HTTP, Redis and S3.',
+      labels: ['code']
+    },
+    ({ server }) => [...server.requestLog.results].map(([code, value]) => ({ labels: [code], value }))
+  ),
+  labelled(
     'timing',
     {
       name: 'keymesh_request_duration_seconds',

@@ -3,6 +3,7 @@ import type { Logger, LogLevel } from '../../../base/platform/logger.ts'
 import { OperationMetrics } from '../../../base/platform/metrics.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
 import { decodeCommand, operationTypeOf } from '../../../base/protocol/command.ts'
+import { CODES } from '../../../base/protocol/errors.ts'
 import { decodeKeys } from '../../../base/protocol/get-many.ts'
 import { partitionOfGroup, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { keyOf, partsOf } from '../../../base/protocol/operations.ts'
@@ -43,6 +44,10 @@ interface FinishedRequest {
 
 type Fields = Readonly<Record<string, unknown>>
 
+/** Every series starts at 0, or `rate()` would miss its first increase. */
+export const noResults = (): Map<string, number> =>
+  new Map(['ok', ...Object.keys(CODES)].map((code) => [code, 0]))
+
 /**
  * Counts finished requests and logs the slow ones with a timing breakdown, or all of them at level
  * `debug`. Keys are logged only as hashes.
@@ -53,6 +58,8 @@ export class RequestLog {
     peer: new OperationMetrics(),
     self: new OperationMetrics()
   }
+  /** What the callers of all interfaces got, without redirects and long polls. */
+  readonly results = noResults()
   /** The number of requests and calls rejected as `overloaded`. */
   shed = 0
   /** The number of requests and calls that have ended. */
@@ -99,6 +106,7 @@ export class RequestLog {
     this.finished++
     if (result === 'overloaded') this.shed++
     const isTimed = !REQUESTS[request.kind].isLongPoll && kind !== 'inspect'
+    if (isTimed && caller === 'client') this.#countResult(result)
     if (isTimed && request.group !== SYSTEM_GROUP) this.transferImpact.record(now - startedAt)
     if (isTimed && now - startedAt >= this.#slowMs) {
       this.#slowRequests.log('warn', 'slow request', () => {
@@ -128,6 +136,11 @@ export class RequestLog {
     return waitMs
   }
 
+  #countResult(code: string): void {
+    const count = this.results.get(code)
+    if (count !== undefined) this.results.set(code, count + 1)
+  }
+
   #recordCall(
     operation: CallOperation,
     call: RequestOptions,
@@ -137,7 +150,9 @@ export class RequestLog {
     const tookMs = this.#clock.monotonic() - startedAt
     this.finished++
     if (!outcome.ok && outcome.failure.code === 'overloaded') this.shed++
-    if (tookMs >= this.#slowMs && !REQUESTS[CALLS[operation.kind].request].isLongPoll) {
+    const { isLongPoll } = REQUESTS[CALLS[operation.kind].request]
+    if (!isLongPoll) this.#countResult(outcome.ok ? 'ok' : outcome.failure.code)
+    if (tookMs >= this.#slowMs && !isLongPoll) {
       this.#slowCalls.log('warn', 'slow call', () => {
         const fields = callFields(operation, call, outcome, tookMs)
         // Add only failed calls to `records`. A successful call is added by the node that served

@@ -80,6 +80,7 @@ test('metric values match the workload', () => {
   expect(
     sum('keymesh_request_duration_seconds_count', { door: 'client', kind: 'put' })
   ).toBeGreaterThanOrEqual(20)
+  expect(sum('keymesh_request_results_total', { code: 'ok' })).toBeGreaterThanOrEqual(27)
   // Four partitions and the system group, on three nodes.
   expect(sum('keymesh_groups')).toBe(15)
   expect(sum('keymesh_groups_led')).toBe(5)
