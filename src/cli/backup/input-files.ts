@@ -3,6 +3,7 @@ import { type FileHandle, open, readdir, stat } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import process from 'node:process'
 import { addAbortSignal, type Readable } from 'node:stream'
+import type { DiskFault } from '../../base/platform/disk.ts'
 import { errorCode, errorMessage } from '../../base/platform/errors.ts'
 import type { BackupHeader } from '../../layers/backup/file-format.ts'
 import { BackupReader, type ByteSource, InvalidBackup } from '../../layers/backup/file-reader.ts'
@@ -187,11 +188,16 @@ export function sourceOf(name: string, handle: FileHandle, signal?: AbortSignal)
     while (filled < length) {
       const { bytesRead } = await withDiskFault(`read ${name} at byte ${offset}`, () =>
         handle.read(bytes, filled, length - filled, offset + filled)
-      )
+      ).catch(asDamage)
       if (bytesRead === 0) break
       filled += bytesRead
     }
     return bytes.subarray(0, filled)
   }
   return { name, read }
+}
+
+/** A disk that checks its data answers with an error instead of wrong bytes. */
+function asDamage(fault: DiskFault): never {
+  throw errorCode(fault.cause) === 'EIO' ? new InvalidBackup(fault.message, { cause: fault }) : fault
 }

@@ -13,11 +13,12 @@ import type { Invocation } from '../result.ts'
  */
 export async function recordBackup(
   { connection, signal }: Invocation,
-  time: number
+  timeOfData: () => number | Promise<number>
 ): Promise<void> {
-  const operation = { type: 'change-cluster', change: { type: 'record-backup', time } } as const
   const { timeoutMs } = connection
   try {
+    const change = { type: 'record-backup', time: await timeOfData() } as const
+    const operation = { type: 'change-cluster', change } as const
     const { result } = await withRouter(connection, signal, (router) =>
       toPromise<CallOutcome<'mutate'>>(signal, (done) =>
         router.call({ kind: 'mutate', group: SYSTEM_GROUP, operation }, { timeoutMs }, done)

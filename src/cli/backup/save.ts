@@ -78,7 +78,7 @@ export async function saveTo(
   if (chain !== undefined) checkBase(chain, job)
   const report = await withOutput(path, (write) => run(job, invocation, write))
   if (isAllKeys(job) && !values.has('at'))
-    await recordBackup(invocation, report.header.time - (report.header.clockOffsetMs ?? 0))
+    await recordBackup(invocation, () => report.header.time - (report.header.clockOffsetMs ?? 0))
   return { json: () => reportJson(report), plain: () => reportLine(report), exitCode: EXIT.done }
 }
 

@@ -1,10 +1,12 @@
 import { once } from 'node:events'
+import type { FileHandle } from 'node:fs/promises'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { expect, onTestFinished, test } from 'vitest'
 import { DirectoryStore } from '../../../src/cli/backup/archive/directory-store.ts'
 import { SILENCE_MS_MAX } from '../../../src/cli/backup/archive/s3-client.ts'
 import { S3Store } from '../../../src/cli/backup/archive/s3-store.ts'
+import { sourceOf } from '../../../src/cli/backup/input-files.ts'
 import { type Produce, StoreError } from '../../../src/layers/archive/store.ts'
 
 const produce: Produce = (write) => write(new Uint8Array(4 * 1024 * 1024))
@@ -32,4 +34,12 @@ test('a directory that cannot be created is an error of the user', async () => {
   const creating = expect(store.create('full/a', produce)).rejects
   await creating.toThrow(StoreError)
   await creating.toMatchObject({ code: 'invalid_argument' })
+})
+
+test.each([
+  ['EIO', 'InvalidBackup'],
+  ['ETIMEDOUT', 'DiskFault']
+])('a read that fails with %s is reported as %s', async (code, name) => {
+  const read: FileHandle['read'] = () => Promise.reject(Object.assign(new Error(code), { code }))
+  await expect(sourceOf('file', { read } as FileHandle).read(0, 1)).rejects.toMatchObject({ name })
 })

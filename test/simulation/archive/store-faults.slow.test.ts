@@ -53,8 +53,8 @@ test('a writer outlasts refusals, and reports no progress meanwhile', async () =
   expect(await countIn(files)).toBe(9)
 })
 
-test.each(['create', 'create full'])('a lower retention frees a store that fails to %s', (write) =>
-  archived(async (kv, files) => {
+test.each(['create', 'create full'])('a lower retention frees a store that fails to %s', async (write) => {
+  await archived(async (kv, files) => {
     const isFull = (request: string) =>
       request.startsWith(write) && pathsIn(files, 'full').length > 2
     const archive = failing(files, isFull, new DiskFault('no space'))
@@ -65,7 +65,7 @@ test.each(['create', 'create full'])('a lower retention frees a store that fails
     await startWriter(kv, archive, { ...OFTEN, keep: 1 }).catchUp()
     expect(pathsIn(files, 'full').length).toBeLessThan(3)
   })
-)
+})
 
 test.each<[string, (files: Files) => string[]]>([
   ['all files', (files) => [...files.keys()]],
@@ -86,14 +86,17 @@ test.each<[string, (files: Files) => string[]]>([
   expect(await countIn(files)).toBe(15)
 })
 
-test.each([0, 1, 3])('two writers share one chain after a loss: %i s', async (late) => {
+test.each([0, 1, 2, 3, 4, 5])('two writers share one chain after a loss: %i s', async (late) => {
   const files = await archived(async (kv, own) => {
-    const first = startWriter(kv, archiveIn(own))
+    const slow = archiveIn(own, (request, run) =>
+      kv.runtime.sleep(request.startsWith('create full') ? 3 * BATCH_MS : 0).then(run)
+    )
+    const first = startWriter(kv, slow)
     await count(kv, 2)
-    const second = startWriter(kv, archiveIn(own))
-    await count(kv, 13 + late)
+    const second = startWriter(kv, slow)
+    await count(kv, 23 + late)
     own.clear()
-    await count(kv, 65 - late)
+    await count(kv, 55 - late)
     await Promise.all([first.catchUp(), second.catchUp()])
   })
   expect((await verified(files)).problems).toEqual([])

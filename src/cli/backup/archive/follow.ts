@@ -1,6 +1,6 @@
 import { setMaxListeners } from 'node:events'
 import { unreachable } from '../../../base/platform/assert.ts'
-import { dateOfMoment } from '../../../base/protocol/dates.ts'
+import { clockOffsetOf, dateOfMoment } from '../../../base/protocol/dates.ts'
 import { type Stamp, timeOfStamp } from '../../../base/protocol/stamp.ts'
 import { RECENT_MS } from '../../../base/protocol/timing.ts'
 import { backendOf } from '../../../client/keymesh.ts'
@@ -8,6 +8,7 @@ import { Archive } from '../../../layers/archive/archive.ts'
 import { BATCH_MS } from '../../../layers/archive/step-batches.ts'
 import { type ArchiveEvent, ArchiveWriter, type GapCause } from '../../../layers/archive/writer.ts'
 import { type Cluster, mapOf } from '../../../layers/moments/cluster.ts'
+import { requireWholeAt } from '../../../layers/moments/whole-moment.ts'
 import { InvalidOptions } from '../../../node/options.ts'
 import { withRouter } from '../../connection.ts'
 import { sinkFor } from '../../log-sink.ts'
@@ -120,7 +121,14 @@ class Report {
     if (!this.#isFollowing || this.#invocation.values.get('json') === true)
       this.#print({ type: 'archived', time }, `archived up to ${time}; following`)
     this.#isFollowing = true
-    if (this.#isDue('archived', REPEAT_MS)) void recordBackup(this.#invocation, timeOfStamp(stamp))
+    if (this.#isDue('archived', REPEAT_MS))
+      void recordBackup(this.#invocation, () => this.#timeOfData(stamp))
+  }
+
+  /** A standby's history advances also while it copies nothing. */
+  async #timeOfData(stamp: Stamp): Promise<number> {
+    const cursor = await requireWholeAt(this.#source, stamp)
+    return cursor?.stamp ? cursor.time - clockOffsetOf(mapOf(this.#source)) : timeOfStamp(stamp)
   }
 
   #warn(type: ArchiveEvent['type'], message: string): void {
