@@ -199,5 +199,7 @@ export function sourceOf(name: string, handle: FileHandle, signal?: AbortSignal)
 
 /** A disk that checks its data answers with an error instead of wrong bytes. */
 function asDamage(fault: DiskFault): never {
-  throw errorCode(fault.cause) === 'EIO' ? new InvalidBackup(fault.message, { cause: fault }) : fault
+  throw errorCode(fault.cause) === 'EIO'
+    ? new InvalidBackup(fault.message, { cause: fault })
+    : fault
 }

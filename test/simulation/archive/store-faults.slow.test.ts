@@ -53,19 +53,22 @@ test('a writer outlasts refusals, and reports no progress meanwhile', async () =
   expect(await countIn(files)).toBe(9)
 })
 
-test.each(['create', 'create full'])('a lower retention frees a store that fails to %s', async (write) => {
-  await archived(async (kv, files) => {
-    const isFull = (request: string) =>
-      request.startsWith(write) && pathsIn(files, 'full').length > 2
-    const archive = failing(files, isFull, new DiskFault('no space'))
-    const first = startWriter(kv, archive, OFTEN)
-    await count(kv, 40)
-    await first.stop()
-    expect(pathsIn(files, 'full')).toHaveLength(3)
-    await startWriter(kv, archive, { ...OFTEN, keep: 1 }).catchUp()
-    expect(pathsIn(files, 'full').length).toBeLessThan(3)
-  })
-})
+test.each(['create', 'create full'])(
+  'a lower retention frees a store that fails to %s',
+  async (write) => {
+    await archived(async (kv, files) => {
+      const isFull = (request: string) =>
+        request.startsWith(write) && pathsIn(files, 'full').length > 2
+      const archive = failing(files, isFull, new DiskFault('no space'))
+      const first = startWriter(kv, archive, OFTEN)
+      await count(kv, 40)
+      await first.stop()
+      expect(pathsIn(files, 'full')).toHaveLength(3)
+      await startWriter(kv, archive, { ...OFTEN, keep: 1 }).catchUp()
+      expect(pathsIn(files, 'full').length).toBeLessThan(3)
+    })
+  }
+)
 
 test.each<[string, (files: Files) => string[]]>([
   ['all files', (files) => [...files.keys()]],

@@ -47,7 +47,10 @@ test('the rules use only series that a node exports from its start', () => {
       if (metric?.type !== 'counter' || sign?.startsWith('!')) continue
       // rate() misses the first event unless the series already exists.
       const samples = http.get(name)?.samples ?? []
-      const values = name === RESULTS ? [...noResults().keys()] : samples.map(({ labels }) => labels[label] ?? '')
+      const values =
+        name === RESULTS
+          ? [...noResults().keys()]
+          : samples.map(({ labels }) => labels[label] ?? '')
       const isThere = values.some((one) => new RegExp(`^(?:${value})$`).test(one))
       expect([name, label, value, isThere]).toEqual([name, label, value, true])
     }

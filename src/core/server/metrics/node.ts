@@ -367,7 +367,8 @@ const REQUEST_METRICS: readonly Metric<MetricsSource>[] = [
       help: 'Results of the requests of clients, and of the calls made for HTTP, Redis and S3.',
       labels: ['code']
     },
-    ({ server }) => [...server.requestLog.results].map(([code, value]) => ({ labels: [code], value }))
+    ({ server }) =>
+      [...server.requestLog.results].map(([code, value]) => ({ labels: [code], value }))
   ),
   labelled(
     'timing',
