@@ -5,8 +5,8 @@ import { join } from 'node:path'
 import { withDiskFault } from './output-file.ts'
 
 /** The file is unlinked, so it disappears when it is closed or the process ends. */
-export async function openTemporary(): Promise<FileHandle> {
-  const path = join(tmpdir(), `keymesh-${randomUUID()}`)
+export async function openTemporary(directory = tmpdir()): Promise<FileHandle> {
+  const path = join(directory, `keymesh-${randomUUID()}`)
   const handle = await open(path, 'wx+', 0o600)
   await unlink(path)
   return handle

@@ -6,7 +6,7 @@ import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { buffer } from 'node:stream/consumers'
-import { afterAll, expect, onTestFinished, test, vi } from 'vitest'
+import { afterAll, expect, onTestFinished, test } from 'vitest'
 import { ReadCache } from '../../../src/cli/backup/archive/read-cache.ts'
 import { S3Store } from '../../../src/cli/backup/archive/s3-store.ts'
 import { openSource } from '../../../src/layers/archive/store.ts'
@@ -78,8 +78,6 @@ test.each([
   ['once', HOME, 1],
   ['twice without a temporary directory', join(HOME, 'absent'), 2]
 ])('a file is downloaded concurrently, and %s', async (_, directory, times) => {
-  vi.stubEnv('TMPDIR', directory)
-  onTestFinished(() => void vi.unstubAllEnvs())
   const [file, chunk] = [randomBytes(50_500), 1_000]
   let sent = 0
   const later = Promise.withResolvers<void>()
@@ -91,7 +89,7 @@ test.each([
     sent += bytes.length
     response.writeHead(bytes.length > 0 ? 206 : 416).end(bytes)
   })
-  await using cache = new ReadCache(store)
+  await using cache = new ReadCache(store, directory)
   const source = await openSource({ location: '', read: cache.read }, 'full/a', chunk)
   for (let i = 0; i < 2; i++) expect(Buffer.from((await source?.read(0, 1e6)) ?? [])).toEqual(file)
   expect(sent - chunk).toBe(times * (file.length - chunk))

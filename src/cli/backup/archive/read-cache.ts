@@ -12,20 +12,22 @@ const SHARE_OF_FREE_SPACE = 1 / 4
 /** Keeps what a restore has checked in a temporary file, so that it is downloaded only once. */
 export class ReadCache implements AsyncDisposable {
   readonly #store: ArchiveStore
+  readonly #directory: string
   readonly #extents = new Map<string, readonly [offset: number, length: number]>()
   #file: FileHandle | undefined
   #size = 0
   #isGrowing = true
   #appending = Promise.resolve()
 
-  constructor(store: ArchiveStore) {
+  constructor(store: ArchiveStore, directory = tmpdir()) {
+    this.#directory = directory
     this.#store = store
   }
 
   readonly read: ArchiveStore['read'] = async (path, offset, length) => {
     const id = [path, offset, length].join()
     const extent = this.#extents.get(id)
-    if (extent && this.#file) return await sourceOf(tmpdir(), this.#file).read(...extent)
+    if (extent && this.#file) return await sourceOf(this.#directory, this.#file).read(...extent)
     const bytes = await this.#store.read(path, offset, length)
     if (bytes !== undefined) this.#appending = this.#appending.then(() => this.#append(id, bytes))
     await this.#appending
@@ -41,10 +43,10 @@ export class ReadCache implements AsyncDisposable {
   async #append(id: string, bytes: Uint8Array): Promise<void> {
     if (!this.#isGrowing) return
     try {
-      const { bavail, bsize } = await statfs(tmpdir())
+      const { bavail, bsize } = await statfs(this.#directory)
       if (this.#size + bytes.length > SHARE_OF_FREE_SPACE * (this.#size + bavail * bsize))
-        throw new Error(`${tmpdir()} has too little space`)
-      this.#file ??= await openTemporary()
+        throw new Error(`${this.#directory} has too little space`)
+      this.#file ??= await openTemporary(this.#directory)
       await this.#file.writeFile(bytes)
       this.#extents.set(id, [this.#size, bytes.length])
       this.#size += bytes.length
