@@ -37,7 +37,7 @@ usual AWS settings, such as AWS_PROFILE and AWS_ENDPOINT_URL.`,
     ...namesFor('save'),
     momentFor('save'),
     setting('since', 'FILE', 'save only the changes since this backup, and keep its options'),
-    flag('withUsers', 'also save users and roles'),
+    flag('withUsers', 'also save users and roles, which a restore otherwise lacks'),
     duration('every', 'write a backup now, and again every TIME until Ctrl-C'),
     flag('follow', 'write a full backup, and then all changes every 5s until Ctrl-C'),
     duration('fullEvery', 'with --every or --follow (default 1d), a full backup only every TIME'),
@@ -45,7 +45,7 @@ usual AWS settings, such as AWS_PROFILE and AWS_ENDPOINT_URL.`,
     BASE64URL
   ]),
   examples: [
-    'keymesh backup monday.backup',
+    'keymesh backup --with-users monday.backup',
     'keymesh backup --since monday.backup tuesday.backup',
     'keymesh backup --folder photos photos.backup',
     'keymesh backup --every 1h --full-every 1d --keep 48 /var/backups/keymesh',
@@ -137,12 +137,16 @@ const undo: CliCommand = {
 times, while other programs keep writing. Each transaction is reverted whole or
 not at all. One whose keys have changed since, or that also wrote outside the
 selection, is skipped and listed, and the exit code is then 1. An interrupted
-undo can be run again.`,
+undo can be run again.
+
+With --split-transactions, it reverts the selected keys of such a transaction
+that have not changed since, and leaves its other keys as they are.`,
   options: options(CLIENT_SETTINGS, [
     setting('since', 'WHEN', 'the start of the mistake: 10m, a time with its zone, or a cursor'),
     setting('until', 'WHEN', 'its end, which is excluded (default: now)'),
     anyText('prefix', 'P', 'revert only transactions whose keys all begin with P'),
     setting('table', 'NAME', 'revert only this table; P is then the prefix of its store'),
+    flag('splitTransactions', 'revert a part of a transaction that cannot be reverted whole'),
     flag('dryRun', 'list what would change, and write nothing'),
     count('limit', 'N', 'list at most N changes and N skipped transactions (default 100)'),
     YES,

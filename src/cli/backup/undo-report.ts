@@ -25,6 +25,10 @@ const EXPLANATIONS: Readonly<Record<Skip['reason'], string>> = {
   index: 'would violate an index of its table'
 }
 
+const SPLIT_ADVICE =
+  'to revert the selected keys of these transactions that have not changed since, add ' +
+  '--split-transactions'
+
 /** Counts the outcomes of an undo, and keeps the first few. */
 export class UndoReport {
   readonly counts = { reverted: 0, alreadyReverted: 0, skipped: 0 }
@@ -32,8 +36,12 @@ export class UndoReport {
   readonly #skips: ListedSkip[] = []
   readonly #listedMax: number
   readonly #timeOf: (stamp: Stamp) => string
+  /** `counts.skipped` then counts writes. */
+  readonly #splits: boolean
+  #maySplit = false
 
-  constructor(listedMax: number, timeOf: (stamp: Stamp) => string) {
+  constructor(listedMax: number, timeOf: (stamp: Stamp) => string, splits: boolean) {
+    this.#splits = splits
     this.#changes = new ChangeSummary(listedMax)
     this.#listedMax = listedMax
     this.#timeOf = timeOf
@@ -44,7 +52,11 @@ export class UndoReport {
     else if (outcome === 'reverted') {
       this.counts.reverted++
       for (const change of changes) this.#changes.add(change)
-    } else if (this.counts.skipped++ < this.#listedMax) {
+    } else {
+      const { reason } = outcome
+      this.counts.skipped += this.#splits ? changes.length : 1
+      this.#maySplit ||= reason === 'outside' || (reason === 'changed' && changes.length > 1)
+      if (this.#skips.length >= this.#listedMax) return
       const summary = new ChangeSummary(CHANGES_PER_SKIP)
       for (const change of changes) summary.add(change)
       this.#skips.push({ time: this.#timeOf(stamp), skip: outcome, changes: summary })
@@ -54,21 +66,25 @@ export class UndoReport {
   lines(isDryRun: boolean): readonly string[] {
     const { reverted, alreadyReverted, skipped } = this.counts
     const [revert, skip] = isDryRun ? ['would revert', 'would skip'] : ['reverted', 'skipped']
+    const unit = this.#splits ? 'write' : 'transaction'
+    let unlisted = skipped
     const skips = this.#skips.map(({ time, skip: why, changes }) => {
-      const subject = `the transaction of ${time} with ${formatCount(changes.total, 'write')}`
+      const [whole, writes] = [`the transaction of ${time}`, formatCount(changes.total, 'write')]
+      const subject = this.#splits ? `${writes} of ${whole}` : `${whole} with ${writes}`
+      unlisted -= this.#splits ? changes.total : 1
       return `${skip} ${subject}: ${describe(why)} ${EXPLANATIONS[why.reason]}`
     })
-    const unlisted = skipped - skips.length
     const effect = this.#changes.describe(isDryRun ? 'present' : 'past')
     const facts = [
       `${revert} ${formatCount(reverted, 'transaction')}${reverted > 0 ? `: ${effect}` : ''}`,
-      ...(skipped > 0 ? [`${skip} ${formatCount(skipped, 'transaction')}`] : []),
+      ...(skipped > 0 ? [`${skip} ${formatCount(skipped, unit)}`] : []),
       ...(alreadyReverted > 0 ? [`an earlier undo has reverted ${alreadyReverted}`] : [])
     ]
     return [
       ...(isDryRun ? this.#changes.lines() : []),
       ...skips,
-      ...(unlisted > 0 ? [`and ${formatCount(unlisted, 'more transaction')}; see --limit`] : []),
+      ...(unlisted > 0 ? [`and ${formatCount(unlisted, `more ${unit}`)}; see --limit`] : []),
+      ...(this.#maySplit && !this.#splits ? [SPLIT_ADVICE] : []),
       facts.join('; ')
     ]
   }

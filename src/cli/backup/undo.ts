@@ -29,6 +29,7 @@ interface Job extends Invocation {
   readonly until: Stamp
   readonly prefix: Uint8Array
   readonly isDryRun: boolean
+  readonly splitsTransactions: boolean
 }
 
 const PERMISSIONS =
@@ -47,7 +48,8 @@ export async function undo(invocation: Invocation): Promise<CommandResult> {
     const since = await stampOf(router, target, String(values.get('since')), '--since')
     const until = await stampOf(router, target, String(values.get('until') ?? 'now'), '--until')
     if (until < since) throw new InvalidOptions('--until is earlier than --since')
-    const request = { since, until, prefix, isDryRun }
+    const splitsTransactions = values.get('splitTransactions') === true
+    const request = { since, until, prefix, isDryRun, splitsTransactions }
     const context = createCallContext(router)
     return await run(
       { ...invocation, ...request, target },
@@ -76,7 +78,8 @@ async function run(job: Job, undoing: Undo): Promise<CommandResult> {
   const advice = `finish it with "${command}"`
   if (!isDryRun) printMessage(`if the undo is interrupted, ${advice}`)
   const limit = (values.get('limit') as number | undefined) ?? LISTED_DEFAULT
-  const report = new UndoReport(limit, (stamp) => new Date(dateOfStamp(map, stamp)).toISOString())
+  const timeOf = (stamp: Stamp): string => new Date(dateOfStamp(map, stamp)).toISOString()
+  const report = new UndoReport(limit, timeOf, job.splitsTransactions)
   await withProgress({ label: isDryRun ? 'checking' : 'reverting', ...connection }, (progress) =>
     undoing.run((transaction) => {
       report.add(transaction)

@@ -15,6 +15,7 @@ export interface Window {
 export interface UndoOptions
   extends Window,
     Partial<Pick<UndoRequest, 'isDryRun' | 'signal' | 'sliceBytes' | 'timeoutMs'>> {
+  readonly splitsTransactions?: boolean
   readonly prefix?: string
   readonly onOutcome?: () => void
 }

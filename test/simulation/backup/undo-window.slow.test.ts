@@ -232,3 +232,56 @@ scenario('other stores are refused before anything is reverted', async (kv) => {
     expect(await undoWindow(kv, { ...window, prefix: 'plain' })).toEqual(['plain: reverted'])
   }
 })
+
+scenario('on request, the unchanged keys of a transaction are reverted', async (kv) => {
+  await set(kv, 0, 'a', 'b', 'c', 'd')
+  const window = await windowOf(kv, async () => {
+    await set(kv, 1, 'a', 'b', 'c', 'new')
+    await set(kv, 2, 'b', 'c', 'd')
+  })
+  await kv.put('c', 3)
+  const lines = ['a,b,new: reverted', 'b,d: reverted', 'c: changed c', 'c: changed c']
+  await expectUndo(kv, { ...window, splitsTransactions: true }, lines)
+  await undoWindow(kv, window)
+  expect(await valuesOf(kv)).toEqual({ a: 0, b: 0, c: 3, d: 0 })
+})
+
+scenario('a split undo keeps a write that overtakes it, and can be interrupted', async (kv) => {
+  await set(kv, 0, 'a', 'b', 'c')
+  const window = await windowOf(kv, async () => {
+    for (const value of [1, 0, 1, 2]) await set(kv, value, 'a', 'b', 'c')
+  })
+  const options = { ...window, splitsTransactions: true }
+  const stop = new AbortController()
+  const stopped = undoWindow(kv, { ...options, signal: stop.signal, onOutcome: () => stop.abort() })
+  await expect(stopped).rejects.toThrow('aborted')
+  let overtaking: Promise<unknown> | undefined
+  const onOutcome = (): void => {
+    overtaking ??= kv.put('b', 7)
+  }
+  await undoWindow(kv, { ...options, onOutcome })
+  await overtaking
+  expect(await valuesOf(kv)).toEqual({ a: 0, b: 7, c: 0 })
+})
+
+scenario('a split undo reverts rows without their job, and keeps unique values', async (kv) => {
+  const db = await openTables(kv, { users })
+  const mail = queue(kv, 'mail')
+  for (const id of [1, 2, 3]) await db.users.upsert({ id, email: `old${id}` })
+  const window = await windowOf(kv, () =>
+    db.transaction(async (tx, keys) => {
+      for (const id of [1, 2, 3]) await tx.users.upsert({ id, email: `new${id}` })
+      mail.add(keys, 'job')
+    })
+  )
+  await db.users.upsert({ id: 4, email: 'old3' })
+  const jobs = await revisionsOf(kv.namespace('queue/'))
+  expect(await undoWindow(kv, { ...window, prefix: ROWS })).toEqual([
+    expect.stringContaining('outside queue/')
+  ])
+  await undoWindow(kv, { ...window, prefix: ROWS, splitsTransactions: true })
+  const rows = await Promise.all([1, 2, 3, 4].map((id) => db.users.get({ id })))
+  expect(rows.map((row) => row?.email)).toEqual(['old1', 'old2', 'new3', 'old3'])
+  expect(await revisionsOf(kv.namespace('queue/'))).toEqual(jobs)
+  expect(await problemsOf(kv)).toEqual([])
+})

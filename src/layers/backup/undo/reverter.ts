@@ -14,7 +14,7 @@ import { type Obstacle, RevertWork, type WorkDeps } from './revert-work.ts'
 
 /** A transaction of the window, with only its changes in the selection. */
 export interface Candidate extends PastTransaction {
-  /** What the history alone shows against a revert. */
+  /** A reason to skip it, whatever has happened since. */
   readonly obstacle: Obstacle | undefined
 }
 
@@ -23,6 +23,7 @@ export type Verdict = 'reverted' | 'already_reverted' | Obstacle
 export interface ReverterDeps extends WorkDeps {
   readonly context: CallContext
   readonly isDryRun: boolean
+  readonly splitsTransactions?: boolean | undefined
   readonly timeoutMs: number
   readonly signal?: AbortSignal | undefined
   /** Estimates the cluster time. */
@@ -105,22 +106,51 @@ export class Reverter {
 
   /** Returns the transactions that `work` reverts, and reports the others. */
   async #plan(work: RevertWork, batch: readonly Candidate[]): Promise<readonly Candidate[]> {
-    const { states, onVerdict } = this.#deps
     const planned: Candidate[] = []
     for (const candidate of batch) {
-      const verdict = this.#verdictOf(candidate) ?? (await work.add(candidate))
-      if (verdict === undefined) {
-        planned.push(candidate)
+      if (this.#deps.splitsTransactions && candidate.obstacle === undefined) {
+        planned.push(...(await this.#planPart(work, candidate)))
         continue
       }
-      for (const { key } of candidate.changes) {
-        const state = states.get(key) as KeyState
-        if (verdict !== 'already_reverted') states.set(key, { ...state, ...BLOCKED })
-        else states.set(key, { ...state, reverted: Math.max(0, state.reverted - 1) })
-      }
-      await onVerdict(candidate, verdict)
+      const verdict = this.#verdictOf(candidate) ?? (await work.add(candidate))
+      if (verdict === undefined) planned.push(candidate)
+      else await this.#leave(candidate, verdict)
     }
     return planned
+  }
+
+  /**
+   * Judges each key alone. The rest stays together, because rows may have swapped unique values.
+   */
+  async #planPart(work: RevertWork, candidate: Candidate): Promise<readonly Candidate[]> {
+    const partOf = (changes: Iterable<WatchedChange>) => ({ ...candidate, changes: [...changes] })
+    const [rest, reverted] = [new Set<WatchedChange>(), new Set<WatchedChange>()]
+    for (const change of candidate.changes) {
+      const verdict = this.#verdictOf(partOf([change]))
+      if (verdict === undefined) rest.add(change)
+      else if (verdict === 'already_reverted') reverted.add(change)
+      else await this.#leave(partOf([change]), verdict)
+    }
+    if (reverted.size > 0) await this.#leave(partOf(reverted), 'already_reverted')
+    while (rest.size > 0) {
+      const obstacle = await work.add(partOf(rest))
+      if (obstacle === undefined) return [partOf(rest)]
+      const skipped = partOf(obstacle.reason === 'index' ? [obstacle.change] : rest)
+      for (const change of skipped.changes) rest.delete(change)
+      await this.#leave(skipped, obstacle)
+    }
+    return []
+  }
+
+  /** Reports writes that this run does not revert. */
+  async #leave(candidate: Candidate, verdict: Verdict): Promise<void> {
+    const { states, onVerdict } = this.#deps
+    for (const { key } of candidate.changes) {
+      const state = states.get(key) as KeyState
+      if (verdict !== 'already_reverted') states.set(key, { ...state, ...BLOCKED })
+      else states.set(key, { ...state, reverted: Math.max(0, state.reverted - 1) })
+    }
+    await onVerdict(candidate, verdict)
   }
 
   #verdictOf({ changes, obstacle }: Candidate): Verdict | undefined {

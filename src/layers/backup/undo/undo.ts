@@ -28,6 +28,8 @@ export interface UndoRequest {
   readonly until: Stamp
   readonly prefix: Uint8Array
   readonly isDryRun: boolean
+  /** Reverts a transaction in part, if some of its keys have changed or are not selected. */
+  readonly splitsTransactions?: boolean | undefined
   /** The timeout of each request. */
   readonly timeoutMs: number
   readonly signal?: AbortSignal | undefined
@@ -35,6 +37,7 @@ export interface UndoRequest {
   readonly sliceBytes?: number | undefined
 }
 
+/** A transaction that is split is reported in several parts. */
 export interface UndoneTransaction {
   readonly stamp: Stamp
   /** What a revert does to the selection. */
@@ -65,8 +68,8 @@ const SLICE_BYTES = 16 * 1024 * 1024
 const ALL_KEYS = new Uint8Array(0)
 
 /**
- * Reverts the transactions of a time window in a selection, each whole or not at all, beside other
- * writers. Methods reject with KeyMeshError or the reason of the signal.
+ * Reverts the transactions of a time window in a selection, beside other writers, by default each
+ * whole or not at all. Methods reject with KeyMeshError or the reason of the signal.
  *
  * The history can only be read forwards, but a revert must begin with the newest change. So `open`
  * divides the window into slices, which `run` reads again in reverse order.
@@ -167,7 +170,7 @@ export class Undo {
 
   /** Reads the changes of all keys, to see whether a transaction reaches outside the selection. */
   async #candidatesIn({ since, upTo }: Slice): Promise<Candidate[]> {
-    const { map, prefix } = this.#request
+    const { map, prefix, splitsTransactions } = this.#request
     const candidates: Candidate[] = []
     for await (const batch of this.#changes(since, upTo, ALL_KEYS)) {
       if (!batch.some(({ key }) => startsWith(key, prefix))) continue
@@ -175,7 +178,7 @@ export class Undo {
         const own = all.filter(({ key }) => this.#stores.roleOf(key).type !== 'index')
         const changes = own.filter(({ key }) => startsWith(key, prefix)).map(copyOf)
         if (changes.length === 0) continue
-        const outside = own.find(({ key }) => !startsWith(key, prefix))
+        const outside = !splitsTransactions && own.find(({ key }) => !startsWith(key, prefix))
         const obstacle = outside ? outsideObstacle(outside) : this.#obstacleIn(changes)
         candidates.push({ stamp, changes, obstacle })
       }
