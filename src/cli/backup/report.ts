@@ -38,6 +38,7 @@ export function reportLine({ name, size, header, counts, hasUsers }: FileReport)
     ...(scope ? [describeScope(scope)] : []),
     ...(prefix.length > 0 ? [`prefix ${quoteKey(prefix)}`] : []),
     ...(hasUsers ? ['with users'] : []),
+    ...(!hasUsers && prefix.length === 0 && !scope ? ['without users'] : []),
     formatRoundedSize(size),
     `as of ${new Date(time).toISOString()}`
   ]
