@@ -25,9 +25,9 @@ export const UNDO_MUTANTS: readonly Mutant[] = [
     description: 'an undo sets the counters of Redis messages back',
     edits: [
       {
-        file: 'src/layers/backup/moments/key-differences.ts',
-        from: ' && !startsWith(key, MESSAGE_COUNTER_PREFIX)',
-        to: ''
+        file: 'src/layers/moments/record-kinds.ts',
+        from: "? 'message-counter' :",
+        to: "? 'data' :"
       }
     ]
   },
@@ -38,8 +38,8 @@ export const UNDO_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/layers/backup/moments/key-differences.ts',
-        from: ' || saved.revision !== stored.revision',
-        to: ''
+        from: 'pair && (await hasSamePages(comparison, pair))',
+        to: 'pair'
       }
     ]
   },
@@ -49,7 +49,7 @@ export const UNDO_MUTANTS: readonly Mutant[] = [
     description: 'an undo keeps a newer expiry time',
     edits: [
       {
-        file: 'src/layers/backup/moments/key-differences.ts',
+        file: 'src/layers/moments/contents.ts',
         from: 'saved.expiresAt === stored.expiresAt',
         to: 'true'
       }

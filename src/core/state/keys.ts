@@ -7,7 +7,7 @@ import {
   encodeAttributes,
   integerIn
 } from '../../base/protocol/attributes.ts'
-import { equalBytes } from '../../base/protocol/bytes.ts'
+import { ByteReader, equalBytes } from '../../base/protocol/bytes.ts'
 import { type DataOperation, isWithinBounds, WRITES } from '../../base/protocol/key-operation.ts'
 import {
   decodeRecord,
@@ -477,6 +477,10 @@ export const hasShortHeader = (head: Uint8Array): boolean =>
 /** Whether all fields before the value lie within the head of a record. */
 export const hasWholeHeader = (head: Uint8Array): boolean =>
   hasShortHeader(head) || headerLength(head) <= VALUE_HEAD_BYTES
+
+/** Needs only the head of the record. */
+export const revisionOf = (stored: Uint8Array): number =>
+  new ByteReader(stored.subarray(HASH_BYTES + 1)).varint()
 
 export function hasExpired(stored: Uint8Array | undefined, time: number): boolean {
   return time >= (expiryIn(stored) ?? Number.POSITIVE_INFINITY)

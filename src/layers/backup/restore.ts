@@ -41,6 +41,9 @@ export interface RestoreTarget {
 const BUFFER_BYTES = 4 * 1024 * 1024
 const COMMAND_BYTES = 256 * 1024
 const COMMANDS_IN_FLIGHT_MAX = 8
+const DELETES_MIN = 4
+/** A command counts as slow if it takes this much longer than the fastest. */
+const SLOW_COMMAND_MS = 250
 /** An upper bound on how much a partition's revision counter can grow in one millisecond. */
 const NUMBERS_PER_MS = 1_024
 /** The start of the year 2026. */
@@ -81,6 +84,13 @@ export class Restorer {
   readonly #afterPage = new Set<GroupId>()
   /** The new id under which the pages of the current Redis collection are stored. */
   #pageSet: string | undefined
+  /**
+   * A delete of a few bytes can copy a megabyte into the history, while the node serves nothing
+   * else. The sizes are unknown, so the deletes of a command follow the time that earlier ones
+   * took.
+   */
+  #deletesMax = DELETES_MIN
+  #fastestMs = Infinity
 
   constructor(context: BackupContext, target: RestoreTarget) {
     this.#context = context
@@ -156,9 +166,11 @@ export class Restorer {
   /** Sends one command at a time, so that a key is written only after all of its pages. */
   async #drain(group: GroupId, buffer: BackupRecord[]): Promise<void> {
     while (buffer.length > 0) {
-      const records = buffer.slice(0, commandLength(buffer))
+      const records = buffer.slice(0, commandLength(buffer, this.#deletesMax))
+      const sentAt = this.#context.clock.monotonic()
       const followsPage = this.#afterPage.delete(group)
       const result = await this.#mutate(group, { type: 'restore', followsPage, records })
+      this.#adaptDeletes(records, this.#context.clock.monotonic() - sentAt)
       if (result.type === 'absent') {
         const message =
           `${groupName(group)} has dropped a partly restored collection, because the restore ` +
@@ -168,6 +180,14 @@ export class Restorer {
       if (result.type !== 'counted') throw unexpectedReply(result.type)
       if (buffer.splice(0, result.value).at(-1)?.type === 'page') this.#afterPage.add(group)
     }
+  }
+
+  #adaptDeletes(records: readonly BackupRecord[], tookMs: number): void {
+    const deletes = records.filter(({ type }) => type === 'delete').length
+    this.#fastestMs = Math.min(this.#fastestMs, tookMs)
+    if (tookMs <= this.#fastestMs + SLOW_COMMAND_MS)
+      this.#deletesMax = Math.max(this.#deletesMax, 2 * deletes)
+    else if (deletes > 0) this.#deletesMax = Math.max(DELETES_MIN, deletes / 2)
   }
 
   async #mutate(group: GroupId, operation: BackupOperation): Promise<KeyResult> {
@@ -180,11 +200,12 @@ export class Restorer {
 }
 
 /** Returns how many records, from the start of `records`, fit into one command. */
-function commandLength(records: readonly BackupRecord[]): number {
-  let [count, bytes] = [0, 0]
+function commandLength(records: readonly BackupRecord[], deletesMax: number): number {
+  let [count, bytes, deletes] = [0, 0, 0]
   for (const record of records) {
     bytes += recordSize(record)
     if (++count === BACKUP_BATCH_MAX || bytes >= COMMAND_BYTES) break
+    if (record.type === 'delete' && ++deletes >= deletesMax) break
   }
   return count
 }

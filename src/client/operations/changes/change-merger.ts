@@ -44,6 +44,8 @@ export interface MergeSpec
   readonly details?: boolean
   /** Reads the history's blocks. Makes what turns their pieces into the changes above `since`. */
   readonly newDecoder?: (since: Stamp) => BlockDecoder
+  /** Shrinks each change before it is buffered. Large ones overflow, and are then read again. */
+  readonly project?: (change: WatchedChange) => WatchedChange
   /** How far to read ahead of the consumer. */
   readonly bufferBytes?: number
 }
@@ -198,7 +200,7 @@ export class ChangeMerger {
     for (const change of changes) {
       const stamp = change.stamp as Stamp
       if (stamp > this.#keptUpTo) continue
-      this.#buffer.add(group, stamp, change)
+      this.#buffer.add(group, stamp, this.#spec.project?.(change) ?? change)
       this.closeUpTo(stamp)
     }
   }

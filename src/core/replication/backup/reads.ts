@@ -22,12 +22,20 @@ import { type Lost, lossRejection } from '../partition/lost-rows.ts'
 import type { ReadView } from '../partition/read-view.ts'
 import type { Replica } from '../replica.ts'
 import { decodeOrReject, ok, type ReplyContent, type Responder, rejected } from '../replies.ts'
-import { type EncodedRows, encodeRange, encodeRowsOfKeys, rangeOf } from './row-replies.ts'
+import {
+  type EncodedRows,
+  encodeRange,
+  encodeRowsOfKeys,
+  laterRecordTest,
+  rangeOf
+} from './row-replies.ts'
 
 interface BackupRead {
   readonly replica: Replica
   readonly view: ReadView
   readonly responder: Responder
+  /** Set after an attempt that has skipped a value which it needed. */
+  readonly readsAllValues?: true
 }
 
 type DataQuery = Extract<BackupQuery, { readonly type: 'rows' | 'scan' | 'keys' }>
@@ -102,17 +110,16 @@ export class BackupReads {
    * Reads the current rows and the old versions saved for the backup. Both reads see the same
    * moment, so every changed row has a saved version.
    */
-  #readRows(
-    { replica, view, responder }: BackupRead,
-    backup: OpenBackup,
-    query: RowsQuery | ScanRowsQuery
-  ): void {
+  #readRows(read: BackupRead, backup: OpenBackup, query: RowsQuery | ScanRowsQuery): void {
+    const { replica, view, responder } = read
     const { applied } = view
     const rows = rangeOf(replica.state.backups, backup, query)
     const { gte, lt, reverse, keysOnly } = rows
+    const maySkip = !keysOnly && query.owner === undefined && !read.readsAllValues
+    const isSkipped = maySkip ? laterRecordTest(replica.state.backups, backup) : undefined
     const { position } = backup
     const ranges = [
-      { gte, lt, isHeadEnough: keysOnly ? () => true : undefined },
+      { gte, lt, isHeadEnough: keysOnly ? () => true : isSkipped },
       { gte: savedKey(position, gte), lt: savedKey(position, lt) }
     ]
     const pages: (RangePage | undefined)[] = []
@@ -131,8 +138,13 @@ export class BackupReads {
         if (lost !== undefined) responder.respond(lossRejection(replica, lost))
         else if (current === undefined || saved === undefined)
           responder.respond(replica.notLeader())
-        else
-          responder.respond(rowsReply(applied, encodeRange(current, saved, rows, query.bytesMax)))
+        else {
+          const encoded = encodeRange(current, saved, { ...rows, isSkipped }, query.bytesMax)
+          if (encoded !== undefined) return responder.respond(rowsReply(applied, encoded))
+          replica.read('strong', responder, (next) =>
+            this.#serve({ ...read, view: next, readsAllValues: true }, query)
+          )
+        }
       })
     }
   }

@@ -1,5 +1,7 @@
+import { assert } from '../../../base/platform/assert.ts'
 import {
   type CutRow,
+  decodeBackupReply,
   encodeBackupReply,
   type RowsQuery,
   type ScanRowsQuery,
@@ -16,6 +18,7 @@ import {
   originalKey,
   type SavedRow
 } from '../../state/backup/rows.ts'
+import { revisionOf } from '../../state/keys.ts'
 import { isPlaceholder } from '../../state/lost-record.ts'
 import { pageSpan } from '../../state/redis/pages.ts'
 import { DATA_PREFIX, dataKey, dataSpan, PAGE_PREFIX, userKeyOf } from '../../state/row-keys.ts'
@@ -38,6 +41,8 @@ interface RowRange extends RowFormat {
   readonly lt: Uint8Array
   readonly reverse: boolean
   readonly keysOnly: boolean
+  /** Whether a current row may have been read without its value. */
+  readonly isSkipped?: ((head: Uint8Array) => boolean) | undefined
 }
 
 type Order = (a: Uint8Array, b: Uint8Array) => number
@@ -71,23 +76,35 @@ export function rangeOf(
 }
 
 /**
+ * Tests whether a record was probably written after the moment of a rewound backup, so that a saved
+ * row replaces it. Revisions and stamps do not always have the same order.
+ */
+export function laterRecordTest(backups: Backups, backup: OpenBackup): RowRange['isSkipped'] {
+  if (backup.stamp === undefined) return undefined
+  const cut = decodeBackupReply(backups.cutOf(backup) as Uint8Array)
+  assert(cut.type === 'cut', 'a backup has no cut')
+  return (head) => revisionOf(head) > cut.settledUpTo
+}
+
+/**
  * Merges the current and saved rows into a reply. Stops at the first key that either read did not
- * reach, or at `bytesMax`.
+ * reach, or at `bytesMax`. Returns undefined if it needs a current row that `range.isSkipped`.
  */
 export function encodeRange(
   current: RangePage,
   saved: RangePage,
   range: RowRange,
   bytesMax: number
-): EncodedRows {
+): EncodedRows | undefined {
   const { reverse } = range
   const order: Order = reverse ? (a, b) => compareBytes(b, a) : compareBytes
   const ends = [current.next, saved.next && originalKey(saved.next)]
   const [next] = ends.filter((end) => end !== undefined).sort(order)
   const reply = new RowsReply(range)
-  for (const [rowKey, row] of rowsAtCut(current, saved, order)) {
+  for (const [rowKey, row, isSaved] of rowsAtCut(current, saved, order)) {
     if (next !== undefined && (reverse ? order(rowKey, next) > 0 : order(rowKey, next) >= 0)) break
     if (reply.bytes > bytesMax) return reply.encode(reverse ? keyAfter(rowKey) : rowKey)
+    if (!isSaved && row.stored && range.isSkipped?.(row.stored)) return undefined
     reply.add(rowKey, row)
   }
   return reply.encode(next)
@@ -175,7 +192,7 @@ function* rowsAtCut(
   { entries }: RangePage,
   saved: RangePage,
   order: Order
-): Iterable<readonly [rowKey: Uint8Array, row: SavedRow]> {
+): Iterable<readonly [rowKey: Uint8Array, row: SavedRow, isSaved?: true]> {
   let at = 0
   for (const [key, row] of saved.entries) {
     const rowKey = originalKey(key)
@@ -184,7 +201,7 @@ function* rowsAtCut(
       if (comparison > 0) break
       if (comparison < 0) yield [entry[0], { stored: entry[1], intent: undefined }]
     }
-    yield [rowKey, decodeSavedRow(row)]
+    yield [rowKey, decodeSavedRow(row), true]
   }
   for (const [rowKey, stored] of entries.slice(at)) yield [rowKey, { stored, intent: undefined }]
 }

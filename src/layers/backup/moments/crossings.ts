@@ -120,7 +120,12 @@ export class CrossingSearch {
   #changes(since: Stamp, upTo: Stamp, prefix: Uint8Array): Batches<WatchedChange> {
     const { context, map, timeoutMs, signal } = this.#query
     const query = { since, upTo, prefix, timeoutMs, signal, partitions: map.settings.partitions }
-    return changesBetween(context, { ...query, previous: false, details: true })
+    return changesBetween(context, {
+      ...query,
+      previous: false,
+      details: true,
+      project: withoutValue
+    })
   }
 }
 
@@ -133,6 +138,13 @@ export function describeCrossing(map: ClusterMap, crossing: Crossing): string {
     ? `the transaction of ${time} wrote ${keys}, so it would lose a part`
     : `the writes of ${time} include ${keys}; if one transaction made both, it loses a part`
 }
+
+/** Copies the key, because a view would keep its whole reply in memory. */
+const withoutValue = (change: WatchedChange): WatchedChange => ({
+  ...change,
+  key: new Uint8Array(change.key),
+  value: undefined
+})
 
 interface StorePrefixes {
   readonly all: Uint8Array

@@ -1,4 +1,4 @@
-import type { BackupRecord } from '../../../base/protocol/backup/records.ts'
+import type { BackupRecord, Content } from '../../../base/protocol/backup/records.ts'
 import { compareBytes, equalBytes, utf8 } from '../../../base/protocol/bytes.ts'
 import {
   type KeySpan,
@@ -8,8 +8,8 @@ import {
   spanOfPrefix
 } from '../../../base/protocol/scan.ts'
 import { MARKER } from '../../../client/claim-prefix.ts'
+import { mapConcurrently } from '../../files/window.ts'
 import type { Page } from '../../moments/contents.ts'
-import { hasSameContent } from '../../moments/contents.ts'
 import { type Batches, itemsOf, mapBatches, mergeByKey } from '../../moments/merge.ts'
 import { isRestored } from '../../moments/record-kinds.ts'
 import { rename, type Selection } from '../selection.ts'
@@ -21,6 +21,7 @@ export interface KeyPair {
   readonly key: Uint8Array
   /** Has the key's former name if the restore renames it. */
   readonly saved?: RevisedPut
+  /** Lacks its value. */
   stored?: ScanEntry | undefined
 }
 
@@ -31,23 +32,30 @@ export interface Comparison {
   readonly past: MomentSource
   /** Cluster time in Unix ms. A saved key that has expired by then counts as absent. */
   readonly time: number
-  /** Must mark leased keys. */
+  /** Marks leased keys, and leaves out all values. */
   scanStored(span: KeySpan): Batches<ScanEntry>
+  isStored(key: Uint8Array, content: Content): Promise<boolean>
   /** Returns a recent moment of the target, because only a moment's pages can be read. */
   present(): Promise<MomentSource>
 }
 
-/** Yields the plain keys that differ from those of the past moment, in order. */
+const READS_IN_FLIGHT_MAX = 128
+
+/**
+ * Yields the plain keys that differ from those of the past moment, in order. It reads the present
+ * value only of a key that existed then, and was written since.
+ */
 export async function* differencesOf(comparison: Comparison): Batches<KeyPair> {
   for (const span of plainSpans(comparison)) {
     for await (const pairs of pairsIn(comparison, span)) {
-      const differences: KeyPair[] = []
-      for (const pair of pairs.filter((one) => isRestored(one.stored ?? one))) {
-        if (!hasSameRecord(pair)) differences.push(pair)
-        else if (mayHaveOtherPages(pair) && !(await hasSamePages(comparison, pair)))
-          differences.push(pair)
-      }
-      yield differences
+      const changed = pairs.filter((one) => isRestored(one.stored ?? one) && !isUnwritten(one))
+      const equal = new Set<KeyPair>()
+      const ifStored = async (pair: Both) =>
+        (await comparison.isStored(pair.key, pair.saved)) && pair
+      const rewritten = changed.filter(hasBoth)
+      for await (const pair of mapConcurrently(rewritten, READS_IN_FLIGHT_MAX, ifStored))
+        if (pair && (await hasSamePages(comparison, pair))) equal.add(pair)
+      yield changed.filter((pair) => !equal.has(pair))
     }
   }
 }
@@ -104,19 +112,18 @@ function pairsIn(comparison: Comparison, span: KeySpan): Batches<KeyPair> {
 
 type Both = KeyPair & { readonly saved: RevisedPut; readonly stored: ScanEntry }
 
-function hasSameRecord(pair: KeyPair): pair is Both {
-  const { saved, stored } = pair
-  return saved !== undefined && stored !== undefined && hasSameContent(saved, stored)
-}
+const hasBoth = (pair: KeyPair): pair is Both =>
+  pair.saved !== undefined && pair.stored !== undefined
 
-/** Every write of a page gives its key a new revision. */
-function mayHaveOtherPages({ saved, stored }: Both): boolean {
-  const pageSet = saved.attributes?.pageSet
-  if (!pageSet) return false
-  return pageSet !== stored.attributes?.pageSet || saved.revision !== stored.revision
-}
+/** Every write of a value or a page gives its key a new revision. */
+const isUnwritten = ({ key, saved, stored }: KeyPair): boolean =>
+  saved !== undefined &&
+  saved.revision === stored?.revision &&
+  saved.expiresAt === stored?.expiresAt &&
+  equalBytes(saved.key, key)
 
 async function hasSamePages(comparison: Comparison, { saved, stored }: Both): Promise<boolean> {
+  if (!saved.attributes?.pageSet) return true
   const present = await comparison.present()
   if ((await present.get(stored.key))?.revision !== stored.revision) return false
   const others = itemsOf(present.pages(stored))

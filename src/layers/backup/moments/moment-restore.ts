@@ -1,3 +1,4 @@
+import type { Content } from '../../../base/protocol/backup/records.ts'
 import { equalBytes, utf8 } from '../../../base/protocol/bytes.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import { dateOfMoment } from '../../../base/protocol/dates.ts'
@@ -9,6 +10,8 @@ import { groupsOf } from '../../../client/arguments.ts'
 import type { CallContext } from '../../../client/operations/call-context.ts'
 import { ScanStream } from '../../../client/operations/scans/scan.ts'
 import { bytesClient } from '../../moments/bytes-client.ts'
+import { call } from '../../moments/cluster.ts'
+import { hasSameContent } from '../../moments/contents.ts'
 import { type Batches, mapBatches } from '../../moments/merge.ts'
 import { findMoment, type OpenCut } from '../../moments/open-cuts.ts'
 import { batchesOf, WHOLE_SCAN } from '../../moments/scan-batches.ts'
@@ -77,6 +80,8 @@ export class MomentRestore {
   readonly #restorer: Restorer
   readonly #parts: Part[] = []
   #crossings: CrossingSearch | undefined
+  /** Whether `check` found a key that was written since the moment, but has its old value. */
+  #hasEqualValues = false
   #onChange: OnChange = () => {}
 
   constructor(request: MomentRequest) {
@@ -157,7 +162,7 @@ export class MomentRestore {
     await beforeWrites(await this.checkCrossings())
     this.#onChange = onChange
     for (const part of this.#parts) {
-      await this.#restorer.write(recordsOf(part.past, this.#differences(part)))
+      await this.#restorer.write(recordsOf(part.past, this.#differences(part, { isWriting: true })))
       await part.storeSet.run({ files: 0, rows: 0, deleted: 0 })
     }
   }
@@ -178,14 +183,15 @@ export class MomentRestore {
   }
 
   async #sourceAt(stamp: Stamp, prefix: Uint8Array, onRewind = (_fraction: number) => {}) {
-    const { context, map, timeoutMs, openCut } = this.#request
+    const { map, timeoutMs, openCut } = this.#request
     const { partitions } = map.settings
     const moment = await openCut({ partitions, prefix, timeoutMs, stamp, onRewind })
-    return new MomentSource(context, moment, this.#request)
+    return new MomentSource(this.#barrier.context, moment, this.#request)
   }
 
-  async *#differences(part: Part): Batches<KeyPair> {
-    const { context, map, timeoutMs, signal, deletesOthers } = this.#request
+  async *#differences(part: Part, { isWriting = false } = {}): Batches<KeyPair> {
+    const { map, timeoutMs, signal, deletesOthers } = this.#request
+    const { context } = this.#barrier
     const prefix = part.selection.to
     let source: MomentSource | undefined
     const present = async (): Promise<MomentSource> => {
@@ -194,11 +200,20 @@ export class MomentRestore {
     }
     const scanStored = (span: KeySpan) => {
       const groups = groupsOf({ span, prefix }, map.settings.partitions)
-      const query = { ...WHOLE_SCAN, groups, span, marksLeases: true }
+      const query = { ...WHOLE_SCAN, groups, span, keysOnly: true, marksLeases: true }
       return batchesOf(new ScanStream(context, query, { timeoutMs }), signal)
     }
+    const isStored = async (key: Uint8Array, content: Content): Promise<boolean> => {
+      // Writers wait meanwhile, and a redundant write does no harm.
+      if (isWriting && !this.#hasEqualValues) return false
+      const get = { kind: 'get', key, consistency: 'strong' } as const
+      const { record } = await call<'get'>({ context, timeoutMs }, get)
+      const isEqual = record !== undefined && hasSameContent(content, record)
+      this.#hasEqualValues ||= isEqual
+      return isEqual
+    }
     const { time } = (await this.#findPresent()).range
-    yield* mapBatches(differencesOf({ ...part, time, scanStored, present }), (all) => {
+    yield* mapBatches(differencesOf({ ...part, time, scanStored, isStored, present }), (all) => {
       const pairs = all.filter(({ saved }) => deletesOthers || saved !== undefined)
       for (const { key, saved, stored } of pairs)
         this.#onChange({ action: actionOf(saved, stored), kind: 'key', name: key })

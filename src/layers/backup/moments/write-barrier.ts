@@ -4,12 +4,13 @@ import {
   type BarrierId,
   type BarrierStep
 } from '../../../base/protocol/barrier.ts'
+import type { Failure } from '../../../base/protocol/errors.ts'
 import { errorOf, failure } from '../../../base/protocol/errors.ts'
 import { type GroupId, hex } from '../../../base/protocol/ids.ts'
 import { type CallContext, createCallContext } from '../../../client/operations/call-context.ts'
 import { allGroups, cancellable } from '../../../client/operations/moments/call-all.ts'
 import { toPromise } from '../../../client/promises.ts'
-import type { CallOutcome } from '../../../client/routing/types.ts'
+import type { CallOperation, CallOutcome } from '../../../client/routing/types.ts'
 import { runtimeOf } from '../../../client/runtime.ts'
 
 export interface BarrierOptions {
@@ -25,6 +26,9 @@ const RENEW_EVERY_MS = BARRIER_LEASE_MS / 10
 const LOWER_TIMEOUT_MS = BARRIER_LEASE_MS / 2
 /** Enough for the barrier of a process that was just killed. */
 const WAIT_FOR_OTHER_MS = 1.5 * BARRIER_LEASE_MS
+
+/** A call waits for an overloaded node for this many times its timeout. */
+const ATTEMPTS_MAX = 10
 
 const ENDED = failure(
   'unavailable',
@@ -42,7 +46,10 @@ const TAKEN = failure(
  * one call of `hold`. Methods reject with KeyMeshError or the reason of the signal.
  */
 export class WriteBarrier {
-  /** Writes through this context pass the barrier, and fail once it has ended. */
+  /**
+   * Writes through this context pass the barrier, and fail once it has ended. All calls outlast an
+   * overload.
+   */
   readonly context: CallContext
   readonly #base: CallContext
   readonly #options: BarrierOptions
@@ -89,6 +96,23 @@ export class WriteBarrier {
   }
 
   readonly #call: CallContext['call'] = (operation, options, done) => {
+    let attemptsLeft = options.queues ? ATTEMPTS_MAX : 1
+    const cancels: Cancel[] = []
+    const attempt = (): void =>
+      void cancels.push(
+        this.#callOnce(operation, options, (outcome) => {
+          if (!outcome.ok && --attemptsLeft > 0 && mayRepeat(operation, outcome.failure)) attempt()
+          else done(outcome)
+        })
+      )
+    attempt()
+    return () => {
+      attemptsLeft = 0
+      for (const cancel of cancels) cancel()
+    }
+  }
+
+  readonly #callOnce: CallContext['call'] = (operation, options, done) => {
     if (this.#state !== 'ended')
       return this.#base.call(operation, { ...options, barrier: this.#heldId }, done)
     // A transaction would otherwise be retried until its timeout.
@@ -171,4 +195,11 @@ export class WriteBarrier {
       done
     )
   }
+}
+
+/** Nobody else writes behind the barrier, so a restore may write its keys twice, but no pages. */
+function mayRepeat(call: CallOperation, { code }: Failure): boolean {
+  if (code !== 'unknown_outcome') return code === 'overloaded'
+  if (call.kind !== 'mutate' || call.operation.type !== 'restore') return false
+  return !call.operation.followsPage && call.operation.records.every(({ type }) => type !== 'page')
 }

@@ -1,0 +1,105 @@
+import { expect, test } from 'vitest'
+import { decodeBackupReply, encodeBackupReply } from '../../../src/base/protocol/backup/query.ts'
+import { failure } from '../../../src/base/protocol/errors.ts'
+import type { KeyMesh } from '../../../src/client/api.ts'
+import type { CallContext } from '../../../src/client/operations/call-context.ts'
+import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
+import { bytesClient } from '../../../src/layers/moments/bytes-client.ts'
+import { withData } from '../../../src/layers/moments/moment-data.ts'
+import { collect } from '../../support/backup/fixture.ts'
+import { entriesOf } from '../../support/backup/stores-fixture.ts'
+import { putsOf, startPair } from '../standby/fixture.ts'
+import { momentOf, restoreToMoment } from './moment-fixture.ts'
+
+// Goal: a return to an earlier moment neither overloads a node, nor fails if others do.
+
+const [KEYS, VALUE_BYTES] = [40, 70_000]
+
+async function withNewValues() {
+  const pair = await startPair('large values')
+  const { source, run, world } = pair
+  const at = await run(momentOf(source.kv))
+  for (let i = 0; i < KEYS; i++) await run(source.kv.put(`new/${i}`, 'x'.repeat(VALUE_BYTES)))
+  await world.run(5_000)
+  return { ...pair, at }
+}
+
+test('the comparison reads no value that is only deleted', async () => {
+  const { east, source, run, at } = await withNewValues()
+  const [{ disk } = expect.unreachable()] = east.cluster.nodes
+  const read = disk.read.bind(disk)
+  let [bytes, isComparing] = [0, false]
+  disk.read = (name, offset, length) => {
+    if (isComparing) bytes += length
+    return read(name, offset, length)
+  }
+  // The rewind and the deletes use the history, which holds the values.
+  const call: CallContext['call'] = (operation, options, done) => {
+    const sent: CallOperation = operation
+    if (sent.kind === 'backup' && sent.query.type === 'rows') isComparing = true
+    if (sent.kind === 'mutate' && sent.operation.type === 'restore') isComparing = false
+    return source.context.call(operation, options, done)
+  }
+  const kv = bytesClient({ ...source.context, call }, 5_000)
+  expect((await run(restoreToMoment(kv, { at }))).changes).toHaveLength(KEYS)
+  expect(bytes).toBeLessThan(VALUE_BYTES)
+})
+
+test('deletes stay few while they are slow, and outlast an overload', async () => {
+  const { source, run, at } = await withNewValues()
+  const { context } = source
+  const codes = ['overloaded', 'unknown_outcome'] as const
+  const lengths: number[] = []
+  const call: CallContext['call'] = (operation, options, done) => {
+    const sent: CallOperation = operation
+    if (sent.kind !== 'mutate' || sent.operation.type !== 'restore')
+      return context.call(operation, options, done)
+    const { length } = sent.operation.records
+    const code = codes[lengths.push(length) - 3]
+    return context.timers.after(100 * length, () => {
+      if (code === undefined) context.call(operation, options, done)
+      else done({ ok: false, failure: failure(code, 'the node is busy') })
+    })
+  }
+  await run(restoreToMoment(bytesClient({ ...context, call }, 5_000), { at }))
+  expect(await run(entriesOf(source.kv as KeyMesh))).toEqual([])
+  expect(Math.max(...lengths)).toBeLessThanOrEqual(8)
+})
+
+test('a moment has whole values, even above the revision of a prepared transaction', async () => {
+  const { source, east, run, world } = await startPair('prepared')
+  const value = 'x'.repeat(VALUE_BYTES)
+  const keys = [...'abcdefgh']
+  await run(source.kv.batch(putsOf(keys, value)))
+  await world.run(5_000)
+  // A prepared transaction keeps `settledUpTo` below the revisions of other keys.
+  for (const group of [1, 2]) {
+    const { backups } =
+      east.cluster.nodes[0]?.server?.nodeReplicas.get(group)?.state ?? expect.unreachable()
+    const cutOf = backups.cutOf.bind(backups)
+    backups.cutOf = (backup) => {
+      const cut = decodeBackupReply(cutOf(backup) as Uint8Array)
+      return encodeBackupReply(cut.type === 'cut' ? { ...cut, settledUpTo: 0 } : cut)
+    }
+  }
+  const stored = await run(withData(source, undefined, (data) => collect(data.keys())))
+  expect(stored.map((one) => one.value.length)).toEqual(keys.map(() => VALUE_BYTES))
+})
+
+test('the search for split transactions gets each large value only once', async () => {
+  const { source, run } = await startPair('crossings', {}, { partitions: 64 })
+  const at = await run(momentOf(source.kv))
+  const keys = Array.from({ length: 80 }, (_, i) => `new/${i}`)
+  for (const key of keys) await run(source.kv.put(key, 'x'.repeat(1_000_000)))
+  let changes = 0
+  const call: CallContext['call'] = (operation, options, done) =>
+    source.context.call(operation, options, (outcome) => {
+      const got: CallOutcome = outcome
+      if (got.ok && got.kind === 'watch')
+        for (const page of got.pages) changes += page.changes.length
+      done(outcome)
+    })
+  const kv = bytesClient({ ...source.context, call }, 5_000)
+  await run(restoreToMoment(kv, { at, prefix: 'new/' }))
+  expect(changes).toBe(keys.length)
+})
