@@ -79,7 +79,7 @@ export async function sql(invocation: Invocation): Promise<StreamedResult> {
   return { type: 'streamed', exitCode: EXIT.done }
 }
 
-async function copyTables(
+export async function copyTables(
   store: Store,
   query: string,
   at: At | undefined,
@@ -122,7 +122,16 @@ async function copyTables(
     namespace.range({ prefix: at === undefined ? 'r/' : '' }).prefix,
     options
   ]
-  return await readConsistently(store, { prefix, needsPages: false, at, signal, load, use })
+  const onWarning = printMessage
+  return await readConsistently(store, {
+    prefix,
+    needsPages: false,
+    at,
+    signal,
+    load,
+    use,
+    onWarning
+  })
 }
 
 /** Like `readCatalogue`, but it has the tables that `view` shows. */

@@ -32,7 +32,10 @@ const PROBLEMS_SHOWN_MAX = 10
 const LINES_PER_PROBLEM_MAX = 5
 
 /** Checks the whole input, and writes it only if every line is valid. */
-export async function importFile(invocation: Invocation): Promise<CommandResult> {
+export async function importFile(
+  invocation: Invocation,
+  connect = withRouter
+): Promise<CommandResult> {
   const {
     args: [file = '-'],
     values,
@@ -59,7 +62,7 @@ export async function importFile(invocation: Invocation): Promise<CommandResult>
   }
   const failed = dryRun
     ? 0
-    : await withRouter(connection, signal, (router) => write(reader, router, invocation))
+    : await connect(connection, signal, (router) => write(reader, router, invocation))
   const { expired } = reader
   const keys = Math.max(0, reader.lines - replaced - expired)
   const facts = [

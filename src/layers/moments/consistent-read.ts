@@ -1,7 +1,9 @@
+import { errorMessage } from '../../base/platform/errors.ts'
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import { errorOf, failure, type KeyMeshError } from '../../base/protocol/errors.ts'
 import { historyMsOf } from '../../base/protocol/history.ts'
 import { MOMENT_DROPPED } from '../../base/protocol/moment.ts'
+import type { Stamp } from '../../base/protocol/stamp.ts'
 import type { KeyMesh } from '../../client/api.ts'
 import { internalsOf } from '../../client/internals.ts'
 import type { CallContext } from '../../client/operations/call-context.ts'
@@ -20,7 +22,9 @@ import { hasCode, isTemporary, toPromise } from '../../client/promises.ts'
 import { type Attempt, attemptOf } from '../../client/transaction-attempt.ts'
 import type { Batches } from './merge.ts'
 import { findMoment, type OpenCut, withCuts } from './open-cuts.ts'
+import { isStandby } from './read-seal.ts'
 import { batchesOf } from './scan-batches.ts'
+import { IncompleteStandby, openWholeMoment } from './whole-moment.ts'
 
 export type Entries = Batches<StreamEntry> | Iterable<readonly StreamEntry[]>
 
@@ -39,6 +43,7 @@ export interface ConsistentRead<L, R> {
   /** A moment of the history. By default the present is read. */
   readonly at?: At | undefined
   readonly signal?: AbortSignal | undefined
+  readonly onWarning: (message: string) => void
   /** Starts all scans. It may run several times, as the callback of a transaction does. */
   load(view: View): Promise<L>
   /** Runs once, with the last result of `load`, while the moment is still readable. */
@@ -63,7 +68,8 @@ const TOO_LARGE = failure('too_large', 'the keys do not fit into a transaction')
 /**
  * Reads keys as of one moment, in the way that disturbs writers least: from the history, else in a
  * transaction, else after the pause of a backup. Each way writes to the log. If none is possible,
- * as on a full disk, the data must still be readable, so the view is `live`.
+ * as on a full disk, the data must still be readable, so the view is `live`. An incomplete
+ * standby is refused.
  */
 export function readConsistently<L, R>(
   kv: KeyMesh<Uint8Array>,
@@ -81,7 +87,7 @@ export function readConsistently<L, R>(
 async function loadPast<L>(job: Job<L>): Promise<Loaded<L>> {
   const { context, map, timeoutMs, at, signal } = job
   const { stamp } = await findMoment(context, { map, timeoutMs, at }, signal)
-  return await loadFromCut({ ...job, openCut: (options) => job.openCut({ ...options, stamp }) })
+  return await loadFromCut(job, stamp)
 }
 
 async function loadSomehow<L>(job: Job<L>): Promise<Loaded<L>> {
@@ -90,9 +96,11 @@ async function loadSomehow<L>(job: Job<L>): Promise<Loaded<L>> {
   let reason = ''
   for (const load of ways) {
     try {
+      // Only a cut can be checked against the cursor of a standby.
+      if (load === loadInTransaction && (await isStandby(job))) continue
       return await load(job)
     } catch (error) {
-      if (signal?.aborted || !isRefusal(error)) throw error
+      if (signal?.aborted || error instanceof IncompleteStandby || !isRefusal(error)) throw error
       reason = error.message
       // A cut needs the partition that the transaction could not write to.
       if (load === loadInTransaction && error.code === 'unavailable') break
@@ -115,14 +123,21 @@ async function loadFromHistory<L>(job: Job<L>): Promise<Loaded<L>> {
   const { isEnabled, oldest, now: stamp } = range
   // The history may have been turned off since the client got its map.
   if (!isEnabled || oldest > stamp) throw errorOf(failure('compacted', MOMENT_DROPPED))
-  return await loadFromCut({ ...job, openCut: (options) => job.openCut({ ...options, stamp }) })
+  return await loadFromCut(job, stamp)
 }
 
-async function loadFromCut<L>(job: Job<L>): Promise<Loaded<L>> {
+async function loadFromCut<L>(job: Job<L>, stamp?: Stamp): Promise<Loaded<L>> {
   const { context, map, prefix, timeoutMs, signal } = job
   const { partitions } = map.settings
   const isSnapshot = !job.needsPages
-  const moment = await job.openCut({ partitions, prefix, timeoutMs, isSnapshot })
+  const options = { partitions, prefix, timeoutMs, isSnapshot, stamp }
+  const moment = await openWholeMoment(job, job.openCut, options).catch(async (error: unknown) => {
+    if (!hasCode(error, 'forbidden')) throw error
+    // The user may be allowed to read the keys, but not the cursor of the standby.
+    const unchecked = await job.openCut(options)
+    job.onWarning(errorMessage(error))
+    return unchecked
+  })
   const reader = new MomentReader(context, moment, { timeoutMs, knownUpTo: [] })
   const time = Math.max(...moment.cuts.map((cut) => cut.time))
   const scan = (query: StreamQuery) => Promise.resolve(batchesOf(reader.scan(query), signal))

@@ -1,5 +1,5 @@
 import { errorMessage } from '../../base/platform/errors.ts'
-import { errorOf, failure } from '../../base/protocol/errors.ts'
+import { errorOf, failure, KeyMeshError } from '../../base/protocol/errors.ts'
 import { isSealedEpoch } from '../../base/protocol/seal.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
 import { CURSOR_KEY, isIncomplete, type StandbyCursor } from '../../base/protocol/standby.ts'
@@ -26,15 +26,21 @@ const INCOMPLETE_MOMENT = failure(
 )
 const ROLE_CHANGED = failure(
   'unavailable',
-  'the cluster was sealed or promoted while the backup began; retry'
+  'the cluster was sealed or promoted while the command began; retry'
 )
 const LOST_PARTITIONS = failure(
   'conflict',
   'the standby was recovered without some of its partitions, so it has only a part of the data; ' +
-    'to back up that part, first run "keymesh standby promote --force"'
+    'to read that part, first run "keymesh standby promote --force"'
 )
 
-/** Opens the moment of a backup. Rejects if the cluster was an incomplete standby then. */
+export class IncompleteStandby extends KeyMeshError {
+  constructor() {
+    super(INCOMPLETE_STANDBY)
+  }
+}
+
+/** Opens a moment for a tool to read. Rejects if the cluster was an incomplete standby then. */
 export async function openWholeMoment(
   cluster: Cluster,
   open: OpenCut,
@@ -71,7 +77,7 @@ async function openInStandby(cluster: Cluster, open: OpenCut, options: CutOption
   const moment = await open(options)
   const after = await readCursor(cluster)
   if (isWhole(before) && isSamePeriod(before, after)) return moment
-  if (stamp === undefined) throw errorOf(INCOMPLETE_STANDBY)
+  if (stamp === undefined) throw new IncompleteStandby()
   // An alignment writes revisions below the counters, so the next backup must save every key.
   return { ...moment, cuts: moment.cuts.map((cut) => ({ ...cut, settledUpTo: 0 })) }
 }
@@ -84,7 +90,7 @@ export const isWhole = (cursor: StandbyCursor | undefined): boolean =>
   !cursor || !isIncomplete(cursor)
 
 export function requireWhole(cursor: StandbyCursor | undefined): void {
-  if (!isWhole(cursor)) throw errorOf(INCOMPLETE_STANDBY)
+  if (!isWhole(cursor)) throw new IncompleteStandby()
 }
 
 async function readCursor(cluster: Cluster, stamp?: Stamp): Promise<StandbyCursor | undefined> {

@@ -25,6 +25,7 @@ function read(kv: KeyMesh<Uint8Array>, prefixes: readonly string[], needsPages =
   return readConsistently(kv, {
     prefix: utf8(''),
     needsPages,
+    onWarning: expect.unreachable,
     async load(view) {
       let [keys, sum] = [0, 0]
       for (const prefix of prefixes) {

@@ -24,6 +24,7 @@ async function exportAll(kv: KeyMesh) {
   return await readConsistently(rawOf(kv), {
     prefix: utf8(''),
     needsPages: true,
+    onWarning: expect.unreachable,
     load: (view) => view.scan({ ...WHOLE_SCAN, ...target }),
     async use(batches, { type }) {
       let keys = 0
