@@ -13,6 +13,7 @@ import { REDIS_DATABASE_METRICS } from '../../src/interfaces/redis/feature.ts'
 import { scriptCommands } from '../../src/interfaces/redis/scripting/commands.ts'
 import { REDIS_SERVER_METRICS } from '../../src/interfaces/redis/server/metrics.ts'
 import { allCommands } from '../../src/interfaces/redis/server/redis-server.ts'
+import { BY_KIND, BY_STATE, READERS, type Row, WRITERS } from '../support/backup/tool-rules.ts'
 import { ENTRY_POINTS, formatApiReference } from './api-reference.ts'
 import { formatRoutes } from './http-reference.ts'
 import { code, formatTable } from './markdown.ts'
@@ -99,6 +100,8 @@ export const GENERATORS: Readonly<Record<string, () => string>> = {
     [...ENTRY_POINTS.keys()].map((page) => [`api/${page}`, () => formatApiReference(page)])
   ),
   ...OPERATOR_GENERATORS,
+  'tools-by-kind': () => formatToolRules('record', Object.values(BY_KIND)),
+  'tools-by-state': () => formatToolRules('cluster', Object.values(BY_STATE)),
   routes: formatRoutes,
   commands: formatCommands,
   errors: () =>
@@ -218,6 +221,13 @@ function itemsOf({ kind, args, options }: CliCommand): Item[] {
 
 function includes(items: readonly Item[], item: Item): boolean {
   return items.some(({ term, text }) => term === item.term && text === item.text)
+}
+
+function formatToolRules(subject: string, rows: readonly Row[]): string {
+  return formatTable(
+    [subject, ...[...READERS, ...WRITERS].map(code)],
+    rows.map((row) => row.flat())
+  )
 }
 
 function formatRedisCommands(): string {
