@@ -295,7 +295,7 @@ export const STANDBY_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/layers/backup/undo/undo.ts',
-        from: ' && isWhole(decodeCursor(value)) && isWhole(decodeCursor(previous?.value))',
+        from: ' &&\n  isWhole(decodeCursor(value)) &&\n  isWhole(decodeCursor(previous?.value))',
         to: ''
       }
     ]

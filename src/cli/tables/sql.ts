@@ -118,20 +118,9 @@ export async function copyTables(
     if (view.type === 'live') printMessage(`the copy does not show one moment: ${view.reason}`)
     return copied
   }
-  const [prefix, { signal }] = [
-    namespace.range({ prefix: at === undefined ? 'r/' : '' }).prefix,
-    options
-  ]
-  const onWarning = printMessage
-  return await readConsistently(store, {
-    prefix,
-    needsPages: false,
-    at,
-    signal,
-    load,
-    use,
-    onWarning
-  })
+  const { prefix } = namespace.range({ prefix: at === undefined ? 'r/' : '' })
+  const read = { prefix, needsPages: false, at, signal: options.signal, load, use }
+  return await readConsistently(store, { ...read, onWarning: printMessage })
 }
 
 /** Like `readCatalogue`, but it has the tables that `view` shows. */

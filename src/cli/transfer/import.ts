@@ -36,12 +36,8 @@ export async function importFile(
   invocation: Invocation,
   connect = withRouter
 ): Promise<CommandResult> {
-  const {
-    args: [file = '-'],
-    values,
-    connection,
-    signal
-  } = invocation
+  const { args, values, connection, signal } = invocation
+  const [file = '-'] = args
   const { isQuiet } = connection
   const dryRun = values.get('dryRun') === true
   await using source = await Source.open(file, signal)

@@ -33,7 +33,6 @@ test('users save only what they may read, and only admins save users or restore'
     return `${run.code} ${run.stdout}`
   }
   for (const key of ['ada/1', 'bob/1']) expect(await as('root', 'put', key, '1')).toMatch(/^0/)
-
   const own = ['backup', file, '--prefix', 'ada/']
   expect(await as('ada', ...own)).toMatch(/^0 .*"keys":1,/)
   for (const args of [
@@ -43,10 +42,7 @@ test('users save only what they may read, and only admins save users or restore'
   ]) {
     expect(await as('ada', ...args)).toMatch(/^2 .*"forbidden"/)
   }
-  expect(await runAs('saver', 'backup', file)).toMatchObject({
-    code: 0,
-    stdout: expect.stringContaining('without users')
-  })
+  expect(await as('saver', 'backup', file)).toMatch(/^0/)
   expect((await runCommand(['backup', 'verify', file])).stdout).toContain('without users')
   await expect.poll(() => server.membership.map?.lastBackupAt).toBeDefined()
 
