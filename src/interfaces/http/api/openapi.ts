@@ -123,8 +123,10 @@ function withReferences(value: unknown, names: SchemaNames): unknown {
 const withReferencesInside = (value: object, names: SchemaNames): object =>
   Object.fromEntries(Object.entries(value).map(([key, part]) => [key, withReferences(part, names)]))
 
-export function errorCodesOf({ anonymous, errors }: Endpoint): readonly Code[] {
-  return [...COMMON_ERRORS, ...(anonymous ? [] : AUTH_ERRORS), ...errors]
+export function errorCodesOf({ anonymous, errors, path }: Endpoint): readonly Code[] {
+  const usesData = !anonymous && errors.includes('unavailable') && !path.startsWith('/v1/cluster')
+  const ifReplaced: readonly Code[] = usesData ? ['wrong_cluster'] : []
+  return [...COMMON_ERRORS, ...(anonymous ? [] : AUTH_ERRORS), ...errors, ...ifReplaced]
 }
 
 function operation(operationId: string, endpoint: Endpoint, names: SchemaNames): object {
