@@ -64,7 +64,7 @@ groups:
 
       - alert: KeyMeshErrors
         expr: >-
-          sum by (job, cluster, instance) (rate(keymesh_http_requests_total{status=~"5..", call!="readyz"}[5m]))
+          sum by (job, cluster, instance) (rate(keymesh_http_requests_total{status=~"5..", call!~"readyz.*"}[5m]))
           > 0.01 * sum by (job, cluster, instance) (rate(keymesh_http_requests_total[5m]))
           or sum by (job, cluster, instance) (rate(keymesh_request_results_total{code=~"internal|unavailable|timeout|unknown_outcome"}[5m]))
           > 0.01 * sum by (job, cluster, instance) (rate(keymesh_request_results_total[5m]))

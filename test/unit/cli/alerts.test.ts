@@ -147,6 +147,7 @@ const CASES: Readonly<Record<string, Case>> = {
       [PUT_OK]: '0x5 570x80',
       [http('call="put",status="503",code="unavailable"')]: '0x5 30x80',
       // Failed readiness probes do not count as errors.
+      [http('call="readyzWritable",status="503",code=""')]: '0+100x80',
       [http('call="readyz",status="503",code=""')]: '0+100x80'
     },
     labels: NODE,
