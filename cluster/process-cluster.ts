@@ -113,7 +113,9 @@ export class ProcessCluster {
     const seeds = this.seeds.flatMap((seed) => ['--seed', seed])
     const program = fileURLToPath(this.#options.program ?? PROGRAM)
     const env = { ...process.env, ...this.#options.environment }
-    const argv = [program, ...args, ...seeds]
+    // Earlier releases need this flag; see member.ts.
+    const flags = this.#options.program ? ['--no-turbo-fast-api-calls'] : []
+    const argv = [...flags, program, ...args, ...seeds]
     return (await promisify(execFile)(process.execPath, argv, { env })).stdout
   }
 
