@@ -6,7 +6,7 @@ import { openFiles } from '../../../../../src/core/storage/disk/files.ts'
 import { LogCorrupt } from '../../../../../src/core/storage/errors.ts'
 import { openLog } from '../../../../../src/core/storage/log/log.ts'
 
-test('padding in the place of synced records is an old copy, and zeros there are damage', async () => {
+test('padding in the place of synced records is an old copy; zeros are damage', async () => {
   const root = fs.mkdtempSync(path.join(os.tmpdir(), 'keymesh-padding-'))
   onTestFinished(() => fs.rmSync(root, { recursive: true }))
   const log = openLog(openFiles(path.join(root, 'live')))
