@@ -343,7 +343,7 @@ export class ArchiveWriter {
   async #append(link: ArchiveLink, batch: Contents): Promise<boolean> {
     const users = this.#users
     // A loss frees names, so another writer may have continued from an earlier or later one.
-    if (this.#head.after <= this.#lostAt) await this.#findHead()
+    if (this.#lostAt > ORIGIN && this.#head.after <= this.#lostAt) await this.#findHead()
     if (this.#head.stamp !== link.after || !(await this.#create(link, batch))) return false
     this.#links.add(link.after)
     await this.#listFulls()
