@@ -11,7 +11,7 @@ import { type Batches, itemsOf, mapBatches, mergeByKey } from '../moments/merge.
 import { withCuts } from '../moments/open-cuts.ts'
 import { isCopied } from '../moments/record-kinds.ts'
 import { batchesOf, deletionsOf } from '../moments/scan-batches.ts'
-import { openWholeMoment } from '../moments/whole-moment.ts'
+import { openWholeMoment, type WholeMoment } from '../moments/whole-moment.ts'
 import {
   type ArchiveLink,
   type BackupHeader,
@@ -78,7 +78,7 @@ export async function createBackup(
     const header = {
       id,
       cluster,
-      time: Math.max(0, Math.max(...cuts.map(({ time }) => time)) + clockOffsetMs),
+      time: dateOf(moment, clockOffsetMs),
       ...(clockOffsetMs !== 0 && { clockOffsetMs }),
       counter: Math.max(...cuts.map(({ position }) => position)),
       prefix,
@@ -106,6 +106,12 @@ export async function createBackup(
     const counts = await writeBackupFile({ header, users, records }, write)
     return { header, counts, keys }
   })
+}
+
+/** The data of a standby is as old as what it has copied. */
+function dateOf({ cuts, cursor }: WholeMoment, clockOffsetMs: number): number {
+  const date = Math.max(...cuts.map(({ time }) => time)) + clockOffsetMs
+  return Math.max(0, cursor?.stamp ? Math.min(date, cursor.time) : date)
 }
 
 /** A later change may renew an expired Redis collection, and would not bring its pages. */

@@ -40,19 +40,25 @@ export class IncompleteStandby extends KeyMeshError {
   }
 }
 
+export interface WholeMoment extends Moment {
+  /** Set if the cluster was a standby. The moment has at least the data up to this cursor. */
+  readonly cursor?: StandbyCursor | undefined
+}
+
 /** Opens a moment for a tool to read. Rejects if the cluster was an incomplete standby then. */
 export async function openWholeMoment(
   cluster: Cluster,
   open: OpenCut,
   options: CutOptions
-): Promise<Moment> {
+): Promise<WholeMoment> {
   const { epoch } = await sealOf(cluster)
-  if (options.stamp !== undefined) await requireWholeAt(cluster, options.stamp)
+  const { stamp } = options
+  const past = stamp === undefined ? {} : { cursor: await requireWholeAt(cluster, stamp) }
   const moment = await (isSealedEpoch(epoch)
     ? openInStandby(cluster, open, options)
     : open(options))
   if ((await sealOf(cluster)).epoch !== epoch) throw errorOf(ROLE_CHANGED)
-  return moment
+  return { ...moment, ...past }
 }
 
 /** Rejects if the cluster was an incomplete standby at that moment. Returns its cursor, if any. */
@@ -76,7 +82,7 @@ async function openInStandby(cluster: Cluster, open: OpenCut, options: CutOption
     throw errorOf(LOST_PARTITIONS)
   const moment = await open(options)
   const after = await readCursor(cluster)
-  if (isWhole(before) && isSamePeriod(before, after)) return moment
+  if (isWhole(before) && isSamePeriod(before, after)) return { ...moment, cursor: before }
   if (stamp === undefined) throw new IncompleteStandby()
   // An alignment writes revisions below the counters, so the next backup must save every key.
   return { ...moment, cuts: moment.cuts.map((cut) => ({ ...cut, settledUpTo: 0 })) }
