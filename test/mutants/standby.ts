@@ -1,6 +1,7 @@
 import type { Mutant } from './mutant.ts'
 
 const BACKUPS = 'test/simulation/standby/backups.slow.test.ts'
+const HELD = 'test/simulation/standby/held-moment.slow.test.ts'
 const PROMOTION = 'test/simulation/standby/promotion.slow.test.ts'
 const RECOVERY = 'test/simulation/standby/recovery.slow.test.ts'
 const STEPS = 'test/simulation/standby/steps.slow.test.ts'
@@ -51,8 +52,8 @@ export const STANDBY_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/layers/standby/promote.ts',
-        from: 'if (isIncomplete(cursor)) await',
-        to: 'if (false) await'
+        from: 'if (!isIncomplete(cursor)) return',
+        to: 'return'
       }
     ]
   },
@@ -287,6 +288,18 @@ export const STANDBY_MUTANTS: readonly Mutant[] = [
     detectedBy: RECOVERY,
     description: 'the old source may rejoin a recovered cluster',
     edits: [{ file: 'src/core/data/recovery/seals.ts', from: ', promotion: undefined', to: '' }]
+  },
+  {
+    id: 'M7290',
+    detectedBy: HELD,
+    description: 'the last whole moment of a standby has a lease',
+    edits: [{ file: 'src/core/state/backup/backups.ts', from: "step === 'hold' ? HELD : ", to: '' }]
+  },
+  {
+    id: 'M7291',
+    detectedBy: HELD,
+    description: 'a late copier ends the moment that a standby holds',
+    edits: [{ file: 'src/core/state/backup/backups.ts', from: 'one.id < id', to: 'one.id !== id' }]
   },
   {
     id: 'M7207',

@@ -49,6 +49,10 @@ export interface StandbyCursor extends SourceMoment {
   readonly incompletePeriods: number
   /** If it is incomplete: a stamp of its own history at which it was whole, or 0 for none. */
   readonly wholeAt: Stamp
+  /** If it is incomplete and holds that moment: the revision that this key had then. */
+  readonly wholeRevision?: number | undefined
+  /** A promotion was forced, and opens data that is no moment of the source. */
+  readonly isForced?: true
   /** Set if the last piece was one of a backup. */
   readonly loaded?: Loaded | undefined
   /** The standby's cluster time minus that of the source, which is added to expiry times. */

@@ -59,7 +59,7 @@ export const STANDBY_COMMANDS: readonly CliCommand[] = [
       'Stops all copiers, and lets the standby accept writes. What it has not copied is lost. ' +
       'Nothing stops a source that still runs, so shut that down first.',
     options: options(CLIENT_SETTINGS, [
-      flag('force', 'promote a recovered standby that has lost a part of its data'),
+      flag('force', 'if the standby has no whole moment, open the data that it has'),
       YES
     ]),
     examples: ['keymesh standby promote --seed west-1:7101'],

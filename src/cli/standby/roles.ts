@@ -6,14 +6,14 @@ import { isTemporary } from '../../client/promises.ts'
 import { shiftFieldExpiries } from '../../interfaces/redis/engine/values/expiry-header.ts'
 import { partitionsOf } from '../../layers/moments/cluster.ts'
 import { readRole } from '../../layers/moments/seals.ts'
-import { promote } from '../../layers/standby/promote.ts'
+import { type Promoted, promote } from '../../layers/standby/promote.ts'
 import { switchRoles } from '../../layers/standby/switch-roles.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import { isoTime, nameOf, requireConsent, withBoth, withCluster } from './clusters.ts'
 import { noticesOf } from './report.ts'
 
 export async function promoteCommand(invocation: Invocation): Promise<CommandResult> {
-  const { promotion, time, wasStandby } = await withCluster(invocation, async (target) => {
+  const promoted = await withCluster(invocation, async (target) => {
     const { epoch, cursor } = await readRole(target)
     if (isSealedEpoch(epoch)) await requireConsent(invocation, effectOfPromotion(cursor))
     const force = invocation.values.get('force') === true
@@ -25,12 +25,17 @@ export async function promoteCommand(invocation: Invocation): Promise<CommandRes
       throw isTemporary(error) || invocation.signal.aborted ? unfinished('promotion', error) : error
     })
   })
-  const data = promotion && time ? `the source's data of ${isoTime(time)}` : 'its own data'
+  const { promotion, time, isPartial, wasStandby } = promoted
   return {
-    json: () => ({ promoted: wasStandby, source: promotion?.source, time: promotion && time }),
+    json: () => ({
+      promoted: wasStandby,
+      source: promotion?.source,
+      time: promotion && time,
+      partial: isPartial
+    }),
     plain: () =>
       wasStandby
-        ? `promoted: the cluster accepts writes, and has ${data}`
+        ? `promoted: the cluster accepts writes, and has ${describeData(promoted)}`
         : 'the cluster already accepts writes',
     exitCode: EXIT.done
   }
@@ -63,6 +68,16 @@ export function switchCommand(invocation: Invocation): Promise<CommandResult> {
     const json = () => ({ switched: pausedMs !== undefined, pausedMs, canFollow })
     return { json, plain: () => lines.join('\n'), exitCode: EXIT.done }
   })
+}
+
+function describeData({ promotion, time, isPartial }: Promoted): string {
+  if (!isPartial)
+    return promotion && time ? `the source's data of ${isoTime(time)}` : 'its own data'
+  const age = time ? ` from ${isoTime(time)} and later` : ''
+  return (
+    `only a part of the source's data${age}. Keys may be missing or outdated, and transactions ` +
+    'and Redis values may be incomplete'
+  )
 }
 
 function effectOfPromotion(cursor: StandbyCursor | undefined): string {

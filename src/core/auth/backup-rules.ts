@@ -1,9 +1,10 @@
 import { unreachable } from '../../base/platform/assert.ts'
-import type {
-  BackupOperation,
-  BackupRef,
-  PurgeBackup,
-  RewindBackup
+import {
+  type BackupOperation,
+  type BackupRef,
+  isHoldStep,
+  type PurgeBackup,
+  type RewindBackup
 } from '../../base/protocol/backup/operation.ts'
 import type { BackupQuery } from '../../base/protocol/backup/query.ts'
 import type { BarrierStep } from '../../base/protocol/barrier.ts'
@@ -35,6 +36,7 @@ export function backupAction(
 ): Action {
   switch (request.type) {
     case 'backup':
+      if (isHoldStep(request)) return { call: 'standby', category: 'other', needs: [ADMIN] }
       return readAction(request.isSnapshot ? 'snapshot' : 'backup', request)
     case 'close':
       return readAction('snapshot', request)

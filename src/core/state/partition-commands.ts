@@ -122,7 +122,7 @@ export function runBackup(
 }
 
 function runSeal(
-  { barriers, restores, locks, stamps, transactions }: Parts,
+  { backups, barriers, restores, locks, stamps, transactions }: Parts,
   { epoch, promotion }: SealStep,
   context: CommandContext
 ): Result | Blocked {
@@ -132,6 +132,7 @@ function runSeal(
     const start = { since: context.number, beganAt: stamps.applied }
     barriers.seal = { epoch, promotion: promotion ?? seal.promotion, ...start }
     restores.raiseCounter(promotion?.counter ?? 0)
+    backups.releaseHeld()
   }
   if (!barriers.isSealed) return DONE
   // No lock may pass to a waiter any more. The last one leaves first, which grants nothing.

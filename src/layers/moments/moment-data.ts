@@ -73,21 +73,24 @@ const ALL_HASHES: HashRange = { partition: 0, partitions: 1 }
 /** The replies that share a link: four, each with a page of small values and a large one. */
 const IN_FLIGHT_BYTES = 5 * VALUE_BYTES_MAX
 
-/** Without a stamp, it reads the present. */
+/** Without a stamp, it reads the present. A moment that is already open stays so. */
 export async function withData<T>(
   cluster: Cluster,
-  at: Stamp | undefined,
+  at: Stamp | Moment | undefined,
   work: (data: ClusterData) => Promise<T>
 ): Promise<T> {
   const { context, timeoutMs, signal } = cluster
   const stamp = at ?? (await recordedPresentOf(cluster))
   return await withCuts(context, signal, async (open, release) => {
-    const moment = await open({
-      partitions: partitionsOf(cluster),
-      prefix: ALL_KEYS,
-      timeoutMs,
-      stamp
-    })
+    const moment =
+      typeof stamp === 'object'
+        ? stamp
+        : await open({
+            partitions: partitionsOf(cluster),
+            prefix: ALL_KEYS,
+            timeoutMs,
+            stamp
+          })
     const cuts = moment.cuts.map((cut) => ({ ...cut, time: 0 }))
     const reader = readerOf(cluster, { ...moment, cuts })
     const [record] = await entriesOf(cluster, reader, [CURSOR_KEY])

@@ -106,7 +106,7 @@ export function checkPair(target: Cluster, source: SourceInfo, { cursor }: Clust
     )
 }
 
-/** A standby needs a history to return to its last whole moment, and to become a source. */
+/** A standby needs a history to return to its last whole moment quickly, and to become a source. */
 export async function ensureHistory(target: Cluster): Promise<void> {
   const { context, timeoutMs, signal } = target
   if (historyMsOf(await fullMapOf(target)) > 0) return

@@ -25,7 +25,7 @@ export async function changedKeys(cluster: Cluster, since: Stamp): Promise<KeySe
   const { context, timeoutMs, signal } = cluster
   const partitions = partitionsOf(cluster)
   const upTo = await recordedPresentOf(cluster)
-  if (upTo === undefined) throw errorOf(failure('compacted', MOMENT_DROPPED))
+  if (since === 0 || upTo === undefined) throw errorOf(failure('compacted', MOMENT_DROPPED))
   const query = { since, upTo, prefix: ALL_KEYS, partitions, timeoutMs, signal }
   const groups = new Set<GroupId>()
   const keys = new Map<string, SelectedKey>()

@@ -47,7 +47,7 @@ import { copyUsers, ownUsersOf } from './users.ts'
  *   step.
  * - handing over or handed over: it was the source, and is changing roles (switch-roles.ts).
  * - promoting: no copier writes any more, and the seal is being lifted (promote.ts). An incomplete
- *   standby first returns to its last whole moment.
+ *   standby first returns to its last whole moment (held-moment.ts).
  *
  * Invariants:
  * 1. Each transaction of a copier checks and replaces the cursor. So a repeated attempt, a second

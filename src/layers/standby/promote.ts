@@ -1,5 +1,3 @@
-import { errorOf, failure } from '../../base/protocol/errors.ts'
-import { MOMENT_DROPPED } from '../../base/protocol/moment.ts'
 import { isSealedEpoch, type Promotion } from '../../base/protocol/seal.ts'
 import { CURSOR_KEY, isIncomplete } from '../../base/protocol/standby.ts'
 import { hasCode } from '../../client/promises.ts'
@@ -9,6 +7,7 @@ import { hasLostPartitions } from '../moments/read-seal.ts'
 import { type ClusterRole, readRole, unsealAll, wasRecovered } from '../moments/seals.ts'
 import { align, type OnProgress } from './align.ts'
 import { changedKeys } from './changed-keys.ts'
+import { heldMomentOf } from './held-moment.ts'
 import { CursorMoved, counterAbove, newCursor, Standby } from './standby.ts'
 import { fenceUsers } from './users.ts'
 
@@ -17,7 +16,7 @@ export interface PromoteOptions {
   readonly onProgress?: OnProgress
   /** Promotes only the standby with this seal, and not a later one. */
   readonly epoch?: number
-  /** Also promotes a standby that a recovery has left with a part of the data. */
+  /** Also promotes a standby that has no whole moment. */
   readonly force?: boolean
 }
 
@@ -26,9 +25,13 @@ export interface Promoted {
   readonly promotion: Promotion | undefined
   /** The date of that moment, if this call has found the cursor. */
   readonly time: number | undefined
+  /** Whether it was opened without a whole moment. `time` is then that of its last one, or 0. */
+  readonly isPartial?: boolean
   /** False if an earlier call had done all the work. */
   readonly wasStandby: boolean
 }
+
+const NO_MOMENT = 'the standby is incomplete, and no longer has its last whole moment'
 
 /** Stops all copiers, and opens the standby for writes. It can be repeated. */
 export async function promote(target: Cluster, options: PromoteOptions = {}): Promise<Promoted> {
@@ -61,60 +64,71 @@ async function promoteFrom(
 ): Promise<Promoted> {
   const cursor = role.cursor ?? { ...newCursor(target, role.epoch, infoOf(target)), pieces: 0 }
   const standby = new Standby(target, cursor, role.revision)
-  const loss = await lossOf(target, role)
-  if (loss !== undefined && !force) {
-    throw refusal(
-      `the standby ${loss}, so it has only a part of the data; form a new standby, restore a ` +
-        'backup, or add --force to promote that part'
-    )
+  const loss = cursor.isForced
+    ? undefined
+    : ((await lossOf(target, role)) ?? (await returnToWhole(standby, onProgress)))
+  if (loss !== undefined) {
+    if (!force) throw await refuseLoss(standby, loss)
+    await standby.update({ phase: 'promoting', stamp: 0, pieces: 0, isForced: true })
   }
-  if (loss !== undefined) await dropMoment(standby)
-  else if (isIncomplete(cursor)) await returnToWhole(standby, onProgress)
-  else await standby.update({ phase: 'promoting' })
   await fenceUsers(target)
-  const { source, stamp, time } = standby.cursor
-  const promotion =
-    stamp === 0 ? undefined : { source, stamp, counter: counterAbove(standby, cursor) }
-  await open(standby, promotion)
-  return { promotion, time, wasStandby: true }
+  const { source, stamp, time, isForced = false } = standby.cursor
+  const counter = counterAbove(standby, cursor)
+  const promotion = stamp === 0 ? undefined : { source, stamp, counter }
+  // The old source must not rejoin a part of its data, not even by an earlier promotion.
+  await open(standby, isForced ? { source: cursor.cluster, stamp, counter } : promotion)
+  return { promotion, time, isPartial: isForced, wasStandby: true }
+}
+
+async function refuseLoss(standby: Standby, loss: string): Promise<Error> {
+  const { cursor } = standby
+  // An attempt may have stopped the copiers, which alone can complete the standby now.
+  if (cursor.phase === 'promoting' && isIncomplete(cursor))
+    await standby.update({ phase: 'following' })
+  return refusal(
+    `${loss}, so there is only a part of the data; copy the source if that still runs, restore a ` +
+      'backup, or add --force to promote that part'
+  )
 }
 
 /** Why a recovered standby has no whole moment. A recovery may also have lost the cursor. */
 async function lossOf(cluster: Cluster, { cursor }: ClusterRole): Promise<string | undefined> {
   if (cursor && !wasRecovered(cluster, cursor)) return undefined
   if (await hasLostPartitions(cluster, partitionsOf(cluster)))
-    return 'was recovered without some of its partitions'
-  return cursor && isIncomplete(cursor) ? 'was incomplete when it was recovered' : undefined
+    return 'the standby was recovered without some of its partitions'
+  return cursor && isIncomplete(cursor)
+    ? 'the standby was incomplete when it was recovered'
+    : undefined
 }
 
-/** Without a moment, the old source cannot rejoin, which would overwrite its complete data. */
-async function dropMoment(standby: Standby): Promise<void> {
-  const { cursor } = standby
-  if (cursor.phase !== 'promoting') await standby.raiseCounters(counterAbove(standby, cursor))
-  await standby.update({ phase: 'promoting', stamp: 0, time: 0, pieces: 0 })
-}
-
-/** The moment is opened first, so that a refusal leaves the copiers running. */
-async function returnToWhole(standby: Standby, onProgress: OnProgress): Promise<void> {
+/** Stops the copiers at the last whole moment. Returns the reason if there is none. */
+async function returnToWhole(
+  standby: Standby,
+  onProgress: OnProgress
+): Promise<string | undefined> {
   const { cluster, cursor } = standby
-  if (cursor.wholeAt === 0 && cursor.stamp === 0)
-    throw refusal('the first copy is unfinished, so the standby has only a part of the data')
+  if (!isIncomplete(cursor)) return void (await standby.update({ phase: 'promoting' }))
+  if (cursor.incompletePeriods === 0 && cursor.wholeAt === 0 && cursor.stamp === 0)
+    return 'the first copy is unfinished'
+  // This comes first, because a copier that completes the standby releases the moment.
+  if (cursor.wholeRevision !== undefined) await standby.update({ phase: 'promoting' })
+  const held = await heldMomentOf(cluster, cursor)
+  if (held === undefined && cursor.wholeAt === 0) return NO_MOMENT
   try {
-    if (cursor.wholeAt === 0) throw errorOf(failure('compacted', MOMENT_DROPPED))
-    await withData(cluster, cursor.wholeAt, async (whole) => {
+    await withData(cluster, held ?? cursor.wholeAt, async (whole) => {
       await standby.update({ phase: 'promoting' })
-      const selection = await changedKeys(cluster, cursor.wholeAt)
-      await align(standby, cursor, whole.select(selection), onProgress)
+      const changed = await changedKeys(cluster, cursor.wholeAt).catch(unlessCompacted)
+      await align(standby, cursor, changed ? whole.select(changed) : whole, onProgress)
     })
+    return undefined
   } catch (error) {
-    if (!hasCode(error, 'compacted')) throw error
-    // An earlier attempt may have stopped the copiers, which alone can complete the standby now.
-    if (standby.cursor.phase === 'promoting') await standby.update({ phase: 'following' })
-    throw refusal(
-      'the standby is incomplete, and its history no longer has its last whole moment; let ' +
-        '"keymesh standby follow" complete it, or restore a backup'
-    )
+    if (held || !hasCode(error, 'compacted')) throw error
+    return NO_MOMENT
   }
+}
+
+function unlessCompacted(error: unknown): undefined {
+  if (!hasCode(error, 'compacted')) throw error
 }
 
 async function open(

@@ -8,7 +8,8 @@ import { readRecordAt } from '../moments/key-at-moment.ts'
 import { sealOf } from '../moments/read-seal.ts'
 import { type ClusterRole, sealAll, sealedEpochOf } from '../moments/seals.ts'
 import { ensureHistory } from './begin.ts'
-import { newCursor, Standby, type StandbyOptions, wholeMomentOf } from './standby.ts'
+import { holdMoment } from './held-moment.ts'
+import { newCursor, Standby, type StandbyOptions } from './standby.ts'
 
 /** After a promotion, both clusters have changes of their own. One of them gives these up. */
 export interface Divergence {
@@ -94,6 +95,6 @@ export async function rejoin(
   await ensureHistory(target)
   const cursor = { ...newCursor(target, epoch, infoOf(source)), ownUsers: divergence.ownUsers }
   const standby = new Standby(target, cursor, role.revision, options)
-  await standby.update({ wholeAt: await wholeMomentOf(target) })
+  await standby.update(await holdMoment(target, cursor, role.revision))
   return standby
 }

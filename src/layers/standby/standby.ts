@@ -5,7 +5,6 @@ import { hex } from '../../base/protocol/ids.ts'
 import type { DataOperation } from '../../base/protocol/key-operation.ts'
 import { TIMEOUT_MS_MAX, transferMsMax } from '../../base/protocol/limits.ts'
 import { barrierOfSeal } from '../../base/protocol/seal.ts'
-import type { Stamp } from '../../base/protocol/stamp.ts'
 import {
   CURSOR_KEY,
   encodeCursor,
@@ -20,11 +19,9 @@ import {
   ALL_KEYS,
   type Cluster,
   call,
-  closeUpTo,
   inAllGroups,
   infoOf,
   partitionsOf,
-  recordedPresentOf,
   type SourceInfo,
   sleep
 } from '../moments/cluster.ts'
@@ -45,6 +42,7 @@ import {
   withFlushedKeys
 } from './copied-writes.ts'
 import { DividedStep } from './divided-step.ts'
+import { holdMoment, releaseMoments } from './held-moment.ts'
 
 export interface StandbyOptions {
   /** Converts the expiry times in the head of a Redis hash. Layers cannot import that code. */
@@ -64,6 +62,8 @@ export class CursorMoved extends KeyMeshError {
 
 /** Those who wait for an incomplete standby take a cursor that moves as a sign of life. */
 export const KEEP_ALIVE_MS = 1_000
+/** How often a copier ends the moments that a killed or late one may have left. */
+const RELEASE_MS = 60_000
 /** From this attempt on the partitions prepare in order, so that one of two copiers wins. */
 const ORDERED_FROM = 2
 const LACKS_PAGES = failure(
@@ -78,6 +78,7 @@ export class Standby {
   #cursor: StandbyCursor
   #revision: number
   #writtenAt: number
+  #releasedAt: number
   #divided: DividedStep | undefined
 
   /** `revision` is that of the cursor's key. The cursor itself need not be stored yet. */
@@ -92,6 +93,7 @@ export class Standby {
     this.#cursor = cursor
     this.#revision = revision
     this.#writtenAt = cluster.context.clock.monotonic()
+    this.#releasedAt = this.#writtenAt
   }
 
   get cursor(): StandbyCursor {
@@ -131,17 +133,14 @@ export class Standby {
     }
   }
 
-  /** Leaves the standby incomplete. The first piece records the moment to which it can return. */
+  /** Leaves the standby incomplete. The first piece holds the moment to which it can return. */
   async writePiece(
     writes: readonly CopiedWrite[],
     revisionOf?: WriteOptions['revisionOf'],
     loaded?: Loaded
   ): Promise<void> {
-    const { pieces, incompletePeriods } = this.#cursor
-    const start = pieces === 0 && {
-      wholeAt: await wholeMomentOf(this.cluster),
-      incompletePeriods: incompletePeriods + 1
-    }
+    const { pieces } = this.#cursor
+    const start = pieces === 0 && (await holdMoment(this.cluster, this.#cursor, this.#revision))
     await this.update(
       { ...start, pieces: pieces + 1, loaded },
       this.#operations(writes, revisionOf)
@@ -154,9 +153,13 @@ export class Standby {
     writes: readonly CopiedWrite[] = []
   ): Promise<void> {
     const moment = { stamp, time, counter: Math.max(counter, this.#cursor.counter), changedAt }
-    const whole = { pieces: 0, wholeAt: 0, loaded: undefined }
+    const whole = { pieces: 0, wholeAt: 0, wholeRevision: undefined, loaded: undefined }
+    const wasHeld = this.#cursor.wholeRevision !== undefined
     await this.update({ ...moment, ...whole }, this.#operations(writes, undefined))
     this.#divided = undefined
+    if (!wasHeld && this.#writtenAt < this.#releasedAt + RELEASE_MS) return
+    await releaseMoments(this.cluster, this.#cursor.epoch, this.#revision)
+    this.#releasedAt = this.#writtenAt
   }
 
   async keepAlive(): Promise<void> {
@@ -247,13 +250,6 @@ export class Standby {
     const { random } = this.cluster.context
     return operationsOf(writes, { partitions: partitionsOf(this.cluster), random, revisionOf })
   }
-}
-
-/** A moment between the last write and the next, or 0 if the cluster has no history. */
-export async function wholeMomentOf(cluster: Cluster): Promise<Stamp> {
-  const stamp = (await recordedPresentOf(cluster)) ?? 0
-  if (stamp > 0) await closeUpTo(cluster, stamp)
-  return stamp
 }
 
 /** The cursor of a cluster that has copied nothing yet. */

@@ -27,7 +27,7 @@ test('a mistake is named, and a copier outlasts restarts and new nodes', TIMEOUT
   const copier = standby('follow', west, east)
   await catchUp(copier, east, west)
   expect(await standby('verify', east, west).exits(1)).toMatch(/--from is a standby.*swapped/)
-  expect(await standby('switch --yes', east, west).exits()).toContain('nothing to switch')
+  expect(await standby('switch --yes', east, west).exits(1)).toContain('swapped')
   await Promise.all(
     [east, west].map(async ({ cluster, start }) => {
       await cluster.kill(0)

@@ -88,6 +88,7 @@ test.each([
 
 test('a recovery drops an earlier promotion, which would let the source rejoin', async () => {
   const { target, run } = await recovered({ replicas: 1, wasPromoted: true })
-  await run(promote(target, { force: true }))
   expect((await run(readRole(target))).promotion).toBeUndefined()
+  await run(promote(target, { force: true }))
+  expect((await run(readRole(target))).promotion?.source).not.toBe(SOURCE.id)
 })

@@ -2,16 +2,18 @@ import type { Random } from '../../../src/base/platform/random.ts'
 import { hasCode, isTemporary } from '../../../src/client/promises.ts'
 import { shiftFieldExpiries } from '../../../src/interfaces/redis/engine/values/expiry-header.ts'
 import { type Cluster, FIRST_GROUP, sleep } from '../../../src/layers/moments/cluster.ts'
+import { highestCounter } from '../../../src/layers/moments/seals.ts'
 import { ensureHistory } from '../../../src/layers/standby/begin.ts'
 import { promote } from '../../../src/layers/standby/promote.ts'
 import { switchRoles } from '../../../src/layers/standby/switch-roles.ts'
 import type { ClusterOptions } from '../../../src/testing/simulation/cluster.ts'
 import { pick } from '../../../src/testing/simulation/draws.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
+import { Violation } from '../../../src/testing/simulation/violation.ts'
 import { FULL_HISTORY } from '../faults/history.ts'
 import { Swarm } from '../faults/swarm.ts'
 import { checkMoments } from './moments.ts'
-import { CURSOR_NAME, parseCursor, Site, World } from './sites.ts'
+import { CURSOR_NAME, cursorOf, parseCursor, type RunningCopier, Site, World } from './sites.ts'
 import { startMixedWrites } from './workload.ts'
 
 const ROUNDS = 6
@@ -20,7 +22,8 @@ const REJOIN = { confirm: () => Promise.resolve(), saveUnsent: () => Promise.res
 
 /**
  * Copies a busy cluster under random faults in both, with killed and concurrent copiers. Then it
- * promotes or switches, and copies back. Returns the number of checked moments.
+ * promotes or switches, and copies back or ends the rehearsal. Returns the number of checked
+ * moments.
  */
 export async function runStandbySeed(seed: number): Promise<number> {
   const random = new Simulator(`standby ${seed}`).random
@@ -28,7 +31,11 @@ export async function runStandbySeed(seed: number): Promise<number> {
   const growth = pick(random, [1, 1, 2, 4])
   const history = { ...FULL_HISTORY, ...(random.below(4) === 0 && { historyBytes: 100_000 }) }
   const east = faultySite(`east ${seed}`, random, { partitions, history })
-  const west = faultySite(`west ${seed}`, random, { partitions: Math.min(8, growth * partitions) })
+  const west = faultySite(`west ${seed}`, random, {
+    partitions: Math.min(8, growth * partitions),
+    // A promotion then finds its last whole moment only where it is held.
+    ...(random.below(2) === 0 && { history: { ...FULL_HISTORY, historyBytes: 20_000 } })
+  })
   const world = new World(east.site, west.site)
   await world.until(() => world.isHealthy)
   const stopWrites = startMixedWrites(world, east.site)
@@ -46,6 +53,7 @@ export async function runStandbySeed(seed: number): Promise<number> {
   const isPlanned = random.below(2) === 0
   const change = (): Promise<unknown> =>
     isPlanned ? switchRoles(source, target, { shiftFieldExpiries }) : promote(target)
+  if (!isPlanned) await interruptCopy(world, west.site, copiers)
   const changed = repeat(target, () => hasBeenWhole(west.site), change)
   world.spawn(changed)
   await world.run(random.below(ROUND_MS_MAX))
@@ -56,7 +64,10 @@ export async function runStandbySeed(seed: number): Promise<number> {
   }
   await world.finish(changed)
   for (const copier of copiers) copier.kill()
-  if (growth === 1) await copyBack(world, west.site, east.site)
+  const [old, next] = [await counterOf(world, source), await counterOf(world, target)]
+  if (next <= old) throw new Violation(`the fencing tokens fell from ${old} to ${next}`)
+  if (!isPlanned && random.below(2) === 0) await endRehearsal(world, east.site, west.site)
+  else if (growth === 1) await copyBack(world, west.site, east.site)
   await world.until(() => [east, west].every(({ site }) => !site.cluster.pendingTransaction))
   return checkMoments(east.site, west.site) + checkMoments(west.site, east.site)
 }
@@ -80,19 +91,51 @@ function faultySite(seed: string, random: Random, options: Partial<ClusterOption
 const hasBeenWhole = ({ changes }: Site): boolean =>
   changes.of(FIRST_GROUP).some((one) => one.key === CURSOR_NAME && parseCursor(one)?.stamp)
 
-/** As an operator would. A low disk may have dropped the moment that a promotion needs. */
+/** As an operator would. Faults may drop the history that a command is reading. */
 async function repeat(link: Cluster, isReady: () => boolean, command: () => Promise<unknown>) {
   for (; ; await sleep(link, 200)) {
     try {
       if (isReady()) return await command()
     } catch (error) {
-      const lacksHistory = hasCode(error, 'compacted') || /last whole moment/.test(`${error}`)
-      if (!isTemporary(error) && !lacksHistory) throw error
+      if (!isTemporary(error) && !hasCode(error, 'compacted')) throw error
     }
   }
 }
 
-async function copyBack(world: World, from: Site, to: Site): Promise<void> {
+const counterOf = async (world: World, link: Cluster): Promise<number> =>
+  Number(
+    await world.finish(
+      repeat(
+        link,
+        () => true,
+        () => highestCounter(link)
+      )
+    )
+  )
+
+/** Kills all copiers while the standby is incomplete, if that happens soon. */
+async function interruptCopy(world: World, standby: Site, copiers: readonly RunningCopier[]) {
+  const isInterruptible = (): boolean => {
+    const { stamp = 0, pieces = 0 } = cursorOf(standby) ?? {}
+    return stamp > 0 && pieces > 1
+  }
+  await world.run(ROUND_MS_MAX, isInterruptible)
+  if (isInterruptible()) for (const copier of copiers) copier.kill()
+}
+
+async function endRehearsal(world: World, source: Site, standby: Site): Promise<void> {
+  const stopWrites = startMixedWrites(world, standby)
+  await world.run(1_000)
+  stopWrites()
+  await copyBack(world, source, standby, true)
+}
+
+async function copyBack(
+  world: World,
+  from: Site,
+  to: Site,
+  isAfterRehearsal = false
+): Promise<void> {
   const link = from.connect()
   await world.finish(
     repeat(
@@ -103,7 +146,7 @@ async function copyBack(world: World, from: Site, to: Site): Promise<void> {
   )
   const stopWrites = startMixedWrites(world, from)
   await world.run(500)
-  const copier = world.follow(from, to, { rejoin: REJOIN })
+  const copier = world.follow(from, to, { rejoin: { ...REJOIN, isAfterRehearsal } })
   await world.run(1_500)
   stopWrites()
   await world.catchUp(from, to)

@@ -31,6 +31,9 @@ export interface BackupKind {
  * lease. `confirm` succeeds only if the partition has not changed since `begin`. `renew` extends
  * the lease, and `release` ends it. The result is `done` on success. Otherwise it is `absent`, or
  * `refused` if there are too many backups.
+ *
+ * `hold` begins a backup without a lease in a sealed partition. It ends only with the seal, or by a
+ * `hold` or `release-held` with a higher id.
  */
 export interface BackupStep extends BackupRef, BackupKind {
   readonly type: 'backup'
@@ -88,7 +91,7 @@ export interface Restore {
 
 export type BackupOperation = BackupStep | RewindBackup | PurgeBackup | BeginRestore | Restore
 
-const STEPS = ['begin', 'confirm', 'renew', 'release'] as const
+const STEPS = ['begin', 'confirm', 'renew', 'release', 'hold', 'release-held'] as const
 const PLAIN_STEP = 56
 const STEP_WITH_KIND = 62
 
@@ -105,6 +108,9 @@ export const leaseMsOf = ({ isSnapshot }: BackupKind): number =>
 
 export const isPlainBackup = ({ isSnapshot, stamp }: BackupKind): boolean =>
   !isSnapshot && stamp === undefined
+
+export const isHoldStep = ({ step }: BackupStep): boolean =>
+  step === 'hold' || step === 'release-held'
 
 export const BACKUP_CODECS: Codecs<BackupOperation> = {
   backup: {

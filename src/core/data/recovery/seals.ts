@@ -10,11 +10,15 @@ import type { StateMachine } from '../../state/state-machine.ts'
  * cluster may have lost.
  */
 export function unifySeals(states: readonly StateMachine[], counter: number): void {
-  const all = states.filter(({ group }) => group !== SYSTEM_GROUP).map(({ barriers }) => barriers)
-  const latest = all.reduce((a, { seal }) => (seal.epoch > a.epoch ? seal : a), NEVER_SEALED)
+  const all = states.filter(({ group }) => group !== SYSTEM_GROUP)
+  const latest = all.reduce(
+    (a, { barriers: { seal } }) => (seal.epoch > a.epoch ? seal : a),
+    NEVER_SEALED
+  )
   const since = isSealedEpoch(latest.epoch) ? 0 : counter
   if (latest.epoch === 0) return
-  for (const barriers of all) {
+  for (const { backups, barriers } of all) {
+    backups.releaseHeld()
     const seal = barriers.seal.epoch < latest.epoch ? { ...latest, since } : barriers.seal
     barriers.seal = { ...seal, promotion: undefined }
   }

@@ -4,6 +4,7 @@ import {
   type BackupKind,
   type BackupRef,
   type BackupStep,
+  isHoldStep,
   leaseMsOf,
   type PurgeBackup,
   type RewindBackup
@@ -16,6 +17,7 @@ import { hash64 } from '../../../base/protocol/partitioning.ts'
 import { SECTION_ROOTS } from '../../../base/protocol/redis/databases.ts'
 import type { KeyResult } from '../../../base/protocol/result.ts'
 import { spanOfPrefix } from '../../../base/protocol/scan.ts'
+import { isSealedEpoch } from '../../../base/protocol/seal.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
 import type { TransactionId } from '../../../base/protocol/transaction.ts'
 import { StateDamaged } from '../damage.ts'
@@ -59,6 +61,8 @@ export interface BackupLimits {
 export const BACKUP_LIMITS: BackupLimits = { backupsMax: 16, snapshotsMax: 16 }
 /** Programs can end snapshots faster than their rows are purged. This limit includes those. */
 const UNPURGED_MAX = 256
+/** The `expiresAt` of a backup without a lease. */
+const HELD = 2 ** 52
 
 export type BackupTable = 'backups' | 'snapshots'
 
@@ -226,9 +230,30 @@ export class Backups implements Table {
     this.#rows.saveRegistry()
   }
 
+  /** Call when the seal ends. */
+  releaseHeld(): void {
+    for (const backup of this.all) if (backup.expiresAt === HELD) backup.expiresAt = 0
+    this.#rows.saveRegistry()
+  }
+
+  /** At most one backup is held, so it needs no room among the others. */
+  #runHold(operation: BackupStep, parts: Parts, context: CommandPosition): KeyResult {
+    const { id, step } = operation
+    // Any reader could have begun an ordinary backup with this id.
+    for (const one of this.all)
+      if (one.expiresAt === HELD ? one.id < id : one.id === id) one.expiresAt = 0
+    if (step !== 'hold') return DONE
+    const held = this.all.find(({ expiresAt }) => expiresAt === HELD)
+    if (held !== undefined) return held.id === id ? DONE : ABSENT
+    if (!isSealedEpoch(this.#rows.registry.seal.epoch)) return ABSENT
+    return this.#begin(operation, parts, context)
+  }
+
   #runStep(operation: BackupStep, parts: Parts, context: CommandPosition): KeyResult {
+    if (isHoldStep(operation)) return this.#runHold(operation, parts, context)
     const { step } = operation
     const backup = this.find(operation)
+    if (backup?.expiresAt === HELD) return step === 'renew' ? DONE : ABSENT
     if (backup === undefined) {
       return step === 'begin' ? this.#begin(operation, parts, context) : ABSENT
     }
@@ -238,12 +263,13 @@ export class Backups implements Table {
   }
 
   #begin(operation: BackupStep, parts: Parts, context: CommandPosition): KeyResult {
-    const { id, prefix, isSnapshot, stamp } = operation
-    if (!this.#hasRoomFor(operation)) return TOO_MANY
+    const { id, prefix, isSnapshot, stamp, step } = operation
+    if (step !== 'hold' && !this.#hasRoomFor(operation)) return TOO_MANY
     const rewoundTo = stamp === undefined ? 0 : beginRewind(stamp, parts)
     if (rewoundTo === undefined) return ABSENT
     const { number: position, time } = context
-    const lease = { position, unchangedUpTo: position, expiresAt: time + leaseMsOf(operation) }
+    const expiresAt = step === 'hold' ? HELD : time + leaseMsOf(operation)
+    const lease = { position, unchangedUpTo: position, expiresAt }
     const backup = { id, prefix: prefix.slice(), isSnapshot, stamp, ...lease, rewoundTo }
     this.#rows.registry.backups = [...this.all, backup]
     // A stamp from a log whose clock is ahead must not expire the keys of this one.
