@@ -167,6 +167,8 @@ export interface Failure {
   readonly retryAfterMs?: number
   /** With `unavailable`: the cluster is a standby. */
   readonly isReadOnly?: true
+  /** With `unauthenticated`: an encoded TokenReplacement. */
+  readonly replacement?: Uint8Array
   /** The request is safe to resend whatever its outcome, for example with an idempotency key. */
   readonly repeatable?: true
 }

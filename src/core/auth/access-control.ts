@@ -3,6 +3,7 @@ import { LruMap } from '../../base/platform/lru-map.ts'
 import { TransientMap } from '../../base/platform/transient-map.ts'
 import { isExpired, type Policy } from '../../base/protocol/access/policy.ts'
 import { issuerOf } from '../../base/protocol/access/principal.ts'
+import { encodeReplacement } from '../../base/protocol/access/token-replacement.ts'
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import { type Failure, failure } from '../../base/protocol/errors.ts'
 import type { KeySpan } from '../../base/protocol/scan.ts'
@@ -280,10 +281,16 @@ export class AccessControl {
   #credentialsOf({ name, token }: Account): Credentials {
     const resolve = (): Permissions | Failure => {
       const account = this.#context.accounts.withHash(token.hash)
-      if (account?.name !== name) return INVALID
+      if (account?.name !== name) return this.#revocationOf(name, token.hash)
       return isExpired(account.token, this.#deps.time()) ? EXPIRED : account.permissions
     }
     return { user: name, principal: name, resolve }
+  }
+
+  #revocationOf(name: string, oldHash: Uint8Array): Failure {
+    const account = this.#context.accounts.named(name)
+    if (!account?.permissions.allows({ permission: 'admin' })) return INVALID
+    return { ...INVALID, replacement: encodeReplacement({ oldHash, token: account.token }) }
   }
 
   #accept(credentials: Credentials, origin: LoginOrigin): LoginResult {

@@ -32,7 +32,7 @@ import {
   Standby,
   type StandbyOptions
 } from './standby.ts'
-import { copyUsers, ownUsersOf } from './users.ts'
+import { copyUsers, ownUsersOf, withTokenReplacement } from './users.ts'
 
 /*
  * A standby is a sealed cluster: it refuses all writes but those of a copier. The copier is a
@@ -99,19 +99,21 @@ const ROLLED_BACK =
 const seenBy = ({ cursor: { counter, changedAt = 0 } }: Standby): Seen => ({ counter, changedAt })
 
 /** Copies until the standby is promoted. It waits out failures, and rejects only with refusals. */
-export async function follow(
+export function follow(
   source: Cluster,
   target: Cluster,
   options: FollowOptions = {}
 ): Promise<'promoted' | 'reached'> {
-  const ended = new AbortController()
-  const signal = AbortSignal.any([ended.signal, source.signal ?? [], target.signal ?? []].flat())
-  const copier = new Copier({ ...source, signal }, { ...target, signal }, options)
-  try {
-    return await Promise.race([copier.run(), copier.keepUsers()])
-  } finally {
-    ended.abort()
-  }
+  return withTokenReplacement(source, target, async (from) => {
+    const ended = new AbortController()
+    const signal = AbortSignal.any([ended.signal, from.signal ?? [], target.signal ?? []].flat())
+    const copier = new Copier({ ...from, signal }, { ...target, signal }, options)
+    try {
+      return await Promise.race([copier.run(), copier.keepUsers()])
+    } finally {
+      ended.abort()
+    }
+  })
 }
 
 class Copier {

@@ -6,13 +6,19 @@ import {
   withImported,
   writeRole
 } from '../../base/protocol/access/policy.ts'
+import {
+  decodeReplacement,
+  type TokenReplacement
+} from '../../base/protocol/access/token-replacement.ts'
 import { ByteWriter, equalBytes } from '../../base/protocol/bytes.ts'
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
-import { errorOf } from '../../base/protocol/errors.ts'
+import { errorOf, failure } from '../../base/protocol/errors.ts'
 import type { StandbyCursor } from '../../base/protocol/standby.ts'
 import { policyCall } from '../../client/auth/administration.ts'
+import type { CallContext } from '../../client/operations/call-context.ts'
 import { parseRejection } from '../../client/operations/cluster/cluster-admin.ts'
-import { type Cluster, call, fullMapOf, refusal } from '../moments/cluster.ts'
+import type { CallOutcome } from '../../client/routing/types.ts'
+import { type Cluster, call, fullMapOf, mapOf, refusal } from '../moments/cluster.ts'
 import { readRole } from '../moments/seals.ts'
 
 /** The users of a new standby that its source lacks. Rejects if the copy would change one. */
@@ -71,6 +77,55 @@ export async function copyUsers(source: Cluster, target: Cluster): Promise<void>
     throw refusal(
       `the standby keeps its own ${conflicts.join(' and ')}; use another name in the source`
     )
+  }
+}
+
+/**
+ * Runs a copier. If the source replaces the copier's token, so does the standby, which would
+ * otherwise accept only the old one. Any request may be the last that the source answers.
+ */
+export async function withTokenReplacement<T>(
+  source: Cluster,
+  target: Cluster,
+  copy: (source: Cluster) => Promise<T>
+): Promise<T> {
+  const replaced = new AbortController()
+  let body: Uint8Array | undefined
+  const context: CallContext = Object.create(source.context)
+  const observed: CallContext['call'] = (operation, options, done) =>
+    source.context.call(operation, options, (outcome) => {
+      const reply: CallOutcome = outcome
+      done(outcome)
+      if (reply.ok || reply.failure.replacement === undefined) return
+      body = reply.failure.replacement
+      replaced.abort(errorOf(reply.failure))
+    })
+  const signal = AbortSignal.any([replaced.signal, source.signal ?? []].flat())
+  try {
+    return await copy({ ...source, context: Object.assign(context, { call: observed }), signal })
+  } catch (cause) {
+    if (body === undefined) throw cause
+    await replaceToken(source, target, decodeReplacement(body))
+    const message = "the source has replaced the copier's token; start it again with the new one"
+    throw errorOf(failure('unauthenticated', message), { cause })
+  }
+}
+
+/** Is fenced like `copyUsers`, and changes nothing once another copier has copied the token. */
+async function replaceToken(
+  source: Cluster,
+  target: Cluster,
+  { oldHash, token }: TokenReplacement
+) {
+  for (;;) {
+    const map = await fullMapOf(target)
+    const { cursor } = await readRole(target)
+    if (cursor?.phase !== 'following' || cursor.source !== mapOf(source).clusterId) return
+    const policy = policyOf(map)
+    const users = policy.users.map((user) =>
+      equalBytes(user.token.hash, oldHash) ? { ...user, token } : user
+    )
+    if (await mirror(target, map, { ...policy, users })) return
   }
 }
 

@@ -112,3 +112,30 @@ test('only a backup of a moment before a promotion needs to read the cursor', as
   expect(await save(await world.finish(recordedPresentOf(root)))).toMatchObject({ keys: 1 })
   expect(await save()).toMatchObject({ keys: 1 })
 })
+
+test.each(['runs', 'is down'])('a token is replaced while its copier %s', async (state) => {
+  const east = new SecuredCluster('renewed east', { history: FULL_HISTORY }).enable()
+  const west = new SecuredCluster('renewed west').enable()
+  const world = new World(east, west)
+  const start = (source: Cluster, target: Cluster) => {
+    const seen = new Set<string>()
+    const ended = follow(source, target, { onEvent: ({ type }) => void seen.add(type) })
+    return { ended: Promise.allSettled([ended]), follows: () => seen.has('moment') }
+  }
+  const stopped = new AbortController()
+  const [source, target] = [connect(east, 'root'), connect(west, 'root')]
+  await world.run(500)
+  const first = start({ ...source, signal: stopped.signal }, target)
+  await world.until(first.follows)
+  if (state === 'is down') stopped.abort()
+  await world.run(500)
+  const token = { hash: sha256(tokenOf('renewed').secret), expiresAt: 0 }
+  expect(east.change({ type: 'user token', name: 'root', token })).toBe('')
+  await world.run(3_000)
+  const renewed = connect(east, 'renewed')
+  await world.run(500)
+  const { ended } = state === 'runs' ? first : start(renewed, target)
+  expect(await world.finish(ended)).toMatchObject([{ reason: { code: 'unauthenticated' } }])
+  await expect(world.finish(readRole(target))).rejects.toMatchObject({ code: 'unauthenticated' })
+  await world.until(start(renewed, connect(west, 'renewed')).follows)
+})

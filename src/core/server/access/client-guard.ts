@@ -95,7 +95,7 @@ export class ClientGuard {
     this.hasUsedKeys ||=
       action.redisBody !== undefined || action.needs.some((need) => 'key' in need || 'span' in need)
     if (refusal !== undefined) {
-      refuse(request, rejected(refusal.code, refusal.message))
+      refuse(request, replyOf(refusal))
       return undefined
     }
     const hasRate = caller.rate !== undefined
@@ -150,9 +150,9 @@ export class ClientGuard {
   #track(request: Request, action: Action, requestId: string): void {
     const { caller, refuse } = this.#deps
     const { id, kind } = request
-    const onRevoked = ({ code, message }: Failure): void => {
+    const onRevoked = (refusal: Failure): void => {
       this.#open.delete(id)
-      refuse(request, rejected(code, message))
+      refuse(request, replyOf(refusal))
     }
     // Cancel the request if its permission is revoked. Writes are exempt, because they may already
     // be in the log.
@@ -196,6 +196,11 @@ export class ClientGuard {
     return copy
   }
 }
+
+const replyOf = ({ code, message, replacement }: Failure): ReplyContent => ({
+  ...rejected(code, message),
+  ...(replacement && { body: replacement })
+})
 
 /**
  * The outcome for the audit log. Undefined for a reply that only makes the client send the request
