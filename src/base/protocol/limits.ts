@@ -67,10 +67,7 @@ export const SESSION_INDEX_WINDOW = 1_000_000
  * and leaves headroom so that incrementing it still gives a safe integer.
  */
 export const LOG_NUMBER_MAX = 2 ** 52
-/**
- * A recovered cluster starts its revisions, lock tokens, watch positions and log indexes at the
- * next multiple of this number, so that they exceed any that the old cluster issued.
- */
+/** A cluster stays below this revision unless it was restored, promoted or recovered. */
 export const NUMBERS_PER_CLUSTER: number = 2 ** 40
 
 /** 1 Mbit/s, a small share of a thin link. */

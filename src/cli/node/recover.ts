@@ -226,7 +226,7 @@ function nextSteps(report: Report, isRefused: boolean): readonly string[] {
   return [
     `${data} is now cluster ${clusterId}, with one node. The old data is in ${kept}.`,
     'Stop all other nodes of the old cluster. To rejoin, each needs an empty data directory.',
-    'Do not run a second recovery: the two clusters would issue the same revisions and ' +
+    'Do not run a second recovery: the two clusters could issue the same revisions and ' +
       'fencing tokens.',
     '  keymesh start --data DIR …                    starts this node',
     '  keymesh start --data DIR --seed ADDRESS …     adds a node, with this one as seed',

@@ -199,7 +199,8 @@ async function buildCluster(nodes: readonly string[], work: string): Promise<Rec
     const target = openFiles(path.join(work, 'log'))
     const nodeId = peerIdOf(await keyOf(own.name, work))
     const result = await new Promise<Recovery | Error>((resolve) => {
-      recoverCluster({ ...own, siblings, target, nodeId, random: systemRandom() }, resolve)
+      const deps = { ...own, siblings, target, nodeId, random: systemRandom(), now: Date.now() }
+      recoverCluster(deps, resolve)
     })
     if (isError(result)) throw result
     for (let i = 1; i < nodes.length; i++) removeTemporary(copyOf(i))

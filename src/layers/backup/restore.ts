@@ -1,11 +1,10 @@
 import {
   BACKUP_BATCH_MAX,
   BACKUP_LEASE_MS,
-  type BackupOperation,
-  RESTORED_COUNTER_MAX
+  type BackupOperation
 } from '../../base/protocol/backup/operation.ts'
 import { type BackupRecord, recordSize } from '../../base/protocol/backup/records.ts'
-import { errorOf, failure, invalid } from '../../base/protocol/errors.ts'
+import { errorOf, failure } from '../../base/protocol/errors.ts'
 import {
   type ClusterId,
   type GroupId,
@@ -13,11 +12,11 @@ import {
   groupOfPartition,
   hex
 } from '../../base/protocol/ids.ts'
-import { NUMBERS_PER_CLUSTER } from '../../base/protocol/limits.ts'
 import { partitionOf } from '../../base/protocol/partitioning.ts'
 import type { KeyResult } from '../../base/protocol/result.ts'
 import { spanOfPrefix } from '../../base/protocol/scan.ts'
 import { transientSlab } from '../../base/protocol/slab.ts'
+import { successorCounter } from '../../base/protocol/successor-counter.ts'
 import type { BackupContext } from '../../client/operations/moments/cut.ts'
 import { ScanStream } from '../../client/operations/scans/scan.ts'
 import { toPromise, unexpectedReply } from '../../client/promises.ts'
@@ -44,36 +43,6 @@ const COMMANDS_IN_FLIGHT_MAX = 8
 const DELETES_MIN = 4
 /** A command counts as slow if it takes this much longer than the fastest. */
 const SLOW_COMMAND_MS = 250
-/** An upper bound on how much a partition's revision counter can grow in one millisecond. */
-const NUMBERS_PER_MS = 1_024
-/** The start of the year 2026. */
-const CLOCK_ORIGIN_MS = 1_767_225_600_000
-
-/**
- * Returns the minimum revision counter after a restore. When restoring into a different cluster,
- * this exceeds every revision of the source cluster, even those issued after the backup. It grows
- * with time, so it also exceeds the revisions of clusters restored earlier. Throws KeyMeshError.
- */
-export function restoredCounter(
-  backup: Pick<BackupHeader, 'cluster' | 'time' | 'counter'>,
-  cluster: ClusterId,
-  now: number
-): number {
-  // When restoring into the same cluster, do not jump past `backup.counter`. The cluster has
-  // already reached it, and a jump at every restore would exhaust the counter's range.
-  const isOwn = backup.cluster === cluster
-  const jumps = isOwn ? 1 : Math.floor(backup.counter / NUMBERS_PER_CLUSTER) + 2
-  const elapsedMs = Math.max(0, now - backup.time)
-  const counter = Math.max(
-    jumps * NUMBERS_PER_CLUSTER + elapsedMs * NUMBERS_PER_MS,
-    (now - CLOCK_ORIGIN_MS) * NUMBERS_PER_MS
-  )
-  if (counter <= RESTORED_COUNTER_MAX) return counter
-  throw invalid(
-    `after the restore, revisions would start at ${counter}; the maximum is ` +
-      `${RESTORED_COUNTER_MAX}. Check the clock of this machine`
-  )
-}
 
 /** Writes backup records into a cluster. Methods reject with KeyMeshError or `signal.reason`. */
 export class Restorer {
@@ -119,7 +88,9 @@ export class Restorer {
   /** Raises the revision counters of all partitions. Must precede the `write` of a backup file. */
   async begin(backup: BackupHeader): Promise<void> {
     const { cluster, prefix } = this.#target
-    const counter = restoredCounter(backup, cluster, this.#context.clock.wall())
+    // A cluster has already passed the counter of its own backup.
+    const known = backup.cluster === cluster ? { ...backup, counter: 0 } : backup
+    const counter = successorCounter(known, this.#context.clock.wall())
     const operation = { type: 'begin-restore', source: backup.cluster, prefix, counter } as const
     await forEachConcurrently(this.#groups, async (group) => {
       const result = await this.#mutate(group, operation)

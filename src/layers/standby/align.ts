@@ -86,7 +86,7 @@ export async function load(
   if (scale.hasGaps) {
     for await (const batch of records()) for (const { revision = 0 } of batch) scale.add(revision)
   }
-  const id = [moment.id, STEP_SIZE.bytes, STEP_SIZE.writes, standby.writesMax].join()
+  const id = [moment.id, STEP_SIZE.bytes, STEP_SIZE.writes, standby.writesMax, scale.size].join()
   let { loaded } = standby.cursor
   if (loaded?.id !== id) {
     await writePieces(standby, deletionsOfAll(standby.cluster), undefined)

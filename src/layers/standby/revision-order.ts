@@ -3,16 +3,17 @@ import { partitionOfPrefix } from '../../base/protocol/partitioning.ts'
 import { sectionOfKey } from '../../base/protocol/redis/databases.ts'
 import type { StoredKey } from '../moments/moment-data.ts'
 
-const RANGE_REVISIONS = 2 ** 24
+const RANGE_REVISIONS = 2 ** 20
 const TAG_BUCKETS = 2 ** 16
 
 /**
  * Maps the source's revisions to numbers from 0, in the same order. Each restore and promotion has
- * left a gap among them. The gaps are closed, or every copy of a copy would double its revisions.
+ * left a gap among them. The gaps are closed, or every copy of a copy would double its revisions,
+ * and run ahead of the clock (successor-counter.ts).
  */
 export class RevisionScale {
   readonly #counter: number
-  readonly #ranges = new Set<number>()
+  readonly #ranges = new Map<number, { lowest: number; highest: number }>()
 
   constructor(counter: number) {
     this.#counter = counter
@@ -25,17 +26,26 @@ export class RevisionScale {
 
   /** Exceeds all the numbers. */
   get size(): number {
-    return this.hasGaps ? this.#ranges.size * RANGE_REVISIONS : this.#counter + 1
+    if (!this.hasGaps) return this.#counter + 1
+    return [...this.#ranges.values()].reduce((sum, one) => sum + one.highest - one.lowest + 1, 0)
   }
 
   add(revision: number): void {
-    this.#ranges.add(Math.floor(revision / RANGE_REVISIONS))
+    const index = Math.floor(revision / RANGE_REVISIONS)
+    const range = this.#ranges.get(index) ?? { lowest: revision, highest: revision }
+    range.lowest = Math.min(range.lowest, revision)
+    range.highest = Math.max(range.highest, revision)
+    this.#ranges.set(index, range)
   }
 
   startingAt(first: number): (revision: number) => number {
     if (!this.hasGaps) return (revision) => first + revision
-    const sorted = [...this.#ranges].sort((a, b) => a - b)
-    const shifts = new Map(sorted.map((range, i) => [range, first + (i - range) * RANGE_REVISIONS]))
+    const shifts = new Map<number, number>()
+    let next = first
+    for (const [index, { lowest, highest }] of [...this.#ranges].sort(([a], [b]) => a - b)) {
+      shifts.set(index, next - lowest)
+      next += highest - lowest + 1
+    }
     return (revision) => revision + (shifts.get(Math.floor(revision / RANGE_REVISIONS)) as number)
   }
 }

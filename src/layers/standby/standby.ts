@@ -12,9 +12,9 @@ import {
   type SourceMoment,
   type StandbyCursor
 } from '../../base/protocol/standby.ts'
+import { successorCounter } from '../../base/protocol/successor-counter.ts'
 import { isTemporary, unexpectedReply } from '../../client/promises.ts'
 import { backOff } from '../../client/routing/retry.ts'
-import { restoredCounter } from '../backup/restore.ts'
 import {
   ALL_KEYS,
   type Cluster,
@@ -273,14 +273,7 @@ export function newCursor(cluster: Cluster, epoch: number, source: SourceInfo): 
 }
 
 /** Exceeds the revisions and fencing tokens of the source, even those issued after the moment. */
-export function counterAbove(
-  { cluster, cursor }: Standby,
-  { time, counter }: SourceMoment
-): number {
+export function counterAbove({ cluster }: Standby, { time, counter }: SourceMoment): number {
   const now = Math.floor(cluster.context.clock.wall())
-  return restoredCounter(
-    { cluster: cursor.source, time: time || now, counter },
-    cursor.cluster,
-    now
-  )
+  return successorCounter({ counter, time: time || now }, now)
 }

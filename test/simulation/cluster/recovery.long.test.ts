@@ -269,10 +269,9 @@ test('partitions missing from the disk start empty, and recovery can repeat', ()
       const expected = round > 1 ? `in ${round - 1}` : isLost ? undefined : 'old'
       expect(fixture.get(client, key)).toBe(expected)
       const revision = Number(fixture.put(client, key, `in ${round}`))
-      expect(Math.floor(revision / NUMBERS_PER_CLUSTER)).toBe(round)
-      expect(revision).toBeGreaterThan(before)
+      expect(revision).toBeGreaterThan(before + 2 ** 30)
     }
-    before = round * NUMBERS_PER_CLUSTER
+    before = Number(fixture.put(client, 'last', ''))
     fixture.node(3).kill()
   }
 })

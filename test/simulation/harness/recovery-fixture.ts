@@ -120,7 +120,7 @@ export class RecoveryFixture {
     runInProcess(() => {
       const { random } = process
       recoverCluster(
-        { name, disk, store, valueDisk: disk, siblings, target, random },
+        { name, disk, store, valueDisk: disk, siblings, target, random, now: process.clock.wall() },
         (outcome) => {
           result = outcome
         }

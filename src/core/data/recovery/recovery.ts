@@ -1,7 +1,7 @@
 import { assert } from '../../../base/platform/assert.ts'
 import { type Coroutine, runCoroutine, suspend } from '../../../base/platform/coroutine.ts'
 import type { Disk, DiskFault } from '../../../base/platform/disk.ts'
-import { isError } from '../../../base/platform/errors.ts'
+import { errorMessage, isError } from '../../../base/platform/errors.ts'
 import type { Random } from '../../../base/platform/random.ts'
 import type { StateWrite } from '../../../base/platform/state-store.ts'
 import { encodePolicy, policyOf } from '../../../base/protocol/access/policy.ts'
@@ -15,7 +15,7 @@ import {
   partitionOfGroup,
   SYSTEM_GROUP
 } from '../../../base/protocol/ids.ts'
-import { LOG_NUMBER_MAX, NUMBERS_PER_CLUSTER } from '../../../base/protocol/limits.ts'
+import { successorCounter } from '../../../base/protocol/successor-counter.ts'
 import {
   type Identity,
   markClusterVersion,
@@ -60,6 +60,8 @@ interface RecoveryDeps extends SurvivingNode {
   /** An empty disk that receives the log, identity and map of the new cluster. */
   readonly target: Disk
   readonly random: Random
+  /** The date in Unix ms. */
+  readonly now: number
   /** The id of the new node, if it does not keep the key of the old one. */
   readonly nodeId?: NodeId | undefined
   readonly stateLimits?: Partial<StateLimits> | undefined
@@ -362,13 +364,12 @@ class ClusterRecovery {
       term = Math.max(term, start.hardState.term)
     }
     for (const { state } of this.#survivors.values()) term = Math.max(term, state.applied.term)
-    const next = (Math.floor(index / NUMBERS_PER_CLUSTER) + 1) * NUMBERS_PER_CLUSTER
-    if (next >= LOG_NUMBER_MAX) {
-      throw new UnusableData(
-        'cannot recover the cluster again: earlier recoveries have used up its revision numbers'
-      )
+    const { now } = this.#deps
+    try {
+      return { index: successorCounter({ counter: index, time: now }, now), term: term + 1 }
+    } catch (error) {
+      throw new UnusableData(`cannot recover the cluster: ${errorMessage(error)}`)
     }
-    return { index: next, term: term + 1 }
   }
 
   /**

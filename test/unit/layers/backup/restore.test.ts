@@ -1,27 +1,9 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../src/base/protocol/bytes.ts'
-import { NUMBERS_PER_CLUSTER } from '../../../../src/base/protocol/limits.ts'
-import { restoredCounter } from '../../../../src/layers/backup/restore.ts'
 import { select, selectionOf } from '../../../../src/layers/backup/selection.ts'
 import { collect, inBatches } from '../../../support/backup/fixture.ts'
 
-const NOW = 1_800_000_000_000
-const backupAt = (counter: number) => ({ cluster: 'old', time: NOW, counter })
 const optional = (text: string | undefined) => (text === undefined ? undefined : utf8(text))
-
-test.each([7, 100 * NUMBERS_PER_CLUSTER - 1])('a restore jumps far above counter %d', (counter) => {
-  const first = restoredCounter(backupAt(counter), 'new', NOW)
-  const withWrongClock = restoredCounter(backupAt(counter), 'new', 0)
-  expect(Math.min(first, withWrongClock)).toBeGreaterThan(counter + NUMBERS_PER_CLUSTER)
-  // The first restored cluster may issue a million numbers per second before it is lost too.
-  expect(restoredCounter(backupAt(counter), 'newer', NOW + 1_000)).toBeGreaterThan(first + 1e6)
-})
-
-test('restores into the same cluster do not use up the revisions', () => {
-  const first = restoredCounter(backupAt(7), 'old', NOW)
-  expect(restoredCounter(backupAt(first), 'old', NOW)).toBe(first)
-  expect(() => restoredCounter(backupAt(7), 'old', 10 * NOW)).toThrow('Check the clock')
-})
 
 test.each([
   ['', undefined, 'q/', '', 'q/'],
