@@ -51,7 +51,8 @@ export function rejoinHooks(
       // An attempt that follows a temporary failure may find the files of the first.
       if (isConfirmed) return
       checkUnsentPath(invocation)
-      const names = `${nameOf(invocation, 'seed', target)} with ${nameOf(invocation, 'from', source)}`
+      const overwritten = nameOf(invocation, 'seed', target)
+      const names = `${overwritten} with ${nameOf(invocation, 'from', source)}`
       const time =
         since === undefined ? 'its promotion' : isoTime(dateOfMoment(mapOf(target), since))
       const effect =

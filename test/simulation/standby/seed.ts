@@ -43,6 +43,8 @@ export async function runStandbySeed(seed: number): Promise<number> {
   const options = { writesMax: pick(random, [undefined, 8]) }
   const copiers = [world.follow(east.site, west.site, options)]
   await world.run(random.below(1_500))
+  const ending = pick(random, ['switch', 'promotion', 'interruption'])
+  if (ending === 'interruption') await awaitFirstCopy(world, east.site, west.site)
   for (const { swarm } of [east, west]) swarm.start()
   for (let round = 0; round < ROUNDS; round++) {
     await world.run(random.below(ROUND_MS_MAX))
@@ -50,10 +52,10 @@ export async function runStandbySeed(seed: number): Promise<number> {
     copiers.push(world.follow(east.site, west.site, options))
   }
   const [source, target] = [east.site.connect(), west.site.connect()]
-  const isPlanned = random.below(2) === 0
+  const isPlanned = ending === 'switch'
   const change = (): Promise<unknown> =>
     isPlanned ? switchRoles(source, target, { shiftFieldExpiries }) : promote(target)
-  if (!isPlanned) await interruptCopy(world, west.site, copiers)
+  if (ending === 'interruption') await interruptCopy(world, east.site, west.site, copiers)
   const changed = repeat(target, () => hasBeenWhole(west.site), change)
   world.spawn(changed)
   await world.run(random.below(ROUND_MS_MAX))
@@ -113,14 +115,21 @@ const counterOf = async (world: World, link: Cluster): Promise<number> =>
     )
   )
 
-/** Kills all copiers while the standby is incomplete, if that happens soon. */
-async function interruptCopy(world: World, standby: Site, copiers: readonly RunningCopier[]) {
-  const isInterruptible = (): boolean => {
-    const { stamp = 0, pieces = 0 } = cursorOf(standby) ?? {}
-    return stamp > 0 && pieces > 1
+/** With the losses and latencies that a swarm draws, a copy may never end. */
+async function awaitFirstCopy(world: World, from: Site, to: Site): Promise<void> {
+  for (const { cluster } of [from, to]) {
+    cluster.network.resetLatency()
+    cluster.network.knobs.loss = 0
   }
-  await world.run(ROUND_MS_MAX, isInterruptible)
-  if (isInterruptible()) for (const copier of copiers) copier.kill()
+  await world.run(4 * ROUND_MS_MAX, () => hasBeenWhole(to))
+}
+
+/** Leaves the standby incomplete and without a copier, unless the faults prevent all copying. */
+async function interruptCopy(world: World, from: Site, to: Site, others: RunningCopier[]) {
+  for (const other of others.splice(0)) other.kill()
+  const copier = world.follow(from, to, { writesMax: 2 })
+  await world.run(4 * ROUND_MS_MAX, () => (cursorOf(to)?.pieces ?? 0) > 1)
+  copier.kill()
 }
 
 async function endRehearsal(world: World, source: Site, standby: Site): Promise<void> {
