@@ -216,8 +216,6 @@ export class SiteSelector implements RouterTransport, SiteEvents {
     const isLatest = epoch === 0 ? this.#sources.has(peer) : isNewest
     if (isNewest && state === 'source') this.#sources.add(peer)
     if (isLatest && state === 'replaced') this.#finish(failure('wrong_cluster', REPLACED))
-    if (isLatest && state === 'standby' && this.#sources.size > 0)
-      this.#finish(failure('wrong_cluster', 'this cluster is now a standby; connect to its source'))
   }
 
   #onSuccessor({ clusterId }: Hello): void {
