@@ -218,7 +218,8 @@ export class Standby {
     const bytes = writes.reduce((sum, write) => sum + operationBytes(write), 0)
     const timeoutMs = Math.min(TIMEOUT_MS_MAX, this.cluster.timeoutMs + transferMsMax(bytes))
     // A low disk must not prevent a promotion.
-    const shape = { inOrder: attempt >= ORDERED_FROM, allowsLowDisk: writes.length === 1 }
+    const allowsLowDisk = writes.length === 1 || this.#cursor.phase === 'promoting'
+    const shape = { inOrder: attempt >= ORDERED_FROM, allowsLowDisk }
     const options = { timeoutMs, barrier: barrierOfSeal(this.#cursor.epoch) }
     const outcome = await call<'transact'>(
       this.cluster,

@@ -6,6 +6,7 @@ import { follow } from '../../../src/layers/standby/follow.ts'
 import { holdMoment, releaseMoments } from '../../../src/layers/standby/held-moment.ts'
 import { promote } from '../../../src/layers/standby/promote.ts'
 import type { ClusterOptions } from '../../../src/testing/simulation/cluster.ts'
+import { lowBytesOf, setFreeBytes } from '../faults/disk-space.ts'
 import { numbered } from '../redis/connection.ts'
 import { dropHistory, ELEMENTS, putsOf, startPair } from './fixture.ts'
 import { checkMoments } from './moments.ts'
@@ -49,6 +50,15 @@ test('the last whole moment outlasts the history, all leases and a restart', asy
   await world.run(1_000)
   expect(checkMoments(east, west)).toBeGreaterThan(1)
   expect(backupsOf(west)).toEqual([])
+})
+
+test('a standby returns to its last whole moment on a low disk', async () => {
+  const { west, world, target, run, values } = await interrupted()
+  for (const node of west.cluster.nodes) setFreeBytes(node, 0.9 * lowBytesOf(node))
+  await world.run(3_000)
+  expect(await run(promote(target))).toMatchObject({ isPartial: false })
+  expect(await values()).toEqual(new Set(['old']))
+  await expect(run(target.kv.put('more', '1'))).rejects.toThrow('almost full')
 })
 
 test('neither a late copier nor a reader ends the moment', async () => {

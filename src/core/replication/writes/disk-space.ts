@@ -7,6 +7,7 @@ import type { Shortfall } from '../../../base/protocol/health/space.ts'
 import { type GroupId, type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { DiskLevel } from '../../../base/protocol/limits.ts'
 import { partsOf, type Space, singleWriteOf, spaceOf } from '../../../base/protocol/operations.ts'
+import { isSealBarrier } from '../../../base/protocol/seal.ts'
 import { TICK_MS } from '../../../base/protocol/timing.ts'
 import { holdsForMajority } from '../../raft/quorum.ts'
 import type { Configuration, Entry, Message } from '../../raft/types.ts'
@@ -130,10 +131,12 @@ function problemOf(
  */
 export function diskSpaceRejection(
   replica: WrittenPartition,
-  { command: { operation }, bytes }: Pick<Write, 'command' | 'bytes'>,
+  { command: { operation, barrier = '' }, bytes }: Pick<Write, 'command' | 'bytes'>,
   deps: SpaceDeps
 ): ReplyContent | undefined {
-  const space = spaceOf(operation)
+  // A promotion must be able to raise the counters. A restore must fail before it changes anything.
+  const isOfStandby = operation.type === 'begin-restore' && isSealBarrier(barrier)
+  const space = isOfStandby ? 'keeps' : spaceOf(operation)
   if (replica.group === SYSTEM_GROUP || space === 'always') return undefined
   const { isLow, budget } = deps.diskSpace
   const isRemoval = space === 'frees' || (isLow && removesMore(replica, operation, deps))
