@@ -44,7 +44,8 @@ export async function runStandbySeed(seed: number): Promise<number> {
   const copiers = [world.follow(east.site, west.site, options)]
   await world.run(random.below(1_500))
   const ending = pick(random, ['switch', 'promotion', 'interruption'])
-  if (ending === 'interruption') await awaitFirstCopy(world, east.site, west.site)
+  if (ending === 'interruption')
+    await runWithoutLoss(world, [east.site, west.site], () => hasBeenWhole(west.site))
   for (const { swarm } of [east, west]) swarm.start()
   for (let round = 0; round < ROUNDS; round++) {
     await world.run(random.below(ROUND_MS_MAX))
@@ -116,19 +117,22 @@ const counterOf = async (world: World, link: Cluster): Promise<number> =>
   )
 
 /** With the losses and latencies that a swarm draws, a copy may never end. */
-async function awaitFirstCopy(world: World, from: Site, to: Site): Promise<void> {
-  for (const { cluster } of [from, to]) {
-    cluster.network.resetLatency()
-    cluster.network.knobs.loss = 0
+async function runWithoutLoss(world: World, sites: readonly Site[], isDone: () => boolean) {
+  const drawn = sites.map(({ cluster: { network } }) => ({ network, ...network.knobs }))
+  for (const { network } of drawn) {
+    network.resetLatency()
+    network.knobs.loss = 0
   }
-  await world.run(4 * ROUND_MS_MAX, () => hasBeenWhole(to))
+  await world.run(4 * ROUND_MS_MAX, isDone)
+  for (const { network, loss, latencyMs } of drawn)
+    Object.assign(network.knobs, { loss, latencyMs })
 }
 
 /** Leaves the standby incomplete and without a copier, unless the faults prevent all copying. */
 async function interruptCopy(world: World, from: Site, to: Site, others: RunningCopier[]) {
   for (const other of others.splice(0)) other.kill()
   const copier = world.follow(from, to, { writesMax: 2 })
-  await world.run(4 * ROUND_MS_MAX, () => (cursorOf(to)?.pieces ?? 0) > 1)
+  await runWithoutLoss(world, [from, to], () => (cursorOf(to)?.pieces ?? 0) > 1)
   copier.kill()
 }
 
