@@ -16,16 +16,22 @@ const CLOCK_ORIGIN_MS = 1_767_225_600_000
 const MARGIN = 1_000 * NUMBERS_PER_MS
 /**
  * Version 0.4.0 or a wrong clock may have left a counter ahead of the date. The margin then grows
- * by this share of the lead, for the numbers that went to locks and so appear in no copy.
+ * by this share of the lead, for the numbers that went to locks and so appear in no archive.
  */
 const LEAD_SHARE = 1 / 1_024
+
+const counterAt = (date: number): number => Math.max(0, date - CLOCK_ORIGIN_MS) * NUMBERS_PER_MS
+
+/** If so, a successor exceeds the counter only if it knows a recent value of it. */
+export const isAheadOfDate = (counter: number, date: number): boolean =>
+  counter > Math.max(counterAt(date), NUMBERS_PER_CLUSTER)
 
 /** `known` is a counter of the predecessor, and its date in Unix ms. Throws KeyMeshError. */
 export function successorCounter(
   known: { readonly counter: number; readonly time: number },
   now: number
 ): number {
-  const byDate = Math.max(0, Math.max(now, known.time) - CLOCK_ORIGIN_MS) * NUMBERS_PER_MS
+  const byDate = counterAt(Math.max(now, known.time))
   const base = Math.max(known.counter, 2 * NUMBERS_PER_CLUSTER)
   const elapsed = (now - known.time) * NUMBERS_PER_MS
   // A clock that is behind hides how much time has passed.

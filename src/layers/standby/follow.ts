@@ -5,6 +5,7 @@ import { historyMsOf } from '../../base/protocol/history.ts'
 import { isSealedEpoch } from '../../base/protocol/seal.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
 import { isIncomplete, type StandbyCursor } from '../../base/protocol/standby.ts'
+import { isAheadOfDate } from '../../base/protocol/successor-counter.ts'
 import { FAILOVER_MS, RETRY_MS, TICK_MS } from '../../base/protocol/timing.ts'
 import { hasCode, isTemporary } from '../../client/promises.ts'
 import { backOff } from '../../client/routing/retry.ts'
@@ -20,8 +21,9 @@ import {
 } from '../moments/cluster.ts'
 import { shiftedData, withData } from '../moments/moment-data.ts'
 import { checkedSteps, checkNoRollback, RolledBack, type Seen } from '../moments/rollback.ts'
-import { type ClusterRole, readRole, sealedEpochOf } from '../moments/seals.ts'
+import { type ClusterRole, highestCounter, readRole, sealedEpochOf } from '../moments/seals.ts'
 import { EMPTY_STEP_MS, type StepQuery } from '../moments/step-reader.ts'
+import type { Step } from '../moments/steps.ts'
 import { align, type Progress } from './align.ts'
 import { beginStandby, checkPair, ensureHistory } from './begin.ts'
 import { divergenceOf, type RejoinHooks, rejoin } from './rejoin.ts'
@@ -96,6 +98,9 @@ const ROLLED_BACK =
   'the source lacks changes that the standby has, so its data directories must have been ' +
   'replaced by older copies. Promote the standby, or form a new one'
 
+/** Locks use up fewer numbers in this time than a promotion skips. */
+const COUNTER_MS = 10_000
+
 const seenBy = ({ cursor: { counter, changedAt = 0 } }: Standby): Seen => ({ counter, changedAt })
 
 /** Copies until the standby is promoted. It waits out failures, and rejects only with refusals. */
@@ -127,6 +132,7 @@ class Copier {
   #standby: Standby | undefined
   #lostRaces = 0
   #failures = 0
+  #counterDueAt = -Infinity
   /** The stamp from which steps have turned out to be impossible. */
   #compactedAt: Stamp | undefined
 
@@ -281,7 +287,7 @@ class Copier {
     }
     try {
       for await (const step of checkedSteps(this.#source, query, seenBy(standby), checkedAt)) {
-        await standby.write(step)
+        await standby.write(await this.#withCounter(step))
         if (!step.isPartial) this.#onMoment(standby, step.writes.length)
         if (this.#hasReached(standby.cursor)) return
       }
@@ -289,6 +295,16 @@ class Copier {
       if (hasCode(error, 'compacted')) this.#compactedAt = standby.cursor.stamp
       throw error
     }
+  }
+
+  /** The history lacks the numbers that went to locks, which a promotion must exceed too. */
+  async #withCounter(step: Step): Promise<Step> {
+    const now = this.#source.context.clock.monotonic()
+    if (step.isPartial || now < this.#counterDueAt || this.#options.until?.isChecked) return step
+    const counter = await highestCounter(this.#source)
+    const isAhead = isAheadOfDate(counter, step.time)
+    this.#counterDueAt = isAhead ? now + COUNTER_MS : Infinity
+    return isAhead ? { ...step, counter } : step
   }
 
   /** Without a source there are no writes, which would reveal a promotion. */

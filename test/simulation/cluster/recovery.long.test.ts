@@ -269,10 +269,12 @@ test('partitions missing from the disk start empty, and recovery can repeat', ()
       const expected = round > 1 ? `in ${round - 1}` : isLost ? undefined : 'old'
       expect(fixture.get(client, key)).toBe(expected)
       const revision = Number(fixture.put(client, key, `in ${round}`))
-      expect(revision).toBeGreaterThan(before + 2 ** 30)
+      expect(revision).toBeGreaterThan(before + NUMBERS_PER_CLUSTER)
     }
     before = Number(fixture.put(client, 'last', ''))
     fixture.node(3).kill()
+    // Nodes that were lost later could have used up that many numbers in this time.
+    fixture.recoveryDelayMs = NUMBERS_PER_CLUSTER / 1_024
   }
 })
 

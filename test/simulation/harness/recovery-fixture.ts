@@ -20,6 +20,8 @@ export class RecoveryFixture {
   readonly nodes: readonly SimulatedNode[]
   /** The fatal errors of the nodes. */
   readonly ends: string[] = []
+  /** Is added to the date of a recovery. */
+  recoveryDelayMs = 0
   #clients = 0
 
   constructor(seed: string, replicas = 3, logs?: number, historyMs?: number) {
@@ -105,6 +107,7 @@ export class RecoveryFixture {
   recover(number: number, ...siblingNumbers: readonly number[]): Recovery | Error {
     const { disk, store, name } = this.node(number)
     const process = this.sim.spawn(`recovery of ${name} at ${this.sim.now}`)
+    process.shiftWall(this.recoveryDelayMs)
     const before = store.image()
     const target = new SimulatedDisk(this.sim, `new disk of ${name} at ${this.sim.now}`)
     store.attach(process)

@@ -6,6 +6,7 @@ import type { Random } from '../../../base/platform/random.ts'
 import type { StateWrite } from '../../../base/platform/state-store.ts'
 import { encodePolicy, policyOf } from '../../../base/protocol/access/policy.ts'
 import type { ClusterMap, NodeRecord } from '../../../base/protocol/cluster-map.ts'
+import { dateOf } from '../../../base/protocol/dates.ts'
 import {
   type ClusterId,
   type GroupId,
@@ -365,8 +366,11 @@ class ClusterRecovery {
     }
     for (const { state } of this.#survivors.values()) term = Math.max(term, state.applied.term)
     const { now } = this.#deps
+    // The lost nodes may have gone on counting since these disks were last written.
+    const latest = Math.max(0, ...Array.from(this.#survivors.values(), ({ state }) => state.time))
+    const time = latest === 0 ? now : dateOf(this.#map, latest)
     try {
-      return { index: successorCounter({ counter: index, time: now }, now), term: term + 1 }
+      return { index: successorCounter({ counter: index, time }, now), term: term + 1 }
     } catch (error) {
       throw new UnusableData(`cannot recover the cluster: ${errorMessage(error)}`)
     }
