@@ -24,7 +24,7 @@ async function signOfSwap(source: Cluster, target: Cluster): Promise<string | un
   if (own.cursor !== undefined) return undefined
   const isStandby = cursor?.phase === 'following' || cursor?.phase === 'handed-over'
   if (isStandby && cursor.source === mapOf(target).clusterId)
-    return 'the cluster of --from is a standby of the cluster of --seed'
+    return 'the cluster of --from is a standby of that of --seed, which is already the source'
   if (epoch === 0 && (await isEmpty(source)) && !(await isEmpty(target)))
     return 'the cluster of --from is empty, and the cluster of --seed has keys'
   return undefined
