@@ -159,7 +159,7 @@ test('clients that found only the standby end when the source returns', async ()
   expect(await run(reader.get('a'))).toBe(1)
 })
 
-test('a client that has missed a switch reads its standby, unless it knows the source', async () => {
+test('a client that missed a switch reads its standby, unless it knows the source', async () => {
   const { east, west, world, run, source, target } = await start('missed')
   const kv = await run(connectApplication('away', east))
   const both = await run(connectApplication('both', east, west))
