@@ -3,12 +3,13 @@ import { decodeBackupReply, encodeBackupReply } from '../../../src/base/protocol
 import { failure } from '../../../src/base/protocol/errors.ts'
 import type { KeyMesh } from '../../../src/client/api.ts'
 import type { CallContext } from '../../../src/client/operations/call-context.ts'
+import { parseMomentCursor } from '../../../src/client/operations/moments/moment-cursor.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
 import { bytesClient } from '../../../src/layers/moments/bytes-client.ts'
 import { withData } from '../../../src/layers/moments/moment-data.ts'
 import { collect } from '../../support/backup/fixture.ts'
 import { entriesOf } from '../../support/backup/stores-fixture.ts'
-import { putsOf, startPair } from '../standby/fixture.ts'
+import { backUp, putsOf, startPair } from '../standby/fixture.ts'
 import { momentOf, restoreToMoment } from './moment-fixture.ts'
 
 // Goal: a return to an earlier moment neither overloads a node, nor fails if others do.
@@ -43,6 +44,19 @@ test('the comparison reads no value that is only deleted', async () => {
   const kv = bytesClient({ ...source.context, call }, 5_000)
   expect((await run(restoreToMoment(kv, { at }))).changes).toHaveLength(KEYS)
   expect(bytes).toBeLessThan(VALUE_BYTES)
+})
+
+test('a leader reads the history only once to open a moment', async () => {
+  const { east, source, run, at } = await withNewValues()
+  const [{ disk } = expect.unreachable()] = east.cluster.nodes
+  const read = disk.read.bind(disk)
+  let bytes = 0
+  disk.read = (name, offset, length) => {
+    bytes += length
+    return read(name, offset, length)
+  }
+  await run(backUp(source, { stamp: parseMomentCursor(String(at))?.stamp }))
+  expect(Math.round(bytes / (KEYS * VALUE_BYTES))).toBe(1)
 })
 
 test('deletes stay few while they are slow, and outlast an overload', async () => {

@@ -97,6 +97,8 @@ export class Backups implements Table {
   readonly #rows: BackupRows
   readonly #limits: BackupLimits
   readonly #entry: CurrentEntry
+  /** The step that a leader has read before proposing it. Only `rewind` makes one outdated. */
+  readonly #nextSteps = new WeakMap<OpenBackup, RewindStep>()
 
   constructor(table: Table, rows: BackupRows, entry: CurrentEntry, limits: BackupLimits) {
     this.#limits = limits
@@ -176,19 +178,22 @@ export class Backups implements Table {
     return result
   }
 
-  /** Reads all that the next `rewind` needs, and changes nothing. Requires `canRewind`. */
+  /** Reads all that the next `rewind` needs, and changes no row. Requires `canRewind`. */
   nextRewind(backup: OpenBackup, history: PartitionHistory): RewindStep {
-    return new RewindStep(backup, history, {
+    const step = new RewindStep(backup, history, {
       flushed: this.flushedAtCut(backup),
       covers: (rowKey) => covers(backup, rowKey),
       get: (rowKey) => this.rowAtCut(backup, rowKey).stored
     })
+    this.#nextSteps.set(backup, step)
+    return step
   }
 
   rewind({ position }: RewindBackup, history: PartitionHistory): void {
     const backup = this.all.find((one) => one.position === position)
     if (backup === undefined || !this.#isLeased(backup) || !canRewind(backup, history)) return
-    const step = this.#rewindOrEnd(backup, history)
+    const step = this.#nextSteps.get(backup) ?? this.#rewindOrEnd(backup, history)
+    this.#nextSteps.delete(backup)
     if (step === undefined) return
     const replace = (rowKey: Uint8Array, content: Uint8Array): void =>
       this.#rows.replace(savedKey(position, rowKey), content)
