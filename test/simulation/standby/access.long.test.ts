@@ -10,6 +10,7 @@ import {
   fullMapOf,
   recordedPresentOf
 } from '../../../src/layers/moments/cluster.ts'
+import { readConsistently } from '../../../src/layers/moments/consistent-read.ts'
 import { readRole, sealAll } from '../../../src/layers/moments/seals.ts'
 import { follow } from '../../../src/layers/standby/follow.ts'
 import { promote } from '../../../src/layers/standby/promote.ts'
@@ -103,7 +104,20 @@ test('only a backup of a moment before a promotion needs to read the cursor', as
   await world.finish(root.kv.increment('a'))
   const save = (stamp?: number) => world.finish(backUp(ann, { prefix: Uint8Array.of(97), stamp }))
   expect(await save(await world.finish(recordedPresentOf(root)))).toMatchObject({ keys: 1 })
+  const exported = async () => {
+    const output: string[] = []
+    const reading = readConsistently(ann.kv, {
+      prefix: Uint8Array.of(97),
+      needsPages: true,
+      onWarning: (message) => output.push(message),
+      load: (view) => Promise.resolve(view.type),
+      use: (type) => Promise.resolve([...output, type])
+    })
+    return await world.finish(reading)
+  }
+  expect(await exported()).toEqual(['cut'])
   await world.finish(sealAll(root, 1))
+  expect(await exported()).toEqual([expect.stringContaining('cannot check whether'), 'cut'])
   await expect(save()).rejects.toThrow('.standby/{139070}cursor')
   const before = await world.finish(recordedPresentOf(root))
   await world.run(1_000)
