@@ -1,6 +1,6 @@
 import { randomBytes } from 'node:crypto'
 import { existsSync, realpathSync, statSync } from 'node:fs'
-import { link, open, rename } from 'node:fs/promises'
+import { link, open, opendir, rename } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import process from 'node:process'
 import { DiskFault, isOutOfSpace, isTemporaryFault } from '../../base/platform/disk.ts'
@@ -14,6 +14,8 @@ export const STANDARD_STREAM = '-'
 export const PARTIAL_SUFFIX = '.partial'
 /** A partial file that has not grown for this long was left by a killed process. */
 export const ABANDONED_MS = 3_600_000
+/** The same on a full disk. A writer that was only paused fails, and tries again. */
+export const STALLED_MS = 60_000
 /** Syncing in steps avoids one long sync, which would delay a node on the same disk. */
 const SYNC_BYTES = 16 * 1024 * 1024
 
@@ -27,6 +29,9 @@ const PARTIAL_NAME_LENGTH_MAX = 79
  */
 export const isStandardOutput = (path: string): boolean =>
   [STANDARD_STREAM, '/dev/stdout', '/dev/fd/1', '/proc/self/fd/1'].includes(path)
+
+/** The names of the partial files that this process is writing. */
+const ownPartials = new Set<string>()
 
 export type Write = (bytes: Uint8Array) => Promise<void>
 
@@ -93,6 +98,7 @@ async function withPartial<T>(
   const stem = join(dirname(target), basename(target).slice(0, PARTIAL_NAME_LENGTH_MAX))
   const partial = `${stem}.${randomBytes(4).toString('hex')}${PARTIAL_SUFFIX}`
   const handle = await open(partial, 'wx', mode).catch((cause) => refuseOutput(action, cause))
+  ownPartials.add(basename(partial))
   let unsyncedBytes = 0
   const write = async (bytes: Uint8Array): Promise<void> => {
     await handle.writeFile(bytes)
@@ -111,9 +117,28 @@ async function withPartial<T>(
     })
     return result
   } finally {
+    ownPartials.delete(basename(partial))
     await withDiskFault(action, () => handle.close().finally(() => removeTemporary(partial)))
   }
 }
+
+/** Deletes the partial files of killed writers, which have not grown for `ageMs`. */
+export async function removePartials(
+  directory: string,
+  names: RegExp,
+  ageMs: number
+): Promise<void> {
+  if (!existsSync(directory)) return
+  for await (const { name } of await opendir(directory)) {
+    if (!names.test(name) || ownPartials.has(name)) continue
+    const path = join(directory, name)
+    const status = statSync(path, { throwIfNoEntry: false })
+    if (status?.isFile() && Date.now() - status.mtimeMs > ageMs) removeTemporary(path)
+  }
+}
+
+export const withKeepAdvice = (cause: DiskFault): DiskFault =>
+  new DiskFault(`${cause.message}; add space, or restart with a lower --keep`, { cause })
 
 /** Runs file operations, and reports their failure as a DiskFault that names `action`. */
 export async function withDiskFault<T>(action: string, run: () => Promise<T>): Promise<T> {

@@ -6,6 +6,7 @@ import type { ClusterId } from '../../base/protocol/ids.ts'
 import { exportUsers } from '../../client/auth/administration.ts'
 import { backendOf } from '../../client/keymesh.ts'
 import { type BackupOptions, createBackup } from '../../layers/backup/create.ts'
+import type { BackupHeader } from '../../layers/backup/file-format.ts'
 import { usersOf } from '../../layers/backup/file-reader.ts'
 import {
   defaultPrefixOf,
@@ -23,6 +24,7 @@ import { sinkFor } from '../log-sink.ts'
 import { printMessage } from '../output.ts'
 import { withProgress } from '../progress.ts'
 import { type CommandResult, EXIT, type Invocation, type StreamedResult } from '../result.ts'
+import type { SettingValues } from '../settings.ts'
 import { type Chain, InputFiles, readersOf } from './input-files.ts'
 import { stampOf } from './moment.ts'
 import { readScope, storePrefixOf } from './names.ts'
@@ -67,11 +69,7 @@ export async function saveTo(
   const { values, signal } = invocation
   await using inputs = new InputFiles(signal)
   const [chain] = await inputs.chainsOf(await inputs.openAll(since === undefined ? [] : [since]))
-  const earlier = chain?.newest.header
-  const scope = readScope(values) ?? earlier?.scope
-  const prefix =
-    readPrefix(values, 'prefix') ?? earlier?.prefix ?? utf8(scope ? defaultPrefixOf(scope) : '')
-  if (scope !== undefined) storePrefixOf(prefix)
+  const { prefix, scope } = readSelection(values, chain?.newest.header)
   let withUsers = values.get('withUsers') === true
   for (const file of chain?.files ?? []) withUsers ||= (await usersOf(file)) !== undefined
   const job = { path, prefix, scope, withUsers, chain }
@@ -80,6 +78,14 @@ export async function saveTo(
   if (isAllKeys(job) && !values.has('at'))
     await recordBackup(invocation, () => report.header.time - (report.header.clockOffsetMs ?? 0))
   return { json: () => reportJson(report), plain: () => reportLine(report), exitCode: EXIT.done }
+}
+
+export function readSelection(values: SettingValues, earlier?: BackupHeader) {
+  const scope = readScope(values) ?? earlier?.scope
+  const prefix =
+    readPrefix(values, 'prefix') ?? earlier?.prefix ?? utf8(scope ? defaultPrefixOf(scope) : '')
+  if (scope !== undefined) storePrefixOf(prefix)
+  return { prefix, scope }
 }
 
 const isAllKeys = ({ prefix, scope }: Job): boolean => prefix.length === 0 && scope === undefined

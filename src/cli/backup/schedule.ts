@@ -1,27 +1,24 @@
 import { existsSync } from 'node:fs'
-import { access, constants, mkdir, readdir, rm, stat } from 'node:fs/promises'
+import { access, constants, mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
+import { isOutOfSpace } from '../../base/platform/disk.ts'
 import { errorMessage } from '../../base/platform/errors.ts'
-import { removeTemporary } from '../../base/platform/temporary-files.ts'
 import { formatDuration } from '../../base/platform/units.ts'
-import { equalBytes } from '../../base/protocol/bytes.ts'
-import type { BackupHeader } from '../../layers/backup/file-format.ts'
 import { InvalidBackup } from '../../layers/backup/file-reader.ts'
-import { isSameScope } from '../../layers/backup/scope.ts'
 import { InvalidOptions } from '../../node/options.ts'
+import { withRouter } from '../connection.ts'
 import { printFailure, printMessage, printResult } from '../output.ts'
 import { EXIT, type Invocation, type StreamedResult, toCommandFailure } from '../result.ts'
-import { peekHeader } from './input-files.ts'
-import { ABANDONED_MS, STANDARD_STREAM, withDiskFault } from './output-file.ts'
-import { saveTo } from './save.ts'
+import { STANDARD_STREAM, withDiskFault, withKeepAdvice } from './output-file.ts'
+import { freeSpace, prune, type Retention } from './retention.ts'
+import { readSelection, saveTo } from './save.ts'
+import { targetOf } from './target.ts'
 
-interface Schedule {
-  readonly directory: string
+interface Schedule extends Retention {
   readonly everyMs: number
   /** The backups between two full ones are incremental. */
   readonly fullEveryMs: number
-  readonly keep: number
 }
 
 /** The last backup of this process, and when the full backup of its chain began. */
@@ -35,8 +32,6 @@ const EVERY_MS_MIN = 1_000
 const RETRY_MS = 60_000
 /** The longest delay that a timer supports. */
 const DELAY_MS_MAX = 2 ** 31 - 1
-const COMPLETE = /^keymesh-\d{8}T\d{6}\.\d{3}Z\.backup$/
-const PARTIAL = /^keymesh-\d{8}T\d{6}\.\d{3}Z\.backup\.[0-9a-f]{8}\.partial$/
 
 /** `keymesh backup --every TIME DIR`: writes backups until a signal arrives. */
 export async function schedule(invocation: Invocation): Promise<StreamedResult> {
@@ -107,12 +102,13 @@ async function saveOnce(
   const name = `keymesh-${new Date().toISOString().replace(/[-:]/g, '')}.backup`
   const path = join(plan.directory, name)
   try {
-    const result = await saveTo(path, invocation, since).catch((error: unknown) => {
+    const saving = saveTo(path, invocation, since).catch((error: unknown) => {
       if (!(error instanceof InvalidBackup)) throw error
       printMessage(`writing a full backup instead of an incremental one: ${error.message}`)
       return saveTo(path, invocation)
     })
-    await withDiskFault(`delete old backups in ${plan.directory}`, () => prune(plan, name))
+    const result = await saving.catch((error: unknown) => onFailure(error, plan, invocation))
+    await withDiskFault(`delete old backups in ${plan.directory}`, () => prune(plan, path))
     await printResult(result, isJson)
     return path
   } catch (error) {
@@ -126,34 +122,13 @@ async function saveOnce(
   }
 }
 
-/**
- * Deletes old backups, but only those with the same cluster, prefix and scope as `latest`. This
- * keeps the backups of a lost cluster after an empty cluster has replaced it. A backup stays as
- * long as a kept one builds on it.
- */
-async function prune({ directory, keep }: Schedule, latest: string): Promise<void> {
-  const own = await peekHeader(join(directory, latest))
-  if (own === undefined) return
-  const earlier: { readonly path: string; readonly header: BackupHeader }[] = []
-  for (const name of await readdir(directory)) {
-    const path = join(directory, name)
-    if (PARTIAL.test(name) && Date.now() - (await stat(path)).mtimeMs > ABANDONED_MS)
-      removeTemporary(path)
-    if (!COMPLETE.test(name) || name === latest || keep === Number.POSITIVE_INFINITY) continue
-    const header = await peekHeader(path)
-    if (
-      header?.cluster === own.cluster &&
-      equalBytes(header.prefix, own.prefix) &&
-      isSameScope(header.scope, own.scope)
-    ) {
-      earlier.push({ path, header })
-    }
-  }
-  // Sort by revision counter, because the time in a file name may come from a wrong clock.
-  earlier.sort((a, b) => b.header.counter - a.header.counter)
-  const needed = new Set([own.base?.id])
-  for (const [i, { path, header }] of earlier.entries()) {
-    if (i < keep - 1 || needed.has(header.id)) needed.add(header.base?.id)
-    else await rm(path, { force: true })
-  }
+/** If the disk is full, makes room for the next attempt. */
+async function onFailure(error: unknown, plan: Schedule, invocation: Invocation): Promise<never> {
+  if (!isOutOfSpace(error)) throw error
+  const { values, connection, signal } = invocation
+  await withRouter(connection, signal, (router) => {
+    const series = { ...readSelection(values), cluster: targetOf(router, invocation).cluster }
+    return withDiskFault(`free ${plan.directory}`, () => freeSpace(plan, series, signal))
+  }).finally(() => signal.throwIfAborted())
+  throw withKeepAdvice(error)
 }

@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs'
-import { mkdir, open, opendir, rm, stat } from 'node:fs/promises'
+import { mkdir, open, opendir, rm } from 'node:fs/promises'
 import { dirname, join, resolve } from 'node:path'
 import { DiskFault, isOutOfSpace } from '../../../base/platform/disk.ts'
 import { errorCode, errorMessage } from '../../../base/platform/errors.ts'
@@ -8,11 +8,17 @@ import { syncParentNow } from '../../../core/storage/disk/directory-sync.ts'
 import { type ArchiveStore, type Produce, StoreError } from '../../../layers/archive/store.ts'
 import { InvalidOptions } from '../../../node/options.ts'
 import { sourceOf } from '../input-files.ts'
-import { ABANDONED_MS, createOutput, refuseOutput, withDiskFault } from '../output-file.ts'
+import {
+  ABANDONED_MS,
+  createOutput,
+  refuseOutput,
+  removePartials,
+  STALLED_MS,
+  withDiskFault,
+  withKeepAdvice
+} from '../output-file.ts'
 
 const PARTIAL = /\.backup\.[0-9a-f]{8}\.partial$/
-/** On a full disk, a partial file that has not grown for this long is deleted. */
-const STALLED_MS = 60_000
 
 export class DirectoryStore implements ArchiveStore {
   readonly location: string
@@ -35,7 +41,7 @@ export class DirectoryStore implements ArchiveStore {
         throw new StoreError(failure('invalid_argument', cause.message), { cause })
       if (!isOutOfSpace(cause)) throw cause
       await sweep(STALLED_MS)
-      throw new DiskFault(`${cause.message}; add space, or restart with a lower --keep`, { cause })
+      throw withKeepAdvice(cause)
     }
   }
 
@@ -48,8 +54,13 @@ export class DirectoryStore implements ArchiveStore {
   }
 
   async *list(folder: string, after = ''): AsyncGenerator<string> {
-    for await (const name of this.#names(folder))
-      if (name > after && !PARTIAL.test(name)) yield name
+    const path = join(this.location, folder)
+    try {
+      for await (const { name } of (await opendir(path).catch(ifAbsent)) ?? [])
+        if (name > after && !PARTIAL.test(name)) yield name
+    } catch (cause) {
+      throw new DiskFault(`cannot list ${path}: ${errorMessage(cause)}`, { cause })
+    }
   }
 
   delete(path: string): Promise<void> {
@@ -57,24 +68,9 @@ export class DirectoryStore implements ArchiveStore {
     return withDiskFault(`delete ${file}`, () => rm(file, { force: true }))
   }
 
-  async *#names(folder: string): AsyncGenerator<string> {
-    const path = join(this.location, folder)
-    try {
-      for await (const { name } of (await opendir(path).catch(ifAbsent)) ?? []) yield name
-    } catch (cause) {
-      throw new DiskFault(`cannot list ${path}: ${errorMessage(cause)}`, { cause })
-    }
-  }
-
-  /** Deletes the partial files of killed writers. */
   async #sweep(ageMs: number): Promise<void> {
-    for (const folder of ['full', 'changes']) {
-      for await (const name of this.#names(folder)) {
-        const path = join(this.location, folder, name)
-        const status = PARTIAL.test(name) ? await stat(path).catch(ifAbsent) : undefined
-        if (status && Date.now() - status.mtimeMs > ageMs) await rm(path, { force: true })
-      }
-    }
+    for (const folder of ['full', 'changes'])
+      await removePartials(join(this.location, folder), PARTIAL, ageMs)
     this.#sweptAt = performance.now()
   }
 }
