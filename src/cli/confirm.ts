@@ -1,7 +1,8 @@
 import process from 'node:process'
 import { createInterface } from 'node:readline'
+import { InvalidOptions } from '../node/options.ts'
 import { sinkFor } from './log-sink.ts'
-import { type CommandResult, EXIT } from './result.ts'
+import { type CommandResult, EXIT, type Invocation } from './result.ts'
 import type { SettingValues } from './settings.ts'
 import { escapeControls } from './table.ts'
 
@@ -13,6 +14,15 @@ export async function confirm(question: string, signal: AbortSignal): Promise<bo
   lines.close()
   signal.throwIfAborted()
   return /^y(es)?$/i.test(answer.trim())
+}
+
+/** For a command with `--dry-run`. Rejects with InvalidOptions if it cannot ask. */
+export async function confirmChanges({ values, signal }: Invocation, effect: string) {
+  if (values.get('yes') === true) return true
+  if (process.stdin.isTTY) return await confirm(`${effect}. Continue?`, signal)
+  throw new InvalidOptions(
+    `${effect}. Nothing was changed; add --dry-run to list the changes, or --yes to confirm`
+  )
 }
 
 /**

@@ -1,8 +1,7 @@
 import { errorOf, KeyMeshError } from '../../base/protocol/errors.ts'
 import { SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import { parseRejection } from '../../client/operations/cluster/cluster-admin.ts'
-import { toPromise } from '../../client/promises.ts'
-import type { CallOutcome } from '../../client/routing/types.ts'
+import { call } from '../../layers/moments/cluster.ts'
 import { withRouter } from '../connection.ts'
 import { printMessage } from '../output.ts'
 import type { Invocation } from '../result.ts'
@@ -19,10 +18,9 @@ export async function recordBackup(
   try {
     const change = { type: 'record-backup', time: await timeOfData() } as const
     const operation = { type: 'change-cluster', change } as const
-    const { result } = await withRouter(connection, signal, (router) =>
-      toPromise<CallOutcome<'mutate'>>(signal, (done) =>
-        router.call({ kind: 'mutate', group: SYSTEM_GROUP, operation }, { timeoutMs }, done)
-      )
+    const mutation = { kind: 'mutate', group: SYSTEM_GROUP, operation } as const
+    const { result } = await withRouter(connection, signal, (context) =>
+      call<'mutate'>({ context, timeoutMs, signal }, mutation, { queues: false })
     )
     if (result.type === 'refused') throw errorOf(parseRejection(result.reason))
   } catch (error) {

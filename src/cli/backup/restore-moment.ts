@@ -1,4 +1,3 @@
-import process from 'node:process'
 import { utf8 } from '../../base/protocol/bytes.ts'
 import { dateOfMoment } from '../../base/protocol/dates.ts'
 import { DATABASES } from '../../base/protocol/redis/databases.ts'
@@ -18,7 +17,7 @@ import { SCOPE_KINDS } from '../../layers/backup/scope.ts'
 import { selectionOf } from '../../layers/backup/selection.ts'
 import { withCuts } from '../../layers/moments/open-cuts.ts'
 import { InvalidOptions } from '../../node/options.ts'
-import { confirm } from '../confirm.ts'
+import { confirmChanges } from '../confirm.ts'
 import { withRouter } from '../connection.ts'
 import { NO_PREFIX } from '../input.ts'
 import { printMessage } from '../output.ts'
@@ -26,7 +25,7 @@ import { formatCount, withProgress } from '../progress.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import { kebab } from '../settings.ts'
 import { escapeControls } from '../table.ts'
-import { ChangeSummary } from './change-summary.ts'
+import { ChangeSummary, LISTED_DEFAULT } from './change-summary.ts'
 import { incomplete } from './incomplete.ts'
 import { isDropped, stampOf } from './moment.ts'
 import { readChoice } from './names.ts'
@@ -44,7 +43,6 @@ interface Job extends Invocation {
   readonly tally: { keysRead: number; skipped: number; readonly skips: string[] }
 }
 
-const LISTED_DEFAULT = 100
 const NO_UNDO =
   'this cannot be undone, because the history no longer reaches back to the start of the restore'
 const CROSSINGS_UNKNOWN =
@@ -130,7 +128,8 @@ async function run(job: Job): Promise<CommandResult> {
   const what = coversAllKeys ? `all keys to ${moment.time}` : moment.time
   const effect = `restoring ${what} would ${planned.describe('present')}`
   const mustAsk = planned.hasDeletions || (coversAllKeys && planned.total > 0)
-  if (!isDryRun && (!mustAsk || (await isConfirmed(job, effect)))) return await write(job, planned)
+  if (!isDryRun && (!mustAsk || (await confirmChanges(job, effect))))
+    return await write(job, planned)
   const command = repeatCommand(values, moment.cursor)
   const report = [...planned.lines(), effect, ...warnings, `to restore this moment: ${command}`]
   return {
@@ -163,14 +162,6 @@ function warningsOf({ target }: Job, crossing: Crossing | undefined): readonly s
   if (crossing === undefined) return []
   const text = escapeControls(describeCrossing(target.map, crossing))
   return [crossing.isCertain ? `the restore will be refused: ${text}; ${CROSSING_ADVICE}` : text]
-}
-
-async function isConfirmed({ values, signal }: Job, effect: string): Promise<boolean> {
-  if (values.get('yes') === true) return true
-  if (process.stdin.isTTY) return await confirm(`${effect}. Continue?`, signal)
-  throw new InvalidOptions(
-    `${effect}. Nothing was changed; add --dry-run to list the changes, or --yes to confirm`
-  )
 }
 
 async function write(job: Job, planned: ChangeSummary): Promise<CommandResult> {

@@ -1,4 +1,3 @@
-import process from 'node:process'
 import { errorMessage } from '../../base/platform/errors.ts'
 import { dateOfMoment, dateOfStamp } from '../../base/protocol/dates.ts'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
@@ -9,7 +8,7 @@ import { hasCode } from '../../client/promises.ts'
 import { quoteKey } from '../../layers/backup/selection.ts'
 import { Undo, type WindowSummary } from '../../layers/backup/undo/undo.ts'
 import { InvalidOptions } from '../../node/options.ts'
-import { confirm } from '../confirm.ts'
+import { confirmChanges } from '../confirm.ts'
 import { withRouter } from '../connection.ts'
 import { NO_PREFIX } from '../input.ts'
 import { printMessage } from '../output.ts'
@@ -105,17 +104,13 @@ const describeLag = (sourceTime: number): string =>
 
 /** Asks before it deletes anything, without a selection, and if the window may begin earlier. */
 async function isConfirmed(job: Job, summary: WindowSummary): Promise<boolean> {
-  const { values, prefix, signal } = job
   const { writes, hasCreations, sourceTime } = summary
-  const mustAsk = hasCreations || prefix.length === 0 || sourceTime !== undefined
-  if (values.get('yes') === true || !mustAsk) return true
+  const mustAsk = hasCreations || job.prefix.length === 0 || sourceTime !== undefined
+  if (!mustAsk) return true
   const effect =
     `this would revert up to ${formatCount(writes, 'write')} of ${describeWindow(job)}` +
     (hasCreations ? ', and delete the keys that they created' : '')
-  if (process.stdin.isTTY) return await confirm(`${effect}. Continue?`, signal)
-  throw new InvalidOptions(
-    `${effect}. Nothing was changed; add --dry-run to list the changes, or --yes to confirm`
-  )
+  return await confirmChanges(job, effect)
 }
 
 function nothingWritten(job: Job): Error {

@@ -23,9 +23,9 @@ import {
   type LocatedStore,
   StoreFinder
 } from '../../layers/backup/stores/locate.ts'
-import { refusal } from '../../layers/backup/stores/store-restore.ts'
 import { ownerTest, StoreSet } from '../../layers/backup/stores/store-set.ts'
 import { CHUNKS, FILES } from '../../layers/files/layout.ts'
+import { refusal } from '../../layers/moments/cluster.ts'
 import { batched } from '../../layers/moments/merge.ts'
 import type { InputFiles } from '../backup/input-files.ts'
 import { NO_PREFIX } from '../input.ts'

@@ -1,5 +1,5 @@
 import { startsWith, utf8 } from '../../base/protocol/bytes.ts'
-import { errorOf, failure } from '../../base/protocol/errors.ts'
+import { errorOf } from '../../base/protocol/errors.ts'
 import type { BackupContext } from '../../client/operations/moments/cut.ts'
 import { toByteString } from '../../client/redis/byte-string.ts'
 import {
@@ -16,6 +16,7 @@ import {
   type SettingsOutcome,
   updateSettings
 } from '../../client/redis/settings.ts'
+import { refusal } from '../moments/cluster.ts'
 import { kindOf } from '../moments/record-kinds.ts'
 
 const [HOME_START, SPREAD_START] = [utf8('{redis:'), utf8('redis:')]
@@ -65,7 +66,7 @@ export class RedisPlacements {
     if (!outcome.ok) throw errorOf(outcome.failure)
     const conflicts = this.#conflicts(outcome.settings)
     if (this.#saved === undefined || conflicts.length === 0) return conflicts
-    throw errorOf(failure('conflict', `${conflicts[0]}. Nothing was changed`))
+    throw refusal(`${conflicts[0]}`)
   }
 
   #merged(current: Settings): Settings {

@@ -5,22 +5,17 @@ import {
 } from '../../base/protocol/backup/operation.ts'
 import { type BackupRecord, recordSize } from '../../base/protocol/backup/records.ts'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
-import {
-  type ClusterId,
-  type GroupId,
-  groupName,
-  groupOfPartition,
-  hex
-} from '../../base/protocol/ids.ts'
+import { type ClusterId, type GroupId, groupName, hex } from '../../base/protocol/ids.ts'
 import { partitionOf } from '../../base/protocol/partitioning.ts'
 import type { KeyResult } from '../../base/protocol/result.ts'
 import { spanOfPrefix } from '../../base/protocol/scan.ts'
 import { transientSlab } from '../../base/protocol/slab.ts'
 import { successorCounter } from '../../base/protocol/successor-counter.ts'
+import { allGroups } from '../../client/operations/moments/call-all.ts'
 import type { BackupContext } from '../../client/operations/moments/cut.ts'
 import { ScanStream } from '../../client/operations/scans/scan.ts'
-import { toPromise, unexpectedReply } from '../../client/promises.ts'
-import type { CallOutcome } from '../../client/routing/types.ts'
+import { unexpectedReply } from '../../client/promises.ts'
+import { call, FIRST_GROUP } from '../moments/cluster.ts'
 import { type Batches, mapBatches, mergeByKey } from '../moments/merge.ts'
 import { isRestored } from '../moments/record-kinds.ts'
 import { batchesOf, deletionsOf, WHOLE_SCAN } from '../moments/scan-batches.ts'
@@ -64,7 +59,7 @@ export class Restorer {
   constructor(context: BackupContext, target: RestoreTarget) {
     this.#context = context
     this.#target = target
-    this.#groups = Array.from({ length: target.partitions }, (_, i) => groupOfPartition(i))
+    this.#groups = allGroups(target.partitions)
   }
 
   /**
@@ -82,7 +77,7 @@ export class Restorer {
 
   /** Writes no key, but rejects unless the caller may restore. */
   async authorize(): Promise<void> {
-    await this.#mutate(groupOfPartition(0), { type: 'restore', followsPage: false, records: [] })
+    await this.#mutate(FIRST_GROUP, { type: 'restore', followsPage: false, records: [] })
   }
 
   /** Raises the revision counters of all partitions. Must precede the `write` of a backup file. */
@@ -162,11 +157,8 @@ export class Restorer {
   }
 
   async #mutate(group: GroupId, operation: BackupOperation): Promise<KeyResult> {
-    const { timeoutMs, signal } = this.#target
-    const outcome = await toPromise<CallOutcome<'mutate'>>(signal, (done) =>
-      this.#context.call({ kind: 'mutate', group, operation }, { timeoutMs, queues: true }, done)
-    )
-    return outcome.result
+    const cluster = { ...this.#target, context: this.#context }
+    return (await call<'mutate'>(cluster, { kind: 'mutate', group, operation })).result
   }
 }
 

@@ -1,5 +1,5 @@
-import { hasCode, toPromise } from '../../client/promises.ts'
-import type { CallOutcome } from '../../client/routing/types.ts'
+import { hasCode } from '../../client/promises.ts'
+import { call } from '../moments/cluster.ts'
 import type { Seen } from './cursor.ts'
 import type { Endpoint } from './endpoint.ts'
 import { type Step, stepsOf } from './steps.ts'
@@ -8,12 +8,8 @@ import { type Step, stepsOf } from './steps.ts'
 
 /** The result falls only if the source loses writes. */
 export async function revisionsOf(source: Endpoint): Promise<number> {
-  const { context, groups, timeoutMs, signal, rethrow } = source
-  const reads = groups.map((group) =>
-    toPromise<CallOutcome<'position'>>(signal, (done) =>
-      context.call<'position'>({ kind: 'position', group }, { timeoutMs, queues: true }, done)
-    )
-  )
+  const { groups, rethrow } = source
+  const reads = groups.map((group) => call<'position'>(source, { kind: 'position', group }))
   return (await Promise.all(reads).catch(rethrow)).reduce((sum, { position }) => sum + position, 0)
 }
 

@@ -18,13 +18,15 @@ import { runtimeOf } from '../../client/runtime.ts'
 import type { Batches } from './merge.ts'
 import { findMoment } from './open-cuts.ts'
 
-/** One of the two clusters. Functions reject with KeyMeshError or the reason of the signal. */
-export interface Cluster {
-  readonly context: CallContext
+/** A tool's connection. Functions reject with KeyMeshError or the reason of the signal. */
+export interface Cluster<Context = CallContext> {
+  readonly context: Context
   /** The timeout of each request. */
   readonly timeoutMs: number
   readonly signal?: AbortSignal | undefined
 }
+
+export type Caller = Cluster<Pick<CallContext, 'call'>>
 
 /** What a standby needs to know of its source. */
 export interface SourceInfo {
@@ -62,7 +64,7 @@ export const refusal = (cause: string): Error =>
   errorOf(failure('conflict', `${cause}. Nothing was changed`))
 
 export function call<Kind extends CallKind>(
-  { context, timeoutMs, signal }: Cluster,
+  { context, timeoutMs, signal }: Caller,
   operation: CallOf<Kind>,
   options?: Partial<RequestOptions>
 ) {

@@ -3,18 +3,14 @@ import { errorOf, failure, KeyMeshError } from '../../base/protocol/errors.ts'
 import { isSealedEpoch } from '../../base/protocol/seal.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
 import { CURSOR_KEY, isIncomplete, type StandbyCursor } from '../../base/protocol/standby.ts'
-import type { CallContext } from '../../client/operations/call-context.ts'
 import type { CutOptions, Moment } from '../../client/operations/moments/cut.ts'
 import { hasCode } from '../../client/promises.ts'
 import { clusterMapOf } from '../../client/scan.ts'
 import { bytesClient } from './bytes-client.ts'
+import type { Cluster } from './cluster.ts'
 import { readRecordAt } from './key-at-moment.ts'
 import type { OpenCut } from './open-cuts.ts'
-import { authenticCursor, hasLostPartitions, type SealReader, sealOf } from './read-seal.ts'
-
-interface Cluster extends SealReader {
-  readonly context: CallContext
-}
+import { authenticCursor, hasLostPartitions, sealOf } from './read-seal.ts'
 
 const INCOMPLETE_STANDBY = failure(
   'unavailable',

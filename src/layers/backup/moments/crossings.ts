@@ -4,12 +4,11 @@ import { dateOfStamp } from '../../../base/protocol/dates.ts'
 import { SINGLE_COMMAND } from '../../../base/protocol/origin.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
 import type { WatchedChange } from '../../../base/protocol/watch.ts'
-import type { CallContext } from '../../../client/operations/call-context.ts'
 import { toByteString } from '../../../client/redis/byte-string.ts'
 import { redisKeyOf } from '../../../client/redis/key-layout.ts'
 import { changesBetween } from '../../moments/changes-between.ts'
+import { ALL_KEYS, type Cluster, presentOf } from '../../moments/cluster.ts'
 import type { Batches } from '../../moments/merge.ts'
-import { findMoment } from '../../moments/open-cuts.ts'
 import { isRedisBookkeeping } from '../redis-placements.ts'
 import { quoteKey } from '../selection.ts'
 import type { LocatedStore } from '../stores/locate.ts'
@@ -27,20 +26,14 @@ export interface Crossing {
   readonly isCertain: boolean
 }
 
-export interface CrossingQuery {
-  readonly context: CallContext
+export interface CrossingQuery extends Cluster {
   readonly map: ClusterMap
   /** Only transactions above this stamp count. */
   readonly since: Stamp
   readonly prefixes: readonly Uint8Array[]
   /** The stores that the prefixes select, whole or in part. */
   readonly stores: readonly LocatedStore[]
-  /** The timeout of each request. */
-  readonly timeoutMs: number
-  readonly signal?: AbortSignal | undefined
 }
-
-const ALL_KEYS = new Uint8Array(0)
 
 /** Searches the history for a transaction of which a restore would revert only a part. */
 export class CrossingSearch {
@@ -62,9 +55,9 @@ export class CrossingSearch {
    * the signal.
    */
   async find(): Promise<Crossing | undefined> {
-    const { context, map, prefixes, timeoutMs, signal } = this.#query
+    const { prefixes } = this.#query
     if (this.#isSettled || prefixes.some(({ length }) => length === 0)) return this.#found
-    const { stamp: present } = await findMoment(context, { map, timeoutMs }, signal)
+    const present = await presentOf(this.#query)
     const { first, last } = await this.#periodOfTransactions(present)
     for await (const batch of this.#changes(first - 1, last, ALL_KEYS)) {
       this.#examine(batch)

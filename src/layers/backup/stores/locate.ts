@@ -9,9 +9,10 @@ import {
 } from '../../../client/claim-prefix.ts'
 import type { CallOptions } from '../../../client/key-api.ts'
 import { toByteString, toBytes } from '../../../client/redis/byte-string.ts'
+import { refusal } from '../../moments/cluster.ts'
 import { quoteKey, type Selection } from '../selection.ts'
 import { type Layer, layerOf } from './layers.ts'
-import { refusal, type StoreContext, type StoreSelection } from './store-restore.ts'
+import type { StoreContext, StoreSelection } from './store-restore.ts'
 
 export interface Cluster {
   readonly kv: KeyMesh<Uint8Array>

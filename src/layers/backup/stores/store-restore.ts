@@ -1,5 +1,4 @@
 import { clusterTimeOf } from '../../../base/protocol/dates.ts'
-import { errorOf, failure, type KeyMeshError } from '../../../base/protocol/errors.ts'
 import type { KeyMesh } from '../../../client/api.ts'
 import { internalsOf } from '../../../client/internals.ts'
 import type { CallOptions } from '../../../client/key-api.ts'
@@ -69,9 +68,6 @@ export interface StoreRestore {
 /** The cluster time by the client's wall clock, to compare with the expiry times of records. */
 export const clusterTimeNow = (kv: KeyMesh<Uint8Array>): number =>
   clusterTimeOf(internalsOf(kv, 'a restore').context.map, kv.runtime.now())
-
-export const refusal = (message: string): KeyMeshError =>
-  errorOf(failure('conflict', `${message}. Nothing was changed`))
 
 /** What messages call the source of a restore. */
 export const originOf = ({ isMoment }: StoreContext): string =>

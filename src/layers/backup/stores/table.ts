@@ -6,6 +6,7 @@ import {
   utf8Text
 } from '../../../base/protocol/bytes.ts'
 import { errorOf, failure, KeyMeshError } from '../../../base/protocol/errors.ts'
+import { refusal } from '../../moments/cluster.ts'
 import { batched, itemsOf, mergeByKey } from '../../moments/merge.ts'
 import {
   type Descriptor,
@@ -31,7 +32,6 @@ import {
   actionOf,
   type Counts,
   originOf,
-  refusal,
   type StoreJob,
   type StoreRestore
 } from './store-restore.ts'

@@ -1,5 +1,6 @@
 import { concatBytes, utf8, utf8Text } from '../../../base/protocol/bytes.ts'
 import { spanOfPrefix } from '../../../base/protocol/scan.ts'
+import { refusal } from '../../moments/cluster.ts'
 import { batched, itemsOf } from '../../moments/merge.ts'
 import {
   DESCRIPTOR_CODEC,
@@ -10,13 +11,7 @@ import {
 } from '../../tables/catalogue.ts'
 import { dropStoredTable } from '../../tables/drop-table.ts'
 import { outlivesDrop, tombstoneIn, tombstoneKey, tombstoneOf } from '../../tables/tombstones.ts'
-import {
-  type Counts,
-  originOf,
-  refusal,
-  type StoreJob,
-  type StoreRestore
-} from './store-restore.ts'
+import { type Counts, originOf, type StoreJob, type StoreRestore } from './store-restore.ts'
 import { hasSameShape, nameOfRow, TableRestore } from './table.ts'
 
 /** Returns the first key at or after `start` that begins with `section`. */

@@ -2,12 +2,11 @@ import { probe } from '../../../base/platform/code-probe.ts'
 import { errorOf, failure } from '../../../base/protocol/errors.ts'
 import { REVERT_SEQ_MIN } from '../../../base/protocol/origin.ts'
 import { bytesOfChange, type WatchedChange } from '../../../base/protocol/watch.ts'
-import type { CallContext } from '../../../client/operations/call-context.ts'
-import { toPromise, unexpectedReply } from '../../../client/promises.ts'
+import { unexpectedReply } from '../../../client/promises.ts'
 import { toByteString } from '../../../client/redis/byte-string.ts'
 import { backOff } from '../../../client/routing/retry.ts'
 import { Session } from '../../../client/routing/session.ts'
-import type { CallOutcome } from '../../../client/routing/types.ts'
+import { type Cluster, call } from '../../moments/cluster.ts'
 import type { PastTransaction } from '../moments/transactions.ts'
 import { digestOf, type KeyState } from './key-states.ts'
 import { type Obstacle, RevertWork, type WorkDeps } from './revert-work.ts'
@@ -20,12 +19,9 @@ export interface Candidate extends PastTransaction {
 
 export type Verdict = 'reverted' | 'already_reverted' | Obstacle
 
-export interface ReverterDeps extends WorkDeps {
-  readonly context: CallContext
+export interface ReverterDeps extends WorkDeps, Cluster {
   readonly isDryRun: boolean
   readonly splitsTransactions?: boolean | undefined
-  readonly timeoutMs: number
-  readonly signal?: AbortSignal | undefined
   /** Estimates the cluster time. */
   now(): number
   /** Brings `states` up to the present. */
@@ -173,15 +169,12 @@ export class Reverter {
 
   /** Resolves with false if the transaction was aborted. */
   async #commit(work: RevertWork, batch: readonly Candidate[], aborts: number): Promise<boolean> {
-    const { context, isDryRun, timeoutMs, signal, onVerdict } = this.#deps
+    const { isDryRun, onVerdict } = this.#deps
     let revisions: readonly (number | undefined)[] = []
     if (!isDryRun) {
       const { checks, writes } = work
-      const call = { kind: 'transact', checks, writes, inOrder: aborts > 1 } as const
-      const options = { timeoutMs, queues: true, session: this.#session }
-      const outcome = await toPromise<CallOutcome<'transact'>>(signal, (done) =>
-        context.call(call, options, done)
-      )
+      const commit = { kind: 'transact', checks, writes, inOrder: aborts > 1 } as const
+      const outcome = await call<'transact'>(this.#deps, commit, { session: this.#session })
       if (outcome.kind !== 'transact') throw unexpectedReply(outcome.kind)
       if (outcome.decision.type === 'aborted') return false
       revisions = outcome.decision.results.map((one) =>

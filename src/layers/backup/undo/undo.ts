@@ -7,6 +7,7 @@ import type { CallContext } from '../../../client/operations/call-context.ts'
 import { sizeOf } from '../../../client/operations/changes/change-buffer.ts'
 import { bytesClient } from '../../moments/bytes-client.ts'
 import { changesBetween } from '../../moments/changes-between.ts'
+import { ALL_KEYS } from '../../moments/cluster.ts'
 import { type Batches, mapBatches } from '../../moments/merge.ts'
 import { findMoment } from '../../moments/open-cuts.ts'
 import { kindOf } from '../../moments/record-kinds.ts'
@@ -65,7 +66,6 @@ interface Slice {
 }
 
 const SLICE_BYTES = 16 * 1024 * 1024
-const ALL_KEYS = new Uint8Array(0)
 
 /**
  * Reverts the transactions of a time window in a selection, beside other writers, by default each
