@@ -125,9 +125,9 @@ class Shop {
 }
 
 const place = (kv: KeyMesh, order: number) =>
-  kv.transaction(async (tx) => {
+  kv.transaction((tx) => {
     tx.put(`order/${order}`, order)
-    queue<number>(kv, 'charges').add(tx, order)
+    return Promise.resolve(queue<number>(kv, 'charges').add(tx, order))
   })
 
 async function prepare() {
