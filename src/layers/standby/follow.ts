@@ -247,8 +247,12 @@ class Copier {
     const [role, map] = await Promise.all([readRole(source), fullMapOf(source)])
     const isSwitching =
       role.cursor?.phase !== 'following' && role.cursor?.source === cursor?.cluster
-    if (role.cursor && role.cursor.phase !== 'promoting' && !isSwitching)
-      throw refusal(`the source is itself a standby, of cluster ${role.cursor.source}`)
+    if (role.cursor && role.cursor.phase !== 'promoting' && !isSwitching) {
+      const { source: id, phase } = role.cursor
+      const isLate = phase === 'handed-over' && id === infoOf(this.#target).id
+      const hint = isLate ? ': the target was promoted by a switch, so swap the addresses' : ''
+      throw refusal(`the source is itself a standby, of cluster ${id}${hint}`)
+    }
     if (historyMsOf(map) > 0) return role
     const cause = 'the source has no history; run "keymesh cluster set history 24h" there'
     // An erasure turns it off for a moment.

@@ -43,7 +43,7 @@ test('users save only what they may read, and only admins save users or restore'
     expect(await as('ada', ...args)).toMatch(/^2 .*"forbidden"/)
   }
   expect(await as('saver', 'backup', file)).toMatch(/^0/)
-  expect((await runCommand(['backup', 'verify', file])).stdout).toContain('without users')
+  expect(`${(await runCommand(['backup', 'verify', file])).stdout}`).toContain('without users')
   await expect.poll(() => server.membership.map?.lastBackupAt).toBeDefined()
 
   expect(await as('root', 'backup', file, '--with-users')).toMatch(/^0 .*"users":true/)
