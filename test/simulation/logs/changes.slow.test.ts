@@ -65,8 +65,11 @@ for (const victims of ['a follower', 'all nodes']) {
   }
 }
 
-test('a node whose store has lost the flush of a split gets both logs back', () => {
-  const fixture = new LogsFixture('lost split', 1, { logEntriesKept: 1_000 })
+test.each([
+  ['the flush of a split', 1_000],
+  ['its first flush, with a split,', 20_000]
+])('a node whose store has lost %s gets both logs back', (_, flushMs) => {
+  const fixture = new LogsFixture('lost split', 1, { logEntriesKept: 1_000, flushMs })
   const { follower, cluster } = fixture
   cluster.run(2_000)
   const before = follower.store.image()

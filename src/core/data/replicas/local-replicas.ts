@@ -108,7 +108,7 @@ export class LocalReplicas implements LogListener, PartitionOwners {
     services.cache.storedGroups((fault, stored) => {
       if (fault !== undefined) fatal(fault)
       else {
-        this.#handover.reconcile(stored)
+        this.#handover.reconcile(stored, this.#deps.maps.bootstrapMap)
         this.#forgetRemoved()
         this.#open(onOpen)
       }

@@ -1,4 +1,5 @@
 import { probe } from '../../../base/platform/code-probe.ts'
+import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import type { GroupId, NodeId, ReplicaId } from '../../../base/protocol/ids.ts'
 import { decodeConfiguration } from '../../raft/codec.ts'
 import type { Index } from '../../raft/types.ts'
@@ -10,10 +11,10 @@ import type { LogState } from '../../state/log-state.ts'
 import type { NodeLog } from '../../storage/log/log.ts'
 import type { WriteBackCache } from '../../storage/write-back-cache.ts'
 import type { DamagedReplicas } from '../integrity/damaged-replicas.ts'
-import { hasLostSplit } from './lost-splits.ts'
+import { hasLostSplit, initialLayout } from './lost-splits.ts'
 import type { ReplicaFactoryDeps } from './open-replicas.ts'
 import { splitReplica, startOfSplit } from './open-replicas.ts'
-import { storedMeta } from './stored-states.ts'
+import { INITIAL_POSITION, storedMeta } from './stored-states.ts'
 
 interface HandoverDeps {
   readonly self: NodeId
@@ -107,12 +108,14 @@ export class LogHandover {
   }
 
   /** Call at startup, before any log is opened. */
-  reconcile(stored: readonly GroupId[]): void {
+  reconcile(stored: readonly GroupId[], bootstrapMap: ClusterMap | undefined): void {
     const { cache, log, damaged } = this.#deps
     const metas = new Map(stored.map((group) => [group, storedMeta(cache, group)]))
     const known = new Map(log.groups().map((one) => [one.group, one]))
-    for (const [host, meta] of metas) {
-      if (typeof meta?.role === 'object' && hasLostSplit(log, known, host, meta.role))
+    for (const [host, { start }] of known) {
+      const isInitial = !metas.has(host) && start.snapshot.index === INITIAL_POSITION.index
+      const role = isInitial ? initialLayout(bootstrapMap, host) : metas.get(host)?.role
+      if (typeof role === 'object' && hasLostSplit(log, known, host, role))
         damaged.markUnopened(host)
     }
     const guests = new Set(

@@ -1,11 +1,21 @@
+import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import type { LogId } from '../../../base/protocol/ids.ts'
 import type { NewLog } from '../../../base/protocol/log-change.ts'
 import type { Entry } from '../../raft/types.ts'
 import { decodeBody, takeCommands } from '../../state/log-entry.ts'
-import type { LogLayout } from '../../state/log-layout.ts'
+import { type Guest, type LogLayout, newLayout } from '../../state/log-layout.ts'
 import type { NodeLog, RecoveredGroup } from '../../storage/log/log.ts'
+import { INITIAL_POSITION, initialGuests } from './stored-states.ts'
 
 const PAGE_BYTES = 1024 * 1024
+
+type Layout = Pick<LogLayout, 'applied' | 'epoch'> & { guests: readonly Pick<Guest, 'group'>[] }
+
+/** The layout with which a log begins again if the store has none of its flushes. */
+export function initialLayout(bootstrapMap: ClusterMap | undefined, host: LogId): Layout {
+  const groups = bootstrapMap ? initialGuests(bootstrapMap, host) : []
+  return { ...newLayout(INITIAL_POSITION), guests: groups.map((group) => ({ group })) }
+}
 
 /**
  * Whether the store has lost the flush of a split, as when LevelDB drops a damaged record of its
@@ -16,7 +26,7 @@ export function hasLostSplit(
   log: NodeLog,
   groups: ReadonlyMap<LogId, RecoveredGroup>,
   host: LogId,
-  stored: LogLayout
+  stored: Layout
 ): boolean {
   const start = groups.get(host)?.start
   const live = new Set(stored.guests.flatMap(({ group }) => groups.get(group)?.replica || []))
@@ -31,7 +41,7 @@ export function hasLostSplit(
   return false
 }
 
-function logsCreatedBy({ kind, data }: Entry, { epoch }: LogLayout): readonly NewLog[] {
+function logsCreatedBy({ kind, data }: Entry, { epoch }: Layout): readonly NewLog[] {
   if (kind !== 'command') return []
   return takeCommands(data, decodeBody(data)).flatMap((command) => {
     const change = command?.operation.type === 'change-log' ? command.operation : undefined
