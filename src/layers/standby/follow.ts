@@ -248,6 +248,8 @@ class Copier {
     const isSwitching =
       role.cursor?.phase !== 'following' && role.cursor?.source === cursor?.cluster
     if (role.cursor && role.cursor.phase !== 'promoting' && !isSwitching) {
+      // Another copier may have begun the standby meanwhile, and a switch may have followed.
+      if (!cursor && (await readRole(this.#target)).cursor) throw new CursorMoved()
       const { source: id, phase } = role.cursor
       const isLate = phase === 'handed-over' && id === infoOf(this.#target).id
       const hint = isLate ? ': the target was promoted by a switch, so swap the addresses' : ''
