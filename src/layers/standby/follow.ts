@@ -307,10 +307,17 @@ class Copier {
   async #withCounter(step: Step): Promise<Step> {
     const now = this.#source.context.clock.monotonic()
     if (step.isPartial || now < this.#counterDueAt || this.#options.until?.isChecked) return step
-    const counter = await highestCounter(this.#source)
-    const isAhead = isAheadOfDate(counter, step.time)
-    this.#counterDueAt = isAhead ? now + COUNTER_MS : Infinity
-    return isAhead ? { ...step, counter } : step
+    this.#counterDueAt = now + COUNTER_MS
+    try {
+      const counter = await highestCounter(this.#source)
+      if (isAheadOfDate(counter, step.time)) return { ...step, counter }
+      this.#counterDueAt = Infinity
+    } catch (error) {
+      // On a thin link, the reply waits behind later steps. Starting over would request them again.
+      if (!isTemporary(error)) throw error
+      this.#onTrouble(`cannot read the fencing tokens of the source: ${errorMessage(error)}`)
+    }
+    return step
   }
 
   /** Without a source there are no writes, which would reveal a promotion. */
