@@ -1,5 +1,5 @@
 import { probe } from '../../../base/platform/code-probe.ts'
-import { PAGE_BYTES, type PageEntry, ViewExpired } from '../../../base/platform/state-store.ts'
+import { type PageEntry, ViewExpired } from '../../../base/platform/state-store.ts'
 import type { TransferProgress } from '../../../base/protocol/health/report.ts'
 import type { NodeId, ReplicaId } from '../../../base/protocol/ids.ts'
 import { transferMsMax } from '../../../base/protocol/limits.ts'
@@ -36,7 +36,7 @@ const FAST_WINDOW_FACTOR_MAX = 16
 export interface SnapshotLimits {
   /** The unacknowledged bytes with which a transfer begins, on a short link. */
   readonly snapshotWindowBytes: number
-  /** A chunk is closed once it reaches this size, or a multiple while replies are quick. */
+  /** A chunk is closed once it reaches this size. */
   readonly snapshotChunkBytes: number
   /** Entries read from the store at once. */
   readonly snapshotPageEntries: number
@@ -235,23 +235,18 @@ export class SnapshotSender {
   get #windowBytes(): number {
     const { snapshotWindowBytes: least } = this.#deps.limits
     const long = Math.min(WINDOW_FACTOR_MAX, this.#roundTripMs / WINDOW_ROUND_TRIP_MS)
-    return least * Math.max(1, long, this.#fastFactor)
+    const fast = Math.min(FAST_WINDOW_FACTOR_MAX, (this.#atTicks[0] - this.#atTicks[2]) / least)
+    return least * Math.max(1, long, fast)
   }
 
-  get #fastFactor(): number {
-    const recentBytes = this.#atTicks[0] - this.#atTicks[2]
-    return Math.min(FAST_WINDOW_FACTOR_MAX, recentBytes / this.#deps.limits.snapshotWindowBytes)
-  }
-
-  /** Queues a full chunk at the rate limiter. The store's threads read the next page meanwhile. */
+  /** Reads a full chunk from the store and queues it at the rate limiter. */
   #fill(): void {
-    const { snapshotChunkBytes, snapshotPageEntries } = this.#deps.limits
+    const { snapshotChunkBytes } = this.#deps.limits
     const isFull = this.#unacknowledgedBytes >= this.#windowBytes
     if (this.#isStopped || this.#lastSent || this.#isQueued || isFull) return
-    if (!this.#readAll) {
-      if (this.#waitingBytes < snapshotChunkBytes) return this.#read()
-      const hasRoom = this.#waitingBytes < Math.min(PAGE_BYTES, this.#windowBytes)
-      if (hasRoom && this.#waiting.length <= snapshotPageEntries) this.#read()
+    if (this.#waitingBytes < snapshotChunkBytes && !this.#readAll) {
+      this.#read()
+      return
     }
     this.#isQueued = true
     this.#deps.pace.limiter.enqueue(() => {
@@ -264,10 +259,10 @@ export class SnapshotSender {
   }
 
   #sendNext(): number {
-    const chunkBytes = this.#deps.limits.snapshotChunkBytes * Math.max(1, this.#fastFactor / 2)
+    const { snapshotChunkBytes } = this.#deps.limits
     let count = 0
     let bytes = 0
-    while (count < this.#waiting.length && bytes < chunkBytes) {
+    while (count < this.#waiting.length && bytes < snapshotChunkBytes) {
       const entry = this.#waiting[count++] as PageEntry
       const endsPartition = entry[0].length === 0
       bytes += entryBytes(entry)

@@ -23,9 +23,9 @@ function leader(): LogReplica {
   return led() as LogReplica
 }
 
-function records(keys = 'abcd'): StateEntry[] {
+function records(): StateEntry[] {
   const fixture = new Runner()
-  for (const key of keys) fixture.put(key, key.repeat(50))
+  for (const key of ['a', 'b', 'c', 'd']) fixture.put(key, key.repeat(50))
   return [...fixture.table.records.values()].filter(([key]) => key[0] === 'k'.charCodeAt(0))
 }
 
@@ -44,16 +44,14 @@ class Transfer {
   ended: boolean | undefined
   readonly sender: SnapshotSender
 
-  constructor(replica: LogReplica, keys?: string) {
-    const all = records(keys)
+  constructor(replica: LogReplica) {
+    const all = records()
     const view = {
       page: (
         after: Uint8Array | undefined,
         _: number,
         done: (f: undefined, e: StateEntry[]) => void
-      ) => {
-        if (after === undefined) done(undefined, all)
-      },
+      ) => done(undefined, after === undefined ? all : []),
       release: () => {
         this.isReleased = true
       }
@@ -149,15 +147,4 @@ test('the progress omits the chunks that are on their way', () => {
   transfer.acknowledge(1)
   const [key, value] = records()[0] as StateEntry
   expect(transfer.sender.progress.bytes).toBe(key.length + value.length)
-})
-
-test('a chunk takes more rows while replies are quick', () => {
-  const chunksAfter = (ms: number): number => {
-    const transfer = new Transfer(leader(), 'abcdefghijklmnop')
-    for (let next = 1; next <= 6; next++) transfer.acknowledge(next)
-    transfer.advance(ms)
-    for (let next = 7; next <= transfer.chunks; next++) transfer.acknowledge(next)
-    return transfer.chunks
-  }
-  expect([chunksAfter(100), chunksAfter(300)]).toEqual([12, 16])
 })
