@@ -15,7 +15,7 @@ import { atMost, isMet, verdictRow } from '../rig/verdicts.ts'
 import { Phase } from './phase.ts'
 
 // `npm run bench -- elastic --mib 1024`: a cluster with that much data grows from three nodes to
-// five and shrinks again, while clients load it at half of its peak throughput.
+// five, shrinks again and replaces a node, while clients load it at half of its peak throughput.
 
 const CALLERS = 16
 const VALUE = 'v'.repeat(8 * 1024)
@@ -34,7 +34,7 @@ const partitions = flags.partitions
 
 async function run(sandbox: Sandbox): Promise<number> {
   console.log(machineLine(await machineOf(sandbox.directory)))
-  const { urls, seeds } = await startKeyMesh(sandbox, 3, partitions)
+  const { urls, seeds, ids, nodes } = await startKeyMesh(sandbox, 3, partitions)
   const [url = ''] = urls
   const kv = await openClient(seeds)
   await fillKeys(kv, keys, Buffer.from(VALUE))
@@ -49,11 +49,15 @@ async function run(sandbox: Sandbox): Promise<number> {
   })
   const larger = await load.during('half load, 5 nodes', () => wait(flags['quiet-seconds'] * 1_000))
   const shrunk = await load.during('shrinking to 3 nodes', async () => {
-    for (const { id } of joiners) {
-      const answer = await fetch(`${url}/v1/cluster/nodes/${id}`, { method: 'DELETE' })
-      if (!answer.ok) throw new Error(await answer.text())
-    }
+    for (const { id } of joiners) await change(`${url}/v1/cluster/nodes/${id}`, 'DELETE')
     await Promise.all(joiners.map(({ node }) => node.exited()))
+  })
+  // More nodes need more CPU time even without moves. With a spare, three keep the data.
+  await change(`${url}/v1/cluster`, 'PATCH', { spares: true })
+  await startJoiner(sandbox, 'spare', seeds)
+  const replaced = await load.during('replacing a node', async () => {
+    await change(`${url}/v1/cluster/nodes/${ids[2]}`, 'DELETE')
+    await nodes[2]?.exited()
   })
   await kv.close()
   const records = [
@@ -61,7 +65,13 @@ async function run(sandbox: Sandbox): Promise<number> {
     ...load.written.map((key) => ({ key: encodeURIComponent(key), value: SMALL }))
   ]
   const lost = await countLost(url, records, () => {})
-  return report([full, quiet, larger, grown, shrunk], lost)
+  return report([full, quiet, larger, grown, shrunk, replaced], lost)
+}
+
+async function change(url: string, method: string, body?: object): Promise<void> {
+  const json = { headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) }
+  const answer = await fetch(url, { method, ...(body && json) })
+  if (!answer.ok) throw new Error(await answer.text())
 }
 
 interface Joiner {
