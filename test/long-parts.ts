@@ -48,6 +48,9 @@ const FORMATS = [...STORAGE, ...src('base/protocol', 'core/state')]
 const BACKUP = src(
   'layers/moments',
   'layers/backup',
+  'layers/backup-files',
+  'layers/loading',
+  'cli/data-files',
   'cli/backup',
   'core/state/backup',
   'core/replication/backup'
@@ -62,10 +65,10 @@ const HISTORY = [
   ...BACKUP,
   ...src('core/state/history', 'client/operations/moments', 'client/operations/changes')
 ]
-const ARCHIVE = [...BACKUP, ...src('layers/archive', 'layers/standby')]
+const ARCHIVE = [...BACKUP, ...src('layers/archive', 'layers/sealed-cluster')]
 const STANDBY = [
   ...HISTORY,
-  ...src('layers/standby', 'cli/standby', 'core/state', 'client/routing')
+  ...src('layers/standby', 'layers/sealed-cluster', 'cli/standby', 'core/state', 'client/routing')
 ]
 const PACKAGE = ['package.json', 'package-lock.json', 'scripts/', 'bin/']
 

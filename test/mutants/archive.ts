@@ -61,7 +61,9 @@ export const ARCHIVE_MUTANTS: readonly Mutant[] = [
     id: 'M7146',
     detectedBy,
     description: 'the full backup of an archive loses the order of revisions',
-    edits: [{ file: 'src/layers/backup/file-format.ts', from: 'record.revision ?? 0', to: '1' }]
+    edits: [
+      { file: 'src/layers/backup-files/file-format.ts', from: 'record.revision ?? 0', to: '1' }
+    ]
   },
   {
     id: 'M7147',

@@ -39,7 +39,7 @@ export const STANDBY_MUTANTS: readonly Mutant[] = [
     description: 'the writes of a step share one revision',
     edits: [
       {
-        file: 'src/layers/standby/copied-writes.ts',
+        file: 'src/layers/sealed-cluster/copied-writes.ts',
         from: 'revisionOf ? 0 : rankOf(write)',
         to: '0'
       }
@@ -51,7 +51,7 @@ export const STANDBY_MUTANTS: readonly Mutant[] = [
     description: 'a promotion keeps a part of an oversized step',
     edits: [
       {
-        file: 'src/layers/standby/promote.ts',
+        file: 'src/layers/sealed-cluster/promote.ts',
         from: 'if (!isIncomplete(cursor)) return',
         to: 'return'
       }
@@ -75,7 +75,7 @@ export const STANDBY_MUTANTS: readonly Mutant[] = [
     description: 'a Redis flush reaches the standby only with its sweep',
     edits: [
       {
-        file: 'src/layers/standby/copied-writes.ts',
+        file: 'src/layers/sealed-cluster/copied-writes.ts',
         from: 'if (flushes.length === 0) return',
         to: 'return'
       }
@@ -85,7 +85,9 @@ export const STANDBY_MUTANTS: readonly Mutant[] = [
     id: 'M7106',
     detectedBy: STEPS,
     description: 'an alignment leaves the later keys of a hash tag behind',
-    edits: [{ file: 'src/layers/standby/align.ts', from: ' && !tags.includes(wanted)', to: '' }]
+    edits: [
+      { file: 'src/layers/sealed-cluster/align.ts', from: ' && !tags.includes(wanted)', to: '' }
+    ]
   },
   {
     id: 'M7107',
@@ -103,7 +105,9 @@ export const STANDBY_MUTANTS: readonly Mutant[] = [
     id: 'M7108',
     detectedBy: ROLES,
     description: 'users are copied after a promotion',
-    edits: [{ file: 'src/layers/standby/promote.ts', from: 'await fenceUsers(target)', to: '' }]
+    edits: [
+      { file: 'src/layers/sealed-cluster/promote.ts', from: 'await fenceUsers(target)', to: '' }
+    ]
   },
   {
     id: 'M7109',
@@ -135,7 +139,7 @@ export const STANDBY_MUTANTS: readonly Mutant[] = [
     description: 'a promotion leaves the later keys of a hash tag behind',
     edits: [
       {
-        file: 'src/layers/standby/changed-keys.ts',
+        file: 'src/layers/sealed-cluster/changed-keys.ts',
         from: '!isCreated && hasOrderedRevision(key)',
         to: 'false'
       }
@@ -188,7 +192,11 @@ export const STANDBY_MUTANTS: readonly Mutant[] = [
     detectedBy: 'test/simulation/standby/comparison.long.test.ts',
     description: 'a comparison holds a value of every partition',
     edits: [
-      { file: 'src/layers/standby/comparison.ts', from: 'Math.min(needed, ', to: 'Math.min(1, ' }
+      {
+        file: 'src/layers/sealed-cluster/comparison.ts',
+        from: 'Math.min(needed, ',
+        to: 'Math.min(1, '
+      }
     ]
   },
   {
@@ -207,7 +215,7 @@ export const STANDBY_MUTANTS: readonly Mutant[] = [
     id: 'M7177',
     detectedBy: 'test/simulation/standby/comparison.long.test.ts',
     description: 'a standby saves old rows throughout its first copy',
-    edits: [{ file: 'src/layers/standby/align.ts', from: 'left === 0', to: 'left < 0' }]
+    edits: [{ file: 'src/layers/sealed-cluster/align.ts', from: 'left === 0', to: 'left < 0' }]
   },
   {
     id: 'M7190',
@@ -225,7 +233,9 @@ export const STANDBY_MUTANTS: readonly Mutant[] = [
     id: 'M7191',
     detectedBy: STEPS,
     description: 'the pieces of a step divide a revision',
-    edits: [{ file: 'src/layers/standby/copied-writes.ts', from: 'write.ownRevision ?? ', to: '' }]
+    edits: [
+      { file: 'src/layers/sealed-cluster/copied-writes.ts', from: 'write.ownRevision ?? ', to: '' }
+    ]
   },
   {
     id: 'M7192',

@@ -72,7 +72,7 @@ export const UNDO_MUTANTS: readonly Mutant[] = [
     detectedBy: UNDO,
     description: 'an undo leaves an empty table where there was none',
     edits: [
-      { file: 'src/layers/backup/stores/tables.ts', from: ' || (job.isMoment && isWhole)', to: '' }
+      { file: 'src/layers/loading/stores/tables.ts', from: ' || (job.isMoment && isWhole)', to: '' }
     ]
   },
   {
@@ -81,7 +81,7 @@ export const UNDO_MUTANTS: readonly Mutant[] = [
     description: 'the undo of one file deletes those whose paths begin alike',
     edits: [
       {
-        file: 'src/layers/backup/stores/files.ts',
+        file: 'src/layers/loading/stores/files.ts',
         from: 'this.#job.isExact && keyBytes.length > 0',
         to: 'false'
       }

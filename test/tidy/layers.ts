@@ -65,9 +65,9 @@ export const SUBFOLDERS: Readonly<Record<string, Order>> = {
   ],
   layers: [
     ['aedes', 'cbor', 'files', 'moments', 'queue', 'tables', 'tokens'],
-    ['backup', 'copy', 'react'],
-    ['standby'],
-    ['archive']
+    ['backup-files', 'react', 'sealed-cluster'],
+    ['loading'],
+    ['archive', 'backup', 'copy', 'standby']
   ],
   interfaces: [['inspection', 'queues', 'redis'], ['backend'], ['http'], ['s3'], ['console']],
   testing: [['simulation']]

@@ -1,5 +1,5 @@
 import { jsonBytes } from '../../interfaces/http/json-bytes.ts'
-import type { Change, OnChange } from '../../layers/backup/stores/store-restore.ts'
+import type { Change, OnChange } from '../../layers/loading/stores/store-restore.ts'
 import { formatCount } from '../progress.ts'
 import { escapeControls, formatBytes } from '../table.ts'
 

@@ -2,18 +2,18 @@ import { startsWith, utf8, utf8Text } from '../../base/protocol/bytes.ts'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
 import { checkPrefix } from '../../client/claim-prefix.ts'
 import { type Choice, hasChoice } from '../../layers/backup/choice.ts'
-import type { BackupHeader } from '../../layers/backup/file-format.ts'
-import type { IndexedBackup } from '../../layers/backup/indexed-backup.ts'
+import type { BackupHeader } from '../../layers/backup-files/file-format.ts'
 import {
   defaultPrefixOf,
   describeScope,
   keyPrefixOf,
   SCOPE_KINDS,
   type Scope
-} from '../../layers/backup/scope.ts'
-import { quoteKey, selectionOf } from '../../layers/backup/selection.ts'
-import { FILES_LAYER, type Layer, TABLES_LAYER } from '../../layers/backup/stores/layers.ts'
+} from '../../layers/backup-files/scope.ts'
 import { checkFolder, checkNewPath, checkPath } from '../../layers/files/arguments.ts'
+import type { IndexedBackup } from '../../layers/loading/indexed-backup.ts'
+import { quoteKey, selectionOf } from '../../layers/loading/selection.ts'
+import { FILES_LAYER, type Layer, TABLES_LAYER } from '../../layers/loading/stores/layers.ts'
 import { checkName } from '../../layers/tables/definition.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import type { SettingValues } from '../settings.ts'

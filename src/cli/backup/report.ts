@@ -1,8 +1,8 @@
 import { formatRoundedSize } from '../../base/platform/units.ts'
 import { jsonBytes } from '../../interfaces/http/json-bytes.ts'
-import type { BackupSummary } from '../../layers/backup/create.ts'
-import { describeScope } from '../../layers/backup/scope.ts'
-import { quoteKey } from '../../layers/backup/selection.ts'
+import type { BackupSummary } from '../../layers/backup-files/create.ts'
+import { describeScope } from '../../layers/backup-files/scope.ts'
+import { quoteKey } from '../../layers/loading/selection.ts'
 import { formatCount } from '../progress.ts'
 import { escapeControls } from '../table.ts'
 

@@ -1,13 +1,12 @@
 import { readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { equalBytes } from '../../base/protocol/bytes.ts'
-import { orDamage } from '../../layers/archive/archive.ts'
-import type { BackupHeader } from '../../layers/backup/file-format.ts'
-import { InvalidBackup, readChain } from '../../layers/backup/file-reader.ts'
-import { isSameScope } from '../../layers/backup/scope.ts'
+import type { BackupHeader } from '../../layers/backup-files/file-format.ts'
+import { InvalidBackup, orDamage, readChain } from '../../layers/backup-files/file-reader.ts'
+import { isSameScope } from '../../layers/backup-files/scope.ts'
+import { InputFiles, peekHeader, readersOf, requireComplete } from '../data-files/input-files.ts'
+import { ABANDONED_MS, removePartials, STALLED_MS } from '../data-files/output-file.ts'
 import { printMessage } from '../output.ts'
-import { InputFiles, peekHeader, readersOf, requireComplete } from './input-files.ts'
-import { ABANDONED_MS, removePartials, STALLED_MS } from './output-file.ts'
 
 export interface Retention {
   readonly directory: string

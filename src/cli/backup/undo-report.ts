@@ -1,7 +1,7 @@
 import type { Stamp } from '../../base/protocol/stamp.ts'
 import { jsonBytes } from '../../interfaces/http/json-bytes.ts'
-import type { Change } from '../../layers/backup/stores/store-restore.ts'
 import type { Skip, UndoneTransaction } from '../../layers/backup/undo/undo.ts'
+import type { Change } from '../../layers/loading/stores/store-restore.ts'
 import { formatCount } from '../progress.ts'
 import { escapeControls, formatBytes } from '../table.ts'
 import { ChangeSummary } from './change-summary.ts'

@@ -1,11 +1,11 @@
-import { BackupReader, InvalidBackup } from '../../layers/backup/file-reader.ts'
+import { BackupReader, InvalidBackup } from '../../layers/backup-files/file-reader.ts'
+import { type BackupFile, InputFiles, requireComplete } from '../data-files/input-files.ts'
 import { printFailure } from '../output.ts'
 import { type Progress, withProgress } from '../progress.ts'
 import { type CommandResult, EXIT, type StreamedResult } from '../result.ts'
 import type { SettingValues } from '../settings.ts'
 import { namesArchive } from './archive/location.ts'
 import { verifyLocation } from './archive/verify.ts'
-import { type BackupFile, InputFiles, requireComplete } from './input-files.ts'
 import { type FileReport, reportJson, reportLine } from './report.ts'
 
 /** `keymesh backup verify FILE...`: checks the files and the backups that they build on. */

@@ -10,7 +10,12 @@ import { checkNewPath } from '../../layers/files/arguments.ts'
 import { CHUNK_BYTES } from '../../layers/files/layout.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { doneWith } from '../access/changes.ts'
-import { isStandardOutput, STANDARD_STREAM, type Write, withOutput } from '../backup/output-file.ts'
+import {
+  isStandardOutput,
+  STANDARD_STREAM,
+  type Write,
+  withOutput
+} from '../data-files/output-file.ts'
 import { writeStdout } from '../output.ts'
 import { formatCount, type Progress, withProgress } from '../progress.ts'
 import { type CommandResult, EXIT, type Invocation, type StreamedResult } from '../result.ts'

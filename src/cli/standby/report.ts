@@ -1,5 +1,5 @@
 import { unreachable } from '../../base/platform/assert.ts'
-import type { Progress } from '../../layers/standby/align.ts'
+import type { Progress } from '../../layers/sealed-cluster/align.ts'
 import type { FollowEvent } from '../../layers/standby/follow.ts'
 import { printMessage } from '../output.ts'
 import { formatProgress } from '../progress.ts'

@@ -1,8 +1,8 @@
 import { hasCode } from '../../client/promises.ts'
 import { type Cluster, mapOf, refusal } from '../../layers/moments/cluster.ts'
 import { readRole } from '../../layers/moments/seals.ts'
-import { isEmpty } from '../../layers/standby/begin.ts'
-import { CursorMoved } from '../../layers/standby/standby.ts'
+import { isEmpty } from '../../layers/sealed-cluster/begin.ts'
+import { CursorMoved } from '../../layers/sealed-cluster/standby.ts'
 
 /**
  * Returns the error to report. If the two clusters were swapped, the first check that fails names

@@ -5,7 +5,7 @@ import type { Stamp } from '../../base/protocol/stamp.ts'
 import { CURSOR_KEY } from '../../base/protocol/standby.ts'
 import { formatMomentCursor } from '../../client/operations/moments/moment-cursor.ts'
 import { hasCode } from '../../client/promises.ts'
-import { createBackup } from '../../layers/backup/create.ts'
+import { createBackup } from '../../layers/backup-files/create.ts'
 import { bytesClient } from '../../layers/moments/bytes-client.ts'
 import {
   ALL_KEYS,
@@ -15,7 +15,7 @@ import {
   recordedPresentOf
 } from '../../layers/moments/cluster.ts'
 import { InvalidOptions } from '../../node/options.ts'
-import { isStandardOutput, withOutput } from '../backup/output-file.ts'
+import { isStandardOutput, withOutput } from '../data-files/output-file.ts'
 import { formatBatch } from '../keys/watch-output.ts'
 import { formatCount } from '../progress.ts'
 import type { Invocation } from '../result.ts'

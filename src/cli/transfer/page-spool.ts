@@ -2,7 +2,7 @@ import { readSync } from 'node:fs'
 import type { FileHandle } from 'node:fs/promises'
 import { concatBytes } from '../../base/protocol/bytes.ts'
 import type { Page } from '../../layers/moments/contents.ts'
-import { openTemporary, withTemporaryFault } from '../backup/temporary-file.ts'
+import { openTemporary, withTemporaryFault } from '../data-files/temporary-file.ts'
 
 const MEMORY_BYTES_MAX = 2 * 1024 * 1024
 

@@ -5,29 +5,29 @@ import { clockOffsetOf, shiftedExpiry } from '../../base/protocol/dates.ts'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
 import { MARKER } from '../../client/claim-prefix.ts'
 import { internalsOf } from '../../client/internals.ts'
-import { type BackupHeader, writeBackupFile } from '../../layers/backup/file-format.ts'
-import type { ByteSource } from '../../layers/backup/file-reader.ts'
-import { IndexedBackup } from '../../layers/backup/indexed-backup.ts'
-import { type Put, prefixOfMarker } from '../../layers/backup/restore-source.ts'
-import { quoteKey } from '../../layers/backup/selection.ts'
+import { type BackupHeader, writeBackupFile } from '../../layers/backup-files/file-format.ts'
+import type { ByteSource } from '../../layers/backup-files/file-reader.ts'
+import { CHUNKS, FILES } from '../../layers/files/layout.ts'
+import { IndexedBackup } from '../../layers/loading/indexed-backup.ts'
+import { type Put, prefixOfMarker } from '../../layers/loading/restore-source.ts'
+import { quoteKey } from '../../layers/loading/selection.ts'
 import {
   FILES_LAYER,
   type Layer,
   layerOf,
   TABLES_LAYER
-} from '../../layers/backup/stores/layers.ts'
+} from '../../layers/loading/stores/layers.ts'
 import {
   type Cluster,
   checkTarget,
   describeStore,
   type LocatedStore,
   StoreFinder
-} from '../../layers/backup/stores/locate.ts'
-import { ownerTest, StoreSet } from '../../layers/backup/stores/store-set.ts'
-import { CHUNKS, FILES } from '../../layers/files/layout.ts'
+} from '../../layers/loading/stores/locate.ts'
+import { ownerTest, StoreSet } from '../../layers/loading/stores/store-set.ts'
 import { refusal } from '../../layers/moments/cluster.ts'
 import { batched } from '../../layers/moments/merge.ts'
-import type { InputFiles } from '../backup/input-files.ts'
+import type { InputFiles } from '../data-files/input-files.ts'
 import { NO_PREFIX } from '../input.ts'
 import { printMessage } from '../output.ts'
 import type { KeyRecord } from './record.ts'

@@ -1,7 +1,12 @@
 import type { ClusterId } from '../../base/protocol/ids.ts'
 import { type Stamp, stampAt, timeOfStamp } from '../../base/protocol/stamp.ts'
-import type { ArchiveLink, BackupHeader } from '../backup/file-format.ts'
-import { BackupReader, type ByteSource, InvalidBackup } from '../backup/file-reader.ts'
+import type { ArchiveLink, BackupHeader } from '../backup-files/file-format.ts'
+import {
+  BackupReader,
+  type ByteSource,
+  InvalidBackup,
+  orDamage
+} from '../backup-files/file-reader.ts'
 import { mapConcurrently } from '../files/window.ts'
 import { type ArchiveStore, isStoreFailure, openSource, type Produce } from './store.ts'
 
@@ -42,14 +47,6 @@ function stampOf(name: string): Stamp | undefined {
 }
 
 const pathOf = (folder: Folder, stamp: Stamp): string => `${folder}/${nameOf(stamp)}`
-
-/** Turns InvalidBackup into a result. */
-export function orDamage<T>(reading: Promise<T>): Promise<T | InvalidBackup> {
-  return reading.catch((error: unknown) => {
-    if (error instanceof InvalidBackup) return error
-    throw error
-  })
-}
 
 /** Reads a whole full backup. Rejects with InvalidBackup. */
 export async function checkFull(

@@ -1,15 +1,8 @@
 import type { ClusterId } from '../../base/protocol/ids.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
-import { InvalidBackup } from '../backup/file-reader.ts'
+import { InvalidBackup, orDamage } from '../backup-files/file-reader.ts'
 import { mapConcurrently } from '../files/window.ts'
-import {
-  type Archive,
-  type ArchiveFile,
-  checkFull,
-  type Folder,
-  ORIGIN,
-  orDamage
-} from './archive.ts'
+import { type Archive, type ArchiveFile, checkFull, type Folder, ORIGIN } from './archive.ts'
 import { stepsOf } from './step-blocks.ts'
 
 /** What a reader knows of an archive before it follows the chain. */

@@ -9,8 +9,8 @@ import {
   writePageChanges
 } from '../../base/protocol/redis/pages.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
-import { BLOCK_BYTES } from '../backup/file-format.ts'
-import { BackupReader, InvalidBackup } from '../backup/file-reader.ts'
+import { BLOCK_BYTES } from '../backup-files/file-format.ts'
+import { BackupReader, InvalidBackup } from '../backup-files/file-reader.ts'
 import { type Step, type StepFlush, type StepWrite, TRANSACTION_SIZE } from '../moments/steps.ts'
 import type { ArchiveFile } from './archive.ts'
 

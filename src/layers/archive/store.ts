@@ -1,7 +1,7 @@
 import { DiskFault } from '../../base/platform/disk.ts'
 import { concatBytes } from '../../base/protocol/bytes.ts'
 import { KeyMeshError } from '../../base/protocol/errors.ts'
-import { type ByteSource, InvalidBackup } from '../backup/file-reader.ts'
+import { type ByteSource, InvalidBackup } from '../backup-files/file-reader.ts'
 
 export type Produce = (write: (bytes: Uint8Array) => Promise<void>) => Promise<unknown>
 

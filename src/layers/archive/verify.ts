@@ -1,6 +1,5 @@
 import type { Stamp } from '../../base/protocol/stamp.ts'
-import { InvalidBackup } from '../backup/file-reader.ts'
-import { orDamage } from './archive.ts'
+import { InvalidBackup, orDamage } from '../backup-files/file-reader.ts'
 import { chainOf, checkFile, type Listing } from './chain.ts'
 
 /** Every moment from `from` to `to` can be restored. */

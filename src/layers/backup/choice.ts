@@ -1,9 +1,9 @@
 import { utf8 } from '../../base/protocol/bytes.ts'
+import type { Scope } from '../backup-files/scope.ts'
+import type { RestoreSource } from '../loading/restore-source.ts'
+import type { Selection } from '../loading/selection.ts'
+import type { LocatedStore } from '../loading/stores/locate.ts'
 import { descriptorKey } from '../tables/catalogue.ts'
-import type { RestoreSource } from './restore-source.ts'
-import type { Scope } from './scope.ts'
-import type { Selection } from './selection.ts'
-import type { LocatedStore } from './stores/locate.ts'
 
 /** What a restore takes from its source, and where it puts that. */
 export interface Choice {

@@ -15,11 +15,11 @@ import { allGroups } from '../../client/operations/moments/call-all.ts'
 import type { BackupContext } from '../../client/operations/moments/cut.ts'
 import { ScanStream } from '../../client/operations/scans/scan.ts'
 import { unexpectedReply } from '../../client/promises.ts'
+import type { BackupHeader } from '../backup-files/file-format.ts'
 import { call, FIRST_GROUP } from '../moments/cluster.ts'
 import { type Batches, mapBatches, mergeByKey } from '../moments/merge.ts'
 import { isRestored } from '../moments/record-kinds.ts'
 import { batchesOf, deletionsOf, WHOLE_SCAN } from '../moments/scan-batches.ts'
-import type { BackupHeader } from './file-format.ts'
 
 export interface RestoreTarget {
   readonly cluster: ClusterId

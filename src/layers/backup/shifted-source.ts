@@ -1,10 +1,10 @@
 import type { BackupRecord, Content } from '../../base/protocol/backup/records.ts'
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import { clockOffsetOf } from '../../base/protocol/dates.ts'
+import type { BackupHeader } from '../backup-files/file-format.ts'
+import type { RestoreSource } from '../loading/restore-source.ts'
 import { shiftedContent } from '../moments/contents.ts'
 import { mapBatches } from '../moments/merge.ts'
-import type { BackupHeader } from './file-format.ts'
-import type { RestoreSource } from './restore-source.ts'
 
 /**
  * Converts the expiry times of a backup to the cluster time of `target`, so that they keep their

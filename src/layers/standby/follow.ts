@@ -24,17 +24,17 @@ import { checkedSteps, checkNoRollback, RolledBack, type Seen } from '../moments
 import { type ClusterRole, highestCounter, readRole, sealedEpochOf } from '../moments/seals.ts'
 import { EMPTY_STEP_MS, type StepQuery } from '../moments/step-reader.ts'
 import type { Step } from '../moments/steps.ts'
-import { align, type Progress } from './align.ts'
-import { beginStandby, checkPair, ensureHistory } from './begin.ts'
-import { divergenceOf, type RejoinHooks, rejoin } from './rejoin.ts'
+import { align, type Progress } from '../sealed-cluster/align.ts'
+import { beginStandby, checkPair, ensureHistory } from '../sealed-cluster/begin.ts'
 import {
   CursorMoved,
   counterAbove,
   KEEP_ALIVE_MS,
   Standby,
   type StandbyOptions
-} from './standby.ts'
-import { copyUsers, ownUsersOf, withTokenReplacement } from './users.ts'
+} from '../sealed-cluster/standby.ts'
+import { copyUsers, ownUsersOf, withTokenReplacement } from '../sealed-cluster/users.ts'
+import { divergenceOf, type RejoinHooks, rejoin } from './rejoin.ts'
 
 /*
  * A standby is a sealed cluster: it refuses all writes but those of a copier. The copier is a

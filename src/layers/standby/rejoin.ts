@@ -7,9 +7,9 @@ import { type Cluster, fullMapOf, inAllGroups, infoOf, mapOf, refusal } from '..
 import { readRecordAt } from '../moments/key-at-moment.ts'
 import { sealOf } from '../moments/read-seal.ts'
 import { type ClusterRole, sealAll, sealedEpochOf } from '../moments/seals.ts'
-import { ensureHistory } from './begin.ts'
-import { holdMoment } from './held-moment.ts'
-import { newCursor, Standby, type StandbyOptions } from './standby.ts'
+import { ensureHistory } from '../sealed-cluster/begin.ts'
+import { holdMoment } from '../sealed-cluster/held-moment.ts'
+import { newCursor, Standby, type StandbyOptions } from '../sealed-cluster/standby.ts'
 
 /** After a promotion, both clusters have changes of their own. One of them gives these up. */
 export interface Divergence {

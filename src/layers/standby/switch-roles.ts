@@ -12,11 +12,11 @@ import {
   sealAll,
   sealedEpochOf
 } from '../moments/seals.ts'
-import { checkPair } from './begin.ts'
+import { checkPair } from '../sealed-cluster/begin.ts'
+import { promote, reopen } from '../sealed-cluster/promote.ts'
+import { CursorMoved, newCursor, Standby } from '../sealed-cluster/standby.ts'
+import { copyUsers } from '../sealed-cluster/users.ts'
 import { type FollowEvent, type FollowOptions, follow } from './follow.ts'
-import { promote, reopen } from './promote.ts'
-import { CursorMoved, newCursor, Standby } from './standby.ts'
-import { copyUsers } from './users.ts'
 
 export interface SwitchOptions extends Pick<FollowOptions, 'onEvent' | 'shiftFieldExpiries'> {
   /** Runs after the checks and before any change. Rejects to cancel the switch. */

@@ -4,11 +4,11 @@ import { hasCode } from '../../client/promises.ts'
 import { type Cluster, fullMapOf, infoOf, refusal } from '../moments/cluster.ts'
 import { type MomentData, shiftedData, withData } from '../moments/moment-data.ts'
 import { readRole } from '../moments/seals.ts'
-import type { OnProgress } from './align.ts'
-import { checkPair } from './begin.ts'
-import { compare } from './comparison.ts'
-import type { StandbyOptions } from './standby.ts'
-import { changedUsers } from './users.ts'
+import type { OnProgress } from '../sealed-cluster/align.ts'
+import { checkPair } from '../sealed-cluster/begin.ts'
+import { compare } from '../sealed-cluster/comparison.ts'
+import type { StandbyOptions } from '../sealed-cluster/standby.ts'
+import { changedUsers } from '../sealed-cluster/users.ts'
 
 export interface Difference {
   readonly key: Uint8Array

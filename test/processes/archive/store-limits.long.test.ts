@@ -6,7 +6,7 @@ import { expect, onTestFinished, test } from 'vitest'
 import { DirectoryStore } from '../../../src/cli/backup/archive/directory-store.ts'
 import { SILENCE_MS_MAX } from '../../../src/cli/backup/archive/s3-client.ts'
 import { S3Store } from '../../../src/cli/backup/archive/s3-store.ts'
-import { sourceOf } from '../../../src/cli/backup/input-files.ts'
+import { sourceOf } from '../../../src/cli/data-files/input-files.ts'
 import { type Produce, StoreError } from '../../../src/layers/archive/store.ts'
 
 const produce: Produce = (write) => write(new Uint8Array(4 * 1024 * 1024))

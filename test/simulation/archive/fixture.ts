@@ -16,7 +16,7 @@ import {
 import { type Cluster, presentOf } from '../../../src/layers/moments/cluster.ts'
 import { itemsOf } from '../../../src/layers/moments/merge.ts'
 import { withData } from '../../../src/layers/moments/moment-data.ts'
-import { beginStandby } from '../../../src/layers/standby/begin.ts'
+import { beginStandby } from '../../../src/layers/sealed-cluster/begin.ts'
 import { capture } from '../../support/backup/fixture.ts'
 import { ONE_NODE, PARTITIONS, runProgram } from '../../support/simulation/program.ts'
 

@@ -8,8 +8,8 @@ import type { At } from '../../../src/client/operations/moments/moment-cursor.ts
 import { resolveTypedTime } from '../../../src/client/typed-time.ts'
 import type { Crossing } from '../../../src/layers/backup/moments/crossings.ts'
 import { MomentRestore } from '../../../src/layers/backup/moments/moment-restore.ts'
-import type { Scope } from '../../../src/layers/backup/scope.ts'
-import type { Change } from '../../../src/layers/backup/stores/store-restore.ts'
+import type { Scope } from '../../../src/layers/backup-files/scope.ts'
+import type { Change } from '../../../src/layers/loading/stores/store-restore.ts'
 import { findMoment, withCuts } from '../../../src/layers/moments/open-cuts.ts'
 
 export interface MomentOptions {

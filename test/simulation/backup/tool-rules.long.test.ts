@@ -21,12 +21,12 @@ import type { At } from '../../../src/client/operations/moments/moment-cursor.ts
 import type { RequestRouter } from '../../../src/client/routing/request-router.ts'
 import { dataKey } from '../../../src/core/state/row-keys.ts'
 import { runRestore } from '../../../src/layers/archive/restore.ts'
-import { IndexedBackup } from '../../../src/layers/backup/indexed-backup.ts'
 import { Restorer } from '../../../src/layers/backup/restore.ts'
 import { noTotals, RestorePlan } from '../../../src/layers/backup/restore-plan.ts'
-import { selectionOf } from '../../../src/layers/backup/selection.ts'
 import { copy } from '../../../src/layers/copy/index.ts'
 import { openFiles } from '../../../src/layers/files/files.ts'
+import { IndexedBackup } from '../../../src/layers/loading/indexed-backup.ts'
+import { selectionOf } from '../../../src/layers/loading/selection.ts'
 import { bytesClient } from '../../../src/layers/moments/bytes-client.ts'
 import {
   ALL_KEYS,
@@ -35,7 +35,7 @@ import {
   partitionsOf
 } from '../../../src/layers/moments/cluster.ts'
 import { readRole } from '../../../src/layers/moments/seals.ts'
-import { beginStandby } from '../../../src/layers/standby/begin.ts'
+import { beginStandby } from '../../../src/layers/sealed-cluster/begin.ts'
 import { type FollowEvent, follow } from '../../../src/layers/standby/follow.ts'
 import { defineTable, openTables } from '../../../src/layers/tables/index.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'

@@ -14,7 +14,7 @@ import { type CopyOptions, type CopyProgress, copy } from '../../../src/layers/c
 import { openFiles } from '../../../src/layers/files/files.ts'
 import { CHUNK_BYTES } from '../../../src/layers/files/layout.ts'
 import { sealAll } from '../../../src/layers/moments/seals.ts'
-import { promote } from '../../../src/layers/standby/promote.ts'
+import { promote } from '../../../src/layers/sealed-cluster/promote.ts'
 import { defineTable, openTables } from '../../../src/layers/tables/index.ts'
 import { errorOf } from '../../support/simulation/program.ts'
 import { clusterOf } from '../archive/fixture.ts'

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { presentOf } from '../../../src/layers/moments/cluster.ts'
 import { readRole } from '../../../src/layers/moments/seals.ts'
-import { promote } from '../../../src/layers/standby/promote.ts'
+import { promote } from '../../../src/layers/sealed-cluster/promote.ts'
 import { readerOf } from '../../support/backup/fixture.ts'
 import { FULL_HISTORY } from '../faults/history.ts'
 import { backUp, startPair } from './fixture.ts'

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { withData } from '../../../src/layers/moments/moment-data.ts'
-import { compare } from '../../../src/layers/standby/comparison.ts'
+import { compare } from '../../../src/layers/sealed-cluster/comparison.ts'
 import { type FollowEvent, follow } from '../../../src/layers/standby/follow.ts'
 import { verify } from '../../../src/layers/standby/verify.ts'
 import { numbered } from '../redis/connection.ts'

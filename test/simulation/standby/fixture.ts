@@ -1,5 +1,5 @@
 import { expect } from 'vitest'
-import { type BackupOptions, createBackup } from '../../../src/layers/backup/create.ts'
+import { type BackupOptions, createBackup } from '../../../src/layers/backup-files/create.ts'
 import { ALL_KEYS, type Cluster, infoOf } from '../../../src/layers/moments/cluster.ts'
 import { readRole } from '../../../src/layers/moments/seals.ts'
 import type { FollowEvent, FollowOptions } from '../../../src/layers/standby/follow.ts'

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { SCRIPT_PREFIX } from '../../../src/interfaces/redis/evaluation/catalog-cache.ts'
-import { promote } from '../../../src/layers/standby/promote.ts'
+import { promote } from '../../../src/layers/sealed-cluster/promote.ts'
 import { startPair } from './fixture.ts'
 
 const read = (name: string): string => `return redis.call("get", KEYS[1]) -- ${name}`

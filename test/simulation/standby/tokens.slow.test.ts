@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { NUMBERS_PER_CLUSTER } from '../../../src/base/protocol/limits.ts'
 import { ALL_KEYS, call, inAllGroups, infoOf } from '../../../src/layers/moments/cluster.ts'
-import { promote } from '../../../src/layers/standby/promote.ts'
+import { promote } from '../../../src/layers/sealed-cluster/promote.ts'
 import { startPair } from './fixture.ts'
 
 test('tokens rise after a source that was ahead of the date, and wrote no keys', async () => {

@@ -1,5 +1,5 @@
 import { concatBytes } from '../../../src/base/protocol/bytes.ts'
-import { BackupReader, type ByteSource } from '../../../src/layers/backup/file-reader.ts'
+import { BackupReader, type ByteSource } from '../../../src/layers/backup-files/file-reader.ts'
 import type { Batches } from '../../../src/layers/moments/merge.ts'
 
 /** Returns the bytes that `produce` writes. */

@@ -1,10 +1,10 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { errorOf, failure } from '../../../src/base/protocol/errors.ts'
-import { InputFiles } from '../../../src/cli/backup/input-files.ts'
+import { InputFiles } from '../../../src/cli/data-files/input-files.ts'
 import type { KeyRecord } from '../../../src/cli/transfer/record.ts'
 import { ImportedStores } from '../../../src/cli/transfer/stores.ts'
-import type { Cluster } from '../../../src/layers/backup/stores/locate.ts'
+import type { Cluster } from '../../../src/layers/loading/stores/locate.ts'
 
 const get = () => Promise.reject(errorOf(failure('forbidden', 'user w lacks the read permission')))
 const writeOnly = { kv: { get }, call: {} } as unknown as Cluster

@@ -7,7 +7,7 @@ import { failure } from '../../../base/protocol/errors.ts'
 import { syncParentNow } from '../../../core/storage/disk/directory-sync.ts'
 import { type ArchiveStore, type Produce, StoreError } from '../../../layers/archive/store.ts'
 import { InvalidOptions } from '../../../node/options.ts'
-import { sourceOf } from '../input-files.ts'
+import { sourceOf } from '../../data-files/input-files.ts'
 import {
   ABANDONED_MS,
   createOutput,
@@ -16,7 +16,7 @@ import {
   STALLED_MS,
   withDiskFault,
   withKeepAdvice
-} from '../output-file.ts'
+} from '../../data-files/output-file.ts'
 
 const PARTIAL = /\.backup\.[0-9a-f]{8}\.partial$/
 

@@ -2,7 +2,7 @@ import { existsSync, statSync } from 'node:fs'
 import process from 'node:process'
 import type { ArchiveStore } from '../../../layers/archive/store.ts'
 import { InvalidOptions } from '../../../node/options.ts'
-import { isStandardOutput } from '../output-file.ts'
+import { isStandardOutput } from '../../data-files/output-file.ts'
 import { DirectoryStore } from './directory-store.ts'
 
 export const isUrl = (location: string): boolean => /^(s3:\/|[a-z][a-z\d+]+:\/\/)/i.test(location)

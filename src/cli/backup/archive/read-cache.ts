@@ -3,9 +3,9 @@ import { tmpdir } from 'node:os'
 import { errorMessage } from '../../../base/platform/errors.ts'
 import { memoryLimit } from '../../../base/platform/memory-limit.ts'
 import type { ArchiveStore } from '../../../layers/archive/store.ts'
+import { sourceOf } from '../../data-files/input-files.ts'
+import { openTemporary } from '../../data-files/temporary-file.ts'
 import { printMessage } from '../../output.ts'
-import { sourceOf } from '../input-files.ts'
-import { openTemporary } from '../temporary-file.ts'
 
 /** The cluster that is restored may need the same disk. */
 const SHARE_OF_FREE_SPACE = 1 / 4

@@ -3,7 +3,7 @@ import { isSealedEpoch } from '../../../base/protocol/seal.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
 import { type Cluster, refusal } from '../../../layers/moments/cluster.ts'
 import { readRole } from '../../../layers/moments/seals.ts'
-import { isEmpty } from '../../../layers/standby/begin.ts'
+import { isEmpty } from '../../../layers/sealed-cluster/begin.ts'
 import type { Invocation } from '../../result.ts'
 
 export const NOT_EMPTY =

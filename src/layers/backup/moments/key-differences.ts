@@ -9,11 +9,11 @@ import {
 } from '../../../base/protocol/scan.ts'
 import { MARKER } from '../../../client/claim-prefix.ts'
 import { mapConcurrently } from '../../files/window.ts'
+import { rename, type Selection } from '../../loading/selection.ts'
+import type { LocatedStore } from '../../loading/stores/locate.ts'
 import type { Page } from '../../moments/contents.ts'
 import { type Batches, itemsOf, mapBatches, mergeByKey } from '../../moments/merge.ts'
 import { isRestored } from '../../moments/record-kinds.ts'
-import { rename, type Selection } from '../selection.ts'
-import type { LocatedStore } from '../stores/locate.ts'
 import type { MomentSource, RevisedPut } from './moment-source.ts'
 
 /** A key as it was, as it is, or both. */

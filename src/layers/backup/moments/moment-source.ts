@@ -3,10 +3,15 @@ import { groupsOf } from '../../../client/arguments.ts'
 import type { BackupContext, Moment } from '../../../client/operations/moments/cut.ts'
 import { MomentReader } from '../../../client/operations/moments/moment-reader.ts'
 import type { ScanStream } from '../../../client/operations/scans/scan.ts'
+import {
+  type Put,
+  prefixOfMarker,
+  type RestoreSource,
+  readMarkers
+} from '../../loading/restore-source.ts'
 import { type Page, pagesOf } from '../../moments/contents.ts'
 import { type Batches, itemsOf, mapBatches } from '../../moments/merge.ts'
 import { batchesOf, WHOLE_SCAN } from '../../moments/scan-batches.ts'
-import { type Put, prefixOfMarker, type RestoreSource, readMarkers } from '../restore-source.ts'
 
 export type RevisedPut = Put & { readonly revision: number }
 

@@ -4,17 +4,17 @@ import type { WatchedChange } from '../../../base/protocol/watch.ts'
 import { MARKER } from '../../../client/claim-prefix.ts'
 import { toByteString } from '../../../client/redis/byte-string.ts'
 import { redisKeyOf } from '../../../client/redis/key-layout.ts'
-import { isRedisBookkeeping } from '../redis-placements.ts'
-import { prefixOfMarker } from '../restore-source.ts'
-import { quoteKey } from '../selection.ts'
-import { layerOf, TABLES_LAYER } from '../stores/layers.ts'
+import { isRedisBookkeeping } from '../../loading/redis-placements.ts'
+import { prefixOfMarker } from '../../loading/restore-source.ts'
+import { quoteKey } from '../../loading/selection.ts'
+import { layerOf, TABLES_LAYER } from '../../loading/stores/layers.ts'
 import {
   type Cluster,
   describeStore,
   type FoundStore,
   StoreFinder,
   storeAround
-} from '../stores/locate.ts'
+} from '../../loading/stores/locate.ts'
 
 /**
  * What a key is to an undo. Index keys follow from their rows, and a definition is a key of a

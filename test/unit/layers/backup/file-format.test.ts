@@ -2,7 +2,7 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import type { BackupRecord } from '../../../../src/base/protocol/backup/records.ts'
 import { concatBytes, utf8 } from '../../../../src/base/protocol/bytes.ts'
-import { writeBackupFile } from '../../../../src/layers/backup/file-format.ts'
+import { writeBackupFile } from '../../../../src/layers/backup-files/file-format.ts'
 import { mergeByKey } from '../../../../src/layers/moments/merge.ts'
 import { capture, collect, inBatches, readerOf } from '../../../support/backup/fixture.ts'
 

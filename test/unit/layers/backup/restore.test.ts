@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../src/base/protocol/bytes.ts'
-import { select, selectionOf } from '../../../../src/layers/backup/selection.ts'
+import { select, selectionOf } from '../../../../src/layers/loading/selection.ts'
 import { collect, inBatches } from '../../../support/backup/fixture.ts'
 
 const optional = (text: string | undefined) => (text === undefined ? undefined : utf8(text))

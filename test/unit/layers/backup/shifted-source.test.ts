@@ -3,9 +3,12 @@ import type { BackupRecord } from '../../../../src/base/protocol/backup/records.
 import { utf8 } from '../../../../src/base/protocol/bytes.ts'
 import type { ClusterMap } from '../../../../src/base/protocol/cluster-map.ts'
 import { spanOfPrefix } from '../../../../src/base/protocol/scan.ts'
-import { type BackupHeader, writeBackupFile } from '../../../../src/layers/backup/file-format.ts'
-import { IndexedBackup } from '../../../../src/layers/backup/indexed-backup.ts'
 import { inClusterTimeOf } from '../../../../src/layers/backup/shifted-source.ts'
+import {
+  type BackupHeader,
+  writeBackupFile
+} from '../../../../src/layers/backup-files/file-format.ts'
+import { IndexedBackup } from '../../../../src/layers/loading/indexed-backup.ts'
 import { capture, collect, readerOf, sourceOf } from '../../../support/backup/fixture.ts'
 import { toArray } from '../../../support/files/workload.ts'
 

@@ -1,4 +1,4 @@
-import { type Code, errorOf, failure, KeyMeshError } from '../../base/protocol/errors.ts'
+import { type Code, errorOf, failure, KeyMeshError } from '../base/protocol/errors.ts'
 
 /**
  * Builds the error for an unfinished restore, undo or import. The outcome is unknown, as some keys

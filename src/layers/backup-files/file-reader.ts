@@ -34,6 +34,14 @@ export class InvalidBackup extends KeyMeshError {
   }
 }
 
+/** Turns InvalidBackup into a result. */
+export function orDamage<T>(reading: Promise<T>): Promise<T | InvalidBackup> {
+  return reading.catch((error: unknown) => {
+    if (error instanceof InvalidBackup) return error
+    throw error
+  })
+}
+
 export interface ByteSource {
   /** The name of the file in messages. */
   readonly name: string

@@ -5,8 +5,12 @@ import process from 'node:process'
 import { addAbortSignal, type Readable } from 'node:stream'
 import type { DiskFault } from '../../base/platform/disk.ts'
 import { errorCode, errorMessage } from '../../base/platform/errors.ts'
-import type { BackupHeader } from '../../layers/backup/file-format.ts'
-import { BackupReader, type ByteSource, InvalidBackup } from '../../layers/backup/file-reader.ts'
+import type { BackupHeader } from '../../layers/backup-files/file-format.ts'
+import {
+  BackupReader,
+  type ByteSource,
+  InvalidBackup
+} from '../../layers/backup-files/file-reader.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { PARTIAL_SUFFIX, STANDARD_STREAM, type Write, withDiskFault } from './output-file.ts'
 import { openTemporary, withTemporaryFault } from './temporary-file.ts'

@@ -4,14 +4,14 @@ import type { BackupRecord } from '../../base/protocol/backup/records.ts'
 import { compareBytes, equalBytes } from '../../base/protocol/bytes.ts'
 import { type KeySpan, spanOfPrefix } from '../../base/protocol/scan.ts'
 import { isWithin } from '../../base/protocol/watch.ts'
-import { type Batches, itemsOf, mapBatches } from '../moments/merge.ts'
 import {
   BackupReader,
   type BlockPosition,
   type ByteSource,
   mergeChain,
   readBlockAt
-} from './file-reader.ts'
+} from '../backup-files/file-reader.ts'
+import { type Batches, itemsOf, mapBatches } from '../moments/merge.ts'
 import { type Put, prefixOfMarker, type RestoreSource, readMarkers } from './restore-source.ts'
 
 interface Block {
