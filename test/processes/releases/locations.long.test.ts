@@ -1,6 +1,6 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
 import { fixedPorts } from '../../../cluster/process-cluster.ts'
 import { connect } from '../../../src/client/index.ts'
 import { LOCATION_FILE } from '../../../src/core/storage/values/location-file.ts'
@@ -15,7 +15,8 @@ const RECORDS = 100_000
 const BATCH = 100
 /** One batch in so many is overwritten and read. */
 const SAMPLE = 50
-const HEADER_BYTES = 64
+/** The format and the hash seed, which a node draws anew unless it has read the file. */
+const HEADER_BYTES = 5
 
 const keysOf = (batch: number): string[] =>
   Array.from({ length: BATCH }, (_, i) => `{${batch}}${i}`)
@@ -36,14 +37,24 @@ test('saved locations outlast an update and a rollback', { timeout: 300_000 }, a
   }
   await Promise.all(Array.from({ length: 8 }, load))
   const file = join(cluster.directoryOf(0), 'state', LOCATION_FILE)
-  await expect.poll(() => existsSync(file), { timeout: READY_MS_MAX }).toBe(true)
+  // A running node replaces the file from time to time.
+  const readHeader = () =>
+    vi.waitFor(() => readFileSync(file).readUIntBE(0, HEADER_BYTES), { timeout: READY_MS_MAX })
+  const stop = async (isOld: boolean): Promise<void> => {
+    await readHeader()
+    await cluster.kill(0, 'SIGTERM')
+    if (existsSync(file) || !isOld) return
+    // The old build leaves no file if it stops during such a replacement.
+    await cluster.restart(0, old.programUrl)
+    for (const batch of batches) await kv.getMany(keysOf(batch))
+    await stop(isOld)
+  }
 
   for (const [round, { programUrl }] of [CURRENT_BUILD, old, CURRENT_BUILD].entries()) {
-    await cluster.kill(0, 'SIGTERM')
-    const header = readFileSync(file).subarray(0, HEADER_BYTES)
+    await stop(programUrl !== old.programUrl)
+    const header = await readHeader()
     await cluster.restart(0, programUrl)
-    // A node deletes a file that it cannot use.
-    expect(readFileSync(file).subarray(0, HEADER_BYTES)).toEqual(header)
+    expect(await readHeader()).toBe(header)
     for (const batch of batches.filter((one) => one % SAMPLE === 0)) {
       const [changed, kept] = [keysOf(batch), keysOf(batch + 1)]
       expect(await kv.getMany(changed)).toEqual(changed.map((key) => valueIn(key, round)))

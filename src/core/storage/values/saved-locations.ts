@@ -173,10 +173,12 @@ export class SavedLocations {
   #step(done: Done): void {
     const { rows, write, isClosed } = this.#deps
     const isWanted = this.#isWanted()
-    if (!isWanted || this.#mustBeginAgain()) this.discard()
-    const tables = isWanted ? this.#nextTables() : []
+    const isDiscarded = !isWanted || this.#mustBeginAgain()
+    const tables = isWanted ? this.#nextTables(isDiscarded) : []
     const metas = new Map<GroupId, Uint8Array | undefined>()
     const saveAll = (): void => {
+      // Not before the fetch, because a stop in between would leave no file.
+      if (isDiscarded) this.discard()
       for (const [group, table] of tables) this.#save(group, table, metas.get(group))
     }
     fetchAll(
@@ -190,11 +192,11 @@ export class SavedLocations {
     )
   }
 
-  #nextTables(): [GroupId, GroupLocations][] {
+  #nextTables(isNewFile: boolean): [GroupId, GroupLocations][] {
     const next: [GroupId, GroupLocations][] = []
     let bytes = 0
     for (const [group, table] of this.cache.tables) {
-      if (this.#tables.has(group) || bytes >= STEP_BYTES) continue
+      if ((!isNewFile && this.#tables.has(group)) || bytes >= STEP_BYTES) continue
       next.push([group, table])
       bytes += table.words.byteLength
     }

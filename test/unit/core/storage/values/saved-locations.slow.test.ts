@@ -104,6 +104,20 @@ test('the file stays near the size of the cache, and an idle store writes nothin
   harness.collect(500)
 })
 
+test('a stop while the next file is being prepared leaves the previous one', () => {
+  const harness = saved('stopped')
+  put(harness, ALL, 'new')
+  const { prefetch } = harness.rows
+  let isStopped = false
+  harness.rows.prefetch = () => {
+    isStopped = true
+    harness.store.stop()
+  }
+  harness.collect(200)
+  harness.rows.prefetch = prefetch
+  expect([isStopped, lookupsAfterKill(harness, 'new')]).toEqual([true, 0])
+})
+
 test('a low disk gets the space of the file back, and version 4 has no file', () => {
   const harness = saved('low')
   harness.level = 'low'
