@@ -144,7 +144,7 @@ export function openReplicaServices(
 ): ReplicaServices {
   const onFault = (fault: Error): void =>
     fault instanceof EntriesDamaged ? checks.losses.onEntriesDamaged(fault) : damaged.onFault(fault)
-  const log = openVerifiedLog(options, identity)
+  const log = openVerifiedLog(options, identity, deps.fatal)
   const cache = openCache(options, deps, onFault, () => space.arrivingBytes)
   const nodeReplicas = createNodeReplicas(options, deps, {
     log,
@@ -321,9 +321,13 @@ function createNodeReplicas(
 }
 
 /** Throws if the log has lost its end, or everything. */
-function openVerifiedLog({ disk, store, limits }: NodeDeps, identity: Identity): NodeLog {
+function openVerifiedLog(
+  { disk, store, limits }: NodeDeps,
+  identity: Identity,
+  onFault: (fault: Error) => void
+): NodeLog {
   const [syncedSequence = 0] = readRecord(store, LOG_END_KEY, 1) ?? []
-  const log = openLog(disk, { segmentBytes: limits.segmentBytes, syncedSequence })
+  const log = openLog(disk, { segmentBytes: limits.segmentBytes, syncedSequence, onFault })
   if (identity.logBorn && log.groups().length === 0)
     throw new UnusableData(`the log is missing from the data directory. ${KEEP_DIRECTORY}`)
   return log

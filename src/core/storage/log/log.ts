@@ -138,6 +138,8 @@ interface LogOptions {
   readonly segmentBytes?: number
   /** The records up to this sequence are known to have been durable. */
   readonly syncedSequence?: number
+  /** Gets a fault for which no commit waits, such as one in deleting a segment. */
+  readonly onFault?: (fault: DiskFault) => void
 }
 
 type Done = (fault: DiskFault | undefined) => void
@@ -148,21 +150,21 @@ type Done = (fault: DiskFault | undefined) => void
  * handle all other `damage`.
  */
 export function openLog(disk: Disk, options: LogOptions = {}): NodeLog {
-  const { segmentBytes = SEGMENT_BYTES, syncedSequence = 0 } = options
-  const recovered = recover(disk, syncedSequence)
+  const recovered = recover(disk, options.syncedSequence ?? 0)
   if (recovered.damage.refusal !== undefined) throw recovered.damage.refusal
-  return new SegmentedLog(recovered, segmentBytes)
+  return new SegmentedLog(recovered, options)
 }
 
 /** Opens what is left of a log, and leaves its files unchanged. It must not be committed. */
 export function readLog(disk: Disk, syncedSequence: number): NodeLog {
-  return new SegmentedLog(recover(readOnlyDisk(disk), syncedSequence), SEGMENT_BYTES)
+  return new SegmentedLog(recover(readOnlyDisk(disk), syncedSequence), {})
 }
 
 class SegmentedLog implements NodeLog {
   readonly damage: LogDamage
   readonly #disk: Disk
   readonly #segmentBytes: number
+  readonly #onFault: LogOptions['onFault']
   readonly #groups: Map<LogId, GroupIndex>
   /** The records in `#buffer` will be written to the newest of these segments. */
   readonly #segments: Segments
@@ -187,12 +189,13 @@ class SegmentedLog implements NodeLog {
   #closed = false
   #onClosed: (() => void) | undefined
 
-  constructor(recovered: RecoveredLog, segmentBytes: number) {
+  constructor(recovered: RecoveredLog, { segmentBytes = SEGMENT_BYTES, onFault }: LogOptions) {
     const { disk, groups, segments, sequence, crc, damage } = recovered
     this.damage = damage
     this.#hasOpenGap = damage.mayHideReplicas
     this.#disk = disk
     this.#segmentBytes = segmentBytes
+    this.#onFault = onFault
     this.#groups = groups
     this.#segments = segments
     this.#buffer = new RecordBuffer(sequence, crc)
@@ -599,6 +602,7 @@ class SegmentedLog implements NodeLog {
     this.#removing = false
     for (const done of waiting) done(fault)
     if (this.#onClosed !== undefined) this.#closeFile()
+    else if (waiting.length === 0) this.#onFault?.(fault)
   }
 
   #closeFile(): void {

@@ -2,6 +2,7 @@ import { expect, test } from 'vitest'
 import { DiskFault } from '../../../../../src/base/platform/disk.ts'
 import { utf8Text } from '../../../../../src/base/protocol/bytes.ts'
 import { encodeConfiguration } from '../../../../../src/core/raft/codec.ts'
+import { openLog } from '../../../../../src/core/storage/log/log.ts'
 import { segmentName } from '../../../../../src/core/storage/log/log-segments.ts'
 import {
   entries,
@@ -142,6 +143,17 @@ test('durableSequence counts only synced records', () => {
   expect(harness.log.durableSequence).toBe(3)
   harness.crash()
   expect(harness.log.durableSequence).toBe(3)
+})
+
+test('a fault in deleting a segment is reported although no commit waits', () => {
+  const harness = logWithGroup()
+  harness.commit()
+  const faults: DiskFault[] = []
+  const log = openLog(harness.disk, { onFault: (fault) => faults.push(fault) })
+  log.rotate()
+  log.commit(() => harness.disk.failNextSync())
+  harness.run(1000)
+  expect(faults.map(({ message }) => message)).toEqual(['cannot sync directory: simulated fault'])
 })
 
 test.each(['failNextSync', 'failNextAppend'] as const)('%s fails all later commits', (fail) => {
