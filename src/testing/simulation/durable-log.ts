@@ -68,9 +68,10 @@ export class DurableLog {
 
   groups(): ReadonlyMap<GroupId, DurableGroup> {
     this.#advance()
-    for (const [compact, snapshot] of this.#snapshots)
+    for (const [compact, snapshot] of this.#snapshots) {
+      this.#snapshots.delete(compact)
       this.#onCompact(compact, snapshot, this.#groups.get(compact)?.replica ?? 0)
-    if (this.#snapshots.size > 0) this.#snapshots.clear()
+    }
     return this.#groups
   }
 

@@ -4,6 +4,7 @@ import { UNKNOWN_INDEX, UNKNOWN_LOSS } from '../../../../../src/core/raft/loss.t
 import type { Message } from '../../../../../src/core/raft/types.ts'
 import { type NodeLog, openLog } from '../../../../../src/core/storage/log/log.ts'
 import { segmentName } from '../../../../../src/core/storage/log/log-segments.ts'
+import { valueFileName } from '../../../../../src/core/storage/values/value-files.ts'
 import { SimulatedDisk } from '../../../../../src/testing/simulation/disk.ts'
 import { DurabilityInvariants } from '../../../../../src/testing/simulation/invariants/durability.ts'
 import { MembershipInvariants } from '../../../../../src/testing/simulation/invariants/members.ts'
@@ -153,6 +154,21 @@ test('detects a compaction before the state is in the store', () => {
   expect(acknowledged(fixture, 3)).toThrow(
     /a compacted its log to 2, but its store is flushed only up to index 0/
   )
+})
+
+test.each([2, 1])('damage excuses a compaction only if another node has the entry (%i)', (last) => {
+  const [fixture, other] = [setUp(), setUp()]
+  const { invariants, disk, log } = fixture
+  invariants.onOpened({ name: 'b', disk: other.disk, store: new SimulatedStore(other.sim, 'b') })
+  if (last === 2) other.log.append(1, [entry(2)])
+  other.sync()
+  disk.replace(valueFileName(1), Uint8Array.of(0))
+  disk.flipBit(valueFileName(1), 0)
+  log.append(1, [entry(2), entry(3)])
+  log.compact(1, { index: 2, term: 1, configuration })
+  fixture.sync()
+  if (last === 2) expect(acknowledged(fixture, 3)).not.toThrow()
+  else expect(acknowledged(fixture, 3)).toThrow(/a compacted its log to 2/)
 })
 
 test('detects a committed entry on a minority', () => {
