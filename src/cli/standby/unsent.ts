@@ -1,8 +1,7 @@
 import { existsSync } from 'node:fs'
-import { equalBytes, utf8 } from '../../base/protocol/bytes.ts'
+import { utf8 } from '../../base/protocol/bytes.ts'
 import { sectionOfKey } from '../../base/protocol/redis/databases.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
-import { CURSOR_KEY } from '../../base/protocol/standby.ts'
 import { formatMomentCursor } from '../../client/operations/moments/moment-cursor.ts'
 import { hasCode } from '../../client/promises.ts'
 import { createBackup } from '../../layers/backup-files/create.ts'
@@ -14,6 +13,7 @@ import {
   partitionsOf,
   recordedPresentOf
 } from '../../layers/moments/cluster.ts'
+import { isCopied } from '../../layers/moments/record-kinds.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { isStandardOutput, withOutput } from '../data-files/output-file.ts'
 import { formatBatch } from '../keys/watch-output.ts'
@@ -101,7 +101,7 @@ async function listChanges(cluster: Cluster, since: Stamp | undefined, file: str
     let [changes, hasRedisKeys] = [0, false]
     for await (const batch of bytesClient(context, timeoutMs).changes(range)) {
       if (batch.type !== 'changes') continue
-      const events = batch.events.filter(({ keyBytes }) => !equalBytes(keyBytes, CURSOR_KEY))
+      const events = batch.events.filter(({ keyBytes }) => isCopied({ key: keyBytes }))
       if (events.length === 0) continue
       changes += events.length
       hasRedisKeys ||= events.some(

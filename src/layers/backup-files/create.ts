@@ -3,12 +3,12 @@ import { type Corrected, clockOffsetOf } from '../../base/protocol/dates.ts'
 import { invalid } from '../../base/protocol/errors.ts'
 import type { ClusterId } from '../../base/protocol/ids.ts'
 import type { CallContext } from '../../client/operations/call-context.ts'
-import type { CutOptions, Moment } from '../../client/operations/moments/cut.ts'
+import type { CutOptions } from '../../client/operations/moments/cut.ts'
 import { type MomentEntry, MomentReader } from '../../client/operations/moments/moment-reader.ts'
 import { mapConcurrently } from '../files/window.ts'
 import { pagesOf } from '../moments/contents.ts'
 import { type Batches, itemsOf, mapBatches, mergeByKey } from '../moments/merge.ts'
-import { withCuts } from '../moments/open-cuts.ts'
+import { withCuts, withExpiredKeys } from '../moments/open-cuts.ts'
 import { isCopied } from '../moments/record-kinds.ts'
 import { batchesOf, deletionsOf } from '../moments/scan-batches.ts'
 import { openWholeMoment, type WholeMoment } from '../moments/whole-moment.ts'
@@ -113,12 +113,6 @@ function dateOf({ cuts, cursor }: WholeMoment, clockOffsetMs: number): number {
   const date = Math.max(...cuts.map(({ time }) => time)) + clockOffsetMs
   return Math.max(0, cursor?.stamp ? Math.min(date, cursor.time) : date)
 }
-
-/** A later change may renew an expired Redis collection, and would not bring its pages. */
-const withExpiredKeys = (moment: Moment): Moment => ({
-  ...moment,
-  cuts: moment.cuts.map((cut) => ({ ...cut, time: 0 }))
-})
 
 /**
  * Yields a deletion for every key in the earlier backups. Merging with the current keys leaves only

@@ -8,6 +8,7 @@ import type { KeySpan, ScanRequest } from '../../base/protocol/scan.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
 import type { CallContext } from '../../client/operations/call-context.ts'
 import { allGroups } from '../../client/operations/moments/call-all.ts'
+import { type CutOptions } from '../../client/operations/moments/cut.ts'
 import {
   type RangeOutcome,
   readHistoryRange
@@ -50,6 +51,12 @@ export async function fullMapOf(cluster: Cluster): Promise<ClusterMap> {
 }
 
 export const partitionsOf = (cluster: Cluster): number => mapOf(cluster).settings.partitions
+
+/** The options for a moment of all keys. */
+export function cutOfAll(cluster: Cluster, stamp?: Stamp): CutOptions {
+  const { timeoutMs } = cluster
+  return { partitions: partitionsOf(cluster), prefix: ALL_KEYS, timeoutMs, stamp }
+}
 
 export function infoOf(cluster: Cluster): SourceInfo {
   const map = mapOf(cluster)

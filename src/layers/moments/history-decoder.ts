@@ -16,6 +16,7 @@ import type { PageChange, PageSet } from '../../base/protocol/redis/pages.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
 import { bytesOfChange, type WatchedChange } from '../../base/protocol/watch.ts'
 import type { BlockDecoder } from '../../client/operations/changes/change-merger.ts'
+import { kindOf } from './record-kinds.ts'
 
 type Effect =
   /** `content` is undefined if a copy must not have the key. */
@@ -116,8 +117,8 @@ class PartitionDecoder {
     const key = this.#keep(change.rowKey.subarray(1))
     const record =
       change.record && !this.#isFlushed(change, key) ? this.#keep(change.record) : undefined
-    const content = unlessLeased(record)
-    const previousPageSet = unlessLeased(change.previous)?.attributes?.pageSet
+    const content = unlessLeased(key, record)
+    const previousPageSet = unlessLeased(key, change.previous)?.attributes?.pageSet
     const effect = { type: 'key', content, previousPageSet } as const
     const value = content?.value
     return { position, ordinal, revision, expired, group: this.#group, stamp, key, value, effect }
@@ -166,8 +167,8 @@ class PartitionDecoder {
   }
 }
 
-/** Locks are not copied, so nothing would ever delete a leased key. */
-function unlessLeased(stored: Uint8Array | undefined): KeyRecord | undefined {
+/** The cursor is not copied either, but the reader of steps must first see its value. */
+function unlessLeased(key: Uint8Array, stored: Uint8Array | undefined): KeyRecord | undefined {
   const record = stored && decodeRecord(stored)
-  return record?.lease === undefined ? record : undefined
+  return kindOf({ key, isLeased: record?.lease !== undefined }) === 'leased' ? undefined : record
 }

@@ -12,14 +12,15 @@ import { ClusterCut, type CutOutcome, type Moment } from '../../client/operation
 import { type EntriesOutcome, MomentReader } from '../../client/operations/moments/moment-reader.ts'
 import { toPromise } from '../../client/promises.ts'
 import { groupOf } from '../../client/routing/transaction-plan.ts'
-import { ALL_KEYS, type Cluster, partitionsOf, recordedPresentOf } from './cluster.ts'
+import { ALL_KEYS, type Cluster, cutOfAll, partitionsOf } from './cluster.ts'
 import { pagesOf, shiftedContent } from './contents.ts'
 import { type Batches, batched, mapBatches, mergeByKey } from './merge.ts'
-import { withCuts } from './open-cuts.ts'
+import { withCuts, withExpiredKeys } from './open-cuts.ts'
 import { authenticCursor } from './read-seal.ts'
 import { isCopied } from './record-kinds.ts'
 import { batchesOf, WHOLE_SCAN } from './scan-batches.ts'
 import { STEP_SIZE, type StepWrite, withPages } from './steps.ts'
+import { openWholeMoment } from './whole-moment.ts'
 
 export interface StoredKey extends Content {
   readonly key: Uint8Array
@@ -65,56 +66,49 @@ export interface ClusterData extends MomentData {
   /** Set if the cluster was a standby. */
   readonly cursor: StandbyCursor | undefined
   select(selection: KeySelection): MomentData
-  /** Ends the moment early. Until then, the cluster saves each row before it changes. */
-  release(): Promise<unknown>
 }
 
 const ALL_HASHES: HashRange = { partition: 0, partitions: 1 }
 /** The replies that share a link: four, each with a page of small values and a large one. */
 const IN_FLIGHT_BYTES = 5 * VALUE_BYTES_MAX
 
-/** Without a stamp, it reads the present. A moment that is already open stays so. */
-export async function withData<T>(
+/** Reads a source. Rejects if it was an incomplete standby at that moment. */
+export function withData<T>(
   cluster: Cluster,
-  at: Stamp | Moment | undefined,
-  work: (data: ClusterData) => Promise<T>
+  stamp: Stamp,
+  work: (data: MomentData) => Promise<T>
 ): Promise<T> {
-  const { context, timeoutMs, signal } = cluster
-  const stamp = at ?? (await recordedPresentOf(cluster))
-  return await withCuts(context, signal, async (open, release) => {
-    const moment =
-      typeof stamp === 'object'
-        ? stamp
-        : await open({
-            partitions: partitionsOf(cluster),
-            prefix: ALL_KEYS,
-            timeoutMs,
-            stamp
-          })
-    const cuts = moment.cuts.map((cut) => ({ ...cut, time: 0 }))
-    const reader = readerOf(cluster, { ...moment, cuts })
-    const [record] = await entriesOf(cluster, reader, [CURSOR_KEY])
-    const partitions = cuts.length
-    const keysOf =
-      (selection: KeySelection) =>
-      (range = ALL_HASHES) =>
-        withoutCursor(selectedKeys(cluster, reader, within(range, selection, partitions)))
-    const all: MomentData = {
-      partitions,
-      counter: Math.max(...cuts.map(({ position }) => position)),
-      total: cuts.reduce((sum, { keys }) => sum + keys, record ? -1 : 0),
-      keys: keysOf({ groups: allGroups(partitions), keys: [] }),
-      pages: (owner) => pageChanges(reader, owner, signal)
-    }
-    const sizeOf = (group: GroupId): number => (cuts[partitionOfGroup(group)] as Cut).keys
-    const select = (selection: KeySelection): MomentData => ({
-      ...all,
-      selection,
-      total: selection.groups.reduce((sum, group) => sum + sizeOf(group), selection.keys.length),
-      keys: keysOf(selection)
-    })
-    return await work({ ...all, select, release, cursor: await authenticCursor(cluster, record) })
+  return withCuts(cluster.context, cluster.signal, async (open) => {
+    const moment = await openWholeMoment(cluster, open, cutOfAll(cluster, stamp))
+    return await work(await dataOf(cluster, moment))
   })
+}
+
+/** The moment must stay open while the result is in use. */
+export async function dataOf(cluster: Cluster, moment: Moment): Promise<ClusterData> {
+  const { cuts } = moment
+  const reader = readerOf(cluster, withExpiredKeys(moment))
+  const [record] = await entriesOf(cluster, reader, [CURSOR_KEY])
+  const partitions = cuts.length
+  const keysOf =
+    (selection: KeySelection) =>
+    (range = ALL_HASHES) =>
+      withoutCursor(selectedKeys(cluster, reader, within(range, selection, partitions)))
+  const all: MomentData = {
+    partitions,
+    counter: Math.max(...cuts.map(({ position }) => position)),
+    total: cuts.reduce((sum, { keys }) => sum + keys, record ? -1 : 0),
+    keys: keysOf({ groups: allGroups(partitions), keys: [] }),
+    pages: (owner) => pageChanges(reader, owner, cluster.signal)
+  }
+  const sizeOf = (group: GroupId): number => (cuts[partitionOfGroup(group)] as Cut).keys
+  const select = (selection: KeySelection): MomentData => ({
+    ...all,
+    selection,
+    total: selection.groups.reduce((sum, group) => sum + sizeOf(group), selection.keys.length),
+    keys: keysOf(selection)
+  })
+  return { ...all, select, cursor: await authenticCursor(cluster, record) }
 }
 
 /** A read that times out ends the whole comparison, which on a thin link would never succeed. */
@@ -177,17 +171,10 @@ export async function* withAllPages(
   stamp: Stamp,
   writes: readonly StepWrite[]
 ): Batches<StepWrite> {
-  const { context, timeoutMs, signal } = cluster
+  const { context, signal } = cluster
   const partitions = partitionsOf(cluster)
   const groups = [...new Set(writes.map(({ key }) => groupOf(key, partitions)))]
-  const cut = new ClusterCut(context, {
-    partitions,
-    groups,
-    prefix: ALL_KEYS,
-    timeoutMs,
-    stamp,
-    isSnapshot: true
-  })
+  const cut = new ClusterCut(context, { ...cutOfAll(cluster, stamp), groups, isSnapshot: true })
   try {
     const { moment } = await toPromise<CutOutcome>(signal, (done) => cut.take(done))
     // A reader wants a cut for each partition, but pages depend on none.

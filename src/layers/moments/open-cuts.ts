@@ -40,3 +40,9 @@ export async function withCuts<T>(
     await release()
   }
 }
+
+/** A later change may renew an expired Redis collection, and would not bring its pages. */
+export const withExpiredKeys = (moment: Moment): Moment => ({
+  ...moment,
+  cuts: moment.cuts.map((cut) => ({ ...cut, time: 0 }))
+})

@@ -6,13 +6,7 @@ import type { Loaded, SourceMoment } from '../../base/protocol/standby.ts'
 import { allGroups } from '../../client/operations/moments/call-all.ts'
 import { ALL_KEYS, type Cluster, partitionsOf, storedKeys } from '../moments/cluster.ts'
 import { type Batches, mapBatches } from '../moments/merge.ts'
-import {
-  type HashRange,
-  type MomentData,
-  type StoredKey,
-  shifted,
-  withData
-} from '../moments/moment-data.ts'
+import { type HashRange, type MomentData, type StoredKey, shifted } from '../moments/moment-data.ts'
 import { isCopied } from '../moments/record-kinds.ts'
 import { highestCounter } from '../moments/seals.ts'
 import {
@@ -25,6 +19,7 @@ import {
 } from '../moments/steps.ts'
 import { type ComparedKey, compare, SCANNED_PARTITIONS_MAX } from './comparison.ts'
 import type { WriteOptions } from './copied-writes.ts'
+import { withOwnData } from './held-moment.ts'
 import { RevisionScale, RewrittenTags } from './revision-order.ts'
 import { counterAbove, type Standby } from './standby.ts'
 
@@ -51,7 +46,7 @@ export async function align(
   onProgress?: OnProgress
 ): Promise<void> {
   await standby.update({})
-  await withData(standby.cluster, undefined, async (present) => {
+  await withOwnData(standby.cluster, undefined, async (present, release) => {
     const stored = wanted.selection ? present.select(wanted.selection) : present
     async function* pass(phase: Progress['phase'], own: MomentData): Batches<ComparedKey> {
       let keys = 0
@@ -68,7 +63,7 @@ export async function align(
       !scale.hasGaps && (await hasNoKeys(stored))
         ? { mayDiffer: true, storedCount: 0 }
         : await survey(pass('comparing', stored), scale, tags)
-    const own = releasedAfter(storedCount, stored, present.release)
+    const own = releasedAfter(storedCount, stored, release)
     // The first copy also raises the counters.
     if (mayDiffer || standby.cursor.stamp === 0)
       await writeAll(standby, moment, scale, differences(pass('copying', own), wanted, tags))

@@ -10,10 +10,13 @@ import {
   type Cluster,
   call,
   closeUpTo,
+  cutOfAll,
   inAllGroups,
   mapOf,
   recordedPresentOf
 } from '../moments/cluster.ts'
+import { type ClusterData, dataOf } from '../moments/moment-data.ts'
+import { withCuts } from '../moments/open-cuts.ts'
 
 /*
  * Before a standby becomes incomplete, each partition begins a backup that has no lease. So its
@@ -77,6 +80,22 @@ export async function heldMomentOf(cluster: Cluster, held: Held): Promise<Moment
     return reply
   })
   return { ...refOf(held), cuts, roundTripMs: clock.monotonic() - sentAt }
+}
+
+/**
+ * Reads the standby itself, even if it is incomplete: at a stamp, at a held moment, or else now.
+ * Until `work` ends or calls `release`, the cluster saves each row before it changes.
+ */
+export async function withOwnData<T>(
+  cluster: Cluster,
+  at: Stamp | Moment | undefined,
+  work: (data: ClusterData, release: () => Promise<unknown>) => Promise<T>
+): Promise<T> {
+  const stamp = at ?? (await recordedPresentOf(cluster))
+  return await withCuts(cluster.context, cluster.signal, async (open, release) => {
+    const moment = typeof stamp === 'object' ? stamp : await open(cutOfAll(cluster, stamp))
+    return await work(await dataOf(cluster, moment), release)
+  })
 }
 
 const canHold = (cluster: Cluster): boolean => mapOf(cluster).clusterVersion >= HELD_MOMENTS_SINCE

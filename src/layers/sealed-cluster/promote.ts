@@ -2,12 +2,11 @@ import { isSealedEpoch, type Promotion } from '../../base/protocol/seal.ts'
 import { CURSOR_KEY, isIncomplete } from '../../base/protocol/standby.ts'
 import { hasCode } from '../../client/promises.ts'
 import { type Cluster, call, infoOf, partitionsOf, refusal } from '../moments/cluster.ts'
-import { withData } from '../moments/moment-data.ts'
 import { hasLostPartitions } from '../moments/read-seal.ts'
 import { type ClusterRole, readRole, unsealAll, wasRecovered } from '../moments/seals.ts'
 import { align, type OnProgress } from './align.ts'
 import { changedKeys } from './changed-keys.ts'
-import { heldMomentOf } from './held-moment.ts'
+import { heldMomentOf, withOwnData } from './held-moment.ts'
 import { CursorMoved, counterAbove, newCursor, Standby } from './standby.ts'
 import { fenceUsers } from './users.ts'
 
@@ -115,7 +114,7 @@ async function returnToWhole(
   const held = await heldMomentOf(cluster, cursor)
   if (held === undefined && cursor.wholeAt === 0) return NO_MOMENT
   try {
-    await withData(cluster, held ?? cursor.wholeAt, async (whole) => {
+    await withOwnData(cluster, held ?? cursor.wholeAt, async (whole) => {
       await standby.update({ phase: 'promoting' })
       const changed = await changedKeys(cluster, cursor.wholeAt).catch(unlessCompacted)
       await align(standby, cursor, changed ? whole.select(changed) : whole, onProgress)

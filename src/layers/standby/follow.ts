@@ -269,8 +269,6 @@ class Copier {
     if (stamp === undefined)
       throw errorOf(failure('unavailable', 'a partition of the source has no history now'))
     await withData(this.#source, stamp, async (data) => {
-      if (data.cursor && isIncomplete(data.cursor))
-        throw refusal('the source is itself an incomplete standby')
       const moment = {
         stamp,
         time: dateOfMoment(mapOf(this.#source), stamp),

@@ -7,6 +7,7 @@ import { readRole } from '../moments/seals.ts'
 import type { OnProgress } from '../sealed-cluster/align.ts'
 import { checkPair } from '../sealed-cluster/begin.ts'
 import { compare } from '../sealed-cluster/comparison.ts'
+import { withOwnData } from '../sealed-cluster/held-moment.ts'
 import type { StandbyOptions } from '../sealed-cluster/standby.ts'
 import { changedUsers } from '../sealed-cluster/users.ts'
 
@@ -40,7 +41,7 @@ export async function verify(
   options: VerifyOptions = {}
 ): Promise<Verification> {
   checkPair(target, { ...infoOf(source), partitions: 1 }, await readRole(target))
-  return await withData(target, undefined, async (stored) => {
+  return await withOwnData(target, undefined, async (stored) => {
     const { cursor } = stored
     if (cursor === undefined) throw refusal('this cluster is not a standby')
     if (isIncomplete(cursor))
