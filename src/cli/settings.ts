@@ -316,3 +316,15 @@ export function flag(name: string, help: string, choices?: readonly string[]): S
 function fail(message: string): never {
   throw new InvalidOptions(message)
 }
+
+/** Reads the token or key for a second cluster, whose flags begin with `side`. */
+export function readCredentials(values: SettingValues, side: 'from' | 'to') {
+  const names = [`${side}TokenFile`, `${side}ClusterKeyFile`]
+  const flagOf = (name: string): string => `--${kebab(name)}`
+  if (names.every((name) => values.has(name)))
+    throw new InvalidOptions(`specify either ${names.map(flagOf).join(' or ')}, not both`)
+  const [token, clusterKey] = names.map((name) =>
+    values.has(name) ? unquote(readSecret(flagOf(name), String(values.get(name)))) : undefined
+  )
+  return { token, clusterKey }
+}

@@ -65,8 +65,8 @@ export const SUBFOLDERS: Readonly<Record<string, Order>> = {
   ],
   layers: [
     ['aedes', 'cbor', 'files', 'moments', 'queue', 'tables', 'tokens'],
-    ['backup-files', 'react', 'sealed-cluster'],
-    ['loading'],
+    ['backup-files', 'react'],
+    ['loading', 'sealed-cluster'],
     ['archive', 'backup', 'copy', 'standby']
   ],
   interfaces: [['inspection', 'queues', 'redis'], ['backend'], ['http'], ['s3'], ['console']],

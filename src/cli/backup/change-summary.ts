@@ -49,10 +49,7 @@ export class ChangeSummary {
   }
 
   lines(): readonly string[] {
-    const lines = this.#listed.map(({ action, kind, name }) => {
-      const text = typeof name === 'string' ? escapeControls(name) : formatBytes(name)
-      return `${action} ${kind} ${text}`
-    })
+    const lines = this.#listed.map((change) => `${change.action} ${nameOf(change)}`)
     const rest = formatCount(this.total - lines.length, 'more change')
     return this.total === lines.length ? lines : [...lines, `and ${rest}; see --limit`]
   }
@@ -64,3 +61,6 @@ export class ChangeSummary {
     }))
   }
 }
+
+export const nameOf = ({ kind, name }: Pick<Change, 'kind' | 'name'>): string =>
+  `${kind} ${typeof name === 'string' ? escapeControls(name) : formatBytes(name)}`

@@ -1,10 +1,8 @@
 import type { Stamp } from '../../base/protocol/stamp.ts'
 import { jsonBytes } from '../../interfaces/http/json-bytes.ts'
 import type { Skip, UndoneTransaction } from '../../layers/backup/undo/undo.ts'
-import type { Change } from '../../layers/loading/stores/store-restore.ts'
 import { formatCount } from '../progress.ts'
-import { escapeControls, formatBytes } from '../table.ts'
-import { ChangeSummary } from './change-summary.ts'
+import { ChangeSummary, nameOf } from './change-summary.ts'
 
 interface ListedSkip {
   readonly time: string
@@ -72,7 +70,7 @@ export class UndoReport {
       const [whole, writes] = [`the transaction of ${time}`, formatCount(changes.total, 'write')]
       const subject = this.#splits ? `${writes} of ${whole}` : `${whole} with ${writes}`
       unlisted -= this.#splits ? changes.total : 1
-      return `${skip} ${subject}: ${describe(why)} ${EXPLANATIONS[why.reason]}`
+      return `${skip} ${subject}: ${nameOf(why)} ${EXPLANATIONS[why.reason]}`
     })
     const effect = this.#changes.describe(isDryRun ? 'present' : 'past')
     const facts = [
@@ -101,6 +99,3 @@ export class UndoReport {
     return { ...this.counts, ...this.#changes.counts, changes: this.#changes.json(), skips }
   }
 }
-
-const describe = ({ kind, name }: Pick<Change, 'kind' | 'name'>): string =>
-  `${kind} ${typeof name === 'string' ? escapeControls(name) : formatBytes(name)}`

@@ -9,13 +9,12 @@ import { copy } from '../../layers/copy/copy.ts'
 import { errorIn, type Role } from '../../layers/copy/endpoint.ts'
 import { checkPrefix } from '../../layers/copy/prefixes.ts'
 import { InvalidOptions } from '../../node/options.ts'
-import { unquote } from '../../node/setting-text.ts'
 import type { ConnectionSettings } from '../client-settings.ts'
 import { withClient } from '../connection.ts'
 import { parseKeyPart } from '../input.ts'
 import { writeStdout } from '../output.ts'
 import { EXIT, type Invocation, type StreamedResult, toCommandFailure } from '../result.ts'
-import { readSecret } from '../settings.ts'
+import { readCredentials } from '../settings.ts'
 
 const RECONNECT_MS = RETRY_MS
 const REPORT_MS = 10_000
@@ -52,16 +51,8 @@ export async function copyCommand(invocation: Invocation): Promise<StreamedResul
 
 /** The target never gets the token or the key of the source. */
 function targetOf({ values, connection }: Invocation): ConnectionSettings {
-  if (values.has('toTokenFile') && values.has('toClusterKeyFile'))
-    throw new InvalidOptions('specify either --to-token-file or --to-cluster-key-file, not both')
-  const secret = (flag: string, file: unknown): string | undefined =>
-    file === undefined ? undefined : unquote(readSecret(flag, String(file)))
-  return {
-    ...connection,
-    seeds: values.get('to') as readonly string[],
-    token: secret('--to-token-file', values.get('toTokenFile')),
-    clusterKey: secret('--to-cluster-key-file', values.get('toClusterKeyFile'))
-  }
+  const seeds = values.get('to') as readonly string[]
+  return { ...connection, seeds, ...readCredentials(values, 'to') }
 }
 
 /** Like `withClient`, but without a time limit, because an edge site may start offline. */

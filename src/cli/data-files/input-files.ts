@@ -187,18 +187,22 @@ function unlessUnreadable<T>(path: string, read: () => Promise<T>): Promise<T | 
 export function sourceOf(name: string, handle: FileHandle, signal?: AbortSignal): ByteSource {
   const read = async (offset: number, length: number): Promise<Uint8Array> => {
     signal?.throwIfAborted()
-    const bytes = new Uint8Array(length)
-    let filled = 0
-    while (filled < length) {
-      const { bytesRead } = await withDiskFault(`read ${name} at byte ${offset}`, () =>
-        handle.read(bytes, filled, length - filled, offset + filled)
-      ).catch(asDamage)
-      if (bytesRead === 0) break
-      filled += bytesRead
-    }
-    return bytes.subarray(0, filled)
+    const action = `read ${name} at byte ${offset}`
+    return await withDiskFault(action, () => readAt(handle, offset, length)).catch(asDamage)
   }
   return { name, read }
+}
+
+/** Returns fewer than `length` bytes only at the end of the file. */
+export async function readAt(file: FileHandle, at: number, length: number): Promise<Uint8Array> {
+  const bytes = new Uint8Array(length)
+  let filled = 0
+  while (filled < length) {
+    const { bytesRead } = await file.read(bytes, filled, length - filled, at + filled)
+    if (bytesRead === 0) break
+    filled += bytesRead
+  }
+  return bytes.subarray(0, filled)
 }
 
 /** A disk that checks its data answers with an error instead of wrong bytes. */

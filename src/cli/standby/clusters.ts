@@ -2,12 +2,11 @@ import { type Code, errorOf, failure, KeyMeshError } from '../../base/protocol/e
 import { createCallContext } from '../../client/operations/call-context.ts'
 import { type Cluster, fullMapOf, mapOf, refusal } from '../../layers/moments/cluster.ts'
 import { InvalidOptions } from '../../node/options.ts'
-import { unquote } from '../../node/setting-text.ts'
 import type { ConnectionSettings } from '../client-settings.ts'
 import { confirm } from '../confirm.ts'
 import { withRouter } from '../connection.ts'
 import type { Invocation } from '../result.ts'
-import { readSecret } from '../settings.ts'
+import { readCredentials } from '../settings.ts'
 import { explainSwap } from './swapped-clusters.ts'
 
 export function withCluster<T>(
@@ -51,14 +50,7 @@ export function withBoth<T>(
 function sourceOf({ values, connection }: Invocation): ConnectionSettings {
   const seeds = values.get('from') as readonly string[] | undefined
   if (seeds === undefined) throw new InvalidOptions('--from is required; give a node of the source')
-  const secret = (flag: string, file: unknown): string | undefined =>
-    file === undefined ? undefined : unquote(readSecret(flag, String(file)))
-  const token = secret('--from-token-file', values.get('fromTokenFile'))
-  const clusterKey = secret('--from-cluster-key-file', values.get('fromClusterKeyFile'))
-  if (token !== undefined && clusterKey !== undefined)
-    throw new InvalidOptions(
-      'specify either --from-token-file or --from-cluster-key-file, not both'
-    )
+  const { token, clusterKey } = readCredentials(values, 'from')
   return { ...connection, seeds, ...((token ?? clusterKey) !== undefined && { token, clusterKey }) }
 }
 

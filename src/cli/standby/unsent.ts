@@ -6,13 +6,7 @@ import { formatMomentCursor } from '../../client/operations/moments/moment-curso
 import { hasCode } from '../../client/promises.ts'
 import { createBackup } from '../../layers/backup-files/create.ts'
 import { bytesClient } from '../../layers/moments/bytes-client.ts'
-import {
-  ALL_KEYS,
-  type Cluster,
-  mapOf,
-  partitionsOf,
-  recordedPresentOf
-} from '../../layers/moments/cluster.ts'
+import { type Cluster, cutOfAll, mapOf, recordedPresentOf } from '../../layers/moments/cluster.ts'
 import { isCopied } from '../../layers/moments/record-kinds.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { isStandardOutput, withOutput } from '../data-files/output-file.ts'
@@ -61,20 +55,13 @@ export async function saveUnsent(
   cluster: Cluster,
   stamp: Stamp | undefined
 ): Promise<Unsent> {
-  const { context, timeoutMs, signal } = cluster
+  const { context, signal } = cluster
   const listed = await listChanges(cluster, stamp, file).catch((error: unknown) => {
     if (!hasCode(error, 'compacted')) throw error
   })
   if (listed && !listed.hasRedisKeys) return { changes: listed.changes, file, backup: undefined }
   const [map, backup] = [mapOf(cluster), file + BACKUP_SUFFIX]
-  const options = {
-    cluster: map.clusterId,
-    map,
-    partitions: partitionsOf(cluster),
-    prefix: ALL_KEYS,
-    timeoutMs,
-    ...(signal && { signal })
-  }
+  const options = { ...cutOfAll(cluster), cluster: map.clusterId, map, signal }
   await withOutput(backup, (write) => createBackup(context, options, write))
   return { changes: listed?.changes, file: listed ? file : undefined, backup }
 }

@@ -1,3 +1,4 @@
+import { indexOfFirst } from '../../base/platform/binary-search.ts'
 import { hash64 } from '../../base/protocol/partitioning.ts'
 
 /**
@@ -28,12 +29,6 @@ export class RepeatedKeys {
   /** Call after `count`. Also true for a key that only shares its hash with another. */
   mayRepeat(key: Uint8Array): boolean {
     const hash = hash64(key)
-    let [low, high] = [0, this.#repeats.length]
-    while (low < high) {
-      const middle = (low + high) >>> 1
-      if ((this.#repeats[middle] as bigint) < hash) low = middle + 1
-      else high = middle
-    }
-    return this.#repeats[low] === hash
+    return this.#repeats[indexOfFirst(this.#repeats, (other) => other >= hash)] === hash
   }
 }

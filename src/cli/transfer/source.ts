@@ -1,12 +1,11 @@
-import { randomUUID } from 'node:crypto'
 import { createReadStream } from 'node:fs'
-import { type FileHandle, open, stat, unlink, writeFile } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
-import path from 'node:path'
+import { type FileHandle, open, stat, writeFile } from 'node:fs/promises'
 import process from 'node:process'
 import { addAbortSignal } from 'node:stream'
 import { errorMessage } from '../../base/platform/errors.ts'
 import { InvalidOptions } from '../../node/options.ts'
+import { readAt } from '../data-files/input-files.ts'
+import { openTemporary } from '../data-files/temporary-file.ts'
 import { CSV } from './csv.ts'
 import type { Line } from './format.ts'
 import { firstLineOf, JSON_LINES } from './json.ts'
@@ -36,7 +35,10 @@ export class Source implements AsyncDisposable {
     try {
       if (file !== '-' && (await stat(file)).isFile()) return new Source(name, await open(file))
       const stream = file === '-' ? process.stdin : createReadStream(file)
-      return new Source(name, await copyToTemporaryFile(addAbortSignal(signal, stream)))
+      const chunks = addAbortSignal(signal, stream)
+      const copy = await openTemporary()
+      await writeFile(copy, chunks)
+      return new Source(name, copy)
     } catch (cause) {
       signal.throwIfAborted()
       throw new InvalidOptions(`cannot read ${name}: ${errorMessage(cause)}`, { cause })
@@ -77,29 +79,10 @@ export class Source implements AsyncDisposable {
   }
 
   async #read(position: number): Promise<Buffer> {
-    const buffer = Buffer.allocUnsafe(CHUNK_BYTES)
-    for (let length = 0; ; ) {
-      const { bytesRead } = await this.#handle.read(
-        buffer,
-        length,
-        CHUNK_BYTES - length,
-        position + length
-      )
-      length += bytesRead
-      if (bytesRead === 0 || length === CHUNK_BYTES) return buffer.subarray(0, length)
-    }
+    return Buffer.from(await readAt(this.#handle, position, CHUNK_BYTES))
   }
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.#handle.close()
   }
-}
-
-/** The file is unlinked at once, so that nothing remains if the process is killed. */
-async function copyToTemporaryFile(chunks: AsyncIterable<Buffer>): Promise<FileHandle> {
-  const file = path.join(tmpdir(), `keymesh-import-${randomUUID()}`)
-  const handle = await open(file, 'wx+', 0o600)
-  await unlink(file)
-  await writeFile(handle, chunks)
-  return handle
 }

@@ -15,9 +15,9 @@ import { InvalidBackup, orDamage, usersOf } from '../backup-files/file-reader.ts
 import {
   ALL_KEYS,
   type Cluster,
+  cutOfAll,
   fullMapOf,
   mapOf,
-  partitionsOf,
   presentOf,
   recordedPresentOf,
   refusal,
@@ -395,17 +395,14 @@ export class ArchiveWriter {
   }
 
   async #writeFull(stamp: Stamp): Promise<void> {
-    const { context, timeoutMs, signal } = this.#source
+    const { context, signal } = this.#source
     const { onEvent } = this.#options
     const options = {
       cluster: this.#cluster,
       map: this.#map(),
-      partitions: partitionsOf(this.#source),
-      prefix: ALL_KEYS,
-      stamp,
+      ...cutOfAll(this.#source, stamp),
       users: this.#users,
-      timeoutMs,
-      ...(signal && { signal }),
+      signal,
       link: { kind: 'full', after: stamp, stamp, fullAt: stamp } as const,
       onProgress: (keys: number, total: number) => onEvent({ type: 'saving', keys, total })
     }

@@ -37,7 +37,7 @@ export interface BackupOptions extends CutOptions {
   readonly users?: Uint8Array | undefined
   /** Makes it a full backup of an archive. */
   readonly link?: ArchiveLink
-  readonly signal?: AbortSignal
+  readonly signal?: AbortSignal | undefined
   /** Reports how many keys were read. `total` is an upper bound, or 0 if it is unknown. */
   readonly onProgress?: (keys: number, total: number) => void
 }

@@ -5,12 +5,12 @@ import type { ClusterId } from '../../base/protocol/ids.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
 import { QUICK_RETRY_MS } from '../../base/protocol/timing.ts'
 import type { Runtime } from '../../client/api.ts'
-import { type MomentOutcome, resolveMoment } from '../../client/operations/moments/history-range.ts'
 import { formatMomentCursor } from '../../client/operations/moments/moment-cursor.ts'
 import { nameOfKey } from '../../client/operations/transactions/transaction-steps.ts'
-import { hasCode, isTemporary, toPromise } from '../../client/promises.ts'
+import { hasCode, isTemporary } from '../../client/promises.ts'
 import { toBytes } from '../../client/redis/byte-string.ts'
 import { type BackOffPolicy, backOff } from '../../client/routing/retry.ts'
+import { findMoment } from '../moments/open-cuts.ts'
 import type { CopyOptions } from './api.ts'
 import { isComplete, type Position, type Seen } from './cursor.ts'
 import { differencesOf } from './differences.ts'
@@ -225,9 +225,7 @@ export class Copier {
   async #readRange(): Promise<HistoryRange> {
     const { context, map, groups, timeoutMs, signal, rethrow } = this.#from
     this.#checkSource()
-    const { range } = await toPromise<MomentOutcome>(signal, (done) =>
-      resolveMoment(context, { map, groups, timeoutMs }, done)
-    ).catch(rethrow)
+    const { range } = await findMoment(context, { map, groups, timeoutMs }, signal).catch(rethrow)
     this.#clock = { time: range.time, now: range.now, at: this.#options.runtime.monotonic() }
     const revisions = await revisionsOf(this.#from)
     if (revisions < this.#seen.revisions) await this.#target.refuse(ROLLED_BACK)

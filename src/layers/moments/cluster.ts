@@ -16,6 +16,7 @@ import {
 import { toPromise } from '../../client/promises.ts'
 import type { CallKind, CallOf, CallOutcome, RequestOptions } from '../../client/routing/types.ts'
 import { runtimeOf } from '../../client/runtime.ts'
+import { clusterMapOf } from '../../client/scan.ts'
 import type { Batches } from './merge.ts'
 import { findMoment } from './open-cuts.ts'
 
@@ -40,10 +41,7 @@ export interface SourceInfo {
 export const FIRST_GROUP = groupOfPartition(0)
 export const ALL_KEYS: Uint8Array = new Uint8Array(0)
 
-export function mapOf({ context }: Cluster): ClusterMap {
-  if (context.map !== undefined) return context.map
-  throw errorOf(failure('unavailable', 'the cluster map is not known yet; retry shortly'))
-}
+export const mapOf = ({ context }: Cluster): ClusterMap => clusterMapOf(context)
 
 /** The cluster map with its policy. */
 export async function fullMapOf(cluster: Cluster): Promise<ClusterMap> {

@@ -14,6 +14,7 @@ import { ALL_KEYS, type Cluster, FIRST_GROUP, mapOf, partitionsOf } from './clus
 import { type Folded, type FoldOptions, fold } from './fold.ts'
 import { newHistoryDecoder, type SourceChange } from './history-decoder.ts'
 import type { Batches } from './merge.ts'
+import { batched } from './merge.ts'
 import { withAllPages } from './moment-data.ts'
 import { authenticCursor } from './read-seal.ts'
 import { isCopied, kindOf } from './record-kinds.ts'
@@ -97,20 +98,10 @@ async function* writesOf(
   { writes, unread }: Folded
 ): Batches<StepWrite> {
   const isLarge = (write: StepWrite): boolean => bytesOfWrite(write) > STEP_SIZE.bytes
+  const shareOf = (page: PageChange): number => pageChangesSize([page]) / STEP_SIZE.bytes
   yield writes.filter((write) => !isLarge(write))
-  for (const write of writes.filter(isLarge)) yield* withPages(write, inParts(write.pages))
+  for (const write of writes.filter(isLarge)) yield* withPages(write, batched(write.pages, shareOf))
   if (unread.length > 0) yield* withAllPages(source, stamp, unread)
-}
-
-function* inParts(pages: readonly PageChange[]): Generator<readonly PageChange[]> {
-  let [start, bytes] = [0, 0]
-  for (const [i, page] of pages.entries()) {
-    bytes += pageChangesSize([page])
-    if (bytes < STEP_SIZE.bytes && i + 1 < pages.length) continue
-    yield pages.slice(start, i + 1)
-    start = i + 1
-    bytes = 0
-  }
 }
 
 /** Divides the merged changes of all partitions into those of steps. */

@@ -88,10 +88,7 @@ function joined(first: StepWrite | undefined, second: StepWrite): StepWrite {
 }
 
 /** Writes a collection in parts, each of which adds pages to the one before. */
-export async function* withPages(
-  write: StepWrite,
-  all: Batches<PageChange> | Iterable<readonly PageChange[]>
-): Batches<StepWrite> {
+export async function* withPages(write: StepWrite, all: Batches<PageChange>): Batches<StepWrite> {
   yield [{ ...write, pages: NO_PAGES }]
   for await (const pages of all) yield [{ ...write, pagesFrom: write.key, pages }]
 }

@@ -1,9 +1,10 @@
-import { type BackupRecord, definedFields } from '../../base/protocol/backup/records.ts'
+import { definedFields } from '../../base/protocol/backup/records.ts'
 import { NO_PAGES } from '../../base/protocol/redis/pages.ts'
 import { spanOfPrefix } from '../../base/protocol/scan.ts'
 import { transientSlab } from '../../base/protocol/slab.ts'
 import type { Loaded, SourceMoment } from '../../base/protocol/standby.ts'
 import { allGroups } from '../../client/operations/moments/call-all.ts'
+import { type RevisedRecord } from '../backup-files/file-format.ts'
 import { ALL_KEYS, type Cluster, partitionsOf, storedKeys } from '../moments/cluster.ts'
 import { type Batches, mapBatches } from '../moments/merge.ts'
 import { type HashRange, type MomentData, type StoredKey, shifted } from '../moments/moment-data.ts'
@@ -31,8 +32,6 @@ export interface Progress {
 }
 
 export type OnProgress = ((progress: Progress) => void) | undefined
-
-type RevisedRecord = BackupRecord & { readonly revision?: number | undefined }
 
 /**
  * Makes the standby equal to `wanted`, whose expiry times must be in its cluster time, by writing
@@ -65,8 +64,10 @@ export async function align(
         : await survey(pass('comparing', stored), scale, tags)
     const own = releasedAfter(storedCount, stored, release)
     // The first copy also raises the counters.
-    if (mayDiffer || standby.cursor.stamp === 0)
-      await writeAll(standby, moment, scale, differences(pass('copying', own), wanted, tags))
+    if (mayDiffer || standby.cursor.stamp === 0) {
+      const revisionOf = scale.startingAt(await reserveRevisions(standby, moment, scale))
+      await writePieces(standby, differences(pass('copying', own), wanted, tags), revisionOf)
+    }
   })
   await standby.complete(moment)
 }
@@ -156,16 +157,6 @@ async function* differences(
     }
     yield writes
   }
-}
-
-async function writeAll(
-  standby: Standby,
-  moment: SourceMoment,
-  scale: RevisionScale,
-  writes: Batches<StepWrite>
-): Promise<void> {
-  const first = await reserveRevisions(standby, moment, scale)
-  await writePieces(standby, writes, scale.startingAt(first))
 }
 
 /** The writes come in key order, so the counters first skip the revisions that they will get. */

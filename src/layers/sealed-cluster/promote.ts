@@ -8,7 +8,7 @@ import { align, type OnProgress } from './align.ts'
 import { changedKeys } from './changed-keys.ts'
 import { heldMomentOf, withOwnData } from './held-moment.ts'
 import { CursorMoved, counterAbove, newCursor, Standby } from './standby.ts'
-import { fenceUsers } from './users.ts'
+import { fenceUsers } from './user-fence.ts'
 
 export interface PromoteOptions {
   /** Reports the return of an incomplete standby to its last whole moment. */

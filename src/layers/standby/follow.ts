@@ -33,8 +33,8 @@ import {
   Standby,
   type StandbyOptions
 } from '../sealed-cluster/standby.ts'
-import { copyUsers, ownUsersOf, withTokenReplacement } from '../sealed-cluster/users.ts'
 import { divergenceOf, type RejoinHooks, rejoin } from './rejoin.ts'
+import { copyUsers, ownUsersOf, withTokenReplacement } from './users.ts'
 
 /*
  * A standby is a sealed cluster: it refuses all writes but those of a copier. The copier is a

@@ -15,8 +15,8 @@ import {
 import { checkPair } from '../sealed-cluster/begin.ts'
 import { promote, reopen } from '../sealed-cluster/promote.ts'
 import { CursorMoved, newCursor, Standby } from '../sealed-cluster/standby.ts'
-import { copyUsers } from '../sealed-cluster/users.ts'
 import { type FollowEvent, type FollowOptions, follow } from './follow.ts'
+import { copyUsers } from './users.ts'
 
 export interface SwitchOptions extends Pick<FollowOptions, 'onEvent' | 'shiftFieldExpiries'> {
   /** Runs after the checks and before any change. Rejects to cancel the switch. */

@@ -9,7 +9,7 @@ import { checkPair } from '../sealed-cluster/begin.ts'
 import { compare } from '../sealed-cluster/comparison.ts'
 import { withOwnData } from '../sealed-cluster/held-moment.ts'
 import type { StandbyOptions } from '../sealed-cluster/standby.ts'
-import { changedUsers } from '../sealed-cluster/users.ts'
+import { changedUsers } from './users.ts'
 
 export interface Difference {
   readonly key: Uint8Array

@@ -14,12 +14,11 @@ import { ByteWriter, equalBytes } from '../../base/protocol/bytes.ts'
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
 import type { StandbyCursor } from '../../base/protocol/standby.ts'
-import { policyCall } from '../../client/auth/administration.ts'
 import type { CallContext } from '../../client/operations/call-context.ts'
-import { parseRejection } from '../../client/operations/cluster/cluster-admin.ts'
 import type { CallOutcome } from '../../client/routing/types.ts'
-import { type Cluster, call, fullMapOf, mapOf, refusal } from '../moments/cluster.ts'
+import { type Cluster, fullMapOf, mapOf, refusal } from '../moments/cluster.ts'
 import { readRole } from '../moments/seals.ts'
+import { mirror } from '../sealed-cluster/user-fence.ts'
 
 /** The users of a new standby that its source lacks. Rejects if the copy would change one. */
 export async function ownUsersOf(source: Cluster, target: Cluster): Promise<readonly string[]> {
@@ -129,12 +128,6 @@ async function replaceToken(
   }
 }
 
-/** Call once the cursor has stopped all copiers. Their changes that are on the way then fail. */
-export async function fenceUsers(target: Cluster): Promise<void> {
-  const map = await fullMapOf(target)
-  await mirror(target, map, policyOf(map))
-}
-
 export interface UserChanges {
   /** The users and roles that the standby should have, unless it has them. */
   readonly policy: Policy | undefined
@@ -169,15 +162,4 @@ export function changedUsers(
       ...conflicting.map((name) => `role ${name}`)
     ]
   }
-}
-
-/** Returns false if the map has changed. */
-async function mirror(target: Cluster, { epoch }: ClusterMap, policy: Policy): Promise<boolean> {
-  const { result } = await call<'mutate'>(
-    target,
-    policyCall({ type: 'user mirror', policy, epoch })
-  )
-  if (result.type !== 'refused') return true
-  if ((await fullMapOf(target)).epoch !== epoch) return false
-  throw errorOf(parseRejection(result.reason))
 }
