@@ -10,7 +10,8 @@ import {
   PURE_LAYERS,
   PURE_MODULES,
   SUBFOLDERS,
-  SUITE_IMPORTS
+  SUITE_IMPORTS,
+  TOOLS
 } from './layers.ts'
 import { layerOf, type Source } from './source.ts'
 
@@ -24,9 +25,15 @@ export function layerViolations(sources: readonly Source[]): string[] {
     if (to === undefined) return `${target} is not in a folder of src`
     if (to === 'client/browser' && from !== to)
       return `${target} is a substitute: import the file that it replaces`
+    const tool = toolOf(target)
+    if (tool && tool !== toolOf(source.path) && source.path !== 'src/cli/commands.ts')
+      return `${target} belongs to one tool: move what is shared to a folder below the tools`
     return orderViolation(source.path.split('/').slice(1), target.split('/').slice(1))
   })
 }
+
+const toolOf = (path: string) =>
+  TOOLS.find((folders) => folders.some((folder) => path.startsWith(`src/${folder}/`)))
 
 /** Compares two paths in the folder where they part. */
 function orderViolation(from: readonly string[], to: readonly string[]): string | undefined {

@@ -211,3 +211,14 @@ export const DETERMINISTIC_FILES: ReadonlySet<string> = new Set([
   'src/client/auth/cryptography.ts',
   'src/layers/files/chunks.ts'
 ])
+
+/**
+ * The folders of each tool that moves data. Only the tool itself and the list of commands import
+ * them. The commands `backup` and `restore` also serve archives.
+ */
+export const TOOLS: readonly (readonly string[])[] = [
+  ['cli/backup', 'layers/backup', 'layers/archive'],
+  ['cli/copy', 'layers/copy'],
+  ['cli/standby', 'layers/standby'],
+  ['cli/transfer']
+]

@@ -201,6 +201,14 @@ describe('rules about imports', () => {
     expect(from('log/a.ts', './b.ts', '../replica.ts', '../writes/c.ts')).toEqual([])
   })
 
+  test('a tool that imports from another is reported', () => {
+    const from = (path: string, ...targets: string[]) =>
+      imports.layerViolations(project({ [`src/${path}/a.ts`]: targets }))
+    expect(from('layers/archive', '../backup/b.ts', '../standby/c.ts')).toHaveLength(2)
+    expect(from('cli/transfer', '../backup/b.ts', '../../layers/backup/c.ts')).toHaveLength(2)
+    expect(from('cli/copy', '../../layers/copy/b.ts', '../../layers/moments/c.ts')).toEqual([])
+  })
+
   test('a fixture of another suite is reported', () => {
     const targets = ['../unit/b.ts', '../support/c.ts', './d.ts', '../scale.ts']
     expect(imports.suiteViolations(project({ 'test/fuzz/a.ts': targets }))).toHaveLength(1)
