@@ -2,7 +2,7 @@ import { decodeFrame, FRAME } from '../../base/protocol/frame.ts'
 import { decodeEnvelope } from '../../base/protocol/health/frames.ts'
 import { decodeClockReply } from '../../base/protocol/node-messages.ts'
 import type { NodeServer } from '../../core/server/node.ts'
-import { type Simulator, UNIX_START } from './simulator.ts'
+import type { Simulator } from './simulator.ts'
 
 /** Records how a node learned the cluster time, each time that it started without it. */
 export class ClockObserver {
@@ -50,7 +50,7 @@ export class ClockObserver {
     if (this.#server === undefined) return
     const { time, nodeReplicas } = this.#server
     if (!time.isKnown && ![...nodeReplicas.replicas()].some(({ mayServe }) => mayServe)) return
-    this.unmeasuredErrorsMs.push(time.now() - UNIX_START - this.#sim.now)
+    this.unmeasuredErrorsMs.push(time.now() - this.#sim.unixStart - this.#sim.now)
     this.#server = undefined
   }
 }

@@ -81,6 +81,8 @@ export function runInProcess(run: () => void): void {
 /** A deterministic discrete-event simulator. The same seed and code give the same `traceHash`. */
 export class Simulator {
   readonly seed: string
+  /** The true date at the start, in Unix ms. */
+  readonly unixStart: number
   readonly random: Random
   #now = 0
   #sequence = 0
@@ -93,7 +95,8 @@ export class Simulator {
   readonly #scheduler: Process
   readonly #queue = new TinyQueue<Event>([], compareEvents)
 
-  constructor(seed: string) {
+  constructor(seed: string, unixStart = UNIX_START) {
+    this.unixStart = unixStart
     this.seed = seed
     this.random = seededRandom(seed)
     this.#ranks = this.random.fork('ranks')
@@ -268,7 +271,7 @@ class SimulatedProcess implements Process {
     this.#rate = rate
     this.clock = {
       monotonic: () => sim.now * rate,
-      wall: () => Math.floor(UNIX_START + sim.now * rate + this.#wallShift)
+      wall: () => Math.floor(sim.unixStart + sim.now * rate + this.#wallShift)
     }
     this.timers = {
       after: (delayMs, run) => sim.timer(this, virtualMs(delayMs, rate), run),

@@ -1,4 +1,5 @@
 import type { Random } from '../../../src/base/platform/random.ts'
+import { isAheadOfDate } from '../../../src/base/protocol/successor-counter.ts'
 import { hasCode, isTemporary } from '../../../src/client/promises.ts'
 import { shiftFieldExpiries } from '../../../src/interfaces/redis/engine/values/expiry-header.ts'
 import { type Cluster, FIRST_GROUP, sleep } from '../../../src/layers/moments/cluster.ts'
@@ -18,6 +19,10 @@ import { startMixedWrites } from './workload.ts'
 
 const ROUNDS = 6
 const ROUND_MS_MAX = 3_000
+/** At the simulator's usual date, the clock does not yet determine where counters start. */
+const LATE_START = Date.UTC(2030, 0)
+/** More than a run and the errors of its clocks, but less than a jump by a cluster's numbers. */
+const DATE_ERROR_MS_MAX = 10 * 86_400_000
 const REJOIN = { confirm: () => Promise.resolve(), saveUnsent: () => Promise.resolve() }
 
 /**
@@ -30,8 +35,9 @@ export async function runStandbySeed(seed: number): Promise<number> {
   const partitions = pick(random, [1, 2, 4])
   const growth = pick(random, [1, 1, 2, 4])
   const history = { ...FULL_HISTORY, ...(random.below(4) === 0 && { historyBytes: 100_000 }) }
-  const east = faultySite(`east ${seed}`, random, { partitions, history })
-  const west = faultySite(`west ${seed}`, random, {
+  const date = seed % 2 === 1 ? LATE_START : undefined
+  const east = faultySite(`east ${seed}`, random, date, { partitions, history })
+  const west = faultySite(`west ${seed}`, random, date, {
     partitions: Math.min(8, growth * partitions),
     // A promotion then finds its last whole moment only where it is held.
     ...(random.below(2) === 0 && { history: { ...FULL_HISTORY, historyBytes: 20_000 } })
@@ -67,25 +73,33 @@ export async function runStandbySeed(seed: number): Promise<number> {
   }
   await world.finish(changed)
   for (const copier of copiers) copier.kill()
-  const [old, next] = [await counterOf(world, source), await counterOf(world, target)]
-  if (next <= old) throw new Violation(`the fencing tokens fell from ${old} to ${next}`)
+  checkTokens(await counterOf(world, source), await counterOf(world, target), date)
   if (!isPlanned && random.below(2) === 0) await endRehearsal(world, east.site, west.site)
   else if (growth === 1) await copyBack(world, west.site, east.site)
   await world.until(() => [east, west].every(({ site }) => !site.cluster.pendingTransaction))
   return checkMoments(east.site, west.site) + checkMoments(west.site, east.site)
 }
 
-function faultySite(seed: string, random: Random, options: Partial<ClusterOptions>) {
+function checkTokens(old: number, next: number, date: number | undefined): void {
+  if (next <= old) throw new Violation(`the fencing tokens fell from ${old} to ${next}`)
+  if (date === undefined) return
+  if (
+    !isAheadOfDate(next, date - DATE_ERROR_MS_MAX) ||
+    isAheadOfDate(next, date + DATE_ERROR_MS_MAX)
+  )
+    throw new Violation(`the fencing tokens start at ${next}, which does not match the date`)
+}
+
+function faultySite(
+  seed: string,
+  random: Random,
+  date: number | undefined,
+  options: Partial<ClusterOptions>
+) {
   const limits = random.below(3) === 0 ? { redisInlineUnitsMax: 0, redisChunkRowsMax: 2 } : {}
   const logs = Math.min(options.partitions ?? 1, 1 + random.below(3))
-  const site = new Site(seed, {
-    nodes: 3,
-    replicas: 3,
-    logs,
-    changesLogs: true,
-    limits,
-    ...options
-  })
+  const shape = { nodes: 3, replicas: 3, logs, changesLogs: true, limits, ...options }
+  const site = new Site(seed, shape, date)
   const swarm = new Swarm(site.cluster, 'on')
   swarm.upgrades.disable()
   return { site, swarm }

@@ -27,9 +27,9 @@ export class Site {
   readonly changes: ChangeInvariants
   #clients = 0
 
-  constructor(seed: string, options: Partial<ClusterOptions>) {
+  constructor(seed: string, options: Partial<ClusterOptions>, unixStart?: number) {
     const shape = { nodes: 1, replicas: 1, partitions: 2, clients: 1, limits: {}, ...options }
-    this.cluster = new SimulatedCluster(new Simulator(seed), shape)
+    this.cluster = new SimulatedCluster(new Simulator(seed, unixStart), shape)
     this.changes = this.cluster.recordChanges()
   }
 
