@@ -65,9 +65,9 @@ export const SUBFOLDERS: Readonly<Record<string, Order>> = {
   ],
   layers: [
     ['aedes', 'cbor', 'files', 'moments', 'queue', 'tables', 'tokens'],
-    ['backup-files', 'react'],
+    ['backup-files'],
     ['loading', 'sealed-cluster'],
-    ['archive', 'backup', 'copy', 'standby']
+    ['archive', 'backup', 'copy', 'react', 'standby']
   ],
   interfaces: [['inspection', 'queues', 'redis'], ['backend'], ['http'], ['s3'], ['console']],
   testing: [['simulation']]

@@ -8,7 +8,7 @@ import type { KeySpan, ScanRequest } from '../../base/protocol/scan.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
 import type { CallContext } from '../../client/operations/call-context.ts'
 import { allGroups } from '../../client/operations/moments/call-all.ts'
-import { type CutOptions } from '../../client/operations/moments/cut.ts'
+import type { CutOptions } from '../../client/operations/moments/cut.ts'
 import {
   type RangeOutcome,
   readHistoryRange

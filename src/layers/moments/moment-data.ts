@@ -12,7 +12,7 @@ import { ClusterCut, type CutOutcome, type Moment } from '../../client/operation
 import { type EntriesOutcome, MomentReader } from '../../client/operations/moments/moment-reader.ts'
 import { toPromise } from '../../client/promises.ts'
 import { groupOf } from '../../client/routing/transaction-plan.ts'
-import { ALL_KEYS, type Cluster, cutOfAll, partitionsOf } from './cluster.ts'
+import { ALL_KEYS, type Cluster, cutOfAll, partitionsOf, recordedPresentOf } from './cluster.ts'
 import { pagesOf, shiftedContent } from './contents.ts'
 import { type Batches, batched, mapBatches, mergeByKey } from './merge.ts'
 import { withCuts, withExpiredKeys } from './open-cuts.ts'
@@ -72,13 +72,14 @@ const ALL_HASHES: HashRange = { partition: 0, partitions: 1 }
 /** The replies that share a link: four, each with a page of small values and a large one. */
 const IN_FLIGHT_BYTES = 5 * VALUE_BYTES_MAX
 
-/** Reads a source. Rejects if it was an incomplete standby at that moment. */
+/** Reads a source, by default its present. Rejects if it was an incomplete standby then. */
 export function withData<T>(
   cluster: Cluster,
-  stamp: Stamp,
+  at: Stamp | undefined,
   work: (data: MomentData) => Promise<T>
 ): Promise<T> {
   return withCuts(cluster.context, cluster.signal, async (open) => {
+    const stamp = at ?? (await recordedPresentOf(cluster))
     const moment = await openWholeMoment(cluster, open, cutOfAll(cluster, stamp))
     return await work(await dataOf(cluster, moment))
   })
