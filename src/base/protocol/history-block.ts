@@ -89,6 +89,16 @@ export function headOfBlock(row: Uint8Array): Pick<HistoryBlock, 'start' | 'clos
   return readHead(new ByteReader(row))
 }
 
+/** Returns undefined if the boundary ends beyond these first bytes of a block. */
+export function startOfBlock(head: Uint8Array): Boundary | undefined {
+  try {
+    return readBoundary(new ByteReader(head.subarray(HASH_BYTES)))
+  } catch (error) {
+    if (error instanceof Malformed) return undefined
+    throw error
+  }
+}
+
 /** Throws Malformed. The changes have views into `row`. */
 export function decodeBlock(row: Uint8Array): HistoryBlock {
   const reader = new ByteReader(row)

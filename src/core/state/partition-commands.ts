@@ -78,6 +78,7 @@ export function runExpiry(
     parts.backups.rewind(operation, parts.history)
   } else {
     parts.backups.purge(operation)
+    if (parts.backups.all.every(({ stamp }) => stamp === undefined)) parts.history.outlines.clear()
     parts.restores.dropAbandonedPages(context.time)
   }
   return DONE

@@ -8,7 +8,7 @@ import type { WatchContext } from '../../client/operations/watches/watch-context
 import type { Batches } from './merge.ts'
 
 export interface ChangesQuery
-  extends Pick<MergeSpec, 'since' | 'previous' | 'details' | 'project' | 'timeoutMs'> {
+  extends Pick<MergeSpec, 'since' | 'previous' | 'details' | 'keysOnly' | 'project' | 'timeoutMs'> {
   readonly upTo: Stamp
   readonly prefix: Uint8Array
   readonly partitions: number

@@ -59,6 +59,58 @@ test('a leader reads the history only once to open a moment', async () => {
   expect(Math.round(bytes / (KEYS * VALUE_BYTES))).toBe(1)
 })
 
+test.each(['puts', 'transactions'])('a restore reads each value of %s twice', async (kind) => {
+  const { east, source, run, world } = await startPair(kind)
+  const at = await run(momentOf(source.kv))
+  const value = 'x'.repeat(VALUE_BYTES)
+  // A partition remembers the starts of fewer blocks.
+  const count = 200
+  for (let i = 0; i < count; i++) {
+    if (kind === 'puts') await run(source.kv.put(`new/${i}`, value))
+    else await run(source.kv.batch([...putsOf([`new/${i}`], value), ...putsOf(['new/last'], '')]))
+  }
+  await world.run(5_000)
+  const [{ disk } = expect.unreachable()] = east.cluster.nodes
+  const read = disk.read.bind(disk)
+  const bytes = { rewind: 0, search: 0, deletes: 0 }
+  let phase: keyof typeof bytes = 'rewind'
+  disk.read = (name, offset, length) => {
+    bytes[phase] += length
+    return read(name, offset, length)
+  }
+  const afterCheck = (): void => {
+    phase = 'search'
+  }
+  const onChange = (): void => {
+    phase = 'deletes'
+  }
+  await run(restoreToMoment(source.kv, { at, prefix: 'new/', afterCheck, onChange }))
+  const values = Object.values(bytes).map((sum) => Math.floor(sum / VALUE_BYTES))
+  expect(values).toEqual([count, 0, count])
+})
+
+test('a split transaction with large values is found, and its values stay whole', async () => {
+  const { east, source, run, world } = await startPair('split')
+  const { kv } = source
+  const writes = putsOf(['in/a', 'out/a'], 'x'.repeat(VALUE_BYTES))
+  await run(kv.batch(writes))
+  const values = async () => (await run(entriesOf(kv as KeyMesh))).map(({ value }) => value)
+  const before = await values()
+  const at = await run(momentOf(kv))
+  await run(kv.batch(writes.map(({ put }) => ({ put, value: 'y'.repeat(VALUE_BYTES) }))))
+  await expect(run(restoreToMoment(kv, { at, prefix: 'in/' }))).rejects.toThrow('would lose a part')
+  await run(restoreToMoment(kv, { at }))
+  expect(await values()).toEqual(before)
+  // The outlines end with the moment.
+  await world.run(10_000)
+  for (const group of [1, 2]) {
+    const { history } =
+      east.cluster.nodes[0]?.server?.nodeReplicas.get(group)?.state ?? expect.unreachable()
+    for (let block = 0; block < history.endBlock; block++)
+      expect(history.outlines.get(block)).toBeUndefined()
+  }
+})
+
 test('deletes stay few while they are slow, and outlast an overload', async () => {
   const { source, run, at } = await withNewValues()
   const { context } = source

@@ -42,6 +42,8 @@ export interface MergeSpec
   readonly previous?: boolean
   /** See `HistoryQuery`. */
   readonly details?: boolean
+  /** As in HistoryQuery. */
+  readonly keysOnly?: boolean
   /** Reads the history's blocks. Makes what turns their pieces into the changes above `since`. */
   readonly newDecoder?: (since: Stamp) => BlockDecoder
   /** Shrinks each change before it is buffered. Large ones overflow, and are then read again. */
@@ -159,7 +161,7 @@ export class ChangeMerger {
   }
 
   #readFrom(since: Stamp): void {
-    const { groups, previous = true, details, upTo = Infinity } = this.#spec
+    const { groups, previous = true, details, keysOnly, upTo = Infinity } = this.#spec
     const spec = { ...this.#spec, sendPoll: this.#sendPoll, prefersLeaders: true }
     const decode = this.#spec.newDecoder?.(since)
     this.#keptUpTo = upTo
@@ -173,7 +175,8 @@ export class ChangeMerger {
       onReply: () => this.#onReply(),
       onFailure: (failed) => this.#fail(failed)
     })
-    this.#poller.start(this.#partitions, { since, previous, details, blocks: decode !== undefined })
+    const blocks = decode !== undefined
+    this.#poller.start(this.#partitions, { since, previous, details, keysOnly, blocks })
   }
 
   readonly #sendPoll: PollSender = (poll, send, done) => {

@@ -53,8 +53,6 @@ const OUTSIDE = rejected('invalid_argument', 'the requested keys or pages are no
 /** Serves the `backup` requests for the partitions that this node leads. */
 export class BackupReads {
   readonly #reads = { rows: 0, scan: 0 }
-  /** The oldest block that each rewind needs. A search for it can read many megabytes. */
-  readonly #oldestBlocks = new WeakMap<OpenBackup, number>()
 
   handle(replica: Replica, body: Uint8Array, responder: Responder): void {
     const query = decodeOrReject(body, decodeBackupQuery, responder)
@@ -99,10 +97,7 @@ export class BackupReads {
 
   #blocksLeft(backup: OpenBackup, history: PartitionHistory): number {
     const oldest =
-      this.#oldestBlocks.get(backup) ??
-      resultUnlessDamaged(() => history.blockAfterStamp(backup.stamp ?? 0)) ??
-      history.firstBlock
-    this.#oldestBlocks.set(backup, oldest)
+      resultUnlessDamaged(() => history.blockAfterStamp(backup.stamp ?? 0)) ?? history.firstBlock
     return backup.rewoundTo - oldest
   }
 

@@ -1,6 +1,7 @@
 import type { Change, RecordedKey } from '../../../base/protocol/history-block.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
 import type { WatchedChange, WatchQuery } from '../../../base/protocol/watch.ts'
+import { BLOCK_BYTES } from '../../state/history/blocks.ts'
 import type { PartitionHistory } from '../../state/history/partition-history.ts'
 import { type Budget, PageContents } from './page-contents.ts'
 
@@ -27,16 +28,16 @@ export function hasChangesAfter(history: PartitionHistory, after: number, since:
 export function positionAt(history: PartitionHistory, stamp: Stamp, budget: Budget): number {
   const first = history.blockAfterStamp(stamp)
   if (first === history.endBlock) return Infinity
-  const { changes, bytes, position } = history.read(first)
+  const { changes, bytes, position } = history.readKeys(first)
   budget.blockBytes -= searchBytes(history, first) + bytes
   const next = changes.find((change) => change.type === 'key' && change.stamp > stamp)
   return next?.type === 'key' ? next.position - 1 : position
 }
 
-/** Estimates what the search for a block has read. It begins at the end. */
+/** Estimates the cost of the search for a block. It begins at the end, and reads only heads. */
 function searchBytes({ bytes, firstBlock, endBlock }: PartitionHistory, found: number): number {
   if (found === endBlock) return 0
-  return (2 * Math.log2(endBlock - found) * bytes) / (endBlock - firstBlock)
+  return 2 * Math.log2(endBlock - found) * Math.min(BLOCK_BYTES, bytes / (endBlock - firstBlock))
 }
 
 /**
@@ -52,6 +53,7 @@ export class BlockScan {
   readonly #budget: Budget
   readonly #contents: PageContents
   readonly #splitsPositions: boolean
+  readonly #keysOnly: boolean
   #block: number
   #upTo: number
   #blockAfterUpTo = 0
@@ -64,6 +66,7 @@ export class BlockScan {
     this.#budget = budget
     this.#contents = new PageContents(query, budget)
     this.#splitsPositions = query.history !== undefined
+    this.#keysOnly = query.history?.keysOnly === true
     this.#upTo = range.after
     this.#block = Math.max(
       history.firstBlock,
@@ -119,7 +122,10 @@ export class BlockScan {
 
   /** Returns false if the page ends within the block. */
   #takeBlock(): boolean {
-    const { changes, bytes, closed } = this.#history.read(this.#block++)
+    const block = this.#block++
+    const { changes, bytes, closed } = this.#keysOnly
+      ? this.#history.readKeys(block)
+      : this.#history.read(block)
     const copies = !this.#splitsPositions && bytes > VIEWED_BLOCK_BYTES_MAX
     this.#closed = closed
     const isWhole = changes.every((change) => this.#take(change, copies))

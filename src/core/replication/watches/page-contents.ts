@@ -13,6 +13,8 @@ import { changedKey, changedRecord } from '../../state/keys.ts'
 import { isPlaceholder } from '../../state/lost-record.ts'
 import type { StampedChange } from './recent-changes.ts'
 
+const NO_BYTES = new Uint8Array(0)
+
 /** What a poll may still return, examine in memory, and read of the stored history. */
 export interface Budget {
   bytes: number
@@ -45,6 +47,7 @@ export class PageContents {
     if (!isWithin(key, span) || (history !== undefined && stamp <= history.since)) return
     const record = changedRecord(change)
     const watched: ChangeDraft = { position, ordinal, key, revision, value: record?.value, expired }
+    if (history?.keysOnly && record !== undefined) watched.value = NO_BYTES
     if (record?.attributes !== undefined) watched.attributes = record.attributes
     if (stamps && stamp > 0) watched.stamp = stamp
     if (history?.previous && previous !== undefined) {

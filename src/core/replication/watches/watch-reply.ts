@@ -36,7 +36,7 @@ export interface WatchSource {
   readonly memory: RecentChanges
   /**
    * The block that follows each position at which a recent page has ended. Only a HistoryQuery
-   * names its block, and with large values a search reads much more than a page.
+   * names its block, and a search takes many lookups.
    */
   readonly pageEnds: Map<number, number>
 }

@@ -50,7 +50,7 @@ export class RewindStep {
       this.rows.size < REWIND_ROWS_MAX &&
       this.#bytes < REWIND_BYTES_MAX
     ) {
-      const block = history.read(this.rewoundTo - 1)
+      const block = history.readAndOutline(this.rewoundTo - 1)
       this.blocks++
       this.#bytes += block.bytes
       this.rewoundTo = block.start.stamp > stamp ? block.start.block : 0

@@ -1,10 +1,11 @@
 import { assert } from '../../../base/platform/assert.ts'
 import { firstIndex } from '../../../base/platform/binary-search.ts'
+import { VALUE_HEAD_BYTES } from '../../../base/platform/state-store.ts'
 import type { ByteWriter } from '../../../base/protocol/bytes.ts'
 import type { HistoryVersion } from '../../../base/protocol/cluster-map.ts'
 import type { Command } from '../../../base/protocol/command.ts'
 import type { HistoryBlock, PageDifference } from '../../../base/protocol/history-block.ts'
-import { decodeBlock, headOfBlock } from '../../../base/protocol/history-block.ts'
+import { decodeBlock, headOfBlock, startOfBlock } from '../../../base/protocol/history-block.ts'
 import type { Boundary, HistoryOperation } from '../../../base/protocol/history-operation.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { KeyChange } from '../../../base/protocol/key-record.ts'
@@ -22,6 +23,7 @@ import { blockKey, HISTORY_PREFIX } from '../row-keys.ts'
 import type { RecordPart, Table } from '../rows.ts'
 import type { PartitionStamps } from '../stamps.ts'
 import { BLOCK_BYTES, OpenBlock, writeFlush, writeKey, writePage } from './blocks.ts'
+import { Outlines } from './outlines.ts'
 import {
   decodeHead,
   emptyHead,
@@ -40,7 +42,10 @@ interface HistoryDeps {
   readonly time: () => number
 }
 
-type BlockHead = ReturnType<typeof headOfBlock>
+interface BlockHead {
+  readonly start: Boundary
+  readonly closed?: Stamp
+}
 
 /** The most rows that one `trim` deletes. */
 export const TRIM_ROWS_MAX = 256
@@ -59,6 +64,7 @@ const CACHED_HEADS_MAX = 64
 export class PartitionHistory implements ChangeRecorder {
   /** What the entry being applied needs of an old record that it copies. */
   copiedPart: RecordPart = 'whole'
+  readonly outlines: Outlines = new Outlines()
   readonly #deps: HistoryDeps
   readonly #head: HistoryHead
   readonly #blockHeads = new Map<number, BlockHead>()
@@ -156,16 +162,31 @@ export class PartitionHistory implements ChangeRecorder {
     const { first, open } = this.#head
     if (block === first.block) return first
     if (block >= this.openBlock) return block === this.openBlock ? open.start : open.end
-    return this.#headOf(block).start
+    return (this.#blockHeads.get(block) ?? this.#remember(this.#readStart(block))).start
   }
 
   /** Every change in this block or a later one has a higher stamp. */
   closedBefore(block: number): Stamp {
-    return this.#headOf(block).closed
+    return (
+      this.#blockHeads.get(block)?.closed ?? this.#remember(headOfBlock(this.rowOf(block))).closed
+    )
   }
 
   read(block: number): HistoryBlock {
     return decodeBlock(this.rowOf(block))
+  }
+
+  /** Like `read`, for a sealed block. It prepares `readKeys`. */
+  readAndOutline(block: number): HistoryBlock {
+    const row = this.rowOf(block)
+    const decoded = decodeBlock(row)
+    this.outlines.offer(row, decoded)
+    return decoded
+  }
+
+  /** Like `read`, but values and pages may be empty. */
+  readKeys(block: number): HistoryBlock {
+    return decodeBlock(this.outlines.get(block) ?? this.rowOf(block))
   }
 
   beginEntry(body: Pick<EntryBody, 'recordsOrigins' | 'recordsLostValues'>): void {
@@ -234,7 +255,7 @@ export class PartitionHistory implements ChangeRecorder {
     checksum.add(hash ?? recordHash(row))
     this.#deps.hash.add(hashOfBlock(rowKey))
     this.#deps.table.set(rowKey, row)
-    this.#remember(row)
+    this.#remember(headOfBlock(row))
     this.#head.open = new OpenBlock(open.end)
     this.#isFlushed = false
   }
@@ -310,21 +331,21 @@ export class PartitionHistory implements ChangeRecorder {
   }
 
   /** The stored bytes of a block, which must not be modified. */
-  rowOf(block: number): Uint8Array {
+  rowOf(block: number, part: RecordPart = 'whole'): Uint8Array {
     assert(block >= this.firstBlock && block < this.endBlock, 'a block is outside the history')
     if (block === this.openBlock) return this.#head.open.bytes
     const rowKey = blockKey(block)
-    const row = this.#deps.table.get(rowKey)
+    const row = this.#deps.table.get(rowKey, part)
     if (row !== undefined) return row
     throw new StateDamaged(this.#deps.group, 'a block of the history is missing', { row: rowKey })
   }
 
-  #headOf(block: number): BlockHead {
-    return this.#blockHeads.get(block) ?? this.#remember(this.rowOf(block))
+  #readStart(block: number): BlockHead {
+    const start = startOfBlock(this.rowOf(block, 'head').subarray(0, VALUE_HEAD_BYTES))
+    return start === undefined ? headOfBlock(this.rowOf(block)) : { start }
   }
 
-  #remember(row: Uint8Array): BlockHead {
-    const head = headOfBlock(row)
+  #remember<Head extends BlockHead>(head: Head): Head {
     if (this.#blockHeads.size === CACHED_HEADS_MAX) this.#blockHeads.clear()
     this.#blockHeads.set(head.start.block, head)
     return head

@@ -173,6 +173,7 @@ export class GroupCache implements Table {
       return this.#valueOf(slot)
     }
     if (this.quarantine?.covers(key)) return this.#getQuarantined(key, part)
+    if (part === 'head' && isBlockKey(key)) return this.#headOfBlock(key)
     if (isHistoryKey(key)) return this.#getUncached(key, isBlockKey(key))
     if (!this.#storedKeys.mayContain(this.#records.lastHash)) return undefined
     const storeKey = stateKey(this.#prefix, key)
@@ -238,6 +239,11 @@ export class GroupCache implements Table {
   #getQuarantined(key: Uint8Array, part: RecordPart): Uint8Array | undefined {
     const substitute = this.quarantine && substituteFor(this.quarantine, key, part)
     return substitute ?? this.#getUncached(key, true)
+  }
+
+  #headOfBlock(key: Uint8Array): Uint8Array | undefined {
+    const stored = this.#store.reader.getHead(stateKey(this.#prefix, key), ANY_HEAD)
+    return stored !== undefined && 'head' in stored ? stored.head : this.#getUncached(key, true)
   }
 
   #getUncached(key: Uint8Array, mustExist: boolean): Uint8Array | undefined {
