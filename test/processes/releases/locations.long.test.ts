@@ -1,6 +1,6 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { expect, test, vi } from 'vitest'
+import { expect, test } from 'vitest'
 import { fixedPorts } from '../../../cluster/process-cluster.ts'
 import { connect } from '../../../src/client/index.ts'
 import { LOCATION_FILE } from '../../../src/core/storage/values/location-file.ts'
@@ -38,8 +38,15 @@ test('saved locations outlast an update and a rollback', { timeout: 300_000 }, a
   await Promise.all(Array.from({ length: 8 }, load))
   const file = join(cluster.directoryOf(0), 'state', LOCATION_FILE)
   // A running node replaces the file from time to time.
-  const readHeader = () =>
-    vi.waitFor(() => readFileSync(file).readUIntBE(0, HEADER_BYTES), { timeout: READY_MS_MAX })
+  const readHeader = async (): Promise<number> => {
+    let header = 0
+    const read = (): number => {
+      header = readFileSync(file).readUIntBE(0, HEADER_BYTES)
+      return header
+    }
+    await expect.poll(read, { timeout: READY_MS_MAX }).toBeGreaterThan(0)
+    return header
+  }
   const stop = async (isOld: boolean): Promise<void> => {
     await readHeader()
     await cluster.kill(0, 'SIGTERM')
