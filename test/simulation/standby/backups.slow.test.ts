@@ -61,6 +61,8 @@ test.each(['', 'a'])('the prefix "%s" is saved only at a whole moment', async (t
   const partial = await run(presentOf(target))
   await expect(save()).rejects.toThrow(INCOMPLETE)
   await expect(save(partial)).rejects.toThrow(WAS_INCOMPLETE)
+  const copy = withData(target, partial, (data) => collect(data.keys()))
+  await expect(run(copy)).rejects.toThrow(WAS_INCOMPLETE)
   expect(await save(whole)).toMatchObject({ keys: 1 })
   await run(promote(target))
   await expect(save(partial)).rejects.toThrow(WAS_INCOMPLETE)
