@@ -10,8 +10,9 @@ import type { Work } from './transaction.ts'
  * The rank of an operation on a disk that is short of space. One that `grows` the data needs a disk
  * that is not low. One that `keeps` about the same space is accepted as long as the node retains
  * the room to delete, and so gives way to one that `frees` space. Some are accepted `always`.
+ * One that `ends` a lock is accepted at every level too, but is paced like one that frees space.
  */
-export type Space = 'grows' | 'keeps' | 'frees' | 'always'
+export type Space = 'grows' | 'keeps' | 'frees' | 'ends' | 'always'
 
 /** What the code outside the state machine must know about one type of operation. */
 interface OperationRule<O> {
@@ -50,6 +51,7 @@ const INTERNAL = {
   parts: () => NONE
 } as const
 const DECISION = { ...INTERNAL, admission: 'exempt', space: 'always' } as const
+const LOCK_END = { ...DECISION, space: 'ends' } as const
 /** The disks were checked before: by the anchor of the transaction, or for each Redis command. */
 const ADMITTED = { ...INTERNAL, space: 'keeps' } as const
 const CLIENT = { ...INTERNAL, sender: 'client' } as const
@@ -114,15 +116,15 @@ export const OPERATIONS = {
     key: firstKey
   },
   release: {
-    ...DECISION,
+    ...LOCK_END,
     since: 1,
     sender: 'client',
     traffic: 'writes',
     unlocks: true,
     key: ownKey
   },
-  leave: { ...DECISION, since: 1, sender: 'client', key: ownKey },
-  expire: { ...DECISION, since: 1, unlocks: true, key: firstKey },
+  leave: { ...LOCK_END, since: 1, sender: 'client', key: ownKey },
+  expire: { ...LOCK_END, since: 1, unlocks: true, key: firstKey },
   'checkpoint-locks': { ...INTERNAL, since: 3, space: 'frees', key: firstKey },
 
   // A starting backup pauses writes until its `confirm` step, which must not queue behind them. It

@@ -219,16 +219,12 @@ export class WriteBackCache {
 
   /** The approximate size of the changes since the last flush, in memory or offloaded. */
   get dirtyBytes(): number {
-    let bytes = 0
-    for (const group of this.#dirty) bytes += this.#group(group).dirtyBytes
-    return bytes
+    return this.#sumOfDirty((group) => group.dirtyBytes)
   }
 
   /** The part of `dirtyBytes` that is in blocks of the history. */
   get dirtyBlockBytes(): number {
-    let bytes = 0
-    for (const group of this.#dirty) bytes += this.#group(group).dirtyBlockBytes
-    return bytes
+    return this.#sumOfDirty((group) => group.dirtyBlockBytes)
   }
 
   /**
@@ -236,8 +232,17 @@ export class WriteBackCache {
    * byte twice, but an offloaded row is written once, to a value file.
    */
   get flushSpaceBytes(): number {
+    return this.#sumOfDirty((group) => group.flushSpaceBytes)
+  }
+
+  /** The part of `dirtyBytes` that a flush may write to the disk. */
+  get dirtyDiskBytes(): number {
+    return this.#sumOfDirty((group) => group.dirtyDiskBytes)
+  }
+
+  #sumOfDirty(bytesOf: (group: GroupCache) => number): number {
     let bytes = 0
-    for (const group of this.#dirty) bytes += this.#group(group).flushSpaceBytes
+    for (const group of this.#dirty) bytes += bytesOf(this.#group(group))
     return bytes
   }
 

@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../src/base/platform/random.ts'
+import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type { KeyMesh } from '../../../src/client/api.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
@@ -88,8 +89,8 @@ async function floodLowDisks(name: string, shape: object): Promise<void> {
 }
 
 /** A follower may need a snapshot here, and gives up one that does not fit only after 15 s. */
-async function floodLowLogs(name: string): Promise<void> {
-  await runChecked(name, { ...SMALL, limits: SMALL_LOG_LIMITS }, async (program) => {
+async function floodLowLogs(name: string, seed = name): Promise<void> {
+  await runChecked(seed, { ...SMALL, limits: SMALL_LOG_LIMITS }, async (program) => {
     const { clients, cluster, runtime } = program
     await fill(program)
     for (const [i, node] of cluster.nodes.entries())
@@ -158,6 +159,70 @@ for (const name of Object.keys(WRITES)) {
     floodLowDisks(name, { ...ONE_NODE, version: 5 })
   )
 }
+
+for (const seed of ['locks1', 'locks8'])
+  longTest(`locks stall no flush with the seed ${seed}`, () => floodLowLogs('locks', seed))
+
+const LONG_KEYS = KEYS.map((key) => key.padEnd(1_000, '.'))
+const ONE_SMALL_LOG = { ...SMALL, ...ONE_NODE, limits: SMALL_LOG_LIMITS }
+
+test('a low disk flushes the renewal of locks with long names', async () => {
+  await runChecked('renewed', ONE_SMALL_LOG, async (program) => {
+    const { clients, cluster, runtime } = program
+    await fill(program)
+    // The name selects the partition, and one command renews all locks of a partition.
+    await Promise.all(LONG_KEYS.map((key) => clients[0].lock(key.repeat(2), { ttl: 30_000 })))
+    await runtime.sleep(2_000)
+    limitStore(cluster.nodes[0] as SimulatedNode, 1.4 * FULL_BYTES)
+    await runtime.sleep(8_000)
+    await expectDeletesFreeSpace(program)
+  })
+})
+
+test('locks that are released at once do not fill a low disk', async () => {
+  await runChecked('released', ONE_SMALL_LOG, async (program) => {
+    const { clients, cluster, runtime } = program
+    await fill(program)
+    const locks = await Promise.all(LONG_KEYS.map((key) => clients[0].lock(key, { ttl })))
+    await runtime.sleep(2_000)
+    limitStoreAndLog(cluster.nodes[0] as SimulatedNode, 0.6 * LOW_BYTES)
+    await runtime.sleep(2_000)
+    await Promise.all(locks.map((lock) => lock.release()))
+    await expectDeletesFreeSpace(program)
+  })
+})
+
+test('locks that expire at once do not fill a low disk', () => {
+  const cluster = startCluster('expired', 1, 0, { ...SMALL, replicas: 1, limits: SMALL_LOG_LIMITS })
+  const [node] = cluster.nodes as [SimulatedNode]
+  const { nodeReplicas, services } = node.server as NodeServer
+  const isAnyHeld = (): boolean =>
+    [...nodeReplicas.replicas()].some(({ state }) => state.locks.counts.holders > 0)
+  const mode = { isInternal: false, shared: false, wait: false, owner: '', ttlMs: 5_000 }
+  for (const key of LONG_KEYS) {
+    const operation = { type: 'acquire', key: utf8(key), ...mode } as const
+    cluster.clients[0]?.call({ kind: 'mutate-lock', operation }, 2_000, () => {})
+  }
+  cluster.run(2_000)
+  expect(isAnyHeld()).toBe(true)
+  limitStoreAndLog(node, 0.55 * LOW_BYTES)
+  cluster.run(8_000)
+  expect(isAnyHeld()).toBe(false)
+  expect(services.flusher.unflushedBytes).toBe(0)
+})
+
+test.each([{}, { ttl }])('a low disk flushes the deletes of long keys with %o', async (options) => {
+  await runChecked('long keys', ONE_SMALL_LOG, async (program) => {
+    const { clients, cluster, runtime } = program
+    await fill(program)
+    await Promise.all(LONG_KEYS.map((key) => clients[0].put(key, '', options)))
+    await runtime.sleep(2_000)
+    limitStoreAndLog(cluster.nodes[0] as SimulatedNode, 0.9 * LOW_BYTES)
+    await runtime.sleep(500)
+    await Promise.all(LONG_KEYS.map((key) => clients[0].delete(key)))
+    await expectDeletesFreeSpace(program)
+  })
+})
 
 longTest('puts leave a follower the room to delete while the third node is down', async () => {
   await runChecked('node down', SMALL, async (program) => {

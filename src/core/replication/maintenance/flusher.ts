@@ -164,7 +164,7 @@ export class Flusher {
     for (const { states } of flushed.keys()) states.prepareFlush()
     // That has added rows, which may use up the margin. They stay in the cache only if they do not
     // fit even once, because no delete can free space without a flush.
-    if (!this.#nodeReplicas.diskSpace.fits(this.#cache.dirtyBytes / 2)) {
+    if (!this.#nodeReplicas.diskSpace.fits(this.#cache.dirtyDiskBytes / 2)) {
       this.#busy = false
       this.truncator.truncate()
       return this.#end(done)

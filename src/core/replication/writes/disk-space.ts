@@ -138,7 +138,11 @@ export function diskSpaceRejection(
   const isOfStandby = operation.type === 'begin-restore' && isSealBarrier(barrier)
   const space = isOfStandby ? 'keeps' : spaceOf(operation)
   if (replica.group === SYSTEM_GROUP || space === 'always') return undefined
-  const { isLow, budget } = deps.diskSpace
+  const { isLow, level, budget } = deps.diskSpace
+  if (space === 'ends') {
+    if (level === 'full') return undefined
+    return chargeOrReject(budget, replica.log, costOf(bytes.length), 'removes')
+  }
   const isRemoval = space === 'frees' || (isLow && removesMore(replica, operation, deps))
   const rank = isRemoval && space !== 'grows' ? 'frees' : space
   const rejection = isLow ? levelRejection(replica, operation, rank, deps) : undefined

@@ -7,6 +7,7 @@ import { resultUnlessDamaged } from '../../state/damage.ts'
 import { decodeBody, keepCommands, takeCommands } from '../../state/log-entry.ts'
 import { pageSpan } from '../../state/redis/pages.ts'
 import { dataLookup } from '../../state/row-keys.ts'
+import { keyCopyBytes } from '../../storage/cache/group-cache.ts'
 import type { PeekView } from '../partition/read-view.ts'
 import type { LogPort, ReplicaPort } from '../partition/replica-port.ts'
 
@@ -23,7 +24,8 @@ type Visitor = (key: Uint8Array, owner: WrittenPartition | undefined, write?: Da
 
 /**
  * The size of the stored values that the operation writes again: for a touch, or as a copy for the
- * history or a backup. Those copies are counted only if `countsCopies`, as that needs a read.
+ * history or a backup. Those copies are counted only if `countsCopies`, as that needs a read. It
+ * includes the copies of long keys, for which the flush will need room.
  */
 export function rewrittenBytes(
   replica: WrittenPartition,
@@ -34,6 +36,7 @@ export function rewrittenBytes(
   let bytes = 0
   visitKeys(replica, operation, local, (key, owner, write) => {
     if (owner === undefined) return
+    bytes += keyCopyBytes(key)
     const copies = countsCopies ? copiesOf(owner, dataLookup(key)) : 0
     if (countsCopies && write?.type === 'put' && owner.state.history.isRecording)
       bytes += write.value.length

@@ -34,8 +34,8 @@ const NONE: readonly Slot[] = []
  */
 const KEY_COPIES = 4
 const SHORT_KEY_BYTES = 128
-const copiedBytesOf = (key: Uint8Array): number =>
-  key[0] === DATA_PREFIX[0] ? KEY_COPIES * Math.max(0, key.length - SHORT_KEY_BYTES) : 0
+export const keyCopyBytes = (userKey: Uint8Array): number =>
+  KEY_COPIES * Math.max(0, userKey.length - SHORT_KEY_BYTES)
 const ANY_HEAD = (): boolean => true
 
 export interface GroupCacheDeps {
@@ -84,6 +84,7 @@ export class GroupCache implements Table {
   #dirtyBytes = 0
   #dirtyBlockBytes = 0
   #keyCopyBytes = 0
+  #memoryOnlyBytes = 0
   #flushNumber = 1
   /** The changes of the flush in progress. */
   #flushing: readonly Slot[] | undefined
@@ -150,7 +151,12 @@ export class GroupCache implements Table {
 
   /** What the next flush writes. An offloaded row counts half, because it is written only once. */
   get flushSpaceBytes(): number {
-    return this.#dirtyBytes - this.#dirtyRows.offloadedBytes / 2
+    return this.#dirtyBytes - this.#memoryOnlyBytes - this.#dirtyRows.offloadedBytes / 2
+  }
+
+  /** The part of `dirtyBytes` that a flush may write to the disk. */
+  get dirtyDiskBytes(): number {
+    return this.dirtyBytes - this.#memoryOnlyBytes
   }
 
   /** The part of `dirtyBytes` that is in blocks of the history. */
@@ -293,7 +299,9 @@ export class GroupCache implements Table {
       this.#uncached = undefined
       this.#dirty.push(added)
       this.unflushed.add(added)
-      this.#keyCopyBytes += copiedBytesOf(key)
+      if (key[0] === DATA_PREFIX[0]) this.#keyCopyBytes += keyCopyBytes(key)
+      // `slotBytes` counts a key twice. The disk gets it once, unless the value goes to a file.
+      else this.#memoryOnlyBytes += Math.max(0, key.length - (value?.length ?? 0))
       this.#dirtyBytes += slotBytes(added)
     }
   }
@@ -316,6 +324,7 @@ export class GroupCache implements Table {
     this.#dirtyBytes = 0
     this.#dirtyBlockBytes = 0
     this.#keyCopyBytes = 0
+    this.#memoryOnlyBytes = 0
     this.#flushNumber++
     this.#uncached = undefined
     if (!this.#live) {
@@ -408,6 +417,7 @@ export class GroupCache implements Table {
     this.#dirtyBytes = 0
     this.#dirtyBlockBytes = 0
     this.#keyCopyBytes = 0
+    this.#memoryOnlyBytes = 0
     this.#flushing = undefined
     this.unflushed = new ChangeOrder((slot) => this.#valueOf(slot))
     this.#onStoreChanged()
