@@ -205,8 +205,11 @@ test('locks that expire at once do not fill a low disk', () => {
   }
   cluster.run(2_000)
   expect(isAnyHeld()).toBe(true)
+  // The first limit makes the node truncate its log.
+  limitStoreAndLog(node, 0.5 * LOW_BYTES)
+  cluster.run(2_000)
   limitStoreAndLog(node, 0.55 * LOW_BYTES)
-  cluster.run(8_000)
+  cluster.run(6_000)
   expect(isAnyHeld()).toBe(false)
   expect(services.flusher.unflushedBytes).toBe(0)
 })
