@@ -1,4 +1,4 @@
-import { compareBytes, concatBytes, toUint8Array, utf8 } from '../base/protocol/bytes.ts'
+import { compareBytes, concatBytes, toUint8Array } from '../base/protocol/bytes.ts'
 import { errorOf, failure, invalid, KeyMeshError } from '../base/protocol/errors.ts'
 import { type GroupId, groupOfPartition } from '../base/protocol/ids.ts'
 import { boundsProblem, type Increment } from '../base/protocol/key-operation.ts'
@@ -8,6 +8,7 @@ import {
   TTL_MS_MAX,
   VALUE_BYTES_MAX
 } from '../base/protocol/limits.ts'
+import { losslessBytes } from '../base/protocol/lossless-text.ts'
 import { partitionOfPrefix } from '../base/protocol/partitioning.ts'
 import { type KeySpan, spanOfPrefix } from '../base/protocol/scan.ts'
 import type { Consistency, Fence } from './api.ts'
@@ -120,9 +121,10 @@ export function keyPart(key: Key): Uint8Array {
       throw invalid(`a key must be a string or a Uint8Array, not ${describeValue(key)}`)
     return bytes
   }
-  if (!key.isWellFormed())
+  const bytes = losslessBytes(key)
+  if (bytes === undefined)
     throw invalid('the key is not valid Unicode text; pass a Uint8Array for binary keys')
-  return utf8(key)
+  return bytes
 }
 
 /** Encodes the value and copies the bytes, because the codec may reuse its buffer. */

@@ -107,6 +107,7 @@ export function checkPrefix(prefix: unknown): asserts prefix is string {
   if (typeof prefix !== 'string') {
     throw invalid(`the prefix must be a string, not ${describeValue(prefix)}`)
   }
+  if (!prefix.isWellFormed()) throw invalid('the prefix is not valid Unicode text')
   if (prefix.includes('{')) {
     throw invalid(
       `the prefix ${JSON.stringify(prefix)} contains "{", which would change how its keys are ` +

@@ -33,7 +33,10 @@ export interface CallOptions {
 
 /** A key with its value and metadata. The caller may keep or modify its arrays. */
 export interface Entry<V> {
-  /** The key decoded as UTF-8, without the namespace prefix. Use `keyBytes` for binary keys. */
+  /**
+   * The key as text, without the namespace prefix. A byte that is not UTF-8 becomes the lone
+   * surrogate U+DC00 plus that byte, so the text is unique and works as a `Key`.
+   */
   readonly key: string
   /** The key as bytes, without the namespace prefix. */
   readonly keyBytes: Uint8Array

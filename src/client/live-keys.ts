@@ -1,9 +1,9 @@
+import { compareBytes } from '../base/protocol/bytes.ts'
 import { checkFlag, checkInteger, checkNames, checkTimeout, keyPart } from './arguments.ts'
 import { type ReaderInternals, readerInternalsOf } from './internals.ts'
-import type { Key } from './key-api.ts'
+import type { Entry, Key } from './key-api.ts'
 import type { LivePrefixOptions, LiveState, Subscribable } from './live-api.ts'
 import { mirror } from './mirror.ts'
-import type { MirrorChanges } from './mirror-api.ts'
 import type { ClientOrReader } from './reader-api.ts'
 import { share } from './shared-subscription.ts'
 
@@ -31,8 +31,8 @@ export function liveKey<V>(
 }
 
 /**
- * The keys that begin with `prefix` and their values, sorted by key. Each change gives a new map,
- * in which the other values are the same objects.
+ * The keys that begin with `prefix` and their values, in the order of a scan. Each change gives a
+ * new map, in which the other values are the same objects.
  */
 export function livePrefix<V>(
   kv: ClientOrReader<V>,
@@ -52,16 +52,18 @@ export function livePrefix<V>(
     async follow(signal, show) {
       const copy = await mirror(kv, { ...range, signal })
       const batches = copy.changes()
-      let shown: ReadonlyMap<string, V> | undefined
-      const read = (changes?: MirrorChanges<V>): ReadonlyMap<string, V> => {
-        const before = shown
-        // If a value cannot be decoded, the next read starts from the mirror again.
-        shown = undefined
-        shown = before && changes ? withChanges(before, changes) : sorted(copy)
-        return shown
+      let entries = sorted(Array.from(copy.keys(), (key) => copy.getEntry(key) as Entry<V>))
+      const read = (): ReadonlyMap<string, V> => {
+        const values = new Map<string, V>()
+        for (const { key, value } of entries) values.set(key, value)
+        return values
       }
       show(copy, read)
-      for await (const changes of batches) show(copy, () => read(changes))
+      for await (const changes of batches) {
+        const written = [...changes.values()].filter((entry) => entry !== undefined)
+        entries = sorted(entries.filter(({ key }) => !changes.has(key)).concat(written))
+        show(copy, read)
+      }
     }
   })
 }
@@ -71,14 +73,5 @@ function identityOf<V>(client: ReaderInternals<V>, parts: readonly unknown[]) {
   return { client, decoder: client.namespace.codec, id }
 }
 
-function withChanges<V>(before: ReadonlyMap<string, V>, changes: MirrorChanges<V>): Map<string, V> {
-  const after = new Map(before)
-  for (const [key, entry] of changes) {
-    if (entry === undefined) after.delete(key)
-    else after.set(key, entry.value)
-  }
-  return [...changes.keys()].every((key) => before.has(key)) ? after : sorted(after)
-}
-
-const sorted = <V>(entries: Iterable<[string, V]>): Map<string, V> =>
-  new Map([...entries].sort(([a], [b]) => (a < b ? -1 : 1)))
+const sorted = <V>(entries: Entry<V>[]): Entry<V>[] =>
+  entries.sort((a, b) => compareBytes(a.keyBytes, b.keyBytes))

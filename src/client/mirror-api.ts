@@ -39,7 +39,7 @@ export interface Mirror<V> extends AsyncDisposable, Iterable<[string, V]> {
   has(key: Key): boolean
   /** The number of keys. */
   readonly size: number
-  /** Iterates over the keys, as text. */
+  /** Iterates over the keys, in the form of `Entry.key`. */
   keys(): IterableIterator<string>
   /** Iterates over the values. */
   values(): IterableIterator<V>

@@ -69,8 +69,7 @@ export class ChangeIterator<V> implements AsyncIterableIterator<MirrorChanges<V>
 
   #takePending(): Result<V> {
     const value = new Map<string, Entry<V> | undefined>()
-    for (const { before, after } of this.#pending.values())
-      value.set(((after ?? before) as MirroredKey<V>).entry.key, after?.entry)
+    for (const [name, { after }] of this.#pending) value.set(name, after?.entry)
     this.#pending.clear()
     return { done: false, value }
   }

@@ -1,8 +1,9 @@
 import { withCallers } from './callers.ts'
 import '../base/platform/async-dispose.ts'
 import type { Cancel } from '../base/platform/clock.ts'
-import { equalBytes, utf8Text } from '../base/protocol/bytes.ts'
+import { equalBytes } from '../base/protocol/bytes.ts'
 import { errorOf, failure, invalid } from '../base/protocol/errors.ts'
+import { losslessText } from '../base/protocol/lossless-text.ts'
 import type { ReadRecord } from '../base/protocol/read.ts'
 import type { KeySpan } from '../base/protocol/scan.ts'
 import { isWithin, type WatchedChange } from '../base/protocol/watch.ts'
@@ -21,7 +22,6 @@ import type { Mirror, MirrorChanges, MirrorOptions } from './mirror-api.ts'
 import { ChangeIterator, type MirroredKey } from './mirror-changes.ts'
 import type { Namespace } from './namespace.ts'
 import { ChangeFeed, type FeedItem } from './operations/changes/change-feed.ts'
-import { nameOfKey } from './operations/transactions/transaction-steps.ts'
 import { InitialWatcher, type OpenWatchItem } from './operations/watches/initial-watcher.ts'
 import type { ClientOrReader } from './reader-api.ts'
 import { tracePromise } from './tracing.ts'
@@ -152,7 +152,7 @@ class LiveMirror<V> implements Mirror<V> {
   }
 
   *keys(): IterableIterator<string> {
-    for (const { entry } of this.#byName.values()) yield entry.key
+    yield* this.#byName.keys()
   }
 
   *values(): IterableIterator<V> {
@@ -186,8 +186,7 @@ class LiveMirror<V> implements Mirror<V> {
   }
 
   #find(key: Key): StoredKey<V> | undefined {
-    const isText = typeof key === 'string' && key.isWellFormed()
-    const found = this.#byName.get(isText ? key : nameOf(keyPart(key)))
+    const found = this.#byName.get(typeof key === 'string' ? key : losslessText(keyPart(key)))
     if (found !== undefined || isWithin(this.#client.namespace.fullKey(key), this.#span))
       return found
     throw invalid(`the key ${describeArgument(key)} is outside the range of the mirror`)
@@ -211,7 +210,7 @@ class LiveMirror<V> implements Mirror<V> {
   #change(change: WatchedChange): void {
     if (this.#ended !== undefined) return
     const contents = this.#loading ?? this.#current
-    const name = nameOf(change.key.subarray(this.#prefixLength))
+    const name = losslessText(change.key.subarray(this.#prefixLength))
     const before = contents.byName.get(name)
     const after = this.#storedKeyOf(name, change)
     if (after === undefined) contents.byName.delete(name)
@@ -258,9 +257,4 @@ class LiveMirror<V> implements Mirror<V> {
     this.#loaded.reject(reason)
     for (const iterator of this.#iterators) iterator.end(this.#ended)
   }
-}
-
-/** The key as text. A binary key begins with a lone surrogate, which no text key contains. */
-function nameOf(key: Uint8Array): string {
-  return utf8Text(key) ?? `\ud800${nameOfKey(key)}`
 }

@@ -1,5 +1,6 @@
 import { utf8Text } from '../base/protocol/bytes.ts'
 import { UndecodableError } from '../base/protocol/errors.ts'
+import { losslessText } from '../base/protocol/lossless-text.ts'
 import type { ReadRecord } from '../base/protocol/read.ts'
 import {
   checkCodec,
@@ -12,9 +13,6 @@ import {
 import { withCallers } from './callers.ts'
 import { mayKeepBytes } from './codecs.ts'
 import type { Codec, Entry, Key, KeyEntry, Range } from './key-api.ts'
-
-/** Decodes invalid UTF-8 to replacement characters. */
-const lenientUtf8 = new TextDecoder('utf-8', { ignoreBOM: true })
 
 export class Namespace<V> {
   readonly codec: Codec<V>
@@ -45,14 +43,14 @@ export class Namespace<V> {
   decoderForStored(key: Uint8Array): EntryDecoder<V> {
     const own = this.#prefix.length === 0 ? key : key.subarray(this.#prefix.length)
     // A short copy is in V8's heap, and TextDecoder would allocate a buffer for it.
-    return new EntryDecoder(this.codec, lenientUtf8.decode(own), own.slice())
+    return new EntryDecoder(this.codec, losslessText(own), own.slice())
   }
 
   /** Copies the key, because the caller may modify it later. */
   decoderFor(key: Key): EntryDecoder<V> {
     // Copy with the constructor, because `Buffer.slice` returns a view.
     const keyBytes = new Uint8Array(keyPart(key))
-    const text = typeof key === 'string' ? key : lenientUtf8.decode(keyBytes)
+    const text = typeof key === 'string' ? key : losslessText(keyBytes)
     return new EntryDecoder(this.codec, text, keyBytes)
   }
 }

@@ -1,9 +1,10 @@
 import { errorMessage } from '../base/platform/errors.ts'
 import type { Logger } from '../base/platform/logger.ts'
-import { equalBytes, utf8, utf8Text } from '../base/protocol/bytes.ts'
+import { equalBytes, utf8Text } from '../base/protocol/bytes.ts'
 import { keyFields, withoutUserData } from '../base/protocol/redaction.ts'
 import { keyAfter, spanOfPrefix } from '../base/protocol/scan.ts'
 import type { KeyMesh } from '../client/api.ts'
+import { keyPart } from '../client/arguments.ts'
 import { MARKER, markerOf } from '../client/claim-prefix.ts'
 import { bytes } from '../client/codecs.ts'
 import { internalsOf } from '../client/internals.ts'
@@ -114,7 +115,7 @@ async function persist(
       // Any error can come from a malformed record that a user has written into a store.
       const willRetry = isTemporary(error)
       const reason = withoutUserData(errorMessage(error))
-      const fields = { ...keyFields(utf8(prefix)), reason, willRetry }
+      const fields = { ...keyFields(keyPart(prefix)), reason, willRetry }
       logger.log('warn', 'cannot erase unused keys', fields)
       if (!willRetry) return false
     }

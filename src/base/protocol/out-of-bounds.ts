@@ -1,14 +1,13 @@
 import { Malformed } from './bytes.ts'
 import { type Failure, failure } from './errors.ts'
 import type { DataOperation, Increment } from './key-operation.ts'
+import { losslessText } from './lossless-text.ts'
 import type { OutOfBounds } from './result.ts'
 
 /** An increment that would have crossed a bound, with the counter that it found. */
 export interface RefusedIncrement extends OutOfBounds {
   readonly increment: Increment
 }
-
-const lenientUtf8 = new TextDecoder('utf-8', { ignoreBOM: true })
 
 /** Throws Malformed unless `write` is an increment. */
 export function refusedIncrement(
@@ -21,7 +20,7 @@ export function refusedIncrement(
 
 export function outOfBounds({ increment, value, expiresInMs }: RefusedIncrement): Failure {
   const { by, min, max } = increment
-  const key = lenientUtf8.decode(increment.key)
+  const key = losslessText(increment.key)
   const sum = value + by
   const bound = min !== undefined && sum < min ? `minimum is ${min}` : `maximum is ${max}`
   const message =

@@ -1,6 +1,7 @@
 import { DiskFault, isDiskDamage } from '../../base/platform/disk.ts'
 import { isError } from '../../base/platform/errors.ts'
 import { formatRoundedDuration } from '../../base/platform/units.ts'
+import { losslessText } from '../../base/protocol/lossless-text.ts'
 import type { AbsentNode } from '../../core/data/recovery/absent-nodes.ts'
 import type { GivenDisk, RecoveredPartition, Recovery } from '../../core/data/recovery/recovery.ts'
 import { NODE_DEFAULTS } from '../../core/runtime/limits.ts'
@@ -119,7 +120,7 @@ function reportedPartition(recovered: RecoveredPartition): ReportedPartition {
   const figures = { keys, committed, applied, lastEntryAt }
   if (lost !== undefined) return { partition, state: 'empty', reason: lost, ...figures }
   if (recovered.dropped === undefined) return { partition, state: kept, ...figures }
-  const lostKeys = recovered.dropped.keys.map((key) => new TextDecoder().decode(key))
+  const lostKeys = recovered.dropped.keys.map(losslessText)
   const named = JSON.stringify(lostKeys.slice(0, NAMED_KEYS_MAX))
   const isProven = recovered.dropped.isComplete && kept === 'recovered'
   const others = isProven ? 'all others are intact' : 'others may be missing, outdated or undeleted'

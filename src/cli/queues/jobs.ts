@@ -1,4 +1,5 @@
 import { utf8 } from '../../base/protocol/bytes.ts'
+import { keyPart } from '../../client/arguments.ts'
 import type { CallOptions } from '../../client/key-api.ts'
 import { jsonBytes } from '../../interfaces/http/json-bytes.ts'
 import type { DeadLetter, Queue } from '../../layers/queue/api.ts'
@@ -66,7 +67,7 @@ export function dead(invocation: Invocation): Promise<StreamedResult> {
   const asJson = ({ id, value, error, stack }: Letter) =>
     JSON.stringify({ id, value: jsonBytes(value), error, stack })
   const asText = ({ id, value, error }: Letter) =>
-    [utf8(id), value, utf8(error)].map((field) => formatBytes(field)).join('\t')
+    [keyPart(id), value, utf8(error)].map((field) => formatBytes(field)).join('\t')
   const format =
     invocation.values.get('json') === true ? jsonList('entries', asJson) : lines(asText)
   return withQueue(invocation, (jobs, call) => printItems(jobs.deadLetters(call), format))

@@ -163,7 +163,9 @@ export function errorResponseOf(failed: Failure, transaction?: TransactionRef): 
   if (code === 'unauthenticated') headers['www-authenticate'] = 'Bearer'
   if (revision !== undefined && revision > 0) Object.assign(headers, revisionHeaders(revision))
   const id = transaction === undefined ? {} : { id: formatTransactionId(transaction) }
-  const details = { ...failed.holder, ...failed.counter, ...id }
+  // Strict JSON parsers refuse the lone surrogates of a binary key.
+  const counter = failed.counter && { ...failed.counter, key: failed.counter.key.toWellFormed() }
+  const details = { ...failed.holder, ...counter, ...id }
   const error = { code, message, outcome, retryable: isRetryable(failed), ...details }
   return { status: CODES[code].status, headers, body: { error } }
 }

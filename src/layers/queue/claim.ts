@@ -1,4 +1,5 @@
 import { utf8 } from '../../base/protocol/bytes.ts'
+import { losslessText } from '../../base/protocol/lossless-text.ts'
 import type { JOB_KEYS } from '../../base/protocol/queue.ts'
 import type { Check, Lock, Op, Tx } from '../../client/api.ts'
 import type { Entry } from '../../client/key-api.ts'
@@ -7,7 +8,7 @@ import { attemptOf, TxView } from '../../client/transaction-attempt.ts'
 import { stackOf, summaryOf } from './failures.ts'
 import type { AttemptHistory } from './isolation.ts'
 import { BLOCKED_MS, type KeyRelease, readKeyRelease } from './keyed-job.ts'
-import { encodedKeyOf, idText } from './names.ts'
+import { encodedKeyOf } from './names.ts'
 import { countIn, hasOpenAttempt, jobKey, NO_BYTES, type Store } from './store.ts'
 import { runInTraceContext } from './trace-context.ts'
 
@@ -47,14 +48,14 @@ export class Claim<T, V> {
     this.lock = lock
     this.stored = stored
     this.#content = stored
-    this.job = { id: idText(stored.id), attempt: stored.attempt }
+    this.job = { id: losslessText(stored.id), attempt: stored.attempt }
   }
 
   /** Reads the job whose `lock` is held. Returns undefined if it is no longer pending. */
   static async read<T, V>(store: Store<T, V>, id: Uint8Array, lock: Lock) {
     const options = { signal: lock.signal, consistency: 'strong' } as const
     const get = (kind: keyof typeof JOB_KEYS) => store.raw.getEntry(jobKey(kind, id), options)
-    const hasKey = encodedKeyOf(idText(id)) !== undefined
+    const hasKey = encodedKeyOf(losslessText(id)) !== undefined
     const [pending, tries, trace, after, release] = await Promise.all([
       get('pending'),
       get('tries'),

@@ -1,10 +1,12 @@
 import { equalBytes, utf8 } from '../../base/protocol/bytes.ts'
+import { losslessText } from '../../base/protocol/lossless-text.ts'
 import { JOB_KEYS } from '../../base/protocol/queue.ts'
 import type { Check, Tx } from '../../client/api.ts'
+import { keyPart } from '../../client/arguments.ts'
 import type { Entry } from '../../client/key-api.ts'
 import { nameOfKey } from '../../client/operations/transactions/transaction-steps.ts'
 import { attemptOf, type Extension, TxView } from '../../client/transaction-attempt.ts'
-import { encodedKeyOf, idText } from './names.ts'
+import { encodedKeyOf } from './names.ts'
 import { jobKey, type Store } from './store.ts'
 
 /**
@@ -46,7 +48,7 @@ export class KeyedJob implements Extension {
 
   /** Resolves with the id of the job that has the key. If none does, `add` supplies one. */
   addIfAbsent(add: () => string): Promise<string> {
-    return this.#withHolder((holder) => (holder ? idText(holder) : this.#assign(add())))
+    return this.#withHolder((holder) => (holder ? losslessText(holder) : this.#assign(add())))
   }
 
   /** Resolves with the id of a job that has the key and has not begun. */
@@ -55,7 +57,7 @@ export class KeyedJob implements Extension {
       const hasBegun = holder && (await this.#tx.get(jobKey('tries', holder)))
       if (holder === undefined || hasBegun) return this.#assign(writer.add(holder))
       writer.update(holder)
-      return idText(holder)
+      return losslessText(holder)
     })
   }
 
@@ -93,7 +95,7 @@ export class KeyedJob implements Extension {
   }
 
   #assign(id: string): string {
-    this.#tx.put(this.#entry, utf8(id))
+    this.#tx.put(this.#entry, keyPart(id))
     return id
   }
 
@@ -121,7 +123,7 @@ export async function readKeyRelease(
   id: Uint8Array,
   getEntry: (key: Uint8Array) => Promise<Entry<Uint8Array> | undefined>
 ): Promise<KeyRelease> {
-  const encodedKey = encodedKeyOf(idText(id))
+  const encodedKey = encodedKeyOf(losslessText(id))
   if (encodedKey === undefined) return { checks: [], keys: [] }
   const checks: Check<Uint8Array>[] = []
   const keys = [jobKey('after', id)]
@@ -133,7 +135,7 @@ export async function readKeyRelease(
     keys.push(key)
     return undefined
   }
-  const successor = await release(utf8(JOB_KEYS.key + encodedKey))
+  const successor = await release(keyPart(JOB_KEYS.key + encodedKey))
   if (successor !== undefined) await release(jobKey('delay', successor))
   return { checks, keys }
 }

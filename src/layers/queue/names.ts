@@ -6,11 +6,10 @@ import type { Runtime } from '../../client/api.ts'
 import { describeArgument } from '../../client/arguments.ts'
 
 const JOB_KEY_BYTES_MAX = 256
-const lenientUtf8 = new TextDecoder('utf-8', { ignoreBOM: true })
 
 /** Returns what the keys of a queue begin with. Throws invalid_argument. */
 export function prefixOfQueue(name: string): string {
-  if (typeof name === 'string' && /^[^{}]+$/.test(name)) return `queue/{${name}}/`
+  if (typeof name === 'string' && /^[^{}\p{Cs}]+$/u.test(name)) return `queue/{${name}}/`
   throw invalid(`the name of a queue must be text without braces, not ${describeArgument(name)}`)
 }
 
@@ -33,9 +32,6 @@ export function newJobId(
   const dueAt = digits(Math.max(0, Math.floor(runtime.now())) + delayMs, 12)
   return dueAt + digits(sequence % 2 ** 16, 4) + hex(runtime.randomBytes(8))
 }
-
-/** A job that was written as a plain key can have any bytes as its id. */
-export const idText = (id: Uint8Array): string => lenientUtf8.decode(id)
 
 /** Returns the time at which a job was first due, unless `newJobId` has not made its id. */
 export const dueTimeOf = (id: string): number | undefined =>

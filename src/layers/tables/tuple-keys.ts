@@ -1,8 +1,9 @@
-import { concatBytes, equalBytes, toUint8Array } from '../../base/protocol/bytes.ts'
+import { concatBytes } from '../../base/protocol/bytes.ts'
 import { invalid } from '../../base/protocol/errors.ts'
+import { keyPart } from '../../client/arguments.ts'
 import { describeValue } from '../../client/codecs.ts'
-import type { TuplePart } from '../../client/key-api.ts'
-import { decodeValue, encodeValue, ORDERED_TYPES, splitTuple } from './tuple.ts'
+import type { Key, TuplePart } from '../../client/key-api.ts'
+import { decodeTuple, encodeValue, ORDERED_TYPES } from './tuple.ts'
 
 /**
  * Returns a key that sorts by its first part, then by its second, and so on. Numbers, bigints and
@@ -28,16 +29,11 @@ function packPart(part: unknown, index: number): Uint8Array {
 /**
  * Returns the parts of a key from `packTuple`. Throws `invalid_argument` for any other key.
  * @example
- * const [, customer, number] = unpackTuple(entry.keyBytes)
+ * const [, customer, number] = unpackTuple(entry.key)
  */
-export function unpackTuple(key: Uint8Array): TuplePart[] {
-  const bytes = toUint8Array(key)
-  if (bytes === undefined)
-    throw invalid(`unpackTuple needs the keyBytes of an entry, not ${describeValue(key)}`)
-  return splitTuple(bytes).map((encoded, index) => {
-    const part = decodeValue(encoded)
-    const again = encodeValue(part)
-    if (part !== undefined && again !== undefined && equalBytes(again, encoded)) return part
-    throw invalid(`the key is not a tuple from packTuple: part ${index} is malformed`)
-  })
+export function unpackTuple(key: Key): TuplePart[] {
+  const parts = decodeTuple(keyPart(key))
+  const index = parts.indexOf(undefined)
+  if (index < 0) return parts as TuplePart[]
+  throw invalid(`the key is not a tuple from packTuple: part ${index} is malformed`)
 }

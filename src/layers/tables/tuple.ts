@@ -1,6 +1,7 @@
 import {
   builtinTypeOf,
   concatBytes,
+  equalBytes,
   toUint8Array,
   utf8,
   utf8Text
@@ -44,6 +45,15 @@ export function encodeValue(value: unknown): Uint8Array | undefined {
 export function encodeTuple(values: readonly unknown[]): Uint8Array | undefined {
   const parts = values.map(encodeValue)
   return parts.every((part) => part !== undefined) ? concatBytes(parts) : undefined
+}
+
+/** Reverses `encodeTuple`. A part that it has not written is undefined. */
+export function decodeTuple(tuple: Uint8Array): (TuplePart | undefined)[] {
+  return splitTuple(tuple).map((encoded) => {
+    const part = decodeValue(encoded)
+    const again = encodeValue(part)
+    return again !== undefined && equalBytes(again, encoded) ? part : undefined
+  })
 }
 
 /** Splits a tuple into its encoded values. */

@@ -1,22 +1,10 @@
 import type { JsonKey } from '../../../base/protocol/inspection/api.ts'
+import { INVALID_BYTE_OFFSET, losslessText } from '../../../base/protocol/lossless-text.ts'
 
 /** Bytes as a string with one character per byte, so that `<` and `startsWith` compare bytes. */
 export type ByteString = string
 
 const ARGUMENTS_MAX = 8_192
-
-const decoder = new TextDecoder('utf-8', { ignoreBOM: true })
-
-/** The well-formed multi-byte sequences of UTF-8 (RFC 3629, section 4). */
-const SEQUENCES = [
-  /[\xc2-\xdf][\x80-\xbf]/,
-  /(?:\xe0[\xa0-\xbf]|\xed[\x80-\x9f]|[\xe1-\xec\xee\xef][\x80-\xbf])[\x80-\xbf]/,
-  /(?:\xf0[\x90-\xbf]|\xf4[\x80-\x8f]|[\xf1-\xf3][\x80-\xbf])[\x80-\xbf]{2}/
-].map(({ source }) => source)
-const NON_ASCII = new RegExp(`((?:${SEQUENCES.join('|')}){1,1024})|[\\x80-\\xff]`, 'g')
-
-/** `decodeText` turns an invalid byte into the lone surrogate 0xdc00 + byte, as in PEP 383. */
-const INVALID_BYTE_OFFSET = 0xdc00
 
 /** Characters that are invisible or that reorder the text around them, and invalid bytes. */
 export const HIDDEN = /[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}]/u
@@ -35,13 +23,7 @@ export function fromArray(array: Uint8Array): ByteString {
 export const encodeText = (text: string): ByteString => fromArray(new TextEncoder().encode(text))
 
 /** Decodes UTF-8 without losing invalid bytes. The result is well-formed if there are none. */
-export function decodeText(bytes: ByteString): string {
-  return bytes.replace(NON_ASCII, (match, valid?: string) =>
-    valid === undefined
-      ? String.fromCharCode(INVALID_BYTE_OFFSET + match.charCodeAt(0))
-      : decoder.decode(toArray(valid))
-  )
-}
+export const decodeText = (bytes: ByteString): string => losslessText(toArray(bytes))
 
 const hex = (value: number, digits = 2): string => value.toString(16).padStart(digits, '0')
 

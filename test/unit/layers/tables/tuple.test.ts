@@ -44,7 +44,7 @@ test('values without an order have no encoding', () => {
 
 test('a plain key refuses missing parts, and only a whole tuple is unpacked', () => {
   expect(() => packTuple(['a', undefined as never])).toThrow('part 1 of the tuple (undefined)')
-  expect(() => unpackTuple('a' as never)).toThrow('keyBytes')
+  expect(() => unpackTuple('a')).toThrow('not a tuple')
   const truncated = ['a', 1, 1n, true].map((part) => packTuple([part]).subarray(0, -1))
   for (const key of [
     ...truncated,
