@@ -18,12 +18,13 @@ import {
   checkSignal,
   checkTimeout
 } from './arguments.ts'
+import type { TokenSource } from './auth/token.ts'
 import { LOGGED_OUT, TokenRefresh } from './auth/token-refresh.ts'
 import { throwWithCallers } from './callers.ts'
 import { jsonOrText } from './codecs.ts'
 import type { Connector } from './connectors/connector.ts'
 import { libp2pConnector } from './connectors/libp2p.ts'
-import { readToken } from './connectors/token-option.ts'
+import { checkTokenText, readToken } from './connectors/token-option.ts'
 import { isSocketUrl, socketConnector } from './connectors/websocket.ts'
 import type { Codec } from './key-api.ts'
 import { backendOf, type Defaults, openKeyMesh } from './keymesh.ts'
@@ -34,17 +35,17 @@ import { SiteSelector } from './routing/site-selector.ts'
 import type { RouterTransport } from './routing/types.ts'
 import { traceConnections } from './tracing.ts'
 
-const OPTIONS: readonly (keyof ConnectOptions | 'codec')[] = [
+const CLIENT_OPTIONS: readonly (keyof ClientOptions | 'codec')[] = [
   'seeds',
   'clusterKey',
   'token',
   'codec',
   'timeout',
   'consistency',
-  'retryOverloaded',
-  'wait',
-  'signal'
+  'retryOverloaded'
 ]
+const OPTIONS = [...CLIENT_OPTIONS, 'wait', 'signal']
+
 /** Options of `connect`, which also accepts a `codec`. */
 export interface ConnectOptions {
   /**
@@ -86,8 +87,10 @@ export interface ConnectOptions {
   signal?: AbortSignal
 }
 
+/** Options of `createClient`, which also accepts a `codec`. */
+export type ClientOptions = Omit<ConnectOptions, 'wait' | 'signal'>
+
 interface ClientConnection {
-  /** A started router that has received the cluster map. */
   readonly router: RequestRouter
   readonly defaults: Defaults
   readonly tokens?: TokenRefresh | undefined
@@ -118,10 +121,7 @@ export async function connect<V>(
 ): Promise<KeyMesh<V>> {
   checkNames(options, OPTIONS)
   const codec = checkCodec(options.codec) ?? jsonOrText<V>()
-  const { router, defaults, tokens } = await openClient(options).catch(throwWithCallers)
-  const backend = { ...backendOf(router), tokens }
-  backend.context.warn = emitWarning
-  return openKeyMesh(backend, defaults, codec)
+  return clientOf(await openClient(options).catch(throwWithCallers), codec)
 }
 
 /**
@@ -136,40 +136,74 @@ export async function connectReader<V = unknown>(
   return openReader(await openClient(options).catch(throwWithCallers), codec)
 }
 
+/**
+ * Like `connect`, but returns the client at once, and throws only for an invalid option. The client
+ * connects at its first call or subscription, and keeps trying until it is closed. Each call waits
+ * for that until its own timeout. If the `token` function returns null at first, the client is
+ * logged out until `refreshToken`.
+ * @example
+ * const client = createClient({ seeds: 'localhost:7101' })
+ */
+export function createClient<V = unknown>(
+  options: ClientOptions & { codec?: Codec<V> } = {}
+): KeyMesh<V> {
+  return clientOf(openOnDemand(options), checkCodec(options.codec) ?? jsonOrText<V>())
+}
+
+/** Like `createClient`, but returns the smaller client of `connectReader`. */
+export function createReader<V = unknown>(
+  options: ClientOptions & { codec?: Codec<V> } = {}
+): KeyMeshReader<V> {
+  return openReader(openOnDemand(options), checkCodec(options.codec) ?? jsonOrText<V>())
+}
+
+function clientOf<V>({ router, defaults, tokens }: ClientConnection, codec: Codec<V>): KeyMesh<V> {
+  const backend = { ...backendOf(router), tokens }
+  backend.context.warn = emitWarning
+  return openKeyMesh(backend, defaults, codec)
+}
+
+function openOnDemand(options: ClientOptions): ClientConnection {
+  checkNames(options, CLIENT_OPTIONS)
+  const connector = connectorFor(options)
+  const defaults = defaultsOf(options)
+  const { timeoutMs } = defaults
+  const { tokens, source, handshakeMs } = loginOf(connector, options.token, timeoutMs)
+  const transport = connector.openOnDemand(handshakeMs, source)
+  const router = newRouter(connector, transport, { timeoutMs, tokens, isTool: false })
+  router.startOnDemand()
+  // Until it is loaded, slower code computes the same hash.
+  void loadHash()
+  return { router, tokens, defaults }
+}
+
+/** Resolves when the router has received the cluster map. */
 export async function openClient(
   options: ConnectOptions,
   observer?: ConnectObserver,
   isTool = false
 ): Promise<ClientConnection> {
   const connector = connectorFor(options)
-  const { seeds, timers, hasSingleLink } = connector
-  const { onWaiting, onOutOfReach }: ConnectObserver = observer ?? connector
-  const timeoutMs = checkTimeout(options.timeout) ?? TIMEOUT_MS_DEFAULT
-  const consistency = checkConsistency(options.consistency) ?? 'strong'
+  const { seeds, timers } = connector
+  const defaults = defaultsOf(options)
+  const { timeoutMs } = defaults
   const waits = checkFlag(options.wait, 'wait') ?? true
-  const retryOverloaded = checkFlag(options.retryOverloaded, 'retryOverloaded')
   const signal = checkSignal(options.signal)
   signal?.throwIfAborted()
   const startedAt = realClock.monotonic()
-  const { open, tokens } = await transportOpener(connector, options.token, timeoutMs, signal)
-  const tokenMs = typeof options.token === 'function' ? realClock.monotonic() - startedAt : 0
+  const { token } = options
+  const first = token === undefined ? token : await readToken(token, connector, timeoutMs, signal)
+  if (first === null) throw errorOf(LOGGED_OUT)
+  const { tokens, source, handshakeMs } = loginOf(connector, token, timeoutMs, first)
+  const tokenMs = tokens ? realClock.monotonic() - startedAt : 0
   await loadHash()
   const start = async (queuedMs: number): Promise<RequestRouter> => {
     const stalledMs = tokenMs + queuedMs
     if (stalledMs >= timeoutMs) throw timeoutError(timeoutMs, `not connected; ${seeds.join(', ')}`)
-    const shared = { seeds, timers, clock: realClock }
-    const sites = new SiteSelector(await open(), { ...shared, timeoutMs, isTool })
-    const router = new RequestRouter({
-      ...shared,
-      random: systemRandom(),
-      transport: traceConnections(tokens?.wrap(sites) ?? sites),
-      siteEvents: sites,
-      tokenEvents: tokens,
-      hasSingleLink,
-      ...(onOutOfReach === undefined ? {} : { onOutOfReach })
-    })
+    const transport = await connector.open(handshakeMs, source)
+    const router = newRouter(connector, transport, { timeoutMs, tokens, isTool }, observer)
     const cancelNotice = timers.after(WAITING_NOTICE_MS, () =>
-      onWaiting?.(router.connectionProblem)
+      observer?.onWaiting?.(router.connectionProblem)
     )
     try {
       await waitForClusterMap(router, { timeoutMs, stalledMs, signal, waits })
@@ -179,32 +213,60 @@ export async function openClient(
     return router
   }
   const router = await connector.queue(`${seeds} ${timeoutMs} ${waits}`, start, signal)
-  return { router, tokens, defaults: { timeoutMs, consistency, retryOverloaded } }
+  return { router, tokens, defaults }
 }
 
-/** Gets the first token, and returns a function that opens a transport with it. */
-async function transportOpener(
+function defaultsOf(options: ClientOptions): Defaults {
+  return {
+    timeoutMs: checkTimeout(options.timeout) ?? TIMEOUT_MS_DEFAULT,
+    consistency: checkConsistency(options.consistency) ?? 'strong',
+    retryOverloaded: checkFlag(options.retryOverloaded, 'retryOverloaded')
+  }
+}
+
+function newRouter(
+  connector: Connector,
+  transport: RouterTransport,
+  { tokens, ...site }: { tokens: TokenRefresh | undefined; timeoutMs: number; isTool: boolean },
+  { onOutOfReach }: ConnectObserver = connector
+): RequestRouter {
+  const { seeds, timers, hasSingleLink } = connector
+  const shared = { seeds, timers, clock: realClock }
+  const sites = new SiteSelector(transport, { ...shared, ...site })
+  return new RequestRouter({
+    ...shared,
+    random: systemRandom(),
+    transport: traceConnections(tokens?.wrap(sites) ?? sites),
+    siteEvents: sites,
+    tokenEvents: tokens,
+    checkFirstView: refusalOf,
+    hasSingleLink,
+    ...(onOutOfReach === undefined ? {} : { onOutOfReach })
+  })
+}
+
+/** What a transport needs to log in. `first` is the token, if it has been read already. */
+function loginOf(
   connector: Connector,
   option: ConnectOptions['token'],
   timeoutMs: number,
-  signal: AbortSignal | undefined
-): Promise<{ open(): Promise<RouterTransport>; tokens?: TokenRefresh }> {
+  first?: string
+): { handshakeMs: number; source?: TokenSource; tokens?: TokenRefresh } {
   // The caller's timeout decides how slow a handshake may be, but later calls may have longer ones.
   const handshakeMs = Math.max(timeoutMs, TIMEOUT_MS_DEFAULT)
-  const token = option === undefined ? '' : await readToken(option, connector, timeoutMs, signal)
-  if (token === null) throw errorOf(LOGGED_OUT)
+  if (option === undefined) return { handshakeMs }
   if (typeof option !== 'function') {
-    const source = option === undefined ? undefined : () => token
-    return { open: () => connector.open(handshakeMs, source) }
+    const token = first ?? checkTokenText(option, connector)
+    return { handshakeMs, source: () => token }
   }
-  const tokens = new TokenRefresh(token, {
+  const tokens = new TokenRefresh(first, {
     warn: emitWarning,
     readToken: (stopped) => readToken(option, connector, handshakeMs, stopped),
     clock: realClock,
     timers: connector.timers,
     random: systemRandom()
   })
-  return { tokens, open: () => connector.open(handshakeMs, tokens.source) }
+  return { handshakeMs, tokens, source: tokens.source }
 }
 
 /** Starts the router. On failure, closes it before rejecting. */
@@ -227,11 +289,7 @@ function waitForClusterMap(
     }
     const fail = (reason: unknown): void => finish(() => router.close(() => reject(reason), 0))
     const onAbort = (): void => fail(signal?.reason)
-    const onReady = (): void => {
-      const refusal = router.view && refusalOf(router.view)
-      if (refusal !== undefined) fail(errorOf(refusal))
-      else finish(resolve)
-    }
+    const onReady = (): void => finish(resolve)
     const stopTimer = router.timers.after(timeoutMs - stalledMs, () =>
       fail(timeoutError(timeoutMs, router.connectionProblem))
     )

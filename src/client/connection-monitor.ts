@@ -1,8 +1,9 @@
 import type { Cancel } from '../base/platform/clock.ts'
-import { CODES, errorOf, type Failure, failure } from '../base/protocol/errors.ts'
+import { CODES, errorOf, failure } from '../base/protocol/errors.ts'
 import type { ClientLinks, ReaderInternals } from './internals.ts'
 import { Listeners } from './listeners.ts'
 import type { ConnectionState, Subscribable } from './live-api.ts'
+import type { Outage } from './routing/link-status.ts'
 
 const CHECK_INTERVAL_MS = 250
 const CONNECTED: ConnectionState = { status: 'connected' }
@@ -39,9 +40,11 @@ export class ConnectionMonitor implements Subscribable<ConnectionState> {
   get current(): ConnectionState {
     const { links, isClosed } = this.#client
     const outage = isClosed() ? CLOSED : (links.tokens?.outage ?? links.router?.outage)
-    if (outage?.code === this.#state.error?.code) return this.#state
+    const { status, error } = this.#state
+    const isSame = outage ? outage.code === error?.code && statusOf(outage) === status : !error
+    if (isSame) return this.#state
     if (outage === undefined) this.#recoveries++
-    this.#state = stateOf(outage)
+    this.#state = outage ? { status: statusOf(outage), error: errorOf(outage) } : CONNECTED
     return this.#state
   }
 
@@ -82,9 +85,7 @@ export class ConnectionMonitor implements Subscribable<ConnectionState> {
   }
 }
 
-function stateOf(outage: Failure | undefined): ConnectionState {
-  if (outage === undefined) return CONNECTED
-  const { code } = outage
-  const status = code === 'closed' || code === 'unauthenticated' ? code : 'disconnected'
-  return { status, error: errorOf(outage) }
+function statusOf({ code, isFirstAttempt }: Outage) {
+  if (isFirstAttempt) return 'connecting'
+  return code === 'closed' || code === 'unauthenticated' ? code : 'disconnected'
 }

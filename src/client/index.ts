@@ -44,7 +44,14 @@ export type {
 } from './api.ts'
 export type { BatchContents, ChangeBatch, ChangesOptions, KeyMetadata } from './changes-api.ts'
 export { bytes, json, text } from './codecs.ts'
-export { type ConnectOptions, connect, connectReader } from './connect.ts'
+export {
+  type ClientOptions,
+  type ConnectOptions,
+  connect,
+  connectReader,
+  createClient,
+  createReader
+} from './connect.ts'
 export { liveConnection, refreshToken } from './connection.ts'
 export { type HoldOptions, hold } from './hold.ts'
 export type { CallOptions, Codec, Entry, Key, KeyEntry, Range, TxScanOptions } from './key-api.ts'

@@ -80,7 +80,14 @@ import { RedisReader, type RedisReaderDeps } from './redis.ts'
 import type { RequestRouter } from './routing/request-router.ts'
 import type { CallKind, CallOf, CallOutcome, OnOutcome } from './routing/types.ts'
 import { runtimeOf } from './runtime.ts'
-import { checkScan, iterateScan, partitionCount, scanDecoder, scanTarget } from './scan.ts'
+import {
+  awaitMap,
+  checkScan,
+  iterateScan,
+  partitionCount,
+  scanDecoder,
+  scanTarget
+} from './scan.ts'
 import { openSnapshot } from './snapshot.ts'
 import type { Snapshot, SnapshotOptions } from './snapshot-api.ts'
 import { traceCalls } from './tracing.ts'
@@ -324,13 +331,17 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
   scan<T extends V = V>(options: ScanOptions = {}): AsyncIterableIterator<Entry<T> | KeyEntry> {
     if (this.#shared.isClosed) throw errorOf(failure('closed', CLOSED))
     const { signal, timeout, consistency, ...scanOptions } = checkScan(options)
-    const query = {
+    const range = { ...options }
+    const queryOf = () => ({
       ...scanOptions,
-      ...scanTarget(this.#namespace, options, partitionCount(this.#context)),
+      ...scanTarget(this.#namespace, range, partitionCount(this.#context)),
       consistency: consistency ?? this.#defaults.consistency
-    }
+    })
     const timeoutMs = timeout ?? this.#defaults.timeoutMs
-    const decode = scanDecoder<V, T>(this.#namespace, query.keysOnly)
+    const query = this.#context.map
+      ? queryOf()
+      : () => awaitMap(this.#context, { timeoutMs, signal }).then(queryOf)
+    const decode = scanDecoder<V, T>(this.#namespace, scanOptions.keysOnly)
     return iterateScan(this.#context, query, { timeoutMs, signal, decode })
   }
 

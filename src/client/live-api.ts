@@ -25,6 +25,8 @@ export type LiveState<T> =
 /** Whether a client can reach its cluster. */
 export type ConnectionState =
   | { readonly status: 'connected'; readonly error?: undefined }
+  /** Only with `createClient` or `createReader`: the first attempt has not ended. */
+  | { readonly status: 'connecting'; readonly error: KeyMeshError }
   /** No node responds, and the client keeps trying. With `wrong_cluster`, connect again. */
   | { readonly status: 'disconnected'; readonly error: KeyMeshError }
   /** The nodes refuse the token or the cluster key, or nobody is logged in. */

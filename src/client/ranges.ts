@@ -6,7 +6,7 @@ import type { Range } from './key-api.ts'
 import { type CountOutcome, countRange } from './operations/scans/count-range.ts'
 import { type DeleteRangeOutcome, deleteRange } from './operations/scans/delete-range.ts'
 import { toPromise } from './promises.ts'
-import { partitionCount } from './scan.ts'
+import { awaitMap, partitionCount } from './scan.ts'
 
 const BOUNDS = ['prefix', 'start', 'end'] as const
 
@@ -18,7 +18,8 @@ export async function countKeys<V>(
 ): Promise<number> {
   const names = ['signal', 'timeout', 'consistency'] as const
   const { span, groups, signal, timeoutMs, consistency } = checkRange(client, options, names)
-  const query = { span, groups, consistency: consistency ?? defaultConsistency }
+  if (!client.context.map) await awaitMap(client.context, { timeoutMs, signal })
+  const query = { span, groups: groups(), consistency: consistency ?? defaultConsistency }
   const { count } = await toPromise<CountOutcome>(signal, (done) =>
     countRange(client.context, query, { timeoutMs }, done)
   )
@@ -37,9 +38,10 @@ export async function clearRange<V>(
     throw invalid(`${unset} is ${options[unset]}; give it a value, or omit it`)
   if (span.start.length === 0 && span.end === undefined)
     throw invalid('the range has all keys of the cluster; give a prefix, or clear a namespace')
+  if (!client.context.map) await awaitMap(client.context, { timeoutMs, signal })
   const limits = { timeoutMs, deadline: Number.POSITIVE_INFINITY }
   const { deleted } = await toPromise<DeleteRangeOutcome>(signal, (done) =>
-    deleteRange(client.context, { groups, span }, limits, done)
+    deleteRange(client.context, { groups: groups(), span }, limits, done)
   )
   return { deleted }
 }
@@ -50,6 +52,6 @@ function checkRange<V>(client: ClientInternals<V>, options: Range, names: readon
   const { prefix: _prefix, start: _start, end: _end, ...call } = options
   const { signal, timeout: timeoutMs = client.timeoutMs, consistency } = checkOptions(call, names)
   const range = client.namespace.range(options)
-  const groups = groupsOf(range, partitionCount(client.context))
+  const groups = () => groupsOf(range, partitionCount(client.context))
   return { span: range.span, groups, signal, timeoutMs, consistency }
 }

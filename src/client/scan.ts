@@ -24,17 +24,22 @@ import {
   type StreamQuery
 } from './operations/scans/scan.ts'
 import { toPromise } from './promises.ts'
+import type { OnOutcome } from './routing/types.ts'
 
 export async function* iterateScan<E>(
   context: ScanContext,
-  query: StreamQuery,
+  query: StreamQuery | (() => Promise<StreamQuery>),
   scanOptions: StreamOptions & {
     readonly signal: AbortSignal | undefined
     readonly decode: (entry: StreamEntry) => E
   }
 ): AsyncGenerator<E, undefined, undefined> {
   const { signal, decode, ...options } = scanOptions
-  const stream = new ScanStream(context, query, options)
+  const stream = new ScanStream(
+    context,
+    typeof query === 'function' ? await query() : query,
+    options
+  )
   try {
     for (;;) {
       const { entries } = await toPromise<ScanBatch>(signal, (done) => {
@@ -92,6 +97,16 @@ export function checkScan(options: ScanOptions): CheckedScan {
 
 export const partitionCount = (context: CallContext): number =>
   clusterMapOf(context).settings.partitions
+
+/** A client from `createClient` has no cluster map until it has connected. */
+export async function awaitMap(
+  context: Pick<CallContext, 'call'>,
+  { timeoutMs, signal }: { readonly timeoutMs: number; readonly signal: AbortSignal | undefined }
+): Promise<void> {
+  await toPromise(signal, (done: OnOutcome<'await-map'>) =>
+    context.call({ kind: 'await-map' }, { timeoutMs }, done)
+  )
+}
 
 export function clusterMapOf({ map }: CallContext): ClusterMap {
   if (map !== undefined) return map

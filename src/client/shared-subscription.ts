@@ -70,8 +70,8 @@ class SharedSubscription<T> {
   #attempt: AbortController | undefined
   /** The monitor's generation when the last attempt began, or -1 if that was discarded. */
   #generation = -1
-  /** The visitor for whom the last attempt began. */
-  #visitor: string | undefined
+  /** The client's `visitorChanges` when the last attempt began. */
+  #visitorChanges: number | undefined
   #failures = 0
   #retryAt = Number.POSITIVE_INFINITY
   #result: { readonly data: T; readonly origin: Origin } | undefined
@@ -114,7 +114,7 @@ class SharedSubscription<T> {
     const { tokens } = this.#source.client.links
     if (tokens?.hasSessionEnded) {
       if (this.#generation >= 0) this.#discard(errorOf(LOGGED_OUT))
-    } else if (tokens?.visitor !== this.#visitor) this.#discard(undefined)
+    } else if (tokens?.visitorChanges !== this.#visitorChanges) this.#discard(undefined)
     if (this.#attempt === undefined && this.#monitor.current.status === 'connected') {
       if (this.#generation !== this.#monitor.generation || this.#now >= this.#retryAt) this.#start()
     }
@@ -133,7 +133,7 @@ class SharedSubscription<T> {
   #start(): void {
     this.#attempt = new AbortController()
     this.#generation = this.#monitor.generation
-    this.#visitor = this.#source.client.links.tokens?.visitor
+    this.#visitorChanges = this.#source.client.links.tokens?.visitorChanges
     const { signal } = this.#attempt
     const show: Show<T> = (origin, read) => {
       if (!signal.aborted) this.#show(origin, read)
@@ -180,7 +180,7 @@ class SharedSubscription<T> {
     if (connection.status === 'closed') return { status: 'failed', error: connection.error }
     if (connection.status !== 'connected') this.#disconnectedAt = this.#now
     if (this.#error && !isTemporary(this.#error)) return { status: 'failed', error: this.#error }
-    const error = connection.error ?? this.#error
+    const error = (connection.status === 'connecting' ? undefined : connection.error) ?? this.#error
     if (this.#result === undefined) return { status: 'loading', error }
     const { data, origin } = this.#result
     if (error !== undefined) return { status: 'stale', data, error }

@@ -14,6 +14,7 @@ import { type CountOutcome, countRange } from './operations/scans/count-range.ts
 import type { StreamEntry } from './operations/scans/scan.ts'
 import { toPromise } from './promises.ts'
 import {
+  awaitMap,
   checkScan,
   clusterMapOf,
   iterateScan,
@@ -54,6 +55,7 @@ export async function openSnapshot<V>(
     throw invalid('at is undefined; omit it to read the present')
   const at = checkMoment(options.at, 'at')
   const { prefix } = client.namespace.range(options)
+  if (!client.context.map) await awaitMap(client.context, { timeoutMs, signal })
   const map = clusterMapOf(client.context)
   const lease = new SnapshotLease(client, { prefix, at, timeoutMs, signal, onProgress })
   const moment = await lease.open()

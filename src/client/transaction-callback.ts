@@ -36,7 +36,7 @@ import { PendingWrites } from './pending-writes.ts'
 import { abortError } from './promises.ts'
 import { planOf } from './routing/transaction-plan.ts'
 import type { AbortCause } from './routing/types.ts'
-import { partitionCount } from './scan.ts'
+import { awaitMap, partitionCount } from './scan.ts'
 import { Attempt, type Extension, TxView } from './transaction-attempt.ts'
 
 interface CallbackOptions {
@@ -131,6 +131,8 @@ class CallbackRunner {
   }
 
   async run<R>(callback: (attempt: Attempt) => Promise<R>): Promise<R> {
+    if (!this.#context.map)
+      await Promise.race([this.#stopped, awaitMap(this.#context, this.#options)])
     for (let number = 1; ; number++) {
       const attempt = new Attempt(this.#retryLoop, this.#controller.signal, number)
       const outcome = await this.#call(attempt, callback)

@@ -58,9 +58,14 @@ export class TokenRefresh implements TokenEvents {
   readonly #links = new Map<PeerId, () => void>()
   /** The token of each login in progress, by address. */
   readonly #sent = new Map<string, string>()
+  /** The dials that wait for the first call of the token function. */
+  readonly #heldDials: (() => void)[] = []
   #token: string
-  /** `untried`: the token is the first or replaces a refused one, and no node has accepted it. */
-  #state: 'untried' | 'accepted' | 'refused' | 'logged-out' = 'untried'
+  /**
+   * - `none`: the token function has returned nothing yet.
+   * - `untried`: the token is the first or replaces a refused one, and no node has accepted it.
+   */
+  #state: 'none' | 'untried' | 'accepted' | 'refused' | 'logged-out'
   /** On the wall clock, because the monotonic one may stop while the device sleeps. */
   #receivedAt: number
   /** The consecutive calls of the token function that have led to no login. */
@@ -68,9 +73,11 @@ export class TokenRefresh implements TokenEvents {
   /** Set while the token function is running, or a call of it is waiting for its back-off. */
   #reading: AbortController | undefined
   /** Only then does null log out. Otherwise it may mean that the next token is not ready yet. */
-  #isRequested = false
+  #isRequested: boolean
   #wasNull = false
   #visitor: string | undefined
+  #visitorChanges = 0
+  #isFirstCaller = true
   #isLoginDue = false
   #logins = 0
   #hasWarned = false
@@ -78,10 +85,13 @@ export class TokenRefresh implements TokenEvents {
   #problem: string | undefined
   #stopTimer: Cancel = () => {}
 
-  constructor(token: string, deps: TokenRefreshDeps) {
+  /** Without `token`, the first dial calls the token function. */
+  constructor(token: string | undefined, deps: TokenRefreshDeps) {
     this.#deps = deps
-    this.#token = token
-    this.#visitor = visitorOf(token)
+    this.#token = token ?? ''
+    this.#state = token === undefined ? 'none' : 'untried'
+    this.#isRequested = token === undefined
+    this.#visitor = visitorOf(this.#token)
     this.#receivedAt = deps.clock.wall()
   }
 
@@ -98,6 +108,16 @@ export class TokenRefresh implements TokenEvents {
   /** Identifies the visitor of the current token. Undefined for a user's own token. */
   get visitor(): string | undefined {
     return this.#visitor
+  }
+
+  /** Grows whenever `visitor` changes, except with the first result of the token function. */
+  get visitorChanges(): number {
+    return this.#visitorChanges
+  }
+
+  /** Whether no logout, and no login of anybody else, can have followed the client's creation. */
+  get isFirstCaller(): boolean {
+    return this.#isFirstCaller && !this.hasSessionEnded
   }
 
   /** Whether the client has no valid token, and the token function says that there is none. */
@@ -117,7 +137,7 @@ export class TokenRefresh implements TokenEvents {
   }
 
   get #hasToken(): boolean {
-    return this.#state !== 'refused' && this.#state !== 'logged-out'
+    return this.#state === 'untried' || this.#state === 'accepted'
   }
 
   /**
@@ -137,6 +157,8 @@ export class TokenRefresh implements TokenEvents {
       waiter(failure('timeout', `${cause} within ${timeoutMs} ms`))
     })
     this.#awaitingToken.add(waiter)
+    // Without an earlier token, nothing shows that the new one is for the same caller.
+    if (this.#state === 'none') this.#isFirstCaller = false
     this.#isRequested = true
     this.#reading?.abort()
     this.#reading = undefined
@@ -148,16 +170,20 @@ export class TokenRefresh implements TokenEvents {
   /** `inner` must take its tokens from `source`. */
   wrap(inner: RouterTransport): RouterTransport {
     let router: TransportHandlers | undefined
+    const dial = (address: string): void => {
+      if (this.#hasToken) inner.dial(address)
+      else if (this.#state === 'none' && this.#problem === undefined) {
+        this.#heldDials.push(() => dial(address))
+        this.#refresh()
+      } else this.#deps.timers.soon(() => router?.dialFailed(address, 'stale-token', this.#problem))
+    }
     return {
       start: (handlers) => {
         router = handlers
         inner.start(this.#handlersFor(inner, handlers))
         this.#refreshBeforeExpiry()
       },
-      dial: (address) => {
-        if (this.#hasToken) inner.dial(address)
-        else this.#deps.timers.soon(() => router?.dialFailed(address, 'stale-token', this.#problem))
-      },
+      dial,
       send: inner.send.bind(inner),
       close: inner.close.bind(inner),
       stop: (done) => {
@@ -269,6 +295,7 @@ export class TokenRefresh implements TokenEvents {
         'KEYMESH_NO_TOKEN'
       )
     }
+    this.#releaseDials()
     settle(this.#awaitingToken, failure('unavailable', this.#problem))
     this.#refresh()
   }
@@ -282,10 +309,16 @@ export class TokenRefresh implements TokenEvents {
   #logOut(): void {
     this.#reading = undefined
     this.#state = 'logged-out'
+    this.#isFirstCaller = false
     this.#closeLinks()
+    this.#releaseDials()
     this.onNewCaller()
     settle(this.#awaitingLogin, LOGGED_OUT)
     settle(this.#awaitingToken)
+  }
+
+  #releaseDials(): void {
+    for (const dial of this.#heldDials.splice(0)) dial()
   }
 
   #closeLinks(): void {
@@ -302,6 +335,9 @@ export class TokenRefresh implements TokenEvents {
   #adopt(token: string): void {
     const previous = this.#token
     const wasRefused = !this.#hasToken
+    const isNewCaller = this.#state !== 'none' && callerOf(token) !== callerOf(previous)
+    if (isNewCaller) this.#isFirstCaller = false
+    if (isNewCaller && visitorOf(token) !== this.#visitor) this.#visitorChanges++
     if (wasRefused) this.#state = 'untried'
     this.#token = token
     this.#receivedAt = this.#deps.clock.wall()
@@ -313,7 +349,8 @@ export class TokenRefresh implements TokenEvents {
     this.#problem = undefined
     this.#refreshBeforeExpiry()
     if (wasRefused || token !== previous) this.#closeLinks()
-    if (callerOf(token) !== callerOf(previous)) this.onNewCaller()
+    this.#releaseDials()
+    if (isNewCaller) this.onNewCaller()
     if (this.#awaitingToken.size === 0) return
     for (const waiter of this.#awaitingToken) this.#awaitingLogin.add(waiter)
     this.#awaitingToken.clear()

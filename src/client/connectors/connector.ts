@@ -21,5 +21,7 @@ export interface Connector {
   /** Throws if this kind of connection cannot use the token. */
   checkToken(token: string): void
   open(handshakeMs: number, token: TokenSource | undefined): Promise<RouterTransport>
+  /** Like `open`, but uses no resources before the first dial. */
+  openOnDemand(handshakeMs: number, token: TokenSource | undefined): RouterTransport
   readonly onOutOfReach?: (addresses: readonly string[]) => void
 }

@@ -15,6 +15,7 @@ import { isWellFormedToken, TOKEN_LENGTH, TOKEN_PREFIX, type TokenSource } from 
 import { isVisitorToken, parseVisitorToken } from '../auth/visitor-token.ts'
 import type { RouterTransport } from '../routing/types.ts'
 import type { Connector, ConnectorOptions } from './connector.ts'
+import { deferTransport } from './deferred-transport.ts'
 
 const TOKEN_SEED_DEFAULT = '/ip4/127.0.0.1/tcp/7201'
 const SEED_DEFAULT = '/ip4/127.0.0.1/tcp/7101'
@@ -40,16 +41,18 @@ export function libp2pConnector({ seeds: given, token, clusterKey }: ConnectorOp
   const seeds = (given ?? [token === undefined ? SEED_DEFAULT : TOKEN_SEED_DEFAULT]).map(checkSeed)
   const keys = parseClusterKeys(clusterKey)
   if (keys === undefined) throw invalid('clusterKey must be 64 hex digits or 32 bytes')
+  const open: Connector['open'] = (handshakeMs, source) =>
+    source === undefined
+      ? openTransport(keys, handshakeMs)
+      : openTokenTransport(source, handshakeMs)
   return {
     seeds,
     timers: realTimers,
     hasSingleLink: false,
     queue: connecting.run.bind(connecting),
     checkToken,
-    open: (handshakeMs, source) =>
-      source === undefined
-        ? openTransport(keys, handshakeMs)
-        : openTokenTransport(source, handshakeMs),
+    open,
+    openOnDemand: (handshakeMs, source) => deferTransport(() => open(handshakeMs, source)),
     onOutOfReach: warnOutOfReach
   }
 }

@@ -15,13 +15,16 @@ export function socketConnector({ seeds = [], clusterKey }: ConnectorOptions): C
   if (clusterKey !== undefined)
     throw invalid('clusterKey cannot be used with a WebSocket; pass the token of a user instead')
   const timers = separateTimers()
+  const openOnDemand: Connector['openOnDemand'] = (dialTimeoutMs, token) =>
+    new WebSocketTransport({ token, timers, dialTimeoutMs })
   return {
     seeds: seeds.map(checkUrl),
     timers,
     hasSingleLink: true,
     queue: (_name, start) => start(0),
     checkToken,
-    open: async (dialTimeoutMs, token) => new WebSocketTransport({ token, timers, dialTimeoutMs })
+    open: async (handshakeMs, token) => openOnDemand(handshakeMs, token),
+    openOnDemand
   }
 }
 

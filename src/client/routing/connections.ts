@@ -192,6 +192,11 @@ export class Connections {
     }
   }
 
+  /** Whether there has been no link yet, and a seed has not failed yet. */
+  get isFirstAttempt(): boolean {
+    return this.#histories.size === 0 && this.#seeds.some((it) => !this.#dials.get(it)?.failures)
+  }
+
   get haveAllSeedsFailed(): boolean {
     if (this.#links.size > 0) return false
     return this.#seeds.every((seed) => this.#dials.get(seed)?.failure !== undefined)

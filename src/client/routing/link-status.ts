@@ -6,6 +6,15 @@ const RECONNECT_MS = 1_000
 /** Longer than a node holds a short poll, so a client that watches keys sends no heartbeats. */
 const LINK_HEARTBEAT_MS = 4_000
 
+export interface Outage extends Failure {
+  readonly isFirstAttempt?: true
+}
+
+const CONNECTING: Outage = {
+  ...failure('unavailable', 'the client has not connected yet'),
+  isFirstAttempt: true
+}
+
 /** Tells from the events of a client's links whether it is connected. */
 export class LinkStatus {
   readonly #connections: Connections
@@ -39,10 +48,12 @@ export class LinkStatus {
     return this.#heardAt <= this.#lostAt || now - this.#heardAt >= LINK_HEARTBEAT_MS
   }
 
-  outage(now: number): Failure | undefined {
-    const { links, dialErrors } = this.#connections
+  outage(now: number): Outage | undefined {
+    const { links, dialErrors, isFirstAttempt } = this.#connections
     if (links.length > 0) return undefined
     if (this.#rejection !== undefined || now - this.#lostAt < RECONNECT_MS) return this.#rejection
-    return failure('unavailable', `no node can be reached${dialErrors}`)
+    return isFirstAttempt
+      ? CONNECTING
+      : failure('unavailable', `no node can be reached${dialErrors}`)
   }
 }

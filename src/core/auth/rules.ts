@@ -136,6 +136,7 @@ export const READ_USAGE: Action = { call: 'usage', category: 'read', needs: ADMI
 
 const KEYLESS_ACTIONS = {
   map: { call: 'map', category: 'other', needs: [] },
+  'await-map': { call: 'map', category: 'other', needs: [] },
   basis: { call: 'basis', category: 'other', needs: [] },
   position: { call: 'position', category: 'other', needs: [] },
   'history-range': { call: 'position', category: 'other', needs: [] },

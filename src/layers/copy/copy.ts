@@ -1,12 +1,15 @@
 import { invalid } from '../../base/protocol/errors.ts'
-import type { KeyMesh } from '../../client/api.ts'
+import type { KeyMesh, Runtime } from '../../client/api.ts'
 import { checkFlag, checkNames, checkSignal } from '../../client/arguments.ts'
 import { internalsOf } from '../../client/internals.ts'
-import { followsAbort } from '../../client/promises.ts'
+import { followsAbort, hasCode } from '../../client/promises.ts'
+import { awaitMap } from '../../client/scan.ts'
 import type { CopyOptions } from './api.ts'
 import { Copier } from './copier.ts'
 import { Endpoint } from './endpoint.ts'
 import { checkPrefix } from './prefixes.ts'
+
+const CONNECT_RETRY_MS = 500
 
 /**
  * Copies the keys with a prefix to another cluster, and follows their changes until `signal` aborts
@@ -35,15 +38,15 @@ export async function copy<V, W>(
   const to = checkPrefix(clients[1].namespace.range({ prefix: toPrefix }).prefix)
   const closed = new AbortController()
   const signal = AbortSignal.any([closed.signal, checkSignal(options.signal) ?? closed.signal])
-  const copier = new Copier(
+  const ends = [
     new Endpoint('source', clients[0], from, signal),
-    new Endpoint('target', clients[1], to, signal),
-    { keep, once, onProgress, runtime: source.runtime }
-  )
+    new Endpoint('target', clients[1], to, signal)
+  ] as const
   const watch = { return: () => closed.abort() }
   for (const { watches } of clients) watches.add(watch)
   try {
-    await copier.run()
+    for (const end of ends) await awaitCluster(end, onProgress, source.runtime)
+    await new Copier(...ends, { keep, once, onProgress, runtime: source.runtime }).run()
   } catch (error) {
     if (!signal.aborted || !followsAbort(error, signal)) throw error
     if (!once) return
@@ -51,5 +54,20 @@ export async function copy<V, W>(
     throw signal.reason
   } finally {
     for (const { watches } of clients) watches.delete(watch)
+  }
+}
+
+/** Like a copier, it outlasts an outage. */
+async function awaitCluster(
+  end: Endpoint,
+  onProgress: NonNullable<CopyOptions['onProgress']>,
+  runtime: Runtime
+): Promise<void> {
+  while (end.context.map === undefined) {
+    await awaitMap(end.context, end).catch(async (error) => {
+      if (!hasCode(error, 'unavailable')) return end.rethrow(error)
+      onProgress({ type: 'waiting', changes: 0, error: end.errorOf(error) })
+      await runtime.sleep(CONNECT_RETRY_MS, { signal: end.signal })
+    })
   }
 }

@@ -9,7 +9,7 @@ import type { Tx } from '../../client/api.ts'
 import { checkNames, checkSignal, describeArgument } from '../../client/arguments.ts'
 import { hasCode, isTemporary, toPromise } from '../../client/promises.ts'
 import type { OnOutcome } from '../../client/routing/types.ts'
-import { partitionCount } from '../../client/scan.ts'
+import { awaitMap, partitionCount } from '../../client/scan.ts'
 import type { Queue, ScheduleOptions } from './api.ts'
 import { CronTimes } from './cron-times.ts'
 import { ErrorReporter } from './error-reporter.ts'
@@ -163,6 +163,7 @@ class Scheduler<T, V> {
   async #clusterDate(): Promise<number> {
     const { context, timeoutMs } = this.#store.client
     const key = this.#store.namespace.fullKey(this.#progressKey)
+    if (!context.map) await awaitMap(context, { timeoutMs, signal: this.#stopper.signal })
     const group = groupOfPartition(partitionOf(key, partitionCount(context)))
     const { range } = await toPromise(this.#stopper.signal, (done: OnOutcome<'history-range'>) =>
       context.call({ kind: 'history-range', group }, { timeoutMs }, done)

@@ -1,8 +1,10 @@
 'use client'
 
-import { useMemo, useSyncExternalStore } from 'react'
+import { useMemo, useState, useSyncExternalStore } from 'react'
 import { checkNames } from '../../client/arguments.ts'
 import { liveConnection } from '../../client/connection.ts'
+import { type MonitoredClient, monitorOf } from '../../client/connection-monitor.ts'
+import { INTERNALS } from '../../client/internals.ts'
 import type { Key } from '../../client/key-api.ts'
 import type {
   ConnectionState,
@@ -18,11 +20,14 @@ import { liveQuery } from '../tables/live-rows.ts'
 
 /** The option that all hooks for data have. */
 export interface InitialData<T> {
-  /** The `data` while the status is `loading`, as on the server and during hydration. */
+  /**
+   * The `data` while the status is `loading`, as on the server and during hydration. It is not used
+   * after a logout, a login of somebody else or a change of client, because it may be private.
+   */
   initial?: T | undefined
 }
 
-/** The state of `useConnection` without a client, on the server and during hydration. */
+/** The state of `useConnection` before the first link, on the server and during hydration. */
 export interface Connecting {
   readonly status: 'connecting'
   readonly error?: undefined
@@ -41,7 +46,7 @@ export function useKey<V>(
   options: InitialData<NoInfer<V>> = {}
 ): LiveState<V | undefined> {
   checkNames(options, ['initial'])
-  return useLiveState(kv === undefined ? undefined : liveKey(kv, key), options.initial)
+  return useLiveState(kv, kv === undefined ? undefined : liveKey(kv, key), options.initial)
 }
 
 /** The keys that begin with `prefix` and their values, sorted by key. */
@@ -52,7 +57,7 @@ export function usePrefix<V>(
 ): LiveState<ReadonlyMap<string, V>> {
   checkNames(options, ['initial', 'maxBytes', 'consistent', 'timeout'])
   const { initial, ...rest } = options
-  return useLiveState(kv === undefined ? undefined : livePrefix(kv, prefix, rest), initial)
+  return useLiveState(kv, kv === undefined ? undefined : livePrefix(kv, prefix, rest), initial)
 }
 
 /**
@@ -67,24 +72,41 @@ export function useLiveQuery<T extends TableTypes>(
 ): LiveState<readonly T['row'][]> {
   checkNames(options, ['initial', 'consistent', 'timeout'])
   const { initial, ...rest } = options
-  return useLiveState(table === undefined ? undefined : liveQuery(table, query, rest), initial)
+  return useLiveState(
+    table,
+    table === undefined ? undefined : liveQuery(table, query, rest),
+    initial
+  )
 }
 
 /** Whether the client can reach its cluster. */
 export function useConnection<V>(kv: ClientOrReader<V> | undefined): ConnectionState | Connecting {
   const source = kv === undefined ? undefined : liveConnection(kv)
-  return useSubscribable<ConnectionState | Connecting>(source, CONNECTING)
+  const state = useSubscribable<ConnectionState | Connecting>(source, CONNECTING)
+  return state.status === 'connecting' ? CONNECTING : state
 }
 
 function useLiveState<T>(
+  clientOrTable: object | undefined,
   source: Subscribable<LiveState<T>> | undefined,
   initial: T | undefined
 ): LiveState<T> {
   const state = useSubscribable<LiveState<T>>(source, LOADING)
-  return useMemo(
-    () => (state.status === 'loading' ? { ...state, data: initial } : state),
-    [state, initial]
+  const isFirstCaller = useIsFirstCaller(clientOrTable && Reflect.get(clientOrTable, INTERNALS))
+  const data = isFirstCaller ? initial : undefined
+  return useMemo(() => (state.status === 'loading' ? { ...state, data } : state), [state, data])
+}
+
+/** Whether the person for whom the server has rendered the page is still the one who sees it. */
+function useIsFirstCaller(client: MonitoredClient | undefined): boolean {
+  const [first, setFirst] = useState(client)
+  if (first === undefined && client !== undefined) setFirst(client)
+  const isUnchanged = useSyncExternalStore(
+    client === undefined ? subscribeToNothing : (check) => monitorOf(client).addCheck(check),
+    () => first === undefined || (!first.isClosed() && first.links.tokens?.isFirstCaller !== false),
+    () => true
   )
+  return isUnchanged && (client === undefined || client.links === first?.links)
 }
 
 const subscribeToNothing = () => () => {}

@@ -5,16 +5,24 @@ import { hasCode } from '../../client/promises.ts'
 import type { Table, TableTypes } from './api.ts'
 import { grantMissingTable } from './grant.ts'
 import { LiveQuery } from './live-query.ts'
+import type { Opening } from './opening.ts'
 import { shallowCopy } from './row.ts'
 import { TableClient } from './table.ts'
 import type { TableOpener } from './table-opener.ts'
 
-/** A table that could not be opened yet. Each call tries again, and a live query waits for it. */
+/** A table that is not open yet. Each call tries to open it, and a live query waits for it. */
 export function lazyTable(
-  opener: TableOpener
+  opener: TableOpener,
+  opening?: Opening
 ): Table<TableTypes> & Pick<TableClient, typeof INTERNALS> {
-  const open = async ({ consistency: _consistency, ...options }: ReadOptions = {}) =>
-    new TableClient(await opener.open(options), opener.definition)
+  const open = async ({ consistency: _consistency, ...options }: ReadOptions = {}) => {
+    await opening?.wait(options)
+    return new TableClient(await opener.open(options), opener.definition)
+  }
+  const whenCreated = async (options: CallOptions) => {
+    await opening?.wait(options)
+    return await opener.whenCreated(options)
+  }
   const forward =
     <A, R>(method: (table: TableClient) => (argument: A, options?: CallOptions) => Promise<R>) =>
     async (argument?: A, options?: CallOptions): Promise<R> => {
@@ -37,6 +45,7 @@ export function lazyTable(
     rewrite: async (options) => await (await open(options)).rewrite(options),
     async grant(columns, options) {
       const own = shallowCopy(columns)
+      await opening?.wait(options ?? {})
       const table = await open(options).catch((error) => {
         if (!hasCode(error, 'not_found')) throw error
       })
@@ -49,6 +58,6 @@ export function lazyTable(
     async *scan(query, options) {
       yield* (await open(options)).scan(query, options)
     },
-    live: (query, options) => new LiveQuery((call) => opener.whenCreated(call), query, options)
+    live: (query, options) => new LiveQuery(whenCreated, query, options)
   }
 }

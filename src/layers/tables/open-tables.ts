@@ -1,6 +1,6 @@
 import { invalid } from '../../base/protocol/errors.ts'
 import type { KeyMesh, Tx } from '../../client/api.ts'
-import { checkFlag, checkNames } from '../../client/arguments.ts'
+import { checkFlag, checkNames, checkTimeout } from '../../client/arguments.ts'
 import { checkMarker, claimPrefix, isClaimed } from '../../client/claim-prefix.ts'
 import { bytes } from '../../client/codecs.ts'
 import { checkVersion, internalsOf } from '../../client/internals.ts'
@@ -10,6 +10,8 @@ import type { Definitions, OpenOptions, Tables } from './api.ts'
 import { checkSections, LAYOUT, PREFIX_DEFAULT } from './catalogue.ts'
 import { checkDefinition } from './definition.ts'
 import { lazyTable } from './lazy-table.ts'
+import { joinLater } from './lazy-transaction.ts'
+import { Opening } from './opening.ts'
 import { describeCell } from './row.ts'
 import { TableClient } from './table.ts'
 import { type OpenMode, TableOpener } from './table-opener.ts'
@@ -27,24 +29,59 @@ export async function openTables<D extends Definitions, V = unknown>(
   definitions: D,
   options: OpenOptions = {}
 ): Promise<Tables<D, V>> {
+  const openers = openersOf(kv, definitions, options)
+  await openAll(kv, openers, options)
+  return tablesOf(kv, openers)
+}
+
+/**
+ * Like `openTables`, but returns at once, and so needs neither the cluster nor a token yet. The
+ * first call or live query opens the tables. If that fails, so does the call, and the next one
+ * tries again.
+ * @example
+ * const db = bindTables(kv, { users })
+ */
+export function bindTables<D extends Definitions, V = unknown>(
+  kv: KeyMesh<V>,
+  definitions: D,
+  options: Omit<OpenOptions, 'signal'> = {}
+): Tables<D, V> {
+  checkNames(options, ['prefix', 'migrate', 'lazy', 'timeout'])
+  checkTimeout(options.timeout)
+  const own = { ...options }
+  const openers = openersOf(kv, definitions, own)
+  const opening = new Opening(internalsOf(kv, 'bindTables()'), () => openAll(kv, openers, own))
+  return tablesOf(kv, openers, opening)
+}
+
+function openersOf<V>(kv: KeyMesh<V>, definitions: Definitions, options: OpenOptions) {
   checkArguments(kv, definitions, options)
-  const { prefix = PREFIX_DEFAULT, migrate: _migrate, lazy: _lazy, ...call } = options
-  const checked = Object.entries(definitions).map(
-    ([name, definition]) => [name, checkDefinition(name, definition)] as const
-  )
-  const mode = await prepareStore(kv, options)
+  const { prefix = PREFIX_DEFAULT } = options
   const store = kv.namespace(prefix, { codec: bytes })
-  const openers = checked.map(
-    ([name, definition]) => new TableOpener(store, name, definition, mode)
+  return Object.entries(definitions).map(
+    ([name, definition]) => new TableOpener(store, name, checkDefinition(name, definition))
   )
+}
+
+async function openAll<V>(kv: KeyMesh<V>, openers: readonly TableOpener[], options: OpenOptions) {
+  const call = callOf(options)
+  const mode = await prepareStore(kv, options)
+  for (const opener of openers) opener.mode = mode
   if (mode === 'lazy') await Promise.all(openers.map((opener) => opener.tryOpen(call)))
   else for (const opener of openers) await opener.open(call)
+  if (mode === 'create') for (const opener of openers) await lazyTable(opener).migrate(call)
+}
+
+function tablesOf<D extends Definitions, V>(
+  kv: KeyMesh<V>,
+  openers: readonly TableOpener[],
+  opening?: Opening
+): Tables<D, V> {
   const tables = openers.map((opener) => {
     const { name, feeds, definition } = opener
-    return [name, feeds ? new TableClient(feeds, definition) : lazyTable(opener)] as const
+    return [name, feeds ? new TableClient(feeds, definition) : lazyTable(opener, opening)] as const
   })
-  if (mode === 'create') for (const [, table] of tables) await table.migrate(call)
-  const db = { ...Object.fromEntries(tables), ...transactionsOf(kv, openers) }
+  const db = { ...Object.fromEntries(tables), ...transactionsOf(kv, openers, opening) }
   // The cast is needed because the compiler cannot infer the row types from the validators here.
   return db as unknown as Tables<D, V>
 }
@@ -86,12 +123,12 @@ function checkArguments<V>(kv: KeyMesh<V>, definitions: Definitions, options: Op
     throw invalid('lazy creates no tables or indexes, so it cannot be combined with migrate: true')
 }
 
-function transactionsOf<V>(kv: KeyMesh<V>, openers: readonly TableOpener[]) {
+function transactionsOf<V>(kv: KeyMesh<V>, openers: readonly TableOpener[], opening?: Opening) {
   const join = <W>(tx: Tx<W>): object => {
     const tables = {}
     for (const opener of openers) {
       // A table that is not open fails only the transactions that use it.
-      const get = () => joinTable(tx, opener.table)
+      const get = () => (opening ? joinLater(tx, opener, opening) : joinTable(tx, opener.table))
       const access = opener.feeds ? { value: get() } : { get }
       Object.defineProperty(tables, opener.name, { ...access, enumerable: true })
     }
@@ -103,13 +140,14 @@ function transactionsOf<V>(kv: KeyMesh<V>, openers: readonly TableOpener[]) {
       if (typeof run !== 'function') {
         throw invalid('the first argument of transaction() must be a function')
       }
+      if (opening) await opening.wait(callOf(options))
       for (const opener of openers) if (!opener.feeds) await opener.tryOpen(callOf(options))
       return await kv.transaction((keys) => run(join(keys), keys), options)
     }
   }
 }
 
-/** Leaves out the options that only a transaction has. */
+/** Leaves out all other options. */
 const callOf = ({ signal, timeout }: CallOptions = {}): CallOptions => ({
   ...(signal && { signal }),
   ...(timeout !== undefined && { timeout })

@@ -24,17 +24,17 @@ export class TableOpener {
   readonly name: string
   readonly definition: Definition
   readonly store: Store
-  readonly #mode: OpenMode
+  /** Set before the first attempt, because it depends on the caller's permissions. */
+  mode: OpenMode = 'require'
   #feeds: RowFeeds | undefined
   #refusal: unknown
   #wasMissing = false
   #newToken: Promise<unknown> | undefined
 
-  constructor(store: Store, name: string, definition: Definition, mode: OpenMode) {
+  constructor(store: Store, name: string, definition: Definition) {
     this.name = name
     this.definition = definition
     this.store = store
-    this.#mode = mode
   }
 
   /** Throws the reason why `tryOpen` has left the table unopened. */
@@ -52,12 +52,12 @@ export class TableOpener {
   async open(options: CallOptions): Promise<RowFeeds> {
     if (this.#feeds !== undefined) return this.#feeds
     const { name, definition } = this
-    const initial = this.#mode === 'create' ? () => this.#newDescriptor(options) : undefined
+    const initial = this.mode === 'create' ? () => this.#newDescriptor(options) : undefined
     const table = await StoredTable.open(this.store, name, options, initial)
     checkCompatible(name, table.descriptor, definition)
     const { namespace } = internalsOf(this.store, 'openTables()')
     const schema = new RowSchema(name, definition)
-    this.#feeds ??= new RowFeeds({ table, schema, namespace, isRestricted: this.#mode === 'lazy' })
+    this.#feeds ??= new RowFeeds({ table, schema, namespace, isRestricted: this.mode === 'lazy' })
     return this.#feeds
   }
 

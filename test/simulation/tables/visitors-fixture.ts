@@ -26,11 +26,14 @@ export interface Shop {
   visit(read: NonNullable<IssueOptions['read']>): Promise<Visitor>
   /** Connects like a browser, through one link and with a token function. */
   openPage(session: () => Promise<IssueOptions | null>): Promise<Visitor>
+  /** Like `createClient`. Without `session`, the client has the backend's token. */
+  create(session?: () => Promise<IssueOptions | null>): Promise<Visitor>
 }
 
 interface Login {
   readonly name: string
-  readonly token: string
+  /** Without it, the client connects on demand. */
+  readonly token: string | undefined
   readonly readToken?: (() => Promise<string | null>) | undefined
 }
 
@@ -45,7 +48,7 @@ export async function runShop(seed: unknown, program: (shop: Shop) => Promise<vo
   const scheduler = new Scheduler(sim, setImmediate)
   const main = sim.spawn('program')
   let count = 0
-  const connect = (token: string, readToken?: Login['readToken']) =>
+  const connect = (token: Login['token'], readToken?: Login['readToken']) =>
     logIn(secured, scheduler, { name: `page${++count}`, token, readToken })
   const issue = async (options: IssueOptions): Promise<string> => {
     const sign = () => issueToken(formatToken(ISSUER), options)
@@ -58,8 +61,18 @@ export async function runShop(seed: unknown, program: (shop: Shop) => Promise<vo
     const readToken = () => session().then((options) => options && issue(options))
     return await connect((await readToken()) as string, readToken)
   }
+  const create: Shop['create'] = (session) =>
+    connect(undefined, async () =>
+      session ? await session().then((options) => options && issue(options)) : formatToken(ISSUER)
+    )
   await scheduler.run(async () => {
-    await program({ secured, backend: (await connect(formatToken(ISSUER))).kv, visit, openPage })
+    await program({
+      secured,
+      backend: (await connect(formatToken(ISSUER))).kv,
+      visit,
+      openPage,
+      create
+    })
   })
 }
 
@@ -87,19 +100,20 @@ async function logIn(
   const tokens = readToken && new TokenRefresh(token, { ...deps, readToken })
   const inner = new TokenTransport(
     endpoint,
-    tokens?.source ?? (() => token),
+    tokens?.source ?? (() => token ?? ''),
     timers,
     verifySignature
   )
   const links = { transport: tokens?.wrap(inner) ?? inner, hasSingleLink: tokens !== undefined }
   const seeds = nodes.map(clientAddressOf)
   const router = new RequestRouter({ ...links, tokenEvents: tokens, clock, timers, random, seeds })
-  router.start(() => {})
+  if (token === undefined) router.startOnDemand()
+  else router.start(() => {})
   const kv = openClient(
     { router, process, tokens },
     { scheduler, timeoutMs: tokens ? 5_000 : 60_000 }
   )
-  while (router.view === undefined) await kv.runtime.sleep(10)
+  while (token !== undefined && router.view === undefined) await kv.runtime.sleep(10)
   return { name, kv, frames }
 }
 
@@ -116,8 +130,8 @@ function redate(token: string, now: number, ttl = 900_000): string {
 }
 
 async function addIssuer(secured: SecuredCluster): Promise<void> {
-  const own = [utf8('tables/')]
-  const role = roleOf('shop', { read: own, write: own })
+  const own = ['tables/', '.copy/'].map((prefix) => utf8(prefix))
+  const role = roleOf('shop', { read: own, write: own, lock: own })
   const { publicKey: issuerKey } = await issuerKeysOf(ISSUER.secret)
   const user = { ...userOf('shop'), token: { ...userOf('shop').token, issuerKey } }
   expect(secured.change({ type: 'role add', role })).toBe('')

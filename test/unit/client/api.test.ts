@@ -14,6 +14,8 @@ test('the package exports exactly the documented values', () => {
     'bytes',
     'connect',
     'connectReader',
+    'createClient',
+    'createReader',
     'hasCode',
     'hold',
     'json',

@@ -4,6 +4,7 @@ import { type Failure, failure } from '../../../base/protocol/errors.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
 import type { WatchedChange } from '../../../base/protocol/watch.ts'
+import { afterFirstMap } from '../first-map.ts'
 import { type MomentOutcome, resolveMoment } from '../moments/history-range.ts'
 import { type At, foreignTagOfMoment, formatMomentCursor } from '../moments/moment-cursor.ts'
 import { refuseForeignCursor } from '../watches/foreign-cursor.ts'
@@ -98,9 +99,8 @@ export class ChangeFeed implements OpenWatch<FeedItem> {
   start(): void {
     const { map } = this.#context.view ?? {}
     if (map === undefined) {
-      this.restarts.onLost(
-        failure('unavailable', 'the cluster map is not known yet; retry shortly')
-      )
+      const fail = (failed: Failure): void => this.restarts.onLost(failed)
+      this.#stopStart = afterFirstMap(this.#context, this.#spec.timeoutMs, () => this.start(), fail)
       return
     }
     this.#map = map

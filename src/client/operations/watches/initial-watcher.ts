@@ -1,4 +1,6 @@
+import type { Cancel } from '../../../base/platform/clock.ts'
 import type { Failure } from '../../../base/protocol/errors.ts'
+import { afterFirstMap } from '../first-map.ts'
 import type { LoadSpec } from './range-loader.ts'
 import { type RestartSpec, Restarts } from './restarts.ts'
 import type { WatchContext } from './watch-context.ts'
@@ -47,6 +49,7 @@ export class InitialWatcher implements OpenWatch {
   readonly #spec: OpenWatchSpec
   readonly #onReadable: () => void
   #state: State = { type: 'idle' }
+  #stopStart: Cancel = () => {}
   #isTaking = false
   #mustLookAgain = false
 
@@ -75,6 +78,14 @@ export class InitialWatcher implements OpenWatch {
   start(): void {
     const { from = NO_CURSOR } = this.#spec
     const { map } = this.#context.view ?? {}
+    if (map === undefined && from !== NO_CURSOR) {
+      const fail = (failed: Failure): void => {
+        this.restarts.onLost(failed)
+        this.#notify()
+      }
+      this.#stopStart = afterFirstMap(this.#context, this.#spec.timeoutMs, () => this.start(), fail)
+      return
+    }
     // After a restore or a recovery, a stored cursor is one of the cluster that was lost.
     const scope = map && { clusterId: map.clusterId, partitions: map.settings.partitions }
     const isForeign = scope !== undefined && foreignTagOf(from, scope) !== undefined
@@ -97,6 +108,7 @@ export class InitialWatcher implements OpenWatch {
 
   close(): void {
     this.restarts.close()
+    this.#stopStart()
     this.#leave()
   }
 

@@ -1,0 +1,57 @@
+import type { Tx } from '../../client/api.ts'
+import { throwWithCallers } from '../../client/callers.ts'
+import { attemptOf, type Extension } from '../../client/transaction-attempt.ts'
+import type { TableTx, TableTypes } from './api.ts'
+import type { Opening } from './opening.ts'
+import { shallowCopy } from './row.ts'
+import type { TableOpener } from './table-opener.ts'
+import type { TableTransaction } from './table-transaction.ts'
+import { joinTable } from './transaction.ts'
+
+/** A table of `bindTables` in a transaction. `within` cannot wait for it, so its calls do. */
+export function joinLater<V>(
+  tx: Tx<V>,
+  opener: TableOpener,
+  opening: Opening
+): TableTx<TableTypes> {
+  const attempt = attemptOf(tx)
+  const pending = new Set<Promise<unknown>>()
+  let table = opening.isDone && opener.feeds ? joinTable(tx, opener.table) : undefined
+  let joining: Promise<TableTransaction> | undefined
+  const join = async (): Promise<TableTransaction> => {
+    const options = { signal: attempt.signal }
+    await opening.wait(options)
+    return joinTable(tx, (await opener.open(options)).open)
+  }
+  const forward =
+    <R>(method: (table: TableTransaction) => (a: unknown, b: unknown) => Promise<R>) =>
+    (a?: unknown, b?: unknown): Promise<R> => {
+      if (table !== undefined) return method(table).call(table, a, b)
+      const [ownA, ownB] = [a, b].map(shallowCopy)
+      // The waiting calls share one promise, so they reach the table in order.
+      joining ??= join()
+      const call: Promise<R> = joining
+        .then((joined) => {
+          table = joined
+          return method(joined).call(joined, ownA, ownB)
+        })
+        .finally(() => pending.delete(call))
+      pending.add(call)
+      return call.catch(throwWithCallers)
+    }
+  return attempt.extend(opener, (): TableTx<TableTypes> & Extension => ({
+    get: forward((it) => it.get),
+    find: forward((it) => it.find),
+    count: forward((it) => it.count),
+    insert: forward((it) => it.insert),
+    insertMany: forward((it) => it.insertMany),
+    upsert: forward((it) => it.upsert),
+    update: forward((it) => it.update),
+    delete: forward((it) => it.delete),
+    deleteMany: forward((it) => it.deleteMany),
+    async finish() {
+      while (pending.size > 0) await Promise.all(pending)
+      await table?.finish()
+    }
+  }))
+}
