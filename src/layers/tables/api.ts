@@ -172,7 +172,11 @@ export interface Table<T extends TableTypes> {
    * const { rows, next } = await db.orders.find({ where: { id: { gt: 5 } }, limit: 20 })
    */
   find(query?: Query<T['row']>, options?: CallOptions): Promise<Page<T['row']>>
-  /** Reads the matching rows, and resolves with their number. */
+  /**
+   * The number of matching rows. It reads only keys if the index and the primary key have all
+   * columns of `where`. It reads the rows to look up whole keys or unique values, and to test a
+   * column outside the key for null or in a table with `upgrade`.
+   */
   count(filter?: Filter<T['row']>, options?: CallOptions): Promise<number>
   /** Like `find`, but yields the rows one by one instead of collecting them. */
   scan(query?: Query<T['row']>, options?: CallOptions): AsyncIterableIterator<T['row']>

@@ -7,6 +7,7 @@ import type { Index } from './catalogue.ts'
 import { tupleOfKey } from './layout.ts'
 import { fixedValues, noPlanError, type Part, type Plan, rankPlans, wholeOf } from './planner.ts'
 import {
+  admits,
   type CheckedQuery,
   contains,
   fingerprintOf,
@@ -15,17 +16,17 @@ import {
   satisfies,
   spanAfter
 } from './query.ts'
-import { inBatches, type Reader } from './reader.ts'
+import { BATCH_ROWS, inBatches, type QueryReader } from './reader.ts'
 import { cellOf, cellsOf, describeColumns, isSameValue, type Row } from './row.ts'
 import type { RowSchema } from './row-schema.ts'
 import type { StoredTable } from './stored-table.ts'
-import { encodeTuple, ORDERED_TYPES, splitTuple } from './tuple.ts'
+import { encodeTuple, encodeValue, ORDERED_TYPES, splitTuple } from './tuple.ts'
 
 /** A table and the means to read it. */
 export interface Source {
   readonly table: StoredTable
   readonly schema: RowSchema
-  readonly reader: Reader
+  readonly reader: QueryReader
   /** Whether the caller may have been granted only some rows and indexes. */
   readonly isRestricted?: boolean
 }
@@ -47,19 +48,32 @@ export interface Match {
   readonly position: Uint8Array
 }
 
-/** The maximum number of rows that are read at once. */
-export const READS_MAX = 128
+/** The key that reserves a unique value, and what it held when it was last read. */
+interface Claim {
+  readonly part: Part
+  readonly key: Uint8Array
+  readonly entry?: StoredRow | undefined
+}
 
-/** Runs one query with one plan. */
+/** A batch of larger rows has fewer of them. */
+const ROW_BYTES_USUAL = 16 * 1024
+/** As a limit, it makes a scan begin with large pages. */
+const UNLIMITED = 2 ** 40
+
+const isOpen = ({ span }: Pick<Part, 'span'>): boolean => compareBytes(span.start, span.end) < 0
+
+/** Runs one query with the best plan that the caller may use. */
 export class Executor {
   readonly #source: Source
   readonly #query: CheckedQuery
-  readonly #plan: Plan
+  #plan: Plan
+  #fallbacks: Plan[]
 
-  constructor(source: Source, query: CheckedQuery, plan: Plan) {
+  constructor(source: Source, query: CheckedQuery, plan: Plan, fallbacks: Plan[]) {
     this.#source = source
     this.#query = query
     this.#plan = plan
+    this.#fallbacks = fallbacks
   }
 
   /** Rejects if the query cannot mean anything, or no index fits it. */
@@ -79,31 +93,19 @@ export class Executor {
       await table.reload(reader)
       plans = rankPlans(table.descriptor, query)
     }
-    for (const plan of plans) {
-      const executor = new Executor(source, query, plan)
-      const hasChoice = source.isRestricted && plan !== plans.at(-1)
-      if (!hasChoice || (await executor.#isPermitted())) return executor
-    }
-    throw noPlanError(table.name, table.descriptor, query)
+    const [best, ...others] = plans
+    if (best === undefined) throw noPlanError(table.name, table.descriptor, query)
+    return new Executor(source, query, best, source.isRestricted ? others : [])
   }
 
-  /**
-   * Asks a node whether the index may be read. A grant lacks those that begin with other columns or
-   * are newer than its token. The answer is not kept, because the next token may differ.
-   */
-  async #isPermitted(): Promise<boolean> {
-    const { table, reader } = this.#source
-    const { index, parts = [wholeOf(this.#plan)] } = this.#plan
-    const [part] = parts
-    if (index === undefined || part === undefined) return true
-    const prefix = table.layout.entryPrefix(index, this.#shardOf(part) ?? 0)
-    try {
-      await reader.getEntry(concatBytes([prefix, part.span.start]))
-      return true
-    } catch (error) {
-      if (hasCode(error, 'forbidden')) return false
-      throw error
-    }
+  /** Whether it looks up unique values, which may be in other partitions than their rows. */
+  get readsClaims(): boolean {
+    return this.#plan.index !== undefined && this.#hasPoints
+  }
+
+  get #hasPoints(): boolean {
+    const { parts = [] } = this.#plan
+    return [this.#plan, ...parts].some(({ point }) => point !== undefined)
   }
 
   /** Returns the first `count` matches. A row that moves within the index appears only once. */
@@ -117,11 +119,72 @@ export class Executor {
   }
 
   /** Yields the matches in order. The caller must stop when it has `count` of them. */
-  async *batches(count: number): AsyncGenerator<Match[]> {
-    const { point, isOrdered } = this.#plan
-    if (point !== undefined) yield await this.#lookUp(point)
+  batches(count: number): AsyncGenerator<Match[]> {
+    return this.#withPermittedPlan(() => this.#batches(count))
+  }
+
+  async count(): Promise<number> {
+    let sum = 0
+    for await (const count of this.#withPermittedPlan(() => this.#counts())) sum += count
+    return sum
+  }
+
+  /**
+   * A grant lacks the indexes that begin with other columns or are newer than its token. A refusal
+   * is not remembered for other queries, because the next token may differ.
+   */
+  async *#withPermittedPlan<T>(run: () => AsyncIterable<T>): AsyncGenerator<T> {
+    try {
+      for await (const item of run()) {
+        this.#fallbacks = []
+        yield item
+      }
+    } catch (error) {
+      const next = this.#plan.index && this.#fallbacks.shift()
+      if (next === undefined || !hasCode(error, 'forbidden')) throw error
+      this.#plan = next
+      yield* this.#withPermittedPlan(run)
+    }
+  }
+
+  async *#batches(count: number): AsyncGenerator<Match[]> {
+    const { point, span, isOrdered } = this.#plan
+    if (point !== undefined) yield* this.#lookUp([{ point, span, values: [] }])
     else if (!isOrdered) yield await this.#sort(count)
     else yield* this.#walk(count, this.#query.after?.position)
+  }
+
+  async *#counts(): AsyncGenerator<number> {
+    const { columns, parts = [wholeOf(this.#plan)] } = this.#plan
+    if (this.#hasPoints || !this.#isDecidedByKeys) {
+      for await (const batch of this.#batches(Infinity)) yield batch.length
+      return
+    }
+    const conditions = [...this.#query.conditions]
+    for (const part of parts.filter(isOpen)) {
+      const shard = this.#shardOf(part)
+      const range = { prefixes: this.#prefixesOf(shard), ...part.span, limit: UNLIMITED }
+      let count = 0
+      for await (const { keyBytes } of this.#source.reader.scanKeys(range)) {
+        const cells = splitTuple(tupleOfKey(keyBytes))
+        if (conditions.every(([name, wanted]) => admits(wanted, cells[columns.indexOf(name)])))
+          count++
+      }
+      await this.#confirm(shard)
+      yield count
+    }
+  }
+
+  /** An index has the stored values. `upgrade` may change those, and a default replaces null. */
+  get #isDecidedByKeys(): boolean {
+    const { table, schema } = this.#source
+    return [...this.#query.conditions].every(
+      ([column, condition]) =>
+        table.descriptor.key.includes(column) ||
+        (this.#plan.columns.includes(column) &&
+          !schema.hasUpgrade &&
+          !admits(condition, encodeValue(null)))
+    )
   }
 
   /** Returns undefined if the row does not match the query. The query's limit is ignored. */
@@ -156,21 +219,16 @@ export class Executor {
     const { parts = [wholeOf(this.#plan)] } = this.#plan
     const open = (reverse ? parts.toReversed() : parts)
       .map((part) => (position ? { ...part, span: spanAfter(part.span, position, reverse) } : part))
-      .filter((part) => compareBytes(part.span.start, part.span.end) < 0)
-    for await (const batch of inBatches(open, Math.min(count, READS_MAX))) {
-      const found = await Promise.all(batch.map((part) => this.#lookUpPart(part)))
-      for (const [i, part] of batch.entries()) {
-        const matches = found[i]
-        if (matches !== undefined) yield matches
-        else yield* this.#scan(part.span, this.#shardOf(part), count)
-      }
+      .filter(isOpen)
+    // The rows of a batch of unique values are all in memory at once.
+    const { batchRowsMax } = this.#source.reader
+    const size = Math.min(count, this.#plan.index ? BATCH_ROWS.min : batchRowsMax)
+    const points: Part[] = []
+    for (const [i, part] of open.entries()) {
+      if (part.point === undefined) yield* this.#scan(part.span, this.#shardOf(part), count)
+      else if (points.push(part) === size || open[i + 1]?.point === undefined)
+        yield* this.#lookUp(points.splice(0))
     }
-  }
-
-  /** Resolves with undefined if the part may have several rows. */
-  async #lookUpPart({ point, span }: Part): Promise<Match[] | undefined> {
-    // A row that has moved to another value of the list belongs to that value's part.
-    return point && (await this.#lookUp(point)).filter(({ tuple }) => contains(span, tuple))
   }
 
   /** The shard of all matching rows of a part, if the query determines it. */
@@ -178,82 +236,112 @@ export class Executor {
     return this.#source.table.layout.shardOf(fixedValues(this.#query, this.#plan, part))
   }
 
-  async #lookUp(point: Uint8Array): Promise<Match[]> {
+  #prefixesOf(shard: number | undefined): Uint8Array[] {
+    const { layout } = this.#source.table
+    const { index } = this.#plan
+    return (shard === undefined ? layout.shards : [shard]).map((each) =>
+      index === undefined ? layout.rowPrefix(each) : layout.entryPrefix(index, each)
+    )
+  }
+
+  /** Rejects if the keys that have been read may be incomplete, because of a drop. */
+  #confirm(shard: number | undefined): Promise<void> {
     const { table, reader } = this.#source
     const { index } = this.#plan
-    if (index === undefined) return [await this.#read(point)].filter((one) => one !== undefined)
-    const key = table.layout.claimKey(index, point)
-    for (let claim = await reader.getEntry(key); ; ) {
-      const [match] = await Promise.all([
-        claim && this.#read(claim.value),
-        table.confirm(index, reader)
-      ])
-      if (match !== undefined) return [match]
-      if (claim === undefined) return []
-      // Look up the owner of the unique value again, and retry if it changed: a transaction may
-      // have moved the value to another row meanwhile.
-      const { revision } = claim
-      claim = await reader.getEntry(key)
-      if (claim?.revision === revision) return []
+    return index ? table.confirm(index, reader, shard) : table.confirmExists(reader, shard)
+  }
+
+  /** Yields the rows of parts that each have a `point`. */
+  async *#lookUp(parts: readonly Part[]): AsyncGenerator<Match[]> {
+    const { index } = this.#plan
+    const pointOf = ({ point }: Part) => point as Uint8Array
+    if (index === undefined) return yield* this.#read(parts.map(pointOf), () => true)
+    const { layout } = this.#source.table
+    const found: Match[] = []
+    let open: Claim[] = parts.map((part) => ({ part, key: layout.claimKey(index, pointOf(part)) }))
+    // A value without a matching row is looked up again, until its owner stays the same: a
+    // transaction may have moved it to another row meanwhile.
+    while (open.length > 0) {
+      const changed = await this.#readChangedClaims(open)
+      const owned = changed.flatMap(({ entry, ...claim }) => (entry ? { ...claim, entry } : []))
+      if (changed.length === 0) break
+      const ids = owned.map(({ entry }) => entry.value)
+      const unmatched = new Set<Claim>(owned)
+      // A row that has moved to another value of the list belongs to that value's part.
+      const fits = ({ tuple }: Match, i: number): boolean => {
+        const claim = owned[i] as Claim
+        return contains(claim.part.span, tuple) && unmatched.delete(claim)
+      }
+      for await (const some of this.#read(ids, fits, this.#confirm(undefined))) found.push(...some)
+      open = [...unmatched]
     }
+    yield found.sort(this.compare)
+  }
+
+  async #readChangedClaims(claims: readonly Claim[]): Promise<Claim[]> {
+    const entries: Claim['entry'][] = []
+    for await (const some of this.#source.reader.getEntries(claims.map(({ key }) => key)))
+      entries.push(...some)
+    return claims.flatMap((claim, i) => {
+      const entry = entries[i]
+      return entry && entry.revision === claim.entry?.revision ? [] : { ...claim, entry }
+    })
   }
 
   /** Requests only `count` keys at first, and the rest if the caller needs more. */
   async *#scan(span: Span, shard: number | undefined, count: number): AsyncGenerator<Match[]> {
-    const { table, reader } = this.#source
-    const { layout } = table
-    const { index } = this.#plan
+    const { reader } = this.#source
     const { reverse } = this.#query
-    if (compareBytes(span.start, span.end) >= 0) return
-    const prefixes = (shard === undefined ? layout.shards : [shard]).map((each) =>
-      index === undefined ? layout.rowPrefix(each) : layout.entryPrefix(index, each)
-    )
-    const limit = Number.isSafeInteger(count) ? { limit: count } : {}
-    let remaining = count
-    let last: StoredRow | undefined
-    const entries = reader.scan({ prefixes, ...span, reverse, ...limit })
-    for await (const batch of inBatches(entries, READS_MAX)) {
-      remaining -= batch.length
-      last = batch.at(-1) ?? last
-      if (index === undefined) await table.confirmExists(reader, shard)
-      const matches = index
-        ? await this.#follow(index, shard, batch)
-        : batch.map((row) => this.match(row))
-      yield matches.filter((match) => match !== undefined)
+    const range = { prefixes: this.#prefixesOf(shard), reverse }
+    const size = Math.min(Math.max(count, BATCH_ROWS.min), reader.batchRowsMax)
+    const weightOf = ({ value }: StoredRow): number => Math.max(1, value.length / ROW_BYTES_USUAL)
+    // Without a limit, a scan would begin with several small pages.
+    let limit: number | undefined = Number.isFinite(count) ? count : size
+    for (let rest = span; isOpen({ span: rest }); limit = undefined) {
+      const entries = reader.scan({ ...range, ...rest, ...(limit && { limit }) })
+      let remaining = limit ?? Infinity
+      for await (const batch of inBatches(entries, size, weightOf)) {
+        yield* this.#matchesOf(batch, shard)
+        remaining -= batch.length
+        if (remaining > 0) continue
+        rest = spanAfter(rest, tupleOfKey((batch.at(-1) as StoredRow).keyBytes), reverse)
+        break
+      }
+      if (remaining > 0) return
     }
-    if (remaining > 0 || last === undefined) return
-    yield* this.#scan(
-      spanAfter(span, tupleOfKey(last.keyBytes), reverse),
-      shard,
-      Number.POSITIVE_INFINITY
-    )
   }
 
-  /**
-   * Reads the row that each index entry points to. The result is undefined for a row that is gone
-   * or no longer matches its entry.
-   */
-  async #follow(
-    index: Index,
-    shard: number | undefined,
-    entries: readonly StoredRow[]
-  ): Promise<(Match | undefined)[]> {
-    const { table, reader } = this.#source
-    const reads = entries.map(async ({ keyBytes }) => {
-      const tuple = tupleOfKey(keyBytes)
-      const match = await this.#read(concatBytes(splitTuple(tuple).slice(index.on.length)))
-      return match !== undefined && equalBytes(match.tuple, tuple) ? match : undefined
-    })
-    const [matches] = await Promise.all([Promise.all(reads), table.confirm(index, reader, shard)])
-    return matches
+  /** `entries` are rows or index entries. Omits a row that no longer matches its entry. */
+  async *#matchesOf(entries: StoredRow[], shard: number | undefined): AsyncGenerator<Match[]> {
+    const { index } = this.#plan
+    if (index === undefined) {
+      await this.#confirm(shard)
+      yield entries.flatMap((row) => this.match(row) ?? [])
+      return
+    }
+    const tuples = entries.map(({ keyBytes }) => tupleOfKey(keyBytes))
+    const ids = tuples.map((tuple) => concatBytes(splitTuple(tuple).slice(index.on.length)))
+    const fits = ({ tuple }: Match, i: number) => equalBytes(tuple, tuples[i] as Uint8Array)
+    yield* this.#read(ids, fits, this.#confirm(shard))
   }
 
-  async #read(id: Uint8Array): Promise<Match | undefined> {
+  /** Reads rows by their primary keys, in the same round trip as `confirmation`. */
+  async *#read(
+    ids: readonly Uint8Array[],
+    fits: (match: Match, i: number) => boolean,
+    confirmation?: Promise<void>
+  ): AsyncGenerator<Match[]> {
     const { table, reader } = this.#source
-    const { key, shard } = table.layout.addressOfId(id)
-    const entry = await reader.getEntry(key)
-    if (entry === undefined) await table.confirmExists(reader, shard)
-    return this.match(entry)
+    const addresses = ids.map((id) => table.layout.addressOfId(id))
+    const rounds = reader.getEntries(addresses.map(({ key }) => key))[Symbol.asyncIterator]()
+    let [round] = await Promise.all([rounds.next(), confirmation])
+    for (let first = 0; !round.done; round = await rounds.next()) {
+      const missing = round.value.indexOf(undefined)
+      if (missing >= 0) await table.confirmExists(reader, addresses[first + missing]?.shard)
+      const matches = round.value.map((entry) => this.match(entry))
+      yield matches.flatMap((match, i) => (match && fits(match, first + i) ? match : []))
+      first += matches.length
+    }
   }
 
   /**

@@ -78,12 +78,14 @@ export function checkDeletion(input: unknown): CheckedQuery {
 }
 
 export function satisfies(row: Row, { conditions }: CheckedQuery): boolean {
-  for (const [column, condition] of conditions) {
-    const value = encodeValue(cellOf(row, column))
-    if (value === undefined || !contains(condition, value)) return false
-    if (condition.values?.some((one) => equalBytes(one, value)) === false) return false
-  }
+  for (const [column, condition] of conditions)
+    if (!admits(condition, encodeValue(cellOf(row, column)))) return false
   return true
+}
+
+export function admits(condition: Condition, value: Uint8Array | undefined): boolean {
+  if (value === undefined || !contains(condition, value)) return false
+  return condition.values?.some((one) => equalBytes(one, value)) ?? true
 }
 
 export const contains = ({ start, end }: Span, value: Uint8Array): boolean =>

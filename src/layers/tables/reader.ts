@@ -1,5 +1,8 @@
+import type { Tx } from '../../client/api.ts'
 import { checkOptions } from '../../client/arguments.ts'
-import type { CallOptions, Entry, Key } from '../../client/key-api.ts'
+import { internalsOf } from '../../client/internals.ts'
+import type { CallOptions, Entry, Key, KeyEntry } from '../../client/key-api.ts'
+import { readEntries } from './batched-reads.ts'
 import type { Store } from './catalogue.ts'
 
 /** The same range in several shards. The bounds are relative to each prefix. */
@@ -17,29 +20,61 @@ export interface Reader {
   scan(range: ShardRange): AsyncIterable<Entry<Uint8Array>>
 }
 
+/** What a query needs in addition. */
+export interface QueryReader extends Reader {
+  /** The most rows to read before it is known that the query needs them. */
+  readonly batchRowsMax: number
+  /** Yields the entries in the order of `keys`, some at a time. */
+  getEntries(keys: readonly Key[]): AsyncIterable<(Entry<Uint8Array> | undefined)[]>
+  scanKeys(range: ShardRange): AsyncIterable<KeyEntry>
+}
+
+export const BATCH_ROWS = { min: 128, max: 1_024 } as const
+
 export function checkCall(options: CallOptions = {}): CallOptions {
   checkOptions(options, ['signal', 'timeout'])
   return options
 }
 
-export function readerOf(store: Store, options: CallOptions): Reader {
+export function readerOf(store: Store, options: CallOptions): QueryReader {
   const strong = { ...options, consistency: 'strong' } as const
   return {
+    batchRowsMax: BATCH_ROWS.max,
     getEntry: (key) => store.getEntry(key, strong),
-    scan: (range) => store.scan({ ...range, ...strong })
+    getEntries: (keys) => readEntries(internalsOf(store, 'openTables()'), keys, options),
+    scan: (range) => store.scan({ ...range, ...strong }),
+    scanKeys: (range) => store.scan({ ...range, ...strong, keysOnly: true })
   }
 }
 
-/** Groups items into arrays of `size`. The last array is shorter, and may be empty. */
+export function transactionReader(tx: Tx<Uint8Array>): QueryReader {
+  return {
+    // Each row that is read is one of the transaction's operations.
+    batchRowsMax: BATCH_ROWS.min,
+    getEntry: (key) => tx.getEntry(key),
+    async *getEntries(keys) {
+      yield await Promise.all(keys.map((key) => tx.getEntry(key)))
+    },
+    scan: (range) => tx.scan(range),
+    scanKeys: (range) => tx.scan({ ...range, keysOnly: true })
+  }
+}
+
+/** Groups items into arrays whose weights reach `size`. The last one may be short or empty. */
 export async function* inBatches<T>(
   items: AsyncIterable<T> | Iterable<T>,
-  size: number
+  size: number,
+  weightOf: (item: T) => number = () => 1
 ): AsyncGenerator<T[]> {
   let batch: T[] = []
+  let weight = 0
   for await (const item of items) {
-    if (batch.push(item) < size) continue
+    batch.push(item)
+    weight += weightOf(item)
+    if (weight < size) continue
     yield batch
     batch = []
+    weight = 0
   }
   yield batch
 }

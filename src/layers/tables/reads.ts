@@ -43,10 +43,7 @@ export async function* scanRows(source: Source, query: CheckedQuery): AsyncGener
 }
 
 export async function countRows(source: Source, query: CheckedQuery): Promise<number> {
-  let count = 0
-  const executor = await Executor.prepare(source, query)
-  for await (const batch of executor.batches(query.limit)) count += batch.length
-  return count
+  return await (await Executor.prepare(source, query)).count()
 }
 
 /**

@@ -27,6 +27,10 @@ export class RowSchema {
     this.#definition = definition
   }
 
+  get hasUpgrade(): boolean {
+    return this.#definition.upgrade !== undefined
+  }
+
   /** Decodes a stored row, applies the table's `upgrade` function, and adds missing defaults. */
   decode(bytes: Uint8Array): Row {
     return this.#complete(this.#upgrade(bytes), bytes)

@@ -12,6 +12,7 @@ import { ColumnMismatchError, DuplicateError, MissingRowError } from './errors.t
 import type { Source } from './executor.ts'
 import type { Address } from './layout.ts'
 import { type CheckedQuery, checkDeletion, checkFilter, checkQuery, satisfies } from './query.ts'
+import { transactionReader } from './reader.ts'
 import { countRows, findRows, getRow } from './reads.ts'
 import { describeColumns, findMismatch, ROW_CODEC, type Row, shallowCopy } from './row.ts'
 import type { RowSchema } from './row-schema.ts'
@@ -45,7 +46,7 @@ export class TableTransaction implements TableTx<TableTypes>, Extension {
     this.table = table
     this.descriptor = table.descriptor
     this.#tx = tx
-    this.#source = { table, schema, reader: tx }
+    this.#source = { table, schema, reader: transactionReader(tx) }
   }
 
   get(key: unknown): Promise<Row | undefined> {
