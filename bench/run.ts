@@ -55,6 +55,10 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   'scan:short': { about: 'scans of 20 keys', program: 'scan/short.ts' },
   watch: { about: 'a watch while nodes are killed' },
   tables: { about: 'the calls of tables' },
+  'tables:trips': {
+    about: 'the round trips of a page that shows rows, over a delayed link',
+    program: 'tables/round-trips.ts'
+  },
   files: { about: 'small and large files' },
   mqtt: { about: 'messages between two brokers' },
   backup: { about: 'backup, verify and restore' },

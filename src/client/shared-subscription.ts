@@ -7,7 +7,7 @@ import type { ClientLinks } from './internals.ts'
 import { Listeners } from './listeners.ts'
 import type { LiveState, Subscribable } from './live-api.ts'
 import { POLL_TIMES } from './operations/watches/watch-polls.ts'
-import { isTemporary } from './promises.ts'
+import { hasCode, isTemporary } from './promises.ts'
 import { type BackOffPolicy, backOff } from './routing/retry.ts'
 
 /** A subscription outlasts its last subscriber, so a component that mounts again loads nothing. */
@@ -151,13 +151,17 @@ class SharedSubscription<T> {
     } catch (error) {
       this.#setError(error)
     }
-    this.#publish()
+    // All results of one change must be `current` before the first listener compares them.
+    this.#update()
+    void Promise.resolve().then(() => this.#listeners.notify())
   }
 
   #onFailure(error: unknown): void {
     const delayMs = backOff(this.#failures++, this.#source.client.context.random, RETRIES)
     this.#attempt = undefined
-    this.#retryAt = isTemporary(error) ? this.#now + delayMs : Number.POSITIVE_INFINITY
+    // A table that was dropped may be restored.
+    const mayPass = isTemporary(error) || hasCode(error, 'not_found')
+    this.#retryAt = mayPass ? this.#now + delayMs : Number.POSITIVE_INFINITY
     this.#setError(error)
     this.#publish()
   }
@@ -168,11 +172,15 @@ class SharedSubscription<T> {
   }
 
   #publish(): void {
+    this.#update()
+    this.#listeners.notify()
+  }
+
+  #update(): void {
     const next = this.#nextState()
     const { status, data, error } = this.state
     if (next.status === status && Object.is(next.data, data) && next.error === error) return
     this.state = next
-    this.#listeners.notify()
   }
 
   #nextState(): LiveState<T> {

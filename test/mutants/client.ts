@@ -137,8 +137,8 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     to: 'true'
   }),
   mutant('M7085', 'an empty live query misses a drop', PAGES, {
-    file: 'src/layers/tables/live-query.ts',
-    from: 'matches.length === 0',
+    file: 'src/layers/tables/live-result.ts',
+    from: 'this.#result.length === 0',
     to: 'false'
   })
 ]

@@ -4,7 +4,6 @@ const MERGER = 'src/client/operations/changes/change-merger.ts'
 const BUFFER = 'src/client/operations/changes/change-buffer.ts'
 const LOAD = 'src/client/operations/changes/feed-load.ts'
 const FEED = 'src/client/operations/changes/change-feed.ts'
-const RESULT = 'src/layers/tables/consistent-result.ts'
 
 const mutant = (id: string, description: string, test: string, edit: Edit): Mutant => ({
   id,
@@ -86,14 +85,14 @@ export const FEED_MUTANTS: readonly Mutant[] = [
     to: ''
   }),
   mutant('M3264', 'a live query does not wait for the feed', 'views.slow', {
-    file: RESULT,
-    from: 'return await this.#now()',
-    to: 'return 0'
+    file: 'src/layers/tables/row-feed.ts',
+    from: 'this.#reaches(range.now)',
+    to: 'true'
   }),
   mutant('M3265', 'a live query forgets that it has dropped rows', 'views.slow', {
-    file: RESULT,
-    from: 'if (sorted.length > capacity) window.boundary = sorted[capacity - 1]',
-    to: ''
+    file: 'src/layers/tables/row-window.ts',
+    from: 'sorted.length > this.#capacity',
+    to: 'false'
   }),
   mutant('M3266', 'a row that is read twice displaces another', 'views.slow', {
     file: 'src/layers/tables/executor.ts',

@@ -36,6 +36,7 @@ export type StoredRow = Pick<Entry<Uint8Array>, 'keyBytes' | 'value' | 'revision
 /** A row that satisfies a query. */
 export interface Match {
   readonly row: Row
+  readonly key: Uint8Array
   /** The row's store key as a string, for use as a Map key. */
   readonly name: string
   readonly revision: number
@@ -202,7 +203,8 @@ export class Executor {
     const position = isOrdered ? tuple : concatBytes([this.#sortKey(row), id])
     const { after } = this.#query
     if (after !== undefined && this.compare({ position }, after) <= 0) return undefined
-    return { row, name: nameOfKey(entry.keyBytes), revision: entry.revision, tuple, position }
+    const { keyBytes: key, revision } = entry
+    return { row, key, name: nameOfKey(key), revision, tuple, position }
   }
 
   readonly compare = (a: Pick<Match, 'position'>, b: Pick<Match, 'position'>): number =>

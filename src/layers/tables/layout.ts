@@ -1,4 +1,4 @@
-import { concatBytes, utf8 } from '../../base/protocol/bytes.ts'
+import { concatBytes, equalBytes, utf8 } from '../../base/protocol/bytes.ts'
 import { errorOf, type Failure, failure, invalid } from '../../base/protocol/errors.ts'
 import { hash64 } from '../../base/protocol/partitioning.ts'
 import type { Descriptor, Index } from './catalogue.ts'
@@ -130,6 +130,13 @@ export class Layout {
     const parts = this.#shape.shardBy.map(encoded)
     if (!parts.every((part) => part !== undefined)) return undefined
     return Number(hash64(concatBytes(parts)) % BigInt(this.shards.length))
+  }
+
+  /** Undefined for a key of an earlier or later table of the same name. */
+  shardOfKey(key: Uint8Array): number | undefined {
+    const tag = key.subarray(key.indexOf(0x7b), key.indexOf(0x7d) + 1)
+    const shard = this.#tags.findIndex((own) => equalBytes(own, tag))
+    return shard < 0 ? undefined : shard
   }
 
   /** The shards that may have rows with these values. */

@@ -1,14 +1,13 @@
-import type { Cancel } from '../../base/platform/clock.ts'
 import { KeyMeshError } from '../../base/protocol/errors.ts'
 import { checkFlag, checkNames } from '../../client/arguments.ts'
 import type { CallOptions } from '../../client/key-api.ts'
+import { hasCode } from '../../client/promises.ts'
 import type { LiveOptions, LiveResults } from './api.ts'
-import { ConsistentResult } from './consistent-result.ts'
 import { IndexDroppedError } from './errors.ts'
 import type { Match } from './executor.ts'
 import { LiveResult } from './live-result.ts'
 import { type CheckedQuery, checkQuery } from './query.ts'
-import { checkCall, readerOf } from './reader.ts'
+import { checkCall } from './reader.ts'
 import type { Row } from './row.ts'
 import type { RowFeeds } from './row-feeds.ts'
 
@@ -62,17 +61,30 @@ export class LiveQuery implements LiveResults<Row> {
   async *#run(): AsyncGenerator<Row[]> {
     const feeds = typeof this.#table === 'function' ? await this.#wait(this.#table) : this.#table
     while (feeds !== undefined && !this.#isEnded) {
+      const { latest } = feeds
       try {
-        yield* this.#follow(feeds)
+        if (latest !== feeds) await latest.renewGrant()
+        if (!this.#isEnded) yield* this.#follow(latest)
       } catch (error) {
         if (this.#isEnded) return
         if (error instanceof IndexDroppedError) continue
+        if (await this.#isReplaced(feeds, latest, error)) continue
         if (!(error instanceof KeyMeshError) || this.#shown === undefined) throw error
         this.#options.signal?.throwIfAborted()
         if (error.code === 'closed') return
         if (!error.retryable) throw error
         await feeds.open.table.store.runtime.sleep(RETRY_DELAY_MS)
       }
+    }
+  }
+
+  /** A token that is newer than a drop makes the rows of the dropped table `forbidden`. */
+  async #isReplaced(feeds: RowFeeds, followed: RowFeeds, error: unknown): Promise<boolean> {
+    if (!hasCode(error, 'not_found', 'forbidden')) return false
+    try {
+      return (await feeds.reopen(this.#options)) !== followed
+    } catch (problem) {
+      throw error.code === 'forbidden' && hasCode(problem, 'not_found') ? problem : error
     }
   }
 
@@ -95,42 +107,23 @@ export class LiveQuery implements LiveResults<Row> {
   async *#follow(feeds: RowFeeds): AsyncGenerator<Row[]> {
     const { signal } = this.#options
     signal?.throwIfAborted()
-    const source = { ...feeds.open, reader: readerOf(feeds.open.table.store, this.#options) }
+    const { schema, table } = feeds.open
     // A misspelt column widens the range, and must not be reported as a missing permission.
-    source.schema.checkQuery(this.#query, source.table.descriptor.columns)
-    const result = this.#isConsistent
-      ? new ConsistentResult(source, this.#query, this.#options)
-      : new LiveResult(source, this.#query)
-    const subscription = feeds.subscribe(this.#query, this.#isConsistent)
-    this.#interrupt = () => subscription.end(signal?.reason)
+    schema.checkQuery(this.#query, table.descriptor.columns)
+    const result = new LiveResult(feeds, this.#query, this.#options, this.#isConsistent)
+    this.#interrupt = () => result.end(signal?.reason)
     signal?.addEventListener('abort', this.#interrupt)
-    const { monotonic } = source.table.store.runtime
-    let readingSince = Infinity
-    const staleness = () => Math.max(subscription.staleness, Math.round(monotonic() - readingSince))
-    let stopDropWatch: Cancel | undefined
     try {
       for (;;) {
-        const changes = await subscription.take()
-        readingSince = monotonic()
-        const matches = await result.update(changes, subscription)
-        readingSince = Infinity
-        this.#staleness = staleness
-        if (matches === undefined || this.#isEnded) continue
-        // A result with rows learns of a drop from their deletion.
-        if (matches.length === 0) {
-          stopDropWatch ??= feeds.watchForDrop(source.reader, (error) => subscription.end(error))
-        } else {
-          stopDropWatch?.()
-          stopDropWatch = undefined
-        }
-        if (isSame(matches, this.#shown)) continue
+        const matches = await result.take()
+        this.#staleness = () => result.staleness
+        if (this.#isEnded || isSame(matches, this.#shown)) continue
         this.#shown = matches
         yield matches.map(({ row }) => row)
       }
     } finally {
       signal?.removeEventListener('abort', this.#interrupt)
-      stopDropWatch?.()
-      subscription.end(undefined)
+      result.end(undefined)
     }
   }
 }

@@ -1,6 +1,7 @@
 import { invalid } from '../../base/protocol/errors.ts'
 import type { KeyMesh, Tx } from '../../client/api.ts'
 import { checkFlag, checkNames, checkTimeout } from '../../client/arguments.ts'
+import { throwWithCallers } from '../../client/callers.ts'
 import { checkMarker, claimPrefix, isClaimed } from '../../client/claim-prefix.ts'
 import { bytes } from '../../client/codecs.ts'
 import { checkVersion, internalsOf } from '../../client/internals.ts'
@@ -65,10 +66,18 @@ function openersOf<V>(kv: KeyMesh<V>, definitions: Definitions, options: OpenOpt
 
 async function openAll<V>(kv: KeyMesh<V>, openers: readonly TableOpener[], options: OpenOptions) {
   const call = callOf(options)
+  const tryAll = () => {
+    for (const opener of openers) opener.mode = 'lazy'
+    return Promise.allSettled(openers.map((opener) => opener.tryOpen(call)))
+  }
+  // With `lazy`, both steps share a round trip. An error of the store explains that of a table.
+  const attempts = options.lazy ? tryAll() : undefined
   const mode = await prepareStore(kv, options)
   for (const opener of openers) opener.mode = mode
-  if (mode === 'lazy') await Promise.all(openers.map((opener) => opener.tryOpen(call)))
-  else for (const opener of openers) await opener.open(call)
+  if (mode === 'lazy') {
+    for (const attempt of await (attempts ?? tryAll()))
+      if (attempt.status === 'rejected') throwWithCallers(attempt.reason)
+  } else for (const opener of openers) await opener.open(call)
   if (mode === 'create') for (const opener of openers) await lazyTable(opener).migrate(call)
 }
 

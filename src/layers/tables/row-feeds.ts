@@ -1,13 +1,16 @@
 import type { Cancel } from '../../base/platform/clock.ts'
 import { compareBytes, concatBytes } from '../../base/protocol/bytes.ts'
 import { LONG_HOLD_MS, SHORT_HOLD_MS } from '../../base/protocol/watch.ts'
+import { internalsOf } from '../../client/internals.ts'
+import type { CallOptions } from '../../client/key-api.ts'
 import { nameOfKey } from '../../client/operations/transactions/transaction-steps.ts'
 import { fixedValues, planWith, wholeOf } from './planner.ts'
+import { Publisher } from './publisher.ts'
 import type { CheckedQuery, Span } from './query.ts'
-import type { Reader } from './reader.ts'
-import { RowFeed } from './row-feed.ts'
-import type { StoredTable } from './stored-table.ts'
-import type { Subscription } from './subscription.ts'
+import { readerOf } from './reader.ts'
+import { isSameValue } from './row.ts'
+import { RowFeed, type Subscriber } from './row-feed.ts'
+import { hasSameTags, StoredTable, tableDropped } from './stored-table.ts'
 import type { OpenTable } from './table-transaction.ts'
 
 /** A longer `in` list is followed as the one range that encloses it. */
@@ -28,38 +31,79 @@ type RowRange = Span & { readonly prefix: Uint8Array }
 /** The feeds of one table. Live queries with the same ranges of the primary key share one. */
 export class RowFeeds {
   readonly open: OpenTable
+  readonly publisher: Publisher
+  /** The feeds of the newest table of this name that is known; see `reopen`. */
+  latest: RowFeeds = this
   readonly #feeds = new Map<string, RowFeed>()
   #versionFeed: RowFeed | undefined
   #rangeCount = 0
+  #newToken: Promise<unknown> | undefined
 
   constructor(open: OpenTable) {
     this.open = open
+    this.publisher = new Publisher(internalsOf(open.table.store, 'openTables()').context.timers)
   }
 
-  subscribe(query: CheckedQuery, isConsistent: boolean): Subscription {
-    return this.#feedOf(rangesOf(this.open.table, query), isConsistent).subscribe()
+  /**
+   * Updates `latest`, because a table that was dropped and restored has other keys. Rejects with
+   * `not_found` while the table is missing, or if its rows are identified in another way.
+   */
+  async reopen(options: CallOptions): Promise<RowFeeds> {
+    const { store, name, descriptor } = this.open.table
+    const table = await StoredTable.open(store, name, options)
+    if (hasSameTags(table.descriptor, this.latest.open.table.descriptor)) return this.latest
+    if (!isSameValue(table.descriptor.key, descriptor.key)) throw tableDropped(name)
+    this.latest = new RowFeeds({ ...this.open, table })
+    return this.latest
+  }
+
+  /**
+   * A grant that is older than its table covers no rows. If the refresh fails, the client repeats
+   * it, and meanwhile a query reports whatever the old token lacks.
+   */
+  async renewGrant(): Promise<void> {
+    const { links, timeoutMs, isClosed } = internalsOf(this.open.table.store, 'openTables()')
+    const { tokens } = links
+    if (tokens?.visitor === undefined || tokens.logout !== undefined || isClosed()) return
+    this.#newToken ??= new Promise((resolve) => tokens.refreshNow(timeoutMs, resolve))
+    await this.#newToken
+  }
+
+  /** The caller must subscribe to it. */
+  feedOf(query: CheckedQuery, isConsistent: boolean): RowFeed {
+    return this.#feedOf(rangesOf(this.open.table, query), isConsistent)
   }
 
   /** Calls `onError` when the table is dropped, or if it cannot tell. All callers share a watch. */
-  watchForDrop(reader: Reader, onError: (error: unknown) => void): Cancel {
+  watchForDrop(onError: (error: unknown) => void): Cancel {
     const { table } = this.open
     const ranges = [{ prefix: table.layout.versionKey(0) }]
     const spec = { ranges, isConsistent: false, holdMs: LONG_HOLD_MS }
-    this.#versionFeed ??= new RowFeed(table.store, spec, () => {
+    this.#versionFeed ??= new RowFeed(table, spec, () => {
       this.#versionFeed = undefined
     })
-    const versions = this.#versionFeed.subscribe()
+    const versions = this.#versionFeed
     let isCancelled = false
-    const follow = async (): Promise<void> => {
-      while (!isCancelled) {
-        await versions.take()
-        await table.confirmExists(reader)
+    const confirm = (): void => {
+      if (isCancelled) return
+      table.confirmExists(readerOf(table.store, {})).catch((error) => isCancelled || onError(error))
+    }
+    const subscriber: Subscriber = {
+      mayHave: () => false,
+      awaits: () => false,
+      onEvent: confirm,
+      onReset: confirm,
+      onProgress: () => {},
+      end(error) {
+        versions.unsubscribe(subscriber)
+        onError(error)
       }
     }
-    follow().catch((error) => isCancelled || onError(error))
+    versions.subscribe(subscriber)
+    void versions.started.then(confirm)
     return () => {
       isCancelled = true
-      versions.end(undefined)
+      versions.unsubscribe(subscriber)
     }
   }
 
@@ -73,10 +117,11 @@ export class RowFeeds {
       return this.#feedOf(undefined, isConsistent)
     const ranges = wanted ?? [{ prefix: table.layout.allRows }]
     const holdMs = isRestricted ? PAGE_HOLD_MS : SHORT_HOLD_MS
-    const feed = new RowFeed(table.store, { ranges, isConsistent, holdMs }, () => {
+    const feed = new RowFeed(table, { ranges, isConsistent, holdMs }, () => {
       this.#feeds.delete(id)
       this.#rangeCount -= ranges.length
     })
+    for (const other of this.#feeds.values()) feed.link(other)
     this.#feeds.set(id, feed)
     this.#rangeCount += ranges.length
     return feed

@@ -29,7 +29,6 @@ export class TableOpener {
   #feeds: RowFeeds | undefined
   #refusal: unknown
   #wasMissing = false
-  #newToken: Promise<unknown> | undefined
 
   constructor(store: Store, name: string, definition: Definition) {
     this.name = name
@@ -75,7 +74,7 @@ export class TableOpener {
   /** Waits until the table exists. Resolves with undefined if the client is closed first. */
   async whenCreated(options: CallOptions): Promise<RowFeeds | undefined> {
     if (this.#feeds === undefined) await this.#watchCatalogue(options)
-    if (this.#feeds !== undefined && this.#wasMissing) await this.#renewGrant()
+    if (this.#feeds !== undefined && this.#wasMissing) await this.#feeds.renewGrant()
     return this.#feeds
   }
 
@@ -92,17 +91,5 @@ export class TableOpener {
       if (this.#feeds !== undefined) break
       this.#wasMissing ||= type === 'synced'
     }
-  }
-
-  /**
-   * A grant that is older than its table covers no rows. If the refresh fails, the client repeats
-   * it, and meanwhile a query reports whatever the old token lacks.
-   */
-  async #renewGrant(): Promise<void> {
-    const { links, timeoutMs, isClosed } = internalsOf(this.store, 'openTables()')
-    const { tokens } = links
-    if (tokens?.visitor === undefined || tokens.logout !== undefined || isClosed()) return
-    this.#newToken ??= new Promise((resolve) => tokens.refreshNow(timeoutMs, resolve))
-    await this.#newToken
   }
 }

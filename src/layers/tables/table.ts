@@ -2,6 +2,7 @@ import type { ReadOptions } from '../../client/api.ts'
 import { checkOptions } from '../../client/arguments.ts'
 import { type ClientInternals, INTERNALS, internalsOf } from '../../client/internals.ts'
 import type { CallOptions } from '../../client/key-api.ts'
+import { hasCode } from '../../client/promises.ts'
 import type { Grant, LiveOptions, Page, Table, TableTypes } from './api.ts'
 import { isMaintained } from './catalogue.ts'
 import type { Definition } from './definition.ts'
@@ -61,7 +62,14 @@ export class TableClient implements Table<TableTypes> {
   }
 
   async grant(columns: unknown, options?: CallOptions): Promise<Grant> {
-    return await grantRows(this.#source(options), columns)
+    const [source, own] = [this.#source(options), shallowCopy(columns)]
+    const grant = ({ open }: RowFeeds) => grantRows({ ...source, ...open }, own)
+    try {
+      return await grant(this.#feeds.latest)
+    } catch (error) {
+      if (!hasCode(error, 'not_found')) throw error
+      return await grant(await this.#feeds.reopen(options ?? {}))
+    }
   }
 
   insert(input: unknown, options?: CallOptions): Promise<Row> {

@@ -63,7 +63,6 @@ async function expectGone(old: Users): Promise<void> {
     () => old.find(),
     () => old.find({ where: { id: { in: [1, 2] } } }),
     () => old.count({ where: { team: 'a' } }),
-    () => old.live().next(),
     () => old.insert({ id: 9, email: 'e9' }),
     () => old.upsert({ id: 1, email: 'e9' }),
     () => old.update({ id: 1 }, { team: 'b' }),
@@ -83,6 +82,7 @@ scenario('a dropped table is gone for its users, also after its name returns', a
   await live.next()
   expect([await dropTable(kv, 'users'), await dropTable(kv, 'users')]).toEqual([true, false])
   await expect(live.next()).rejects.toMatchObject(GONE)
+  await expect(old.live().next()).rejects.toMatchObject(GONE)
   await expectGone(old)
   expect([await dataKeys(kv), await problems(kv), await users2.count()]).toEqual([[], [], 3])
 
@@ -125,6 +125,7 @@ scenario('a restore brings a dropped table back', async (kv, old) => {
   await dropHalfway(kv)
   expect(await restore(kv, backup)).toMatchObject({ rows: 3, skipped: [] })
   expect(await (await open(kv)).get({ email: 'e2' })).toEqual(ROWS[1])
+  expect((await old.live().next()).value).toEqual(ROWS)
   await expectGone(old)
 })
 

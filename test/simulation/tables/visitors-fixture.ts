@@ -40,10 +40,15 @@ interface Login {
 const ISSUER = tokenOf('shop')
 
 /** Runs `program` against a cluster that requires tokens, with a backend that issues them. */
-export async function runShop(seed: unknown, program: (shop: Shop) => Promise<void>, nodes = 3) {
+export async function runShop(
+  seed: unknown,
+  program: (shop: Shop) => Promise<void>,
+  nodes = 3,
+  { rate, ...more }: { readonly rate?: number; readonly version?: number } = {}
+) {
   const shape = { nodes, spares: 0, partitions: 4, logs: 4, history: { historyMs: 600_000 } }
-  const secured = new SecuredCluster(String(seed), shape).enable()
-  await addIssuer(secured)
+  const secured = new SecuredCluster(String(seed), { ...shape, ...more }).enable()
+  await addIssuer(secured, rate)
   const { sim } = secured.cluster
   const scheduler = new Scheduler(sim, setImmediate)
   const main = sim.spawn('program')
@@ -129,9 +134,9 @@ function redate(token: string, now: number, ttl = 900_000): string {
   return `${header}.${Buffer.from(JSON.stringify(claims)).toString('base64url')}.unsigned`
 }
 
-async function addIssuer(secured: SecuredCluster): Promise<void> {
+async function addIssuer(secured: SecuredCluster, rate: number | undefined): Promise<void> {
   const own = ['tables/', '.copy/'].map((prefix) => utf8(prefix))
-  const role = roleOf('shop', { read: own, write: own, lock: own })
+  const role = roleOf('shop', { read: own, write: own, lock: own, ...(rate && { rate }) })
   const { publicKey: issuerKey } = await issuerKeysOf(ISSUER.secret)
   const user = { ...userOf('shop'), token: { ...userOf('shop').token, issuerKey } }
   expect(secured.change({ type: 'role add', role })).toBe('')

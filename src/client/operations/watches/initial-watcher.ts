@@ -75,6 +75,10 @@ export class InitialWatcher implements OpenWatch {
     return this.restarts.failure
   }
 
+  get watcher(): Pick<Watcher, 'startedAt' | 'positions'> | undefined {
+    return this.#state.type === 'idle' ? undefined : this.#state.watcher
+  }
+
   start(): void {
     const { from = NO_CURSOR } = this.#spec
     const { map } = this.#context.view ?? {}

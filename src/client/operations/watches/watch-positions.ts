@@ -12,8 +12,14 @@ const STARTS_PER_TURN = 32
 
 type Context = Pick<CallContext, 'call' | 'timers'>
 
-type Positions =
-  | { readonly ok: true; readonly byGroup: ReadonlyMap<GroupId, number> }
+export interface GroupPositions {
+  readonly byGroup: ReadonlyMap<GroupId, number>
+  /** The log index at which each position was read. */
+  readonly applied: ReadonlyMap<GroupId, number>
+}
+
+export type Positions =
+  | ({ readonly ok: true } & GroupPositions)
   | { readonly ok: false; readonly failure: Failure }
 
 interface PositionQuery {
@@ -75,14 +81,16 @@ export class PositionReader {
       for (const cancel of cancels) cancel()
     }
     const byGroup = new Map<GroupId, number>()
+    const applied = new Map<GroupId, number>()
     const unread = groups.values()
     const onOutcome = (outcome: CallOutcome<'position'>): void => {
       if (hasEnded) return
       if (outcome.ok) byGroup.set(outcome.group, outcome.position)
+      if (outcome.ok) applied.set(outcome.group, outcome.applied)
       if (outcome.ok && byGroup.size < groups.length) readNext()
       else {
         end()
-        this.#deliver(waiters, outcome.ok ? { ok: true, byGroup } : outcome)
+        this.#deliver(waiters, outcome.ok ? { ok: true, byGroup, applied } : outcome)
       }
     }
     const readNext = (): void => {
