@@ -81,6 +81,7 @@ const PROCESS_FOLDERS: Readonly<Record<string, ProcessFolder>> = {
   console: {
     paths: [
       ...src('interfaces/console', 'interfaces/inspection', 'layers/react', 'client'),
+      'docs/live-pages.md',
       'scripts/'
     ],
     packages: ['chromium']

@@ -51,6 +51,7 @@ test('pages have the sizes that the manual states', async () => {
 test.each([
   ['hasCode', /routing/],
   ['connectReader useKey', /tables|lock-manager|transaction-callback|client\/keymesh/],
+  ['createReader useKey', /tables|lock-manager|transaction-callback|client\/keymesh/],
   ['connect', /mirror|subscription|layers|client\/(hold|msgpack)\.js/],
   ['connect queue', /cron/]
 ])('a page with %s loads nothing of %s', async (names, unused) => {

@@ -36,10 +36,10 @@ export async function issuerOf(name: string) {
 }
 
 /** A node for one test file. Each test starts with USERS, of whom `ada` and `root` are issuers. */
-export async function securedNode() {
+export async function securedNode(allowOrigins: readonly string[] = []) {
   const data = mkdtempSync(join(tmpdir(), 'keymesh-secured-'))
   const addresses = { listen: '127.0.0.1:0', http: '127.0.0.1:0', redis: '127.0.0.1:0' }
-  const node = await startNode({ data, ...addresses, bootstrap: true, partitions: 2 })
+  const node = await startNode({ data, ...addresses, allowOrigins, bootstrap: true, partitions: 2 })
   await node.ready
   const { server, urls } = node
   const change = async (requested: PolicyChange): Promise<void> => {

@@ -3,7 +3,7 @@
 import { spentKey } from './lib/schema.js'
 import { store } from './lib/store.js'
 
-const { kv, db, payments } = await store()
+const { kv, db, payments } = store()
 const countOf = async (status) => (await db.orders.find({ where: { status } })).rows.length
 const books = {
   spent: await kv.getMany(process.argv.slice(2).map(spentKey)),

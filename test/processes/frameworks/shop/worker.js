@@ -2,7 +2,7 @@ import { within } from 'keymesh/tables'
 import { spentKey } from './lib/schema.js'
 import { store } from './lib/store.js'
 
-const { db, payments } = await store()
+const { db, payments } = store()
 
 await payments.work({ concurrency: 4, backoff: 100 }, (job) =>
   job.complete(async (tx) => {

@@ -1,13 +1,12 @@
 'use client'
 
-import { connect, refreshToken } from 'keymesh'
+import { createClient, refreshToken } from 'keymesh'
 import { useConnection, useKey, usePrefix } from 'keymesh/react'
-import { openTables } from 'keymesh/tables'
-import { useEffect, useState } from 'react'
+import { bindTables } from 'keymesh/tables'
 import { CLUB, NEWS, orders, spentKey } from '../lib/schema.js'
 import { Orders } from './orders.jsx'
 
-let opening
+let store
 
 /** Returns null if nobody is logged in. */
 async function request(method, path) {
@@ -17,21 +16,18 @@ async function request(method, path) {
   return await response.text()
 }
 
-async function open(seeds) {
-  const kv = await connect({
+function open(seeds) {
+  const kv = createClient({
     seeds: seeds.split(','),
     token: () => request('POST', '/api/token'),
     timeout: 60_000
   })
-  return { kv, db: await openTables(kv, { orders }, { lazy: true }) }
+  return { kv, db: bindTables(kv, { orders }, { lazy: true }) }
 }
 
 export function Account({ seeds, customer, initialOrders }) {
-  const [{ kv, db }, setStore] = useState({})
-  useEffect(() => {
-    opening ??= open(seeds)
-    opening.then(setStore, reportError)
-  }, [seeds])
+  store ??= open(seeds)
+  const { kv, db } = store
   const connection = useConnection(kv)
   const spent = useKey(kv, spentKey(customer))
   const { data: news = new Map() } = usePrefix(kv, NEWS)
@@ -43,7 +39,7 @@ export function Account({ seeds, customer, initialOrders }) {
 
   return (
     <main>
-      <fieldset disabled={kv === undefined}>
+      <fieldset disabled={connection.status === 'connecting'}>
         <button type="button" onClick={() => request('POST', '/api/orders')}>
           Buy
         </button>
@@ -60,8 +56,8 @@ export function Account({ seeds, customer, initialOrders }) {
       <section aria-label="Connection">{connection.status}</section>
       <section aria-label="News">{[...news.values()].join(', ')}</section>
       <section aria-label="Spent">{spent.data}</section>
-      <Orders title="Orders" table={db?.orders} customer={customer} initial={initialOrders} />
-      <Orders title="Club" table={db?.orders} customer={CLUB} />
+      <Orders title="Orders" table={db.orders} customer={customer} initial={initialOrders} />
+      <Orders title="Club" table={db.orders} customer={CLUB} />
     </main>
   )
 }

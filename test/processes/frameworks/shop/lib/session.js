@@ -6,7 +6,7 @@ const SESSION_MS = 3_600_000
 
 /** Does nothing if the password is wrong. */
 export async function startSession(customer, password) {
-  const { kv } = await store()
+  const { kv } = store()
   const account = await kv.get(`shop/accounts/${customer}`)
   if (account === undefined) return
   const hash = Buffer.from(account.hash, 'hex')
@@ -19,10 +19,10 @@ export async function startSession(customer, password) {
 
 export async function currentCustomer() {
   const session = (await cookies()).get('session')
-  return session && (await store()).kv.get(`shop/sessions/${session.value}`)
+  return session && store().kv.get(`shop/sessions/${session.value}`)
 }
 
 export async function endSession() {
   const session = (await cookies()).get('session')
-  if (session) await (await store()).kv.delete(`shop/sessions/${session.value}`)
+  if (session) store().kv.delete(`shop/sessions/${session.value}`)
 }

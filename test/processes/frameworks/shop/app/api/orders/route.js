@@ -8,7 +8,7 @@ const PRICE = 7
 export async function POST() {
   const customer = await currentCustomer()
   if (customer === undefined) return new Response(null, { status: 401 })
-  const { kv, db, payments } = await store()
+  const { kv, db, payments } = store()
   const id = randomUUID()
   const order = { customer, id, placedAt: new Date(), price: PRICE, status: 'open' }
   await kv.transaction(async (tx) => {
