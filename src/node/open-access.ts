@@ -1,5 +1,6 @@
 import { errorMessage } from '../base/platform/errors.ts'
 import { nonBlockingWriter, RotatedFile } from '../base/platform/log-output.ts'
+import type { Safeguards } from '../base/protocol/health/access.ts'
 import { openLibp2p } from '../base/transport/libp2p.ts'
 import { recoverySecretOf, sha256 } from '../client/auth/cryptography.ts'
 import { CLIENT_ADDRESS_KEY } from '../client/auth/token-transport.ts'
@@ -31,11 +32,22 @@ export async function openAccess(
     clientAddress,
     verifyToken,
     adminToken: options.httpToken,
+    safeguards: safeguardsOf(options),
     audit: audit && {
       ...audit,
       redisNeeds: (await import('../interfaces/redis/request-needs.ts')).redisNeeds,
       output: openOutput(audit.target)
     }
+  }
+}
+
+/** S3 always requires a signature, so the HTTP token does not apply to it. */
+function safeguardsOf({ http, redis, s3, httpToken, tls }: CheckedOptions): Safeguards {
+  const [tokenPort, tlsPort] = [http ?? redis, http ?? redis ?? s3]
+  return {
+    token: tokenPort && httpToken !== undefined,
+    tls: tlsPort && tls !== undefined,
+    'client-certificate': tlsPort && tls?.clientCa !== undefined
   }
 }
 

@@ -9,6 +9,7 @@ import {
 import type { PolicyChange } from '../../base/protocol/access/policy-change.ts'
 import { publicKeyOf, sha256 } from '../../client/auth/cryptography.ts'
 import { formatToken } from '../../client/auth/token.ts'
+import { OPEN_CLUSTER } from '../../core/placement/advice.ts'
 import { issuerKeysOf } from '../../layers/tokens/issuer-keys.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { printMessage } from '../output.ts'
@@ -93,8 +94,9 @@ export async function createToken(
   const stored = { hash: sha256(secret), expiresAt: expiryFrom(invocation) }
   const wantsIssuer = issuerChoice(invocation)
   const { publicKey } = await issuerKeysOf(secret)
-  const { identityKeys, listeners } = await applyChange(invocation, (policy) => {
-    const issues = wantsIssuer ?? policy.users.some((user) => user.name === name && isIssuer(user))
+  let issues = false
+  const { identityKeys, listeners, isEnabled } = await applyChange(invocation, (policy) => {
+    issues = wantsIssuer ?? policy.users.some((user) => user.name === name && isIssuer(user))
     const token = issues ? { ...stored, issuerKey: publicKey } : stored
     return changeOf({ name, token, identityKey }, policy)
   })
@@ -104,6 +106,7 @@ export async function createToken(
     const where =
       seeds.length === 0 ? '' : `; use it with --seed ${seeds.slice(0, SEEDS_MAX).join(',')}`
     printMessage(`the token of ${name} is shown only once${where}`)
+    if (issues && !isEnabled) printMessage(`${OPEN_CLUSTER.reason}; ${OPEN_CLUSTER.remedy}`)
   }
   return doneWith({ name, token, expires: expiryOf(stored), seeds }, token)
 }

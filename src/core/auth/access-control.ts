@@ -6,6 +6,7 @@ import { issuerOf } from '../../base/protocol/access/principal.ts'
 import { encodeReplacement } from '../../base/protocol/access/token-replacement.ts'
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import { type Failure, failure } from '../../base/protocol/errors.ts'
+import type { AccessReport, Safeguards } from '../../base/protocol/health/access.ts'
 import type { KeySpan } from '../../base/protocol/scan.ts'
 import { REQUEST_DELAY_MS_MAX } from '../../base/protocol/timing.ts'
 import { isSameHash, sha256 } from '../../client/auth/cryptography.ts'
@@ -40,6 +41,7 @@ interface AccessControlDeps {
   /** The tokens that give admin rights on this node's HTTP API. */
   readonly adminToken?: string | readonly string[] | undefined
   readonly audit?: AuditLog | undefined
+  readonly safeguards?: Safeguards | undefined
   readonly verifyToken?: VerifyToken | undefined
 }
 
@@ -134,6 +136,15 @@ export class AccessControl {
 
   get policy(): Policy {
     return this.#context.accounts.policy
+  }
+
+  /** Which callers this node admits. Once all need a token, the HTTP token makes no difference. */
+  get report(): AccessReport | undefined {
+    const { safeguards } = this.#deps
+    const { isEnabled, users } = this.policy
+    if (safeguards === undefined) return undefined
+    if (isEnabled) return { ...safeguards, token: undefined, hasIssuerWithoutAuth: false }
+    return { ...safeguards, hasIssuerWithoutAuth: users.some(({ token }) => token.issuerKey) }
   }
 
   /** The epoch of the cluster map that `policy` comes from. */

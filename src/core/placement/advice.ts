@@ -4,6 +4,7 @@ import { sum } from '../../base/platform/sum.ts'
 import { formatRoundedDuration, formatRoundedSize } from '../../base/platform/units.ts'
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import { describeOffset } from '../../base/protocol/dates.ts'
+import { SAFEGUARDS, type Safeguard } from '../../base/protocol/health/access.ts'
 import { type Delay, type DelayCause, isBlocked } from '../../base/protocol/health/delays.ts'
 import type { FullTable, SharedTable } from '../../base/protocol/health/full-tables.ts'
 import { groupName, type NodeId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
@@ -68,6 +69,20 @@ const TABLE_REMEDIES: Readonly<Record<SharedTable, string>> = {
   'client links': 'reuse clients, or connect them over WebSockets'
 }
 
+const SAFEGUARD_ADVICE: Readonly<Record<Safeguard, readonly [lack: string, flags: string]>> = {
+  token: ['a token', '--http-token-file'],
+  tls: ['TLS', '--tls-cert and --tls-key'],
+  'client-certificate': ['a client certificate', '--tls-client-ca']
+}
+
+export const OPEN_CLUSTER: Warning = {
+  type: 'open-cluster',
+  reason:
+    'authentication is disabled, so a visitor who omits the token can read and write all keys ' +
+    'on any node without an HTTP token',
+  remedy: 'give each program a token, then run "keymesh auth enable"'
+}
+
 /** Each node knows its own repairs, and only the leader of the system group all other work. */
 export function delaysOf({ reports, leaders }: ClusterView): readonly DelayStatus[] {
   return [...(reports ?? [])].flatMap(([node, { delays = [], missingRoom }]) =>
@@ -96,6 +111,7 @@ export function warningsOf(view: ClusterView, nodes: readonly NodeStatus[]): rea
     fullTables.map((full) => fullTableWarning(node, full))
   )
   return [
+    ...accessWarnings(view),
     ...standbyWarnings(view),
     ...nodes.flatMap(slowDiskWarning),
     ...zoneWarnings(view),
@@ -104,6 +120,21 @@ export function warningsOf(view: ClusterView, nodes: readonly NodeStatus[]): rea
     ...clockWarnings(view),
     ...largePartitionWarnings(view)
   ]
+}
+
+function accessWarnings({ reports }: ClusterView): readonly Warning[] {
+  const nodes = [...(reports ?? [])].map(([node, { access }]) => ({ node, ...access }))
+  const required = SAFEGUARDS.filter((name) => nodes.some((one) => one[name]))
+  const openNodes = required.flatMap((name) => {
+    const [lack, flags] = SAFEGUARD_ADVICE[name]
+    return nodes
+      .filter((one) => one[name] === false)
+      .map(({ node }): Warning => {
+        const reason = `node ${node} admits callers without ${lack}, but other nodes refuse them`
+        return { type: 'open-node', node, reason, remedy: `restart it with ${flags}` }
+      })
+  })
+  return nodes.some((one) => one.hasIssuerWithoutAuth) ? [OPEN_CLUSTER, ...openNodes] : openNodes
 }
 
 function standbyWarnings(view: ClusterView): readonly Warning[] {

@@ -5,6 +5,7 @@ import type { Random } from '../../base/platform/random.ts'
 import type { StateStore } from '../../base/platform/state-store.ts'
 import type { BusyMs } from '../../base/platform/utilization.ts'
 import type { ClusterSettings } from '../../base/protocol/cluster-map.ts'
+import type { Safeguards } from '../../base/protocol/health/access.ts'
 import type { Transport } from '../../base/transport/transport.ts'
 import type { AuditOutput, AuditSettings } from '../auth/audit-log.ts'
 import type { VerifyToken } from '../auth/visitors.ts'
@@ -78,6 +79,7 @@ export interface AccessDeps {
   readonly clientAddress: ClientAddress
   /** The HTTP tokens, which have the admin permission. */
   readonly adminToken?: string | readonly string[] | undefined
+  readonly safeguards?: Safeguards | undefined
   readonly verifyToken?: VerifyToken | undefined
   readonly audit?: (AuditSettings & { readonly output: AuditOutput }) | undefined
 }

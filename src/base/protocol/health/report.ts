@@ -1,5 +1,6 @@
 import { ByteReader, ByteWriter, Malformed } from '../bytes.ts'
 import type { GroupId, LogId, NodeId } from '../ids.ts'
+import { type AccessReport, readAccess, writeAccess } from './access.ts'
 import { type Delay, readDelay, writeDelay } from './delays.ts'
 import { type FullTable, readFullTable, writeFullTable } from './full-tables.ts'
 import {
@@ -19,6 +20,8 @@ export const SYNC_TIMES_SINCE = 4
 export const SECTIONS_SINCE = 5
 /** The first version that reads how much disk space is missing for moves and writes. */
 export const MISSING_ROOM_SINCE = 6
+/** The first version that reads which callers a node admits. */
+const ACCESS_SINCE = 6
 
 /** The bounds of the time that a disk has recently taken for a sync, in whole ms. */
 export interface SyncTime {
@@ -92,6 +95,7 @@ export interface HealthReport {
   readonly missingRoom?: ReadonlyMap<NodeId, number> | undefined
   /** Present if it has a sealed replica of partition 0. */
   readonly standby?: StandbyReport | undefined
+  readonly access?: AccessReport | undefined
 }
 
 /** The report that is assumed for a linked node of an older version. */
@@ -122,7 +126,8 @@ const SECTION_TAGS = {
   transfers: 4,
   standby: 5,
   missingRoom: 6,
-  shortfall: 7
+  shortfall: 7,
+  access: 8
 } as const
 
 /**
@@ -182,6 +187,7 @@ export function encodeHealthReport(report: HealthReport, reader: number): Uint8A
 function writeSections(writer: ByteWriter, report: HealthReport, reader: number): void {
   const { space, loss, roomBytes, snapshots, isSlowedByTransfers, standby, shortfall } = report
   const { missingRoom } = reader >= MISSING_ROOM_SINCE ? report : NO_PROBLEMS
+  const { access } = reader >= ACCESS_SINCE ? report : NO_PROBLEMS
   const section = (tag: number, write: (content: ByteWriter) => void): void => {
     const content = new ByteWriter(64)
     write(content)
@@ -197,6 +203,7 @@ function writeSections(writer: ByteWriter, report: HealthReport, reader: number)
     section(SECTION_TAGS.missingRoom, (content) => writeMissingRoom(content, missingRoom))
   if (shortfall)
     section(SECTION_TAGS.shortfall, (content) => content.u8(SHORTFALLS.indexOf(shortfall)))
+  if (access) section(SECTION_TAGS.access, (content) => writeAccess(content, access))
 }
 
 function readSections(reader: ByteReader, report: HealthReport): Partial<HealthReport> {
@@ -208,6 +215,7 @@ function readSections(reader: ByteReader, report: HealthReport): Partial<HealthR
   const transfers = sections.get(SECTION_TAGS.transfers)
   const standby = sections.get(SECTION_TAGS.standby)
   const missingRoom = sections.get(SECTION_TAGS.missingRoom)
+  const access = sections.get(SECTION_TAGS.access)
   const shortfall = sections.get(SECTION_TAGS.shortfall)
   return {
     ...(space && { space: readSpaceReport(space) }),
@@ -216,6 +224,7 @@ function readSections(reader: ByteReader, report: HealthReport): Partial<HealthR
     ...(transfers && readTransfers(transfers, report)),
     ...(standby && { standby: readStandby(standby) }),
     ...(missingRoom && { missingRoom: readMissingRoom(missingRoom) }),
+    ...(access && { access: readAccess(access) }),
     ...(shortfall && { shortfall: SHORTFALLS[shortfall.u8()] })
   }
 }

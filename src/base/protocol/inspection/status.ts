@@ -207,7 +207,9 @@ const warning = object(
       'history-dropped',
       'clock',
       'large-partition',
-      'standby-lag'
+      'standby-lag',
+      'open-cluster',
+      'open-node'
     ]),
     ...advice
   },

@@ -1,6 +1,12 @@
 import { expect, test } from 'vitest'
 import type { NodeRecord } from '../../../../src/base/protocol/cluster-map.ts'
 import type { ClusterView } from '../../../../src/base/protocol/cluster-view.ts'
+import type { AccessReport } from '../../../../src/base/protocol/health/access.ts'
+import {
+  decodeHealthReport,
+  encodeHealthReport,
+  NO_PROBLEMS
+} from '../../../../src/base/protocol/health/report.ts'
 import { clusterStatus } from '../../../../src/core/placement/cluster-status.ts'
 import { NOTHING_KNOWN, SETTINGS } from '../../../support/state/cluster-maps.ts'
 
@@ -44,4 +50,31 @@ test('without reachability data, the states come from the map', () => {
   const { nodes, partitions } = clusterStatus(view())
   expect(nodes.map(({ state }) => state)).toEqual(['up', 'up', 'up'])
   expect(partitions.map(({ state }) => state)).toEqual(['serving', 'serving'])
+})
+
+/** A node without a report on access has an older version. */
+function accessWarnings(...nodes: (Partial<AccessReport> | undefined)[]) {
+  const reports = NODES.map((node, i) => {
+    const access = nodes[i] && { hasIssuerWithoutAuth: false, ...nodes[i] }
+    return [node, decodeHealthReport(encodeHealthReport({ ...NO_PROBLEMS, access }, 6))] as const
+  })
+  return clusterStatus({ ...view(), reports: new Map(reports) }).warnings
+}
+
+test.each([
+  ['token', '--http-token-file'],
+  ['tls', '--tls-cert'],
+  ['client-certificate', '--tls-client-ca']
+])('a warning names each node that lacks what another requires: %s', (name, flag) => {
+  const [strict, open] = [{ [name]: true }, { [name]: false }]
+  expect(accessWarnings(open, strict, open)).toMatchObject(
+    ['a', 'c'].map((node) => ({ type: 'open-node', node, remedy: expect.stringContaining(flag) }))
+  )
+  expect(accessWarnings(open, open, {})).toBeUndefined()
+  expect(accessWarnings(strict, {}, undefined)).toBeUndefined()
+})
+
+test('an issuer without authentication causes one warning', () => {
+  const open = { hasIssuerWithoutAuth: true }
+  expect(accessWarnings(open, open)).toMatchObject([{ type: 'open-cluster' }])
 })
