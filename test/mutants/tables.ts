@@ -134,8 +134,26 @@ export const TABLE_MUTANTS: readonly Mutant[] = [
     id: 'M7000',
     detectedBy: VISITORS,
     description: 'a grant includes indexes that begin with other columns',
+    edits: [{ file: 'src/layers/tables/grant.ts', from: 'order.length < columns ?', to: 'false ?' }]
+  },
+  {
+    id: 'M8931',
+    detectedBy: 'test/unit/core/auth/granted-rows.slow.test.ts',
+    description: "a compact grant allows one table's values in all tables",
     edits: [
-      { file: 'src/layers/tables/grant.ts', from: 'leading.length < values.size ?', to: 'false ?' }
+      { file: 'src/base/protocol/tables/row-grants.ts', from: 'hasBit(own, tuple)', to: 'true' }
+    ]
+  },
+  {
+    id: 'M8932',
+    detectedBy: 'test/unit/core/auth/granted-rows.slow.test.ts',
+    description: "a compact grant exceeds its issuer's permissions",
+    edits: [
+      {
+        file: 'src/core/auth/permissions.ts',
+        from: "issuer.allows({ permission: 'read', span })",
+        to: 'true'
+      }
     ]
   },
   {
@@ -144,9 +162,9 @@ export const TABLE_MUTANTS: readonly Mutant[] = [
     description: 'a grant includes owners whose names begin with the granted one',
     edits: [
       {
-        file: 'src/layers/tables/grant.ts',
-        from: 'concatBytes([one, ...leading])',
-        to: 'concatBytes([one, ...leading]).slice(0, -1)'
+        file: 'src/base/protocol/tables/row-grants.ts',
+        from: '...leading])',
+        to: '...leading]).slice(0, -1)'
       }
     ]
   },

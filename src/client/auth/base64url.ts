@@ -1,7 +1,7 @@
 // Edge runtimes and browsers have no Buffer.
 
 export function toBase64Url(bytes: Uint8Array): string {
-  const base64 = btoa(String.fromCharCode(...bytes))
+  const base64 = btoa(bytes.reduce((text, byte) => text + String.fromCharCode(byte), ''))
   return base64.replaceAll('+', '-').replaceAll('/', '_').replaceAll('=', '')
 }
 

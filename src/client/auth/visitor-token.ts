@@ -18,6 +18,8 @@ export interface VisitorClaims extends Readonly<Record<KeyPermission, readonly s
   readonly read64?: readonly string[]
   /** Single keys that may be read, in base64url. */
   readonly readKeys64?: readonly string[]
+  /** Rows that may be read: `encodeRowGrants` in base64url. Only nodes validate it. */
+  readonly readRows64?: unknown
 }
 
 /** The explicit type tells these tokens from other JWTs, such as those of a proxy (RFC 8725). */
@@ -101,6 +103,7 @@ function normalizeClaims(claims: Readonly<Record<string, unknown>>): VisitorClai
   if (!isEncodedList(read64)) return needs('read64', encodedList)
   if (!isEncodedList(readKeys64)) return needs('readKeys64', encodedList)
   const binary = {
+    readRows64: claims.readRows64 ?? undefined,
     ...(read64.length > 0 && { read64 }),
     ...(readKeys64.length > 0 && { readKeys64 })
   }

@@ -3,6 +3,8 @@ import type { KeyPermission, Role } from '../../base/protocol/access/policy.ts'
 import { compareBytes, equalBytes, utf8, utf8Text } from '../../base/protocol/bytes.ts'
 import { hex } from '../../base/protocol/ids.ts'
 import { type KeySpan, keyAfter, spanOfPrefix } from '../../base/protocol/scan.ts'
+import type { GrantedRows } from './granted-rows.ts'
+import { describeRows } from './table-keys.ts'
 
 /**
  * A permission that a call requires. Only nodes have the permission `node`; even an admin lacks it.
@@ -36,6 +38,15 @@ export interface Action {
 
 export type SpanTarget = { readonly key: Uint8Array } | { readonly prefix: Uint8Array } | KeySpan
 
+/** What a visitor may read besides the prefixes of its role. */
+export interface FurtherReads {
+  /** Single keys, without the keys that begin with them. */
+  readonly keys: readonly Uint8Array[]
+  /** These count only as far as `issuer` may read them. */
+  readonly rows: GrantedRows | undefined
+  readonly issuer: Permissions
+}
+
 const QUOTED_LENGTH_MAX = 200
 const KEY_NEED = new RegExp(
   ' lacks the (read|write) permission on a prefix of the key ' +
@@ -51,22 +62,41 @@ export class Permissions {
   readonly #isAdmin: boolean
   readonly #isMonitor: boolean
   readonly #spans: Readonly<Record<KeyPermission, readonly KeySpan[]>>
+  readonly #further: FurtherReads | undefined
 
-  /** `readKeys` may be read too, but not the keys that begin with them. */
-  constructor(roles: readonly Omit<Role, 'name'>[], readKeys: readonly Uint8Array[] = []) {
+  constructor(roles: readonly Omit<Role, 'name'>[], further?: FurtherReads) {
     const spans = (permission: KeyPermission, keys: readonly Uint8Array[] = []) =>
       unionOf([
         ...roles.flatMap((role) => role[permission]).map(spanOfPrefix),
         ...keys.map((key) => ({ start: key, end: keyAfter(key) }))
       ])
     this.roles = roles
+    this.#further = further
     this.rate = roles.flatMap(({ rate }) => rate ?? []).sort((a, b) => a - b)[0]
     this.#isAdmin = roles.some(({ admin }) => admin)
     this.#isMonitor = roles.some(({ monitor }) => monitor)
-    this.#spans = { read: spans('read', readKeys), write: spans('write'), lock: spans('lock') }
+    this.#spans = { read: spans('read', further?.keys), write: spans('write'), lock: spans('lock') }
   }
 
   allows(need: Need): boolean {
+    return this.#allowsByRole(need) || this.#allowsByRows(need)
+  }
+
+  #allowsByRows(need: Need): boolean {
+    if (this.#further?.rows === undefined) return false
+    if (need.permission !== 'read' && need.permission !== 'read or write') return false
+    const { rows, issuer } = this.#further
+    const span = spanOf(need)
+    // A range may continue in the next prefix, as those of consecutive integers are adjacent.
+    for (let key: Uint8Array | undefined = span.start; key !== undefined; ) {
+      const own: KeySpan | undefined = spanAt(this.#spans.read, key) ?? rows.spanAt(key)
+      if (own && endsWithin(span.end, own)) return issuer.allows({ permission: 'read', span })
+      key = own?.end
+    }
+    return false
+  }
+
+  #allowsByRole(need: Need): boolean {
     if (this.#isAdmin) return need.permission !== 'node'
     if ('key' in need) {
       const { permission, key } = need
@@ -77,7 +107,7 @@ export class Permissions {
     return need.permission === 'monitor' && this.#isMonitor
   }
 
-  /** The parts of `span` that may be read, in order. */
+  /** The parts of `span` that a user may read, in order. */
   readableParts(span: KeySpan): readonly KeySpan[] {
     if (this.#isAdmin) return [span]
     return this.#spans.read.flatMap((own) => {
@@ -91,6 +121,9 @@ export class Permissions {
 export const ADMIN_PERMISSIONS = new Permissions([
   { read: [], write: [], lock: [], monitor: true, admin: true }
 ])
+
+const spanOf = (need: { readonly key: Uint8Array } | { readonly span: KeySpan }): KeySpan =>
+  'span' in need ? need.span : { start: need.key, end: keyAfter(need.key) }
 
 /** Returns sorted spans that neither overlap nor touch. */
 function unionOf(parts: readonly KeySpan[]): readonly KeySpan[] {
@@ -130,6 +163,8 @@ export function targetOf({ start, end }: KeySpan): SpanTarget {
 /** Describes `need` for a refusal. Uses only what the caller sent, so it reveals no stored data. */
 export function describeNeed(need: Need): string {
   const permission = `the ${need.permission} permission`
+  const rows = ('key' in need || 'span' in need) && describeRows(spanOf(need), quote)
+  if (rows) return `${permission} on ${rows}`
   const target = 'span' in need ? targetOf(need.span) : need
   if ('key' in target) return `${permission} on a prefix of the key ${quote(target.key)}`
   if ('prefix' in target) {

@@ -2,10 +2,11 @@ import { errorMessage } from '../../base/platform/errors.ts'
 import { LruMap } from '../../base/platform/lru-map.ts'
 import { isExpired, type KeyPermission, type Role } from '../../base/protocol/access/policy.ts'
 import { visitorPrincipal } from '../../base/protocol/access/principal.ts'
-import { utf8 } from '../../base/protocol/bytes.ts'
+import { Malformed, utf8 } from '../../base/protocol/bytes.ts'
 import { type Failure, failure } from '../../base/protocol/errors.ts'
 import { hex } from '../../base/protocol/ids.ts'
 import { spanOfPrefix } from '../../base/protocol/scan.ts'
+import { metadataOf } from '../../base/protocol/tables/row-grants.ts'
 import { RETRY_MS } from '../../base/protocol/timing.ts'
 import { fromBase64Url } from '../../client/auth/base64url.ts'
 import { sha256 } from '../../client/auth/cryptography.ts'
@@ -17,7 +18,8 @@ import {
 import type { Account, Accounts } from './accounts.ts'
 import type { Origin } from './audit-log.ts'
 import type { Credentials } from './caller.ts'
-import { Permissions } from './permissions.ts'
+import { GrantedRows } from './granted-rows.ts'
+import { type FurtherReads, Permissions } from './permissions.ts'
 
 /** Whether a JWT is signed with `publicKey` (base64url). Checks no claim. */
 export type VerifyToken = (token: string, publicKey: string) => Promise<boolean>
@@ -122,13 +124,15 @@ export class Visitors {
   #credentialsOf(claims: VisitorClaims): Credentials | Failure {
     const first = this.#issuerOf(claims)
     if ('code' in first) return first
+    const rows = rowsOf(claims)
+    if (rows !== undefined && 'code' in rows) return rows
     this.#lastExpiry = Math.max(this.#lastExpiry, claims.exp * 1_000)
     let known = first
-    let permissions = intersection(claims, first.permissions)
+    let permissions = intersection(claims, first.permissions, rows)
     const resolve = (): Permissions | Failure => {
       const issuer = this.#issuerOf(claims)
       if ('code' in issuer) return issuer
-      if (issuer !== known) permissions = intersection(claims, issuer.permissions)
+      if (issuer !== known) permissions = intersection(claims, issuer.permissions, rows)
       known = issuer
       return permissions
     }
@@ -138,11 +142,24 @@ export class Visitors {
   }
 }
 
+function rowsOf({ readRows64 }: VisitorClaims): GrantedRows | Failure | undefined {
+  if (readRows64 === undefined) return undefined
+  const encoded = typeof readRows64 === 'string' && fromBase64Url(readRows64)
+  if (!encoded) return refusal('needs the claim readRows64 to be an unpadded base64url string')
+  try {
+    return new GrantedRows(encoded)
+  } catch (error) {
+    if (!(error instanceof Malformed)) throw error
+    return refusal(`has a malformed claim readRows64: ${error.message}`)
+  }
+}
+
 /** What both the token and its issuer allow. Of two prefixes that overlap, that is the longer. */
-function intersection(claims: VisitorClaims, issuer: Permissions): Permissions {
+function intersection(claims: VisitorClaims, issuer: Permissions, rows?: GrantedRows): Permissions {
   const decode = (list: readonly string[] = []) => list.flatMap((one) => fromBase64Url(one) ?? [])
-  const binary = decode(claims.read64)
-  const readKeys = decode(claims.readKeys64).filter((key) =>
+  const metadata = rows?.tables.map(metadataOf) ?? []
+  const binary = [...decode(claims.read64), ...metadata.map(({ prefix }) => prefix)]
+  const keys = [...decode(claims.readKeys64), ...metadata.map(({ key }) => key)].filter((key) =>
     issuer.allows({ permission: 'read', key })
   )
   const claimed = onPrefixes((permission) => [
@@ -156,14 +173,14 @@ function intersection(claims: VisitorClaims, issuer: Permissions): Permissions {
         .filter((prefix) => outer.allows({ permission, span: spanOfPrefix(prefix) }))
     return [...covered(claimed, issuer), ...covered(issuer, claimed)]
   }
-  return onPrefixes(common, issuer.rate, readKeys)
+  return onPrefixes(common, issuer.rate, { keys, rows, issuer })
 }
 
 function onPrefixes(
   prefixes: (permission: KeyPermission) => Role['read'],
   rate?: number,
-  readKeys?: readonly Uint8Array[]
+  further?: FurtherReads
 ): Permissions {
   const keys = { read: prefixes('read'), write: prefixes('write'), lock: prefixes('lock') }
-  return new Permissions([{ ...keys, monitor: false, admin: false, rate }], readKeys)
+  return new Permissions([{ ...keys, monitor: false, admin: false, rate }], further)
 }

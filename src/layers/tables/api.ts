@@ -195,11 +195,10 @@ export interface Table<T extends TableTypes> {
    * Resolves with the prefixes that let a visitor read and follow the rows with these values in the
    * leading key columns, and no others. It costs one read.
    *
-   * If the columns are those of `shardBy`, there is one prefix for the rows and one per index, or
-   * two for a unique index. Otherwise there are as many for each shard. A grant does not cover a
-   * later table of the same name. For a missing table that was opened with `lazy`, it covers no
-   * rows and only lets a page wait; a waiting live query calls the `token` function when the table
-   * appears.
+   * Spread the result into `read` unchanged, so that a large token can name each table and value
+   * only once. A grant does not cover a later table of the same name. For a missing table that was
+   * opened with `lazy`, it covers no rows and only lets a page wait; a waiting live query calls the
+   * `token` function when the table appears.
    * @example
    * await issueToken(issuerToken, { subject: id, read: await db.orders.grant({ owner: id }) })
    */

@@ -1,7 +1,7 @@
 import { utf8 } from '../../base/protocol/bytes.ts'
 import { invalid } from '../../base/protocol/errors.ts'
-import { partitionOf } from '../../base/protocol/partitioning.ts'
 import { spanOfPrefix } from '../../base/protocol/scan.ts'
+import { chooseTags } from '../../base/protocol/tables/shards.ts'
 import type { KeyMesh } from '../../client/api.ts'
 import { foreignKey, type LayerLayout } from '../../client/claim-prefix.ts'
 import { json } from '../../client/codecs.ts'
@@ -154,17 +154,3 @@ export function checkCompatible(table: string, stored: Descriptor, definition: D
 
 const describeIndex = ({ on, unique }: IndexDefinition): string =>
   describeNames(on) + (unique ? ' (unique)' : '')
-
-/**
- * Finds one hash tag in each of `shards` equal parts of the hash range. The shards then spread
- * evenly over any number of partitions.
- */
-export function chooseTags(table: string, shards: number, first = 0): string[] {
-  const tags = new Map<number, string>()
-  for (let n = first; tags.size < shards; n++) {
-    const tag = `${table}.${n}`
-    const part = partitionOf(utf8(tag), shards)
-    if (!tags.has(part)) tags.set(part, tag)
-  }
-  return [...tags.values()]
-}

@@ -1,9 +1,9 @@
 import { builtinTypeOf } from '../../base/protocol/bytes.ts'
 import { invalid } from '../../base/protocol/errors.ts'
+import { ORDERED_TYPES } from '../../client/tuple.ts'
 import { exactTypesOf, isClosed, type JsonSchema, typesOf } from './json-schema.ts'
 import type { CheckedQuery } from './query.ts'
 import { cellOf, describeCell, describeNames, type Row } from './row.ts'
-import { ORDERED_TYPES } from './tuple.ts'
 
 // Rejects queries and updates that cannot mean anything, as far as the validator reveals its
 // columns.

@@ -1,4 +1,5 @@
 import { invalid } from '../../base/protocol/errors.ts'
+import { SHARDS_MAX } from '../../base/protocol/tables/shards.ts'
 import { checkFlag, checkInteger, checkNames } from '../../client/arguments.ts'
 import type {
   Column,
@@ -31,7 +32,6 @@ export interface Definition {
   readonly upgrade: ((stored: Row) => unknown) | undefined
 }
 
-const SHARDS_MAX = 256
 const NAME = /^[\p{L}\p{N}_][\p{L}\p{M}\p{N}_.-]{0,63}$/u
 
 /**

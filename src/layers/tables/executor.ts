@@ -3,6 +3,7 @@ import { invalid } from '../../base/protocol/errors.ts'
 import type { Entry } from '../../client/key-api.ts'
 import { nameOfKey } from '../../client/operations/transactions/transaction-steps.ts'
 import { hasCode } from '../../client/promises.ts'
+import { encodeTuple, encodeValue, ORDERED_TYPES, splitTuple } from '../../client/tuple.ts'
 import type { Index } from './catalogue.ts'
 import { tupleOfKey } from './layout.ts'
 import { fixedValues, noPlanError, type Part, type Plan, rankPlans, wholeOf } from './planner.ts'
@@ -20,7 +21,6 @@ import { BATCH_ROWS, inBatches, type QueryReader } from './reader.ts'
 import { cellOf, cellsOf, describeColumns, isSameValue, type Row } from './row.ts'
 import type { RowSchema } from './row-schema.ts'
 import type { StoredTable } from './stored-table.ts'
-import { encodeTuple, encodeValue, ORDERED_TYPES, splitTuple } from './tuple.ts'
 
 /** A table and the means to read it. */
 export interface Source {

@@ -1,5 +1,11 @@
-import { concatBytes, utf8 } from '../../base/protocol/bytes.ts'
 import { invalid } from '../../base/protocol/errors.ts'
+import {
+  type GrantedTable,
+  grantedTags,
+  metadataOf,
+  prefixesOf,
+  type RowGrant
+} from '../../base/protocol/tables/row-grants.ts'
 import { MARKER } from '../../client/claim-prefix.ts'
 import { internalsOf } from '../../client/internals.ts'
 import type { Grant } from './api.ts'
@@ -10,9 +16,19 @@ import { checkQuery } from './query.ts'
 import { checkObject, describeNames } from './row.ts'
 import { RowSchema } from './row-schema.ts'
 import type { TableOpener } from './table-opener.ts'
+import { numberOf } from './tombstones.ts'
 
 export async function grantRows(source: Source, columns: unknown): Promise<Grant> {
-  return grantOf(source.table, await grantedPrefixes(source, columns))
+  const { table, schema, reader } = source
+  const values = encodeLeadingColumns(table, schema, columns)
+  await table.reload(reader)
+  const { prefix } = internalsOf(table.store, 'openTables()').namespace.range({ prefix: '' })
+  const rows = {
+    table: grantedTable(prefix.slice(), table.name, table.descriptor, values.length),
+    values
+  }
+  const prefixes = prefixesOf(rows, grantedTags(rows, table.descriptor.tags))
+  return [...singleKeys(table, rows), metadataOf(rows.table).prefix, ...prefixes]
 }
 
 /**
@@ -23,46 +39,45 @@ export function grantMissingTable(opener: TableOpener, columns: unknown): Grant 
   const { name, definition } = opener
   const descriptor = initialDescriptor(name, definition)
   encodeLeadingColumns({ name, descriptor }, new RowSchema(name, definition), columns)
-  return grantOf(opener, [])
-}
-
-/** As a prefix, the key of the descriptor would cover the tables whose names begin with `name`. */
-function grantOf(
-  { store, name }: Pick<TableOpener, 'store' | 'name'>,
-  prefixes: readonly Uint8Array[]
-): Grant {
-  const { namespace } = internalsOf(store, 'openTables()')
-  return [
-    ...[MARKER, descriptorKey(name)].map((key) => ({ key: namespace.fullKey(key) })),
-    ...prefixes.map((prefix) => namespace.range({ prefix }).prefix)
-  ]
+  return singleKeys(opener)
 }
 
 /**
- * Returns the prefixes within the store that a reader of the rows with these leading key columns
- * needs. They cover no other row, now or later: no encoded value is a prefix of another, and
- * neither the id of an index nor the tag of a dropped table is used again.
+ * As a prefix, the key of the descriptor would cover the tables whose names begin with `name`. With
+ * `rows`, `issueToken` can write the grant in its compact form.
  */
-async function grantedPrefixes(source: Source, columns: unknown): Promise<Uint8Array[]> {
-  const { table, reader } = source
-  const { layout } = table
-  const values = encodeLeadingColumns(table, source.schema, columns)
-  await table.reload(reader)
-  const shards = layout.shardsOf((column) => values.get(column))
-  const narrow = (prefixes: readonly Uint8Array[], order: readonly string[]): Uint8Array[] => {
-    const leading = order.slice(0, values.size).flatMap((column) => values.get(column) ?? [])
-    return leading.length < values.size ? [] : prefixes.map((one) => concatBytes([one, ...leading]))
-  }
-  const { key, indexes } = table.descriptor
-  const rows = shards.map((shard) => layout.rowPrefix(shard))
+function singleKeys({ store, name }: Pick<TableOpener, 'store' | 'name'>, rows?: RowGrant): Grant {
+  const { namespace } = internalsOf(store, 'openTables()')
   return [
-    utf8(layout.allVersions),
-    ...narrow(rows, key),
-    ...indexes.filter(isMaintained).flatMap((index) => {
-      const entries = shards.map((shard) => layout.entryPrefix(index, shard))
-      return narrow([...entries, ...layout.claimPrefixes(index, shards)], index.on)
-    })
+    { key: namespace.fullKey(MARKER) },
+    { key: namespace.fullKey(descriptorKey(name)), ...(rows && { rows }) }
   ]
+}
+
+/** Includes only the indexes that begin with the granted columns. */
+export function grantedTable(
+  store: Uint8Array,
+  name: string,
+  { key, shardBy, tags, indexes }: Descriptor,
+  columns: number
+): GrantedTable {
+  const granted = key.slice(0, columns)
+  const positionsOf = (names: readonly string[]): number[] =>
+    names.every((one) => granted.includes(one)) ? names.map((one) => granted.indexOf(one)) : []
+  return {
+    store,
+    name,
+    firstTag: numberOf(tags[0] as string),
+    shards: tags.length,
+    columns,
+    shardBy: positionsOf(shardBy),
+    indexes: indexes.filter(isMaintained).flatMap(({ id, on, unique }) => {
+      const order = positionsOf(on.slice(0, columns))
+      const isInShard = tags.length === 1 || shardBy.every((column) => on.includes(column))
+      const place = isInShard ? 'in-shard' : 'hashed'
+      return order.length < columns ? [] : { id, order, claims: unique ? place : 'none' }
+    })
+  }
 }
 
 /** A missing value or a range is an error, because it must never widen a grant. */
@@ -70,7 +85,7 @@ function encodeLeadingColumns(
   table: { readonly name: string; readonly descriptor: Descriptor },
   schema: RowSchema,
   input: unknown
-): Map<string, Uint8Array> {
+): Uint8Array[] {
   const where = checkObject(input, 'the argument of grant()')
   const { key, columns } = table.descriptor
   const names = Object.keys(where)
@@ -82,7 +97,7 @@ function encodeLeadingColumns(
     )
   }
   const layout = new Layout(table.name, table.descriptor)
-  const values = new Map(names.map((name) => [name, layout.encodeKeyColumn(where, name)]))
+  const values = leading.map((name) => layout.encodeKeyColumn(where, name))
   schema.checkQuery(checkQuery({ where }), columns)
   return values
 }

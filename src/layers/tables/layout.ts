@@ -1,6 +1,7 @@
 import { concatBytes, equalBytes, utf8 } from '../../base/protocol/bytes.ts'
 import { errorOf, type Failure, failure, invalid } from '../../base/protocol/errors.ts'
-import { hash64 } from '../../base/protocol/partitioning.ts'
+import { shardOfValues } from '../../base/protocol/tables/shards.ts'
+import { encodeTuple, encodeValue, ORDERED_TYPES, splitTuple } from '../../client/tuple.ts'
 import type { Descriptor, Index } from './catalogue.ts'
 import {
   cellOf,
@@ -12,7 +13,6 @@ import {
   isObject,
   type Row
 } from './row.ts'
-import { encodeTuple, encodeValue, ORDERED_TYPES, splitTuple } from './tuple.ts'
 
 /** Where a row is stored. */
 export interface Address {
@@ -50,6 +50,7 @@ const INDEXED_BYTES_MAX = 2_048
  *   i/TABLE/ID/b{SHARD}           the checkpoint of the index's build
  *
  * Column values always come after the `{tag}`, so braces within them cannot select the partition.
+ * Compact grants in tokens depend on this layout; see `prefixesOf`.
  */
 export class Layout {
   readonly shards: readonly number[]
@@ -108,20 +109,8 @@ export class Layout {
   claimKey(index: Index, values: Uint8Array): Uint8Array {
     const parts = splitTuple(values)
     const shard = this.shardOf((column) => parts[index.on.indexOf(column)])
-    return concatBytes([this.#claimPrefix(index, shard), values])
-  }
-
-  /** What precedes the values in the keys that the rows of `shards` reserve in an index. */
-  claimPrefixes(index: Index, shards: readonly number[]): Uint8Array[] {
-    if (!index.unique) return []
-    const isInShard =
-      this.shards.length === 1 || this.#shape.shardBy.every((column) => index.on.includes(column))
-    return (isInShard ? shards : [undefined]).map((shard) => this.#claimPrefix(index, shard))
-  }
-
-  #claimPrefix(index: Index, shard: number | undefined): Uint8Array {
     const tag = shard === undefined ? '' : this.#shape.tags[shard]
-    return concatBytes([this.indexPrefix(index), utf8(`u{${tag}}`)])
+    return concatBytes([this.indexPrefix(index), utf8(`u{${tag}}`), values])
   }
 
   /** Returns undefined if the shard depends on a column whose encoded value is not known. */
@@ -129,7 +118,7 @@ export class Layout {
     if (this.shards.length === 1) return 0
     const parts = this.#shape.shardBy.map(encoded)
     if (!parts.every((part) => part !== undefined)) return undefined
-    return Number(hash64(concatBytes(parts)) % BigInt(this.shards.length))
+    return shardOfValues(parts, this.shards.length)
   }
 
   /** Undefined for a key of an earlier or later table of the same name. */

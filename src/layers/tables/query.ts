@@ -3,9 +3,9 @@ import { invalid } from '../../base/protocol/errors.ts'
 import { hash64 } from '../../base/protocol/partitioning.ts'
 import { spanOfPrefix } from '../../base/protocol/scan.ts'
 import { checkFlag, checkInteger, checkNames } from '../../client/arguments.ts'
+import { encodeValue, ORDERED_TYPES } from '../../client/tuple.ts'
 import { checkColumns } from './definition.ts'
 import { cellOf, checkObject, describeCell, isObject, type Row } from './row.ts'
-import { encodeValue, ORDERED_TYPES } from './tuple.ts'
 
 /** A range of encoded values or tuples. `end` is exclusive. */
 export interface Span {

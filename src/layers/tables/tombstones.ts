@@ -1,13 +1,8 @@
 import { equalBytes, utf8 } from '../../base/protocol/bytes.ts'
+import { chooseTags } from '../../base/protocol/tables/shards.ts'
 import { json } from '../../client/codecs.ts'
 import type { CallOptions, Codec, Entry } from '../../client/key-api.ts'
-import {
-  chooseTags,
-  DESCRIPTOR_CODEC,
-  type Descriptor,
-  descriptorKey,
-  type Store
-} from './catalogue.ts'
+import { DESCRIPTOR_CODEC, type Descriptor, descriptorKey, type Store } from './catalogue.ts'
 import { inBatches, type Reader, readerOf } from './reader.ts'
 
 // A dropped table leaves a tombstone, and a fence in place of each shard's version. They stay,
@@ -48,7 +43,7 @@ export async function readTombstone(
   return tombstoneIn((await reader.getEntry(tombstoneKey(table)))?.value)
 }
 
-const numberOf = (tag: string): number => Number(tag.slice(tag.lastIndexOf('.') + 1))
+export const numberOf = (tag: string): number => Number(tag.slice(tag.lastIndexOf('.') + 1))
 
 export function tombstoneOf(dropped: Descriptor, earlier: Tombstone | undefined): Tombstone {
   return {

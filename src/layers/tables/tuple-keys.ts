@@ -3,7 +3,7 @@ import { invalid } from '../../base/protocol/errors.ts'
 import { keyPart } from '../../client/arguments.ts'
 import { describeValue } from '../../client/codecs.ts'
 import type { Key, TuplePart } from '../../client/key-api.ts'
-import { decodeTuple, encodeValue, ORDERED_TYPES } from './tuple.ts'
+import { decodeTuple, encodeValue, ORDERED_TYPES } from '../../client/tuple.ts'
 
 /**
  * Returns a key that sorts by its first part, then by its second, and so on. Numbers, bigints and

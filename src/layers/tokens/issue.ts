@@ -1,8 +1,7 @@
 import { SignJWT } from 'jose/jwt/sign'
 import { KEY_PERMISSIONS } from '../../base/protocol/access/policy.ts'
-import { toUint8Array, utf8Text } from '../../base/protocol/bytes.ts'
 import { invalid } from '../../base/protocol/errors.ts'
-import { checkNames, keyPart } from '../../client/arguments.ts'
+import { checkNames } from '../../client/arguments.ts'
 import { toBase64Url } from '../../client/auth/base64url.ts'
 import { parseToken } from '../../client/auth/token.ts'
 import {
@@ -15,6 +14,7 @@ import {
   type VisitorClaims
 } from '../../client/auth/visitor-token.ts'
 import { issuerKeysOf } from './issuer-keys.ts'
+import { checkReads, compactClaims, listedClaims, type ReadClaims } from './read-claims.ts'
 
 /** Options of `issueToken`. A prefix counts only as far as the issuer has the same permission. */
 export interface IssueOptions {
@@ -43,7 +43,7 @@ export async function issueToken(issuerToken: string, options: IssueOptions): Pr
   const issuer = typeof issuerToken === 'string' ? parseToken(issuerToken.trim()) : undefined
   if (issuer === undefined)
     throw invalid('the first argument must be a token from "keymesh user add NAME --issuer"')
-  const { subject, ttl, ...prefixes } = checkOptions(options)
+  const { subject, ttl, reads, write, lock } = checkOptions(options)
   const { privateKey, publicKey } = await issuerKeysOf(issuer.secret)
   const now = Date.now()
   const claims = {
@@ -52,52 +52,40 @@ export async function issueToken(issuerToken: string, options: IssueOptions): Pr
     sub: subject,
     iat: Math.floor(now / 1_000),
     exp: Math.ceil((now + ttl) / 1_000),
-    ...prefixes
-  } satisfies VisitorClaims
-  const token = await new SignJWT(claims).setProtectedHeader(VISITOR_HEADER).sign(privateKey)
+    write,
+    lock
+  }
+  const sign = (readClaims: ReadClaims): Promise<string> =>
+    new SignJWT({ ...claims, ...readClaims } satisfies VisitorClaims)
+      .setProtectedHeader(VISITOR_HEADER)
+      .sign(privateKey)
+  // Nodes of 0.4.0 ignore compact grants, so those are only for tokens that would not fit
+  // otherwise.
+  const mayFit = [...reads.prefixes.keys()].join('').length <= VISITOR_TOKEN_LENGTH_MAX
+  const plain = mayFit ? await sign(listedClaims(reads)) : undefined
+  if (plain !== undefined && plain.length <= VISITOR_TOKEN_LENGTH_MAX) return plain
+  const token = await sign(compactClaims(reads))
   if (token.length <= VISITOR_TOKEN_LENGTH_MAX) return token
   throw invalid(
     `the token would have ${token.length} characters; the maximum is ` +
-      `${VISITOR_TOKEN_LENGTH_MAX}. Use fewer or shorter prefixes. A table's grant is shortest ` +
-      'if it has all shardBy columns'
+      `${VISITOR_TOKEN_LENGTH_MAX}. Use fewer or shorter prefixes and granted values, and pass ` +
+      "each table's grant unchanged"
   )
 }
 
 function checkOptions(options: IssueOptions) {
   checkNames(options, ['subject', ...KEY_PERMISSIONS, 'ttl'])
   const { subject, read = [], write = [], lock = [], ttl = TTL_MS_DEFAULT } = options
-  const checked = { subject, ...readClaims(read), write, lock, ttl }
+  const reads = checkReads(read)
+  const checked = { write, lock }
   if (!isSubject(subject)) throw invalid(`subject must have ${SUBJECT_RULE}`)
-  const malformed = KEY_PERMISSIONS.find((permission) => !isPrefixList(checked[permission]))
+  const malformed = (['write', 'lock'] as const).find(
+    (permission) => !isPrefixList(checked[permission])
+  )
   if (malformed !== undefined) throw invalid(`${malformed} must be an array of well-formed strings`)
   if (read.length + write.length + lock.length === 0)
     throw invalid('a token needs at least one prefix; pass read, write or lock')
   if (!Number.isInteger(ttl) || ttl < TTL_MS_MIN || ttl > VISITOR_TTL_MS_MAX)
     throw invalid(`ttl must be a whole number of ms from ${TTL_MS_MIN} to ${VISITOR_TTL_MS_MAX}`)
-  return checked
-}
-
-/** Uses `read64` only for bytes that are not text, because older nodes ignore that claim. */
-function readClaims(prefixes: unknown): Pick<VisitorClaims, 'read' | 'read64' | 'readKeys64'> {
-  const rule = "read must be an array of well-formed strings or Uint8Arrays; await a table's grant"
-  if (!Array.isArray(prefixes)) throw invalid(rule)
-  const [texts, encoded] = [new Set<string>(), new Set<string>()]
-  const keys = new Set<string>()
-  for (const prefix of prefixes) {
-    if (prefix?.key !== undefined) {
-      checkNames(prefix, ['key'])
-      keys.add(toBase64Url(keyPart(prefix.key)))
-      continue
-    }
-    const bytes = toUint8Array(prefix)
-    const text: unknown = bytes === undefined ? prefix : utf8Text(bytes)
-    if (typeof text === 'string') texts.add(text)
-    else if (bytes === undefined) throw invalid(`${rule} and spread it`)
-    else encoded.add(toBase64Url(bytes))
-  }
-  return {
-    read: [...texts],
-    ...(encoded.size > 0 && { read64: [...encoded] }),
-    ...(keys.size > 0 && { readKeys64: [...keys] })
-  }
+  return { subject, ttl, reads, write, lock }
 }

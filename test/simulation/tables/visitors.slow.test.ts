@@ -36,8 +36,14 @@ const rowOf = (owner: string | number, id: string, amount = 0) => ({
   amount
 })
 
-for (const [name, notes] of Object.entries(SHAPES)) {
-  test(`a visitor reads exactly its rows of a table ${name}`, () =>
+/** With this many further owners, a token has its grants in the compact form. */
+const MANY = 40
+const CASES = Object.entries(SHAPES).flatMap(([name, notes]) =>
+  [0, MANY].map((further) => ({ name, notes, further }))
+)
+
+for (const { name, notes, further } of CASES) {
+  test(`a visitor with ${further + 1} grants reads exactly its rows of a table ${name}`, () =>
     runShop(name, async ({ backend, visit }) => {
       const db = await openTables(backend, { notes, notes2: notes })
       const others = ['', 'ab', 'a\0', '7', 7.000001, 8]
@@ -45,7 +51,9 @@ for (const [name, notes] of Object.entries(SHAPES)) {
       for (const owner of ['a', 7]) {
         const [x, y] = [rowOf(owner, 'x', 2), rowOf(owner, 'y', 1)]
         await db.notes.insertMany([x, y])
-        const { kv, frames } = await visit(await db.notes.grant({ owner }))
+        const owners = [owner, ...Array.from({ length: further }, (_, i) => `team${i}`)]
+        const grants = await Promise.all(owners.map((owner) => db.notes.grant({ owner })))
+        const { kv, frames } = await visit(grants.flat())
         const page = await openTables(kv, { notes, notes2: notes, hidden: notes })
         expect(await page.notes.get({ owner, id: 'x' })).toEqual(x)
         expect(await page.notes.get({ owner, id: 'z' })).toBeUndefined()
@@ -54,6 +62,9 @@ for (const [name, notes] of Object.entries(SHAPES)) {
         const query = { where: { owner }, orderBy: 'amount', limit: 1 } as const
         const { rows, next: after } = await page.notes.find(query)
         expect([rows, await page.notes.find({ ...query, after })]).toEqual([[y], { rows: [x] }])
+        const live = page.notes.live({ where: { owner }, orderBy: 'amount' })
+        expect((await live.next()).value).toEqual([y, x])
+        await live.return?.()
         const refused = [
           ...others.flatMap((owner) => [
             () => page.notes.get({ owner, id: 'secret' }),
@@ -78,6 +89,20 @@ for (const [name, notes] of Object.entries(SHAPES)) {
       }
     }))
 }
+
+test('a refusal names the table and the value', () =>
+  runShop('refusals', async ({ backend, visit }) => {
+    const db = await openTables(backend, { notes })
+    const { kv } = await visit(await db.notes.grant({ owner: 7 }))
+    const page = await openTables(kv, { notes })
+    for (const call of [
+      () => page.notes.get({ owner: 8, id: 'x' }),
+      () => page.notes.count({ where: { owner: 8, amount: { gt: 1 } } }),
+      () => page.notes.find({ where: { owner: 8 }, orderBy: 'amount' }),
+      () => page.notes.live({ where: { owner: 8 } }).next()
+    ])
+      await expect(call(), String(call)).rejects.toThrow(/the table notes .* begins with 8/)
+  }))
 
 test('a grant needs leading columns, and does not widen when its table changes', () =>
   runShop('changes', async ({ backend, visit }) => {

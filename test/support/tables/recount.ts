@@ -2,9 +2,9 @@ import assert from 'node:assert/strict'
 import { Buffer } from 'node:buffer'
 import type { KeyMesh } from '../../../src/client/api.ts'
 import { bytes } from '../../../src/client/codecs.ts'
+import { encodeTuple } from '../../../src/client/tuple.ts'
 import { type Descriptor, type Index, readCatalogue } from '../../../src/layers/tables/catalogue.ts'
 import { ROW_CODEC, type Row } from '../../../src/layers/tables/row.ts'
-import { encodeTuple } from '../../../src/layers/tables/tuple.ts'
 
 type Keys = readonly (readonly [key: string, value: Uint8Array])[]
 

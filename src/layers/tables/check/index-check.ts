@@ -2,6 +2,7 @@ import { concatBytes, equalBytes } from '../../../base/protocol/bytes.ts'
 import { KeyMeshError } from '../../../base/protocol/errors.ts'
 import type { Entry } from '../../../client/key-api.ts'
 import { nameOfKey } from '../../../client/operations/transactions/transaction-steps.ts'
+import { splitTuple } from '../../../client/tuple.ts'
 import type { Descriptor, Index } from '../catalogue.ts'
 import {
   type Address,
@@ -13,7 +14,6 @@ import {
 } from '../layout.ts'
 import type { Reader } from '../reader.ts'
 import { describeColumns, isObject, ROW_CODEC, type Row } from '../row.ts'
-import { splitTuple } from '../tuple.ts'
 import type { Finding } from './problem.ts'
 
 /** A table as its catalogue entry describes it. */

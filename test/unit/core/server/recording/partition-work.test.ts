@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import { causeOfKey, mainCauseOf } from '../../../../../src/base/protocol/inspection/causes.ts'
+import { chooseTags } from '../../../../../src/base/protocol/tables/shards.ts'
 import { homePrefix, spreadPrefix } from '../../../../../src/client/redis/key-layout.ts'
 import { RequestRecords } from '../../../../../src/core/server/recording/requests.ts'
-import { chooseTags } from '../../../../../src/layers/tables/catalogue.ts'
 
 test.each([
   ['plain', 'key', 'plain'],

@@ -5,8 +5,8 @@ import {
   toUint8Array,
   utf8,
   utf8Text
-} from '../../base/protocol/bytes.ts'
-import type { TuplePart } from '../../client/key-api.ts'
+} from '../base/protocol/bytes.ts'
+import type { TuplePart } from './key-api.ts'
 
 // Encodes column values so that their byte order is their natural order. No encoding is a prefix of
 // another, so a concatenation sorts by its first value, then by its second, and so on.
