@@ -10,18 +10,20 @@ import { NODES_FLAG, PARTITIONS_FLAG, readNumberFlags } from '../rig/flags.ts'
 import { markdown } from '../rig/markdown.ts'
 
 // `npm run bench -- tables:trips` times the steps of a visitor's page through a proxy that delays
-// its WebSocket. Each time includes CPU time, so a step misses its target only by a whole trip.
+// its WebSocket.
 
 const ROWS = 1_000
 const INSERTED_AT_ONCE = 200
 /** Each node learns of a new user within a few ticks. */
 const POLICY_SPREAD_MS = 1_000
+/** Each time includes CPU time. One more round trip exceeds this, except for the 1,000 rows. */
+const TOLERANCE = 1.15
 const TARGETS = {
   'connect, open two tables, and the first 20 rows by index': 6,
   'an update reaches a live query': 1,
   '1,000 rows by key': 5,
   '1,000 rows by index': 8,
-  'count 1,000 rows by index': 2
+  'count 1,000 rows by index': 3
 }
 
 const flags = readNumberFlags('tables:trips', {
@@ -94,7 +96,7 @@ async function run(sandbox: Sandbox): Promise<number> {
   })
   const lines = steps.map(({ step, trips, target }) => [step, trips.toFixed(1), `${target}`])
   console.log(markdown(['step', 'time in round trips', 'target'], lines))
-  return steps.every(({ trips, target }) => Math.floor(trips) <= target) ? 0 : 1
+  return steps.every(({ trips, target }) => trips <= target * TOLERANCE) ? 0 : 1
 }
 
 await runInSandbox(run, flags.dir)

@@ -55,7 +55,7 @@ for (const { run, nodes, version, isSpread } of CLUSTERS) {
 
 test.each([
   { rows: 200, bytes: 100, seconds: 1 },
-  { rows: 120, bytes: 50_000, seconds: 30 },
+  { rows: 1_100, bytes: 3_000, seconds: 20 },
   { rows: 20, bytes: 600_000, seconds: 60 }
 ])('$rows rows of $bytes bytes load by index at a rate of 20', ({ seconds, ...shape }) =>
   runShop(
