@@ -47,26 +47,26 @@ const where = { team: 'red' }
 async function visit(db: Tables<typeof TABLES>, seeds: string, token: string): Promise<number[]> {
   const trips: number[] = []
   let began = performance.now()
-  const endStep = (rows: number, expected: number): void => {
+  const endStep = async (rows: number, expected: number): Promise<void> => {
     if (rows !== expected) throw new Error(`a step has ${rows} rows instead of ${expected}`)
     trips.push((performance.now() - began) / flags.delay)
+    // A query reads the positions of its feed after its first result, which would delay the next.
+    await wait(2 * flags.delay)
     began = performance.now()
   }
   await using kv = await connect({ seeds, token })
   const page = await openTables(kv, TABLES, { lazy: true })
   const first = page.tasks.live({ where, orderBy: 'rank', limit: 20 })
-  endStep((await first.next()).value.length, 20)
-  await wait(2 * flags.delay)
-  began = performance.now()
+  await endStep((await first.next()).value.length, 20)
   await db.tasks.update({ ...where, id: ROWS - 1 }, (row) => ({ ...row, rank: row.rank - 1 }))
-  endStep((await first.next()).value.length, 20)
+  await endStep((await first.next()).value.length, 20)
   await first.return?.()
   for (const orderBy of ['id', 'rank'] as const) {
     const all = page.tasks.live({ where, orderBy })
-    endStep((await all.next()).value.length, ROWS)
+    await endStep((await all.next()).value.length, ROWS)
     await all.return?.()
   }
-  endStep(await page.tasks.count({ where: { ...where, rank: { lte: 0 } } }), ROWS)
+  await endStep(await page.tasks.count({ where: { ...where, rank: { lte: 0 } } }), ROWS)
   return trips
 }
 

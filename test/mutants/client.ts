@@ -128,7 +128,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   }),
   mutant('M7083', 'a page keeps the grant of a missing table', PAGES, {
     file: 'src/layers/tables/table-opener.ts',
-    from: 'await this.#renewGrant()',
+    from: 'await this.#feeds.renewGrant()',
     to: 'await null'
   }),
   mutant('M7084', "a token's keys exceed its issuer's permissions", PAGES, {

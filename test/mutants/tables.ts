@@ -1,6 +1,7 @@
 import type { Mutant } from './mutant.ts'
 
 const INDEXES = 'test/simulation/tables/indexes.slow.test.ts'
+const LIVE = 'test/simulation/tables/live.slow.test.ts'
 const VISITORS = 'test/simulation/tables/visitors.slow.test.ts'
 
 export const TABLE_MUTANTS: readonly Mutant[] = [
@@ -189,6 +190,68 @@ export const TABLE_MUTANTS: readonly Mutant[] = [
         file: 'src/layers/tables/row-feeds.ts',
         from: 'plan.score === 0 && ranges.length === layout.shards.length ?',
         to: 'true ?'
+      }
+    ]
+  },
+  {
+    id: 'M7030',
+    detectedBy: LIVE,
+    description: 'a load that has overtaken its feed is trusted',
+    edits: [
+      {
+        file: 'src/layers/tables/live-result.ts',
+        from: '!feed.precedes(this.#oldestReads)',
+        to: 'false'
+      }
+    ]
+  },
+  {
+    id: 'M7031',
+    detectedBy: LIVE,
+    description: 'a live query shows an event that is older than its load',
+    edits: [
+      {
+        file: 'src/layers/tables/live-result.ts',
+        from: 'if (progress !== undefined) this.#awaited.add(progress)',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M7032',
+    detectedBy: LIVE,
+    description: 'a query shows a moved row while the other one refills',
+    edits: [
+      { file: 'src/layers/tables/publisher.ts', from: 'delayMs < HOLD_MS_MAX', to: 'delayMs < 0' }
+    ]
+  },
+  {
+    id: 'M7033',
+    detectedBy: LIVE,
+    description: 'overlapping feeds deliver a change at different times',
+    edits: [{ file: 'src/layers/tables/row-feeds.ts', from: 'feed.link(other)', to: 'void other' }]
+  },
+  {
+    id: 'M7034',
+    detectedBy: LIVE,
+    description: 'a live query does not load again after lost changes',
+    edits: [
+      {
+        file: 'src/layers/tables/row-feed.ts',
+        from: 'delivery.isReset ||= range.isStarted',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M7035',
+    detectedBy: LIVE,
+    description: 'a live query stays with a table that was dropped',
+    edits: [
+      {
+        file: 'src/layers/tables/row-feeds.ts',
+        from: 'this.latest = new RowFeeds',
+        to: 'void new RowFeeds'
       }
     ]
   }

@@ -196,9 +196,9 @@ export interface Table<T extends TableTypes> {
    * leading key columns, and no others. It costs one read.
    *
    * Spread the result into `read` unchanged, so that a large token can name each table and value
-   * only once. A grant does not cover a later table of the same name. For a missing table that was
-   * opened with `lazy`, it covers no rows and only lets a page wait; a waiting live query calls the
-   * `token` function when the table appears.
+   * only once. A grant does not cover a later table of the same name, but the next call does if
+   * that has the same key. For a missing table that was opened with `lazy`, it covers no rows and
+   * only lets a page wait; a waiting live query calls the `token` function when the table appears.
    * @example
    * await issueToken(issuerToken, { subject: id, read: await db.orders.grant({ owner: id }) })
    */
@@ -302,8 +302,8 @@ export type Grant = (Uint8Array | { readonly key: Uint8Array })[]
 /** The results of `live`. */
 export interface LiveResults<Row> extends AsyncIterableIterator<Row[]> {
   /**
-   * For how many ms the query has not heard from one of its partitions, or has been reading changed
-   * rows. Infinity before the first result, while it starts over after a failure, and at its end.
+   * For how many ms the query has not heard from one of its partitions, or has been holding back a
+   * change. Infinity before the first result, while it starts over after a failure, and at its end.
    */
   readonly staleness: number
 }

@@ -144,7 +144,7 @@ test.each(seeds(2))('no row goes back in time, and all results become exact: see
       })
       return { query, source }
     }
-    const followed = []
+    const followed: ReturnType<typeof follow>[] = []
     let version = 0
     for (const round of range(10)) {
       followed.push(follow())

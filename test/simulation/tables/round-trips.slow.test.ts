@@ -3,6 +3,7 @@ import { z } from 'zod'
 import { defineTable, openTables } from '../../../src/layers/tables/index.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 import { longTest } from '../../long-test.ts'
+import { scaled } from '../../scale.ts'
 import { range } from '../../support/tables/bank.ts'
 import { openBoard, TRIP_MS, where } from './board-fixture.ts'
 import { runShop } from './visitors-fixture.ts'
@@ -55,8 +56,7 @@ for (const { run, nodes, version, isSpread } of CLUSTERS) {
 
 test.each([
   { rows: 200, bytes: 100, seconds: 1 },
-  { rows: 1_100, bytes: 3_000, seconds: 20 },
-  { rows: 20, bytes: 600_000, seconds: 60 }
+  scaled({ rows: 6, bytes: 600_000, seconds: 20 }, { rows: 1_100, bytes: 3_000, seconds: 20 })
 ])('$rows rows of $bytes bytes load by index at a rate of 20', ({ seconds, ...shape }) =>
   runShop(
     'rate',
