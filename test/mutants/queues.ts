@@ -111,7 +111,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/layers/queue/schedule.ts',
-        from: 'await this.#clusterDate()',
+        from: 'await this.#pool.date(namespace.fullKey(this.#progressKey), signal)',
         to: 'raw.runtime.now()'
       }
     ]

@@ -57,7 +57,10 @@ export interface ScheduleOptions {
    * time gets no job, and a repeated time gets two.
    */
   cron: string
-  /** An IANA name, such as `Europe/Berlin`. Default: `UTC`. */
+  /**
+   * An IANA name, such as `Europe/Berlin`. `BST` and `PST` are refused. `EST` and `MST` are IANA
+   * names of zones without daylight saving time. Default: `UTC`.
+   */
   timeZone?: string
   /** Which of the times that are over a minute late still get a job. Default: `latest`. */
   missed?: 'latest' | 'all' | 'none'

@@ -1,11 +1,20 @@
 import { Cron, CronDate, CronPattern } from 'croner'
 import { errorMessage } from '../../base/platform/errors.ts'
+import { LruMap } from '../../base/platform/lru-map.ts'
 import { invalid } from '../../base/protocol/errors.ts'
 import { describeArgument } from '../../client/arguments.ts'
 
 /** By default, croner would run `30 2,14 * * *` twice or not at all when the clocks change. */
 const DIALECT = { mode: '5-or-6-parts', fixedTimeRule: 'no-wildcard' } as const
 const DAY_MS = 86_400_000
+const CALENDAR_UNITS_MS = [60_000, 3_600_000, DAY_MS]
+/** Other than these IANA names, `Intl` accepts those of Java, where BST means Bangladesh. */
+const ABBREVIATION = /^(?!UTC|UCT|GMT|[CEMW]ET|[EHM]ST|PRC|RO[CK])[a-z]{3}$/i
+/** A parsed expression takes 160 kB, because croner has a table of all years. */
+const PARSED_MAX = 64
+const RESULTS_MAX = 16
+
+const parsed = new LruMap<string, CronTimes>(PARSED_MAX)
 
 /** The times of a cron expression, in Unix ms. It reads no clock and starts no timer. */
 export class CronTimes {
@@ -13,6 +22,14 @@ export class CronTimes {
   readonly #timeZone: string
   /** The expression on a clock that never changes, if its times of day are fixed. */
   readonly #fixed: Cron | undefined
+  /** Schedules with the same expression ask for the same times. */
+  readonly #results = new LruMap<number, number>(RESULTS_MAX)
+
+  /** Do not keep the result, which is large. Throws invalid_argument. */
+  static of(expression: string, timeZone: string): CronTimes {
+    const id = [expression, timeZone].map(describeArgument).join()
+    return parsed.getOrCreate(id, () => new CronTimes(expression, timeZone))
+  }
 
   /** Throws invalid_argument. */
   constructor(expression: string, timeZone: string) {
@@ -27,11 +44,34 @@ export class CronTimes {
     } catch (error) {
       throw invalid(`${problem}: ${errorMessage(error)}`)
     }
-    if (this.after(0) === Infinity) throw invalid(`${problem}: no date matches it`)
+    if (nextOf(this.#fixed ?? this.#cron, 0) === Infinity)
+      throw invalid(`${problem}: no date matches it`)
   }
 
   /** The first time after `time`, or Infinity. */
   after(time: number): number {
+    return this.#results.getOrCreate(Math.floor(time / 1_000), () => this.#findAfter(time))
+  }
+
+  /**
+   * The time that takes over the run which another expression had at `time`. It is the preceding
+   * one if that is nearer, or if the minute, hour or day of `time` would otherwise lose its run.
+   */
+  replacementOf(time: number): number {
+    const following = this.after(time - 1)
+    if (following === time || following === Infinity) return following
+    const first = this.after(Math.min(2 * time - following, time - 2 * DAY_MS) - 1)
+    if (first > time) return following
+    const preceding = this.lastUntil(first, time)
+    const unitsSharedWith = (other: number): number => {
+      const [a, b] = [this.#localOf(time), this.#localOf(other)]
+      return CALENDAR_UNITS_MS.filter((ms) => Math.floor(a / ms) === Math.floor(b / ms)).length
+    }
+    const lead = unitsSharedWith(preceding) - unitsSharedWith(following)
+    return lead > 0 || time - preceding < following - time ? preceding : following
+  }
+
+  #findAfter(time: number): number {
     const next = nextOf(this.#cron, time)
     if (this.#fixed === undefined) return next
     // croner moves a skipped time to the end of the gap, but drops it if that is midnight.
@@ -88,8 +128,9 @@ function checkTimeZone(timezone: string): void {
   const given = describeArgument(timezone)
   const message = `timeZone must be a name such as "Europe/Berlin", not ${given}`
   if (typeof timezone !== 'string' || timezone === '') throw invalid(message)
+  if (ABBREVIATION.test(timezone)) throw invalid(`${message}; abbreviations are ambiguous`)
   try {
-    new Cron('* * * * *', { timezone }).nextRun(new Date(0))
+    new CronDate(new Date(0), timezone).getTime()
   } catch {
     throw invalid(message)
   }

@@ -18,18 +18,25 @@ const WARNINGS = {
 } as const
 
 type Kind = keyof typeof WARNINGS
+export type WarningTimes = Map<Kind, number>
 
 /** Passes the errors that a worker survives to `onError`, or else prints warnings. */
 export class ErrorReporter {
   readonly #queueName: string
   readonly #context: CallContext
   readonly #onError: WorkOptions['onError']
-  readonly #warnedAt = new Map<Kind, number>()
+  readonly #warnedAt: WarningTimes
 
-  constructor(queueName: string, context: CallContext, onError: WorkOptions['onError']) {
+  constructor(
+    queueName: string,
+    context: CallContext,
+    onError: WorkOptions['onError'],
+    warnedAt: WarningTimes = new Map()
+  ) {
     this.#queueName = queueName
     this.#context = context
     this.#onError = onError
+    this.#warnedAt = warnedAt
   }
 
   report(kind: Kind, error: unknown, job?: Omit<FailedJob, 'dead'>): void {

@@ -1,27 +1,28 @@
 import { formatRoundedDuration } from '../../base/platform/units.ts'
 import { utf8, utf8Text } from '../../base/protocol/bytes.ts'
-import { clockOffsetOf } from '../../base/protocol/dates.ts'
 import { invalid } from '../../base/protocol/errors.ts'
-import { groupOfPartition } from '../../base/protocol/ids.ts'
-import { partitionOf } from '../../base/protocol/partitioning.ts'
 import { JOB_KEYS } from '../../base/protocol/queue.ts'
 import type { Tx } from '../../client/api.ts'
 import { checkNames, checkSignal, describeArgument } from '../../client/arguments.ts'
-import { hasCode, isTemporary, toPromise } from '../../client/promises.ts'
-import type { OnOutcome } from '../../client/routing/types.ts'
-import { awaitMap, partitionCount } from '../../client/scan.ts'
+import { hasCode, isTemporary } from '../../client/promises.ts'
 import type { Queue, ScheduleOptions } from './api.ts'
 import { CronTimes } from './cron-times.ts'
 import { ErrorReporter } from './error-reporter.ts'
 import { encodeJobKey, newJobId } from './names.ts'
 import { prepareJob } from './new-job.ts'
 import { storeOf } from './queue.ts'
+import { SchedulePool, STEPS_MAX } from './schedule-pool.ts'
 import type { Store } from './store.ts'
 
 /** A time counts as missed only when it is later than a failover or a restart would make it. */
 const MISSED_MS = 60_000
 /** Timers drift and clocks get set, so the date is read again before a time could be missed. */
 const SLEEP_MS_MAX = 30_000
+/**
+ * A restore can set the progress back, so it is also read while nothing is due. Each schedule of
+ * the client adds this to the interval, which bounds the rate of those reads.
+ */
+const RECHECK_MS_PER_SCHEDULE = 30
 const RETRY_MS = 500
 
 type ValueAt<T> = (time: number) => T | Promise<T>
@@ -38,6 +39,10 @@ interface Progress {
  * Adds a job at each time of a cron expression, until `signal` aborts or the client closes. Each
  * time gives one job, however many processes run the schedule. `valueAt` gets the time in Unix ms,
  * and may be called more than once for it. If it throws, the call rejects.
+ *
+ * After a change of the expression or the time zone, the run that was next moves to the preceding
+ * new time if that is the nearer one, or the only one in the same hour or day. If that time has
+ * passed, `missed` applies to it.
  *
  * While processes have different expressions for one name, the times of both get jobs, and a common
  * time gets one. The progress is stored in the key `queue/{QUEUE}/cron/NAME`, so no time is
@@ -62,12 +67,14 @@ class Scheduler<T, V> {
   readonly #store: Store<T, V>
   readonly #options: ScheduleOptions
   readonly #valueAt: ValueAt<T>
-  readonly #times: CronTimes
+  readonly #pool: SchedulePool
   readonly #progressKey: string
   readonly #errors: ErrorReporter
   readonly #stopper = new AbortController()
   /** This process has dealt with the times up to this date, or has started after them. */
   #doneUntil = Infinity
+  /** The result of the last transaction, and when it began by the monotonic clock. */
+  #known = { next: 0, readAt: -Infinity }
   #failures = 0
 
   constructor(store: Store<T, V>, options: ScheduleOptions, valueAt: ValueAt<T>) {
@@ -75,48 +82,55 @@ class Scheduler<T, V> {
     if (typeof valueAt !== 'function')
       throw invalid('the last argument of schedule must be a function that returns the value')
     store.client.checkOpen()
-    const { name, cron, timeZone = 'UTC', onError } = options
+    const { name, onError } = options
     this.#store = store
     this.#options = { ...options }
     this.#valueAt = valueAt
     this.#progressKey = JOB_KEYS.cron + encodeJobKey(name, 'the name of a schedule')
-    this.#times = new CronTimes(cron, timeZone)
-    this.#errors = new ErrorReporter(store.name, store.client.context, onError)
+    this.#pool = SchedulePool.of(store.client)
+    this.#errors = new ErrorReporter(store.name, store.client.context, onError, this.#pool.warnedAt)
+    // Parsing thousands of expressions here would block the process. Their first steps check them.
+    if (this.#pool.size < STEPS_MAX) this.#times()
   }
 
   async run(): Promise<void> {
     if (this.#options.signal?.aborted) return
     const { signal } = this.#stopper
-    const { watches, context } = this.#store.client
-    const handle = { return: async () => this.#stopper.abort() }
-    this.#options.signal?.addEventListener('abort', handle.return, { once: true })
-    watches.add(handle)
-    context.workers.running.add(handle)
+    const leave = this.#pool.join(this.#stopper, this.#options.signal)
     try {
       for (;;) await this.#store.kv.runtime.sleep(await this.#step(), { signal })
     } catch (error) {
       if (!(signal.aborted || hasCode(error, 'closed'))) throw error
     } finally {
-      watches.delete(handle)
-      context.workers.running.delete(handle)
-      this.#options.signal?.removeEventListener('abort', handle.return)
+      leave()
     }
+  }
+
+  #times(): CronTimes {
+    const { cron, timeZone = 'UTC' } = this.#options
+    return CronTimes.of(cron, timeZone)
   }
 
   /** Adds at most one job. Returns the milliseconds until the next step. */
   async #step(): Promise<number> {
-    const { raw } = this.#store
+    const { raw, namespace } = this.#store
     const { signal } = this.#stopper
     try {
-      const now = await this.#clusterDate()
+      // The date is read first, so that the wait for other schedules makes no time count as missed.
+      const now = await this.#pool.date(namespace.fullKey(this.#progressKey), signal)
       const readAt = raw.runtime.monotonic()
+      const msUntil = (date: number): number => date - now - (raw.runtime.monotonic() - readAt)
       this.#doneUntil = Math.min(this.#doneUntil, now)
-      const { last, next } = await raw.transaction((tx) => this.#advance(tx, now), { signal })
-      this.#doneUntil = Math.min(now, next - 1)
-      const later = now + raw.runtime.monotonic() - readAt
-      if (last - later > MISSED_MS) this.#reportSetBack(last - later)
+      const recheckAt = this.#known.readAt + this.#pool.size * RECHECK_MS_PER_SCHEDULE
+      if (now >= this.#known.next || readAt >= recheckAt) {
+        const advance = () => raw.transaction((tx) => this.#advance(tx, now), { signal })
+        const { last, next } = await this.#pool.inTurn(advance, signal)
+        this.#known = { next, readAt }
+        this.#doneUntil = Math.min(now, next - 1)
+        if (msUntil(last) > MISSED_MS) this.#reportSetBack(msUntil(last))
+      }
       this.#failures = 0
-      return Math.min(SLEEP_MS_MAX, Math.ceil(next - later))
+      return Math.min(SLEEP_MS_MAX, Math.ceil(msUntil(this.#known.next)))
     } catch (error) {
       if (signal.aborted || !(isTemporary(error) || hasCode(error, 'contention'))) throw error
       // One failure is normal when the leader changes.
@@ -130,7 +144,7 @@ class Scheduler<T, V> {
     const time = this.#nextTime(stored, now)
     const isDue = time <= now
     const progress = isDue
-      ? { last: time, next: this.#times.after(time) }
+      ? { last: time, next: this.#times().after(time) }
       : { ...stored, next: time }
     if (isDue) {
       const newId = () => newJobId({ ...this.#store.kv.runtime, now: () => time }, 0, 0)
@@ -143,13 +157,15 @@ class Scheduler<T, V> {
   }
 
   #nextTime({ last, next }: Progress, now: number): number {
-    // A new or changed expression has not missed the times before anything was due.
-    const first = this.#times.after(Math.max(last, Math.min(next - 1, this.#doneUntil)))
+    const times = this.#times()
+    // A new or changed expression has missed no time before the one that replaces `next`.
+    const owed = next === Infinity ? next : times.replacementOf(next)
+    const first = times.after(Math.max(last, Math.min(owed - 1, this.#doneUntil)))
     const missedUntil = now - MISSED_MS
     const { missed } = this.#options
     if (first > missedUntil || missed === 'all') return first
-    if (missed === 'none') return this.#times.after(missedUntil)
-    return this.#times.lastUntil(first, missedUntil)
+    if (missed === 'none') return times.after(missedUntil)
+    return times.lastUntil(first, missedUntil)
   }
 
   #decode(stored: Uint8Array | undefined): Progress {
@@ -157,18 +173,6 @@ class Scheduler<T, V> {
     const [, last, next] = /^(\d{1,15}) (\d{1,15})$/.exec(utf8Text(stored) ?? '') ?? []
     if (last !== undefined) return { last: Number(last), next: Number(next) }
     throw invalid(`the queue's key ${this.#progressKey} was not written by a schedule; delete it`)
-  }
-
-  /** With its own clock, one process that is ahead would use up future times for all. */
-  async #clusterDate(): Promise<number> {
-    const { context, timeoutMs } = this.#store.client
-    const key = this.#store.namespace.fullKey(this.#progressKey)
-    if (!context.map) await awaitMap(context, { timeoutMs, signal: this.#stopper.signal })
-    const group = groupOfPartition(partitionOf(key, partitionCount(context)))
-    const { range } = await toPromise(this.#stopper.signal, (done: OnOutcome<'history-range'>) =>
-      context.call({ kind: 'history-range', group }, { timeoutMs }, done)
-    )
-    return range.time + (range.unrecordedOffsetMs ?? clockOffsetOf(range))
   }
 
   #reportSetBack(aheadMs: number): void {

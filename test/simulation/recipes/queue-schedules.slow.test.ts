@@ -1,4 +1,4 @@
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
 import { text } from '../../../src/client/codecs.ts'
 import { internalsOf } from '../../../src/client/internals.ts'
 import { PermanentError, type Queue, queue, schedule } from '../../../src/layers/queue/index.ts'
@@ -80,6 +80,12 @@ test('missed times get the jobs that were asked for', async () => {
     expect(await restart('none', first, { missed: 'none' })).toEqual([])
     expect(await restart('keyed', first, { missed: 'all', key: 'k' })).toEqual([first])
     expect(await restart('was daily', latest + 21 * HOUR_MS, { missed: 'all' })).toEqual([])
+    expect(await restart('was later', latest + 60_000, {})).toEqual([latest])
+    expect(await restart('was later, none', latest + 60_000, { missed: 'none' })).toEqual([])
+    const all = await restart('was later, all', first + 60_000, { missed: 'all' })
+    expect(all).toEqual(series(first, 3, HOUR_MS))
+    const daily = { cron: cron.replace('*', String(new Date(latest).getUTCHours())) }
+    expect(await restart('was not yet due', latest + HOUR_MS, daily)).toEqual([latest])
   })
 })
 
@@ -117,6 +123,38 @@ longTest('a schedule follows the clocks of the cluster, and repeats no time', as
     const dates = ['2040-10-27T00:30Z', '2040-10-28T00:30Z', '2040-10-29T01:30Z']
     expect(await timesIn(jobs)).toEqual(dates.map(Date.parse))
     expect(String(errors[0])).toContain('clocks were set back')
+  })
+})
+
+test('many schedules take turns, are quiet until they are due, and end separately', async () => {
+  await simulate(SMALL, async (sim) => {
+    const [kv, other] = sim.clients
+    const calls = vi.spyOn(internalsOf(kv, 'test').context, 'call')
+    const due = new Date(sim.now() + 33_000)
+    const cron = `${due.getUTCSeconds()} ${due.getUTCMinutes()} * * * *`
+    const [early, late] = [signalAfter(sim, 1), signalAfter(sim, 48_000)]
+    const jobs = queue<number>(kv, 'q')
+    let [running, runningMax] = [0, 0]
+    const all = series(0, 1_200, 1).map((i) =>
+      schedule(jobs, { name: `c${i}`, cron, signal: i < 100 ? early : late }, async () => {
+        runningMax = Math.max(runningMax, ++running)
+        await sim.sleep(i < 140 ? 4_000 : 10)
+        running--
+        return i
+      })
+    )
+    const wrong = schedule(jobs, { name: 'wrong', cron: '61 * * * *' }, itself)
+    await expect(wrong).rejects.toThrow('is invalid')
+    await sim.sleep(1_000)
+    expect(calls.mock.calls.length).toBeGreaterThan(1_000)
+    calls.mockClear()
+    await sim.sleep(Number(due) - sim.now() - 1_100)
+    expect(calls.mock.calls.length).toBeLessThan(10)
+    await Promise.all(all)
+    expect(runningMax).toBeGreaterThan(40)
+    expect(runningMax).toBeLessThan(100)
+    expect(await queue(other, 'q').counts()).toMatchObject({ pending: 1_100 })
+    expect(internalsOf(kv, 'test').watches.size).toBe(0)
   })
 })
 

@@ -82,3 +82,25 @@ test('the expressions of other schedulers mean the same, or are refused', () => 
   for (const other of ['', '@every 5m', '0 12 * *', '0 0 12 * * ? *'])
     expect(() => new CronTimes(other, 'UTC')).toThrow('five or six fields')
 })
+
+test.each([
+  ['0 2 * * *', '05-05T03:00', '05-05T02:00'],
+  ['0 4 * * *', '05-05T03:00', '05-05T04:00'],
+  ['0 3 * * *', '05-05T03:00', '05-05T03:00'],
+  ['0 8 * * *', '05-05T23:00', '05-05T08:00'],
+  ['30 23 * * *', '05-05T00:30', '05-04T23:30'],
+  ['5 * * * *', '05-05T03:55', '05-05T03:05'],
+  ['0 3 * * THU', '05-05T03:00', '05-02T03:00'],
+  ['0 3 * * MON', '05-05T03:00', '05-06T03:00'],
+  ['0 3 1 * *', '05-10T03:00', '05-01T03:00']
+])('"%s" moves the run of %s to %s', (expression, old, moved) => {
+  const inTokyo = (time: string) => Date.parse(`2024-${time}+09:00`)
+  expect(new CronTimes(expression, 'Asia/Tokyo').replacementOf(inTokyo(old))).toBe(inTokyo(moved))
+})
+
+test('abbreviations are refused unless they are IANA names', () => {
+  for (const zone of ['BST', 'bst', 'IST', 'CST', 'AST', 'PST', 'NST', 'ART', 'CEST', 'Berlin'])
+    expect(() => CronTimes.of('@daily', zone)).toThrow('timeZone must be')
+  for (const zone of ['UTC', 'utc', 'GMT', 'CET', 'EST', 'GB', 'Japan', 'EST5EDT', '+02:00'])
+    expect(CronTimes.of('@daily', zone).after(0)).toBeLessThanOrEqual(DAY_MS)
+})
