@@ -199,7 +199,9 @@ const scan: ClientCommand = {
   summary: 'list keys and values in byte order',
   description: `Prints one line per key in byte order: the key, a tab and the value. Text with
 control characters is quoted, and binary data is shown by its length; --json
-prints both exactly. Without --at, a scan is not a snapshot.`,
+prints both exactly. A key from packTuple is shown as its parts, as in
+invoice:["ada", 1001]; in a pipe, it stays quoted if it is valid UTF-8.
+Without --at, a scan is not a snapshot.`,
   options: options(
     [...CLIENT_SETTINGS, CONSISTENCY],
     [

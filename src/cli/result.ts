@@ -65,7 +65,7 @@ export function toCommandFailure(error: unknown): CommandFailure | undefined {
   const id = 'id' in error ? { id: error.id } : {}
   const counter =
     error instanceof OutOfBoundsError
-      ? { key: error.key, value: error.value, expiresIn: error.expiresIn }
+      ? { key: error.key.toWellFormed(), value: error.value, expiresIn: error.expiresIn }
       : {}
   const json = { error: { code, message, outcome, retryable, ...revision, ...counter, ...id } }
   return { exitCode: exitCodeOf(error), message: `${message} (${code})`, json }

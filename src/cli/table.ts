@@ -1,5 +1,8 @@
+import process from 'node:process'
+import { utf8Text } from '../base/protocol/bytes.ts'
 import { jsonBytes } from '../interfaces/http/json-bytes.ts'
 import { displayCbor } from '../layers/cbor/display.ts'
+import { displayTuple } from '../layers/tables/tuple-display.ts'
 
 export interface Column<R> {
   readonly header: string
@@ -65,6 +68,15 @@ export function formatBytes(bytes: Uint8Array): string {
   const text = jsonBytes(bytes)
   if (typeof text !== 'string') return formatCbor(bytes) ?? `(${bytes.length} bytes)`
   return /^[^"\p{Cc}\p{Cf}\u2028\u2029]*$/u.test(text) ? text : quote(text)
+}
+
+/**
+ * Shows a tuple as its parts. One that is valid UTF-8 stays quoted for scripts, which can parse it.
+ */
+export function formatKey(key: Uint8Array, isTerminal = process.stdout.isTTY === true): string {
+  const tuple = displayTuple(key)
+  if (tuple === undefined || (!isTerminal && utf8Text(key) !== undefined)) return formatBytes(key)
+  return escapeControls(tuple)
 }
 
 /** Returns undefined unless the cbor codec has written the bytes. */

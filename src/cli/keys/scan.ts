@@ -13,7 +13,7 @@ import type { Invocation, StreamedResult } from '../result.ts'
 import { type CommandResult, EXIT } from '../result.ts'
 import type { SettingValues } from '../settings.ts'
 import { jsonList, type ListFormat, lines, printItems } from '../streamed-output.ts'
-import { formatBytes } from '../table.ts'
+import { formatBytes, formatKey } from '../table.ts'
 
 type ScanItem = Entry<Uint8Array> | KeyEntry
 type ByteRange = { [Bound in keyof Range]?: Uint8Array }
@@ -81,7 +81,7 @@ function jsonFormat(isBase64url: boolean): ListFormat<ScanItem> {
 /** Formats one line per entry: the key, a tab, the value. */
 function textFormat(isBase64url: boolean): ListFormat<ScanItem> {
   return lines((item) => {
-    const key = isBase64url ? base64url(item.keyBytes) : formatBytes(item.keyBytes)
+    const key = isBase64url ? base64url(item.keyBytes) : formatKey(item.keyBytes)
     return 'value' in item ? `${key}\t${formatBytes(item.value)}` : key
   })
 }

@@ -3,7 +3,7 @@ import type { ChangeBatch, KeyMetadata } from '../../client/changes-api.ts'
 import type { KeyEvent, WatchEvent } from '../../client/watch-api.ts'
 import { changeJson, type PrintedChange } from '../../interfaces/http/change-json.ts'
 import { CHUNK_CHARACTERS } from '../streamed-output.ts'
-import { formatBytes } from '../table.ts'
+import { formatBytes, formatKey } from '../table.ts'
 
 interface Format {
   readonly isJson: boolean
@@ -52,7 +52,7 @@ function jsonOf(event: Change, { isBase64url }: Format): object {
 
 function plainLine(event: Change, { isBase64url, hasTimes }: Format): string {
   const { key, value, expired, time, previous, previousLost } = changeOf(event)
-  const name = isBase64url ? Buffer.from(key).toString('base64url') : formatBytes(key)
+  const name = isBase64url ? Buffer.from(key).toString('base64url') : formatKey(key)
   const fields = [expired ? 'expired' : event.type, name]
   if (hasTimes) fields.unshift(time === undefined ? '-' : new Date(time).toISOString())
   if (value !== undefined) fields.push(formatBytes(value))

@@ -1,8 +1,8 @@
 import { utf8 } from '../../base/protocol/bytes.ts'
-import { keyPart } from '../../client/arguments.ts'
 import type { CallOptions } from '../../client/key-api.ts'
 import { jsonBytes } from '../../interfaces/http/json-bytes.ts'
 import type { DeadLetter, Queue } from '../../layers/queue/api.ts'
+import { escapeId, unescapeId } from '../../layers/queue/job-id.ts'
 import { queue } from '../../layers/queue/queue.ts'
 import { withClient } from '../connection.ts'
 import { argumentBytes, readStdinValue } from '../input.ts'
@@ -65,9 +65,9 @@ export async function counts(invocation: Invocation): Promise<CommandResult> {
 
 export function dead(invocation: Invocation): Promise<StreamedResult> {
   const asJson = ({ id, value, error, stack }: Letter) =>
-    JSON.stringify({ id, value: jsonBytes(value), error, stack })
+    JSON.stringify({ id: escapeId(id), value: jsonBytes(value), error, stack })
   const asText = ({ id, value, error }: Letter) =>
-    [keyPart(id), value, utf8(error)].map((field) => formatBytes(field)).join('\t')
+    [utf8(escapeId(id)), value, utf8(error)].map((field) => formatBytes(field)).join('\t')
   const format =
     invocation.values.get('json') === true ? jsonList('entries', asJson) : lines(asText)
   return withQueue(invocation, (jobs, call) => printItems(jobs.deadLetters(call), format))
@@ -80,7 +80,7 @@ export async function removeDead(
   const ids = invocation.args.slice(1)
   const missing: string[] = []
   await withQueue(invocation, async (jobs, call) => {
-    for (const id of ids) if (!(await jobs[method](id, call))) missing.push(id)
+    for (const id of ids) if (!(await jobs[method](unescapeId(id), call))) missing.push(id)
   })
   const count = ids.length - missing.length
   const verb = method === 'retry' ? 'retried' : 'discarded'

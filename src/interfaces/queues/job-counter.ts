@@ -1,5 +1,5 @@
 import { JOB_KEYS } from '../../base/protocol/queue.ts'
-import { dueTimeOf } from '../../layers/queue/names.ts'
+import { dueTimeOf } from '../../layers/queue/job-id.ts'
 
 // Keys are `keyText`.
 

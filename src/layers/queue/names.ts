@@ -33,10 +33,6 @@ export function newJobId(
   return dueAt + digits(sequence % 2 ** 16, 4) + hex(runtime.randomBytes(8))
 }
 
-/** Returns the time at which a job was first due, unless `newJobId` has not made its id. */
-export const dueTimeOf = (id: string): number | undefined =>
-  /^[0-9a-f]{32}(:|$)/.test(id) ? Number.parseInt(id.slice(0, 12), 16) : undefined
-
 /** The key becomes part of the id, which must fit into an HTTP header. Throws invalid_argument. */
 export function encodeJobKey(key: unknown, what = 'the key of a job'): string {
   const isText = typeof key === 'string' && key !== '' && key.isWellFormed()

@@ -8,6 +8,7 @@ import type { KeyListing } from '../../../src/base/protocol/inspection/api.ts'
 import { connect, msgpack } from '../../../src/client/index.ts'
 import { cbor } from '../../../src/layers/cbor/index.ts'
 import { queue } from '../../../src/layers/queue/queue.ts'
+import { packTuple } from '../../../src/layers/tables/index.ts'
 import { get, NodeSandbox, put, READY_MS_MAX } from '../../support/processes/harness.ts'
 import {
   button,
@@ -227,16 +228,32 @@ test('a semaphore shows its limit, and a release says that it deletes leased key
 
 test('queues show their jobs, and lead to their keys', async () => {
   await using kv = await connect({ seeds: await node.listening() })
-  const mails = queue(kv.namespace('shop/'), 'mails')
-  await mails.add(1)
+  const mails = queue(kv.namespace('shop/'), 'mails', { codec: msgpack() })
+  await mails.add({ to: 'ada' })
   const page = await open(`${url}/ui/#queues`)
-  await mails.add(2, { delay: 600_000 })
+  await mails.add([2], { delay: 600_000 })
   await expectText(page.getByRole('row', { name: 'shop/mails' }), /mails 2 1 \d+\ss 0$/)
   await expectAccessible(page)
   await page.getByRole('link', { name: 'shop/mails' }).click()
-  await expectText(region(page, 'Jobs'), /waiting .* due in \d+ min/)
+  await expectText(
+    region(page, 'Jobs'),
+    /"to": ?"ada"} [\d-]{10} [\d:]{8} waiting \[2] .* due in \d+ min/
+  )
   await link(page, 'Show the keys').click()
   await expectText(region(page, 'Keys'), /TTL …\/delay\/ .* …\/pending\//)
+})
+
+test('tuples are listed as their parts, also if their bytes contain a delimiter', async () => {
+  await using kv = await connect({ seeds: await node.listening() })
+  for (const part of [1001, 26, 'a/b'])
+    await kv.namespace('bill:').put(packTuple(['ada', part]), part)
+  const page = await open(`${url}/ui/#keys?prefix=bill:`)
+  await expectText(
+    page.getByRole('rowheader'),
+    'bill:["ada", 26] bill:["ada", 1001] bill:["ada", "a/b"]'
+  )
+  await link(page, 'bill:["ada", 26]').click()
+  await expectText(region(page, 'Value'), '26')
 })
 
 test('the cluster view shows the busiest keys', async () => {

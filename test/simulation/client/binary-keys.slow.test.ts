@@ -9,6 +9,7 @@ import { liveKey, livePrefix } from '../../../src/client/live-keys.ts'
 import { mirror } from '../../../src/client/mirror.ts'
 import type { KeyEvent } from '../../../src/client/watch-api.ts'
 import { queue } from '../../../src/layers/queue/index.ts'
+import { escapeId, unescapeId } from '../../../src/layers/queue/job-id.ts'
 import { packTuple, unpackTuple } from '../../../src/layers/tables/index.ts'
 import { simulate } from '../../../src/testing/index.ts'
 import { scaled } from '../../scale.ts'
@@ -38,6 +39,8 @@ const sorted = (pairs: Pair[]) => pairs.sort(([a], [b]) => compareBytes(a, b))
 test('bytes and their text correspond one to one', () => {
   const roundTrip = fc.property(anyKey, (bytes) => {
     expect(losslessBytes(losslessText(bytes))).toEqual(bytes)
+    const id = `${losslessText(bytes)}dcff`
+    expect(unescapeId(escapeId(id).toWellFormed())).toBe(id)
     const text = utf8Text(bytes)
     if (text) expect(losslessText(Uint8Array.of(0xff, ...bytes))).toBe(`\udcff${text}`)
   })

@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
-import { type Column, formatTable } from '../../../src/cli/table.ts'
+import { type Column, formatKey, formatTable } from '../../../src/cli/table.ts'
+import { packTuple } from '../../../src/layers/tables/tuple-keys.ts'
 
 interface Row {
   readonly number: number
@@ -56,4 +57,14 @@ test('65,536 rows are formatted within five seconds', () => {
   const lines = formatTable(COLUMNS, rows).split('\n')
   expect(performance.now() - began).toBeLessThan(5_000)
   expect([lines.length, lines.at(-1)]).toEqual([65_537, '65535  on    a b'])
+})
+
+test('a tuple is shown as its parts, unless a script could parse it as text', () => {
+  const parts = ['a\t\u202e', 1.5, 2n, null, true, new Date(0), Uint8Array.of(0, 255)]
+  expect(formatKey(Uint8Array.of(0x6e, ...packTuple(parts)), false)).toBe(
+    'n["a\\t\\u{202e}", 1.5, 2n, null, true, Date(1970-01-01T00:00:00.000Z), Uint8Array [0, 255]]'
+  )
+  expect(formatKey(packTuple(['a']), true)).toBe('["a"]')
+  expect(formatKey(packTuple(['a']), false)).toBe('"\\u0006a\\u0000"')
+  expect(formatKey(packTuple([26]).subarray(0, 5), true)).toBe('(5 bytes)')
 })

@@ -1,4 +1,5 @@
-import { type ByteString, codeOf, decodeText, escapeBytes, HIDDEN } from '../text/bytes.ts'
+import { displayTuple } from '../../../layers/tables/tuple-display.ts'
+import { type ByteString, codeOf, decodeText, escapeBytes, HIDDEN, toArray } from '../text/bytes.ts'
 import { formatJson } from '../text/json.ts'
 
 const HIDDEN_IN_LINE = new RegExp(`(${HIDDEN.source}+)`, 'u')
@@ -39,17 +40,19 @@ export function Json({ text }: { text: string }) {
   return <>{tokens}</>
 }
 
+const textOfKey = (bytes: ByteString): string => displayTuple(toArray(bytes)) ?? decodeText(bytes)
+
 export function Key({ bytes }: { bytes: ByteString }) {
   return (
     <span class="key">
-      <UserText text={decodeText(bytes)} />
+      <UserText text={textOfKey(bytes)} />
     </span>
   )
 }
 
 /** Fits a key into one line. It is cut in the middle, because long keys differ at their ends. */
 export function ShortKey({ bytes }: { bytes: ByteString }) {
-  const characters = [...decodeText(bytes)]
+  const characters = [...textOfKey(bytes)]
   const end = characters.slice(-KEY_END_LENGTH).join('')
   // The codes of a binary end would leave no room for the start.
   if (characters.length <= SHORT_KEY_LENGTH_MAX || HIDDEN.test(end)) return <Key bytes={bytes} />

@@ -1,7 +1,7 @@
 import { useMemo, useState } from 'preact/hooks'
 import { Segments } from '../components/controls.tsx'
 import { type Parent, Scroll } from '../components/layout.tsx'
-import { Json, UserLines } from '../components/user-text.tsx'
+import { Json, Key, UserLines } from '../components/user-text.tsx'
 import { type ByteString, decodeText, hexDump } from '../text/bytes.ts'
 import { cborAsText } from '../text/cbor.ts'
 import { size } from '../text/format.ts'
@@ -10,6 +10,7 @@ import { msgpackAsJson } from '../text/msgpack.ts'
 
 type Format = 'JSON' | 'CBOR' | 'MessagePack' | 'Number' | 'Text' | 'Bytes'
 
+const PREVIEW_BYTES = 200
 const FIRST_BYTES = 4 * 1024
 const MORE_BYTES = 64 * 1024
 
@@ -43,6 +44,14 @@ export function Value({ label, bytes, children }: Parent & { label: string; byte
       )}
     </div>
   )
+}
+
+/** The start of a value, on one line. */
+export function ValuePreview({ bytes }: { bytes: ByteString }) {
+  const { formats, unpacked = bytes } = useMemo(() => analyze(bytes), [bytes])
+  const line = firstBytes(unpacked, PREVIEW_BYTES).replace(/\r?\n[ \t]*/g, ' ')
+  if (formats[0] === 'Bytes' && unpacked === bytes) return <i>{size(bytes.length)}, binary</i>
+  return line.trim() === '' ? <i>empty</i> : <Key bytes={line} />
 }
 
 /** Extends the part to the end of a UTF-8 character. */

@@ -6,7 +6,7 @@ import { Key, UserLines } from '../components/user-text.tsx'
 import { isAllowed, useAction, useSession } from '../connection/session.ts'
 import { Value } from '../keys/value.tsx'
 import { encodeText, fromJson } from '../text/bytes.ts'
-import { keysOf, type ListedJob, pathOf, type QueueName, stateOf } from './jobs.ts'
+import { keysOf, type ListedJob, pathOf, type QueueName, stateOf, timeOf } from './jobs.ts'
 
 interface JobProps {
   readonly queue: QueueName
@@ -40,7 +40,7 @@ export function JobDetail({ queue, job, onRemoved }: JobProps) {
         )}
       </header>
       <Problem message={error} />
-      <Facts facts={{ State: stateOf(job), Attempts: job.attempts }} />
+      <Facts facts={{ State: stateOf(job), Due: timeOf(job), Attempts: job.attempts }} />
       <Value label="Value" bytes={fromJson(job.value)} />
       {failure && (
         <>

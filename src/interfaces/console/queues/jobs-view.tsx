@@ -3,13 +3,14 @@ import { Button, Segments } from '../components/controls.tsx'
 import { Empty, Problem } from '../components/layout.tsx'
 import { Pager } from '../components/pager.tsx'
 import { LinkTable } from '../components/table.tsx'
-import { ShortKey, UserText } from '../components/user-text.tsx'
+import { UserText } from '../components/user-text.tsx'
 import { isAllowed, useLoad, useSession } from '../connection/session.ts'
+import { ValuePreview } from '../keys/value.tsx'
 import { linkTo, type Parameters } from '../route.ts'
-import { encodeText, escapeBytes } from '../text/bytes.ts'
+import { escapeBytes, fromJson } from '../text/bytes.ts'
 import { plural } from '../text/format.ts'
 import { JobDetail } from './job-detail.tsx'
-import { type JobPage, keysOf, pathOf, type QueueName, stateOf } from './jobs.ts'
+import { type JobPage, keysOf, pathOf, type QueueName, stateOf, timeOf } from './jobs.ts'
 
 const PAGE_JOBS = 50
 const SUMMARY_LENGTH_MAX = 200
@@ -91,7 +92,7 @@ function Jobs(props: ViewProps & { version: number; refresh: () => void }) {
         {selected ? (
           <JobDetail key={selected.id} queue={queue} job={selected} onRemoved={refresh} />
         ) : (
-          <p class="nothing is-extra">Select a {noun} to see its value.</p>
+          <p class="nothing is-extra">Select a {noun} to see its details.</p>
         )}
       </div>
     </div>
@@ -100,18 +101,21 @@ function Jobs(props: ViewProps & { version: number; refresh: () => void }) {
 
 function JobTable({ page, parameters }: { page: JobPage; parameters: Parameters }) {
   const isDead = parameters.list === 'dead'
+  const last = isDead ? { Error: '' } : { State: 'job-state' }
   return (
-    <LinkTable columns={isDead ? { Job: '', Error: '' } : { Job: '', State: 'is-wide' }}>
+    <LinkTable columns={{ Value: '', Due: 'job-time is-extra', ...last }}>
       {page.entries.map((job) => (
         <tr key={job.id}>
           <th scope="row">
             <a
               href={linkTo('queues', { ...parameters, job: job.id })}
               aria-current={job.id === parameters.job}
+              title={job.id}
             >
-              <ShortKey bytes={encodeText(job.id)} />
+              <ValuePreview bytes={fromJson(job.value)} />
             </a>
           </th>
+          <td class="job-summary is-extra">{timeOf(job)}</td>
           <td class="job-summary">
             <UserText
               text={isDead ? (job.error ?? '').slice(0, SUMMARY_LENGTH_MAX) : stateOf(job)}

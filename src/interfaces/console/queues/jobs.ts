@@ -1,6 +1,7 @@
 import type { JsonKey, ListedQueue } from '../../../base/protocol/inspection/api.ts'
+import { dueTimeOf } from '../../../layers/queue/job-id.ts'
 import { type ByteString, encodeText } from '../text/bytes.ts'
-import { duration } from '../text/format.ts'
+import { clock, dateTime, duration } from '../text/format.ts'
 
 export type QueueName = Pick<ListedQueue, 'prefix' | 'name'>
 
@@ -28,3 +29,9 @@ export const pathOf = ({ name }: QueueName, call: 'jobs' | 'dead' | 'retry'): st
 
 export const stateOf = ({ state = 'dead', dueIn }: ListedJob): string =>
   dueIn === undefined ? state : `due in ${duration(dueIn, 1)}`
+
+/** When the job was first due, in the viewer's time zone. */
+export function timeOf({ id }: ListedJob): string | undefined {
+  const time = dueTimeOf(id)
+  return time === undefined ? undefined : dateTime(time) + clock(time).slice(-3)
+}

@@ -9,6 +9,7 @@ import { bytes } from '../../../client/codecs.ts'
 import type { CallOptions } from '../../../client/key-api.ts'
 import type { TransactionOutcome } from '../../../client/operations/transactions/transaction-steps.ts'
 import type { Queue } from '../../../layers/queue/api.ts'
+import { escapeId, unescapeId } from '../../../layers/queue/job-id.ts'
 import { checkOnePartition, newJobId, prefixOfQueue } from '../../../layers/queue/names.ts'
 import { queue } from '../../../layers/queue/queue.ts'
 import { encodeTraceContext, traceTtlOf } from '../../../layers/queue/trace-context.ts'
@@ -124,11 +125,11 @@ export class QueueRoutes {
     this.#read(reply, parsed, async (jobs, options) => {
       const entries: { readonly id: string }[] = []
       let size = 0
-      const start = after === undefined ? {} : { after }
+      const start = after === undefined ? {} : { after: unescapeId(after) }
       for await (const { id, value, ...details } of jobs[call]({ ...options, ...start })) {
         if (entries.length === limit || size >= PAGE_BYTES)
           return { entries, next: entries.at(-1)?.id }
-        const entry = { id, value: jsonBytes(value), ...details }
+        const entry = { id: escapeId(id), value: jsonBytes(value), ...details }
         entries.push(entry)
         size += id.length + value.length + JSON.stringify(details).length
       }
@@ -146,7 +147,9 @@ export class QueueRoutes {
     const prefix = utf8(prefixOf(reply, query))
     const idempotency = idempotentRequestOf(idempotencyKey, `${call}Job`, prefix, { id })
     const run: Change['run'] = (finish) => {
-      const use: Use = async (jobs, options) => ({ existed: await jobs[call](id, options) })
+      const use: Use = async (jobs, options) => ({
+        existed: await jobs[call](unescapeId(id), options)
+      })
       const stop = this.#start(reply, { query, timeoutMs }, use, finish)
       return () => stop.abort(errorOf(CANCELLED))
     }

@@ -7,6 +7,7 @@ import type { Replica } from '../../../core/replication/replica.ts'
 import { hasShortHeader, withoutValue } from '../../../core/state/keys.ts'
 import { dataSpan, keyText, userKeyOf } from '../../../core/state/row-keys.ts'
 import type { RangePage } from '../../../core/storage/cache/range-read.ts'
+import { displayTuple } from '../../../layers/tables/tuple-display.ts'
 import { byKey, FirstItems } from '../ordering.ts'
 import {
   type CountTask,
@@ -23,6 +24,7 @@ import { runTasks, type StoreReader } from './store-reader.ts'
 
 const FIRST_ROWS = 16
 const ROWS_MAX = 256
+const CONTROL = /[^ -\xff]/
 /** The smallest sample to extrapolate from. The store reports sizes with a granularity of 4 KiB. */
 const SAMPLE_BYTES_MIN = 16 * 1024
 
@@ -175,7 +177,11 @@ export class Listing {
       const at = key.indexOf(delimiter, prefix.length)
       if (at >= 0) end = Math.min(end, at + delimiter.length)
     }
-    return end <= key.length ? key.slice(0, end) : undefined
+    if (end > key.length) return undefined
+    const folder = key.slice(0, end)
+    // The bytes of a number can look like a delimiter: 26 contains a colon.
+    const mayDivideTuple = CONTROL.test(folder) && !CONTROL.test(folder.slice(-1))
+    return mayDivideTuple && displayTuple(keyBytes(key)) ? undefined : folder
   }
 }
 
