@@ -105,7 +105,7 @@ function encodeBytes(type: number, bytes: Uint8Array): Uint8Array {
 }
 
 /** Reverses `encodeValue`. For bytes that it has not written, the result is arbitrary. */
-export function decodeValue(encoded: Uint8Array): TuplePart | undefined {
+function decodeValue(encoded: Uint8Array): TuplePart | undefined {
   const body = encoded.subarray(1)
   switch (encoded[0]) {
     case TYPE.null:

@@ -121,10 +121,11 @@ export class SchedulePool {
 
 class Stoppers {
   readonly all = new Set<AbortController>()
-  readonly return = async (): Promise<void> => {
+  readonly return = (): Promise<void> => {
     // Without a reason, each call would create an error with a stack.
     const reason = new Error('the schedule has ended')
     for (const stopper of this.all) stopper.abort(reason)
+    return Promise.resolve()
   }
 }
 

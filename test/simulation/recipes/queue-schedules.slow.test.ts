@@ -1,4 +1,4 @@
-import { expect, test, vi } from 'vitest'
+import { expect, test } from 'vitest'
 import { text } from '../../../src/client/codecs.ts'
 import { internalsOf } from '../../../src/client/internals.ts'
 import { PermanentError, type Queue, queue, schedule } from '../../../src/layers/queue/index.ts'
@@ -129,7 +129,6 @@ longTest('a schedule follows the clocks of the cluster, and repeats no time', as
 test('many schedules take turns, are quiet until they are due, and end separately', async () => {
   await simulate(SMALL, async (sim) => {
     const [kv, other] = sim.clients
-    const calls = vi.spyOn(internalsOf(kv, 'test').context, 'call')
     const due = new Date(sim.now() + 33_000)
     const cron = `${due.getUTCSeconds()} ${due.getUTCMinutes()} * * * *`
     const [early, late] = [signalAfter(sim, 1), signalAfter(sim, 48_000)]
@@ -146,10 +145,11 @@ test('many schedules take turns, are quiet until they are due, and end separatel
     const wrong = schedule(jobs, { name: 'wrong', cron: '61 * * * *' }, itself)
     await expect(wrong).rejects.toThrow('is invalid')
     await sim.sleep(1_000)
-    expect(calls.mock.calls.length).toBeGreaterThan(1_000)
-    calls.mockClear()
+    // A schedule that read its progress would store it again.
+    const progress = 'queue/{q}/cron/c500'
+    expect(await other.delete(progress)).toMatchObject({ existed: true })
     await sim.sleep(Number(due) - sim.now() - 1_100)
-    expect(calls.mock.calls.length).toBeLessThan(10)
+    expect(await other.has(progress)).toBe(false)
     await Promise.all(all)
     expect(runningMax).toBeGreaterThan(40)
     expect(runningMax).toBeLessThan(100)
