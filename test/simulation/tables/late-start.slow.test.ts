@@ -69,7 +69,7 @@ test.each(Object.entries(USES))('%s waits for the first connection', (seed, use)
       await shop.backend.put(`${OWN}k/a`, 1)
       const { kv: root, name } = await shop.create()
       const kv = root.namespace(OWN)
-      const { sleep, monotonic } = kv.runtime
+      const { monotonic } = kv.runtime
       const heal = cutOff(shop, name)
       const startedAt = monotonic()
       await expect(use(kv, { timeout: 1_000 })).rejects.toMatchObject({ retryable: true })
@@ -79,7 +79,10 @@ test.each(Object.entries(USES))('%s waits for the first connection', (seed, use)
       kv.runtime.after(100, () => controller.abort('stopped'))
       await expect(use(kv, { signal: controller.signal })).rejects.toBe('stopped')
 
-      const [result] = await Promise.all([use(kv, { timeout: 30_000 }), sleep(6_000).then(heal)])
+      const [result] = await Promise.all([
+        use(kv, { timeout: 30_000 }),
+        kv.runtime.sleep(6_000).then(heal)
+      ])
       expect(result).toBeTruthy()
     },
     1

@@ -225,7 +225,7 @@ test('transaction: an abort rejects with its reason, or as unknown once sent', a
     },
     { signal: controller.signal }
   )
-  store.run(10)
+  await settle(kv.runtime.sleep(10))
   controller.abort(reason)
   await expect(settle(waiting)).rejects.toBe(reason)
   expect(abortReason).toBe(reason)
