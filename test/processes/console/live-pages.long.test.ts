@@ -120,7 +120,8 @@ async function openPage(example: string, world: World) {
   })
   await page.goto(`http://${await listen(site)}`)
   await page.addScriptTag({ content: await bundle(consumer, source + BROWSER, { format: 'iife' }) })
-  const shows = (text: RegExp) => expect.poll(() => page.locator('main').innerText()).toMatch(text)
+  const shows = (text: RegExp) =>
+    expect.poll(() => page.locator('main').textContent()).toMatch(text)
   const changeSession = (session: World['session']) => {
     world.session = session
     return page.evaluate('refresh()')

@@ -137,9 +137,10 @@ test('tables that open in a transaction commit its calls in order, even if not a
     async ({ create }) => {
       const { kv } = await create()
       const db = bind(kv)
-      await kv.transaction(async (tx) => {
+      await kv.transaction((tx) => {
         void within(tx, db).notes.insertMany([row, { ...row, id: 2 }])
         void within(tx, db).notes.delete({ ...row, id: 2 })
+        return Promise.resolve()
       })
       expect((await db.notes.find()).rows).toEqual([row])
       const again = kv.transaction((tx) => within(tx, bind(kv)).notes.insert(row))
