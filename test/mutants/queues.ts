@@ -120,7 +120,13 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     id: 'M8960',
     description: 'a schedule skips a run that was moved earlier',
     detectedBy: SCHEDULES,
-    edits: [{ file: 'src/layers/queue/schedule.ts', from: 'times.replacementOf(next)', to: 'next' }]
+    edits: [
+      {
+        file: 'src/layers/queue/schedule.ts',
+        from: 'this.#times().replacementOf(next)',
+        to: 'next'
+      }
+    ]
   },
   {
     id: 'M7041',

@@ -58,8 +58,9 @@ export interface ScheduleOptions {
    */
   cron: string
   /**
-   * An IANA name, such as `Europe/Berlin`. `BST` and `PST` are refused. `EST` and `MST` are IANA
-   * names of zones without daylight saving time. Default: `UTC`.
+   * An IANA name, such as `Europe/Berlin`. Avoid abbreviations: `CST` is Chicago, `IST` is India,
+   * `EST` and `MST` have no daylight saving time, and misleading ones such as `BST` are refused.
+   * Default: `UTC`.
    */
   timeZone?: string
   /** Which of the times that are over a minute late still get a job. Default: `latest`. */

@@ -8,8 +8,8 @@ import { describeArgument } from '../../client/arguments.ts'
 const DIALECT = { mode: '5-or-6-parts', fixedTimeRule: 'no-wildcard' } as const
 const DAY_MS = 86_400_000
 const CALENDAR_UNITS_MS = [60_000, 3_600_000, DAY_MS]
-/** Other than these IANA names, `Intl` accepts those of Java, where BST means Bangladesh. */
-const ABBREVIATION = /^(?!UTC|UCT|GMT|[CEMW]ET|[EHM]ST|PRC|RO[CK])[a-z]{3}$/i
+/** `Intl` accepts Java's abbreviations. These lack their usual meaning: BST is Bangladesh. */
+const MISLEADING_ZONE = /^(ACT|ART|AST|BST|ECT|MIT|NST|SST)$/i
 /** A parsed expression takes 160 kB, because croner has a table of all years. */
 const PARSED_MAX = 64
 const RESULTS_MAX = 16
@@ -128,7 +128,7 @@ function checkTimeZone(timezone: string): void {
   const given = describeArgument(timezone)
   const message = `timeZone must be a name such as "Europe/Berlin", not ${given}`
   if (typeof timezone !== 'string' || timezone === '') throw invalid(message)
-  if (ABBREVIATION.test(timezone)) throw invalid(`${message}; abbreviations are ambiguous`)
+  if (MISLEADING_ZONE.test(timezone)) throw invalid(`${message}, which is ambiguous`)
   try {
     new CronDate(new Date(0), timezone).getTime()
   } catch {

@@ -16,6 +16,8 @@ import type { Store } from './store.ts'
 
 /** A time counts as missed only when it is later than a failover or a restart would make it. */
 const MISSED_MS = 60_000
+/** Unless the old time was missed too, a change at noon must not start a nightly job. */
+const MOVED_LATE_MS_MAX = 3_600_000
 /** Timers drift and clocks get set, so the date is read again before a time could be missed. */
 const SLEEP_MS_MAX = 30_000
 /**
@@ -41,8 +43,9 @@ interface Progress {
  * and may be called more than once for it. If it throws, the call rejects.
  *
  * After a change of the expression or the time zone, the run that was next moves to the preceding
- * new time if that is the nearer one, or the only one in the same hour or day. If that time has
- * passed, `missed` applies to it.
+ * new time if that is the nearer one, or the only one in the same hour or day. If both times have
+ * passed, `missed` applies. If only the new one has, it applies for an hour, unless that time is
+ * nearer to the previous run.
  *
  * While processes have different expressions for one name, the times of both get jobs, and a common
  * time gets one. The progress is stored in the key `queue/{QUEUE}/cron/NAME`, so no time is
@@ -156,10 +159,18 @@ class Scheduler<T, V> {
     return progress
   }
 
+  /** A new or changed expression has missed no time before this one. */
+  #firstOwed({ last, next }: Progress, now: number): number {
+    // After the first step, another expression is that of a process which adds its own jobs.
+    if (next === Infinity || this.#known.readAt > -Infinity) return next
+    const moved = this.#times().replacementOf(next)
+    const isTimely = now - moved <= MOVED_LATE_MS_MAX && next - moved < moved - last
+    return next <= now || isTimely ? moved : next
+  }
+
   #nextTime({ last, next }: Progress, now: number): number {
     const times = this.#times()
-    // A new or changed expression has missed no time before the one that replaces `next`.
-    const owed = next === Infinity ? next : times.replacementOf(next)
+    const owed = this.#firstOwed({ last, next }, now)
     const first = times.after(Math.max(last, Math.min(owed - 1, this.#doneUntil)))
     const missedUntil = now - MISSED_MS
     const { missed } = this.#options

@@ -89,6 +89,35 @@ test('missed times get the jobs that were asked for', async () => {
   })
 })
 
+test('a change without downtime adds no job long after its time', async () => {
+  await simulate(SMALL, async (sim) => {
+    const [kv] = sim.clients
+    const now = Math.floor(sim.now() / 60_000) * 60_000
+    const inHours = (hours: number) => now + hours * HOUR_MS
+    const store = (name: string, last: number, next: number) =>
+      kv.namespace(`queue/{${name}}/`, { codec: text }).put('cron/s', `${last} ${next}`)
+    const runDaily = async (name: string, hours: number, ms = 1_000) => {
+      const date = new Date(inHours(hours))
+      const cron = `${date.getUTCMinutes()} ${date.getUTCHours()} * * *`
+      const jobs = queue<number>(kv, name)
+      await schedule(jobs, { name: 's', cron, signal: signalAfter(sim, ms) }, itself)
+      return await timesIn(jobs)
+    }
+    for (const [last, next, moved] of [
+      [-22, 2, -2],
+      [-23, 1, -10],
+      [-1, 1, -0.5]
+    ] as const) {
+      await store(`by ${moved}`, inHours(last), inHours(next))
+      expect.soft(await runDaily(`by ${moved}`, moved), `by ${moved}`).toEqual([])
+    }
+    const running = runDaily('both', -2, 35_000)
+    await sim.sleep(1_000)
+    await store('both', inHours(-24), now)
+    expect(await running, 'the run of a process with the old expression').toEqual([])
+  })
+})
+
 test('two expressions of one schedule share their times, and end with their client', async () => {
   await simulate(SMALL, async (sim) => {
     const [kv, other] = sim.clients

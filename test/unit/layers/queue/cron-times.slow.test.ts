@@ -98,9 +98,12 @@ test.each([
   expect(new CronTimes(expression, 'Asia/Tokyo').replacementOf(inTokyo(old))).toBe(inTokyo(moved))
 })
 
-test('abbreviations are refused unless they are IANA names', () => {
-  for (const zone of ['BST', 'bst', 'IST', 'CST', 'AST', 'PST', 'NST', 'ART', 'CEST', 'Berlin'])
+test('an abbreviation has its usual meaning, or is refused', () => {
+  for (const zone of ['BST', 'bst', 'ACT', 'ECT', 'AST', 'SST', 'NST', 'ART', 'CEST', 'Berlin'])
     expect(() => CronTimes.of('@daily', zone)).toThrow('timeZone must be')
   for (const zone of ['UTC', 'utc', 'GMT', 'CET', 'EST', 'GB', 'Japan', 'EST5EDT', '+02:00'])
     expect(CronTimes.of('@daily', zone).after(0)).toBeLessThanOrEqual(DAY_MS)
+  const offsets = { PST: -8, CST: -6, CAT: 2, EAT: 3, IST: 5.5, jst: 9, AET: 10 }
+  for (const [zone, hours] of Object.entries(offsets))
+    expect(CronTimes.of('0 12 * * *', zone).after(0), zone).toBe((12 - hours) * 3_600_000)
 })
