@@ -12,6 +12,8 @@ export function displayTuple(key: Uint8Array): string | undefined {
   // Each type of part is a control character. Alone at the end, it is more likely a counter.
   const start = key.findIndex((byte) => byte < SPACE)
   if (start < 0 || start === key.length - 1) return undefined
+  // Any eight bytes of text after the type of a number would pass for that number.
+  if (!key.includes(0) && /\P{Cc}/u.test(utf8Text(key.subarray(start)) ?? '')) return undefined
   const namespace = utf8Text(key.subarray(0, start))
   if (namespace === undefined) return undefined
   const parts = decodeTuple(key.subarray(start))

@@ -33,6 +33,9 @@ test('binary keys stay apart in a reader, over HTTP and on the command line', as
   }
   expect(await keymesh('scan')).toBe(numbers.map((n) => `n:[${n}]\t${n}\n`).join(''))
 
+  await kv.batch(['t\x03abc/defg', 't\x03abc/defgh', 't\tb/c'].map((put) => ({ put, value: 1 })))
+  expect(await list('kv?prefix=t&delimiter=/'), 'text is always divided').toEqual([])
+
   const dead = kv.namespace('queue/{q}/dead/')
   await dead.batch([0x80, 0x81, 0x82].map((value) => ({ put: Uint8Array.of(value), value })))
   const [first = '', second = ''] = (await list('queues/q/dead')).map(({ id }) => id)

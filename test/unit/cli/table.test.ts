@@ -67,4 +67,8 @@ test('a tuple is shown as its parts, unless a script could parse it as text', ()
   expect(formatKey(packTuple(['a']), true)).toBe('["a"]')
   expect(formatKey(packTuple(['a']), false)).toBe('"\\u0006a\\u0000"')
   expect(formatKey(packTuple([26]).subarray(0, 5), true)).toBe('(5 bytes)')
+  for (const text of ['a\x03abc/defg', 'a\x01\x0312:30:00', 'a\tb/c', 'a\x01b', 'a\x06b\0c']) {
+    const key = new TextEncoder().encode(text)
+    expect(formatKey(key, true)).toBe(formatKey(key, false))
+  }
 })
