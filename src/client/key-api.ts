@@ -35,7 +35,7 @@ export interface CallOptions {
 export interface Entry<V> {
   /**
    * The key as text, without the namespace prefix. A byte that is not UTF-8 becomes the lone
-   * surrogate U+DC00 plus that byte, so the text is unique and works as a `Key`.
+   * surrogate U+DA00 plus that byte, so the text is unique and works as a `Key`.
    */
   readonly key: string
   /** The key as bytes, without the namespace prefix. */

@@ -1,8 +1,11 @@
 import { concatBytes, utf8 } from './bytes.ts'
 
-/** A byte that is not part of valid UTF-8 becomes this lone surrogate plus the byte (PEP 383). */
-export const INVALID_BYTE_OFFSET = 0xdc00
-const INVALID_BYTE = /([\udc80-\udcff])/u
+/**
+ * A byte that is not part of valid UTF-8 becomes this lone surrogate plus the byte. Those of PEP
+ * 383 are halves of emoji. These belong to unassigned planes, so text that was cut never has them.
+ */
+export const INVALID_BYTE_OFFSET = 0xda00
+const INVALID_BYTE = /([\uda80-\udaff])/u
 /** The lowest code point that needs a sequence of each length. */
 const CODE_MIN = [0, 0, 0x80, 0x800, 0x1_0000]
 const ARGUMENTS_MAX = 8_192

@@ -120,7 +120,7 @@ function reportedPartition(recovered: RecoveredPartition): ReportedPartition {
   const figures = { keys, committed, applied, lastEntryAt }
   if (lost !== undefined) return { partition, state: 'empty', reason: lost, ...figures }
   if (recovered.dropped === undefined) return { partition, state: kept, ...figures }
-  const lostKeys = recovered.dropped.keys.map(losslessText)
+  const lostKeys = recovered.dropped.keys.map((key) => losslessText(key).toWellFormed())
   const named = JSON.stringify(lostKeys.slice(0, NAMED_KEYS_MAX))
   const isProven = recovered.dropped.isComplete && kept === 'recovered'
   const others = isProven ? 'all others are intact' : 'others may be missing, outdated or undeleted'

@@ -165,7 +165,7 @@ async function* checkOwners(
 async function addFiles(store: Store, extents: ReadonlyMap<string, Found>): Promise<void> {
   for await (const entry of store.chunks.scan({ prefix: FILES, ...store.strong })) {
     const record = parseRecord(entry.value)
-    const file = { path: entry.key.slice(FILES.length), version: versionOf(record) }
+    const file = { path: entry.key.slice(FILES.length).toWellFormed(), version: versionOf(record) }
     for (const [id] of record?.extents ?? []) extents.get(id)?.files.push(file)
   }
 }

@@ -52,7 +52,7 @@ export async function* listEntries(store: Store, query: ListQuery): AsyncGenerat
     let listed = 0
     for await (const entry of scanRecords(store, { ...query, after: last }, step)) {
       scanned++
-      const file = entry.key.slice(FILES.length)
+      const file = entry.key.slice(FILES.length).toWellFormed()
       const folder = folderOf(file, query)
       if (folder === last) continue
       listed++

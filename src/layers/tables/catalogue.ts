@@ -54,7 +54,7 @@ export async function readCatalogue(
 ): Promise<Map<string, Descriptor>> {
   const tables = new Map<string, Descriptor>()
   const catalogue = store.namespace(CATALOGUE, { codec: DESCRIPTOR_CODEC })
-  for await (const { key, value } of catalogue.scan(options)) tables.set(key, value)
+  for await (const { key, value } of catalogue.scan(options)) tables.set(key.toWellFormed(), value)
   return tables
 }
 

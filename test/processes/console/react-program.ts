@@ -1,6 +1,6 @@
 import { connect, type KeyMesh } from 'keymesh'
 import { useConnection, useKey, useLiveQuery, usePrefix } from 'keymesh/react'
-import { defineTable, openTables, type Tables } from 'keymesh/tables'
+import { defineTable, openTables, packTuple, type Tables, unpackTuple } from 'keymesh/tables'
 import { createElement, StrictMode } from 'react'
 import { hydrateRoot } from 'react-dom/client'
 import { renderToString } from 'react-dom/server'
@@ -26,6 +26,20 @@ function Banner({ kv }: Props) {
   return createElement('p', null, `${status} ${data}`)
 }
 
+/** The keys of the numbers from 1008 to 1010 differ only in a byte that is not UTF-8. */
+function Invoices({ kv }: Props) {
+  const invoices = kv?.namespace('invoice:')
+  const { data } = usePrefix(invoices, packTuple(['ada']))
+  const items = [...(data?.keys() ?? [])].map((key) =>
+    createElement(Invoice, { key, name: key, invoices })
+  )
+  return createElement('ul', null, items)
+}
+
+function Invoice({ invoices, name }: { invoices: KeyMesh | undefined; name: string }) {
+  return createElement('li', null, `${unpackTuple(name)[1]} ${useKey(invoices, name).data}`)
+}
+
 function Shop(props: Props) {
   const { kv, db, owner } = props
   const stock = usePrefix(kv, 'stock/')
@@ -34,6 +48,7 @@ function Shop(props: Props) {
     'div',
     null,
     createElement('p', null, useConnection(kv).status),
+    createElement(Invoices, props),
     createElement(Banner, props),
     createElement(Banner, props),
     createElement('p', null, `${stock.status} [${[...(stock.data ?? [])]}]`),
@@ -53,6 +68,7 @@ export async function hydrate(container: Element, seeds: string) {
     kv,
     db,
     root,
+    packTuple,
     showOwner: (owner: string) => root.render(application({ kv, db, owner })),
     countWatches: (): number => Reflect.get(kv, Symbol.for('keymesh.internals')).watches.size
   }

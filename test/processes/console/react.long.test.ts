@@ -86,19 +86,17 @@ async function serve(html: string) {
   return site
 }
 
+async function startCluster(sandbox: NodeSandbox, origin: string) {
+  const [http = 0] = await freePorts(1)
+  const args = ['--allow-origin', origin]
+  return await sandbox.cluster({ nodes: 1, partitions: 2, portsOf: () => ({ http }), args }).start()
+}
+
 test('a page hydrates in strict mode, and stays exact through an outage', async () => {
   await using site = await serve(await renderOnServer())
   const origin = `http://127.0.0.1:${(site.address() as AddressInfo).port}`
   await using sandbox = new NodeSandbox()
-  const [http = 0] = await freePorts(1)
-  const cluster = await sandbox
-    .cluster({
-      nodes: 1,
-      partitions: 2,
-      portsOf: () => ({ http }),
-      args: ['--allow-origin', origin]
-    })
-    .start()
+  const cluster = await startCluster(sandbox, origin)
   await using browser = await launchChromium()
   const page = await browser.newPage()
   const errors: string[] = []
@@ -121,15 +119,24 @@ test('a page hydrates in strict mode, and stays exact through an outage', async 
     await db.orders.insertMany(['ada', 'bob'].map((owner, id) => ({ owner, id })))
   })
   await shows('connected; live sale; live sale; live [stock/tea,3]; live [0]')
-  expect(await watches(), 'the connection, the key, the prefix and the query').toBe(4)
+  expect(await watches(), 'the connection, the key, two prefixes and the query').toBe(5)
   await shop.evaluate((it) => it.showOwner('bob'))
   await shows('connected; live sale; live sale; live [stock/tea,3]; live [1]')
+
+  const invoices = () => page.locator('li').allTextContents()
+  await shop.evaluate(async ({ kv, packTuple }) => {
+    for (const [i, number] of [1010, 1008, 2, 1009].entries())
+      await kv.namespace('invoice:').put(packTuple(['ada', number]), i)
+  })
+  await expect.poll(invoices).toEqual(['2 2', '1008 1', '1009 3', '1010 0'])
 
   await cluster.kill(0)
   await shows('disconnected; stale sale; stale sale; stale [stock/tea,3]; stale [1]')
   await cluster.restart(0)
   await shop.evaluate(({ kv }) => kv.delete('stock/tea'))
   await shows('connected; live sale; live sale; live []; live [1]')
+  await shop.evaluate((it) => it.kv.namespace('invoice:').delete(it.packTuple(['ada', 1009])))
+  await expect.poll(invoices).toEqual(['2 2', '1008 1', '1010 0'])
   await shop.evaluate(({ root }) => root.unmount())
   await expect.poll(watches).toBe(0)
   expect(errors.filter((text) => !text.startsWith('WebSocket connection'))).toEqual([])

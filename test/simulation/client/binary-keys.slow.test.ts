@@ -1,16 +1,25 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
+import { z } from 'zod'
 import { compareBytes, concatBytes, utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import { losslessBytes, losslessText } from '../../../src/base/protocol/lossless-text.ts'
 import type { KeyMesh, Tx } from '../../../src/client/api.ts'
 import { keyPart } from '../../../src/client/arguments.ts'
+import { bytes as bytesCodec } from '../../../src/client/codecs.ts'
 import type { Key } from '../../../src/client/key-api.ts'
 import { liveKey, livePrefix } from '../../../src/client/live-keys.ts'
 import { mirror } from '../../../src/client/mirror.ts'
 import type { KeyEvent } from '../../../src/client/watch-api.ts'
+import { openFiles } from '../../../src/layers/files/index.ts'
 import { queue } from '../../../src/layers/queue/index.ts'
 import { escapeId, unescapeId } from '../../../src/layers/queue/job-id.ts'
-import { packTuple, unpackTuple } from '../../../src/layers/tables/index.ts'
+import { readCatalogue } from '../../../src/layers/tables/catalogue.ts'
+import {
+  defineTable,
+  openTables,
+  packTuple,
+  unpackTuple
+} from '../../../src/layers/tables/index.ts'
 import { simulate } from '../../../src/testing/index.ts'
 import { scaled } from '../../scale.ts'
 import { collect, SMALL, until } from '../recipes/queue-fixture.ts'
@@ -39,15 +48,39 @@ const sorted = (pairs: Pair[]) => pairs.sort(([a], [b]) => compareBytes(a, b))
 test('bytes and their text correspond one to one', () => {
   const roundTrip = fc.property(anyKey, (bytes) => {
     expect(losslessBytes(losslessText(bytes))).toEqual(bytes)
-    const id = `${losslessText(bytes)}dcff`
+    const id = `${losslessText(bytes)}daff`
     expect(unescapeId(escapeId(id).toWellFormed())).toBe(id)
     const text = utf8Text(bytes)
-    if (text) expect(losslessText(Uint8Array.of(0xff, ...bytes))).toBe(`\udcff${text}`)
+    if (text) expect(losslessText(Uint8Array.of(0xff, ...bytes))).toBe(`\udaff${text}`)
   })
   fc.assert(roundTrip, { numRuns: 1_000, examples: [[new Uint8Array(9_000).fill(0xff)]] })
-  for (const text of ['\ud800', '\udc41', '\udcc3\udca9'])
+  for (const text of ['\ud800', '\uda41', '\udac3\udaa9'])
     expect(losslessBytes(text)).toBe(undefined)
   expect(unpackTuple(losslessText(packTuple(['ada', 1001])))).toEqual(['ada', 1001])
+})
+
+test('text that was cut within a character is not a key', () => {
+  const halves = new Set<string>()
+  for (let code = 0x1_0000; code <= 0x10_ffff; code++) {
+    const character = String.fromCodePoint(code)
+    if (/\p{Assigned}/u.test(character)) for (const half of character.split('')) halves.add(half)
+  }
+  for (const half of halves) expect(() => keyPart(`a${half}b`)).toThrow('not valid Unicode')
+})
+
+test('a binary key in a store of files or tables gives names that fit into URLs', async () => {
+  await simulate(SMALL, async ({ clients: [kv] }) => {
+    const files = await openFiles(kv, { prefix: 'f/' })
+    await files.write('name', 'text')
+    const name = defineTable({ schema: z.object({ id: z.number() }), key: ['id'] })
+    await openTables(kv, { name }, { prefix: 't/' })
+    const raw = kv.namespace('', { codec: bytesCodec })
+    for (const { key, keyBytes, value } of await collect(raw.scan()))
+      if (key.endsWith('name')) await raw.put(Uint8Array.of(...keyBytes, 0xff), value)
+    const names = ['name', 'name\ufffd']
+    expect((await collect(files.list())).map(({ path }) => path)).toEqual(names)
+    expect([...(await readCatalogue(raw.namespace('t/'), {})).keys()]).toEqual(names)
+  })
 })
 
 async function checkReads(

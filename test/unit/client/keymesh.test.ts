@@ -53,7 +53,7 @@ test('an entry has the key, its exact bytes and the remaining TTL', async () => 
   const raw = Uint8Array.of(0xff, 0x61)
   await settle(kv.put(raw, 1, { ttl: 60_000 }))
   const entry = await settle(kv.getEntry(raw))
-  expect(entry).toMatchObject({ key: '\udcffa', keyBytes: raw, value: 1, revision: 1 })
+  expect(entry).toMatchObject({ key: '\udaffa', keyBytes: raw, value: 1, revision: 1 })
   expect(entry?.expiresIn).toBeGreaterThan(59_000)
   expect(await settle(kv.getEntry(raw))).not.toBe(raw)
   await settle(kv.put('plain', 1))

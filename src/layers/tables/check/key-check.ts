@@ -29,7 +29,7 @@ export async function readListing(reader: KeyContext['reader'], name: string): P
 /** Returns what is wrong with one key below the prefix of the tables. */
 export async function checkKey(entry: Entry<Uint8Array>, context: KeyContext): Promise<Finding[]> {
   const key = entry.keyBytes
-  const [section, table = '', indexId] = entry.key.split('/', 3)
+  const [section, table = '', indexId] = entry.key.toWellFormed().split('/', 3)
   const isTableKey = section === 'c' ? indexId === undefined : SHARED_PREFIX.test(entry.key)
   if (!isTableKey) {
     const message = 'keymesh/tables did not write this key, and refuses to open; move or delete it'
