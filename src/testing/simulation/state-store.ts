@@ -71,7 +71,7 @@ export class SimulatedStore implements StateStore {
   delayMs = 0
   /** Capacity. A write fails unless the whole batch fits beside the existing data. */
   bytesMax = Number.POSITIVE_INFINITY
-  /** A disk on the same file system, whose free space also limits that of a limited store. */
+  /** A disk on the same file system, whose free space also limits that of the store. */
   sharedDisk: { space(): DiskSpace } | undefined
   readonly pageCache: PageCache
   readonly blocks = new DamagedBlocks()
@@ -351,7 +351,7 @@ export class SimulatedStore implements StateStore {
   }
 
   space(): DiskSpace {
-    if (this.bytesMax === Number.POSITIVE_INFINITY) return UNLIMITED
+    if (this.bytesMax === Number.POSITIVE_INFINITY) return this.sharedDisk?.space() ?? UNLIMITED
     const bytes = this.usedBytes
     const freeBytes = Math.min(
       this.bytesMax - bytes,

@@ -172,12 +172,15 @@ export class DiskFaults {
   }
 
   #fill(node: SimulatedNode): boolean {
-    const { disk } = node
+    const { disk, store } = node
     let usedBytes = 0
     for (const bytes of disk.image().values()) usedBytes += bytes.length
     disk.bytesMax = usedBytes + this.#random.below(4_096)
+    // Value files lie beside the store, so it must report the space that is left for them.
+    if (disk.list().some(isValueFile)) store.sharedDisk = disk
     this.#later(FULL_MS, () => {
       disk.bytesMax = Number.POSITIVE_INFINITY
+      store.sharedDisk = undefined
       restartIfDown(node)
     })
     return true
