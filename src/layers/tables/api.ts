@@ -175,7 +175,7 @@ export interface Table<T extends TableTypes> {
   /**
    * The number of matching rows. It reads only keys if the index and the primary key have all
    * columns of `where`. It reads the rows to look up whole keys or unique values, and to test a
-   * column outside the key for null or in a table with `upgrade`.
+   * column outside the key if some rows lack it or the table has `upgrade`.
    */
   count(filter?: Filter<T['row']>, options?: CallOptions): Promise<number>
   /** Like `find`, but yields the rows one by one instead of collecting them. */

@@ -1,10 +1,9 @@
 import { MANY_KEY_BYTES_MAX, MANY_READ_BYTES_MAX } from '../../base/protocol/get-many.ts'
-import { logOf, placementOf } from '../../base/protocol/log-placement.ts'
 import type { ReadRecord } from '../../base/protocol/read.ts'
 import type { ClientInternals } from '../../client/internals.ts'
 import type { CallOptions, Entry, Key } from '../../client/key-api.ts'
+import { logOfKey } from '../../client/operations/transactions/consistent-get.ts'
 import { toPromise } from '../../client/promises.ts'
-import { groupOf } from '../../client/routing/transaction-plan.ts'
 import type { OnOutcome } from '../../client/routing/types.ts'
 import { clusterMapOf } from '../../client/scan.ts'
 
@@ -57,10 +56,7 @@ export async function* readEntries(
 /** The keys of a request must be in one Raft log. */
 function divide({ context }: Client, reads: readonly Read[], size: number): Read[][] {
   const map = clusterMapOf(context)
-  const byLog = Map.groupBy(reads, ({ key }) => {
-    const placement = placementOf(map, groupOf(key, map.settings.partitions))
-    return placement && logOf(placement)
-  })
+  const byLog = Map.groupBy(reads, ({ key }) => logOfKey(map, key))
   const requests: Read[][] = []
   for (const own of byLog.values()) while (own.length > 0) requests.push(own.splice(0, size))
   return requests

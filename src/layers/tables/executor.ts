@@ -60,8 +60,13 @@ interface Claim {
 const ROW_BYTES_USUAL = 16 * 1024
 /** As a limit, it makes a scan begin with large pages. */
 const UNLIMITED = 2 ** 40
+const NULL_CELL = encodeValue(null) as Uint8Array
 
 const isOpen = ({ span }: Pick<Part, 'span'>): boolean => compareBytes(span.start, span.end) < 0
+
+async function* lengthsOf(batches: AsyncIterable<Match[]>): AsyncGenerator<number> {
+  for await (const { length } of batches) yield length
+}
 
 /** Runs one query with the best plan that the caller may use. */
 export class Executor {
@@ -156,36 +161,36 @@ export class Executor {
   }
 
   async *#counts(): AsyncGenerator<number> {
-    const { columns, parts = [wholeOf(this.#plan)] } = this.#plan
-    if (this.#hasPoints || !this.#isDecidedByKeys) {
-      for await (const batch of this.#batches(Infinity)) yield batch.length
-      return
-    }
-    const conditions = [...this.#query.conditions]
+    const { parts = [wholeOf(this.#plan)] } = this.#plan
+    if (this.#hasPoints || !this.#isDecidedByKeys) return yield* lengthsOf(this.#batches(Infinity))
     for (const part of parts.filter(isOpen)) {
       const shard = this.#shardOf(part)
-      const range = { prefixes: this.#prefixesOf(shard), ...part.span, limit: UNLIMITED }
-      let count = 0
-      for await (const { keyBytes } of this.#source.reader.scanKeys(range)) {
-        const cells = splitTuple(tupleOfKey(keyBytes))
-        if (conditions.every(([name, wanted]) => admits(wanted, cells[columns.indexOf(name)])))
-          count++
-      }
-      await this.#confirm(shard)
-      yield count
+      const count = await this.#countKeys(part.span, shard)
+      if (count !== undefined) yield count
+      else yield* lengthsOf(this.#scan(part.span, shard, Infinity))
     }
   }
 
-  /** An index has the stored values. `upgrade` may change those, and a default replaces null. */
+  /** Resolves with undefined if it would have to test a null, which a default may replace. */
+  async #countKeys(span: Span, shard: number | undefined): Promise<number | undefined> {
+    const conditions = [...this.#query.conditions]
+    const range = { prefixes: this.#prefixesOf(shard), ...span, limit: UNLIMITED }
+    let count = 0
+    for await (const { keyBytes } of this.#source.reader.scanKeys(range)) {
+      const tuple = splitTuple(tupleOfKey(keyBytes))
+      const cells = conditions.map(([name]) => tuple[this.#plan.columns.indexOf(name)])
+      if (cells.some((cell) => cell && equalBytes(cell, NULL_CELL))) return undefined
+      if (conditions.every(([, wanted], i) => admits(wanted, cells[i]))) count++
+    }
+    await this.#confirm(shard)
+    return count
+  }
+
+  /** An index has the stored values, which `upgrade` may change. */
   get #isDecidedByKeys(): boolean {
     const { table, schema } = this.#source
-    return [...this.#query.conditions].every(
-      ([column, condition]) =>
-        table.descriptor.key.includes(column) ||
-        (this.#plan.columns.includes(column) &&
-          !schema.hasUpgrade &&
-          !admits(condition, encodeValue(null)))
-    )
+    const known = schema.hasUpgrade ? table.descriptor.key : this.#plan.columns
+    return [...this.#query.conditions.keys()].every((column) => known.includes(column))
   }
 
   /** Returns undefined if the row does not match the query. The query's limit is ignored. */
@@ -298,7 +303,7 @@ export class Executor {
     const size = Math.min(Math.max(count, BATCH_ROWS.min), reader.batchRowsMax)
     const weightOf = ({ value }: StoredRow): number => Math.max(1, value.length / ROW_BYTES_USUAL)
     // Without a limit, a scan would begin with several small pages.
-    let limit: number | undefined = Number.isFinite(count) ? count : size
+    let limit: number | undefined = Number.isSafeInteger(count) ? count : size
     for (let rest = span; isOpen({ span: rest }); limit = undefined) {
       const entries = reader.scan({ ...range, ...rest, ...(limit && { limit }) })
       let remaining = limit ?? Infinity

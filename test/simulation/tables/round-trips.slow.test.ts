@@ -113,3 +113,34 @@ test('count agrees with find, with long keys, defaults and upgrades', () =>
       }
     }
   }))
+
+test('count agrees with find if a later column of the index has got a default', () =>
+  simulate({ seed: 1, nodes: 1, partitions: 1 }, async ({ clients: [kv] }) => {
+    const schema = z.object({ id: z.number(), a: z.number(), b: z.number().optional() })
+    const shape = { schema, key: 'id', shards: 1, indexes: { byAB: ['a', 'b'] } } as const
+    const { t: old } = await openTables(kv, { t: defineTable(shape) })
+    await old.insertMany(range(12).map((id) => ({ id, a: id % 2, ...(id % 3 && { b: id % 3 }) })))
+    const filled = schema.extend({ b: z.number().default(1) })
+    const { t } = await openTables(kv, { t: defineTable({ ...shape, schema: filled }) })
+    for (const a of [1, { gte: 0 }, { in: [0, 1] }]) {
+      for (const more of [{}, { b: 1 }, { b: { lt: 2 } }, { b: { in: [1, 2] } }]) {
+        const query = { where: { a, ...more } }
+        expect(await t.count(query), JSON.stringify(query)).toBe((await t.find(query)).rows.length)
+      }
+    }
+  }))
+
+test.each([2 ** 32, Number.MAX_SAFE_INTEGER])('a query may have the limit %i', (limit) =>
+  runShop(
+    'limit',
+    async (shop) => {
+      const { db, rows } = await openBoard(shop, { rows: 1 })
+      for (const query of [{ limit }, { ...BY_INDEX, limit }]) {
+        expect(await db.cards.find(query)).toEqual({ rows })
+        expect(await db.transaction((tx) => tx.cards.find(query))).toEqual({ rows })
+        expect((await db.cards.live(query).next()).value).toEqual(rows)
+      }
+    },
+    1
+  )
+)

@@ -285,11 +285,13 @@ export function readTogether(
 function fitsOneRequest(map: ClusterMap | undefined, keys: readonly Uint8Array[]): boolean {
   if (map === undefined) return false
   if (keys.length < 2 || keys.length > TRANSACTION_OPERATIONS_MAX) return false
-  const logs = keys.map((key) => {
-    const placement = placementOf(map, groupOf(key, map.settings.partitions))
-    return placement && logOf(placement)
-  })
+  const logs = keys.map((key) => logOfKey(map, key))
   return logs.every((log) => log === logs[0]) && totalBytes(keys) <= MANY_KEY_BYTES_MAX
+}
+
+export function logOfKey(map: ClusterMap, key: Uint8Array): ReturnType<typeof logOf> | undefined {
+  const placement = placementOf(map, groupOf(key, map.settings.partitions))
+  return placement && logOf(placement)
 }
 
 /** Reads the keys concurrently. The first failure cancels the remaining reads. */
