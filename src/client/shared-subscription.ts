@@ -70,8 +70,8 @@ class SharedSubscription<T> {
   #attempt: AbortController | undefined
   /** The monitor's generation when the last attempt began, or -1 if that was discarded. */
   #generation = -1
-  /** The client's `visitorChanges` when the last attempt began. */
-  #visitorChanges: number | undefined
+  /** The client's `callerChanges` when the last attempt began. */
+  #callerChanges: number | undefined
   #failures = 0
   #retryAt = Number.POSITIVE_INFINITY
   #result: { readonly data: T; readonly origin: Origin } | undefined
@@ -114,7 +114,7 @@ class SharedSubscription<T> {
     const { tokens } = this.#source.client.links
     if (tokens?.hasSessionEnded) {
       if (this.#generation >= 0) this.#discard(errorOf(LOGGED_OUT))
-    } else if (tokens?.visitorChanges !== this.#visitorChanges) this.#discard(undefined)
+    } else if (tokens?.callerChanges !== this.#callerChanges) this.#discard(undefined)
     if (this.#attempt === undefined && this.#monitor.current.status === 'connected') {
       if (this.#generation !== this.#monitor.generation || this.#now >= this.#retryAt) this.#start()
     }
@@ -133,7 +133,7 @@ class SharedSubscription<T> {
   #start(): void {
     this.#attempt = new AbortController()
     this.#generation = this.#monitor.generation
-    this.#visitorChanges = this.#source.client.links.tokens?.visitorChanges
+    this.#callerChanges = this.#source.client.links.tokens?.callerChanges
     const { signal } = this.#attempt
     const show: Show<T> = (origin, read) => {
       if (!signal.aborted) this.#show(origin, read)

@@ -123,7 +123,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   }),
   mutant('M7082', "a subscription keeps the last visitor's data", PAGES, {
     file: 'src/client/shared-subscription.ts',
-    from: 'tokens?.visitorChanges !== this.#visitorChanges',
+    from: 'tokens?.callerChanges !== this.#callerChanges',
     to: 'false'
   }),
   mutant('M7083', 'a page keeps the grant of a missing table', PAGES, {

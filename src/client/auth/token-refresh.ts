@@ -76,7 +76,7 @@ export class TokenRefresh implements TokenEvents {
   #isRequested: boolean
   #wasNull = false
   #visitor: string | undefined
-  #visitorChanges = 0
+  #callerChanges = 0
   #isFirstCaller = true
   #isLoginDue = false
   #logins = 0
@@ -110,9 +110,9 @@ export class TokenRefresh implements TokenEvents {
     return this.#visitor
   }
 
-  /** Grows whenever `visitor` changes, except with the first result of the token function. */
-  get visitorChanges(): number {
-    return this.#visitorChanges
+  /** Grows with each token that may be somebody else's. A user's token does not name its user. */
+  get callerChanges(): number {
+    return this.#callerChanges
   }
 
   /** Whether no logout, and no login of anybody else, can have followed the client's creation. */
@@ -337,7 +337,7 @@ export class TokenRefresh implements TokenEvents {
     const wasRefused = !this.#hasToken
     const isNewCaller = this.#state !== 'none' && callerOf(token) !== callerOf(previous)
     if (isNewCaller) this.#isFirstCaller = false
-    if (isNewCaller && visitorOf(token) !== this.#visitor) this.#visitorChanges++
+    if (isNewCaller) this.#callerChanges++
     if (wasRefused) this.#state = 'untried'
     this.#token = token
     this.#receivedAt = this.#deps.clock.wall()

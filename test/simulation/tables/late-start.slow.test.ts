@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest'
 import { z } from 'zod'
 import type { KeyMesh } from '../../../src/client/api.ts'
+import { formatToken } from '../../../src/client/auth/token.ts'
 import { liveConnection, refreshToken } from '../../../src/client/connection.ts'
 import { internalsOf } from '../../../src/client/internals.ts'
 import type { CallOptions } from '../../../src/client/key-api.ts'
@@ -16,6 +17,7 @@ import {
   openTables,
   within
 } from '../../../src/layers/tables/index.ts'
+import { IDENTITY_KEY, tokenOf, userOf } from '../../support/server/users.ts'
 import { runShop, type Shop } from './visitors-fixture.ts'
 
 // Clients and tables that are created before the cluster or a token is there.
@@ -208,3 +210,28 @@ test.each([
     1
   )
 )
+
+test("a subscription drops one user's data at the login of another, also in an outage", () =>
+  runShop(
+    'users',
+    async (shop) => {
+      const user = { ...userOf('eve'), roles: [] }
+      expect(shop.secured.change({ type: 'user add', user, identityKey: IDENTITY_KEY })).toBe('')
+      await shop.backend.put(OWN, 'private')
+      let login = 'shop'
+      const { kv, name } = await shop.create(async () => formatToken(tokenOf(login)))
+      const source = liveKey(kv, OWN)
+      source.subscribe(() => {})
+      await kv.runtime.sleep(1_000)
+      await refreshToken(kv)
+      expect(source.current.data).toBe('private')
+      const heal = cutOff(shop, name)
+      login = 'eve'
+      await expect(refreshToken(kv)).rejects.toMatchObject({ code: 'timeout' })
+      expect(source.current.data).toBeUndefined()
+      heal()
+      await kv.runtime.sleep(20_000)
+      expect(source.current).toMatchObject({ status: 'failed', error: { code: 'forbidden' } })
+    },
+    1
+  ))

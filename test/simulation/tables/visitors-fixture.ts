@@ -27,7 +27,7 @@ export interface Shop {
   /** Connects like a browser, through one link and with a token function. */
   openPage(session: () => Promise<IssueOptions | null>): Promise<Visitor>
   /** Like `createClient`. Without `session`, the client has the backend's token. */
-  create(session?: () => Promise<IssueOptions | null>): Promise<Visitor>
+  create(session?: () => Promise<IssueOptions | string | null>): Promise<Visitor>
 }
 
 interface Login {
@@ -66,9 +66,9 @@ export async function runShop(
     const readToken = () => session().then((options) => options && issue(options))
     return await connect((await readToken()) as string, readToken)
   }
-  const create: Shop['create'] = (session) =>
-    connect(undefined, async () =>
-      session ? await session().then((options) => options && issue(options)) : formatToken(ISSUER)
+  const create: Shop['create'] = (session = async () => formatToken(ISSUER)) =>
+    connect(undefined, () =>
+      session().then((it) => (typeof it === 'string' ? it : it && issue(it)))
     )
   await scheduler.run(async () => {
     await program({
