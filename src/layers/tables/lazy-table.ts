@@ -1,24 +1,28 @@
-import type { ReadOptions } from '../../client/api.ts'
 import { INTERNALS, internalsOf } from '../../client/internals.ts'
 import type { CallOptions } from '../../client/key-api.ts'
 import { hasCode } from '../../client/promises.ts'
 import type { Table, TableTypes } from './api.ts'
+import { copyArgument, copyQuery } from './argument-copy.ts'
 import { grantMissingTable } from './grant.ts'
 import { LiveQuery } from './live-query.ts'
 import type { Opening } from './opening.ts'
-import { shallowCopy } from './row.ts'
+import { callOf } from './reader.ts'
+import type { Row } from './row.ts'
+import type { RowFeeds } from './row-feeds.ts'
 import { TableClient } from './table.ts'
-import type { TableOpener } from './table-opener.ts'
+import { retryIfReplaced, type TableOpener } from './table-opener.ts'
+
+type WithTable = <R>(
+  options: CallOptions | undefined,
+  call: (table: TableClient) => Promise<R>
+) => Promise<R>
 
 /** A table that is not open yet. Each call tries to open it, and a live query waits for it. */
 export function lazyTable(
   opener: TableOpener,
   opening?: Opening
 ): Table<TableTypes> & Pick<TableClient, typeof INTERNALS> {
-  const open = async ({ consistency: _consistency, ...options }: ReadOptions = {}) => {
-    await opening?.wait(options)
-    return new TableClient(await opener.open(options), opener.definition)
-  }
+  const withTable = accessTo(opener, opening)
   const whenCreated = async (options: CallOptions) => {
     await opening?.wait(options)
     return await opener.whenCreated(options)
@@ -26,9 +30,8 @@ export function lazyTable(
   const forward =
     <A, R>(method: (table: TableClient) => (argument: A, options?: CallOptions) => Promise<R>) =>
     async (argument?: A, options?: CallOptions): Promise<R> => {
-      const own = shallowCopy(argument) as A
-      const table = await open(options)
-      return await method(table).call(table, own, options)
+      const own = copyArgument(argument) as A
+      return await withTable(options, (table) => method(table).call(table, own, options))
     }
   return {
     [INTERNALS]: internalsOf(opener.store, 'openTables()'),
@@ -41,23 +44,55 @@ export function lazyTable(
     delete: forward((table) => table.delete),
     deleteMany: forward((table) => table.deleteMany),
     dropIndex: forward((table) => table.dropIndex),
-    migrate: async (options) => await (await open(options)).migrate(options),
-    rewrite: async (options) => await (await open(options)).rewrite(options),
-    async grant(columns, options) {
-      const own = shallowCopy(columns)
-      await opening?.wait(options ?? {})
-      const table = await open(options).catch((error) => {
+    migrate: (options) => withTable(options, (table) => table.migrate(options)),
+    rewrite: (options) => withTable(options, (table) => table.rewrite(options)),
+    async grant(columns, options = {}) {
+      const own = copyQuery(columns)
+      await opening?.wait(options)
+      const feeds = await opener.open(options).catch((error) => {
         if (!hasCode(error, 'not_found')) throw error
       })
-      return table ? await table.grant(own, options) : grantMissingTable(opener, own)
+      if (!feeds) return grantMissingTable(opener, own)
+      return await new TableClient(feeds, opener.definition).grant(own, options)
     },
     async update(key, change, options) {
-      const [ownKey, ownChange] = [key, change].map(shallowCopy)
-      return await (await open(options)).update(ownKey, ownChange, options)
+      const [ownKey, ownChange] = [key, change].map(copyArgument)
+      return await withTable(options, (table) => table.update(ownKey, ownChange, options))
     },
-    async *scan(query, options) {
-      yield* (await open(options)).scan(query, options)
-    },
+    scan: (query, options) => scanLater(withTable, copyQuery(query), options),
     live: (query, options) => new LiveQuery(whenCreated, query, options)
+  }
+}
+
+/** Only the tables of `bindTables`, which have an `opening`, outlast a drop. */
+function accessTo(opener: TableOpener, opening: Opening | undefined): WithTable {
+  return async (options, call) => {
+    const limits = callOf(options)
+    const run = (feeds: RowFeeds) => call(new TableClient(feeds, opener.definition))
+    if (opening === undefined) return await run(await opener.open(limits))
+    await opening.wait(limits)
+    return await retryIfReplaced(
+      [opener],
+      limits,
+      async () => await run(await opener.openLatest(limits))
+    )
+  }
+}
+
+/** After its first row, a scan stays with its table. */
+async function* scanLater(
+  withTable: WithTable,
+  query: unknown,
+  options?: CallOptions
+): AsyncGenerator<Row> {
+  const { rows, first } = await withTable(options, async (table) => {
+    const rows = table.scan(query, options)
+    return { rows, first: await rows.next() }
+  })
+  try {
+    if (!first.done) yield first.value
+    yield* rows
+  } finally {
+    await rows.return?.()
   }
 }

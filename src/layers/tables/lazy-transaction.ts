@@ -2,8 +2,8 @@ import type { Tx } from '../../client/api.ts'
 import { throwWithCallers } from '../../client/callers.ts'
 import { attemptOf, type Extension } from '../../client/transaction-attempt.ts'
 import type { TableTx, TableTypes } from './api.ts'
+import { copyArgument } from './argument-copy.ts'
 import type { Opening } from './opening.ts'
-import { shallowCopy } from './row.ts'
 import type { TableOpener } from './table-opener.ts'
 import type { TableTransaction } from './table-transaction.ts'
 import { joinTable } from './transaction.ts'
@@ -16,18 +16,18 @@ export function joinLater<V>(
 ): TableTx<TableTypes> {
   const attempt = attemptOf(tx)
   const pending = new Set<Promise<unknown>>()
-  let table = opening.isDone && opener.feeds ? joinTable(tx, opener.table) : undefined
+  let table: TableTransaction | undefined
   let joining: Promise<TableTransaction> | undefined
   const join = async (): Promise<TableTransaction> => {
     const options = { signal: attempt.signal }
     await opening.wait(options)
-    return joinTable(tx, (await opener.open(options)).open)
+    return joinTable(tx, (await opener.openLatest(options)).open)
   }
   const forward =
     <R>(method: (table: TableTransaction) => (a: unknown, b: unknown) => Promise<R>) =>
     (a?: unknown, b?: unknown): Promise<R> => {
       if (table !== undefined) return method(table).call(table, a, b)
-      const [ownA, ownB] = [a, b].map(shallowCopy)
+      const [ownA, ownB] = [a, b].map(copyArgument)
       // The waiting calls share one promise, so they reach the table in order.
       joining ??= join()
       const call: Promise<R> = joining

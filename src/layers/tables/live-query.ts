@@ -1,7 +1,6 @@
 import { KeyMeshError } from '../../base/protocol/errors.ts'
 import { checkFlag, checkNames } from '../../client/arguments.ts'
 import type { CallOptions } from '../../client/key-api.ts'
-import { hasCode } from '../../client/promises.ts'
 import type { LiveOptions, LiveResults } from './api.ts'
 import { IndexDroppedError } from './errors.ts'
 import type { Match } from './executor.ts'
@@ -68,23 +67,13 @@ export class LiveQuery implements LiveResults<Row> {
       } catch (error) {
         if (this.#isEnded) return
         if (error instanceof IndexDroppedError) continue
-        if (await this.#isReplaced(feeds, latest, error)) continue
+        if (await feeds.isReplaced(latest, error, this.#options)) continue
         if (!(error instanceof KeyMeshError) || this.#shown === undefined) throw error
         this.#options.signal?.throwIfAborted()
         if (error.code === 'closed') return
         if (!error.retryable) throw error
         await feeds.open.table.store.runtime.sleep(RETRY_DELAY_MS)
       }
-    }
-  }
-
-  /** A token that is newer than a drop makes the rows of the dropped table `forbidden`. */
-  async #isReplaced(feeds: RowFeeds, followed: RowFeeds, error: unknown): Promise<boolean> {
-    if (!hasCode(error, 'not_found', 'forbidden')) return false
-    try {
-      return (await feeds.reopen(this.#options)) !== followed
-    } catch (problem) {
-      throw error.code === 'forbidden' && hasCode(problem, 'not_found') ? problem : error
     }
   }
 

@@ -1,10 +1,11 @@
-import { builtinTypeOf, toUint8Array } from '../../base/protocol/bytes.ts'
+import { builtinTypeOf } from '../../base/protocol/bytes.ts'
 import { invalid } from '../../base/protocol/errors.ts'
 import { checkFlag, checkNames, checkTimeout } from '../../client/arguments.ts'
 import { INTERNALS, type ReaderInternals } from '../../client/internals.ts'
 import type { LiveState, Subscribable } from '../../client/live-api.ts'
 import { share } from '../../client/shared-subscription.ts'
 import type { LiveOptions, Query, Table, TableTypes } from './api.ts'
+import { copyQuery } from './argument-copy.ts'
 import { checkQuery } from './query.ts'
 
 /**
@@ -25,7 +26,7 @@ export function liveQuery<T extends TableTypes>(
   checkNames(options, ['timeout', 'consistent'])
   checkFlag(options.consistent, 'consistent')
   checkTimeout(options.timeout)
-  const [ownQuery, ownOptions] = [copyOf(query), copyOf(options)]
+  const [ownQuery, ownOptions] = [copyQuery(query), { ...options }]
   return share({
     client,
     decoder: table,
@@ -35,16 +36,6 @@ export function liveQuery<T extends TableTypes>(
       for await (const rows of results) show(results, () => rows)
     }
   })
-}
-
-/** `structuredClone` would refuse the proxies in which some frameworks keep their state. */
-function copyOf<T>(value: T): T {
-  if (typeof value !== 'object' || value === null) return value
-  if (Array.isArray(value)) return value.map(copyOf) as T
-  if (builtinTypeOf(value) === 'Date') return new Date(Number(value)) as T
-  const bytes = toUint8Array(value)
-  if (bytes !== undefined) return new Uint8Array(bytes) as T
-  return Object.fromEntries(Object.entries(value).map(([name, part]) => [name, copyOf(part)])) as T
 }
 
 /** Unlike JSON, it tells all types of cells apart, and ignores the order of properties. */

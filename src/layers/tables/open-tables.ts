@@ -13,9 +13,10 @@ import { checkDefinition } from './definition.ts'
 import { lazyTable } from './lazy-table.ts'
 import { joinLater } from './lazy-transaction.ts'
 import { Opening } from './opening.ts'
+import { callOf } from './reader.ts'
 import { describeCell } from './row.ts'
 import { TableClient } from './table.ts'
-import { type OpenMode, TableOpener } from './table-opener.ts'
+import { type OpenMode, retryIfReplaced, TableOpener } from './table-opener.ts'
 import { JOIN, joinTable } from './transaction.ts'
 
 /**
@@ -38,7 +39,7 @@ export async function openTables<D extends Definitions, V = unknown>(
 /**
  * Like `openTables`, but returns at once, and so needs neither the cluster nor a token yet. The
  * first call or live query opens the tables. If that fails, so does the call, and the next one
- * tries again.
+ * tries again. After a drop, calls use the next table of that name, such as a restored one.
  * @example
  * const db = bindTables(kv, { users })
  */
@@ -78,7 +79,9 @@ async function openAll<V>(kv: KeyMesh<V>, openers: readonly TableOpener[], optio
     for (const attempt of await (attempts ?? tryAll()))
       if (attempt.status === 'rejected') throwWithCallers(attempt.reason)
   } else for (const opener of openers) await opener.open(call)
-  if (mode === 'create') for (const opener of openers) await lazyTable(opener).migrate(call)
+  if (mode !== 'create') return
+  for (const opener of openers)
+    await new TableClient(await opener.openLatest(call), opener.definition).migrate(call)
 }
 
 function tablesOf<D extends Definitions, V>(
@@ -151,13 +154,8 @@ function transactionsOf<V>(kv: KeyMesh<V>, openers: readonly TableOpener[], open
       }
       if (opening) await opening.wait(callOf(options))
       for (const opener of openers) if (!opener.feeds) await opener.tryOpen(callOf(options))
-      return await kv.transaction((keys) => run(join(keys), keys), options)
+      const commit = () => kv.transaction((keys) => run(join(keys), keys), options)
+      return await (opening ? retryIfReplaced(openers, callOf(options), commit) : commit())
     }
   }
 }
-
-/** Leaves out all other options. */
-const callOf = ({ signal, timeout }: CallOptions = {}): CallOptions => ({
-  ...(signal && { signal }),
-  ...(timeout !== undefined && { timeout })
-})

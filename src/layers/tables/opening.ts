@@ -11,7 +11,7 @@ const RETRY_DELAY_MS = 250
 
 /** Opens the tables of `bindTables`. Concurrent calls share an attempt, and no failure is kept. */
 export class Opening {
-  isDone = false
+  #isDone = false
   readonly #client: Client
   readonly #open: () => Promise<void>
   #attempt: Promise<void> | undefined
@@ -23,13 +23,13 @@ export class Opening {
 
   /** `signal` and `timeout` end only this wait, because other calls may share the attempt. */
   async wait(options: CallOptions): Promise<void> {
-    if (this.isDone) return
+    if (this.#isDone) return
     const { context, timeoutMs } = this.#client
     const [signal, timeout] = [checkSignal(options.signal), checkTimeout(options.timeout)]
     const deadline = context.clock.monotonic() + (timeout ?? timeoutMs)
     const remainingMs = (): number => Math.max(0, deadline - context.clock.monotonic())
     await awaitMap(context, { signal, timeoutMs: timeout ?? timeoutMs })
-    while (!this.isDone) {
+    while (!this.#isDone) {
       try {
         // The default timeout would not allow for building an index.
         await this.#join(signal, timeout && remainingMs())
@@ -61,7 +61,7 @@ export class Opening {
   async #run(): Promise<void> {
     try {
       await this.#open()
-      this.isDone = true
+      this.#isDone = true
     } finally {
       this.#attempt = undefined
     }

@@ -36,6 +36,12 @@ export function checkCall(options: CallOptions = {}): CallOptions {
   return options
 }
 
+/** Leaves out all other options. */
+export const callOf = ({ signal, timeout }: CallOptions = {}): CallOptions => ({
+  ...(signal && { signal }),
+  ...(timeout !== undefined && { timeout })
+})
+
 export function readerOf(store: Store, options: CallOptions): QueryReader {
   const strong = { ...options, consistency: 'strong' } as const
   return {

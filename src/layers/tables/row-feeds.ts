@@ -4,6 +4,7 @@ import { LONG_HOLD_MS, SHORT_HOLD_MS } from '../../base/protocol/watch.ts'
 import { internalsOf } from '../../client/internals.ts'
 import type { CallOptions } from '../../client/key-api.ts'
 import { nameOfKey } from '../../client/operations/transactions/transaction-steps.ts'
+import { hasCode } from '../../client/promises.ts'
 import { fixedValues, planWith, wholeOf } from './planner.ts'
 import { Publisher } from './publisher.ts'
 import type { CheckedQuery, Span } from './query.ts'
@@ -51,10 +52,27 @@ export class RowFeeds {
   async reopen(options: CallOptions): Promise<RowFeeds> {
     const { store, name, descriptor } = this.open.table
     const table = await StoredTable.open(store, name, options)
-    if (hasSameTags(table.descriptor, this.latest.open.table.descriptor)) return this.latest
+    const known = this.latest.open.table
+    // A restore to an earlier moment brings back the same keys.
+    known.isDropped = !hasSameTags(table.descriptor, known.descriptor)
+    if (!known.isDropped) return this.latest
     if (!isSameValue(table.descriptor.key, descriptor.key)) throw tableDropped(name)
     this.latest = new RowFeeds({ ...this.open, table })
     return this.latest
+  }
+
+  /**
+   * Whether a call on `used` has failed because another table has its name now. A token that is
+   * newer than a drop makes the rows of the dropped table `forbidden`.
+   */
+  async isReplaced(used: RowFeeds, error: unknown, options: CallOptions): Promise<boolean> {
+    if (!hasCode(error, 'not_found', 'forbidden')) return false
+    if (error.code === 'not_found' && !used.open.table.isDropped) return false
+    try {
+      return (await this.reopen(options)) !== used
+    } catch (problem) {
+      throw error.code === 'forbidden' && hasCode(problem, 'not_found') ? problem : error
+    }
   }
 
   /**

@@ -26,6 +26,8 @@ export class StoredTable {
   readonly store: Store
   readonly name: string
   readonly layout: Layout
+  /** Set by the first call that notices a drop. */
+  isDropped = false
   #descriptor: Descriptor
   #revision: number
 
@@ -67,10 +69,10 @@ export class StoredTable {
   /** Rejects with `not_found` if the table was dropped. */
   async reload(reader: Reader): Promise<void> {
     const entry = await reader.getEntry(descriptorKey(this.name))
-    if (entry === undefined) throw noSuchTable(this.name)
+    if (entry === undefined) throw this.#noteDrop(noSuchTable)
     if (entry.revision <= this.#revision) return
     const descriptor = DESCRIPTOR_CODEC.decode(entry.value)
-    if (!hasSameTags(descriptor, this.#descriptor)) throw tableDropped(this.name)
+    if (!hasSameTags(descriptor, this.#descriptor)) throw this.#noteDrop(tableDropped)
     this.#descriptor = descriptor
     this.#revision = entry.revision
   }
@@ -132,7 +134,7 @@ export class StoredTable {
    */
   async confirmExists(reader: Pick<Reader, 'getEntry'>, shard = 0): Promise<void> {
     const entry = await reader.getEntry(this.layout.versionKey(shard))
-    if (isFence(entry?.value)) throw tableDropped(this.name)
+    if (isFence(entry?.value)) throw this.#noteDrop(tableDropped)
   }
 
   /**
@@ -145,6 +147,11 @@ export class StoredTable {
       versionIn(await reader.getEntry(this.layout.versionKey(shard))) <= this.#descriptor.version
     if (!isCurrent) await this.reload(reader)
     if (!this.maintains(index)) throw new IndexDroppedError(this.name, index.name)
+  }
+
+  #noteDrop(errorFor: (name: string) => KeyMeshError): KeyMeshError {
+    this.isDropped = true
+    return errorFor(this.name)
   }
 }
 

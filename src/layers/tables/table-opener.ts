@@ -11,6 +11,9 @@ import {
   type Store
 } from './catalogue.ts'
 import type { Definition } from './definition.ts'
+import { migrateUnlessCopied } from './migration.ts'
+import { Opening } from './opening.ts'
+import { readerOf } from './reader.ts'
 import { RowFeeds } from './row-feeds.ts'
 import { RowSchema } from './row-schema.ts'
 import { StoredTable } from './stored-table.ts'
@@ -27,6 +30,7 @@ export class TableOpener {
   /** Set before the first attempt, because it depends on the caller's permissions. */
   mode: OpenMode = 'require'
   #feeds: RowFeeds | undefined
+  #successor: { readonly feeds: RowFeeds; readonly opening: Opening } | undefined
   #refusal: unknown
   #wasMissing = false
 
@@ -60,6 +64,19 @@ export class TableOpener {
     return this.#feeds
   }
 
+  /** Like `open`, but after a drop it opens the next table of this name. It creates none. */
+  async openLatest(options: CallOptions): Promise<RowFeeds> {
+    const first = await this.open(options)
+    const feeds = first.latest.open.table.isDropped ? await first.reopen(options) : first.latest
+    if (feeds === first) return feeds
+    if (this.#successor?.feeds !== feeds) {
+      const client = internalsOf(this.store, 'bindTables()')
+      this.#successor = { feeds, opening: new Opening(client, () => this.#prepare(feeds)) }
+    }
+    await this.#successor.opening.wait(options)
+    return feeds
+  }
+
   /** Leaves the table unopened if it is missing or has not been granted. */
   async tryOpen(options: CallOptions): Promise<void> {
     try {
@@ -78,6 +95,15 @@ export class TableOpener {
     return this.#feeds
   }
 
+  /** A backup may be older than an index of the definition. */
+  async #prepare(feeds: RowFeeds): Promise<void> {
+    const { table } = feeds.open
+    await feeds.renewGrant()
+    await table.reload(readerOf(this.store, {}))
+    checkCompatible(this.name, table.descriptor, this.definition)
+    if (this.mode === 'create') await migrateUnlessCopied(table, this.definition, {})
+  }
+
   async #newDescriptor(options: CallOptions): Promise<Descriptor> {
     await refuseInCopy(this.store, `create the table ${this.name} in its source`, options)
     return initialDescriptor(this.name, this.definition)
@@ -91,5 +117,23 @@ export class TableOpener {
       if (this.#feeds !== undefined) break
       this.#wasMissing ||= type === 'synced'
     }
+  }
+}
+
+/** Calls `run` again if one of its tables was replaced. No write to a dropped table commits. */
+export async function retryIfReplaced<R>(
+  openers: readonly TableOpener[],
+  options: CallOptions,
+  run: () => Promise<R>
+): Promise<R> {
+  const used = openers.flatMap(({ feeds }) => (feeds ? { feeds, latest: feeds.latest } : []))
+  try {
+    return await run()
+  } catch (error) {
+    const checks = used.map(({ feeds, latest }) => feeds.isReplaced(latest, error, options))
+    // A table that is still missing need not be one that `run` uses.
+    const results = await Promise.allSettled(checks)
+    if (!results.some((one) => one.status === 'fulfilled' && one.value)) throw error
+    return await run()
   }
 }
