@@ -11,7 +11,7 @@ async function logIn(form) {
 export default async function Page() {
   const customer = await currentCustomer()
   if (customer !== undefined) {
-    const { rows } = store().db.orders.find(ordersOf(customer))
+    const { rows } = await store().db.orders.find(ordersOf(customer))
     return <Account seeds={process.env.SHOP_SOCKETS} customer={customer} initialOrders={rows} />
   }
   return (

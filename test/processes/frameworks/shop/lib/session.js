@@ -24,5 +24,5 @@ export async function currentCustomer() {
 
 export async function endSession() {
   const session = (await cookies()).get('session')
-  if (session) store().kv.delete(`shop/sessions/${session.value}`)
+  if (session) await store().kv.delete(`shop/sessions/${session.value}`)
 }

@@ -5,7 +5,7 @@ import { store } from '../../../lib/store.js'
 async function setMembership(isMember) {
   const customer = await currentCustomer()
   if (customer === undefined) return new Response(null, { status: 401 })
-  store().kv.put(memberKey(customer), isMember)
+  await store().kv.put(memberKey(customer), isMember)
   return new Response(null, { status: 204 })
 }
 
