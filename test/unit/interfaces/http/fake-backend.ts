@@ -282,6 +282,7 @@ export class FakeBackend implements Backend {
   #serve(operation: CallOperation): CallOutcome {
     this.operations.push(operation)
     const source = { ok: true, group: this.group, applied: this.applied } as const
+    if (operation.kind === 'await-map') return { ...source, kind: 'await-map' }
     if (operation.kind === 'prospect') {
       assert(this.clusterView !== undefined, 'the placement status needs clusterView')
       const placement = { view: this.clusterView, waiting: [], isSettled: true }
