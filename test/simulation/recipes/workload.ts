@@ -126,7 +126,14 @@ export class RecipeWorkload {
     const { random, sleep } = kv.runtime
     await sleep(random() < 0.03 ? 2_000 : 50 * random())
     if (random() < 0.3) throw new Error('the payment has failed')
-    await job.complete((tx) => tx.increment(`paid/${order}`))
+    try {
+      await job.complete((tx) => tx.increment(`paid/${order}`))
+    } catch (error) {
+      // A worker takes back an attempt for which the queue's partition was unavailable.
+      const others = this.#attempts.get(order)?.filter((one) => one !== attempt) ?? []
+      if (hasCode(error, 'unavailable')) this.#attempts.set(order, others)
+      throw error
+    }
   }
 
   /** Every order is paid once or is a dead letter, and nothing else is. */
