@@ -80,7 +80,7 @@ const fillPlaceholders = (text: string): string =>
 async function statusOf({ call, method, path, headers, body }: FuzzedRequest): Promise<number> {
   // A fuzzed method can turn a request to any lock endpoint into an acquire.
   const isAcquire = method === API.lock.method && API[call].path === API.lock.path
-  const isStream = call === 'watch' || call === 'live'
+  const isStream = call === 'watch' || call === 'live' || call === 'changes'
   const signal = isAcquire || isStream ? AbortSignal.timeout(HANG_UP_MS) : undefined
   const filled = Object.entries(headers).map(([name, text]) => [name, fillPlaceholders(text)])
   const parts = { headers: Object.fromEntries(filled), body, ...(signal && { signal }) }
