@@ -6,6 +6,7 @@ import { replaceEtcdMember, startEtcd } from '../rig/etcd.ts'
 import { PARTITIONS_FLAG } from '../rig/flags.ts'
 import { type Build, clientModule, startKeyMesh } from '../rig/keymesh.ts'
 import { connectEtcd } from '../ycsb/etcd-client.ts'
+import { keyAt, positionOf } from '../ycsb/keys.ts'
 import { valueSource } from '../ycsb/values.ts'
 
 // Each function fills three nodes of which one is dead, and returns the seconds that it takes to
@@ -23,7 +24,7 @@ const WRITERS = 8
 const TIMEOUT_MS = 120_000
 /** Lets flushes and compactions end. */
 const REST_MS = 15_000
-const POLL_MS = 500
+const POLL_MS = 200
 /**
  * With the default count, the log would still have all batches, and etcd would send no snapshot.
  */
@@ -70,7 +71,7 @@ export async function rebuildEtcd(sandbox: Sandbox, data: DataSet): Promise<numb
   return (performance.now() - began) / 1_000
 }
 
-/** The keys ascend, and those of a batch share a tag. That only shortens the load. */
+/** The keys come in no order, so neighbouring keys are not neighbours in the files. */
 async function fill(
   { records, valueBytes }: DataSet,
   write: (batch: Batch) => Promise<unknown>
@@ -80,9 +81,11 @@ async function fill(
   let written = 0
   const writer = async (): Promise<void> => {
     while (written < records) {
-      const [tag, length] = [String(written).padStart(12, '0'), Math.min(size, records - written)]
+      const [first, length] = [written, Math.min(size, records - written)]
       written += length
-      await write(Array.from({ length }, (_, i) => [`user{${tag}}/${i}`, nextValue()] as const))
+      await write(
+        Array.from({ length }, (_, i) => [keyAt(positionOf(first + i)), nextValue()] as const)
+      )
     }
   }
   await Promise.all(Array.from({ length: WRITERS }, writer))
