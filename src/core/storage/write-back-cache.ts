@@ -14,7 +14,7 @@ import type { Quarantine } from '../state/quarantine.ts'
 import type { Table, UsedRow } from '../state/rows.ts'
 import { FlushedRows } from './cache/flushed-rows.ts'
 import { GroupCache, type GroupCacheDeps } from './cache/group-cache.ts'
-import { type GroupView, openGroupView, type StateEntry, withSubKey } from './cache/group-view.ts'
+import { GroupView, type StateEntry, withSubKey } from './cache/group-view.ts'
 import { KeyFilterBudget } from './cache/key-filter.ts'
 import { KeyOrderBudget } from './cache/key-order-cache.ts'
 import {
@@ -375,7 +375,7 @@ export class WriteBackCache {
    */
   snapshot(...groups: readonly GroupId[]): GroupView {
     const prefixes = groups.map((group) => this.#group(group).prefix)
-    return openGroupView(this.#store, prefixes)
+    return new GroupView(this.#store, prefixes)
   }
 
   /** Reads a range as of this call, including unflushed changes. */

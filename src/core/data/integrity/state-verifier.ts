@@ -160,14 +160,14 @@ export function verifyState(deps: VerifyDeps, group: GroupId, done: OnVerified):
   const check = new IntegrityCheck()
   const view = cache.snapshot(group)
   let liveBytes = 0
-  const read = (after: Uint8Array | undefined): void => {
-    view.page(after, PAGE_ENTRIES, (fault, entries) => {
+  const read = (isFirst: boolean): void => {
+    view.next(PAGE_ENTRIES, (fault, entries) => {
       // A group that was never flushed has no rows at all.
-      const isUnused = after === undefined && entries.length === 0
+      const isUnused = isFirst && entries.length === 0
       const damage = fault === undefined && !isUnused ? check.addPage(entries) : undefined
       for (const [key, value] of entries) liveBytes += cache.values.storedBytesOf(key, value)
       if (damage === undefined && entries.length > 0) {
-        schedule(() => read(entries.at(-1)?.[0]))
+        schedule(() => read(false))
         return
       }
       view.release()
@@ -179,5 +179,5 @@ export function verifyState(deps: VerifyDeps, group: GroupId, done: OnVerified):
       else done(damage && new StateDamaged(group, damage.message))
     })
   }
-  schedule(() => read(undefined))
+  schedule(() => read(true))
 }

@@ -321,12 +321,12 @@ export function copyRows(
     view.release()
     done(fault)
   }
-  const copyAfter = (key: Uint8Array | undefined): void => {
-    view.page(key, COPIED_ROWS_MAX, (fault, rows) => {
+  const copyNext = (): void => {
+    view.next(COPIED_ROWS_MAX, (fault, rows) => {
       if (fault !== undefined) end(fault)
       else if (rows.length === 0) writer.finish([], end)
-      else writer.put(rows, (failed) => (failed ? end(failed) : copyAfter(rows.at(-1)?.[0])))
+      else writer.put(rows, (failed) => (failed ? end(failed) : copyNext()))
     })
   }
-  copyAfter(undefined)
+  copyNext()
 }

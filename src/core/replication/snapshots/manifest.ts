@@ -1,5 +1,5 @@
 import type { PageEntry } from '../../../base/platform/state-store.ts'
-import { ByteReader, ByteWriter, compareBytes, Malformed } from '../../../base/protocol/bytes.ts'
+import { ByteReader, ByteWriter, Malformed } from '../../../base/protocol/bytes.ts'
 import { GROUPS_MAX } from '../../../base/protocol/cluster-map.ts'
 import type { GroupId, LogId } from '../../../base/protocol/ids.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
@@ -52,15 +52,15 @@ export function decodeManifest(log: LogId, bytes: Uint8Array): Manifest {
 }
 
 /**
- * Checks the order and the hashes of a snapshot's rows, and that they are the state which its
- * manifest describes. Both sides use it, so that disk damage cannot spread.
+ * Checks the hashes of a snapshot's rows, and that they are the state which its manifest describes.
+ * Both sides use it, so that disk damage cannot spread. A group's rows may come in any order: its
+ * hashes are sums, which a missing or repeated row changes.
  */
 export class SnapshotCheck {
   readonly #log: LogId
   readonly #manifest: Manifest
   readonly #metas = new Map<GroupId, Meta>()
   #check = new IntegrityCheck()
-  #previousKey: Uint8Array | undefined
 
   constructor(log: LogId, manifest: Manifest) {
     this.#log = log
@@ -86,9 +86,6 @@ export class SnapshotCheck {
         throw new Malformed('too many partitions')
       return
     }
-    if (this.#previousKey !== undefined && compareBytes(this.#previousKey, key) >= 0)
-      throw new Malformed('the rows are out of order')
-    this.#previousKey = key
     if (verified === 'record') this.#check.countKey(value)
     else this.#check.add(key, value)
   }
@@ -99,7 +96,6 @@ export class SnapshotCheck {
     if (group === SYSTEM_GROUP && !this.#check.hasClusterMap)
       throw new Malformed('the cluster map is missing')
     this.#check = new IntegrityCheck()
-    this.#previousKey = undefined
   }
 
   #finish(): void {

@@ -71,7 +71,7 @@ interface SenderOptions {
   readonly term: Term
   readonly transfer: number
   readonly manifest: Manifest
-  readonly view: GroupView
+  readonly view: Pick<GroupView, 'next' | 'release'>
 }
 
 type Position = Pick<TransferProgress, 'partitions' | 'bytes'>
@@ -103,7 +103,6 @@ export class SnapshotSender {
   #waiting: PageEntry[] = []
   #waitingBytes = 0
   #isQueued = false
-  #lastKey: Uint8Array | undefined
   #readAll = false
   #reading = false
   #lastSent = false
@@ -292,27 +291,22 @@ export class SnapshotSender {
   #read(): void {
     if (this.#reading) return
     this.#reading = true
-    this.options.view.page(
-      this.#lastKey,
-      this.#deps.limits.snapshotPageEntries,
-      (fault, entries) => {
-        this.#reading = false
-        if (this.#ended) return
-        const problem = fault ?? this.#findDamage(entries)
-        if (problem !== undefined) {
-          if (!(problem instanceof ViewExpired)) this.#deps.onFault(problem)
-          if (!this.#deps.isStopped()) this.#end(false)
-          return
-        }
-        for (const entry of entries) {
-          this.#waiting.push(entry)
-          this.#waitingBytes += entryBytes(entry)
-        }
-        this.#lastKey = entries.at(-1)?.[0]
-        this.#readAll = entries.length === 0
-        this.#fill()
+    this.options.view.next(this.#deps.limits.snapshotPageEntries, (fault, entries) => {
+      this.#reading = false
+      if (this.#ended) return
+      const problem = fault ?? this.#findDamage(entries)
+      if (problem !== undefined) {
+        if (!(problem instanceof ViewExpired)) this.#deps.onFault(problem)
+        if (!this.#deps.isStopped()) this.#end(false)
+        return
       }
-    )
+      for (const entry of entries) {
+        this.#waiting.push(entry)
+        this.#waitingBytes += entryBytes(entry)
+      }
+      this.#readAll = entries.length === 0
+      this.#fill()
+    })
   }
 
   /**

@@ -90,6 +90,10 @@ export function locationIn(row: Uint8Array): Location | undefined {
   return { file, offset, length: fieldAt(row, MARKER_BYTES + 8) }
 }
 
+/** Orders references by their files and offsets, unverified. */
+export const positionOf = (row: Uint8Array): number =>
+  2 ** 32 * fieldAt(row, MARKER_BYTES) + fieldAt(row, MARKER_BYTES + 4)
+
 /** The length of the value that `row` refers to, unverified, or 0 if it is no reference. */
 export const referredBytes = (row: Uint8Array): number =>
   isReference(row) ? fieldAt(row, MARKER_BYTES + 8) : 0

@@ -1,12 +1,7 @@
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { Disk, DiskFault, DiskSpace } from '../../../base/platform/disk.ts'
 import { Semaphore, type Slot } from '../../../base/platform/semaphore.ts'
-import type {
-  KeyRange,
-  StateStore,
-  StateView,
-  StateWrite
-} from '../../../base/platform/state-store.ts'
+import type { KeyRange, StateStore, StateWrite } from '../../../base/platform/state-store.ts'
 import { equalBytes, startsWith } from '../../../base/protocol/bytes.ts'
 import { MEDIUM_VALUES_SINCE, VALUE_FILES_SINCE } from '../../../base/protocol/formats.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
@@ -35,6 +30,7 @@ import { keyText } from '../structures/key-text.ts'
 import { BackgroundRoom, type OnBackgroundWrite, type StateSpace } from './background-room.ts'
 import { Collector } from './collector.ts'
 import { areCompressible } from './compression.ts'
+import { FILE_ORDER_SINCE } from './file-order.ts'
 import { HeadCache } from './head-cache.ts'
 import { KEPT_VALUES_SINCE, KeptValueHints, keptReference } from './kept-values.ts'
 import { LiveBytes } from './live-bytes.ts'
@@ -197,6 +193,11 @@ export class SeparatedStore implements StateStore {
     return this.#version
   }
 
+  /** The memory in which a view of whole groups may sort references, or 0 for key order. */
+  get sortedBytesMax(): number {
+    return this.#version >= FILE_ORDER_SINCE ? this.#options.limits.valueFileBytes / 16 : 0
+  }
+
   /** Whether `row`, as read from `rows`, has a value that would now be written to a file. */
   belongsInFile(key: Uint8Array, row: Uint8Array): boolean {
     return !isReference(row) && this.#isSeparated({ key, value: row }, false)
@@ -276,7 +277,7 @@ export class SeparatedStore implements StateStore {
     this.heads.clear()
   }
 
-  view(range?: KeyRange): StateView {
+  view(range?: KeyRange): ValueView {
     const view: ValueView = new ValueView(this.#rows.view(range), {
       disk: this.#options.disk,
       isCold: () => this.isCold(),

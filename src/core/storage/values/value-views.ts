@@ -30,7 +30,8 @@ import { type Run, readRuns, runsOf } from './value-runs.ts'
 type OnPage = Parameters<StateView['page']>[2]
 
 /** The rows of a page, and where their values are. */
-interface Needed {
+interface Needed extends Pick<KeyRange, 'isHeadEnough'> {
+  readonly limit: number
   readonly rows: readonly PageEntry[]
   readonly references: readonly (Reference | undefined)[]
   readonly runs: readonly Run[]
@@ -70,11 +71,30 @@ export class ValueView implements StateView {
 
   page(range: KeyRange, limit: number, done: OnPage): void {
     this.#pageCount++
+    this.#fill([], withoutReferences(range), limit, this.#pending(done))
+  }
+
+  /** Like `page`, but leaves the references in the rows. */
+  rows(range: KeyRange, limit: number, done: OnPage): void {
+    this.#pageCount++
+    this.#rows.page(range, limit, this.#pending(done))
+  }
+
+  /** Makes a page of the first of `rows`, which may be in any order. May call `done` at once. */
+  withValues(rows: readonly PageEntry[], limit: number, done: OnPage): void {
+    const end = this.#pending(done)
+    const entries: PageEntry[] = []
+    this.#addValues(neededValues(rows, {}, limit), entries, (fault) =>
+      end(fault, fault ? [] : entries)
+    )
+  }
+
+  #pending(done: OnPage): OnPage {
     this.#pendingCount++
-    this.#fill([], withoutReferences(range), limit, (fault, entries) => {
+    return (fault, entries) => {
       this.#pendingCount--
       done(fault, entries)
-    })
+    }
   }
 
   release(): void {
@@ -96,13 +116,7 @@ export class ValueView implements StateView {
     const known = this.#takeLeftover(range, limit)
     // Even if the rows are known, one is read: that moves the view on, and makes the call wait.
     const count = known === undefined ? limit - entries.length : 1
-    const onRows = (failed: DiskFault | undefined, isLast: boolean, needed: Needed): void => {
-      if (this.#isReleased) return
-      const fault = failed ?? this.#expiry
-      if (fault !== undefined) return done(fault, [])
-      const before = entries.length
-      const fail = (damage: DiskFault): void => done(damage, [])
-      if (!attempt(() => this.#resolve(needed, entries, range, limit), fail)) return
+    const onValues = (rows: readonly PageEntry[], before: number, isLast: boolean): void => {
       const last = entries.at(-1)
       if (last === undefined || (isLast && isLastPage(entries, limit))) {
         return done(undefined, entries)
@@ -110,37 +124,49 @@ export class ValueView implements StateView {
       const rest = { ...range, ...rangeAfter(range, last[0]) }
       // Only values that are smaller than their references can leave a full page of rows short.
       if (isLastPage(entries, limit)) return this.#fill(entries, rest, limit, done)
-      const unused = needed.rows.slice(entries.length - before)
+      const unused = rows.slice(entries.length - before)
       if (unused.length > 0) this.#leftover = { range: rest, rows: unused }
       done(undefined, entries)
     }
-    this.#rows.page(range, count, (fault, found) => {
-      const { disk, isCold } = this.#deps
-      const needed = neededValues(known ?? found, range, limit)
-      fetchAll(
-        fault === undefined && isCold() ? needed.runs : [],
-        ({ file, offset, length }, end) => disk.prefetch(valueFileName(file), offset, length, end),
-        () => onRows(fault, isLastPage(found, count), needed)
+    this.#rows.page(range, count, (failed, found) => {
+      if (failed !== undefined) return done(failed, [])
+      const [needed, before] = [neededValues(known ?? found, range, limit), entries.length]
+      this.#addValues(needed, entries, (fault) =>
+        fault ? done(fault, []) : onValues(needed.rows, before, isLastPage(found, count))
       )
     })
   }
 
-  #resolve(needed: Needed, entries: PageEntry[], range: KeyRange, limit: number): void {
+  /** Never calls `done` once the view is released. */
+  #addValues(needed: Needed, entries: PageEntry[], done: (fault?: DiskFault) => void): void {
+    const { disk, isCold } = this.#deps
+    fetchAll(
+      isCold() ? needed.runs : [],
+      ({ file, offset, length }, end) => disk.prefetch(valueFileName(file), offset, length, end),
+      () => {
+        if (this.#isReleased) return
+        if (this.#expiry !== undefined) done(this.#expiry)
+        else if (attempt(() => this.#resolve(needed, entries), done)) done()
+      }
+    )
+  }
+
+  #resolve(needed: Needed, entries: PageEntry[]): void {
     const values = readRuns(this.#deps.disk, needed.runs)
     let bytes = 0
     for (const [key, value] of entries) bytes += key.length + value.length
     for (const [i, row] of needed.rows.entries()) {
-      if (bytes >= PAGE_BYTES || entries.length === limit) return
+      if (bytes >= PAGE_BYTES || entries.length === needed.limit) return
       const at = needed.references[i]
       const stored = at && values.get(at)
       const verified = at && stored && verifiedEntry(row, at, stored)
-      const entry = verified ?? (isReference(row[1]) ? this.#entryOf(row, range) : row)
+      const entry = verified ?? (isReference(row[1]) ? this.#entryOf(row, needed) : row)
       entries.push(entry)
       bytes += entry[0].length + entry[1].length
     }
   }
 
-  #entryOf([key, row]: PageEntry, { isHeadEnough }: KeyRange): PageEntry {
+  #entryOf([key, row]: PageEntry, { isHeadEnough }: Needed): PageEntry {
     if (isHeadEnough !== undefined && decodeReference(key, row) !== undefined) {
       const head = headOf(row)
       if (isHeadEnough(head)) return [key, head, 'head']
@@ -171,7 +197,7 @@ export class ValueView implements StateView {
 /** For each of the rows that fill a page, its reference if the page needs that value. */
 function neededValues(
   rows: readonly PageEntry[],
-  { isHeadEnough }: KeyRange,
+  { isHeadEnough }: Pick<KeyRange, 'isHeadEnough'>,
   limit: number
 ): Needed {
   const references: (Reference | undefined)[] = []
@@ -183,7 +209,8 @@ function neededValues(
     references.push(isNeeded ? reference : undefined)
     bytes += key.length + (isNeeded ? reference : row).length
   }
-  return { rows, references, runs: runsOf(references.filter((at) => at !== undefined)) }
+  const runs = runsOf(references.filter((at) => at !== undefined))
+  return { isHeadEnough, limit, rows, references, runs }
 }
 
 /**

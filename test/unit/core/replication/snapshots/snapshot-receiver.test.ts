@@ -76,11 +76,16 @@ test('a missing, duplicate or corrupt record fails the snapshot', () => {
   expect(receive([[...all, all[0] as StateEntry]])).toEqual(['abort', 'damaged'])
 })
 
-test('a wrong key order, index or term fails the snapshot', () => {
+test('the rows may come in any order, but none in the place of another', () => {
   const all = records()
-  expect(receive([all.toReversed()])).toEqual(['abort', 'damaged'])
-  const [first, ...rest] = all
-  expect(receive([rest, [first as StateEntry]])).toEqual(['ack 1', 'ack 1', 'abort', 'damaged'])
+  expect(receive([all.toReversed()])).toEqual(['complete'])
+  for (const i of all.keys())
+    for (const other of all.toSpliced(i, 1))
+      expect(receive([all.with(i, other)])).toEqual(['abort', 'damaged'])
+})
+
+test('a wrong index or term fails the snapshot', () => {
+  const all = records()
   expect(receive([all], { ...METADATA, index: 4 })).toEqual(['abort', 'damaged'])
   expect(receive([all], { ...METADATA, term: 2 })).toEqual(['abort', 'damaged'])
 })

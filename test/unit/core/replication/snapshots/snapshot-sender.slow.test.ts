@@ -47,11 +47,8 @@ class Transfer {
   constructor(replica: LogReplica) {
     const all = records()
     const view = {
-      page: (
-        after: Uint8Array | undefined,
-        _: number,
-        done: (f: undefined, e: StateEntry[]) => void
-      ) => done(undefined, after === undefined ? all : []),
+      next: (_: number, done: (f: undefined, e: StateEntry[]) => void) =>
+        done(undefined, all.splice(0)),
       release: () => {
         this.isReleased = true
       }

@@ -31,9 +31,7 @@ function readAll(harness: CacheHarness, view: GroupView, limit: number): StateEn
   const all: StateEntry[] = []
   for (;;) {
     const page = harness.wait<readonly StateEntry[]>((done) =>
-      view.page(all.at(-1)?.[0], limit, (_, entries) =>
-        done(entries.map(([key, value]) => [key, value]))
-      )
+      view.next(limit, (_, entries) => done(entries.map(([key, value]) => [key, value])))
     )
     if (page.length === 0) return all
     expect(page.length).toBeLessThanOrEqual(limit)

@@ -32,9 +32,8 @@ import { asEntries, asText, CacheHarness } from './cache-harness.ts'
 function pages(harness: CacheHarness, view: GroupView, limit: number): StateEntry[][] {
   const all: StateEntry[][] = []
   for (;;) {
-    const after = all.at(-1)?.at(-1)?.[0]
     const page = harness.wait<readonly StateEntry[]>((done) =>
-      view.page(after, limit, (_, entries) => done(entries.map(([key, value]) => [key, value])))
+      view.next(limit, (_, entries) => done(entries.map(([key, value]) => [key, value])))
     )
     if (page.length === 0) return all
     all.push([...page])

@@ -121,7 +121,7 @@ test('flushes and snapshots on a real LevelDB survive a restart', async () => {
   const view = cache.snapshot(1)
   receiver.put([[utf8('c'), utf8('new')]], () => {})
   await new Promise<Result>((done) => receiver.finish([], done))
-  const page = await new Promise((done) => view.page(undefined, 10, (_, entries) => done(entries)))
+  const page = await new Promise((done) => view.next(10, (_, entries) => done(entries)))
   expect(page).toEqual([[utf8('a'), utf8('old 1')]])
   view.release()
   await new Promise<void>((done) => cache.close(done))
