@@ -1,6 +1,8 @@
-# Alerting rules for Prometheus 2.7 or newer: list this file under `rule_files`.
+# Alerting rules for Prometheus 2.10 or newer: list this file under `rule_files`.
 # The name of a scrape job must begin with keymesh. Clusters must differ in their job, or in the
 # target label `cluster`. docs/troubleshooting.md explains each alert.
+# Each runbook_url begins with the external label `runbook_base`; see prometheus.yaml. Without that
+# label, it is a path in the KeyMesh package.
 
 groups:
   - name: keymesh
@@ -10,7 +12,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          runbook_url: docs/troubleshooting.md#keymeshnodedown
+          runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshnodedown'
           summary: "Prometheus cannot scrape {{ $labels.instance }}"
 
       - alert: KeyMeshNodeMissing
@@ -21,7 +23,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          runbook_url: docs/troubleshooting.md#keymeshnodemissing
+          runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshnodemissing'
           summary: "Prometheus scrapes fewer than the {{ $value }} nodes of the cluster"
 
       - alert: KeyMeshNotReady
@@ -29,7 +31,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          runbook_url: docs/troubleshooting.md#keymeshnotready
+          runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshnotready'
           summary: "{{ $labels.instance }} is not ready; see /readyz for the reason"
 
       - alert: KeyMeshNoLeader
@@ -37,7 +39,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          runbook_url: docs/troubleshooting.md#keymeshnoleader
+          runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshnoleader'
           summary: "{{ $labels.instance }} knows no leader for {{ $value }} Raft groups"
 
       - alert: KeyMeshDegraded
@@ -45,21 +47,21 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
-          runbook_url: docs/troubleshooting.md#keymeshdegraded
+          runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshdegraded'
           summary: "The cluster is not healthy; keymesh status names the cause"
 
       - alert: KeyMeshDamage
         expr: keymesh_groups_damaged > 0
         labels: { severity: critical }
         annotations:
-          runbook_url: docs/troubleshooting.md#keymeshdamage
+          runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshdamage'
           summary: "{{ $labels.instance }} has {{ $value }} damaged replicas"
 
       - alert: KeyMeshDamageFound
         expr: increase(keymesh_damage_reports_total[1h]) > 0
         labels: { severity: warning }
         annotations:
-          runbook_url: docs/troubleshooting.md#keymeshdamagefound
+          runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshdamagefound'
           summary: "{{ $labels.instance }} has found damaged data within an hour"
 
       - alert: KeyMeshErrors
@@ -70,7 +72,7 @@ groups:
           > 0.01 * sum by (job, cluster, instance) (rate(keymesh_request_results_total[5m]))
         labels: { severity: warning }
         annotations:
-          runbook_url: docs/troubleshooting.md#keymesherrors
+          runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymesherrors'
           summary: "{{ $labels.instance }} fails over 1 % of its requests"
 
       - alert: KeyMeshOverloaded
@@ -81,21 +83,21 @@ groups:
           > 0.01 * sum by (job, cluster, instance) (rate(keymesh_request_results_total[5m]))
         labels: { severity: warning }
         annotations:
-          runbook_url: docs/troubleshooting.md#keymeshoverloaded
+          runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshoverloaded'
           summary: "{{ $labels.instance }} is overloaded and rejects requests"
 
       - alert: KeyMeshDiskLow
         expr: keymesh_disk_level > 0
         labels: { severity: critical }
         annotations:
-          runbook_url: docs/troubleshooting.md#keymeshdisklow
+          runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshdisklow'
           summary: "the disk of {{ $labels.instance }} is almost full"
 
       - alert: KeyMeshHistoryDropped
         expr: increase(keymesh_history_dropped_bytes_total[1h]) > 0
         labels: { severity: warning }
         annotations:
-          runbook_url: docs/troubleshooting.md#keymeshhistorydropped
+          runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshhistorydropped'
           summary: "{{ $labels.instance }} has dropped history early, because a disk lacked space"
 
       - alert: KeyMeshSlowDisk
@@ -105,7 +107,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          runbook_url: docs/troubleshooting.md#keymeshslowdisk
+          runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshslowdisk'
           summary: "the 99th percentile of log syncs on {{ $labels.instance }} is {{ $value | humanizeDuration }}"
 
       - alert: KeyMeshElections
@@ -113,7 +115,7 @@ groups:
         expr: increase(keymesh_raft_elections_total[10m]) > 3 * (keymesh_logs or keymesh_groups)
         labels: { severity: warning }
         annotations:
-          runbook_url: docs/troubleshooting.md#keymeshelections
+          runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshelections'
           summary: "{{ $labels.instance }} started more than three elections per Raft log in ten minutes"
 
       - alert: KeyMeshFollowerBehind
@@ -121,7 +123,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          runbook_url: docs/troubleshooting.md#keymeshfollowerbehind
+          runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshfollowerbehind'
           summary: "node {{ $labels.peer }} is {{ $value }} entries behind"
 
       - alert: KeyMeshClock
@@ -129,7 +131,7 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          runbook_url: docs/troubleshooting.md#keymeshclock
+          runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshclock'
           summary: "the clock of {{ $labels.instance }} is off by {{ $value | humanizeDuration }}"
 
       - alert: KeyMeshClocksSet
@@ -137,7 +139,7 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          runbook_url: docs/troubleshooting.md#keymeshclocksset
+          runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshclocksset'
           summary: "Most clocks were set by {{ $value | humanizeDuration }}; check that they are right"
 
       - alert: KeyMeshClusterTime
@@ -145,35 +147,35 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          runbook_url: docs/troubleshooting.md#keymeshclustertime
+          runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshclustertime'
           summary: "Cluster time is off by {{ $value | humanizeDuration }}, so dates are refused; see keymesh status"
 
       - alert: KeyMeshLongPauses
         expr: nodejs_eventloop_lag_max_seconds{job=~"keymesh.*"} > 0.5
         labels: { severity: warning }
         annotations:
-          runbook_url: docs/troubleshooting.md#keymeshlongpauses
+          runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshlongpauses'
           summary: "{{ $labels.instance }} stalled for {{ $value | humanizeDuration }}"
 
       - alert: KeyMeshTableFull
         expr: keymesh_tables_full > 0
         labels: { severity: warning }
         annotations:
-          runbook_url: docs/troubleshooting.md#keymeshtablefull
+          runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshtablefull'
           summary: "{{ $labels.instance }} has {{ $value }} tables that are full for some callers; see keymesh status"
 
       - alert: KeyMeshSessions
         expr: keymesh_group_sessions_kept_max > 8000
         labels: { severity: warning }
         annotations:
-          runbook_url: docs/troubleshooting.md#keymeshsessions
+          runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshsessions'
           summary: "a partition on {{ $labels.instance }} has {{ $value }} sessions that were active in the last ten minutes"
 
       - alert: KeyMeshIdempotencyKeys
         expr: keymesh_group_idempotency_keys_max > 40000
         labels: { severity: warning }
         annotations:
-          runbook_url: docs/troubleshooting.md#keymeshidempotencykeys
+          runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshidempotencykeys'
           summary: "a partition on {{ $labels.instance }} has {{ $value }} idempotency keys"
 
       - alert: KeyMeshLogGrowth
@@ -181,7 +183,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          runbook_url: docs/troubleshooting.md#keymeshloggrowth
+          runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshloggrowth'
           summary: "the log of {{ $labels.instance }} has {{ $value | humanize1024 }}B"
 
       - alert: KeyMeshCertificateExpiry
@@ -193,7 +195,7 @@ groups:
           "certificate", "client CA", "", "")
         labels: { severity: warning }
         annotations:
-          runbook_url: docs/troubleshooting.md#keymeshcertificateexpiry
+          runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshcertificateexpiry'
           summary: >-
             the TLS {{ or $labels.certificate "certificate" }} of {{ $labels.instance }}
             expires soon
@@ -202,14 +204,14 @@ groups:
         expr: keymesh_tls_reload_failed > 0
         labels: { severity: warning }
         annotations:
-          runbook_url: docs/troubleshooting.md#keymeshcertificatefiles
+          runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshcertificatefiles'
           summary: "{{ $labels.instance }} cannot use its new TLS files"
 
       - alert: KeyMeshAuditLog
         expr: keymesh_audit_failing > 0
         labels: { severity: warning }
         annotations:
-          runbook_url: docs/troubleshooting.md#keymeshauditlog
+          runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshauditlog'
           summary: "{{ $labels.instance }} cannot write its audit log"
 
       - alert: KeyMeshDiskSlowerThanPeers
@@ -217,7 +219,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          runbook_url: docs/troubleshooting.md#keymeshdiskslowerthanpeers
+          runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshdiskslowerthanpeers'
           summary: "the disk of {{ $labels.instance }} is much slower than its peers"
 
       - alert: KeyMeshPacketLoss
@@ -225,7 +227,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          runbook_url: docs/troubleshooting.md#keymeshpacketloss
+          runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshpacketloss'
           summary: "the network of {{ $labels.instance }} loses packets"
 
       - alert: KeyMeshCriticalZone
@@ -233,7 +235,7 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
-          runbook_url: docs/troubleshooting.md#keymeshcriticalzone
+          runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshcriticalzone'
           summary: "The loss of one zone would stop partitions; keymesh status names it"
 
       - alert: KeyMeshChangeBlocked
@@ -241,7 +243,7 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
-          runbook_url: docs/troubleshooting.md#keymeshchangeblocked
+          runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshchangeblocked'
           summary: "A {{ $labels.work }} is blocked; keymesh status names the cause"
 
       - alert: KeyMeshFileDescriptors
@@ -249,7 +251,7 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          runbook_url: docs/troubleshooting.md#keymeshfiledescriptors
+          runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshfiledescriptors'
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors"
 
       - alert: KeyMeshBackupAge
@@ -257,7 +259,7 @@ groups:
         for: 1h
         labels: { severity: warning }
         annotations:
-          runbook_url: docs/troubleshooting.md#keymeshbackupage
+          runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshbackupage'
           summary: "The cluster has no backup from the last 26 hours"
 
       - alert: KeyMeshArchiveStopped
@@ -267,7 +269,7 @@ groups:
           and max by (job, cluster) (max_over_time(changes(keymesh_last_backup_timestamp_seconds[15m])[26h:5m])) >= 6
         labels: { severity: warning }
         annotations:
-          runbook_url: docs/troubleshooting.md#keymesharchivestopped
+          runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymesharchivestopped'
           summary: "The continuous backup is over five minutes behind; repair it before the history ends"
 
       - alert: KeyMeshStandbyLag
@@ -276,7 +278,7 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          runbook_url: docs/troubleshooting.md#keymeshstandbylag
+          runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshstandbylag'
           summary: "The standby is {{ $value | humanizeDuration }} behind its source; check the copier"
 
       - alert: KeyMeshStandbyIncomplete
@@ -284,7 +286,7 @@ groups:
         for: 1h
         labels: { severity: warning }
         annotations:
-          runbook_url: docs/troubleshooting.md#keymeshstandbyincomplete
+          runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshstandbyincomplete'
           summary: "The standby has been incomplete for an hour; check the copier"
 
       - alert: KeyMeshStandbyInterrupted
@@ -292,5 +294,5 @@ groups:
         for: 5m
         labels: { severity: critical }
         annotations:
-          runbook_url: docs/troubleshooting.md#keymeshstandbyinterrupted
+          runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshstandbyinterrupted'
           summary: "A standby command has not finished; see keymesh status"

@@ -2,6 +2,11 @@
 
 rule_files: [alerts.yaml]
 
+# To let each alert link to its remedy, enter the URL of your copy of the folder `docs`, without a
+# final slash. See docs/reference/alerts.md.
+#global:
+#  external_labels: { runbook_base: "https://git.example/keymesh/blob/main/docs" }
+
 scrape_configs:
   # One job for each cluster, with a name that begins with keymesh.
   - job_name: keymesh

@@ -44,7 +44,7 @@ interface Alert {
   /** How long the expression must hold; undefined if the alert fires at once. */
   readonly duration: string | undefined
   readonly severity: string
-  /** Relative to the root of the repository. */
+  /** Relative to the folder `docs`. */
   readonly runbook: string
 }
 
@@ -57,7 +57,7 @@ function readAlerts(): Alert[] {
       expression: field(/expr: (?:>-\s+)?(.+?)\n {8}\w/s)?.replace(/\s+/g, ' ') ?? '',
       duration: field(/^ +for: (\w+)/m),
       severity: field(/severity: (\w+)/) ?? '',
-      runbook: field(/runbook_url: (\S+)/) ?? ''
+      runbook: field(/runbook_url: '\{\{.*\}\}\/(\S+)'/) ?? ''
     }
   })
 }
@@ -66,7 +66,7 @@ function formatAlerts(): string {
   return formatTable(
     ['alert and remedy', 'severity', 'condition', 'for'],
     readAlerts().map(({ name, expression, duration = '', severity, runbook }) => [
-      `[${name}](${runbook.replace('docs/', '../')})`,
+      `[${name}](../${runbook})`,
       severity,
       code(expression),
       duration

@@ -19,7 +19,8 @@ const FILE = 'cluster/deploy/alerts.yaml'
 const TEXT = readFileSync(FILE, 'utf8')
 const NAMES = [...TEXT.matchAll(/- alert: (\w+)/g)].map(([, name = '']) => name)
 const RESULTS = 'keymesh_request_results_total'
-const runbookOf = (name: string): string => `docs/troubleshooting.md#${name.toLowerCase()}`
+const runbookOf = (name: string, base = 'docs'): string =>
+  `${base}/troubleshooting.md#${name.toLowerCase()}`
 
 const METRICS = new Map(
   [...HTTP_METRICS, ...NODE_METRICS, ...REDIS_DATABASE_METRICS, ...PROCESS_METRICS].map(
@@ -30,7 +31,9 @@ const METRICS = new Map(
 test('each alert links to its own section of the troubleshooting page', () => {
   const page = readFileSync('docs/troubleshooting.md', 'utf8')
   expect(page.match(/(?<=^### )KeyMesh\w+$/gm)?.sort()).toEqual(NAMES.toSorted())
-  expect(TEXT.match(/(?<=runbook_url: ).+/g)).toEqual(NAMES.map(runbookOf))
+  const base = '{{ or $externalLabels.runbook_base "docs" }}'
+  const links = NAMES.map((name) => `'${runbookOf(name, base)}'`)
+  expect(TEXT.match(/(?<=runbook_url: ).+/g)).toEqual(links)
   expect(NAMES).toContain('KeyMeshNodeDown')
 })
 
@@ -63,6 +66,8 @@ interface Case {
   readonly summary: string
   /** The time by which the alert must fire. */
   readonly at: string
+  /** The external label `runbook_base`. */
+  readonly base?: string
 }
 
 const NODE = { job: 'keymesh', instance: 'a' } as const
@@ -370,13 +375,14 @@ test('no rule combines the series of two clusters', () => {
 })
 
 /** Expects no alert after one minute, and only the alert `name` at the time `at`. */
-function ruleTest(name: string, { series, labels, summary, at }: Case): object {
+function ruleTest(name: string, { series, labels, summary, at, base }: Case): object {
   const severity = new RegExp(`alert: ${name}\\n[^]*?severity: (\\w+)`).exec(TEXT)?.[1]
-  const annotations = { summary, runbook_url: runbookOf(name) }
+  const annotations = { summary, runbook_url: runbookOf(name, base) }
   const fired = { exp_labels: { ...labels, severity }, exp_annotations: annotations }
   return {
     name,
     interval: '15s',
+    external_labels: { runbook_base: base },
     input_series: Object.entries(series).map(([one, values]) => ({ series: one, values })),
     alert_rule_test: [
       ...NAMES.map((alertname) => ({ eval_time: '1m', alertname, exp_alerts: [] })),
@@ -399,6 +405,10 @@ test('each problem fires its own alert and no other', (context) => {
   tests.push(ruleTest('no alert for a healthy machine with two processes', healthy))
   tests.push(ruleTest('KeyMeshCertificateExpiry', EXPIRING_CLIENT_CA))
   tests.push(ruleTest('KeyMeshNodeDown', DOWN_IN_SECOND_CLUSTER))
+  const configuration = readFileSync('cluster/deploy/prometheus.yaml', 'utf8')
+  const [, base = ''] = /external_labels: \{ runbook_base: "(.+)" \}/.exec(configuration) ?? []
+  expect(base).toMatch(/^https:.*\/docs$/)
+  tests.push(ruleTest('KeyMeshNodeDown', { ...DOWN_IN_SECOND_CLUSTER, base }))
   tests.push(ruleTest('KeyMeshErrors', withoutHttp('KeyMeshErrors', 'unavailable')))
   tests.push(ruleTest('KeyMeshOverloaded', withoutHttp('KeyMeshOverloaded', 'overloaded')))
   const scheduled = { ...healthy, series: backupsEvery(10, 3), at: '29m' }
