@@ -108,7 +108,7 @@ groups:
         labels: { severity: warning }
         annotations:
           runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshslowdisk'
-          summary: "the 99th percentile of log syncs on {{ $labels.instance }} is {{ $value | humanizeDuration }}"
+          summary: "the 99th percentile of disk syncs on {{ $labels.instance }} is {{ $value | humanizeDuration }}"
 
       - alert: KeyMeshElections
         # Older nodes lack keymesh_logs, and have one log per group.
@@ -148,7 +148,7 @@ groups:
         labels: { severity: warning }
         annotations:
           runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshclustertime'
-          summary: "Cluster time is off by {{ $value | humanizeDuration }}, so dates are refused; see keymesh status"
+          summary: "The clock of the cluster is off by {{ $value | humanizeDuration }}, so dates are refused; see keymesh status"
 
       - alert: KeyMeshLongPauses
         expr: nodejs_eventloop_lag_max_seconds{job=~"keymesh.*"} > 0.5
@@ -162,14 +162,14 @@ groups:
         labels: { severity: warning }
         annotations:
           runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshtablefull'
-          summary: "{{ $labels.instance }} has {{ $value }} tables that are full for some callers; see keymesh status"
+          summary: "{{ $labels.instance }} has {{ $value }} quotas that are used up for some callers; see keymesh status"
 
       - alert: KeyMeshSessions
         expr: keymesh_group_sessions_kept_max > 8000
         labels: { severity: warning }
         annotations:
           runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshsessions'
-          summary: "a partition on {{ $labels.instance }} has {{ $value }} sessions that were active in the last ten minutes"
+          summary: "a partition on {{ $labels.instance }} has {{ $value }} retry records that were active in the last ten minutes"
 
       - alert: KeyMeshIdempotencyKeys
         expr: keymesh_group_idempotency_keys_max > 40000
@@ -184,7 +184,7 @@ groups:
         labels: { severity: warning }
         annotations:
           runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshloggrowth'
-          summary: "the log of {{ $labels.instance }} has {{ $value | humanize1024 }}B"
+          summary: "the Raft log of {{ $labels.instance }} has {{ $value | humanize1024 }}B"
 
       - alert: KeyMeshCertificateExpiry
         expr: >-

@@ -184,7 +184,7 @@ const CASES: Readonly<Record<string, Case>> = {
       [`keymesh_log_sync_duration_seconds_bucket{${OF},le="+Inf"}`]: '0+10x5 60+20x80'
     },
     labels: NODE,
-    summary: 'the 99th percentile of log syncs on a is 247ms',
+    summary: 'the 99th percentile of disk syncs on a is 247ms',
     at: '10m'
   },
   KeyMeshElections: {
@@ -218,7 +218,7 @@ const CASES: Readonly<Record<string, Case>> = {
   KeyMeshClusterTime: {
     series: gauge('keymesh_cluster_time_unrecorded_seconds', -20),
     labels: { job: 'keymesh' },
-    summary: 'Cluster time is off by 20s, so dates are refused; see keymesh status',
+    summary: 'The clock of the cluster is off by 20s, so dates are refused; see keymesh status',
     at: '3m'
   },
   KeyMeshLongPauses: {
@@ -230,13 +230,13 @@ const CASES: Readonly<Record<string, Case>> = {
   KeyMeshTableFull: {
     series: gauge('keymesh_tables_full', 2),
     labels: NODE,
-    summary: 'a has 2 tables that are full for some callers; see keymesh status',
+    summary: 'a has 2 quotas that are used up for some callers; see keymesh status',
     at: '2m'
   },
   KeyMeshSessions: {
     series: gauge('keymesh_group_sessions_kept_max', 8500),
     labels: NODE,
-    summary: 'a partition on a has 8500 sessions that were active in the last ten minutes',
+    summary: 'a partition on a has 8500 retry records that were active in the last ten minutes',
     at: '2m'
   },
   KeyMeshIdempotencyKeys: {
@@ -248,7 +248,7 @@ const CASES: Readonly<Record<string, Case>> = {
   KeyMeshLogGrowth: {
     series: gauge('keymesh_log_bytes', 3 * 2 ** 30),
     labels: NODE,
-    summary: 'the log of a has 3GiB',
+    summary: 'the Raft log of a has 3GiB',
     at: '7m'
   },
   KeyMeshCertificateExpiry: {
