@@ -24,7 +24,7 @@ WORKDIR /var/lib/keymesh
 VOLUME /var/lib/keymesh
 ENV NODE_ENV=production \
     KEYMESH_DATA=/var/lib/keymesh \
-    KEYMESH_LISTEN=/ip4/0.0.0.0/tcp/7101 \
+    KEYMESH_LISTEN=0.0.0.0:7101 \
     KEYMESH_HTTP=0.0.0.0:8101 \
     KEYMESH_MONITOR=127.0.0.1:9101
 EXPOSE 7101 7201 8101

@@ -23,7 +23,7 @@ x-environment: &environment
   KEYMESH_HTTP_TOKEN_FILE: /run/secrets/http-token
   # Shared by all nodes: the three seeds bootstrap the cluster, and other nodes join it.
   KEYMESH_BOOTSTRAP: auto
-  KEYMESH_SEED: /dns4/node-1/tcp/7101,/dns4/node-2/tcp/7101,/dns4/node-3/tcp/7101
+  KEYMESH_SEED: node-1:7101,node-2:7101,node-3:7101
 
 # /tmp is a volume, not a tmpfs, because `keymesh restore -` copies a whole backup there.
 services:
@@ -35,7 +35,7 @@ services:
       dockerfile: cluster/deploy/Dockerfile
     environment:
       <<: *environment
-      KEYMESH_ANNOUNCE: /dns4/node-1/tcp/7101
+      KEYMESH_ANNOUNCE: node-1:7101
     ports: ["127.0.0.1:7101:7101", "127.0.0.1:7201:7201", "127.0.0.1:8101:8101"]
     volumes: ["node-1:/var/lib/keymesh", /tmp]
 
@@ -43,7 +43,7 @@ services:
     <<: *node
     environment:
       <<: *environment
-      KEYMESH_ANNOUNCE: /dns4/node-2/tcp/7101
+      KEYMESH_ANNOUNCE: node-2:7101
     ports: ["127.0.0.1:7102:7101", "127.0.0.1:7202:7201", "127.0.0.1:8102:8101"]
     volumes: ["node-2:/var/lib/keymesh", /tmp]
 
@@ -51,7 +51,7 @@ services:
     <<: *node
     environment:
       <<: *environment
-      KEYMESH_ANNOUNCE: /dns4/node-3/tcp/7101
+      KEYMESH_ANNOUNCE: node-3:7101
     ports: ["127.0.0.1:7103:7101", "127.0.0.1:7203:7201", "127.0.0.1:8103:8101"]
     volumes: ["node-3:/var/lib/keymesh", /tmp]
 
@@ -60,7 +60,7 @@ services:
     profiles: [more]
     environment:
       <<: *environment
-      KEYMESH_ANNOUNCE: /dns4/node-4/tcp/7101
+      KEYMESH_ANNOUNCE: node-4:7101
     ports: ["127.0.0.1:7104:7101", "127.0.0.1:7204:7201", "127.0.0.1:8104:8101"]
     volumes: ["node-4:/var/lib/keymesh", /tmp]
 

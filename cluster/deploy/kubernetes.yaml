@@ -96,15 +96,15 @@ spec:
                 { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
             # The DNS name of a pod is stable; its IP address is not.
             - name: KEYMESH_ANNOUNCE
-              value: /dns4/$(POD_NAME).keymesh-nodes.$(POD_NAMESPACE).svc/tcp/7101
+              value: $(POD_NAME).keymesh-nodes.$(POD_NAMESPACE).svc:7101
             # The first three pods form the cluster together, and later ones join it.
             - name: KEYMESH_BOOTSTRAP
               value: auto
             - name: KEYMESH_SEED
               value: >-
-                /dns4/keymesh-0.keymesh-nodes/tcp/7101,
-                /dns4/keymesh-1.keymesh-nodes/tcp/7101,
-                /dns4/keymesh-2.keymesh-nodes/tcp/7101
+                keymesh-0.keymesh-nodes:7101,
+                keymesh-1.keymesh-nodes:7101,
+                keymesh-2.keymesh-nodes:7101
             - name: KEYMESH_CLUSTER_KEY_FILE
               value: /run/secrets/keymesh/cluster-key
             - name: KEYMESH_HTTP_TOKEN_FILE

@@ -263,7 +263,7 @@ const sourceProgram = (directory: string): Program => ({
   args: ['start'],
   environment: {
     KEYMESH_DATA: '/var/lib/keymesh',
-    KEYMESH_LISTEN: '/ip4/0.0.0.0/tcp/7101',
+    KEYMESH_LISTEN: '0.0.0.0:7101',
     KEYMESH_CLUSTER_KEY_FILE: '/run/secrets/source-cluster-key'
   },
   mounts: { '/var/lib/keymesh': '', '/tmp': '', '/run/secrets': join(directory, 'secrets') }

@@ -16,7 +16,7 @@ const sandbox = new NodeSandbox()
 const nodes = new Map<Name, NodeProcess>()
 let hosts: Hosts | string
 
-const addressOf = (name: Name): string => `/dns4/${name}/tcp/7101`
+const addressOf = (name: Name): string => `${name}:7101`
 
 beforeAll(async () => {
   writeFileSync(join(sandbox.directory, 'key'), 'ab'.repeat(32))
@@ -32,7 +32,7 @@ afterAll(async () => {
 /** The environment of both nodes and commands on the host `name`. */
 const settings = (name: Name): Readonly<Record<string, string>> => ({
   KEYMESH_DATA: join(sandbox.directory, name),
-  KEYMESH_LISTEN: '/ip4/0.0.0.0/tcp/7101',
+  KEYMESH_LISTEN: '0.0.0.0:7101',
   KEYMESH_ANNOUNCE: addressOf(name),
   KEYMESH_HTTP: '0.0.0.0:8101',
   KEYMESH_HTTP_TOKEN_FILE: join(sandbox.directory, 'key'),

@@ -76,6 +76,25 @@ test('the deployment files use only variables that keymesh reads', () => {
   }
 })
 
+test('the deployment files write addresses as HOST:PORT, like the guides', () => {
+  const all = readdirSync(SOURCE, { recursive: true, encoding: 'utf8' })
+  const files = all.filter((name) => /^(?!secrets).*(Dockerfile|\.\w+)$/.test(name))
+  const hasMultiaddr = (name: string): boolean =>
+    readFileSync(`${SOURCE}/${name}`, 'utf8').includes('/tcp/')
+  expect(files.filter(hasMultiaddr)).toEqual([])
+})
+
+test('Kubernetes: a pod announces its DNS name, and has three seeds', (context) => {
+  if (!KUBERNETES.isInstalled()) context.skip('kubectl is not installed')
+  const [node] = KUBERNETES.read(directory, []).nodes
+  expect(check(node?.environment ?? {})).toMatchObject({
+    listen: ['/ip4/0.0.0.0/tcp/7101'],
+    announce: ['/dns/keymesh-0.keymesh-nodes.default.svc/tcp/7101'],
+    clientAnnounce: ['/dns/keymesh-0.keymesh-nodes.default.svc/tcp/7201'],
+    seeds: [0, 1, 2].map((i) => `/dns/keymesh-${i}.keymesh-nodes/tcp/7101`)
+  })
+})
+
 test('the files that the Dockerfile copies exist and pass .dockerignore', () => {
   const copies = readFileSync(`${SOURCE}/Dockerfile`, 'utf8').matchAll(
     /^COPY (?!--from)(.+) \S+$/gm
