@@ -82,6 +82,7 @@ const PROCESS_FOLDERS: Readonly<Record<string, ProcessFolder>> = {
     paths: [
       ...src('interfaces/console', 'interfaces/inspection', 'layers/react', 'client'),
       'docs/live-pages.md',
+      'docs/reference/react.md',
       'scripts/'
     ],
     packages: ['chromium']

@@ -16,7 +16,7 @@ declare const program: typeof Program
 declare const container: Element
 
 const PROGRAM = readFileSync(new URL('react-program.ts', import.meta.url), 'utf8')
-const MANUAL = readFileSync(new URL('../../../docs/live-pages.md', import.meta.url), 'utf8')
+const MANUAL = readFileSync(new URL('../../../docs/reference/react.md', import.meta.url), 'utf8')
 
 const consumer = new Consumer()
 beforeAll(async () => void (await consumer.install({ allPackages: true })))

@@ -9,7 +9,7 @@ import { HOUR_MS, setHistory } from '../../support/backup/snapshot-fixture.ts'
 import { tolerate } from '../../support/tables/bank.ts'
 import { contentsOf, repeat, sumOf } from './fixture.ts'
 
-/** The program of docs/watches.md. Here the feed also covers the consumer's own keys. */
+/** The program of docs/reference/client.md. Here the feed also covers its own keys. */
 async function sumSales(kv: KeyMesh, lock: Lock): Promise<void> {
   let from = await kv.get<string>('sum/cursor')
   let savedAt = 0
