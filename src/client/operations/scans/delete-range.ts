@@ -29,8 +29,8 @@ export function deleteRange(
 ): Cancel {
   const { deadline = context.clock.monotonic() + options.timeoutMs } = options
   const order = { reverse: false, keysOnly: true, limit: undefined } as const
-  const query = { groups, span, ...order, consistency: 'strong' } as const
   const deletion = new Deletion(context, { ...options, deadline }, done)
+  const query = { groups, span, ...order, consistency: 'strong', onRead: deletion.observe } as const
   deletion.run(new ScanStream(context, query, { ...options, deadline }))
   return () => deletion.cancel()
 }
@@ -93,9 +93,6 @@ class Deletion {
   }
 
   #end(failed: Failure | undefined): void {
-    // Report each scanned group's applied index, so that later session reads see nothing older.
-    for (const [group, applied] of this.#stream?.observed ?? [])
-      this.#observeApplied(group, applied)
     const groups = [...this.#applied].map(([group, applied]) => ({ group, applied }))
     const deleted = this.#deleted
     if (failed === undefined) this.#done({ ok: true, deleted, groups })
@@ -163,14 +160,15 @@ class Deletion {
       this.#fail(outcome.failure)
       return
     }
-    const { group, applied, result } = outcome
-    this.#observeApplied(group, applied)
-    if (result.type === 'deleted') this.#deleted++
+    this.observe([outcome])
+    if (outcome.result.type === 'deleted') this.#deleted++
     this.#advance()
   }
 
-  #observeApplied(group: GroupId, applied: number): void {
-    this.#applied.set(group, Math.max(applied, this.#applied.get(group) ?? 0))
+  /** The outcome reports these indexes, so that later session reads see nothing older. */
+  readonly observe = (groups: readonly ObservedGroup[]): void => {
+    for (const { group, applied } of groups)
+      this.#applied.set(group, Math.max(applied, this.#applied.get(group) ?? 0))
   }
 }
 

@@ -88,6 +88,8 @@ export interface StreamQuery extends ScanQuery {
    * `ScanStream.rest` says where it ends.
    */
   readonly isOneRound?: boolean
+  /** Gets the applied indexes at which each page was read. */
+  readonly onRead?: (groups: readonly ObservedGroup[]) => void
 }
 
 export interface StreamEntry extends ScanEntry {
@@ -205,8 +207,6 @@ export class ScanStream {
   #inFlight = 0
   #pagesReceived = 0
   #failure: Failure | undefined
-  /** The highest applied index read from each group. */
-  readonly observed = new Map<GroupId, number>()
   #onBatch: ((batch: ScanBatch) => void) | undefined
   #isDone = false
   #isStepping = false
@@ -332,7 +332,9 @@ export class ScanStream {
       for (const entry of source.entries.slice(0, count)) all.push(entry)
       source.entries = source.entries.slice(count)
     }
-    const merged = sortEntries(all, reverse).slice(0, this.#remaining)
+    if (this.#sources.length > 1)
+      all.sort((a, b) => (reverse ? -1 : 1) * compareBytes(a.key, b.key))
+    const merged = all.slice(0, this.#remaining)
     this.#remaining -= merged.length
     if (isOneRound) {
       const key = all[merged.length]?.key
@@ -424,8 +426,7 @@ export class ScanStream {
     groups: readonly ObservedGroup[]
   ): void {
     const { entries, next } = withoutPrefix(page, source.prefix)
-    for (const { group, applied } of groups)
-      this.observed.set(group, Math.max(applied, this.observed.get(group) ?? 0))
+    this.#query.onRead?.(groups)
     source.entries = source.entries.length === 0 ? entries : [...source.entries, ...entries]
     source.rest = restAfter(rest, next, this.#query.reverse)
     source.entriesMax = Math.min(SCAN_ENTRIES_MAX, source.entriesMax * PAGE_GROWTH)
@@ -543,11 +544,6 @@ function countBefore(
 ): number {
   if (bound === undefined) return entries.length
   return indexOfFirst(entries, ({ key }) => !isBefore(key, bound, reverse))
-}
-
-function sortEntries(entries: ScanEntry[], reverse: boolean): readonly ScanEntry[] {
-  const sign = reverse ? -1 : 1
-  return entries.sort((a, b) => sign * compareBytes(a.key, b.key))
 }
 
 export function restAfter(
