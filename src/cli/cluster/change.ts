@@ -145,8 +145,8 @@ function isBeingRemoved({ map }: ClusterView, change: OperatorChange): boolean {
 }
 
 const BACKUP_ADVICE =
-  'an upgrade cannot be undone; begin each one with "keymesh backup FILE", before the first node ' +
-  'is restarted'
+  'an upgrade cannot be undone; begin each one with "keymesh backup --with-users FILE", before ' +
+  'the first node is restarted'
 
 export async function upgrade(invocation: Invocation): Promise<CommandResult> {
   let previousVersion = 0
