@@ -114,7 +114,7 @@ function classify(path: string, info: string, code: string): Example['kind'] {
   if (info === 'text diagram') return 'diagram'
   const [language, tag] = info.split(' ')
   if (language !== 'sh' && !(language === 'console' && code.startsWith('$ '))) return 'untested'
-  if (tag === undefined) return /^(docker|kubectl|sudo) /m.test(code) ? 'privileged' : 'commands'
+  if (tag === undefined) return /^\s*(docker|kubectl|sudo) /m.test(code) ? 'privileged' : 'commands'
   return SCENARIOS.some((name) => tag === `long=${name}`) ? 'scenario' : 'untested'
 }
 
