@@ -20,6 +20,7 @@ groups:
         expr: >-
           max by (job, cluster) (sum by (job, cluster, instance, process) (keymesh_nodes{state!~"down|removed"}))
           > count by (job, cluster) (keymesh_ready)
+          unless on (job, cluster) up == 0
         for: 10m
         labels: { severity: warning }
         annotations:

@@ -361,6 +361,18 @@ const DOWN_IN_SECOND_CLUSTER: Case = {
   at: '3m'
 }
 
+/** Three nodes cannot replace a dead one, so they never mark it as down. */
+const ONE_OF_THREE_DEAD: Case = {
+  ...DOWN_IN_SECOND_CLUSTER,
+  series: {
+    ...machine('3x80'),
+    'up{job="keymesh",instance="b"}': '1x5 0x80',
+    'keymesh_ready{job="keymesh",instance="b"}': '1x5'
+  },
+  labels: { job: 'keymesh', instance: 'b' },
+  at: '19m'
+}
+
 /** The callers use the KeyMesh client, Redis or S3. */
 const withoutHttp = (name: string, code: string): Case => ({
   ...(CASES[name] as Case),
@@ -405,6 +417,7 @@ test('each problem fires its own alert and no other', (context) => {
   tests.push(ruleTest('no alert for a healthy machine with two processes', healthy))
   tests.push(ruleTest('KeyMeshCertificateExpiry', EXPIRING_CLIENT_CA))
   tests.push(ruleTest('KeyMeshNodeDown', DOWN_IN_SECOND_CLUSTER))
+  tests.push(ruleTest('KeyMeshNodeDown', ONE_OF_THREE_DEAD))
   const configuration = readFileSync('cluster/deploy/prometheus.yaml', 'utf8')
   const [, base = ''] = /external_labels: \{ runbook_base: "(.+)" \}/.exec(configuration) ?? []
   expect(base).toMatch(/^https:.*\/docs$/)
