@@ -370,12 +370,17 @@ export class WriteBackCache {
   }
 
   /**
-   * `groups` must be in ascending order. During a flush, the view shows the state either before or
-   * after it, never a mixture.
+   * A view in key order. During a flush, it shows the state either before or after it, never a
+   * mixture.
    */
-  snapshot(...groups: readonly GroupId[]): GroupView {
+  snapshot(group: GroupId): GroupView {
+    return new GroupView(this.#store, [this.#group(group).prefix])
+  }
+
+  /** The same for a transfer, in the order that is cheapest to read. `groups` must ascend. */
+  snapshotToSend(...groups: readonly GroupId[]): GroupView {
     const prefixes = groups.map((group) => this.#group(group).prefix)
-    return new GroupView(this.#store, prefixes)
+    return new GroupView(this.#store, prefixes, this.#store.sortedBytesMax)
   }
 
   /** Reads a range as of this call, including unflushed changes. */

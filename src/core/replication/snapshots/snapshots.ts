@@ -272,7 +272,7 @@ export class Snapshots {
     const metadata = flusher.durableMetadata(replica)
     const groups = replica.states.groups.toSorted((a, b) => a - b)
     const manifest = { ...metadata, groups, layout: replica.states.layout }
-    const view = cache.snapshot(...groups)
+    const view = cache.snapshotToSend(...groups)
     const transfer = ++this.#transfer
     this.#kept.keep(replica, node, metadata.index)
     const sender = new SnapshotSender(

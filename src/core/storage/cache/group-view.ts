@@ -3,7 +3,7 @@ import type { DiskFault } from '../../../base/platform/disk.ts'
 import type { KeyRange, PageEntry } from '../../../base/platform/state-store.ts'
 import { compareBytes } from '../../../base/protocol/bytes.ts'
 import { isReference } from '../layout/reference.ts'
-import { prefixRange, rangeAfter, subKeyOf } from '../layout/store-keys.ts'
+import { prefixRange, rangeAfter, stateKey, subKeyOf } from '../layout/store-keys.ts'
 import { FileOrder } from '../values/file-order.ts'
 import type { SeparatedStore } from '../values/separated-store.ts'
 import type { ValueView } from '../values/value-views.ts'
@@ -14,6 +14,9 @@ type OnPage = (fault: DiskFault | undefined, entries: readonly PageEntry[]) => v
 /** In the rows of several groups, this entry ends those of one group. No row has an empty key. */
 export const NEXT_GROUP: StateEntry = [new Uint8Array(0), new Uint8Array(0)]
 
+/** A read from here finds no row. Unlike one of an empty range, it yields to the event loop. */
+const AFTER_ALL_ROWS = Uint8Array.of(0xff)
+
 export const withSubKey = ([key, value]: PageEntry): StateEntry => [subKeyOf(key), value]
 
 const keepingVerified = (entry: PageEntry): PageEntry =>
@@ -23,7 +26,8 @@ const keepingVerified = (entry: PageEntry): PageEntry =>
  * The durable state of groups at one moment. Later flushes are not visible.
  *
  * The rows are read in key order, so that the store can forget the old values of the keys that have
- * been passed. But references are held back, and their values are read in the order of the files.
+ * been passed. With `sortedBytesMax` above 0, up to that many bytes of references are held back,
+ * and their values are read in the order of the files. A page may then take many reads.
  */
 export class GroupView {
   readonly #view: ValueView
@@ -38,12 +42,12 @@ export class GroupView {
   #ready: PageEntry[] = []
 
   /** `prefixes` are those of the groups' generations, in ascending order. */
-  constructor(store: SeparatedStore, prefixes: readonly Uint8Array[]) {
+  constructor(store: SeparatedStore, prefixes: readonly Uint8Array[], sortedBytesMax = 0) {
     this.#groups = prefixes.map(prefixRange)
     const [first, last] = [this.#groups[0], this.#groups.at(-1)] as [KeyRange, KeyRange]
     this.#unread = { gte: first.gte, lt: last.lt }
     this.#view = store.view(this.#unread)
-    this.#sortedBytesMax = store.sortedBytesMax
+    this.#sortedBytesMax = sortedBytesMax
   }
 
   /**
@@ -69,17 +73,22 @@ export class GroupView {
   }
 
   #add(rows: readonly PageEntry[]): void {
-    const { lt } = this.#groups[0] as KeyRange
+    const { gte: prefix, lt } = this.#groups[0] as KeyRange
     const own = this.#groups.length === 1 ? rows : rows.filter(([key]) => compareBytes(key, lt) < 0)
-    const last = own.at(-1)
-    if (last !== undefined) this.#unread = rangeAfter(this.#unread, last[0])
-    this.#hasReadGroup = last === undefined || own.length < rows.length
+    const last = own.length < rows.length ? undefined : own.at(-1)
+    this.#hasReadGroup = last === undefined
+    this.#unread = last
+      ? rangeAfter(this.#unread, last[0])
+      : { gte: this.#groups[1]?.gte ?? stateKey(prefix, AFTER_ALL_ROWS), lt: this.#unread.lt }
+    const before = this.#heldBack.bytes
     for (const row of own) {
       if (this.#sortedBytesMax > 0 && isReference(row[1])) this.#heldBack.add(row)
       else this.#ready.push(row)
     }
     const { bytes } = this.#heldBack
-    if (bytes === 0 || (bytes < this.#sortedBytesMax && !this.#hasReadGroup)) return
+    // Leaves room for twice this page, because a full buffer would double.
+    const hasRoom = bytes + 2 * (bytes - before) < this.#sortedBytesMax
+    if (bytes === 0 || (hasRoom && !this.#hasReadGroup)) return
     probe('storage: values are read in the order of their files')
     this.#sorted = this.#heldBack.sorted()
     this.#heldBack = new FileOrder()
@@ -100,10 +109,8 @@ export class GroupView {
       const entries = found.map(keepingVerified)
       // With room left in the page, `#takeSorted` has taken all rows.
       const endsGroup = this.#hasReadGroup && this.#ready.length === 0 && found.length < limit
-      const following = this.#groups[1]
-      if (endsGroup && following !== undefined) {
+      if (endsGroup && this.#groups.length > 1) {
         this.#groups.shift()
-        this.#unread = { gte: following.gte, lt: this.#unread.lt }
         this.#hasReadGroup = false
         entries.push(NEXT_GROUP)
       }

@@ -193,7 +193,7 @@ export class SeparatedStore implements StateStore {
     return this.#version
   }
 
-  /** The memory in which a view of whole groups may sort references, or 0 for key order. */
+  /** The memory in which a transfer may sort references, or 0 for key order. */
   get sortedBytesMax(): number {
     return this.#version >= FILE_ORDER_SINCE ? this.#options.limits.valueFileBytes / 16 : 0
   }

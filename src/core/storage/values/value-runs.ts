@@ -3,9 +3,9 @@ import type { FileNumber, Location } from '../layout/reference.ts'
 import { transientSpace, valueFileName } from './value-files.ts'
 
 /*
- * Values that were written in the order of their keys lie close together: after a bulk load, a
- * snapshot or a collection. A reader of many values takes each such run in one system call, and a
- * prefetch hands it to one thread.
+ * The values of a page lie close together if they were written in the order of their keys, as by a
+ * collection, or if the page is in the order of the files. A reader of many values takes each such
+ * run in one system call, and a prefetch hands it to one thread.
  */
 
 /** A gap of less than a memory page adds no read of the device. */

@@ -7,6 +7,7 @@ import { statePrefix, subKeyOf } from '../../../../../src/core/storage/layout/st
 import { keyText } from '../../../../../src/core/storage/structures/key-text.ts'
 import { numbers, recordOf } from '../values/records.ts'
 import { keyOf, LIMITS, SeparatedHarness } from '../values/store-harness.ts'
+import { CacheHarness } from './cache-harness.ts'
 
 const GROUPS = [1, 2]
 const [FLUSHES, KEYS_PER_FLUSH] = [10, 20]
@@ -32,7 +33,8 @@ function scattered(version: number, valueFileBytes = MIB) {
     )
   )
   const prefixes = GROUPS.map((group) => statePrefix(group, 0))
-  return { harness, written, expected, view: new GroupView(harness.store, prefixes) }
+  const view = new GroupView(harness.store, prefixes, harness.store.sortedBytesMax)
+  return { harness, written, expected, view }
 }
 
 const textOf = (key: Uint8Array, value: Uint8Array): string => `${keyText(key)} ${keyText(value)}`
@@ -101,12 +103,41 @@ test.each([1, 2, 17, 200, 500].flatMap((limit) => [4_000, 40_000].map((bytes) =>
 )
 
 test('a view holds back a bounded number of references', () => {
-  const { harness, view } = scattered(6, 16_000)
+  const { harness, view } = scattered(6, 40_000)
   const all = readAll(harness, view, 1)[0] ?? []
   const places = byKey(all).map((row, i) => Math.abs(all.indexOf(row) - i))
-  // A sixteenth of a file has room for twelve references, with up to as many short rows between.
+  // A sixteenth of a file has room for 28 references, and up to 20 short rows lie between them.
   expect(Math.max(...places)).toBeGreaterThan(1)
-  expect(Math.max(...places)).toBeLessThanOrEqual(24)
+  expect(Math.max(...places)).toBeLessThanOrEqual(48)
+})
+
+test('a view does not return to a group whose rows it has read', () => {
+  const { harness } = scattered(6)
+  const starts: Uint8Array[] = []
+  const open = harness.rows.view.bind(harness.rows)
+  harness.rows.view = (whole) => {
+    const rows = open(whole)
+    const page: typeof rows.page = (range, ...rest) => {
+      starts.push(range.gte)
+      rows.page(range, ...rest)
+    }
+    return { page, release: () => rows.release() }
+  }
+  readAll(harness, new GroupView(harness.store, [statePrefix(1, 0)], MIB), 10)
+  // New keys at the end of the group, such as blocks of the history, would be passed each time.
+  expect(starts.slice(-10).map((key) => [...subKeyOf(key)])).toEqual(Array(10).fill([0xff]))
+})
+
+test('a background check reads one page of rows at a time', () => {
+  const harness = new CacheHarness('check', { valueLimits: { ...LIMITS, valueFileBytes: MIB } })
+  harness.cache.setVersion(6)
+  harness.run(100)
+  for (const i of numbers(50)) harness.set(1, `x${99 - i}`, 'v'.repeat(200))
+  harness.flush()
+  const firstKey = (view: GroupView): string =>
+    harness.wait((done) => view.next(5, (_, [first]) => done(keyText(first?.[0] as Uint8Array))))
+  expect(firstKey(harness.cache.snapshot(1))).toBe('x50')
+  expect(firstKey(harness.cache.snapshotToSend(1))).toBe('x99')
 })
 
 test('a damaged value in a run is named', () => {

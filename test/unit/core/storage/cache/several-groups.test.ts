@@ -43,7 +43,7 @@ test.each([1, 2, 3, 4, 100])('a view has just its groups, in pages of %i rows', 
   const harness = start('view', [1, 2, 3, 4, 5, 6])
   harness.set(3, 'b', 'new')
   harness.flush()
-  const view = harness.cache.snapshot(2, 3, 5)
+  const view = harness.cache.snapshotToSend(2, 3, 5)
   harness.set(2, 'a', 'later')
   harness.set(5, 'c', undefined)
   harness.flush()
@@ -52,13 +52,15 @@ test.each([1, 2, 3, 4, 100])('a view has just its groups, in pages of %i rows', 
 
 test('a view marks the end of an empty group', () => {
   const harness = start('empty', [2])
-  expect(readAll(harness, harness.cache.snapshot(1, 2, 3, 4), 2)).toEqual(rowsOf({}, OLD, {}, {}))
+  expect(readAll(harness, harness.cache.snapshotToSend(1, 2, 3, 4), 2)).toEqual(
+    rowsOf({}, OLD, {}, {})
+  )
 })
 
 test('a view omits a snapshot that one of its groups is receiving', () => {
   const harness = start('generations')
   harness.wait((done) => harness.cache.receive(1, 2).put(rowsOf(NEW, NEW), done))
-  expect(readAll(harness, harness.cache.snapshot(1, 2), 2)).toEqual(rowsOf(OLD, OLD))
+  expect(readAll(harness, harness.cache.snapshotToSend(1, 2), 2)).toEqual(rowsOf(OLD, OLD))
 })
 
 test.each([1, 2, 3, 100])('a snapshot in pages of %i rows replaces and drops groups', (size) => {
