@@ -115,8 +115,8 @@ test('a view does not return to a group whose rows it has read', () => {
   const { harness } = scattered(6)
   const starts: Uint8Array[] = []
   const open = harness.rows.view.bind(harness.rows)
-  harness.rows.view = (whole) => {
-    const rows = open(whole)
+  harness.rows.view = () => {
+    const rows = open()
     const page: typeof rows.page = (range, ...rest) => {
       starts.push(range.gte)
       rows.page(range, ...rest)

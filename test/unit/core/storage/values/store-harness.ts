@@ -129,7 +129,7 @@ export class SeparatedHarness {
   }
 
   /** Reads `view` to its end, and releases it. */
-  content(view = this.store.view(ALL_STATES), limit = 7): Record<string, string> {
+  content(view: StateView = this.store.view(ALL_STATES), limit = 7): Record<string, string> {
     const content: Record<string, string> = {}
     for (let rest = ALL_STATES; ; ) {
       const entries = this.page(view, rest, limit)
