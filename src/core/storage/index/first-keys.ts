@@ -89,7 +89,8 @@ export class FirstKeysRead {
 
   #readPage(limit: number): void {
     const { rows, index, deletedHeads, storeChanges, onFault } = this.#deps
-    if (!index.isComplete) return this.#done(undefined)
+    const build = index.completeBuild
+    if (build === undefined) return this.#done(undefined)
     const before: Changes[] = []
     for (const { group, unflushed } of this.#groups.values()) before.push({ group, unflushed })
     const storeChangesBefore = storeChanges()
@@ -98,7 +99,7 @@ export class FirstKeysRead {
     readLatestPage(rows, entryRange(range), limit, (fault, entries) => {
       if (fault !== undefined) return onFault(fault)
       const stored = this.#decode(entries, range, isLastPage(entries, limit))
-      if (stored === undefined || !index.isComplete) return this.#done(undefined)
+      if (stored === undefined || index.completeBuild !== build) return this.#done(undefined)
       const changes = this.#changesSince(before)
       if (changes === undefined) return this.start()
       const kept = storeChanges() === storeChangesBefore ? this.#withoutDeleted(stored) : stored

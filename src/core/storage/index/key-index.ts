@@ -93,6 +93,11 @@ export class KeyIndex {
     return this.#next === undefined && !this.isHeldBack
   }
 
+  /** Undefined while the index is incomplete. A read is valid if this is the same at both ends. */
+  get completeBuild(): number | undefined {
+    return this.isComplete ? this.#build : undefined
+  }
+
   /**
    * Call when a lookup has found no row. A damaged block can hide a record, and LevelDB does not
    * notice. Verifying the blocks costs several lookups, so it is skipped if the index, which lies

@@ -162,6 +162,29 @@ test('a read of the index has the keys of a snapshot that overtakes it', () => {
   expect(harness.compared).toBe(1)
 })
 
+test('a read of a damaged index gives up, also if a whole build overtakes it', () => {
+  const harness = new IndexHarness('slow read')
+  const { base, cache } = harness
+  cache.setVersion(6)
+  for (const name of ['a', 'b', 'c']) harness.put(name)
+  base.flush()
+  harness.tickFor(500)
+  expect(harness.list()).toEqual(['a', 'b', 'c'])
+  base.store.alter([{ key: base.store.all(INDEX)[1]?.[0] as Uint8Array, value: undefined }])
+  const [gte, lt] = dataSpan({ start: utf8(''), end: undefined })
+  const results: unknown[] = []
+  base.store.delayMs = 2_000
+  cache.readFirstKeys(GROUPS, { range: { gte, lt }, limit: 9, part: 'whole' }, (keys) =>
+    results.push(keys)
+  )
+  base.store.delayMs = 0
+  cache.keyIndex.invalidate()
+  harness.tickFor(1_000)
+  expect([harness.list(), results]).toEqual([['a', 'b', 'c'], []])
+  harness.tickFor(1_500)
+  expect(results).toEqual([undefined])
+})
+
 test('a store of version 4 is indexed and converted while it is written', () => {
   const harness = new IndexHarness('upgrade')
   harness.cache.setVersion(4)
