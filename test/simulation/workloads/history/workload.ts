@@ -16,6 +16,8 @@ const READ_PAUSE_MS_MAX = 1_500
 const OPEN_SNAPSHOTS_MAX = 3
 const FINAL_SNAPSHOTS = 2
 const RETRY_MS = 100
+/** A feed with a small buffer delivers only about 25 changes for each poll. */
+const POLL_MS = 20
 /** Includes the time after which the snapshots of killed clients end. */
 const FINISHED_MS_MAX = 60_000
 
@@ -118,9 +120,12 @@ export class HistoryWorkload implements Workload {
 
   #repeat(problem: string, step: () => boolean): void {
     const { cluster } = this.#reference
-    for (const end = cluster.sim.now + FINISHED_MS_MAX; !step(); cluster.run(RETRY_MS)) {
+    for (const end = cluster.sim.now + FINISHED_MS_MAX; !step(); ) {
       if (cluster.sim.now > end) throw new Violation(`after the faults, ${problem}`)
-      this.#feed.poll(false)
+      for (let ms = 0; ms < RETRY_MS; ms += POLL_MS) {
+        this.#feed.poll(false)
+        cluster.run(POLL_MS)
+      }
     }
   }
 
