@@ -51,9 +51,14 @@ export function checkRebuildWithoutRoom(
   cluster.run(2_000)
   const change = { type: 'drain', node: drained.name } as const
   call({ kind: 'mutate', group: SYSTEM_GROUP, operation: { type: 'change-cluster', change } })
+  // A node can gain the room by dropping the history of its other partitions.
+  const lacksRoom = (node: SimulatedNode): boolean =>
+    node.store.space().freeBytes - lowBytesOf(node) < KEYS * VALUE_BYTES
+  let withoutRoom = receivers
   for (let ms = 0; ms < WATCHED_MS; ms += 50) {
     cluster.run(50)
-    const receiver = receivers.find(hasRows)
+    withoutRoom = withoutRoom.filter(lacksRoom)
+    const receiver = withoutRoom.find(hasRows)
     if (receiver !== undefined)
       throw new Violation(`${receiver.name} gets a copy of group ${group}, which cannot fit`)
   }
