@@ -30,6 +30,7 @@ export class Upgrades {
   readonly #random: Random
   readonly #process: Process
   #stopped: boolean
+  #isUpgrading = false
 
   constructor(cluster: SimulatedCluster) {
     this.#cluster = cluster
@@ -51,7 +52,7 @@ export class Upgrades {
         this.count++
         if (this.#random.below(4) === 0) this.#upgrade()
         else this.#replace()
-        this.start()
+        if (!this.#isUpgrading) this.start()
       }
     )
   }
@@ -101,13 +102,13 @@ export class Upgrades {
       type: 'change-cluster',
       change: { type: 'upgrade', version: PROTOCOL_VERSION }
     } as const
-    this.#stopped = true
+    this.#isUpgrading = true
     sim.trace('upgrade')
     const call = { kind: 'mutate', group: SYSTEM_GROUP, operation } as const
     pick(this.#random, clients).call(call, TIMEOUT_MS, (outcome) => {
       const isRefused = !outcome.ok && outcome.failure.outcome === 'not_applied'
       if (!isRefused) return
-      this.#stopped = false
+      this.#isUpgrading = false
       this.start()
     })
   }
