@@ -234,6 +234,54 @@ export const SPACE_MUTANTS: readonly Mutant[] = [
     ]
   },
   {
+    id: 'M8961',
+    detectedBy: OWN_WRITES,
+    description: 'a follower that drops appends reports room',
+    edits: [
+      {
+        file: 'src/core/replication/writes/disk-space.ts',
+        from: 'budget.onDroppedAppend(log)',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M8962',
+    detectedBy: OWN_WRITES,
+    description: 'a full follower relies on one that has no state',
+    edits: [
+      {
+        file: 'src/core/replication/writes/disk-space.ts',
+        from: ' && !diskSpace.hasDiscarded(node)',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M8963',
+    detectedBy: OWN_WRITES,
+    description: 'a low disk flushes only after a refusal',
+    edits: [
+      {
+        file: 'src/core/replication/writes/write-budget.ts',
+        from: '||= this.#appliedBytes > 0',
+        to: '||= false'
+      }
+    ]
+  },
+  {
+    id: 'M8964',
+    detectedBy: OWN_WRITES,
+    description: 'a follower counts renewals of locks as new data',
+    edits: [
+      {
+        file: 'src/core/replication/writes/write-cost.ts',
+        from: "=== 'frees' ? 0 : bytes",
+        to: "=== 'frees' ? bytes : bytes"
+      }
+    ]
+  },
+  {
     id: 'M8601',
     detectedBy: OWN_WRITES,
     description: 'a full disk keeps its garbage',

@@ -19,7 +19,7 @@ interface DiskMonitorOptions {
   readonly limits: NodeLimits
   readonly fatal: (fault: Error) => void
   /** Returns undefined for a peer that is unreachable. */
-  readonly reportOf: (peer: NodeId) => Pick<HealthReport, 'shortfall'> | undefined
+  readonly reportOf: (peer: NodeId) => Pick<HealthReport, 'shortfall' | 'space'> | undefined
 }
 
 /** A disk stops being `full` at this multiple of that threshold, which prevents flapping. */
@@ -130,15 +130,20 @@ export class DiskMonitor implements DiskSpace {
     return node === this.#options.self ? this.level : (this.#peerLevels.get(node) ?? 'ok')
   }
 
-  /** Why the node cannot take even a small write that stores something, if it cannot. */
   get shortfall(): Shortfall | undefined {
-    return this.budget.shortfallOf(0, 'stores')
+    return this.budget.shortfall
   }
 
   roomOf(node: NodeId): Room {
     const report = node === this.#options.self ? this : this.#options.reportOf(node)
     if (report === undefined) return 'unknown'
+    if (this.hasDiscarded(node)) return 'lasting'
     return report.shortfall ?? (this.levelOf(node) === 'full' ? 'lasting' : 'enough')
+  }
+
+  hasDiscarded(peer: NodeId): boolean {
+    if (peer === this.#options.self) return false
+    return (this.#options.reportOf(peer)?.space?.discarded.length ?? 0) > 0
   }
 
   /** The part of the reserve whose release would give space to the state. */

@@ -25,6 +25,8 @@ const random = seededRandom('values')
 const newValue = (): string => Buffer.from(random.bytes(0.75 * VALUE_BYTES)).toString('base64')
 const freeBytesOf = (of: SimulatedNode['disk' | 'store']): number => of.space().freeBytes
 const fileBytesOf = ({ server }: SimulatedNode) => server?.services.cache.values.fileBytes ?? 0
+const followersOf = ({ cluster }: Program): SimulatedNode[] =>
+  cluster.nodes.filter(({ server }) => !server?.nodeReplicas.get(1)?.isLeader)
 
 type Write = (kv: KeyMesh, key: string, round: number) => Promise<unknown>
 
@@ -163,6 +165,11 @@ for (const name of Object.keys(WRITES)) {
 for (const seed of ['locks1', 'locks8'])
   longTest(`locks stall no flush with the seed ${seed}`, () => floodLowLogs('locks', seed))
 
+// With these seeds, the smallest follower drops an append early, and then needs a snapshot.
+test.each(['locks3', 'locks21'])('a follower that lags does not count as having room: %s', (seed) =>
+  floodLowLogs('locks', seed)
+)
+
 const LONG_KEYS = KEYS.map((key) => key.padEnd(1_000, '.'))
 const ONE_SMALL_LOG = { ...SMALL, ...ONE_NODE, limits: SMALL_LOG_LIMITS }
 
@@ -230,8 +237,7 @@ test.each([{}, { ttl }])('a low disk flushes the deletes of long keys with %o', 
 longTest('puts leave a follower the room to delete while the third node is down', async () => {
   await runChecked('node down', SMALL, async (program) => {
     await fill(program)
-    const { nodes } = program.cluster
-    const [down, small] = nodes.filter(({ server }) => !server?.nodeReplicas.get(1)?.isLeader)
+    const [down, small] = followersOf(program)
     down?.kill()
     limitStore(small as SimulatedNode, 0.9 * LOW_BYTES)
     await program.runtime.sleep(1_500)
@@ -338,11 +344,9 @@ test('a burst does not fill a disk that has become low since the last tick', asy
 
 test('a needed follower takes no append that would fill its disk', async () => {
   await runChecked('oversized', { ...SMALL, limits: SMALL_LOG_LIMITS }, async (program) => {
-    const { clients, cluster, runtime } = program
+    const { clients, runtime } = program
     await clients[0].put('first', 'value')
-    const leads = ({ server }: SimulatedNode): boolean =>
-      server?.nodeReplicas.get(1)?.isLeader === true
-    const [down, small] = cluster.nodes.filter((node) => !leads(node)) as SimulatedNode[]
+    const [down, small] = followersOf(program)
     down?.kill()
     await runtime.sleep(3_000)
     const restore = limitStoreAndLog(small as SimulatedNode, 1.1 * LOW_BYTES)
@@ -359,9 +363,9 @@ test.each([5, 6])(
   'a leader with room does not outrun two low followers at version %i',
   async (version) => {
     await runChecked('outrun', { ...SMALL, version, history: FULL_HISTORY }, async (program) => {
-      const { cluster, runtime } = program
+      const { runtime } = program
       await fill(program)
-      const small = cluster.nodes.filter(({ server }) => !server?.nodeReplicas.get(1)?.isLeader)
+      const small = followersOf(program)
       for (const node of small) limitStore(node, 0.7 * LOW_BYTES)
       await runtime.sleep(1_500)
       // The entries are short, but the history gets two copies of each value.
@@ -376,6 +380,56 @@ test.each([5, 6])(
     })
   }
 )
+
+test('a full follower takes deletes while the other has discarded its state', async () => {
+  await runChecked('discarded', { ...SMALL, limits: SMALL_LOG_LIMITS }, async (program) => {
+    const { clients, runtime } = program
+    await clients[0].put('first', newValue())
+    await runtime.sleep(2_000)
+    const [full, behind] = followersOf(program) as [SimulatedNode, SimulatedNode]
+    behind.kill()
+    await fill(program)
+    limitStore(behind, 1.5 * LOW_BYTES)
+    behind.boot()
+    while (behind.server?.nodeReplicas.discardedLogs.length === 0) await runtime.sleep(100)
+    limitStore(full, 0.9 * FULL_BYTES)
+    await runtime.sleep(2_000)
+    await expect(clients[0].put('second', newValue())).rejects.toThrow(/almost full/)
+    await Promise.all(KEYS.map((key) => clients[1].delete(key)))
+    await runtime.sleep(30_000)
+    expect(behind.server?.nodeReplicas.discardedLogs).toEqual([])
+    await clients[0].put('second', newValue())
+  })
+})
+
+test('large renewals of locks leave a low disk time for deletes', async () => {
+  await runChecked('renewals', { ...SMALL, limits: SMALL_LOG_LIMITS }, async (program) => {
+    const { clients, cluster, runtime } = program
+    await fill(program)
+    await Promise.all(LONG_KEYS.map((key) => clients[0].lock(key)))
+    await runtime.sleep(2_000)
+    for (const node of cluster.nodes) limitStore(node, 1.8 * FULL_BYTES)
+    // These deletes free nothing, so the disks stay as low as they are.
+    const endsAt = cluster.sim.now + 10_000
+    let count = 0
+    for (; cluster.sim.now < endsAt; count++) {
+      await clients[1].delete('missing')
+      await runtime.sleep(50)
+    }
+    expect(count).toBeGreaterThan(80)
+  })
+})
+
+test('a follower just above its floor takes large renewals of locks', async () => {
+  await runChecked('behind renewals', SMALL, async (program) => {
+    await fill(program)
+    await Promise.all(LONG_KEYS.slice(0, 40).map((key) => program.clients[0].lock(key)))
+    await program.runtime.sleep(2_000)
+    limitStore(followersOf(program)[0] as SimulatedNode, 1.6 * FULL_BYTES)
+    await program.runtime.sleep(4_000)
+    await expectDeletesFreeSpace(program)
+  })
+})
 
 test('deletes that two snapshots copy wait for them instead of filling the disk', async () => {
   await runChecked('copied twice', { ...SMALL, ...ONE_NODE }, async (program) => {

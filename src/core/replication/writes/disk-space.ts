@@ -23,6 +23,7 @@ import {
   removesMore,
   rewrittenByEntry,
   rewrittenBytes,
+  storedByEntry,
   type WrittenPartition
 } from './write-cost.ts'
 
@@ -41,6 +42,8 @@ export interface DiskSpace {
   readonly isLow: boolean
   levelOf(node: NodeId): DiskLevel
   roomOf(node: NodeId): Room
+  /** Whether a peer has deleted a state for a snapshot, which needs the space that seems free. */
+  hasDiscarded(peer: NodeId): boolean
   readonly budget: WriteBudget
   /** The reserved bytes that the node can still use when its disk is full. */
   readonly spareBytes: number
@@ -260,7 +263,7 @@ function isRenewal(replica: WrittenPartition, operation: Operation): boolean {
  * Whether a follower must drop an append because its disk lacks room or its store is backlogged. If
  * the leader's disk is full too, or no majority has space, the follower catches up using its disk
  * reserve. It can then become leader, and no uncommitted entry blocks the ones that reads need.
- * This takes limited space, because the leader accepts no writes in either case.
+ * This takes limited space, because the leader then accepts at most deletes.
  *
  * A replica without a state must not count towards a majority. It only helps a new leader to commit
  * as far as a snapshot for it must reach.
@@ -282,7 +285,8 @@ export function mustDropAppend(log: FollowingLog, message: Message, diskSpace: D
   if (message.entries.every(isNeededByReads)) return false
   if (diskSpace.level !== 'full') return true
   const leader = log.nodeOf(message.from)
-  const hasSpace = (node: NodeId): boolean => diskSpace.levelOf(node) !== 'full'
+  const hasSpace = (node: NodeId): boolean =>
+    diskSpace.levelOf(node) !== 'full' && !diskSpace.hasDiscarded(node)
   if (
     leader === undefined ||
     (hasSpace(leader) && holdsForMajority(log.raft.configuration, hasSpace))
@@ -296,25 +300,32 @@ const bytesOf = (entries: readonly Entry[]): number =>
 
 /**
  * Charges a follower's entries to the budget, if they fit. One that its log needs takes them a few
- * at a time even below the floor, because the deletes that end the shortage come after them.
+ * at a time even below the floor, because the deletes that end the shortage come after them. So
+ * does any follower if only commands that free space would take it below the floor.
  */
 function takesBudget(log: FollowingLog, entries: readonly Entry[], diskSpace: DiskSpace): boolean {
   const bytes = bytesOf(entries)
   if (bytes === 0) return true
   // This comes first, because the copies can be counted only by reading their values.
-  if (!mayFollow(log, bytes, costOf(bytes), diskSpace)) return false
+  if (!mayFollow(log, entries, 0, diskSpace)) return false
   // A touch or a delete is short in the log, but the history and backups copy its value.
   let copiedBytes = 0
   if (diskSpace.level !== 'ok')
     for (const entry of entries) copiedBytes += rewrittenByEntry(log, entry)
-  const cost = costOf(bytes + copiedBytes)
-  if (copiedBytes > 0 && !mayFollow(log, bytes, cost, diskSpace)) return false
-  diskSpace.budget.charge(log, cost)
+  if (copiedBytes > 0 && !mayFollow(log, entries, copiedBytes, diskSpace)) return false
+  diskSpace.budget.charge(log, costOf(bytes + copiedBytes))
   return true
 }
 
-function mayFollow(log: LogPort, bytes: number, cost: number, diskSpace: DiskSpace): boolean {
+function mayFollow(
+  log: LogPort,
+  entries: readonly Entry[],
+  copiedBytes: number,
+  diskSpace: DiskSpace
+): boolean {
   const { budget } = diskSpace
+  const bytes = bytesOf(entries)
+  const cost = costOf(bytes + copiedBytes)
   if (budget.shortfallOf(cost, 'follows') === undefined) return true
   budget.wantsFlush = true
   const self = log.nodeOf(log.id)
@@ -324,5 +335,9 @@ function mayFollow(log: LogPort, bytes: number, cost: number, diskSpace: DiskSpa
   const hasRoom = (node: NodeId): boolean =>
     node !== self && isKnown(node) && diskSpace.roomOf(node) === 'enough'
   const isNeeded = !holdsForMajority(log.raft.configuration, hasRoom)
-  return isNeeded && !budget.isTooLarge(bytes) && !budget.shortfallOf(cost, 'removes')
+  const storedBytes = entries.reduce((sum, entry) => sum + storedByEntry(entry), copiedBytes)
+  const mayPass = isNeeded || !budget.shortfallOf(costOf(storedBytes), 'follows')
+  if (mayPass && !budget.isTooLarge(bytes) && !budget.shortfallOf(cost, 'removes')) return true
+  budget.onDroppedAppend(log)
+  return false
 }

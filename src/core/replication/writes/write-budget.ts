@@ -70,10 +70,12 @@ interface Charges {
 }
 
 export class WriteBudget {
-  /** Set while refused writes wait for the next flush, which ends the pending charges. */
+  /** Set while writes wait or would wait for the next flush, which ends the pending charges. */
   wantsFlush = false
   readonly #disk: BudgetedDisk
   readonly #charges = new Map<LogPort, Charges>()
+  /** The last index of each log that has stored no entry since it dropped an append. */
+  readonly #stalled = new Map<LogPort, number>()
   #chargedBytes = 0
   #unmeasuredBytes = 0
   /** The charges that have ended since the last flush began. */
@@ -84,6 +86,15 @@ export class WriteBudget {
     this.#disk = disk
   }
 
+  /**
+   * Why the node cannot take even a small write that stores something, if it cannot. A follower
+   * that drops appends keeps its free space. If it reported that as room, its leader would go on
+   * accepting writes, and fill the other followers.
+   */
+  get shortfall(): Shortfall | undefined {
+    return this.shortfallOf(0, 'stores') ?? (this.#stalled.size > 0 ? 'passing' : undefined)
+  }
+
   /** Why a write that costs `bytes` cannot start now, if it cannot. */
   shortfallOf(bytes: number, purpose: Purpose): Shortfall | undefined {
     const { usableBytes, unflushedBytes, garbageBytes, fullBytes } = this.#disk
@@ -92,8 +103,7 @@ export class WriteBudget {
     const pendingBytes = Math.max(COPIES * unflushedBytes, this.#appliedBytes) + this.#chargedBytes
     const spareBytes = usableBytes - FLOORS[purpose] * fullBytes - marginBytes - bytes
     if (spareBytes >= pendingBytes) return undefined
-    if (purpose === 'removes')
-      return pendingBytes <= PENDING_SHARE_MAX * (usableBytes - fullBytes) ? undefined : 'passing'
+    if (purpose === 'removes') return this.#holdsUpRemovals(pendingBytes) ? 'passing' : undefined
     const returningBytes = Math.max(0, garbageBytes - UNCOLLECTED_SHARE * fullBytes)
     return spareBytes + returningBytes >= 0 ? 'passing' : 'lasting'
   }
@@ -128,10 +138,16 @@ export class WriteBudget {
     this.#disk.measure()
   }
 
+  onDroppedAppend(log: LogPort): void {
+    this.#stalled.set(log, log.raft.status.lastIndex)
+  }
+
   /** Call when `unflushedBytes` has been updated. */
   tick(flushCount: number, isOpen: (log: LogPort) => boolean): void {
     if (flushCount !== this.#flushCount) [this.#appliedBytes, this.wantsFlush] = [0, false]
     this.#flushCount = flushCount
+    for (const [log, index] of this.#stalled)
+      if (!isOpen(log) || log.raft.status.lastIndex !== index) this.#stalled.delete(log)
     this.#chargedBytes = 0
     for (const [log, charges] of this.#charges) {
       // A follower may never apply its entries, and has to store no more than the leader allows.
@@ -146,5 +162,11 @@ export class WriteBudget {
       if (bytes === 0) this.#charges.delete(log)
       this.#chargedBytes += bytes
     }
+    // A follower that flushed only after a refusal would drop every large append once.
+    this.wantsFlush ||= this.#appliedBytes > 0 && this.#holdsUpRemovals(this.#appliedBytes)
+  }
+
+  #holdsUpRemovals(pendingBytes: number): boolean {
+    return pendingBytes > PENDING_SHARE_MAX * (this.#disk.usableBytes - this.#disk.fullBytes)
   }
 }

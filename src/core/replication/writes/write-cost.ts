@@ -1,7 +1,7 @@
 import type { Operation } from '../../../base/protocol/command.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { DATA_CODEC, type DataOperation } from '../../../base/protocol/key-operation.ts'
-import { partsOf } from '../../../base/protocol/operations.ts'
+import { partsOf, spaceOf } from '../../../base/protocol/operations.ts'
 import type { Entry } from '../../raft/types.ts'
 import { resultUnlessDamaged } from '../../state/damage.ts'
 import { decodeBody, keepCommands, takeCommands } from '../../state/log-entry.ts'
@@ -66,15 +66,28 @@ export function copiesTwice(
 }
 
 /** Like `rewrittenBytes` with the copies, for an entry that a follower receives. */
-export function rewrittenByEntry(log: LogPort & LocalPartitions, { kind, data }: Entry): number {
+export const rewrittenByEntry = (log: LogPort & LocalPartitions, entry: Entry): number =>
+  sumOverCommands(entry, (operation, _, group = log.group) => {
+    const replica = log.get(group)
+    return replica ? rewrittenBytes(replica, operation, log, true) : 0
+  })
+
+/** The bytes of an entry's commands that may add to the state, unlike a renewal or a delete. */
+export const storedByEntry = (entry: Entry): number =>
+  sumOverCommands(entry, (operation, bytes) => (spaceOf(operation) === 'frees' ? 0 : bytes))
+
+function sumOverCommands(
+  { kind, data }: Entry,
+  measure: (operation: Operation, bytes: number, group: GroupId | undefined) => number
+): number {
   if (kind !== 'command') return 0
   const body = decodeBody(data)
   const commands = takeCommands(data, body)
   keepCommands(data, commands)
   let bytes = 0
   for (const [i, command] of commands.entries()) {
-    const replica = log.get(body.groups?.[i] ?? log.group)
-    if (command && replica) bytes += rewrittenBytes(replica, command.operation, log, true)
+    if (command)
+      bytes += measure(command.operation, body.commands[i]?.length ?? 0, body.groups?.[i])
   }
   return bytes
 }
