@@ -182,7 +182,8 @@ const remove: ClientCommand = {
   args: [['[KEY]', KEY[1]]],
   summary: 'delete a key, or all keys with a prefix',
   description: `Deletes KEY, or all keys with a prefix. On a terminal, it asks before it deletes
-by prefix. Exits with 1 if nothing was deleted.`,
+by prefix, except with --json or any redirection. Exits with 1 if nothing was
+deleted.`,
   options: options(CLIENT_SETTINGS, [PREFIX, IF_REVISION, YES, BASE64URL]),
   examples: [
     'keymesh delete user:1',

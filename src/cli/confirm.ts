@@ -10,8 +10,10 @@ import { escapeControls } from './table.ts'
 export async function confirm(question: string, signal: AbortSignal): Promise<boolean> {
   sinkFor(2).write(`${escapeControls(question)} [y/N] `)
   const lines = createInterface({ input: process.stdin, signal })
-  const { value: answer = '' } = await lines[Symbol.asyncIterator]().next()
+  const { value: answer = '', done } = await lines[Symbol.asyncIterator]().next()
   lines.close()
+  // Neither Ctrl-D nor Ctrl-C ends the line of the question.
+  if (done) sinkFor(2).write('\n')
   signal.throwIfAborted()
   return /^y(es)?$/i.test(answer.trim())
 }

@@ -83,10 +83,11 @@ const restore: CliCommand = {
   args: [['[FILE...]', FILES[1]]],
   summary: 'write a backup into a cluster, or return to an earlier moment',
   description: `Checks the backup, then writes its keys over those in the cluster. Other keys
-stay. On a terminal, it asks first if the restored range already has keys. The
-restore ends all locks and watches on that range. For an incremental backup,
-earlier backups in the same directory are found automatically. Files and tables
-stay consistent, and may be in use. An interrupted restore can be run again.
+stay. On a terminal, it asks before it overwrites keys or users, except with
+--json or any redirection. The restore ends all locks and watches on the
+restored range. For an incremental backup, earlier backups in the same directory
+are found automatically. Files and tables stay consistent, and may be in use. An
+interrupted restore can be run again.
 
 With --at, reads the cluster's history instead of a file. It writes only what
 differs, deletes what was created since, and leaves locks and watches alone.

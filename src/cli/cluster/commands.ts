@@ -140,7 +140,8 @@ const set: ClientCommand = {
   balance size|count   whether partitions are spread by their size or number
   joining MODE         open or approved; "auth status" shows if it is approved
 
-On a terminal, it asks before "history 0" and "replicas 1", which delete data.`,
+On a terminal, it asks before "history 0" and "replicas 1", which delete data,
+except with --json or any redirection.`,
   options: options(CLIENT_SETTINGS, [WAIT, YES]),
   examples: [
     'keymesh cluster set',

@@ -62,6 +62,23 @@ test('a restore asks only if its range has keys', async () => {
   expect(await inScript(`restore ${file}`)).toContain('restored 1 key')
 })
 
+test('a restore names all that it overwrites in one question', async () => {
+  const file = join(sandbox.directory, 'backup-with-users')
+  await inScript('role add reader --read u/')
+  await inScript('user add ada --role reader')
+  await inScript('put u/1 old')
+  await inScript(`backup ${file} --with-users`)
+  await inScript('put u/2 new')
+  const losses = 'The cluster has \\d+ keys\\. .* even if revoked since, .*\\. '
+  expect(await onTerminal(`restore ${file}`)).toMatch(RegExp(`${losses}Continue\\? .*exit 1$`, 's'))
+  expect(await onTerminal(`restore ${file} --delete-others`)).toMatch(
+    RegExp(`${losses}Delete 1 key not found in the backup\\? .*exit 1$`, 's')
+  )
+  const onlyKeys = await onTerminal(`restore ${file} --prefix ''`, 'y')
+  expect(onlyKeys).toMatch(/restored \d+ keys as of .*exit 0$/s)
+  expect(onlyKeys).not.toContain('users')
+})
+
 test('history 0 and replicas 1 ask if they delete something', async () => {
   expect(await onTerminal('cluster set history 0')).toMatch(/^history +0 .*exit 0$/ms)
   await inScript('cluster set history 1h')
