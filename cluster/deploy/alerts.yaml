@@ -112,8 +112,11 @@ groups:
           summary: "the 99th percentile of disk syncs on {{ $labels.instance }} is {{ $value | humanizeDuration }}"
 
       - alert: KeyMeshElections
-        # Older nodes lack keymesh_logs, and have one log per group.
-        expr: increase(keymesh_raft_elections_total[10m]) > 3 * (keymesh_logs or keymesh_groups)
+        # Older nodes lack the planned elections and keymesh_logs, and have one log per group.
+        expr: >-
+          (increase(keymesh_raft_elections_total[10m]) - increase(keymesh_raft_planned_elections_total[10m])
+          or increase(keymesh_raft_elections_total[10m]))
+          > 3 * (keymesh_logs or keymesh_groups)
         labels: { severity: warning }
         annotations:
           runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshelections'

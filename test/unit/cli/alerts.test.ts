@@ -361,6 +361,12 @@ const DOWN_IN_SECOND_CLUSTER: Case = {
   at: '3m'
 }
 
+function electionsWithPlanned(count: number): Case {
+  const all = CASES.KeyMeshElections as Case
+  const planned = { [`keymesh_raft_planned_elections_total{${OF}}`]: `17x5 ${17 + count}x80` }
+  return { ...all, series: { ...all.series, ...planned } }
+}
+
 /** Three nodes cannot replace a dead one, so they never mark it as down. */
 const ONE_OF_THREE_DEAD: Case = {
   ...DOWN_IN_SECOND_CLUSTER,
@@ -418,6 +424,8 @@ test('each problem fires its own alert and no other', (context) => {
   tests.push(ruleTest('KeyMeshCertificateExpiry', EXPIRING_CLIENT_CA))
   tests.push(ruleTest('KeyMeshNodeDown', DOWN_IN_SECOND_CLUSTER))
   tests.push(ruleTest('KeyMeshNodeDown', ONE_OF_THREE_DEAD))
+  tests.push(ruleTest('KeyMeshElections', electionsWithPlanned(50)))
+  tests.push(ruleTest('no alert for planned elections', electionsWithPlanned(98)))
   const configuration = readFileSync('cluster/deploy/prometheus.yaml', 'utf8')
   const [, base = ''] = /external_labels: \{ runbook_base: "(.+)" \}/.exec(configuration) ?? []
   expect(base).toMatch(/^https:.*\/docs$/)
