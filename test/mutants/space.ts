@@ -240,8 +240,8 @@ export const SPACE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/replication/writes/disk-space.ts',
-        from: 'budget.onDroppedAppend(log)',
-        to: ''
+        from: 'entries.at(-1)?.index ?? 0',
+        to: '0'
       }
     ]
   },
@@ -252,7 +252,7 @@ export const SPACE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/replication/writes/disk-space.ts',
-        from: ' && !diskSpace.hasDiscarded(node)',
+        from: ' && !lacksState(node)',
         to: ''
       }
     ]
@@ -276,8 +276,8 @@ export const SPACE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/replication/writes/write-cost.ts',
-        from: "=== 'frees' ? 0 : bytes",
-        to: "=== 'frees' ? bytes : bytes"
+        from: "!== 'store-chunks' ? 0 : bytes",
+        to: "!== 'store-chunks' ? bytes : bytes"
       }
     ]
   },

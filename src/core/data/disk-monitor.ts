@@ -3,7 +3,7 @@ import type { Random } from '../../base/platform/random.ts'
 import type { StateStore } from '../../base/platform/state-store.ts'
 import type { HealthReport } from '../../base/protocol/health/report.ts'
 import type { Shortfall } from '../../base/protocol/health/space.ts'
-import type { NodeId } from '../../base/protocol/ids.ts'
+import type { LogId, NodeId } from '../../base/protocol/ids.ts'
 import type { DiskLevel } from '../../base/protocol/limits.ts'
 import { type DiskSpace, LOW_EXIT_FACTOR, type Room } from '../replication/writes/disk-space.ts'
 import { marginFor, WriteBudget } from '../replication/writes/write-budget.ts'
@@ -134,16 +134,16 @@ export class DiskMonitor implements DiskSpace {
     return this.budget.shortfall
   }
 
-  roomOf(node: NodeId): Room {
+  roomOf(node: NodeId, log: LogId): Room {
     const report = node === this.#options.self ? this : this.#options.reportOf(node)
     if (report === undefined) return 'unknown'
-    if (this.hasDiscarded(node)) return 'lasting'
+    if (this.hasDiscarded(node, log)) return 'lasting'
     return report.shortfall ?? (this.levelOf(node) === 'full' ? 'lasting' : 'enough')
   }
 
-  hasDiscarded(peer: NodeId): boolean {
+  hasDiscarded(peer: NodeId, log: LogId): boolean {
     if (peer === this.#options.self) return false
-    return (this.#options.reportOf(peer)?.space?.discarded.length ?? 0) > 0
+    return this.#options.reportOf(peer)?.space?.discarded.includes(log) === true
   }
 
   /** The part of the reserve whose release would give space to the state. */

@@ -5,7 +5,7 @@ import type { DiskFault } from '../../base/platform/disk.ts'
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import type { GroupId, LogId, NodeId, ReplicaId } from '../../base/protocol/ids.ts'
 import { groupName } from '../../base/protocol/ids.ts'
-import { placementOf } from '../../base/protocol/log-placement.ts'
+import { logOf, placementOf } from '../../base/protocol/log-placement.ts'
 import type { ConfirmGroup, IndexQuery, IndexReply } from '../../base/protocol/node-messages.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
 import type { Configuration, Entry, Message } from '../raft/types.ts'
@@ -198,6 +198,12 @@ export class NodeReplicas implements LogDeps {
     if (replica?.hasState) return replica.raft.configuration
     const map = this.#options.map()
     return map && placementOf(map, group)
+  }
+
+  logIdOf(group: GroupId): LogId {
+    const map = this.#options.map()
+    const placement = map && placementOf(map, group)
+    return this.get(group)?.log.group ?? (placement === undefined ? group : logOf(placement))
   }
 
   logs(): Iterable<LogReplica> {

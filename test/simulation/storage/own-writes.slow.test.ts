@@ -2,11 +2,18 @@ import { expect, test } from 'vitest'
 import { seededRandom } from '../../../src/base/platform/random.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type { KeyMesh } from '../../../src/client/api.ts'
+import type { LogReplica } from '../../../src/core/replication/log/log-replica.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { longTest } from '../../long-test.ts'
 import { startCluster } from '../../support/simulation/cluster.ts'
-import { errorOf, ONE_NODE, type Program, runProgram } from '../../support/simulation/program.ts'
+import {
+  errorOf,
+  keyIn,
+  ONE_NODE,
+  type Program,
+  runProgram
+} from '../../support/simulation/program.ts'
 import { limitStore, limitStoreAndLog } from '../faults/disk-space.ts'
 import { FULL_HISTORY } from '../faults/history.ts'
 import { SMALL_DISK_LIMITS, SMALL_LOG_LIMITS } from '../faults/small-disks.ts'
@@ -399,6 +406,54 @@ test('a full follower takes deletes while the other has discarded its state', as
     await runtime.sleep(30_000)
     expect(behind.server?.nodeReplicas.discardedLogs).toEqual([])
     await clients[0].put('second', newValue())
+  })
+})
+
+test('a discarded state holds up no other log', async () => {
+  await runChecked('other log', { limits: SMALL_LOG_LIMITS, logs: 4 }, async (program) => {
+    const { clients, runtime } = program
+    const putInto = (partition: number, key: string): Promise<unknown> =>
+      clients[0].put(keyIn(partition, key), newValue())
+    for (const partition of [0, 1, 2, 3]) await putInto(partition, 'first')
+    await runtime.sleep(2_000)
+    const [full, behind] = followersOf(program) as [SimulatedNode, SimulatedNode]
+    behind.kill()
+    await runtime.sleep(3_000)
+    for (let i = 0; i < 150; i++) await putInto(0, `${i}/`)
+    await runtime.sleep(2_000)
+    limitStore(behind, 1.5 * LOW_BYTES)
+    behind.boot()
+    await runtime.sleep(25_000)
+    limitStoreAndLog(full, 0.9 * FULL_BYTES)
+    await runtime.sleep(5_000)
+    expect(behind.server?.nodeReplicas.discardedLogs).toEqual([1])
+    const freeBytes = freeBytesOf(full.disk)
+    for (const partition of [1, 2, 3]) await putInto(partition, 'second')
+    expect(freeBytes - freeBytesOf(full.disk)).toBeLessThan(VALUE_BYTES)
+  })
+})
+
+test('a follower that drops a repeated append still has room', async () => {
+  await runChecked('repeated', SMALL, async (program) => {
+    const { clients, runtime } = program
+    const value = newValue().repeat(5)
+    await clients[0].put('key', value, { ttl })
+    const [down, small] = followersOf(program) as [SimulatedNode, SimulatedNode]
+    down.kill()
+    await runtime.sleep(3_000)
+    limitStore(small, 2.3 * FULL_BYTES)
+    await runtime.sleep(2_000)
+    const log = (small.server as NodeServer).nodeReplicas.getLog(1) as LogReplica
+    const receive = log.receive.bind(log)
+    log.receive = (from, message) => {
+      receive(from, message)
+      if (message.type !== 'append' || message.entries.length === 0) return
+      log.receive = receive
+      receive(from, message)
+    }
+    await clients[0].put('key', value, { ttl })
+    await runtime.sleep(5_000)
+    expect((await clients[0].lock('lock')).token).toBeGreaterThan(0)
   })
 })
 

@@ -4,7 +4,7 @@ import { equalBytes } from '../../../base/protocol/bytes.ts'
 import { type Operation, operationTypeOf } from '../../../base/protocol/command.ts'
 import { MISSING_ROOM_SINCE } from '../../../base/protocol/health/report.ts'
 import type { Shortfall } from '../../../base/protocol/health/space.ts'
-import { type GroupId, type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import { type GroupId, type LogId, type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { DiskLevel } from '../../../base/protocol/limits.ts'
 import { partsOf, type Space, singleWriteOf, spaceOf } from '../../../base/protocol/operations.ts'
 import { isSealBarrier } from '../../../base/protocol/seal.ts'
@@ -41,9 +41,9 @@ export interface DiskSpace {
   /** Whether any node's level is not `ok`. */
   readonly isLow: boolean
   levelOf(node: NodeId): DiskLevel
-  roomOf(node: NodeId): Room
-  /** Whether a peer has deleted a state for a snapshot, which needs the space that seems free. */
-  hasDiscarded(peer: NodeId): boolean
+  roomOf(node: NodeId, log: LogId): Room
+  /** Whether a peer has deleted its state of the log, to make room for a snapshot. */
+  hasDiscarded(peer: NodeId, log: LogId): boolean
   readonly budget: WriteBudget
   /** The reserved bytes that the node can still use when its disk is full. */
   readonly spareBytes: number
@@ -82,6 +82,7 @@ export interface SpaceDeps {
   readonly diskSpace: DiskSpace
   /** The members of any partition: those of the local replica, or else those in the map. */
   configurationOf(group: GroupId): Configuration | undefined
+  logIdOf(group: GroupId): LogId
   get(group: GroupId): WrittenPartition | undefined
 }
 
@@ -220,7 +221,8 @@ function shortfallRejection(
 ): ReplyContent | undefined {
   const configuration = deps.configurationOf(group)
   if (configuration === undefined) return undefined
-  const roomOf = (node: NodeId): Room => deps.diskSpace.roomOf(node)
+  const log = deps.logIdOf(group)
+  const roomOf = (node: NodeId): Room => deps.diskSpace.roomOf(node, log)
   const isShort = (node: NodeId): boolean => !['enough', 'unknown'].includes(roomOf(node))
   const hasShort = configuration.members.some(({ node, voter }) => voter && isShort(node))
   if (!hasShort || holdsForMajority(configuration, (node) => roomOf(node) === 'enough')) {
@@ -285,8 +287,11 @@ export function mustDropAppend(log: FollowingLog, message: Message, diskSpace: D
   if (message.entries.every(isNeededByReads)) return false
   if (diskSpace.level !== 'full') return true
   const leader = log.nodeOf(message.from)
+  // A leader before that version goes on storing, although a follower has no state.
+  const lacksState = (node: NodeId): boolean =>
+    log.clusterVersion >= MISSING_ROOM_SINCE && diskSpace.hasDiscarded(node, log.group)
   const hasSpace = (node: NodeId): boolean =>
-    diskSpace.levelOf(node) !== 'full' && !diskSpace.hasDiscarded(node)
+    diskSpace.levelOf(node) !== 'full' && !lacksState(node)
   if (
     leader === undefined ||
     (hasSpace(leader) && holdsForMajority(log.raft.configuration, hasSpace))
@@ -333,11 +338,11 @@ function mayFollow(
   const isKnown = (node: NodeId): boolean =>
     log.clusterVersion >= MISSING_ROOM_SINCE || diskSpace.levelOf(node) === 'ok'
   const hasRoom = (node: NodeId): boolean =>
-    node !== self && isKnown(node) && diskSpace.roomOf(node) === 'enough'
+    node !== self && isKnown(node) && diskSpace.roomOf(node, log.group) === 'enough'
   const isNeeded = !holdsForMajority(log.raft.configuration, hasRoom)
   const storedBytes = entries.reduce((sum, entry) => sum + storedByEntry(entry), copiedBytes)
   const mayPass = isNeeded || !budget.shortfallOf(costOf(storedBytes), 'follows')
   if (mayPass && !budget.isTooLarge(bytes) && !budget.shortfallOf(cost, 'removes')) return true
-  budget.onDroppedAppend(log)
+  budget.onDroppedAppend(log, entries.at(-1)?.index ?? 0)
   return false
 }

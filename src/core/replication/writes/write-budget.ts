@@ -74,8 +74,8 @@ export class WriteBudget {
   wantsFlush = false
   readonly #disk: BudgetedDisk
   readonly #charges = new Map<LogPort, Charges>()
-  /** The last index of each log that has stored no entry since it dropped an append. */
-  readonly #stalled = new Map<LogPort, number>()
+  /** The logs that have stored no entry since they dropped an append, and where they stand. */
+  readonly #stalled = new Map<LogPort, { readonly lastIndex: number; readonly term: number }>()
   #chargedBytes = 0
   #unmeasuredBytes = 0
   /** The charges that have ended since the last flush began. */
@@ -138,16 +138,20 @@ export class WriteBudget {
     this.#disk.measure()
   }
 
-  onDroppedAppend(log: LogPort): void {
-    this.#stalled.set(log, log.raft.status.lastIndex)
+  /** `index` is that of the append's last entry. A repeated append has none that the log lacks. */
+  onDroppedAppend(log: LogPort, index: number): void {
+    const { lastIndex, term } = log.raft.status
+    if (index > lastIndex) this.#stalled.set(log, { lastIndex, term })
   }
 
   /** Call when `unflushedBytes` has been updated. */
   tick(flushCount: number, isOpen: (log: LogPort) => boolean): void {
     if (flushCount !== this.#flushCount) [this.#appliedBytes, this.wantsFlush] = [0, false]
     this.#flushCount = flushCount
-    for (const [log, index] of this.#stalled)
-      if (!isOpen(log) || log.raft.status.lastIndex !== index) this.#stalled.delete(log)
+    for (const [log, at] of this.#stalled) {
+      const { lastIndex, term } = log.raft.status
+      if (!isOpen(log) || lastIndex !== at.lastIndex || term !== at.term) this.#stalled.delete(log)
+    }
     this.#chargedBytes = 0
     for (const [log, charges] of this.#charges) {
       // A follower may never apply its entries, and has to store no more than the leader allows.

@@ -74,7 +74,10 @@ export const rewrittenByEntry = (log: LogPort & LocalPartitions, entry: Entry): 
 
 /** The bytes of an entry's commands that may add to the state, unlike a renewal or a delete. */
 export const storedByEntry = (entry: Entry): number =>
-  sumOverCommands(entry, (operation, bytes) => (spaceOf(operation) === 'frees' ? 0 : bytes))
+  sumOverCommands(entry, (operation, bytes) =>
+    // The chunks of a large delete are stored as rows until all have arrived.
+    spaceOf(operation) === 'frees' && operation.type !== 'store-chunks' ? 0 : bytes
+  )
 
 function sumOverCommands(
   { kind, data }: Entry,
