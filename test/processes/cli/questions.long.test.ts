@@ -65,15 +65,16 @@ test('a restore asks only if its range has keys', async () => {
 test('a restore names all that it overwrites in one question', async () => {
   const file = join(sandbox.directory, 'backup-with-users')
   await inScript('role add reader --read u/')
-  await inScript('user add ada --role reader')
+  for (const name of ['ada', 'bob', 'eve']) await inScript(`user add ${name} --role reader`)
   await inScript('put u/1 old')
   await inScript(`backup ${file} --with-users`)
   await inScript('put u/2 new')
-  const losses = 'The cluster has \\d+ keys\\. .* even if revoked since, .*\\. '
-  expect(await onTerminal(`restore ${file}`)).toMatch(RegExp(`${losses}Continue\\? .*exit 1$`, 's'))
-  expect(await onTerminal(`restore ${file} --delete-others`)).toMatch(
-    RegExp(`${losses}Delete 1 key not found in the backup\\? .*exit 1$`, 's')
-  )
+  expect(await onTerminal(`restore ${file}`)).toMatch(/has \d+ keys\. Any .*Z\. Continue\? /)
+  await inScript('user token ada')
+  await inScript('user remove eve')
+  const question = await onTerminal(`restore ${file} --delete-others`)
+  expect(question).toMatch(/has \d+ keys\. .* will delete 1 key not found in the backup\. /)
+  expect(question).toMatch(/revoked since: ada, eve\. .*auth recover"\. Continue\? .*exit 1$/s)
   const onlyKeys = await onTerminal(`restore ${file} --prefix ''`, 'y')
   expect(onlyKeys).toMatch(/restored \d+ keys as of .*exit 0$/s)
   expect(onlyKeys).not.toContain('users')
