@@ -433,6 +433,22 @@ test('a discarded state holds up no other log', async () => {
   })
 })
 
+test('snapshots of several logs do not fill a disk together', async () => {
+  await runChecked('together', { limits: SMALL_LOG_LIMITS, logs: 4 }, async (program) => {
+    const { runtime } = program
+    const [behind] = followersOf(program) as [SimulatedNode]
+    behind.kill()
+    await runtime.sleep(3_000)
+    for (let round = 0; round < 3; round++) await fill(program)
+    limitStoreAndLog(behind, 1.1 * LOW_BYTES)
+    behind.store.delayMs = 100
+    behind.boot()
+    await runtime.sleep(10_000)
+    expect(behind.server?.services.incoming.counts.received).toBeGreaterThan(0)
+    expect(freeBytesOf(behind.store)).toBeGreaterThan(1.25 * FULL_BYTES)
+  })
+})
+
 test('a follower that drops a repeated append still has room', async () => {
   await runChecked('repeated', SMALL, async (program) => {
     const { clients, runtime } = program

@@ -105,6 +105,12 @@ export class IncomingSnapshots {
     return this.#receiving.size
   }
 
+  get #writingBytes(): number {
+    let bytes = 0
+    for (const { receiver } of this.#receiving.values()) bytes += receiver.writingBytes
+    return bytes
+  }
+
   /** Whether the store should return its garbage as fast as it can. */
   get needsSpace(): boolean {
     return [...this.#receiving.values()].some(({ space }) => space.isShort)
@@ -306,7 +312,8 @@ export class IncomingSnapshots {
       manifest,
       this.#deps.cache.receive(...manifest.groups),
       {
-        takeSpace: (bytes) => !this.#discarding.has(log.group) && space.take(bytes),
+        takeSpace: (bytes) =>
+          !this.#discarding.has(log.group) && space.take(bytes, this.#writingBytes),
         acknowledge: (next) => this.#reply(node, chunk, 'more', next),
         onComplete: () => this.#install(node, log, receiver),
         onVerified: () => {

@@ -32,6 +32,8 @@ export class SnapshotReceiver {
   readonly manifest: Manifest
   /** Monotonic ms. */
   lastChunkAt = 0
+  /** The size of the write in progress, which the disk may not show yet. */
+  writingBytes = 0
   readonly #writer: SnapshotWriter
   readonly #deps: ReceiverDeps
   #receivedChunks = 0
@@ -129,8 +131,10 @@ export class SnapshotReceiver {
     if (this.#isPaused) return
     this.#buffered = []
     this.#writing = true
+    this.writingBytes = this.#skipsWrites ? 0 : bytes
     const onWritten = (fault?: Error): void => {
       this.#writing = false
+      this.writingBytes = 0
       if (fault !== undefined) {
         this.#deps.onFault(fault)
         return
