@@ -76,7 +76,7 @@ test('a restore names all that it overwrites in one question', async () => {
   expect(question).toMatch(/has \d+ keys\. .* will delete 1 key not found in the backup\. /)
   expect(question).toMatch(/revoked since: ada, eve\. .*auth recover"\. Continue\? .*exit 1$/s)
   const onlyKeys = await onTerminal(`restore ${file} --prefix ''`, 'y')
-  expect(onlyKeys).toMatch(/restored \d+ keys as of .*exit 0$/s)
+  expect(onlyKeys).toMatch(/restored \d+ keys? as of .*exit 0$/s)
   expect(onlyKeys).not.toContain('users')
 })
 
