@@ -12,8 +12,11 @@ const TURBOFAN_CALLS = 40_000
 const NODE_MAJOR = Number.parseInt(process.versions.node, 10)
 const MAGLEV_NODE_MIN = 24
 const SMALL_MEMORY_BYTES = 768 * 1024 ** 2
-/** With less memory, V8's own limit is kept. */
-const MEMORY_BYTES_MIN = 1024 ** 3
+/** With less memory, V8's own limit is kept. A limit of 512 MiB can be reported a little lower. */
+const MEMORY_BYTES_MIN = 500 * 1024 ** 2
+/** With less memory, the heap may grow by only about `SCARCE_GROWTH_BYTES`. */
+const DOUBLING_MEMORY_BYTES = 1024 ** 3
+const SCARCE_GROWTH_BYTES = 32 * 1024 ** 2
 /** With this much memory, a small heap may more than double. */
 const AMPLE_MEMORY_BYTES = 2 * 1024 ** 3
 /**
@@ -23,6 +26,8 @@ const AMPLE_MEMORY_BYTES = 2 * 1024 ** 3
 const AMPLE_GROWTH_BYTES = 80 * 1024 ** 2
 /** A node whose caches hold millions of keys has more buffers than this, and no memory to spare. */
 const BUFFER_BYTES_MAX = 160 * 1024 ** 2
+/** Leaves the limit to V8. */
+const AUTOMATIC_PERCENT = 0
 const DOUBLING_PERCENT = 100
 const COMMAND_PERCENT = 75
 const PERCENT_STEP = 25
@@ -33,16 +38,15 @@ const PERCENT_STEP = 25
  * collection can follow another, at about 100 ms of CPU time each.
  *
  * Buffers count as growth, including up to 32 MiB of them that are already garbage. They alone
- * would use up the growth of a small heap, so with ample memory it gets a higher percentage.
+ * would use up the growth of a small heap, so with ample memory it gets a higher percentage. With
+ * scarce memory, only a small heap may double.
  */
 export function letHeapGrow(memoryBytes: number): void {
   if (isChosen(GROWTH_FLAG) || memoryBytes < MEMORY_BYTES_MIN) return
-  let percent = DOUBLING_PERCENT
+  let percent = Math.min(DOUBLING_PERCENT, growthPercent(memoryBytes))
   setFlagsFromString(`--${GROWTH_FLAG}=${percent}`)
-  if (memoryBytes < AMPLE_MEMORY_BYTES) return
   afterFullCollections(() => {
-    const { used_heap_size: heapBytes, external_memory: bufferBytes } = getHeapStatistics()
-    const wanted = bufferBytes > BUFFER_BYTES_MAX ? DOUBLING_PERCENT : ampleGrowthPercent(heapBytes)
+    const wanted = growthPercent(memoryBytes)
     if (wanted !== percent) setFlagsFromString(`--${GROWTH_FLAG}=${wanted}`)
     percent = wanted
   })
@@ -54,9 +58,16 @@ export function limitHeapGrowth(): void {
   if (!isChosen(GROWTH_FLAG)) setFlagsFromString(`--${GROWTH_FLAG}=${COMMAND_PERCENT}`)
 }
 
-function ampleGrowthPercent(heapBytes: number): number {
-  const steps = Math.ceil((100 * AMPLE_GROWTH_BYTES) / heapBytes / PERCENT_STEP)
-  return Math.max(DOUBLING_PERCENT, steps * PERCENT_STEP)
+function growthPercent(memoryBytes: number): number {
+  const { used_heap_size: heapBytes, external_memory: bufferBytes } = getHeapStatistics()
+  const stepsFor = (growthBytes: number): number => (100 * growthBytes) / heapBytes / PERCENT_STEP
+  const hasManyBuffers = bufferBytes > BUFFER_BYTES_MAX
+  if (memoryBytes < DOUBLING_MEMORY_BYTES) {
+    if (hasManyBuffers) return AUTOMATIC_PERCENT
+    return Math.min(DOUBLING_PERCENT, Math.round(stepsFor(SCARCE_GROWTH_BYTES)) * PERCENT_STEP)
+  }
+  if (memoryBytes < AMPLE_MEMORY_BYTES || hasManyBuffers) return DOUBLING_PERCENT
+  return Math.max(DOUBLING_PERCENT, Math.ceil(stepsFor(AMPLE_GROWTH_BYTES)) * PERCENT_STEP)
 }
 
 function afterFullCollections(run: () => void): void {

@@ -23,9 +23,9 @@ function run(program: string, flags: readonly string[] = []): string {
   return stdout
 }
 
-test('the heap may double, unless memory is scarce or the user has chosen the growth', () => {
+test('the heap may double, unless memory is very scarce or the user has chosen the growth', () => {
   expect(changesFlags(`letHeapGrow(${GIB})`)).toBe(true)
-  expect(changesFlags(`letHeapGrow(${GIB / 2})`)).toBe(false)
+  expect(changesFlags(`letHeapGrow(${GIB / 4})`)).toBe(false)
   expect(changesFlags(`letHeapGrow(${GIB})`, ['--heap_growing_percent=20'])).toBe(false)
 })
 
@@ -63,14 +63,15 @@ test('the young generation stays within 32 MiB although many objects survive', (
   expect(Number(run(program, ['--no-allocation-site-pretenuring']))).toBeLessThanOrEqual(GIB / 32)
 })
 
-/** The growth in MiB that V8 allows a heap of about 20 MiB before the next full collection. */
-function allowedGrowthMib(memoryBytes: number, bufferMib = 0): number {
+/** The growth in MiB that V8 allows before the next full collection. An object takes 40 bytes. */
+function allowedGrowthMib(memoryBytes: number, bufferMib = 0, objects = 300_000): number {
   const program = `
     const { PerformanceObserver, constants } = await import('node:perf_hooks')
-    const { letHeapGrow } = await import('${MODULE}')
+    const { keepHeapSmall, letHeapGrow } = await import('${MODULE}')
     letHeapGrow(${memoryBytes})
+    keepHeapSmall(${memoryBytes})
     globalThis.buffer = new Uint8Array(${bufferMib} * 2 ** 20)
-    globalThis.live = Array.from({ length: 300_000 }, (_, i) => ({ i }))
+    globalThis.live = Array.from({ length: ${objects} }, (_, i) => ({ i }))
     let isCollected = false
     new PerformanceObserver((list) => {
       for (const { detail } of list.getEntries())
@@ -92,4 +93,10 @@ test('with ample memory, a small heap has room for 64 MiB of buffers that are ga
 
 test('a heap beside large caches may only double', () => {
   expect(allowedGrowthMib(2 * GIB, 200)).toBeLessThan(64)
+})
+
+test('with 512 MiB, only a small heap may double, and not beside large caches', () => {
+  expect(allowedGrowthMib(GIB / 2, 0, 500_000)).toBeGreaterThan(32)
+  expect(allowedGrowthMib(GIB / 2, 200, 500_000)).toBeLessThan(32)
+  expect(allowedGrowthMib(GIB / 2, 0, 2_500_000)).toBeLessThan(80)
 })
