@@ -8,6 +8,7 @@ import { NodeSandbox } from '../../support/processes/harness.ts'
 
 // On a terminal, commands that destroy data ask first. The `script` command provides the terminal.
 
+const CTRL_D = '\x04'
 const sandbox = new NodeSandbox()
 const environment = { KEYMESH_SEED: '', KEYMESH_TIMEOUT: '30s' }
 
@@ -31,7 +32,7 @@ async function onTerminal(line: string, answer = 'n'): Promise<string> {
   let text = ''
   child.stdout.on('data', (chunk: Buffer) => {
     text += chunk.toString().replaceAll('\r', '')
-    if (text.endsWith('[y/N] ')) child.stdin.write(`${answer}\n`)
+    if (text.endsWith('[y/N] ')) child.stdin.write(answer === CTRL_D ? answer : `${answer}\n`)
   })
   const [code] = await once(child, 'close')
   return `${text}exit ${code}`
@@ -43,6 +44,9 @@ test('delete --prefix counts the keys and asks, but not in a script', async () =
   for (const key of ['a/1', 'a/2', 'b/1', 'c/1']) await inScript(`put ${key} x`)
   expect(await onTerminal('delete --prefix a/')).toContain(
     declined('Delete 2 keys with the prefix "a/"?')
+  )
+  expect(await onTerminal('delete --prefix a/', CTRL_D)).toContain(
+    '[y/N] \nnothing was changed\nexit 1'
   )
   expect(await onTerminal('delete --prefix a/', 'y')).toContain('y\ndeleted 2 keys\nexit 0')
   expect(await onTerminal('delete --prefix b/ --yes')).toContain('deleted 1 key\nexit 0')
