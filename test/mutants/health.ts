@@ -57,7 +57,7 @@ export const HEALTH_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2645',
-    detectedBy: DISKS,
+    detectedBy: 'test/simulation/cluster/versions.slow.test.ts',
     description: 'health reports have the newer format before the upgrade',
     edits: [
       {

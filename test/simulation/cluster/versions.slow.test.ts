@@ -295,3 +295,19 @@ test('the simulated network records a new format that is used too early', () => 
   cluster.run(1_000)
   expect(cluster.network.malformed.length).toBeGreaterThan(0)
 })
+
+test('an updated node sends the new parts of its health report only after the upgrade', () => {
+  const cluster = startCluster('health reports', 3, 0, { version: 5 })
+  for (const node of cluster.nodes) replace(cluster, node, 6)
+  const [sender, receiver] = cluster.nodes as [SimulatedNode, SimulatedNode]
+  // A simulated node has no ports, and so nothing to report about them.
+  const access = { tls: true, hasIssuerWithoutAuth: false }
+  Object.defineProperty(sender.server?.access, 'report', { value: access })
+  const received = () => receiver.server?.detector.reportOf(sender.name)
+  cluster.run(5_000)
+  expect(received()?.space).toBeDefined()
+  expect(received()?.access).toBeUndefined()
+  expect(requestChange(cluster, { type: 'upgrade', version: 6 })).toBe('')
+  cluster.run(5_000)
+  expect(received()?.access).toMatchObject(access)
+})
