@@ -175,7 +175,7 @@ export const SPACE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2720',
-    detectedBy: CATCH_UP,
+    detectedBy: SUBSTITUTES,
     description: 'a node that is too small gets the same copy again at once',
     edits: [
       {

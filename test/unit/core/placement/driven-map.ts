@@ -77,9 +77,8 @@ export class DrivenMap {
     return this
   }
 
-  /** Returns false if the driver has nothing to do. */
-  step(overrides: Partial<ClusterHealth> = {}, driver = new PlacementDriver()): boolean {
-    const health: ClusterHealth = {
+  health(overrides: Partial<ClusterHealth>): ClusterHealth {
+    return {
       map: this.map,
       now: 0,
       isWorking: (node) => !this.dead.has(node),
@@ -94,6 +93,11 @@ export class DrivenMap {
       isTooSlowToMerge: () => false,
       ...overrides
     }
+  }
+
+  /** Returns false if the driver has nothing to do. */
+  step(overrides: Partial<ClusterHealth> = {}, driver = new PlacementDriver()): boolean {
+    const health = this.health(overrides)
     driver.observeNodes({ ...health, now: -UNREACHABLE_MS })
     // A new leader waits before its first merge.
     const decided =

@@ -3,6 +3,7 @@ import type { NodeId } from '../../../../src/base/protocol/ids.ts'
 import type { ClusterHealth } from '../../../../src/core/placement/cluster-health.ts'
 import { logsOf } from '../../../../src/core/placement/logs.ts'
 import { PlacementDriver } from '../../../../src/core/placement/placement-driver.ts'
+import { Substitutes } from '../../../../src/core/placement/substitutes.ts'
 import { spareNodes } from '../../../../src/core/placement/target.ts'
 import { legalReceivers } from '../../../support/simulation/receivers.ts'
 import { nodeRecord } from '../../../support/state/cluster-maps.ts'
@@ -153,4 +154,18 @@ test('a stalled move that nothing needs is taken back', () => {
   const [old = ''] = nodesOf(5).flatMap(({ id }) => (cluster.loadOf(id) === 0 ? id : []))
   cluster.settle(stalled([old, ...staying], low))
   expect([cluster.loadOf(old), cluster.loadOf(low)]).toEqual([1, 0])
+})
+
+test('a node that a copy has filled is avoided for 30 s, and twice as long the next time', () => {
+  const cluster = new DrivenMap(nodesOf(4), { partitions: 1 })
+  const [[small = '', ...voters] = []] = cluster.layout
+  const substitutes = new Substitutes()
+  const isAvoidedAt = (now: number, overrides: Partial<ClusterHealth> = {}): boolean => {
+    substitutes.observe(cluster.health({ now, ...overrides }), () => false)
+    return substitutes.unusable.has(small)
+  }
+  isAvoidedAt(0, stalled(voters, small))
+  expect([isAvoidedAt(29_000), isAvoidedAt(30_000)]).toEqual([true, false])
+  isAvoidedAt(40_000, stalled(voters, small))
+  expect([isAvoidedAt(99_000), isAvoidedAt(100_000)]).toEqual([true, false])
 })
