@@ -4,7 +4,10 @@ import { sealedRow } from '../../../../../src/core/state/record-hash.ts'
 import { dataKey } from '../../../../../src/core/state/row-keys.ts'
 import { VALUE_INDEX_PREFIX } from '../../../../../src/core/storage/layout/store-keys.ts'
 import { BackgroundRoom } from '../../../../../src/core/storage/values/background-room.ts'
-import { VALUE_LIMITS } from '../../../../../src/core/storage/values/separated-store.ts'
+import {
+  type SeparatedStore,
+  VALUE_LIMITS
+} from '../../../../../src/core/storage/values/separated-store.ts'
 import { CacheHarness } from '../cache/cache-harness.ts'
 
 const FULL_BYTES = 20_000
@@ -93,6 +96,23 @@ test('a pass stops if another program takes its room, and loses no value', () =>
   expect(node.leastFreeBytes).toBe(FULL_BYTES + RECORD_BYTES / 2)
   node.base.store.write = write
   node.leaveFree(300 * RECORD_BYTES)
+  node.tickFor(3_000)
+  expect([node.base.cache.isPurging, node.fileBytes]).toEqual([false, 99 * RECORD_BYTES])
+  node.expectRecords(1, 100)
+})
+
+test('a pass loses no value if its room is taken between the reads and the write of a step', () => {
+  const node = new SmallDisk('refused', 5, 100)
+  node.delete(0)
+  node.leaveFree(300 * RECORD_BYTES)
+  const { room } = node.base.cache.values as SeparatedStore
+  const fits = room.fits.bind(room)
+  let moves = 0
+  room.fits = (batch, roomBytes) => {
+    const isFirstMove = batch.some(({ value }) => value?.length === RECORD_BYTES) && moves++ === 0
+    return fits(batch, isFirstMove ? 0 : roomBytes)
+  }
+  node.base.cache.purge()
   node.tickFor(3_000)
   expect([node.base.cache.isPurging, node.fileBytes]).toEqual([false, 99 * RECORD_BYTES])
   node.expectRecords(1, 100)
