@@ -44,7 +44,7 @@ function dropsBesideDiscarded(clusterVersion: number): boolean {
   )
 }
 
-test('a full follower stands in for a discarded one only once leaders stop storing', () => {
+test('after the upgrade, a full follower takes a delete if the other follower has no state', () => {
   expect(dropsBesideDiscarded(MISSING_ROOM_SINCE)).toBe(false)
   expect(dropsBesideDiscarded(MISSING_ROOM_SINCE - 1)).toBe(true)
 })
