@@ -17,7 +17,7 @@ components:
 images:
   - name: keymesh
     newName: registry.example/keymesh
-    newTag: 0.5.0
+    newTag: 0.6.0
 
 # Set the number of nodes here; the next apply would undo `kubectl scale`.
 # Run `keymesh cluster remove` before you lower the number.

@@ -252,7 +252,7 @@ export const SPACE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/replication/writes/disk-space.ts',
-        from: ' && !lacksState(node)',
+        from: ' && !diskSpace.hasDiscarded(node, log.group)',
         to: ''
       }
     ]

@@ -22,7 +22,7 @@ import { awaitIntactStores } from './harness/liveness.ts'
 import {
   count,
   earlier,
-  fourth,
+  fifth,
   latest,
   type Released,
   replace,
@@ -67,7 +67,7 @@ function expectServed(cluster: SimulatedCluster, nodes = cluster.nodes): void {
   const reasons = () => nodes.flatMap(({ server }) => server?.notReadyReasons ?? ['it is down'])
   cluster.runTo(20_000, () => reasons().length === 0)
   expect(reasons()).toEqual([])
-  expect(versionsOf(nodes)).toEqual(nodes.map(() => 5))
+  expect(versionsOf(nodes)).toEqual(nodes.map(() => 6))
   expect(missingKeys(cluster, KEYS)).toEqual([])
   expect(cluster.network.malformed).toEqual([])
 }
@@ -84,9 +84,9 @@ describe.each(earlier)('the data of version $version', (release) => {
     cluster.run(2_000)
     updateAtOnce(cluster)
     expectServed(cluster)
-    expect(requestChange(cluster, { type: 'upgrade', version: 6 })).toBe('')
+    expect(requestChange(cluster, { type: 'upgrade', version: 7 })).toBe('')
     cluster.run(5_000)
-    expect(versionsOf(cluster.nodes)).toEqual([6, 6, 6])
+    expect(versionsOf(cluster.nodes)).toEqual([7, 7, 7])
     expect(stop()).toEqual({ failures: [], isMany: true, lost: 0 })
   })
 
@@ -96,7 +96,7 @@ describe.each(earlier)('the data of version $version', (release) => {
     cluster.run(1_500)
     updateAtOnce(cluster, [first])
     cluster.run(8_000)
-    expect(first.server?.notReadyReasons.join()).toContain(`from version ${release.version} to 5`)
+    expect(first.server?.notReadyReasons.join()).toContain(`from version ${release.version} to 6`)
     const read = { kind: 'get', key: utf8('k0'), consistency: 'eventual' } as const
     expect(call(cluster, read)).toMatchObject({ failure: { code: 'unavailable' } })
     restart(cluster, next)
@@ -143,7 +143,7 @@ describe.each(earlier)('the data of version $version', (release) => {
   test('survives a power cut when only one node has the upgraded map', () => {
     const cluster = start('one map', release)
     updateAtOnce(cluster)
-    const upgraded = () => cluster.nodes.filter((node) => versionsOf([node])[0] === 5)
+    const upgraded = () => cluster.nodes.filter((node) => versionsOf([node])[0] === 6)
     cluster.sim.runWhile(cluster.sim.now + 10_000, () => upgraded().length > 0)
     const others = cluster.nodes.filter((node) => !upgraded().includes(node))
     expect(others).toHaveLength(2)
@@ -233,7 +233,7 @@ describe.skipIf(!IS_LONG || second === undefined)('the Redis keys of version 2',
     store(cluster, spreadPrefix(1), 900)
     store(cluster, homePrefix(2), 3_000)
     updateAtOnce(cluster)
-    const isUpgraded = () => versionsOf(cluster.nodes).every((version) => version === 5)
+    const isUpgraded = () => versionsOf(cluster.nodes).every((version) => version === 6)
     expect(cluster.sim.runWhile(cluster.sim.now + 10_000, isUpgraded)).toBe(true)
     const [redis, flusher] = [new Connection(cluster), new Connection(cluster)]
     flusher.database = 2
@@ -253,10 +253,10 @@ describe.skipIf(!IS_LONG || second === undefined)('the Redis keys of version 2',
   })
 })
 
-describe.skipIf(fourth === undefined)('nodes of version 5 in a cluster of version 4', () => {
+describe.skipIf(fifth === undefined)('nodes of version 6 in a cluster of version 5', () => {
   /** The leader of the system group comes first in the result. */
   function startNeverUpgraded(nodes: number): [SimulatedCluster, SimulatedNode[]] {
-    const cluster = start('never upgraded', fourth as Released, nodes)
+    const cluster = start('never upgraded', fifth as Released, nodes)
     for (const node of cluster.nodes) restart(cluster, node, latest?.Node)
     expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
     cluster.run(5_000)
@@ -267,7 +267,7 @@ describe.skipIf(fourth === undefined)('nodes of version 5 in a cluster of versio
 
   longTest('are upgraded by the first node that is updated', () => {
     const [cluster, [, follower]] = startNeverUpgraded(3)
-    const stop = count(cluster, fourth as Released)
+    const stop = count(cluster, fifth as Released)
     replace(cluster, follower as SimulatedNode)
     cluster.run(3_000)
     expectServed(cluster)

@@ -16,6 +16,7 @@ const EXEMPT = [
   /^src\/core\/state\/(cluster|log-entry)\.ts$/,
   /^src\/core\/storage\/.*\/(database|key-index|separated-store)\.ts$/,
   /^src\/core\/server\/access\/client-guard\.ts$/,
+  /^src\/core\/server\/peers\/handshakes\.ts$/,
   /^src\/core\/server\/requests\/(map-queries|request-frames)\.ts$/
 ]
 

@@ -1,6 +1,5 @@
 import type { BackupStep } from '../../base/protocol/backup/operation.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
-import { HELD_MOMENTS_SINCE } from '../../base/protocol/seal.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
 import type { StandbyCursor } from '../../base/protocol/standby.ts'
 import type { Moment } from '../../client/operations/moments/cut.ts'
@@ -12,7 +11,6 @@ import {
   closeUpTo,
   cutOfAll,
   inAllGroups,
-  mapOf,
   recordedPresentOf
 } from '../moments/cluster.ts'
 import { type ClusterData, dataOf } from '../moments/moment-data.ts'
@@ -38,7 +36,6 @@ export async function holdMoment(
 ): Promise<Partial<StandbyCursor>> {
   const held = { epoch, wholeRevision, incompletePeriods: incompletePeriods + 1 }
   const wholeAt = await wholeMomentOf(cluster)
-  if (!canHold(cluster)) return { ...held, wholeAt, wholeRevision: undefined }
   await inAllGroups(cluster, async (group) => {
     // This waits for the intents of the last step, whose anchor may have forgotten it by its cut.
     await call<'position'>(cluster, { kind: 'position', group })
@@ -62,8 +59,7 @@ export async function releaseMoments(
   wholeRevision: number
 ): Promise<void> {
   const next = { epoch, wholeRevision, incompletePeriods: 0 }
-  if (canHold(cluster))
-    await inAllGroups(cluster, (group) => runStep(cluster, group, 'release-held', next))
+  await inAllGroups(cluster, (group) => runStep(cluster, group, 'release-held', next))
 }
 
 /** Undefined if none was held, or damage has ended it. */
@@ -97,8 +93,6 @@ export async function withOwnData<T>(
     return await work(await dataOf(cluster, moment), release)
   })
 }
-
-const canHold = (cluster: Cluster): boolean => mapOf(cluster).clusterVersion >= HELD_MOMENTS_SINCE
 
 /** A copier of 0.4.0 carries an old `wholeRevision` into later periods, which gives another id. */
 function refOf({ epoch, wholeRevision = 0, incompletePeriods }: Held) {

@@ -17,7 +17,8 @@ const MODULES = [
   ['version 2', releasedBuild(2)?.module('client/index.js')],
   ['version 3', releasedBuild(3)?.module('client/index.js')],
   ['version 4', releasedBuild(4)?.module('client/index.js')],
-  ['version 5', releasedBuild(5)?.module('client/index.js')]
+  ['version 5', releasedBuild(5)?.module('client/index.js')],
+  ['version 6', releasedBuild(6)?.module('client/index.js')]
 ].filter((entry): entry is [string, string] => entry[1] !== undefined)
 
 const portOf = (address: string): number => Number(/\/tcp\/(\d+)/.exec(address)?.[1])

@@ -9,7 +9,7 @@ import { withSampleData } from './sample-data.ts'
 // The current build opens the data directories and backups of the releases, with all kinds of data.
 
 const BACKUPS = join(import.meta.dirname, 'backups')
-const RELEASES = scaled<Release[]>([5], [3, 4, 5])
+const RELEASES = scaled<Release[]>([6], [3, 4, 5, 6])
 /** Building a release takes minutes on a busy machine, which must not count towards a test. */
 const BUILDS = new Map(RELEASES.map((version) => [version, releasedBuild(version)]))
 const portsOf = () => ({ redis: 0 })

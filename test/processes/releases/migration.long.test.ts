@@ -141,14 +141,14 @@ test.for(ALL_RELEASES)(
 
     const starting = update(cluster, [0, 1, 2]).catch((error: unknown) => error)
     const hasBegun = ({ log }: { readonly log: string }) => /upgrading an old cluster/.test(log)
-    if (version < 5)
+    if (version < 6)
       await expect.poll(() => cluster.nodes.some(hasBegun), { interval: 5 }).toBe(true)
     else await starting
     await killAll(cluster)
     await starting
 
     await update(cluster, [0, 1, 2])
-    expect((await cluster.status(0)).settings.clusterVersion).toBe(5)
+    expect((await cluster.status(0)).settings.clusterVersion).toBe(6)
     await load.waitForCalls(50)
     expect((await drained())?.replicas).toBeGreaterThan(0)
     await update(cluster, [DRAINED])
@@ -168,13 +168,13 @@ test.for(ALL_RELEASES)(
 test('the current command refuses nodes that serve an older cluster, and says what to do', async ({
   skip
 }) => {
-  const [old, latest] = [releasedBuild(4) ?? skip(), releasedBuild(5) ?? skip()]
+  const [old, latest] = [releasedBuild(5) ?? skip(), releasedBuild(6) ?? skip()]
   await using sandbox = new NodeSandbox()
   const options = { nodes: 1, partitions: 2, program: old.programUrl }
   const cluster = await sandbox.cluster(options).start()
   await cluster.update(0, latest.programUrl)
   const args = ['--seed', cluster.seeds.join(), ...TIMEOUT]
-  const advice = /runs version 4.*"keymesh cluster upgrade" with the program that the nodes run/
+  const advice = /runs version 5.*"keymesh cluster upgrade" with the program that the nodes run/
   expect((await runCommand(['put', 'k', 'v', ...args])).stderr).toMatch(advice)
   await runCommand(['cluster', 'upgrade', ...args], { program: latest.program })
   expect(await runCommand(['put', 'k', 'v', ...args])).toMatchObject({ code: 0 })

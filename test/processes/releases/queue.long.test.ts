@@ -17,7 +17,7 @@ async function runOne(jobs: Queue<string>, problem?: string): Promise<string> {
   return seen
 }
 
-test.for([3, 4, 5] as const)(
+test.for([3, 4, 5, 6] as const)(
   'programs of version %i share a queue with current ones',
   async (version, { skip }) => {
     const build = releasedBuild(version) ?? skip()

@@ -81,7 +81,7 @@ describe.skipIf(isMissing)('from the latest release', () => {
       seed,
       ...LONG_TIMEOUT
     ])
-    expect([code, stderr]).toEqual([1, expect.stringMatching(/runs version 5.*\(too_few_nodes\)/)])
+    expect([code, stderr]).toEqual([1, expect.stringMatching(/runs version 6.*\(too_few_nodes\)/)])
   })
 
   longTest('the node is rolled back under load', async () => {
@@ -99,7 +99,7 @@ describe.skipIf(isMissing)('from the latest release', () => {
   })
 })
 
-test.skipIf(isMissing).each(scaled<Release[]>([2], [1, 2, 3, 4, 5]))(
+test.skipIf(isMissing).each(scaled<Release[]>([2], [1, 2, 3, 4, 5, 6]))(
   'data of version %i is readable, and an upgrade locks out that build',
   async (version) => {
     const environment = { MEMBER_PROGRAM: releasedBuild(version)?.program ?? '' }
@@ -138,7 +138,7 @@ test.skipIf(isMissing).each(scaled<Release[]>([2], [1, 2, 3, 4, 5]))(
     expect(await request(url, 'POST /v1/cluster/upgrade')).toMatchObject([
       200,
       null,
-      expect.stringContaining('"clusterVersion":6')
+      expect.stringContaining('"clusterVersion":7')
     ])
     expect(await readAll(url)).toEqual(written)
     await request(url, 'POST /v1/kv/hits/increment', { by: 1 })

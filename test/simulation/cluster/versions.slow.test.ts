@@ -115,7 +115,7 @@ function load(cluster: SimulatedCluster): () => { failed: readonly string[]; wri
 const versionOf = ({ server }: SimulatedNode): number | undefined =>
   server?.membership.map?.clusterVersion
 
-const UPGRADE = { type: 'upgrade', version: 6 } as const
+const UPGRADE = { type: 'upgrade', version: 7 } as const
 
 /** Returns the leader of the system group. */
 const leaderOf = ({ nodes }: SimulatedCluster): SimulatedNode | undefined =>
@@ -129,39 +129,39 @@ function upgradeEntry({ sim }: SimulatedCluster): Uint8Array {
 }
 
 test('a new cluster starts at the highest version that all nodes support', () => {
-  expect(startCluster('all new', 3, 0).nodes.map(versionOf)).toEqual([6, 6, 6])
-  const mixed = new SimulatedCluster(new Simulator('one is old'), { ...SMALL, version: 5 })
+  expect(startCluster('all new', 3, 0).nodes.map(versionOf)).toEqual([7, 7, 7])
+  const mixed = new SimulatedCluster(new Simulator('one is old'), { ...SMALL, version: 6 })
   for (const node of mixed.nodes.slice(0, 2)) node.version = undefined
   mixed.boot()
   expect(mixed.runTo(20_000, () => mixed.isHealthy)).toBe(true)
-  expect(mixed.nodes.map(versionOf)).toEqual([5, 5, 5])
+  expect(mixed.nodes.map(versionOf)).toEqual([6, 6, 6])
 })
 
 test('nodes update and roll back under load until the cluster is upgraded', () => {
-  const cluster = startCluster('there and back', 3, 0, { version: 5 })
+  const cluster = startCluster('there and back', 3, 0, { version: 6 })
   fill(cluster, 20)
   const stop = load(cluster)
   const [first, second, third] = cluster.nodes as [SimulatedNode, SimulatedNode, SimulatedNode]
-  replace(cluster, first, 6)
+  replace(cluster, first, 7)
+  replace(cluster, second, 7)
   replace(cluster, second, 6)
-  replace(cluster, second, 5)
-  replace(cluster, first, 5)
-  for (const node of cluster.nodes) replace(cluster, node, 6)
-  expect(cluster.nodes.map(versionOf)).toEqual([5, 5, 5])
+  replace(cluster, first, 6)
+  for (const node of cluster.nodes) replace(cluster, node, 7)
+  expect(cluster.nodes.map(versionOf)).toEqual([6, 6, 6])
   third.kill(false)
   cluster.run(1_000)
   expect(requestChange(cluster, UPGRADE)).toMatch(
-    /stays at version 5.* node3 is down.*cluster remove/
+    /stays at version 6.* node3 is down.*cluster remove/
   )
-  third.version = 5
+  third.version = 6
   third.boot()
   expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
-  expect(requestChange(cluster, UPGRADE)).toContain('node3 runs version 5')
-  expect(cluster.nodes.map(versionOf)).toEqual([5, 5, 5])
-  replace(cluster, third, 6)
+  expect(requestChange(cluster, UPGRADE)).toContain('node3 runs version 6')
+  expect(cluster.nodes.map(versionOf)).toEqual([6, 6, 6])
+  replace(cluster, third, 7)
   expect([requestChange(cluster, UPGRADE), requestChange(cluster, UPGRADE)]).toEqual(['', ''])
   cluster.run(100)
-  expect(cluster.nodes.map(versionOf)).toEqual([6, 6, 6])
+  expect(cluster.nodes.map(versionOf)).toEqual([7, 7, 7])
   const { failed, written } = stop()
   expect(failed).toEqual([])
   expect(written).toBeGreaterThan(100)
@@ -169,11 +169,11 @@ test('nodes update and roll back under load until the cluster is upgraded', () =
   expect(cluster.network.malformed).toEqual([])
   third.markDiskLost('its program is too old for its data')
   third.kill(false)
-  third.version = 5
+  third.version = 6
   third.boot()
   expect([third.server, third.fault?.message]).toEqual([
     undefined,
-    expect.stringMatching(/version 6.*this one knows 5/)
+    expect.stringMatching(/version 7.*this one knows 6/)
   ])
 })
 
@@ -218,9 +218,9 @@ test('a client of version 1 reads a counter without its attributes', () => {
 })
 
 test('an upgrade under an old leader fails and names that node', () => {
-  const cluster = startCluster('old leader', 3, 0, { version: 5 })
+  const cluster = startCluster('old leader', 3, 0, { version: 6 })
   const leader = leaderOf(cluster)
-  for (const node of cluster.nodes) if (node !== leader) replace(cluster, node, 6)
+  for (const node of cluster.nodes) if (node !== leader) replace(cluster, node, 7)
   expect(leader?.server?.nodeReplicas.get(SYSTEM_GROUP)?.isLeader).toBe(true)
   const [client] = cluster.clients
   const outcome = awaitResult<PlacementStatusOutcome>(cluster, (done) =>
@@ -229,7 +229,7 @@ test('an upgrade under an old leader fails and names that node', () => {
   expect(outcome).toMatchObject({
     failure: {
       code: 'too_few_nodes',
-      message: expect.stringContaining(`${leader?.name} runs version 5`)
+      message: expect.stringContaining(`${leader?.name} runs version 6`)
     }
   })
   expect(cluster.network.malformed).toEqual([])
@@ -239,11 +239,11 @@ test('a node that is too old is rejected, and both sides log the reason', () => 
   const log = new RecordingLogger()
   const cluster = startCluster('too old', 4, 1, { logger: log })
   const late = cluster.nodes[3] as SimulatedNode
-  late.version = 5
+  late.version = 6
   late.boot()
   cluster.run(5_000)
   expect(late.server?.membership.isMember).toBe(false)
-  const versions = /refused node runs version 5, and the cluster runs version 6/
+  const versions = /refused node runs version 6, and the cluster runs version 7/
   expect(log.of('peer refused')).toContainEqual({
     peer: 'node4',
     reason: expect.stringMatching(versions)
@@ -273,41 +273,36 @@ test('removed nodes of an incompatible version leave the members ready', () => {
 })
 
 test('a node that is rolled back during the upgrade is rejected', () => {
-  const cluster = startCluster('slips through', 3, 0, { version: 5 })
-  for (const node of cluster.nodes) replace(cluster, node, 6)
+  const cluster = startCluster('slips through', 3, 0, { version: 6 })
+  for (const node of cluster.nodes) replace(cluster, node, 7)
   const [, , third] = cluster.nodes as [SimulatedNode, SimulatedNode, SimulatedNode]
   // Simulate a rollback right after the leader has checked the versions.
   const group = leaderOf(cluster)?.server?.nodeReplicas.get(SYSTEM_GROUP)
   third.kill(false)
-  third.version = 5
+  third.version = 6
   expect(group?.raft.propose(upgradeEntry(cluster)).accepted).toBe(true)
   third.boot()
   cluster.run(5_000)
-  expect(cluster.nodes.slice(0, 2).map(versionOf)).toEqual([6, 6])
-  expect(third.server?.notReadyReasons.join()).toContain('the cluster runs version 6')
+  expect(cluster.nodes.slice(0, 2).map(versionOf)).toEqual([7, 7])
+  expect(third.server?.notReadyReasons.join()).toContain('the cluster runs version 7')
 })
 
 test('the simulated network records a new format that is used too early', () => {
-  const cluster = startCluster('too early', 3, 0, { version: 5 })
+  const cluster = startCluster('too early', 3, 0, { version: 6 })
   leaderOf(cluster)
     ?.server?.nodeReplicas.get(SYSTEM_GROUP)
-    ?.raft.propose(upgradeEntry(cluster).with(0, 6))
+    ?.raft.propose(upgradeEntry(cluster).with(0, 7))
   cluster.run(1_000)
   expect(cluster.network.malformed.length).toBeGreaterThan(0)
 })
 
-test('an updated node sends the new parts of its health report only after the upgrade', () => {
-  const cluster = startCluster('health reports', 3, 0, { version: 5 })
-  for (const node of cluster.nodes) replace(cluster, node, 6)
+test('a health report tells the other nodes about the ports', () => {
+  const cluster = startCluster('health reports', 3, 0)
   const [sender, receiver] = cluster.nodes as [SimulatedNode, SimulatedNode]
   // A simulated node has no ports, and so nothing to report about them.
   const access = { tls: true, hasIssuerWithoutAuth: false }
   Object.defineProperty(sender.server?.access, 'report', { value: access })
   const received = () => receiver.server?.detector.reportOf(sender.name)
-  cluster.run(5_000)
-  expect(received()?.space).toBeDefined()
-  expect(received()?.access).toBeUndefined()
-  expect(requestChange(cluster, { type: 'upgrade', version: 6 })).toBe('')
   cluster.run(5_000)
   expect(received()?.access).toMatchObject(access)
 })

@@ -53,9 +53,12 @@ const [firstBuild, secondBuild] = [IS_LONG ? releasedBuild(1) : undefined, relea
 const first = firstBuild && (await loadFirst(firstBuild.module))
 export const second = secondBuild && (await loadSecond(secondBuild.module))
 export const third = await withReleasedSource(3, (module) => loadSource(3, module))
-export const fourth = await withReleasedSource(4, (module) => loadSource(4, module))
-export const earlier = [first, second, third, fourth].filter((release) => release !== undefined)
-export const latest = await withReleasedSource(5, (module) => loadSource(5, module))
+const fourth = await withReleasedSource(4, (module) => loadSource(4, module))
+export const fifth = await withReleasedSource(5, (module) => loadSource(5, module))
+export const earlier = [first, second, third, fourth, fifth].filter(
+  (release) => release !== undefined
+)
+export const latest = await withReleasedSource(6, (module) => loadSource(6, module))
 
 /** Makes each renamed member of `object` available under both names. */
 function withAliases<T extends object>(object: T): T {

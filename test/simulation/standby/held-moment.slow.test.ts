@@ -5,7 +5,6 @@ import { readRole } from '../../../src/layers/moments/seals.ts'
 import { holdMoment, releaseMoments } from '../../../src/layers/sealed-cluster/held-moment.ts'
 import { promote } from '../../../src/layers/sealed-cluster/promote.ts'
 import { follow } from '../../../src/layers/standby/follow.ts'
-import type { ClusterOptions } from '../../../src/testing/simulation/cluster.ts'
 import { lowBytesOf, setFreeBytes } from '../faults/disk-space.ts'
 import { numbered } from '../redis/connection.ts'
 import { dropHistory, ELEMENTS, putsOf, startPair } from './fixture.ts'
@@ -19,8 +18,8 @@ const backupsOf = ({ cluster }: Site) =>
   cluster.nodes[0]?.server?.nodeReplicas.get(FIRST_GROUP)?.state.backups.all ?? expect.unreachable()
 
 /** A standby without history, whose copier died while it compared all keys. */
-async function interrupted({ isFirstCopy = false, options = {} as Partial<ClusterOptions> } = {}) {
-  const pair = await startPair('held', options)
+async function interrupted({ isFirstCopy = false } = {}) {
+  const pair = await startPair('held')
   const { east, west, world, source, target, copy, run, redis } = pair
   await run(source.kv.batch(putsOf(KEYS, 'old')))
   redis(east).run(['rpush', 'list', ...ELEMENTS])
@@ -93,14 +92,11 @@ test('a copier completes the standby after a refused promotion', async () => {
   expect(await values()).toEqual(new Set(['new']))
 })
 
-test.each([
-  ['an unfinished first copy', { isFirstCopy: true }, undefined],
-  ['a standby of cluster version 5', { options: { version: 5 } }, 'old']
-])('only force opens %s, which its source cannot rejoin', async (_, shape, other) => {
-  const { source, target, run, values } = await interrupted(shape)
+test('only force opens an unfinished first copy, which its source cannot rejoin', async () => {
+  const { source, target, run, values } = await interrupted({ isFirstCopy: true })
   await expect(run(promote(target))).rejects.toThrow('add --force')
   expect(await run(promote(target, { force: true }))).toMatchObject({ isPartial: true })
-  expect(await values()).toEqual(new Set(['new', other]))
+  expect(await values()).toEqual(new Set(['new', undefined]))
   const { token } = await run(source.kv.lock('lock'))
   expect((await run(target.kv.lock('lock'))).token).toBeGreaterThan(token)
   await expect(run(follow(target, source, { rejoin }))).rejects.toThrow('keys of its own')

@@ -164,9 +164,6 @@ test.each([
 for (const name of Object.keys(WRITES)) {
   longTest(`${name} leave three low disks the room to delete`, () => floodLowDisks(name, {}))
   longTest(`${name} do not fill the disks of three logs`, () => floodLowLogs(name))
-  longTest(`${name} leave the room to delete before the upgrade`, () =>
-    floodLowDisks(name, { ...ONE_NODE, version: 5 })
-  )
 }
 
 for (const seed of ['locks1', 'locks8'])

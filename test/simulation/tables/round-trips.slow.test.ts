@@ -10,8 +10,8 @@ import { runShop } from './visitors-fixture.ts'
 
 const BY_INDEX = { where: { ...where, column: 0 }, orderBy: 'rank' } as const
 const CLUSTERS = [
-  { run: test, nodes: 3, version: 6, isSpread: false },
-  { run: longTest, nodes: 6, version: 5, isSpread: true }
+  { run: test, nodes: 3, version: 7, isSpread: false },
+  { run: longTest, nodes: 6, version: 6, isSpread: true }
 ]
 
 for (const { run, nodes, version, isSpread } of CLUSTERS) {

@@ -13,14 +13,15 @@ const RELEASES = {
   2: 'd96e6599',
   3: '1991772d',
   4: 'b8d27e3a',
-  5: '66a8056e'
+  5: '66a8056e',
+  6: '4715f610'
 } as const
 const ROOT = join(import.meta.dirname, '..', '..', '..')
 
 export type Release = keyof typeof RELEASES
 
 export const ALL_RELEASES = Object.keys(RELEASES).map(Number) as readonly Release[]
-export const LATEST_RELEASE: Release = 5
+export const LATEST_RELEASE: Release = 6
 
 export interface Build {
   /** The path of `bin/keymesh.js`. */

@@ -19,7 +19,7 @@ export const SYNC_TIMES_SINCE = 4
 /** The first version that reads the sections at the end of a report. */
 export const SECTIONS_SINCE = 5
 /** The first version that reads how much disk space is missing for moves and writes. */
-export const MISSING_ROOM_SINCE = 6
+const MISSING_ROOM_SINCE = 6
 /** The first version that reads which callers a node admits. */
 const ACCESS_SINCE = 6
 

@@ -2,7 +2,6 @@ import { probe } from '../../../base/platform/code-probe.ts'
 import { formatRoundedSize } from '../../../base/platform/units.ts'
 import { equalBytes } from '../../../base/protocol/bytes.ts'
 import { type Operation, operationTypeOf } from '../../../base/protocol/command.ts'
-import { MISSING_ROOM_SINCE } from '../../../base/protocol/health/report.ts'
 import type { Shortfall } from '../../../base/protocol/health/space.ts'
 import { type GroupId, type LogId, type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { DiskLevel } from '../../../base/protocol/limits.ts'
@@ -287,11 +286,8 @@ export function mustDropAppend(log: FollowingLog, message: Message, diskSpace: D
   if (message.entries.every(isNeededByReads)) return false
   if (diskSpace.level !== 'full') return true
   const leader = log.nodeOf(message.from)
-  // A leader before that version goes on storing, although a follower has no state.
-  const lacksState = (node: NodeId): boolean =>
-    log.clusterVersion >= MISSING_ROOM_SINCE && diskSpace.hasDiscarded(node, log.group)
   const hasSpace = (node: NodeId): boolean =>
-    diskSpace.levelOf(node) !== 'full' && !lacksState(node)
+    diskSpace.levelOf(node) !== 'full' && !diskSpace.hasDiscarded(node, log.group)
   if (
     leader === undefined ||
     (hasSpace(leader) && holdsForMajority(log.raft.configuration, hasSpace))
@@ -334,11 +330,8 @@ function mayFollow(
   if (budget.shortfallOf(cost, 'follows') === undefined) return true
   budget.wantsFlush = true
   const self = log.nodeOf(log.id)
-  // Before that version, a peer whose disk is `low` may be just as short without saying so.
-  const isKnown = (node: NodeId): boolean =>
-    log.clusterVersion >= MISSING_ROOM_SINCE || diskSpace.levelOf(node) === 'ok'
   const hasRoom = (node: NodeId): boolean =>
-    node !== self && isKnown(node) && diskSpace.roomOf(node, log.group) === 'enough'
+    node !== self && diskSpace.roomOf(node, log.group) === 'enough'
   const isNeeded = !holdsForMajority(log.raft.configuration, hasRoom)
   const storedBytes = entries.reduce((sum, entry) => sum + storedByEntry(entry), copiedBytes)
   const mayPass = isNeeded || !budget.shortfallOf(costOf(storedBytes), 'follows')

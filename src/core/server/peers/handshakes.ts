@@ -112,7 +112,7 @@ export class Handshakes implements Part {
     const { clientLinks, versions } = this.#node
     const frame = encodeHelloFrame(publicHello(encodeHello({ ...this.ownHello(NOWHERE), role })))
     for (const peer of peers) {
-      if (Math.min(versions.own, versions.of(peer) ?? 0) < SITE_ROLES_SINCE) continue
+      if ((versions.of(peer) ?? 0) < SITE_ROLES_SINCE) continue
       if (!clientLinks.send(peer, frame)) clientLinks.close(peer, 'the role has changed')
     }
   }

@@ -3,7 +3,7 @@ import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import { dateOfStamp } from '../../../base/protocol/dates.ts'
 import { SINGLE_COMMAND } from '../../../base/protocol/origin.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
-import { HISTORY_KEYS_SINCE, type WatchedChange } from '../../../base/protocol/watch.ts'
+import type { WatchedChange } from '../../../base/protocol/watch.ts'
 import { toByteString } from '../../../client/redis/byte-string.ts'
 import { redisKeyOf } from '../../../client/redis/key-layout.ts'
 import { isRedisBookkeeping } from '../../loading/redis-placements.ts'
@@ -117,7 +117,7 @@ export class CrossingSearch {
       ...query,
       previous: false,
       details: true,
-      keysOnly: map.clusterVersion >= HISTORY_KEYS_SINCE,
+      keysOnly: true,
       project: withoutValue
     })
   }

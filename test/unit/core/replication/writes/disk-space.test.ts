@@ -1,6 +1,5 @@
 import { expect, test } from 'vitest'
 import { encodeCommand, type Operation } from '../../../../../src/base/protocol/command.ts'
-import { MISSING_ROOM_SINCE } from '../../../../../src/base/protocol/health/report.ts'
 import type { Entry } from '../../../../../src/core/raft/types.ts'
 import { mustDropAppend } from '../../../../../src/core/replication/writes/disk-space.ts'
 import { storedByEntry } from '../../../../../src/core/replication/writes/write-cost.ts'
@@ -23,12 +22,11 @@ test('a delete stores nothing, unless it is so large that it comes in chunks', (
 })
 
 /** Whether a full follower drops a delete while the other follower has discarded its state. */
-function dropsBesideDiscarded(clusterVersion: number): boolean {
+function dropsBesideDiscarded(): boolean {
   const nodes = ['leader', 'full', 'discarded']
   const members = nodes.map((node, i) => ({ node, replica: i + 1, voter: true }))
   const log = {
     group: 1,
-    clusterVersion,
     raft: { configuration: { members } },
     nodeOf: (replica: number) => nodes[replica - 1]
   }
@@ -44,7 +42,6 @@ function dropsBesideDiscarded(clusterVersion: number): boolean {
   )
 }
 
-test('after the upgrade, a full follower takes a delete if the other follower has no state', () => {
-  expect(dropsBesideDiscarded(MISSING_ROOM_SINCE)).toBe(false)
-  expect(dropsBesideDiscarded(MISSING_ROOM_SINCE - 1)).toBe(true)
+test('a full follower takes a delete if the other follower has no state', () => {
+  expect(dropsBesideDiscarded()).toBe(false)
 })

@@ -46,16 +46,16 @@ test('settings change atomically and the response lists all of them', async () =
 })
 
 test('an upgrade is offered when possible and raises the version once', async () => {
-  const versions = new Map(['a', 'b', 'c', 'd'].map((id) => [id, 6]))
+  const versions = new Map(['a', 'b', 'c', 'd'].map((id) => [id, 7]))
   const view = backend.clusterView as ClusterView
   backend.clusterView = { ...view, versions: new Map([...versions, ['d', 1]]) }
   expect(await resultOf('GET /v1/cluster')).not.toHaveProperty('upgradeTo')
   backend.clusterView = { ...view, versions }
   const before = await resultOf('GET /v1/cluster')
-  expect(before).toMatchObject({ upgradeTo: 6, settings: { clusterVersion: 1 } })
-  expect(before).toMatchObject({ nodes: [{ version: 6 }, {}, {}, {}] })
+  expect(before).toMatchObject({ upgradeTo: 7, settings: { clusterVersion: 1 } })
+  expect(before).toMatchObject({ nodes: [{ version: 7 }, {}, {}, {}] })
   const upgraded = await resultOf('POST /v1/cluster/upgrade')
-  expect(upgraded).toMatchObject({ epoch: 2, settings: { clusterVersion: 6 } })
+  expect(upgraded).toMatchObject({ epoch: 2, settings: { clusterVersion: 7 } })
   expect(await resultOf('POST /v1/cluster/upgrade')).toEqual(upgraded)
   expect(await resultOf('GET /v1/cluster')).not.toHaveProperty('upgradeTo')
 })
