@@ -1,7 +1,16 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
 import type { ChangeBatch, ChangesOptions } from './changes-api.ts'
-import type { CallOptions, Codec, Entry, Key, KeyEntry, Range, TxScanOptions } from './key-api.ts'
+import type {
+  Bounds,
+  CallOptions,
+  Codec,
+  Entry,
+  Key,
+  KeyEntry,
+  Range,
+  TxScanOptions
+} from './key-api.ts'
 import type { RedisEntry, RedisValue } from './redis/value-types.ts'
 import type { Snapshot, SnapshotOptions } from './snapshot-api.ts'
 import type { Change, InitialWatchOptions, WatchEvent, WatchOptions } from './watch-api.ts'
@@ -26,7 +35,7 @@ export interface TransactionOptions extends CallOptions {
    * Lets the transaction put keys although disks are low on space. Use it only for the small writes
    * that a cleanup needs, because a disk that becomes full refuses deletes too. Default: false.
    */
-  allowLowDisk?: boolean
+  allowLowDisk?: boolean | undefined
 }
 
 /** Options of the calls that read or write one key. */
@@ -36,7 +45,7 @@ export interface KeyOptions extends CallOptions {
    * with `overloaded` at once. Defaults to the `retryOverloaded` of `connect`. A write with `fence`
    * is a transaction, and always retries.
    */
-  retryOverloaded?: boolean
+  retryOverloaded?: boolean | undefined
 }
 
 /** Options of `get`, `getEntry` and `has`. */
@@ -45,7 +54,7 @@ export interface GetOptions extends ReadOptions, KeyOptions {}
 /** Options of all reads. */
 export interface ReadOptions extends CallOptions {
   /** Defaults to the `consistency` of `connect`. */
-  consistency?: Consistency
+  consistency?: Consistency | undefined
 }
 
 /** Makes a write a compare-and-swap. */
@@ -60,7 +69,7 @@ export interface Condition {
 /** Options of `put`. */
 export interface PutOptions extends KeyOptions, Condition {
   /** Milliseconds until the key expires. A `put` without `ttl` removes any previous expiry. */
-  ttl?: number
+  ttl?: number | undefined
   /** Writes only while this lock is held, and otherwise rejects with `fenced`. */
   fence?: Fence
   /** See `LeasedPutOptions`. */
@@ -94,11 +103,11 @@ export interface TouchOptions extends KeyOptions, Condition {
 /** The options of an increment, alone or in a transaction. */
 export interface CounterOptions {
   /** Milliseconds until the counter expires, if the increment creates it. */
-  ttl?: number
+  ttl?: number | undefined
   /** If the sum is less, the call writes nothing and rejects with `OutOfBoundsError`. */
-  min?: number
+  min?: number | undefined
   /** If the sum is greater, the call writes nothing and rejects with `OutOfBoundsError`. */
-  max?: number
+  max?: number | undefined
 }
 
 /** Options of `increment`. */
@@ -119,9 +128,9 @@ export interface Fence {
 export interface ScanOptions extends TxScanOptions, ReadOptions {}
 
 /** Options of `count`. `timeout` applies to each request. */
-export interface CountOptions extends Range, ReadOptions {}
+export interface CountOptions extends Bounds, ReadOptions {}
 
-/** Options of `clear`. `timeout` applies to each request. */
+/** Options of `clear`. `timeout` applies to each request. An undefined bound is rejected. */
 export interface ClearOptions extends Range, CallOptions {}
 
 /** The result of `clear`. */
@@ -156,9 +165,15 @@ export interface Counted {
 
 /** A write in a `batch` or `txn`. `ttl` is in milliseconds, and `by` defaults to 1. */
 export type Op<V> =
-  | { put: Key; value: V; ttl?: number }
+  | { put: Key; value: V; ttl?: number | undefined }
   | { delete: Key }
-  | { increment: Key; by?: number; ttl?: number; min?: number; max?: number }
+  | {
+      increment: Key
+      by?: number | undefined
+      ttl?: number | undefined
+      min?: number | undefined
+      max?: number | undefined
+    }
 
 /** A condition of a `txn`. Revision 0 means that the key does not exist. */
 export type Check<V> =
@@ -190,21 +205,21 @@ export interface LockOptions extends CallOptions {
    * Milliseconds after which the lock expires if this client stops renewing it, for example after a
    * crash. From 100 to 86,400,000 (one day). Default: 10,000.
    */
-  ttl?: number
+  ttl?: number | undefined
   /**
    * Milliseconds to wait while others hold the lock: 0 fails immediately, and `Infinity` waits
    * indefinitely. This time does not count towards `timeout`. Default: 5,000.
    */
-  wait?: number
+  wait?: number | undefined
   /** Acquires a shared (read) lock, which excludes only exclusive holders. Default: false. */
-  shared?: boolean
+  shared?: boolean | undefined
   /**
    * Makes the lock a semaphore with at most this many holders, from 1 to 1,000. Rejects with
    * `invalid_argument` while others use the lock with another limit.
    */
-  limit?: number
+  limit?: number | undefined
   /** A label of up to 128 bytes that other clients see as `LockedError.owner`. */
-  owner?: string
+  owner?: string | undefined
   /**
    * A lock that the caller already holds on the same key, to re-enter it. The key stays locked
    * until all its `Lock` objects are released. Cannot be combined with `ttl`, `wait`, `shared`,
@@ -270,12 +285,12 @@ export interface Tx<V = unknown> {
    * another writer adds, changes or deletes a key in the part of the range that was iterated.
    */
   scan<T extends V = V>(
-    options?: TxScanOptions & { keysOnly?: false }
+    options?: TxScanOptions & { keysOnly?: false | undefined }
   ): AsyncIterableIterator<Entry<T>>
   /** Scans a range without transferring the values. */
   scan(options: TxScanOptions & { keysOnly: true }): AsyncIterableIterator<KeyEntry>
   /** Writes a value at the commit. `ttl` is in milliseconds. */
-  put<T extends V>(key: Key, value: T, options?: { ttl?: number }): void
+  put<T extends V>(key: Key, value: T, options?: { ttl?: number | undefined }): void
   /** Deletes a key at the commit. */
   delete(key: Key): void
   /**
@@ -296,7 +311,7 @@ export interface Tx<V = unknown> {
    */
   rollback(): void
   /** Returns a view of this transaction that prepends `prefix` to every key. */
-  namespace<W = V>(prefix: Key, options?: { codec?: Codec<W> }): Tx<W>
+  namespace<W = V>(prefix: Key, options?: { codec?: Codec<W> | undefined }): Tx<W>
   /** Aborted when the transaction is cancelled or times out. */
   readonly signal: AbortSignal
   /** The number of this attempt, starting at 1. */
@@ -355,7 +370,7 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
    * })
    */
   txn<const O extends readonly OneOf<TxnOp<V>>[], const E extends readonly OneOf<TxnOp<V>>[] = []>(
-    request: { if?: readonly OneOf<Check<V>>[]; ops: O; else?: E },
+    request: { if?: readonly OneOf<Check<V>>[] | undefined; ops: O; else?: E | undefined },
     options?: TransactionOptions
   ): Promise<TxnResult<O, E, V>>
   /**
@@ -377,7 +392,7 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
    * for await (const { key, value } of kv.scan({ prefix: 'user:' })) console.log(key, value)
    */
   scan<T extends V = V>(
-    options?: ScanOptions & { keysOnly?: false }
+    options?: ScanOptions & { keysOnly?: false | undefined }
   ): AsyncIterableIterator<Entry<T>>
   /** Iterates over a range in byte order, without transferring the values. */
   scan(options: ScanOptions & { keysOnly: true }): AsyncIterableIterator<KeyEntry>
@@ -411,7 +426,7 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
    * }
    */
   watch<T extends V = V>(
-    options: OneOf<WatchOptions> & { initial?: false }
+    options: OneOf<WatchOptions> & { initial?: false | undefined }
   ): AsyncIterableIterator<Change<T>>
   /** Iterates over the current keys, and then their changes. A key's revision never decreases. */
   watch<T extends V = V>(options: OneOf<InitialWatchOptions>): AsyncIterableIterator<WatchEvent<T>>
@@ -438,7 +453,7 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
    * Returns a view that shares this connection, prepends `prefix` to every key, and strips it from
    * results. The view inherits the codec unless `options.codec` is set.
    */
-  namespace<W = V>(prefix: Key, options?: { codec?: Codec<W> }): KeyMesh<W>
+  namespace<W = V>(prefix: Key, options?: { codec?: Codec<W> | undefined }): KeyMesh<W>
   /**
    * Returns a reader for the keys that Redis clients have written to a database from 0 (the
    * default) to 15. In a namespace, the prefix is prepended to the Redis key.

@@ -14,7 +14,7 @@ import { type KeySpan, spanOfPrefix } from '../base/protocol/scan.ts'
 import type { Consistency, Fence } from './api.ts'
 import { withCallers } from './callers.ts'
 import { describeValue } from './codecs.ts'
-import type { Codec, Key, Range } from './key-api.ts'
+import type { Bounds, Codec, Key } from './key-api.ts'
 
 export interface CheckedOptions {
   readonly signal: AbortSignal | undefined
@@ -238,7 +238,7 @@ export function describeArgument(value: unknown): string {
   return typeof value === 'string' ? JSON.stringify(value) : describeValue(value)
 }
 
-export function resolveRange(prefix: Uint8Array, range: Range): KeyRange {
+export function resolveRange(prefix: Uint8Array, range: Bounds): KeyRange {
   const fullKey = prefixedKey(prefix, range.prefix ?? '').slice()
   let { start, end } = spanOfPrefix(fullKey)
   if (range.start !== undefined) {

@@ -1,8 +1,8 @@
-import type { Key, Range } from './key-api.ts'
+import type { Bounds, Key } from './key-api.ts'
 import type { KeyEvent } from './watch-api.ts'
 
 /** Options of `changes`: either one `key` or a range. With neither, all keys are followed. */
-export type ChangesOptions = (Range | { key: Key }) & {
+export type ChangesOptions = (Bounds | { key: Key }) & {
   /**
    * Starts at a time, or after the `cursor` of a batch or a snapshot. Default: now. It may be empty
    * or undefined only with `initial`.
@@ -19,9 +19,9 @@ export type ChangesOptions = (Range | { key: Key }) & {
    * with `compacted`. With `from`, it resumes without `reset` if it can; the cursor of another
    * cluster, as after a restore, causes a `reset`.
    */
-  initial?: boolean
+  initial?: boolean | undefined
   /** Stops the feed; the iterator then rejects with `signal.reason`. */
-  signal?: AbortSignal
+  signal?: AbortSignal | undefined
 }
 
 /** What a put in the change feed says about its key, beside the value. */

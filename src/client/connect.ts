@@ -55,12 +55,12 @@ export interface ConnectOptions {
    * source and of its standby, the client uses the cluster that accepts writes. When that changes,
    * all calls fail with `wrong_cluster`; connect again.
    */
-  seeds?: Multiaddr | readonly Multiaddr[]
+  seeds?: Multiaddr | readonly Multiaddr[] | undefined
   /**
    * The cluster's pre-shared key: 64 hex digits or 32 bytes. While the key is being changed, pass
    * both keys as `'NEW,OLD'`.
    */
-  clusterKey?: string | Uint8Array
+  clusterKey?: string | Uint8Array | undefined
   /**
    * The token that `keymesh user add` printed, or one from `issueToken`. With it, `seeds` must be
    * WebSocket URLs or token ports (default: `127.0.0.1:7201`), and `clusterKey` is not used. A
@@ -73,18 +73,18 @@ export interface ConnectOptions {
    * seven round trips, each of which may take up to 8 s. The clients of one process connect eight
    * at a time, and their wait does not count while those succeed. Default: 5,000.
    */
-  timeout?: number
+  timeout?: number | undefined
   /**
    * Whether `connect` retries until `timeout` while no node is reachable. If false, it rejects as
    * soon as every seed has failed once. Default: true.
    */
-  wait?: boolean
+  wait?: boolean | undefined
   /** The consistency of reads that do not specify one. Default: `strong`. */
-  consistency?: Consistency
+  consistency?: Consistency | undefined
   /** Whether calls on one key retry while the node is overloaded. Default: true. */
-  retryOverloaded?: boolean
+  retryOverloaded?: boolean | undefined
   /** Cancels `connect`. Has no effect once the client is connected. */
-  signal?: AbortSignal
+  signal?: AbortSignal | undefined
 }
 
 /** Options of `createClient`, which also accepts a `codec`. */
@@ -115,9 +115,11 @@ interface ConnectObserver {
  */
 export async function connect(options?: ConnectOptions): Promise<KeyMesh>
 /** Connects to a cluster, and stores values with `options.codec`. */
-export async function connect<V>(options: ConnectOptions & { codec: Codec<V> }): Promise<KeyMesh<V>>
 export async function connect<V>(
-  options: ConnectOptions & { codec?: Codec<V> } = {}
+  options: ConnectOptions & { codec: Codec<V> | undefined }
+): Promise<KeyMesh<V>>
+export async function connect<V>(
+  options: ConnectOptions & { codec?: Codec<V> | undefined } = {}
 ): Promise<KeyMesh<V>> {
   checkNames(options, OPTIONS)
   const codec = checkCodec(options.codec) ?? jsonOrText<V>()
@@ -129,7 +131,7 @@ export async function connect<V>(
  * `connect` loads no code for transactions and locks.
  */
 export async function connectReader<V = unknown>(
-  options: ConnectOptions & { codec?: Codec<V> } = {}
+  options: ConnectOptions & { codec?: Codec<V> | undefined } = {}
 ): Promise<KeyMeshReader<V>> {
   checkNames(options, OPTIONS)
   const codec = checkCodec(options.codec) ?? jsonOrText<V>()
@@ -145,14 +147,14 @@ export async function connectReader<V = unknown>(
  * const client = createClient({ seeds: 'localhost:7101' })
  */
 export function createClient<V = unknown>(
-  options: ClientOptions & { codec?: Codec<V> } = {}
+  options: ClientOptions & { codec?: Codec<V> | undefined } = {}
 ): KeyMesh<V> {
   return clientOf(openOnDemand(options), checkCodec(options.codec) ?? jsonOrText<V>())
 }
 
 /** Like `createClient`, but returns the smaller client of `connectReader`. */
 export function createReader<V = unknown>(
-  options: ClientOptions & { codec?: Codec<V> } = {}
+  options: ClientOptions & { codec?: Codec<V> | undefined } = {}
 ): KeyMeshReader<V> {
   return openReader(openOnDemand(options), checkCodec(options.codec) ?? jsonOrText<V>())
 }

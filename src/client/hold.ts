@@ -16,13 +16,13 @@ import { tracePromise } from './tracing.ts'
 /** Options of `hold`. The holders of a semaphore have no value, because they share one key. */
 export type HoldOptions<V = unknown> = Pick<LockOptions, 'ttl' | 'owner'> & {
   /** Ends `hold`, which aborts the callback's `lock.signal`, releases the lock and resolves. */
-  signal?: AbortSignal
+  signal?: AbortSignal | undefined
 } & (HeldValue<V> | (Pick<LockOptions, 'limit'> & { value?: never }))
 
 /** The options of `hold` for an exclusive lock. */
 interface HeldValue<V> {
   /** Stored under the lock's key while the lock is held, and again if it is deleted or replaced. */
-  value?: V
+  value?: V | undefined
   /** Not allowed together with `value`. */
   limit?: never
 }
@@ -63,12 +63,12 @@ export async function hold<V>(
   if (typeof run !== 'function') throw invalid('the last argument of hold must be a function')
   const { value, ...lockOptions } = options
   const { signal, request } = checkLockOptions({ ...lockOptions, wait: Number.POSITIVE_INFINITY })
-  if ('value' in options && request.shared)
+  if (value !== undefined && request.shared)
     throw invalid('value and limit cannot be combined, because all holders would write one key')
   const holder = new Holder(kv.namespace('', { codec: bytes }), client, {
     spec: { ...request, key: client.namespace.fullKey(key) },
     key: typeof key === 'string' ? key : new Uint8Array(key),
-    value: 'value' in options ? checkValue(client.namespace.codec, value as V) : undefined,
+    value: value === undefined ? undefined : checkValue(client.namespace.codec, value),
     signal,
     run
   })

@@ -54,7 +54,16 @@ export {
 } from './connect.ts'
 export { liveConnection, refreshToken } from './connection.ts'
 export { type HoldOptions, hold } from './hold.ts'
-export type { CallOptions, Codec, Entry, Key, KeyEntry, Range, TxScanOptions } from './key-api.ts'
+export type {
+  Bounds,
+  CallOptions,
+  Codec,
+  Entry,
+  Key,
+  KeyEntry,
+  Range,
+  TxScanOptions
+} from './key-api.ts'
 export type { ConnectionState, LivePrefixOptions, LiveState, Subscribable } from './live-api.ts'
 export { liveKey, livePrefix } from './live-keys.ts'
 export { type Locks, lockAll } from './locks.ts'

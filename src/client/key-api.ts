@@ -26,9 +26,9 @@ export interface CallOptions {
    * Cancels the call, which then rejects with `signal.reason`, or with `UnknownOutcomeError` if a
    * write was already sent and may still be applied.
    */
-  signal?: AbortSignal
+  signal?: AbortSignal | undefined
   /** Time limit in milliseconds, at most 600,000. Defaults to the `timeout` of `connect`. */
-  timeout?: number
+  timeout?: number | undefined
 }
 
 /** A key with its value and metadata. The caller may keep or modify its arrays. */
@@ -52,28 +52,35 @@ export interface Entry<V> {
 export type KeyEntry = Omit<Entry<never>, 'value'>
 
 /** Selects the keys that satisfy all given bounds. Keys are compared as bytes. */
-export interface Range {
+export interface Bounds {
   /** Selects keys that begin with this prefix. */
-  prefix?: Key
+  prefix?: Key | undefined
   /** Inclusive lower bound. */
-  start?: Key
+  start?: Key | undefined
   /** Exclusive upper bound. */
+  end?: Key | undefined
+}
+
+/** `Bounds` that are never undefined, so that an unset variable cannot widen a `clear`. */
+export interface Range {
+  prefix?: Key
+  start?: Key
   end?: Key
 }
 
 /** Options of `tx.scan`. */
-export interface TxScanOptions extends Range {
+export interface TxScanOptions extends Bounds {
   /**
    * Scans the same range under each of these prefixes. Sorting and the options `prefix`, `start`
    * and `end` apply to the rest of each key. No entry of this list may begin with another entry.
    */
-  prefixes?: readonly Key[]
+  prefixes?: readonly Key[] | undefined
   /** Maximum number of entries. Default: no limit. */
-  limit?: number
+  limit?: number | undefined
   /** Returns the keys in descending order. */
-  reverse?: boolean
+  reverse?: boolean | undefined
   /** Omits the values, so that they are not transferred. */
-  keysOnly?: boolean
+  keysOnly?: boolean | undefined
 }
 
 /** A part of a key from `packTuple`. Parts of different types sort in this order. */

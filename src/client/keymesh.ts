@@ -286,7 +286,7 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
   }
 
   async txn<const O extends readonly TxnOp<V>[], const E extends readonly TxnOp<V>[] = []>(
-    request: { if?: readonly Check<V>[]; ops: O; else?: E },
+    request: { if?: readonly Check<V>[] | undefined; ops: O; else?: E | undefined },
     options?: TransactionOptions
   ): Promise<TxnResult<O, E, V>> {
     const checked = this.#checkOptions(options, TRANSACTION_OPTIONS)

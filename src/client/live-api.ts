@@ -36,9 +36,9 @@ export type ConnectionState =
 /** Options of `livePrefix`. */
 export interface LivePrefixOptions {
   /** The subscription fails with `too_large` above this size, as a mirror does. Default: 64 MiB. */
-  maxBytes?: number
+  maxBytes?: number | undefined
   /** Shows whole transactions, also across partitions. The cluster must keep a history. */
-  consistent?: boolean
+  consistent?: boolean | undefined
   /** Time limit in milliseconds for each attempt to load the keys. Default: 30,000. */
-  timeout?: number
+  timeout?: number | undefined
 }

@@ -30,7 +30,7 @@ interface CheckedLockOptions {
 }
 
 const CALL_OPTIONS = ['signal', 'timeout', 'within']
-const LOCK_OPTIONS = ['ttl', 'wait', 'shared', 'limit', 'owner']
+const LOCK_OPTIONS = ['ttl', 'wait', 'shared', 'limit', 'owner'] as const
 
 /** The locks acquired by `lockAll`. Supports `await using`. */
 export interface Locks extends AsyncDisposable {
@@ -151,7 +151,7 @@ function checkOwner(owner: unknown): string {
 function checkWithin(options: LockOptions, within: unknown): LockHandle {
   if (!(within instanceof LockHandle))
     throw invalid('the option "within" must be a lock returned by kv.lock()')
-  const other = LOCK_OPTIONS.find((name) => name in options)
+  const other = LOCK_OPTIONS.find((name) => options[name] !== undefined)
   if (other === undefined) return within
   throw invalid(`"${other}" cannot be combined with "within", because the lock is already held`)
 }

@@ -1,23 +1,23 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import type { Entry, Key, Range } from './key-api.ts'
+import type { Bounds, Entry, Key } from './key-api.ts'
 
 /** Options of `mirror`: either one `key` or a range. With neither, all keys are mirrored. */
 export type MirrorOptions = (
-  | (Range & { key?: never })
+  | (Bounds & { key?: never })
   | { key: Key; prefix?: never; start?: never; end?: never }
 ) & {
   /**
    * The mirror ends with `too_large` above this size. Each key counts as 256 additional bytes.
    * Default: 64 MiB.
    */
-  maxBytes?: number
+  maxBytes?: number | undefined
   /** Shows whole transactions, also across partitions. The cluster must keep a history. */
-  consistent?: boolean
+  consistent?: boolean | undefined
   /** Time limit in milliseconds for the first load, at most 600,000. Default: 30,000. */
-  timeout?: number
+  timeout?: number | undefined
   /** Cancels the first load, or later ends the mirror with `signal.reason`. */
-  signal?: AbortSignal
+  signal?: AbortSignal | undefined
 }
 
 /** The new entry of each key that has changed, or undefined if the key was deleted. */

@@ -12,7 +12,7 @@ import {
 } from './arguments.ts'
 import { withCallers } from './callers.ts'
 import { mayKeepBytes } from './codecs.ts'
-import type { Codec, Entry, Key, KeyEntry, Range } from './key-api.ts'
+import type { Bounds, Codec, Entry, Key, KeyEntry } from './key-api.ts'
 
 export class Namespace<V> {
   readonly codec: Codec<V>
@@ -23,7 +23,7 @@ export class Namespace<V> {
     this.#prefix = prefix
   }
 
-  child<W>(prefix: Key, options: { codec?: Codec<W> } | undefined): Namespace<W> {
+  child<W>(prefix: Key, options: { codec?: Codec<W> | undefined } | undefined): Namespace<W> {
     if (options !== undefined) checkNames(options, ['codec'])
     const fullKey = new Uint8Array([...this.#prefix, ...keyPart(prefix)])
     // Without a codec option, inherit the parent's codec. The cast is safe if W keeps its default,
@@ -35,7 +35,7 @@ export class Namespace<V> {
     return checkKey(this.#prefix, key)
   }
 
-  range(range: Range): KeyRange {
+  range(range: Bounds): KeyRange {
     return resolveRange(this.#prefix, range)
   }
 

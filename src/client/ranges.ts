@@ -2,7 +2,7 @@ import { invalid } from '../base/protocol/errors.ts'
 import type { Cleared, ClearOptions, Consistency, CountOptions } from './api.ts'
 import { checkNames, checkOptions, groupsOf, type OptionName } from './arguments.ts'
 import type { ClientInternals } from './internals.ts'
-import type { Range } from './key-api.ts'
+import type { Bounds } from './key-api.ts'
 import { type CountOutcome, countRange } from './operations/scans/count-range.ts'
 import { type DeleteRangeOutcome, deleteRange } from './operations/scans/delete-range.ts'
 import { toPromise } from './promises.ts'
@@ -46,7 +46,7 @@ export async function clearRange<V>(
   return { deleted }
 }
 
-function checkRange<V>(client: ClientInternals<V>, options: Range, names: readonly OptionName[]) {
+function checkRange<V>(client: ClientInternals<V>, options: Bounds, names: readonly OptionName[]) {
   client.checkOpen()
   checkNames(options, [...BOUNDS, ...names])
   const { prefix: _prefix, start: _start, end: _end, ...call } = options

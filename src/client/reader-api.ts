@@ -6,7 +6,7 @@ import type { Codec, Key } from './key-api.ts'
 /** The client of `connectReader`. A `KeyMesh` can be used wherever this is expected. */
 export interface KeyMeshReader<V = unknown> extends ReaderCalls<V>, AsyncDisposable {
   /** Returns a reader of the keys below `prefix`, which shares this one's connection. */
-  namespace<W = V>(prefix: Key, options?: { codec?: Codec<W> }): KeyMeshReader<W>
+  namespace<W = V>(prefix: Key, options?: { codec?: Codec<W> | undefined }): KeyMeshReader<W>
 }
 
 /** The methods that a reader has in common with `KeyMesh`. */

@@ -1,11 +1,11 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import type { CallOptions, Codec, Entry, Key, KeyEntry, Range, TxScanOptions } from './key-api.ts'
+import type { Bounds, CallOptions, Codec, Entry, Key, KeyEntry, TxScanOptions } from './key-api.ts'
 
 /** Options of `snapshot`. `signal` cancels the opening, and `timeout` applies to each request. */
 export interface SnapshotOptions extends CallOptions {
   /** Limits the snapshot to the keys with this prefix, which makes it cheaper. Default: all. */
-  prefix?: Key
+  prefix?: Key | undefined
   /**
    * A time, or the `cursor` of a snapshot or of a batch of changes. It needs history, and rejects
    * with `compacted` if that no longer reaches so far back. A `Date` excludes the writes of its own
@@ -13,7 +13,7 @@ export interface SnapshotOptions extends CallOptions {
    */
   at?: Date | string
   /** Called with a fraction from 0 to 1 while the cluster rewinds the changes since `at`. */
-  onProgress?: (fraction: number) => void
+  onProgress?: ((fraction: number) => void) | undefined
 }
 
 /** Options of the `scan` of a snapshot. `timeout` applies to each request. */
@@ -39,14 +39,14 @@ export interface Snapshot<V = unknown> extends AsyncDisposable {
   getMany<T extends V = V>(keys: readonly Key[], options?: CallOptions): Promise<(T | undefined)[]>
   /** Iterates over a range, by default the whole snapshot, in byte order. */
   scan<T extends V = V>(
-    options?: SnapshotScanOptions & { keysOnly?: false }
+    options?: SnapshotScanOptions & { keysOnly?: false | undefined }
   ): AsyncIterableIterator<Entry<T>>
   /** Iterates over a range in byte order, without transferring the values. */
   scan(options: SnapshotScanOptions & { keysOnly: true }): AsyncIterableIterator<KeyEntry>
   /** Counts the keys of a range, by default all. It takes as long as a scan with `keysOnly`. */
-  count(options?: Range & CallOptions): Promise<number>
+  count(options?: Bounds & CallOptions): Promise<number>
   /** Returns a view of this snapshot that prepends `prefix` to every key. */
-  namespace<W = V>(prefix: Key, options?: { codec?: Codec<W> }): Snapshot<W>
+  namespace<W = V>(prefix: Key, options?: { codec?: Codec<W> | undefined }): Snapshot<W>
   /** Ends the snapshot and all its views. Closing twice is harmless. */
   close(): Promise<void>
 }

@@ -5,7 +5,7 @@ import { invalid } from '../base/protocol/errors.ts'
 import { timeOfMoment } from '../base/protocol/moment.ts'
 import { checkNames, checkOptions, resolveRange } from './arguments.ts'
 import type { ClientInternals } from './internals.ts'
-import type { CallOptions, Codec, Entry, Key, KeyEntry, Range } from './key-api.ts'
+import type { Bounds, CallOptions, Codec, Entry, Key, KeyEntry } from './key-api.ts'
 import type { Namespace } from './namespace.ts'
 import type { Moment } from './operations/moments/cut.ts'
 import { checkMoment, formatMomentCursor } from './operations/moments/moment-cursor.ts'
@@ -116,7 +116,7 @@ class SnapshotView<V> implements Snapshot<V> {
     return iterateScan(reader.scanContext(), query, { ...call, decode })
   }
 
-  async count(options: Range & CallOptions = {}): Promise<number> {
+  async count(options: Bounds & CallOptions = {}): Promise<number> {
     const { query, signal, timeoutMs } = this.#checkScan(options, ['prefix', 'start', 'end'])
     const { count } = await toPromise<CountOutcome>(signal, (done) =>
       countRange(this.#open.reader.scanContext(), query, { timeoutMs }, done)

@@ -1,4 +1,4 @@
-import type { Entry, Key, Range } from './key-api.ts'
+import type { Bounds, Entry, Key } from './key-api.ts'
 
 /** The options of `watch` that do not select keys. */
 export interface Watching {
@@ -10,15 +10,15 @@ export interface Watching {
    * watch. Its cursors do not include the start, so a watch that resumes from one may also deliver
    * changes from just before the start, if their replica applied them late.
    */
-  since?: Date | string
+  since?: Date | string | undefined
   /** Gives each event the entry that it replaced. It needs history. */
-  previous?: boolean
+  previous?: boolean | undefined
   /** Stops the watch; the iterator then rejects with `signal.reason`. */
-  signal?: AbortSignal
+  signal?: AbortSignal | undefined
 }
 
 /** Options of `watch`: either one `key` or a range. With neither, all keys are watched. */
-export type WatchOptions = (Range | { key: Key }) & Watching
+export type WatchOptions = (Bounds | { key: Key }) & Watching
 
 /** An event of a watch. Pass its `cursor` as `from` to resume after it. */
 export type Change<V> =

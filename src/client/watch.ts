@@ -8,7 +8,7 @@ import { keyAfter } from '../base/protocol/scan.ts'
 import type { WatchedChange, WatchedRecord } from '../base/protocol/watch.ts'
 import { checkNames, checkSignal, describeArgument, groupsOf } from './arguments.ts'
 import type { ReaderInternals } from './internals.ts'
-import type { Entry, Key, Range } from './key-api.ts'
+import type { Bounds, Entry, Key } from './key-api.ts'
 import type { Namespace } from './namespace.ts'
 import { checkMoment } from './operations/moments/moment-cursor.ts'
 import {
@@ -86,7 +86,7 @@ export function checkWatch<V>(
 
 export function resolveTarget<V>(
   namespace: Namespace<V>,
-  target: Range | { readonly key: Key }
+  target: Bounds | { readonly key: Key }
 ): Pick<WatchSpec, 'span' | 'groupsOf'> {
   if (!('key' in target)) {
     const range = namespace.range(target)

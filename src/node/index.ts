@@ -40,7 +40,7 @@ export interface Node<V = unknown> extends AsyncDisposable, PerListener<URL> {
  * named `InvalidOptions`. After a fatal error the node closes itself and calls `options.onFatal`.
  */
 export async function createNode<V = unknown>(
-  options: NodeOptions & { readonly codec?: Codec<V> }
+  options: NodeOptions & { readonly codec?: Codec<V> | undefined }
 ): Promise<Node<V>> {
   const { server, urls, p2p, ready, stop } = await startNode(options)
   // Give `kv` its own locks and transaction queues, so that closing `kv` does not affect the HTTP

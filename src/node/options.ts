@@ -62,109 +62,109 @@ export interface NodeOptions {
   /** The directory for the node's data and private key. It is created if it does not exist. */
   readonly data: string
   /** TCP addresses for libp2p; port 0 picks a free port. Default `/ip4/127.0.0.1/tcp/7101`. */
-  readonly listen?: string | readonly string[]
+  readonly listen?: string | readonly string[] | undefined
   /** Addresses to advertise instead of the `listen` addresses. */
-  readonly announce?: string | readonly string[]
+  readonly announce?: string | readonly string[] | undefined
   /** Addresses of nodes through which to find the cluster; the `/p2p/ID` suffix is optional. */
-  readonly seeds?: string | readonly string[]
+  readonly seeds?: string | readonly string[] | undefined
   /**
    * Forms a new cluster. Either set `true` on exactly one node, or set `'auto'` on all nodes and
    * list every initial node in `seeds`; the cluster then forms once all of them run and none has
    * data. The option is ignored once the node belongs to a cluster.
    */
-  readonly bootstrap?: boolean | 'auto'
+  readonly bootstrap?: boolean | 'auto' | undefined
   /** With `bootstrap`: how many nodes to wait for, this one included. Default 1. */
-  readonly expect?: number
+  readonly expect?: number | undefined
   /**
    * The number of partitions, fixed when the cluster is formed. A power of two up to 4,096; default
    * 64.
    */
-  readonly partitions?: number
+  readonly partitions?: number | undefined
   /** Copies of each partition. Default 3. */
-  readonly replicas?: number
+  readonly replicas?: number | undefined
   /**
    * `HOST:PORT` of the HTTP API, or `off`. Port 0 picks a free port, and the host defaults to
    * 127.0.0.1. Default `127.0.0.1:8101`.
    */
-  readonly http?: string | number
+  readonly http?: string | number | undefined
   /**
    * The bearer token that HTTP callers must send, or two while it is being changed. Required unless
    * `http` is a loopback address.
    */
-  readonly httpToken?: string | readonly string[]
+  readonly httpToken?: string | readonly string[] | undefined
   /** Whether the HTTP address serves the console at `/ui/`. Default true. */
-  readonly ui?: boolean
+  readonly ui?: boolean | undefined
   /**
    * The origins of web pages that may use HTTP and WebSockets, such as `https://example.com`.
    * `loopback` stands for every port of `localhost` and of the loopback addresses.
    */
-  readonly allowOrigins?: string | readonly string[]
+  readonly allowOrigins?: string | readonly string[] | undefined
   /**
    * `HOST:PORT` for the Redis protocol, in the same forms as `http`. Default `off`. Clients send
    * `httpToken` or the token of a user as their password.
    */
-  readonly redis?: string | number
+  readonly redis?: string | number | undefined
   /** `HOST:PORT` for S3 clients, in the same forms as `http`. Default `off`. */
-  readonly s3?: string | number
+  readonly s3?: string | number | undefined
   /** Decrypts the S3 access keys. Required with `s3`, and has the same forms as `clusterKey`. */
-  readonly s3MasterKey?: string | Uint8Array
+  readonly s3MasterKey?: string | Uint8Array | undefined
   /** The host names of the S3 endpoint. The host `NAME.DOMAIN` then selects the bucket `NAME`. */
-  readonly s3Domains?: string | readonly string[]
+  readonly s3Domains?: string | readonly string[] | undefined
   /**
    * `HOST:PORT` that serves only `/livez`, `/readyz` and `/metrics`, without TLS and without a
    * token. It has the same forms as `http`. Default `off`.
    */
-  readonly monitor?: string | number
+  readonly monitor?: string | number | undefined
   /** Whether the `monitor` address serves `/metrics`. Default true. */
-  readonly monitorMetrics?: boolean
+  readonly monitorMetrics?: boolean | undefined
   /**
    * The path of a PEM file with the certificate chain. With it, `http`, `redis` and `s3` require
    * TLS. The node reloads the three TLS files when they change.
    */
-  readonly tlsCert?: string
+  readonly tlsCert?: string | undefined
   /** The path of a PEM file with the private key of `tlsCert`. */
-  readonly tlsKey?: string
+  readonly tlsKey?: string | undefined
   /** The path of a PEM file with CA certificates. TLS clients need a certificate signed by one. */
-  readonly tlsClientCa?: string
+  readonly tlsClientCa?: string | undefined
   /** The node's failure domain. The replicas of a partition are spread over zones. */
-  readonly zone?: string
+  readonly zone?: string | undefined
   /**
    * The secret shared by nodes and libp2p clients: 32 bytes or 64 hex digits. Required unless all
    * `listen` addresses are loopback addresses. While the key is being changed, pass both keys as
    * `'NEW,OLD'`.
    */
-  readonly clusterKey?: string | Uint8Array
+  readonly clusterKey?: string | Uint8Array | undefined
   /** Allows non-loopback addresses without a key or token. Anyone can then read and write. */
-  readonly insecure?: boolean
+  readonly insecure?: boolean | undefined
   /**
    * TCP addresses for clients with a token. They are opened once the cluster has a user. Default:
    * the `listen` addresses, with ports that are 100 higher.
    */
-  readonly clientListen?: string | readonly string[]
+  readonly clientListen?: string | readonly string[] | undefined
   /** Addresses to advertise instead of `clientListen`. By default they derive from `announce`. */
-  readonly clientAnnounce?: string | readonly string[]
+  readonly clientAnnounce?: string | readonly string[] | undefined
   /**
    * The path of the audit log, or `stderr`. The log records logins, refusals and changes to the
    * cluster.
    */
-  readonly audit?: string
+  readonly audit?: string | undefined
   /** Adds each read to the audit log. */
-  readonly auditReads?: boolean
+  readonly auditReads?: boolean | undefined
   /** Adds each write to the audit log. */
-  readonly auditWrites?: boolean
+  readonly auditWrites?: boolean | undefined
   /** Writes the SHA-256 of each key to the audit log instead of the key. */
-  readonly auditHashKeys?: boolean
+  readonly auditHashKeys?: boolean | undefined
   /** Refuses requests while the audit log cannot be written. */
-  readonly auditRequired?: boolean
+  readonly auditRequired?: boolean | undefined
   /** Requests that take at least this long are logged; 0 disables that. Default 1,000. */
-  readonly slowMs?: number
+  readonly slowMs?: number | undefined
   /** The time limit of a Redis script. Give all nodes the same. Default: 5,000. */
-  readonly redisScriptMs?: number
+  readonly redisScriptMs?: number | undefined
   /** How often all stored data is verified, in ms; 0 disables that. Default: 24 hours. */
-  readonly scrubInterval?: number
-  readonly logger?: Logger
+  readonly scrubInterval?: number | undefined
+  readonly logger?: Logger | undefined
   /** Called after a fatal error closed the node. A restart may help only if `exitCode` is 1. */
-  readonly onFatal?: (fault: Error, exitCode: 1 | 2) => void
+  readonly onFatal?: ((fault: Error, exitCode: 1 | 2) => void) | undefined
 }
 
 export interface HttpAddress {

@@ -15,27 +15,27 @@ export interface SimulateOptions {
   /** Determines the whole run. Default: the variable `KEYMESH_TEST_SEED`, or a random seed. */
   seed?: number | string | undefined
   /** Default: 3. */
-  nodes?: number
+  nodes?: number | undefined
   /** Default: 3, or `nodes` if that is less. */
-  replicas?: number
+  replicas?: number | undefined
   /** A power of two. Default: 8. */
-  partitions?: number
+  partitions?: number | undefined
   /** The number of Raft logs. With more than one, transactions use two-phase commit. Default: 1. */
-  logs?: number
+  logs?: number | undefined
   /** How long changes are kept, in ms, as with `keymesh cluster set history`. Default: 0 (off). */
-  history?: number
+  history?: number | undefined
   /** The number of connected clients that the program receives. Default: 2. */
-  clients?: number
+  clients?: number | undefined
   /** The faults to inject at random until `cluster.heal` is called. Default: none. */
-  faults?: readonly Fault[] | 'all'
+  faults?: readonly Fault[] | 'all' | undefined
   /** The longest period of random faults, after which the cluster recovers. Default: 20,000. */
-  faultDuration?: number
+  faultDuration?: number | undefined
   /** With `false`, random faults come one at a time. Default: true. */
-  faultOverlap?: boolean
+  faultOverlap?: boolean | undefined
   /** The default timeout of the clients' calls. Default: 5,000. */
-  timeout?: number
+  timeout?: number | undefined
   /** The run fails if the program has not finished by this time. Default: 3,600,000. */
-  timeLimit?: number
+  timeLimit?: number | undefined
 }
 
 /** A node of a simulated cluster. */

@@ -25,8 +25,9 @@ const NODES_MAX = 50
 const CLIENTS_MAX = 1_000
 const FAULT_DURATION_MS_MAX = 100_000
 
-export type Settings = Required<Omit<SimulateOptions, 'seed' | 'faults'>> &
-  FaultSettings & {
+export type Settings = {
+  [Name in Exclude<keyof SimulateOptions, 'seed' | 'faults'>]: NonNullable<SimulateOptions[Name]>
+} & FaultSettings & {
     readonly seed: string
     /** Whether the program asked for `crash` by name, and so must have a process to crash. */
     readonly namesCrash: boolean

@@ -10,21 +10,21 @@ export interface Codec<V> {
 }
 export type Consistency = 'strong' | 'session' | 'eventual'
 export interface CallOptions {
-  signal?: AbortSignal
-  timeout?: number
+  signal?: AbortSignal | undefined
+  timeout?: number | undefined
 }
 export interface ReadOptions extends CallOptions {
-  consistency?: Consistency
+  consistency?: Consistency | undefined
 }
 export interface Condition {
   ifRevision?: number
 }
 export interface KeyOptions extends CallOptions {
-  retryOverloaded?: boolean
+  retryOverloaded?: boolean | undefined
 }
 export interface GetOptions extends ReadOptions, KeyOptions {}
 export interface PutOptions extends KeyOptions, Condition {
-  ttl?: number
+  ttl?: number | undefined
   fence?: Fence
   lease?: never
 }
@@ -53,12 +53,13 @@ export interface Range {
   start?: Key
   end?: Key
 }
+type Bounds = { prefix?: Key | undefined; start?: Key | undefined; end?: Key | undefined }
 export interface ScanOptions extends TxScanOptions, ReadOptions {}
-export interface TxScanOptions extends Range {
-  prefixes?: readonly Key[]
-  limit?: number
-  reverse?: boolean
-  keysOnly?: boolean
+export interface TxScanOptions extends Bounds {
+  prefixes?: readonly Key[] | undefined
+  limit?: number | undefined
+  reverse?: boolean | undefined
+  keysOnly?: boolean | undefined
 }
 export type Change<V> =
   | {
@@ -92,9 +93,9 @@ export interface Deleted {
   readonly revision?: number
 }
 export interface CounterOptions {
-  ttl?: number
-  min?: number
-  max?: number
+  ttl?: number | undefined
+  min?: number | undefined
+  max?: number | undefined
 }
 export interface Counted {
   readonly value: number
@@ -102,9 +103,15 @@ export interface Counted {
   readonly revision: number
 }
 export type Op<V> =
-  | { put: Key; value: V; ttl?: number }
+  | { put: Key; value: V; ttl?: number | undefined }
   | { delete: Key }
-  | { increment: Key; by?: number; ttl?: number; min?: number; max?: number }
+  | {
+      increment: Key
+      by?: number | undefined
+      ttl?: number | undefined
+      min?: number | undefined
+      max?: number | undefined
+    }
 export type Check<V> =
   | { key: Key; revision: number }
   | { key: Key; exists: boolean }
@@ -133,17 +140,17 @@ export interface Tx<V = unknown> {
   get<T extends V = V>(key: Key): Promise<T | undefined>
   getEntry<T extends V = V>(key: Key): Promise<Entry<T> | undefined>
   getMany<T extends V = V>(keys: readonly Key[]): Promise<(T | undefined)[]>
-  put<T extends V>(key: Key, value: T, options?: { ttl?: number }): void
+  put<T extends V>(key: Key, value: T, options?: { ttl?: number | undefined }): void
   delete(key: Key): void
   increment(key: Key, by?: number, options?: CounterOptions): void
   scan<T extends V = V>(
-    options?: TxScanOptions & { keysOnly?: false }
+    options?: TxScanOptions & { keysOnly?: false | undefined }
   ): AsyncIterableIterator<Entry<T>>
   scan(options: TxScanOptions & { keysOnly: true }): AsyncIterableIterator<KeyEntry>
   check(condition: Check<V>): void
   require(lock: Fence): void
   rollback(): void
-  namespace<W = V>(prefix: Key, options?: { codec?: Codec<W> }): Tx<W>
+  namespace<W = V>(prefix: Key, options?: { codec?: Codec<W> | undefined }): Tx<W>
   readonly signal: AbortSignal
   readonly attempt: number
 }
@@ -173,18 +180,18 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
     options?: CallOptions
   ): Promise<{ [I in keyof O]: ResultOf<O[I], V> }>
   txn<const O extends readonly TxnOp<V>[], const E extends readonly TxnOp<V>[] = []>(
-    request: { if?: readonly Check<V>[]; ops: O; else?: E },
+    request: { if?: readonly Check<V>[] | undefined; ops: O; else?: E | undefined },
     options?: CallOptions
   ): Promise<TxnResult<O, E, V>>
   transaction<R>(run: (tx: Tx<V>) => Promise<R>, options?: CallOptions): Promise<R>
-  count(options?: Range & ReadOptions): Promise<number>
+  count(options?: Bounds & ReadOptions): Promise<number>
   changes<T extends V = V>(options?: ChangesOptions): AsyncIterableIterator<ChangeBatch<T>>
   snapshot(options?: SnapshotOptions): Promise<Snapshot<V>>
   clear(options: Range & CallOptions): Promise<{ readonly deleted: number }>
   watch<T extends V = V>(
-    options: (Range | { key: Key }) & {
+    options: (Bounds | { key: Key }) & {
       from?: string
-      signal?: AbortSignal
+      signal?: AbortSignal | undefined
       initial: boolean | 'empty'
     }
   ): AsyncIterableIterator<
@@ -193,24 +200,24 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
     | { readonly type: 'synced'; readonly cursor: string }
   >
   watch<T extends V = V>(
-    options: (Range | { key: Key }) & { from?: string; signal?: AbortSignal }
+    options: (Bounds | { key: Key }) & { from?: string; signal?: AbortSignal | undefined }
   ): AsyncIterableIterator<Change<T>>
   scan<T extends V = V>(
-    options?: ScanOptions & { keysOnly?: false }
+    options?: ScanOptions & { keysOnly?: false | undefined }
   ): AsyncIterableIterator<Entry<T>>
   scan(options: ScanOptions & { keysOnly: true }): AsyncIterableIterator<KeyEntry>
   lock(
     key: Key,
     options?: CallOptions & {
-      ttl?: number
-      wait?: number
-      shared?: boolean
-      limit?: number
-      owner?: string
+      ttl?: number | undefined
+      wait?: number | undefined
+      shared?: boolean | undefined
+      limit?: number | undefined
+      owner?: string | undefined
     }
   ): Promise<Lock>
   lockStatus(key: Key, options?: CallOptions): Promise<LockStatus>
-  namespace<W = V>(prefix: Key, options?: { codec?: Codec<W> }): KeyMesh<W>
+  namespace<W = V>(prefix: Key, options?: { codec?: Codec<W> | undefined }): KeyMesh<W>
   redis(database?: number): RedisDatabase
   readonly runtime: Runtime
   close(): Promise<void>
@@ -224,11 +231,11 @@ export interface Runtime {
   randomBytes(length: number): Uint8Array
 }
 export interface Connecting {
-  seeds?: Multiaddr | readonly Multiaddr[]
-  clusterKey?: string | Uint8Array
-  timeout?: number
-  consistency?: Consistency
-  signal?: AbortSignal
+  seeds?: Multiaddr | readonly Multiaddr[] | undefined
+  clusterKey?: string | Uint8Array | undefined
+  timeout?: number | undefined
+  consistency?: Consistency | undefined
+  signal?: AbortSignal | undefined
 }
 export interface Connect {
   (options?: Connecting): Promise<KeyMesh>
@@ -270,10 +277,10 @@ interface RedisDatabase {
   pages(key: Key, options?: CallOptions): AsyncIterableIterator<RedisEntry>
 }
 
-type ChangesOptions = (Range | { key: Key }) & {
+type ChangesOptions = (Bounds | { key: Key }) & {
   from?: Date | string | undefined
-  initial?: boolean
-  signal?: AbortSignal
+  initial?: boolean | undefined
+  signal?: AbortSignal | undefined
 }
 
 type KeyEvent<V> = Omit<KeyEntry, 'expiresIn'> & {
@@ -294,9 +301,9 @@ type ChangeBatch<V> = { events: readonly KeyEvent<V>[]; time: number; cursor: st
 )
 
 export interface SnapshotOptions extends CallOptions {
-  prefix?: Key
+  prefix?: Key | undefined
   at?: Date | string
-  onProgress?: (fraction: number) => void
+  onProgress?: ((fraction: number) => void) | undefined
 }
 
 type SnapshotScanOptions = Omit<ScanOptions, 'consistency'>
@@ -308,10 +315,10 @@ export interface Snapshot<V = unknown> extends AsyncDisposable {
   getEntry<T extends V = V>(key: Key, options?: CallOptions): Promise<Entry<T> | undefined>
   getMany<T extends V = V>(keys: readonly Key[], options?: CallOptions): Promise<(T | undefined)[]>
   scan<T extends V = V>(
-    options?: SnapshotScanOptions & { keysOnly?: false }
+    options?: SnapshotScanOptions & { keysOnly?: false | undefined }
   ): AsyncIterableIterator<Entry<T>>
   scan(options: SnapshotScanOptions & { keysOnly: true }): AsyncIterableIterator<KeyEntry>
-  count(options?: Range & CallOptions): Promise<number>
-  namespace<W = V>(prefix: Key, options?: { codec?: Codec<W> }): Snapshot<W>
+  count(options?: Bounds & CallOptions): Promise<number>
+  namespace<W = V>(prefix: Key, options?: { codec?: Codec<W> | undefined }): Snapshot<W>
   close(): Promise<void>
 }

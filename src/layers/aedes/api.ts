@@ -3,29 +3,29 @@ import type { Readable } from 'node:stream'
 /** Options of `emitter` and `persistence`. */
 export interface StoreOptions {
   /** All keys begin with this prefix. Brokers that share it act as one. Default: `mqtt/`. */
-  prefix?: string
+  prefix?: string | undefined
   /** Milliseconds that a request waits for the cluster. Default and maximum: 600,000. */
-  timeout?: number
+  timeout?: number | undefined
 }
 
 /** Options of `emitter`. The last four are those of mqemitter, and default to MQTT's syntax. */
 export interface EmitterOptions extends StoreOptions {
   /** Milliseconds for which a broker can still fetch a message that it missed. Default: 120,000. */
-  retention?: number
+  retention?: number | undefined
   /** Separates the levels of a topic. Default: `/`. */
-  separator?: string
+  separator?: string | undefined
   /** Matches one level. Default: `+`. */
-  wildcardOne?: string
+  wildcardOne?: string | undefined
   /** Matches any number of levels. Default: `#`. */
-  wildcardSome?: string
+  wildcardSome?: string | undefined
   /** Whether `wildcardOne` matches an empty level. Default: true. */
-  matchEmptyLevels?: boolean
+  matchEmptyLevels?: boolean | undefined
 }
 
 /** Options of `persistence`. */
 export interface PersistenceOptions extends StoreOptions {
   /** Milliseconds after which a message in a client's queue expires. Default: never. */
-  queueTtl?: number
+  queueTtl?: number | undefined
 }
 
 /**

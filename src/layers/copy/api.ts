@@ -6,15 +6,15 @@ export interface CopyOptions {
   /** Selects the keys of the source. */
   prefix: Key
   /** Replaces `prefix` in the target. Default: `prefix`. */
-  toPrefix?: Key
+  toPrefix?: Key | undefined
   /** Ignores deletes and TTLs, so that the target keeps what the source drops. */
-  keep?: boolean
+  keep?: boolean | undefined
   /** Resolves when the target has everything that was written before the call. */
-  once?: boolean
+  once?: boolean | undefined
   /** Ends `copy`, which then resolves. With `once`, it rejects with `signal.reason`. */
-  signal?: AbortSignal
+  signal?: AbortSignal | undefined
   /** Called after each step and failed attempt, and every few seconds while nothing changes. */
-  onProgress?: (progress: CopyProgress) => void
+  onProgress?: ((progress: CopyProgress) => void) | undefined
 }
 
 /** What `copy` is doing. `changes` counts the puts and deletes that this call has written. */

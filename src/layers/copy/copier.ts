@@ -46,7 +46,10 @@ import { fitsTransaction, fold, piecesOf, type Update, writesOf } from './update
  * feed's own load. So a link that keeps failing still gets the copy through.
  */
 
-interface CopierOptions extends Required<Pick<CopyOptions, 'keep' | 'once' | 'onProgress'>> {
+interface CopierOptions {
+  readonly keep: boolean
+  readonly once: boolean
+  readonly onProgress: NonNullable<CopyOptions['onProgress']>
   readonly runtime: Runtime
 }
 

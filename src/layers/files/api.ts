@@ -3,20 +3,20 @@ import type { Readable } from 'node:stream'
 /** Options of `openFiles`. */
 export interface FilesOptions extends FileCallOptions {
   /** All keys of the store begin with this prefix. Default: `files/`. */
-  prefix?: string
+  prefix?: string | undefined
   /** Time limit in milliseconds for each request, not for a whole transfer. Default: 30,000. */
-  timeout?: number
+  timeout?: number | undefined
   /**
    * Milliseconds for which the chunks of a replaced file, a deleted file or an interrupted upload
    * are kept. From 1,000 to 86,400,000 (one day). Default: 600,000.
    */
-  grace?: number
+  grace?: number | undefined
 }
 
 /** Options of every call of a store. */
 export interface FileCallOptions {
   /** Cancels the call. A cancelled write leaves the previous file in place. */
-  signal?: AbortSignal
+  signal?: AbortSignal | undefined
 }
 
 /** Strings are stored as UTF-8. Node.js streams and web streams are async iterables. */
@@ -36,41 +36,41 @@ interface ChangeOptions extends FileCallOptions {
 /** Options of `delete`. */
 export interface DeleteFileOptions extends ChangeOptions {
   /** Frees the space now instead of after `grace`, so running reads fail. */
-  immediate?: boolean
+  immediate?: boolean | undefined
 }
 
 /** Options of `write`. */
 export interface WriteFileOptions extends ChangeOptions {
   /** Rejects with `ConflictError` if the file exists. */
-  ifNoneMatch?: '*'
+  ifNoneMatch?: '*' | undefined
   /** The media type. By default it is derived from the extension of the path. */
-  type?: string
+  type?: string | undefined
   /** Up to 8 KiB of your own fields. Their names must be valid lower-case HTTP header names. */
-  metadata?: Readonly<Record<string, string>>
+  metadata?: Readonly<Record<string, string>> | undefined
 }
 
 /** Options of `stream`, `bytes` and `text`. */
 export interface ReadFileOptions extends FileCallOptions {
   /** The offset of the first byte. Default: 0. */
-  start?: number
+  start?: number | undefined
   /** The offset after the last byte, as in `Blob.slice`. Default: the size of the file. */
-  end?: number
+  end?: number | undefined
 }
 
 /** Options of `list`. */
 export interface ListFilesOptions extends FileCallOptions {
   /** Lists the files at any depth, and no folders. */
-  recursive?: boolean
+  recursive?: boolean | undefined
   /** Continues after the entry with this `path`. */
-  after?: string
+  after?: string | undefined
   /** Maximum number of entries. Default: no limit. */
-  limit?: number
+  limit?: number | undefined
 }
 
 /** Options of `collect`. */
 export interface CollectOptions extends FileCallOptions {
   /** Does not wait for the `grace` of replaced and deleted files, so their readers may fail. */
-  immediate?: boolean
+  immediate?: boolean | undefined
 }
 
 /** Describes one version of a file. */

@@ -42,7 +42,7 @@ export class Store {
     this.records = kv.namespace(state.prefix, { codec: json() })
     this.chunks = kv.namespace(state.prefix, { codec: bytes })
     this.state = state
-    this.call = { timeout: REQUEST_TIMEOUT_MS, ...call }
+    this.call = { ...call, timeout: call.timeout ?? REQUEST_TIMEOUT_MS }
     this.strong = { ...this.call, consistency: 'strong' }
   }
 
@@ -55,9 +55,8 @@ export class Store {
   }
 
   withSignal(signal: AbortSignal | undefined): Store {
-    const { signal: current, ...call } = this.call
-    if (signal === current) return this
-    return new Store(this.#root, this.state, signal === undefined ? call : { ...call, signal })
+    if (signal === this.call.signal) return this
+    return new Store(this.#root, this.state, { ...this.call, signal })
   }
 
   /**

@@ -17,19 +17,19 @@ export interface Telemetry {
 /** Options of `queue`. */
 export interface QueueOptions<T> {
   /** The codec of the jobs' values. Default: that of the client. */
-  codec?: Codec<T>
+  codec?: Codec<T> | undefined
   /**
    * The module `@opentelemetry/api`. A handler then runs in the trace context of its `add`. The
    * context costs one more operation in that transaction, and expires seven days after the job was
    * first due. Recurring jobs have none.
    */
-  telemetry?: Telemetry
+  telemetry?: Telemetry | undefined
 }
 
 /** Options of `add`. */
 export interface AddOptions {
   /** Milliseconds from the commit until the job is due, on the cluster's clock. Default: 0. */
-  delay?: number
+  delay?: number | undefined
 }
 
 /** Options of `add` for a job with a key. */
@@ -43,7 +43,13 @@ export interface KeyedAddOptions extends AddOptions {
    * complete or a dead letter, and `cancel` removes both. A dead letter that is retried does not
    * wait for newer jobs with its key. Default: false.
    */
-  rerun?: boolean
+  rerun?: boolean | undefined
+}
+
+/** Options of `add` without a transaction. */
+export interface OwnAddOptions extends Omit<KeyedAddOptions, 'key'>, CallOptions {
+  /** See `KeyedAddOptions`. */
+  key?: string | undefined
 }
 
 /** Options of `schedule`. */
@@ -62,15 +68,15 @@ export interface ScheduleOptions {
    * `EST` and `MST` have no daylight saving time, and misleading ones such as `BST` are refused.
    * Default: `UTC`.
    */
-  timeZone?: string
+  timeZone?: string | undefined
   /** Which of the times that are over a minute late still get a job. Default: `latest`. */
-  missed?: 'latest' | 'all' | 'none'
+  missed?: 'latest' | 'all' | 'none' | undefined
   /** The key of the jobs. A time then gets no job while an earlier one is pending. */
-  key?: string
+  key?: string | undefined
   /** Ends the call. Other processes continue the schedule. */
-  signal?: AbortSignal
+  signal?: AbortSignal | undefined
   /** Gets every error that the schedule survives. Without it, they become process warnings. */
-  onError?: (error: unknown) => unknown
+  onError?: ((error: unknown) => unknown) | undefined
 }
 
 /** The job that an error concerns. */
@@ -85,33 +91,33 @@ export interface FailedJob {
 /** Options of `work`. */
 export interface WorkOptions {
   /** How many handlers run at once, up to 1,000. Default: 1. */
-  concurrency?: number
+  concurrency?: number | undefined
   /** After this many attempts, a job becomes a dead letter. A crash counts too. Default: 5. */
-  attempts?: number
+  attempts?: number | undefined
   /**
    * Milliseconds between a failure and the second attempt. The delay doubles with each further
    * attempt, up to an hour. Default: 1,000.
    */
-  backoff?: number
+  backoff?: number | undefined
   /** The TTL of a job's lock: how long the jobs of a crashed worker wait. Default: 10,000. */
-  ttl?: number
+  ttl?: number | undefined
   /** A label for the locks of this worker, which the console shows. */
-  owner?: string
+  owner?: string | undefined
   /** Stops taking jobs. `work` resolves when the running handlers have ended. */
-  signal?: AbortSignal
+  signal?: AbortSignal | undefined
   /** Milliseconds after which an attempt fails, and `job.signal` aborts. Default: no limit. */
-  timeout?: number
+  timeout?: number | undefined
   /**
    * Milliseconds that running handlers get once the worker stops. Then `job.signal` aborts, and
    * their jobs return to the queue without losing an attempt. Default: no limit.
    */
-  grace?: number
+  grace?: number | undefined
   /**
    * Gets every error that the worker survives. Without it, they become process warnings, except
    * for a failed attempt that will be repeated. The warnings have the code `KEYMESH_QUEUE`, and
    * come once per kind and minute.
    */
-  onError?: (error: unknown, job: FailedJob | undefined) => unknown
+  onError?: ((error: unknown, job: FailedJob | undefined) => unknown) | undefined
 }
 
 /** One attempt at a job. `V` is the value type of the client. */
@@ -162,7 +168,7 @@ export interface DeadLetter<T> {
 /** Options of `deadLetters` and `pendingJobs`. */
 export interface DeadLetterOptions extends CallOptions {
   /** Begins after the job with this id. */
-  after?: string
+  after?: string | undefined
 }
 
 /** The numbers of jobs in a queue. They are counted one after another, so they are no snapshot. */
@@ -182,7 +188,7 @@ export interface Queue<T, V = unknown> {
   /** Adds a job when `tx` commits, and returns its id. */
   add<W>(tx: Tx<W>, value: T, options?: AddOptions): string
   /** Adds a job in a transaction of its own, and resolves with its id. */
-  add(value: T, options?: Partial<KeyedAddOptions> & CallOptions): Promise<string>
+  add(value: T, options?: OwnAddOptions): Promise<string>
   /**
    * Removes the pending job with this key, and resolves with whether there was one. If its handler
    * is running, that continues, but `job.complete` rejects with `conflict`.

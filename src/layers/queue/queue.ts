@@ -13,6 +13,7 @@ import type {
   Job,
   JobCounts,
   KeyedAddOptions,
+  OwnAddOptions,
   PendingJob,
   Queue,
   QueueOptions,
@@ -28,8 +29,6 @@ import { Worker } from './worker.ts'
 
 const RETRIES_AT_ONCE = 32
 const STORE: unique symbol = Symbol.for('keymesh.queue.store')
-
-type OwnAddOptions = Partial<KeyedAddOptions> & CallOptions
 
 /**
  * Returns the queue called `name`, whose keys begin with `queue/{name}/`. It need not be created.

@@ -25,7 +25,7 @@ export type Columns<Name extends string> = Name | readonly Name[]
 
 export type IndexOptions<Name extends string> =
   | Columns<Name>
-  | { readonly on: Columns<Name>; readonly unique?: boolean }
+  | { readonly on: Columns<Name>; readonly unique?: boolean | undefined }
 
 /** The argument of `defineTable`. */
 export interface TableOptions<Input, Row, Key extends string, Indexes> {
@@ -34,16 +34,18 @@ export interface TableOptions<Input, Row, Key extends string, Indexes> {
   /** The primary key. It cannot be changed once the table exists. */
   readonly key: Columns<Key>
   /** The key columns that select a row's shard. Default: the whole key. Cannot be changed. */
-  readonly shardBy?: Columns<NoInfer<Key>>
+  readonly shardBy?: Columns<NoInfer<Key>> | undefined
   /** A power of two up to 256. Default: 8. Cannot be changed. */
-  readonly shards?: number
+  readonly shards?: number | undefined
   /** By name: a column, a list of columns, or `{ on, unique: true }`. */
-  readonly indexes?: Indexes
+  readonly indexes?: Indexes | undefined
   /**
    * Converts a row that older code stored. It runs on every read row, so it must accept current
    * rows too.
    */
-  readonly upgrade?: (stored: NoInfer<Row> & Readonly<Record<string, unknown>>) => NoInfer<Row>
+  readonly upgrade?:
+    | ((stored: NoInfer<Row> & Readonly<Record<string, unknown>>) => NoInfer<Row>)
+    | undefined
 }
 
 /** The types of a table's rows and keys. */
@@ -276,15 +278,15 @@ export type Tables<D extends Definitions, V = unknown> = {
 /** Options of `openTables`. `timeout` applies to each request. */
 export interface OpenOptions extends CallOptions {
   /** All keys of the tables begin with this prefix. Default: `tables/`. */
-  prefix?: string
+  prefix?: string | undefined
   /** Whether to create missing tables and indexes. If false, nothing is written. Default: true. */
-  migrate?: boolean
+  migrate?: boolean | undefined
   /**
    * For pages: creates nothing, and needs only granted rows. A table that is missing or not granted
    * is opened when it is used, and a live query waits until it exists. Default: true if the caller
    * may read only a part of the tables.
    */
-  lazy?: boolean
+  lazy?: boolean | undefined
 }
 
 /** Options of `live`. */
@@ -293,7 +295,7 @@ export interface LiveOptions extends CallOptions {
    * Each result shows one point in time, and so whole transactions. The cluster must keep a
    * history.
    */
-  consistent?: boolean
+  consistent?: boolean | undefined
 }
 
 /** Prefixes and single keys for the option `read` of `issueToken`. */

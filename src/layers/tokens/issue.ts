@@ -21,13 +21,13 @@ export interface IssueOptions {
   /** Names the visitor, in 1 to 128 printable ASCII characters without spaces. */
   subject: string
   /** The prefixes and keys that the visitor may get, scan and watch; see a table's `grant`. */
-  read?: readonly (string | Uint8Array | { readonly key: string | Uint8Array })[]
+  read?: readonly (string | Uint8Array | { readonly key: string | Uint8Array })[] | undefined
   /** The prefixes of the keys that the visitor may put and delete. */
-  write?: readonly string[]
+  write?: readonly string[] | undefined
   /** The prefixes of the locks that the visitor may take. */
-  lock?: readonly string[]
+  lock?: readonly string[] | undefined
   /** How long the token is valid, in milliseconds: from 1 s to 24 hours. Default: 15 minutes. */
-  ttl?: number
+  ttl?: number | undefined
 }
 
 const TTL_MS_MIN = 1_000
