@@ -18,10 +18,6 @@ import { readStandby, type StandbyReport, writeStandby } from './standby.ts'
 export const SYNC_TIMES_SINCE = 4
 /** The first version that reads the sections at the end of a report. */
 export const SECTIONS_SINCE = 5
-/** The first version that reads how much disk space is missing for moves and writes. */
-const MISSING_ROOM_SINCE = 6
-/** The first version that reads which callers a node admits. */
-const ACCESS_SINCE = 6
 
 /** The bounds of the time that a disk has recently taken for a sync, in whole ms. */
 export interface SyncTime {
@@ -179,15 +175,14 @@ export function encodeHealthReport(report: HealthReport, reader: number): Uint8A
   for (const { id, log, node } of snapshots) writer.varint(id).varint(log).varint(indexOf(node))
   if (hasLists) writer.varint(fullTables.length)
   for (const full of fullTables) writeFullTable(writer, full)
-  if (reader >= SECTIONS_SINCE) writeSections(writer, report, reader)
+  if (reader >= SECTIONS_SINCE) writeSections(writer, report)
   return writer.finish()
 }
 
 /** Layout of each section: tag u8 · content with its length. Readers skip unknown tags. */
-function writeSections(writer: ByteWriter, report: HealthReport, reader: number): void {
+function writeSections(writer: ByteWriter, report: HealthReport): void {
   const { space, loss, roomBytes, snapshots, isSlowedByTransfers, standby, shortfall } = report
-  const { missingRoom } = reader >= MISSING_ROOM_SINCE ? report : NO_PROBLEMS
-  const { access } = reader >= ACCESS_SINCE ? report : NO_PROBLEMS
+  const { missingRoom, access } = report
   const section = (tag: number, write: (content: ByteWriter) => void): void => {
     const content = new ByteWriter(64)
     write(content)
