@@ -237,7 +237,8 @@ const txn: ClientCommand = {
   if KEY absent              KEY does not exist
   if KEY = VALUE             KEY has this value
   if KEY lock TOKEN          the lock of KEY is held with this token
-  put KEY VALUE [ttl TIME]   write a value
+  put KEY VALUE              write a value
+    [ttl TIME | keep-ttl]    expire the key, or keep its expiry time
   delete KEY                 delete a key
   get KEY                    read a key, including the earlier writes
   increment KEY [BY]         add BY (default 1) to a counter

@@ -17,6 +17,8 @@ export type DataOperation =
       readonly key: Uint8Array
       readonly value: Uint8Array
       readonly ttlMs?: number
+      /** Keeps the key's expiry time and lease, as an increment does. Not with `ttlMs`. */
+      readonly keepTtl?: true
       readonly ifRevision?: number
       readonly contentEncoding?: string
       /** Set if a Redis command wrote the value. The other optional fields must then be absent. */
@@ -95,6 +97,7 @@ const BOUNDED_INCREMENT = 48
 
 const HAS_CONDITION = 1
 const HAS_TTL = 2
+const KEEPS_TTL = 4
 const HAS_MIN = 1
 const HAS_MAX = 2
 
@@ -104,17 +107,19 @@ export interface SweepOperation {
   readonly keys: readonly Uint8Array[]
 }
 
-type Put = DataOperation & { readonly type: 'put' }
+export type Put = DataOperation & { readonly type: 'put' }
+
+/** What a put does to the TTL of its key. With neither field, it removes the TTL. */
+export type PutExpiry = Pick<Put, 'ttlMs' | 'keepTtl'>
+
+export const keepsTtl = (item: { readonly type: string }): boolean => 'keepTtl' in item
 
 export type CopiedPut = Put & Required<Pick<Put, 'paged' | 'copied'>>
 
 export const isCopiedPut = (write: DataOperation): write is CopiedPut =>
   write.type === 'put' && write.copied !== undefined
 
-interface Options {
-  readonly ifRevision?: number
-  readonly ttlMs?: number
-}
+type Options = PutExpiry & Pick<Put, 'ifRevision'>
 
 export const DATA_CODECS: Codecs<DataOperation> = {
   put: {
@@ -208,14 +213,16 @@ export function encodeOperation(operation: DataOperation): Uint8Array {
   return writer.finish()
 }
 
-function writeOptions(writer: ByteWriter, { ifRevision, ttlMs }: Options): ByteWriter {
-  writer.u8((ifRevision === undefined ? 0 : HAS_CONDITION) | (ttlMs === undefined ? 0 : HAS_TTL))
+function writeOptions(writer: ByteWriter, { ifRevision, ttlMs, keepTtl }: Options): ByteWriter {
+  const expiry = (ttlMs === undefined ? 0 : HAS_TTL) | (keepTtl ? KEEPS_TTL : 0)
+  writer.u8((ifRevision === undefined ? 0 : HAS_CONDITION) | expiry)
   if (ifRevision !== undefined) writer.varint(ifRevision)
   return ttlMs === undefined ? writer : writer.varint(ttlMs)
 }
 
 function readOptions(reader: ByteReader, flags: number): Options {
   const condition = flags & HAS_CONDITION ? { ifRevision: reader.varint() } : {}
+  if (flags & KEEPS_TTL) return { ...condition, keepTtl: true }
   return flags & HAS_TTL ? { ...condition, ttlMs: reader.varint() } : condition
 }
 
@@ -236,8 +243,9 @@ function readBounds(reader: ByteReader, unbounded: Increment): Increment {
 }
 
 function readPut(reader: ByteReader): Put {
-  const flags = reader.flags(HAS_CONDITION | HAS_TTL)
+  const flags = reader.flags(HAS_CONDITION | HAS_TTL | KEEPS_TTL)
   if (flags === 0) return readBarePut(reader)
+  if (flags & HAS_TTL && flags & KEEPS_TTL) throw new Malformed('a put both sets and keeps a TTL')
   const options = readOptions(reader, flags)
   return { type: 'put', key: readKey(reader), value: reader.bytes(VALUE_BYTES_MAX), ...options }
 }

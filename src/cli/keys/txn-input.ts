@@ -106,7 +106,10 @@ class LineParser {
       case 'put': {
         const key = this.#key()
         const value = this.#value()
-        return { type: 'put', key, value, ...this.#ttl() }
+        if (this.#words[this.#next] !== 'keep-ttl')
+          return { type: 'put', key, value, ...this.#ttl() }
+        this.#next++
+        return { type: 'put', key, value, keepTtl: true }
       }
       case 'delete':
         return { type: 'delete', key: this.#key() }

@@ -8,7 +8,12 @@ import {
   integerIn
 } from '../../base/protocol/attributes.ts'
 import { ByteReader, equalBytes } from '../../base/protocol/bytes.ts'
-import { type DataOperation, isWithinBounds, WRITES } from '../../base/protocol/key-operation.ts'
+import {
+  type DataOperation,
+  isWithinBounds,
+  keepsTtl,
+  WRITES
+} from '../../base/protocol/key-operation.ts'
 import {
   decodeRecord,
   HAS_ATTRIBUTES,
@@ -505,9 +510,11 @@ export function isIntactRow(subKey: Uint8Array, record: Uint8Array): boolean {
 export const partNeededBy = ({ type }: DataOperation | KeyCheck): RecordPart =>
   type === 'put' || type === 'delete' || type === 'revision' || type === 'exists' ? 'head' : 'whole'
 
-/** A put or delete without a condition has the same effect whatever the present record is. */
+/** Whether a write has the same effect whatever the present record is. */
 export const isBlindWrite = (item: DataOperation | KeyCheck): boolean =>
-  (item.type === 'put' || item.type === 'delete') && item.ifRevision === undefined
+  (item.type === 'put' || item.type === 'delete') &&
+  item.ifRevision === undefined &&
+  !keepsTtl(item)
 
 /** Computes the effect of `operation` on `current`, ignoring `ifRevision`. */
 export function evaluateWrite(
@@ -523,12 +530,21 @@ export function evaluateWrite(
       }
       const left = operation.type === 'put' ? contentOf(operation) : (current as KeyRecord)
       const paged = operation.type === 'put' ? operation.paged : undefined
+      const isKept = keepsTtl(operation)
       const next =
         paged === undefined
-          ? successor(current, left, number, expiry(operation.ttlMs, time))
+          ? successor(
+              current,
+              left,
+              number,
+              isKept ? current?.expiresAt : expiry(operation.ttlMs, time)
+            )
           : pagedSuccessor(current, left.value, number, paged)
       const result = { type: 'written', revision: number } as const
-      return { result, next: operation.type === 'touch' ? withLeaseOf(current, next) : next }
+      return {
+        result,
+        next: isKept || operation.type === 'touch' ? withLeaseOf(current, next) : next
+      }
     }
     case 'delete':
       // Return `next: undefined` even for an absent key, to remove any expired record still stored.

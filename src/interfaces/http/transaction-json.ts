@@ -1,4 +1,4 @@
-import { boundsProblem, type Increment } from '../../base/protocol/key-operation.ts'
+import { boundsProblem, type Increment, type PutExpiry } from '../../base/protocol/key-operation.ts'
 import type { Result } from '../../base/protocol/result.ts'
 import { type Check, formatTransactionId } from '../../base/protocol/transaction.ts'
 import type {
@@ -65,13 +65,20 @@ function stepOf(json: JsonStep, location: string, encoding: Encoding): Transacti
   if (put !== undefined) {
     const key = asKey(put, `${location}.put`, encoding)
     const value = asValue(json.value, `${location}.value`)
-    return { type: 'put', key, value, ...(ttl === undefined ? {} : { ttlMs: ttl }) }
+    return { type: 'put', key, value, ...putExpiryOf(json) }
   }
   if (deleteKey !== undefined)
     return { type: 'delete', key: asKey(deleteKey, `${location}.delete`, encoding) }
   if (get !== undefined) return { type: 'get', key: asKey(get, `${location}.get`, encoding) }
   const key = asKey(increment, `${location}.increment`, encoding)
   return incrementOf(key, json)
+}
+
+/** Throws BadRequest. */
+export function putExpiryOf({ ttl, keepTtl }: Pick<JsonStep, 'ttl' | 'keepTtl'>): PutExpiry {
+  if (ttl === undefined) return keepTtl ? { keepTtl } : {}
+  if (keepTtl) throw new BadRequest('keepTtl and ttl cannot be combined')
+  return { ttlMs: ttl }
 }
 
 /** Throws BadRequest. */

@@ -1,4 +1,7 @@
-/** A key written by exactly one acknowledged put with a TTL. Times are in ms, from one clock. */
+/**
+ * A key created by one acknowledged put with a TTL. Later puts keep that TTL, so they must not move
+ * its end. Times are in ms, from one clock.
+ */
 export interface TtlKey {
   readonly key: string
   readonly session: string

@@ -102,7 +102,7 @@ export class ScanWorkload implements Workload {
     const drawn = this.#workers.random.below(8)
     if (drawn < 2) return { type: 'delete', key }
     const ttlMs = 1 + this.#workers.random.below(TTL_MS_MAX)
-    const ttl = drawn < 5 ? {} : { ttlMs }
+    const ttl = drawn < 4 ? {} : drawn === 4 ? ({ keepTtl: true } as const) : { ttlMs }
     return { type: 'put', key, value: utf8(`v${++this.#drawn}`), ...ttl }
   }
 

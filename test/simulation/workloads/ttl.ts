@@ -9,6 +9,7 @@ import { callersOf, Workers, type Workload, type WorkloadDeps } from '../harness
 
 const TIMEOUT_MS = 4_000
 const PUT_EVERY_MS = 150
+const REWRITE_EVERY_MS = 200
 const READ_EVERY_MS = 40
 /** Reads choose among this many of the newest keys, most of which expire meanwhile. */
 const WATCHED_MAX = 12
@@ -16,7 +17,8 @@ const TTL_MS_MAX = 2_500
 
 /**
  * Goal: a key exists until its TTL ends and never reappears, despite leader changes and clock
- * faults. Method: write keys once with short TTLs and read them repeatedly around their expiry.
+ * faults. Method: create keys with short TTLs, rewrite them with `keepTtl`, and read them
+ * repeatedly around their expiry.
  */
 export class TtlWorkload implements Workload {
   readonly #cluster: SimulatedCluster
@@ -40,6 +42,7 @@ export class TtlWorkload implements Workload {
 
   start(): void {
     this.#workers.every(PUT_EVERY_MS, () => this.#put())
+    this.#workers.every(REWRITE_EVERY_MS, () => this.#rewrite())
     this.#workers.every(READ_EVERY_MS, () => this.#read())
   }
 
@@ -70,6 +73,18 @@ export class TtlWorkload implements Workload {
       if (!outcome.ok) return
       this.#keys.push({ key, session, ttlMs, called, returned: this.#cluster.sim.now })
     })
+  }
+
+  /** The conditions keep it from creating an expired key again. */
+  #rewrite(): void {
+    const count = 1 + this.#workers.random.below(3)
+    const keys = this.#keys.slice(-count).map(({ key }) => utf8(key))
+    if (keys.length === 0) return
+    const value = utf8('rewritten')
+    const checks = keys.map((key) => ({ type: 'exists', key, exists: true }) as const)
+    const writes = keys.map((key) => ({ type: 'put', key, value, keepTtl: true }) as const)
+    const operation = { kind: 'transact', checks, writes, inOrder: false } as const
+    this.#call(this.#workers.randomCaller(), operation, () => {})
   }
 
   #read(): void {

@@ -19,7 +19,7 @@ export function handOver(
   const lastWrites = new Map(writes.map((write, i) => [nameOfKey(write.key), { write, i }]))
   const awaited = [...lastWrites].flatMap(([name, { write, i }]) => {
     if (write.type !== 'put' || !keyQueues.isAwaited(name)) return []
-    if (write.ttlMs !== undefined || write.contentEncoding !== undefined) return []
+    if (write.ttlMs !== undefined || write.keepTtl || write.contentEncoding !== undefined) return []
     // The value is copied because the caller may change its array after the commit.
     return { name, key: write.key, value: new Uint8Array(write.value), i }
   })

@@ -5,7 +5,7 @@ import { type Failure, failure } from '../../../base/protocol/errors.ts'
 import type { IdempotentRequest } from '../../../base/protocol/idempotency.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { isSatisfied } from '../../../base/protocol/key-checks.ts'
-import { type DataOperation, valueBytesOf } from '../../../base/protocol/key-operation.ts'
+import { type DataOperation, keepsTtl, valueBytesOf } from '../../../base/protocol/key-operation.ts'
 import { TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX } from '../../../base/protocol/limits.ts'
 import type { ReadRecord } from '../../../base/protocol/read.ts'
 import type { KeyResult } from '../../../base/protocol/result.ts'
@@ -120,14 +120,15 @@ export function writesOf(steps: readonly TransactionStep[]): readonly DataOperat
   return steps.filter((step) => step.type !== 'get')
 }
 
-/** Returns the keys of the `get` steps, except where an earlier step has written the key. */
+/** Returns the keys of the `get` steps, except where earlier steps determine the whole record. */
 export function readsOf(steps: readonly TransactionStep[]): readonly Uint8Array[] {
   const written = new Set<string>()
   const keys: Uint8Array[] = []
-  for (const { type, key } of steps) {
-    const name = nameOfKey(key)
-    if (type !== 'get') written.add(name)
-    else if (!written.has(name)) keys.push(key)
+  for (const step of steps) {
+    if (keepsTtl(step)) continue
+    const name = nameOfKey(step.key)
+    if (step.type !== 'get') written.add(name)
+    else if (!written.has(name)) keys.push(step.key)
   }
   return keys
 }
@@ -141,22 +142,25 @@ export function resultsOfSteps(
   let next = 0
   return steps.map((step) => {
     const name = nameOfKey(step.key)
-    if (step.type === 'get') {
-      const record = own.has(name) ? own.get(name) : reads.get(name)?.record
-      return { type: 'got', record }
-    }
+    const record = own.has(name) ? own.get(name) : reads.get(name)?.record
+    if (step.type === 'get') return { type: 'got', record }
     const result = writeResults[next++] as KeyResult
-    own.set(name, recordAfter(step, result))
+    own.set(name, recordAfter(step, result, record))
     return result
   })
 }
 
 /** The record that a later `get` of the same transaction returns. */
-function recordAfter(step: DataOperation, result: KeyResult): ReadRecord | undefined {
+function recordAfter(
+  step: DataOperation,
+  result: KeyResult,
+  before: ReadRecord | undefined
+): ReadRecord | undefined {
   switch (step.type) {
     case 'put': {
       if (result.type !== 'written') return undefined
-      const expiry = step.ttlMs === undefined ? {} : { expiresInMs: step.ttlMs }
+      const expiresInMs = step.keepTtl ? before?.expiresInMs : step.ttlMs
+      const expiry = expiresInMs === undefined ? {} : { expiresInMs }
       const { contentEncoding } = step
       const more = contentEncoding === undefined ? {} : { attributes: { contentEncoding } }
       return { value: step.value, revision: result.revision, ...expiry, ...more }

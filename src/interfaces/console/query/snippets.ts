@@ -25,6 +25,7 @@ const log = (method: string, ...args: string[]): string =>
 const CLIENT_OPTIONS: Readonly<Record<string, readonly [name: string, isText: boolean]>> = {
   timeout: ['timeout', false],
   ttl: ['ttl', false],
+  keepTtl: ['keepTtl', false],
   limit: ['limit', false],
   reverse: ['reverse', false],
   keysOnly: ['keysOnly', false],

@@ -25,6 +25,14 @@ export const ttl = {
   description: 'The time to live in ms. By default the key does not expire.'
 } as const
 
+export const keepTtl = {
+  type: 'boolean',
+  title: 'true or false',
+  description:
+    'Keeps the expiry time and the lease of the key. A missing key gets neither. Not with `ttl` ' +
+    'or `lease`. Needs cluster version 7.'
+} as const
+
 const safeInteger = {
   type: 'integer',
   minimum: Number.MIN_SAFE_INTEGER,
@@ -136,7 +144,7 @@ export const RESPONSE_HEADERS = {
   },
   'keymesh-revision': { description: 'The revision of the key.', schema: revision },
   'keymesh-expires-in': {
-    description: 'The remaining TTL in ms, if the key has one.',
+    description: 'The remaining TTL in ms, if the key has one. A put with `keepTtl` omits it.',
     schema: { type: 'integer', minimum: 0 }
   },
   'keymesh-size': {

@@ -47,6 +47,7 @@ import {
   ifMatch,
   json,
   KEY_QUERY,
+  keepTtl,
   LIVENESS_RESPONSES,
   PART_QUERY,
   READINESS_RESPONSES,
@@ -131,7 +132,7 @@ export const API = {
     method: 'PUT',
     path: '/v1/kv/{key}',
     summary: 'Write a value',
-    query: { ...KEY_QUERY, ttl, lease },
+    query: { ...KEY_QUERY, ttl, keepTtl, lease },
     headers: {
       ...KEY_WRITE_HEADERS,
       'if-none-match': writeIfNoneMatch,

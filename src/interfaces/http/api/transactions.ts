@@ -1,5 +1,5 @@
 import { TRANSACTION_OPERATIONS_MAX } from '../../../base/protocol/limits.ts'
-import { COUNTER_FIELDS, json, revision, strictObject, ttl } from './schemas.ts'
+import { COUNTER_FIELDS, json, keepTtl, revision, strictObject, ttl } from './schemas.ts'
 import type { BodyShape, ResponseShape } from './types.ts'
 
 const BYTES = 'a string or {"base64":"…"}'
@@ -61,7 +61,11 @@ const STEP = {
     get: key,
     increment: key,
     ...COUNTER_FIELDS,
-    ttl: { ...ttl, description: 'The TTL in ms of a put, or of an increment that creates its key.' }
+    ttl: {
+      ...ttl,
+      description: 'The TTL in ms of a put, or of an increment that creates its key.'
+    },
+    keepTtl
   },
   oneOf: [
     { required: ['put'] },
@@ -72,6 +76,7 @@ const STEP = {
   dependentRequired: {
     put: ['value'],
     value: ['put'],
+    keepTtl: ['put'],
     by: ['increment'],
     min: ['increment'],
     max: ['increment']

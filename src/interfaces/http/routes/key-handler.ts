@@ -20,7 +20,7 @@ import { type ResponseOutput, targetOf } from '../output/response-output.ts'
 import { failureResponse, type HttpSession, type ResponseParts } from '../response.ts'
 import { encodeToken, firstToken, hideExpired, inSession, stateAfter } from '../session-token.ts'
 import { TRACE_HEADER } from '../tracing.ts'
-import { incrementOf } from '../transaction-json.ts'
+import { incrementOf, putExpiryOf } from '../transaction-json.ts'
 import {
   heldBytesOf,
   type Part,
@@ -58,14 +58,12 @@ export type Respond = (response: ResponseParts, output?: ResponseOutput) => void
 export function writeOf(
   endpoint: DataOperation['type'],
   key: Uint8Array,
-  { ttl }: { readonly ttl?: number; readonly timeout?: number },
+  query: { readonly ttl?: number; readonly keepTtl?: boolean; readonly timeout?: number },
   body: Uint8Array
 ): DataOperation {
   switch (endpoint) {
     case 'put':
-      return ttl === undefined
-        ? { type: 'put', key, value: body }
-        : { type: 'put', key, value: body, ttlMs: ttl }
+      return { type: 'put', key, value: body, ...putExpiryOf(query) }
     case 'delete':
       return { type: 'delete', key }
     case 'increment':

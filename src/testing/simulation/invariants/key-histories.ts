@@ -8,14 +8,15 @@ interface Version {
   /** Revision of the write or deletion; 0 if the key never existed. */
   revision: number
   readonly exists: boolean
+  readonly expiry?: GroupTime | undefined
 }
 
 export interface KeyChange {
   readonly key: string
   readonly revision: number
   readonly exists: boolean
-  readonly expiry?: GroupTime | undefined
-  /** The grant with which the key ends. `kept` leaves that as it was. */
+  readonly expiry?: GroupTime | 'kept' | undefined
+  /** The grant with which the key ends. Here and in `expiry`, `kept` changes nothing. */
   readonly lease?: Grant | 'kept' | undefined
 }
 
@@ -65,12 +66,13 @@ export class KeyHistories {
   /** Records the changes as one atomic step. */
   record(changes: readonly KeyChange[]): void {
     const at = this.now()
-    for (const { key, revision, exists, expiry, lease } of changes) {
-      const version = { at, revision, exists }
+    for (const { key, revision, exists, expiry: given, lease } of changes) {
+      const versions = this.#of(key)
+      const { revision: before, expiry: kept } = versions.at(-1) as Version
+      const expiry = given === 'kept' ? kept : given
+      const version = { at, revision, exists, expiry }
       this.#setLease(key, lease)
       if (expiry) this.#expiriesOf(expiry.group).push({ key, version, time: expiry.time })
-      const versions = this.#of(key)
-      const before = (versions.at(-1) as Version).revision
       if (revision <= before) {
         throw new Violation(
           `the revision of ${key} did not increase: ${before} was followed by ${revision}`

@@ -1,5 +1,5 @@
 import type { GroupId } from '../../../base/protocol/ids.ts'
-import type { DataOperation } from '../../../base/protocol/key-operation.ts'
+import { type DataOperation, keepsTtl } from '../../../base/protocol/key-operation.ts'
 import { type Section, sectionOfKey } from '../../../base/protocol/redis/databases.ts'
 import type { KeyResult } from '../../../base/protocol/result.ts'
 import type { Check, Work } from '../../../base/protocol/transaction.ts'
@@ -119,7 +119,8 @@ export function partOf(
     const earlier = changes.get(change.key)
     const own = change.lease === 'kept' && earlier !== undefined ? earlier.lease : change.lease
     const lease = change.exists ? (grants.get(change.key) ?? own) : undefined
-    changes.set(change.key, { ...change, lease })
+    const { expiry } = change.expiry === 'kept' ? (earlier ?? change) : change
+    changes.set(change.key, { ...change, expiry, lease })
   })
   return {
     // Omit lock conditions, which are verified in locks.ts, and ranges, which have no key.
@@ -139,6 +140,7 @@ export function changeOf(
     case 'written':
     case 'counted': {
       const { revision } = result
+      if (keepsTtl(operation)) return { key, revision, exists: true, expiry: 'kept', lease: 'kept' }
       const time = expiryOf(now.time, operation, result)
       const expiry = time === undefined ? undefined : { group: now.group, time }
       const lease = operation.type === 'put' ? undefined : 'kept'

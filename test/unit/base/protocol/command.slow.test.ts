@@ -33,6 +33,7 @@ function shape<T extends Operation['type']>(type: T, required: object, optional:
 
 const data = fc.oneof(
   shape('put', { key, value: fc.uint8Array({ maxLength: 60 }) }, { ...condition, ...ttl }),
+  shape('put', { key, value: key, keepTtl: fc.constant(true) }, condition),
   shape('delete', { key }, condition),
   shape(
     'increment',

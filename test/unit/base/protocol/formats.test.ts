@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { ByteWriter } from '../../../../src/base/protocol/bytes.ts'
+import { ByteReader, ByteWriter } from '../../../../src/base/protocol/bytes.ts'
 import { encodeCommand, type Operation } from '../../../../src/base/protocol/command.ts'
 import {
   commandSince,
@@ -8,6 +8,7 @@ import {
   requestSince
 } from '../../../../src/base/protocol/formats.ts'
 import { FRAME } from '../../../../src/base/protocol/frame.ts'
+import { DATA_CODEC, encodeOperation } from '../../../../src/base/protocol/key-operation.ts'
 import { writeResult } from '../../../../src/base/protocol/result.ts'
 
 const UPGRADE = { type: 'change-cluster', change: { type: 'upgrade', version: 2 } } as const
@@ -36,6 +37,15 @@ test('the end of a lock needs version 5, and an older client is not told of it',
   }
   expect(downgradeBody(4, 'mutate', encode(5))).toEqual(encode())
   expect(downgradeBody(5, 'mutate', encode(5))).toEqual(encode(5))
+})
+
+test('a put that keeps the TTL needs version 7, and cannot also set one', () => {
+  const put = { type: 'put', key, value: key, keepTtl: true, contentEncoding: 'br' } as const
+  const work = { checks: [], writes: [put] }
+  expect(commandSince(put)).toBe(7)
+  expect(commandSince({ type: 'prepare', anchor: 1, anchorKnownApplied: 0, work })).toBe(7)
+  const both = new ByteReader(encodeOperation({ ...put, ttlMs: 1 }))
+  expect(() => DATA_CODEC.read(both)).toThrow('both sets and keeps')
 })
 
 test('a request needs the version of its command, if it has one', () => {

@@ -18,10 +18,11 @@ if b exists   # behind a line, too
   if b absent
 if c = "two words"
 put k 'it # is "so"' ttl 1500ms
+put k keep-ttl keep-ttl
 put k "it's \\"so\\"\\n"
 put {"x":1} #nothing`
     expect(() => read(text)).toThrow(
-      /^line 10: a word contains a quote; put quotes around the whole word$/
+      /^line 11: a word contains a quote; put quotes around the whole word$/
     )
     expect(
       read(`${text.split('\n').slice(0, -1).join('\r\n')}
@@ -41,6 +42,7 @@ get k`)
       ],
       steps: [
         { type: 'put', key: utf8('k'), value: utf8('it # is "so"'), ttlMs: 1_500 },
+        { type: 'put', key: utf8('k'), value: utf8('keep-ttl'), keepTtl: true },
         { type: 'put', key: utf8('k'), value: utf8('it\'s "so"\n') },
         { type: 'delete', key: utf8('k') },
         { type: 'get', key: utf8('a#b') },
@@ -106,6 +108,7 @@ test.each([
   ['put a', 'line 1: VALUE is missing'],
   ['put a b c', 'line 1: unexpected word "c"; quote keys and values that contain spaces'],
   ['put a b ttl', 'line 1: TIME after ttl is missing'],
+  ['put a b keep-ttl ttl 1s', /^line 1: unexpected word "ttl"/],
   ['put a b ttl 10', /^line 1: ttl must be a duration from 1ms to/],
   ['put a b ttl 0s', /^line 1: ttl must be a duration from 1ms to/],
   ['put a b ttl 9999999999d', /^line 1: ttl must be a duration from 1ms to/],

@@ -30,7 +30,8 @@ describe('valid transactions', () => {
         { revision: 0, key: 'a' }
       ],
       ops: [
-        { put: 'a', value: '', ttl: 1500 },
+        { put: 'a', value: '', ttl: 1500, keepTtl: false },
+        { put: 'a', value: '', keepTtl: true },
         { put: 'ü', value: 'grün' },
         { delete: 'b' },
         { get: { base64: '/w==' } },
@@ -48,6 +49,7 @@ describe('valid transactions', () => {
       ],
       steps: [
         { type: 'put', key: utf8('a'), value: utf8(''), ttlMs: 1500 },
+        { type: 'put', key: utf8('a'), value: utf8(''), keepTtl: true },
         { type: 'put', key: utf8('ü'), value: utf8('grün') },
         { type: 'delete', key: utf8('b') },
         { type: 'get', key: Buffer.from([0xff]) },
@@ -117,6 +119,8 @@ test.each([
   ['{"ops":[{"get":"a"},{"put":"a","value":"b","delete":"a"}]}', `ops.1 ${OPERATION}`],
   ['{"ops":[{"put":"a","get":"a"}]}', `ops.0 ${OPERATION}`],
   ['{"ops":[{"put":"a"}]}', 'ops.0 lacks the field "value", which "put" requires'],
+  ['{"ops":[{"put":"a","value":"","ttl":5,"keepTtl":true}]}', /keepTtl and ttl cannot be combined/],
+  ['{"ops":[{"increment":"a","keepTtl":true}]}', /lacks the field "put", which "keepTtl"/],
   [
     '{"ops":[{"get":"a","ttl":5}]}',
     'ops.0 has the field "ttl", which only put and increment accept'

@@ -215,6 +215,8 @@ test.each([
   ['GET /v1/kv/a?Timeout=5', /unknown query parameter "Timeout"/],
   ['GET /v1/kv/a?encoding=hex', /encoding must be base64url/],
   ['PUT /v1/kv/a?ttl=0', /ttl must be/],
+  ['PUT /v1/kv/a?ttl=5&keepTtl=true', /keepTtl and ttl cannot be combined/],
+  ['PUT /v1/kv/a?lease=true&keepTtl=true', /keepTtl and lease cannot be combined/],
   ['PUT /v1/kv/a?tll=5', /unknown query parameter "tll"/],
   ['DELETE /v1/kv/a?ttl=5', /unknown query parameter "ttl"/],
   ['GET /v1/cluster?x=1', /unknown query parameter "x"; this endpoint accepts: timeout/],
