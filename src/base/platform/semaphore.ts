@@ -2,6 +2,8 @@ import { assert } from './assert.ts'
 
 export interface Slot {
   readonly onGranted: () => void
+  /** Its share of the capacity. The last slot that is granted may exceed the capacity. */
+  readonly weight: number
   state: 'queued' | 'granted' | 'released'
 }
 
@@ -11,6 +13,7 @@ export class Semaphore {
   readonly #waitingMax: number
   readonly #queue = new Set<Slot>()
   #holders = 0
+  #used = 0
   #isGranting = false
 
   constructor(capacity: number, waitingMax = Number.POSITIVE_INFINITY) {
@@ -27,13 +30,13 @@ export class Semaphore {
   }
 
   /** Returns undefined if the queue is full. `onGranted` is called only for a queued slot. */
-  acquire(onGranted: () => void): Slot | undefined {
-    if (this.#holders < this.capacity && this.#queue.size === 0) {
-      this.#holders++
-      return { onGranted, state: 'granted' }
+  acquire(onGranted: () => void, weight = 1): Slot | undefined {
+    if (this.#used < this.capacity && this.#queue.size === 0) {
+      this.#count(1, weight)
+      return { onGranted, weight, state: 'granted' }
     }
     if (this.#queue.size >= this.#waitingMax) return undefined
-    const slot: Slot = { onGranted, state: 'queued' }
+    const slot: Slot = { onGranted, weight, state: 'queued' }
     this.#queue.add(slot)
     return slot
   }
@@ -44,7 +47,7 @@ export class Semaphore {
    */
   release(slot: Slot): void {
     assert(slot.state !== 'released', 'the slot was already released')
-    if (slot.state === 'granted') this.#holders--
+    if (slot.state === 'granted') this.#count(-1, slot.weight)
     else this.#queue.delete(slot)
     slot.state = 'released'
   }
@@ -58,18 +61,23 @@ export class Semaphore {
   /** Grants free slots to queued calls. Does not recurse if a callback releases its slot. */
   grantQueued(): void {
     // Avoid iterating needlessly: a Set is slow to iterate after many deletions.
-    if (this.#isGranting || this.#holders >= this.capacity || this.#queue.size === 0) return
+    if (this.#isGranting || this.#used >= this.capacity || this.#queue.size === 0) return
     this.#isGranting = true
     try {
       for (const slot of this.#queue) {
         this.#queue.delete(slot)
-        this.#holders++
+        this.#count(1, slot.weight)
         slot.state = 'granted'
         slot.onGranted()
-        if (this.#holders >= this.capacity) return
+        if (this.#used >= this.capacity) return
       }
     } finally {
       this.#isGranting = false
     }
+  }
+
+  #count(sign: 1 | -1, weight: number): void {
+    this.#holders += sign
+    this.#used += sign * weight
   }
 }

@@ -40,15 +40,15 @@ export class CallLimiter {
   }
 
   /** `onGranted` is called only for a queued slot. */
-  acquire(id: GroupId | undefined, onGranted: () => void): CallSlot {
+  acquire(id: GroupId | undefined, onGranted: () => void, weight = 1): CallSlot {
     if (this.#perGroupMin === 0)
-      return { slot: this.#shared.acquire(onGranted) as Slot, group: undefined }
+      return { slot: this.#shared.acquire(onGranted, weight) as Slot, group: undefined }
     const group = this.#slotsOf(id)
     const slot = this.#shared.acquire(() => {
       group.queued.delete(slot)
       group.running++
       onGranted()
-    }) as Slot
+    }, weight) as Slot
     if (slot.state === 'queued' && group.queued.size === 0 && group.running < this.#perGroupMin)
       this.#exceedCapacity(slot)
     if (slot.state === 'queued') group.queued.add(slot)

@@ -73,7 +73,9 @@ export class ReplyHandler {
     if (consistencyOf(call.operation) !== 'strong' && reply.outcome === 'ok') {
       this.#deps.latencies.record(node, now - sent.sentAt, now)
     }
-    if (reply.code === 'overloaded') this.#dispatcher.refusalMs = now - sent.sentAt
+    const { deadlines } = this.#dispatcher
+    if (reply.code === 'overloaded') deadlines.refusalMs = now - sent.sentAt
+    if (reply.outcome === 'ok' && isMutation(call)) deadlines.onWritten(call, sent.sentAt, now)
     this.#selector.followers.onReply(call, sent, reply, now)
     const isOfFollower = sent === call.followerCopy
     const context = { call, route, node, reply, isForLeader: call.needsLeader && !isOfFollower }

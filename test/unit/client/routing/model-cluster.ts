@@ -248,6 +248,11 @@ export class ModelCluster {
     this.dropLink(node)
   }
 
+  /** Blocks the client's process, in which the model nodes run too. */
+  stall(ms: number): void {
+    this.#process.pause(ms)
+  }
+
   later(ms: number, run: () => void): void {
     this.sim.schedule(this.#process, ms, 'model', run)
   }
