@@ -18,20 +18,26 @@ interface CloseDeps {
   readonly locks: LockManager
 }
 
-/** Waits for pending operations before it releases the locks, which fenced writes still need. */
+/**
+ * Waits for pending operations before it releases the locks, which fenced writes still need. A lock
+ * whose callback outlasts the grace period is not released, or two holders would run at once.
+ */
 export function closeGracefully(
   { context, backend, pending, locks }: CloseDeps,
   reason: Failure
 ): Promise<void> {
   const { clock, timers } = context
   const deadline = clock.monotonic() + CLOSE_GRACE_MS
-  locks.rejectRequests(reason)
+  locks.beginClose(reason)
   return new Promise((resolve) => {
     const done = (): void => {
       for (const cancel of cancels) cancel()
       resolve()
     }
-    const close = (): void => backend.close(done, Math.max(0, deadline - clock.monotonic()))
+    const close = (): void => {
+      locks.abandon()
+      backend.close(done, Math.max(0, deadline - clock.monotonic()))
+    }
     const releaseLocks = (): void => locks.end(reason, close)
     const cancels = [
       timers.after(CLOSE_GRACE_MS - LOCK_RELEASE_MS, releaseLocks),

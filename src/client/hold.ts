@@ -1,4 +1,4 @@
-import { invalid } from '../base/protocol/errors.ts'
+import { errorOf, invalid } from '../base/protocol/errors.ts'
 import type { KeyMesh, Lock, LockOptions } from './api.ts'
 import { checkNames, checkValue } from './arguments.ts'
 import { bytes } from './codecs.ts'
@@ -31,7 +31,8 @@ interface Candidacy {
   readonly key: Key
   readonly spec: LockSpec
   readonly value: Uint8Array | undefined
-  readonly signal: AbortSignal | undefined
+  /** Aborts with the caller's signal, and when the client closes. */
+  readonly signal: AbortSignal
   readonly run: (lock: Lock) => unknown
 }
 
@@ -65,14 +66,27 @@ export async function hold<V>(
   const { signal, request } = checkLockOptions({ ...lockOptions, wait: Number.POSITIVE_INFINITY })
   if (value !== undefined && request.shared)
     throw invalid('value and limit cannot be combined, because all holders would write one key')
+  const { locks } = client.context
+  if (locks.closeReason !== undefined) throw errorOf(locks.closeReason)
+  const stopper = new AbortController()
   const holder = new Holder(kv.namespace('', { codec: bytes }), client, {
     spec: { ...request, key: client.namespace.fullKey(key) },
     key: typeof key === 'string' ? key : new Uint8Array(key),
     value: value === undefined ? undefined : checkValue(client.namespace.codec, value),
-    signal,
+    signal: stopper.signal,
     run
   })
-  await tracePromise('hold', [key, options], () => holder.run())
+  const onClose = (reason: Error): void => stopper.abort(reason)
+  const onAbort = (): void => stopper.abort(signal?.reason)
+  if (signal?.aborted) onAbort()
+  signal?.addEventListener('abort', onAbort, { once: true })
+  locks.onClose.add(onClose)
+  try {
+    await tracePromise('hold', [key, options], () => locks.cleanups.track(() => holder.run()))
+  } finally {
+    locks.onClose.delete(onClose)
+    signal?.removeEventListener('abort', onAbort)
+  }
 }
 
 class Holder {
@@ -99,8 +113,7 @@ class Holder {
     try {
       while (!(await this.#attempt())) await runtime.sleep(delayMs * runtime.random(), { signal })
     } catch (error) {
-      const isStopped = signal?.aborted || this.#client.isClosed()
-      if (!isStopped || !followsAbort(error, signal)) throw error
+      if (!signal.aborted || !followsAbort(error, signal)) throw error
     } finally {
       await this.#release()
     }
@@ -110,7 +123,6 @@ class Holder {
   async #attempt(): Promise<boolean> {
     try {
       if (!(await this.#renew())) this.#grant = await this.#acquire()
-      this.#client.checkOpen()
       return await this.#serve(this.#grant as Grant)
     } catch (error) {
       // A grant that arrives too late to be used fails with `lock_lost`.
@@ -124,7 +136,7 @@ class Holder {
     const { context, timeoutMs } = this.#client
     const held = context.locks.hold(grant, { timeoutMs }, true)
     try {
-      await this.#call(held)
+      await context.locks.callbacks.track(() => this.#call(held))
       if (!held.isLost) return true
     } catch (error) {
       if (held.isLost && followsAbort(error, held.signal)) return false
@@ -133,6 +145,7 @@ class Holder {
       // While this grant is held, the failed fence was that of another lock.
       if (!hasCode(error, 'fenced') || (await this.#renew())) throw error
     } finally {
+      if (context.locks.closeReason !== undefined) await context.locks.drained
       held.abandon()
     }
     return false
@@ -141,10 +154,10 @@ class Holder {
   async #call(held: HeldLock): Promise<void> {
     const { key, value, signal, run } = this.#candidacy
     const lock = new LockHandle(key, held)
-    const interrupt = (): void => held.interrupt(signal?.reason)
+    const interrupt = (): void => held.interrupt(signal.reason)
     const unwritable = new AbortController()
-    signal?.throwIfAborted()
-    signal?.addEventListener('abort', interrupt, { once: true })
+    signal.throwIfAborted()
+    signal.addEventListener('abort', interrupt, { once: true })
     try {
       if (value !== undefined) {
         if (this.#writtenToken !== lock.token)
@@ -161,7 +174,7 @@ class Holder {
       if (!isInterruption(error, held)) throw error
       if (!unwritable.signal.aborted) throw lock.signal.reason
     } finally {
-      signal?.removeEventListener('abort', interrupt)
+      signal.removeEventListener('abort', interrupt)
     }
     unwritable.signal.throwIfAborted()
   }
@@ -193,12 +206,10 @@ class Holder {
 
   /** If the release fails, the lock expires. */
   #release(): Promise<void> {
-    const { context, timeoutMs, pending } = this.#client
+    const { context, timeoutMs } = this.#client
     const grant = this.#grant
     if (grant === undefined) return Promise.resolve()
-    return pending.track(
-      () => new Promise((resolve) => releaseGrant(context, grant, { timeoutMs }, resolve))
-    )
+    return new Promise((resolve) => releaseGrant(context, grant, { timeoutMs }, resolve))
   }
 }
 

@@ -1,10 +1,11 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import { realTimers } from '../base/platform/system.ts'
 import { emitWarning } from '../base/platform/warnings.ts'
 import { TIMEOUT_MS_DEFAULT } from '../base/protocol/limits.ts'
 import type { KeyMesh } from '../client/api.ts'
+import { closeGracefully } from '../client/close.ts'
 import { jsonOrText } from '../client/codecs.ts'
+import { internalsOf } from '../client/internals.ts'
 import type { Codec } from '../client/key-api.ts'
 import { openKeyMesh } from '../client/keymesh.ts'
 import { createLocalContext } from '../core/runtime/local-client.ts'
@@ -31,7 +32,10 @@ export interface Node<V = unknown> extends AsyncDisposable, PerListener<URL> {
   readonly p2p: string
   /** Resolves when the node can serve requests; rejects if it stops or fails first. */
   readonly ready: Promise<void>
-  /** Transfers leadership, finishes requests in progress and closes the node. Idempotent. */
+  /**
+   * Ends the locks of `kv` as `close` does, transfers leadership, finishes requests in progress and
+   * closes the node. Idempotent.
+   */
   stop(): Promise<void>
 }
 
@@ -47,17 +51,14 @@ export async function createNode<V = unknown>(
   // API.
   const context = createLocalContext(server)
   context.warn = emitWarning
-  const stopNode = (): Promise<void> => {
-    context.locks.end(STOPPING, () => {})
-    return stop()
-  }
-  // Workers need their locks to give back their jobs. Closing `kv` has waited for that already.
-  const stopAll = async (): Promise<void> => {
-    if (context.workers.running.size > 0) await context.workers.stop(realTimers)
-    await stopNode()
-  }
-  const close = (done: () => void): void => void stopNode().then(done)
+  const close = (done: () => void): void => void stop().then(done)
   const defaults = { timeoutMs: TIMEOUT_MS_DEFAULT, consistency: 'strong' } as const
   const kv = openKeyMesh({ context, close }, defaults, options.codec ?? jsonOrText<V>())
+  const { pending } = internalsOf(kv, 'createNode')
+  const stopAll = async (): Promise<void> => {
+    const backend = { close: (done: () => void) => done() }
+    await closeGracefully({ context, backend, pending, locks: context.locks }, STOPPING)
+    await stop()
+  }
   return { kv, ...urls, p2p, ready, stop: stopAll, [Symbol.asyncDispose]: stopAll }
 }

@@ -22,26 +22,27 @@ const ROLLED_BACK: HandlerOutcome = {
 
 /** One call of a handler. */
 export class HandlerCall<T, V> {
-  readonly #claim: Claim<T, V>
+  readonly claim: Claim<T, V>
   readonly #onLateError: (error: unknown) => void
   readonly #controller = new AbortController()
   readonly #end = Promise.withResolvers<HandlerOutcome>()
+  readonly #handlerEnd = Promise.withResolvers<void>()
   #completion: Promise<HandlerOutcome> | undefined
   #state: 'running' | 'interrupted' | 'ended' = 'running'
   /** Resolves when the handler has ended, which can be long after an interruption. */
-  ended: Promise<void> | undefined
+  readonly ended = this.#handlerEnd.promise
 
   /** `onLateError` gets the errors that no longer change the outcome. */
   constructor(claim: Claim<T, V>, onLateError: (error: unknown) => void) {
-    this.#claim = claim
+    this.claim = claim
     this.#onLateError = onLateError
   }
 
   /** A completion that has begun is awaited even after an interruption, because it may commit. */
   async run(handler: Handler<T, V>): Promise<HandlerOutcome> {
-    const { signal } = this.#claim.lock
+    const { signal } = this.claim.lock
     signal.addEventListener('abort', () => this.#controller.abort(signal.reason), { once: true })
-    this.ended = this.#invoke(handler)
+    this.#handlerEnd.resolve(this.#invoke(handler))
     const end = await this.#end.promise
     const completion = await this.#completion
     if (end.type === 'returned') return completion ?? end
@@ -60,7 +61,7 @@ export class HandlerCall<T, V> {
 
   async #invoke(handler: Handler<T, V>): Promise<void> {
     const { signal } = this.#controller
-    const claim = this.#claim
+    const { claim } = this
     try {
       const job = { ...claim.job, value: claim.decode(), signal, complete: this.#complete }
       await claim.inTraceContext(() => handler(job))
@@ -77,7 +78,7 @@ export class HandlerCall<T, V> {
     if (this.#state === 'ended' || this.#completion !== undefined)
       throw invalid('call complete() only once, and before the handler returns')
     const { signal } = this.#controller
-    const committed = signal.aborted ? Promise.reject(signal.reason) : this.#claim.complete(run)
+    const committed = signal.aborted ? Promise.reject(signal.reason) : this.claim.complete(run)
     const result = committed.then((outcome) => outcome.result)
     // This also handles the rejection of `result`, which a handler need not await.
     this.#completion = Promise.all([committed, result]).then(

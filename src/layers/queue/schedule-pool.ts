@@ -55,17 +55,15 @@ export class SchedulePool {
     pools.set(watches, this)
     this.#stoppers.set(signal, stoppers)
     stoppers.all.add(stopper)
-    signal?.addEventListener('abort', stoppers.return)
-    watches.add(stoppers)
-    context.workers.running.add(stoppers)
+    signal?.addEventListener('abort', stoppers.abort)
+    context.locks.onClose.add(stoppers.abort)
     return () => {
       this.#size--
       stoppers.all.delete(stopper)
       if (stoppers.all.size > 0) return
       this.#stoppers.delete(signal)
-      signal?.removeEventListener('abort', stoppers.return)
-      watches.delete(stoppers)
-      context.workers.running.delete(stoppers)
+      signal?.removeEventListener('abort', stoppers.abort)
+      context.locks.onClose.delete(stoppers.abort)
       if (this.#size > 0) return
       pools.delete(watches)
       for (const reading of this.#readings.values()) reading.stopper.abort()
@@ -121,11 +119,10 @@ export class SchedulePool {
 
 class Stoppers {
   readonly all = new Set<AbortController>()
-  readonly return = (): Promise<void> => {
+  readonly abort = (): void => {
     // Without a reason, each call would create an error with a stack.
     const reason = new Error('the schedule has ended')
     for (const stopper of this.all) stopper.abort(reason)
-    return Promise.resolve()
   }
 }
 

@@ -1,6 +1,7 @@
 import type { Cancel } from '../../base/platform/clock.ts'
 import { errorOf, failure, invalid } from '../../base/protocol/errors.ts'
 import { JOBS_MAX } from '../../base/protocol/queue.ts'
+import type { Lock } from '../../client/api.ts'
 import { withCallers } from '../../client/callers.ts'
 import { followsAbort, hasCode, isTemporary } from '../../client/promises.ts'
 import type { WorkOptions } from './api.ts'
@@ -31,6 +32,8 @@ export class Worker<T, V> {
   readonly #calls = new Set<HandlerCall<T, V>>()
   /** The calls that were running when the worker gave their jobs back. */
   readonly #abandoned: HandlerCall<T, V>[] = []
+  /** The handlers that were running when the client began to close, by the locks of their jobs. */
+  readonly #closing = new Map<Lock, Promise<void>>()
   readonly #unfinished = new Set<Promise<void>>()
   /** The offers whose handlers have not ended yet. */
   readonly #taken = new Set<Uint8Array>()
@@ -54,21 +57,13 @@ export class Worker<T, V> {
     const { signal, graceMs } = this.#settings
     if (signal?.aborted) return
     signal?.addEventListener('abort', this.#stop, { once: true })
-    const { watches, context } = this.#store.client
-    const handle = {
-      return: () => {
-        this.#abandon()
-        return Promise.all(this.#unfinished)
-      }
-    }
-    watches.add(handle)
-    context.workers.running.add(handle)
+    const { locks } = this.#store.client.context
+    locks.onClose.add(this.#onClose)
     while (!this.#stopper.signal.aborted) await this.#poll().catch(this.#onError)
     await Promise.all(this.#unfinished)
     if (graceMs === undefined) await Promise.all(this.#abandoned.map(({ ended }) => ended))
     this.#cancelGrace?.()
-    watches.delete(handle)
-    context.workers.running.delete(handle)
+    locks.onClose.delete(this.#onClose)
     signal?.removeEventListener('abort', this.#stop)
     if (this.#failure !== undefined) throw withCallers(this.#failure.error)
   }
@@ -81,6 +76,15 @@ export class Worker<T, V> {
     this.#stopped.resolve()
     this.#slots.close()
     this.#wake()
+  }
+
+  readonly #onClose = (): void => {
+    const { callbacks } = this.#store.client.context.locks
+    for (const { claim, ended } of this.#calls) {
+      const tracked = callbacks.track(() => ended)
+      this.#closing.set(claim.lock, tracked)
+    }
+    this.#abandon()
   }
 
   /** Gives back the jobs whose handlers are still running. */
@@ -96,7 +100,9 @@ export class Worker<T, V> {
    */
   readonly #onError = (error: unknown, job?: Claim<T, V>['job']): void => {
     const { signal } = this.#stopper
-    const isStop = signal.aborted && (error === signal.reason || hasCode(error, 'closed'))
+    const isClosing = this.#store.client.context.locks.closeReason !== undefined
+    const isClosed = hasCode(error, 'closed') || (isClosing && hasCode(error, 'unavailable'))
+    const isStop = signal.aborted && (error === signal.reason || isClosed)
     if (isStop || hasCode(error, 'locked')) return
     if (hasCode(error, 'contention') || followsAbort(error, signal)) {
       this.#errors.report('claim', error, job)
@@ -160,7 +166,10 @@ export class Worker<T, V> {
         .catch((error: unknown) => this.#onError(error, claim.job))
     } finally {
       this.#makeRoom(id)
-      await lock[Symbol.asyncDispose]()
+      const release = (): PromiseLike<void> => lock[Symbol.asyncDispose]()
+      // The handler may never end, and `work` with a `grace` must not wait for it.
+      if (this.#closing.has(lock)) void this.#closing.get(lock)?.then(release)
+      else await release()
     }
   }
 

@@ -3,6 +3,7 @@ import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import type { Logger } from '../../../src/base/platform/logger.ts'
+import { hold } from '../../../src/client/index.ts'
 import { queue } from '../../../src/layers/queue/index.ts'
 import type * as NodeModule from '../../../src/node/index.ts'
 import { get, NodeSandbox } from '../../support/processes/harness.ts'
@@ -57,9 +58,9 @@ test('stop() returns running jobs to their queue without using an attempt', asyn
     await node.ready
     const jobs = queue(node.kv, 'q')
     await jobs.add(1, { key: 'only' })
-    await jobs.work({ onError: (error) => seen.push(error) }, async ({ attempt, signal }) => {
+    await jobs.work({ onError: (error) => seen.push(error) }, ({ attempt, signal }) => {
       seen.push(attempt)
-      await node.stop()
+      void node.stop()
       signal.throwIfAborted()
     })
   }
@@ -151,4 +152,27 @@ test('a node keeps running if another cluster takes the address of a member', as
   const again = await createNode({ ...FREE, ...two, data: b ?? '', logger, onFatal })
   await refused.promise
   await Promise.all([again.stop(), foreignNode.stop()])
+})
+
+test.each(['stop', 'close'])('%s() keeps a lock until its callback has ended', async (way) => {
+  await using sandbox = new NodeSandbox()
+  const options = { ...FREE, data: sandbox.directory, bootstrap: true, partitions: 1 }
+  const node = await createNode(options)
+  await node.ready
+  const started = Promise.withResolvers<void>()
+  const statuses: unknown[] = []
+  const holding = hold(node.kv, 'leader', { ttl: 600_000 }, async ({ signal }) => {
+    started.resolve()
+    await once(signal, 'abort')
+    for (let i = 0; i < 20; i++)
+      statuses.push(await (await fetch(new URL('/v1/locks/leader', node.http))).json())
+  })
+  await started.promise
+  const waiting = hold(node.kv, 'leader', {}, () => statuses.push('the waiter runs'))
+  await Promise.all([way === 'stop' ? node.stop() : node.kv.close(), holding, waiting])
+  expect(statuses).toMatchObject(Array(20).fill({ held: true }))
+  await expect(hold(node.kv, 'leader')).rejects.toMatchObject({ outcome: 'not_applied' })
+  await using again = await createNode(options)
+  await again.ready
+  expect(await again.kv.lockStatus('leader')).toMatchObject({ held: false })
 })
