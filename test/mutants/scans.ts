@@ -88,8 +88,8 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
       },
       {
         file: 'src/core/replication/sweeping/expired-keys.ts',
-        from: 'if (transactions.holderOf(key) === undefined) keys.push(key)',
-        to: 'if (transactions !== undefined) keys.push(key)'
+        from: 'if (transactions.holderOf(key) === undefined && ',
+        to: 'if (transactions !== undefined && '
       }
     ]
   },

@@ -36,8 +36,8 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: STATE,
-        from: 'return { results, holds: [...reads.values(), ...written.values()] }',
-        to: 'return { results, holds: [...reads.values(), ...written.values()].slice(reads.size) }'
+        from: 'holds: [...reads.values(), ...written.values()]',
+        to: 'holds: [...reads.values(), ...written.values()].slice(reads.size)'
       }
     ]
   },
@@ -47,7 +47,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/replication/reads/leader-reads.ts',
-        from: 'const read = view.get(key)',
+        from: 'const read = view.get(key, holder)',
         to: 'const read = view.peek(key)'
       }
     ]

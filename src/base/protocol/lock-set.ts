@@ -12,6 +12,11 @@ export const LOCK_SET_ITEMS_MAX = 1_024
  */
 export const LOCK_SET_TTL_MS = 2_000
 
+/** The cluster version from which expiry can wait for lock sets. */
+export const EXPIRY_HOLDS_SINCE = 7
+/** As `Request.holder`, it reads the held keys of all transactions, also of prepared ones. */
+export const ANY_HOLDER = 0
+
 /** Orders conflicting transactions: the lower `time` goes first, and then the lower `id`. */
 export interface Priority {
   /** The group time of the transaction's first request for locks. All its attempts keep it. */
@@ -33,6 +38,8 @@ export interface LockSetAcquire extends LockSet {
   readonly priority: Priority
   /** Numbers the sets of the transaction. Repeating a request continues its wait. */
   readonly number: number
+  /** Makes the expiry of its keys wait too. The transaction's reads must then have a `holder`. */
+  readonly holdsExpiry?: boolean | undefined
 }
 
 /** `renew` and `release` apply to all sets of the transaction in the group. */
@@ -54,7 +61,9 @@ export interface LockSetStatus {
 }
 
 /** Encoded as their index, so never reorder them. */
-const TYPES = ['acquire', 'renew', 'release'] as const
+const TYPES = ['acquire', 'renew', 'release', 'acquire'] as const
+/** The type of an `acquire` with `holdsExpiry`. */
+const HOLDS_EXPIRY = 3
 const GRANTED = 1
 const CONTENDED = 2
 const ALONE = 4
@@ -78,7 +87,8 @@ export function readPriority(reader: ByteReader): Priority {
  * keys, the exclusive keys and the spans, each with their count.
  */
 export function encodeLockSetRequest(request: LockSetRequest): Uint8Array {
-  const writer = new ByteWriter(64).u8(TYPES.indexOf(request.type))
+  const isHolding = request.type === 'acquire' && request.holdsExpiry
+  const writer = new ByteWriter(64).u8(isHolding ? HOLDS_EXPIRY : TYPES.indexOf(request.type))
   if (request.type !== 'acquire') return writer.varint(request.id).finish()
   writePriority(writer, request.priority)
   writer.varint(request.number)
@@ -98,8 +108,13 @@ export function decodeLockSetRequest(bytes: Uint8Array): LockSetRequest {
   if (type === undefined) throw new Malformed('unknown type of a request for locks')
   const request = type === 'acquire' ? readAcquire(reader) : { type, id: reader.varint() }
   reader.end()
-  return request
+  return request.type === 'acquire' && holdsExpiry(bytes)
+    ? { ...request, holdsExpiry: true }
+    : request
 }
+
+/** Reads an encoded request without validating it. */
+export const holdsExpiry = (request: Uint8Array): boolean => request[0] === HOLDS_EXPIRY
 
 function readAcquire(reader: ByteReader): LockSetAcquire {
   const priority = readPriority(reader)

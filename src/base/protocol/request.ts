@@ -118,6 +118,11 @@ export interface Request {
   readonly consistency: Consistency
   /** With a strong `get`: a follower may serve it, so `ok` does not mean that the node leads. */
   readonly allowsFollower?: true | undefined
+  /**
+   * With a strong `get` or scan: the `Priority.id` of the transaction that reads. It still sees the
+   * keys whose expiry waits for its locks. It needs cluster version 7.
+   */
+  readonly holder?: number | undefined
   /** With `session` reads: the index the replica must have applied. */
   readonly minApplied: number
   /**
@@ -171,6 +176,8 @@ const KINDS_BY_TAG: ReadonlyMap<unknown, RequestKind> = new Map(
 const CONSISTENCIES: readonly Consistency[] = ['strong', 'session', 'eventual']
 /** Follows the indexes of CONSISTENCIES, and means `strong` with `allowsFollower`. */
 const STRONG_AT_FOLLOWER = 3
+/** Means `strong` with a `holder`, which takes the place of `minApplied`. */
+const STRONG_AS_HOLDER = 4
 const OUTCOMES: readonly ReplyOutcome[] = ['ok', 'rejected', 'unknown']
 
 const ROUTING_CODES: Readonly<Record<RoutingCode, true>> = {
@@ -254,13 +261,18 @@ function headOf(request: Request, stamp: Stamp | undefined): readonly unknown[] 
     request.group,
     request.epoch,
     request.timeoutMs,
-    request.allowsFollower ? STRONG_AT_FOLLOWER : CONSISTENCIES.indexOf(request.consistency),
-    request.minApplied,
+    consistencyTagOf(request),
+    request.holder ?? request.minApplied,
     request.principal,
     request.trace
   ]
   if (stamp) head.push(stamp)
   return head
+}
+
+function consistencyTagOf({ holder, allowsFollower, consistency }: Request): number {
+  if (holder !== undefined) return STRONG_AS_HOLDER
+  return allowsFollower ? STRONG_AT_FOLLOWER : CONSISTENCIES.indexOf(consistency)
 }
 
 /** Throws Malformed. The body is not validated here. */
@@ -269,6 +281,7 @@ export function decodeRequest(head: readonly unknown[], body: Uint8Array): Reque
   if (kind !== FRAME.request) throw new Malformed('expected a request frame')
   const clusterId = fields[2]
   const allowsFollower = fields[6] === STRONG_AT_FOLLOWER && fields[1] === REQUESTS.get.tag
+  const hasHolder = fields[6] === STRONG_AS_HOLDER
   return {
     id: asInteger(fields[0]),
     kind: asKind(fields[1]),
@@ -276,9 +289,10 @@ export function decodeRequest(head: readonly unknown[], body: Uint8Array): Reque
     group: asInteger(fields[3], 0, GROUP_MAX),
     epoch: asInteger(fields[4]),
     timeoutMs: asInteger(fields[5], 0, TIMEOUT_MS_MAX),
-    consistency: allowsFollower ? 'strong' : asChoice(fields[6], CONSISTENCIES),
+    consistency: allowsFollower || hasHolder ? 'strong' : asChoice(fields[6], CONSISTENCIES),
     allowsFollower: allowsFollower || undefined,
-    minApplied: asInteger(fields[7]),
+    holder: hasHolder ? asInteger(fields[7]) : undefined,
+    minApplied: hasHolder ? 0 : asInteger(fields[7]),
     principal: asText(fields[8], PRINCIPAL_LENGTH_MAX),
     trace: asText(fields[9], TRACE_LENGTH_MAX),
     stamp: asOptionalStamp(fields[10]),

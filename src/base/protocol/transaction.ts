@@ -109,6 +109,11 @@ export interface Work {
   readonly writes: readonly DataOperation[]
   /** Set if the transaction holds lock sets. */
   readonly priority?: Priority | undefined
+  /**
+   * Its keys count as expired only if their TTL had ended by this group time. Only the leader that
+   * proposes the work sets it; see ExpiryHolds.
+   */
+  readonly expiryTime?: number | undefined
 }
 
 /** The part of a transaction that runs in `group`. See Command for `knownApplied`. */
@@ -189,6 +194,8 @@ const LOW_DISK_TRANSACT = 25
 const CHECK = { revision: 1, present: 2, absent: 3, value: 4, lock: 5, range: 6, lease: 8 } as const
 /** A priority is encoded like a check with this tag. */
 const PRIORITY = 7
+/** So is an expiry time, directly after the priority. */
+const EXPIRY_TIME = 9
 
 /** The public form of a transaction id: SESSION-SEQ-ANCHOR. */
 const TRANSACTION_ID_PATTERN = /^([0-9a-f]{32})-([1-9]\d{0,15})-([1-9]\d{0,9})$/
@@ -382,9 +389,10 @@ function workSize({ checks, writes }: Work): number {
 }
 
 /** Layout: count, checks · count, writes. */
-function writeWork(writer: ByteWriter, { checks, writes, priority }: Work): void {
-  writer.varint(checks.length + (priority === undefined ? 0 : 1))
+function writeWork(writer: ByteWriter, { checks, writes, priority, expiryTime }: Work): void {
+  writer.varint(checks.length + Number(priority !== undefined) + Number(expiryTime !== undefined))
   if (priority !== undefined) writePriority(writer.u8(PRIORITY), priority)
+  if (expiryTime !== undefined) writer.u8(EXPIRY_TIME).varint(expiryTime)
   for (const check of checks) writeCheck(writer, check)
   writer.varint(writes.length)
   for (const write of writes) DATA_CODEC.write(writer, write)
@@ -425,9 +433,11 @@ function readWork(reader: ByteReader, mayBeEmpty = false): Work {
   const max = PART_OPERATIONS_MAX + ORDINARY_CHECKS_MAX
   const checks: WorkCheck[] = []
   let priority: Priority | undefined
+  let expiryTime: number | undefined
   for (let i = 0, count = reader.count(max); i < count; i++) {
     const kind = reader.u8()
     if (kind === PRIORITY && i === 0) priority = readPriority(reader)
+    else if (kind === EXPIRY_TIME && i === 1 && priority) expiryTime = reader.varint()
     else checks.push(readCheck(reader, kind))
   }
   const writes = reader.list(PART_OPERATIONS_MAX, () => {
@@ -438,7 +448,8 @@ function readWork(reader: ByteReader, mayBeEmpty = false): Work {
   })
   if (checks.length + writes.length === 0 && !mayBeEmpty)
     throw new Malformed('a part of the transaction has no checks and no writes')
-  return priority === undefined ? { checks, writes } : { checks, writes, priority }
+  if (priority === undefined) return { checks, writes }
+  return { checks, writes, priority, ...(expiryTime === undefined ? {} : { expiryTime }) }
 }
 
 function readCheck(reader: ByteReader, kind: number): WorkCheck {

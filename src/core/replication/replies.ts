@@ -46,6 +46,8 @@ export interface Responder {
    * With `mustRun`, it keeps counting instead of being rejected.
    */
   park?(options?: ParkOptions): void
+  /** See `Request.holder`. */
+  readonly holder?: number | undefined
   /** Set for the poll of a caller with a rate. */
   readonly historyRate?: HistoryRate | undefined
 }
@@ -73,6 +75,7 @@ export function withoutLongWaits(responder: Responder): Responder {
   }
   return {
     respond,
+    holder: responder.holder,
     isExpired: (now) => isAnswered || responder.isExpired(now),
     park: () => respond(rejected('overloaded', 'the partition waits for another write'))
   }

@@ -26,12 +26,13 @@ interface TentativeWrites {
 
 /** Evaluates `writes` without applying them. Each write sees the effects of the earlier ones. */
 export function dryRun(
-  { group, writes }: Pick<Part, 'group' | 'writes'>,
+  { group, writes, expiryTime }: Pick<Part, 'group' | 'writes' | 'expiryTime'>,
   keys: Pick<Keys, 'read' | 'stored'>,
   context: CommandContext
 ): TentativeWrites | Aborted {
   const written = new Map<string, Hold & { readonly type: 'write' }>()
   const results: KeyResult[] = []
+  const time = expiryTime ?? context.time
   let lastNumber = context.number
   for (const operation of writes) {
     const { key } = operation
@@ -39,8 +40,8 @@ export function dryRun(
     const before = written.get(name)
     const current =
       before === undefined
-        ? keys.read(key, context.time, partNeededBy(operation))
-        : visibleRecord(before.next, context.time)
+        ? keys.read(key, time, partNeededBy(operation))
+        : visibleRecord(before.next, time)
     const isCopy = isCopiedPut(operation)
     while (isCopy && lastNumber < context.number + operation.copied.rank)
       lastNumber = context.nextNumber()

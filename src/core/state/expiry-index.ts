@@ -1,4 +1,5 @@
 import { Malformed } from '../../base/protocol/bytes.ts'
+import { ExpiredRuns } from './expired-runs.ts'
 import { hashItem, type MultisetHash } from './multiset-hash.ts'
 import { expiryKey, readExpiryKey } from './row-keys.ts'
 import type { Table } from './rows.ts'
@@ -14,6 +15,7 @@ export class ExpiryIndex {
   soonest = 0
   /** The number of keys swept since the state was opened. */
   expiredCount = 0
+  readonly runs = new ExpiredRuns()
   readonly #table: Table
   readonly #hash: MultisetHash
 

@@ -67,6 +67,8 @@ export interface PreparedPart {
   /** The time and the stamp of the log entry that prepared the part. */
   readonly time: number
   readonly stamp: Stamp
+  /** Its keys do not expire after this time, which is `time` unless the work has set it. */
+  readonly expiryTime: number
   readonly vote: Vote
   readonly holds: readonly Hold[]
   /** The spans that the transaction scanned. No other transaction may write a key in them. */
@@ -79,6 +81,7 @@ interface PartHead {
   readonly knownApplied: number
   readonly time: number
   readonly stamp: Stamp
+  readonly expiryTime: number
   readonly vote: Vote
   readonly count: number
 }
@@ -86,6 +89,8 @@ interface PartHead {
 const VERSION = 1
 /** It needs cluster version 4. */
 const STAMPED_VERSION = 2
+/** It also has an expiry time, and needs cluster version 7. */
+const EXPIRY_VERSION = 3
 const READ = 0
 const DELETE = 1
 const PUT = 2
@@ -150,7 +155,7 @@ export class PreparedParts {
     const lock = this.#locks.get(keyText(key))
     let first = lock?.intent?.part
     for (const reader of lock?.readers ?? []) {
-      if (first === undefined || reader.time < first.time) first = reader
+      if (first === undefined || reader.expiryTime < first.expiryTime) first = reader
     }
     return first
   }
@@ -163,7 +168,7 @@ export class PreparedParts {
         if (type === 'lock') continue
         if (compareBytes(key, span.start) < 0) continue
         if (span.end !== undefined && compareBytes(key, span.end) >= 0) continue
-        const since = this.holderOf(key)?.time ?? part.time
+        const since = (this.holderOf(key) ?? part).expiryTime
         held.set(keyText(key), { key, since, intent: this.intentOn(key) })
       }
     }
@@ -218,11 +223,12 @@ export class PreparedParts {
   /** The part's intents and locks must be distinct and must not conflict with other parts. */
   add(part: PreparedPart): void {
     // Copy the keys and values, because views would keep the whole log entry in memory.
-    const { ref, time, stamp, vote, holds, ranges } = part
+    const { ref, time, stamp, expiryTime, vote, holds, ranges } = part
     this.#index({
       ref,
       time,
       stamp,
+      expiryTime,
       vote,
       holds: holds.map(copyHold),
       ranges: ranges?.map(copySpan)
@@ -301,10 +307,10 @@ export function loadParts(rows: readonly Row[]): readonly PreparedPart[] {
         throw new Malformed('a prepared transaction has the wrong number of intents and locks')
     }
     count -= head.count
-    const { anchor, knownApplied, time, stamp, vote } = head
+    const { anchor, knownApplied, count: _, ...fields } = head
     const ref = { ...id, anchor, knownApplied }
     const ranges = holds.filter((hold) => 'start' in hold)
-    return { ref, time, stamp, vote, holds: holds.filter((hold) => 'key' in hold), ranges }
+    return { ...fields, ref, holds: holds.filter((hold) => 'key' in hold), ranges }
   })
   if (count !== 0) throw new Malformed('an intent or lock belongs to no prepared transaction')
   checkLocks(parts)
@@ -332,13 +338,16 @@ function holdText(hold: Hold): string {
 }
 
 /**
- * Layout: version u8 · anchor, knownApplied, time, stamp if any, number of holds varints · vote.
+ * Layout: version u8 · anchor, knownApplied, time, stamp and expiry time if any, number of holds
+ * varints · vote.
  */
-function encodePartHead({ ref, time, stamp, vote, holds, ranges = [] }: PreparedPart): Uint8Array {
+function encodePartHead(part: PreparedPart): Uint8Array {
+  const { ref, time, stamp, expiryTime, vote, holds, ranges = [] } = part
   const writer = new ByteWriter(40 + vote.results.length * 12)
-  writer.u8(stamp === 0 ? VERSION : STAMPED_VERSION)
+  writer.u8(expiryTime !== time ? EXPIRY_VERSION : stamp === 0 ? VERSION : STAMPED_VERSION)
   writer.varint(ref.anchor).varint(ref.knownApplied).varint(time)
-  if (stamp > 0) writer.varint(stamp)
+  if (expiryTime !== time) writer.varint(stamp).varint(expiryTime)
+  else if (stamp > 0) writer.varint(stamp)
   writer.varint(holds.length + ranges.length)
   writeVote(writer, vote)
   return stateSlab.copy(writer.finish())
@@ -347,16 +356,17 @@ function encodePartHead({ ref, time, stamp, vote, holds, ranges = [] }: Prepared
 function decodePartHead(bytes: Uint8Array): PartHead {
   const reader = new ByteReader(bytes)
   const version = reader.u8()
-  if (version !== VERSION && version !== STAMPED_VERSION)
+  if (version < VERSION || version > EXPIRY_VERSION)
     throw new Malformed('unknown version of a prepared transaction')
   const anchor = reader.varint()
   const knownApplied = reader.varint()
   const time = reader.varint()
   const stamp = version === VERSION ? 0 : reader.varint()
+  const expiryTime = version === EXPIRY_VERSION ? reader.varint() : time
   const count = reader.varint()
   const vote = readVote(reader)
   reader.end()
-  return { anchor, knownApplied, time, stamp, count, vote }
+  return { anchor, knownApplied, time, stamp, expiryTime, count, vote }
 }
 
 /**

@@ -237,6 +237,7 @@ export class Keys {
     this.#updateIndexes(key, stored && decodeRecord(stored), next, false)
     const placeholder = markAsPlaceholder(encodeRecord(rowKey, next))
     this.#write(rowKey, stored, placeholder)
+    this.expiries.runs.onWrite(key)
     this.#table.onLost?.(rowKey, placeholder)
   }
 
@@ -390,6 +391,7 @@ export class Keys {
         this.#report({ position, rowKey, record: undefined, revision, expired: false }, stored)
       return
     }
+    this.expiries.runs.onWrite(key)
     if (next.created === next.revision) this.creations.record(key, context.index)
     const record = encodeRecord(rowKey, next)
     this.#write(rowKey, stored, record)
@@ -580,8 +582,10 @@ function expiry(ttlMs: number | undefined, time: number): number | undefined {
   return ttlMs === undefined ? undefined : Math.min(time + ttlMs, Number.MAX_SAFE_INTEGER)
 }
 
+/** A key that a transaction has held can be past its expiry. */
 function timeLeft(record: KeyRecord | undefined, time: number): { readonly expiresInMs?: number } {
-  return record?.expiresAt === undefined ? {} : { expiresInMs: record.expiresAt - time }
+  const expiresAt = record?.expiresAt
+  return expiresAt === undefined ? {} : { expiresInMs: Math.max(0, expiresAt - time) }
 }
 
 export function unlessExpired(record: KeyRecord, time: number): KeyRecord | undefined {

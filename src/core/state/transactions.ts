@@ -45,6 +45,7 @@ import {
 export interface Evaluation {
   readonly results: readonly KeyResult[]
   readonly holds: readonly Hold[]
+  readonly expiryTime: number
 }
 
 /**
@@ -155,11 +156,12 @@ export class Transactions {
   }
 
   /**
-   * Reads `key`, checking its expiry at `time`. If a prepared transaction holds the key, the time
-   * of that prepare is used instead.
+   * Reads `key`, checking its expiry at `time`, or at the expiry time of a prepared transaction
+   * that holds the key, if that is earlier.
    */
   read(key: Uint8Array, time: number, part?: RecordPart): KeyRecord | undefined {
-    return this.#keys.read(key, this.#prepared.holderOf(key)?.time ?? time, part)
+    const heldSince = this.#prepared.holderOf(key)?.expiryTime ?? time
+    return this.#keys.read(key, Math.min(time, heldSince), part)
   }
 
   heldIn(span: KeySpan): readonly HeldKey[] {
@@ -231,7 +233,7 @@ export class Transactions {
   /** Applies what `evaluate` has just returned, without preparing it. */
   commitPart(evaluation: Evaluation, context: CommandContext): Vote {
     const vote = this.#vote(evaluation, context)
-    this.#applyWrites({ holds: evaluation.holds, time: context.time, vote }, context)
+    this.#applyWrites(evaluation, vote, context)
     return vote
   }
 
@@ -465,7 +467,8 @@ export class Transactions {
     this.#sessions.pin(ref.session)
     const ranges = work.checks.filter(isRangeCheck)
     const stamp = this.#stamps.applied
-    this.#prepared.add({ ref, time: context.time, stamp, vote, holds: evaluation.holds, ranges })
+    const { holds, expiryTime } = evaluation
+    this.#prepared.add({ ref, time: context.time, stamp, expiryTime, vote, holds, ranges })
     return { type: 'prepared', vote }
   }
 
@@ -473,16 +476,17 @@ export class Transactions {
     const { committed, stamp = 0 } = decision
     this.#prepared.remove(part)
     this.#sessions.unpin(part.ref.session)
-    if (committed) this.#stamps.applyAt(stamp, () => this.#applyWrites(part, context))
+    if (committed) this.#stamps.applyAt(stamp, () => this.#applyWrites(part, part.vote, context))
     // A lease may have ended after the commit, so its keys expire with the stamp of this entry.
     if (this.#locks.wasUsed) this.#leases.onResolved(part)
   }
 
   #applyWrites(
-    { holds, time, vote }: Pick<PreparedPart, 'holds' | 'time' | 'vote'>,
+    { holds, expiryTime }: Pick<Evaluation, 'holds' | 'expiryTime'>,
+    vote: Vote,
     context: CommandPosition
   ): void {
-    const prepared = { time, revision: revisionIn(vote) ?? context.number }
+    const prepared = { time: expiryTime, revision: revisionIn(vote) ?? context.number }
     for (const hold of holds) {
       if (hold.type === 'write') this.#keys.applyIntent(hold.key, hold.next, prepared, context)
       else if (hold.type === 'lock' && hold.isInternal)
@@ -496,7 +500,7 @@ export class Transactions {
 
   /** Runs the checks, and a dry run of the writes. */
   evaluate(work: Work, context: CommandContext): Evaluation | Blocked | Aborted {
-    const { checks, writes } = work
+    const { checks, writes, expiryTime = context.time } = work
     const required = checks.filter(isLockCheck).filter(({ isInternal }) => !isInternal)
     const keyChecks = checks.filter(isKeyCheck)
     // Check fencing tokens first: if a lock is lost, waiting for other transactions is pointless.
@@ -504,23 +508,23 @@ export class Transactions {
     const ownLocks = heldPessimisticLocks(this.#locks, { checks, writes })
     if (isLockedByOthers(this.#locks, work, ownLocks)) return aborted('guarded')
     const by =
-      this.blockerOfWork({ checks, writes }) ?? this.#holderOfExpiredKey(keyChecks, context.time)
+      this.blockerOfWork({ checks, writes }) ?? this.#holderOfExpiredKey(keyChecks, expiryTime)
     if (by !== undefined) return { by }
     let isUndecidable = false
     for (const check of keyChecks) {
-      const verdict = this.#verdictOf(check, context.time)
+      const verdict = this.#verdictOf(check, expiryTime)
       if (verdict === false) return aborted('moved')
       isUndecidable ||= verdict === undefined
     }
-    const overwritesExpired = writes.some(({ key }) => this.#keys.isExpired(key, context.time))
+    const overwritesExpired = writes.some(({ key }) => this.#keys.isExpired(key, expiryTime))
     // Overwriting an expired key takes two revisions: one for the expiry and one for the write.
     const own = overwritesExpired ? { ...context, number: context.nextNumber() } : context
     if (isUndecidable || this.#keys.anyDependsOnLoss(writes)) return UNDECIDABLE
     // No transaction holds a written key, or it would have blocked this one.
-    const tentative = dryRun({ group: this.#group, writes }, this.#keys, own)
+    const tentative = dryRun({ group: this.#group, writes, expiryTime }, this.#keys, own)
     if ('why' in tentative) return tentative
     const { results, written } = tentative
-    if (checks.length === 0) return { results, holds: [...written.values()] }
+    if (checks.length === 0) return { results, holds: [...written.values()], expiryTime }
     if (!this.#leases.bind(required, written, this.#prepared)) return LEASE_FULL
     const reads = new Map<string, Hold>()
     for (const { key } of keyChecks) {
@@ -530,7 +534,7 @@ export class Transactions {
     for (const { isInternal, key } of [...required, ...ownLocks]) {
       reads.set(lockText({ isInternal, key }), { type: 'lock', isInternal, key })
     }
-    return { results, holds: [...reads.values(), ...written.values()] }
+    return { results, holds: [...reads.values(), ...written.values()], expiryTime }
   }
 
   /** Whether the check is satisfied. Undefined if that depends on a lost value. */

@@ -2,14 +2,19 @@ import { PAGE_BYTES } from '../../../base/platform/state-store.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { decodeRecord } from '../../../base/protocol/key-record.ts'
 import type { GroupEntry, MergedScanRequest } from '../../../base/protocol/merged-scan.ts'
-import type { Consistency } from '../../../base/protocol/request.ts'
 import { keyAfter, type ScanRequest } from '../../../base/protocol/scan.ts'
 import { runUnlessDamaged } from '../../state/damage.ts'
 import { userKeyOf } from '../../state/row-keys.ts'
 import type { RangePage } from '../../storage/cache/range-read.ts'
 import type { FirstKeys } from '../../storage/index/first-keys.ts'
 import type { Replica } from '../replica.ts'
-import { entryOf, readTimeOf, readTimeWithoutTtl, visibilityOf } from './visibility.ts'
+import {
+  entryOf,
+  readTimeOf,
+  readTimeWithoutTtl,
+  type ScanReader,
+  visibilityOf
+} from './visibility.ts'
 
 /**
  * A page with `separate` groups may wait for other nodes, and admission lets hundreds of them wait
@@ -34,7 +39,7 @@ export interface IndexedPage {
 }
 
 interface PageQuery extends Pick<MergedScanRequest, 'scan'> {
-  readonly consistency: Consistency
+  readonly reader: ScanReader
   /** The page ends with the row that exceeds this. */
   readonly bytesMax: number
 }
@@ -55,13 +60,13 @@ interface StoredRows {
 export function readIndexedPage(
   keys: FirstKeys,
   replicas: ReadonlyMap<GroupId, Replica>,
-  { scan, consistency }: Omit<PageQuery, 'bytesMax'>
+  { scan, reader }: Omit<PageQuery, 'bytesMax'>
 ): IndexedPage | undefined {
   const bytesMax = Math.min(PAGE_BYTES, scan.bytesMax * replicas.size)
-  const page = readPage(keys, replicas, { scan, consistency, bytesMax })
+  const page = readPage(keys, replicas, { scan, reader, bytesMax })
   if (page === undefined || page.separate.size === 0) return page
   if (Math.min(page.bytes, bytesMax) <= WAITING_PAGE_BYTES) return page
-  return readPage(keys, replicas, { scan, consistency, bytesMax: WAITING_PAGE_BYTES })
+  return readPage(keys, replicas, { scan, reader, bytesMax: WAITING_PAGE_BYTES })
 }
 
 function readPage(
@@ -97,7 +102,7 @@ export function hasHolds({ state: { transactions } }: Replica, span: ScanRequest
 function readRows(
   keys: FirstKeys,
   replicas: ReadonlyMap<GroupId, Replica>,
-  { scan, consistency, bytesMax }: PageQuery,
+  { scan, reader, bytesMax }: PageQuery,
   stored: StoredRows
 ): void {
   for (const used of keys.rows) {
@@ -117,7 +122,7 @@ function readRows(
     const time =
       record.expiresAt === undefined
         ? readTimeWithoutTtl(replica, scan)
-        : readTimeOf(replica, view, scan, consistency)
+        : readTimeOf(replica, view, scan, reader)
     const visibility = visibilityOf(key, record, time)
     if (visibility === 'expiring') stored.expiring.add(group)
     if (visibility === 'shown')

@@ -56,6 +56,12 @@ export interface Scan {
   readonly responder: Responder
   /** All rows of the requested span as they are now, if the caller has just read them. */
   readonly rows?: RangePage | undefined
+  /** See `ReadTime.askedAt`. */
+  readonly askedAt?: number
+  /** How often the page was read again because it began with an expiring key. */
+  readonly expiryWaits?: number
+  /** How often it was read again because it had only expired keys. */
+  readonly emptyReads?: number
   /** If set, gets the page in place of `responder`, except a page of a single key read. */
   readonly onPage?: (served: ServedPage) => void
 }
@@ -170,7 +176,7 @@ export class MergedScan {
       request,
       consistency: this.#consistency,
       index: part.index,
-      responder: { respond, isExpired: this.#isExpired },
+      responder: { respond, isExpired: this.#isExpired, holder: this.#responder.holder },
       onPage
     }
   }
@@ -211,12 +217,8 @@ export class MergedScan {
       const replicas = new Map<GroupId, Replica>()
       for (const { group, replica } of this.#parts)
         if (replica?.tryRead()) replicas.set(group, replica)
-      const consistency = this.#consistency
-      this.#readSeparate(
-        query,
-        keys && readIndexedPage(keys, replicas, { scan, consistency }),
-        done
-      )
+      const reader = { consistency: this.#consistency, holder: this.#responder.holder }
+      this.#readSeparate(query, keys && readIndexedPage(keys, replicas, { scan, reader }), done)
     })
   }
 

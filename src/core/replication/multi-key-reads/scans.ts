@@ -1,6 +1,7 @@
 import { probe } from '../../../base/platform/code-probe.ts'
 import { compareBytes, equalBytes, Malformed } from '../../../base/protocol/bytes.ts'
 import { decodeRecord } from '../../../base/protocol/key-record.ts'
+import { SCAN_ENTRIES_MAX } from '../../../base/protocol/limits.ts'
 import { decodeMergedScan } from '../../../base/protocol/merged-scan.ts'
 import { decodeRead, mergeExpiries, type ObservedExpiry } from '../../../base/protocol/read.ts'
 import type { Consistency, Request } from '../../../base/protocol/request.ts'
@@ -20,6 +21,7 @@ import type { AnchoredTransaction } from '../../../base/protocol/transaction.ts'
 import { isWithin } from '../../../base/protocol/watch.ts'
 import type { Index } from '../../raft/types.ts'
 import { runUnlessDamaged } from '../../state/damage.ts'
+import type { ExpiredRuns } from '../../state/expired-runs.ts'
 import type { HeldKey } from '../../state/intents.ts'
 import { hasShortHeader, withoutValue } from '../../state/keys.ts'
 import { DATA_PREFIX, dataSpan, keyText, transactionName, userKeyOf } from '../../state/row-keys.ts'
@@ -53,6 +55,9 @@ const SMALL_ENTRIES_MAX = 64
 const BATCH_BYTES_MAX = 4 * 1024 * 1024
 /** Looking up this many keys of the index takes about as long as a large page of one group. */
 const INDEXED_ENTRIES_PER_PAGE = 128
+/** A page of only expired keys is read again so often, each time with more rows. */
+const EMPTY_READS_MAX = 8
+const EMPTY_READ_GROWTH = 8
 const NO_KEYS: RangePage = { entries: [], next: undefined }
 /** The maximum number of transactions whose status is queried for one page. */
 const STATUS_QUERIES_MAX = 64
@@ -64,18 +69,21 @@ interface VisiblePage {
   readonly entries: readonly ScanEntry[]
   readonly next: Uint8Array | undefined
   readonly observedExpiry: ObservedExpiry | undefined
+  /** Whether it ends before a key that is `expiring`. */
+  readonly meetsExpiry?: true
 }
 
 /** The group's state at the moment when a page was read. */
 interface ReadPoint extends ReadTime {
   readonly applied: Index
-  readonly heldKeys: readonly HeldKey[]
+  /** By `keyText`. */
+  readonly heldKeys: ReadonlyMap<string, HeldKey>
 }
 
 /**
  * Serves scans page by page. A page shows its group at a single moment. It ends before any key
- * whose value depends on an unresolved transaction or an uncommitted expiry; the next page reads
- * that key alone. A short or empty page is therefore not the end of a scan: only a missing `next`
+ * whose value depends on an unresolved transaction or an uncommitted expiry; the next page waits
+ * for that key. A short or empty page is therefore not the end of a scan: only a missing `next`
  * is.
  */
 export class Scans {
@@ -141,7 +149,8 @@ export class Scans {
         unanswered.clear()
         batch.respond(ok(0, encodePageReplies(replies)))
       }
-      const responder = withoutLongWaits({ respond, isExpired: (now) => batch.isExpired(now) })
+      const isExpired = (now: number): boolean => batch.isExpired(now)
+      const responder = withoutLongWaits({ respond, isExpired, holder: batch.holder })
       const replica = this.#nodeReplicas.get(page.group)
       const request = readScan(page.body, responder)
       // A partition that would have to wait must not delay the others.
@@ -181,18 +190,30 @@ export class Scans {
     const readAt = this.#nodeReplicas.clock.monotonic()
     const ageMs = consistency === 'eventual' ? this.#ageMs(replica, point) : 0
     const timing = { point, readAt, ageMs }
-    const options = rangeOptionsOf(request, point)
+    const runs = runsOf(scan)
+    const rest = runs ? runs.rest(request, request.reverse) : request
+    const growth = EMPTY_READ_GROWTH ** (scan.emptyReads ?? 0)
+    const entriesMax = Math.min(SCAN_ENTRIES_MAX, request.entriesMax * growth)
+    const span = { ...request, ...rest, entriesMax }
+    const options = rangeOptionsOf(span, point)
+    const endRead = rest && scan.emptyReads ? runs?.beginRead() : undefined
     const onRows = (rows: RangePage | undefined, lost?: Lost): void => {
+      const run = runs && rows && expiredStartOf(rows, span, point)
+      endRead?.(run)
+      const emptyReads = (scan.emptyReads ?? 0) + 1
+      const isExpired = run?.isWhole && (emptyReads > 1 || rows?.entries.length !== 0)
+      if (isExpired && rows?.next !== undefined && emptyReads <= EMPTY_READS_MAX)
+        return this.#admit({ ...scan, emptyReads })
       if (rows !== undefined) return this.#buildPage(rows, scan, timing)
       probe('replication: a replica is removed during a scan')
       reject(scan, lost)
     }
-    let cached = isEmpty(scan) ? NO_KEYS : scan.rows
+    let cached = isEmpty(scan) || rest === undefined ? NO_KEYS : scan.rows
     const isIntact = runUnlessDamaged(() => {
       if (options.cachesKeys) cached ??= view.cachedRange(options)
     })
     if (cached !== undefined || !isIntact) return onRows(cached)
-    const cost = request.entriesMax > SMALL_ENTRIES_MAX ? LARGE_PAGE_COST : 1
+    const cost = entriesMax > SMALL_ENTRIES_MAX ? LARGE_PAGE_COST : 1
     this.#readCost += cost
     view.range(options, (rows, lost) => {
       onRows(rows, lost)
@@ -216,7 +237,7 @@ export class Scans {
 
   #ageMs(replica: Replica, { heldKeys }: ReadPoint): number {
     const { followerReads } = this.#nodeReplicas
-    const intents = heldKeys.flatMap(({ intent }) => intent ?? [])
+    const intents = [...heldKeys.values()].flatMap(({ intent }) => intent ?? [])
     const intentAges = intents.map(({ part }) => followerReads.msSince(part.time))
     return Math.max(followerReads.stalenessMs(replica), ...intentAges)
   }
@@ -228,7 +249,7 @@ export class Scans {
   #checkIntents(scan: Scan, point: ReadPoint, page: VisiblePage): void {
     const { request, consistency } = scan
     const span = spanUpTo(page.next, request)
-    const conflicts = point.heldKeys
+    const conflicts = [...point.heldKeys.values()]
       .filter(({ key, intent }) => intent !== undefined && isWithin(key, span))
       .sort((a, b) => (request.reverse ? -1 : 1) * compareBytes(a.key, b.key))
     const [first] = conflicts
@@ -277,16 +298,25 @@ export class Scans {
   }
 
   #respond(scan: Scan, point: ReadPoint, page: VisiblePage): void {
-    if (madeNoProgress(page.next, scan.request)) this.#readOne(scan)
-    else sendPage(scan, { page, applied: point.applied, waitMs: 0 })
+    const { replica, responder, askedAt = point.now, expiryWaits = 0 } = scan
+    if (!madeNoProgress(page.next, scan.request))
+      return sendPage(scan, { page, applied: point.applied, waitMs: 0 })
+    if (!replica.isLeader) return responder.respond(redirectToLeader(replica))
+    if (!page.meetsExpiry || expiryWaits > 1)
+      return this.#readOne(scan, responder.respond.bind(responder))
+    // Read the whole page again, as of now. Keys may expire faster than each could be waited for.
+    const readAgain = (reply: ReplyContent): void => {
+      const again = { ...scan, rows: undefined, askedAt, expiryWaits: expiryWaits + 1 }
+      if (reply.outcome === 'ok') this.#admit(again)
+      else responder.respond(reply.outcome === 'unknown' ? replica.notLeader() : reply)
+    }
+    // If to commit the time has not helped, a transaction holds the key.
+    if (expiryWaits > 0) this.#readOne(scan, readAgain)
+    else replica.writes.commitTime({ respond: readAgain, isExpired: () => false })
   }
 
   /** Reads the first key of the span like a strong `get`, which may wait for a transaction. */
-  #readOne({ replica, request, responder }: Scan): void {
-    if (!replica.isLeader) {
-      responder.respond(redirectToLeader(replica))
-      return
-    }
+  #readOne({ replica, request, responder }: Scan, respond: Responder['respond']): void {
     probe('replication: a scan reads a single key')
     const { reverse, start, end } = request
     // In a reverse scan, `end` is the key to read plus a trailing zero byte, so drop that byte.
@@ -296,7 +326,8 @@ export class Scans {
       onRecord: (record) => {
         mark = markOf(record?.lease, request)
       },
-      respond: (answer) => responder.respond(singleKeyPage(answer, { key, ...mark }, request)),
+      respond: (answer) => respond(singleKeyPage(answer, { key, ...mark }, request)),
+      holder: responder.holder,
       park: () => responder.park?.(),
       isExpired: (now) => responder.isExpired(now)
     })
@@ -327,11 +358,37 @@ function rangeOptionsOf(request: ScanRequest, { now }: ReadPoint): RangeOptions 
   return { range, limit: entriesMax, size, cachesKeys, ...projection }
 }
 
-function readPointOf({ replica, request, consistency }: Scan, view: ReadView): ReadPoint {
+/** Undefined if the scan must see every row, or the replica cannot tell what stays expired. */
+function runsOf({ replica, request, rows }: Scan): ExpiredRuns | undefined {
+  const { state, isLeader, log } = replica
+  if (state.quarantine !== undefined) state.expiries.runs.clear()
+  else if (!request.isRaw && rows === undefined && (!isLeader || log.isCurrent))
+    return state.expiries.runs
+  return undefined
+}
+
+/** The start of `span` in which `rows` have only hidden keys, and whether those are all rows. */
+function expiredStartOf(
+  rows: RangePage,
+  span: ScanRequest,
+  point: ReadPoint
+): KeySpan & { readonly isWhole: boolean } {
+  const first = rows.entries.find(([at, stored]) => {
+    const key = userKeyOf(at)
+    const since = point.heldKeys.get(keyText(key))?.since
+    return visibilityOf(key, decodeRecord(stored), point, since) !== 'hidden'
+  })
+  const next = first ? boundAt(userKeyOf(first[0]), span) : rows.next && userKeyOf(rows.next)
+  return { ...spanUpTo(next, span), isWhole: first === undefined }
+}
+
+function readPointOf(scan: Scan, view: ReadView): ReadPoint {
+  const { replica, request, consistency, responder } = scan
   const { transactions } = replica.state
-  const heldKeys = transactions.holdsAny && !request.isRaw ? transactions.heldIn(request) : []
-  const { time, now, flushed } = readTimeOf(replica, view, request, consistency)
-  return { applied: view.applied, time, now, heldKeys, flushed }
+  const held = transactions.holdsAny && !request.isRaw ? transactions.heldIn(request) : []
+  const heldKeys = new Map(held.map((one) => [keyText(one.key), one]))
+  const time = readTimeOf(replica, view, request, { consistency, holder: responder.holder })
+  return { ...time, askedAt: scan.askedAt, applied: view.applied, heldKeys }
 }
 
 function sendPage({ responder, onPage }: Scan, served: ServedPage): void {
@@ -364,7 +421,7 @@ function visiblePage(
   { point, consistency }: { readonly point: ReadPoint; readonly consistency: Consistency }
 ): VisiblePage {
   const { entriesMax, bytesMax } = request
-  const heldKeys = new Map(point.heldKeys.map((one) => [keyText(one.key), one]))
+  const { heldKeys } = point
   const entries: ScanEntry[] = []
   let observedExpiry: ObservedExpiry | undefined
   let bytes = 0
@@ -375,7 +432,7 @@ function visiblePage(
     const visibility = visibilityOf(key, record, point, since)
     if (visibility === 'expiring') {
       if (consistency !== 'eventual')
-        return { entries, next: boundAt(key, request), observedExpiry }
+        return { entries, next: boundAt(key, request), observedExpiry, meetsExpiry: true }
       const { revision, expiresAt = 0 } = record
       observedExpiry = mergeExpiries(observedExpiry, { revision, expiresAt })
     }
@@ -432,5 +489,6 @@ function madeNoProgress(next: Uint8Array | undefined, request: ScanRequest): boo
 function truncateBefore(page: VisiblePage, key: Uint8Array, request: ScanRequest): VisiblePage {
   const next = boundAt(key, request)
   const span = spanUpTo(next, request)
-  return { ...page, entries: page.entries.filter((entry) => isWithin(entry.key, span)), next }
+  const entries = page.entries.filter((entry) => isWithin(entry.key, span))
+  return { entries, next, observedExpiry: page.observedExpiry }
 }

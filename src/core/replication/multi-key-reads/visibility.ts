@@ -1,7 +1,9 @@
 import type { KeyRecord } from '../../../base/protocol/key-record.ts'
+import { ANY_HOLDER } from '../../../base/protocol/lock-set.ts'
 import type { Consistency } from '../../../base/protocol/request.ts'
 import type { ScanEntry, ScanRequest } from '../../../base/protocol/scan.ts'
 import { FlushedKeys } from '../../state/redis/databases.ts'
+import { type ExpiryHold, heldExpiryOf } from '../partition/expiry-holds.ts'
 import type { ReadView } from '../partition/read-view.ts'
 import type { Replica } from '../replica.ts'
 
@@ -12,9 +14,22 @@ export interface ReadTime {
   /** The group clock, which may be ahead of `time`. */
   readonly now: number
   readonly flushed: FlushedKeys
+  /** If the scan has waited: a time since its arrival. Keys that were alive then may be shown. */
+  readonly askedAt?: number | undefined
+  readonly holds?: readonly ExpiryHold[]
+  readonly holder?: number | undefined
 }
 
-/** An `expiring` key has expired by the clock, but no log entry has recorded that time yet. */
+/** Who reads: see `Request.holder`. */
+export interface ScanReader {
+  readonly consistency: Consistency
+  readonly holder?: number | undefined
+}
+
+/**
+ * An `expiring` key has expired by the clock, but no log entry has recorded that time yet, or a
+ * transaction holds the key.
+ */
 type Visibility = 'shown' | 'hidden' | 'expiring'
 
 export type LeaseMark = Pick<ScanEntry, 'isLeased'>
@@ -25,14 +40,14 @@ const NOTHING_HIDDEN: ReadTime = { time: 0, now: 0, flushed: new FlushedKeys() }
 const NO_VALUE = new Uint8Array(0)
 
 export function readTimeOf(
-  { state, clock }: Replica,
+  { state, clock, expiryHolds }: Replica,
   view: ReadView,
   { isRaw }: ScanRequest,
-  consistency: Consistency
+  { consistency, holder }: ScanReader
 ): ReadTime {
   if (isRaw) return NOTHING_HIDDEN
   const now = consistency === 'strong' ? clock.now() : clock.peek()
-  return { time: view.time, now, flushed: state.databases.flushed }
+  return { time: view.time, now, flushed: state.databases.flushed, holds: expiryHolds.all, holder }
 }
 
 /** Like `readTimeOf`, for a record without a TTL. It saves reading the clocks. */
@@ -44,13 +59,17 @@ export function readTimeWithoutTtl({ state }: Replica, { isRaw }: ScanRequest): 
 export function visibilityOf(
   key: Uint8Array,
   { revision, expiresAt }: KeyRecord,
-  { time, now, flushed }: ReadTime,
+  { time, now, askedAt = now, flushed, holds, holder }: ReadTime,
   heldSince?: number
 ): Visibility {
   if (flushed.has(key, revision)) return 'hidden'
   if (expiresAt === undefined) return 'shown'
-  if ((heldSince ?? time) >= expiresAt) return 'hidden'
-  return now >= expiresAt ? 'expiring' : 'shown'
+  const isPast = (heldSince ?? time) >= expiresAt
+  if (!isPast && askedAt < expiresAt) return 'shown'
+  const held = holds?.length ? heldExpiryOf(holds, key, expiresAt, holder) : undefined
+  if (held !== undefined) return held === 'show' || askedAt < expiresAt ? 'shown' : 'expiring'
+  if (isPast) return 'hidden'
+  return holder === ANY_HOLDER && heldSince !== undefined ? 'shown' : 'expiring'
 }
 
 export function entryOf(
@@ -61,7 +80,8 @@ export function entryOf(
 ): ScanEntry {
   const entry = { key, value: request.keysOnly ? NO_VALUE : value, revision }
   if (expiresAt === undefined && attributes === undefined && lease === undefined) return entry
-  const expiry = expiresAt === undefined ? {} : { expiresInMs: expiresAt - now, expiresAt }
+  const expiry =
+    expiresAt === undefined ? {} : { expiresInMs: Math.max(1, expiresAt - now), expiresAt }
   const more = attributes === undefined ? {} : { attributes }
   return { ...entry, ...expiry, ...more, ...markOf(lease, request) }
 }

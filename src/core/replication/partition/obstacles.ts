@@ -16,7 +16,7 @@ import type { HeldSet } from './claims.ts'
 export type Obstacle =
   /** A large write is being applied in chunks. */
   | { readonly type: 'chunks' }
-  /** A long write has paused the expiry of keys, because it may renew them. */
+  /** A long write has paused the expiry of keys, or a read meets one of the ExpiryHolds. */
   | { readonly type: 'expiry' }
   /** A backup has paused the writes, to find one moment in all partitions. */
   | { readonly type: 'backup' }
@@ -44,7 +44,10 @@ export interface ObstacleSources {
   readonly clock: GroupClock
   readonly expiryPause: { stops(operation: Operation): boolean }
   readonly writePause: { stops(operation: Operation): boolean }
-  readonly lockSets: { blockerOf(work: Work, responder?: Responder): HeldSet | undefined }
+  readonly lockSets: {
+    blockerOf(work: Work, responder?: Responder): HeldSet | undefined
+    leasedWorkOf(operation: Operation): Work | undefined
+  }
 }
 
 /**
@@ -63,7 +66,8 @@ export function obstacleOf(replica: ObstacleSources, access: Access): Obstacle |
   }
   // The holder of a barrier ignores lock sets. Their transactions may be waiting for the barrier,
   // so waiting for them could deadlock.
-  const set = work && access.barrier === undefined ? lockSets.blockerOf(work, responder) : undefined
+  const claimed = work ?? (operation && lockSets.leasedWorkOf(operation))
+  const set = claimed && !access.barrier ? lockSets.blockerOf(claimed, responder) : undefined
   if (set !== undefined) return { type: 'lock-set', set }
   if (!state.transactions.holdsAny) return undefined
   const ref = awaitedTransaction(state, access)

@@ -12,6 +12,7 @@ import type { StateMachine } from '../../state/state-machine.ts'
 import type { RangeOptions, RangePage } from '../../storage/cache/range-read.ts'
 import type { WriteBackCache } from '../../storage/write-back-cache.ts'
 import type { GroupClock } from '../time/group-clock.ts'
+import { type ExpiryHolds, heldExpiryOf } from './expiry-holds.ts'
 import { type Lost, lossInSpan, lossOfAnyKey, lossOfKey } from './lost-rows.ts'
 import { EXPIRY } from './obstacles.ts'
 
@@ -61,8 +62,11 @@ export interface ReadView extends PeekView {
   readonly time: number
   /** Like `time`, but by the clock, so a later leader may not agree. */
   readonly clockTime: number
-  /** The record may have expired by the clock. Commit the time before reporting that. */
-  get(key: Uint8Array): KeyRecord | undefined | ReadObstacle
+  /**
+   * The record may have expired by the clock. Commit the time before reporting that. See
+   * `Request.holder` for `holder`.
+   */
+  get(key: Uint8Array, holder?: number): KeyRecord | undefined | ReadObstacle
   /** An index since which an absent key has not existed. */
   absentSince(key: Uint8Array): Index
   /** One page of a large Redis value. */
@@ -93,6 +97,7 @@ interface ViewedReplica {
   readonly clock: GroupClock
   readonly damage: string | undefined
   readonly expiryPause: { readonly since: number | undefined }
+  readonly expiryHolds: ExpiryHolds
 }
 
 /** A replica has one of these for all its reads, so that a get allocates no view. */
@@ -147,12 +152,13 @@ export class PartitionView implements ReadView {
     return transactions.intentOn(key)?.part.time ?? chunks.pending?.time
   }
 
-  get(key: Uint8Array): KeyRecord | undefined | ReadObstacle {
+  get(key: Uint8Array, holder?: number): KeyRecord | undefined | ReadObstacle {
     assert(this.isConsistent, 'a view was kept until a chunked write began')
     const lost = this.lossOf(key)
     if (lost !== undefined) return lost
     if (this.#hasExpiredInPause(key)) return EXPIRY
-    const record = this.peek(key)
+    const record = this.peek(key) ?? this.#heldRecord(key, holder)
+    if (isObstacle(record)) return record
     const intent = this.#replica.state.transactions.intentOn(key)
     return intent === undefined ? record : { type: 'intent', intent, old: record }
   }
@@ -188,6 +194,14 @@ export class PartitionView implements ReadView {
   cachedRange(options: RangeOptions): RangePage | undefined {
     if (this.#replica.state.quarantine !== undefined) return undefined
     return this.#deps.cache.readCachedRange(this.#replica.group, options)
+  }
+
+  /** For a key that counts as absent, unless its expiry waits for a lock set. */
+  #heldRecord(key: Uint8Array, holder: number | undefined): KeyRecord | typeof EXPIRY | undefined {
+    const holds = this.#replica.expiryHolds.all
+    const expiresAt = holds.length === 0 ? undefined : this.peekHead(key, 0)?.expiresAt
+    const held = expiresAt === undefined ? undefined : heldExpiryOf(holds, key, expiresAt, holder)
+    return held === 'show' ? this.peek(key, 0) : held && EXPIRY
   }
 
   #lossAt(fault: Error): Lost | undefined {

@@ -5,6 +5,7 @@ import { encodeRead } from '../../../base/protocol/read.ts'
 import { encodePosition } from '../../../base/protocol/watch.ts'
 import type { Index } from '../../raft/types.ts'
 import { runUnlessDamaged } from '../../state/damage.ts'
+import { type ExpiryHolds, heldExpiryOf } from '../partition/expiry-holds.ts'
 import type { HeldRequest } from '../partition/held-requests.ts'
 import { lossRejection } from '../partition/lost-rows.ts'
 import {
@@ -20,6 +21,8 @@ import type { ReadIndex } from './read-index.ts'
 
 interface LeaderReplica extends ReplicaPort {
   readonly intentWaits: IntentWaits
+  readonly expiryHolds: ExpiryHolds
+  readonly lockSets: { beforeRead(key: Uint8Array, holder: number): void }
   readonly writes: { commitTime(responder: Responder): void }
   tryRead(): ReadView | undefined
   awaitView(request: HeldRequest): void
@@ -117,7 +120,9 @@ export class LeaderReads {
   }
 
   #serve(view: ReadView, key: Uint8Array, responder: KeyResponder): void {
-    const read = view.get(key)
+    const { holder } = responder
+    if (holder !== undefined) this.#replica.lockSets.beforeRead(key, holder)
+    const read = view.get(key, holder)
     const absentSince = read === undefined || isObstacle(read) ? view.absentSince(key) : 0
     const source = { key, applied: view.applied, absentSince }
     if (!isObstacle(read)) return this.#respond(read, source, responder)
@@ -128,8 +133,13 @@ export class LeaderReads {
   }
 
   #respond(record: KeyRecord | undefined, source: ReadSource, responder: KeyResponder): void {
-    const { state, clock } = this.#replica
-    const now = record?.expiresAt === undefined ? state.time : clock.now()
+    const { state, clock, expiryHolds } = this.#replica
+    let now = record?.expiresAt === undefined ? state.time : clock.now()
+    if (record?.expiresAt !== undefined && now >= record.expiresAt) {
+      const { expiresAt } = record
+      const held = heldExpiryOf(expiryHolds.all, source.key, expiresAt, responder.holder)
+      if (held === 'show') now = expiresAt - 1
+    }
     if (record?.expiresAt === undefined || now < record.expiresAt) {
       responder.onRecord?.(record)
       responder.respond(ok(source.applied, encodeRead(record, now, source.absentSince)))

@@ -1,6 +1,5 @@
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { EXPIRY_SPAN, readExpiryKey } from '../../state/row-keys.ts'
-import type { StateMachine } from '../../state/state-machine.ts'
 import type { RangePage } from '../../storage/cache/range-read.ts'
 import type { Replica } from '../replica.ts'
 import type { Step, SweepJob } from './sweeper.ts'
@@ -49,7 +48,7 @@ const sweepKeys = (replica: Replica, from: Uint8Array | undefined): Step => ({
   plan(page) {
     const { state } = replica
     const now = replica.clock.peek()
-    const due = findExpired(page, state, now)
+    const due = findExpired(page, replica, now)
     const { keys, resumeFrom } = due
     const hasHeldKeys = due.hasHeldKeys || from !== undefined
     state.expiries.schedule(hasHeldKeys ? 0 : due.next)
@@ -69,7 +68,7 @@ function speedupFor({ entries: [first] }: RangePage, now: number): number {
 
 function findExpired(
   { entries, next }: RangePage,
-  { transactions }: StateMachine,
+  { state: { transactions }, expiryHolds }: Replica,
   now: number
 ): ExpiredKeys {
   const keys: Uint8Array[] = []
@@ -81,7 +80,8 @@ function findExpired(
     bytes += key.length
     if (keys.length > 0 && bytes > KEY_BYTES_MAX)
       return { keys, next: now, hasHeldKeys, resumeFrom: row }
-    if (transactions.holderOf(key) === undefined) keys.push(key)
+    if (transactions.holderOf(key) === undefined && !expiryHolds.keeps(key, expiresAt))
+      keys.push(key)
     else hasHeldKeys = true
   }
   const soonest = next === undefined ? Number.POSITIVE_INFINITY : now

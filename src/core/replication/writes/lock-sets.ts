@@ -1,6 +1,11 @@
 import { probe } from '../../../base/platform/code-probe.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
-import { type Command, decodeCommand, operationTypeOf } from '../../../base/protocol/command.ts'
+import {
+  type Command,
+  decodeCommand,
+  type Operation,
+  operationTypeOf
+} from '../../../base/protocol/command.ts'
 import { groupName } from '../../../base/protocol/ids.ts'
 import {
   decodeLockSetRequest,
@@ -12,8 +17,10 @@ import {
 import { partsOf } from '../../../base/protocol/operations.ts'
 import { REQUEST_HOLD_MS, TICK_MS } from '../../../base/protocol/timing.ts'
 import type { Work } from '../../../base/protocol/transaction.ts'
+import { resultUnlessDamaged } from '../../state/damage.ts'
 import { keyText } from '../../state/row-keys.ts'
 import { type Claim, conflict, type HeldSet, isOlder } from '../partition/claims.ts'
+import type { ExpiryHolds } from '../partition/expiry-holds.ts'
 import { Footprint, footprintOf } from '../partition/footprint.ts'
 import type { Proposal } from '../partition/proposals.ts'
 import type { ReplicaPort } from '../partition/replica-port.ts'
@@ -21,6 +28,7 @@ import type { Write } from '../partition/write.ts'
 import {
   decodeOrReject,
   keepsWaiting,
+  leaderCommand,
   ok,
   type ReplyContent,
   type Responder,
@@ -37,9 +45,11 @@ const WRITES_MAX = 12_000
  * 4 s and the round trips that it needs to take and release them.
  */
 const HOLD_MS_MAX = 10_000
+const NO_RESPONDER: Responder = { respond: () => {}, isExpired: () => false }
 
 interface LockSetReplica extends ReplicaPort {
   readonly intentWaits: Pick<IntentWaits, 'wait' | 'isDecided'>
+  readonly expiryHolds: ExpiryHolds
   readonly writes: { readonly last: Proposal | undefined }
 }
 
@@ -134,14 +144,36 @@ export class LockSets {
     if (this.#sets.length === 0) return undefined
     const claim = (responder && this.#writes.get(responder)) ?? this.#claimOf(work)
     return this.#sets.find(
-      (set) => set.state !== 'queued' && isOlder(set, claim) && conflict(set, claim)
+      (set) => set.state !== 'queued' && isOlder(set, claim) && this.#meets(set, claim, work)
     )
+  }
+
+  /** For lock sets, the end of a lock grant is a delete of the keys that are leased to it. */
+  leasedWorkOf(operation: Operation): Work | undefined {
+    if (this.#sets.length === 0) return undefined
+    const { leases } = this.#replica.state
+    const tokens = operation.type === 'expire' ? operation.entries.map(({ number }) => number) : []
+    if (operation.type === 'release') tokens.push(operation.token)
+    const keys = resultUnlessDamaged(() => tokens.flatMap((token) => leases.keysOf(token)))
+    if (!keys?.length) return undefined
+    return { checks: [], writes: keys.map((key) => ({ type: 'delete', key })) }
+  }
+
+  #meets(set: HeldSet, claim: Claim, work: Work): boolean {
+    return conflict(set, claim) || this.#replica.expiryHolds.keepsFrom(set, work)
+  }
+
+  /** Call before a strong read of the transaction `holder`. */
+  beforeRead(key: Uint8Array, holder: number): void {
+    const own = this.#sets.find(({ priority }) => priority.id === holder)
+    if (own !== undefined) this.#replica.expiryHolds.overtake(key, own.priority)
   }
 
   /** Submits the write again when `set` has ended. Younger lock sets wait for it meanwhile. */
   waitFor(set: HeldSet, write: Write): void {
     const known = this.#writes.get(write.responder)
-    const work = partsOf(write.command.operation)[0] as Work
+    const { operation } = write.command
+    const work = (partsOf(operation)[0] ?? this.leasedWorkOf(operation)) as Work
     if (known === undefined) this.#delay({ ...this.#claimOf(work), waitsFor: set }, write)
     else known.waitsFor = set
   }
@@ -158,22 +190,51 @@ export class LockSets {
   }
 
   /** Like `onProposed`, for this partition's part of a command. */
-  onCommit({ priority: own }: Work): void {
-    if (own !== undefined && this.#sets.length > 0)
-      this.#remove(({ priority }) => priority.id === own.id)
+  onCommit(work: Work): void {
+    if (this.#sets.length === 0) return
+    this.#overtake(work)
+    const { priority: own } = work
+    if (own === undefined) return
+    this.#replica.expiryHolds.onCommit(own, this.#replica.writes.last)
+    this.#remove(({ priority }) => priority.id === own.id)
+  }
+
+  /** Proposed work that has ignored a set may find its keys expired, so their holds must end. */
+  #overtake(work: Work): void {
+    const { expiryHolds, writes } = this.#replica
+    let claim: Claim | undefined
+    for (const set of this.#sets) {
+      if (!set.request.holdsExpiry || set.state === 'queued') continue
+      claim ??= this.#claimOf(work)
+      if (!this.#meets(set, claim, work)) continue
+      set.barrier = writes.last
+      expiryHolds.end(set.priority)
+    }
   }
 
   /** Grants the lock sets that need not wait any longer. Call after applying entries. */
   advance(): void {
+    this.#replica.expiryHolds.advance()
     for (const set of this.#sets) {
       if (set.state === 'queued' && set.waitsFor?.isEnded !== false) this.#dequeue(set)
       if (set.state !== 'draining' || set.isEnded || !this.#isDrained(set)) continue
+      if (set.request.holdsExpiry && !this.#holdsExpiry(set)) continue
       set.state = 'granted'
       this.#answer(set)
     }
   }
 
+  /** Returns false if expired keys must be swept first. */
+  #holdsExpiry(set: HeldSet): boolean {
+    const keys = this.#replica.expiryHolds.begin(set)
+    if (keys.length === 0) return true
+    this.#replica.propose(leaderCommand({ type: 'sweep', keys }), NO_RESPONDER)
+    set.barrier = this.#replica.writes.last
+    return false
+  }
+
   tick(): void {
+    this.#replica.expiryHolds.advance()
     if (this.#sets.length + this.#writes.size === 0) return
     const now = this.#now()
     for (const delayed of this.#writes.values()) {
@@ -191,6 +252,7 @@ export class LockSets {
     const writes = [...this.#writes.values()]
     this.#sets = []
     this.#writes.clear()
+    this.#replica.expiryHolds.clear()
     for (const set of sets) set.isEnded = true
     for (const { poll } of sets) poll?.responder.respond(reply)
     for (const { waitsFor, write } of writes) if (waitsFor) write.responder.respond(reply)
@@ -260,6 +322,7 @@ export class LockSets {
     const removed = this.#sets.filter(isRemoved)
     for (const set of removed) set.isEnded = true
     this.#sets = this.#sets.filter(({ isEnded }) => !isEnded)
+    for (const { priority } of removed) this.#replica.expiryHolds.end(priority)
     for (const set of removed) this.#answer(set)
     for (const delayed of removed.length === 0 ? [] : [...this.#writes.values()]) {
       if (delayed.waitsFor?.isEnded !== true) continue

@@ -82,6 +82,10 @@ export class ActiveRequest implements Responder {
     this.#respond = respond
   }
 
+  get holder(): number | undefined {
+    return this.request.holder
+  }
+
   get isCancelled(): boolean {
     return this.#isCancelled
   }

@@ -9,6 +9,8 @@ interface Version {
   revision: number
   readonly exists: boolean
   readonly expiry?: GroupTime | undefined
+  /** Set for the end of a TTL: whether a strong read or a commit has found the key absent since. */
+  isObserved?: boolean
 }
 
 export interface KeyChange {
@@ -132,8 +134,35 @@ export class KeyHistories {
       else expired.set(due.key, due.version.revision)
     }
     for (const due of held) expiries.push(due)
-    for (const key of expired.keys()) this.remove(key)
+    for (const key of expired.keys()) {
+      this.remove(key)
+      this.#last(key).isObserved = false
+    }
     return expired
+  }
+
+  /**
+   * Takes back the expiry of a key that was alive at `time`, for a transaction that has held it
+   * since. Nobody may have observed that expiry.
+   */
+  postponeExpiry(key: string, time: number): void {
+    const versions = this.#of(key)
+    const [version, { isObserved }] = [versions.at(-2), this.#last(key)]
+    if (isObserved === undefined || !version?.expiry || version.expiry.time <= time) return
+    if (isObserved) throw new Violation(`a transaction holds ${key}, which was seen expired`)
+    versions.pop()
+    this.#expiriesOf(version.expiry.group).push({ key, version, time: version.expiry.time })
+  }
+
+  /** Call with the result of a strong read since `startedAt`, or of a commit's check. */
+  observe([key, revision]: KeyRead, startedAt = this.now()): void {
+    const last = this.#last(key)
+    const writtenAt = this.#of(key).at(-2)?.at ?? 0
+    if (revision === 0 && last.isObserved === false && writtenAt < startedAt) last.isObserved = true
+  }
+
+  #last(key: string): Version {
+    return this.#of(key).at(-1) as Version
   }
 
   #expiriesOf(group: GroupId): TinyQueue<Expiry> {
@@ -160,6 +189,7 @@ export class KeyHistories {
 
   /** Checks that at some moment since `startedAt`, all keys had the revisions in `reads`. */
   checkRead(reads: readonly KeyRead[], startedAt: number): void {
+    for (const read of reads) this.observe(read, startedAt)
     const spans = reads.map((one) => this.#spansOf(one, startedAt))
     const starts = [startedAt, ...spans.flatMap((some) => some.map(([from]) => from))]
     const isWithin = (moment: number): boolean =>

@@ -13,11 +13,12 @@ import {
 } from '../../../base/protocol/redis/operations.ts'
 import type { KeyResult, Result, Vote } from '../../../base/protocol/result.ts'
 import { isSealBarrier } from '../../../base/protocol/seal.ts'
-import type {
-  Check,
-  TransactionId,
-  TransactionOperation,
-  Work
+import {
+  type Check,
+  keysOfWork,
+  type TransactionId,
+  type TransactionOperation,
+  type Work
 } from '../../../base/protocol/transaction.ts'
 import type { Entry } from '../../../core/raft/types.ts'
 import type {
@@ -341,6 +342,7 @@ export class TransactionInvariants {
     if (txn.decision === 'committed') return
     if (txn.decision === 'aborted') fail(txn, 'was committed after it was aborted')
     txn.decision = 'committed'
+    for (const work of operation.parts) this.#postponeExpiries(work)
     for (const [i, { group, writes }] of operation.parts.entries()) {
       const parts = this.#partsOf(group)
       const { replica, before } =
@@ -375,9 +377,17 @@ export class TransactionInvariants {
       fail(this.#of(command), `was prepared in group ${parts.group} after it finished there`)
     }
     if (parts.get(name) !== undefined) return
+    this.#postponeExpiries(work)
     const part = partOf(parts, work, vote.results)
     this.#checkFree(parts, name, part)
     parts.open(name, part)
+  }
+
+  #postponeExpiries(work: Work): void {
+    if (work.expiryTime === undefined) return
+    const checks = work.checks.filter(({ type }) => type !== 'lock')
+    for (const key of keysOfWork({ ...work, checks }))
+      this.keys.postponeExpiry(keyNameOf(key), work.expiryTime)
   }
 
   #onCommit(step: ExecutedCommand): void {
@@ -469,6 +479,7 @@ export class TransactionInvariants {
     for (const { key, holds } of parts.flatMap(({ checks }) => checks)) {
       const revision = this.keys.revisionOf(key)
       reads.push([key, revision])
+      this.keys.observe([key, revision])
       if (holds(revision)) continue
       fail(txn, `was committed although a condition fails: ${key} has revision ${revision}`)
     }
