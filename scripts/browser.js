@@ -10,7 +10,10 @@ const SUBSTITUTES = [
   [/\/byte-string\.ts$/, 'byte-string.ts'],
   [/^msgpackr\/pack$/, 'msgpack-writer.ts'],
   [/\/tracing\.ts$/, 'tracing.ts'],
-  [/\/(internal-calls|internal-operations|snapshot|view-health)\.ts$/, 'omissions.ts']
+  [
+    /\/(callback-context|internal-calls|internal-operations|snapshot|view-health)\.ts$/,
+    'omissions.ts'
+  ]
 ]
 /** All other modules affect only their own exports. */
 const MANIFEST = { type: 'module', sideEffects: ['./base/platform/async-dispose.js'] }

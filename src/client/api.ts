@@ -271,7 +271,8 @@ export type TxnResult<O extends readonly unknown[], E extends readonly unknown[]
 
 /**
  * One attempt of `kv.transaction`. Reads are repeatable and see the attempt's own writes. Writes
- * are buffered until the callback returns. After that, reads and writes fail with `closed`.
+ * are buffered until the callback has returned, its reads have ended, and the code that awaits them
+ * has run. After that, reads and writes fail with `closed`.
  */
 export interface Tx<V = unknown> {
   /** Reads a value, or undefined if the key does not exist. */
@@ -306,8 +307,8 @@ export interface Tx<V = unknown> {
   /** Makes the transaction reject with `fenced` unless the lock is still held at the commit. */
   require(lock: Fence): void
   /**
-   * Discards all writes and conditions of this attempt, including later ones. Unlike throwing, this
-   * still lets the callback run again if something that it read has changed.
+   * Discards all writes and conditions of this attempt, including later ones. The transaction then
+   * resolves with the callback's result, once its reads have proved consistent.
    */
   rollback(): void
   /** Returns a view of this transaction that prepends `prefix` to every key. */
@@ -376,7 +377,8 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
   /**
    * Runs `run` as a serializable transaction and resolves with its result. If a key that it read
    * changes before the commit, `run` is called again, so it should have no other side effects. If
-   * `run` throws, nothing is written. `timeout` covers all attempts and defaults to 30,000.
+   * `run` throws after consistent reads, nothing is written and the call rejects with that error.
+   * `timeout` covers all attempts and defaults to 30,000.
    * @example
    * await kv.transaction(async (tx) => {
    *   if (((await tx.get<number>('ada')) ?? 0) < 10) throw new Error('insufficient funds')

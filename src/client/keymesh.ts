@@ -88,6 +88,7 @@ import {
   scanDecoder,
   scanTarget
 } from './scan.ts'
+import { enclosingAttempts } from './self-conflicts.ts'
 import { openSnapshot } from './snapshot.ts'
 import type { Snapshot, SnapshotOptions } from './snapshot-api.ts'
 import { traceCalls } from './tracing.ts'
@@ -438,7 +439,10 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
 
   /** Sends a write, and throws if the state machine rejected it. */
   async #mutate(operation: DataOperation, checked: CheckedOptions): Promise<KeyResult> {
+    const enclosing = enclosingAttempts(this.#context)
+    for (const attempt of enclosing) attempt.beforeWrite([operation])
     const result = await this.#sendWrite(operation, checked)
+    for (const attempt of enclosing) attempt.afterWrite([operation], [result])
     if (result.type === 'conflict') throw new ConflictError(result.revision, checked.ifRevision)
     if (result.type === 'not-a-number') {
       throw errorOf(failure('not_a_number', CODES.not_a_number.advice))
@@ -472,14 +476,20 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
     return records
   }
 
-  #transact(
+  async #transact(
     request: TransactionRequest,
     { signal, timeout }: CheckedOptions
   ): Promise<Extract<TransactionOutcome, { ok: true }>> {
     const timeoutMs = timeout ?? this.#defaults.timeoutMs
-    return this.#track(signal, (done: (outcome: TransactionOutcome) => void) =>
+    const { steps, otherwise } = request
+    const enclosing = enclosingAttempts(this.#context)
+    for (const attempt of enclosing) attempt.beforeWrite([...steps, ...otherwise])
+    const outcome = await this.#track(signal, (done: (outcome: TransactionOutcome) => void) =>
       runTransaction(this.#context, request, { timeoutMs }, done)
     )
+    for (const attempt of enclosing)
+      attempt.afterWrite(outcome.committed ? steps : otherwise, outcome.results)
+    return outcome
   }
 
   /** Like `toPromise`, but makes `close` wait for the operation. */

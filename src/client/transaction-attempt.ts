@@ -4,14 +4,8 @@ import { SCANNED_KEYS_MAX } from '../base/protocol/range-check.ts'
 import type { ReadRecord } from '../base/protocol/read.ts'
 import type { LockCheck, WorkCheck } from '../base/protocol/transaction.ts'
 import type { Check, CounterOptions, Fence, Tx } from './api.ts'
-import {
-  COUNTER_OPTIONS,
-  checkFence,
-  checkIncrement,
-  checkNames,
-  checkTtl,
-  checkValue
-} from './arguments.ts'
+import { COUNTER_OPTIONS, checkFence, checkIncrement, checkTtl, checkValue } from './arguments.ts'
+import { CallbackWork } from './callback-work.ts'
 import { withCallers } from './callers.ts'
 import { checkVersion, INTERNALS } from './internals.ts'
 import type { CallOptions, Codec, Entry, Key, KeyEntry, TxScanOptions } from './key-api.ts'
@@ -38,14 +32,11 @@ import {
   scanTarget
 } from './scan.ts'
 import { parseCheck } from './transaction-arguments.ts'
+import { checkTxOptions, refuseOptions } from './transaction-options.ts'
 import { TransactionScan } from './transaction-scan.ts'
 
-/** The work of a layer, such as a table, within one attempt of a transaction. */
+/** The state of a layer, such as a table, within one attempt of a transaction. */
 export interface Extension {
-  /** Waits for the writes that the callback did not await. */
-  finish(): Promise<void>
-  /** Whether a stale read may have caused `error`. It then counts only if the reads prove valid. */
-  dependsOnReads?(error: unknown): boolean
   /**
    * Called after a condition has failed. Reloads what the layer's own conditions were made from,
    * and returns names for those versions. The transaction runs again if one of them is new.
@@ -67,6 +58,7 @@ export function attemptOf(tx: unknown): Attempt {
 export class Attempt {
   readonly number: number
   readonly signal: AbortSignal
+  readonly work: CallbackWork
   readonly #retryLoop: TransactionRetries
   readonly #reads = new Map<string, Promise<ReadKey>>()
   readonly #readSet = new Map<string, ReadKey>()
@@ -83,9 +75,9 @@ export class Attempt {
     this.#retryLoop = retryLoop
     this.signal = signal
     this.number = number
+    this.work = new CallbackWork(retryLoop.context)
   }
 
-  /** The reads that completed before the callback returned. */
   get readSet(): ReadSet {
     return this.#readSet
   }
@@ -118,7 +110,7 @@ export class Attempt {
   }
 
   /** Returns the extension of `owner`, which the first call creates. */
-  extend<E extends Extension>(owner: unknown, create: () => E): E {
+  extend<E extends object>(owner: unknown, create: () => E): E {
     this.#assertOpen()
     this.#extensions ??= new Map()
     if (!this.#extensions.has(owner)) this.#extensions.set(owner, create())
@@ -134,9 +126,21 @@ export class Attempt {
     this.#isRolledBack = true
   }
 
-  end(): PendingWrites {
-    this.#isEnded = true
+  /** Like `writes`, for the commit. */
+  get bufferedWrites(): PendingWrites {
     return this.#writes
+  }
+
+  end(): void {
+    this.#isEnded = true
+  }
+
+  hasRead(key: Uint8Array): boolean {
+    return this.#reads.has(nameOfKey(key)) || this.#scans.some((scan) => scan.hasPassed(key))
+  }
+
+  mayRead(key: Uint8Array): boolean {
+    return this.#reads.has(nameOfKey(key)) || this.#scans.some((scan) => scan.includes(key))
   }
 
   /**
@@ -167,7 +171,7 @@ export class Attempt {
     namespace: Namespace<V>,
     options: TxScanOptions
   ): AsyncIterableIterator<Entry<T> | KeyEntry> {
-    checkNames(options, SCAN_OPTIONS)
+    checkTxOptions('tx.scan', options, SCAN_OPTIONS)
     const { limit, reverse, keysOnly } = checkScan(options)
     const target = scanTarget(namespace, options, partitionCount(this.#retryLoop.context))
     const query = { ...target, limit, reverse, keysOnly, consistency: 'strong' } as const
@@ -181,13 +185,15 @@ export class Attempt {
     } = this.#retryLoop
     const scan = new TransactionScan(query, this.writes, partitionCount(context))
     this.#scans.push(scan)
-    const { signal } = this
+    const { signal, work } = this
+    const deadline = context.clock.monotonic() + this.#retryLoop.remainingMs
     const lock = () =>
       new Promise<void>((resolve) => this.#retryLoop.beforeScan(scan.spans, resolve))
-    async function* read(stored: StreamQuery): AsyncGenerator<StreamEntry> {
+    async function* entriesOf(stored: StreamQuery): AsyncGenerator<StreamEntry> {
       await lock()
-      yield* iterateScan(context, stored, { timeoutMs, signal, decode: (entry) => entry })
+      yield* iterateScan(context, stored, { timeoutMs, deadline, signal, decode: (entry) => entry })
     }
+    const read = (stored: StreamQuery) => work.iterate(entriesOf(stored))
     const onAdvance = (keys: number): void => this.#countScanned(keys)
     return scan.entries({ read, onAdvance }, decode)
   }
@@ -215,9 +221,12 @@ export class Attempt {
   #startReads(keys: readonly Uint8Array[]): void {
     if (keys.length === 0) return
     const all = new Promise<readonly ReadKey[]>((resolve, reject) => {
+      this.work.beginRead()
       readAll(this.#retryLoop, { keys, consistency: 'strong' }, (read) => {
+        const error = read.ok ? undefined : this.#errorOf(read.failure)
         if (read.ok) resolve(this.#record(read.keysRead))
-        else reject(this.#errorOf(read.failure))
+        else reject(error)
+        this.work.endRead(error)
       })
     })
     for (const [i, key] of keys.entries()) {
@@ -237,7 +246,9 @@ export class Attempt {
 
   #assertOpen(): void {
     if (!this.#isEnded) return
-    const message = 'the transaction has ended; use tx only inside its callback'
+    const message =
+      'the transaction has ended without this call; use tx only inside its callback, and await ' +
+      'every async function that uses tx'
     throw errorOf(failure('closed', message))
   }
 }
@@ -272,17 +283,24 @@ export class TxView<V> implements Tx<V> {
     return this.#attempt.number
   }
 
-  async get<T extends V = V>(key: Key): Promise<T | undefined> {
+  async get<T extends V = V>(key: Key, ...more: unknown[]): Promise<T | undefined> {
+    refuseOptions('tx.get', more)
     return (await this.getEntry<T>(key))?.value
   }
 
-  async getEntry<T extends V = V>(key: Key): Promise<Entry<T> | undefined> {
+  async getEntry<T extends V = V>(key: Key, ...more: unknown[]): Promise<Entry<T> | undefined> {
+    refuseOptions('tx.getEntry', more)
     const decoder = this.#namespace.decoderFor(key)
     const [record] = await this.#attempt.read([this.#namespace.fullKey(key)])
     return decoder.entry<T>(record)
   }
 
-  async getMany<T extends V = V>(keys: readonly Key[]): Promise<(T | undefined)[]> {
+  async getMany<T extends V = V>(
+    keys: readonly Key[],
+    ...more: unknown[]
+  ): Promise<(T | undefined)[]> {
+    refuseOptions('tx.getMany', more)
+    if (!Array.isArray(keys)) throw invalid('keys must be an array')
     const decoders = keys.map((key) => this.#namespace.decoderFor(key))
     const records = await this.#attempt.read(keys.map((key) => this.#namespace.fullKey(key)))
     return records.map((record, i) => decoders[i]?.entry<T>(record)?.value)
@@ -297,18 +315,19 @@ export class TxView<V> implements Tx<V> {
   }
 
   put<T extends V>(key: Key, value: T, options?: { ttl?: number }): void {
-    if (options !== undefined) checkNames(options, ['ttl'])
+    if (options !== undefined) checkTxOptions('tx.put', options, ['ttl'])
     const ttlMs = options?.ttl === undefined ? undefined : checkTtl(options.ttl)
     const bytes = checkValue(this.#namespace.codec, value)
     this.#attempt.writes.put(this.#namespace.fullKey(key), bytes, ttlMs)
   }
 
-  delete(key: Key): void {
+  delete(key: Key, ...more: unknown[]): void {
+    refuseOptions('tx.delete', more)
     this.#attempt.writes.delete(this.#namespace.fullKey(key))
   }
 
   increment(key: Key, by = 1, options: CounterOptions = {}): void {
-    checkNames(options, COUNTER_OPTIONS)
+    checkTxOptions('tx.increment', options, COUNTER_OPTIONS)
     this.#attempt.writes.increment(checkIncrement(this.#namespace.fullKey(key), by, options))
   }
 

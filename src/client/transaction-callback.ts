@@ -1,5 +1,13 @@
+import type { Cancel } from '../base/platform/clock.ts'
 import { utf8Text } from '../base/protocol/bytes.ts'
-import { ConflictError, errorOf, type Failure, failure } from '../base/protocol/errors.ts'
+import {
+  type Code,
+  ConflictError,
+  errorOf,
+  type Failure,
+  failure,
+  KeyMeshError
+} from '../base/protocol/errors.ts'
 import { TRANSACTION_GROUPS_MAX } from '../base/protocol/limits.ts'
 import { RANGE_CHECKS_MAX, rangeCheckSize } from '../base/protocol/range-check.ts'
 import {
@@ -9,6 +17,7 @@ import {
   type WorkCheck
 } from '../base/protocol/transaction.ts'
 import type { Tx } from './api.ts'
+import { CallbackContext } from './callback-context.ts'
 import type { Namespace } from './namespace.ts'
 import type { CallContext } from './operations/call-context.ts'
 import {
@@ -33,10 +42,11 @@ import {
   revisionChecks
 } from './operations/transactions/transaction-steps.ts'
 import { PendingWrites } from './pending-writes.ts'
-import { abortError } from './promises.ts'
+import { abortError, hasCode, isTemporary } from './promises.ts'
 import { planOf } from './routing/transaction-plan.ts'
 import type { AbortCause } from './routing/types.ts'
 import { awaitMap, partitionCount } from './scan.ts'
+import { enclosingAttempts, SelfConflicts } from './self-conflicts.ts'
 import { Attempt, type Extension, TxView } from './transaction-attempt.ts'
 
 interface CallbackOptions {
@@ -54,7 +64,8 @@ type CommitResult =
    */
   | { readonly committed: false; readonly why: AbortCause | 'behind' }
 
-type Outcome<R> = { readonly result: R } | { readonly error: unknown }
+type Thrown = { readonly error: unknown }
+type Outcome<R> = { readonly result: R } | Thrown
 
 interface CommitInput {
   readonly pending: PendingWrites
@@ -63,6 +74,10 @@ interface CommitInput {
   readonly conditions: readonly KeyCondition[]
   readonly scanned: readonly WorkCheck[]
 }
+
+const NO_EFFECTS = { pending: new PendingWrites(), fences: [], conditions: [] }
+/** How long after the deadline a read may take to report why it got no reply. */
+const READ_FAILURE_MS = 100
 
 /** Implements `kv.transaction`: repeats `run` until it commits with its read set unchanged. */
 export async function runCallback<V, R>(
@@ -107,12 +122,18 @@ class CallbackRunner {
   readonly #stopped: Promise<never>
   /** The last read of the keys in `tx.check` conditions, made after a failed commit. */
   #lastRead: ReadSet | undefined
+  /** The attempts whose callbacks have started this transaction. */
+  readonly #enclosing: readonly SelfConflicts[]
+  #selfConflicts: SelfConflicts | undefined
+  /** The callback's last error, unless it has returned since. */
+  #thrown: Thrown | undefined
   #stop: (reason: unknown) => void = () => {}
   readonly #onAbort = (): void => this.#stop(this.#options.signal?.reason)
 
   constructor(context: CallContext, options: CallbackOptions) {
     this.#context = context
     this.#options = options
+    this.#enclosing = enclosingAttempts(context)
     this.#retryLoop = new TransactionRetries(context, { timeoutMs: options.timeoutMs })
     this.#stopped = new Promise((_, reject) => {
       this.#stop = (reason) => {
@@ -131,22 +152,36 @@ class CallbackRunner {
   }
 
   async run<R>(callback: (attempt: Attempt) => Promise<R>): Promise<R> {
+    let outcome: Outcome<R>
+    try {
+      outcome = await this.#runUntilValid(callback)
+    } catch (error) {
+      outcome = { error: this.#withCallbackError(error) }
+    }
+    if ('result' in outcome) return outcome.result
+    if (this.#retryLoop.remainingMs <= 0) this.#controller.abort(outcome.error)
+    throw outcome.error
+  }
+
+  /**
+   * Repeats the callback until its reads prove consistent. That goes for an error as for a result,
+   * because half of another transaction can cause any error.
+   */
+  async #runUntilValid<R>(callback: (attempt: Attempt) => Promise<R>): Promise<Outcome<R>> {
     if (!this.#context.map)
       await Promise.race([this.#stopped, awaitMap(this.#context, this.#options)])
     for (let number = 1; ; number++) {
       const attempt = new Attempt(this.#retryLoop, this.#controller.signal, number)
       const outcome = await this.#call(attempt, callback)
-      const pending = attempt.end()
-      const { readSet, fences, conditions } = attempt
-      const effects = attempt.isRolledBack
-        ? { pending: new PendingWrites(), fences: [], conditions: [] }
-        : { pending, fences, conditions }
-      const input = { ...effects, readSet, scanned: attempt.scanChecks() }
+      this.#thrown = 'error' in outcome ? outcome : undefined
+      const { readSet, fences, conditions, bufferedWrites: pending } = attempt
+      const effects =
+        this.#thrown || attempt.isRolledBack ? NO_EFFECTS : { pending, fences, conditions }
+      // After an error, reads may still complete.
+      const reads = this.#thrown ? new Map(readSet) : readSet
+      const input = { ...effects, readSet: reads, scanned: attempt.scanChecks() }
       const commit = await this.#commit(input, number)
-      if (commit.committed) {
-        if ('error' in outcome) throw outcome.error
-        return outcome.result
-      }
+      if (commit.committed) return outcome
       if (commit.why === 'moved' && input.conditions.length > 0)
         await this.#rejectFailedCondition(input, attempt)
       const checked = [...keysOf(readSet), ...keysOf(conditions)]
@@ -155,37 +190,78 @@ class CallbackRunner {
     }
   }
 
+  /** Explains a failure that has kept an error of the callback from being validated. */
+  #withCallbackError(failed: unknown): unknown {
+    const thrown = this.#thrown
+    if (thrown === undefined || this.#options.signal?.aborted) return failed
+    if (!(failed instanceof KeyMeshError) || hasCode(failed, 'invalid_argument')) return failed
+    const { error: cause } = thrown
+    // The callback has only passed on the failure of a read.
+    if (isTemporary(cause) || hasCode(cause, failed.code as Code)) return cause
+    const message =
+      'the transaction callback threw the error in "cause", but its reads could not be ' +
+      `validated, so that error may be wrong: ${failed.message}`
+    return errorOf(failure(failed.code as Code, message), { cause })
+  }
+
+  /** Runs the callback once. Rejects only if the transaction has been stopped. */
   async #call<R>(
     attempt: Attempt,
     callback: (attempt: Attempt) => Promise<R>
   ): Promise<Outcome<R>> {
-    const { timeoutMs } = this.#options
-    const stopTimer = this.#context.timers.after(Math.max(0, this.#retryLoop.remainingMs), () => {
-      const message =
-        `the transaction callback did not finish within the timeout of ${timeoutMs} ms; ` +
-        'nothing was written'
-      const code = attempt.number === 1 ? 'timeout' : 'contention'
-      this.#stop(errorOf(failure(code, message)))
-    })
-    try {
-      const result = await Promise.race([this.#stopped, callback(attempt)])
-      const { extensions } = attempt
-      if (extensions.length > 0)
-        await Promise.race([this.#stopped, Promise.all(extensions.map((one) => one.finish()))])
-      return { result }
-    } catch (error) {
-      if (!attempt.extensions.some((one) => one.dependsOnReads?.(error))) throw error
-      attempt.rollback()
-      return { error }
-    } finally {
-      stopTimer()
+    this.#selfConflicts = new SelfConflicts(this.#context, attempt, this.#stop, this.#selfConflicts)
+    const context = new CallbackContext(this.#selfConflicts)
+    const stopTimer = this.#stopAtDeadline(attempt)
+    const { work } = attempt
+    const end = (): void => {
+      context.end()
       attempt.end()
     }
+    let outcome: Outcome<R>
+    try {
+      outcome = { result: await Promise.race([this.#stopped, context.run(callback, attempt)]) }
+    } catch (error) {
+      outcome = { error }
+      stopTimer()
+    }
+    try {
+      const finished = new Promise<void>((resolve) => work.finish(() => resolve(end())))
+      // An error waits for no read. The attempt stays open for the code that awaits those reads.
+      if ('result' in outcome || work.isIdle) await Promise.race([this.#stopped, finished])
+      this.#controller.signal.throwIfAborted()
+      return 'error' in outcome ? outcome : (work.failure ?? outcome)
+    } catch (error) {
+      end()
+      throw error
+    } finally {
+      stopTimer()
+    }
+  }
+
+  /** Stops the transaction at its deadline, with an error that says what has taken the time. */
+  #stopAtDeadline({ work, number }: Attempt): Cancel {
+    const { timers } = this.#context
+    const { timeoutMs } = this.#options
+    const loop = this.#retryLoop
+    const availableMs = Math.max(0, loop.remainingMs)
+    const stop = (code: Code, subject: string): void => {
+      const message = `${subject} within the timeout of ${timeoutMs} ms; nothing was written`
+      this.#stop(errorOf(failure(code, message)))
+    }
+    let cancel = timers.after(availableMs, () => {
+      if (isTemporary(work.readError)) this.#stop(work.readError)
+      else if (loop.isLongWait(work.waitedMs))
+        cancel = timers.after(READ_FAILURE_MS, () => stop('timeout', 'a read got no reply'))
+      else if (number > 1 && availableMs < timeoutMs / 2) this.#stop(errorOf(loop.timeoutFailure()))
+      else stop(number === 1 ? 'timeout' : 'contention', 'the transaction callback did not finish')
+    })
+    return () => cancel()
   }
 
   #commit(input: CommitInput, number: number): Promise<CommitResult> {
     const { pending, readSet, fences, conditions, scanned } = input
     if (pending.all().length > 0) {
+      for (const outer of this.#enclosing) outer.beforeWrite(pending.all())
       const isBehind = number === 1 && !this.#tryEnterQueues(firstAttemptModes(readSet, pending))
       if (isBehind) return Promise.resolve({ committed: false, why: 'behind' })
       return this.#transact(input)
@@ -304,8 +380,10 @@ class CallbackRunner {
         if (!outcome.ok) {
           const { failure: failed } = outcome
           reject(this.#errorOf(writes.length === 0 ? asReadFailure(failed) : failed))
-        } else if (outcome.decision.type === 'committed') resolve({ committed: true })
-        else resolve({ committed: false, why: outcome.decision.why })
+        } else if (outcome.decision.type === 'committed') {
+          for (const outer of this.#enclosing) outer.afterWrite(writes, outcome.decision.results)
+          resolve({ committed: true })
+        } else resolve({ committed: false, why: outcome.decision.why })
       })
     })
   }

@@ -73,6 +73,18 @@ export class TransactionScan {
     })
   }
 
+  includes(key: Uint8Array): boolean {
+    return this.#prefixes.some(({ bytes }) => isWithin(key, prefixedSpan(bytes, this.#query.span)))
+  }
+
+  /** Whether `key` is in the part of the range that the callback has seen. */
+  hasPassed(key: Uint8Array): boolean {
+    return this.#prefixes.some((prefix) => {
+      const covered = this.#coveredSpan(prefix)
+      return covered !== undefined && isWithin(key, prefixedSpan(prefix.bytes, covered))
+    })
+  }
+
   async *entries<E>(
     { read, onAdvance }: ScanDeps,
     decode: (entry: StreamEntry) => E

@@ -1,5 +1,6 @@
 import type { Edit, Mutant } from './mutant.ts'
 
+const CALLBACKS = 'test/simulation/testing/generated-callbacks.test.ts'
 const COUNTERS = 'test/simulation/client/counters.slow.test.ts'
 const MIRROR = 'test/simulation/client/mirror.test.ts'
 const HOLD = 'test/simulation/recipes/hold.slow.test.ts'
@@ -38,6 +39,16 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'src/client/transaction-callback.ts',
     from: "(await this.#areReadsCurrent(input)) ? why : 'moved'",
     to: 'why'
+  }),
+  mutant('M9900', "a callback's error counts although its reads are outdated", CALLBACKS, {
+    file: 'src/client/transaction-callback.ts',
+    from: 'if (commit.committed) return outcome',
+    to: 'if (commit.committed || this.#thrown) return outcome'
+  }),
+  mutant('M9901', 'a commit does not wait for the reads in flight', CALLBACKS, {
+    file: 'src/client/callback-work.ts',
+    from: 'this.#running.wait(() => {',
+    to: 'new WaitGroup().wait(() => {'
   }),
   mutant('M1854', 'a bound rejects a branch whose conditions are outdated', COUNTERS, {
     file: 'src/client/operations/transactions/transaction.ts',

@@ -11,7 +11,11 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     description: 'a transaction does not wait for the writes of its tables',
     detectedBy: 'test/simulation/tables/within.test.ts',
     edits: [
-      { file: 'src/client/transaction-callback.ts', from: 'extensions.length > 0', to: 'false' }
+      {
+        file: 'src/layers/tables/table-transaction.ts',
+        from: 'attemptOf(this.#tx).work.track(write)',
+        to: 'void write'
+      }
     ]
   },
   {

@@ -209,6 +209,7 @@ export const DETERMINISTIC_FILES: ReadonlySet<string> = new Set([
   'src/layers/aedes/emitter.ts',
   'src/layers/aedes/persistence.ts',
   'src/client/auth/cryptography.ts',
+  'src/client/callback-context.ts',
   'src/layers/files/chunks.ts'
 ])
 

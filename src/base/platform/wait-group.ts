@@ -3,6 +3,10 @@ export class WaitGroup {
   #count = 0
   #waiters: (() => void)[] = []
 
+  get isIdle(): boolean {
+    return this.#count === 0
+  }
+
   begin(): void {
     this.#count++
   }

@@ -10,3 +10,10 @@ export const readViewHealth = () => ({})
 
 export const openSnapshot = (): Promise<never> =>
   Promise.reject(invalid('the browser build has no snapshots; use getMany() or transaction()'))
+
+export class CallbackContext {
+  readonly run = <A, R>(start: (argument: A) => R, argument: A): R => start(argument)
+  readonly end = (): void => {}
+}
+
+export const runningCallbacks = () => []

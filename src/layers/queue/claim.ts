@@ -132,7 +132,9 @@ export class Claim<T, V> {
   }
 
   /** If `run` rolls the transaction back, the job stays pending. */
-  complete<R>(run: (tx: Tx<V>) => Promise<R> | R): Promise<{ result: R; isRolledBack: boolean }> {
+  async complete<R>(
+    run: (tx: Tx<V>) => Promise<R> | R
+  ): Promise<{ result: R; isRolledBack: boolean }> {
     const complete = async (tx: Tx<V>) => {
       const own = TxView.rebase(tx, this.#store.namespace)
       for (const check of this.#checks) own.check(check)
@@ -140,9 +142,11 @@ export class Claim<T, V> {
       for (const key of keys) own.delete(key)
       for (const removal of this.#completion) own.delete(removal.delete)
       const result: R = await run(tx)
-      return { result, isRolledBack: attemptOf(tx).isRolledBack }
+      return { result, attempt: attemptOf(tx) }
     }
-    return this.#store.kv.transaction(complete, { signal: this.lock.signal })
+    const { signal } = this.lock
+    const { result, attempt } = await this.#store.kv.transaction(complete, { signal })
+    return { result, isRolledBack: attempt.isRolledBack }
   }
 
   async postpone(error: unknown, delayMs: number): Promise<void> {

@@ -5,7 +5,7 @@ import type { Check, Tx } from '../../client/api.ts'
 import { keyPart } from '../../client/arguments.ts'
 import type { Entry } from '../../client/key-api.ts'
 import { nameOfKey } from '../../client/operations/transactions/transaction-steps.ts'
-import { attemptOf, type Extension, TxView } from '../../client/transaction-attempt.ts'
+import { attemptOf, TxView } from '../../client/transaction-attempt.ts'
 import { encodedKeyOf } from './names.ts'
 import { jobKey, type Store } from './store.ts'
 
@@ -29,7 +29,7 @@ export interface JobWriter {
  * A rerun is an ordinary pending job, so that no worker can lose it. It takes over the index entry,
  * and does not begin while its predecessor is pending.
  */
-export class KeyedJob implements Extension {
+export class KeyedJob {
   readonly #tx: Tx<Uint8Array>
   readonly #entry: string
   /** Each call must see the writes of the one before. */
@@ -79,10 +79,6 @@ export class KeyedJob implements Extension {
     })
   }
 
-  async finish(): Promise<void> {
-    await this.#lastCall
-  }
-
   /** Returns the job's predecessor. Deleting absent keys would let a transaction cancel fewer. */
   async #remove(id: Uint8Array): Promise<Uint8Array | undefined> {
     const get = (kind: 'tries' | 'after') => this.#tx.get(jobKey(kind, id))
@@ -106,8 +102,9 @@ export class KeyedJob implements Extension {
       return await use(job && id)
     })
     this.#lastCall = call
-    // The caller need not await the call, because its failure also fails `finish`.
-    void Promise.allSettled([call])
+    // The caller need not await the call, so its failure always fails the transaction.
+    const { work } = attemptOf(this.#tx)
+    work.track(call.catch((error) => work.fail(error)))
     return call
   }
 }

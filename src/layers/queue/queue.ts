@@ -6,6 +6,7 @@ import { checkVersion } from '../../client/internals.ts'
 import type { CallOptions } from '../../client/key-api.ts'
 import { traceCalls } from '../../client/tracing.ts'
 import { isTx } from '../../client/transaction-attempt.ts'
+import { refuseOptions } from '../../client/transaction-options.ts'
 import type {
   AddOptions,
   DeadLetter,
@@ -73,7 +74,12 @@ class JobQueue<T, V> implements Queue<T, V> {
 
   cancel(key: string, options?: CallOptions): Promise<boolean>
   cancel<W>(tx: Tx<W>, key: string): Promise<boolean>
-  async cancel(first: unknown, second: string | CallOptions = {}): Promise<boolean> {
+  async cancel(
+    first: unknown,
+    second: string | CallOptions = {},
+    ...more: unknown[]
+  ): Promise<boolean> {
+    refuseOptions('cancel(tx, key)', more)
     if (isTx(first) || typeof second === 'string')
       return await this.#keyed(first as Tx<unknown>, encodeJobKey(second)).cancel()
     checkNames(second, ['signal', 'timeout'])

@@ -1,6 +1,6 @@
 import type { Tx } from '../../client/api.ts'
 import { throwWithCallers } from '../../client/callers.ts'
-import { attemptOf, type Extension } from '../../client/transaction-attempt.ts'
+import { attemptOf } from '../../client/transaction-attempt.ts'
 import type { TableTx, TableTypes } from './api.ts'
 import { copyArgument } from './argument-copy.ts'
 import type { Opening } from './opening.ts'
@@ -15,7 +15,6 @@ export function joinLater<V>(
   opening: Opening
 ): TableTx<TableTypes> {
   const attempt = attemptOf(tx)
-  const pending = new Set<Promise<unknown>>()
   let table: TableTransaction | undefined
   let joining: Promise<TableTransaction> | undefined
   const join = async (): Promise<TableTransaction> => {
@@ -24,34 +23,31 @@ export function joinLater<V>(
     return joinTable(tx, (await opener.openLatest(options)).open)
   }
   const forward =
-    <R>(method: (table: TableTransaction) => (a: unknown, b: unknown) => Promise<R>) =>
-    (a?: unknown, b?: unknown): Promise<R> => {
-      if (table !== undefined) return method(table).call(table, a, b)
-      const [ownA, ownB] = [a, b].map(copyArgument)
+    <R>(method: (table: TableTransaction) => (...args: never[]) => Promise<R>) =>
+    (...args: unknown[]): Promise<R> => {
+      if (table !== undefined) return method(table).apply(table, args as never[])
+      const own = args.map(copyArgument)
       // The waiting calls share one promise, so they reach the table in order.
-      joining ??= join()
-      const call: Promise<R> = joining
-        .then((joined) => {
-          table = joined
-          return method(joined).call(joined, ownA, ownB)
-        })
-        .finally(() => pending.delete(call))
-      pending.add(call)
+      joining ??= attempt.work.read(join())
+      const call: Promise<R> = joining.then((joined) => {
+        table = joined
+        return method(joined).apply(joined, own as never[])
+      })
+      attempt.work.track(call)
       return call.catch(throwWithCallers)
     }
-  return attempt.extend(opener, (): TableTx<TableTypes> & Extension => ({
-    get: forward((it) => it.get),
-    find: forward((it) => it.find),
-    count: forward((it) => it.count),
-    insert: forward((it) => it.insert),
-    insertMany: forward((it) => it.insertMany),
-    upsert: forward((it) => it.upsert),
-    update: forward((it) => it.update),
-    delete: forward((it) => it.delete),
-    deleteMany: forward((it) => it.deleteMany),
-    async finish() {
-      while (pending.size > 0) await Promise.all(pending)
-      await table?.finish()
-    }
-  }))
+  return attempt.extend(
+    opener,
+    (): TableTx<TableTypes> => ({
+      get: forward((it) => it.get),
+      find: forward((it) => it.find),
+      count: forward((it) => it.count),
+      insert: forward((it) => it.insert),
+      insertMany: forward((it) => it.insertMany),
+      upsert: forward((it) => it.upsert),
+      update: forward((it) => it.update),
+      delete: forward((it) => it.delete),
+      deleteMany: forward((it) => it.deleteMany)
+    })
+  )
 }

@@ -5,7 +5,8 @@ import type { Tx } from '../../client/api.ts'
 import { throwWithCallers } from '../../client/callers.ts'
 import type { CallOptions, Entry } from '../../client/key-api.ts'
 import type { Namespace } from '../../client/namespace.ts'
-import type { Extension } from '../../client/transaction-attempt.ts'
+import { attemptOf, type Extension } from '../../client/transaction-attempt.ts'
+import { refuseOptions } from '../../client/transaction-options.ts'
 import type { Page, TableTx, TableTypes } from './api.ts'
 import { type Descriptor, isMaintained } from './catalogue.ts'
 import { ColumnMismatchError, DuplicateError, MissingRowError } from './errors.ts'
@@ -38,7 +39,6 @@ export class TableTransaction implements TableTx<TableTypes>, Extension {
   readonly #writtenShards = new Set<number>()
   readonly #tx: Tx<Uint8Array>
   readonly #source: Source
-  readonly #pendingWrites = new Set<Promise<unknown>>()
   #lastWrite: Promise<unknown> | undefined
   #readsSinceWrite: Promise<unknown>[] = []
 
@@ -49,22 +49,26 @@ export class TableTransaction implements TableTx<TableTypes>, Extension {
     this.#source = { table, schema, reader: transactionReader(tx) }
   }
 
-  get(key: unknown): Promise<Row | undefined> {
+  get(key: unknown, ...more: unknown[]): Promise<Row | undefined> {
+    refuseOptions('get() in a transaction', more)
     const ownKey = shallowCopy(key)
     return this.#read(() => getRow(this.#source, ownKey))
   }
 
-  async find(query?: unknown): Promise<Page<Row>> {
+  async find(query?: unknown, ...more: unknown[]): Promise<Page<Row>> {
+    refuseOptions('find() in a transaction', more)
     const checked = checkQuery(query)
     return await this.#read(() => findRows(this.#source, checked))
   }
 
-  async count(filter?: unknown): Promise<number> {
+  async count(filter?: unknown, ...more: unknown[]): Promise<number> {
+    refuseOptions('count() in a transaction', more)
     const checked = checkFilter(filter)
     return await this.#read(() => countRows(this.#source, checked))
   }
 
-  insertMany(inputs: unknown): Promise<Row[]> {
+  insertMany(inputs: unknown, ...more: unknown[]): Promise<Row[]> {
+    refuseOptions('insertMany() in a transaction', more)
     return this.putNew(this.#source.schema.validateMany(inputs))
   }
 
@@ -79,7 +83,8 @@ export class TableTransaction implements TableTx<TableTypes>, Extension {
     })
   }
 
-  async deleteMany(filter: unknown): Promise<number> {
+  async deleteMany(filter: unknown, ...more: unknown[]): Promise<number> {
+    refuseOptions('deleteMany() in a transaction', more)
     return await this.#enqueue(Promise.resolve(checkDeletion(filter)), async (query) => {
       const limit = TRANSACTION_OPERATIONS_MAX
       const { rows, next } = await findRows(this.#source, { ...query, limit })
@@ -102,11 +107,13 @@ export class TableTransaction implements TableTx<TableTypes>, Extension {
     })
   }
 
-  insert(input: unknown): Promise<Row> {
+  insert(input: unknown, ...more: unknown[]): Promise<Row> {
+    refuseOptions('insert() in a transaction', more)
     return this.put(this.#source.schema.validate(input), { replaces: false })
   }
 
-  upsert(input: unknown): Promise<Row> {
+  upsert(input: unknown, ...more: unknown[]): Promise<Row> {
+    refuseOptions('upsert() in a transaction', more)
     return this.put(this.#source.schema.validate(input), { replaces: true })
   }
 
@@ -115,7 +122,8 @@ export class TableTransaction implements TableTx<TableTypes>, Extension {
     return this.#write(row, async (address, stored) => this.#put(address, stored, await row, mode))
   }
 
-  update(key: unknown, change: unknown): Promise<Row> {
+  update(key: unknown, change: unknown, ...more: unknown[]): Promise<Row> {
+    refuseOptions('update() in a transaction', more)
     const [ownKey, ownChange] = [key, change].map(shallowCopy)
     return this.#write(ownKey, async (address, stored) => {
       if (stored === undefined) {
@@ -128,7 +136,8 @@ export class TableTransaction implements TableTx<TableTypes>, Extension {
     })
   }
 
-  delete(key: unknown): Promise<boolean> {
+  delete(key: unknown, ...more: unknown[]): Promise<boolean> {
+    refuseOptions('delete() in a transaction', more)
     const ownKey = shallowCopy(key)
     return this.#write(ownKey, async (address, stored) => {
       if (stored === undefined) {
@@ -149,18 +158,6 @@ export class TableTransaction implements TableTx<TableTypes>, Extension {
       await this.#update(address, stored, row)
       return true
     })
-  }
-
-  async finish(): Promise<void> {
-    while (this.#pendingWrites.size > 0) await Promise.all(this.#pendingWrites)
-  }
-
-  dependsOnReads(error: unknown): boolean {
-    return (
-      error instanceof DuplicateError ||
-      error instanceof MissingRowError ||
-      error instanceof ColumnMismatchError
-    )
   }
 
   /** The commit fails if the version of the descriptor differs from that of a written shard. */
@@ -224,7 +221,8 @@ export class TableTransaction implements TableTx<TableTypes>, Extension {
   #read<R>(run: () => Promise<R>): Promise<R> {
     const read = Promise.allSettled([this.#lastWrite]).then(run)
     this.#readsSinceWrite.push(read)
-    return read
+    attemptOf(this.#tx).work.track(read)
+    return read.catch(throwWithCallers)
   }
 
   #write<R>(key: unknown, run: (address: Address, stored: Stored) => Promise<R>): Promise<R> {
@@ -239,14 +237,8 @@ export class TableTransaction implements TableTx<TableTypes>, Extension {
    */
   #enqueue<T, R>(fetched: Promise<T>, run: (fetched: T) => Promise<R>): Promise<R> {
     const earlier = [fetched, this.#lastWrite, ...this.#readsSinceWrite]
-    const write = Promise.allSettled(earlier).then(async () => {
-      try {
-        return await run(await fetched)
-      } finally {
-        this.#pendingWrites.delete(write)
-      }
-    })
-    this.#pendingWrites.add(write)
+    const write = Promise.allSettled(earlier).then(async () => await run(await fetched))
+    attemptOf(this.#tx).work.track(write)
     this.#lastWrite = write
     this.#readsSinceWrite = []
     // Return a separate promise, so that a failure that the caller ignores is reported as

@@ -1,3 +1,4 @@
+import { fileURLToPath } from 'node:url'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type { ProcessCluster } from '../../../cluster/process-cluster.ts'
 import { longTest } from '../../long-test.ts'
@@ -212,3 +213,18 @@ longTest('`keymesh txn` runs transactions from standard input', async () => {
     stderr: expect.stringMatching(/\(not_a_number\)\n$/)
   })
 })
+
+test.each([
+  ['unhandledRejection', 0, 'handled by 1\nno account nobody; 1 left\n'],
+  ['uncaughtException', 0, 'handled by 0\nno account nobody; 0 left\n'],
+  ['', 1, '']
+])(
+  'a task that throws without an await commits nothing, with the handler "%s"',
+  async (event, code, output) => {
+    const program = fileURLToPath(new URL('./forgetful-payer.ts', import.meta.url))
+    const seeds = await Promise.all(cluster.nodes.map((node) => node.listening()))
+    const run = await runCommand([seeds.join(','), event], { program })
+    expect([run.code, run.stdout.toString()], run.stderr).toEqual([code, output])
+    expect((await fetch(`${cluster.urls[0]}/v1/kv/forgetful`)).status).toBe(404)
+  }
+)

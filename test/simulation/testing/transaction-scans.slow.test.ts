@@ -186,7 +186,7 @@ test('wrong use is rejected', async () => {
     )
     expect(await pairsOf(kv, { prefixes: [] })).toEqual([])
     const stale = kv.transaction((tx) => pairsOf(tx, { consistency: 'eventual' } as Query))
-    await expect(stale).rejects.toThrow('unknown option consistency')
+    await expect(stale).rejects.toThrow('no option consistency')
     const escaped = await kv.transaction((tx) => Promise.resolve(tx.scan()))
     await expect(escaped.next()).rejects.toMatchObject({ code: 'closed' })
   })

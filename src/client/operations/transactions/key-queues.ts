@@ -81,6 +81,8 @@ class KeyWaiter implements QueueSlot {
  * keys in one step, so any two have the same order in every queue and cannot deadlock.
  */
 export class KeyQueues {
+  /** Whether a holder has waited long for a reply, and no holder has got one since. */
+  isStalled = false
   readonly #queues = new Map<string, KeyQueue>()
   readonly #waitingMax: number
   #waiting = 0

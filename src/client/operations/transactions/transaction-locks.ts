@@ -73,6 +73,8 @@ export class TransactionLocks {
   #partialMs = PARTIAL_MS
   /** The sets that a leader has queued behind other locks. */
   readonly #queued = new WeakSet<GroupSet>()
+  /** When each set was sent, oldest first. */
+  readonly #unanswered = new Map<GroupSet, number>()
   #roundTripMs = Number.POSITIVE_INFINITY
   #stopRenewal: Cancel = () => {}
   #stopPartialTimer: Cancel = () => {}
@@ -86,6 +88,12 @@ export class TransactionLocks {
 
   get isWaiting(): boolean {
     return this.#state === 'acquiring'
+  }
+
+  /** How long a leader has left a request for locks without a reply, since the last `acquire`. */
+  get unansweredMs(): number {
+    const [sentAt] = this.#unanswered.values()
+    return sentAt === undefined ? 0 : this.#owner.context.clock.monotonic() - sentAt
   }
 
   /** The shortest time that a request for locks has taken. Infinity before the first reply. */
@@ -105,6 +113,7 @@ export class TransactionLocks {
    */
   acquire(needs: LockNeeds, done: Done, firstGroup?: GroupId): void {
     this.release()
+    this.#unanswered.clear()
     this.#state = 'acquiring'
     const sets = this.#setsFor(needs)
     const first = sets.find(({ group }) => group === firstGroup) ?? sets[0]
@@ -186,9 +195,12 @@ export class TransactionLocks {
     this.#calls.add(cancel)
     const options = { timeoutMs: Math.max(1, remainingMs), admitted: true }
     const sentAt = context.clock.monotonic()
+    this.#unanswered.set(set, sentAt)
     cancelCall = context.call({ kind: 'lock-set', group, request }, options, (outcome) => {
       if (outcome.ok)
         this.#roundTripMs = Math.min(this.#roundTripMs, context.clock.monotonic() - sentAt)
+      // Only a request that has used up the transaction's time stays.
+      if (outcome.ok || this.#owner.remainingMs > 0) this.#unanswered.delete(set)
       if (this.#calls.delete(cancel)) this.#onReply(set, statusOf(outcome))
     })
   }

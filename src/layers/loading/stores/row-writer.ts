@@ -1,5 +1,5 @@
 import { equalBytes } from '../../../base/protocol/bytes.ts'
-import { ConflictError, errorOf, failure, KeyMeshError } from '../../../base/protocol/errors.ts'
+import { ConflictError, errorOf, failure } from '../../../base/protocol/errors.ts'
 import { TRANSACTION_OPERATIONS_MAX } from '../../../base/protocol/limits.ts'
 import type { Tx } from '../../../client/api.ts'
 import type { CallOptions } from '../../../client/key-api.ts'
@@ -94,9 +94,7 @@ export class RowWriter {
     const table = this.#table
     for (;;) {
       try {
-        const outcome = await table.store.transaction((tx) => this.#attempt(tx, rows), this.#call)
-        if (outcome instanceof KeyMeshError) throw outcome
-        return outcome
+        return await table.store.transaction((tx) => this.#attempt(tx, rows), this.#call)
       } catch (error) {
         // A shard has another version of the descriptor.
         if (!(error instanceof ConflictError)) throw error
@@ -107,7 +105,6 @@ export class RowWriter {
     }
   }
 
-  /** A violation is returned, not thrown, so that it counts only if the reads were valid. */
   async #attempt(tx: Tx<Uint8Array>, page: readonly WantedRow[]) {
     const { descriptor } = this.#table
     const indexes = descriptor.indexes.filter(isMaintained)
@@ -115,12 +112,7 @@ export class RowWriter {
     const attempt: Attempt = { tx, indexes, rows, deferred: [] }
     await Promise.all(page.map((row) => this.#prefetch(attempt, row)))
     // The loop also covers the rows that join the map meanwhile.
-    for (const row of rows.values()) {
-      const violation = await this.#put(attempt, row)
-      if (violation === undefined) continue
-      tx.rollback()
-      return violation
-    }
+    for (const row of rows.values()) await this.#put(attempt, row)
     for (const shard of new Set([...rows.values()].map(({ address }) => address.shard))) {
       tx.check(this.#table.versionCheck(shard, descriptor))
     }
@@ -136,7 +128,7 @@ export class RowWriter {
     await Promise.all(claims.map((claim) => tx.get(claim)))
   }
 
-  async #put(attempt: Attempt, { address, value }: WantedRow): Promise<KeyMeshError | undefined> {
+  async #put(attempt: Attempt, { address, value }: WantedRow): Promise<void> {
     const { tx, indexes } = attempt
     const { layout } = this.#table
     const [before, after] = [decodeRow(await tx.get(address.key)), decodeRow(value)]
@@ -150,14 +142,12 @@ export class RowWriter {
       }
       if (after === undefined) continue
       const next = layout.indexKeys(index, address, after)
-      if ('code' in next) return errorOf(next)
+      if ('code' in next) throw errorOf(next)
       tx.put(next.entry, EMPTY)
       if (next.claim === undefined) continue
-      const violation = await this.#free(attempt, index, next.claim, address)
-      if (violation !== undefined) return violation
+      await this.#free(attempt, index, next.claim, address)
       tx.put(next.claim, address.id)
     }
-    return undefined
   }
 
   /** If another row has the unique value of `claim`, arranges for that row to be restored. */
@@ -165,23 +155,22 @@ export class RowWriter {
     const { tx, rows, deferred } = attempt
     const { layout, name, descriptor } = this.#table
     const ownerId = await tx.get(claim)
-    if (ownerId === undefined || equalBytes(ownerId, id)) return undefined
+    if (ownerId === undefined || equalBytes(ownerId, id)) return
     const address = layout.addressOfId(ownerId)
     const hasValue = (row: Row | undefined): row is Row =>
       equalBytes(keysIn(layout, index, address, row)?.claim ?? EMPTY, claim)
     const owner = decodeRow(await tx.get(address.key))
-    if (!hasValue(owner)) return undefined
+    if (!hasValue(owner)) return
     const wanted = await this.#findWanted(address)
     if (wanted === undefined || hasValue(decodeRow(wanted.value))) {
       const message =
         `the row ${describeColumns(owner, descriptor.key)} of the table ${name} has taken ` +
         `${describeColumns(owner, index.on)} during the restore, and a restored row needs it`
-      return errorOf(failure('conflict', message))
+      throw errorOf(failure('conflict', message))
     }
     const key = nameOfKey(address.key)
     const load = [...rows.values(), wanted].reduce((sum, row) => sum + this.#loadOf(row.value), 0)
     if (rows.has(key) || load <= 1) rows.set(key, wanted)
     else deferred.push(wanted)
-    return undefined
   }
 }
