@@ -2,9 +2,9 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { runCommand } from '../../support/processes/command.ts'
 import {
-  ALL_RELEASES,
   type Build,
   CURRENT_BUILD,
+  LATEST_RELEASE,
   releasedBuild
 } from '../../support/processes/released.ts'
 import { catchUp, type Site, startSite } from '../standby/site.ts'
@@ -13,7 +13,8 @@ import { withSampleData } from './sample-data.ts'
 // A standby, a copy and an archive continue from the positions that another build has stored, while
 // their clusters are updated and upgraded one after the other.
 
-const RELEASES = ALL_RELEASES.filter((version) => version >= 5)
+/** The current client, which checks the sites, does not connect to the nodes of earlier ones. */
+const RELEASES = [LATEST_RELEASE]
 const LONG = { timeout: 600_000 }
 
 const update = ({ cluster }: Site) => cluster.update(0, CURRENT_BUILD.programUrl)
