@@ -66,10 +66,19 @@ export interface Condition {
   ifRevision?: number
 }
 
-/** Options of `put`. */
-export interface PutOptions extends KeyOptions, Condition {
-  /** Milliseconds until the key expires. A `put` without `ttl` removes any previous expiry. */
+/** The options of a put, alone or in a transaction. Without either, it removes the key's TTL. */
+export interface ExpiryOptions {
+  /** Milliseconds until the key expires. */
   ttl?: number | undefined
+  /**
+   * Keeps the key's expiry time and its lease. A missing or expired key gets neither. Cannot be
+   * combined with `ttl` or `lease`. Needs cluster version 7.
+   */
+  keepTtl?: boolean | undefined
+}
+
+/** Options of `put`. */
+export interface PutOptions extends KeyOptions, Condition, ExpiryOptions {
   /** Writes only while this lock is held, and otherwise rejects with `fenced`. */
   fence?: Fence
   /** See `LeasedPutOptions`. */
@@ -80,8 +89,8 @@ export interface PutOptions extends KeyOptions, Condition {
 export interface LeasedPutOptions extends Omit<PutOptions, 'fence' | 'lease'> {
   /**
    * Like `fence`, and deletes the key when this grant of the lock ends. The key must equal the
-   * lock's name or share its `{tag}`. A holder can lease at most 128 keys. `increment` and `touch`
-   * keep the lease, and any other write without `lease` removes it.
+   * lock's name or share its `{tag}`. A holder can lease at most 128 keys. `increment`, `touch`
+   * and `keepTtl` keep the lease, and any other write without `lease` removes it.
    */
   lease: Fence
   /** Not allowed, because `lease` already fences the write. */
@@ -165,7 +174,7 @@ export interface Counted {
 
 /** A write in a `batch` or `txn`. `ttl` is in milliseconds, and `by` defaults to 1. */
 export type Op<V> =
-  | { put: Key; value: V; ttl?: number | undefined }
+  | { put: Key; value: V; ttl?: number | undefined; keepTtl?: boolean | undefined }
   | { delete: Key }
   | {
       increment: Key
@@ -290,8 +299,8 @@ export interface Tx<V = unknown> {
   ): AsyncIterableIterator<Entry<T>>
   /** Scans a range without transferring the values. */
   scan(options: TxScanOptions & { keysOnly: true }): AsyncIterableIterator<KeyEntry>
-  /** Writes a value at the commit. `ttl` is in milliseconds. */
-  put<T extends V>(key: Key, value: T, options?: { ttl?: number | undefined }): void
+  /** Writes a value at the commit. */
+  put<T extends V>(key: Key, value: T, options?: ExpiryOptions): void
   /** Deletes a key at the commit. */
   delete(key: Key): void
   /**

@@ -1,7 +1,7 @@
 import { compareBytes, concatBytes, toUint8Array } from '../base/protocol/bytes.ts'
 import { errorOf, failure, invalid, KeyMeshError } from '../base/protocol/errors.ts'
 import { type GroupId, groupOfPartition } from '../base/protocol/ids.ts'
-import { boundsProblem, type Increment } from '../base/protocol/key-operation.ts'
+import { boundsProblem, type Increment, type PutExpiry } from '../base/protocol/key-operation.ts'
 import {
   KEY_BYTES_MAX,
   TIMEOUT_MS_MAX,
@@ -20,7 +20,6 @@ export interface CheckedOptions {
   readonly signal: AbortSignal | undefined
   readonly timeout: number | undefined
   readonly consistency: Consistency | undefined
-  readonly ttl: number | undefined
   readonly ifRevision: number | undefined
   readonly fence: Fence | undefined
   readonly lease: Fence | undefined
@@ -28,14 +27,13 @@ export interface CheckedOptions {
   readonly allowLowDisk: boolean | undefined
 }
 
-/** `checkIncrement` checks the bounds. */
-export type OptionName = keyof CheckedOptions | 'min' | 'max'
+/** `checkIncrement` and `checkExpiry` check the options that are not in CheckedOptions. */
+export type OptionName = keyof CheckedOptions | 'ttl' | 'keepTtl' | 'min' | 'max'
 
 const NO_OPTIONS: CheckedOptions = {
   signal: undefined,
   timeout: undefined,
   consistency: undefined,
-  ttl: undefined,
   ifRevision: undefined,
   fence: undefined,
   lease: undefined,
@@ -71,7 +69,6 @@ export function checkOptions(
     signal: checkSignal(input.signal),
     timeout: checkTimeout(input.timeout),
     consistency: checkConsistency(input.consistency),
-    ttl: checkInteger(input.ttl, 'ttl', 1, TTL_MS_MAX),
     ifRevision: checkInteger(input.ifRevision, 'ifRevision', 0),
     fence: input.fence === undefined ? undefined : checkFence(input.fence),
     lease: 'lease' in input ? checkFence(input.lease, 'lease') : undefined,
@@ -144,6 +141,19 @@ export function checkValue<V>(codec: Codec<V>, value: V): Uint8Array {
     throw errorOf(failure('too_large', message))
   }
   return new Uint8Array(bytes)
+}
+
+/** The options that a put accepts in every call. */
+export const EXPIRY_OPTIONS = ['ttl', 'keepTtl'] as const
+
+export function checkExpiry({
+  ttl,
+  keepTtl,
+  lease
+}: { readonly [Name in OptionName]?: unknown } = {}): PutExpiry {
+  if (!checkFlag(keepTtl, 'keepTtl')) return ttl === undefined ? {} : { ttlMs: checkTtl(ttl) }
+  if (ttl === undefined && lease === undefined) return { keepTtl: true }
+  throw invalid(`keepTtl and ${ttl === undefined ? 'lease' : 'ttl'} cannot be combined`)
 }
 
 /** The options that an increment accepts in every call. */

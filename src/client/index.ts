@@ -18,6 +18,7 @@ export type {
   CountOptions,
   Deleted,
   DeleteOptions,
+  ExpiryOptions,
   Fence,
   GetOptions,
   IncrementOptions,

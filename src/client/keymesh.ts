@@ -48,11 +48,13 @@ import type {
 import {
   type CheckedOptions,
   COUNTER_OPTIONS,
+  checkExpiry,
   checkIncrement,
   checkNames,
   checkOptions,
   checkTtl,
   checkValue,
+  EXPIRY_OPTIONS,
   type OptionName
 } from './arguments.ts'
 import { iterateChanges } from './changes.ts'
@@ -113,7 +115,7 @@ const WRITE_OPTIONS: readonly OptionName[] = [
   'fence',
   'retryOverloaded'
 ]
-const PUT_OPTIONS: readonly OptionName[] = [...WRITE_OPTIONS, 'ttl', 'lease']
+const PUT_OPTIONS: readonly OptionName[] = [...WRITE_OPTIONS, ...EXPIRY_OPTIONS, 'lease']
 const INCREMENT_OPTIONS: readonly OptionName[] = [...WRITE_OPTIONS, ...COUNTER_OPTIONS]
 /** The default timeout of `kv.transaction`, for all attempts together. */
 const CALLBACK_TIMEOUT_MS = 30_000
@@ -226,14 +228,13 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
   ): Promise<Written> {
     const checked = this.#checkOptions(options, PUT_OPTIONS)
     const fullKey = this.#namespace.fullKey(key)
-    const ttl = checked.ttl === undefined ? {} : { ttlMs: checked.ttl }
     const bytes = checkValue(this.#namespace.codec, value)
     const operation = {
       type: 'put',
       key: fullKey,
       value: bytes,
       ...condition(checked),
-      ...ttl
+      ...checkExpiry(options)
     } as const
     const result = await this.#mutate(operation, checked)
     if (result.type !== 'written') throw unexpectedReply(result.type)

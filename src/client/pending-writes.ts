@@ -1,7 +1,12 @@
 import { COUNTER, integerIn } from '../base/protocol/attributes.ts'
 import { utf8 } from '../base/protocol/bytes.ts'
 import { CODES, errorOf, failure } from '../base/protocol/errors.ts'
-import { hasBounds, type Increment } from '../base/protocol/key-operation.ts'
+import {
+  hasBounds,
+  type Increment,
+  keepsTtl,
+  type PutExpiry
+} from '../base/protocol/key-operation.ts'
 import type { ReadRecord } from '../base/protocol/read.ts'
 import { nameOfKey, type TransactionStep } from './operations/transactions/transaction-steps.ts'
 
@@ -20,7 +25,7 @@ interface PendingWrite {
 
 /** Computes the record that a key would have after the buffered writes. */
 export interface PendingValue {
-  /** True after a put or delete, when the stored record need not be read. */
+  /** True if the writes leave nothing of the stored record, so that it need not be read. */
   readonly replacesStored: boolean
   /** Returns `stored` with the buffered writes applied. Throws not_a_number. */
   applyTo(stored: ReadRecord | undefined): ReadRecord | undefined
@@ -29,8 +34,10 @@ export interface PendingValue {
 export class PendingWrites {
   readonly #byName = new Map<string, PendingWrite>()
 
-  put(key: Uint8Array, value: Uint8Array, ttlMs: number | undefined): void {
-    this.#replace({ type: 'put', key, value, ...(ttlMs === undefined ? {} : { ttlMs }) })
+  put(key: Uint8Array, value: Uint8Array, expiry: PutExpiry): void {
+    const before = expiry.keepTtl && this.#byName.get(nameOfKey(key))?.write
+    if (before?.type === 'put') this.#replace({ ...before, value })
+    else this.#replace({ type: 'put', key, value, ...(before?.type !== 'delete' && expiry) })
   }
 
   delete(key: Uint8Array): void {
@@ -56,28 +63,23 @@ export class PendingWrites {
     const pending = this.#byName.get(nameOfKey(key))
     if (pending === undefined) return undefined
     const { write, steps } = pending
-    switch (write.type) {
-      case 'put': {
-        const { value, ttlMs } = write
-        const expiry = ttlMs === undefined ? {} : { expiresInMs: ttlMs }
-        const attributes = steps.at(-1)?.type === 'put' ? {} : { attributes: COUNTER }
+    if (write.type === 'delete') return { replacesStored: true, applyTo: () => undefined }
+    const replacesStored = write.type === 'put' && !write.keepTtl
+    // Otherwise a stored key keeps its TTL, and a new one gets that of the step that creates it.
+    const expiresInMs = replacesStored ? write.ttlMs : createdTtlOf(steps)
+    const attributes = steps.at(-1)?.type === 'put' ? {} : { attributes: COUNTER }
+    return {
+      replacesStored,
+      applyTo: (stored) => {
+        const value = write.type === 'put' ? write.value : addToCounter(stored, write.by)
+        const left = replacesStored || stored === undefined ? expiresInMs : stored.expiresInMs
         return {
-          replacesStored: true,
-          applyTo: () => ({ value, revision: 0, ...expiry, ...attributes })
+          value,
+          revision: 0,
+          ...(left !== undefined && { expiresInMs: left }),
+          ...attributes
         }
       }
-      case 'delete':
-        return { replacesStored: true, applyTo: () => undefined }
-      default:
-        return {
-          replacesStored: false,
-          applyTo: (stored) => {
-            const value = addToCounter(stored, write.by)
-            const { ttlMs } = write
-            const created = ttlMs === undefined ? {} : { expiresInMs: ttlMs }
-            return { ...(stored ?? created), value, revision: 0, attributes: COUNTER }
-          }
-        }
     }
   }
 
@@ -89,15 +91,19 @@ export class PendingWrites {
     return [...this.#byName.values()].flatMap(({ steps }) => steps)
   }
 
-  /** Drops the earlier steps of the key, except those that a bound depends on. */
+  /** Drops the earlier steps of the key, except those that a bound or a kept TTL depends on. */
   #replace(write: Write): void {
     const name = nameOfKey(write.key)
     const steps = this.#byName.get(name)?.steps ?? []
-    steps.length = steps.findLastIndex((step) => step.type === 'increment' && hasBounds(step)) + 1
+    const bounded = steps.findLastIndex((step) => step.type === 'increment' && hasBounds(step)) + 1
+    steps.length = Math.max(bounded, keepsTtl(write) && createdTtlOf(steps) !== undefined ? 1 : 0)
     steps.push(write)
     this.#byName.set(name, { write, steps })
   }
 }
+
+const createdTtlOf = ([first]: readonly Write[]): number | undefined =>
+  first?.type === 'increment' ? first.ttlMs : undefined
 
 /** The effect of `before` and then `increment`, whatever the bounds. Throws not_a_number. */
 function combine(before: Write, { key, by, ttlMs }: Increment): Write {

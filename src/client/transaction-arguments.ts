@@ -4,12 +4,13 @@ import type { KeyResult } from '../base/protocol/result.ts'
 import type { Check, Counted, TxnOp } from './api.ts'
 import {
   COUNTER_OPTIONS,
+  checkExpiry,
   checkFence,
   checkIncrement,
   checkInteger,
   checkNames,
-  checkTtl,
-  checkValue
+  checkValue,
+  EXPIRY_OPTIONS
 } from './arguments.ts'
 import type { Key } from './key-api.ts'
 import { lockCheck } from './locks.ts'
@@ -28,7 +29,7 @@ export interface ParsedStep {
 }
 
 const WRITE_FIELDS = {
-  put: ['put', 'value', 'ttl'],
+  put: ['put', 'value', ...EXPIRY_OPTIONS],
   delete: ['delete'],
   increment: ['increment', 'by', ...COUNTER_OPTIONS]
 }
@@ -63,8 +64,7 @@ function parseStep<V>(
   switch (kind) {
     case 'put': {
       const value = checkValue(namespace.codec, input.value as V)
-      const ttl = input.ttl === undefined ? {} : { ttlMs: checkTtl(input.ttl) }
-      return { step: { type: 'put', key, value, ...ttl }, decode: decodeWriteResult }
+      return { step: { type: 'put', key, value, ...checkExpiry(input) }, decode: decodeWriteResult }
     }
     case 'delete':
       return { step: { type: 'delete', key }, decode: decodeWriteResult }

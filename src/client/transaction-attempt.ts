@@ -3,8 +3,15 @@ import { errorOf, type Failure, failure, invalid } from '../base/protocol/errors
 import { SCANNED_KEYS_MAX } from '../base/protocol/range-check.ts'
 import type { ReadRecord } from '../base/protocol/read.ts'
 import type { LockCheck, WorkCheck } from '../base/protocol/transaction.ts'
-import type { Check, CounterOptions, Fence, Tx } from './api.ts'
-import { COUNTER_OPTIONS, checkFence, checkIncrement, checkTtl, checkValue } from './arguments.ts'
+import type { Check, CounterOptions, ExpiryOptions, Fence, Tx } from './api.ts'
+import {
+  COUNTER_OPTIONS,
+  checkExpiry,
+  checkFence,
+  checkIncrement,
+  checkValue,
+  EXPIRY_OPTIONS
+} from './arguments.ts'
 import { CallbackWork } from './callback-work.ts'
 import { withCallers } from './callers.ts'
 import { checkVersion, INTERNALS } from './internals.ts'
@@ -314,11 +321,10 @@ export class TxView<V> implements Tx<V> {
     return this.#attempt.scan<V, T>(this.#namespace, options)
   }
 
-  put<T extends V>(key: Key, value: T, options?: { ttl?: number }): void {
-    if (options !== undefined) checkTxOptions('tx.put', options, ['ttl'])
-    const ttlMs = options?.ttl === undefined ? undefined : checkTtl(options.ttl)
+  put<T extends V>(key: Key, value: T, options?: ExpiryOptions): void {
+    if (options !== undefined) checkTxOptions('tx.put', options, EXPIRY_OPTIONS)
     const bytes = checkValue(this.#namespace.codec, value)
-    this.#attempt.writes.put(this.#namespace.fullKey(key), bytes, ttlMs)
+    this.#attempt.writes.put(this.#namespace.fullKey(key), bytes, checkExpiry(options))
   }
 
   delete(key: Key, ...more: unknown[]): void {

@@ -56,7 +56,7 @@ test('the reference defines each type that it uses', () => {
 
 test.each([
   ['ScanOptions', 'prefixes limit reverse keysOnly prefix start end consistency signal timeout'],
-  ['LeasedPutOptions', 'ttl retryOverloaded signal timeout ifRevision'],
+  ['LeasedPutOptions', 'retryOverloaded signal timeout ifRevision ttl keepTtl'],
   ['Lock', 'key token'],
   ['ConflictError', 'outcome retryable']
 ])('the section of %s names the members that it inherits', (name, members) => {

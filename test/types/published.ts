@@ -23,8 +23,11 @@ export interface KeyOptions extends CallOptions {
   retryOverloaded?: boolean | undefined
 }
 export interface GetOptions extends ReadOptions, KeyOptions {}
-export interface PutOptions extends KeyOptions, Condition {
+export interface ExpiryOptions {
   ttl?: number | undefined
+  keepTtl?: boolean | undefined
+}
+export interface PutOptions extends KeyOptions, Condition, ExpiryOptions {
   fence?: Fence
   lease?: never
 }
@@ -103,7 +106,7 @@ export interface Counted {
   readonly revision: number
 }
 export type Op<V> =
-  | { put: Key; value: V; ttl?: number | undefined }
+  | { put: Key; value: V; ttl?: number | undefined; keepTtl?: boolean | undefined }
   | { delete: Key }
   | {
       increment: Key
@@ -140,7 +143,7 @@ export interface Tx<V = unknown> {
   get<T extends V = V>(key: Key): Promise<T | undefined>
   getEntry<T extends V = V>(key: Key): Promise<Entry<T> | undefined>
   getMany<T extends V = V>(keys: readonly Key[]): Promise<(T | undefined)[]>
-  put<T extends V>(key: Key, value: T, options?: { ttl?: number | undefined }): void
+  put<T extends V>(key: Key, value: T, options?: ExpiryOptions): void
   delete(key: Key): void
   increment(key: Key, by?: number, options?: CounterOptions): void
   scan<T extends V = V>(
