@@ -87,7 +87,7 @@ const PROCESS_FOLDERS: Readonly<Record<string, ProcessFolder>> = {
     ],
     packages: ['chromium']
   },
-  deployment: { paths: [...PACKAGE, 'cluster/deploy/'], packages: ['prometheus'] },
+  deployment: { paths: [...PACKAGE, 'cluster/deploy/'], packages: ['libatomic1', 'prometheus'] },
   docs: { paths: ['README.md', 'docs/', 'test/docs/'], packages: ['chromium'] },
   files: {
     paths: src('layers/files', 'interfaces/s3', 'cli/files'),
@@ -112,6 +112,10 @@ const PROCESS_FOLDERS: Readonly<Record<string, ProcessFolder>> = {
   moments: { paths: [...HISTORY, 'test/simulation/history/'] },
   mqtt: { paths: src('layers/aedes') },
   node: { paths: src('node', 'core/auth', 'interfaces/backend', 'interfaces/queues'), shards: 2 },
+  'plain-machine': {
+    paths: [...PACKAGE, 'README.md', 'cluster/local/'],
+    packages: ['debootstrap']
+  },
   redis: { paths: REDIS },
   'redis-programs': {
     paths: REDIS,
@@ -228,6 +232,7 @@ function runtimePart(version: string): Part {
     ...step,
     command: ['node', 'test/with-node.ts', version, ...step.command],
     lengths: ['short'],
+    packages: ['libatomic1'],
     paths: [...PACKAGE, ...src('base/platform', 'base/transport', 'interfaces/http', 'node')]
   }
 }

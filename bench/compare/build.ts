@@ -86,12 +86,14 @@ function sharePackages(cwd: string, output: string): boolean {
   return true
 }
 
+const NODE_JS = /^node_modules\/(keymesh-node|node|node-(bin|darwin|linux|win)-.*)$/
+
 /** `PATH@VERSION` of every dependency in the lock file. All builds run on the same Node.js. */
 function lockedPackages(directory: string): string[] {
   const { packages } = JSON.parse(readFileSync(join(directory, 'package-lock.json'), 'utf8')) as {
     readonly packages: Readonly<Record<string, { readonly version?: string }>>
   }
   return Object.entries(packages)
-    .filter(([path]) => path !== '' && path !== 'node_modules/node')
+    .filter(([path]) => path.startsWith('node_modules/') && !NODE_JS.test(path))
     .map(([path, { version }]) => `${path}@${version}`)
 }

@@ -1,16 +1,16 @@
 # docker build -f cluster/deploy/Dockerfile -t keymesh .
 
-FROM node:26-bookworm-slim AS build
+FROM node:24-bookworm-slim AS build
 WORKDIR /keymesh
 COPY package.json package-lock.json .npmrc ./
+COPY scripts scripts
 # Native addons are prebuilt, so no install scripts are needed.
 RUN npm ci --ignore-scripts
 COPY tsconfig.json tsconfig.build.json ./
-COPY scripts scripts
 COPY src src
 RUN npm run build && npm prune --omit=dev --ignore-scripts
 
-FROM node:26-bookworm-slim
+FROM node:24-bookworm-slim
 WORKDIR /keymesh
 COPY --from=build /keymesh/node_modules node_modules
 COPY --from=build /keymesh/dist dist
