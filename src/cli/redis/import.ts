@@ -38,9 +38,10 @@ export async function importRedis(invocation: Invocation): Promise<CommandResult
   if (
     (args[0] !== undefined && values.get('from') !== undefined) ||
     values.get('key') !== undefined ||
-    values.get('format') !== undefined
+    values.get('format') !== undefined ||
+    values.get('strings') === true
   ) {
-    throw new InvalidOptions('--from cannot be combined with FILE, --key or --format')
+    throw new InvalidOptions('--from cannot be combined with FILE, --key, --format or --strings')
   }
   const address = parseSourceUrl(String(values.get('from') ?? args[0]), process.env.REDISCLI_AUTH)
   const dryRun = values.get('dryRun') === true

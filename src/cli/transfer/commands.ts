@@ -41,6 +41,7 @@ redis://HOST:PORT, copies the keys of a Redis server with their types and TTLs.`
     anyText('toPrefix', 'Q', 'prepend Q to each key; if --prefix is given, Q replaces P'),
     format('input format (default: detected from the content)'),
     setting('encoding', 'NAME', 'character encoding, such as windows-1252 (default UTF-8)'),
+    flag('strings', 'store text values as the client stores strings; not for exports'),
     flag('dryRun', 'check the input without connecting to the cluster')
   ]),
   examples: ['keymesh import --dry-run users.jsonl', 'keymesh import --to-prefix copy/ users.csv'],

@@ -1,4 +1,4 @@
-import { concatBytes, equalBytes } from '../../base/protocol/bytes.ts'
+import { concatBytes, equalBytes, utf8 } from '../../base/protocol/bytes.ts'
 import { loadHash } from '../../base/protocol/partitioning.ts'
 import { backendOf } from '../../client/keymesh.ts'
 import { toByteString } from '../../client/redis/byte-string.ts'
@@ -13,6 +13,7 @@ import { parseKeyPart } from '../input.ts'
 import { printMessage } from '../output.ts'
 import { formatCount, type Progress, withProgress } from '../progress.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
+import { MisreadText } from './misread-text.ts'
 import {
   checkSize,
   InvalidRecord,
@@ -49,6 +50,8 @@ export async function importFile(
         'FIELD'
     )
   }
+  const misread = reader.misread.warning()
+  if (misread !== undefined) printMessage(misread)
   const { replaced } = reader
   if (replaced > 0) {
     printMessage(
@@ -119,6 +122,7 @@ class RecordReader {
   replaced = 0
   readonly placements = new RedisPlacements()
   readonly stores = new ImportedStores()
+  readonly misread = new MisreadText()
   readonly ignoredFields = new Set<string>()
   /**
    * The position of the last value of each repeated key that has a line with an expiry. Its earlier
@@ -157,6 +161,7 @@ class RecordReader {
       if (record.isExpired) continue
       this.placements.add(record)
       this.stores.add(record)
+      if (record.redis === undefined) this.misread.add(record)
     }
     this.replaced = repeated.count()
     if (refused === 0) {
@@ -234,8 +239,10 @@ class RecordReader {
     }
     checkSize('key', moved.key)
     const redis = redisWritesOf(moved)
-    if (redis === undefined) checkSize('value', moved.value)
-    return { ...moved, redis, isExpired: false }
+    if (redis !== undefined) return { ...moved, redis, isExpired: false }
+    const isString = record.text !== undefined && this.#invocation.values.get('strings') === true
+    const value = checkSize('value', isString ? utf8(JSON.stringify(record.text)) : record.value)
+    return { ...moved, value, redis, isExpired: false }
   }
 
   #text(name: string): string | undefined {

@@ -41,6 +41,10 @@ export interface KeyRecord {
   readonly type: (typeof TYPES)[number] | undefined
   /** Whether the value continues the Redis value of an earlier line. */
   readonly appends: boolean
+  /** The value, if the row gives it as a string or a CSV cell, and not as a counter or encoded. */
+  readonly text: string | undefined
+  /** Whether the row has the columns of an exported CSV file, whose cells are the stored bytes. */
+  readonly mayBeExported: boolean
 }
 
 const CONTENT_ENCODING = new RegExp(CONTENT_ENCODING_PATTERN, 'u')
@@ -95,8 +99,18 @@ export function recordOf(row: Row, keyField: string | undefined, now: number): K
     refuse(`the value of a counter must be a safe integer, not ${quote(fields.value ?? '')}`)
   }
   const [key, value] = [checkSize('key', bytesOf(fields, 'key')), bytesOf(fields, 'value')]
-  return { key, value, expiresAt: expiryOf(fields, now), contentEncoding, type, appends }
+  const isPlain =
+    keyField === undefined && type !== 'counter' && !contentEncoding && !fields.valueBase64
+  const text = isPlain && hasTextValue(row) ? fields.value : undefined
+  const expiresAt = expiryOf(fields, now)
+  const mayBeExported = fields.valueBase64 !== undefined
+  return { key, value, expiresAt, contentEncoding, type, appends, text, mayBeExported }
 }
+
+const hasTextValue = (row: Row): boolean =>
+  Object.entries(row).some(
+    ([name, cell]) => typeof cell === 'string' && normalize(name) === 'value'
+  )
 
 export function checkSize(name: 'key' | 'value', bytes: Uint8Array): Uint8Array {
   const max = name === 'key' ? KEY_BYTES_MAX : VALUE_BYTES_MAX

@@ -1,5 +1,6 @@
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
+import { connect } from '../../../src/client/index.ts'
 import { BIN, runCommand } from '../../support/processes/command.ts'
 import { NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
 
@@ -47,4 +48,27 @@ test('import writes all lines or none, and export returns them', async () => {
   const piped = await runCommand([...whileLeased, '--prefix', 'b/0'], { environment })
   expect(piped.stdout.toString()).toBe('')
   expect(piped.stderr).toContain('keymesh: omitted 1 leased key\n')
+})
+
+test('with --strings, the client reads the values of the file', async () => {
+  await using sandbox = new NodeSandbox()
+  const node = sandbox.start('node', ['--bootstrap', '--partitions', '4'])
+  const url = await node.ready(READY_MS_MAX)
+  const environment = { KEYMESH_SEED: await node.listening(), KEYMESH_TIMEOUT: '60s' }
+  const keymesh = async (args: string[], stdin: string, code = 0): Promise<string> => {
+    const run = await runCommand(args, { environment, stdin })
+    expect(run.code, run.stderr).toBe(code)
+    return run.stderr
+  }
+  const values = ['1.10', 'null', '"quoted"', 'plain', '', 1.5, { a: '1' }]
+  const rows = values.map((value, i) => ({ key: `s/${i}`, value }))
+  await using kv = await connect({ seeds: environment.KEYMESH_SEED })
+  expect(await keymesh(['import'], JSON.stringify(rows))).toContain('"s/0", "s/1". ')
+  expect(await kv.get('s/0')).toBe(1.1)
+  expect(await keymesh(['import', '--strings'], JSON.stringify(rows))).not.toContain('s/0')
+  expect(await kv.getMany(rows.map(({ key }) => key))).toEqual(values)
+  await keymesh(['import', '--strings'], 'key,value\ns/csv,1.10\n')
+  expect(await kv.get('s/csv')).toBe('1.10')
+  const fromRedis = ['import', '--strings', '--from', `redis://${new URL(url).host}`]
+  expect(await keymesh(fromRedis, '', 2)).toContain('cannot be combined')
 })

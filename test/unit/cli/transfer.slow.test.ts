@@ -7,6 +7,7 @@ import type { Invocation } from '../../../src/cli/result.ts'
 import { CSV } from '../../../src/cli/transfer/csv.ts'
 import { importFile } from '../../../src/cli/transfer/import.ts'
 import { JSON_LINES } from '../../../src/cli/transfer/json.ts'
+import { MisreadText } from '../../../src/cli/transfer/misread-text.ts'
 import { fieldsOf, InvalidRecord, recordOf } from '../../../src/cli/transfer/record.ts'
 import { redisWritesOf } from '../../../src/cli/transfer/redis-values.ts'
 import { type ReadOptions, Source } from '../../../src/cli/transfer/source.ts'
@@ -121,6 +122,48 @@ test.each([
     signal: new AbortController().signal
   } as unknown as Invocation)
   expect(result.json()).toEqual({ ...counts, dryRun: true })
+})
+
+async function warnings(content: string): Promise<string> {
+  const file = join(directory, 'text')
+  writeFileSync(file, content)
+  await using source = await Source.open(file, new AbortController().signal)
+  const misread = new MisreadText()
+  for await (const line of await source.lines({})) misread.add(recordOf(line.parse(), undefined, 0))
+  return misread.warning() ?? ''
+}
+
+test.each(['1.10', 'true', 'null', ' 7', '[1]', '{}', '12345678901234567891'])(
+  'the text %j, which the client does not read as a string, is reported by its key',
+  async (value) => {
+    const row = JSON.stringify({ key: 'a/b', Value: value })
+    for (const file of [row, `[${row}]`, `key,value\na/b,"${value}"\n`]) {
+      expect(await warnings(file)).toMatch(/read 1 text value as JSON.*: "a\/b"\..* --strings/s)
+    }
+  }
+)
+
+test('other values, and what the client wrote before an export, are not reported', async () => {
+  const rows = [
+    ...['plain', '007', '1.2.3', '12e4567', 'nullable', '', 1.1, null].map((value) => ({ value })),
+    { value: '5', type: 'counter' },
+    { value: '5', contentEncoding: 'identity' },
+    { valueBase64: 'NQ==' }
+  ]
+  expect(await warnings(JSON.stringify(rows.map((row, key) => ({ key, ...row }))))).toBe('')
+  for (const { header, write } of [CSV, JSON_LINES]) {
+    const lines = ['1.10', 5, true, { a: 1 }].map((value, i) =>
+      write({ key: `${i}`, value: JSON.stringify(value) })
+    )
+    expect(await warnings(header + lines.join(''))).toBe('')
+  }
+})
+
+test('the report counts all such values, and names ten', async () => {
+  const lines = Array.from({ length: 5_000 }, (_, i) => `k${i},1.10\n`)
+  const warning = await warnings(`key,value\n${lines.join('')}`)
+  expect(warning).toContain('5,000 text values')
+  expect(warning.match(/"k\d+"/g)).toHaveLength(10)
 })
 
 test('whole rows keep all digits and leading zeros', async () => {

@@ -1,0 +1,41 @@
+import { isError } from '../../base/platform/errors.ts'
+import { losslessText } from '../../base/protocol/lossless-text.ts'
+import { jsonOrText } from '../../client/codecs.ts'
+import { formatCount } from '../progress.ts'
+import { type KeyRecord, quote } from './record.ts'
+
+const KEYS_SHOWN_MAX = 10
+/** Most text cannot be JSON, and a failed parse is slow. */
+const MAY_BE_JSON = /^\s*([-\d[{]|true|false|null)/
+const CLIENT_CODEC = jsonOrText()
+
+/** Finds text values, such as `1.10`, that the client would not read as strings. */
+export class MisreadText {
+  #count = 0
+  readonly #keys: string[] = []
+
+  add({ key, value, text, mayBeExported }: KeyRecord): void {
+    if (text === undefined || mayBeExported || !MAY_BE_JSON.test(text) || isString(value)) return
+    if (++this.#count <= KEYS_SHOWN_MAX) this.#keys.push(quote(losslessText(key)))
+  }
+
+  warning(): string | undefined {
+    if (this.#count === 0) return undefined
+    const keys = this.#keys.join(', ') + (this.#count > KEYS_SHOWN_MAX ? ', …' : '')
+    return (
+      `the client will read ${formatCount(this.#count, 'text value')} as JSON, as it reads ` +
+      `"1.10" as the number 1.1: ${keys}. To store text as strings, import with --strings, ` +
+      'unless the file is an export'
+    )
+  }
+}
+
+function isString(value: Uint8Array): boolean {
+  try {
+    return typeof CLIENT_CODEC.decode(value) === 'string'
+  } catch (error) {
+    // The text is a number with too many digits, or nested too deeply.
+    if (isError(error) && error.name === 'RangeError') return false
+    throw error
+  }
+}
