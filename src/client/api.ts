@@ -473,8 +473,9 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
   /** The clock, timers and random numbers of this client. */
   readonly runtime: Runtime
   /**
-   * Waits up to five seconds for calls in flight, releases all locks, and closes the connection for
-   * all namespaces. An open client keeps the process alive. Closing twice is harmless.
+   * Aborts the callbacks of `hold` and of workers, waits up to five seconds for them and for calls
+   * in flight, releases the locks, and closes the connection for all namespaces. An open client
+   * keeps the process alive. Closing twice is harmless.
    */
   close(): Promise<void>
 }

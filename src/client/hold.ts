@@ -44,7 +44,8 @@ const BUG_NAMES = /^(Assertion|Range|Reference|Syntax|Type)Error$/
 /**
  * Waits for the lock `key`, leases `value` to it under the same key, and calls `run`. If the lock
  * is lost or the cluster is unavailable, waits until `run` has ended, and starts again. Resolves
- * when `signal` aborts, the client closes, or `run` returns while it holds the lock.
+ * when `run` returns while it holds the lock. If `signal` aborts or the client closes, aborts
+ * `lock.signal`, keeps the lock until `run` has ended, and resolves.
  *
  * After a loss, any error of `run` counts as its effect, except the error of a bug, such as a
  * `TypeError` whose `cause` is not the abort. If the key is deleted, or overwritten without the
