@@ -53,3 +53,12 @@ test('a failed condition and wrong arguments reach the caller', async () => {
     expect(await db.orders.count()).toBe(0)
   })
 })
+
+test('the commit waits for a write whose validator takes time', async () => {
+  await simulate(SMALL, async ({ clients: [kv], sleep }) => {
+    const slow = schema.refine(() => sleep(50).then(() => true))
+    const db = await openTables(kv, { orders: defineTable({ schema: slow, key: 'id' }) })
+    await db.transaction((tx) => Promise.resolve(void tx.orders.insert({ id: 1, paid: 0 })))
+    expect(await db.orders.count()).toBe(1)
+  })
+})

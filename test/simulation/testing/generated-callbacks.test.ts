@@ -14,7 +14,16 @@ const KEYS = PREFIXES.flatMap((prefix) => [`${prefix}0`, `${prefix}1`])
 
 /** `at` selects one of the keys or prefixes of the step's task. */
 interface Step {
-  readonly type: 'get' | 'getMany' | 'scan' | 'put' | 'delete' | 'unused' | 'throw' | 'return'
+  readonly type:
+    | 'get'
+    | 'getMany'
+    | 'scan'
+    | 'put'
+    | 'delete'
+    | 'unused'
+    | 'pause'
+    | 'throw'
+    | 'return'
   readonly at: number
 }
 
@@ -38,6 +47,7 @@ interface Store {
   scan(options: { prefix: string }): AsyncIterable<{ readonly value: number }>
   put(key: string, value: number): void
   delete(key: string): void
+  pause(ms: number): Promise<void>
 }
 
 interface Run {
@@ -61,9 +71,18 @@ const stepsOf = (...types: Step['type'][]) =>
     maxLength: 6
   })
 const COMMON = ['get', 'get', 'getMany', 'scan', 'put', 'put', 'put', 'delete', 'return'] as const
+/** Reads twice with a pause between, so that it often sees half of another transaction. */
+const doubtful = fc
+  .tuple(stepsOf('get', 'scan', 'pause'), stepsOf('get', 'scan', 'pause'))
+  .map(([first, second]): Step[] => [
+    ...first,
+    { type: 'pause', at: 3 },
+    ...second,
+    { type: 'throw', at: 0 }
+  ])
 const callbacks = fc.record({
   prefixes: fc.shuffledSubarray(PREFIXES, { minLength: PREFIXES.length }),
-  main: stepsOf(...COMMON, 'unused', 'throw', 'throw'),
+  main: fc.oneof(stepsOf(...COMMON, 'unused', 'pause', 'throw'), doubtful),
   forgotten: fc.array(stepsOf(...COMMON), { maxLength: 2 }),
   delayMs: fc.nat(10)
 })
@@ -77,6 +96,7 @@ async function runTask(tx: Store, prefixes: readonly string[], steps: readonly S
     if (type === 'get') seen.push(await tx.get(key))
     else if (type === 'getMany') seen.push(...(await tx.getMany(keys)))
     else if (type === 'unused') void tx.get(key)
+    else if (type === 'pause') await tx.pause(5 * at)
     else if (type === 'put') tx.put(key, digest)
     else if (type === 'delete') tx.delete(key)
     else if (type === 'scan') {
@@ -117,7 +137,8 @@ async function runAlone(before: State, callback: Callback): Promise<[Answer, Sta
           }))
         ),
       put: (key, value) => void state.set(key, value),
-      delete: (key) => void state.delete(key)
+      delete: (key) => void state.delete(key),
+      pause: () => Promise.resolve()
     },
     callback
   )
@@ -145,7 +166,7 @@ async function runRound(simulation: Simulation, round: readonly Callback[]) {
       await sleep(callback.delayMs)
       const kv = clients[i % clients.length] as KeyMesh
       const calledAt = monotonic()
-      const run = (tx: Tx) => start(tx as Tx<number>, callback)[0]
+      const run = (tx: Tx) => start(Object.assign(tx as Tx<number>, { pause: sleep }), callback)[0]
       const answer = await answerOf(kv.transaction(run, { timeout: 120_000 }))
       return { callback, answer, calledAt, answeredAt: monotonic() }
     })
