@@ -41,6 +41,7 @@ const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M25',
+    detectedBy: 'test/unit/core/replication/writes/lock-waits.test.ts',
     description: 'a new leader reverses the queue of each lock',
     edits: [
       {

@@ -293,7 +293,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M113',
-    detectedBy: 'test/unit/core/two-phase-commit/coordinator.slow.test.ts',
+    detectedBy: 'test/unit/core/two-phase-commit/coordinator.test.ts',
     description: 'DECIDE is sent with the first vote, and forgets the other participants',
     edits: [
       {
@@ -305,7 +305,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M114',
-    detectedBy: 'test/unit/core/two-phase-commit/coordinator.slow.test.ts',
+    detectedBy: 'test/unit/core/two-phase-commit/coordinator.test.ts',
     description: 'DECIDE leaves no record',
     edits: [
       {
@@ -317,7 +317,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M115',
-    detectedBy: 'test/unit/core/two-phase-commit/coordinator.property.slow.test.ts',
+    detectedBy: 'test/unit/core/two-phase-commit/coordinator.property.test.ts',
     description: 'a refused DECIDE counts as an abort',
     edits: [
       {
