@@ -68,9 +68,13 @@ import { Namespace } from './namespace.ts'
 import { type CallContext, createCallContext } from './operations/call-context.ts'
 import type { LockManager } from './operations/locks/lock-manager.ts'
 import type { LockOutcome } from './operations/locks/lock-renewal.ts'
+import { WriteOrder } from './operations/order/write-order.ts'
 import { type ReadManyOutcome, readMany } from './operations/transactions/consistent-get.ts'
-import { type FencedOutcome, writeFenced } from './operations/transactions/fenced-write.ts'
-import { runTransaction } from './operations/transactions/transaction.ts'
+import {
+  asPlainWrite,
+  type FencedOutcome,
+  fencedTransaction
+} from './operations/transactions/fenced-write.ts'
 import type {
   StepResult,
   TransactionOutcome,
@@ -136,9 +140,11 @@ export function openKeyMesh<V = unknown>(
   defaults: Defaults,
   codec: Codec<V> = jsonOrText<V>()
 ): KeyMesh<V> {
+  const pending = new WaitGroup()
   const shared = {
     isClosed: false,
-    pending: new WaitGroup(),
+    pending,
+    writes: new WriteOrder(backend.context, pending),
     backend,
     locks: backend.context.locks,
     runtime: runtimeOf(backend.context),
@@ -152,6 +158,7 @@ interface SharedState {
   isClosed: boolean
   /** Running operations that consist of several requests; `close` waits for them. */
   readonly pending: WaitGroup
+  readonly writes: WriteOrder
   readonly locks: LockManager
   readonly runtime: Runtime
   readonly watches: ClientInternals<unknown>['watches']
@@ -454,16 +461,18 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
 
   async #sendWrite(operation: DataOperation, checked: CheckedOptions): Promise<KeyResult> {
     const { lease, fence = lease, signal } = checked
+    const { writes } = this.#shared
+    const limits = this.#limitsOf(checked)
     if (fence !== undefined) {
       const check = lockCheck(this.#namespace, fence)
       const change = { fence: lease ? leaseCheck(check, operation.key) : check, operation }
-      const options = { timeoutMs: checked.timeout ?? this.#defaults.timeoutMs }
       const start = (done: (outcome: FencedOutcome) => void): (() => void) =>
-        writeFenced(this.#context, change, options, done)
+        writes.transact(fencedTransaction(change), limits, (outcome) => done(asPlainWrite(outcome)))
       return (await this.#track(signal, start)).result
     }
-    const outcome = await this.#call({ kind: 'mutate', operation }, checked)
-    return outcome.result
+    const start = (done: OnOutcome<'mutate'>): (() => void) =>
+      writes.mutate(operation, limits, done)
+    return (await toPromise(signal, start, !limits.queues)).result
   }
 
   async #readMany(
@@ -486,7 +495,7 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
     const enclosing = enclosingAttempts(this.#context)
     for (const attempt of enclosing) attempt.beforeWrite([...steps, ...otherwise])
     const outcome = await this.#track(signal, (done: (outcome: TransactionOutcome) => void) =>
-      runTransaction(this.#context, request, { timeoutMs }, done)
+      this.#shared.writes.transact(request, { timeoutMs }, done)
     )
     for (const attempt of enclosing)
       attempt.afterWrite(outcome.committed ? steps : otherwise, outcome.results)
@@ -499,12 +508,17 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
 
   #call<Kind extends CallKind>(
     operation: CallOf<Kind>,
-    { signal, timeout, retryOverloaded = this.#defaults.retryOverloaded ?? true }: CheckedOptions
+    checked: CheckedOptions
   ): Promise<Extract<CallOutcome<Kind>, { ok: true }>> {
-    const timeoutMs = timeout ?? this.#defaults.timeoutMs
+    const limits = this.#limitsOf(checked)
     const start = (done: OnOutcome<Kind>): (() => void) =>
-      this.#context.call(operation, { timeoutMs, queues: retryOverloaded }, done)
-    return toPromise(signal, start, !retryOverloaded)
+      this.#context.call(operation, limits, done)
+    return toPromise(checked.signal, start, !limits.queues)
+  }
+
+  #limitsOf({ timeout, retryOverloaded }: CheckedOptions): { timeoutMs: number; queues: boolean } {
+    const queues = retryOverloaded ?? this.#defaults.retryOverloaded ?? true
+    return { timeoutMs: timeout ?? this.#defaults.timeoutMs, queues }
   }
 }
 

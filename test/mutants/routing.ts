@@ -1,5 +1,7 @@
 import type { Mutant } from './mutant.ts'
 
+const WRITE_ORDER = 'test/simulation/client/write-order.slow.test.ts'
+
 export const ROUTING_MUTANTS: readonly Mutant[] = [
   {
     id: 'M26',
@@ -31,6 +33,52 @@ export const ROUTING_MUTANTS: readonly Mutant[] = [
         file: 'src/client/routing/dispatch.ts',
         from: 'call.body ??= this.#encode(call, route)',
         to: 'if (call.ticket || !call.body) call.body = this.#encode(call, route)'
+      }
+    ]
+  },
+  {
+    id: 'M7701',
+    description: 'a write runs although its predecessor has not',
+    edits: [
+      {
+        file: 'src/core/state/predecessors.ts',
+        from: 'if (predecessors === undefined) return false',
+        to: 'if (predecessors === undefined || group > 0) return false'
+      }
+    ]
+  },
+  {
+    id: 'M7702',
+    description: 'an aborted predecessor counts as having run',
+    edits: [
+      {
+        file: 'src/core/state/predecessors.ts',
+        from: "result.type !== 'aborted' && ",
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M7703',
+    description: 'a commit in one entry ignores its predecessors',
+    detectedBy: WRITE_ORDER,
+    edits: [
+      {
+        file: 'src/core/state/one-entry-commit.ts',
+        from: 'isEarly ? BLOCKED',
+        to: 'isEarly && seq < 0 ? BLOCKED'
+      }
+    ]
+  },
+  {
+    id: 'M7704',
+    description: 'a transaction that reads does not wait for earlier writes of its keys',
+    detectedBy: WRITE_ORDER,
+    edits: [
+      {
+        file: 'src/client/operations/order/write-order.ts',
+        from: 'writesOf(steps).length === 0 || readsOf(steps).length > 0',
+        to: 'readsOf(steps).length < 0'
       }
     ]
   }

@@ -1,9 +1,9 @@
-import type { BarrierId } from './barrier.ts'
+import { BARRIERS_SINCE, type BarrierId } from './barrier.ts'
 import { ByteReader, ByteWriter, Malformed } from './bytes.ts'
-import { readSession, SESSION_BYTES, type SessionId, writeSession } from './ids.ts'
+import { type GroupId, readSession, SESSION_BYTES, type SessionId, writeSession } from './ids.ts'
 import { INTERNAL_CODECS, type InternalOperation } from './internal-operations.ts'
 import { DATA_CODECS, type DataOperation } from './key-operation.ts'
-import { COMMAND_BYTES_MAX } from './limits.ts'
+import { COMMAND_BYTES_MAX, TRANSACTION_OPERATIONS_MAX } from './limits.ts'
 import { LOCK_CODECS, type LockOperation } from './lock.ts'
 import { UnionCodec } from './operation-codec.ts'
 import { TRANSACT_CODEC, type TransactionOperation } from './transaction.ts'
@@ -23,7 +23,19 @@ export interface Command {
   readonly operation: Operation
   /** The write barrier that the sender holds. It needs cluster version 5. */
   readonly barrier?: BarrierId | undefined
+  /** The command is aborted unless these have run. It needs PREDECESSORS_SINCE. */
+  readonly predecessors?: readonly Predecessor[] | undefined
 }
+
+/** An earlier command of the same session, which writes one of the same keys in `group`. */
+export interface Predecessor {
+  readonly group: GroupId
+  readonly seq: number
+}
+
+export const PREDECESSORS_SINCE = 7
+/** One for each key in both branches of a transaction. */
+const PREDECESSORS_MAX = 2 * TRANSACTION_OPERATIONS_MAX
 
 export type Operation =
   | DataOperation
@@ -52,20 +64,26 @@ const CODEC = new UnionCodec<Operation>({
   }
 })
 const PLAIN_VERSION = 1
-const VERSION_WITH_BARRIER = 2
+/** The version of a command is PLAIN_VERSION plus these flags. */
+const HAS_BARRIER = 1
+const HAS_PREDECESSORS = 2
 
 /**
- * Layout: version u8 · session 16 bytes · seq, ackedUpTo, knownApplied varints · operation · in
- * version 2, the id of a barrier.
+ * Layout: version u8 · session 16 bytes · seq, ackedUpTo, knownApplied varints · operation ·
+ * optional id of a barrier · optional count, predecessors (group, seq).
  */
 export function encodeCommand(command: Command): Uint8Array {
-  const { operation, barrier } = command
+  const { operation, barrier, predecessors } = command
   const writer = new ByteWriter(CODEC.size(operation) + 64)
-  writer.u8(barrier === undefined ? PLAIN_VERSION : VERSION_WITH_BARRIER)
+  writer.u8(PLAIN_VERSION + (barrier ? HAS_BARRIER : 0) + (predecessors ? HAS_PREDECESSORS : 0))
   writeSession(writer, command.session)
   writer.varint(command.seq).varint(command.ackedUpTo).varint(command.knownApplied)
   CODEC.write(writer, operation)
   if (barrier !== undefined) writeSession(writer, barrier)
+  if (predecessors !== undefined) {
+    writer.varint(predecessors.length)
+    for (const { group, seq } of predecessors) writer.varint(group).varint(seq)
+  }
   return writer.finish()
 }
 
@@ -76,18 +94,29 @@ export function decodeCommand(bytes: Uint8Array): Command {
       `the command has ${bytes.length} bytes; the maximum is ${COMMAND_BYTES_MAX}`
     )
   const reader = new ByteReader(bytes)
-  const version = reader.u8()
-  if (version !== PLAIN_VERSION && version !== VERSION_WITH_BARRIER)
-    throw new Malformed('unknown command version')
+  const flags = reader.u8() - PLAIN_VERSION
+  if (flags & ~(HAS_BARRIER | HAS_PREDECESSORS)) throw new Malformed('unknown command version')
   const session = readSession(reader)
   const seq = reader.varint()
   const ackedUpTo = reader.varint()
   const knownApplied = reader.varint()
   const operation = CODEC.read(reader)
-  const barrier = version === VERSION_WITH_BARRIER ? readSession(reader) : undefined
+  let command: Command = { session, seq, ackedUpTo, knownApplied, operation }
+  if (flags & HAS_BARRIER) command = { ...command, barrier: readSession(reader) }
+  if (flags & HAS_PREDECESSORS) command = { ...command, predecessors: readPredecessors(reader) }
   reader.end()
-  const command = { session, seq, ackedUpTo, knownApplied, operation }
-  return barrier === undefined ? command : { ...command, barrier }
+  return command
+}
+
+function readPredecessors(reader: ByteReader): readonly Predecessor[] {
+  const length = reader.count(PREDECESSORS_MAX)
+  return Array.from({ length }, () => ({ group: reader.varint(), seq: reader.varint() }))
+}
+
+/** The cluster version that the command requires, apart from its operation. */
+export function headerSince({ barrier, predecessors }: Command): number {
+  if (predecessors !== undefined) return PREDECESSORS_SINCE
+  return barrier === undefined ? 1 : BARRIERS_SINCE
 }
 
 export function sessionOf(bytes: Uint8Array): SessionId | undefined {

@@ -243,6 +243,8 @@ export function readStoredResult(reader: ByteReader): KeyResult | StoredTransact
   return kind === RESULT.known ? readStoredTransaction(reader) : readKeyResultFields(reader, kind)
 }
 
+export const isAbort = (encoded: Uint8Array): boolean => encoded[0] === RESULT.aborted
+
 function readStoredTransaction(reader: ByteReader): StoredTransactionResult {
   return {
     type: 'known',

@@ -2,15 +2,18 @@ import { type Call, isMutation, mayApply } from './call.ts'
 
 /** While calls are in a lane, a timer is due this often, so that its delay measures a stall. */
 export const STALL_CHECK_MS = 100
-/** A timer that is this late shows that the process was too busy to send or to read. */
-export const STALL_MS_MIN = 20
+const STALL_MS_MIN = 20
+/** A stall makes the router visit all calls, which must take less time than the stall itself. */
+const STALL_MS_PER_CALL = 1 / 200
 /** After a longer stall, such as a suspended machine, an unsent call is too old to be sent. */
 const UNSENT_STALL_MS_MAX = 60_000
 /** With these limits, a call also times out if the process or the cluster is always busy. */
 const EXTENSIONS_MAX = 6
 const RESTARTS_MAX = 3
+/** How long a sign of a backlog counts. It must outlast the extension after a stall. */
+const BACKLOG_TIMEOUTS = 1.5
 /** A queued call is sent only if this fraction of its timeout remains to wait for the reply. */
-const REMAINING_SHARE_MIN = 1 / 4
+export const REMAINING_SHARE_MIN = 1 / 4
 /**
  * A refused write is sent again only if enough time is left for the reply: this share of its
  * timeout, and twice as long as a refusal takes, but at most REPLY_MS_MAX. A later attempt would
@@ -18,6 +21,10 @@ const REMAINING_SHARE_MIN = 1 / 4
  */
 const REPLY_SHARE = 1 / 10
 const REPLY_MS_MAX = 1_000
+
+/** Whether a timer is so late that the process has been too busy to send or to read. */
+export const isStall = (lateMs: number, calls: number): boolean =>
+  lateMs >= STALL_MS_MIN + calls * STALL_MS_PER_CALL
 
 /**
  * Keeps a burst of calls from ending in unknown outcomes. A write is not sent if no time is left
@@ -28,13 +35,17 @@ export class Deadlines {
   refusalMs = 0
   /** How long the latest reply to an accepted write took. */
   #replyMs = 0
-  /** When a write last succeeded that had used half of its timeout. */
-  #slowSuccessAt = Number.NEGATIVE_INFINITY
+  /** When a write last succeeded that had used half of its timeout, or a stall took that long. */
+  #backlogAt = Number.NEGATIVE_INFINITY
 
   onWritten(call: Call, sentAt: number, now: number): void {
     this.#replyMs = now - sentAt
     const isExtended = call.extensions + call.restarts > 0
-    if (isExtended || call.deadline - now < call.timeoutMs / 2) this.#slowSuccessAt = now
+    if (isExtended || call.deadline - now < call.timeoutMs / 2) this.#backlogAt = now
+  }
+
+  hasBacklog({ timeoutMs }: Call, now: number): boolean {
+    return now - this.#backlogAt < BACKLOG_TIMEOUTS * timeoutMs
   }
 
   isTooLateToDequeue(call: Call, now: number): boolean {
@@ -67,16 +78,16 @@ export class Deadlines {
     if (call.copies.length === 0 && stallMs > UNSENT_STALL_MS_MAX) return false
     call.deadline = deadline
     call.extensions++
+    if (stallMs >= call.timeoutMs / 2) this.#backlogAt = now
     return true
   }
 
   /**
-   * Restarts the timeout of a write in doubt while other slow writes succeed, which shows that the
-   * cluster is working through a backlog. Returns whether it has done so.
+   * Restarts the timeout of a write in doubt while the cluster is working through a backlog.
+   * Returns whether it has done so.
    */
   restartInBacklog(call: Call, now: number): boolean {
-    const hasBacklog = now - this.#slowSuccessAt < call.timeoutMs
-    if (!hasBacklog || call.restarts === RESTARTS_MAX) return false
+    if (!this.hasBacklog(call, now) || call.restarts === RESTARTS_MAX) return false
     if (!isQueuedWrite(call) || !mayApply(call)) return false
     call.deadline = now + call.timeoutMs
     call.restarts++

@@ -6,7 +6,7 @@ import type { CallOperation, Lane, RouterOptions } from './types.ts'
  * The default limit of concurrent plain calls, and that of pages. More would only queue on the
  * nodes.
  */
-const CONCURRENCY_MAX = 1_024
+export const CONCURRENCY_MAX = 1_024
 /**
  * Limits the concurrent calls of all transactions. Limiting transactions instead would not work: a
  * transaction can make a thousand calls, and a nested one could wait for its parent's slot.

@@ -7,6 +7,7 @@ import { decodeMergedReply } from '../../base/protocol/merged-scan.ts'
 import { decodeRead, isKnownExpired, type ObservedExpiry } from '../../base/protocol/read.ts'
 import type { Reply } from '../../base/protocol/request.ts'
 import {
+  isAbort,
   type KeyResult,
   type Result,
   readResult,
@@ -14,7 +15,7 @@ import {
 } from '../../base/protocol/result.ts'
 import { decodeScanPage, type ScanEntry, type ScanPage } from '../../base/protocol/scan.ts'
 import type { TransactionRef } from '../../base/protocol/transaction.ts'
-import { type Call, consistencyOf, type GroupRoute, minAppliedOf } from './call.ts'
+import { type Call, consistencyOf, type GroupRoute, minAppliedOf, OUT_OF_ORDER } from './call.ts'
 import { causeOf, groupOf, resultsOf } from './transaction-plan.ts'
 import type { CallOf, CallOutcome, ObservedGroup, ScannedGroup } from './types.ts'
 
@@ -22,8 +23,10 @@ export const decodeResult = (body: Uint8Array): Result => decodeWhole(body, read
 
 export function readMutation(
   { applied, body }: Reply,
-  { group }: GroupRoute
+  { group }: GroupRoute,
+  { followed }: Call
 ): CallOutcome<'mutate'> {
+  if (followed !== undefined && isAbort(body)) return { ok: false, failure: OUT_OF_ORDER }
   const result = decodeWhole(body, readStoredResult)
   if (result.type === 'known') throw new Malformed('a write got the result of a transaction')
   return { ok: true, kind: 'mutate', result, group, applied }
@@ -176,6 +179,7 @@ export function readTransaction(
       return { ok: true, kind: 'transact', id, decision, groups }
     }
     case 'aborted': {
+      if (call.followed !== undefined) return { ok: false, failure: OUT_OF_ORDER }
       const decision = { type: 'aborted', why: causeOf(call.plan, result.why) } as const
       return { ok: true, kind: 'transact', id, decision, groups: [anchor] }
     }

@@ -1,13 +1,15 @@
 import type { Random } from '../../base/platform/random.ts'
 import { type GroupId, hex, type SessionId } from '../../base/protocol/ids.ts'
 
-/** The sequence number of one mutation. It is live from `Session.begin` to `Session.end`. */
+/** The sequence number of one mutation. It is live while it has users. */
 export interface Ticket {
   readonly session: Session
   readonly seq: number
   readonly groups: readonly GroupId[]
   /** Up to this sequence number, the session has no unfinished mutation in any of `groups`. */
   readonly ackedUpTo: number
+  /** The mutation itself, and those that need its result because they name it as a predecessor. */
+  users: number
 }
 
 interface LastCommand {
@@ -60,7 +62,7 @@ export class Session {
       else live.add(seq)
       ackedUpTo = Math.min(ackedUpTo, this.#ackedIn(group))
     }
-    return { session: this, seq, groups, ackedUpTo }
+    return { session: this, seq, groups, ackedUpTo, users: 1 }
   }
 
   /**
@@ -76,9 +78,10 @@ export class Session {
     return knownApplied
   }
 
-  /** Releases the sequence number. The mutation must not be sent again afterwards. */
-  end({ seq, groups }: Ticket): void {
-    for (const group of groups) this.#live.get(group)?.delete(seq)
+  /** Ends one use of the ticket. That user must not send its mutation again. */
+  end(ticket: Ticket): void {
+    if (--ticket.users > 0) return
+    for (const group of ticket.groups) this.#live.get(group)?.delete(ticket.seq)
   }
 
   #ackedIn(group: GroupId): number {

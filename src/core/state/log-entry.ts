@@ -1,7 +1,6 @@
-import { BARRIERS_SINCE } from '../../base/protocol/barrier.ts'
 import { ByteReader, ByteWriter, Malformed } from '../../base/protocol/bytes.ts'
 import type { Command } from '../../base/protocol/command.ts'
-import { decodeCommand } from '../../base/protocol/command.ts'
+import { decodeCommand, headerSince } from '../../base/protocol/command.ts'
 import {
   ATTRIBUTES_SINCE,
   commandSince,
@@ -159,7 +158,7 @@ export function checkEntry(bytes: Uint8Array, version = PROTOCOL_VERSION): void 
   const commands = takeCommands(bytes, body)
   for (const command of isOlderVersion(version) ? commands : []) {
     if (command === undefined) continue
-    if (Math.max(commandSince(command.operation), command.barrier ? BARRIERS_SINCE : 1) > version)
+    if (Math.max(commandSince(command.operation), headerSince(command)) > version)
       throw new Malformed(
         `version ${version} does not support this ${command.operation.type} command`
       )

@@ -2,6 +2,7 @@ import type { Command, Operation } from '../../base/protocol/command.ts'
 import type { Result } from '../../base/protocol/result.ts'
 import type { Part, TransactionId } from '../../base/protocol/transaction.ts'
 import type { CommandContext } from './keys.ts'
+import { isOutOfOrder } from './predecessors.ts'
 import type { Admission, ApplyResult, StateMachine } from './state-machine.ts'
 import type { Evaluation } from './transactions.ts'
 import { BLOCKED, COMMITTED, UNDECIDABLE } from './transactions.ts'
@@ -34,7 +35,10 @@ export function commitInOneEntry(
     admissions.push(admission)
     state.history.beginCommand(command)
   }
-  const result = run(command, operation, states, admissions)
+  const isEarly = states.some(({ group }, i) =>
+    isOutOfOrder(command, group, (admissions[i] as Admission).session)
+  )
+  const result = isEarly ? BLOCKED : run(command, operation, states, admissions)
   states[0]?.storeResult(admissions[0] as Admission, seq, result)
   // Store a result in the other partitions too. Otherwise a late PREPARE of another attempt would
   // prepare its part again, find the anchor committed, and apply the part twice.

@@ -28,6 +28,7 @@ import { NOT_A_PARTITION, NOT_SYSTEM } from './misplaced-commands.ts'
 import type { MultisetHash } from './multiset-hash.ts'
 import { isDecision, type SessionEnd, type SessionOperation } from './operation-kinds.ts'
 import { isExpiry, type Parts, runBackup, runExpiry, runLock } from './partition-commands.ts'
+import { isOutOfOrder } from './predecessors.ts'
 import { runEvaluation } from './redis/batches.ts'
 import { ChunkedWrite, runsBesideChunks } from './redis/chunked-write.ts'
 import type { RedisDatabases } from './redis/databases.ts'
@@ -44,7 +45,7 @@ import {
 import { entryStamp, PartitionStamps } from './stamps.ts'
 import { type StateLimits, VersionedLimits } from './state-limits.ts'
 import { runDecision, runTransaction } from './transaction-commands.ts'
-import { type Blocked, type Blocker, Transactions } from './transactions.ts'
+import { BLOCKED, type Blocked, type Blocker, Transactions } from './transactions.ts'
 
 /** Except with `result`, the command did not run and no result is stored. */
 export type ApplyResult =
@@ -459,7 +460,7 @@ export class StateMachine {
       return this.#endSessions(command.session, operation)
     const admission = this.admit(command)
     if ('type' in admission) return admission
-    const result = barred ?? this.#execute(command, operation, admission.context)
+    const result = barred ?? this.#execute(command, operation, admission)
     if ('by' in result) return { type: 'blocked', by: result.by }
     // Store only final results. A retry of an undecided transaction is recognized by its prepared
     // state instead.
@@ -512,8 +513,12 @@ export class StateMachine {
   #execute(
     command: Command,
     operation: SessionOperation,
-    context: CommandContext
+    { session, context }: Admission
   ): Result | Blocked {
+    // A step that is repeated must not abort a transaction that has already passed this check.
+    const isEarly = isOutOfOrder(command, this.group, session)
+    if (isEarly && !(this.transactions.part(command) ?? this.transactions.record(command)))
+      return BLOCKED
     if (isDataOperation(operation))
       return this.#writeUnlessBlocked(operation.key, () => this.#keys.apply(operation, context))
     switch (operation.type) {

@@ -45,6 +45,7 @@ import { TtlWorkload } from '../workloads/ttl.ts'
 import { verifyIdempotentWorkload } from '../workloads/verify-idempotent.ts'
 import { WatchWorkload } from '../workloads/watches.ts'
 import { checkNobodyStarves } from '../workloads/wide-transactions.ts'
+import { WriteOrderWorkload } from '../workloads/write-order.ts'
 import { type Caller, clientCaller, HttpCaller, withChecks } from './callers.ts'
 import { checkDatesFollowClocks } from './dates.ts'
 import { Firewalls } from './firewalls.ts'
@@ -152,6 +153,7 @@ class SeedScenario {
   readonly #followerReads: FollowerReadWorkload | undefined
   readonly #locks: LockWorkload | undefined
   readonly #loggedLocks: LoggedLockWorkload | undefined
+  readonly #writeOrder: WriteOrderWorkload | undefined
   readonly #historyMode: HistoryMode
   readonly #moments: HistoryWorkload | undefined
   #working = true
@@ -188,6 +190,7 @@ class SeedScenario {
     this.#followerReads = this.#drawWorkload(FollowerReadWorkload, 'glances', 'glancers')
     this.#locks = this.#drawWorkload(LockWorkload, 'locksmiths')
     this.#loggedLocks = this.#drawWorkload(LoggedLockWorkload, 'logged locks')
+    this.#writeOrder = this.#drawWorkload(WriteOrderWorkload, 'write order')
     this.#moments =
       mode === 'off' ? undefined : new HistoryWorkload(this.#cluster, this.#shape.partitions)
     this.#keys = Array.from({ length: 1 + this.#random.below(6) }, (_, i) => `key${i}`)
@@ -218,6 +221,7 @@ class SeedScenario {
       this.#transactions,
       this.#followerReads,
       this.#staleReads,
+      this.#writeOrder,
       this.#moments
     ].filter((workload) => workload !== undefined)
   }
@@ -270,6 +274,7 @@ class SeedScenario {
     this.#stableKeys?.start()
     this.#backups?.start()
     this.#staleReads?.start()
+    this.#writeOrder?.start()
     this.#moments?.start()
     // Some runs inject faults during bootstrap.
     if (this.#random.below(3) === 0) this.#swarm.startNow()
@@ -395,6 +400,7 @@ class SeedScenario {
     if (unread.length > 0)
       throw new Violation(`${unread.length} final reads failed after the faults ended`)
     this.#sets?.check()
+    this.#writeOrder?.check()
     this.#locks?.check()
     this.#transactions?.check()
     this.#watchers?.check()

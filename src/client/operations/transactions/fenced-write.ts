@@ -36,10 +36,14 @@ export function writeFenced(
   options: RequestOptions,
   done: (outcome: FencedOutcome) => void
 ): Cancel {
-  return runTransaction(context, fencedTransaction(change), options, (outcome) => {
-    const result = outcome.ok ? undefined : RESULTS[outcome.failure.code]
-    done(result ? { ok: true, result, groups: outcome.groups ?? [] } : fencedOutcome(outcome))
-  })
+  const request = fencedTransaction(change)
+  return runTransaction(context, request, options, (outcome) => done(asPlainWrite(outcome)))
+}
+
+/** Like `fencedOutcome`, but with the results that a write without a fence would have. */
+export function asPlainWrite(outcome: TransactionOutcome): FencedOutcome {
+  const result = outcome.ok ? undefined : RESULTS[outcome.failure.code]
+  return result ? { ok: true, result, groups: outcome.groups ?? [] } : fencedOutcome(outcome)
 }
 
 /**

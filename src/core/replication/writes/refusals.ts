@@ -1,4 +1,5 @@
-import type { Operation } from '../../../base/protocol/command.ts'
+import { headerSince, type Operation } from '../../../base/protocol/command.ts'
+import { upgradeRequiredMessage } from '../../../base/protocol/formats.ts'
 import { SEALED_RETRY_MS } from '../../../base/protocol/rejection-reason.ts'
 import { type GuardedReplica, lostRowRefusal } from '../partition/lost-rows.ts'
 import type { Write } from '../partition/write.ts'
@@ -16,6 +17,7 @@ type RefusingReplica = WrittenPartition &
 export interface RefusalDeps extends SpaceDeps {
   /** Returns a rejection message if the cluster's version or nodes do not allow `operation`. */
   checkOperation(operation: Operation): string | undefined
+  clusterVersion(): number
 }
 
 export const SEALED = rejected(
@@ -39,6 +41,9 @@ export function refusalOf(
   const { log, writes } = replica
   const problem = deps.checkOperation(operation)
   if (problem !== undefined) return rejected('too_few_nodes', problem)
+  const since = headerSince(command)
+  if (since > 1 && since > deps.clusterVersion())
+    return rejected('too_few_nodes', upgradeRequiredMessage(since, deps.clusterVersion()))
   // A step of two-phase commit is aborted by the state machine, which knows a repeated one.
   if (replica.state.barriers.isSealedAgainst(command) && !('work' in operation)) return SEALED
   return (

@@ -44,7 +44,7 @@ interface GroupEffects {
  * bounds. On a standby, the sum continues from the value that the copier wrote.
  *
  * A sequence number takes effect on its first appearance, unless the session has already
- * acknowledged it or the command is rejected.
+ * acknowledged it, or the command is rejected or has come before its predecessor.
  *
  * The log decides whether a copier's write may take effect: its seal must not have ended. Such a
  * write may still abort. Whichever outcome the replica reports, its state must show it at the same
@@ -125,6 +125,10 @@ function replaceCounters(
   const { counters, copies } = effects
   for (const { key } of batchWritesOf(command)) counters.set(textOf(key), undefined)
   const own = copierWritesOf(command)
+  if (own.length === 0 && singleWriteOf(command.operation) === undefined) {
+    for (const { writes } of partsOf(command.operation))
+      for (const { key } of writes) counters.set(textOf(key), undefined)
+  }
   if (own.length === 0 && copies.size === 0) return []
   const named = [...own, ...(copies.get(transactionName(command)) ?? [])]
   const keys = named.map(({ key }) => textOf(key))
@@ -186,7 +190,7 @@ function totalAfterCopy(write: DataOperation): number | undefined {
 
 function takesEffect(
   sessions: Map<SessionId, SessionModel>,
-  { session, seq, ackedUpTo }: Command,
+  { session, seq, ackedUpTo, predecessors }: Command,
   answer: ApplyResult | undefined
 ): boolean {
   let known = sessions.get(session)
@@ -201,7 +205,7 @@ function takesEffect(
   known.seen.add(seq)
   if (isRejected) return false
   known.ackedUpTo = Math.max(known.ackedUpTo, ackedUpTo)
-  return true
+  return !(predecessors && answer?.type === 'result' && answer.result.type === 'aborted')
 }
 
 function count(

@@ -33,6 +33,16 @@ test('a burst that outlasts its timeout writes the calls that have a slot', () =
   expect([cluster.outcome(3), cluster.outcome(4)]).toMatchObject([ADVISED, ADVISED])
 })
 
+test('a write asks again if the cluster is still slow after a long stall', () => {
+  const cluster = warmCluster()
+  setRoundTrip(cluster, 2_000)
+  cluster.put(2, 'key', 300)
+  setRoundTrip(cluster, 0)
+  cluster.stall(500)
+  cluster.run(1_000)
+  expect(cluster.outcome(2)).toMatchObject({ ok: true })
+})
+
 test('a write is not sent long after its timeout', () => {
   const cluster = new ModelCluster('scenario')
   cluster.start()
@@ -47,7 +57,7 @@ test('a call times out in a process that always stalls', () => {
   const cluster = warmCluster()
   for (const node of NODES) cluster.frozen.add(node)
   cluster.put(2, 'key', 300)
-  for (let i = 0; i < 20; i++) {
+  for (let i = 0; i < 40; i++) {
     cluster.stall(200)
     cluster.run(201)
   }

@@ -1,0 +1,169 @@
+import { expect, test } from 'vitest'
+import { PREDECESSORS_SINCE } from '../../../src/base/protocol/command.ts'
+import type { KeyMesh } from '../../../src/client/api.ts'
+import {
+  errorOf,
+  keyIn,
+  LOG_COUNTS,
+  ONE_NODE,
+  type Program,
+  runProgram
+} from '../../support/simulation/program.ts'
+
+const ONE_LOG = { ...ONE_NODE, logs: 1 }
+const LARGE = 'x'.repeat(300_000)
+const upTo = (count: number): number[] => Array.from({ length: count }, (_, i) => i + 1)
+const SHAPES = LOG_COUNTS.flatMap((logs) =>
+  [PREDECESSORS_SINCE - 1, PREDECESSORS_SINCE].map((version) => ({ logs, version }))
+)
+
+function expectRising(results: readonly { readonly revision?: number }[]): void {
+  const revisions = results.map(({ revision }) => revision as number)
+  expect(revisions).toEqual([...new Set(revisions)].sort((a, b) => a - b))
+}
+
+/** Lets the client learn the leaders, and makes a round trip to them take `ms`. */
+async function moveAway({ cluster, clients: [kv] }: Program, ms: number): Promise<void> {
+  await kv.batch([0, 1, 2, 3].map((partition) => ({ delete: keyIn(partition, 'warm') })))
+  const nodes = cluster.nodes.map(({ name }) => name)
+  cluster.network.shape([cluster.clients[0]?.name as string], nodes, {
+    delayMs: ms / 2,
+    bytesPerMs: 1e6,
+    bufferBytes: 1e8
+  })
+}
+
+test.each(SHAPES)('all kinds of writes keep their order: %o', async (shape) => {
+  await runProgram('mix', { ...ONE_NODE, ...shape }, async ({ clients: [kv] }) => {
+    const key = keyIn(2, 'shop/')
+    const fence = await kv.lock(keyIn(1, 'lock'), { ttl: 60_000 })
+    const lease = await kv.lock(key, { ttl: 60_000 })
+    const [shop, name] = [kv.namespace('shop/'), key.slice('shop/'.length)]
+    const other = keyIn(0, 'other')
+    const results = await Promise.all([
+      kv.put(key, LARGE),
+      shop.delete(name),
+      kv.increment(key, 1, { fence }),
+      kv
+        .batch([{ put: other, value: LARGE }, { increment: new TextEncoder().encode(key) }])
+        .then(([, counted]) => counted),
+      shop.touch(name, 60_000),
+      kv.put(key, 10, { lease }),
+      kv
+        .txn({ if: [{ key, value: 10 }], ops: [{ get: other }, { put: key, value: 20 }] })
+        .then((outcome) => (outcome.committed ? outcome.results[1] : {})),
+      kv.increment(key)
+    ])
+    expectRising(results)
+    expect(results).toMatchObject([
+      {},
+      { existed: true },
+      { value: 1 },
+      { value: 2 },
+      {},
+      {},
+      {},
+      {}
+    ])
+    expect(await kv.get(key)).toBe(21)
+  })
+})
+
+test('small writes do not overtake large ones that wait at the leader', async () => {
+  await runProgram('drafts', ONE_LOG, async ({ clients: [kv] }) => {
+    const keys = upTo(20).map((i) => `draft/${i}`)
+    const discard = (key: string, i: number): Promise<unknown> =>
+      i % 2 === 0 ? kv.delete(key) : kv.batch([{ delete: key }, { delete: `${key}/notes` }])
+    await Promise.all(keys.flatMap((key, i) => [kv.put(key, LARGE), discard(key, i)]))
+    expect(await kv.count({ prefix: 'draft/' })).toBe(0)
+  })
+})
+
+const PIPELINED: Record<string, (kv: KeyMesh, i: number) => Promise<{ revision: number }>> = {
+  puts: (kv, i) => kv.put('key', i),
+  'large puts': (kv, i) => kv.put('key', `${i}`.repeat(20_000)),
+  increments: (kv) => kv.increment('key'),
+  batches: async (kv, i) =>
+    (await kv.batch([{ put: `order:${i}`, value: i }, { increment: 'key' }]))[1]
+}
+
+test.each(Object.entries(PIPELINED))('64 %s of a key share round trips', async (_, write) => {
+  await runProgram('pipeline', ONE_LOG, async (program) => {
+    const { clients, runtime } = program
+    await moveAway(program, 200)
+    const start = runtime.now()
+    expectRising(await Promise.all(upTo(64).map((i) => write(clients[0], i))))
+    expect(runtime.now() - start).toBeLessThan(400)
+  })
+})
+
+test('a write that fails does not stop the later ones', async () => {
+  await runProgram('failures', ONE_LOG, async ({ clients: [kv] }) => {
+    const take = () => kv.batch([{ increment: 'stock', by: -2, min: 0 }, { increment: 'sold' }])
+    const calls = [kv.put('stock', 3), take(), take(), kv.put('stock', 0, { ifRevision: 0 })]
+    const codes = Promise.all(calls.map(errorOf))
+    expect(await kv.increment('stock', 10)).toMatchObject({ value: 11 })
+    expect((await codes).slice(2)).toMatchObject([{ code: 'out_of_bounds' }, { code: 'conflict' }])
+  })
+})
+
+test('the writes of a key keep their order and their pipelining across a failover', async () => {
+  await runProgram('failover', { logs: 1 }, async (program) => {
+    const { cluster, clients, runtime } = program
+    await moveAway(program, 100)
+    const calls: Promise<{ value: number }>[] = []
+    for (const node of cluster.nodes) {
+      for (let i = 0; i < 200; i++) {
+        calls.push(clients[0].increment('key', 1, { timeout: 10_000 }))
+        if (i === 50) node.kill()
+        await runtime.sleep(10)
+      }
+      node.boot()
+      await runtime.sleep(3_000)
+    }
+    expect((await Promise.all(calls)).map(({ value }) => value)).toEqual(upTo(600))
+  })
+})
+
+test('a write that waits obeys its own timeout and signal, and delays no other key', async () => {
+  const options = { ...ONE_LOG, version: PREDECESSORS_SINCE - 1 }
+  await runProgram('waiting', options, async (program) => {
+    const [kv] = program.clients
+    await moveAway(program, 1_000)
+    const aborter = new AbortController()
+    const first = kv.put('key', 1)
+    const late = errorOf(kv.put('key', 2, { timeout: 300 }))
+    const aborted = errorOf(kv.put('key', 3, { signal: aborter.signal }))
+    const last = kv.increment('key')
+    aborter.abort('enough')
+    const start = program.runtime.now()
+    expect(await aborted).toBe('enough')
+    const other = kv.put('other', 1)
+    expect(await late).toMatchObject({ code: 'unavailable', message: /an earlier write/ })
+    expect(program.runtime.now() - start).toBeLessThan(400)
+    await Promise.all([first, other])
+    expect(program.runtime.now() - start).toBeLessThan(1_500)
+    expect(await last).toMatchObject({ value: 2 })
+  })
+})
+
+test('close waits for the writes that wait', async () => {
+  const options = { ...ONE_LOG, version: PREDECESSORS_SINCE - 1 }
+  await runProgram('close', options, async ({ clients: [kv, other] }) => {
+    const puts = Promise.all(upTo(5).map((i) => kv.put('key', i)))
+    await Promise.all([kv.close(), puts])
+    expect(await other.get('key')).toBe(5)
+  })
+})
+
+test('a burst on one key is refused in part, and leaves no outcome unknown', async () => {
+  await runProgram('burst', ONE_LOG, async (program) => {
+    const [kv] = program.clients
+    await moveAway(program, 400)
+    const calls = upTo(4_000).map(() => errorOf(kv.increment('key', 1, { timeout: 1_000 })))
+    const errors = (await Promise.all(calls)).filter((error) => error instanceof Error)
+    expect(new Set(errors.map((error) => Object(error).code))).toEqual(new Set(['overloaded']))
+    expect(await kv.get('key')).toBe(4_000 - errors.length)
+    expect(errors.length).toBeLessThan(2_000)
+  })
+})

@@ -1,0 +1,157 @@
+import type { Cancel } from '../../../src/base/platform/clock.ts'
+import { WaitGroup } from '../../../src/base/platform/wait-group.ts'
+import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import type { Failure } from '../../../src/base/protocol/errors.ts'
+import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
+import { LARGE_WRITE_BYTES } from '../../../src/base/protocol/limits.ts'
+import type { KeyResult } from '../../../src/base/protocol/result.ts'
+import { WriteOrder } from '../../../src/client/operations/order/write-order.ts'
+import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
+import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import type { Process } from '../../../src/testing/simulation/simulator.ts'
+import { Violation } from '../../../src/testing/simulation/violation.ts'
+import { checkWriteOrder, type OrderedWrite } from '../checkers/write-order.ts'
+import { routerContext } from '../harness/callers.ts'
+import { hasDefaultLimits } from '../harness/shape.ts'
+import { type ShapedDeps, Workers, type Workload } from '../harness/workers.ts'
+
+const TIMEOUT_MS = 4_000
+const SERIES_EVERY_MS = 1_000
+const WRITES_MAX = 12
+const PAUSE_MS_MAX = 40
+
+/** The writes of a few new keys by one process. */
+interface Series {
+  readonly process: Process
+  readonly order: WriteOrder
+  readonly keys: readonly Uint8Array[]
+  /** What each call has done, in the order of the calls. */
+  readonly effects: (readonly OrderedWrite[])[]
+  unfinished: number
+}
+
+type Done = (effects: readonly OrderedWrite[]) => void
+
+/**
+ * Goal: a client's writes to a key take effect in the order in which they were made. Method: a
+ * client makes a series of writes and transactions on a few keys, without waiting for any.
+ */
+export class WriteOrderWorkload implements Workload {
+  readonly #workers: Workers
+  readonly #clients: readonly SimulatedClient[]
+  readonly #hasLargeValues: boolean
+  readonly #series: Series[] = []
+
+  constructor(cluster: SimulatedCluster, deps: ShapedDeps) {
+    this.#workers = new Workers([], deps)
+    this.#clients = cluster.clients
+    this.#hasLargeValues = hasDefaultLimits(deps.shape)
+  }
+
+  get calls(): number {
+    return this.#workers.calls
+  }
+
+  get inFlight(): number {
+    return this.#series.reduce((sum, one) => sum + (one.process.alive ? one.unfinished : 0), 0)
+  }
+
+  start(): void {
+    this.#workers.every(SERIES_EVERY_MS, () => this.#begin())
+  }
+
+  stop(): void {
+    this.#workers.isRunning = false
+  }
+
+  check(): void {
+    for (const [n, { keys, effects }] of this.#series.entries()) {
+      for (const [i, key] of keys.entries()) {
+        const violation = checkWriteOrder(effects.flat().filter((it) => it.operation.key === key))
+        if (violation !== undefined) throw new Violation(`the order of ${n}/${i}: ${violation}`)
+      }
+    }
+  }
+
+  #begin(): void {
+    const { random } = this.#workers
+    const { process, router } = this.#workers.oneOf(this.#clients)
+    const order = new WriteOrder(routerContext(router), new WaitGroup())
+    const keyOf = (_: unknown, i: number) => utf8(`order/${this.#series.length}/${i}`)
+    const keys = Array.from({ length: 1 + random.below(3) }, keyOf)
+    const series = { process, order, keys, effects: [], unfinished: 2 + random.below(WRITES_MAX) }
+    this.#series.push(series)
+    const next = (left: number): void => {
+      this.#call(series)
+      if (left === 1) return
+      if (random.below(3) > 0) next(left - 1)
+      else process.timers.after(random.below(PAUSE_MS_MAX), () => next(left - 1))
+    }
+    process.timers.soon(() => next(series.unfinished))
+  }
+
+  #call(series: Series): void {
+    const { random } = this.#workers
+    const { keys, effects, process } = series
+    const isSingle = random.below(3) > 0
+    const first = this.#workers.oneOf(keys)
+    const others = isSingle ? [] : keys.filter((key) => key !== first && random.below(2) === 0)
+    const writes = [first, ...others].map((key) => this.#drawWrite(key, isSingle))
+    // The process may die before the outcome.
+    const index = effects.push(unknown(writes)) - 1
+    const done: Done = (known) => {
+      effects[index] = known
+      series.unfinished--
+    }
+    this.#workers.calls++
+    const cancel = (isSingle ? mutate : transact)(series.order, writes, done, random.below(3) === 0)
+    if (random.below(30) === 0) process.timers.after(random.below(PAUSE_MS_MAX), cancel)
+  }
+
+  #drawWrite(key: Uint8Array, isSingle: boolean): DataOperation {
+    const { random } = this.#workers
+    const drawn = random.below(12)
+    if (drawn < 5) return { type: 'increment', key, by: 1 + random.below(3) }
+    if (drawn < 7) return { type: 'delete', key }
+    if (drawn < 8 && isSingle) return { type: 'touch', key }
+    const isLarge = drawn === 11 && this.#hasLargeValues && random.below(2) === 0
+    const text = isLarge ? 'x'.repeat(LARGE_WRITE_BYTES) : String(100 * random.below(1_000))
+    return { type: 'put', key, value: utf8(text) }
+  }
+}
+
+function mutate(order: WriteOrder, writes: readonly DataOperation[], done: Done): Cancel {
+  const operation = writes[0] as DataOperation
+  return order.mutate(operation, { timeoutMs: TIMEOUT_MS, queues: true }, (outcome) =>
+    done(outcome.ok ? [{ operation, result: outcome.result }] : failed(writes, outcome.failure))
+  )
+}
+
+/** With `hasCondition`, the first key chooses between two branches with the same writes. */
+function transact(
+  order: WriteOrder,
+  steps: readonly DataOperation[],
+  done: Done,
+  hasCondition: boolean
+): Cancel {
+  const { key } = steps[0] as DataOperation
+  const request = hasCondition
+    ? { if: [{ type: 'exists', key, exists: true } as const], steps, otherwise: steps }
+    : { if: [], steps, otherwise: [] }
+  return order.transact(request, { timeoutMs: TIMEOUT_MS }, (outcome) => {
+    if (!outcome.ok) return done(failed(steps, outcome.failure))
+    const existed = hasCondition ? outcome.committed : undefined
+    const effectOf = (operation: DataOperation, i: number): OrderedWrite => ({
+      operation,
+      result: outcome.results[i] as KeyResult,
+      existed: i === 0 ? existed : undefined
+    })
+    done(steps.map(effectOf))
+  })
+}
+
+const unknown = (writes: readonly DataOperation[]): readonly OrderedWrite[] =>
+  writes.map((operation) => ({ operation, result: 'unknown' }))
+
+const failed = (writes: readonly DataOperation[], { outcome }: Failure): readonly OrderedWrite[] =>
+  outcome === 'unknown' ? unknown(writes) : []
