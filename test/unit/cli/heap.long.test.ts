@@ -80,7 +80,8 @@ function allowedGrowthMib(memoryBytes: number, bufferMib = 0, objects = 300_000)
     gc()
     while (!isCollected) await new Promise(setImmediate)
     gc()`
-  const trace = run(program, ['--expose-gc', '--trace-gc-verbose'])
+  // V8 adds the young generation, which `limitYoungGeneration` cannot limit within one turn.
+  const trace = run(program, ['--expose-gc', '--trace-gc-verbose', '--max-semi-space-size=16'])
   const limits = trace.matchAll(/HeapController\] Limit: old size: (\d+) KB, new limit: (\d+) KB/g)
   const [, size, limit] = [...limits].at(-1) ?? []
   return (Number(limit) - Number(size)) / 1024
