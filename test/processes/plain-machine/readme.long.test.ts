@@ -27,7 +27,7 @@ const CERTIFICATES = '/etc/ssl/extra.pem'
 const TIMEOUT_MS = 30 * 60_000
 
 const root = mkdtempSync(join(tmpdir(), 'keymesh-debian-'))
-afterAll(() => rmSync(root, { recursive: true, force: true }), 120_000)
+afterAll(() => rmSync(root, { recursive: true, force: true }), TIMEOUT_MS)
 
 const readme = readFileSync('README.md', 'utf8')
 const examples = parseExamples({ path: 'README.md', text: readme })
