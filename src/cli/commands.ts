@@ -163,6 +163,7 @@ const put: ClientCommand = {
   description: 'Writes a value and prints its revision. Exits with 1 if a condition fails.',
   options: options(CLIENT_SETTINGS, [
     duration('ttl', 'expire the key after TIME (default: never)'),
+    flag('keepTtl', 'keep the expiry time of the key'),
     IF_REVISION,
     flag('ifAbsent', 'write only if the key does not exist'),
     BASE64URL

@@ -85,9 +85,11 @@ function parseCondition(values: SettingValues): { readonly ifRevision?: number }
   throw new InvalidOptions('--if-absent and --if-revision cannot be combined')
 }
 
-function parseTtl(values: SettingValues): { readonly ttl?: number } {
+function parseTtl(values: SettingValues): { readonly ttl?: number; readonly keepTtl?: boolean } {
   const ttl = values.get('ttl') as number | undefined
-  if (ttl === undefined) return {}
+  const keepTtl = values.get('keepTtl') === true
+  if (ttl === undefined) return { keepTtl }
+  if (keepTtl) throw new InvalidOptions('--keep-ttl and --ttl cannot be combined')
   if (ttl >= 1 && ttl <= TTL_MS_MAX) return { ttl }
   throw new InvalidOptions(`--ttl: must be from 1ms to ${TTL_MS_MAX / 86_400_000}d, not ${ttl}ms`)
 }
