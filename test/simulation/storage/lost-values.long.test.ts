@@ -85,6 +85,20 @@ test.each(SIZES)('one replica serves all but a %s value, and replaces it', async
   )
 })
 
+test.each(SIZES)('a put keeps the TTL of a lost %s value, or is refused', async (seed, value) => {
+  await runProgram(seed, ONE_NODE, async ({ clients: [kv], cluster, runtime }) => {
+    await fill(kv, value)
+    await runtime.sleep(3_000)
+    restartDamaged(cluster.nodes[0] as SimulatedNode)
+    await expect(kv.get(KEY)).rejects.toThrow('is damaged')
+    const put = kv.put(KEY, 'new', { keepTtl: true })
+    // Only a large value has an intact copy of its header.
+    if (value !== LARGE) return await expect(put).rejects.toThrow('is damaged')
+    await put
+    expect((await kv.getEntry(KEY))?.expiresIn).toBeGreaterThan(3_500_000)
+  })
+})
+
 test('a committed put replaces a lost value, and the intact replica applies it alike', () => {
   const fixture = new Fixture(WITH_HISTORY)
   const away = fixture.nodes.find((node) => node !== fixture.leader) as SimulatedNode
