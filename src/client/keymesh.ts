@@ -449,7 +449,7 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
   async #mutate(operation: DataOperation, checked: CheckedOptions): Promise<KeyResult> {
     const enclosing = enclosingAttempts(this.#context)
     for (const attempt of enclosing) attempt.beforeWrite([operation])
-    const result = await this.#sendWrite(operation, checked)
+    const { result } = await this.#sendWrite(operation, checked)
     for (const attempt of enclosing) attempt.afterWrite([operation], [result])
     if (result.type === 'conflict') throw new ConflictError(result.revision, checked.ifRevision)
     if (result.type === 'not-a-number') {
@@ -459,7 +459,7 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
     return result
   }
 
-  async #sendWrite(operation: DataOperation, checked: CheckedOptions): Promise<KeyResult> {
+  #sendWrite(operation: DataOperation, checked: CheckedOptions): Promise<{ result: KeyResult }> {
     const { lease, fence = lease, signal } = checked
     const { writes } = this.#shared
     const limits = this.#limitsOf(checked)
@@ -468,11 +468,11 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
       const change = { fence: lease ? leaseCheck(check, operation.key) : check, operation }
       const start = (done: (outcome: FencedOutcome) => void): (() => void) =>
         writes.transact(fencedTransaction(change), limits, (outcome) => done(asPlainWrite(outcome)))
-      return (await this.#track(signal, start)).result
+      return this.#track(signal, start)
     }
     const start = (done: OnOutcome<'mutate'>): (() => void) =>
       writes.mutate(operation, limits, done)
-    return (await toPromise(signal, start, !limits.queues)).result
+    return toPromise(signal, start, !limits.queues)
   }
 
   async #readMany(
