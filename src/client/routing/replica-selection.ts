@@ -76,6 +76,8 @@ export class ReplicaSelector {
       }
       this.#deps.leaders.invalidate(route, leader)
     }
+    // The next call to the group may be a renewal, a third of the lock's TTL from now.
+    if (route.probe === undefined && call.operation.kind === 'await-grant') return 'unknown'
     // Only one request at a time looks for the leader, while the others wait for its reply. So it
     // must not be a long poll, which is never hedged.
     if (route.probe !== undefined || call.rule.hedgeMs === Number.POSITIVE_INFINITY)

@@ -79,11 +79,14 @@ export class ReplyHandler {
     this.#selector.followers.onReply(call, sent, reply, now)
     const isOfFollower = sent === call.followerCopy
     const context = { call, route, node, reply, isForLeader: call.needsLeader && !isOfFollower }
+    const { leader } = route
     if (reply.outcome === 'ok') this.#onAccepted(context, now)
     else if (isOfFollower && !isDenial(reply)) this.#askLeader(context, now)
     else if (reply.outcome === 'unknown') this.#onUnknown(context, now)
     else this.#onRejected(context, now)
-    this.#dispatcher.sendWaiting(route, now)
+    // A former leader rejects thousands of waits at once. Each must not revisit all earlier ones.
+    if (call.operation.kind !== 'await-grant' || route.leader !== leader)
+      this.#dispatcher.sendWaiting(route, now)
   }
 
   /** A follower's rejection of a strong read says nothing about the leader. */

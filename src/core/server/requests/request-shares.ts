@@ -34,6 +34,9 @@ const ALWAYS_COUNTED: ReadonlySet<Operation['type'] | undefined> = new Set([
   'claim',
   'once'
 ] as const)
+/** The polls for lock grants that one node holds, and the size of their keys. */
+const LOCK_WAITS_MAX = 50_000
+const LOCK_WAIT_BYTES_MAX = 64 * 1024 * 1024
 const TOO_MANY_CLIENTS =
   'too many clients have recently written to this partition. ' +
   'Reuse one connected client, call close() on each that is done, or use the HTTP API'
@@ -55,6 +58,7 @@ export class RequestShares {
   readonly #eviction = new SessionEviction()
   readonly #polls = new Holdings()
   readonly #waiting = new Holdings()
+  readonly #lockWaits = new Holdings()
   #countsTransactions = false
   #observeAt = 0
 
@@ -84,9 +88,9 @@ export class RequestShares {
     const { kind, principal } = active.request
     if (!replica.isLeader) return true
     if (kind === 'mutate') return this.#admitsMutation(active, replica)
+    if (kind === 'await-grant') return this.#admitsLockWait(active, replica)
     if (principal === '' || replica.group === SYSTEM_GROUP) return true
-    if (kind === 'lock-set') return this.#admitsLockSet(active, replica)
-    return kind !== 'await-grant' || this.#grant(active, [this.#tablesOf(replica).waitDemand()])
+    return kind !== 'lock-set' || this.#admitsLockSet(active, replica)
   }
 
   admitsPoll(active: ActiveRequest): boolean {
@@ -108,8 +112,20 @@ export class RequestShares {
     const count = entriesFor(active.bytes + PARKED_OVERHEAD_BYTES, PARKED_BYTES_MAX, WAITING_MAX)
     const usage: Usage = { table: 'waiting requests', capacity: WAITING_MAX, used: 0, holdings: [] }
     const replica = this.#deps.nodeReplicas.get(group)
-    const ofPartition = replica === undefined ? [] : [this.#tablesOf(replica).waitDemand()]
+    const ofPartition = replica === undefined ? [] : [this.#tablesOf(replica).waitDemand('waits')]
     return this.#grant(active, [{ usage, count, pending: this.#waiting }, ...ofPartition])
+  }
+
+  #admitsLockWait(active: ActiveRequest, replica: Replica): boolean {
+    const count = Math.max(1, entriesFor(active.bytes, LOCK_WAIT_BYTES_MAX, LOCK_WAITS_MAX))
+    const usage: Usage = {
+      table: 'waiting requests',
+      capacity: LOCK_WAITS_MAX,
+      used: 0,
+      holdings: []
+    }
+    const ofPartition = this.#tablesOf(replica).waitDemand('grants')
+    return this.#grant(active, [{ usage, count, pending: this.#lockWaits }, ofPartition])
   }
 
   #admitsMutation(active: ActiveRequest, replica: Replica): boolean {

@@ -41,7 +41,8 @@ export class PartitionTables {
     backups: new Holdings(),
     snapshots: new Holdings(),
     keys: new Holdings(),
-    waits: new Holdings()
+    waits: new Holdings(),
+    grants: new Holdings()
   } as const
   /** The sessions whose first command is running. Their further commands need no other one. */
   readonly #opening = new Set<SessionId>()
@@ -111,9 +112,10 @@ export class PartitionTables {
     return { usage, count: countOf(bytes) }
   }
 
-  waitDemand(): Demand {
+  /** Polls for grants count separately, or they would leave no room for their user's writes. */
+  waitDemand(kind: 'waits' | 'grants'): Demand {
     const usage = this.#usage('waiting requests', WAITING_MAX, 0, [])
-    return { usage, count: 1, pending: this.#pending.waits }
+    return { usage, count: 1, pending: this.#pending[kind] }
   }
 
   get #limits(): StateLimits {

@@ -27,7 +27,7 @@ test('a long poll is not hedged', () => {
   expect(cluster.outcome(2)).toMatchObject({ failure: { code: 'timeout' } })
 })
 
-test('after a lost link, a long poll waits for another call to find the leader', () => {
+test('after a lost link, a wait for a lock finds the leader, and blocks no other call', () => {
   const cluster = warmCluster()
   const group = groupOf(cluster)
   const old = group.leader
@@ -39,13 +39,12 @@ test('after a lost link, a long poll waits for another call to find the leader',
   cluster.kill(old)
   cluster.frozen.add(next)
   cluster.run(3_000)
-  // As the probe, the long poll would block all other calls to the group.
-  expect(pollTargets(cluster)).toEqual([old])
+  expect(pollTargets(cluster)).toEqual([old, next])
   cluster.frozen.delete(next)
+  // As the probe, the long poll would block all other calls to the group.
   cluster.put(3, 'key')
   cluster.run(1_000)
   expect(cluster.outcome(3)).toMatchObject({ ok: true })
-  expect(pollTargets(cluster).slice(0, 2)).toEqual([old, next])
 })
 
 test('a pending long poll does not close the link', () => {
