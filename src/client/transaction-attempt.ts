@@ -193,12 +193,14 @@ export class Attempt {
     const scan = new TransactionScan(query, this.writes, partitionCount(context))
     this.#scans.push(scan)
     const { signal, work } = this
+    const loop = this.#retryLoop
     const deadline = context.clock.monotonic() + this.#retryLoop.remainingMs
     const lock = () =>
       new Promise<void>((resolve) => this.#retryLoop.beforeScan(scan.spans, resolve))
     async function* entriesOf(stored: StreamQuery): AsyncGenerator<StreamEntry> {
       await lock()
-      yield* iterateScan(context, stored, { timeoutMs, deadline, signal, decode: (entry) => entry })
+      const query = { ...stored, holder: loop.holder }
+      yield* iterateScan(context, query, { timeoutMs, deadline, signal, decode: (entry) => entry })
     }
     const read = (stored: StreamQuery) => work.iterate(entriesOf(stored))
     const onAdvance = (keys: number): void => this.#countScanned(keys)

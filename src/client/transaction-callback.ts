@@ -335,7 +335,14 @@ class CallbackRunner {
     const { clock, merging } = this.#context
     const call: CallContext['call'] = (operation, _, done) => this.#retryLoop.call(operation, done)
     const deadline = clock.monotonic() + this.#retryLoop.remainingMs
-    const verification = { call, clock, deadline, mergeableGroups: merging?.mergeableGroups }
+    const { holder } = this.#retryLoop
+    const verification = {
+      call,
+      clock,
+      deadline,
+      holder,
+      mergeableGroups: merging?.mergeableGroups
+    }
     return new Promise((resolve) => {
       verifyRanges(verification, scanned.filter(isRangeCheck), (why) => resolve(why === undefined))
     })
@@ -363,14 +370,18 @@ class CallbackRunner {
 
   #transact({ pending, readSet, fences, conditions, scanned }: CommitInput): Promise<CommitResult> {
     const writes = pending.steps
-    const implied = [...fences, ...revisionChecks(keysOf(readSet), readSet), ...scanned]
-    const checks = [...implied, ...conditions.map((each) => this.#withStoredEncoding(each))]
+    const implied = [...fences, ...revisionChecks(keysOf(readSet), readSet)]
+    const checks = [
+      ...implied,
+      ...scanned,
+      ...conditions.map((each) => this.#withStoredEncoding(each))
+    ]
     // Reads count towards the size limits of a transaction.
-    const reads = implied
-      .filter((check) => check.type !== 'range')
-      .map(({ key }) => ({ type: 'get', key }) as const)
+    const reads = implied.map(({ key }) => ({ type: 'get', key }) as const)
     const request = { if: conditions, steps: [...reads, ...writes], otherwise: [] }
-    const rangeBytes = scanned.filter(isRangeCheck).reduce((sum, it) => sum + rangeCheckSize(it), 0)
+    const sizeOf = (it: WorkCheck): number =>
+      isRangeCheck(it) ? rangeCheckSize(it) : it.key.length
+    const rangeBytes = scanned.reduce((sum, it) => sum + sizeOf(it), 0)
     const excess =
       checkRequestSize(request, rangeBytes) ?? this.#checkRangeCount({ checks, writes })
     if (excess !== undefined) return Promise.reject(errorOf(excess))

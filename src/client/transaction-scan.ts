@@ -42,8 +42,8 @@ export class TransactionScan {
   readonly #ownWrites: OwnWrite[] = []
   readonly #seen = new Map<ScanPrefix | undefined, KeyRevision[]>()
   /**
-   * Revision checks for the scanned keys that have a TTL. Unlike a range check, a revision check
-   * keeps its key from expiring during the commit.
+   * Revision checks for the scanned keys that have a TTL or a lease. Unlike a range check, a
+   * revision check keeps its key from expiring during the commit.
    */
   readonly #expiring: KeyCheck[] = []
   #reached: Position | 'nothing' | 'end' = 'nothing'
@@ -95,6 +95,7 @@ export class TransactionScan {
     const source = read({
       ...this.#query,
       prefixes: this.#prefixes,
+      marksLeases: true,
       // Read one extra key per pending write, since each can hide a stored key. Also read the
       // values if a pending increment needs one.
       limit: limit === undefined ? undefined : limit + own.length,
@@ -135,7 +136,8 @@ export class TransactionScan {
   #record(entry: StreamEntry): void {
     const seen = { key: fullKeyOf(entry), revision: entry.revision }
     this.#seen.get(entry.prefix)?.push(seen)
-    if (entry.expiresInMs !== undefined) this.#expiring.push({ type: 'revision', ...seen })
+    if (entry.expiresInMs !== undefined || entry.isLeased)
+      this.#expiring.push({ type: 'revision', ...seen })
   }
 
   #rangeChecks(prefix: ScanPrefix): readonly RangeCheck[] {

@@ -5,6 +5,7 @@ import { BLOCK_MUTANTS } from './blocks.ts'
 import { CLIENT_MUTANTS } from './client.ts'
 import { COPY_MUTANTS } from './copy.ts'
 import { DATE_MUTANTS } from './dates.ts'
+import { EXPIRY_MUTANTS } from './expiry.ts'
 import { FAILOVER_MUTANTS } from './failover.ts'
 import { FEED_MUTANTS } from './feed.ts'
 import { FILE_MUTANTS } from './files.ts'
@@ -75,6 +76,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...PLACEMENT_MUTANTS,
   ...TRANSACTION_MUTANTS,
   ...RANGE_MUTANTS,
+  ...EXPIRY_MUTANTS,
   ...TABLE_MUTANTS,
   ...REDIS_MUTANTS,
   ...REDIS_OUTCOME_MUTANTS,

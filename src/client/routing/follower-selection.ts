@@ -90,4 +90,4 @@ const isAvoided = ({ avoidedUntil }: GroupRoute, node: NodeId, now: number): boo
   now < (avoidedUntil.get(node) ?? now)
 
 const isStrongGet = ({ operation, needsLeader }: Call): boolean =>
-  needsLeader && operation.kind === 'get'
+  needsLeader && operation.kind === 'get' && operation.holder === undefined

@@ -3,6 +3,8 @@ import { type KeySpan, keyAfter } from '../../base/protocol/scan.ts'
 import { isWithin } from '../../base/protocol/watch.ts'
 
 const RUNS_MAX = 32
+/** Each write searches the runs, so they are dropped this many writes after the last was found. */
+const WRITES_MAX = 100_000
 
 const isBelow = (a: Uint8Array, end: Uint8Array | undefined): boolean =>
   end === undefined || compareBytes(a, end) < 0
@@ -17,6 +19,7 @@ const isAtMost = (a: Uint8Array, end: Uint8Array | undefined): boolean =>
 export class ExpiredRuns {
   /** Oldest first. No two overlap or touch. */
   #runs: readonly KeySpan[] = []
+  #writeCount = 0
   /** For each read in progress, the keys that were written since it began. */
   readonly #reads = new Set<Uint8Array[]>()
 
@@ -43,6 +46,7 @@ export class ExpiredRuns {
 
   onWrite(key: Uint8Array): void {
     if (this.#reads.size > 0) for (const written of this.#reads) written.push(new Uint8Array(key))
+    if (this.#runs.length > 0 && ++this.#writeCount > WRITES_MAX) this.#runs = []
     if (this.#runs.length > 0) this.#splitAt(key)
   }
 
@@ -61,6 +65,7 @@ export class ExpiredRuns {
         if (end && isBelow(end, other.end)) end = other.end
       } else others.push(other)
     }
+    this.#writeCount = 0
     this.#runs = [...others, { start, end }].slice(-RUNS_MAX)
   }
 

@@ -81,6 +81,8 @@ export interface StreamQuery extends ScanQuery {
   readonly marksLeases?: boolean
   /** See `ScanRequest.isRaw`. */
   readonly isRaw?: boolean
+  /** See `Request.holder`. */
+  readonly holder?: number | undefined
   /** As in MergedScanRequest. Pages that no node merges have all keys. */
   readonly folders?: Folders | undefined
   /**
@@ -400,6 +402,7 @@ export class ScanStream {
   #request(source: StreamSource, rest: KeySpan, done: OnOutcome<ScanKind>): Cancel {
     const { reverse, keysOnly, marksLeases, isRaw, consistency, minApplied, folders } = this.#query
     const { prefix, set, entriesMax } = source
+    const read = { consistency, holder: this.#query.holder }
     const { start, end } = prefix === undefined ? rest : prefixedSpan(prefix.bytes, rest)
     const bytesMax = this.#pageBytes
     const scan = { start, end, reverse, keysOnly, marksLeases, isRaw, entriesMax, bytesMax }
@@ -407,7 +410,7 @@ export class ScanStream {
     const { merging } = this.#context
     if (set !== undefined && merging !== undefined) {
       const share = entriesFor(entriesMax, set.groups.length, STREAM_SPARE_ENTRIES)
-      const operation = { kind: 'merged-scan', ...set, scan, share, consistency, folders } as const
+      const operation = { kind: 'merged-scan', ...set, scan, share, ...read, folders } as const
       return fetchPage<'merged-scan'>(merging, operation, options, done)
     }
     const group = source.groups[0] as GroupId
@@ -415,7 +418,7 @@ export class ScanStream {
     // Batch only the requests for first pages. Later pages are large, so each should be delivered
     // as soon as it is ready.
     const batch = rest === this.#query.span && this.#groupCount > 1 ? this : undefined
-    const operation = { kind: 'scan', group, scan, batch, consistency, ...session } as const
+    const operation = { kind: 'scan', group, scan, batch, ...read, ...session } as const
     return fetchPage<'scan'>(this.#context, operation, options, done)
   }
 

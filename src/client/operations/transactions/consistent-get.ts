@@ -346,7 +346,8 @@ class ParallelReader {
     const key = this.#query.keys[index] as Uint8Array
     const { consistency } = this.#query
     let isDone = false
-    const cancel = this.#loop.call({ kind: 'get', key, consistency }, (outcome) => {
+    const { holder } = this.#loop
+    const cancel = this.#loop.call({ kind: 'get', key, consistency, holder }, (outcome) => {
       isDone = true
       this.#cancels.delete(index)
       this.#completed++

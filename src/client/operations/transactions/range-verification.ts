@@ -20,6 +20,8 @@ type Done = (why?: AbortReason) => void
 interface Verification extends Pick<BaseContext, 'call' | 'clock'> {
   /** On the monotonic clock. */
   readonly deadline: number
+  /** See `Request.holder`. */
+  readonly holder?: number | undefined
   /** Lets one request verify a short range in many groups. */
   readonly mergeableGroups?: RequestRouter['mergeableGroups'] | undefined
 }
@@ -99,7 +101,8 @@ function verifyMerged(
 ): void {
   const scan = { ...span, ...KEYS_ONLY, entriesMax: MERGED_LIMIT_MAX }
   const share = entriesFor(MERGED_LIMIT_MAX, set.groups.length)
-  const operation = { kind: 'merged-scan', ...set, scan, share, consistency: 'strong' } as const
+  const read = { consistency: 'strong', holder: verification.holder } as const
+  const operation = { kind: 'merged-scan', ...set, scan, share, ...read } as const
   verification.call(operation, optionsOf(verification), (outcome) => {
     if (!outcome.ok) return done(reasonOf(outcome))
     for (const group of outcome.unserved) defer(checks.get(group) as RangeCheck)
@@ -124,14 +127,14 @@ const matches = ({ count, digest }: RangeCheck, found: readonly KeyRevision[]): 
   found.length === count && equalBytes(rangeDigest(found), digest)
 
 function verifyRange(verification: Verification, check: RangeCheck, done: Done): void {
-  const { call, clock, deadline } = verification
+  const { call, clock, deadline, holder } = verification
   const { group, end, count } = check
   const found: KeyRevision[] = []
   const readFrom = (start: Uint8Array, pageSize: number): void => {
     const entriesMax = Math.min(SCAN_ENTRIES_MAX, pageSize)
     const scan = { start, end, ...KEYS_ONLY, entriesMax }
     call(
-      { kind: 'scan', group, scan, consistency: 'strong' },
+      { kind: 'scan', group, scan, consistency: 'strong', holder },
       optionsOf(verification),
       (outcome) => {
         if (!outcome.ok) return done(reasonOf(outcome))

@@ -37,6 +37,8 @@ export interface LockNeeds {
 interface Owner {
   readonly context: CallContext
   readonly remainingMs: number
+  /** See `LockSetAcquire.holdsExpiry`. */
+  readonly holdsExpiry: boolean
 }
 
 interface GroupSet extends LockSet {
@@ -185,11 +187,11 @@ export class TransactionLocks {
   }
 
   #send(set: GroupSet): void {
-    const { context, remainingMs } = this.#owner
+    const { context, remainingMs, holdsExpiry } = this.#owner
     const { group, ...locks } = set
     if (this.#groups.size === 0) this.#renewLater()
     this.#groups.add(group)
-    const request = { type: 'acquire', priority: this.#priority, ...locks } as const
+    const request = { type: 'acquire', priority: this.#priority, holdsExpiry, ...locks } as const
     let cancelCall: Cancel = () => {}
     const cancel = (): void => cancelCall()
     this.#calls.add(cancel)

@@ -176,6 +176,14 @@ export class LockSets {
     const work = (partsOf(operation)[0] ?? this.leasedWorkOf(operation)) as Work
     if (known === undefined) this.#delay({ ...this.#claimOf(work), waitsFor: set }, write)
     else known.waitsFor = set
+    if (operation.type !== 'expire') return
+    // The other locks of the command need not wait. To expire them twice is harmless.
+    const entries = operation.entries.filter((entry) => {
+      const leased = this.leasedWorkOf({ type: 'expire', entries: [entry] })
+      return leased === undefined || this.blockerOf(leased) === undefined
+    })
+    if (entries.length > 0)
+      this.#replica.propose(leaderCommand({ type: 'expire', entries }), NO_RESPONDER)
   }
 
   /**

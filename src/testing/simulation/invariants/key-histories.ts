@@ -9,8 +9,8 @@ interface Version {
   revision: number
   readonly exists: boolean
   readonly expiry?: GroupTime | undefined
-  /** Set for the end of a TTL: whether a strong read or a commit has found the key absent since. */
-  isObserved?: boolean
+  /** From the end of a TTL until the sweep: whether a strong read or a commit has seen that end. */
+  isObserved?: boolean | undefined
 }
 
 export interface KeyChange {
@@ -159,6 +159,11 @@ export class KeyHistories {
     const last = this.#last(key)
     const writtenAt = this.#of(key).at(-2)?.at ?? 0
     if (revision === 0 && last.isObserved === false && writtenAt < startedAt) last.isObserved = true
+  }
+
+  /** A swept key is absent as of any time. */
+  onSwept(key: string): void {
+    if (this.#last(key).isObserved !== undefined) this.#last(key).isObserved = undefined
   }
 
   #last(key: string): Version {

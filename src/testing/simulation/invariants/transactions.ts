@@ -48,7 +48,6 @@ type Unchecked =
   | 'history'
   | 'register-node'
   | 'change-cluster'
-  | 'sweep'
   | 'sweep-pages'
   | 'sweep-sections'
   | 'evaluate'
@@ -251,6 +250,9 @@ export class TransactionInvariants {
         return this.#onAbort(step)
       case 'resolve':
         return this.#onResolve(step, operation)
+      case 'sweep':
+        for (const key of operation.keys) this.keys.onSwept(keyNameOf(key))
+        return
       case 'forget':
         for (const id of operation.transactions) this.#onForget(id)
         return
@@ -356,6 +358,7 @@ export class TransactionInvariants {
       checkOutcomeStored({ ...step, replica }, txn)
     }
     this.#applyParts(txn, all)
+    for (const { group } of operation.parts) this.#expire(this.#partsOf(group))
   }
 
   #onCreate(step: ExecutedCommand, { others, work }: Of<'create'>): void {

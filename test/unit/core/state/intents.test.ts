@@ -43,6 +43,17 @@ test('a part stores one row per key, and none after it is resolved', () => {
   expect([...fixture.table.records.values()].some(([key]) => key[0] === 0x74)).toBe(false)
 })
 
+test('a stored part keeps the time as of which its keys expire', () => {
+  const fixture = new PartitionFixture()
+  fixture.run(1, prepare({ ...workOf([add('a')]), priority: { time: 1, id: 1 }, expiryTime: 7 }))
+  fixture.machine.prepareFlush()
+  const rows = [...fixture.table.records.values()].filter(
+    ([key]) => key[0] === TRANSACTION_PREFIX[0]
+  )
+  expect(loadParts(rows)).toEqual([...fixture.machine.transactions.parts()])
+  expect(loadParts(rows)).toMatchObject([{ expiryTime: 7 }])
+})
+
 test('missing and orphaned holds are detected', () => {
   const fixture = new PartitionFixture()
   fixture.run(1, prepare(workOf([add('a'), drop('b')], [exists('c', false)])))

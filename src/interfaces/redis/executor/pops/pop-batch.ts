@@ -70,7 +70,7 @@ export class PopBatch implements OutcomeWaiter {
     this.#storedKeys = [...keys.values()]
     this.#mayHold = mayHold
     this.#done = done
-    this.#loop = new TransactionRetries(deps.context, { timeoutMs: deps.client.timeoutMs })
+    this.#loop = new TransactionRetries(deps.context, { timeoutMs: deps.client.timeoutMs }, false)
     this.#rows = new RemoteRows(deps, mayHold)
   }
 

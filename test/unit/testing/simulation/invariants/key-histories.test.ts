@@ -106,3 +106,15 @@ test('revisions must increase, also across deletions', () => {
   keys.record([gone('a', 7)])
   expect(() => keys.record([is('a', 7)])).toThrow(/of a did not increase: 7 was followed by 7/)
 })
+
+test('a commit may postpone an expiry only until a read has seen it', () => {
+  const keys = new KeyHistories()
+  const expiry = { group: 1, time: 100 }
+  keys.record(['seen', 'unseen', 'old'].map((key) => ({ key, revision: 1, exists: true, expiry })))
+  keys.expire(expiry, () => false)
+  keys.checkRead([['seen', 0]], keys.now())
+  expect(() => keys.postponeExpiry('seen', 99)).toThrow(/was seen expired/)
+  keys.postponeExpiry('unseen', 99)
+  keys.postponeExpiry('old', 100)
+  expect([keys.revisionOf('unseen'), keys.revisionOf('old')]).toEqual([1, 0])
+})
