@@ -1,7 +1,6 @@
 import { probe } from '../../../base/platform/code-probe.ts'
 import { compareBytes, equalBytes, Malformed } from '../../../base/protocol/bytes.ts'
 import { decodeRecord } from '../../../base/protocol/key-record.ts'
-import { SCAN_ENTRIES_MAX } from '../../../base/protocol/limits.ts'
 import { decodeMergedScan } from '../../../base/protocol/merged-scan.ts'
 import { decodeRead, mergeExpiries, type ObservedExpiry } from '../../../base/protocol/read.ts'
 import type { Consistency, Request } from '../../../base/protocol/request.ts'
@@ -55,9 +54,11 @@ const SMALL_ENTRIES_MAX = 64
 const BATCH_BYTES_MAX = 4 * 1024 * 1024
 /** Looking up this many keys of the index takes about as long as a large page of one group. */
 const INDEXED_ENTRIES_PER_PAGE = 128
-/** A page of only expired keys is read again so often, each time with more rows. */
-const EMPTY_READS_MAX = 8
-const EMPTY_READ_GROWTH = 8
+/**
+ * A page of only expired keys is read again with many rows, because each read may wait for a flush.
+ * Further reads follow only while they are fast, so that the caller gets its reply in time.
+ */
+const EMPTY_READ = { rows: 16_384, countMax: 4, fastMs: 100 } as const
 const NO_KEYS: RangePage = { entries: [], next: undefined }
 /** The maximum number of transactions whose status is queried for one page. */
 const STATUS_QUERIES_MAX = 64
@@ -192,18 +193,17 @@ export class Scans {
     const timing = { point, readAt, ageMs }
     const runs = runsOf(scan)
     const rest = runs ? runs.rest(request, request.reverse) : request
-    const growth = EMPTY_READ_GROWTH ** (scan.emptyReads ?? 0)
-    const entriesMax = Math.min(SCAN_ENTRIES_MAX, request.entriesMax * growth)
-    const span = { ...request, ...rest, entriesMax }
-    const options = rangeOptionsOf(span, point)
-    const endRead = rest && scan.emptyReads ? runs?.beginRead() : undefined
+    const { emptyReads = 0 } = scan
+    const span = { ...request, ...rest }
+    const options = rangeOptionsOf(span, point, emptyReads > 0 ? EMPTY_READ.rows : span.entriesMax)
+    const endRead = rest && emptyReads > 0 ? runs?.beginRead() : undefined
     const onRows = (rows: RangePage | undefined, lost?: Lost): void => {
       const run = runs && rows && expiredStartOf(rows, span, point)
       endRead?.(run)
-      const emptyReads = (scan.emptyReads ?? 0) + 1
-      const isExpired = run?.isWhole && (emptyReads > 1 || rows?.entries.length !== 0)
-      if (isExpired && rows?.next !== undefined && emptyReads <= EMPTY_READS_MAX)
-        return this.#admit({ ...scan, emptyReads })
+      const isFast = this.#nodeReplicas.clock.monotonic() - readAt < EMPTY_READ.fastMs
+      const goesOn = emptyReads === 0 ? rows?.entries.length !== 0 : isFast
+      if (run?.isWhole && rows?.next !== undefined && goesOn && emptyReads < EMPTY_READ.countMax)
+        return this.#admit({ ...scan, emptyReads: emptyReads + 1 })
       if (rows !== undefined) return this.#buildPage(rows, scan, timing)
       probe('replication: a replica is removed during a scan')
       reject(scan, lost)
@@ -213,7 +213,7 @@ export class Scans {
       if (options.cachesKeys) cached ??= view.cachedRange(options)
     })
     if (cached !== undefined || !isIntact) return onRows(cached)
-    const cost = entriesMax > SMALL_ENTRIES_MAX ? LARGE_PAGE_COST : 1
+    const cost = options.limit > SMALL_ENTRIES_MAX ? LARGE_PAGE_COST : 1
     this.#readCost += cost
     view.range(options, (rows, lost) => {
       onRows(rows, lost)
@@ -343,19 +343,22 @@ function isEmpty({ replica }: Scan): boolean {
   return replica.state.keyCount === 0
 }
 
-function rangeOptionsOf(request: ScanRequest, { now }: ReadPoint): RangeOptions {
+/** Whatever the `limit` of rows, the read ends after about a page of live keys. */
+function rangeOptionsOf(request: ScanRequest, { now }: ReadPoint, limit: number): RangeOptions {
   const { reverse, keysOnly, entriesMax, bytesMax } = request
   const [gte, lt] = dataSpan(request)
+  const bytesMin = limit > entriesMax ? bytesMax / entriesMax : 0
   const pageBytesOf = (rowKey: Uint8Array, stored: Uint8Array): number => {
     const { value, expiresAt } = decodeRecord(stored)
     if (expiresAt !== undefined && expiresAt <= now) return 0
-    return rowKey.length - DATA_PREFIX.length + (keysOnly ? 0 : value.length) + ENTRY_BYTES
+    const keyBytes = rowKey.length - DATA_PREFIX.length
+    return Math.max(bytesMin, keyBytes + (keysOnly ? 0 : value.length) + ENTRY_BYTES)
   }
   const size = { max: bytesMax, of: pageBytesOf }
-  const cachesKeys = entriesMax <= SMALL_ENTRIES_MAX
+  const cachesKeys = limit <= SMALL_ENTRIES_MAX
   const projection = keysOnly ? { project: withoutValue } : {}
   const range = { gte, lt, reverse, isHeadEnough: keysOnly ? hasShortHeader : undefined }
-  return { range, limit: entriesMax, size, cachesKeys, ...projection }
+  return { range, limit, size, cachesKeys, ...projection }
 }
 
 /** Undefined if the scan must see every row, or the replica cannot tell what stays expired. */

@@ -316,7 +316,7 @@ class ReadBudget {
     // The steps double in size while they find only deleted rows.
     const rows = Math.min(limit - this.#rows + this.#deletedRows, ROWS_PER_STEP_MAX)
     if (size === undefined) return rows
-    if (this.#size === 0) return Math.min(rows, FIRST_ROWS)
+    if (this.#size === 0) return Math.min(rows, Math.max(FIRST_ROWS, this.#rows))
     const fitting = Math.floor(((size.max - this.#size) * this.#rows) / this.#size)
     return Math.max(0, Math.min(rows, fitting + 1))
   }
