@@ -6,6 +6,7 @@ import {
   type LockSetStatus
 } from '../../../src/base/protocol/lock-set.ts'
 import type { Work } from '../../../src/base/protocol/transaction.ts'
+import { ExpiryHolds } from '../../../src/core/replication/partition/expiry-holds.ts'
 import type { Write } from '../../../src/core/replication/partition/write.ts'
 import type { Responder } from '../../../src/core/replication/replies.ts'
 import { LockSets } from '../../../src/core/replication/writes/lock-sets.ts'
@@ -21,11 +22,16 @@ export class ModelLockSets {
 
   constructor(server: Process) {
     const now = (): number => server.clock.monotonic()
+    const clock = { peek: () => Math.ceil(now()), now: () => Math.ceil(now()) }
+    const replica = { clock, held: { release: () => {} }, tryPeek: () => undefined }
     const leader = {
       mayServe: true,
-      clock: { peek: () => Math.ceil(now()) },
+      clock,
       log: { isCurrent: true },
       writes: {},
+      expiryHolds: new ExpiryHolds(
+        replica as unknown as ConstructorParameters<typeof ExpiryHolds>[0]
+      ),
       state: {
         applied: { index: 0 },
         locks: {},

@@ -18,6 +18,7 @@ test('a former leader rejects the read of an expired key', () => {
     isLeader: true,
     notLeader: () => rejected('not_leader', 'not the leader'),
     writes: { commitTime: () => void timeCommits++ },
+    expiryHolds: { all: [] },
     clock: { now: () => 1_000 },
     tryRead: () => ({ applied: 7, get: () => ({ type: 'intent' }), absentSince: () => 0 }),
     state: { time: 1_000, transactions: { holderOf: () => undefined } },

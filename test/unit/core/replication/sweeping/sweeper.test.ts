@@ -35,6 +35,8 @@ class Group {
       tryRead: () => view,
       expiryPause: { stops: () => false },
       writePause: { stops: () => false },
+      lockSets: { leasedWorkOf: () => undefined },
+      expiryHolds: { keeps: () => false },
       log: { isCurrent: true },
       clock: { peek: () => NOW },
       state: {
