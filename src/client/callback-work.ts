@@ -77,9 +77,16 @@ export class CallbackWork {
    */
   finish(done: () => void): void {
     this.#hasReturned = true
+    this.#awaitQuietTurn(this.isIdle ? 'soon' : 'nextTurn', done)
+  }
+
+  /** Within a task of the timers, `soon` would run the check before any promise reaction. */
+  #awaitQuietTurn(when: 'soon' | 'nextTurn', done: () => void): void {
     this.#running.wait(() => {
       const started = this.#started
-      this.#context.timers.soon(() => (started === this.#started ? done() : this.finish(done)))
+      this.#context.timers[when](() =>
+        started === this.#started ? done() : this.#awaitQuietTurn('nextTurn', done)
+      )
     })
   }
 
