@@ -27,7 +27,7 @@ export function checkTxOptions(call: string, options: unknown, allowed: readonly
 
 /** For a call without options. `more` are its surplus arguments. */
 export function refuseOptions(call: string, more: readonly unknown[]): void {
-  const [options, array] = more
-  // `forEach` and `map` pass an index and the array.
-  if (options !== undefined && !Array.isArray(array)) checkTxOptions(call, options, [])
+  const [options, collection] = more
+  // `forEach` and `map` pass an index or a key, and the collection.
+  if (options !== undefined && collection === undefined) checkTxOptions(call, options, [])
 }

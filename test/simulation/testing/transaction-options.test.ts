@@ -122,6 +122,7 @@ test('a refusal names the alternative, and forEach can still call a method', asy
       )
       expect(await Promise.all(['a'].map(tx.get, tx))).toEqual([1])
       ;['a'].forEach(tx.delete, tx)
+      new Set(['a']).forEach(tx.delete, tx)
     })
     expect(await kv.has('a')).toBe(false)
   })
