@@ -493,7 +493,7 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
     const timeoutMs = timeout ?? this.#defaults.timeoutMs
     const { steps, otherwise } = request
     const enclosing = enclosingAttempts(this.#context)
-    for (const attempt of enclosing) attempt.beforeWrite([...steps, ...otherwise])
+    for (const attempt of enclosing) attempt.beforeRequest(request)
     const outcome = await this.#track(signal, (done: (outcome: TransactionOutcome) => void) =>
       this.#shared.writes.transact(request, { timeoutMs }, done)
     )

@@ -3,7 +3,14 @@ import { invalid } from '../base/protocol/errors.ts'
 import { losslessText } from '../base/protocol/lossless-text.ts'
 import { type RunningCallback, runningCallbacks } from './callback-context.ts'
 import type { CallContext } from './operations/call-context.ts'
-import type { StepResult, TransactionStep } from './operations/transactions/transaction-steps.ts'
+import {
+  holds,
+  type KeyCondition,
+  nameOfKey,
+  type StepResult,
+  type TransactionRequest,
+  type TransactionStep
+} from './operations/transactions/transaction-steps.ts'
 import type { Attempt } from './transaction-attempt.ts'
 
 const CHANGES: ReadonlySet<StepResult['type']> = new Set(['written', 'deleted', 'counted'])
@@ -13,7 +20,8 @@ const CHANGES: ReadonlySet<StepResult['type']> = new Set(['written', 'deleted', 
  * keys that the attempt has read. Each retry would repeat such a write, and conflict with it again.
  *
  * One attempt may do so, because a callback that creates a missing key in this way commits on its
- * second run. In a later attempt, the write is refused and the transaction fails.
+ * second run. In a later attempt, the write is refused and the transaction fails. A write that may
+ * change nothing this time, such as a delete, is sent, and counts only if it does change the key.
  */
 export class SelfConflicts implements RunningCallback {
   readonly context: CallContext
@@ -46,9 +54,12 @@ export class SelfConflicts implements RunningCallback {
   /** Throws invalid_argument. */
   beforeWrite(steps: readonly TransactionStep[]): void {
     const earlier = this.#earlier
-    if (earlier === undefined) return
-    for (const { type, key } of steps) {
-      if (type === 'get' || !this.#attempt.mayRead(key)) continue
+    if (earlier === undefined || this.#attempt.isEnded) return
+    for (const step of steps) {
+      if (step.type === 'get' || step.type === 'delete') continue
+      const { key, ifRevision: revision } = step
+      if (revision !== undefined && this.#mayFail({ type: 'revision', key, revision })) continue
+      if (!this.#attempt.mayRead(key)) continue
       if (!equalBytes(key, earlier) && !this.#attempt.hasRead(key)) continue
       const error = selfConflict(key)
       this.#stop(error)
@@ -56,11 +67,23 @@ export class SelfConflicts implements RunningCallback {
     }
   }
 
+  /** Like `beforeWrite`. */
+  beforeRequest({ if: conditions, steps, otherwise }: TransactionRequest): void {
+    const mayFail = conditions.some((each) => each.type !== 'lock' && this.#mayFail(each))
+    if (!mayFail) this.beforeWrite([...steps, ...otherwise])
+  }
+
   afterWrite(steps: readonly TransactionStep[], results: readonly StepResult[]): void {
     for (const [i, { key }] of steps.entries()) {
       const isChanged = CHANGES.has(results[i]?.type ?? 'got')
       if (isChanged && this.#attempt.mayRead(key)) this.#changed.push(key)
     }
+  }
+
+  /** Whether the attempt's reads cover the key, and do not show that the condition holds. */
+  #mayFail(condition: KeyCondition): boolean {
+    const read = this.#attempt.readSet.get(nameOfKey(condition.key))
+    return read ? !holds(condition, read.record) : this.#attempt.mayRead(condition.key)
   }
 }
 

@@ -138,6 +138,10 @@ export class Attempt {
     return this.#writes
   }
 
+  get isEnded(): boolean {
+    return this.#isEnded
+  }
+
   end(): void {
     this.#isEnded = true
   }

@@ -194,7 +194,7 @@ class CallbackRunner {
   #withCallbackError(failed: unknown): unknown {
     const thrown = this.#thrown
     if (thrown === undefined || this.#options.signal?.aborted) return failed
-    if (!(failed instanceof KeyMeshError) || hasCode(failed, 'invalid_argument')) return failed
+    if (!(failed instanceof KeyMeshError)) return failed
     const { error: cause } = thrown
     // The callback has only passed on the failure of a read.
     if (isTemporary(cause) || hasCode(cause, failed.code as Code)) return cause

@@ -133,6 +133,8 @@ type Write = (kv: KeyMesh, value: number) => Promise<unknown>
 
 const WRITES: Readonly<Record<string, Write>> = {
   put: (kv, value) => kv.put('n/fee', value),
+  conditional: async (kv, value) =>
+    kv.put('n/fee', value, { ifRevision: (await kv.getEntry('n/fee'))?.revision ?? 0 }),
   increment: (kv) => kv.increment('n/fee'),
   touch: (kv) => kv.touch('n/fee', 60_000),
   namespace: (kv) => kv.namespace('n/').increment('fee'),
@@ -155,7 +157,7 @@ const READS = {
 test('a callback that writes a key beside tx after reading it fails at once', async () => {
   await simulate(ONE, async ({ clients: [kv], monotonic }) => {
     for (const [name, write] of Object.entries(WRITES)) {
-      for (const read of Object.values(READS)) {
+      for (const read of name === 'conditional' ? [READS.get] : Object.values(READS)) {
         await kv.put('n/fee', 0)
         const changes = new Set<number | undefined>()
         const began = monotonic()
@@ -203,6 +205,63 @@ test('other writes beside tx keep working, however often the callback runs', asy
       return tx.attempt
     })
     expect([attempts, await kv.get('runs'), await kv.get('hot')]).toEqual([3, 3, 3])
+  })
+})
+
+test('a write beside tx that changes nothing in the second run is no mistake', async () => {
+  const writes: Readonly<Record<string, (kv: KeyMesh) => Promise<unknown>>> = {
+    delete: (kv) => kv.delete('n/old'),
+    put: (kv) => kv.put('n/new', 1, { ifRevision: 0 }).catch(({ code }) => code),
+    txn: (kv) =>
+      kv.txn({ if: [{ key: 'n/new', exists: false }], ops: [{ put: 'n/new', value: 1 }] })
+  }
+  const reads = [
+    (tx: Tx) => tx.getMany(['n/old', 'n/new']),
+    async (tx: Tx) => {
+      for await (const _ of tx.scan({ prefix: 'n/' }));
+    }
+  ]
+  await simulate(ONE, async ({ clients: [kv] }) => {
+    for (const [name, write] of Object.entries(writes)) {
+      for (const read of reads) {
+        await kv.batch([{ put: 'n/old', value: 1 }, { delete: 'n/new' }])
+        const attempts = kv.transaction(async (tx) => {
+          await read(tx)
+          await write(kv)
+          tx.put('receipt', 1)
+          return tx.attempt
+        })
+        expect(await attempts, name).toBe(2)
+      }
+    }
+  })
+})
+
+test('a nested transaction that commits after the outer one is no mistake', async () => {
+  await simulate(ONE, async ({ clients: [kv], sleep }) => {
+    let nested: Promise<void> | undefined
+    await kv.transaction(async (tx) => {
+      if ((await tx.get('n')) === undefined) await kv.put('n', 0)
+      else nested = kv.transaction((later) => sleep(500).then(() => later.increment('n')))
+      tx.put('receipt', 1)
+    })
+    await nested
+    expect(await kv.get('n')).toBe(1)
+  })
+})
+
+test('the error of a callback that conflicts with itself is kept as the cause', async () => {
+  await simulate(ONE, async ({ clients: [kv] }) => {
+    const mine = new Error('wrong password')
+    const call = kv.transaction(async (tx) => {
+      await tx.getMany(['failures', 'password'])
+      await kv.increment('failures')
+      throw mine
+    })
+    const error = await errorOf(call)
+    expect(error).toMatchObject({ code: 'invalid_argument', cause: mine })
+    expect(error.message).toMatch(/conflicts with itself.*"failures"/)
+    expect(await kv.get('failures')).toBe(1)
   })
 })
 
