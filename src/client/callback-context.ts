@@ -13,6 +13,10 @@ export interface RunningCallback {
 const contexts = new AsyncLocalStorage<readonly CallbackContext[]>()
 const NONE: readonly RunningCallback[] = []
 let openContexts = 0
+const FLAGS = [process.env.NODE_OPTIONS, ...process.execArgv].join(' ')
+const REJECTION_MODE = FLAGS.match(/(?<=--unhandled-rejections[= ])[\w-]+/g)?.at(-1)
+/** In these modes only a listener learns of a rejection, and a listener changes nothing else. */
+const IGNORES_REJECTIONS = REJECTION_MODE === 'warn' || REJECTION_MODE === 'none'
 
 /** The asynchronous context of one run of a callback, which includes all tasks that it starts. */
 export class CallbackContext {
@@ -24,7 +28,7 @@ export class CallbackContext {
     if (openContexts++ > 0) return
     // These only observe. The process handles a rejection, or ends, as it would without them.
     process.on('uncaughtExceptionMonitor', onUncaught)
-    if (process.listenerCount('unhandledRejection') > 0) listen()
+    if (IGNORES_REJECTIONS || process.listenerCount('unhandledRejection') > 0) listen()
   }
 
   run<A, R>(start: (argument: A) => R, argument: A): R {
