@@ -101,6 +101,8 @@ test('a callback that never ends keeps only its own lock, and no worker with a g
     expect(sim.monotonic() - start).toBeLessThan(AT_ONCE_MS)
     expect(await other.lockStatus('prompt')).toMatchObject({ held: false })
     await closing
+    await kv.close()
+    expect(sim.monotonic() - start).toBeLessThan(CLOSE_GRACE_MS + AT_ONCE_MS)
     expect(await other.lockStatus('stuck')).toMatchObject({ held: true })
   })
 })
