@@ -449,7 +449,8 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
   async #mutate(operation: DataOperation, checked: CheckedOptions): Promise<KeyResult> {
     const enclosing = enclosingAttempts(this.#context)
     for (const attempt of enclosing) attempt.beforeWrite([operation])
-    const { result } = await this.#sendWrite(operation, checked)
+    const writes = this.#shared.writes.within(enclosing.at(-1))
+    const { result } = await this.#sendWrite(writes, operation, checked)
     for (const attempt of enclosing) attempt.afterWrite([operation], [result])
     if (result.type === 'conflict') throw new ConflictError(result.revision, checked.ifRevision)
     if (result.type === 'not-a-number') {
@@ -459,9 +460,12 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
     return result
   }
 
-  #sendWrite(operation: DataOperation, checked: CheckedOptions): Promise<{ result: KeyResult }> {
+  #sendWrite(
+    writes: WriteOrder,
+    operation: DataOperation,
+    checked: CheckedOptions
+  ): Promise<{ result: KeyResult }> {
     const { lease, fence = lease, signal } = checked
-    const { writes } = this.#shared
     const limits = this.#limitsOf(checked)
     if (fence !== undefined) {
       const check = lockCheck(this.#namespace, fence)
@@ -495,7 +499,7 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
     const enclosing = enclosingAttempts(this.#context)
     for (const attempt of enclosing) attempt.beforeRequest(request)
     const outcome = await this.#track(signal, (done: (outcome: TransactionOutcome) => void) =>
-      this.#shared.writes.transact(request, { timeoutMs }, done)
+      this.#shared.writes.within(enclosing.at(-1)).transact(request, { timeoutMs }, done)
     )
     for (const attempt of enclosing)
       attempt.afterWrite(outcome.committed ? steps : otherwise, outcome.results)

@@ -147,6 +147,39 @@ test('a write that waits obeys its own timeout and signal, and delays no other k
   })
 })
 
+test.each([
+  ['put', (kv: KeyMesh) => kv.put('audit', 1)],
+  ['batch', (kv: KeyMesh) => kv.batch([{ put: 'audit', value: 1 }])]
+])('a %s in a callback does not wait for a batch that waits for the callback', async (_, write) => {
+  await runProgram('audit', ONE_LOG, async ({ clients: [kv], runtime }) => {
+    const start = runtime.now()
+    const calls: Promise<unknown>[] = []
+    for (let i = 0; i < 20; i++) {
+      const transaction = kv.transaction(async (tx) => {
+        const count = (await tx.get<number>('count')) ?? 0
+        await runtime.sleep(5)
+        await write(kv)
+        tx.put('count', count + 1)
+      })
+      calls.push(transaction, kv.batch([{ increment: 'count' }, { put: 'audit', value: 0 }]))
+      await runtime.sleep(3)
+    }
+    await Promise.all(calls)
+    expect(runtime.now() - start).toBeLessThan(1_500)
+    expect(await kv.get('count')).toBe(40)
+  })
+})
+
+test('the writes of one callback keep their order', async () => {
+  await runProgram('callback', ONE_LOG, async ({ clients: [kv] }) => {
+    const keys = upTo(20).map((i) => `draft/${i}`)
+    await kv.transaction(() =>
+      Promise.all(keys.flatMap((key) => [kv.put(key, LARGE), kv.batch([{ delete: key }])]))
+    )
+    expect(await kv.count({ prefix: 'draft/' })).toBe(0)
+  })
+})
+
 test('close waits for the writes that wait', async () => {
   const options = { ...ONE_LOG, version: PREDECESSORS_SINCE - 1 }
   await runProgram('close', options, async ({ clients: [kv, other] }) => {

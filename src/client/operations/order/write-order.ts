@@ -34,6 +34,7 @@ const TOO_MANY = failure(
 )
 const CANCELLED = failure('unavailable', 'the call was cancelled')
 const NONE: readonly never[] = []
+const ORDERS_OF_CALLBACKS = new WeakMap<object, WriteOrder>()
 
 type Work = DataOperation | TransactionRequest
 type Outcome = CallOutcome<'mutate'> | TransactionOutcome
@@ -125,6 +126,17 @@ export class WriteOrder {
   constructor(context: CallContext, pending: WaitGroup) {
     this.#context = context
     this.#pending = pending
+  }
+
+  /**
+   * The order of the writes that a transaction's callback makes. They must not wait for other
+   * writes, because those may be waiting for the keys that the transaction holds.
+   */
+  within(callback: object | undefined): WriteOrder {
+    if (callback === undefined) return this
+    const order = ORDERS_OF_CALLBACKS.get(callback) ?? new WriteOrder(this.#context, this.#pending)
+    ORDERS_OF_CALLBACKS.set(callback, order)
+    return order
   }
 
   /** `done` is called exactly once: possibly synchronously, and also after cancellation. */
