@@ -245,7 +245,7 @@ test.each([
   expect(redis.pipeline([...replies.keys()])).toEqual([...replies.values()])
 })
 
-test.each([5, 6])(
+test.each([6, 7])(
   'two followers that are nearly full commit deletes at version %i',
   async (version) => {
     await runProgram('short followers', { nodes: 3, partitions: 1, version }, async (program) => {

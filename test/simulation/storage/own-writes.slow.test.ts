@@ -363,7 +363,7 @@ test('a needed follower takes no append that would fill its disk', async () => {
   })
 })
 
-test.each([5, 6])(
+test.each([6, 7])(
   'a leader with room does not outrun two low followers at version %i',
   async (version) => {
     await runChecked('outrun', { ...SMALL, version, history: FULL_HISTORY }, async (program) => {
