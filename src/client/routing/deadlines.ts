@@ -12,6 +12,8 @@ const EXTENSIONS_MAX = 6
 const RESTARTS_MAX = 3
 /** How long a sign of a backlog counts. It must outlast the extension after a stall. */
 const BACKLOG_TIMEOUTS = 1.5
+/** With fewer calls, a slow write is the sign of a fault rather than of a backlog. */
+const BURST_CALLS_MIN = 16
 /** A queued call is sent only if this fraction of its timeout remains to wait for the reply. */
 export const REMAINING_SHARE_MIN = 1 / 4
 /**
@@ -38,8 +40,10 @@ export class Deadlines {
   /** When a write last succeeded that had used half of its timeout, or a stall took that long. */
   #backlogAt = Number.NEGATIVE_INFINITY
 
-  onWritten(call: Call, sentAt: number, now: number): void {
+  /** `calls` is the number of the client's unfinished calls. */
+  onWritten(call: Call, sentAt: number, now: number, calls: number): void {
     this.#replyMs = now - sentAt
+    if (calls < BURST_CALLS_MIN) return
     const isExtended = call.extensions + call.restarts > 0
     if (isExtended || call.deadline - now < call.timeoutMs / 2) this.#backlogAt = now
   }

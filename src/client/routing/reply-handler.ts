@@ -75,7 +75,8 @@ export class ReplyHandler {
     }
     const { deadlines } = this.#dispatcher
     if (reply.code === 'overloaded') deadlines.refusalMs = now - sent.sentAt
-    if (reply.outcome === 'ok' && isMutation(call)) deadlines.onWritten(call, sent.sentAt, now)
+    if (reply.outcome === 'ok' && isMutation(call))
+      deadlines.onWritten(call, sent.sentAt, now, this.#dispatcher.calls.size)
     this.#selector.followers.onReply(call, sent, reply, now)
     const isOfFollower = sent === call.followerCopy
     const context = { call, route, node, reply, isForLeader: call.needsLeader && !isOfFollower }

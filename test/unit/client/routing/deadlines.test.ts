@@ -90,12 +90,13 @@ test('a write that finds its leader too late for a reply is not sent', () => {
 })
 
 test.each([
-  ['learns its outcome while slow writes succeed', 400, 'ok'],
-  ['times out while other writes are quick', 0, 'unknown_outcome']
-])('a write without a reply %s', (_, roundTripMs, code) => {
+  ['learns its outcome while slow writes succeed', 400, 20, 'ok'],
+  ['times out after a single slow write', 400, 1, 'unknown_outcome'],
+  ['times out while other writes are quick', 0, 20, 'unknown_outcome']
+])('a write without a reply %s', (_, roundTripMs, writes, code) => {
   const cluster = warmCluster()
   setRoundTrip(cluster, roundTripMs)
-  cluster.put(2, 'key', 600)
+  for (let i = 0; i < writes; i++) cluster.put(10 + i, 'key', 600)
   setRoundTrip(cluster, 2_000)
   cluster.put(3, 'key', 600)
   setRoundTrip(cluster, roundTripMs)
