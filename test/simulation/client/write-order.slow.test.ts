@@ -200,3 +200,68 @@ test('a burst on one key is refused in part, and leaves no outcome unknown', asy
     expect(errors.length).toBeLessThan(2_000)
   })
 })
+
+const SELL = [{ increment: 'stock', by: -1, min: 0 }] as const
+
+test.each(SHAPES)('refused writes of a key share round trips: %o', async (shape) => {
+  await runProgram('sold out', { ...ONE_NODE, ...shape }, async (program) => {
+    const { clients, runtime } = program
+    const [kv] = clients
+    await kv.put('stock', 3)
+    await moveAway(program, 20)
+    const began = runtime.monotonic()
+    const sales = upTo(500).map((i) => kv.batch([...SELL, { put: `order/${i}`, value: i }]))
+    const claims = upTo(500).map((value) =>
+      kv.txn({ if: [{ key: 'c', revision: 0 }], ops: [{ put: 'c', value }], else: [{ get: 'c' }] })
+    )
+    const codes = await Promise.all(sales.map((sale) => sale.then(() => 'ok').catch((e) => e.code)))
+    expect(codes).toEqual(upTo(500).map((i) => (i <= 3 ? 'ok' : 'out_of_bounds')))
+    const [winner, ...others] = await Promise.all(claims)
+    expect(winner?.committed).toBe(true)
+    for (const other of others)
+      expect(other).toMatchObject({ failed: [0], results: [{ value: 1 }] })
+    expect(runtime.monotonic() - began).toBeLessThan(1_000)
+  })
+})
+
+test.each(SHAPES)('a refusal ends only the writes that it would refuse: %o', async (shape) => {
+  await runProgram('mixed refusals', { ...ONE_NODE, ...shape }, async (program) => {
+    const [kv] = program.clients
+    const amounts = upTo(200).map((i) => [-5, -5, -1, -5, 3, -5, -5, -2, -4][i % 9] as number)
+    let stock = 0
+    const expected = amounts.map((by) => {
+      if (stock + by < 0) return `refused at ${stock}`
+      stock += by
+      return stock
+    })
+    const results = amounts.map((by) =>
+      kv.batch([{ increment: 'stock', by, min: 0 }]).then(
+        ([{ value }]) => value,
+        (error) => `refused at ${error.value}`
+      )
+    )
+    expect(await Promise.all(results)).toEqual(expected)
+    const steps = upTo(60).map((i) => i % 7 < 4)
+    const flips = steps.map((exists) =>
+      kv.txn({
+        if: [{ key: 'f', exists }],
+        ops: [exists ? { delete: 'f' } : { put: 'f', value: 1 }]
+      })
+    )
+    const committed = (await Promise.all(flips)).map((result) => result.committed)
+    expect(committed).toEqual(steps.map((exists, i) => exists !== (steps[i - 1] ?? true)))
+  })
+})
+
+test('a refusal does not end a write that was made after the key had changed', async () => {
+  await runProgram('late refusal', ONE_LOG, async (program) => {
+    const { clients, runtime } = program
+    const [kv, other] = clients
+    await moveAway(program, 200)
+    const refused = errorOf(kv.batch(SELL))
+    await runtime.sleep(150)
+    await other.put('stock', 1)
+    expect(await kv.batch(SELL)).toMatchObject([{ value: 0 }])
+    expect(await refused).toMatchObject({ code: 'out_of_bounds' })
+  })
+})

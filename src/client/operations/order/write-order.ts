@@ -1,6 +1,7 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { WaitGroup } from '../../../base/platform/wait-group.ts'
+import { equalBytes } from '../../../base/protocol/bytes.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import { PREDECESSORS_SINCE } from '../../../base/protocol/command.ts'
 import { CODES, type Failure, failure } from '../../../base/protocol/errors.ts'
@@ -20,6 +21,7 @@ import {
   writesOf
 } from '../transactions/transaction-steps.ts'
 import { KeyChains, type Link } from './key-chains.ts'
+import { type Refusal, refusalOf } from './refusals.ts'
 
 /**
  * After this many aborted early attempts, a write waits until its predecessors have ended. One
@@ -53,6 +55,8 @@ class Write implements CallOrder {
   stop: Cancel | undefined
   /** Only for a write that had predecessors when it was made. */
   follower: Follower | undefined
+  /** How many followers had been made when its last attempt began. */
+  followersBefore = 0
 
   constructor(order: WriteOrder, work: Work, limits: WriteLimits, done: Write['done']) {
     this.order = order
@@ -87,8 +91,23 @@ class Write implements CallOrder {
   }
 }
 
+/**
+ * Why a write of `key` was refused. A follower that had been made by then, and that is next for the
+ * key, can end as if it had run in the same instant. So a burst of calls for something that is sold
+ * out needs no round trip for each.
+ */
+interface SharedRefusal {
+  readonly refuse: Refusal
+  /** The number of the last follower to which it applies. */
+  readonly last: number
+  readonly key: Uint8Array
+}
+
 interface Follower {
+  readonly number: number
   readonly madeAt: number
+  /** That of its last predecessor on one key. */
+  refusal: SharedRefusal | undefined
   state: 'waiting' | 'running' | 'cancelled' | 'ended'
   earlyAttempts: number
   /** The predecessors that its last attempt has named. */
@@ -119,6 +138,7 @@ export class WriteOrder {
   readonly #woken = new Set<Write>()
   #isWaking = false
   #followers = 0
+  #followersMade = 0
   /** When followers last waited for the client's own load: one succeeded, or they were many. */
   #busyAt = Number.NEGATIVE_INFINITY
 
@@ -170,7 +190,9 @@ export class WriteOrder {
     if (link === undefined) return this.#attempt(write, write.timeoutMs)
     const madeAt = this.#context.clock.monotonic()
     const follower: Follower = {
+      number: ++this.#followersMade,
       madeAt,
+      refusal: undefined,
       state: 'waiting',
       earlyAttempts: 0,
       named: NONE,
@@ -193,6 +215,7 @@ export class WriteOrder {
   #attempt(write: Write, timeoutMs: number, isEarly = false): Cancel {
     const { work, queues } = write
     const options = { timeoutMs, queues, order: write }
+    write.followersBefore = this.#followersMade
     const done = (outcome: Outcome): void => {
       if (isEarly && !outcome.ok && isRepeatable(outcome.failure)) this.#waitAgain(write)
       else this.#end(write, outcome)
@@ -206,6 +229,9 @@ export class WriteOrder {
     const { predecessors, timeoutMs } = write
     const remainingMs = timeoutMs - (now - follower.madeAt)
     const isEarly = predecessors.length > 0
+    const { refusal } = follower
+    const refused = !isEarly && 'steps' in write.work ? refusal?.refuse(write.work) : undefined
+    if (refused !== undefined) return this.#end(write, refused, refusal)
     if (isEarly && !this.#mayRunEarly(write.work, follower, predecessors)) {
       probe('operations: a write waits for an earlier write of its key')
       follower.stopTimer ??= this.#context.timers.after(Math.max(0, remainingMs), () =>
@@ -270,11 +296,12 @@ export class WriteOrder {
     this.#end(write, { ok: false, failure: failed, id: undefined })
   }
 
-  #end(write: Write, outcome: Outcome): void {
+  #end(write: Write, outcome: Outcome, shared?: SharedRefusal): void {
     const { follower } = write
     if (outcome.ok && this.#followers > 0) this.#busyAt = this.#context.clock.monotonic()
     for (let link = write.links; link; link = link.sibling) {
       if (link.next) this.#woken.add(link.next.owner)
+      if (link.next && !link.previous) passRefusal(link, outcome, shared)
       this.#chains.remove(link)
     }
     if (follower !== undefined) {
@@ -286,6 +313,20 @@ export class WriteOrder {
     this.#wake()
     if (follower !== undefined) this.#pending.end()
   }
+}
+
+/** `shared` is set if the owner of `link` has not run itself. */
+function passRefusal(link: Link<Write>, outcome: Outcome, shared: SharedRefusal | undefined): void {
+  const { owner, key } = link
+  const next = link.next?.owner.follower as Follower
+  const last = shared?.last ?? owner.followersBefore
+  if (!('steps' in owner.work) || next.number > last) return
+  if (shared !== undefined) {
+    if (equalBytes(shared.key, key)) next.refusal = shared
+    return
+  }
+  const refuse = refusalOf(owner.work, outcome as TransactionOutcome, key)
+  if (refuse !== undefined) next.refusal = { refuse, last, key }
 }
 
 /** A node that has not learnt of the upgrade yet rejects a command with predecessors. */
