@@ -45,7 +45,9 @@ export class WriteOrderWorkload implements Workload {
   constructor(cluster: SimulatedCluster, deps: ShapedDeps) {
     this.#workers = new Workers([], deps)
     this.#clients = cluster.clients
-    this.#hasLargeValues = hasDefaultLimits(deps.shape)
+    // Even on the smallest real disk, a value has at most an eighth of the threshold of `full`.
+    const isInProportion = 8 * LARGE_WRITE_BYTES <= cluster.limits.diskFullBytes
+    this.#hasLargeValues = isInProportion && hasDefaultLimits(deps.shape)
   }
 
   get calls(): number {
