@@ -83,6 +83,10 @@ export class PendingWrites {
     }
   }
 
+  get size(): number {
+    return this.#byName.size
+  }
+
   all(): readonly Write[] {
     return Array.from(this.#byName.values(), ({ write }) => write)
   }

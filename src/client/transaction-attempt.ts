@@ -64,9 +64,9 @@ export function attemptOf(tx: unknown): Attempt {
 
 export class Attempt {
   readonly number: number
-  readonly signal: AbortSignal
   readonly work: CallbackWork
   readonly #retryLoop: TransactionRetries
+  readonly #controller: AbortController
   readonly #reads = new Map<string, Promise<ReadKey>>()
   readonly #readSet = new Map<string, ReadKey>()
   readonly #writes = new PendingWrites()
@@ -78,11 +78,16 @@ export class Attempt {
   #isEnded = false
   #isRolledBack = false
 
-  constructor(retryLoop: TransactionRetries, signal: AbortSignal, number: number) {
+  constructor(retryLoop: TransactionRetries, controller: AbortController, number: number) {
     this.#retryLoop = retryLoop
-    this.signal = signal
+    this.#controller = controller
     this.number = number
     this.work = new CallbackWork(retryLoop.context)
+  }
+
+  /** A controller creates its signal on first use, which most transactions save. */
+  get signal(): AbortSignal {
+    return this.#controller.signal
   }
 
   get readSet(): ReadSet {

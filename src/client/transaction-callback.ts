@@ -118,8 +118,10 @@ class CallbackRunner {
   readonly #options: CallbackOptions
   readonly #retryLoop: TransactionRetries
   readonly #controller = new AbortController()
-  /** Rejects when the caller aborts, or when the timeout passes while the callback is running. */
-  readonly #stopped: Promise<never>
+  /** Set when the caller aborts, or when the timeout passes while the callback is running. */
+  #stopped: Thrown | undefined
+  /** Rejects the current `#until`. */
+  #interrupt: ((reason: unknown) => void) | undefined
   /** The last read of the keys in `tx.check` conditions, made after a failed commit. */
   #lastRead: ReadSet | undefined
   /** The attempts whose callbacks have started this transaction. */
@@ -127,7 +129,13 @@ class CallbackRunner {
   #selfConflicts: SelfConflicts | undefined
   /** The callback's last error, unless it has returned since. */
   #thrown: Thrown | undefined
-  #stop: (reason: unknown) => void = () => {}
+  readonly #stop = (error: unknown): void => {
+    this.#stopped ??= { error }
+    // Reject first, so that this reason wins over an error that the callback throws on abort.
+    this.#interrupt?.(error)
+    this.#controller.abort(error)
+    this.#retryLoop.cancel()
+  }
   readonly #onAbort = (): void => this.#stop(this.#options.signal?.reason)
 
   constructor(context: CallContext, options: CallbackOptions) {
@@ -135,14 +143,6 @@ class CallbackRunner {
     this.#options = options
     this.#enclosing = enclosingAttempts(context)
     this.#retryLoop = new TransactionRetries(context, { timeoutMs: options.timeoutMs })
-    this.#stopped = new Promise((_, reject) => {
-      this.#stop = (reason) => {
-        // Reject first, so that this reason wins over an error that the callback throws on abort.
-        reject(reason)
-        this.#controller.abort(reason)
-        this.#retryLoop.cancel()
-      }
-    })
     options.signal?.addEventListener('abort', this.#onAbort, { once: true })
   }
 
@@ -168,10 +168,9 @@ class CallbackRunner {
    * because half of another transaction can cause any error.
    */
   async #runUntilValid<R>(callback: (attempt: Attempt) => Promise<R>): Promise<Outcome<R>> {
-    if (!this.#context.map)
-      await Promise.race([this.#stopped, awaitMap(this.#context, this.#options)])
+    if (!this.#context.map) await this.#until(awaitMap(this.#context, this.#options))
     for (let number = 1; ; number++) {
-      const attempt = new Attempt(this.#retryLoop, this.#controller.signal, number)
+      const attempt = new Attempt(this.#retryLoop, this.#controller, number)
       const outcome = await this.#call(attempt, callback)
       this.#thrown = 'error' in outcome ? outcome : undefined
       const { readSet, fences, conditions, bufferedWrites: pending } = attempt
@@ -219,7 +218,7 @@ class CallbackRunner {
     }
     let outcome: Outcome<R>
     try {
-      outcome = { result: await Promise.race([this.#stopped, context.run(callback, attempt)]) }
+      outcome = { result: await this.#until(context.run(callback, attempt)) }
     } catch (error) {
       outcome = { error }
       stopTimer()
@@ -227,8 +226,8 @@ class CallbackRunner {
     try {
       const finished = new Promise<void>((resolve) => work.finish(() => resolve(end())))
       // An error waits for no read. The attempt stays open for the code that awaits those reads.
-      if ('result' in outcome || work.isIdle) await Promise.race([this.#stopped, finished])
-      this.#controller.signal.throwIfAborted()
+      if ('result' in outcome || work.isIdle) await this.#until(finished)
+      if (this.#stopped) throw this.#stopped.error
       return 'error' in outcome ? outcome : (work.failure ?? outcome)
     } catch (error) {
       end()
@@ -236,6 +235,15 @@ class CallbackRunner {
     } finally {
       stopTimer()
     }
+  }
+
+  /** Like `promise`, but rejects as soon as the transaction is stopped. */
+  #until<T>(promise: Promise<T>): Promise<T> {
+    return new Promise((resolve, reject) => {
+      this.#interrupt = reject
+      if (this.#stopped) reject(this.#stopped.error)
+      Promise.resolve(promise).then(resolve, reject)
+    })
   }
 
   /** Stops the transaction at its deadline, with an error that says what has taken the time. */
@@ -260,7 +268,7 @@ class CallbackRunner {
 
   #commit(input: CommitInput, number: number): Promise<CommitResult> {
     const { pending, readSet, fences, conditions, scanned } = input
-    if (pending.all().length > 0) {
+    if (pending.size > 0) {
       for (const outer of this.#enclosing) outer.beforeWrite(pending.all())
       const isBehind = number === 1 && !this.#tryEnterQueues(firstAttemptModes(readSet, pending))
       if (isBehind) return Promise.resolve({ committed: false, why: 'behind' })
