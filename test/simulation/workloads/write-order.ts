@@ -46,7 +46,7 @@ export class WriteOrderWorkload implements Workload {
     this.#workers = new Workers([], deps)
     this.#clients = cluster.clients
     // Even on the smallest real disk, a value has at most an eighth of the threshold of `full`.
-    const isInProportion = 8 * LARGE_WRITE_BYTES <= cluster.limits.diskFullBytes
+    const isInProportion = 8 * LARGE_WRITE_BYTES <= (cluster.limits.diskFullBytes ?? Infinity)
     this.#hasLargeValues = isInProportion && hasDefaultLimits(deps.shape)
   }
 
