@@ -74,10 +74,13 @@ export class ValueView implements StateView {
     this.#fill([], withoutReferences(range), limit, this.#pending(done))
   }
 
-  /** Like `page`, but leaves the references in the rows. */
+  /** Like `page`, but leaves the references in the rows. Never calls `done` after `release`. */
   rows(range: KeyRange, limit: number, done: OnPage): void {
     this.#pageCount++
-    this.#rows.page(range, limit, this.#pending(done))
+    const end = this.#pending(done)
+    this.#rows.page(range, limit, (fault, rows) => {
+      if (!this.#isReleased) end(fault, rows)
+    })
   }
 
   /** Makes a page of the first of `rows`, which may be in any order. May call `done` at once. */

@@ -159,3 +159,14 @@ test('a view that holds references back expires when a low disk needs their file
   harness.collect(60_000)
   expect(() => readAll(harness, view, 5)).toThrow(ViewExpired)
 })
+
+test('a view that is released during a page of several reads starts no further read', () => {
+  const { harness, view } = scattered(6)
+  // The rows after these hold only references.
+  nextPage(harness, view, FLUSHES)
+  let pages = 0
+  view.next(1, () => pages++)
+  view.release()
+  harness.sim.runWhile(harness.sim.now + 1_000, () => false)
+  expect(pages).toBe(0)
+})
