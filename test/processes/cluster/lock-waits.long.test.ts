@@ -62,13 +62,14 @@ function httpOn(url: string): Waiter {
   }
 }
 
-const seedOf = ({ nodes }: ProcessCluster): Promise<string> =>
-  nodes[0]?.listening() as Promise<string>
+const seedOf = ({ nodes }: ProcessCluster, i = 0): Promise<string> =>
+  nodes[i]?.listening() as Promise<string>
 
 const WAITERS = {
-  libp2p: async (cluster: ProcessCluster) => clientOn(await seedOf(cluster)),
-  WebSocket: ({ urls }: ProcessCluster) => clientOn(String(urls[0]).replace('http', 'ws')),
-  HTTP: async ({ urls }: ProcessCluster) => httpOn(String(urls[0]))
+  libp2p: async (cluster: ProcessCluster, i: number) => clientOn(await seedOf(cluster, i)),
+  WebSocket: ({ urls }: ProcessCluster, i: number) =>
+    clientOn(String(urls[i]).replace('http', 'ws')),
+  HTTP: async ({ urls }: ProcessCluster, i: number) => httpOn(String(urls[i]))
 }
 
 test.each(Object.keys(WAITERS) as (keyof typeof WAITERS)[])(
@@ -79,7 +80,9 @@ test.each(Object.keys(WAITERS) as (keyof typeof WAITERS)[])(
     const cluster = await sandbox.cluster({ partitions: 8 }).start()
     await cluster.waitUntilBalanced(0)
     await using holder = await connect({ seeds: await seedOf(cluster), timeout: 30_000 })
-    await using waiter = await WAITERS[way](cluster)
+    // The waiter's own node must survive the failover.
+    const entry = (await cluster.ledBy(0)).length > 0 ? 1 : 0
+    await using waiter = await WAITERS[way](cluster, entry)
     const locks: ClientModule.Lock[] = []
     const waits: Promise<boolean>[] = []
     while (locks.length < WAITS) {
@@ -100,9 +103,9 @@ test.each(Object.keys(WAITERS) as (keyof typeof WAITERS)[])(
       return times.sort((a, b) => a - b)[10] as number
     }
     const before = await medianHandOverMs()
-    const led = await Promise.all([1, 2].map((i) => cluster.ledBy(i)))
-    const victim = led[0]?.length ? 1 : 2
-    expect(led[victim - 1]).not.toEqual([])
+    const led = await Promise.all([0, 1, 2].map((i) => cluster.ledBy(i)))
+    const victim = led.findIndex((partitions, i) => i !== entry && partitions.length > 0)
+    expect(victim).not.toBe(-1)
     await cluster.kill(victim)
     await untilPolling(cluster.urls.toSpliced(victim, 1), waits.length)
     const after = await medianHandOverMs()
