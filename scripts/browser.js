@@ -1,6 +1,6 @@
 // The build for browsers and edge runtimes. It has one file per module, because a bundler can drop
 // an unused file as a whole, but must keep each top-level call in a file that it uses.
-import { writeFileSync } from 'node:fs'
+import { readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join, relative, resolve, sep } from 'node:path'
 import { build } from 'esbuild'
 
@@ -39,6 +39,25 @@ const browserModules = (resolveSource) => ({
   }
 })
 
+const LAYOUT_IMPORT = /import \{([^}]*)\} from '[./\w]*\/layout\/\w+\.ts'/g
+
+/**
+ * Marks the calls that declare layouts as pure, so that a page has only the layouts that it uses.
+ * `@__NO_SIDE_EFFECTS__` would not do: esbuild applies it only within one file.
+ */
+const pureLayouts = {
+  name: 'pure-layouts',
+  setup(plugin) {
+    plugin.onLoad({ filter: /\.ts$/ }, ({ path }) => {
+      const source = readFileSync(path, 'utf8')
+      const names = [...source.matchAll(LAYOUT_IMPORT)].flatMap(([, list]) => list.match(/\w+/g))
+      if (names.length === 0) return undefined
+      const call = new RegExp(`(?<=[(:,=>]\\s*)\\b(?:${names.join('|')})(?=[(<])`, 'g')
+      return { contents: source.replace(call, '/* @__PURE__ */ $&'), loader: 'ts' }
+    })
+  }
+}
+
 function asSeparateFile(source, importer) {
   const path = relative(dirname(importer), source).replaceAll(sep, '/').replace(/\.ts$/, '.js')
   return { path: path.startsWith('.') ? path : `./${path}`, external: true }
@@ -52,7 +71,7 @@ export async function buildForBrowsers(library) {
   const result = await build({
     ...options,
     entryPoints: Object.keys(metafile.inputs).filter((file) => file.startsWith('src/')),
-    plugins: [browserModules(asSeparateFile)]
+    plugins: [browserModules(asSeparateFile), pureLayouts]
   })
   writeFileSync(join(options.outdir, 'package.json'), JSON.stringify(MANIFEST))
   return result

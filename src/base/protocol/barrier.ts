@@ -1,10 +1,24 @@
-import { Malformed } from './bytes.ts'
-import { readSession, SESSION_BYTES, writeSession } from './ids.ts'
+import { HEX_ID } from './ids.ts'
+import { bytes, choice, list } from './layout/layout.ts'
+import { type UnionOf, variant } from './layout/union.ts'
 import { KEY_BYTES_MAX } from './limits.ts'
-import type { Codecs } from './operation-codec.ts'
 
 /** 32 random hex digits. A command that carries the id passes that barrier. */
 export type BarrierId = string
+
+export const BARRIERS_SINCE = 5
+/** It outlasts an election. All replicas and versions must agree on it. */
+export const BARRIER_LEASE_MS = 10_000
+const PREFIXES_MAX = 16
+
+export const BARRIER_CODECS = {
+  barrier: variant(112, {
+    step: choice(['raise', 'renew', 'lower'], 'unknown step of a write barrier'),
+    id: HEX_ID,
+    /** Every step has them, so that permissions can be checked. */
+    prefixes: list(PREFIXES_MAX, bytes(KEY_BYTES_MAX))
+  })
+}
 
 /**
  * One step of a write barrier in one partition (docs/contributing/internals.md).
@@ -16,34 +30,4 @@ export type BarrierId = string
  *   that only its holder has written since `raise`.
  * - `lower` ends the barrier.
  */
-export interface BarrierStep {
-  readonly type: 'barrier'
-  readonly step: (typeof STEPS)[number]
-  readonly id: BarrierId
-  /** Every step has them, so that permissions can be checked. */
-  readonly prefixes: readonly Uint8Array[]
-}
-
-const STEPS = ['raise', 'renew', 'lower'] as const
-const PREFIXES_MAX = 16
-
-export const BARRIERS_SINCE = 5
-/** It outlasts an election. All replicas and versions must agree on it. */
-export const BARRIER_LEASE_MS = 10_000
-
-export const BARRIER_CODEC: Codecs<BarrierStep>['barrier'] = {
-  tags: [112],
-  size: ({ prefixes }) => prefixes.reduce((sum, { length }) => sum + length + 2, SESSION_BYTES + 2),
-  write(writer, { step, id, prefixes }) {
-    writeSession(writer.u8(STEPS.indexOf(step)), id)
-    writer.varint(prefixes.length)
-    for (const prefix of prefixes) writer.bytes(prefix)
-  },
-  read(reader) {
-    const step = STEPS[reader.u8()]
-    if (step === undefined) throw new Malformed('unknown step of a write barrier')
-    const id = readSession(reader)
-    const prefixes = reader.list(PREFIXES_MAX, () => reader.bytes(KEY_BYTES_MAX))
-    return { type: 'barrier', step, id, prefixes }
-  }
-}
+export type BarrierStep = UnionOf<typeof BARRIER_CODECS>

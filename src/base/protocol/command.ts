@@ -3,9 +3,9 @@ import { ByteReader, ByteWriter, Malformed } from './bytes.ts'
 import { type GroupId, readSession, SESSION_BYTES, type SessionId, writeSession } from './ids.ts'
 import { INTERNAL_CODECS, type InternalOperation } from './internal-operations.ts'
 import { DATA_CODECS, type DataOperation } from './key-operation.ts'
+import { type Union, union, variant } from './layout/union.ts'
 import { COMMAND_BYTES_MAX, TRANSACTION_OPERATIONS_MAX } from './limits.ts'
 import { LOCK_CODECS, type LockOperation } from './lock.ts'
-import { UnionCodec } from './operation-codec.ts'
 import { TRANSACT_CODEC, type TransactionOperation } from './transaction.ts'
 
 /**
@@ -51,18 +51,18 @@ export interface CloseSession {
 
 export type DecisionType = 'commit' | 'abort' | 'resolve' | 'forget'
 
-const CODEC = new UnionCodec<Operation>({
+const CODECS = {
   ...DATA_CODECS,
   ...LOCK_CODECS,
   ...INTERNAL_CODECS,
   transact: TRANSACT_CODEC,
-  'close-session': {
-    tags: [96],
-    size: () => 0,
-    write: () => {},
-    read: () => ({ type: 'close-session' })
-  }
-})
+  'close-session': variant(96)
+}
+const CODEC: Union<Operation, Operation['type']> = union(
+  'type',
+  CODECS,
+  (tag) => `unknown operation ${tag}`
+)
 const PLAIN_VERSION = 1
 /** The version of a command is PLAIN_VERSION plus these flags. */
 const HAS_BARRIER = 1
@@ -129,7 +129,7 @@ export function operationTypeOf(bytes: Uint8Array): Operation['type'] | undefine
   let at = 1 + SESSION_BYTES
   // Skip three varints. Each ends with its first byte below 128.
   for (let numbers = 0; numbers < 3; numbers++) while ((bytes[at++] ?? 0) >= 0x80);
-  return CODEC.typeOf(bytes[at] ?? 0)
+  return CODEC.nameOf(bytes[at] ?? 0)
 }
 
 /**

@@ -1,5 +1,6 @@
 import { assert } from '../platform/assert.ts'
 import type { ByteReader, ByteWriter } from './bytes.ts'
+import { layout } from './layout/layout.ts'
 
 /** A node's libp2p PeerId as text. It is created with the data directory and never changes. */
 export type NodeId = string
@@ -92,6 +93,9 @@ export function readSession(reader: ByteReader): SessionId {
   sessionCache[at] = { words: [a, b, c, d], session }
   return session
 }
+
+/** Any id of 32 hex digits, such as that of a session or a cluster. */
+export const HEX_ID = layout({ size: SESSION_BYTES, write: writeSession, read: readSession })
 
 const hexWord = (value: number): string => value.toString(16).padStart(8, '0')
 

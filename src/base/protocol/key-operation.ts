@@ -1,14 +1,18 @@
 import { readContentEncoding } from './attributes.ts'
 import { type ByteReader, ByteWriter, Malformed } from './bytes.ts'
 import { type CopiedFields, readCopiedFields, writeCopiedFields } from './copied-put.ts'
-import { KEY_BYTES_MAX, SWEEP_BATCH_MAX, VALUE_BYTES_MAX } from './limits.ts'
-import { type Codec, type Codecs, UnionCodec } from './operation-codec.ts'
+import { bytes, checked } from './layout/layout.ts'
+import { union } from './layout/union.ts'
+import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from './limits.ts'
+import type { Codecs } from './operation-codec.ts'
 import {
   type PagedFields,
   pageChangesSize,
   readPagedFields,
   writePagedFields
 } from './redis/pages.ts'
+
+export const KEY = checked(bytes(KEY_BYTES_MAX), ({ length }) => length === 0 && 'empty key')
 
 /** A write to one key. An `ifRevision` of 0 requires that the key does not exist. */
 export type DataOperation =
@@ -101,12 +105,6 @@ const KEEPS_TTL = 4
 const HAS_MIN = 1
 const HAS_MAX = 2
 
-/** Proposed by the leader to delete expired keys. It is idempotent and needs no session. */
-export interface SweepOperation {
-  readonly type: 'sweep'
-  readonly keys: readonly Uint8Array[]
-}
-
 export type Put = DataOperation & { readonly type: 'put' }
 
 /** What a put does to the TTL of its key. With neither field, it removes the TTL. */
@@ -187,20 +185,7 @@ export const DATA_CODECS: Codecs<DataOperation> = {
   }
 }
 
-export const DATA_CODEC = new UnionCodec<DataOperation>(DATA_CODECS)
-
-export const SWEEP_CODEC: Codec<SweepOperation> = {
-  tags: [32],
-  size: ({ keys }) => keys.reduce((size, key) => size + key.length + 2, 8),
-  write(writer, { keys }) {
-    writer.varint(keys.length)
-    for (const key of keys) writer.bytes(key)
-  },
-  read: (reader) => ({
-    type: 'sweep',
-    keys: Array.from({ length: reader.count(SWEEP_BATCH_MAX) }, () => readKey(reader))
-  })
-}
+export const DATA_CODEC = union('type', DATA_CODECS, (tag) => `unknown operation ${tag}`)
 
 export function isDataOperation(operation: { readonly type: string }): operation is DataOperation {
   return Object.hasOwn(DATA_CODECS, operation.type)

@@ -1,11 +1,6 @@
 import { unreachable } from '../platform/assert.ts'
 import { type ByteReader, type ByteWriter, equalBytes, Malformed } from './bytes.ts'
-import {
-  IDEMPOTENT_REQUEST_BYTES_MAX,
-  type IdempotentTransaction,
-  readIdempotentTransaction,
-  writeIdempotentTransaction
-} from './idempotency.ts'
+import { IDEMPOTENT_TRANSACTION, type IdempotentTransaction } from './idempotency.ts'
 import { type GroupId, readSession, type SessionId, writeSession } from './ids.ts'
 import { DATA_CODEC, type DataOperation, readKey } from './key-operation.ts'
 import {
@@ -208,12 +203,12 @@ export const TRANSACT_CODEC: Codecs<TransactionOperation>['transact'] = {
   size: ({ parts, idempotent }) =>
     parts.reduce((sum, part) => sum + workSize(part) + 16, idempotentSize(idempotent)),
   write(writer, { idempotent, inOrder, parts }) {
-    if (idempotent !== undefined) writeIdempotentTransaction(writer, idempotent)
+    if (idempotent !== undefined) IDEMPOTENT_TRANSACTION.write(writer, idempotent)
     writer.u8(inOrder ? 1 : 0).varint(parts.length)
     for (const part of parts) writeWork(writer.varint(part.group).varint(part.knownApplied), part)
   },
   read(reader, tag) {
-    const idempotent = tag === IDEMPOTENT_TRANSACT ? readIdempotentTransaction(reader) : undefined
+    const idempotent = tag === IDEMPOTENT_TRANSACT ? IDEMPOTENT_TRANSACTION.read(reader) : undefined
     const transact = readTransact(reader, idempotent)
     return tag === LOW_DISK_TRANSACT ? { ...transact, allowsLowDisk: true } : transact
   }
@@ -229,13 +224,13 @@ export const COMMIT_STEP_CODECS: Codecs<CommitStep> = {
     size: ({ work, others, idempotent }) =>
       workSize(work) + others.length * 4 + idempotentSize(idempotent),
     write(writer, { idempotent, others, work }) {
-      if (idempotent !== undefined) writeIdempotentTransaction(writer, idempotent)
+      if (idempotent !== undefined) IDEMPOTENT_TRANSACTION.write(writer, idempotent)
       writer.varint(others.length)
       for (const group of others) writer.varint(group)
       writeWork(writer, work)
     },
     read(reader, tag) {
-      const idempotency = tag === CREATE ? {} : { idempotent: readIdempotentTransaction(reader) }
+      const idempotency = tag === CREATE ? {} : { idempotent: IDEMPOTENT_TRANSACTION.read(reader) }
       const others = reader.list(TRANSACTION_GROUPS_MAX - 1, () => readGroup(reader))
       return { type: 'create', others, work: readWork(reader, tag !== CREATE), ...idempotency }
     }
@@ -359,9 +354,7 @@ function checkRanges(parts: readonly Part[]): void {
 }
 
 function idempotentSize(idempotent: IdempotentTransaction | undefined): number {
-  return idempotent === undefined
-    ? 16
-    : IDEMPOTENT_REQUEST_BYTES_MAX + idempotent.responseData.length + 16
+  return idempotent === undefined ? 16 : IDEMPOTENT_TRANSACTION.size(idempotent) + 16
 }
 
 function votesSize(votes: readonly Vote[]): number {
