@@ -31,7 +31,7 @@ export const LEASE_MUTANTS: readonly Mutant[] = [
   }),
   mutant('M1803', 'a key that a transaction held outlives its grant for ever', STATE_TEST, {
     file: 'src/core/state/transactions.ts',
-    from: 'if (this.#locks.wasUsed) this.#leases.onResolved(part)',
+    from: 'if (this.#locks.wasUsed) this.#leases.onResolved(part.holds)',
     to: ''
   }),
   mutant('M1804', 'a semaphore admits one holder too many', STATE_TEST, {

@@ -2,7 +2,7 @@ import { type CopiedPut, isCopiedPut } from '../../base/protocol/key-operation.t
 import type { KeyRecord } from '../../base/protocol/key-record.ts'
 import type { AbortReason, KeyResult, Result } from '../../base/protocol/result.ts'
 import type { Part } from '../../base/protocol/transaction.ts'
-import type { Hold } from './intents.ts'
+import type { Hold } from './holds.ts'
 import {
   type CommandContext,
   evaluateWrite,

@@ -14,6 +14,7 @@ import { stateSlab } from '../../base/protocol/slab.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
 import type { AnchoredTransaction, TransactionId } from '../../base/protocol/transaction.ts'
 import { isWithin } from '../../base/protocol/watch.ts'
+import type { Hold } from './holds.ts'
 import type { MultisetHash } from './multiset-hash.ts'
 import {
   keyText,
@@ -50,16 +51,6 @@ interface Lock {
   intent: Intent | undefined
   readers: Set<PreparedPart> | undefined
 }
-
-/**
- * What a prepared transaction reserves until its decision: a key that it read (`read`), a key that
- * it will write (`write`), or a lock whose fencing token it checked (`lock`).
- */
-export type Hold =
-  | { readonly type: 'read'; readonly key: Uint8Array }
-  | ({ readonly type: 'lock' } & LockName)
-  /** `next` is undefined for a delete. */
-  | { readonly type: 'write'; readonly key: Uint8Array; readonly next: KeyRecord | undefined }
 
 /** This group's part of a transaction, prepared and waiting for the commit or abort decision. */
 export interface PreparedPart {

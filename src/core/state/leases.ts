@@ -2,7 +2,7 @@ import { equalBytes } from '../../base/protocol/bytes.ts'
 import type { KeyRecord } from '../../base/protocol/key-record.ts'
 import { LEASED_KEYS_MAX } from '../../base/protocol/limits.ts'
 import type { LockCheck } from '../../base/protocol/transaction.ts'
-import type { Hold, PreparedPart, PreparedParts } from './intents.ts'
+import type { Hold } from './holds.ts'
 import type { CommandPosition, Keys } from './keys.ts'
 import { keyText } from './row-keys.ts'
 
@@ -48,7 +48,7 @@ export class Leases {
   bind(
     fences: readonly LockCheck[],
     written: Map<string, Write>,
-    prepared: Pick<PreparedParts, 'all'>
+    prepared: { all(): Iterable<{ readonly holds: readonly Hold[] }> }
   ): boolean {
     for (const { token, leasedKey } of fences) {
       const write = leasedKey && written.get(keyText(leasedKey))
@@ -72,7 +72,7 @@ export class Leases {
   }
 
   /** Expires the keys that only this transaction has kept alive. Call after its writes. */
-  onResolved({ holds }: PreparedPart): void {
+  onResolved(holds: readonly Hold[]): void {
     const { keys, isHeld } = this.#deps
     const ended = holds.filter(
       ({ type, key }) => type !== 'lock' && !isHeld(key) && this.hasEnded(keys.stored(key))

@@ -19,14 +19,9 @@ import {
   type WorkCheck
 } from '../../base/protocol/transaction.ts'
 import { type Aborted, aborted, dryRun } from './dry-run.ts'
+import type { Hold } from './holds.ts'
 import type { IdempotencyKeys } from './idempotency-keys.ts'
-import {
-  type HeldKey,
-  type Hold,
-  type Intent,
-  type PreparedPart,
-  PreparedParts
-} from './intents.ts'
+import { type HeldKey, type Intent, type PreparedPart, PreparedParts } from './intents.ts'
 import { type CommandContext, type CommandPosition, type Keys, partNeededBy } from './keys.ts'
 import type { Leases } from './leases.ts'
 import type { LockedKey, Locks } from './locks.ts'
@@ -478,7 +473,7 @@ export class Transactions {
     this.#sessions.unpin(part.ref.session)
     if (committed) this.#stamps.applyAt(stamp, () => this.#applyWrites(part, part.vote, context))
     // A lease may have ended after the commit, so its keys expire with the stamp of this entry.
-    if (this.#locks.wasUsed) this.#leases.onResolved(part)
+    if (this.#locks.wasUsed) this.#leases.onResolved(part.holds)
   }
 
   #applyWrites(
