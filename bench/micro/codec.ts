@@ -17,7 +17,7 @@ import {
   encodeGroupMessages,
   type GroupMessage
 } from '../../src/core/raft/codec.ts'
-import { decodeBody, encodeBody } from '../../src/core/state/log-entry.ts'
+import { decodeBody, encodeBody } from '../../src/core/state/log/log-entry.ts'
 import { keep, repeated, type Section, timed, type Work } from './measure.ts'
 
 // The codecs on the path of a put: command, request, reply, log entry and append message.

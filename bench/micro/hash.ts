@@ -1,6 +1,6 @@
 import { utf8 } from '../../src/base/protocol/bytes.ts'
 import { hash64, partitionOf } from '../../src/base/protocol/partitioning.ts'
-import { hashItem, MultisetHash } from '../../src/core/state/multiset-hash.ts'
+import { hashItem, MultisetHash } from '../../src/core/state/rows/multiset-hash.ts'
 import { checksum } from '../../src/core/storage/log/log-records.ts'
 import { repeated, type Section, timed, type Work } from './measure.ts'
 

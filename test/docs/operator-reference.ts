@@ -16,7 +16,7 @@ import {
   NODE_LIMITS,
   type NodeLimits
 } from '../../src/core/runtime/limits.ts'
-import { clientSessionsMax } from '../../src/core/state/sessions.ts'
+import { clientSessionsMax } from '../../src/core/state/sessions/sessions.ts'
 import { VersionedLimits } from '../../src/core/state/state-limits.ts'
 import { SETTINGS_BODY } from '../../src/interfaces/http/api/cluster.ts'
 import { NOTHING_KNOWN } from '../support/state/cluster-maps.ts'

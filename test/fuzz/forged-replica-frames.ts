@@ -11,7 +11,7 @@ import {
   type GroupMessage
 } from '../../src/core/raft/codec.ts'
 import type { Entry, Message, SnapshotMetadata } from '../../src/core/raft/types.ts'
-import { encodeBody } from '../../src/core/state/log-entry.ts'
+import { encodeBody } from '../../src/core/state/log/log-entry.ts'
 import { edgeInteger } from './corruption.ts'
 import { forgedState } from './forged-state.ts'
 import type { RecordedFrame } from './recorded-traffic.ts'

@@ -10,10 +10,14 @@ import {
 import { decodeConfiguration, encodeSnapshotMetadata } from '../../src/core/raft/codec.ts'
 import { decodeManifest } from '../../src/core/replication/snapshots/manifest.ts'
 import { SnapshotReceiver } from '../../src/core/replication/snapshots/snapshot-receiver.ts'
-import { IntegrityCheck } from '../../src/core/state/integrity-check.ts'
-import { encodeBody } from '../../src/core/state/log-entry.ts'
-import { loadSavedState } from '../../src/core/state/meta.ts'
-import { LOCK_PREFIX, SESSION_PREFIX, TRANSACTION_PREFIX } from '../../src/core/state/row-keys.ts'
+import { encodeBody } from '../../src/core/state/log/log-entry.ts'
+import {
+  LOCK_PREFIX,
+  SESSION_PREFIX,
+  TRANSACTION_PREFIX
+} from '../../src/core/state/rows/row-keys.ts'
+import { IntegrityCheck } from '../../src/core/state/saved-state/integrity-check.ts'
+import { loadSavedState } from '../../src/core/state/saved-state/meta.ts'
 import { StateMachine } from '../../src/core/state/state-machine.ts'
 import type { SnapshotWriter } from '../../src/core/storage/write-back-cache.ts'
 import { longTest } from '../long-test.ts'

@@ -13,7 +13,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     description: 'changes of pages are not recorded',
     edits: [
       {
-        file: 'src/core/state/keys.ts',
+        file: 'src/core/state/keys/keys.ts',
         from: 'Pages(table, hash, history)',
         to: 'Pages(table, hash)'
       }
@@ -36,7 +36,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     detectedBy: STATE,
     description: 'a write shows an expired value as the previous one',
     edits: [
-      { file: 'src/core/state/keys.ts', from: 'isExpired ? undefined : stored', to: 'stored' }
+      { file: 'src/core/state/keys/keys.ts', from: 'isExpired ? undefined : stored', to: 'stored' }
     ]
   },
   {

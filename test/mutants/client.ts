@@ -26,7 +26,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     to: 'sum >= min'
   }),
   mutant('M1851', 'every increment restarts the TTL of its counter', COUNTERS, {
-    file: 'src/core/state/keys.ts',
+    file: 'src/core/state/keys/keys.ts',
     from: 'current === undefined ? expiry(operation.ttlMs, time) : current.expiresAt',
     to: 'expiry(operation.ttlMs, time) ?? current?.expiresAt'
   }),

@@ -59,7 +59,7 @@ export const EXPIRY_MUTANTS: readonly Mutant[] = [
     description: 'a scan skips a key that was written among expired ones',
     edits: [
       {
-        file: 'src/core/state/expired-runs.ts',
+        file: 'src/core/state/keys/expired-runs.ts',
         from: '    if (this.#runs.length > 0) this.#splitAt(key)\n',
         to: ''
       }

@@ -136,7 +136,11 @@ export const HEALTH_MUTANTS: readonly Mutant[] = [
     detectedBy: 'test/simulation/health/backup-time.test.ts',
     description: 'a backup is recorded in the future',
     edits: [
-      { file: 'src/core/state/cluster.ts', from: 'Math.min(change.time, now)', to: 'change.time' }
+      {
+        file: 'src/core/state/cluster-map/cluster.ts',
+        from: 'Math.min(change.time, now)',
+        to: 'change.time'
+      }
     ]
   },
   {

@@ -6,7 +6,7 @@ const WORKLOAD = 'test/simulation/history/crash.slow.test.ts'
 const AUDIT = 'test/simulation/history/seeds.long.test.ts'
 const REWIND = 'src/core/state/backup/rewind.ts'
 const MERGER = 'src/client/operations/changes/change-merger.ts'
-const STAMPS = 'src/core/state/stamps.ts'
+const STAMPS = 'src/core/state/log/stamps.ts'
 
 function mutant(id: string, description: string, edit: Edit, detectedBy = WORKLOAD): Mutant {
   return { id, description, detectedBy, edits: [edit] }

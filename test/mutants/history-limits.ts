@@ -50,7 +50,7 @@ export const HISTORY_LIMIT_MUTANTS: readonly Mutant[] = [
     detectedBy: BLOCKS,
     edits: [
       {
-        file: 'src/core/state/partition-commands.ts',
+        file: 'src/core/state/commands/partition-commands.ts',
         from: 'history.recordedBytes >= recordedBytesMax',
         to: 'false'
       }

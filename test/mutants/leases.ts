@@ -1,8 +1,8 @@
 import type { Edit, Mutant } from './mutant.ts'
 
-const LEASES = 'src/core/state/leases.ts'
-const LOCKS = 'src/core/state/locks.ts'
-const STATE_TEST = 'test/unit/core/state/leases.test.ts'
+const LEASES = 'src/core/state/locks/leases.ts'
+const LOCKS = 'src/core/state/locks/locks.ts'
+const STATE_TEST = 'test/unit/core/state/locks/leases.test.ts'
 const HOLD_TEST = 'test/simulation/recipes/hold.slow.test.ts'
 const SCAN_TEST = 'test/simulation/requests/leased-scans.test.ts'
 const CLAIM = 'src/layers/queue/claim.ts'
@@ -20,7 +20,7 @@ export const LEASE_MUTANTS: readonly Mutant[] = [
     to: ''
   }),
   mutant('M1801', 'an overwritten key stays with its old grant', STATE_TEST, {
-    file: 'src/core/state/keys.ts',
+    file: 'src/core/state/keys/keys.ts',
     from: 'this.leases.update(key, before?.lease, next?.lease)',
     to: 'if (next?.lease) this.leases.update(key, before?.lease, next.lease)'
   }),
@@ -30,7 +30,7 @@ export const LEASE_MUTANTS: readonly Mutant[] = [
     to: ''
   }),
   mutant('M1803', 'a key that a transaction held outlives its grant for ever', STATE_TEST, {
-    file: 'src/core/state/transactions.ts',
+    file: 'src/core/state/two-phase-commit/transactions.ts',
     from: 'if (this.#locks.wasUsed) this.#leases.onResolved(part.holds)',
     to: ''
   }),

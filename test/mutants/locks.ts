@@ -1,7 +1,7 @@
 import type { Mutant } from './mutant.ts'
 
-const LOCKS = 'src/core/state/locks.ts'
-const COMMANDS = 'src/core/state/partition-commands.ts'
+const LOCKS = 'src/core/state/locks/locks.ts'
+const COMMANDS = 'src/core/state/commands/partition-commands.ts'
 
 const MUTANTS: readonly Mutant[] = [
   {
@@ -137,11 +137,11 @@ const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M133',
-    detectedBy: 'test/unit/core/state/locks.test.ts',
+    detectedBy: 'test/unit/core/state/locks/locks.test.ts',
     description: 'a pessimistic lock that was lost still gives access to its key',
     edits: [
       {
-        file: 'src/core/state/transactions.ts',
+        file: 'src/core/state/two-phase-commit/transactions.ts',
         from: 'one.isInternal && locks.isHeld(one, one.token)',
         to: 'one.isInternal && locks.hasLoggedLocks'
       }
@@ -152,7 +152,7 @@ const MUTANTS: readonly Mutant[] = [
     description: 'transactions ignore the pessimistic locks of other transactions',
     edits: [
       {
-        file: 'src/core/state/transactions.ts',
+        file: 'src/core/state/two-phase-commit/transactions.ts',
         from: 'if (isLockedByOthers(this.#locks, work, ownLocks))',
         to: 'if (isLockedByOthers(this.#locks, { checks: [], writes: [] }, ownLocks))'
       }

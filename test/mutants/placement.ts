@@ -208,7 +208,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
         to: 'if (record !== undefined && record.storeId.length < 0) {'
       },
       {
-        file: 'src/core/state/cluster.ts',
+        file: 'src/core/state/cluster-map/cluster.ts',
         from: 'if (known !== undefined && known.storeId !== node.storeId) {',
         to: 'if (known !== undefined && known.storeId.length < 0) {'
       }

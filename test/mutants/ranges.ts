@@ -3,7 +3,7 @@ import type { Mutant } from './mutant.ts'
 const SCANS = 'test/simulation/testing/transaction-scans.slow.test.ts'
 const STARVATION = 'test/simulation/requests/starvation.slow.test.ts'
 const LOCK_SETS = 'test/simulation/requests/lock-sets.slow.test.ts'
-const LOCKS = 'test/unit/core/state/range-locks.test.ts'
+const LOCKS = 'test/unit/core/state/two-phase-commit/range-locks.test.ts'
 
 export const RANGE_MUTANTS: readonly Mutant[] = [
   {
@@ -24,7 +24,7 @@ export const RANGE_MUTANTS: readonly Mutant[] = [
     description: 'a range lock does not block writes',
     edits: [
       {
-        file: 'src/core/state/intents.ts',
+        file: 'src/core/state/two-phase-commit/intents.ts',
         from: 'this.#withRanges.size > 0',
         to: 'this.#withRanges.size < 0'
       }
@@ -36,7 +36,7 @@ export const RANGE_MUTANTS: readonly Mutant[] = [
     description: 'a range is locked although it contains an intent',
     edits: [
       {
-        file: 'src/core/state/intents.ts',
+        file: 'src/core/state/two-phase-commit/intents.ts',
         from: 'if (spans.length === 0)',
         to: 'if (spans.length >= 0)'
       }

@@ -9,7 +9,7 @@ const CACHE = 'test/unit/core/storage/cache/write-back-cache.test.ts'
 const ROUND_TRIPS = 'test/simulation/redis/round-trips.slow.test.ts'
 const PIPELINES = 'test/simulation/redis/pipelines.slow.test.ts'
 const CHUNKS = 'test/simulation/redis/chunked-writes.slow.test.ts'
-const CHUNK_STATE = 'test/unit/core/state/redis/chunked-write.test.ts'
+const CHUNK_STATE = 'test/unit/core/state/commands/chunked-write.test.ts'
 const MESSAGES = 'test/simulation/redis/message-order.slow.test.ts'
 const READS = 'test/unit/interfaces/redis/read-queue.test.ts'
 
@@ -19,17 +19,17 @@ function mutant(id: string, description: string, detectedBy: string, edit: Edit)
 
 export const REDIS_MUTANTS: readonly Mutant[] = [
   mutant('M400', 'a batch applies although its keys have changed', FAULTS, {
-    file: 'src/core/state/redis/batches.ts',
+    file: 'src/core/state/commands/redis-batches.ts',
     from: '!isSameState && !isCurrent(tables, batch, context.time)',
     to: 'false'
   }),
   mutant('M401', 'a batch applies although one of its commands has run', FAULTS, {
-    file: 'src/core/state/redis/batches.ts',
+    file: 'src/core/state/commands/redis-batches.ts',
     from: 'session !== undefined && storedResult(session, answer.seq) !== undefined',
     to: 'false'
   }),
   mutant('M402', 'the answers of a batch are not stored', FAULTS, {
-    file: 'src/core/state/redis/batches.ts',
+    file: 'src/core/state/commands/redis-batches.ts',
     from: 'if (storedResult(session, seq) !== undefined) continue',
     to: 'continue'
   }),

@@ -79,12 +79,12 @@ export const REPAIR_MUTANTS: readonly Mutant[] = [
     ''
   ]),
   quarantineMutant('M2701', 'a record with a damaged key counts as absent', {
-    file: 'src/core/state/quarantine.ts',
+    file: 'src/core/state/rows/quarantine.ts',
     from: 'this.forbidsAbsence ? rowKey[0] === DATA_PREFIX[0] :',
     to: 'this.forbidsAbsence ? false :'
   }),
   quarantineMutant('M2702', 'a touch stores the head of a lost value', {
-    file: 'src/core/state/keys.ts',
+    file: 'src/core/state/keys/keys.ts',
     from: "type === 'put' || type === 'delete' ||",
     to: "type === 'put' || type === 'touch' || type === 'delete' ||"
   }),

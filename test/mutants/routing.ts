@@ -41,7 +41,7 @@ export const ROUTING_MUTANTS: readonly Mutant[] = [
     description: 'a write runs although its predecessor has not',
     edits: [
       {
-        file: 'src/core/state/predecessors.ts',
+        file: 'src/core/state/sessions/predecessors.ts',
         from: 'if (predecessors === undefined) return false',
         to: 'if (predecessors === undefined || group > 0) return false'
       }
@@ -52,7 +52,7 @@ export const ROUTING_MUTANTS: readonly Mutant[] = [
     description: 'an aborted predecessor counts as having run',
     edits: [
       {
-        file: 'src/core/state/predecessors.ts',
+        file: 'src/core/state/sessions/predecessors.ts',
         from: "result.type !== 'aborted' && ",
         to: ''
       }

@@ -65,7 +65,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     description: 'the sweeper deletes keys before their TTL has elapsed',
     edits: [
       {
-        file: 'src/core/state/keys.ts',
+        file: 'src/core/state/keys/keys.ts',
         from: '    if (current !== undefined) {\n      // The key has not',
         to: '    if (current !== undefined && context.time < 0) {\n      // The key has not'
       },
@@ -78,11 +78,11 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M146',
-    detectedBy: 'test/unit/core/state/expiries.slow.test.ts',
+    detectedBy: 'test/unit/core/state/keys/expiries.slow.test.ts',
     description: 'the sweeper deletes keys that a transaction holds',
     edits: [
       {
-        file: 'src/core/state/partition-commands.ts',
+        file: 'src/core/state/commands/partition-commands.ts',
         from: 'if (transactions.holderOf(key) === undefined) keys.expire(key, context)',
         to: 'if (transactions !== undefined) keys.expire(key, context)'
       },
@@ -98,7 +98,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     description: 'the sweeper stops after a sweep that finds no expired key',
     edits: [
       {
-        file: 'src/core/state/expiry-index.ts',
+        file: 'src/core/state/keys/expiry-index.ts',
         from: '    this.#table.set(rowKey, NO_BYTES)\n    this.schedule(after)\n',
         to: '    this.#table.set(rowKey, NO_BYTES)\n'
       },

@@ -3,11 +3,11 @@ import type { Mutant } from './mutant.ts'
 export const SHARE_MUTANTS: readonly Mutant[] = [
   {
     id: 'M2840',
-    detectedBy: 'test/unit/core/state/sessions.test.ts',
+    detectedBy: 'test/unit/core/state/sessions/sessions.test.ts',
     description: 'an evicted session can run a command again',
     edits: [
       {
-        file: 'src/core/state/sessions.ts',
+        file: 'src/core/state/sessions/sessions.ts',
         from: '<= index) this.#evictEarly(session)',
         to: '<= index) this.#drop(session)'
       }
@@ -15,11 +15,11 @@ export const SHARE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2841',
-    detectedBy: 'test/unit/core/state/sessions.test.ts',
+    detectedBy: 'test/unit/core/state/sessions/sessions.test.ts',
     description: 'a session with an open transaction is evicted',
     edits: [
       {
-        file: 'src/core/state/sessions.ts',
+        file: 'src/core/state/sessions/sessions.ts',
         from: 'session?.pins === 0 &&',
         to: 'session !== undefined &&'
       }
@@ -67,7 +67,7 @@ export const SHARE_MUTANTS: readonly Mutant[] = [
     description: 'a restart forgets whose locks fill the table',
     edits: [
       {
-        file: 'src/core/state/locks.ts',
+        file: 'src/core/state/locks/locks.ts',
         from: 'of this.entries()) this.#count(entry, 1)',
         to: 'of this.entries()) void entry'
       }
@@ -147,7 +147,7 @@ export const SHARE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2983',
-    detectedBy: 'test/unit/core/state/log-entry.test.ts',
+    detectedBy: 'test/unit/core/state/log/log-entry.test.ts',
     description: 'entries of an older version fill the large tables',
     edits: [
       {

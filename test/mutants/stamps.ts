@@ -1,6 +1,6 @@
 import type { Edit, Mutant } from './mutant.ts'
 
-const STATE = 'test/unit/core/state/stamps.test.ts'
+const STATE = 'test/unit/core/state/log/stamps.test.ts'
 const NODES = 'test/simulation/logs/stamps.slow.test.ts'
 
 function mutant(id: string, description: string, detectedBy: string, edit: Edit): Mutant {
@@ -9,7 +9,7 @@ function mutant(id: string, description: string, detectedBy: string, edit: Edit)
 
 export const STAMP_MUTANTS: readonly Mutant[] = [
   mutant('M3100', 'a leader with an earlier time lowers the stamp', STATE, {
-    file: 'src/core/state/stamps.ts',
+    file: 'src/core/state/log/stamps.ts',
     from: 'Math.max(stampAfter(ofLog), proposed)',
     to: 'proposed'
   }),
@@ -84,7 +84,7 @@ export const STAMP_MUTANTS: readonly Mutant[] = [
     to: '0'
   }),
   mutant('M3115', 'each chunk has a stamp of its own', STATE, {
-    file: 'src/core/state/redis/chunked-write.ts',
+    file: 'src/core/state/commands/chunked-write.ts',
     from: 'applyAt(stamp,',
     to: 'applyAt(0,'
   }),
@@ -99,17 +99,17 @@ export const STAMP_MUTANTS: readonly Mutant[] = [
     to: 'Infinity'
   }),
   mutant('M3118', 'a stamp is closed in the middle of its entry', STATE, {
-    file: 'src/core/state/stamps.ts',
+    file: 'src/core/state/log/stamps.ts',
     from: 'this.#isInEntry = true',
     to: ''
   }),
   mutant('M3119', 'a sweep deletes a flushed key that has an intent', STATE, {
-    file: 'src/core/state/keys.ts',
+    file: 'src/core/state/keys/keys.ts',
     from: 'keys.findIndex(hasIntent)',
     to: '-1'
   }),
   mutant('M3120', 'a flush discards the write of an earlier commit', STATE, {
-    file: 'src/core/state/keys.ts',
+    file: 'src/core/state/keys/keys.ts',
     from: 'precedesFlush ? next : ',
     to: ''
   }),

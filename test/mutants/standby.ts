@@ -19,7 +19,7 @@ export const STANDBY_MUTANTS: readonly Mutant[] = [
         to: ''
       },
       {
-        file: 'src/core/state/partition-commands.ts',
+        file: 'src/core/state/commands/partition-commands.ts',
         from: 'if (barriers.isSealed) return keys.expiries.schedule(context.time)',
         to: ''
       }
@@ -95,7 +95,7 @@ export const STANDBY_MUTANTS: readonly Mutant[] = [
     description: 'a late seal closes a promoted cluster',
     edits: [
       {
-        file: 'src/core/state/partition-commands.ts',
+        file: 'src/core/state/commands/partition-commands.ts',
         from: "if (epoch < seal.epoch) return { type: 'absent' }\n  if (epoch > seal.epoch) {",
         to: 'if (epoch !== seal.epoch) {'
       }
@@ -223,7 +223,7 @@ export const STANDBY_MUTANTS: readonly Mutant[] = [
     description: 'a refusal at the anchor decides nothing',
     edits: [
       {
-        file: 'src/core/state/transactions.ts',
+        file: 'src/core/state/two-phase-commit/transactions.ts',
         from: "stored.type === 'refused' ? ABORTED : ",
         to: ''
       }

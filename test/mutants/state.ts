@@ -3,11 +3,11 @@ import type { Mutant } from './mutant.ts'
 export const STATE_MUTANTS: readonly Mutant[] = [
   {
     id: 'M27',
-    detectedBy: 'test/unit/core/state/sessions.test.ts',
+    detectedBy: 'test/unit/core/state/sessions/sessions.test.ts',
     description: 'a session is evicted by age alone, even within the index window',
     edits: [
       {
-        file: 'src/core/state/sessions.ts',
+        file: 'src/core/state/sessions/sessions.ts',
         from: `      if (index - session.lastUsed.index <= this.#limits.indexWindow) return
       if (!this.#isUnused(session, time)) return
 `,
@@ -56,11 +56,11 @@ export const STATE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M165',
-    detectedBy: 'test/unit/core/state/transactions.test.ts',
+    detectedBy: 'test/unit/core/state/two-phase-commit/transactions.test.ts',
     description: 'a session is evicted while it has an unfinished transaction',
     edits: [
       {
-        file: 'src/core/state/sessions.ts',
+        file: 'src/core/state/sessions/sessions.ts',
         from: '      if (session.pins > 0) continue\n',
         to: ''
       }
@@ -68,11 +68,11 @@ export const STATE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M1820',
-    detectedBy: 'test/unit/core/state/sessions.test.ts',
+    detectedBy: 'test/unit/core/state/sessions/sessions.test.ts',
     description: 'closing drops a session at once, so a delayed duplicate runs again',
     edits: [
       {
-        file: 'src/core/state/sessions.ts',
+        file: 'src/core/state/sessions/sessions.ts',
         from: '    this.#closed.add(session)\n    this.#changed.add(session)\n',
         to: '    this.#drop(session)\n'
       }
@@ -80,11 +80,11 @@ export const STATE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M1821',
-    detectedBy: 'test/unit/core/state/sessions.test.ts',
+    detectedBy: 'test/unit/core/state/sessions/sessions.test.ts',
     description: 'a restart forgets that a session is closed',
     edits: [
       {
-        file: 'src/core/state/sessions.ts',
+        file: 'src/core/state/sessions/sessions.ts',
         from: '    this.#closed.add(session)\n    this.#changed.add(session)\n',
         to: '    this.#closed.add(session)\n'
       }

@@ -442,7 +442,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     description: 'the sweep after a flush reads the values that it deletes',
     edits: [
       {
-        file: 'src/core/state/keys.ts',
+        file: 'src/core/state/keys/keys.ts',
         from: "this.#load(key, dataKey(key), context, 'head')\n      return stored &&",
         to: "this.#load(key, dataKey(key), context, 'whole')\n      return stored &&"
       }

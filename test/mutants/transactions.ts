@@ -1,7 +1,7 @@
 import type { Mutant } from './mutant.ts'
 import { JOIN_BEGUN_ROUND } from './rounds.ts'
 
-const STATE = 'src/core/state/transactions.ts'
+const STATE = 'src/core/state/two-phase-commit/transactions.ts'
 const COORDINATOR = 'src/core/two-phase-commit/coordinator.ts'
 
 export const TRANSACTION_MUTANTS: readonly Mutant[] = [
@@ -133,7 +133,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     description: 'revisions are counted per key and restart after a delete',
     edits: [
       {
-        file: 'src/core/state/keys.ts',
+        file: 'src/core/state/keys/keys.ts',
         from: `  { number, time, flagsCounters }: CommandContext
 ): WriteEffect {
 `,
@@ -238,7 +238,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     description: 'writes ignore read locks',
     edits: [
       {
-        file: 'src/core/state/intents.ts',
+        file: 'src/core/state/two-phase-commit/intents.ts',
         from: 'for (const reader of lock.readers ?? []) return reader',
         to: ''
       }

@@ -117,7 +117,7 @@ export const UNDO_MUTANTS: readonly Mutant[] = [
     description: 'a barrier is raised while a prepared transaction can still write',
     edits: [
       {
-        file: 'src/core/state/barriers.ts',
+        file: 'src/core/state/backup/barriers.ts',
         from: 'return by === undefined ? DONE : { by }',
         to: 'return DONE'
       }
@@ -129,7 +129,7 @@ export const UNDO_MUTANTS: readonly Mutant[] = [
     description: 'the holder of a barrier writes after its end',
     edits: [
       {
-        file: 'src/core/state/barriers.ts',
+        file: 'src/core/state/backup/barriers.ts',
         from: '      return FENCED\n',
         to: '      return undefined\n'
       }
@@ -140,7 +140,11 @@ export const UNDO_MUTANTS: readonly Mutant[] = [
     detectedBy: BARRIER,
     description: 'a barrier lets a transaction commit on what it has read',
     edits: [
-      { file: 'src/core/state/barriers.ts', from: 'keys: [...read, ...writes]', to: 'keys: writes' }
+      {
+        file: 'src/core/state/backup/barriers.ts',
+        from: 'keys: [...read, ...writes]',
+        to: 'keys: writes'
+      }
     ]
   },
   {
@@ -160,7 +164,11 @@ export const UNDO_MUTANTS: readonly Mutant[] = [
     detectedBy: BARRIER,
     description: 'the state machine lets steps of two-phase commit pass a barrier',
     edits: [
-      { file: 'src/core/state/barriers.ts', from: "'waits' : GUARDED", to: "'waits' : undefined" }
+      {
+        file: 'src/core/state/backup/barriers.ts',
+        from: "'waits' : GUARDED",
+        to: "'waits' : undefined"
+      }
     ]
   },
   {

@@ -22,7 +22,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     description: 'a change uses its revision as its position, even if it is committed later',
     edits: [
       {
-        file: 'src/core/state/keys.ts',
+        file: 'src/core/state/keys/keys.ts',
         from: '{ position, rowKey, record, revision: next.revision,',
         to: '{ position: next.revision, rowKey, record, revision: next.revision,'
       }

@@ -2,7 +2,7 @@ import { join } from 'node:path'
 import { ClassicLevel } from 'classic-level'
 import { equalBytes } from '../../src/base/protocol/bytes.ts'
 import { groupOfPartition } from '../../src/base/protocol/ids.ts'
-import { META_KEY } from '../../src/core/state/row-keys.ts'
+import { META_KEY } from '../../src/core/state/rows/row-keys.ts'
 import { openFiles } from '../../src/core/storage/disk/files.ts'
 import { isReference } from '../../src/core/storage/layout/reference.ts'
 import {

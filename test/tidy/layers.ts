@@ -30,6 +30,16 @@ export const SUBFOLDERS: Readonly<Record<string, Order>> = {
     ['data'],
     ['server']
   ],
+  'core/state': [
+    ['rows', 'log'],
+    ['cluster-map', 'redis'],
+    ['keys'],
+    ['history', 'locks', 'sessions'],
+    ['two-phase-commit'],
+    ['backup'],
+    ['commands'],
+    ['saved-state']
+  ],
   'core/storage': [
     ['errors.ts', 'layout', 'structures'],
     ['disk'],

@@ -13,7 +13,7 @@ import { lineOf, type Source, type Syntax, walk } from './source.ts'
  */
 const EXEMPT = [
   /^src\/(base\/protocol|core\/migration)\//,
-  /^src\/core\/state\/(cluster|log-entry)\.ts$/,
+  /^src\/core\/state\/(cluster-map\/cluster|log\/log-entry)\.ts$/,
   /^src\/core\/storage\/.*\/(database|key-index|separated-store)\.ts$/,
   /^src\/core\/server\/access\/client-guard\.ts$/,
   /^src\/core\/server\/peers\/handshakes\.ts$/,

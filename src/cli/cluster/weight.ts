@@ -1,6 +1,6 @@
 import { isWeight, WEIGHT_TEXT } from '../../base/protocol/preferences.ts'
 import { clusterStatus } from '../../core/placement/cluster-status.ts'
-import { candidateNodes } from '../../core/state/cluster.ts'
+import { candidateNodes } from '../../core/state/cluster-map/cluster.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import { applyChange, resolveNodeName } from './change.ts'

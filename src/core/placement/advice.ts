@@ -9,7 +9,7 @@ import { type Delay, type DelayCause, isBlocked } from '../../base/protocol/heal
 import type { FullTable, SharedTable } from '../../base/protocol/health/full-tables.ts'
 import { groupName, type NodeId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import type { DelayStatus, NodeStatus, Warning } from '../../base/protocol/inspection/api.ts'
-import { candidateNodes } from '../state/cluster.ts'
+import { candidateNodes } from '../state/cluster-map/cluster.ts'
 import { costsOf, IMBALANCE_BYTES_MIN, RATIO_MAX } from './costs.ts'
 import { Majorities } from './majorities.ts'
 import { standbyOf } from './standby-status.ts'

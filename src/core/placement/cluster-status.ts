@@ -7,7 +7,7 @@ import { type NodeId, partitionOfGroup, SYSTEM_GROUP } from '../../base/protocol
 import type { ClusterStatus, GroupStatus, NodeStatus } from '../../base/protocol/inspection/api.ts'
 import { logOf, logsWanted, placementModeOf } from '../../base/protocol/log-placement.ts'
 import { splitBytesOf } from '../../base/protocol/log-settings.ts'
-import { candidateNodes } from '../state/cluster.ts'
+import { candidateNodes } from '../state/cluster-map/cluster.ts'
 import { delaysOf, warningsOf } from './advice.ts'
 import { Majorities } from './majorities.ts'
 import { systemReplicas } from './planner.ts'

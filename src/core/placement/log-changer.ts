@@ -10,7 +10,7 @@ import type { Result } from '../../base/protocol/result.ts'
 import { REQUEST_HOLD_MS } from '../../base/protocol/timing.ts'
 import type { LogReplica } from '../replication/log/log-replica.ts'
 import type { Flusher } from '../replication/maintenance/flusher.ts'
-import type { Release } from '../state/log-layout.ts'
+import type { Release } from '../state/log/log-layout.ts'
 import { MergeTrial, type MergeTrialDeps } from './merge-trial.ts'
 
 const MERGE_COMMITS_MAX = 4

@@ -8,7 +8,7 @@ import {
   placementOf
 } from '../../base/protocol/log-placement.ts'
 import { splitSizeOf } from '../../base/protocol/log-settings.ts'
-import { withMembersOfHosts } from '../state/cluster-logs.ts'
+import { withMembersOfHosts } from '../state/cluster-map/cluster-logs.ts'
 import { keyOf } from './layout.ts'
 import { choosesLeaders, withSpreadLeaders } from './log-leaders.ts'
 import { apportion, distribute, type Log, logsOf } from './logs.ts'

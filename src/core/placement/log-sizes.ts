@@ -13,7 +13,7 @@ import { MEASURE_MS, RECENT_MS } from '../../base/protocol/timing.ts'
 import type { Index } from '../raft/types.ts'
 import type { LogReplica } from '../replication/log/log-replica.ts'
 import type { Flusher } from '../replication/maintenance/flusher.ts'
-import { HISTORY_PREFIX } from '../state/row-keys.ts'
+import { HISTORY_PREFIX } from '../state/rows/row-keys.ts'
 import type { WriteBackCache } from '../storage/write-back-cache.ts'
 import type { LogChangerDeps } from './log-changer.ts'
 

@@ -9,7 +9,7 @@ import {
   type ReplicaId,
   SYSTEM_GROUP
 } from '../../base/protocol/ids.ts'
-import { candidateNodes } from '../state/cluster.ts'
+import { candidateNodes } from '../state/cluster-map/cluster.ts'
 import type { PlannedNode } from './balancing.ts'
 import {
   fingerprintOf,

@@ -1,11 +1,11 @@
 import type { Command, Operation } from '../../base/protocol/command.ts'
 import type { Result } from '../../base/protocol/result.ts'
 import type { Part, TransactionId } from '../../base/protocol/transaction.ts'
-import type { CommandContext } from './keys.ts'
-import { isOutOfOrder } from './predecessors.ts'
+import type { CommandContext } from './keys/keys.ts'
+import { isOutOfOrder } from './sessions/predecessors.ts'
 import type { Admission, ApplyResult, StateMachine } from './state-machine.ts'
-import type { Evaluation } from './transactions.ts'
-import { BLOCKED, COMMITTED, UNDECIDABLE } from './transactions.ts'
+import type { Evaluation } from './two-phase-commit/transactions.ts'
+import { BLOCKED, COMMITTED, UNDECIDABLE } from './two-phase-commit/transactions.ts'
 
 export const SKIPPED: ApplyResult = { type: 'skipped' }
 

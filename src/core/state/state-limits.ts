@@ -1,7 +1,7 @@
 import { BACKUP_LIMITS, type BackupLimits } from './backup/backups.ts'
-import { IDEMPOTENCY_LIMITS, type IdempotencyLimits } from './idempotency-keys.ts'
-import { LOCK_LIMITS, type LockLimits } from './locks.ts'
-import { SESSION_LIMITS, type SessionLimits } from './sessions.ts'
+import { LOCK_LIMITS, type LockLimits } from './locks/locks.ts'
+import { IDEMPOTENCY_LIMITS, type IdempotencyLimits } from './sessions/idempotency-keys.ts'
+import { SESSION_LIMITS, type SessionLimits } from './sessions/sessions.ts'
 
 /** These limits affect the results of commands, so all replicas must agree on them. */
 export type StateLimits = SessionLimits & IdempotencyLimits & LockLimits & BackupLimits

@@ -10,42 +10,53 @@ import type { KeyResult, Result } from '../../base/protocol/result.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
 import type { Index, Term } from '../raft/types.ts'
 import { Backups } from './backup/backups.ts'
+import { Barriers } from './backup/barriers.ts'
 import { Restores } from './backup/restores.ts'
 import { BackupRows } from './backup/rows.ts'
-import { Barriers } from './barriers.ts'
-import { ClusterMapState } from './cluster.ts'
-import type { ExpiryIndex } from './expiry-index.ts'
+import { ClusterMapState } from './cluster-map/cluster.ts'
+import { ChunkedWrite, runsBesideChunks } from './commands/chunked-write.ts'
+import { NOT_A_PARTITION, NOT_SYSTEM } from './commands/misplaced-commands.ts'
+import { isDecision, type SessionEnd, type SessionOperation } from './commands/operation-kinds.ts'
+import {
+  isExpiry,
+  type Parts,
+  runBackup,
+  runExpiry,
+  runLock
+} from './commands/partition-commands.ts'
+import { runEvaluation } from './commands/redis-batches.ts'
+import { runDecision, runTransaction } from './commands/transaction-commands.ts'
 import { PartitionHistory } from './history/partition-history.ts'
-import { IdempotencyKeys } from './idempotency-keys.ts'
-import { type ChangeListener, type CommandContext, Keys } from './keys.ts'
-import { Leases } from './leases.ts'
-import { Locks } from './locks.ts'
-import type { EntryBody } from './log-entry.ts'
-import { decodeBody } from './log-entry.ts'
-import type { LayoutCopy, LogPosition, LogRole } from './log-layout.ts'
-import { encodeMeta, type SavedState } from './meta.ts'
-import { NOT_A_PARTITION, NOT_SYSTEM } from './misplaced-commands.ts'
-import type { MultisetHash } from './multiset-hash.ts'
-import { isDecision, type SessionEnd, type SessionOperation } from './operation-kinds.ts'
-import { isExpiry, type Parts, runBackup, runExpiry, runLock } from './partition-commands.ts'
-import { isOutOfOrder } from './predecessors.ts'
-import { runEvaluation } from './redis/batches.ts'
-import { ChunkedWrite, runsBesideChunks } from './redis/chunked-write.ts'
+import type { ExpiryIndex } from './keys/expiry-index.ts'
+import { type ChangeListener, type CommandContext, Keys } from './keys/keys.ts'
+import { Leases } from './locks/leases.ts'
+import { Locks } from './locks/locks.ts'
+import type { EntryBody } from './log/log-entry.ts'
+import { decodeBody } from './log/log-entry.ts'
+import type { LayoutCopy, LogPosition, LogRole } from './log/log-layout.ts'
+import { entryStamp, PartitionStamps } from './log/stamps.ts'
 import type { RedisDatabases } from './redis/databases.ts'
 import type { Pages } from './redis/pages.ts'
-import { META_KEY } from './row-keys.ts'
-import type { Table } from './rows.ts'
+import type { MultisetHash } from './rows/multiset-hash.ts'
+import { META_KEY } from './rows/row-keys.ts'
+import type { Table } from './rows/rows.ts'
+import { encodeMeta, type SavedState } from './saved-state/meta.ts'
+import { IdempotencyKeys } from './sessions/idempotency-keys.ts'
+import { isOutOfOrder } from './sessions/predecessors.ts'
 import {
   type Rejection,
   type Session,
   Sessions,
   type SessionsView,
   storedResult
-} from './sessions.ts'
-import { entryStamp, PartitionStamps } from './stamps.ts'
+} from './sessions/sessions.ts'
 import { type StateLimits, VersionedLimits } from './state-limits.ts'
-import { runDecision, runTransaction } from './transaction-commands.ts'
-import { BLOCKED, type Blocked, type Blocker, Transactions } from './transactions.ts'
+import {
+  BLOCKED,
+  type Blocked,
+  type Blocker,
+  Transactions
+} from './two-phase-commit/transactions.ts'
 
 /** Except with `result`, the command did not run and no result is stored. */
 export type ApplyResult =

@@ -4,10 +4,10 @@ import type { DataOperation } from '../../base/protocol/key-operation.ts'
 import { partsOf } from '../../base/protocol/operations.ts'
 import { decodeChunk } from '../../base/protocol/redis/chunks.ts'
 import type { Work } from '../../base/protocol/transaction.ts'
-import { partNeededBy } from './keys.ts'
+import { partNeededBy } from './keys/keys.ts'
 import { pageKey } from './redis/pages.ts'
-import { dataLookup, idempotencyRowKey } from './row-keys.ts'
-import type { RecordPart, UsedRow } from './rows.ts'
+import { dataLookup, idempotencyRowKey } from './rows/row-keys.ts'
+import type { RecordPart, UsedRow } from './rows/rows.ts'
 import type { StateMachine } from './state-machine.ts'
 
 const NONE = [] as const

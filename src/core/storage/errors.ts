@@ -1,6 +1,6 @@
 import { DiskFault } from '../../base/platform/disk.ts'
 import type { LogId } from '../../base/protocol/ids.ts'
-import type { BlockKeys } from '../state/damage.ts'
+import type { BlockKeys } from '../state/rows/damage.ts'
 
 /** The node cannot know whether other copies exist, so it must not advise erasing its own. */
 export const KEEP_DIRECTORY =

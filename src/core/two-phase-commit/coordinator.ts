@@ -12,8 +12,8 @@ import {
   type TransactionOperation,
   type Work
 } from '../../base/protocol/transaction.ts'
-import { TransactionMap } from '../state/transaction-map.ts'
-import type { TransactionRecord } from '../state/transaction-records.ts'
+import { TransactionMap } from '../state/two-phase-commit/transaction-map.ts'
+import type { TransactionRecord } from '../state/two-phase-commit/transaction-records.ts'
 import { TransactionCounts } from './counts.ts'
 
 /*

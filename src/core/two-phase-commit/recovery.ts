@@ -8,11 +8,11 @@ import {
 import type { GroupId, LogId } from '../../base/protocol/ids.ts'
 import type { Vote } from '../../base/protocol/result.ts'
 import type { AnchoredTransaction, TransactionId } from '../../base/protocol/transaction.ts'
-import type { PreparedPart } from '../state/intents.ts'
-import { commandsByGroup, decodeBody, encodeBody } from '../state/log-entry.ts'
-import { transactionName } from '../state/row-keys.ts'
+import { commandsByGroup, decodeBody, encodeBody } from '../state/log/log-entry.ts'
+import { transactionName } from '../state/rows/row-keys.ts'
 import type { StateMachine } from '../state/state-machine.ts'
-import type { TransactionRecord } from '../state/transaction-records.ts'
+import type { PreparedPart } from '../state/two-phase-commit/intents.ts'
+import type { TransactionRecord } from '../state/two-phase-commit/transaction-records.ts'
 import { decisionCommand, decisionOf } from './coordinator.ts'
 
 /** The state of each group on the disk from which a cluster is recovered. */

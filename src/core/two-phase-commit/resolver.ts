@@ -2,7 +2,7 @@ import { probe } from '../../base/platform/code-probe.ts'
 import { Rounds } from '../../base/platform/rounds.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import type { AnchoredTransaction, TransactionRef } from '../../base/protocol/transaction.ts'
-import { transactionName } from '../state/row-keys.ts'
+import { transactionName } from '../state/rows/row-keys.ts'
 import {
   decisionCommand,
   decisionOf,

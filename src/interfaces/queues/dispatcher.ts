@@ -7,8 +7,8 @@ import type { OnOutcome } from '../../client/routing/types.ts'
 import { ok, type Responder, rejected } from '../../core/replication/replies.ts'
 import type { LinkTimes } from '../../core/replication/time/link-times.ts'
 import { SEALED } from '../../core/replication/writes/refusals.ts'
-import { changedKey } from '../../core/state/keys.ts'
-import { keyText } from '../../core/state/row-keys.ts'
+import { changedKey } from '../../core/state/keys/keys.ts'
+import { keyText } from '../../core/state/rows/row-keys.ts'
 import type { StateMachine } from '../../core/state/state-machine.ts'
 
 /** A job that its worker has not locked within this time is offered to another. */

@@ -15,7 +15,7 @@ import {
 import { type Argv, type ByteString, errorReply, OK, type Reply } from '../../client/redis/reply.ts'
 import type { AccessControl } from '../../core/auth/access-control.ts'
 import type { Replica } from '../../core/replication/replica.ts'
-import { changedKey } from '../../core/state/keys.ts'
+import { changedKey } from '../../core/state/keys/keys.ts'
 import type { CommandSpec } from './engine/command.ts'
 import { CatalogCache } from './evaluation/catalog-cache.ts'
 import { CommandTable } from './evaluation/commands.ts'

@@ -1,7 +1,7 @@
 import type { DiskFault } from '../../base/platform/disk.ts'
 import type { StoreVerification, TableCheck } from '../../base/platform/state-store.ts'
 import { compareBytes } from '../../base/protocol/bytes.ts'
-import { type BlockKeys, StateDamaged } from '../../core/state/damage.ts'
+import { type BlockKeys, StateDamaged } from '../../core/state/rows/damage.ts'
 import { IndexDamaged } from '../../core/storage/errors.ts'
 import { groupOfStateKey } from '../../core/storage/layout/store-keys.ts'
 

@@ -2,9 +2,9 @@ import { Malformed, utf8Text } from '../../base/protocol/bytes.ts'
 import type { StoreId } from '../../base/protocol/ids.ts'
 import { decodeRecord } from '../../base/protocol/key-record.ts'
 import { LOG_END_KEY, readRecord } from '../../core/runtime/node-records.ts'
-import { IntegrityCheck } from '../../core/state/integrity-check.ts'
-import { logPositionOf } from '../../core/state/meta.ts'
-import { DATA_PREFIX } from '../../core/state/row-keys.ts'
+import { DATA_PREFIX } from '../../core/state/rows/row-keys.ts'
+import { IntegrityCheck } from '../../core/state/saved-state/integrity-check.ts'
+import { logPositionOf } from '../../core/state/saved-state/meta.ts'
 import {
   decodePointer,
   groupOfPointerKey,

@@ -1,6 +1,6 @@
 import type { GroupId } from '../../base/protocol/ids.ts'
-import { decodeMeta, type Meta } from '../../core/state/meta.ts'
-import { META_KEY } from '../../core/state/row-keys.ts'
+import { META_KEY } from '../../core/state/rows/row-keys.ts'
+import { decodeMeta, type Meta } from '../../core/state/saved-state/meta.ts'
 import {
   decodePointer,
   groupOfPointerKey,

@@ -1,4 +1,4 @@
-import { StateDamaged } from '../../core/state/damage.ts'
+import { StateDamaged } from '../../core/state/rows/damage.ts'
 import { isReference } from '../../core/storage/layout/reference.ts'
 import { readValue } from '../../core/storage/values/value-files.ts'
 import type { SimulatedDisk } from './disk.ts'

@@ -2,7 +2,7 @@ import { type Operation, operationTypeOf } from '../../base/protocol/command.ts'
 import type { Entry, Ready } from '../../core/raft/types.ts'
 import type { LogPort } from '../../core/replication/partition/replica-port.ts'
 import type { ReplicaEvent } from '../../core/replication/ports.ts'
-import { decodeBody } from '../../core/state/log-entry.ts'
+import { decodeBody } from '../../core/state/log/log-entry.ts'
 import type { SimulatedNode } from './node.ts'
 
 export type ProtocolStep =

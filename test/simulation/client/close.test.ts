@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { backendOf, openKeyMesh } from '../../../src/client/keymesh.ts'
-import { CLOSED_MS_MIN } from '../../../src/core/state/sessions.ts'
+import { CLOSED_MS_MIN } from '../../../src/core/state/sessions/sessions.ts'
 import { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import { addressOf } from '../../../src/testing/simulation/node.ts'
 import { keyIn, ONE_NODE, runProgram } from '../../support/simulation/program.ts'

@@ -10,7 +10,7 @@ import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
 import { encodeWatchQuery } from '../../../src/base/protocol/watch.ts'
 import { saveMap } from '../../../src/core/cluster/identity/identity.ts'
 import type { Recovery } from '../../../src/core/data/recovery/recovery.ts'
-import { blockKey, DATA_PREFIX, dataKey, META_KEY } from '../../../src/core/state/row-keys.ts'
+import { blockKey, DATA_PREFIX, dataKey, META_KEY } from '../../../src/core/state/rows/row-keys.ts'
 import {
   encodePointer,
   groupOfStateKey,

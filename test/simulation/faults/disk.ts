@@ -1,5 +1,5 @@
 import type { Random } from '../../../src/base/platform/random.ts'
-import { DATA_PREFIX } from '../../../src/core/state/row-keys.ts'
+import { DATA_PREFIX } from '../../../src/core/state/rows/row-keys.ts'
 import { subKeyOf } from '../../../src/core/storage/layout/store-keys.ts'
 import { isValueFile } from '../../../src/core/storage/values/value-files.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'

@@ -3,7 +3,7 @@ import type { GroupId } from '../../../src/base/protocol/ids.ts'
 import { keysOfWork, type Work } from '../../../src/base/protocol/transaction.ts'
 import type { Entry } from '../../../src/core/raft/types.ts'
 import type { LogPort } from '../../../src/core/replication/partition/replica-port.ts'
-import { commandsByGroup } from '../../../src/core/state/log-entry.ts'
+import { commandsByGroup } from '../../../src/core/state/log/log-entry.ts'
 import {
   BACKUP_PREFIX,
   CHUNK_PREFIX,
@@ -16,7 +16,7 @@ import {
   LEASE_PREFIX,
   PAGE_PREFIX,
   UNREFERENCED_PREFIX
-} from '../../../src/core/state/row-keys.ts'
+} from '../../../src/core/state/rows/row-keys.ts'
 import type { StateMachine } from '../../../src/core/state/state-machine.ts'
 import { prefixRange } from '../../../src/core/storage/layout/store-keys.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'

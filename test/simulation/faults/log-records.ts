@@ -1,5 +1,5 @@
 import type { Random } from '../../../src/base/platform/random.ts'
-import { logPositionOf } from '../../../src/core/state/meta.ts'
+import { logPositionOf } from '../../../src/core/state/saved-state/meta.ts'
 import { CORRECTABLE_BYTES } from '../../../src/core/storage/log/damaged-records.ts'
 import { decodeCheckpoint, RecordKind } from '../../../src/core/storage/log/log-records.ts'
 import { type StoredRecord, syncedRecords } from '../../../src/testing/simulation/disk-state.ts'

@@ -1,6 +1,6 @@
 import type { ClusterMap, NodeRecord } from '../../../src/base/protocol/cluster-map.ts'
 import { type NodeId, SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
-import { candidateNodes } from '../../../src/core/state/cluster.ts'
+import { candidateNodes } from '../../../src/core/state/cluster-map/cluster.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { isMember } from '../../../src/testing/simulation/disk-state.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'

@@ -5,7 +5,7 @@ import { readIdentity, saveIdentity } from '../../../src/core/cluster/identity/i
 import { UNKNOWN_INDEX } from '../../../src/core/raft/loss.ts'
 import type { Entry, Message, Ready } from '../../../src/core/raft/types.ts'
 import type { LogReplica } from '../../../src/core/replication/log/log-replica.ts'
-import { decodeBody, encodeBody } from '../../../src/core/state/log-entry.ts'
+import { decodeBody, encodeBody } from '../../../src/core/state/log/log-entry.ts'
 import { segmentName } from '../../../src/core/storage/log/log-segments.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { SimulatedDisk } from '../../../src/testing/simulation/disk.ts'

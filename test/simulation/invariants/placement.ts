@@ -12,7 +12,7 @@ import { IMBALANCE_BYTES_MIN } from '../../../src/core/placement/costs.ts'
 import { planLogs } from '../../../src/core/placement/log-planner.ts'
 import { machinesOf, weightOf } from '../../../src/core/placement/planner.ts'
 import { currentTarget, layoutOf, targetOf } from '../../../src/core/placement/target.ts'
-import { candidateNodes } from '../../../src/core/state/cluster.ts'
+import { candidateNodes } from '../../../src/core/state/cluster-map/cluster.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 

@@ -13,7 +13,7 @@ import type { ReadObstacle } from '../../../src/core/replication/partition/read-
 import type { Replica } from '../../../src/core/replication/replica.ts'
 import { readWhole } from '../../../src/core/replication/replies.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
-import { dataKey } from '../../../src/core/state/row-keys.ts'
+import { dataKey } from '../../../src/core/state/rows/row-keys.ts'
 import { reportTransactions } from '../../../src/interfaces/inspection/node/transactions.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { decodeCommand, encodeCommand } from '../../../src/base/protocol/command.ts'
-import { decodeBody, encodeBody } from '../../../src/core/state/log-entry.ts'
+import { decodeBody, encodeBody } from '../../../src/core/state/log/log-entry.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../src/base/platform/random.ts'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
-import { DATA_PREFIX } from '../../../src/core/state/row-keys.ts'
+import { DATA_PREFIX } from '../../../src/core/state/rows/row-keys.ts'
 import { groupOfStateKey, subKeyOf } from '../../../src/core/storage/layout/store-keys.ts'
 import { RecordReader } from '../../../src/core/storage/log/log-records.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'

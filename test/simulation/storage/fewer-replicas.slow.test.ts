@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../src/base/platform/random.ts'
-import { DATA_PREFIX } from '../../../src/core/state/row-keys.ts'
+import { DATA_PREFIX } from '../../../src/core/state/rows/row-keys.ts'
 import { subKeyOf } from '../../../src/core/storage/layout/store-keys.ts'
 import { verifiableRanges } from '../../../src/testing/simulation/disk-state.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { ClusterCut } from '../../../src/client/operations/moments/cut.ts'
-import { blockKey, HISTORY_PREFIX } from '../../../src/core/state/row-keys.ts'
+import { blockKey, HISTORY_PREFIX } from '../../../src/core/state/rows/row-keys.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { awaitResult, requestChange } from '../../support/simulation/cluster.ts'

@@ -4,7 +4,7 @@ import { concatBytes, utf8, utf8Text } from '../../../src/base/protocol/bytes.ts
 import { type GroupId, groupOfPartition } from '../../../src/base/protocol/ids.ts'
 import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
-import { dataKey } from '../../../src/core/state/row-keys.ts'
+import { dataKey } from '../../../src/core/state/rows/row-keys.ts'
 import { decodeReference, type Location } from '../../../src/core/storage/layout/reference.ts'
 import { currentGeneration, statePrefix } from '../../../src/core/storage/layout/store-keys.ts'
 import { valueFileName } from '../../../src/core/storage/values/value-files.ts'

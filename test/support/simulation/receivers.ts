@@ -2,7 +2,7 @@ import type { ClusterMap } from '../../../src/base/protocol/cluster-map.ts'
 import type { NodeId } from '../../../src/base/protocol/ids.ts'
 import type { PlannedNode } from '../../../src/core/placement/balancing.ts'
 import { machineOf, zoneOf } from '../../../src/core/placement/planner.ts'
-import { candidateNodes } from '../../../src/core/state/cluster.ts'
+import { candidateNodes } from '../../../src/core/state/cluster-map/cluster.ts'
 
 /**
  * The nodes that may replace a replica beside those on `staying`: no other node shares a zone or a

@@ -1,15 +1,19 @@
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { encodeCommand, type Operation } from '../../../src/base/protocol/command.ts'
 import { hex } from '../../../src/base/protocol/ids.ts'
-import { encodeBody } from '../../../src/core/state/log-entry.ts'
-import { loadSavedState, NO_ROWS, type SavedState } from '../../../src/core/state/meta.ts'
+import { encodeBody } from '../../../src/core/state/log/log-entry.ts'
 import {
   LOCK_PREFIX,
   META_KEY,
   SESSION_PREFIX,
   TRANSACTION_PREFIX
-} from '../../../src/core/state/row-keys.ts'
-import type { Table } from '../../../src/core/state/rows.ts'
+} from '../../../src/core/state/rows/row-keys.ts'
+import type { Table } from '../../../src/core/state/rows/rows.ts'
+import {
+  loadSavedState,
+  NO_ROWS,
+  type SavedState
+} from '../../../src/core/state/saved-state/meta.ts'
 import { type ApplyResult, StateMachine } from '../../../src/core/state/state-machine.ts'
 
 /** An in-memory stand-in for the write-back cache and LevelDB. */

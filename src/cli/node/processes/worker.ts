@@ -11,7 +11,7 @@ import { changeCluster } from '../../../client/operations/cluster/cluster-admin.
 import { isRemovedError } from '../../../core/cluster/membership/map-manager.ts'
 import { machinesOf } from '../../../core/placement/planner.ts'
 import type { NodeServer } from '../../../core/server/node.ts'
-import { candidateNodes } from '../../../core/state/cluster.ts'
+import { candidateNodes } from '../../../core/state/cluster-map/cluster.ts'
 import { StoreNeedsRestart } from '../../../core/storage/errors.ts'
 import { mapListeners } from '../../../node/listener-urls.ts'
 import type { NodeOptions } from '../../../node/options.ts'

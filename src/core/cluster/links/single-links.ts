@@ -1,6 +1,6 @@
 import type { ClusterMap, NodeRecord } from '../../../base/protocol/cluster-map.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
-import { candidateNodes } from '../../state/cluster.ts'
+import { candidateNodes } from '../../state/cluster-map/cluster.ts'
 
 /** With fewer well-linked machines, moving replicas to them gains no fault tolerance. */
 const MACHINES_MIN = 3

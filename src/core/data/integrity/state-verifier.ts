@@ -2,8 +2,8 @@ import { type StoreVerification, ViewExpired } from '../../../base/platform/stat
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { DamageMarks } from '../../cluster/identity/identity.ts'
 import type { NodeDeps } from '../../runtime/ports.ts'
-import { StateDamaged } from '../../state/damage.ts'
-import { IntegrityCheck } from '../../state/integrity-check.ts'
+import { StateDamaged } from '../../state/rows/damage.ts'
+import { IntegrityCheck } from '../../state/saved-state/integrity-check.ts'
 import type { WriteBackCache } from '../../storage/write-back-cache.ts'
 import {
   type BackgroundPaceDeps,

@@ -1,7 +1,7 @@
 import type { Disk } from '../../../base/platform/disk.ts'
 import { readLatestPage, type StateStore } from '../../../base/platform/state-store.ts'
-import { decodeMeta, logPositionOf } from '../../state/meta.ts'
-import { META_KEY } from '../../state/row-keys.ts'
+import { META_KEY } from '../../state/rows/row-keys.ts'
+import { decodeMeta, logPositionOf } from '../../state/saved-state/meta.ts'
 import { isReference } from '../../storage/layout/reference.ts'
 import {
   currentGeneration,

@@ -5,14 +5,12 @@ import { decodeRecord } from '../../../base/protocol/key-record.ts'
 import { sectionOfKey } from '../../../base/protocol/redis/databases.ts'
 import type { PageSet } from '../../../base/protocol/redis/pages.ts'
 import { keyAfter } from '../../../base/protocol/scan.ts'
-import { ExpiryIndex } from '../../state/expiry-index.ts'
 import { emptyBlock } from '../../state/history/rows.ts'
-import { IntegrityCheck, QueueCheck } from '../../state/integrity-check.ts'
-import { LeaseIndex } from '../../state/lease-index.ts'
-import { encodeMeta, type Meta } from '../../state/meta.ts'
-import { MultisetHash } from '../../state/multiset-hash.ts'
+import { ExpiryIndex } from '../../state/keys/expiry-index.ts'
+import { LeaseIndex } from '../../state/keys/lease-index.ts'
 import { withoutCounts } from '../../state/redis/databases.ts'
 import { Pages, pageSetOfRow } from '../../state/redis/pages.ts'
+import { MultisetHash } from '../../state/rows/multiset-hash.ts'
 import {
   CHUNK_PREFIX,
   DATA_PREFIX,
@@ -29,8 +27,10 @@ import {
   SESSION_PREFIX,
   TRANSACTION_PREFIX,
   userKeyOf
-} from '../../state/row-keys.ts'
-import type { Table } from '../../state/rows.ts'
+} from '../../state/rows/row-keys.ts'
+import type { Table } from '../../state/rows/rows.ts'
+import { IntegrityCheck, QueueCheck } from '../../state/saved-state/integrity-check.ts'
+import { encodeMeta, type Meta } from '../../state/saved-state/meta.ts'
 import type { FlushedRow, FlushedRows } from '../../storage/cache/flushed-rows.ts'
 import { visitIndexes } from '../integrity/repair/key-indexes.ts'
 import { flushedMeta } from '../integrity/repair/meta-rules.ts'

@@ -5,13 +5,18 @@ import type { GroupId } from '../../../base/protocol/ids.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { placementOf } from '../../../base/protocol/log-placement.ts'
 import { encodeConfiguration } from '../../raft/codec.ts'
-import { StateDamaged } from '../../state/damage.ts'
-import { newLayout } from '../../state/log-layout.ts'
+import { newLayout } from '../../state/log/log-layout.ts'
 import { LogState } from '../../state/log-state.ts'
-import type { Meta } from '../../state/meta.ts'
-import { decodeMeta, loadSavedState } from '../../state/meta.ts'
-import { LOCK_PREFIX, META_KEY, SESSION_PREFIX, TRANSACTION_PREFIX } from '../../state/row-keys.ts'
-import type { Row } from '../../state/rows.ts'
+import { StateDamaged } from '../../state/rows/damage.ts'
+import {
+  LOCK_PREFIX,
+  META_KEY,
+  SESSION_PREFIX,
+  TRANSACTION_PREFIX
+} from '../../state/rows/row-keys.ts'
+import type { Row } from '../../state/rows/rows.ts'
+import type { Meta } from '../../state/saved-state/meta.ts'
+import { decodeMeta, loadSavedState } from '../../state/saved-state/meta.ts'
 import type { StateLimits } from '../../state/state-limits.ts'
 import { StateMachine } from '../../state/state-machine.ts'
 import type { WriteBackCache } from '../../storage/write-back-cache.ts'

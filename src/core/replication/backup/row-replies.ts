@@ -18,10 +18,16 @@ import {
   originalKey,
   type SavedRow
 } from '../../state/backup/rows.ts'
-import { revisionOf } from '../../state/keys.ts'
-import { isPlaceholder } from '../../state/lost-record.ts'
+import { revisionOf } from '../../state/keys/keys.ts'
 import { pageSpan } from '../../state/redis/pages.ts'
-import { DATA_PREFIX, dataKey, dataSpan, PAGE_PREFIX, userKeyOf } from '../../state/row-keys.ts'
+import { isPlaceholder } from '../../state/rows/lost-record.ts'
+import {
+  DATA_PREFIX,
+  dataKey,
+  dataSpan,
+  PAGE_PREFIX,
+  userKeyOf
+} from '../../state/rows/row-keys.ts'
 import type { RangePage } from '../../storage/cache/range-read.ts'
 
 /** How stored rows appear in a reply. */

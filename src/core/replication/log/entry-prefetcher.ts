@@ -1,9 +1,9 @@
 import { probe } from '../../../base/platform/code-probe.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { Entry, Index, Message } from '../../raft/types.ts'
-import { decodeBody, keepCommands, takeCommands } from '../../state/log-entry.ts'
+import { decodeBody, keepCommands, takeCommands } from '../../state/log/log-entry.ts'
 import type { LogState } from '../../state/log-state.ts'
-import type { UsedRow } from '../../state/rows.ts'
+import type { UsedRow } from '../../state/rows/rows.ts'
 import { rowsUsedBy } from '../../state/used-rows.ts'
 import type { WriteBackCache } from '../../storage/write-back-cache.ts'
 

@@ -1,7 +1,7 @@
 import { compareBytes } from '../../../base/protocol/bytes.ts'
 import type { Folders, GroupEntry, MergedPage } from '../../../base/protocol/merged-scan.ts'
 import { type ScanRequest, spanOfPrefix } from '../../../base/protocol/scan.ts'
-import { keyText } from '../../state/row-keys.ts'
+import { keyText } from '../../state/rows/row-keys.ts'
 import { type MergedScan, REPLY_BYTES_MAX } from './merged-scan.ts'
 
 /** Bounds the work of a request, and the recursion while all keys are cached. */

@@ -16,7 +16,7 @@ import {
   type ScanRequest
 } from '../../../base/protocol/scan.ts'
 import type { Index } from '../../raft/types.ts'
-import { dataSpan } from '../../state/row-keys.ts'
+import { dataSpan } from '../../state/rows/row-keys.ts'
 import type { RangePage } from '../../storage/cache/range-read.ts'
 import type { WriteBackCache } from '../../storage/write-back-cache.ts'
 import { redirectToLeader } from '../follower-reads.ts'

@@ -19,11 +19,17 @@ import {
 import type { AnchoredTransaction } from '../../../base/protocol/transaction.ts'
 import { isWithin } from '../../../base/protocol/watch.ts'
 import type { Index } from '../../raft/types.ts'
-import { runUnlessDamaged } from '../../state/damage.ts'
-import type { ExpiredRuns } from '../../state/expired-runs.ts'
-import type { HeldKey } from '../../state/intents.ts'
-import { hasShortHeader, withoutValue } from '../../state/keys.ts'
-import { DATA_PREFIX, dataSpan, keyText, transactionName, userKeyOf } from '../../state/row-keys.ts'
+import type { ExpiredRuns } from '../../state/keys/expired-runs.ts'
+import { hasShortHeader, withoutValue } from '../../state/keys/keys.ts'
+import { runUnlessDamaged } from '../../state/rows/damage.ts'
+import {
+  DATA_PREFIX,
+  dataSpan,
+  keyText,
+  transactionName,
+  userKeyOf
+} from '../../state/rows/row-keys.ts'
+import type { HeldKey } from '../../state/two-phase-commit/intents.ts'
 import type { RangeOptions, RangePage } from '../../storage/cache/range-read.ts'
 import { redirectToLeader } from '../follower-reads.ts'
 import type { NodeReplicas } from '../node-replicas.ts'

@@ -1,6 +1,6 @@
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { Index } from '../../raft/types.ts'
-import { runUnlessDamaged } from '../../state/damage.ts'
+import { runUnlessDamaged } from '../../state/rows/damage.ts'
 
 export interface PendingRead {
   run(): void

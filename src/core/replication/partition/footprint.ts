@@ -1,7 +1,7 @@
 import type { LockSet } from '../../../base/protocol/lock-set.ts'
 import type { KeySpan } from '../../../base/protocol/scan.ts'
 import type { Work } from '../../../base/protocol/transaction.ts'
-import { keyText } from '../../state/row-keys.ts'
+import { keyText } from '../../state/rows/row-keys.ts'
 
 /** The keys and ranges that a lock set or a command uses in one group, as `keyText`. */
 export class Footprint {

@@ -5,7 +5,7 @@ import {
   encodeBody,
   encodeSharedBody,
   keepCommands
-} from '../../state/log-entry.ts'
+} from '../../state/log/log-entry.ts'
 import { SKIPPED } from '../../state/one-entry-commit.ts'
 import type { ApplyResult } from '../../state/state-machine.ts'
 import type { ReplyContent, Responder } from '../replies.ts'

@@ -10,11 +10,11 @@ import {
   encodeSnapshotMetadata
 } from '../../raft/codec.ts'
 import type { SnapshotMetadata } from '../../raft/types.ts'
-import { IntegrityCheck } from '../../state/integrity-check.ts'
-import type { Guest, LogLayout } from '../../state/log-layout.ts'
-import { readPosition, writePosition } from '../../state/log-layout.ts'
-import type { Meta } from '../../state/meta.ts'
-import { logPositionOf } from '../../state/meta.ts'
+import type { Guest, LogLayout } from '../../state/log/log-layout.ts'
+import { readPosition, writePosition } from '../../state/log/log-layout.ts'
+import { IntegrityCheck } from '../../state/saved-state/integrity-check.ts'
+import type { Meta } from '../../state/saved-state/meta.ts'
+import { logPositionOf } from '../../state/saved-state/meta.ts'
 
 /** Describes a snapshot. Its rows are those of `groups`, in that order. */
 export interface Manifest extends SnapshotMetadata {

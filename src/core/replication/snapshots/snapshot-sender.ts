@@ -10,7 +10,7 @@ import {
 } from '../../../base/protocol/node-messages.ts'
 import { ABSENT_MS, RETRY_MS } from '../../../base/protocol/timing.ts'
 import type { Term } from '../../raft/types.ts'
-import { StateDamaged } from '../../state/damage.ts'
+import { StateDamaged } from '../../state/rows/damage.ts'
 import type { GroupView } from '../../storage/cache/group-view.ts'
 import type { LogReplica } from '../log/log-replica.ts'
 import type { LinkTimes } from '../time/link-times.ts'

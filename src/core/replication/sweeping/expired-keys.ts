@@ -1,5 +1,5 @@
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
-import { EXPIRY_SPAN, readExpiryKey } from '../../state/row-keys.ts'
+import { EXPIRY_SPAN, readExpiryKey } from '../../state/rows/row-keys.ts'
 import type { RangePage } from '../../storage/cache/range-read.ts'
 import type { Replica } from '../replica.ts'
 import type { Step, SweepJob } from './sweeper.ts'

@@ -1,7 +1,7 @@
 import type { KeyRange } from '../../../base/platform/state-store.ts'
 import type { Section } from '../../../base/protocol/redis/databases.ts'
 import { UNREFERENCED_SPAN } from '../../state/redis/pages.ts'
-import { EXPIRY_SPAN, expiryKey } from '../../state/row-keys.ts'
+import { EXPIRY_SPAN, expiryKey } from '../../state/rows/row-keys.ts'
 import type { ReplicaPort } from '../partition/replica-port.ts'
 import type { Step, SweepJob } from './sweeper.ts'
 

@@ -1,5 +1,5 @@
 import { canRewind, REWIND_BLOCKS_MAX } from '../../state/backup/rewind.ts'
-import { resultUnlessDamaged } from '../../state/damage.ts'
+import { resultUnlessDamaged } from '../../state/rows/damage.ts'
 import type { Replica } from '../replica.ts'
 import type { Step, SweepJob } from './sweeper.ts'
 

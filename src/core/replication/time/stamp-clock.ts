@@ -7,7 +7,7 @@ import {
   stampAfter,
   stampAt
 } from '../../../base/protocol/stamp.ts'
-import type { EntryHead } from '../../state/log-entry.ts'
+import type { EntryHead } from '../../state/log/log-entry.ts'
 import type { TrustedClock } from './group-clock.ts'
 
 interface StampClockDeps {

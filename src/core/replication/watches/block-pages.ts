@@ -9,8 +9,8 @@ import {
   type WatchQuery,
   type WatchVerdict
 } from '../../../base/protocol/watch.ts'
-import { resultUnlessDamaged } from '../../state/damage.ts'
 import type { PartitionHistory } from '../../state/history/partition-history.ts'
+import { resultUnlessDamaged } from '../../state/rows/damage.ts'
 import type { Replica } from '../replica.ts'
 import type { ReplyDeps } from './watch-reply.ts'
 

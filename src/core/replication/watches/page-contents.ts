@@ -9,8 +9,8 @@ import {
   type WatchedRecord,
   type WatchQuery
 } from '../../../base/protocol/watch.ts'
-import { changedKey, changedRecord } from '../../state/keys.ts'
-import { isPlaceholder } from '../../state/lost-record.ts'
+import { changedKey, changedRecord } from '../../state/keys/keys.ts'
+import { isPlaceholder } from '../../state/rows/lost-record.ts'
 import type { StampedChange } from './recent-changes.ts'
 
 const NO_BYTES = new Uint8Array(0)

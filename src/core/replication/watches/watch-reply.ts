@@ -11,8 +11,8 @@ import {
   type WatchVerdict
 } from '../../../base/protocol/watch.ts'
 import type { HistoryRate } from '../../auth/history-rate.ts'
-import { resultUnlessDamaged } from '../../state/damage.ts'
-import { changedKey } from '../../state/keys.ts'
+import { changedKey } from '../../state/keys/keys.ts'
+import { resultUnlessDamaged } from '../../state/rows/damage.ts'
 import type { Replica } from '../replica.ts'
 import { BlockScan, hasChangesAfter, positionAt } from './block-scan.ts'
 import { type Budget, isSpent, PageContents } from './page-contents.ts'

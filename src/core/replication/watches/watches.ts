@@ -18,7 +18,7 @@ import {
   type WatchPage,
   type WatchQuery
 } from '../../../base/protocol/watch.ts'
-import { changedKey } from '../../state/keys.ts'
+import { changedKey } from '../../state/keys/keys.ts'
 import type { StateMachine } from '../../state/state-machine.ts'
 import { IntervalTree } from '../../storage/structures/interval-tree.ts'
 import type { Replica } from '../replica.ts'

@@ -1,7 +1,7 @@
 import { probe } from '../../../base/platform/code-probe.ts'
 import { operationTypeOf } from '../../../base/protocol/command.ts'
 import type { Entry, Message } from '../../raft/types.ts'
-import { decodeBody } from '../../state/log-entry.ts'
+import { decodeBody } from '../../state/log/log-entry.ts'
 import type { LogPort } from '../partition/replica-port.ts'
 import type { DiskSpace } from './disk-space.ts'
 

@@ -1,6 +1,6 @@
 import type { Operation } from '../../../base/protocol/command.ts'
 import { isRangeCheck, type LockCheck, type Work } from '../../../base/protocol/transaction.ts'
-import { keyText } from '../../state/row-keys.ts'
+import { keyText } from '../../state/rows/row-keys.ts'
 import type { StateMachine } from '../../state/state-machine.ts'
 
 interface Reservation {

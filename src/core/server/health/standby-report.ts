@@ -6,7 +6,7 @@ import {
   isIncomplete
 } from '../../../base/protocol/standby.ts'
 import type { Replica } from '../../replication/replica.ts'
-import { resultUnlessDamaged } from '../../state/damage.ts'
+import { resultUnlessDamaged } from '../../state/rows/damage.ts'
 
 /**
  * What a replica of partition 0 knows at `date`. The seal decides whether the cluster is a standby,

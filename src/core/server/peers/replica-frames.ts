@@ -23,7 +23,7 @@ import type { LocalReplicas } from '../../data/replicas/local-replicas.ts'
 import { decodeGroupMessages } from '../../raft/codec.ts'
 import type { Entry } from '../../raft/types.ts'
 import type { FrameHandler, FrameHandlers } from '../../runtime/part.ts'
-import { checkEntry } from '../../state/log-entry.ts'
+import { checkEntry } from '../../state/log/log-entry.ts'
 
 interface ReplicaFramesDeps {
   readonly bootNonce: number

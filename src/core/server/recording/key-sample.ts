@@ -1,6 +1,6 @@
 import { Tally } from '../../../base/platform/tally.ts'
 import type { KeyUsage } from '../../../base/protocol/access/usage-report.ts'
-import { keyText } from '../../state/row-keys.ts'
+import { keyText } from '../../state/rows/row-keys.ts'
 import { RecentItems } from './recent-items.ts'
 import { MINUTE_MS } from './traffic.ts'
 

@@ -2,7 +2,7 @@ import { type GroupId, partitionOfGroup, SYSTEM_GROUP } from '../../../base/prot
 import type { SlowRequest } from '../../../base/protocol/inspection/api.ts'
 import { causeOfKey } from '../../../base/protocol/inspection/causes.ts'
 import { partitionOf } from '../../../base/protocol/partitioning.ts'
-import { keyText } from '../../state/row-keys.ts'
+import { keyText } from '../../state/rows/row-keys.ts'
 import { KeySample } from './key-sample.ts'
 import { PartitionWork } from './partition-work.ts'
 import { RecentItems } from './recent-items.ts'

@@ -3,7 +3,7 @@ import { LARGE_BYTES_MIN, LargeKeys } from '../../../base/platform/large-keys.ts
 import { TurnAllowance } from '../../../base/platform/turn-allowance.ts'
 import type { EncodedRead } from '../../../base/protocol/get-many.ts'
 import type { PeerId } from '../../../base/transport/transport.ts'
-import { keyText } from '../../state/row-keys.ts'
+import { keyText } from '../../state/rows/row-keys.ts'
 
 /** Reading and sending this much takes about 10 ms. */
 const BYTES_PER_TURN = 2 * 1024 * 1024

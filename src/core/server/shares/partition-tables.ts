@@ -7,7 +7,7 @@ import { WAITING_MAX } from '../../replication/partition/held-requests.ts'
 import type { Replica } from '../../replication/replica.ts'
 import { LOCK_SET_BYTES_MAX, LOCK_SETS_MAX } from '../../replication/writes/lock-sets.ts'
 import { type BackupTable, tableOf } from '../../state/backup/backups.ts'
-import { clientSessionsMax } from '../../state/sessions.ts'
+import { clientSessionsMax } from '../../state/sessions/sessions.ts'
 import type { StateLimits } from '../../state/state-limits.ts'
 import { entriesFor, type Usage } from './shares.ts'
 

@@ -8,7 +8,7 @@ import { CHECK_MS } from '../../../base/protocol/timing.ts'
 import type { Caller } from '../../cluster/links/peer-links.ts'
 import type { Replica } from '../../replication/replica.ts'
 import { leaderCommand } from '../../replication/replies.ts'
-import { CLOSED_MS_MIN, clientSessionsMax, type Session } from '../../state/sessions.ts'
+import { CLOSED_MS_MIN, clientSessionsMax, type Session } from '../../state/sessions/sessions.ts'
 import type { StateMachine } from '../../state/state-machine.ts'
 
 /** Beyond this part of the table, the idle sessions of visitors are evicted. */

@@ -20,13 +20,13 @@ import { spanOfPrefix } from '../../../base/protocol/scan.ts'
 import { isSealedEpoch } from '../../../base/protocol/seal.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
 import type { TransactionId } from '../../../base/protocol/transaction.ts'
-import { StateDamaged } from '../damage.ts'
 import type { PartitionHistory } from '../history/partition-history.ts'
-import type { Intent } from '../intents.ts'
-import { type CommandPosition, encodeRecord, type Keys } from '../keys.ts'
-import { MultisetHash } from '../multiset-hash.ts'
+import { type CommandPosition, encodeRecord, type Keys } from '../keys/keys.ts'
+import type { PartitionStamps } from '../log/stamps.ts'
 import { decodeFlushed, encodeFlushed, FlushedKeys } from '../redis/databases.ts'
 import { Pages } from '../redis/pages.ts'
+import { StateDamaged } from '../rows/damage.ts'
+import { MultisetHash } from '../rows/multiset-hash.ts'
 import {
   DATA_PREFIX,
   dataKey,
@@ -34,10 +34,10 @@ import {
   PAGE_PREFIX,
   transactionName,
   userKeyOf
-} from '../row-keys.ts'
-import type { RecordPart, Table } from '../rows.ts'
-import type { PartitionStamps } from '../stamps.ts'
-import type { Transactions } from '../transactions.ts'
+} from '../rows/row-keys.ts'
+import type { RecordPart, Table } from '../rows/rows.ts'
+import type { Intent } from '../two-phase-commit/intents.ts'
+import type { Transactions } from '../two-phase-commit/transactions.ts'
 import { canRewind, RewindStep } from './rewind.ts'
 import {
   type BackupRows,

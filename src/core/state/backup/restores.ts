@@ -9,9 +9,9 @@ import type { ClusterId } from '../../../base/protocol/ids.ts'
 import type { KeyResult } from '../../../base/protocol/result.ts'
 import type { KeySpan } from '../../../base/protocol/scan.ts'
 import { isWithin } from '../../../base/protocol/watch.ts'
-import type { CommandContext, Keys } from '../keys.ts'
-import type { Locks } from '../locks.ts'
-import type { Blocked, Transactions } from '../transactions.ts'
+import type { CommandContext, Keys } from '../keys/keys.ts'
+import type { Locks } from '../locks/locks.ts'
+import type { Blocked, Transactions } from '../two-phase-commit/transactions.ts'
 import type { BackupRows, StagedPages } from './rows.ts'
 
 interface RestoreDeps {

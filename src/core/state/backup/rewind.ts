@@ -1,10 +1,10 @@
 import { unreachable } from '../../../base/platform/assert.ts'
 import type { Change } from '../../../base/protocol/history-block.ts'
 import type { Section } from '../../../base/protocol/redis/databases.ts'
-import { pageBefore } from '../history/page-difference.ts'
 import type { PartitionHistory } from '../history/partition-history.ts'
 import type { FlushedKeys } from '../redis/databases.ts'
-import { keyText } from '../row-keys.ts'
+import { pageBefore } from '../redis/page-difference.ts'
+import { keyText } from '../rows/row-keys.ts'
 import type { OpenBackup } from './rows.ts'
 
 // A step ends after the block with which it reaches one of these limits. All replicas and versions

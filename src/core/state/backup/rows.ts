@@ -25,13 +25,13 @@ import {
   writeStoredSeal
 } from '../../../base/protocol/seal.ts'
 import { stateSlab } from '../../../base/protocol/slab.ts'
-import { isLargeCopy } from '../lost-record.ts'
-import { hashItem, type ItemHash, type MultisetHash } from '../multiset-hash.ts'
-import { hasValidHash, recordHash, sealRecord } from '../record-hash.ts'
 import { decodeFlushed } from '../redis/databases.ts'
 import { checkPageRow } from '../redis/pages.ts'
-import { BACKUP_PREFIX, DATA_PREFIX } from '../row-keys.ts'
-import type { RecordPart, Table } from '../rows.ts'
+import { isLargeCopy } from '../rows/lost-record.ts'
+import { hashItem, type ItemHash, type MultisetHash } from '../rows/multiset-hash.ts'
+import { hasValidHash, recordHash, sealRecord } from '../rows/record-hash.ts'
+import { BACKUP_PREFIX, DATA_PREFIX } from '../rows/row-keys.ts'
+import type { RecordPart, Table } from '../rows/rows.ts'
 
 export interface OpenBackup extends BackupRef, BackupKind {
   /** The group's revision counter when the backup began. Also part of the key of each saved row. */

@@ -5,7 +5,7 @@ import { type Boundary, writeBoundary } from '../../../base/protocol/history-ope
 import type { KeyChange } from '../../../base/protocol/key-record.ts'
 import type { Section } from '../../../base/protocol/redis/databases.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
-import type { PartitionStamps } from '../stamps.ts'
+import type { PartitionStamps } from '../log/stamps.ts'
 
 /**
  * A block ends with the change that takes it to this size. Smaller blocks need more rows, and

@@ -7,9 +7,9 @@ import {
   writeBoundary
 } from '../../../base/protocol/history-operation.ts'
 import { HASH_BYTES } from '../../../base/protocol/key-record.ts'
-import { hashItem, type ItemHash, MultisetHash, readMultisetHash } from '../multiset-hash.ts'
-import { hasValidHash, recordHash, sealRecord } from '../record-hash.ts'
-import { blockKey, HISTORY_PREFIX, isBlockKey } from '../row-keys.ts'
+import { hashItem, type ItemHash, MultisetHash, readMultisetHash } from '../rows/multiset-hash.ts'
+import { hasValidHash, recordHash, sealRecord } from '../rows/record-hash.ts'
+import { blockKey, HISTORY_PREFIX, isBlockKey } from '../rows/row-keys.ts'
 import { OpenBlock } from './blocks.ts'
 
 /** All of a history but its sealed blocks. It is stored in one row, with each flush. */

@@ -10,11 +10,11 @@ import {
   splicedParts
 } from '../../../base/protocol/redis/pages.ts'
 import { stateSlab } from '../../../base/protocol/slab.ts'
-import { differenceOf } from '../history/page-difference.ts'
-import type { MultisetHash } from '../multiset-hash.ts'
-import { hasValidHash, recordHash, sealedRow } from '../record-hash.ts'
-import { PAGE_PREFIX, UNREFERENCED_PREFIX } from '../row-keys.ts'
-import type { Table } from '../rows.ts'
+import type { MultisetHash } from '../rows/multiset-hash.ts'
+import { hasValidHash, recordHash, sealedRow } from '../rows/record-hash.ts'
+import { PAGE_PREFIX, UNREFERENCED_PREFIX } from '../rows/row-keys.ts'
+import type { Table } from '../rows/rows.ts'
+import { differenceOf } from './page-difference.ts'
 
 // Each row of a page set begins with its hash (2 × u32). The owner's key, a page or MARKER follows.
 

@@ -11,7 +11,7 @@ import {
 } from '../../../base/platform/state-store.ts'
 import { concatBytes } from '../../../base/protocol/bytes.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
-import type { BlockKeys } from '../../state/damage.ts'
+import type { BlockKeys } from '../../state/rows/damage.ts'
 import {
   decodeReference,
   type FileNumber,

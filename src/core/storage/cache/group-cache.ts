@@ -1,12 +1,12 @@
 import { assert, panic } from '../../../base/platform/assert.ts'
 import type { StateWrite } from '../../../base/platform/state-store.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
-import { StateDamaged } from '../../state/damage.ts'
-import { hasWholeHeader } from '../../state/keys.ts'
-import { substituteFor } from '../../state/lost-record.ts'
-import { Quarantine } from '../../state/quarantine.ts'
-import { DATA_PREFIX, isBlockKey, isHistoryKey } from '../../state/row-keys.ts'
-import type { RecordPart, Table, UsedRow } from '../../state/rows.ts'
+import { hasWholeHeader } from '../../state/keys/keys.ts'
+import { StateDamaged } from '../../state/rows/damage.ts'
+import { substituteFor } from '../../state/rows/lost-record.ts'
+import { Quarantine } from '../../state/rows/quarantine.ts'
+import { DATA_PREFIX, isBlockKey, isHistoryKey } from '../../state/rows/row-keys.ts'
+import type { RecordPart, Table, UsedRow } from '../../state/rows/rows.ts'
 import type { LargeRowSizes } from '../compaction/stale-data.ts'
 import {
   decodePointer,

@@ -6,7 +6,7 @@ import {
   readLatestPage,
   type StateStore
 } from '../../../base/platform/state-store.ts'
-import { HISTORY_PREFIX } from '../../state/row-keys.ts'
+import { HISTORY_PREFIX } from '../../state/rows/row-keys.ts'
 import { rangeAfter, stateKey, subKeyOf } from '../layout/store-keys.ts'
 import { hashKey, type Keyed } from '../structures/key-table.ts'
 

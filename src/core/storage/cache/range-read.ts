@@ -12,7 +12,7 @@ import {
 import { compareBytes } from '../../../base/protocol/bytes.ts'
 import { keyAfter } from '../../../base/protocol/scan.ts'
 import { transientSlab } from '../../../base/protocol/slab.ts'
-import { StateDamaged } from '../../state/damage.ts'
+import { StateDamaged } from '../../state/rows/damage.ts'
 import { PREFIX_BYTES, rangeAfter, rangeUpTo, stateKey, subKeyOf } from '../layout/store-keys.ts'
 import { keyOfText } from '../structures/key-text.ts'
 import type { Change, FirstChanges } from './change-order.ts'

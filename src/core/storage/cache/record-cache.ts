@@ -1,5 +1,5 @@
 import { stateSlab } from '../../../base/protocol/slab.ts'
-import { isHistoryKey } from '../../state/row-keys.ts'
+import { isHistoryKey } from '../../state/rows/row-keys.ts'
 import { hashKey, KeyTable } from '../structures/key-table.ts'
 import { OffloadedRow, type UnflushedRow } from '../values/offloaded-row.ts'
 

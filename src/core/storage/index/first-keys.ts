@@ -9,7 +9,7 @@ import {
 } from '../../../base/platform/state-store.ts'
 import { compareBytes, equalBytes } from '../../../base/protocol/bytes.ts'
 import { keyAfter } from '../../../base/protocol/scan.ts'
-import type { RecordPart, UsedRow } from '../../state/rows.ts'
+import type { RecordPart, UsedRow } from '../../state/rows/rows.ts'
 import type { ChangeOrder } from '../cache/change-order.ts'
 import type { GroupCache } from '../cache/group-cache.ts'
 import { decodeEntry, entryRange } from '../layout/index-keys.ts'

@@ -4,7 +4,7 @@ import type { GroupId } from '../../../base/protocol/ids.ts'
 import { KEY_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import { keyAfter } from '../../../base/protocol/scan.ts'
 import { transientSlab } from '../../../base/protocol/slab.ts'
-import { DATA_PREFIX } from '../../state/row-keys.ts'
+import { DATA_PREFIX } from '../../state/rows/row-keys.ts'
 
 /*
  * Keys of the state store. Integers are big-endian u32, so that they sort numerically.

@@ -8,7 +8,7 @@ import {
   type StateView
 } from '../../../base/platform/state-store.ts'
 import { sum } from '../../../base/platform/sum.ts'
-import { StateDamaged } from '../../state/damage.ts'
+import { StateDamaged } from '../../state/rows/damage.ts'
 import { fetchAll } from '../disk/fetch-all.ts'
 import type { FileNumber } from '../layout/reference.ts'
 import {

@@ -3,7 +3,7 @@ import { type Disk, DiskFault } from '../../../base/platform/disk.ts'
 import type { StateStore, StateWrite } from '../../../base/platform/state-store.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { BACKOFF_MS_MAX } from '../../../base/protocol/timing.ts'
-import { META_KEY } from '../../state/row-keys.ts'
+import { META_KEY } from '../../state/rows/row-keys.ts'
 import { fetchAll } from '../disk/fetch-all.ts'
 import { locationIn } from '../layout/reference.ts'
 import {

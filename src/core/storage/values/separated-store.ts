@@ -6,8 +6,8 @@ import { equalBytes, startsWith } from '../../../base/protocol/bytes.ts'
 import { MEDIUM_VALUES_SINCE, VALUE_FILES_SINCE } from '../../../base/protocol/formats.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { DiskLevel } from '../../../base/protocol/limits.ts'
-import { resultUnlessDamaged, StateDamaged } from '../../state/damage.ts'
-import { DATA_PREFIX, isBlockKey } from '../../state/row-keys.ts'
+import { resultUnlessDamaged, StateDamaged } from '../../state/rows/damage.ts'
+import { DATA_PREFIX, isBlockKey } from '../../state/rows/row-keys.ts'
 import { fetchAll } from '../disk/fetch-all.ts'
 import {
   decodeReference,

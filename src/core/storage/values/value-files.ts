@@ -7,7 +7,7 @@ import {
   isUnwritable
 } from '../../../base/platform/disk.ts'
 import { transientSlab } from '../../../base/protocol/slab.ts'
-import { StateDamaged } from '../../state/damage.ts'
+import { StateDamaged } from '../../state/rows/damage.ts'
 import { fetchAll } from '../disk/fetch-all.ts'
 import { CRC_32, flipBit, locateFlippedBit } from '../disk/flipped-bit.ts'
 import { StoreDamaged } from '../errors.ts'

@@ -1,8 +1,8 @@
 import { type Disk, DiskFault } from '../../../base/platform/disk.ts'
 import { type StateStore, VALUE_HEAD_BYTES } from '../../../base/platform/state-store.ts'
-import { StateDamaged } from '../../state/damage.ts'
-import { hasWholeHeader } from '../../state/keys.ts'
-import { hasValidHash } from '../../state/record-hash.ts'
+import { hasWholeHeader } from '../../state/keys/keys.ts'
+import { StateDamaged } from '../../state/rows/damage.ts'
+import { hasValidHash } from '../../state/rows/record-hash.ts'
 import {
   decodeReference,
   type FileNumber,

@@ -10,8 +10,8 @@ import {
   ViewExpired
 } from '../../../base/platform/state-store.ts'
 import { equalBytes } from '../../../base/protocol/bytes.ts'
-import { hasValidHash } from '../../state/record-hash.ts'
-import { isBlockKey, PAGE_PREFIX } from '../../state/row-keys.ts'
+import { hasValidHash } from '../../state/rows/record-hash.ts'
+import { isBlockKey, PAGE_PREFIX } from '../../state/rows/row-keys.ts'
 import { fetchAll } from '../disk/fetch-all.ts'
 import {
   decodeReference,

@@ -5,7 +5,7 @@ import { spanOfPrefix } from '../../../base/protocol/scan.ts'
 import type { Action } from '../../../core/auth/permissions.ts'
 import { READ_USAGE, rangeAction } from '../../../core/auth/rules.ts'
 import { clusterStatus } from '../../../core/placement/cluster-status.ts'
-import { keyText } from '../../../core/state/row-keys.ts'
+import { keyText } from '../../../core/state/rows/row-keys.ts'
 import {
   readChanges,
   readLocks,

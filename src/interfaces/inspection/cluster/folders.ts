@@ -1,7 +1,7 @@
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { KeyCount } from '../../../base/protocol/inspection/api.ts'
 import { spanOfPrefix } from '../../../base/protocol/scan.ts'
-import { keyText } from '../../../core/state/row-keys.ts'
+import { keyText } from '../../../core/state/rows/row-keys.ts'
 import { byKey, FirstItems } from '../ordering.ts'
 import {
   type EntryRow,

@@ -9,7 +9,7 @@ import { errorOf, isDenial } from '../../../base/protocol/errors.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
 import type { RequestRouter } from '../../../client/routing/request-router.ts'
 import type { CallOutcome } from '../../../client/routing/types.ts'
-import { keyText } from '../../../core/state/row-keys.ts'
+import { keyText } from '../../../core/state/rows/row-keys.ts'
 import { decodeJson, keyBytes, type PartitionReport } from '../queries.ts'
 import { mergePartitions, type PartitionUsage } from './partition-usage.ts'
 

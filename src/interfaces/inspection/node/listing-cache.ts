@@ -1,7 +1,7 @@
 import { LruMap } from '../../../base/platform/lru-map.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
 import type { Watches } from '../../../core/replication/watches/watches.ts'
-import { keyText, userKeyOf } from '../../../core/state/row-keys.ts'
+import { keyText, userKeyOf } from '../../../core/state/rows/row-keys.ts'
 import type { StateMachine } from '../../../core/state/state-machine.ts'
 import type { KeyText, ListFilter } from '../queries.ts'
 

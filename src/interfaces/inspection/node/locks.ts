@@ -1,7 +1,7 @@
 import { partitionOfGroup } from '../../../base/protocol/ids.ts'
 import type { LockParty } from '../../../base/protocol/inspection/api.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
-import type { LockEntry } from '../../../core/state/locks.ts'
+import type { LockEntry } from '../../../core/state/locks/locks.ts'
 import { FirstItems, LOCK_ORDERS } from '../ordering.ts'
 import type { KeyText, LockFilter, LockRow, Reports } from '../queries.ts'
 

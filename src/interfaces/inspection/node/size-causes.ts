@@ -6,9 +6,9 @@ import { type Cause, causeOfKey, isSameCause } from '../../../base/protocol/insp
 import { HASH_BYTES } from '../../../base/protocol/key-record.ts'
 import { keyAfter } from '../../../base/protocol/scan.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
-import { hasShortHeader } from '../../../core/state/keys.ts'
+import { hasShortHeader } from '../../../core/state/keys/keys.ts'
 import { ALL_PAGES_SPAN, ownerRowOf } from '../../../core/state/redis/pages.ts'
-import { dataSpan, keyText, PAGE_PREFIX, userKeyOf } from '../../../core/state/row-keys.ts'
+import { dataSpan, keyText, PAGE_PREFIX, userKeyOf } from '../../../core/state/rows/row-keys.ts'
 import type { RangePage } from '../../../core/storage/cache/range-read.ts'
 import type { StoreReader } from './store-reader.ts'
 

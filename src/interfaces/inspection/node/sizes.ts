@@ -1,6 +1,6 @@
 import type { Replica } from '../../../core/replication/replica.ts'
 import { ALL_PAGES_SPAN } from '../../../core/state/redis/pages.ts'
-import { dataSpan } from '../../../core/state/row-keys.ts'
+import { dataSpan } from '../../../core/state/rows/row-keys.ts'
 import type { RangePage } from '../../../core/storage/cache/range-read.ts'
 import type { Reports } from '../queries.ts'
 import { runTasks, type StoreReader } from './store-reader.ts'

@@ -2,7 +2,7 @@ import { isIdempotencyLock } from '../../../base/protocol/idempotency.ts'
 import { partitionOfGroup } from '../../../base/protocol/ids.ts'
 import { formatTransactionId } from '../../../base/protocol/transaction.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
-import { keyText } from '../../../core/state/row-keys.ts'
+import { keyText } from '../../../core/state/rows/row-keys.ts'
 import type { Reports, TransactionRow } from '../queries.ts'
 
 export const LISTED_KEYS_MAX = 16

@@ -1,6 +1,6 @@
 import type { Clock, Timers } from '../../../base/platform/clock.ts'
 import { TurnAllowance } from '../../../base/platform/turn-allowance.ts'
-import { runUnlessDamaged } from '../../../core/state/damage.ts'
+import { runUnlessDamaged } from '../../../core/state/rows/damage.ts'
 
 /** Once evaluations have taken this long without a break, the next one waits. */
 export const SLICE_MS = 50

@@ -8,7 +8,7 @@ import { homePrefix, type KeyLayout, OVERSIZED_ADVICE } from '../../../client/re
 import type { DatabaseSize } from '../../../client/redis/messages.ts'
 import type { NodeReplicas } from '../../../core/replication/node-replicas.ts'
 import { ALL_PAGES_SPAN } from '../../../core/state/redis/pages.ts'
-import { dataSpan } from '../../../core/state/row-keys.ts'
+import { dataSpan } from '../../../core/state/rows/row-keys.ts'
 
 export interface SizeDeps {
   readonly nodeReplicas: NodeReplicas

@@ -5,9 +5,9 @@ import { spanOfPrefix } from '../../../base/protocol/scan.ts'
 import type { NodeReplicas } from '../../../core/replication/node-replicas.ts'
 import type { ReadView } from '../../../core/replication/partition/read-view.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
-import { runUnlessDamaged } from '../../../core/state/damage.ts'
-import { hasShortHeader } from '../../../core/state/keys.ts'
-import { dataSpan, userKeyOf } from '../../../core/state/row-keys.ts'
+import { hasShortHeader } from '../../../core/state/keys/keys.ts'
+import { runUnlessDamaged } from '../../../core/state/rows/damage.ts'
+import { dataSpan, userKeyOf } from '../../../core/state/rows/row-keys.ts'
 
 export interface SearchDeps {
   readonly timers: Timers

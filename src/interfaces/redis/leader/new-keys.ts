@@ -12,7 +12,7 @@ import type { ByteString } from '../../../client/redis/reply.ts'
 import { isObstacle, type ReadView } from '../../../core/replication/partition/read-view.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
 import { ok, type Responder } from '../../../core/replication/replies.ts'
-import { changedKey, unlessExpired } from '../../../core/state/keys.ts'
+import { changedKey, unlessExpired } from '../../../core/state/keys/keys.ts'
 
 type NewKeysQuery = Extract<Query, { readonly type: 'new-keys' }>
 

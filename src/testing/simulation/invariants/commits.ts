@@ -1,7 +1,7 @@
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { Entry, Index, Ready, Term } from '../../../core/raft/types.ts'
 import type { LogPort } from '../../../core/replication/partition/replica-port.ts'
-import type { LogPosition } from '../../../core/state/log-layout.ts'
+import type { LogPosition } from '../../../core/state/log/log-layout.ts'
 import type { LogState } from '../../../core/state/log-state.ts'
 import { TermList } from '../durable-log.ts'
 import { Violation } from '../violation.ts'

@@ -8,8 +8,8 @@ import type {
   SnapshotMetadata,
   Term
 } from '../../../core/raft/types.ts'
-import type { LogPosition } from '../../../core/state/log-layout.ts'
-import { logPositionOf } from '../../../core/state/meta.ts'
+import type { LogPosition } from '../../../core/state/log/log-layout.ts'
+import { logPositionOf } from '../../../core/state/saved-state/meta.ts'
 import { isValueFile } from '../../../core/storage/values/value-files.ts'
 import type { SimulatedDisk } from '../disk.ts'
 import { type DurableGroup, DurableLog, hasEntry } from '../durable-log.ts'

@@ -1,6 +1,6 @@
 import type { GroupId, NodeId } from '../../../base/protocol/ids.ts'
 import type { Configuration, Index } from '../../../core/raft/types.ts'
-import type { LogPosition } from '../../../core/state/log-layout.ts'
+import type { LogPosition } from '../../../core/state/log/log-layout.ts'
 import type { LogState } from '../../../core/state/log-state.ts'
 import { Violation } from '../violation.ts'
 import type { DurabilityInvariants } from './durability.ts'

@@ -2,7 +2,7 @@ import { decodeCommand, encodeCommand, operationTypeOf } from '../../../base/pro
 import type { GroupId, ReplicaId } from '../../../base/protocol/ids.ts'
 import type { Entry, Index, Term } from '../../../core/raft/types.ts'
 import type { LogPort } from '../../../core/replication/partition/replica-port.ts'
-import { decodeBody, encodeBody } from '../../../core/state/log-entry.ts'
+import { decodeBody, encodeBody } from '../../../core/state/log/log-entry.ts'
 import type { AppliedEntry } from '../../../core/state/log-state.ts'
 import type { ApplyResult, StateMachine } from '../../../core/state/state-machine.ts'
 import { Violation } from '../violation.ts'

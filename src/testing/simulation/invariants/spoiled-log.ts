@@ -1,7 +1,7 @@
 import type { GroupId, ReplicaId } from '../../../base/protocol/ids.ts'
 import { type Identity, readIdentity } from '../../../core/cluster/identity/identity.ts'
 import type { Term } from '../../../core/raft/types.ts'
-import type { LogPosition } from '../../../core/state/log-layout.ts'
+import type { LogPosition } from '../../../core/state/log/log-layout.ts'
 import type { SimulatedDisk } from '../disk.ts'
 import { type DurableGroup, DurableLog, hasEntry, isSegment } from '../durable-log.ts'
 

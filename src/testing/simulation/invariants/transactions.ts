@@ -25,8 +25,8 @@ import type {
   IntentResolver,
   TransactionStatus
 } from '../../../core/replication/partition/intent-resolver.ts'
-import { decodeBody } from '../../../core/state/log-entry.ts'
-import { transactionName } from '../../../core/state/row-keys.ts'
+import { decodeBody } from '../../../core/state/log/log-entry.ts'
+import { transactionName } from '../../../core/state/rows/row-keys.ts'
 import type { ApplyResult, StateMachine } from '../../../core/state/state-machine.ts'
 import { Violation } from '../violation.ts'
 import { endedTokens } from './grant-ends.ts'

@@ -14,7 +14,7 @@ import type { ClusterHealth } from '../../../../src/core/placement/cluster-healt
 import { countCopies, countSets, type Layout } from '../../../../src/core/placement/layout.ts'
 import { PlacementDriver } from '../../../../src/core/placement/placement-driver.ts'
 import { currentTarget, layoutOf } from '../../../../src/core/placement/target.ts'
-import { applyClusterChange } from '../../../../src/core/state/cluster.ts'
+import { applyClusterChange } from '../../../../src/core/state/cluster-map/cluster.ts'
 import { nodeRecord } from '../../../support/state/cluster-maps.ts'
 
 const STEPS_MAX = 500

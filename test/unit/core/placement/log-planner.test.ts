@@ -4,7 +4,7 @@ import { groupsByLog } from '../../../../src/base/protocol/log-placement.ts'
 import { SPLIT_SIZE_DEFAULT } from '../../../../src/base/protocol/log-settings.ts'
 import { planLogs, withSharedLogs } from '../../../../src/core/placement/log-planner.ts'
 import type { Target } from '../../../../src/core/placement/target.ts'
-import { setLogSize } from '../../../../src/core/state/cluster-logs.ts'
+import { setLogSize } from '../../../../src/core/state/cluster-map/cluster-logs.ts'
 import { clusterMap, nodeRecord } from '../../../support/state/cluster-maps.ts'
 
 const NOTHING = { splits: [], moves: [], merges: [] }

@@ -3,9 +3,9 @@ import { encodeCommand, type Operation } from '../../../../src/base/protocol/com
 import type { GroupId } from '../../../../src/base/protocol/ids.ts'
 import type { LogChange } from '../../../../src/base/protocol/log-change.ts'
 import { beginStates } from '../../../../src/core/data/replicas/stored-states.ts'
-import { type EntryHead, encodeSharedBody } from '../../../../src/core/state/log-entry.ts'
+import { type EntryHead, encodeSharedBody } from '../../../../src/core/state/log/log-entry.ts'
 import { type AppliedEntry, LogState } from '../../../../src/core/state/log-state.ts'
-import { loadSavedState, NO_ROWS } from '../../../../src/core/state/meta.ts'
+import { loadSavedState, NO_ROWS } from '../../../../src/core/state/saved-state/meta.ts'
 import { StateMachine } from '../../../../src/core/state/state-machine.ts'
 import { MapTable, SESSION } from '../../../support/state/fixture.ts'
 

@@ -10,7 +10,11 @@ import {
   decodeManifest,
   encodeManifest
 } from '../../../../src/core/replication/snapshots/manifest.ts'
-import { checkEntry, decodeBody, encodeSharedBody } from '../../../../src/core/state/log-entry.ts'
+import {
+  checkEntry,
+  decodeBody,
+  encodeSharedBody
+} from '../../../../src/core/state/log/log-entry.ts'
 import { LogState } from '../../../../src/core/state/log-state.ts'
 import { SESSION } from '../../../support/state/fixture.ts'
 import { add, ended } from '../../../support/state/partition-fixture.ts'

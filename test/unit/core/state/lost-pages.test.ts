@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
 import { pageDifference } from '../../../../src/base/protocol/redis/pages.ts'
-import { pageBefore } from '../../../../src/core/state/history/page-difference.ts'
-import { MultisetHash } from '../../../../src/core/state/multiset-hash.ts'
+import { pageBefore } from '../../../../src/core/state/redis/page-difference.ts'
 import { Pages } from '../../../../src/core/state/redis/pages.ts'
-import { keyText } from '../../../../src/core/state/row-keys.ts'
+import { MultisetHash } from '../../../../src/core/state/rows/multiset-hash.ts'
+import { keyText } from '../../../../src/core/state/rows/row-keys.ts'
 
 // Goal: a change that keeps parts of a page never turns a lost page into one with wrong contents.
 

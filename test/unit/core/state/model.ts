@@ -5,8 +5,8 @@ import { type DataOperation, isDataOperation } from '../../../../src/base/protoc
 import type { KeyRecord } from '../../../../src/base/protocol/key-record.ts'
 import type { KeyResult, Result } from '../../../../src/base/protocol/result.ts'
 import type { TransactionId } from '../../../../src/base/protocol/transaction.ts'
-import type { IdempotencyLimits } from '../../../../src/core/state/idempotency-keys.ts'
-import type { SessionLimits } from '../../../../src/core/state/sessions.ts'
+import type { IdempotencyLimits } from '../../../../src/core/state/sessions/idempotency-keys.ts'
+import type { SessionLimits } from '../../../../src/core/state/sessions/sessions.ts'
 import { type ModelAnswer, ModelTransactions } from './model-transactions.ts'
 
 interface ModelSession {

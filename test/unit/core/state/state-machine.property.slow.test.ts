@@ -12,9 +12,9 @@ import type {
   TransactionOperation,
   Work
 } from '../../../../src/base/protocol/transaction.ts'
-import { IntegrityCheck } from '../../../../src/core/state/integrity-check.ts'
-import { encodeBody } from '../../../../src/core/state/log-entry.ts'
-import { loadSavedState, NO_ROWS } from '../../../../src/core/state/meta.ts'
+import { encodeBody } from '../../../../src/core/state/log/log-entry.ts'
+import { IntegrityCheck } from '../../../../src/core/state/saved-state/integrity-check.ts'
+import { loadSavedState, NO_ROWS } from '../../../../src/core/state/saved-state/meta.ts'
 import { type ApplyResult, StateMachine } from '../../../../src/core/state/state-machine.ts'
 import { MapTable } from '../../../support/state/fixture.ts'
 import { Model } from './model.ts'

@@ -8,8 +8,8 @@ import { DIGEST_BYTES } from '../../../../src/base/protocol/idempotency.ts'
 import type { GroupId } from '../../../../src/base/protocol/ids.ts'
 import type { Check, Part, TransactionRef } from '../../../../src/base/protocol/transaction.ts'
 import { lookupResult } from '../../../../src/core/replication/replies.ts'
-import { encodeBody } from '../../../../src/core/state/log-entry.ts'
-import { loadSavedState, NO_ROWS } from '../../../../src/core/state/meta.ts'
+import { encodeBody } from '../../../../src/core/state/log/log-entry.ts'
+import { loadSavedState, NO_ROWS } from '../../../../src/core/state/saved-state/meta.ts'
 import { StateMachine } from '../../../../src/core/state/state-machine.ts'
 import {
   type Anchor,

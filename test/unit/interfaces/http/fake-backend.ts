@@ -39,9 +39,12 @@ import type {
   OnOutcome,
   RequestOptions
 } from '../../../../src/client/routing/types.ts'
-import { applyClusterChange } from '../../../../src/core/state/cluster.ts'
-import { IDEMPOTENCY_LIMITS, IdempotencyKeys } from '../../../../src/core/state/idempotency-keys.ts'
-import { MultisetHash } from '../../../../src/core/state/multiset-hash.ts'
+import { applyClusterChange } from '../../../../src/core/state/cluster-map/cluster.ts'
+import { MultisetHash } from '../../../../src/core/state/rows/multiset-hash.ts'
+import {
+  IDEMPOTENCY_LIMITS,
+  IdempotencyKeys
+} from '../../../../src/core/state/sessions/idempotency-keys.ts'
 import type { Backend, OperationOptions } from '../../../../src/interfaces/backend/backend.ts'
 import { STARTING_BACKEND } from '../../../../src/interfaces/backend/backend.ts'
 import { type HttpServer, startHttpServer } from '../../../../src/interfaces/http/server.ts'

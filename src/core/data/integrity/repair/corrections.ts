@@ -1,6 +1,6 @@
 import { compareBytes } from '../../../../base/protocol/bytes.ts'
-import { MultisetHash } from '../../../state/multiset-hash.ts'
-import { keyText } from '../../../state/row-keys.ts'
+import { MultisetHash } from '../../../state/rows/multiset-hash.ts'
+import { keyText } from '../../../state/rows/row-keys.ts'
 import type { RowVersion } from './row-hashes.ts'
 
 /** A row that another replica has in another version, which is `hash`. */

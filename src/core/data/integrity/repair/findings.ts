@@ -1,5 +1,5 @@
 import type { GroupId } from '../../../../base/protocol/ids.ts'
-import type { BlockKeys, StateDamaged } from '../../../state/damage.ts'
+import type { BlockKeys, StateDamaged } from '../../../state/rows/damage.ts'
 import type { FlushedRows } from '../../../storage/cache/flushed-rows.ts'
 import type { WriteBackCache } from '../../../storage/write-back-cache.ts'
 

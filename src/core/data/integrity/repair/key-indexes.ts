@@ -2,7 +2,7 @@ import type { Coroutine } from '../../../../base/platform/coroutine.ts'
 import type { KeyRecord } from '../../../../base/protocol/key-record.ts'
 import { HASH_BYTES } from '../../../../base/protocol/key-record.ts'
 import { keyAfter } from '../../../../base/protocol/scan.ts'
-import { decodeLeasedKeys } from '../../../state/lease-index.ts'
+import { decodeLeasedKeys } from '../../../state/keys/lease-index.ts'
 import { isOwnerRow, pageSetOfRow } from '../../../state/redis/pages.ts'
 import {
   EXPIRY_PREFIX,
@@ -10,7 +10,7 @@ import {
   numberInKey,
   PAGE_PREFIX,
   readExpiryKey
-} from '../../../state/row-keys.ts'
+} from '../../../state/rows/row-keys.ts'
 import type { FlushedRow, FlushedRows } from '../../../storage/cache/flushed-rows.ts'
 
 /** The fields of a key record that another row repeats. */

@@ -1,9 +1,9 @@
 import { Malformed } from '../../../../base/protocol/bytes.ts'
 import type { LogId } from '../../../../base/protocol/ids.ts'
 import type { Raft } from '../../../raft/raft.ts'
-import type { Guest, LogLayout } from '../../../state/log-layout.ts'
-import { decodeMeta, logPositionOf, type Meta } from '../../../state/meta.ts'
-import { META_KEY } from '../../../state/row-keys.ts'
+import type { Guest, LogLayout } from '../../../state/log/log-layout.ts'
+import { META_KEY } from '../../../state/rows/row-keys.ts'
+import { decodeMeta, logPositionOf, type Meta } from '../../../state/saved-state/meta.ts'
 import type { FlushedRows } from '../../../storage/cache/flushed-rows.ts'
 
 /**

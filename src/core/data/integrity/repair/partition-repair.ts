@@ -2,11 +2,17 @@ import { probe } from '../../../../base/platform/code-probe.ts'
 import type { Coroutine } from '../../../../base/platform/coroutine.ts'
 import type { StateWrite } from '../../../../base/platform/state-store.ts'
 import { isSavedRow } from '../../../state/backup/rows.ts'
-import { isSealedRow } from '../../../state/keys.ts'
-import { encodeMeta, type Meta } from '../../../state/meta.ts'
-import type { Losses } from '../../../state/quarantine.ts'
+import { isSealedRow } from '../../../state/keys/keys.ts'
 import { isPageRow } from '../../../state/redis/pages.ts'
-import { DATA_PREFIX, isBlockKey, keyText, META_KEY, numberInKey } from '../../../state/row-keys.ts'
+import type { Losses } from '../../../state/rows/quarantine.ts'
+import {
+  DATA_PREFIX,
+  isBlockKey,
+  keyText,
+  META_KEY,
+  numberInKey
+} from '../../../state/rows/row-keys.ts'
+import { encodeMeta, type Meta } from '../../../state/saved-state/meta.ts'
 import type { FlushedRows } from '../../../storage/cache/flushed-rows.ts'
 import { chooseCorrections, type Difference } from './corrections.ts'
 import { lostValueAt } from './lost-values.ts'

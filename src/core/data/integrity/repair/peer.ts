@@ -2,7 +2,7 @@ import type { Coroutine } from '../../../../base/platform/coroutine.ts'
 import { PAGE_BYTES } from '../../../../base/platform/state-store.ts'
 import type { StateEntry } from '../../../../base/protocol/node-messages.ts'
 import type { RowQuery, RowReply } from '../../../../base/protocol/repair-frames.ts'
-import { isIntactRow, isSealedRow } from '../../../state/keys.ts'
+import { isIntactRow, isSealedRow } from '../../../state/keys/keys.ts'
 import type { FlushedRow, FlushedRows } from '../../../storage/cache/flushed-rows.ts'
 import { encodeHash, hashOfRow, type RowVersion } from './row-hashes.ts'
 

@@ -13,8 +13,8 @@ import {
 import { SLOW_REPLY_MS } from '../../../../base/protocol/timing.ts'
 import type { Relays } from '../../../cluster/links/relays.ts'
 import type { NodeReplicas } from '../../../replication/node-replicas.ts'
-import { unlessDamaged } from '../../../state/damage.ts'
-import { isMetaKey } from '../../../state/row-keys.ts'
+import { unlessDamaged } from '../../../state/rows/damage.ts'
+import { isMetaKey } from '../../../state/rows/row-keys.ts'
 import type { WriteBackCache } from '../../../storage/write-back-cache.ts'
 import { localPeer } from './peer.ts'
 

@@ -2,11 +2,11 @@ import { ByteWriter, u32At } from '../../../../base/protocol/bytes.ts'
 import { HASH_BYTES } from '../../../../base/protocol/key-record.ts'
 import { hashOfBackupRow } from '../../../state/backup/rows.ts'
 import { hashOfBlock } from '../../../state/history/rows.ts'
-import { isIntactRow, isSealedRow } from '../../../state/keys.ts'
-import type { Meta } from '../../../state/meta.ts'
-import { hashItem, type ItemHash, MultisetHash } from '../../../state/multiset-hash.ts'
-import { recordHash } from '../../../state/record-hash.ts'
-import { BACKUP_PREFIX, isBlockKey, UNREFERENCED_PREFIX } from '../../../state/row-keys.ts'
+import { isIntactRow, isSealedRow } from '../../../state/keys/keys.ts'
+import { hashItem, type ItemHash, MultisetHash } from '../../../state/rows/multiset-hash.ts'
+import { recordHash } from '../../../state/rows/record-hash.ts'
+import { BACKUP_PREFIX, isBlockKey, UNREFERENCED_PREFIX } from '../../../state/rows/row-keys.ts'
+import type { Meta } from '../../../state/saved-state/meta.ts'
 
 /** Names one version of a row. */
 export interface RowVersion {

@@ -7,7 +7,7 @@ import {
   type StateWrite,
   ViewExpired
 } from '../../../../base/platform/state-store.ts'
-import { StateDamaged } from '../../../state/damage.ts'
+import { StateDamaged } from '../../../state/rows/damage.ts'
 import { spaceUnder } from '../../disk/files.ts'
 import type { Database, ReadPage } from './database.ts'
 import { toDiskFault } from './faults.ts'

@@ -11,7 +11,7 @@ import {
 } from '../../../../base/protocol/bytes.ts'
 import { GROUPS_MAX } from '../../../../base/protocol/cluster-map.ts'
 import type { GroupId } from '../../../../base/protocol/ids.ts'
-import { type BlockKeys, StateDamaged } from '../../../state/damage.ts'
+import { type BlockKeys, StateDamaged } from '../../../state/rows/damage.ts'
 import { IndexDamaged } from '../../errors.ts'
 import {
   currentGeneration,

@@ -3,7 +3,7 @@ import { PROTOCOL_VERSION } from '../../../../../src/base/protocol/handshake.ts'
 import { Proposal, type Proposer } from '../../../../../src/core/replication/partition/proposals.ts'
 import type { Write } from '../../../../../src/core/replication/partition/write.ts'
 import type { Responder } from '../../../../../src/core/replication/replies.ts'
-import { decodeBody } from '../../../../../src/core/state/log-entry.ts'
+import { decodeBody } from '../../../../../src/core/state/log/log-entry.ts'
 
 const BLOCKED = { type: 'blocked', by: { lockedKey: Uint8Array.of(0) } } as const
 const PENDING = { type: 'result', result: { type: 'pending' } } as const

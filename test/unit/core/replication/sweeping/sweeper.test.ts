@@ -7,7 +7,7 @@ import type { Replica } from '../../../../../src/core/replication/replica.ts'
 import type { Responder } from '../../../../../src/core/replication/replies.ts'
 import { EXPIRED_KEYS } from '../../../../../src/core/replication/sweeping/expired-keys.ts'
 import { Sweeper } from '../../../../../src/core/replication/sweeping/sweeper.ts'
-import { expiryKey } from '../../../../../src/core/state/row-keys.ts'
+import { expiryKey } from '../../../../../src/core/state/rows/row-keys.ts'
 
 const NOW = 1_000
 

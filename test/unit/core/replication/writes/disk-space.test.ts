@@ -3,7 +3,7 @@ import { encodeCommand, type Operation } from '../../../../../src/base/protocol/
 import type { Entry } from '../../../../../src/core/raft/types.ts'
 import { mustDropAppend } from '../../../../../src/core/replication/writes/disk-space.ts'
 import { storedByEntry } from '../../../../../src/core/replication/writes/write-cost.ts'
-import { encodeBody } from '../../../../../src/core/state/log-entry.ts'
+import { encodeBody } from '../../../../../src/core/state/log/log-entry.ts'
 
 const DELETE: Operation = { type: 'delete', key: Uint8Array.of(1) }
 

@@ -7,8 +7,8 @@ import { HeldRequests } from '../../../../../src/core/replication/partition/held
 import type { TransactionStatus } from '../../../../../src/core/replication/partition/intent-resolver.ts'
 import type { ReplyContent, Responder } from '../../../../../src/core/replication/replies.ts'
 import { IntentWaits } from '../../../../../src/core/replication/writes/intent-waits.ts'
-import { encodeBody } from '../../../../../src/core/state/log-entry.ts'
-import { loadSavedState, NO_ROWS } from '../../../../../src/core/state/meta.ts'
+import { encodeBody } from '../../../../../src/core/state/log/log-entry.ts'
+import { loadSavedState, NO_ROWS } from '../../../../../src/core/state/saved-state/meta.ts'
 import { StateMachine } from '../../../../../src/core/state/state-machine.ts'
 import { MapTable, SESSION } from '../../../../support/state/fixture.ts'
 

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import { LOCK_BATCH_MAX } from '../../../../../src/base/protocol/limits.ts'
 import { LockTimers } from '../../../../../src/core/replication/writes/lock-timers.ts'
-import type { LockEntry } from '../../../../../src/core/state/locks.ts'
+import type { LockEntry } from '../../../../../src/core/state/locks/locks.ts'
 
 // A lock entry expires after a full TTL without renewal. Pauses of the leader do not count.
 

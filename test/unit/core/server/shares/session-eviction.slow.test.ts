@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
-import { CLOSED_MS_MIN } from '../../../../../src/core/state/sessions.ts'
+import { CLOSED_MS_MIN } from '../../../../../src/core/state/sessions/sessions.ts'
 import type { ClusterOptions } from '../../../../../src/testing/simulation/cluster.ts'
 import { INCREMENT, Tables } from '../../../../support/server/tables-fixture.ts'
 

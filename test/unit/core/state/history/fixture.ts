@@ -3,7 +3,7 @@ import { HISTORY_SINCE } from '../../../../../src/base/protocol/formats.ts'
 import type { Change, HistoryBlock } from '../../../../../src/base/protocol/history-block.ts'
 import { BLOCK_BYTES } from '../../../../../src/core/state/history/blocks.ts'
 import type { PartitionHistory } from '../../../../../src/core/state/history/partition-history.ts'
-import { IntegrityCheck } from '../../../../../src/core/state/integrity-check.ts'
+import { IntegrityCheck } from '../../../../../src/core/state/saved-state/integrity-check.ts'
 import { PartitionFixture, put } from '../../../../support/state/partition-fixture.ts'
 export const configure = (version: number, since: number): Operation => ({
   type: 'history',

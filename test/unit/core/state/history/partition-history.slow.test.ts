@@ -13,14 +13,14 @@ import { encodeChunk, splitIntoChunks } from '../../../../../src/base/protocol/r
 import { sectionOf } from '../../../../../src/base/protocol/redis/databases.ts'
 import { type PageChange, pageDifference } from '../../../../../src/base/protocol/redis/pages.ts'
 import { stampAt } from '../../../../../src/base/protocol/stamp.ts'
-import { pageAfter, pageBefore } from '../../../../../src/core/state/history/page-difference.ts'
 import { TRIM_ROWS_MAX } from '../../../../../src/core/state/history/partition-history.ts'
+import { pageAfter, pageBefore } from '../../../../../src/core/state/redis/page-difference.ts'
 import {
   blockKey,
   DATA_PREFIX,
   isBlockKey,
   PAGE_PREFIX
-} from '../../../../../src/core/state/row-keys.ts'
+} from '../../../../../src/core/state/rows/row-keys.ts'
 import {
   add,
   C,

@@ -20,7 +20,7 @@ import { BACKUP_LIMITS } from '../../../../../src/core/state/backup/backups.ts'
 import { REWIND_BLOCKS_MAX } from '../../../../../src/core/state/backup/rewind.ts'
 import type { OpenBackup } from '../../../../../src/core/state/backup/rows.ts'
 import { pageSpan } from '../../../../../src/core/state/redis/pages.ts'
-import { blockKey, dataKey } from '../../../../../src/core/state/row-keys.ts'
+import { blockKey, dataKey } from '../../../../../src/core/state/rows/row-keys.ts'
 import { C, drop, prepare, put, workOf } from '../../../../support/state/partition-fixture.ts'
 import { HistoryFixture } from './fixture.ts'
 

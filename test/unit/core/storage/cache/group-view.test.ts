@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import type { DiskFault } from '../../../../../src/base/platform/disk.ts'
 import { type PageEntry, ViewExpired } from '../../../../../src/base/platform/state-store.ts'
-import { StateDamaged } from '../../../../../src/core/state/damage.ts'
+import { StateDamaged } from '../../../../../src/core/state/rows/damage.ts'
 import { GroupView } from '../../../../../src/core/storage/cache/group-view.ts'
 import { statePrefix, subKeyOf } from '../../../../../src/core/storage/layout/store-keys.ts'
 import { keyText } from '../../../../../src/core/storage/structures/key-text.ts'

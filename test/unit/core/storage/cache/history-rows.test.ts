@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import { HISTORY_SINCE } from '../../../../../src/base/protocol/formats.ts'
-import { blockKey } from '../../../../../src/core/state/row-keys.ts'
+import { blockKey } from '../../../../../src/core/state/rows/row-keys.ts'
 import { stateKey, statePrefix } from '../../../../../src/core/storage/layout/store-keys.ts'
 import { CacheHarness } from './cache-harness.ts'
 

@@ -1,10 +1,10 @@
 import { expect, test } from 'vitest'
 import { concatBytes, utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import { decodeRecord } from '../../../../../src/base/protocol/key-record.ts'
-import { encodeRecord } from '../../../../../src/core/state/keys.ts'
-import { sealedRow } from '../../../../../src/core/state/record-hash.ts'
-import { DATA_PREFIX } from '../../../../../src/core/state/row-keys.ts'
-import type { RecordPart } from '../../../../../src/core/state/rows.ts'
+import { encodeRecord } from '../../../../../src/core/state/keys/keys.ts'
+import { sealedRow } from '../../../../../src/core/state/rows/record-hash.ts'
+import { DATA_PREFIX } from '../../../../../src/core/state/rows/row-keys.ts'
+import type { RecordPart } from '../../../../../src/core/state/rows/rows.ts'
 import { CacheHarness } from './cache-harness.ts'
 
 const COUNT = 400

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { PAGE_BYTES } from '../../../../../src/base/platform/state-store.ts'
 import { concatBytes, equalBytes, utf8 } from '../../../../../src/base/protocol/bytes.ts'
-import { StateDamaged } from '../../../../../src/core/state/damage.ts'
+import { StateDamaged } from '../../../../../src/core/state/rows/damage.ts'
 import type { RangePage } from '../../../../../src/core/storage/cache/range-read.ts'
 import { isSpillFile } from '../../../../../src/core/storage/cache/spill-files.ts'
 import { CacheHarness } from './cache-harness.ts'

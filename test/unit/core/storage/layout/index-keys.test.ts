@@ -2,7 +2,7 @@ import { isAscii } from 'node:buffer'
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { compareBytes } from '../../../../../src/base/protocol/bytes.ts'
-import { dataKey } from '../../../../../src/core/state/row-keys.ts'
+import { dataKey } from '../../../../../src/core/state/rows/row-keys.ts'
 import {
   decodeEntry,
   entryKeyOf,

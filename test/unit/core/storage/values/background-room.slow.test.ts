@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { equalBytes, startsWith, utf8 } from '../../../../../src/base/protocol/bytes.ts'
-import { sealedRow } from '../../../../../src/core/state/record-hash.ts'
-import { dataKey } from '../../../../../src/core/state/row-keys.ts'
+import { sealedRow } from '../../../../../src/core/state/rows/record-hash.ts'
+import { dataKey } from '../../../../../src/core/state/rows/row-keys.ts'
 import { VALUE_INDEX_PREFIX } from '../../../../../src/core/storage/layout/store-keys.ts'
 import { BackgroundRoom } from '../../../../../src/core/storage/values/background-room.ts'
 import {

@@ -2,8 +2,8 @@ import { expect, test } from 'vitest'
 import { runCoroutine } from '../../../../../src/base/platform/coroutine.ts'
 import { seededRandom } from '../../../../../src/base/platform/random.ts'
 import { startsWith, utf8 } from '../../../../../src/base/protocol/bytes.ts'
-import { sealedRow } from '../../../../../src/core/state/record-hash.ts'
-import { dataKey } from '../../../../../src/core/state/row-keys.ts'
+import { sealedRow } from '../../../../../src/core/state/rows/record-hash.ts'
+import { dataKey } from '../../../../../src/core/state/rows/row-keys.ts'
 import {
   prefixRange,
   VALUE_INDEX_PREFIX

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { seededRandom } from '../../../../../src/base/platform/random.ts'
-import { encodeRecord } from '../../../../../src/core/state/keys.ts'
+import { encodeRecord } from '../../../../../src/core/state/keys/keys.ts'
 import { ALL_STATES, subKeyOf } from '../../../../../src/core/storage/layout/store-keys.ts'
 import type { RowWrite } from '../../../../../src/core/storage/values/offloaded-row.ts'
 import { VALUE_LIMITS } from '../../../../../src/core/storage/values/separated-store.ts'

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { compareBytes, equalBytes, utf8 } from '../../../../../src/base/protocol/bytes.ts'
-import { blockKey } from '../../../../../src/core/state/row-keys.ts'
+import { blockKey } from '../../../../../src/core/state/rows/row-keys.ts'
 import { StaleData } from '../../../../../src/core/storage/compaction/stale-data.ts'
 import { encodeReference } from '../../../../../src/core/storage/layout/reference.ts'
 import {

@@ -1,5 +1,5 @@
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
-import { sealedRow } from '../../../../../src/core/state/record-hash.ts'
+import { sealedRow } from '../../../../../src/core/state/rows/record-hash.ts'
 import { subKeyOf } from '../../../../../src/core/storage/layout/store-keys.ts'
 import { filled, keyOf, type SeparatedHarness } from './store-harness.ts'
 

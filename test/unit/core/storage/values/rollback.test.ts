@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
-import { sealedRow } from '../../../../../src/core/state/record-hash.ts'
-import { dataKey } from '../../../../../src/core/state/row-keys.ts'
+import { sealedRow } from '../../../../../src/core/state/rows/record-hash.ts'
+import { dataKey } from '../../../../../src/core/state/rows/row-keys.ts'
 import { CacheHarness } from '../cache/cache-harness.ts'
 
 const KEY = dataKey(utf8('key'))

@@ -3,7 +3,7 @@ import { describe, expect, test } from 'vitest'
 import { isOutOfSpace } from '../../../../../src/base/platform/disk.ts'
 import { type StateView, ViewExpired } from '../../../../../src/base/platform/state-store.ts'
 import { utf8, utf8Text } from '../../../../../src/base/protocol/bytes.ts'
-import { StateDamaged } from '../../../../../src/core/state/damage.ts'
+import { StateDamaged } from '../../../../../src/core/state/rows/damage.ts'
 import { REFERENCE_BYTES } from '../../../../../src/core/storage/layout/reference.ts'
 import {
   ALL_STATES,

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { StateDamaged } from '../../../../../src/core/state/damage.ts'
+import { StateDamaged } from '../../../../../src/core/state/rows/damage.ts'
 import { ALL_STATES, subKeyOf } from '../../../../../src/core/storage/layout/store-keys.ts'
 import { runsOf } from '../../../../../src/core/storage/values/value-runs.ts'
 import { numbers, put, recordOf } from './records.ts'

@@ -4,7 +4,7 @@ import { encodeCommand, type Operation } from '../../../../../src/base/protocol/
 import type { DataOperation } from '../../../../../src/base/protocol/key-operation.ts'
 import type { Result } from '../../../../../src/base/protocol/result.ts'
 import { barrierOfSeal } from '../../../../../src/base/protocol/seal.ts'
-import { encodeBody } from '../../../../../src/core/state/log-entry.ts'
+import { encodeBody } from '../../../../../src/core/state/log/log-entry.ts'
 import { ExactlyOnceInvariants } from '../../../../../src/testing/simulation/invariants/exactly-once.ts'
 
 // Goal: a counter is still checked after a standby's copier has written it. Method: report the

@@ -6,7 +6,7 @@ import { encodeChunk, splitIntoChunks } from '../../../../../src/base/protocol/r
 import { prefixOfSection } from '../../../../../src/base/protocol/redis/databases.ts'
 import type { KeyResult, Result } from '../../../../../src/base/protocol/result.ts'
 import type { Check } from '../../../../../src/base/protocol/transaction.ts'
-import { encodeBody } from '../../../../../src/core/state/log-entry.ts'
+import { encodeBody } from '../../../../../src/core/state/log/log-entry.ts'
 import type { ApplyResult } from '../../../../../src/core/state/state-machine.ts'
 import { TransactionInvariants } from '../../../../../src/testing/simulation/invariants/transactions.ts'
 

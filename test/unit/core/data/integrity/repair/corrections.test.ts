@@ -4,7 +4,7 @@ import {
   chooseCorrections,
   type Difference
 } from '../../../../../../src/core/data/integrity/repair/corrections.ts'
-import { hashItem, MultisetHash } from '../../../../../../src/core/state/multiset-hash.ts'
+import { hashItem, MultisetHash } from '../../../../../../src/core/state/rows/multiset-hash.ts'
 
 /** The peer lacks every tenth row. */
 function difference(i: number): Difference {

@@ -11,7 +11,7 @@ import {
 } from '../../../../../../src/base/platform/state-store.ts'
 import { compareBytes, utf8 } from '../../../../../../src/base/protocol/bytes.ts'
 import { OLD_STORES } from '../../../../../../src/core/migration/stores/old-stores.ts'
-import { StateDamaged } from '../../../../../../src/core/state/damage.ts'
+import { StateDamaged } from '../../../../../../src/core/state/rows/damage.ts'
 import {
   ALL_STATES,
   encodePointer,

@@ -17,7 +17,7 @@ import {
 } from '../../../../../../src/base/protocol/bytes.ts'
 import { keyAfter } from '../../../../../../src/base/protocol/scan.ts'
 import { OLD_STORES } from '../../../../../../src/core/migration/stores/old-stores.ts'
-import { keyText } from '../../../../../../src/core/state/row-keys.ts'
+import { keyText } from '../../../../../../src/core/state/rows/row-keys.ts'
 import {
   KEY_INDEX_PREFIX,
   prefixRange,

@@ -1,0 +1,120 @@
+import { type ByteReader, type ByteWriter, Malformed } from '../../../base/protocol/bytes.ts'
+import type { Operation } from '../../../base/protocol/command.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
+import { HASH_BYTES } from '../../../base/protocol/key-record.ts'
+import { decodeChunk } from '../../../base/protocol/redis/chunks.ts'
+import type { StoreChunks } from '../../../base/protocol/redis/operations.ts'
+import type { LaterRevisions } from '../../../base/protocol/result.ts'
+import type { Stamp } from '../../../base/protocol/stamp.ts'
+import { type CommandContext, type Keys, NO_LATER_REVISIONS } from '../keys/keys.ts'
+import type { PartitionStamps } from '../log/stamps.ts'
+import { StateDamaged } from '../rows/damage.ts'
+import type { MultisetHash } from '../rows/multiset-hash.ts'
+import { hasValidHash, recordHash, sealRecord } from '../rows/record-hash.ts'
+import { chunkKey } from '../rows/row-keys.ts'
+import type { Table } from '../rows/rows.ts'
+
+/** The write whose chunks are being applied. */
+export interface PendingChunks {
+  /** The number of chunks that are left. Their rows are numbered down from this to 1. */
+  readonly count: number
+  /**
+   * The time of the write's evaluation, its counter value and its stamp. All its changes get these.
+   */
+  readonly time: number
+  readonly number: number
+  readonly stamp: Stamp
+}
+
+interface ChunkTables {
+  readonly group: GroupId
+  readonly table: Table
+  readonly hash: MultisetHash
+  readonly keys: Keys
+  readonly stamps: PartitionStamps
+}
+
+/**
+ * A committed Redis write that is applied over several entries, so that it holds up neither the
+ * event loop nor the other partitions of its log. While it is pending, the keys match no point in
+ * time.
+ */
+export class ChunkedWrite {
+  readonly #tables: ChunkTables
+  #pending: PendingChunks | undefined
+
+  constructor(tables: ChunkTables, pending: PendingChunks | undefined) {
+    this.#tables = tables
+    this.#pending = pending
+  }
+
+  get pending(): PendingChunks | undefined {
+    return this.#pending
+  }
+
+  /** Requires: no write is pending. */
+  begin({ chunks, time }: StoreChunks, number: number): void {
+    const { table, hash, stamps } = this.#tables
+    for (const [at, chunk] of chunks.entries()) {
+      const rowKey = chunkKey(chunks.length - at)
+      const row = new Uint8Array(HASH_BYTES + chunk.length)
+      row.set(chunk, HASH_BYTES)
+      hash.add(recordHash(sealRecord(rowKey, row)))
+      table.set(rowKey, row)
+    }
+    if (chunks.length > 0)
+      this.#pending = { count: chunks.length, time, number, stamp: stamps.applied }
+  }
+
+  /** Throws StateDamaged. */
+  applyNext(current: CommandContext): LaterRevisions {
+    if (this.#pending === undefined) return NO_LATER_REVISIONS
+    const { group, table, hash, keys, stamps } = this.#tables
+    const { count, time, number, stamp } = this.#pending
+    const rowKey = chunkKey(count)
+    const row = table.get(rowKey)
+    if (row === undefined) throw new StateDamaged(group, 'a chunk of a large write is missing')
+    const { writes, pages } = decodeChunk(row.subarray(HASH_BYTES))
+    const context = { ...current, time, number }
+    let later = NO_LATER_REVISIONS
+    stamps.applyAt(stamp, () => {
+      later = keys.applyEvaluated(writes, context)
+      for (const [pageSet, changes] of pages) keys.pages.change(pageSet, changes)
+    })
+    hash.remove(recordHash(row))
+    table.set(rowKey, undefined)
+    this.#pending = count === 1 ? undefined : { count: count - 1, time, number, stamp }
+    return later
+  }
+}
+
+/** Locks are still renewed, and waiting Redis requests are answered, so that neither expires. */
+export function runsBesideChunks(operation: Operation): boolean {
+  if (operation.type === 'store-batch')
+    return operation.reads.length + operation.writes.length === 0
+  return operation.type === 'apply-chunk' || operation.type === 'renew'
+}
+
+/** Throws Malformed. */
+export function checkChunkRow(rowKey: Uint8Array, row: Uint8Array): void {
+  if (!hasValidHash(rowKey, row)) throw new Malformed('a chunk does not match its hash')
+  decodeChunk(row.subarray(HASH_BYTES))
+}
+
+export function writePendingChunks(
+  writer: ByteWriter,
+  pending: PendingChunks,
+  hasStamp: boolean
+): void {
+  writer.varint(pending.count).varint(pending.time).varint(pending.number)
+  if (hasStamp) writer.varint(pending.stamp)
+}
+
+export function readPendingChunks(reader: ByteReader, hasStamp: boolean): PendingChunks {
+  return {
+    count: reader.varint(),
+    time: reader.varint(),
+    number: reader.varint(),
+    stamp: hasStamp ? reader.varint() : 0
+  }
+}

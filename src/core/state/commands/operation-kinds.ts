@@ -1,0 +1,31 @@
+import {
+  type CloseSession,
+  type DecisionType,
+  isDecisionType,
+  type Operation
+} from '../../../base/protocol/command.ts'
+import type { HistoryOperation } from '../../../base/protocol/history-operation.ts'
+import type { EvictSessions } from '../../../base/protocol/internal-operations.ts'
+import type { LogOperation } from '../../../base/protocol/log-change.ts'
+import type { EvaluationOperation } from '../../../base/protocol/redis/operations.ts'
+import type { TransactionOperation } from '../../../base/protocol/transaction.ts'
+import type { ExpiryOperation } from './partition-commands.ts'
+
+export type DecisionOperation = Extract<TransactionOperation, { readonly type: DecisionType }>
+
+export type SessionEnd = CloseSession | EvictSessions
+
+/** Operations that the session table deduplicates. */
+export type SessionOperation = Exclude<
+  Operation,
+  | DecisionOperation
+  | ExpiryOperation
+  | EvaluationOperation
+  | HistoryOperation
+  | LogOperation
+  | SessionEnd
+>
+
+export function isDecision(operation: Operation): operation is DecisionOperation {
+  return isDecisionType(operation.type)
+}

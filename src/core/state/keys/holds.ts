@@ -1,0 +1,12 @@
+import type { KeyRecord } from '../../../base/protocol/key-record.ts'
+import type { LockName } from '../../../base/protocol/lock.ts'
+
+/**
+ * What a prepared transaction reserves until its decision: a key that it read (`read`), a key that
+ * it will write (`write`), or a lock whose fencing token it checked (`lock`).
+ */
+export type Hold =
+  | { readonly type: 'read'; readonly key: Uint8Array }
+  | ({ readonly type: 'lock' } & LockName)
+  /** `next` is undefined for a delete. */
+  | { readonly type: 'write'; readonly key: Uint8Array; readonly next: KeyRecord | undefined }

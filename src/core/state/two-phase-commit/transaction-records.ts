@@ -1,0 +1,207 @@
+import { probe } from '../../../base/platform/code-probe.ts'
+import { ByteReader, ByteWriter, Malformed } from '../../../base/protocol/bytes.ts'
+import { DIGEST_BYTES, type IdempotentTransaction } from '../../../base/protocol/idempotency.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
+import { IDEMPOTENCY_KEY_BYTES_MAX, TRANSACTION_GROUPS_MAX } from '../../../base/protocol/limits.ts'
+import type { KeyResult, StoredTransactionResult, Vote } from '../../../base/protocol/result.ts'
+import { stateSlab } from '../../../base/protocol/slab.ts'
+import type { Stamp } from '../../../base/protocol/stamp.ts'
+import type { TransactionId } from '../../../base/protocol/transaction.ts'
+import type { MultisetHash } from '../rows/multiset-hash.ts'
+import { keyText, readTransactionKey, TRANSACTION_ROW, transactionKey } from '../rows/row-keys.ts'
+import { addRows, type Row, StoredRows, type Table } from '../rows/rows.ts'
+import type { IdempotencyId, IdempotencyKeys } from '../sessions/idempotency-keys.ts'
+import { TransactionMap } from './transaction-map.ts'
+
+const STATES = ['pending', 'committed', 'aborted'] as const
+
+/**
+ * The commit point of a multi-group transaction, stored at its anchor. The state changes only once,
+ * from pending to committed or aborted. A committed record is deleted only after every participant
+ * has resolved its part, so a part without a record can be aborted (presumed abort).
+ */
+export interface TransactionRecord {
+  readonly id: TransactionId
+  /** The term in which the record was created. Only the leader of that term may commit. */
+  readonly term: number
+  /** The participants other than the anchor, ascending. */
+  readonly others: readonly GroupId[]
+  /** The group time at creation. */
+  readonly time: number
+  readonly state: (typeof STATES)[number]
+  /** The stamp of the entry that committed the transaction. All its changes get it. */
+  readonly stamp?: Stamp
+  readonly idempotent?: IdempotencyId
+}
+
+const VERSION = 1
+const IDEMPOTENT_VERSION = 2
+/** This bit of the version byte needs cluster version 4. */
+const HAS_STAMP = 0x80
+
+export class TransactionRecords {
+  readonly #records = new TransactionMap<TransactionRecord>(({ id }) => id)
+  readonly #rows = new StoredRows<TransactionRecord>((record) => [rowOf(record)])
+
+  constructor(rows: readonly Row[]) {
+    for (const [key, value] of rows) {
+      const record = decodeTransactionRecord(key, value)
+      this.#records.set(record)
+      this.#rows.markStored(record)
+    }
+  }
+
+  /** Separates the rows of records from those of prepared parts. Throws Malformed. */
+  static split(rows: readonly Row[]): { records: readonly Row[]; others: readonly Row[] } {
+    const isRecord = ([key]: Row): boolean =>
+      readTransactionKey(key).kind === TRANSACTION_ROW.record
+    return { records: rows.filter(isRecord), others: rows.filter((row) => !isRecord(row)) }
+  }
+
+  get count(): number {
+    return this.#records.size
+  }
+
+  all(): Iterable<TransactionRecord> {
+    return this.#records.values()
+  }
+
+  get(id: TransactionId): TransactionRecord | undefined {
+    return this.#records.get(id)
+  }
+
+  set(record: TransactionRecord): void {
+    this.#records.set(record)
+  }
+
+  remove({ id }: TransactionRecord): void {
+    this.#records.delete(id)
+  }
+
+  flush(table: Table): void {
+    this.#rows.flush(table, this.#records.values())
+  }
+
+  addTo(hash: MultisetHash): void {
+    for (const record of this.#records.values()) addRows(hash, [rowOf(record)])
+  }
+}
+
+/**
+ * Tracks the pending transactions that have an idempotency key, at their anchor. The result is
+ * stored in IdempotencyKeys by the same log entry that commits.
+ *
+ * Invariant: each key has at most one pending record.
+ */
+export class IdempotentTransactions {
+  readonly #idempotencyKeys: IdempotencyKeys
+  /**
+   * The pending transaction of each idempotency key, indexed by `keyText`. Rebuilt from the
+   * transaction records at startup.
+   */
+  readonly #pending = new Map<string, TransactionId>()
+
+  constructor(idempotencyKeys: IdempotencyKeys, records: Iterable<TransactionRecord>) {
+    this.#idempotencyKeys = idempotencyKeys
+    for (const { id, state, idempotent } of records) {
+      if (state === 'pending' && idempotent !== undefined)
+        this.#pending.set(keyText(idempotent.key), id)
+    }
+  }
+
+  /**
+   * Returns undefined if the transaction may run. Otherwise returns either the result for the
+   * client, or the id of an earlier attempt that is still pending.
+   */
+  claim(
+    idempotent: IdempotentTransaction,
+    time: number
+  ): KeyResult | StoredTransactionResult | TransactionId | undefined {
+    const claimResult = this.#idempotencyKeys.claimForTransaction(idempotent, time)
+    if (claimResult !== undefined) return claimResult
+    const other = this.#pending.get(keyText(idempotent.idempotency.key))
+    if (other !== undefined) probe('state: a transaction is retried while it is pending')
+    return other
+  }
+
+  /** Marks the transaction as pending. Requires a successful `claim` in the same log entry. */
+  begin(id: TransactionId, idempotent: IdempotentTransaction): IdempotencyId {
+    const { key, digest } = idempotent.idempotency
+    this.#pending.set(keyText(key), id)
+    this.#idempotencyKeys.begin(idempotent)
+    return { key: key.slice(), digest: digest.slice() }
+  }
+
+  commit({ id, idempotent }: TransactionRecord, votes: readonly Vote[]): void {
+    if (idempotent === undefined) return
+    this.#pending.delete(keyText(idempotent.key))
+    this.#idempotencyKeys.commit(idempotent, { ...id, votes })
+  }
+
+  abort({ idempotent }: TransactionRecord): void {
+    if (idempotent === undefined) return
+    this.#pending.delete(keyText(idempotent.key))
+    this.#idempotencyKeys.abort(idempotent)
+  }
+
+  /** Stores a one-phase commit's result. Requires a successful `claim` in the same log entry. */
+  commitOnePhase(
+    id: TransactionId,
+    idempotent: IdempotentTransaction,
+    votes: readonly Vote[]
+  ): void {
+    this.#idempotencyKeys.begin(idempotent)
+    this.#idempotencyKeys.commit(idempotent.idempotency, { ...id, votes })
+  }
+}
+
+function rowOf(record: TransactionRecord): Row {
+  return [transactionKey(TRANSACTION_ROW.record, record.id), encodeTransactionRecord(record)]
+}
+
+/**
+ * Layout: version u8 · term, time varints · state u8 · count, groups varints. With an idempotency
+ * key, the key with its length and the digest follow, and then any stamp.
+ */
+function encodeTransactionRecord(record: TransactionRecord): Uint8Array {
+  const { term, time, state, others, idempotent, stamp } = record
+  const writer = new ByteWriter(40 + others.length * 4 + (idempotent === undefined ? 0 : 168))
+  writer
+    .u8((idempotent === undefined ? VERSION : IDEMPOTENT_VERSION) | (stamp ? HAS_STAMP : 0))
+    .varint(term)
+    .varint(time)
+  writer.u8(STATES.indexOf(state)).varint(others.length)
+  for (const group of others) writer.varint(group)
+  if (idempotent !== undefined) writer.bytes(idempotent.key).raw(idempotent.digest)
+  if (stamp) writer.varint(stamp)
+  return stateSlab.copy(writer.finish())
+}
+
+export function decodeTransactionRecord(key: Uint8Array, value: Uint8Array): TransactionRecord {
+  const { session, seq } = readTransactionKey(key)
+  const reader = new ByteReader(value)
+  const first = reader.u8()
+  const version = first & ~HAS_STAMP
+  if (version !== VERSION && version !== IDEMPOTENT_VERSION) {
+    throw new Malformed('unknown version of a transaction record')
+  }
+  const term = reader.varint()
+  const time = reader.varint()
+  const state = STATES[reader.u8()]
+  const count = reader.varint()
+  if (state === undefined || count > TRANSACTION_GROUPS_MAX) {
+    throw new Malformed('the transaction record has an invalid state or too many participants')
+  }
+  const others: GroupId[] = []
+  for (let i = 0; i < count; i++) others.push(reader.varint())
+  const idempotent = version === IDEMPOTENT_VERSION ? { idempotent: readIdempotencyId(reader) } : {}
+  const stamp = first & HAS_STAMP ? { stamp: reader.varint() } : {}
+  reader.end()
+  const id = { session, seq }
+  return { id, term, time, state, others, ...idempotent, ...stamp }
+}
+
+function readIdempotencyId(reader: ByteReader): IdempotencyId {
+  const key = reader.bytes(IDEMPOTENCY_KEY_BYTES_MAX).slice()
+  return { key, digest: reader.raw(DIGEST_BYTES).slice() }
+}

@@ -1,0 +1,610 @@
+import { assert } from '../../../base/platform/assert.ts'
+import { probe } from '../../../base/platform/code-probe.ts'
+import type { IdempotentTransaction } from '../../../base/protocol/idempotency.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
+import { isSatisfied } from '../../../base/protocol/key-checks.ts'
+import type { KeyRecord } from '../../../base/protocol/key-record.ts'
+import type { LockName } from '../../../base/protocol/lock.ts'
+import type { LockSet } from '../../../base/protocol/lock-set.ts'
+import type {
+  AbortReason,
+  Decision,
+  KeyResult,
+  Result,
+  Vote
+} from '../../../base/protocol/result.ts'
+import type { KeySpan } from '../../../base/protocol/scan.ts'
+import type { Stamp } from '../../../base/protocol/stamp.ts'
+import {
+  type AnchoredTransaction,
+  isRangeCheck,
+  type KeyCheck,
+  type LockCheck,
+  type TransactionId,
+  type Work,
+  type WorkCheck
+} from '../../../base/protocol/transaction.ts'
+import type { Hold } from '../keys/holds.ts'
+import { type CommandContext, type CommandPosition, type Keys, partNeededBy } from '../keys/keys.ts'
+import type { Leases } from '../locks/leases.ts'
+import type { LockedKey, Locks } from '../locks/locks.ts'
+import type { PartitionStamps } from '../log/stamps.ts'
+import { MultisetHash } from '../rows/multiset-hash.ts'
+import { keyText, lockText } from '../rows/row-keys.ts'
+import type { RecordPart, Row, Table } from '../rows/rows.ts'
+import type { IdempotencyKeys } from '../sessions/idempotency-keys.ts'
+import type { Sessions } from '../sessions/sessions.ts'
+import { type Aborted, aborted, dryRun } from './dry-run.ts'
+import { type HeldKey, type Intent, type PreparedPart, PreparedParts } from './intents.ts'
+import {
+  IdempotentTransactions,
+  type TransactionRecord,
+  TransactionRecords
+} from './transaction-records.ts'
+
+/** The outcome of a dry run: the results of the writes, and the intents and locks they need. */
+export interface Evaluation {
+  readonly results: readonly KeyResult[]
+  readonly holds: readonly Hold[]
+  readonly expiryTime: number
+}
+
+/**
+ * This group's part of a transaction. `idempotent` is set only in the group that stores the
+ * idempotency key.
+ */
+interface LocalWork {
+  readonly work: Work
+  readonly idempotent?: IdempotentTransaction
+}
+
+export type Blocker = AnchoredTransaction | LockedKey
+
+export interface Blocked {
+  readonly by: Blocker
+}
+
+export const COMMITTED = { type: 'ended', committed: true } as const
+const ABORTED = { type: 'ended', committed: false } as const
+const GONE: Result = { type: 'gone' }
+const PENDING: Result = { type: 'pending' }
+/** Per-group limits on records and prepared parts. All replicas and versions must agree on them. */
+const RECORDS_MAX = 10_000
+const PARTS_MAX = 10_000
+export const BLOCKED: Result = { type: 'aborted', why: 'blocked' }
+/** The outcome depends on a value that the only voter has lost; see `Keys.dependsOnLoss`. */
+export const UNDECIDABLE = aborted('ended')
+const LEASE_FULL = { type: 'aborted', why: 'lease_full' } as const
+const OVERLOADED: Result = { type: 'aborted', why: 'overloaded' }
+const SESSIONS_FULL: Result = {
+  type: 'refused',
+  reason: 'overloaded: the table of sessions is full'
+}
+
+const NONE: readonly LockCheck[] = []
+
+/**
+ * One group's side of two-phase commit, as anchor and as participant
+ * (docs/contributing/internals.md). The outcomes of finished transactions are stored in the session
+ * table.
+ */
+export class Transactions {
+  readonly #group: GroupId
+  readonly #keys: Keys
+  readonly #sessions: Sessions
+  readonly #locks: Locks
+  readonly #leases: Leases
+  readonly #stamps: PartitionStamps
+  readonly #prepared: PreparedParts
+  readonly #records: TransactionRecords
+  readonly #idempotent: IdempotentTransactions
+
+  /** Throws Malformed if the rows under TRANSACTION_PREFIX are inconsistent. */
+  constructor(
+    group: GroupId,
+    rows: readonly Row[],
+    deps: {
+      readonly keys: Keys
+      readonly sessions: Sessions
+      readonly locks: Locks
+      readonly leases: Leases
+      readonly stamps: PartitionStamps
+      readonly idempotencyKeys: IdempotencyKeys
+    }
+  ) {
+    this.#group = group
+    this.#keys = deps.keys
+    this.#sessions = deps.sessions
+    this.#locks = deps.locks
+    this.#leases = deps.leases
+    this.#stamps = deps.stamps
+    const { records, others } = TransactionRecords.split(rows)
+    this.#records = new TransactionRecords(records)
+    this.#prepared = new PreparedParts(others)
+    this.#idempotent = new IdempotentTransactions(deps.idempotencyKeys, this.#records.all())
+    for (const { id } of this.#records.all()) this.#sessions.pin(id.session)
+    for (const { ref } of this.#prepared.all()) this.#sessions.pin(ref.session)
+  }
+
+  get counts(): { readonly parts: number; readonly records: number } {
+    return { parts: this.#prepared.count, records: this.#records.count }
+  }
+
+  /** Whether there is any prepared transaction or pessimistic lock that could block a write. */
+  get holdsAny(): boolean {
+    return this.#prepared.count > 0 || this.#locks.hasLoggedLocks
+  }
+
+  /** The lowest stamp of any prepared part, or Infinity. */
+  get oldestStamp(): Stamp {
+    return this.#prepared.oldestStamp
+  }
+
+  parts(): Iterable<PreparedPart> {
+    return this.#prepared.all()
+  }
+
+  records(): Iterable<TransactionRecord> {
+    return this.#records.all()
+  }
+
+  part(id: TransactionId): PreparedPart | undefined {
+    return this.#prepared.get(id)
+  }
+
+  record(id: TransactionId): TransactionRecord | undefined {
+    return this.#records.get(id)
+  }
+
+  /**
+   * Reads `key`, checking its expiry at `time`, or at the expiry time of a prepared transaction
+   * that holds the key, if that is earlier.
+   */
+  read(key: Uint8Array, time: number, part?: RecordPart): KeyRecord | undefined {
+    const heldSince = this.#prepared.holderOf(key)?.expiryTime ?? time
+    return this.#keys.read(key, Math.min(time, heldSince), part)
+  }
+
+  heldIn(span: KeySpan): readonly HeldKey[] {
+    const held = this.#prepared.heldIn(span)
+    if (this.#keys.databases.flushed.isEmpty) return held
+    return held.map((one) => ({ ...one, intent: this.intentOn(one.key) }))
+  }
+
+  /** A prepared transaction that will write a key in one of the spans. */
+  writerIn(spans: readonly KeySpan[]): AnchoredTransaction | undefined {
+    return this.#prepared.writerIn(spans)?.ref
+  }
+
+  /** The transaction that must be decided before `key` may expire. */
+  holderOf(key: Uint8Array): AnchoredTransaction | undefined {
+    return this.#prepared.holderOf(key)?.ref
+  }
+
+  intentOn(key: Uint8Array): Intent | undefined {
+    const intent = this.#prepared.intentOn(key)
+    if (intent === undefined || this.#keys.databases.flushed.isEmpty) return intent
+    return { part: intent.part, next: this.#keys.unlessFlushed(key, intent.next) }
+  }
+
+  /** The transaction or pessimistic lock that blocks writes to `key`. */
+  blockerOf(key: Uint8Array): Blocker | undefined {
+    return this.#prepared.blockerOf(key, 'write')?.ref ?? this.#locks.pessimisticLockOn(key)
+  }
+
+  /** The prepared transaction that blocks this work. Pessimistic locks are checked separately. */
+  blockerOfWork({ checks, writes }: Work): AnchoredTransaction | undefined {
+    if (this.#prepared.count === 0) return undefined
+    const writer = this.#prepared.writerIn(checks.filter(isRangeCheck))
+    if (writer !== undefined) return writer.ref
+    const keyChecks = checks.filter(isKeyCheck)
+    return (this.#blocker(keyChecks, 'read') ?? this.#blocker(writes, 'write'))?.ref
+  }
+
+  /** A prepared transaction that conflicts with the locks. Intents of decided ones do not. */
+  blockerOfLockSet(
+    locks: LockSet,
+    isDecided: (part: PreparedPart) => boolean
+  ): AnchoredTransaction | undefined {
+    return this.#prepared.blockerOfLockSet(locks, isDecided)?.ref
+  }
+
+  /** The transaction that must be resolved before `lock` can be released or expire. */
+  blockerOfLock(lock: LockName): AnchoredTransaction | undefined {
+    return this.#prepared.partRelyingOn(lock)?.ref
+  }
+
+  /** Commits a single-group transaction in one phase. */
+  transact(
+    id: TransactionId,
+    { work, idempotent }: LocalWork,
+    context: CommandContext
+  ): Result | Blocked {
+    const before = idempotent === undefined ? undefined : this.claim(idempotent, context)
+    if (before !== undefined) return before
+    const evaluation = this.evaluate(work, context)
+    if (evaluation === UNDECIDABLE) this.loseWrites(work, context)
+    if ('why' in evaluation) return evaluation
+    if ('by' in evaluation) return evaluation
+    const votes = [this.commitPart(evaluation, context)]
+    if (idempotent !== undefined) this.storeVotes(id, idempotent, votes)
+    return { type: 'transacted', votes }
+  }
+
+  /** Applies what `evaluate` has just returned, without preparing it. */
+  commitPart(evaluation: Evaluation, context: CommandContext): Vote {
+    const vote = this.#vote(evaluation, context)
+    this.#applyWrites(evaluation, vote, context)
+    return vote
+  }
+
+  /** Call for each part of a transaction that is UNDECIDABLE. */
+  loseWrites({ writes }: Work, context: CommandPosition): void {
+    for (const { key } of writes) this.#keys.lose(key, context)
+  }
+
+  /** Stores the result of a transaction that committed in one phase under its idempotency key. */
+  storeVotes(id: TransactionId, idempotent: IdempotentTransaction, votes: readonly Vote[]): void {
+    this.#idempotent.commitOnePhase({ session: id.session, seq: id.seq }, idempotent, votes)
+  }
+
+  /** Creates the pending record and prepares the anchor's part. */
+  create(
+    id: TransactionId,
+    { work, others, idempotent }: LocalWork & { readonly others: readonly GroupId[] },
+    at: { readonly term: number; readonly knownApplied: number; readonly context: CommandContext }
+  ): Result {
+    const known = this.#records.get(id)
+    if (known !== undefined) {
+      const isSameCoordinator = known.state === 'pending' && known.term === at.term
+      const part = this.#prepared.get(id)
+      probe('state: a transaction is created twice')
+      return isSameCoordinator && part !== undefined
+        ? { type: 'prepared', vote: part.vote }
+        : this.#decision(id)
+    }
+    if (this.#records.count >= RECORDS_MAX) return OVERLOADED
+    const before = idempotent === undefined ? undefined : this.claim(idempotent, at.context)
+    if (before !== undefined) return 'by' in before ? BLOCKED : before
+    const { session, seq } = id
+    const ref = { session, seq, anchor: this.#group, knownApplied: at.knownApplied }
+    const result = this.#preparePart(ref, work, at.context)
+    if (result.type !== 'prepared') return result
+    const { term, context } = at
+    this.#sessions.pin(id.session)
+    const record = {
+      id: { session, seq },
+      term,
+      others,
+      time: context.time
+    } as const
+    const idempotency =
+      idempotent === undefined ? {} : { idempotent: this.#idempotent.begin(record.id, idempotent) }
+    this.#records.set({ ...record, ...idempotency, state: 'pending' })
+    return result
+  }
+
+  /**
+   * Commits the transaction if the anchor's part can run now. All other participants must already
+   * be prepared.
+   */
+  decide(
+    id: TransactionId,
+    { work, votes }: { readonly work: Work; readonly votes: readonly Vote[] },
+    term: number,
+    context: CommandContext
+  ): Result {
+    if (this.#records.get(id) !== undefined) return this.#decision(id)
+    if (this.#records.count >= RECORDS_MAX) return OVERLOADED
+    const own = this.transact(id, { work }, context)
+    if ('by' in own) return BLOCKED
+    if (own.type !== 'transacted') return own
+    const others = votes.map(({ group }) => group)
+    this.#sessions.pin(id.session)
+    const stamp = this.#stamps.applied
+    this.#records.set({ id, term, others, time: context.time, state: 'committed', stamp })
+    return { type: 'transacted', votes: own.votes.concat(votes) }
+  }
+
+  /**
+   * Aborts the transaction. If another coordinator has already created a record for it, returns the
+   * transaction's status instead.
+   */
+  decline(id: TransactionId, why: AbortReason): Result {
+    return this.#records.get(id) === undefined ? { type: 'aborted', why } : this.#decision(id)
+  }
+
+  prepare(ref: AnchoredTransaction, work: Work, context: CommandContext): Result {
+    const part = this.#prepared.get(ref)
+    if (part === undefined) return this.#preparePart(ref, work, context)
+    probe('state: a part is prepared twice')
+    return { type: 'prepared', vote: part.vote }
+  }
+
+  /**
+   * Commits the transaction and stores the result for the client. Changes nothing unless the
+   * transaction's record is pending and was created in `term`.
+   */
+  commit(
+    id: TransactionId,
+    { term, votes }: { readonly term: number; readonly votes: readonly Vote[] },
+    context: CommandPosition
+  ): Result {
+    const record = this.#records.get(id)
+    const part = this.#prepared.get(id)
+    if (record?.state !== 'pending' || record.term !== term || part === undefined) {
+      probe('state: a commit comes after the decision')
+      return this.#decision(id)
+    }
+    this.#records.set({ ...record, state: 'committed', stamp: this.#stamps.applied })
+    this.#resolvePart(part, COMMITTED, context)
+    const result = { type: 'transacted', votes: [part.vote, ...votes] } as const
+    this.#idempotent.commit(record, result.votes)
+    this.#sessions.storeDecision(id, result, context)
+    return result
+  }
+
+  /** Aborts a pending or unknown transaction. Otherwise returns the existing decision. */
+  abort(
+    id: TransactionId,
+    { why, knownApplied }: { readonly why: AbortReason; readonly knownApplied: number },
+    context: CommandPosition
+  ): Result {
+    const record = this.#records.get(id)
+    if (record?.state === 'pending') {
+      this.#records.set({ ...record, state: 'aborted' })
+      this.#idempotent.abort(record)
+      const part = this.#prepared.get(id)
+      if (part !== undefined) this.#resolvePart(part, ABORTED, context)
+      this.#sessions.storeDecision(id, { type: 'aborted', why }, context)
+      return ABORTED
+    }
+    // A participant that resolves its own part needs the stamp, which only the record has.
+    if (record?.stamp) return { ...COMMITTED, stamp: record.stamp }
+    const decision = this.#decision(id)
+    if (decision !== GONE || this.#sessions.isAcknowledged(id)) return decision
+    // Do not record an abort if the session may have been evicted: the transaction may have
+    // committed before the eviction.
+    if (this.#sessions.mayBeEvicted(id, { knownApplied, index: context.index })) return decision
+    // Store the abort although the transaction is unknown, so that a delayed `create` does not run.
+    probe('state: a transaction is aborted before it is known')
+    return this.#sessions.storeDecision(id, { type: 'aborted', why }, context)
+      ? ABORTED
+      : SESSIONS_FULL
+  }
+
+  /** Applies the decision at a participant. Idempotent. */
+  resolve(id: TransactionId, received: Decision, context: CommandPosition): Result {
+    const part = this.#prepared.get(id)
+    if (part !== undefined) this.#resolvePart(part, received, context)
+    else probe('state: a decision finds nothing prepared')
+    const decision = received.committed ? COMMITTED : ABORTED
+    // Store the decision so that a delayed `prepare` does not run. Failing to store it is safe: the
+    // session table is then full, so the `prepare` is rejected anyway.
+    this.#sessions.storeDecision(id, decision, context)
+    return decision
+  }
+
+  forget(transactions: readonly TransactionId[]): Result {
+    for (const id of transactions) {
+      const record = this.#records.get(id)
+      if (record === undefined || record.state === 'pending') continue
+      this.#records.remove(record)
+      this.#sessions.unpin(id.session)
+    }
+    return { type: 'done' }
+  }
+
+  /**
+   * Removes all transaction records. Requires: no transaction is pending or prepared in this group.
+   */
+  clear(): void {
+    assert(this.#prepared.count === 0, 'a part of a transaction is not resolved')
+    for (const record of [...this.#records.all()]) {
+      assert(record.state !== 'pending', 'expected a decided transaction, but it is still pending')
+      this.#records.remove(record)
+      this.#sessions.unpin(record.id.session)
+    }
+  }
+
+  flush(table: Table): void {
+    this.#prepared.flush(table)
+    this.#records.flush(table)
+  }
+
+  hash(): MultisetHash {
+    const hash = new MultisetHash()
+    this.#prepared.addTo(hash)
+    this.#records.addTo(hash)
+    return hash
+  }
+
+  /** The transaction's status. Meaningful only at its anchor. */
+  outcome(id: TransactionId): Result {
+    const decision = this.#decision(id)
+    if (decision.type === 'transacted') return COMMITTED
+    return decision.type === 'aborted' || decision.type === 'not-run' ? ABORTED : decision
+  }
+
+  /** Whether the anchor may have decided the transaction and since discarded the outcome. */
+  mayHaveForgotten(
+    id: TransactionId,
+    at: { readonly knownApplied: number; readonly index: number }
+  ): boolean {
+    return this.#sessions.isAcknowledged(id) || this.#sessions.mayBeEvicted(id, at)
+  }
+
+  /** Claims the transaction's idempotency key. Returns undefined if the transaction may run. */
+  claim(
+    idempotent: IdempotentTransaction,
+    { time }: CommandPosition
+  ): Result | Blocked | undefined {
+    const claimResult = this.#idempotent.claim(idempotent, time)
+    if (claimResult === undefined || 'type' in claimResult) return claimResult
+    const part = this.#prepared.get(claimResult)
+    assert(part !== undefined, 'a pending transaction has no prepared part at its anchor')
+    return { by: part.ref }
+  }
+
+  /**
+   * Returns the transaction's status. Prefers the session's stored result to the transaction
+   * record, because the result also has the votes or the abort reason.
+   */
+  #decision(id: TransactionId): Result {
+    const stored = this.#sessions.find(id.session)?.results.get(id.seq)
+    // Every later attempt gets a stored refusal too, so the participants must learn it as an abort.
+    if (stored !== undefined) return stored.type === 'refused' ? ABORTED : stored
+    const record = this.#records.get(id)
+    return record === undefined ? GONE : decisionOf(record)
+  }
+
+  #preparePart(ref: AnchoredTransaction, work: Work, context: CommandContext): Result {
+    const evaluation = this.evaluate(work, context)
+    if (evaluation === UNDECIDABLE) this.loseWrites(work, context)
+    if ('why' in evaluation) return evaluation
+    if ('by' in evaluation) return BLOCKED
+    if (this.#prepared.count >= PARTS_MAX) return OVERLOADED
+    const vote = this.#vote(evaluation, context)
+    this.#sessions.pin(ref.session)
+    const ranges = work.checks.filter(isRangeCheck)
+    const stamp = this.#stamps.applied
+    const { holds, expiryTime } = evaluation
+    this.#prepared.add({ ref, time: context.time, stamp, expiryTime, vote, holds, ranges })
+    return { type: 'prepared', vote }
+  }
+
+  #resolvePart(part: PreparedPart, decision: Decision, context: CommandPosition): void {
+    const { committed, stamp = 0 } = decision
+    this.#prepared.remove(part)
+    this.#sessions.unpin(part.ref.session)
+    if (committed) this.#stamps.applyAt(stamp, () => this.#applyWrites(part, part.vote, context))
+    // A lease may have ended after the commit, so its keys expire with the stamp of this entry.
+    if (this.#locks.wasUsed) this.#leases.onResolved(part.holds)
+  }
+
+  #applyWrites(
+    { holds, expiryTime }: Pick<Evaluation, 'holds' | 'expiryTime'>,
+    vote: Vote,
+    context: CommandPosition
+  ): void {
+    const prepared = { time: expiryTime, revision: revisionIn(vote) ?? context.number }
+    for (const hold of holds) {
+      if (hold.type === 'write') this.#keys.applyIntent(hold.key, hold.next, prepared, context)
+      else if (hold.type === 'lock' && hold.isInternal)
+        this.#locks.releaseAfterCommit(hold, context)
+    }
+  }
+
+  #vote({ results }: Evaluation, { index }: CommandPosition): Vote {
+    return { group: this.#group, applied: index, results }
+  }
+
+  /** Runs the checks, and a dry run of the writes. */
+  evaluate(work: Work, context: CommandContext): Evaluation | Blocked | Aborted {
+    const { checks, writes, expiryTime = context.time } = work
+    const required = checks.filter(isLockCheck).filter(({ isInternal }) => !isInternal)
+    const keyChecks = checks.filter(isKeyCheck)
+    // Check fencing tokens first: if a lock is lost, waiting for other transactions is pointless.
+    if (!required.every((check) => this.#locks.isHeld(check, check.token))) return aborted('fenced')
+    const ownLocks = heldPessimisticLocks(this.#locks, { checks, writes })
+    if (isLockedByOthers(this.#locks, work, ownLocks)) return aborted('guarded')
+    const by =
+      this.blockerOfWork({ checks, writes }) ?? this.#holderOfExpiredKey(keyChecks, expiryTime)
+    if (by !== undefined) return { by }
+    let isUndecidable = false
+    for (const check of keyChecks) {
+      const verdict = this.#verdictOf(check, expiryTime)
+      if (verdict === false) return aborted('moved')
+      isUndecidable ||= verdict === undefined
+    }
+    const overwritesExpired = writes.some(({ key }) => this.#keys.isExpired(key, expiryTime))
+    // Overwriting an expired key takes two revisions: one for the expiry and one for the write.
+    const own = overwritesExpired ? { ...context, number: context.nextNumber() } : context
+    if (isUndecidable || this.#keys.anyDependsOnLoss(writes)) return UNDECIDABLE
+    // No transaction holds a written key, or it would have blocked this one.
+    const tentative = dryRun({ group: this.#group, writes, expiryTime }, this.#keys, own)
+    if ('why' in tentative) return tentative
+    const { results, written } = tentative
+    if (checks.length === 0) return { results, holds: [...written.values()], expiryTime }
+    if (!this.#leases.bind(required, written, this.#prepared)) return LEASE_FULL
+    const reads = new Map<string, Hold>()
+    for (const { key } of keyChecks) {
+      const name = keyText(key)
+      if (!written.has(name)) reads.set(name, { type: 'read', key })
+    }
+    for (const { isInternal, key } of [...required, ...ownLocks]) {
+      reads.set(lockText({ isInternal, key }), { type: 'lock', isInternal, key })
+    }
+    return { results, holds: [...reads.values(), ...written.values()], expiryTime }
+  }
+
+  /** Whether the check is satisfied. Undefined if that depends on a lost value. */
+  #verdictOf(check: KeyCheck, time: number): boolean | undefined {
+    if (!this.#keys.dependsOnLoss(check))
+      return isSatisfied(check, this.read(check.key, time, partNeededBy(check)))
+    const head = this.read(check.key, time, 'head')
+    return head !== undefined && this.#keys.compareLost(check, head)
+  }
+
+  /**
+   * Finds a prepared transaction that holds a checked key whose TTL or lease has ended. The check
+   * must wait for that transaction, because the key may expire as soon as it is released.
+   */
+  #holderOfExpiredKey(checks: readonly KeyCheck[], time: number): AnchoredTransaction | undefined {
+    for (const { key } of checks) {
+      const holder = this.holderOf(key)
+      if (holder !== undefined && this.#leases.hasEnded(this.read(key, time, 'head'))) return holder
+      if (holder === undefined || this.#keys.read(key, time, 'head') !== undefined) continue
+      if (this.read(key, time, 'head') !== undefined) return holder
+    }
+    return undefined
+  }
+
+  #blocker(
+    items: readonly { readonly key: Uint8Array }[],
+    context: 'read' | 'write'
+  ): PreparedPart | undefined {
+    for (const { key } of items) {
+      const blocker = this.#prepared.blockerOf(key, context)
+      if (blocker !== undefined) return blocker
+    }
+    return undefined
+  }
+}
+
+/** The revision that all writes of a part share, or undefined if the part changes nothing. */
+function revisionIn({ results }: Vote): number | undefined {
+  for (const result of results) if ('revision' in result) return result.revision
+  return undefined
+}
+
+function decisionOf({ state }: TransactionRecord): Result {
+  if (state === 'pending') return PENDING
+  return state === 'committed' ? COMMITTED : ABORTED
+}
+
+const isKeyCheck = (check: WorkCheck): check is KeyCheck =>
+  check.type !== 'lock' && check.type !== 'range'
+export const isLockCheck = (check: WorkCheck): check is LockCheck => check.type === 'lock'
+
+/** The pessimistic locks that the transaction still holds. Losing one does not cause an abort. */
+function heldPessimisticLocks(locks: Locks, { checks }: Work): readonly LockCheck[] {
+  if (!locks.hasLoggedLocks) return NONE
+  return checks.filter(isLockCheck).filter((one) => one.isInternal && locks.isHeld(one, one.token))
+}
+
+/**
+ * Whether another transaction has a pessimistic lock on the work's keys. Always false for work with
+ * a priority, because the leader has already decided its turn.
+ */
+function isLockedByOthers(
+  locks: Locks,
+  { checks, writes, priority }: Work,
+  own: readonly LockCheck[]
+): boolean {
+  if (!locks.hasLoggedLocks || priority !== undefined) return false
+  const ownKeys = new Set(own.map(({ key }) => keyText(key)))
+  return [...checks.filter(isKeyCheck), ...writes].some(({ key }) => {
+    return locks.pessimisticLockOn(key) !== undefined && !ownKeys.has(keyText(key))
+  })
+}
