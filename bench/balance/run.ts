@@ -1,9 +1,13 @@
 import process from 'node:process'
 import { type Random, seededRandom } from '../../src/base/platform/random.ts'
 import { sum } from '../../src/base/platform/sum.ts'
-import { type LayoutInput, planByCount, rebalance } from '../../src/core/placement/cost-planner.ts'
-import { costsOf, heldBy } from '../../src/core/placement/costs.ts'
-import type { Layout } from '../../src/core/placement/layout.ts'
+import type { Layout } from '../../src/core/placement/consistent-hashing/layout.ts'
+import {
+  type LayoutInput,
+  planByCount,
+  rebalance
+} from '../../src/core/placement/sizes/cost-planner.ts'
+import { costsOf, heldBy } from '../../src/core/placement/sizes/costs.ts'
 import { readNumberFlags } from '../rig/flags.ts'
 import { terminalTable } from '../rig/report.ts'
 import { atMost, isMet, verdictTable } from '../rig/verdicts.ts'

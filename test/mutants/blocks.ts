@@ -181,7 +181,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     description: 'the history counts towards the size of a log',
     edits: [
       {
-        file: 'src/core/placement/log-sizes.ts',
+        file: 'src/core/placement/log-changes/log-sizes.ts',
         from: 'lt: HISTORY_PREFIX',
         to: 'lt: Uint8Array.of(0xff)'
       }

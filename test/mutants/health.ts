@@ -129,7 +129,7 @@ export const HEALTH_MUTANTS: readonly Mutant[] = [
     id: 'M2653',
     detectedBy: STATUS,
     description: 'a zone with a majority goes unreported',
-    edits: [{ file: 'src/core/placement/advice.ts', from: '...zoneWarnings(view),', to: '' }]
+    edits: [{ file: 'src/core/placement/status/advice.ts', from: '...zoneWarnings(view),', to: '' }]
   },
   {
     id: 'M2654',
@@ -147,7 +147,13 @@ export const HEALTH_MUTANTS: readonly Mutant[] = [
     id: 'M2740',
     detectedBy: MERGES,
     description: 'a merge pauses writes without a trial',
-    edits: [{ file: 'src/core/placement/log-changer.ts', from: "outcome === 'passed'", to: 'true' }]
+    edits: [
+      {
+        file: 'src/core/placement/log-changes/log-changer.ts',
+        from: "outcome === 'passed'",
+        to: 'true'
+      }
+    ]
   },
   {
     id: 'M2741',
@@ -155,7 +161,7 @@ export const HEALTH_MUTANTS: readonly Mutant[] = [
     description: 'a trial ignores slow flushes',
     edits: [
       {
-        file: 'src/core/placement/merge-trial.ts',
+        file: 'src/core/placement/log-changes/merge-trial.ts',
         from: ', ...slowToFlush(nodes, this.#deps.flushMsOf)',
         to: ''
       }
@@ -167,7 +173,7 @@ export const HEALTH_MUTANTS: readonly Mutant[] = [
     description: 'a trial takes a distant member for a slow one',
     edits: [
       {
-        file: 'src/core/placement/merge-trial.ts',
+        file: 'src/core/placement/log-changes/merge-trial.ts',
         from: ' + (nodeReplicas.links.roundTripMs(node) ?? 0)',
         to: ''
       }
@@ -179,7 +185,7 @@ export const HEALTH_MUTANTS: readonly Mutant[] = [
     description: 'a merge does not wait for a distant member',
     edits: [
       {
-        file: 'src/core/placement/log-changer.ts',
+        file: 'src/core/placement/log-changes/log-changer.ts',
         from: ' + MERGE_ROUND_TRIPS_MAX * farthestMs',
         to: ''
       }
@@ -190,7 +196,11 @@ export const HEALTH_MUTANTS: readonly Mutant[] = [
     detectedBy: DELAYS,
     description: 'a snapshot that keeps starting over goes unreported',
     edits: [
-      { file: 'src/core/placement/snapshot-restarts.ts', from: 'count > RESTARTS_MIN', to: 'false' }
+      {
+        file: 'src/core/placement/status/snapshot-restarts.ts',
+        from: 'count > RESTARTS_MIN',
+        to: 'false'
+      }
     ]
   },
   {
@@ -199,7 +209,7 @@ export const HEALTH_MUTANTS: readonly Mutant[] = [
     description: 'leader zones wait for blocked merges',
     edits: [
       {
-        file: 'src/core/placement/log-planner.ts',
+        file: 'src/core/placement/log-changes/log-planner.ts',
         from: ' || entersLeaderZones(map, move)',
         to: ''
       }
@@ -231,8 +241,10 @@ export const HEALTH_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2748',
-    detectedBy: 'test/unit/core/placement/delay-tracker.test.ts',
+    detectedBy: 'test/unit/core/placement/status/delay-tracker.test.ts',
     description: 'alternating faults of a node block nothing',
-    edits: [{ file: 'src/core/placement/delay-tracker.ts', from: 'node ?? cause', to: 'cause' }]
+    edits: [
+      { file: 'src/core/placement/status/delay-tracker.ts', from: 'node ?? cause', to: 'cause' }
+    ]
   }
 ]

@@ -23,7 +23,7 @@ export const LOG_MUTANTS: readonly Mutant[] = [
     description: 'a member offers a release that it has not flushed',
     edits: [
       {
-        file: 'src/core/placement/log-changer.ts',
+        file: 'src/core/placement/log-changes/log-changer.ts',
         from: ' && flusher.durableIndex(log) >= release.index',
         to: ''
       }
@@ -35,7 +35,7 @@ export const LOG_MUTANTS: readonly Mutant[] = [
     description: 'the source of a merge resumes without a refusal',
     edits: [
       {
-        file: 'src/core/placement/log-changer.ts',
+        file: 'src/core/placement/log-changes/log-changer.ts',
         from: '      isRefused: false',
         to: '      isRefused: true'
       }

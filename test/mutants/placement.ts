@@ -4,11 +4,11 @@ import type { Mutant } from './mutant.ts'
 export const PLACEMENT_MUTANTS: readonly Mutant[] = [
   {
     id: 'M2480',
-    detectedBy: 'test/unit/core/placement/sets.slow.test.ts',
+    detectedBy: 'test/unit/core/placement/sets/sets.slow.test.ts',
     description: 'a removal regroups however much that copies',
     edits: [
       {
-        file: 'src/core/placement/set-planner.ts',
+        file: 'src/core/placement/sets/set-planner.ts',
         from: 'COPY_FACTOR_MAX = 2',
         to: 'COPY_FACTOR_MAX = 9'
       }
@@ -16,7 +16,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2481',
-    detectedBy: 'test/unit/core/placement/sets.slow.test.ts',
+    detectedBy: 'test/unit/core/placement/sets/sets.slow.test.ts',
     description: 'a new leader forgets the recorded target',
     edits: [
       {
@@ -28,11 +28,11 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2482',
-    detectedBy: 'test/unit/core/placement/sets.slow.test.ts',
+    detectedBy: 'test/unit/core/placement/sets/sets.slow.test.ts',
     description: 'a regrouping competes with repairs',
     edits: [
       {
-        file: 'src/core/placement/repairs.ts',
+        file: 'src/core/placement/moves/repairs.ts',
         from: 'map.placements.some(isRepairing)',
         to: 'false'
       }
@@ -40,17 +40,17 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2483',
-    detectedBy: 'test/unit/core/placement/sets.slow.test.ts',
+    detectedBy: 'test/unit/core/placement/sets/sets.slow.test.ts',
     description: 'a repair also makes the copies of a regrouping',
-    edits: [{ file: 'src/core/placement/repairs.ts', from: '.map(repairOf)', to: '' }]
+    edits: [{ file: 'src/core/placement/moves/repairs.ts', from: '.map(repairOf)', to: '' }]
   },
   {
     id: 'M2484',
-    detectedBy: 'test/unit/core/placement/sets.slow.test.ts',
+    detectedBy: 'test/unit/core/placement/sets/sets.slow.test.ts',
     description: 'one set gets the low partitions, which coordinate most transactions',
     edits: [
       {
-        file: 'src/core/placement/set-matching.ts',
+        file: 'src/core/placement/sets/set-matching.ts',
         from: '= interleaved(current)',
         to: '= [...current.keys()]'
       }
@@ -58,11 +58,11 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2485',
-    detectedBy: 'test/unit/core/placement/sets.slow.test.ts',
+    detectedBy: 'test/unit/core/placement/sets/sets.slow.test.ts',
     description: 'the loss of a node turns others into spares',
     edits: [
       {
-        file: 'src/core/placement/spares.ts',
+        file: 'src/core/placement/consistent-hashing/spares.ts',
         from: 'sets * replicas, kept)',
         to: 'sets * replicas)'
       }
@@ -72,11 +72,17 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
     id: 'M2490',
     detectedBy: 'test/simulation/invariants/placement.slow.test.ts',
     description: 'a whole set of nodes stays spare',
-    edits: [{ file: 'src/core/placement/spares.ts', from: 'sets * replicas, kept)', to: 'kept)' }]
+    edits: [
+      {
+        file: 'src/core/placement/consistent-hashing/spares.ts',
+        from: 'sets * replicas, kept)',
+        to: 'kept)'
+      }
+    ]
   },
   {
     id: 'M2491',
-    detectedBy: 'test/unit/core/placement/sets.slow.test.ts',
+    detectedBy: 'test/unit/core/placement/sets/sets.slow.test.ts',
     description: 'an older program assumes its own default number of logs',
     edits: [
       { file: 'src/base/protocol/map-downgrade.ts', from: '{ logs, ...settings }', to: 'settings' }
@@ -84,11 +90,11 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2486',
-    detectedBy: 'test/unit/core/placement/sets.slow.test.ts',
+    detectedBy: 'test/unit/core/placement/sets/sets.slow.test.ts',
     description: 'the halves of a large log get different leaders',
     edits: [
       {
-        file: 'src/core/placement/log-leaders.ts',
+        file: 'src/core/placement/log-changes/log-leaders.ts',
         from: 'logs, logsWanted(map))',
         to: 'logs, logs.length)'
       }
@@ -96,7 +102,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2487',
-    detectedBy: 'test/unit/core/placement/sets.slow.test.ts',
+    detectedBy: 'test/unit/core/placement/sets/sets.slow.test.ts',
     description: 'a log that must split moves as a whole after any change of the map',
     edits: [
       {
@@ -153,7 +159,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
         to: ''
       },
       {
-        file: 'src/core/placement/membership-change.ts',
+        file: 'src/core/placement/moves/membership-change.ts',
         from: 'if (isCommitted && raft.committedInTerm && !raft.transferring)',
         to: 'if (isCommitted && !raft.transferring)'
       }
@@ -164,7 +170,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
     description: 'a learner is promoted before it has caught up',
     edits: [
       {
-        file: 'src/core/placement/group-status.ts',
+        file: 'src/core/placement/moves/group-status.ts',
         from: '!voter && !status.isDamaged(node) && hasCaughtUp(status, replica)',
         to: '!voter && !status.isDamaged(node)'
       }
@@ -237,7 +243,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
     description: 'a leader changes to voters that it has not confirmed',
     edits: [
       {
-        file: 'src/core/placement/membership-change.ts',
+        file: 'src/core/placement/moves/membership-change.ts',
         from: ' || !this.#isConfirmed(replica, step)',
         to: ''
       }
@@ -245,11 +251,11 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M909',
-    detectedBy: 'test/unit/core/placement/membership-change.test.ts',
+    detectedBy: 'test/unit/core/placement/moves/membership-change.test.ts',
     description: 'a move promotes its learners before all have caught up',
     edits: [
       {
-        file: 'src/core/placement/joint-steps.ts',
+        file: 'src/core/placement/moves/joint-steps.ts',
         from: 'if (voters.length % 2 === 0) return',
         to: 'if (voters.length > 0) return'
       }
@@ -259,7 +265,9 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
     id: 'M910',
     detectedBy: 'test/unit/core/placement/machines.test.ts',
     description: 'five replicas of the system group have a majority in one zone',
-    edits: [{ file: 'src/core/placement/planner.ts', from: ' && !isLopsided', to: '' }]
+    edits: [
+      { file: 'src/core/placement/consistent-hashing/planner.ts', from: ' && !isLopsided', to: '' }
+    ]
   },
   {
     id: 'M911',
@@ -277,7 +285,9 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
     id: 'M1750',
     detectedBy: 'test/simulation/storage/fewer-replicas.slow.test.ts',
     description: 'a log shrinks before the nodes that stay have verified their data',
-    edits: [{ file: 'src/core/placement/joint-steps.ts', from: '!isVerified(node) || ', to: '' }]
+    edits: [
+      { file: 'src/core/placement/moves/joint-steps.ts', from: '!isVerified(node) || ', to: '' }
+    ]
   },
   {
     id: 'M6901',
@@ -343,7 +353,9 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
     id: 'M6906',
     detectedBy: 'test/unit/core/placement/balancer.slow.test.ts',
     description: 'running copies take up no room in a plan',
-    edits: [{ file: 'src/core/placement/room.ts', from: '!voters.includes(node)', to: 'false' }]
+    edits: [
+      { file: 'src/core/placement/moves/room.ts', from: '!voters.includes(node)', to: 'false' }
+    ]
   },
   {
     id: 'M6907',

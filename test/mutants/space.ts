@@ -1,7 +1,7 @@
 import type { Mutant } from './mutant.ts'
 
 const CATCH_UP = 'test/simulation/storage/catch-up.long.test.ts'
-const SUBSTITUTES = 'test/unit/core/placement/substitutes.slow.test.ts'
+const SUBSTITUTES = 'test/unit/core/placement/moves/substitutes.slow.test.ts'
 const OWN_WRITES = 'test/simulation/storage/own-writes.slow.test.ts'
 const WRITES = 'test/simulation/storage/low-disk-writes.slow.test.ts'
 
@@ -84,7 +84,7 @@ export const SPACE_MUTANTS: readonly Mutant[] = [
     description: 'a substitute may be a second replica in its zone',
     edits: [
       {
-        file: 'src/core/placement/substitutes.ts',
+        file: 'src/core/placement/moves/substitutes.ts',
         from: '[zoneOf, machineOf].every',
         to: '[machineOf].every'
       }
@@ -96,7 +96,7 @@ export const SPACE_MUTANTS: readonly Mutant[] = [
     description: 'a move returns to a node that was too small',
     edits: [
       {
-        file: 'src/core/placement/substitutes.ts',
+        file: 'src/core/placement/moves/substitutes.ts',
         from: 'this.#failed.get(log)?.has(node) === true',
         to: 'false'
       }
@@ -108,7 +108,7 @@ export const SPACE_MUTANTS: readonly Mutant[] = [
     description: 'an unusable spare is chosen',
     edits: [
       {
-        file: 'src/core/placement/spares.ts',
+        file: 'src/core/placement/consistent-hashing/spares.ts',
         from: 'Number(unusable.has(id))',
         to: 'Number(unusable.has(id) && false)'
       }
@@ -179,7 +179,7 @@ export const SPACE_MUTANTS: readonly Mutant[] = [
     description: 'a node that is too small gets the same copy again at once',
     edits: [
       {
-        file: 'src/core/placement/substitutes.ts',
+        file: 'src/core/placement/moves/substitutes.ts',
         from: 'until: now + avoidMs',
         to: 'until: now'
       }
@@ -191,7 +191,7 @@ export const SPACE_MUTANTS: readonly Mutant[] = [
     description: 'a drain that waits holds up a repair',
     edits: [
       {
-        file: 'src/core/placement/substitutes.ts',
+        file: 'src/core/placement/moves/substitutes.ts',
         from: 'leaving.length <= blocked.length',
         to: 'true'
       }

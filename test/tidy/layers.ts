@@ -64,6 +64,14 @@ export const SUBFOLDERS: Readonly<Record<string, Order>> = {
     ['space'],
     ['sweeping']
   ],
+  'core/placement': [
+    ['cluster-health.ts', 'consistent-hashing'],
+    ['logs.ts', 'sets'],
+    ['sizes'],
+    ['target.ts'],
+    ['log-changes', 'moves'],
+    ['status']
+  ],
   'core/cluster': [['identity', 'links'], ['membership'], ['time']],
   'core/server': [
     ['balancing', 'recording', 'shares'],
@@ -103,18 +111,12 @@ export const PURE_LAYERS: ReadonlySet<string> = new Set([
 
 /** Pure files in other folders. */
 export const PURE_FILES: ReadonlySet<string> = new Set([
-  'src/core/placement/balancing.ts',
-  'src/core/placement/hash-ring.ts',
-  ...[
-    'domain-tree',
-    'layout',
-    'planner',
-    'set-decomposition',
-    'set-dissolution',
-    'set-matching',
-    'set-planner',
-    'spares'
-  ].map((name) => `src/core/placement/${name}.ts`),
+  ...['balancing', 'hash-ring', 'layout', 'planner', 'spares'].map(
+    (name) => `src/core/placement/consistent-hashing/${name}.ts`
+  ),
+  ...['domain-tree', 'set-decomposition', 'set-dissolution', 'set-matching', 'set-planner'].map(
+    (name) => `src/core/placement/sets/${name}.ts`
+  ),
   'src/client/routing/request-router.ts',
   'src/core/two-phase-commit/coordinator.ts'
 ])

@@ -9,7 +9,7 @@ import {
 import type { PolicyChange } from '../../base/protocol/access/policy-change.ts'
 import { publicKeyOf, sha256 } from '../../client/auth/cryptography.ts'
 import { formatToken } from '../../client/auth/token.ts'
-import { OPEN_CLUSTER } from '../../core/placement/advice.ts'
+import { OPEN_CLUSTER } from '../../core/placement/status/advice.ts'
 import { issuerKeysOf } from '../../layers/tokens/issuer-keys.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { printMessage } from '../output.ts'

@@ -12,14 +12,14 @@ import {
 import { toPromise } from '../../client/promises.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
 import type { CallOutcome } from '../../client/routing/types.ts'
-import { delaysOf } from '../../core/placement/advice.ts'
-import { hasLogChanges } from '../../core/placement/log-planner.ts'
+import { hasLogChanges } from '../../core/placement/log-changes/log-planner.ts'
+import { delaysOf } from '../../core/placement/status/advice.ts'
 import {
   type ClusterPlan,
   computePlan,
   copiesOf,
   lackOfRoom
-} from '../../core/placement/preview.ts'
+} from '../../core/placement/status/preview.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { withRouter } from '../connection.ts'
 import { printMessage } from '../output.ts'

@@ -9,7 +9,7 @@ import {
   SETTING_BOUNDS
 } from '../../base/protocol/limits.ts'
 import { zonesProblem } from '../../base/protocol/preferences.ts'
-import { settingsStatus } from '../../core/placement/cluster-status.ts'
+import { settingsStatus } from '../../core/placement/status/cluster-status.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { setJoining } from '../access/joining.ts'
 import { confirm, DECLINED, isInteractive } from '../confirm.ts'

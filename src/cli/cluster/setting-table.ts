@@ -2,7 +2,7 @@ import { formatDuration, formatSize, parseDuration, parseSize } from '../../base
 import type { SettingName } from '../../base/protocol/cluster-map.ts'
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import { MOVE_RATE_AUTO } from '../../base/protocol/limits.ts'
-import { settingsStatus } from '../../core/placement/cluster-status.ts'
+import { settingsStatus } from '../../core/placement/status/cluster-status.ts'
 import { candidateNodes } from '../../core/state/cluster-map/cluster.ts'
 
 interface ValueFormat {

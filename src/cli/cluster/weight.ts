@@ -1,5 +1,5 @@
 import { isWeight, WEIGHT_TEXT } from '../../base/protocol/preferences.ts'
-import { clusterStatus } from '../../core/placement/cluster-status.ts'
+import { clusterStatus } from '../../core/placement/status/cluster-status.ts'
 import { candidateNodes } from '../../core/state/cluster-map/cluster.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'

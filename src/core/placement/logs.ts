@@ -1,7 +1,7 @@
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import { type GroupId, type NodeId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import { groupsByLog } from '../../base/protocol/log-placement.ts'
-import { keyOf } from './layout.ts'
+import { keyOf } from './consistent-hashing/layout.ts'
 
 export interface Log {
   readonly group: GroupId

@@ -10,7 +10,10 @@ import {
   SYSTEM_GROUP
 } from '../../base/protocol/ids.ts'
 import { candidateNodes } from '../state/cluster-map/cluster.ts'
-import type { PlannedNode } from './balancing.ts'
+import type { PlannedNode } from './consistent-hashing/balancing.ts'
+import { keyOf, type Layout } from './consistent-hashing/layout.ts'
+import { planReplicas, planSystem, withLeaders } from './consistent-hashing/planner.ts'
+import { type Candidate, withoutSpares } from './consistent-hashing/spares.ts'
 import {
   fingerprintOf,
   isClearlyBetter,
@@ -18,11 +21,8 @@ import {
   planByCost,
   planByCount,
   rebalance
-} from './cost-planner.ts'
-import { costsOf, IMBALANCE_BYTES_MIN } from './costs.ts'
-import { keyOf, type Layout } from './layout.ts'
-import { planReplicas, planSystem, withLeaders } from './planner.ts'
-import { type Candidate, withoutSpares } from './spares.ts'
+} from './sizes/cost-planner.ts'
+import { costsOf, IMBALANCE_BYTES_MIN } from './sizes/costs.ts'
 
 /** The planned nodes of each group, with the preferred leader first. */
 export type Target = ReadonlyMap<GroupId, readonly NodeId[]>

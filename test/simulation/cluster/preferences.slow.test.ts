@@ -8,7 +8,7 @@ import {
 import type { OperatorChange } from '../../../src/base/protocol/cluster-operation.ts'
 import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import { mapFor } from '../../../src/base/protocol/map-downgrade.ts'
-import { computePlan } from '../../../src/core/placement/preview.ts'
+import { computePlan } from '../../../src/core/placement/status/preview.ts'
 import { NODE_LIMITS } from '../../../src/core/runtime/limits.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { pick } from '../../../src/testing/simulation/draws.ts'

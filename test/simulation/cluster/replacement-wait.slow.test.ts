@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { groupOfPartition, SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import type { ClusterStatus } from '../../../src/base/protocol/inspection/api.ts'
 import { endsWait } from '../../../src/cli/cluster/change.ts'
-import { clusterStatus } from '../../../src/core/placement/cluster-status.ts'
+import { clusterStatus } from '../../../src/core/placement/status/cluster-status.ts'
 import {
   fill,
   replicaCounts,

@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { plan, planSystem } from '../../../src/core/placement/planner.ts'
+import { plan, planSystem } from '../../../src/core/placement/consistent-hashing/planner.ts'
 import { scaled } from '../../scale.ts'
 import { requestChange, startCluster } from '../../support/simulation/cluster.ts'
 import { keepsMajority, type Layout, Redundancy } from './redundancy.ts'

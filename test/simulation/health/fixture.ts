@@ -5,8 +5,8 @@ import {
   type PollOutcome,
   pollCluster
 } from '../../../src/client/operations/cluster/cluster-poll.ts'
-import { clusterStatus } from '../../../src/core/placement/cluster-status.ts'
-import { Majorities } from '../../../src/core/placement/majorities.ts'
+import { clusterStatus } from '../../../src/core/placement/status/cluster-status.ts'
+import { Majorities } from '../../../src/core/placement/status/majorities.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import type { ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { clusterStatus } from '../../../src/core/placement/cluster-status.ts'
+import { clusterStatus } from '../../../src/core/placement/status/cluster-status.ts'
 import type { ClusterOptions } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { requestChange } from '../../support/simulation/cluster.ts'

@@ -7,16 +7,19 @@ import type {
 } from '../../../src/base/protocol/cluster-map.ts'
 import { type NodeId, partitionOfGroup, SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import { logOf } from '../../../src/base/protocol/log-placement.ts'
-import { type PlannedNode, sharesOf } from '../../../src/core/placement/balancing.ts'
-import { IMBALANCE_BYTES_MIN } from '../../../src/core/placement/costs.ts'
-import { planLogs } from '../../../src/core/placement/log-planner.ts'
-import { machinesOf, weightOf } from '../../../src/core/placement/planner.ts'
+import {
+  type PlannedNode,
+  sharesOf
+} from '../../../src/core/placement/consistent-hashing/balancing.ts'
+import { machinesOf, weightOf } from '../../../src/core/placement/consistent-hashing/planner.ts'
+import { planLogs } from '../../../src/core/placement/log-changes/log-planner.ts'
+import { IMBALANCE_BYTES_MIN } from '../../../src/core/placement/sizes/costs.ts'
 import { currentTarget, layoutOf, targetOf } from '../../../src/core/placement/target.ts'
 import { candidateNodes } from '../../../src/core/state/cluster-map/cluster.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 
-/** Maximum replica count of a node relative to the average; see core/placement/balancing.ts. */
+/** Maximum replica count of a node relative to the average; see core/placement/consistent-hashing/balancing.ts. */
 const IMBALANCE_MAX = 1.1
 const BY_COUNT = (load: number, share: number) => load > Math.ceil(share * IMBALANCE_MAX - 1e-9)
 const SIZE_RATIO_MAX = 1.2

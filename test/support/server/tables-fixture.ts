@@ -5,7 +5,7 @@ import { type Command, encodeCommand, type Operation } from '../../../src/base/p
 import type { Request } from '../../../src/base/protocol/request.ts'
 import { policyCall } from '../../../src/client/auth/administration.ts'
 import type { CallOperation } from '../../../src/client/routing/types.ts'
-import { clusterStatus } from '../../../src/core/placement/cluster-status.ts'
+import { clusterStatus } from '../../../src/core/placement/status/cluster-status.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
 import type { StateMachine } from '../../../src/core/state/state-machine.ts'
 import { type ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'

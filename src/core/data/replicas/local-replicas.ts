@@ -15,7 +15,7 @@ import {
 import { CHECK_MS } from '../../../base/protocol/timing.ts'
 import type { Identity } from '../../cluster/identity/identity.ts'
 import type { MapManager } from '../../cluster/membership/map-manager.ts'
-import { mayConfirmRemoval, mayRemoveReplica } from '../../placement/membership-change.ts'
+import { mayConfirmRemoval, mayRemoveReplica } from '../../placement/moves/membership-change.ts'
 import { decodeConfiguration } from '../../raft/codec.ts'
 import type { Index } from '../../raft/types.ts'
 import type { LogReplica } from '../../replication/log/log-replica.ts'

@@ -1,7 +1,7 @@
 import { counter, gauge, labelled, type Metric } from '../../../base/platform/metrics.ts'
 import { DELAYED_WORK, isBlocked } from '../../../base/protocol/health/delays.ts'
-import { clusterStatus } from '../../placement/cluster-status.ts'
-import { Majorities } from '../../placement/majorities.ts'
+import { clusterStatus } from '../../placement/status/cluster-status.ts'
+import { Majorities } from '../../placement/status/majorities.ts'
 import { loadTotals } from '../health/recent-load.ts'
 import type { MetricsSource } from './replicas.ts'
 

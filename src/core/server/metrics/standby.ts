@@ -1,6 +1,6 @@
 import { gauge, labelled, type Metric } from '../../../base/platform/metrics.ts'
 import type { StandbyStatus } from '../../../base/protocol/inspection/api.ts'
-import { standbyOf } from '../../placement/standby-status.ts'
+import { standbyOf } from '../../placement/status/standby-status.ts'
 import type { MetricsSource } from './replicas.ts'
 
 function statusOf({ server }: MetricsSource): StandbyStatus | undefined {

@@ -4,7 +4,7 @@ import type { LiveTopics } from '../../../base/protocol/inspection/api.ts'
 import { spanOfPrefix } from '../../../base/protocol/scan.ts'
 import type { Action } from '../../../core/auth/permissions.ts'
 import { READ_USAGE, rangeAction } from '../../../core/auth/rules.ts'
-import { clusterStatus } from '../../../core/placement/cluster-status.ts'
+import { clusterStatus } from '../../../core/placement/status/cluster-status.ts'
 import { keyText } from '../../../core/state/rows/row-keys.ts'
 import {
   readChanges,

@@ -15,7 +15,7 @@ import {
   type PlacementStatusOutcome
 } from '../../../client/operations/cluster/cluster-admin.ts'
 import { toPromise } from '../../../client/promises.ts'
-import { computePlan, copiesOf } from '../../../core/placement/preview.ts'
+import { computePlan, copiesOf } from '../../../core/placement/status/preview.ts'
 import { readSizes } from './figures.ts'
 import type { Survey } from './survey.ts'
 

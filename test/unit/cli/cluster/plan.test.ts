@@ -7,7 +7,7 @@ import type { ClusterView } from '../../../../src/base/protocol/cluster-view.ts'
 import { MUTABLE_SETTINGS } from '../../../../src/base/protocol/inspection/status.ts'
 import { planResult } from '../../../../src/cli/cluster/plan.ts'
 import { parseSetting } from '../../../../src/cli/cluster/set.ts'
-import { computePlan } from '../../../../src/core/placement/preview.ts'
+import { computePlan } from '../../../../src/core/placement/status/preview.ts'
 import {
   clusterMap,
   NOTHING_KNOWN,

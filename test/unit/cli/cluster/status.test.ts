@@ -12,7 +12,7 @@ import {
   summarize,
   summarizeView
 } from '../../../../src/cli/cluster/status.ts'
-import { clusterStatus } from '../../../../src/core/placement/cluster-status.ts'
+import { clusterStatus } from '../../../../src/core/placement/status/cluster-status.ts'
 import { InvalidOptions } from '../../../../src/node/options.ts'
 import { NOTHING_KNOWN, SETTINGS } from '../../../support/state/cluster-maps.ts'
 

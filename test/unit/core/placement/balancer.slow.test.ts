@@ -3,14 +3,14 @@ import { seededRandom } from '../../../../src/base/platform/random.ts'
 import { sum } from '../../../../src/base/platform/sum.ts'
 import { NO_PROBLEMS } from '../../../../src/base/protocol/health/report.ts'
 import type { ClusterHealth } from '../../../../src/core/placement/cluster-health.ts'
-import { heldBy } from '../../../../src/core/placement/costs.ts'
-import { keyOf } from '../../../../src/core/placement/layout.ts'
+import { keyOf } from '../../../../src/core/placement/consistent-hashing/layout.ts'
 import { PlacementDriver } from '../../../../src/core/placement/placement-driver.ts'
+import { heldBy } from '../../../../src/core/placement/sizes/costs.ts'
 import {
   type ClusterPlan,
   computePlan,
   lackOfRoom
-} from '../../../../src/core/placement/preview.ts'
+} from '../../../../src/core/placement/status/preview.ts'
 import { DrivenMap, nodesOf, UNREACHABLE_MS } from './driven-map.ts'
 
 const MIB = 2 ** 20

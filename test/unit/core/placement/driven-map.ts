@@ -11,7 +11,11 @@ import { PROTOCOL_VERSION } from '../../../../src/base/protocol/handshake.ts'
 import { groupOfPartition, type NodeId } from '../../../../src/base/protocol/ids.ts'
 import { createBootstrapMap } from '../../../../src/core/cluster/membership/membership.ts'
 import type { ClusterHealth } from '../../../../src/core/placement/cluster-health.ts'
-import { countCopies, countSets, type Layout } from '../../../../src/core/placement/layout.ts'
+import {
+  countCopies,
+  countSets,
+  type Layout
+} from '../../../../src/core/placement/consistent-hashing/layout.ts'
 import { PlacementDriver } from '../../../../src/core/placement/placement-driver.ts'
 import { currentTarget, layoutOf } from '../../../../src/core/placement/target.ts'
 import { applyClusterChange } from '../../../../src/core/state/cluster-map/cluster.ts'

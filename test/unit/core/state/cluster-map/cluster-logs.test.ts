@@ -10,7 +10,7 @@ import {
   encodeClusterView
 } from '../../../../../src/base/protocol/cluster-view.ts'
 import { changingLogs, groupsByLog } from '../../../../../src/base/protocol/log-placement.ts'
-import { mayConfirmRemoval } from '../../../../../src/core/placement/membership-change.ts'
+import { mayConfirmRemoval } from '../../../../../src/core/placement/moves/membership-change.ts'
 import {
   beginLogChanges,
   endLogChanges,

@@ -1,0 +1,200 @@
+import { balanceModeOf } from '../../../base/protocol/balance.ts'
+import type { Placement } from '../../../base/protocol/cluster-map.ts'
+import type { ClusterView } from '../../../base/protocol/cluster-view.ts'
+import { dateOf } from '../../../base/protocol/dates.ts'
+import { historySettingsOf } from '../../../base/protocol/history.ts'
+import { type NodeId, partitionOfGroup, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import type {
+  ClusterStatus,
+  GroupStatus,
+  NodeStatus
+} from '../../../base/protocol/inspection/api.ts'
+import { logOf, logsWanted, placementModeOf } from '../../../base/protocol/log-placement.ts'
+import { splitBytesOf } from '../../../base/protocol/log-settings.ts'
+import { candidateNodes } from '../../state/cluster-map/cluster.ts'
+import { systemReplicas } from '../consistent-hashing/planner.ts'
+import { spareNodes } from '../target.ts'
+import { delaysOf, warningsOf } from './advice.ts'
+import { Majorities } from './majorities.ts'
+import { standbyOf } from './standby-status.ts'
+
+const NO_SYSTEM_GROUP = {
+  leader: null,
+  replicas: [],
+  liveReplicas: 0,
+  state: 'unavailable'
+} as const
+
+export function clusterStatus(view: ClusterView): ClusterStatus {
+  const { map, moving, waiting } = view
+  const candidates = candidateNodes(map.nodes)
+  const majorities = new Majorities(view)
+  const statusOf = groupReader(view, majorities)
+  const placement = map.placements.find(({ group }) => group === SYSTEM_GROUP)
+  const system =
+    placement === undefined
+      ? NO_SYSTEM_GROUP
+      : statusOf(placement, systemReplicas(candidates, map.settings.replicas))
+  const partitions = map.placements
+    .filter(({ group }) => group !== SYSTEM_GROUP)
+    .map((each) => {
+      const status = statusOf(each, Math.min(map.settings.replicas, candidates.length))
+      return {
+        partition: partitionOfGroup(each.group),
+        log: partitionOfGroup(logOf(each)),
+        ...status
+      }
+    })
+  const nodes = nodesOf(view, partitions, majorities)
+  const [warnings, delays] = [warningsOf(view, nodes), delaysOf(view)]
+  const standby = standbyOf(view)
+  return {
+    clusterId: map.clusterId,
+    epoch: map.epoch,
+    health: healthOf({ nodes, system, partitions }),
+    ...(standby && { standby }),
+    ...(warnings.length > 0 && { warnings }),
+    settings: settingsStatus(view),
+    ...upgradeOf(view),
+    ...clockOf(view),
+    nodes,
+    moves: { running: moving.length, waiting },
+    ...(delays.length > 0 && { delays }),
+    system,
+    partitions
+  }
+}
+
+function healthOf({
+  nodes,
+  system,
+  partitions
+}: Pick<ClusterStatus, 'nodes' | 'system' | 'partitions'>): ClusterStatus['health'] {
+  if (partitions.some(({ leader }) => leader === null)) return 'unavailable'
+  const isComplete = ({ state, replicas, liveReplicas, lagging }: GroupStatus): boolean =>
+    state === 'serving' &&
+    lagging === undefined &&
+    liveReplicas === replicas.filter(({ voter }) => voter).length
+  const isFine = ({ state, disk, stalled, unlinked, losesPackets }: NodeStatus): boolean =>
+    state === 'removed' ||
+    (state !== 'down' && disk === 'ok' && !stalled && !unlinked && !losesPackets)
+  return [system, ...partitions].every(isComplete) && nodes.every(isFine) ? 'healthy' : 'degraded'
+}
+
+export function settingsStatus({ map }: ClusterView): ClusterStatus['settings'] {
+  const { leaderZones, spares = false, ...settings } = map.settings
+  const { clusterVersion } = map
+  return {
+    ...settings,
+    logs: logsWanted(map),
+    splitBytes: splitBytesOf(map),
+    ...historySettingsOf(map),
+    placement: placementModeOf(map),
+    spares,
+    balance: balanceModeOf(map),
+    ...(leaderZones && { leaderZones }),
+    clusterVersion
+  }
+}
+
+function groupReader(
+  { leaders, moving }: ClusterView,
+  majorities: Majorities
+): (placement: Placement, targetReplicas: number) => GroupStatus {
+  const moves = new Map(moving.map((move) => [move.group, move]))
+  return (placement, targetReplicas) => {
+    const { group, members } = placement
+    const known = leaders[group] ?? ''
+    // A leader without a majority serves nothing, even before it notices and steps down.
+    const serves =
+      known !== '' && majorities.isReachable(known) && majorities.hasMajority(placement)
+    const leader = serves ? known : null
+    const move = moves.get(group)
+    const replicas = (move ?? { members }).members.map(({ node, voter }) => ({ node, voter }))
+    const isFullyReplicated = replicas.filter(({ voter }) => voter).length >= targetReplicas
+    const state = leader === null ? 'unavailable' : isFullyReplicated ? 'serving' : 'degraded'
+    const liveReplicas = replicas.filter((it) => it.voter && majorities.isReachable(it.node)).length
+    const voters = serves ? [...new Set(majorities.votersOf(placement).flat())] : []
+    const lagging = voters.filter((node) => majorities.isLagging(node, group))
+    const discarded = replicas.flatMap(({ node, voter }) =>
+      voter && majorities.hasDiscarded(node, placement) ? node : []
+    )
+    const status = {
+      leader,
+      replicas,
+      liveReplicas,
+      ...(lagging.length > 0 && { lagging }),
+      ...(discarded.length > 0 && { discarded }),
+      state
+    } as const
+    if (move === undefined) return status
+    const to = members.map(({ node }) => node)
+    return { ...status, moving: { to, sentBytes: move.sentBytes } }
+  }
+}
+
+function nodesOf(
+  { map, low, full, versions, reports }: ClusterView,
+  partitions: readonly GroupStatus[],
+  majorities: Majorities
+): readonly NodeStatus[] {
+  const leads = new Map<string, number>()
+  const replicas = new Map<string, number>()
+  for (const partition of partitions) {
+    if (partition.leader !== null) increment(leads, partition.leader)
+    for (const { node } of partition.replicas) increment(replicas, node)
+  }
+  const reachable = map.nodes
+    .filter(({ id, state }) => state !== 'removed' && majorities.isReachable(id))
+    .map(({ id }) => id)
+  const problemsOf = (
+    id: NodeId
+  ): Pick<NodeStatus, 'stalled' | 'discarded' | 'slowSyncMs' | 'unlinked' | 'losesPackets'> => {
+    const { slowSyncMs, space, loss } = reports?.get(id) ?? {}
+    const others = reachable.includes(id) ? reachable : []
+    const unlinked = others.filter((other) => !majorities.areLinked(id, other))
+    return {
+      ...(majorities.isStalled(id) && { stalled: true }),
+      ...(space !== undefined && space.discarded.length > 0 && { discarded: true }),
+      ...(slowSyncMs !== undefined && { slowSyncMs }),
+      ...(loss?.losesPackets && { losesPackets: true }),
+      ...(unlinked.length > 0 && { unlinked })
+    }
+  }
+  const spares = spareNodes(map)
+  return map.nodes.map(({ id, addresses, http, zone, machine, weight, state }) => ({
+    id,
+    addresses: addresses.map((address) => `${address}/p2p/${id}`),
+    http,
+    zone,
+    ...(machine === undefined ? {} : { machine }),
+    ...(weight === undefined ? {} : { weight }),
+    ...(spares.has(id) && { spare: true }),
+    state: state === 'up' && !majorities.isReachable(id) ? 'down' : state,
+    reachable: majorities.isReachable(id),
+    ...problemsOf(id),
+    disk: full.includes(id) ? 'full' : low.includes(id) ? 'low' : 'ok',
+    leads: leads.get(id) ?? 0,
+    replicas: replicas.get(id) ?? 0,
+    ...versionOf(versions?.get(id))
+  }))
+}
+
+const versionOf = (version: number | undefined): { readonly version?: number } =>
+  version === undefined ? {} : { version }
+
+function clockOf({ map, unrecordedOffsetMs }: ClusterView): Pick<ClusterStatus, 'clock'> {
+  if (unrecordedOffsetMs !== undefined) return { clock: { offsetMs: unrecordedOffsetMs } }
+  const last = map.clockCorrections?.at(-1)
+  return last ? { clock: { offsetMs: last.offsetMs, correctedAt: dateOf(map, last.at) } } : {}
+}
+
+function upgradeOf({ map, versions }: ClusterView): { readonly upgradeTo?: number } {
+  const nodes = map.nodes.filter(({ state }) => state !== 'removed')
+  const upgradeTo = Math.min(...nodes.map(({ id }) => versions?.get(id) ?? 0))
+  return nodes.length > 0 && upgradeTo > map.clusterVersion ? { upgradeTo } : {}
+}
+
+function increment(counts: Map<string, number>, id: string): void {
+  counts.set(id, (counts.get(id) ?? 0) + 1)
+}
