@@ -5,7 +5,7 @@ import { parseChoices, parseCommandLine, parseFlags, UserError } from '../../clu
 import { assert } from '../../src/base/platform/assert.ts'
 import { utf8 } from '../../src/base/protocol/bytes.ts'
 import { loadHash } from '../../src/base/protocol/partitioning.ts'
-import type { CallOperation } from '../../src/client/routing/types.ts'
+import type { CallOperation } from '../../src/client/routing/calls/types.ts'
 import type { NodeServer } from '../../src/core/server/node.ts'
 import { orderOf } from '../compare/measure.ts'
 import { filled } from '../load/job.ts'

@@ -5,7 +5,7 @@ import autocannon from 'autocannon'
 import Fastify from 'fastify'
 import { silentLogger } from '../../src/base/platform/logger.ts'
 import { failure } from '../../src/base/protocol/errors.ts'
-import type { CallOperation, CallOutcome, OnOutcome } from '../../src/client/routing/types.ts'
+import type { CallOperation, CallOutcome, OnOutcome } from '../../src/client/routing/calls/types.ts'
 import { type Backend, STARTING_BACKEND } from '../../src/interfaces/backend/backend.ts'
 import { startHttpServer } from '../../src/interfaces/http/server.ts'
 

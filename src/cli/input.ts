@@ -5,7 +5,7 @@ import { errorMessage } from '../base/platform/errors.ts'
 import { concatBytes, utf8 } from '../base/protocol/bytes.ts'
 import { errorOf, failure, KeyMeshError } from '../base/protocol/errors.ts'
 import { VALUE_BYTES_MAX } from '../base/protocol/limits.ts'
-import { checkKey } from '../client/arguments.ts'
+import { checkKey } from '../client/calls/arguments.ts'
 import { decodeBase64url } from '../interfaces/http/url-keys.ts'
 import { InvalidOptions } from '../node/options.ts'
 

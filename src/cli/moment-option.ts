@@ -1,7 +1,7 @@
-import type { KeyMesh } from '../client/api.ts'
-import { internalsOf } from '../client/internals.ts'
+import type { KeyMesh } from '../client/api/api.ts'
+import { internalsOf } from '../client/calls/internals.ts'
+import { resolveTypedTime } from '../client/keys/typed-time.ts'
 import type { At } from '../client/operations/moments/moment-cursor.ts'
-import { resolveTypedTime } from '../client/typed-time.ts'
 import type { Invocation } from './result.ts'
 
 /** The moment that a flag names, or undefined without that flag. Rejects with KeyMeshError. */

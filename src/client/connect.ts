@@ -9,7 +9,11 @@ import {
 } from '../base/protocol/handshake.ts'
 import { TIMEOUT_MS_DEFAULT } from '../base/protocol/limits.ts'
 import { loadHash } from '../base/protocol/partitioning.ts'
-import type { Consistency, KeyMesh, Multiaddr } from './api.ts'
+import type { Consistency, KeyMesh, Multiaddr } from './api/api.ts'
+import type { Codec } from './api/key-api.ts'
+import type { KeyMeshReader } from './api/reader-api.ts'
+import type { TokenSource } from './auth/token.ts'
+import { LOGGED_OUT, TokenRefresh } from './auth/token-refresh.ts'
 import {
   checkCodec,
   checkConsistency,
@@ -17,23 +21,19 @@ import {
   checkNames,
   checkSignal,
   checkTimeout
-} from './arguments.ts'
-import type { TokenSource } from './auth/token.ts'
-import { LOGGED_OUT, TokenRefresh } from './auth/token-refresh.ts'
-import { throwWithCallers } from './callers.ts'
-import { jsonOrText } from './codecs.ts'
+} from './calls/arguments.ts'
+import { throwWithCallers } from './calls/callers.ts'
+import { traceConnections } from './calls/tracing.ts'
+import { jsonOrText } from './codecs/codecs.ts'
 import type { Connector } from './connectors/connector.ts'
 import { libp2pConnector } from './connectors/libp2p.ts'
 import { checkTokenText, readToken } from './connectors/token-option.ts'
 import { isSocketUrl, socketConnector } from './connectors/websocket.ts'
-import type { Codec } from './key-api.ts'
 import { backendOf, type Defaults, openKeyMesh } from './keymesh.ts'
 import { openReader } from './reader.ts'
-import type { KeyMeshReader } from './reader-api.ts'
+import type { RouterTransport } from './routing/calls/types.ts'
+import { SiteSelector } from './routing/links/site-selector.ts'
 import { RequestRouter } from './routing/request-router.ts'
-import { SiteSelector } from './routing/site-selector.ts'
-import type { RouterTransport } from './routing/types.ts'
-import { traceConnections } from './tracing.ts'
 
 const CLIENT_OPTIONS: readonly (keyof ClientOptions | 'codec')[] = [
   'seeds',

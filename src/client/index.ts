@@ -42,19 +42,8 @@ export type {
   TxnOp,
   TxnResult,
   Written
-} from './api.ts'
-export type { BatchContents, ChangeBatch, ChangesOptions, KeyMetadata } from './changes-api.ts'
-export { bytes, json, text } from './codecs.ts'
-export {
-  type ClientOptions,
-  type ConnectOptions,
-  connect,
-  connectReader,
-  createClient,
-  createReader
-} from './connect.ts'
-export { liveConnection, refreshToken } from './connection.ts'
-export { type HoldOptions, hold } from './hold.ts'
+} from './api/api.ts'
+export type { BatchContents, ChangeBatch, ChangesOptions, KeyMetadata } from './api/changes-api.ts'
 export type {
   Bounds,
   CallOptions,
@@ -64,19 +53,11 @@ export type {
   KeyEntry,
   Range,
   TxScanOptions
-} from './key-api.ts'
-export type { ConnectionState, LivePrefixOptions, LiveState, Subscribable } from './live-api.ts'
-export { liveKey, livePrefix } from './live-keys.ts'
-export { type Locks, lockAll } from './locks.ts'
-export { mirror } from './mirror.ts'
-export type { Mirror, MirrorChanges, MirrorOptions } from './mirror-api.ts'
-export { msgpack } from './msgpack.ts'
-export { partitionOf, placementHash } from './placement.ts'
-export { hasCode } from './promises.ts'
-export type { KeyMeshReader } from './reader-api.ts'
-export type { RedisEntry, RedisFields, RedisText, RedisValue } from './redis/value-types.ts'
-export type { Snapshot, SnapshotOptions, SnapshotScanOptions } from './snapshot-api.ts'
-export type { CallTrace, ConnectionEvent } from './tracing.ts'
+} from './api/key-api.ts'
+export type { ConnectionState, LivePrefixOptions, LiveState, Subscribable } from './api/live-api.ts'
+export type { Mirror, MirrorChanges, MirrorOptions } from './api/mirror-api.ts'
+export type { KeyMeshReader } from './api/reader-api.ts'
+export type { Snapshot, SnapshotOptions, SnapshotScanOptions } from './api/snapshot-api.ts'
 export type {
   Change,
   InitialWatchOptions,
@@ -84,4 +65,23 @@ export type {
   WatchEvent,
   Watching,
   WatchOptions
-} from './watch-api.ts'
+} from './api/watch-api.ts'
+export { hasCode } from './calls/promises.ts'
+export type { CallTrace, ConnectionEvent } from './calls/tracing.ts'
+export { bytes, json, text } from './codecs/codecs.ts'
+export { msgpack } from './codecs/msgpack.ts'
+export {
+  type ClientOptions,
+  type ConnectOptions,
+  connect,
+  connectReader,
+  createClient,
+  createReader
+} from './connect.ts'
+export { partitionOf, placementHash } from './keys/placement.ts'
+export { type HoldOptions, hold } from './locks/hold.ts'
+export { type Locks, lockAll } from './locks/locks.ts'
+export type { RedisEntry, RedisFields, RedisText, RedisValue } from './redis/value-types.ts'
+export { liveConnection, refreshToken } from './watches/connection.ts'
+export { liveKey, livePrefix } from './watches/live-keys.ts'
+export { mirror } from './watches/mirror.ts'

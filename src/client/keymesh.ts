@@ -1,4 +1,4 @@
-import { withCallers } from './callers.ts'
+import { withCallers } from './calls/callers.ts'
 import '../base/platform/async-dispose.ts'
 import { WaitGroup } from '../base/platform/wait-group.ts'
 import { equalBytes } from '../base/protocol/bytes.ts'
@@ -44,7 +44,11 @@ import type {
   TxnOp,
   TxnResult,
   Written
-} from './api.ts'
+} from './api/api.ts'
+import type { ChangeBatch, ChangesOptions } from './api/changes-api.ts'
+import type { CallOptions, Codec, Entry, Key, KeyEntry } from './api/key-api.ts'
+import type { Snapshot, SnapshotOptions } from './api/snapshot-api.ts'
+import type { Change, InitialWatchOptions, WatchEvent, WatchOptions } from './api/watch-api.ts'
 import {
   type CheckedOptions,
   COUNTER_OPTIONS,
@@ -56,15 +60,26 @@ import {
   checkValue,
   EXPIRY_OPTIONS,
   type OptionName
-} from './arguments.ts'
-import { iterateChanges } from './changes.ts'
-import type { ChangeBatch, ChangesOptions } from './changes-api.ts'
+} from './calls/arguments.ts'
+import { type ClientInternals, type ClientLinks, INTERNALS } from './calls/internals.ts'
+import { Namespace } from './calls/namespace.ts'
+import { toPromise, unexpectedReply } from './calls/promises.ts'
+import { runtimeOf } from './calls/runtime.ts'
+import { traceCalls } from './calls/tracing.ts'
 import { closeGracefully } from './close.ts'
-import { jsonOrText } from './codecs.ts'
-import { type ClientInternals, type ClientLinks, INTERNALS } from './internals.ts'
-import type { CallOptions, Codec, Entry, Key, KeyEntry } from './key-api.ts'
-import { checkLockOptions, LockHandle, leaseCheck, lockCheck, lockStatusOf } from './locks.ts'
-import { Namespace } from './namespace.ts'
+import { jsonOrText } from './codecs/codecs.ts'
+import { clearRange, countKeys } from './keys/ranges.ts'
+import { RedisReader, type RedisReaderDeps } from './keys/redis.ts'
+import {
+  awaitMap,
+  checkScan,
+  iterateScan,
+  partitionCount,
+  scanDecoder,
+  scanTarget
+} from './keys/scan.ts'
+import { openSnapshot } from './keys/snapshot.ts'
+import { checkLockOptions, LockHandle, leaseCheck, lockCheck, lockStatusOf } from './locks/locks.ts'
 import { type CallContext, createCallContext } from './operations/call-context.ts'
 import type { LockManager } from './operations/locks/lock-manager.ts'
 import type { LockOutcome } from './operations/locks/lock-renewal.ts'
@@ -80,28 +95,18 @@ import type {
   TransactionOutcome,
   TransactionRequest
 } from './operations/transactions/transaction-steps.ts'
-import { toPromise, unexpectedReply } from './promises.ts'
-import { clearRange, countKeys } from './ranges.ts'
-import { RedisReader, type RedisReaderDeps } from './redis.ts'
+import type { CallKind, CallOf, CallOutcome, OnOutcome } from './routing/calls/types.ts'
 import type { RequestRouter } from './routing/request-router.ts'
-import type { CallKind, CallOf, CallOutcome, OnOutcome } from './routing/types.ts'
-import { runtimeOf } from './runtime.ts'
+import { enclosingAttempts } from './transactions/self-conflicts.ts'
 import {
-  awaitMap,
-  checkScan,
-  iterateScan,
-  partitionCount,
-  scanDecoder,
-  scanTarget
-} from './scan.ts'
-import { enclosingAttempts } from './self-conflicts.ts'
-import { openSnapshot } from './snapshot.ts'
-import type { Snapshot, SnapshotOptions } from './snapshot-api.ts'
-import { traceCalls } from './tracing.ts'
-import { countedOf, type ParsedStep, parseChecks, parseSteps } from './transaction-arguments.ts'
-import { runCallback } from './transaction-callback.ts'
-import { iterateWatch } from './watch.ts'
-import type { Change, InitialWatchOptions, WatchEvent, WatchOptions } from './watch-api.ts'
+  countedOf,
+  type ParsedStep,
+  parseChecks,
+  parseSteps
+} from './transactions/transaction-arguments.ts'
+import { runCallback } from './transactions/transaction-callback.ts'
+import { iterateChanges } from './watches/changes.ts'
+import { iterateWatch } from './watches/watch.ts'
 
 export interface Defaults {
   readonly timeoutMs: number

@@ -1,4 +1,4 @@
-import type { KeyMesh, Runtime } from '../client/api.ts'
+import type { KeyMesh, Runtime } from '../client/api/api.ts'
 
 /**
  * A kind of random fault. Faults overlap, and outlast the default timeout and lock TTL.

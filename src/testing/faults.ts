@@ -1,6 +1,6 @@
 import { unreachable } from '../base/platform/assert.ts'
 import type { Cancel } from '../base/platform/clock.ts'
-import type { KeyMesh } from '../client/api.ts'
+import type { KeyMesh } from '../client/api/api.ts'
 import type { Fault, TestNode } from './api.ts'
 import type { ClusterControl } from './cluster.ts'
 import { between, pick } from './simulation/draws.ts'

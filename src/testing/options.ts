@@ -1,8 +1,13 @@
 import { invalid } from '../base/protocol/errors.ts'
 import { REPLICAS_MAX, SETTING_BOUNDS, TIMEOUT_MS_DEFAULT } from '../base/protocol/limits.ts'
 import { LOGS_DEFAULT } from '../base/protocol/log-settings.ts'
-import { checkInteger, checkNames, checkTimeout, describeArgument } from '../client/arguments.ts'
-import { checkPartitions } from '../client/placement.ts'
+import {
+  checkInteger,
+  checkNames,
+  checkTimeout,
+  describeArgument
+} from '../client/calls/arguments.ts'
+import { checkPartitions } from '../client/keys/placement.ts'
 import type { Fault, SimulateOptions } from './api.ts'
 import { FAULT_DURATION_MS_DEFAULT, FAULTS, type FaultSettings } from './faults.ts'
 

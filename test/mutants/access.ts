@@ -143,7 +143,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     description: 'each replaced link delays the next one more',
     edits: [
       {
-        file: 'src/client/routing/connections.ts',
+        file: 'src/client/routing/links/connections.ts',
         from: 'this.#hasSingleLink && history?.flaps === 0',
         to: 'false'
       }

@@ -31,22 +31,22 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     to: 'expiry(operation.ttlMs, time) ?? current?.expiresAt'
   }),
   mutant('M1852', 'a transaction adds up increments that have bounds', COUNTERS, {
-    file: 'src/client/pending-writes.ts',
+    file: 'src/client/transactions/pending-writes.ts',
     from: ' || hasBounds(last) || hasBounds(increment)',
     to: ''
   }),
   mutant('M1853', 'a bound rejects a callback whose reads are outdated', COUNTERS, {
-    file: 'src/client/transaction-callback.ts',
+    file: 'src/client/transactions/transaction-callback.ts',
     from: "(await this.#areReadsCurrent(input)) ? why : 'moved'",
     to: 'why'
   }),
   mutant('M9900', "a callback's error counts although its reads are outdated", CALLBACKS, {
-    file: 'src/client/transaction-callback.ts',
+    file: 'src/client/transactions/transaction-callback.ts',
     from: 'if (commit.committed) return outcome',
     to: 'if (commit.committed || this.#thrown) return outcome'
   }),
   mutant('M9901', 'a commit does not wait for the reads in flight', CALLBACKS, {
-    file: 'src/client/callback-work.ts',
+    file: 'src/client/transactions/callback-work.ts',
     from: 'this.#running.wait(() => {',
     to: 'new WaitGroup().wait(() => {'
   }),
@@ -73,12 +73,12 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     to: 'true'
   }),
   mutant('M1859', 'a mirror keeps the keys that were deleted while it was cut off', MIRROR, {
-    file: 'src/client/mirror.ts',
+    file: 'src/client/watches/mirror.ts',
     from: 'this.#loading = { byName: new Map(), bytes: 0 }',
     to: 'this.#loading = { byName: new Map(this.#current.byName), bytes: 0 }'
   }),
   mutant('M1860', 'a mirror reports a part of a transaction', MIRROR, {
-    file: 'src/client/mirror.ts',
+    file: 'src/client/watches/mirror.ts',
     from: 'iterator.add(name, before, after)',
     to: 'iterator.add(name, before, after), iterator.deliver()'
   }),
@@ -88,32 +88,32 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     to: '0'
   }),
   mutant('M2800', 'hold ends on an unknown error after the loss of its lock', HOLD, {
-    file: 'src/client/hold.ts',
+    file: 'src/client/locks/hold.ts',
     from: 'isLost && !BUG_NAMES',
     to: 'false && !BUG_NAMES'
   }),
   mutant('M2801', 'a stopped hold hides an error of its callback', HOLD, {
-    file: 'src/client/hold.ts',
+    file: 'src/client/locks/hold.ts',
     from: 'isLost && !BUG_NAMES',
     to: '!BUG_NAMES'
   }),
   mutant('M2802', 'an error is created before its promise leads to the caller', STACKS, {
-    file: 'src/client/callers.ts',
+    file: 'src/client/calls/callers.ts',
     from: 'await Promise.resolve().then()',
     to: 'await Promise.resolve()'
   }),
   mutant('M7020', 'a subscription is live as soon as its client has a link', SUBSCRIPTIONS, {
-    file: 'src/client/shared-subscription.ts',
+    file: 'src/client/watches/shared-subscription.ts',
     from: 'origin.staleness <=',
     to: '0 <='
   }),
   mutant('M7021', 'an idle client does not check its links', SUBSCRIPTIONS, {
-    file: 'src/client/connection-monitor.ts',
+    file: 'src/client/watches/connection-monitor.ts',
     from: 'links.router?.keepAlive()',
     to: ''
   }),
   mutant('M7022', 'an unused subscription keeps its watch', SUBSCRIPTIONS, {
-    file: 'src/client/shared-subscription.ts',
+    file: 'src/client/watches/shared-subscription.ts',
     from: 'this.#attempt?.abort()',
     to: ''
   }),
@@ -133,7 +133,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     to: 'if (true)'
   }),
   mutant('M7082', "a subscription keeps the last visitor's data", PAGES, {
-    file: 'src/client/shared-subscription.ts',
+    file: 'src/client/watches/shared-subscription.ts',
     from: 'tokens?.callerChanges !== this.#callerChanges',
     to: 'false'
   }),

@@ -119,7 +119,7 @@ export const COPY_MUTANTS: readonly Mutant[] = [
     description: 'a copied store loses the chunks of a running upload',
     edits: [
       {
-        file: 'src/client/copy-cursors.ts',
+        file: 'src/client/keys/copy-cursors.ts',
         from: '(await findCopyCursor(reader, prefix)) !== undefined',
         to: 'false'
       }

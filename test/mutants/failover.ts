@@ -1,6 +1,6 @@
 import type { Mutant } from './mutant.ts'
 
-const SELECTOR = 'src/client/routing/site-selector.ts'
+const SELECTOR = 'src/client/routing/links/site-selector.ts'
 const detectedBy = 'test/simulation/standby/failover.slow.test.ts'
 
 export const FAILOVER_MUTANTS: readonly Mutant[] = [

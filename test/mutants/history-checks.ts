@@ -29,7 +29,7 @@ export const HISTORY_CHECK_MUTANTS: readonly Mutant[] = [
     to: 'meta?.stamp ? meta.stamp + 9_000_000 : 0'
   }),
   mutant('M3293', 'a client forgets the stamps of its replies', {
-    file: 'src/client/routing/node-links.ts',
+    file: 'src/client/routing/links/node-links.ts',
     from: 'Math.max(this.outgoing, stamp)',
     to: '0'
   }),

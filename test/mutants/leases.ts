@@ -45,7 +45,7 @@ export const LEASE_MUTANTS: readonly Mutant[] = [
     to: ''
   }),
   mutant('M1806', 'hold queues behind its own grant after an outage', HOLD_TEST, {
-    file: 'src/client/hold.ts',
+    file: 'src/client/locks/hold.ts',
     from: 'if (!(await this.#renew())) this.#grant = await this.#acquire()',
     to: 'this.#grant = await this.#acquire()'
   }),

@@ -176,7 +176,7 @@ export const LINK_MUTANTS: readonly Mutant[] = [
     description: 'a client closes a link on which a large reply is arriving',
     edits: [
       {
-        file: 'src/client/routing/node-links.ts',
+        file: 'src/client/routing/links/node-links.ts',
         from: 'receiving: (node) => this.#onReceiving(node),',
         to: ''
       }

@@ -48,7 +48,7 @@ export const RANGE_MUTANTS: readonly Mutant[] = [
     description: 'a scanned key may expire between the verification and the commit',
     edits: [
       {
-        file: 'src/client/transaction-scan.ts',
+        file: 'src/client/transactions/transaction-scan.ts',
         from: 'entry.expiresInMs !== undefined',
         to: 'entry.expiresInMs === -1'
       }
@@ -80,7 +80,7 @@ export const RANGE_MUTANTS: readonly Mutant[] = [
     description: 'a transaction commits its writes after a rollback',
     edits: [
       {
-        file: 'src/client/transaction-attempt.ts',
+        file: 'src/client/transactions/transaction-attempt.ts',
         from: 'this.#isRolledBack = true',
         to: 'this.#isRolledBack = false'
       }

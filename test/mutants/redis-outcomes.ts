@@ -3,7 +3,7 @@ import type { Mutant } from './mutant.ts'
 const OUTCOMES = 'test/simulation/redis/outcomes.long.test.ts'
 const POPS = 'test/simulation/redis/pops.long.test.ts'
 const OVERDUE = 'test/unit/client/routing/unknown-transaction.test.ts'
-const LIMITER = 'test/unit/client/routing/call-limiter.test.ts'
+const LIMITER = 'test/unit/client/routing/calls/call-limiter.test.ts'
 
 export const REDIS_OUTCOME_MUTANTS: readonly Mutant[] = [
   {
@@ -181,7 +181,11 @@ export const REDIS_OUTCOME_MUTANTS: readonly Mutant[] = [
     detectedBy: LIMITER,
     description: 'a call overtakes a queued call of its group',
     edits: [
-      { file: 'src/client/routing/call-limiter.ts', from: 'group.queued.size === 0 && ', to: '' }
+      {
+        file: 'src/client/routing/calls/call-limiter.ts',
+        from: 'group.queued.size === 0 && ',
+        to: ''
+      }
     ]
   },
   {

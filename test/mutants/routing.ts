@@ -8,7 +8,7 @@ export const ROUTING_MUTANTS: readonly Mutant[] = [
     description: 'the client reports a write with an unknown outcome as not applied',
     edits: [
       {
-        file: 'src/client/routing/call.ts',
+        file: 'src/client/routing/calls/call.ts',
         from: 'return isMutation(call) && (call.inDoubt || call.copies.length > 0)',
         to: 'return isMutation(call) && call.copies.length < 0'
       }

@@ -44,7 +44,7 @@ export const STAMP_MUTANTS: readonly Mutant[] = [
     to: 'stamps.outgoing'
   }),
   mutant('M3107', 'a request has no stamp', NODES, {
-    file: 'src/client/routing/node-links.ts',
+    file: 'src/client/routing/links/node-links.ts',
     from: 'const stamp = this.#stamps.outgoing',
     to: 'const stamp = 0'
   }),

@@ -34,10 +34,10 @@ test.each([...ENTRY_POINTS.keys()])('each export of %s has a doc comment', (name
   expect(missing.map(({ code }) => code)).toEqual([])
 })
 
-const apiFiles = readdirSync('src/client').filter((file) => file.endsWith('api.ts'))
+const apiFiles = readdirSync('src/client/api')
 
 test.each(apiFiles)('the reference has each member in %s', (file) => {
-  const source = readFileSync(`src/client/${file}`, 'utf8')
+  const source = readFileSync(`src/client/api/${file}`, 'utf8')
   for (const declaration of findAll(/^export (interface [^\n]*\{\n.*?)^\}/gms, source)) {
     const heading = `${/^interface \w+/.exec(declaration)}\n`
     const section = page.split('\n### ').find((text) => text.startsWith(heading)) ?? ''

@@ -17,7 +17,19 @@ export const FOLDERS: Order = [
  */
 export const SUBFOLDERS: Readonly<Record<string, Order>> = {
   base: [['platform'], ['protocol'], ['transport']],
-  client: [['routing'], ['operations'], ['auth', 'redis'], ['connectors'], ['browser']],
+  client: [
+    ['routing'],
+    ['operations'],
+    ['auth', 'redis'],
+    ['connectors'],
+    ['api'],
+    ['codecs'],
+    ['calls'],
+    ['keys', 'locks', 'watches'],
+    ['transactions'],
+    ['browser']
+  ],
+  'client/routing': [['calls'], ['leader-cache.ts'], ['links']],
   core: [
     ['auth', 'raft'],
     ['state'],
@@ -221,7 +233,7 @@ export const DETERMINISTIC_FILES: ReadonlySet<string> = new Set([
   'src/layers/aedes/emitter.ts',
   'src/layers/aedes/persistence.ts',
   'src/client/auth/cryptography.ts',
-  'src/client/callback-context.ts',
+  'src/client/transactions/callback-context.ts',
   'src/layers/files/chunks.ts'
 ])
 

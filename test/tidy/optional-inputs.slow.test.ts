@@ -3,11 +3,11 @@ import { optionalInputs } from './optional-inputs.ts'
 
 /** Undefined would silently drop a condition or widen the call, so it is rejected. */
 const CONDITIONS = {
-  'client/api.ts': ['fence', 'ifRevision', 'within'],
-  'client/changes-api.ts': ['until'],
-  'client/key-api.ts': ['end', 'prefix', 'start'],
-  'client/snapshot-api.ts': ['at'],
-  'client/watch-api.ts': ['from'],
+  'client/api/api.ts': ['fence', 'ifRevision', 'within'],
+  'client/api/changes-api.ts': ['until'],
+  'client/api/key-api.ts': ['end', 'prefix', 'start'],
+  'client/api/snapshot-api.ts': ['at'],
+  'client/api/watch-api.ts': ['from'],
   'layers/files/api.ts': ['ifMatch']
 }
 

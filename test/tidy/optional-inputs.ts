@@ -12,7 +12,7 @@ import {
 
 /** An optional field of an object that a program passes to the package. */
 export interface OptionalInput {
-  /** The file that declares it, and its name, as in `client/api.ts ttl`. */
+  /** The file that declares it, and its name, as in `client/api/api.ts ttl`. */
   readonly name: string
   readonly acceptsUndefined: boolean
 }

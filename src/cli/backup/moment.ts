@@ -1,7 +1,7 @@
 import type { Stamp } from '../../base/protocol/stamp.ts'
-import { hasCode } from '../../client/promises.ts'
+import { hasCode } from '../../client/calls/promises.ts'
+import { resolveTypedTime } from '../../client/keys/typed-time.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
-import { resolveTypedTime } from '../../client/typed-time.ts'
 import { findMoment } from '../../layers/moments/open-cuts.ts'
 import type { Target } from './target.ts'
 

@@ -1,6 +1,6 @@
 import { startsWith, utf8, utf8Text } from '../../base/protocol/bytes.ts'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
-import { checkPrefix } from '../../client/claim-prefix.ts'
+import { checkPrefix } from '../../client/keys/claim-prefix.ts'
 import { type Choice, hasChoice } from '../../layers/backup/choice.ts'
 import type { BackupHeader } from '../../layers/backup-files/file-format.ts'
 import {

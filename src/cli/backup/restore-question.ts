@@ -7,7 +7,7 @@ import {
   policyOf
 } from '../../base/protocol/access/policy.ts'
 import { equalBytes } from '../../base/protocol/bytes.ts'
-import type { KeyMesh } from '../../client/api.ts'
+import type { KeyMesh } from '../../client/api/api.ts'
 import { fetchFullMap } from '../../client/auth/administration.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
 import { quoteKey } from '../../layers/loading/selection.ts'

@@ -9,12 +9,12 @@ import type { NodeId } from '../../base/protocol/ids.ts'
 import { reasonOf } from '../../base/protocol/inspection/advice.ts'
 import type { NodeStatus } from '../../base/protocol/inspection/api.ts'
 import { placementOf } from '../../base/protocol/log-placement.ts'
+import { toPromise } from '../../client/calls/promises.ts'
 import {
   changeCluster,
   fetchPlacementStatus,
   type PlacementStatusOutcome
 } from '../../client/operations/cluster/cluster-admin.ts'
-import { toPromise } from '../../client/promises.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
 import { countSets } from '../../core/placement/consistent-hashing/layout.ts'
 import { hasLogChanges } from '../../core/placement/log-changes/log-planner.ts'

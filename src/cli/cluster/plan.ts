@@ -5,13 +5,13 @@ import { type ClusterView, nodeToAsk } from '../../base/protocol/cluster-view.ts
 import { errorOf } from '../../base/protocol/errors.ts'
 import { groupOfPartition, type NodeId } from '../../base/protocol/ids.ts'
 import type { DelayStatus } from '../../base/protocol/inspection/api.ts'
+import { toPromise } from '../../client/calls/promises.ts'
 import {
   fetchPlacementStatus,
   type PlacementStatusOutcome
 } from '../../client/operations/cluster/cluster-admin.ts'
-import { toPromise } from '../../client/promises.ts'
+import type { CallOutcome } from '../../client/routing/calls/types.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
-import type { CallOutcome } from '../../client/routing/types.ts'
 import { hasLogChanges } from '../../core/placement/log-changes/log-planner.ts'
 import { delaysOf } from '../../core/placement/status/advice.ts'
 import {

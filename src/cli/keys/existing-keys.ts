@@ -1,5 +1,5 @@
 import { KeyMeshError } from '../../base/protocol/errors.ts'
-import type { KeyMesh } from '../../client/api.ts'
+import type { KeyMesh } from '../../client/api/api.ts'
 import { formatCount } from '../progress.ts'
 
 /** A question should not wait for a scan of millions of keys. */

@@ -11,7 +11,7 @@ import type {
   TransactionOutcome,
   TransactionRequest
 } from '../../client/operations/transactions/transaction-steps.ts'
-import type { CallOutcome } from '../../client/routing/types.ts'
+import type { CallOutcome } from '../../client/routing/calls/types.ts'
 import { BadRequest } from '../../interfaces/http/bad-request.ts'
 import {
   checkTransaction,

@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
-import type { ChangeBatch, KeyMetadata } from '../../client/changes-api.ts'
-import type { KeyEvent, WatchEvent } from '../../client/watch-api.ts'
+import type { ChangeBatch, KeyMetadata } from '../../client/api/changes-api.ts'
+import type { KeyEvent, WatchEvent } from '../../client/api/watch-api.ts'
 import { changeJson, type PrintedChange } from '../../interfaces/http/change-json.ts'
 import { CHUNK_CHARACTERS } from '../streamed-output.ts'
 import { formatBytes, formatKey } from '../table.ts'

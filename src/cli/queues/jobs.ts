@@ -1,5 +1,5 @@
 import { utf8 } from '../../base/protocol/bytes.ts'
-import type { CallOptions } from '../../client/key-api.ts'
+import type { CallOptions } from '../../client/api/key-api.ts'
 import { jsonBytes } from '../../interfaces/http/json-bytes.ts'
 import type { DeadLetter, Queue } from '../../layers/queue/api.ts'
 import { escapeId, unescapeId } from '../../layers/queue/job-id.ts'

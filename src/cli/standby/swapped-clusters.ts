@@ -1,4 +1,4 @@
-import { hasCode } from '../../client/promises.ts'
+import { hasCode } from '../../client/calls/promises.ts'
 import { type Cluster, mapOf, refusal } from '../../layers/moments/cluster.ts'
 import { readRole } from '../../layers/moments/seals.ts'
 import { isEmpty } from '../../layers/sealed-cluster/begin.ts'

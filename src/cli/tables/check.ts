@@ -1,5 +1,5 @@
 import { Buffer, isUtf8 } from 'node:buffer'
-import { refuseInCopy } from '../../client/copy-cursors.ts'
+import { refuseInCopy } from '../../client/keys/copy-cursors.ts'
 import { checkTables } from '../../layers/tables/check/check-tables.ts'
 import { isRepairable, type Problem } from '../../layers/tables/check/problem.ts'
 import { withClient } from '../connection.ts'

@@ -1,5 +1,5 @@
-import { isClaimed } from '../../client/claim-prefix.ts'
-import type { CallOptions } from '../../client/key-api.ts'
+import type { CallOptions } from '../../client/api/key-api.ts'
+import { isClaimed } from '../../client/keys/claim-prefix.ts'
 import { checkSections, LAYOUT, PREFIX_DEFAULT, type Store } from '../../layers/tables/catalogue.ts'
 import { withClient } from '../connection.ts'
 import type { Invocation } from '../result.ts'

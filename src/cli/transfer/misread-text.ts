@@ -1,6 +1,6 @@
 import { isError } from '../../base/platform/errors.ts'
 import { losslessText } from '../../base/protocol/lossless-text.ts'
-import { jsonOrText } from '../../client/codecs.ts'
+import { jsonOrText } from '../../client/codecs/codecs.ts'
 import { formatCount } from '../progress.ts'
 import { type KeyRecord, quote } from './record.ts'
 

@@ -1,6 +1,6 @@
 import { type Corrected, clusterTimeOf } from '../../base/protocol/dates.ts'
 import type { ScanEntry } from '../../base/protocol/scan.ts'
-import { toPromise } from '../../client/promises.ts'
+import { toPromise } from '../../client/calls/promises.ts'
 import { replyBytes } from '../../client/redis/codec.ts'
 import type { RedisKey } from '../../client/redis/key-layout.ts'
 import { type RemoteRedis, TOO_LARGE } from '../../client/redis/remote-call.ts'

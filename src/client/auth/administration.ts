@@ -5,8 +5,8 @@ import { type ClusterMap, decodeClusterMap } from '../../base/protocol/cluster-m
 import { errorOf, type Failure } from '../../base/protocol/errors.ts'
 import { type NodeId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import { parseRejection } from '../operations/cluster/cluster-admin.ts'
+import type { CallKind, CallOf, CallOutcome } from '../routing/calls/types.ts'
 import type { RequestRouter } from '../routing/request-router.ts'
-import type { CallKind, CallOf, CallOutcome } from '../routing/types.ts'
 
 // These calls need the admin permission. They reject with KeyMeshError.
 

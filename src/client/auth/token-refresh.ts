@@ -9,8 +9,8 @@ import type {
   PeerId,
   TransportHandlers
 } from '../../base/transport/transport.ts'
-import { type BackOffPolicy, backOff } from '../routing/retry.ts'
-import type { RouterTransport, TokenEvents } from '../routing/types.ts'
+import { type BackOffPolicy, backOff } from '../routing/calls/retry.ts'
+import type { RouterTransport, TokenEvents } from '../routing/calls/types.ts'
 import { isWellFormedToken, type TokenSource } from './token.ts'
 import { unverifiedClaims, VISITOR_TTL_MS_MAX } from './visitor-token.ts'
 

@@ -7,7 +7,7 @@ import type {
   PeerId,
   TransportHandlers
 } from '../../base/transport/transport.ts'
-import type { RouterTransport } from '../routing/types.ts'
+import type { RouterTransport } from '../routing/calls/types.ts'
 import { fromBase64Url } from './base64url.ts'
 import { membershipOf, parseToken, type TokenSource } from './token.ts'
 import { unverifiedClaims } from './visitor-token.ts'

@@ -1,7 +1,7 @@
 import type { Timers } from '../../base/platform/clock.ts'
 import type { TaskQueues } from '../../base/platform/task-queues.ts'
 import type { TokenSource } from '../auth/token.ts'
-import type { RouterTransport } from '../routing/types.ts'
+import type { RouterTransport } from '../routing/calls/types.ts'
 
 /** The options of `connect` that a connector validates. */
 export interface ConnectorOptions {

@@ -1,6 +1,6 @@
 import { errorMessage } from '../../base/platform/errors.ts'
 import type { TransportHandlers } from '../../base/transport/transport.ts'
-import type { RouterTransport } from '../routing/types.ts'
+import type { RouterTransport } from '../routing/calls/types.ts'
 
 /**
  * Opens a transport at the first dial. If that fails, so does the dial, and the next one retries.

@@ -13,7 +13,7 @@ import {
 } from '../../base/transport/transport.ts'
 import { isWellFormedToken, TOKEN_LENGTH, TOKEN_PREFIX, type TokenSource } from '../auth/token.ts'
 import { isVisitorToken, parseVisitorToken } from '../auth/visitor-token.ts'
-import type { RouterTransport } from '../routing/types.ts'
+import type { RouterTransport } from '../routing/calls/types.ts'
 import type { Connector, ConnectorOptions } from './connector.ts'
 import { deferTransport } from './deferred-transport.ts'
 

@@ -1,7 +1,7 @@
 import { type Failure, failure } from '../../base/protocol/errors.ts'
 import { DATABASES } from '../../base/protocol/redis/databases.ts'
+import type { RequestOptions } from '../routing/calls/types.ts'
 import type { RequestRouter } from '../routing/request-router.ts'
-import type { RequestOptions } from '../routing/types.ts'
 import { toByteString, toBytes } from './byte-string.ts'
 import {
   arePlacements,

@@ -1,6 +1,6 @@
 import { utf8Text } from '../../base/protocol/bytes.ts'
 import { type Failure, failure } from '../../base/protocol/errors.ts'
-import type { RequestOptions } from '../routing/types.ts'
+import type { RequestOptions } from '../routing/calls/types.ts'
 import { toBytes } from './byte-string.ts'
 import type { RedisKey } from './key-layout.ts'
 import { pairsOf } from './pairs.ts'

@@ -1,7 +1,7 @@
 import type { NodeId } from '../../base/protocol/ids.ts'
 import type { Reply } from '../../base/protocol/request.ts'
-import type { Call, GroupRoute, SentRequest } from './call.ts'
-import { LatencyTracker } from './latency.ts'
+import type { Call, GroupRoute, SentRequest } from './calls/call.ts'
+import { LatencyTracker } from './links/latency.ts'
 import type { RouterDeps } from './map-refresh.ts'
 
 /** These latencies include the load of the leader, which changes quickly. */

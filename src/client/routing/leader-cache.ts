@@ -5,9 +5,9 @@ import { type GroupId, groupOfPartition, type NodeId } from '../../base/protocol
 import { logOf, placementOf } from '../../base/protocol/log-placement.ts'
 import { partitionOf } from '../../base/protocol/partitioning.ts'
 import type { Reply } from '../../base/protocol/request.ts'
-import type { Call, GroupRoute } from './call.ts'
-import { backOff } from './retry.ts'
-import { planOf } from './transaction-plan.ts'
+import type { Call, GroupRoute } from './calls/call.ts'
+import { backOff } from './calls/retry.ts'
+import { planOf } from './calls/transaction-plan.ts'
 
 const IMMEDIATE_REDIRECTS = 2
 /** Together these stay below the ten idle minutes for which a partition keeps a session. */

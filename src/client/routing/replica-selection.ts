@@ -1,7 +1,7 @@
 import type { NodeId } from '../../base/protocol/ids.ts'
-import { type Call, consistencyOf, type GroupRoute, type LoadClass, loadOf } from './call.ts'
-import type { Reachability } from './connections.ts'
+import { type Call, consistencyOf, type GroupRoute, type LoadClass, loadOf } from './calls/call.ts'
 import { FollowerSelector } from './follower-selection.ts'
+import type { Reachability } from './links/connections.ts'
 import type { RouterDeps } from './map-refresh.ts'
 
 /** The retry delay when no member of a group is linked or being dialled. */

@@ -19,12 +19,12 @@ import {
   retriesOverload,
   type SentRequest,
   unknownOutcome
-} from './call.ts'
+} from './calls/call.ts'
+import { retryActionOf } from './calls/retry.ts'
+import type { CallOutcome, ObservedGroup, ScannedGroup, Transacted } from './calls/types.ts'
 import type { Dispatcher } from './dispatch.ts'
 import type { Fetcher, RouterDeps } from './map-refresh.ts'
 import type { ReplicaSelector } from './replica-selection.ts'
-import { retryActionOf } from './retry.ts'
-import type { CallOutcome, ObservedGroup, ScannedGroup, Transacted } from './types.ts'
 
 /** The retry delay is short, because queues drain quickly. */
 const QUEUE_FULL = localRejection('overloaded', 'the send queue to the node is full', 20)

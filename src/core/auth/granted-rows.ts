@@ -7,7 +7,7 @@ import {
   prefixesOf
 } from '../../base/protocol/tables/row-grants.ts'
 import { tagsOf } from '../../base/protocol/tables/shards.ts'
-import { splitTuple } from '../../client/tuple.ts'
+import { splitTuple } from '../../client/codecs/tuple.ts'
 import { parseTableKey, type TableKey } from './table-keys.ts'
 
 /** The compact grants of a token. A check looks up one table and one tuple of values. */

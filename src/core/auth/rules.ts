@@ -25,7 +25,7 @@ import type {
   TransactionRequest,
   TransactionStep
 } from '../../client/operations/transactions/transaction-steps.ts'
-import type { CallOperation } from '../../client/routing/types.ts'
+import type { CallOperation } from '../../client/routing/calls/types.ts'
 import { backupAction, RECORD_BACKUP } from './backup-rules.ts'
 import type { Action, Need } from './permissions.ts'
 import { scannedPartitionsOf } from './rate-limits.ts'

@@ -1,6 +1,6 @@
 import { compareBytes, equalBytes, utf8, utf8Text } from '../../base/protocol/bytes.ts'
 import { type KeySpan, spanOfPrefix } from '../../base/protocol/scan.ts'
-import { decodeTuple, splitTuple } from '../../client/tuple.ts'
+import { decodeTuple, splitTuple } from '../../client/codecs/tuple.ts'
 
 /** The key of a row or of an index, or a prefix of one that includes the hash tag; see `Layout`. */
 export interface TableKey {

@@ -3,8 +3,8 @@ import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import { isServedVersion, SERVED_VERSION_MIN } from '../../base/protocol/handshake.ts'
 import { SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import { TIMEOUT_MS_DEFAULT } from '../../base/protocol/limits.ts'
+import type { CallOutcome } from '../../client/routing/calls/types.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
-import type { CallOutcome } from '../../client/routing/types.ts'
 
 const UPGRADE = {
   kind: 'mutate',

@@ -13,8 +13,8 @@ import {
   type TransportHandlers
 } from '../../base/transport/transport.ts'
 import { type CallContext, createCallContext } from '../../client/operations/call-context.ts'
+import type { LocalNode, RouterTransport } from '../../client/routing/calls/types.ts'
 import { RequestRouter } from '../../client/routing/request-router.ts'
-import type { LocalNode, RouterTransport } from '../../client/routing/types.ts'
 import type { ReplyContent } from '../replication/replies.ts'
 
 /**

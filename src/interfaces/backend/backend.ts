@@ -16,9 +16,9 @@ import type {
   TransactionRequest
 } from '../../client/operations/transactions/transaction-steps.ts'
 import type { OpenWatch, OpenWatchSpec } from '../../client/operations/watches/initial-watcher.ts'
-import type { LoadClass } from '../../client/routing/call.ts'
+import type { LoadClass } from '../../client/routing/calls/call.ts'
+import type { RequestOptions } from '../../client/routing/calls/types.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
-import type { RequestOptions } from '../../client/routing/types.ts'
 import type { AccessControl } from '../../core/auth/access-control.ts'
 import type { Caller } from '../../core/auth/caller.ts'
 import type { SocketClients } from '../../core/server/access/socket-clients.ts'

@@ -1,6 +1,6 @@
 import { realClock, realTimers, systemRandom } from '../../base/platform/system.ts'
 import { TIMEOUT_MS_DEFAULT } from '../../base/protocol/limits.ts'
-import type { KeyMesh } from '../../client/api.ts'
+import type { KeyMesh } from '../../client/api/api.ts'
 import { openKeyMesh } from '../../client/keymesh.ts'
 import { type CallContext, createCallContext } from '../../client/operations/call-context.ts'
 import type { Backend } from './backend.ts'

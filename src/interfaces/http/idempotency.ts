@@ -12,7 +12,7 @@ import type {
   TransactionRequest,
   TransactionStep
 } from '../../client/operations/transactions/transaction-steps.ts'
-import type { CallOutcome } from '../../client/routing/types.ts'
+import type { CallOutcome } from '../../client/routing/calls/types.ts'
 import type { Backend, OperationOptions } from '../backend/backend.ts'
 import { scopedIdempotencyKey } from './access/credentials.ts'
 import type { EndpointName } from './api/table.ts'

@@ -8,7 +8,11 @@ import { IDEMPOTENT_REQUEST_TTL_MS } from '../../base/protocol/limits.ts'
 import { releaseGrant } from '../../client/operations/locks/lock-acquire.ts'
 import type { Grant, LockSpec } from '../../client/operations/locks/lock-renewal.ts'
 import { notRunFailure } from '../../client/operations/transactions/transaction.ts'
-import type { CallOutcome, ObservedGroup, RequestOptions } from '../../client/routing/types.ts'
+import type {
+  CallOutcome,
+  ObservedGroup,
+  RequestOptions
+} from '../../client/routing/calls/types.ts'
 import type { Backend } from '../backend/backend.ts'
 import type { HttpReply } from './exchange.ts'
 import { claimFailure, markRepeatable } from './idempotency.ts'

@@ -1,10 +1,10 @@
 import { createCipheriv, createDecipheriv, randomBytes } from 'node:crypto'
 import { invalid } from '../../base/protocol/errors.ts'
-import type { KeyMesh } from '../../client/api.ts'
+import type { KeyMesh } from '../../client/api/api.ts'
+import type { CallOptions } from '../../client/api/key-api.ts'
 import { derive } from '../../client/auth/cryptography.ts'
-import { claimPrefix } from '../../client/claim-prefix.ts'
-import { bytes } from '../../client/codecs.ts'
-import type { CallOptions } from '../../client/key-api.ts'
+import { bytes } from '../../client/codecs/codecs.ts'
+import { claimPrefix } from '../../client/keys/claim-prefix.ts'
 
 export interface AccessKeyInfo {
   readonly id: string

@@ -1,4 +1,4 @@
-import type { Runtime } from '../../client/api.ts'
+import type { Runtime } from '../../client/api/api.ts'
 import type { Message } from './api.ts'
 import type { Broker, Connection } from './broker.ts'
 

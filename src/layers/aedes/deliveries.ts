@@ -1,4 +1,4 @@
-import type { Check, Op } from '../../client/api.ts'
+import type { Check, Op } from '../../client/api/api.ts'
 import type { Client, Packet } from './api.ts'
 import { type Connection, connectionOf } from './broker.ts'
 import { clientKeys, decode, decodeMessage, encode, packetName } from './layout.ts'

@@ -1,5 +1,5 @@
-import type { Check } from '../../client/api.ts'
-import type { Entry } from '../../client/key-api.ts'
+import type { Check } from '../../client/api/api.ts'
+import type { Entry } from '../../client/api/key-api.ts'
 import type { Client, Packet } from './api.ts'
 import { connectionOf } from './broker.ts'
 import { clientKeys, decodeMessage, encodeMessage } from './layout.ts'

@@ -1,5 +1,5 @@
-import type { KeyMesh } from '../../client/api.ts'
-import { checkVersion } from '../../client/internals.ts'
+import type { KeyMesh } from '../../client/api/api.ts'
+import { checkVersion } from '../../client/calls/internals.ts'
 import type { Emitter, EmitterOptions, Persistence, PersistenceOptions } from './api.ts'
 import { ClusterEmitter } from './emitter.ts'
 import { ClusterPersistence } from './persistence.ts'

@@ -1,8 +1,8 @@
 import { toUint8Array } from '../../base/protocol/bytes.ts'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
 import { VALUE_BYTES_MAX } from '../../base/protocol/limits.ts'
-import type { LayerLayout } from '../../client/claim-prefix.ts'
-import { msgpack } from '../../client/msgpack.ts'
+import { msgpack } from '../../client/codecs/msgpack.ts'
+import type { LayerLayout } from '../../client/keys/claim-prefix.ts'
 import type { Packet } from './api.ts'
 
 // The keys that `keymesh/aedes` stores below its prefix:

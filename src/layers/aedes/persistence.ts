@@ -1,9 +1,9 @@
 import { Readable } from 'node:stream'
 import { invalid } from '../../base/protocol/errors.ts'
 import { TTL_MS_MAX } from '../../base/protocol/limits.ts'
-import type { KeyMesh } from '../../client/api.ts'
-import { checkInteger, checkNames } from '../../client/arguments.ts'
-import { checkVersion } from '../../client/internals.ts'
+import type { KeyMesh } from '../../client/api/api.ts'
+import { checkInteger, checkNames } from '../../client/calls/arguments.ts'
+import { checkVersion } from '../../client/calls/internals.ts'
 import { Announcements } from './announcements.ts'
 import type {
   Client,

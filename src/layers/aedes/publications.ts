@@ -1,5 +1,5 @@
 import { KeyMeshError } from '../../base/protocol/errors.ts'
-import type { Runtime } from '../../client/api.ts'
+import type { Runtime } from '../../client/api/api.ts'
 import type { Packet } from './api.ts'
 import { type Broker, type Connection, connectionOf, type Done } from './broker.ts'
 

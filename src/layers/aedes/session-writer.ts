@@ -1,4 +1,4 @@
-import type { Check, Op } from '../../client/api.ts'
+import type { Check, Op } from '../../client/api/api.ts'
 import type { Client } from './api.ts'
 import { clientKeys, encode } from './layout.ts'
 import type { Store } from './store.ts'

@@ -1,8 +1,8 @@
 import { QlobberDedup } from 'qlobber'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
-import type { Op } from '../../client/api.ts'
-import type { Entry } from '../../client/key-api.ts'
-import { mirror } from '../../client/mirror.ts'
+import type { Op } from '../../client/api/api.ts'
+import type { Entry } from '../../client/api/key-api.ts'
+import { mirror } from '../../client/watches/mirror.ts'
 import type { ClientSubscription, Subscription } from './api.ts'
 import {
   bookmarkOf,

@@ -1,5 +1,5 @@
 import { invalid } from '../../base/protocol/errors.ts'
-import type { Op } from '../../client/api.ts'
+import type { Op } from '../../client/api/api.ts'
 import type { Packet } from './api.ts'
 import { clientKeys, decodeMessage, encode, encodeMessage, WILLS } from './layout.ts'
 import { checkRetainedTopic } from './retained.ts'

@@ -1,6 +1,6 @@
 import { concatBytes, utf8 } from '../../base/protocol/bytes.ts'
 import { type KeySpan, keyAfter, spanOfPrefix } from '../../base/protocol/scan.ts'
-import { MARKER } from '../../client/claim-prefix.ts'
+import { MARKER } from '../../client/keys/claim-prefix.ts'
 import type { MomentEntry, MomentReader } from '../../client/operations/moments/moment-reader.ts'
 import { chunkKeys, type Extent, parseRecord } from '../files/layout.ts'
 import { type Batches, itemsOf } from '../moments/merge.ts'

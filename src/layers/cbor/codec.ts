@@ -1,4 +1,4 @@
-import type { Codec } from '../../client/key-api.ts'
+import type { Codec } from '../../client/api/key-api.ts'
 import { decodeCbor } from './decode.ts'
 import { encodeCbor } from './encode.ts'
 

@@ -2,7 +2,7 @@ import { encode, objectToTokens, Token, Type } from 'cborg'
 import { builtinTypeOf, toUint8Array } from '../../base/protocol/bytes.ts'
 import { invalid } from '../../base/protocol/errors.ts'
 import { VALUE_DEPTH_MAX } from '../../base/protocol/limits.ts'
-import { describeValue, isPlain } from '../../client/codecs.ts'
+import { describeValue, isPlain } from '../../client/codecs/codecs.ts'
 import { TAG, TYPED_ARRAYS } from './tags.ts'
 
 // cborg writes the tokens. Its own walk over a value would refuse cycles, and would drop classes

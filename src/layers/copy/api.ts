@@ -1,5 +1,5 @@
 import type { KeyMeshError } from '../../base/protocol/errors.ts'
-import type { Key } from '../../client/key-api.ts'
+import type { Key } from '../../client/api/key-api.ts'
 
 /** Options of `copy`. Each prefix follows the namespace of its client. */
 export interface CopyOptions {

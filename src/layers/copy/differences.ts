@@ -1,6 +1,6 @@
 import { concatBytes, equalBytes } from '../../base/protocol/bytes.ts'
 import { keyAfter } from '../../base/protocol/scan.ts'
-import { hasCode } from '../../client/promises.ts'
+import { hasCode } from '../../client/calls/promises.ts'
 import { type Batches, mapBatches, mergeByKey } from '../moments/merge.ts'
 import type { Endpoint } from './endpoint.ts'
 import { bytesOf, piecesOf, type Update } from './updates.ts'

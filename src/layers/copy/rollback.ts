@@ -1,4 +1,4 @@
-import { hasCode } from '../../client/promises.ts'
+import { hasCode } from '../../client/calls/promises.ts'
 import { call } from '../moments/cluster.ts'
 import type { Seen } from './cursor.ts'
 import type { Endpoint } from './endpoint.ts'

@@ -1,6 +1,6 @@
 import { lookup } from 'mrmime'
 import { errorOf, failure, invalid } from '../../base/protocol/errors.ts'
-import { describeValue } from '../../client/codecs.ts'
+import { describeValue } from '../../client/codecs/codecs.ts'
 import type { WriteFileOptions } from './api.ts'
 import type { Target } from './changes.ts'
 import type { Attributes } from './layout.ts'

@@ -1,5 +1,5 @@
 import { ConflictError } from '../../base/protocol/errors.ts'
-import type { Tx } from '../../client/api.ts'
+import type { Tx } from '../../client/api/api.ts'
 import { collectIfDue, collectReleased } from './collector.ts'
 import { type Attributes, type FileRecord, fileKey, INLINE_BYTES_MAX } from './layout.ts'
 import { releaseExtents } from './marks.ts'

@@ -1,6 +1,6 @@
 import { ConflictError, failure, KeyMeshError } from '../../base/protocol/errors.ts'
-import { refuseInCopy } from '../../client/copy-cursors.ts'
-import type { Entry } from '../../client/key-api.ts'
+import type { Entry } from '../../client/api/key-api.ts'
+import { refuseInCopy } from '../../client/keys/copy-cursors.ts'
 import { readChunk } from './download.ts'
 import {
   CHUNK_BYTES,

@@ -1,5 +1,5 @@
 import { errorCode } from '../../base/platform/errors.ts'
-import { isCopiedStore } from '../../client/copy-cursors.ts'
+import { isCopiedStore } from '../../client/keys/copy-cursors.ts'
 import {
   CHUNK_BYTES,
   chunkCount,

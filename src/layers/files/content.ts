@@ -1,6 +1,6 @@
 import { Readable } from 'node:stream'
 import { invalid } from '../../base/protocol/errors.ts'
-import { describeValue, text } from '../../client/codecs.ts'
+import { describeValue, text } from '../../client/codecs/codecs.ts'
 import type { FileContent } from './api.ts'
 
 /**

@@ -1,9 +1,14 @@
 import { Readable } from 'node:stream'
 import { invalid } from '../../base/protocol/errors.ts'
-import type { KeyMesh } from '../../client/api.ts'
-import { checkInteger, checkNames, checkSignal, checkTimeout } from '../../client/arguments.ts'
-import { checkPrefix } from '../../client/claim-prefix.ts'
-import { checkVersion } from '../../client/internals.ts'
+import type { KeyMesh } from '../../client/api/api.ts'
+import {
+  checkInteger,
+  checkNames,
+  checkSignal,
+  checkTimeout
+} from '../../client/calls/arguments.ts'
+import { checkVersion } from '../../client/calls/internals.ts'
+import { checkPrefix } from '../../client/keys/claim-prefix.ts'
 import type {
   FileCallOptions,
   Files,

@@ -1,4 +1,4 @@
-import type { Tx } from '../../client/api.ts'
+import type { Tx } from '../../client/api/api.ts'
 import {
   type Extent,
   idOfKey,

@@ -1,5 +1,5 @@
 import { failure, KeyMeshError } from '../../base/protocol/errors.ts'
-import type { Tx } from '../../client/api.ts'
+import type { Tx } from '../../client/api/api.ts'
 import { type NewContent, replaceFile, type Target } from './changes.ts'
 import { createMd5 } from './chunks.ts'
 import { collectIfDue } from './collector.ts'

@@ -1,8 +1,8 @@
 import { utf8 } from '../../base/protocol/bytes.ts'
-import type { KeyMesh, ScanOptions } from '../../client/api.ts'
-import { internalsOf } from '../../client/internals.ts'
-import type { Entry } from '../../client/key-api.ts'
-import { checkScan, iterateScan, partitionCount, scanTarget } from '../../client/scan.ts'
+import type { KeyMesh, ScanOptions } from '../../client/api/api.ts'
+import type { Entry } from '../../client/api/key-api.ts'
+import { internalsOf } from '../../client/calls/internals.ts'
+import { checkScan, iterateScan, partitionCount, scanTarget } from '../../client/keys/scan.ts'
 
 /**
  * Like a strong `kv.scan`, but may omit all keys of a folder except the first. Keys form a folder

@@ -1,9 +1,9 @@
 import { ConflictError, errorOf, failure, KeyMeshError } from '../../base/protocol/errors.ts'
 import { hex } from '../../base/protocol/ids.ts'
-import type { KeyMesh } from '../../client/api.ts'
-import { claimPrefix, isClaimed } from '../../client/claim-prefix.ts'
-import { bytes, json } from '../../client/codecs.ts'
-import type { CallOptions } from '../../client/key-api.ts'
+import type { KeyMesh } from '../../client/api/api.ts'
+import type { CallOptions } from '../../client/api/key-api.ts'
+import { bytes, json } from '../../client/codecs/codecs.ts'
+import { claimPrefix, isClaimed } from '../../client/keys/claim-prefix.ts'
 import { CLAIM_KEY, type FileRecord, fileKey, isExtentList, LAYOUT } from './layout.ts'
 
 /** Long enough to outlast a leader election, because one failed request aborts a whole transfer. */

@@ -1,6 +1,6 @@
 import { concatBytes } from '../../base/protocol/bytes.ts'
 import { errorOf, failure, KeyMeshError, UnknownOutcomeError } from '../../base/protocol/errors.ts'
-import type { Tx } from '../../client/api.ts'
+import type { Tx } from '../../client/api/api.ts'
 import { createMd5, dataOf, setHash, splitIntoChunks } from './chunks.ts'
 import {
   CHUNK_BYTES,

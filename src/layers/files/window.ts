@@ -1,4 +1,4 @@
-import { throwWithCallers } from '../../client/callers.ts'
+import { throwWithCallers } from '../../client/calls/callers.ts'
 
 /** Requests that run concurrently, and whose results are taken in order. */
 export class RequestWindow<T> {

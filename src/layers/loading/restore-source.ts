@@ -1,7 +1,7 @@
 import type { BackupRecord } from '../../base/protocol/backup/records.ts'
 import { equalBytes, utf8, utf8Text } from '../../base/protocol/bytes.ts'
 import type { KeySpan } from '../../base/protocol/scan.ts'
-import { MARKER } from '../../client/claim-prefix.ts'
+import { MARKER } from '../../client/keys/claim-prefix.ts'
 import type { Batches } from '../moments/merge.ts'
 
 export type Put = Extract<BackupRecord, { readonly type: 'put' }>

@@ -1,5 +1,5 @@
-import type { KeyMesh } from '../../client/api.ts'
-import { bytes } from '../../client/codecs.ts'
+import type { KeyMesh } from '../../client/api/api.ts'
+import { bytes } from '../../client/codecs/codecs.ts'
 import { openKeyMesh } from '../../client/keymesh.ts'
 import type { CallContext } from '../../client/operations/call-context.ts'
 

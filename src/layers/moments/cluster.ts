@@ -6,6 +6,9 @@ import { type ClusterId, type GroupId, groupOfPartition } from '../../base/proto
 import { SCAN_BYTES_MAX, SCAN_ENTRIES_MAX } from '../../base/protocol/limits.ts'
 import type { KeySpan, ScanRequest } from '../../base/protocol/scan.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
+import { toPromise } from '../../client/calls/promises.ts'
+import { runtimeOf } from '../../client/calls/runtime.ts'
+import { clusterMapOf } from '../../client/keys/scan.ts'
 import type { CallContext } from '../../client/operations/call-context.ts'
 import { allGroups } from '../../client/operations/moments/call-all.ts'
 import type { CutOptions } from '../../client/operations/moments/cut.ts'
@@ -13,10 +16,12 @@ import {
   type RangeOutcome,
   readHistoryRange
 } from '../../client/operations/moments/history-range.ts'
-import { toPromise } from '../../client/promises.ts'
-import type { CallKind, CallOf, CallOutcome, RequestOptions } from '../../client/routing/types.ts'
-import { runtimeOf } from '../../client/runtime.ts'
-import { clusterMapOf } from '../../client/scan.ts'
+import type {
+  CallKind,
+  CallOf,
+  CallOutcome,
+  RequestOptions
+} from '../../client/routing/calls/types.ts'
 import type { Batches } from './merge.ts'
 import { findMoment } from './open-cuts.ts'
 

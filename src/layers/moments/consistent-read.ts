@@ -4,8 +4,9 @@ import { errorOf, failure, type KeyMeshError } from '../../base/protocol/errors.
 import { historyMsOf } from '../../base/protocol/history.ts'
 import { MOMENT_DROPPED } from '../../base/protocol/moment.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
-import type { KeyMesh } from '../../client/api.ts'
-import { internalsOf } from '../../client/internals.ts'
+import type { KeyMesh } from '../../client/api/api.ts'
+import { internalsOf } from '../../client/calls/internals.ts'
+import { hasCode, isTemporary, toPromise } from '../../client/calls/promises.ts'
 import type { CallContext } from '../../client/operations/call-context.ts'
 import {
   type RangeOutcome,
@@ -18,8 +19,7 @@ import {
   type StreamEntry,
   type StreamQuery
 } from '../../client/operations/scans/scan.ts'
-import { hasCode, isTemporary, toPromise } from '../../client/promises.ts'
-import { type Attempt, attemptOf } from '../../client/transaction-attempt.ts'
+import { type Attempt, attemptOf } from '../../client/transactions/transaction-attempt.ts'
 import type { Batches } from './merge.ts'
 import { findMoment, type OpenCut, withCuts } from './open-cuts.ts'
 import { isStandby } from './read-seal.ts'

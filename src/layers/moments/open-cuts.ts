@@ -1,3 +1,4 @@
+import { toPromise } from '../../client/calls/promises.ts'
 import {
   type BackupContext,
   ClusterCut,
@@ -6,7 +7,6 @@ import {
   type Moment
 } from '../../client/operations/moments/cut.ts'
 import { type MomentOutcome, resolveMoment } from '../../client/operations/moments/history-range.ts'
-import { toPromise } from '../../client/promises.ts'
 
 /** Rejects with KeyMeshError or the reason of the signal. */
 export type OpenCut = (options: CutOptions) => Promise<Moment>

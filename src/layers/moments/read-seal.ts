@@ -1,8 +1,8 @@
 import type { GroupId } from '../../base/protocol/ids.ts'
 import { isSealedEpoch, type StoredSeal } from '../../base/protocol/seal.ts'
 import { decodeCursor, isAuthentic, type StandbyCursor } from '../../base/protocol/standby.ts'
+import { unexpectedReply } from '../../client/calls/promises.ts'
 import { allGroups } from '../../client/operations/moments/call-all.ts'
-import { unexpectedReply } from '../../client/promises.ts'
 import { type Caller, call, FIRST_GROUP } from './cluster.ts'
 
 /** The seal of a partition, and its revision counter. Partition 0 stands for the cluster. */

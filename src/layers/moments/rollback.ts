@@ -1,7 +1,7 @@
 import { failure, KeyMeshError } from '../../base/protocol/errors.ts'
 import { momentAt } from '../../base/protocol/moment.ts'
 import { type Stamp, timeOfStamp } from '../../base/protocol/stamp.ts'
-import { hasCode } from '../../client/promises.ts'
+import { hasCode } from '../../client/calls/promises.ts'
 import { type Cluster, recordedPresentOf } from './cluster.ts'
 import { highestCounter } from './seals.ts'
 import { EMPTY_STEP_MS, readSteps, type StepQuery } from './step-reader.ts'

@@ -1,5 +1,5 @@
-import type { Tx } from '../../client/api.ts'
-import type { CallOptions, Codec } from '../../client/key-api.ts'
+import type { Tx } from '../../client/api/api.ts'
+import type { CallOptions, Codec } from '../../client/api/key-api.ts'
 
 /** What a queue uses of the module `@opentelemetry/api`. */
 export interface Telemetry {

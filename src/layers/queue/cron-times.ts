@@ -2,7 +2,7 @@ import { Cron, CronDate, CronPattern } from 'croner'
 import { errorMessage } from '../../base/platform/errors.ts'
 import { LruMap } from '../../base/platform/lru-map.ts'
 import { invalid } from '../../base/protocol/errors.ts'
-import { describeArgument } from '../../client/arguments.ts'
+import { describeArgument } from '../../client/calls/arguments.ts'
 
 /** By default, croner would run `30 2,14 * * *` twice or not at all when the clocks change. */
 const DIALECT = { mode: '5-or-6-parts', fixedTimeRule: 'no-wildcard' } as const

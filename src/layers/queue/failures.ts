@@ -1,6 +1,6 @@
 import { isError } from '../../base/platform/errors.ts'
 import { shareClasses } from '../../base/protocol/copies.ts'
-import { describeValue } from '../../client/codecs.ts'
+import { describeValue } from '../../client/codecs/codecs.ts'
 
 const CAUSES_MAX = 8
 const ERROR_LENGTH_MAX = 2_000

@@ -1,6 +1,6 @@
 import { invalid } from '../../base/protocol/errors.ts'
-import type { Tx } from '../../client/api.ts'
-import { followsAbort } from '../../client/promises.ts'
+import type { Tx } from '../../client/api/api.ts'
+import { followsAbort } from '../../client/calls/promises.ts'
 import type { Job } from './api.ts'
 import type { Claim } from './claim.ts'
 

@@ -2,8 +2,8 @@ import { utf8 } from '../../base/protocol/bytes.ts'
 import { invalid } from '../../base/protocol/errors.ts'
 import { hex } from '../../base/protocol/ids.ts'
 import { partitionOfPrefix } from '../../base/protocol/partitioning.ts'
-import type { Runtime } from '../../client/api.ts'
-import { describeArgument } from '../../client/arguments.ts'
+import type { Runtime } from '../../client/api/api.ts'
+import { describeArgument } from '../../client/calls/arguments.ts'
 
 const JOB_KEY_BYTES_MAX = 256
 

@@ -1,12 +1,12 @@
 import { invalid } from '../../base/protocol/errors.ts'
 import { JOB_KEYS } from '../../base/protocol/queue.ts'
-import type { KeyMesh, ScanOptions, Tx } from '../../client/api.ts'
-import { checkNames } from '../../client/arguments.ts'
-import { checkVersion } from '../../client/internals.ts'
-import type { CallOptions } from '../../client/key-api.ts'
-import { traceCalls } from '../../client/tracing.ts'
-import { isTx } from '../../client/transaction-attempt.ts'
-import { refuseOptions } from '../../client/transaction-options.ts'
+import type { KeyMesh, ScanOptions, Tx } from '../../client/api/api.ts'
+import type { CallOptions } from '../../client/api/key-api.ts'
+import { checkNames } from '../../client/calls/arguments.ts'
+import { checkVersion } from '../../client/calls/internals.ts'
+import { traceCalls } from '../../client/calls/tracing.ts'
+import { isTx } from '../../client/transactions/transaction-attempt.ts'
+import { refuseOptions } from '../../client/transactions/transaction-options.ts'
 import type {
   AddOptions,
   DeadLetter,

@@ -1,4 +1,4 @@
-import type { Runtime } from '../../client/api.ts'
+import type { Runtime } from '../../client/api/api.ts'
 
 /** Jobs are claimed ahead only while the handlers take less than this on average. */
 const SHORT_HANDLER_MS = 200

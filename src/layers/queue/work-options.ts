@@ -1,8 +1,8 @@
 import { invalid } from '../../base/protocol/errors.ts'
-import type { LockOptions } from '../../client/api.ts'
-import { checkInteger, checkNames } from '../../client/arguments.ts'
-import { checkLockOptions } from '../../client/locks.ts'
-import { DELAY_MS_MAX } from '../../client/runtime.ts'
+import type { LockOptions } from '../../client/api/api.ts'
+import { checkInteger, checkNames } from '../../client/calls/arguments.ts'
+import { DELAY_MS_MAX } from '../../client/calls/runtime.ts'
+import { checkLockOptions } from '../../client/locks/locks.ts'
 import type { WorkOptions } from './api.ts'
 
 const CONCURRENCY_MAX = 1_000

@@ -1,20 +1,20 @@
 'use client'
 
 import { useMemo, useState, useSyncExternalStore } from 'react'
-import { checkNames } from '../../client/arguments.ts'
-import { liveConnection } from '../../client/connection.ts'
-import { type MonitoredClient, monitorOf } from '../../client/connection-monitor.ts'
-import { INTERNALS } from '../../client/internals.ts'
-import type { Key } from '../../client/key-api.ts'
+import type { Key } from '../../client/api/key-api.ts'
 import type {
   ConnectionState,
   LivePrefixOptions,
   LiveState,
   Subscribable
-} from '../../client/live-api.ts'
-import { liveKey, livePrefix } from '../../client/live-keys.ts'
-import type { ClientOrReader } from '../../client/reader-api.ts'
-import { LOADING } from '../../client/shared-subscription.ts'
+} from '../../client/api/live-api.ts'
+import type { ClientOrReader } from '../../client/api/reader-api.ts'
+import { checkNames } from '../../client/calls/arguments.ts'
+import { INTERNALS } from '../../client/calls/internals.ts'
+import { liveConnection } from '../../client/watches/connection.ts'
+import { type MonitoredClient, monitorOf } from '../../client/watches/connection-monitor.ts'
+import { liveKey, livePrefix } from '../../client/watches/live-keys.ts'
+import { LOADING } from '../../client/watches/shared-subscription.ts'
 import type { LiveOptions, Query, Table, TableTypes } from '../tables/api.ts'
 import { liveQuery } from '../tables/live-rows.ts'
 

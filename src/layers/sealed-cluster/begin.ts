@@ -1,10 +1,10 @@
 import { historyMsOf } from '../../base/protocol/history.ts'
 import { spanOfPrefix } from '../../base/protocol/scan.ts'
+import { hasCode, toPromise } from '../../client/calls/promises.ts'
 import {
   changeCluster,
   type PlacementStatusOutcome
 } from '../../client/operations/cluster/cluster-admin.ts'
-import { hasCode, toPromise } from '../../client/promises.ts'
 import {
   ALL_KEYS,
   type Cluster,

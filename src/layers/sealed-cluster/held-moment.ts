@@ -2,8 +2,8 @@ import type { BackupStep } from '../../base/protocol/backup/operation.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
 import type { StandbyCursor } from '../../base/protocol/standby.ts'
+import { unexpectedReply } from '../../client/calls/promises.ts'
 import type { Moment } from '../../client/operations/moments/cut.ts'
-import { unexpectedReply } from '../../client/promises.ts'
 import {
   ALL_KEYS,
   type Cluster,

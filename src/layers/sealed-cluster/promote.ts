@@ -1,6 +1,6 @@
 import { isSealedEpoch, type Promotion } from '../../base/protocol/seal.ts'
 import { CURSOR_KEY, isIncomplete } from '../../base/protocol/standby.ts'
-import { hasCode } from '../../client/promises.ts'
+import { hasCode } from '../../client/calls/promises.ts'
 import { type Cluster, call, infoOf, partitionsOf, refusal } from '../moments/cluster.ts'
 import { hasLostPartitions } from '../moments/read-seal.ts'
 import { type ClusterRole, readRole, unsealAll, wasRecovered } from '../moments/seals.ts'

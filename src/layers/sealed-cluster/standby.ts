@@ -13,8 +13,8 @@ import {
   type StandbyCursor
 } from '../../base/protocol/standby.ts'
 import { successorCounter } from '../../base/protocol/successor-counter.ts'
-import { isTemporary, unexpectedReply } from '../../client/promises.ts'
-import { backOff } from '../../client/routing/retry.ts'
+import { isTemporary, unexpectedReply } from '../../client/calls/promises.ts'
+import { backOff } from '../../client/routing/calls/retry.ts'
 import {
   ALL_KEYS,
   type Cluster,

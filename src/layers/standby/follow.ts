@@ -7,8 +7,8 @@ import type { Stamp } from '../../base/protocol/stamp.ts'
 import { isIncomplete, type StandbyCursor } from '../../base/protocol/standby.ts'
 import { isAheadOfDate } from '../../base/protocol/successor-counter.ts'
 import { FAILOVER_MS, RETRY_MS, TICK_MS } from '../../base/protocol/timing.ts'
-import { hasCode, isTemporary } from '../../client/promises.ts'
-import { backOff } from '../../client/routing/retry.ts'
+import { hasCode, isTemporary } from '../../client/calls/promises.ts'
+import { backOff } from '../../client/routing/calls/retry.ts'
 import {
   type Cluster,
   fullMapOf,

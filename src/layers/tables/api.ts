@@ -1,5 +1,5 @@
-import type { ReadOptions, Tx } from '../../client/api.ts'
-import type { CallOptions } from '../../client/key-api.ts'
+import type { ReadOptions, Tx } from '../../client/api/api.ts'
+import type { CallOptions } from '../../client/api/key-api.ts'
 
 /** A validator that implements Standard Schema, such as those of Zod, Valibot and ArkType. */
 export interface Schema<Input = unknown, Output = object> {

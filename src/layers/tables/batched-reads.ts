@@ -1,11 +1,11 @@
 import { MANY_KEY_BYTES_MAX, MANY_READ_BYTES_MAX } from '../../base/protocol/get-many.ts'
 import type { ReadRecord } from '../../base/protocol/read.ts'
-import type { ClientInternals } from '../../client/internals.ts'
-import type { CallOptions, Entry, Key } from '../../client/key-api.ts'
+import type { CallOptions, Entry, Key } from '../../client/api/key-api.ts'
+import type { ClientInternals } from '../../client/calls/internals.ts'
+import { toPromise } from '../../client/calls/promises.ts'
+import { clusterMapOf } from '../../client/keys/scan.ts'
 import { logOfKey } from '../../client/operations/transactions/consistent-get.ts'
-import { toPromise } from '../../client/promises.ts'
-import type { OnOutcome } from '../../client/routing/types.ts'
-import { clusterMapOf } from '../../client/scan.ts'
+import type { OnOutcome } from '../../client/routing/calls/types.ts'
 
 const REQUEST_KEYS_MAX = 256
 /** It bounds the memory of a round, because a reply has at most 2 MiB. */

@@ -1,6 +1,6 @@
 import { builtinTypeOf } from '../../base/protocol/bytes.ts'
 import { invalid } from '../../base/protocol/errors.ts'
-import { ORDERED_TYPES } from '../../client/tuple.ts'
+import { ORDERED_TYPES } from '../../client/codecs/tuple.ts'
 import { exactTypesOf, isClosed, type JsonSchema, typesOf } from './json-schema.ts'
 import type { CheckedQuery } from './query.ts'
 import { cellOf, describeCell, describeNames, type Row } from './row.ts'

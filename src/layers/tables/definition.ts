@@ -1,6 +1,6 @@
 import { invalid } from '../../base/protocol/errors.ts'
 import { SHARDS_MAX } from '../../base/protocol/tables/shards.ts'
-import { checkFlag, checkInteger, checkNames } from '../../client/arguments.ts'
+import { checkFlag, checkInteger, checkNames } from '../../client/calls/arguments.ts'
 import type {
   Column,
   IndexOptions,

@@ -6,8 +6,8 @@ import {
   prefixesOf,
   type RowGrant
 } from '../../base/protocol/tables/row-grants.ts'
-import { MARKER } from '../../client/claim-prefix.ts'
-import { internalsOf } from '../../client/internals.ts'
+import { internalsOf } from '../../client/calls/internals.ts'
+import { MARKER } from '../../client/keys/claim-prefix.ts'
 import type { Grant } from './api.ts'
 import { type Descriptor, descriptorKey, initialDescriptor, isMaintained } from './catalogue.ts'
 import type { Source } from './executor.ts'

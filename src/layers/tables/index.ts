@@ -1,4 +1,4 @@
-export type { TuplePart } from '../../client/key-api.ts'
+export type { TuplePart } from '../../client/api/key-api.ts'
 export type {
   Bounds,
   Deletion,

@@ -1,6 +1,6 @@
 import { KeyMeshError } from '../../base/protocol/errors.ts'
-import { checkFlag, checkNames } from '../../client/arguments.ts'
-import type { CallOptions } from '../../client/key-api.ts'
+import type { CallOptions } from '../../client/api/key-api.ts'
+import { checkFlag, checkNames } from '../../client/calls/arguments.ts'
 import type { LiveOptions, LiveResults } from './api.ts'
 import { IndexDroppedError } from './errors.ts'
 import type { Match } from './executor.ts'

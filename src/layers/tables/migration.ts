@@ -1,7 +1,7 @@
 import type { KeyMeshError } from '../../base/protocol/errors.ts'
-import { isCopiedStore, refuseInCopy } from '../../client/copy-cursors.ts'
-import type { CallOptions } from '../../client/key-api.ts'
-import { hasCode } from '../../client/promises.ts'
+import type { CallOptions } from '../../client/api/key-api.ts'
+import { hasCode } from '../../client/calls/promises.ts'
+import { isCopiedStore, refuseInCopy } from '../../client/keys/copy-cursors.ts'
 import { Backfill } from './backfill.ts'
 import {
   checkCompatible,

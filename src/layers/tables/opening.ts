@@ -1,9 +1,9 @@
 import { errorOf, failure } from '../../base/protocol/errors.ts'
-import { checkSignal, checkTimeout } from '../../client/arguments.ts'
-import type { ClientInternals } from '../../client/internals.ts'
-import type { CallOptions } from '../../client/key-api.ts'
-import { isTemporary } from '../../client/promises.ts'
-import { awaitMap } from '../../client/scan.ts'
+import type { CallOptions } from '../../client/api/key-api.ts'
+import { checkSignal, checkTimeout } from '../../client/calls/arguments.ts'
+import type { ClientInternals } from '../../client/calls/internals.ts'
+import { isTemporary } from '../../client/calls/promises.ts'
+import { awaitMap } from '../../client/keys/scan.ts'
 
 type Client = Pick<ClientInternals<unknown>, 'context' | 'timeoutMs'>
 

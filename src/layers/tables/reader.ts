@@ -1,7 +1,7 @@
-import type { Tx } from '../../client/api.ts'
-import { checkOptions } from '../../client/arguments.ts'
-import { internalsOf } from '../../client/internals.ts'
-import type { CallOptions, Entry, Key, KeyEntry } from '../../client/key-api.ts'
+import type { Tx } from '../../client/api/api.ts'
+import type { CallOptions, Entry, Key, KeyEntry } from '../../client/api/key-api.ts'
+import { checkOptions } from '../../client/calls/arguments.ts'
+import { internalsOf } from '../../client/calls/internals.ts'
 import { readEntries } from './batched-reads.ts'
 import type { Store } from './catalogue.ts'
 

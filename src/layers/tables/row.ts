@@ -1,8 +1,8 @@
 import { builtinTypeOf, equalBytes, toUint8Array } from '../../base/protocol/bytes.ts'
 import { invalid } from '../../base/protocol/errors.ts'
-import { describeValue } from '../../client/codecs.ts'
-import type { Codec } from '../../client/key-api.ts'
-import { msgpack } from '../../client/msgpack.ts'
+import type { Codec } from '../../client/api/key-api.ts'
+import { describeValue } from '../../client/codecs/codecs.ts'
+import { msgpack } from '../../client/codecs/msgpack.ts'
 
 export type Row = Readonly<Record<string, unknown>>
 

@@ -1,4 +1,4 @@
-import type { CallOptions } from '../../client/key-api.ts'
+import type { CallOptions } from '../../client/api/key-api.ts'
 import type { Schema } from './api.ts'
 import { Executor } from './executor.ts'
 import { checkQuery } from './query.ts'

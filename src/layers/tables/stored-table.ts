@@ -1,7 +1,7 @@
 import { utf8, utf8Text } from '../../base/protocol/bytes.ts'
 import { errorOf, failure, type KeyMeshError } from '../../base/protocol/errors.ts'
-import type { Check, TransactionOptions } from '../../client/api.ts'
-import type { CallOptions, Entry, Key } from '../../client/key-api.ts'
+import type { Check, TransactionOptions } from '../../client/api/api.ts'
+import type { CallOptions, Entry, Key } from '../../client/api/key-api.ts'
 import {
   DESCRIPTOR_CODEC,
   type Descriptor,

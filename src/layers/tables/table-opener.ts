@@ -1,8 +1,8 @@
 import { assert } from '../../base/platform/assert.ts'
-import { refuseInCopy } from '../../client/copy-cursors.ts'
-import { internalsOf } from '../../client/internals.ts'
-import type { CallOptions } from '../../client/key-api.ts'
-import { hasCode } from '../../client/promises.ts'
+import type { CallOptions } from '../../client/api/key-api.ts'
+import { internalsOf } from '../../client/calls/internals.ts'
+import { hasCode } from '../../client/calls/promises.ts'
+import { refuseInCopy } from '../../client/keys/copy-cursors.ts'
 import {
   checkCompatible,
   type Descriptor,

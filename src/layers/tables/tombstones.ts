@@ -1,7 +1,7 @@
 import { equalBytes, utf8 } from '../../base/protocol/bytes.ts'
 import { chooseTags } from '../../base/protocol/tables/shards.ts'
-import { json } from '../../client/codecs.ts'
-import type { CallOptions, Codec, Entry } from '../../client/key-api.ts'
+import type { CallOptions, Codec, Entry } from '../../client/api/key-api.ts'
+import { json } from '../../client/codecs/codecs.ts'
 import { DESCRIPTOR_CODEC, type Descriptor, descriptorKey, type Store } from './catalogue.ts'
 import { inBatches, type Reader, readerOf } from './reader.ts'
 

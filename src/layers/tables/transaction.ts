@@ -1,6 +1,6 @@
 import { invalid } from '../../base/protocol/errors.ts'
-import type { Tx } from '../../client/api.ts'
-import { attemptOf, TxView } from '../../client/transaction-attempt.ts'
+import type { Tx } from '../../client/api/api.ts'
+import { attemptOf, TxView } from '../../client/transactions/transaction-attempt.ts'
 import type { Definitions, Tables, TablesTx } from './api.ts'
 import { type OpenTable, TableTransaction } from './table-transaction.ts'
 

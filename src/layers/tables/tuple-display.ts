@@ -1,6 +1,6 @@
 import { utf8Text } from '../../base/protocol/bytes.ts'
-import type { TuplePart } from '../../client/key-api.ts'
-import { decodeTuple } from '../../client/tuple.ts'
+import type { TuplePart } from '../../client/api/key-api.ts'
+import { decodeTuple } from '../../client/codecs/tuple.ts'
 
 const SPACE = 0x20
 

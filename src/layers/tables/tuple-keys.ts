@@ -1,9 +1,9 @@
 import { concatBytes } from '../../base/protocol/bytes.ts'
 import { invalid } from '../../base/protocol/errors.ts'
-import { keyPart } from '../../client/arguments.ts'
-import { describeValue } from '../../client/codecs.ts'
-import type { Key, TuplePart } from '../../client/key-api.ts'
-import { decodeTuple, encodeValue, ORDERED_TYPES } from '../../client/tuple.ts'
+import type { Key, TuplePart } from '../../client/api/key-api.ts'
+import { keyPart } from '../../client/calls/arguments.ts'
+import { describeValue } from '../../client/codecs/codecs.ts'
+import { decodeTuple, encodeValue, ORDERED_TYPES } from '../../client/codecs/tuple.ts'
 
 /**
  * Returns a key that sorts by its first part, then by its second, and so on. Numbers, bigints and

@@ -1,7 +1,6 @@
 import { SignJWT } from 'jose/jwt/sign'
 import { KEY_PERMISSIONS } from '../../base/protocol/access/policy.ts'
 import { invalid } from '../../base/protocol/errors.ts'
-import { checkNames } from '../../client/arguments.ts'
 import { toBase64Url } from '../../client/auth/base64url.ts'
 import { parseToken } from '../../client/auth/token.ts'
 import {
@@ -13,6 +12,7 @@ import {
   VISITOR_TTL_MS_MAX,
   type VisitorClaims
 } from '../../client/auth/visitor-token.ts'
+import { checkNames } from '../../client/calls/arguments.ts'
 import { issuerKeysOf } from './issuer-keys.ts'
 import { checkReads, compactClaims, listedClaims, type ReadClaims } from './read-claims.ts'
 

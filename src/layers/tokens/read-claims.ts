@@ -8,9 +8,9 @@ import {
   type RowGrant
 } from '../../base/protocol/tables/row-grants.ts'
 import { tagsOf } from '../../base/protocol/tables/shards.ts'
-import { checkNames, keyPart } from '../../client/arguments.ts'
 import { toBase64Url } from '../../client/auth/base64url.ts'
 import { VISITOR_TOKEN_LENGTH_MAX, type VisitorClaims } from '../../client/auth/visitor-token.ts'
+import { checkNames, keyPart } from '../../client/calls/arguments.ts'
 
 const RULE = "read must be an array of well-formed strings or Uint8Arrays; await a table's grant"
 

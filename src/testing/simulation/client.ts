@@ -1,12 +1,12 @@
 import type { Cancel } from '../../base/platform/clock.ts'
-import { RequestRouter } from '../../client/routing/request-router.ts'
 import type {
   CallKind,
   CallOf,
   OnOutcome,
   RequestOptions,
   RouterOptions
-} from '../../client/routing/types.ts'
+} from '../../client/routing/calls/types.ts'
+import { RequestRouter } from '../../client/routing/request-router.ts'
 import type { SimulatedNetwork } from './network.ts'
 import type { Process, Simulator } from './simulator.ts'
 

@@ -52,7 +52,7 @@ test.each([
   ['hasCode', /routing/],
   ['connectReader useKey', /tables|lock-manager|transaction-callback|client\/keymesh/],
   ['createReader useKey', /tables|lock-manager|transaction-callback|client\/keymesh/],
-  ['connect', /mirror|subscription|layers|client\/(hold|msgpack)\.js/],
+  ['connect', /mirror|subscription|layers|client\/(locks\/hold|codecs\/msgpack)\.js/],
   ['connect queue', /cron/]
 ])('a page with %s loads nothing of %s', async (names, unused) => {
   const { modules } = await pageWith(names)

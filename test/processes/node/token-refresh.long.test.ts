@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
+import type { Change } from '../../../src/client/api/watch-api.ts'
 import { connect } from '../../../src/client/connect.ts'
-import type { Change } from '../../../src/client/watch-api.ts'
 import { issuerOf, securedNode, TRANSPORTS, userToken, visitorToken } from './secured-node.ts'
 
 const { change, open, http, seedsFor } = await securedNode()

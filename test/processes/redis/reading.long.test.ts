@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import type { KeyMesh } from '../../../src/client/api.ts'
+import type { KeyMesh } from '../../../src/client/api/api.ts'
 import { connect } from '../../../src/client/connect.ts'
 import { NodeSandbox } from '../../support/processes/harness.ts'
 import { numbered, type SampleNode, startSampleNode, writeSamples } from './sample-node.ts'

@@ -1,6 +1,6 @@
 import { expect } from 'vitest'
-import type { KeyMesh } from '../../../src/client/api.ts'
-import { hasCode, isTemporary } from '../../../src/client/promises.ts'
+import type { KeyMesh } from '../../../src/client/api/api.ts'
+import { hasCode, isTemporary } from '../../../src/client/calls/promises.ts'
 import { queue } from '../../../src/layers/queue/index.ts'
 import { BALANCE, BANK, Bank } from '../../support/backup/bank-fixture.ts'
 import { toArray } from '../../support/files/workload.ts'

@@ -1,5 +1,5 @@
 import type { Random } from '../../../src/base/platform/random.ts'
-import type { Range } from '../../../src/client/key-api.ts'
+import type { Range } from '../../../src/client/api/key-api.ts'
 import { ABSENT, Anomaly, type States } from '../model.ts'
 import type { Workload, WorkloadContext, Writer } from './workload.ts'
 

@@ -1,5 +1,5 @@
 import type { Random } from '../../../src/base/platform/random.ts'
-import type { KeyMesh } from '../../../src/client/api.ts'
+import type { KeyMesh } from '../../../src/client/api/api.ts'
 import type { Content } from '../content.ts'
 import type { Model, States } from '../model.ts'
 

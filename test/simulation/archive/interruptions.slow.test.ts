@@ -1,5 +1,5 @@
 import { beforeAll, describe, expect, test } from 'vitest'
-import type { KeyMesh } from '../../../src/client/api.ts'
+import type { KeyMesh } from '../../../src/client/api/api.ts'
 import { type ArchivePlan, runRestore } from '../../../src/layers/archive/restore.ts'
 import { beginStandby } from '../../../src/layers/sealed-cluster/begin.ts'
 import { withSites } from '../copy/sites.ts'

@@ -1,7 +1,7 @@
 import { beforeAll, describe, expect, test } from 'vitest'
 import { DiskFault } from '../../../src/base/platform/disk.ts'
 import { failure } from '../../../src/base/protocol/errors.ts'
-import type { KeyMesh } from '../../../src/client/api.ts'
+import type { KeyMesh } from '../../../src/client/api/api.ts'
 import { listArchive } from '../../../src/layers/archive/chain.ts'
 import { planRestore } from '../../../src/layers/archive/restore.ts'
 import { BATCH_MS } from '../../../src/layers/archive/step-batches.ts'

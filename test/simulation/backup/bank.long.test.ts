@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import type { KeyMesh } from '../../../src/client/api.ts'
-import { hasCode, isTemporary } from '../../../src/client/promises.ts'
+import type { KeyMesh } from '../../../src/client/api/api.ts'
+import { hasCode, isTemporary } from '../../../src/client/calls/promises.ts'
 import type { Simulation } from '../../../src/testing/api.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 import { scaled, seeds } from '../../scale.ts'

@@ -1,10 +1,10 @@
 import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
-import type { KeyMesh } from '../../../src/client/api.ts'
-import { bytes } from '../../../src/client/codecs.ts'
-import { internalsOf } from '../../../src/client/internals.ts'
+import type { KeyMesh } from '../../../src/client/api/api.ts'
+import { internalsOf } from '../../../src/client/calls/internals.ts'
+import { bytes } from '../../../src/client/codecs/codecs.ts'
 import { backendOf, openKeyMesh } from '../../../src/client/keymesh.ts'
-import { scanTarget } from '../../../src/client/scan.ts'
+import { scanTarget } from '../../../src/client/keys/scan.ts'
 import {
   readConsistently,
   TRANSACTION_KEYS_MAX

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { KeyMesh } from '../../../src/client/api.ts'
+import type { KeyMesh } from '../../../src/client/api/api.ts'
 import type { Simulation } from '../../../src/testing/api.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 import { HOUR_MS } from '../../support/backup/snapshot-fixture.ts'

@@ -1,6 +1,6 @@
 import { PassThrough, Readable } from 'node:stream'
 import { expect, test } from 'vitest'
-import type { KeyMesh } from '../../../src/client/api.ts'
+import type { KeyMesh } from '../../../src/client/api/api.ts'
 import type { Files } from '../../../src/layers/files/api.ts'
 import { setTags } from '../../../src/layers/files/changes.ts'
 import { checkStore } from '../../../src/layers/files/check.ts'

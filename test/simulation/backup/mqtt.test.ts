@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { claimPrefix } from '../../../src/client/claim-prefix.ts'
+import { claimPrefix } from '../../../src/client/keys/claim-prefix.ts'
 import { clientKeys, LAYOUT, MESSAGES, SUBSCRIPTIONS } from '../../../src/layers/aedes/layout.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 import { restore, save } from '../../support/backup/stores-fixture.ts'

@@ -10,7 +10,7 @@ import {
   type EntriesOutcome,
   MomentReader
 } from '../../../src/client/operations/moments/moment-reader.ts'
-import type { CallOperation } from '../../../src/client/routing/types.ts'
+import type { CallOperation } from '../../../src/client/routing/calls/types.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import { HOUR_MS } from '../../support/backup/snapshot-fixture.ts'
 import {

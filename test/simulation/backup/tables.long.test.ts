@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { z } from 'zod'
-import type { KeyMesh } from '../../../src/client/api.ts'
+import type { KeyMesh } from '../../../src/client/api/api.ts'
 import { TABLES_LAYER } from '../../../src/layers/loading/stores/layers.ts'
 import { StoreSet } from '../../../src/layers/loading/stores/store-set.ts'
 import { readCatalogue } from '../../../src/layers/tables/catalogue.ts'

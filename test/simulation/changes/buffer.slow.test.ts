@@ -1,10 +1,10 @@
 import { expect, test } from 'vitest'
 import type { WatchedChange } from '../../../src/base/protocol/watch.ts'
-import type { KeyMesh } from '../../../src/client/api.ts'
-import { internalsOf } from '../../../src/client/internals.ts'
+import type { KeyMesh } from '../../../src/client/api/api.ts'
+import { internalsOf } from '../../../src/client/calls/internals.ts'
 import { ChangeFeed, type FeedSpec } from '../../../src/client/operations/changes/change-feed.ts'
 import type { PollSender } from '../../../src/client/operations/watches/watch-polls.ts'
-import { resolveTarget } from '../../../src/client/watch.ts'
+import { resolveTarget } from '../../../src/client/watches/watch.ts'
 import { keyIn } from '../../support/simulation/program.ts'
 import { nextOf, withHistory } from './fixture.ts'
 

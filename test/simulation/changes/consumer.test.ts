@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import type { KeyMesh, Lock } from '../../../src/client/api.ts'
-import { hold } from '../../../src/client/hold.ts'
+import type { KeyMesh, Lock } from '../../../src/client/api/api.ts'
+import { hold } from '../../../src/client/locks/hold.ts'
 import type { Simulation } from '../../../src/testing/api.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 import { longTest } from '../../long-test.ts'

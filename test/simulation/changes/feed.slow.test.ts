@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { UndecodableError } from '../../../src/base/protocol/errors.ts'
-import { json, text } from '../../../src/client/codecs.ts'
+import { json, text } from '../../../src/client/codecs/codecs.ts'
 import { errorOf, keyIn, type Program } from '../../support/simulation/program.ts'
 import { logsOn } from '../logs/fixture.ts'
 import {

@@ -1,12 +1,12 @@
 import { expect } from 'vitest'
-import type { KeyMesh } from '../../../src/client/api.ts'
-import type { ChangeBatch } from '../../../src/client/changes-api.ts'
-import { internalsOf } from '../../../src/client/internals.ts'
+import type { KeyMesh } from '../../../src/client/api/api.ts'
+import type { ChangeBatch } from '../../../src/client/api/changes-api.ts'
+import { internalsOf } from '../../../src/client/calls/internals.ts'
+import { toPromise } from '../../../src/client/calls/promises.ts'
 import {
   changeCluster,
   type PlacementStatusOutcome
 } from '../../../src/client/operations/cluster/cluster-admin.ts'
-import { toPromise } from '../../../src/client/promises.ts'
 import { HOUR_MS } from '../../support/backup/snapshot-fixture.ts'
 import {
   keyIn,

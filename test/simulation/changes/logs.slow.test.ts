@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { mirror } from '../../../src/client/mirror.ts'
+import { mirror } from '../../../src/client/watches/mirror.ts'
 import { longTest } from '../../long-test.ts'
 import { seeds } from '../../scale.ts'
 import type { Program } from '../../support/simulation/program.ts'

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import type { KeyMesh } from '../../../src/client/api.ts'
-import type { ChangesOptions } from '../../../src/client/changes-api.ts'
+import type { KeyMesh } from '../../../src/client/api/api.ts'
+import type { ChangesOptions } from '../../../src/client/api/changes-api.ts'
 import { errorOf, keyIn } from '../../support/simulation/program.ts'
 import { contentsOf, Ledger, nextOf, repeat, transfer, withHistory } from './fixture.ts'
 

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { z } from 'zod'
-import type { KeyMesh } from '../../../src/client/api.ts'
-import { mirror } from '../../../src/client/mirror.ts'
+import type { KeyMesh } from '../../../src/client/api/api.ts'
+import { mirror } from '../../../src/client/watches/mirror.ts'
 import { defineTable, dropTable, openTables } from '../../../src/layers/tables/index.ts'
 import {
   configure,

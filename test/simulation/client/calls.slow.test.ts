@@ -1,8 +1,8 @@
 import { channel, tracingChannel } from 'node:diagnostics_channel'
 import { expect, test } from 'vitest'
 import type { TransportHandlers } from '../../../src/base/transport/transport.ts'
-import { hold } from '../../../src/client/hold.ts'
-import { type CallTrace, traceConnections } from '../../../src/client/tracing.ts'
+import { type CallTrace, traceConnections } from '../../../src/client/calls/tracing.ts'
+import { hold } from '../../../src/client/locks/hold.ts'
 import { queue } from '../../../src/layers/queue/queue.ts'
 import { errorOf, ONE_NODE, runProgram } from '../../support/simulation/program.ts'
 

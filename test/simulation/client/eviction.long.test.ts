@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
-import type { KeyMesh } from '../../../src/client/api.ts'
+import type { KeyMesh } from '../../../src/client/api/api.ts'
 import { CLOSED_MS_MIN } from '../../../src/core/state/sessions/sessions.ts'
 import { GROUP, Tables } from '../../support/server/tables-fixture.ts'
 import { keyIn, LOG_COUNTS, runProgram } from '../../support/simulation/program.ts'

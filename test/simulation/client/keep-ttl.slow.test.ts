@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import type { KeyMesh, Op, Tx } from '../../../src/client/api.ts'
+import type { KeyMesh, Op, Tx } from '../../../src/client/api/api.ts'
 import {
   errorOf,
   keyIn,

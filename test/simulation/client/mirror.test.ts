@@ -1,15 +1,15 @@
 import { expect, test } from 'vitest'
 import { UndecodableError } from '../../../src/base/protocol/errors.ts'
-import { json, text } from '../../../src/client/codecs.ts'
-import { internalsOf } from '../../../src/client/internals.ts'
-import { mirror } from '../../../src/client/mirror.ts'
+import type { WatchEvent } from '../../../src/client/api/watch-api.ts'
+import { internalsOf } from '../../../src/client/calls/internals.ts'
+import { json, text } from '../../../src/client/codecs/codecs.ts'
 import {
   type OpenWatchItem,
   openWatch
 } from '../../../src/client/operations/watches/initial-watcher.ts'
 import type { Sender } from '../../../src/client/operations/watches/watch-polls.ts'
-import { checkWatch, decodeChange, WatchIterator } from '../../../src/client/watch.ts'
-import type { WatchEvent } from '../../../src/client/watch-api.ts'
+import { mirror } from '../../../src/client/watches/mirror.ts'
+import { checkWatch, decodeChange, WatchIterator } from '../../../src/client/watches/watch.ts'
 import { errorOf, ONE_NODE, runProgram } from '../../support/simulation/program.ts'
 
 /** Two of these fill a page of a scan. */

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { PREDECESSORS_SINCE } from '../../../src/base/protocol/command.ts'
-import type { KeyMesh } from '../../../src/client/api.ts'
+import type { KeyMesh } from '../../../src/client/api/api.ts'
 import {
   errorOf,
   keyIn,

@@ -4,7 +4,7 @@ import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { failure } from '../../../src/base/protocol/errors.ts'
 import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
 import { bytesToCopy } from '../../../src/cli/cluster/plan.ts'
-import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
+import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import { EventLog } from '../../../src/core/server/recording/events.ts'
 import {
   readChanges,

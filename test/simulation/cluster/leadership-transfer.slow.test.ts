@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import type { CallOperation } from '../../../src/client/routing/types.ts'
+import type { CallOperation } from '../../../src/client/routing/calls/types.ts'
 import type { LogReplica } from '../../../src/core/replication/log/log-replica.ts'
 import type { ReplyContent } from '../../../src/core/replication/replies.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import type { CallOperation } from '../../../src/client/routing/types.ts'
+import type { CallOperation } from '../../../src/client/routing/calls/types.ts'
 import { NODE_METRICS } from '../../../src/core/server/metrics/node.ts'
 import { DiskCounts } from '../../../src/core/storage/disk/disk-metrics.ts'
 import { metricsText } from '../../../src/interfaces/http/metrics.ts'

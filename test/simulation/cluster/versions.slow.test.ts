@@ -11,8 +11,8 @@ import {
   changeCluster,
   type PlacementStatusOutcome
 } from '../../../src/client/operations/cluster/cluster-admin.ts'
+import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import type { RequestRouter } from '../../../src/client/routing/request-router.ts'
-import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
 import { encodeBody } from '../../../src/core/state/log/log-entry.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { SimulatedNetwork } from '../../../src/testing/simulation/network.ts'

@@ -1,11 +1,11 @@
-import type { KeyMesh, Runtime } from '../../../src/client/api.ts'
-import { internalsOf } from '../../../src/client/internals.ts'
+import type { KeyMesh, Runtime } from '../../../src/client/api/api.ts'
+import { internalsOf } from '../../../src/client/calls/internals.ts'
+import { toPromise } from '../../../src/client/calls/promises.ts'
+import { runtimeOf } from '../../../src/client/calls/runtime.ts'
 import {
   changeCluster,
   type PlacementStatusOutcome
 } from '../../../src/client/operations/cluster/cluster-admin.ts'
-import { toPromise } from '../../../src/client/promises.ts'
-import { runtimeOf } from '../../../src/client/runtime.ts'
 import { ClusterControl } from '../../../src/testing/cluster.ts'
 import { FAULTS, RandomFaults } from '../../../src/testing/faults.ts'
 import { Scheduler } from '../../../src/testing/scheduler.ts'

@@ -1,6 +1,6 @@
 import { expect } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
+import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { awaitResult } from '../../support/simulation/cluster.ts'

@@ -1,6 +1,6 @@
 import type { Random } from '../../../src/base/platform/random.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import type { CallOperation } from '../../../src/client/routing/types.ts'
+import type { CallOperation } from '../../../src/client/routing/calls/types.ts'
 import { between, pick } from '../../../src/testing/simulation/draws.ts'
 import { limitStoreAndLog } from './disk-space.ts'
 import type { DurationRange, FaultContext } from './fault.ts'

@@ -1,6 +1,6 @@
 import { PassThrough, Readable } from 'node:stream'
 import { expect, test } from 'vitest'
-import type { KeyMesh } from '../../../src/client/api.ts'
+import type { KeyMesh } from '../../../src/client/api/api.ts'
 import type { Files } from '../../../src/layers/files/api.ts'
 import { openFiles } from '../../../src/layers/files/files.ts'
 import {

@@ -1,6 +1,6 @@
 import type { Cancel } from '../../../src/base/platform/clock.ts'
 import type { Random } from '../../../src/base/platform/random.ts'
-import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
+import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { Process } from '../../../src/testing/simulation/simulator.ts'
 import { type Caller, clientCaller, HttpCaller, KILLED, withChecks } from './callers.ts'

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { KeyMesh } from '../../../src/client/api.ts'
+import type { KeyMesh } from '../../../src/client/api/api.ts'
 import { homeLeader } from '../redis/connection.ts'
 import { runProgram, startSettled } from './fixture.ts'
 import { link } from './shapes.ts'

@@ -1,5 +1,5 @@
-import type { KeyMesh, Runtime } from '../../../src/client/api.ts'
-import { runtimeOf } from '../../../src/client/runtime.ts'
+import type { KeyMesh, Runtime } from '../../../src/client/api/api.ts'
+import { runtimeOf } from '../../../src/client/calls/runtime.ts'
 import { ClusterControl } from '../../../src/testing/cluster.ts'
 import { Scheduler } from '../../../src/testing/scheduler.ts'
 import type { ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'

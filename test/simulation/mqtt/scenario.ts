@@ -1,6 +1,6 @@
 import type { Aedes } from 'aedes'
 import { test } from 'vitest'
-import type { KeyMesh } from '../../../src/client/api.ts'
+import type { KeyMesh } from '../../../src/client/api/api.ts'
 import type { Persistence } from '../../../src/layers/aedes/api.ts'
 import type { Simulation } from '../../../src/testing/api.ts'
 import { simulate } from '../../../src/testing/simulate.ts'

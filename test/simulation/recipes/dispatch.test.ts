@@ -1,7 +1,11 @@
 import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import { failure } from '../../../src/base/protocol/errors.ts'
-import type { CallOperation, CallOutcome, OnOutcome } from '../../../src/client/routing/types.ts'
+import type {
+  CallOperation,
+  CallOutcome,
+  OnOutcome
+} from '../../../src/client/routing/calls/types.ts'
 import type { ReplyContent } from '../../../src/core/replication/replies.ts'
 import { Dispatcher } from '../../../src/interfaces/queues/dispatcher.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { internalsOf } from '../../../src/client/internals.ts'
+import { internalsOf } from '../../../src/client/calls/internals.ts'
 import { type Job, queue, type WorkOptions } from '../../../src/layers/queue/index.ts'
 import { type Simulation, simulate } from '../../../src/testing/index.ts'
 import { longTest } from '../../long-test.ts'

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { isTemporary } from '../../../src/client/promises.ts'
+import { isTemporary } from '../../../src/client/calls/promises.ts'
 import { PermanentError, queue } from '../../../src/layers/queue/index.ts'
 import { simulate } from '../../../src/testing/index.ts'
 import { scaled, seeds } from '../../scale.ts'

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import { text } from '../../../src/client/codecs.ts'
-import { internalsOf } from '../../../src/client/internals.ts'
+import { internalsOf } from '../../../src/client/calls/internals.ts'
+import { text } from '../../../src/client/codecs/codecs.ts'
 import { PermanentError, type Queue, queue, schedule } from '../../../src/layers/queue/index.ts'
 import { type Simulation, simulate } from '../../../src/testing/index.ts'
 import { longTest } from '../../long-test.ts'

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { internalsOf } from '../../../src/client/calls/internals.ts'
 import type { KeyMesh } from '../../../src/client/index.ts'
-import { internalsOf } from '../../../src/client/internals.ts'
 import { queue } from '../../../src/layers/queue/index.ts'
 import { simulate } from '../../../src/testing/index.ts'
 import { longTest } from '../../long-test.ts'

@@ -1,6 +1,6 @@
 import { isDeepStrictEqual } from 'node:util'
+import { hasCode, isTemporary } from '../../../src/client/calls/promises.ts'
 import { hold, type KeyMesh, type Lock, type Runtime } from '../../../src/client/index.ts'
-import { hasCode, isTemporary } from '../../../src/client/promises.ts'
 import { type Job, queue } from '../../../src/layers/queue/index.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
 

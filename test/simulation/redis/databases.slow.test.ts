@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
-import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
+import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import type { KeyspaceStats } from '../../../src/interfaces/redis/executor/key-counts.ts'
 import type { ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { longTest } from '../../long-test.ts'

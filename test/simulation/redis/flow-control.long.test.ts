@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { OutputBudget } from '../../../src/base/platform/output-budget.ts'
 import { TurnAllowance } from '../../../src/base/platform/turn-allowance.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import type { CallOutcome } from '../../../src/client/routing/types.ts'
+import type { CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import {
   CLOSED_SOCKET,
   ConnectionOutput

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { CallOutcome } from '../../../src/client/routing/types.ts'
+import type { CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import { KEY, Sender, startSinglePartition } from '../harness/request-sender.ts'
 
 // Goal: a cancelled or expired request frees its resources and has no effect, unless it is already

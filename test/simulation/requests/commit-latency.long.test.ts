@@ -3,7 +3,7 @@ import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
 import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
 import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
-import type { CallOperation } from '../../../src/client/routing/types.ts'
+import type { CallOperation } from '../../../src/client/routing/calls/types.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 

@@ -6,7 +6,7 @@ import type {
   TransactionOutcome,
   TransactionStep
 } from '../../../src/client/operations/transactions/transaction-steps.ts'
-import type { CallOperation } from '../../../src/client/routing/types.ts'
+import type { CallOperation } from '../../../src/client/routing/calls/types.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'

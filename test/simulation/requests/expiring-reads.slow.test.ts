@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import type { KeyMesh, Tx } from '../../../src/client/api.ts'
+import type { KeyMesh, Tx } from '../../../src/client/api/api.ts'
 import { scaled } from '../../scale.ts'
 import { toArray } from '../../support/files/workload.ts'
 import {

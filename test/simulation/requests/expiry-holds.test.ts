@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { encodeCommand } from '../../../src/base/protocol/command.ts'
 import type { Priority } from '../../../src/base/protocol/lock-set.ts'
-import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
+import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import { startCluster } from '../../support/simulation/cluster.ts'
 
 // Goal: a commit gets a held key only if nobody has seen it expired, and no two holders deadlock.

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { KeyMeshError } from '../../../src/base/protocol/errors.ts'
-import type { KeyMesh } from '../../../src/client/api.ts'
+import type { KeyMesh } from '../../../src/client/api/api.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { scaled, seeds } from '../../scale.ts'

@@ -6,7 +6,7 @@ import { spanOfPrefix } from '../../../src/base/protocol/scan.ts'
 import type { CallContext } from '../../../src/client/operations/call-context.ts'
 import { runTransaction } from '../../../src/client/operations/transactions/transaction.ts'
 import type { TransactionStep } from '../../../src/client/operations/transactions/transaction-steps.ts'
-import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
+import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import {
   PARKED_BYTES_MAX,
   REQUEST_BOUNDS

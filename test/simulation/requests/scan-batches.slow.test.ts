@@ -8,8 +8,8 @@ import {
   type StreamQuery
 } from '../../../src/client/operations/scans/scan.ts'
 import { type MergedPage, scanPage } from '../../../src/client/operations/scans/scan-page.ts'
+import type { CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import type { RequestRouter } from '../../../src/client/routing/request-router.ts'
-import type { CallOutcome } from '../../../src/client/routing/types.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { awaitResult, fill, startCluster } from '../../support/simulation/cluster.ts'

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { KeyMesh } from '../../../src/client/api.ts'
+import type { KeyMesh } from '../../../src/client/api/api.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { IS_LONG } from '../../scale.ts'
 import { toArray } from '../../support/files/workload.ts'

@@ -8,7 +8,7 @@ import {
   type WatchItem,
   type WatchSpec
 } from '../../../src/client/operations/watches/watcher.ts'
-import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
+import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import type { NodeLimits } from '../../../src/core/runtime/limits.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'

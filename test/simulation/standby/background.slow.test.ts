@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { z } from 'zod'
-import type { KeyMesh } from '../../../src/client/api.ts'
+import type { KeyMesh } from '../../../src/client/api/api.ts'
 import { openFiles } from '../../../src/layers/files/files.ts'
 import { CHUNK_BYTES } from '../../../src/layers/files/layout.ts'
 import { FIRST_GROUP } from '../../../src/layers/moments/cluster.ts'

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
-import type { KeyMesh } from '../../../src/client/api.ts'
+import type { KeyMesh } from '../../../src/client/api/api.ts'
 import { MomentRestore } from '../../../src/layers/backup/moments/moment-restore.ts'
 import { Undo } from '../../../src/layers/backup/undo/undo.ts'
 import { readChain } from '../../../src/layers/backup-files/file-reader.ts'

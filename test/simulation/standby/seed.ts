@@ -1,6 +1,6 @@
 import type { Random } from '../../../src/base/platform/random.ts'
 import { isAheadOfDate } from '../../../src/base/protocol/successor-counter.ts'
-import { hasCode, isTemporary } from '../../../src/client/promises.ts'
+import { hasCode, isTemporary } from '../../../src/client/calls/promises.ts'
 import { shiftFieldExpiries } from '../../../src/interfaces/redis/engine/values/expiry-header.ts'
 import { type Cluster, FIRST_GROUP, sleep } from '../../../src/layers/moments/cluster.ts'
 import { highestCounter } from '../../../src/layers/moments/seals.ts'

@@ -1,6 +1,6 @@
 import type { Random } from '../../../src/base/platform/random.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import { hasCode, isTemporary } from '../../../src/client/promises.ts'
+import { hasCode, isTemporary } from '../../../src/client/calls/promises.ts'
 import type { Argv } from '../../../src/client/redis/reply.ts'
 import { call, sleep } from '../../../src/layers/moments/cluster.ts'
 import { pick } from '../../../src/testing/simulation/draws.ts'

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import type { KeyMesh } from '../../../src/client/api.ts'
+import type { KeyMesh } from '../../../src/client/api/api.ts'
 import { heldRowBytes } from '../../../src/testing/simulation/invariants/memory.ts'
 import {
   keyIn,

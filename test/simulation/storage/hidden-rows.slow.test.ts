@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
+import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import { dataKey } from '../../../src/core/state/rows/row-keys.ts'
 import { KEY_INDEX_PREFIX, prefixRange } from '../../../src/core/storage/layout/store-keys.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'

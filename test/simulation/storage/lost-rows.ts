@@ -5,7 +5,7 @@ import { type GroupId, groupOfPartition } from '../../../src/base/protocol/ids.t
 import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
 import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
 import type { WorkCheck } from '../../../src/base/protocol/transaction.ts'
-import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
+import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import { isSavedRow } from '../../../src/core/state/backup/rows.ts'
 import { isPageRow } from '../../../src/core/state/redis/pages.ts'
 import { DATA_PREFIX, isBlockKey, userKeyOf } from '../../../src/core/state/rows/row-keys.ts'

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../src/base/platform/random.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import type { KeyMesh } from '../../../src/client/api.ts'
+import type { KeyMesh } from '../../../src/client/api/api.ts'
 import type { LogReplica } from '../../../src/core/replication/log/log-replica.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'

@@ -2,7 +2,7 @@ import type { Random } from '../../../src/base/platform/random.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import { MEASURE_MS } from '../../../src/base/protocol/timing.ts'
-import type { CallOperation } from '../../../src/client/routing/types.ts'
+import type { CallOperation } from '../../../src/client/routing/calls/types.ts'
 import {
   ALL_STATES,
   groupOfStateKey,

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { z } from 'zod'
-import type { KeyMesh } from '../../../src/client/api.ts'
-import { refreshToken } from '../../../src/client/connection.ts'
+import type { KeyMesh } from '../../../src/client/api/api.ts'
+import { refreshToken } from '../../../src/client/watches/connection.ts'
 import {
   bindTables,
   defineTable,

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { z } from 'zod'
 import { ConflictError } from '../../../src/base/protocol/errors.ts'
-import { claimPrefix } from '../../../src/client/claim-prefix.ts'
+import { claimPrefix } from '../../../src/client/keys/claim-prefix.ts'
 import {
   defineTable,
   openTables,

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { z } from 'zod'
-import type { KeyMesh } from '../../../src/client/api.ts'
+import type { KeyMesh } from '../../../src/client/api/api.ts'
 import { checkTables } from '../../../src/layers/tables/check/check-tables.ts'
 import { defineTable, dropTable, openTables } from '../../../src/layers/tables/index.ts'
 import type { Simulation } from '../../../src/testing/api.ts'

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { z } from 'zod'
-import type { KeyMesh } from '../../../src/client/api.ts'
+import type { KeyMesh } from '../../../src/client/api/api.ts'
 import type { Descriptor } from '../../../src/layers/tables/catalogue.ts'
 import { defineTable, openTables } from '../../../src/layers/tables/index.ts'
 import type { Simulation } from '../../../src/testing/api.ts'

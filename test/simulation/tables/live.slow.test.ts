@@ -1,12 +1,12 @@
 import { expect, test } from 'vitest'
-import type { KeyMesh } from '../../../src/client/api.ts'
-import { internalsOf } from '../../../src/client/internals.ts'
+import type { KeyMesh } from '../../../src/client/api/api.ts'
+import { internalsOf } from '../../../src/client/calls/internals.ts'
 import type {
   CallKind,
   CallOperation,
   OnOutcome,
   RequestOptions
-} from '../../../src/client/routing/types.ts'
+} from '../../../src/client/routing/calls/types.ts'
 import { dropTable, liveQuery } from '../../../src/layers/tables/index.ts'
 import { seeds } from '../../scale.ts'
 import { restore, save } from '../../support/backup/stores-fixture.ts'

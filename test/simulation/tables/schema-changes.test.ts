@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { z } from 'zod'
-import type { KeyMesh } from '../../../src/client/api.ts'
+import type { KeyMesh } from '../../../src/client/api/api.ts'
 import { defineTable, InvalidRowError, openTables } from '../../../src/layers/tables/index.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 import { recount } from '../../support/tables/recount.ts'

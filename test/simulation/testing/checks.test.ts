@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import { msgpack } from '../../../src/client/msgpack.ts'
-import { partitionOf, placementHash } from '../../../src/client/placement.ts'
+import { msgpack } from '../../../src/client/codecs/msgpack.ts'
+import { partitionOf, placementHash } from '../../../src/client/keys/placement.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 
 const SMALL = { seed: 1, nodes: 1, partitions: 4 }

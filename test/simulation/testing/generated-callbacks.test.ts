@@ -1,7 +1,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import type { KeyMesh, Tx } from '../../../src/client/api.ts'
+import type { KeyMesh, Tx } from '../../../src/client/api/api.ts'
 import type { Simulation } from '../../../src/testing/api.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 import { scaled } from '../../scale.ts'

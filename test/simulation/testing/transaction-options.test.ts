@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { z } from 'zod'
-import type { KeyMesh, Tx } from '../../../src/client/api.ts'
+import type { KeyMesh, Tx } from '../../../src/client/api/api.ts'
 import { queue } from '../../../src/layers/queue/index.ts'
 import { defineTable, openTables, within } from '../../../src/layers/tables/index.ts'
 import { simulate } from '../../../src/testing/simulate.ts'

@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
 import { type Random, seededRandom } from '../../../src/base/platform/random.ts'
-import type { KeyMesh, Tx } from '../../../src/client/api.ts'
-import type { TxScanOptions } from '../../../src/client/key-api.ts'
-import { partitionOf } from '../../../src/client/placement.ts'
+import type { KeyMesh, Tx } from '../../../src/client/api/api.ts'
+import type { TxScanOptions } from '../../../src/client/api/key-api.ts'
+import { partitionOf } from '../../../src/client/keys/placement.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 import { scaled } from '../../scale.ts'
 

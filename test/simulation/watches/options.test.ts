@@ -1,10 +1,10 @@
 import { expect, test } from 'vitest'
 import type { ClusterMap } from '../../../src/base/protocol/cluster-map.ts'
+import type { Change } from '../../../src/client/api/watch-api.ts'
 import {
   type KeyHistoryOutcome,
   readKeyHistory
 } from '../../../src/client/operations/watches/key-history.ts'
-import type { Change } from '../../../src/client/watch-api.ts'
 import { awaitResult } from '../../support/simulation/cluster.ts'
 import { errorOf, ONE_NODE, runProgram } from '../../support/simulation/program.ts'
 import { HISTORY, HistoryFixture, keyOf, putOf } from './fixture.ts'

@@ -9,7 +9,7 @@ import {
   type MomentEntry,
   MomentReader
 } from '../../../src/client/operations/moments/moment-reader.ts'
-import type { CallOperation, OnOutcome } from '../../../src/client/routing/types.ts'
+import type { CallOperation, OnOutcome } from '../../../src/client/routing/calls/types.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { keyNameOf } from '../../../src/testing/simulation/invariants/transaction-parts.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'

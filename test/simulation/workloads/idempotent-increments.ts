@@ -1,6 +1,6 @@
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import type { Result } from '../../../src/base/protocol/result.ts'
-import type { CallOutcome } from '../../../src/client/routing/types.ts'
+import type { CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import { runIdempotent } from '../../../src/interfaces/http/idempotency.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'

@@ -1,7 +1,7 @@
 import type { Random } from '../../../src/base/platform/random.ts'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import type { LockOperation, LockResult, RenewalStatus } from '../../../src/base/protocol/lock.ts'
-import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
+import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { between, pick } from '../../../src/testing/simulation/draws.ts'
 import { UNIQUE_OWNER_PREFIX } from '../../../src/testing/simulation/invariants/locks.ts'

@@ -1,7 +1,7 @@
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type { LockOperation } from '../../../src/base/protocol/lock.ts'
 import type { Check } from '../../../src/base/protocol/transaction.ts'
-import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
+import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { Caller } from '../harness/callers.ts'
 import { keysAtBothEnds } from '../harness/operations.ts'

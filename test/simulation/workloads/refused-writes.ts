@@ -1,6 +1,6 @@
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { encodeCommand } from '../../../src/base/protocol/command.ts'
-import { groupOf } from '../../../src/client/routing/transaction-plan.ts'
+import { groupOf } from '../../../src/client/routing/calls/transaction-plan.ts'
 import type { ReplyContent } from '../../../src/core/replication/replies.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'

@@ -8,7 +8,6 @@ import {
   type ScanContext,
   ScanStream
 } from '../../../src/client/operations/scans/scan.ts'
-import { type GroupsQuery, pagesOfGroups } from '../../../src/client/routing/merged-scans.ts'
 import type {
   CallOf,
   CallOperation,
@@ -17,7 +16,8 @@ import type {
   MergedSet,
   OnOutcome,
   RequestOptions
-} from '../../../src/client/routing/types.ts'
+} from '../../../src/client/routing/calls/types.ts'
+import { type GroupsQuery, pagesOfGroups } from '../../../src/client/routing/merged-scans.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
 import { checkPage, checkScan, type SeenPage, spanText, textOf } from '../checkers/scans.ts'

@@ -1,5 +1,5 @@
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import type { CallOperation } from '../../../src/client/routing/types.ts'
+import type { CallOperation } from '../../../src/client/routing/calls/types.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { clientCaller, HttpCaller, withChecks } from '../harness/callers.ts'
 import { Workers, type Workload, type WorkloadDeps } from '../harness/workers.ts'

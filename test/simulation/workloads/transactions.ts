@@ -2,7 +2,11 @@ import type { Random } from '../../../src/base/platform/random.ts'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
 import type { Check } from '../../../src/base/protocol/transaction.ts'
-import type { CallOperation, CallOutcome, Decision } from '../../../src/client/routing/types.ts'
+import type {
+  CallOperation,
+  CallOutcome,
+  Decision
+} from '../../../src/client/routing/calls/types.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { Process } from '../../../src/testing/simulation/simulator.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'

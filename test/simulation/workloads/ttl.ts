@@ -1,5 +1,5 @@
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
+import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
 import { checkExpiry, type TtlKey, type TtlRead } from '../checkers/expiry.ts'

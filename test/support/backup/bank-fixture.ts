@@ -1,6 +1,6 @@
-import type { KeyMesh } from '../../../src/client/api.ts'
-import { hasCode, isTemporary } from '../../../src/client/promises.ts'
-import type { Snapshot } from '../../../src/client/snapshot-api.ts'
+import type { KeyMesh } from '../../../src/client/api/api.ts'
+import type { Snapshot } from '../../../src/client/api/snapshot-api.ts'
+import { hasCode, isTemporary } from '../../../src/client/calls/promises.ts'
 import { toArray } from '../files/workload.ts'
 
 export const BANK = 'account/'

@@ -1,10 +1,10 @@
-import type { KeyMesh } from '../../../src/client/api.ts'
-import { internalsOf } from '../../../src/client/internals.ts'
+import type { KeyMesh } from '../../../src/client/api/api.ts'
+import { internalsOf } from '../../../src/client/calls/internals.ts'
+import { toPromise } from '../../../src/client/calls/promises.ts'
 import {
   changeCluster,
   type PlacementStatusOutcome
 } from '../../../src/client/operations/cluster/cluster-admin.ts'
-import { toPromise } from '../../../src/client/promises.ts'
 
 export const HOUR_MS = 3_600_000
 

@@ -1,6 +1,6 @@
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import type { KeyMesh } from '../../../src/client/api.ts'
-import { bytes } from '../../../src/client/codecs.ts'
+import type { KeyMesh } from '../../../src/client/api/api.ts'
+import { bytes } from '../../../src/client/codecs/codecs.ts'
 import { writeBackupFile } from '../../../src/layers/backup-files/file-format.ts'
 import { IndexedBackup } from '../../../src/layers/loading/indexed-backup.ts'
 import { selectionOf } from '../../../src/layers/loading/selection.ts'

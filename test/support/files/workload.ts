@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { createHash } from 'node:crypto'
 import { KeyMeshError } from '../../../src/base/protocol/errors.ts'
-import type { KeyMesh } from '../../../src/client/api.ts'
+import type { KeyMesh } from '../../../src/client/api/api.ts'
 import type { Files, FilesOptions, StoredFile } from '../../../src/layers/files/api.ts'
 import { openFiles } from '../../../src/layers/files/files.ts'
 import {

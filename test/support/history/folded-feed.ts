@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { hash } from 'node:crypto'
-import type { KeyMesh } from '../../../src/client/api.ts'
-import type { ChangeBatch } from '../../../src/client/changes-api.ts'
-import type { Entry } from '../../../src/client/key-api.ts'
+import type { KeyMesh } from '../../../src/client/api/api.ts'
+import type { ChangeBatch } from '../../../src/client/api/changes-api.ts'
+import type { Entry } from '../../../src/client/api/key-api.ts'
 
 // This runs both in the simulator and on real processes.
 

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict'
-import type { KeyMesh } from '../../../src/client/api.ts'
+import type { KeyMesh } from '../../../src/client/api/api.ts'
 import { openFiles } from '../../../src/layers/files/files.ts'
 import { contentOf } from '../files/workload.ts'
 import { createBank, openBank, range, runStep, tolerate } from '../tables/bank.ts'

@@ -1,6 +1,6 @@
 import { Aedes, type AedesOptions } from 'aedes'
 import { expect } from 'vitest'
-import type { KeyMesh, Runtime } from '../../../src/client/api.ts'
+import type { KeyMesh, Runtime } from '../../../src/client/api/api.ts'
 import { emitter, persistence } from '../../../src/layers/aedes/index.ts'
 import { Device } from './device.ts'
 

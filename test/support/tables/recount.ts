@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { Buffer } from 'node:buffer'
-import type { KeyMesh } from '../../../src/client/api.ts'
-import { bytes } from '../../../src/client/codecs.ts'
-import { encodeTuple } from '../../../src/client/tuple.ts'
+import type { KeyMesh } from '../../../src/client/api/api.ts'
+import { bytes } from '../../../src/client/codecs/codecs.ts'
+import { encodeTuple } from '../../../src/client/codecs/tuple.ts'
 import { type Descriptor, type Index, readCatalogue } from '../../../src/layers/tables/catalogue.ts'
 import { ROW_CODEC, type Row } from '../../../src/layers/tables/row.ts'
 

@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import type { Tx } from '../../../src/client/api.ts'
-import { bytes, text } from '../../../src/client/codecs.ts'
-import { msgpack } from '../../../src/client/msgpack.ts'
+import type { Tx } from '../../../src/client/api/api.ts'
+import { bytes, text } from '../../../src/client/codecs/codecs.ts'
+import { msgpack } from '../../../src/client/codecs/msgpack.ts'
 import { open } from './open-model.ts'
 
 const CODECS = { numbers: msgpack<number>() }

@@ -1,8 +1,8 @@
 import { setImmediate } from 'node:timers/promises'
 import { expect, test } from 'vitest'
-import type { KeyMesh } from '../../../src/client/api.ts'
-import { bytes, json, text } from '../../../src/client/codecs.ts'
-import type { Codec } from '../../../src/client/key-api.ts'
+import type { KeyMesh } from '../../../src/client/api/api.ts'
+import type { Codec } from '../../../src/client/api/key-api.ts'
+import { bytes, json, text } from '../../../src/client/codecs/codecs.ts'
 import { backendOf, openKeyMesh } from '../../../src/client/keymesh.ts'
 import { OneNode } from './one-node.ts'
 

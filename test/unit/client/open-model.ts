@@ -1,5 +1,5 @@
 import { failure } from '../../../src/base/protocol/errors.ts'
-import type { KeyMesh } from '../../../src/client/api.ts'
+import type { KeyMesh } from '../../../src/client/api/api.ts'
 import { openKeyMesh } from '../../../src/client/keymesh.ts'
 import { createCallContext } from '../../../src/client/operations/call-context.ts'
 import { ModelStore } from './model-store.ts'

@@ -1,6 +1,6 @@
 import { backendOf } from '../../../client/keymesh.ts'
+import { parseTypedTime } from '../../../client/keys/typed-time.ts'
 import type { At } from '../../../client/operations/moments/moment-cursor.ts'
-import { parseTypedTime } from '../../../client/typed-time.ts'
 import { shiftFieldExpiries } from '../../../interfaces/redis/engine/values/expiry-header.ts'
 import { Archive } from '../../../layers/archive/archive.ts'
 import { listArchive } from '../../../layers/archive/chain.ts'

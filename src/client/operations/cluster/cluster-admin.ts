@@ -2,7 +2,7 @@ import type { Cancel } from '../../../base/platform/clock.ts'
 import type { OperatorChange, PlacementStatus } from '../../../base/protocol/cluster-operation.ts'
 import { type Code, type Failure, failure } from '../../../base/protocol/errors.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
-import type { RequestOptions } from '../../routing/types.ts'
+import type { RequestOptions } from '../../routing/calls/types.ts'
 import { type AdminContext, awaitHistorySettings } from './history-status.ts'
 
 const STATUS_UNKNOWN = markRepeatable(

@@ -9,8 +9,8 @@ import {
 import { CODES, type Failure, failure } from '../../../base/protocol/errors.ts'
 import { type HealthReport, NO_PROBLEMS } from '../../../base/protocol/health/report.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
+import type { CallOutcome } from '../../routing/calls/types.ts'
 import type { RequestRouter } from '../../routing/request-router.ts'
-import type { CallOutcome } from '../../routing/types.ts'
 
 /** A node that does not answer within this time, plus the client's round trips, is unreachable. */
 const ANSWER_MS = 2_000

@@ -1,7 +1,7 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { type Failure, failure } from '../../../base/protocol/errors.ts'
 import { type GroupId, groupOfPartition } from '../../../base/protocol/ids.ts'
-import type { CallKind, CallOf, CallOutcome } from '../../routing/types.ts'
+import type { CallKind, CallOf, CallOutcome } from '../../routing/calls/types.ts'
 import type { CallContext } from '../call-context.ts'
 
 interface Failed {

@@ -22,7 +22,7 @@ import {
   type ScanPage,
   type ScanRequest
 } from '../../../base/protocol/scan.ts'
-import type { CallOf, CallOutcome } from '../../routing/types.ts'
+import type { CallOf, CallOutcome } from '../../routing/calls/types.ts'
 import { type ScanContext, ScanStream, type StreamQuery } from '../scans/scan.ts'
 import { allGroups, callAll, cancellable } from './call-all.ts'
 import type { BackupContext, Moment } from './cut.ts'

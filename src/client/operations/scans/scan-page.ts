@@ -4,7 +4,7 @@ import { type Failure, failure } from '../../../base/protocol/errors.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { SCAN_ENTRIES_MAX } from '../../../base/protocol/limits.ts'
 import type { KeySpan, ScanEntry } from '../../../base/protocol/scan.ts'
-import type { CallResults, ScannedGroup } from '../../routing/types.ts'
+import type { CallResults, ScannedGroup } from '../../routing/calls/types.ts'
 import {
   boundOf,
   MERGED_LIMIT_MAX,

@@ -13,9 +13,7 @@ import {
   type ScanEntry,
   type ScanPage
 } from '../../../base/protocol/scan.ts'
-import { SCAN_LANE } from '../../routing/lanes.ts'
-import { groupsOutside } from '../../routing/merged-scans.ts'
-import type { RequestRouter } from '../../routing/request-router.ts'
+import { SCAN_LANE } from '../../routing/calls/lanes.ts'
 import type {
   CallOf,
   CallResults,
@@ -24,7 +22,9 @@ import type {
   ObservedGroup,
   OnOutcome,
   RequestOptions
-} from '../../routing/types.ts'
+} from '../../routing/calls/types.ts'
+import { groupsOutside } from '../../routing/merged-scans.ts'
+import type { RequestRouter } from '../../routing/request-router.ts'
 import type { CallContext } from '../call-context.ts'
 
 /** The buffer size for all groups together. Pages in flight can double the memory use. */

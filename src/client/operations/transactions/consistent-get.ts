@@ -8,14 +8,14 @@ import { logOf, placementOf } from '../../../base/protocol/log-placement.ts'
 import type { ReadRecord } from '../../../base/protocol/read.ts'
 import type { Consistency } from '../../../base/protocol/request.ts'
 import type { TransactionRef } from '../../../base/protocol/transaction.ts'
-import { groupOf } from '../../routing/transaction-plan.ts'
+import { groupOf } from '../../routing/calls/transaction-plan.ts'
 import type {
   CallFailure,
   CallOutcome,
   ObservedGroup,
   RequestOptions,
   Transacted
-} from '../../routing/types.ts'
+} from '../../routing/calls/types.ts'
 import type { CallContext } from '../call-context.ts'
 import type { KeyModes } from './key-queues.ts'
 import { type OnReady, TransactionRetries } from './transaction-retries.ts'

@@ -1,6 +1,6 @@
 import type { DataOperation } from '../../../base/protocol/key-operation.ts'
-import { groupOf } from '../../routing/transaction-plan.ts'
-import type { CallOutcome } from '../../routing/types.ts'
+import { groupOf } from '../../routing/calls/transaction-plan.ts'
+import type { CallOutcome } from '../../routing/calls/types.ts'
 import type { CallContext } from '../call-context.ts'
 import type { QueueSlot } from './key-queues.ts'
 import { nameOfKey } from './transaction-steps.ts'

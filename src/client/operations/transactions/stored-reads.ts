@@ -9,7 +9,7 @@ import {
 import { type RefusedIncrement, refusedIncrement } from '../../../base/protocol/out-of-bounds.ts'
 import type { ReadRecord } from '../../../base/protocol/read.ts'
 import { readOutOfBounds, writeOutOfBounds } from '../../../base/protocol/result.ts'
-import type { ObservedGroup } from '../../routing/types.ts'
+import type { ObservedGroup } from '../../routing/calls/types.ts'
 import { groupsOf } from './consistent-get.ts'
 import {
   distinct,

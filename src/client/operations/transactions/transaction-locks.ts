@@ -10,8 +10,8 @@ import {
   type Priority
 } from '../../../base/protocol/lock-set.ts'
 import type { KeySpan } from '../../../base/protocol/scan.ts'
-import { groupOf } from '../../routing/transaction-plan.ts'
-import type { CallOutcome, ObservedGroup } from '../../routing/types.ts'
+import { groupOf } from '../../routing/calls/transaction-plan.ts'
+import type { CallOutcome, ObservedGroup } from '../../routing/calls/types.ts'
 import type { CallContext } from '../call-context.ts'
 import type { KeyModes, LockMode } from './key-queues.ts'
 import { nameOfKey } from './transaction-steps.ts'

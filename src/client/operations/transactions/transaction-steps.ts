@@ -10,7 +10,7 @@ import { TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX } from '../../../base
 import type { ReadRecord } from '../../../base/protocol/read.ts'
 import type { KeyResult } from '../../../base/protocol/result.ts'
 import type { Check, KeyCheck, TransactionRef } from '../../../base/protocol/transaction.ts'
-import type { ObservedGroup } from '../../routing/types.ts'
+import type { ObservedGroup } from '../../routing/calls/types.ts'
 import type { KeyModes, LockMode } from './key-queues.ts'
 
 /**

@@ -19,14 +19,14 @@ import type {
   StoredTransactionResult
 } from '../../../base/protocol/result.ts'
 import type { Check, LockCheck, TransactionRef, Work } from '../../../base/protocol/transaction.ts'
-import { groupOf } from '../../routing/transaction-plan.ts'
+import { groupOf } from '../../routing/calls/transaction-plan.ts'
 import type {
   AbortCause,
   CallOutcome,
   ObservedGroup,
   RequestOptions,
   Stored
-} from '../../routing/types.ts'
+} from '../../routing/calls/types.ts'
 import type { CallContext } from '../call-context.ts'
 import {
   groupsOf,

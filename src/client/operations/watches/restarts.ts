@@ -1,6 +1,6 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { CODES, type Failure } from '../../../base/protocol/errors.ts'
-import { type BackOffPolicy, backOff } from '../../routing/retry.ts'
+import { type BackOffPolicy, backOff } from '../../routing/calls/retry.ts'
 import type { WatchContext } from './watch-context.ts'
 import { PROGRESS_MS } from './watcher.ts'
 

@@ -6,7 +6,7 @@ import {
   SHORT_HOLD_MS,
   type WatchQuery
 } from '../../../base/protocol/watch.ts'
-import type { CallOutcome } from '../../routing/types.ts'
+import type { CallOutcome } from '../../routing/calls/types.ts'
 import type { CallContext } from '../call-context.ts'
 
 /** A node may hold an idle poll for `holdMs`; the poll times out `graceMs` later. */

@@ -3,7 +3,7 @@ import { Rounds } from '../../../base/platform/rounds.ts'
 import { TurnLimiter } from '../../../base/platform/turn-limiter.ts'
 import { type Failure, failure } from '../../../base/protocol/errors.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
-import type { CallOutcome } from '../../routing/types.ts'
+import type { CallOutcome } from '../../routing/calls/types.ts'
 import type { CallContext } from '../call-context.ts'
 
 const READS_IN_FLIGHT_MAX = 64

@@ -12,10 +12,14 @@ import type { Request } from '../../../base/protocol/request.ts'
 import { REQUESTS } from '../../../base/protocol/request.ts'
 import { isScanOfMany } from '../../../base/protocol/scan-batch.ts'
 import { RECENT_MS } from '../../../base/protocol/timing.ts'
-import type { LoadClass } from '../../../client/routing/call.ts'
-import { CALLS } from '../../../client/routing/call-kinds.ts'
+import type { LoadClass } from '../../../client/routing/calls/call.ts'
+import { CALLS } from '../../../client/routing/calls/call-kinds.ts'
+import type {
+  CallOperation,
+  CallOutcome,
+  RequestOptions
+} from '../../../client/routing/calls/types.ts'
 import type { RequestRouter } from '../../../client/routing/request-router.ts'
-import type { CallOperation, CallOutcome, RequestOptions } from '../../../client/routing/types.ts'
 import type { Caller } from '../../cluster/links/peer-links.ts'
 import type { NodeReplicas } from '../../replication/node-replicas.ts'
 import { WORK } from './partition-work.ts'

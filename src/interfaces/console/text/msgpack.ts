@@ -1,5 +1,5 @@
 import { Malformed } from '../../../base/protocol/bytes.ts'
-import { decodeMsgpack } from '../../../client/msgpack-decoder.ts'
+import { decodeMsgpack } from '../../../client/codecs/msgpack-decoder.ts'
 import { type ByteString, encodeText, fromArray, toArray } from './bytes.ts'
 
 /** Converts MessagePack to JSON for display. Returns undefined if the bytes are not MessagePack. */

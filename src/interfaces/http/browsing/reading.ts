@@ -1,5 +1,5 @@
 import { errorOf } from '../../../base/protocol/errors.ts'
-import type { KeyMesh } from '../../../client/api.ts'
+import type { KeyMesh } from '../../../client/api/api.ts'
 import { KeyLayout } from '../../../client/redis/key-layout.ts'
 import { readSettings, type SettingsOutcome } from '../../../client/redis/settings.ts'
 import type { Backend } from '../../backend/backend.ts'

@@ -2,8 +2,8 @@ import { Buffer } from 'node:buffer'
 import { utf8Text } from '../../../base/protocol/bytes.ts'
 import { errorOf, failure } from '../../../base/protocol/errors.ts'
 import type { TableList } from '../../../base/protocol/inspection/api.ts'
-import { isClaimed, MARKER, markerOf } from '../../../client/claim-prefix.ts'
-import { bytes } from '../../../client/codecs.ts'
+import { bytes } from '../../../client/codecs/codecs.ts'
+import { isClaimed, MARKER, markerOf } from '../../../client/keys/claim-prefix.ts'
 import {
   indexNamed,
   LAYOUT,

@@ -1,7 +1,7 @@
 import type { ServerResponse } from 'node:http'
 import { LruMap } from '../../../base/platform/lru-map.ts'
 import { errorOf } from '../../../base/protocol/errors.ts'
-import type { KeyMesh } from '../../../client/api.ts'
+import type { KeyMesh } from '../../../client/api/api.ts'
 import { REQUEST_TIMEOUT_MS, Store, StoreState } from '../../../layers/files/store.ts'
 import { DISCONNECTED, type RequestInput } from '../request-input.ts'
 

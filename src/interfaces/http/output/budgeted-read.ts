@@ -1,7 +1,7 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { realClock, realTimers } from '../../../base/platform/system.ts'
 import { type Failure, failure } from '../../../base/protocol/errors.ts'
-import type { MayHold } from '../../../client/routing/types.ts'
+import type { MayHold } from '../../../client/routing/calls/types.ts'
 import { type OutputTarget, ResponseOutput } from './response-output.ts'
 
 /** Smaller results are not counted: they take less memory than their requests. */

@@ -3,7 +3,7 @@ import { TurnLimiter } from '../../../base/platform/turn-limiter.ts'
 import { hex } from '../../../base/protocol/ids.ts'
 import type { WatchPage } from '../../../base/protocol/watch.ts'
 import type { PollSender } from '../../../client/operations/watches/watch-polls.ts'
-import type { CallOutcome } from '../../../client/routing/types.ts'
+import type { CallOutcome } from '../../../client/routing/calls/types.ts'
 
 /** The polls of one range and node that others can join. Watches that lag make further ones. */
 const SHARED_PER_RANGE_MAX = 4

@@ -9,7 +9,7 @@ import type {
   FencedChange,
   FencedOutcome
 } from '../../../client/operations/transactions/fenced-write.ts'
-import type { CallOf, CallOutcome, ObservedGroup } from '../../../client/routing/types.ts'
+import type { CallOf, CallOutcome, ObservedGroup } from '../../../client/routing/calls/types.ts'
 import type { Backend } from '../../backend/backend.ts'
 import { API } from '../api/table.ts'
 import { digestOf, type IdempotencyKey, runIdempotent } from '../idempotency.ts'

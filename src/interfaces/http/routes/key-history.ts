@@ -7,7 +7,7 @@ import {
   readKeyHistory
 } from '../../../client/operations/watches/key-history.ts'
 import type { PollSender } from '../../../client/operations/watches/watch-polls.ts'
-import type { MayHold } from '../../../client/routing/types.ts'
+import type { MayHold } from '../../../client/routing/calls/types.ts'
 import { type Backend, NO_MAP } from '../../backend/backend.ts'
 import { contextOf } from '../../backend/client.ts'
 import { API } from '../api/table.ts'

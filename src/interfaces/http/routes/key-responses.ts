@@ -6,7 +6,7 @@ import { outOfBounds, refusedIncrement } from '../../../base/protocol/out-of-bou
 import type { ReadRecord } from '../../../base/protocol/read.ts'
 import type { KeyResult } from '../../../base/protocol/result.ts'
 import { notRunFailure } from '../../../client/operations/transactions/transaction.ts'
-import type { CallOutcome } from '../../../client/routing/types.ts'
+import type { CallOutcome } from '../../../client/routing/calls/types.ts'
 import { conflict, failureResponse, type ResponseParts, revisionHeaders } from '../response.ts'
 
 const NO_SUCH_KEY = failure('not_found', 'the key does not exist')

@@ -6,10 +6,14 @@ import { CODES, type Failure, failure } from '../../../base/protocol/errors.ts'
 import type { IdempotentRequest } from '../../../base/protocol/idempotency.ts'
 import { LOCK_OWNER_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import type { LockResult, Renewal } from '../../../base/protocol/lock.ts'
-import { LOCK_TTL_MS_DEFAULT, LOCK_WAIT_MS_DEFAULT, lockStatusOf } from '../../../client/locks.ts'
+import {
+  LOCK_TTL_MS_DEFAULT,
+  LOCK_WAIT_MS_DEFAULT,
+  lockStatusOf
+} from '../../../client/locks/locks.ts'
 import { releaseGrant } from '../../../client/operations/locks/lock-acquire.ts'
 import type { Grant, LockOutcome, LockSpec } from '../../../client/operations/locks/lock-renewal.ts'
-import type { CallOutcome, RequestOptions } from '../../../client/routing/types.ts'
+import type { CallOutcome, RequestOptions } from '../../../client/routing/calls/types.ts'
 import type { Backend } from '../../backend/backend.ts'
 import type { BackendOf } from '../access/http-access.ts'
 import { API } from '../api/table.ts'

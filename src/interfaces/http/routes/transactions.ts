@@ -8,7 +8,7 @@ import {
   type TransactionRef
 } from '../../../base/protocol/transaction.ts'
 import type { TransactionOutcome } from '../../../client/operations/transactions/transaction-steps.ts'
-import type { CallOutcome, MayHold, ObservedGroup } from '../../../client/routing/types.ts'
+import type { CallOutcome, MayHold, ObservedGroup } from '../../../client/routing/calls/types.ts'
 import type { BackendOf } from '../access/http-access.ts'
 import { API } from '../api/table.ts'
 import { BadRequest, quoteValue } from '../bad-request.ts'

@@ -1,6 +1,6 @@
 import { type Failure, KeyMeshError } from '../../../base/protocol/errors.ts'
+import { resolveTypedTime } from '../../../client/keys/typed-time.ts'
 import type { At } from '../../../client/operations/moments/moment-cursor.ts'
-import { resolveTypedTime } from '../../../client/typed-time.ts'
 import { type Backend, NO_MAP, type Source } from '../../backend/backend.ts'
 import { contextOf } from '../../backend/client.ts'
 import { BadRequest } from '../bad-request.ts'

@@ -10,11 +10,11 @@ import {
 } from '../../../base/protocol/ids.ts'
 import type { KeyLocation, MovePlan } from '../../../base/protocol/inspection/api.ts'
 import { MOVE_RATE_AUTO } from '../../../base/protocol/limits.ts'
+import { toPromise } from '../../../client/calls/promises.ts'
 import {
   fetchPlacementStatus,
   type PlacementStatusOutcome
 } from '../../../client/operations/cluster/cluster-admin.ts'
-import { toPromise } from '../../../client/promises.ts'
 import { computePlan, copiesOf } from '../../../core/placement/status/preview.ts'
 import { readSizes } from './figures.ts'
 import type { Survey } from './survey.ts'

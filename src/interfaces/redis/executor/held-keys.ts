@@ -2,7 +2,7 @@ import type { Timers } from '../../../base/platform/clock.ts'
 import type { Random } from '../../../base/platform/random.ts'
 import type { Failure } from '../../../base/protocol/errors.ts'
 import type { ByteString } from '../../../client/redis/reply.ts'
-import { type BackOffPolicy, backOff } from '../../../client/routing/retry.ts'
+import { type BackOffPolicy, backOff } from '../../../client/routing/calls/retry.ts'
 
 const BACK_OFF: BackOffPolicy = { firstMs: 1, maxMs: 64, jitter: 'full' }
 /** Later calls begin another wait, so that each has most of its timeout. */

@@ -3,7 +3,7 @@ import { toByteString, toBytes } from '../../../client/redis/byte-string.ts'
 import type { Lookups } from '../../../client/redis/call.ts'
 import { type Call, completed } from '../../../client/redis/call.ts'
 import { type Argv, OK } from '../../../client/redis/reply.ts'
-import type { CallOperation } from '../../../client/routing/types.ts'
+import type { CallOperation } from '../../../client/routing/calls/types.ts'
 import type { ExecutorDeps } from './deps.ts'
 import { CALL_OPTIONS, failureReply, type Run } from './partition-client.ts'
 

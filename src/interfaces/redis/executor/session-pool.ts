@@ -3,7 +3,7 @@ import type { GroupId } from '../../../base/protocol/ids.ts'
 import { hex } from '../../../base/protocol/ids.ts'
 import type { CommandId } from '../../../client/redis/messages.ts'
 import { ORIGIN_DIGITS } from '../../../client/redis/messages.ts'
-import { Session } from '../../../client/routing/session.ts'
+import { Session } from '../../../client/routing/calls/session.ts'
 
 const SESSIONS_MAX = 128
 

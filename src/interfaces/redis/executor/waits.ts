@@ -4,9 +4,13 @@ import type { GroupId } from '../../../base/protocol/ids.ts'
 import { type Call, completed, type Outcome, type Waiting } from '../../../client/redis/call.ts'
 import { decodeOutcomes, encodeQuery, type Query } from '../../../client/redis/messages.ts'
 import { decodeAnswer } from '../../../client/redis/remote-call.ts'
-import { unknownOutcome } from '../../../client/routing/call.ts'
-import { OVERLOADED_TIMEOUTS_MAX } from '../../../client/routing/retry.ts'
-import type { CallFailure, CallOutcome, OutcomeWaiter } from '../../../client/routing/types.ts'
+import { unknownOutcome } from '../../../client/routing/calls/call.ts'
+import { OVERLOADED_TIMEOUTS_MAX } from '../../../client/routing/calls/retry.ts'
+import type {
+  CallFailure,
+  CallOutcome,
+  OutcomeWaiter
+} from '../../../client/routing/calls/types.ts'
 import type { ExecutorDeps } from './deps.ts'
 import { CALL_OPTIONS, failureReply, groupBy, isTemporary } from './partition-client.ts'
 import type { Lease } from './session-pool.ts'

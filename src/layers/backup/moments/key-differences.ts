@@ -7,7 +7,7 @@ import {
   type ScanEntry,
   spanOfPrefix
 } from '../../../base/protocol/scan.ts'
-import { MARKER } from '../../../client/claim-prefix.ts'
+import { MARKER } from '../../../client/keys/claim-prefix.ts'
 import { mapConcurrently } from '../../files/window.ts'
 import { rename, type Selection } from '../../loading/selection.ts'
 import type { LocatedStore } from '../../loading/stores/locate.ts'

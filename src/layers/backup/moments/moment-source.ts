@@ -1,5 +1,5 @@
 import { type KeySpan, spanOfPrefix } from '../../../base/protocol/scan.ts'
-import { groupsOf } from '../../../client/arguments.ts'
+import { groupsOf } from '../../../client/calls/arguments.ts'
 import type { BackupContext, Moment } from '../../../client/operations/moments/cut.ts'
 import { MomentReader } from '../../../client/operations/moments/moment-reader.ts'
 import type { ScanStream } from '../../../client/operations/scans/scan.ts'

@@ -7,11 +7,11 @@ import {
 import type { Failure } from '../../../base/protocol/errors.ts'
 import { errorOf, failure } from '../../../base/protocol/errors.ts'
 import { type GroupId, hex } from '../../../base/protocol/ids.ts'
+import { toPromise } from '../../../client/calls/promises.ts'
+import { runtimeOf } from '../../../client/calls/runtime.ts'
 import { type CallContext, createCallContext } from '../../../client/operations/call-context.ts'
 import { allGroups, cancellable } from '../../../client/operations/moments/call-all.ts'
-import { toPromise } from '../../../client/promises.ts'
-import type { CallOperation, CallOutcome } from '../../../client/routing/types.ts'
-import { runtimeOf } from '../../../client/runtime.ts'
+import type { CallOperation, CallOutcome } from '../../../client/routing/calls/types.ts'
 
 export interface BarrierOptions {
   readonly partitions: number

@@ -1,4 +1,4 @@
-import { type LayerLayout, markerOf } from '../../../client/claim-prefix.ts'
+import { type LayerLayout, markerOf } from '../../../client/keys/claim-prefix.ts'
 import { LAYOUT as MQTT_LAYOUT } from '../../aedes/layout.ts'
 import { BUCKETS, CHUNKS, FILES, LAYOUT as FILES_LAYOUT } from '../../files/layout.ts'
 import { LAYOUT as TABLES_LAYOUT } from '../../tables/catalogue.ts'

@@ -1,13 +1,13 @@
 import { errorCode } from '../../../base/platform/errors.ts'
 import { concatBytes, startsWith, utf8, utf8Text } from '../../../base/protocol/bytes.ts'
-import type { KeyMesh } from '../../../client/api.ts'
+import type { KeyMesh } from '../../../client/api/api.ts'
+import type { CallOptions } from '../../../client/api/key-api.ts'
 import {
   gapsOf,
   MARKER,
   PREFIX_LENGTH_MAX,
   possiblePrefixes
-} from '../../../client/claim-prefix.ts'
-import type { CallOptions } from '../../../client/key-api.ts'
+} from '../../../client/keys/claim-prefix.ts'
 import { toByteString, toBytes } from '../../../client/redis/byte-string.ts'
 import { refusal } from '../../moments/cluster.ts'
 import { quoteKey, type Selection } from '../selection.ts'

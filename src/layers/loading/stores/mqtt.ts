@@ -1,6 +1,6 @@
 import { equalBytes, utf8, utf8Text } from '../../../base/protocol/bytes.ts'
-import type { KeyMesh, Op } from '../../../client/api.ts'
-import { MARKER } from '../../../client/claim-prefix.ts'
+import type { KeyMesh, Op } from '../../../client/api/api.ts'
+import { MARKER } from '../../../client/keys/claim-prefix.ts'
 import { bookmarkOf, MESSAGES, RETAINED, STARTS, SUBSCRIPTIONS, WILLS } from '../../aedes/layout.ts'
 import { batched, itemsOf, mergeByKey } from '../../moments/merge.ts'
 import type { Put } from '../restore-source.ts'

@@ -1,7 +1,7 @@
 import { clusterTimeOf } from '../../../base/protocol/dates.ts'
-import type { KeyMesh } from '../../../client/api.ts'
-import { internalsOf } from '../../../client/internals.ts'
-import type { CallOptions } from '../../../client/key-api.ts'
+import type { KeyMesh } from '../../../client/api/api.ts'
+import type { CallOptions } from '../../../client/api/key-api.ts'
+import { internalsOf } from '../../../client/calls/internals.ts'
 import type { RestoreSource } from '../restore-source.ts'
 
 // A store is the prefix of a layer: files, tables or MQTT. Its invariants span several keys, so its

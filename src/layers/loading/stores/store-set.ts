@@ -1,5 +1,5 @@
 import { equalBytes, startsWith, utf8 } from '../../../base/protocol/bytes.ts'
-import { MARKER } from '../../../client/claim-prefix.ts'
+import { MARKER } from '../../../client/keys/claim-prefix.ts'
 import type { LocatedStore } from './locate.ts'
 import type { Counts, StoreContext, StoreRestore } from './store-restore.ts'
 

@@ -1,8 +1,8 @@
 import { concatBytes, equalBytes } from '../../../base/protocol/bytes.ts'
 import { KeyMeshError } from '../../../base/protocol/errors.ts'
-import type { Entry } from '../../../client/key-api.ts'
+import type { Entry } from '../../../client/api/key-api.ts'
+import { splitTuple } from '../../../client/codecs/tuple.ts'
 import { nameOfKey } from '../../../client/operations/transactions/transaction-steps.ts'
-import { splitTuple } from '../../../client/tuple.ts'
 import type { Descriptor, Index } from '../catalogue.ts'
 import {
   type Address,

@@ -1,5 +1,5 @@
 import { utf8, utf8Text } from '../../../base/protocol/bytes.ts'
-import type { Entry } from '../../../client/key-api.ts'
+import type { Entry } from '../../../client/api/key-api.ts'
 import { DESCRIPTOR_CODEC, descriptorKey, isDescriptor, SHARED_PREFIX } from '../catalogue.ts'
 import { Layout } from '../layout.ts'
 import type { Reader } from '../reader.ts'

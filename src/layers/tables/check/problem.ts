@@ -1,4 +1,4 @@
-import type { Key } from '../../../client/key-api.ts'
+import type { Key } from '../../../client/api/key-api.ts'
 
 /** A repair never changes a row. It corrects only what can be derived from the rows. */
 export const REPAIRABLE_KINDS = [

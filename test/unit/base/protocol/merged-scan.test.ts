@@ -9,9 +9,9 @@ import {
   type MergedPage
 } from '../../../../src/base/protocol/merged-scan.ts'
 import type { Reply } from '../../../../src/base/protocol/request.ts'
-import type { Call, GroupRoute } from '../../../../src/client/routing/call.ts'
-import { readMergedScan } from '../../../../src/client/routing/reply.ts'
-import { groupOf } from '../../../../src/client/routing/transaction-plan.ts'
+import type { Call, GroupRoute } from '../../../../src/client/routing/calls/call.ts'
+import { readMergedScan } from '../../../../src/client/routing/calls/reply.ts'
+import { groupOf } from '../../../../src/client/routing/calls/transaction-plan.ts'
 
 const PARTITIONS = 4
 const limits = { entriesMax: 10, bytesMax: 1_000 }

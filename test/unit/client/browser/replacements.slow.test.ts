@@ -5,7 +5,7 @@ import { hash64 } from '../../../../src/base/protocol/partitioning.ts'
 import { xxh64 } from '../../../../src/base/protocol/xxh64.ts'
 import { sliceToByteString, toBytes } from '../../../../src/client/browser/byte-string.ts'
 import { Packr, RESERVE_START_SPACE } from '../../../../src/client/browser/msgpack-writer.ts'
-import { msgpack } from '../../../../src/client/msgpack.ts'
+import { msgpack } from '../../../../src/client/codecs/msgpack.ts'
 
 test('a browser hashes keys as the nodes do', () => {
   fc.assert(

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../src/base/protocol/bytes.ts'
 import type { NodeId } from '../../../../src/base/protocol/ids.ts'
-import { localRejection } from '../../../../src/client/routing/call.ts'
+import { localRejection } from '../../../../src/client/routing/calls/call.ts'
 import { OneNode } from '../one-node.ts'
 import type { ModelCluster } from './model-cluster.ts'
 import { groupOf, others, warmCluster } from './warm.ts'

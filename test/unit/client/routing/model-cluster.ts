@@ -21,14 +21,14 @@ import {
 } from '../../../../src/base/protocol/request.ts'
 import { writeResult } from '../../../../src/base/protocol/result.ts'
 import type { Link, TransportHandlers } from '../../../../src/base/transport/transport.ts'
-import { RequestRouter } from '../../../../src/client/routing/request-router.ts'
 import type {
   CallOperation,
   CallOutcome,
   RequestOptions,
   RouterOptions,
   RouterTransport
-} from '../../../../src/client/routing/types.ts'
+} from '../../../../src/client/routing/calls/types.ts'
+import { RequestRouter } from '../../../../src/client/routing/request-router.ts'
 import { type Process, Simulator } from '../../../../src/testing/simulation/simulator.ts'
 import { NOTHING_KNOWN, SETTINGS } from '../../../support/state/cluster-maps.ts'
 import { ModelGroup } from './model-group.ts'

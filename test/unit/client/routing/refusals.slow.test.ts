@@ -8,7 +8,7 @@ import {
 import { countRange } from '../../../../src/client/operations/scans/count-range.ts'
 import { deleteRange } from '../../../../src/client/operations/scans/delete-range.ts'
 import { runTransaction } from '../../../../src/client/operations/transactions/transaction.ts'
-import type { CallOutcome } from '../../../../src/client/routing/types.ts'
+import type { CallOutcome } from '../../../../src/client/routing/calls/types.ts'
 import { type ModelCluster, NODES } from './model-cluster.ts'
 import { warmCluster } from './warm.ts'
 

@@ -3,7 +3,7 @@ import { expect, test } from 'vitest'
 import { decodeCommand } from '../../../../src/base/protocol/command.ts'
 import { hex } from '../../../../src/base/protocol/ids.ts'
 import type { Request } from '../../../../src/base/protocol/request.ts'
-import type { Decision } from '../../../../src/client/routing/types.ts'
+import type { Decision } from '../../../../src/client/routing/calls/types.ts'
 import { scaled } from '../../../scale.ts'
 import { type Faults, ModelCluster, NO_FAULTS, NODES } from './model-cluster.ts'
 

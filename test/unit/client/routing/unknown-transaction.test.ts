@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../src/base/protocol/bytes.ts'
 import { decodeCommand } from '../../../../src/base/protocol/command.ts'
-import type { CallOperation, CallOutcome } from '../../../../src/client/routing/types.ts'
+import type { CallOperation, CallOutcome } from '../../../../src/client/routing/calls/types.ts'
 import { OneNode } from '../one-node.ts'
 
 // The outcome of a transaction must remain available after its client has timed out.

@@ -1,5 +1,5 @@
 import { expect } from 'vitest'
-import type { RouterOptions } from '../../../../src/client/routing/types.ts'
+import type { RouterOptions } from '../../../../src/client/routing/calls/types.ts'
 import { ModelCluster, NODES } from './model-cluster.ts'
 
 /** A cluster whose router has completed one put of `key`. */

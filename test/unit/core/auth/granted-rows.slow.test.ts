@@ -14,7 +14,7 @@ import { chooseTags } from '../../../../src/base/protocol/tables/shards.ts'
 import { toBase64Url } from '../../../../src/client/auth/base64url.ts'
 import { sha256 } from '../../../../src/client/auth/cryptography.ts'
 import { formatToken } from '../../../../src/client/auth/token.ts'
-import { encodeTuple } from '../../../../src/client/tuple.ts'
+import { encodeTuple } from '../../../../src/client/codecs/tuple.ts'
 import { Accounts } from '../../../../src/core/auth/accounts.ts'
 import {
   describeNeed,

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { realTimers } from '../../../../src/base/platform/system.ts'
 import type { Reply, Request } from '../../../../src/base/protocol/request.ts'
 import type { Transport } from '../../../../src/base/transport/transport.ts'
-import type { LocalNode } from '../../../../src/client/routing/types.ts'
+import type { LocalNode } from '../../../../src/client/routing/calls/types.ts'
 import { LocalTransport } from '../../../../src/core/runtime/local-client.ts'
 
 // Goal: requests of the local client do not delay Raft messages.

@@ -31,14 +31,14 @@ import type {
   TransactionRequest,
   TransactionStep
 } from '../../../../src/client/operations/transactions/transaction-steps.ts'
-import type { LoadClass } from '../../../../src/client/routing/call.ts'
+import type { LoadClass } from '../../../../src/client/routing/calls/call.ts'
 import type {
   CallOperation,
   CallOutcome,
   ObservedGroup,
   OnOutcome,
   RequestOptions
-} from '../../../../src/client/routing/types.ts'
+} from '../../../../src/client/routing/calls/types.ts'
 import { applyClusterChange } from '../../../../src/core/state/cluster-map/cluster.ts'
 import { MultisetHash } from '../../../../src/core/state/rows/multiset-hash.ts'
 import {

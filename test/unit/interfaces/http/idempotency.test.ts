@@ -7,7 +7,11 @@ import { hex } from '../../../../src/base/protocol/ids.ts'
 import type { DataOperation } from '../../../../src/base/protocol/key-operation.ts'
 import { IDEMPOTENT_REQUEST_TTL_MS } from '../../../../src/base/protocol/limits.ts'
 import type { KeyResult } from '../../../../src/base/protocol/result.ts'
-import type { CallOperation, CallOutcome, OnOutcome } from '../../../../src/client/routing/types.ts'
+import type {
+  CallOperation,
+  CallOutcome,
+  OnOutcome
+} from '../../../../src/client/routing/calls/types.ts'
 import {
   digestOf,
   idempotencyKeyOf,

@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { encodeTuple, encodeValue, splitTuple } from '../../../../src/client/tuple.ts'
+import { encodeTuple, encodeValue, splitTuple } from '../../../../src/client/codecs/tuple.ts'
 import { packTuple, unpackTuple } from '../../../../src/layers/tables/tuple-keys.ts'
 
 const encode = (...values: unknown[]): Uint8Array => encodeTuple(values) as Uint8Array

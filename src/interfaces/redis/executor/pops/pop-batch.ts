@@ -7,7 +7,7 @@ import {
 } from '../../../../client/operations/transactions/transaction-retries.ts'
 import type { Completed } from '../../../../client/redis/call.ts'
 import type { ByteString } from '../../../../client/redis/reply.ts'
-import type { AbortCause, MayHold, OutcomeWaiter } from '../../../../client/routing/types.ts'
+import type { AbortCause, MayHold, OutcomeWaiter } from '../../../../client/routing/calls/types.ts'
 import { type Changes, NO_CHANGES } from '../../evaluation/draft.ts'
 import { Evaluation } from '../../evaluation/evaluation.ts'
 import { SLICE_MS } from '../../evaluation/time-slices.ts'

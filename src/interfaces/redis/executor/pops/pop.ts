@@ -1,7 +1,7 @@
 import type { Call, Outcome } from '../../../../client/redis/call.ts'
 import { callBytes } from '../../../../client/redis/messages.ts'
 import type { Blocked } from '../../../../client/redis/reply.ts'
-import type { OutcomeWaiter } from '../../../../client/routing/types.ts'
+import type { OutcomeWaiter } from '../../../../client/routing/calls/types.ts'
 import { Evaluation } from '../../evaluation/evaluation.ts'
 import { TimeSequence } from '../../evaluation/time-sequence.ts'
 import type { ExecutorDeps } from '../deps.ts'

@@ -4,7 +4,7 @@ import { compareBytes, utf8, utf8Text } from '../../../../../src/base/protocol/b
 import { keyAfter, type ScanEntry } from '../../../../../src/base/protocol/scan.ts'
 import type { ScanContext } from '../../../../../src/client/operations/scans/scan.ts'
 import { type MergedPage, scanPage } from '../../../../../src/client/operations/scans/scan-page.ts'
-import type { CallOperation, CallOutcome } from '../../../../../src/client/routing/types.ts'
+import type { CallOperation, CallOutcome } from '../../../../../src/client/routing/calls/types.ts'
 import { Simulator } from '../../../../../src/testing/simulation/simulator.ts'
 
 /** The initial admission limit of a node (server/admission-control.ts). */

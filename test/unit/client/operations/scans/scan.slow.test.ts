@@ -9,7 +9,7 @@ import {
   type ScanQuery,
   ScanStream
 } from '../../../../../src/client/operations/scans/scan.ts'
-import type { CallOperation, CallOutcome } from '../../../../../src/client/routing/types.ts'
+import type { CallOperation, CallOutcome } from '../../../../../src/client/routing/calls/types.ts'
 import { type Process, Simulator } from '../../../../../src/testing/simulation/simulator.ts'
 
 // The model groups reply after random delays, with pages of random length.

@@ -3,8 +3,8 @@ import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import { type RangeCheck, rangeDigest } from '../../../../../src/base/protocol/range-check.ts'
 import type { ScanEntry } from '../../../../../src/base/protocol/scan.ts'
 import { verifyRanges } from '../../../../../src/client/operations/transactions/range-verification.ts'
-import { groupOf } from '../../../../../src/client/routing/transaction-plan.ts'
-import type { CallOperation, CallOutcome } from '../../../../../src/client/routing/types.ts'
+import { groupOf } from '../../../../../src/client/routing/calls/transaction-plan.ts'
+import type { CallOperation, CallOutcome } from '../../../../../src/client/routing/calls/types.ts'
 
 // Goal: a new key in a scanned range is found, however little of the range a merged page covers.
 

@@ -6,7 +6,7 @@ import type {
   TransactionOutcome,
   TransactionRequest
 } from '../../../../../src/client/operations/transactions/transaction-steps.ts'
-import type { RequestOptions } from '../../../../../src/client/routing/types.ts'
+import type { RequestOptions } from '../../../../../src/client/routing/calls/types.ts'
 import { ModelStore } from '../../model-store.ts'
 
 const put = (key: string, value: string) =>

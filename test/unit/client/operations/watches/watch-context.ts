@@ -9,7 +9,7 @@ import {
 } from '../../../../../src/base/protocol/watch.ts'
 import type { WatchContext } from '../../../../../src/client/operations/watches/watch-context.ts'
 import type { WatchSpec } from '../../../../../src/client/operations/watches/watcher.ts'
-import type { CallOperation, OnOutcome } from '../../../../../src/client/routing/types.ts'
+import type { CallOperation, OnOutcome } from '../../../../../src/client/routing/calls/types.ts'
 
 /** All keys of a cluster with two partitions. */
 export const EVERYTHING: WatchSpec = {

@@ -12,7 +12,7 @@ import {
   recordMiss
 } from '../../../../../src/client/operations/watches/watched-partition.ts'
 import type { WatchSpec } from '../../../../../src/client/operations/watches/watcher.ts'
-import { WatchIterator } from '../../../../../src/client/watch.ts'
+import { WatchIterator } from '../../../../../src/client/watches/watch.ts'
 import { cursorAt, EVERYTHING, pageOf, putAt, watchContext } from './watch-context.ts'
 
 const format = (item: OpenWatchItem): string =>

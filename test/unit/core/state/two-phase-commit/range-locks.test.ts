@@ -4,8 +4,8 @@ import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import { commandSince } from '../../../../../src/base/protocol/formats.ts'
 import { rangeDigest } from '../../../../../src/base/protocol/range-check.ts'
 import type { Work } from '../../../../../src/base/protocol/transaction.ts'
-import { PendingWrites } from '../../../../../src/client/pending-writes.ts'
-import { TransactionScan } from '../../../../../src/client/transaction-scan.ts'
+import { PendingWrites } from '../../../../../src/client/transactions/pending-writes.ts'
+import { TransactionScan } from '../../../../../src/client/transactions/transaction-scan.ts'
 import {
   aborted,
   drop,

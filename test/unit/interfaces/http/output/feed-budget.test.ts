@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { OutputBudget } from '../../../../../src/base/platform/output-budget.ts'
-import type { CallOutcome } from '../../../../../src/client/routing/types.ts'
+import type { CallOutcome } from '../../../../../src/client/routing/calls/types.ts'
 import { FeedBudget } from '../../../../../src/interfaces/http/output/feed-budget.ts'
 
 const REPLY_BYTES = 256 * 1024

@@ -1,0 +1,12 @@
+import { VALUE_DEPTH_MAX } from '../../base/protocol/limits.ts'
+import { type Dialect, readMsgpack } from '../../base/protocol/msgpack-reader.ts'
+
+const USER_DATA: Dialect = {
+  depthMax: VALUE_DEPTH_MAX,
+  elementsMax: Number.POSITIVE_INFINITY,
+  isUserData: true,
+  dateOf: (ms) => new Date(ms)
+}
+
+/** Decodes a stored value. Throws Malformed unless `bytes` are exactly one value. */
+export const decodeMsgpack = (bytes: Uint8Array): unknown => readMsgpack(bytes, USER_DATA)

@@ -1,0 +1,67 @@
+import { concatBytes, utf8 } from '../../base/protocol/bytes.ts'
+import { invalid } from '../../base/protocol/errors.ts'
+import type { KeyMesh } from '../api/api.ts'
+import type { CallOptions } from '../api/key-api.ts'
+import { internalsOf } from '../calls/internals.ts'
+import { hasCode, toPromise } from '../calls/promises.ts'
+import type { CallContext } from '../operations/call-context.ts'
+import type { CallOutcome } from '../routing/calls/types.ts'
+import { MARKER, PREFIX_LENGTH_MAX } from './claim-prefix.ts'
+
+/** Cursors are outside the copied keys, where a scan or a store of tables would meet them. */
+export const CURSORS: Uint8Array = utf8('.copy/')
+
+export const cursorKeyOf = (prefix: Uint8Array): Uint8Array => concatBytes([CURSORS, prefix])
+
+interface Reader {
+  readonly context: CallContext
+  readonly timeoutMs: number
+  readonly signal?: AbortSignal | undefined
+}
+
+/** Looks for the cursor of a copy into `prefix` or a shorter one, as far as the user may read. */
+export async function findCopyCursor(
+  { context, timeoutMs, signal }: Reader,
+  prefix: Uint8Array
+): Promise<Uint8Array | undefined> {
+  try {
+    for (let length = Math.min(prefix.length, PREFIX_LENGTH_MAX); length > 0; length--) {
+      const key = cursorKeyOf(prefix.subarray(0, length))
+      const { record } = await toPromise<CallOutcome<'get'>>(signal, (done) =>
+        context.call<'get'>(
+          { kind: 'get', key, consistency: 'strong' },
+          { timeoutMs, queues: true },
+          done
+        )
+      )
+      if (record !== undefined) return key
+    }
+  } catch (error) {
+    if (!hasCode(error, 'forbidden')) throw error
+  }
+  return undefined
+}
+
+/** Whether a copier writes the store in this namespace. */
+export async function isCopiedStore<V>(store: KeyMesh<V>, call: CallOptions): Promise<boolean> {
+  const { context, namespace, timeoutMs } = internalsOf(store, 'the store')
+  const prefix = namespace.fullKey(MARKER).subarray(0, -MARKER.length)
+  const reader = { context, timeoutMs: call.timeout ?? timeoutMs, signal: call.signal }
+  return (await findCopyCursor(reader, prefix)) !== undefined
+}
+
+/**
+ * Refuses work that derives keys from a copied store. The copier would not maintain them, and an
+ * incomplete copy looks damaged.
+ */
+export async function refuseInCopy<V>(
+  store: KeyMesh<V>,
+  advice: string,
+  call: CallOptions
+): Promise<void> {
+  if (!(await isCopiedStore(store, call))) return
+  throw invalid(
+    `the store is the target of "keymesh copy", so ${advice}. If the copy has ended, first ` +
+      'delete its cursor below ".copy/"'
+  )
+}

@@ -1,0 +1,320 @@
+import { operationBytes } from '../../../base/protocol/command.ts'
+import { CODES, type Failure, failure } from '../../../base/protocol/errors.ts'
+import type { GroupId, NodeId } from '../../../base/protocol/ids.ts'
+import { LARGE_WRITE_BYTES } from '../../../base/protocol/limits.ts'
+import type { ObservedExpiry } from '../../../base/protocol/read.ts'
+import { rejectionReasonOf } from '../../../base/protocol/rejection-reason.ts'
+import type { Consistency, Reply, RequestKind } from '../../../base/protocol/request.ts'
+import type { CallSlot } from './call-limiter.ts'
+import type { Ticket } from './session.ts'
+import type { TimerEntry } from './timer-queue.ts'
+import type { Plan } from './transaction-plan.ts'
+import type {
+  CallKind,
+  CallOf,
+  CallOperation,
+  CallOutcome,
+  Lane,
+  MinApplied,
+  OutcomeWaiter,
+  RequestOptions
+} from './types.ts'
+
+const EMPTY = new Uint8Array(0)
+const NO_MINIMUM: MinApplied = { applied: 0 }
+
+export const NO_NODES: readonly NodeId[] = []
+export const BURST_ADVICE =
+  'Retry later, or make fewer calls at once. To load many keys, pass up to 1,000 at a time to ' +
+  'kv.batch, and await each batch'
+export const QUEUED_TOO_LONG = failure(
+  'overloaded',
+  `the call waited too long behind other calls of this client. ${BURST_ADVICE}`
+)
+/** Ends a call that has named predecessors and was aborted. No user sees it; see `CallOrder`. */
+export const OUT_OF_ORDER = failure('unavailable', 'the write came before an earlier one')
+
+export interface SentRequest {
+  readonly id: number
+  readonly node: NodeId
+  /** The next hop: `node` itself, or a relay. */
+  readonly link: NodeId
+  readonly owner: Call | Fetch
+  readonly sentAt: number
+}
+
+/**
+ * A call is `waiting` while it lacks a map, an applied index, a link or a leader; `sent` while at
+ * least one request is in flight; and in `backoff` until its retry at `resumeAt`.
+ */
+export type CallState = 'waiting' | 'sent' | 'backoff'
+
+/** An operation in progress. Each request sent for it, first or retry, is called a copy. */
+export interface Call extends TimerEntry {
+  readonly type: 'call'
+  readonly operation: CallOperation
+  readonly rule: CallRule<CallKind>
+  /** False if the call names its node, or if any replica may serve it. */
+  readonly needsLeader: boolean
+  readonly done: (outcome: CallOutcome) => void
+  readonly options: RequestOptions
+  readonly timeoutMs: number
+  deadline: number
+  /** How often the deadline has moved for a stall, and for a backlog; see `Deadlines`. */
+  extensions: number
+  restarts: number
+  readonly trace: string
+  readonly principal: string
+  readonly admitted: boolean
+  readonly queues: boolean
+  readonly lane: Lane
+  /** See `bulkBytesOf`. */
+  readonly bulkBytes: number
+  readonly keepsWaiting: ((isLeaderBusy: boolean) => boolean) | undefined
+  readonly waiter: OutcomeWaiter | undefined
+  /** Whether it continues beyond its timeout, for `waiter`. */
+  isOverdue: boolean
+  /** The consecutive deadlines at which its last reply was `overloaded`. */
+  overloadedTimeouts: number
+  state: CallState
+  /** The call's slot in the concurrency limiter. Used only if `queues` is true. */
+  limiterSlot: CallSlot | undefined
+  /**
+   * Undefined until the cluster map is known. For a transaction, the route of the group that
+   * coordinates it.
+   */
+  route: GroupRoute | undefined
+  plan: Plan | undefined
+  /** Encoded once, so that every retry sends the same bytes, unless `waiter` withdraws it. */
+  body: Uint8Array | undefined
+  /** The session and sequence number. Set when a mutation is first sent. */
+  ticket: Ticket | undefined
+  /** If the command names predecessors: their tickets, which it keeps live. */
+  followed: Ticket[] | undefined
+  copies: SentRequest[]
+  /** The first request of a strong get, if it went to a follower. Later ones go to the leader. */
+  followerCopy: SentRequest | undefined
+  /** The mutation may have been applied: a request was lost or had an unknown outcome. */
+  inDoubt: boolean
+  attempt: number
+  rejection: Reply | undefined
+  resumeAt: number
+  /** After this time without a reply, the request is also sent to another node. */
+  hedgeMs: number
+  hedgeAt: number
+  /** Spreads follower reads over replicas with equal latency. */
+  readonly randomOffset: number
+  /** The replicas that have rejected this read since its last back-off. */
+  rejectedBy: readonly NodeId[]
+}
+
+/** The leader cache entry of one group. */
+export interface GroupRoute extends TimerEntry {
+  readonly type: 'route'
+  readonly group: GroupId
+  leader: NodeId | undefined
+  /** The cached leader is not responding, so a leader named by another node may be used instead. */
+  isSuspect: boolean
+  /** While the leader is unknown, only this request is sent; other calls wait for its reply. */
+  probe: SentRequest | undefined
+  /** Consecutive failures to find the leader. */
+  redirects: number
+  /** No request is sent to the leader before this time. */
+  notBefore: number
+  /** Selects the member to try next while the leader is unknown. */
+  cursor: number
+  /**
+   * The highest applied index seen. Every mutation carries it, so none is sent until it is known.
+   */
+  knownApplied: number | undefined
+  /** When a reply last had an applied index, at the earliest. */
+  knownAt: number
+  appliedFetch: Fetch | undefined
+  /** The highest applied index of any returned result. Session reads require at least this. */
+  minApplied: number
+  observedExpiry: ObservedExpiry | undefined
+  /** A node known to have applied `minApplied`. */
+  minAppliedNode: NodeId | undefined
+  /** For each follower that has rejected a strong get, when it may be sent another. */
+  readonly avoidedUntil: Map<NodeId, number>
+  /** The latency of the last strong get that was served. */
+  strongGetMs: number
+  /** When all members were last dialled for follower reads. */
+  dialledAt: number
+  readonly waiting: Set<Call>
+  /** Transactions that involve this group and are waiting for its `knownApplied`. */
+  readonly unencoded: Set<Call>
+}
+
+/**
+ * A background request. With `route`, it fetches that group's applied index. Without `route`, it
+ * fetches the cluster map.
+ */
+export interface Fetch extends TimerEntry {
+  readonly type: 'fetch'
+  readonly route: GroupRoute | undefined
+  /** The requests in flight, oldest first. The first reply to any of them counts. */
+  requests: readonly SentRequest[]
+  /** Whether the latest attempt has sent a request that is still unanswered. */
+  isWaiting: boolean
+  /** No call needs the result yet, so the fetch is not retried. */
+  isPrefetch: boolean
+  /** Whether its next request is accompanied by prefetches for the other groups of the log. */
+  prefetchesLog: boolean
+  attempt: number
+}
+
+/** The client throttles each of these kinds of request separately. */
+export type LoadClass = 'get' | 'mutate' | 'large' | 'scan'
+
+/** How the router handles one kind of call. */
+export interface CallRule<Kind extends CallKind> {
+  readonly request: RequestKind
+  readonly load: LoadClass
+  /** How long to wait for a reply before the request is also sent to another node. */
+  readonly hedgeMs: number
+  /** The group that serves the call, or one of its keys. A transaction has a plan instead. */
+  readonly target: (call: CallOf<Kind>) => GroupId | Uint8Array
+  /** Returns undefined for a command, which needs a sequence number before it is encoded. */
+  readonly encode: (call: CallOf<Kind>) => Uint8Array | undefined
+  /** Decodes an `ok` reply. Throws Malformed. */
+  readonly decode: (
+    reply: Reply,
+    route: GroupRoute,
+    call: Call,
+    partitions: number
+  ) => CallOutcome<Kind>
+}
+
+export function isMutation({ rule }: Call): boolean {
+  return rule.load === 'mutate'
+}
+
+/** A node that rejects large writes still accepts small ones. */
+export function loadOf(call: Call): LoadClass {
+  return isMutation(call) && commandBytes(call) >= LARGE_WRITE_BYTES ? 'large' : call.rule.load
+}
+
+/**
+ * Whether the call is repeated after `overloaded`. A large write always is, because failing it
+ * would only make an HTTP caller upload it again.
+ */
+export function retriesOverload(call: Call): boolean {
+  return call.queues || (call.operation.kind === 'mutate' && loadOf(call) === 'large')
+}
+
+function commandBytes({ body, operation, plan }: Call): number {
+  if (body !== undefined) return body.length
+  if ('operation' in operation) return operationBytes(operation.operation)
+  let bytes = 0
+  for (const { writes } of plan ?? []) for (const write of writes) bytes += operationBytes(write)
+  return bytes
+}
+
+export function consistencyOf(operation: CallOperation): Consistency {
+  return 'consistency' in operation ? operation.consistency : 'strong'
+}
+
+export function minAppliedOf(operation: CallOperation, route: GroupRoute): MinApplied {
+  return minAppliedIn('minApplied' in operation ? operation.minApplied : undefined, route)
+}
+
+/** Without a session of the caller, `byGroup`, the minimum is what this client has seen. */
+export function minAppliedIn(
+  byGroup: ReadonlyMap<GroupId, MinApplied> | undefined,
+  { group, minApplied, observedExpiry }: GroupRoute
+): MinApplied {
+  return byGroup === undefined
+    ? { applied: minApplied, observedExpiry }
+    : (byGroup.get(group) ?? NO_MINIMUM)
+}
+
+export function mayApply(call: Call): boolean {
+  return isMutation(call) && (call.inDoubt || call.copies.length > 0)
+}
+
+export function deadlineFailure(call: Call, problem: string): Failure {
+  const within = `within ${Math.round(call.timeoutMs)} ms`
+  // A follower that has named the leader is not the reason why that one has not replied.
+  const { code, leader } = call.rejection ?? {}
+  if (code === 'not_leader' && call.copies.some(({ node }) => node === leader))
+    call.rejection = undefined
+  const last = describeLastError(call, problem)
+  if (mayApply(call)) return unknownOutcome(`no reply arrived ${within}${last}`)
+  if (call.limiterSlot?.slot.state === 'queued' && problem === '') return QUEUED_TOO_LONG
+  if (call.rejection?.code === 'overloaded') {
+    return {
+      ...failure('overloaded', `the request was not accepted ${within}${last}`),
+      ...retryAfter(call.rejection)
+    }
+  }
+  const isUnanswered = call.copies.length > 0 && call.rejection === undefined
+  if (isUnanswered) return withAdvice('timeout', `no reply arrived ${within}`)
+  return withAdvice('unavailable', `no node could serve the request ${within}${last}`)
+}
+
+export function rejectionFailure(call: Call, reply: Reply): Failure {
+  const code =
+    reply.code !== '' && reply.code in CODES ? (reply.code as Failure['code']) : 'internal'
+  if (mayApply(call))
+    return unknownOutcome(
+      `the write was sent more than once: one attempt was rejected (${code}), another got no reply`
+    )
+  if (reply.code === 'replaced') return failure('wrong_cluster', reply.message)
+  const message =
+    code === reply.code ? CODES[code].advice : `the node rejected the request: ${reply.code}`
+  const failed = failure(code, reply.message === '' ? message : reply.message)
+  if (rejectionReasonOf(reply) === 'sealed') return { ...failed, isReadOnly: true }
+  if (code === 'unauthenticated' && reply.body.length > 0)
+    return { ...failed, replacement: new Uint8Array(reply.body) }
+  return code === 'overloaded' ? { ...failed, ...retryAfter(reply) } : failed
+}
+
+/** A synthetic reply to a request that was not sent. */
+export function localRejection(code: Reply['code'], message: string, waitMs: number): Reply {
+  return {
+    id: 0,
+    outcome: 'rejected',
+    code,
+    message,
+    applied: 0,
+    leader: '',
+    epoch: 0,
+    waitMs: Math.ceil(waitMs),
+    body: EMPTY
+  }
+}
+
+export function throttledReply(waitMs: number): Reply {
+  const message = `the node for this request is overloaded. ${CODES.overloaded.advice}`
+  return localRejection('overloaded', message, waitMs)
+}
+
+/**
+ * The failure of a cancelled call. It is `unknown_outcome` for a write that may have been applied.
+ */
+export function cancelFailure(call: Call): Failure {
+  const reason = 'the call was cancelled'
+  if (mayApply(call)) return unknownOutcome(reason)
+  return failure(isMutation(call) ? 'unavailable' : 'timeout', reason)
+}
+
+export function unknownOutcome(problem: string): Failure {
+  const message = `${problem}. ${CODES.unknown_outcome.advice}`
+  return { ...failure('unknown_outcome', message, 'unknown'), problem }
+}
+
+function withAdvice(code: 'timeout' | 'unavailable', reason: string): Failure {
+  return failure(code, `${reason}. ${CODES[code].advice}`)
+}
+
+function describeLastError(call: Call, problem: string): string {
+  const { rejection } = call
+  if (rejection === undefined) return problem === '' ? '' : ` (${problem})`
+  const { code, message } = rejection
+  return ` (last error: ${code}${message === '' ? '' : `, ${message}`})`
+}
+
+function retryAfter(reply: Reply): { retryAfterMs?: number } {
+  return reply.waitMs > 0 ? { retryAfterMs: reply.waitMs } : {}
+}

@@ -1,0 +1,67 @@
+import { decodeBackupReply, encodeBackupQuery } from '../../../base/protocol/backup/query.ts'
+import { decodePlacementStatus } from '../../../base/protocol/cluster-operation.ts'
+import { decodeHistoryStatus } from '../../../base/protocol/history-status.ts'
+import { decodePartitionBytes } from '../../../base/protocol/partition-sizes.ts'
+import { decodeStepReplies, encodeSteps } from '../../../base/protocol/step-batch.ts'
+import { writeTransactionId } from '../../../base/protocol/transaction.ts'
+import type { CallRule } from './call.ts'
+import { COMMAND, decoded, encoded, NEVER, ownBody, ownGroup, raw, read } from './call-rules.ts'
+import { decodeResult, readClaim } from './reply.ts'
+import type { CallKind } from './types.ts'
+
+/** Only nodes, commands and snapshots make these calls, so the browser build omits them. */
+export const INTERNAL_CALLS = {
+  claim: { ...COMMAND, decode: readClaim },
+  forward: {
+    ...COMMAND,
+    target: ownGroup,
+    encode: ({ command }) => command,
+    decode: decoded('forward', (body) => ({ result: decodeResult(body) }))
+  },
+  steps: {
+    ...read('steps'),
+    target: ownGroup,
+    encode: ({ steps }) => encodeSteps(steps),
+    decode: decoded('steps', (body) => ({ replies: decodeStepReplies(body) }))
+  },
+  outcome: {
+    ...read('outcome'),
+    target: ({ of }) => of.anchor,
+    encode: ({ of }) => encoded(writeTransactionId, of, 32),
+    decode: decoded('outcome', (body) => ({ result: decodeResult(body) }))
+  },
+  prospect: {
+    ...read('prospect'),
+    decode: decoded('prospect', (body) => ({ placement: decodePlacementStatus(body) }))
+  },
+  backup: {
+    ...read('backup'),
+    load: 'scan',
+    target: ownGroup,
+    encode: ({ query }) => encodeBackupQuery(query),
+    decode: decoded('backup', (body) => ({ reply: decodeBackupReply(body) }))
+  },
+  'evaluate-write': { ...COMMAND, decode: raw('evaluate') },
+  'await-keys': {
+    ...read('await-keys', NEVER),
+    target: ownGroup,
+    encode: ownBody,
+    decode: raw('evaluate')
+  },
+  policy: { ...read('policy'), decode: raw('policy') },
+  clients: { ...read('clients', NEVER), decode: raw('clients') },
+  usage: { ...read('usage', NEVER), decode: raw('usage') },
+  'partition-usage': { ...read('partition-usage', NEVER), decode: raw('partition-usage') },
+  queues: { ...read('queues', NEVER), decode: raw('queues') },
+  sizes: {
+    ...read('sizes', NEVER),
+    decode: decoded('sizes', (body) => ({ sizes: decodePartitionBytes(body) }))
+  },
+  'history-status': {
+    ...read('history-status'),
+    target: ownGroup,
+    decode: decoded('history-status', (body) => ({ status: decodeHistoryStatus(body) }))
+  },
+  view: { ...read('map', NEVER), decode: raw('view') },
+  inspect: { ...read('inspect', NEVER), encode: ownBody, decode: raw('inspect') }
+} satisfies { readonly [Kind in CallKind]?: CallRule<Kind> }

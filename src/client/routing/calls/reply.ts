@@ -1,0 +1,212 @@
+import { ByteReader, Malformed } from '../../../base/protocol/bytes.ts'
+import { failure } from '../../../base/protocol/errors.ts'
+import { decodeReads } from '../../../base/protocol/get-many.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
+import {
+  type Granted,
+  LOCK_RESULT,
+  type LockResult,
+  type Lost
+} from '../../../base/protocol/lock.ts'
+import { decodeMergedReply } from '../../../base/protocol/merged-scan.ts'
+import { decodeRead, isKnownExpired, type ObservedExpiry } from '../../../base/protocol/read.ts'
+import type { Reply } from '../../../base/protocol/request.ts'
+import {
+  isAbort,
+  type KeyResult,
+  type Result,
+  readResult,
+  readStoredResult
+} from '../../../base/protocol/result.ts'
+import { decodeScanPage, type ScanEntry, type ScanPage } from '../../../base/protocol/scan.ts'
+import type { TransactionRef } from '../../../base/protocol/transaction.ts'
+import { type Call, consistencyOf, type GroupRoute, minAppliedOf, OUT_OF_ORDER } from './call.ts'
+import { causeOf, groupOf, resultsOf } from './transaction-plan.ts'
+import type { CallOf, CallOutcome, ObservedGroup, ScannedGroup } from './types.ts'
+
+export const decodeResult = (body: Uint8Array): Result => decodeWhole(body, readResult)
+
+export function readMutation(
+  { applied, body }: Reply,
+  { group }: GroupRoute,
+  { followed }: Call
+): CallOutcome<'mutate'> {
+  if (followed !== undefined && isAbort(body)) return { ok: false, failure: OUT_OF_ORDER }
+  const result = decodeWhole(body, readStoredResult)
+  if (result.type === 'known') throw new Malformed('a write got the result of a transaction')
+  return { ok: true, kind: 'mutate', result, group, applied }
+}
+
+export function readClaim(
+  { applied, body }: Reply,
+  { group }: GroupRoute,
+  _call: Call,
+  partitions: number
+): CallOutcome<'claim'> {
+  const result = decodeWhole(body, readStoredResult)
+  return result.type === 'known'
+    ? { ok: true, kind: 'stored', result, group, applied, partitions }
+    : { ok: true, kind: 'mutate', result, group, applied }
+}
+
+export function readLock(
+  { applied, body }: Reply,
+  { group }: GroupRoute
+): CallOutcome<'mutate-lock'> {
+  const result = decodeResult(body)
+  if (isLockResult(result)) return { ok: true, kind: 'mutate-lock', result, group, applied }
+  if (result.type !== 'refused')
+    throw new Malformed(`unexpected result of a lock operation: ${result.type}`)
+  return { ok: false, failure: failure('invalid_argument', result.reason) }
+}
+
+function isLockResult(result: Result): result is LockResult {
+  return Object.hasOwn(LOCK_RESULT, result.type)
+}
+
+export function readWaitEnd(body: Uint8Array): Granted | Lost {
+  const result = decodeResult(body)
+  if (result.type === 'granted' || result.type === 'lost') return result
+  throw new Malformed(`unexpected result of a lock wait: ${result.type}`)
+}
+
+export function readGet(
+  { applied, body, waitMs }: Reply,
+  route: GroupRoute,
+  call: Call
+): CallOutcome<'get'> {
+  const { group } = route
+  const stalenessMs = consistencyOf(call.operation) === 'eventual' ? waitMs : 0
+  const { record, observedExpiry, absentSince } = decodeRead(body)
+  const observed = observedExpiryOf(call, route)
+  const isExpired =
+    record !== undefined && observed !== undefined && isKnownExpired(record, observed)
+  const absence = absentSince === undefined ? {} : { absentSince }
+  return {
+    ok: true,
+    kind: 'get',
+    record: isExpired ? undefined : record,
+    hiddenForMs: isExpired ? record.expiresInMs : undefined,
+    group,
+    applied,
+    observedExpiry,
+    stalenessMs,
+    ...absence
+  }
+}
+
+export function readGetMany(
+  { applied, body }: Reply,
+  { group }: GroupRoute,
+  { operation }: Call
+): CallOutcome<'get-many'> {
+  const { keys } = operation as CallOf<'get-many'>
+  const reads = decodeReads(body, keys.length).map(({ read, ...observed }) => ({
+    ...observed,
+    record: decodeRead(read).record
+  }))
+  return { ok: true, kind: 'get-many', group, applied, reads }
+}
+
+export function readScan(
+  { applied, waitMs, body }: Reply,
+  route: GroupRoute,
+  call: Call
+): CallOutcome<'scan'> {
+  const page = withoutExpired(decodeScanPage(body), observedExpiryOf(call, route))
+  const stalenessMs = consistencyOf(call.operation) === 'eventual' ? waitMs : 0
+  const { observedExpiry } = page
+  return { ok: true, kind: 'scan', page, group: route.group, applied, observedExpiry, stalenessMs }
+}
+
+export function readMergedScan(
+  { body }: Reply,
+  _route: GroupRoute,
+  call: Call,
+  partitions: number
+): CallOutcome<'merged-scan'> {
+  const operation = call.operation as CallOf<'merged-scan'>
+  const { served, entries, next } = decodeMergedReply(operation, body)
+  const groups: ScannedGroup[] = []
+  const unserved: GroupId[] = []
+  const seenExpiries = new Map<GroupId, ObservedExpiry>()
+  let stalenessMs = 0
+  for (const [i, { group, observedExpiry: seen }] of operation.groups.entries()) {
+    const one = served[i]
+    if (one === undefined) unserved.push(group)
+    else groups.push({ group, applied: one.applied, observedExpiry: one.observedExpiry })
+    if (seen !== undefined) seenExpiries.set(group, seen)
+    if (operation.consistency === 'eventual') stalenessMs = Math.max(stalenessMs, one?.waitMs ?? 0)
+  }
+  const isShown = (entry: ScanEntry): boolean => {
+    const seen = seenExpiries.get(groupOf(entry.key, partitions))
+    return seen === undefined || !isKnownExpired(entry, seen)
+  }
+  const page = { entries: seenExpiries.size === 0 ? entries : entries.filter(isShown), next }
+  return { ok: true, kind: 'merged-scan', page, groups, unserved, stalenessMs, partitions }
+}
+
+function withoutExpired(page: ScanPage, observed: ObservedExpiry | undefined): ScanPage {
+  if (observed === undefined) return page
+  return { ...page, entries: page.entries.filter((entry) => !isKnownExpired(entry, observed)) }
+}
+
+/**
+ * For a `session` read, the expiries already seen. The caller hides those keys if a lagging replica
+ * still returns them.
+ */
+function observedExpiryOf({ operation }: Call, route: GroupRoute): ObservedExpiry | undefined {
+  return consistencyOf(operation) === 'session'
+    ? minAppliedOf(operation, route).observedExpiry
+    : undefined
+}
+
+export function readTransaction(
+  { applied, body }: Reply,
+  route: GroupRoute,
+  call: Call,
+  partitions: number
+): CallOutcome<'transact'> {
+  const id = transactionOf(call)
+  const result = decodeResult(body)
+  if (id === undefined || call.plan === undefined)
+    throw new Malformed('a reply arrived for a transaction that was not sent')
+  const anchor = { group: route.group, applied }
+  switch (result.type) {
+    case 'transacted': {
+      const results: readonly KeyResult[] | undefined = resultsOf(call.plan, result.votes)
+      if (results === undefined) throw new Malformed('the votes do not match the transaction')
+      const decision = { type: 'committed', results } as const
+      const groups = result.votes.map((vote): ObservedGroup => {
+        const index = vote.group === anchor.group ? Math.max(vote.applied, applied) : vote.applied
+        return { group: vote.group, applied: index }
+      })
+      return { ok: true, kind: 'transact', id, decision, groups }
+    }
+    case 'aborted': {
+      if (call.followed !== undefined) return { ok: false, failure: OUT_OF_ORDER }
+      const decision = { type: 'aborted', why: causeOf(call.plan, result.why) } as const
+      return { ok: true, kind: 'transact', id, decision, groups: [anchor] }
+    }
+    case 'known':
+    case 'not-run':
+      return { ok: true, kind: 'stored', result, ...anchor, partitions }
+    case 'refused':
+      return { ok: false, failure: failure('invalid_argument', result.reason) }
+    default:
+      throw new Malformed(`unexpected result of a transaction: ${result.type}`)
+  }
+}
+
+/** The id of the transaction; undefined if the call is not one or has not been sent. */
+export function transactionOf({ operation, ticket, route }: Call): TransactionRef | undefined {
+  if (operation.kind !== 'transact' || ticket === undefined || route === undefined) return undefined
+  return { session: ticket.session.id, seq: ticket.seq, anchor: route.group }
+}
+
+function decodeWhole<T>(body: Uint8Array, read: (reader: ByteReader) => T): T {
+  const reader = new ByteReader(body)
+  const result = read(reader)
+  reader.end()
+  return result
+}

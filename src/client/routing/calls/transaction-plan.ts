@@ -1,0 +1,80 @@
+import { type GroupId, groupOfPartition } from '../../../base/protocol/ids.ts'
+import type { DataOperation } from '../../../base/protocol/key-operation.ts'
+import { type RefusedIncrement, refusedIncrement } from '../../../base/protocol/out-of-bounds.ts'
+import { partitionOf } from '../../../base/protocol/partitioning.ts'
+import type { AbortReason, KeyResult, Vote } from '../../../base/protocol/result.ts'
+import type { Work, WorkCheck } from '../../../base/protocol/transaction.ts'
+
+/** The checks and writes of a transaction in one group. */
+interface PlannedPart extends Work {
+  readonly group: GroupId
+  /** The index of each write within the whole transaction. */
+  readonly writeIndexes: readonly number[]
+}
+
+/**
+ * A transaction split by group: first the anchor, which coordinates it, then the others in
+ * ascending order.
+ */
+export type Plan = readonly PlannedPart[]
+
+interface PartBuilder {
+  readonly checks: WorkCheck[]
+  readonly writes: DataOperation[]
+  readonly writeIndexes: number[]
+}
+
+/**
+ * Splits checks and writes by group. The coordinating group is that of `anchorKey`, even if its
+ * part is empty. Without `anchorKey` it is the lowest group, and there must be at least one check
+ * or write.
+ */
+export function planOf({ checks, writes }: Work, partitions: number, anchorKey?: Uint8Array): Plan {
+  const byGroup = new Map<GroupId, PartBuilder>()
+  const partOf = (group: GroupId): PartBuilder => {
+    const existing = byGroup.get(group)
+    if (existing !== undefined) return existing
+    const part = { checks: [], writes: [], writeIndexes: [] }
+    byGroup.set(group, part)
+    return part
+  }
+  for (const check of checks) {
+    partOf(check.type === 'range' ? check.group : groupOf(check.key, partitions)).checks.push(check)
+  }
+  for (const [index, write] of writes.entries()) {
+    const part = partOf(groupOf(write.key, partitions))
+    part.writes.push(write)
+    part.writeIndexes.push(index)
+  }
+  const anchor = anchorKey === undefined ? undefined : groupOf(anchorKey, partitions)
+  if (anchor !== undefined) partOf(anchor)
+  return [...byGroup]
+    .sort(([a], [b]) => Number(b === anchor) - Number(a === anchor) || a - b)
+    .map(([group, part]) => ({ group, ...part }))
+}
+
+export function groupOf(key: Uint8Array, partitions: number): GroupId {
+  return groupOfPartition(partitionOf(key, partitions))
+}
+
+/** The write results in transaction order; undefined if the votes do not match the plan. */
+export function resultsOf(plan: Plan, votes: readonly Vote[]): readonly KeyResult[] | undefined {
+  if (votes.length !== plan.length) return undefined
+  const results: KeyResult[] = []
+  for (const [i, { group, writeIndexes }] of plan.entries()) {
+    const vote = votes[i]
+    if (vote?.group !== group || vote.results.length !== writeIndexes.length) return undefined
+    for (const [j, index] of writeIndexes.entries()) results[index] = vote.results[j] as KeyResult
+  }
+  return results
+}
+
+/** Throws Malformed if the reason names an increment that the plan does not have. */
+export function causeOf(
+  plan: Plan,
+  why: AbortReason
+): Extract<AbortReason, string> | RefusedIncrement {
+  if (typeof why === 'string') return why
+  const { group, index, ...result } = why
+  return refusedIncrement(plan.find((part) => part.group === group)?.writes[index], result)
+}

@@ -1,0 +1,442 @@
+import type { Clock, Timers } from '../../../base/platform/clock.ts'
+import type { Random } from '../../../base/platform/random.ts'
+import type { BackupQuery, BackupReply } from '../../../base/protocol/backup/query.ts'
+import type { BarrierId } from '../../../base/protocol/barrier.ts'
+import type { PlacementStatus } from '../../../base/protocol/cluster-operation.ts'
+import type { ClusterView } from '../../../base/protocol/cluster-view.ts'
+import type { Operation } from '../../../base/protocol/command.ts'
+import type { Failure } from '../../../base/protocol/errors.ts'
+import type { HistoryRange } from '../../../base/protocol/history-range.ts'
+import type { HistoryStatus } from '../../../base/protocol/history-status.ts'
+import type { IdempotentTransaction } from '../../../base/protocol/idempotency.ts'
+import type { ClusterId, GroupId, NodeId } from '../../../base/protocol/ids.ts'
+import type { DataOperation } from '../../../base/protocol/key-operation.ts'
+import type {
+  Granted,
+  LockEntryId,
+  LockName,
+  LockOperation,
+  LockResult,
+  LockView,
+  Lost
+} from '../../../base/protocol/lock.ts'
+import type { LockSetRequest, LockSetStatus, Priority } from '../../../base/protocol/lock-set.ts'
+import type { Folders } from '../../../base/protocol/merged-scan.ts'
+import type { RefusedIncrement } from '../../../base/protocol/out-of-bounds.ts'
+import type { PartitionBytes } from '../../../base/protocol/partition-sizes.ts'
+import type { JobRequest } from '../../../base/protocol/queue.ts'
+import type { ObservedExpiry, ReadRecord } from '../../../base/protocol/read.ts'
+import type { Consistency, Reply, Request } from '../../../base/protocol/request.ts'
+import type {
+  AbortReason,
+  KeyResult,
+  NotRunResult,
+  Result,
+  StoredTransactionResult
+} from '../../../base/protocol/result.ts'
+import type { ScanPage, ScanRequest } from '../../../base/protocol/scan.ts'
+import type { StampCarrier } from '../../../base/protocol/stamp.ts'
+import type { decodeStepReplies, Step } from '../../../base/protocol/step-batch.ts'
+import type { TransactionRef, WorkCheck } from '../../../base/protocol/transaction.ts'
+import type { WatchPage } from '../../../base/protocol/watch.ts'
+import type { Link, Transport } from '../../../base/transport/transport.ts'
+import type { Session, Ticket } from './session.ts'
+
+/** The state of one group that a session has seen. Its reads must not return older data. */
+export interface MinApplied {
+  readonly applied: number
+  /** The expiries that `eventual` reads have inferred from a replica's clock. */
+  readonly observedExpiry?: ObservedExpiry | undefined
+}
+
+/** The router sets the minimum of a `session` scan. */
+export interface MergedGroup extends MinApplied {
+  readonly group: GroupId
+}
+
+/** Groups that one node can probably serve together. */
+export interface MergedSet {
+  readonly groups: readonly MergedGroup[]
+  /** Asks for one ordered page. Clients before version 5 ask for a page of each group. */
+  readonly isOrdered: true
+  readonly minApplied?: ReadonlyMap<GroupId, MinApplied>
+}
+
+/** Keys and values must not be modified until the call completes. */
+export type CallOperation =
+  | {
+      readonly kind: 'get'
+      readonly key: Uint8Array
+      /** See `Request.holder`. */
+      readonly holder?: number | undefined
+      readonly consistency: Consistency
+      /** The minimum state that a `session` read must see. Default: what this router has seen. */
+      readonly minApplied?: ReadonlyMap<GroupId, MinApplied>
+    }
+  /** A strong read of keys that are probably in one log. */
+  | { readonly kind: 'get-many'; readonly keys: readonly Uint8Array[] }
+  | {
+      readonly kind: 'scan'
+      readonly group: GroupId
+      readonly scan: ScanRequest
+      readonly holder?: number | undefined
+      /**
+       * Pages with the same `batch` share one request per node. Their consistency and request
+       * options must be equal.
+       */
+      readonly batch?: object | undefined
+      readonly consistency: Consistency
+      readonly minApplied?: ReadonlyMap<GroupId, MinApplied>
+    }
+  | {
+      /** Goes to the node that would serve a `scan` of the first group. */
+      readonly kind: 'merged-scan'
+      readonly groups: readonly MergedGroup[]
+      readonly scan: ScanRequest
+      readonly share: number
+      readonly holder?: number | undefined
+      readonly folders?: Folders | undefined
+      readonly isOrdered?: boolean | undefined
+      readonly minApplied?: ReadonlyMap<GroupId, MinApplied>
+      readonly consistency: Consistency
+    }
+  | {
+      readonly kind: 'mutate'
+      readonly operation: Exclude<Operation, { readonly type: 'claim' | 'evaluate' }>
+      /** Defaults to the group of the key, or to the system group if there is no key. */
+      readonly group?: GroupId
+    }
+  | { readonly kind: 'claim'; readonly operation: Operation & { readonly type: 'claim' } }
+  /** Redis commands that may write. */
+  | {
+      readonly kind: 'evaluate-write'
+      readonly group: GroupId
+      readonly operation: Operation & { readonly type: 'evaluate' }
+    }
+  /** One attempt to commit a transaction. */
+  | {
+      readonly kind: 'transact'
+      readonly checks: readonly WorkCheck[]
+      readonly writes: readonly DataOperation[]
+      /** Prepares the groups sequentially instead of in parallel. */
+      readonly inOrder: boolean
+      readonly allowsLowDisk?: boolean | undefined
+      readonly priority?: Priority | undefined
+      readonly idempotent?: IdempotentTransaction
+    }
+  /** A two-phase commit command, already encoded under the client's session. */
+  | { readonly kind: 'forward'; readonly group: GroupId; readonly command: Uint8Array }
+  | { readonly kind: 'steps'; readonly group: GroupId; readonly steps: readonly Step[] }
+  | { readonly kind: 'outcome'; readonly of: TransactionRef }
+  /** All lock entries of the operation must belong to one group. */
+  | { readonly kind: 'mutate-lock'; readonly operation: LockOperation }
+  | ({ readonly kind: 'lock-view' } & LockName)
+  /** Long-polls until the waiter gets the lock or loses its place in the lock's queue. */
+  | ({ readonly kind: 'await-grant' } & LockEntryId)
+  | ({ readonly kind: 'await-jobs' } & JobRequest)
+  /** Sent only to `node`; the caller handles failover. `group` is any group in the query. */
+  | {
+      readonly kind: 'watch'
+      readonly node: NodeId
+      readonly group: GroupId
+      readonly query: Uint8Array
+      /** Replaces `query` after a lost link, when the deadline leaves no time for a whole hold. */
+      readonly repeatedQuery?: (() => Uint8Array) | undefined
+    }
+  | { readonly kind: 'lock-set'; readonly group: GroupId; readonly request: LockSetRequest }
+  | { readonly kind: 'position'; readonly group: GroupId }
+  | { readonly kind: 'history-range'; readonly group: GroupId }
+  | { readonly kind: 'restore-sources'; readonly group: GroupId }
+  /** Ends as soon as the router has a cluster map. It has no request of its own. */
+  | { readonly kind: 'await-map' }
+  | { readonly kind: 'backup'; readonly group: GroupId; readonly query: BackupQuery }
+  /** A Redis query for the group's leader. The router does not interpret it or its answer. */
+  | { readonly kind: 'evaluate' | 'await-keys'; readonly group: GroupId; readonly body: Uint8Array }
+  /** Queries the placement status. `prospect` is the name of this request in the protocol. */
+  | { readonly kind: 'prospect' }
+  | { readonly kind: 'history-status'; readonly group: GroupId }
+  | { readonly kind: 'policy' }
+  /** Sent only to `node`. */
+  | {
+      readonly kind: 'clients' | 'view' | 'sizes' | 'usage' | 'partition-usage' | 'queues'
+      readonly node: NodeId
+    }
+  | { readonly kind: 'inspect'; readonly node: NodeId; readonly body: Uint8Array }
+
+export type CallKind = CallOperation['kind']
+export type CallOf<Kind extends CallKind> = CallOperation & { readonly kind: Kind }
+
+/** A caller can use `group` and `applied` to track its own `MinApplied` for session reads. */
+interface Served<Kind> extends ObservedGroup {
+  readonly ok: true
+  readonly kind: Kind
+}
+
+interface Read<Kind> extends Served<Kind> {
+  /** Set if an `eventual` read treated keys as expired by the replica's clock. */
+  readonly observedExpiry?: ObservedExpiry | undefined
+  /** The staleness bound of an `eventual` read; otherwise 0. */
+  readonly stalenessMs: number
+}
+
+/** The caller decodes the body itself. */
+type Undecoded<Kind> = Served<Kind> & { readonly body: Uint8Array }
+
+export interface Transacted {
+  readonly ok: true
+  readonly kind: 'transact'
+  readonly id: TransactionRef
+  readonly decision: Decision
+  readonly groups: readonly ObservedGroup[]
+}
+
+/** The request was not run: its idempotency key has a stored result or was rejected. */
+export interface Stored extends Served<'stored'> {
+  readonly result: StoredTransactionResult | NotRunResult
+  /** Results are stored per group; the partition count is needed to match them to the writes. */
+  readonly partitions: number
+}
+
+/** What each kind of call returns if it succeeds. */
+export interface CallResults {
+  /** `record` is undefined if the key does not exist. */
+  get: Read<'get'> & {
+    readonly record: ReadRecord | undefined
+    readonly absentSince?: number
+    /** The remaining TTL of a record that is omitted because the session has seen it expire. */
+    readonly hiddenForMs?: number | undefined
+  }
+  /** One read for each key, all of one moment; or none if the leader could not do that. */
+  'get-many': Served<'get-many'> & {
+    readonly reads: readonly (ObservedGroup & { readonly record: ReadRecord | undefined })[]
+  }
+  scan: Read<'scan'> & { readonly page: ScanPage }
+  /** One page of the `groups` that the node has served. */
+  'merged-scan': {
+    readonly ok: true
+    readonly kind: 'merged-scan'
+    readonly page: ScanPage
+    readonly groups: readonly ScannedGroup[]
+    readonly unserved: readonly GroupId[]
+    readonly stalenessMs: number
+    /** The partition count, which tells the group of a key. */
+    readonly partitions: number
+  }
+  mutate: Served<'mutate'> & { readonly result: KeyResult }
+  claim: CallResults['mutate'] | Stored
+  /** `Stored` only if the call is `idempotent`. */
+  transact: Transacted | Stored
+  forward: Served<'forward'> & { readonly result: Result }
+  steps: Served<'steps'> & { readonly replies: ReturnType<typeof decodeStepReplies> }
+  outcome: Served<'outcome'> & { readonly result: Result }
+  'mutate-lock': Served<'mutate-lock'> & { readonly result: LockResult }
+  'lock-view': Served<'lock-view'> & { readonly view: LockView }
+  'await-grant': Served<'await-grant'> & { readonly result: Granted | Lost }
+  'await-jobs': Served<'await-jobs'> & { readonly ids: readonly Uint8Array[] }
+  /** `status` is set only for `acquire`. */
+  'lock-set': Served<'lock-set'> & { readonly status: LockSetStatus | undefined }
+  watch: { readonly ok: true; readonly kind: 'watch'; readonly pages: readonly WatchPage[] }
+  position: Served<'position'> & { readonly position: number }
+  'history-range': Served<'history-range'> & { readonly range: HistoryRange }
+  'await-map': Served<'await-map'>
+  'restore-sources': Served<'restore-sources'> & { readonly clusters: readonly ClusterId[] }
+  backup: Served<'backup'> & { readonly reply: BackupReply }
+  prospect: Served<'prospect'> & { readonly placement: PlacementStatus }
+  evaluate: Undecoded<'evaluate'>
+  'evaluate-write': Undecoded<'evaluate'>
+  'await-keys': Undecoded<'evaluate'>
+  policy: Undecoded<'policy'>
+  clients: Undecoded<'clients'>
+  queues: Undecoded<'queues'>
+  usage: Undecoded<'usage'>
+  'partition-usage': Undecoded<'partition-usage'>
+  'history-status': Served<'history-status'> & { readonly status: HistoryStatus }
+  sizes: Served<'sizes'> & { readonly sizes: PartitionBytes }
+  view: Undecoded<'view'>
+  inspect: Undecoded<'inspect'>
+}
+
+export interface CallFailure {
+  readonly ok: false
+  readonly failure: Failure
+  /** Identifies a transaction whose outcome is unknown. */
+  readonly id?: TransactionRef
+  /** The session of a blocked Redis command, which is not the router's, has expired. */
+  readonly isSessionExpired?: true
+}
+
+export type CallOutcome<Kind extends CallKind = CallKind> = CallResults[Kind] | CallFailure
+export type OnOutcome<Kind extends CallKind = CallKind> = (outcome: CallOutcome<Kind>) => void
+
+/** An aborted attempt has changed nothing and never will. */
+export type Decision =
+  | {
+      readonly type: 'committed'
+      /** One result per write, in order. */
+      readonly results: readonly KeyResult[]
+    }
+  | { readonly type: 'aborted'; readonly why: AbortCause }
+
+/** An `AbortReason` in which a crossed bound has its increment. */
+export type AbortCause = Extract<AbortReason, string> | RefusedIncrement
+
+/** An applied index seen in a reply. Later session reads of the group must not be older. */
+export interface ScannedGroup extends ObservedGroup {
+  readonly observedExpiry?: ObservedExpiry | undefined
+}
+
+export interface ObservedGroup {
+  readonly group: GroupId
+  readonly applied: number
+}
+
+export interface RouterTransport
+  extends Pick<Transport, 'start' | 'dial' | 'send' | 'close' | 'stop'> {
+  /** Reads the hello at an address. Only a transport with a single link has it; others dial. */
+  probe?(address: string, done: (link?: Link) => void): void
+}
+
+/** Connects a router with the code that has chosen its cluster. */
+export interface SiteEvents {
+  /** Whether the client stays with its cluster in any role, as a copier must. */
+  readonly isTool: boolean
+  /** Once it is set, all calls fail with it. */
+  readonly end: Failure | undefined
+  /** Set by the router. */
+  onEnd: () => void
+}
+
+/** Connects a router with the code that replaces its token. */
+export interface TokenEvents {
+  /** A node has refused a request because its link's token is no longer valid. */
+  onRefused(): void
+  /** Set by the router. Called when the new token may belong to another user or visitor. */
+  onNewCaller: () => void
+  /** Set by the router. Called when somebody waits for a login with the new token. */
+  onLoginNeeded: () => void
+  /** Set while the user is logged out. All calls fail with it. */
+  readonly logout: Failure | undefined
+}
+
+/** The node in which a router runs. Requests to it are passed as objects, not as frames. */
+export interface LocalNode {
+  readonly self: NodeId
+  readonly stamps: StampCarrier
+  /** Must not call `onReply` synchronously, or modify the body of the reply afterwards. */
+  request(request: Request, onReply: (reply: Reply) => void): void
+  cancel(id: number): void
+  /** A linked node that has a link to `node`, if there is one. */
+  relayFor(node: NodeId): NodeId | undefined
+  /** The longest round trip to another node. */
+  roundTripMs(): number
+}
+
+export interface RouterOptions {
+  /** The router starts and stops the transport. */
+  readonly transport: RouterTransport
+  /** If set, a request that is refused as `unauthenticated` waits for a new token. */
+  readonly tokenEvents?: TokenEvents | undefined
+  readonly siteEvents?: SiteEvents
+  /** Says why the client cannot use a cluster. Calls fail with that until a map passes. */
+  readonly checkFirstView?: (view: ClusterView) => Failure | undefined
+  readonly clock: Clock
+  readonly timers: Timers
+  /** Generates session ids, which must be unique: use a secure source outside simulations. */
+  readonly random: Random
+  /** The addresses used to find the cluster. Empty inside a node. */
+  readonly seeds: readonly string[]
+  /** The client links to one seed at a time, which forwards its requests to the other nodes. */
+  readonly hasSingleLink?: boolean
+  /** A router inside a node uses the node's links and never dials. */
+  readonly local?: LocalNode
+  /** The protocol version to announce. Default: the latest; simulations choose older ones. */
+  readonly version?: number | undefined
+  /** The limit of unfinished calls; further calls fail with `overloaded`. Default 100,000. */
+  readonly inFlightMax?: number
+  /** The concurrency limit of the plain lane; further calls wait. Default 1,024. */
+  readonly concurrencyMax?: number
+  /** Each group may run this many such calls even at that limit. Default 0. */
+  readonly groupConcurrencyMin?: number
+  /**
+   * The concurrency limit of the lane of transactions; lock holders get twice that. Default 512.
+   */
+  readonly transactionCallsMax?: number | undefined
+  /**
+   * The maximum number of unfinished calls that do not set the `queues` option. Further ones fail
+   * with `overloaded`. Unlimited by default.
+   */
+  readonly unqueuedMax?: number
+  /** Called at most once, if requests are relayed because these addresses cannot be dialled. */
+  readonly onOutOfReach?: (addresses: readonly string[]) => void
+}
+
+/**
+ * Whether an operation may hold `bytes` of results in all. `expectedBytes` estimates the size of
+ * its complete result.
+ */
+export type MayHold = (bytes: number, expectedBytes?: number) => boolean
+
+/** A caller that cannot repeat a write safely, and so must learn its outcome. */
+export interface OutcomeWaiter {
+  readonly isAbandoned: boolean
+  /**
+   * Returns an operation without effect, which replaces the write in further requests. Both have
+   * one sequence number, so the reply is that of whichever the log has first.
+   */
+  withdraw?(): Operation
+}
+
+/** An unfinished write of `key`. It has no ticket while it is not in flight. */
+export interface EarlierWrite {
+  readonly key: Uint8Array
+  readonly ticket: Ticket | undefined
+}
+
+/** Keeps a write behind the caller's earlier writes of the same keys. */
+export interface CallOrder {
+  readonly hasSuccessors: boolean
+  /**
+   * Called when a command that writes keys gets its sequence number. Returns the writes that must
+   * have run before it. If there are any, every abort ends the call with OUT_OF_ORDER.
+   */
+  onNumbered(ticket: Ticket): readonly EarlierWrite[]
+  /** Follows `onNumbered` if the write has successors. It may start calls. */
+  onSent(): void
+}
+
+/**
+ * Each lane has its own slots, because the calls in one may be waiting for those in the next: a
+ * plain write for a transaction, and a transaction for one that holds locks.
+ */
+export type Lane = 'plain' | 'scans' | 'transactions' | 'lock-holders'
+
+export interface RequestOptions {
+  readonly timeoutMs: number
+  readonly trace?: string
+  /** The user for whom a node makes the call; see `Request.principal`. */
+  readonly principal?: string
+  /** Bypasses the throttle, for example because the caller has checked `shedMs` already. */
+  readonly admitted?: boolean
+  /** Makes the call wait for a slot of `lane`, and retry after `overloaded`. */
+  readonly queues?: boolean
+  /** Default `plain`. */
+  readonly lane?: Lane
+  /** Once this returns false, the call ends instead of being sent, unless it may have applied. */
+  readonly isNeeded?: () => boolean
+  /** Whether a cancelled write that may have been applied continues until its outcome is known. */
+  readonly outlivesCancel?: boolean
+  /**
+   * Asked at each attempt, and while the call waits. If it returns true, the timeout starts again.
+   * A busy leader has the request, or has answered `overloaded`.
+   */
+  readonly keepsWaiting?: (isLeaderBusy: boolean) => boolean
+  /** Until this is abandoned, a write that may have been applied does not time out. */
+  readonly waiter?: OutcomeWaiter | undefined
+  /** The write barrier that a mutation passes. It fails if that barrier has ended. */
+  readonly barrier?: BarrierId | undefined
+  /** Numbers a mutation, instead of the router's own session. */
+  readonly session?: Session | undefined
+  readonly order?: CallOrder | undefined
+  /** Reads of several keys consult this as values arrive, and fail if it returns false. */
+  readonly mayHold?: MayHold
+}

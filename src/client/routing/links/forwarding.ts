@@ -1,0 +1,129 @@
+import type { Random } from '../../../base/platform/random.ts'
+import type { NodeId } from '../../../base/protocol/ids.ts'
+
+/** Requests use a relay once a dial has been pending for this time. A slower dial continues. */
+const DIRECT_WAIT_MS = 250
+const REDIAL_MS_MIN = 1_000
+const REDIAL_MS_MAX = 10_000
+/** Relaying to a node pauses for this time after all relays have failed to reach it. */
+const PAUSE_MS = 200
+
+interface UnlinkedNode {
+  /** When the client began trying to dial the node. */
+  readonly since: number
+  hasDialFailed: boolean
+  redialAt: number
+  redialMs: number
+  relayIndex: number
+  /** How many relays in a row were tried and had no link to the node. */
+  misses: number
+  /** A relay has reached the node, and no relay has failed to reach it since. */
+  isRelayed: boolean
+  pausedUntil: number
+}
+
+/**
+ * Chooses the linked node that forwards requests to a node that this client cannot dial, for
+ * example because of a firewall, a tunnel or an unpublished container port.
+ */
+export class RelayPicker {
+  readonly #random: Random
+  #linked: readonly NodeId[] = []
+  readonly #unlinked = new Map<NodeId, UnlinkedNode>()
+  readonly #canDial: boolean
+
+  /** A client that cannot dial the nodes uses a relay without trying to. */
+  constructor(random: Random, canDial = true) {
+    this.#random = random
+    this.#canDial = canDial
+  }
+
+  onLinkUp(node: NodeId): void {
+    this.#unlinked.delete(node)
+    this.#linked = [...this.#linked.filter((other) => other !== node), node]
+  }
+
+  onLinkDown(node: NodeId): void {
+    this.#linked = this.#linked.filter((other) => other !== node)
+  }
+
+  onDial(node: NodeId, now: number): void {
+    const state = this.#unlinked.get(node)
+    if (state === undefined) {
+      const times = { since: now, redialAt: 0, redialMs: REDIAL_MS_MIN, pausedUntil: 0 }
+      const relayIndex = this.#random.below(0x1_0000)
+      this.#unlinked.set(node, {
+        ...times,
+        hasDialFailed: !this.#canDial,
+        relayIndex,
+        misses: 0,
+        isRelayed: false
+      })
+      return
+    }
+    state.redialAt = now + state.redialMs
+    state.redialMs = Math.min(REDIAL_MS_MAX, 2 * state.redialMs)
+  }
+
+  onDialFailed(node: NodeId): void {
+    const state = this.#unlinked.get(node)
+    if (state !== undefined) state.hasDialFailed = true
+  }
+
+  isRedialDue(node: NodeId, now: number): boolean {
+    return now >= (this.#unlinked.get(node)?.redialAt ?? 0)
+  }
+
+  relayFor(node: NodeId, now: number): NodeId | undefined {
+    if (!this.#canDial && !this.#unlinked.has(node)) this.onDial(node, now)
+    const state = this.#unlinked.get(node)
+    if (state === undefined || this.#linked.length === 0 || now < state.pausedUntil)
+      return undefined
+    if (!state.hasDialFailed && now < state.since + DIRECT_WAIT_MS) return undefined
+    return this.#relayOf(state)
+  }
+
+  #relayOf({ relayIndex }: UnlinkedNode): NodeId | undefined {
+    return this.#linked[relayIndex % this.#linked.length]
+  }
+
+  /**
+   * The time at which a relay to `node` becomes usable. Undefined if a relay is usable now, or if
+   * there is no relay.
+   */
+  availableAt(node: NodeId, now: number): number | undefined {
+    const state = this.#unlinked.get(node)
+    if (state === undefined || this.#linked.length === 0) return undefined
+    const at = Math.max(state.pausedUntil, state.hasDialFailed ? 0 : state.since + DIRECT_WAIT_MS)
+    return at > now ? at : undefined
+  }
+
+  /**
+   * Called when a relay has reached `node`. The first time, a direct dial becomes due at once,
+   * because the node may just have restarted.
+   */
+  onReply(node: NodeId, now: number): void {
+    const state = this.#unlinked.get(node)
+    if (state === undefined || state.isRelayed) return
+    state.isRelayed = true
+    state.misses = 0
+    state.redialAt = now
+    state.redialMs = REDIAL_MS_MIN
+  }
+
+  /**
+   * Called when `relay` has no link to `node`. The next request uses another relay. Returns true if
+   * all relays have failed.
+   */
+  onMiss(node: NodeId, relay: NodeId, now: number): boolean {
+    const state = this.#unlinked.get(node)
+    // Requests that were sent together fail together. Counting each would skip untried relays.
+    if (state === undefined || relay !== this.#relayOf(state)) return false
+    state.isRelayed = false
+    state.relayIndex++
+    if (++state.misses < this.#linked.length) return false
+    state.misses = 0
+    state.pausedUntil = now + PAUSE_MS
+    return true
+  }
+}

@@ -1,0 +1,138 @@
+import { COUNTER, integerIn } from '../../base/protocol/attributes.ts'
+import { utf8 } from '../../base/protocol/bytes.ts'
+import { CODES, errorOf, failure } from '../../base/protocol/errors.ts'
+import {
+  hasBounds,
+  type Increment,
+  keepsTtl,
+  type PutExpiry
+} from '../../base/protocol/key-operation.ts'
+import type { ReadRecord } from '../../base/protocol/read.ts'
+import { nameOfKey, type TransactionStep } from '../operations/transactions/transaction-steps.ts'
+
+type Write = Extract<TransactionStep, { type: 'put' | 'delete' | 'increment' }>
+
+interface PendingWrite {
+  /** The combined effect of all writes to the key. */
+  readonly write: Write
+  /**
+   * The steps that the commit sends. An increment after a put or delete stays a separate step,
+   * because only an increment marks the record as a counter. So does one with bounds, which the
+   * commit checks against the value at that step.
+   */
+  readonly steps: Write[]
+}
+
+/** Computes the record that a key would have after the buffered writes. */
+export interface PendingValue {
+  /** True if the writes leave nothing of the stored record, so that it need not be read. */
+  readonly replacesStored: boolean
+  /** Returns `stored` with the buffered writes applied. Throws not_a_number. */
+  applyTo(stored: ReadRecord | undefined): ReadRecord | undefined
+}
+
+export class PendingWrites {
+  readonly #byName = new Map<string, PendingWrite>()
+
+  put(key: Uint8Array, value: Uint8Array, expiry: PutExpiry): void {
+    const before = expiry.keepTtl && this.#byName.get(nameOfKey(key))?.write
+    if (before?.type === 'put') this.#replace({ ...before, value })
+    else this.#replace({ type: 'put', key, value, ...(before?.type !== 'delete' && expiry) })
+  }
+
+  delete(key: Uint8Array): void {
+    this.#replace({ type: 'delete', key })
+  }
+
+  /** Throws not_a_number. */
+  increment(increment: Increment): void {
+    const name = nameOfKey(increment.key)
+    const { write: before, steps = [] } = this.#byName.get(name) ?? {}
+    const write = before === undefined ? increment : combine(before, increment)
+    const last = steps.at(-1)
+    if (last?.type !== 'increment' || hasBounds(last) || hasBounds(increment)) steps.push(increment)
+    else steps[steps.length - 1] = combine(last, increment)
+    this.#byName.set(name, { write, steps })
+  }
+
+  /**
+   * Returns the effect of the writes to `key` that are buffered so far, or undefined if there are
+   * none.
+   */
+  get(key: Uint8Array): PendingValue | undefined {
+    const pending = this.#byName.get(nameOfKey(key))
+    if (pending === undefined) return undefined
+    const { write, steps } = pending
+    if (write.type === 'delete') return { replacesStored: true, applyTo: () => undefined }
+    const replacesStored = write.type === 'put' && !write.keepTtl
+    // Otherwise a stored key keeps its TTL, and a new one gets that of the step that creates it.
+    const expiresInMs = replacesStored ? write.ttlMs : createdTtlOf(steps)
+    const attributes = steps.at(-1)?.type === 'put' ? {} : { attributes: COUNTER }
+    return {
+      replacesStored,
+      applyTo: (stored) => {
+        const value = write.type === 'put' ? write.value : addToCounter(stored, write.by)
+        const left = replacesStored || stored === undefined ? expiresInMs : stored.expiresInMs
+        return {
+          value,
+          revision: 0,
+          ...(left !== undefined && { expiresInMs: left }),
+          ...attributes
+        }
+      }
+    }
+  }
+
+  get size(): number {
+    return this.#byName.size
+  }
+
+  all(): readonly Write[] {
+    return Array.from(this.#byName.values(), ({ write }) => write)
+  }
+
+  get steps(): readonly Write[] {
+    return [...this.#byName.values()].flatMap(({ steps }) => steps)
+  }
+
+  /** Drops the earlier steps of the key, except those that a bound or a kept TTL depends on. */
+  #replace(write: Write): void {
+    const name = nameOfKey(write.key)
+    const steps = this.#byName.get(name)?.steps ?? []
+    const bounded = steps.findLastIndex((step) => step.type === 'increment' && hasBounds(step)) + 1
+    steps.length = Math.max(bounded, keepsTtl(write) && createdTtlOf(steps) !== undefined ? 1 : 0)
+    steps.push(write)
+    this.#byName.set(name, { write, steps })
+  }
+}
+
+const createdTtlOf = ([first]: readonly Write[]): number | undefined =>
+  first?.type === 'increment' ? first.ttlMs : undefined
+
+/** The effect of `before` and then `increment`, whatever the bounds. Throws not_a_number. */
+function combine(before: Write, { key, by, ttlMs }: Increment): Write {
+  switch (before.type) {
+    case 'put':
+      return { ...before, value: addToCounter(before, by) }
+    case 'delete': {
+      const expiry = ttlMs === undefined ? {} : { ttlMs }
+      return { type: 'put', key, value: addToCounter(undefined, by), ...expiry }
+    }
+    case 'increment':
+      return { ...before, by: checkSafeInteger(before.by + by) }
+  }
+}
+
+function addToCounter(
+  stored: Pick<ReadRecord, 'value' | 'attributes'> | undefined,
+  by: number
+): Uint8Array {
+  const before = stored === undefined ? 0 : integerIn(stored)
+  if (before === undefined) throw errorOf(failure('not_a_number', CODES.not_a_number.advice))
+  return utf8(String(checkSafeInteger(before + by)))
+}
+
+function checkSafeInteger(value: number): number {
+  if (Number.isSafeInteger(value)) return value
+  throw errorOf(failure('not_a_number', CODES.not_a_number.advice))
+}

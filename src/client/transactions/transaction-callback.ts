@@ -1,0 +1,457 @@
+import type { Cancel } from '../../base/platform/clock.ts'
+import { utf8Text } from '../../base/protocol/bytes.ts'
+import {
+  type Code,
+  ConflictError,
+  errorOf,
+  type Failure,
+  failure,
+  KeyMeshError
+} from '../../base/protocol/errors.ts'
+import { TRANSACTION_GROUPS_MAX } from '../../base/protocol/limits.ts'
+import { RANGE_CHECKS_MAX, rangeCheckSize } from '../../base/protocol/range-check.ts'
+import {
+  isRangeCheck,
+  type LockCheck,
+  type Work,
+  type WorkCheck
+} from '../../base/protocol/transaction.ts'
+import type { Tx } from '../api/api.ts'
+import type { Namespace } from '../calls/namespace.ts'
+import { abortError, hasCode, isTemporary } from '../calls/promises.ts'
+import { awaitMap, partitionCount } from '../keys/scan.ts'
+import type { CallContext } from '../operations/call-context.ts'
+import {
+  asReadFailure,
+  hasSameRevisions,
+  isUnchanged,
+  readAll,
+  toReadSet
+} from '../operations/transactions/consistent-get.ts'
+import type { KeyModes, LockMode } from '../operations/transactions/key-queues.ts'
+import { verifyRanges } from '../operations/transactions/range-verification.ts'
+import { permanentFailureOf, rejectionOf } from '../operations/transactions/transaction.ts'
+import { type OnReady, TransactionRetries } from '../operations/transactions/transaction-retries.ts'
+import {
+  checkRequestSize,
+  distinct,
+  holds,
+  type KeyCondition,
+  keyModesOf,
+  nameOfKey,
+  type ReadSet,
+  revisionChecks
+} from '../operations/transactions/transaction-steps.ts'
+import { planOf } from '../routing/calls/transaction-plan.ts'
+import type { AbortCause } from '../routing/calls/types.ts'
+import { CallbackContext } from './callback-context.ts'
+import { PendingWrites } from './pending-writes.ts'
+import { enclosingAttempts, SelfConflicts } from './self-conflicts.ts'
+import { Attempt, type Extension, TxView } from './transaction-attempt.ts'
+
+interface CallbackOptions {
+  readonly signal: AbortSignal | undefined
+  /** Covers all attempts together. */
+  readonly timeoutMs: number
+  readonly allowsLowDisk?: boolean | undefined
+}
+
+type CommitResult =
+  | { readonly committed: true }
+  /**
+   * `behind`: no commit was sent, because the transaction must queue behind others of this client
+   * that use the same keys.
+   */
+  | { readonly committed: false; readonly why: AbortCause | 'behind' }
+
+type Thrown = { readonly error: unknown }
+type Outcome<R> = { readonly result: R } | Thrown
+
+interface CommitInput {
+  readonly pending: PendingWrites
+  readonly readSet: ReadSet
+  readonly fences: readonly LockCheck[]
+  readonly conditions: readonly KeyCondition[]
+  readonly scanned: readonly WorkCheck[]
+}
+
+const NO_EFFECTS = { pending: new PendingWrites(), fences: [], conditions: [] }
+/** How long after the deadline a read may take to report why it got no reply. */
+const READ_FAILURE_MS = 100
+
+/** Implements `kv.transaction`: repeats `run` until it commits with its read set unchanged. */
+export async function runCallback<V, R>(
+  context: CallContext,
+  namespace: Namespace<V>,
+  run: (tx: Tx<V>) => Promise<R>,
+  options: CallbackOptions
+): Promise<R> {
+  const { signal, timeoutMs: timeout } = options
+  for (let versions: ReadonlySet<string> | undefined; ; ) {
+    signal?.throwIfAborted()
+    const callback = new CallbackRunner(context, options)
+    let conflict: unknown
+    try {
+      return await callback.run((attempt) => run(new TxView(attempt, namespace)))
+    } catch (error) {
+      if (callback.conflicted === undefined) throw error
+      conflict = error
+    } finally {
+      callback.end()
+    }
+    // A refresh may write keys that the transaction has locked, so it follows `end`.
+    const known = new Set(versions)
+    for (const extension of callback.conflicted) {
+      const current = await extension.refresh?.({ timeout, ...(signal && { signal }) })
+      for (const version of current ?? []) known.add(version)
+    }
+    // If nothing was outdated, the failed condition is the callback's own.
+    if (known.size === (versions?.size ?? 0)) throw conflict
+    versions = known
+  }
+}
+
+class CallbackRunner {
+  /** The extensions of the last attempt, if one of its conditions has failed. */
+  conflicted: readonly Extension[] | undefined
+  readonly #context: CallContext
+  readonly #options: CallbackOptions
+  readonly #retryLoop: TransactionRetries
+  readonly #controller = new AbortController()
+  /** Set when the caller aborts, or when the timeout passes while the callback is running. */
+  #stopped: Thrown | undefined
+  /** Rejects the current `#until`. */
+  #interrupt: ((reason: unknown) => void) | undefined
+  /** The last read of the keys in `tx.check` conditions, made after a failed commit. */
+  #lastRead: ReadSet | undefined
+  /** The attempts whose callbacks have started this transaction. */
+  readonly #enclosing: readonly SelfConflicts[]
+  #selfConflicts: SelfConflicts | undefined
+  /** The callback's last error, unless it has returned since. */
+  #thrown: Thrown | undefined
+  readonly #stop = (error: unknown): void => {
+    this.#stopped ??= { error }
+    // Reject first, so that this reason wins over an error that the callback throws on abort.
+    this.#interrupt?.(error)
+    this.#controller.abort(error)
+    this.#retryLoop.cancel()
+  }
+  readonly #onAbort = (): void => this.#stop(this.#options.signal?.reason)
+
+  constructor(context: CallContext, options: CallbackOptions) {
+    this.#context = context
+    this.#options = options
+    this.#enclosing = enclosingAttempts(context)
+    this.#retryLoop = new TransactionRetries(context, { timeoutMs: options.timeoutMs })
+    options.signal?.addEventListener('abort', this.#onAbort, { once: true })
+  }
+
+  end(): void {
+    this.#retryLoop.end()
+    this.#options.signal?.removeEventListener('abort', this.#onAbort)
+  }
+
+  async run<R>(callback: (attempt: Attempt) => Promise<R>): Promise<R> {
+    let outcome: Outcome<R>
+    try {
+      outcome = await this.#runUntilValid(callback)
+    } catch (error) {
+      outcome = { error: this.#withCallbackError(error) }
+    }
+    if ('result' in outcome) return outcome.result
+    if (this.#retryLoop.remainingMs <= 0) this.#controller.abort(outcome.error)
+    throw outcome.error
+  }
+
+  /**
+   * Repeats the callback until its reads prove consistent. That goes for an error as for a result,
+   * because half of another transaction can cause any error.
+   */
+  async #runUntilValid<R>(callback: (attempt: Attempt) => Promise<R>): Promise<Outcome<R>> {
+    if (!this.#context.map) await this.#until(awaitMap(this.#context, this.#options))
+    for (let number = 1; ; number++) {
+      const attempt = new Attempt(this.#retryLoop, this.#controller, number)
+      const outcome = await this.#call(attempt, callback)
+      this.#thrown = 'error' in outcome ? outcome : undefined
+      const { readSet, fences, conditions, bufferedWrites: pending } = attempt
+      const effects =
+        this.#thrown || attempt.isRolledBack ? NO_EFFECTS : { pending, fences, conditions }
+      // After an error, reads may still complete.
+      const reads = this.#thrown ? new Map(readSet) : readSet
+      const input = { ...effects, readSet: reads, scanned: attempt.scanChecks() }
+      const commit = await this.#commit(input, number)
+      if (commit.committed) return outcome
+      if (commit.why === 'moved' && input.conditions.length > 0)
+        await this.#rejectFailedCondition(input, attempt)
+      const checked = [...keysOf(readSet), ...keysOf(conditions)]
+      const why = await this.#causeOf(commit.why, input)
+      await this.#waitForRetry(why, keyModesOf(checked, keysOf(pending.all())))
+    }
+  }
+
+  /** Explains a failure that has kept an error of the callback from being validated. */
+  #withCallbackError(failed: unknown): unknown {
+    const thrown = this.#thrown
+    if (thrown === undefined || this.#options.signal?.aborted) return failed
+    if (!(failed instanceof KeyMeshError)) return failed
+    const { error: cause } = thrown
+    // The callback has only passed on the failure of a read.
+    if (isTemporary(cause) || hasCode(cause, failed.code as Code)) return cause
+    const message =
+      'the transaction callback threw the error in "cause", but its reads could not be ' +
+      `validated, so that error may be wrong: ${failed.message}`
+    return errorOf(failure(failed.code as Code, message), { cause })
+  }
+
+  /** Runs the callback once. Rejects only if the transaction has been stopped. */
+  async #call<R>(
+    attempt: Attempt,
+    callback: (attempt: Attempt) => Promise<R>
+  ): Promise<Outcome<R>> {
+    this.#selfConflicts = new SelfConflicts(this.#context, attempt, this.#stop, this.#selfConflicts)
+    const context = new CallbackContext(this.#selfConflicts)
+    const stopTimer = this.#stopAtDeadline(attempt)
+    const { work } = attempt
+    const end = (): void => {
+      context.end()
+      attempt.end()
+    }
+    let outcome: Outcome<R>
+    try {
+      outcome = { result: await this.#until(context.run(callback, attempt)) }
+    } catch (error) {
+      outcome = { error }
+      stopTimer()
+    }
+    try {
+      const finished = new Promise<void>((resolve) => work.finish(() => resolve(end())))
+      // An error waits for no read. The attempt stays open for the code that awaits those reads.
+      if ('result' in outcome || work.isIdle) await this.#until(finished)
+      if (this.#stopped) throw this.#stopped.error
+      return 'error' in outcome ? outcome : (work.failure ?? outcome)
+    } catch (error) {
+      end()
+      throw error
+    } finally {
+      stopTimer()
+    }
+  }
+
+  /** Like `promise`, but rejects as soon as the transaction is stopped. */
+  #until<T>(promise: Promise<T>): Promise<T> {
+    return new Promise((resolve, reject) => {
+      this.#interrupt = reject
+      if (this.#stopped) reject(this.#stopped.error)
+      Promise.resolve(promise).then(resolve, reject)
+    })
+  }
+
+  /** Stops the transaction at its deadline, with an error that says what has taken the time. */
+  #stopAtDeadline({ work, number }: Attempt): Cancel {
+    const { timers } = this.#context
+    const { timeoutMs } = this.#options
+    const loop = this.#retryLoop
+    const availableMs = Math.max(0, loop.remainingMs)
+    const stop = (code: Code, subject: string): void => {
+      const message = `${subject} within the timeout of ${timeoutMs} ms; nothing was written`
+      this.#stop(errorOf(failure(code, message)))
+    }
+    let cancel = timers.after(availableMs, () => {
+      if (isTemporary(work.readError)) this.#stop(work.readError)
+      else if (loop.isLongWait(work.waitedMs))
+        cancel = timers.after(READ_FAILURE_MS, () => stop('timeout', 'a read got no reply'))
+      else if (number > 1 && availableMs < timeoutMs / 2) this.#stop(errorOf(loop.timeoutFailure()))
+      else stop(number === 1 ? 'timeout' : 'contention', 'the transaction callback did not finish')
+    })
+    return () => cancel()
+  }
+
+  #commit(input: CommitInput, number: number): Promise<CommitResult> {
+    const { pending, readSet, fences, conditions, scanned } = input
+    if (pending.size > 0) {
+      for (const outer of this.#enclosing) outer.beforeWrite(pending.all())
+      const isBehind = number === 1 && !this.#tryEnterQueues(firstAttemptModes(readSet, pending))
+      if (isBehind) return Promise.resolve({ committed: false, why: 'behind' })
+      return this.#transact(input)
+    }
+    // Commit even without writes, because only a commit verifies locks, conditions and scanned
+    // ranges.
+    if (fences.length + conditions.length + scanned.length > 0) return this.#transact(input)
+    // A single read is already atomic.
+    if (readSet.size <= 1) return Promise.resolve({ committed: true })
+    return this.#validateReads(input)
+  }
+
+  /**
+   * Locks the keys against this client's other transactions. Returns false if that would mean
+   * waiting.
+   */
+  #tryEnterQueues(modes: KeyModes): boolean {
+    if (this.#retryLoop.mustQueue(() => modes)) return false
+    this.#retryLoop.acquireKeys(modes, () => {})
+    return true
+  }
+
+  /**
+   * Validates a read-only attempt by reading its keys again. On busy keys this succeeds more often
+   * than a commit, which is blocked by any other transaction's uncommitted write to them.
+   */
+  async #validateReads(input: CommitInput): Promise<CommitResult> {
+    const { readSet } = input
+    const current = await this.#read(keysOf(readSet), true)
+    if (isUnchanged(readSet, current)) return { committed: true }
+    // The revisions match, but an absent key may have been created and deleted between the two
+    // reads. Commit the transaction to check all keys atomically.
+    if (hasSameRevisions(readSet, current)) return await this.#transact(input)
+    return { committed: false, why: 'moved' }
+  }
+
+  /**
+   * An abort gives the reason of only one group. A rejected write is the outcome only if the
+   * callback's reads, which may be in other groups, were still current.
+   */
+  async #causeOf(why: AbortCause | 'behind', input: CommitInput): Promise<AbortCause | 'behind'> {
+    if (why === 'behind' || rejectionOf(why) === undefined) return why
+    return (await this.#areReadsCurrent(input)) ? why : 'moved'
+  }
+
+  async #areReadsCurrent({ readSet, scanned }: CommitInput): Promise<boolean> {
+    if (!hasSameRevisions(readSet, await this.#read(keysOf(readSet)))) return false
+    return await this.#areUnchanged(scanned)
+  }
+
+  /**
+   * Rejects with ConflictError if a `tx.check` condition fails. An abort does not say which, so
+   * this reads their keys. If the callback's reads are stale, resolves instead: a retry may set
+   * other conditions.
+   */
+  async #rejectFailedCondition(input: CommitInput, attempt: Attempt): Promise<void> {
+    const { conditions } = input
+    const current = await this.#read(distinct(keysOf(conditions)))
+    this.#lastRead = current
+    const recordOf = ({ key }: KeyCondition) => current.get(nameOfKey(key))?.record
+    const failed = conditions.find((condition) => !holds(condition, recordOf(condition)))
+    if (failed === undefined || !(await this.#areReadsCurrent(input))) return
+    const name = utf8Text(failed.key)
+    const subject = name === undefined ? 'a binary key' : JSON.stringify(name)
+    const problem = `the check of ${subject} failed, so the transaction wrote nothing`
+    this.conflicted = attempt.extensions
+    throw new ConflictError(recordOf(failed)?.revision ?? 0, undefined, problem)
+  }
+
+  #areUnchanged(scanned: readonly WorkCheck[]): Promise<boolean> {
+    const { clock, merging } = this.#context
+    const call: CallContext['call'] = (operation, _, done) => this.#retryLoop.call(operation, done)
+    const deadline = clock.monotonic() + this.#retryLoop.remainingMs
+    const { holder } = this.#retryLoop
+    const verification = {
+      call,
+      clock,
+      deadline,
+      holder,
+      mergeableGroups: merging?.mergeableGroups
+    }
+    return new Promise((resolve) => {
+      verifyRanges(verification, scanned.filter(isRangeCheck), (why) => resolve(why === undefined))
+    })
+  }
+
+  /**
+   * If a value condition holds for the last read of its key, makes it expect exactly the stored
+   * bytes. Nodes compare bytes, and a codec may encode a number differently than `increment` does.
+   */
+  #withStoredEncoding(condition: KeyCondition): KeyCondition {
+    const record = this.#lastRead?.get(nameOfKey(condition.key))?.record
+    const isSameValue =
+      condition.type === 'value' && record !== undefined && holds(condition, record)
+    return isSameValue ? { ...condition, value: record.value } : condition
+  }
+
+  #read(keys: readonly Uint8Array[], isReread = false): Promise<ReadSet> {
+    return new Promise((resolve, reject) => {
+      readAll(this.#retryLoop, { keys, consistency: 'strong', isReread }, (all) => {
+        if (all.ok) resolve(toReadSet(all.keysRead))
+        else reject(this.#errorOf(all.failure))
+      })
+    })
+  }
+
+  #transact({ pending, readSet, fences, conditions, scanned }: CommitInput): Promise<CommitResult> {
+    const writes = pending.steps
+    const implied = [...fences, ...revisionChecks(keysOf(readSet), readSet)]
+    const checks = [
+      ...implied,
+      ...scanned,
+      ...conditions.map((each) => this.#withStoredEncoding(each))
+    ]
+    // Reads count towards the size limits of a transaction.
+    const reads = implied.map(({ key }) => ({ type: 'get', key }) as const)
+    const request = { if: conditions, steps: [...reads, ...writes], otherwise: [] }
+    const sizeOf = (it: WorkCheck): number =>
+      isRangeCheck(it) ? rangeCheckSize(it) : it.key.length
+    const rangeBytes = scanned.reduce((sum, it) => sum + sizeOf(it), 0)
+    const excess =
+      checkRequestSize(request, rangeBytes) ?? this.#checkRangeCount({ checks, writes })
+    if (excess !== undefined) return Promise.reject(errorOf(excess))
+    return new Promise((resolve, reject) => {
+      const { allowsLowDisk } = this.#options
+      this.#retryLoop.transact({ checks, writes, allowsLowDisk }, (outcome) => {
+        if (!outcome.ok) {
+          const { failure: failed } = outcome
+          reject(this.#errorOf(writes.length === 0 ? asReadFailure(failed) : failed))
+        } else if (outcome.decision.type === 'committed') {
+          for (const outer of this.#enclosing) outer.afterWrite(writes, outcome.decision.results)
+          resolve({ committed: true })
+        } else resolve({ committed: false, why: outcome.decision.why })
+      })
+    })
+  }
+
+  #checkRangeCount(work: Work): Failure | undefined {
+    const { length } = work.checks.filter(isRangeCheck)
+    if (length === 0) return undefined
+    const parts = planOf(work, partitionCount(this.#context)).length
+    if (length <= RANGE_CHECKS_MAX && parts <= TRANSACTION_GROUPS_MAX) return undefined
+    const message =
+      `the transaction scans ${length} ranges in ${parts} partitions; the maximum is ` +
+      `${RANGE_CHECKS_MAX} ranges in ${TRANSACTION_GROUPS_MAX} partitions. A scan counts as ` +
+      'one range per partition; to scan only one partition, use a prefix with a {tag}'
+    return failure('too_large', message)
+  }
+
+  #waitForRetry(why: AbortCause | 'behind', modes: KeyModes): Promise<void> {
+    const permanent = why === 'behind' ? undefined : permanentFailureOf(why)
+    if (permanent !== undefined) return Promise.reject(errorOf(permanent))
+    return new Promise((resolve, reject) => {
+      const onSlot: OnReady = (failed) => {
+        if (failed === undefined) resolve()
+        else reject(this.#errorOf(failed))
+      }
+      if (why === 'behind') this.#retryLoop.acquireKeys(modes, onSlot)
+      else this.#retryLoop.retry(why, modes, onSlot)
+    })
+  }
+
+  #errorOf(failed: Failure): unknown {
+    const { signal } = this.#controller
+    return signal.aborted ? abortError(failed, signal) : errorOf(failed)
+  }
+}
+
+function keysOf(all: { values(): Iterable<{ readonly key: Uint8Array }> }): readonly Uint8Array[] {
+  return Array.from(all.values(), ({ key }) => key)
+}
+
+/**
+ * How to lock each key against this client's other transactions: exclusive if it is read and
+ * written, shared if it is only read or only written.
+ */
+function firstAttemptModes(readSet: ReadSet, pending: PendingWrites): KeyModes {
+  const modes = new Map<string, LockMode>()
+  for (const name of readSet.keys()) modes.set(name, 'shared')
+  for (const { key } of pending.all()) {
+    const name = nameOfKey(key)
+    modes.set(name, modes.has(name) ? 'exclusive' : 'shared')
+  }
+  return modes
+}
