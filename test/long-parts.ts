@@ -39,11 +39,12 @@ const MUTANT_SECONDS = { byFile: 8, bySeeds: 32 }
 const MUTANT_PART_SECONDS = 0.75 * PART_MINUTES * 60
 
 const src = (...folders: string[]): string[] => folders.map((folder) => `src/${folder}/`)
-const NODE = src('core/runtime', 'core/cluster', 'core/data', 'core/server')
+const DATA = src('core/integrity', 'core/local-replicas', 'core/recovery')
+const NODE = [...DATA, ...src('core/runtime', 'core/mesh', 'core/server')]
 const CLUSTER = [...src('core/raft', 'core/placement'), ...NODE]
 const COMMITS = src('core/state', 'core/two-phase-commit', 'client/operations')
 const REQUESTS = [...COMMITS, ...NODE, ...src('core/replication', 'client/routing')]
-const STORAGE = src('core/data', 'core/storage', 'core/migration')
+const STORAGE = [...DATA, ...src('core/storage', 'core/migration')]
 const FORMATS = [...STORAGE, ...src('base/protocol', 'core/state')]
 const BACKUP = src(
   'layers/moments',

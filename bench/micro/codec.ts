@@ -11,7 +11,7 @@ import {
   type Reply,
   type Request
 } from '../../src/base/protocol/request.ts'
-import { FrameReader } from '../../src/base/transport/frame-reader.ts'
+import { FrameReader } from '../../src/base/transport/mesh/frame-reader.ts'
 import {
   decodeGroupMessages,
   encodeGroupMessages,

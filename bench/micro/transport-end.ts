@@ -1,4 +1,4 @@
-import { openLibp2p } from '../../src/base/transport/libp2p.ts'
+import { openLibp2p } from '../../src/base/transport/mesh/libp2p.ts'
 import type { Transport, TransportHandlers } from '../../src/base/transport/transport.ts'
 
 interface CpuUsage {

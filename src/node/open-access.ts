@@ -1,7 +1,7 @@
 import { errorMessage } from '../base/platform/errors.ts'
 import { nonBlockingWriter, RotatedFile } from '../base/platform/log-output.ts'
 import type { Safeguards } from '../base/protocol/health/access.ts'
-import { openLibp2p } from '../base/transport/libp2p.ts'
+import { openLibp2p } from '../base/transport/mesh/libp2p.ts'
 import { recoverySecretOf, sha256 } from '../client/auth/cryptography.ts'
 import { CLIENT_ADDRESS_KEY } from '../client/auth/token-transport.ts'
 import type { AuditOutput } from '../core/auth/audit-log.ts'

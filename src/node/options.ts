@@ -2,7 +2,7 @@ import type { Logger } from '../base/platform/logger.ts'
 import { REPLICAS_MAX, TIMEOUT_MS_MAX } from '../base/protocol/limits.ts'
 import { type ClusterKeys, multiaddrOf, parseClusterKeys } from '../base/transport/transport.ts'
 import type { AuditSettings } from '../core/auth/audit-log.ts'
-import { REMOTE_LISTEN_MS } from '../core/cluster/membership/formation.ts'
+import { REMOTE_LISTEN_MS } from '../core/mesh/membership/formation.ts'
 import { NODE_DEFAULTS, NODE_LIMITS } from '../core/runtime/limits.ts'
 import type { FormationOptions } from '../core/runtime/ports.ts'
 

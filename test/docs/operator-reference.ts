@@ -6,10 +6,10 @@ import type { Code } from '../../src/base/protocol/errors.ts'
 import { PROTOCOL_VERSION } from '../../src/base/protocol/handshake.ts'
 import * as limits from '../../src/base/protocol/limits.ts'
 import { SETTINGS, settingRows } from '../../src/cli/cluster/setting-table.ts'
-import { createBootstrapMap } from '../../src/core/cluster/membership/membership.ts'
+import { createBootstrapMap } from '../../src/core/mesh/membership/membership.ts'
 import { WAITING_MAX } from '../../src/core/replication/partition/held-requests.ts'
+import { LOCK_SETS_MAX } from '../../src/core/replication/two-phase-commit/pessimistic-locks.ts'
 import { POLLS_MAX } from '../../src/core/replication/watches/watches.ts'
-import { LOCK_SETS_MAX } from '../../src/core/replication/writes/lock-sets.ts'
 import {
   limitsForMemory,
   NODE_DEFAULTS,

@@ -14,12 +14,12 @@ import {
   containedNoise,
   containSocket,
   MUXER_FRAME_BYTES_MAX
-} from '../../src/base/transport/libp2p-exceptions.ts'
-import { prologueOf } from '../../src/base/transport/libp2p-host.ts'
-import { observedTcp } from '../../src/base/transport/libp2p-tcp.ts'
-import { encodeHello } from '../../src/base/transport/link-handshake.ts'
-import { RENEWAL_PROTOCOL } from '../../src/base/transport/link-renewal.ts'
-import { PROTOCOL } from '../../src/base/transport/links.ts'
+} from '../../src/base/transport/mesh/libp2p-exceptions.ts'
+import { prologueOf } from '../../src/base/transport/mesh/libp2p-host.ts'
+import { observedTcp } from '../../src/base/transport/mesh/libp2p-tcp.ts'
+import { encodeHello } from '../../src/base/transport/mesh/link-handshake.ts'
+import { RENEWAL_PROTOCOL } from '../../src/base/transport/mesh/link-renewal.ts'
+import { PROTOCOL } from '../../src/base/transport/mesh/links.ts'
 import { scaled } from '../scale.ts'
 import { type Libp2pFixture, libp2pFixture, until } from '../support/transport/libp2p-fixture.ts'
 import { Recorder } from '../support/transport/transport-harness.ts'

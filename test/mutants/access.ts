@@ -119,7 +119,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     description: 'a node joins without admission',
     edits: [
       {
-        file: 'src/core/cluster/membership/membership.ts',
+        file: 'src/core/mesh/membership/membership.ts',
         from: 'this.#admitted.includes(nodeId)',
         to: 'true'
       }
@@ -131,7 +131,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     description: 'a refused node forms its own cluster',
     edits: [
       {
-        file: 'src/core/cluster/membership/formation.ts',
+        file: 'src/core/mesh/membership/formation.ts',
         from: 'this.#needsAdmission = true',
         to: ''
       }
@@ -217,11 +217,11 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M4612',
-    detectedBy: 'test/unit/core/replication/writes/lock-waits.test.ts',
+    detectedBy: 'test/unit/core/replication/locks/lock-waits.test.ts',
     description: "a visitor's lock lasts for its TTL after its token has expired",
     edits: [
       {
-        file: 'src/core/replication/writes/lock-waits.ts',
+        file: 'src/core/replication/locks/lock-waits.ts',
         from: 'entry.endsAt === undefined || entry.token === 0',
         to: 'entry.endsAt === undefined || entry.token >= 0'
       }

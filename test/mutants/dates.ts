@@ -28,7 +28,7 @@ export const DATE_MUTANTS: readonly Mutant[] = [
     'M4503',
     'a majority of the reachable clocks sets the date',
     {
-      file: 'src/core/cluster/time/calendar.ts',
+      file: 'src/core/mesh/time/calendar.ts',
       from: '(machines.size >> 1) + 1',
       to: '(offsets.length >> 1) + 1'
     },

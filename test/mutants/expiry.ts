@@ -23,7 +23,7 @@ export const EXPIRY_MUTANTS: readonly Mutant[] = [
     description: 'a hold outlasts a command that has ignored it',
     edits: [
       {
-        file: 'src/core/replication/writes/lock-sets.ts',
+        file: 'src/core/replication/two-phase-commit/pessimistic-locks.ts',
         from: '      expiryHolds.end(set.priority)\n',
         to: ''
       }
@@ -35,7 +35,7 @@ export const EXPIRY_MUTANTS: readonly Mutant[] = [
     description: 'a check finds a held key absent',
     edits: [
       {
-        file: 'src/core/replication/writes/lock-sets.ts',
+        file: 'src/core/replication/two-phase-commit/pessimistic-locks.ts',
         from: ' || this.#replica.expiryHolds.keepsFrom(set, work)',
         to: ''
       }

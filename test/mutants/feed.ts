@@ -115,7 +115,7 @@ export const FEED_MUTANTS: readonly Mutant[] = [
     detectedBy: 'test/simulation/history/erasure.test.ts',
     edits: [
       {
-        file: 'src/core/data/erasure.ts',
+        file: 'src/core/local-replicas/erasure.ts',
         from: '!this.#deletions.isDone(replica) || ',
         to: ''
       }

@@ -91,7 +91,7 @@ export const HEALTH_MUTANTS: readonly Mutant[] = [
     id: 'M2648',
     detectedBy: 'test/unit/core/server/health/slow-disk.test.ts',
     description: 'a relapse does not prolong the recovery',
-    edits: [{ file: 'src/core/cluster/links/probation.ts', from: 'isRelapse ?', to: 'false ?' }]
+    edits: [{ file: 'src/core/mesh/links/probation.ts', from: 'isRelapse ?', to: 'false ?' }]
   },
   {
     id: 'M2649',

@@ -54,7 +54,7 @@ export const LINK_MUTANTS: readonly Mutant[] = [
     description: 'any data from its node excuses a silent leader',
     edits: [
       {
-        file: 'src/core/cluster/links/link-monitor.ts',
+        file: 'src/core/mesh/links/link-monitor.ts',
         from: ' && measured.statusesAt[0] < now - ms',
         to: ''
       }
@@ -98,7 +98,7 @@ export const LINK_MUTANTS: readonly Mutant[] = [
     description: 'small frames wait behind appends',
     edits: [
       {
-        file: 'src/core/cluster/links/relays.ts',
+        file: 'src/core/mesh/links/relays.ts',
         from: 'channel ?? quickerChannel(transport, to)',
         to: 'channel'
       }
@@ -244,7 +244,7 @@ export const LINK_MUTANTS: readonly Mutant[] = [
     description: 'the time limits of a node ignore the round trip',
     edits: [
       {
-        file: 'src/core/cluster/links/link-monitor.ts',
+        file: 'src/core/mesh/links/link-monitor.ts',
         from: 'slowdownAt(this.#longestMs)',
         to: '1'
       }
@@ -292,7 +292,7 @@ export const LINK_MUTANTS: readonly Mutant[] = [
     description: 'a relay does not report the data on the first link',
     edits: [
       {
-        file: 'src/core/cluster/links/relay-progress.ts',
+        file: 'src/core/mesh/links/relay-progress.ts',
         from: 'this.#notify(peer, to, receivers)',
         to: 'void to'
       }
@@ -303,7 +303,7 @@ export const LINK_MUTANTS: readonly Mutant[] = [
     detectedBy: RELAYS,
     description: 'a relay does not report its own backlog',
     edits: [
-      { file: 'src/core/cluster/links/relay-progress.ts', from: '>= BACKLOG_BYTES_MIN', to: '< 0' }
+      { file: 'src/core/mesh/links/relay-progress.ts', from: '>= BACKLOG_BYTES_MIN', to: '< 0' }
     ]
   },
   {
@@ -312,7 +312,7 @@ export const LINK_MUTANTS: readonly Mutant[] = [
     description: 'data on the second link does not excuse a relayed node',
     edits: [
       {
-        file: 'src/core/cluster/links/relay-progress.ts',
+        file: 'src/core/mesh/links/relay-progress.ts',
         from: 'links.mayDelay(peer, deps.clock.monotonic() - arrivedAt)',
         to: 'false'
       }
@@ -324,7 +324,7 @@ export const LINK_MUTANTS: readonly Mutant[] = [
     description: 'a busy relay excuses a failed node for ever',
     edits: [
       {
-        file: 'src/core/cluster/links/relay-progress.ts',
+        file: 'src/core/mesh/links/relay-progress.ts',
         from: 'links.mayDelay(peer, deps.clock.monotonic() - arrivedAt)',
         to: 'true'
       }
@@ -348,7 +348,7 @@ export const LINK_MUTANTS: readonly Mutant[] = [
     description: 'one slow node extends time limits without bound',
     edits: [
       {
-        file: 'src/core/cluster/links/link-monitor.ts',
+        file: 'src/core/mesh/links/link-monitor.ts',
         from: 'ROUND_TRIP_MS_MAX = 10 * ROUND_TRIP_MS',
         to: 'ROUND_TRIP_MS_MAX = Infinity'
       }
@@ -360,7 +360,7 @@ export const LINK_MUTANTS: readonly Mutant[] = [
     description: 'the check for an old copy ends during a handshake',
     edits: [
       {
-        file: 'src/core/cluster/membership/boot-checks.ts',
+        file: 'src/core/mesh/membership/boot-checks.ts',
         from: ' || this.#hasLateHandshake(now)',
         to: ''
       }
@@ -371,7 +371,7 @@ export const LINK_MUTANTS: readonly Mutant[] = [
     detectedBy: 'test/simulation/links/formation.test.ts',
     description: 'a node forms a cluster during a handshake',
     edits: [
-      { file: 'src/core/cluster/membership/formation.ts', from: 'listenMs > 0 &&', to: 'false &&' }
+      { file: 'src/core/mesh/membership/formation.ts', from: 'listenMs > 0 &&', to: 'false &&' }
     ]
   },
   {

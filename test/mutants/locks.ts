@@ -41,11 +41,11 @@ const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M25',
-    detectedBy: 'test/unit/core/replication/writes/lock-waits.test.ts',
+    detectedBy: 'test/unit/core/replication/locks/lock-waits.test.ts',
     description: 'a new leader reverses the queue of each lock',
     edits: [
       {
-        file: 'src/core/replication/writes/lock-waits.ts',
+        file: 'src/core/replication/locks/lock-waits.ts',
         from: `.entries()) this.onTtlResume(lock, entry)
 `,
         to: `.entries()) this.onTtlResume(lock, entry)
@@ -105,7 +105,7 @@ const MUTANTS: readonly Mutant[] = [
     description: 'lock entries expire after a quarter of their TTL',
     edits: [
       {
-        file: 'src/core/replication/writes/lock-timers.ts',
+        file: 'src/core/replication/locks/expiry-timers.ts',
         from: 'const dueAt = now + entry.ttlMs\n',
         to: 'const dueAt = now + entry.ttlMs / 4\n'
       }
@@ -113,7 +113,7 @@ const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M750',
-    detectedBy: 'test/unit/core/replication/writes/lock-waits.test.ts',
+    detectedBy: 'test/unit/core/replication/locks/lock-waits.test.ts',
     description: 'a checkpoint shortens a lock that was renewed in the meantime',
     edits: [
       {
@@ -125,7 +125,7 @@ const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M751',
-    detectedBy: 'test/unit/core/replication/writes/lock-waits.test.ts',
+    detectedBy: 'test/unit/core/replication/locks/lock-waits.test.ts',
     description: 'a new leader uses a checkpoint from before the last renewal',
     edits: [
       {

@@ -95,7 +95,7 @@ export const LOG_MUTANTS: readonly Mutant[] = [
     description: 'a released replica is kept although its target has refused it',
     edits: [
       {
-        file: 'src/core/data/replicas/local-replicas.ts',
+        file: 'src/core/local-replicas/local-replicas.ts',
         from: 'target.states.layout?.refused.includes(log.group)',
         to: 'false'
       }
@@ -107,7 +107,7 @@ export const LOG_MUTANTS: readonly Mutant[] = [
     description: 'a snapshot deletes a log because of an outdated release',
     edits: [
       {
-        file: 'src/core/data/replicas/local-replicas.ts',
+        file: 'src/core/local-replicas/local-replicas.ts',
         from: 'if (this.#isMerged(log) || this.#confirmedRemovals.has(log)) this.#remove(log)',
         to: 'this.#remove(log)'
       }
@@ -119,7 +119,7 @@ export const LOG_MUTANTS: readonly Mutant[] = [
     description: 'a restart takes a damaged new log for a merged one',
     edits: [
       {
-        file: 'src/core/data/replicas/log-handover.ts',
+        file: 'src/core/local-replicas/log-handover.ts',
         from: "(role === 'guest' && guests.has(group))",
         to: "role === 'guest'"
       }
@@ -143,7 +143,7 @@ export const LOG_MUTANTS: readonly Mutant[] = [
     description: 'a log from a late split does not learn its placement',
     edits: [
       {
-        file: 'src/core/data/replicas/local-replicas.ts',
+        file: 'src/core/local-replicas/local-replicas.ts',
         from: '(this.#map?.epoch ?? 0) > states.epoch',
         to: 'false'
       }
@@ -155,7 +155,7 @@ export const LOG_MUTANTS: readonly Mutant[] = [
     description: 'a node that has missed a split opens only the replica of the latest placement',
     edits: [
       {
-        file: 'src/core/data/replicas/open-replicas.ts',
+        file: 'src/core/local-replicas/open-replicas.ts',
         from: '...(placement.initialMembers ?? []), ',
         to: ''
       }

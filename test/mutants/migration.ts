@@ -18,7 +18,7 @@ export const MIGRATION_MUTANTS: readonly Mutant[] = [
     to: 'false &&'
   }),
   mutant('M6722', 'the upgrade of an old cluster waits for a member that is down', {
-    file: 'src/core/cluster/membership/versions.ts',
+    file: 'src/core/mesh/membership/versions.ts',
     from: 'Math.max(this.cluster, SERVED_VERSION_MIN)',
     to: 'this.cluster'
   }),

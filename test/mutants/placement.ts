@@ -181,7 +181,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
     description: 'the tombstone of a removed replica is ignored at startup',
     edits: [
       {
-        file: 'src/core/data/replicas/open-replicas.ts',
+        file: 'src/core/local-replicas/open-replicas.ts',
         from: 'groups.map((group) => [group.group, group])',
         to: 'groups.filter(({ replica }) => replica !== 0).map((group) => [group.group, group])'
       }
@@ -204,12 +204,12 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
     description: 'a node with a wiped disk is admitted under its old id',
     edits: [
       {
-        file: 'src/core/cluster/membership/membership.ts',
+        file: 'src/core/mesh/membership/membership.ts',
         from: 'if (record !== undefined && record.storeId !== hello.storeId) {',
         to: 'if (record !== undefined && record.storeId.length < 0) {'
       },
       {
-        file: 'src/core/cluster/membership/membership.ts',
+        file: 'src/core/mesh/membership/membership.ts',
         from: 'if (record !== undefined && record.storeId !== storeId) {',
         to: 'if (record !== undefined && record.storeId.length < 0) {'
       },

@@ -116,7 +116,7 @@ export const RANGE_MUTANTS: readonly Mutant[] = [
     description: 'locks are granted before earlier writes are applied',
     edits: [
       {
-        file: 'src/core/replication/writes/lock-sets.ts',
+        file: 'src/core/replication/two-phase-commit/pessimistic-locks.ts',
         from: '!log.isCurrent || set.barrier?.isDone === false',
         to: 'false'
       }

@@ -1,6 +1,6 @@
 import type { Mutant } from './mutant.ts'
 
-const FOLDER = 'src/core/data'
+const FOLDER = 'src/core'
 const ROW_REPAIR = 'test/simulation/storage/row-repair.long.test.ts'
 
 /** A mutant with one edit, which the scenarios of repairs detect. */

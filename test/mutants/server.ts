@@ -6,7 +6,7 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
     description: 'a node accepts a cluster map older than its current map',
     edits: [
       {
-        file: 'src/core/cluster/membership/map-manager.ts',
+        file: 'src/core/mesh/membership/map-manager.ts',
         from: 'if (map.epoch < known || (map.epoch === known && membership.isMember)) return',
         to: 'if (map.epoch === known && membership.isMember) return'
       }
@@ -14,11 +14,11 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M166',
-    detectedBy: 'test/unit/core/cluster/time/cluster-clock.test.ts',
+    detectedBy: 'test/unit/core/mesh/time/cluster-clock.test.ts',
     description: 'the cluster time follows a step of the wall clock',
     edits: [
       {
-        file: 'src/core/cluster/time/cluster-clock.ts',
+        file: 'src/core/mesh/time/cluster-clock.ts',
         from: 'if (Math.abs(step) > CLOCK_STEP_MS) this.#stepMs += step',
         to: 'this.#offset += step'
       }
@@ -26,11 +26,11 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M752',
-    detectedBy: 'test/unit/core/cluster/time/cluster-clock.test.ts',
+    detectedBy: 'test/unit/core/mesh/time/cluster-clock.test.ts',
     description: 'a node keeps a clock that is up to 5 s ahead of the others',
     edits: [
       {
-        file: 'src/core/cluster/time/cluster-clock.ts',
+        file: 'src/core/mesh/time/cluster-clock.ts',
         from: 'Math.max(this.#offset, earliest), latest)',
         to: 'Math.max(this.#offset, earliest), latest + SKEW_MS_MAX)'
       }
@@ -54,7 +54,7 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
     description: 'a node ignores the earlier boots of a peer',
     edits: [
       {
-        file: 'src/core/cluster/identity/rollback-detection.ts',
+        file: 'src/core/mesh/identity/rollback-detection.ts',
         from: 'const history = [...(peer.boots ?? []), peer]',
         to: 'const history = [peer]'
       }
@@ -78,7 +78,7 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
     description: 'a member of a new cluster is not asked about a node to which it has no link',
     edits: [
       {
-        file: 'src/core/cluster/membership/initial-links.ts',
+        file: 'src/core/mesh/membership/initial-links.ts',
         from: 'return reports(a, b) && reports(b, a)',
         to: 'return true'
       }
@@ -90,7 +90,7 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
     description: 'a node does not check the hello that a relay passes on',
     edits: [
       {
-        file: 'src/core/cluster/membership/membership.ts',
+        file: 'src/core/mesh/membership/membership.ts',
         from: 'const reason = this.#nodeRefusalReason(hello, undefined)',
         to: 'const reason = undefined'
       }
@@ -174,7 +174,7 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
     description: 'the log of an idle node does not grow',
     edits: [
       {
-        file: 'src/core/cluster/identity/rollback-detection.ts',
+        file: 'src/core/mesh/identity/rollback-detection.ts',
         from: '    node.log.touch()\n',
         to: ''
       }

@@ -60,7 +60,7 @@ export const SPACE_MUTANTS: readonly Mutant[] = [
     description: 'a replica without a state confirms writes after a restart',
     edits: [
       {
-        file: 'src/core/data/replicas/open-replicas.ts',
+        file: 'src/core/local-replicas/open-replicas.ts',
         from: 'log.isDiscarded = deps',
         to: 'log.isDiscarded &&= deps'
       }

@@ -64,7 +64,7 @@ export const STAMP_MUTANTS: readonly Mutant[] = [
     to: 'stamps.observe('
   }),
   mutant('M3111', 'an idle node never hears of a stamp that is far ahead', NODES, {
-    file: 'src/core/cluster/time/clock-queries.ts',
+    file: 'src/core/mesh/time/clock-queries.ts',
     from: 'reply.stamp ?? 0',
     to: '0'
   }),

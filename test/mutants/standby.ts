@@ -127,7 +127,7 @@ export const STANDBY_MUTANTS: readonly Mutant[] = [
     description: 'the lost partitions of a recovered standby are open',
     edits: [
       {
-        file: 'src/core/data/recovery/seals.ts',
+        file: 'src/core/recovery/seals.ts',
         from: 'barriers.seal.epoch < latest.epoch',
         to: 'false'
       }
@@ -297,7 +297,7 @@ export const STANDBY_MUTANTS: readonly Mutant[] = [
     id: 'M7206',
     detectedBy: RECOVERY,
     description: 'the old source may rejoin a recovered cluster',
-    edits: [{ file: 'src/core/data/recovery/seals.ts', from: ', promotion: undefined', to: '' }]
+    edits: [{ file: 'src/core/recovery/seals.ts', from: ', promotion: undefined', to: '' }]
   },
   {
     id: 'M7290',

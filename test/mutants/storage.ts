@@ -206,7 +206,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     description: 'a damaged replica does not hand over its log',
     edits: [
       {
-        file: 'src/core/data/integrity/damaged-replicas.ts',
+        file: 'src/core/integrity/damaged-replicas.ts',
         from: '      replica.campaign()\n',
         to: ''
       }
@@ -338,7 +338,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     description: 'the rows of a store with intact files are never verified',
     edits: [
       {
-        file: 'src/core/data/integrity/state-verifier.ts',
+        file: 'src/core/integrity/state-verifier.ts',
         from: '      this.#deferred.push(group)\n',
         to: ''
       }
@@ -394,7 +394,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     description: 'a member omits its records whatever the digest of a boot query',
     edits: [
       {
-        file: 'src/core/cluster/membership/boot-filters.ts',
+        file: 'src/core/mesh/membership/boot-filters.ts',
         from: 'equalBytes(filter.digest, digestOf(runningBoots(membership)))',
         to: 'true'
       }
@@ -406,7 +406,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     description: 'a member that holds back its first report is not awaited in a boot check',
     edits: [
       {
-        file: 'src/core/cluster/membership/boot-checks.ts',
+        file: 'src/core/mesh/membership/boot-checks.ts',
         from: 'detector.awaitsReportOf(id)',
         to: 'false'
       }

@@ -113,7 +113,7 @@ export const TABLE_MUTANTS: readonly Mutant[] = [
     description: 'overlapping read locks starve a write',
     edits: [
       {
-        file: 'src/core/replication/writes/intent-waits.ts',
+        file: 'src/core/replication/two-phase-commit/intent-waits.ts',
         from: 'STARVED_AFTER_WAITS = 8',
         to: 'STARVED_AFTER_WAITS = Infinity'
       }

@@ -266,7 +266,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     description: 'a read that finds the record pending takes the new value',
     edits: [
       {
-        file: 'src/core/replication/writes/intent-waits.ts',
+        file: 'src/core/replication/two-phase-commit/intent-waits.ts',
         from: 'callbacks.answer(conflict.old)',
         to: "callbacks.answer(status === 'pending' ? intent.next : conflict.old)"
       }
@@ -346,7 +346,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     description: 'a read returns the old value while the RESOLVE of a commit is deferred',
     edits: [
       {
-        file: 'src/core/replication/writes/intent-waits.ts',
+        file: 'src/core/replication/two-phase-commit/intent-waits.ts',
         from: "operation.committed ? 'committed' : 'aborted'",
         to: "'aborted'"
       }

@@ -134,7 +134,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     description: 'a new watch starts before the writes of a committed transaction',
     edits: [
       {
-        file: 'src/core/replication/writes/intent-waits.ts',
+        file: 'src/core/replication/two-phase-commit/intent-waits.ts',
         from: "if (status === 'committed') committed.push(part.ref)",
         to: ''
       }

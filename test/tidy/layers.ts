@@ -38,9 +38,10 @@ export const SUBFOLDERS: Readonly<Record<string, Order>> = {
     ['two-phase-commit'],
     ['migration', 'placement'],
     ['runtime'],
-    ['cluster'],
-    ['data'],
-    ['server']
+    ['mesh'],
+    ['integrity'],
+    ['local-replicas'],
+    ['recovery', 'server']
   ],
   'core/state': [
     ['rows', 'log'],
@@ -66,6 +67,7 @@ export const SUBFOLDERS: Readonly<Record<string, Order>> = {
     ['time'],
     ['partition'],
     ['ports.ts'],
+    ['locks', 'two-phase-commit'],
     ['writes'],
     ['reads'],
     ['replica.ts'],
@@ -84,7 +86,7 @@ export const SUBFOLDERS: Readonly<Record<string, Order>> = {
     ['log-changes', 'moves'],
     ['status']
   ],
-  'core/cluster': [['identity', 'links'], ['membership'], ['time']],
+  'core/mesh': [['identity', 'links'], ['membership'], ['time']],
   'core/server': [
     ['balancing', 'recording', 'shares'],
     ['access', 'health'],

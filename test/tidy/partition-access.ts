@@ -5,7 +5,7 @@ import { lineOf, type Source, type Syntax, walk } from './source.ts'
 
 /** These apply entries or copy whole states without a replica, or are the view itself. */
 const EXEMPT = [
-  /^src\/core\/(state|storage|replication\/snapshots|data\/recovery)\//,
+  /^src\/core\/(state|storage|replication\/snapshots|recovery)\//,
   /^src\/core\/two-phase-commit\/recovery\.ts$/,
   /^src\/core\/replication\/partition\/read-view\.ts$/,
   /^src\/testing\/simulation\/invariants\//

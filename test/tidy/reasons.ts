@@ -8,8 +8,8 @@ export const TRANSLATIONS: Readonly<Record<string, string>> = {
   // Libraries, the runtime and other servers.
   'src/base/platform/disk.ts#conditionOf': 'unit/base/platform/disk',
   'src/base/platform/errors.ts#openErrorMessage': 'unit/base/platform/errors',
-  'src/base/transport/libp2p-errors.ts#dialFailureOf': 'unit/base/transport/libp2p',
-  'src/base/transport/libp2p-errors.ts#rejectionOf': 'unit/base/transport/libp2p',
+  'src/base/transport/mesh/libp2p-errors.ts#dialFailureOf': 'unit/base/transport/libp2p',
+  'src/base/transport/mesh/libp2p-errors.ts#rejectionOf': 'unit/base/transport/libp2p',
   'src/cli/program.ts#usageErrorHandler': 'processes/cli/cli',
   'src/cli/redis/source-connection.ts#isUnsupportedCommand': 'unit/cli/redis/source-connection',
   'src/cli/tables/sqlite-copy.ts#missingTableOf': 'processes/tables/commands',

@@ -13,9 +13,9 @@ import {
   VALUE_BYTES_MAX
 } from './limits.ts'
 import { type LockName, readLockEntryId, writeLockEntryId } from './lock.ts'
-import { type Priority, readPriority, writePriority } from './lock-set.ts'
 import type { Codecs } from './operation-codec.ts'
 import { hashedPart } from './partitioning.ts'
+import { type Priority, readPriority, writePriority } from './pessimistic-lock.ts'
 import {
   RANGE_CHECKS_MAX,
   type RangeCheck,

@@ -3,8 +3,8 @@ import { realClock, realTimers } from '../../base/platform/system.ts'
 import { TaskQueues } from '../../base/platform/task-queues.ts'
 import { emitWarning } from '../../base/platform/warnings.ts'
 import { errorOf, failure, invalid } from '../../base/protocol/errors.ts'
-import { openLibp2p } from '../../base/transport/libp2p.ts'
-import { isDialable, verifySignature } from '../../base/transport/libp2p-host.ts'
+import { openLibp2p } from '../../base/transport/mesh/libp2p.ts'
+import { isDialable, verifySignature } from '../../base/transport/mesh/libp2p-host.ts'
 import {
   type ClusterKeys,
   multiaddrOf,

@@ -7,7 +7,7 @@ import type { KeyCheck, WorkCheck } from '../../base/protocol/transaction.ts'
 import { isWithin } from '../../base/protocol/watch.ts'
 import { fullKeyOf } from '../keys/scan.ts'
 import type { ScanPrefix, StreamEntry, StreamQuery } from '../operations/scans/scan.ts'
-import type { GroupSpan } from '../operations/transactions/transaction-locks.ts'
+import type { GroupSpan } from '../operations/transactions/pessimistic-locker.ts'
 import { groupOf } from '../routing/calls/transaction-plan.ts'
 import type { PendingValue, PendingWrites } from './pending-writes.ts'
 

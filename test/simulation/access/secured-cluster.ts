@@ -1,6 +1,6 @@
 import { expect } from 'vitest'
 import type { PolicyChange } from '../../../src/base/protocol/access/policy-change.ts'
-import { verifySignature } from '../../../src/base/transport/libp2p-host.ts'
+import { verifySignature } from '../../../src/base/transport/mesh/libp2p-host.ts'
 import { policyCall } from '../../../src/client/auth/administration.ts'
 import { sha256 } from '../../../src/client/auth/cryptography.ts'
 import type { Token } from '../../../src/client/auth/token.ts'

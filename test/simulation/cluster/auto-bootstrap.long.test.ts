@@ -3,7 +3,7 @@ import {
   readBootstrapMap,
   readIdentity,
   readMap
-} from '../../../src/core/cluster/identity/identity.ts'
+} from '../../../src/core/mesh/identity/identity.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { scaled } from '../../scale.ts'
 import { clusterOf, FormationFixture, type Options, reasons } from '../harness/formation-fixture.ts'

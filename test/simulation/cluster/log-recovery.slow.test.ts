@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { Recovery } from '../../../src/core/data/recovery/recovery.ts'
+import type { Recovery } from '../../../src/core/recovery/recovery.ts'
 import { longTest } from '../../long-test.ts'
 import { RecoveryFixture } from '../harness/recovery-fixture.ts'
 import { recordWith, spoilValue } from '../storage/log-damage.ts'

@@ -8,8 +8,8 @@ import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
 import { NUMBERS_PER_CLUSTER } from '../../../src/base/protocol/limits.ts'
 import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
 import { encodeWatchQuery } from '../../../src/base/protocol/watch.ts'
-import { saveMap } from '../../../src/core/cluster/identity/identity.ts'
-import type { Recovery } from '../../../src/core/data/recovery/recovery.ts'
+import { saveMap } from '../../../src/core/mesh/identity/identity.ts'
+import type { Recovery } from '../../../src/core/recovery/recovery.ts'
 import { blockKey, DATA_PREFIX, dataKey, META_KEY } from '../../../src/core/state/rows/row-keys.ts'
 import {
   encodePointer,

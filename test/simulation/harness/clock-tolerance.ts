@@ -1,5 +1,5 @@
 import { SKEW_MS_MAX } from '../../../src/base/protocol/timing.ts'
-import { SLEW_RATE } from '../../../src/core/cluster/time/cluster-clock.ts'
+import { SLEW_RATE } from '../../../src/core/mesh/time/cluster-clock.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { ClockTolerance } from '../checkers/expiry.ts'
 

@@ -1,6 +1,6 @@
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
-import { type Recovery, recoverCluster } from '../../../src/core/data/recovery/recovery.ts'
+import { type Recovery, recoverCluster } from '../../../src/core/recovery/recovery.ts'
 import { isValueFile } from '../../../src/core/storage/values/value-files.ts'
 import { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import { SimulatedDisk } from '../../../src/testing/simulation/disk.ts'

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { decodeCommand, encodeCommand } from '../../../src/base/protocol/command.ts'
-import { readIdentity, saveIdentity } from '../../../src/core/cluster/identity/identity.ts'
+import { readIdentity, saveIdentity } from '../../../src/core/mesh/identity/identity.ts'
 import { UNKNOWN_INDEX } from '../../../src/core/raft/loss.ts'
 import type { Entry, Message, Ready } from '../../../src/core/raft/types.ts'
 import type { LogReplica } from '../../../src/core/replication/log/log-replica.ts'

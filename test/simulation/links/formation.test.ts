@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { REMOTE_LISTEN_MS } from '../../../src/core/cluster/membership/formation.ts'
+import { REMOTE_LISTEN_MS } from '../../../src/core/mesh/membership/formation.ts'
 import { clusterOf, FormationFixture } from '../harness/formation-fixture.ts'
 import { link } from './shapes.ts'
 

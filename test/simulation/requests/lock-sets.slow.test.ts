@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { LOG_NUMBER_MAX, VALUE_BYTES_MAX } from '../../../src/base/protocol/limits.ts'
-import type { LockSet, Priority } from '../../../src/base/protocol/lock-set.ts'
+import type { LockSet, Priority } from '../../../src/base/protocol/pessimistic-lock.ts'
 import { spanOfPrefix } from '../../../src/base/protocol/scan.ts'
 import type { CallContext } from '../../../src/client/operations/call-context.ts'
 import { runTransaction } from '../../../src/client/operations/transactions/transaction.ts'

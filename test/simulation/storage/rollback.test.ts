@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { isReplayable } from '../../../src/core/data/recovery/replayability.ts'
+import { isReplayable } from '../../../src/core/recovery/replayability.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { ONE_NODE, runProgram } from '../../support/simulation/program.ts'
 

@@ -1,6 +1,6 @@
 import { expect } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import { verifySignature } from '../../../src/base/transport/libp2p-host.ts'
+import { verifySignature } from '../../../src/base/transport/mesh/libp2p-host.ts'
 import type { KeyMesh } from '../../../src/client/api/api.ts'
 import { formatToken } from '../../../src/client/auth/token.ts'
 import { TokenRefresh } from '../../../src/client/auth/token-refresh.ts'

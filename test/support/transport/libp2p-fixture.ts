@@ -3,8 +3,8 @@ import {
   type Libp2pTransport,
   type Libp2pTransportOptions,
   openLibp2p
-} from '../../../src/base/transport/libp2p.ts'
-import { generateIdentity, peerIdOf } from '../../../src/base/transport/libp2p-host.ts'
+} from '../../../src/base/transport/mesh/libp2p.ts'
+import { generateIdentity, peerIdOf } from '../../../src/base/transport/mesh/libp2p-host.ts'
 import type { Transport } from '../../../src/base/transport/transport.ts'
 import type { TransportFixture } from './transport-harness.ts'
 

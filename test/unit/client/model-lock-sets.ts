@@ -4,12 +4,12 @@ import {
   encodeLockSetRequest,
   type LockSetRequest,
   type LockSetStatus
-} from '../../../src/base/protocol/lock-set.ts'
+} from '../../../src/base/protocol/pessimistic-lock.ts'
 import type { Work } from '../../../src/base/protocol/transaction.ts'
 import { ExpiryHolds } from '../../../src/core/replication/partition/expiry-holds.ts'
 import type { Write } from '../../../src/core/replication/partition/write.ts'
 import type { Responder } from '../../../src/core/replication/replies.ts'
-import { LockSets } from '../../../src/core/replication/writes/lock-sets.ts'
+import { LockSets } from '../../../src/core/replication/two-phase-commit/pessimistic-locks.ts'
 import type { Process } from '../../../src/testing/simulation/simulator.ts'
 
 const TICK_MS = 100

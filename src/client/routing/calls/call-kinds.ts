@@ -4,8 +4,11 @@ import { encodeKeys } from '../../../base/protocol/get-many.ts'
 import { decodeHistoryRange } from '../../../base/protocol/history-range.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { decodeLockView, writeLockEntryId, writeLockName } from '../../../base/protocol/lock.ts'
-import { decodeLockSetStatus, encodeLockSetRequest } from '../../../base/protocol/lock-set.ts'
 import { encodeMergedScan } from '../../../base/protocol/merged-scan.ts'
+import {
+  decodeLockSetStatus,
+  encodeLockSetRequest
+} from '../../../base/protocol/pessimistic-lock.ts'
 import { decodeJobIds, encodeJobRequest } from '../../../base/protocol/queue.ts'
 import { encodeScan } from '../../../base/protocol/scan.ts'
 import { decodePosition, decodeWatchResponse } from '../../../base/protocol/watch.ts'

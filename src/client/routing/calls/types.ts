@@ -20,10 +20,14 @@ import type {
   LockView,
   Lost
 } from '../../../base/protocol/lock.ts'
-import type { LockSetRequest, LockSetStatus, Priority } from '../../../base/protocol/lock-set.ts'
 import type { Folders } from '../../../base/protocol/merged-scan.ts'
 import type { RefusedIncrement } from '../../../base/protocol/out-of-bounds.ts'
 import type { PartitionBytes } from '../../../base/protocol/partition-sizes.ts'
+import type {
+  LockSetRequest,
+  LockSetStatus,
+  Priority
+} from '../../../base/protocol/pessimistic-lock.ts'
 import type { JobRequest } from '../../../base/protocol/queue.ts'
 import type { ObservedExpiry, ReadRecord } from '../../../base/protocol/read.ts'
 import type { Consistency, Reply, Request } from '../../../base/protocol/request.ts'

@@ -1,5 +1,5 @@
 import type { KeyRecord } from '../../../base/protocol/key-record.ts'
-import { ANY_HOLDER } from '../../../base/protocol/lock-set.ts'
+import { ANY_HOLDER } from '../../../base/protocol/pessimistic-lock.ts'
 import type { Consistency } from '../../../base/protocol/request.ts'
 import type { ScanEntry, ScanRequest } from '../../../base/protocol/scan.ts'
 import { FlushedKeys } from '../../state/redis/databases.ts'

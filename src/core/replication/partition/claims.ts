@@ -2,7 +2,7 @@ import {
   comparePriorities,
   type LockSetAcquire,
   type Priority
-} from '../../../base/protocol/lock-set.ts'
+} from '../../../base/protocol/pessimistic-lock.ts'
 import type { Responder } from '../replies.ts'
 import type { Footprint } from './footprint.ts'
 import type { Proposal } from './proposals.ts'

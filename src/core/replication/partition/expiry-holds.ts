@@ -1,5 +1,9 @@
 import type { KeyRecord } from '../../../base/protocol/key-record.ts'
-import { ANY_HOLDER, comparePriorities, type Priority } from '../../../base/protocol/lock-set.ts'
+import {
+  ANY_HOLDER,
+  comparePriorities,
+  type Priority
+} from '../../../base/protocol/pessimistic-lock.ts'
 import type { Work } from '../../../base/protocol/transaction.ts'
 import { resultUnlessDamaged } from '../../state/rows/damage.ts'
 import { keyText } from '../../state/rows/row-keys.ts'

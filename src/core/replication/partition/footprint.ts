@@ -1,4 +1,4 @@
-import type { LockSet } from '../../../base/protocol/lock-set.ts'
+import type { LockSet } from '../../../base/protocol/pessimistic-lock.ts'
 import type { KeySpan } from '../../../base/protocol/scan.ts'
 import type { Work } from '../../../base/protocol/transaction.ts'
 import { keyText } from '../../state/rows/row-keys.ts'

@@ -16,7 +16,7 @@ import {
 } from '../partition/read-view.ts'
 import type { ReplicaPort } from '../partition/replica-port.ts'
 import { ok, type ReplyContent, type Responder } from '../replies.ts'
-import type { IntentWaits } from '../writes/intent-waits.ts'
+import type { IntentWaits } from '../two-phase-commit/intent-waits.ts'
 import type { ReadIndex } from './read-index.ts'
 
 interface LeaderReplica extends ReplicaPort {

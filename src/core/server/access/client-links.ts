@@ -8,7 +8,7 @@ import type { Channel, PeerId, TransportHandlers } from '../../../base/transport
 import type { RequestRouter } from '../../../client/routing/request-router.ts'
 import { AccessControl, isAnonymous, tokenRequired } from '../../auth/access-control.ts'
 import { AuditLog } from '../../auth/audit-log.ts'
-import type { Calendar } from '../../cluster/time/calendar.ts'
+import type { Calendar } from '../../mesh/time/calendar.ts'
 import type { ReplyContent } from '../../replication/replies.ts'
 import type { NodeDeps } from '../../runtime/ports.ts'
 import type { Shares } from '../shares/shares.ts'

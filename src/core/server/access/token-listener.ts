@@ -23,7 +23,7 @@ import { isVisitorToken, VISITOR_TOKEN_LENGTH_MAX } from '../../../client/auth/v
 import type { RequestRouter } from '../../../client/routing/request-router.ts'
 import type { AccessControl } from '../../auth/access-control.ts'
 import type { Caller } from '../../auth/caller.ts'
-import { locationOf } from '../../cluster/membership/membership.ts'
+import { locationOf } from '../../mesh/membership/membership.ts'
 import type { ClientAddress } from '../../runtime/ports.ts'
 import { type Shares, usageOf } from '../shares/shares.ts'
 

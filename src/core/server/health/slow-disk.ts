@@ -1,7 +1,7 @@
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import type { SyncTime } from '../../../base/protocol/health/report.ts'
 import { type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
-import { Probation } from '../../cluster/links/probation.ts'
+import { Probation } from '../../mesh/links/probation.ts'
 
 /** A faster disk is never slow, because another leader would gain too little. */
 const SLOW_MS_MIN = 25

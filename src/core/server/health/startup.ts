@@ -1,6 +1,6 @@
 import type { NodeRecord } from '../../../base/protocol/cluster-map.ts'
 import { FAILOVER_MS } from '../../../base/protocol/timing.ts'
-import { hasAddressesOf, type NodeLocation } from '../../cluster/membership/membership.ts'
+import { hasAddressesOf, type NodeLocation } from '../../mesh/membership/membership.ts'
 import type { LogReplica } from '../../replication/log/log-replica.ts'
 
 // What a starting node waits for before it is ready.

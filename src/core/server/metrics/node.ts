@@ -9,7 +9,7 @@ import {
 } from '../../../base/platform/metrics.ts'
 import { DISK_LEVELS } from '../../../base/protocol/limits.ts'
 import type { PeerTraffic } from '../../../base/transport/traffic.ts'
-import type { Caller } from '../../cluster/links/peer-links.ts'
+import type { Caller } from '../../mesh/links/seed-and-member-links.ts'
 import type { Replica } from '../../replication/replica.ts'
 import type { RequestLog } from '../recording/request-log.ts'
 import { ACCESS_METRICS } from './access.ts'

@@ -10,13 +10,14 @@ import { decodeRefused, encodeRefused } from '../../../base/protocol/node-messag
 import { SITE_ROLES_SINCE, type SiteRole } from '../../../base/protocol/site-role.ts'
 import { REPLY_MS } from '../../../base/protocol/timing.ts'
 import type { DialFailure, Link, PeerId, Transport } from '../../../base/transport/transport.ts'
-import { otherClusterError } from '../../cluster/identity/identity.ts'
-import type { LinkLog } from '../../cluster/links/link-log.ts'
-import type { PeerLinks } from '../../cluster/links/peer-links.ts'
-import type { Relays } from '../../cluster/links/relays.ts'
-import { decodeSupersededBy } from '../../cluster/membership/duplicate-cluster.ts'
-import type { Formation } from '../../cluster/membership/formation.ts'
-import type { MapManager } from '../../cluster/membership/map-manager.ts'
+import type { ReplicaServices } from '../../local-replicas/replica-services.ts'
+import { otherClusterError } from '../../mesh/identity/identity.ts'
+import type { LinkLog } from '../../mesh/links/link-log.ts'
+import type { Relays } from '../../mesh/links/relays.ts'
+import type { PeerLinks } from '../../mesh/links/seed-and-member-links.ts'
+import { decodeSupersededBy } from '../../mesh/membership/duplicate-cluster.ts'
+import type { Formation } from '../../mesh/membership/formation.ts'
+import type { MapManager } from '../../mesh/membership/map-manager.ts'
 import {
   type LinkRefusal,
   LOST_MEMBER_ADDRESS,
@@ -24,9 +25,8 @@ import {
   type Membership,
   NOT_ADMITTED,
   type NodeLocation
-} from '../../cluster/membership/membership.ts'
-import type { Versions } from '../../cluster/membership/versions.ts'
-import type { ReplicaServices } from '../../data/replica-services.ts'
+} from '../../mesh/membership/membership.ts'
+import type { Versions } from '../../mesh/membership/versions.ts'
 import type { LocalTransport } from '../../runtime/local-client.ts'
 import type { FrameHandlers, Part, Parts } from '../../runtime/part.ts'
 import type { NodeDeps } from '../../runtime/ports.ts'

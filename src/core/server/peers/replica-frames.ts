@@ -12,14 +12,11 @@ import {
   decodeSnapshotReply,
   encodeConfirmReply
 } from '../../../base/protocol/node-messages.ts'
-import type { Relays } from '../../cluster/links/relays.ts'
-import type { Versions } from '../../cluster/membership/versions.ts'
-import {
-  decodeEntryQuery,
-  decodeEntryReply
-} from '../../data/integrity/lost-records/entry-frames.ts'
-import type { ReplicaServices } from '../../data/replica-services.ts'
-import type { LocalReplicas } from '../../data/replicas/local-replicas.ts'
+import { decodeEntryQuery, decodeEntryReply } from '../../integrity/lost-records/entry-frames.ts'
+import type { LocalReplicas } from '../../local-replicas/local-replicas.ts'
+import type { ReplicaServices } from '../../local-replicas/replica-services.ts'
+import type { Relays } from '../../mesh/links/relays.ts'
+import type { Versions } from '../../mesh/membership/versions.ts'
 import { decodeGroupMessages } from '../../raft/codec.ts'
 import type { Entry } from '../../raft/types.ts'
 import type { FrameHandler, FrameHandlers } from '../../runtime/part.ts'

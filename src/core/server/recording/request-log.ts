@@ -20,7 +20,7 @@ import type {
   RequestOptions
 } from '../../../client/routing/calls/types.ts'
 import type { RequestRouter } from '../../../client/routing/request-router.ts'
-import type { Caller } from '../../cluster/links/peer-links.ts'
+import type { Caller } from '../../mesh/links/seed-and-member-links.ts'
 import type { NodeReplicas } from '../../replication/node-replicas.ts'
 import { WORK } from './partition-work.ts'
 import { RequestRecords } from './requests.ts'

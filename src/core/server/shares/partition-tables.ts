@@ -5,7 +5,10 @@ import type { SessionId } from '../../../base/protocol/ids.ts'
 import { IDEMPOTENT_REQUEST_TTL_MS } from '../../../base/protocol/limits.ts'
 import { WAITING_MAX } from '../../replication/partition/held-requests.ts'
 import type { Replica } from '../../replication/replica.ts'
-import { LOCK_SET_BYTES_MAX, LOCK_SETS_MAX } from '../../replication/writes/lock-sets.ts'
+import {
+  LOCK_SET_BYTES_MAX,
+  LOCK_SETS_MAX
+} from '../../replication/two-phase-commit/pessimistic-locks.ts'
 import { type BackupTable, tableOf } from '../../state/backup/backups.ts'
 import { clientSessionsMax } from '../../state/sessions/sessions.ts'
 import type { StateLimits } from '../../state/state-limits.ts'

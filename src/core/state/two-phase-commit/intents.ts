@@ -5,7 +5,7 @@ import { ByteReader, ByteWriter, compareBytes, Malformed } from '../../../base/p
 import type { KeyRecord } from '../../../base/protocol/key-record.ts'
 import { KEY_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import type { LockName } from '../../../base/protocol/lock.ts'
-import type { LockSet } from '../../../base/protocol/lock-set.ts'
+import type { LockSet } from '../../../base/protocol/pessimistic-lock.ts'
 import { readSpan, writeSpan } from '../../../base/protocol/range-check.ts'
 import { readPageChanges, writePageChanges } from '../../../base/protocol/redis/pages.ts'
 import { readVote, type Vote, writeVote } from '../../../base/protocol/result.ts'

@@ -5,7 +5,7 @@ import type { GroupId } from '../../../base/protocol/ids.ts'
 import { isSatisfied } from '../../../base/protocol/key-checks.ts'
 import type { KeyRecord } from '../../../base/protocol/key-record.ts'
 import type { LockName } from '../../../base/protocol/lock.ts'
-import type { LockSet } from '../../../base/protocol/lock-set.ts'
+import type { LockSet } from '../../../base/protocol/pessimistic-lock.ts'
 import type {
   AbortReason,
   Decision,

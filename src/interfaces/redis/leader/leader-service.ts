@@ -20,7 +20,7 @@ import {
 } from '../../../client/redis/messages.ts'
 import type { Argv, ByteString } from '../../../client/redis/reply.ts'
 import type { AccessControl } from '../../../core/auth/access-control.ts'
-import type { Caller } from '../../../core/cluster/links/peer-links.ts'
+import type { Caller } from '../../../core/mesh/links/seed-and-member-links.ts'
 import type { ReadView } from '../../../core/replication/partition/read-view.ts'
 import { isConfirmedBy } from '../../../core/replication/reads/read-index.ts'
 import type { Replica } from '../../../core/replication/replica.ts'

@@ -1,5 +1,5 @@
 import type { GroupId, ReplicaId } from '../../../base/protocol/ids.ts'
-import { type Identity, readIdentity } from '../../../core/cluster/identity/identity.ts'
+import { type Identity, readIdentity } from '../../../core/mesh/identity/identity.ts'
 import type { Term } from '../../../core/raft/types.ts'
 import type { LogPosition } from '../../../core/state/log/log-layout.ts'
 import type { SimulatedDisk } from '../disk.ts'

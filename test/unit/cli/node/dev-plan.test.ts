@@ -7,7 +7,7 @@ import {
   saveBootstrapMap,
   saveIdentity,
   saveMap
-} from '../../../../src/core/cluster/identity/identity.ts'
+} from '../../../../src/core/mesh/identity/identity.ts'
 import { openFiles } from '../../../../src/core/storage/disk/files.ts'
 import { clusterMap, nodeRecord } from '../../../support/state/cluster-maps.ts'
 

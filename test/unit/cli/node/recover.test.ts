@@ -9,7 +9,7 @@ import {
   recover,
   recoveryResult
 } from '../../../../src/cli/node/recover.ts'
-import type { RecoveredPartition } from '../../../../src/core/data/recovery/recovery.ts'
+import type { RecoveredPartition } from '../../../../src/core/recovery/recovery.ts'
 import { clusterMap, nodeRecord } from '../../../support/state/cluster-maps.ts'
 
 // An invalid data directory must be rejected with the reason, and left unchanged.

@@ -9,7 +9,7 @@ import {
 import type { ClusterChange } from '../../../../src/base/protocol/cluster-operation.ts'
 import { PROTOCOL_VERSION } from '../../../../src/base/protocol/handshake.ts'
 import { groupOfPartition, type NodeId } from '../../../../src/base/protocol/ids.ts'
-import { createBootstrapMap } from '../../../../src/core/cluster/membership/membership.ts'
+import { createBootstrapMap } from '../../../../src/core/mesh/membership/membership.ts'
 import type { ClusterHealth } from '../../../../src/core/placement/cluster-health.ts'
 import {
   countCopies,

@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
 import type { StateWrite } from '../../../../src/base/platform/state-store.ts'
-import { ClusterClock } from '../../../../src/core/cluster/time/cluster-clock.ts'
-import { ClockRecord } from '../../../../src/core/data/records/clock-record.ts'
-import { NodeRecords } from '../../../../src/core/data/records/node-record-source.ts'
+import { ClockRecord } from '../../../../src/core/local-replicas/records/clock-record.ts'
+import { NodeRecords } from '../../../../src/core/local-replicas/records/node-record-source.ts'
+import { ClusterClock } from '../../../../src/core/mesh/time/cluster-clock.ts'
 import {
   incarnationKey,
   LOG_END_KEY,

@@ -4,7 +4,7 @@ import { LeaderReads } from '../../../../../src/core/replication/reads/leader-re
 import type { ReadIndex } from '../../../../../src/core/replication/reads/read-index.ts'
 import type { Replica } from '../../../../../src/core/replication/replica.ts'
 import { type ReplyContent, rejected } from '../../../../../src/core/replication/replies.ts'
-import type { IntentWaits } from '../../../../../src/core/replication/writes/intent-waits.ts'
+import type { IntentWaits } from '../../../../../src/core/replication/two-phase-commit/intent-waits.ts'
 
 // A read that found an intent gets a reply even if leadership is lost during the status query.
 

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import type { Operation } from '../../../../../src/base/protocol/command.ts'
-import { encodeLockSetRequest } from '../../../../../src/base/protocol/lock-set.ts'
+import { encodeLockSetRequest } from '../../../../../src/base/protocol/pessimistic-lock.ts'
 import { encodeJobRequest } from '../../../../../src/base/protocol/queue.ts'
 import { spanOfPrefix } from '../../../../../src/base/protocol/scan.ts'
 import { encodeWatchQuery } from '../../../../../src/base/protocol/watch.ts'

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
-import { knownLosses } from '../../../../../src/core/data/integrity/lost-records/losses.ts'
+import { knownLosses } from '../../../../../src/core/integrity/lost-records/losses.ts'
 import { segmentName } from '../../../../../src/core/storage/log/log-segments.ts'
 import { entry, LogHarness, snapshotAt } from '../../../../support/storage/log-harness.ts'
 

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { openIdentity, saveIdentity } from '../../../../../src/core/cluster/identity/identity.ts'
+import { openIdentity, saveIdentity } from '../../../../../src/core/mesh/identity/identity.ts'
 import { UNKNOWN_INDEX, UNKNOWN_LOSS } from '../../../../../src/core/raft/loss.ts'
 import type { Message } from '../../../../../src/core/raft/types.ts'
 import { type NodeLog, openLog } from '../../../../../src/core/storage/log/log.ts'

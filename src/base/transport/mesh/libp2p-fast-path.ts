@@ -1,0 +1,275 @@
+import type { Connection, Stream } from '@libp2p/interface'
+import { allocateUninitialized, canFree, free } from '../../platform/large-buffers.ts'
+import { putU32, u32At } from '../../protocol/bytes.ts'
+import { transientSlab } from '../../protocol/slab.ts'
+import {
+  DATA_BYTES_MAX,
+  ESTABLISHED,
+  HEADER_BYTES,
+  patchCounts,
+  TAG_BYTES,
+  warnOfSkippedPatch
+} from './libp2p-patches.ts'
+
+// This relies on internals of libp2p, so keep it only while it saves CPU time. To measure that,
+// remove the call of `useFastPath` and run `npm run bench -- compare HEAD`.
+
+/** The state that libp2p keeps for a TCP connection, a Noise connection and a yamux stream. */
+interface Layer {
+  readonly readStatus: string
+  readonly writeStatus: string
+  readonly readBuffer: { readonly byteLength: number }
+  readonly writeBuffer: { readonly byteLength: number }
+  readonly writableNeedsDrain: boolean
+  onData(data: Uint8Array): void
+}
+
+interface Socket {
+  readonly writableLength: number
+  readonly writableHighWaterMark: number
+  write(bytes: Uint8Array): boolean
+}
+
+interface Decoding {
+  readonly decoder: { readonly buffer: { readonly byteLength: number } }
+}
+
+interface NoiseLayer extends Layer, Decoding {
+  readonly stream: Layer & { readonly socket: Socket }
+  readonly handshake: {
+    encrypt(plaintext: Uint8Array): Uint8Array
+    decrypt(ciphertext: Uint8Array, destination?: Uint8Array): Uint8Array
+  }
+  readonly metrics: Readonly<Record<'encryptedPackets' | 'decryptedPackets', { increment(): void }>>
+}
+
+interface Muxer extends Decoding {
+  readonly maConn: NoiseLayer
+}
+
+interface YamuxStream extends Layer, Pick<Stream, 'addEventListener'> {
+  readonly streamId: number
+  readonly state: number
+  sendWindowCapacity: number
+  recvWindowCapacity: number
+  sendWindowUpdate(): void
+}
+
+interface Receiver {
+  /** If `owned` is given, `data` is a view of it, and nothing else refers to it. */
+  receive(data: Uint8Array, owned?: Uint8Array): void
+}
+
+/** Sends the first `length` bytes of OUTGOING_DATA, or returns false if libp2p must send them. */
+export type DirectSend = (length: number) => boolean
+
+const LAYER_FIELDS = 'readStatus writeStatus readBuffer writeBuffer writableNeedsDrain onData'
+/**
+ * The libp2p internals that must exist. Maps the path of each object to its required fields, as
+ * declared in the interfaces above.
+ */
+const INTERNALS = {
+  stream: `${LAYER_FIELDS} streamId state sendWindowCapacity recvWindowCapacity sendWindowUpdate`,
+  muxer: 'decoder.buffer',
+  'muxer.maConn': `${LAYER_FIELDS} decoder.buffer handshake.encrypt handshake.decrypt metrics`,
+  'muxer.maConn.stream': `${LAYER_FIELDS} socket.write`
+}
+
+/** The length prefix of a Noise record. */
+const LENGTH_BYTES = 2
+/** The first four bytes of the header of a data frame without flags. */
+const PLAIN_DATA = 0
+
+const OUTGOING_FRAME = new Uint8Array(HEADER_BYTES + DATA_BYTES_MAX)
+/**
+ * All streams of the process share this buffer. A stream owns it from filling it until its
+ * DirectSend returns, and nothing may keep a view of it.
+ */
+export const OUTGOING_DATA: Uint8Array = OUTGOING_FRAME.subarray(HEADER_BYTES)
+
+const fastPaths = new WeakMap<Connection, FastPath>()
+
+/**
+ * Moves the data of `stream` directly to and from the socket whenever possible. The `message`
+ * listener that gets the other data must exist already. Only warns if the internals of libp2p have
+ * changed.
+ */
+export function useFastPath(
+  connection: Connection,
+  stream: Stream,
+  receiver: Receiver
+): DirectSend | undefined {
+  const internals = { stream, muxer: fieldAt(connection, 'muxer') }
+  for (const [path, fields] of Object.entries(INTERNALS)) {
+    const object = fieldAt(internals, path)
+    const missing = fields.split(' ').find((field) => fieldAt(object, field) === undefined)
+    if (missing !== undefined) return void warnOfSkippedPatch(`${path}.${missing}`)
+  }
+  const fastPath = fastPaths.get(connection) ?? new FastPath(internals.muxer as Muxer)
+  fastPaths.set(connection, fastPath)
+  patchCounts.fastPaths++
+  return fastPath.add(stream as unknown as YamuxStream, receiver)
+}
+
+/**
+ * libp2p passes every message through the buffer lists and events of three layers, which costs more
+ * than encrypting it. This class handles the common case in one step: one yamux data frame in one
+ * Noise record, while no layer has anything buffered. Everything else goes through libp2p. The
+ * bytes on the wire are the same either way.
+ *
+ * It also knows when a large buffer has been used for the last time, and frees it.
+ */
+class FastPath {
+  readonly #muxer: Muxer
+  readonly #noise: NoiseLayer
+  readonly #tcp: NoiseLayer['stream']
+  readonly #write: Socket['write']
+  readonly #streams = new Map<number, readonly [YamuxStream, Receiver]>()
+  /** The space for a record that began in an earlier chunk, and how much of it has arrived. */
+  #partial: Uint8Array | undefined
+  #partialBytes = 0
+
+  constructor(muxer: Muxer) {
+    this.#muxer = muxer
+    this.#noise = muxer.maConn
+    this.#tcp = muxer.maConn.stream
+    const { socket } = this.#tcp
+    // Bypass the corked `write` that `corkedTcp` installs, because each record is written in one
+    // piece.
+    this.#write = (Object.getPrototypeOf(socket) as Socket).write.bind(socket)
+    const onData = this.#tcp.onData.bind(this.#tcp)
+    this.#tcp.onData = (chunk) => {
+      const consumed = this.#receive(chunk)
+      if (consumed < chunk.length) onData(chunk.subarray(consumed))
+      else free(chunk)
+    }
+  }
+
+  add(stream: YamuxStream, receiver: Receiver): DirectSend {
+    this.#streams.set(stream.streamId, [stream, receiver])
+    stream.addEventListener('close', () => this.#streams.delete(stream.streamId))
+    return (length) => {
+      if (!this.#canSend(stream, length)) return false
+      this.#send(stream, length)
+      return true
+    }
+  }
+
+  /**
+   * Whether the data can bypass libp2p. Data that would exhaust the send window, or finds the
+   * socket full, cannot, because it needs flow control.
+   */
+  #canSend(stream: YamuxStream, length: number): boolean {
+    const { writableLength, writableHighWaterMark } = this.#tcp.socket
+    return (
+      stream.state === ESTABLISHED &&
+      length < stream.sendWindowCapacity &&
+      writableLength < writableHighWaterMark &&
+      isWritable(stream) &&
+      isWritable(this.#noise) &&
+      isWritable(this.#tcp)
+    )
+  }
+
+  #send(stream: YamuxStream, length: number): void {
+    const frame = OUTGOING_FRAME.subarray(0, HEADER_BYTES + length)
+    putU32(frame, 0, PLAIN_DATA)
+    putU32(frame, 4, stream.streamId)
+    putU32(frame, 8, length)
+    const sealed = this.#noise.handshake.encrypt(frame)
+    const recordBytes = LENGTH_BYTES + sealed.length
+    const isLarge = canFree(sealed)
+    const record = isLarge
+      ? allocateUninitialized(recordBytes)
+      : transientSlab.allocate(recordBytes)
+    record[0] = sealed.length >>> 8
+    record[1] = sealed.length
+    record.set(sealed, LENGTH_BYTES)
+    this.#noise.metrics.encryptedPackets.increment()
+    stream.sendWindowCapacity -= length
+    this.#write(record)
+    if (!isLarge) return
+    free(sealed)
+    // The socket keeps the record unless the kernel has taken all of it.
+    if (this.#tcp.socket.writableLength === 0) free(record)
+  }
+
+  /**
+   * Handles the records at the start of `chunk` and returns their size. It keeps no view of a chunk
+   * that `canFree`. Throws if a record is not authentic, which aborts the connection; see
+   * `containSocket`.
+   */
+  #receive(chunk: Uint8Array): number {
+    const { buffer, byteOffset } = chunk
+    const mayKeepViews = !canFree(chunk)
+    let offset = this.#partial === undefined ? 0 : this.#continue(this.#partial, chunk)
+    while (offset + LENGTH_BYTES <= chunk.length) {
+      if (!isReadable(this.#tcp) || this.#noise.decoder.buffer.byteLength > 0) break
+      const length = ((chunk[offset] as number) << 8) | (chunk[offset + 1] as number)
+      if (length <= TAG_BYTES) break
+      const start = offset + LENGTH_BYTES
+      if (start + length > chunk.length) {
+        this.#partial = allocateUninitialized(length)
+        return start + this.#continue(this.#partial, chunk.subarray(start))
+      }
+      const sealed = new Uint8Array(buffer, byteOffset + start, length)
+      this.#open(sealed, mayKeepViews ? sealed.subarray(0, length - TAG_BYTES) : undefined)
+      offset = start + length
+    }
+    return offset
+  }
+
+  /** Adds the start of `chunk` to the partial record, and returns how many bytes that has taken. */
+  #continue(sealed: Uint8Array, chunk: Uint8Array): number {
+    const taken = chunk.subarray(0, sealed.length - this.#partialBytes)
+    sealed.set(taken, this.#partialBytes)
+    this.#partialBytes += taken.length
+    if (this.#partialBytes === sealed.length) {
+      this.#partial = undefined
+      this.#partialBytes = 0
+      this.#open(sealed, undefined)
+      free(sealed)
+    }
+    return taken.length
+  }
+
+  /** The plaintext is in `destination` or in a new buffer, as the cipher chooses. */
+  #open(sealed: Uint8Array, destination: Uint8Array | undefined): void {
+    const plaintext = this.#noise.handshake.decrypt(sealed, destination)
+    this.#noise.metrics.decryptedPackets.increment()
+    if (!this.#deliver(plaintext)) this.#noise.onData(plaintext)
+  }
+
+  /**
+   * Passes the data in `frame` to its stream. Returns false instead, unless `frame` is exactly one
+   * yamux data frame that the stream can take now.
+   */
+  #deliver(frame: Uint8Array): boolean {
+    const length = frame.length - HEADER_BYTES
+    if (!isReadable(this.#noise) || this.#muxer.decoder.buffer.byteLength > 0) return false
+    if (length <= 0 || u32At(frame, 0) !== PLAIN_DATA || u32At(frame, 8) !== length) return false
+    const target = this.#streams.get(u32At(frame, 4))
+    if (target === undefined) return false
+    const [stream, receiver] = target
+    if (!isReadable(stream) || length > stream.recvWindowCapacity) return false
+    stream.recvWindowCapacity -= length
+    const data = new Uint8Array(frame.buffer, frame.byteOffset + HEADER_BYTES, length)
+    receiver.receive(data, canFree(frame) ? frame : undefined)
+    stream.sendWindowUpdate()
+    return true
+  }
+}
+
+function isReadable({ readStatus, readBuffer }: Layer): boolean {
+  return readStatus === 'readable' && readBuffer.byteLength === 0
+}
+
+function isWritable({ writeStatus, writeBuffer, writableNeedsDrain }: Layer): boolean {
+  return writeStatus === 'writable' && !writableNeedsDrain && writeBuffer.byteLength === 0
+}
+
+function fieldAt(object: unknown, path: string): unknown {
+  let field = object
+  for (const name of path.split('.')) field = (field as Record<string, unknown> | undefined)?.[name]
+  return field
+}

@@ -1,0 +1,289 @@
+import type { Cancel } from '../../../base/platform/clock.ts'
+import { probe } from '../../../base/platform/code-probe.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
+import {
+  LOCK_SET_ITEMS_MAX,
+  LOCK_SET_TTL_MS,
+  type LockSet,
+  type LockSetRequest,
+  type LockSetStatus,
+  type Priority
+} from '../../../base/protocol/pessimistic-lock.ts'
+import type { KeySpan } from '../../../base/protocol/scan.ts'
+import { groupOf } from '../../routing/calls/transaction-plan.ts'
+import type { CallOutcome, ObservedGroup } from '../../routing/calls/types.ts'
+import type { CallContext } from '../call-context.ts'
+import type { KeyModes, LockMode } from './key-queues.ts'
+import { nameOfKey } from './transaction-steps.ts'
+
+const RENEW_MS = LOCK_SET_TTL_MS / 4
+/**
+ * How long, beyond a round trip, a transaction keeps writers out of some groups while it waits for
+ * another one. It then releases its locks and waits for that group first.
+ */
+const PARTIAL_MS = 1_000
+/** Contention is remembered only for this many keys, because it is not known which had it. */
+const CONTENDED_KEYS_MAX = 16
+
+export interface GroupSpan extends KeySpan {
+  readonly group: GroupId
+}
+
+export interface LockNeeds {
+  readonly modes: KeyModes
+  readonly spans: readonly GroupSpan[]
+}
+
+interface Owner {
+  readonly context: CallContext
+  readonly remainingMs: number
+  /** See `LockSetAcquire.holdsExpiry`. */
+  readonly holdsExpiry: boolean
+}
+
+interface GroupSet extends LockSet {
+  readonly group: GroupId
+  readonly number: number
+}
+
+type Done = (isHeld: boolean) => void
+
+/** The sets of one call of `acquire` or `extend` that are not granted yet. */
+interface Batch {
+  readonly missing: Set<GroupSet>
+  readonly done: Done
+  /** Gives up all locks, and waits for `group` first. */
+  readonly restartAt?: (group: GroupId | undefined) => void
+}
+
+/**
+ * The pessimistic locks of one transaction, which it takes so that it cannot starve. Each group's
+ * leader gets one request with all its keys and ranges; LockSets in `replication` has the rules.
+ */
+export class TransactionLocks {
+  readonly #owner: Owner
+  readonly #partitions: number
+  #priority: Priority
+  #state: 'free' | 'acquiring' | 'held' = 'free'
+  /** What has been requested since the last release. */
+  readonly #modes = new Map<string, LockMode>()
+  readonly #spans = new Set<string>()
+  readonly #groups = new Set<GroupId>()
+  readonly #batches = new Set<Batch>()
+  readonly #calls = new Set<Cancel>()
+  #setCount = 0
+  #partialMs = PARTIAL_MS
+  /** The sets that a leader has queued behind other locks. */
+  readonly #queued = new WeakSet<GroupSet>()
+  /** When each set was sent, oldest first. */
+  readonly #unanswered = new Map<GroupSet, number>()
+  #roundTripMs = Number.POSITIVE_INFINITY
+  #stopRenewal: Cancel = () => {}
+  #stopPartialTimer: Cancel = () => {}
+
+  constructor(owner: Owner, partitions: number) {
+    this.#owner = owner
+    this.#partitions = partitions
+    const { random } = owner.context
+    this.#priority = { time: 0, id: random.below(2 ** 20) * 2 ** 32 + random.below(2 ** 32) }
+  }
+
+  get isWaiting(): boolean {
+    return this.#state === 'acquiring'
+  }
+
+  /** How long a leader has left a request for locks without a reply, since the last `acquire`. */
+  get unansweredMs(): number {
+    const [sentAt] = this.#unanswered.values()
+    return sentAt === undefined ? 0 : this.#owner.context.clock.monotonic() - sentAt
+  }
+
+  /** The shortest time that a request for locks has taken. Infinity before the first reply. */
+  get roundTripMs(): number {
+    return this.#roundTripMs
+  }
+
+  /** Defined while the locks are held. A commit must carry it to get past them. */
+  get priority(): Priority | undefined {
+    return this.#state === 'held' ? this.#priority : undefined
+  }
+
+  /**
+   * Releases any locks and acquires these. One group goes first, which assigns the priority, so
+   * that transactions with similar keys queue there without holding anything. `done` is called
+   * once, possibly synchronously, and with false after a failure or `release`.
+   */
+  acquire(needs: LockNeeds, done: Done, firstGroup?: GroupId): void {
+    this.release()
+    this.#unanswered.clear()
+    this.#state = 'acquiring'
+    const sets = this.#setsFor(needs)
+    const first = sets.find(({ group }) => group === firstGroup) ?? sets[0]
+    let isRestarted = false
+    const restartAt = (group: GroupId | undefined): void => {
+      probe('operations: a transaction gives up its locks while it waits for more')
+      isRestarted = true
+      this.acquire(needs, done, group)
+    }
+    const onAll: Done = (isHeld) => {
+      this.#stopPartialTimer()
+      if (isHeld) this.#state = 'held'
+      if (!isRestarted) done(isHeld)
+    }
+    this.#request(first === undefined ? [] : [first], (isHeld) => {
+      if (!isHeld) return done(false)
+      const missing = new Set(sets.filter((set) => set !== first))
+      const { timers } = this.#owner.context
+      this.#stopPartialTimer = timers.after(this.#partialMs + this.#roundTripMs, () => {
+        const queued = [...missing].find((set) => this.#queued.has(set))
+        // Without any reply, the leader may just be further away than the others.
+        if (queued === undefined) this.#partialMs *= 2
+        restartAt((queued ?? [...missing][0])?.group)
+      })
+      this.#start({ missing, done: onAll, restartAt })
+    })
+  }
+
+  /** Adds locks to those that are held. Calls `done` like `acquire`. */
+  extend(needs: LockNeeds, done: Done): void {
+    const sets = this.#setsFor(needs)
+    if (sets.length > 0) probe('operations: a transaction locks more keys during an attempt')
+    // What is needed may already have been requested, but not granted.
+    const earlier = [...this.#batches].flatMap(({ missing }) => [...missing])
+    if (sets.length + earlier.length === 0) done(true)
+    else {
+      this.#batches.add({ missing: new Set([...earlier, ...sets]), done })
+      for (const set of sets) if (this.#state === 'held') this.#send(set)
+    }
+  }
+
+  /** Call after a commit, which has ended the locks in its groups. */
+  onCommitted(groups: readonly ObservedGroup[]): void {
+    for (const { group } of groups) this.#groups.delete(group)
+  }
+
+  release(): void {
+    if (this.#state === 'free') return
+    this.#state = 'free'
+    this.#stopRenewal()
+    this.#stopPartialTimer()
+    const [calls, batches] = [[...this.#calls], [...this.#batches]]
+    this.#calls.clear()
+    this.#batches.clear()
+    for (const cancel of calls) cancel()
+    this.#sendToAll('release')
+    for (const requested of [this.#groups, this.#modes, this.#spans]) requested.clear()
+    for (const { done } of batches) done(false)
+  }
+
+  #request(sets: readonly GroupSet[], done: Done): void {
+    this.#start({ missing: new Set(sets), done })
+  }
+
+  #start(batch: Batch): void {
+    if (batch.missing.size === 0) batch.done(true)
+    else this.#batches.add(batch)
+    for (const set of [...batch.missing]) if (this.#batches.has(batch)) this.#send(set)
+  }
+
+  #send(set: GroupSet): void {
+    const { context, remainingMs, holdsExpiry } = this.#owner
+    const { group, ...locks } = set
+    if (this.#groups.size === 0) this.#renewLater()
+    this.#groups.add(group)
+    const request = { type: 'acquire', priority: this.#priority, holdsExpiry, ...locks } as const
+    let cancelCall: Cancel = () => {}
+    const cancel = (): void => cancelCall()
+    this.#calls.add(cancel)
+    const options = { timeoutMs: Math.max(1, remainingMs), admitted: true }
+    const sentAt = context.clock.monotonic()
+    this.#unanswered.set(set, sentAt)
+    cancelCall = context.call({ kind: 'lock-set', group, request }, options, (outcome) => {
+      if (outcome.ok)
+        this.#roundTripMs = Math.min(this.#roundTripMs, context.clock.monotonic() - sentAt)
+      // Only a request that has used up the transaction's time stays.
+      if (outcome.ok || this.#owner.remainingMs > 0) this.#unanswered.delete(set)
+      if (this.#calls.delete(cancel)) this.#onReply(set, statusOf(outcome))
+    })
+  }
+
+  #onReply(set: GroupSet, status: LockSetStatus | undefined): void {
+    if (status === undefined) {
+      this.release()
+      return
+    }
+    this.#priority = { ...this.#priority, time: this.#priority.time || status.time }
+    if (!status.isGranted) {
+      this.#queued.add(set)
+      const restartAt = status.mustWaitAlone ? [...this.#batches][0]?.restartAt : undefined
+      if (restartAt === undefined) this.#send(set)
+      else restartAt(set.group)
+      return
+    }
+    if (status.isContended && this.#modes.size <= CONTENDED_KEYS_MAX) {
+      const { clock, contendedKeys } = this.#owner.context
+      for (const key of set.exclusive) contendedKeys.add(nameOfKey(key), clock.monotonic())
+    }
+    for (const batch of [...this.#batches]) {
+      batch.missing.delete(set)
+      if (batch.missing.size === 0 && this.#batches.delete(batch)) batch.done(true)
+    }
+  }
+
+  #renewLater(): void {
+    this.#stopRenewal()
+    this.#stopRenewal = this.#owner.context.timers.after(RENEW_MS, () => {
+      this.#renewLater()
+      this.#sendToAll('renew')
+    })
+  }
+
+  /** Failures are ignored. Lost locks cost an attempt, and forgotten ones expire. */
+  #sendToAll(type: 'renew' | 'release'): void {
+    const request: LockSetRequest = { type, id: this.#priority.id }
+    const options = { timeoutMs: LOCK_SET_TTL_MS, admitted: true }
+    for (const group of [...this.#groups])
+      this.#owner.context.call({ kind: 'lock-set', group, request }, options, () => {})
+  }
+
+  /** Returns the sets that lock what has not been requested yet, by ascending group. */
+  #setsFor({ modes, spans }: LockNeeds): readonly GroupSet[] {
+    const items: Item[] = []
+    for (const [name, mode] of modes) {
+      const held = this.#modes.get(name)
+      if (held === mode || held === 'exclusive') continue
+      this.#modes.set(name, mode)
+      const key = Uint8Array.from(name, (char) => char.charCodeAt(0))
+      items.push({ group: groupOf(key, this.#partitions), key, mode })
+    }
+    for (const span of spans) {
+      const { group, start, end } = span
+      const name = JSON.stringify([group, nameOfKey(start), end && nameOfKey(end)])
+      if (!this.#spans.has(name)) items.push(span)
+      this.#spans.add(name)
+    }
+    const sets: GroupSet[] = []
+    for (const [group, all] of Map.groupBy(items, (item) => item.group)) {
+      for (let from = 0; from < all.length; from += LOCK_SET_ITEMS_MAX) {
+        const some = all.slice(from, from + LOCK_SET_ITEMS_MAX)
+        sets.push({ group, number: this.#setCount++, ...lockSetOf(some) })
+      }
+    }
+    return sets.sort((a, b) => a.group - b.group)
+  }
+}
+
+type Item =
+  | GroupSpan
+  | { readonly group: GroupId; readonly key: Uint8Array; readonly mode: LockMode }
+
+function lockSetOf(items: readonly Item[]): LockSet {
+  const keysIn = (mode: LockMode): readonly Uint8Array[] =>
+    items.flatMap((item) => ('key' in item && item.mode === mode ? [item.key] : []))
+  const spans = items.filter((item) => 'start' in item)
+  return { shared: keysIn('shared'), exclusive: keysIn('exclusive'), spans }
+}
+
+function statusOf(outcome: CallOutcome<'lock-set'>): LockSetStatus | undefined {
+  return outcome.ok ? outcome.status : undefined
+}

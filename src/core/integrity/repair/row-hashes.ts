@@ -1,0 +1,41 @@
+import { ByteWriter, u32At } from '../../../base/protocol/bytes.ts'
+import { HASH_BYTES } from '../../../base/protocol/key-record.ts'
+import { hashOfBackupRow } from '../../state/backup/rows.ts'
+import { hashOfBlock } from '../../state/history/rows.ts'
+import { isIntactRow, isSealedRow } from '../../state/keys/keys.ts'
+import { hashItem, type ItemHash, MultisetHash } from '../../state/rows/multiset-hash.ts'
+import { recordHash } from '../../state/rows/record-hash.ts'
+import { BACKUP_PREFIX, isBlockKey, UNREFERENCED_PREFIX } from '../../state/rows/row-keys.ts'
+import type { Meta } from '../../state/saved-state/meta.ts'
+
+/** Names one version of a row. */
+export interface RowVersion {
+  readonly key: Uint8Array
+  /** Undefined if the row is absent. */
+  readonly hash: MultisetHash | undefined
+}
+
+/** What the row adds to the hash of its partition. A sealed row tells that even if damaged. */
+export function hashOfRow(key: Uint8Array, value: Uint8Array): MultisetHash {
+  if (isBlockKey(key)) return new MultisetHash(...hashOfBlock(key))
+  if (key[0] === BACKUP_PREFIX[0]) return new MultisetHash(...hashOfBackupRow(key, value))
+  const hasOwnHash = isSealedRow(key) || key[0] === UNREFERENCED_PREFIX[0]
+  const hash: ItemHash = hasOwnHash ? recordHash(value) : hashItem(key, value, 0)
+  return new MultisetHash(...hash)
+}
+
+export function isVersion({ key, hash }: RowVersion, value: Uint8Array): boolean {
+  return isIntactRow(key, value) && hash?.equals(hashOfRow(key, value)) === true
+}
+
+/** The sum of the hashes of all other rows. */
+export const hashOfPartition = (meta: Meta): MultisetHash => meta.dataHash.plus(meta.sessionHash)
+
+export function encodeHash(hash: RowVersion['hash']): Uint8Array {
+  const writer = new ByteWriter(HASH_BYTES)
+  hash?.write(writer)
+  return writer.finish()
+}
+
+export const decodeHash = (bytes: Uint8Array): RowVersion['hash'] =>
+  bytes.length === HASH_BYTES ? new MultisetHash(u32At(bytes, 0), u32At(bytes, 4)) : undefined

@@ -1,0 +1,98 @@
+import { Malformed } from '../../../base/protocol/bytes.ts'
+import type { Frame } from '../../../base/protocol/frame.ts'
+import {
+  decodeEnvelope,
+  encodeEnvelope,
+  isDelayNotice
+} from '../../../base/protocol/health/frames.ts'
+import type { NodeId } from '../../../base/protocol/ids.ts'
+import { QUICK_RETRY_MS } from '../../../base/protocol/timing.ts'
+import { type Channel, quickerChannel } from '../../../base/transport/transport.ts'
+import { mayForward } from '../../runtime/local-client.ts'
+import { RelayProgress, type RelayProgressDeps } from './relay-progress.ts'
+import type { PeerLinks } from './seed-and-member-links.ts'
+
+type Parts = readonly Uint8Array[]
+
+interface Node extends RelayProgressDeps {
+  readonly linkOutput: { sendBulk(peer: NodeId, parts: readonly Uint8Array[]): boolean }
+  readonly peerLinks: PeerLinks
+}
+
+/**
+ * Sends frames to other nodes: on their link, or else in an envelope through a third node that has
+ * links to both. Relayed frames can be lost or reordered, as when a link is replaced.
+ */
+export class Relays {
+  readonly progress: RelayProgress
+  readonly #node: Node
+  readonly #bootNonce: number
+  readonly #hello: () => Parts
+  readonly #helloAt = new Map<NodeId, number>()
+
+  constructor(node: Node, bootNonce: number, hello: () => Parts) {
+    this.progress = new RelayProgress(node)
+    this.#node = node
+    this.#bootNonce = bootNonce
+    this.#hello = hello
+  }
+
+  isConnected(node: NodeId): boolean {
+    return this.#node.peerLinks.link(node) !== undefined || this.#node.detector.isReachable(node)
+  }
+
+  /** Like `Transport.send`. Without a `channel`, the frame may overtake earlier ones. */
+  send(to: NodeId, frame: Parts, channel?: Channel): boolean {
+    const { transport } = this.#node.deps
+    if (transport.send(to, frame, channel ?? quickerChannel(transport, to))) return true
+    return this.#relay(to, frame, (relay, envelope) => transport.send(relay, envelope, channel))
+  }
+
+  /** Like `LinkOutput.sendBulk`. */
+  sendBulk(to: NodeId, frame: Parts): boolean {
+    const { linkOutput } = this.#node
+    if (linkOutput.sendBulk(to, frame)) return true
+    return this.#relay(to, frame, (relay, envelope) => linkOutput.sendBulk(relay, envelope))
+  }
+
+  /** Like `Transport.fill`, for the first link on the way. */
+  fill(to: NodeId): number {
+    const { deps, detector, peerLinks } = this.#node
+    return deps.transport.fill(peerLinks.link(to) ? to : (detector.relayFor(to) ?? to))
+  }
+
+  /**
+   * Returns the contents of an envelope for this node, and passes any other on. It is dropped if
+   * it would delay this node's own Raft messages; its sender then repeats it. Throws Malformed.
+   */
+  onEnvelope(peer: NodeId, frame: Frame, bytes: Uint8Array, channel: Channel) {
+    const { deps, linkOutput, peerLinks } = this.#node
+    const envelope = decodeEnvelope(frame)
+    const { from, to } = envelope
+    if (to === deps.transport.self) {
+      this.progress.onArrived(peer, envelope)
+      return isDelayNotice(envelope) ? undefined : envelope
+    }
+    if (from !== peer) throw new Malformed('a frame can be relayed only once')
+    if (peerLinks.link(to) === undefined) return undefined
+    this.progress.onPassing(envelope)
+    if (channel === 'bulk') linkOutput.sendBulk(to, [bytes])
+    else if (mayForward(deps.transport, to, [bytes])) deps.transport.send(to, [bytes])
+    return undefined
+  }
+
+  #relay(to: NodeId, frame: Parts, write: (relay: NodeId, envelope: Parts) => boolean): boolean {
+    const { transport, clock } = this.#node.deps
+    const relay = this.#node.detector.relayFor(to)
+    if (relay === undefined) return false
+    const route = { from: transport.self, to, bootNonce: this.#bootNonce }
+    // No handshake shows that a relayed node has restarted, so the hello is repeated.
+    if (clock.monotonic() >= (this.#helloAt.get(to) ?? Number.NEGATIVE_INFINITY) + QUICK_RETRY_MS) {
+      this.#helloAt.set(to, clock.monotonic())
+      const hello = encodeEnvelope(route, this.#hello())
+      if (hello !== undefined) transport.send(relay, hello)
+    }
+    const envelope = encodeEnvelope(route, frame)
+    return envelope !== undefined && write(relay, envelope)
+  }
+}
