@@ -69,12 +69,12 @@ export const LOST_RECORD_MUTANTS: readonly Mutant[] = [
     'nextTerm > 0 || follows'
   ]),
   mutant('M4311', 'a restart forgets what the log had lost', NODES, [
-    'data/integrity/lost-records/losses',
+    'integrity/lost-records/losses',
     '    if (this.#losses.size > 0) this.#save()\n',
     ''
   ]),
   mutant('M4312', 'a recovery does not report lost entries', RECOVERY, [
-    'data/recovery/recovery-source',
+    'recovery/recovery-source',
     '(isKnown(one) && one.lostRank) || []',
     '[]'
   ]),

@@ -8,8 +8,8 @@ export const TRANSLATIONS: Readonly<Record<string, string>> = {
   // Libraries, the runtime and other servers.
   'src/base/platform/disk.ts#conditionOf': 'unit/base/platform/disk',
   'src/base/platform/errors.ts#openErrorMessage': 'unit/base/platform/errors',
-  'src/base/transport/mesh/libp2p-errors.ts#dialFailureOf': 'unit/base/transport/libp2p',
-  'src/base/transport/mesh/libp2p-errors.ts#rejectionOf': 'unit/base/transport/libp2p',
+  'src/base/transport/mesh/libp2p-errors.ts#dialFailureOf': 'unit/base/transport/mesh/libp2p',
+  'src/base/transport/mesh/libp2p-errors.ts#rejectionOf': 'unit/base/transport/mesh/libp2p',
   'src/cli/program.ts#usageErrorHandler': 'processes/cli/cli',
   'src/cli/redis/source-connection.ts#isUnsupportedCommand': 'unit/cli/redis/source-connection',
   'src/cli/tables/sqlite-copy.ts#missingTableOf': 'processes/tables/commands',
@@ -21,7 +21,7 @@ export const TRANSLATIONS: Readonly<Record<string, string>> = {
   'src/interfaces/redis/lua/values.ts#asLuaError': 'unit/interfaces/redis/scripting/examples',
   // The formats of released nodes.
   'src/base/protocol/rejection-reason.ts#rejectionReasonOf': 'unit/base/protocol/rejection-reason',
-  'src/client/operations/cluster/cluster-admin.ts#parseRejection': 'unit/core/state/cluster',
+  'src/client/operations/cluster/cluster-admin.ts#parseRejection': 'unit/core/state/cluster-map/cluster',
   'src/core/auth/permissions.ts#needIn': 'unit/core/auth/permissions',
   'src/core/auth/permissions.ts#isRefusalOf': 'unit/core/auth/permissions',
   'src/testing/simulation/network-endpoint.ts#isMalformedInput': 'simulation/cluster/versions'

@@ -40,7 +40,9 @@ interface OpenLink {
   readonly end: End
 }
 
-/** The transport of a simulated process. Follows the dialling rules of base/transport/mesh/links.ts. */
+/**
+ * The transport of a simulated process. Follows the dialling rules of base/transport/mesh/links.ts.
+ */
 export class SimulatedEndpoint implements Transport, Endpoint {
   readonly self: PeerId
   readonly process: Process

@@ -19,7 +19,10 @@ import { candidateNodes } from '../../../src/core/state/cluster-map/cluster.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 
-/** Maximum replica count of a node relative to the average; see core/placement/consistent-hashing/balancing.ts. */
+/**
+ * Maximum replica count of a node relative to the average; see
+ * core/placement/consistent-hashing/balancing.ts.
+ */
 const IMBALANCE_MAX = 1.1
 const BY_COUNT = (load: number, share: number) => load > Math.ceil(share * IMBALANCE_MAX - 1e-9)
 const SIZE_RATIO_MAX = 1.2

@@ -127,8 +127,8 @@ interface WriteLimits {
  * The *predecessor* of a write on a key is the last earlier write of that key that has not ended. A
  * write without predecessors runs at once. Another one makes an *early* attempt as soon as its
  * predecessors have been sent. That command names theirs, and is aborted unless they have run
- * (core/state/sessions/predecessors.ts). If it is aborted for any reason, the write waits here again, so its
- * conditions are never judged by an outdated read.
+ * (core/state/sessions/predecessors.ts). If it is aborted for any reason, the write waits here
+ * again, so its conditions are never judged by an outdated read.
  */
 export class WriteOrder {
   readonly #context: CallContext
