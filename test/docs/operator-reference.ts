@@ -8,7 +8,7 @@ import * as limits from '../../src/base/protocol/limits.ts'
 import { SETTINGS, settingRows } from '../../src/cli/cluster/setting-table.ts'
 import { createBootstrapMap } from '../../src/core/mesh/membership/membership.ts'
 import { WAITING_MAX } from '../../src/core/replication/partition/held-requests.ts'
-import { LOCK_SETS_MAX } from '../../src/core/replication/two-phase-commit/pessimistic-locks.ts'
+import { PESSIMISTIC_LOCKS_MAX } from '../../src/core/replication/two-phase-commit/pessimistic-locks.ts'
 import { POLLS_MAX } from '../../src/core/replication/watches/watches.ts'
 import {
   limitsForMemory,
@@ -166,7 +166,7 @@ function formatQuotas(): string {
       ['idempotency keys', '', `${perPartition(idempotencyKeysMax)}, or ${bytes}`, '60%'],
       ['backups', 'running backups', count(backupsMax), '60%'],
       ['snapshots', 'open snapshots', count(snapshotsMax), '60%'],
-      ['pessimistic locks', 'contended transactions', perPartition(LOCK_SETS_MAX), '90%'],
+      ['pessimistic locks', 'contended transactions', perPartition(PESSIMISTIC_LOCKS_MAX), '90%'],
       ['waiting requests', 'waits for locks or transactions', perPartition(WAITING_MAX), '90%'],
       ['watches', 'waiting polls of watches', `${count(POLLS_MAX)} per node`, '90%']
     ]

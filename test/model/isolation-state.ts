@@ -20,13 +20,13 @@ export interface Rules {
   readonly revisionsNeverRepeat: boolean
   /** A plain write waits for intents. */
   readonly writesWaitForIntents: boolean
-  /** A plain write waits for read locks. */
+  /** A plain write waits for read intents. */
   readonly writesWaitForLocks: boolean
-  /** A single-group transaction, which has no record, also respects intents and read locks. */
+  /** A single-group transaction, which has no record, also respects intents and read intents. */
   readonly oneStepChecks: boolean
-  /** A key does not expire while it has an intent or a read lock. */
+  /** A key does not expire while it has an intent or a read intent. */
   readonly heldKeysStay: boolean
-  /** A range lock also blocks writes to the keys that the scan did not find. */
+  /** A range intent also blocks writes to the keys that the scan did not find. */
   readonly locksCoverGaps: boolean
   /** A range cannot be locked while it contains an intent. */
   readonly rangesRefuseIntents: boolean
@@ -34,7 +34,9 @@ export interface Rules {
   readonly verifyRanges: boolean
   /** That second scan starts only when the ranges are locked. */
   readonly verifyAfterLocking: boolean
-  /** A scanned key with a TTL gets a read lock, because a range lock does not stop its expiry. */
+  /**
+   * A scanned key with a TTL gets a read intent, because a range intent does not stop its expiry.
+   */
   readonly lockExpiringKeys: boolean
 }
 
@@ -94,7 +96,7 @@ export interface Cell {
   readonly revision: number
   /** The transaction that has an intent on the key, or -1. */
   readonly intent: number
-  /** The transactions that hold a read lock on the key. */
+  /** The transactions that hold a read intent on the key. */
   readonly lockedBy: readonly number[]
   /** The transactions that hold a lock on a range that contains the key. */
   readonly scannedBy: readonly number[]

@@ -219,7 +219,7 @@ export class IsolationModel implements Model<State> {
     })
   }
 
-  /** Whether intents and read locks block `t` under the enabled rules. */
+  /** Whether intents and read intents block `t` under the enabled rules. */
   #blockedBy(t: number): { readonly intents: boolean; readonly locks: boolean } {
     const { kind } = this.#workload.plans[t] as Plan
     const rules = this.#rules

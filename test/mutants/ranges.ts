@@ -2,8 +2,8 @@ import type { Mutant } from './mutant.ts'
 
 const SCANS = 'test/simulation/testing/transaction-scans.slow.test.ts'
 const STARVATION = 'test/simulation/requests/starvation.slow.test.ts'
-const LOCK_SETS = 'test/simulation/requests/lock-sets.slow.test.ts'
-const LOCKS = 'test/unit/core/state/two-phase-commit/range-locks.test.ts'
+const PESSIMISTIC_LOCKS = 'test/simulation/requests/pessimistic-locks.slow.test.ts'
+const LOCKS = 'test/unit/core/state/two-phase-commit/range-intents.test.ts'
 
 export const RANGE_MUTANTS: readonly Mutant[] = [
   {
@@ -21,7 +21,7 @@ export const RANGE_MUTANTS: readonly Mutant[] = [
   {
     id: 'M601',
     detectedBy: LOCKS,
-    description: 'a range lock does not block writes',
+    description: 'a range intent does not block writes',
     edits: [
       {
         file: 'src/core/state/two-phase-commit/intents.ts',
@@ -93,7 +93,7 @@ export const RANGE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/replication/writes/leader-writes.ts',
-        from: 'return this.#passesLockSet(obstacle.set, write)',
+        from: 'return this.#passesPessimisticLock(obstacle.set, write)',
         to: 'return true'
       }
     ]
@@ -112,7 +112,7 @@ export const RANGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M988',
-    detectedBy: LOCK_SETS,
+    detectedBy: PESSIMISTIC_LOCKS,
     description: 'locks are granted before earlier writes are applied',
     edits: [
       {
@@ -124,13 +124,13 @@ export const RANGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M989',
-    detectedBy: LOCK_SETS,
+    detectedBy: PESSIMISTIC_LOCKS,
     description: 'the commit of a lock holder is subject to admission',
     edits: [
       {
         file: 'src/core/server/requests/request-handler.ts',
-        from: '?.lockSets.isOfHolder(body)',
-        to: '?.lockSets.isOfHolder(EMPTY)'
+        from: '?.pessimisticLocks.isOfHolder(body)',
+        to: '?.pessimisticLocks.isOfHolder(EMPTY)'
       }
     ]
   }

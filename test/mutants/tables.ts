@@ -110,7 +110,7 @@ export const TABLE_MUTANTS: readonly Mutant[] = [
   {
     id: 'M629',
     detectedBy: 'test/simulation/tables/busy-table.long.test.ts',
-    description: 'overlapping read locks starve a write',
+    description: 'overlapping read intents starve a write',
     edits: [
       {
         file: 'src/core/replication/two-phase-commit/intent-waits.ts',

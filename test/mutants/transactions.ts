@@ -32,7 +32,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M16',
-    description: 'a transaction takes no read locks',
+    description: 'a transaction takes no read intents',
     edits: [
       {
         file: STATE,
@@ -235,7 +235,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M108',
-    description: 'writes ignore read locks',
+    description: 'writes ignore read intents',
     edits: [
       {
         file: 'src/core/state/two-phase-commit/intents.ts',

@@ -40,11 +40,11 @@ export const SEMAPHORE_LIMIT_MAX = 1_000
 export const LEASED_KEYS_MAX = 128
 /** Lock entries per `renew` or `expire` command. */
 export const LOCK_BATCH_MAX = 256
-/** Pessimistic locks per transaction. */
-export const PESSIMISTIC_LOCKS_MAX = 64
+/** The pessimistic locks that a transaction of an older client may take through the log. */
+export const LOGGED_LOCKS_MAX = 64
 /** Fits the largest transaction, its pessimistic locks and the encoding overhead. */
 export const COMMAND_BYTES_MAX =
-  TRANSACTION_BYTES_MAX + PESSIMISTIC_LOCKS_MAX * KEY_BYTES_MAX + 256 * 1024
+  TRANSACTION_BYTES_MAX + LOGGED_LOCKS_MAX * KEY_BYTES_MAX + 256 * 1024
 /** Keys per `sweep` command. */
 export const SWEEP_BATCH_MAX = 1_024
 /** Sessions per `evict-sessions` command. */

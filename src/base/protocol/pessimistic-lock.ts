@@ -4,35 +4,35 @@ import { LOG_NUMBER_MAX } from './limits.ts'
 import { readSpan, writeSpan } from './range-check.ts'
 import type { KeySpan } from './scan.ts'
 
-/** The most keys and ranges in one lock set. A transaction may have several sets in a group. */
-export const LOCK_SET_ITEMS_MAX = 1_024
+/** The most keys and ranges in one pessimistic lock. A transaction may have several in a group. */
+export const PESSIMISTIC_LOCK_ITEMS_MAX = 1_024
 /**
- * A lock set that is not renewed for this long is dropped. Renewals do not wait for replies, so a
- * long link does not widen their gaps.
+ * A pessimistic lock that is not renewed for this long is dropped. Renewals do not wait for
+ * replies, so a long link does not widen their gaps.
  */
-export const LOCK_SET_TTL_MS = 2_000
+export const PESSIMISTIC_LOCK_TTL_MS = 2_000
 
-/** The cluster version from which expiry can wait for lock sets. */
+/** The cluster version from which expiry can wait for pessimistic locks. */
 export const EXPIRY_HOLDS_SINCE = 7
 /** As `Request.holder`, it reads the held keys of all transactions, also of prepared ones. */
 export const ANY_HOLDER = 0
 
 /** Orders conflicting transactions: the lower `time` goes first, and then the lower `id`. */
 export interface Priority {
-  /** The group time of the transaction's first request for locks. All its attempts keep it. */
+  /** The group time of the transaction's first pessimistic lock. All its attempts keep it. */
   readonly time: number
   /** Random; identifies the transaction. */
   readonly id: number
 }
 
-/** Pessimistic locks of one transaction in one group. Ranges are always locked in shared mode. */
-export interface LockSet {
+/** Covers a set of keys and ranges of one transaction in one group. Ranges are always shared. */
+export interface PessimisticLock {
   readonly shared: readonly Uint8Array[]
   readonly exclusive: readonly Uint8Array[]
   readonly spans: readonly KeySpan[]
 }
 
-export interface LockSetAcquire extends LockSet {
+export interface PessimisticLockAcquire extends PessimisticLock {
   readonly type: 'acquire'
   /** With a `time` of 0, the leader assigns one. */
   readonly priority: Priority
@@ -43,19 +43,19 @@ export interface LockSetAcquire extends LockSet {
 }
 
 /** `renew` and `release` apply to all sets of the transaction in the group. */
-export type LockSetRequest =
-  | LockSetAcquire
+export type PessimisticLockRequest =
+  | PessimisticLockAcquire
   | { readonly type: 'renew' | 'release'; readonly id: number }
 
 /** The reply to `acquire`. The other requests have an empty reply. */
-export interface LockSetStatus {
+export interface PessimisticLockStatus {
   readonly time: number
   readonly isGranted: boolean
-  /** Whether the set had to wait for the locks of another transaction. */
+  /** Whether the set had to wait for another transaction. */
   readonly isContended: boolean
   /**
-   * The set waits for an older client, whose locks have no priority in other groups. It must wait
-   * without holding locks there, or the two could wait for each other.
+   * The set waits for an older client, whose pessimistic locks have no priority in other groups. It
+   * must wait without holding any there, or the two could wait for each other.
    */
   readonly mustWaitAlone: boolean
 }
@@ -86,7 +86,7 @@ export function readPriority(reader: ByteReader): Priority {
  * Layout: type u8 · id varint; or, for `acquire`: type u8 · priority · number varint · the shared
  * keys, the exclusive keys and the spans, each with their count.
  */
-export function encodeLockSetRequest(request: LockSetRequest): Uint8Array {
+export function encodePessimisticLockRequest(request: PessimisticLockRequest): Uint8Array {
   const isHolding = request.type === 'acquire' && request.holdsExpiry
   const writer = new ByteWriter(64).u8(isHolding ? HOLDS_EXPIRY : TYPES.indexOf(request.type))
   if (request.type !== 'acquire') return writer.varint(request.id).finish()
@@ -102,7 +102,7 @@ export function encodeLockSetRequest(request: LockSetRequest): Uint8Array {
 }
 
 /** Throws Malformed. Keys are views into `bytes`. */
-export function decodeLockSetRequest(bytes: Uint8Array): LockSetRequest {
+export function decodePessimisticLockRequest(bytes: Uint8Array): PessimisticLockRequest {
   const reader = new ByteReader(bytes)
   const type = TYPES[reader.u8()]
   if (type === undefined) throw new Malformed('unknown type of a request for locks')
@@ -116,10 +116,10 @@ export function decodeLockSetRequest(bytes: Uint8Array): LockSetRequest {
 /** Reads an encoded request without validating it. */
 export const holdsExpiry = (request: Uint8Array): boolean => request[0] === HOLDS_EXPIRY
 
-function readAcquire(reader: ByteReader): LockSetAcquire {
+function readAcquire(reader: ByteReader): PessimisticLockAcquire {
   const priority = readPriority(reader)
   const number = reader.varint()
-  let left = LOCK_SET_ITEMS_MAX
+  let left = PESSIMISTIC_LOCK_ITEMS_MAX
   const list = <T>(read: (reader: ByteReader) => T): readonly T[] => {
     const length = reader.count(left)
     left -= length
@@ -130,7 +130,7 @@ function readAcquire(reader: ByteReader): LockSetAcquire {
 }
 
 /** Layout: time varint · flags u8. */
-export function encodeLockSetStatus(status: LockSetStatus): Uint8Array {
+export function encodePessimisticLockStatus(status: PessimisticLockStatus): Uint8Array {
   const { time, isGranted, isContended, mustWaitAlone } = status
   const flags =
     (isGranted ? GRANTED : 0) | (isContended ? CONTENDED : 0) | (mustWaitAlone ? ALONE : 0)
@@ -138,7 +138,7 @@ export function encodeLockSetStatus(status: LockSetStatus): Uint8Array {
 }
 
 /** Throws Malformed. */
-export function decodeLockSetStatus(bytes: Uint8Array): LockSetStatus {
+export function decodePessimisticLockStatus(bytes: Uint8Array): PessimisticLockStatus {
   const reader = new ByteReader(bytes)
   const time = reader.varint()
   const flags = reader.flags(GRANTED | CONTENDED | ALONE)

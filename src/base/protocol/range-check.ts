@@ -14,8 +14,8 @@ const DIGEST_BYTES = 32
 
 /**
  * The condition that `group` has the same keys and revisions in the span as when it was scanned.
- * The state machine cannot read ranges, so it only locks the span. The transaction coordinator then
- * scans the span again and compares the result with `count` and `digest`.
+ * The state machine cannot read ranges, so it only stores a range intent. The transaction
+ * coordinator then scans the span again and compares the result with `count` and `digest`.
  */
 export interface RangeCheck extends KeySpan {
   readonly type: 'range'

@@ -90,7 +90,8 @@ export const REQUESTS = {
   steps: { ...REPLICA, tag: 29, since: 3, sender: 'node' },
   /** JobRequest → the ids of jobs, from the leader. */
   'await-jobs': { ...REPLICA, tag: 31, since: 3, isLongPoll: true },
-  /** LockSetRequest → LockSetStatus or nothing, from the leader. */
+  /** PessimisticLockRequest → PessimisticLockStatus or nothing, from the leader. */
+  /** For pessimistic locks. The name is a released label of metrics. */
   'lock-set': { ...REPLICA, tag: 28, since: 3, isLongPoll: true }
 } as const satisfies Record<string, RequestRule>
 

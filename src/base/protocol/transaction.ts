@@ -6,8 +6,8 @@ import { DATA_CODEC, type DataOperation, readKey } from './key-operation.ts'
 import {
   FORGET_BATCH_MAX,
   LOG_NUMBER_MAX,
+  LOGGED_LOCKS_MAX,
   PART_OPERATIONS_MAX,
-  PESSIMISTIC_LOCKS_MAX,
   TRANSACTION_GROUPS_MAX,
   TRANSACTION_OPERATIONS_MAX,
   VALUE_BYTES_MAX
@@ -102,7 +102,7 @@ export interface Work {
   readonly checks: readonly WorkCheck[]
   /** These must not have `ifRevision`. */
   readonly writes: readonly DataOperation[]
-  /** Set if the transaction holds lock sets. */
+  /** Set if the transaction holds pessimistic locks. */
   readonly priority?: Priority | undefined
   /**
    * Its keys count as expired only if their TTL had ended by this group time. Only the leader that
@@ -420,7 +420,7 @@ export function writeCheck(writer: ByteWriter, check: WorkCheck): void {
  * Checks come from explicit conditions, from validated reads and scans, and from pessimistic locks.
  */
 export const ORDINARY_CHECKS_MAX =
-  2 * TRANSACTION_OPERATIONS_MAX + RANGE_CHECKS_MAX + PESSIMISTIC_LOCKS_MAX
+  2 * TRANSACTION_OPERATIONS_MAX + RANGE_CHECKS_MAX + LOGGED_LOCKS_MAX
 
 function readWork(reader: ByteReader, mayBeEmpty = false): Work {
   const max = PART_OPERATIONS_MAX + ORDINARY_CHECKS_MAX

@@ -207,10 +207,10 @@ export async function lockAll(
     for (const lock of all) await lock[Symbol.asyncDispose]()
     throw error
   }
-  return new LockSet(all)
+  return new PessimisticLock(all)
 }
 
-class LockSet implements Locks {
+class PessimisticLock implements Locks {
   readonly all: readonly Lock[]
   readonly signal: AbortSignal
 

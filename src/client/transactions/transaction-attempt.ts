@@ -204,10 +204,10 @@ export class Attempt {
     const { signal, work } = this
     const loop = this.#retryLoop
     const deadline = context.clock.monotonic() + this.#retryLoop.remainingMs
-    const lock = () =>
+    const coverRange = () =>
       new Promise<void>((resolve) => this.#retryLoop.beforeScan(scan.spans, resolve))
     async function* entriesOf(stored: StreamQuery): AsyncGenerator<StreamEntry> {
-      await lock()
+      await coverRange()
       const query = { ...stored, holder: loop.holder }
       yield* iterateScan(context, query, { timeoutMs, deadline, signal, decode: (entry) => entry })
     }

@@ -28,7 +28,7 @@ import {
   readAll,
   toReadSet
 } from '../operations/transactions/consistent-get.ts'
-import type { KeyModes, LockMode } from '../operations/transactions/key-queues.ts'
+import type { AccessMode, KeyModes } from '../operations/transactions/key-queues.ts'
 import { verifyRanges } from '../operations/transactions/range-verification.ts'
 import { permanentFailureOf, rejectionOf } from '../operations/transactions/transaction.ts'
 import { type OnReady, TransactionRetries } from '../operations/transactions/transaction-retries.ts'
@@ -99,7 +99,7 @@ export async function runCallback<V, R>(
     } finally {
       callback.end()
     }
-    // A refresh may write keys that the transaction has locked, so it follows `end`.
+    // A refresh may write keys under the transaction's pessimistic locks, so it follows `end`.
     const known = new Set(versions)
     for (const extension of callback.conflicted) {
       const current = await extension.refresh?.({ timeout, ...(signal && { signal }) })
@@ -283,7 +283,7 @@ class CallbackRunner {
   }
 
   /**
-   * Locks the keys against this client's other transactions. Returns false if that would mean
+   * Queues for the keys behind this client's other transactions. Returns false if that would mean
    * waiting.
    */
   #tryEnterQueues(modes: KeyModes): boolean {
@@ -443,11 +443,11 @@ function keysOf(all: { values(): Iterable<{ readonly key: Uint8Array }> }): read
 }
 
 /**
- * How to lock each key against this client's other transactions: exclusive if it is read and
+ * The mode of each key in this client's key queues: exclusive if it is read and
  * written, shared if it is only read or only written.
  */
 function firstAttemptModes(readSet: ReadSet, pending: PendingWrites): KeyModes {
-  const modes = new Map<string, LockMode>()
+  const modes = new Map<string, AccessMode>()
   for (const name of readSet.keys()) modes.set(name, 'shared')
   for (const { key } of pending.all()) {
     const name = nameOfKey(key)

@@ -11,7 +11,10 @@ import { isDataOperation } from '../../base/protocol/key-operation.ts'
 import { type LockName, readLockName } from '../../base/protocol/lock.ts'
 import { decodeMergedScan } from '../../base/protocol/merged-scan.ts'
 import { isForClients } from '../../base/protocol/operations.ts'
-import { decodeLockSetRequest, type LockSetRequest } from '../../base/protocol/pessimistic-lock.ts'
+import {
+  decodePessimisticLockRequest,
+  type PessimisticLockRequest
+} from '../../base/protocol/pessimistic-lock.ts'
 import { decodeJobRequest, type JobRequest } from '../../base/protocol/queue.ts'
 import type { Request } from '../../base/protocol/request.ts'
 import { REQUESTS, type RequestKind, type RequestKindWith } from '../../base/protocol/request.ts'
@@ -70,7 +73,7 @@ export function actionOfRequest({ kind, body }: Pick<Request, 'kind' | 'body'>):
     case 'evaluate':
       return redisAction('read', body)
     case 'lock-set':
-      return lockSetAction(decodeLockSetRequest(body))
+      return pessimisticLockAction(decodePessimisticLockRequest(body))
     case 'await-jobs':
       return jobsAction(decodeJobRequest(body))
     case 'lock':
@@ -113,7 +116,7 @@ export function actionOfCall(call: CallOperation): Action {
     case 'evaluate':
       return redisAction('read', call.body)
     case 'lock-set':
-      return lockSetAction(call.request)
+      return pessimisticLockAction(call.request)
     case 'await-jobs':
       return jobsAction(call)
     case 'lock-view':
@@ -202,7 +205,7 @@ function jobsAction({ prefix }: JobRequest): Action {
 }
 
 /** Renewing and releasing need no permission: only the transaction knows its random id. */
-function lockSetAction(request: LockSetRequest): Action {
+function pessimisticLockAction(request: PessimisticLockRequest): Action {
   const { shared = [], exclusive = [], spans = [] } = request.type === 'acquire' ? request : {}
   const needs = [
     ...shared.map((key): Need => ({ permission: 'read', key })),

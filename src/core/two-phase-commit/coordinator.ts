@@ -315,7 +315,7 @@ export class Coordinator {
     const ranges = command.operation.parts.flatMap(({ checks }) => checks.filter(isRangeCheck))
     if (ranges.length === 0) this.#commit(running, votes)
     else {
-      // Every range is locked now, so what a scan finds stays true until the decision.
+      // Every range has its intent now, so what a scan finds stays true until the decision.
       this.#sender.verifyRanges(ranges, (why) => {
         if (!this.#isCurrent(running, 'deciding')) return
         if (why === undefined) this.#commit(running, votes)

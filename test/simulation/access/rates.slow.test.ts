@@ -22,7 +22,7 @@ test('a throttled user can renew locks', () => {
 })
 
 test('a transaction waits for its rate before it locks keys, and not while it holds them', () => {
-  const secured = new SecuredCluster('lock sets', { partitions: 1 }).enable()
+  const secured = new SecuredCluster('pessimistic locks', { partitions: 1 }).enable()
   expect(secured.change({ type: 'role set', role: { ...ownerRole('ada'), rate: 1 } })).toBe('')
   secured.cluster.run(500)
   const ada = secured.connect('ada')

@@ -42,7 +42,7 @@ export const RARE_PROBES: readonly string[] = [
   'replication: a follower applies a split before a snapshot',
   'replication: a follower drops the order for a snapshot',
   'replication: a follower has no room for the entries that it missed',
-  'replication: a lock set aborts a transaction within a log',
+  'replication: a pessimistic lock aborts a transaction within a log',
   'replication: a lock wait reaches a former leader',
   'replication: a node asks for a shorter history',
   'replication: a replica is removed during a scan',

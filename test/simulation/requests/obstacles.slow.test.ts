@@ -174,7 +174,7 @@ const OBSTACLES = {
     f.send({ type: 'backup', step: 'begin', id: 'b'.repeat(32), prefix: KEY, pauseMs: 2_000 })(),
   barrier: (f: Fixture) =>
     f.send({ type: 'barrier', step: 'raise', id: 'b'.repeat(32), prefixes: [KEY] })(),
-  'lock-set': (f: Fixture) => {
+  'pessimistic-lock': (f: Fixture) => {
     const locks = { shared: [], exclusive: [KEY], spans: [], priority: { time: 1, id: 1 } }
     f.call({ kind: 'lock-set', group: f.group, request: { type: 'acquire', number: 0, ...locks } })
   },
@@ -225,23 +225,23 @@ const PATHS: Readonly<Record<string, (f: Fixture) => string>> = {
 }
 
 const REACTIONS = `
-path                      chunks  expiry  backup     barrier  lock-set  intent  logged-lock  lost
-put                       waits   runs    waits      waits    waits     waits   waits        runs
-increment                 waits   runs    waits      waits    waits     waits   waits        refused
-single-partition commit   waits   runs    waits      waits    waits     waits   aborts       runs
-anchor within a log       waits   runs    waits      waits    waits     aborts  two-phase    runs
-participant within a log  waits   runs    two-phase  waits    aborts    aborts  two-phase    runs
-PREPARE                   waits   runs    waits      aborts   aborts    aborts  aborts       runs
-Redis write               waits   runs    waits      waits    waits     waits   waits        refused
-start of a sweep          waits   waits   runs       runs     runs      runs    runs         runs
-strong get                waits   waits   runs       runs     runs      waits   runs         refused
-session get               waits   waits   runs       runs     runs      waits   runs         refused
-eventual get              runs    runs    runs       runs     runs      runs    runs         refused
-strong scan               waits   waits   runs       runs     runs      waits   runs         refused
-eventual scan             waits   runs    runs       runs     runs      runs    runs         refused
-strong merged scan        waits   waits   runs       runs     runs      waits   runs         refused
-eventual merged scan      waits   runs    runs       runs     runs      runs    runs         refused
-Redis read                waits   waits   runs       runs     runs      waits   runs         refused
+path                      chunks  expiry  backup     barrier  pessimistic-lock  intent  logged-lock  lost
+put                       waits   runs    waits      waits    waits             waits   waits        runs
+increment                 waits   runs    waits      waits    waits             waits   waits        refused
+single-partition commit   waits   runs    waits      waits    waits             waits   aborts       runs
+anchor within a log       waits   runs    waits      waits    waits             aborts  two-phase    runs
+participant within a log  waits   runs    two-phase  waits    aborts            aborts  two-phase    runs
+PREPARE                   waits   runs    waits      aborts   aborts            aborts  aborts       runs
+Redis write               waits   runs    waits      waits    waits             waits   waits        refused
+start of a sweep          waits   waits   runs       runs     runs              runs    runs         runs
+strong get                waits   waits   runs       runs     runs              waits   runs         refused
+session get               waits   waits   runs       runs     runs              waits   runs         refused
+eventual get              runs    runs    runs       runs     runs              runs    runs         refused
+strong scan               waits   waits   runs       runs     runs              waits   runs         refused
+eventual scan             waits   runs    runs       runs     runs              runs    runs         refused
+strong merged scan        waits   waits   runs       runs     runs              waits   runs         refused
+eventual merged scan      waits   runs    runs       runs     runs              runs    runs         refused
+Redis read                waits   waits   runs       runs     runs              waits   runs         refused
 `
 
 const [HEAD = [], ...ROWS] = REACTIONS.trim()
@@ -261,7 +261,7 @@ test.each([
   ['expiry', 'runs'],
   ['backup', 'waits'],
   ['barrier', 'waits'],
-  ['lock-set', 'waits']
+  ['pessimistic-lock', 'waits']
 ] as const)('beside %s, a write whose logged lock is released %s', (name, reaction) => {
   const fixture = new Fixture(name)
   if (name === 'expiry') OBSTACLES.expiry(fixture)

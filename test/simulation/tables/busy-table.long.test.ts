@@ -9,7 +9,7 @@ const base = { schema: z.object({ id: z.number(), name: z.string() }), key: 'id'
 const items = defineTable({ ...base, shards: 2, indexes: { byName: { on: 'name', unique: true } } })
 const WRITERS = 48
 
-// Each transaction holds read locks on the catalogue entry and on versions, which a build writes.
+// Each transaction holds read intents on the catalogue entry and on versions, which a build writes.
 test('transactions that overlap without a gap do not keep an index from being built', async () => {
   await simulate(
     { seed: 1, partitions: 8, logs: 8 },

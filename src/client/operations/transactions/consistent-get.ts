@@ -29,8 +29,8 @@ import {
 } from './transaction-steps.ts'
 
 /**
- * The maximum number of rereads. If the keys are still changing after that, they are locked. Many
- * keys are locked after the first reread.
+ * The maximum number of rereads. If the keys are still changing after that, the read takes
+ * pessimistic locks. With many keys, it takes them after the first reread.
  */
 const REREADS_MAX = 5
 
@@ -40,8 +40,8 @@ const READS_IN_FLIGHT_MAX = 64
  * change, or keep writers waiting for less long.
  */
 const REREADS_IN_FLIGHT_MAX = 256
-/** Over a longer round trip, a lock holder sends more at once, to finish before its locks end. */
-const LOCKED_ROUND_MS = 100
+/** Over a longer round trip, a read sends more at once, to finish within its pessimistic locks. */
+const PESSIMISTIC_ROUND_MS = 100
 const CANNOT_HOLD = failure('overloaded', 'the node cannot hold the values now')
 
 /** The records at one point in time, in the order of the keys. */
@@ -81,7 +81,7 @@ export type ReadManyOutcome =
 /**
  * Reads keys at one point in time. Within a log, its leader does that in one request. Otherwise the
  * keys are read twice and their revisions compared, because the store keeps no old versions and
- * read locks would cost log syncs.
+ * read intents would cost log syncs.
  */
 export function readSnapshot(
   context: CallContext,
@@ -326,8 +326,8 @@ class ParallelReader {
     if (this.#isAdvancing) return
     this.#isAdvancing = true
     const { keys } = this.#query
-    const isReread = this.#query.isReread === true || this.#loop.isLocked
-    const scale = Math.max(1, this.#loop.lockRoundTripMs / LOCKED_ROUND_MS)
+    const isReread = this.#query.isReread === true || this.#loop.isPessimistic
+    const scale = Math.max(1, this.#loop.leaderRoundTripMs / PESSIMISTIC_ROUND_MS)
     const inFlightMax = isReread ? REREADS_IN_FLIGHT_MAX * scale : READS_IN_FLIGHT_MAX
     while (!this.#isDone && this.#next < keys.length && this.#inFlight < inFlightMax) {
       this.#read(this.#next++)

@@ -12,10 +12,10 @@ const UNQUEUED: QueueSlot = { isGranted: true, ticket: Number.POSITIVE_INFINITY,
 const CONTENDED_MS = 500
 const KEYS_MAX = 1_000
 
-export type LockMode = 'exclusive' | 'shared'
+export type AccessMode = 'exclusive' | 'shared'
 
-/** The lock mode for each key of a transaction, indexed by `nameOfKey`. */
-export type KeyModes = ReadonlyMap<string, LockMode>
+/** The mode of each key of a transaction, indexed by `nameOfKey`. */
+export type KeyModes = ReadonlyMap<string, AccessMode>
 
 export interface QueueSlot {
   readonly isGranted: boolean
@@ -40,7 +40,7 @@ interface KeyQueue {
   readonly waiters: Set<KeyWaiter>
   holders: number
   /** The mode of the holders. */
-  mode: LockMode
+  mode: AccessMode
   lastWrite: CommittedWrite | undefined
 }
 
@@ -199,19 +199,19 @@ export class KeyQueues {
   }
 }
 
-function canGrant(queue: KeyQueue, mode: LockMode): boolean {
+function canGrant(queue: KeyQueue, mode: AccessMode): boolean {
   if (queue.waiters.size > queue.holders) return false
   return queue.holders === 0 || (mode === 'shared' && queue.mode === 'shared')
 }
 
-function grant(queue: KeyQueue, mode: LockMode): void {
+function grant(queue: KeyQueue, mode: AccessMode): void {
   queue.holders++
   queue.mode = mode
 }
 
 /**
- * Keys whose pessimistic lock this client recently had to wait for. Transactions lock them before
- * committing, because a commit without the lock would probably abort and delay the lock holders.
+ * Keys whose pessimistic lock this client recently had to wait for. Transactions take it before
+ * committing, because a commit without it would probably abort, and delay its holders.
  */
 export class ContendedKeys {
   /** Expiry time by key name. */

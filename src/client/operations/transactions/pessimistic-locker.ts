@@ -2,24 +2,24 @@ import type { Cancel } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import {
-  LOCK_SET_ITEMS_MAX,
-  LOCK_SET_TTL_MS,
-  type LockSet,
-  type LockSetRequest,
-  type LockSetStatus,
+  PESSIMISTIC_LOCK_ITEMS_MAX,
+  PESSIMISTIC_LOCK_TTL_MS,
+  type PessimisticLock,
+  type PessimisticLockRequest,
+  type PessimisticLockStatus,
   type Priority
 } from '../../../base/protocol/pessimistic-lock.ts'
 import type { KeySpan } from '../../../base/protocol/scan.ts'
 import { groupOf } from '../../routing/calls/transaction-plan.ts'
 import type { CallOutcome, ObservedGroup } from '../../routing/calls/types.ts'
 import type { CallContext } from '../call-context.ts'
-import type { KeyModes, LockMode } from './key-queues.ts'
+import type { AccessMode, KeyModes } from './key-queues.ts'
 import { nameOfKey } from './transaction-steps.ts'
 
-const RENEW_MS = LOCK_SET_TTL_MS / 4
+const RENEW_MS = PESSIMISTIC_LOCK_TTL_MS / 4
 /**
  * How long, beyond a round trip, a transaction keeps writers out of some groups while it waits for
- * another one. It then releases its locks and waits for that group first.
+ * another one. It then releases its pessimistic locks and waits for that group first.
  */
 const PARTIAL_MS = 1_000
 /** Contention is remembered only for this many keys, because it is not known which had it. */
@@ -29,7 +29,7 @@ export interface GroupSpan extends KeySpan {
   readonly group: GroupId
 }
 
-export interface LockNeeds {
+export interface KeyAccesses {
   readonly modes: KeyModes
   readonly spans: readonly GroupSpan[]
 }
@@ -37,11 +37,11 @@ export interface LockNeeds {
 interface Owner {
   readonly context: CallContext
   readonly remainingMs: number
-  /** See `LockSetAcquire.holdsExpiry`. */
+  /** See `PessimisticLockAcquire.holdsExpiry`. */
   readonly holdsExpiry: boolean
 }
 
-interface GroupSet extends LockSet {
+interface GroupSet extends PessimisticLock {
   readonly group: GroupId
   readonly number: number
 }
@@ -52,28 +52,29 @@ type Done = (isHeld: boolean) => void
 interface Batch {
   readonly missing: Set<GroupSet>
   readonly done: Done
-  /** Gives up all locks, and waits for `group` first. */
+  /** Gives up all sets, and waits for `group` first. */
   readonly restartAt?: (group: GroupId | undefined) => void
 }
 
 /**
  * The pessimistic locks of one transaction, which it takes so that it cannot starve. Each group's
- * leader gets one request with all its keys and ranges; LockSets in `replication` has the rules.
+ * leader gets one request with all its keys and ranges; PessimisticLocks in `replication` has the
+ * rules.
  */
-export class TransactionLocks {
+export class PessimisticLocker {
   readonly #owner: Owner
   readonly #partitions: number
   #priority: Priority
   #state: 'free' | 'acquiring' | 'held' = 'free'
   /** What has been requested since the last release. */
-  readonly #modes = new Map<string, LockMode>()
+  readonly #modes = new Map<string, AccessMode>()
   readonly #spans = new Set<string>()
   readonly #groups = new Set<GroupId>()
   readonly #batches = new Set<Batch>()
   readonly #calls = new Set<Cancel>()
   #setCount = 0
   #partialMs = PARTIAL_MS
-  /** The sets that a leader has queued behind other locks. */
+  /** The sets that a leader has queued behind others. */
   readonly #queued = new WeakSet<GroupSet>()
   /** When each set was sent, oldest first. */
   readonly #unanswered = new Map<GroupSet, number>()
@@ -92,28 +93,28 @@ export class TransactionLocks {
     return this.#state === 'acquiring'
   }
 
-  /** How long a leader has left a request for locks without a reply, since the last `acquire`. */
+  /** How long a leader has left a request without a reply, since the last `acquire`. */
   get unansweredMs(): number {
     const [sentAt] = this.#unanswered.values()
     return sentAt === undefined ? 0 : this.#owner.context.clock.monotonic() - sentAt
   }
 
-  /** The shortest time that a request for locks has taken. Infinity before the first reply. */
+  /** The shortest time that a request has taken. Infinity before the first reply. */
   get roundTripMs(): number {
     return this.#roundTripMs
   }
 
-  /** Defined while the locks are held. A commit must carry it to get past them. */
+  /** Defined while the sets are held. A commit must carry it to get past them. */
   get priority(): Priority | undefined {
     return this.#state === 'held' ? this.#priority : undefined
   }
 
   /**
-   * Releases any locks and acquires these. One group goes first, which assigns the priority, so
+   * Releases any sets and acquires these. One group goes first, which assigns the priority, so
    * that transactions with similar keys queue there without holding anything. `done` is called
    * once, possibly synchronously, and with false after a failure or `release`.
    */
-  acquire(needs: LockNeeds, done: Done, firstGroup?: GroupId): void {
+  acquire(needs: KeyAccesses, done: Done, firstGroup?: GroupId): void {
     this.release()
     this.#unanswered.clear()
     this.#state = 'acquiring'
@@ -144,8 +145,8 @@ export class TransactionLocks {
     })
   }
 
-  /** Adds locks to those that are held. Calls `done` like `acquire`. */
-  extend(needs: LockNeeds, done: Done): void {
+  /** Adds sets to those that are held. Calls `done` like `acquire`. */
+  extend(needs: KeyAccesses, done: Done): void {
     const sets = this.#setsFor(needs)
     if (sets.length > 0) probe('operations: a transaction locks more keys during an attempt')
     // What is needed may already have been requested, but not granted.
@@ -157,7 +158,7 @@ export class TransactionLocks {
     }
   }
 
-  /** Call after a commit, which has ended the locks in its groups. */
+  /** Call after a commit, which has ended the sets in its groups. */
   onCommitted(groups: readonly ObservedGroup[]): void {
     for (const { group } of groups) this.#groups.delete(group)
   }
@@ -188,10 +189,10 @@ export class TransactionLocks {
 
   #send(set: GroupSet): void {
     const { context, remainingMs, holdsExpiry } = this.#owner
-    const { group, ...locks } = set
+    const { group, ...covered } = set
     if (this.#groups.size === 0) this.#renewLater()
     this.#groups.add(group)
-    const request = { type: 'acquire', priority: this.#priority, holdsExpiry, ...locks } as const
+    const request = { type: 'acquire', priority: this.#priority, holdsExpiry, ...covered } as const
     let cancelCall: Cancel = () => {}
     const cancel = (): void => cancelCall()
     this.#calls.add(cancel)
@@ -207,7 +208,7 @@ export class TransactionLocks {
     })
   }
 
-  #onReply(set: GroupSet, status: LockSetStatus | undefined): void {
+  #onReply(set: GroupSet, status: PessimisticLockStatus | undefined): void {
     if (status === undefined) {
       this.release()
       return
@@ -238,16 +239,16 @@ export class TransactionLocks {
     })
   }
 
-  /** Failures are ignored. Lost locks cost an attempt, and forgotten ones expire. */
+  /** Failures are ignored. Lost sets cost an attempt, and forgotten ones expire. */
   #sendToAll(type: 'renew' | 'release'): void {
-    const request: LockSetRequest = { type, id: this.#priority.id }
-    const options = { timeoutMs: LOCK_SET_TTL_MS, admitted: true }
+    const request: PessimisticLockRequest = { type, id: this.#priority.id }
+    const options = { timeoutMs: PESSIMISTIC_LOCK_TTL_MS, admitted: true }
     for (const group of [...this.#groups])
       this.#owner.context.call({ kind: 'lock-set', group, request }, options, () => {})
   }
 
-  /** Returns the sets that lock what has not been requested yet, by ascending group. */
-  #setsFor({ modes, spans }: LockNeeds): readonly GroupSet[] {
+  /** Returns the sets that cover what has not been requested yet, by ascending group. */
+  #setsFor({ modes, spans }: KeyAccesses): readonly GroupSet[] {
     const items: Item[] = []
     for (const [name, mode] of modes) {
       const held = this.#modes.get(name)
@@ -264,9 +265,9 @@ export class TransactionLocks {
     }
     const sets: GroupSet[] = []
     for (const [group, all] of Map.groupBy(items, (item) => item.group)) {
-      for (let from = 0; from < all.length; from += LOCK_SET_ITEMS_MAX) {
-        const some = all.slice(from, from + LOCK_SET_ITEMS_MAX)
-        sets.push({ group, number: this.#setCount++, ...lockSetOf(some) })
+      for (let from = 0; from < all.length; from += PESSIMISTIC_LOCK_ITEMS_MAX) {
+        const some = all.slice(from, from + PESSIMISTIC_LOCK_ITEMS_MAX)
+        sets.push({ group, number: this.#setCount++, ...pessimisticLockOf(some) })
       }
     }
     return sets.sort((a, b) => a.group - b.group)
@@ -275,15 +276,15 @@ export class TransactionLocks {
 
 type Item =
   | GroupSpan
-  | { readonly group: GroupId; readonly key: Uint8Array; readonly mode: LockMode }
+  | { readonly group: GroupId; readonly key: Uint8Array; readonly mode: AccessMode }
 
-function lockSetOf(items: readonly Item[]): LockSet {
-  const keysIn = (mode: LockMode): readonly Uint8Array[] =>
+function pessimisticLockOf(items: readonly Item[]): PessimisticLock {
+  const keysIn = (mode: AccessMode): readonly Uint8Array[] =>
     items.flatMap((item) => ('key' in item && item.mode === mode ? [item.key] : []))
   const spans = items.filter((item) => 'start' in item)
   return { shared: keysIn('shared'), exclusive: keysIn('exclusive'), spans }
 }
 
-function statusOf(outcome: CallOutcome<'lock-set'>): LockSetStatus | undefined {
+function statusOf(outcome: CallOutcome<'lock-set'>): PessimisticLockStatus | undefined {
   return outcome.ok ? outcome.status : undefined
 }

@@ -11,7 +11,7 @@ import type { ReadRecord } from '../../../base/protocol/read.ts'
 import type { KeyResult } from '../../../base/protocol/result.ts'
 import type { Check, KeyCheck, TransactionRef } from '../../../base/protocol/transaction.ts'
 import type { ObservedGroup } from '../../routing/calls/types.ts'
-import type { KeyModes, LockMode } from './key-queues.ts'
+import type { AccessMode, KeyModes } from './key-queues.ts'
 
 /**
  * Steps run in order, and each sees the writes of the earlier ones. They have no `ifRevision`, and
@@ -111,7 +111,7 @@ export function sharedModes(keys: readonly Uint8Array[]): KeyModes {
 }
 
 export function keyModesOf(keys: readonly Uint8Array[], written: readonly Uint8Array[]): KeyModes {
-  const modes = new Map<string, LockMode>(sharedModes(keys))
+  const modes = new Map<string, AccessMode>(sharedModes(keys))
   for (const key of written) modes.set(nameOfKey(key), 'exclusive')
   return modes
 }

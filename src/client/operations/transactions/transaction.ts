@@ -254,7 +254,7 @@ class TransactionRunner {
       else this.#fail(all.failure)
     }
     // A commit checks the reads of a transaction that writes.
-    if (this.#writtenKeys.length === 0 && !this.#loop.isLocked)
+    if (this.#writtenKeys.length === 0 && !this.#loop.isPessimistic)
       readTogether(this.#loop, this.#keys, onRead)
     else readAll(this.#loop, { keys: this.#keys, consistency: 'strong' }, onRead)
   }

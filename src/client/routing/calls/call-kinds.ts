@@ -6,8 +6,8 @@ import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { decodeLockView, writeLockEntryId, writeLockName } from '../../../base/protocol/lock.ts'
 import { encodeMergedScan } from '../../../base/protocol/merged-scan.ts'
 import {
-  decodeLockSetStatus,
-  encodeLockSetRequest
+  decodePessimisticLockStatus,
+  encodePessimisticLockRequest
 } from '../../../base/protocol/pessimistic-lock.ts'
 import { decodeJobIds, encodeJobRequest } from '../../../base/protocol/queue.ts'
 import { encodeScan } from '../../../base/protocol/scan.ts'
@@ -92,9 +92,9 @@ export const CALLS: { readonly [Kind in CallKind]: CallRule<Kind> } = {
   'lock-set': {
     ...read('lock-set'),
     target: ownGroup,
-    encode: ({ request }) => encodeLockSetRequest(request),
+    encode: ({ request }) => encodePessimisticLockRequest(request),
     decode: decoded('lock-set', (body) => ({
-      status: body.length === 0 ? undefined : decodeLockSetStatus(body)
+      status: body.length === 0 ? undefined : decodePessimisticLockStatus(body)
     }))
   },
   watch: {

@@ -24,8 +24,8 @@ import type { Folders } from '../../../base/protocol/merged-scan.ts'
 import type { RefusedIncrement } from '../../../base/protocol/out-of-bounds.ts'
 import type { PartitionBytes } from '../../../base/protocol/partition-sizes.ts'
 import type {
-  LockSetRequest,
-  LockSetStatus,
+  PessimisticLockRequest,
+  PessimisticLockStatus,
   Priority
 } from '../../../base/protocol/pessimistic-lock.ts'
 import type { JobRequest } from '../../../base/protocol/queue.ts'
@@ -147,7 +147,7 @@ export type CallOperation =
       /** Replaces `query` after a lost link, when the deadline leaves no time for a whole hold. */
       readonly repeatedQuery?: (() => Uint8Array) | undefined
     }
-  | { readonly kind: 'lock-set'; readonly group: GroupId; readonly request: LockSetRequest }
+  | { readonly kind: 'lock-set'; readonly group: GroupId; readonly request: PessimisticLockRequest }
   | { readonly kind: 'position'; readonly group: GroupId }
   | { readonly kind: 'history-range'; readonly group: GroupId }
   | { readonly kind: 'restore-sources'; readonly group: GroupId }
@@ -238,7 +238,7 @@ export interface CallResults {
   'await-grant': Served<'await-grant'> & { readonly result: Granted | Lost }
   'await-jobs': Served<'await-jobs'> & { readonly ids: readonly Uint8Array[] }
   /** `status` is set only for `acquire`. */
-  'lock-set': Served<'lock-set'> & { readonly status: LockSetStatus | undefined }
+  'lock-set': Served<'lock-set'> & { readonly status: PessimisticLockStatus | undefined }
   watch: { readonly ok: true; readonly kind: 'watch'; readonly pages: readonly WatchPage[] }
   position: Served<'position'> & { readonly position: number }
   'history-range': Served<'history-range'> & { readonly range: HistoryRange }

@@ -207,7 +207,7 @@ export class LockWaits implements LockListener {
   onApplied(): void {
     const { held, state } = this.#replica
     for (const [name, { cause }] of held.queues('logged-lock')) {
-      if (state.locks.pessimisticLockOn(cause.key) !== undefined) continue
+      if (state.locks.loggedLockOn(cause.key) !== undefined) continue
       probe('replication: a write resumes after a pessimistic lock')
       held.release('logged-lock', name)
     }

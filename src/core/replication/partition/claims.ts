@@ -1,13 +1,13 @@
 import {
   comparePriorities,
-  type LockSetAcquire,
+  type PessimisticLockAcquire,
   type Priority
 } from '../../../base/protocol/pessimistic-lock.ts'
 import type { Responder } from '../replies.ts'
 import type { Footprint } from './footprint.ts'
 import type { Proposal } from './proposals.ts'
 
-/** Something that a younger lock set may have to wait for. */
+/** Something that a younger pessimistic lock may have to wait for. */
 export interface Claim {
   readonly priority: Priority
   readonly footprint: Footprint
@@ -15,7 +15,7 @@ export interface Claim {
 }
 
 export interface HeldSet extends Claim {
-  readonly request: LockSetAcquire
+  readonly request: PessimisticLockAcquire
   readonly bytes: number
   readonly principal: string
   expiresAt: number

@@ -11,7 +11,7 @@ import type { HeldSet } from './claims.ts'
 import type { Proposal } from './proposals.ts'
 import type { ReplicaPort } from './replica-port.ts'
 
-/** Keeps the keys of a lock set from expiring after the group time `since`. */
+/** Keeps the keys of a pessimistic lock from expiring after the group time `since`. */
 export interface ExpiryHold {
   readonly set: HeldSet
   readonly since: number
@@ -28,7 +28,7 @@ export type HeldExpiry = 'show' | 'wait'
 
 /**
  * Makes expiry wait for pessimistic locks, as writers do. Time itself cannot wait, so the leader
- * sees to it that nobody *observes* the expiry of a locked key: the holder still reads the key,
+ * sees to it that nobody *observes* the expiry of a covered key: the holder still reads the key,
  * other strong reads wait, and the sweep skips it. The holder's commit then gets an `expiryTime`,
  * at which the state machine evaluates it.
  *

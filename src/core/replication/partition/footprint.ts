@@ -1,15 +1,15 @@
-import type { LockSet } from '../../../base/protocol/pessimistic-lock.ts'
+import type { PessimisticLock } from '../../../base/protocol/pessimistic-lock.ts'
 import type { KeySpan } from '../../../base/protocol/scan.ts'
 import type { Work } from '../../../base/protocol/transaction.ts'
 import { keyText } from '../../state/rows/row-keys.ts'
 
-/** The keys and ranges that a lock set or a command uses in one group, as `keyText`. */
+/** The keys and ranges that a pessimistic lock or a command uses in one group, as `keyText`. */
 export class Footprint {
   readonly read: ReadonlySet<string>
   readonly written: ReadonlySet<string>
   readonly spans: readonly (readonly [start: string, end: string | undefined])[]
 
-  constructor({ shared, exclusive, spans }: LockSet) {
+  constructor({ shared, exclusive, spans }: PessimisticLock) {
     this.read = new Set(shared.map(keyText))
     this.written = new Set(exclusive.map(keyText))
     this.spans = spans.map(({ start, end }) => [keyText(start), end && keyText(end)])

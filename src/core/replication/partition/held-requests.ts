@@ -9,13 +9,16 @@ import { keepsWaiting, type ReplyContent, type Responder, rejected } from '../re
 import type { Obstacle } from './obstacles.ts'
 import type { Write } from './write.ts'
 
-/** The maximum number of requests per partition that wait for transactions, and for locks. */
+/**
+ * The maximum number of requests per partition that wait for transactions, and for logged locks.
+ */
 export const WAITING_MAX = 12_000
 
 /**
- * What a request can wait for here. LockSets keeps its own waiters, in the order of their priority.
+ * What a request can wait for here. PessimisticLocks keeps its own waiters, in the order of their
+ * priority.
  */
-type Cause = Exclude<Obstacle, { readonly type: 'lock-set' }>
+type Cause = Exclude<Obstacle, { readonly type: 'pessimistic-lock' }>
 type Reason = Cause['type']
 
 /** A write is submitted again when its wait ends. Any other request has its own way to go on. */

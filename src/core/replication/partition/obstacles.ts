@@ -22,11 +22,11 @@ export type Obstacle =
   | { readonly type: 'backup' }
   /** A restore has raised a write barrier around a key. */
   | { readonly type: 'barrier'; readonly id: BarrierId }
-  /** An older transaction has locked a key in the leader's memory. */
-  | { readonly type: 'lock-set'; readonly set: HeldSet }
+  /** An older transaction has a pessimistic lock in the leader's memory. */
+  | { readonly type: 'pessimistic-lock'; readonly set: HeldSet }
   /** A prepared transaction holds a key or a lock. */
   | { readonly type: 'intent'; readonly ref: AnchoredTransaction }
-  /** A transaction of an older client has locked a key through the log. */
+  /** A transaction of an older client has a *logged lock*: a pessimistic lock in the log. */
   | { readonly type: 'logged-lock'; readonly key: Uint8Array }
 
 export const CHUNKS = { type: 'chunks' } as const
@@ -34,7 +34,9 @@ export const EXPIRY = { type: 'expiry' } as const
 const BACKUP = { type: 'backup' } as const
 
 export interface Access extends KeyAccess {
-  /** Identifies a write that has waited before, and so keeps its place among the lock sets. */
+  /**
+   * Identifies a write that has waited before, and so keeps its place among the pessimistic locks.
+   */
   readonly responder?: Responder
 }
 
@@ -44,7 +46,7 @@ export interface ObstacleSources {
   readonly clock: GroupClock
   readonly expiryPause: { stops(operation: Operation): boolean }
   readonly writePause: { stops(operation: Operation): boolean }
-  readonly lockSets: {
+  readonly pessimisticLocks: {
     blockerOf(work: Work, responder?: Responder): HeldSet | undefined
     leasedWorkOf(operation: Operation): Work | undefined
   }
@@ -55,7 +57,7 @@ export interface ObstacleSources {
  * nothing of later ones, and so ignores those too.
  */
 export function obstacleOf(replica: ObstacleSources, access: Access): Obstacle | undefined {
-  const { state, expiryPause, writePause, lockSets } = replica
+  const { state, expiryPause, writePause, pessimisticLocks } = replica
   const { operation, work, responder } = access
   if (state.chunks.pending && !(operation && runsBesideChunks(operation))) return CHUNKS
   if (operation && expiryPause.stops(operation)) return EXPIRY
@@ -64,11 +66,12 @@ export function obstacleOf(replica: ObstacleSources, access: Access): Obstacle |
     const barrier = state.barriers.blockerOf(access, replica.clock.peek())
     if (barrier !== undefined) return { type: 'barrier', id: barrier.id }
   }
-  // The holder of a barrier ignores lock sets. Their transactions may be waiting for the barrier,
-  // so waiting for them could deadlock.
-  const claimed = work ?? (operation && lockSets.leasedWorkOf(operation))
-  const set = claimed && !access.barrier ? lockSets.blockerOf(claimed, responder) : undefined
-  if (set !== undefined) return { type: 'lock-set', set }
+  // The holder of a barrier ignores pessimistic locks. Their transactions may be waiting for the
+  // barrier, so waiting for them could deadlock.
+  const claimed = work ?? (operation && pessimisticLocks.leasedWorkOf(operation))
+  const set =
+    claimed && !access.barrier ? pessimisticLocks.blockerOf(claimed, responder) : undefined
+  if (set !== undefined) return { type: 'pessimistic-lock', set }
   if (!state.transactions.holdsAny) return undefined
   const ref = awaitedTransaction(state, access)
   if (ref !== undefined) return { type: 'intent', ref }
@@ -95,6 +98,6 @@ const spansPartitions = (operation: Operation): boolean =>
 function keyWithLoggedLock({ locks }: StateMachine, work: Work): Uint8Array | undefined {
   if (!locks.hasLoggedLocks) return undefined
   for (const item of [...work.writes, ...work.checks])
-    if ('key' in item && locks.pessimisticLockOn(item.key) !== undefined) return item.key
+    if ('key' in item && locks.loggedLockOn(item.key) !== undefined) return item.key
   return undefined
 }

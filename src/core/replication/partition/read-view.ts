@@ -196,7 +196,7 @@ export class PartitionView implements ReadView {
     return this.#deps.cache.readCachedRange(this.#replica.group, options)
   }
 
-  /** For a key that counts as absent, unless its expiry waits for a lock set. */
+  /** For a key that counts as absent, unless its expiry waits for a pessimistic lock. */
   #heldRecord(key: Uint8Array, holder: number | undefined): KeyRecord | typeof EXPIRY | undefined {
     const holds = this.#replica.expiryHolds.all
     const expiresAt = holds.length === 0 ? undefined : this.peekHead(key, 0)?.expiresAt

@@ -22,7 +22,7 @@ import type { ReadIndex } from './read-index.ts'
 interface LeaderReplica extends ReplicaPort {
   readonly intentWaits: IntentWaits
   readonly expiryHolds: ExpiryHolds
-  readonly lockSets: { beforeRead(key: Uint8Array, holder: number): void }
+  readonly pessimisticLocks: { beforeRead(key: Uint8Array, holder: number): void }
   readonly writes: { commitTime(responder: Responder): void }
   tryRead(): ReadView | undefined
   awaitView(request: HeldRequest): void
@@ -121,7 +121,7 @@ export class LeaderReads {
 
   #serve(view: ReadView, key: Uint8Array, responder: KeyResponder): void {
     const { holder } = responder
-    if (holder !== undefined) this.#replica.lockSets.beforeRead(key, holder)
+    if (holder !== undefined) this.#replica.pessimisticLocks.beforeRead(key, holder)
     const read = view.get(key, holder)
     const absentSince = read === undefined || isObstacle(read) ? view.absentSince(key) : 0
     const source = { key, applied: view.applied, absentSince }

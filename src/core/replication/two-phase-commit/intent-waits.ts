@@ -24,7 +24,7 @@ interface IntentConflict {
  */
 const BUSY_COMMANDS_MIN = 3
 /**
- * After waiting this many times, a write counts as starved, and new read locks on its keys are
+ * After waiting this many times, a write counts as starved, and new read intents on its keys are
  * refused.
  */
 const STARVED_AFTER_WAITS = 8
@@ -115,7 +115,7 @@ export class IntentWaits {
 
   /**
    * Like `wait`, for a write. One that has waited too often reserves its keys, and `rejectionOf`
-   * then rejects new readers. Otherwise overlapping transactions could keep a key read-locked
+   * then rejects new readers. Otherwise overlapping transactions could keep read intents on a key
    * forever.
    */
   waitToWrite(ref: AnchoredTransaction, write: Write): void {
@@ -142,8 +142,8 @@ export class IntentWaits {
   }
 
   /**
-   * Rejects a command that would read-lock a key reserved for a waiting write. The rejected
-   * transaction retries.
+   * Rejects a command that would put a read intent on a key reserved for a waiting write. The
+   * rejected transaction retries.
    */
   rejectionOf(operation: Operation): ReplyContent | undefined {
     const { state } = this.#replica

@@ -9,10 +9,10 @@ import {
 import { groupName } from '../../../base/protocol/ids.ts'
 import { partsOf } from '../../../base/protocol/operations.ts'
 import {
-  decodeLockSetRequest,
-  encodeLockSetStatus,
-  LOCK_SET_TTL_MS,
-  type LockSetAcquire,
+  decodePessimisticLockRequest,
+  encodePessimisticLockStatus,
+  PESSIMISTIC_LOCK_TTL_MS,
+  type PessimisticLockAcquire,
   type Priority
 } from '../../../base/protocol/pessimistic-lock.ts'
 import { REQUEST_HOLD_MS, TICK_MS } from '../../../base/protocol/timing.ts'
@@ -37,23 +37,23 @@ import {
 import type { IntentWaits } from './intent-waits.ts'
 
 /** Limits per group. */
-export const LOCK_SETS_MAX = 4_608
-export const LOCK_SET_BYTES_MAX = 36 * 1024 * 1024
+export const PESSIMISTIC_LOCKS_MAX = 4_608
+export const PESSIMISTIC_LOCK_BYTES_MAX = 36 * 1024 * 1024
 const WRITES_MAX = 12_000
 /**
- * A set blocks writes for at most this long, however it is renewed. A client ends its locks after
+ * A set blocks writes for at most this long, however it is renewed. A client ends its sets after
  * 4 s and the round trips that it needs to take and release them.
  */
 const HOLD_MS_MAX = 10_000
 const NO_RESPONDER: Responder = { respond: () => {}, isExpired: () => false }
 
-interface LockSetReplica extends ReplicaPort {
+interface PessimisticLockReplica extends ReplicaPort {
   readonly intentWaits: Pick<IntentWaits, 'wait' | 'isDecided'>
   readonly expiryHolds: ExpiryHolds
   readonly writes: { readonly last: Proposal | undefined }
 }
 
-/** A write that met a lock set. It is a claim until it is answered. */
+/** A write that met a pessimistic lock. It is a claim until it is answered. */
 interface DelayedWrite extends Claim {
   readonly write: Write
   readonly since: number
@@ -67,11 +67,11 @@ interface DelayedWrite extends Claim {
  * locks of TiKV, so any number of keys and ranges costs one round trip and no disk sync. Isolation
  * does not depend on them: after a leader change, a commit may just fail its checks again.
  *
- * Lock sets and delayed writes wait only for older ones, and an older transaction ignores the locks
- * of younger ones (wound-wait). So there is no deadlock, and each becomes the oldest in time.
+ * Pessimistic locks and delayed writes wait only for older ones, and an older transaction ignores
+ * those of younger ones (wound-wait). So there is no deadlock, and each becomes the oldest in time.
  */
-export class LockSets {
-  readonly #replica: LockSetReplica
+export class PessimisticLocks {
+  readonly #replica: PessimisticLockReplica
   readonly #now: () => number
   /** Oldest first. */
   #sets: HeldSet[] = []
@@ -80,7 +80,7 @@ export class LockSets {
   /** The last time that this leader assigned. A client's time could be anything. */
   #time = 0
 
-  constructor(replica: LockSetReplica, now: () => number) {
+  constructor(replica: PessimisticLockReplica, now: () => number) {
     this.#replica = replica
     this.#now = now
   }
@@ -89,13 +89,16 @@ export class LockSets {
     return this.#sets
   }
 
-  /** The number of requests that wait for locks, or for their release. */
+  /** The number of requests that wait for a set, or for its release. */
   get waiting(): number {
     const writes = [...this.#writes.values()].filter(({ waitsFor }) => waitsFor !== undefined)
     return writes.length + this.#sets.filter(({ poll }) => poll !== undefined).length
   }
 
-  /** The number of lock sets and writes that wait for `set`, and the longest wait of a write. */
+  /**
+   * The number of pessimistic locks and writes that wait for `set`, and the longest wait of a
+   * write.
+   */
   blockedBy(set: HeldSet): { readonly blocked: number; readonly blockedMs: number } {
     const writes = [...this.#writes.values()].filter(({ waitsFor }) => waitsFor === set)
     const sets = this.#sets.filter(({ waitsFor }) => waitsFor === set)
@@ -103,7 +106,7 @@ export class LockSets {
     return { blocked: writes.length + sets.length, blockedMs: now - (writes[0]?.since ?? now) }
   }
 
-  /** Whether the encoded command commits a transaction that has locks here. */
+  /** Whether the encoded command commits a transaction that has sets here. */
   isOfHolder(bytes: Uint8Array): boolean {
     if (this.#sets.length === 0) return false
     const type = operationTypeOf(bytes)
@@ -117,7 +120,7 @@ export class LockSets {
     }
   }
 
-  find({ priority: { id }, number }: LockSetAcquire): HeldSet | undefined {
+  find({ priority: { id }, number }: PessimisticLockAcquire): HeldSet | undefined {
     return this.#sets.find((set) => set.priority.id === id && set.request.number === number)
   }
 
@@ -128,7 +131,7 @@ export class LockSets {
       return
     }
     // Copy the body, because a view would keep the whole frame in memory.
-    const request = decodeOrReject(new Uint8Array(body), decodeLockSetRequest, responder)
+    const request = decodeOrReject(new Uint8Array(body), decodePessimisticLockRequest, responder)
     if (request === undefined) return
     if (request.type === 'acquire') {
       this.#acquire(request, body.length, responder, principal)
@@ -139,7 +142,7 @@ export class LockSets {
     responder.respond(ok(this.#replica.state.applied.index))
   }
 
-  /** An older lock set that conflicts with the work. See `Access` for `responder`. */
+  /** An older pessimistic lock that conflicts with the work. See `Access` for `responder`. */
   blockerOf(work: Work, responder?: Responder): HeldSet | undefined {
     if (this.#sets.length === 0) return undefined
     const claim = (responder && this.#writes.get(responder)) ?? this.#claimOf(work)
@@ -148,7 +151,9 @@ export class LockSets {
     )
   }
 
-  /** For lock sets, the end of a lock grant is a delete of the keys that are leased to it. */
+  /**
+   * For pessimistic locks, the end of a lock grant is a delete of the keys that are leased to it.
+   */
   leasedWorkOf(operation: Operation): Work | undefined {
     if (this.#sets.length === 0) return undefined
     const { leases } = this.#replica.state
@@ -169,7 +174,9 @@ export class LockSets {
     if (own !== undefined) this.#replica.expiryHolds.overtake(key, own.priority)
   }
 
-  /** Submits the write again when `set` has ended. Younger lock sets wait for it meanwhile. */
+  /**
+   * Submits the write again when `set` has ended. Younger pessimistic locks wait for it meanwhile.
+   */
   waitFor(set: HeldSet, write: Write): void {
     const known = this.#writes.get(write.responder)
     const { operation } = write.command
@@ -187,7 +194,7 @@ export class LockSets {
   }
 
   /**
-   * Call after `command` has taken its place in a proposal. If it is part of a commit, the locks of
+   * Call after `command` has taken its place in a proposal. If it is part of a commit, the sets of
    * its transaction end, because the log now orders all later commands behind it.
    */
   onProposed(command: Command): void {
@@ -220,7 +227,7 @@ export class LockSets {
     }
   }
 
-  /** Grants the lock sets that need not wait any longer. Call after applying entries. */
+  /** Grants the pessimistic locks that need not wait any longer. Call after applying entries. */
   advance(): void {
     this.#replica.expiryHolds.advance()
     for (const set of this.#sets) {
@@ -247,7 +254,7 @@ export class LockSets {
     const now = this.#now()
     for (const delayed of this.#writes.values()) {
       const { write, waitsFor, resumedAt } = delayed
-      // A write that was let through stays ahead of younger lock sets for a while.
+      // A write that was let through stays ahead of younger pessimistic locks for a while.
       if (waitsFor ? write.responder.isExpired(now) : now - resumedAt >= REQUEST_HOLD_MS)
         this.#forget(delayed)
     }
@@ -266,7 +273,12 @@ export class LockSets {
     for (const { waitsFor, write } of writes) if (waitsFor) write.responder.respond(reply)
   }
 
-  #acquire(request: LockSetAcquire, bytes: number, responder: Responder, principal: string): void {
+  #acquire(
+    request: PessimisticLockAcquire,
+    bytes: number,
+    responder: Responder,
+    principal: string
+  ): void {
     const { id } = request.priority
     const set = this.find(request) ?? this.#add(request, bytes, principal)
     if (set === undefined) {
@@ -280,11 +292,11 @@ export class LockSets {
     else this.advance()
   }
 
-  /** Returns undefined if the group has too many locks. */
-  #add(request: LockSetAcquire, bytes: number, principal: string): HeldSet | undefined {
+  /** Returns undefined if the group has too many sets. */
+  #add(request: PessimisticLockAcquire, bytes: number, principal: string): HeldSet | undefined {
     const sets = this.#sets
     const total = sets.reduce((sum, set) => sum + set.bytes, bytes)
-    if (sets.length >= LOCK_SETS_MAX || total > LOCK_SET_BYTES_MAX) return undefined
+    if (sets.length >= PESSIMISTIC_LOCKS_MAX || total > PESSIMISTIC_LOCK_BYTES_MAX) return undefined
     const { time, id } = request.priority
     if (time === 0) this.#time = Math.max(this.#time + 1, this.#replica.clock.peek())
     const priority = { time: time || this.#time, id }
@@ -310,7 +322,7 @@ export class LockSets {
   }
 
   #renew(id: number): void {
-    const expiresAt = this.#now() + LOCK_SET_TTL_MS
+    const expiresAt = this.#now() + PESSIMISTIC_LOCK_TTL_MS
     for (const set of this.#sets) if (set.priority.id === id) set.expiresAt = expiresAt
   }
 
@@ -323,7 +335,9 @@ export class LockSets {
       isContended,
       mustWaitAlone
     }
-    poll?.responder.respond(ok(this.#replica.state.applied.index, encodeLockSetStatus(status)))
+    poll?.responder.respond(
+      ok(this.#replica.state.applied.index, encodePessimisticLockStatus(status))
+    )
   }
 
   #remove(isRemoved: (set: HeldSet) => boolean): void {
@@ -355,12 +369,12 @@ export class LockSets {
   #isDrained(set: HeldSet): boolean {
     const { state, intentWaits, log } = this.#replica
     if (!log.isCurrent || set.barrier?.isDone === false) return false
-    const ref = state.transactions.blockerOfLockSet(set.request, (part) =>
+    const ref = state.transactions.blockerOfPessimisticLock(set.request, (part) =>
       intentWaits.isDecided(part)
     )
     if (ref === undefined) return !this.#waitsForOlderClient(set)
     if (set.awaitsIntent) return false
-    probe('replication: a lock set waits for a prepared transaction')
+    probe('replication: a pessimistic lock waits for a prepared transaction')
     set.awaitsIntent = true
     const stopWaiting = (): void => {
       set.awaitsIntent = false
@@ -374,7 +388,7 @@ export class LockSets {
   }
 
   #waitsForOlderClient(set: HeldSet): boolean {
-    if (!this.#followsReplicatedLock(set)) return false
+    if (!this.#followsLoggedLock(set)) return false
     // The queued sets may be waiting for this one, and so for the same client.
     for (const other of this.#sets) {
       if (other.mustWaitAlone || (other !== set && other.state !== 'queued')) continue
@@ -385,10 +399,10 @@ export class LockSets {
   }
 
   /**
-   * Older clients lock keys through the log. Such a lock takes its turn like a lock set whose time
+   * Older clients take logged locks. Each takes its turn like a set whose time
    * is that of the grant.
    */
-  #followsReplicatedLock({ footprint, priority }: HeldSet): boolean {
+  #followsLoggedLock({ footprint, priority }: HeldSet): boolean {
     const { locks } = this.#replica.state
     if (!locks.hasLoggedLocks) return false
     for (const { isInternal, key, holders } of locks.all()) {
@@ -400,7 +414,7 @@ export class LockSets {
     return false
   }
 
-  /** A command without locks is younger than all lock sets so far, and older than later ones. */
+  /** A command without a priority is younger than all sets so far, and older than later ones. */
   #priorityOf({ priority, checks }: Work): Priority {
     if (priority !== undefined) return priority
     let time = Math.max(this.#time, this.#sets.at(-1)?.priority.time ?? 0)
@@ -422,7 +436,7 @@ export class LockSets {
       return
     }
     if (!keepsWaiting(caller, this.#now())) return
-    probe('replication: a write waits for a lock set')
+    probe('replication: a write waits for a pessimistic lock')
     const responder: Responder = {
       respond: (reply) => {
         this.#forget(delayed)

@@ -6,28 +6,28 @@ import type { StateMachine } from '../../state/state-machine.ts'
 interface Reservation {
   readonly lock: LockCheck
   /**
-   * Whether the writer has scanned a range. It then needs range locks, which may be refused because
-   * of another writer's reservation.
+   * Whether the writer has scanned a range. It then needs range intents, which may be refused
+   * because of another writer's reservation.
    */
   readonly hasScanned: boolean
 }
 
 /**
- * Keeps overlapping range locks from starving writers. A two-phase write that is blocked by a range
- * cannot wait, so it reserves its keys for as long as it holds pessimistic locks on them. New range
- * locks that cover a reserved key are refused. This affects only liveness. Writers that also scan
- * must not refuse each other forever. Within a group they ignore each other's reservations, and
- * each drops its own once no range blocks it there. Groups are prepared in ascending order, so the
- * writer with a reservation in the lowest group always makes progress.
+ * Keeps overlapping range intents from starving writers. A two-phase write that is blocked by a
+ * range cannot wait, so it reserves its keys for as long as it holds pessimistic locks on them. New
+ * range intents that cover a reserved key are refused. This affects only liveness. Writers that
+ * also scan must not refuse each other forever. Within a group they ignore each other's
+ * reservations, and each drops its own once no range blocks it there. Groups are prepared in
+ * ascending order, so the writer with a reservation in the lowest group always makes progress.
  */
 export class RangeReservations {
   /** By `keyText`. */
   readonly #reservations = new Map<string, Reservation>()
 
   /**
-   * Whether the operation would lock a range that contains a reserved key. Call before proposing
-   * each command. `waitingKeys` returns further reserved keys: those of writes that have waited too
-   * often.
+   * Whether the operation would take a range intent that contains a reserved key. Call before
+   * proposing each command. `waitingKeys` returns further reserved keys: those of writes that have
+   * waited too often.
    */
   mustRefuse(
     state: StateMachine,

@@ -12,8 +12,8 @@ import type { AccessControl } from '../../auth/access-control.ts'
 import { outcomeOfResult } from '../../auth/audit-log.ts'
 import type { Caller } from '../../auth/caller.ts'
 import { checkHttpRights } from '../../auth/http-rights.ts'
-import { LockedKeys } from '../../auth/locked-keys.ts'
 import type { Action } from '../../auth/permissions.ts'
+import { PessimisticKeys } from '../../auth/pessimistic-keys.ts'
 import { isRateLimited } from '../../auth/rate-limits.ts'
 import { actionOfRequest } from '../../auth/rules.ts'
 import { SHORT_LOCK_TTL_MS } from '../../auth/visitors.ts'
@@ -45,7 +45,7 @@ export class ClientGuard {
    * id. It receives the reply, if there is one.
    */
   readonly #open = new Map<number, (answer?: ReplyContent) => void>()
-  readonly #lockedKeys = new LockedKeys()
+  readonly #pessimisticKeys = new PessimisticKeys()
   #session: { readonly id: string; readonly scoped: Uint8Array | undefined } | undefined
   /** Whether the client has read or written keys. Operator commands do not. */
   hasUsedKeys = false
@@ -130,15 +130,15 @@ export class ClientGuard {
     return true
   }
 
-  /** A transaction waits for the rate before it gets locks, and not while it holds them. */
+  /** A transaction waits for the rate before it gets pessimistic locks, and not after. */
   #refusesBeyondRate(request: Request, action: Action): boolean {
     const { caller, refuse } = this.#deps
-    const takesLocks = request.kind === 'lock-set' && action.needs.length > 0
-    if (!takesLocks && !isRateLimited(action)) return false
+    const isPessimistic = request.kind === 'lock-set' && action.needs.length > 0
+    if (!isPessimistic && !isRateLimited(action)) return false
     const refusal =
-      !takesLocks && this.#lockedKeys.use(action) ? undefined : caller.throttle(action)
+      !isPessimistic && this.#pessimisticKeys.use(action) ? undefined : caller.throttle(action)
     if (refusal === undefined) {
-      if (takesLocks) this.#lockedKeys.onAcquire(action)
+      if (isPessimistic) this.#pessimisticKeys.onAcquire(action)
       else caller.charge(1, request.body.length, action)
       return false
     }

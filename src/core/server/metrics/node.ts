@@ -76,7 +76,7 @@ const LOCK_METRICS: readonly Metric<MetricsSource>[] = [
   replicaSum(
     'keymesh_lock_waiting',
     'Requests on this node that are waiting for a lock to be granted.',
-    ({ lockWaits, lockSets }) => lockWaits.count + lockSets.waiting
+    ({ lockWaits, pessimisticLocks }) => lockWaits.count + pessimisticLocks.waiting
   ),
   counter(
     'keymesh_lock_grants_total',
@@ -231,7 +231,7 @@ const TRANSACTION_METRICS: readonly Metric<MetricsSource>[] = [
   ),
   replicaSum(
     'keymesh_transaction_read_locks',
-    'Keys on this node that an undecided transaction has locked for reading.',
+    'Keys on this node that an undecided transaction has read, and protects from writes.',
     (replica) => holdsOf(replica).filter(({ type }) => type !== 'write').length
   ),
   replicaSum(

@@ -8,7 +8,7 @@ import {
   sessionOf
 } from '../../../base/protocol/command.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
-import { decodeLockSetRequest } from '../../../base/protocol/pessimistic-lock.ts'
+import { decodePessimisticLockRequest } from '../../../base/protocol/pessimistic-lock.ts'
 import type { Request } from '../../../base/protocol/request.ts'
 import { CHECK_MS, RETRY_MS } from '../../../base/protocol/timing.ts'
 import { decodeWatchQuery } from '../../../base/protocol/watch.ts'
@@ -90,7 +90,7 @@ export class RequestShares {
     if (kind === 'mutate') return this.#admitsMutation(active, replica)
     if (kind === 'await-grant') return this.#admitsLockWait(active, replica)
     if (principal === '' || replica.group === SYSTEM_GROUP) return true
-    return kind !== 'lock-set' || this.#admitsLockSet(active, replica)
+    return kind !== 'lock-set' || this.#admitsPessimisticLock(active, replica)
   }
 
   admitsPoll(active: ActiveRequest): boolean {
@@ -179,11 +179,12 @@ export class RequestShares {
       .filter(({ hasState }) => hasState)
   }
 
-  #admitsLockSet(active: ActiveRequest, replica: Replica): boolean {
-    const request = decodeOrReject(active.request.body, decodeLockSetRequest, active)
+  #admitsPessimisticLock(active: ActiveRequest, replica: Replica): boolean {
+    const request = decodeOrReject(active.request.body, decodePessimisticLockRequest, active)
     if (request === undefined) return false
-    if (request.type !== 'acquire' || replica.lockSets.find(request) !== undefined) return true
-    return this.#grant(active, [this.#tablesOf(replica).lockSetDemand(active.bytes)])
+    if (request.type !== 'acquire' || replica.pessimisticLocks.find(request) !== undefined)
+      return true
+    return this.#grant(active, [this.#tablesOf(replica).pessimisticLockDemand(active.bytes)])
   }
 
   #grant(active: ActiveRequest, demands: readonly Demand[]): boolean {

@@ -6,8 +6,8 @@ import { IDEMPOTENT_REQUEST_TTL_MS } from '../../../base/protocol/limits.ts'
 import { WAITING_MAX } from '../../replication/partition/held-requests.ts'
 import type { Replica } from '../../replication/replica.ts'
 import {
-  LOCK_SET_BYTES_MAX,
-  LOCK_SETS_MAX
+  PESSIMISTIC_LOCK_BYTES_MAX,
+  PESSIMISTIC_LOCKS_MAX
 } from '../../replication/two-phase-commit/pessimistic-locks.ts'
 import { type BackupTable, tableOf } from '../../state/backup/backups.ts'
 import { clientSessionsMax } from '../../state/sessions/sessions.ts'
@@ -106,12 +106,13 @@ export class PartitionTables {
     }
   }
 
-  lockSetDemand(bytes: number): Demand {
+  pessimisticLockDemand(bytes: number): Demand {
     const countOf = (size: number): number =>
-      Math.max(1, entriesFor(size, LOCK_SET_BYTES_MAX, LOCK_SETS_MAX))
+      Math.max(1, entriesFor(size, PESSIMISTIC_LOCK_BYTES_MAX, PESSIMISTIC_LOCKS_MAX))
     const held = new Holdings()
-    for (const set of this.#replica.lockSets.all) held.add(set.principal, countOf(set.bytes))
-    const usage = this.#usage('pessimistic locks', LOCK_SETS_MAX, held.total, [held])
+    for (const set of this.#replica.pessimisticLocks.all)
+      held.add(set.principal, countOf(set.bytes))
+    const usage = this.#usage('pessimistic locks', PESSIMISTIC_LOCKS_MAX, held.total, [held])
     return { usage, count: countOf(bytes) }
   }
 

@@ -199,7 +199,7 @@ export class Locks {
     this.#lastToken = Number.POSITIVE_INFINITY
   }
 
-  pessimisticLockOn(key: Uint8Array): LockedKey | undefined {
+  loggedLockOn(key: Uint8Array): LockedKey | undefined {
     if (this.#pessimisticLocks === 0) return undefined
     const lock = this.#find({ isInternal: true, key })
     const isLocked = lock?.holders.some(({ token }) => token <= this.#lastToken) ?? false

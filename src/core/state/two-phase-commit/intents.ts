@@ -5,7 +5,7 @@ import { ByteReader, ByteWriter, compareBytes, Malformed } from '../../../base/p
 import type { KeyRecord } from '../../../base/protocol/key-record.ts'
 import { KEY_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import type { LockName } from '../../../base/protocol/lock.ts'
-import type { LockSet } from '../../../base/protocol/pessimistic-lock.ts'
+import type { PessimisticLock } from '../../../base/protocol/pessimistic-lock.ts'
 import { readSpan, writeSpan } from '../../../base/protocol/range-check.ts'
 import { readPageChanges, writePageChanges } from '../../../base/protocol/redis/pages.ts'
 import { readVote, type Vote, writeVote } from '../../../base/protocol/result.ts'
@@ -34,20 +34,20 @@ export interface Intent {
   readonly next: KeyRecord | undefined
 }
 
-/** A key that is locked by at least one prepared transaction. */
+/** A key that is held by at least one prepared transaction. */
 export interface HeldKey {
   readonly key: Uint8Array
-  /** When the key was locked. Expiry is checked against this time while the lock is held. */
+  /** When the hold began. Expiry is checked against this time while it lasts. */
   readonly since: number
   readonly intent: Intent | undefined
 }
 
 /**
- * An entry of the lock table, which is used to find conflicts with prepared transactions.
+ * The prepared transactions that hold one key or lock, by which conflicts are found.
  * For a key, it has either one writer's `intent` or the transactions that read the key.
  * For a lock from locks.ts, `readers` are the transactions that need the lock to stay held.
  */
-interface Lock {
+interface Holders {
   intent: Intent | undefined
   readers: Set<PreparedPart> | undefined
 }
@@ -66,7 +66,7 @@ export interface PreparedPart {
   readonly ranges?: readonly KeySpan[] | undefined
 }
 
-/** The main row of a prepared part. Its `count` intents and locks have separate rows. */
+/** The main row of a prepared part. Its `count` holds have separate rows. */
 interface PartHead {
   readonly anchor: number
   readonly knownApplied: number
@@ -101,7 +101,7 @@ const HAS_LEASE = 0x40
  */
 export class PreparedParts {
   readonly #parts = new TransactionMap<PreparedPart>(({ ref }) => ref)
-  readonly #locks = new TransientMap<string, Lock>()
+  readonly #holders = new TransientMap<string, Holders>()
   readonly #withRanges = new Set<PreparedPart>()
   readonly #rows = new StoredRows<PreparedPart>(rowsOf)
   /** Undefined until it is needed after a change. */
@@ -134,18 +134,18 @@ export class PreparedParts {
   }
 
   intentOn(key: Uint8Array): Intent | undefined {
-    return this.#locks.size === 0 ? undefined : this.#locks.get(keyText(key))?.intent
+    return this.#holders.size === 0 ? undefined : this.#holders.get(keyText(key))?.intent
   }
 
   /**
    * The earliest prepared transaction that holds `key`. A held key does not expire, because that
-   * would change the key while the transaction has it locked.
+   * would change the key while the transaction holds it.
    */
   holderOf(key: Uint8Array): PreparedPart | undefined {
-    if (this.#locks.size === 0) return undefined
-    const lock = this.#locks.get(keyText(key))
-    let first = lock?.intent?.part
-    for (const reader of lock?.readers ?? []) {
+    if (this.#holders.size === 0) return undefined
+    const holders = this.#holders.get(keyText(key))
+    let first = holders?.intent?.part
+    for (const reader of holders?.readers ?? []) {
       if (first === undefined || reader.expiryTime < first.expiryTime) first = reader
     }
     return first
@@ -173,16 +173,16 @@ export class PreparedParts {
         if (part.ranges?.some((span) => isWithin(key, span))) return part
       }
     }
-    if (this.#locks.size === 0) return undefined
-    const lock = this.#locks.get(keyText(key))
-    if (lock === undefined) return undefined
-    if (access === 'read' || lock.intent !== undefined) return lock.intent?.part
-    for (const reader of lock.readers ?? []) return reader
+    if (this.#holders.size === 0) return undefined
+    const holders = this.#holders.get(keyText(key))
+    if (holders === undefined) return undefined
+    if (access === 'read' || holders.intent !== undefined) return holders.intent?.part
+    for (const reader of holders.readers ?? []) return reader
     return undefined
   }
 
-  blockerOfLockSet(
-    { shared, exclusive, spans }: LockSet,
+  blockerOfPessimisticLock(
+    { shared, exclusive, spans }: PessimisticLock,
     isDecided: (part: PreparedPart) => boolean
   ): PreparedPart | undefined {
     if (this.#parts.size === 0) return undefined
@@ -206,12 +206,12 @@ export class PreparedParts {
 
   /** A prepared transaction that must be resolved before `lock` can be released or expire. */
   partRelyingOn(lock: LockName): PreparedPart | undefined {
-    if (this.#locks.size === 0) return undefined
-    for (const reader of this.#locks.get(lockText(lock))?.readers ?? []) return reader
+    if (this.#holders.size === 0) return undefined
+    for (const reader of this.#holders.get(lockText(lock))?.readers ?? []) return reader
     return undefined
   }
 
-  /** The part's intents and locks must be distinct and must not conflict with other parts. */
+  /** The part's holds must be distinct and must not conflict with other parts. */
   add(part: PreparedPart): void {
     // Copy the keys and values, because views would keep the whole log entry in memory.
     const { ref, time, stamp, expiryTime, vote, holds, ranges } = part
@@ -230,7 +230,7 @@ export class PreparedParts {
     assert(this.#parts.delete(part.ref), 'the transaction is not prepared')
     if (part.stamp === this.#oldestStamp) this.#oldestStamp = undefined
     if (part.ranges?.length) this.#withRanges.delete(part)
-    for (const hold of part.holds) this.#unlock(part, hold)
+    for (const hold of part.holds) this.#release(part, hold)
   }
 
   flush(table: Table): void {
@@ -247,23 +247,23 @@ export class PreparedParts {
     if (part.ranges?.length) this.#withRanges.add(part)
     for (const hold of part.holds) {
       const name = holdText(hold)
-      let lock = this.#locks.get(name)
-      if (lock === undefined) {
-        lock = { intent: undefined, readers: undefined }
-        this.#locks.set(name, lock)
+      let holders = this.#holders.get(name)
+      if (holders === undefined) {
+        holders = { intent: undefined, readers: undefined }
+        this.#holders.set(name, holders)
       }
-      if (hold.type === 'write') lock.intent = { part, next: hold.next }
-      else lock.readers = (lock.readers ?? new Set<PreparedPart>()).add(part)
+      if (hold.type === 'write') holders.intent = { part, next: hold.next }
+      else holders.readers = (holders.readers ?? new Set<PreparedPart>()).add(part)
     }
   }
 
-  #unlock(part: PreparedPart, hold: Hold): void {
+  #release(part: PreparedPart, hold: Hold): void {
     const name = holdText(hold)
-    const lock = this.#locks.get(name)
-    assert(lock !== undefined, 'a held key is missing from the lock index')
-    if (hold.type === 'write') lock.intent = undefined
-    else lock.readers?.delete(part)
-    if (lock.intent === undefined && !lock.readers?.size) this.#locks.delete(name)
+    const holders = this.#holders.get(name)
+    assert(holders !== undefined, 'a held key is missing from the index of holders')
+    if (hold.type === 'write') holders.intent = undefined
+    else holders.readers?.delete(part)
+    if (holders.intent === undefined && !holders.readers?.size) this.#holders.delete(name)
   }
 }
 
@@ -276,7 +276,7 @@ function rowsOf(part: PreparedPart): readonly Row[] {
   return [head, ...held]
 }
 
-/** Throws Malformed if an intent or lock is missing, orphaned or in conflict with another. */
+/** Throws Malformed if a hold is missing, orphaned or in conflict with another. */
 export function loadParts(rows: readonly Row[]): readonly PreparedPart[] {
   const heads: { readonly id: TransactionId; readonly head: PartHead }[] = []
   const held = new Map<string, (Hold | KeySpan)[]>()
@@ -304,12 +304,12 @@ export function loadParts(rows: readonly Row[]): readonly PreparedPart[] {
     return { ...fields, ref, holds: holds.filter((hold) => 'key' in hold), ranges }
   })
   if (count !== 0) throw new Malformed('an intent or lock belongs to no prepared transaction')
-  checkLocks(parts)
+  checkHolds(parts)
   return parts
 }
 
 /** Throws Malformed unless each key has either one writer or only readers. */
-function checkLocks(parts: readonly PreparedPart[]): void {
+function checkHolds(parts: readonly PreparedPart[]): void {
   const held = new Map<string, { readonly type: Hold['type']; readonly part: PreparedPart }>()
   for (const part of parts) {
     for (const hold of part.holds) {
@@ -317,8 +317,7 @@ function checkLocks(parts: readonly PreparedPart[]): void {
       const name = holdText(hold)
       const other = held.get(name)
       const isShared = type !== 'write' && other?.type === type && other.part !== part
-      if (other !== undefined && !isShared)
-        throw new Malformed('a key has conflicting intents or read locks')
+      if (other !== undefined && !isShared) throw new Malformed('a key has conflicting intents')
       held.set(name, { type, part })
     }
   }

@@ -5,7 +5,7 @@ import type { GroupId } from '../../../base/protocol/ids.ts'
 import { isSatisfied } from '../../../base/protocol/key-checks.ts'
 import type { KeyRecord } from '../../../base/protocol/key-record.ts'
 import type { LockName } from '../../../base/protocol/lock.ts'
-import type { LockSet } from '../../../base/protocol/pessimistic-lock.ts'
+import type { PessimisticLock } from '../../../base/protocol/pessimistic-lock.ts'
 import type {
   AbortReason,
   Decision,
@@ -42,7 +42,7 @@ import {
   TransactionRecords
 } from './transaction-records.ts'
 
-/** The outcome of a dry run: the results of the writes, and the intents and locks they need. */
+/** The outcome of a dry run: the results of the writes, and the holds that they need. */
 export interface Evaluation {
   readonly results: readonly KeyResult[]
   readonly holds: readonly Hold[]
@@ -189,7 +189,7 @@ export class Transactions {
 
   /** The transaction or pessimistic lock that blocks writes to `key`. */
   blockerOf(key: Uint8Array): Blocker | undefined {
-    return this.#prepared.blockerOf(key, 'write')?.ref ?? this.#locks.pessimisticLockOn(key)
+    return this.#prepared.blockerOf(key, 'write')?.ref ?? this.#locks.loggedLockOn(key)
   }
 
   /** The prepared transaction that blocks this work. Pessimistic locks are checked separately. */
@@ -201,12 +201,14 @@ export class Transactions {
     return (this.#blocker(keyChecks, 'read') ?? this.#blocker(writes, 'write'))?.ref
   }
 
-  /** A prepared transaction that conflicts with the locks. Intents of decided ones do not. */
-  blockerOfLockSet(
-    locks: LockSet,
+  /**
+   * A prepared transaction that conflicts with a pessimistic lock. Intents of decided ones do not.
+   */
+  blockerOfPessimisticLock(
+    wanted: PessimisticLock,
     isDecided: (part: PreparedPart) => boolean
   ): AnchoredTransaction | undefined {
-    return this.#prepared.blockerOfLockSet(locks, isDecided)?.ref
+    return this.#prepared.blockerOfPessimisticLock(wanted, isDecided)?.ref
   }
 
   /** The transaction that must be resolved before `lock` can be released or expire. */
@@ -506,8 +508,8 @@ export class Transactions {
     const keyChecks = checks.filter(isKeyCheck)
     // Check fencing tokens first: if a lock is lost, waiting for other transactions is pointless.
     if (!required.every((check) => this.#locks.isHeld(check, check.token))) return aborted('fenced')
-    const ownLocks = heldPessimisticLocks(this.#locks, { checks, writes })
-    if (isLockedByOthers(this.#locks, work, ownLocks)) return aborted('guarded')
+    const ownLoggedLocks = heldLoggedLocks(this.#locks, { checks, writes })
+    if (meetsLoggedLock(this.#locks, work, ownLoggedLocks)) return aborted('guarded')
     const by =
       this.blockerOfWork({ checks, writes }) ?? this.#holderOfExpiredKey(keyChecks, expiryTime)
     if (by !== undefined) return { by }
@@ -532,7 +534,7 @@ export class Transactions {
       const name = keyText(key)
       if (!written.has(name)) reads.set(name, { type: 'read', key })
     }
-    for (const { isInternal, key } of [...required, ...ownLocks]) {
+    for (const { isInternal, key } of [...required, ...ownLoggedLocks]) {
       reads.set(lockText({ isInternal, key }), { type: 'lock', isInternal, key })
     }
     return { results, holds: [...reads.values(), ...written.values()], expiryTime }
@@ -588,7 +590,7 @@ const isKeyCheck = (check: WorkCheck): check is KeyCheck =>
 export const isLockCheck = (check: WorkCheck): check is LockCheck => check.type === 'lock'
 
 /** The pessimistic locks that the transaction still holds. Losing one does not cause an abort. */
-function heldPessimisticLocks(locks: Locks, { checks }: Work): readonly LockCheck[] {
+function heldLoggedLocks(locks: Locks, { checks }: Work): readonly LockCheck[] {
   if (!locks.hasLoggedLocks) return NONE
   return checks.filter(isLockCheck).filter((one) => one.isInternal && locks.isHeld(one, one.token))
 }
@@ -597,7 +599,7 @@ function heldPessimisticLocks(locks: Locks, { checks }: Work): readonly LockChec
  * Whether another transaction has a pessimistic lock on the work's keys. Always false for work with
  * a priority, because the leader has already decided its turn.
  */
-function isLockedByOthers(
+function meetsLoggedLock(
   locks: Locks,
   { checks, writes, priority }: Work,
   own: readonly LockCheck[]
@@ -605,6 +607,6 @@ function isLockedByOthers(
   if (!locks.hasLoggedLocks || priority !== undefined) return false
   const ownKeys = new Set(own.map(({ key }) => keyText(key)))
   return [...checks.filter(isKeyCheck), ...writes].some(({ key }) => {
-    return locks.pessimisticLockOn(key) !== undefined && !ownKeys.has(keyText(key))
+    return locks.loggedLockOn(key) !== undefined && !ownKeys.has(keyText(key))
   })
 }

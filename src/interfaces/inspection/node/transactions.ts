@@ -15,7 +15,7 @@ export function reportTransactions(
 ): Reports['transactions'] {
   const rows = replicas.flatMap((replica) => [
     ...preparedParts(replica),
-    ...lockSets(replica),
+    ...pessimisticLocks(replica),
     ...loggedLocks(replica)
   ])
   const byId = Map.groupBy(
@@ -53,7 +53,7 @@ function* preparedParts({ group, state, intentWaits }: Replica): Iterable<Transa
   }
 }
 
-function* lockSets({ group, lockSets: sets }: Replica): Iterable<TransactionRow> {
+function* pessimisticLocks({ group, pessimisticLocks: sets }: Replica): Iterable<TransactionRow> {
   for (const set of sets.all) {
     if (set.state === 'queued') continue
     const { read, written, spans } = set.footprint
@@ -63,7 +63,7 @@ function* lockSets({ group, lockSets: sets }: Replica): Iterable<TransactionRow>
         (key) => ({ key, access: 'read' }) as const
       )
     ]
-    // The id of a priority is not shown, because it is enough to release the locks.
+    // The id of a priority is not shown, because it is enough to release its pessimistic locks.
     yield {
       id: `lock-${partitionOfGroup(group)}-${set.priority.time}-${set.request.number}`,
       state: 'locking',

@@ -114,7 +114,7 @@ export class LocalRows implements RowSource {
   /** A write need not wait for an expiry, because its own log entry commits that. */
   #readToWrite(key: Uint8Array, part: RecordPart = 'whole'): KeyRecord | undefined | 'held' {
     const work = { checks: [], writes: [{ type: 'delete', key }] } as const
-    // A hold outlasts its lock set, until the commit is applied.
+    // A hold outlasts its pessimistic lock, until the commit is applied.
     if (this.#replica.expiryHolds.all.length > 0 && this.#read(key) === 'held') return 'held'
     const obstacle = obstacleOf(this.#replica, { work })
     switch (obstacle?.type) {
@@ -127,7 +127,7 @@ export class LocalRows implements RowSource {
       case 'expiry':
       case 'backup':
       case 'barrier':
-      case 'lock-set':
+      case 'pessimistic-lock':
       case 'intent':
       case 'logged-lock':
         return 'held'

@@ -70,8 +70,8 @@ export class LongWriteRows implements AsyncRows {
 
   /**
    * Whether the applied state would pass the checks of a batch that lists all loaded keys. Like
-   * those checks, and unlike `obstacleOf`, it ignores lock sets: they are granted even while the
-   * write postpones their commits, so they could make every attempt fail.
+   * those checks, and unlike `obstacleOf`, it ignores pessimistic locks: they are granted even
+   * while the write postpones their commits, so they could make every attempt fail.
    */
   isCurrent({ writes, chunked }: LongResult['changes']): boolean {
     const { transactions } = this.#replica.state

@@ -326,7 +326,7 @@ function accessesOf(
 }
 
 function accessesOfWork({ checks, writes, priority }: Work): readonly KeyAccess[] {
-  // A transaction with lock sets overrides the locks in the log.
+  // A transaction with pessimistic locks overrides the locks in the log.
   if (priority !== undefined) return []
   const tokens = checks.flatMap((check) =>
     check.type === 'lock' && check.isInternal ? [check] : []

@@ -1,9 +1,9 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import {
+  type AccessMode,
   type KeyModes,
   KeyQueues,
-  type LockMode,
   type QueueSlot
 } from '../../../../../src/client/operations/transactions/key-queues.ts'
 
@@ -16,7 +16,7 @@ interface Waiter {
 
 function acquire(
   queues: KeyQueues,
-  modes: Record<string, LockMode>,
+  modes: Record<string, AccessMode>,
   onGranted = (_: Waiter): void => {}
 ) {
   const waiter: Waiter = {
@@ -116,7 +116,7 @@ test('a waiter beyond the limit proceeds without queueing', () => {
   expect(queues.size).toBe(0)
 })
 
-const mode = fc.constantFrom<LockMode>('exclusive', 'shared')
+const mode = fc.constantFrom<AccessMode>('exclusive', 'shared')
 const modes = fc.dictionary(fc.constantFrom('a', 'b', 'c', 'd'), mode)
 const events = fc.array(fc.oneof(fc.record({ enter: modes }), fc.record({ leave: fc.nat(20) })), {
   maxLength: 60

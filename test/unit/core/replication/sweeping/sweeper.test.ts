@@ -35,7 +35,7 @@ class Group {
       tryRead: () => view,
       expiryPause: { stops: () => false },
       writePause: { stops: () => false },
-      lockSets: { leasedWorkOf: () => undefined },
+      pessimisticLocks: { leasedWorkOf: () => undefined },
       expiryHolds: { keeps: () => false },
       log: { isCurrent: true },
       clock: { peek: () => NOW },

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import type { Operation } from '../../../../../src/base/protocol/command.ts'
-import { encodeLockSetRequest } from '../../../../../src/base/protocol/pessimistic-lock.ts'
+import { encodePessimisticLockRequest } from '../../../../../src/base/protocol/pessimistic-lock.ts'
 import { encodeJobRequest } from '../../../../../src/base/protocol/queue.ts'
 import { spanOfPrefix } from '../../../../../src/base/protocol/scan.ts'
 import { encodeWatchQuery } from '../../../../../src/base/protocol/watch.ts'
@@ -35,10 +35,10 @@ function backup(tables: Tables, i: number, isSnapshot = false): Content {
 }
 
 /** It counts as about 24 of the 4,608 sets. */
-function largeLockSet(id: number): Content {
+function largePessimisticLock(id: number): Content {
   const shared = Array.from({ length: 50 }, (_, i) => utf8(`${i}`.padEnd(4_000)))
   const set = { priority: { time: 0, id }, number: 0, shared, exclusive: [], spans: [] }
-  return { kind: 'lock-set', body: encodeLockSetRequest({ type: 'acquire', ...set }) }
+  return { kind: 'lock-set', body: encodePessimisticLockRequest({ type: 'acquire', ...set }) }
 }
 
 function awaitJobs(i: number): Content {
@@ -52,7 +52,7 @@ test.each([
   ['queues', {}, 261, (_: Tables, i: number) => awaitJobs(i)],
   ['backups', {}, 20, backup],
   ['snapshots', {}, 10, (tables: Tables, i: number) => backup(tables, i, true)],
-  ['pessimistic locks', {}, 171, (_: Tables, i: number) => largeLockSet(i)]
+  ['pessimistic locks', {}, 171, (_: Tables, i: number) => largePessimisticLock(i)]
 ])('one user gets only a share of the %s', (table, stateLimits, share, contentOf) => {
   const tables = new Tables({ stateLimits })
   const admitted = (principal: string, count: number): number =>

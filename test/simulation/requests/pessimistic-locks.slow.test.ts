@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { LOG_NUMBER_MAX, VALUE_BYTES_MAX } from '../../../src/base/protocol/limits.ts'
-import type { LockSet, Priority } from '../../../src/base/protocol/pessimistic-lock.ts'
+import type { PessimisticLock, Priority } from '../../../src/base/protocol/pessimistic-lock.ts'
 import { spanOfPrefix } from '../../../src/base/protocol/scan.ts'
 import type { CallContext } from '../../../src/client/operations/call-context.ts'
 import { runTransaction } from '../../../src/client/operations/transactions/transaction.ts'
@@ -16,7 +16,8 @@ import { startCluster } from '../../support/simulation/cluster.ts'
 import { routerContext } from '../harness/callers.ts'
 import { Connection } from '../redis/connection.ts'
 
-// Goal: lock sets are granted in the order of their priority, and keep out exactly what conflicts.
+// Goal: pessimistic locks are granted in the order of their priority, and keep out exactly what
+// conflicts.
 
 const KEY = utf8('k')
 const PUT = { type: 'put', key: KEY, value: KEY } as const
@@ -38,7 +39,7 @@ function start(seed: string, clients = 3) {
     cluster.run(30)
     return ended.splice(0)
   }
-  const lock = (name: string, priority: Priority, locks: Partial<LockSet>) => {
+  const lock = (name: string, priority: Priority, locks: Partial<PessimisticLock>) => {
     const all = { shared: [], exclusive: [], spans: [], ...locks }
     const request = { type: 'acquire', priority, number: 0, ...all } as const
     return step(name, { kind: 'lock-set', group: 1, request })
@@ -55,7 +56,7 @@ test('a write waits only for older locks, and younger ones wait for the write', 
   expect(step('put', { kind: 'mutate', operation: PUT })).toEqual([])
   expect(step('get', { kind: 'get', key: KEY, consistency: 'strong' })).toEqual(['get'])
   expect(lock('second', { time: 0, id: 2 }, { shared: [KEY] })).toEqual([])
-  expect(cluster.nodes[0]?.server?.nodeReplicas.get(1)?.lockSets.waiting).toBe(2)
+  expect(cluster.nodes[0]?.server?.nodeReplicas.get(1)?.pessimisticLocks.waiting).toBe(2)
   expect(release(1)).toEqual(['put', 'second'])
 })
 
@@ -111,7 +112,7 @@ test('the commit of a lock holder is admitted although the node is overloaded', 
 type Started = ReturnType<typeof start>
 
 const BLOCKERS: Readonly<Record<string, (started: Started) => void>> = {
-  'a lock set': ({ lock }) => void lock('', { time: 0, id: 1 }, { shared: [KEY] }),
+  'a pessimistic lock': ({ lock }) => void lock('', { time: 0, id: 1 }, { shared: [KEY] }),
   'the lock of an older client': ({ cluster }) => {
     const { locks } = routerContext((cluster.clients[0] as SimulatedClient).router)
     const spec = { key: KEY, isInternal: true, shared: true, ttlMs: 2_000, owner: '', waitMs: 0 }
@@ -145,7 +146,7 @@ test('the writes that wait for locks take bounded memory, and give it back', () 
   cluster.run(250)
   expect(handler?.inFlightBytes).toBe(0)
   expect(step('put', { kind: 'mutate', operation: PUT })).toEqual([])
-  expect(cluster.nodes[0]?.server?.nodeReplicas.get(1)?.lockSets.waiting).toBe(1)
+  expect(cluster.nodes[0]?.server?.nodeReplicas.get(1)?.pessimisticLocks.waiting).toBe(1)
   expect(release(1)).toEqual(['put'])
 })
 
@@ -157,7 +158,7 @@ test('the leader ends locks that their client renews for ever', () => {
     expect(
       cluster.nodes[0]?.server?.nodeReplicas
         .get(1)
-        ?.lockSets.blockerOf({ checks: [], writes: [PUT] })
+        ?.pessimisticLocks.blockerOf({ checks: [], writes: [PUT] })
     ).toBeDefined()
     step('', renew)
     cluster.run(1_000)

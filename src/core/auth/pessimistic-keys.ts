@@ -9,10 +9,10 @@ const ENTRY_CHARACTERS = 64
 const REQUESTS_PER_LOCK = 2
 
 /**
- * The keys and ranges that one connection has locked for transactions. Its rate does not delay the
+ * The keys and ranges of one connection's pessimistic locks. Its rate does not delay the
  * requests that these still need, because other writers wait for them.
  */
-export class LockedKeys {
+export class PessimisticKeys {
   readonly #requestsLeft = new LruMap<string, number>(
     NAME_CHARACTERS_MAX,
     (name) => ENTRY_CHARACTERS + name.length

@@ -1,23 +1,23 @@
 import type { Cancel } from '../../../src/base/platform/clock.ts'
 import {
-  decodeLockSetStatus,
-  encodeLockSetRequest,
-  type LockSetRequest,
-  type LockSetStatus
+  decodePessimisticLockStatus,
+  encodePessimisticLockRequest,
+  type PessimisticLockRequest,
+  type PessimisticLockStatus
 } from '../../../src/base/protocol/pessimistic-lock.ts'
 import type { Work } from '../../../src/base/protocol/transaction.ts'
 import { ExpiryHolds } from '../../../src/core/replication/partition/expiry-holds.ts'
 import type { Write } from '../../../src/core/replication/partition/write.ts'
 import type { Responder } from '../../../src/core/replication/replies.ts'
-import { LockSets } from '../../../src/core/replication/two-phase-commit/pessimistic-locks.ts'
+import { PessimisticLocks } from '../../../src/core/replication/two-phase-commit/pessimistic-locks.ts'
 import type { Process } from '../../../src/testing/simulation/simulator.ts'
 
 const TICK_MS = 100
 
-/** The real lock sets of a leader that has neither prepared parts nor writes under way. */
-export class ModelLockSets {
+/** The real pessimistic locks of a leader that has neither prepared parts nor writes under way. */
+export class ModelPessimisticLocks {
   readonly #server: Process
-  readonly #sets: LockSets
+  readonly #sets: PessimisticLocks
   #stopTicking: Cancel | undefined
 
   constructor(server: Process) {
@@ -35,22 +35,32 @@ export class ModelLockSets {
       state: {
         applied: { index: 0 },
         locks: {},
-        transactions: { blockerOfLockSet: () => undefined }
+        transactions: { blockerOfPessimisticLock: () => undefined }
       }
     }
     this.#server = server
-    this.#sets = new LockSets(leader as unknown as ConstructorParameters<typeof LockSets>[0], now)
+    this.#sets = new PessimisticLocks(
+      leader as unknown as ConstructorParameters<typeof PessimisticLocks>[0],
+      now
+    )
   }
 
-  handle(request: LockSetRequest, done: (status: LockSetStatus | undefined) => void): void {
-    this.#sets.handle(encodeLockSetRequest(request), {
-      respond: ({ body }) => done(body.length === 0 ? undefined : decodeLockSetStatus(body)),
+  handle(
+    request: PessimisticLockRequest,
+    done: (status: PessimisticLockStatus | undefined) => void
+  ): void {
+    this.#sets.handle(encodePessimisticLockRequest(request), {
+      respond: ({ body }) =>
+        done(body.length === 0 ? undefined : decodePessimisticLockStatus(body)),
       isExpired: () => false
     })
     this.#tickWhileHeld()
   }
 
-  /** Calls `commit` once no older lock set conflicts with `work`, unless the call ends before. */
+  /**
+   * Calls `commit` once no older pessimistic lock conflicts with `work`, unless the call ends
+   * before.
+   */
   admit(work: Work, isExpired: Responder['isExpired'], commit: () => void): void {
     const submit = (write: Write): void => {
       if (isExpired(this.#server.clock.monotonic())) return

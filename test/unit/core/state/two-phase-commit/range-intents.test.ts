@@ -25,7 +25,7 @@ function scanOf(start: string, end?: string): Work {
   }
 }
 
-test('a range lock blocks writes in its span until it is resolved, also after a restart', () => {
+test('a range intent blocks writes in its span until it is resolved, also after a restart', () => {
   const fixture = new PartitionFixture()
   expect(fixture.result(1, prepare(scanOf('b', 'd')))).toMatchObject({ type: 'prepared' })
   expect(fixture.result(2, prepare(scanOf('x')))).toMatchObject({ type: 'prepared' })
