@@ -153,8 +153,8 @@ const MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/state/two-phase-commit/transactions.ts',
-        from: 'if (isLockedByOthers(this.#locks, work, ownLocks))',
-        to: 'if (isLockedByOthers(this.#locks, { checks: [], writes: [] }, ownLocks))'
+        from: 'if (meetsLoggedLock(this.#locks, work, ownLoggedLocks))',
+        to: 'if (meetsLoggedLock(this.#locks, { checks: [], writes: [] }, ownLoggedLocks))'
       }
     ]
   }

@@ -239,7 +239,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/state/two-phase-commit/intents.ts',
-        from: 'for (const reader of lock.readers ?? []) return reader',
+        from: 'for (const reader of holders.readers ?? []) return reader',
         to: ''
       }
     ]

@@ -85,7 +85,7 @@ test('the architecture lists the folders in the order of their imports', () => {
     const listed = names.filter((name) => levels.flat().includes(name))
     expect(listed.toSorted(), folder).toEqual(levels.flat().sort())
     const ranks = listed.map((name) => levels.findIndex((level) => level.includes(name)))
-    expect(ranks, folder).toEqual(ranks.toSorted())
+    expect(ranks, folder).toEqual(ranks.toSorted((a, b) => a - b))
   }
 })
 

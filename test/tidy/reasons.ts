@@ -21,7 +21,8 @@ export const TRANSLATIONS: Readonly<Record<string, string>> = {
   'src/interfaces/redis/lua/values.ts#asLuaError': 'unit/interfaces/redis/scripting/examples',
   // The formats of released nodes.
   'src/base/protocol/rejection-reason.ts#rejectionReasonOf': 'unit/base/protocol/rejection-reason',
-  'src/client/operations/cluster/cluster-admin.ts#parseRejection': 'unit/core/state/cluster-map/cluster',
+  'src/client/operations/cluster/cluster-admin.ts#parseRejection':
+    'unit/core/state/cluster-map/cluster',
   'src/core/auth/permissions.ts#needIn': 'unit/core/auth/permissions',
   'src/core/auth/permissions.ts#isRefusalOf': 'unit/core/auth/permissions',
   'src/testing/simulation/network-endpoint.ts#isMalformedInput': 'simulation/cluster/versions'

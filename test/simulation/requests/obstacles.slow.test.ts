@@ -225,26 +225,27 @@ const PATHS: Readonly<Record<string, (f: Fixture) => string>> = {
 }
 
 const REACTIONS = `
-path                      chunks  expiry  backup     barrier  pessimistic-lock  intent  logged-lock  lost
-put                       waits   runs    waits      waits    waits             waits   waits        runs
-increment                 waits   runs    waits      waits    waits             waits   waits        refused
-single-partition commit   waits   runs    waits      waits    waits             waits   aborts       runs
-anchor within a log       waits   runs    waits      waits    waits             aborts  two-phase    runs
-participant within a log  waits   runs    two-phase  waits    aborts            aborts  two-phase    runs
-PREPARE                   waits   runs    waits      aborts   aborts            aborts  aborts       runs
-Redis write               waits   runs    waits      waits    waits             waits   waits        refused
-start of a sweep          waits   waits   runs       runs     runs              runs    runs         runs
-strong get                waits   waits   runs       runs     runs              waits   runs         refused
-session get               waits   waits   runs       runs     runs              waits   runs         refused
-eventual get              runs    runs    runs       runs     runs              runs    runs         refused
-strong scan               waits   waits   runs       runs     runs              waits   runs         refused
-eventual scan             waits   runs    runs       runs     runs              runs    runs         refused
-strong merged scan        waits   waits   runs       runs     runs              waits   runs         refused
-eventual merged scan      waits   runs    runs       runs     runs              runs    runs         refused
-Redis read                waits   waits   runs       runs     runs              waits   runs         refused
+path                      chunks  expiry  backup     barrier  pess.     intent  logged-lock  lost
+put                       waits   runs    waits      waits    waits     waits   waits        runs
+increment                 waits   runs    waits      waits    waits     waits   waits        refused
+single-partition commit   waits   runs    waits      waits    waits     waits   aborts       runs
+anchor within a log       waits   runs    waits      waits    waits     aborts  two-phase    runs
+participant within a log  waits   runs    two-phase  waits    aborts    aborts  two-phase    runs
+PREPARE                   waits   runs    waits      aborts   aborts    aborts  aborts       runs
+Redis write               waits   runs    waits      waits    waits     waits   waits        refused
+start of a sweep          waits   waits   runs       runs     runs      runs    runs         runs
+strong get                waits   waits   runs       runs     runs      waits   runs         refused
+session get               waits   waits   runs       runs     runs      waits   runs         refused
+eventual get              runs    runs    runs       runs     runs      runs    runs         refused
+strong scan               waits   waits   runs       runs     runs      waits   runs         refused
+eventual scan             waits   runs    runs       runs     runs      runs    runs         refused
+strong merged scan        waits   waits   runs       runs     runs      waits   runs         refused
+eventual merged scan      waits   runs    runs       runs     runs      runs    runs         refused
+Redis read                waits   waits   runs       runs     runs      waits   runs         refused
 `
 
 const [HEAD = [], ...ROWS] = REACTIONS.trim()
+  .replace('pess.', 'pessimistic-lock')
   .split('\n')
   .map((line) => line.trim().split(/ {2,}/))
 
