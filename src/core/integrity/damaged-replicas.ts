@@ -177,7 +177,7 @@ export class DamagedReplicas {
     // The only voter saves no mark, because no peer could clear it. A restart checks it again.
     if (!isOnlyVoter(replica)) this.#save(replica, foundIn)
     else if (!this.isRepairable(replica)) return this.stopIfOnlyVoter(replica)
-    probe('data: takes a damaged replica out of service')
+    probe('integrity: takes a damaged replica out of service')
     if (replica.isDiscarded) logger.log('warn', 'replica discarded', { log: replica.group })
     else {
       logger.log('error', 'replica damaged', { reason })

@@ -62,7 +62,7 @@ export class Scrubber {
       yield* this.#scrubTables()
       yield* this.#scrubRows()
       this.#deps.keyIndex.check()
-      probe('data: completes a scrub')
+      probe('integrity: completes a scrub')
       this.completed++
       this.#completedAt = clock.monotonic()
     } catch (error) {

@@ -65,7 +65,7 @@ export class ShrinkVerifier {
 
   *#verify(period: Period): Coroutine {
     const { nodeReplicas, verifier, scrubber, disk } = this.#deps
-    probe('data: verifies its data before a log shrinks')
+    probe('integrity: verifies its data before a log shrinks')
     readIdentity(disk)
     this.#isRunning = true
     const groups = Array.from(nodeReplicas.replicas(), ({ group }) => group)

@@ -263,7 +263,7 @@ export class LocalReplicas implements LogListener, PartitionOwners {
       this.#mayHaveOrphans = false
       const orphans = this.#orphansAmong(stored)
       if (orphans.length === 0) return done(undefined)
-      probe('data: drops the state of a replica removed before the restart')
+      probe('local-replicas: drops the state of a replica removed before the restart')
       cache.drop(orphans, done)
     })
   }
@@ -340,7 +340,7 @@ export class LocalReplicas implements LogListener, PartitionOwners {
     const { configuration, configurationIndex: index } = replica.raft
     const known = { configuration, index, term: replica.raft.term(index) ?? 0 }
     if (!mayRemoveReplica(id, known, confirmedAt)) {
-      probe('data: ignores a removal based on an older configuration')
+      probe('local-replicas: ignores a removal based on an older configuration')
       return
     }
     if (id !== replica.id) return replica.raft.step({ type: 'member-removed', replica: id })
@@ -378,7 +378,7 @@ export class LocalReplicas implements LogListener, PartitionOwners {
     // A snapshot that is to replace the partitions has already claimed them.
     const arriving = incoming.groups
     if (groups.some((one) => arriving.has(one))) return
-    probe('data: removes a replica')
+    probe('local-replicas: removes a replica')
     nodeReplicas.observer?.onEvent(replica, this.#isMerged(replica) ? 'merge' : 'leave')
     for (const one of groups) cache.abandon(one)
     this.#close(replica, 'the replica was removed from its partition')
@@ -388,7 +388,7 @@ export class LocalReplicas implements LogListener, PartitionOwners {
 
   /** Opens a replica again, after its state or its log was repaired. */
   #reopen(replica: LogReplica): void {
-    probe('data: reopens a repaired replica')
+    probe('local-replicas: reopens a repaired replica')
     this.#close(replica, 'the replica was repaired')
     this.#release(replica.group, (done) => done(undefined))
   }

@@ -59,7 +59,7 @@ export class LogHandover {
     const id = this.#unusedId(states.group, states.host.configuration)
     // Only a replica that was repaired from an old snapshot applies a split for the second time.
     if (id === undefined) throw new StateDamaged(parent.group, 'a split cannot be repeated')
-    probe('data: a log splits')
+    probe('local-replicas: a log splits')
     const log = splitReplica(factory(), parent, states, id)
     nodeReplicas.add(log)
     this.#dormant.push({ log, parent, index: parent.changedAt })
@@ -67,7 +67,7 @@ export class LogHandover {
   }
 
   onAdopted(target: LogReplica, source: LogReplica, index = target.changedAt): void {
-    probe('data: a log is merged into another')
+    probe('local-replicas: a log is merged into another')
     this.#deps.nodeReplicas.observer?.onEvent(source, 'merge')
     this.#deps.nodeReplicas.close(source, 'the log was merged into another')
     this.#merged.push({ source, target, index })
@@ -132,11 +132,11 @@ export class LogHandover {
       const id = isNew ? this.#unusedId(group, configuration) : undefined
       const old = known.get(group)?.replica ?? 0
       if (old > 0 && ((role === 'guest' && guests.has(group)) || id !== undefined)) {
-        probe('data: finishes a merge after a restart')
+        probe('local-replicas: finishes a merge after a restart')
         log.tombstone(group, old + 1)
       }
       if (role === 'guest' || id === undefined) continue
-      probe('data: finishes a split after a restart')
+      probe('local-replicas: finishes a split after a restart')
       const { snapshot, hardState } = startOfSplit(role, configuration)
       log.create(group, id, snapshot, hardState)
     }

@@ -202,7 +202,7 @@ function openVerified(
         : spec.origin === 'bootstrap'
     if (!isNew || !isInitial) return openGuests(host, open, fatal, done)
     // The log still has every entry, if the node stopped before its first flush.
-    if (spec.origin === 'log') probe('data: recovers a group that was never flushed')
+    if (spec.origin === 'log') probe('local-replicas: recovers a group that was never flushed')
     const map = deps.bootstrapMap()
     openEach(initialGuests(map, host.group), open, (guests) => {
       const used = guests.find(({ applied }) => applied.index > 0)
@@ -226,7 +226,7 @@ function replicaWithoutState(
   { placement, id }: ReplicaSpec,
   { start }: RecoveredGroup
 ): LogReplica {
-  probe('data: opens a damaged replica')
+  probe('local-replicas: opens a damaged replica')
   const options = { group: placement.group, table: NO_ROWS, limits: deps.stateLimits }
   const saved = loadSavedState(undefined, { sessions: [], transactions: [], locks: [] })
   const states = new LogState(new StateMachine(options, saved))
@@ -307,7 +307,7 @@ function recoveredStart(
   if (!needsReset(start, states)) return { ...start, applied: applied.index }
   // A snapshot has repaired the replica, or the node crashed between installing one and resetting
   // the log. The log's entries do not match the snapshot and are discarded.
-  probe('data: recovers a snapshot that the log does not record')
+  probe('local-replicas: recovers a snapshot that the log does not record')
   const snapshot = { ...applied, configuration: decodeConfiguration(states.host.configuration) }
   log.reset(group, snapshot)
   let { hardState } = start

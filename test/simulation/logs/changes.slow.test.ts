@@ -35,7 +35,7 @@ const MOMENTS: readonly (readonly [
     'after the flush of a split',
     2,
     (node) => logsOn(node).length === 2 && !isDormant(node),
-    'data: finishes a split after a restart'
+    'local-replicas: finishes a split after a restart'
   ],
   ['before the flush of a release', 1, (node) => releasedOn(node) !== undefined],
   ['after the flush of a release', 1, hasFlushedRelease],
@@ -44,7 +44,7 @@ const MOMENTS: readonly (readonly [
     'after the flush of an adoption',
     1,
     hasFlushedAdoption,
-    'data: finishes a merge after a restart'
+    'local-replicas: finishes a merge after a restart'
   ]
 ]
 
@@ -135,7 +135,7 @@ test('a log is split at its size limit, and the halves are not merged again', ()
   fixture.expectLogs(2)
   cluster.run(25_000)
   expect(fixture.logs.map(({ length }) => length)).toEqual([2, 2])
-  expect(fixture.probes).not.toContain('data: a log is merged into another')
+  expect(fixture.probes).not.toContain('local-replicas: a log is merged into another')
   expect(missingKeys(cluster, 44)).toEqual([])
 })
 

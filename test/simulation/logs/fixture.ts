@@ -15,7 +15,7 @@ import { awaitResult, fill, missingKeys, startCluster } from '../../support/simu
 const PARTITIONS = 4
 const ATTEMPTS_MAX = 20
 export const KEYS = 12
-export const DAMAGE = 'data: takes a damaged replica out of service'
+export const DAMAGE = 'integrity: takes a damaged replica out of service'
 
 type Decision<Change = PlacementChange> = Change extends unknown ? Omit<Change, 'epoch'> : never
 

@@ -68,7 +68,7 @@ export class EntryExchange {
     const replica = nodeReplicas.getLog(log)
     if (replica?.id !== receiver || !needsEntries(replica)) return
     if (!fillHole(nodeReplicas.log, log, entries)) return
-    probe('data: fills a hole in a log from another replica')
+    probe('integrity: fills a hole in a log from another replica')
     if (nodeReplicas.log.group(log).start.lastIndex <= replica.raft.status.lastIndex) return
     this.#filled.add(replica)
     if (!this.#isFlushed(replica)) nodeReplicas.afterTurn(() => flusher.flush(() => {}))

@@ -104,7 +104,7 @@ export class Losses {
   onEntriesDamaged({ group, problem }: EntriesDamaged): void {
     const { nodeReplicas, logger, truncator } = this.#deps
     const replica = nodeReplicas.getLog(group)
-    probe('data: reads a damaged log record while it runs')
+    probe('integrity: reads a damaged log record while it runs')
     logger.log('error', 'log segment damaged', { reason: problem })
     if (replica !== undefined) truncator.dropFlushed(replica)
     truncator.dropSegments()
@@ -161,7 +161,7 @@ export class Losses {
     }
     this.#save()
     if (this.#losses.size > 0) return
-    probe('data: makes up for all lost log records')
+    probe('integrity: makes up for all lost log records')
     this.#deps.logger.log('info', 'log repaired')
   }
 

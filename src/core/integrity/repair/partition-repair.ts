@@ -116,7 +116,7 @@ export class PartitionRepair {
       const adopted = !restoring && isLater ? rule.adopt(other) : undefined
       const corrections = restoring ?? choose(all, adopted)
       if (corrections === undefined) continue
-      probe('data: finds damaged rows by a comparison')
+      probe('integrity: finds damaged rows by a comparison')
       yield* this.#store(corrections, adopted)
       return true
     }

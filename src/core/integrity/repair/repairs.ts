@@ -214,7 +214,7 @@ export class Repairs {
   #finish(replica: LogReplica, { repair, falseAlarms, asked = [], mode = 'shared' }: Job): void {
     const { nodeReplicas, cache, verifier, logger } = this.#deps
     const { groups, losses, writtenRows: rows } = repair
-    probe('data: repairs a replica by its rows')
+    probe('integrity: repairs a replica by its rows')
     if (losses.size === 0 || mode === 'catching-up')
       logger.log('info', 'replica repaired', { log: groupName(replica.group), rows })
     this.#jobs.delete(replica)

@@ -84,7 +84,7 @@ export class SavedRecentChanges {
     const isOwn = reader.text(64) === map()?.clusterId
     const replica = nodeReplicas.get(reader.varint())
     if (isOwn && replica !== undefined) {
-      probe('data: restores a watch history')
+      probe('local-replicas: restores a watch history')
       const [after, upTo] = [reader.varint(), reader.varint()]
       nodeReplicas.watches.restoreRecent(replica, { after, upTo, changes: readChanges(reader) })
     }

@@ -87,7 +87,7 @@ export class RelayProgress {
   #markDelayed(node: NodeId): void {
     const { detector, links } = this.#node
     if (!detector.isRelayed(node)) return
-    probe('cluster: relayed frames may be waiting behind other data')
+    probe('mesh: relayed frames may be waiting behind other data')
     detector.onRelayedDelay(node)
     links.onReceiving(node)
   }

@@ -134,7 +134,7 @@ export class BootChecks implements Part {
     member.askedAt = Number.NEGATIVE_INFINITY
     for (const [node, { hello }] of this.#pending) {
       if (!rollbackDetector.adoptIfContradicted(hello, seen)) continue
-      probe('cluster: learns from another member that a disk was rolled back')
+      probe('mesh: learns from another member that a disk was rolled back')
       this.#pending.delete(node)
       this.#hellos.delete(node)
       this.#refuse(hello)

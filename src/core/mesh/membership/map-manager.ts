@@ -163,7 +163,7 @@ export class MapManager {
     const { membership, disk, broadcastRefusal, onRemoved } = this.#deps
     if (this.#isRemoved || !membership.isMember) return
     this.#isRemoved = true
-    probe('cluster: stops as the duplicate of an older cluster')
+    probe('mesh: stops as the duplicate of an older cluster')
     markSuperseded(disk, other)
     broadcastRefusal(encodeSupersededBy(other))
     onRemoved(supersededError(membership.identity.clusterId, other))

@@ -114,7 +114,7 @@ export class Membership {
     this.#identity = identity
     // Ignore the stored map if the node crashed while joining, before it saved the cluster id.
     this.#map = identity.clusterId === '' ? undefined : deps.map
-    if (this.#map !== deps.map) probe('cluster: restarts after an incomplete join')
+    if (this.#map !== deps.map) probe('mesh: restarts after an incomplete join')
     this.#admitted = policyOf(this.#map ?? {}).admitted
     this.#formation = deps.formation
     this.rollbackDetector = deps.rollbackDetector
@@ -286,14 +286,14 @@ export class Membership {
     }
     const record = this.#map?.nodes.find((node) => node.id === hello.nodeId)
     if (record !== undefined && record.storeId !== hello.storeId) {
-      probe('cluster: refuses a known node with another disk')
+      probe('mesh: refuses a known node with another disk')
       return 'store_mismatch'
     }
     if (record === undefined && hello.clusterId !== '') {
       if (hello.epoch <= (this.#map?.epoch ?? 0)) return 'unknown_node'
     }
     if (record?.state === 'removed') {
-      probe('cluster: refuses a removed node')
+      probe('mesh: refuses a removed node')
       return 'removed'
     }
     const reason = this.#unapprovedReason(hello) ?? this.#outdatedReason(hello)
@@ -301,7 +301,7 @@ export class Membership {
     // Refuse a node whose disk was restored from a copy: it could vote twice in a term and lose
     // acknowledged entries.
     if (!this.rollbackDetector.isStale(hello)) return undefined
-    probe('cluster: refuses a rolled-back disk')
+    probe('mesh: refuses a rolled-back disk')
     return 'stale_disk'
   }
 

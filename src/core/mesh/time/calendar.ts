@@ -132,7 +132,7 @@ export class Calendar {
     const offsetMs = this.unrecordedOffsetMs
     const isDue = offsetMs !== undefined && this.#confirmations > CONFIRMATION_TICKS
     if (!isDue) return undefined
-    probe('cluster: records that the wall clocks were set')
+    probe('mesh: records that the wall clocks were set')
     return { type: 'correct-clock', epoch, at: Math.max(0, this.#deps.time.now()), offsetMs }
   }
 

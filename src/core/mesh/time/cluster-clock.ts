@@ -278,14 +278,14 @@ export class ClusterClock implements TrustedClock {
     const earliest = stored - SKEW_MS_MAX - this.#clock.monotonic()
     const clocks = [exactly(this.#offset), ...readings.filter(({ latest }) => latest >= earliest)]
     if (readings.length < others && (this.#waitTicks > 0 || clocks.length === 1)) return undefined
-    probe('cluster: takes cluster time from the wall clocks after a reboot')
+    probe('mesh: takes cluster time from the wall clocks after a reboot')
     return agreedMedianOf(clocks) ?? rankedOf(clocks, 0)
   }
 
   #adopt(range: ClockRange): void {
     const offset = this.#offsetWithin(range)
     if (Math.abs(offset - this.#offset) > CLOCK_STEP_MS) {
-      probe('cluster: adopts the median cluster time')
+      probe('mesh: adopts the median cluster time')
       this.#correctionMs += offset - this.#offset
     }
     this.#offset = offset
