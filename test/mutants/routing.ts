@@ -1,5 +1,6 @@
 import type { Mutant } from './mutant.ts'
 
+const BUSY_KEYS = 'test/simulation/requests/busy-keys.slow.test.ts'
 const WRITE_ORDER = 'test/simulation/client/write-order.slow.test.ts'
 
 export const ROUTING_MUTANTS: readonly Mutant[] = [
@@ -79,6 +80,30 @@ export const ROUTING_MUTANTS: readonly Mutant[] = [
         file: 'src/client/operations/order/write-order.ts',
         from: 'writesOf(steps).length === 0 || readsOf(steps).length > 0',
         to: 'readsOf(steps).length < 0'
+      }
+    ]
+  },
+  {
+    id: 'M7705',
+    description: 'a client chooses the anchor in a cluster of version 6',
+    detectedBy: BUSY_KEYS,
+    edits: [
+      {
+        file: 'src/client/routing/leader-cache.ts',
+        from: 'map.clusterVersion >= ANY_ANCHOR_SINCE',
+        to: 'ANY_ANCHOR_SINCE > 0'
+      }
+    ]
+  },
+  {
+    id: 'M7706',
+    description: 'a transaction that prepares in order is anchored at its busy key',
+    detectedBy: 'test/unit/client/operations/transactions/transaction.test.ts',
+    edits: [
+      {
+        file: 'src/client/operations/transactions/transaction-retries.ts',
+        from: 'inOrder ? undefined : busyKeys',
+        to: 'busyKeys'
       }
     ]
   }

@@ -126,6 +126,7 @@ export type TransactionOperation =
    * The client's request, with the anchor's part first and the others ordered by group. A single
    * part commits in one phase; for several, the anchor's leader runs two-phase commit. If there is
    * an idempotency key, that key's group is the anchor, even if it has no checks or writes.
+   * Otherwise it is the lowest group, or from ANY_ANCHOR_SINCE any of them.
    */
   | {
       readonly type: 'transact'
@@ -178,6 +179,8 @@ export type TransactionOperation =
   | ({ readonly type: 'resolve' } & Decision)
   /** Deletes the anchor's records of transactions that are aborted or fully resolved. */
   | { readonly type: 'forget'; readonly transactions: readonly TransactionId[] }
+
+export const ANY_ANCHOR_SINCE = 7
 
 const TRANSACT = 9
 const CREATE = 10
@@ -325,8 +328,8 @@ function readTransact(
   })
   const [first] = parts
   if (first === undefined) throw new Malformed('the transaction has no parts')
-  // Parts are ordered by group, except that the idempotency key's group always comes first.
-  let last = idempotent === undefined ? first.group : 0
+  // Parts are ordered by group, except that the anchor comes first.
+  let last = 0
   for (const { group } of parts.slice(1)) {
     if (group <= last || group === first.group) {
       throw new Malformed('the parts of the transaction are not ordered by group')

@@ -124,6 +124,8 @@ export type CallOperation =
       readonly writes: readonly DataOperation[]
       /** Prepares the groups sequentially instead of in parallel. */
       readonly inOrder: boolean
+      /** A written key whose group should be the anchor. */
+      readonly busyKey?: Uint8Array | undefined
       readonly allowsLowDisk?: boolean | undefined
       readonly priority?: Priority | undefined
       readonly idempotent?: IdempotentTransaction

@@ -81,7 +81,7 @@ function splitsFor(map: ClusterMap, logs: readonly Log[], missing: number): read
   distribute(counts, lengths, lengths, logs.length + missing)
   return logs.flatMap(({ group, partitions }, i) => {
     const count = counts[i] as number
-    // Alternate, because the lowest partition of a transaction coordinates it.
+    // Alternate, because the lowest partition of a transaction usually coordinates it.
     const parts = Map.groupBy(partitions, (_, at) => at % count)
     return count === 1 ? [] : [{ log: group, parts: [...parts.values()].slice(1) }]
   })

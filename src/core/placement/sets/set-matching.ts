@@ -55,7 +55,8 @@ function layoutFrom(sets: readonly OpenSet[], current: Layout): Layout {
 
 /**
  * Orders the partitions so that every run has low and high numbers alike (Fibonacci hashing). The
- * lowest partition of a transaction coordinates it, so a set of low numbers would work harder.
+ * lowest partition of a transaction usually coordinates it, so a set of low numbers would work
+ * harder.
  */
 export function interleaved(layout: Layout): readonly number[] {
   return [...layout.keys()].sort((a, b) => ((a * GOLDEN_RATIO) % 1) - ((b * GOLDEN_RATIO) % 1))

@@ -26,6 +26,18 @@ test('commands of version 1 need version 1, whatever they contain', () => {
   expect(commandSince(UPGRADE)).toBe(2)
 })
 
+test('an anchor other than the lowest partition needs version 7', () => {
+  const sinceOf = (...groups: number[]): number => {
+    const parts = groups.map((group) => ({ ...work, group, knownApplied: 0 }))
+    const operation = { type: 'transact', inOrder: false, parts } as const
+    const header = { session: 'a'.repeat(32), seq: 1, ackedUpTo: 0, knownApplied: 0 }
+    return requestSince({ kind: 'mutate', body: encodeCommand({ ...header, operation }) })
+  }
+  expect([sinceOf(1, 2, 3), sinceOf(2, 1, 3), sinceOf(3, 1, 2)]).toEqual([1, 7, 7])
+  expect(() => sinceOf(1, 3, 2)).toThrow(/not ordered/)
+  expect(() => sinceOf(2, 1, 2)).toThrow(/not ordered/)
+})
+
 test('the end of a lock needs version 5, and an older client is not told of it', () => {
   const entries = [{ key, isInternal: false, number: 1, endsAt: 1 }]
   expect(commandSince({ type: 'renew', entries })).toBe(5)

@@ -110,6 +110,18 @@ test('a read-only transaction leaves no record', () => {
   expect(store.transactions).toEqual([])
 })
 
+test('an attempt that prepares in order leaves the anchor at the lowest partition', () => {
+  const store = new ModelStore('anchor')
+  store.faultRates = { abort: 100, unknown: 0, fail: 0 }
+  run(store, { steps: [put('a', '1'), add('total', 1)] })
+  const anchors = store.transactions.slice(0, 3).map(({ inOrder, busyKey }) => [inOrder, busyKey])
+  expect(anchors).toEqual([
+    [false, utf8('total')],
+    [false, utf8('total')],
+    [true, undefined]
+  ])
+})
+
 test('aborts are retried with back-off, from the third attempt in order', () => {
   const store = new ModelStore('aborted')
   store.faultRates = { abort: 100, unknown: 0, fail: 0 }
