@@ -7,6 +7,7 @@ import { terminalTable, writeResults } from '../rig/report.ts'
 import { authSections } from './auth.ts'
 import { codecSections } from './codec.ts'
 import { hashSections } from './hash.ts'
+import { layoutSections } from './layouts.ts'
 import { logSections } from './log.ts'
 import type { Section } from './measure.ts'
 import { raftSections } from './raft.ts'
@@ -23,6 +24,7 @@ type Bench = (seconds: number, directory: string) => Section[] | Promise<Section
 const BENCHES: Readonly<Record<string, Bench>> = {
   raft: raftSections,
   codec: codecSections,
+  layouts: layoutSections,
   state: stateSections,
   hash: hashSections,
   auth: authSections,

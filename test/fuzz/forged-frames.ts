@@ -8,7 +8,7 @@ import {
 } from '../../src/base/protocol/cluster-view.ts'
 import { encodeCommand } from '../../src/base/protocol/command.ts'
 import { decodeFrame, encodeFrame, FRAME } from '../../src/base/protocol/frame.ts'
-import { encodeKeys } from '../../src/base/protocol/get-many.ts'
+import { KEYS } from '../../src/base/protocol/get-many.ts'
 import type { DataOperation } from '../../src/base/protocol/key-operation.ts'
 import { DISK_LEVELS, VALUE_BYTES_MAX } from '../../src/base/protocol/limits.ts'
 import {
@@ -240,7 +240,7 @@ export function forgedRequest(clusterId: string): fc.Arbitrary<RecordedFrame> {
       body: fc.oneof(
         { weight: 6, arbitrary: command },
         { weight: 2, arbitrary: key },
-        { weight: 2, arbitrary: fc.array(key).map(encodeKeys) },
+        { weight: 2, arbitrary: fc.array(key).map(KEYS.encode) },
         { weight: 1, arbitrary: transactionName },
         { weight: 1, arbitrary: fc.uint8Array() },
         {

@@ -1,4 +1,5 @@
 import { type ByteReader, ByteWriter, Malformed } from './bytes.ts'
+import { layout } from './layout/layout.ts'
 import { CONTENT_ENCODING_LENGTH_MAX } from './limits.ts'
 import { type PageSet, readPageSet, writePageSet } from './redis/pages.ts'
 
@@ -52,6 +53,12 @@ export function readAttributes(reader: ByteReader): Attributes {
   if (flags !== HAS_CONTENT_ENCODING) throw new Malformed(`unknown attribute flags ${flags}`)
   return { contentEncoding: readContentEncoding(reader) }
 }
+
+export const ATTRIBUTES = layout<Attributes>({
+  size: 8 + CONTENT_ENCODING_LENGTH_MAX,
+  write: (writer, attributes) => writer.raw(encodeAttributes(attributes)),
+  read: readAttributes
+})
 
 export function readContentEncoding(reader: ByteReader): string {
   const text = reader.text(CONTENT_ENCODING_LENGTH_MAX)

@@ -15,7 +15,7 @@ import { type ClusterView, decodeClusterView, encodeClusterView } from './cluste
 import type { ClockCorrection } from './dates.ts'
 import type { GroupId, LogId, NodeId } from './ids.ts'
 import { BALANCE_MODES, PLACEMENT_MODES } from './limits.ts'
-import { readGroups, writeGroups } from './log-change.ts'
+import { GROUPS } from './log-change.ts'
 import type { Codec } from './operation-codec.ts'
 import { readWeight, readZones, writeWeight, writeZones } from './preferences.ts'
 
@@ -210,12 +210,12 @@ function writeClusterOperation(writer: ByteWriter, { change }: ClusterOperation)
     writer.varint(change.splits.length)
     for (const { log, parts } of change.splits) {
       writer.varint(log).varint(parts.length)
-      for (const part of parts) writeGroups(writer, part)
+      for (const part of parts) GROUPS.write(writer, part)
     }
     writer.varint(change.merges.length)
     for (const { log, into } of change.merges) writer.varint(log).varint(into)
   } else if (change.type === 'end-log-changes') {
-    writeGroups(writer.u8(change.isMerged ? 1 : 0), change.logs)
+    GROUPS.write(writer.u8(change.isMerged ? 1 : 0), change.logs)
   } else if (change.type === 'log-size') {
     writer.varint(change.log).varint(change.size)
   } else if (change.type === 'upgrade') {
@@ -296,7 +296,7 @@ function readChange(reader: ByteReader, type: ChangeType): ClusterChange {
       const epoch = reader.varint()
       const splits = reader.list(GROUPS_MAX, () => ({
         log: reader.varint(),
-        parts: reader.list(GROUPS_MAX, readGroups)
+        parts: reader.list(GROUPS_MAX, GROUPS.read)
       }))
       const merges = reader.list(GROUPS_MAX, () => ({
         log: reader.varint(),
@@ -309,7 +309,7 @@ function readChange(reader: ByteReader, type: ChangeType): ClusterChange {
         type,
         epoch: reader.varint(),
         isMerged: reader.flags(1) === 1,
-        logs: readGroups(reader)
+        logs: GROUPS.read(reader)
       }
     case 'log-size':
       return { type, log: reader.varint(), size: reader.varint() }

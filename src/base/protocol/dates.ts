@@ -1,5 +1,7 @@
 import { formatRoundedDuration } from '../platform/units.ts'
 import type { ByteReader, ByteWriter } from './bytes.ts'
+import { list, signed, type ValueOf, varint } from './layout/layout.ts'
+import { struct } from './layout/struct.ts'
 import { timeOfMoment } from './moment.ts'
 import { type Stamp, timeOfStamp } from './stamp.ts'
 
@@ -8,12 +10,13 @@ import { type Stamp, timeOfStamp } from './stamp.ts'
 // between nodes has cluster time, and is converted here when a user gives or gets it.
 
 /** The wall clocks of a majority were set. */
-export interface ClockCorrection {
+export type ClockCorrection = ValueOf<typeof CLOCK_CORRECTION>
+const CLOCK_CORRECTION = struct({
   /** The cluster time at which the correction was recorded. */
-  readonly at: number
+  at: varint,
   /** The date minus cluster time, from then on. */
-  readonly offsetMs: number
-}
+  offsetMs: signed
+})
 
 /** The cluster map, or the range of the history. */
 export interface Corrected {
@@ -65,14 +68,13 @@ export function withCorrection<T extends Corrected>(
   return { ...cluster, clockCorrections: [...earlier, latest].slice(-CLOCK_CORRECTIONS_MAX) }
 }
 
-/** Layout: count, corrections (at varint · offsetMs signed). */
+export const CLOCK_CORRECTIONS = list(CLOCK_CORRECTIONS_MAX, CLOCK_CORRECTION)
+
 export function writeCorrections(writer: ByteWriter, { clockCorrections = [] }: Corrected): void {
-  writer.varint(clockCorrections.length)
-  for (const { at, offsetMs } of clockCorrections) writer.varint(at).signed(offsetMs)
+  CLOCK_CORRECTIONS.write(writer, clockCorrections)
 }
 
 export function readCorrections(reader: ByteReader): Corrected {
-  const read = (): ClockCorrection => ({ at: reader.varint(), offsetMs: reader.signed() })
-  const clockCorrections = reader.list(CLOCK_CORRECTIONS_MAX, read)
+  const clockCorrections = CLOCK_CORRECTIONS.read(reader)
   return clockCorrections.length === 0 ? {} : { clockCorrections }
 }

@@ -1,5 +1,5 @@
 import { ByteReader, Malformed } from './bytes.ts'
-import { type Boundary, readBoundary } from './history-operation.ts'
+import { BOUNDARY, type Boundary } from './history-operation.ts'
 import { HASH_BYTES, type KeyChange } from './key-record.ts'
 import type { Origin } from './origin.ts'
 import type { Section } from './redis/databases.ts'
@@ -92,7 +92,7 @@ export function headOfBlock(row: Uint8Array): Pick<HistoryBlock, 'start' | 'clos
 /** Returns undefined if the boundary ends beyond these first bytes of a block. */
 export function startOfBlock(head: Uint8Array): Boundary | undefined {
   try {
-    return readBoundary(new ByteReader(head.subarray(HASH_BYTES)))
+    return BOUNDARY.read(new ByteReader(head.subarray(HASH_BYTES)))
   } catch (error) {
     if (error instanceof Malformed) return undefined
     throw error
@@ -129,7 +129,7 @@ export function readChanges(
 
 function readHead(reader: ByteReader): Pick<HistoryBlock, 'start' | 'closed'> {
   reader.skip(HASH_BYTES)
-  return { start: readBoundary(reader), closed: reader.varint() }
+  return { start: BOUNDARY.read(reader), closed: reader.varint() }
 }
 
 function readKey(reader: ByteReader, flags: number, stamp: Stamp): RecordedKey {

@@ -1,60 +1,34 @@
-import { ByteReader, ByteWriter } from './bytes.ts'
-import {
-  type Corrected,
-  clockOffsetOf,
-  isSameOffset,
-  readCorrections,
-  writeCorrections
-} from './dates.ts'
+import { CLOCK_CORRECTIONS, clockOffsetOf, isSameOffset } from './dates.ts'
+import { converted, extensible, signed, type ValueOf, varint } from './layout/layout.ts'
+import { bit, flagsByte, ifBit, orElse, struct, trailing } from './layout/struct.ts'
 import { timeOfMoment } from './moment.ts'
-import { STAMP_LEAD_MS_MAX, type Stamp } from './stamp.ts'
+import { STAMP_LEAD_MS_MAX } from './stamp.ts'
+
+/** See Corrected. */
+const CORRECTIONS = converted(
+  CLOCK_CORRECTIONS,
+  (all) => (all.length === 0 ? undefined : all),
+  (all = []) => all
+)
 
 /** The moments that can be read, in one partition or in several. */
-export interface HistoryRange extends Corrected {
-  /** Infinity while changes are not recorded. */
-  readonly oldest: Stamp
-  /** The present. In the range of all partitions, no acknowledged write has a higher stamp. */
-  readonly now: Stamp
-  /** Cluster time, in Unix ms. */
-  readonly time: number
-  /** The cluster's setting, which partitions follow after a short delay. */
-  readonly isEnabled: boolean
-  /** The wall clocks minus cluster time, if that is not the offset of the last correction. */
-  readonly unrecordedOffsetMs?: number | undefined
-}
-
-const FLAGS = { enabled: 1, corrected: 2, unrecorded: 4, all: 7 } as const
-
-/**
- * Layout: flags u8 · now, time varints · [corrections] · [unrecordedOffsetMs signed] · [oldest
- * varint]. Readers before version 5 know only the first flag.
- */
-export function encodeHistoryRange(range: HistoryRange): Uint8Array {
-  const { oldest, now, time, isEnabled, clockCorrections, unrecordedOffsetMs } = range
-  const flags =
-    (isEnabled ? FLAGS.enabled : 0) |
-    (clockCorrections === undefined ? 0 : FLAGS.corrected) |
-    (unrecordedOffsetMs === undefined ? 0 : FLAGS.unrecorded)
-  const writer = new ByteWriter().u8(flags).varint(now).varint(time)
-  if (clockCorrections !== undefined) writeCorrections(writer, range)
-  if (unrecordedOffsetMs !== undefined) writer.signed(unrecordedOffsetMs)
-  return (oldest === Infinity ? writer : writer.varint(oldest)).finish()
-}
-
-/** Throws Malformed. */
-export function decodeHistoryRange(bytes: Uint8Array): HistoryRange {
-  const reader = new ByteReader(bytes)
-  const flags = reader.flags(FLAGS.all)
-  const has = (flag: number): boolean => (flags & flag) !== 0
-  return {
-    isEnabled: has(FLAGS.enabled),
-    now: reader.varint(),
-    time: reader.varint(),
-    ...(has(FLAGS.corrected) && readCorrections(reader)),
-    ...(has(FLAGS.unrecorded) && { unrecordedOffsetMs: reader.signed() }),
-    oldest: reader.remaining === 0 ? Infinity : reader.varint()
-  }
-}
+export type HistoryRange = ValueOf<typeof HISTORY_RANGE>
+export const HISTORY_RANGE = extensible(
+  // Readers before version 5 know only the first bit.
+  struct(flagsByte(), {
+    /** The cluster's setting, which partitions follow after a short delay. */
+    isEnabled: bit(1),
+    /** The present. In the range of all partitions, no acknowledged write has a higher stamp. */
+    now: varint,
+    /** Cluster time, in Unix ms. */
+    time: varint,
+    clockCorrections: ifBit(2, CORRECTIONS),
+    /** The wall clocks minus cluster time, if that is not the offset of the last correction. */
+    unrecordedOffsetMs: ifBit(4, signed),
+    /** A stamp, or Infinity while changes are not recorded. */
+    oldest: orElse(trailing(varint), Infinity)
+  })
+)
 
 /**
  * The range for a client before version 5. It takes a date for cluster time, and would restore the

@@ -1,17 +1,17 @@
 import { BACKUP_CODECS } from './backup/operation.ts'
 import { BARRIER_CODECS } from './barrier.ts'
 import { CLUSTER_CODEC } from './cluster-operation.ts'
-import { HISTORY_CODEC } from './history-operation.ts'
+import { HISTORY_CODECS } from './history-operation.ts'
 import { IDEMPOTENT_REQUEST } from './idempotency.ts'
 import { HEX_ID } from './ids.ts'
 import { DATA_CODEC, KEY } from './key-operation.ts'
 import { bytes, list, varint } from './layout/layout.ts'
 import { type UnionOf, variant } from './layout/union.ts'
 import { EVICTION_BATCH_MAX, SWEEP_BATCH_MAX } from './limits.ts'
-import { LOG_CODEC } from './log-change.ts'
+import { LOG_CODECS } from './log-change.ts'
 import { SECTION_CODECS } from './redis/databases.ts'
 import { EVALUATION_CODECS } from './redis/operations.ts'
-import { SEAL_CODEC } from './seal.ts'
+import { SEAL_CODECS } from './seal.ts'
 import { COMMIT_STEP_CODECS } from './transaction.ts'
 
 /** Only nodes and the command line send these, so the browser build omits their codecs. */
@@ -22,10 +22,10 @@ export const INTERNAL_CODECS = {
   ...SECTION_CODECS,
   ...BACKUP_CODECS,
   ...BARRIER_CODECS,
-  seal: SEAL_CODEC,
-  history: HISTORY_CODEC,
+  ...SEAL_CODECS,
+  ...HISTORY_CODECS,
+  ...LOG_CODECS,
   'change-cluster': CLUSTER_CODEC,
-  'change-log': LOG_CODEC,
   /** Changes no data, but advances the group's time to the time of its log entry. */
   tick: variant(4),
   /** System group only: admits a node, or changes its addresses. Body: an encoded NodeRecord. */

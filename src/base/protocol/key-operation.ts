@@ -1,6 +1,6 @@
 import { readContentEncoding } from './attributes.ts'
 import { type ByteReader, ByteWriter, Malformed } from './bytes.ts'
-import { type CopiedFields, readCopiedFields, writeCopiedFields } from './copied-put.ts'
+import { COPIED_FIELDS, type CopiedFields } from './copied-put.ts'
 import { bytes, checked } from './layout/layout.ts'
 import { union } from './layout/union.ts'
 import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from './limits.ts'
@@ -119,6 +119,7 @@ export const isCopiedPut = (write: DataOperation): write is CopiedPut =>
 
 type Options = PutExpiry & Pick<Put, 'ifRevision'>
 
+/** These are written by hand for speed; see bench/micro/layouts.ts. */
 export const DATA_CODECS: Codecs<DataOperation> = {
   put: {
     tags: [PUT, ENCODED_PUT, PAGED_PUT, COPIED_PUT],
@@ -132,7 +133,7 @@ export const DATA_CODECS: Codecs<DataOperation> = {
     },
     write(writer, put) {
       const { key, value, contentEncoding, paged, copied } = put
-      if (copied !== undefined) writeCopiedFields(writer, copied)
+      if (copied !== undefined) COPIED_FIELDS.write(writer, copied)
       if (paged !== undefined) return writePagedFields(writer.bytes(key).bytes(value), paged)
       if (contentEncoding !== undefined) writer.text(contentEncoding)
       writeOptions(writer, put).bytes(key).bytes(value)
@@ -141,7 +142,7 @@ export const DATA_CODECS: Codecs<DataOperation> = {
       if (tag === PUT) return readPut(reader)
       if (tag === PAGED_PUT) return { ...readBarePut(reader), paged: readPagedFields(reader) }
       if (tag === COPIED_PUT) {
-        const copied = readCopiedFields(reader)
+        const copied = COPIED_FIELDS.read(reader)
         const { key, value } = readBarePut(reader)
         return { type: 'put', key, value, paged: readPagedFields(reader), copied }
       }

@@ -1,17 +1,21 @@
 import { ByteReader, ByteWriter, compareBytes, Malformed } from './bytes.ts'
 import type { GroupId } from './ids.ts'
-import type { ObservedExpiry } from './read.ts'
 import {
-  BOUND_BYTES_MAX,
-  decodeScan,
-  decodeScanPage,
-  encodeScan,
-  encodeScanPage,
-  type ScanEntry,
-  type ScanPage,
-  type ScanRequest
-} from './scan.ts'
-import { BATCH_PAGES_MAX } from './scan-batch.ts'
+  checked,
+  constant,
+  list,
+  maybe,
+  pair,
+  u8,
+  type ValueOf,
+  varint,
+  within
+} from './layout/layout.ts'
+import { struct } from './layout/struct.ts'
+import type { ObservedExpiry } from './read.ts'
+import { OBSERVED_EXPIRY } from './read.ts'
+import { BOUND, SCAN_PAGE, SCAN_REQUEST, type ScanEntry } from './scan.ts'
+import { BATCH_PAGES_MAX, PAGE_REPLY, WAIT_MS } from './scan-batch.ts'
 
 /** The cluster version from which a request may have `folders`. */
 const FOLDER_SCANS_SINCE = 4
@@ -26,18 +30,29 @@ const SERVED_WITH_EXPIRY = 2
 const NO_BYTES = new Uint8Array(0)
 
 /** Keys that are equal up to the first `delimiter` after `offset` bytes form a folder. */
-export interface Folders {
-  readonly offset: number
-  readonly delimiter: Uint8Array
-}
+export type Folders = ValueOf<typeof FOLDERS>
+const FOLDERS = struct({
+  offset: varint,
+  delimiter: checked(BOUND, ({ length }) => length === 0 && 'the delimiter is empty')
+})
+
+const REQUEST_BODY = struct({
+  groups: list(
+    within(
+      u8,
+      [1, BATCH_PAGES_MAX],
+      (n) => `the scan has ${n} partitions; expected 1 to ${BATCH_PAGES_MAX}`
+    ),
+    struct({ group: varint, applied: varint })
+  ),
+  /** How many entries of one group are probably enough. */
+  share: varint,
+  /** `entriesMax` applies to all groups together, and `bytesMax` to their average. */
+  scan: SCAN_REQUEST
+})
 
 /** The same span in several groups, of which only the first entries in key order are needed. */
-export interface MergedScanRequest {
-  readonly groups: readonly { readonly group: GroupId; readonly applied: number }[]
-  /** `entriesMax` applies to all groups together, and `bytesMax` to their average. */
-  readonly scan: ScanRequest
-  /** How many entries of one group are probably enough. */
-  readonly share: number
+export interface MergedScanRequest extends ValueOf<typeof REQUEST_BODY> {
   /** Lets a strong, forward scan omit a key if the reply has an earlier key of the same folder. */
   readonly folders?: Folders | undefined
   /** Asks for one page in key order, instead of a page of each group. */
@@ -66,34 +81,23 @@ export interface MergedPage<Entry = GroupEntry> {
   readonly next: Uint8Array | undefined
 }
 
-/**
- * Layout: [255] · [0 · offset varint · delimiter] · count u8 · for each group: its id, minApplied
- * varints · share varint · ScanRequest.
- */
+/** Layout: [255] · [0 · FOLDERS] · REQUEST_BODY. */
 export function encodeMergedScan(request: MergedScanRequest): Uint8Array {
-  const { groups, scan, share, folders } = request
-  const writer = new ByteWriter(8 * groups.length + 64)
+  const writer = new ByteWriter(REQUEST_BODY.size(request))
   if (request.isOrdered) writer.u8(IS_ORDERED)
-  if (folders !== undefined) writer.u8(HAS_FOLDERS).varint(folders.offset).bytes(folders.delimiter)
-  writer.u8(groups.length)
-  for (const { group, applied } of groups) writer.varint(group).varint(applied)
-  return writer.varint(share).raw(encodeScan(scan)).finish()
+  if (request.folders !== undefined) FOLDERS.write(writer.u8(HAS_FOLDERS), request.folders)
+  REQUEST_BODY.write(writer, request)
+  return writer.finish()
 }
 
 /** Throws Malformed. */
 export function decodeMergedScan(bytes: Uint8Array): MergedScanRequest {
-  const reader = new ByteReader(bytes)
   const isOrdered = isOrderedScan(bytes) || undefined
-  if (isOrdered) reader.skip(1)
-  const folders = bytes[reader.offset] === HAS_FOLDERS ? readFolders(reader) : undefined
-  const count = reader.u8()
-  if (count < 1 || count > BATCH_PAGES_MAX) {
-    throw new Malformed(`the scan has ${count} partitions; expected 1 to ${BATCH_PAGES_MAX}`)
-  }
-  const groups: MergedScanRequest['groups'][number][] = []
-  while (groups.length < count) groups.push({ group: reader.varint(), applied: reader.varint() })
-  const share = reader.varint()
-  const scan = decodeScan(reader.raw(reader.remaining))
+  const hasFolders = bytes[isOrdered ? 1 : 0] === HAS_FOLDERS
+  const reader = new ByteReader(bytes.subarray((isOrdered ? 1 : 0) + (hasFolders ? 1 : 0)))
+  const folders = hasFolders ? FOLDERS.read(reader) : undefined
+  const { groups, share, scan } = REQUEST_BODY.read(reader)
+  reader.end()
   if (share < 1 || share > scan.entriesMax) {
     throw new Malformed(`the share is ${share} entries; expected 1 to ${scan.entriesMax}`)
   }
@@ -108,31 +112,25 @@ export function mergedScanSince(request: Uint8Array): number {
   return request[0] === HAS_FOLDERS ? FOLDER_SCANS_SINCE : 1
 }
 
-function readFolders(reader: ByteReader): Folders {
-  reader.skip(1)
-  const folders = { offset: reader.varint(), delimiter: reader.bytes(BOUND_BYTES_MAX) }
-  if (folders.delimiter.length === 0) throw new Malformed('the delimiter is empty')
-  return folders
-}
-
 /**
  * Layout for an ordered request. For each group: 0, or 1 · applied, waitMs varints, or 2 · the same
  * · the observed expiry's revision, expiresAt varints. Then one ScanPage.
  */
 export function encodeMergedReply(request: MergedScanRequest, page: MergedPage): Uint8Array {
   if (!request.isOrdered) return encodeGroupPages(request, page)
-  const head = new ByteWriter(8 * page.served.length + 16)
+  const ordered = { entries: page.entries.map(({ entry }) => entry), next: page.next }
+  const writer = new ByteWriter(16 * page.served.length + SCAN_PAGE.size(ordered))
   for (const served of page.served) {
     const expiry = served?.observedExpiry
-    if (served === undefined) head.u8(NOT_SERVED)
+    if (served === undefined) writer.u8(NOT_SERVED)
     else {
-      head.u8(expiry ? SERVED_WITH_EXPIRY : SERVED)
-      head.varint(served.applied).figure(Math.ceil(served.waitMs))
-      if (expiry) head.varint(expiry.revision).varint(expiry.expiresAt)
+      writer.u8(expiry ? SERVED_WITH_EXPIRY : SERVED).varint(served.applied)
+      WAIT_MS.write(writer, served.waitMs)
+      if (expiry) OBSERVED_EXPIRY.write(writer, expiry)
     }
   }
-  const entries = page.entries.map(({ entry }) => entry)
-  return encodeScanPage({ entries, next: page.next }, head.finish())
+  SCAN_PAGE.write(writer, ordered)
+  return writer.finish()
 }
 
 /** Throws Malformed. */
@@ -140,10 +138,10 @@ export function decodeMergedReply(
   request: MergedScanRequest,
   bytes: Uint8Array
 ): MergedPage<ScanEntry> {
+  if (!request.isOrdered) return decodeGroupPages(request, bytes)
   const reader = new ByteReader(bytes)
-  if (!request.isOrdered) return readGroupPages(request, reader)
   const served = request.groups.map(() => readServedGroup(reader))
-  const { entries, next } = decodeScanPage(reader.raw(reader.remaining))
+  const { entries, next } = SCAN_PAGE.decode(reader.raw(reader.remaining))
   return { served, entries, next }
 }
 
@@ -153,50 +151,39 @@ function readServedGroup(reader: ByteReader): ServedGroup | undefined {
   if (state === NOT_SERVED) return undefined
   const applied = reader.varint()
   const waitMs = reader.varint()
-  const observedExpiry =
-    state === SERVED ? undefined : { revision: reader.varint(), expiresAt: reader.varint() }
+  const observedExpiry = state === SERVED ? undefined : OBSERVED_EXPIRY.read(reader)
   return { applied, waitMs, observedExpiry }
 }
 
-/**
- * Layout: 0, or 1 · next · for each group: 0, or 1 · applied, waitMs varints · body. A body is a
- * ScanPage without `next`, or empty for an empty page.
- */
+/** A body is a ScanPage without `next`, or empty for an empty page. */
+const groupPages = (groups: number) => pair(maybe(BOUND), list(constant(groups), PAGE_REPLY))
+
 function encodeGroupPages({ groups }: MergedScanRequest, page: MergedPage): Uint8Array {
   const byGroup = Map.groupBy(page.entries, ({ group }) => group)
-  const bodies = groups.map(({ group }, i) => {
-    const entries = byGroup.get(group)?.map(({ entry }) => entry) ?? []
-    const observedExpiry = page.served[i]?.observedExpiry
-    const isEmpty = entries.length === 0 && observedExpiry === undefined
-    return isEmpty ? NO_BYTES : encodeScanPage({ entries, next: undefined, observedExpiry })
-  })
-  const { next } = page
-  const size = bodies.reduce((sum, { length }) => sum + 16 + length, 8 + (next?.length ?? 0))
-  const writer = new ByteWriter(size)
-  if (next === undefined) writer.u8(0)
-  else writer.u8(1).bytes(next)
-  for (const [i, body] of bodies.entries()) {
+  const replies = groups.map(({ group }, i) => {
     const served = page.served[i]
-    if (served === undefined) writer.u8(0)
-    else writer.u8(1).varint(served.applied).figure(Math.ceil(served.waitMs)).bytes(body)
-  }
-  return writer.finish()
+    if (served === undefined) return undefined
+    const { applied, waitMs, observedExpiry } = served
+    const entries = byGroup.get(group)?.map(({ entry }) => entry) ?? []
+    const isEmpty = entries.length === 0 && observedExpiry === undefined
+    const body = isEmpty ? NO_BYTES : SCAN_PAGE.encode({ entries, next: undefined, observedExpiry })
+    return { applied, waitMs, body }
+  })
+  return groupPages(groups.length).encode([page.next, replies])
 }
 
-function readGroupPages(
+function decodeGroupPages(
   { groups, scan }: MergedScanRequest,
-  reader: ByteReader
+  bytes: Uint8Array
 ): MergedPage<ScanEntry> {
-  const next = reader.boolean() ? reader.bytes(BOUND_BYTES_MAX) : undefined
+  const [next, replies] = groupPages(groups.length).decode(bytes)
   const entries: ScanEntry[] = []
-  const served = groups.map((): ServedGroup | undefined => {
-    if (!reader.boolean()) return undefined
-    const [applied, waitMs, body] = [reader.varint(), reader.varint(), reader.bytes()]
-    const page: ScanPage | undefined = body.length === 0 ? undefined : decodeScanPage(body)
+  const served = replies.map((reply): ServedGroup | undefined => {
+    if (reply === undefined) return undefined
+    const page = reply.body.length === 0 ? undefined : SCAN_PAGE.decode(reply.body)
     entries.push(...(page?.entries ?? []))
-    return { applied, waitMs, observedExpiry: page?.observedExpiry }
+    return { applied: reply.applied, waitMs: reply.waitMs, observedExpiry: page?.observedExpiry }
   })
-  reader.end()
   entries.sort((a, b) => (scan.reverse ? -1 : 1) * compareBytes(a.key, b.key))
   return { served, entries, next }
 }

@@ -1,6 +1,7 @@
-import { ByteReader, ByteWriter, Malformed } from './bytes.ts'
 import type { QueueList } from './inspection/api.ts'
-import { readKey } from './key-operation.ts'
+import { KEY } from './key-operation.ts'
+import { bytes, checked, count, list, type ValueOf } from './layout/layout.ts'
+import { struct } from './layout/struct.ts'
 
 /**
  * The keys of a job: its queue's prefix, one of these, and its id. The first is the longest, so
@@ -42,36 +43,10 @@ export const JOBS_MAX = 256
 export const JOB_POLL_MS = 2_000
 
 /** Asks for jobs that are due and not locked. `prefix` must have a hash tag. */
-export interface JobRequest {
-  readonly prefix: Uint8Array
-  readonly countMax: number
-}
+export type JobRequest = ValueOf<typeof JOB_REQUEST>
+export const JOB_REQUEST = struct({
+  prefix: KEY,
+  countMax: checked(count(JOBS_MAX), (jobs) => jobs === 0 && 'the request asks for no jobs')
+})
 
-/** Layout: prefix with its length · countMax varint. */
-export function encodeJobRequest({ prefix, countMax }: JobRequest): Uint8Array {
-  return new ByteWriter(prefix.length + 8).bytes(prefix).varint(countMax).finish()
-}
-
-/** Throws Malformed. The prefix is a view into `bytes`. */
-export function decodeJobRequest(bytes: Uint8Array): JobRequest {
-  const reader = new ByteReader(bytes)
-  const request = { prefix: readKey(reader), countMax: reader.count(JOBS_MAX) }
-  reader.end()
-  if (request.countMax === 0) throw new Malformed('the request asks for no jobs')
-  return request
-}
-
-/** Layout: count varint · ids with their lengths. */
-export function encodeJobIds(ids: readonly Uint8Array[]): Uint8Array {
-  const writer = new ByteWriter(8 + 48 * ids.length).varint(ids.length)
-  for (const id of ids) writer.bytes(id)
-  return writer.finish()
-}
-
-/** Throws Malformed. The ids are views into `bytes`. */
-export function decodeJobIds(bytes: Uint8Array): readonly Uint8Array[] {
-  const reader = new ByteReader(bytes)
-  const ids = reader.list(JOBS_MAX, () => reader.bytes())
-  reader.end()
-  return ids
-}
+export const JOB_IDS = list(JOBS_MAX, bytes())

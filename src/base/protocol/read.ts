@@ -1,6 +1,8 @@
 import { type Attributes, encodeAttributes, readAttributes } from './attributes.ts'
 import { ByteReader, ByteWriter, Malformed } from './bytes.ts'
 import type { ReplicaId } from './ids.ts'
+import { type ValueOf, varint } from './layout/layout.ts'
+import { struct } from './layout/struct.ts'
 import { LOG_NUMBER_MAX, VALUE_BYTES_MAX } from './limits.ts'
 
 export interface ReadRecord {
@@ -17,10 +19,8 @@ export interface ReadRecord {
  * Identifies a record that has expired by the answering replica's clock, although no log entry
  * confirms the expiry yet. A replica with a slower clock would still return the record.
  */
-export interface ObservedExpiry {
-  readonly revision: number
-  readonly expiresAt: number
-}
+export type ObservedExpiry = ValueOf<typeof OBSERVED_EXPIRY>
+export const OBSERVED_EXPIRY = struct({ revision: varint, expiresAt: varint })
 
 /** If both `record` and `observedExpiry` are missing, the key does not exist. */
 interface ReadResponse {
@@ -54,6 +54,8 @@ const HAS_ATTRIBUTES = 8
  *   1 | 2   revision · expiresInMs · expiresAt · value to the end
  *   4       observed expiry: revision · expiresAt
  *   … | 8   with 1: attributes precede the value (version 2 and later)
+ *
+ * It is written by hand for speed; see bench/micro/layouts.ts.
  */
 export function encodeRead(
   record: StoredRecord | undefined,
@@ -99,7 +101,7 @@ export function decodeRead(bytes: Uint8Array): ReadResponse {
       return { record: { value: readValue(reader), revision, expiresInMs, expiresAt } }
     }
     case EXPIRED: {
-      const observedExpiry = { revision: reader.varint(), expiresAt: reader.varint() }
+      const observedExpiry = OBSERVED_EXPIRY.read(reader)
       reader.end()
       return { observedExpiry }
     }

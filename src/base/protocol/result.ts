@@ -1,43 +1,24 @@
-import { type ByteReader, type ByteWriter, Malformed } from './bytes.ts'
-import { type GroupId, readSession, type SessionId, writeSession } from './ids.ts'
+import { Malformed } from './bytes.ts'
+import { type GroupId, HEX_ID } from './ids.ts'
+import {
+  bytes,
+  choice,
+  constant,
+  layout,
+  list,
+  signed,
+  text,
+  type ValueOf,
+  varint
+} from './layout/layout.ts'
+import { notEncoded, optional, struct } from './layout/struct.ts'
+import { type UnionOf, union, variant } from './layout/union.ts'
 import { PART_OPERATIONS_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_GROUPS_MAX } from './limits.ts'
-import { LOCK_RESULT, type LockResult, readLockResult, writeLockResult } from './lock.ts'
+import { LOCK_RESULTS } from './lock.ts'
+import type { Codec } from './operation-codec.ts'
 import type { Stamp } from './stamp.ts'
 
-/** The result of a command. The session stores the result until the client acknowledges it. */
-export type Result = KeyResult | TransactionResult | LockResult | EvaluatedResult
-
-/** The encoded replies to the Redis commands of an `evaluate` command. */
-export interface EvaluatedResult {
-  readonly type: 'evaluated'
-  readonly replies: Uint8Array
-}
-
-/** The result of a command that affects at most one key. */
-export type KeyResult =
-  | ({ readonly type: 'written'; readonly revision: number } & LaterRevisions)
-  | { readonly type: 'deleted'; readonly revision: number }
-  /** The key to delete or touch does not exist. */
-  | { readonly type: 'absent' }
-  | {
-      readonly type: 'counted'
-      readonly value: number
-      readonly revision: number
-      /** The key's remaining TTL at the time of the log entry, if it has a TTL. */
-      readonly expiresInMs?: number
-    }
-  /** `ifRevision` did not match. `revision` is the key's revision, or 0 if the key is absent. */
-  | { readonly type: 'conflict'; readonly revision: number }
-  | { readonly type: 'not-a-number' }
-  | OutOfBounds
-  /** `expiredTokens` names the grants that an `expire` has ended. It is not encoded. */
-  | ({ readonly type: 'done'; readonly expiredTokens?: readonly number[] } & LaterRevisions)
-  /**
-   * The command is invalid for this group. `reason` is stored in the session and is part of the
-   * state digest, so all versions must produce exactly the same text.
-   */
-  | { readonly type: 'refused'; readonly reason: string }
-  | NotRunResult
+// The codecs of the usual results are written by hand for speed; see bench/micro/layouts.ts.
 
 /**
  * The writes of a batch of Redis commands share one revision, except those over an expired key,
@@ -48,42 +29,87 @@ export interface LaterRevisions {
   readonly laterRevisions?: readonly { readonly key: Uint8Array; readonly revision: number }[]
 }
 
-/** An increment would have crossed a bound. The fields describe the counter without it. */
-export interface OutOfBounds {
-  readonly type: 'out-of-bounds'
+/** The fields of an increment that would have crossed a bound describe the counter without it. */
+export type OutOfBounds = ValueOf<typeof OUT_OF_BOUNDS>
+export const OUT_OF_BOUNDS = struct({
+  type: constant('out-of-bounds'),
+  value: signed,
+  expiresInMs: optional(varint)
+})
+
+/**
+ * - `reused`: the idempotency key belongs to a different request.
+ * - `full`: the partition cannot store more idempotency keys.
+ * - `late`: the request has not run before, and its `notAfter` has passed.
+ * - `early`: `notAfter` is too far ahead of group time, so a clock is wrong.
+ */
+export type NotRunReason = (typeof NOT_RUN_REASONS)[number]
+const NOT_RUN_REASONS = ['reused', 'full', 'late', 'early'] as const
+
+interface Revised<Type> {
+  readonly type: Type
+  readonly revision: number
+}
+
+const revised = <const Type>(type: Type, tag: number): Codec<Revised<Type>> => ({
+  tags: [tag],
+  size: () => 9,
+  write: (writer, { revision }) => writer.varint(revision),
+  read: (reader) => ({ type, revision: reader.varint() })
+})
+
+interface Counted extends Revised<'counted'> {
   readonly value: number
+  /** The key's remaining TTL at the time of the log entry, if it has a TTL. */
   readonly expiresInMs?: number
 }
 
-/** A request with an idempotency key was not run, and never will be under this sequence number. */
-export interface NotRunResult {
-  readonly type: 'not-run'
-  readonly why: NotRunReason
+const COUNTED_TAG = { lasting: 4, expiring: 10 } as const
+
+const COUNTED: Codec<Counted> = {
+  tags: [COUNTED_TAG.lasting, COUNTED_TAG.expiring],
+  tagOf: ({ expiresInMs }) => COUNTED_TAG[expiresInMs === undefined ? 'lasting' : 'expiring'],
+  size: () => 26,
+  write(writer, { value, revision, expiresInMs }) {
+    writer.signed(value).varint(revision)
+    if (expiresInMs !== undefined) writer.varint(expiresInMs)
+  },
+  read(reader, tag) {
+    const counted = { type: 'counted', value: reader.signed(), revision: reader.varint() } as const
+    return tag === COUNTED_TAG.lasting ? counted : { ...counted, expiresInMs: reader.varint() }
+  }
 }
 
-export type TransactionResult =
-  /** This group's checks passed, and its keys stay locked until the decision. */
-  | { readonly type: 'prepared'; readonly vote: Vote }
-  /** The whole transaction is committed. One vote for each part, in the order of the parts. */
-  | { readonly type: 'transacted'; readonly votes: readonly Vote[] }
-  /** The transaction changed nothing, and never will under this sequence number. */
-  | { readonly type: 'aborted'; readonly why: AbortReason }
-  /** Only whether the transaction committed, without its results or abort reason. */
-  | ({ readonly type: 'ended' } & Decision)
-  | { readonly type: 'pending' }
-  /** No outcome is stored, for example because the client has acknowledged it. */
-  | { readonly type: 'gone' }
-  | StoredTransactionResult
-
-/** Returned to a retry whose idempotency key belongs to a committed transaction. */
-export interface StoredTransactionResult {
-  readonly type: 'known'
-  readonly session: SessionId
-  readonly seq: number
-  /** In any order. */
-  readonly votes: readonly Vote[]
-  readonly responseData: Uint8Array
+/** The result of a command that affects at most one key. */
+export type KeyResult = UnionOf<typeof KEY_RESULTS>
+const KEY_RESULTS = {
+  written: revised('written', 1) as Codec<Revised<'written'> & LaterRevisions>,
+  deleted: revised('deleted', 2),
+  /** The key to delete or touch does not exist. */
+  absent: variant(3),
+  counted: COUNTED,
+  /** `ifRevision` did not match. `revision` is the key's revision, or 0 if the key is absent. */
+  conflict: revised('conflict', 5),
+  'not-a-number': variant(6),
+  done: variant(7, {
+    /** The grants that an `expire` has ended. */
+    expiredTokens: notEncoded<readonly number[]>(),
+    laterRevisions: notEncoded<LaterRevisions['laterRevisions']>()
+  }),
+  /**
+   * The command is invalid for this group. `reason` is stored in the session and is part of the
+   * state digest, so all versions must produce exactly the same text.
+   */
+  refused: variant(8, { reason: text() }),
+  /** A request with an idempotency key was not run, and never will be under this `seq`. */
+  'not-run': variant(9, {
+    why: choice(NOT_RUN_REASONS, 'unknown reason code in a "not-run" result')
+  }),
+  'out-of-bounds': variant(48, OUT_OF_BOUNDS)
 }
+
+const unknownResult = (tag: number): string => `unknown result ${tag}`
+const KEY_RESULT = union('type', KEY_RESULTS, unknownResult)
 
 /** A participant's yes vote in two-phase commit. */
 export interface Vote {
@@ -93,6 +119,20 @@ export interface Vote {
   /** One result for each write, in order. */
   readonly results: readonly KeyResult[]
 }
+
+export const VOTE = layout<Vote>({
+  size: ({ results }) => 24 + 26 * results.length,
+  write(writer, { group, applied, results }) {
+    writer.varint(group).varint(applied).varint(results.length)
+    for (const result of results) KEY_RESULT.write(writer, result)
+  },
+  read: (reader) => ({
+    group: reader.varint(),
+    applied: reader.varint(),
+    results: reader.list(PART_OPERATIONS_MAX, KEY_RESULT.read)
+  })
+})
+const VOTES = list(TRANSACTION_GROUPS_MAX, VOTE)
 
 /**
  * Why a transaction was aborted. These strings are part of the wire format.
@@ -112,21 +152,11 @@ export type AbortCode = (typeof ABORT_REASONS)[number]
 export type AbortReason = Exclude<AbortCode, 'out_of_bounds'> | CrossedBound
 
 /** The increment is the write number `index` of the transaction's part in `group`. */
-export interface CrossedBound extends OutOfBounds {
-  readonly group: GroupId
-  readonly index: number
-}
+export type CrossedBound = ValueOf<typeof CROSSED_BOUND>
+const CROSSED_BOUND = struct({ group: varint, index: varint }, OUT_OF_BOUNDS)
 
 export const abortCodeOf = (why: AbortCode | OutOfBounds): AbortCode =>
   typeof why === 'string' ? why : 'out_of_bounds'
-
-/**
- * - `reused`: the idempotency key belongs to a different request.
- * - `full`: the partition cannot store more idempotency keys.
- * - `late`: the request has not run before, and its `notAfter` has passed.
- * - `early`: `notAfter` is too far ahead of group time, so a clock is wrong.
- */
-export type NotRunReason = (typeof NOT_RUN_REASONS)[number]
 
 export const ABORT_REASONS = [
   'moved',
@@ -140,214 +170,20 @@ export const ABORT_REASONS = [
   'out_of_bounds',
   'lease_full'
 ] as const
-const NOT_RUN_REASONS = ['reused', 'full', 'late', 'early'] as const
-const RESULT = {
-  ...LOCK_RESULT,
-  written: 1,
-  deleted: 2,
-  absent: 3,
-  counted: 4,
-  conflict: 5,
-  'not-a-number': 6,
-  done: 7,
-  refused: 8,
-  'not-run': 9,
-  prepared: 11,
-  transacted: 12,
-  aborted: 13,
-  ended: 14,
-  pending: 15,
-  gone: 16,
-  known: 25,
-  evaluated: 40,
-  'out-of-bounds': 48
-} as const
-/** The tag of a `counted` result that has `expiresInMs`. */
-const COUNTED_EXPIRING = 10
 
-export function writeResult(writer: ByteWriter, result: Result): void {
-  const isExpiring = result.type === 'counted' && result.expiresInMs !== undefined
-  writer.u8(isExpiring ? COUNTED_EXPIRING : RESULT[result.type])
-  switch (result.type) {
-    case 'written':
-    case 'deleted':
-    case 'conflict':
-      writer.varint(result.revision)
-      return
-    case 'counted':
-      writer.signed(result.value).varint(result.revision)
-      if (result.expiresInMs !== undefined) writer.varint(result.expiresInMs)
-      return
-    case 'out-of-bounds':
-      writeOutOfBounds(writer, result)
-      return
-    case 'refused':
-      writer.text(result.reason)
-      return
-    case 'not-run':
-      writer.u8(NOT_RUN_REASONS.indexOf(result.why))
-      return
-    case 'prepared':
-      writeVote(writer, result.vote)
-      return
-    case 'transacted':
-      writeVotes(writer, result.votes)
-      return
-    case 'known':
-      writeSession(writer, result.session)
-      writer.varint(result.seq)
-      writeVotes(writer, result.votes)
-      writer.bytes(result.responseData)
-      return
-    case 'evaluated':
-      writer.bytes(result.replies)
-      return
-    case 'aborted':
-      writeAbortReason(writer, result.why)
-      return
-    case 'ended':
-      writeDecision(writer, result)
-      return
-    case 'absent':
-    case 'not-a-number':
-    case 'done':
-    case 'pending':
-    case 'gone':
-      return
-    default:
-      writeLockResult(writer, result)
+export const ABORT_REASON = layout<AbortReason>({
+  size: 64,
+  write(writer, why) {
+    writer.text(abortCodeOf(why))
+    if (typeof why !== 'string') CROSSED_BOUND.write(writer, why)
+  },
+  read(reader) {
+    const code = reader.text(32)
+    const why = ABORT_REASONS.find((reason) => reason === code)
+    if (why === undefined) throw new Malformed(`unknown abort reason ${JSON.stringify(code)}`)
+    return why === 'out_of_bounds' ? CROSSED_BOUND.read(reader) : why
   }
-}
-
-function writeVotes(writer: ByteWriter, votes: readonly Vote[]): void {
-  writer.varint(votes.length)
-  for (const vote of votes) writeVote(writer, vote)
-}
-
-/** Layout: group, applied varints · results with their count. */
-export function writeVote(writer: ByteWriter, { group, applied, results }: Vote): void {
-  writer.varint(group).varint(applied).varint(results.length)
-  for (const result of results) writeResult(writer, result)
-}
-
-export function readVote(reader: ByteReader): Vote {
-  const group = reader.varint()
-  const applied = reader.varint()
-  const results = reader.list(PART_OPERATIONS_MAX, readKeyResult)
-  return { group, applied, results }
-}
-
-/** Throws Malformed. */
-export function readStoredResult(reader: ByteReader): KeyResult | StoredTransactionResult {
-  const kind = reader.u8()
-  return kind === RESULT.known ? readStoredTransaction(reader) : readKeyResultFields(reader, kind)
-}
-
-export const isAbort = (encoded: Uint8Array): boolean => encoded[0] === RESULT.aborted
-
-function readStoredTransaction(reader: ByteReader): StoredTransactionResult {
-  return {
-    type: 'known',
-    session: readSession(reader),
-    seq: reader.varint(),
-    votes: readVotes(reader),
-    responseData: reader.bytes(TRANSACTION_BYTES_MAX)
-  }
-}
-
-function readVotes(reader: ByteReader): readonly Vote[] {
-  return reader.list(TRANSACTION_GROUPS_MAX, readVote)
-}
-
-/** Layout: signed value · whether it has a TTL u8 · the remaining TTL, if so. */
-export function writeOutOfBounds(writer: ByteWriter, { value, expiresInMs }: OutOfBounds): void {
-  writer.signed(value).u8(expiresInMs === undefined ? 0 : 1)
-  if (expiresInMs !== undefined) writer.varint(expiresInMs)
-}
-
-export function readOutOfBounds(reader: ByteReader): OutOfBounds {
-  const result = { type: 'out-of-bounds', value: reader.signed() } as const
-  return reader.boolean() ? { ...result, expiresInMs: reader.varint() } : result
-}
-
-export function writeAbortReason(writer: ByteWriter, why: AbortReason): ByteWriter {
-  writer.text(abortCodeOf(why))
-  if (typeof why !== 'string') writeOutOfBounds(writer.varint(why.group).varint(why.index), why)
-  return writer
-}
-
-export function readAbortReason(reader: ByteReader): AbortReason {
-  const text = reader.text(32)
-  const why = ABORT_REASONS.find((reason) => reason === text)
-  if (why === undefined) throw new Malformed(`unknown abort reason ${JSON.stringify(text)}`)
-  if (why !== 'out_of_bounds') return why
-  return { group: reader.varint(), index: reader.varint(), ...readOutOfBounds(reader) }
-}
-
-export function readResult(reader: ByteReader): Result {
-  const kind = reader.u8()
-  switch (kind) {
-    case RESULT.prepared:
-      return { type: 'prepared', vote: readVote(reader) }
-    case RESULT.transacted:
-      return { type: 'transacted', votes: readVotes(reader) }
-    case RESULT.known:
-      return readStoredTransaction(reader)
-    case RESULT.evaluated:
-      return { type: 'evaluated', replies: reader.bytes() }
-    case RESULT.aborted:
-      return { type: 'aborted', why: readAbortReason(reader) }
-    case RESULT.ended:
-      return { type: 'ended', ...readDecision(reader) }
-    case RESULT.pending:
-      return { type: 'pending' }
-    case RESULT.gone:
-      return { type: 'gone' }
-    default:
-      return readLockResult(reader, kind) ?? readKeyResultFields(reader, kind)
-  }
-}
-
-/** Accepts only single-key results, so that a vote cannot contain further votes. */
-function readKeyResult(reader: ByteReader): KeyResult {
-  return readKeyResultFields(reader, reader.u8())
-}
-
-function readKeyResultFields(reader: ByteReader, kind: number): KeyResult {
-  switch (kind) {
-    case RESULT.written:
-      return { type: 'written', revision: reader.varint() }
-    case RESULT.deleted:
-      return { type: 'deleted', revision: reader.varint() }
-    case RESULT.absent:
-      return { type: 'absent' }
-    case RESULT.counted:
-      return readCounted(reader)
-    case COUNTED_EXPIRING:
-      return { ...readCounted(reader), expiresInMs: reader.varint() }
-    case RESULT.conflict:
-      return { type: 'conflict', revision: reader.varint() }
-    case RESULT['not-a-number']:
-      return { type: 'not-a-number' }
-    case RESULT['out-of-bounds']:
-      return readOutOfBounds(reader)
-    case RESULT.done:
-      return { type: 'done' }
-    case RESULT.refused:
-      return { type: 'refused', reason: reader.text() }
-    case RESULT['not-run']: {
-      const why = NOT_RUN_REASONS[reader.u8()]
-      if (why === undefined) throw new Malformed('unknown reason code in a "not-run" result')
-      return { type: 'not-run', why }
-    }
-    default:
-      throw new Malformed(`unknown result ${kind}`)
-  }
-}
-
-function readCounted(reader: ByteReader): Extract<Result, { type: 'counted' }> {
-  return { type: 'counted', value: reader.signed(), revision: reader.varint() }
-}
+})
 
 export interface Decision {
   readonly committed: boolean
@@ -358,15 +194,82 @@ export interface Decision {
 const STAMPED_COMMIT = 2
 
 /** Layout: 0 if aborted, 1 if committed, or 2 and the stamp, which needs cluster version 4. */
-export function writeDecision(writer: ByteWriter, { committed, stamp }: Decision): void {
-  if (committed && stamp) writer.u8(STAMPED_COMMIT).varint(stamp)
-  else writer.u8(committed ? 1 : 0)
+export const DECISION = layout<Decision>({
+  size: 9,
+  write(writer, { committed, stamp }) {
+    if (committed && stamp) writer.u8(STAMPED_COMMIT).varint(stamp)
+    else writer.u8(committed ? 1 : 0)
+  },
+  read(reader) {
+    const kind = reader.u8()
+    if (kind < STAMPED_COMMIT) return { committed: kind === 1 }
+    const stamp = kind === STAMPED_COMMIT ? reader.varint() : 0
+    if (stamp === 0) throw new Malformed('invalid decision')
+    return { committed: true, stamp }
+  }
+})
+
+const PREPARED: Codec<{ readonly type: 'prepared'; readonly vote: Vote }> = {
+  tags: [11],
+  size: ({ vote }) => VOTE.size(vote),
+  write: (writer, { vote }) => VOTE.write(writer, vote),
+  read: (reader) => ({ type: 'prepared', vote: VOTE.read(reader) })
 }
 
-export function readDecision(reader: ByteReader): Decision {
-  const kind = reader.u8()
-  if (kind < STAMPED_COMMIT) return { committed: kind === 1 }
-  const stamp = kind === STAMPED_COMMIT ? reader.varint() : 0
-  if (stamp === 0) throw new Malformed('invalid decision')
-  return { committed: true, stamp }
+const TRANSACTED: Codec<{ readonly type: 'transacted'; readonly votes: readonly Vote[] }> = {
+  tags: [12],
+  size: ({ votes }) => VOTES.size(votes),
+  write: (writer, { votes }) => VOTES.write(writer, votes),
+  read: (reader) => ({ type: 'transacted', votes: VOTES.read(reader) })
 }
+
+const ABORTED = 13
+
+export type TransactionResult = UnionOf<typeof TRANSACTION_RESULTS>
+const TRANSACTION_RESULTS = {
+  /** This group's checks passed, and its keys stay locked until the decision. */
+  prepared: PREPARED,
+  /** The whole transaction is committed. One vote for each part, in the order of the parts. */
+  transacted: TRANSACTED,
+  /** The transaction changed nothing, and never will under this sequence number. */
+  aborted: variant(ABORTED, { why: ABORT_REASON }),
+  /** Only whether the transaction committed, without its results or abort reason. */
+  ended: variant(14, DECISION),
+  pending: variant(15),
+  /** No outcome is stored, for example because the client has acknowledged it. */
+  gone: variant(16),
+  /** Returned to a retry whose idempotency key belongs to a committed transaction. */
+  known: variant(25, {
+    session: HEX_ID,
+    seq: varint,
+    /** In any order. */
+    votes: VOTES,
+    responseData: bytes(TRANSACTION_BYTES_MAX)
+  })
+}
+
+export const isAbort = (encoded: Uint8Array): boolean => encoded[0] === ABORTED
+
+/** The result of a command. The session stores the result until the client acknowledges it. */
+export type Result = ValueOf<typeof RESULT>
+export const RESULT = union(
+  'type',
+  {
+    ...KEY_RESULTS,
+    ...TRANSACTION_RESULTS,
+    ...LOCK_RESULTS,
+    /** The encoded replies to the Redis commands of an `evaluate` command. */
+    evaluated: variant(40, { replies: bytes() })
+  },
+  unknownResult
+)
+
+export type NotRunResult = Extract<Result, { type: 'not-run' }>
+export type StoredTransactionResult = Extract<Result, { type: 'known' }>
+
+/** What is stored under an idempotency key. */
+export const STORED_RESULT = union(
+  'type',
+  { ...KEY_RESULTS, known: TRANSACTION_RESULTS.known },
+  unknownResult
+)

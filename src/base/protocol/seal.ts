@@ -1,45 +1,48 @@
 import { RESTORED_COUNTER_MAX } from './backup/operation.ts'
 import type { BarrierId } from './barrier.ts'
-import type { ByteReader, ByteWriter } from './bytes.ts'
-import { type ClusterId, readSession, writeSession } from './ids.ts'
+import { HEX_ID } from './ids.ts'
+import { count, type ValueOf, varint } from './layout/layout.ts'
+import { optional, struct } from './layout/struct.ts'
+import { type UnionOf, variant } from './layout/union.ts'
 import { LOG_NUMBER_MAX } from './limits.ts'
-import type { Codecs } from './operation-codec.ts'
-import type { Stamp } from './stamp.ts'
 
 /** The moment of its source at which a standby was promoted. */
-export interface Promotion {
-  readonly source: ClusterId
-  readonly stamp: Stamp
+export type Promotion = ValueOf<typeof PROMOTION>
+const PROMOTION = struct({
+  /** The id of the cluster. */
+  source: HEX_ID,
+  stamp: varint,
   /** The revision counters were raised to this, so it is higher in a later promotion. */
-  readonly counter: number
-}
+  counter: count(RESTORED_COUNTER_MAX)
+})
 
 /** A seal is a write barrier around all keys that has no lease (docs/contributing/internals.md). */
-export interface Seal {
+export type Seal = ValueOf<typeof SEAL>
+const SEAL = struct({
   /** It is odd while the partition is sealed. It never falls, so a late command changes nothing. */
-  readonly epoch: number
+  epoch: count(LOG_NUMBER_MAX),
   /** The last one. */
-  readonly promotion?: Promotion | undefined
-}
+  promotion: optional(PROMOTION)
+})
 
 /**
  * Seals or unseals a partition. The result is `absent` if it has a later epoch. Sealing is answered
  * once no prepared transaction will write a key.
  */
-export interface SealStep extends Seal {
-  readonly type: 'seal'
-}
+export type SealStep = UnionOf<typeof SEAL_CODECS>
+export const SEAL_CODECS = { seal: variant(113, SEAL) }
 
 /** What a partition stores. */
-export interface StoredSeal extends Seal {
+export type StoredSeal = ValueOf<typeof STORED_SEAL>
+export const STORED_SEAL = struct(SEAL, {
   /**
    * The revision at which the epoch began. Writes that were prepared by then have lower ones. It is
    * 0 in a sealed partition only if a recovery has lost its data.
    */
-  readonly since: number
+  since: varint,
   /** The stamp at which the epoch began. */
-  readonly beganAt: Stamp
-}
+  beganAt: varint
+})
 
 export const NEVER_SEALED: StoredSeal = { epoch: 0, since: 0, beganAt: 0 }
 export const STANDBY_SINCE = 5
@@ -53,33 +56,3 @@ export const barrierOfSeal = (epoch: number): BarrierId => epoch.toString(16).pa
 
 /** No random id begins like this. */
 export const isSealBarrier = (id: BarrierId): boolean => id.startsWith('0'.repeat(18))
-
-function writeSeal(writer: ByteWriter, { epoch, promotion }: Seal): void {
-  writer.varint(epoch).u8(promotion === undefined ? 0 : 1)
-  if (promotion === undefined) return
-  writeSession(writer, promotion.source)
-  writer.varint(promotion.stamp).varint(promotion.counter)
-}
-
-function readSeal(reader: ByteReader): Seal {
-  const epoch = reader.count(LOG_NUMBER_MAX)
-  if (!reader.boolean()) return { epoch }
-  const [source, stamp] = [readSession(reader), reader.varint()]
-  return { epoch, promotion: { source, stamp, counter: reader.count(RESTORED_COUNTER_MAX) } }
-}
-
-export function writeStoredSeal(writer: ByteWriter, seal: StoredSeal): void {
-  writeSeal(writer, seal)
-  writer.varint(seal.since).varint(seal.beganAt)
-}
-
-export function readStoredSeal(reader: ByteReader): StoredSeal {
-  return { ...readSeal(reader), since: reader.varint(), beganAt: reader.varint() }
-}
-
-export const SEAL_CODEC: Codecs<SealStep>['seal'] = {
-  tags: [113],
-  size: () => 48,
-  write: writeSeal,
-  read: (reader) => ({ type: 'seal', ...readSeal(reader) })
-}

@@ -1,4 +1,4 @@
-import type { ByteReader, ByteWriter } from './bytes.ts'
+import { converted, pair, u8, varint } from './layout/layout.ts'
 
 export const SITE_ROLES_SINCE = 6
 
@@ -22,12 +22,12 @@ export interface SiteRole {
 export const REPLACED =
   'a switch has replaced this cluster, so its data is out of date; connect to the new source'
 
-/** Layout: the state's index + 1, or 0 for no role, u8 · epoch varint. */
-export function writeSiteRole(writer: ByteWriter, role: SiteRole | undefined): void {
-  writer.u8(role ? SITE_STATES.indexOf(role.state) + 1 : 0).varint(role?.epoch ?? 0)
-}
-
-export function readSiteRole(reader: ByteReader): SiteRole | undefined {
-  const [state, epoch] = [SITE_STATES[reader.u8() - 1], reader.varint()]
-  return state && { state, epoch }
-}
+/** The state is stored as its index + 1, or as 0 for no role. */
+export const SITE_ROLE = converted(
+  pair(u8, varint),
+  ([number, epoch]): SiteRole | undefined => {
+    const state = SITE_STATES[number - 1]
+    return state && { state, epoch }
+  },
+  (role) => [role ? SITE_STATES.indexOf(role.state) + 1 : 0, role?.epoch ?? 0] as const
+)

@@ -1,4 +1,6 @@
-import { ByteReader, ByteWriter, Malformed, utf8 } from './bytes.ts'
+import { utf8 } from './bytes.ts'
+import { rest, text, type ValueOf } from './layout/layout.ts'
+import { struct, versionByte } from './layout/struct.ts'
 
 /*
  * A client's WebSocket carries only binary messages. The first one in each direction is the login,
@@ -16,27 +18,15 @@ export const SOCKET_PATH = '/v1/socket'
 export const SOCKET_TOKEN_BYTES_MAX = 4_096
 /** The most that a node reads from a client that has not logged in. */
 export const SOCKET_LOGIN_BYTES_MAX = 2 * SOCKET_TOKEN_BYTES_MAX
-const LOGIN_VERSION = 1
 const VERDICTS = ['accepted', 'wrong-token', 'no-token'] as const
 
 export type Verdict = (typeof VERDICTS)[number]
 
-export interface SocketLogin {
-  readonly token: string
-  readonly hello: Uint8Array
-}
-
-export function encodeSocketLogin({ token, hello }: SocketLogin): Uint8Array {
-  return new ByteWriter().u8(LOGIN_VERSION).text(token).raw(hello).finish()
-}
-
-/** Throws Malformed. */
-export function decodeSocketLogin(bytes: Uint8Array): SocketLogin {
-  const reader = new ByteReader(bytes)
-  if (reader.u8() !== LOGIN_VERSION) throw new Malformed('unknown login version')
-  const token = reader.text(SOCKET_TOKEN_BYTES_MAX)
-  return { token, hello: bytes.subarray(bytes.length - reader.remaining) }
-}
+export type SocketLogin = ValueOf<typeof SOCKET_LOGIN>
+export const SOCKET_LOGIN = struct(
+  versionByte(1, () => 'unknown login version'),
+  { token: text(SOCKET_TOKEN_BYTES_MAX), hello: rest }
+)
 
 export const encodeVerdict = (verdict: Verdict, reason = ''): Uint8Array =>
   Uint8Array.of(VERDICTS.indexOf(verdict), ...utf8(reason))

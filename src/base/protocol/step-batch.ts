@@ -3,7 +3,9 @@ import { operationTypeOf } from './command.ts'
 import type { GroupId } from './ids.ts'
 import { SYSTEM_GROUP } from './ids.ts'
 import type { Result } from './result.ts'
-import { readResult } from './result.ts'
+import { RESULT } from './result.ts'
+
+// These codecs are written by hand for speed; see bench/micro/layouts.ts.
 
 export const STEPS_MAX = 256
 
@@ -57,7 +59,7 @@ export function decodeStepReplies(
     const applied = reader.varint()
     return applied === 0
       ? undefined
-      : { applied, result: readResult(new ByteReader(reader.bytes())) }
+      : { applied, result: RESULT.read(new ByteReader(reader.bytes())) }
   })
   reader.end()
   return replies

@@ -12,28 +12,24 @@ import {
   TRANSACTION_OPERATIONS_MAX,
   VALUE_BYTES_MAX
 } from './limits.ts'
-import { type LockName, readLockEntryId, writeLockEntryId } from './lock.ts'
+import { LOCK_ENTRY_ID, type LockName } from './lock.ts'
 import type { Codecs } from './operation-codec.ts'
 import { hashedPart } from './partitioning.ts'
-import { type Priority, readPriority, writePriority } from './pessimistic-lock.ts'
+import { type Priority, TRANSACTION_PRIORITY } from './pessimistic-lock.ts'
 import {
+  RANGE_CHECK,
   RANGE_CHECKS_MAX,
   type RangeCheck,
   rangeCheckSize,
-  readRangeCheck,
-  SCANNED_KEYS_MAX,
-  writeRangeCheck
+  SCANNED_KEYS_MAX
 } from './range-check.ts'
 import {
+  ABORT_REASON,
   type AbortReason,
+  DECISION,
   type Decision,
-  readAbortReason,
-  readDecision,
-  readVote,
-  type Vote,
-  writeAbortReason,
-  writeDecision,
-  writeVote
+  VOTE,
+  type Vote
 } from './result.ts'
 
 /** Identifies one attempt of a transaction. A retry after an abort has a new `seq`. */
@@ -269,24 +265,27 @@ export const COMMIT_STEP_CODECS: Codecs<CommitStep> = {
   decline: {
     tags: [24],
     size: () => 8,
-    write: (writer, { why }) => writeAbortReason(writer, why),
-    read: (reader) => ({ type: 'decline', why: readAbortReason(reader) })
+    write: (writer, { why }) => ABORT_REASON.write(writer, why),
+    read: (reader) => ({ type: 'decline', why: ABORT_REASON.read(reader) })
   },
   abort: {
     tags: [13],
     size: () => 8,
-    write: (writer, { why, knownApplied }) => writeAbortReason(writer, why).varint(knownApplied),
+    write: (writer, { why, knownApplied }) => {
+      ABORT_REASON.write(writer, why)
+      writer.varint(knownApplied)
+    },
     read: (reader) => ({
       type: 'abort',
-      why: readAbortReason(reader),
+      why: ABORT_REASON.read(reader),
       knownApplied: reader.varint()
     })
   },
   resolve: {
     tags: [14],
     size: () => 8,
-    write: writeDecision,
-    read: (reader) => ({ type: 'resolve', ...readDecision(reader) })
+    write: DECISION.write,
+    read: (reader) => ({ type: 'resolve', ...DECISION.read(reader) })
   },
   forget: {
     tags: [15],
@@ -366,12 +365,12 @@ function votesSize(votes: readonly Vote[]): number {
 
 function writeVotes(writer: ByteWriter, votes: readonly Vote[]): ByteWriter {
   writer.varint(votes.length)
-  for (const vote of votes) writeVote(writer, vote)
+  for (const vote of votes) VOTE.write(writer, vote)
   return writer
 }
 
 function readVotes(reader: ByteReader): readonly Vote[] {
-  return reader.list(TRANSACTION_GROUPS_MAX - 1, () => readVote(reader))
+  return reader.list(TRANSACTION_GROUPS_MAX - 1, () => VOTE.read(reader))
 }
 
 function workSize({ checks, writes }: Work): number {
@@ -387,7 +386,7 @@ function workSize({ checks, writes }: Work): number {
 /** Layout: count, checks · count, writes. */
 function writeWork(writer: ByteWriter, { checks, writes, priority, expiryTime }: Work): void {
   writer.varint(checks.length + Number(priority !== undefined) + Number(expiryTime !== undefined))
-  if (priority !== undefined) writePriority(writer.u8(PRIORITY), priority)
+  if (priority !== undefined) TRANSACTION_PRIORITY.write(writer.u8(PRIORITY), priority)
   if (expiryTime !== undefined) writer.u8(EXPIRY_TIME).varint(expiryTime)
   for (const check of checks) writeCheck(writer, check)
   writer.varint(writes.length)
@@ -398,7 +397,7 @@ function writeWork(writer: ByteWriter, { checks, writes, priority, expiryTime }:
 export function writeCheck(writer: ByteWriter, check: WorkCheck): void {
   switch (check.type) {
     case 'range':
-      writeRangeCheck(writer.u8(CHECK.range), check)
+      RANGE_CHECK.write(writer.u8(CHECK.range), check)
       return
     case 'revision':
       writer.u8(CHECK.revision).bytes(check.key).varint(check.revision)
@@ -411,7 +410,7 @@ export function writeCheck(writer: ByteWriter, check: WorkCheck): void {
       return
     case 'lock':
       writer.u8(check.leasedKey === undefined ? CHECK.lock : CHECK.lease)
-      writeLockEntryId(writer, { ...check, number: check.token })
+      LOCK_ENTRY_ID.write(writer, { ...check, number: check.token })
       if (check.leasedKey !== undefined) writer.bytes(check.leasedKey)
       return
     default:
@@ -432,7 +431,7 @@ function readWork(reader: ByteReader, mayBeEmpty = false): Work {
   let expiryTime: number | undefined
   for (let i = 0, count = reader.count(max); i < count; i++) {
     const kind = reader.u8()
-    if (kind === PRIORITY && i === 0) priority = readPriority(reader)
+    if (kind === PRIORITY && i === 0) priority = TRANSACTION_PRIORITY.read(reader)
     else if (kind === EXPIRY_TIME && i === 1 && priority) expiryTime = reader.varint()
     else checks.push(readCheck(reader, kind))
   }
@@ -449,7 +448,7 @@ function readWork(reader: ByteReader, mayBeEmpty = false): Work {
 }
 
 function readCheck(reader: ByteReader, kind: number): WorkCheck {
-  if (kind === CHECK.range) return readRangeCheck(reader)
+  if (kind === CHECK.range) return RANGE_CHECK.read(reader)
   if (kind === CHECK.lock) return readLockCheck(reader)
   if (kind === CHECK.lease) return readLeaseCheck(reader)
   const key = readKey(reader)
@@ -467,7 +466,7 @@ function readCheck(reader: ByteReader, kind: number): WorkCheck {
 }
 
 function readLockCheck(reader: ByteReader): LockCheck {
-  const { number, ...lock } = readLockEntryId(reader)
+  const { number, ...lock } = LOCK_ENTRY_ID.read(reader)
   return { type: 'lock', ...lock, token: number }
 }
 

@@ -1,7 +1,7 @@
 import type { Cancel, Timers } from '../platform/clock.ts'
 import { concatBytes, utf8Text } from '../protocol/bytes.ts'
 import { readHello } from '../protocol/handshake.ts'
-import { decodeVerdict, encodeSocketLogin, SOCKET_PATH } from '../protocol/socket-login.ts'
+import { decodeVerdict, SOCKET_LOGIN, SOCKET_PATH } from '../protocol/socket-login.ts'
 import type { DialFailure, Link, PeerId, Transport, TransportHandlers } from './transport.ts'
 
 /** While this much is unsent, `send` returns false. */
@@ -64,7 +64,7 @@ export class WebSocketTransport
       failure = 'unreachable'
       if (!this.#isCurrent(connection)) return
       socket.send(
-        encodeSocketLogin({
+        SOCKET_LOGIN.encode({
           token: token?.(address) ?? '',
           hello: this.#handlers?.hello() ?? NO_BYTES
         })

@@ -5,21 +5,21 @@ import { decodeBackupQuery } from '../../base/protocol/backup/query.ts'
 import { ByteReader, equalBytes, utf8 } from '../../base/protocol/bytes.ts'
 import { type ClusterChange, isOperatorChange } from '../../base/protocol/cluster-operation.ts'
 import { decodeCommand, type Operation } from '../../base/protocol/command.ts'
-import { decodeKeys } from '../../base/protocol/get-many.ts'
+import { KEYS } from '../../base/protocol/get-many.ts'
 import type { DataOperation } from '../../base/protocol/key-operation.ts'
 import { isDataOperation } from '../../base/protocol/key-operation.ts'
-import { type LockName, readLockName } from '../../base/protocol/lock.ts'
+import { LOCK_NAME, type LockName } from '../../base/protocol/lock.ts'
 import { decodeMergedScan } from '../../base/protocol/merged-scan.ts'
 import { isForClients } from '../../base/protocol/operations.ts'
 import {
-  decodePessimisticLockRequest,
+  PESSIMISTIC_LOCK_REQUEST,
   type PessimisticLockRequest
 } from '../../base/protocol/pessimistic-lock.ts'
-import { decodeJobRequest, type JobRequest } from '../../base/protocol/queue.ts'
+import { JOB_REQUEST, type JobRequest } from '../../base/protocol/queue.ts'
 import type { Request } from '../../base/protocol/request.ts'
 import { REQUESTS, type RequestKind, type RequestKindWith } from '../../base/protocol/request.ts'
-import { decodeScan, type KeySpan, spanOfPrefix } from '../../base/protocol/scan.ts'
-import { decodePageRequests } from '../../base/protocol/scan-batch.ts'
+import { type KeySpan, SCAN_REQUEST, spanOfPrefix } from '../../base/protocol/scan.ts'
+import { PAGE_REQUESTS } from '../../base/protocol/scan-batch.ts'
 import { isSealBarrier } from '../../base/protocol/seal.ts'
 import type { WorkCheck } from '../../base/protocol/transaction.ts'
 import { decodeWatchQuery } from '../../base/protocol/watch.ts'
@@ -51,7 +51,7 @@ export function actionOfRequest({ kind, body }: Pick<Request, 'kind' | 'body'>):
     case 'get':
       return getAction(body)
     case 'get-many':
-      return getManyAction(decodeKeys(body))
+      return getManyAction(KEYS.decode(body))
     case 'mutate': {
       const { operation, barrier } = decodeCommand(body)
       const action = actionOfCommand(operation)
@@ -59,7 +59,7 @@ export function actionOfRequest({ kind, body }: Pick<Request, 'kind' | 'body'>):
       return passesSeal ? { ...action, needs: [...ADMIN, ...action.needs] } : action
     }
     case 'scan':
-      return scanAction(decodeScan(body))
+      return scanAction(SCAN_REQUEST.decode(body))
     case 'scans':
       return batchAction(body)
     case 'merged-scan': {
@@ -73,13 +73,13 @@ export function actionOfRequest({ kind, body }: Pick<Request, 'kind' | 'body'>):
     case 'evaluate':
       return redisAction('read', body)
     case 'lock-set':
-      return pessimisticLockAction(decodePessimisticLockRequest(body))
+      return pessimisticLockAction(PESSIMISTIC_LOCK_REQUEST.decode(body))
     case 'await-jobs':
-      return jobsAction(decodeJobRequest(body))
+      return jobsAction(JOB_REQUEST.decode(body))
     case 'lock':
-      return lockAction('lock-view', 'read', [readLockName(new ByteReader(body))])
+      return lockAction('lock-view', 'read', [LOCK_NAME.read(new ByteReader(body))])
     case 'await-grant':
-      return lockAction(kind, 'other', [readLockName(new ByteReader(body))])
+      return lockAction(kind, 'other', [LOCK_NAME.read(new ByteReader(body))])
     default:
       return KEYLESS_ACTIONS[kind]
   }
@@ -257,10 +257,10 @@ function scanAction(span: KeySpan, pages = 1): Action {
 }
 
 function batchAction(batch: Uint8Array): Action {
-  const bodies = decodePageRequests(batch).map(({ body }) => body)
+  const bodies = PAGE_REQUESTS.decode(batch).map(({ body }) => body)
   const needs = bodies
     .filter((body, i) => i === 0 || !equalBytes(body, bodies[i - 1] as Uint8Array))
-    .map((body): Need => ({ permission: 'read', span: decodeScan(body) }))
+    .map((body): Need => ({ permission: 'read', span: SCAN_REQUEST.decode(body) }))
   return { call: 'scan', category: 'read', needs, scannedPartitions: bodies.length }
 }
 

@@ -8,8 +8,8 @@ import {
 import type { Code, RoutingCode } from '../../base/protocol/errors.ts'
 import type { NodeId } from '../../base/protocol/ids.ts'
 import type { Reply } from '../../base/protocol/request.ts'
-import { type Result, writeResult } from '../../base/protocol/result.ts'
-import { decodeScan, type ScanRequest } from '../../base/protocol/scan.ts'
+import { RESULT, type Result } from '../../base/protocol/result.ts'
+import { SCAN_REQUEST, type ScanRequest } from '../../base/protocol/scan.ts'
 import { TICK_MS } from '../../base/protocol/timing.ts'
 import {
   needsTwoPhases,
@@ -140,12 +140,12 @@ export function commandReply(applied: number, final: FinalResult): ReplyContent 
 
 export function resultReply(applied: number, result: Result): ReplyContent {
   const writer = new ByteWriter(32)
-  writeResult(writer, result)
+  RESULT.write(writer, result)
   return ok(applied, writer.finish())
 }
 
 export function readScan(bytes: Uint8Array, responder: Responder): ScanRequest | undefined {
-  return decodeOrReject(bytes, decodeScan, responder)
+  return decodeOrReject(bytes, SCAN_REQUEST.decode, responder)
 }
 
 /** Returns undefined if the request is malformed. */

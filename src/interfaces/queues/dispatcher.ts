@@ -1,7 +1,7 @@
 import { concatBytes, startsWith, utf8 } from '../../base/protocol/bytes.ts'
 import type { Failure } from '../../base/protocol/errors.ts'
 import type { KeyChange } from '../../base/protocol/key-record.ts'
-import { encodeJobIds, JOB_KEYS, JOB_POLL_MS } from '../../base/protocol/queue.ts'
+import { JOB_IDS, JOB_KEYS, JOB_POLL_MS } from '../../base/protocol/queue.ts'
 import { type ScanRequest, spanOfPrefix } from '../../base/protocol/scan.ts'
 import type { OnOutcome } from '../../client/routing/calls/types.ts'
 import { ok, type Responder, rejected } from '../../core/replication/replies.ts'
@@ -127,7 +127,7 @@ export class Dispatcher {
 
   #answer(poll: Poll, ids: readonly string[]): void {
     this.#polls.delete(poll)
-    poll.responder.respond(ok(this.#deps.state.applied.index, encodeJobIds(ids.map(bytesOf))))
+    poll.responder.respond(ok(this.#deps.state.applied.index, JOB_IDS.encode(ids.map(bytesOf))))
   }
 
   #reject(poll: Poll, { message }: Failure): void {

@@ -1,7 +1,7 @@
 import { Holdings } from '../../base/protocol/access/holdings.ts'
 import { partitionOfGroup } from '../../base/protocol/ids.ts'
 import type { KeyChange } from '../../base/protocol/key-record.ts'
-import { decodeJobRequest } from '../../base/protocol/queue.ts'
+import { JOB_REQUEST } from '../../base/protocol/queue.ts'
 import type { Replica } from '../../core/replication/replica.ts'
 import { decodeOrReject, ok, rejected } from '../../core/replication/replies.ts'
 import type { NodeServer } from '../../core/server/node.ts'
@@ -54,7 +54,7 @@ export class QueueFeature implements Feature {
       return true
     }
     if (active.request.kind !== 'await-jobs' || replica === undefined) return false
-    const request = decodeOrReject(active.request.body, decodeJobRequest, active)
+    const request = decodeOrReject(active.request.body, JOB_REQUEST.decode, active)
     if (request === undefined) return true
     if (!replica.mayServe || this.#node.stopping) {
       active.respond(replica.notLeader())

@@ -4,7 +4,7 @@ import { afterAll, beforeAll, expect, test } from 'vitest'
 import { WebSocket } from 'ws'
 import { silentLogger } from '../../../src/base/platform/logger.ts'
 import { CLIENT_HELLO, encodeHello } from '../../../src/base/protocol/handshake.ts'
-import { encodeSocketLogin, SOCKET_PATH } from '../../../src/base/protocol/socket-login.ts'
+import { SOCKET_LOGIN, SOCKET_PATH } from '../../../src/base/protocol/socket-login.ts'
 import { changePolicy, fetchFullMap } from '../../../src/client/auth/administration.ts'
 import { formatToken } from '../../../src/client/auth/token.ts'
 import { createBackend } from '../../../src/interfaces/backend/node-backend.ts'
@@ -44,7 +44,7 @@ async function fill(user: string): Promise<{ sockets: WebSocket[]; refusal: stri
   while (sockets.length < 100) {
     const socket = new WebSocket(`ws://${http.url.host}${SOCKET_PATH}`)
     socket.on('open', () =>
-      socket.send(encodeSocketLogin({ token, hello: encodeHello(CLIENT_HELLO) }))
+      socket.send(SOCKET_LOGIN.encode({ token, hello: encodeHello(CLIENT_HELLO) }))
     )
     const refusal = await new Promise<string | undefined>((resolve) => {
       socket.on('message', () => resolve(undefined)).on('close', () => resolve('closed'))

@@ -11,7 +11,7 @@ import { CLIENT_HELLO, encodeHello } from '../../../src/base/protocol/handshake.
 import { decodeReply, encodeRequest } from '../../../src/base/protocol/request.ts'
 import {
   decodeVerdict,
-  encodeSocketLogin,
+  SOCKET_LOGIN,
   SOCKET_PATH
 } from '../../../src/base/protocol/socket-login.ts'
 import { changePolicy, policyCall } from '../../../src/client/auth/administration.ts'
@@ -65,7 +65,7 @@ async function dial(node: RunningNode, options: ClientOptions = {}): Promise<Web
 }
 
 async function logIn(socket: WebSocket, token = ''): Promise<unknown> {
-  socket.send(encodeSocketLogin({ token, hello: encodeHello(CLIENT_HELLO) }))
+  socket.send(SOCKET_LOGIN.encode({ token, hello: encodeHello(CLIENT_HELLO) }))
   return decodeVerdict((await once(socket, 'message'))[0]).verdict
 }
 

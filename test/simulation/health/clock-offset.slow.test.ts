@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { seededRandom } from '../../../src/base/platform/random.ts'
 import { decodeClusterView, encodeClusterView } from '../../../src/base/protocol/cluster-view.ts'
 import { downgradeBody } from '../../../src/base/protocol/formats.ts'
-import { decodeHistoryRange, encodeHistoryRange } from '../../../src/base/protocol/history-range.ts'
+import { HISTORY_RANGE } from '../../../src/base/protocol/history-range.ts'
 import { statusResult, summarizeView } from '../../../src/cli/cluster/status.ts'
 import {
   areStampsAhead,
@@ -89,9 +89,9 @@ test('a released client gets a map that it can read, and a range in which it ref
   const refusesDates = (): boolean => {
     const outcome = resolve(cluster, serverOf(cluster, 1).calendar.now() - 100)
     if (!outcome.ok) throw new Error(outcome.failure.message)
-    const body = downgradeBody(4, 'history-range', encodeHistoryRange(outcome.range))
+    const body = downgradeBody(4, 'history-range', HISTORY_RANGE.encode(outcome.range))
     expect(body[0]).toBe(1)
-    return areStampsAhead(decodeHistoryRange(body))
+    return areStampsAhead(HISTORY_RANGE.decode(body))
   }
   expect(refusesDates()).toBe(false)
   nodeOf(cluster, 1).setClock(HOUR_MS)

@@ -2,11 +2,10 @@ import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import { encodeCommand, type Operation } from '../../../src/base/protocol/command.ts'
 import type { GroupId } from '../../../src/base/protocol/ids.ts'
-import { type Result, readResult } from '../../../src/base/protocol/result.ts'
+import { RESULT, type Result } from '../../../src/base/protocol/result.ts'
 import { spanOfPrefix } from '../../../src/base/protocol/scan.ts'
 import { Watcher } from '../../../src/client/operations/watches/watcher.ts'
 import type { Replica } from '../../../src/core/replication/replica.ts'
-import { readWhole } from '../../../src/core/replication/replies.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { awaitResult } from '../../support/simulation/cluster.ts'
@@ -35,7 +34,7 @@ function send(fixture: LogsFixture, group: GroupId, seq: number, operation: Oper
   const command = { session: 'a'.repeat(32), seq, ackedUpTo: 0, knownApplied: 1, operation }
   replicaOf(fixture, group).mutate(encodeCommand(command), {
     respond: ({ body }) => {
-      reply.result = readWhole(body, readResult)
+      reply.result = RESULT.decode(body)
     },
     isExpired: () => false
   })

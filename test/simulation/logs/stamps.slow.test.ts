@@ -2,12 +2,11 @@ import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { encodeCommand, type Operation } from '../../../src/base/protocol/command.ts'
 import type { GroupId } from '../../../src/base/protocol/ids.ts'
-import { type Result, readResult } from '../../../src/base/protocol/result.ts'
+import { RESULT, type Result } from '../../../src/base/protocol/result.ts'
 import { STAMP_LEAD_MS_MAX, type Stamp, stampAt } from '../../../src/base/protocol/stamp.ts'
 import type { CallOperation } from '../../../src/client/routing/calls/types.ts'
 import type { RequestRouter } from '../../../src/client/routing/request-router.ts'
 import type { Replica } from '../../../src/core/replication/replica.ts'
-import { readWhole } from '../../../src/core/replication/replies.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
 import { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
@@ -36,7 +35,7 @@ const prepareIn = (group: GroupId, anchor: GroupId): Operation => {
 function propose(replica: Replica, operation: Operation, done: (result: Result) => void): void {
   const command = { session: 'a'.repeat(32), seq: 1, ackedUpTo: 0, knownApplied: 1, operation }
   replica.propose(encodeCommand(command), {
-    respond: ({ body }) => done(readWhole(body, readResult)),
+    respond: ({ body }) => done(RESULT.decode(body)),
     isExpired: () => false
   })
 }

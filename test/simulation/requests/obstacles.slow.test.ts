@@ -3,7 +3,7 @@ import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { encodeCommand, type Operation } from '../../../src/base/protocol/command.ts'
 import { idempotencyLockName } from '../../../src/base/protocol/idempotency.ts'
 import type { Consistency } from '../../../src/base/protocol/request.ts'
-import { type Result, readResult } from '../../../src/base/protocol/result.ts'
+import { RESULT, type Result } from '../../../src/base/protocol/result.ts'
 import { keyAfter } from '../../../src/base/protocol/scan.ts'
 import { ScanStream } from '../../../src/client/operations/scans/scan.ts'
 import { groupOf } from '../../../src/client/routing/calls/transaction-plan.ts'
@@ -11,7 +11,6 @@ import type { CallOperation } from '../../../src/client/routing/calls/types.ts'
 import type { Obstacle } from '../../../src/core/replication/partition/obstacles.ts'
 import type { ReadObstacle } from '../../../src/core/replication/partition/read-view.ts'
 import type { Replica } from '../../../src/core/replication/replica.ts'
-import { readWhole } from '../../../src/core/replication/replies.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
 import { dataKey } from '../../../src/core/state/rows/row-keys.ts'
 import { reportTransactions } from '../../../src/interfaces/inspection/node/transactions.ts'
@@ -94,7 +93,7 @@ class Fixture {
     const id = { session: 'a'.repeat(32), seq: ++this.#seq, ackedUpTo: 0, knownApplied: 1 }
     this.server.nodeReplicas.get(group)?.mutate(encodeCommand({ ...id, operation }), {
       respond: ({ code, body }) => {
-        result = code === 'unavailable' ? { type: 'refused' } : readWhole(body, readResult)
+        result = code === 'unavailable' ? { type: 'refused' } : RESULT.decode(body)
       },
       isExpired: () => false
     })

@@ -132,7 +132,7 @@ export class ModelLocks {
     return { type: 'waiting', ticket, ahead, holder: this.#holder(operation) }
   }
 
-  #renew(renewal: LockEntryId & { readonly ttlMs?: number }): RenewalStatus {
+  #renew(renewal: LockEntryId & { readonly ttlMs?: number | undefined }): RenewalStatus {
     const entry = this.#find(renewal, renewal.number)
     if (entry === undefined) return { type: 'lost' }
     entry.ttlMs = renewal.ttlMs ?? entry.ttlMs

@@ -1,7 +1,7 @@
 import type { Cancel } from '../../../src/base/platform/clock.ts'
 import {
-  decodePessimisticLockStatus,
-  encodePessimisticLockRequest,
+  PESSIMISTIC_LOCK_REQUEST,
+  PESSIMISTIC_LOCK_STATUS,
   type PessimisticLockRequest,
   type PessimisticLockStatus
 } from '../../../src/base/protocol/pessimistic-lock.ts'
@@ -49,9 +49,9 @@ export class ModelPessimisticLocks {
     request: PessimisticLockRequest,
     done: (status: PessimisticLockStatus | undefined) => void
   ): void {
-    this.#sets.handle(encodePessimisticLockRequest(request), {
+    this.#sets.handle(PESSIMISTIC_LOCK_REQUEST.encode(request), {
       respond: ({ body }) =>
-        done(body.length === 0 ? undefined : decodePessimisticLockStatus(body)),
+        done(body.length === 0 ? undefined : PESSIMISTIC_LOCK_STATUS.decode(body)),
       isExpired: () => false
     })
     this.#tickWhileHeld()

@@ -17,7 +17,7 @@ import {
   type Reply,
   type Request
 } from '../../../src/base/protocol/request.ts'
-import { type Result, writeResult } from '../../../src/base/protocol/result.ts'
+import { RESULT, type Result } from '../../../src/base/protocol/result.ts'
 import type { Transport, TransportHandlers } from '../../../src/base/transport/transport.ts'
 import { RequestRouter } from '../../../src/client/routing/request-router.ts'
 import { type Process, Simulator } from '../../../src/testing/simulation/simulator.ts'
@@ -158,7 +158,7 @@ export class OneNode implements Transport {
       return { ...reply, body: encodeRead(this.records.get(hex(request.body)), this.now) }
     }
     const writer = new ByteWriter()
-    writeResult(writer, this.#apply(decodeCommand(request.body).operation))
+    RESULT.write(writer, this.#apply(decodeCommand(request.body).operation))
     return { ...reply, body: writer.finish() }
   }
 

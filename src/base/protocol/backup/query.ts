@@ -3,7 +3,7 @@ import { ByteReader, ByteWriter, Malformed } from '../bytes.ts'
 import { type ClusterId, readSession, writeSession } from '../ids.ts'
 import { readKey } from '../key-operation.ts'
 import { SCAN_BYTES_MAX, SCAN_ENTRIES_MAX } from '../limits.ts'
-import { readStoredSeal, type StoredSeal, writeStoredSeal } from '../seal.ts'
+import { STORED_SEAL, type StoredSeal } from '../seal.ts'
 import type { Stamp } from '../stamp.ts'
 import { type BackupRef, readBackupRef, writeBackupRef } from './operation.ts'
 import { type Content, readContent, writeContent } from './records.ts'
@@ -184,7 +184,7 @@ export function encodeBackupReply(reply: BackupReply, capacity?: number): Uint8A
     writer.varint(reply.position).varint(reply.settledUpTo).varint(reply.time).varint(reply.keys)
     for (const transaction of reply.committed) writer.text(transaction)
   } else if (reply.type === 'seal') {
-    writeStoredSeal(writer.varint(reply.counter), reply)
+    STORED_SEAL.write(writer.varint(reply.counter), reply)
   } else if (reply.type === 'rewinding') {
     writer.varint(reply.blocks)
   } else if (reply.type === 'rows') {
@@ -199,7 +199,7 @@ export function encodeBackupReply(reply: BackupReply, capacity?: number): Uint8A
 export function decodeBackupReply(bytes: Uint8Array): BackupReply {
   return decodeTyped(bytes, REPLIES, (type, reader): BackupReply => {
     if (type === 'closed') return { type }
-    if (type === 'seal') return { type, counter: reader.varint(), ...readStoredSeal(reader) }
+    if (type === 'seal') return { type, counter: reader.varint(), ...STORED_SEAL.read(reader) }
     if (type === 'rewinding') return { type, blocks: reader.varint() }
     if (type === 'sources') return { type, clusters: readToEnd(reader, readSession) }
     if (type === 'rows') {

@@ -170,6 +170,12 @@ export const converted = <Stored, T>(
     read: (reader) => fromStored(stored.read(reader))
   })
 
+/** Ignores any bytes after the value, so that a later version can append fields. */
+export const extensible = <T>(inner: Layout<T>): Layout<T> => ({
+  ...inner,
+  decode: (input) => inner.read(new ByteReader(input))
+})
+
 /** The byte 0 for undefined, or else 1 and the value. */
 export const maybe = <T>(inner: Layout<T>): Layout<T | undefined> =>
   layout({

@@ -101,6 +101,10 @@ export const orElse = <T, Fallback>(
   fallback: Fallback
 ): Conditional<T | Fallback, true> => ({ ...field, hasFallback: true, fallback })
 
+/** The object has the field even if it is undefined, but its type lets writers omit it. */
+export const orUndefined = <T>(field: Conditional<T>) =>
+  orElse(field, undefined) as Conditional<T, boolean> as Conditional<T>
+
 /** A boolean in the last `flagsByte`. */
 export const bit = (number: number): Conditional<boolean, true> =>
   orElse(ifBit(number, mark), false)
@@ -194,7 +198,11 @@ export class Steps {
     let size = this.#fixedSize
     for (const step of this.#unsized) {
       const value = step.kind === 'embedded' ? values : values[step.name]
-      if (step.kind === 'always' || isPresent(step, value)) size += step.layout.size(value)
+      if (
+        step.kind === 'always' ||
+        (step.kind === 'test' ? step.test(values) : isPresent(step, value))
+      )
+        size += step.layout.size(value)
     }
     return size
   }

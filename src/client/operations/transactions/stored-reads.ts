@@ -8,7 +8,7 @@ import {
 } from '../../../base/protocol/limits.ts'
 import { type RefusedIncrement, refusedIncrement } from '../../../base/protocol/out-of-bounds.ts'
 import type { ReadRecord } from '../../../base/protocol/read.ts'
-import { readOutOfBounds, writeOutOfBounds } from '../../../base/protocol/result.ts'
+import { OUT_OF_BOUNDS } from '../../../base/protocol/result.ts'
 import type { ObservedGroup } from '../../routing/calls/types.ts'
 import { groupsOf } from './consistent-get.ts'
 import {
@@ -21,7 +21,7 @@ import {
 
 const REJECTION_CODES = ['not_a_number', 'not_found'] as const
 /** Follows the numbers of REJECTION_CODES. */
-const OUT_OF_BOUNDS = 3
+const REFUSED_INCREMENT = 3
 const VERSION = 1
 const PRESENT = 1
 const EXPIRING = 2
@@ -71,15 +71,15 @@ export function encodeStoredReads(
 
 function writeRejection(writer: ByteWriter, rejection: Rejection | undefined): void {
   if (typeof rejection === 'object') {
-    DATA_CODEC.write(writer.u8(OUT_OF_BOUNDS), rejection.increment)
-    writeOutOfBounds(writer, rejection)
+    DATA_CODEC.write(writer.u8(REFUSED_INCREMENT), rejection.increment)
+    OUT_OF_BOUNDS.write(writer, rejection)
   } else writer.u8(rejection === undefined ? 0 : 1 + REJECTION_CODES.indexOf(rejection))
 }
 
 function readRejection(reader: ByteReader): Rejection | undefined {
   const code = reader.u8()
-  if (code === OUT_OF_BOUNDS)
-    return refusedIncrement(DATA_CODEC.read(reader), readOutOfBounds(reader))
+  if (code === REFUSED_INCREMENT)
+    return refusedIncrement(DATA_CODEC.read(reader), OUT_OF_BOUNDS.read(reader))
   const rejection = code === 0 ? undefined : REJECTION_CODES[code - 1]
   if (code !== 0 && rejection === undefined) throw new Malformed(`unknown rejection code ${code}`)
   return rejection

@@ -1,22 +1,21 @@
 import type { Random } from '../../../base/platform/random.ts'
 import { decodeSources, encodeSourcesQuery } from '../../../base/protocol/backup/query.ts'
-import { encodeKeys } from '../../../base/protocol/get-many.ts'
-import { decodeHistoryRange } from '../../../base/protocol/history-range.ts'
+import { KEYS } from '../../../base/protocol/get-many.ts'
+import { HISTORY_RANGE } from '../../../base/protocol/history-range.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
-import { decodeLockView, writeLockEntryId, writeLockName } from '../../../base/protocol/lock.ts'
+import { LOCK_ENTRY_ID, LOCK_NAME, LOCK_VIEW } from '../../../base/protocol/lock.ts'
 import { encodeMergedScan } from '../../../base/protocol/merged-scan.ts'
 import {
-  decodePessimisticLockStatus,
-  encodePessimisticLockRequest
+  PESSIMISTIC_LOCK_REQUEST,
+  PESSIMISTIC_LOCK_STATUS
 } from '../../../base/protocol/pessimistic-lock.ts'
-import { decodeJobIds, encodeJobRequest } from '../../../base/protocol/queue.ts'
-import { encodeScan } from '../../../base/protocol/scan.ts'
-import { decodePosition, decodeWatchResponse } from '../../../base/protocol/watch.ts'
+import { JOB_IDS, JOB_REQUEST } from '../../../base/protocol/queue.ts'
+import { SCAN_REQUEST } from '../../../base/protocol/scan.ts'
+import { decodeWatchResponse, POSITION } from '../../../base/protocol/watch.ts'
 import { type Call, type CallRule, consistencyOf, NO_NODES } from './call.ts'
 import {
   COMMAND,
   decoded,
-  encoded,
   HEDGE_MS,
   NEVER,
   ownBody,
@@ -48,7 +47,7 @@ export const CALLS: { readonly [Kind in CallKind]: CallRule<Kind> } = {
   'get-many': {
     ...read('get-many'),
     target: ({ keys }) => keys[0] ?? SYSTEM_GROUP,
-    encode: ({ keys }) => encodeKeys(keys),
+    encode: ({ keys }) => KEYS.encode(keys),
     decode: readGetMany
   },
   // Scans use the longer delay even on followers. Under load, a page often takes longer than a get
@@ -57,7 +56,7 @@ export const CALLS: { readonly [Kind in CallKind]: CallRule<Kind> } = {
     ...read('scan'),
     load: 'scan',
     target: ownGroup,
-    encode: ({ scan }) => encodeScan(scan),
+    encode: ({ scan }) => SCAN_REQUEST.encode(scan),
     decode: readScan
   },
   'merged-scan': {
@@ -73,28 +72,28 @@ export const CALLS: { readonly [Kind in CallKind]: CallRule<Kind> } = {
   'lock-view': {
     ...read('lock'),
     target: ownKey,
-    encode: (lock) => encoded(writeLockName, lock, lock.key.length + 8),
-    decode: decoded('lock-view', (body) => ({ view: decodeLockView(body) }))
+    encode: LOCK_NAME.encode,
+    decode: decoded('lock-view', (body) => ({ view: LOCK_VIEW.decode(body) }))
   },
   'await-grant': {
     ...read('await-grant', NEVER),
     target: ownKey,
-    encode: (entry) => encoded(writeLockEntryId, entry, entry.key.length + 16),
+    encode: LOCK_ENTRY_ID.encode,
     decode: decoded('await-grant', (body) => ({ result: readWaitEnd(body) }))
   },
   'await-jobs': {
     ...read('await-jobs', NEVER),
     target: ({ prefix }) => prefix,
-    encode: encodeJobRequest,
-    decode: decoded('await-jobs', (body) => ({ ids: decodeJobIds(body) }))
+    encode: JOB_REQUEST.encode,
+    decode: decoded('await-jobs', (body) => ({ ids: JOB_IDS.decode(body) }))
   },
   'await-map': { ...read('map'), decode: raw('await-map') },
   'lock-set': {
     ...read('lock-set'),
     target: ownGroup,
-    encode: ({ request }) => encodePessimisticLockRequest(request),
+    encode: ({ request }) => PESSIMISTIC_LOCK_REQUEST.encode(request),
     decode: decoded('lock-set', (body) => ({
-      status: body.length === 0 ? undefined : decodePessimisticLockStatus(body)
+      status: body.length === 0 ? undefined : PESSIMISTIC_LOCK_STATUS.decode(body)
     }))
   },
   watch: {
@@ -106,12 +105,12 @@ export const CALLS: { readonly [Kind in CallKind]: CallRule<Kind> } = {
   position: {
     ...read('position'),
     target: ownGroup,
-    decode: decoded('position', (body) => ({ position: decodePosition(body) }))
+    decode: decoded('position', (body) => ({ position: POSITION.decode(body) }))
   },
   'history-range': {
     ...read('history-range'),
     target: ownGroup,
-    decode: decoded('history-range', (body) => ({ range: decodeHistoryRange(body) }))
+    decode: decoded('history-range', (body) => ({ range: HISTORY_RANGE.decode(body) }))
   },
   'restore-sources': {
     ...read('backup'),

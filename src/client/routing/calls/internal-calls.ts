@@ -1,7 +1,7 @@
 import { decodeBackupReply, encodeBackupQuery } from '../../../base/protocol/backup/query.ts'
 import { decodePlacementStatus } from '../../../base/protocol/cluster-operation.ts'
-import { decodeHistoryStatus } from '../../../base/protocol/history-status.ts'
-import { decodePartitionBytes } from '../../../base/protocol/partition-sizes.ts'
+import { HISTORY_STATUS } from '../../../base/protocol/history-status.ts'
+import { PARTITION_BYTES } from '../../../base/protocol/partition-sizes.ts'
 import { decodeStepReplies, encodeSteps } from '../../../base/protocol/step-batch.ts'
 import { writeTransactionId } from '../../../base/protocol/transaction.ts'
 import type { CallRule } from './call.ts'
@@ -55,12 +55,12 @@ export const INTERNAL_CALLS = {
   queues: { ...read('queues', NEVER), decode: raw('queues') },
   sizes: {
     ...read('sizes', NEVER),
-    decode: decoded('sizes', (body) => ({ sizes: decodePartitionBytes(body) }))
+    decode: decoded('sizes', (body) => ({ sizes: PARTITION_BYTES.decode(body) }))
   },
   'history-status': {
     ...read('history-status'),
     target: ownGroup,
-    decode: decoded('history-status', (body) => ({ status: decodeHistoryStatus(body) }))
+    decode: decoded('history-status', (body) => ({ status: HISTORY_STATUS.decode(body) }))
   },
   view: { ...read('map', NEVER), decode: raw('view') },
   inspect: { ...read('inspect', NEVER), encode: ownBody, decode: raw('inspect') }

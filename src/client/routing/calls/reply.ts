@@ -1,10 +1,10 @@
-import { ByteReader, Malformed } from '../../../base/protocol/bytes.ts'
+import { Malformed } from '../../../base/protocol/bytes.ts'
 import { failure } from '../../../base/protocol/errors.ts'
 import { decodeReads } from '../../../base/protocol/get-many.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import {
   type Granted,
-  LOCK_RESULT,
+  LOCK_RESULTS,
   type LockResult,
   type Lost
 } from '../../../base/protocol/lock.ts'
@@ -14,17 +14,17 @@ import type { Reply } from '../../../base/protocol/request.ts'
 import {
   isAbort,
   type KeyResult,
+  RESULT,
   type Result,
-  readResult,
-  readStoredResult
+  STORED_RESULT
 } from '../../../base/protocol/result.ts'
-import { decodeScanPage, type ScanEntry, type ScanPage } from '../../../base/protocol/scan.ts'
+import { SCAN_PAGE, type ScanEntry, type ScanPage } from '../../../base/protocol/scan.ts'
 import type { TransactionRef } from '../../../base/protocol/transaction.ts'
 import { type Call, consistencyOf, type GroupRoute, minAppliedOf, OUT_OF_ORDER } from './call.ts'
 import { causeOf, groupOf, resultsOf } from './transaction-plan.ts'
 import type { CallOf, CallOutcome, ObservedGroup, ScannedGroup } from './types.ts'
 
-export const decodeResult = (body: Uint8Array): Result => decodeWhole(body, readResult)
+export const decodeResult = (body: Uint8Array): Result => RESULT.decode(body)
 
 export function readMutation(
   { applied, body }: Reply,
@@ -32,7 +32,7 @@ export function readMutation(
   { followed }: Call
 ): CallOutcome<'mutate'> {
   if (followed !== undefined && isAbort(body)) return { ok: false, failure: OUT_OF_ORDER }
-  const result = decodeWhole(body, readStoredResult)
+  const result = STORED_RESULT.decode(body)
   if (result.type === 'known') throw new Malformed('a write got the result of a transaction')
   return { ok: true, kind: 'mutate', result, group, applied }
 }
@@ -43,7 +43,7 @@ export function readClaim(
   _call: Call,
   partitions: number
 ): CallOutcome<'claim'> {
-  const result = decodeWhole(body, readStoredResult)
+  const result = STORED_RESULT.decode(body)
   return result.type === 'known'
     ? { ok: true, kind: 'stored', result, group, applied, partitions }
     : { ok: true, kind: 'mutate', result, group, applied }
@@ -61,7 +61,7 @@ export function readLock(
 }
 
 function isLockResult(result: Result): result is LockResult {
-  return Object.hasOwn(LOCK_RESULT, result.type)
+  return Object.hasOwn(LOCK_RESULTS, result.type)
 }
 
 export function readWaitEnd(body: Uint8Array): Granted | Lost {
@@ -113,7 +113,7 @@ export function readScan(
   route: GroupRoute,
   call: Call
 ): CallOutcome<'scan'> {
-  const page = withoutExpired(decodeScanPage(body), observedExpiryOf(call, route))
+  const page = withoutExpired(SCAN_PAGE.decode(body), observedExpiryOf(call, route))
   const stalenessMs = consistencyOf(call.operation) === 'eventual' ? waitMs : 0
   const { observedExpiry } = page
   return { ok: true, kind: 'scan', page, group: route.group, applied, observedExpiry, stalenessMs }
@@ -202,11 +202,4 @@ export function readTransaction(
 export function transactionOf({ operation, ticket, route }: Call): TransactionRef | undefined {
   if (operation.kind !== 'transact' || ticket === undefined || route === undefined) return undefined
   return { session: ticket.session.id, seq: ticket.seq, anchor: route.group }
-}
-
-function decodeWhole<T>(body: Uint8Array, read: (reader: ByteReader) => T): T {
-  const reader = new ByteReader(body)
-  const result = read(reader)
-  reader.end()
-  return result
 }

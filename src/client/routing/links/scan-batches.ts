@@ -4,7 +4,7 @@ import type { Reply, Request } from '../../../base/protocol/request.ts'
 import {
   BATCH_PAGES_MAX,
   decodePageReplies,
-  encodePageRequests,
+  PAGE_REQUESTS,
   type PageReply
 } from '../../../base/protocol/scan-batch.ts'
 import type { SentRequest } from '../calls/call.ts'
@@ -111,7 +111,7 @@ export class ScanBatches {
     // node drops a request whose id is too old.
     const first = { ...(requests[0] as Request), id: this.#deps.newRequestId() }
     const request: Request =
-      pages.length === 1 ? first : { ...first, kind: 'scans', body: encodePageRequests(requests) }
+      pages.length === 1 ? first : { ...first, kind: 'scans', body: PAGE_REQUESTS.encode(requests) }
     if (
       !this.#deps.send(
         request,

@@ -1,7 +1,7 @@
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import type { Corrected } from '../../../base/protocol/dates.ts'
 import { historyMsOf } from '../../../base/protocol/history.ts'
-import { encodeHistoryRange } from '../../../base/protocol/history-range.ts'
+import { HISTORY_RANGE } from '../../../base/protocol/history-range.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { momentAt } from '../../../base/protocol/moment.ts'
 import type { NodeReplicas } from '../node-replicas.ts'
@@ -25,7 +25,7 @@ export function serveHistoryRange(replica: Replica, deps: RangeDeps, responder: 
     const map = replica.state.clusterMap() ?? deps.map()
     // A clock may have been set since the last tick.
     deps.calendar.measure()
-    const body = encodeHistoryRange({
+    const body = HISTORY_RANGE.encode({
       oldest: replica.group === SYSTEM_GROUP ? 0 : replica.state.history.oldestStamp,
       // The stamp of an idle log is old, and keys may have expired since.
       now: Math.max(replica.stamp, momentAt(time)),

@@ -2,11 +2,11 @@ import { unreachable } from '../../../base/platform/assert.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { Command } from '../../../base/protocol/command.ts'
 import {
-  encodeLockView,
+  LOCK_ENTRY_ID,
+  LOCK_NAME,
+  LOCK_VIEW,
   type LockName,
-  type LockResult,
-  readLockEntryId,
-  readLockName
+  type LockResult
 } from '../../../base/protocol/lock.ts'
 import { mayUnlock } from '../../../base/protocol/operations.ts'
 import { grantOf, type LockEntry, type LockListener } from '../../state/locks/locks.ts'
@@ -24,7 +24,6 @@ import {
   ok,
   type ReplyContent,
   type Responder,
-  readWhole,
   resultReply
 } from '../replies.ts'
 import { LockTimers } from './expiry-timers.ts'
@@ -226,18 +225,18 @@ export class LockWaits implements LockListener {
 
   /** Serves a `lock` request. Leadership must have been confirmed. */
   view(body: Uint8Array, responder: Responder): void {
-    const name = decodeOrReject(body, (bytes) => readWhole(bytes, readLockName), responder)
+    const name = decodeOrReject(body, LOCK_NAME.decode, responder)
     if (name === undefined) return
     const { locks, applied } = this.#replica.state
     const now = this.#now()
     const time = this.#replica.clock.peek()
     const view = locks.view(name, time, (entry) => this.#timers.remainingMs(entry, now))
-    responder.respond(ok(applied.index, encodeLockView(view)))
+    responder.respond(ok(applied.index, LOCK_VIEW.encode(view)))
   }
 
   /** Serves an `await-grant` request. Leadership must have been confirmed. */
   awaitGrant(body: Uint8Array, responder: Responder): void {
-    const request = decodeOrReject(body, (bytes) => readWhole(bytes, readLockEntryId), responder)
+    const request = decodeOrReject(body, LOCK_ENTRY_ID.decode, responder)
     if (request === undefined) return
     const entry = this.#replica.state.locks.entry(request, request.number)
     if (entry === undefined || entry.token > 0) {

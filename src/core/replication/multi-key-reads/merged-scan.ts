@@ -9,8 +9,8 @@ import {
 } from '../../../base/protocol/merged-scan.ts'
 import type { Consistency } from '../../../base/protocol/request.ts'
 import {
-  decodeScanPage,
   keyAfter,
+  SCAN_PAGE,
   type ScanEntry,
   type ScanPage,
   type ScanRequest
@@ -165,7 +165,7 @@ export class MergedScan {
       end()
     }
     const respond = ({ outcome, body, applied, waitMs }: ReplyContent): void => {
-      if (outcome === 'ok') return onPage({ page: decodeScanPage(body), applied, waitMs })
+      if (outcome === 'ok') return onPage({ page: SCAN_PAGE.decode(body), applied, waitMs })
       part.replica = undefined
       part.served = undefined
       part.page = undefined

@@ -5,15 +5,15 @@ import { decodeMergedScan } from '../../../base/protocol/merged-scan.ts'
 import { decodeRead, mergeExpiries, type ObservedExpiry } from '../../../base/protocol/read.ts'
 import type { Consistency, Request } from '../../../base/protocol/request.ts'
 import {
-  encodeScanPage,
   type KeySpan,
   keyAfter,
+  SCAN_PAGE,
   type ScanEntry,
   type ScanRequest
 } from '../../../base/protocol/scan.ts'
 import {
-  decodePageRequests,
   encodePageReplies,
+  PAGE_REQUESTS,
   type PageReply
 } from '../../../base/protocol/scan-batch.ts'
 import type { AnchoredTransaction } from '../../../base/protocol/transaction.ts'
@@ -143,7 +143,7 @@ export class Scans {
    * full.
    */
   answerBatch({ body, consistency }: Request, batch: Responder): void {
-    const pages = decodeOrReject(body, decodePageRequests, batch) ?? []
+    const pages = decodeOrReject(body, PAGE_REQUESTS.decode, batch) ?? []
     const replies = pages.map((): PageReply => undefined)
     const unanswered = new Set(pages.keys())
     let bytes = 0
@@ -403,7 +403,7 @@ function readPointOf(scan: Scan, view: ReadView): ReadPoint {
 function sendPage({ responder, onPage }: Scan, served: ServedPage): void {
   const { page, applied, waitMs } = served
   if (onPage !== undefined) onPage(served)
-  else responder.respond({ ...ok(applied, encodeScanPage(page)), waitMs })
+  else responder.respond({ ...ok(applied, SCAN_PAGE.encode(page)), waitMs })
 }
 
 function singleKeyPage(
@@ -416,7 +416,7 @@ function singleKeyPage(
   const value = request.keysOnly ? new Uint8Array(0) : (record?.value ?? new Uint8Array(0))
   const entries: readonly ScanEntry[] = record === undefined ? [] : [{ ...record, ...entry, value }]
   const page = { entries, next: boundAfter(entry.key, request), observedExpiry }
-  return { ...answer, body: encodeScanPage(page) }
+  return { ...answer, body: SCAN_PAGE.encode(page) }
 }
 
 /**

@@ -2,7 +2,7 @@ import { unreachable } from '../../../base/platform/assert.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { KeyRecord } from '../../../base/protocol/key-record.ts'
 import { encodeRead } from '../../../base/protocol/read.ts'
-import { encodePosition } from '../../../base/protocol/watch.ts'
+import { POSITION } from '../../../base/protocol/watch.ts'
 import type { Index } from '../../raft/types.ts'
 import { runUnlessDamaged } from '../../state/rows/damage.ts'
 import { type ExpiryHolds, heldExpiryOf } from '../partition/expiry-holds.ts'
@@ -65,7 +65,7 @@ export class LeaderReads {
    */
   position(responder: Responder): void {
     this.confirmResolved(responder, ({ applied, position }) =>
-      responder.respond(ok(applied, encodePosition(position)))
+      responder.respond(ok(applied, POSITION.encode(position)))
     )
   }
 

@@ -3,7 +3,7 @@ import { ByteReader, ByteWriter, Malformed } from '../../../base/protocol/bytes.
 import { GROUPS_MAX } from '../../../base/protocol/cluster-map.ts'
 import type { GroupId, LogId } from '../../../base/protocol/ids.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
-import { readGroups, writeGroups } from '../../../base/protocol/log-change.ts'
+import { GROUPS } from '../../../base/protocol/log-change.ts'
 import {
   decodeConfiguration,
   decodeSnapshotMetadata,
@@ -32,7 +32,7 @@ export function encodeManifest(manifest: Manifest): Uint8Array {
   const metadata = encodeSnapshotMetadata(manifest)
   if (layout === undefined) return metadata
   const writer = new ByteWriter().u8(0).bytes(metadata).varint(layout.epoch)
-  writeGroups(writePosition(writer, layout.lastSplit), groups)
+  GROUPS.write(writePosition(writer, layout.lastSplit), groups)
   return writer.finish()
 }
 
@@ -42,7 +42,7 @@ export function decodeManifest(log: LogId, bytes: Uint8Array): Manifest {
   const reader = new ByteReader(bytes.subarray(1))
   const metadata = decodeSnapshotMetadata(reader.bytes())
   const layout = { epoch: reader.varint(), lastSplit: readPosition(reader) }
-  const groups = readGroups(reader)
+  const groups = GROUPS.read(reader)
   reader.end()
   const isValid = (group: GroupId, i: number): boolean =>
     group > (groups[i - 1] ?? SYSTEM_GROUP) && group < GROUPS_MAX

@@ -9,8 +9,8 @@ import {
 import { groupName } from '../../../base/protocol/ids.ts'
 import { partsOf } from '../../../base/protocol/operations.ts'
 import {
-  decodePessimisticLockRequest,
-  encodePessimisticLockStatus,
+  PESSIMISTIC_LOCK_REQUEST,
+  PESSIMISTIC_LOCK_STATUS,
   PESSIMISTIC_LOCK_TTL_MS,
   type PessimisticLockAcquire,
   type Priority
@@ -131,7 +131,7 @@ export class PessimisticLocks {
       return
     }
     // Copy the body, because a view would keep the whole frame in memory.
-    const request = decodeOrReject(new Uint8Array(body), decodePessimisticLockRequest, responder)
+    const request = decodeOrReject(new Uint8Array(body), PESSIMISTIC_LOCK_REQUEST.decode, responder)
     if (request === undefined) return
     if (request.type === 'acquire') {
       this.#acquire(request, body.length, responder, principal)
@@ -336,7 +336,7 @@ export class PessimisticLocks {
       mustWaitAlone
     }
     poll?.responder.respond(
-      ok(this.#replica.state.applied.index, encodePessimisticLockStatus(status))
+      ok(this.#replica.state.applied.index, PESSIMISTIC_LOCK_STATUS.encode(status))
     )
   }
 

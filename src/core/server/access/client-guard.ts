@@ -6,7 +6,7 @@ import { LOCK_ENDS_SINCE, type LockOperation, withEnd } from '../../../base/prot
 import { ONLY_THIS_REQUEST } from '../../../base/protocol/rejection-reason.ts'
 import type { Request } from '../../../base/protocol/request.ts'
 import { waitsIdly } from '../../../base/protocol/request.ts'
-import { readResult } from '../../../base/protocol/result.ts'
+import { RESULT } from '../../../base/protocol/result.ts'
 import type { PeerId } from '../../../base/transport/transport.ts'
 import type { AccessControl } from '../../auth/access-control.ts'
 import { outcomeOfResult } from '../../auth/audit-log.ts'
@@ -211,5 +211,5 @@ function outcomeOf({ kind, body }: Request, answer: ReplyContent | undefined): s
   if (answer.outcome === 'unknown') return 'unknown_outcome'
   if (answer.outcome === 'rejected') return answer.code in CODES ? answer.code : undefined
   const hasResult = kind === 'mutate' && operationTypeOf(body) !== 'evaluate'
-  return hasResult ? outcomeOfResult(readResult(new ByteReader(answer.body))) : 'ok'
+  return hasResult ? outcomeOfResult(RESULT.read(new ByteReader(answer.body))) : 'ok'
 }

@@ -6,8 +6,8 @@ import { fragmentsOf } from '../../../base/protocol/fragments.ts'
 import { FRAME } from '../../../base/protocol/frame.ts'
 import { readHello } from '../../../base/protocol/handshake.ts'
 import {
-  decodeSocketLogin,
   encodeVerdict,
+  SOCKET_LOGIN,
   type SocketLogin,
   type Verdict
 } from '../../../base/protocol/socket-login.ts'
@@ -230,7 +230,7 @@ export class SocketClients {
 
 function readLogin(bytes: Uint8Array): SocketLogin | undefined {
   try {
-    return decodeSocketLogin(bytes)
+    return SOCKET_LOGIN.decode(bytes)
   } catch (error) {
     if (error instanceof Malformed) return undefined
     throw error

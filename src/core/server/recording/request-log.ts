@@ -4,7 +4,7 @@ import { OperationMetrics } from '../../../base/platform/metrics.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
 import { decodeCommand, operationTypeOf } from '../../../base/protocol/command.ts'
 import { CODES } from '../../../base/protocol/errors.ts'
-import { decodeKeys } from '../../../base/protocol/get-many.ts'
+import { KEYS } from '../../../base/protocol/get-many.ts'
 import { partitionOfGroup, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { keyOf, partsOf } from '../../../base/protocol/operations.ts'
 import { keyFields, withoutUserData } from '../../../base/protocol/redaction.ts'
@@ -274,7 +274,7 @@ function keyOfRequest({ kind, body }: Request): Uint8Array | undefined {
 /** A request that was served is well-formed. */
 function keysOfServed({ kind, body }: Request): readonly Uint8Array[] {
   if (kind === 'get') return [body]
-  if (kind === 'get-many') return decodeKeys(body)
+  if (kind === 'get-many') return KEYS.decode(body)
   if (kind !== 'mutate') return []
   const { operation } = decodeCommand(body)
   const written = partsOf(operation).flatMap(({ writes }) => writes.map(({ key }) => key))

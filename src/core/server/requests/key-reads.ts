@@ -2,7 +2,7 @@ import type { Timers } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { Utilization } from '../../../base/platform/utilization.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
-import { decodeKeys, encodeReads, keyCountOf } from '../../../base/protocol/get-many.ts'
+import { encodeReads, KEYS, keyCountOf } from '../../../base/protocol/get-many.ts'
 import { KEY_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import { readAtOneIndex } from '../../replication/multi-key-reads/get-many.ts'
 import type { NodeReplicas } from '../../replication/node-replicas.ts'
@@ -80,7 +80,7 @@ export class KeyReads {
   }
 
   getMany(replica: Replica, active: ActiveRequest): void {
-    const keys = decodeOrReject(active.request.body, decodeKeys, active)
+    const keys = decodeOrReject(active.request.body, KEYS.decode, active)
     if (keys === undefined) return
     if (!this.#prefetcher.isCold) this.#getMany(replica, active, keys)
     else

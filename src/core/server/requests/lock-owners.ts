@@ -1,13 +1,13 @@
 import { issuerOf } from '../../../base/protocol/access/principal.ts'
 import { decodeCommand, type Operation, operationTypeOf } from '../../../base/protocol/command.ts'
 import { isDenial } from '../../../base/protocol/errors.ts'
-import { type LockEntryId, readLockEntryId } from '../../../base/protocol/lock.ts'
+import { LOCK_ENTRY_ID, type LockEntryId } from '../../../base/protocol/lock.ts'
 import type { Request } from '../../../base/protocol/request.ts'
 import type { LockCheck, WorkCheck } from '../../../base/protocol/transaction.ts'
 import type { RequestRouter } from '../../../client/routing/request-router.ts'
 import type { NodeReplicas } from '../../replication/node-replicas.ts'
 import type { Replica } from '../../replication/replica.ts'
-import { decodeOrReject, readWhole, rejected } from '../../replication/replies.ts'
+import { decodeOrReject, rejected } from '../../replication/replies.ts'
 import type { ActiveRequest } from './active-request.ts'
 
 // A fencing token is a small number that every reader of the lock can see, so it proves nothing.
@@ -40,7 +40,7 @@ export function checkLockOwners(
 ): void {
   const { kind, body } = active.request
   if (kind === 'await-grant') {
-    const entry = decodeOrReject(body, (bytes) => readWhole(bytes, readLockEntryId), active)
+    const entry = decodeOrReject(body, LOCK_ENTRY_ID.decode, active)
     if (entry !== undefined) checkEntries([entry], active, replica, proceed)
     return
   }

@@ -8,7 +8,7 @@ import {
   sessionOf
 } from '../../../base/protocol/command.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
-import { decodePessimisticLockRequest } from '../../../base/protocol/pessimistic-lock.ts'
+import { PESSIMISTIC_LOCK_REQUEST } from '../../../base/protocol/pessimistic-lock.ts'
 import type { Request } from '../../../base/protocol/request.ts'
 import { CHECK_MS, RETRY_MS } from '../../../base/protocol/timing.ts'
 import { decodeWatchQuery } from '../../../base/protocol/watch.ts'
@@ -180,7 +180,7 @@ export class RequestShares {
   }
 
   #admitsPessimisticLock(active: ActiveRequest, replica: Replica): boolean {
-    const request = decodeOrReject(active.request.body, decodePessimisticLockRequest, active)
+    const request = decodeOrReject(active.request.body, PESSIMISTIC_LOCK_REQUEST.decode, active)
     if (request === undefined) return false
     if (request.type !== 'acquire' || replica.pessimisticLocks.find(request) !== undefined)
       return true

@@ -18,12 +18,7 @@ import { ByteReader, ByteWriter, equalBytes, Malformed } from '../../../base/pro
 import { type ClusterId, readSession, writeSession } from '../../../base/protocol/ids.ts'
 import { decodeRecord, HASH_BYTES } from '../../../base/protocol/key-record.ts'
 import type { PageSet } from '../../../base/protocol/redis/pages.ts'
-import {
-  NEVER_SEALED,
-  readStoredSeal,
-  type StoredSeal,
-  writeStoredSeal
-} from '../../../base/protocol/seal.ts'
+import { NEVER_SEALED, STORED_SEAL, type StoredSeal } from '../../../base/protocol/seal.ts'
 import { stateSlab } from '../../../base/protocol/slab.ts'
 import { decodeFlushed } from '../redis/databases.ts'
 import { checkPageRow } from '../redis/pages.ts'
@@ -230,7 +225,7 @@ function encodeRegistry({ backups, restores, staged, barriers, seal }: Registry)
     writer.varint(expiresAt).varint(prefixes.length)
     for (const prefix of prefixes) writer.bytes(prefix)
   }
-  if (seal.epoch > 0) writeStoredSeal(writer, seal)
+  if (seal.epoch > 0) STORED_SEAL.write(writer, seal)
   return writer.finish()
 }
 
@@ -262,7 +257,7 @@ function decodeRegistry(row: Uint8Array): Registry {
   })
   const barriers = version === VERSION_WITH_BARRIERS ? readList(readBarrier) : []
   const hasSeal = version === VERSION_WITH_BARRIERS && reader.remaining > 0
-  const seal = hasSeal ? readStoredSeal(reader) : NEVER_SEALED
+  const seal = hasSeal ? STORED_SEAL.read(reader) : NEVER_SEALED
   reader.end()
   return { backups, restores, staged, barriers, seal }
 }

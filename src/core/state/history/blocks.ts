@@ -1,7 +1,7 @@
 import { ByteWriter } from '../../../base/protocol/bytes.ts'
 import type { PageDifference, RecordedKey } from '../../../base/protocol/history-block.ts'
 import { decodeBlock, FLAG } from '../../../base/protocol/history-block.ts'
-import { type Boundary, writeBoundary } from '../../../base/protocol/history-operation.ts'
+import { BOUNDARY, type Boundary } from '../../../base/protocol/history-operation.ts'
 import type { KeyChange } from '../../../base/protocol/key-record.ts'
 import type { Section } from '../../../base/protocol/redis/databases.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
@@ -56,7 +56,8 @@ export class OpenBlock {
   append(stamps: PartitionStamps): ByteWriter {
     const { applied, ofChange } = stamps
     if (this.#writer === undefined) {
-      this.#writer = writeBoundary(new ByteWriter(BUFFER_BYTES).u32(0).u32(0), this.start)
+      this.#writer = new ByteWriter(BUFFER_BYTES).u32(0).u32(0)
+      BOUNDARY.write(this.#writer, this.start)
       this.#writer.varint(Math.max(0, Math.min(stamps.closed, ofChange - 1)))
     }
     const highest = Math.max(this.stamp, applied, ofChange)

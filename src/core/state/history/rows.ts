@@ -1,11 +1,7 @@
 import { ByteReader, ByteWriter, Malformed } from '../../../base/protocol/bytes.ts'
 import type { HistoryVersion } from '../../../base/protocol/cluster-map.ts'
 import { decodeBlock } from '../../../base/protocol/history-block.ts'
-import {
-  type Boundary,
-  readBoundary,
-  writeBoundary
-} from '../../../base/protocol/history-operation.ts'
+import { BOUNDARY, type Boundary } from '../../../base/protocol/history-operation.ts'
 import { HASH_BYTES } from '../../../base/protocol/key-record.ts'
 import { hashItem, type ItemHash, MultisetHash, readMultisetHash } from '../rows/multiset-hash.ts'
 import { hasValidHash, recordHash, sealRecord } from '../rows/record-hash.ts'
@@ -50,8 +46,9 @@ export function encodeHead(head: HistoryHead): Uint8Array {
   const { settings, open } = head
   const writer = new ByteWriter(128 + open.length).u32(0).u32(0).u8(HEAD_VERSION)
   writer.varint(settings.version).varint(settings.since).varint(head.firstStored)
-  head.checksum.write(writeBoundary(writer, head.first))
-  writeBoundary(writer.varint(head.ordinal).varint(head.openedAt), open.start)
+  BOUNDARY.write(writer, head.first)
+  head.checksum.write(writer)
+  BOUNDARY.write(writer.varint(head.ordinal).varint(head.openedAt), open.start)
   return sealRecord(HISTORY_PREFIX, writer.varint(open.time).raw(open.bytes).finish())
 }
 
@@ -62,11 +59,11 @@ export function decodeHead(row: Uint8Array): HistoryHead {
   return {
     settings: { version: reader.varint(), since: reader.varint() },
     firstStored: reader.varint(),
-    first: readBoundary(reader),
+    first: BOUNDARY.read(reader),
     checksum: readMultisetHash(reader),
     ordinal: reader.varint(),
     openedAt: reader.varint(),
-    open: new OpenBlock(readBoundary(reader), reader.varint(), reader.raw(reader.remaining))
+    open: new OpenBlock(BOUNDARY.read(reader), reader.varint(), reader.raw(reader.remaining))
   }
 }
 
@@ -78,7 +75,8 @@ export const hashOfBlock = (rowKey: Uint8Array): ItemHash => hashItem(rowKey, NO
 
 /** A valid row without changes, in place of a lost block of a history that will be dropped. */
 export function emptyBlock(block: number): Uint8Array {
-  const writer = writeBoundary(new ByteWriter().u32(0).u32(0), { ...ORIGIN, block })
+  const writer = new ByteWriter().u32(0).u32(0)
+  BOUNDARY.write(writer, { ...ORIGIN, block })
   return sealRecord(blockKey(block), writer.varint(0).finish())
 }
 

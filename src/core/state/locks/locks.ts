@@ -15,7 +15,7 @@ import type {
   Renewal,
   RenewalStatus
 } from '../../../base/protocol/lock.ts'
-import { readLimit } from '../../../base/protocol/lock.ts'
+import { SEMAPHORE_LIMIT } from '../../../base/protocol/lock.ts'
 import type { Result } from '../../../base/protocol/result.ts'
 import { stateSlab } from '../../../base/protocol/slab.ts'
 import type { CommandPosition } from '../keys/keys.ts'
@@ -568,5 +568,5 @@ function readEntry(reader: ByteReader): LockEntry {
     ...((flags & HAS_END) !== 0 && { endsAt: reader.varint() })
   }
   const stored = flags & HAS_CHECKPOINT ? { ...entry, remainingMs: reader.varint() } : entry
-  return flags & HAS_LIMIT ? { ...stored, limit: readLimit(reader) } : stored
+  return flags & HAS_LIMIT ? { ...stored, limit: SEMAPHORE_LIMIT.read(reader) } : stored
 }

@@ -2,7 +2,7 @@ import { type ByteReader, type ByteWriter, Malformed } from '../../../base/proto
 import { GROUPS_MAX, ID_BYTES_MAX, MEMBERS_MAX } from '../../../base/protocol/cluster-map.ts'
 import type { GroupId, LogId, NodeId } from '../../../base/protocol/ids.ts'
 import { LOG_NUMBER_MAX } from '../../../base/protocol/limits.ts'
-import { readGroups, writeGroups } from '../../../base/protocol/log-change.ts'
+import { GROUPS } from '../../../base/protocol/log-change.ts'
 import type { Index, Term } from '../../raft/types.ts'
 
 export interface LogPosition {
@@ -111,7 +111,7 @@ function writeLayout(writer: ByteWriter, layout: LogLayout): void {
     writer.varint(source).varint(nodes.length)
     for (const node of nodes) writer.text(node)
   }
-  writeGroups(writer, layout.refused)
+  GROUPS.write(writer, layout.refused)
 }
 
 function readLayout(reader: ByteReader): LogLayout {
@@ -124,7 +124,7 @@ function readLayout(reader: ByteReader): LogLayout {
   const offers = reader.list(GROUPS_MAX, () => {
     return [reader.varint(), reader.list(MEMBERS_MAX, () => reader.text(ID_BYTES_MAX))] as const
   })
-  const refused = readGroups(reader)
+  const refused = GROUPS.read(reader)
   return { applied, guests, epoch, createdAt, lastSplit, release, offers: new Map(offers), refused }
 }
 

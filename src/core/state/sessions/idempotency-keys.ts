@@ -9,9 +9,9 @@ import {
 import {
   type KeyResult,
   type NotRunReason,
-  readStoredResult,
-  type StoredTransactionResult,
-  writeResult
+  RESULT,
+  STORED_RESULT,
+  type StoredTransactionResult
 } from '../../../base/protocol/result.ts'
 import { stateSlab } from '../../../base/protocol/slab.ts'
 import { hashItem, type MultisetHash } from '../rows/multiset-hash.ts'
@@ -379,7 +379,7 @@ function encodeIdempotencyRecord({
     .raw(digest)
     .varint(until)
   if (responseData !== undefined) writer.raw(responseData)
-  else if (result !== undefined) writeResult(writer, result)
+  else if (result !== undefined) RESULT.write(writer, result)
   return stateSlab.copy(writer.finish())
 }
 
@@ -395,7 +395,7 @@ export function decodeIdempotencyRecord(bytes: Uint8Array): IdempotencyRecord {
   if (isPending) {
     return { digest, until, result: undefined, responseData: reader.raw(reader.remaining) }
   }
-  const result = reader.remaining > 0 ? readStoredResult(reader) : undefined
+  const result = reader.remaining > 0 ? STORED_RESULT.read(reader) : undefined
   reader.end()
   return { digest, until, result }
 }

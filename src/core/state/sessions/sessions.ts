@@ -6,7 +6,7 @@ import type { Command } from '../../../base/protocol/command.ts'
 import { hex, type SessionId, writeSession } from '../../../base/protocol/ids.ts'
 import type { EvictSessions } from '../../../base/protocol/internal-operations.ts'
 import { SESSION_INDEX_WINDOW } from '../../../base/protocol/limits.ts'
-import { type Result, readResult, writeResult } from '../../../base/protocol/result.ts'
+import { RESULT, type Result } from '../../../base/protocol/result.ts'
 import { stateSlab } from '../../../base/protocol/slab.ts'
 import type { TransactionId } from '../../../base/protocol/transaction.ts'
 import type { CommandPosition } from '../keys/keys.ts'
@@ -512,7 +512,7 @@ function encodeSession(session: Session): Uint8Array {
   writer.varint(lastUsed.index).varint(lastUsed.time).varint(lastUsed.number).varint(results.size)
   for (const [seq, result] of results) {
     writer.varint(seq)
-    writeResult(writer, result)
+    RESULT.write(writer, result)
   }
   return stateSlab.copy(writer.finish())
 }
@@ -532,7 +532,7 @@ export function decodeSession(key: Uint8Array, value: Uint8Array): Session {
   let keys = 0
   for (let i = 0; i < count; i++) {
     const seq = reader.varint()
-    const result = readResult(reader)
+    const result = RESULT.read(reader)
     results.set(seq, result)
     keys += keysIn(result)
   }

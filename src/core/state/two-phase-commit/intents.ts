@@ -6,10 +6,10 @@ import type { KeyRecord } from '../../../base/protocol/key-record.ts'
 import { KEY_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import type { LockName } from '../../../base/protocol/lock.ts'
 import type { PessimisticLock } from '../../../base/protocol/pessimistic-lock.ts'
-import { readSpan, writeSpan } from '../../../base/protocol/range-check.ts'
 import { readPageChanges, writePageChanges } from '../../../base/protocol/redis/pages.ts'
-import { readVote, type Vote, writeVote } from '../../../base/protocol/result.ts'
+import { VOTE, type Vote } from '../../../base/protocol/result.ts'
 import type { KeySpan } from '../../../base/protocol/scan.ts'
+import { KEY_SPAN } from '../../../base/protocol/scan.ts'
 import { stateSlab } from '../../../base/protocol/slab.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
 import type { AnchoredTransaction, TransactionId } from '../../../base/protocol/transaction.ts'
@@ -339,7 +339,7 @@ function encodePartHead(part: PreparedPart): Uint8Array {
   if (expiryTime !== time) writer.varint(stamp).varint(expiryTime)
   else if (stamp > 0) writer.varint(stamp)
   writer.varint(holds.length + ranges.length)
-  writeVote(writer, vote)
+  VOTE.write(writer, vote)
   return stateSlab.copy(writer.finish())
 }
 
@@ -354,7 +354,7 @@ function decodePartHead(bytes: Uint8Array): PartHead {
   const stamp = version === VERSION ? 0 : reader.varint()
   const expiryTime = version === EXPIRY_VERSION ? reader.varint() : time
   const count = reader.varint()
-  const vote = readVote(reader)
+  const vote = VOTE.read(reader)
   reader.end()
   return { anchor, knownApplied, time, stamp, expiryTime, count, vote }
 }
@@ -384,12 +384,14 @@ function encodeHold(hold: Hold): Uint8Array {
 
 /** Layout: kind u8 · start · 0, or 1 and the end. It needs cluster version 2. */
 function encodeRange(span: KeySpan): Uint8Array {
-  return stateSlab.copy(writeSpan(new ByteWriter(64).u8(RANGE), span).finish())
+  const writer = new ByteWriter(64).u8(RANGE)
+  KEY_SPAN.write(writer, span)
+  return stateSlab.copy(writer.finish())
 }
 
 function decodeRange(bytes: Uint8Array): KeySpan {
   const reader = new ByteReader(bytes.subarray(1))
-  const span = readSpan(reader)
+  const span = KEY_SPAN.read(reader)
   reader.end()
   return span
 }

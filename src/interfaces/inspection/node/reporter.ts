@@ -2,7 +2,7 @@ import { runCoroutine } from '../../../base/platform/coroutine.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { RELEASE } from '../../../base/protocol/inspection/release.ts'
-import { encodePartitionBytes } from '../../../base/protocol/partition-sizes.ts'
+import { PARTITION_BYTES } from '../../../base/protocol/partition-sizes.ts'
 import type { LogPort } from '../../../core/replication/partition/replica-port.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
 import { decodeOrReject, ok, type Responder, rejected } from '../../../core/replication/replies.ts'
@@ -96,7 +96,7 @@ export class Reporter {
       reader: new StoreReader(this.#deps, responder),
       done: (report) => {
         const sizes = new Map(report.map(([group, , bytes]) => [group, bytes]))
-        respondWith(responder, encodePartitionBytes(sizes))
+        respondWith(responder, PARTITION_BYTES.encode(sizes))
       }
     })
   }

@@ -1,6 +1,6 @@
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { Answer } from '../../../base/protocol/redis/operations.ts'
-import { type Result, readResult } from '../../../base/protocol/result.ts'
+import { RESULT, type Result } from '../../../base/protocol/result.ts'
 import { encodeOutcomes, type Outcomes } from '../../../client/redis/messages.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
 import {
@@ -8,7 +8,6 @@ import {
   leaderCommand,
   ok,
   type ReplyContent,
-  readWhole,
   rejected
 } from '../../../core/replication/replies.ts'
 import { NO_CHANGES } from '../evaluation/draft.ts'
@@ -40,7 +39,7 @@ export function logBatch(replica: Replica, effect: Effect, done: OnLogged): void
   const revisions = written.map(({ revision }) => revision)
   const changes = chunked ?? ({ type: 'store-batch', reads, writes, revisions } as const)
   const respond = (reply: ReplyContent): void =>
-    done(reply, reply.outcome === 'ok' ? readWhole(reply.body, readResult) : undefined)
+    done(reply, reply.outcome === 'ok' ? RESULT.decode(reply.body) : undefined)
   const command = leaderCommand({
     ...changes,
     index: applied.index,

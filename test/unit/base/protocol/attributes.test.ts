@@ -9,7 +9,7 @@ import {
 } from '../../../../src/base/protocol/command.ts'
 import { commandSince, downgradeBody } from '../../../../src/base/protocol/formats.ts'
 import { decodeRead, encodeRead, type ReadRecord } from '../../../../src/base/protocol/read.ts'
-import { decodeScanPage, encodeScanPage } from '../../../../src/base/protocol/scan.ts'
+import { SCAN_PAGE } from '../../../../src/base/protocol/scan.ts'
 import { decodeWatchResponse, encodeWatchResponse } from '../../../../src/base/protocol/watch.ts'
 
 const attributes: fc.Arbitrary<Attributes> = fc.constantFrom(
@@ -44,9 +44,9 @@ test('reads, scans and watches carry attributes, except for version 1', () => {
       })
 
       const entries = records.map((one, i) => ({ key: Uint8Array.of(i + 1), ...one }))
-      const page = encodeScanPage({ entries, next: undefined })
-      expect(decodeScanPage(page).entries).toEqual(entries)
-      expect(decodeScanPage(downgradeBody(1, 'scan', page)).entries).toEqual(
+      const page = SCAN_PAGE.encode({ entries, next: undefined })
+      expect(SCAN_PAGE.decode(page).entries).toEqual(entries)
+      expect(SCAN_PAGE.decode(downgradeBody(1, 'scan', page)).entries).toEqual(
         entries.map(withoutAttributes)
       )
 

@@ -8,12 +8,7 @@ import {
   type Operation,
   operationTypeOf
 } from '../../../../src/base/protocol/command.ts'
-import {
-  type KeyResult,
-  type Result,
-  readResult,
-  writeResult
-} from '../../../../src/base/protocol/result.ts'
+import { type KeyResult, RESULT, type Result } from '../../../../src/base/protocol/result.ts'
 import {
   type Arbitraries,
   transactionOperations,
@@ -105,7 +100,7 @@ const command: fc.Arbitrary<Command> = fc.record({
 
 function bytesOf(original: Result): Uint8Array {
   const writer = new ByteWriter()
-  writeResult(writer, original)
+  RESULT.write(writer, original)
   return writer.finish()
 }
 
@@ -122,7 +117,7 @@ test('a result round-trips', () => {
   fc.assert(
     fc.property(result, (original) => {
       const reader = new ByteReader(bytesOf(original))
-      expect(readResult(reader)).toEqual(original)
+      expect(RESULT.read(reader)).toEqual(original)
       expect(reader.remaining).toBe(0)
     }),
     { numRuns: 1_000 }
@@ -153,8 +148,8 @@ test('random bytes decode as a result or throw Malformed', () => {
     fc.property(fc.uint8Array({ minLength: 1, maxLength: 30 }), (bytes) => {
       bytes[0] = (bytes[0] as number) % 26
       try {
-        const read = readResult(new ByteReader(bytes))
-        expect(readResult(new ByteReader(bytesOf(read)))).toEqual(read)
+        const read = RESULT.read(new ByteReader(bytes))
+        expect(RESULT.read(new ByteReader(bytesOf(read)))).toEqual(read)
       } catch (error) {
         expect(error).toBeInstanceOf(Malformed)
       }

@@ -14,14 +14,8 @@ import {
   encodeHealthReport,
   NO_PROBLEMS
 } from '../../../../src/base/protocol/health/report.ts'
-import {
-  decodeHistoryStatus,
-  encodeHistoryStatus
-} from '../../../../src/base/protocol/history-status.ts'
-import {
-  decodePartitionBytes,
-  encodePartitionBytes
-} from '../../../../src/base/protocol/partition-sizes.ts'
+import { HISTORY_STATUS } from '../../../../src/base/protocol/history-status.ts'
+import { PARTITION_BYTES } from '../../../../src/base/protocol/partition-sizes.ts'
 
 // Goal: no load, rate, age or size fails an assertion, or makes its receiver reject the message.
 
@@ -75,8 +69,10 @@ describe.each([
   })
 
   test('in the sizes of partitions and histories', () => {
-    expect(decodePartitionBytes(encodePartitionBytes(new Map([[1, sent]]))).get(1)).toBe(received)
-    const status = encodeHistoryStatus({ version: 1, bytes: sent, oldest: 1 })
-    expect(decodeHistoryStatus(status).bytes).toBe(received)
+    expect(PARTITION_BYTES.decode(PARTITION_BYTES.encode(new Map([[1, sent]]))).get(1)).toBe(
+      received
+    )
+    const status = HISTORY_STATUS.encode({ version: 1, bytes: sent, oldest: 1 })
+    expect(HISTORY_STATUS.decode(status).bytes).toBe(received)
   })
 })

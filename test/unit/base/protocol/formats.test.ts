@@ -9,7 +9,7 @@ import {
 } from '../../../../src/base/protocol/formats.ts'
 import { FRAME } from '../../../../src/base/protocol/frame.ts'
 import { DATA_CODEC, encodeOperation } from '../../../../src/base/protocol/key-operation.ts'
-import { writeResult } from '../../../../src/base/protocol/result.ts'
+import { RESULT } from '../../../../src/base/protocol/result.ts'
 
 const UPGRADE = { type: 'change-cluster', change: { type: 'upgrade', version: 2 } } as const
 const key = Uint8Array.of(1)
@@ -44,7 +44,7 @@ test('the end of a lock needs version 5, and an older client is not told of it',
   const encode = (ttlMs?: number): Uint8Array => {
     const writer = new ByteWriter()
     const held = { type: 'held', isKeyUnleased: true, ttlMs } as const
-    writeResult(writer, { type: 'renewed', statuses: [held, { type: 'lost' }] })
+    RESULT.write(writer, { type: 'renewed', statuses: [held, { type: 'lost' }] })
     return writer.finish()
   }
   expect(downgradeBody(4, 'mutate', encode(5))).toEqual(encode())

@@ -1,10 +1,9 @@
 import { expect, test } from 'vitest'
 import { concatBytes, Malformed, utf8 } from '../../../../src/base/protocol/bytes.ts'
 import {
-  decodeKeys,
   decodeReads,
-  encodeKeys,
   encodeReads,
+  KEYS,
   keyCountOf
 } from '../../../../src/base/protocol/get-many.ts'
 
@@ -13,8 +12,8 @@ const keysOf = (count: number, bytes = 3): Uint8Array[] =>
 const READS = [1, 300].map((group) => ({ group, applied: 2 ** 40, read: utf8(`${group}`) }))
 
 test.each([1, 127, 128, 1_024])('%i keys round-trip', (count) => {
-  const body = encodeKeys(keysOf(count))
-  expect([decodeKeys(body), keyCountOf(body)]).toEqual([keysOf(count), count])
+  const body = KEYS.encode(keysOf(count))
+  expect([KEYS.decode(body), keyCountOf(body)]).toEqual([keysOf(count), count])
 })
 
 test.each([
@@ -24,7 +23,7 @@ test.each([
   [1, 4_097],
   [33, 4_096]
 ])('%i keys of %i bytes are malformed', (count, bytes) => {
-  expect(() => decodeKeys(encodeKeys(keysOf(count, bytes)))).toThrow(Malformed)
+  expect(() => KEYS.decode(KEYS.encode(keysOf(count, bytes)))).toThrow(Malformed)
 })
 
 test('a reply has a read for every key or for none', () => {
@@ -34,7 +33,7 @@ test('a reply has a read for every key or for none', () => {
 })
 
 test.each([
-  ['request', encodeKeys(keysOf(2)), decodeKeys],
+  ['request', KEYS.encode(keysOf(2)), KEYS.decode],
   ['reply', encodeReads(READS), (body: Uint8Array) => decodeReads(body, 2)]
 ])('a truncated or extended %s is malformed', (_, body, decode) => {
   for (const length of body.keys())

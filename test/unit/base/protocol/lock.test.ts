@@ -12,14 +12,7 @@ import {
   LOCK_TTL_MS_MAX,
   LOCK_TTL_MS_MIN
 } from '../../../../src/base/protocol/limits.ts'
-import {
-  decodeLockView,
-  encodeLockView,
-  readLockEntryId,
-  readLockName,
-  writeLockEntryId,
-  writeLockName
-} from '../../../../src/base/protocol/lock.ts'
+import { LOCK_ENTRY_ID, LOCK_NAME, LOCK_VIEW } from '../../../../src/base/protocol/lock.ts'
 import type { Arbitraries } from '../../../support/state/transaction-arbitraries.ts'
 import { lockNames, lockViews } from './lock-arbitraries.ts'
 
@@ -33,11 +26,11 @@ test('lock names and entry ids round-trip', () => {
   fc.assert(
     fc.property(lockNames({ key }), count, (name, number) => {
       const writer = new ByteWriter()
-      writeLockName(writer, name)
-      writeLockEntryId(writer, { ...name, number })
+      LOCK_NAME.write(writer, name)
+      LOCK_ENTRY_ID.write(writer, { ...name, number })
       const reader = new ByteReader(writer.finish())
-      expect(readLockName(reader)).toEqual(name)
-      expect(readLockEntryId(reader)).toEqual({ ...name, number })
+      expect(LOCK_NAME.read(reader)).toEqual(name)
+      expect(LOCK_ENTRY_ID.read(reader)).toEqual({ ...name, number })
       reader.end()
     })
   )
@@ -46,7 +39,7 @@ test('lock names and entry ids round-trip', () => {
 test('a lock view round-trips', () => {
   fc.assert(
     fc.property(views, (view) => {
-      expect(decodeLockView(encodeLockView(view))).toEqual(view)
+      expect(LOCK_VIEW.decode(LOCK_VIEW.encode(view))).toEqual(view)
     })
   )
 })
@@ -55,8 +48,8 @@ test('random bytes decode as a lock view or throw Malformed', () => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 30 }), (bytes) => {
       try {
-        const view = decodeLockView(bytes)
-        expect(decodeLockView(encodeLockView(view))).toEqual(view)
+        const view = LOCK_VIEW.decode(bytes)
+        expect(LOCK_VIEW.decode(LOCK_VIEW.encode(view))).toEqual(view)
       } catch (error) {
         expect(error).toBeInstanceOf(Malformed)
       }

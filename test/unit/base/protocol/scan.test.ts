@@ -3,11 +3,9 @@ import { expect, test } from 'vitest'
 import { compareBytes, Malformed, utf8 } from '../../../../src/base/protocol/bytes.ts'
 import { SCAN_BYTES_MAX, SCAN_ENTRIES_MAX } from '../../../../src/base/protocol/limits.ts'
 import {
-  decodeScan,
-  decodeScanPage,
-  encodeScan,
-  encodeScanPage,
   keyAfter,
+  SCAN_PAGE,
+  SCAN_REQUEST,
   spanOfPrefix
 } from '../../../../src/base/protocol/scan.ts'
 
@@ -38,19 +36,22 @@ const page = fc.record({
 test('a request and a page round-trip', () => {
   fc.assert(
     fc.property(request, page, (scan, one) => {
-      expect(decodeScan(encodeScan(scan))).toEqual(scan)
-      expect(decodeScanPage(encodeScanPage(one))).toEqual(one)
+      expect(SCAN_REQUEST.decode(SCAN_REQUEST.encode(scan))).toEqual(scan)
+      expect(SCAN_PAGE.decode(SCAN_PAGE.encode(one))).toEqual(one)
     })
   )
 })
 
 test('corrupted bytes decode or throw Malformed', () => {
-  const invalid = fc.tuple(fc.oneof(request.map(encodeScan), page.map(encodeScanPage)), bytes)
+  const invalid = fc.tuple(
+    fc.oneof(request.map(SCAN_REQUEST.encode), page.map(SCAN_PAGE.encode)),
+    bytes
+  )
   fc.assert(
     fc.property(invalid, fc.nat(), ([valid, noise], at) => {
       const corrupted = valid.slice()
       corrupted.set(noise.subarray(0, valid.length), at % Math.max(1, valid.length - noise.length))
-      for (const decode of [decodeScan, decodeScanPage]) {
+      for (const decode of [SCAN_REQUEST.decode, SCAN_PAGE.decode]) {
         try {
           decode(corrupted)
         } catch (error) {
@@ -68,8 +69,8 @@ test('a page size of 0 or above the maximum is rejected', () => {
     [SCAN_ENTRIES_MAX + 1, 1],
     [1, SCAN_BYTES_MAX + 1]
   ] as const) {
-    const bad = encodeScan({ ...scan, entriesMax, bytesMax })
-    expect(() => decodeScan(bad)).toThrow(Malformed)
+    const bad = SCAN_REQUEST.encode({ ...scan, entriesMax, bytesMax })
+    expect(() => SCAN_REQUEST.decode(bad)).toThrow(Malformed)
   }
 })
 

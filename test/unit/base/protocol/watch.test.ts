@@ -3,13 +3,12 @@ import { expect, test } from 'vitest'
 import { compareBytes, Malformed, utf8 } from '../../../../src/base/protocol/bytes.ts'
 import { keyAfter, spanOfPrefix } from '../../../../src/base/protocol/scan.ts'
 import {
-  decodePosition,
   decodeWatchQuery,
   decodeWatchResponse,
-  encodePosition,
   encodeWatchQuery,
   encodeWatchResponse,
   isWithin,
+  POSITION,
   type WatchedChange,
   type WatchPage
 } from '../../../../src/base/protocol/watch.ts'
@@ -74,7 +73,7 @@ test('a response round-trips', () => {
     { group: 4, verdict: 'compacted', upTo: 0, applied: 0, changes: [] }
   ]
   expect(decodeWatchResponse(encodeWatchResponse(pages))).toEqual(pages)
-  expect(decodePosition(encodePosition(2 ** 45))).toBe(2 ** 45)
+  expect(POSITION.decode(POSITION.encode(2 ** 45))).toBe(2 ** 45)
 })
 
 test.each([

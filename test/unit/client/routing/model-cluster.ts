@@ -19,7 +19,7 @@ import {
   type Reply,
   type Request
 } from '../../../../src/base/protocol/request.ts'
-import { writeResult } from '../../../../src/base/protocol/result.ts'
+import { RESULT } from '../../../../src/base/protocol/result.ts'
 import type { Link, TransportHandlers } from '../../../../src/base/transport/transport.ts'
 import type {
   CallOperation,
@@ -397,7 +397,7 @@ export class ModelCluster {
     const result = group.apply(command)
     if (typeof result === 'string') return { ...reply, outcome: 'rejected', code: result }
     const writer = new ByteWriter()
-    writeResult(writer, result)
+    RESULT.write(writer, result)
     const body = this.#happens(this.faults.badReply) ? Uint8Array.of(99) : writer.finish()
     return { ...reply, applied: group.applied, body }
   }

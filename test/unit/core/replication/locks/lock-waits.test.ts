@@ -5,12 +5,8 @@ import {
   encodeCommand,
   type Operation
 } from '../../../../../src/base/protocol/command.ts'
-import {
-  decodeLockView,
-  writeLockEntryId,
-  writeLockName
-} from '../../../../../src/base/protocol/lock.ts'
-import { readResult } from '../../../../../src/base/protocol/result.ts'
+import { LOCK_ENTRY_ID, LOCK_NAME, LOCK_VIEW } from '../../../../../src/base/protocol/lock.ts'
+import { RESULT } from '../../../../../src/base/protocol/result.ts'
 import { LockWaits } from '../../../../../src/core/replication/locks/lock-waits.ts'
 import { HeldRequests } from '../../../../../src/core/replication/partition/held-requests.ts'
 import {
@@ -97,7 +93,7 @@ class Fixture {
 
   await(number: number, name: string, until = Number.POSITIVE_INFINITY): void {
     const writer = new ByteWriter()
-    writeLockEntryId(writer, { ...LOCK, number })
+    LOCK_ENTRY_ID.write(writer, { ...LOCK, number })
     this.waits.awaitGrant(writer.finish(), this.#responder(name, until))
   }
 
@@ -127,19 +123,19 @@ class Fixture {
 
   #view() {
     const writer = new ByteWriter()
-    writeLockName(writer, LOCK)
+    LOCK_NAME.write(writer, LOCK)
     const replies: ReplyContent[] = []
     const responder: Responder = {
       respond: (answer) => replies.push(answer),
       isExpired: () => false
     }
     this.waits.view(writer.finish(), responder)
-    return decodeLockView(replies[0]?.body as Uint8Array)
+    return LOCK_VIEW.decode(replies[0]?.body as Uint8Array)
   }
 
   #responder(name: string, until: number): Responder {
     const respond = ({ code, body }: ReplyContent): void => {
-      const result = code === '' ? readResult(new ByteReader(body)) : undefined
+      const result = code === '' ? RESULT.read(new ByteReader(body)) : undefined
       const token = result?.type === 'granted' ? ` ${result.token}` : ''
       this.log.push(`${name} gets ${result?.type ?? code}${token}`)
     }

@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import type { Operation } from '../../../../../src/base/protocol/command.ts'
-import { encodePessimisticLockRequest } from '../../../../../src/base/protocol/pessimistic-lock.ts'
-import { encodeJobRequest } from '../../../../../src/base/protocol/queue.ts'
+import { PESSIMISTIC_LOCK_REQUEST } from '../../../../../src/base/protocol/pessimistic-lock.ts'
+import { JOB_REQUEST } from '../../../../../src/base/protocol/queue.ts'
 import { spanOfPrefix } from '../../../../../src/base/protocol/scan.ts'
 import { encodeWatchQuery } from '../../../../../src/base/protocol/watch.ts'
 import {
@@ -38,11 +38,11 @@ function backup(tables: Tables, i: number, isSnapshot = false): Content {
 function largePessimisticLock(id: number): Content {
   const shared = Array.from({ length: 50 }, (_, i) => utf8(`${i}`.padEnd(4_000)))
   const set = { priority: { time: 0, id }, number: 0, shared, exclusive: [], spans: [] }
-  return { kind: 'lock-set', body: encodePessimisticLockRequest({ type: 'acquire', ...set }) }
+  return { kind: 'lock-set', body: PESSIMISTIC_LOCK_REQUEST.encode({ type: 'acquire', ...set }) }
 }
 
 function awaitJobs(i: number): Content {
-  return { kind: 'await-jobs', body: encodeJobRequest({ prefix: utf8(`{${i}}`), countMax: 1 }) }
+  return { kind: 'await-jobs', body: JOB_REQUEST.encode({ prefix: utf8(`{${i}}`), countMax: 1 }) }
 }
 
 test.each([

@@ -4,7 +4,7 @@ import type { Operation } from '../../../../../src/base/protocol/command.ts'
 import { commandSince, downgradeBody } from '../../../../../src/base/protocol/formats.ts'
 import type { DataOperation } from '../../../../../src/base/protocol/key-operation.ts'
 import { LEASED_KEYS_MAX } from '../../../../../src/base/protocol/limits.ts'
-import { decodeLockView, encodeLockView } from '../../../../../src/base/protocol/lock.ts'
+import { LOCK_VIEW } from '../../../../../src/base/protocol/lock.ts'
 import type { Work } from '../../../../../src/base/protocol/transaction.ts'
 import { changedKey } from '../../../../../src/core/state/keys/keys.ts'
 import {
@@ -191,7 +191,7 @@ test('older nodes and clients receive no lease and no limit', () => {
   expect(operations.map(commandSince)).toEqual([1, 3, 3, 3])
   const held = { owner: '', heldMs: 1, token: 1, shared: true, expiresInMs: 1 }
   const view = { token: 1, waiters: 0, holders: 1, held }
-  const body = encodeLockView({ ...view, held: { ...held, limit: 2 } })
-  expect(downgradeBody(2, 'lock', body)).toEqual(encodeLockView(view))
-  expect(decodeLockView(downgradeBody(3, 'lock', body)).held?.limit).toBe(2)
+  const body = LOCK_VIEW.encode({ ...view, held: { ...held, limit: 2 } })
+  expect(downgradeBody(2, 'lock', body)).toEqual(LOCK_VIEW.encode(view))
+  expect(LOCK_VIEW.decode(downgradeBody(3, 'lock', body)).held?.limit).toBe(2)
 })

@@ -1,0 +1,146 @@
+import { deepStrictEqual } from 'node:assert'
+import { utf8 } from '../../src/base/protocol/bytes.ts'
+import { decodeReads, encodeReads } from '../../src/base/protocol/get-many.ts'
+import { DATA_CODEC, KEY } from '../../src/base/protocol/key-operation.ts'
+import {
+  boolean,
+  bytes,
+  type Layout,
+  list,
+  rest,
+  text,
+  varint
+} from '../../src/base/protocol/layout/layout.ts'
+import { bit, flagsByte, ifBit, mark, struct } from '../../src/base/protocol/layout/struct.ts'
+import { union, variant } from '../../src/base/protocol/layout/union.ts'
+import { LOCK_CODECS, LOCK_NAME } from '../../src/base/protocol/lock.ts'
+import { decodeRead, encodeRead } from '../../src/base/protocol/read.ts'
+import { RESULT } from '../../src/base/protocol/result.ts'
+import { SCAN_PAGE } from '../../src/base/protocol/scan.ts'
+import { COMMIT_STEP_CODECS, TRANSACT_CODEC } from '../../src/base/protocol/transaction.ts'
+import { repeated, type Section, timed } from './measure.ts'
+
+// Compares the codecs that are written by hand with layouts for the same bytes. The layouts omit
+// rare fields and most checks, so complete ones would be slower still.
+
+const ITEMS_MAX = 1_000
+const OPTIONS = struct(flagsByte(), { ifRevision: ifBit(1, varint), ttlMs: ifBit(2, varint) })
+const WRITES = { put: variant(1, OPTIONS, { key: KEY, value: bytes() }) }
+const CHECK = union('type', { revision: variant(1, { key: KEY, revision: varint }) }, String)
+const WORK = struct({
+  checks: list(ITEMS_MAX, CHECK),
+  writes: list(ITEMS_MAX, union('type', WRITES, String))
+})
+const PART = struct({ group: varint, knownApplied: varint }, WORK)
+const OPERATIONS = {
+  ...WRITES,
+  transact: variant(9, { inOrder: boolean, parts: list(ITEMS_MAX, PART) }),
+  prepare: variant(11, { anchor: varint, anchorKnownApplied: varint, work: WORK }),
+  acquire: variant(16, LOCK_NAME, { shared: bit(2), wait: bit(4), ttlMs: varint, owner: text() }),
+  release: variant(18, LOCK_NAME, { token: varint })
+}
+const WRITTEN = { written: variant(1, { revision: varint }) }
+const VOTE = struct({
+  group: varint,
+  applied: varint,
+  results: list(ITEMS_MAX, union('type', WRITTEN, String))
+})
+const RESULTS = {
+  ...WRITTEN,
+  transacted: variant(12, { votes: list(ITEMS_MAX, VOTE) }),
+  granted: variant(17, { token: varint, ttlMs: varint })
+}
+const READ = struct(flagsByte(), { record: ifBit(1, struct({ revision: varint, value: rest })) })
+const READS = list(ITEMS_MAX, struct({ group: varint, applied: varint, read: bytes() }))
+const ENTRY = struct({ key: KEY }, flagsByte(), {
+  isLeased: ifBit(4, mark),
+  revision: varint,
+  value: bytes()
+})
+const PAGE = struct(flagsByte(), { entries: list(ITEMS_MAX, ENTRY) })
+
+type Codec<T> = Pick<Layout<T>, 'encode' | 'decode'>
+
+/** Returns the works to time: encoding by hand and by the layout, then decoding. */
+function compared<T>(
+  name: string,
+  byHand: Codec<T>,
+  derived: { encode(value: never): Uint8Array; decode(input: Uint8Array): unknown },
+  value: T
+) {
+  const encoded = byHand.encode(value).slice()
+  deepStrictEqual(derived.encode(value as never), encoded)
+  const works = [
+    () => byHand.encode(value),
+    () => derived.encode(value as never),
+    () => byHand.decode(encoded),
+    () => derived.decode(encoded)
+  ]
+  return { name, works }
+}
+
+function comparisons() {
+  const [key, value, revision] = [utf8('bench/012345'), new Uint8Array(100), 123_456]
+  const put = { type: 'put', key, value } as const
+  const work = { checks: [{ type: 'revision', key, revision }], writes: [put] } as const
+  const written = { type: 'written', revision } as const
+  const parts = [1, 2].map((group) => ({ group, knownApplied: revision, ...work }))
+  const votes = [1, 2].map((group) => ({ group, applied: revision, results: [written] }))
+  const lock = { key, isInternal: false }
+  const mode = { shared: false, wait: true, ttlMs: 10_000, owner: 'host:1234' }
+  const byHand = union(
+    'type',
+    { ...LOCK_CODECS, ...COMMIT_STEP_CODECS, transact: TRANSACT_CODEC },
+    String
+  )
+  const [operation, result] = [union('type', OPERATIONS, String), union('type', RESULTS, String)]
+  const read = {
+    encode: ({ record }: ReturnType<typeof decodeRead>) => encodeRead(record, 0),
+    decode: decodeRead
+  }
+  const reads = { encode: encodeReads, decode: (body: Uint8Array) => decodeReads(body, 10) }
+  const entries = Array.from({ length: 100 }, () => ({ key, revision, value }))
+  return [
+    compared('put', DATA_CODEC, operation, put),
+    compared('its result', RESULT, result, written),
+    compared('the reply to a get', read, READ, { record: { revision, value } }),
+    compared(
+      'the reply to a get of 10 keys',
+      reads,
+      READS,
+      Array(10).fill({ group: 1, applied: revision, read: value })
+    ),
+    compared('a page of 100 keys', SCAN_PAGE, PAGE, { entries, next: undefined }),
+    compared('acquire', byHand, operation, { type: 'acquire', ...lock, ...mode }),
+    compared('its result', RESULT, result, { type: 'granted', token: revision, ttlMs: 10_000 }),
+    compared('release', byHand, operation, { type: 'release', ...lock, token: revision }),
+    compared('a transaction of 2 parts', byHand, operation, {
+      type: 'transact',
+      inOrder: false,
+      parts
+    }),
+    compared('its result', RESULT, result, { type: 'transacted', votes }),
+    compared('prepare', byHand, operation, {
+      type: 'prepare',
+      anchor: 1,
+      anchorKnownApplied: revision,
+      work
+    })
+  ]
+}
+
+export function layoutSections(seconds: number): Section[] {
+  const all = comparisons()
+  // As in a node, the shared code of the layouts has seen many formats before it is optimized.
+  for (let i = 0; i < 1_000; i++) for (const { works } of all) for (const work of works) work()
+  const rows = all.map(({ name, works }) => {
+    const times = timed(
+      name,
+      works.map((work) => repeated(name, work)),
+      seconds / works.length
+    )
+    return { name, values: times.rows.map(({ values }) => values[0] ?? 0) }
+  })
+  const columns = ['encode by hand', 'by a layout', 'decode by hand', 'by a layout']
+  return [{ title: 'Codecs by hand and layouts: CPU ns, median', columns, rows }]
+}
