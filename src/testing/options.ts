@@ -1,6 +1,6 @@
 import { invalid } from '../base/protocol/errors.ts'
-import { REPLICAS_MAX, SETTING_BOUNDS, TIMEOUT_MS_DEFAULT } from '../base/protocol/limits.ts'
-import { LOGS_DEFAULT } from '../base/protocol/log-settings.ts'
+import { REPLICAS_MAX, TIMEOUT_MS_DEFAULT } from '../base/protocol/limits.ts'
+import { SETTINGS } from '../base/protocol/settings/table.ts'
 import {
   checkInteger,
   checkNames,
@@ -58,8 +58,9 @@ export function checkSettings(options: SimulateOptions, defaultSeed: string): Se
       checkInteger(options.replicas, 'replicas', 1, Math.min(nodes, REPLICAS_MAX)) ??
       Math.min(3, nodes),
     partitions,
-    logs: checkInteger(options.logs, 'logs', 1, partitions) ?? LOGS_DEFAULT,
-    history: checkInteger(options.history, 'history', ...SETTING_BOUNDS.historyMs) ?? 0,
+    logs: checkInteger(options.logs, 'logs', 1, partitions) ?? SETTINGS.logs.default,
+    history:
+      checkInteger(options.history, 'history', 0, SETTINGS.historyMs.type.schema.maximum) ?? 0,
     clients: checkInteger(options.clients, 'clients', 1, CLIENTS_MAX) ?? 2,
     faults: checkFaults(faults),
     namesCrash: faults !== 'all' && faults.includes('crash'),

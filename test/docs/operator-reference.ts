@@ -1,25 +1,14 @@
 import { readFileSync } from 'node:fs'
-import { seededRandom } from '../../src/base/platform/random.ts'
 import { formatDuration, formatRoundedSize } from '../../src/base/platform/units.ts'
-import type { ClusterView } from '../../src/base/protocol/cluster-view.ts'
 import type { Code } from '../../src/base/protocol/errors.ts'
-import { PROTOCOL_VERSION } from '../../src/base/protocol/handshake.ts'
 import * as limits from '../../src/base/protocol/limits.ts'
-import { SETTINGS, settingRows } from '../../src/cli/cluster/setting-table.ts'
-import { createBootstrapMap } from '../../src/core/mesh/membership/membership.ts'
+import { settingRows } from '../../src/base/protocol/settings/table.ts'
 import { WAITING_MAX } from '../../src/core/replication/partition/held-requests.ts'
 import { PESSIMISTIC_LOCKS_MAX } from '../../src/core/replication/two-phase-commit/pessimistic-locks.ts'
 import { POLLS_MAX } from '../../src/core/replication/watches/watches.ts'
-import {
-  limitsForMemory,
-  NODE_DEFAULTS,
-  NODE_LIMITS,
-  type NodeLimits
-} from '../../src/core/runtime/limits.ts'
+import { limitsForMemory, NODE_LIMITS, type NodeLimits } from '../../src/core/runtime/limits.ts'
 import { clientSessionsMax } from '../../src/core/state/sessions/sessions.ts'
 import { VersionedLimits } from '../../src/core/state/state-limits.ts'
-import { SETTINGS_BODY } from '../../src/interfaces/http/api/cluster.ts'
-import { NOTHING_KNOWN } from '../support/state/cluster-maps.ts'
 import { code, formatTable } from './markdown.ts'
 
 const MIB = 1024 ** 2
@@ -74,49 +63,15 @@ function formatAlerts(): string {
   )
 }
 
-function newCluster(): ClusterView {
-  const node = { id: 'a', storeId: 'a', addresses: [], http: '', zone: '', state: 'up' } as const
-  const formation = { ...NODE_DEFAULTS, bootstrap: true }
-  const map = createBootstrapMap([node], formation, {
-    random: seededRandom('settings'),
-    wallMs: 0,
-    version: PROTOCOL_VERSION
-  })
-  return { map, leaders: [], ...NOTHING_KNOWN }
-}
-
-const CHOICES: Readonly<Record<string, string>> = {
-  'leader-zones': "names such as `a,b`, or `''` for all",
-  placement: limits.PLACEMENT_MODES.map(code).join(' or '),
-  spares: '`on` or `off`',
-  balance: limits.BALANCE_MODES.map(code).join(' or ')
-}
-
-function valuesOf(name: string): string {
-  const definition = SETTINGS[name]
-  if (definition === undefined) return CHOICES[name] ?? fail(`the values of ${name} are unknown`)
-  const { setting, type } = definition
-  const [min, max] = limits.SETTING_BOUNDS[setting]
-  const format = (amount: number): string => code(type.format(amount))
-  if (setting === 'logs') return `${format(min)} to the number of partitions`
-  if (setting !== 'moveBytesPerSecond') return `${format(min)} to ${format(max)}`
-  return `${format(min)} to ${format(limits.FIXED_MOVE_RATE_MAX)}, or ${format(max)}`
-}
-
-function fieldOf(name: string): string {
-  const field = SETTINGS[name]?.setting ?? name.replace(/-(.)/g, (_, first) => first.toUpperCase())
-  return field in SETTINGS_BODY.schema.properties ? code(field) : fail(`HTTP lacks ${field}`)
-}
-
 function formatSettings(): string {
   return formatTable(
     ['setting', 'meaning', 'default', 'values', 'over HTTP'],
-    settingRows(newCluster()).map(({ name, value, help }) => [
+    settingRows().map(({ name, meaning, type, default: value, field }) => [
       code(name),
-      help,
-      value.startsWith('(') ? value : code(value),
-      valuesOf(name),
-      fieldOf(name)
+      meaning,
+      type.format(value) === '' ? '(all)' : code(type.format(value)),
+      type.expected,
+      code(field)
     ])
   )
 }
@@ -196,8 +151,4 @@ function formatWatchLimits(): string {
       ['per node', size(nodeRecentBytesMax)]
     ]
   )
-}
-
-function fail(message: string): never {
-  throw new Error(message)
 }

@@ -95,7 +95,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/placement/log-changes/log-leaders.ts',
-        from: 'logs, logsWanted(map))',
+        from: "logs, settingOf(map, 'logs'))",
         to: 'logs, logs.length)'
       }
     ]

@@ -1,11 +1,27 @@
-import { assert } from '../platform/assert.ts'
-import { type Balance, readBalance, writeBalance } from './balance.ts'
+import { assert, panic } from '../platform/assert.ts'
+import { type Balance, balanceLayout } from './balance.ts'
 import { ByteReader, ByteWriter, Malformed, utf8 } from './bytes.ts'
 import { type Corrected, readCorrections, writeCorrections } from './dates.ts'
 import type { ClusterId, GroupId, LogId, NodeId, ReplicaId, StoreId } from './ids.ts'
-import type { PLACEMENT_MODES, SETTING_BOUNDS } from './limits.ts'
+import {
+  checked,
+  choice,
+  constant,
+  converted,
+  type Layout,
+  layout,
+  list,
+  pair,
+  text,
+  type ValueOf,
+  varint,
+  within
+} from './layout/layout.ts'
+import { flagsByte, ifBit, mark, struct, versionByte } from './layout/struct.ts'
 import { asHexId } from './msgpack.ts'
-import { readWeight, readZones, writeWeight, writeZones } from './preferences.ts'
+import { WEIGHT, ZONES } from './preferences.ts'
+import { SETTINGS_BY_NAME } from './settings/by-name.ts'
+import { encodedByName, type SettingField, type SettingValues } from './settings/table.ts'
 
 /**
  * - `draining`: the node's replicas move to other nodes, and it gets no new ones.
@@ -38,39 +54,17 @@ export interface Member {
   readonly voter: boolean
 }
 
-export type PlacementMode = (typeof PLACEMENT_MODES)[number]
+type AlwaysStored = 'replicas' | 'replaceAfterMs' | 'movesMax' | 'moveBytesPerSecond'
 
-/** Partitions and hash are fixed when the cluster is formed. */
-export interface ClusterSettings {
+/** The stored settings; `settingOf` reads the others too. Partitions and hash never change. */
+export type ClusterSettings = Pick<SettingValues, AlwaysStored> & {
+  readonly [F in Exclude<SettingField, AlwaysStored | 'balance'>]?: SettingValues[F] | undefined
+} & {
   /** A power of two. */
   readonly partitions: number
-  /** The replication factor. Partitions have fewer replicas while there are too few nodes. */
-  readonly replicas: number
-  /** The replicas of a node are replaced after it has been unreachable for this long. */
-  readonly replaceAfterMs: number
-  /** How many groups may change their members at the same time. */
-  readonly movesMax: number
-  /** Limits each node's snapshot traffic, so that moves leave bandwidth for requests. */
-  readonly moveBytesPerSecond: number
-  /** The least number of Raft logs that the partitions share. Read it with `logsWanted`. */
-  readonly logs?: number | undefined
-  /** The data at which a log is split. Read it with `splitBytesOf`. */
-  readonly splitBytes?: number | undefined
-  /** Read these with `historyMsOf` and `historyBytesOf`. */
-  readonly historyMs?: number | undefined
-  readonly historyBytes?: number | undefined
-  /** The zones whose replicas lead if they can. Never empty. */
-  readonly leaderZones?: readonly string[] | undefined
-  /** Read it with `placementModeOf`. */
-  readonly placement?: PlacementMode | undefined
-  /** Whether the nodes beyond a whole number of sets stay empty. */
-  readonly spares?: boolean | undefined
   /** Names the key hash and its seed; see base/protocol/partitioning.ts. */
   readonly hash: 'xxh64-0'
 }
-
-/** The numbers that an operator can change in a running cluster. */
-export type SettingName = keyof typeof SETTING_BOUNDS
 
 export interface Placement {
   readonly group: GroupId
@@ -152,83 +146,196 @@ export const ADDRESS_BYTES_MAX = 512
 const NAME_BYTES_MAX = 256
 const PARTITIONS_MAX = GROUPS_MAX - 1
 
-const NODE_VERSION = 1
-const MAP_VERSION = 2
-/** The format of a map that ends with the users and roles. It needs cluster version 2. */
-const POLICY_MAP_VERSION = 3
-/** The format of a map with shared logs. It needs cluster version 3. */
-const LOGS_MAP_VERSION = 4
-/** The format of a map with leader zones or weights. It needs cluster version 3. */
-const PREFERENCES_MAP_VERSION = 5
-/** The format of a map with sets of nodes or destinations. It needs cluster version 4. */
-const SETS_MAP_VERSION = 6
-/** The format of a map with corrections of the clocks. It needs cluster version 5. */
-const CLOCK_MAP_VERSION = 7
-/** The format of a map with `balance`. It needs cluster version 5. */
-const BALANCE_MAP_VERSION = 8
-const SET_FLAGS = {
-  sets: 1,
-  spares: 2,
-  wantsRegrouping: 4,
-  splitBytes: 8,
-  lastBackupAt: 16,
-  history: 32,
-  all: 63
+/**
+ * Formats 3 to 8 each append a part to the one before. Format 9 has the settings that are encoded
+ * by name, and then a whole map of an earlier format.
+ */
+const FORMAT = {
+  first: 2,
+  policy: 3,
+  logs: 4,
+  preferences: 5,
+  sets: 6,
+  clock: 7,
+  balance: 8,
+  byName: 9
 } as const
 const CHANGE_TYPES = [undefined, 'split', 'merge'] as const
 /** A flag in the byte of the change type. */
 const HAS_INITIAL_MEMBERS = 4
-const HASH = { 'xxh64-0': 1 } as const
 /** The longest zone name that leaves room for a machine id, which is encoded in the same field. */
 export const MACHINE_ZONE_BYTES_MAX = 200
 
-const STATE = { joining: 1, up: 2, draining: 3, down: 4, removed: 5, removing: 6 } as const
-const STATES = new Map<number, NodeState>(
-  (Object.keys(STATE) as NodeState[]).map((state) => [STATE[state], state])
-)
-
 export function isNodeRecord({ id, storeId, addresses, http, zone }: NodeRecord): boolean {
-  const within = (text: string, max: number, min = 0): boolean => {
-    const { length } = utf8(text)
+  const fits = (field: string, max: number, min = 0): boolean => {
+    const { length } = utf8(field)
     return length >= min && length <= max
   }
   return (
-    within(id, ID_BYTES_MAX, 1) &&
-    within(storeId, ID_BYTES_MAX, 1) &&
+    fits(id, ID_BYTES_MAX, 1) &&
+    fits(storeId, ID_BYTES_MAX, 1) &&
     addresses.length <= ADDRESSES_MAX &&
-    addresses.every((address) => within(address, ADDRESS_BYTES_MAX, 1)) &&
-    within(http, ADDRESS_BYTES_MAX) &&
-    within(zone, NAME_BYTES_MAX)
+    addresses.every((address) => fits(address, ADDRESS_BYTES_MAX, 1)) &&
+    fits(http, ADDRESS_BYTES_MAX) &&
+    fits(zone, NAME_BYTES_MAX)
   )
 }
 
-/**
- * Layout: version u8 · id, storeId · state u8 · http, zone · count, addresses (texts with length).
- * The machine follows a NUL in the zone text, so that clients of version 1 can read the record.
- */
-export function encodeNodeRecord(node: NodeRecord): Uint8Array {
-  const writer = new ByteWriter(256)
-  writeNode(writer, node)
-  return writer.finish()
+/** Asserts a limit of the reader when writing, so that the map can be read back. */
+function limited<T>(inner: Layout<T>, max: number, lengthOf: (value: T) => number, unit: string) {
+  const write: Layout<T>['write'] = (writer, value) => {
+    const length = lengthOf(value)
+    if (length > max) panic(`${length} ${unit} are too many for a field; the maximum is ${max}`)
+    inner.write(writer, value)
+  }
+  return layout({ ...inner, write })
 }
 
-export function decodeNodeRecord(bytes: Uint8Array): NodeRecord {
-  const reader = new ByteReader(bytes)
-  const node = readNode(reader)
-  reader.end()
-  return node
+const limitedText = (max: number) => limited(text(max), max, (value) => utf8(value).length, 'bytes')
+
+const limitedList = <T>(max: number, item: Layout<T>) =>
+  limited(list(max, item), max, ({ length }) => length, 'items')
+
+/** A list that is strictly sorted by `keyOf`. */
+function sorted<T>(
+  max: number,
+  item: Layout<T>,
+  keyOf: (item: T) => string | number,
+  what: string
+) {
+  const read = (reader: ByteReader): readonly T[] => {
+    let last: T | undefined
+    const isEarly = (next: T): boolean => last !== undefined && keyOf(next) <= keyOf(last)
+    return reader.list(max, () => {
+      const next = item.read(reader)
+      if (isEarly(next)) throw new Malformed(`the cluster map has its ${what} out of order`)
+      last = next
+      return next
+    })
+  }
+  return layout({ ...limitedList(max, item), read })
 }
 
-/**
- * Layout: version u8 · clusterId · epoch, clusterVersion · settings (partitions, replicas,
- * replaceAfterMs, movesMax, moveBytesPerSecond, hash u8) · firstReplicas, nextReplica · count,
- * nodes · count, unlisted node ids · count, placements.
- * A placement is group · count, members. A member is replica · 2 * node index + (1 if voter). Node
- * indexes count the nodes, then the unlisted ids; they keep 4,096 placements at 40 KiB.
- * Version 3 ends with the policy. Version 4 goes on with `writeLogs`; its policy may be empty.
- * Version 5 goes on with `writePreferences`, version 6 with `writeSets`, version 7 with
- * `writeCorrections`, and version 8 with `writeBalance`.
- */
+/** One of `values`, as a byte with its position from 1 on. */
+const numbered = <const T>(values: readonly T[], unknown: string) =>
+  checked(
+    choice([undefined, ...values], unknown),
+    (value) => value === undefined && unknown
+  ) as Layout<T>
+
+const NAME = checked(
+  limitedText(ID_BYTES_MAX),
+  (name) => name === '' && 'an id in the cluster map is empty'
+)
+const NAMES = list(NODES_MAX, NAME)
+
+/** The machine follows a NUL in the zone text, so that clients of version 1 can read the record. */
+const ZONE_AND_MACHINE = converted(
+  limitedText(NAME_BYTES_MAX),
+  (both): Pick<NodeRecord, 'zone' | 'machine'> => {
+    const [zone = '', ...rest] = both.split('\0')
+    return rest.length === 0 ? { zone } : { zone, machine: rest.join('\0') }
+  },
+  ({ zone, machine }) => (machine === undefined ? zone : `${zone}\0${machine}`)
+)
+
+const NODE = struct(
+  versionByte(1, () => 'unknown node record version'),
+  {
+    id: NAME,
+    storeId: NAME,
+    state: numbered(
+      ['joining', 'up', 'draining', 'down', 'removed', 'removing'],
+      'unknown node state'
+    ),
+    http: limitedText(ADDRESS_BYTES_MAX)
+  },
+  ZONE_AND_MACHINE,
+  { addresses: limitedList(ADDRESSES_MAX, limitedText(ADDRESS_BYTES_MAX)) }
+)
+
+export const encodeNodeRecord = (node: NodeRecord): Uint8Array => NODE.encode(node)
+export const decodeNodeRecord = (bytes: Uint8Array): NodeRecord => NODE.decode(bytes)
+
+const SHAPE = checked(
+  struct({ partitions: varint, replicas: varint }),
+  ({ partitions, replicas }) => {
+    if (partitions < 1 || partitions > PARTITIONS_MAX || (partitions & (partitions - 1)) !== 0)
+      return `the number of partitions must be a power of two, got ${partitions}`
+    return (replicas < 1 || replicas > MEMBERS_MAX) && `invalid number of replicas: ${replicas}`
+  }
+)
+
+const HEAD = struct({
+  clusterId: converted(NAME, asHexId, (id) => id),
+  epoch: varint,
+  clusterVersion: varint,
+  settings: struct(SHAPE, {
+    replaceAfterMs: varint,
+    movesMax: varint,
+    moveBytesPerSecond: varint,
+    hash: numbered(['xxh64-0'], 'the cluster uses an unknown key hash')
+  }),
+  firstReplicas: varint,
+  nextReplica: varint,
+  nodes: sorted(NODES_MAX, NODE, ({ id }) => id, 'nodes')
+})
+
+/** The index of each node id in an encoded map. */
+type NodeIndexes = ReadonlyMap<NodeId, number>
+
+const indexesOf = (names: readonly NodeId[]): NodeIndexes =>
+  new Map(names.map((name, at) => [name, at]))
+
+/** A member is replica · 2 * node index + (1 if voter). That keeps 4,096 placements at 40 KiB. */
+function membersOn(names: readonly NodeId[]): Layout<readonly Member[]> {
+  const indexes = indexesOf(names)
+  const member = converted(
+    checked(
+      pair(varint, varint),
+      ([replica]) => replica === 0 && 'a placement contains the invalid replica 0'
+    ),
+    ([replica, at]) => ({ replica, node: nameAt(names, Math.floor(at / 2)), voter: at % 2 === 1 }),
+    ({ replica, node, voter }) => [replica, (indexes.get(node) ?? 0) * 2 + (voter ? 1 : 0)] as const
+  )
+  return checked(limitedList(MEMBERS_MAX, member), checkMembers)
+}
+
+const GROUP = within(varint, [0, GROUPS_MAX - 1], (group) => `group id ${group} is too large`)
+
+export const placementOn = (names: readonly NodeId[]) =>
+  struct({ group: GROUP, members: membersOn(names) })
+
+const placementsOn = (names: readonly NodeId[]) =>
+  sorted(GROUPS_MAX, placementOn(names), ({ group }) => group, 'groups')
+
+function destinationsOn(names: readonly NodeId[]): Layout<readonly Destination[]> {
+  const indexes = indexesOf(names)
+  const node = converted(
+    varint,
+    (at) => nameAt(names, at),
+    (name) => indexes.get(name) ?? 0
+  )
+  return list(
+    GROUPS_MAX,
+    struct({ nodes: list(MEMBERS_MAX, node), groups: list(GROUPS_MAX, varint) })
+  )
+}
+
+const namesIn = (destinations: readonly Destination[]) => [
+  ...new Set(destinations.flatMap(({ nodes }) => nodes))
+]
+
+/** The ids of the nodes, and then the destinations with indexes into those. */
+export const DESTINATIONS = layout<readonly Destination[]>({
+  size: (all) => NAMES.size(namesIn(all)) + destinationsOn([]).size(all),
+  write(writer, all) {
+    NAMES.write(writer, namesIn(all))
+    destinationsOn(namesIn(all)).write(writer, all)
+  },
+  read: (reader) => destinationsOn(NAMES.read(reader)).read(reader)
+})
+
 export function encodeClusterMap(map: ClusterMap): Uint8Array {
   const writer = new ByteWriter(1024)
   writeMap(writer, map)
@@ -242,79 +349,62 @@ export function decodeClusterMap(bytes: Uint8Array): ClusterMap {
   return map
 }
 
-function writeNode(writer: ByteWriter, node: NodeRecord): void {
-  assert(
-    node.addresses.length <= ADDRESSES_MAX,
-    `the node has too many addresses; the maximum is ${ADDRESSES_MAX}`
-  )
-  writer.u8(NODE_VERSION)
-  writeText(writer, node.id, ID_BYTES_MAX)
-  writeText(writer, node.storeId, ID_BYTES_MAX)
-  writer.u8(STATE[node.state])
-  writeText(writer, node.http, ADDRESS_BYTES_MAX)
-  const machine = node.machine === undefined ? '' : `\0${node.machine}`
-  writeText(writer, node.zone + machine, NAME_BYTES_MAX)
-  writer.varint(node.addresses.length)
-  for (const address of node.addresses) writeText(writer, address, ADDRESS_BYTES_MAX)
-}
-
-function readNode(reader: ByteReader): NodeRecord {
-  if (reader.u8() !== NODE_VERSION) throw new Malformed('unknown node record version')
-  const id = readName(reader)
-  const storeId = readName(reader)
-  const state = STATES.get(reader.u8())
-  if (state === undefined) throw new Malformed('unknown node state')
-  const http = reader.text(ADDRESS_BYTES_MAX)
-  const [zone = '', ...rest] = reader.text(NAME_BYTES_MAX).split('\0')
-  const machine = rest.length === 0 ? {} : { machine: rest.join('\0') }
-  const addresses = reader.list(ADDRESSES_MAX, () => reader.text(ADDRESS_BYTES_MAX))
-  return { id, storeId, addresses, http, zone, ...machine, state }
-}
-
-/** The index of each node id in an encoded map. */
-type NodeIndexes = ReadonlyMap<NodeId, number>
-
+/**
+ * Layout: format u8 · HEAD · the ids of other nodes that placements name · placements · the parts
+ * of later formats. Node indexes count the nodes, and then those ids.
+ */
 export function writeMap(writer: ByteWriter, map: ClusterMap): NodeIndexes {
-  const { nodes, placements, settings } = map
-  assert(
-    nodes.length <= NODES_MAX && placements.length <= GROUPS_MAX,
-    'the cluster map has too many nodes or groups'
-  )
-  const version = formatOf(map)
-  writer.u8(version)
-  writer.text(map.clusterId).varint(map.epoch).varint(map.clusterVersion)
-  writer.varint(settings.partitions).varint(settings.replicas)
-  writer.varint(settings.replaceAfterMs).varint(settings.movesMax)
-  writer.varint(settings.moveBytesPerSecond).u8(HASH[settings.hash])
-  writer.varint(map.firstReplicas).varint(map.nextReplica).varint(nodes.length)
-  const nodeIndexes = new Map<NodeId, number>()
-  for (const node of nodes) {
-    nodeIndexes.set(node.id, nodeIndexes.size)
-    writeNode(writer, node)
-  }
-  assert(nodeIndexes.size === nodes.length, 'the cluster map lists a node twice')
-  const unlisted = indexUnlistedNodes(nodeIndexes, placements)
-  writer.varint(unlisted.length)
-  for (const name of unlisted) writer.text(name)
-  writer.varint(placements.length)
-  for (const placement of placements) writePlacement(writer, placement, nodeIndexes)
-  if (version >= POLICY_MAP_VERSION) writer.bytes(map.policy ?? new Uint8Array(0))
-  if (version >= LOGS_MAP_VERSION) writeLogs(writer, map, nodeIndexes)
-  if (version >= PREFERENCES_MAP_VERSION) writePreferences(writer, map)
-  if (version >= SETS_MAP_VERSION) writeSets(writer, map)
-  if (version >= CLOCK_MAP_VERSION) writeCorrections(writer, map)
-  if (map.balance !== undefined) writeBalance(writer, map.balance)
-  return nodeIndexes
+  const { nodes, placements } = map
+  const byName = encodedByName(map.settings)
+  if (byName !== undefined) SETTINGS_BY_NAME.write(writer.u8(FORMAT.byName), byName)
+  const format = formatOf(map)
+  HEAD.write(writer.u8(format), map)
+  const ids = new Set(nodes.map(({ id }) => id))
+  assert(ids.size === nodes.length, 'the cluster map lists a node twice')
+  for (const { members, initialMembers = [] } of placements)
+    for (const { node } of [...members, ...initialMembers]) ids.add(node)
+  const names = [...ids]
+  NAMES.write(writer, names.slice(nodes.length))
+  placementsOn(names).write(writer, placements)
+  if (format >= FORMAT.policy) writer.bytes(map.policy ?? new Uint8Array(0))
+  if (format >= FORMAT.logs) writeLogs(writer, map, membersOn(names))
+  if (format >= FORMAT.preferences) writePreferences(writer, map)
+  if (format >= FORMAT.sets) SETS.write(writer, setsOf(map))
+  if (format >= FORMAT.clock) writeCorrections(writer, map)
+  if (map.balance !== undefined) balanceLayout(map.settings.partitions).write(writer, map.balance)
+  return indexesOf(names)
 }
 
-/** The oldest format that can hold `map`. */
+export function readMap(reader: ByteReader): { map: ClusterMap; names: readonly NodeId[] } {
+  let format = reader.u8()
+  const byName = format === FORMAT.byName && SETTINGS_BY_NAME.read(reader)
+  if (byName) format = reader.u8()
+  if (format < FORMAT.first || format > FORMAT.balance)
+    throw new Malformed('unknown cluster map version')
+  const head = HEAD.read(reader)
+  const names = [...head.nodes.map(({ id }) => id), ...NAMES.read(reader)]
+  const placements = placementsOn(names).read(reader)
+  let map: ClusterMap = { ...head, settings: { ...byName, ...head.settings }, placements }
+  const policy = format >= FORMAT.policy ? reader.bytes() : []
+  if (format === FORMAT.policy || policy.length > 0)
+    map = { ...map, policy: new Uint8Array(policy) }
+  if (format >= FORMAT.logs) map = readLogs(reader, map, membersOn(names))
+  if (format >= FORMAT.preferences) map = readPreferences(reader, map)
+  if (format >= FORMAT.sets) map = withSets(map, SETS.read(reader))
+  if (format >= FORMAT.clock) map = { ...map, ...readCorrections(reader) }
+  if (format >= FORMAT.balance)
+    map = { ...map, balance: balanceLayout(map.settings.partitions).read(reader) }
+  return { map, names }
+}
+
+/** The oldest format that can hold `map`, apart from the settings that are encoded by name. */
 function formatOf(map: ClusterMap): number {
-  if (map.balance !== undefined) return BALANCE_MAP_VERSION
-  if (map.clockCorrections !== undefined) return CLOCK_MAP_VERSION
-  if (setFlagsOf(map) !== 0 || map.destinations !== undefined) return SETS_MAP_VERSION
-  if (hasPreferences(map)) return PREFERENCES_MAP_VERSION
-  if (map.settings.logs !== undefined || map.placements.some(hasLogFields)) return LOGS_MAP_VERSION
-  return map.policy === undefined ? MAP_VERSION : POLICY_MAP_VERSION
+  if (map.balance !== undefined) return FORMAT.balance
+  if (map.clockCorrections !== undefined) return FORMAT.clock
+  if (Object.values(setsOf(map)).some(Boolean)) return FORMAT.sets
+  if (hasPreferences(map)) return FORMAT.preferences
+  if (map.settings.logs !== undefined || map.placements.some(hasLogFields)) return FORMAT.logs
+  return map.policy === undefined ? FORMAT.first : FORMAT.policy
 }
 
 const hasLogFields = ({ log, change, size, initialMembers }: Placement): boolean =>
@@ -327,18 +417,22 @@ const hasLogFields = ({ log, change, size, initialMembers }: Placement): boolean
 function writeLogs(
   writer: ByteWriter,
   { settings, placements }: ClusterMap,
-  nodes: NodeIndexes
+  members: Layout<readonly Member[]>
 ): void {
   writer.varint(settings.logs ?? 0)
   for (const { log = 0, size = 0, change, initialMembers } of placements) {
     const tag = CHANGE_TYPES.indexOf(change?.type) | (initialMembers ? HAS_INITIAL_MEMBERS : 0)
     writer.varint(log).varint(size).u8(tag)
     if (change !== undefined) writer.varint(change.log).varint(change.epoch)
-    if (initialMembers !== undefined) writeMembers(writer, initialMembers, nodes)
+    if (initialMembers !== undefined) members.write(writer, initialMembers)
   }
 }
 
-function readLogs(reader: ByteReader, map: ClusterMap, names: readonly NodeId[]): ClusterMap {
+function readLogs(
+  reader: ByteReader,
+  map: ClusterMap,
+  members: Layout<readonly Member[]>
+): ClusterMap {
   const logs = reader.varint()
   const placements = map.placements.map((placement): Placement => {
     const [log, size, tag] = [reader.varint(), reader.varint(), reader.u8()]
@@ -348,7 +442,7 @@ function readLogs(reader: ByteReader, map: ClusterMap, names: readonly NodeId[])
     const change = type && { type, log: reader.varint(), epoch: reader.varint() }
     return {
       ...placement,
-      ...(tag !== typeIndex && { initialMembers: readMembers(reader, names) }),
+      ...(tag !== typeIndex && { initialMembers: members.read(reader) }),
       ...(log > 0 && { log }),
       ...(change && { change }),
       ...(size > 0 && { size })
@@ -363,231 +457,59 @@ export const hasPreferences = ({ settings, nodes }: ClusterMap): boolean =>
 
 /** Layout: count, leader zones · the weight of each node in hundredths. */
 function writePreferences(writer: ByteWriter, { settings, nodes }: ClusterMap): void {
-  writeZones(writer, settings.leaderZones ?? [])
-  for (const { weight = 1 } of nodes) writeWeight(writer, weight)
+  ZONES.write(writer, settings.leaderZones ?? [])
+  for (const { weight = 1 } of nodes) WEIGHT.write(writer, weight)
 }
 
 function readPreferences(reader: ByteReader, map: ClusterMap): ClusterMap {
-  const leaderZones = readZones(reader)
+  const leaderZones = ZONES.read(reader)
   const nodes = map.nodes.map((node) => {
-    const weight = readWeight(reader)
+    const weight = WEIGHT.read(reader)
     return weight === 1 ? node : { ...node, weight }
   })
   const settings = leaderZones.length === 0 ? map.settings : { ...map.settings, leaderZones }
   return { ...map, nodes, settings }
 }
 
-const setFlagsOf = ({ settings, wantsRegrouping, lastBackupAt, history }: ClusterMap): number =>
-  (settings.placement === 'sets' ? SET_FLAGS.sets : 0) |
-  (settings.spares ? SET_FLAGS.spares : 0) |
-  (settings.splitBytes ? SET_FLAGS.splitBytes : 0) |
-  (lastBackupAt ? SET_FLAGS.lastBackupAt : 0) |
-  (history ? SET_FLAGS.history : 0) |
-  (wantsRegrouping ? SET_FLAGS.wantsRegrouping : 0)
+const SETS = struct(flagsByte(), {
+  placement: ifBit(1, constant('sets')),
+  spares: ifBit(2, mark),
+  wantsRegrouping: ifBit(4, constant(true)),
+  destinations: converted(
+    DESTINATIONS,
+    (all) => (all.length > 0 ? all : undefined),
+    (all) => all ?? []
+  ),
+  splitBytes: ifBit(8, varint),
+  historyMs: ifBit(32, varint),
+  historyBytes: ifBit(32, varint),
+  history: ifBit(32, struct({ version: varint, since: varint, lastOff: varint })),
+  lastBackupAt: ifBit(16, varint)
+})
 
-/**
- * Layout: flags u8 · destinations · (splitBytes) · (historyMs, historyBytes, version, since,
- * lastOff) · (lastBackupAt).
- */
-function writeSets(writer: ByteWriter, map: ClusterMap): void {
-  writeDestinations(writer.u8(setFlagsOf(map)), map.destinations ?? [])
-  if (map.settings.splitBytes) writer.varint(map.settings.splitBytes)
-  if (map.history) {
-    writer.varint(map.settings.historyMs ?? 0).varint(map.settings.historyBytes ?? 0)
-    writer.varint(map.history.version).varint(map.history.since).varint(map.history.lastOff)
-  }
-  if (map.lastBackupAt) writer.varint(map.lastBackupAt)
-}
-
-function readSets(reader: ByteReader, map: ClusterMap): ClusterMap {
-  const flags = reader.flags(SET_FLAGS.all)
-  const has = (flag: keyof typeof SET_FLAGS): boolean => (flags & SET_FLAGS[flag]) !== 0
-  const destinations = readDestinations(reader)
+function setsOf(map: ClusterMap): ValueOf<typeof SETS> {
+  const { placement, spares, splitBytes, historyMs = 0, historyBytes = 0 } = map.settings
+  const { wantsRegrouping, destinations, history, lastBackupAt } = map
   return {
-    ...map,
-    settings: {
-      ...map.settings,
-      ...(has('sets') && { placement: 'sets' }),
-      ...(has('spares') && { spares: true }),
-      ...(has('splitBytes') && { splitBytes: reader.varint() }),
-      ...(has('history') && { historyMs: reader.varint(), historyBytes: reader.varint() })
-    },
-    ...(has('history') && {
-      history: { version: reader.varint(), since: reader.varint(), lastOff: reader.varint() }
-    }),
-    ...(has('lastBackupAt') && { lastBackupAt: reader.varint() }),
-    ...(destinations.length > 0 && { destinations }),
-    ...(has('wantsRegrouping') && { wantsRegrouping: true })
+    ...{ spares, splitBytes, wantsRegrouping, destinations, lastBackupAt },
+    ...(placement === 'sets' && { placement }),
+    ...(history && { history, historyMs, historyBytes })
   }
 }
 
-/** Layout: count, node ids · count, destinations (count, node indexes · count, groups). */
-export function writeDestinations(writer: ByteWriter, destinations: readonly Destination[]): void {
-  const names = [...new Set(destinations.flatMap(({ nodes }) => nodes))]
-  const indexes = new Map(names.map((name, index) => [name, index]))
-  writer.varint(names.length)
-  for (const name of names) writer.text(name)
-  writer.varint(destinations.length)
-  for (const { nodes, groups } of destinations) {
-    writer.varint(nodes.length)
-    for (const node of nodes) writer.varint(indexes.get(node) ?? 0)
-    writer.varint(groups.length)
-    for (const group of groups) writer.varint(group)
-  }
-}
-
-export function readDestinations(reader: ByteReader): readonly Destination[] {
-  const names = reader.list(NODES_MAX, readName)
-  return reader.list(GROUPS_MAX, () => ({
-    nodes: reader.list(MEMBERS_MAX, () => nameAt(names, reader.varint())),
-    groups: reader.list(GROUPS_MAX, () => reader.varint())
-  }))
-}
-
-export function writePlacement(
-  writer: ByteWriter,
-  { group, members }: Placement,
-  nodes: NodeIndexes
-): void {
-  assert(members.length <= MEMBERS_MAX, `group ${group} has more than ${MEMBERS_MAX} members`)
-  writeMembers(writer.varint(group), members, nodes)
-}
-
-function writeMembers(writer: ByteWriter, members: readonly Member[], nodes: NodeIndexes): void {
-  writer.varint(members.length)
-  for (const { replica, node, voter } of members) {
-    writer.varint(replica).varint((nodes.get(node) ?? 0) * 2 + (voter ? 1 : 0))
-  }
-}
-
-function indexUnlistedNodes(
-  nodeIndexes: Map<NodeId, number>,
-  placements: readonly Placement[]
-): readonly NodeId[] {
-  const unlisted: NodeId[] = []
-  for (const { members, initialMembers = [] } of placements) {
-    for (const { node } of [...members, ...initialMembers]) {
-      if (nodeIndexes.has(node)) continue
-      nodeIndexes.set(node, nodeIndexes.size)
-      unlisted.push(node)
-    }
-  }
-  return unlisted
-}
-
-export function readMap(reader: ByteReader): { map: ClusterMap; names: readonly NodeId[] } {
-  const version = reader.u8()
-  if (version < MAP_VERSION || version > BALANCE_MAP_VERSION)
-    throw new Malformed('unknown cluster map version')
-  const clusterId = asHexId(readName(reader))
-  const epoch = reader.varint()
-  const clusterVersion = reader.varint()
-  const settings = readSettings(reader)
-  const firstReplicas = reader.varint()
-  const nextReplica = reader.varint()
-  const nodes = readNodes(reader)
-  const names = nodes.map((node) => node.id)
-  const unlisted = reader.count(NODES_MAX)
-  for (let i = 0; i < unlisted; i++) names.push(readName(reader))
-  const groups = reader.count(GROUPS_MAX)
-  const placements: Placement[] = []
-  let previous = -1
-  for (let i = 0; i < groups; i++) {
-    const placement = readPlacement(reader, names)
-    if (placement.group <= previous)
-      throw new Malformed('the cluster map has its groups out of order')
-    previous = placement.group
-    placements.push(placement)
-  }
-  const policy = version === MAP_VERSION ? [] : reader.bytes()
-  const hasPolicy = version === POLICY_MAP_VERSION || policy.length > 0
-  let map: ClusterMap = {
-    clusterId,
-    epoch,
-    clusterVersion,
-    settings,
-    nodes,
-    placements,
-    firstReplicas,
-    nextReplica,
-    ...(hasPolicy && { policy: new Uint8Array(policy) })
-  }
-  if (version >= LOGS_MAP_VERSION) map = readLogs(reader, map, names)
-  if (version >= PREFERENCES_MAP_VERSION) map = readPreferences(reader, map)
-  if (version >= SETS_MAP_VERSION) map = readSets(reader, map)
-  if (version >= CLOCK_MAP_VERSION) map = { ...map, ...readCorrections(reader) }
-  if (version >= BALANCE_MAP_VERSION)
-    map = { ...map, balance: readBalance(reader, settings.partitions) }
-  return { map, names }
-}
-
-function readSettings(reader: ByteReader): ClusterSettings {
-  const partitions = reader.varint()
-  const replicas = reader.varint()
-  if (partitions < 1 || partitions > PARTITIONS_MAX || (partitions & (partitions - 1)) !== 0) {
-    throw new Malformed(`the number of partitions must be a power of two, got ${partitions}`)
-  }
-  if (replicas < 1 || replicas > MEMBERS_MAX)
-    throw new Malformed(`invalid number of replicas: ${replicas}`)
-  const replaceAfterMs = reader.varint()
-  const movesMax = reader.varint()
-  const moveBytesPerSecond = reader.varint()
-  if (reader.u8() !== HASH['xxh64-0']) throw new Malformed('the cluster uses an unknown key hash')
-  const moves = { replaceAfterMs, movesMax, moveBytesPerSecond }
-  return { partitions, replicas, ...moves, hash: 'xxh64-0' }
-}
-
-function readNodes(reader: ByteReader): readonly NodeRecord[] {
-  const count = reader.count(NODES_MAX)
-  const nodes: NodeRecord[] = []
-  let previous = ''
-  for (let i = 0; i < count; i++) {
-    const node = readNode(reader)
-    if (node.id <= previous) throw new Malformed('the cluster map has its nodes out of order')
-    previous = node.id
-    nodes.push(node)
-  }
-  return nodes
-}
-
-export function readPlacement(reader: ByteReader, names: readonly NodeId[]): Placement {
-  const group = reader.varint()
-  if (group >= GROUPS_MAX) throw new Malformed(`group id ${group} is too large`)
-  return { group, members: readMembers(reader, names) }
-}
-
-function readMembers(reader: ByteReader, names: readonly NodeId[]): readonly Member[] {
-  const count = reader.count(MEMBERS_MAX)
-  const members: Member[] = []
-  for (let i = 0; i < count; i++) {
-    const replica = reader.varint()
-    const index = reader.varint()
-    if (replica === 0) throw new Malformed('a placement contains the invalid replica 0')
-    members.push({ replica, node: nameAt(names, Math.floor(index / 2)), voter: index % 2 === 1 })
-  }
-  checkMembers(members)
-  return members
+function withSets(map: ClusterMap, sets: ValueOf<typeof SETS>): ClusterMap {
+  const { wantsRegrouping, destinations, history, lastBackupAt, ...settings } = sets
+  const fields = Object.entries({ wantsRegrouping, destinations, history, lastBackupAt })
+  const present = Object.fromEntries(fields.filter(([, value]) => value !== undefined))
+  return { ...map, ...present, settings: { ...map.settings, ...settings } }
 }
 
 /** Throws Malformed unless `members` form a valid Raft configuration. */
-export function checkMembers(members: readonly Member[]): void {
+export function checkMembers(members: readonly Member[]): undefined {
   if (new Set(members.map((member) => member.replica)).size !== members.length) {
     throw new Malformed('a placement lists a replica twice')
   }
   if (!members.some((member) => member.voter)) throw new Malformed('a placement has no voter')
-}
-
-/** Writes `text` and asserts the decoder's size limit, so that the map can be read back. */
-function writeText(writer: ByteWriter, text: string, bytesMax: number): void {
-  const bytes = utf8(text)
-  assert(bytes.length <= bytesMax, `a field has ${bytes.length} bytes; the maximum is ${bytesMax}`)
-  writer.bytes(bytes)
-}
-
-function readName(reader: ByteReader): string {
-  const name = reader.text(ID_BYTES_MAX)
-  if (name === '') throw new Malformed('an id in the cluster map is empty')
-  return name
 }
 
 export function nameAt(names: readonly NodeId[], index: number): NodeId {

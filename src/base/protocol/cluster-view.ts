@@ -6,10 +6,9 @@ import {
   type Member,
   NODES_MAX,
   nameAt,
+  placementOn,
   readMap,
-  readPlacement,
-  writeMap,
-  writePlacement
+  writeMap
 } from './cluster-map.ts'
 import { type Failure, failure } from './errors.ts'
 import { LOADS_SINCE, writeLoad } from './health/load.ts'
@@ -17,6 +16,8 @@ import { encodeHealthReport, type HealthReport } from './health/report.ts'
 import { readViewHealth } from './health/view-health.ts'
 import type { GroupId, NodeId } from './ids.ts'
 import type { NodeLoad } from './inspection/api.ts'
+import { figure, list } from './layout/layout.ts'
+import { struct } from './layout/struct.ts'
 import { mapFor } from './map-downgrade.ts'
 
 /** A group whose members are being changed to match the map. */
@@ -74,6 +75,9 @@ export function nodeToAsk(
 const REFUSAL_CODES = [undefined, 'unauthenticated', 'forbidden'] as const
 const VIEW_VERSION = 4
 
+const movesOn = (names: readonly NodeId[]) =>
+  list(GROUPS_MAX, struct(placementOn(names), { sentBytes: figure }))
+
 /**
  * Layout: version u8 · map · count, leaders (node index + 1, or 0) · three counted lists of node
  * indexes (unreachable, low, full) · count, moves (placement, sentBytes) · waiting.
@@ -108,11 +112,7 @@ export function encodeClusterView(view: ClusterView, reader = 1): Uint8Array {
   const moving = view.moving.filter(({ members }) =>
     members.every(({ node }) => nodeIndexes.has(node))
   )
-  writer.varint(moving.length)
-  for (const move of moving) {
-    writePlacement(writer, move, nodeIndexes)
-    writer.figure(move.sentBytes)
-  }
+  movesOn([...nodeIndexes.keys()]).write(writer, moving)
   writer.figure(view.waiting)
   if (reader >= 2) {
     for (const { id } of view.map.nodes) writer.varint(view.versions?.get(id) ?? 0)
@@ -140,10 +140,7 @@ export function decodeClusterView(bytes: Uint8Array): ClusterView {
   })
   const nodes = (): NodeId[] => reader.list(NODES_MAX, () => nameAt(names, reader.varint()))
   const levels = { unreachable: nodes(), low: nodes(), full: nodes() }
-  const moving: GroupMove[] = []
-  for (let left = reader.count(GROUPS_MAX); left > 0; left--) {
-    moving.push({ ...readPlacement(reader, names), sentBytes: reader.varint() })
-  }
+  const moving = movesOn(names).read(reader)
   const view = { map, leaders, ...levels, moving, waiting: reader.varint() }
   if (reader.remaining === 0) return view
   const versions = readVersions(reader, map)

@@ -91,24 +91,7 @@ export const VALUE_DEPTH_MAX = 1_000
 
 /** The value of `moveBytesPerSecond` with which the latency of requests sets the rate. */
 export const MOVE_RATE_AUTO = 1024 ** 4
-export const FIXED_MOVE_RATE_MAX = 16 * 1024 ** 3
-
-/** The inclusive [min, max] of each cluster setting that can be changed. */
-export const SETTING_BOUNDS = {
-  replicas: [1, REPLICAS_MAX],
-  replaceAfterMs: [10_000, 30 * 24 * 3_600_000],
-  movesMax: [1, 1_000],
-  moveBytesPerSecond: [64 * 1024, MOVE_RATE_AUTO],
-  logs: [1, 4_096],
-  splitBytes: [256 * 1024 ** 2, 1024 ** 4],
-  historyMs: [0, 3_650 * 24 * 3_600_000],
-  historyBytes: [1024 ** 2, 1024 ** 4]
-} as const
 
 /** The inclusive [min, max] of a node's weight, which is stored in hundredths. */
 export const WEIGHT_BOUNDS = [0.01, 100] as const
 export const LEADER_ZONES_MAX = 32
-
-/** What the ring places: a few sets of nodes that share their partitions, or each partition. */
-export const PLACEMENT_MODES = ['sets', 'partitions'] as const
-export const BALANCE_MODES = ['size', 'count'] as const

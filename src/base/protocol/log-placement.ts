@@ -1,15 +1,5 @@
-import type { ClusterMap, Placement, PlacementMode } from './cluster-map.ts'
+import type { ClusterMap, Placement } from './cluster-map.ts'
 import type { GroupId, LogId, NodeId } from './ids.ts'
-import { logsDefault } from './log-settings.ts'
-
-export const placementModeOf = ({ settings }: ClusterMap): PlacementMode =>
-  settings.placement ?? 'partitions'
-
-/** The least number of logs that the cluster should have. */
-export function logsWanted(map: ClusterMap): number {
-  const { partitions, logs = logsDefault(map) } = map.settings
-  return Math.min(logs, partitions)
-}
 
 /** The id of the log that holds the partition. */
 export const logOf = ({ group, log }: Placement): LogId => log ?? group

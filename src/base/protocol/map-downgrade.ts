@@ -1,24 +1,31 @@
-import type { ClusterMap } from './cluster-map.ts'
-import { LOGS_DEFAULT, logsDefault, SPLIT_SIZE_DEFAULT, splitSizeOf } from './log-settings.ts'
+import type { ClusterMap, ClusterSettings } from './cluster-map.ts'
+import { rowsOf, SETTINGS } from './settings/table.ts'
+import { logsDefault, SPLIT_SIZE_DEFAULT, splitSizeOf } from './settings/values.ts'
 
 /** Omits what a receiver of protocol `version` cannot read. */
 export function mapFor(version: number, full: ClusterMap): ClusterMap {
-  if (version >= 5) return full
-  const { clockCorrections: _, balance: _balance, ...map } = full
-  if (version === 4) return map
-  const older = withoutSets(withoutHistory(map))
-  return version === 3 ? older : withoutLogs(older)
+  let map = full
+  if (version < 5) map = withoutFiguresAndClocks(map)
+  if (version < 4) map = withoutSets(map)
+  if (version < 3) map = withoutLogs(map)
+  const settings: Record<string, unknown> = { ...map.settings }
+  for (const { field, since } of rowsOf(settings)) if (since > version) delete settings[field]
+  return { ...map, settings: settings as ClusterSettings }
 }
 
-function withoutHistory({ history: _, ...map }: ClusterMap): ClusterMap {
-  const { historyMs: _ms, historyBytes: _bytes, ...settings } = map.settings
-  return { ...map, settings }
-}
+const withoutFiguresAndClocks = ({ balance: _, clockCorrections: _clocks, ...map }: ClusterMap) =>
+  map
 
 /** The receiver plans with its own defaults, and must arrive at the same splits and merges. */
 function withoutSets(full: ClusterMap): ClusterMap {
-  const { destinations: _, wantsRegrouping: _wants, lastBackupAt: _at, ...map } = full
-  const { placement: _placement, spares: _spares, splitBytes: _bytes, ...settings } = map.settings
+  const {
+    destinations: _,
+    wantsRegrouping: _wants,
+    lastBackupAt: _at,
+    history: _history,
+    ...map
+  } = full
+  const { settings } = map
   const logs = logsDefault(map)
   const limit = splitSizeOf(map)
   // Rounds up, so that no merge seems possible, but never up to the size of a split.
@@ -28,7 +35,7 @@ function withoutSets(full: ClusterMap): ClusterMap {
   }
   return {
     ...map,
-    settings: logs === LOGS_DEFAULT ? settings : { logs, ...settings },
+    settings: logs === SETTINGS.logs.default ? settings : { logs, ...settings },
     placements: map.placements.map((one) =>
       one.size === undefined ? one : { ...one, size: scaled(one.size) }
     )
@@ -37,8 +44,7 @@ function withoutSets(full: ClusterMap): ClusterMap {
 
 /** The receiver sees one log per partition. */
 function withoutLogs(map: ClusterMap): ClusterMap {
-  const { logs: _, leaderZones: _zones, ...settings } = map.settings
   const nodes = map.nodes.map(({ weight: _weight, ...node }) => node)
   const placements = map.placements.map(({ group, members }) => ({ group, members }))
-  return { ...map, settings, nodes, placements }
+  return { ...map, nodes, placements }
 }

@@ -1,12 +1,14 @@
 // Leader zones and node weights, with which an operator steers the planner.
 
-import { type ByteReader, type ByteWriter, Malformed, utf8 } from './bytes.ts'
+import { utf8 } from './bytes.ts'
+import { checked, converted, list, text, varint } from './layout/layout.ts'
 import { LEADER_ZONES_MAX, WEIGHT_BOUNDS } from './limits.ts'
 
 const ZONE_BYTES_MAX = 256
 const HUNDREDTHS = 100
 
 export const WEIGHT_TEXT = `a number from ${WEIGHT_BOUNDS.join(' to ')} with at most two decimals`
+export const ZONES_TEXT = `up to ${LEADER_ZONES_MAX} zones of 1 to ${ZONE_BYTES_MAX} bytes`
 
 export function isWeight(weight: number): boolean {
   const [min, max] = WEIGHT_BOUNDS
@@ -21,23 +23,13 @@ export function zonesProblem(zones: readonly string[]): string | undefined {
   return zones.every(isValid) ? undefined : `a zone must have 1 to ${ZONE_BYTES_MAX} bytes`
 }
 
-export function writeWeight(writer: ByteWriter, weight: number): void {
-  writer.varint(Math.round(weight * HUNDREDTHS))
-}
+export const WEIGHT = checked(
+  converted(
+    varint,
+    (stored) => stored / HUNDREDTHS,
+    (weight) => Math.round(weight * HUNDREDTHS)
+  ),
+  (weight) => !isWeight(weight) && `a weight must be ${WEIGHT_TEXT}, not ${weight}`
+)
 
-/** Throws Malformed. */
-export function readWeight(reader: ByteReader): number {
-  const weight = reader.varint() / HUNDREDTHS
-  if (!isWeight(weight)) throw new Malformed(`a weight must be ${WEIGHT_TEXT}, not ${weight}`)
-  return weight
-}
-
-export function writeZones(writer: ByteWriter, zones: readonly string[]): void {
-  writer.varint(zones.length)
-  for (const zone of zones) writer.text(zone)
-}
-
-/** Throws Malformed. */
-export function readZones(reader: ByteReader): readonly string[] {
-  return reader.list(LEADER_ZONES_MAX, () => reader.text(ZONE_BYTES_MAX))
-}
+export const ZONES = list(LEADER_ZONES_MAX, text(ZONE_BYTES_MAX))

@@ -9,6 +9,7 @@ import type { NodeId } from '../../base/protocol/ids.ts'
 import { reasonOf } from '../../base/protocol/inspection/advice.ts'
 import type { NodeStatus } from '../../base/protocol/inspection/api.ts'
 import { placementOf } from '../../base/protocol/log-placement.ts'
+import { rowsOf } from '../../base/protocol/settings/table.ts'
 import { toPromise } from '../../client/calls/promises.ts'
 import {
   changeCluster,
@@ -116,10 +117,9 @@ function hasTakenEffect(change: OperatorChange, placement: PlacementStatus): boo
     return isConfirmed && !members.some(({ node }) => node === change.node)
   }
   if (change.type === 'set') {
-    const { logs, splitBytes, replaceAfterMs, movesMax, moveBytesPerSecond } = change.settings
-    if ((logs ?? splitBytes) !== undefined) return !hasLogChanges(view.map)
-    if ((replaceAfterMs ?? movesMax ?? moveBytesPerSecond) !== undefined) return true
-    if ((change.settings.historyMs ?? change.settings.historyBytes) !== undefined) return true
+    const moved = rowsOf(change.settings).flatMap(({ moves }) => moves ?? [])
+    if (moved.includes('logs')) return !hasLogChanges(view.map)
+    if (moved.length === 0) return true
   }
   // The planner spreads leaders only after the merges.
   if (change.type === 'weight' && hasLogChanges(view.map)) return false

@@ -1,6 +1,8 @@
+import { type SettingRow, settingRows } from '../../base/protocol/settings/table.ts'
 import { CLIENT_SETTINGS, YES } from '../client-settings.ts'
 import { type ClientCommand, options } from '../command-spec.ts'
-import { anyText, count, flag, list, setting } from '../settings.ts'
+import { anyText, flag, list, setting } from '../settings.ts'
+import { PREVIEW_FLAGS } from './preview-flags.ts'
 
 const nodes: ClientCommand = {
   kind: 'client',
@@ -63,11 +65,10 @@ moves that a change would cause, or why it would be rejected. Changes nothing.`,
   options: options(CLIENT_SETTINGS, [
     list('drain', 'NODE', 'preview draining NODE'),
     list('remove', 'NODE', 'preview removing NODE'),
-    count('replicas', 'N', 'preview a replication factor of N'),
-    anyText('leaderZones', 'ZONES', 'preview these leader zones'),
+    ...PREVIEW_FLAGS.map(({ flag, name, type }) =>
+      anyText(flag, type.placeholder, `preview this value of the setting ${name}`)
+    ),
     list('weight', 'NODE=WEIGHT', 'preview a weight'),
-    anyText('placement', 'MODE', 'preview the placement sets or partitions'),
-    anyText('spares', 'on|off', 'preview turning spares on or off'),
     anyText('balance', 'BY', 'preview balancing by size, load or count'),
     flag('regroup', 'preview a regrouping')
   ]),
@@ -116,6 +117,9 @@ last relay of a broken link.`,
   run: async (invocation) => (await import('./change.ts')).changeNode('remove', invocation)
 }
 
+const helpLine = ({ name, type, meaning }: SettingRow): string =>
+  `  ${`${name} ${type.placeholder}`.padEnd(20)} ${meaning}`
+
 const set: ClientCommand = {
   kind: 'client',
   name: 'cluster set',
@@ -126,18 +130,7 @@ const set: ClientCommand = {
   summary: 'show or change cluster settings',
   description: `Changes a setting of the whole cluster, or lists the current values:
 
-  replicas N           replicas of each partition
-  replace-after TIME   downtime after which the replicas of a node are replaced
-  moves N              logs that move at the same time
-  move-rate SIZE       bytes per second that each node sends for moves, or auto
-  logs N               least number of Raft logs that the partitions share
-  split-size SIZE      amount of data at which a log is split
-  history TIME         how long changes are kept; 0 deletes the history
-  history-size SIZE    most history that one log keeps
-  leader-zones ZONES   zones whose replicas lead, such as a,b; '' for all
-  placement MODE       sets (few logs) or partitions (less data moves)
-  spares on|off        nodes beyond a whole number of sets stay empty
-  balance size|count   whether partitions are spread by their size or number
+${settingRows().map(helpLine).join('\n')}
   joining MODE         open or approved; "auth status" shows if it is approved
 
 On a terminal, it asks before "history 0" and "replicas 1", which delete data,
@@ -148,7 +141,8 @@ except with --json or any redirection.`,
     'keymesh cluster set replicas 5 --wait',
     'keymesh cluster set replace-after 30m',
     'keymesh cluster set history 24h',
-    'keymesh cluster set move-rate 8MiB'
+    'keymesh cluster set move-rate 8MiB',
+    "keymesh cluster set leader-zones a,b  # '' for all zones"
   ],
   run: async (invocation) => (await import('./set.ts')).set(invocation)
 }

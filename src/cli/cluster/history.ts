@@ -1,8 +1,8 @@
 import { formatDuration, formatRoundedSize, formatSize } from '../../base/platform/units.ts'
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import { dateOfStamp } from '../../base/protocol/dates.ts'
-import { historyBytesOf, historyMsOf } from '../../base/protocol/history.ts'
 import type { HistoryStatus } from '../../base/protocol/history-status.ts'
+import { settingOf } from '../../base/protocol/settings/values.ts'
 import { readHistoryStatus } from '../../client/operations/cluster/history-status.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
 
@@ -23,7 +23,10 @@ export async function summarizeHistory(
   router: Pick<RequestRouter, 'call'>,
   { map }: ClusterView
 ): Promise<HistorySummary> {
-  const limits = { ageMsMax: historyMsOf(map), logBytesMax: historyBytesOf(map) }
+  const limits = {
+    ageMsMax: settingOf(map, 'historyMs'),
+    logBytesMax: settingOf(map, 'historyBytes')
+  }
   const status = await new Promise<HistoryStatus | undefined>((done) =>
     readHistoryStatus(router, map, TIMEOUT_MS, done)
   )

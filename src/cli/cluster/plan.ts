@@ -30,16 +30,10 @@ import { formatTable } from '../table.ts'
 import { formatAdvice } from './advice.ts'
 import { balanceChange } from './balance.ts'
 import { resolveNodeName } from './change.ts'
+import { PREVIEW_FLAGS } from './preview-flags.ts'
 import { parseSetting } from './set.ts'
 import { LOGS_CHANGING, shortNames } from './status.ts'
 import { parseWeight } from './weight.ts'
-
-const SETTING_FLAGS = {
-  replicas: 'replicas',
-  leaderZones: 'leader-zones',
-  placement: 'placement',
-  spares: 'spares'
-} as const
 
 export async function plan({ values, connection, signal }: Invocation): Promise<CommandResult> {
   const { timeoutMs } = connection
@@ -112,9 +106,9 @@ function parseChanges(
     ((values.get(type) ?? []) as readonly string[]).map((name) => {
       return { type, node: resolveNodeName(nodes, name) }
     })
-  const settings = Object.entries(SETTING_FLAGS).flatMap(([flag, name]) => {
+  const settings = PREVIEW_FLAGS.flatMap(({ flag, name }) => {
     const value = values.get(flag)
-    return value === undefined ? [] : parseSetting(name, String(value))
+    return value === undefined ? [] : parseSetting(name, String(value), `--${name}:`)
   })
   const weights = ((values.get('weight') ?? []) as readonly string[]).map(
     (text): OperatorChange => {

@@ -1,15 +1,16 @@
 import { formatDuration } from '../../base/platform/units.ts'
-import type { NewSettings } from '../../base/protocol/cluster-operation.ts'
+import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
-import { historyMsOf } from '../../base/protocol/history.ts'
 import {
-  BALANCE_MODES,
-  FIXED_MOVE_RATE_MAX,
-  PLACEMENT_MODES,
-  SETTING_BOUNDS
-} from '../../base/protocol/limits.ts'
-import { zonesProblem } from '../../base/protocol/preferences.ts'
+  type NewSettings,
+  rowsOf,
+  type SettingRow,
+  settingRows
+} from '../../base/protocol/settings/table.ts'
+import { oneOf, type SettingType } from '../../base/protocol/settings/types.ts'
+import { settingOf, settingsOf } from '../../base/protocol/settings/values.ts'
 import { settingsStatus } from '../../core/placement/status/cluster-status.ts'
+import { candidateNodes } from '../../core/state/cluster-map/cluster.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { setJoining } from '../access/joining.ts'
 import { confirm, DECLINED, isInteractive } from '../confirm.ts'
@@ -17,9 +18,8 @@ import { permittedView, withRouter } from '../connection.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import { formatTable } from '../table.ts'
 import { applyChange } from './change.ts'
-import { LEADER_ZONES, RATE, SETTINGS, settingRows } from './setting-table.ts'
 
-const NAMES = [...Object.keys(SETTINGS), LEADER_ZONES, 'placement', 'spares', 'balance', 'joining']
+const JOINING = oneOf('open', 'approved')
 
 /** Without arguments, lists the current settings. */
 export async function set(invocation: Invocation): Promise<CommandResult> {
@@ -28,8 +28,7 @@ export async function set(invocation: Invocation): Promise<CommandResult> {
   const fetchView = () =>
     withRouter(connection, signal, (router) => permittedView(router, connection))
   if (name === undefined) return settingsResult(await fetchView())
-  if (name === 'joining')
-    return setJoining(parseChoice(name, value, ['open', 'approved'] as const), invocation)
+  if (name === 'joining') return setJoining(readValue(JOINING, value, 'VALUE: joining'), invocation)
   const settings = parseSetting(name, value)
   if (isInteractive(values) && (settings.historyMs === 0 || settings.replicas === 1)) {
     const loss = describeLoss(settings, await fetchView())
@@ -41,9 +40,10 @@ export async function set(invocation: Invocation): Promise<CommandResult> {
 
 /** Returns undefined if the change deletes nothing from this cluster. */
 function describeLoss(settings: NewSettings, { map }: ClusterView): string | undefined {
-  if (settings.historyMs === 0 && historyMsOf(map) > 0) {
+  const historyMs = settingOf(map, 'historyMs')
+  if (settings.historyMs === 0 && historyMs > 0) {
     return (
-      `This erases the history of up to ${formatDuration(historyMsOf(map))}. No earlier change ` +
+      `This erases the history of up to ${formatDuration(historyMs)}. No earlier change ` +
       'can then be undone, and standbys and continuous backups stop'
     )
   }
@@ -52,50 +52,31 @@ function describeLoss(settings: NewSettings, { map }: ClusterView): string | und
   return undefined
 }
 
-export function parseSetting(name: string, value: string | undefined): NewSettings {
-  if (name === LEADER_ZONES) return { leaderZones: parseZones(value) }
-  if (name === 'placement') return { placement: parseChoice(name, value, PLACEMENT_MODES) }
-  if (name === 'balance') return { balance: parseChoice(name, value, BALANCE_MODES) }
-  if (name === 'spares') return { spares: parseChoice(name, value, ['on', 'off']) === 'on' }
-  const definition = SETTINGS[name]
-  if (definition === undefined) {
-    throw new InvalidOptions(
-      `NAME: must be one of ${NAMES.join(', ')}, not ${JSON.stringify(name)}`
-    )
-  }
-  const { setting, type } = definition
-  const [min, highest] = SETTING_BOUNDS[setting]
-  const max = type === RATE && value !== 'auto' ? FIXED_MOVE_RATE_MAX : highest
-  const parsed = value === undefined ? undefined : type.parse(value)
-  if (value !== undefined && parsed === undefined) {
-    throw new InvalidOptions(
-      `VALUE: ${name} must be ${type.description}, not ${JSON.stringify(value)}`
-    )
-  }
-  if (parsed === undefined || parsed < min || parsed > max) {
-    const limit = setting === 'logs' ? 'the number of partitions' : type.format(max)
-    throw new InvalidOptions(
-      `VALUE: ${name} must be from ${type.format(min)} to ${limit}, not ${value ?? 'empty'}`
-    )
-  }
-  return { [setting]: parsed }
+/** `subject` begins the message for an invalid value. */
+export function parseSetting(
+  name: string,
+  text: string | undefined,
+  subject = `VALUE: ${name}`
+): NewSettings {
+  const row = settingRows().find((one) => one.name === name)
+  if (row !== undefined) return { [row.field]: readValue(row.type, text, subject) }
+  const names = [...settingRows().map((one) => one.name), 'joining'].join(', ')
+  throw new InvalidOptions(`NAME: must be one of ${names}, not ${JSON.stringify(name)}`)
 }
 
-function parseChoice<T>(name: string, value: string | undefined, choices: readonly T[]): T {
-  const choice = choices.find((one) => one === value)
-  if (choice !== undefined) return choice
-  throw new InvalidOptions(
-    `VALUE: ${name} must be ${choices.join(' or ')}, not ${value || 'empty'}`
-  )
+function readValue<T>(type: SettingType<T, object>, text: string | undefined, subject: string): T {
+  const value = text === undefined ? undefined : type.parse(text)
+  if (type.isValid(value)) return value
+  throw new InvalidOptions(`${subject} must be ${type.expected}, not ${text || 'empty'}`)
 }
 
-function parseZones(value: string | undefined): readonly string[] {
-  if (value === undefined)
-    throw new InvalidOptions(`VALUE: ${LEADER_ZONES} needs zones such as a,b, or '' for all zones`)
-  const zones = value === '' ? [] : value.split(',').map((zone) => zone.trim())
-  const problem = zonesProblem(zones)
-  if (problem === undefined) return zones
-  throw new InvalidOptions(`${LEADER_ZONES}: ${problem}`)
+/** Says so if spares are on, but have no effect at present. */
+function meaningOf({ field, meaning }: SettingRow, { settings, nodes }: ClusterMap): string {
+  const { length } = candidateNodes(nodes)
+  const hasNone = length < settings.replicas || length % settings.replicas === 0
+  return field === 'spares' && settings.spares && hasNone
+    ? `${meaning}; there are none now`
+    : meaning
 }
 
 function settingsResult(view: ClusterView): CommandResult {
@@ -105,10 +86,10 @@ function settingsResult(view: ClusterView): CommandResult {
       formatTable(
         [
           { header: 'SETTING', cell: ({ name }) => name },
-          { header: 'VALUE', cell: ({ value }) => value },
-          { header: 'MEANS', cell: ({ help }) => help }
+          { header: 'VALUE', cell: ({ type, value }) => type.format(value) || '(all)' },
+          { header: 'MEANS', cell: (row) => meaningOf(row, view.map) }
         ],
-        settingRows(view)
+        rowsOf(settingsOf(view.map))
       ),
     exitCode: EXIT.done
   }

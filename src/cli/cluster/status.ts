@@ -1,9 +1,9 @@
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import { describeOffset } from '../../base/protocol/dates.ts'
 import { isServedVersion, SERVED_VERSION_MIN } from '../../base/protocol/handshake.ts'
-import { historyMsOf } from '../../base/protocol/history.ts'
 import type { ClusterStatus } from '../../base/protocol/inspection/api.ts'
 import { changingLogs } from '../../base/protocol/log-placement.ts'
+import { settingOf } from '../../base/protocol/settings/values.ts'
 import { withoutPeerId } from '../../base/transport/transport.ts'
 import { hasLogChanges } from '../../core/placement/log-changes/log-planner.ts'
 import { delaysOf } from '../../core/placement/status/advice.ts'
@@ -93,7 +93,7 @@ export async function status(invocation: Invocation): Promise<CommandResult> {
   const waits = invocation.values.get('wait') === true
   const { connection, signal } = invocation
   const history =
-    historyMsOf(view.map) > 0 &&
+    settingOf(view.map, 'historyMs') > 0 &&
     (await withRouter(connection, signal, (router) => summarizeHistory(router, view)))
   const summary = { ...summarizeView(view), ...(history && { history }) }
   const usage = invocation.values.get('usage') === true && (await fetchUsage(invocation, view.map))

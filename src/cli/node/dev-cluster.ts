@@ -1,6 +1,6 @@
 import process from 'node:process'
 import type { LogLevel } from '../../base/platform/logger.ts'
-import { historyMsOf } from '../../base/protocol/history.ts'
+import { settingOf } from '../../base/protocol/settings/values.ts'
 import { awaitHistorySettings } from '../../client/operations/cluster/history-status.ts'
 import { Majorities } from '../../core/placement/status/majorities.ts'
 import { StoreLocked } from '../../core/storage/errors.ts'
@@ -110,7 +110,7 @@ class DevCluster {
 
   async #awaitHistory({ server }: RunningNode): Promise<void> {
     const { map } = server.membership
-    if (map === undefined || historyMsOf(map) === 0) return
+    if (map === undefined || settingOf(map, 'historyMs') === 0) return
     const isRecording = await new Promise<boolean>((done) =>
       awaitHistorySettings(server.localClient, map, HISTORY_START_MS_MAX, done)
     )

@@ -4,6 +4,7 @@ import type { ClusterChange } from '../../base/protocol/cluster-operation.ts'
 import type { HealthReport } from '../../base/protocol/health/report.ts'
 import type { GroupId, NodeId } from '../../base/protocol/ids.ts'
 import type { DigestClaim } from '../../base/protocol/node-messages.ts'
+import { SETTINGS } from '../../base/protocol/settings/table.ts'
 import { type DamageDeps, DamagedReplicas } from '../integrity/damaged-replicas.ts'
 import { EntryExchange } from '../integrity/lost-records/entry-exchange.ts'
 import { Losses } from '../integrity/lost-records/losses.ts'
@@ -39,7 +40,6 @@ import { REWINDS } from '../replication/sweeping/rewinds.ts'
 import { Sweeper } from '../replication/sweeping/sweeper.ts'
 import { UNREFERENCED_PAGES } from '../replication/sweeping/unreferenced-pages.ts'
 import type { LinkTimes } from '../replication/time/link-times.ts'
-import { MOVE_DEFAULTS } from '../runtime/limits.ts'
 import { LOG_END_KEY, readRecord } from '../runtime/node-records.ts'
 import type { NodeDeps } from '../runtime/ports.ts'
 import { UnusableData } from '../runtime/unusable-data.ts'
@@ -384,7 +384,7 @@ function createSnapshots(
     isCurrent,
     reportOf,
     areRequestsSlowed,
-    rateSetting: () => (map()?.settings ?? MOVE_DEFAULTS).moveBytesPerSecond,
+    rateSetting: () => map()?.settings.moveBytesPerSecond ?? SETTINGS.moveBytesPerSecond.default,
     loggedBytes: () => parts.nodeReplicas.log.bytesWritten,
     send: (node, frame) => relays.sendBulk(node, frame),
     sendOrder: (node, frame) => relays.send(node, frame),

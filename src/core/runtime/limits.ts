@@ -1,4 +1,4 @@
-import { MOVE_RATE_AUTO } from '../../base/protocol/limits.ts'
+import { SETTINGS } from '../../base/protocol/settings/table.ts'
 import {
   ELECTION_MS,
   ELECTION_TICKS,
@@ -74,7 +74,7 @@ export interface NodeLimits extends ValueLimits, RowMemoryLimits {
   /** How often all stored data is verified; 0 means never. */
   readonly scrubMs: number
   readonly segmentBytes: number
-  /** A log with this many keys counts as one of SPLIT_BYTES_DEFAULT. */
+  /** A log with this many keys counts as one of the default `splitBytes`. */
   readonly sharedKeysMax: number
   /** How long a node must hold more than its share before partitions move. */
   readonly balanceAfterMs: number
@@ -261,20 +261,13 @@ export function limitsForMemory(memoryBytes: number): NodeLimits {
   }
 }
 
-/** The initial ClusterSettings of a new cluster. */
-export const MOVE_DEFAULTS = {
-  replaceAfterMs: 5 * 60_000,
-  movesMax: 8,
-  moveBytesPerSecond: MOVE_RATE_AUTO
-} as const
-
 export const NODE_DEFAULTS = {
   data: './keymesh-data',
   listen: ['/ip4/127.0.0.1/tcp/7101'],
   http: '127.0.0.1:8101',
   expect: 1,
   partitions: 64,
-  replicas: 3,
+  replicas: SETTINGS.replicas.default,
   slowMs: 1_000
 } as const
 

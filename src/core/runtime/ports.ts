@@ -71,7 +71,7 @@ export interface FormationOptions {
   readonly listenMs?: number | undefined
   readonly partitions: number
   readonly replicas: number
-  /** Further settings of a new cluster. They override MOVE_DEFAULTS. */
+  /** Further settings of a new cluster. */
   readonly moves?: Partial<Omit<ClusterSettings, 'partitions' | 'replicas' | 'hash'>> | undefined
 }
 

@@ -1,8 +1,8 @@
 import { errorMessage } from '../../base/platform/errors.ts'
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import { errorOf, failure, type KeyMeshError } from '../../base/protocol/errors.ts'
-import { historyMsOf } from '../../base/protocol/history.ts'
 import { MOMENT_DROPPED } from '../../base/protocol/moment.ts'
+import { settingOf } from '../../base/protocol/settings/values.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
 import type { KeyMesh } from '../../client/api/api.ts'
 import { internalsOf } from '../../client/calls/internals.ts'
@@ -92,7 +92,11 @@ async function loadPast<L>(job: Job<L>): Promise<Loaded<L>> {
 
 async function loadSomehow<L>(job: Job<L>): Promise<Loaded<L>> {
   const { context, map, timeoutMs, signal } = job
-  const ways = [...(historyMsOf(map) > 0 ? [loadFromHistory] : []), loadInTransaction, loadFromCut]
+  const ways = [
+    ...(settingOf(map, 'historyMs') > 0 ? [loadFromHistory] : []),
+    loadInTransaction,
+    loadFromCut
+  ]
   let reason = ''
   for (const load of ways) {
     try {

@@ -1,5 +1,5 @@
-import { historyMsOf } from '../../base/protocol/history.ts'
 import { spanOfPrefix } from '../../base/protocol/scan.ts'
+import { settingOf } from '../../base/protocol/settings/values.ts'
 import { hasCode, toPromise } from '../../client/calls/promises.ts'
 import {
   changeCluster,
@@ -109,7 +109,7 @@ export function checkPair(target: Cluster, source: SourceInfo, { cursor }: Clust
 /** A standby needs a history to return to its last whole moment quickly, and to become a source. */
 export async function ensureHistory(target: Cluster): Promise<void> {
   const { context, timeoutMs, signal } = target
-  if (historyMsOf(await fullMapOf(target)) > 0) return
+  if (settingOf(await fullMapOf(target), 'historyMs') > 0) return
   const change = { type: 'set', settings: { historyMs: HISTORY_MS } } as const
   await toPromise<PlacementStatusOutcome>(signal, (done) =>
     changeCluster(context, change, { timeoutMs }, done)

@@ -1,8 +1,8 @@
 import { errorMessage } from '../../base/platform/errors.ts'
 import { dateOfMoment } from '../../base/protocol/dates.ts'
 import { errorOf, failure, KeyMeshError } from '../../base/protocol/errors.ts'
-import { historyMsOf } from '../../base/protocol/history.ts'
 import { isSealedEpoch } from '../../base/protocol/seal.ts'
+import { settingOf } from '../../base/protocol/settings/values.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
 import { isIncomplete, type StandbyCursor } from '../../base/protocol/standby.ts'
 import { isAheadOfDate } from '../../base/protocol/successor-counter.ts'
@@ -255,7 +255,7 @@ class Copier {
       const hint = isLate ? ': the target was promoted by a switch, so swap the addresses' : ''
       throw refusal(`the source is itself a standby, of cluster ${id}${hint}`)
     }
-    if (historyMsOf(map) > 0) return role
+    if (settingOf(map, 'historyMs') > 0) return role
     const cause = 'the source has no history; run "keymesh cluster set history 24h" there'
     // An erasure turns it off for a moment.
     throw this.#standby ? errorOf(failure('unavailable', cause)) : refusal(cause)

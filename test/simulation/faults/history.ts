@@ -1,8 +1,8 @@
 import type { Random } from '../../../src/base/platform/random.ts'
 import type { OperatorChange } from '../../../src/base/protocol/cluster-operation.ts'
 import { PROTOCOL_VERSION } from '../../../src/base/protocol/handshake.ts'
-import { historyBytesOf, historyMsOf } from '../../../src/base/protocol/history.ts'
 import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
+import { settingOf } from '../../../src/base/protocol/settings/values.ts'
 import { stampAt } from '../../../src/base/protocol/stamp.ts'
 import type { ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { between, pick } from '../../../src/testing/simulation/draws.ts'
@@ -88,7 +88,7 @@ export class HistoryFaults {
   #drawChange(): OperatorChange {
     const ages = [0, 0, between(this.#random, SHORT_AGE_MS), FULL_HISTORY.historyMs]
     const map = newestMap(this.#cluster)
-    const isOn = map !== undefined && historyMsOf(map) > 0
+    const isOn = map !== undefined && settingOf(map, 'historyMs') > 0
     return { type: 'set', settings: isOn ? { historyMs: pick(this.#random, ages) } : FULL_HISTORY }
   }
 
@@ -110,8 +110,8 @@ export function stepToHistory(cluster: SimulatedCluster): OperatorChange | undef
   const map = newestMap(cluster)
   const isFull =
     map !== undefined &&
-    historyMsOf(map) === FULL_HISTORY.historyMs &&
-    historyBytesOf(map) === FULL_HISTORY.historyBytes
+    settingOf(map, 'historyMs') === FULL_HISTORY.historyMs &&
+    settingOf(map, 'historyBytes') === FULL_HISTORY.historyBytes
   return isFull ? undefined : { type: 'set', settings: FULL_HISTORY }
 }
 

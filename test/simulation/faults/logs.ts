@@ -1,6 +1,6 @@
 import type { Random } from '../../../src/base/platform/random.ts'
 import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
-import { logsWanted } from '../../../src/base/protocol/log-placement.ts'
+import { settingOf } from '../../../src/base/protocol/settings/values.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { between, pick } from '../../../src/testing/simulation/draws.ts'
 import type { Process } from '../../../src/testing/simulation/simulator.ts'
@@ -41,7 +41,7 @@ export class LogFaults {
     const map = newestMap(this.#cluster)
     if (map === undefined) return
     const logs =
-      logsWanted(map) > 1 && this.#random.below(2) === 0
+      settingOf(map, 'logs') > 1 && this.#random.below(2) === 0
         ? 1
         : 1 + this.#random.below(map.settings.partitions)
     const operation = {

@@ -2,11 +2,11 @@ import { expect, test } from 'vitest'
 import { recordProbes } from '../../../src/base/platform/code-probe.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type {
-  NewSettings,
   OperatorChange,
   PlacementStatus
 } from '../../../src/base/protocol/cluster-operation.ts'
 import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
+import type { NewSettings } from '../../../src/base/protocol/settings/table.ts'
 import { endsWait, isPlacementSettled, MoveProgress } from '../../../src/cli/cluster/change.ts'
 import { MoveEstimate } from '../../../src/cli/cluster/move-estimate.ts'
 import { obstacleToWait, summarizeView } from '../../../src/cli/cluster/status.ts'

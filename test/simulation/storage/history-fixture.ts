@@ -1,6 +1,6 @@
 import { expect } from 'vitest'
-import type { NewSettings } from '../../../src/base/protocol/cluster-operation.ts'
 import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
+import type { NewSettings } from '../../../src/base/protocol/settings/table.ts'
 import { changeCluster } from '../../../src/client/operations/cluster/cluster-admin.ts'
 import type { PartitionHistory } from '../../../src/core/state/history/partition-history.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'

@@ -1,8 +1,13 @@
-import type { BalanceMode } from '../balance.ts'
-import type { PlacementMode } from '../cluster-map.ts'
 import { DELAY_CAUSES, DELAYED_WORK } from '../health/delays.ts'
 import { STANDBY_PHASES } from '../health/standby.ts'
-import { BALANCE_MODES, DISK_LEVELS, PLACEMENT_MODES, SETTING_BOUNDS } from '../limits.ts'
+import { DISK_LEVELS } from '../limits.ts'
+import {
+  type SettingField,
+  type SettingRow,
+  type SettingValues,
+  settingRows
+} from '../settings/table.ts'
+import type { SchemaOf } from '../settings/types.ts'
 import {
   choice,
   count,
@@ -19,91 +24,27 @@ import {
 
 // The schema of `GET /v1/cluster`.
 
-type SettingName = keyof typeof SETTING_BOUNDS
-
 const node = described(text, 'The node id.')
-
-export const MUTABLE_SETTINGS = {
-  replicas: setting(
-    'replicas',
-    'The number of replicas per partition. A cluster with fewer nodes keeps one on each node.'
-  ),
-  replaceAfterMs: setting(
-    'replaceAfterMs',
-    'How long a node may be unreachable, in ms, before its replicas are rebuilt on other nodes.',
-    'milliseconds'
-  ),
-  movesMax: setting('movesMax', 'The maximum number of logs that move at the same time.'),
-  moveBytesPerSecond: setting(
-    'moveBytesPerSecond',
-    'The maximum rate at which each node sends snapshots, in bytes per second: up to 16 GiB. ' +
-      'The highest value stands for `auto`: as fast as the latency of requests allows.',
-    'bytes per second'
-  ),
-  logs: setting('logs', 'The least number of Raft logs that the partitions share.'),
-  splitBytes: setting(
-    'splitBytes',
-    'The amount of data at which a log is split, in bytes.',
-    'bytes'
-  ),
-  historyMs: setting(
-    'historyMs',
-    'How long changes are kept, in ms. 0 turns the history off and deletes it.',
-    'milliseconds'
-  ),
-  historyBytes: setting('historyBytes', 'The most history that one log keeps, in bytes.', 'bytes')
-} satisfies Record<SettingName, object>
-
-function setting(name: SettingName, description: string, unit?: string) {
-  const [minimum, maximum] = SETTING_BOUNDS[name]
-  const limit = name === 'logs' ? 'the number of partitions' : maximum
-  const title = `a whole number${unit ? ` of ${unit}` : ''} from ${minimum} to ${limit}`
-  const schema = { type: 'integer', minimum, maximum, title, description } as const
-  return schema as typeof schema & Schema<number>
-}
 
 const log = described(integer, 'Partitions with the same number share one Raft log.')
 
-export const LEADER_ZONES = {
-  type: 'array',
-  items: { type: 'string', title: 'a zone' },
-  title: 'a list of zones',
-  description: 'The zones whose replicas lead if they can. With none, all zones lead.'
-} as const
+type SettingSchemas = {
+  readonly [F in SettingField]: SchemaOf<SettingValues[F]> & Schema<SettingValues[F]>
+}
 
-export const PLACEMENT_SETTINGS = {
-  placement: {
-    type: 'string',
-    enum: PLACEMENT_MODES,
-    title: PLACEMENT_MODES.join(' or '),
-    description:
-      'Whether partitions share a few `sets` of nodes, or `partitions` are placed one by one. ' +
-      'A change moves replicas.'
-  },
-  spares: {
-    type: 'boolean',
-    title: 'true or false',
-    description: 'Whether nodes beyond a whole number of sets stay empty until another node fails.'
-  },
-  balance: {
-    type: 'string',
-    enum: BALANCE_MODES,
-    title: BALANCE_MODES.join(' or '),
-    description: 'Whether partitions are spread over the nodes by their `size` or their `count`.'
-  }
-} as const
+export function settingSchemas(rows: readonly SettingRow[]): SettingSchemas {
+  const schemas = rows.map(({ field, type, meaning, note = '' }) => {
+    const description = `${meaning.charAt(0).toUpperCase()}${meaning.slice(1)}. ${note}`.trim()
+    return [field, { ...type.schema, description }]
+  })
+  return Object.fromEntries(schemas)
+}
+
+const { leaderZones, ...alwaysShown } = settingSchemas(settingRows())
 
 export const SETTINGS = object(
-  {
-    partitions: integer,
-    ...MUTABLE_SETTINGS,
-    placement: PLACEMENT_SETTINGS.placement as Schema<PlacementMode>,
-    spares: PLACEMENT_SETTINGS.spares as Schema<boolean>,
-    balance: PLACEMENT_SETTINGS.balance as Schema<BalanceMode>,
-    hash: text,
-    clusterVersion: integer
-  },
-  { leaderZones: LEADER_ZONES as Schema<readonly string[]> }
+  { partitions: integer, ...alwaysShown, hash: text, clusterVersion: integer },
+  { leaderZones }
 )
 
 export const EPOCH = described(

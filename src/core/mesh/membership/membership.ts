@@ -24,12 +24,12 @@ import {
 } from '../../../base/protocol/ids.ts'
 import type { DiskLevel } from '../../../base/protocol/limits.ts'
 import { TIMEOUT_MS_DEFAULT } from '../../../base/protocol/limits.ts'
+import { SETTINGS } from '../../../base/protocol/settings/table.ts'
 import { RETRY_MS } from '../../../base/protocol/timing.ts'
 import type { Link, PeerId, Transport } from '../../../base/transport/transport.ts'
 import type { RequestRouter } from '../../../client/routing/request-router.ts'
 import { withSharedLogs } from '../../placement/log-changes/log-planner.ts'
 import { initialPlacement } from '../../placement/target.ts'
-import { MOVE_DEFAULTS } from '../../runtime/limits.ts'
 import type { FormationOptions } from '../../runtime/ports.ts'
 import { withNextHistoryVersion } from '../../state/cluster-map/history-settings.ts'
 import type { NodeLog } from '../../storage/log/log.ts'
@@ -348,11 +348,14 @@ export function createBootstrapMap(
     version
   }: { readonly random: Random; readonly wallMs: number; readonly version: number }
 ): ClusterMap {
-  const { historyMs, historyBytes, ...others } = { ...MOVE_DEFAULTS, ...moves }
-  const { logs, placement = 'sets', spares, ...common } = others
+  const { historyMs, historyBytes, ...others } = { ...moves }
+  const { logs, placement = SETTINGS.placement.default, spares, ...common } = others
   const hasHistory = (historyMs ?? historyBytes) !== undefined
   const hasSets = placement === 'sets'
   const settings: ClusterSettings = {
+    replaceAfterMs: SETTINGS.replaceAfterMs.default,
+    movesMax: SETTINGS.movesMax.default,
+    moveBytesPerSecond: SETTINGS.moveBytesPerSecond.default,
     ...common,
     partitions,
     replicas,

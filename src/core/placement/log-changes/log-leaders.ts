@@ -1,6 +1,7 @@
 import { type ClusterMap, hasPreferences } from '../../../base/protocol/cluster-map.ts'
 import type { LogId, NodeId } from '../../../base/protocol/ids.ts'
-import { logsWanted, nodesInLeaderZones } from '../../../base/protocol/log-placement.ts'
+import { nodesInLeaderZones } from '../../../base/protocol/log-placement.ts'
+import { settingOf } from '../../../base/protocol/settings/values.ts'
 import { keyOf } from '../consistent-hashing/layout.ts'
 import { machinesOf } from '../consistent-hashing/planner.ts'
 import { apportion, countPartitions, type Log, logsOf } from '../logs.ts'
@@ -14,7 +15,7 @@ type Siblings = readonly [Log, ...Log[]]
  * them without the network. A set has several leaders only if the setting `logs` asks for them.
  */
 function siblingsOf(map: ClusterMap, logs: readonly Log[]): readonly Siblings[] {
-  const all = apportion(logs, logsWanted(map)).flatMap(({ own, count }) => {
+  const all = apportion(logs, settingOf(map, 'logs')).flatMap(({ own, count }) => {
     const lists = own.slice(0, count).map((log): [Log, ...Log[]] => [log])
     for (const log of own.slice(count))
       lists.reduce((a, b) => (countPartitions(b) < countPartitions(a) ? b : a)).push(log)

@@ -3,11 +3,10 @@ import type { Merge, PlacementTarget, Split } from '../../../base/protocol/clust
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import {
   changingLogs,
-  logsWanted,
   nodesInLeaderZones,
   placementOf
 } from '../../../base/protocol/log-placement.ts'
-import { splitSizeOf } from '../../../base/protocol/log-settings.ts'
+import { settingOf, splitSizeOf } from '../../../base/protocol/settings/values.ts'
 import { withMembersOfHosts } from '../../state/cluster-map/cluster-logs.ts'
 import { keyOf } from '../consistent-hashing/layout.ts'
 import { apportion, distribute, type Log, logsOf } from '../logs.ts'
@@ -24,7 +23,7 @@ export interface LogPlan {
 
 /**
  * Lets partitions with the same nodes share a log. To move some of them, it splits them off, moves
- * their log, and merges that with another on the new nodes. It keeps at least `logsWanted` logs,
+ * their log, and merges that with another on the new nodes. It keeps the setting `logs` or more,
  * and splits any that are too large.
  */
 export function planLogs(map: ClusterMap, target: Target): LogPlan {
@@ -47,7 +46,7 @@ export function planLogs(map: ClusterMap, target: Target): LogPlan {
     const wanted = desired.get(group) ?? target.get(group) ?? nodes
     return wanted.join() === nodes.join() ? [] : [{ group, nodes: wanted }]
   })
-  const missing = logsWanted(map) - logs.length
+  const missing = settingOf(map, 'logs') - logs.length
   const staying = whole.filter(
     ({ group, nodes }) => keyOf(target.get(group) ?? nodes) === keyOf(nodes)
   )

@@ -3,12 +3,12 @@ import { SIZE_PRECISION_BYTES } from '../../../base/protocol/balance.ts'
 import type { ClusterMap, Placement } from '../../../base/protocol/cluster-map.ts'
 import type { LogReport } from '../../../base/protocol/cluster-operation.ts'
 import { type GroupId, partitionOfGroup, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
-import { logsWanted } from '../../../base/protocol/log-placement.ts'
+import { SETTINGS } from '../../../base/protocol/settings/table.ts'
 import {
-  SPLIT_BYTES_DEFAULT,
   SPLIT_SIZE_DEFAULT,
+  settingOf,
   splitSizeOf
-} from '../../../base/protocol/log-settings.ts'
+} from '../../../base/protocol/settings/values.ts'
 import { MEASURE_MS, RECENT_MS } from '../../../base/protocol/timing.ts'
 import type { Index } from '../../raft/types.ts'
 import type { LogReplica } from '../../replication/log/log-replica.ts'
@@ -105,11 +105,14 @@ export class LogSizes {
     const keys = sum(log.states.partitions.map(({ keyCount }) => keyCount))
     const bytes = sum(measured.map(([, own]) => own))
     const size = Math.floor(
-      SPLIT_SIZE_DEFAULT * Math.max(bytes / SPLIT_BYTES_DEFAULT, keys / sharedKeysMax)
+      SPLIT_SIZE_DEFAULT * Math.max(bytes / SETTINGS.splitBytes.default, keys / sharedKeysMax)
     )
     const sizes = measured.map(([group, own]) => [group, sizeFactor * own] as const)
     const reports: LogReport[] = []
-    if (logsWanted(map) < map.settings.partitions && isOff(map, log.locations.placement, size))
+    if (
+      settingOf(map, 'logs') < map.settings.partitions &&
+      isOff(map, log.locations.placement, size)
+    )
       reports.push({ type: 'log-size', log: log.group, size })
     if (arePartitionsOff(map, sizes)) reports.push({ type: 'partition-sizes', sizes })
     return reports

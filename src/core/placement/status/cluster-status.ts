@@ -1,16 +1,14 @@
-import { balanceModeOf } from '../../../base/protocol/balance.ts'
 import type { Placement } from '../../../base/protocol/cluster-map.ts'
 import type { ClusterView } from '../../../base/protocol/cluster-view.ts'
 import { dateOf } from '../../../base/protocol/dates.ts'
-import { historySettingsOf } from '../../../base/protocol/history.ts'
 import { type NodeId, partitionOfGroup, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type {
   ClusterStatus,
   GroupStatus,
   NodeStatus
 } from '../../../base/protocol/inspection/api.ts'
-import { logOf, logsWanted, placementModeOf } from '../../../base/protocol/log-placement.ts'
-import { splitBytesOf } from '../../../base/protocol/log-settings.ts'
+import { logOf } from '../../../base/protocol/log-placement.ts'
+import { settingsOf } from '../../../base/protocol/settings/values.ts'
 import { candidateNodes } from '../../state/cluster-map/cluster.ts'
 import { systemReplicas } from '../consistent-hashing/planner.ts'
 import { spareNodes } from '../target.ts'
@@ -82,19 +80,10 @@ function healthOf({
 }
 
 export function settingsStatus({ map }: ClusterView): ClusterStatus['settings'] {
-  const { leaderZones, spares = false, ...settings } = map.settings
-  const { clusterVersion } = map
-  return {
-    ...settings,
-    logs: logsWanted(map),
-    splitBytes: splitBytesOf(map),
-    ...historySettingsOf(map),
-    placement: placementModeOf(map),
-    spares,
-    balance: balanceModeOf(map),
-    ...(leaderZones && { leaderZones }),
-    clusterVersion
-  }
+  const { leaderZones, ...settings } = settingsOf(map)
+  const { partitions, hash } = map.settings
+  const zones = leaderZones.length > 0 && { leaderZones }
+  return { partitions, ...settings, ...zones, hash, clusterVersion: map.clusterVersion }
 }
 
 function groupReader(

@@ -1,9 +1,9 @@
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import type { Corrected } from '../../../base/protocol/dates.ts'
-import { historyMsOf } from '../../../base/protocol/history.ts'
 import { HISTORY_RANGE } from '../../../base/protocol/history-range.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { momentAt } from '../../../base/protocol/moment.ts'
+import { settingOf } from '../../../base/protocol/settings/values.ts'
 import type { NodeReplicas } from '../node-replicas.ts'
 import type { Replica } from '../replica.ts'
 import { ok, type Responder } from '../replies.ts'
@@ -31,7 +31,7 @@ export function serveHistoryRange(replica: Replica, deps: RangeDeps, responder: 
       now: Math.max(replica.stamp, momentAt(time)),
       // Until the node has learned the cluster time, use the time of the log.
       time: time || replica.clock.peek(),
-      isEnabled: map !== undefined && historyMsOf(map) > 0,
+      isEnabled: map !== undefined && settingOf(map, 'historyMs') > 0,
       clockCorrections: deps.calendar.corrections,
       unrecordedOffsetMs: deps.calendar.unrecordedOffsetMs
     })

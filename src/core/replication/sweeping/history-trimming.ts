@@ -1,7 +1,7 @@
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
-import { historyBytesOf, historyMsOf } from '../../../base/protocol/history.ts'
 import type { HistoryOperation } from '../../../base/protocol/history-operation.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import { settingOf } from '../../../base/protocol/settings/values.ts'
 import { type PartitionHistory, TRIM_ROWS_MAX } from '../../state/history/partition-history.ts'
 import { resultUnlessDamaged } from '../../state/rows/damage.ts'
 import type { StateMachine } from '../../state/state-machine.ts'
@@ -72,7 +72,7 @@ export class HistoryTrimming implements SweepJob {
     if (firstIntact(state) > history.firstBlock) return trim(replica, () => firstIntact(state))
     const bySize = this.#firstBySize(log, map).get(history)
     if (bySize !== undefined) return this.#trimBySize(replica, bySize, map)
-    const [ageMs, now] = [historyMsOf(map), clock.peek()]
+    const [ageMs, now] = [settingOf(map, 'historyMs'), clock.peek()]
     return isOverdue(history, ageMs, now)
       ? trim(replica, () => firstByAge(history, ageMs, now))
       : undefined
@@ -82,7 +82,7 @@ export class HistoryTrimming implements SweepJob {
     const known = this.#bySize.get(log)
     if (known !== undefined) return known
     const histories = log.states.partitions.map(({ history }) => history)
-    const bytesMax = this.#spaceLimit(log, map)?.bytesMax ?? historyBytesOf(map)
+    const bytesMax = this.#spaceLimit(log, map)?.bytesMax ?? settingOf(map, 'historyBytes')
     const firsts = firstBySize(histories, bytesMax)
     this.#bySize.set(log, firsts)
     return firsts
@@ -91,7 +91,9 @@ export class HistoryTrimming implements SweepJob {
   /** The limit that a disk puts on the history of `log`, if it is below the setting. */
   #spaceLimit(log: LogPort, map: ClusterMap): SpaceLimit | undefined {
     const limit = this.#space.voterLimits.of(log)
-    return limit !== undefined && limit.bytesMax < historyBytesOf(map) ? limit : undefined
+    return limit !== undefined && limit.bytesMax < settingOf(map, 'historyBytes')
+      ? limit
+      : undefined
   }
 
   #trimBySize(replica: ReplicaPort, first: number, map: ClusterMap): Step {

@@ -1,5 +1,5 @@
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
-import { historyMsOf } from '../../../base/protocol/history.ts'
+import { settingOf } from '../../../base/protocol/settings/values.ts'
 import {
   STAMP_LEAD_MS_MAX,
   type Stamp,
@@ -40,7 +40,7 @@ export class StampClock implements StampCarrier {
 
   get #hasHistory(): boolean {
     const map = this.#deps.map()
-    return map !== undefined && historyMsOf(map) > 0
+    return map !== undefined && settingOf(map, 'historyMs') > 0
   }
 
   observe(stamp: Stamp): void {

@@ -1,9 +1,9 @@
 import { equalBytes } from '../../../base/protocol/bytes.ts'
-import { historyMsOf } from '../../../base/protocol/history.ts'
 import { groupOfPartition, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { StandbyStatus } from '../../../base/protocol/inspection/api.ts'
 import type { Request, RequestKind } from '../../../base/protocol/request.ts'
 import { isSealedEpoch } from '../../../base/protocol/seal.ts'
+import { settingOf } from '../../../base/protocol/settings/values.ts'
 import { REPLACED, type SiteRole } from '../../../base/protocol/site-role.ts'
 import { CURSOR_KEY } from '../../../base/protocol/standby.ts'
 import { asksForBlocks } from '../../../base/protocol/watch.ts'
@@ -75,7 +75,7 @@ export class OwnSite implements Part {
   refresh(): SiteRole | undefined {
     const { map } = this.#node.membership
     const own = this.#role()
-    const isPaired = own.epoch > 0 || (map !== undefined && historyMsOf(map) > 0)
+    const isPaired = own.epoch > 0 || (map !== undefined && settingOf(map, 'historyMs') > 0)
     const [last, role] = [this.#announced, isPaired ? own : undefined]
     this.#announced = role
     if (role?.state !== last?.state || role?.epoch !== last?.epoch)

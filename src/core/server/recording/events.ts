@@ -1,6 +1,5 @@
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import type { ClusterView } from '../../../base/protocol/cluster-view.ts'
-import { historySettingsOf } from '../../../base/protocol/history.ts'
 import {
   type GroupId,
   type NodeId,
@@ -8,8 +7,7 @@ import {
   SYSTEM_GROUP
 } from '../../../base/protocol/ids.ts'
 import type { EventDetails } from '../../../base/protocol/inspection/api.ts'
-import { logsWanted, placementModeOf } from '../../../base/protocol/log-placement.ts'
-import { splitBytesOf } from '../../../base/protocol/log-settings.ts'
+import { settingOf, settingsOf } from '../../../base/protocol/settings/values.ts'
 import { RecentItems } from './recent-items.ts'
 
 export const EVENTS_MAX = 500
@@ -97,20 +95,16 @@ const diskOf = ({ full, low }: ClusterView, node: NodeId) =>
   full.includes(node) ? 'full' : low.includes(node) ? 'low' : 'ok'
 
 const placementNameOf = (map: ClusterMap) =>
-  map.settings.spares ? 'sets with spares' : placementModeOf(map)
+  map.settings.spares ? 'sets with spares' : settingOf(map, 'placement')
 
 function* mapEvents(before: ClusterMap, after: ClusterMap): Iterable<EventDetails> {
-  const settingsOf = ({ settings, clusterVersion }: ClusterMap): Record<string, unknown> => ({
-    ...settings,
-    clusterVersion
-  })
-  const defaults = {
-    logs: logsWanted(before),
-    splitBytes: splitBytesOf(before),
-    ...historySettingsOf(before)
+  const previous: Record<string, unknown> = {
+    ...settingsOf(before),
+    ...before.settings,
+    clusterVersion: before.clusterVersion
   }
-  const previous: Record<string, unknown> = { ...defaults, ...settingsOf(before) }
-  for (const [name, to] of Object.entries(settingsOf(after))) {
+  const { settings, clusterVersion } = after
+  for (const [name, to] of Object.entries({ ...settings, clusterVersion })) {
     const from = previous[name]
     if (typeof to === 'number' && from !== to)
       yield { type: 'setting', name, from: Number(from), to }

@@ -1,16 +1,17 @@
 import { sum } from '../../../base/platform/sum.ts'
-import { balanceModeOf, SIZE_PRECISION_BYTES } from '../../../base/protocol/balance.ts'
+import { SIZE_PRECISION_BYTES } from '../../../base/protocol/balance.ts'
 import { toFigure } from '../../../base/protocol/bytes.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import { type GroupId, groupOfPartition } from '../../../base/protocol/ids.ts'
+import { settingOf } from '../../../base/protocol/settings/values.ts'
 
 // How the cluster map records the sizes and the work of the partitions.
 
 /** At a balancing by load, a share of the work counts this many times a share of the bytes. */
 const WORK_FACTOR = 4
 
-export function changeBalanceMode(map: ClusterMap, mode = balanceModeOf(map)): ClusterMap {
-  if (mode === balanceModeOf(map)) return map
+export function changeBalanceMode(map: ClusterMap, mode = settingOf(map, 'balance')): ClusterMap {
+  if (mode === settingOf(map, 'balance')) return map
   const { bytes } = map.balance ?? {}
   const bySize = mode === 'size' && { isBySize: true, isRequested: true }
   return { ...map, balance: { ...(bytes && { bytes }), ...bySize } }

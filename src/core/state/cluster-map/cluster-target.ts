@@ -1,6 +1,7 @@
 import type { ClusterMap, Destination } from '../../../base/protocol/cluster-map.ts'
-import type { NewSettings } from '../../../base/protocol/cluster-operation.ts'
-import { placementModeOf, placementOf } from '../../../base/protocol/log-placement.ts'
+import { placementOf } from '../../../base/protocol/log-placement.ts'
+import type { NewSettings } from '../../../base/protocol/settings/table.ts'
+import { settingOf } from '../../../base/protocol/settings/values.ts'
 import { nodeSetOf } from './cluster-logs.ts'
 
 // How the cluster map records where the partitions should end up.
@@ -8,8 +9,8 @@ import { nodeSetOf } from './cluster-logs.ts'
 /** A change of either setting asks for a regrouping, without which nothing would move. */
 export function changePlacementMode(map: ClusterMap, requested: NewSettings): ClusterMap | string {
   const { placement: _, spares: hadSpares = false, ...others } = map.settings
-  const { placement = placementModeOf(map), spares = hadSpares } = requested
-  if (placement === placementModeOf(map) && spares === hadSpares) return map
+  const { placement = settingOf(map, 'placement'), spares = hadSpares } = requested
+  if (placement === settingOf(map, 'placement') && spares === hadSpares) return map
   if (spares && placement !== 'sets')
     return 'bad_setting: spares need the placement "sets"; choose that, or turn spares off'
   const settings = {
@@ -21,7 +22,7 @@ export function changePlacementMode(map: ClusterMap, requested: NewSettings): Cl
 }
 
 export function requestRegrouping(map: ClusterMap): ClusterMap | string {
-  if (placementModeOf(map) !== 'sets')
+  if (settingOf(map, 'placement') !== 'sets')
     return 'bad_setting: only sets can be regrouped; set the placement to "sets" instead'
   return map.wantsRegrouping ? map : { ...map, wantsRegrouping: true }
 }

@@ -9,26 +9,23 @@ import {
   NODES_MAX,
   type NodeRecord,
   type NodeState,
-  type Placement,
-  type SettingName
+  type Placement
 } from '../../../base/protocol/cluster-map.ts'
 import {
   type ClusterChange,
   isOperatorChange,
-  type NewSettings,
   type PlacementTarget
 } from '../../../base/protocol/cluster-operation.ts'
 import type { Operation } from '../../../base/protocol/command.ts'
 import { withCorrection } from '../../../base/protocol/dates.ts'
-import { AUTO_RATE_SINCE } from '../../../base/protocol/formats.ts'
 import type { GroupId, NodeId } from '../../../base/protocol/ids.ts'
-import {
-  FIXED_MOVE_RATE_MAX,
-  MOVE_RATE_AUTO,
-  SETTING_BOUNDS
-} from '../../../base/protocol/limits.ts'
 import { changingLogs, placementOf } from '../../../base/protocol/log-placement.ts'
 import type { Result } from '../../../base/protocol/result.ts'
+import {
+  type NewSettings,
+  rowsOf,
+  type SettingField
+} from '../../../base/protocol/settings/table.ts'
 import { hashItem, type ItemHash, type MultisetHash } from '../rows/multiset-hash.ts'
 import { CLUSTER_MAP_KEY } from '../rows/row-keys.ts'
 import type { Table } from '../rows/rows.ts'
@@ -257,9 +254,9 @@ export function applyClusterChange(map: ClusterMap, change: ClusterChange): Clus
 }
 
 function changeSettings(map: ClusterMap, settings: NewSettings): ClusterMap | string {
-  const { leaderZones, balance, placement: _, spares: _spares, ...numbers } = settings
+  const { leaderZones, balance, placement: _, spares: _spares, ...plain } = settings
   const placed = changePlacementMode(changeBalanceMode(map, balance), settings)
-  const changed = typeof placed === 'string' ? placed : changeNumbers(placed, numbers)
+  const changed = typeof placed === 'string' ? placed : storeSettings(placed, plain)
   if (typeof changed === 'string' || leaderZones === undefined) return changed
   return changeLeaderZones(changed, [...new Set(leaderZones)])
 }
@@ -286,23 +283,19 @@ function changeWeight(
   return { ...map, nodes: map.nodes.map((one) => (one === node ? changed : one)) }
 }
 
-function changeNumbers(
-  map: ClusterMap,
-  requested: Pick<NewSettings, SettingName>
-): ClusterMap | string {
+function storeSettings(map: ClusterMap, requested: NewSettings): ClusterMap | string {
   const { partitions } = map.settings
   const { logs = 1 } = requested
   if (logs < 1 || logs > partitions)
     return `bad_setting: logs is from 1 to ${partitions}, the number of partitions`
-  const names = Object.keys(requested) as SettingName[]
-  for (const name of names) {
-    const [min, highest] = SETTING_BOUNDS[name]
-    const value = requested[name] ?? min
-    const isAuto = value === MOVE_RATE_AUTO && map.clusterVersion >= AUTO_RATE_SINCE
-    const max = name === 'moveBytesPerSecond' && !isAuto ? FIXED_MOVE_RATE_MAX : highest
-    if (value < min || value > max) return `bad_setting: ${name} is from ${min} to ${max}`
+  for (const { field, type, value } of rowsOf(requested)) {
+    if (type.isValid(value) && (type.since?.(value) ?? 0) <= map.clusterVersion) continue
+    return `bad_setting: ${field} is ${type.range ? `from ${type.range.join(' to ')}` : 'invalid'}`
   }
-  if (names.every((name) => requested[name] === map.settings[name])) return map
+  const stored: { readonly [F in SettingField]?: unknown } = map.settings
+  const isStored = (field: SettingField) =>
+    JSON.stringify(requested[field]) === JSON.stringify(stored[field])
+  if (rowsOf(requested).every(({ field }) => isStored(field))) return map
   const changed = { ...map, settings: { ...map.settings, ...requested } }
   const setsHistory = (requested.historyMs ?? requested.historyBytes) !== undefined
   return setsHistory ? withNextHistoryVersion(changed) : changed

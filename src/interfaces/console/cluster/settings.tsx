@@ -1,116 +1,54 @@
 import { useState } from 'preact/hooks'
-import { formatDuration, formatSize, parseSize } from '../../../base/platform/units.ts'
-import type { SettingName } from '../../../base/protocol/cluster-map.ts'
 import type { ClusterStatus } from '../../../base/protocol/inspection/api.ts'
-import { BALANCE_MODES, MOVE_RATE_AUTO, PLACEMENT_MODES } from '../../../base/protocol/limits.ts'
+import { type SettingRow, settingRows } from '../../../base/protocol/settings/table.ts'
 import { Button, Field } from '../components/controls.tsx'
 import { type Closable, Dialog } from '../components/dialog.tsx'
 import { Notice, Problem, Section } from '../components/layout.tsx'
 import { UserText } from '../components/user-text.tsx'
 import { useSession } from '../connection/session.ts'
-import { parseTime } from '../keys/records.ts'
 import { membersOf } from './nodes.ts'
 import { isPlanned, Plan, usePlan } from './plan.tsx'
 
-type Value = number | string | boolean
+const capitalized = (text: string): string => text.charAt(0).toUpperCase() + text.slice(1)
 
-interface Setting {
-  readonly name: SettingName | 'placement' | 'spares' | 'balance'
-  readonly label: string
-  readonly note: string
-  readonly expected: string
-  format(value: Value): string
-  parse(text: string): Value | undefined
-}
+const labelOf = ({ name }: SettingRow): string => capitalized(name.replaceAll('-', ' '))
 
-const COUNT = {
-  format: String,
-  parse: (text: string) => (/^\s*\d+\s*$/.test(text) ? Number(text) : undefined),
-  expected: 'a whole number'
-}
-const TIME = { format: formatDuration, parse: parseTime, expected: 'a duration such as 5m' }
-const TIME_OR_OFF = {
-  format: (ms: number) => (ms === 0 ? 'off' : formatDuration(ms)),
-  parse: (text: string) => (/^\s*(0|off)\s*$/.test(text) ? 0 : parseTime(text)),
-  expected: 'a duration such as 24h, or off'
-}
-const SIZE = {
-  format: formatSize,
-  parse: (text: string) => parseSize(text.replace(/\/s\s*$/, '').replace('bytes', 'B')),
-  expected: 'a size such as 32MiB'
-}
-const RATE = {
-  format: (bytes: number) => (bytes === MOVE_RATE_AUTO ? 'auto' : formatSize(bytes)),
-  parse: (text: string) => (text.trim() === 'auto' ? MOVE_RATE_AUTO : SIZE.parse(text)),
-  expected: `${SIZE.expected}, or auto`
-}
+const textOf = ({ type }: SettingRow, value: unknown): string =>
+  type.parse('off') === value ? 'off' : type.format(value)
 
-const oneOf = (modes: readonly string[]) => ({
-  format: String,
-  parse: (text: string) => modes.find((mode) => mode === text.trim()),
-  expected: modes.join(' or ')
-})
-const SWITCH = {
-  format: (isOn: boolean) => (isOn ? 'on' : 'off'),
-  parse: (text: string) => (/^\s*(on|off)\s*$/.test(text) ? text.trim() === 'on' : undefined),
-  expected: 'on or off'
-}
+const valueIn = ({ settings }: ClusterStatus, row: SettingRow): string =>
+  textOf(row, settings[row.field] ?? row.default)
 
-const SETTINGS: readonly Setting[] = [
-  { name: 'replicas', label: 'Replicas', note: '3 survive one failure, 5 survive two', ...COUNT },
-  {
-    name: 'replaceAfterMs',
-    label: 'Replace a node after',
-    note: 'Keep it longer than a reboot',
-    ...TIME
-  },
-  {
-    name: 'logs',
-    label: 'Raft logs, at least',
-    note: 'Fewer make writes cheaper, more spread the leaders',
-    ...COUNT
-  },
-  { name: 'splitBytes', label: 'Split a log at', note: 'Larger logs take longer to copy', ...SIZE },
-  { name: 'historyMs', label: 'History', note: 'Turning it off deletes it', ...TIME_OR_OFF },
-  { name: 'historyBytes', label: 'History size', note: 'At most, for each log', ...SIZE },
-  { name: 'movesMax', label: 'Concurrent moves', note: 'Logs that move at once', ...COUNT },
-  { name: 'moveBytesPerSecond', label: 'Move rate', note: 'Per second, for each node', ...RATE },
-  {
-    name: 'placement',
-    label: 'Placement',
-    note: 'Sets need fewer logs, partitions move less data',
-    ...oneOf(PLACEMENT_MODES)
-  },
-  { name: 'spares', label: 'Spares', note: 'Nodes beyond whole sets stay empty', ...SWITCH },
-  {
-    name: 'balance',
-    label: 'Balance',
-    note: 'Spread partitions by size or by count',
-    ...oneOf(BALANCE_MODES)
-  }
-]
+/** Amounts may also be written as the console prints them elsewhere, such as `64 MiB/s`. */
+function parseInput({ type }: SettingRow, input: string): unknown {
+  const amount = input.toLowerCase().replace('min', 'm').replace('bytes', 'b').replace('/s', '')
+  const value = type.parse((type.range ? amount : input).trim())
+  return type.isValid(value) ? value : undefined
+}
 
 export function Settings({ cluster }: { cluster: ClusterStatus }) {
   const { admin } = useSession().identity
-  const [edited, edit] = useState<Setting>()
+  const [edited, edit] = useState<SettingRow>()
   return (
     <Section title="Settings">
       <table class="list">
         <tbody>
-          {SETTINGS.map((setting) => (
+          {settingRows().map((setting) => (
             <tr>
               <th scope="row">
-                {setting.label}
-                <small class="below">{setting.note}</small>
+                {labelOf(setting)}
+                <small class="below">{capitalized(setting.meaning)}</small>
               </th>
-              <td class="number">
-                <b>{setting.format(cluster.settings[setting.name])}</b>
+              <td class={Array.isArray(setting.default) ? 'zones' : 'number'}>
+                <b>
+                  <UserText text={valueIn(cluster, setting) || 'all'} />
+                </b>
               </td>
               <td class="number acts">
                 {admin && (
                   <Button
                     kind="quiet"
-                    label={`Change: ${setting.label}`}
+                    label={`Change: ${labelOf(setting)}`}
                     onClick={() => edit(setting)}
                   >
                     Change…
@@ -119,7 +57,6 @@ export function Settings({ cluster }: { cluster: ClusterStatus }) {
               </td>
             </tr>
           ))}
-          <LeaderZones zones={cluster.settings.leaderZones ?? []} />
         </tbody>
       </table>
       {edited && (
@@ -129,48 +66,30 @@ export function Settings({ cluster }: { cluster: ClusterStatus }) {
   )
 }
 
-function LeaderZones({ zones }: { zones: readonly string[] }) {
-  return (
-    <tr>
-      <th scope="row">
-        Leader zones
-        <small class="below">Their replicas lead if they can</small>
-      </th>
-      <td class="zones">
-        <b>
-          <UserText text={zones.join(', ') || 'all'} />
-        </b>
-      </td>
-      <td />
-    </tr>
-  )
-}
-
 function SettingDialog({
   setting,
   cluster,
   onClose
-}: Closable & { setting: Setting; cluster: ClusterStatus }) {
+}: Closable & { setting: SettingRow; cluster: ClusterStatus }) {
   const { api } = useSession()
-  const { name, label, note, format, parse, expected } = setting
-  const [text, setText] = useState(format(cluster.settings[name]))
-  const value = parse(text)
-  const replicas = name === 'replicas' && typeof value === 'number' ? value : undefined
-  const movesData =
-    value !== undefined && ['replicas', 'placement', 'spares', 'balance'].includes(name)
-  const plan = usePlan(movesData ? { [name]: String(value) } : undefined)
+  const { field, type, moves, note = capitalized(setting.meaning) } = setting
+  const [text, setText] = useState(valueIn(cluster, setting))
+  const value = parseInput(setting, text)
+  const replicas = field === 'replicas' && typeof value === 'number' ? value : undefined
+  const movesData = value !== undefined && moves === 'replicas'
+  const plan = usePlan(movesData ? { [field]: String(value) } : undefined)
   const save = () =>
-    api.call('/v1/cluster', { method: 'PATCH', body: JSON.stringify({ [name]: value }) })
+    api.call('/v1/cluster', { method: 'PATCH', body: JSON.stringify({ [field]: value }) })
   return (
     <Dialog
       title="Change a setting"
-      confirm={`Set to ${value === undefined ? '…' : format(value)}`}
+      confirm={`Set to ${value === undefined ? '…' : textOf(setting, value) || 'all'}`}
       isBlocked={value === undefined || !isPlanned(plan)}
       onConfirm={save}
       onClose={onClose}
     >
-      <Field label={label} note={note} value={text} onValue={setText} />
-      {value === undefined && <Problem message={`the value must be ${expected}`} />}
+      <Field label={labelOf(setting)} note={note} value={text} onValue={setText} />
+      {value === undefined && <Problem message={`the value must be ${type.expected}`} />}
       {replicas !== undefined && (
         <>
           {replicas < 3 && (

@@ -1,14 +1,13 @@
 import {
   EPOCH,
-  LEADER_ZONES,
-  MUTABLE_SETTINGS,
   NODE,
-  PLACEMENT_SETTINGS,
   SETTINGS,
-  STATUS
+  STATUS,
+  settingSchemas
 } from '../../../base/protocol/inspection/status.ts'
 import { WEIGHT_BOUNDS } from '../../../base/protocol/limits.ts'
 import { WEIGHT_TEXT } from '../../../base/protocol/preferences.ts'
+import { settingRows } from '../../../base/protocol/settings/table.ts'
 import { json, strictObject } from './schemas.ts'
 import type { BodyShape, ResponseShape } from './types.ts'
 
@@ -19,7 +18,7 @@ export const SETTINGS_BODY = {
     type: 'object',
     additionalProperties: false,
     minProperties: 1,
-    properties: { ...MUTABLE_SETTINGS, ...PLACEMENT_SETTINGS, leaderZones: LEADER_ZONES }
+    properties: settingSchemas(settingRows())
   }
 } as const satisfies BodyShape
 

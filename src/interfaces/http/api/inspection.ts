@@ -14,10 +14,10 @@ import {
   TRANSACTIONS,
   USAGE
 } from '../../../base/protocol/inspection/bodies.ts'
-import { PLACEMENT_SETTINGS } from '../../../base/protocol/inspection/status.ts'
+import { settingSchemas } from '../../../base/protocol/inspection/status.ts'
+import { settingRows } from '../../../base/protocol/settings/table.ts'
 import { EVENTS_MAX } from '../../../core/server/recording/events.ts'
 import { SLOW_REQUESTS_MAX } from '../../../core/server/recording/requests.ts'
-import { SETTINGS_BODY } from './cluster.ts'
 import { PAGE_ENTRIES_DEFAULT, RANGE } from './scans.ts'
 import { json, KEY_QUERY, strictObject, timeout } from './schemas.ts'
 import type { Endpoint } from './types.ts'
@@ -190,8 +190,7 @@ export const INSPECTION_API = {
       drain: nodeList('The nodes to drain.'),
       undrain: nodeList('The nodes to stop draining or removing.'),
       remove: nodeList('The nodes to remove.'),
-      replicas: SETTINGS_BODY.schema.properties.replicas,
-      ...PLACEMENT_SETTINGS,
+      ...(settingSchemas(settingRows().filter(({ moves }) => moves === 'replicas')) as object),
       regroup: { type: 'boolean', title: 'true or false', description: 'Previews a regrouping.' },
       add: wholeNumber(
         0,

@@ -5,6 +5,7 @@ import { groupOfPartition } from '../../../base/protocol/ids.ts'
 import type { KeyListing, KeyLocation, MovePlan } from '../../../base/protocol/inspection/api.ts'
 import { partitionOf } from '../../../base/protocol/partitioning.ts'
 import { spanOfPrefix } from '../../../base/protocol/scan.ts'
+import { type NewSettings, SETTINGS } from '../../../base/protocol/settings/table.ts'
 import { groupsOf } from '../../../client/calls/arguments.ts'
 import type { Action } from '../../../core/auth/permissions.ts'
 import { rangeAction } from '../../../core/auth/rules.ts'
@@ -142,16 +143,14 @@ export class InspectionRoutes {
 
   #plan(request: HttpRequest): Promise<MovePlan> {
     const { query } = requestReader(API.plan)(request)
-    const { replicas, placement, spares, balance, regroup, add = 0, zone = '' } = query
-    const settings = {
-      ...(replicas !== undefined && { replicas }),
-      ...(placement !== undefined && { placement }),
-      ...(spares !== undefined && { spares }),
-      ...(balance !== undefined && { balance })
-    }
+    const { regroup, add = 0, zone = '' } = query
+    const given = Object.entries(query).filter(
+      ([name, value]) => name in SETTINGS && value !== undefined
+    )
+    const settings: NewSettings = Object.fromEntries(given)
     // Settings come first, because removing a node may require fewer replicas.
     const changes = [
-      ...(Object.keys(settings).length > 0 ? [{ type: 'set', settings } as const] : []),
+      ...(given.length > 0 ? [{ type: 'set', settings } as const] : []),
       ...(regroup ? [{ type: 'regroup' } as const] : []),
       ...(['undrain', 'drain', 'remove'] as const).flatMap((type) =>
         itemsOf(query[type] ?? '').map((node) => ({ type, node }))

@@ -156,7 +156,7 @@ const map = clusterMap([nodeRecord('a'), nodeRecord('b')], [['a']], { settings: 
 
 test('the decoder enforces every rule of the format', () => {
   const bytes = encodeClusterMap(map)
-  expect(() => decodeClusterMap(Uint8Array.of(9, ...bytes.subarray(1)))).toThrow(/version/)
+  expect(() => decodeClusterMap(Uint8Array.of(10, ...bytes.subarray(1)))).toThrow(/version/)
   expect(() => decodeClusterMap(Uint8Array.of(...bytes, 0))).toThrow(/unexpected bytes/)
   expect(() => decodeClusterMap(bytes.subarray(0, -1))).toThrow(/early/)
   const refused = (change: Partial<ClusterMap>, reason: RegExp) =>

@@ -4,10 +4,10 @@ import type {
   PlacementStatus
 } from '../../../../src/base/protocol/cluster-operation.ts'
 import type { ClusterView } from '../../../../src/base/protocol/cluster-view.ts'
-import { MUTABLE_SETTINGS } from '../../../../src/base/protocol/inspection/status.ts'
 import { planResult } from '../../../../src/cli/cluster/plan.ts'
 import { parseSetting } from '../../../../src/cli/cluster/set.ts'
 import { computePlan } from '../../../../src/core/placement/status/preview.ts'
+import { SETTINGS_BODY } from '../../../../src/interfaces/http/api/cluster.ts'
 import {
   clusterMap,
   NOTHING_KNOWN,
@@ -111,7 +111,7 @@ test('the plan shows a pending merge', () => {
 test.each([0, 5_000])('the refusal of %i logs names the true maximum', (logs) => {
   const range = 'from 1 to the number of partitions'
   expect.soft(() => parseSetting('logs', String(logs))).toThrow(range)
-  expect.soft(MUTABLE_SETTINGS.logs.title).toContain(range)
+  expect.soft(SETTINGS_BODY.schema.properties.logs.title).toContain(range)
   expect(computePlan(placement(), [{ type: 'set', settings: { logs } }])).toMatchObject({
     message: expect.stringContaining('from 1 to 2, the number of partitions')
   })

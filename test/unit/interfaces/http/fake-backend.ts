@@ -296,6 +296,10 @@ export class FakeBackend implements Backend {
       if (result.type === 'known') return { ...source, kind: 'stored', result, partitions: 1 }
       return { ...source, kind: 'mutate', result }
     }
+    if (operation.kind === 'history-status') {
+      const version = this.clusterView?.map.history?.version ?? 0
+      return { ...source, kind: 'history-status', status: { version, bytes: 0, oldest: Infinity } }
+    }
     if (operation.kind === 'transact') return this.#storeResponse(operation)
     if (operation.kind === 'mutate-lock') {
       return { ...source, kind: 'mutate-lock', result: this.locks.apply(operation.operation) }

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import type { ClusterMap } from '../../../../../src/base/protocol/cluster-map.ts'
 import { groupsByLog } from '../../../../../src/base/protocol/log-placement.ts'
-import { SPLIT_SIZE_DEFAULT } from '../../../../../src/base/protocol/log-settings.ts'
+import { SPLIT_SIZE_DEFAULT } from '../../../../../src/base/protocol/settings/values.ts'
 import {
   planLogs,
   withSharedLogs
