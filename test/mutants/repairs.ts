@@ -1,4 +1,4 @@
-import type { Mutant } from './mutant.ts'
+import type { Edit, Mutant } from './mutant.ts'
 
 const FOLDER = 'src/core'
 const ROW_REPAIR = 'test/simulation/storage/row-repair.long.test.ts'
@@ -18,6 +18,12 @@ function quarantineMutant(id: string, description: string, edit: Mutant['edits']
 function lossMutant(id: string, description: string, edit: Mutant['edits'][number]): Mutant {
   const detectedBy = 'test/simulation/storage/lost-values.long.test.ts'
   return { id, description, detectedBy, edits: [edit] }
+}
+
+function unappliedMutant(id: string, description: string, edit: Omit<Edit, 'file'>): Mutant {
+  const file = 'src/core/replication/maintenance/log-truncation.ts'
+  const detectedBy = 'test/simulation/storage/unapplied-entries.slow.test.ts'
+  return { id, description, detectedBy, edits: [{ file, ...edit }] }
 }
 
 export const REPAIR_MUTANTS: readonly Mutant[] = [
@@ -125,16 +131,22 @@ export const REPAIR_MUTANTS: readonly Mutant[] = [
       }
     ]
   },
-  {
-    id: 'M2706',
-    description: 'all damaged replicas drop the entries that they have not applied',
-    detectedBy: ROW_REPAIR,
-    edits: [
-      {
-        file: 'src/core/replication/maintenance/log-truncation.ts',
-        from: 'this.#dispensableIndex(replica) : 0',
-        to: 'replica.skippedIndex : 0'
-      }
-    ]
-  }
+  unappliedMutant('M2706', 'a damaged replica drops the entries that it has not applied', {
+    from: '    const durable = this.#durableIndex(replica)\n',
+    to:
+      '    const { commit } = replica.raft\n' +
+      '    const durable = replica.damage ? commit - 1 : this.#durableIndex(replica)\n'
+  }),
+  unappliedMutant('M2706b', 'a damaged replica stores entries that no majority needs', {
+    from: 'node !== locations.nodeOf(id) && this.#options.hasIntactCopy(node, group)',
+    to: 'false'
+  }),
+  unappliedMutant('M2706c', 'a damaged replica refuses entries that the majority needs', {
+    from: 'node !== locations.nodeOf(id) && this.#options.hasIntactCopy(node, group)',
+    to: 'true'
+  }),
+  unappliedMutant('M2706d', 'the entries of a damaged replica take the room of its snapshot', {
+    from: 'diskSpace.measure() <= diskSpace.catchUpBytesMin',
+    to: 'false'
+  })
 ]

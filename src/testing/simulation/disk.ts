@@ -33,7 +33,6 @@ interface SimulatedFile {
   /** Ranges whose sync failed: readable from the cache but never written (fsyncgate). */
   holes: (readonly [from: number, to: number])[]
   unreadable?: (readonly [from: number, to: number])[]
-  hasFlippedBit?: true
   /** What `spoil` has overwritten, latest first. */
   spoiled?: (readonly [offset: number, bytes: Uint8Array])[]
 }
@@ -145,11 +144,6 @@ export class SimulatedDisk implements Disk {
     const file = this.#file(name)
     assert(bit >> 3 < file.length, `bit ${bit} is beyond the end of ${name}`)
     file.bytes[bit >> 3] = (file.bytes[bit >> 3] as number) ^ (1 << (bit & 7))
-    file.hasFlippedBit = true
-  }
-
-  hasFlippedBit(name: string): boolean {
-    return this.#file(name).hasFlippedBit === true
   }
 
   /** Overwrites durable bytes. The invariants still see what was written; see `asWritten`. */

@@ -305,27 +305,6 @@ test('if a row is damaged on all replicas, none serves it and none is deleted', 
   expect(cluster.nodes.map((node) => replicaOn(node)?.id).sort()).toEqual([4, 5, LAST_INITIAL_ID])
 })
 
-test('a damaged replica completes a majority, and its log stays bounded meanwhile', () => {
-  const limits = { logBytesMax: 20_000, segmentBytes: 4_096 }
-  const cluster = start('majority', 3, { limits })
-  restartAll(cluster)
-  const [damaged, down] = followersOf(cluster) as [SimulatedNode, SimulatedNode]
-  down.kill(false)
-  markBeyondRowRepair(damaged)
-  // The snapshots that would repair it are lost until it restarts.
-  Object.assign(damaged.server?.services.incoming ?? {}, { chunk: () => {} })
-  expect(call(cluster, put(KEY, 'v0'))).toMatchObject({ ok: true })
-  for (let i = 0; i < 100; i++) {
-    expect(call(cluster, put(utf8('large'), 'x'.repeat(1_000)))).toMatchObject({ ok: true })
-  }
-  cluster.run(2_500)
-  expect(replicaOn(damaged)?.damage).toBeDefined()
-  expect(damaged.server?.services.log.bytes).toBeLessThan(30_000)
-  damaged.kill()
-  bootStopped(cluster)
-  expectRebuilt(cluster, [damaged])
-})
-
 /** Starts a slow repair of 300 KB, and returns the nodes that lead and that are damaged. */
 function startSlowRepair(seed: string, more: Partial<ClusterOptions> = {}) {
   const cluster = start(seed, 3, more)
@@ -353,7 +332,6 @@ test('a partition survives the loss of its leader while another replica is rebui
 test('a rebuilt replica applies the writes that it stored during the copy', () => {
   const limits = { logBytesMax: 20_000, segmentBytes: 4_096, logEntriesKept: 0 }
   const { cluster, damaged } = startSlowRepair('writes', { limits })
-  damaged.markDiskLost('its log may drop entries that it has not applied')
   for (let i = 0; i < 30; i++) call(cluster, put(utf8(`later${i}`), 'x'.repeat(1_000)))
   expect(replicaOn(damaged)?.damage).toBeDefined()
   expectRebuilt(cluster, [damaged])

@@ -118,6 +118,7 @@ export class LogReplica implements ReplicaLog {
   readonly largeWrites: LargeWrites
   states: LogState
   isDiscarded = false
+  isFull = false
   suspension: ReplicaLog['suspension']
   /** Even a suspended follower applies the entries up to here, as no snapshot may skip them. */
   requiredIndex: Index = 0
@@ -147,7 +148,6 @@ export class LogReplica implements ReplicaLog {
   #leaderChangeAt = Number.NEGATIVE_INFINITY
   #damage: string | undefined
   #isStatePartial = false
-  #skippedIndex: Index = 0
   #isInstalling = false
   /** Committed entries wait here for the installation of a snapshot, a flush, or their rows. */
   #deferred: readonly Entry[] = []
@@ -220,11 +220,6 @@ export class LogReplica implements ReplicaLog {
 
   get damage(): string | undefined {
     return this.#damage
-  }
-
-  /** The last committed entry that was not applied because the replica is damaged, or 0. */
-  get skippedIndex(): Index {
-    return this.#skippedIndex
   }
 
   /**
@@ -571,7 +566,6 @@ export class LogReplica implements ReplicaLog {
       this.#isStatePartial = true
       this.#deps.onFault(error)
     }
-    if (this.#damage !== undefined) this.#skippedIndex = entries.at(-1)?.index ?? this.#skippedIndex
   }
 
   #applyToStates(entries: readonly Entry[], touched: Set<Replica>): void {

@@ -2,6 +2,7 @@ import type { Clock } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { LogId, NodeId } from '../../../base/protocol/ids.ts'
 import { SETTLE_MS } from '../../../base/protocol/timing.ts'
+import { holdsForMajority } from '../../raft/quorum.ts'
 import type { Index } from '../../raft/types.ts'
 import type { NodeLog } from '../../storage/log/log.ts'
 import type { LogReplica } from '../log/log-replica.ts'
@@ -132,6 +133,7 @@ export class LogTruncator {
    */
   tick(): void {
     const { log, diskSpace } = this.#nodeReplicas
+    for (const replica of this.#nodeReplicas.logs()) replica.isFull = this.#isFull(replica)
     const incomingBytes = log.bytesWritten - this.#bytesAtLastTick
     this.#bytesAtLastTick = log.bytesWritten
     if (!this.#isOverLimit || log.bytes < this.#bytesMax) return
@@ -213,10 +215,9 @@ export class LogTruncator {
     // Without a state, the entries are all that this replica has of what it acknowledged.
     if (replica.isDiscarded) return false
     const durable = this.#durableIndex(replica)
-    const skipped = this.#isOverLimit ? this.#dispensableIndex(replica) : 0
     const needed = this.#firstNeededIndex(replica) - 1
     const index = Math.min(
-      Math.max(durable, skipped),
+      durable,
       Math.max(durable - this.#options.logEntriesKept * replica.states.size, old),
       this.#isOverLimit ? Math.max(needed, old) : needed,
       this.#pinnedIndex(replica)
@@ -233,12 +234,18 @@ export class LogTruncator {
   }
 
   /**
-   * A damaged replica flushes nothing, and must not fill the disk until it is rebuilt. But without
-   * a leader that can send a snapshot, the entries may be the only copy of their writes.
+   * A damaged replica flushes nothing, so its entries are its only copy of what it acknowledged. It
+   * keeps them, and stores no more once the log is at its limit. If its group has no majority
+   * without it, it goes on for as long as that leaves room for a snapshot.
    */
-  #dispensableIndex({ skippedIndex, leaderNode, group }: LogReplica): Index {
-    if (skippedIndex === 0 || leaderNode === undefined) return 0
-    return this.#options.hasIntactCopy(leaderNode, group) ? skippedIndex : 0
+  #isFull({ damage, raft, group, id, locations }: LogReplica): boolean {
+    const { log, diskSpace } = this.#nodeReplicas
+    if (damage === undefined || log.bytes < this.#bytesMax) return false
+    if (diskSpace.measure() <= diskSpace.catchUpBytesMin) return true
+    return holdsForMajority(
+      raft.configuration,
+      (node) => node !== locations.nodeOf(id) && this.#options.hasIntactCopy(node, group)
+    )
   }
 
   /** Entries that transfers need may exceed the size limit by its usual value. */

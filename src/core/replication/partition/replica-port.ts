@@ -25,6 +25,8 @@ export interface LogPort {
   readonly mayServe: boolean
   /** Whether the state was deleted to make room for a snapshot. The replica counts as damaged. */
   readonly isDiscarded: boolean
+  /** Whether a damaged replica must store no more entries, because it cannot drop any. */
+  readonly isFull: boolean
   /** What a follower has stopped for lack of disk space: applying entries, or also storing them. */
   readonly suspension: 'applying' | 'all' | undefined
   nodeOf(replica: ReplicaId): NodeId | undefined

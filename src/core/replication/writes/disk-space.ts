@@ -280,8 +280,8 @@ export function mustDropAppend(log: FollowingLog, message: Message, diskSpace: D
   const isOutrun =
     diskSpace.level === 'low' && diskSpace.isBehind && log.states.host.history.isRecording
   if (message.type !== 'append' || log.group === SYSTEM_GROUP) return false
-  const isLow =
-    diskSpace.level === 'full' || diskSpace.isBacklogged || isOutrun || log.suspension === 'all'
+  const isStopped = log.suspension === 'all' || log.isFull
+  const isLow = diskSpace.level === 'full' || diskSpace.isBacklogged || isOutrun || isStopped
   if (!isLow && takesBudget(log, message.entries, diskSpace)) return false
   if (message.entries.every(isNeededByReads)) return false
   if (diskSpace.level !== 'full') return true

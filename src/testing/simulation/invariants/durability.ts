@@ -10,7 +10,6 @@ import type {
 } from '../../../core/raft/types.ts'
 import type { LogPosition } from '../../../core/state/log/log-layout.ts'
 import { logPositionOf } from '../../../core/state/saved-state/meta.ts'
-import { isValueFile } from '../../../core/storage/values/value-files.ts'
 import type { SimulatedDisk } from '../disk.ts'
 import { type DurableGroup, DurableLog, hasEntry } from '../durable-log.ts'
 import { DurableStates } from '../durable-states.ts'
@@ -233,19 +232,10 @@ export class DurabilityInvariants {
     // The store has gone on to the adoption, after which the log needs none of its entries.
     const isGuest = this.#states.get(node)?.meta(groupOfLog(group))?.role === 'guest'
     if (isGuest && this.#ids.isMerged(group)) return
-    if (this.#canBeRebuilt(node, group, snapshot)) return
     throw new Violation(
       `group ${group}: ${node} compacted its log to ${snapshot.index}, but its store is ` +
         `flushed only up to index ${stored}`
     )
-  }
-
-  /** A replica with a damaged value flushes nothing, and may leave entries to another member. */
-  #canBeRebuilt(self: NodeId, group: GroupId, snapshot: SnapshotMetadata): boolean {
-    const disk = this.#spoiled.get(self)?.disk
-    if (!disk?.list().some((file) => isValueFile(file) && disk.hasFlippedBit(file))) return false
-    const { members } = snapshot.configuration
-    return members.some(({ node }) => node !== self && this.has(node, group, snapshot))
   }
 
   #checkVote(

@@ -156,19 +156,18 @@ test('detects a compaction before the state is in the store', () => {
   )
 })
 
-test.each([2, 1])('damage excuses a compaction only if another node has the entry (%i)', (last) => {
+test('a flipped bit excuses no compaction, even if another node has the entry', () => {
   const [fixture, other] = [setUp(), setUp()]
   const { invariants, disk, log } = fixture
   invariants.onOpened({ name: 'b', disk: other.disk, store: new SimulatedStore(other.sim, 'b') })
-  if (last === 2) other.log.append(1, [entry(2)])
+  other.log.append(1, [entry(2)])
   other.sync()
   disk.replace(valueFileName(1), Uint8Array.of(0))
   disk.flipBit(valueFileName(1), 0)
   log.append(1, [entry(2), entry(3)])
   log.compact(1, { index: 2, term: 1, configuration })
   fixture.sync()
-  if (last === 2) expect(acknowledged(fixture, 3)).not.toThrow()
-  else expect(acknowledged(fixture, 3)).toThrow(/a compacted its log to 2/)
+  expect(acknowledged(fixture, 3)).toThrow(/a compacted its log to 2/)
 })
 
 test('detects a committed entry on a minority', () => {
