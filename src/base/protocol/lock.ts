@@ -193,7 +193,7 @@ const granted = (tag: number): Codec<Granted> => ({
 
 export type Lost = Extract<LockResult, { type: 'lost' }>
 
-interface Held {
+export interface Held {
   readonly type: 'held'
   /** Set only for a renewal with `checksKey`. */
   readonly isKeyUnleased?: true

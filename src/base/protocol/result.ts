@@ -46,7 +46,7 @@ export const OUT_OF_BOUNDS = struct({
 export type NotRunReason = (typeof NOT_RUN_REASONS)[number]
 const NOT_RUN_REASONS = ['reused', 'full', 'late', 'early'] as const
 
-interface Revised<Type> {
+export interface Revised<Type> {
   readonly type: Type
   readonly revision: number
 }
@@ -58,7 +58,7 @@ const revised = <const Type>(type: Type, tag: number): Codec<Revised<Type>> => (
   read: (reader) => ({ type, revision: reader.varint() })
 })
 
-interface Counted extends Revised<'counted'> {
+export interface Counted extends Revised<'counted'> {
   readonly value: number
   /** The key's remaining TTL at the time of the log entry, if it has a TTL. */
   readonly expiresInMs?: number
