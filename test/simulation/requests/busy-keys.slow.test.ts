@@ -1,4 +1,6 @@
 import { expect, test } from 'vitest'
+import { z } from 'zod'
+import { assert } from '../../../src/base/platform/assert.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { partitionOfGroup } from '../../../src/base/protocol/ids.ts'
 import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
@@ -6,7 +8,14 @@ import { ANY_ANCHOR_SINCE } from '../../../src/base/protocol/transaction.ts'
 import type { KeyMesh } from '../../../src/client/api/api.ts'
 import { internalsOf } from '../../../src/client/calls/internals.ts'
 import { runTransaction } from '../../../src/client/operations/transactions/transaction.ts'
+import { KeyLayout, NO_PLACEMENTS } from '../../../src/client/redis/key-layout.ts'
+import { createBackend } from '../../../src/interfaces/backend/node-backend.ts'
+import { queue } from '../../../src/layers/queue/index.ts'
+import { defineTable, openTables, within } from '../../../src/layers/tables/index.ts'
+import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { startCluster } from '../../support/simulation/cluster.ts'
 import { keyIn, ONE_NODE, PARTITIONS, runProgram } from '../../support/simulation/program.ts'
+import { Connection, keysApart, spread } from '../redis/connection.ts'
 
 const TOTAL = keyIn(PARTITIONS - 1, 'total')
 const SHAPE = { ...ONE_NODE, logs: PARTITIONS }
@@ -65,4 +74,75 @@ test('the lowest partition is the anchor until the upgrade', async () => {
   await runProgram('old', options, async ({ clients: [kv] }) => {
     expect(await anchorOf(kv, [put(keyIn(0, 'order')), increment(TOTAL)])).toBe(0)
   })
+})
+
+/** Long enough for the records of all finished transactions to be deleted. */
+const FORGET_MS = 10_000
+
+/** The partitions that have the record of a recent two-phase commit, which only an anchor has. */
+function anchorsIn({ nodes }: SimulatedCluster): number[] {
+  return nodes
+    .flatMap(({ server }) => [...(server?.nodeReplicas.replicas() ?? [])])
+    .filter(({ isLeader, state }) => isLeader && state.transactions.counts.records > 0)
+    .map(({ group }) => partitionOfGroup(group))
+}
+
+test('the backend of HTTP anchors a transaction at its increment', async () => {
+  await runProgram('http', SHAPE, async ({ cluster }) => {
+    const server = cluster.nodes[0]?.server
+    assert(server !== undefined, 'the node is down')
+    const request = { if: [], steps: [put(keyIn(0, 'order')), increment(TOTAL)], otherwise: [] }
+    await new Promise((end) => createBackend(server).transact(request, { timeoutMs: 5_000 }, end))
+    expect(anchorsIn(cluster)).toEqual([PARTITIONS - 1])
+  })
+})
+
+test('a transaction with rows and jobs is anchored at its increment', async () => {
+  await runProgram('layers', SHAPE, async ({ cluster, clients: [kv], runtime }) => {
+    const orders = defineTable({ schema: z.object({ id: z.number() }), key: 'id' })
+    const db = await openTables(kv, { orders })
+    const payments = queue<number>(kv, 'payments')
+    await runtime.sleep(FORGET_MS)
+    for (let id = 0; id < 10; id++) {
+      await kv.transaction(async (tx) => {
+        payments.add(tx, id)
+        await within(tx, db).orders.insert({ id })
+        tx.increment(TOTAL)
+      })
+    }
+    expect(anchorsIn(cluster)).toEqual([PARTITIONS - 1])
+    await runtime.sleep(FORGET_MS)
+    const stop = new AbortController()
+    await payments.work({ signal: stop.signal }, async (job) => {
+      await job.complete((tx) => {
+        tx.put(keyIn(0, 'paid'), true)
+        tx.increment(TOTAL)
+      })
+      stop.abort()
+    })
+    expect(anchorsIn(cluster)).toEqual([PARTITIONS - 1])
+  })
+})
+
+test('a Redis script is anchored at the key on which its node has had conflicts', () => {
+  const cluster = startCluster('scripts', 3, 0, { partitions: PARTITIONS, logs: PARTITIONS })
+  spread(cluster, 0)
+  cluster.run(1_000)
+  const groupOf = (tag: string) => new KeyLayout(NO_PLACEMENTS, PARTITIONS).groupOf(0, tag)
+  const [low, busy] = keysApart(PARTITIONS, 2).sort((a, b) => groupOf(a) - groupOf(b))
+  assert(low !== undefined && busy !== undefined, 'there are too few partitions')
+  const script = "redis.call('incr', KEYS[1]) redis.call('set', KEYS[2], 1) return 1"
+  const call = (id: string) => ['eval', script, '2', `${busy}total`, `${low}order/${id}`]
+  const connections = cluster.nodes.map((node) => new Connection(cluster, node))
+  const anchorsOfCall = (connection: Connection): number[] => {
+    cluster.run(FORGET_MS)
+    expect(connection.run(call('last'))).toBe(1)
+    return anchorsIn(cluster)
+  }
+  expect(connections.flatMap(anchorsOfCall)).not.toContain(partitionOfGroup(groupOf(busy)))
+  for (let round = 0; round < 10; round++)
+    for (const sent of connections.map((it, i) => it.send(call(`${round}/${i}`)))) sent.wait()
+  // One node may have won all the conflicts.
+  const anchors = connections.flatMap(anchorsOfCall)
+  expect(anchors.filter((it) => it === partitionOfGroup(groupOf(busy))).length).toBeGreaterThan(1)
 })
