@@ -83,7 +83,7 @@ import { checkLockOptions, LockHandle, leaseCheck, lockCheck, lockStatusOf } fro
 import { type CallContext, createCallContext } from './operations/call-context.ts'
 import type { LockManager } from './operations/locks/lock-manager.ts'
 import type { LockOutcome } from './operations/locks/lock-renewal.ts'
-import { WriteOrder } from './operations/order/write-order.ts'
+import { type WriteLimits, WriteOrder } from './operations/order/write-order.ts'
 import { type ReadManyOutcome, readMany } from './operations/transactions/consistent-get.ts'
 import {
   asPlainWrite,
@@ -497,14 +497,16 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
 
   async #transact(
     request: TransactionRequest,
-    { signal, timeout }: CheckedOptions
+    checked: CheckedOptions
   ): Promise<Extract<TransactionOutcome, { ok: true }>> {
-    const timeoutMs = timeout ?? this.#defaults.timeoutMs
+    const limits = this.#limitsOf(checked)
     const { steps, otherwise } = request
     const enclosing = enclosingAttempts(this.#context)
     for (const attempt of enclosing) attempt.beforeRequest(request)
-    const outcome = await this.#track(signal, (done: (outcome: TransactionOutcome) => void) =>
-      this.#shared.writes.within(enclosing.at(-1)).transact(request, { timeoutMs }, done)
+    const outcome = await this.#track(
+      checked.signal,
+      (done: (outcome: TransactionOutcome) => void) =>
+        this.#shared.writes.within(enclosing.at(-1)).transact(request, limits, done)
     )
     for (const attempt of enclosing)
       attempt.afterWrite(outcome.committed ? steps : otherwise, outcome.results)
@@ -525,9 +527,10 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
     return toPromise(checked.signal, start, !limits.queues)
   }
 
-  #limitsOf({ timeout, retryOverloaded }: CheckedOptions): { timeoutMs: number; queues: boolean } {
+  #limitsOf({ timeout, retryOverloaded }: CheckedOptions): Required<WriteLimits> {
     const queues = retryOverloaded ?? this.#defaults.retryOverloaded ?? true
-    return { timeoutMs: timeout ?? this.#defaults.timeoutMs, queues }
+    const hasFixedDeadline = timeout !== undefined
+    return { timeoutMs: timeout ?? this.#defaults.timeoutMs, queues, hasFixedDeadline }
   }
 }
 

@@ -78,8 +78,80 @@ export const ROUTING_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/client/operations/order/write-order.ts',
-        from: 'writesOf(steps).length === 0 || readsOf(steps).length > 0',
-        to: 'readsOf(steps).length < 0'
+        from: 'if (!commitsAnyway(request, predecessors)) return false',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M7711',
+    description: 'a coordinator decides a transaction before its predecessor',
+    detectedBy: WRITE_ORDER,
+    edits: [
+      {
+        file: 'src/core/two-phase-commit/coordinator.ts',
+        from: 'this.predecessorWaits.expect(running.id)',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M7712',
+    description: 'a single write does not wait for a predecessor that awaits its votes',
+    detectedBy: WRITE_ORDER,
+    edits: [
+      {
+        file: 'src/core/replication/replica.ts',
+        from: 'transactions.submitInOrder(write)',
+        to: 'write.submit(write)'
+      }
+    ]
+  },
+  {
+    id: 'M7713',
+    description: 'a key that the writes of a client share does not become their anchor',
+    detectedBy: WRITE_ORDER,
+    edits: [
+      {
+        file: 'src/client/operations/order/write-order.ts',
+        from: 'if (link.previous) this.#context.busyKeys',
+        to: 'if (link.hash < 0) this.#context.busyKeys'
+      }
+    ]
+  },
+  {
+    id: 'M7714',
+    description: 'a write times out behind earlier ones that make progress',
+    detectedBy: WRITE_ORDER,
+    edits: [
+      {
+        file: 'src/client/operations/order/write-order.ts',
+        from: 'link.chain.progressAt = this.#busyAt',
+        to: 'link.chain.progressAt = 0'
+      }
+    ]
+  },
+  {
+    id: 'M7715',
+    description: 'progress on any key restarts the timeout of a waiting write',
+    detectedBy: WRITE_ORDER,
+    edits: [
+      {
+        file: 'src/client/operations/order/write-order.ts',
+        from: 'link.chain?.progressAt ?? since',
+        to: 'this.#busyAt'
+      }
+    ]
+  },
+  {
+    id: 'M7716',
+    description: 'the window of early attempts does not grow',
+    detectedBy: WRITE_ORDER,
+    edits: [
+      {
+        file: 'src/client/operations/order/write-order.ts',
+        from: 'WINDOW_GROWTH * follower.streak',
+        to: '0 * WINDOW_GROWTH'
       }
     ]
   },

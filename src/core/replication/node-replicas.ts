@@ -45,7 +45,7 @@ export interface Outbox {
 
 export interface TransactionDeps
   extends IntentResolver,
-    Pick<ReplicaDeps['transactions'], 'commit'> {
+    Pick<ReplicaDeps['transactions'], 'commit' | 'submitInOrder'> {
   onLeadershipChanged(replica: Replica): void
 }
 

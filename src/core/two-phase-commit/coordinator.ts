@@ -15,6 +15,7 @@ import {
 import { TransactionMap } from '../state/two-phase-commit/transaction-map.ts'
 import type { TransactionRecord } from '../state/two-phase-commit/transaction-records.ts'
 import { TransactionCounts } from './counts.ts'
+import { PredecessorWaits } from './predecessor-waits.ts'
 
 /*
  * Two-phase commit with presumed abort, for transactions whose partitions are in several logs. One
@@ -136,6 +137,7 @@ export interface CoordinatorDeps extends StepSender {
 /** Coordinates the transactions whose anchors this node leads. */
 export class Coordinator {
   readonly counts = new TransactionCounts()
+  readonly predecessorWaits = new PredecessorWaits()
   readonly #sender: CoordinatorDeps
   readonly #clock: Clock
   readonly #running = new TransactionMap<ActiveTransaction>(({ id }) => id)
@@ -193,6 +195,7 @@ export class Coordinator {
       anchorOutcome: undefined
     }
     this.#running.set(running)
+    this.predecessorWaits.expect(running.id)
     this.counts.started++
     this.counts.twoPhase++
     if (!running.isAnchorLast) this.#create(running, command, own)
@@ -215,7 +218,7 @@ export class Coordinator {
       if (running.anchor.group !== group) continue
       probe('two-phase-commit: a coordinator loses leadership')
       this.#running.delete(running.id)
-      notify(running, { type: 'unknown' })
+      this.#notify(running, { type: 'unknown' })
     }
   }
 
@@ -336,9 +339,15 @@ export class Coordinator {
    * lost participant could block the others' keys.
    */
   #decide(running: ActiveTransaction, command: Transact, operation: TransactionOperation): void {
-    const { anchor } = running
     running.phase = 'deciding'
-    anchor.propose(encodeCommand({ ...command, operation }), (outcome) => {
+    this.predecessorWaits.run(command, () => {
+      if (this.#isCurrent(running, 'deciding')) this.#propose(running, { ...command, operation })
+    })
+  }
+
+  #propose(running: ActiveTransaction, decision: Command): void {
+    const { anchor } = running
+    anchor.propose(encodeCommand(decision), (outcome) => {
       if (!this.#isCurrent(running, 'deciding')) return
       running.anchorOutcome = outcome
       const isDecided = outcome.type === 'result' && decisionOf(outcome.result) !== undefined
@@ -386,8 +395,8 @@ export class Coordinator {
     if (running.others.length === 0) this.#onResolved(running)
     const { anchorOutcome: own } = running
     const isFenced = decision === 'aborted' && own?.type === 'refused' && own.code === 'fenced'
-    if (isFenced) notify(running, own)
-    else notify(running, expiryOf(running, outcome) ?? clientOutcome(outcome))
+    if (isFenced) this.#notify(running, own)
+    else this.#notify(running, expiryOf(running, outcome) ?? clientOutcome(outcome))
   }
 
   /**
@@ -399,7 +408,12 @@ export class Coordinator {
     // Report a rejection only if no group can have prepared the transaction. Otherwise the outcome
     // is unknown.
     const isDefinite = outcome.type === 'refused' && running.sent === 0 && !running.created
-    notify(running, isDefinite ? outcome : { type: 'unknown' })
+    this.#notify(running, isDefinite ? outcome : { type: 'unknown' })
+  }
+
+  #notify(running: ActiveTransaction, outcome: CommandOutcome): void {
+    for (const onOutcome of running.callbacks.splice(0)) onOutcome(outcome)
+    this.predecessorWaits.release(running.id)
   }
 
   #resolve(running: ActiveTransaction, group: GroupId, decision: 'committed' | 'aborted'): void {
@@ -539,10 +553,6 @@ function clientOutcome(outcome: CommandOutcome): CommandOutcome {
   if (!outcome.result.committed) return { ...outcome, result: { type: 'aborted', why: 'ended' } }
   // The transaction committed. A retry gets its results, unless the client has acknowledged them.
   return { type: 'unknown' }
-}
-
-function notify(running: ActiveTransaction, outcome: CommandOutcome): void {
-  for (const onOutcome of running.callbacks.splice(0)) onOutcome(outcome)
 }
 
 /** Encodes an idempotent command that any node may send. */

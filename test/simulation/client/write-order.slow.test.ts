@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest'
 import { PREDECESSORS_SINCE } from '../../../src/base/protocol/command.ts'
-import type { KeyMesh } from '../../../src/client/api/api.ts'
+import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
+import type { KeyMesh, Lock } from '../../../src/client/api/api.ts'
 import {
   errorOf,
   keyIn,
@@ -263,5 +264,112 @@ test('a refusal does not end a write that was made after the key had changed', a
     await other.put('stock', 1)
     expect(await kv.batch(SELL)).toMatchObject([{ value: 0 }])
     expect(await refused).toMatchObject({ code: 'out_of_bounds' })
+  })
+})
+
+const THREE_LOGS = { logs: 3 }
+const [TOTAL, OTHER_TOTAL] = [keyIn(3, 'total'), keyIn(1, 'total')]
+const orderOf = (i: number) => ({ put: `order/${i}`, value: i })
+const first = <T>([result]: readonly [T, ...unknown[]]): T => result
+const order = (kv: KeyMesh, i: number) => kv.batch([{ increment: TOTAL }, orderOf(i)]).then(first)
+
+type Call = (kv: KeyMesh, i: number, fence: Lock) => Promise<{ readonly revision?: number }>
+
+const ACROSS_LOGS: Record<string, Call> = {
+  increments: order,
+  puts: (kv, i) => kv.batch([{ put: TOTAL, value: i }, orderOf(i)]).then(first),
+  'fenced puts': (kv, i, fence) => kv.put(TOTAL, i, { fence }),
+  'batches and single writes': (kv, i) => (i % 3 === 0 ? kv.increment(TOTAL) : order(kv, i)),
+  'transactions that read': async (kv, i) => {
+    const outcome = await kv.txn({ ops: [{ increment: TOTAL }, { get: `price/${i}` }, orderOf(i)] })
+    return outcome.committed ? outcome.results[0] : {}
+  }
+}
+
+test.each(Object.entries(ACROSS_LOGS))('2,000 %s across logs are pipelined', async (_, write) => {
+  await runProgram('across logs', THREE_LOGS, async ({ clients: [kv], runtime }) => {
+    const fence = await kv.lock(keyIn(1, 'lock'), { ttl: 60_000 })
+    const start = runtime.now()
+    expectRising(await Promise.all(upTo(2_000).map((i) => write(kv, i, fence))))
+    expect(runtime.now() - start).toBeLessThan(150)
+    expect(await kv.get(TOTAL)).toBe(2_000)
+  })
+})
+
+test('the pipeline resumes after each transaction whose condition fails', async () => {
+  await runProgram('conditions', THREE_LOGS, async ({ clients: [kv], runtime }) => {
+    const start = runtime.now()
+    const totals = upTo(1_000).map(async (i) => {
+      const condition = { key: `order/${i}`, exists: i % 100 === 0 }
+      const outcome = await kv.txn({ if: [condition], ops: [{ increment: TOTAL }, orderOf(i)] })
+      return outcome.committed ? [outcome.results[0].value] : []
+    })
+    expect((await Promise.all(totals)).flat()).toEqual(upTo(990))
+    expect(runtime.now() - start).toBeLessThan(600)
+  })
+})
+
+test('a transaction does not return what it has read ahead if that has changed', async () => {
+  await runProgram('read ahead', THREE_LOGS, async ({ clients: [kv] }) => {
+    const prices = upTo(20).map(async (value) => {
+      const change = kv.batch([{ increment: TOTAL }, { put: `price/${value}`, value }])
+      const read = kv.txn({ ops: [{ increment: TOTAL }, { get: `price/${value}` }] })
+      return (await Promise.all([change, read]))[1].results[1]
+    })
+    expect(await Promise.all(prices)).toMatchObject(upTo(20).map((value) => ({ value })))
+  })
+})
+
+test('transactions across logs keep their order while leaders change', async () => {
+  await runProgram('coordinators', THREE_LOGS, async ({ cluster, clients: [kv], runtime }) => {
+    const calls: Promise<{ value: number }>[] = []
+    for (const node of cluster.nodes) {
+      for (let i = 0; i < 300; i++) calls.push(order(kv, calls.length))
+      await runtime.sleep(4)
+      node.kill()
+      await Promise.all(calls)
+      node.boot()
+      await runtime.sleep(3_000)
+    }
+    expect((await Promise.all(calls)).map(({ value }) => value)).toEqual(upTo(900))
+  })
+})
+
+test.each([PREDECESSORS_SINCE - 1, PREDECESSORS_SINCE])(
+  'the default timeout counts from the last progress on the key, in version %i',
+  async (version) => {
+    await runProgram('turns', { ...THREE_LOGS, version }, async ({ connect, runtime }) => {
+      const kv = await connect('hasty', 300)
+      const start = runtime.now()
+      const both = [{ increment: TOTAL }, { increment: OTHER_TOTAL }] as const
+      const calls = upTo(200).map((i) => kv.batch([...both, orderOf(i)]).then(first))
+      const behindLast = kv.put('order/200', 'last')
+      const limited = errorOf(kv.increment(TOTAL, 1, { timeout: 300 }))
+      expect((await Promise.all(calls)).map(({ value }) => value)).toEqual(upTo(200))
+      expect(runtime.now() - start).toBeGreaterThan(600)
+      expect(await behindLast.then(() => kv.get('order/200'))).toBe('last')
+      expect(await limited).toMatchObject({ code: 'overloaded' })
+    })
+  }
+)
+
+test('progress on other keys does not prolong the writes of an unavailable key', async () => {
+  const options = { logs: 3, replicas: 1, version: PREDECESSORS_SINCE - 1 }
+  await runProgram('stuck', options, async ({ cluster, clients: [kv], runtime }) => {
+    const group = groupOfPartition(3)
+    cluster.nodes.find(({ server }) => server?.nodeReplicas.get(group)?.isLeader)?.kill()
+    const start = runtime.now()
+    let errors: unknown[] | undefined
+    void Promise.all(upTo(10).map((i) => errorOf(kv.put(TOTAL, i)))).then((all) => {
+      errors = all
+    })
+    let succeeded = 0
+    while (errors === undefined) {
+      for (const i of [0, 1, 2]) kv.put(keyIn(i, 'other'), 1).then(() => succeeded++, String)
+      await runtime.sleep(100)
+    }
+    expect(errors.filter((error) => error instanceof Error)).toHaveLength(10)
+    expect(succeeded).toBeGreaterThan(10)
+    expect(runtime.now() - start).toBeLessThan(6_000)
   })
 })

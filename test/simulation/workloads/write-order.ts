@@ -6,6 +6,7 @@ import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
 import { LARGE_WRITE_BYTES } from '../../../src/base/protocol/limits.ts'
 import type { KeyResult } from '../../../src/base/protocol/result.ts'
 import { WriteOrder } from '../../../src/client/operations/order/write-order.ts'
+import type { TransactionStep } from '../../../src/client/operations/transactions/transaction-steps.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { Process } from '../../../src/testing/simulation/simulator.ts'
@@ -28,6 +29,13 @@ interface Series {
   /** What each call has done, in the order of the calls. */
   readonly effects: (readonly OrderedWrite[])[]
   unfinished: number
+}
+
+interface Transaction {
+  readonly writes: readonly DataOperation[]
+  readonly ownSteps: readonly TransactionStep[]
+  /** If set, the first key chooses between two branches with the same steps. */
+  readonly hasCondition: boolean
 }
 
 type Done = (effects: readonly OrderedWrite[]) => void
@@ -95,7 +103,7 @@ export class WriteOrderWorkload implements Workload {
   #call(series: Series): void {
     const { random } = this.#workers
     const { keys, effects, process } = series
-    const isSingle = random.below(3) > 0
+    const isSingle = random.below(2) > 0
     const first = this.#workers.oneOf(keys)
     const others = isSingle ? [] : keys.filter((key) => key !== first && random.below(2) === 0)
     const writes = [first, ...others].map((key) => this.#drawWrite(key, isSingle))
@@ -106,8 +114,18 @@ export class WriteOrderWorkload implements Workload {
       series.unfinished--
     }
     this.#workers.calls++
-    const cancel = (isSingle ? mutate : transact)(series.order, writes, done, random.below(3) === 0)
+    const cancel = isSingle
+      ? mutate(series.order, writes, done)
+      : transact(series.order, { writes, ...this.#drawExtras() }, done)
     if (random.below(30) === 0) process.timers.after(random.below(PAUSE_MS_MAX), cancel)
+  }
+
+  /** A key of its own usually puts a transaction into several logs, although it shares one key. */
+  #drawExtras(): Omit<Transaction, 'writes'> {
+    const { random, calls } = this.#workers
+    const key = utf8(`order/own/${calls}`)
+    const steps = [[], [{ type: 'delete', key }], [{ type: 'get', key }]] as const
+    return { ownSteps: this.#workers.oneOf(steps), hasCondition: random.below(3) === 0 }
   }
 
   #drawWrite(key: Uint8Array, isSingle: boolean): DataOperation {
@@ -129,26 +147,22 @@ function mutate(order: WriteOrder, writes: readonly DataOperation[], done: Done)
   )
 }
 
-/** With `hasCondition`, the first key chooses between two branches with the same writes. */
-function transact(
-  order: WriteOrder,
-  steps: readonly DataOperation[],
-  done: Done,
-  hasCondition: boolean
-): Cancel {
-  const { key } = steps[0] as DataOperation
+function transact(order: WriteOrder, transaction: Transaction, done: Done): Cancel {
+  const { writes, ownSteps, hasCondition } = transaction
+  const { key } = writes[0] as DataOperation
+  const steps = [...writes, ...ownSteps]
   const request = hasCondition
     ? { if: [{ type: 'exists', key, exists: true } as const], steps, otherwise: steps }
     : { if: [], steps, otherwise: [] }
   return order.transact(request, { timeoutMs: TIMEOUT_MS }, (outcome) => {
-    if (!outcome.ok) return done(failed(steps, outcome.failure))
+    if (!outcome.ok) return done(failed(writes, outcome.failure))
     const existed = hasCondition ? outcome.committed : undefined
     const effectOf = (operation: DataOperation, i: number): OrderedWrite => ({
       operation,
       result: outcome.results[i] as KeyResult,
       existed: i === 0 ? existed : undefined
     })
-    done(steps.map(effectOf))
+    done(writes.map(effectOf))
   })
 }
 

@@ -14,6 +14,8 @@ export interface Link<T> {
   previous: Link<T> | undefined
   next: Link<T> | undefined
   nextInBucket: Link<T> | undefined
+  /** Shared by all links of a chain, once it has had two. Their owners may write its field. */
+  chain: { progressAt: number } | undefined
 }
 
 /**
@@ -31,8 +33,11 @@ export class KeyChains<T> {
     while (previous !== undefined && !(previous.hash === hash && equalBytes(previous.key, key)))
       previous = previous.nextInBucket
     if (previous?.owner === owner) return sibling
-    const link = { owner, key, hash, sibling, previous, next: undefined, nextInBucket: undefined }
+    const chain = previous && (previous.chain ?? { progressAt: Number.NEGATIVE_INFINITY })
+    const next = undefined
+    const link = { owner, key, hash, sibling, previous, next, nextInBucket: undefined, chain }
     if (previous !== undefined) {
+      previous.chain = chain
       previous.next = link
       this.#delete(previous)
     } else if (++this.#keys > this.#buckets.length) this.#grow()

@@ -10,11 +10,15 @@ import { BURST_ADVICE, OUT_OF_ORDER, QUEUED_TOO_LONG } from '../../routing/calls
 import { REMAINING_SHARE_MIN } from '../../routing/calls/deadlines.ts'
 import { CONCURRENCY_MAX } from '../../routing/calls/lanes.ts'
 import type { Ticket } from '../../routing/calls/session.ts'
+import { groupOf } from '../../routing/calls/transaction-plan.ts'
 import type { CallOrder, CallOutcome, EarlierWrite, OnOutcome } from '../../routing/calls/types.ts'
 import type { CallContext } from '../call-context.ts'
-import { logOfKey } from '../transactions/consistent-get.ts'
+import { logOfKey, readAll, toReadSet } from '../transactions/consistent-get.ts'
 import { runTransaction } from '../transactions/transaction.ts'
+import { TransactionRetries } from '../transactions/transaction-retries.ts'
 import {
+  distinct,
+  type ReadSet,
   readsOf,
   type TransactionOutcome,
   type TransactionRequest,
@@ -24,10 +28,12 @@ import { KeyChains, type Link } from './key-chains.ts'
 import { type Refusal, refusalOf } from './refusals.ts'
 
 /**
- * After this many aborted early attempts, a write waits until its predecessors have ended. One
- * abort also aborts all later writes of the key, so their work could otherwise grow quadratically.
+ * One abort also aborts all later writes of the key, so their work could grow quadratically. After
+ * this many attempts, a write therefore runs early only within a window, as in TCP's slow start:
+ * the window is WINDOW_GROWTH times as long as the last series of early attempts that succeeded.
  */
-const EARLY_ATTEMPTS_MAX = 3
+const FREE_ATTEMPTS = 3
+const WINDOW_GROWTH = 8
 const FOLLOWERS_MAX = 100_000
 
 const TOO_MANY = failure(
@@ -40,6 +46,7 @@ const ORDERS_OF_CALLBACKS = new WeakMap<object, WriteOrder>()
 
 type Work = DataOperation | TransactionRequest
 type Outcome = CallOutcome<'mutate'> | TransactionOutcome
+type Predecessor = EarlierWrite & { readonly write: Write }
 
 /** A put, delete, increment, touch or transaction, from its call to its outcome. */
 class Write implements CallOrder {
@@ -47,6 +54,7 @@ class Write implements CallOrder {
   readonly work: Work
   readonly timeoutMs: number
   readonly queues: boolean
+  readonly hasFixedDeadline: boolean
   readonly done: (outcome: never) => void
   links: Link<Write> | undefined
   /** That of the attempt in flight, once it has been sent. */
@@ -57,12 +65,17 @@ class Write implements CallOrder {
   follower: Follower | undefined
   /** How many followers had been made when its last attempt began. */
   followersBefore = 0
+  /** How many writes may still follow its attempt within the window. */
+  window = 1
+  /** What it has read while it waited. Only one attempt uses that. */
+  reads: ReadSet | undefined
 
   constructor(order: WriteOrder, work: Work, limits: WriteLimits, done: Write['done']) {
     this.order = order
     this.work = work
     this.timeoutMs = limits.timeoutMs
     this.queues = limits.queues ?? false
+    this.hasFixedDeadline = limits.hasFixedDeadline ?? false
     this.done = done
   }
 
@@ -71,11 +84,13 @@ class Write implements CallOrder {
     return false
   }
 
-  get predecessors(): readonly EarlierWrite[] {
+  get predecessors(): readonly Predecessor[] {
     if (this.follower === undefined) return NONE
-    const all: EarlierWrite[] = []
-    for (let link = this.links; link; link = link.sibling)
-      if (link.previous) all.push({ key: link.key, ticket: link.previous.owner.ticket })
+    const all: Predecessor[] = []
+    for (let link = this.links; link; link = link.sibling) {
+      const write = link.previous?.owner
+      if (write) all.push({ key: link.key, ticket: write.ticket, write })
+    }
     return all
   }
 
@@ -109,16 +124,20 @@ interface Follower {
   /** That of its last predecessor on one key. */
   refusal: SharedRefusal | undefined
   state: 'waiting' | 'running' | 'cancelled' | 'ended'
-  earlyAttempts: number
+  attempts: number
+  /** How many writes directly before it have succeeded in early attempts. */
+  streak: number
   /** The predecessors that its last attempt has named. */
   named: readonly EarlierWrite[]
   stopTimer: Cancel | undefined
 }
 
-interface WriteLimits {
+export interface WriteLimits {
   readonly timeoutMs: number
   /** See `RequestOptions`. A transaction always queues. */
   readonly queues?: boolean
+  /** Otherwise the timeout begins again whenever an earlier write of its keys gets its answer. */
+  readonly hasFixedDeadline?: boolean
 }
 
 /**
@@ -139,7 +158,7 @@ export class WriteOrder {
   #isWaking = false
   #followers = 0
   #followersMade = 0
-  /** When followers last waited for the client's own load: one succeeded, or they were many. */
+  /** When followers last waited for the client's own load: one was answered, or they were many. */
   #busyAt = Number.NEGATIVE_INFINITY
 
   /** `pending` counts the writes that the router does not always know of. */
@@ -175,7 +194,22 @@ export class WriteOrder {
     const write = new Write(this, request, limits, done)
     for (const { type, key } of [...request.steps, ...request.otherwise])
       if (type !== 'get') write.links = this.#chains.append(write, key, write.links)
-    return this.#submit(write)
+    // A key that it shares with an earlier write should be its anchor; see `#canFollow`.
+    for (let link = write.links; link; link = link.sibling)
+      if (link.previous) this.#context.busyKeys.onConflict(link.key)
+    const cancel = this.#submit(write)
+    if (write.follower?.state === 'waiting') this.#readAhead(write, request)
+    return cancel
+  }
+
+  /** Otherwise the reads would take turns. If they fail here, the attempt repeats them. */
+  #readAhead(write: Write, request: TransactionRequest): void {
+    const keys = distinct(readsOf(request.steps))
+    if (keys.length === 0 || !commitsAnyway(request, write.predecessors)) return
+    const loop = new TransactionRetries(this.#context, { timeoutMs: write.timeoutMs })
+    readAll(loop, { keys, consistency: 'strong' }, (all) => {
+      if (all.ok) write.reads = toReadSet(all.keysRead)
+    })
   }
 
   wakeSuccessors(write: Write): void {
@@ -194,7 +228,8 @@ export class WriteOrder {
       madeAt,
       refusal: undefined,
       state: 'waiting',
-      earlyAttempts: 0,
+      attempts: 0,
+      streak: 0,
       named: NONE,
       stopTimer: undefined
     }
@@ -213,52 +248,77 @@ export class WriteOrder {
   }
 
   #attempt(write: Write, timeoutMs: number, isEarly = false): Cancel {
-    const { work, queues } = write
+    const { work, queues, reads } = write
+    write.reads = undefined
     const options = { timeoutMs, queues, order: write }
     write.followersBefore = this.#followersMade
     const done = (outcome: Outcome): void => {
       if (isEarly && !outcome.ok && isRepeatable(outcome.failure)) this.#waitAgain(write)
       else this.#end(write, outcome)
     }
-    if ('steps' in work) return runTransaction(this.#context, work, options, done)
+    if ('steps' in work) return runTransaction(this.#context, { ...work, reads }, options, done)
     return this.#context.call({ kind: 'mutate', operation: work }, options, done)
   }
 
   /** Starts a waiting write, or lets it wait until its deadline. */
   #advance(write: Write, follower: Follower, now: number): void {
     const { predecessors, timeoutMs } = write
-    const remainingMs = timeoutMs - (now - follower.madeAt)
+    let since = follower.madeAt
+    for (let link = write.links; link && !write.hasFixedDeadline; link = link.sibling)
+      since = Math.max(since, link.chain?.progressAt ?? since)
+    const remainingMs = timeoutMs - (now - since)
+    const isLate = remainingMs < timeoutMs * REMAINING_SHARE_MIN
     const isEarly = predecessors.length > 0
     const { refusal } = follower
     const refused = !isEarly && 'steps' in write.work ? refusal?.refuse(write.work) : undefined
     if (refused !== undefined) return this.#end(write, refused, refusal)
-    if (isEarly && !this.#mayRunEarly(write.work, follower, predecessors)) {
+    if (isEarly && (isLate || !this.#mayRunEarly(write.work, follower, predecessors))) {
       probe('operations: a write waits for an earlier write of its key')
-      follower.stopTimer ??= this.#context.timers.after(Math.max(0, remainingMs), () =>
-        this.#timeOut(write, follower)
-      )
+      if (follower.stopTimer === undefined) this.#wait(write, follower, Math.max(0, remainingMs))
       return
     }
-    if (remainingMs < timeoutMs * REMAINING_SHARE_MIN) return this.#timeOut(write, follower)
+    if (isLate) return this.#timeOut(write, follower)
     follower.stopTimer?.()
     follower.stopTimer = undefined
     follower.state = 'running'
-    if (isEarly) follower.earlyAttempts++
-    const { earlyAttempts } = follower
+    write.window = isEarly
+      ? Math.min(...predecessors.map((it) => it.write.window)) - 1
+      : Math.max(1, WINDOW_GROWTH * follower.streak)
+    const attempts = ++follower.attempts
     const stop = this.#attempt(write, remainingMs, isEarly)
     // The attempt may have ended already, and the next one begun.
-    if (follower.earlyAttempts === earlyAttempts) write.stop = stop
+    if (follower.attempts === attempts) write.stop = stop
+  }
+
+  /** It may wait for other keys through its predecessors, so progress on any key prolongs this. */
+  #wait(write: Write, follower: Follower, ms: number): void {
+    follower.stopTimer = this.#context.timers.after(ms, () => {
+      const remainingMs = this.#busyAt + write.timeoutMs - this.#context.clock.monotonic()
+      if (remainingMs < 1 || write.hasFixedDeadline) this.#timeOut(write, follower)
+      else this.#wait(write, follower, remainingMs)
+    })
   }
 
   /** An attempt that named the same commands as an aborted one would probably be aborted too. */
-  #mayRunEarly(work: Work, follower: Follower, predecessors: readonly EarlierWrite[]): boolean {
-    if (follower.earlyAttempts === EARLY_ATTEMPTS_MAX) return false
+  #mayRunEarly(work: Work, follower: Follower, predecessors: readonly Predecessor[]): boolean {
+    const isBeyondWindow = predecessors.some(({ write }) => write.window <= 0)
+    if (isBeyondWindow && follower.attempts >= FREE_ATTEMPTS) return false
     if (predecessors.some(({ ticket }) => ticket === undefined)) return false
     const named = new Set(follower.named.map(({ ticket }) => ticket))
     if (predecessors.every(({ ticket }) => named.has(ticket))) return false
     const { map } = this.#context
     if (map === undefined || map.clusterVersion < PREDECESSORS_SINCE) return false
-    return !('steps' in work) || fitsOneEntry(work, map)
+    return !('steps' in work) || this.#canFollow(work, predecessors, map)
+  }
+
+  #canFollow(request: TransactionRequest, predecessors: readonly EarlierWrite[], map: ClusterMap) {
+    const { if: checks, steps } = request
+    if (!commitsAnyway(request, predecessors)) return false
+    if (new Set([...checks, ...steps].map(({ key }) => logOfKey(map, key))).size === 1) return true
+    // In two phases, it would meet the intents of its predecessors anywhere but in its anchor.
+    const busyKey = this.#context.busyKeys.busiestOf(writesOf(steps))
+    const anchor = busyKey && groupOf(busyKey, map.settings.partitions)
+    return predecessors.every(({ key }) => groupOf(key, map.settings.partitions) === anchor)
   }
 
   #waitAgain(write: Write): void {
@@ -298,8 +358,12 @@ export class WriteOrder {
 
   #end(write: Write, outcome: Outcome, shared?: SharedRefusal): void {
     const { follower } = write
-    if (outcome.ok && this.#followers > 0) this.#busyAt = this.#context.clock.monotonic()
+    const isProgress = this.#followers > 0 && (outcome.ok || isFinal(outcome.failure))
+    if (isProgress) this.#busyAt = this.#context.clock.monotonic()
     for (let link = write.links; link; link = link.sibling) {
+      if (isProgress && link.chain) link.chain.progressAt = this.#busyAt
+      const next = link.next?.owner.follower
+      if (next) next.streak = outcome.ok && follower?.named.length ? follower.streak + 1 : 0
       if (link.next) this.#woken.add(link.next.owner)
       if (link.next && !link.previous) passRefusal(link, outcome, shared)
       this.#chains.remove(link)
@@ -329,15 +393,20 @@ function passRefusal(link: Link<Write>, outcome: Outcome, shared: SharedRefusal 
   if (refuse !== undefined) next.refusal = { refuse, last, key }
 }
 
+/**
+ * Whether the transaction sends the same commit whatever it reads, and reads no key that it shares
+ * with a predecessor. Only a commit checks the order.
+ */
+function commitsAnyway(request: TransactionRequest, earlier: readonly EarlierWrite[]): boolean {
+  const reads = readsOf(request.steps)
+  if (reads.length === request.steps.length) return false
+  if (reads.length > 0 && request.if.length > 0) return false
+  return !reads.some((read) => earlier.some(({ key }) => equalBytes(key, read)))
+}
+
+const isFinal = ({ outcome, code }: Failure): boolean =>
+  outcome === 'not_applied' && !CODES[code].retryable
+
 /** A node that has not learnt of the upgrade yet rejects a command with predecessors. */
 const isRepeatable = (failed: Failure): boolean =>
   failed === OUT_OF_ORDER || failed.code === 'too_few_nodes'
-
-/**
- * Whether the transaction can commit in one log entry, without reading first. In two phases, it
- * would only meet the intents of its predecessors.
- */
-function fitsOneEntry({ if: checks, steps }: TransactionRequest, map: ClusterMap): boolean {
-  if (writesOf(steps).length === 0 || readsOf(steps).length > 0) return false
-  return new Set([...checks, ...steps].map(({ key }) => logOfKey(map, key))).size === 1
-}

@@ -31,6 +31,8 @@ export type KeyCondition = Condition & KeyCheck
 
 /** Atomically runs `steps` if all conditions hold, and `otherwise` if not. */
 export interface TransactionRequest {
+  /** The keys of the gets, if they were read ahead. Requires: it writes, and has no conditions. */
+  readonly reads?: ReadSet | undefined
   readonly if: readonly Condition[]
   readonly steps: readonly TransactionStep[]
   readonly otherwise: readonly TransactionStep[]

@@ -136,9 +136,13 @@ class TransactionRunner {
    * exclusively, the attempt queues first.
    */
   start(): void {
-    const { steps } = this.#request
+    const { steps, reads } = this.#request
     const isBlind = writesOf(steps).length > 0 && readsOf(steps).length === 0
-    const run = (): void => (isBlind ? this.#commitBlind() : this.#readKeys())
+    const run = (): void => {
+      if (reads !== undefined) this.#decide(reads, new Set())
+      else if (isBlind) this.#commitBlind()
+      else this.#readKeys()
+    }
     const firstModes = (): KeyModes => sharedModes([...this.#keys, ...this.#writtenKeys])
     if (!this.#request.isFencedWrite && this.#loop.mustQueue(firstModes))
       this.#loop.acquireKeys(firstModes(), this.#orFail(run))
