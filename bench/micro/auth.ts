@@ -1,6 +1,6 @@
 import { assert } from '../../src/base/platform/assert.ts'
 import { realClock, realTimers } from '../../src/base/platform/system.ts'
-import { EMPTY_POLICY, encodePolicy } from '../../src/base/protocol/access/policy.ts'
+import { EMPTY_POLICY, POLICY } from '../../src/base/protocol/access/policy.ts'
 import { utf8 } from '../../src/base/protocol/bytes.ts'
 import type { ClusterMap } from '../../src/base/protocol/cluster-map.ts'
 import { encodeCommand } from '../../src/base/protocol/command.ts'
@@ -44,7 +44,7 @@ function logIn(prefixes: number): { readonly access: AccessControl; readonly cal
   const write = Array.from({ length: prefixes }, (_, i) => utf8(`tenant/${i}/`))
   const roles = [{ name: 'app', read: [], write, lock: [], monitor: false, admin: false }]
   const users = [{ name: 'ada', roles: ['app'], token: { hash: sha256(SECRET), expiresAt: 0 } }]
-  const policy = encodePolicy({ ...EMPTY_POLICY, identityKeys: [SECRET], roles, users })
+  const policy = POLICY.encode({ ...EMPTY_POLICY, identityKeys: [SECRET], roles, users })
   const dates = { time: Date.now, clockOffsetMs: () => 0 }
   const access = new AccessControl({ clock: realClock, timers: realTimers, ...dates })
   access.onMap({ epoch: 1, policy } as ClusterMap)

@@ -11,7 +11,7 @@ import {
   writeMap
 } from './cluster-map.ts'
 import { type Failure, failure } from './errors.ts'
-import { LOADS_SINCE, writeLoad } from './health/load.ts'
+import { LOADS_SINCE, NODE_LOAD } from './health/load.ts'
 import { encodeHealthReport, type HealthReport } from './health/report.ts'
 import { readViewHealth } from './health/view-health.ts'
 import type { GroupId, NodeId } from './ids.ts'
@@ -170,7 +170,8 @@ function writeLoads(
 ): void {
   const known = [...loads].filter(([node]) => nodeIndexes.has(node))
   writer.varint(known.length)
-  for (const [node, load] of known) writeLoad(writer.varint(nodeIndexes.get(node) as number), load)
+  for (const [node, load] of known)
+    NODE_LOAD.write(writer.varint(nodeIndexes.get(node) as number), load)
 }
 
 function readVersions(reader: ByteReader, map: ClusterMap): ReadonlyMap<NodeId, number> {

@@ -1,11 +1,5 @@
 import process from 'node:process'
-import {
-  decodePolicy,
-  EMPTY_POLICY,
-  encodePolicy,
-  type Policy,
-  policyOf
-} from '../../base/protocol/access/policy.ts'
+import { EMPTY_POLICY, POLICY, type Policy, policyOf } from '../../base/protocol/access/policy.ts'
 import { equalBytes } from '../../base/protocol/bytes.ts'
 import type { KeyMesh } from '../../client/api/api.ts'
 import { fetchFullMap } from '../../client/auth/administration.ts'
@@ -57,7 +51,7 @@ export async function confirmRestore(
       `The cluster has ${keys}${where}. Any that the backup has too will get back its value of ` +
         `${new Date(time).toISOString()}.`,
     deleted > 0 && `The restore will delete ${others}.`,
-    ...(current?.users.length && users ? describeAccess(current, decodePolicy(users)) : [])
+    ...(current?.users.length && users ? describeAccess(current, POLICY.decode(users)) : [])
   ].filter(Boolean)
   return sentences.length === 0 || (await confirm(`${sentences.join(' ')} Continue?`, signal))
 }
@@ -75,7 +69,7 @@ function describeAccess(current: Policy, saved: Policy): string[] {
 
 /** Lists the saved users or roles that have been changed or removed since. */
 function changedNames(current: Policy, saved: Policy, kind: 'users' | 'roles'): string {
-  const encode = (one: object): Uint8Array => encodePolicy({ ...EMPTY_POLICY, [kind]: [one] })
+  const encode = (one: object): Uint8Array => POLICY.encode({ ...EMPTY_POLICY, [kind]: [one] })
   const byName = new Map(current[kind].map((one) => [one.name, encode(one)]))
   const names = saved[kind].flatMap((one) => {
     const now = byName.get(one.name)

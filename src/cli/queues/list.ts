@@ -9,7 +9,7 @@ import { listQueues } from '../../base/protocol/inspection/queue-selection.ts'
 import type { QueueReport } from '../../base/protocol/queue.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
 import { fetchReport } from '../../interfaces/inspection/cluster/usage.ts'
-import { decodeNodeQueueReport, REPORTED_QUEUES_MAX } from '../../interfaces/queues/node-report.ts'
+import { NODE_QUEUE_REPORT, REPORTED_QUEUES_MAX } from '../../interfaces/queues/node-report.ts'
 import { permittedView, withRouter } from '../connection.ts'
 import { formatCount } from '../progress.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
@@ -55,7 +55,7 @@ async function readQueues(
   const bodies = await Promise.all(
     nodes.map(({ id }) => fetchReport(router, { kind: 'queues', node: id }, timeoutMs))
   )
-  const reports = bodies.flatMap((body) => (body ? decodeNodeQueueReport(body) : []))
+  const reports = bodies.flatMap((body) => (body ? NODE_QUEUE_REPORT.decode(body) : []))
   // While its leader changes, a partition is in no report, or in two.
   const byGroup = Map.groupBy(
     reports.flatMap(({ groups }) => groups),

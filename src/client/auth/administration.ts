@@ -1,5 +1,5 @@
-import { type ClientReport, decodeClientReport } from '../../base/protocol/access/client-report.ts'
-import { decodePolicy, encodePolicy, policyOf } from '../../base/protocol/access/policy.ts'
+import { CLIENT_REPORT, type ClientReport } from '../../base/protocol/access/client-report.ts'
+import { POLICY, policyOf } from '../../base/protocol/access/policy.ts'
 import { encodePolicyChange, type PolicyChange } from '../../base/protocol/access/policy-change.ts'
 import { type ClusterMap, decodeClusterMap } from '../../base/protocol/cluster-map.ts'
 import { errorOf, type Failure } from '../../base/protocol/errors.ts'
@@ -48,7 +48,7 @@ export async function fetchClientReport(
 ): Promise<ClientReport | Failure> {
   const outcome = await call(router, { kind: 'clients', node }, timeoutMs)
   if (!outcome.ok) return outcome.failure
-  return decodeClientReport(outcome.body)
+  return CLIENT_REPORT.decode(outcome.body)
 }
 
 /** Returns the users, roles and identity keys for a backup. */
@@ -57,7 +57,7 @@ export async function exportUsers(router: Router, timeoutMs: number): Promise<Ui
 }
 
 export function exportedUsersOf(map: ClusterMap): Uint8Array {
-  return encodePolicy({ ...policyOf(map), isEnabled: false, listeners: [], admitted: undefined })
+  return POLICY.encode({ ...policyOf(map), isEnabled: false, listeners: [], admitted: undefined })
 }
 
 /** Adds exported users and roles atomically, and replaces those of the same name. */
@@ -66,7 +66,7 @@ export async function importUsers(
   exported: Uint8Array,
   timeoutMs: number
 ): Promise<void> {
-  await changePolicy(router, { type: 'user import', policy: decodePolicy(exported) }, timeoutMs)
+  await changePolicy(router, { type: 'user import', policy: POLICY.decode(exported) }, timeoutMs)
 }
 
 function call<Kind extends CallKind>(

@@ -3,7 +3,7 @@ import { LruMap } from '../../base/platform/lru-map.ts'
 import { TransientMap } from '../../base/platform/transient-map.ts'
 import { isExpired, type Policy } from '../../base/protocol/access/policy.ts'
 import { issuerOf } from '../../base/protocol/access/principal.ts'
-import { encodeReplacement } from '../../base/protocol/access/token-replacement.ts'
+import { TOKEN_REPLACEMENT } from '../../base/protocol/access/token-replacement.ts'
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import { type Failure, failure } from '../../base/protocol/errors.ts'
 import type { AccessReport, Safeguards } from '../../base/protocol/health/access.ts'
@@ -301,7 +301,7 @@ export class AccessControl {
   #revocationOf(name: string, oldHash: Uint8Array): Failure {
     const account = this.#context.accounts.named(name)
     if (!account?.permissions.allows({ permission: 'admin' })) return INVALID
-    return { ...INVALID, replacement: encodeReplacement({ oldHash, token: account.token }) }
+    return { ...INVALID, replacement: TOKEN_REPLACEMENT.encode({ oldHash, token: account.token }) }
   }
 
   #accept(credentials: Credentials, origin: LoginOrigin): LoginResult {

@@ -1,7 +1,7 @@
 import { unreachable } from '../../base/platform/assert.ts'
 import type { User } from '../../base/protocol/access/policy.ts'
 import { decodePolicyChange, type PolicyChange } from '../../base/protocol/access/policy-change.ts'
-import { decodeBackupQuery } from '../../base/protocol/backup/query.ts'
+import { BACKUP_QUERY } from '../../base/protocol/backup/query.ts'
 import { ByteReader, equalBytes, utf8 } from '../../base/protocol/bytes.ts'
 import { type ClusterChange, isOperatorChange } from '../../base/protocol/cluster-operation.ts'
 import { decodeCommand, type Operation } from '../../base/protocol/command.ts'
@@ -69,7 +69,7 @@ export function actionOfRequest({ kind, body }: Pick<Request, 'kind' | 'body'>):
     case 'watch':
       return pollAction(body)
     case 'backup':
-      return backupAction(decodeBackupQuery(body))
+      return backupAction(BACKUP_QUERY.decode(body))
     case 'evaluate':
       return redisAction('read', body)
     case 'lock-set':

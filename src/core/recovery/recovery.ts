@@ -4,7 +4,7 @@ import type { Disk, DiskFault } from '../../base/platform/disk.ts'
 import { errorMessage, isError } from '../../base/platform/errors.ts'
 import type { Random } from '../../base/platform/random.ts'
 import type { StateWrite } from '../../base/platform/state-store.ts'
-import { encodePolicy, policyOf } from '../../base/protocol/access/policy.ts'
+import { POLICY, policyOf } from '../../base/protocol/access/policy.ts'
 import type { ClusterMap, NodeRecord } from '../../base/protocol/cluster-map.ts'
 import { dateOf } from '../../base/protocol/dates.ts'
 import {
@@ -450,5 +450,5 @@ function singleNodeMap(before: ClusterMap, node: NodeRecord, clusterId: ClusterI
 function withoutAdmissions(map: ClusterMap): ClusterMap {
   const policy = policyOf(map)
   if (policy.admitted === undefined) return map
-  return { ...map, policy: encodePolicy({ ...policy, admitted: [] }) }
+  return { ...map, policy: POLICY.encode({ ...policy, admitted: [] }) }
 }

@@ -2,7 +2,7 @@ import type { Command } from '../../base/protocol/command.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import type { DataOperation } from '../../base/protocol/key-operation.ts'
 import { partsOf } from '../../base/protocol/operations.ts'
-import { decodeChunk } from '../../base/protocol/redis/chunks.ts'
+import { CHUNK } from '../../base/protocol/redis/chunks.ts'
 import type { Work } from '../../base/protocol/transaction.ts'
 import { partNeededBy } from './keys/keys.ts'
 import { pageKey } from './redis/pages.ts'
@@ -47,7 +47,7 @@ export function rowsUsedBy(command: Command, state: StateMachine): UsedRow[] {
       break
     case 'store-chunks':
       for (const chunk of operation.chunks)
-        rows.addWork({ checks: NONE, writes: decodeChunk(chunk).writes })
+        rows.addWork({ checks: NONE, writes: CHUNK.decode(chunk).writes })
       break
     default:
   }

@@ -1,5 +1,5 @@
 import { errorMessage } from '../../base/platform/errors.ts'
-import { encodeUsageReport } from '../../base/protocol/access/usage-report.ts'
+import { USAGE_REPORT } from '../../base/protocol/access/usage-report.ts'
 import { ok, rejected } from '../../core/replication/replies.ts'
 import type { NodeServer } from '../../core/server/node.ts'
 import { EventLog } from '../../core/server/recording/events.ts'
@@ -97,7 +97,7 @@ export class InspectionFeature implements Feature {
 
   #usage(): Uint8Array {
     const keys = this.deps.requests.keys.busiest(this.deps.clock.monotonic())
-    return encodeUsageReport({ users: this.#node.access.counters.all, keys })
+    return USAGE_REPORT.encode({ users: this.#node.access.counters.all, keys })
   }
 
   #report(active: ActiveRequest): void {

@@ -11,7 +11,7 @@ import { usageOf } from '../../core/server/shares/shares.ts'
 import { runUnlessDamaged } from '../../core/state/rows/damage.ts'
 import { keyText } from '../../core/state/rows/row-keys.ts'
 import { Dispatcher } from './dispatcher.ts'
-import { encodeNodeQueueReport, REPORTED_QUEUES_MAX } from './node-report.ts'
+import { NODE_QUEUE_REPORT, REPORTED_QUEUES_MAX } from './node-report.ts'
 import { QueueStatistics } from './statistics.ts'
 
 /** Limits per partition. Each write to the partition is compared with all its queues. */
@@ -50,7 +50,9 @@ export class QueueFeature implements Feature {
   serve(active: ActiveRequest, replica: Replica | undefined): boolean {
     if (active.request.kind === 'queues') {
       const report = this.statistics.report(REPORTED_QUEUES_MAX)
-      active.respond(ok(0, encodeNodeQueueReport({ ...report, groups: this.statistics.ledGroups })))
+      active.respond(
+        ok(0, NODE_QUEUE_REPORT.encode({ ...report, groups: this.statistics.ledGroups }))
+      )
       return true
     }
     if (active.request.kind !== 'await-jobs' || replica === undefined) return false

@@ -1,5 +1,14 @@
-import { ByteReader, ByteWriter, utf8, utf8Text } from '../../base/protocol/bytes.ts'
+import { utf8, utf8Text } from '../../base/protocol/bytes.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
+import {
+  bytes,
+  converted,
+  type Layout,
+  layout,
+  list,
+  varint
+} from '../../base/protocol/layout/layout.ts'
+import { struct } from '../../base/protocol/layout/struct.ts'
 import type { QueueReport } from '../../base/protocol/queue.ts'
 
 /** The names of this many queues fit into a frame. */
@@ -11,39 +20,20 @@ export interface NodeQueueReport extends QueueReport {
   readonly groups: readonly GroupId[]
 }
 
-/**
- * Layout: total, missingPartitions varints · count, groups · count, queues (prefix and name with
- * their lengths · pending, delayed, dead, ageMs varints).
- */
-export function encodeNodeQueueReport(report: NodeQueueReport): Uint8Array {
-  const { total, missingPartitions, groups, queues } = report
-  const writer = new ByteWriter(256).varint(total).varint(missingPartitions).varint(groups.length)
-  for (const group of groups) writer.varint(group)
-  writer.varint(queues.length)
-  for (const { prefix, name, pending, delayed, dead, ageMs } of queues) {
-    writer.bytes(utf8(prefix)).bytes(utf8(name))
-    writer.varint(pending).varint(delayed).varint(dead).varint(ageMs)
-  }
-  return writer.finish()
-}
+const NAME = converted(bytes(), (name) => utf8Text(name) ?? '', utf8)
+/** At most the size of the whole reply. */
+const GROUP_COUNT = layout({
+  ...varint,
+  read: (reader) => reader.count(reader.offset + reader.remaining)
+})
+const QUEUE = struct(
+  { prefix: NAME, name: NAME },
+  { pending: varint, delayed: varint, dead: varint, ageMs: varint }
+)
 
-/** Throws Malformed. */
-export function decodeNodeQueueReport(bytes: Uint8Array): NodeQueueReport {
-  const reader = new ByteReader(bytes)
-  const text = (): string => utf8Text(reader.bytes()) ?? ''
-  const report = {
-    total: reader.varint(),
-    missingPartitions: reader.varint(),
-    groups: reader.list(bytes.length, () => reader.varint()),
-    queues: reader.list(REPORTED_QUEUES_MAX, () => ({
-      prefix: text(),
-      name: text(),
-      pending: reader.varint(),
-      delayed: reader.varint(),
-      dead: reader.varint(),
-      ageMs: reader.varint()
-    }))
-  }
-  reader.end()
-  return report
-}
+export const NODE_QUEUE_REPORT: Layout<NodeQueueReport> = struct({
+  total: varint,
+  missingPartitions: varint,
+  groups: list(GROUP_COUNT, varint),
+  queues: list(REPORTED_QUEUES_MAX, QUEUE)
+})

@@ -1,13 +1,12 @@
-import { readContent, writeContent } from '../../base/protocol/backup/records.ts'
+import { CONTENT } from '../../base/protocol/backup/records.ts'
 import { ByteReader, ByteWriter, Malformed } from '../../base/protocol/bytes.ts'
-import { readKey } from '../../base/protocol/key-operation.ts'
+import { KEY } from '../../base/protocol/key-operation.ts'
+import { boolean, count, type ValueOf, varint } from '../../base/protocol/layout/layout.ts'
+import { flagsByte, ifBit, orElse, orUndefined } from '../../base/protocol/layout/struct.ts'
+import { union, variant } from '../../base/protocol/layout/union.ts'
 import { timeOfMoment } from '../../base/protocol/moment.ts'
 import { SECTIONS } from '../../base/protocol/redis/databases.ts'
-import {
-  type PageChange,
-  readPageChanges,
-  writePageChanges
-} from '../../base/protocol/redis/pages.ts'
+import { PAGE_CHANGES, type PageChange } from '../../base/protocol/redis/pages.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
 import { BLOCK_BYTES } from '../backup-files/file-format.ts'
 import { BackupReader, InvalidBackup } from '../backup-files/file-reader.ts'
@@ -17,9 +16,20 @@ import type { ArchiveFile } from './archive.ts'
 // A step can exceed a block, so it is a series of entries. docs/contributing/storage-format.md
 // specifies them.
 
-const ENTRY = { write: 1, page: 2, flush: 3, end: 4 } as const
-const HAS_CONTENT = 1
-const HAS_PAGES_FROM = 2
+type Entry = ValueOf<typeof ENTRY>
+const ENTRY = union(
+  'type',
+  {
+    write: variant(1, { key: KEY, revision: varint }, flagsByte(), {
+      content: orElse(ifBit(1, CONTENT), undefined),
+      pagesFrom: orUndefined(ifBit(2, KEY))
+    }),
+    page: variant(2, { pages: PAGE_CHANGES }),
+    flush: variant(3, { section: count(SECTIONS - 1), partition: varint, partitions: varint }),
+    end: variant(4, { stamp: varint, counter: varint, isPartial: boolean })
+  },
+  (tag) => `unknown entry type ${tag}`
+)
 const STEP_BYTES_MAX = 2 * TRANSACTION_SIZE.bytes
 
 /** Collects steps as the contents of blocks. */
@@ -34,16 +44,12 @@ export class StepEncoder {
   }
 
   add({ writes, flushes, stamp, counter, isPartial }: Step): void {
-    for (const { section, partition, partitions } of flushes)
-      this.#entry(ENTRY.flush).varint(section).varint(partition).varint(partitions)
+    for (const flush of flushes) this.#add({ type: 'flush', ...flush })
     for (const { key, revision, content, pagesFrom, pages } of writes) {
-      for (const page of pages) writePageChanges(this.#entry(ENTRY.page), [page])
-      const writer = this.#entry(ENTRY.write).bytes(key).varint(revision)
-      writer.u8((content ? HAS_CONTENT : 0) | (pagesFrom ? HAS_PAGES_FROM : 0))
-      if (content) writeContent(writer, content)
-      if (pagesFrom) writer.bytes(pagesFrom)
+      for (const page of pages) this.#add({ type: 'page', pages: [page] })
+      this.#add({ type: 'write', key, revision, content, pagesFrom })
     }
-    this.#entry(ENTRY.end).varint(stamp).varint(counter).u8(Number(isPartial))
+    this.#add({ type: 'end', stamp, counter, isPartial })
   }
 
   take(): readonly Uint8Array[] {
@@ -51,9 +57,9 @@ export class StepEncoder {
     return this.#blocks.splice(0)
   }
 
-  #entry(type: number): ByteWriter {
+  #add(entry: Entry): void {
     if (this.#block.length >= BLOCK_BYTES) this.#close()
-    return this.#block.u8(type)
+    ENTRY.write(this.#block, entry)
   }
 
   #close(): void {
@@ -91,27 +97,21 @@ class StepDecoder {
     if (this.#bytes > STEP_BYTES_MAX) throw new Malformed(`a step exceeds ${STEP_BYTES_MAX} bytes`)
     const steps: Step[] = []
     for (const reader = new ByteReader(block); reader.remaining > 0; ) {
-      const type = reader.u8()
+      const entry = ENTRY.read(reader)
       this.isAtMoment = false
-      if (type === ENTRY.write) this.#writes.push(this.#readWrite(reader))
-      else if (type === ENTRY.page) this.#pages.push(...readPageChanges(reader))
-      else if (type === ENTRY.flush) this.#flushes.push(readFlush(reader))
-      else if (type === ENTRY.end) steps.push(this.#readEnd(reader))
-      else throw new Malformed(`unknown entry type ${type}`)
+      if (entry.type === 'write') {
+        const { key, revision, content, pagesFrom } = entry
+        this.#writes.push({ key, revision, content, pagesFrom, pages: this.#pages.splice(0) })
+      } else if (entry.type === 'flush') {
+        const { section, partition, partitions } = entry
+        this.#flushes.push({ section, partition, partitions })
+      } else if (entry.type === 'page') this.#pages.push(...entry.pages)
+      else steps.push(this.#end(entry))
     }
     return steps
   }
 
-  #readWrite(reader: ByteReader): StepWrite {
-    const [key, revision] = [readKey(reader), reader.varint()]
-    const flags = reader.flags(HAS_CONTENT | HAS_PAGES_FROM)
-    const content = flags & HAS_CONTENT ? readContent(reader) : undefined
-    const pagesFrom = flags & HAS_PAGES_FROM ? readKey(reader) : undefined
-    return { key, revision, content, pagesFrom, pages: this.#pages.splice(0) }
-  }
-
-  #readEnd(reader: ByteReader): Step {
-    const [stamp, counter, isPartial] = [reader.varint(), reader.varint(), reader.boolean()]
+  #end({ stamp, counter, isPartial }: Extract<Entry, { type: 'end' }>): Step {
     if (stamp <= this.#reached || stamp > this.#file.stamp || this.#pages.length > 0)
       throw new Malformed('the steps are out of order')
     if (!isPartial) this.#reached = stamp
@@ -122,9 +122,3 @@ class StepDecoder {
     return { stamp, time, counter, isPartial, writes, flushes }
   }
 }
-
-const readFlush = (reader: ByteReader): StepFlush => ({
-  section: reader.count(SECTIONS - 1),
-  partition: reader.varint(),
-  partitions: reader.varint()
-})

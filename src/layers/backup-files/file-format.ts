@@ -1,17 +1,23 @@
 import { deflateRawSync } from 'node:zlib'
 import { crc32 } from '../../base/platform/crc32.ts'
-import { readToEnd } from '../../base/protocol/backup/query.ts'
-import { type BackupRecord, writeRecord } from '../../base/protocol/backup/records.ts'
+import { type BackupRecord, RECORD } from '../../base/protocol/backup/records.ts'
+import { ByteWriter, concatBytes, utf8 } from '../../base/protocol/bytes.ts'
+import { type ClusterId, HEX_ID } from '../../base/protocol/ids.ts'
 import {
-  type ByteReader,
-  ByteWriter,
-  concatBytes,
-  Malformed,
-  utf8
-} from '../../base/protocol/bytes.ts'
-import { type ClusterId, readSession, writeSession } from '../../base/protocol/ids.ts'
+  bytes,
+  checked,
+  converted,
+  type Layout,
+  listToEnd,
+  maybe,
+  signed,
+  text,
+  u8,
+  type ValueOf,
+  varint
+} from '../../base/protocol/layout/layout.ts'
+import { optional, type Part, struct } from '../../base/protocol/layout/struct.ts'
 import { KEY_BYTES_MAX } from '../../base/protocol/limits.ts'
-import type { Stamp } from '../../base/protocol/stamp.ts'
 import type { Batches } from '../moments/merge.ts'
 import { SCOPE_KINDS, type Scope } from './scope.ts'
 
@@ -43,16 +49,30 @@ const COMPRESSION = { level: 1 } as const
 const TIME_MAX = 8.64e15
 const LINK_KINDS = ['full', 'changes', 'gap'] as const
 
+/** One of `kinds`, as its index + 1. It is read as undefined if there is no such kind. */
+const kindOf = <Kind>(kinds: readonly Kind[]) =>
+  converted(
+    u8,
+    (number) => kinds[number - 1] as Kind,
+    (kind) => kinds.indexOf(kind) + 1
+  )
+
 /** The place of a file in an archive. */
-export interface ArchiveLink {
-  /** A gap stands for changes that the history no longer had. */
-  readonly kind: (typeof LINK_KINDS)[number]
-  /** The file covers the stamps above `after`, up to `stamp`. In a full backup they are equal. */
-  readonly after: Stamp
-  readonly stamp: Stamp
-  /** The stamp of the latest full backup, which may not have been written yet. */
-  readonly fullAt: Stamp
-}
+export type ArchiveLink = ValueOf<typeof ARCHIVE_LINK>
+const ARCHIVE_LINK = checked(
+  struct({
+    /** A gap stands for changes that the history no longer had. */
+    kind: kindOf(LINK_KINDS),
+    /** The file covers the stamps above `after`, up to `stamp`. In a full backup they are equal. */
+    after: varint,
+    stamp: varint,
+    /** The stamp of the latest full backup, which may not have been written yet. */
+    fullAt: varint
+  }),
+  ({ kind, after, stamp, fullAt }) =>
+    (!kind || fullAt > stamp || (kind === 'full' ? after !== stamp : after >= stamp)) &&
+    'its place in the archive is invalid'
+)
 
 /** Only the full backups of an archive keep revisions, whose order a restore preserves. */
 export type RevisedRecord = BackupRecord & { readonly revision?: number }
@@ -76,7 +96,32 @@ export interface BackupHeader {
   readonly settledUpTo: readonly number[]
 }
 
+const SCOPE = struct({
+  kind: checked(kindOf(SCOPE_KINDS), (kind) => !kind && 'the scope of the backup is unknown'),
+  name: text()
+})
+const CORRECTED = { clockOffsetMs: signed, scope: optional(SCOPE) }
+
+/** What each version of the format has in its header, after the prefix. */
+const ADDED_FIELDS: Readonly<Record<number, Part>> = {
+  [FORMAT_VERSION.keys]: {},
+  [FORMAT_VERSION.scoped]: { scope: SCOPE },
+  [FORMAT_VERSION.corrected]: CORRECTED,
+  [FORMAT_VERSION.archived]: { link: ARCHIVE_LINK, ...CORRECTED }
+}
+
+export const headerOf = (version: number): Pick<Layout<BackupHeader>, 'encode' | 'decode'> =>
+  checked(
+    struct(
+      { id: HEX_ID, cluster: HEX_ID, time: varint, counter: varint, prefix: bytes(KEY_BYTES_MAX) },
+      ADDED_FIELDS[version] as Record<never, never>,
+      { base: maybe(struct({ id: HEX_ID, path: text() })), settledUpTo: listToEnd(varint) }
+    ),
+    ({ time }) => time > TIME_MAX && `the time ${time} is not a valid date`
+  )
+
 export type RecordCounts = Record<BackupRecord['type'], number>
+export const RECORD_COUNTS = struct({ put: varint, delete: varint, page: varint })
 
 export interface BackupContents {
   readonly header: BackupHeader
@@ -108,7 +153,7 @@ export async function writeBackupFile(
   let block = new ByteWriter()
   for await (const batch of records) {
     for (const record of batch) {
-      writeRecord(block, record)
+      RECORD.write(block, record)
       if (header.link) block.varint(record.revision ?? 0)
       counts[record.type]++
       if (block.length < BLOCK_BYTES) continue
@@ -117,12 +162,8 @@ export async function writeBackupFile(
     }
   }
   if (block.length > 0) await writeBlock(kind, block.finish())
-  await writeBlock(BLOCK.end, encodeCounts(counts))
+  await writeBlock(BLOCK.end, RECORD_COUNTS.encode(counts))
   return counts
-}
-
-export function encodeCounts(counts: RecordCounts): Uint8Array {
-  return new ByteWriter().varint(counts.put).varint(counts.delete).varint(counts.page).finish()
 }
 
 function versionOf({ link, clockOffsetMs, scope }: BackupHeader): number {
@@ -131,61 +172,5 @@ function versionOf({ link, clockOffsetMs, scope }: BackupHeader): number {
   return scope === undefined ? FORMAT_VERSION.keys : FORMAT_VERSION.scoped
 }
 
-function encodeHeader(header: BackupHeader): Uint8Array {
-  const { id, cluster, time, counter, prefix, scope, base, settledUpTo, link } = header
-  const writer = new ByteWriter()
-  writeSession(writer, id)
-  writeSession(writer, cluster)
-  writer.varint(time).varint(counter).bytes(prefix)
-  if (link)
-    writer
-      .u8(LINK_KINDS.indexOf(link.kind) + 1)
-      .varint(link.after)
-      .varint(link.stamp)
-      .varint(link.fullAt)
-  if (versionOf(header) >= FORMAT_VERSION.corrected)
-    writer.signed(header.clockOffsetMs ?? 0).u8(scope ? 1 : 0)
-  if (scope !== undefined) writer.u8(SCOPE_KINDS.indexOf(scope.kind) + 1).text(scope.name)
-  writer.u8(base === undefined ? 0 : 1)
-  if (base !== undefined) {
-    writeSession(writer, base.id)
-    writer.text(base.path)
-  }
-  for (const revision of settledUpTo) writer.varint(revision)
-  return writer.finish()
-}
-
-/** Throws Malformed. */
-export function readHeader(reader: ByteReader, version: number): BackupHeader {
-  const isCorrected = version >= FORMAT_VERSION.corrected
-  const hasScope = (): boolean =>
-    isCorrected ? reader.boolean() : version === FORMAT_VERSION.scoped
-  const header = {
-    id: readSession(reader),
-    cluster: readSession(reader),
-    time: reader.varint(),
-    counter: reader.varint(),
-    prefix: reader.bytes(KEY_BYTES_MAX),
-    ...(version === FORMAT_VERSION.archived && { link: readLink(reader) }),
-    ...(isCorrected && { clockOffsetMs: reader.signed() }),
-    ...(hasScope() && { scope: readScope(reader) }),
-    base: reader.boolean() ? { id: readSession(reader), path: reader.text() } : undefined,
-    settledUpTo: readToEnd(reader, () => reader.varint())
-  }
-  if (header.time > TIME_MAX) throw new Malformed(`the time ${header.time} is not a valid date`)
-  return header
-}
-
-function readLink(reader: ByteReader): ArchiveLink {
-  const kind = LINK_KINDS[reader.u8() - 1]
-  const [after, stamp, fullAt] = [reader.varint(), reader.varint(), reader.varint()]
-  if (kind === undefined || fullAt > stamp || (kind === 'full' ? after !== stamp : after >= stamp))
-    throw new Malformed('its place in the archive is invalid')
-  return { kind, after, stamp, fullAt }
-}
-
-function readScope(reader: ByteReader): Scope {
-  const kind = SCOPE_KINDS[reader.u8() - 1]
-  if (kind === undefined) throw new Malformed('the scope of the backup is unknown')
-  return { kind, name: reader.text() }
-}
+const encodeHeader = (header: BackupHeader): Uint8Array =>
+  headerOf(versionOf(header)).encode({ ...header, clockOffsetMs: header.clockOffsetMs ?? 0 })

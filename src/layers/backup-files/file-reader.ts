@@ -1,8 +1,7 @@
 import { inflateRawSync } from 'node:zlib'
 import { crc32 } from '../../base/platform/crc32.ts'
 import { errorMessage } from '../../base/platform/errors.ts'
-import { readToEnd } from '../../base/protocol/backup/query.ts'
-import { type BackupRecord, readRecord } from '../../base/protocol/backup/records.ts'
+import { type BackupRecord, RECORD } from '../../base/protocol/backup/records.ts'
 import {
   ByteReader,
   compareBytes,
@@ -17,12 +16,12 @@ import {
   BLOCK,
   BLOCK_BYTES_MAX,
   BLOCK_HEAD_BYTES,
-  encodeCounts,
   FORMAT_VERSION,
+  headerOf,
   MAGIC,
+  RECORD_COUNTS,
   type RecordCounts,
-  type RevisedRecord,
-  readHeader
+  type RevisedRecord
 } from './file-format.ts'
 
 /** A file is damaged, incomplete or not a backup, or the backup that it builds on is missing. */
@@ -70,7 +69,7 @@ export class BackupReader {
     const version = await blocks.checkStart()
     const header = await blocks.next((kind, content) => {
       if (kind !== BLOCK.header) throw new Malformed('the first block is not a header')
-      return readHeader(new ByteReader(content), version)
+      return headerOf(version).decode(content)
     })
     return new BackupReader(header, blocks)
   }
@@ -99,7 +98,7 @@ export class BackupReader {
     const kind = link ? BLOCK.revisedRecords : BLOCK.records
     const read = recordReaderOf(kind)
     return this.#batches(kind, (content) =>
-      readToEnd(new ByteReader(content), (reader) => this.#accept(read(reader)))
+      readToEnd(content, (reader) => this.#accept(read(reader)))
     )
   }
 
@@ -126,7 +125,7 @@ export class BackupReader {
         this.users = content
         return []
       case BLOCK.end:
-        if (this.#last?.type !== 'page' && equalBytes(content, encodeCounts(this.counts))) {
+        if (this.#last?.type !== 'page' && equalBytes(content, RECORD_COUNTS.encode(this.counts))) {
           return undefined
         }
         throw new Malformed('records are missing before the end block')
@@ -149,8 +148,14 @@ export class BackupReader {
 }
 
 function recordReaderOf(kind: number): (reader: ByteReader) => RevisedRecord {
-  if (kind === BLOCK.records) return readRecord
-  return (reader) => Object.assign(readRecord(reader), { revision: reader.varint() })
+  if (kind === BLOCK.records) return RECORD.read
+  return (reader) => Object.assign(RECORD.read(reader), { revision: reader.varint() })
+}
+
+function readToEnd<T>(content: Uint8Array, read: (reader: ByteReader) => T): T[] {
+  const items: T[] = []
+  for (const reader = new ByteReader(content); reader.remaining > 0; ) items.push(read(reader))
+  return items
 }
 
 function mayFollow(last: BackupRecord, record: BackupRecord): boolean {
@@ -181,9 +186,9 @@ export function mergeChain(chain: readonly Batches<BackupRecord>[]): Batches<Bac
 
 /** Reads a block of records that a BackupReader has accepted before. */
 export function readBlockAt(source: ByteSource, position: BlockPosition): Promise<BackupRecord[]> {
-  return new BlockReader(source, position).next((kind, content) => [
-    ...readToEnd(new ByteReader(content), recordReaderOf(kind))
-  ])
+  return new BlockReader(source, position).next((kind, content) =>
+    readToEnd(content, recordReaderOf(kind))
+  )
 }
 
 /** The users of the backup, if it has any. Reads only its first two blocks. */

@@ -1,16 +1,16 @@
 import {
-  encodePolicy,
+  POLICY,
   type Policy,
   policyOf,
+  ROLE,
   type Role,
-  withImported,
-  writeRole
+  withImported
 } from '../../base/protocol/access/policy.ts'
 import {
-  decodeReplacement,
+  TOKEN_REPLACEMENT,
   type TokenReplacement
 } from '../../base/protocol/access/token-replacement.ts'
-import { ByteWriter, equalBytes } from '../../base/protocol/bytes.ts'
+import { equalBytes } from '../../base/protocol/bytes.ts'
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
 import type { StandbyCursor } from '../../base/protocol/standby.ts'
@@ -48,15 +48,9 @@ const rolesOf = (users: Policy['users'], roles: readonly Role[]): readonly Role[
 function conflictingRoles(own: readonly Role[], source: Policy): readonly string[] {
   const differs = (role: Role): boolean => {
     const other = source.roles.find(({ name }) => name === role.name)
-    return other !== undefined && !equalBytes(encodeRole(role), encodeRole(other))
+    return other !== undefined && !equalBytes(ROLE.encode(role), ROLE.encode(other))
   }
   return own.filter(differs).map(({ name }) => name)
-}
-
-function encodeRole(role: Role): Uint8Array {
-  const writer = new ByteWriter()
-  writeRole(writer, role)
-  return writer.finish()
 }
 
 /**
@@ -104,7 +98,7 @@ export async function withTokenReplacement<T>(
     return await copy({ ...source, context: Object.assign(context, { call: observed }), signal })
   } catch (cause) {
     if (body === undefined) throw cause
-    await replaceToken(source, target, decodeReplacement(body))
+    await replaceToken(source, target, TOKEN_REPLACEMENT.decode(body))
     const message = "the source has replaced the copier's token; start it again with the new one"
     throw errorOf(failure('unauthenticated', message), { cause })
   }
@@ -156,7 +150,7 @@ export function changedUsers(
   }
   const wanted = withImported({ ...own, users, roles }, copied)
   return {
-    policy: equalBytes(encodePolicy(wanted), encodePolicy(own)) ? undefined : wanted,
+    policy: equalBytes(POLICY.encode(wanted), POLICY.encode(own)) ? undefined : wanted,
     conflicts: [
       ...theirs.users.filter(isOwn).map(({ name }) => `user ${name}`),
       ...conflicting.map((name) => `role ${name}`)

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { encodePolicy, policyOf } from '../../../src/base/protocol/access/policy.ts'
+import { POLICY, policyOf } from '../../../src/base/protocol/access/policy.ts'
 import type { PolicyChange } from '../../../src/base/protocol/access/policy-change.ts'
 import type { ClusterMap, NodeRecord } from '../../../src/base/protocol/cluster-map.ts'
 import { encodeHello, type Hello } from '../../../src/base/protocol/handshake.ts'
@@ -61,7 +61,7 @@ test('a node joins only once it is admitted, and stays out after its removal', (
 test('a node that was removed before it announced its client address is no longer admitted', () => {
   const map = approvingCluster('removed early').member.membership.map as ClusterMap
   const record = { ...(map.nodes[0] as NodeRecord), id: 'gone', state: 'removed' } as const
-  const policy = encodePolicy({ ...policyOf(map), admitted: [record.id] })
+  const policy = POLICY.encode({ ...policyOf(map), admitted: [record.id] })
   const later = { ...map, nodes: [...map.nodes, record], policy }
   expect(currentPolicyOf(later).admitted).toEqual([])
 })

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { decodeClientReport } from '../../../src/base/protocol/access/client-report.ts'
+import { CLIENT_REPORT } from '../../../src/base/protocol/access/client-report.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { encodeCommand, type Operation } from '../../../src/base/protocol/command.ts'
 import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
@@ -246,7 +246,7 @@ test('enabling needs an admin and every node, and the last admin stays', () => {
   expect(secured.codeOf(secured.keyClient, put('bob/k'))).toBe('ok')
   expect(secured.codeOf(secured.connect('ada'), put('bob/k'))).toBe('forbidden')
   const reports = secured.servers.map(({ clientLinks }) =>
-    decodeClientReport(clientLinks.report(''))
+    CLIENT_REPORT.decode(clientLinks.report(''))
   )
   const addresses = new Set(reports.flatMap(({ clients }) => clients.map(({ address }) => address)))
   expect([...addresses]).toEqual([secured.cluster.clients[0]?.name])

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { decodeBackupReply, encodeBackupReply } from '../../../src/base/protocol/backup/query.ts'
+import { BACKUP_REPLY } from '../../../src/base/protocol/backup/query.ts'
 import { failure } from '../../../src/base/protocol/errors.ts'
 import type { KeyMesh } from '../../../src/client/api/api.ts'
 import type { CallContext } from '../../../src/client/operations/call-context.ts'
@@ -144,8 +144,8 @@ test('a moment has whole values, even above the revision of a prepared transacti
       east.cluster.nodes[0]?.server?.nodeReplicas.get(group)?.state ?? expect.unreachable()
     const cutOf = backups.cutOf.bind(backups)
     backups.cutOf = (backup) => {
-      const cut = decodeBackupReply(cutOf(backup) as Uint8Array)
-      return encodeBackupReply(cut.type === 'cut' ? { ...cut, settledUpTo: 0 } : cut)
+      const cut = BACKUP_REPLY.decode(cutOf(backup) as Uint8Array)
+      return BACKUP_REPLY.encode(cut.type === 'cut' ? { ...cut, settledUpTo: 0 } : cut)
     }
   }
   const stored = await run(withData(source, undefined, (data) => collect(data.keys())))

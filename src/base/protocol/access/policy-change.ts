@@ -1,83 +1,86 @@
-import { unreachable } from '../../platform/assert.ts'
-import { ByteReader, ByteWriter, Malformed } from '../bytes.ts'
-import type { NodeId } from '../ids.ts'
+import { ID_BYTES_MAX } from '../cluster-map.ts'
 import {
-  type ClientListener,
-  decodePolicy,
-  encodePolicy,
+  anyCount,
+  boolean,
+  bytes,
+  checked,
+  converted,
+  type Layout,
+  list,
+  text,
+  varint
+} from '../layout/layout.ts'
+import { type UnionOf, union, variant } from '../layout/union.ts'
+import {
+  CLIENT_LISTENER,
+  FORMAT_1_TOKEN,
+  NAME,
+  POLICY,
   POLICY_BYTES_MAX,
-  type Policy,
   type PolicyFormat,
   policyFormat,
-  type Role,
-  readList,
-  readListener,
-  readName,
-  readNodeId,
-  readRole,
-  readSecret,
-  readToken,
-  readUser,
+  ROLE,
   roleFormat,
+  SECRET,
+  STORED_TOKEN,
   type StoredToken,
   tokenFormat,
-  type User,
-  writeListener,
-  writeRole,
-  writeTexts,
-  writeToken,
-  writeUser
+  userWith
 } from './policy.ts'
 
+/** Added to the tag of a change in format 2, so that older readers reject it. */
+const FORMAT_2 = 0x80
+const MIRROR = 13
+const NESTED_POLICY = converted(
+  bytes(POLICY_BYTES_MAX),
+  (encoded) => POLICY.decode(encoded),
+  (policy) => POLICY.encode(policy)
+)
+
 /** A change of the access policy. Its `type` is also its name in the audit log. */
-export type PolicyChange =
-  | { readonly type: 'role add' | 'role set'; readonly role: Role }
-  | { readonly type: 'role remove' | 'user remove'; readonly name: string }
+export type PolicyChange = UnionOf<ReturnType<typeof variantsOf>>
+
+const variantsOf = (firstTag: number, token: Layout<StoredToken>) => ({
+  'role add': variant(firstTag, { role: ROLE }),
+  'role set': variant(firstTag + 1, { role: ROLE }),
+  'role remove': variant(firstTag + 2, { name: NAME }),
   /**
    * `identityKey` is a random private key. It becomes the cluster's identity key if there is none.
    */
-  | { readonly type: 'user add'; readonly user: User; readonly identityKey: Uint8Array }
-  | { readonly type: 'user set'; readonly name: string; readonly roles: readonly string[] }
-  | { readonly type: 'user token'; readonly name: string; readonly token: StoredToken }
+  'user add': variant(firstTag + 3, { user: userWith(token), identityKey: SECRET }),
+  'user set': variant(firstTag + 4, { name: NAME, roles: list(anyCount, NAME) }),
+  'user token': variant(firstTag + 5, { name: NAME, token }),
+  'user remove': variant(firstTag + 6, { name: NAME }),
   /** Adds the users, roles and identity keys of `policy`, replacing those of the same name. */
-  | { readonly type: 'user import'; readonly policy: Policy }
+  'user import': variant(firstTag + 7, { policy: NESTED_POLICY }),
+  /** `now` (Unix ms) is used to check that an admin has a token that has not expired. */
+  'auth enable': variant(firstTag + 8, { now: varint }),
+  'auth disable': variant(firstTag + 9),
+  listen: variant(firstTag + 10, { listener: CLIENT_LISTENER }),
+  'cluster joining': variant(firstTag + 11, { needsApproval: boolean }),
+  'cluster admit': variant(firstTag + 12, { node: text(ID_BYTES_MAX), isAdmitted: boolean }),
   /**
    * Like `user import`, but removes all other users and roles. It is refused unless the cluster map
    * has `epoch`, and always raises that, so that no earlier change of this type can follow it.
    */
-  | { readonly type: 'user mirror'; readonly policy: Policy; readonly epoch: number }
-  /** `now` (Unix ms) is used to check that an admin has a token that has not expired. */
-  | { readonly type: 'auth enable'; readonly now: number }
-  | { readonly type: 'auth disable' }
-  | { readonly type: 'listen'; readonly listener: ClientListener }
-  | { readonly type: 'cluster joining'; readonly needsApproval: boolean }
-  | { readonly type: 'cluster admit'; readonly node: NodeId; readonly isAdmitted: boolean }
+  'user mirror': variant(firstTag + MIRROR, { policy: NESTED_POLICY, epoch: varint })
+})
 
-/** These values are encoded as their index, so never reorder them. */
-const TYPES: readonly PolicyChange['type'][] = [
-  'role add',
-  'role set',
-  'role remove',
-  'user add',
-  'user set',
-  'user token',
-  'user remove',
-  'user import',
-  'auth enable',
-  'auth disable',
-  'listen',
-  'cluster joining',
-  'cluster admit',
-  'user mirror'
-]
+const inFormat = (format: PolicyFormat, firstTag: number, token: Layout<StoredToken>) =>
+  checked(
+    union('type', variantsOf(firstTag, token), () => 'unknown change of users or roles'),
+    (change) => formatOf(change) !== format && 'the change is marked with the wrong format'
+  )
 
-/** Added to the type of a change in format 2, so that older readers reject it. */
-const FORMAT_2 = 0x80
+const FORMATS = {
+  1: /* @__PURE__ */ inFormat(1, 0, FORMAT_1_TOKEN),
+  2: /* @__PURE__ */ inFormat(2, FORMAT_2, STORED_TOKEN)
+}
 
 /** The cluster version that an encoded change requires. */
-export function policyChangeSince([type = 0]: Uint8Array): number {
-  if (TYPES[type % FORMAT_2] === 'user mirror') return 5
-  return type < FORMAT_2 ? 2 : 4
+export function policyChangeSince([tag = 0]: Uint8Array): number {
+  if (tag % FORMAT_2 === MIRROR) return 5
+  return tag < FORMAT_2 ? 2 : 4
 }
 
 function formatOf(change: PolicyChange): PolicyFormat {
@@ -88,101 +91,9 @@ function formatOf(change: PolicyChange): PolicyFormat {
   return 'policy' in change ? policyFormat(change.policy) : 1
 }
 
-/** Layout: type u8 · the fields in the order of their declaration. */
-export function encodePolicyChange(change: PolicyChange): Uint8Array {
-  const format = formatOf(change)
-  const writer = new ByteWriter().u8(TYPES.indexOf(change.type) + (format === 2 ? FORMAT_2 : 0))
-  switch (change.type) {
-    case 'role add':
-    case 'role set':
-      writeRole(writer, change.role)
-      break
-    case 'role remove':
-    case 'user remove':
-      writer.text(change.name)
-      break
-    case 'user add':
-      writeUser(writer, change.user, format)
-      writer.raw(change.identityKey)
-      break
-    case 'user set':
-      writeTexts(writer.text(change.name), change.roles)
-      break
-    case 'user token':
-      writeToken(writer.text(change.name), change.token, format)
-      break
-    case 'user import':
-      writer.bytes(encodePolicy(change.policy))
-      break
-    case 'user mirror':
-      writer.bytes(encodePolicy(change.policy)).varint(change.epoch)
-      break
-    case 'auth enable':
-      writer.varint(change.now)
-      break
-    case 'auth disable':
-      break
-    case 'listen':
-      writeListener(writer, change.listener)
-      break
-    case 'cluster joining':
-      writer.u8(Number(change.needsApproval))
-      break
-    case 'cluster admit':
-      writer.text(change.node).u8(Number(change.isAdmitted))
-      break
-    default:
-      unreachable(change)
-  }
-  return writer.finish()
-}
+export const encodePolicyChange = (change: PolicyChange): Uint8Array =>
+  FORMATS[formatOf(change)].encode(change)
 
 /** Throws Malformed. */
-export function decodePolicyChange(bytes: Uint8Array): PolicyChange {
-  const reader = new ByteReader(bytes)
-  const tag = reader.u8()
-  const format = tag < FORMAT_2 ? 1 : 2
-  const type = TYPES[tag % FORMAT_2]
-  if (type === undefined) throw new Malformed('unknown change of users or roles')
-  const change = readFields(reader, type, format)
-  if (formatOf(change) !== format) throw new Malformed('the change is marked with the wrong format')
-  reader.end()
-  return change
-}
-
-function readFields(
-  reader: ByteReader,
-  type: PolicyChange['type'],
-  format: PolicyFormat
-): PolicyChange {
-  switch (type) {
-    case 'role add':
-    case 'role set':
-      return { type, role: readRole(reader) }
-    case 'role remove':
-    case 'user remove':
-      return { type, name: readName(reader) }
-    case 'user add':
-      return { type, user: readUser(reader, format), identityKey: readSecret(reader) }
-    case 'user set':
-      return { type, name: readName(reader), roles: readList(reader, readName) }
-    case 'user token':
-      return { type, name: readName(reader), token: readToken(reader, format) }
-    case 'user import':
-      return { type, policy: decodePolicy(reader.bytes(POLICY_BYTES_MAX)) }
-    case 'user mirror':
-      return { type, policy: decodePolicy(reader.bytes(POLICY_BYTES_MAX)), epoch: reader.varint() }
-    case 'auth enable':
-      return { type, now: reader.varint() }
-    case 'auth disable':
-      return { type }
-    case 'listen':
-      return { type, listener: readListener(reader) }
-    case 'cluster joining':
-      return { type, needsApproval: reader.boolean() }
-    case 'cluster admit':
-      return { type, node: readNodeId(reader), isAdmitted: reader.boolean() }
-    default:
-      return unreachable(type)
-  }
-}
+export const decodePolicyChange = (encoded: Uint8Array): PolicyChange =>
+  FORMATS[(encoded[0] ?? 0) < FORMAT_2 ? 1 : 2].decode(encoded)

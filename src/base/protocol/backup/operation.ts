@@ -1,30 +1,53 @@
-import { type ByteReader, type ByteWriter, Malformed } from '../bytes.ts'
-import { type ClusterId, readSession, writeSession } from '../ids.ts'
+import { HEX_ID } from '../ids.ts'
+import {
+  boolean,
+  bytes,
+  checked,
+  choice,
+  constant,
+  list,
+  type ValueOf,
+  varint,
+  within
+} from '../layout/layout.ts'
+import { mark, optional, orUndefined, struct } from '../layout/struct.ts'
+import { type UnionOf, variant } from '../layout/union.ts'
 import { KEY_BYTES_MAX, LOG_NUMBER_MAX } from '../limits.ts'
-import type { Codecs } from '../operation-codec.ts'
-import type { Stamp } from '../stamp.ts'
-import { type BackupRecord, readRecord, recordSize, writeRecord } from './records.ts'
+import type { Codec } from '../operation-codec.ts'
+import { RECORD } from './records.ts'
+
+// All replicas and versions must agree on the following limits.
+export const BACKUP_LEASE_MS = 5 * 60_000
+export const SNAPSHOT_LEASE_MS = 30_000
+/** The maximum number of rows or records in one command. */
+export const BACKUP_BATCH_MAX = 1_024
+/** The highest revision that a restore may set. It leaves half of the range for later writes. */
+export const RESTORED_COUNTER_MAX = LOG_NUMBER_MAX / 2
 
 /**
  * Identifies a backup in all partitions. It includes the key prefix, so that permissions can be
  * checked.
  */
-export interface BackupRef {
+export type BackupRef = ValueOf<typeof BACKUP_REF>
+export const BACKUP_REF = struct({
   /** 32 random hex digits. */
-  readonly id: string
-  readonly prefix: Uint8Array
-}
+  id: HEX_ID,
+  prefix: bytes(KEY_BYTES_MAX)
+})
 
 /** The variants of a backup that cluster version 4 adds. */
-export interface BackupKind {
+export type BackupKind = ValueOf<typeof BACKUP_KIND>
+export const BACKUP_KIND = struct({
   /** It serves `kv.snapshot`: it has a short lease and its own limit, and includes leased keys. */
-  readonly isSnapshot?: boolean | undefined
+  isSnapshot: optional(mark),
   /**
    * It shows the moment of this stamp, and needs no `confirm`. The partition must be closed up to
    * the stamp, and have all later changes in its history.
    */
-  readonly stamp?: Stamp | undefined
-}
+  stamp: orUndefined(optional(varint))
+})
+
+const STEPS = ['begin', 'confirm', 'renew', 'release', 'hold', 'release-held'] as const
 
 /**
  * One step of a backup in a partition. `begin` takes a snapshot, which stays readable under a
@@ -35,73 +58,83 @@ export interface BackupKind {
  * `hold` begins a backup without a lease in a sealed partition. It ends only with the seal, or by a
  * `hold` or `release-held` with a higher id.
  */
-export interface BackupStep extends BackupRef, BackupKind {
-  readonly type: 'backup'
-  readonly step: (typeof STEPS)[number]
+export type BackupStep = ValueOf<typeof PLAIN_STEP> & BackupKind
+const PLAIN_STEP = struct(
+  { type: constant('backup'), step: choice(STEPS, 'unknown step of a backup') },
+  BACKUP_REF,
   /** With `begin`: the longest time for which the leader defers other commands. */
-  readonly pauseMs: number
+  { pauseMs: varint }
+)
+const STEP_WITH_KIND = checked(
+  struct(PLAIN_STEP, BACKUP_KIND),
+  (step) => isPlainBackup(step) && 'a plain backup has the wrong tag'
+)
+const PLAIN_TAG = 56
+const KIND_TAG = 62
+const stepWith = (tag: number) => (tag === PLAIN_TAG ? PLAIN_STEP : STEP_WITH_KIND)
+
+const STEP: Codec<BackupStep> = {
+  tags: [PLAIN_TAG, KIND_TAG],
+  tagOf: (step) => (isPlainBackup(step) ? PLAIN_TAG : KIND_TAG),
+  size: (step) => STEP_WITH_KIND.size(step),
+  write: (writer, step, tag) => stepWith(tag).write(writer, step),
+  read: (reader, tag) => stepWith(tag).read(reader)
 }
 
-/** Proposed by the leader to reverse the next blocks of the history in a backup with a stamp. */
-export interface RewindBackup {
-  readonly type: 'rewind-backup'
-  /** The group's revision counter at the backup's `begin`. */
-  readonly position: number
-}
-
-/**
- * Proposed by the leader to delete the temporary rows of a backup or restore whose lease has ended.
- */
-export interface PurgeBackup {
-  readonly type: 'purge-backup'
+export type BackupOperation = UnionOf<typeof BACKUP_CODECS>
+export const BACKUP_CODECS = {
+  backup: STEP,
+  /** Proposed by the leader to reverse the next blocks of the history in a backup with a stamp. */
+  'rewind-backup': variant(63, {
+    /** The group's revision counter at the backup's `begin`. */
+    position: varint
+  }),
   /**
-   * The group's revision counter at the moment that the backup captured, or 0 if there is no
-   * backup.
+   * Proposed by the leader to delete the temporary rows of a backup or restore whose lease has
+   * ended.
    */
-  readonly position: number
-  /** The keys of the rows whose saved copies are to be deleted. */
-  readonly rows: readonly Uint8Array[]
-  readonly isLast: boolean
-}
-
-/**
- * Raises the group's revision counter to at least `counter`, and ends the locks and watches on keys
- * with `prefix`.
- */
-export interface BeginRestore {
-  readonly type: 'begin-restore'
-  readonly source: ClusterId
-  readonly prefix: Uint8Array
-  readonly counter: number
-}
-
-/**
- * Applies the records in order, and stops before the first one whose key a transaction holds. The
- * `counted` result is the number of records applied.
- */
-export interface Restore {
-  readonly type: 'restore'
+  'purge-backup': variant(57, {
+    /**
+     * The group's revision counter at the moment that the backup captured, or 0 if there is no
+     * backup.
+     */
+    position: varint,
+    isLast: boolean,
+    /** The keys of the rows whose saved copies are to be deleted. */
+    rows: list(BACKUP_BATCH_MAX, bytes())
+  }),
   /**
-   * Whether the previous command ended with a page of a Redis value. If the lease on the pages
-   * restored so far has since ended, the result is `absent`.
+   * Raises the group's revision counter to at least `counter`, and ends the locks and watches on
+   * keys with `prefix`.
    */
-  readonly followsPage: boolean
-  readonly records: readonly BackupRecord[]
+  'begin-restore': variant(58, {
+    /** The id of a cluster. */
+    source: HEX_ID,
+    prefix: bytes(KEY_BYTES_MAX),
+    counter: within(
+      varint,
+      [0, RESTORED_COUNTER_MAX],
+      (counter) => `the revision is ${counter}; the maximum is ${RESTORED_COUNTER_MAX}`
+    )
+  }),
+  /**
+   * Applies the records in order, and stops before the first one whose key a transaction holds. The
+   * `counted` result is the number of records applied.
+   */
+  restore: variant(59, {
+    /**
+     * Whether the previous command ended with a page of a Redis value. If the lease on the pages
+     * restored so far has since ended, the result is `absent`.
+     */
+    followsPage: boolean,
+    records: list(BACKUP_BATCH_MAX, RECORD)
+  })
 }
 
-export type BackupOperation = BackupStep | RewindBackup | PurgeBackup | BeginRestore | Restore
-
-const STEPS = ['begin', 'confirm', 'renew', 'release', 'hold', 'release-held'] as const
-const PLAIN_STEP = 56
-const STEP_WITH_KIND = 62
-
-// All replicas and versions must agree on the following limits.
-export const BACKUP_LEASE_MS = 5 * 60_000
-export const SNAPSHOT_LEASE_MS = 30_000
-/** The maximum number of rows or records in one command. */
-export const BACKUP_BATCH_MAX = 1_024
-/** The highest revision that a restore may set. It leaves half of the range for later writes. */
-export const RESTORED_COUNTER_MAX = LOG_NUMBER_MAX / 2
+export type PurgeBackup = Extract<BackupOperation, { type: 'purge-backup' }>
+export type BeginRestore = Extract<BackupOperation, { type: 'begin-restore' }>
+export type Restore = Extract<BackupOperation, { type: 'restore' }>
+export type RewindBackup = Extract<BackupOperation, { type: 'rewind-backup' }>
 
 export const leaseMsOf = ({ isSnapshot }: BackupKind): number =>
   isSnapshot ? SNAPSHOT_LEASE_MS : BACKUP_LEASE_MS
@@ -111,90 +144,3 @@ export const isPlainBackup = ({ isSnapshot, stamp }: BackupKind): boolean =>
 
 export const isHoldStep = ({ step }: BackupStep): boolean =>
   step === 'hold' || step === 'release-held'
-
-export const BACKUP_CODECS: Codecs<BackupOperation> = {
-  backup: {
-    tags: [PLAIN_STEP, STEP_WITH_KIND],
-    tagOf: (operation) => (isPlainBackup(operation) ? PLAIN_STEP : STEP_WITH_KIND),
-    size: () => 64,
-    write(writer, operation) {
-      writeBackupRef(writer.u8(STEPS.indexOf(operation.step)), operation)
-      writer.varint(operation.pauseMs)
-      if (!isPlainBackup(operation)) writeBackupKind(writer, operation)
-    },
-    read(reader, tag) {
-      const step = STEPS[reader.u8()]
-      if (step === undefined) throw new Malformed('unknown step of a backup')
-      const fields = { step, ...readBackupRef(reader), pauseMs: reader.varint() }
-      if (tag === PLAIN_STEP) return { type: 'backup', ...fields }
-      const kind = readBackupKind(reader)
-      if (isPlainBackup(kind)) throw new Malformed('a plain backup has the wrong tag')
-      return { type: 'backup', ...fields, ...kind }
-    }
-  },
-  'rewind-backup': {
-    tags: [63],
-    size: () => 8,
-    write: (writer, { position }) => void writer.varint(position),
-    read: (reader) => ({ type: 'rewind-backup', position: reader.varint() })
-  },
-  'purge-backup': {
-    tags: [57],
-    size: () => 64,
-    write(writer, { position, isLast, rows }) {
-      writer.varint(position).u8(isLast ? 1 : 0)
-      writer.varint(rows.length)
-      for (const row of rows) writer.bytes(row)
-    },
-    read(reader) {
-      const [position, isLast] = [reader.varint(), reader.boolean()]
-      const rows = Array.from({ length: reader.count(BACKUP_BATCH_MAX) }, () => reader.bytes())
-      return { type: 'purge-backup', position, isLast, rows }
-    }
-  },
-  'begin-restore': {
-    tags: [58],
-    size: () => 64,
-    write(writer, { source, prefix, counter }) {
-      writeSession(writer, source)
-      writer.bytes(prefix).varint(counter)
-    },
-    read(reader) {
-      const [source, prefix] = [readSession(reader), reader.bytes(KEY_BYTES_MAX)]
-      const counter = reader.varint()
-      if (counter <= RESTORED_COUNTER_MAX) return { type: 'begin-restore', source, prefix, counter }
-      throw new Malformed(`the revision is ${counter}; the maximum is ${RESTORED_COUNTER_MAX}`)
-    }
-  },
-  restore: {
-    tags: [59],
-    size: ({ records }) => records.reduce((sum, record) => sum + recordSize(record), 0),
-    write(writer, { followsPage, records }) {
-      writer.u8(followsPage ? 1 : 0).varint(records.length)
-      for (const record of records) writeRecord(writer, record)
-    },
-    read: (reader) => ({
-      type: 'restore',
-      followsPage: reader.boolean(),
-      records: Array.from({ length: reader.count(BACKUP_BATCH_MAX) }, () => readRecord(reader))
-    })
-  }
-}
-
-export function writeBackupRef(writer: ByteWriter, { id, prefix }: BackupRef): void {
-  writeSession(writer, id)
-  writer.bytes(prefix)
-}
-
-export function readBackupRef(reader: ByteReader): BackupRef {
-  return { id: readSession(reader), prefix: reader.bytes(KEY_BYTES_MAX) }
-}
-
-export function writeBackupKind(writer: ByteWriter, { isSnapshot, stamp }: BackupKind): void {
-  writer.u8(isSnapshot ? 1 : 0).u8(stamp === undefined ? 0 : 1)
-  if (stamp !== undefined) writer.varint(stamp)
-}
-
-export function readBackupKind(reader: ByteReader): BackupKind {
-  return { isSnapshot: reader.boolean(), stamp: reader.boolean() ? reader.varint() : undefined }
-}

@@ -2,6 +2,7 @@ import { type Attributes, encodeAttributes, readAttributes } from '../attributes
 import { type ByteReader, type ByteWriter, Malformed } from '../bytes.ts'
 import { readSession, writeSession } from '../ids.ts'
 import { readKey } from '../key-operation.ts'
+import { layout } from '../layout/layout.ts'
 import { VALUE_BYTES_MAX } from '../limits.ts'
 
 /** What a backup keeps of a key. Revisions are not kept, because a restore assigns new ones. */
@@ -26,7 +27,7 @@ export type BackupRecord =
       readonly value: Uint8Array
     }
 
-const RECORD = { put: 1, delete: 2, page: 3 } as const
+const KIND = { put: 1, delete: 2, page: 3 } as const
 const HAS_EXPIRY = 1
 const HAS_ATTRIBUTES = 2
 
@@ -39,8 +40,8 @@ export function recordSize(record: BackupRecord): number {
  * Backup files contain this encoding, so it must never change; see
  * docs/contributing/storage-format.md.
  */
-export function writeRecord(writer: ByteWriter, record: BackupRecord): void {
-  writer.u8(RECORD[record.type]).bytes(record.key)
+function writeRecord(writer: ByteWriter, record: BackupRecord): void {
+  writer.u8(KIND[record.type]).bytes(record.key)
   if (record.type === 'put') writeContent(writer, record)
   if (record.type !== 'page') return
   writeSession(writer, record.pageSet)
@@ -48,17 +49,17 @@ export function writeRecord(writer: ByteWriter, record: BackupRecord): void {
 }
 
 /** Throws Malformed. The key and the value are views into the input. */
-export function readRecord(reader: ByteReader): BackupRecord {
+function readRecord(reader: ByteReader): BackupRecord {
   const kind = reader.u8()
   const key = readKey(reader)
   switch (kind) {
-    case RECORD.put: {
+    case KIND.put: {
       const { value, expiresAt, attributes } = readContent(reader)
       return { type: 'put', key, value, expiresAt, attributes }
     }
-    case RECORD.delete:
+    case KIND.delete:
       return { type: 'delete', key }
-    case RECORD.page: {
+    case KIND.page: {
       const [pageSet, page] = [readSession(reader), reader.varint()]
       return { type: 'page', key, pageSet, page, value: reader.bytes(VALUE_BYTES_MAX) }
     }
@@ -67,19 +68,27 @@ export function readRecord(reader: ByteReader): BackupRecord {
   }
 }
 
-export function writeContent(writer: ByteWriter, { value, expiresAt, attributes }: Content): void {
+function writeContent(writer: ByteWriter, { value, expiresAt, attributes }: Content): void {
   writer.u8((expiresAt === undefined ? 0 : HAS_EXPIRY) | (attributes ? HAS_ATTRIBUTES : 0))
   if (expiresAt !== undefined) writer.varint(expiresAt)
   if (attributes !== undefined) writer.raw(encodeAttributes(attributes))
   writer.bytes(value)
 }
 
-export function readContent(reader: ByteReader): Content {
+function readContent(reader: ByteReader): Content {
   const flags = reader.flags(HAS_EXPIRY | HAS_ATTRIBUTES)
   const expiresAt = flags & HAS_EXPIRY ? reader.varint() : undefined
   const attributes = flags & HAS_ATTRIBUTES ? readAttributes(reader) : undefined
   return { value: reader.bytes(VALUE_BYTES_MAX), expiresAt, attributes }
 }
+
+// Contents and records are written by hand, like the entries of a scan; see bench/micro/layouts.ts.
+export const CONTENT = layout<Content>({
+  size: ({ value }) => 32 + value.length,
+  write: writeContent,
+  read: readContent
+})
+export const RECORD = layout({ size: recordSize, write: writeRecord, read: readRecord })
 
 /** Returns the fields of `content` without those that are undefined. */
 export function definedFields({ value, expiresAt, attributes }: Content): {

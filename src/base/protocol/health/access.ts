@@ -1,4 +1,5 @@
-import type { ByteReader, ByteWriter } from '../bytes.ts'
+import { boolean, converted, u8 } from '../layout/layout.ts'
+import { struct } from '../layout/struct.ts'
 
 /** What each node decides for itself to require of its callers. A position is a bit on the wire. */
 export const SAFEGUARDS = ['token', 'tls', 'client-certificate'] as const
@@ -12,17 +13,18 @@ export interface AccessReport extends Safeguards {
   readonly hasIssuerWithoutAuth: boolean
 }
 
-/** Layout: required safeguards u8 · those that are not required u8 · hasIssuerWithoutAuth u8. */
-export function writeAccess(writer: ByteWriter, report: AccessReport): void {
-  const bits = (isRequired: boolean): number =>
-    SAFEGUARDS.reduce((all, name, i) => (report[name] === isRequired ? all | (1 << i) : all), 0)
-  writer.u8(bits(true)).u8(bits(false)).u8(Number(report.hasIssuerWithoutAuth))
-}
+const bitsOf = (report: Safeguards, isRequired: boolean): number =>
+  SAFEGUARDS.reduce((all, name, i) => (report[name] === isRequired ? all | (1 << i) : all), 0)
 
-export function readAccess(reader: ByteReader): AccessReport {
-  const entries = [true, false].flatMap((isRequired) => {
-    const bits = reader.u8()
-    return SAFEGUARDS.filter((_, i) => bits & (1 << i)).map((name) => [name, isRequired] as const)
-  })
-  return { ...Object.fromEntries(entries), hasIssuerWithoutAuth: reader.boolean() }
-}
+const safeguardsOf = (bits: number, isRequired: boolean): Safeguards =>
+  Object.fromEntries(SAFEGUARDS.filter((_, i) => bits & (1 << i)).map((name) => [name, isRequired]))
+
+export const ACCESS_REPORT = converted(
+  struct({ required: u8, notRequired: u8, hasIssuerWithoutAuth: boolean }),
+  ({ required, notRequired, hasIssuerWithoutAuth }): AccessReport => ({
+    ...safeguardsOf(required, true),
+    ...safeguardsOf(notRequired, false),
+    hasIssuerWithoutAuth
+  }),
+  (report) => ({ ...report, required: bitsOf(report, true), notRequired: bitsOf(report, false) })
+)

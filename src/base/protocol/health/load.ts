@@ -1,5 +1,6 @@
-import type { ByteReader, ByteWriter } from '../bytes.ts'
 import type { NodeLoad } from '../inspection/api.ts'
+import { converted, figure, type Layout } from '../layout/layout.ts'
+import { struct } from '../layout/struct.ts'
 
 /** The first version that reads the loads in a cluster view. */
 export const LOADS_SINCE = 4
@@ -7,26 +8,28 @@ export const LOADS_SINCE = 4
 /** A load has three decimal places. */
 const SCALE = 1_000
 
-export const roundLoad = (figure: number): number => Math.round(figure * SCALE) / SCALE
+export const roundLoad = (load: number): number => Math.round(load * SCALE) / SCALE
 
-/** Layout: busy · requests · transactions · twoPhaseCommits, as varints in thousandths. */
-export function writeLoad(writer: ByteWriter, load: NodeLoad): void {
-  for (const figure of [load.busy, load.requests, load.transactions, load.twoPhaseCommits])
-    writer.figure(figure * SCALE)
-}
+const THOUSANDTHS = converted(
+  figure,
+  (stored) => stored / SCALE,
+  (load) => load * SCALE
+)
 
-export function readLoad(reader: ByteReader): NodeLoad {
-  const read = (): number => reader.varint() / SCALE
-  return { busy: read(), requests: read(), transactions: read(), twoPhaseCommits: read() }
-}
+export const NODE_LOAD: Layout<NodeLoad> = struct({
+  busy: THOUSANDTHS,
+  requests: THOUSANDTHS,
+  transactions: THOUSANDTHS,
+  twoPhaseCommits: THOUSANDTHS
+})
 
 /** The load of each member of a cluster; null if it is unknown. */
 type Loads = readonly (NodeLoad | null)[]
 
 /** The share of the known transactions that use two-phase commit, or null if there are none. */
 export function twoPhaseShare(loads: Loads): number | null {
-  const total = (figure: keyof NodeLoad): number =>
-    loads.reduce((sum, load) => sum + (load?.[figure] ?? 0), 0)
+  const total = (name: keyof NodeLoad): number =>
+    loads.reduce((sum, load) => sum + (load?.[name] ?? 0), 0)
   const twoPhase = total('twoPhaseCommits')
   // A two-phase commit is counted when it begins, and a transaction when it ends.
   const all = Math.max(twoPhase, total('transactions'))

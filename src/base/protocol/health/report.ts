@@ -1,16 +1,13 @@
 import { ByteReader, ByteWriter, Malformed } from '../bytes.ts'
+import { ID_BYTES_MAX } from '../cluster-map.ts'
 import type { GroupId, LogId, NodeId } from '../ids.ts'
-import { type AccessReport, readAccess, writeAccess } from './access.ts'
+import { boolean, figure, list, mapOf, text, u8, type ValueOf, varint } from '../layout/layout.ts'
+import { struct } from '../layout/struct.ts'
+import { ACCESS_REPORT, type AccessReport } from './access.ts'
 import { type Delay, readDelay, writeDelay } from './delays.ts'
-import { type FullTable, readFullTable, writeFullTable } from './full-tables.ts'
-import {
-  readSpaceReport,
-  SHORTFALLS,
-  type Shortfall,
-  type SpaceReport,
-  writeSpaceReport
-} from './space.ts'
-import { readStandby, type StandbyReport, writeStandby } from './standby.ts'
+import { FULL_TABLE, type FullTable } from './full-tables.ts'
+import { SHORTFALLS, type Shortfall, SPACE_REPORT, type SpaceReport } from './space.ts'
+import { STANDBY_REPORT, type StandbyReport } from './standby.ts'
 
 /**
  * The first version that reads the times of syncs and flushes, delays, snapshots and full tables.
@@ -18,21 +15,23 @@ import { readStandby, type StandbyReport, writeStandby } from './standby.ts'
 export const SYNC_TIMES_SINCE = 4
 /** The first version that reads the sections at the end of a report. */
 export const SECTIONS_SINCE = 5
+const ITEMS_MAX = 131_072
+const NODE_ID = text(ID_BYTES_MAX)
 
 /** The bounds of the time that a disk has recently taken for a sync, in whole ms. */
-export interface SyncTime {
-  readonly leastMs: number
-  readonly mostMs: number
-}
+export type SyncTime = ValueOf<typeof SYNC_TIME>
+const SYNC_TIME = struct({ leastMs: figure, mostMs: figure })
 
-export interface TransferProgress {
+export type TransferProgress = ValueOf<typeof TRANSFER_PROGRESS>
+const TRANSFER_PROGRESS = struct({
   /** The last entry that the snapshot covers. */
-  readonly index: number
-  readonly acknowledgedBytes: number
+  index: varint,
+  acknowledgedBytes: varint,
   /** The partitions that have been acknowledged, and the bytes of the next one. */
-  readonly partitions: number
-  readonly bytes: number
-}
+  partitions: varint,
+  bytes: varint
+})
+const NO_PROGRESS: TransferProgress = { index: 0, acknowledgedBytes: 0, partitions: 0, bytes: 0 }
 
 /** A snapshot of `log` on its way to `node`. The sender numbers its transfers. */
 export interface SnapshotTransfer {
@@ -46,12 +45,13 @@ export interface SnapshotTransfer {
 /** The voters of a group: one set, or the outgoing and the incoming set during joint consensus. */
 export type VotingNodes = readonly (readonly NodeId[])[]
 
-export interface LossReport {
-  /** The peers whose links to this node stall as they do when packets are lost. */
-  readonly stalling: readonly NodeId[]
+export type LossReport = ValueOf<typeof LOSS_REPORT>
+const LOSS_REPORT = struct({
   /** Whether the node has found that its own network is the cause. */
-  readonly losesPackets: boolean
-}
+  losesPackets: boolean,
+  /** The peers whose links to this node stall as they do when packets are lost. */
+  stalling: list(ITEMS_MAX, NODE_ID)
+})
 
 /** What a node knows about its own health. */
 export interface HealthReport {
@@ -103,8 +103,6 @@ export const NO_PROBLEMS: HealthReport = {
   voters: new Map()
 }
 
-const ITEMS_MAX = 131_072
-const ID_BYTES_MAX = 128
 const FLAGS = {
   stalled: 1,
   stopping: 2,
@@ -125,6 +123,7 @@ const SECTION_TAGS = {
   shortfall: 7,
   access: 8
 } as const
+const MISSING_ROOM = mapOf(ITEMS_MAX, NODE_ID, figure)
 
 /**
  * Layout: flags u8 · count, node ids · count, unlinked nodes ·
@@ -166,7 +165,7 @@ export function encodeHealthReport(report: HealthReport, reader: number): Uint8A
     for (const nodes of sets) writeNodes(nodes)
   }
   if (verifiedEpoch > 0) writer.varint(verifiedEpoch)
-  if (syncTime) writer.figure(syncTime.leastMs).figure(syncTime.mostMs)
+  if (syncTime) SYNC_TIME.write(writer, syncTime)
   if (slowSyncMs) writer.figure(slowSyncMs)
   if (delays) writer.varint(delays.length)
   for (const delay of delays ?? []) writeDelay(writer, delay)
@@ -174,7 +173,7 @@ export function encodeHealthReport(report: HealthReport, reader: number): Uint8A
   if (hasLists) writer.varint(snapshots.length)
   for (const { id, log, node } of snapshots) writer.varint(id).varint(log).varint(indexOf(node))
   if (hasLists) writer.varint(fullTables.length)
-  for (const full of fullTables) writeFullTable(writer, full)
+  for (const full of fullTables) FULL_TABLE.write(writer, full)
   if (reader >= SECTIONS_SINCE) writeSections(writer, report)
   return writer.finish()
 }
@@ -183,22 +182,16 @@ export function encodeHealthReport(report: HealthReport, reader: number): Uint8A
 function writeSections(writer: ByteWriter, report: HealthReport): void {
   const { space, loss, roomBytes, snapshots, isSlowedByTransfers, standby, shortfall } = report
   const { missingRoom, access } = report
-  const section = (tag: number, write: (content: ByteWriter) => void): void => {
-    const content = new ByteWriter(64)
-    write(content)
-    writer.u8(tag).bytes(content.finish())
-  }
-  if (space) section(SECTION_TAGS.space, (content) => writeSpaceReport(content, space))
-  if (loss) section(SECTION_TAGS.loss, (content) => writeLoss(content, loss))
-  if (roomBytes) section(SECTION_TAGS.room, (content) => content.figure(roomBytes))
+  const section = (tag: number, content: Uint8Array) => writer.u8(tag).bytes(content)
+  if (space) section(SECTION_TAGS.space, SPACE_REPORT.encode(space))
+  if (loss) section(SECTION_TAGS.loss, LOSS_REPORT.encode(loss))
+  if (roomBytes) section(SECTION_TAGS.room, figure.encode(roomBytes))
   if (snapshots?.length || isSlowedByTransfers)
-    section(SECTION_TAGS.transfers, (content) => writeTransfers(content, report))
-  if (standby) section(SECTION_TAGS.standby, (content) => writeStandby(content, standby))
-  if (missingRoom?.size)
-    section(SECTION_TAGS.missingRoom, (content) => writeMissingRoom(content, missingRoom))
-  if (shortfall)
-    section(SECTION_TAGS.shortfall, (content) => content.u8(SHORTFALLS.indexOf(shortfall)))
-  if (access) section(SECTION_TAGS.access, (content) => writeAccess(content, access))
+    section(SECTION_TAGS.transfers, encodeTransfers(report))
+  if (standby) section(SECTION_TAGS.standby, STANDBY_REPORT.encode(standby))
+  if (missingRoom?.size) section(SECTION_TAGS.missingRoom, MISSING_ROOM.encode(missingRoom))
+  if (shortfall) section(SECTION_TAGS.shortfall, u8.encode(SHORTFALLS.indexOf(shortfall)))
+  if (access) section(SECTION_TAGS.access, ACCESS_REPORT.encode(access))
 }
 
 function readSections(reader: ByteReader, report: HealthReport): Partial<HealthReport> {
@@ -213,78 +206,55 @@ function readSections(reader: ByteReader, report: HealthReport): Partial<HealthR
   const access = sections.get(SECTION_TAGS.access)
   const shortfall = sections.get(SECTION_TAGS.shortfall)
   return {
-    ...(space && { space: readSpaceReport(space) }),
-    ...(loss && { loss: readLoss(loss) }),
+    ...(space && { space: SPACE_REPORT.read(space) }),
+    ...(loss && { loss: LOSS_REPORT.read(loss) }),
     ...(room && { roomBytes: room.varint() }),
     ...(transfers && readTransfers(transfers, report)),
-    ...(standby && { standby: readStandby(standby) }),
-    ...(missingRoom && { missingRoom: readMissingRoom(missingRoom) }),
-    ...(access && { access: readAccess(access) }),
+    ...(standby && { standby: STANDBY_REPORT.read(standby) }),
+    ...(missingRoom && { missingRoom: MISSING_ROOM.read(missingRoom) }),
+    ...(access && { access: ACCESS_REPORT.read(access) }),
     ...(shortfall && { shortfall: SHORTFALLS[shortfall.u8()] })
   }
 }
 
-/** Layout: count, nodes (id, bytes). */
-function writeMissingRoom(writer: ByteWriter, missing: ReadonlyMap<NodeId, number>): void {
-  writer.varint(missing.size)
-  for (const [node, bytes] of missing) writer.text(node).figure(bytes)
-}
-
-const readMissingRoom = (reader: ByteReader): ReadonlyMap<NodeId, number> =>
-  new Map(reader.list(ITEMS_MAX, () => [reader.text(ID_BYTES_MAX), reader.varint()] as const))
-
-/**
- * Layout: isAtLowestRate u8 · isSlowedByTransfers u8 · for each of the report's snapshots: index,
- * acknowledgedBytes, partitions, bytes.
- */
-function writeTransfers(writer: ByteWriter, report: HealthReport): void {
+/** Layout: isAtLowestRate u8 · isSlowedByTransfers u8 · the progress of each snapshot. */
+function encodeTransfers(report: HealthReport): Uint8Array {
+  const writer = new ByteWriter(64)
   writer.u8(report.isAtLowestRate ? 1 : 0).u8(report.isSlowedByTransfers ? 1 : 0)
-  for (const { progress } of report.snapshots ?? []) {
-    const { index = 0, acknowledgedBytes = 0, partitions = 0, bytes = 0 } = progress ?? {}
-    writer.varint(index).varint(acknowledgedBytes).varint(partitions).varint(bytes)
-  }
+  for (const { progress = NO_PROGRESS } of report.snapshots ?? [])
+    TRANSFER_PROGRESS.write(writer, progress)
+  return writer.finish()
 }
 
 function readTransfers(reader: ByteReader, { snapshots }: HealthReport): Partial<HealthReport> {
-  const readProgress = (): TransferProgress => ({
-    index: reader.varint(),
-    acknowledgedBytes: reader.varint(),
-    partitions: reader.varint(),
-    bytes: reader.varint()
+  const withProgress = (one: SnapshotTransfer) => ({
+    ...one,
+    progress: TRANSFER_PROGRESS.read(reader)
   })
   return {
     isAtLowestRate: reader.boolean(),
     isSlowedByTransfers: reader.boolean(),
-    ...(snapshots && { snapshots: snapshots.map((one) => ({ ...one, progress: readProgress() })) })
+    ...(snapshots && { snapshots: snapshots.map(withProgress) })
   }
-}
-
-/** Layout: losesPackets u8 · count, node ids. */
-function writeLoss(writer: ByteWriter, { losesPackets, stalling }: LossReport): void {
-  writer.u8(losesPackets ? 1 : 0).varint(stalling.length)
-  for (const node of stalling) writer.text(node)
-}
-
-function readLoss(reader: ByteReader): LossReport {
-  const losesPackets = reader.boolean()
-  return { losesPackets, stalling: reader.list(ITEMS_MAX, () => reader.text(ID_BYTES_MAX)) }
 }
 
 /** Throws Malformed. */
 export function decodeHealthReport(bytes: Uint8Array): HealthReport {
   const reader = new ByteReader(bytes)
-  const list = <T>(read: () => T): T[] => reader.list(ITEMS_MAX, read)
+  const readList = <T>(read: () => T): T[] => reader.list(ITEMS_MAX, read)
   const flags = reader.u8()
-  const ids = list(() => reader.text(ID_BYTES_MAX))
+  const ids = readList(() => NODE_ID.read(reader))
   const readNode = (): NodeId => {
     const id = ids[reader.varint()]
     if (id === undefined) throw new Malformed('a health report has an invalid node index')
     return id
   }
   const readTransfer = () => ({ id: reader.varint(), log: reader.varint(), node: readNode() })
-  const unlinked = list(readNode)
-  const lagging = list(() => reader.varint())
-  const voters = new Map(list(() => [reader.varint(), list(() => list(readNode))] as const))
+  const unlinked = readList(readNode)
+  const lagging = readList(() => reader.varint())
+  const voters = new Map(
+    readList(() => [reader.varint(), readList(() => readList(readNode))] as const)
+  )
   const has = (flag: number): boolean => (flags & flag) !== 0
   const report = {
     isStalled: has(FLAGS.stalled),
@@ -293,13 +263,13 @@ export function decodeHealthReport(bytes: Uint8Array): HealthReport {
     lagging,
     voters,
     ...(has(FLAGS.verified) && { verifiedEpoch: reader.varint() }),
-    ...(has(FLAGS.syncTime) && { syncTime: { leastMs: reader.varint(), mostMs: reader.varint() } }),
+    ...(has(FLAGS.syncTime) && { syncTime: SYNC_TIME.read(reader) }),
     ...(has(FLAGS.slow) && { slowSyncMs: reader.varint() }),
-    ...(has(FLAGS.delays) && { delays: list(() => readDelay(reader)) }),
+    ...(has(FLAGS.delays) && { delays: readList(() => readDelay(reader)) }),
     ...(has(FLAGS.flush) && { flushMs: reader.varint() }),
     ...(has(FLAGS.lists) && {
-      snapshots: list(readTransfer),
-      fullTables: list(() => readFullTable(reader))
+      snapshots: readList(readTransfer),
+      fullTables: readList(() => FULL_TABLE.read(reader))
     })
   }
   return { ...report, ...readSections(reader, report) }

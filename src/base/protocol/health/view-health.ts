@@ -2,7 +2,7 @@ import type { ByteReader } from '../bytes.ts'
 import { type ClusterMap, NODES_MAX, nameAt } from '../cluster-map.ts'
 import type { NodeId } from '../ids.ts'
 import type { NodeLoad } from '../inspection/api.ts'
-import { readLoad } from './load.ts'
+import { NODE_LOAD } from './load.ts'
 import { decodeHealthReport, type HealthReport } from './report.ts'
 
 export function readViewHealth(reader: ByteReader, map: ClusterMap, names: readonly NodeId[]) {
@@ -24,5 +24,7 @@ function readReports(reader: ByteReader, map: ClusterMap): ReadonlyMap<NodeId, H
 }
 
 function readLoads(reader: ByteReader, names: readonly NodeId[]): ReadonlyMap<NodeId, NodeLoad> {
-  return new Map(reader.list(NODES_MAX, () => [nameAt(names, reader.varint()), readLoad(reader)]))
+  return new Map(
+    reader.list(NODES_MAX, () => [nameAt(names, reader.varint()), NODE_LOAD.read(reader)])
+  )
 }

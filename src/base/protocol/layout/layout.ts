@@ -99,6 +99,13 @@ export const rest = layout<Uint8Array>({
 export const count = (max: number): Layout<number> =>
   layout({ size: VARINT_BYTES_MAX, write: varint.write, read: (reader) => reader.count(max) })
 
+/** The length of a list that only the size of the input limits. */
+export const anyCount = layout<number>({
+  size: VARINT_BYTES_MAX,
+  write: (writer, value) => writer.varint(value),
+  read: (reader) => reader.count(reader.remaining)
+})
+
 /** Bytes after their length. */
 export const bytes = (lengthMax?: number): Layout<Uint8Array> =>
   layout({
@@ -169,6 +176,10 @@ export const converted = <Stored, T>(
     write: (writer, value) => stored.write(writer, toStored(value)),
     read: (reader) => fromStored(stored.read(reader))
   })
+
+/** Reads a copy instead of a view, which would keep the whole input in memory. */
+export const copied = (inner: Layout<Uint8Array>): Layout<Uint8Array> =>
+  layout<Uint8Array>({ ...inner, read: (reader) => new Uint8Array(inner.read(reader)) })
 
 /** Ignores any bytes after the value, so that a later version can append fields. */
 export const extensible = <T>(inner: Layout<T>): Layout<T> => ({

@@ -1,7 +1,7 @@
 import { assert } from '../../platform/assert.ts'
 import { Malformed } from '../bytes.ts'
 import type { Codec } from '../operation-codec.ts'
-import { constant, type Layout, layout, type ValueOf } from './layout.ts'
+import { type Coding, constant, type Layout, layout, type ValueOf } from './layout.ts'
 import { type Flat, type ObjectOf, type Part, Steps } from './struct.ts'
 
 /** One member of a union: a tag byte, and then the parts of a struct. */
@@ -83,4 +83,31 @@ function codecOf({ tag, parts }: Variant<unknown>, name: Part): Codec<Values> {
     write: (writer, value, actual) => steps.write(writer, value, actual),
     read: (reader, actual) => steps.read(reader, actual)
   }
+}
+
+/**
+ * A version byte, and then the layout of that version, which may omit fields of T. With `mismatch`,
+ * the reader rejects a value for which the writer would have chosen another version.
+ */
+export function versioned<T>(
+  versions: Readonly<Record<number, Pick<Coding<NoInfer<T>>, 'read'>>>,
+  versionOf: (value: T) => number,
+  unknown: (version: number) => string,
+  mismatch?: string
+): Layout<T> {
+  const layoutOf = (version: number) => versions[version] as Layout<T>
+  return layout({
+    size: (value) => 1 + layoutOf(versionOf(value)).size(value),
+    write(writer, value) {
+      const version = versionOf(value)
+      layoutOf(version).write(writer.u8(version), value)
+    },
+    read(reader) {
+      const version = reader.u8()
+      if (!(version in versions)) throw new Malformed(unknown(version))
+      const value = layoutOf(version).read(reader)
+      if (mismatch && versionOf(value) !== version) throw new Malformed(mismatch)
+      return value
+    }
+  })
 }

@@ -1,20 +1,14 @@
-import { ByteReader, ByteWriter } from '../bytes.ts'
 import { DATA_CODEC, type DataOperation } from '../key-operation.ts'
-import {
-  NO_PAGES,
-  type PageChange,
-  type PageSet,
-  readPageChanges,
-  readPageSet,
-  writePageChanges,
-  writePageSet
-} from './pages.ts'
+import { anyCount, list, pair, type ValueOf } from '../layout/layout.ts'
+import { struct } from '../layout/struct.ts'
+import { NO_PAGES, PAGE_CHANGES, PAGE_SET, type PageChange, type PageSet } from './pages.ts'
 
 /** As much of a large write as a replica applies at a time. Its writes have no page changes. */
-export interface Chunk {
-  readonly writes: readonly DataOperation[]
-  readonly pages: readonly (readonly [PageSet, readonly PageChange[]])[]
-}
+export type Chunk = ValueOf<typeof CHUNK>
+export const CHUNK = struct({
+  writes: list(anyCount, DATA_CODEC),
+  pages: list(anyCount, pair(PAGE_SET, PAGE_CHANGES))
+})
 
 interface OpenChunk extends Chunk {
   readonly writes: DataOperation[]
@@ -54,28 +48,4 @@ export function splitIntoChunks(
     }
   }
   return chunks
-}
-
-/** Layout: count, writes · count, for each: page set, page changes. */
-export function encodeChunk({ writes, pages }: Chunk): Uint8Array {
-  const writer = new ByteWriter().varint(writes.length)
-  for (const write of writes) DATA_CODEC.write(writer, write)
-  writer.varint(pages.length)
-  for (const [pageSet, changes] of pages) {
-    writePageSet(writer, pageSet)
-    writePageChanges(writer, changes)
-  }
-  return writer.finish()
-}
-
-/** Returns views into `bytes`. Throws Malformed. */
-export function decodeChunk(bytes: Uint8Array): Chunk {
-  const reader = new ByteReader(bytes)
-  const writes = reader.list(reader.remaining, () => DATA_CODEC.read(reader))
-  const pages = reader.list(
-    reader.remaining,
-    () => [readPageSet(reader), readPageChanges(reader)] as const
-  )
-  reader.end()
-  return { writes, pages }
 }

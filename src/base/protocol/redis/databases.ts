@@ -1,7 +1,8 @@
 import { startsWith, utf8 } from '../bytes.ts'
-import { readKey } from '../key-operation.ts'
+import { KEY } from '../key-operation.ts'
+import { bytes, count, list, maybe, varint } from '../layout/layout.ts'
+import { type UnionOf, variant } from '../layout/union.ts'
 import { SWEEP_BATCH_MAX } from '../limits.ts'
-import type { Codecs } from '../operation-codec.ts'
 
 export const DATABASES = 16
 
@@ -52,54 +53,21 @@ export function sectionOfKey(key: Uint8Array): Section | undefined {
   return sectionOf(database, isTagged ? 'tagged' : 'spread')
 }
 
-/** Makes all keys of the sections absent at once. Their rows are deleted later. */
-export interface FlushSections {
-  readonly type: 'flush-sections'
-  readonly sections: readonly Section[]
+export const SECTION_CODECS = {
+  /** Makes all keys of the sections absent at once. Their rows are deleted later. */
+  'flush-sections': variant(68, { sections: list(SECTIONS, count(SECTIONS - 1)) }),
+  /** One step of a pass over old keys; see `RedisDatabases`. It is idempotent. */
+  'sweep-sections': variant(69, {
+    /** The step is ignored unless the pass still has this floor and this cursor. */
+    pass: varint,
+    floor: varint,
+    cursor: bytes(),
+    keys: list(SWEEP_BATCH_MAX, KEY),
+    /** The next cursor, or undefined at the end. */
+    next: maybe(bytes())
+  })
 }
 
-/** One step of a pass over old keys; see `RedisDatabases`. It is idempotent. */
-export interface SweepSections {
-  readonly type: 'sweep-sections'
-  /** The step is ignored unless the pass still has this floor and this cursor. */
-  readonly pass: number
-  readonly floor: number
-  readonly cursor: Uint8Array
-  readonly keys: readonly Uint8Array[]
-  /** The next cursor, or undefined at the end. */
-  readonly next: Uint8Array | undefined
-}
-
-export const SECTION_CODECS: Codecs<FlushSections | SweepSections> = {
-  'flush-sections': {
-    tags: [68],
-    size: () => SECTIONS + 1,
-    write(writer, { sections }) {
-      writer.varint(sections.length)
-      for (const section of sections) writer.varint(section)
-    },
-    read: (reader) => ({
-      type: 'flush-sections',
-      sections: reader.list(SECTIONS, () => reader.count(SECTIONS - 1))
-    })
-  },
-  'sweep-sections': {
-    tags: [69],
-    size: ({ cursor, keys, next }) =>
-      keys.reduce((size, key) => size + key.length + 2, 24 + cursor.length + (next?.length ?? 0)),
-    write(writer, { pass, floor, cursor, keys, next }) {
-      writer.varint(pass).varint(floor).bytes(cursor).varint(keys.length)
-      for (const key of keys) writer.bytes(key)
-      writer.u8(next === undefined ? 0 : 1)
-      if (next !== undefined) writer.bytes(next)
-    },
-    read: (reader) => ({
-      type: 'sweep-sections',
-      pass: reader.varint(),
-      floor: reader.varint(),
-      cursor: reader.bytes(),
-      keys: reader.list(SWEEP_BATCH_MAX, () => readKey(reader)),
-      next: reader.boolean() ? reader.bytes() : undefined
-    })
-  }
-}
+type SectionOperation = UnionOf<typeof SECTION_CODECS>
+export type FlushSections = Extract<SectionOperation, { type: 'flush-sections' }>
+export type SweepSections = Extract<SectionOperation, { type: 'sweep-sections' }>

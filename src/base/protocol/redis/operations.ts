@@ -1,9 +1,11 @@
-import { type ByteReader, type ByteWriter, Malformed } from '../bytes.ts'
+import type { ByteReader, ByteWriter } from '../bytes.ts'
 import { readSession, type SessionId, writeSession } from '../ids.ts'
 import { DATA_CODEC, type DataOperation, readKey } from '../key-operation.ts'
+import { anyCount, boolean, bytes, checked, layout, list, varint } from '../layout/layout.ts'
+import { type UnionOf, variant } from '../layout/union.ts'
 import { SWEEP_BATCH_MAX } from '../limits.ts'
-import type { Codecs } from '../operation-codec.ts'
-import { type PageSet, readPageSet, writePageSet } from './pages.ts'
+import type { Codec } from '../operation-codec.ts'
+import { PAGE_SET } from './pages.ts'
 
 /** Revision 0 means that the key is absent. */
 export interface KeyRevision {
@@ -44,89 +46,53 @@ export interface StoreBatch {
   readonly answers: readonly Answer[]
 }
 
-/**
- * The effect of a write that would take too long to apply at once. A replica only stores the
- * chunks, if the command directly follows the state that it names, and each `apply-chunk` then
- * applies one. Until the last, the partition serves no reads and runs no other command.
- */
-export interface StoreChunks extends Pick<StoreBatch, 'index' | 'counter' | 'answers'> {
-  readonly type: 'store-chunks'
-  /** The group time of the evaluation. A key that was alive then does not count as expired. */
-  readonly time: number
-  /** Encoded `Chunk`s, which the leader has checked. There is at most one write per key. */
-  readonly chunks: readonly Uint8Array[]
-  /** A disk that is almost full still accepts such a write. */
-  readonly onlyDeletes: boolean
-}
+// The commands of each Redis write are written by hand for speed; see bench/micro/layouts.ts.
 
-/** Deletes pages that no key refers to any more. It is idempotent. */
-export interface SweepPages {
-  readonly type: 'sweep-pages'
-  readonly pageSet: PageSet
-  readonly pages: readonly number[]
-  /** Whether `pages` are the last remaining pages of the page set. */
-  readonly isLast: boolean
+const EVALUATE: Codec<{ readonly type: 'evaluate'; readonly program: Uint8Array }> = {
+  tags: [64],
+  size: ({ program }) => program.length + 8,
+  write: (writer, { program }) => writer.bytes(program),
+  read: (reader) => ({ type: 'evaluate', program: reader.bytes() })
 }
+const BATCH: Codec<StoreBatch> = { tags: [65], size: batchSize, write: writeBatch, read: readBatch }
 
-export type EvaluationOperation =
+export type EvaluationOperation = UnionOf<typeof EVALUATION_CODECS>
+export const EVALUATION_CODECS = {
   /** Redis commands for the leader to run. Only their effect is logged, as a `store-batch`. */
-  | { readonly type: 'evaluate'; readonly program: Uint8Array }
-  | StoreBatch
-  | StoreChunks
+  evaluate: EVALUATE,
+  'store-batch': BATCH,
+  /**
+   * The effect of a write that would take too long to apply at once. A replica only stores the
+   * chunks, if the command directly follows the state that it names, and each `apply-chunk` then
+   * applies one. Until the last, the partition serves no reads and runs no other command.
+   */
+  'store-chunks': variant(70, {
+    index: varint,
+    counter: varint,
+    /** The group time of the evaluation. A key that was alive then does not count as expired. */
+    time: varint,
+    /** A disk that is almost full still accepts such a write. */
+    onlyDeletes: boolean,
+    /** Encoded `Chunk`s, which the leader has checked. There is at most one write per key. */
+    chunks: list(anyCount, bytes()),
+    answers: layout({ size: answersSize, write: writeAnswers, read: readAnswers })
+  }),
   /** Applies the next stored chunk, if there is one. */
-  | { readonly type: 'apply-chunk' }
-  | SweepPages
-
-export const EVALUATION_CODECS: Codecs<EvaluationOperation> = {
-  evaluate: {
-    tags: [64],
-    size: ({ program }) => program.length + 8,
-    write: (writer, { program }) => writer.bytes(program),
-    read: (reader) => ({ type: 'evaluate', program: reader.bytes() })
-  },
-  'store-batch': { tags: [65], size: batchSize, write: writeBatch, read: readBatch },
-  'store-chunks': {
-    tags: [70],
-    size: ({ chunks, answers }) =>
-      chunks.reduce((sum, { length }) => sum + length + 8, answersSize(answers)),
-    write(writer, { index, counter, time, onlyDeletes, chunks, answers }) {
-      writer
-        .varint(index)
-        .varint(counter)
-        .varint(time)
-        .u8(onlyDeletes ? 1 : 0)
-        .varint(chunks.length)
-      for (const chunk of chunks) writer.bytes(chunk)
-      writeAnswers(writer, answers)
-    },
-    read: (reader) => ({
-      type: 'store-chunks',
-      index: reader.varint(),
-      counter: reader.varint(),
-      time: reader.varint(),
-      onlyDeletes: reader.boolean(),
-      chunks: reader.list(reader.remaining, () => reader.bytes()),
-      answers: readAnswers(reader)
-    })
-  },
-  'apply-chunk': { tags: [71], size: () => 0, write() {}, read: () => ({ type: 'apply-chunk' }) },
-  'sweep-pages': {
-    tags: [66],
-    size: ({ pages }) => pages.length * 8 + 32,
-    write(writer, { pageSet, isLast, pages }) {
-      writePageSet(writer, pageSet)
-      writer.u8(isLast ? 1 : 0).varint(pages.length)
-      for (const page of pages) writer.varint(page)
-    },
-    read(reader) {
-      const pageSet = readPageSet(reader)
-      if (pageSet === '') throw new Malformed('the command to sweep pages has an empty page set id')
-      const isLast = reader.boolean()
-      const pages = Array.from({ length: reader.count(SWEEP_BATCH_MAX) }, () => reader.varint())
-      return { type: 'sweep-pages', pageSet, pages, isLast }
-    }
-  }
+  'apply-chunk': variant(71),
+  /** Deletes pages that no key refers to any more. It is idempotent. */
+  'sweep-pages': variant(66, {
+    pageSet: checked(
+      PAGE_SET,
+      (id) => !id && 'the command to sweep pages has an empty page set id'
+    ),
+    /** Whether `pages` are the last remaining pages of the page set. */
+    isLast: boolean,
+    pages: list(SWEEP_BATCH_MAX, varint)
+  })
 }
+
+export type StoreChunks = Extract<EvaluationOperation, { type: 'store-chunks' }>
+export type SweepPages = Extract<EvaluationOperation, { type: 'sweep-pages' }>
 
 export function isEvaluation(operation: {
   readonly type: string
@@ -142,8 +108,9 @@ function batchSize({ reads, writes, answers }: StoreBatch): number {
 }
 
 /** Includes the fixed fields of the command. */
-const answersSize = (answers: readonly Answer[]): number =>
-  answers.reduce((sum, { replies }) => sum + replies.length + 48, 48)
+function answersSize(answers: readonly Answer[]): number {
+  return answers.reduce((sum, { replies }) => sum + replies.length + 48, 48)
+}
 
 function writeBatch(writer: ByteWriter, batch: StoreBatch): void {
   const { reads, writes, revisions, answers } = batch

@@ -1,5 +1,6 @@
 import { type ByteReader, type ByteWriter, concatBytes } from '../bytes.ts'
-import { readSession } from '../ids.ts'
+import { readSession, SESSION_BYTES } from '../ids.ts'
+import { layout } from '../layout/layout.ts'
 
 /**
  * Identifies the hidden rows (pages) that belong to a Redis collection: 32 random hex digits, or
@@ -92,6 +93,12 @@ export function readPageSet(reader: ByteReader): PageSet {
   return reader.boolean() ? readSession(reader) : ''
 }
 
+export const PAGE_SET = layout({
+  size: () => 1 + SESSION_BYTES,
+  write: writePageSet,
+  read: readPageSet
+})
+
 export const pageSetBytes = (pageSet: PageSet): Uint8Array => Buffer.from(pageSet, 'hex')
 
 /** An upper bound of the encoded size. */
@@ -125,6 +132,12 @@ export function readPageChanges(reader: ByteReader): readonly PageChange[] {
   }
   return pages
 }
+
+export const PAGE_CHANGES = layout({
+  size: pageChangesSize,
+  write: writePageChanges,
+  read: readPageChanges
+})
 
 /** Layout: flags u8 · [expiresAt] · [page set] · page changes, if the page set is not empty. */
 export function writePagedFields(writer: ByteWriter, fields: PagedFields): void {

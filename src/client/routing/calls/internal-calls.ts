@@ -1,4 +1,4 @@
-import { decodeBackupReply, encodeBackupQuery } from '../../../base/protocol/backup/query.ts'
+import { BACKUP_QUERY, BACKUP_REPLY } from '../../../base/protocol/backup/query.ts'
 import { decodePlacementStatus } from '../../../base/protocol/cluster-operation.ts'
 import { HISTORY_STATUS } from '../../../base/protocol/history-status.ts'
 import { PARTITION_BYTES } from '../../../base/protocol/partition-sizes.ts'
@@ -38,8 +38,8 @@ export const INTERNAL_CALLS = {
     ...read('backup'),
     load: 'scan',
     target: ownGroup,
-    encode: ({ query }) => encodeBackupQuery(query),
-    decode: decoded('backup', (body) => ({ reply: decodeBackupReply(body) }))
+    encode: ({ query }) => BACKUP_QUERY.encode(query),
+    decode: decoded('backup', (body) => ({ reply: BACKUP_REPLY.decode(body) }))
   },
   'evaluate-write': { ...COMMAND, decode: raw('evaluate') },
   'await-keys': {

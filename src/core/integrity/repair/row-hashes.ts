@@ -1,9 +1,13 @@
-import { ByteWriter, u32At } from '../../../base/protocol/bytes.ts'
 import { HASH_BYTES } from '../../../base/protocol/key-record.ts'
 import { hashOfBackupRow } from '../../state/backup/rows.ts'
 import { hashOfBlock } from '../../state/history/rows.ts'
 import { isIntactRow, isSealedRow } from '../../state/keys/keys.ts'
-import { hashItem, type ItemHash, MultisetHash } from '../../state/rows/multiset-hash.ts'
+import {
+  hashItem,
+  type ItemHash,
+  MULTISET_HASH,
+  MultisetHash
+} from '../../state/rows/multiset-hash.ts'
 import { recordHash } from '../../state/rows/record-hash.ts'
 import { BACKUP_PREFIX, isBlockKey, UNREFERENCED_PREFIX } from '../../state/rows/row-keys.ts'
 import type { Meta } from '../../state/saved-state/meta.ts'
@@ -31,11 +35,8 @@ export function isVersion({ key, hash }: RowVersion, value: Uint8Array): boolean
 /** The sum of the hashes of all other rows. */
 export const hashOfPartition = (meta: Meta): MultisetHash => meta.dataHash.plus(meta.sessionHash)
 
-export function encodeHash(hash: RowVersion['hash']): Uint8Array {
-  const writer = new ByteWriter(HASH_BYTES)
-  hash?.write(writer)
-  return writer.finish()
-}
+export const encodeHash = (hash: RowVersion['hash']): Uint8Array =>
+  hash ? MULTISET_HASH.encode(hash) : new Uint8Array(0)
 
 export const decodeHash = (bytes: Uint8Array): RowVersion['hash'] =>
-  bytes.length === HASH_BYTES ? new MultisetHash(u32At(bytes, 0), u32At(bytes, 4)) : undefined
+  bytes.length === HASH_BYTES ? MULTISET_HASH.decode(bytes) : undefined

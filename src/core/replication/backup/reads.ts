@@ -1,9 +1,9 @@
 import { BACKUP_LEASE_MS, SNAPSHOT_LEASE_MS } from '../../../base/protocol/backup/operation.ts'
 import {
+  BACKUP_QUERY,
+  BACKUP_REPLY,
   type BackupQuery,
   type BackupReply,
-  decodeBackupQuery,
-  encodeBackupReply,
   type RowsQuery,
   type ScanRowsQuery
 } from '../../../base/protocol/backup/query.ts'
@@ -55,7 +55,7 @@ export class BackupReads {
   readonly #reads = { rows: 0, scan: 0 }
 
   handle(replica: Replica, body: Uint8Array, responder: Responder): void {
-    const query = decodeOrReject(body, decodeBackupQuery, responder)
+    const query = decodeOrReject(body, BACKUP_QUERY.decode, responder)
     if (query === undefined) return
     const serve = (view: ReadView): void => this.#serve({ replica, view, responder }, query)
     // The rows of a rewound backup never change, so even a deposed leader returns the right ones.
@@ -69,7 +69,7 @@ export class BackupReads {
     const { replica, responder } = read
     const { backups, restores, barriers, history, applied, counter } = replica.state
     const send = (body: Uint8Array | undefined): void => responder.respond(ok(applied.index, body))
-    const reply = (content: BackupReply): void => send(encodeBackupReply(content))
+    const reply = (content: BackupReply): void => send(BACKUP_REPLY.encode(content))
     if (query.type === 'sources') return reply({ type: 'sources', clusters: restores.sources })
     if (query.type === 'seal') return reply({ type: 'seal', counter, ...barriers.seal })
     if (query.type === 'close') {

@@ -1,8 +1,7 @@
 import { assert } from '../../../base/platform/assert.ts'
 import {
+  BACKUP_REPLY,
   type CutRow,
-  decodeBackupReply,
-  encodeBackupReply,
   type RowsQuery,
   type ScanRowsQuery,
   type Version
@@ -87,7 +86,7 @@ export function rangeOf(
  */
 export function laterRecordTest(backups: Backups, backup: OpenBackup): RowRange['isSkipped'] {
   if (backup.stamp === undefined) return undefined
-  const cut = decodeBackupReply(backups.cutOf(backup) as Uint8Array)
+  const cut = BACKUP_REPLY.decode(backups.cutOf(backup) as Uint8Array)
   assert(cut.type === 'cut', 'a backup has no cut')
   return (head) => revisionOf(head) > cut.settledUpTo
 }
@@ -153,7 +152,7 @@ class RowsReply {
   encode(nextRow: Uint8Array | undefined): EncodedRows {
     if (this.#lostKey !== undefined) return { lostKey: this.#lostKey }
     const next = nextRow?.subarray(this.#format.head.length)
-    return encodeBackupReply({ type: 'rows', rows: this.#rows, next }, this.bytes + 256)
+    return BACKUP_REPLY.encode({ type: 'rows', rows: this.#rows, next })
   }
 
   #versionOf(rowKey: Uint8Array, row: Uint8Array | undefined): Version | undefined {

@@ -1,8 +1,10 @@
 import type { PageEntry } from '../../../base/platform/state-store.ts'
-import { ByteReader, ByteWriter, Malformed } from '../../../base/protocol/bytes.ts'
+import { Malformed } from '../../../base/protocol/bytes.ts'
 import { GROUPS_MAX } from '../../../base/protocol/cluster-map.ts'
 import type { GroupId, LogId } from '../../../base/protocol/ids.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import { bytes, converted, u8, varint } from '../../../base/protocol/layout/layout.ts'
+import { struct } from '../../../base/protocol/layout/struct.ts'
 import { GROUPS } from '../../../base/protocol/log-change.ts'
 import {
   decodeConfiguration,
@@ -11,7 +13,7 @@ import {
 } from '../../raft/codec.ts'
 import type { SnapshotMetadata } from '../../raft/types.ts'
 import type { Guest, LogLayout } from '../../state/log/log-layout.ts'
-import { readPosition, writePosition } from '../../state/log/log-layout.ts'
+import { LOG_POSITION } from '../../state/log/log-layout.ts'
 import { IntegrityCheck } from '../../state/saved-state/integrity-check.ts'
 import type { Meta } from '../../state/saved-state/meta.ts'
 import { logPositionOf } from '../../state/saved-state/meta.ts'
@@ -23,27 +25,23 @@ export interface Manifest extends SnapshotMetadata {
   readonly layout: Pick<LogLayout, 'epoch' | 'lastSplit'> | undefined
 }
 
-/**
- * Without a layout, it is just Raft's metadata, whose first byte is never 0. Otherwise: 0 ·
- * metadata with its length · epoch · lastSplit · count, groups.
- */
-export function encodeManifest(manifest: Manifest): Uint8Array {
-  const { layout, groups } = manifest
-  const metadata = encodeSnapshotMetadata(manifest)
-  if (layout === undefined) return metadata
-  const writer = new ByteWriter().u8(0).bytes(metadata).varint(layout.epoch)
-  GROUPS.write(writePosition(writer, layout.lastSplit), groups)
-  return writer.finish()
+/** A manifest without a layout is just Raft's metadata, whose first byte is never 0. */
+const WITH_LAYOUT = struct({
+  zero: u8,
+  metadata: converted(bytes(), decodeSnapshotMetadata, encodeSnapshotMetadata),
+  layout: struct({ epoch: varint, lastSplit: LOG_POSITION }),
+  groups: GROUPS
+})
+
+export function encodeManifest({ layout, groups, ...metadata }: Manifest): Uint8Array {
+  if (layout === undefined) return encodeSnapshotMetadata(metadata)
+  return WITH_LAYOUT.encode({ zero: 0, metadata, layout, groups })
 }
 
 /** `log` is the id of the snapshot's log. Throws Malformed. */
-export function decodeManifest(log: LogId, bytes: Uint8Array): Manifest {
-  if (bytes[0] !== 0) return { ...decodeSnapshotMetadata(bytes), groups: [log], layout: undefined }
-  const reader = new ByteReader(bytes.subarray(1))
-  const metadata = decodeSnapshotMetadata(reader.bytes())
-  const layout = { epoch: reader.varint(), lastSplit: readPosition(reader) }
-  const groups = GROUPS.read(reader)
-  reader.end()
+export function decodeManifest(log: LogId, input: Uint8Array): Manifest {
+  if (input[0] !== 0) return { ...decodeSnapshotMetadata(input), groups: [log], layout: undefined }
+  const { metadata, layout, groups } = WITH_LAYOUT.decode(input)
   const isValid = (group: GroupId, i: number): boolean =>
     group > (groups[i - 1] ?? SYSTEM_GROUP) && group < GROUPS_MAX
   if (!groups.includes(log) || !groups.every(isValid))

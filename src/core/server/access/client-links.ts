@@ -1,7 +1,4 @@
-import {
-  encodeClientReport,
-  type TokenlessClient
-} from '../../../base/protocol/access/client-report.ts'
+import { CLIENT_REPORT, type TokenlessClient } from '../../../base/protocol/access/client-report.ts'
 import type { ClusterView } from '../../../base/protocol/cluster-view.ts'
 import type { Request } from '../../../base/protocol/request.ts'
 import type { Channel, PeerId, TransportHandlers } from '../../../base/transport/transport.ts'
@@ -159,7 +156,7 @@ export class ClientLinks {
       const connections = (clients.get(via + address)?.connections ?? 0) + 1
       clients.set(via + address, { address, via, connections, idleMs: 0 })
     }
-    return encodeClientReport({ epoch: this.#access.epoch, clients: [...clients.values()] })
+    return CLIENT_REPORT.encode({ epoch: this.#access.epoch, clients: [...clients.values()] })
   }
 }
 

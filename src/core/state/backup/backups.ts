@@ -9,7 +9,7 @@ import {
   type PurgeBackup,
   type RewindBackup
 } from '../../../base/protocol/backup/operation.ts'
-import { decodeBackupReply, encodeBackupReply } from '../../../base/protocol/backup/query.ts'
+import { BACKUP_REPLY } from '../../../base/protocol/backup/query.ts'
 import { equalBytes, startsWith, utf8 } from '../../../base/protocol/bytes.ts'
 import { HASH_BYTES } from '../../../base/protocol/key-record.ts'
 import { timeOfMoment } from '../../../base/protocol/moment.ts'
@@ -23,7 +23,7 @@ import type { TransactionId } from '../../../base/protocol/transaction.ts'
 import type { PartitionHistory } from '../history/partition-history.ts'
 import { type CommandPosition, encodeRecord, type Keys } from '../keys/keys.ts'
 import type { PartitionStamps } from '../log/stamps.ts'
-import { decodeFlushed, encodeFlushed, FlushedKeys } from '../redis/databases.ts'
+import { FLUSHED_KEYS, FlushedKeys } from '../redis/databases.ts'
 import { Pages } from '../redis/pages.ts'
 import { StateDamaged } from '../rows/damage.ts'
 import { MultisetHash } from '../rows/multiset-hash.ts'
@@ -155,7 +155,7 @@ export class Backups implements Table {
 
   flushedAtCut({ position }: OpenBackup): FlushedKeys {
     const row = this.#table.get(savedKey(position, FLUSHED_ROW))
-    return row === undefined ? new FlushedKeys() : decodeFlushed(row.subarray(HASH_BYTES))
+    return row === undefined ? new FlushedKeys() : FLUSHED_KEYS.decode(row.subarray(HASH_BYTES))
   }
 
   hasSaved({ position }: OpenBackup, rowKey: Uint8Array): boolean {
@@ -202,12 +202,12 @@ export class Backups implements Table {
       const at = savedKey(position, rowKey)
       this.#rows.replace(at, encodeSavedRow(at, { stored, intent: undefined }, part))
     }
-    replace(FLUSHED_ROW, encodeFlushed(new FlushedKeys(step.floors)))
-    const cut = decodeBackupReply(this.cutOf(backup) as Uint8Array)
+    replace(FLUSHED_ROW, FLUSHED_KEYS.encode(new FlushedKeys(step.floors)))
+    const cut = BACKUP_REPLY.decode(this.cutOf(backup) as Uint8Array)
     assert(cut.type === 'cut', 'a backup has no cut')
     const settledUpTo = Math.min(cut.settledUpTo, step.lowestRevision - 1)
     const keys = backup.prefix.length === 0 ? cut.keys + step.addedKeys : 0
-    replace(CUT_ROW, encodeBackupReply({ ...cut, settledUpTo, keys }))
+    replace(CUT_ROW, BACKUP_REPLY.encode({ ...cut, settledUpTo, keys }))
     backup.rewoundTo = step.rewoundTo
     this.#rows.saveRegistry()
   }
@@ -306,10 +306,11 @@ export class Backups implements Table {
       .map((record) => tagOf(record.id))
       .sort((a, b) => (a < b ? -1 : 1))
     const keys = prefix.length === 0 ? parts.keys.count : 0
-    const cut = encodeBackupReply({ type: 'cut', position, settledUpTo, time, keys, committed })
+    const cut = BACKUP_REPLY.encode({ type: 'cut', position, settledUpTo, time, keys, committed })
     this.#rows.add(savedKey(position, CUT_ROW), cut)
     const { flushed } = parts.keys.databases
-    if (!flushed.isEmpty) this.#rows.add(savedKey(position, FLUSHED_ROW), encodeFlushed(flushed))
+    if (!flushed.isEmpty)
+      this.#rows.add(savedKey(position, FLUSHED_ROW), FLUSHED_KEYS.encode(flushed))
   }
 
   /**

@@ -7,7 +7,7 @@ import {
 import { compareBytes, startsWith } from '../../../base/protocol/bytes.ts'
 import type { Command, Operation } from '../../../base/protocol/command.ts'
 import { partsOf } from '../../../base/protocol/operations.ts'
-import { decodeChunk } from '../../../base/protocol/redis/chunks.ts'
+import { CHUNK } from '../../../base/protocol/redis/chunks.ts'
 import { prefixOfSection } from '../../../base/protocol/redis/databases.ts'
 import type { Result } from '../../../base/protocol/result.ts'
 import { type KeySpan, spanOfPrefix } from '../../../base/protocol/scan.ts'
@@ -206,7 +206,7 @@ function keysUsedBy({ operation, work }: KeyAccess): UsedKeys {
     case 'store-batch':
       return { keys: [...operation.reads, ...operation.writes], spans: NONE }
     case 'store-chunks':
-      return { keys: operation.chunks.flatMap((one) => decodeChunk(one).writes), spans: NONE }
+      return { keys: operation.chunks.flatMap((one) => CHUNK.decode(one).writes), spans: NONE }
     case 'flush-sections':
       return { keys: NONE, spans: operation.sections.map(prefixOfSection).map(spanOfPrefix) }
     default: {

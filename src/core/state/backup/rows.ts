@@ -1,26 +1,32 @@
 import {
+  BACKUP_KIND,
+  BACKUP_REF,
   type BackupKind,
   type BackupRef,
-  isPlainBackup,
-  readBackupKind,
-  readBackupRef,
-  writeBackupKind,
-  writeBackupRef
+  isPlainBackup
 } from '../../../base/protocol/backup/operation.ts'
 import {
-  decodeBackupReply,
+  BACKUP_REPLY,
   type RowVersions,
   readVersions,
   writeVersions
 } from '../../../base/protocol/backup/query.ts'
-import type { BarrierStep } from '../../../base/protocol/barrier.ts'
 import { ByteReader, ByteWriter, equalBytes, Malformed } from '../../../base/protocol/bytes.ts'
-import { type ClusterId, readSession, writeSession } from '../../../base/protocol/ids.ts'
+import { HEX_ID } from '../../../base/protocol/ids.ts'
 import { decodeRecord, HASH_BYTES } from '../../../base/protocol/key-record.ts'
-import type { PageSet } from '../../../base/protocol/redis/pages.ts'
+import {
+  anyCount,
+  bytes,
+  constant,
+  list,
+  type ValueOf,
+  varint
+} from '../../../base/protocol/layout/layout.ts'
+import { orElse, struct, trailing } from '../../../base/protocol/layout/struct.ts'
+import { versioned } from '../../../base/protocol/layout/union.ts'
 import { NEVER_SEALED, STORED_SEAL, type StoredSeal } from '../../../base/protocol/seal.ts'
 import { stateSlab } from '../../../base/protocol/slab.ts'
-import { decodeFlushed } from '../redis/databases.ts'
+import { FLUSHED_KEYS } from '../redis/databases.ts'
 import { checkPageRow } from '../redis/pages.ts'
 import { isLargeCopy } from '../rows/lost-record.ts'
 import { hashItem, type ItemHash, type MultisetHash } from '../rows/multiset-hash.ts'
@@ -42,24 +48,26 @@ export interface OpenBackup extends BackupRef, BackupKind {
   rewoundTo: number
 }
 
-export interface PastRestore {
-  readonly source: ClusterId
-  readonly prefix: Uint8Array
+export type PastRestore = ValueOf<typeof PAST_RESTORE>
+const PAST_RESTORE = struct({
+  /** The id of a cluster. */
+  source: HEX_ID,
+  prefix: bytes(),
   /** The group's revision counter when the restore began. */
-  readonly position: number
-}
+  position: varint
+})
 
 /** Pages that a restore has written ahead of the key that will own them. */
-export interface StagedPages {
-  readonly pageSet: PageSet
-  readonly key: Uint8Array
-  readonly expiresAt: number
-}
+export type StagedPages = ValueOf<typeof STAGED_PAGES>
+const STAGED_PAGES = struct({ pageSet: HEX_ID, key: bytes(), expiresAt: varint })
 
-export interface Barrier extends Pick<BarrierStep, 'id' | 'prefixes'> {
+export type Barrier = ValueOf<typeof BARRIER>
+const BARRIER = struct({
+  id: HEX_ID,
   /** The end of the lease, in group time. */
-  readonly expiresAt: number
-}
+  expiresAt: varint,
+  prefixes: list(anyCount, bytes())
+})
 
 export interface Registry {
   backups: readonly OpenBackup[]
@@ -79,9 +87,28 @@ export const FLUSHED_ROW = Uint8Array.of(0x64)
 const SAVED_HEAD_BYTES = 9
 /** Takes the place of the flags in a saved row that begins with a second hash. */
 const HAS_OWN_HASH = 0x80
-const PLAIN_VERSION = 1
-const VERSION_WITH_KINDS = 2
-const VERSION_WITH_BARRIERS = 3
+
+const BACKUP = struct(BACKUP_REF, { position: varint, unchangedUpTo: varint, expiresAt: varint })
+const PLAIN_BACKUPS = list(anyCount, struct(BACKUP, { rewoundTo: constant(0) }))
+const BACKUPS = list(anyCount, struct(BACKUP, { rewoundTo: varint }, BACKUP_KIND))
+/** The last 16 restores, and the page sets that are being restored. */
+const RESTORES = { restores: list(anyCount, PAST_RESTORE), staged: list(anyCount, STAGED_PAGES) }
+const NO_BARRIERS = { barriers: constant([]), seal: constant(NEVER_SEALED) }
+
+/** Follows the row's hash. It is written in the lowest version that can hold it. */
+const REGISTRY = versioned<Registry>(
+  {
+    1: struct({ backups: PLAIN_BACKUPS }, RESTORES, NO_BARRIERS),
+    2: struct({ backups: BACKUPS }, RESTORES, NO_BARRIERS),
+    3: struct({ backups: BACKUPS }, RESTORES, {
+      barriers: list(anyCount, BARRIER),
+      seal: orElse(trailing(STORED_SEAL), NEVER_SEALED)
+    })
+  },
+  ({ backups, barriers, seal }) =>
+    barriers.length + seal.epoch > 0 ? 3 : backups.every(isPlainBackup) ? 1 : 2,
+  () => 'unknown version of the list of backups'
+)
 
 /** The rows under BACKUP_PREFIX. Each begins with its hash, like the record of a key. */
 export class BackupRows {
@@ -105,7 +132,8 @@ export class BackupRows {
     this.delete(BACKUP_PREFIX)
     if (backups.length + restores.length + staged.length + barriers.length + seal.epoch === 0)
       return
-    this.add(BACKUP_PREFIX, encodeRegistry(this.registry))
+    const stored = { ...this.registry, seal: seal.epoch > 0 ? seal : NEVER_SEALED }
+    this.add(BACKUP_PREFIX, REGISTRY.encode(stored))
   }
 
   /** Requires: the row does not exist. */
@@ -182,8 +210,8 @@ export function checkBackupRow(rowKey: Uint8Array, row: Uint8Array): void {
   if (!hasValidHash(rowKey, row)) throw new Malformed('a backup row does not match its hash')
   const original = originalKey(rowKey)
   if (rowKey.length === BACKUP_PREFIX.length) decodeRegistry(row)
-  else if (original.length === 0) decodeBackupReply(row.subarray(HASH_BYTES))
-  else if (equalBytes(original, FLUSHED_ROW)) decodeFlushed(row.subarray(HASH_BYTES))
+  else if (original.length === 0) BACKUP_REPLY.decode(row.subarray(HASH_BYTES))
+  else if (equalBytes(original, FLUSHED_ROW)) FLUSHED_KEYS.decode(row.subarray(HASH_BYTES))
   else {
     const { stored, intent } = decodeSavedRow(row)
     for (const version of [stored, intent?.next].filter((one) => one !== undefined)) {
@@ -193,71 +221,4 @@ export function checkBackupRow(rowKey: Uint8Array, row: Uint8Array): void {
   }
 }
 
-/**
- * Layout, after the row's hash: version u8 · lists of the open backups, the last 16 restores, and
- * the page sets that are being restored. Version 2 adds `rewoundTo` and the kind to each backup,
- * and is written only while one is not plain. Version 3 also appends the write barriers and the
- * seal, and is written only while there is a barrier, or once there has been a seal.
- */
-function encodeRegistry({ backups, restores, staged, barriers, seal }: Registry): Uint8Array {
-  const oldVersion = backups.every(isPlainBackup) ? PLAIN_VERSION : VERSION_WITH_KINDS
-  const version = barriers.length + seal.epoch > 0 ? VERSION_WITH_BARRIERS : oldVersion
-  const writer = new ByteWriter().u8(version).varint(backups.length)
-  for (const backup of backups) {
-    writeBackupRef(writer, backup)
-    writer.varint(backup.position).varint(backup.unchangedUpTo).varint(backup.expiresAt)
-    if (version === PLAIN_VERSION) continue
-    writeBackupKind(writer.varint(backup.rewoundTo), backup)
-  }
-  writer.varint(restores.length)
-  for (const { source, prefix, position } of restores) {
-    writeSession(writer, source)
-    writer.bytes(prefix).varint(position)
-  }
-  writer.varint(staged.length)
-  for (const { pageSet, key, expiresAt } of staged) {
-    writeSession(writer, pageSet)
-    writer.bytes(key).varint(expiresAt)
-  }
-  if (version === VERSION_WITH_BARRIERS) writer.varint(barriers.length)
-  for (const { id, expiresAt, prefixes } of barriers) {
-    writeSession(writer, id)
-    writer.varint(expiresAt).varint(prefixes.length)
-    for (const prefix of prefixes) writer.bytes(prefix)
-  }
-  if (seal.epoch > 0) STORED_SEAL.write(writer, seal)
-  return writer.finish()
-}
-
-function decodeRegistry(row: Uint8Array): Registry {
-  const reader = new ByteReader(row.slice(HASH_BYTES))
-  const version = reader.u8()
-  if (version < PLAIN_VERSION || version > VERSION_WITH_BARRIERS)
-    throw new Malformed('unknown version of the list of backups')
-  const readList = <T>(read: () => T): T[] => reader.list(reader.remaining, read)
-  const backups = readList(() => ({
-    ...readBackupRef(reader),
-    position: reader.varint(),
-    unchangedUpTo: reader.varint(),
-    expiresAt: reader.varint(),
-    ...(version === PLAIN_VERSION
-      ? { rewoundTo: 0 }
-      : { rewoundTo: reader.varint(), ...readBackupKind(reader) })
-  }))
-  const restores = readList(() => {
-    return { source: readSession(reader), prefix: reader.bytes(), position: reader.varint() }
-  })
-  const staged = readList(() => {
-    return { pageSet: readSession(reader), key: reader.bytes(), expiresAt: reader.varint() }
-  })
-  const readBarrier = (): Barrier => ({
-    id: readSession(reader),
-    expiresAt: reader.varint(),
-    prefixes: readList(() => reader.bytes())
-  })
-  const barriers = version === VERSION_WITH_BARRIERS ? readList(readBarrier) : []
-  const hasSeal = version === VERSION_WITH_BARRIERS && reader.remaining > 0
-  const seal = hasSeal ? STORED_SEAL.read(reader) : NEVER_SEALED
-  reader.end()
-  return { backups, restores, staged, barriers, seal }
-}
+const decodeRegistry = (row: Uint8Array): Registry => REGISTRY.decode(row.slice(HASH_BYTES))

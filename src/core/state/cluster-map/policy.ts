@@ -1,9 +1,9 @@
 import { unreachable } from '../../../base/platform/assert.ts'
 import {
-  encodePolicy,
   IDENTITY_KEYS_MAX,
   isExpired,
   merged,
+  POLICY,
   POLICY_BYTES_MAX,
   type Policy,
   policyOf,
@@ -46,12 +46,12 @@ export function applyPolicyChange(map: ClusterMap, encoded: Uint8Array): Cluster
   if (typeof after === 'string') return after
   const problem = problemOf(after)
   if (problem !== undefined) return problem
-  const policy = new Uint8Array(encodePolicy(after))
+  const policy = new Uint8Array(POLICY.encode(after))
   if (policy.length > POLICY_BYTES_MAX) {
     const size = `users and roles would have ${policy.length} bytes`
     return `too_large: ${size}; the maximum is ${POLICY_BYTES_MAX}`
   }
-  if (!equalBytes(policy, encodePolicy(before))) return { ...map, policy }
+  if (!equalBytes(policy, POLICY.encode(before))) return { ...map, policy }
   return change.type === 'user mirror' ? { ...map } : map
 }
 

@@ -1,11 +1,12 @@
-import { type ByteReader, type ByteWriter, Malformed } from '../../../base/protocol/bytes.ts'
+import { Malformed } from '../../../base/protocol/bytes.ts'
 import type { Operation } from '../../../base/protocol/command.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { HASH_BYTES } from '../../../base/protocol/key-record.ts'
-import { decodeChunk } from '../../../base/protocol/redis/chunks.ts'
+import { constant, type ValueOf, varint } from '../../../base/protocol/layout/layout.ts'
+import { struct } from '../../../base/protocol/layout/struct.ts'
+import { CHUNK } from '../../../base/protocol/redis/chunks.ts'
 import type { StoreChunks } from '../../../base/protocol/redis/operations.ts'
 import type { LaterRevisions } from '../../../base/protocol/result.ts'
-import type { Stamp } from '../../../base/protocol/stamp.ts'
 import { type CommandContext, type Keys, NO_LATER_REVISIONS } from '../keys/keys.ts'
 import type { PartitionStamps } from '../log/stamps.ts'
 import { StateDamaged } from '../rows/damage.ts'
@@ -15,16 +16,19 @@ import { chunkKey } from '../rows/row-keys.ts'
 import type { Table } from '../rows/rows.ts'
 
 /** The write whose chunks are being applied. */
-export interface PendingChunks {
+export type PendingChunks = ValueOf<typeof STAMPED_CHUNKS>
+const PENDING_FIELDS = {
   /** The number of chunks that are left. Their rows are numbered down from this to 1. */
-  readonly count: number
+  count: varint,
   /**
    * The time of the write's evaluation, its counter value and its stamp. All its changes get these.
    */
-  readonly time: number
-  readonly number: number
-  readonly stamp: Stamp
+  time: varint,
+  number: varint
 }
+const STAMPED_CHUNKS = struct(PENDING_FIELDS, { stamp: varint })
+const UNSTAMPED_CHUNKS = struct(PENDING_FIELDS, { stamp: constant<number>(0) })
+export const pendingChunks = (hasStamp: boolean) => (hasStamp ? STAMPED_CHUNKS : UNSTAMPED_CHUNKS)
 
 interface ChunkTables {
   readonly group: GroupId
@@ -74,7 +78,7 @@ export class ChunkedWrite {
     const rowKey = chunkKey(count)
     const row = table.get(rowKey)
     if (row === undefined) throw new StateDamaged(group, 'a chunk of a large write is missing')
-    const { writes, pages } = decodeChunk(row.subarray(HASH_BYTES))
+    const { writes, pages } = CHUNK.decode(row.subarray(HASH_BYTES))
     const context = { ...current, time, number }
     let later = NO_LATER_REVISIONS
     stamps.applyAt(stamp, () => {
@@ -98,23 +102,5 @@ export function runsBesideChunks(operation: Operation): boolean {
 /** Throws Malformed. */
 export function checkChunkRow(rowKey: Uint8Array, row: Uint8Array): void {
   if (!hasValidHash(rowKey, row)) throw new Malformed('a chunk does not match its hash')
-  decodeChunk(row.subarray(HASH_BYTES))
-}
-
-export function writePendingChunks(
-  writer: ByteWriter,
-  pending: PendingChunks,
-  hasStamp: boolean
-): void {
-  writer.varint(pending.count).varint(pending.time).varint(pending.number)
-  if (hasStamp) writer.varint(pending.stamp)
-}
-
-export function readPendingChunks(reader: ByteReader, hasStamp: boolean): PendingChunks {
-  return {
-    count: reader.varint(),
-    time: reader.varint(),
-    number: reader.varint(),
-    stamp: hasStamp ? reader.varint() : 0
-  }
+  CHUNK.decode(row.subarray(HASH_BYTES))
 }

@@ -3,7 +3,7 @@ import type { HistoryVersion } from '../../../base/protocol/cluster-map.ts'
 import { decodeBlock } from '../../../base/protocol/history-block.ts'
 import { BOUNDARY, type Boundary } from '../../../base/protocol/history-operation.ts'
 import { HASH_BYTES } from '../../../base/protocol/key-record.ts'
-import { hashItem, type ItemHash, MultisetHash, readMultisetHash } from '../rows/multiset-hash.ts'
+import { hashItem, type ItemHash, MULTISET_HASH, MultisetHash } from '../rows/multiset-hash.ts'
 import { hasValidHash, recordHash, sealRecord } from '../rows/record-hash.ts'
 import { blockKey, HISTORY_PREFIX, isBlockKey } from '../rows/row-keys.ts'
 import { OpenBlock } from './blocks.ts'
@@ -60,7 +60,7 @@ export function decodeHead(row: Uint8Array): HistoryHead {
     settings: { version: reader.varint(), since: reader.varint() },
     firstStored: reader.varint(),
     first: BOUNDARY.read(reader),
-    checksum: readMultisetHash(reader),
+    checksum: MULTISET_HASH.read(reader),
     ordinal: reader.varint(),
     openedAt: reader.varint(),
     open: new OpenBlock(BOUNDARY.read(reader), reader.varint(), reader.raw(reader.remaining))

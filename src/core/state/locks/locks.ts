@@ -486,7 +486,8 @@ function firstHolder({ holders }: LockRecord, time: number): LockHolder {
 /**
  * Layout: version u8 · token, freed, holder count, waiter count varints · entries.
  * Entry: flags u8 · ticket, token, ttlMs, renewals, since varints · owner with its length ·
- * [principal with its length] · [remainingMs varint] · [limit varint].
+ * [principal with its length] · [endsAt varint] · [remainingMs varint] · [limit varint].
+ * Written by hand: a layout takes almost twice as long.
  */
 function lockRow(lock: LockRecord): Row {
   const { token, freed, holders, queue } = lock

@@ -1,4 +1,18 @@
-import { ByteReader, ByteWriter, compareBytes, equalBytes } from '../../../base/protocol/bytes.ts'
+import { compareBytes, equalBytes } from '../../../base/protocol/bytes.ts'
+import {
+  boolean,
+  bytes,
+  converted,
+  copied,
+  count,
+  extensible,
+  type Layout,
+  list,
+  pair,
+  type ValueOf,
+  varint
+} from '../../../base/protocol/layout/layout.ts'
+import { struct } from '../../../base/protocol/layout/struct.ts'
 import type { Section, SweepSections } from '../../../base/protocol/redis/databases.ts'
 import {
   hasExpiryHeader,
@@ -19,16 +33,8 @@ export interface KeyCount {
 }
 
 /** A pass has yet to visit the keys from `cursor` on whose revisions are at most `floor`. */
-export interface Pass {
-  readonly floor: number
-  readonly cursor: Uint8Array
-}
-
-export interface SavedDatabases {
-  readonly expiredCount: number
-  readonly counts: ReadonlyMap<Section, Readonly<KeyCount>>
-  readonly passes: ReadonlyMap<number, Pass>
-}
+export type Pass = ValueOf<typeof PASS>
+const PASS = struct({ floor: varint, cursor: copied(bytes()) })
 
 /** Makes the partition count its keys again. `floor` is its counter. */
 export function withoutCounts(
@@ -223,59 +229,37 @@ export class RedisDatabases {
 export const prefixOfPass = (pass: number): Uint8Array =>
   SECTION_ROOTS[pass - SECTIONS] ?? prefixOfSection(pass)
 
-/** Sorted, so that equal states have equal bytes. */
-function writeMap<T>(
-  writer: ByteWriter,
-  map: ReadonlyMap<number, T>,
-  write: (value: T) => void
-): ByteWriter {
-  writer.varint(map.size)
-  for (const [number, value] of [...map].sort(([a], [b]) => a - b)) {
-    writer.varint(number)
-    write(value)
-  }
-  return writer
-}
+/** Its keys are below `size`. They are sorted, so that equal states have equal bytes. */
+const sortedMap = <T>(size: number, value: Layout<T>) =>
+  converted(
+    list(size, pair(count(size - 1), value)),
+    (entries): ReadonlyMap<number, T> => new Map(entries),
+    (map) => [...map].sort(([a], [b]) => a - b)
+  )
 
-function readMap<T>(reader: ByteReader, size: number, read: () => T): Map<number, T> {
-  return new Map(reader.list(size, () => [reader.count(size - 1), read()] as const))
-}
+const EXPIRY_SUM = converted(
+  pair(varint, varint),
+  ([high, low]) => (BigInt(high) << LOW_BITS) + BigInt(low),
+  (sum) => [Number(sum >> LOW_BITS), Number(sum % (1n << LOW_BITS))] as const
+)
+const KEY_COUNT: Layout<KeyCount> = struct({
+  keys: varint,
+  expiring: varint,
+  expirySum: EXPIRY_SUM,
+  hasExpiringFields: boolean
+})
 
-export function writeDatabases(writer: ByteWriter, saved: SavedDatabases): void {
-  writeMap(writer.varint(saved.expiredCount), saved.counts, (count) => {
-    const { keys, expiring, expirySum, hasExpiringFields } = count
-    writer
-      .varint(keys)
-      .varint(expiring)
-      .varint(Number(expirySum >> LOW_BITS))
-    writer.varint(Number(expirySum % (1n << LOW_BITS))).u8(hasExpiringFields ? 1 : 0)
-  })
-  writeMap(writer, saved.passes, ({ floor, cursor }) => writer.varint(floor).bytes(cursor))
-}
+export type SavedDatabases = ValueOf<typeof SAVED_DATABASES>
+export const SAVED_DATABASES = struct({
+  expiredCount: varint,
+  counts: sortedMap(SECTIONS, KEY_COUNT),
+  passes: sortedMap(SECTIONS + SECTION_ROOTS.length, PASS)
+})
 
-export function readDatabases(reader: ByteReader): SavedDatabases {
-  return {
-    expiredCount: reader.varint(),
-    counts: readMap(reader, SECTIONS, () => ({
-      keys: reader.varint(),
-      expiring: reader.varint(),
-      expirySum: (BigInt(reader.varint()) << LOW_BITS) + BigInt(reader.varint()),
-      hasExpiringFields: reader.boolean()
-    })),
-    passes: readMap(reader, SECTIONS + SECTION_ROOTS.length, () => ({
-      floor: reader.varint(),
-      cursor: new Uint8Array(reader.bytes())
-    }))
-  }
-}
-
-export function encodeFlushed({ floors }: FlushedKeys): Uint8Array {
-  const writer = new ByteWriter()
-  return writeMap(writer, floors, (floor) => writer.varint(floor)).finish()
-}
-
-/** Throws Malformed. */
-export function decodeFlushed(bytes: Uint8Array): FlushedKeys {
-  const reader = new ByteReader(bytes)
-  return new FlushedKeys(readMap(reader, SECTIONS, () => reader.varint()))
-}
+export const FLUSHED_KEYS = extensible(
+  converted(
+    sortedMap(SECTIONS, varint),
+    (floors) => new FlushedKeys(floors),
+    ({ floors }) => floors
+  )
+)

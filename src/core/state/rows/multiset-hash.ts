@@ -1,4 +1,5 @@
-import type { ByteReader, ByteWriter } from '../../../base/protocol/bytes.ts'
+import type { ByteWriter } from '../../../base/protocol/bytes.ts'
+import { layout } from '../../../base/protocol/layout/layout.ts'
 import { hash64InPieces } from '../../../base/protocol/partitioning.ts'
 
 const { imul } = Math
@@ -49,10 +50,11 @@ export class MultisetHash {
   }
 }
 
-export function readMultisetHash(reader: ByteReader): MultisetHash {
-  const a = reader.u32()
-  return new MultisetHash(a, reader.u32())
-}
+export const MULTISET_HASH = layout<MultisetHash>({
+  size: 8,
+  write: (writer, hash) => hash.write(writer),
+  read: (reader) => new MultisetHash(reader.u32(), reader.u32())
+})
 
 const digits = (lane: number): string => (lane >>> 0).toString(16).padStart(8, '0')
 

@@ -3,16 +3,10 @@ import { LOG_NUMBER_MAX } from '../../../base/protocol/limits.ts'
 import { stateSlab } from '../../../base/protocol/slab.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
 import type { Index, Term } from '../../raft/types.ts'
-import {
-  type PendingChunks,
-  readPendingChunks,
-  writePendingChunks
-} from '../commands/chunked-write.ts'
-import type { LayoutCopy, LogPosition, LogRole } from '../log/log-layout.ts'
-import { readRole, writeRole } from '../log/log-layout.ts'
-import type { SavedDatabases } from '../redis/databases.ts'
-import { readDatabases, writeDatabases } from '../redis/databases.ts'
-import { hashItem, MultisetHash, readMultisetHash } from '../rows/multiset-hash.ts'
+import { type PendingChunks, pendingChunks } from '../commands/chunked-write.ts'
+import { type LayoutCopy, LOG_ROLE, type LogPosition, type LogRole } from '../log/log-layout.ts'
+import { SAVED_DATABASES, type SavedDatabases } from '../redis/databases.ts'
+import { hashItem, MULTISET_HASH, MultisetHash } from '../rows/multiset-hash.ts'
 import { META_KEY } from '../rows/row-keys.ts'
 import { addRows, type Row } from '../rows/rows.ts'
 import { loadSessions, type Session } from '../sessions/sessions.ts'
@@ -79,10 +73,11 @@ const HAS_STAMPS = 0x40
 /**
  * Layout: version u8 · index, term, counter, time, configurationIndex varints · configuration with
  * its length · keys, sessions, minKnownApplied varints · data and session hashes 4 × u32 · role ·
- * databases · stamp · pending chunks · hash of the preceding bytes 2 × u32.
+ * databases · stamp · pending chunks · hash of the preceding bytes 2 × u32. Each flush writes it,
+ * and the fields that it always has are faster by hand.
  */
 export function encodeMeta(meta: Meta): Uint8Array {
-  const writer = new ByteWriter(96 + meta.configuration.length)
+  const writer = new ByteWriter(1_024 + meta.configuration.length)
   const versions = meta.databases
     ? ([DATABASES_META_VERSION, FULL_META_VERSION] as const)
     : ([META_VERSION, ROLE_META_VERSION] as const)
@@ -97,10 +92,10 @@ export function encodeMeta(meta: Meta): Uint8Array {
   writer.varint(meta.keys).varint(meta.sessions).varint(meta.minKnownApplied)
   meta.dataHash.write(writer)
   meta.sessionHash.write(writer)
-  if (meta.role !== undefined) writeRole(writer, meta.role, meta.copy)
-  if (meta.databases !== undefined) writeDatabases(writer, meta.databases)
+  if (meta.role !== undefined) LOG_ROLE.write(writer, { role: meta.role, copy: meta.copy })
+  if (meta.databases !== undefined) SAVED_DATABASES.write(writer, meta.databases)
   if (stamp > 0) writer.varint(stamp)
-  if (meta.chunks !== undefined) writePendingChunks(writer, meta.chunks, stamp > 0)
+  if (meta.chunks !== undefined) pendingChunks(stamp > 0).write(writer, meta.chunks)
   const [a, b] = hashItem(META_KEY, writer.written, 0)
   writer.u32(a >>> 0).u32(b >>> 0)
   return stateSlab.copy(writer.finish())
@@ -124,12 +119,12 @@ export function decodeMeta(bytes: Uint8Array): Meta {
     keys: reader.varint(),
     sessions: reader.varint(),
     minKnownApplied: reader.varint(),
-    dataHash: readMultisetHash(reader),
-    sessionHash: readMultisetHash(reader),
-    ...(hasRole && readRole(reader)),
-    ...(version >= DATABASES_META_VERSION && { databases: readDatabases(reader) }),
+    dataHash: MULTISET_HASH.read(reader),
+    sessionHash: MULTISET_HASH.read(reader),
+    ...(hasRole && LOG_ROLE.read(reader)),
+    ...(version >= DATABASES_META_VERSION && { databases: SAVED_DATABASES.read(reader) }),
     ...(hasStamps && { stamp: reader.varint() }),
-    ...((first & HAS_CHUNKS) !== 0 && { chunks: readPendingChunks(reader, hasStamps) })
+    ...((first & HAS_CHUNKS) !== 0 && { chunks: pendingChunks(hasStamps).read(reader) })
   }
   const [a, b] = hashItem(META_KEY, bytes.subarray(0, reader.offset), 0)
   const isIntact = reader.u32() === a >>> 0 && reader.u32() === b >>> 0

@@ -501,7 +501,7 @@ function keysIn(result: Result): number {
 
 /**
  * Layout: version u8 · closedRank, if closed · minKnownApplied, ackedUpTo · lastUsed (index, time,
- * number) · count, results (seq, result).
+ * number) · count, results (seq, result). Written by hand: a layout takes twice as long.
  */
 function encodeSession(session: Session): Uint8Array {
   const { minKnownApplied, ackedUpTo, lastUsed, results } = session

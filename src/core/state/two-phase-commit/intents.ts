@@ -329,7 +329,7 @@ function holdText(hold: Hold): string {
 
 /**
  * Layout: version u8 · anchor, knownApplied, time, stamp and expiry time if any, number of holds
- * varints · vote.
+ * varints · vote. Written by hand: a layout takes almost twice as long.
  */
 function encodePartHead(part: PreparedPart): Uint8Array {
   const { ref, time, stamp, expiryTime, vote, holds, ranges = [] } = part

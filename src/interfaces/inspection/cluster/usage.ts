@@ -1,6 +1,6 @@
 import {
-  decodeUsageReport,
   type KeyUsage,
+  USAGE_REPORT,
   type UsageReport,
   type UserUsage
 } from '../../../base/protocol/access/usage-report.ts'
@@ -30,7 +30,7 @@ export async function readUsage(
   const ask = (kind: Kind) =>
     Promise.all(members.map((node) => fetchReport(router, { kind, node }, timeoutMs)))
   const [bodies, details] = await Promise.all([ask('usage'), ask('partition-usage')])
-  const reports = bodies.flatMap((body) => (body ? decodeUsageReport(body) : []))
+  const reports = bodies.flatMap((body) => (body ? USAGE_REPORT.decode(body) : []))
   return {
     users: mergeUsers(reports.flatMap(({ users }) => users)),
     keys: mergeKeys(reports.flatMap(({ keys }) => keys)),

@@ -1,7 +1,7 @@
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { DataOperation } from '../../../base/protocol/key-operation.ts'
 import type { KeyChange } from '../../../base/protocol/key-record.ts'
-import { decodeChunk } from '../../../base/protocol/redis/chunks.ts'
+import { CHUNK } from '../../../base/protocol/redis/chunks.ts'
 import { toByteString } from '../../../client/redis/byte-string.ts'
 import type { Outcome } from '../../../client/redis/call.ts'
 import type { KeyLayout } from '../../../client/redis/key-layout.ts'
@@ -83,7 +83,7 @@ export class LongWriteRows implements AsyncRows {
     }
     const isFree = ({ key }: DataOperation): boolean => transactions.blockerOf(key) === undefined
     return (
-      chunked?.chunks.every((one) => decodeChunk(one).writes.every(isFree)) ?? writes.every(isFree)
+      chunked?.chunks.every((one) => CHUNK.decode(one).writes.every(isFree)) ?? writes.every(isFree)
     )
   }
 

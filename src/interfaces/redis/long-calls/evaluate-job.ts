@@ -1,7 +1,7 @@
 import type { Clock } from '../../../base/platform/clock.ts'
 import type { Random } from '../../../base/platform/random.ts'
 import type { MeasureUsage } from '../../../base/platform/resource-usage.ts'
-import { decodeChunk, encodeChunk, splitIntoChunks } from '../../../base/protocol/redis/chunks.ts'
+import { CHUNK, splitIntoChunks } from '../../../base/protocol/redis/chunks.ts'
 import type { StoreChunks } from '../../../base/protocol/redis/operations.ts'
 import { type Call, completed, type Outcome } from '../../../client/redis/call.ts'
 import { replyBytes } from '../../../client/redis/codec.ts'
@@ -128,9 +128,9 @@ function chunkedChanges(
   const parts = splitIntoChunks(writes, (at) => replacedBytes[at] ?? 0, rowsMax)
   const hasTtl = written.some(({ head }) => head?.expiresAtMs !== undefined)
   if (parts.length < 2 && !hasTtl) return undefined
-  const chunks = parts.map(encodeChunk)
+  const chunks = parts.map(CHUNK.encode)
   // A chunk that cannot be decoded would stop every replica.
-  for (const chunk of chunks) decodeChunk(chunk)
+  for (const chunk of chunks) CHUNK.decode(chunk)
   const onlyDeletes = writes.every(({ type }) => type === 'delete')
   return { type: 'store-chunks', index: 0, counter: 0, time, chunks, onlyDeletes, answers: [] }
 }

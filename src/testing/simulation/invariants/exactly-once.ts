@@ -4,7 +4,7 @@ import { type Command, decodeCommand } from '../../../base/protocol/command.ts'
 import { type GroupId, type SessionId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { DataOperation } from '../../../base/protocol/key-operation.ts'
 import { partsOf, singleWriteOf } from '../../../base/protocol/operations.ts'
-import { decodeChunk } from '../../../base/protocol/redis/chunks.ts'
+import { CHUNK } from '../../../base/protocol/redis/chunks.ts'
 import type { Result } from '../../../base/protocol/result.ts'
 import { barrierOfSeal, isSealBarrier } from '../../../base/protocol/seal.ts'
 import type { Entry, Index } from '../../../core/raft/types.ts'
@@ -231,7 +231,7 @@ function count(
 function batchWritesOf({ operation }: Command): readonly Pick<DataOperation, 'key'>[] {
   if (operation.type === 'restore') return operation.records
   if (operation.type === 'store-chunks')
-    return operation.chunks.flatMap((chunk) => decodeChunk(chunk).writes)
+    return operation.chunks.flatMap((chunk) => CHUNK.decode(chunk).writes)
   return operation.type === 'store-batch' ? operation.writes : []
 }
 

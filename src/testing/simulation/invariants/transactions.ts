@@ -4,7 +4,7 @@ import { type GroupId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { DataOperation } from '../../../base/protocol/key-operation.ts'
 import { isDataOperation } from '../../../base/protocol/key-operation.ts'
 import type { LockOperation } from '../../../base/protocol/lock.ts'
-import { decodeChunk } from '../../../base/protocol/redis/chunks.ts'
+import { CHUNK } from '../../../base/protocol/redis/chunks.ts'
 import type { FlushSections } from '../../../base/protocol/redis/databases.ts'
 import {
   ONLY_IF_UNCHANGED,
@@ -538,7 +538,7 @@ function hasOldRevision(
 
 /** All chunks take effect with the command that stores them. They list no revisions. */
 function asOneBatch({ chunks, index, counter, answers }: StoreChunks): StoreBatch {
-  const writes = chunks.flatMap((chunk) => decodeChunk(chunk).writes)
+  const writes = chunks.flatMap((chunk) => CHUNK.decode(chunk).writes)
   const reads = [ONLY_IF_UNCHANGED]
   return { type: 'store-batch', index, counter, reads, writes, revisions: [], answers }
 }

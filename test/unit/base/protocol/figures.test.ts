@@ -1,14 +1,8 @@
 import { describe, expect, test } from 'vitest'
-import {
-  decodeClientReport,
-  encodeClientReport
-} from '../../../../src/base/protocol/access/client-report.ts'
-import {
-  decodeUsageReport,
-  encodeUsageReport
-} from '../../../../src/base/protocol/access/usage-report.ts'
+import { CLIENT_REPORT } from '../../../../src/base/protocol/access/client-report.ts'
+import { USAGE_REPORT } from '../../../../src/base/protocol/access/usage-report.ts'
 import { ByteReader, ByteWriter } from '../../../../src/base/protocol/bytes.ts'
-import { readLoad, writeLoad } from '../../../../src/base/protocol/health/load.ts'
+import { NODE_LOAD } from '../../../../src/base/protocol/health/load.ts'
 import {
   decodeHealthReport,
   encodeHealthReport,
@@ -29,8 +23,8 @@ describe.each([
   test('in a load', () => {
     const loadOf = (n: number) => ({ busy: n, requests: n, transactions: n, twoPhaseCommits: n })
     const writer = new ByteWriter()
-    writeLoad(writer, loadOf(sent / 1_000))
-    expect(readLoad(new ByteReader(writer.finish()))).toEqual(loadOf(received / 1_000))
+    NODE_LOAD.write(writer, loadOf(sent / 1_000))
+    expect(NODE_LOAD.read(new ByteReader(writer.finish()))).toEqual(loadOf(received / 1_000))
   })
 
   test('in a health report', () => {
@@ -64,8 +58,8 @@ describe.each([
       epoch: 1,
       clients: [{ address: 'a', via: 'http', connections: n, idleMs: n }]
     })
-    expect(decodeUsageReport(encodeUsageReport(usageOf(sent)))).toEqual(usageOf(received))
-    expect(decodeClientReport(encodeClientReport(clientsOf(sent)))).toEqual(clientsOf(received))
+    expect(USAGE_REPORT.decode(USAGE_REPORT.encode(usageOf(sent)))).toEqual(usageOf(received))
+    expect(CLIENT_REPORT.decode(CLIENT_REPORT.encode(clientsOf(sent)))).toEqual(clientsOf(received))
   })
 
   test('in the sizes of partitions and histories', () => {

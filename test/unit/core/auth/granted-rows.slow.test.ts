@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import { decodeJwt } from 'jose'
 import { expect, test } from 'vitest'
-import { encodePolicy } from '../../../../src/base/protocol/access/policy.ts'
+import { POLICY } from '../../../../src/base/protocol/access/policy.ts'
 import { concatBytes, utf8 } from '../../../../src/base/protocol/bytes.ts'
 import { spanOfPrefix } from '../../../../src/base/protocol/scan.ts'
 import {
@@ -47,7 +47,7 @@ const { publicKey: issuerKey } = await issuerKeysOf(tokenOf('shop').secret)
 function logIn(claims: object, read: Uint8Array[] = [utf8('')]): Promise<Permissions> {
   const user = { ...userOf('shop'), token: { ...userOf('shop').token, issuerKey } }
   const policy = { ...USERS, users: [user], roles: [roleOf('shop', { read, write: [utf8('')] })] }
-  const accounts = new Accounts({ policy: encodePolicy(policy), nodes: [] })
+  const accounts = new Accounts({ policy: POLICY.encode(policy), nodes: [] })
   const payload = toBase64Url(
     utf8(JSON.stringify({ ...decodeJwt<object>(BASE), read: [], ...claims }))
   )

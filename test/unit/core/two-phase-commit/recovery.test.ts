@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../../src/base/protocol/bytes.ts'
 import { encodeCommand, type Operation } from '../../../../src/base/protocol/command.ts'
 import type { GroupId } from '../../../../src/base/protocol/ids.ts'
-import { encodeChunk } from '../../../../src/base/protocol/redis/chunks.ts'
+import { CHUNK } from '../../../../src/base/protocol/redis/chunks.ts'
 import type { Work } from '../../../../src/base/protocol/transaction.ts'
 import { encodeBody } from '../../../../src/core/state/log/log-entry.ts'
 import { loadSavedState, NO_ROWS } from '../../../../src/core/state/saved-state/meta.ts'
@@ -172,7 +172,7 @@ const STORE_CHUNKS: Operation = {
   index: 1,
   counter: 1,
   time: 0,
-  chunks: ['a', 'b'].map((key) => encodeChunk({ writes: put(key).writes, pages: [] })),
+  chunks: ['a', 'b'].map((key) => CHUNK.encode({ writes: put(key).writes, pages: [] })),
   onlyDeletes: false,
   answers: []
 }

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { BACKUP_LEASE_MS, type BackupStep } from '../../../../src/base/protocol/backup/operation.ts'
-import { type Cut, decodeBackupReply } from '../../../../src/base/protocol/backup/query.ts'
+import { BACKUP_REPLY, type Cut } from '../../../../src/base/protocol/backup/query.ts'
 import type { BackupRecord } from '../../../../src/base/protocol/backup/records.ts'
 import { utf8, utf8Text } from '../../../../src/base/protocol/bytes.ts'
 import type { Operation } from '../../../../src/base/protocol/command.ts'
@@ -82,7 +82,7 @@ test('a write that commits after a cut has a revision above the settled ones', (
   partition.run(2, step('begin'))
   partition.run(1, resolve(true))
   const { backups } = partition.machine
-  const cut = decodeBackupReply(backups.cutOf(backups.all[0] as OpenBackup) as Uint8Array) as Cut
+  const cut = BACKUP_REPLY.decode(backups.cutOf(backups.all[0] as OpenBackup) as Uint8Array) as Cut
   expect(partition.machine.read(utf8('key'))?.revision).toBeGreaterThan(cut.settledUpTo)
 })
 

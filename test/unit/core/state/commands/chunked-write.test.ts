@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import type { DataOperation } from '../../../../../src/base/protocol/key-operation.ts'
-import { encodeChunk, splitIntoChunks } from '../../../../../src/base/protocol/redis/chunks.ts'
+import { CHUNK, splitIntoChunks } from '../../../../../src/base/protocol/redis/chunks.ts'
 import { StateDamaged } from '../../../../../src/core/state/rows/damage.ts'
 import { chunkKey } from '../../../../../src/core/state/rows/row-keys.ts'
 import { IntegrityCheck } from '../../../../../src/core/state/saved-state/integrity-check.ts'
@@ -16,7 +16,7 @@ function store(
   { lag = 0, time = partition.time } = {}
 ): unknown {
   const { applied, counter } = partition.machine
-  const chunks = splitIntoChunks(writes, () => 0, 1).map(encodeChunk)
+  const chunks = splitIntoChunks(writes, () => 0, 1).map(CHUNK.encode)
   const basis = { index: applied.index - lag, counter, time }
   return partition.result(0, {
     type: 'store-chunks',

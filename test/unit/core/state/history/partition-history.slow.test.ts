@@ -9,7 +9,7 @@ import { hex } from '../../../../../src/base/protocol/ids.ts'
 import type { DataOperation } from '../../../../../src/base/protocol/key-operation.ts'
 import type { KeyChange } from '../../../../../src/base/protocol/key-record.ts'
 import { VALUE_BYTES_MAX } from '../../../../../src/base/protocol/limits.ts'
-import { encodeChunk, splitIntoChunks } from '../../../../../src/base/protocol/redis/chunks.ts'
+import { CHUNK, splitIntoChunks } from '../../../../../src/base/protocol/redis/chunks.ts'
 import { sectionOf } from '../../../../../src/base/protocol/redis/databases.ts'
 import { type PageChange, pageDifference } from '../../../../../src/base/protocol/redis/pages.ts'
 import { stampAt } from '../../../../../src/base/protocol/stamp.ts'
@@ -185,7 +185,7 @@ test('a write in chunks counts its changes across blocks and restarts', () => {
   const fixture = new HistoryFixture()
   const { applied, counter, time } = fixture.partition.machine
   const writes = ['a', 'b', 'c'].map((key) => put(key, 'x'.repeat(VALUE_BYTES_MAX)))
-  const chunks = splitIntoChunks(writes, () => 0, 1).map(encodeChunk)
+  const chunks = splitIntoChunks(writes, () => 0, 1).map(CHUNK.encode)
   fixture.run({
     type: 'store-chunks',
     index: applied.index,

@@ -2,9 +2,9 @@ import { expect, test } from 'vitest'
 import { seededRandom } from '../../../../../src/base/platform/random.ts'
 import type { BackupKind, BackupStep } from '../../../../../src/base/protocol/backup/operation.ts'
 import {
-  type Cut,
-  decodeBackupReply,
-  encodeBackupQuery
+  BACKUP_QUERY,
+  BACKUP_REPLY,
+  type Cut
 } from '../../../../../src/base/protocol/backup/query.ts'
 import { utf8, utf8Text } from '../../../../../src/base/protocol/bytes.ts'
 import {
@@ -12,7 +12,7 @@ import {
   HISTORY_SINCE,
   requestSince
 } from '../../../../../src/base/protocol/formats.ts'
-import { encodeChunk, splitIntoChunks } from '../../../../../src/base/protocol/redis/chunks.ts'
+import { CHUNK, splitIntoChunks } from '../../../../../src/base/protocol/redis/chunks.ts'
 import { prefixOfSection } from '../../../../../src/base/protocol/redis/databases.ts'
 import { pageDifference } from '../../../../../src/base/protocol/redis/pages.ts'
 import { encodeRowsOfKeys } from '../../../../../src/core/replication/backup/row-replies.ts'
@@ -49,7 +49,7 @@ class RewindFixture {
   }
 
   get cut(): Cut {
-    return decodeBackupReply(this.state.backups.cutOf(this.backup) as Uint8Array) as Cut
+    return BACKUP_REPLY.decode(this.state.backups.cutOf(this.backup) as Uint8Array) as Cut
   }
 
   begin(stamp: number): unknown {
@@ -73,7 +73,7 @@ class RewindFixture {
 
   texts(...keys: string[]): unknown {
     const body = encodeRowsOfKeys(this.state.backups, this.backup, keys.map(utf8))
-    const reply = decodeBackupReply(body as Uint8Array)
+    const reply = BACKUP_REPLY.decode(body as Uint8Array)
     return (
       reply.type === 'rows' &&
       reply.rows.map(({ stored }) => stored && utf8Text(stored.content.value))
@@ -166,7 +166,7 @@ test('a step reverses a bounded part, and none once the history is trimmed', () 
 test('a moment has all chunks of a write, or none', () => {
   const fixture = new RewindFixture()
   const { log, now: before } = fixture
-  const chunks = splitIntoChunks([put('a', '1'), put('b', '2')], () => 0, 1).map(encodeChunk)
+  const chunks = splitIntoChunks([put('a', '1'), put('b', '2')], () => 0, 1).map(CHUNK.encode)
   const { applied, counter, time } = fixture.state
   const basis = { index: applied.index, counter, time }
   log.run({ type: 'store-chunks', ...basis, chunks, onlyDeletes: false, answers: [] })
@@ -219,7 +219,7 @@ test('only plain backups work before the upgrade', () => {
   expect(steps.map(commandSince)).toEqual([2, HISTORY_SINCE, HISTORY_SINCE])
   const fields = { id: C, prefix: utf8(''), stamp: 1, keys: [] }
   const versions = (['cut', 'sources', 'close', 'keys'] as const).map((type) =>
-    requestSince({ kind: 'backup', body: encodeBackupQuery({ type, ...fields }) })
+    requestSince({ kind: 'backup', body: BACKUP_QUERY.encode({ type, ...fields }) })
   )
   expect(versions).toEqual([2, 2, HISTORY_SINCE, HISTORY_SINCE])
 })

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../../../src/base/protocol/bytes.ts'
 import type { Operation } from '../../../../../src/base/protocol/command.ts'
 import { commandSince, HISTORY_SINCE } from '../../../../../src/base/protocol/formats.ts'
-import { encodeChunk, splitIntoChunks } from '../../../../../src/base/protocol/redis/chunks.ts'
+import { CHUNK, splitIntoChunks } from '../../../../../src/base/protocol/redis/chunks.ts'
 import { sectionOf } from '../../../../../src/base/protocol/redis/databases.ts'
 import type { Stamp } from '../../../../../src/base/protocol/stamp.ts'
 import { changedKey } from '../../../../../src/core/state/keys/keys.ts'
@@ -127,7 +127,7 @@ test('nothing is closed while a part from before the upgrade is prepared', () =>
 
 test('a chunked write has one stamp, which is closed after its last chunk', () => {
   const fixture = new Fixture()
-  const chunks = splitIntoChunks([put('a', ''), put('b', '')], () => 0, 1).map(encodeChunk)
+  const chunks = splitIntoChunks([put('a', ''), put('b', '')], () => 0, 1).map(CHUNK.encode)
   const basis = { index: 0, counter: 0, time: 1 }
   fixture.at(1, { type: 'store-chunks', ...basis, chunks, onlyDeletes: false, answers: [] })
   fixture.at(2, { type: 'apply-chunk' })

@@ -2,7 +2,7 @@ import { beforeEach, expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../../../src/base/protocol/bytes.ts'
 import { encodeCommand, type Operation } from '../../../../../src/base/protocol/command.ts'
 import type { DataOperation } from '../../../../../src/base/protocol/key-operation.ts'
-import { encodeChunk, splitIntoChunks } from '../../../../../src/base/protocol/redis/chunks.ts'
+import { CHUNK, splitIntoChunks } from '../../../../../src/base/protocol/redis/chunks.ts'
 import { prefixOfSection } from '../../../../../src/base/protocol/redis/databases.ts'
 import type { KeyResult, Result } from '../../../../../src/base/protocol/result.ts'
 import type { Check } from '../../../../../src/base/protocol/transaction.ts'
@@ -374,7 +374,7 @@ const REDIS_WRITES = {
     run(ANCHOR, { ...BATCH, writes: [put('a')], revisions: [0] }, result, ++sequence)
   },
   chunk(): void {
-    const chunks = splitIntoChunks([put('a')], () => 0, 1).map(encodeChunk)
+    const chunks = splitIntoChunks([put('a')], () => 0, 1).map(CHUNK.encode)
     const basis = { index: 1, counter: 1, time, onlyDeletes: false, answers: [] }
     draws = 0
     run(ANCHOR, { type: 'store-chunks', ...basis, chunks }, written, ++sequence)
