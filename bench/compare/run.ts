@@ -1,3 +1,4 @@
+import { existsSync } from 'node:fs'
 import { pathToFileURL } from 'node:url'
 import { parseChoices, parseCommandLine, parseFlags, UserError } from '../../cluster/arguments.ts'
 import { runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
@@ -9,6 +10,7 @@ import { buildAt, CURRENT_BUILD } from '../rig/keymesh.ts'
 import { commitOf, machineOf } from '../rig/machine.ts'
 import { buildCommit, resolveCommit } from './build.ts'
 import { type Api, HTTP_WARM_SHARE, type NamedBuild, startBuild } from './cluster.ts'
+import { COUNTED_LOADS, type CountedLoad } from './counted-loads.ts'
 import {
   logProgress,
   measureCalls,
@@ -20,12 +22,14 @@ import {
 } from './measure.ts'
 import { CALLS_MAX, FLAGS, FLAGS_HELP, type Options, optionsOf } from './options.ts'
 import { comparisonTable, conditions, writeJson } from './report.ts'
+import { countWork, type WorkPerCall, workTable } from './work.ts'
 
 // `npm run bench -- compare COMMIT`: the current build and another commit, alternating in one run.
 
 interface CompareOptions extends Options {
   readonly baseline: string
-  readonly only: readonly ('new' | 'warm')[]
+  readonly only: readonly ('work' | 'new' | 'warm')[]
+  readonly counted: readonly CountedLoad[]
   readonly apis: readonly Api[]
   readonly loads: readonly Load[]
   readonly newRounds: number
@@ -33,7 +37,9 @@ interface CompareOptions extends Options {
 }
 
 const HELP = `npm run bench -- compare COMMIT [options]
-  --only new,warm      measure new nodes, warm nodes or both
+  --only work,new,warm count the work of calls; measure new nodes; measure warm nodes
+  --counted ${Object.keys(COUNTED_LOADS)}
+                       the calls whose work is counted
   --loads put,get,txn  any of ${DEFAULT_LOADS.join(', ')}
   --http               measure HTTP as well as the client
   --new-rounds 3       new clusters of each build
@@ -42,7 +48,8 @@ ${FLAGS_HELP}`
 
 const COMPARE_FLAGS = {
   ...FLAGS,
-  only: { type: 'string', default: 'new,warm' },
+  only: { type: 'string', default: 'work,new,warm' },
+  counted: { type: 'string', default: Object.keys(COUNTED_LOADS).join() },
   loads: { type: 'string', default: 'put,get,txn' },
   http: { type: 'boolean', default: false },
   'new-rounds': { type: 'string', default: '3' },
@@ -70,7 +77,8 @@ function parseOptions(args: readonly string[]): CompareOptions | undefined {
   return {
     ...optionsOf(values),
     baseline,
-    only: parseChoices('only', values.only, ['new', 'warm']),
+    only: parseChoices('only', values.only, ['work', 'new', 'warm']),
+    counted: parseChoices('counted', values.counted, Object.keys(COUNTED_LOADS) as CountedLoad[]),
     apis: values.http ? ['client', 'HTTP'] : ['client'],
     loads: parseChoices('loads', values.loads, DEFAULT_LOADS),
     newRounds: count('new-rounds', values['new-rounds'], 100),
@@ -85,6 +93,7 @@ async function compare(sandbox: Sandbox, options: CompareOptions): Promise<numbe
     { name: 'current', ...CURRENT_BUILD }
   ]
   const machine = await machineOf(sandbox.directory)
+  const work = only.includes('work') ? await countBoth(builds, options) : []
   const samples = {
     new: only.includes('new') ? await measureNew(sandbox, builds, options) : [],
     warm: only.includes('warm') ? await measureWarm(sandbox, builds, options) : []
@@ -94,12 +103,32 @@ async function compare(sandbox: Sandbox, options: CompareOptions): Promise<numbe
     warm: `Warm nodes: ${rounds} rounds of ${seconds} s after ${whole(warmPuts)} puts`
   }
   for (const phase of only) {
+    if (phase === 'work') continue
     console.log(`${titles[phase]}\n\n${comparisonTable(samples[phase], baseline)}\n`)
   }
-  console.log(`Median (min-max). Ratio: current (${commitOf()}) ÷ ${baseline}, round by round.`)
-  console.log(conditions(machine, options))
-  writeJson(machine, options, samples)
+  if (only.some((phase) => phase !== 'work')) {
+    console.log(`Median (min-max). Ratio: current (${commitOf()}) ÷ ${baseline}, round by round.`)
+    console.log(conditions(machine, options))
+  }
+  writeJson(machine, options, { work, ...samples })
   return 0
+}
+
+/** Counts both builds at once, and prints the table. */
+async function countBoth(
+  builds: readonly NamedBuild[],
+  { baseline, counted }: CompareOptions
+): Promise<WorkPerCall[]> {
+  console.error('counting the work of calls')
+  const urls = builds.map(({ client }) => new URL('../testing/index.js', client).href)
+  if (!urls.every((url) => existsSync(new URL(url))))
+    throw new UserError(`${baseline} has no simulator to count work in; use --only new,warm`)
+  const counts = await Promise.all(urls.map((url) => countWork(url, counted)))
+  const [before = {}, after = {}] = counts
+  const title =
+    'Tokens of code run and bytes allocated per call, in the client and three simulated nodes'
+  console.log(`${title}\n\n${workTable(baseline, before, after)}\n`)
+  return counts
 }
 
 async function measureNew(
