@@ -1,19 +1,27 @@
 import { deepStrictEqual } from 'node:assert'
-import { utf8 } from '../../src/base/protocol/bytes.ts'
+import { concatBytes, utf8 } from '../../src/base/protocol/bytes.ts'
+import { decodeFrame, FRAME } from '../../src/base/protocol/frame.ts'
 import { decodeReads, encodeReads } from '../../src/base/protocol/get-many.ts'
 import { DATA_CODEC, KEY } from '../../src/base/protocol/key-operation.ts'
+import {
+  arrayOf,
+  type FrameLayout,
+  fields,
+  frameOf,
+  integer
+} from '../../src/base/protocol/layout/head.ts'
 import {
   boolean,
   bytes,
   type Layout,
   list,
   rest,
-  text,
   varint
 } from '../../src/base/protocol/layout/layout.ts'
-import { bit, flagsByte, ifBit, mark, struct } from '../../src/base/protocol/layout/struct.ts'
+import { flagsByte, ifBit, mark, struct } from '../../src/base/protocol/layout/struct.ts'
 import { union, variant } from '../../src/base/protocol/layout/union.ts'
 import { LOCK_CODECS, LOCK_NAME } from '../../src/base/protocol/lock.ts'
+import { CONFIRM } from '../../src/base/protocol/node-messages.ts'
 import { decodeRead, encodeRead } from '../../src/base/protocol/read.ts'
 import { RESULT } from '../../src/base/protocol/result.ts'
 import { SCAN_PAGE } from '../../src/base/protocol/scan.ts'
@@ -36,7 +44,6 @@ const OPERATIONS = {
   ...WRITES,
   transact: variant(9, { inOrder: boolean, parts: list(ITEMS_MAX, PART) }),
   prepare: variant(11, { anchor: varint, anchorKnownApplied: varint, work: WORK }),
-  acquire: variant(16, LOCK_NAME, { shared: bit(2), wait: bit(4), ttlMs: varint, owner: text() }),
   release: variant(18, LOCK_NAME, { token: varint })
 }
 const WRITTEN = { written: variant(1, { revision: varint }) }
@@ -58,8 +65,18 @@ const ENTRY = struct({ key: KEY }, flagsByte(), {
   value: bytes()
 })
 const PAGE = struct(flagsByte(), { entries: list(ITEMS_MAX, ENTRY) })
+const CONFIRM_GROUP = fields({ group: integer, from: integer, to: integer, term: integer })
+const CONFIRMATION = frameOf(
+  FRAME.confirm,
+  fields({ nonce: integer, round: integer, groups: arrayOf(ITEMS_MAX, CONFIRM_GROUP) })
+)
 
 type Codec<T> = Pick<Layout<T>, 'encode' | 'decode'>
+
+const framed = <T>({ encode, decode }: FrameLayout<T>): Codec<T> => ({
+  encode: (value) => concatBytes(encode(value)),
+  decode: (frame) => decode(decodeFrame(frame).head)
+})
 
 /** Returns the works to time: encoding by hand and by the layout, then decoding. */
 function compared<T>(
@@ -79,58 +96,52 @@ function compared<T>(
   return { name, works }
 }
 
-function comparisons() {
-  const [key, value, revision] = [utf8('bench/012345'), new Uint8Array(100), 123_456]
-  const put = { type: 'put', key, value } as const
-  const work = { checks: [{ type: 'revision', key, revision }], writes: [put] } as const
-  const written = { type: 'written', revision } as const
-  const parts = [1, 2].map((group) => ({ group, knownApplied: revision, ...work }))
-  const votes = [1, 2].map((group) => ({ group, applied: revision, results: [written] }))
-  const lock = { key, isInternal: false }
-  const mode = { shared: false, wait: true, ttlMs: 10_000, owner: 'host:1234' }
-  const byHand = union(
-    'type',
-    { ...LOCK_CODECS, ...COMMIT_STEP_CODECS, transact: TRANSACT_CODEC },
-    String
-  )
-  const [operation, result] = [union('type', OPERATIONS, String), union('type', RESULTS, String)]
+const [key, value, revision] = [utf8('bench/012345'), new Uint8Array(100), 123_456]
+const put = { type: 'put', key, value } as const
+const written = { type: 'written', revision } as const
+const [operation, result] = [union('type', OPERATIONS, String), union('type', RESULTS, String)]
+
+function reads() {
   const read = {
     encode: ({ record }: ReturnType<typeof decodeRead>) => encodeRead(record, 0),
     decode: decodeRead
   }
-  const reads = { encode: encodeReads, decode: (body: Uint8Array) => decodeReads(body, 10) }
+  const many = { encode: encodeReads, decode: (body: Uint8Array) => decodeReads(body, 10) }
+  const records = Array(10).fill({ group: 1, applied: revision, read: value })
   const entries = Array.from({ length: 100 }, () => ({ key, revision, value }))
+  const groups = [1, 2, 3].map((group) => ({ group, from: 1, to: 2, term: 3 }))
+  const round = { nonce: revision, round: revision, groups }
+  return [
+    compared('the reply to a get', read, READ, { record: { revision, value } }),
+    compared('the reply to a get of 10 keys', many, READS, records),
+    compared('a page of 100 keys', SCAN_PAGE, PAGE, { entries, next: undefined }),
+    compared('a confirmation of 3 logs', framed(CONFIRM), framed(CONFIRMATION), round)
+  ]
+}
+
+function writes() {
+  const work = { checks: [{ type: 'revision', key, revision }], writes: [put] } as const
+  const parts = [1, 2].map((group) => ({ group, knownApplied: revision, ...work }))
+  const votes = [1, 2].map((group) => ({ group, applied: revision, results: [written] }))
+  const granted = { type: 'granted', token: revision, ttlMs: 10_000 } as const
+  const release = { type: 'release', key, isInternal: false, token: revision } as const
+  const transact = { type: 'transact', inOrder: false, parts } as const
+  const prepare = { type: 'prepare', anchor: 1, anchorKnownApplied: revision, work } as const
+  const codecs = { ...LOCK_CODECS, ...COMMIT_STEP_CODECS, transact: TRANSACT_CODEC }
+  const byHand = union('type', codecs, String)
   return [
     compared('put', DATA_CODEC, operation, put),
     compared('its result', RESULT, result, written),
-    compared('the reply to a get', read, READ, { record: { revision, value } }),
-    compared(
-      'the reply to a get of 10 keys',
-      reads,
-      READS,
-      Array(10).fill({ group: 1, applied: revision, read: value })
-    ),
-    compared('a page of 100 keys', SCAN_PAGE, PAGE, { entries, next: undefined }),
-    compared('acquire', byHand, operation, { type: 'acquire', ...lock, ...mode }),
-    compared('its result', RESULT, result, { type: 'granted', token: revision, ttlMs: 10_000 }),
-    compared('release', byHand, operation, { type: 'release', ...lock, token: revision }),
-    compared('a transaction of 2 parts', byHand, operation, {
-      type: 'transact',
-      inOrder: false,
-      parts
-    }),
+    compared('the grant of a lock', RESULT, result, granted),
+    compared('release', byHand, operation, release),
+    compared('a transaction of 2 parts', byHand, operation, transact),
     compared('its result', RESULT, result, { type: 'transacted', votes }),
-    compared('prepare', byHand, operation, {
-      type: 'prepare',
-      anchor: 1,
-      anchorKnownApplied: revision,
-      work
-    })
+    compared('prepare', byHand, operation, prepare)
   ]
 }
 
 export function layoutSections(seconds: number): Section[] {
-  const all = comparisons()
+  const all = [...reads(), ...writes()]
   // As in a node, the shared code of the layouts has seen many formats before it is optimized.
   for (let i = 0; i < 1_000; i++) for (const { works } of all) for (const work of works) work()
   const rows = all.map(({ name, works }) => {

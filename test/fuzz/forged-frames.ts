@@ -17,7 +17,7 @@ import {
   encodeStatus
 } from '../../src/base/protocol/node-messages.ts'
 import { encodeRequest, type Request } from '../../src/base/protocol/request.ts'
-import { writeTransactionId } from '../../src/base/protocol/transaction.ts'
+import { TRANSACTION_ID } from '../../src/base/protocol/transaction.ts'
 import { transactionOperations } from '../support/state/transaction-arbitraries.ts'
 import { edgeInteger } from './corruption.ts'
 import type { RecordedFrame } from './recorded-traffic.ts'
@@ -211,7 +211,7 @@ const command = fc
 
 const transactionName = fc.record({ session, seq: edgeInteger }).map((id) => {
   const writer = new ByteWriter(32)
-  writeTransactionId(writer, id)
+  TRANSACTION_ID.write(writer, id)
   return writer.finish().slice()
 })
 

@@ -1,7 +1,7 @@
-import { concatBytes, Malformed } from './bytes.ts'
+import { concatBytes } from './bytes.ts'
 import { KEY, readKey } from './key-operation.ts'
 import { boolean, figure, list, text, type ValueOf, varint, within } from './layout/layout.ts'
-import { bit, flagsByte, ifBit, ifFields, mark, struct, trailing } from './layout/struct.ts'
+import { bit, flagsByte, ifBit, ifFields, mark, rule, struct, trailing } from './layout/struct.ts'
 import { type UnionOf, union, variant } from './layout/union.ts'
 import {
   LOCK_BATCH_MAX,
@@ -15,13 +15,6 @@ import type { Codec } from './operation-codec.ts'
 
 /** The first version in which a lock can end at a fixed time. */
 export const LOCK_ENDS_SINCE = 5
-
-const INTERNAL = 1
-const SHARED = 2
-const WAIT = 4
-const HAS_LIMIT = 8
-const HAS_PRINCIPAL = 16
-const HAS_END = 32
 
 const TTL_MS = within(
   varint,
@@ -45,7 +38,7 @@ const BATCH_LENGTH = within(
 export type LockName = ValueOf<typeof LOCK_NAME>
 export const LOCK_NAME = struct(flagsByte(), {
   /** True for a transaction's pessimistic lock, which blocks other writers of the key. */
-  isInternal: bit(INTERNAL),
+  isInternal: bit(1),
   key: KEY
 })
 
@@ -75,7 +68,7 @@ const RENEWAL = struct(LOCK_ENTRY_ID, {
    * renewal. A renewal without it removes the end of a holder. That of a waiter stays, because a
    * node renews the places of its HTTP callers.
    */
-  endsAt: ifBit(HAS_END, varint)
+  endsAt: ifBit(32, varint)
 })
 
 export type LockExpiry = ValueOf<typeof LOCK_EXPIRY>
@@ -93,51 +86,31 @@ const LOCK_CHECKPOINT = struct(LOCK_EXPIRY, {
   remainingMs: varint
 })
 
-interface Acquire extends LockName, LockEnd {
-  readonly type: 'acquire'
-  readonly shared: boolean
-  /** Makes a shared lock a semaphore with at most this many holders. */
-  readonly limit?: number | undefined
-  /** Whether to join the queue if the lock is not available. */
-  readonly wait: boolean
-  readonly ttlMs: number
-  /** A name that is shown to other clients. */
-  readonly owner: string
-  /** Whose share of the lock table it uses. The leader sets this from the request. */
-  readonly principal?: string
-}
+const HAS_LIMIT = 8
 
-// Acquiring and releasing are written by hand for speed; see bench/micro/layouts.ts.
-
-const ACQUIRE: Codec<Acquire> = {
-  tags: [16],
-  size: ({ key, owner }) => key.length + owner.length * 3 + 16,
-  write(writer, { isInternal, shared, wait, key, ttlMs, owner, limit, principal, endsAt }) {
-    const mode = (isInternal ? INTERNAL : 0) | (shared ? SHARED : 0) | (wait ? WAIT : 0)
-    const flags =
-      mode | (principal === undefined ? 0 : HAS_PRINCIPAL) | (endsAt === undefined ? 0 : HAS_END)
-    writer.u8(limit === undefined ? flags : flags | HAS_LIMIT)
-    writer.bytes(key).varint(ttlMs).text(owner)
-    if (principal !== undefined) writer.text(principal)
-    if (endsAt !== undefined) writer.varint(endsAt)
-    if (limit !== undefined) writer.varint(limit)
+const ACQUIRE = struct(
+  LOCK_NAME,
+  {
+    shared: bit(2),
+    /** Whether to join the queue if the lock is not available. */
+    wait: bit(4),
+    ttlMs: TTL_MS,
+    /** A name that is shown to other clients. */
+    owner: text(LOCK_OWNER_BYTES_MAX),
+    /** Whose share of the lock table it uses. The leader sets this from the request. */
+    principal: ifBit(16, text(PRINCIPAL_LENGTH_MAX)),
+    /** See LockEnd. */
+    endsAt: ifBit(32, varint)
   },
-  read(reader) {
-    const flags = reader.flags(INTERNAL | SHARED | WAIT | HAS_LIMIT | HAS_PRINCIPAL | HAS_END)
-    const is = (flag: number): boolean => (flags & flag) !== 0
-    const key = readKey(reader)
-    const ttlMs = TTL_MS.read(reader)
-    const owner = reader.text(LOCK_OWNER_BYTES_MAX)
-    const mode = { isInternal: is(INTERNAL), shared: is(SHARED), wait: is(WAIT) }
-    const share = is(HAS_PRINCIPAL) && { principal: reader.text(PRINCIPAL_LENGTH_MAX) }
-    const end = is(HAS_END) && { endsAt: reader.varint() }
-    const acquire = { type: 'acquire', key, ...mode, ttlMs, owner, ...share, ...end } as const
-    if (!is(HAS_LIMIT)) return acquire
-    if (mode.isInternal || !mode.shared) throw new Malformed('only a shared lock can have a limit')
-    return { ...acquire, limit: SEMAPHORE_LIMIT.read(reader) }
-  }
-}
+  rule(
+    ({ isInternal, shared }: LockName & { shared: boolean }, flags) =>
+      (flags & HAS_LIMIT) !== 0 && (isInternal || !shared) && 'only a shared lock can have a limit'
+  ),
+  /** Makes a shared lock a semaphore with at most this many holders. */
+  { limit: ifBit(HAS_LIMIT, SEMAPHORE_LIMIT) }
+)
 
+/** It is written by hand for speed; see bench/micro/layouts.ts. */
 const RELEASE: Codec<LockName & { readonly type: 'release'; readonly token: number }> = {
   tags: [18],
   size: ({ key }) => key.length + 16,
@@ -150,7 +123,7 @@ const RELEASE: Codec<LockName & { readonly type: 'release'; readonly token: numb
 
 export type LockOperation = UnionOf<typeof LOCK_CODECS>
 export const LOCK_CODECS = {
-  acquire: ACQUIRE,
+  acquire: variant(16, ACQUIRE),
   /** Restarts the TTL of each holder or waiter. All their locks must be in the same group. */
   renew: variant(17, { entries: list(BATCH_LENGTH, RENEWAL) }),
   release: RELEASE,

@@ -1,13 +1,12 @@
 import { GROUPS_MAX } from './cluster-map.ts'
-import { encodeFrame, FRAME, type Frame } from './frame.ts'
+import { FRAME, type Frame } from './frame.ts'
 import type { GroupId, LogId } from './ids.ts'
-import { asChoice, asInteger, asTuple } from './msgpack.ts'
+import { fields, frameOf, integer, integerIn, oneOf } from './layout/head.ts'
 import { decodeStatePage, encodeStatePage, type StateEntry } from './node-messages.ts'
 
 type Parts = readonly Uint8Array[]
 
 const QUERY_TYPES = ['values', 'hashes'] as const
-const OUTCOMES = ['rows', 'unavailable'] as const
 const NO_BYTES = new Uint8Array(0)
 
 /** Asks for the flushed rows of a partition, at whatever index the receiver has them. */
@@ -26,35 +25,30 @@ export interface RowQuery {
 /** Undefined if the node cannot read the partition. */
 export type RowReply = readonly StateEntry[] | undefined
 
-export function encodeRowQuery(id: number, { type, log, group, keys }: RowQuery): Parts {
-  const body = encodeStatePage(keys.map((key) => [key, NO_BYTES]))
-  return encodeFrame([FRAME.rowQuery, id, QUERY_TYPES.indexOf(type), log, group], [body])
-}
+const GROUP = integerIn(0, GROUPS_MAX)
+const ROW_QUERY = frameOf(
+  FRAME.rowQuery,
+  fields({ id: integer, type: oneOf(QUERY_TYPES), log: GROUP, group: GROUP })
+)
+const ROW_REPLY = frameOf(
+  FRAME.rowReply,
+  fields({ id: integer, outcome: oneOf(['rows', 'unavailable']) })
+)
+
+export const encodeRowQuery = (id: number, query: RowQuery): Parts =>
+  ROW_QUERY.encode({ ...query, id }, [encodeStatePage(query.keys.map((key) => [key, NO_BYTES]))])
 
 export function decodeRowQuery({ head, body }: Frame): RowQuery & { readonly id: number } {
-  const [, id, type, log, group] = asTuple(head, 5)
-  return {
-    id: asInteger(id),
-    type: asChoice(type, QUERY_TYPES),
-    log: asInteger(log, 0, GROUPS_MAX),
-    group: asInteger(group, 0, GROUPS_MAX),
-    keys: decodeStatePage(body).map(([key]) => key)
-  }
+  return { ...ROW_QUERY.decode(head), keys: decodeStatePage(body).map(([key]) => key) }
 }
 
-export function encodeRowReply(id: number, rows: RowReply): Parts {
-  const outcome = OUTCOMES.indexOf(rows === undefined ? 'unavailable' : 'rows')
-  return encodeFrame([FRAME.rowReply, id, outcome], [encodeStatePage(rows ?? [])])
-}
+export const encodeRowReply = (id: number, rows: RowReply): Parts =>
+  ROW_REPLY.encode({ id, outcome: rows ? 'rows' : 'unavailable' }, [encodeStatePage(rows ?? [])])
 
 export function decodeRowReply({ head, body }: Frame): { id: number; rows: RowReply } {
-  const [, id, outcome] = asTuple(head, 3)
-  const hasRows = asChoice(outcome, OUTCOMES) === 'rows'
-  return { id: asInteger(id), rows: hasRows ? decodeStatePage(body) : undefined }
+  const { id, outcome } = ROW_REPLY.decode(head)
+  return { id, rows: outcome === 'rows' ? decodeStatePage(body) : undefined }
 }
 
-/** A damaged replica that rows cannot repair sends this to its leader once a second. */
-export const encodeSnapshotRequest = (log: LogId): Parts =>
-  encodeFrame([FRAME.snapshotRequest, log])
-
-export const decodeSnapshotRequest = ({ head }: Frame): LogId => asInteger(asTuple(head, 2)[1])
+/** A damaged replica that rows cannot repair sends its log's id to its leader once a second. */
+export const SNAPSHOT_REQUEST = frameOf(FRAME.snapshotRequest, integer)

@@ -1,8 +1,20 @@
 import { unreachable } from '../platform/assert.ts'
 import { type ByteReader, type ByteWriter, equalBytes, Malformed } from './bytes.ts'
 import { IDEMPOTENT_TRANSACTION, type IdempotentTransaction } from './idempotency.ts'
-import { type GroupId, readSession, type SessionId, writeSession } from './ids.ts'
+import { type GroupId, HEX_ID } from './ids.ts'
 import { DATA_CODEC, type DataOperation, readKey } from './key-operation.ts'
+import {
+  constant,
+  layout,
+  list,
+  type Problem,
+  reject,
+  type ValueOf,
+  varint,
+  within
+} from './layout/layout.ts'
+import { ifTag, rule, struct } from './layout/struct.ts'
+import { type UnionOf, variant } from './layout/union.ts'
 import {
   FORGET_BATCH_MAX,
   LOG_NUMBER_MAX,
@@ -12,8 +24,8 @@ import {
   TRANSACTION_OPERATIONS_MAX,
   VALUE_BYTES_MAX
 } from './limits.ts'
-import { LOCK_ENTRY_ID, type LockName } from './lock.ts'
-import type { Codecs } from './operation-codec.ts'
+import { LOCK_NAME, type LockName } from './lock.ts'
+import type { Codec } from './operation-codec.ts'
 import { hashedPart } from './partitioning.ts'
 import { type Priority, TRANSACTION_PRIORITY } from './pessimistic-lock.ts'
 import {
@@ -23,20 +35,11 @@ import {
   rangeCheckSize,
   SCANNED_KEYS_MAX
 } from './range-check.ts'
-import {
-  ABORT_REASON,
-  type AbortReason,
-  DECISION,
-  type Decision,
-  VOTE,
-  type Vote
-} from './result.ts'
+import { ABORT_REASON, DECISION, type Decision, VOTE, type Vote } from './result.ts'
 
 /** Identifies one attempt of a transaction. A retry after an abort has a new `seq`. */
-export interface TransactionId {
-  readonly session: SessionId
-  readonly seq: number
-}
+export type TransactionId = ValueOf<typeof TRANSACTION_ID>
+export const TRANSACTION_ID = struct({ session: HEX_ID, seq: varint })
 
 /** A transaction id with its anchor: the group that stores the transaction record. */
 export interface TransactionRef extends TransactionId {
@@ -113,76 +116,29 @@ export interface Part extends Work {
   readonly knownApplied: number
 }
 
-/*
- * The commands of two-phase commit (docs/contributing/internals.md). Their session and seq identify
- * the transaction. Any node may send `abort`, `resolve` and `forget`, any number of times.
+/**
+ * The client's request, with the anchor's part first and the others ordered by group. A single part
+ * commits in one phase; for several, the anchor's leader runs two-phase commit. If there is an
+ * idempotency key, that key's group is the anchor, even if it has no checks or writes. Otherwise
+ * it is the lowest group, or from ANY_ANCHOR_SINCE any of them.
  */
-export type TransactionOperation =
-  /**
-   * The client's request, with the anchor's part first and the others ordered by group. A single
-   * part commits in one phase; for several, the anchor's leader runs two-phase commit. If there is
-   * an idempotency key, that key's group is the anchor, even if it has no checks or writes.
-   * Otherwise it is the lowest group, or from ANY_ANCHOR_SINCE any of them.
-   */
-  | {
-      readonly type: 'transact'
-      /** Prepares the groups one at a time, so that one of two conflicting transactions wins. */
-      readonly inOrder: boolean
-      readonly parts: readonly Part[]
-      /** Whether a low disk accepts its puts. It then has no idempotency key. */
-      readonly allowsLowDisk?: boolean
-      readonly idempotent?: IdempotentTransaction
-    }
-  /** At the anchor: creates the pending record and prepares the anchor's part. */
-  | {
-      readonly type: 'create'
-      readonly others: readonly GroupId[]
-      readonly work: Work
-      readonly idempotent?: IdempotentTransaction
-    }
-  /**
-   * Prepares a participant other than the anchor. `anchorKnownApplied` is the `knownApplied` of the
-   * transaction's `create` command.
-   */
-  | {
-      readonly type: 'prepare'
-      readonly anchor: GroupId
-      readonly anchorKnownApplied: number
-      readonly work: Work
-    }
-  /**
-   * At the anchor, sent only by the coordinator: commits the pending record if it was created in
-   * `term`. `votes` are in the order of the record's `others`.
-   */
-  | { readonly type: 'commit'; readonly term: number; readonly votes: readonly Vote[] }
-  /**
-   * At the anchor, once all other participants have voted: checks and commits the anchor's part,
-   * and records the commit. Does the work of `create` and `commit` in one command.
-   */
-  | { readonly type: 'decide'; readonly votes: readonly Vote[]; readonly work: Work }
-  /**
-   * Sent instead of `decide` if a participant did not prepare. Unlike `abort`, it runs in the
-   * client's session, so it also discards the results that the client has acknowledged.
-   */
-  | { readonly type: 'decline'; readonly why: AbortReason }
-  /**
-   * At the anchor: aborts a pending transaction. A `create` that arrives after the abort is
-   * rejected. `knownApplied` is copied from `create`, or is 0 if the record is known to have
-   * existed.
-   */
-  | { readonly type: 'abort'; readonly why: AbortReason; readonly knownApplied: number }
-  /** At a participant: applies the decision. */
-  | ({ readonly type: 'resolve' } & Decision)
-  /** Deletes the anchor's records of transactions that are aborted or fully resolved. */
-  | { readonly type: 'forget'; readonly transactions: readonly TransactionId[] }
+export interface Transact {
+  readonly type: 'transact'
+  /** Prepares the groups one at a time, so that one of two conflicting transactions wins. */
+  readonly inOrder: boolean
+  readonly parts: readonly Part[]
+  /** Whether a low disk accepts its puts. It then has no idempotency key. */
+  readonly allowsLowDisk?: boolean
+  readonly idempotent?: IdempotentTransaction
+}
+
+export type TransactionOperation = Transact | CommitStep
 
 export const ANY_ANCHOR_SINCE = 7
 
 const TRANSACT = 9
-const CREATE = 10
-/** The tags used when the transaction has an idempotency key, which precedes the other fields. */
+/** The tag used when the transaction has an idempotency key, which precedes the other fields. */
 const IDEMPOTENT_TRANSACT = 21
-const IDEMPOTENT_CREATE = 22
 const LOW_DISK_TRANSACT = 25
 
 const CHECK = { revision: 1, present: 2, absent: 3, value: 4, lock: 5, range: 6, lease: 8 } as const
@@ -195,7 +151,19 @@ const EXPIRY_TIME = 9
 const TRANSACTION_ID_PATTERN = /^([0-9a-f]{32})-([1-9]\d{0,15})-([1-9]\d{0,9})$/
 const GROUP_MAX = 0xffff_ffff
 
-export const TRANSACT_CODEC: Codecs<TransactionOperation>['transact'] = {
+const GROUP = within(varint, [1, GROUP_MAX], (group) => `group ${group} is not a partition`)
+const OTHERS_MAX = TRANSACTION_GROUPS_MAX - 1
+const VOTES = list(OTHERS_MAX, VOTE)
+const LOCK_CHECK = struct({ type: constant('lock') }, LOCK_NAME, { token: varint })
+const WORK_OR_NONE = layout<Work>({
+  size: workSize,
+  write: writeWork,
+  read: (reader) => readWork(reader, true)
+})
+
+// The codecs of a usual transaction are written by hand for speed; see bench/micro/layouts.ts.
+
+export const TRANSACT_CODEC: Codec<Transact> = {
   tags: [TRANSACT, IDEMPOTENT_TRANSACT, LOW_DISK_TRANSACT],
   tagOf: ({ idempotent, allowsLowDisk }) =>
     idempotent !== undefined ? IDEMPOTENT_TRANSACT : allowsLowDisk ? LOW_DISK_TRANSACT : TRANSACT,
@@ -213,117 +181,109 @@ export const TRANSACT_CODEC: Codecs<TransactionOperation>['transact'] = {
   }
 }
 
-/** A step of two-phase commit. */
-export type CommitStep = Exclude<TransactionOperation, { readonly type: 'transact' }>
-
-export const COMMIT_STEP_CODECS: Codecs<CommitStep> = {
-  create: {
-    tags: [CREATE, IDEMPOTENT_CREATE],
-    tagOf: ({ idempotent }) => (idempotent === undefined ? CREATE : IDEMPOTENT_CREATE),
-    size: ({ work, others, idempotent }) =>
-      workSize(work) + others.length * 4 + idempotentSize(idempotent),
-    write(writer, { idempotent, others, work }) {
-      if (idempotent !== undefined) IDEMPOTENT_TRANSACTION.write(writer, idempotent)
-      writer.varint(others.length)
-      for (const group of others) writer.varint(group)
-      writeWork(writer, work)
-    },
-    read(reader, tag) {
-      const idempotency = tag === CREATE ? {} : { idempotent: IDEMPOTENT_TRANSACTION.read(reader) }
-      const others = reader.list(TRANSACTION_GROUPS_MAX - 1, () => readGroup(reader))
-      return { type: 'create', others, work: readWork(reader, tag !== CREATE), ...idempotency }
-    }
-  },
-  prepare: {
-    tags: [11],
-    size: ({ work }) => workSize(work),
-    write: (writer, { anchor, anchorKnownApplied, work }) =>
-      writeWork(writer.varint(anchor).varint(anchorKnownApplied), work),
-    read: (reader) => ({
-      type: 'prepare',
-      anchor: readGroup(reader),
-      anchorKnownApplied: reader.varint(),
-      work: readWork(reader)
-    })
-  },
-  commit: {
-    tags: [12],
-    size: ({ votes }) => votesSize(votes),
-    write: (writer, { term, votes }) => writeVotes(writer.varint(term), votes),
-    read(reader) {
-      const term = reader.varint()
-      if (term > LOG_NUMBER_MAX) throw new Malformed(`term ${term} is too large`)
-      return { type: 'commit', term, votes: readVotes(reader) }
-    }
-  },
-  decide: {
-    tags: [23],
-    size: ({ votes, work }) => votesSize(votes) + workSize(work),
-    write: (writer, { votes, work }) => writeWork(writeVotes(writer, votes), work),
-    read: (reader) => ({ type: 'decide', votes: readVotes(reader), work: readWork(reader) })
-  },
-  decline: {
-    tags: [24],
-    size: () => 8,
-    write: (writer, { why }) => ABORT_REASON.write(writer, why),
-    read: (reader) => ({ type: 'decline', why: ABORT_REASON.read(reader) })
-  },
-  abort: {
-    tags: [13],
-    size: () => 8,
-    write: (writer, { why, knownApplied }) => {
-      ABORT_REASON.write(writer, why)
-      writer.varint(knownApplied)
-    },
-    read: (reader) => ({
-      type: 'abort',
-      why: ABORT_REASON.read(reader),
-      knownApplied: reader.varint()
-    })
-  },
-  resolve: {
-    tags: [14],
-    size: () => 8,
-    write: DECISION.write,
-    read: (reader) => ({ type: 'resolve', ...DECISION.read(reader) })
-  },
-  forget: {
-    tags: [15],
-    size: ({ transactions }) => transactions.length * 24,
-    write(writer, { transactions }) {
-      writer.varint(transactions.length)
-      for (const one of transactions) writeTransactionId(writer, one)
-    },
-    read: (reader) => ({
-      type: 'forget',
-      transactions: reader.list(FORGET_BATCH_MAX, () => readTransactionId(reader))
-    })
-  }
+export interface Prepare {
+  readonly type: 'prepare'
+  readonly anchor: GroupId
+  /** The `knownApplied` of the transaction's `create` command. */
+  readonly anchorKnownApplied: number
+  readonly work: Work
 }
 
-/** Layout: session 16 bytes · seq varint. */
-export function writeTransactionId(writer: ByteWriter, { session, seq }: TransactionId): void {
-  writeSession(writer, session)
-  writer.varint(seq)
+const PREPARE: Codec<Prepare> = {
+  tags: [11],
+  size: ({ work }) => workSize(work),
+  write: (writer, { anchor, anchorKnownApplied, work }) =>
+    writeWork(writer.varint(anchor).varint(anchorKnownApplied), work),
+  read: (reader) => ({
+    type: 'prepare',
+    anchor: GROUP.read(reader),
+    anchorKnownApplied: reader.varint(),
+    work: readWork(reader)
+  })
 }
 
-export function readTransactionId(reader: ByteReader): TransactionId {
-  const session = readSession(reader)
-  return { session, seq: reader.varint() }
+export interface Decide {
+  readonly type: 'decide'
+  readonly votes: readonly Vote[]
+  readonly work: Work
 }
 
-function readTransact(
-  reader: ByteReader,
-  idempotent: IdempotentTransaction | undefined
-): TransactionOperation & { readonly type: 'transact' } {
+const DECIDE: Codec<Decide> = {
+  tags: [23],
+  size: ({ votes, work }) => VOTES.size(votes) + workSize(work),
+  write(writer, { votes, work }) {
+    VOTES.write(writer, votes)
+    writeWork(writer, work)
+  },
+  read: (reader) => ({ type: 'decide', votes: VOTES.read(reader), work: readWork(reader) })
+}
+
+const RESOLVE: Codec<Decision & { readonly type: 'resolve' }> = {
+  ...DECISION,
+  tags: [14],
+  read: (reader) => ({ type: 'resolve', ...DECISION.read(reader) })
+}
+
+/**
+ * The commands of two-phase commit (docs/contributing/internals.md). Their session and seq identify
+ * the transaction. Any node may send `abort`, `resolve` and `forget`, any number of times.
+ */
+export type CommitStep = UnionOf<typeof COMMIT_STEP_CODECS>
+export const COMMIT_STEP_CODECS = {
+  /** At the anchor: creates the pending record and prepares the anchor's part. */
+  create: variant(
+    10,
+    {
+      idempotent: ifTag(22, IDEMPOTENT_TRANSACTION),
+      others: list(OTHERS_MAX, GROUP),
+      work: WORK_OR_NONE
+    },
+    rule(
+      (step: { idempotent?: object; work: Work }) => !step.idempotent && problemIfEmpty(step.work)
+    )
+  ),
+  /** Prepares a participant other than the anchor. */
+  prepare: PREPARE,
+  /** At the anchor, sent only by the coordinator: commits the pending record. */
+  commit: variant(12, {
+    /** The record must have been created in this term. */
+    term: within(varint, [0, LOG_NUMBER_MAX], (term) => `term ${term} is too large`),
+    /** In the order of the record's `others`. */
+    votes: VOTES
+  }),
+  /**
+   * At the anchor, once all other participants have voted: checks and commits the anchor's part,
+   * and records the commit. Does the work of `create` and `commit` in one command.
+   */
+  decide: DECIDE,
+  /**
+   * Sent instead of `decide` if a participant did not prepare. Unlike `abort`, it runs in the
+   * client's session, so it also discards the results that the client has acknowledged.
+   */
+  decline: variant(24, { why: ABORT_REASON }),
+  /** At the anchor: aborts a pending transaction. A `create` that arrives later is rejected. */
+  abort: variant(13, {
+    why: ABORT_REASON,
+    /** Copied from `create`, or 0 if the record is known to have existed. */
+    knownApplied: varint
+  }),
+  /** At a participant: applies the decision. */
+  resolve: RESOLVE,
+  /** Deletes the anchor's records of transactions that are aborted or fully resolved. */
+  forget: variant(15, { transactions: list(FORGET_BATCH_MAX, TRANSACTION_ID) })
+}
+
+function readTransact(reader: ByteReader, idempotent: IdempotentTransaction | undefined): Transact {
   const inOrder = reader.boolean()
-  let isFirst = true
-  const parts = reader.list(TRANSACTION_GROUPS_MAX, () => {
-    const mayBeEmpty = isFirst && idempotent !== undefined
-    isFirst = false
-    const group = readGroup(reader)
+  let mayBeEmpty = idempotent !== undefined
+  const parts = reader.list(TRANSACTION_GROUPS_MAX, (): Part => {
+    const group = GROUP.read(reader)
     const knownApplied = reader.varint()
-    return { group, knownApplied, ...readWork(reader, mayBeEmpty) }
+    const work = readWork(reader, mayBeEmpty)
+    mayBeEmpty = false
+    // Spreading would take as long as reading the work.
+    if (work.priority !== undefined) return { group, knownApplied, ...work }
+    return { group, knownApplied, checks: work.checks, writes: work.writes }
   })
   const [first] = parts
   if (first === undefined) throw new Malformed('the transaction has no parts')
@@ -336,7 +296,8 @@ function readTransact(
     last = group
   }
   checkRanges(parts)
-  return { type: 'transact', inOrder, parts, ...(idempotent === undefined ? {} : { idempotent }) }
+  const transact = { type: 'transact', inOrder, parts } as const
+  return idempotent === undefined ? transact : { ...transact, idempotent }
 }
 
 /** Throws Malformed if a range check is in the wrong part, or if there is too much to scan. */
@@ -359,18 +320,9 @@ function idempotentSize(idempotent: IdempotentTransaction | undefined): number {
   return idempotent === undefined ? 16 : IDEMPOTENT_TRANSACTION.size(idempotent) + 16
 }
 
-function votesSize(votes: readonly Vote[]): number {
-  return votes.reduce((sum, { results }) => sum + results.length * 12 + 16, 16)
-}
-
-function writeVotes(writer: ByteWriter, votes: readonly Vote[]): ByteWriter {
-  writer.varint(votes.length)
-  for (const vote of votes) VOTE.write(writer, vote)
-  return writer
-}
-
-function readVotes(reader: ByteReader): readonly Vote[] {
-  return reader.list(TRANSACTION_GROUPS_MAX - 1, () => VOTE.read(reader))
+function problemIfEmpty({ checks, writes }: Work): Problem {
+  const isEmpty = checks.length + writes.length === 0
+  return isEmpty && 'a part of the transaction has no checks and no writes'
 }
 
 function workSize({ checks, writes }: Work): number {
@@ -410,7 +362,7 @@ export function writeCheck(writer: ByteWriter, check: WorkCheck): void {
       return
     case 'lock':
       writer.u8(check.leasedKey === undefined ? CHECK.lock : CHECK.lease)
-      LOCK_ENTRY_ID.write(writer, { ...check, number: check.token })
+      LOCK_CHECK.write(writer, check)
       if (check.leasedKey !== undefined) writer.bytes(check.leasedKey)
       return
     default:
@@ -441,15 +393,15 @@ function readWork(reader: ByteReader, mayBeEmpty = false): Work {
       throw new Malformed('a write in a transaction must not have ifRevision')
     return write
   })
-  if (checks.length + writes.length === 0 && !mayBeEmpty)
-    throw new Malformed('a part of the transaction has no checks and no writes')
-  if (priority === undefined) return { checks, writes }
+  const work = { checks, writes }
+  if (!mayBeEmpty) reject(problemIfEmpty(work))
+  if (priority === undefined) return work
   return { checks, writes, priority, ...(expiryTime === undefined ? {} : { expiryTime }) }
 }
 
 function readCheck(reader: ByteReader, kind: number): WorkCheck {
   if (kind === CHECK.range) return RANGE_CHECK.read(reader)
-  if (kind === CHECK.lock) return readLockCheck(reader)
+  if (kind === CHECK.lock) return LOCK_CHECK.read(reader)
   if (kind === CHECK.lease) return readLeaseCheck(reader)
   const key = readKey(reader)
   switch (kind) {
@@ -465,24 +417,12 @@ function readCheck(reader: ByteReader, kind: number): WorkCheck {
   }
 }
 
-function readLockCheck(reader: ByteReader): LockCheck {
-  const { number, ...lock } = LOCK_ENTRY_ID.read(reader)
-  return { type: 'lock', ...lock, token: number }
-}
-
 function readLeaseCheck(reader: ByteReader): LockCheck {
-  const check = readLockCheck(reader)
+  const check = LOCK_CHECK.read(reader)
   const leasedKey = readKey(reader)
   if (check.isInternal) throw new Malformed('a pessimistic lock cannot lease a key')
-  const problem = leaseProblem(check.key, leasedKey)
-  if (problem !== undefined) throw new Malformed(problem)
+  reject(leaseProblem(check.key, leasedKey))
   return { ...check, leasedKey }
-}
-
-function readGroup(reader: ByteReader): GroupId {
-  const group = reader.varint()
-  if (group === 0 || group > GROUP_MAX) throw new Malformed(`group ${group} is not a partition`)
-  return group
 }
 
 export function formatTransactionId({ session, seq, anchor }: TransactionRef): string {

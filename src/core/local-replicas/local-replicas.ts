@@ -4,10 +4,8 @@ import type { ClusterMap, Placement } from '../../base/protocol/cluster-map.ts'
 import { FRAME } from '../../base/protocol/frame.ts'
 import type { GroupId, NodeId, ReplicaId } from '../../base/protocol/ids.ts'
 import {
-  decodeRemovalQueries,
-  decodeRemovalReplies,
-  encodeRemovalQueries,
-  encodeRemovalReplies,
+  REMOVAL_QUERIES,
+  REMOVAL_REPLIES,
   REMOVALS_PER_FRAME_MAX,
   type RemovalQuery,
   type RemovalReply
@@ -154,8 +152,8 @@ export class LocalReplicas implements LogListener, PartitionOwners {
 
   /** Throws Malformed. */
   onRemovalFrame(peer: NodeId, kind: number, head: readonly unknown[]): void {
-    if (kind === FRAME.removalQuery) this.#answerRemovalQueries(peer, decodeRemovalQueries(head))
-    else for (const reply of decodeRemovalReplies(head)) this.#onRemovalConfirmed(reply)
+    if (kind === FRAME.removalQuery) this.#answerRemovalQueries(peer, REMOVAL_QUERIES.decode(head))
+    else for (const reply of REMOVAL_REPLIES.decode(head)) this.#onRemovalConfirmed(reply)
   }
 
   #openMore(): void {
@@ -308,7 +306,7 @@ export class LocalReplicas implements LogListener, PartitionOwners {
       }
     }
     if (queries.length === 0) return
-    const frame = encodeRemovalQueries(queries)
+    const frame = REMOVAL_QUERIES.encode(queries)
     for (const { id } of this.#map?.nodes ?? []) {
       if (id !== this.#deps.self) this.#deps.send(id, frame)
     }
@@ -330,7 +328,7 @@ export class LocalReplicas implements LogListener, PartitionOwners {
       if (members.some((member) => member.replica === replica)) continue
       confirmations.push({ group, replica, ...states.applied })
     }
-    if (confirmations.length > 0) this.#deps.send(peer, encodeRemovalReplies(confirmations))
+    if (confirmations.length > 0) this.#deps.send(peer, REMOVAL_REPLIES.encode(confirmations))
   }
 
   /** Handles a peer's report of a committed configuration that lacks the replica. */

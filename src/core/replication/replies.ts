@@ -1,4 +1,4 @@
-import { ByteReader, ByteWriter, Malformed } from '../../base/protocol/bytes.ts'
+import { ByteWriter, Malformed } from '../../base/protocol/bytes.ts'
 import {
   type Command,
   encodeCommand,
@@ -13,7 +13,7 @@ import { SCAN_REQUEST, type ScanRequest } from '../../base/protocol/scan.ts'
 import { TICK_MS } from '../../base/protocol/timing.ts'
 import {
   needsTwoPhases,
-  readTransactionId,
+  TRANSACTION_ID,
   type TransactionId,
   type TransactionOperation
 } from '../../base/protocol/transaction.ts'
@@ -119,14 +119,6 @@ export function decodeOrReject<T>(
   }
 }
 
-/** Like `read(new ByteReader(bytes))`, but throws Malformed if bytes are left over. */
-export function readWhole<T>(bytes: Uint8Array, read: (reader: ByteReader) => T): T {
-  const reader = new ByteReader(bytes)
-  const value = read(reader)
-  reader.end()
-  return value
-}
-
 /** Encodes a command that the leader issues itself. It has no session, so it must be idempotent. */
 export function leaderCommand(operation: Operation): Uint8Array {
   return encodeCommand({ ...NO_SESSION, operation })
@@ -151,7 +143,7 @@ export function readScan(bytes: Uint8Array, responder: Responder): ScanRequest |
 /** Returns undefined if the request is malformed. */
 export function readOutcomeRequest(bytes: Uint8Array): TransactionId | undefined {
   try {
-    return readWhole(bytes, readTransactionId)
+    return TRANSACTION_ID.decode(bytes)
   } catch (error) {
     if (!(error instanceof Malformed)) throw error
     return undefined

@@ -35,6 +35,10 @@ export type ValueOf<L> = L extends { readonly read: (...args: never) => infer T 
 /** The message for Malformed, if there is a problem. */
 export type Problem = string | false | undefined
 
+export function reject(problem: Problem): void {
+  if (problem) throw new Malformed(problem)
+}
+
 const VARINT_BYTES_MAX = 8
 
 /** Makes a layout from functions that are written by hand. */
@@ -152,8 +156,7 @@ export const checked = <T>(inner: Layout<T>, problemOf: (value: T) => Problem): 
     write: inner.write,
     read(reader) {
       const value = inner.read(reader)
-      const problem = problemOf(value)
-      if (problem) throw new Malformed(problem)
+      reject(problemOf(value))
       return value
     }
   })

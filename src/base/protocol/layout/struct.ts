@@ -1,6 +1,6 @@
 import { assert } from '../../platform/assert.ts'
-import { type ByteReader, type ByteWriter, Malformed } from '../bytes.ts'
-import { constant, type Layout, layout, type Problem, type ValueOf } from './layout.ts'
+import type { ByteReader, ByteWriter } from '../bytes.ts'
+import { constant, type Layout, layout, type Problem, reject, type ValueOf } from './layout.ts'
 
 /** A layout of any type. */
 interface SomeLayout<T = unknown> {
@@ -19,11 +19,11 @@ export interface Conditional<T, HasFallback extends boolean = false> {
   readonly fallback?: T
 }
 
-/** A byte of a struct that is no field. */
+/** A part of a struct that is no field. */
 class Marker {
-  readonly kind: 'flags' | 'version'
+  readonly kind: 'flags' | 'version' | 'rule'
   readonly number: number
-  readonly problemOf: (byte: number) => Problem
+  readonly problemOf: (input: never, flags: number) => Problem
 
   constructor(kind: Marker['kind'], number: number, problemOf: Marker['problemOf']) {
     this.kind = kind
@@ -66,6 +66,10 @@ export const flagsByte = (
 /** A byte that must be `version`. */
 export const versionByte = (version: number, problemOf: (byte: number) => string): Marker =>
   new Marker('version', version, problemOf)
+
+/** Takes no bytes, and rejects the earlier fields or the last `flagsByte` if there is a problem. */
+export const rule = (problemOf: (earlier: never, flags: number) => Problem): Marker =>
+  new Marker('rule', 0, problemOf)
 
 /** For a conditional field without bytes. It is present if it is true. */
 export const mark = constant<boolean>(true)
@@ -132,7 +136,7 @@ interface Step {
   /** The bit, tag or version. For a flags byte, all its bits. */
   number: number
   readonly test: (earlier: Values) => boolean
-  readonly problemOf: Marker['problemOf']
+  readonly problemOf: (input: number | Values, flags?: number) => Problem
   readonly hasFallback: boolean
   readonly fallback: unknown
   /** The fields of a flags byte. */
@@ -214,7 +218,7 @@ export class Steps {
       else if (kind === 'flags') writer.u8(flagsOf(step, values))
       else if (kind === 'version') writer.u8(step.number)
       else if (kind === 'embedded') layout.write(writer, values)
-      else {
+      else if (kind !== 'rule') {
         const value = values[step.name]
         const isWritten =
           kind === 'test'
@@ -235,6 +239,7 @@ export class Steps {
       if (kind === 'always') values[step.name] = layout.read(reader)
       else if (kind === 'flags') flags = readMarker(reader, step)
       else if (kind === 'version') readMarker(reader, step)
+      else if (kind === 'rule') reject(step.problemOf(values, flags))
       else if (kind === 'embedded') Object.assign(values, layout.read(reader))
       else if (kind === 'bit' ? flags & step.number : follows(reader, step, values, tag))
         values[step.name] = layout.read(reader)
@@ -253,8 +258,7 @@ function flagsOf({ flagged }: Step, values: Values): number {
 function readMarker(reader: ByteReader, { kind, number, problemOf }: Step): number {
   const byte = reader.u8()
   const isKnown = kind === 'flags' ? (byte & ~number) === 0 : byte === number
-  const problem = !isKnown && problemOf(byte)
-  if (problem) throw new Malformed(problem)
+  if (!isKnown) reject(problemOf(byte))
   return byte
 }
 

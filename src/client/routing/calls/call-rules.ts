@@ -1,6 +1,5 @@
 // The parts from which the rules of calls are built.
 
-import { ByteWriter } from '../../../base/protocol/bytes.ts'
 import type { Operation } from '../../../base/protocol/command.ts'
 import { type GroupId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { keyOf } from '../../../base/protocol/operations.ts'
@@ -34,12 +33,6 @@ export const COMMAND = {
 /** The usual rule of a read. Without further fields, it asks the system group and has no body. */
 export function read(request: RequestKind, hedgeMs = HEDGE_MS) {
   return { request, load: 'get', hedgeMs, target: () => SYSTEM_GROUP, encode: () => EMPTY } as const
-}
-
-export function encoded<T>(write: (writer: ByteWriter, value: T) => void, value: T, bytes: number) {
-  const writer = new ByteWriter(bytes)
-  write(writer, value)
-  return writer.finish()
 }
 
 export function decoded<Kind extends CallKind, Fields>(

@@ -3,9 +3,9 @@ import { decodePlacementStatus } from '../../../base/protocol/cluster-operation.
 import { HISTORY_STATUS } from '../../../base/protocol/history-status.ts'
 import { PARTITION_BYTES } from '../../../base/protocol/partition-sizes.ts'
 import { decodeStepReplies, encodeSteps } from '../../../base/protocol/step-batch.ts'
-import { writeTransactionId } from '../../../base/protocol/transaction.ts'
+import { TRANSACTION_ID } from '../../../base/protocol/transaction.ts'
 import type { CallRule } from './call.ts'
-import { COMMAND, decoded, encoded, NEVER, ownBody, ownGroup, raw, read } from './call-rules.ts'
+import { COMMAND, decoded, NEVER, ownBody, ownGroup, raw, read } from './call-rules.ts'
 import { decodeResult, readClaim } from './reply.ts'
 import type { CallKind } from './types.ts'
 
@@ -27,7 +27,7 @@ export const INTERNAL_CALLS = {
   outcome: {
     ...read('outcome'),
     target: ({ of }) => of.anchor,
-    encode: ({ of }) => encoded(writeTransactionId, of, 32),
+    encode: ({ of }) => TRANSACTION_ID.encode(of),
     decode: decoded('outcome', (body) => ({ result: decodeResult(body) }))
   },
   prospect: {

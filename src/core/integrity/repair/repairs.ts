@@ -2,10 +2,7 @@ import { probe } from '../../../base/platform/code-probe.ts'
 import { type Coroutine, runCoroutine } from '../../../base/platform/coroutine.ts'
 import { FRAME, type Frame } from '../../../base/protocol/frame.ts'
 import { groupName, type LogId, type NodeId } from '../../../base/protocol/ids.ts'
-import {
-  decodeSnapshotRequest,
-  encodeSnapshotRequest
-} from '../../../base/protocol/repair-frames.ts'
+import { SNAPSHOT_REQUEST } from '../../../base/protocol/repair-frames.ts'
 import { FAILOVER_MS, RECENT_MS, RETRY_MS } from '../../../base/protocol/timing.ts'
 import type { LogReplica } from '../../replication/log/log-replica.ts'
 import type { Snapshots } from '../../replication/snapshots/snapshots.ts'
@@ -121,7 +118,7 @@ export class Repairs {
   /** Throws Malformed. */
   onFrame(peer: NodeId, frame: Frame): void {
     if (frame.kind !== FRAME.snapshotRequest) return this.#exchange.onFrame(peer, frame)
-    const replica = this.#deps.nodeReplicas.getLog(decodeSnapshotRequest(frame))
+    const replica = this.#deps.nodeReplicas.getLog(SNAPSHOT_REQUEST.decode(frame.head))
     if (replica !== undefined) this.#sendSnapshot(replica, peer)
   }
 
@@ -234,7 +231,7 @@ export class Repairs {
     if (damage === undefined && !this.#deps.wantsSnapshot(replica)) return
     const job = this.#jobs.get(replica)
     if (job === undefined || (job.needsSnapshot && job.phase !== 'repaired'))
-      this.#deps.relays.send(leaderNode, encodeSnapshotRequest(group))
+      this.#deps.relays.send(leaderNode, SNAPSHOT_REQUEST.encode(group))
   }
 
   #sendSnapshot(leader: LogReplica, peer: NodeId): void {

@@ -1,12 +1,12 @@
 import { encodeFrame, FRAME } from '../../../base/protocol/frame.ts'
 import type { GroupId, LogId, NodeId } from '../../../base/protocol/ids.ts'
 import {
+  CLOSE_REQUEST,
+  CONFIRM,
   type ConfirmGroup,
-  encodeCloseRequest,
-  encodeConfirm,
-  encodeIndexQueries,
-  encodeIndexReplies,
+  INDEX_QUERIES,
   INDEX_QUERIES_MAX,
+  INDEX_REPLIES,
   type IndexQuery,
   type IndexReply
 } from '../../../base/protocol/node-messages.ts'
@@ -82,7 +82,7 @@ export class MessageBatcher implements Outbox {
   }
 
   confirm(node: NodeId, round: number, groups: readonly ConfirmGroup[]): void {
-    this.#transport.send(node, encodeConfirm({ nonce: this.#nonce, round, groups }))
+    this.#transport.send(node, CONFIRM.encode({ nonce: this.#nonce, round, groups }))
   }
 
   queryIndex(node: NodeId, query: Omit<IndexQuery, 'nonce'>): void {
@@ -94,16 +94,16 @@ export class MessageBatcher implements Outbox {
   }
 
   requestClose(node: NodeId, group: GroupId, stamp: Stamp): void {
-    this.#transport.send(node, encodeCloseRequest(group, stamp))
+    this.#transport.send(node, CLOSE_REQUEST.encode({ group, stamp }))
   }
 
   flush(): void {
     for (const [node, buffer] of this.#buffers) {
       const { queries, replies } = buffer
       while (queries.length > 0)
-        this.#transport.send(node, encodeIndexQueries(queries.splice(0, INDEX_QUERIES_MAX)))
+        this.#transport.send(node, INDEX_QUERIES.encode(queries.splice(0, INDEX_QUERIES_MAX)))
       while (replies.length > 0)
-        this.#transport.send(node, encodeIndexReplies(replies.splice(0, INDEX_QUERIES_MAX)))
+        this.#transport.send(node, INDEX_REPLIES.encode(replies.splice(0, INDEX_QUERIES_MAX)))
       if (buffer.deferred.length > 0) this.#sendDeferred(node, buffer)
       if (buffer.messages.length > 0) this.#send(node, buffer)
     }

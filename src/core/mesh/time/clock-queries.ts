@@ -1,8 +1,7 @@
 import type { Clock } from '../../../base/platform/clock.ts'
 import {
-  decodeClockQuery,
+  CLOCK_QUERY,
   decodeClockReply,
-  encodeClockQuery,
   encodeClockReply,
   type Status
 } from '../../../base/protocol/node-messages.ts'
@@ -40,7 +39,7 @@ export class ClockQueries implements Part {
   readonly frames: FrameHandlers = {
     clock: (peer, { head }) => {
       const { nodeReplicas, relays, time } = this.#node
-      const reply = { queriedAt: decodeClockQuery(head), time: time.now(), isKnown: time.isKnown }
+      const reply = { queriedAt: CLOCK_QUERY.decode(head), time: time.now(), isKnown: time.isKnown }
       relays.send(peer, encodeClockReply({ ...reply, stamp: nodeReplicas.stamps.outgoing }))
     },
     clockReply: (peer, { head }) => {
@@ -55,7 +54,7 @@ export class ClockQueries implements Part {
 
   query(peer: PeerId): void {
     const { relays, nodeReplicas } = this.#node
-    relays.send(peer, encodeClockQuery(Math.floor(nodeReplicas.clock.monotonic())))
+    relays.send(peer, CLOCK_QUERY.encode(Math.floor(nodeReplicas.clock.monotonic())))
   }
 
   /**

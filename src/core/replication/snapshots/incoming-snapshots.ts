@@ -3,7 +3,7 @@ import { probe } from '../../../base/platform/code-probe.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
 import type { GroupId, LogId, NodeId } from '../../../base/protocol/ids.ts'
 import type { SnapshotChunk, SnapshotReply } from '../../../base/protocol/node-messages.ts'
-import { encodeSnapshotReply } from '../../../base/protocol/node-messages.ts'
+import { SNAPSHOT_REPLY } from '../../../base/protocol/node-messages.ts'
 import { ABSENT_MS } from '../../../base/protocol/timing.ts'
 import { decodeConfiguration } from '../../raft/codec.ts'
 import type { Index } from '../../raft/types.ts'
@@ -444,7 +444,7 @@ export class IncomingSnapshots {
   ): void {
     this.#deps.sendReply(
       node,
-      encodeSnapshotReply({ group, from: to, to: from, transfer, next, outcome })
+      SNAPSHOT_REPLY.encode({ group, from: to, to: from, transfer, next, outcome })
     )
   }
 }

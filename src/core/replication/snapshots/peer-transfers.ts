@@ -9,7 +9,7 @@ import {
   partitionOfGroup,
   type ReplicaId
 } from '../../../base/protocol/ids.ts'
-import { encodeSnapshotOrder } from '../../../base/protocol/node-messages.ts'
+import { SNAPSHOT_ORDER } from '../../../base/protocol/node-messages.ts'
 import {
   ABSENT_MS,
   LOCAL_COMMIT_MS,
@@ -146,7 +146,7 @@ export class PeerTransfers {
     const { group, id: from, raft } = replica
     probe('replication: a leader asks a follower to send a snapshot')
     const order = { group, from, to, term: raft.currentTerm, indexMin: index }
-    sendOrder(sender, encodeSnapshotOrder(order))
+    sendOrder(sender, SNAPSHOT_ORDER.encode(order))
     const until = nodeReplicas.clock.monotonic() + ORDER_MS + REPLY_MS * nodeReplicas.links.slowdown
     const progress = { index, acknowledgedBytes: 0, partitions: 0, bytes: 0 }
     const ordered = { replica, node, progress, sender, until }

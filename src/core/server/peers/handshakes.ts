@@ -6,7 +6,7 @@ import {
   readHello
 } from '../../../base/protocol/handshake.ts'
 import { type ClusterId, isYounger } from '../../../base/protocol/ids.ts'
-import { decodeRefused, encodeRefused } from '../../../base/protocol/node-messages.ts'
+import { REFUSED } from '../../../base/protocol/node-messages.ts'
 import { SITE_ROLES_SINCE, type SiteRole } from '../../../base/protocol/site-role.ts'
 import { REPLY_MS } from '../../../base/protocol/timing.ts'
 import type { DialFailure, Link, PeerId, Transport } from '../../../base/transport/transport.ts'
@@ -72,7 +72,7 @@ export class Handshakes implements Part {
   }
 
   readonly frames: FrameHandlers = {
-    refused: (peer, { head }) => this.#onRefusedBy(peer, decodeRefused(head))
+    refused: (peer, { head }) => this.#onRefusedBy(peer, REFUSED.decode(head))
   }
 
   ownHello(location: NodeLocation = locationOf(this.#node.deps)): Hello {
@@ -163,7 +163,7 @@ export class Handshakes implements Part {
   refuse({ peer, role }: Link, { reason, bootNonce, clusterId }: LinkRefusal): void {
     const { linkLog, clientLinks: transport } = this.#node
     linkLog.onPeerRefused(peer, reason)
-    transport.send(peer, encodeRefused(reason, bootNonce))
+    transport.send(peer, REFUSED.encode({ reason, nonce: bootNonce }))
     if (role === 'client') transport.close(peer, reason)
     else this.#refused.set(peer, { at: this.#now(), clusterId })
   }
@@ -174,12 +174,12 @@ export class Handshakes implements Part {
     const reason = 'stale_disk'
     if (link !== undefined && this.#node.membership.hello(nodeId)?.bootNonce === bootNonce)
       this.refuse(link, { type: 'refuse', reason, bootNonce, clusterId })
-    else this.#node.relays.send(nodeId, encodeRefused(reason, bootNonce))
+    else this.#node.relays.send(nodeId, REFUSED.encode({ reason, nonce: bootNonce }))
   }
 
   broadcastRefusal(reason: string): void {
     for (const { nodeId, bootNonce } of this.#node.membership.hellos)
-      this.#node.clientLinks.send(nodeId, encodeRefused(reason, bootNonce))
+      this.#node.clientLinks.send(nodeId, REFUSED.encode({ reason, nonce: bootNonce }))
   }
 
   closeRefusedLinks(now: number): void {
@@ -199,7 +199,7 @@ export class Handshakes implements Part {
     const { clusterId } = this.#refused.get(peer) ?? {}
     if (kind !== FRAME.refused || clusterId === undefined) return
     const { membership, linkLog, maps, bootNonce } = this.#node
-    const { reason, nonce } = decodeRefused(head)
+    const { reason, nonce } = REFUSED.decode(head)
     if (clusterId === membership.map?.clusterId) linkLog.onRefusedBy(peer, reason)
     if (reason === LOST_MEMBER_ADDRESS && nonce === bootNonce)
       maps.onAddressClaimed(clusterId, peer)
@@ -240,7 +240,7 @@ export class Handshakes implements Part {
    * Handles a peer's refusal of this node. Even one `stale_disk` is fatal: this node has lost votes
    * and entries, yet members that have not noticed would count it towards a quorum.
    */
-  #onRefusedBy(peer: PeerId, { reason, nonce }: ReturnType<typeof decodeRefused>): void {
+  #onRefusedBy(peer: PeerId, { reason, nonce }: ReturnType<typeof REFUSED.decode>): void {
     const { linkLog, maps, membership, formation, bootNonce } = this.#node
     linkLog.onRefusedBy(peer, reason)
     if (nonce !== bootNonce) return

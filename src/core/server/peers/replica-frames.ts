@@ -1,16 +1,15 @@
 import { FRAME_HEAD_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import { asBytes, asTuple } from '../../../base/protocol/msgpack.ts'
 import {
-  decodeCloseRequest,
-  decodeConfirm,
-  decodeConfirmReply,
-  decodeDigests,
-  decodeIndexQueries,
-  decodeIndexReplies,
+  CLOSE_REQUEST,
+  CONFIRM,
+  CONFIRM_REPLY,
+  DIGESTS,
   decodeSnapshotChunk,
-  decodeSnapshotOrder,
-  decodeSnapshotReply,
-  encodeConfirmReply
+  INDEX_QUERIES,
+  INDEX_REPLIES,
+  SNAPSHOT_ORDER,
+  SNAPSHOT_REPLY
 } from '../../../base/protocol/node-messages.ts'
 import { decodeEntryQuery, decodeEntryReply } from '../../integrity/lost-records/entry-frames.ts'
 import type { LocalReplicas } from '../../local-replicas/local-replicas.ts'
@@ -48,9 +47,9 @@ export function replicaFrames(node: ReplicaFramesDeps): FrameHandlers {
     },
     ...readFrames(node),
     snapshot: (peer, { head, body }) => incoming.chunk(peer, decodeSnapshotChunk(head, body)),
-    snapshotReply: (_, { head }) => snapshots.reply(decodeSnapshotReply(head)),
-    snapshotOrder: (peer, { head }) => snapshots.onOrder(peer, decodeSnapshotOrder(head)),
-    digests: (peer, { head }) => consistencyCheck.onDigests(peer, decodeDigests(head)),
+    snapshotReply: (_, { head }) => snapshots.reply(SNAPSHOT_REPLY.decode(head)),
+    snapshotOrder: (peer, { head }) => snapshots.onOrder(peer, SNAPSHOT_ORDER.decode(head)),
+    digests: (peer, { head }) => consistencyCheck.onDigests(peer, DIGESTS.decode(head)),
     rowQuery: onRepair,
     rowReply: onRepair,
     snapshotRequest: onRepair,
@@ -73,25 +72,25 @@ function readFrames({ services, relays, bootNonce }: ReplicaFramesDeps): FrameHa
   const { nodeReplicas } = services
   return {
     confirm(peer, { head }) {
-      const { nonce, round, groups } = decodeConfirm(head)
+      const { nonce, round, groups } = CONFIRM.decode(head)
       const failed = groups
         .filter((query) => !nodeReplicas.confirmLeader(query))
         .map(({ group }) => group)
-      relays.send(peer, encodeConfirmReply({ nonce, round, failed }))
+      relays.send(peer, CONFIRM_REPLY.encode({ nonce, round, groups: failed }))
     },
     confirmReply(peer, { head }) {
-      const { nonce, round, failed } = decodeConfirmReply(head)
+      const { nonce, round, groups: failed } = CONFIRM_REPLY.decode(head)
       if (nonce === bootNonce) nodeReplicas.onConfirmReply(peer, round, failed)
     },
     indexQuery(peer, { head }) {
-      for (const query of decodeIndexQueries(head)) nodeReplicas.indexQueries.onQuery(peer, query)
+      for (const query of INDEX_QUERIES.decode(head)) nodeReplicas.indexQueries.onQuery(peer, query)
     },
     indexReply(_, { head }) {
-      for (const { nonce, id, index } of decodeIndexReplies(head))
+      for (const { nonce, id, index } of INDEX_REPLIES.decode(head))
         if (nonce === bootNonce) nodeReplicas.indexQueries.onReply(id, index)
     },
     closeRequest(_, { head }) {
-      const { group, stamp } = decodeCloseRequest(head)
+      const { group, stamp } = CLOSE_REQUEST.decode(head)
       const replica = nodeReplicas.get(group)
       if (replica !== undefined) nodeReplicas.closer.onRequest(replica, stamp)
     }

@@ -55,7 +55,7 @@ export interface Evaluation {
  */
 interface LocalWork {
   readonly work: Work
-  readonly idempotent?: IdempotentTransaction
+  readonly idempotent?: IdempotentTransaction | undefined
 }
 
 export type Blocker = AnchoredTransaction | LockedKey

@@ -32,6 +32,7 @@ import {
   notEncoded,
   optional,
   orElse,
+  rule,
   struct,
   trailing,
   versionByte
@@ -112,6 +113,13 @@ test('conditional fields', () => {
   expectBytes(sparse, { c: Infinity }, [0])
   expectBytes(sparse, { a: false, b: 2, c: 3, d: 4 }, [1, 0, 2, 3, 4])
   expect([...sparse.encode({ local: 'x', c: Infinity, d: 4 })]).toEqual([0])
+})
+
+test('a rule rejects the fields before it', () => {
+  const isFalling = ({ low, high }: { low: number; high: number }) => low > high && 'falling'
+  const range = struct({ low: u8, high: u8 }, rule(isFalling), { step: u8 })
+  expectBytes(range, { low: 1, high: 2, step: 3 }, [1, 2, 3])
+  expectProblem(range, [2, 1], 'falling')
 })
 
 test('a union selects a variant by its tag', () => {

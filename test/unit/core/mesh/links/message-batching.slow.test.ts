@@ -3,9 +3,9 @@ import { concatBytes } from '../../../../../src/base/protocol/bytes.ts'
 import { decodeFrame } from '../../../../../src/base/protocol/frame.ts'
 import { COMMAND_BYTES_MAX } from '../../../../../src/base/protocol/limits.ts'
 import {
-  decodeIndexQueries,
-  decodeIndexReplies,
-  INDEX_QUERIES_MAX
+  INDEX_QUERIES,
+  INDEX_QUERIES_MAX,
+  INDEX_REPLIES
 } from '../../../../../src/base/protocol/node-messages.ts'
 import type { Transport } from '../../../../../src/base/transport/transport.ts'
 import { MessageBatcher } from '../../../../../src/core/mesh/links/message-batching.ts'
@@ -163,6 +163,6 @@ test('index queries and replies fill their frames', () => {
   for (const reply of replies) link.batcher.replyIndex('b', reply)
   link.batcher.flush()
   const heads = link.frames.map((frame) => decodeFrame(frame).head)
-  expect(heads.slice(0, 2).flatMap(decodeIndexQueries)).toEqual(queries)
-  expect(heads.slice(2).flatMap(decodeIndexReplies)).toEqual(replies)
+  expect(heads.slice(0, 2).flatMap(INDEX_QUERIES.decode)).toEqual(queries)
+  expect(heads.slice(2).flatMap(INDEX_REPLIES.decode)).toEqual(replies)
 })
