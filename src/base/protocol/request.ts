@@ -278,25 +278,25 @@ function consistencyTagOf({ holder, allowsFollower, consistency }: Request): num
 
 /** Throws Malformed. The body is not validated here. */
 export function decodeRequest(head: readonly unknown[], body: Uint8Array): Request {
-  const [kind, ...fields] = asArray(head, REQUEST_FIELDS + 1, REQUEST_FIELDS)
-  if (kind !== FRAME.request) throw new Malformed('expected a request frame')
-  const clusterId = fields[2]
-  const allowsFollower = fields[6] === STRONG_AT_FOLLOWER && fields[1] === REQUESTS.get.tag
-  const hasHolder = fields[6] === STRONG_AS_HOLDER
+  const fields = asArray(head, REQUEST_FIELDS + 1, REQUEST_FIELDS)
+  if (fields[0] !== FRAME.request) throw new Malformed('expected a request frame')
+  const clusterId = fields[3]
+  const allowsFollower = fields[7] === STRONG_AT_FOLLOWER && fields[2] === REQUESTS.get.tag
+  const hasHolder = fields[7] === STRONG_AS_HOLDER
   return {
-    id: asInteger(fields[0]),
-    kind: asKind(fields[1]),
+    id: asInteger(fields[1]),
+    kind: asKind(fields[2]),
     clusterId: clusterId === '' ? '' : asHexId(clusterId),
-    group: asInteger(fields[3], 0, GROUP_MAX),
-    epoch: asInteger(fields[4]),
-    timeoutMs: asInteger(fields[5], 0, TIMEOUT_MS_MAX),
-    consistency: allowsFollower || hasHolder ? 'strong' : asChoice(fields[6], CONSISTENCIES),
+    group: asInteger(fields[4], 0, GROUP_MAX),
+    epoch: asInteger(fields[5]),
+    timeoutMs: asInteger(fields[6], 0, TIMEOUT_MS_MAX),
+    consistency: allowsFollower || hasHolder ? 'strong' : asChoice(fields[7], CONSISTENCIES),
     allowsFollower: allowsFollower || undefined,
-    holder: hasHolder ? asInteger(fields[7]) : undefined,
-    minApplied: hasHolder ? 0 : asInteger(fields[7]),
-    principal: asText(fields[8], PRINCIPAL_LENGTH_MAX),
-    trace: asText(fields[9], TRACE_LENGTH_MAX),
-    stamp: asOptionalStamp(fields[10]),
+    holder: hasHolder ? asInteger(fields[8]) : undefined,
+    minApplied: hasHolder ? 0 : asInteger(fields[8]),
+    principal: asText(fields[9], PRINCIPAL_LENGTH_MAX),
+    trace: asText(fields[10], TRACE_LENGTH_MAX),
+    stamp: asOptionalStamp(fields[11]),
     body
   }
 }
@@ -332,22 +332,22 @@ export function encodeReply(
 
 /** Throws Malformed. Fields that a newer sender adds are ignored. */
 export function decodeReply(head: readonly unknown[], body: Uint8Array): Reply {
-  const [kind, ...fields] = asArray(head, REPLY_FIELDS_MAX, REPLY_FIELDS)
-  if (kind !== FRAME.reply) throw new Malformed('expected a reply frame')
-  const outcome = asChoice(fields[1], OUTCOMES)
-  const code = asCode(fields[2])
+  const fields = asArray(head, REPLY_FIELDS_MAX, REPLY_FIELDS)
+  if (fields[0] !== FRAME.reply) throw new Malformed('expected a reply frame')
+  const outcome = asChoice(fields[2], OUTCOMES)
+  const code = asCode(fields[3])
   if ((outcome === 'ok') !== (code === ''))
     throw new Malformed(`a reply with outcome ${outcome} cannot have the code "${code}"`)
   return {
-    id: asInteger(fields[0]),
+    id: asInteger(fields[1]),
     outcome,
     code,
-    message: asText(fields[3], MESSAGE_LENGTH_MAX),
-    applied: asInteger(fields[4]),
-    leader: asText(fields[5], NODE_ID_LENGTH_MAX),
-    epoch: asInteger(fields[6]),
-    waitMs: asInteger(fields[7]),
-    stamp: asOptionalStamp(fields[8]),
+    message: asText(fields[4], MESSAGE_LENGTH_MAX),
+    applied: asInteger(fields[5]),
+    leader: asText(fields[6], NODE_ID_LENGTH_MAX),
+    epoch: asInteger(fields[7]),
+    waitMs: asInteger(fields[8]),
+    stamp: asOptionalStamp(fields[9]),
     body
   }
 }
