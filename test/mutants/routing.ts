@@ -138,8 +138,8 @@ export const ROUTING_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/client/operations/order/write-order.ts',
-        from: 'link.chain?.progressAt ?? since',
-        to: 'this.#busyAt'
+        from: 'follower.madeAt : write.progressAt',
+        to: 'follower.madeAt : Math.max(follower.madeAt, this.#busyAt)'
       }
     ]
   },

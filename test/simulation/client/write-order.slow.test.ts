@@ -1,7 +1,9 @@
+import { queryObjects } from 'node:v8'
 import { expect, test } from 'vitest'
 import { PREDECESSORS_SINCE } from '../../../src/base/protocol/command.ts'
 import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
 import type { KeyMesh, Lock } from '../../../src/client/api/api.ts'
+import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import {
   errorOf,
   keyIn,
@@ -368,8 +370,58 @@ test('progress on other keys does not prolong the writes of an unavailable key',
       for (const i of [0, 1, 2]) kv.put(keyIn(i, 'other'), 1).then(() => succeeded++, String)
       await runtime.sleep(100)
     }
-    expect(errors.filter((error) => error instanceof Error)).toHaveLength(10)
+    expect(errors.slice(1)).toMatchObject(upTo(9).map(() => ({ code: 'unavailable' })))
+    expect(errors[0]).toBeInstanceOf(Error)
     expect(succeeded).toBeGreaterThan(10)
     expect(runtime.now() - start).toBeLessThan(6_000)
+  })
+})
+
+/** Two shared keys in different logs make such transactions run one at a time. */
+const BOTH_TOTALS = [{ increment: TOTAL }, { increment: OTHER_TOTAL }] as const
+
+test('writes that wait are not sent when they are aborted with their predecessor', async () => {
+  await runProgram('abort all', THREE_LOGS, async (program) => {
+    const [kv] = program.clients
+    await moveAway(program, 20)
+    const aborters = upTo(100).map(() => new AbortController())
+    const calls = aborters.map(({ signal }) => errorOf(kv.batch(BOTH_TOTALS, { signal })))
+    const last = kv.put(TOTAL, 'last')
+    for (const aborter of aborters) aborter.abort('enough')
+    const [sent, ...waiting] = await Promise.all(calls)
+    expect(sent).toMatchObject({ code: 'unknown_outcome' })
+    expect(waiting).toEqual(upTo(99).map(() => 'enough'))
+    await last
+  })
+})
+
+test('only the next transactions read ahead, and none after it is aborted', async () => {
+  await runProgram('bounded reads', THREE_LOGS, async (program) => {
+    const [kv] = program.clients
+    const { router } = program.cluster.clients[0] as SimulatedClient
+    await moveAway(program, 200)
+    const aborter = new AbortController()
+    const ops = [...BOTH_TOTALS, { get: 'catalog' }]
+    const calls = upTo(1_000).map(() => errorOf(kv.txn({ ops }, { signal: aborter.signal })))
+    expect(router.inFlight).toBeGreaterThan(10)
+    expect(router.inFlight).toBeLessThan(100)
+    aborter.abort('enough')
+    expect(new Set(await Promise.all(calls))).toEqual(new Set(['enough']))
+    expect(router.inFlight).toBe(0)
+  })
+})
+
+test('a steady stream of writes to one key does not retain those that have ended', async () => {
+  await runProgram('stream', ONE_LOG, async (program) => {
+    const [kv] = program.clients
+    await moveAway(program, 20)
+    const before = queryObjects(AbortSignal, { format: 'count' })
+    let last: Promise<unknown> | undefined
+    for (let i = 0; i < 500; i++) {
+      last = kv.put('key', i, { signal: new AbortController().signal })
+      await program.runtime.sleep(2)
+    }
+    expect(queryObjects(AbortSignal, { format: 'count' }) - before).toBeLessThan(50)
+    await last
   })
 })

@@ -1,5 +1,6 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
+import { Semaphore, type Slot } from '../../../base/platform/semaphore.ts'
 import type { WaitGroup } from '../../../base/platform/wait-group.ts'
 import { equalBytes } from '../../../base/protocol/bytes.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
@@ -35,6 +36,8 @@ import { type Refusal, refusalOf } from './refusals.ts'
 const FREE_ATTEMPTS = 3
 const WINDOW_GROWTH = 8
 const FOLLOWERS_MAX = 100_000
+/** Waiting writes hold the values of these keys, each of up to 1 MiB. */
+const KEYS_READ_AHEAD_MAX = 64
 
 const TOO_MANY = failure(
   'overloaded',
@@ -69,6 +72,7 @@ class Write implements CallOrder {
   window = 1
   /** What it has read while it waited. Only one attempt uses that. */
   reads: ReadSet | undefined
+  stopReading: Cancel | undefined
 
   constructor(order: WriteOrder, work: Work, limits: WriteLimits, done: Write['done']) {
     this.order = order
@@ -84,6 +88,14 @@ class Write implements CallOrder {
     return false
   }
 
+  /** When a write of its keys was last answered, or else when this follower was made. */
+  get progressAt(): number {
+    let since = (this.follower as Follower).madeAt
+    for (let link = this.links; link; link = link.sibling)
+      since = Math.max(since, link.chain?.progressAt ?? since)
+    return since
+  }
+
   get predecessors(): readonly Predecessor[] {
     if (this.follower === undefined) return NONE
     const all: Predecessor[] = []
@@ -97,7 +109,7 @@ class Write implements CallOrder {
   onNumbered(ticket: Ticket): readonly EarlierWrite[] {
     const { predecessors, follower } = this
     this.ticket = ticket
-    if (follower !== undefined) follower.named = predecessors
+    if (follower !== undefined) follower.named = predecessors.map((it) => it.ticket)
     return predecessors
   }
 
@@ -127,8 +139,8 @@ interface Follower {
   attempts: number
   /** How many writes directly before it have succeeded in early attempts. */
   streak: number
-  /** The predecessors that its last attempt has named. */
-  named: readonly EarlierWrite[]
+  /** What its last attempt has named. Not the writes, because each would retain all before it. */
+  named: readonly (Ticket | undefined)[]
   stopTimer: Cancel | undefined
 }
 
@@ -155,11 +167,14 @@ export class WriteOrder {
   readonly #chains = new KeyChains<Write>()
   /** The writes that may be able to start. A loop takes them, because a start can end at once. */
   readonly #woken = new Set<Write>()
+  readonly #readsAhead = new Semaphore(KEYS_READ_AHEAD_MAX)
   #isWaking = false
   #followers = 0
   #followersMade = 0
   /** When followers last waited for the client's own load: one was answered, or they were many. */
   #busyAt = Number.NEGATIVE_INFINITY
+  /** When followers were last many, or a write failed with `overloaded`. */
+  #overloadedAt = Number.NEGATIVE_INFINITY
 
   /** `pending` counts the writes that the router does not always know of. */
   constructor(context: CallContext, pending: WaitGroup) {
@@ -206,10 +221,20 @@ export class WriteOrder {
   #readAhead(write: Write, request: TransactionRequest): void {
     const keys = distinct(readsOf(request.steps))
     if (keys.length === 0 || !commitsAnyway(request, write.predecessors)) return
-    const loop = new TransactionRetries(this.#context, { timeoutMs: write.timeoutMs })
-    readAll(loop, { keys, consistency: 'strong' }, (all) => {
-      if (all.ok) write.reads = toReadSet(all.keysRead)
-    })
+    let loop: TransactionRetries | undefined
+    const read = (): void => {
+      loop = new TransactionRetries(this.#context, { timeoutMs: write.timeoutMs })
+      readAll(loop, { keys, consistency: 'strong' }, (all) => {
+        if (all.ok) write.reads = toReadSet(all.keysRead)
+      })
+    }
+    const slot = this.#readsAhead.acquire(read, keys.length) as Slot
+    write.stopReading = () => {
+      write.stopReading = undefined
+      this.#readsAhead.release(slot)
+      loop?.cancel()
+    }
+    if (slot.state === 'granted') read()
   }
 
   wakeSuccessors(write: Write): void {
@@ -235,7 +260,7 @@ export class WriteOrder {
     }
     write.follower = follower
     this.#pending.begin()
-    if (++this.#followers >= CONCURRENCY_MAX) this.#busyAt = madeAt
+    if (++this.#followers >= CONCURRENCY_MAX) this.#busyAt = this.#overloadedAt = madeAt
     if (this.#followers > FOLLOWERS_MAX) this.#fail(write, TOO_MANY)
     else this.#advance(write, follower, madeAt)
     return () => {
@@ -263,9 +288,7 @@ export class WriteOrder {
   /** Starts a waiting write, or lets it wait until its deadline. */
   #advance(write: Write, follower: Follower, now: number): void {
     const { predecessors, timeoutMs } = write
-    let since = follower.madeAt
-    for (let link = write.links; link && !write.hasFixedDeadline; link = link.sibling)
-      since = Math.max(since, link.chain?.progressAt ?? since)
+    const since = write.hasFixedDeadline ? follower.madeAt : write.progressAt
     const remainingMs = timeoutMs - (now - since)
     const isLate = remainingMs < timeoutMs * REMAINING_SHARE_MIN
     const isEarly = predecessors.length > 0
@@ -288,6 +311,7 @@ export class WriteOrder {
     const stop = this.#attempt(write, remainingMs, isEarly)
     // The attempt may have ended already, and the next one begun.
     if (follower.attempts === attempts) write.stop = stop
+    write.stopReading?.()
   }
 
   /** It may wait for other keys through its predecessors, so progress on any key prolongs this. */
@@ -304,7 +328,7 @@ export class WriteOrder {
     const isBeyondWindow = predecessors.some(({ write }) => write.window <= 0)
     if (isBeyondWindow && follower.attempts >= FREE_ATTEMPTS) return false
     if (predecessors.some(({ ticket }) => ticket === undefined)) return false
-    const named = new Set(follower.named.map(({ ticket }) => ticket))
+    const named = new Set(follower.named)
     if (predecessors.every(({ ticket }) => named.has(ticket))) return false
     const { map } = this.#context
     if (map === undefined || map.clusterVersion < PREDECESSORS_SINCE) return false
@@ -331,7 +355,7 @@ export class WriteOrder {
   }
 
   #wake(): void {
-    if (this.#isWaking || this.#woken.size === 0) return
+    if (this.#isWaking || this.#woken.size + this.#readsAhead.waiting === 0) return
     this.#isWaking = true
     try {
       for (const write of this.#woken) {
@@ -343,10 +367,12 @@ export class WriteOrder {
     } finally {
       this.#isWaking = false
     }
+    this.#readsAhead.grantQueued()
   }
 
   #timeOut(write: Write, { madeAt }: Follower): void {
-    if (this.#busyAt >= madeAt) return this.#fail(write, QUEUED_TOO_LONG)
+    const isBehindProgress = write.hasFixedDeadline && write.progressAt > madeAt
+    if (isBehindProgress || this.#overloadedAt >= madeAt) return this.#fail(write, QUEUED_TOO_LONG)
     const cause = 'an earlier write of this client to the same key did not succeed in time'
     const message = `the write was not made within ${write.timeoutMs} ms, because ${cause}`
     this.#fail(write, failure('unavailable', `${message}. ${CODES.unavailable.advice}`))
@@ -360,6 +386,8 @@ export class WriteOrder {
     const { follower } = write
     const isProgress = this.#followers > 0 && (outcome.ok || isFinal(outcome.failure))
     if (isProgress) this.#busyAt = this.#context.clock.monotonic()
+    else if (!outcome.ok && outcome.failure.code === 'overloaded')
+      this.#overloadedAt = this.#context.clock.monotonic()
     for (let link = write.links; link; link = link.sibling) {
       if (isProgress && link.chain) link.chain.progressAt = this.#busyAt
       const next = link.next?.owner.follower
@@ -373,8 +401,11 @@ export class WriteOrder {
       follower.stopTimer?.()
       this.#followers--
     }
+    write.stopReading?.()
     write.done(outcome as never)
-    this.#wake()
+    // If it was cancelled, its successors may be cancelled in the same turn, so send none yet.
+    if (isProgress) this.#wake()
+    else if (this.#followers > 0) this.#context.timers.soon(() => this.#wake())
     if (follower !== undefined) this.#pending.end()
   }
 }
