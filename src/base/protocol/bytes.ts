@@ -342,21 +342,29 @@ export function putU32(bytes: Uint8Array, offset: number, value: number): void {
 
 /** Up to this length ASCII is read byte by byte, which is faster than a call of the decoder. */
 const SHORT_TEXT = 48
+/** It often comes again: every request has the cluster's id. */
+let lastShortText = ''
 
 /** Decodes `length` bytes at `start` as UTF-8. The range must be in bounds. Throws Malformed. */
 export function textAt(bytes: Uint8Array, start: number, length: number): string {
   if (length === 0) return ''
   const end = start + length
   if (length <= SHORT_TEXT) {
-    const units = new Array<number>(length)
     let i = start
-    for (; i < end; i++) {
+    if (length === lastShortText.length)
+      while (i < end && bytes[i] === lastShortText.charCodeAt(i - start)) i++
+    if (i === end) return lastShortText
+    const units = new Array<number>(length)
+    for (i = start; i < end; i++) {
       const byte = bytes[i] as number
       if (byte >= 0x80) break
       units[i - start] = byte
     }
     // Build the string in one call. Appending characters would make V8 flatten a rope later.
-    if (i === end) return String.fromCharCode(...units)
+    if (i === end) {
+      lastShortText = String.fromCharCode(...units)
+      return lastShortText
+    }
   }
   const text = utf8Text(bytes.subarray(start, end))
   if (text === undefined) throw new Malformed('a text field is not UTF-8')

@@ -3,6 +3,7 @@ import type { GroupId } from './ids.ts'
 import {
   checked,
   constant,
+  layout,
   list,
   maybe,
   pair,
@@ -36,6 +37,13 @@ const FOLDERS = struct({
   delimiter: checked(BOUND, ({ length }) => length === 0 && 'the delimiter is empty')
 })
 
+/** It is written by hand, because a struct costs a short scan 8 % more work (`bench -- compare`). */
+const SCANNED_GROUP = layout<{ readonly group: GroupId; readonly applied: number }>({
+  size: 16,
+  write: (writer, { group, applied }) => writer.varint(group).varint(applied),
+  read: (reader) => ({ group: reader.varint(), applied: reader.varint() })
+})
+
 const REQUEST_BODY = struct({
   groups: list(
     within(
@@ -43,7 +51,7 @@ const REQUEST_BODY = struct({
       [1, BATCH_PAGES_MAX],
       (n) => `the scan has ${n} partitions; expected 1 to ${BATCH_PAGES_MAX}`
     ),
-    struct({ group: varint, applied: varint })
+    SCANNED_GROUP
   ),
   /** How many entries of one group are probably enough. */
   share: varint,

@@ -53,7 +53,8 @@ class Reader {
   }
 
   #value(depth: number): unknown {
-    const token = this.#uint(1)
+    const token = this.#bytes[this.#offset++]
+    if (token === undefined) throw new Malformed('input ends early')
     if (token < 0x80) return token
     if (token >= 0xe0) return token - 0x100
     if (token >= 0xc0) return this.#wide(token, depth)

@@ -80,6 +80,6 @@ export class Lanes {
   }
 
   grantQueued(): void {
-    for (const limiter of this.#all) limiter.grantQueued()
+    for (const limiter of this.#all) if (limiter.waiting > 0) limiter.grantQueued()
   }
 }
