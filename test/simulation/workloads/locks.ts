@@ -287,10 +287,9 @@ export class LockWorkload implements Workload {
         this.#finish(caller)
         return
       }
-      const earlyMs = between(this.#random, [
-        0,
-        EARLY_RELEASE_READS_MAX * Math.ceil(this.#now - called)
-      ])
+      // A read of a paused client can take far longer than the write will be in flight.
+      const writeMs = Math.min(TIMEOUT_MS, EARLY_RELEASE_READS_MAX * Math.ceil(this.#now - called))
+      const earlyMs = between(this.#random, [0, writeMs])
       this.#pause(attempt, tenure, () => {
         const element = `${token}.${this.#drawn++}`
         const value = utf8([...elements, element].join(' '))
