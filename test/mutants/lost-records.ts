@@ -33,6 +33,16 @@ export const LOST_RECORD_MUTANTS: readonly Mutant[] = [
     'awaited.length === 0',
     'awaited.length <= 1'
   ]),
+  mutant('M4303b', 'term recovery waits for a planned replica that is never created', RAFT, [
+    'raft/term-recovery',
+    '[...members, ...added]',
+    '[...members, ...planned]'
+  ]),
+  mutant('M4303c', 'a lost term is recovered without the successor of a removed member', RAFT, [
+    'raft/term-recovery',
+    "get(replica) === 'answered'",
+    'has(replica)'
+  ]),
   mutant('M4304', 'a replica may vote again in the term that it has recovered', RAFT, [
     'raft/term-recovery',
     'Math.max(term, lastTerm) + 1',

@@ -88,8 +88,8 @@ export interface Core {
   submittedHardState: HardState
   /** Set until the durable log makes up for it. */
   loss: Loss | undefined
-  /** The members that term recovery no longer waits for. */
-  readonly termsHeardFrom: Set<ReplicaId>
+  /** The members that term recovery no longer waits for, and why. */
+  readonly excusedMembers: Map<ReplicaId, 'answered' | 'removed'>
 }
 
 export function newCore(options: RaftOptions, start: RaftStart): Core {
@@ -122,7 +122,7 @@ export function newCore(options: RaftOptions, start: RaftStart): Core {
     leaderState: undefined,
     submittedHardState: start.hardState,
     loss: start.loss,
-    termsHeardFrom: new Set()
+    excusedMembers: new Map([[options.self, 'answered']])
   }
   if (start.loss?.isTermLost === false)
     becomeFollower(core, Math.max(core.term, start.loss.lastTerm) + 1, 0)

@@ -129,7 +129,7 @@ export class Raft {
         handleSnapshot(core, input.from, input.term, input.snapshot)
         return
       case 'member-removed':
-        core.termsHeardFrom.add(input.replica)
+        core.excusedMembers.set(input.replica, 'removed')
         return
       case 'compact':
         core.log.compact(input.snapshot)

@@ -22,10 +22,13 @@ export function tickTermRecovery(core: Core, planned: readonly Member[]): void {
   for (const to of awaited) send(core, { type: 'pre-vote', to, ...question })
 }
 
+/** A node has one replica of a group, so a member's answer rules out another on its node. */
 export function awaitedMembers(core: Core, planned: readonly Member[]): readonly ReplicaId[] {
-  const members = [...core.log.configurations.active.members, ...planned]
-  const ids = new Set(members.map(({ replica }) => replica))
-  return [...ids].filter((id) => id !== core.self && !core.termsHeardFrom.has(id))
+  const { members } = core.log.configurations.active
+  const answered = members.filter(({ replica }) => core.excusedMembers.get(replica) === 'answered')
+  const added = planned.filter(({ node }) => !answered.some((member) => member.node === node))
+  const ids = new Set([...members, ...added].map(({ replica }) => replica))
+  return [...ids].filter((id) => !core.excusedMembers.has(id))
 }
 
 /** Other replicas may be asking too, so they get the highest term that this one knows. */
@@ -35,7 +38,7 @@ export function receiveDuringTermRecovery(core: Core, { type, from, term }: Mess
     send(core, { type: 'pre-vote-reply', ...refusal })
   } else if (type === 'pre-vote-reply') {
     if (term > core.term) becomeFollower(core, term, 0)
-    core.termsHeardFrom.add(from)
+    core.excusedMembers.set(from, 'answered')
   }
 }
 

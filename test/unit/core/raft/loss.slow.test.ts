@@ -183,6 +183,25 @@ test('term recovery waits for planned members, but not for removed ones', () => 
   expect(group.node(3).raft.loss).toBeUndefined()
 })
 
+test.each([
+  ['itself', 'node3'],
+  ['a member that has answered', 'node1']
+])('term recovery does not wait for a replica that is planned in place of %s', (_, node) => {
+  const group = afterLostVote(5, [2, 3, 4])
+  run(group, [1, 2, 3, 4], 4)
+  group.step(3, { type: 'member-removed', replica: 5 })
+  group.step(3, { type: 'tick', planned: [{ replica: 6, node, voter: true }] })
+  expect(group.node(3).raft.loss).toBeUndefined()
+})
+
+test('term recovery waits for the replica that is planned in place of a removed one', () => {
+  const group = afterLostVote(5, [2, 3, 4])
+  run(group, [1, 2, 3, 4], 4)
+  group.step(3, { type: 'member-removed', replica: 5 })
+  group.step(3, { type: 'tick', planned: [{ replica: 6, node: 'node5', voter: true }] })
+  expect(group.node(3).raft.loss?.isTermLost).toBe(true)
+})
+
 test('a combined loss is covered only by logs that cover both of its parts', () => {
   const ends = [1, 2, 3].flatMap((lastTerm) =>
     [1, 2, 3].map((lastIndex) => ({ lastIndex, lastTerm }))
