@@ -190,5 +190,11 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
         to: 'to < 0'
       }
     ]
+  },
+  {
+    id: 'M906',
+    detectedBy: 'test/unit/core/raft/raft.test.ts',
+    description: 'a leader accepts the acknowledgement of an index past the end of its log',
+    edits: [{ file: 'src/core/raft/leader.ts', from: 'reply.index > core.log.last', to: 'false' }]
   }
 ]

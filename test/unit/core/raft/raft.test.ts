@@ -112,6 +112,17 @@ test('a heartbeat detects a lost append when the window is full', () => {
   expect(solo.raft.progress(2)).toMatchObject({ state: 'probe', match: 2 })
 })
 
+test('a leader ignores the acknowledgement of an index past the end of its log', () => {
+  const solo = idleLeader({})
+  const { commit } = solo.raft.status
+  solo.raft.propose(bytes(1))
+  solo.sync()
+  const match = solo.raft.progress(2)?.match
+  solo.acknowledge(2, solo.raft.status.lastIndex + 1)
+  expect(solo.raft.progress(2)?.match).toBe(match)
+  expect(solo.raft.status.commit).toBe(commit)
+})
+
 test('a proposal above uncommittedBytesMax is refused and not appended', () => {
   const solo = idleLeader({ options: { uncommittedBytesMax: 1_000 } })
   expect(solo.raft.propose(bytes(5_000)).accepted).toBe(true)
