@@ -1,6 +1,20 @@
 import type { GroupId } from '../../base/protocol/ids.ts'
-import type { RedisKey } from './key-layout.ts'
+import {
+  anyCount,
+  constant,
+  count,
+  f64,
+  type Layout,
+  list,
+  maybe,
+  varint
+} from '../../base/protocol/layout/layout.ts'
+import { struct } from '../../base/protocol/layout/struct.ts'
+import { oneOf, REPLY, STRING, STRINGS, type TypedBy } from './codec.ts'
+import { CATALOG_DATABASE, type RedisKey } from './key-layout.ts'
 import type { Argv, Blocked, ByteString, Reply } from './reply.ts'
+
+export const DATABASE = count(CATALOG_DATABASE)
 
 /** Revision 0 means that the key is absent. */
 export interface WatchedKey extends RedisKey {
@@ -29,23 +43,19 @@ export interface Call {
  * Data that a call needs from outside its partition. The node that the client is connected to
  * supplies it.
  */
-export type Input =
+export type Input = TypedBy<typeof INPUTS>
+const INPUTS = {
   /** The reply to this `SCAN`. */
-  | {
-      readonly type: 'scan'
-      readonly database: number
-      readonly cursor: string
-      readonly pattern: ByteString
-      readonly count: number
-    }
+  scan: struct({ database: DATABASE, cursor: STRING, pattern: STRING, count: varint }),
   /** The script or function library `name`. If `value` is given, the node stores it first. */
-  | { readonly type: 'catalog'; readonly name: string; readonly value: ByteString | undefined }
+  catalog: struct({ name: STRING, value: maybe(STRING) }),
   /** The reply to a command that the node answers itself, such as `INFO`. */
-  | { readonly type: 'command'; readonly database: number; readonly argv: Argv }
+  command: struct({ database: DATABASE, argv: STRINGS }),
   /** The subscriptions that concern these channels, or all. It replaces an earlier such input. */
-  | { readonly type: 'subscriptions'; readonly channels: readonly ByteString[] | undefined }
+  subscriptions: struct({ channels: maybe(STRINGS) }),
   /** The keys of a database that match a glob pattern. */
-  | { readonly type: 'keys'; readonly database: number; readonly pattern: ByteString }
+  keys: struct({ database: DATABASE, pattern: STRING })
+}
 
 export interface Message {
   readonly channel: ByteString
@@ -81,40 +91,55 @@ export interface Completed {
   readonly lookups?: Lookups | undefined
 }
 
-export interface Waiting {
-  readonly type: 'waiting'
-  readonly blocked: Blocked
+export const BLOCKED: Layout<Blocked> = struct({
+  kind: constant('blocked'),
+  keys: STRINGS,
+  type: oneOf<Blocked['type']>('list', 'zset', 'stream'),
+  timeoutMs: f64,
+  retry: STRINGS,
+  timeoutReply: REPLY,
+  immediateReply: REPLY
+})
+
+export type Waiting = TypedBy<{ waiting: typeof WAITING }>
+const WAITING = struct({
+  blocked: BLOCKED,
   /** The revisions of `blocked.keys`. */
-  readonly revisions: readonly number[]
+  revisions: list(anyCount, varint),
   /** The group time and the applied index of the evaluation. */
-  readonly time: number
-  readonly applied: number
-}
+  time: varint,
+  applied: varint
+})
 
 /** Why a call could not be evaluated. It has had no effect. */
-export type Unevaluated =
-  | Input
+export type Unevaluated = TypedBy<typeof UNEVALUATED>
+const UNEVALUATED = {
+  ...INPUTS,
   /**
    * The call must be evaluated on the node that the client is connected to, usually because the
    * call spans partitions.
    */
-  | { readonly type: 'elsewhere' }
+  elsewhere: struct(),
   /**
    * The key is held by a transaction, or the key has expired and that expiry is not committed yet.
    */
-  | { readonly type: 'held'; readonly storedKey: ByteString }
+  held: struct({ storedKey: STRING }),
   /**
    * The call cannot run until the database has a placement, which determines the partitions of its
    * keys.
    */
-  | { readonly type: 'unplaced'; readonly database: number }
+  unplaced: struct({ database: DATABASE }),
   /** The reply to a write has this size, which is more than the sender has reserved. */
-  | { readonly type: 'large-reply'; readonly bytes: number }
+  'large-reply': struct({ bytes: varint }),
   /**
    * The leader is still evaluating the write. Its result goes to the call that has this ticket as
    * an input, and is dropped if none arrives.
    */
-  | { readonly type: 'running'; readonly ticket: number }
+  running: struct({ ticket: varint })
+}
+
+/** The fields of the outcomes other than `completed`. */
+export const UNFINISHED = { ...UNEVALUATED, waiting: WAITING }
 
 export type Outcome = Completed | Waiting | Unevaluated
 

@@ -1,4 +1,12 @@
 import { ByteReader, ByteWriter, Malformed, putU32 } from '../../base/protocol/bytes.ts'
+import {
+  anyCount,
+  type Layout,
+  layout,
+  list,
+  type ValueOf
+} from '../../base/protocol/layout/layout.ts'
+import type { Flat } from '../../base/protocol/layout/struct.ts'
 import { sliceToByteString, toBytesAfter } from './byte-string.ts'
 import { type ByteString, isArrayReply, NULL_ARRAY, type Reply, type TaggedReply } from './reply.ts'
 import type { Steps } from './steps.ts'
@@ -33,6 +41,12 @@ const JOINED_BYTES_MAX = 8 * 1024
 const DEPTH_MAX = 1_100
 /** The maximum encoded size of a value, not counting the characters of a string. */
 const VALUE_BYTES_MAX = 24
+/**
+ * Those that are running a layout. It gets only their `fields`, and `byEncoder` needs their
+ * characters too. Finding them in a WeakMap would double the time of a short message.
+ */
+let runningEncoder: Encoder | undefined
+let runningDecoder: Decoder | undefined
 
 /**
  * Encodes numbers, byte strings and replies. The characters of all strings follow the other fields,
@@ -93,6 +107,14 @@ export class Encoder {
     else if (typeof reply === 'bigint') this.number(TAG.bigint).string(`${reply}`)
     else if (isArrayReply(reply)) this.number(TAG.array).list(reply, writeReply)
     else this.#tagged(reply)
+    return this
+  }
+
+  write<T>(fields: Layout<T>, value: T): this {
+    const outer = runningEncoder
+    runningEncoder = this
+    fields.write(this.fields, value)
+    runningEncoder = outer
     return this
   }
 
@@ -175,6 +197,16 @@ export class Decoder {
     return this.#reply(this.number())
   }
 
+  read<T>(fields: Layout<T>): T {
+    const outer = runningDecoder
+    runningDecoder = this
+    try {
+      return fields.read(this.fields)
+    } finally {
+      runningDecoder = outer
+    }
+  }
+
   /** Like `reply`, with pauses. */
   *replyInSteps(tag = this.number()): Steps<Reply> {
     if (!AGGREGATE_TAGS.has(tag)) return this.#reply(tag)
@@ -242,10 +274,43 @@ export class Decoder {
 
 export const writeNumber = (encoder: Encoder, value: number): Encoder => encoder.number(value)
 export const readNumber = (decoder: Decoder): number => decoder.number()
-export const writeString = (encoder: Encoder, value: string): Encoder => encoder.string(value)
-export const readString = (decoder: Decoder): ByteString => decoder.string()
+const writeString = (encoder: Encoder, value: string): Encoder => encoder.string(value)
+const readString = (decoder: Decoder): ByteString => decoder.string()
 export const writeReply = (encoder: Encoder, reply: Reply): Encoder => encoder.reply(reply)
 export const readReply = (decoder: Decoder): Reply => decoder.reply()
+
+/** A layout that works only within `Encoder.write` and `Decoder.read`, which need no size. */
+export const byEncoder = <T>(
+  write: (encoder: Encoder, value: T) => void,
+  read: (decoder: Decoder) => T
+): Layout<T> =>
+  layout({
+    size: 0,
+    write: (_, value) => write(runningEncoder as Encoder, value),
+    read: () => read(runningDecoder as Decoder)
+  })
+
+export const STRING = byEncoder(writeString, readString)
+export const STRINGS = list(anyCount, STRING)
+export const REPLY = byEncoder(writeReply, readReply)
+
+/** One of `values`, as its index. So never reorder them. */
+export const oneOf = <const T>(...values: readonly T[]): Layout<T> =>
+  byEncoder(
+    (encoder, value) => encoder.number(values.indexOf(value)),
+    (decoder) => decoder.choice(values)
+  )
+
+/** A whole message with these fields. */
+export const messageOf = <T>(fields: Layout<T>): Pick<Layout<T>, 'encode' | 'decode'> => ({
+  encode: (value) => new Encoder().write(fields, value).finish(),
+  decode: (body) => new Decoder(body).read(fields)
+})
+
+/** The union of the objects in a table of layouts, each with its name as its `type`. */
+export type TypedBy<Table> = {
+  [Type in keyof Table]: Flat<{ readonly type: Type } & ValueOf<Table[Type]>>
+}[keyof Table]
 
 /** An upper bound of the encoded size. */
 export function replyBytes(reply: Reply): number {

@@ -1,21 +1,43 @@
-import { unreachable } from '../../base/platform/assert.ts'
 import { Malformed } from '../../base/protocol/bytes.ts'
-import { readSession, writeSession } from '../../base/protocol/ids.ts'
+import { HEX_ID } from '../../base/protocol/ids.ts'
+import {
+  anyCount,
+  boolean,
+  type Layout,
+  list,
+  mapOf,
+  type ValueOf,
+  varint
+} from '../../base/protocol/layout/layout.ts'
+import { struct } from '../../base/protocol/layout/struct.ts'
 import type { Confirmation } from '../../base/protocol/read.ts'
 import type { Answer } from '../../base/protocol/redis/operations.ts'
 import type { Completed, Lookups, SequenceNumber } from './call.ts'
-import { type Call, ELSEWHERE, type Message, type Outcome, type WatchedKey } from './call.ts'
 import {
+  BLOCKED,
+  type Call,
+  DATABASE,
+  type Message,
+  type Outcome,
+  UNFINISHED,
+  type WatchedKey
+} from './call.ts'
+import {
+  byEncoder,
   Decoder,
   Encoder,
+  messageOf,
+  oneOf,
+  REPLY,
   readNumber,
-  readString,
   replyBytes,
-  writeNumber,
-  writeString
+  STRING,
+  STRINGS,
+  type TypedBy,
+  writeNumber
 } from './codec.ts'
 import { arePlacements, CATALOG_DATABASE } from './key-layout.ts'
-import type { Argv, Blocked, ByteString } from './reply.ts'
+import type { Argv, Blocked } from './reply.ts'
 import type { Settings } from './settings.ts'
 import type { Steps } from './steps.ts'
 
@@ -46,18 +68,15 @@ export type CommandId = Omit<Answer, 'replies'>
  */
 export const ORIGIN_DIGITS = 8
 
-export interface StoredRevision {
-  readonly storedKey: ByteString
-  readonly revision: number
-}
+export type StoredRevision = ValueOf<typeof STORED_REVISION>
+const STORED_REVISION = struct({ storedKey: STRING, revision: varint })
 
-export interface DatabaseSize {
-  readonly bytes: number
-  readonly isOversized: boolean
-}
+export type DatabaseSize = ReturnType<typeof DATABASE_SIZE.decode>
+export const DATABASE_SIZE = messageOf(struct({ bytes: varint, isOversized: boolean }))
 
 /** `watch` is like `revisions`, but also makes the leader track the creation of absent keys. */
-export type FetchMode = 'heads' | 'revisions' | 'watch'
+export type FetchMode = ValueOf<typeof FETCH_MODE>
+const FETCH_MODE = oneOf('heads', 'revisions', 'watch')
 
 export interface ReadQuery {
   readonly type: 'read'
@@ -67,43 +86,33 @@ export interface ReadQuery {
 }
 
 /** The body of an `evaluate` or `await-keys` request. */
-export type Query =
-  | ReadQuery
+export type Query = ReadQuery | TypedBy<typeof OTHER_QUERIES>
+const OTHER_QUERIES = {
   /**
    * Reads the main row of each key, and the given `pages` of the first key; see fetched-rows.ts.
    */
-  | {
-      readonly type: 'fetch'
-      readonly storedKeys: readonly ByteString[]
-      readonly pages: readonly number[]
-      readonly mode: FetchMode
-    }
+  fetch: struct({ storedKeys: STRINGS, pages: list(anyCount, varint), mode: FETCH_MODE }),
   /**
    * Runs the program's single call as soon as it no longer blocks. An empty reply means that it is
    * still waiting. To cancel, send a program with the same `id` and no calls. Only one of the two
    * programs runs, and the cancellation gets that program's answer.
    */
-  | {
-      readonly type: 'wait'
-      readonly id: CommandId
-      readonly since: number
-      readonly program: Program
-    }
-  | { readonly type: 'size'; readonly database: number }
+  wait: struct({
+    id: struct({ session: HEX_ID, seq: varint, ackedUpTo: varint, knownApplied: varint }),
+    since: varint,
+    program: byEncoder(writeProgram, readProgram)
+  }),
+  size: struct({ database: DATABASE }),
   /** The numbers of keys in all databases. */
-  | { readonly type: 'count' }
+  count: struct(),
   /** See `listNewKeys`. */
-  | {
-      readonly type: 'new-keys'
-      readonly start: ByteString
-      readonly end: ByteString
-      readonly limit: number
-    }
+  'new-keys': struct({ start: STRING, end: STRING, limit: varint }),
   /**
    * A long poll. It gets an empty reply when any key's revision differs from the given one, or when
    * it times out.
    */
-  | { readonly type: 'await-change'; readonly keys: readonly StoredRevision[] }
+  'await-change': struct({ keys: list(anyCount, STORED_REVISION) })
+}
 
 /** A leader answers a long poll after this time, so that the sender can detect a dead leader. */
 export const POLL_MS = 2_000
@@ -134,8 +143,9 @@ const OUTCOMES: readonly (Outcome['type'] | 'completed-with-lookups' | 'sequence
   'running',
   'sequence'
 ]
-const FETCH_MODES: readonly FetchMode[] = ['heads', 'revisions', 'watch']
-const BLOCKED_TYPES: readonly Blocked['type'][] = ['list', 'zset', 'stream']
+const CALL_INPUTS = mapOf(anyCount, STRING, REPLY)
+
+// Every Redis command needs a program and a completed outcome, so these are written by hand.
 
 export const encodeProgram = (program: Program): Uint8Array =>
   writeProgram(new Encoder(), program).finish()
@@ -143,84 +153,20 @@ export const decodeProgram = (bytes: Uint8Array): Program => readProgram(new Dec
 
 export function encodeQuery(query: Query): Uint8Array {
   const encoder = new Encoder().number(QUERIES.indexOf(query.type))
-  switch (query.type) {
-    case 'read':
-      encoder.optional(query.confirmation, writeConfirmation)
-      return writeProgram(encoder, query.program).finish()
-    case 'fetch':
-      encoder.strings(query.storedKeys).list(query.pages, writeNumber)
-      return encoder.number(FETCH_MODES.indexOf(query.mode)).finish()
-    case 'wait': {
-      const { session, seq, ackedUpTo, knownApplied } = query.id
-      writeSession(encoder.fields, session)
-      encoder.number(seq).number(ackedUpTo).number(knownApplied).number(query.since)
-      return writeProgram(encoder, query.program).finish()
-    }
-    case 'count':
-      return encoder.finish()
-    case 'new-keys':
-      return encoder.string(query.start).string(query.end).number(query.limit).finish()
-    case 'size':
-      return encoder.number(query.database).finish()
-    case 'await-change':
-      encoder.list(query.keys, (_, key) => encoder.string(key.storedKey).number(key.revision))
-      return encoder.finish()
-    default:
-      return unreachable(query)
-  }
+  if (query.type !== 'read')
+    return encoder.write(fieldsOf(OTHER_QUERIES, query.type), query).finish()
+  encoder.optional(query.confirmation, writeConfirmation)
+  return writeProgram(encoder, query.program).finish()
 }
 
 export function decodeQuery(bytes: Uint8Array): Query {
   const decoder = new Decoder(bytes)
   const type = decoder.choice(QUERIES)
-  switch (type) {
-    case 'read':
-      return {
-        type,
-        confirmation: decoder.optional(readConfirmation),
-        program: readProgram(decoder)
-      }
-    case 'fetch': {
-      const storedKeys = decoder.strings()
-      return {
-        type,
-        storedKeys,
-        pages: decoder.list(readNumber),
-        mode: decoder.choice(FETCH_MODES)
-      }
-    }
-    case 'wait': {
-      const id = {
-        session: readSession(decoder.fields),
-        seq: decoder.number(),
-        ackedUpTo: decoder.number(),
-        knownApplied: decoder.number()
-      }
-      return { type, id, since: decoder.number(), program: readProgram(decoder) }
-    }
-    case 'count':
-      return { type }
-    case 'new-keys':
-      return { type, start: decoder.string(), end: decoder.string(), limit: decoder.number() }
-    case 'size':
-      return { type, database: decoder.number(CATALOG_DATABASE) }
-    case 'await-change': {
-      const keys = decoder.list(() => ({ storedKey: decoder.string(), revision: decoder.number() }))
-      return { type, keys }
-    }
-    default:
-      return unreachable(type)
-  }
+  if (type !== 'read') return { type, ...decoder.read(fieldsOf(OTHER_QUERIES, type)) } as Query
+  return { type, confirmation: decoder.optional(readConfirmation), program: readProgram(decoder) }
 }
 
-export function encodeSize({ bytes, isOversized }: DatabaseSize): Uint8Array {
-  return new Encoder().number(bytes).boolean(isOversized).finish()
-}
-
-export function decodeSize(body: Uint8Array): DatabaseSize {
-  const decoder = new Decoder(body)
-  return { bytes: decoder.number(), isOversized: decoder.boolean() }
-}
+const fieldsOf = <Table>(table: Table, type: keyof Table) => table[type] as Layout<object>
 
 /** Only nodes can read `lookups`. */
 export function encodeOutcomes(outcomes: Outcomes, withLookups = false): Uint8Array {
@@ -296,11 +242,14 @@ function readCall(decoder: Decoder): Call {
     commands: decoder.list(readArgv),
     principal: decoder.boolean() ? decoder.fields.text() : '',
     watched: decoder.optional(readWatched),
-    resumes: decoder.optional(readBlocked),
-    inputs: decoder.optional(readInputs)
+    resumes: decoder.boolean() ? decoder.read(BLOCKED) : undefined,
+    inputs: decoder.boolean() ? decoder.read(CALL_INPUTS) : undefined
   }
 }
 
+const writeBlocked = (encoder: Encoder, blocked: Blocked) => encoder.write(BLOCKED, blocked)
+const writeInputs = (encoder: Encoder, inputs: ValueOf<typeof CALL_INPUTS>) =>
+  encoder.write(CALL_INPUTS, inputs)
 const writeArgv = (encoder: Encoder, argv: Argv): Encoder => encoder.strings(argv)
 const readArgv = (decoder: Decoder): Argv => decoder.strings()
 
@@ -317,32 +266,6 @@ function readWatched(decoder: Decoder): readonly WatchedKey[] {
     revision: decoder.number(),
     applied: decoder.number()
   }))
-}
-
-function writeInputs(encoder: Encoder, inputs: NonNullable<Call['inputs']>): void {
-  encoder.list([...inputs], (_, [name, value]) => encoder.string(name).reply(value))
-}
-
-function readInputs(decoder: Decoder): Call['inputs'] {
-  return new Map(decoder.list(() => [decoder.string(), decoder.reply()] as const))
-}
-
-function writeBlocked(encoder: Encoder, blocked: Blocked): void {
-  encoder.strings(blocked.keys).number(BLOCKED_TYPES.indexOf(blocked.type))
-  encoder.fields.f64(blocked.timeoutMs)
-  encoder.strings(blocked.retry).reply(blocked.timeoutReply).reply(blocked.immediateReply)
-}
-
-function readBlocked(decoder: Decoder): Blocked {
-  return {
-    kind: 'blocked',
-    keys: decoder.strings(),
-    type: decoder.choice(BLOCKED_TYPES),
-    timeoutMs: decoder.fields.f64(),
-    retry: decoder.strings(),
-    timeoutReply: decoder.reply(),
-    immediateReply: decoder.reply()
-  }
 }
 
 export function writeMessage(encoder: Encoder, message: Message): void {
@@ -394,40 +317,7 @@ function readCompleted(decoder: Decoder, lookups: Lookups | undefined): Complete
 function writeOutcome(encoder: Encoder, outcome: Outcome): Encoder {
   if (outcome.type === 'completed') return writeCompleted(encoder, outcome)
   encoder.number(OUTCOMES.indexOf(outcome.type))
-  switch (outcome.type) {
-    case 'waiting':
-      writeBlocked(encoder, outcome.blocked)
-      return encoder
-        .list(outcome.revisions, writeNumber)
-        .number(outcome.time)
-        .number(outcome.applied)
-    case 'catalog':
-      return encoder.string(outcome.name).optional(outcome.value, writeString)
-    case 'keys':
-      return encoder.number(outcome.database).string(outcome.pattern)
-    case 'scan':
-      return encoder
-        .number(outcome.database)
-        .string(outcome.cursor)
-        .string(outcome.pattern)
-        .number(outcome.count)
-    case 'command':
-      return encoder.number(outcome.database).strings(outcome.argv)
-    case 'subscriptions':
-      return encoder.optional(outcome.channels, writeArgv)
-    case 'elsewhere':
-      return encoder
-    case 'held':
-      return encoder.string(outcome.storedKey)
-    case 'unplaced':
-      return encoder.number(outcome.database)
-    case 'large-reply':
-      return encoder.number(outcome.bytes)
-    case 'running':
-      return encoder.number(outcome.ticket)
-    default:
-      return unreachable(outcome)
-  }
+  return encoder.write(fieldsOf(UNFINISHED, outcome.type), outcome)
 }
 
 const readLookups = (decoder: Decoder): Lookups => ({
@@ -463,41 +353,7 @@ function readOutcome(decoder: Decoder, type = decoder.choice(OUTCOMES)): Outcome
       return withSequence(decoder.list(readSequenceNumber), readOutcome(decoder))
     case 'completed-with-lookups':
       return readCompleted(decoder, readLookups(decoder))
-    case 'waiting':
-      return {
-        type,
-        blocked: readBlocked(decoder),
-        revisions: decoder.list(readNumber),
-        time: decoder.number(),
-        applied: decoder.number()
-      }
-    case 'catalog':
-      return { type, name: decoder.string(), value: decoder.optional(readString) }
-    case 'keys':
-      return { type, database: decoder.number(CATALOG_DATABASE), pattern: decoder.string() }
-    case 'scan':
-      return {
-        type,
-        database: decoder.number(CATALOG_DATABASE),
-        cursor: decoder.string(),
-        pattern: decoder.string(),
-        count: decoder.number()
-      }
-    case 'command':
-      return { type, database: decoder.number(CATALOG_DATABASE), argv: decoder.strings() }
-    case 'subscriptions':
-      return { type, channels: decoder.optional(readArgv) }
-    case 'elsewhere':
-      return ELSEWHERE
-    case 'held':
-      return { type, storedKey: decoder.string() }
-    case 'unplaced':
-      return { type, database: decoder.number(CATALOG_DATABASE) }
-    case 'large-reply':
-      return { type, bytes: decoder.number() }
-    case 'running':
-      return { type, ticket: decoder.number() }
     default:
-      return unreachable(type)
+      return { type, ...decoder.read(fieldsOf(UNFINISHED, type)) } as Outcome
   }
 }

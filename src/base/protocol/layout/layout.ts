@@ -27,7 +27,10 @@ export interface Layout<T, AllFields = Complete<T>> extends Coding<T> {
 
 type Complete<T> = T extends Uint8Array | ReadonlyMap<unknown, unknown> | ReadonlySet<unknown>
   ? unknown
-  : { [Name in keyof T]-?: Complete<Exclude<T[Name], undefined>> }
+  : // Unlike a mapped array, this is expanded only on demand, so T may contain lists of itself.
+    T extends readonly (infer Item)[]
+    ? readonly Complete<Item>[]
+    : { [Name in keyof T]-?: Complete<Exclude<T[Name], undefined>> }
 
 /** The type of the values of a layout. */
 export type ValueOf<L> = L extends { readonly read: (...args: never) => infer T } ? T : never

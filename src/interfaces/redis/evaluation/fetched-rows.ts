@@ -1,14 +1,24 @@
-import { type PageSet, readPageSet, writePageSet } from '../../../base/protocol/redis/pages.ts'
-import { Decoder, Encoder, readNumber, writeNumber } from '../../../client/redis/codec.ts'
-import type { Head } from '../engine/rows.ts'
+import {
+  anyCount,
+  boolean,
+  bytes,
+  list,
+  maybe,
+  type ValueOf,
+  varint
+} from '../../../base/protocol/layout/layout.ts'
+import { struct } from '../../../base/protocol/layout/struct.ts'
+import { PAGE_SET } from '../../../base/protocol/redis/pages.ts'
+import { messageOf } from '../../../client/redis/codec.ts'
 
-export interface FetchedKey {
-  readonly revision: number
+export type FetchedKey = ValueOf<typeof FETCHED_KEY>
+const FETCHED_KEY = struct({
+  revision: varint,
   /** If the key is absent: a log index since which it has not been created. Otherwise 0. */
-  readonly absentSince: number
-  readonly head: Head | undefined
-  readonly pageSet: PageSet
-}
+  absentSince: varint,
+  head: maybe(struct({ bytes: bytes(), expiresAtMs: maybe(varint), isEncoded: boolean })),
+  pageSet: PAGE_SET
+})
 
 export const ABSENT_KEY: FetchedKey = { revision: 0, absentSince: 0, head: undefined, pageSet: '' }
 
@@ -16,44 +26,12 @@ export const ABSENT_KEY: FetchedKey = { revision: 0, absentSince: 0, head: undef
  * The answer to a `fetch` query, read at one moment. If the rows are large, the lists may end
  * early, but each has at least the first requested item.
  */
-export interface FetchedRows {
-  readonly time: number
-  readonly applied: number
-  readonly keys: readonly FetchedKey[]
-  readonly pages: readonly (Uint8Array | undefined)[]
-}
-
-export function encodeFetchedRows({ time, applied, keys, pages }: FetchedRows): Uint8Array {
-  const encoder = new Encoder().number(time).number(applied)
-  encoder.list(keys, (_, { revision, absentSince, head, pageSet }) => {
-    encoder.number(revision).number(absentSince).optional(head, writeHead)
-    writePageSet(encoder.fields, pageSet)
+export type FetchedRows = ReturnType<typeof FETCHED_ROWS.decode>
+export const FETCHED_ROWS = messageOf(
+  struct({
+    time: varint,
+    applied: varint,
+    keys: list(anyCount, FETCHED_KEY),
+    pages: list(anyCount, maybe(bytes()))
   })
-  encoder.list(pages, (_, page) => encoder.optional(page, ({ fields }, row) => fields.bytes(row)))
-  return encoder.finish()
-}
-
-export function decodeFetchedRows(bytes: Uint8Array): FetchedRows {
-  const decoder = new Decoder(bytes)
-  return {
-    time: decoder.number(),
-    applied: decoder.number(),
-    keys: decoder.list(() => ({
-      revision: decoder.number(),
-      absentSince: decoder.number(),
-      head: decoder.optional(readHead),
-      pageSet: readPageSet(decoder.fields)
-    })),
-    pages: decoder.list(() => decoder.optional(({ fields }) => fields.bytes()))
-  }
-}
-
-function writeHead(encoder: Encoder, { bytes, expiresAtMs, isEncoded }: Head): void {
-  encoder.fields.bytes(bytes)
-  encoder.optional(expiresAtMs, writeNumber).boolean(isEncoded)
-}
-
-function readHead(decoder: Decoder): Head {
-  const bytes = decoder.fields.bytes()
-  return { bytes, expiresAtMs: decoder.optional(readNumber), isEncoded: decoder.boolean() }
-}
+)

@@ -11,9 +11,9 @@ import type { RedisKey } from '../../../client/redis/key-layout.ts'
 import { CATALOG_DATABASE, KeyLayout, NO_PLACEMENTS } from '../../../client/redis/key-layout.ts'
 import {
   type CommandId,
+  DATABASE_SIZE,
   decodeProgram,
   decodeQuery,
-  encodeSize,
   type Program,
   type Query,
   type ReadQuery
@@ -203,7 +203,7 @@ export class LeaderService {
     else if (query.type === 'new-keys') this.#newKeys.answer(replica, query, responder)
     else if (query.type === 'size') {
       this.#deps.databaseSizes.measure(query.database, replica.group, (size) =>
-        responder.respond(ok(0, encodeSize(size)))
+        responder.respond(ok(0, DATABASE_SIZE.encode(size)))
       )
     } else {
       const partition = this.#partition(replica)

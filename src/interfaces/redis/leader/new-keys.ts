@@ -7,7 +7,7 @@ import {
 } from '../../../base/protocol/redis/databases.ts'
 import { toByteString, toBytes } from '../../../client/redis/byte-string.ts'
 import type { Query } from '../../../client/redis/messages.ts'
-import { encodeNewKeys, type NewKeysPage } from '../../../client/redis/new-keys.ts'
+import { NEW_KEYS, type NewKeysPage } from '../../../client/redis/new-keys.ts'
 import type { ByteString } from '../../../client/redis/reply.ts'
 import { isObstacle, type ReadView } from '../../../core/replication/partition/read-view.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
@@ -65,7 +65,7 @@ export class NewKeys {
   /** The answer includes all writes that were acknowledged before the query. */
   answer(replica: Replica, query: NewKeysQuery, responder: Responder): void {
     replica.leaderReads.confirmResolved(responder, (view) =>
-      responder.respond(ok(0, encodeNewKeys(this.#page(replica, view, query))))
+      responder.respond(ok(0, NEW_KEYS.encode(this.#page(replica, view, query))))
     )
   }
 

@@ -1,6 +1,6 @@
 import { sectionOfKey } from '../../../base/protocol/redis/databases.ts'
 import type { PartitionCounts } from '../../../client/redis/key-counts.ts'
-import { encodeCounts } from '../../../client/redis/key-counts.ts'
+import { PARTITION_COUNTS } from '../../../client/redis/key-counts.ts'
 import type { ReadView } from '../../../core/replication/partition/read-view.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
 import type { Responder } from '../../../core/replication/replies.ts'
@@ -19,7 +19,9 @@ export function answerCount(replica: Replica, responder: Responder): void {
     const now = view.clockTime
     const respond = (due: RangePage['entries']): void =>
       replica.leaderReads.resume(responder, (current) =>
-        responder.respond(ok(0, encodeCounts(countsOf(replica.state, current, now, due))))
+        responder.respond(
+          ok(0, PARTITION_COUNTS.encode(countsOf(replica.state, current, now, due)))
+        )
       )
     const counts = [...(replica.state.databases.counts?.values() ?? [])]
     if (counts.every(({ expiring }) => expiring === 0)) return respond([])

@@ -9,7 +9,7 @@ import { ok, type ReplyContent, type Responder } from '../../../core/replication
 import { unlessExpired } from '../../../core/state/keys/keys.ts'
 import { runUnlessDamaged } from '../../../core/state/rows/damage.ts'
 import type { Evaluation } from '../evaluation/evaluation.ts'
-import { ABSENT_KEY, encodeFetchedRows, type FetchedKey } from '../evaluation/fetched-rows.ts'
+import { ABSENT_KEY, FETCHED_ROWS, type FetchedKey } from '../evaluation/fetched-rows.ts'
 import { BATCH_CALLS_MAX, Batch, outcomesOf, wantsLookups } from './batch.ts'
 import { headOf } from './local-rows.ts'
 
@@ -72,7 +72,7 @@ export function fetchRows(
     bytes += (row?.length ?? 0) + 8
   }
   const { applied } = view
-  responder.respond(ok(applied, encodeFetchedRows({ time, applied, keys, pages })))
+  responder.respond(ok(applied, FETCHED_ROWS.encode({ time, applied, keys, pages })))
 }
 
 function fetchedKey(view: ReadView, key: Uint8Array, record: KeyRecord | undefined): FetchedKey {

@@ -7,7 +7,7 @@ import { interrupt, type Permission, tooMuchWorkText } from '../evaluation/call-
 import type { CommittedKey, RowSource } from '../evaluation/draft.ts'
 import {
   ABSENT_KEY,
-  decodeFetchedRows,
+  FETCHED_ROWS,
   type FetchedKey,
   type FetchedRows
 } from '../evaluation/fetched-rows.ts'
@@ -198,4 +198,4 @@ export class JobRows implements RowSource {
   }
 }
 
-const rowsOf = ({ rows }: Answer): FetchedRows => decodeFetchedRows(rows as Uint8Array)
+const rowsOf = ({ rows }: Answer): FetchedRows => FETCHED_ROWS.decode(rows as Uint8Array)

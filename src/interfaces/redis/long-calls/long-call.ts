@@ -10,7 +10,7 @@ import type { Settings } from '../../../client/redis/settings.ts'
 import type { EvaluationDeps } from '../evaluation/call-runner.ts'
 import { type Changes, NO_CHANGES } from '../evaluation/draft.ts'
 import { INTERNAL_ERROR } from '../evaluation/evaluation.ts'
-import { ABSENT_KEY, encodeFetchedRows, type FetchedKey } from '../evaluation/fetched-rows.ts'
+import { ABSENT_KEY, FETCHED_ROWS, type FetchedKey } from '../evaluation/fetched-rows.ts'
 import type { Answer, Job, JobResult, Question, Workers } from './job.ts'
 
 export interface LongCallDeps extends EvaluationDeps {
@@ -141,12 +141,12 @@ function answer(
         if (loaded === undefined) return done(undefined)
         const keys = loaded.map((key) => ('type' in key ? ABSENT_KEY : key))
         const obstacles = loaded.map((key) => ('type' in key ? key : undefined))
-        done({ rows: encodeFetchedRows({ ...none, keys }), obstacles })
+        done({ rows: FETCHED_ROWS.encode({ ...none, keys }), obstacles })
       })
       return
     case 'pages':
       rows.loadPages(question.storedKey, question.pages, (pages) =>
-        done(pages && { rows: encodeFetchedRows({ ...none, pages }) })
+        done(pages && { rows: FETCHED_ROWS.encode({ ...none, pages }) })
       )
       return
     case 'denials':
