@@ -6,7 +6,7 @@ import { META_KEY } from '../../src/core/state/rows/row-keys.ts'
 import { openFiles } from '../../src/core/storage/disk/files.ts'
 import { isReference } from '../../src/core/storage/layout/reference.ts'
 import {
-  decodePointer,
+  GROUP_POINTER,
   pointerKey,
   prefixRange,
   statePrefix,
@@ -52,7 +52,7 @@ export async function compareReplicas(placement: readonly (readonly string[])[])
 async function* rowsOf(store: Level, partition: number): AsyncGenerator<Row, undefined> {
   const group = groupOfPartition(partition)
   const stored = await store.get(pointerKey(group))
-  const pointer = stored && decodePointer(stored)
+  const pointer = stored && GROUP_POINTER.decode(stored)
   if (pointer?.live === false) throw new Anomaly(`${store.location} lacks partition ${partition}`)
   const range = prefixRange(statePrefix(group, pointer?.generation ?? 0))
   const values = openFiles(store.location)

@@ -2,6 +2,7 @@ import { unreachable } from '../../base/platform/assert.ts'
 import { ByteReader, ByteWriter, Malformed } from '../../base/protocol/bytes.ts'
 import type { Member } from '../../base/protocol/cluster-map.ts'
 import type { LogId, ReplicaId } from '../../base/protocol/ids.ts'
+import { bytes, converted } from '../../base/protocol/layout/layout.ts'
 import { LOG_NUMBER_MAX } from '../../base/protocol/limits.ts'
 import type {
   Configuration,
@@ -68,8 +69,8 @@ export function encodeConfiguration(configuration: Configuration): Uint8Array {
 }
 
 /** Throws Malformed if the encoding is invalid, there is no voter or a replica appears twice. */
-export function decodeConfiguration(bytes: Uint8Array): Configuration {
-  const reader = new ByteReader(bytes)
+export function decodeConfiguration(input: Uint8Array): Configuration {
+  const reader = new ByteReader(input)
   const configuration = readConfiguration(reader)
   reader.end()
   return configuration
@@ -81,8 +82,8 @@ export function encodeSnapshotMetadata(snapshot: SnapshotMetadata): Uint8Array {
   return writer.finish()
 }
 
-export function decodeSnapshotMetadata(bytes: Uint8Array): SnapshotMetadata {
-  const reader = new ByteReader(bytes)
+export function decodeSnapshotMetadata(input: Uint8Array): SnapshotMetadata {
+  const reader = new ByteReader(input)
   const index = readNumber(reader)
   const term = readNumber(reader)
   const configuration = readConfiguration(reader, index === 0 ? 0 : 1)
@@ -90,6 +91,10 @@ export function decodeSnapshotMetadata(bytes: Uint8Array): SnapshotMetadata {
   return { index, term, configuration }
 }
 
+/** Snapshot metadata after its length. */
+export const NESTED_SNAPSHOT = converted(bytes(), decodeSnapshotMetadata, encodeSnapshotMetadata)
+
+/** Every write passes through these messages, so they are written by hand. */
 export function encodeGroupMessages(batch: readonly GroupMessage[]): EncodedMessages {
   const writer = new ByteWriter(16 + 32 * batch.length)
   const bodies: Uint8Array[] = []
@@ -290,10 +295,10 @@ function readEntry(
   if (kind === undefined) throw new Malformed('unknown entry kind')
   // `readAppend` checks that the entry's term does not exceed the message's term.
   const term = position.previousTerm + reader.varint()
-  const bytes = data.raw(reader.varint())
+  const content = data.raw(reader.varint())
   // Validate now, because Raft decodes the configuration on append and must not throw there.
-  if (kind === 'configuration') decodeConfiguration(bytes)
-  return { index: position.index, term, kind, data: bytes }
+  if (kind === 'configuration') decodeConfiguration(content)
+  return { index: position.index, term, kind, data: content }
 }
 
 function readNumber(reader: ByteReader): number {

@@ -44,7 +44,7 @@ import { type FirstKeys, type FirstKeysQuery, FirstKeysRead } from './index/firs
 import { KeyIndex } from './index/key-index.ts'
 import type { Pointer } from './layout/store-keys.ts'
 import {
-  decodePointer,
+  GROUP_POINTER,
   groupOfPointerKey,
   POINTERS,
   prefixRange,
@@ -325,7 +325,7 @@ export class WriteBackCache {
 
   storedGroups(done: (fault: DiskFault | undefined, groups: readonly GroupId[]) => void): void {
     readAll(this.#store, POINTERS, (fault, entries) => {
-      const live = entries.filter(([, value]) => decodePointer(value).live)
+      const live = entries.filter(([, value]) => GROUP_POINTER.decode(value).live)
       done(
         fault,
         live.map(([key]) => groupOfPointerKey(key))

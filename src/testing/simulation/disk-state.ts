@@ -6,7 +6,7 @@ import { DATA_PREFIX } from '../../core/state/rows/row-keys.ts'
 import { IntegrityCheck } from '../../core/state/saved-state/integrity-check.ts'
 import { logPositionOf } from '../../core/state/saved-state/meta.ts'
 import {
-  decodePointer,
+  GROUP_POINTER,
   groupOfPointerKey,
   POINTERS,
   prefixRange,
@@ -149,7 +149,7 @@ export function storeProblem({ name, server, store, disk }: SimulatedNode): stri
   const found = new Map<number, number>()
   for (const [key, value] of store.all(POINTERS)) {
     const group = groupOfPointerKey(key)
-    const { generation, live } = decodePointer(value)
+    const { generation, live } = GROUP_POINTER.decode(value)
     const state = store.all(prefixRange(statePrefix(group, generation)))
     entries += state.length
     if (!live) continue

@@ -4,10 +4,10 @@ import type { HardState, Index, SnapshotMetadata, Term } from '../../core/raft/t
 import { flipBit } from '../../core/storage/disk/flipped-bit.ts'
 import { CORRECTABLE_BYTES, findFlippedBit } from '../../core/storage/log/damaged-records.ts'
 import {
-  decodeCheckpoint,
-  decodeCreate,
-  decodeHardState,
+  CHECKPOINT,
+  CREATION,
   EntryCursor,
+  HARD_STATE,
   HEADER_BYTES,
   NO_HARD_STATE,
   type RecordHeader,
@@ -143,7 +143,7 @@ export class DurableLog {
         this.#checkpoint(payload)
         return
       case RecordKind.create: {
-        const { replica, snapshot, hardState } = decodeCreate(payload)
+        const { replica, snapshot, hardState } = CREATION.decode(payload)
         this.#groups.set(group, {
           replica,
           hardState,
@@ -156,7 +156,7 @@ export class DurableLog {
         this.#snapshots.delete(group)
         return
       case RecordKind.hardState:
-        this.#of(group).hardState = decodeHardState(payload)
+        this.#of(group).hardState = HARD_STATE.decode(payload)
         return
       case RecordKind.entries:
       case RecordKind.moved: {
@@ -182,7 +182,7 @@ export class DurableLog {
    * segments with their earlier records were deleted.
    */
   #checkpoint(payload: Uint8Array): void {
-    for (const { group, replica, hardState, snapshot, last } of decodeCheckpoint(payload)) {
+    for (const { group, replica, hardState, snapshot, last } of CHECKPOINT.decode(payload)) {
       if (replica === 0) continue
       const known = this.#groups.get(group)
       if (known !== undefined) known.hardState = hardState

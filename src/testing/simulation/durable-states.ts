@@ -2,7 +2,7 @@ import type { GroupId } from '../../base/protocol/ids.ts'
 import { META_KEY } from '../../core/state/rows/row-keys.ts'
 import { decodeMeta, type Meta } from '../../core/state/saved-state/meta.ts'
 import {
-  decodePointer,
+  GROUP_POINTER,
   groupOfPointerKey,
   POINTERS,
   pointerKey,
@@ -57,7 +57,7 @@ export class DurableStates {
   #read(group: GroupId): Meta | undefined {
     const pointer = this.#store.get(pointerKey(group))
     if (pointer === undefined) return undefined
-    const { generation, live } = decodePointer(pointer)
+    const { generation, live } = GROUP_POINTER.decode(pointer)
     const key = stateKey(statePrefix(group, generation), META_KEY)
     const row = live ? this.#store.get(key) : undefined
     return row && decodeMeta(durableValue(this.#disk, key, row))

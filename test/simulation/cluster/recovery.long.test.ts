@@ -12,7 +12,7 @@ import { saveMap } from '../../../src/core/mesh/identity/identity.ts'
 import type { Recovery } from '../../../src/core/recovery/recovery.ts'
 import { blockKey, DATA_PREFIX, dataKey, META_KEY } from '../../../src/core/state/rows/row-keys.ts'
 import {
-  encodePointer,
+  GROUP_POINTER,
   groupOfStateKey,
   pointerKey,
   subKeyOf
@@ -355,7 +355,7 @@ test('a transaction that concerns a lost partition is skipped and reported', () 
   const node = fixture.node(1)
   const lost = 2
   node.store.alter([
-    { key: pointerKey(lost), value: encodePointer({ generation: 1, live: false }) }
+    { key: pointerKey(lost), value: GROUP_POINTER.encode({ generation: 1, live: false }) }
   ])
   const { partitions, transactions } = recover(fixture, 1)
   expect(partitions.flatMap((one, i) => (one.lost ? [i + 1] : []))).toEqual([lost])

@@ -1,7 +1,7 @@
 import type { Random } from '../../../src/base/platform/random.ts'
 import { logPositionOf } from '../../../src/core/state/saved-state/meta.ts'
 import { CORRECTABLE_BYTES } from '../../../src/core/storage/log/damaged-records.ts'
-import { decodeCheckpoint, RecordKind } from '../../../src/core/storage/log/log-records.ts'
+import { CHECKPOINT, RecordKind } from '../../../src/core/storage/log/log-records.ts'
 import { type StoredRecord, syncedRecords } from '../../../src/testing/simulation/disk-state.ts'
 import { pick } from '../../../src/testing/simulation/draws.ts'
 import { DurableStates } from '../../../src/testing/simulation/durable-states.ts'
@@ -31,7 +31,7 @@ export function spoilCoveredSector(node: SimulatedNode, random: Random): boolean
   const states = new DurableStates(node.disk, node.store)
   const isFlushed = ({ header, payload }: StoredRecord): boolean =>
     header.kind === RecordKind.checkpoint &&
-    decodeCheckpoint(payload).every(({ group, replica, last }) => {
+    CHECKPOINT.decode(payload).every(({ group, replica, last }) => {
       const meta = states.meta(group)
       const flushed = meta === undefined || meta.role === 'guest' ? 0 : logPositionOf(meta).index
       return replica === 0 || last <= flushed

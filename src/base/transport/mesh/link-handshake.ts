@@ -1,7 +1,15 @@
 import type { Connection, Stream } from '@libp2p/interface'
-import { ByteReader, ByteWriter, Malformed } from '../../protocol/bytes.ts'
 import { HELLO_BYTES_MAX } from '../../protocol/handshake.ts'
 import { hex } from '../../protocol/ids.ts'
+import {
+  checked,
+  converted,
+  raw,
+  rest,
+  type ValueOf,
+  varint
+} from '../../protocol/layout/layout.ts'
+import { union, variant } from '../../protocol/layout/union.ts'
 import type { Channel, Link, PeerId } from '../transport.ts'
 import { FrameStream, type FrameStreamHandlers } from './frame-stream.ts'
 import { useFastPath } from './libp2p-fast-path.ts'
@@ -18,21 +26,30 @@ export type Hello = Extract<Greeting, { readonly type: 'hello' }>
 /** The maximum size of a stream's first frame: the largest hello payload plus its header. */
 const GREETING_BYTES_MAX = HELLO_BYTES_MAX + 32
 const INSTANCE_BYTES = 8
-const TYPE = { hello: 1, refused: 2 } as const
 
 /**
  * The first frame that each side sends on a main stream. `instance` is a random id of the sending
  * transport. `number` increases with each greeting, so the receiver knows which one is newer.
  */
-export type Greeting =
-  | {
-      readonly type: 'hello'
-      readonly instance: string
-      readonly number: number
-      readonly hello: Uint8Array
-    }
-  /** The peer rejects this connection in favour of another one between the same processes. */
-  | { readonly type: 'refused' }
+export type Greeting = ValueOf<typeof GREETING>
+export const GREETING = union(
+  'type',
+  {
+    hello: variant(1, {
+      instance: converted(raw(INSTANCE_BYTES), hex, (digits) => Buffer.from(digits, 'hex')),
+      number: varint,
+      hello: checked(
+        rest,
+        ({ length }) =>
+          length > HELLO_BYTES_MAX &&
+          `the hello has ${length} bytes; the maximum is ${HELLO_BYTES_MAX}`
+      )
+    }),
+    /** The peer rejects this connection in favour of another one between the same processes. */
+    refused: variant(2)
+  },
+  (type) => `unknown greeting type ${type}`
+)
 
 interface StreamOptions {
   readonly queuedBytesMax: number
@@ -162,31 +179,7 @@ export class PeerConnection {
   }
 }
 
-/** Layout: type (u8), instance (8 bytes), number (varint), hello (the remaining bytes). */
-export function encodeHello(instance: Uint8Array, number: number, hello: Uint8Array): Uint8Array {
-  return new ByteWriter(hello.length + 32)
-    .u8(TYPE.hello)
-    .raw(instance)
-    .varint(number)
-    .raw(hello)
-    .finish()
-}
+export const encodeHello = (instance: Uint8Array, number: number, hello: Uint8Array): Uint8Array =>
+  GREETING.encode({ type: 'hello', instance: hex(instance), number, hello })
 
-export const encodeRefused = (): Uint8Array => Uint8Array.of(TYPE.refused)
-
-/** Throws Malformed if `bytes` is not a valid greeting. */
-export function decodeGreeting(bytes: Uint8Array): Greeting {
-  const reader = new ByteReader(bytes)
-  const type = reader.u8()
-  if (type === TYPE.refused) {
-    reader.end()
-    return { type: 'refused' }
-  }
-  if (type !== TYPE.hello) throw new Malformed(`unknown greeting type ${type}`)
-  const instance = hex(reader.raw(INSTANCE_BYTES))
-  const number = reader.varint()
-  const hello = reader.raw(reader.remaining)
-  if (hello.length > HELLO_BYTES_MAX)
-    throw new Malformed(`the hello has ${hello.length} bytes; the maximum is ${HELLO_BYTES_MAX}`)
-  return { type: 'hello', instance, number, hello }
-}
+export const encodeRefused = (): Uint8Array => GREETING.encode({ type: 'refused' })

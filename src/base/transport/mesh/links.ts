@@ -23,9 +23,9 @@ import { dialFailureOf } from './libp2p-errors.ts'
 import type { Host } from './libp2p-host.ts'
 import { observeInput, tcpConnectionOf } from './libp2p-patches.ts'
 import {
-  decodeGreeting,
   encodeHello,
   encodeRefused,
+  GREETING,
   type Greeting,
   type Hello,
   PeerConnection
@@ -350,7 +350,7 @@ export class Links implements Transport {
       if (channel !== 'main' || conn.peerHello !== undefined) {
         throw new Malformed('a frame arrived before the handshake was complete')
       }
-      greeting = decodeGreeting(frame)
+      greeting = GREETING.decode(frame)
     } catch (error) {
       if (!(error instanceof Malformed)) throw error
       this.#fail(conn, error.message, 'incompatible')

@@ -39,9 +39,9 @@ import {
 } from './consistent-get.ts'
 import type { KeyModes } from './key-queues.ts'
 import {
-  decodeStoredReads,
   encodeStoredReads,
   type Rejection,
+  STORED_READS,
   type StoredReads
 } from './stored-reads.ts'
 import { type OnReady, TransactionRetries } from './transaction-retries.ts'
@@ -513,7 +513,7 @@ function decodeOutcome(
   { group, applied, partitions }: Stored,
   { session, seq, votes, responseData: encoded }: StoredTransactionResult
 ): TransactionOutcome {
-  const stored = decodeStoredReads(encoded)
+  const stored = STORED_READS.decode(encoded)
   if (stored.rejection !== undefined) return failedOutcome(rejectionFailure(stored.rejection))
   const steps = stored.failed.length === 0 ? request.steps : request.otherwise
   const keys = distinct(readsOf(steps))

@@ -2,7 +2,7 @@ import type { Coroutine } from '../../../base/platform/coroutine.ts'
 import type { KeyRecord } from '../../../base/protocol/key-record.ts'
 import { HASH_BYTES } from '../../../base/protocol/key-record.ts'
 import { keyAfter } from '../../../base/protocol/scan.ts'
-import { decodeLeasedKeys } from '../../state/keys/lease-index.ts'
+import { LEASED_KEYS } from '../../state/keys/lease-index.ts'
 import { isOwnerRow, pageSetOfRow } from '../../state/redis/pages.ts'
 import {
   EXPIRY_PREFIX,
@@ -26,7 +26,7 @@ export function* visitIndexes(
     visit(key, { expiresAt })
   })
   yield* visitRows(rows, LEASE_PREFIX, (row) => {
-    for (const key of decodeLeasedKeys(row.value)) visit(key, { lease: numberInKey(row.key) })
+    for (const key of LEASED_KEYS.decode(row.value)) visit(key, { lease: numberInKey(row.key) })
   })
   yield* visitRows(rows, PAGE_PREFIX, ({ key, value }) => {
     if (isOwnerRow(key))

@@ -3,13 +3,14 @@ import { Malformed } from '../../../base/protocol/bytes.ts'
 import { GROUPS_MAX } from '../../../base/protocol/cluster-map.ts'
 import type { GroupId, LogId } from '../../../base/protocol/ids.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
-import { bytes, converted, u8, varint } from '../../../base/protocol/layout/layout.ts'
+import { u8, varint } from '../../../base/protocol/layout/layout.ts'
 import { struct } from '../../../base/protocol/layout/struct.ts'
 import { GROUPS } from '../../../base/protocol/log-change.ts'
 import {
   decodeConfiguration,
   decodeSnapshotMetadata,
-  encodeSnapshotMetadata
+  encodeSnapshotMetadata,
+  NESTED_SNAPSHOT
 } from '../../raft/codec.ts'
 import type { SnapshotMetadata } from '../../raft/types.ts'
 import type { Guest, LogLayout } from '../../state/log/log-layout.ts'
@@ -28,7 +29,7 @@ export interface Manifest extends SnapshotMetadata {
 /** A manifest without a layout is just Raft's metadata, whose first byte is never 0. */
 const WITH_LAYOUT = struct({
   zero: u8,
-  metadata: converted(bytes(), decodeSnapshotMetadata, encodeSnapshotMetadata),
+  metadata: NESTED_SNAPSHOT,
   layout: struct({ epoch: varint, lastSplit: LOG_POSITION }),
   groups: GROUPS
 })

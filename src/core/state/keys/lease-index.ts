@@ -1,12 +1,18 @@
-import { ByteReader, ByteWriter, equalBytes, Malformed } from '../../../base/protocol/bytes.ts'
-import { readKey } from '../../../base/protocol/key-operation.ts'
+import { equalBytes, Malformed } from '../../../base/protocol/bytes.ts'
+import { KEY } from '../../../base/protocol/key-operation.ts'
+import { list } from '../../../base/protocol/layout/layout.ts'
+import { versioned } from '../../../base/protocol/layout/union.ts'
 import { LEASED_KEYS_MAX } from '../../../base/protocol/limits.ts'
 import { stateSlab } from '../../../base/protocol/slab.ts'
 import { hashItem, type MultisetHash } from '../rows/multiset-hash.ts'
 import { LEASE_KEY_BYTES, leaseKey } from '../rows/row-keys.ts'
 import type { Table } from '../rows/rows.ts'
 
-const VERSION = 1
+export const LEASED_KEYS = versioned<readonly Uint8Array[]>(
+  { 1: list(LEASED_KEYS_MAX, KEY) },
+  () => 1,
+  () => 'unknown version of a lease'
+)
 const NONE: readonly Uint8Array[] = []
 
 /**
@@ -24,7 +30,7 @@ export class LeaseIndex {
 
   keysOf(token: number): readonly Uint8Array[] {
     const row = this.#table.get(leaseKey(token))
-    return row === undefined ? NONE : decodeLeasedKeys(row)
+    return row === undefined ? NONE : LEASED_KEYS.decode(row)
   }
 
   /** Moves `key` from the grant `before` to the grant `after`. Undefined means no lease. */
@@ -54,24 +60,10 @@ export class LeaseIndex {
   }
 }
 
-/** Layout: version u8 · count varint · keys with their lengths. */
-function encodeKeys(keys: readonly Uint8Array[]): Uint8Array {
-  const writer = new ByteWriter(keys.reduce((size, key) => size + key.length + 2, 4))
-  writer.u8(VERSION).varint(keys.length)
-  for (const key of keys) writer.bytes(key)
-  return stateSlab.copy(writer.finish())
-}
-
-export function decodeLeasedKeys(row: Uint8Array): readonly Uint8Array[] {
-  const reader = new ByteReader(row)
-  if (reader.u8() !== VERSION) throw new Malformed('unknown version of a lease')
-  const keys = reader.list(LEASED_KEYS_MAX, readKey)
-  reader.end()
-  return keys
-}
+const encodeKeys = (keys: readonly Uint8Array[]) => stateSlab.copy(LEASED_KEYS.encode(keys))
 
 /** Throws Malformed. */
 export function checkLeaseRow(key: Uint8Array, value: Uint8Array): void {
   if (key.length !== LEASE_KEY_BYTES) throw new Malformed('invalid row key of a lease')
-  if (decodeLeasedKeys(value).length === 0) throw new Malformed('a lease has no keys')
+  if (LEASED_KEYS.decode(value).length === 0) throw new Malformed('a lease has no keys')
 }

@@ -35,9 +35,9 @@ import {
 import type { Row } from '../rows/rows.ts'
 import {
   decodeBounds,
-  decodeIdempotencyRecord,
-  decodeSlot,
-  NO_BOUNDS
+  IDEMPOTENCY_RECORD,
+  NO_BOUNDS,
+  QUEUE_SLOT
 } from '../sessions/idempotency-keys.ts'
 import { decodeSession } from '../sessions/sessions.ts'
 import { loadParts } from '../two-phase-commit/intents.ts'
@@ -227,12 +227,12 @@ export class QueueCheck {
   /** Each row must be added only once. Throws Malformed. */
   add(key: Uint8Array, value: Uint8Array): void {
     if (key[0] === IDEMPOTENCY_PREFIX[0]) {
-      decodeIdempotencyRecord(value)
+      IDEMPOTENCY_RECORD.decode(value)
       this.#keys.remove(hashItem(key, NO_BYTES, 0))
     } else if (key.length === 1) this.#bounds = decodeBounds(value)
     else {
       const number = numberInKey(key)
-      this.#keys.add(hashItem(idempotencyRowKey(decodeSlot(value).key), NO_BYTES, 0))
+      this.#keys.add(hashItem(idempotencyRowKey(QUEUE_SLOT.decode(value).key), NO_BYTES, 0))
       this.#slots++
       this.#lowest = Math.min(this.#lowest, number)
       this.#highest = Math.max(this.#highest, number)

@@ -1,15 +1,17 @@
 import { assert } from '../../../base/platform/assert.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
-import { ByteReader, ByteWriter, equalBytes, Malformed } from '../../../base/protocol/bytes.ts'
+import { equalBytes, Malformed } from '../../../base/protocol/bytes.ts'
 import {
   DIGEST_BYTES,
   type IdempotentRequest,
   type IdempotentTransaction
 } from '../../../base/protocol/idempotency.ts'
+import { constant, raw, rest, type ValueOf, varint } from '../../../base/protocol/layout/layout.ts'
+import { orElse, struct, trailing } from '../../../base/protocol/layout/struct.ts'
+import { versioned } from '../../../base/protocol/layout/union.ts'
 import {
   type KeyResult,
   type NotRunReason,
-  RESULT,
   STORED_RESULT,
   type StoredTransactionResult
 } from '../../../base/protocol/result.ts'
@@ -49,31 +51,39 @@ export const IDEMPOTENCY_LIMITS: IdempotencyLimits = {
   idempotencyBytesMax: 64 * 1024 * 1024
 }
 
-interface IdempotencyRecord {
-  readonly digest: Uint8Array
+const RECORD_HEAD = {
+  digest: raw(DIGEST_BYTES),
   /** The last group time at which the record is valid. */
-  readonly until: number
-  /** Undefined if the key is claimed but the request has not run in this partition. */
-  readonly result: KeyResult | StoredTransactionResult | undefined
-  /** Set only while a transaction is pending. */
-  readonly responseData?: Uint8Array
+  until: varint
 }
+const SETTLED_RECORD = struct(RECORD_HEAD, {
+  /** Undefined if the key is claimed but the request has not run in this partition. */
+  result: orElse(trailing(STORED_RESULT), undefined)
+})
+/** A record has `responseData` only while its transaction is pending. */
+type IdempotencyRecord = ValueOf<typeof SETTLED_RECORD> & { readonly responseData?: Uint8Array }
+export const IDEMPOTENCY_RECORD = versioned<IdempotencyRecord>(
+  {
+    1: SETTLED_RECORD,
+    2: struct(RECORD_HEAD, { result: constant(undefined), responseData: rest })
+  },
+  ({ responseData }) => (responseData === undefined ? 1 : 2),
+  (version) => `unknown idempotency record version ${version}`
+)
 
 /** An entry in the eviction queue. */
-interface Slot {
+type Slot = ValueOf<typeof QUEUE_SLOT>
+export const QUEUE_SLOT = struct({
   /** The record's expiry time when it was queued. A retry may have extended the record since. */
-  readonly due: number
-  readonly key: Uint8Array
-}
+  due: varint,
+  key: rest
+})
 
 /**
  * The most expired keys to evict before each log entry, and before each request that may add a key.
  */
 const EVICTIONS_PER_ENTRY = 8
 const EVICTIONS_PER_REQUEST = 2
-const RECORD_VERSION = 1
-/** The version byte of a record whose transaction is pending. */
-const PENDING_VERSION = 2
 /** Only the bytes of a record beyond this size count towards `idempotencyBytesMax`. */
 const RECORD_BASE_BYTES = 256
 const DONE: KeyResult = { type: 'done' }
@@ -83,12 +93,13 @@ export type IdempotencyId = Pick<IdempotentRequest, 'key' | 'digest'>
 const NO_BYTES = new Uint8Array(0)
 
 /** The eviction queue consists of the slots in [first, next). */
-interface QueueBounds {
-  readonly first: number
-  readonly next: number
+type QueueBounds = ValueOf<typeof QUEUE_BOUNDS>
+const QUEUE_BOUNDS = struct({
+  first: varint,
+  next: varint,
   /** The sum, over all records, of their bytes beyond RECORD_BASE_BYTES. */
-  readonly bytes: number
-}
+  bytes: orElse(trailing(varint), 0)
+})
 
 export const NO_BOUNDS: QueueBounds = { first: 0, next: 0, bytes: 0 }
 
@@ -242,7 +253,7 @@ export class IdempotencyKeys {
 
   #find(key: Uint8Array, time: number): IdempotencyRecord | undefined {
     const stored = this.#table.get(idempotencyRowKey(key))
-    const record = stored === undefined ? undefined : decodeIdempotencyRecord(stored)
+    const record = stored === undefined ? undefined : IDEMPOTENCY_RECORD.decode(stored)
     return record === undefined || time > record.until ? undefined : record
   }
 
@@ -290,7 +301,7 @@ export class IdempotencyKeys {
   ): void {
     const rowKey = idempotencyRowKey(key)
     const before = this.#table.get(rowKey)
-    const known = before === undefined ? undefined : decodeIdempotencyRecord(before)
+    const known = before === undefined ? undefined : IDEMPOTENCY_RECORD.decode(before)
     if (known === undefined || !equalBytes(known.digest, digest)) return
     this.#set(rowKey, before, encodeIdempotencyRecord(change(known)))
   }
@@ -302,10 +313,10 @@ export class IdempotencyKeys {
   #evictFirst(time: number): void {
     const slotKey = queueSlotKey(this.#first)
     const slot = this.#mustGet(slotKey)
-    const { key } = decodeSlot(slot)
+    const { key } = QUEUE_SLOT.decode(slot)
     const rowKey = idempotencyRowKey(key)
     const stored = this.#mustGet(rowKey)
-    const { until } = decodeIdempotencyRecord(stored)
+    const { until } = IDEMPOTENCY_RECORD.decode(stored)
     this.#set(slotKey, slot, undefined)
     this.#first++
     if (time > until) this.#set(rowKey, stored, undefined)
@@ -315,13 +326,13 @@ export class IdempotencyKeys {
 
   #append(slot: Slot): void {
     if (this.count === 0) this.#due = slot.due
-    this.#set(queueSlotKey(this.#next), undefined, encodeSlot(slot))
+    this.#set(queueSlotKey(this.#next), undefined, stateSlab.copy(QUEUE_SLOT.encode(slot)))
     this.#next++
   }
 
   #firstDue(): number {
     if (this.count === 0) return Number.POSITIVE_INFINITY
-    return decodeSlot(this.#mustGet(queueSlotKey(this.#first))).due
+    return QUEUE_SLOT.decode(this.#mustGet(queueSlotKey(this.#first))).due
   }
 
   #mustGet(rowKey: Uint8Array): Uint8Array {
@@ -331,9 +342,8 @@ export class IdempotencyKeys {
   }
 
   #writeBounds(): void {
-    const writer = new ByteWriter(24).varint(this.#first).varint(this.#next)
-    if (this.#bytes > 0) writer.varint(this.#bytes)
-    const bounds = stateSlab.copy(writer.finish())
+    const queue = { first: this.#first, next: this.#next, bytes: this.#bytes }
+    const bounds = stateSlab.copy(QUEUE_BOUNDS.encode(queue))
     this.#set(IDEMPOTENCY_QUEUE_KEY, this.#table.get(IDEMPOTENCY_QUEUE_KEY), bounds)
   }
 
@@ -353,60 +363,12 @@ function excessBytes(record: Uint8Array | undefined): number {
   return Math.max(0, (record?.length ?? 0) - RECORD_BASE_BYTES)
 }
 
-/** Layout: `first`, `next` and `bytes` as varints; `bytes` is omitted if 0. Throws Malformed. */
+/** Throws Malformed. */
 export function decodeBounds(encoded: Uint8Array): QueueBounds {
-  const reader = new ByteReader(encoded)
-  const queue = { first: reader.varint(), next: reader.varint() }
-  const bounds = { ...queue, bytes: reader.remaining > 0 ? reader.varint() : 0 }
-  reader.end()
+  const bounds = QUEUE_BOUNDS.decode(encoded)
   if (bounds.next < bounds.first) throw new Malformed('the eviction queue ends before it begins')
   return bounds
 }
 
-/**
- * Layout: version u8 · digest 32 bytes · until varint · the result, if any. A pending transaction
- * has its responseData instead of a result.
- */
-function encodeIdempotencyRecord({
-  digest,
-  until,
-  result,
-  responseData
-}: IdempotencyRecord): Uint8Array {
-  const version = responseData === undefined ? RECORD_VERSION : PENDING_VERSION
-  const writer = new ByteWriter(64 + (responseData?.length ?? 0))
-    .u8(version)
-    .raw(digest)
-    .varint(until)
-  if (responseData !== undefined) writer.raw(responseData)
-  else if (result !== undefined) RESULT.write(writer, result)
-  return stateSlab.copy(writer.finish())
-}
-
-export function decodeIdempotencyRecord(bytes: Uint8Array): IdempotencyRecord {
-  const reader = new ByteReader(bytes)
-  const version = reader.u8()
-  const isPending = version === PENDING_VERSION
-  if (version !== RECORD_VERSION && !isPending) {
-    throw new Malformed(`unknown idempotency record version ${version}`)
-  }
-  const digest = reader.raw(DIGEST_BYTES)
-  const until = reader.varint()
-  if (isPending) {
-    return { digest, until, result: undefined, responseData: reader.raw(reader.remaining) }
-  }
-  const result = reader.remaining > 0 ? STORED_RESULT.read(reader) : undefined
-  reader.end()
-  return { digest, until, result }
-}
-
-/** Layout: due varint · idempotency key to the end. */
-function encodeSlot({ due, key }: Slot): Uint8Array {
-  return stateSlab.copy(new ByteWriter(16 + key.length).varint(due).raw(key).finish())
-}
-
-export function decodeSlot(bytes: Uint8Array): Slot {
-  const reader = new ByteReader(bytes)
-  const due = reader.varint()
-  return { due, key: reader.raw(reader.remaining) }
-}
+const encodeIdempotencyRecord = (record: IdempotencyRecord): Uint8Array =>
+  stateSlab.copy(IDEMPOTENCY_RECORD.encode(record))

@@ -9,9 +9,8 @@ import { DATA_PREFIX, isBlockKey, isHistoryKey } from '../../state/rows/row-keys
 import type { RecordPart, Table, UsedRow } from '../../state/rows/rows.ts'
 import type { LargeRowSizes } from '../compaction/stale-data.ts'
 import {
-  decodePointer,
-  encodePointer,
   type Generation,
+  GROUP_POINTER,
   pointerKey,
   staleMarkerKey,
   stateKey,
@@ -125,7 +124,7 @@ export class GroupCache implements Table {
     this.#onStoreChanged = deps.onStoreChanged
     this.#onDamage = deps.onDamage
     const stored = store.get(pointerKey(group))
-    const pointer = stored === undefined ? undefined : decodePointer(stored)
+    const pointer = stored === undefined ? undefined : GROUP_POINTER.decode(stored)
     this.#generation = pointer?.generation ?? 0
     this.#live = pointer?.live ?? false
     this.#highestGeneration = this.#generation
@@ -435,6 +434,6 @@ export class GroupCache implements Table {
   }
 
   pointerWrite(pointer: { generation: Generation; live: boolean }): StateWrite {
-    return { key: pointerKey(this.group), value: encodePointer(pointer) }
+    return { key: pointerKey(this.group), value: GROUP_POINTER.encode(pointer) }
   }
 }

@@ -1,6 +1,14 @@
 import type { KeyRange, StateStore } from '../../../base/platform/state-store.ts'
 import { ByteReader, ByteWriter, concatBytes, putU32, u32At } from '../../../base/protocol/bytes.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
+import {
+  converted,
+  extensible,
+  u8,
+  u32,
+  type ValueOf
+} from '../../../base/protocol/layout/layout.ts'
+import { struct } from '../../../base/protocol/layout/struct.ts'
 import { KEY_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import { keyAfter } from '../../../base/protocol/scan.ts'
 import { transientSlab } from '../../../base/protocol/slab.ts'
@@ -28,10 +36,10 @@ const VALUE_INDEX = 0x69
 const LIVE_BYTES = 0x6c
 export const PREFIX_BYTES = 9
 
-export interface Pointer {
-  readonly generation: Generation
-  readonly live: boolean
-}
+export type Pointer = ValueOf<typeof GROUP_POINTER>
+export const GROUP_POINTER = extensible(
+  struct({ generation: u32, live: converted(u8, (byte) => byte === 1, Number) })
+)
 
 export const pointerKey = (group: GroupId): Uint8Array =>
   new ByteWriter(6).u8(0).u8(POINTER).u32(group).finish()
@@ -73,17 +81,6 @@ export function readStaleMarkerKey(key: Uint8Array): readonly [GroupId, Generati
   return [input.u32(), input.u32()]
 }
 
-export const encodePointer = ({ generation, live }: Pointer): Uint8Array =>
-  new ByteWriter(5)
-    .u32(generation)
-    .u8(live ? 1 : 0)
-    .finish()
-
-export function decodePointer(bytes: Uint8Array): Pointer {
-  const input = new ByteReader(bytes)
-  return { generation: input.u32(), live: input.u8() === 1 }
-}
-
 export const statePrefix = (group: GroupId, generation: Generation): Uint8Array =>
   new ByteWriter(PREFIX_BYTES).u8(1).u32(group).u32(generation).finish()
 
@@ -102,7 +99,7 @@ export const isUserKey = (key: Uint8Array): boolean =>
 /** The generation that holds the group's state. Throws DiskFault. */
 export function currentGeneration(store: Pick<StateStore, 'get'>, group: GroupId): Generation {
   const pointer = store.get(pointerKey(group))
-  return pointer === undefined ? 0 : decodePointer(pointer).generation
+  return pointer === undefined ? 0 : GROUP_POINTER.decode(pointer).generation
 }
 
 export const ALL_STATES: KeyRange = prefixRange(Uint8Array.of(1))

@@ -1,8 +1,10 @@
 import { assert } from '../../../base/platform/assert.ts'
 import { crc32 } from '../../../base/platform/crc32.ts'
-import { ByteReader, ByteWriter, Malformed } from '../../../base/protocol/bytes.ts'
-import type { LogId, ReplicaId } from '../../../base/protocol/ids.ts'
-import { decodeSnapshotMetadata, encodeSnapshotMetadata } from '../../raft/codec.ts'
+import { Malformed } from '../../../base/protocol/bytes.ts'
+import type { LogId } from '../../../base/protocol/ids.ts'
+import { type Layout, list, type ValueOf, varint } from '../../../base/protocol/layout/layout.ts'
+import { ifFields, orElse, struct } from '../../../base/protocol/layout/struct.ts'
+import { NESTED_SNAPSHOT } from '../../raft/codec.ts'
 import type {
   Entry,
   EntryKind,
@@ -231,29 +233,11 @@ export class RecordBuffer {
  *
  * An entry's kind is 0 for a command, 1 for a configuration and 2 if it is empty.
  *
- * The others are varints (`base/protocol/bytes.ts`):
- *
- *   checkpoint  count, count times: group, minReplica, replica,
- *               and unless replica is 0: term, vote, last index, snapshot metadata
- *               (length-prefixed)
- *   create      replica, term, vote, snapshot metadata
- *   hardState   term, vote
- *   tombstone   minReplica
- *   reset and compact: snapshot metadata
+ * The others have the layouts below. `reset` and `compact` are snapshot metadata.
  */
 const ENTRY_BYTES = 13
 const KINDS: readonly EntryKind[] = ['command', 'configuration', 'empty']
 const EMPTY = new Uint8Array(0)
-
-/** One group in a checkpoint. `replica` is 0 if only a tombstone is left. */
-export interface GroupSummary {
-  readonly group: LogId
-  readonly minReplica: ReplicaId
-  readonly replica: ReplicaId
-  readonly hardState: HardState
-  readonly last: Index
-  readonly snapshot: SnapshotMetadata
-}
 
 export function writeEntry(buffer: RecordBuffer, entry: Entry): void {
   buffer.u64(entry.term)
@@ -303,98 +287,37 @@ export class EntryCursor {
   }
 }
 
-export function encodeCheckpoint(groups: readonly GroupSummary[]): Uint8Array {
-  const out = new ByteWriter()
-  out.varint(groups.length)
-  for (const { group, minReplica, replica, hardState, last, snapshot } of groups) {
-    out.varint(group).varint(minReplica).varint(replica)
-    if (replica === 0) continue
-    out
-      .varint(hardState.term)
-      .varint(hardState.vote)
-      .varint(last)
-      .bytes(encodeSnapshotMetadata(snapshot))
-  }
-  return out.finish()
-}
-
 export const NO_HARD_STATE: HardState = { term: 0, vote: 0 }
 export const NO_SNAPSHOT: SnapshotMetadata = { index: 0, term: 0, configuration: { members: [] } }
 
-export function decodeCheckpoint(payload: Uint8Array): readonly GroupSummary[] {
-  const input = new ByteReader(payload)
-  const groups: GroupSummary[] = []
-  for (let count = input.varint(); count > 0; count--) {
-    const group = input.varint()
-    const minReplica = input.varint()
-    const replica = input.varint()
-    if (replica === 0) {
-      groups.push({
-        group,
-        minReplica,
-        replica,
-        hardState: NO_HARD_STATE,
-        last: 0,
-        snapshot: NO_SNAPSHOT
-      })
-      continue
-    }
-    const hardState = { term: input.varint(), vote: input.varint() }
-    const last = input.varint()
-    groups.push({
-      group,
-      minReplica,
-      replica,
-      hardState,
-      last,
-      snapshot: decodeSnapshotMetadata(input.bytes())
-    })
-  }
-  input.end()
-  return groups
-}
+export const HARD_STATE: Layout<HardState> = struct({ term: varint, vote: varint })
+/** The payload is `minReplica`. */
+export const TOMBSTONE = varint
 
-export interface Creation {
-  readonly replica: ReplicaId
-  readonly hardState: HardState
-  readonly snapshot: SnapshotMetadata
-}
+export type Creation = ValueOf<typeof CREATION>
+export const CREATION = struct({
+  replica: varint,
+  hardState: HARD_STATE,
+  snapshot: NESTED_SNAPSHOT
+})
 
-export function encodeCreate({ replica, hardState, snapshot }: Creation): Uint8Array {
-  const out = new ByteWriter().varint(replica).varint(hardState.term).varint(hardState.vote)
-  return out.bytes(encodeSnapshotMetadata(snapshot)).finish()
-}
+const ifReplica = <T>(field: Layout<T>, fallback: T) =>
+  orElse(
+    ifFields(({ replica }: Pick<Creation, 'replica'>) => replica !== 0, field),
+    fallback
+  )
 
-export function decodeCreate(payload: Uint8Array): Creation {
-  const input = new ByteReader(payload)
-  const replica = input.varint()
-  const hardState = { term: input.varint(), vote: input.varint() }
-  const snapshot = decodeSnapshotMetadata(input.bytes())
-  input.end()
-  return { replica, hardState, snapshot }
-}
-
-export function encodeHardState(hardState: HardState): Uint8Array {
-  return new ByteWriter(16).varint(hardState.term).varint(hardState.vote).finish()
-}
-
-export function decodeHardState(payload: Uint8Array): HardState {
-  const input = new ByteReader(payload)
-  const hardState = { term: input.varint(), vote: input.varint() }
-  input.end()
-  return hardState
-}
-
-export function encodeTombstone(minReplica: ReplicaId): Uint8Array {
-  return new ByteWriter(8).varint(minReplica).finish()
-}
-
-export function decodeTombstone(payload: Uint8Array): ReplicaId {
-  const input = new ByteReader(payload)
-  const minReplica = input.varint()
-  input.end()
-  return minReplica
-}
+/** One group in a checkpoint. `replica` is 0 if only a tombstone is left. */
+export type GroupSummary = ValueOf<typeof GROUP_SUMMARY>
+const GROUP_SUMMARY = struct({
+  group: varint,
+  minReplica: varint,
+  replica: varint,
+  hardState: ifReplica(HARD_STATE, NO_HARD_STATE),
+  last: ifReplica(varint, 0),
+  snapshot: ifReplica(NESTED_SNAPSHOT, NO_SNAPSHOT)
+})
+export const CHECKPOINT = list(varint, GROUP_SUMMARY)
 
 /** CRC-32 rather than the usual CRC-32C, because Node.js implements it natively (3 GB/s). */
 export const checksum: (bytes: Uint8Array) => number = crc32

@@ -7,15 +7,15 @@ import { EntriesDamaged, segmentDamaged } from '../errors.ts'
 import { CheckpointBudget } from './checkpoint-budget.ts'
 import { GroupIndex, type IndexRange, type RecordPosition, type RecordRun } from './log-index.ts'
 import {
+  CHECKPOINT,
+  CREATION,
   EntryCursor,
-  encodeCheckpoint,
-  encodeCreate,
-  encodeHardState,
-  encodeTombstone,
+  HARD_STATE,
   HEADER_BYTES,
   RecordBuffer,
   RecordKind,
   RecordReader,
+  TOMBSTONE,
   writeEntry
 } from './log-records.ts'
 import { type LogDamage, type RecoveredLog, readOnlyDisk, recover } from './log-recovery.ts'
@@ -253,7 +253,7 @@ class SegmentedLog implements NodeLog {
 
   create(group: LogId, replica: ReplicaId, snapshot: SnapshotMetadata, hardState: HardState): void {
     const creation = { replica, snapshot, hardState }
-    this.#write(RecordKind.create, group, encodeCreate(creation))
+    this.#write(RecordKind.create, group, CREATION.encode(creation))
     this.#index(group).create(creation)
   }
 
@@ -273,7 +273,7 @@ class SegmentedLog implements NodeLog {
 
   setHardState(group: LogId, hardState: HardState): void {
     const index = this.#live(group)
-    this.#write(RecordKind.hardState, group, encodeHardState(hardState))
+    this.#write(RecordKind.hardState, group, HARD_STATE.encode(hardState))
     index.hardState = hardState
   }
 
@@ -340,7 +340,7 @@ class SegmentedLog implements NodeLog {
   }
 
   tombstone(group: LogId, minReplica: ReplicaId): void {
-    this.#write(RecordKind.tombstone, group, encodeTombstone(minReplica))
+    this.#write(RecordKind.tombstone, group, TOMBSTONE.encode(minReplica))
     this.#index(group).tombstone(minReplica)
   }
 
@@ -486,7 +486,7 @@ class SegmentedLog implements NodeLog {
 
   #encodeCheckpoint(): Uint8Array {
     this.#hasOpenGap = false
-    return encodeCheckpoint([...this.#groups.values()].map((index) => index.summary()))
+    return CHECKPOINT.encode([...this.#groups.values()].map((index) => index.summary()))
   }
 
   #target(): Segment {

@@ -9,15 +9,15 @@ import type { ClaimedEntries } from './damaged-records.ts'
 import { LogGaps } from './log-gaps.ts'
 import { GroupIndex, type RecordPosition, type RecordRun } from './log-index.ts'
 import {
-  decodeCheckpoint,
-  decodeCreate,
-  decodeHardState,
-  decodeTombstone,
+  CHECKPOINT,
+  CREATION,
   EntryCursor,
   type GroupSummary,
+  HARD_STATE,
   HEADER_BYTES,
   type RecordHeader,
-  RecordKind
+  RecordKind,
+  TOMBSTONE
 } from './log-records.ts'
 import { type Segments, segmentName } from './log-segments.ts'
 
@@ -38,7 +38,7 @@ export class RecordReplay {
   }
 
   add(header: RecordHeader, payload: Uint8Array, position: RecordPosition): void {
-    if (header.kind === RecordKind.checkpoint) this.#replayCheckpoint(decodeCheckpoint(payload))
+    if (header.kind === RecordKind.checkpoint) this.#replayCheckpoint(CHECKPOINT.decode(payload))
     else if (header.kind === RecordKind.entries || header.kind === RecordKind.moved)
       this.#replayEntries(header, payload, position)
     else this.#replayChange(header, payload)
@@ -151,10 +151,10 @@ export class RecordReplay {
     }
     switch (header.kind) {
       case RecordKind.create:
-        index.create(decodeCreate(payload))
+        index.create(CREATION.decode(payload))
         break
       case RecordKind.hardState:
-        index.hardState = decodeHardState(payload)
+        index.hardState = HARD_STATE.decode(payload)
         gaps.onHardState(index.group)
         break
       case RecordKind.reset:
@@ -166,7 +166,7 @@ export class RecordReplay {
         else index.compact(decodeSnapshotMetadata(payload))
         break
       case RecordKind.tombstone:
-        index.tombstone(decodeTombstone(payload))
+        index.tombstone(TOMBSTONE.decode(payload))
         break
       default:
         throw new Malformed(`record kind ${header.kind} is unknown`)

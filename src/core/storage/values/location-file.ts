@@ -5,6 +5,8 @@ import { free } from '../../../base/platform/large-buffers.ts'
 import type { StateStore } from '../../../base/platform/state-store.ts'
 import { ByteReader, ByteWriter, Malformed } from '../../../base/protocol/bytes.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
+import { extensible, u32, type ValueOf, varint } from '../../../base/protocol/layout/layout.ts'
+import { struct } from '../../../base/protocol/layout/struct.ts'
 import { META_KEY } from '../../state/rows/row-keys.ts'
 import type { Location } from '../layout/reference.ts'
 import { stateKey, statePrefix } from '../layout/store-keys.ts'
@@ -35,10 +37,8 @@ const DROP = 5
 /** The file is read whole, unless it stems from a node with this many times the memory. */
 const SIZE_FACTOR_MAX = 4
 
-export interface ValidPart {
-  readonly length: number
-  readonly checksum: number
-}
+export type ValidPart = ValueOf<typeof VALID_PART>
+export const VALID_PART = extensible(struct({ length: varint, checksum: u32 }))
 
 export interface SavedTable {
   /** It is no longer in use if the cache has another object for the group, or none. */
@@ -55,9 +55,6 @@ interface RestoredLocations {
 
 export const metaKeyOf = (group: GroupId, { generation }: GroupLocations): Uint8Array =>
   stateKey(statePrefix(group, generation), META_KEY)
-
-export const encodeValidPart = ({ length, checksum }: ValidPart): Uint8Array =>
-  new ByteWriter().varint(length).u32(checksum).finish()
 
 export class LocationEntries {
   readonly #writer = new ByteWriter()
@@ -99,8 +96,7 @@ export function readLocationFile(
 ): RestoredLocations | undefined {
   let space: Uint8Array | undefined
   try {
-    const fields = new ByteReader(record)
-    const valid = { length: fields.varint(), checksum: fields.u32() }
+    const valid = VALID_PART.decode(record)
     if (valid.length > Math.min(disk.size(LOCATION_FILE), SIZE_FACTOR_MAX * options.bytesMax))
       return undefined
     space = new Uint8Array(valid.length)

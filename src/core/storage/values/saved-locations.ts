@@ -16,12 +16,12 @@ import {
 import type { BackgroundRoom } from './background-room.ts'
 import { type GroupLocations, LocationCache, type LocationCacheOptions } from './location-cache.ts'
 import {
-  encodeValidPart,
   LOCATION_FILE,
   LocationEntries,
   metaKeyOf,
   readLocationFile,
   type SavedTable,
+  VALID_PART,
   type ValidPart
 } from './location-file.ts'
 import { attempt } from './value-files.ts'
@@ -104,7 +104,7 @@ export class SavedLocations {
     }
     if (this.#recorded === this.#valid) return
     this.#recorded = this.#valid
-    const value = this.#valid === NOTHING ? undefined : encodeValidPart(this.#valid)
+    const value = this.#valid === NOTHING ? undefined : VALID_PART.encode(this.#valid)
     batch.push({ key: SAVED_LOCATIONS_KEY, value })
   }
 

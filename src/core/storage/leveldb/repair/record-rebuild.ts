@@ -12,9 +12,8 @@ import type { GroupId } from '../../../../base/protocol/ids.ts'
 import { decodeReference } from '../../layout/reference.ts'
 import {
   ALL_STATES,
-  decodePointer,
-  encodePointer,
   type Generation,
+  GROUP_POINTER,
   groupOfStateKey,
   PREFIX_BYTES,
   pointerKey,
@@ -80,7 +79,7 @@ function* rebuild(store: StateStore): Coroutine {
 function recordsOf(store: StateStore, group: GroupId, counts: RowCounts): StateWrite[] {
   const used = [...counts].sort(([a, m], [b, n]) => n - m || b - a).map(([one]) => one)
   const row = store.get(pointerKey(group))
-  const stored = row && decodePointer(row)
+  const stored = row && GROUP_POINTER.decode(row)
   const isStale = (one: Generation): boolean => store.get(staleMarkerKey(group, one)) !== undefined
   const candidates = used.filter((one) => !isStale(one) && one >= (stored?.generation ?? 0))
   const live = candidates.length > 0
@@ -88,7 +87,7 @@ function recordsOf(store: StateStore, group: GroupId, counts: RowCounts): StateW
   const markers = used
     .filter((one) => one !== generation)
     .map((one) => ({ key: staleMarkerKey(group, one), value: NO_BYTES }))
-  return [{ key: pointerKey(group), value: encodePointer({ generation, live }) }, ...markers]
+  return [{ key: pointerKey(group), value: GROUP_POINTER.encode({ generation, live }) }, ...markers]
 }
 
 /** Stores the writes that `writesFor` returns for the entries of `range`. */

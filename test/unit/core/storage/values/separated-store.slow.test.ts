@@ -7,7 +7,7 @@ import { StateDamaged } from '../../../../../src/core/state/rows/damage.ts'
 import { REFERENCE_BYTES } from '../../../../../src/core/storage/layout/reference.ts'
 import {
   ALL_STATES,
-  encodePointer,
+  GROUP_POINTER,
   groupRange,
   pointerKey,
   prefixRange,
@@ -204,7 +204,9 @@ describe('damage', () => {
 
   test('the collector does not report damage in a replaced copy of a state', () => {
     const harness = withGarbage('stale damage')
-    harness.write([{ key: pointerKey(1), value: encodePointer({ generation: 1, live: true }) }])
+    harness.write([
+      { key: pointerKey(1), value: GROUP_POINTER.encode({ generation: 1, live: true }) }
+    ])
     harness.disk.flipBit(FIRST_FILE, 0)
     harness.collect()
     expect(harness.faults).toEqual([])

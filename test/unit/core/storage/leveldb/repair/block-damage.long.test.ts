@@ -14,7 +14,7 @@ import { OLD_STORES } from '../../../../../../src/core/migration/stores/old-stor
 import { StateDamaged } from '../../../../../../src/core/state/rows/damage.ts'
 import {
   ALL_STATES,
-  encodePointer,
+  GROUP_POINTER,
   pointerKey,
   prefixRange,
   stateKey,
@@ -117,7 +117,9 @@ test('damage that is found before the store is confirmed is reported then', asyn
 
 test('damage in a state that was replaced is not reported', async () => {
   const store = await openDamaged(flipValue)
-  await write(store, [{ key: pointerKey(2), value: encodePointer({ generation: 1, live: true }) }])
+  await write(store, [
+    { key: pointerKey(2), value: GROUP_POINTER.encode({ generation: 1, live: true }) }
+  ])
   store.verification.confirm(fail)
   expect(store.get(keyOf(2, 'row130'))).toHaveLength(400)
   await closeStore(store)
@@ -251,7 +253,7 @@ test.each([
     const indexKeyOf = (group: number, i: number) =>
       valueIndexKey(1 + (i % files), stateKey(statePrefix(group, 0), valueAt(group, `${i}`)))
     const batch = GROUPS.flatMap((group) => [
-      { key: pointerKey(group), value: encodePointer({ generation: 0, live: true }) },
+      { key: pointerKey(group), value: GROUP_POINTER.encode({ generation: 0, live: true }) },
       ...Array.from({ length: 60 }, (_, i) => ({ key: indexKeyOf(group, i), value: utf8('') }))
     ])
     for (const writes of [batch, [{ key: keyOf(2, 'later'), value: utf8('') }]]) {

@@ -9,7 +9,7 @@ import { OLD_STORES } from '../../../../../../src/core/migration/stores/old-stor
 import { encodeReference } from '../../../../../../src/core/storage/layout/reference.ts'
 import {
   currentGeneration,
-  encodePointer,
+  GROUP_POINTER,
   pointerKey,
   staleMarkerKey,
   stateKey,
@@ -40,7 +40,7 @@ const open = (directory: string) =>
   openVerifiedLevel(directory, { migration: OLD_STORES, inheritBytesMin: 0 })
 const pointer = (group: number, generation: number): StateWrite => ({
   key: pointerKey(group),
-  value: encodePointer({ generation, live: true })
+  value: GROUP_POINTER.encode({ generation, live: true })
 })
 
 /** Creates a verified store with one table for each batch, and returns their paths. */
