@@ -1,9 +1,11 @@
 import type { Cancel, Clock } from '../../base/platform/clock.ts'
 import { realClock } from '../../base/platform/system.ts'
-import { ByteReader, ByteWriter, utf8, utf8Text } from '../../base/protocol/bytes.ts'
+import { utf8, utf8Text } from '../../base/protocol/bytes.ts'
 import { type Failure, failure } from '../../base/protocol/errors.ts'
 import type { IdempotentRequest } from '../../base/protocol/idempotency.ts'
 import { idempotencyLockName } from '../../base/protocol/idempotency.ts'
+import { constant, converted, list, rest, varint } from '../../base/protocol/layout/layout.ts'
+import { struct } from '../../base/protocol/layout/struct.ts'
 import { IDEMPOTENT_REQUEST_TTL_MS } from '../../base/protocol/limits.ts'
 import { releaseGrant } from '../../client/operations/locks/lock-acquire.ts'
 import type { Grant, LockSpec } from '../../client/operations/locks/lock-renewal.ts'
@@ -151,7 +153,7 @@ class IdempotentChange {
       ...this.#change.idempotency,
       notAfter: backend.time() + IDEMPOTENT_REQUEST_TTL_MS
     }
-    const idempotent = { idempotency, responseData: encodeResponse(response) }
+    const idempotent = { idempotency, responseData: RESPONSE.encode(response) }
     const emptyTransaction = {
       kind: 'transact',
       checks: [],
@@ -208,24 +210,18 @@ function storedOutcomeOf(outcome: CallOutcome<'claim' | 'transact'>): ChangeOutc
   if (!outcome.ok || outcome.kind === 'transact') return undefined
   const { result } = outcome
   if (result.type === 'not-run') return { ok: false, failure: notRunFailure(result.why) }
-  return result.type === 'known' ? decodeResponse(result.responseData) : undefined
+  return result.type === 'known' ? RESPONSE.decode(result.responseData) : undefined
 }
 
-/** Writes varints (the group count, then each group's id and applied index), then the JSON body. */
-function encodeResponse({ body, groups }: StoredResponse): Uint8Array {
-  const writer = new ByteWriter(256).varint(groups.length)
-  for (const { group, applied } of groups) writer.varint(group).varint(applied)
-  return writer.raw(utf8(JSON.stringify(body))).finish()
-}
-
-function decodeResponse(bytes: Uint8Array): StoredResponse {
-  const reader = new ByteReader(bytes)
-  const groups = Array.from({ length: reader.varint() }, () => {
-    return { group: reader.varint(), applied: reader.varint() }
-  })
-  const body = JSON.parse(utf8Text(reader.raw(reader.remaining)) ?? '')
-  return { ok: true, body, groups }
-}
+const RESPONSE = struct({
+  ok: constant(true),
+  groups: list(varint, struct({ group: varint, applied: varint })),
+  body: converted(
+    rest,
+    (json): StoredResponse['body'] => JSON.parse(utf8Text(json) ?? ''),
+    (body) => utf8(JSON.stringify(body))
+  )
+})
 
 export function serveChange(
   reply: HttpReply,

@@ -1,8 +1,10 @@
 import { encodeFrame, FRAME, type Frame } from '../frame.ts'
 import type { Boot } from '../handshake.ts'
 import type { NodeId, StoreId } from '../ids.ts'
+import { fields, flag, frameOf, integer, peerId } from '../layout/head.ts'
+import type { ValueOf } from '../layout/layout.ts'
 import { FRAME_BODY_BYTES_MAX } from '../limits.ts'
-import { asArray, asBoolean, asBytes, asInteger, asPeerId, asText, asTuple } from '../msgpack.ts'
+import { asArray, asBytes, asInteger, asText, asTuple } from '../msgpack.ts'
 import { decodeHealthReport, type HealthReport } from './report.ts'
 
 const DIGEST_BYTES = 32
@@ -18,30 +20,31 @@ export interface HealthMessage {
   readonly report: HealthReport
 }
 
-/** Head: [kind, isReceiving]. `report` is the result of `encodeHealthReport`. */
+const HEALTH = frameOf(FRAME.health, flag)
+
+/** `report` is the result of `encodeHealthReport`. */
 export function encodeHealth(isReceiving: boolean, report: Uint8Array): Parts {
-  return encodeFrame([FRAME.health, isReceiving], [report])
+  return HEALTH.encode(isReceiving, [report])
 }
 
 export function decodeHealth({ head, body }: Frame): HealthMessage {
-  return { isReceiving: asBoolean(asTuple(head, 2)[1]), report: decodeHealthReport(body) }
+  return { isReceiving: HEALTH.decode(head), report: decodeHealthReport(body) }
 }
 
 /** The two ends of a frame that a third node passes on. */
-export interface Route {
-  readonly from: NodeId
-  readonly to: NodeId
+export type Route = ValueOf<typeof ROUTE>
+const ROUTE = fields({
+  from: peerId,
+  to: peerId,
   /** Identifies the sending process, whose hello the receiver must have accepted. */
-  readonly bootNonce: number
-}
+  bootNonce: integer
+})
+const ENVELOPE = frameOf(FRAME.envelope, ROUTE)
 
-/**
- * Head: [kind, from, to, bootNonce]. `frame` is the body, and must not be a request, reply or map.
- * Returns undefined if it is too large.
- */
-export function encodeEnvelope({ from, to, bootNonce }: Route, frame: Parts): Parts | undefined {
+/** `frame` must not be a request, reply or map. Returns undefined if it is too large. */
+export function encodeEnvelope(route: Route, frame: Parts): Parts | undefined {
   if (frame.reduce((sum, { length }) => sum + length, 0) > FRAME_BODY_BYTES_MAX) return undefined
-  return encodeFrame([FRAME.envelope, from, to, bootNonce], frame)
+  return ENVELOPE.encode(route, frame)
 }
 
 /**
@@ -49,14 +52,13 @@ export function encodeEnvelope({ from, to, bootNonce }: Route, frame: Parts): Pa
  * process has its boot nonce, so nodes of version 3 ignore it.
  */
 export function encodeDelayNotice(from: NodeId, to: NodeId): Parts {
-  return encodeFrame([FRAME.envelope, from, to, NOTICE_NONCE], encodeFrame([FRAME.envelope]))
+  return ENVELOPE.encode({ from, to, bootNonce: NOTICE_NONCE }, encodeFrame([FRAME.envelope]))
 }
 
 export const isDelayNotice = ({ bootNonce }: Route): boolean => bootNonce === NOTICE_NONCE
 
 export function decodeEnvelope({ head, body }: Frame): Route & { readonly bytes: Uint8Array } {
-  const [, from, to, nonce] = asTuple(head, 4)
-  return { from: asPeerId(from), to: asPeerId(to), bootNonce: asNumber(nonce), bytes: body }
+  return { ...ENVELOPE.decode(head), bytes: body }
 }
 
 /** Shortens the reply to a boot query, which otherwise has the records of all nodes. */
@@ -89,7 +91,7 @@ export function encodeBootQuery({ nonce, round, filter }: BootQuery): Parts {
 
 export function decodeBootQuery(head: Frame['head']): BootQuery {
   const [, nonce, round, filter] = asTuple(head, head.length > 3 ? 4 : 3)
-  const query = { nonce: asNumber(nonce), round: asNumber(round) }
+  const query = { nonce: asInteger(nonce), round: asInteger(round) }
   return filter === undefined ? query : { ...query, filter: asBootFilter(filter) }
 }
 
@@ -107,10 +109,8 @@ export function encodeBootReply({ nonce, round, seen }: BootReply): Parts {
 export function decodeBootReply(head: Frame['head']): BootReply {
   const seen = asArray(asTuple(head, 4)[3], SEEN_MAX).map((row) => {
     const [storeId, ...numbers] = asTuple(row, 4)
-    const [bootCount = 0, bootNonce = 0, durableSequence = 0] = numbers.map(asNumber)
+    const [bootCount = 0, bootNonce = 0, durableSequence = 0] = numbers.map((it) => asInteger(it))
     return { storeId: asText(storeId, STORE_ID_BYTES), bootCount, bootNonce, durableSequence }
   })
   return { ...decodeBootQuery(head.slice(0, 3)), seen }
 }
-
-const asNumber = (value: unknown): number => asInteger(value, 0, Number.MAX_SAFE_INTEGER)

@@ -1,6 +1,7 @@
 import { crc32 } from '../../../base/platform/crc32.ts'
 import type { StateStore, StateWrite } from '../../../base/platform/state-store.ts'
-import { ByteReader, ByteWriter, u32At } from '../../../base/protocol/bytes.ts'
+import { ByteWriter, u32At } from '../../../base/protocol/bytes.ts'
+import { bytes, listToEnd, pair, varint } from '../../../base/protocol/layout/layout.ts'
 import type { FileNumber } from '../layout/reference.ts'
 import { liveBytesKey, PREFIX_BYTES } from '../layout/store-keys.ts'
 
@@ -11,15 +12,14 @@ import { liveBytesKey, PREFIX_BYTES } from '../layout/store-keys.ts'
 
 export type SectionBytes = readonly [prefix: Uint8Array, bytes: number]
 
+const SECTIONS = listToEnd(pair(bytes(PREFIX_BYTES + 1), varint))
 const CRC_BYTES = 4
 
 /** A file without live bytes has no record. */
 export function liveRecordWrite(file: FileNumber, sections: readonly SectionBytes[]): StateWrite {
   const key = liveBytesKey(file)
   if (sections.length === 0) return { key, value: undefined }
-  const writer = new ByteWriter(16 * sections.length + CRC_BYTES)
-  for (const [prefix, bytes] of sections) writer.bytes(prefix).varint(bytes)
-  const body = writer.finish()
+  const body = SECTIONS.encode(sections)
   const value = new ByteWriter(body.length + CRC_BYTES).raw(body).u32(crc32(body, crc32(key)))
   return { key, value: value.finish() }
 }
@@ -34,8 +34,5 @@ export function readLiveRecord(
   if (record === undefined || record.length < CRC_BYTES) return undefined
   const body = record.subarray(0, -CRC_BYTES)
   if (crc32(body, crc32(key)) !== u32At(record, body.length) >>> 0) return undefined
-  const reader = new ByteReader(body)
-  const sections: SectionBytes[] = []
-  while (reader.remaining > 0) sections.push([reader.bytes(PREFIX_BYTES + 1), reader.varint()])
-  return sections
+  return SECTIONS.decode(body)
 }
