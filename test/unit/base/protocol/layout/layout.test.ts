@@ -5,6 +5,7 @@ import {
   bytes,
   checked,
   choice,
+  copied,
   f64,
   figure,
   type Layout,
@@ -37,7 +38,7 @@ import {
   trailing,
   versionByte
 } from '../../../../../src/base/protocol/layout/struct.ts'
-import { union, variant } from '../../../../../src/base/protocol/layout/union.ts'
+import { union, variant, versioned } from '../../../../../src/base/protocol/layout/union.ts'
 
 function expectBytes<T>(layout: Layout<T>, value: NoInfer<T>, encoded: readonly number[]): void {
   expect([...layout.encode(value)]).toEqual(encoded)
@@ -144,4 +145,24 @@ test('the compiler derives the type of a layout, or checks it against a declared
   const partials = list(1, partial)
   expectTypeOf<Fits<typeof partials, readonly Point[]>>().toEqualTypeOf<false>()
   expectBytes(point, { x: 1 }, [1, 0])
+})
+
+test('a versioned layout writes the version that the value needs', () => {
+  const record = versioned<{ id: number; name?: string }>(
+    { 1: struct({ id: varint }), 2: struct({ id: varint, name: text() }) },
+    ({ name }) => (name ? 2 : 1),
+    (version) => `unknown version ${version}`,
+    'the version is too high'
+  )
+  expectBytes(record, { id: 7 }, [1, 7])
+  expectBytes(record, { id: 7, name: 'a' }, [2, 7, 1, 97])
+  expect(() => record.decode(Uint8Array.of(3, 7))).toThrow(new Malformed('unknown version 3'))
+  expect(() => record.decode(Uint8Array.of(2, 7, 0))).toThrow('the version is too high')
+})
+
+test('copied bytes do not change with the input, even if that is a Buffer', () => {
+  const input = Buffer.of(1, 5)
+  const [view, copy] = [bytes().decode(input), copied(bytes()).decode(input)]
+  input[1] = 6
+  expect([view[0], copy[0]]).toEqual([6, 5])
 })
