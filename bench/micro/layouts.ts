@@ -1,8 +1,12 @@
 import { deepStrictEqual } from 'node:assert'
-import { concatBytes, utf8 } from '../../src/base/protocol/bytes.ts'
+import { ByteReader, ByteWriter, concatBytes, utf8 } from '../../src/base/protocol/bytes.ts'
+import { decodeCommand, encodeCommand } from '../../src/base/protocol/command.ts'
 import { decodeFrame, FRAME } from '../../src/base/protocol/frame.ts'
 import { decodeReads, encodeReads } from '../../src/base/protocol/get-many.ts'
+import { readChanges } from '../../src/base/protocol/history-block.ts'
+import { HEX_ID } from '../../src/base/protocol/ids.ts'
 import { DATA_CODEC, KEY } from '../../src/base/protocol/key-operation.ts'
+import { decodeRecord } from '../../src/base/protocol/key-record.ts'
 import {
   arrayOf,
   type FrameLayout,
@@ -15,17 +19,33 @@ import {
   bytes,
   type Layout,
   list,
+  raw,
   rest,
+  signed,
   varint
 } from '../../src/base/protocol/layout/layout.ts'
-import { flagsByte, ifBit, mark, struct } from '../../src/base/protocol/layout/struct.ts'
+import {
+  flagsByte,
+  ifBit,
+  mark,
+  struct,
+  versionByte
+} from '../../src/base/protocol/layout/struct.ts'
 import { union, variant } from '../../src/base/protocol/layout/union.ts'
 import { LOCK_CODECS, LOCK_NAME } from '../../src/base/protocol/lock.ts'
 import { CONFIRM } from '../../src/base/protocol/node-messages.ts'
 import { decodeRead, encodeRead } from '../../src/base/protocol/read.ts'
 import { RESULT } from '../../src/base/protocol/result.ts'
-import { SCAN_PAGE } from '../../src/base/protocol/scan.ts'
+import { KEY_SPAN, SCAN_PAGE } from '../../src/base/protocol/scan.ts'
+import { decodeSteps, encodeSteps } from '../../src/base/protocol/step-batch.ts'
 import { COMMIT_STEP_CODECS, TRANSACT_CODEC } from '../../src/base/protocol/transaction.ts'
+import {
+  decodeWatchQuery,
+  decodeWatchResponse,
+  encodeWatchQuery,
+  encodeWatchResponse
+} from '../../src/base/protocol/watch.ts'
+import { writeKey } from '../../src/core/state/history/blocks.ts'
 import { repeated, type Section, timed } from './measure.ts'
 
 // Compares the codecs that are written by hand with layouts for the same bytes. The layouts omit
@@ -42,6 +62,8 @@ const WORK = struct({
 const PART = struct({ group: varint, knownApplied: varint }, WORK)
 const OPERATIONS = {
   ...WRITES,
+  delete: variant(2, OPTIONS, { key: KEY }),
+  increment: variant(3, OPTIONS, { key: KEY, by: signed }),
   transact: variant(9, { inOrder: boolean, parts: list(ITEMS_MAX, PART) }),
   prepare: variant(11, { anchor: varint, anchorKnownApplied: varint, work: WORK }),
   release: variant(18, LOCK_NAME, { token: varint })
@@ -54,6 +76,7 @@ const VOTE = struct({
 })
 const RESULTS = {
   ...WRITTEN,
+  counted: variant(4, { value: signed, revision: varint }),
   transacted: variant(12, { votes: list(ITEMS_MAX, VOTE) }),
   granted: variant(17, { token: varint, ttlMs: varint })
 }
@@ -65,6 +88,44 @@ const ENTRY = struct({ key: KEY }, flagsByte(), {
   value: bytes()
 })
 const PAGE = struct(flagsByte(), { entries: list(ITEMS_MAX, ENTRY) })
+const VERSION_1 = versionByte(1, String)
+const COMMAND = struct(VERSION_1, {
+  session: HEX_ID,
+  seq: varint,
+  ackedUpTo: varint,
+  knownApplied: varint,
+  operation: union('type', WRITES, String)
+})
+const STEPS = list(ITEMS_MAX, struct({ group: varint, command: bytes() }))
+const RECORD = struct({ hash: raw(8) }, VERSION_1, {
+  revision: varint,
+  created: varint,
+  value: rest
+})
+const RECORDED = struct({ stampRise: varint, stampLag: varint }, flagsByte(), {
+  position: varint,
+  ordinal: varint,
+  revision: varint,
+  rowKey: bytes(),
+  record: ifBit(2, bytes())
+})
+const POLL = struct(VERSION_1, {
+  span: KEY_SPAN,
+  bytesMax: varint,
+  holdMs: varint,
+  positions: list(ITEMS_MAX, struct({ group: varint, after: varint }))
+})
+const CHANGE = struct({ position: varint, ordinal: varint }, flagsByte(), {
+  key: KEY,
+  revision: varint,
+  value: ifBit(2, bytes())
+})
+const CHANGES = struct({ group: varint }, flagsByte(), {
+  upTo: varint,
+  applied: varint,
+  changes: list(ITEMS_MAX, CHANGE)
+})
+const WATCH_RESPONSE = struct(VERSION_1, { pages: list(ITEMS_MAX, CHANGES) })
 const CONFIRM_GROUP = fields({ group: integer, from: integer, to: integer, term: integer })
 const CONFIRMATION = frameOf(
   FRAME.confirm,
@@ -81,7 +142,7 @@ const framed = <T>({ encode, decode }: FrameLayout<T>): Codec<T> => ({
 /** Returns the works to time: encoding by hand and by the layout, then decoding. */
 function compared<T>(
   name: string,
-  byHand: Codec<T>,
+  byHand: { encode(value: T): Uint8Array; decode(input: Uint8Array): unknown },
   derived: { encode(value: never): Uint8Array; decode(input: Uint8Array): unknown },
   value: T
 ) {
@@ -127,21 +188,83 @@ function writes() {
   const release = { type: 'release', key, isInternal: false, token: revision } as const
   const transact = { type: 'transact', inOrder: false, parts } as const
   const prepare = { type: 'prepare', anchor: 1, anchorKnownApplied: revision, work } as const
+  const sent = { session: 'a'.repeat(32), seq: revision, ackedUpTo: 1, knownApplied: revision }
+  const steps = Array(4).fill({ group: 1, command: encodeCommand({ ...sent, operation: prepare }) })
   const codecs = { ...LOCK_CODECS, ...COMMIT_STEP_CODECS, transact: TRANSACT_CODEC }
   const byHand = union('type', codecs, String)
   return [
     compared('put', DATA_CODEC, operation, put),
     compared('its result', RESULT, result, written),
+    compared('its command', { encode: encodeCommand, decode: decodeCommand }, COMMAND, {
+      ...sent,
+      operation: put
+    }),
+    compared('delete', DATA_CODEC, operation, { type: 'delete', key }),
+    compared('increment', DATA_CODEC, operation, { type: 'increment', key, by: 1 }),
+    compared('its result', RESULT, result, { type: 'counted', value: 1, revision }),
     compared('the grant of a lock', RESULT, result, granted),
     compared('release', byHand, operation, release),
     compared('a transaction of 2 parts', byHand, operation, transact),
     compared('its result', RESULT, result, { type: 'transacted', votes }),
-    compared('prepare', byHand, operation, prepare)
+    compared('prepare', byHand, operation, prepare),
+    compared('a batch of 4 steps', { encode: encodeSteps, decode: decodeSteps }, STEPS, steps)
+  ]
+}
+
+function watches() {
+  const positions = Array.from({ length: 100 }, (_, group) => ({ group, after: revision }))
+  const query = { span: { start: key, end: undefined }, bytesMax: 65_536, holdMs: 2_000, positions }
+  const changes = positions.map(({ group: ordinal }) => ({
+    position: revision,
+    ordinal,
+    key,
+    revision,
+    value,
+    expired: false
+  }))
+  const page = { group: 1, verdict: 'ok', upTo: revision, applied: revision, changes } as const
+  const poll = { encode: encodeWatchQuery, decode: decodeWatchQuery }
+  const response = {
+    encode: () => encodeWatchResponse([page], 16_384),
+    decode: decodeWatchResponse
+  }
+  return [
+    compared('a poll of 100 partitions', poll, POLL, query),
+    compared('100 watched changes', response, WATCH_RESPONSE, { pages: [page] })
+  ]
+}
+
+function stored() {
+  const record = { hash: new Uint8Array(8), revision, created: revision, value }
+  const recordByHand = {
+    encode: () =>
+      new ByteWriter(128)
+        .raw(record.hash)
+        .u8(1)
+        .varint(revision)
+        .varint(revision)
+        .raw(value)
+        .finish(),
+    decode: decodeRecord
+  }
+  const change = { position: revision, revision, rowKey: key, record: value, expired: false }
+  const recorded = { stampRise: 1, stampLag: 0, ordinal: 0, previous: undefined, wasFlushed: false }
+  const changeByHand = {
+    encode() {
+      const writer = new ByteWriter(160).varint(recorded.stampRise).varint(recorded.stampLag)
+      writeKey(writer, change, recorded)
+      return writer.finish()
+    },
+    decode: (input: Uint8Array) => readChanges(new ByteReader(input), 0)
+  }
+  return [
+    compared('the record of a key, without hashing', recordByHand, RECORD, record),
+    compared('a change in the history', changeByHand, RECORDED, { ...change, ...recorded })
   ]
 }
 
 export function layoutSections(seconds: number): Section[] {
-  const all = [...reads(), ...writes()]
+  const all = [...reads(), ...writes(), ...watches(), ...stored()]
   // As in a node, the shared code of the layouts has seen many formats before it is optimized.
   for (let i = 0; i < 1_000; i++) for (const { works } of all) for (const work of works) work()
   const rows = all.map(({ name, works }) => {

@@ -1,7 +1,7 @@
 import { assert, panic } from '../platform/assert.ts'
 import { type Balance, balanceLayout } from './balance.ts'
 import { ByteReader, ByteWriter, Malformed, utf8 } from './bytes.ts'
-import { type Corrected, readCorrections, writeCorrections } from './dates.ts'
+import { CLOCK_CORRECTIONS, type Corrected } from './dates.ts'
 import type { ClusterId, GroupId, LogId, NodeId, ReplicaId, StoreId } from './ids.ts'
 import {
   checked,
@@ -193,7 +193,7 @@ function limited<T>(inner: Layout<T>, max: number, lengthOf: (value: T) => numbe
 
 const limitedText = (max: number) => limited(text(max), max, (value) => utf8(value).length, 'bytes')
 
-const limitedList = <T>(max: number, item: Layout<T>) =>
+export const limitedList = <T>(max: number, item: Layout<T>) =>
   limited(list(max, item), max, ({ length }) => length, 'items')
 
 /** A list that is strictly sorted by `keyOf`. */
@@ -282,9 +282,7 @@ const HEAD = struct({
 })
 
 /** The index of each node id in an encoded map. */
-type NodeIndexes = ReadonlyMap<NodeId, number>
-
-const indexesOf = (names: readonly NodeId[]): NodeIndexes =>
+export const indexesOf = (names: readonly NodeId[]): ReadonlyMap<NodeId, number> =>
   new Map(names.map((name, at) => [name, at]))
 
 /** A member is replica · 2 * node index + (1 if voter). That keeps 4,096 placements at 40 KiB. */
@@ -309,18 +307,21 @@ export const placementOn = (names: readonly NodeId[]) =>
 const placementsOn = (names: readonly NodeId[]) =>
   sorted(GROUPS_MAX, placementOn(names), ({ group }) => group, 'groups')
 
-function destinationsOn(names: readonly NodeId[]): Layout<readonly Destination[]> {
+/** A node, as its index in `names`. */
+export function nodeOn(names: readonly NodeId[]): Layout<NodeId> {
   const indexes = indexesOf(names)
-  const node = converted(
+  return converted(
     varint,
     (at) => nameAt(names, at),
     (name) => indexes.get(name) ?? 0
   )
-  return list(
-    GROUPS_MAX,
-    struct({ nodes: list(MEMBERS_MAX, node), groups: list(GROUPS_MAX, varint) })
-  )
 }
+
+const destinationsOn = (names: readonly NodeId[]): Layout<readonly Destination[]> =>
+  list(
+    GROUPS_MAX,
+    struct({ nodes: list(MEMBERS_MAX, nodeOn(names)), groups: list(GROUPS_MAX, varint) })
+  )
 
 const namesIn = (destinations: readonly Destination[]) => [
   ...new Set(destinations.flatMap(({ nodes }) => nodes))
@@ -351,9 +352,9 @@ export function decodeClusterMap(bytes: Uint8Array): ClusterMap {
 
 /**
  * Layout: format u8 · HEAD · the ids of other nodes that placements name · placements · the parts
- * of later formats. Node indexes count the nodes, and then those ids.
+ * of later formats. Node indexes count the nodes, and then those ids. Returns all in that order.
  */
-export function writeMap(writer: ByteWriter, map: ClusterMap): NodeIndexes {
+export function writeMap(writer: ByteWriter, map: ClusterMap): readonly NodeId[] {
   const { nodes, placements } = map
   const byName = encodedByName(map.settings)
   if (byName !== undefined) SETTINGS_BY_NAME.write(writer.u8(FORMAT.byName), byName)
@@ -370,9 +371,9 @@ export function writeMap(writer: ByteWriter, map: ClusterMap): NodeIndexes {
   if (format >= FORMAT.logs) writeLogs(writer, map, membersOn(names))
   if (format >= FORMAT.preferences) writePreferences(writer, map)
   if (format >= FORMAT.sets) SETS.write(writer, setsOf(map))
-  if (format >= FORMAT.clock) writeCorrections(writer, map)
+  if (format >= FORMAT.clock) CLOCK_CORRECTIONS.write(writer, map.clockCorrections ?? [])
   if (map.balance !== undefined) balanceLayout(map.settings.partitions).write(writer, map.balance)
-  return indexesOf(names)
+  return names
 }
 
 export function readMap(reader: ByteReader): { map: ClusterMap; names: readonly NodeId[] } {
@@ -391,7 +392,8 @@ export function readMap(reader: ByteReader): { map: ClusterMap; names: readonly 
   if (format >= FORMAT.logs) map = readLogs(reader, map, membersOn(names))
   if (format >= FORMAT.preferences) map = readPreferences(reader, map)
   if (format >= FORMAT.sets) map = withSets(map, SETS.read(reader))
-  if (format >= FORMAT.clock) map = { ...map, ...readCorrections(reader) }
+  const clockCorrections = format >= FORMAT.clock ? CLOCK_CORRECTIONS.read(reader) : []
+  if (clockCorrections.length > 0) map = { ...map, clockCorrections }
   if (format >= FORMAT.balance)
     map = { ...map, balance: balanceLayout(map.settings.partitions).read(reader) }
   return { map, names }

@@ -1,22 +1,24 @@
-import { assert } from '../platform/assert.ts'
 import { ByteReader, ByteWriter, Malformed } from './bytes.ts'
 import {
   type ClusterMap,
   GROUPS_MAX,
+  indexesOf,
+  limitedList,
   type Member,
   NODES_MAX,
   nameAt,
+  nodeOn,
   placementOn,
   readMap,
   writeMap
 } from './cluster-map.ts'
 import { type Failure, failure } from './errors.ts'
-import { LOADS_SINCE, NODE_LOAD } from './health/load.ts'
+import { LOADS_SINCE, loadsOn } from './health/load.ts'
 import { encodeHealthReport, type HealthReport } from './health/report.ts'
 import { readViewHealth } from './health/view-health.ts'
 import type { GroupId, NodeId } from './ids.ts'
 import type { NodeLoad } from './inspection/api.ts'
-import { figure, list } from './layout/layout.ts'
+import { converted, figure, list, varint } from './layout/layout.ts'
 import { struct } from './layout/struct.ts'
 import { mapFor } from './map-downgrade.ts'
 
@@ -75,12 +77,28 @@ export function nodeToAsk(
 const REFUSAL_CODES = [undefined, 'unauthenticated', 'forbidden'] as const
 const VIEW_VERSION = 4
 
-const movesOn = (names: readonly NodeId[]) =>
-  list(GROUPS_MAX, struct(placementOn(names), { sentBytes: figure }))
+/** The status in version 1. It names the nodes by their indexes in `names`. */
+function statusOn(names: readonly NodeId[]) {
+  const indexes = indexesOf(names)
+  // A leader that is not in the map has no known address, so it is sent as unknown.
+  const leader = converted(
+    varint,
+    (number) => (number === 0 ? '' : nameAt(names, number - 1)),
+    (node) => (indexes.get(node) ?? -1) + 1
+  )
+  const nodes = limitedList(NODES_MAX, nodeOn(names))
+  return struct({
+    leaders: limitedList(GROUPS_MAX, leader),
+    unreachable: nodes,
+    low: nodes,
+    full: nodes,
+    moving: list(GROUPS_MAX, struct(placementOn(names), { sentBytes: figure })),
+    waiting: figure
+  })
+}
 
 /**
- * Layout: version u8 · map · count, leaders (node index + 1, or 0) · three counted lists of node
- * indexes (unreachable, low, full) · count, moves (placement, sentBytes) · waiting.
+ * Layout: version u8 · map · the status of `statusOn`.
  * `reader` is the receiver's protocol version. From version 2 on, the version of each node follows
  * (0 if unknown), then optionally a refusal (code u8, message). From version 3 on, the code 0 and
  * each node's report (empty if unknown) take its place. From version 4 on, the reports may be
@@ -90,30 +108,18 @@ const movesOn = (names: readonly NodeId[]) =>
 export function encodeClusterView(view: ClusterView, reader = 1): Uint8Array {
   const writer = new ByteWriter(1024)
   writer.u8(VIEW_VERSION)
-  const nodeIndexes = writeMap(writer, mapFor(reader, view.map))
-  assert(view.leaders.length <= GROUPS_MAX, `the view lists more than ${GROUPS_MAX} leaders`)
-  writer.varint(view.leaders.length)
-  for (const leader of view.leaders) {
-    // A leader that is not in the map has no known address, so it is sent as unknown.
-    const index = leader === '' ? undefined : nodeIndexes.get(leader)
-    writer.varint(index === undefined ? 0 : index + 1)
-  }
-  for (const nodes of [view.unreachable, view.low, view.full]) {
-    const known = nodes.flatMap((node) => nodeIndexes.get(node) ?? [])
-    assert(
-      known.length <= NODES_MAX,
-      `the view lists ${known.length} nodes; the maximum is ${NODES_MAX}`
-    )
-    writer.varint(known.length)
-    for (const index of known) writer.varint(index)
-  }
-  // Omit moves to nodes that this map does not list. The group leader that reported such a move may
-  // have a newer map.
-  const moving = view.moving.filter(({ members }) =>
-    members.every(({ node }) => nodeIndexes.has(node))
-  )
-  movesOn([...nodeIndexes.keys()]).write(writer, moving)
-  writer.figure(view.waiting)
+  const names = writeMap(writer, mapFor(reader, view.map))
+  const named = new Set(names)
+  const isNamed = (node: NodeId): boolean => named.has(node)
+  statusOn(names).write(writer, {
+    ...view,
+    unreachable: view.unreachable.filter(isNamed),
+    low: view.low.filter(isNamed),
+    full: view.full.filter(isNamed),
+    // Omit moves to nodes that this map does not list. The group leader that reported such a move
+    // may have a newer map.
+    moving: view.moving.filter(({ members }) => members.every(({ node }) => isNamed(node)))
+  })
   if (reader >= 2) {
     for (const { id } of view.map.nodes) writer.varint(view.versions?.get(id) ?? 0)
     const { refusal, reports, loads, unrecordedOffsetMs } = view
@@ -122,7 +128,7 @@ export function encodeClusterView(view: ClusterView, reader = 1): Uint8Array {
     else if (reader >= 3 && reports !== undefined) {
       writeReports(writer.u8(0), view.map, reports, reader)
       if (reader >= LOADS_SINCE && loads !== undefined) {
-        writeLoads(writer, loads, nodeIndexes)
+        loadsOn(names).write(writer, new Map([...loads].filter(([node]) => isNamed(node))))
         if (reader >= 5 && unrecordedOffsetMs !== undefined) writer.signed(unrecordedOffsetMs)
       }
     }
@@ -134,14 +140,7 @@ export function decodeClusterView(bytes: Uint8Array): ClusterView {
   const reader = new ByteReader(bytes)
   if (reader.u8() !== VIEW_VERSION) throw new Malformed('unknown cluster view version')
   const { map, names } = readMap(reader)
-  const leaders = reader.list(GROUPS_MAX, () => {
-    const index = reader.varint()
-    return index === 0 ? '' : nameAt(names, index - 1)
-  })
-  const nodes = (): NodeId[] => reader.list(NODES_MAX, () => nameAt(names, reader.varint()))
-  const levels = { unreachable: nodes(), low: nodes(), full: nodes() }
-  const moving = movesOn(names).read(reader)
-  const view = { map, leaders, ...levels, moving, waiting: reader.varint() }
+  const view = { map, ...statusOn(names).read(reader) }
   if (reader.remaining === 0) return view
   const versions = readVersions(reader, map)
   if (reader.remaining === 0) return { ...view, versions }
@@ -161,17 +160,6 @@ function writeReports(
     const report = reports.get(id)
     writer.bytes(report === undefined ? new Uint8Array(0) : encodeHealthReport(report, reader))
   }
-}
-
-function writeLoads(
-  writer: ByteWriter,
-  loads: ReadonlyMap<NodeId, NodeLoad>,
-  nodeIndexes: ReadonlyMap<NodeId, number>
-): void {
-  const known = [...loads].filter(([node]) => nodeIndexes.has(node))
-  writer.varint(known.length)
-  for (const [node, load] of known)
-    NODE_LOAD.write(writer.varint(nodeIndexes.get(node) as number), load)
 }
 
 function readVersions(reader: ByteReader, map: ClusterMap): ReadonlyMap<NodeId, number> {

@@ -1,8 +1,10 @@
 import { BARRIERS_SINCE, type BarrierId } from './barrier.ts'
 import { ByteReader, ByteWriter, Malformed } from './bytes.ts'
-import { type GroupId, readSession, SESSION_BYTES, type SessionId, writeSession } from './ids.ts'
+import { readSession, SESSION_BYTES, type SessionId, writeSession } from './ids.ts'
 import { INTERNAL_CODECS, type InternalOperation } from './internal-operations.ts'
 import { DATA_CODECS, type DataOperation } from './key-operation.ts'
+import { list, type ValueOf, varint } from './layout/layout.ts'
+import { struct } from './layout/struct.ts'
 import { type Union, union, variant } from './layout/union.ts'
 import { COMMAND_BYTES_MAX, TRANSACTION_OPERATIONS_MAX } from './limits.ts'
 import { LOCK_CODECS, type LockOperation } from './lock.ts'
@@ -28,14 +30,12 @@ export interface Command {
 }
 
 /** An earlier command of the same session, which writes one of the same keys in `group`. */
-export interface Predecessor {
-  readonly group: GroupId
-  readonly seq: number
-}
+export type Predecessor = ValueOf<typeof PREDECESSOR>
+const PREDECESSOR = struct({ group: varint, seq: varint })
 
 export const PREDECESSORS_SINCE = 7
-/** One for each key in both branches of a transaction. */
-const PREDECESSORS_MAX = 2 * TRANSACTION_OPERATIONS_MAX
+/** At most one for each key in both branches of a transaction. */
+const PREDECESSORS = list(2 * TRANSACTION_OPERATIONS_MAX, PREDECESSOR)
 
 export type Operation =
   | DataOperation
@@ -70,7 +70,8 @@ const HAS_PREDECESSORS = 2
 
 /**
  * Layout: version u8 · session 16 bytes · seq, ackedUpTo, knownApplied varints · operation ·
- * optional id of a barrier · optional count, predecessors (group, seq).
+ * optional id of a barrier · optional PREDECESSORS. It is written by hand for speed; see
+ * bench/micro/layouts.ts.
  */
 export function encodeCommand(command: Command): Uint8Array {
   const { operation, barrier, predecessors } = command
@@ -80,10 +81,7 @@ export function encodeCommand(command: Command): Uint8Array {
   writer.varint(command.seq).varint(command.ackedUpTo).varint(command.knownApplied)
   CODEC.write(writer, operation)
   if (barrier !== undefined) writeSession(writer, barrier)
-  if (predecessors !== undefined) {
-    writer.varint(predecessors.length)
-    for (const { group, seq } of predecessors) writer.varint(group).varint(seq)
-  }
+  if (predecessors !== undefined) PREDECESSORS.write(writer, predecessors)
   return writer.finish()
 }
 
@@ -103,14 +101,9 @@ export function decodeCommand(bytes: Uint8Array): Command {
   const operation = CODEC.read(reader)
   let command: Command = { session, seq, ackedUpTo, knownApplied, operation }
   if (flags & HAS_BARRIER) command = { ...command, barrier: readSession(reader) }
-  if (flags & HAS_PREDECESSORS) command = { ...command, predecessors: readPredecessors(reader) }
+  if (flags & HAS_PREDECESSORS) command = { ...command, predecessors: PREDECESSORS.read(reader) }
   reader.end()
   return command
-}
-
-function readPredecessors(reader: ByteReader): readonly Predecessor[] {
-  const length = reader.count(PREDECESSORS_MAX)
-  return Array.from({ length }, () => ({ group: reader.varint(), seq: reader.varint() }))
 }
 
 /** The cluster version that the command requires, apart from its operation. */

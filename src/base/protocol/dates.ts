@@ -1,5 +1,4 @@
 import { formatRoundedDuration } from '../platform/units.ts'
-import type { ByteReader, ByteWriter } from './bytes.ts'
 import { list, signed, type ValueOf, varint } from './layout/layout.ts'
 import { struct } from './layout/struct.ts'
 import { timeOfMoment } from './moment.ts'
@@ -69,12 +68,3 @@ export function withCorrection<T extends Corrected>(
 }
 
 export const CLOCK_CORRECTIONS = list(CLOCK_CORRECTIONS_MAX, CLOCK_CORRECTION)
-
-export function writeCorrections(writer: ByteWriter, { clockCorrections = [] }: Corrected): void {
-  CLOCK_CORRECTIONS.write(writer, clockCorrections)
-}
-
-export function readCorrections(reader: ByteReader): Corrected {
-  const clockCorrections = CLOCK_CORRECTIONS.read(reader)
-  return clockCorrections.length === 0 ? {} : { clockCorrections }
-}

@@ -67,6 +67,8 @@ export interface PageDifference {
  * - for a key: position, ordinal, revision · row key · [record before] · [record after] · [origin]
  * - for a page: row key · [bytes before] · [bytes after] · [lengths of the two kept ranges]
  * - for a flush: section · [floor before] · [floor after]
+ *
+ * The changes are written and read by hand for speed; see bench/micro/layouts.ts.
  */
 
 export const FLAG = {

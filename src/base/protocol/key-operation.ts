@@ -1,8 +1,9 @@
 import { readContentEncoding } from './attributes.ts'
-import { type ByteReader, ByteWriter, Malformed } from './bytes.ts'
+import { type ByteReader, type ByteWriter, Malformed } from './bytes.ts'
 import { COPIED_FIELDS, type CopiedFields } from './copied-put.ts'
-import { bytes, checked } from './layout/layout.ts'
-import { union } from './layout/union.ts'
+import { bytes, layout, signed, type ValueOf, varint } from './layout/layout.ts'
+import { flagsByte, ifBit, struct } from './layout/struct.ts'
+import { union, variant } from './layout/union.ts'
 import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from './limits.ts'
 import type { Codecs } from './operation-codec.ts'
 import {
@@ -12,7 +13,7 @@ import {
   writePagedFields
 } from './redis/pages.ts'
 
-export const KEY = checked(bytes(KEY_BYTES_MAX), ({ length }) => length === 0 && 'empty key')
+export const KEY = layout({ ...bytes(KEY_BYTES_MAX), read: readKey })
 
 /** A write to one key. An `ifRevision` of 0 requires that the key does not exist. */
 export type DataOperation =
@@ -31,24 +32,26 @@ export type DataOperation =
       readonly copied?: CopiedFields
     }
   | { readonly type: 'delete'; readonly key: Uint8Array; readonly ifRevision?: number }
-  | {
+  | ({
       readonly type: 'increment'
       readonly key: Uint8Array
       readonly by: number
       /** Applies only if the increment creates the key. */
       readonly ttlMs?: number
-      /** Inclusive bounds of the sum. */
-      readonly min?: number
-      readonly max?: number
       readonly ifRevision?: number
-    }
-  /** Changes only the TTL. Without `ttlMs`, the key no longer expires. */
-  | {
-      readonly type: 'touch'
-      readonly key: Uint8Array
-      readonly ttlMs?: number
-      readonly ifRevision?: number
-    }
+    } & ValueOf<typeof BOUNDS>)
+  | Touch
+
+/** Inclusive bounds of the sum. */
+const BOUNDS = struct(flagsByte(), { min: ifBit(1, signed), max: ifBit(2, signed) })
+
+/** Changes only the TTL. Without `ttlMs`, the key no longer expires. */
+type Touch = ValueOf<typeof TOUCH> & { readonly type: 'touch' }
+const TOUCH = struct(flagsByte(), {
+  ifRevision: ifBit(1, varint),
+  ttlMs: ifBit(2, varint),
+  key: KEY
+})
 
 export type Increment = DataOperation & { readonly type: 'increment' }
 
@@ -102,8 +105,6 @@ const BOUNDED_INCREMENT = 48
 const HAS_CONDITION = 1
 const HAS_TTL = 2
 const KEEPS_TTL = 4
-const HAS_MIN = 1
-const HAS_MAX = 2
 
 export type Put = DataOperation & { readonly type: 'put' }
 
@@ -120,7 +121,7 @@ export const isCopiedPut = (write: DataOperation): write is CopiedPut =>
 type Options = PutExpiry & Pick<Put, 'ifRevision'>
 
 /** These are written by hand for speed; see bench/micro/layouts.ts. */
-export const DATA_CODECS: Codecs<DataOperation> = {
+const USUAL_CODECS: Codecs<Exclude<DataOperation, Touch>> = {
   put: {
     tags: [PUT, ENCODED_PUT, PAGED_PUT, COPIED_PUT],
     tagOf({ paged, copied, contentEncoding }) {
@@ -165,7 +166,7 @@ export const DATA_CODECS: Codecs<DataOperation> = {
     size: ({ key }) => key.length + 32,
     write(writer, increment) {
       writeOptions(writer, increment).bytes(increment.key).signed(increment.by)
-      if (!isPlainIncrement(increment)) writeBounds(writer, increment)
+      if (!isPlainIncrement(increment)) BOUNDS.write(writer, increment)
     },
     read(reader, tag) {
       const flags = reader.flags(tag === INCREMENT ? HAS_CONDITION : HAS_CONDITION | HAS_TTL)
@@ -174,18 +175,10 @@ export const DATA_CODECS: Codecs<DataOperation> = {
       const increment = { type: 'increment', key, by: reader.signed(), ...options } as const
       return tag === INCREMENT ? increment : readBounds(reader, increment)
     }
-  },
-  touch: {
-    tags: [6],
-    size: ({ key }) => key.length + 16,
-    write: (writer, touch) => writeOptions(writer, touch).bytes(touch.key),
-    read(reader) {
-      const options = readOptions(reader, reader.flags(HAS_CONDITION | HAS_TTL))
-      return { type: 'touch', key: readKey(reader), ...options }
-    }
   }
 }
 
+export const DATA_CODECS = { ...USUAL_CODECS, touch: variant(6, TOUCH) }
 export const DATA_CODEC = union('type', DATA_CODECS, (tag) => `unknown operation ${tag}`)
 
 export function isDataOperation(operation: { readonly type: string }): operation is DataOperation {
@@ -193,11 +186,8 @@ export function isDataOperation(operation: { readonly type: string }): operation
 }
 
 /** The encoding is canonical: equal operations have equal bytes. */
-export function encodeOperation(operation: DataOperation): Uint8Array {
-  const writer = new ByteWriter(DATA_CODEC.size(operation) + 32)
-  DATA_CODEC.write(writer, operation)
-  return writer.finish()
-}
+export const encodeOperation = (operation: DataOperation): Uint8Array =>
+  DATA_CODEC.encode(operation)
 
 function writeOptions(writer: ByteWriter, { ifRevision, ttlMs, keepTtl }: Options): ByteWriter {
   const expiry = (ttlMs === undefined ? 0 : HAS_TTL) | (keepTtl ? KEEPS_TTL : 0)
@@ -212,17 +202,8 @@ function readOptions(reader: ByteReader, flags: number): Options {
   return flags & HAS_TTL ? { ...condition, ttlMs: reader.varint() } : condition
 }
 
-function writeBounds(writer: ByteWriter, { min, max }: Increment): void {
-  writer.u8((min === undefined ? 0 : HAS_MIN) | (max === undefined ? 0 : HAS_MAX))
-  if (min !== undefined) writer.signed(min)
-  if (max !== undefined) writer.signed(max)
-}
-
 function readBounds(reader: ByteReader, unbounded: Increment): Increment {
-  const flags = reader.flags(HAS_MIN | HAS_MAX)
-  const min = flags & HAS_MIN ? { min: reader.signed() } : {}
-  const max = flags & HAS_MAX ? { max: reader.signed() } : {}
-  const increment = { ...unbounded, ...min, ...max }
+  const increment = { ...unbounded, ...BOUNDS.read(reader) }
   // The version check would take it for a plain increment, and pass it on to older nodes.
   if (isPlainIncrement(increment)) throw new Malformed('a bounded increment has no TTL or bound')
   return increment

@@ -59,7 +59,10 @@ export function headerLength(head: Uint8Array): number {
   }
 }
 
-/** Throws Malformed. The value is a view into `bytes`. */
+/**
+ * Throws Malformed. The value is a view into `bytes`. It is written by hand for speed; see
+ * bench/micro/layouts.ts.
+ */
 export function decodeRecord(bytes: Uint8Array): KeyRecord {
   const reader = new ByteReader(bytes)
   reader.skip(HASH_BYTES)

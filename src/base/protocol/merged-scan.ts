@@ -3,6 +3,8 @@ import type { GroupId } from './ids.ts'
 import {
   checked,
   constant,
+  converted,
+  type Layout,
   layout,
   list,
   maybe,
@@ -37,7 +39,7 @@ const FOLDERS = struct({
   delimiter: checked(BOUND, ({ length }) => length === 0 && 'the delimiter is empty')
 })
 
-/** It is written by hand, because a struct costs a short scan 8 % more work (`bench -- compare`). */
+/** Written by hand, because a struct costs a short scan 8 % more work (`bench -- compare`). */
 const SCANNED_GROUP = layout<{ readonly group: GroupId; readonly applied: number }>({
   size: 16,
   write: (writer, { group, applied }) => writer.varint(group).varint(applied),
@@ -163,8 +165,17 @@ function readServedGroup(reader: ByteReader): ServedGroup | undefined {
   return { applied, waitMs, observedExpiry }
 }
 
+/** `next`, and then a reply for each group. */
+const groupPages = <Reply>(groups: number, reply: Layout<Reply>) =>
+  pair(maybe(BOUND), list(constant(groups), reply))
+
 /** A body is a ScanPage without `next`, or empty for an empty page. */
-const groupPages = (groups: number) => pair(maybe(BOUND), list(constant(groups), PAGE_REPLY))
+const GROUP_PAGE = converted(
+  PAGE_REPLY,
+  (reply) =>
+    reply && { ...reply, page: reply.body.length > 0 ? SCAN_PAGE.decode(reply.body) : undefined },
+  (reply) => reply
+)
 
 function encodeGroupPages({ groups }: MergedScanRequest, page: MergedPage): Uint8Array {
   const byGroup = Map.groupBy(page.entries, ({ group }) => group)
@@ -177,21 +188,23 @@ function encodeGroupPages({ groups }: MergedScanRequest, page: MergedPage): Uint
     const body = isEmpty ? NO_BYTES : SCAN_PAGE.encode({ entries, next: undefined, observedExpiry })
     return { applied, waitMs, body }
   })
-  return groupPages(groups.length).encode([page.next, replies])
+  return groupPages(groups.length, PAGE_REPLY).encode([page.next, replies])
 }
 
 function decodeGroupPages(
   { groups, scan }: MergedScanRequest,
   bytes: Uint8Array
 ): MergedPage<ScanEntry> {
-  const [next, replies] = groupPages(groups.length).decode(bytes)
-  const entries: ScanEntry[] = []
-  const served = replies.map((reply): ServedGroup | undefined => {
-    if (reply === undefined) return undefined
-    const page = reply.body.length === 0 ? undefined : SCAN_PAGE.decode(reply.body)
-    entries.push(...(page?.entries ?? []))
-    return { applied: reply.applied, waitMs: reply.waitMs, observedExpiry: page?.observedExpiry }
-  })
+  const [next, replies] = groupPages(groups.length, GROUP_PAGE).decode(bytes)
+  const entries = replies.flatMap((reply) => reply?.page?.entries ?? [])
+  const served = replies.map(
+    (reply) =>
+      reply && {
+        applied: reply.applied,
+        waitMs: reply.waitMs,
+        observedExpiry: reply.page?.observedExpiry
+      }
+  )
   entries.sort((a, b) => (scan.reverse ? -1 : 1) * compareBytes(a.key, b.key))
   return { served, entries, next }
 }

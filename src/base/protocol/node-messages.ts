@@ -1,4 +1,3 @@
-import { ByteReader, ByteWriter } from './bytes.ts'
 import { ADDRESSES_MAX, checkMembers, MEMBERS_MAX, type Member } from './cluster-map.ts'
 import { encodeFrame, FRAME } from './frame.ts'
 import type { LogId } from './ids.ts'
@@ -16,7 +15,7 @@ import {
   string,
   tuple
 } from './layout/head.ts'
-import type { ValueOf } from './layout/layout.ts'
+import { bytes, converted, list, pair, type ValueOf, varint } from './layout/layout.ts'
 import { DISK_LEVELS, LOG_NUMBER_MAX } from './limits.ts'
 import { asArray, asBoolean, asInteger, asTuple } from './msgpack.ts'
 import type { Stamp } from './stamp.ts'
@@ -145,7 +144,7 @@ const KNOWN_PEER = tuple(
 
 const GROUP_AND_TERM: Elements<readonly [group: number, term: number]> = {
   width: 2,
-  append: (array, pair) => array.push(...pair),
+  append: (array, both) => array.push(...both),
   read: (array, at) => [asInteger(array[at]), asInteger(array[at + 1])]
 }
 
@@ -297,25 +296,17 @@ export type StateEntry = readonly [key: Uint8Array, value: Uint8Array]
 /** Bounds the memory that decoding a page of tiny entries can take. */
 const PAGE_ENTRIES_MAX = 65_536
 
-/** Layout: count varint, then per entry key and value, each with its length. */
-export function encodeStatePage(
-  entries: readonly (readonly [...StateEntry, unknown?])[]
-): Uint8Array {
-  let bytes = 8
-  for (const [key, value] of entries) bytes += key.length + value.length + 16
-  const writer = new ByteWriter(bytes).varint(entries.length)
-  for (const [key, value] of entries) writer.bytes(key).bytes(value)
-  return writer.finish()
-}
+const STATE_PAGE = list(
+  converted(
+    varint,
+    (count) => Math.min(count, PAGE_ENTRIES_MAX),
+    (count) => count
+  ),
+  pair(bytes(), bytes())
+)
+
+export const encodeStatePage = (entries: readonly (readonly [...StateEntry, unknown?])[]) =>
+  STATE_PAGE.encode(entries as readonly StateEntry[])
 
 /** Throws Malformed. The entries outlive the frame, so they are views of one copy of it. */
-export function decodeStatePage(bytes: Uint8Array): StateEntry[] {
-  const reader = new ByteReader(new Uint8Array(bytes))
-  const count = reader.varint()
-  const entries: StateEntry[] = []
-  for (let i = 0; i < Math.min(count, PAGE_ENTRIES_MAX); i++) {
-    entries.push([reader.bytes(), reader.bytes()])
-  }
-  reader.end()
-  return entries
-}
+export const decodeStatePage = (page: Uint8Array) => STATE_PAGE.decode(new Uint8Array(page))

@@ -1,5 +1,7 @@
+import { NODES_MAX, nodeOn } from '../cluster-map.ts'
+import type { NodeId } from '../ids.ts'
 import type { NodeLoad } from '../inspection/api.ts'
-import { converted, figure, type Layout } from '../layout/layout.ts'
+import { converted, figure, type Layout, mapOf } from '../layout/layout.ts'
 import { struct } from '../layout/struct.ts'
 
 /** The first version that reads the loads in a cluster view. */
@@ -43,3 +45,6 @@ export function describeTwoPhaseShare(loads: Loads): string {
   const text = `${share === null ? 'no' : `${Math.round(100 * share)}% of`} recent transactions`
   return known === loads.length ? text : `${text} on ${known} of ${loads.length} nodes`
 }
+
+/** The loads in a cluster view. */
+export const loadsOn = (names: readonly NodeId[]) => mapOf(NODES_MAX, nodeOn(names), NODE_LOAD)
