@@ -37,7 +37,7 @@ import { CONFIRM } from '../../src/base/protocol/node-messages.ts'
 import { decodeRead, encodeRead } from '../../src/base/protocol/read.ts'
 import { RESULT } from '../../src/base/protocol/result.ts'
 import { KEY_SPAN, SCAN_PAGE } from '../../src/base/protocol/scan.ts'
-import { decodeSteps, encodeSteps } from '../../src/base/protocol/step-batch.ts'
+import { decodeStepReplies, encodeStepReplies } from '../../src/base/protocol/step-batch.ts'
 import { COMMIT_STEP_CODECS, TRANSACT_CODEC } from '../../src/base/protocol/transaction.ts'
 import {
   decodeWatchQuery,
@@ -96,7 +96,7 @@ const COMMAND = struct(VERSION_1, {
   knownApplied: varint,
   operation: union('type', WRITES, String)
 })
-const STEPS = list(ITEMS_MAX, struct({ group: varint, command: bytes() }))
+const STEP_REPLIES = list(ITEMS_MAX, struct({ applied: varint, result: bytes() }))
 const RECORD = struct({ hash: raw(8) }, VERSION_1, {
   revision: varint,
   created: varint,
@@ -189,7 +189,15 @@ function writes() {
   const transact = { type: 'transact', inOrder: false, parts } as const
   const prepare = { type: 'prepare', anchor: 1, anchorKnownApplied: revision, work } as const
   const sent = { session: 'a'.repeat(32), seq: revision, ackedUpTo: 1, knownApplied: revision }
-  const steps = Array(4).fill({ group: 1, command: encodeCommand({ ...sent, operation: prepare }) })
+  const replies = [1, 2, 3, 4].map(() => ({ applied: revision, result: RESULT.encode(written) }))
+  const stepReplies = {
+    encode: STEP_REPLIES.encode,
+    decode: (body: Uint8Array) =>
+      STEP_REPLIES.decode(body).map(({ applied, result }) => ({
+        applied,
+        result: RESULT.decode(result)
+      }))
+  }
   const codecs = { ...LOCK_CODECS, ...COMMIT_STEP_CODECS, transact: TRANSACT_CODEC }
   const byHand = union('type', codecs, String)
   return [
@@ -207,7 +215,12 @@ function writes() {
     compared('a transaction of 2 parts', byHand, operation, transact),
     compared('its result', RESULT, result, { type: 'transacted', votes }),
     compared('prepare', byHand, operation, prepare),
-    compared('a batch of 4 steps', { encode: encodeSteps, decode: decodeSteps }, STEPS, steps)
+    compared(
+      'the replies to 4 steps',
+      { encode: encodeStepReplies, decode: decodeStepReplies },
+      stepReplies,
+      replies
+    )
   ]
 }
 

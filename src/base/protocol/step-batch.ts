@@ -1,46 +1,39 @@
 import { ByteReader, ByteWriter, Malformed } from './bytes.ts'
 import { operationTypeOf } from './command.ts'
-import type { GroupId } from './ids.ts'
 import { SYSTEM_GROUP } from './ids.ts'
-import type { Result } from './result.ts'
-import { RESULT } from './result.ts'
-
-// These codecs are written by hand for speed; see bench/micro/layouts.ts.
+import { bytes, list, type ValueOf, varint } from './layout/layout.ts'
+import { struct } from './layout/struct.ts'
+import { RESULT, type Result } from './result.ts'
 
 export const STEPS_MAX = 256
 
 /** A PREPARE or a RESOLVE for one partition. */
-export interface Step {
-  readonly group: GroupId
-  readonly command: Uint8Array
-}
+export type Step = ValueOf<typeof STEP>
+const STEP = struct({ group: varint, command: bytes() })
+const STEPS = list(STEPS_MAX, STEP)
 
-/** Undefined for a step that got no result, for whatever reason. It must then be sent alone. */
-export type StepReply = { readonly applied: number; readonly result: Uint8Array } | undefined
-
-/** Layout: count · group, command with its length. */
-export function encodeSteps(steps: readonly Step[]): Uint8Array {
-  const writer = new ByteWriter(steps.reduce((sum, { command }) => sum + command.length + 8, 4))
-  writer.varint(steps.length)
-  for (const { group, command } of steps) writer.varint(group).bytes(command)
-  return writer.finish()
-}
+export const encodeSteps = STEPS.encode
 
 /** Throws Malformed. */
-export function decodeSteps(bytes: Uint8Array): readonly Step[] {
-  const reader = new ByteReader(bytes)
-  const steps = reader.list(STEPS_MAX, () => ({ group: reader.varint(), command: reader.bytes() }))
-  reader.end()
-  const isStep = ({ group, command }: Step): boolean => {
-    const type = operationTypeOf(command)
-    return group !== SYSTEM_GROUP && (type === 'prepare' || type === 'resolve')
-  }
+export function decodeSteps(body: Uint8Array): readonly Step[] {
+  const steps = STEPS.decode(body)
   if (steps.length === 0 || !steps.every(isStep))
     throw new Malformed('a batch must consist of PREPARE and RESOLVE commands')
   return steps
 }
 
-/** Layout: count · applied index or 0 (result with its length). */
+function isStep({ group, command }: Step): boolean {
+  const type = operationTypeOf(command)
+  return group !== SYSTEM_GROUP && (type === 'prepare' || type === 'resolve')
+}
+
+/** Undefined for a step that got no result, for whatever reason. It must then be sent alone. */
+export type StepReply = { readonly applied: number; readonly result: Uint8Array } | undefined
+
+/**
+ * Layout: count · applied index or 0 (result with its length). It is written by hand for speed; see
+ * bench/micro/layouts.ts.
+ */
 export function encodeStepReplies(replies: readonly StepReply[]): Uint8Array {
   const writer = new ByteWriter(32 * replies.length).varint(replies.length)
   for (const reply of replies) {
@@ -52,9 +45,9 @@ export function encodeStepReplies(replies: readonly StepReply[]): Uint8Array {
 
 /** Throws Malformed. */
 export function decodeStepReplies(
-  bytes: Uint8Array
+  body: Uint8Array
 ): readonly ({ readonly applied: number; readonly result: Result } | undefined)[] {
-  const reader = new ByteReader(bytes)
+  const reader = new ByteReader(body)
   const replies = reader.list(STEPS_MAX, () => {
     const applied = reader.varint()
     return applied === 0
