@@ -91,7 +91,8 @@ function sendSnapshot({ nodeReplicas, services }: NodeServer, to: SimulatedNode)
   }
 }
 
-function forceElection({ server }: SimulatedNode): boolean {
+/** Hands the leadership to a replica that is installing a snapshot, if there is one. */
+export function forceElection({ server }: SimulatedNode): boolean {
   for (const replica of server?.nodeReplicas.logs() ?? []) {
     const { id: to, raft, leaderNode } = replica
     const { leader: from, currentTerm: term } = raft

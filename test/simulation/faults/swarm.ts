@@ -22,6 +22,7 @@ import {
   restartIfDown
 } from './process.ts'
 import { injectStepFault, STEP_FAULTS, type StepFault } from './protocol-step.ts'
+import { injectRaceFault, RACE_FAULTS } from './raft-races.ts'
 import { Redundancy } from './redundancy.ts'
 import { injectReplicaFault, REPLICA_FAULTS, type ReplicaFault } from './replica.ts'
 import { injectSmallDisks, SMALL_DISK_LIMITS } from './small-disks.ts'
@@ -68,6 +69,7 @@ const KINDS: readonly Kind[] = [
 
 const IO_FAULT_MS: DurationRange = [200, 5_000]
 const SPACE_FAULT_AT_MS: DurationRange = [500, 10_000]
+const RACE_PAUSE_MS: DurationRange = [400, 1_200]
 /** When fault injection ends, a process that would stay paused longer than this is restarted. */
 const PAUSE_MS_MAX = 5_000
 
@@ -139,6 +141,16 @@ export class Swarm {
     this.upgrades.start()
     this.#history.start()
     this.#scheduleSpaceFaults()
+  }
+
+  /** A race often comes to nothing, so it needs more attempts than one of `kinds` would get. */
+  startRaces(random: Random): void {
+    this.#cluster.sim.schedule(this.#process, between(random, RACE_PAUSE_MS), 'race', () => {
+      if (this.#stopped) return
+      this.#count++
+      injectRaceFault({ ...this.#context, random }, pick(random, RACE_FAULTS))
+      this.startRaces(random)
+    })
   }
 
   #scheduleSpaceFaults(): void {

@@ -24,15 +24,17 @@ import {
   setSyncMs
 } from '../health/slow-disks.ts'
 import { checkProgressOnPoorLinks } from '../links/progress.ts'
-import { checkRepairOfAllLogs } from '../storage/log-damage.ts'
+import { checkRepairOfAllLogs, checkRepairOfLogEnd } from '../storage/log-damage.ts'
 import { checkRandomLoss } from '../storage/lost-rows.ts'
 import { checkProgressOnLowDisks } from '../storage/progress.ts'
 import { checkRepairOfAllReplicas } from '../storage/row-damage.ts'
 import { BackupWorkload } from '../workloads/backups.ts'
+import { ContentionWorkload } from '../workloads/contention.ts'
 import { FollowerReadWorkload } from '../workloads/follower-reads.ts'
 import { HistoryWorkload } from '../workloads/history/workload.ts'
 import { IdempotentIncrementWorkload } from '../workloads/idempotent-increments.ts'
 import { IdempotentTransferWorkload } from '../workloads/idempotent-transfers.ts'
+import { LibraryLockWorkload } from '../workloads/library-locks.ts'
 import { LockWorkload } from '../workloads/locks.ts'
 import { LoggedLockWorkload } from '../workloads/logged-locks.ts'
 import { checkRefusedWrite } from '../workloads/refused-writes.ts'
@@ -80,6 +82,8 @@ export interface SeedChoices {
 }
 
 const CHAOS_MS = 20_000
+/** Races need a leader, so they begin this long before the other faults. */
+const RACES_MS = 4_000
 /** Time allowed for bootstrap before the faults begin. */
 const HEALTHY_MS_MAX = 20_000
 /** Limit of abandoned writes per key. Each one doubles the linearizability search. */
@@ -152,6 +156,8 @@ class SeedScenario {
   readonly #stableKeys: StableKeyWorkload | undefined
   readonly #followerReads: FollowerReadWorkload | undefined
   readonly #locks: LockWorkload | undefined
+  readonly #libraryLocks: LibraryLockWorkload | undefined
+  readonly #contention: ContentionWorkload | undefined
   readonly #loggedLocks: LoggedLockWorkload | undefined
   readonly #writeOrder: WriteOrderWorkload | undefined
   readonly #historyMode: HistoryMode
@@ -189,6 +195,8 @@ class SeedScenario {
     this.#stableKeys = this.#drawWorkload(StableKeyWorkload, 'stable keys')
     this.#followerReads = this.#drawWorkload(FollowerReadWorkload, 'glances', 'glancers')
     this.#locks = this.#drawWorkload(LockWorkload, 'locksmiths')
+    this.#libraryLocks = this.#drawWorkload(LibraryLockWorkload, 'library locks')
+    this.#contention = this.#drawWorkload(ContentionWorkload, 'contention')
     this.#loggedLocks = this.#drawWorkload(LoggedLockWorkload, 'logged locks')
     this.#writeOrder = this.#drawWorkload(WriteOrderWorkload, 'write order')
     this.#moments =
@@ -214,6 +222,8 @@ class SeedScenario {
       this.#sets,
       this.#expiring,
       this.#locks,
+      this.#libraryLocks,
+      this.#contention,
       this.#loggedLocks,
       this.#scans,
       this.#stableKeys,
@@ -268,6 +278,8 @@ class SeedScenario {
     this.#followerReads?.start()
     this.#expiring?.start()
     this.#locks?.start()
+    this.#libraryLocks?.start()
+    this.#contention?.start()
     this.#loggedLocks?.start()
     this.#watchers?.start()
     this.#scans?.start()
@@ -276,15 +288,21 @@ class SeedScenario {
     this.#staleReads?.start()
     this.#writeOrder?.start()
     this.#moments?.start()
+    // The swarm's faults are too short for a disk to count as slow.
+    const disks = this.#sim.random.fork('lasting slow disk')
+    const hasSlowDisk = disks.below(5) === 0
+    // A race would soon make that disk fast again.
+    const races = this.#sim.random.fork('races')
+    const hasRaces = !hasSlowDisk && races.below(8) < 5
+    if (hasRaces) this.#swarm.startRaces(races)
     // Some runs inject faults during bootstrap.
     if (this.#random.below(3) === 0) this.#swarm.startNow()
     else {
       this.#cluster.runTo(HEALTHY_MS_MAX, () => this.#cluster.isHealthy)
+      if (hasRaces) this.#cluster.run(RACES_MS)
       this.#swarm.start()
     }
-    // The swarm's faults are too short for a disk to count as slow.
-    const disks = this.#sim.random.fork('lasting slow disk')
-    const slow = disks.below(5) === 0 ? [pick(disks, this.#cluster.nodes)] : []
+    const slow = hasSlowDisk ? [pick(disks, this.#cluster.nodes)] : []
     setSyncMs(slow, drawSyncMs(disks, this.#shape.limits))
     this.#cluster.run(ms)
     setSyncMs(slow, 0)
@@ -360,6 +378,7 @@ class SeedScenario {
     awaitIdleSessions()
     const records = this.#sim.random.fork('damaged records')
     if (records.below(2) === 0) checkRepairOfAllLogs(cluster, records)
+    else checkRepairOfLogEnd(cluster, records)
   }
 
   get #unanswered(): string | undefined {
@@ -402,6 +421,8 @@ class SeedScenario {
     this.#sets?.check()
     this.#writeOrder?.check()
     this.#locks?.check()
+    this.#libraryLocks?.check()
+    this.#contention?.check()
     this.#transactions?.check()
     this.#watchers?.check()
     const rate = Math.min(1, ...this.#cluster.nodes.map(({ clockRate }) => clockRate))

@@ -1,8 +1,10 @@
 import type { Random } from '../../../src/base/platform/random.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { LOG_END_KEY, readRecord } from '../../../src/core/runtime/node-records.ts'
 import { RecordKind } from '../../../src/core/storage/log/log-records.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { type StoredRecord, syncedRecords } from '../../../src/testing/simulation/disk-state.ts'
+import { pick } from '../../../src/testing/simulation/draws.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { awaitIntactStores, settle } from '../harness/liveness.ts'
 import { placementProblem } from '../invariants/placement.ts'
@@ -10,6 +12,8 @@ import { CheckedCalls } from './row-damage.ts'
 
 const VALUES_PER_NODE = 3
 const REPAIRED_MS_MAX = 90_000
+const FLUSHED_MS_MAX = 3_000
+const LAST_VALUE = '<logged last>'
 
 const positionOf = ({ payload }: StoredRecord, value: string): number =>
   Buffer.from(payload).indexOf(utf8(value))
@@ -39,17 +43,58 @@ export function awaitRepairedLogs(cluster: SimulatedCluster): void {
   })
 }
 
-/**
- * Kills all nodes of a recovered cluster after some writes, flushed or not, and damages each write
- * in the log of one of the nodes that have it. All writes must be read, and all stores be equal.
- */
-export function checkRepairOfAllLogs(cluster: SimulatedCluster, random: Random): void {
+function awaitRoomAndPlacement(cluster: SimulatedCluster): void {
   const nodes = cluster.intactNodes
   const seesLowDisk = ({ server }: SimulatedNode): boolean =>
     nodes.some(({ name }) => server?.diskMonitor.levelOf(name) !== 'ok')
   settle(cluster, REPAIRED_MS_MAX, () =>
     nodes.some(seesLowDisk) ? 'a disk is still low' : placementProblem(cluster)
   )
+}
+
+/**
+ * Zeroes the end of one node's log in a recovered cluster, so that its replicas may have lost terms
+ * and votes. They need an answer from every other member, so all members must be intact.
+ */
+export function checkRepairOfLogEnd(cluster: SimulatedCluster, random: Random): void {
+  const nodes = cluster.intactNodes
+  awaitRoomAndPlacement(cluster)
+  const logs = nodes.flatMap(({ server }) => [...(server?.nodeReplicas.logs() ?? [])])
+  const isRedundant = logs.every(
+    ({ raft: { configuration } }) =>
+      configuration.members.length >= 3 &&
+      configuration.members.every(({ node }) => nodes.some(({ name }) => name === node))
+  )
+  if (!isRedundant) return
+  const calls = new CheckedCalls(cluster)
+  calls.put('last', LAST_VALUE)
+  calls.finish()
+  const isKnownAsSynced = (node: SimulatedNode): boolean => {
+    const [syncedSequence = 0] = readRecord(node.store, LOG_END_KEY, 1) ?? []
+    return (recordWith(node, LAST_VALUE)?.header.sequence ?? Infinity) <= syncedSequence
+  }
+  if (!cluster.runTo(FLUSHED_MS_MAX, () => nodes.some(isKnownAsSynced))) return
+  const victim = pick(random, nodes.filter(isKnownAsSynced))
+  victim.kill(random.below(2) === 0)
+  const record = isKnownAsSynced(victim) ? recordWith(victim, LAST_VALUE) : undefined
+  if (record !== undefined) {
+    const { name, offset } = record
+    victim.disk.spoil(name, offset, new Uint8Array(victim.disk.size(name) - offset))
+  }
+  victim.boot()
+  awaitRepairedLogs(cluster)
+  calls.get('last')
+  calls.finish()
+  awaitIntactStores(cluster)
+}
+
+/**
+ * Kills all nodes of a recovered cluster after some writes, flushed or not, and damages each write
+ * in the log of one of the nodes that have it. All writes must be read, and all stores be equal.
+ */
+export function checkRepairOfAllLogs(cluster: SimulatedCluster, random: Random): void {
+  const nodes = cluster.intactNodes
+  awaitRoomAndPlacement(cluster)
   const calls = new CheckedCalls(cluster)
   const values = Array.from({ length: VALUES_PER_NODE * nodes.length }, (_, i) => `<logged ${i}>`)
   for (const [i, value] of values.entries()) {

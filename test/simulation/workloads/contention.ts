@@ -2,10 +2,15 @@ import type { Random } from '../../../src/base/platform/random.ts'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import type { Failure } from '../../../src/base/protocol/errors.ts'
 import type { CallContext } from '../../../src/client/operations/call-context.ts'
+import { readAll, toReadSet } from '../../../src/client/operations/transactions/consistent-get.ts'
 import { runTransaction } from '../../../src/client/operations/transactions/transaction.ts'
-import type {
-  StepResult,
-  TransactionStep
+import { TransactionRetries } from '../../../src/client/operations/transactions/transaction-retries.ts'
+import {
+  keyModesOf,
+  resultsOfSteps,
+  revisionChecks,
+  type StepResult,
+  type TransactionStep
 } from '../../../src/client/operations/transactions/transaction-steps.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { Process } from '../../../src/testing/simulation/simulator.ts'
@@ -14,7 +19,8 @@ import { checkCounter, type Increment } from '../../support/checkers/counter.ts'
 import { routerContext } from '../harness/callers.ts'
 import type { Workload, WorkloadDeps } from '../harness/workers.ts'
 
-const KEYS = ['rush/a', 'rush/b', 'rush/c'] as const
+/** These span several partitions even if there are only two. */
+const KEYS = ['rush/a', 'rush/d', 'rush/f'] as const
 const PAUSE_MS_MAX = 400
 const AT_ONCE_MAX = 4
 const TIMEOUT_MS = 4_000
@@ -120,13 +126,17 @@ export class ContentionWorkload implements Workload {
       .map((it, i) => (i % 2 === 0 ? it : { ...it, view: undefined }))
   }
 
-  /** Reads and increments two keys or, one time in four, touches a single key. */
+  /** Mostly reads and increments two keys. */
   #change(context: CallContext, timeoutMs: number, done: (end: Completion) => void): void {
     const first = this.#random.below(KEYS.length)
     const second = (first + 1 + this.#random.below(KEYS.length - 1)) % KEYS.length
     const names = [KEYS[first] as string, KEYS[second] as string]
     if (this.#random.below(4) === 0) {
       this.#touch(context, names[0] as string, timeoutMs, done)
+      return
+    }
+    if (this.#random.below(4) === 0) {
+      this.#chase(context, names[0] as string, timeoutMs, done)
       return
     }
     const gets = names.map((name) => ({ type: 'get', key: utf8(name) }) as const)
@@ -139,6 +149,51 @@ export class ContentionWorkload implements Workload {
       }
       done(end)
     })
+  }
+
+  /**
+   * Like a callback, reads one key and increments the one that its revision selects. So an attempt
+   * can need a key that the last one did not.
+   */
+  #chase(
+    context: CallContext,
+    pointer: string,
+    timeoutMs: number,
+    done: (end: Completion) => void
+  ): void {
+    const loop = new TransactionRetries(context, { timeoutMs })
+    /** The key of the last commit that was sent. */
+    let name: string | undefined
+    const end = this.#begin(timeoutMs, (completion) => {
+      const outcome = outcomeOf(
+        completion,
+        'results' in completion ? completion.results[0] : undefined
+      )
+      if (name !== undefined) this.#added.get(name)?.push({ client: 'somebody', by: 1, outcome })
+      done(completion)
+    })
+    const finish = (completion: Completion): void => {
+      loop.end()
+      end(completion)
+    }
+    const keys = [utf8(pointer)]
+    const attempt = (failed?: Failure): void => {
+      if (failed !== undefined) return finish({ failed })
+      readAll(loop, { keys, consistency: 'strong' }, (all) => {
+        if (!all.ok) return finish({ failed: all.failure })
+        const reads = toReadSet(all.keysRead)
+        name = KEYS[(all.keysRead[0]?.record?.revision ?? 0) % KEYS.length] as string
+        const add = { type: 'increment', key: utf8(name), by: 1 } as const
+        loop.transact({ checks: revisionChecks(keys, reads), writes: [add] }, (outcome) => {
+          if (!outcome.ok) return finish({ failed: outcome.failure })
+          const { decision } = outcome
+          if (decision.type === 'aborted')
+            loop.retry(decision.why, keyModesOf(keys, [add.key]), attempt)
+          else finish({ results: resultsOfSteps([add], decision.results, reads) })
+        })
+      })
+    }
+    attempt()
   }
 
   #touch(
