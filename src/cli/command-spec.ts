@@ -7,11 +7,13 @@ interface CommandSpec {
   /** The words that follow `keymesh`, such as `get` or `cluster nodes`. */
   readonly name: string
   /** The positional arguments. Optional ones are in brackets. */
-  readonly args: readonly (readonly [name: string, help: string])[]
+  readonly args?: readonly (readonly [name: string, help: string])[]
   readonly summary: string
   /** The help text, wrapped at 80 columns. Indented lines are printed unchanged. */
   readonly description: string
-  readonly options: OptionSpec
+  /** See `OptionSpec`. The default is `CLIENT_SETTINGS`. */
+  readonly settings?: readonly Setting[]
+  readonly flags?: readonly Setting[]
   /** The headings of the help, each with its settings. Any other setting goes below the last. */
   readonly settingSections?: Readonly<Record<string, readonly Setting[]>>
   /** Shell commands, each with an optional `#` comment. */
@@ -19,7 +21,7 @@ interface CommandSpec {
 }
 
 export interface ClientCommand extends CommandSpec {
-  readonly kind: 'client'
+  readonly kind?: 'client'
   /** Whether all data of a cluster may pass through it. It then collects garbage more often. */
   readonly copiesData?: boolean
   run(invocation: Invocation): Promise<CommandResult | StreamedResult>
@@ -38,12 +40,12 @@ export interface LocalCommand extends CommandSpec {
 
 export type CliCommand = ClientCommand | NodeCommand | LocalCommand
 
-export const CONFIG_FILE_SETTINGS: readonly Setting[] = [
+const CONFIG_FILE_SETTINGS: readonly Setting[] = [
   ...START_SETTINGS,
   ...CLIENT_SETTINGS,
   CONSISTENCY
 ]
 
-export function options(settings: readonly Setting[], flags: readonly Setting[]): OptionSpec {
+export function optionsOf({ settings = CLIENT_SETTINGS, flags = [] }: CliCommand): OptionSpec {
   return { settings, flags, fileSettings: CONFIG_FILE_SETTINGS }
 }

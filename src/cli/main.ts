@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs'
 import process from 'node:process'
 import { CommanderError } from 'commander'
 import { readConnectionSettings } from './client-settings.ts'
-import type { CliCommand } from './command-spec.ts'
+import { type CliCommand, optionsOf } from './command-spec.ts'
 import { COMMANDS, GROUPS, SECTIONS } from './commands.ts'
 import { ignoresHangUp } from './hang-up.ts'
 import { ignoreOutputErrors, printFailure, printMessage, printResult } from './output.ts'
@@ -56,7 +56,7 @@ async function run(
 ): Promise<void> {
   state.isNode = command.kind === 'node'
   const sources: Sources = { flags, environment: process.env, warn: printMessage }
-  const values = resolveSettings(sources, command.options)
+  const values = resolveSettings(sources, optionsOf(command))
   state.json = values.get('json') === true
   if (command.kind === 'node') {
     await command.run(values, sources)

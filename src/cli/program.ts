@@ -1,7 +1,7 @@
 import { Command, type CommanderError, type Help, Option } from 'commander'
 import { InvalidOptions } from '../node/options.ts'
 import { CLIENT_SETTINGS } from './client-settings.ts'
-import type { CliCommand } from './command-spec.ts'
+import { type CliCommand, optionsOf } from './command-spec.ts'
 import { printMessage } from './output.ts'
 import { CONFIG, kebab, type Setting, type Sources } from './settings.ts'
 
@@ -107,10 +107,10 @@ function addCommand(program: Command, command: CliCommand, run: Runner): void {
   const parent = program.commands.find((candidate) => candidate.name() === group) ?? program
   const subcommand = addSubcommand(parent, names.at(-1) as string)
   subcommand.summary(command.summary).description(command.description)
-  for (const [name, help] of command.args) {
+  for (const [name, help] of command.args ?? []) {
     subcommand.argument(name.startsWith('[') ? name : `<${name}>`, help)
   }
-  const { flags, settings } = command.options
+  const { flags, settings } = optionsOf(command)
   for (const flag of flags) subcommand.addOption(toOption(flag))
   addSettings(subcommand, settings, command.settingSections)
   const examples = command.examples.map((line) => `  ${line}\n`).join('')

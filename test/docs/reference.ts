@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs'
 import { measureNothing } from '../../src/base/platform/resource-usage.ts'
 import { CODES, type Code } from '../../src/base/protocol/errors.ts'
 import { CLIENT_SETTINGS } from '../../src/cli/client-settings.ts'
-import type { CliCommand } from '../../src/cli/command-spec.ts'
+import { type CliCommand, optionsOf } from '../../src/cli/command-spec.ts'
 import { COMMANDS, SECTIONS } from '../../src/cli/commands.ts'
 import { CONFIG, kebab, type Setting, variableOf } from '../../src/cli/settings.ts'
 import { NODE_METRICS } from '../../src/core/server/metrics/node.ts'
@@ -195,7 +195,7 @@ function formatFamily(
 
 /** The items in `shared` appear only in the synopsis. */
 function formatCommand(command: CliCommand, isBrief: boolean, shared: readonly Item[]): string {
-  const { name, args, summary, description } = command
+  const { name, args = [], summary, description } = command
   const items = itemsOf(command)
   const own = items.filter((item) => !EXPLAINED.test(item.text) && !includes(shared, item))
   const flags = items.filter((item) => !own.includes(item)).flatMap(({ flag }) => flag ?? [])
@@ -208,7 +208,9 @@ function formatCommand(command: CliCommand, isBrief: boolean, shared: readonly I
   return [`**${code(synopsis.join(' '))}**: ${text}`, ...list].join('\n\n')
 }
 
-function itemsOf({ kind, args, options }: CliCommand): Item[] {
+function itemsOf(command: CliCommand): Item[] {
+  const { kind = 'client', args = [] } = command
+  const options = optionsOf(command)
   const settings = options.settings.filter(
     (setting) => kind !== 'client' || !CLIENT_SETTINGS.includes(setting)
   )

@@ -1,18 +1,7 @@
 import { CLIENT_SETTINGS } from '../client-settings.ts'
+import type { ClientCommand } from '../command-spec.ts'
 import { DATA } from '../node/start-settings.ts'
-import type { CommandResult, Invocation } from '../result.ts'
-import { count, duration, flag, list, type Setting, texts } from '../settings.ts'
-
-interface AccessCommand {
-  readonly name: string
-  readonly args: readonly (readonly [name: string, help: string])[]
-  readonly summary: string
-  readonly description: string
-  readonly settings?: readonly Setting[]
-  readonly flags?: readonly Setting[]
-  readonly examples: readonly string[]
-  run(invocation: Invocation): Promise<CommandResult>
-}
+import { count, duration, flag, list, texts } from '../settings.ts'
 
 const ROLE = [['NAME', 'the name of the role']] as const
 const USER = [['NAME', 'the name of the user']] as const
@@ -36,7 +25,7 @@ export const ACCESS_GROUPS = {
   auth: 'require tokens from all callers'
 }
 
-export const ACCESS_COMMANDS: readonly AccessCommand[] = [
+export const ACCESS_COMMANDS: readonly ClientCommand[] = [
   {
     name: 'cluster admit',
     args: [['ID', 'the whole id of the new node, from its log']],
@@ -71,7 +60,6 @@ too.`,
   },
   {
     name: 'role list',
-    args: [],
     summary: 'list the roles',
     description: 'Lists the roles and their permissions.',
     examples: ['keymesh role list'],
@@ -119,7 +107,6 @@ so do the visitor tokens that it has signed.`,
   },
   {
     name: 'user list',
-    args: [],
     summary: 'list the users',
     description: 'Lists the users, their roles, and when their tokens expire.',
     examples: ['keymesh user list'],
@@ -135,7 +122,6 @@ so do the visitor tokens that it has signed.`,
   },
   {
     name: 'auth status',
-    args: [],
     summary: 'show client addresses, and which callers have no token',
     description: `Shows whether tokens are required, the client address of each node, and the
 callers that still use the cluster key or no credentials.`,
@@ -144,7 +130,6 @@ callers that still use the cluster key or no credentials.`,
   },
   {
     name: 'auth enable',
-    args: [],
     summary: 'refuse callers without a token',
     description: `Requires a token from every caller. Only nodes can then log in with the cluster
 key. Exits with 1 if there is no admin, or if a node does not accept tokens yet.`,
@@ -153,7 +138,6 @@ key. Exits with 1 if there is no admin, or if a node does not accept tokens yet.
   },
   {
     name: 'auth disable',
-    args: [],
     summary: 'accept callers without a token again',
     description: 'Reverts "auth enable". Users and roles are kept, and their tokens keep working.',
     examples: ['keymesh auth disable --token-file admin.token'],

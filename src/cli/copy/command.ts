@@ -1,18 +1,15 @@
-import { CLIENT_SETTINGS } from '../client-settings.ts'
-import { type ClientCommand, options } from '../command-spec.ts'
+import type { ClientCommand } from '../command-spec.ts'
 import { flag, list, path, setting } from '../settings.ts'
 
 export const COPY_COMMAND: ClientCommand = {
-  kind: 'client',
   name: 'copy',
   copiesData: true,
-  args: [],
   summary: 'keep a copy of a prefix in another cluster',
   description: `Copies the keys with a prefix from the cluster of --seed to that of --to, and
 follows their changes until Ctrl-C. It waits while a cluster is unreachable, and
 resumes from a cursor in the target. The source needs history. Exits with 2 if
 the target has other data, or is a copy of another source.`,
-  options: options(CLIENT_SETTINGS, [
+  flags: [
     setting('prefix', 'P', 'copy the keys that begin with P'),
     list('to', 'ADDRESS', 'node of the target, as HOST:PORT, multiaddr or URL'),
     setting('toPrefix', 'P', 'replace the prefix with P in the target'),
@@ -21,7 +18,7 @@ the target has other data, or is a copy of another source.`,
     flag('keep', 'ignore deletes and TTLs, so that the target keeps what the source drops'),
     flag('once', 'exit when the target has everything that was written so far'),
     flag('base64url', 'read the prefixes as unpadded base64url')
-  ]),
+  ],
   examples: [
     'keymesh copy --prefix out/ --to centre:7201 --to-token-file token --to-prefix site/7/',
     'keymesh copy --seed centre:7201 --token-file token --prefix config/ --to 127.0.0.1:7101'

@@ -1,5 +1,5 @@
-import { CLIENT_SETTINGS, YES } from '../client-settings.ts'
-import { type CliCommand, options } from '../command-spec.ts'
+import { YES } from '../client-settings.ts'
+import type { CliCommand } from '../command-spec.ts'
 import { flag, list, path } from '../settings.ts'
 
 const SOURCE = [
@@ -18,63 +18,52 @@ const SOURCE = [
 
 export const STANDBY_COMMANDS: readonly CliCommand[] = [
   {
-    kind: 'client',
     name: 'standby follow',
     copiesData: true,
-    args: [],
     summary: 'keep this cluster a copy of another',
     description:
       'Makes the empty cluster of --seed a read-only copy of the source, and follows its changes ' +
       'until Ctrl-C or a promotion. The source needs history. A cluster that the source has ' +
       'replaced can follow too: the command asks, and first saves its unsent changes.',
-    options: options(CLIENT_SETTINGS, [
+    flags: [
       ...SOURCE,
       flag('afterRehearsal', 'overwrite a promoted standby, whose source has stayed in use'),
       path('unsent', 'FILE', 'where to save the overwritten changes (default unsent-TIME.jsonl)'),
       YES
-    ]),
+    ],
     examples: ['keymesh standby follow --seed west-1:7101 --from east-1:7101'],
     run: async (invocation) => (await import('./follow.ts')).followCommand(invocation)
   },
   {
-    kind: 'client',
     name: 'standby verify',
     copiesData: true,
-    args: [],
     summary: 'compare a standby with its source',
     description:
       'Compares all data at the moment that the standby shows, and the present users. ' +
       'Exits with 1 if anything differs.',
-    options: options(CLIENT_SETTINGS, SOURCE),
+    flags: SOURCE,
     examples: ['keymesh standby verify --seed west-1:7101 --from east-1:7101'],
     run: async (invocation) => (await import('./verify.ts')).verifyCommand(invocation)
   },
   {
-    kind: 'client',
     name: 'standby promote',
     copiesData: true,
-    args: [],
     summary: 'open a standby whose source is lost',
     description:
       'Stops all copiers, and lets the standby accept writes. What it has not copied is lost. ' +
       'Nothing stops a source that still runs, so shut that down first.',
-    options: options(CLIENT_SETTINGS, [
-      flag('force', 'if the standby has no whole moment, open the data that it has'),
-      YES
-    ]),
+    flags: [flag('force', 'if the standby has no whole moment, open the data that it has'), YES],
     examples: ['keymesh standby promote --seed west-1:7101'],
     run: async (invocation) => (await import('./roles.ts')).promoteCommand(invocation)
   },
   {
-    kind: 'client',
     name: 'standby switch',
     copiesData: true,
-    args: [],
     summary: 'exchange the roles of a standby and its source',
     description:
       'Seals the source, copies its last changes, and promotes the standby. Nothing is lost. ' +
       'If it is interrupted, repeat it.',
-    options: options(CLIENT_SETTINGS, [...SOURCE, YES]),
+    flags: [...SOURCE, YES],
     examples: ['keymesh standby switch --seed west-1:7101 --from east-1:7101'],
     run: async (invocation) => (await import('./roles.ts')).switchCommand(invocation)
   }

@@ -1,5 +1,5 @@
-import { CLIENT_SETTINGS, READ_AT } from '../client-settings.ts'
-import { type CliCommand, options } from '../command-spec.ts'
+import { READ_AT } from '../client-settings.ts'
+import type { CliCommand } from '../command-spec.ts'
 import { anyText, choice, flag, type Setting, setting } from '../settings.ts'
 
 const format = (help: string): Setting => ({
@@ -7,48 +7,49 @@ const format = (help: string): Setting => ({
   value: 'FORMAT'
 })
 
-const exportCommand: CliCommand = {
-  kind: 'client',
-  name: 'export',
-  args: [['[FILE]', 'the file to write (default: standard output)']],
-  summary: 'write keys as JSON lines or CSV',
-  description: `Writes keys, values and expiry times in a form that you can read, edit and
+export const TRANSFER_COMMANDS: readonly CliCommand[] = [
+  {
+    name: 'export',
+    args: [['[FILE]', 'the file to write (default: standard output)']],
+    summary: 'write keys as JSON lines or CSV',
+    description: `Writes keys, values and expiry times in a form that you can read, edit and
 import. It shows all keys at one moment, and omits leased keys.`,
-  options: options(CLIENT_SETTINGS, [
-    anyText('prefix', 'P', 'export only keys that begin with P'),
-    format('output format (default jsonl, unless FILE ends in .csv)'),
-    READ_AT
-  ]),
-  examples: [
-    'keymesh export --prefix user: users.jsonl',
-    'keymesh export --prefix user: users.csv'
-  ],
-  run: async (invocation) => (await import('./export.ts')).exportKeys(invocation)
-}
-
-const importCommand: CliCommand = {
-  kind: 'client',
-  name: 'import',
-  args: [['[FILE]', 'JSON lines, a JSON array, or CSV with a header (default: standard input)']],
-  summary: 'read keys from JSON lines, CSV or Redis',
-  description: `Checks every line, then writes the keys over those in the cluster. If a line is
+    flags: [
+      anyText('prefix', 'P', 'export only keys that begin with P'),
+      format('output format (default jsonl, unless FILE ends in .csv)'),
+      READ_AT
+    ],
+    examples: [
+      'keymesh export --prefix user: users.jsonl',
+      'keymesh export --prefix user: users.csv'
+    ],
+    run: async (invocation) => (await import('./export.ts')).exportKeys(invocation)
+  },
+  {
+    name: 'import',
+    args: [['[FILE]', 'JSON lines, a JSON array, or CSV with a header (default: standard input)']],
+    summary: 'read keys from JSON lines, CSV or Redis',
+    description: `Checks every line, then writes the keys over those in the cluster. If a line is
 invalid, nothing is written. An interrupted import can be run again. With --from
 redis://HOST:PORT, copies the keys of a Redis server with their types and TTLs.`,
-  options: options(CLIENT_SETTINGS, [
-    setting('from', 'URL', 'import from a Redis server instead of a file'),
-    setting('key', 'FIELD', 'use this field as the key, and store the whole row as JSON'),
-    anyText('prefix', 'P', 'import only keys that begin with P'),
-    anyText('toPrefix', 'Q', 'prepend Q to each key; if --prefix is given, Q replaces P'),
-    format('input format (default: detected from the content)'),
-    setting('encoding', 'NAME', 'character encoding, such as windows-1252 (default UTF-8)'),
-    flag('strings', 'store text values as the client stores strings; not for exports'),
-    flag('dryRun', 'check the input without connecting to the cluster')
-  ]),
-  examples: ['keymesh import --dry-run users.jsonl', 'keymesh import --to-prefix copy/ users.csv'],
-  run: async (invocation) =>
-    invocation.values.get('from') === undefined && !/^rediss?:\/\//i.test(invocation.args[0] ?? '')
-      ? (await import('./import.ts')).importFile(invocation)
-      : (await import('../redis/import.ts')).importRedis(invocation)
-}
-
-export const TRANSFER_COMMANDS: readonly CliCommand[] = [exportCommand, importCommand]
+    flags: [
+      setting('from', 'URL', 'import from a Redis server instead of a file'),
+      setting('key', 'FIELD', 'use this field as the key, and store the whole row as JSON'),
+      anyText('prefix', 'P', 'import only keys that begin with P'),
+      anyText('toPrefix', 'Q', 'prepend Q to each key; if --prefix is given, Q replaces P'),
+      format('input format (default: detected from the content)'),
+      setting('encoding', 'NAME', 'character encoding, such as windows-1252 (default UTF-8)'),
+      flag('strings', 'store text values as the client stores strings; not for exports'),
+      flag('dryRun', 'check the input without connecting to the cluster')
+    ],
+    examples: [
+      'keymesh import --dry-run users.jsonl',
+      'keymesh import --to-prefix copy/ users.csv'
+    ],
+    run: async (invocation) =>
+      invocation.values.get('from') === undefined &&
+      !/^rediss?:\/\//i.test(invocation.args[0] ?? '')
+        ? (await import('./import.ts')).importFile(invocation)
+        : (await import('../redis/import.ts')).importRedis(invocation)
+  }
+]

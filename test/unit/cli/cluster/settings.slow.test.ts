@@ -118,7 +118,7 @@ describe.each(settingRows())('$name', (row) => {
     const line = lines.find((one) => one.startsWith(`  ${name} ${type.placeholder} `))
     expect(line).toContain(meaning)
     expect(line?.length).toBeLessThanOrEqual(80)
-    const flags = command('cluster plan')?.options.flags.map((flag) => flag.name.toLowerCase())
+    const flags = command('cluster plan')?.flags?.map((flag) => flag.name.toLowerCase())
     expect(flags?.includes(name.replaceAll('-', ''))).toBe(
       moves === 'replicas' || moves === 'leaders'
     )
