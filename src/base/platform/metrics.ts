@@ -74,13 +74,20 @@ export function timing<S>(name: string, help: string, read: (source: S) => Histo
   return { ...histogram(name, help, read), divisor: MS_PER_SECOND }
 }
 
-export function labelled<S>(
-  type: Metric<S>['type'] | 'timing',
-  description: Pick<Metric<S>, 'name' | 'help' | 'labels'>,
-  read: (source: S) => readonly Sample[]
-): Metric<S> {
-  if (type === 'timing') return { ...description, type: 'histogram', divisor: MS_PER_SECOND, read }
-  return { ...description, type, divisor: 1, read }
+const withLabels =
+  (type: Metric<unknown>['type'], divisor = 1) =>
+  <S>(
+    name: string,
+    help: string,
+    labels: readonly string[],
+    read: Metric<S>['read']
+  ): Metric<S> => ({ name, help, type, labels, divisor, read })
+
+/** Like the functions above, for a metric with one sample for each value of its labels. */
+export const labelled = {
+  gauge: withLabels('gauge'),
+  counter: withLabels('counter'),
+  timing: withLabels('histogram', MS_PER_SECOND)
 }
 
 /** The samples of a metric with one label; the property names are the label values. */

@@ -105,13 +105,10 @@ function outcomesOf(endpoint: Endpoint): readonly string[] {
 }
 
 export const HTTP_METRICS: readonly Metric<HttpMetrics>[] = [
-  labelled(
-    'counter',
-    {
-      name: 'keymesh_http_requests_total',
-      help: 'HTTP requests by endpoint, status and error code.',
-      labels: ['call', 'status', 'code']
-    },
+  labelled.counter(
+    'keymesh_http_requests_total',
+    'HTTP requests by endpoint, status and error code.',
+    ['call', 'status', 'code'],
     ({ requests }) =>
       [...requests.kinds].flatMap(([endpoint, { outcomes }]) =>
         [...outcomes].map(([outcome, value]) => {
@@ -120,13 +117,10 @@ export const HTTP_METRICS: readonly Metric<HttpMetrics>[] = [
         })
       )
   ),
-  labelled(
-    'timing',
-    {
-      name: 'keymesh_http_request_duration_seconds',
-      help: 'Time from receiving the request headers to sending the response.',
-      labels: ['call']
-    },
+  labelled.timing(
+    'keymesh_http_request_duration_seconds',
+    'Time from receiving the request headers to sending the response.',
+    ['call'],
     ({ requests }) =>
       [...requests.kinds].map(([endpoint, { latency }]) => ({
         labels: [endpoint],

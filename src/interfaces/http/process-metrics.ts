@@ -129,22 +129,16 @@ export const PROCESS_METRICS: readonly Metric<ProcessSample>[] = [
   spaceGauge('total', 'space_size'),
   spaceGauge('used', 'space_used_size'),
   spaceGauge('available', 'space_available_size'),
-  labelled(
-    'gauge',
-    {
-      name: 'nodejs_version_info',
-      help: 'Node.js version info.',
-      labels: ['version', 'major', 'minor', 'patch']
-    },
+  labelled.gauge(
+    'nodejs_version_info',
+    'Node.js version info.',
+    ['version', 'major', 'minor', 'patch'],
     () => [{ labels: [process.version, ...process.versions.node.split('.')], value: 1 }]
   ),
-  labelled(
-    'timing',
-    {
-      name: 'nodejs_gc_duration_seconds',
-      help: 'Garbage collection duration by kind, one of major, minor, incremental or weakcb.',
-      labels: ['kind']
-    },
+  labelled.timing(
+    'nodejs_gc_duration_seconds',
+    'Garbage collection duration by kind, one of major, minor, incremental or weakcb.',
+    ['kind'],
     ({ collections }) => samplesOf(collections)
   )
 ]
@@ -173,7 +167,7 @@ function spaceGauge(
 ): Metric<ProcessSample> {
   const name = `nodejs_heap_space_size_${size}_bytes`
   const help = `Process heap space size ${size} from Node.js in bytes.`
-  return labelled('gauge', { name, help, labels: ['space'] }, ({ spaces }) =>
+  return labelled.gauge(name, help, ['space'], ({ spaces }) =>
     spaces.map((space) => ({
       labels: [space.space_name.replace(/_space$/, '')],
       value: space[field]
@@ -187,7 +181,7 @@ function activeGauges(things: string, types: () => readonly string[]): Metric<Pr
   const byType = () =>
     [...Map.groupBy(types(), String)].map(([type, all]) => ({ labels: [type], value: all.length }))
   return [
-    labelled('gauge', { name, help, labels: ['type'] }, byType),
+    labelled.gauge(name, help, ['type'], byType),
     gauge(`${name}_total`, `Total number of active ${things}.`, () => types().length)
   ]
 }

@@ -6,7 +6,7 @@ import type { QueueReport } from '../../base/protocol/queue.ts'
 export const MEASURED_QUEUES_MAX = 500
 
 const perQueue = (name: string, help: string, read: (queue: ListedQueue) => number) =>
-  labelled('gauge', { name, help, labels: ['prefix', 'queue'] }, ({ queues }: QueueReport) =>
+  labelled.gauge(name, help, ['prefix', 'queue'], ({ queues }: QueueReport) =>
     queues.map((queue) => ({ labels: [queue.prefix, queue.name], value: read(queue) }))
   )
 

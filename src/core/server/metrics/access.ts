@@ -5,27 +5,22 @@ export const ACCESS_METRICS: readonly Metric<MetricsSource>[] = [
   gauge('keymesh_auth_enabled', 'Whether callers need a token (1) or not (0).', ({ server }) =>
     Number(server.access.isEnabled)
   ),
-  labelled(
-    'counter',
-    { name: 'keymesh_auth_logins_total', help: 'Login attempts with a token.', labels: ['result'] },
+  labelled.counter(
+    'keymesh_auth_logins_total',
+    'Login attempts with a token.',
+    ['result'],
     ({ server }) => samplesOf(server.access.logins)
   ),
-  labelled(
-    'counter',
-    {
-      name: 'keymesh_auth_refusals_total',
-      help: 'Requests refused for lack of a token or permission.',
-      labels: ['code']
-    },
+  labelled.counter(
+    'keymesh_auth_refusals_total',
+    'Requests refused for lack of a token or permission.',
+    ['code'],
     ({ server }) => samplesOf(server.access.refusals)
   ),
-  labelled(
-    'counter',
-    {
-      name: 'keymesh_auth_throttled_total',
-      help: "Requests refused, and Redis connections paused, because of a user's rate.",
-      labels: ['user']
-    },
+  labelled.counter(
+    'keymesh_auth_throttled_total',
+    "Requests refused, and Redis connections paused, because of a user's rate.",
+    ['user'],
     ({ server }) => samplesOf(server.access.throttled)
   ),
   counter(

@@ -45,13 +45,10 @@ export const HEALTH_METRICS: readonly Metric<MetricsSource>[] = [
     const view = server.view()
     return view && new Majorities(view).groupsByCriticalZone().size
   }),
-  labelled(
-    'gauge',
-    {
-      name: 'keymesh_changes_blocked',
-      help: 'Blocked work. Each node counts its repairs, and the system group leader the rest.',
-      labels: ['work']
-    },
+  labelled.gauge(
+    'keymesh_changes_blocked',
+    'Blocked work. Each node counts its repairs, and the system group leader the rest.',
+    ['work'],
     ({ server }) => {
       const blocked = server.health.delays?.filter(isBlocked) ?? []
       return DELAYED_WORK.map((work) => ({

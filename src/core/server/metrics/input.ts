@@ -22,22 +22,16 @@ export const INPUT_METRICS: readonly Metric<MetricsSource>[] = [
     'Requests and file chunks that had to wait for the input budget.',
     ({ server }) => server.input.waits
   ),
-  labelled(
-    'counter',
-    {
-      name: 'keymesh_input_rejected_requests_total',
-      help: 'Requests that did not fit in the input budget and could not wait.',
-      labels: ['interface']
-    },
+  labelled.counter(
+    'keymesh_input_rejected_requests_total',
+    'Requests that did not fit in the input budget and could not wait.',
+    ['interface'],
     ({ server }) => samplesOf(server.input.rejected)
   ),
-  labelled(
-    'counter',
-    {
-      name: 'keymesh_input_closed_connections_total',
-      help: 'Connections closed because they stalled while the input budget was exhausted.',
-      labels: ['interface']
-    },
+  labelled.counter(
+    'keymesh_input_closed_connections_total',
+    'Connections closed because they stalled while the input budget was exhausted.',
+    ['interface'],
     ({ server }) => samplesOf(server.input.closed)
   )
 ]

@@ -26,28 +26,21 @@ const CALLERS: readonly Caller[] = ['client', 'peer', 'self']
 const CLIENTS_LABEL = 'clients'
 
 const CLUSTER_METRICS: readonly Metric<MetricsSource>[] = [
-  labelled(
-    'gauge',
-    {
-      name: 'keymesh_nodes',
-      help: "Number of nodes in this node's cluster map, by state.",
-      labels: ['state']
-    },
+  labelled.gauge(
+    'keymesh_nodes',
+    "Number of nodes in this node's cluster map, by state.",
+    ['state'],
     ({ server }) => {
       const nodes = server.membership.map?.nodes ?? []
       const states = Map.groupBy(nodes, ({ state }) => state)
       return [...states].map(([state, { length }]) => ({ labels: [state], value: length }))
     }
   ),
-  labelled(
-    'gauge',
-    {
-      name: 'keymesh_moves',
-      help:
-        'Partition moves: running (counted by their leaders) or waiting (counted by the leader ' +
-        'of the system group).',
-      labels: ['state']
-    },
+  labelled.gauge(
+    'keymesh_moves',
+    'Partition moves: running (counted by their leaders) or waiting (counted by the leader ' +
+      'of the system group).',
+    ['state'],
     ({ server }) => {
       const { moving, waiting } = server.placementLoop.report
       return samplesOf({ running: moving.length, waiting })
@@ -183,13 +176,10 @@ const TRANSACTION_METRICS: readonly Metric<MetricsSource>[] = [
     'Multi-partition transactions that this node committed without two-phase commit.',
     ({ server }) => server.transactions.coordinator.counts.oneEntry
   ),
-  labelled(
-    'counter',
-    {
-      name: 'keymesh_transactions_aborted_total',
-      help: 'Multi-partition transactions that this node aborted, by reason.',
-      labels: ['reason']
-    },
+  labelled.counter(
+    'keymesh_transactions_aborted_total',
+    'Multi-partition transactions that this node aborted, by reason.',
+    ['reason'],
     ({ server }) => samplesOf(Object.fromEntries(server.transactions.coordinator.counts.aborted))
   ),
   counter(
@@ -207,13 +197,10 @@ const TRANSACTION_METRICS: readonly Metric<MetricsSource>[] = [
     'Two-phase commits that this node is coordinating.',
     ({ server }) => server.transactions.coordinator.running
   ),
-  labelled(
-    'timing',
-    {
-      name: 'keymesh_transaction_duration_seconds',
-      help: 'Duration of the prepare, decide and resolve steps of two-phase commits.',
-      labels: ['phase']
-    },
+  labelled.timing(
+    'keymesh_transaction_duration_seconds',
+    'Duration of the prepare, decide and resolve steps of two-phase commits.',
+    ['phase'],
     ({ server }) => {
       const { preparedMs, decidedMs, resolvedMs } = server.transactions.coordinator.counts
       return samplesOf({ prepare: preparedMs, decide: decidedMs, resolve: resolvedMs })
@@ -275,13 +262,10 @@ const WATCH_METRICS: readonly Metric<MetricsSource>[] = [
 ]
 
 const GENERAL_METRICS: readonly Metric<MetricsSource>[] = [
-  labelled(
-    'gauge',
-    {
-      name: 'keymesh_node_info',
-      help: 'Always 1; the labels contain the node id and the cluster id.',
-      labels: ['node', 'cluster']
-    },
+  labelled.gauge(
+    'keymesh_node_info',
+    'Always 1; the labels contain the node id and the cluster id.',
+    ['node', 'cluster'],
     ({ server }) => {
       const { nodeId, clusterId } = server.membership.identity
       return [{ labels: [nodeId, clusterId], value: 1 }]
@@ -351,32 +335,23 @@ const GENERAL_METRICS: readonly Metric<MetricsSource>[] = [
 ]
 
 const REQUEST_METRICS: readonly Metric<MetricsSource>[] = [
-  labelled(
-    'counter',
-    {
-      name: 'keymesh_requests_total',
-      help: 'Requests that this node answered, by origin (the "door" label), kind and result code.',
-      labels: ['door', 'kind', 'code']
-    },
+  labelled.counter(
+    'keymesh_requests_total',
+    'Requests that this node answered, by origin (the "door" label), kind and result code.',
+    ['door', 'kind', 'code'],
     ({ server }) => requestCounts(server.requestLog)
   ),
-  labelled(
-    'counter',
-    {
-      name: 'keymesh_request_results_total',
-      help: 'Results of the requests of clients, and of the calls made for HTTP, Redis and S3.',
-      labels: ['code']
-    },
+  labelled.counter(
+    'keymesh_request_results_total',
+    'Results of the requests of clients, and of the calls made for HTTP, Redis and S3.',
+    ['code'],
     ({ server }) =>
       [...server.requestLog.results].map(([code, value]) => ({ labels: [code], value }))
   ),
-  labelled(
-    'timing',
-    {
-      name: 'keymesh_request_duration_seconds',
-      help: 'Time from receiving a request to answering it.',
-      labels: ['door', 'kind']
-    },
+  labelled.timing(
+    'keymesh_request_duration_seconds',
+    'Time from receiving a request to answering it.',
+    ['door', 'kind'],
     ({ server }) => requestDurations(server.requestLog)
   ),
   gauge(
@@ -394,13 +369,10 @@ const REQUEST_METRICS: readonly Metric<MetricsSource>[] = [
     'Total size of the requests in progress.',
     ({ server }) => server.requestHandler.inFlightBytes
   ),
-  labelled(
-    'gauge',
-    {
-      name: 'keymesh_requests_limit',
-      help: 'Current adaptive limit on requests in progress, for reads and for mutations.',
-      labels: ['class']
-    },
+  labelled.gauge(
+    'keymesh_requests_limit',
+    'Current adaptive limit on requests in progress, for reads and for mutations.',
+    ['class'],
     ({ server }) => samplesOf(server.requestHandler.limits)
   ),
   gauge(
@@ -503,7 +475,7 @@ function perPeer(
   help: string,
   read: (traffic: PeerTraffic) => number
 ): Metric<MetricsSource> {
-  return labelled(type, { name, help, labels: ['peer'] }, ({ traffic }) =>
+  return labelled[type](name, help, ['peer'], ({ traffic }) =>
     traffic.map((entry) => ({ labels: [entry.peer || CLIENTS_LABEL], value: read(entry) }))
   )
 }

@@ -22,13 +22,10 @@ export const OUTPUT_METRICS: readonly Metric<MetricsSource>[] = [
     'Replies that had to wait for the output budget.',
     ({ server }) => server.output.waits
   ),
-  labelled(
-    'counter',
-    {
-      name: 'keymesh_output_closed_connections_total',
-      help: 'Connections closed because they read nothing while the output budget was exhausted.',
-      labels: ['interface']
-    },
+  labelled.counter(
+    'keymesh_output_closed_connections_total',
+    'Connections closed because they read nothing while the output budget was exhausted.',
+    ['interface'],
     ({ server }) => samplesOf(server.output.closed)
   )
 ]

@@ -10,13 +10,10 @@ const highest = (samples: readonly (Sample & { readonly value: number })[]): rea
   samples.toSorted((a, b) => b.value - a.value).slice(0, LISTED_MAX)
 
 export const PARTITION_METRICS: readonly Metric<MetricsSource>[] = [
-  labelled(
-    'gauge',
-    {
-      name: 'keymesh_largest_partition_bytes',
-      help: 'The three largest partitions on this node, without history; absent with little data.',
-      labels: ['partition']
-    },
+  labelled.gauge(
+    'keymesh_largest_partition_bytes',
+    'The three largest partitions on this node, without history; absent with little data.',
+    ['partition'],
     ({ server: { membership, nodeReplicas } }) => {
       const samples = (membership.map?.balance?.bytes ?? []).flatMap((value, partition) =>
         nodeReplicas.get(groupOfPartition(partition)) ? { labels: [`${partition}`], value } : []
@@ -24,13 +21,10 @@ export const PARTITION_METRICS: readonly Metric<MetricsSource>[] = [
       return highest(samples)
     }
   ),
-  labelled(
-    'gauge',
-    {
-      name: 'keymesh_busiest_partition_work_ratio',
-      help: 'The three largest shares of the work that this node served in the last ten minutes.',
-      labels: ['partition', 'cause']
-    },
+  labelled.gauge(
+    'keymesh_busiest_partition_work_ratio',
+    'The three largest shares of the work that this node served in the last ten minutes.',
+    ['partition', 'cause'],
     ({ server }) => {
       const all = [...server.requestLog.records.work.recent(server.deps.clock.monotonic())]
       const total = sum(all.map(([, { amount }]) => amount))

@@ -7,8 +7,7 @@ import {
   samplesOf,
   timing
 } from '../../../base/platform/metrics.ts'
-import type { NodeId } from '../../../base/protocol/ids.ts'
-import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import { type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { timeOfStamp } from '../../../base/protocol/stamp.ts'
 import type { PeerTraffic } from '../../../base/transport/traffic.ts'
 import type { NodeReplicas } from '../../replication/node-replicas.ts'
@@ -157,13 +156,10 @@ export const GROUP_METRICS: readonly Metric<MetricsSource>[] = [
     'Elections that replicas on this node started because a leader handed over to them.',
     ({ server }) => server.nodeReplicas.counts.plannedElections
   ),
-  labelled(
-    'counter',
-    {
-      name: 'keymesh_raft_leaderships_total',
-      help: 'Times a replica on this node won or lost leadership.',
-      labels: ['event']
-    },
+  labelled.counter(
+    'keymesh_raft_leaderships_total',
+    'Times a replica on this node won or lost leadership.',
+    ['event'],
     ({ server }) =>
       samplesOf({
         won: server.nodeReplicas.counts.leadershipsWon,
@@ -190,13 +186,10 @@ export const GROUP_METRICS: readonly Metric<MetricsSource>[] = [
     'Highest number of committed but unapplied log entries in one replica on this node.',
     applyLag
   ),
-  labelled(
-    'gauge',
-    {
-      name: 'keymesh_raft_follower_lag_max_entries',
-      help: 'Largest lag of a peer, in log entries, among the Raft logs that this node leads.',
-      labels: ['peer']
-    },
+  labelled.gauge(
+    'keymesh_raft_follower_lag_max_entries',
+    'Largest lag of a peer, in log entries, among the Raft logs that this node leads.',
+    ['peer'],
     ({ server }) => samplesOf(Object.fromEntries(followerLags(server.nodeReplicas)))
   ),
   histogram(
@@ -239,37 +232,28 @@ export const GROUP_METRICS: readonly Metric<MetricsSource>[] = [
     'Duration of each read-index round.',
     ({ server }) => server.nodeReplicas.readIndex.latency
   ),
-  labelled(
-    'counter',
-    {
-      name: 'keymesh_snapshots_total',
-      help: 'Raft snapshots that this node sent, failed to send, or received.',
-      labels: ['event']
-    },
+  labelled.counter(
+    'keymesh_snapshots_total',
+    'Raft snapshots that this node sent, failed to send, or received.',
+    ['event'],
     ({ server }) => {
       const { sent, failed } = server.services.snapshots.counts
       return samplesOf({ sent, failed, received: server.services.incoming.counts.received })
     }
   ),
-  labelled(
-    'counter',
-    {
-      name: 'keymesh_snapshot_bytes_total',
-      help: 'Bytes of Raft snapshots sent and received, including retransmissions.',
-      labels: ['direction']
-    },
+  labelled.counter(
+    'keymesh_snapshot_bytes_total',
+    'Bytes of Raft snapshots sent and received, including retransmissions.',
+    ['direction'],
     ({ server }) => {
       const { snapshots, incoming } = server.services
       return samplesOf({ out: snapshots.counts.sentBytes, in: incoming.counts.receivedBytes })
     }
   ),
-  labelled(
-    'gauge',
-    {
-      name: 'keymesh_snapshots_under_way',
-      help: 'Raft snapshot transfers in progress.',
-      labels: ['direction']
-    },
+  labelled.gauge(
+    'keymesh_snapshots_under_way',
+    'Raft snapshot transfers in progress.',
+    ['direction'],
     ({ server }) => {
       const { snapshots, incoming } = server.services
       return samplesOf({ out: snapshots.sending, in: incoming.receiving })

@@ -9,13 +9,10 @@ function statusOf({ server }: MetricsSource): StandbyStatus | undefined {
 }
 
 export const STANDBY_METRICS: readonly Metric<MetricsSource>[] = [
-  labelled(
-    'gauge',
-    {
-      name: 'keymesh_standby_info',
-      help: 'Is 1 while the cluster is a standby, and absent otherwise.',
-      labels: ['source', 'phase']
-    },
+  labelled.gauge(
+    'keymesh_standby_info',
+    'Is 1 while the cluster is a standby, and absent otherwise.',
+    ['source', 'phase'],
     (node) => {
       const standby = statusOf(node)
       return standby ? [{ labels: [standby.source ?? '', standby.phase], value: 1 }] : []

@@ -60,35 +60,26 @@ export const REDIS_SERVER_METRICS: readonly Metric<ServerStats>[] = [
     'Accepted Redis connections.',
     (stats) => stats.acceptedConnections
   ),
-  labelled(
-    'counter',
-    {
-      name: 'keymesh_redis_disconnects_total',
-      help: 'Redis connections that this node closed, by reason.',
-      labels: ['reason']
-    },
+  labelled.counter(
+    'keymesh_redis_disconnects_total',
+    'Redis connections that this node closed, by reason.',
+    ['reason'],
     ({ disconnects }) =>
       Object.entries(disconnects).map(([reason, value]) => ({ labels: [reason], value }))
   ),
-  labelled(
-    'counter',
-    {
-      name: 'keymesh_redis_commands_total',
-      help: 'Redis commands by name and outcome (ok or error).',
-      labels: ['command', 'outcome']
-    },
+  labelled.counter(
+    'keymesh_redis_commands_total',
+    'Redis commands by name and outcome (ok or error).',
+    ['command', 'outcome'],
     ({ commands }) =>
       [...commands.kinds].flatMap(([name, { outcomes }]) =>
         [...outcomes].map(([outcome, value]) => ({ labels: [name, outcome], value }))
       )
   ),
-  labelled(
-    'timing',
-    {
-      name: 'keymesh_redis_command_duration_seconds',
-      help: 'Time from starting a Redis command to its reply.',
-      labels: ['command']
-    },
+  labelled.timing(
+    'keymesh_redis_command_duration_seconds',
+    'Time from starting a Redis command to its reply.',
+    ['command'],
     ({ commands }) =>
       [...commands.kinds].map(([name, { latency }]) => ({ labels: [name], value: latency }))
   )

@@ -31,11 +31,9 @@ test('a metric without a value has only HELP and TYPE lines', () => {
 
 test('label values are escaped', () => {
   const odd = 'a"b\\c\nd,e}'
-  const metric = labelled<undefined>(
-    'gauge',
-    { name: 'a', help: 'Odd.', labels: ['x', 'y'] },
-    () => [{ labels: [odd, ''], value: 1e21 }]
-  )
+  const metric = labelled.gauge<undefined>('a', 'Odd.', ['x', 'y'], () => [
+    { labels: [odd, ''], value: 1e21 }
+  ])
   const [sample] = parseMetrics(format(metric)).get('a')?.samples ?? []
   expect(sample).toEqual({ name: 'a', labels: { x: odd, y: '' }, value: 1e21 })
 })
