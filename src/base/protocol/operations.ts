@@ -1,7 +1,6 @@
 import { BARRIERS_SINCE } from './barrier.ts'
 import { type Operation, operationTypeOf } from './command.ts'
-import type { DataOperation } from './key-operation.ts'
-import { isDataOperation, WRITES } from './key-operation.ts'
+import { type DataOperation, isDataOperation, WRITES } from './key-operation.ts'
 import type { LockName } from './lock.ts'
 import { REQUESTS, type Request, type Sender } from './request.ts'
 import type { Work } from './transaction.ts'

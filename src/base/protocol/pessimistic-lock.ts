@@ -3,8 +3,7 @@ import { layout, list, type ValueOf, varint, within } from './layout/layout.ts'
 import { bit, flagsByte, ifTag, mark, struct } from './layout/struct.ts'
 import { type UnionOf, union, variant } from './layout/union.ts'
 import { LOG_NUMBER_MAX } from './limits.ts'
-import type { KeySpan } from './scan.ts'
-import { KEY_SPAN } from './scan.ts'
+import { KEY_SPAN, type KeySpan } from './scan.ts'
 
 /** The most keys and ranges in one pessimistic lock. A transaction may have several in a group. */
 export const PESSIMISTIC_LOCK_ITEMS_MAX = 1_024

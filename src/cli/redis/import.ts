@@ -16,8 +16,7 @@ import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import { formatCell } from '../table.ts'
 import { isUnsupportedCommand, SourceConnection } from './source-connection.ts'
 import { parseSourceUrl } from './source-url.ts'
-import type { FieldExpiries } from './source-values.ts'
-import { scanPages, writesOf } from './source-values.ts'
+import { type FieldExpiries, scanPages, writesOf } from './source-values.ts'
 import { writeValue } from './value-writer.ts'
 
 const KEYS_IN_FLIGHT_MAX = 64

@@ -9,8 +9,7 @@ import {
 import type { Flat } from '../../base/protocol/layout/struct.ts'
 import { sliceToByteString, toBytesAfter } from './byte-string.ts'
 import { type ByteString, isArrayReply, NULL_ARRAY, type Reply, type TaggedReply } from './reply.ts'
-import type { Steps } from './steps.ts'
-import { ITEMS_PER_STEP } from './steps.ts'
+import { ITEMS_PER_STEP, type Steps } from './steps.ts'
 
 const TAG = { string: 0, number: 1, bigint: 2, null: 3, array: 4, count: 5 } as const
 /** A tagged reply is encoded as FIRST_KIND plus its index here, so never reorder these. */

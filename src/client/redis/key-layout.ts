@@ -1,7 +1,6 @@
 import { type GroupId, groupOfPartition } from '../../base/protocol/ids.ts'
 import { partitionOf } from '../../base/protocol/partitioning.ts'
-import type { Section } from '../../base/protocol/redis/databases.ts'
-import { DATABASES, sectionOf } from '../../base/protocol/redis/databases.ts'
+import { DATABASES, type Section, sectionOf } from '../../base/protocol/redis/databases.ts'
 import { toBytes } from './byte-string.ts'
 import type { ByteString } from './reply.ts'
 

@@ -1,6 +1,5 @@
 import { Malformed } from '../../base/protocol/bytes.ts'
-import type { Failure } from '../../base/protocol/errors.ts'
-import { failure } from '../../base/protocol/errors.ts'
+import { type Failure, failure } from '../../base/protocol/errors.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import type { Confirmation } from '../../base/protocol/read.ts'
 import { backOff } from '../routing/calls/retry.ts'

@@ -13,8 +13,7 @@ import { StateDamaged } from '../state/rows/damage.ts'
 import type { NodeLog } from '../storage/log/log.ts'
 import type { WriteBackCache } from '../storage/write-back-cache.ts'
 import { hasLostSplit, initialLayout } from './lost-splits.ts'
-import type { ReplicaFactoryDeps } from './open-replicas.ts'
-import { splitReplica, startOfSplit } from './open-replicas.ts'
+import { type ReplicaFactoryDeps, splitReplica, startOfSplit } from './open-replicas.ts'
 
 interface HandoverDeps {
   readonly self: NodeId

@@ -1,8 +1,7 @@
 import { panic } from '../../base/platform/assert.ts'
 import { Malformed } from '../../base/protocol/bytes.ts'
 import { decodeCommand, operationTypeOf } from '../../base/protocol/command.ts'
-import type { GroupId, LogId } from '../../base/protocol/ids.ts'
-import { groupName } from '../../base/protocol/ids.ts'
+import { type GroupId, groupName, type LogId } from '../../base/protocol/ids.ts'
 import { termAt } from '../local-replicas/open-replicas.ts'
 import { encodeConfiguration } from '../raft/codec.ts'
 import type { Entry, Index } from '../raft/types.ts'
@@ -15,10 +14,8 @@ import type { Table } from '../state/rows/rows.ts'
 import { loadSavedState } from '../state/saved-state/meta.ts'
 import { StateMachine } from '../state/state-machine.ts'
 import type { RecoveredGroup } from '../storage/log/log.ts'
-import type { SurvivingGroups } from '../two-phase-commit/recovery.ts'
-import { Decisions } from '../two-phase-commit/recovery.ts'
-import type { StoredReplica } from './recovery-source.ts'
-import { bootstrapMapOn } from './recovery-source.ts'
+import { Decisions, type SurvivingGroups } from '../two-phase-commit/recovery.ts'
+import { bootstrapMapOn, type StoredReplica } from './recovery-source.ts'
 
 const READ_BYTES = 1024 * 1024
 const NO_ROWS: Table = { get: () => undefined, set: () => panic('a lost host was written') }

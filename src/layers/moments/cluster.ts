@@ -1,5 +1,4 @@
-import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
-import { decodeClusterMap } from '../../base/protocol/cluster-map.ts'
+import { type ClusterMap, decodeClusterMap } from '../../base/protocol/cluster-map.ts'
 import { clockOffsetOf } from '../../base/protocol/dates.ts'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
 import { type ClusterId, type GroupId, groupOfPartition } from '../../base/protocol/ids.ts'

@@ -1,6 +1,5 @@
 import type { Coroutine } from '../../../base/platform/coroutine.ts'
-import type { KeyRecord } from '../../../base/protocol/key-record.ts'
-import { HASH_BYTES } from '../../../base/protocol/key-record.ts'
+import { HASH_BYTES, type KeyRecord } from '../../../base/protocol/key-record.ts'
 import { keyAfter } from '../../../base/protocol/scan.ts'
 import { LEASED_KEYS } from '../../state/keys/lease-index.ts'
 import { isOwnerRow, pageSetOfRow } from '../../state/redis/pages.ts'

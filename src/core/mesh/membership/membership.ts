@@ -22,8 +22,7 @@ import {
   type StoreId,
   SYSTEM_GROUP
 } from '../../../base/protocol/ids.ts'
-import type { DiskLevel } from '../../../base/protocol/limits.ts'
-import { TIMEOUT_MS_DEFAULT } from '../../../base/protocol/limits.ts'
+import { type DiskLevel, TIMEOUT_MS_DEFAULT } from '../../../base/protocol/limits.ts'
 import { SETTINGS } from '../../../base/protocol/settings/table.ts'
 import { RETRY_MS } from '../../../base/protocol/timing.ts'
 import type { Link, PeerId, Transport } from '../../../base/transport/transport.ts'

@@ -1,6 +1,5 @@
 import { LruMap } from '../../../base/platform/lru-map.ts'
-import type { GroupId, NodeId } from '../../../base/protocol/ids.ts'
-import { groupName } from '../../../base/protocol/ids.ts'
+import { type GroupId, groupName, type NodeId } from '../../../base/protocol/ids.ts'
 import type { DigestClaim } from '../../../base/protocol/node-messages.ts'
 import type { Index } from '../../raft/types.ts'
 import type { NodeReplicas } from '../node-replicas.ts'

@@ -1,8 +1,7 @@
 import type { PageEntry } from '../../../base/platform/state-store.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
 import { GROUPS_MAX } from '../../../base/protocol/cluster-map.ts'
-import type { GroupId, LogId } from '../../../base/protocol/ids.ts'
-import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import { type GroupId, type LogId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { u8, varint } from '../../../base/protocol/layout/layout.ts'
 import { struct } from '../../../base/protocol/layout/struct.ts'
 import { GROUPS } from '../../../base/protocol/log-change.ts'
@@ -13,11 +12,9 @@ import {
   NESTED_SNAPSHOT
 } from '../../raft/codec.ts'
 import type { SnapshotMetadata } from '../../raft/types.ts'
-import type { Guest, LogLayout } from '../../state/log/log-layout.ts'
-import { LOG_POSITION } from '../../state/log/log-layout.ts'
+import { type Guest, LOG_POSITION, type LogLayout } from '../../state/log/log-layout.ts'
 import { IntegrityCheck } from '../../state/saved-state/integrity-check.ts'
-import type { Meta } from '../../state/saved-state/meta.ts'
-import { logPositionOf } from '../../state/saved-state/meta.ts'
+import { logPositionOf, type Meta } from '../../state/saved-state/meta.ts'
 
 /** Describes a snapshot. Its rows are those of `groups`, in that order. */
 export interface Manifest extends SnapshotMetadata {

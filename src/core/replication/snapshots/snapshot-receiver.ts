@@ -6,8 +6,7 @@ import {
   type StateEntry
 } from '../../../base/protocol/node-messages.ts'
 import type { SnapshotWriter } from '../../storage/write-back-cache.ts'
-import type { Manifest } from './manifest.ts'
-import { SnapshotCheck } from './manifest.ts'
+import { type Manifest, SnapshotCheck } from './manifest.ts'
 
 interface ReceiverDeps {
   /** Returns whether the disk has room for a write. If not, the transfer waits for `resume`. */

@@ -14,8 +14,7 @@ import { StateDamaged } from '../../state/rows/damage.ts'
 import type { GroupView } from '../../storage/cache/group-view.ts'
 import type { LogReplica } from '../log/log-replica.ts'
 import type { LinkTimes } from '../time/link-times.ts'
-import type { Manifest } from './manifest.ts'
-import { encodeManifest, SnapshotCheck } from './manifest.ts'
+import { encodeManifest, type Manifest, SnapshotCheck } from './manifest.ts'
 import type { TransferPace } from './transfer-pace.ts'
 
 /**

@@ -1,7 +1,6 @@
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import { decodeClusterView, encodeClusterView } from '../../../base/protocol/cluster-view.ts'
-import type { Hello } from '../../../base/protocol/handshake.ts'
-import { SERVED_VERSION_MIN } from '../../../base/protocol/handshake.ts'
+import { type Hello, SERVED_VERSION_MIN } from '../../../base/protocol/handshake.ts'
 import { type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { encodeMapPush } from '../../../base/protocol/node-messages.ts'
 import type { Transport } from '../../../base/transport/transport.ts'

@@ -1,7 +1,6 @@
 import type { ClusterMap, Member, Placement } from '../../../base/protocol/cluster-map.ts'
 import type { ClusterChange } from '../../../base/protocol/cluster-operation.ts'
-import type { GroupId } from '../../../base/protocol/ids.ts'
-import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import { type GroupId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import {
   changingLogs,
   groupsByLog,

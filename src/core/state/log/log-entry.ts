@@ -1,6 +1,5 @@
 import { ByteReader, ByteWriter, Malformed } from '../../../base/protocol/bytes.ts'
-import type { Command } from '../../../base/protocol/command.ts'
-import { decodeCommand, headerSince } from '../../../base/protocol/command.ts'
+import { type Command, decodeCommand, headerSince } from '../../../base/protocol/command.ts'
 import {
   ATTRIBUTES_SINCE,
   commandSince,

@@ -6,8 +6,7 @@ import {
   type StateStore,
   type StateWrite
 } from '../../../base/platform/state-store.ts'
-import type { GroupId } from '../../../base/protocol/ids.ts'
-import { groupName } from '../../../base/protocol/ids.ts'
+import { type GroupId, groupName } from '../../../base/protocol/ids.ts'
 import { StoreDamaged } from '../errors.ts'
 import {
   currentGeneration,

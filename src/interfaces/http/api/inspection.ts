@@ -1,5 +1,4 @@
-import type { LiveTopics } from '../../../base/protocol/inspection/api.ts'
-import { LOCK_OFFSET_MAX } from '../../../base/protocol/inspection/api.ts'
+import { type LiveTopics, LOCK_OFFSET_MAX } from '../../../base/protocol/inspection/api.ts'
 import {
   EVENTS,
   HISTORY,

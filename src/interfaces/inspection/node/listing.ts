@@ -1,7 +1,6 @@
 import { partitionOfGroup } from '../../../base/protocol/ids.ts'
 import type { KeyCount } from '../../../base/protocol/inspection/api.ts'
-import type { KeyRecord } from '../../../base/protocol/key-record.ts'
-import { decodeRecord } from '../../../base/protocol/key-record.ts'
+import { decodeRecord, type KeyRecord } from '../../../base/protocol/key-record.ts'
 import { spanOfPrefix } from '../../../base/protocol/scan.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
 import { hasShortHeader, withoutValue } from '../../../core/state/keys/keys.ts'

@@ -1,6 +1,5 @@
 import { runCoroutine } from '../../../base/platform/coroutine.ts'
-import type { NodeId } from '../../../base/protocol/ids.ts'
-import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import { type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { RELEASE } from '../../../base/protocol/inspection/release.ts'
 import { PARTITION_BYTES } from '../../../base/protocol/partition-sizes.ts'
 import type { LogPort } from '../../../core/replication/partition/replica-port.ts'

@@ -1,6 +1,5 @@
 import { unreachable } from '../../../base/platform/assert.ts'
-import type { Call, Input } from '../../../client/redis/call.ts'
-import { inputName } from '../../../client/redis/call.ts'
+import { type Call, type Input, inputName } from '../../../client/redis/call.ts'
 import type { ByteString, Reply } from '../../../client/redis/reply.ts'
 import { errorReply, isArrayReply } from '../../../client/redis/reply.ts'
 import type { OnReply, RedisSession } from './api.ts'

@@ -1,7 +1,6 @@
 import { KEY_BYTES_MAX, LARGE_WRITE_BYTES, VALUE_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import { toByteString, toBytes } from '../../../client/redis/byte-string.ts'
-import type { Lookups } from '../../../client/redis/call.ts'
-import { type Call, completed } from '../../../client/redis/call.ts'
+import { type Call, completed, type Lookups } from '../../../client/redis/call.ts'
 import { type Argv, OK } from '../../../client/redis/reply.ts'
 import type { CallOperation } from '../../../client/routing/calls/types.ts'
 import type { ExecutorDeps } from './deps.ts'

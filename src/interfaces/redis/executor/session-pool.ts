@@ -1,8 +1,6 @@
 import type { Random } from '../../../base/platform/random.ts'
-import type { GroupId } from '../../../base/protocol/ids.ts'
-import { hex } from '../../../base/protocol/ids.ts'
-import type { CommandId } from '../../../client/redis/messages.ts'
-import { ORIGIN_DIGITS } from '../../../client/redis/messages.ts'
+import { type GroupId, hex } from '../../../base/protocol/ids.ts'
+import { type CommandId, ORIGIN_DIGITS } from '../../../client/redis/messages.ts'
 import { Session } from '../../../client/routing/calls/session.ts'
 
 const SESSIONS_MAX = 128

@@ -30,8 +30,7 @@ import { BlockedWrites } from './blocked-writes.ts'
 import type { PrefetchDeps } from './call-prefetcher.ts'
 import { LocalRows } from './local-rows.ts'
 import { LongWrite, type LongWriteEnd } from './long-write.ts'
-import type { PostponedWrite, Queued, WriteRequest } from './write-request.ts'
-import { endsWait } from './write-request.ts'
+import { endsWait, type PostponedWrite, type Queued, type WriteRequest } from './write-request.ts'
 
 /** A batch and the requests that it answers. `members` is keyed by request name. */
 interface OpenBatch {

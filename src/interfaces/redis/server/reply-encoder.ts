@@ -6,8 +6,7 @@ import {
   type Reply,
   type TaggedReply
 } from '../../../client/redis/reply.ts'
-import type { Steps } from '../../../client/redis/steps.ts'
-import { ITEMS_PER_STEP } from '../../../client/redis/steps.ts'
+import { ITEMS_PER_STEP, type Steps } from '../../../client/redis/steps.ts'
 import { formatDouble } from '../engine/numbers.ts'
 
 type TaggedAggregate = Extract<TaggedReply, { readonly items: unknown }>

@@ -4,8 +4,7 @@ import {
   type BarrierId,
   type BarrierStep
 } from '../../../base/protocol/barrier.ts'
-import type { Failure } from '../../../base/protocol/errors.ts'
-import { errorOf, failure } from '../../../base/protocol/errors.ts'
+import { errorOf, type Failure, failure } from '../../../base/protocol/errors.ts'
 import { type GroupId, hex } from '../../../base/protocol/ids.ts'
 import { toPromise } from '../../../client/calls/promises.ts'
 import { runtimeOf } from '../../../client/calls/runtime.ts'

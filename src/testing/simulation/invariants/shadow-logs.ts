@@ -1,5 +1,4 @@
-import type { GroupId } from '../../../base/protocol/ids.ts'
-import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import { type GroupId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { decodeConfiguration } from '../../../core/raft/codec.ts'
 import type { Entry } from '../../../core/raft/types.ts'
 import type { LogPort } from '../../../core/replication/partition/replica-port.ts'

@@ -1,7 +1,6 @@
 import { shiftedExpiry } from '../../../../base/protocol/dates.ts'
 import type { ByteString } from '../../../../client/redis/reply.ts'
-import type { DictionaryEntry, ScanPage } from './dictionary.ts'
-import { Dictionary, hashOf } from './dictionary.ts'
+import { Dictionary, type DictionaryEntry, hashOf, type ScanPage } from './dictionary.ts'
 import type { ExpiryHeader } from './expiry-header.ts'
 import type { PagedValue } from './paged-value.ts'
 import { Tree } from './tree.ts'

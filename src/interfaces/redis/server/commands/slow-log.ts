@@ -1,5 +1,4 @@
-import type { Argv, Reply } from '../../../../client/redis/reply.ts'
-import { OK } from '../../../../client/redis/reply.ts'
+import { type Argv, OK, type Reply } from '../../../../client/redis/reply.ts'
 import { failArity, integerAtLeast } from '../../engine/arguments.ts'
 import { subcommands } from '../../subcommands.ts'
 import { mayMonitor } from '../authorization.ts'
