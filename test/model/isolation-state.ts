@@ -38,6 +38,8 @@ export interface Rules {
    * A scanned key with a TTL gets a read intent, because a range intent does not stop its expiry.
    */
   readonly lockExpiringKeys: boolean
+  /** A read-only scan is not validated by its second scan if its range has had a creation since. */
+  readonly rangeCreations: boolean
 }
 
 export const RULES: Rules = {
@@ -58,7 +60,8 @@ export const RULES: Rules = {
   rangesRefuseIntents: true,
   verifyRanges: true,
   verifyAfterLocking: true,
-  lockExpiringKeys: true
+  lockExpiringKeys: true,
+  rangeCreations: true
 }
 
 export type Key = 'x' | 'y' | 'z'

@@ -68,6 +68,8 @@ const RECREATED = { name: 'a recreated key', plans: 'x>x !-x !>x' }
 const EXPIRY = { name: 'a key that expires', plans: 'x>y ~-x xy' }
 const PHANTOM = { name: 'inserts into two scanned ranges', plans: '*x>y *y>x', absent: 'xy' }
 const SCANNED_EXPIRY = { name: 'a scanned key that expires', plans: '*x>y ~-x xy' }
+const SCANNED_SWAPS = { name: 'a scan during swaps', plans: '*xy >x-y >y-x', absent: 'x' }
+const SCAN = { name: 'a read-only scan', plans: '>xy *xy', absent: 'x' }
 
 const SCENARIOS: readonly Scenario[] = [
   SKEW,
@@ -85,7 +87,9 @@ const SCENARIOS: readonly Scenario[] = [
   SCANNED_EXPIRY,
   { name: 'two inserts into an empty range', plans: '*xy>x *xy>y', absent: 'xy', colocated: 'xy' },
   { name: 'a plain insert into a scanned range', plans: '*x>y !>x !y', absent: 'x' },
-  { name: 'a scan during swaps', plans: '*xy >x-y >y-x', absent: 'x', isLarge: true },
+  SCAN,
+  SCANNED_SWAPS,
+  { name: 'a scan of keys that appear and expire', plans: '*xy !>x ~-x ~-y', absent: 'x' },
   { name: 'a key that appears and expires', plans: '*x>y !>x ~-x xy', absent: 'x', isLarge: true },
   { name: 'three scans of two groups', plans: '*xy>x *xy-y *xy', absent: 'x', isLarge: true },
   { name: 'write skew during a snapshot', plans: 'x>y y>x xy' },
@@ -141,7 +145,11 @@ const DISABLED_RULES: readonly (readonly [Scenario, Partial<Rules>, string])[] =
   [PHANTOM, { rangesRefuseIntents: false }, UNORDERED],
   [PHANTOM, { verifyRanges: false }, UNORDERED],
   [PHANTOM, { verifyAfterLocking: false }, UNORDERED],
-  [SCANNED_EXPIRY, { lockExpiringKeys: false }, UNORDERED]
+  [SCANNED_EXPIRY, { lockExpiringKeys: false }, UNORDERED],
+  [SCAN, { secondCollect: false }, UNORDERED],
+  [SCAN, { collectQueriesRecord: false }, UNORDERED],
+  [SCANNED_SWAPS, { rangeCreations: false }, UNORDERED],
+  [SCANNED_SWAPS, { createdAtResolve: false }, UNORDERED]
 ]
 
 for (const [scenario, without, violation] of DISABLED_RULES) {

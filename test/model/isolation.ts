@@ -116,23 +116,23 @@ export class IsolationModel implements Model<State> {
     const progresses = (phase === 'r' ? first : second).with(i, progress)
     const isComplete = progresses.every((one) => one !== undefined && !('by' in one))
     if (phase === 'l') {
-      const isSame =
-        progress === undefined ||
-        'by' in progress ||
-        this.#isUnchanged(first[i] as Observation, progress)
-      if (!isSame) return finish(state, t, 'A')
+      const before = first[i] as Observation
+      const again = progress === undefined || 'by' in progress ? before : progress
+      if (again.revision !== before.revision) return finish(state, t, 'A')
+      const noticesCreation = isScan
+        ? this.#rules.rangeCreations
+        : this.#rules.absentSince && again.revision === 0
+      if (noticesCreation && again.created !== before.created)
+        return isScan
+          ? withTransaction(state, t, { phase: 'p', second: [] })
+          : finish(state, t, 'A')
       return isComplete ? finish(state, t, 'C') : withTransaction(state, t, { second: progresses })
     }
     const read = withTransaction(state, t, { first: progresses })
     if (!isComplete) return read
-    if (isScan || puts.length + deletes.length > 0) return withTransaction(read, t, { phase: 'p' })
+    if (puts.length + deletes.length > 0) return withTransaction(read, t, { phase: 'p' })
     if (kind === 'plain' || !this.#rules.secondCollect) return finish(read, t, 'C')
     return withTransaction(read, t, { phase: 'l', second: progresses.map(() => undefined) })
-  }
-
-  #isUnchanged(first: Observation, second: Observation): boolean {
-    if (first.revision !== second.revision) return false
-    return second.revision > 0 || !this.#rules.absentSince || second.created === first.created
   }
 
   #prepare(state: State, t: number, to: (label: string, next: State) => void): void {

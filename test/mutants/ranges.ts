@@ -1,9 +1,20 @@
-import type { Mutant } from './mutant.ts'
+import type { Edit, Mutant } from './mutant.ts'
 
 const SCANS = 'test/simulation/testing/transaction-scans.slow.test.ts'
 const STARVATION = 'test/simulation/requests/starvation.slow.test.ts'
 const PESSIMISTIC_LOCKS = 'test/simulation/requests/pessimistic-locks.slow.test.ts'
 const LOCKS = 'test/unit/core/state/two-phase-commit/range-intents.test.ts'
+const READ_ONLY = 'test/simulation/requests/read-only-scans.slow.test.ts'
+const CALLBACK = 'src/client/transactions/transaction-callback.ts'
+const VERIFICATION = 'src/client/operations/transactions/range-verification.ts'
+const CREATIONS = 'src/core/state/redis/key-creations.ts'
+
+const readOnly = (id: string, description: string, edit: Edit): Mutant => ({
+  id,
+  description,
+  detectedBy: READ_ONLY,
+  edits: [edit]
+})
 
 export const RANGE_MUTANTS: readonly Mutant[] = [
   {
@@ -133,5 +144,64 @@ export const RANGE_MUTANTS: readonly Mutant[] = [
         to: '?.pessimisticLocks.isOfHolder(EMPTY)'
       }
     ]
-  }
+  },
+  readOnly('M10100', 'a merged second scan ignores a key that was created and deleted', {
+    file: VERIFICATION,
+    from: 'applied > (check.readAt ?? -1)',
+    to: 'applied < 0'
+  }),
+  readOnly(
+    'M10101',
+    'the second scan of one partition ignores a key that was created and deleted',
+    {
+      file: VERIFICATION,
+      from: 'outcome.applied > readAt',
+      to: 'outcome.applied < readAt - 1e9'
+    }
+  ),
+  readOnly('M10102', 'creations count only from the last page of the first scan', {
+    file: 'src/client/transactions/transaction-scan.ts',
+    from: 'Math.min(applied,',
+    to: 'Math.max(applied,'
+  }),
+  readOnly('M10103', 'a forgotten creation counts as none', {
+    file: CREATIONS,
+    from: 'this.#forgottenUpTo = oldest.index',
+    to: ''
+  }),
+  readOnly('M10104', 'a restarted replica reports no earlier creation', {
+    file: CREATIONS,
+    from: 'this.#forgottenUpTo = appliedIndex',
+    to: 'this.#forgottenUpTo = 0'
+  }),
+  readOnly('M10105', 'a creation outside a range makes its reader commit', {
+    file: CREATIONS,
+    from: 'text >= from &&',
+    to: 'from !== undefined &&'
+  }),
+  readOnly('M10106', 'a range that may have changed counts as unchanged', {
+    file: CALLBACK,
+    from: 'why === undefined && isUnchanged',
+    to: "why !== 'moved' && isUnchanged"
+  }),
+  readOnly('M10107', 'a range that may have changed repeats the callback', {
+    file: CALLBACK,
+    from: "why !== 'moved' && hasSameRevisions",
+    to: 'why === undefined && hasSameRevisions'
+  }),
+  readOnly('M10108', 'a single get beside a scan is not validated', {
+    file: CALLBACK,
+    from: 'scanned.length === 0 && readSet.size <= 1',
+    to: 'readSet.size === 1'
+  }),
+  readOnly('M10109', 'a second scan is sent to an older cluster', {
+    file: CALLBACK,
+    from: '!canReread ||',
+    to: ''
+  }),
+  readOnly('M10110', 'a read-only transaction may exceed the limits of a commit', {
+    file: CALLBACK,
+    from: ' || this.#workOf(input).excess',
+    to: ''
+  })
 ]

@@ -27,6 +27,8 @@ const ORDERED_SCANS_SINCE = 5
 /** These take the place of the number of groups, which is never 0 or above BATCH_PAGES_MAX. */
 const HAS_FOLDERS = 0
 const IS_ORDERED = 255
+/** Like IS_ORDERED, and shows without decoding that the scan has `asksForCreation`. */
+export const FOR_CREATION = 254
 const NOT_SERVED = 0
 const SERVED = 1
 const SERVED_WITH_EXPIRY = 2
@@ -91,10 +93,10 @@ export interface MergedPage<Entry = GroupEntry> {
   readonly next: Uint8Array | undefined
 }
 
-/** Layout: [255] · [0 · FOLDERS] · REQUEST_BODY. */
+/** Layout: [255 or 254] · [0 · FOLDERS] · REQUEST_BODY. */
 export function encodeMergedScan(request: MergedScanRequest): Uint8Array {
   const writer = new ByteWriter(REQUEST_BODY.size(request))
-  if (request.isOrdered) writer.u8(IS_ORDERED)
+  if (request.isOrdered) writer.u8(request.scan.asksForCreation ? FOR_CREATION : IS_ORDERED)
   if (request.folders !== undefined) FOLDERS.write(writer.u8(HAS_FOLDERS), request.folders)
   REQUEST_BODY.write(writer, request)
   return writer.finish()
@@ -114,7 +116,7 @@ export function decodeMergedScan(bytes: Uint8Array): MergedScanRequest {
   return { groups, scan, share, folders, isOrdered }
 }
 
-const isOrderedScan = (request: Uint8Array): boolean => request[0] === IS_ORDERED
+const isOrderedScan = (request: Uint8Array): boolean => (request[0] ?? 0) >= FOR_CREATION
 
 /** The cluster version that an encoded request needs beyond its kind. It is not validated. */
 export function mergedScanSince(request: Uint8Array): number {

@@ -12,6 +12,8 @@ export const SCANNED_KEYS_MAX = 10_000
  */
 export const RANGE_CHECKS_MAX = 4_096
 const DIGEST_BYTES = 32
+/** Most partitions have no key in a short range. */
+const EMPTY_DIGEST = sha256(new Uint8Array(0))
 
 /**
  * The condition that `group` has the same keys and revisions in the span as when it was scanned.
@@ -29,6 +31,7 @@ export type KeyRevision = Pick<ScanEntry, 'key' | 'revision'>
 
 /** `entries` must be in ascending key order. */
 export function rangeDigest(entries: readonly KeyRevision[]): Uint8Array {
+  if (entries.length === 0) return EMPTY_DIGEST
   const writer = new ByteWriter(64)
   for (const { key, revision } of entries) writer.bytes(key).varint(revision)
   return sha256(writer.finish())

@@ -20,6 +20,9 @@ export const KEY_SPAN = struct({
 
 const MARKS_LEASES = 8
 const RAW = 16
+const CREATION = 32
+/** The cluster version from which a scan may have `asksForCreation`. */
+export const SCAN_CREATIONS_SINCE = 7
 
 export type ScanRequest = ValueOf<typeof SCAN_REQUEST>
 export const SCAN_REQUEST = struct(
@@ -34,6 +37,8 @@ export const SCAN_REQUEST = struct(
      * sweep, and without the writes of unresolved transactions. `expiresInMs` is then meaningless.
      */
     isRaw: ifBit(RAW, mark),
+    /** Lowers `applied` in the reply to an index after which the span has gained no key. */
+    asksForCreation: ifBit(CREATION, mark),
     /** A page ends at whichever limit it reaches first. A single entry may exceed `bytesMax`. */
     entriesMax: within(
       varint,
@@ -53,6 +58,7 @@ export const SCAN_REQUEST = struct(
 // These read one flag of an encoded ScanRequest without validating it.
 export const marksLeases = (scan: Uint8Array): boolean => ((scan[0] ?? 0) & MARKS_LEASES) !== 0
 export const isRawScan = (scan: Uint8Array): boolean => ((scan[0] ?? 0) & RAW) !== 0
+export const asksForCreation = (scan: Uint8Array): boolean => ((scan[0] ?? 0) & CREATION) !== 0
 
 /** With `keysOnly`, the value is empty. */
 export interface ScanEntry extends ReadRecord {

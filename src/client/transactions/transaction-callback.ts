@@ -10,6 +10,8 @@ import {
 } from '../../base/protocol/errors.ts'
 import { TRANSACTION_GROUPS_MAX } from '../../base/protocol/limits.ts'
 import { RANGE_CHECKS_MAX, rangeCheckSize } from '../../base/protocol/range-check.ts'
+import type { AbortReason } from '../../base/protocol/result.ts'
+import { SCAN_CREATIONS_SINCE } from '../../base/protocol/scan.ts'
 import {
   isRangeCheck,
   type LockCheck,
@@ -274,11 +276,14 @@ class CallbackRunner {
       if (isBehind) return Promise.resolve({ committed: false, why: 'behind' })
       return this.#transact(input)
     }
-    // Commit even without writes, because only a commit verifies locks, conditions and scanned
-    // ranges.
-    if (fences.length + conditions.length + scanned.length > 0) return this.#transact(input)
+    // Commit even without writes, because only a commit verifies locks and conditions.
+    if (fences.length + conditions.length > 0) return this.#transact(input)
     // A single read is already atomic.
-    if (readSet.size <= 1) return Promise.resolve({ committed: true })
+    if (scanned.length === 0 && readSet.size <= 1) return Promise.resolve({ committed: true })
+    if (scanned.length === 0) return this.#validateReads(input)
+    const canReread = (this.#context.map?.clusterVersion ?? 0) >= SCAN_CREATIONS_SINCE
+    // The limits of a commit apply in any case, because the second read may lead to one.
+    if (!canReread || this.#workOf(input).excess) return this.#transact(input)
     return this.#validateReads(input)
   }
 
@@ -293,16 +298,19 @@ class CallbackRunner {
   }
 
   /**
-   * Validates a read-only attempt by reading its keys again. On busy keys this succeeds more often
-   * than a commit, which is blocked by any other transaction's uncommitted write to them.
+   * Validates a read-only attempt by reading its keys and ranges again. On busy keys this succeeds
+   * more often than a commit, which any other transaction's uncommitted write to them blocks.
    */
   async #validateReads(input: CommitInput): Promise<CommitResult> {
-    const { readSet } = input
-    const current = await this.#read(keysOf(readSet), true)
-    if (isUnchanged(readSet, current)) return { committed: true }
-    // The revisions match, but an absent key may have been created and deleted between the two
+    const { readSet, scanned } = input
+    const [current, why] = await Promise.all([
+      this.#read(keysOf(readSet), true),
+      this.#verifyRanges(scanned, true)
+    ])
+    if (why === undefined && isUnchanged(readSet, current)) return { committed: true }
+    // No difference was found, but an absent key may have been created and deleted between the two
     // reads. Commit the transaction to check all keys atomically.
-    if (hasSameRevisions(readSet, current)) return await this.#transact(input)
+    if (why !== 'moved' && hasSameRevisions(readSet, current)) return await this.#transact(input)
     return { committed: false, why: 'moved' }
   }
 
@@ -317,7 +325,7 @@ class CallbackRunner {
 
   async #areReadsCurrent({ readSet, scanned }: CommitInput): Promise<boolean> {
     if (!hasSameRevisions(readSet, await this.#read(keysOf(readSet)))) return false
-    return await this.#areUnchanged(scanned)
+    return (await this.#verifyRanges(scanned, false)) === undefined
   }
 
   /**
@@ -339,20 +347,15 @@ class CallbackRunner {
     throw new ConflictError(recordOf(failed)?.revision ?? 0, undefined, problem)
   }
 
-  #areUnchanged(scanned: readonly WorkCheck[]): Promise<boolean> {
+  #verifyRanges(scanned: readonly WorkCheck[], asksForCreation: boolean) {
     const { clock, merging } = this.#context
     const call: CallContext['call'] = (operation, _, done) => this.#retryLoop.call(operation, done)
     const deadline = clock.monotonic() + this.#retryLoop.remainingMs
     const { holder } = this.#retryLoop
-    const verification = {
-      call,
-      clock,
-      deadline,
-      holder,
-      mergeableGroups: merging?.mergeableGroups
-    }
-    return new Promise((resolve) => {
-      verifyRanges(verification, scanned.filter(isRangeCheck), (why) => resolve(why === undefined))
+    const { mergeableGroups } = merging ?? {}
+    const verification = { call, clock, deadline, holder, mergeableGroups, asksForCreation }
+    return new Promise<AbortReason | undefined>((resolve) => {
+      verifyRanges(verification, scanned.filter(isRangeCheck), resolve)
     })
   }
 
@@ -376,7 +379,8 @@ class CallbackRunner {
     })
   }
 
-  #transact({ pending, readSet, fences, conditions, scanned }: CommitInput): Promise<CommitResult> {
+  /** The checks and writes of the commit, and the limit that they exceed, if any. */
+  #workOf({ pending, readSet, fences, conditions, scanned }: CommitInput) {
     const writes = pending.steps
     const implied = [...fences, ...revisionChecks(keysOf(readSet), readSet)]
     const checks = [
@@ -392,6 +396,11 @@ class CallbackRunner {
     const rangeBytes = scanned.reduce((sum, it) => sum + sizeOf(it), 0)
     const excess =
       checkRequestSize(request, rangeBytes) ?? this.#checkRangeCount({ checks, writes })
+    return { checks, writes, excess }
+  }
+
+  #transact(input: CommitInput): Promise<CommitResult> {
+    const { checks, writes, excess } = this.#workOf(input)
     if (excess !== undefined) return Promise.reject(errorOf(excess))
     return new Promise((resolve, reject) => {
       const { allowsLowDisk } = this.#options

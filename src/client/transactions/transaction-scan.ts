@@ -1,13 +1,14 @@
 import { compareBytes } from '../../base/protocol/bytes.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import { KEY_BYTES_MAX } from '../../base/protocol/limits.ts'
-import { type KeyRevision, type RangeCheck, rangeDigest } from '../../base/protocol/range-check.ts'
+import { type KeyRevision, rangeDigest } from '../../base/protocol/range-check.ts'
 import { type KeySpan, keyAfter, prefixedSpan } from '../../base/protocol/scan.ts'
 import type { KeyCheck, WorkCheck } from '../../base/protocol/transaction.ts'
 import { isWithin } from '../../base/protocol/watch.ts'
 import { fullKeyOf } from '../keys/scan.ts'
 import type { ScanPrefix, StreamEntry, StreamQuery } from '../operations/scans/scan.ts'
 import type { GroupSpan } from '../operations/transactions/pessimistic-locker.ts'
+import type { ScannedRange } from '../operations/transactions/range-verification.ts'
 import { groupOf } from '../routing/calls/transaction-plan.ts'
 import type { PendingValue, PendingWrites } from './pending-writes.ts'
 
@@ -46,6 +47,8 @@ export class TransactionScan {
    * revision check keeps its key from expiring during the commit.
    */
   readonly #expiring: KeyCheck[] = []
+  /** The lowest applied index among the pages of each group. */
+  readonly #readAt = new Map<GroupId, number>()
   #reached: Position | 'nothing' | 'end' = 'nothing'
 
   constructor(query: StreamQuery, writes: PendingWrites, partitions: number) {
@@ -96,6 +99,10 @@ export class TransactionScan {
       ...this.#query,
       prefixes: this.#prefixes,
       marksLeases: true,
+      onRead: (groups) => {
+        for (const { group, applied } of groups)
+          this.#readAt.set(group, Math.min(applied, this.#readAt.get(group) ?? applied))
+      },
       // Read one extra key per pending write, since each can hide a stored key. Also read the
       // values if a pending increment needs one.
       limit: limit === undefined ? undefined : limit + own.length,
@@ -140,7 +147,7 @@ export class TransactionScan {
       this.#expiring.push({ type: 'revision', ...seen })
   }
 
-  #rangeChecks(prefix: ScanPrefix): readonly RangeCheck[] {
+  #rangeChecks(prefix: ScanPrefix): readonly ScannedRange[] {
     const covered = this.#coveredSpan(prefix)
     if (covered === undefined) return []
     const span = prefixedSpan(prefix.bytes, covered)
@@ -152,7 +159,8 @@ export class TransactionScan {
     return prefix.groups.map((group) => {
       const entries = byGroup.get(group) ?? []
       if (this.#query.reverse) entries.reverse()
-      return { type: 'range', ...span, group, count: entries.length, digest: rangeDigest(entries) }
+      const found = { count: entries.length, digest: rangeDigest(entries) }
+      return { type: 'range', ...span, group, ...found, readAt: this.#readAt.get(group) }
     })
   }
 

@@ -7,6 +7,7 @@ import { isDataOperation } from '../../base/protocol/key-operation.ts'
 import type { KeyRecord } from '../../base/protocol/key-record.ts'
 import { type EvaluationOperation, isEvaluation } from '../../base/protocol/redis/operations.ts'
 import type { KeyResult, Result } from '../../base/protocol/result.ts'
+import type { KeySpan } from '../../base/protocol/scan.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
 import type { Index, Term } from '../raft/types.ts'
 import { Backups } from './backup/backups.ts'
@@ -363,6 +364,11 @@ export class StateMachine {
 
   absentSince(key: Uint8Array): Index {
     return this.#keys.creations.boundOf(key)
+  }
+
+  /** An index after which no key has been created in `span`. */
+  lastCreationIn(span: KeySpan): Index {
+    return this.#keys.creations.boundIn(span)
   }
 
   /** Tracks `key` individually, so that creating other keys does not raise `absentSince(key)`. */

@@ -118,6 +118,12 @@ test('a key that expires during the callback causes a retry', async () => {
   })
 })
 
+/** The condition needs a commit, which takes range intents. */
+function scanWithCommit(tx: Tx) {
+  tx.check({ key: 'absent', exists: false })
+  return pairsOf(tx, { prefix: 'k' })
+}
+
 test('transactions that keep scanning a range do not starve its writers', async () => {
   const options = { seed: 1, partitions: 2, timeout: 2_000 }
   await simulate(options, async ({ clients: [kv, writer], sleep, random }) => {
@@ -125,7 +131,7 @@ test('transactions that keep scanning a range do not starve its writers', async 
     const readers = Array.from({ length: 24 }, async () => {
       while (!isWritten) {
         await sleep(30 * random())
-        await kv.transaction((tx) => pairsOf(tx, { prefix: 'k' }))
+        await kv.transaction(scanWithCommit)
       }
     })
     await sleep(50)
@@ -144,7 +150,7 @@ test('writers that scan are starved neither by readers nor by each other', async
     const readers = Array.from({ length: 24 }, async () => {
       while (!isWritten) {
         await sleep(30 * random())
-        await kv.transaction((tx) => pairsOf(tx, { prefix: 'k' }))
+        await kv.transaction(scanWithCommit)
       }
     })
     await sleep(50)

@@ -17,11 +17,16 @@ import { nameOfKey } from './transaction-steps.ts'
 
 type Done = (why?: AbortReason) => void
 
+/** `readAt` is an applied index at or before which the scan of the group began. */
+export type ScannedRange = RangeCheck & { readonly readAt?: number | undefined }
+
 interface Verification extends Pick<BaseContext, 'call' | 'clock'> {
   /** On the monotonic clock. */
   readonly deadline: number
   /** See `Request.holder`. */
   readonly holder?: number | undefined
+  /** Reports `ended` if a key may have been created and deleted again since `readAt`. */
+  readonly asksForCreation?: boolean
   /** Lets one request verify a short range in many groups. */
   readonly mergeableGroups?: RequestRouter['mergeableGroups'] | undefined
 }
@@ -30,10 +35,10 @@ interface Verification extends Pick<BaseContext, 'call' | 'clock'> {
 interface MergedChecks {
   readonly set: MergedSet
   readonly span: KeySpan
-  readonly checks: ReadonlyMap<GroupId, RangeCheck>
+  readonly checks: ReadonlyMap<GroupId, ScannedRange>
 }
 
-type Task = RangeCheck | MergedChecks
+type Task = ScannedRange | MergedChecks
 
 const KEYS_ONLY = { reverse: false, keysOnly: true, bytesMax: SCAN_BYTES_MAX } as const
 
@@ -44,7 +49,7 @@ const KEYS_ONLY = { reverse: false, keysOnly: true, bytesMax: SCAN_BYTES_MAX } a
  */
 export function verifyRanges(
   verification: Verification,
-  checks: readonly RangeCheck[],
+  checks: readonly ScannedRange[],
   done: Done
 ): void {
   const tasks = tasksOf(verification, checks).reverse()
@@ -71,15 +76,15 @@ export function verifyRanges(
   advance()
 }
 
-function tasksOf({ mergeableGroups }: Verification, checks: readonly RangeCheck[]): Task[] {
+function tasksOf({ mergeableGroups }: Verification, checks: readonly ScannedRange[]): Task[] {
   const alone = new Set(checks)
   const merged: MergedChecks[] = []
   for (const ofSpan of Map.groupBy(checks, nameOfSpan).values()) {
     const byGroup = new Map(ofSpan.map((check) => [check.group, check]))
-    const { start, end } = ofSpan[0] as RangeCheck
+    const { start, end } = ofSpan[0] as ScannedRange
     for (const set of mergeableGroups?.({ groups: [...byGroup.keys()], consistency: 'strong' }) ??
       []) {
-      const own = set.groups.map(({ group }) => byGroup.get(group) as RangeCheck)
+      const own = set.groups.map(({ group }) => byGroup.get(group) as ScannedRange)
       const count = own.reduce((sum, check) => sum + check.count, 0)
       if (count >= MERGED_LIMIT_MAX) continue
       merged.push({ set, span: { start, end }, checks: byGroup })
@@ -96,20 +101,22 @@ const nameOfSpan = ({ start, end }: KeySpan): string =>
 function verifyMerged(
   verification: Verification,
   { set, span, checks }: MergedChecks,
-  defer: (check: RangeCheck) => void,
+  defer: (check: ScannedRange) => void,
   done: Done
 ): void {
-  const scan = { ...span, ...KEYS_ONLY, entriesMax: MERGED_LIMIT_MAX }
+  const { asksForCreation } = verification
+  const scan = { ...span, ...KEYS_ONLY, asksForCreation, entriesMax: MERGED_LIMIT_MAX }
   const share = entriesFor(MERGED_LIMIT_MAX, set.groups.length)
   const read = { consistency: 'strong', holder: verification.holder } as const
   const operation = { kind: 'merged-scan', ...set, scan, share, ...read } as const
   verification.call(operation, optionsOf(verification), (outcome) => {
     if (!outcome.ok) return done(reasonOf(outcome))
-    for (const group of outcome.unserved) defer(checks.get(group) as RangeCheck)
-    for (const { group, page } of pagesOfGroups(outcome)) {
-      const check = checks.get(group) as RangeCheck
+    for (const group of outcome.unserved) defer(checks.get(group) as ScannedRange)
+    for (const { group, page, applied } of pagesOfGroups(outcome)) {
+      const check = checks.get(group) as ScannedRange
       if (page.next !== undefined) defer(check)
       else if (!matches(check, page.entries)) return done('moved')
+      else if (asksForCreation && applied > (check.readAt ?? -1)) return done('ended')
     }
     done()
   })
@@ -123,16 +130,16 @@ const optionsOf = ({ clock, deadline }: Verification): RequestOptions => ({
 const reasonOf = ({ failure }: CallOutcome & { readonly ok: false }): AbortReason =>
   failure.code === 'overloaded' ? 'overloaded' : 'ended'
 
-const matches = ({ count, digest }: RangeCheck, found: readonly KeyRevision[]): boolean =>
+const matches = ({ count, digest }: ScannedRange, found: readonly KeyRevision[]): boolean =>
   found.length === count && equalBytes(rangeDigest(found), digest)
 
-function verifyRange(verification: Verification, check: RangeCheck, done: Done): void {
-  const { call, clock, deadline, holder } = verification
-  const { group, end, count } = check
+function verifyRange(verification: Verification, check: ScannedRange, done: Done): void {
+  const { call, clock, deadline, holder, asksForCreation } = verification
+  const { group, end, count, readAt = -1 } = check
   const found: KeyRevision[] = []
   const readFrom = (start: Uint8Array, pageSize: number): void => {
     const entriesMax = Math.min(SCAN_ENTRIES_MAX, pageSize)
-    const scan = { start, end, ...KEYS_ONLY, entriesMax }
+    const scan = { start, end, ...KEYS_ONLY, asksForCreation, entriesMax }
     call(
       { kind: 'scan', group, scan, consistency: 'strong', holder },
       optionsOf(verification),
@@ -140,8 +147,9 @@ function verifyRange(verification: Verification, check: RangeCheck, done: Done):
         if (!outcome.ok) return done(reasonOf(outcome))
         const { entries, next } = outcome.page
         found.push(...entries)
-        if (found.length > count) done('moved')
-        else if (next === undefined) done(matches(check, found) ? undefined : 'moved')
+        if (next === undefined ? !matches(check, found) : found.length > count) done('moved')
+        else if (asksForCreation && outcome.applied > readAt) done('ended')
+        else if (next === undefined) done()
         else if (clock.monotonic() >= deadline) done('ended')
         // Request a larger page each time, because deleted and expired keys can fill a whole page.
         else readFrom(next, 8 * entriesMax)

@@ -46,7 +46,15 @@ import {
 } from '../replies.ts'
 import { FolderScan } from './folder-scan.ts'
 import { type IndexedKeys, MergedScan, type Scan, type ServedPage } from './merged-scan.ts'
-import { entryOf, markOf, type ReadTime, readTimeOf, UNMARKED, visibilityOf } from './visibility.ts'
+import {
+  entryOf,
+  markOf,
+  type ReadTime,
+  readTimeOf,
+  replyIndexOf,
+  UNMARKED,
+  visibilityOf
+} from './visibility.ts'
 
 /** Limits concurrent page reads to 4 large or 16 small. Each uses a thread and up to 1 MiB. */
 const READ_COST_MAX = 16
@@ -397,7 +405,8 @@ function readPointOf(scan: Scan, view: ReadView): ReadPoint {
   const held = transactions.holdsAny && !request.isRaw ? transactions.heldIn(request) : []
   const heldKeys = new Map(held.map((one) => [keyText(one.key), one]))
   const time = readTimeOf(replica, view, request, { consistency, holder: responder.holder })
-  return { ...time, askedAt: scan.askedAt, applied: view.applied, heldKeys }
+  const applied = replyIndexOf(replica, request, view.applied)
+  return { ...time, askedAt: scan.askedAt, applied, heldKeys }
 }
 
 function sendPage({ responder, onPage }: Scan, served: ServedPage): void {

@@ -89,3 +89,8 @@ export function entryOf(
 export function markOf(lease: number | undefined, { marksLeases }: ScanRequest): LeaseMark {
   return marksLeases && lease !== undefined ? { isLeased: true } : UNMARKED
 }
+
+/** The index for the reply to a page that was read at `applied`. */
+export function replyIndexOf({ state }: Replica, request: ScanRequest, applied: number): number {
+  return request.asksForCreation ? state.lastCreationIn(request) : applied
+}

@@ -1,7 +1,12 @@
+import type { KeySpan } from '../../../base/protocol/scan.ts'
 import type { Index } from '../../raft/types.ts'
+import { keyText } from '../rows/row-keys.ts'
 
 const BUCKETS = 1_024
 const TRACKED_MAX = 16_384
+const RECENT_BYTES_MAX = 16 * 1024
+/** The memory of a recent creation, without its key. */
+const CREATION_BYTES = 64
 
 /**
  * Keeps an upper bound on the log index at which each key was last created. An absent key has no
@@ -16,8 +21,13 @@ export class KeyCreations {
    * key comes first.
    */
   readonly #byHash = new Map<number, Index>()
+  /** All creations after `#forgottenUpTo`, the oldest first. */
+  readonly #recent: { readonly text: string; readonly index: Index }[] = []
+  #recentBytes = 0
+  #forgottenUpTo: Index
 
   constructor(appliedIndex: Index) {
+    this.#forgottenUpTo = appliedIndex
     this.#byBucket = new Float64Array(BUCKETS).fill(appliedIndex)
   }
 
@@ -25,6 +35,22 @@ export class KeyCreations {
     const hash = hashOf(key)
     this.#byBucket[hash % BUCKETS] = index
     if (this.#byHash.has(hash)) this.#byHash.set(hash, index)
+    this.#recent.push({ text: keyText(key), index })
+    this.#recentBytes += key.length + CREATION_BYTES
+    while (this.#recentBytes > RECENT_BYTES_MAX) {
+      const oldest = this.#recent.shift() as { text: string; index: Index }
+      this.#recentBytes -= oldest.text.length + CREATION_BYTES
+      this.#forgottenUpTo = oldest.index
+    }
+  }
+
+  /** The bound for all keys of a span. */
+  boundIn({ start, end }: KeySpan): Index {
+    const [from, to] = [keyText(start), end && keyText(end)]
+    const last = this.#recent.findLast(
+      ({ text }) => text >= from && (to === undefined || text < to)
+    )
+    return last?.index ?? this.#forgottenUpTo
   }
 
   boundOf(key: Uint8Array): Index {
