@@ -126,7 +126,7 @@ const PROCESS_FOLDERS: Readonly<Record<string, ProcessFolder>> = {
   standby: { paths: STANDBY, condaPackages: ['seaweedfs'], shards: 2 },
   storage: { paths: STORAGE, shards: 3 },
   tables: { paths: src('layers/tables', 'cli/tables') },
-  tools: { paths: ['bench/', 'cluster/'] },
+  tools: { paths: ['bench/', 'cluster/'], condaPackages: ['etcd'] },
   torture: { paths: [...CLUSTER, ...STORAGE, 'test/torture/'] }
 }
 

@@ -22,6 +22,8 @@ export interface Sample {
   readonly calls: number
   readonly perSecond: number
   readonly p99Ms: number
+  /** As in Outcome. */
+  readonly retries?: number | undefined
   readonly nodesMicros: number
   readonly clientMicros: number
 }
@@ -123,6 +125,7 @@ export async function measure(
     calls,
     perSecond: calls / outcome.seconds,
     p99Ms: latencies.at(0.99),
+    retries: outcome.retries,
     nodesMicros: sum(outcome.cpuMicros.map((micros) => micros ?? Number.NaN)) / Math.max(1, calls),
     clientMicros: outcome.ownMicros / Math.max(1, calls)
   }

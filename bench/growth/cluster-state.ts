@@ -13,6 +13,11 @@ export interface TransactionCounts {
   readonly aborted: number
 }
 
+/** Aborted attempts per committed transaction; NaN if none has committed. */
+export function retriesOf({ started, aborted }: Pick<TransactionCounts, 'started' | 'aborted'>) {
+  return started > aborted ? aborted / (started - aborted) : Number.NaN
+}
+
 export interface ClusterState extends TransactionCounts {
   /** Raft logs that hold partitions. */
   readonly logs: number

@@ -1,5 +1,6 @@
 import type { KeyMesh } from 'keymesh'
-import { putBoth, swap } from '../load/client-transactions.ts'
+import { sales, zipfianPairs } from '../load/busy-keys.ts'
+import { putBoth, sell, swap } from '../load/client-transactions.ts'
 import { runClosedLoop } from '../load/closed-loop.ts'
 import { filled, type Outcome } from '../load/job.ts'
 import type { Pair } from '../load/pairs.ts'
@@ -8,7 +9,7 @@ import { clientModule, fillKeys } from '../rig/keymesh.ts'
 import { connectTo } from './endpoints.ts'
 import { runOverHttp } from './http-load.ts'
 import type { GeneratorSettings, GrowthJob } from './subject.ts'
-import { cycle, type GrowthLoad, pairsByCaller, VALUE_BYTES } from './workload.ts'
+import { cycle, type GrowthLoad, pairsByCaller, storedKeys, VALUE_BYTES } from './workload.ts'
 
 // The load generator of one cluster. It writes the keys that the loads read, and then runs jobs.
 
@@ -24,12 +25,12 @@ const clients = await Promise.all(
     connectTo(settings.endpoints, settings.client)
   )
 )
-await fillKeys(clientOf(0), pairsByCaller(settings, 'get', 1).flat(2), value)
+await fillKeys(clientOf(0), storedKeys(settings), value)
 serve(run)
 
 async function run(job: GrowthJob): Promise<Outcome> {
   const pairs = pairsByCaller(settings, job.load, job.inFlight)
-  if (job.api === 'http') return await runOverHttp(job, settings.endpoints, pairs)
+  if (job.api === 'http') return await runOverHttp(job, settings, pairs)
   return await runClosedLoop(job, callOf(job.load, pairs), codeOf)
 }
 
@@ -50,6 +51,15 @@ function callOf(load: GrowthLoad, pairs: readonly Pair[][]): (caller: number) =>
       return (caller) => putBoth(clientOf(caller), nextPair(caller), value)
     case 'rmw':
       return (caller) => swap(clientOf(caller), nextPair(caller))
+    case 'counter':
+    case 'counters': {
+      const sale = sales(load, settings)
+      return (caller) => sell(clientOf(caller), sale(), value)
+    }
+    case 'zipfian': {
+      const pair = zipfianPairs(storedKeys(settings))
+      return (caller) => swap(clientOf(caller), pair())
+    }
   }
 }
 

@@ -2,12 +2,14 @@ import { availableParallelism, cpus } from 'node:os'
 import { UserError } from '../../cluster/arguments.ts'
 import { HTTP_WARM_SHARE } from '../compare/cluster.ts'
 import { orderOf } from '../compare/measure.ts'
-import type { Failed, Outcome } from '../load/job.ts'
+import { type Failed, isBusyKeyLoad, type Outcome } from '../load/job.ts'
 import { sum } from '../load/results.ts'
 import { whole } from '../rig/figures.ts'
+import { Latencies } from '../rig/latencies.ts'
 import { type ClusterState, readClusterState } from './cluster-state.ts'
 import { IN_FLIGHT, type Options } from './options.ts'
 import { clusterName, type GrowthJob, type Subject } from './subject.ts'
+import { needsPlainConnections } from './workload.ts'
 
 type Workload = Pick<GrowthJob, 'api' | 'load'>
 
@@ -18,6 +20,8 @@ export interface Sample extends Workload, ClusterState, Pick<Subject, 'kind' | '
   readonly calls: number
   /** In emulated time, if the cluster is emulated. */
   readonly perSecond: number
+  /** In the same time as the rate. */
+  readonly p99Ms: number
   readonly failed: readonly Failed[]
   /** CPU time per call of all nodes; NaN for an external cluster. */
   readonly nodesMicros: number
@@ -41,7 +45,9 @@ export async function warmUp(subject: Subject, options: Options): Promise<void> 
   await subject.emulation?.resume(WARM_SLOWDOWN)
   for (const { api, load } of workloadsOf(options)) {
     const apiShare = api === options.apis[0] ? 1 : HTTP_WARM_SHARE
-    let calls = Math.ceil((nodes * options.warmCalls * apiShare) / (load === 'txn' ? 1 : 3))
+    // Busy keys can be much slower, and need little code that the other loads have not run.
+    const divisor = load === 'txn' ? 1 : isBusyKeyLoad(load) ? 30 : 3
+    let calls = Math.ceil((nodes * options.warmCalls * apiShare) / divisor)
     const job = { api, load, inFlight, rampMs: 0, seconds: WARM_SECONDS_MAX }
     // A failed call ends a job, which would leave this cluster colder than the others.
     for (let attempt = 0; attempt < WARM_ATTEMPTS_MAX && calls > 0; attempt++)
@@ -108,6 +114,7 @@ async function measure(
     calls,
     failed,
     perSecond: calls / seconds,
+    p99Ms: p99Of(outcome, workload, slowdown),
     started: after.started - before.started,
     oneEntry: after.oneEntry - before.oneEntry,
     recovered: after.recovered - before.recovered,
@@ -117,6 +124,17 @@ async function measure(
     machineBusy: Math.max(busy, (nodesMicros + ownMicros) / realMicros / availableParallelism()),
     generatorBusy: ownMicros / realMicros
   }
+}
+
+/** The emulation does not slow the clock with which autocannon measures. */
+export function p99Of(
+  outcome: Pick<Outcome, 'latencies'>,
+  { api, load }: Workload,
+  slowdown: number
+) {
+  const latencies = new Latencies()
+  latencies.addEncoded(outcome.latencies)
+  return latencies.at(0.99) / (api === 'http' && !needsPlainConnections(load) ? slowdown : 1)
 }
 
 /** Reports progress on stderr. */

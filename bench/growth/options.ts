@@ -5,7 +5,14 @@ import { resolveCommit } from '../compare/build.ts'
 import { CALLS_MAX } from '../compare/options.ts'
 import { count, parseNumber, secondsFlag } from '../rig/flags.ts'
 import type { Endpoints } from './endpoints.ts'
-import { APIS, type Api, type GrowthLoad, KEYS_PER_CALLER_MIN, LOADS } from './workload.ts'
+import {
+  APIS,
+  type Api,
+  type GrowthLoad,
+  KEYS_PER_CALLER_MIN,
+  LOADS,
+  needsPlainConnections
+} from './workload.ts'
 
 /** A cluster to start on this machine. */
 export interface ClusterSpec {
@@ -45,10 +52,12 @@ export const IN_FLIGHT = 128
 
 export const HELP = `npm run bench -- growth [options]
   --only client,http       the client library, autocannon or both
-  --loads LIST             any of ${LOADS.join(', ')} (default: all)
+  --loads LIST             any of ${LOADS.join(', ')}
+                           (default: all)
   --in-flight ${IN_FLIGHT}          concurrent calls per node
   --keys 5000              keys per node
-  --warm-calls 24000       warm-up calls of txn per node; other loads get a third
+  --warm-calls 24000       warm-up calls of txn per node; other loads get a third,
+                           and those with busy keys a thirtieth
   --rounds 3               measurements of each load
   --seconds 4              length of each of them, in real time
   --commit COMMIT          use the nodes and the client of another commit
@@ -211,7 +220,8 @@ function checkCombination({ mode, apis, loads, keys, inFlight }: Options): void 
     throw new UserError(`--keys: ${inFlight} calls in flight need at least ${keysMin}, not ${keys}`)
   }
   const urls = mode.type === 'external' && apis.includes('http') ? mode.endpoints.urls : []
-  if (loads.includes('rmw') && urls.some((url) => url.startsWith('https:'))) {
-    throw new UserError('rmw cannot run over HTTPS: omit it from --loads, or use --only client')
+  const plain = loads.filter(needsPlainConnections).join(', ')
+  if (plain !== '' && urls.some((url) => url.startsWith('https:'))) {
+    throw new UserError(`${plain} cannot run over HTTPS: change --loads, or use --only client`)
   }
 }

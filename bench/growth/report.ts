@@ -1,7 +1,8 @@
 import { withRange } from '../compare/report.ts'
 import { sum } from '../load/results.ts'
-import { spread, whole } from '../rig/figures.ts'
+import { digits, spread, whole } from '../rig/figures.ts'
 import { markdown } from '../rig/markdown.ts'
+import { retriesOf } from './cluster-state.ts'
 import type { Sample } from './measure.ts'
 import { clusterName } from './subject.ts'
 
@@ -45,8 +46,8 @@ export function growthTable(samples: readonly Sample[]): string {
     const [baseline = []] = clusters.values()
     return [...clusters].map(([name, rounds]) => [workload, name, ...cellsOf(rounds, baseline)])
   })
-  const head = ['load', 'nodes', 'logs', 'calls/s', 'multiple', 'recovered', 'aborted']
-  return markdown([...head, 'CPU µs/call', 'MiB/node', 'two-phase'], rows)
+  const head = ['load', 'nodes', 'logs', 'calls/s', 'multiple', 'p99 ms', 'retries']
+  return markdown([...head, 'recovered', 'aborted', 'CPU µs/call', 'MiB/node', 'two-phase'], rows)
 }
 
 function cellsOf(rounds: readonly Sample[], baseline: readonly Sample[]): string[] {
@@ -54,11 +55,14 @@ function cellsOf(rounds: readonly Sample[], baseline: readonly Sample[]): string
   const started = sum(rounds.map((one) => one.started))
   const share = (count: 'recovered' | 'aborted'): string =>
     started === 0 ? '-' : `${((100 * sum(rounds.map((one) => one[count]))) / started).toFixed(2)}%`
+  const retries = retriesOf({ started, aborted: sum(rounds.map((one) => one.aborted)) })
   const micros = spread(rounds.map((one) => one.nodesMicros)).median
   return [
     [...new Set(rounds.map((one) => one.logs))].join(', '),
     withRange(rounds.map((one) => one.perSecond)),
     rounds === baseline ? '1' : withRange(multiples, (multiple) => multiple.toFixed(2)),
+    digits(spread(rounds.map((one) => one.p99Ms)).median),
+    Number.isNaN(retries) ? '-' : retries.toFixed(2),
     share('recovered'),
     share('aborted'),
     Number.isFinite(micros) ? whole(micros) : '-',

@@ -1,6 +1,7 @@
 import process from 'node:process'
 import { parseCommandLine, UserError } from '../../cluster/arguments.ts'
 import { runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
+import { BUSY_KEY_LOADS } from '../load/job.ts'
 import { whole } from '../rig/figures.ts'
 import { commitOf, type Machine, machineLine, machineOf } from '../rig/machine.ts'
 import { writeResults } from '../rig/report.ts'
@@ -61,6 +62,7 @@ function conditions({ mode, rounds, seconds, inFlight, keys, slowdown }: Options
       ? 'The commit and the machine below are those of the load generator.'
       : `Emulated machines run ${slowdown} times slower, and their rates are in emulated time.`,
     `Median (min-max) of ${rounds} × ${seconds} s. Multiples of the first cluster, round by round.`,
-    `Per node: ${whole(inFlight)} calls in flight and ${whole(keys)} keys. No calls conflict.`
+    `Per node: ${whole(inFlight)} calls in flight and ${whole(keys)} keys.`,
+    `Only the calls of ${BUSY_KEY_LOADS.join(', ')} conflict. Retries are per commit.`
   ].join('\n')
 }

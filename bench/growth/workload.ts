@@ -1,7 +1,8 @@
+import { BUSY_KEY_LOADS, isBusyKeyLoad } from '../load/job.ts'
 import type { Pair } from '../load/pairs.ts'
 
 export const APIS = ['client', 'http'] as const
-export const LOADS = ['put', 'get', 'tagged', 'txn', 'rmw'] as const
+export const LOADS = ['put', 'get', 'tagged', 'txn', 'rmw', ...BUSY_KEY_LOADS] as const
 export type Api = (typeof APIS)[number]
 export type GrowthLoad = (typeof LOADS)[number]
 
@@ -13,6 +14,13 @@ export interface KeySpace {
   readonly prefix: string
   readonly keys: number
 }
+
+/** Over HTTP, autocannon sends the other loads, whose requests can be built in advance. */
+export const needsPlainConnections = (load: GrowthLoad): boolean =>
+  load === 'rmw' || isBusyKeyLoad(load)
+
+/** The keys that the generator writes before the first load. */
+export const storedKeys = (space: KeySpace): string[] => pairsByCaller(space, 'get', 1).flat(2)
 
 /**
  * The keys of each caller. No two callers share a key, so transactions never conflict. The keys of

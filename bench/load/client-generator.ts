@@ -2,13 +2,17 @@ import type { ReadOptions } from 'keymesh'
 import { loadHash } from '../../src/base/protocol/partitioning.ts'
 import { serve, settingsOf } from '../rig/generator.ts'
 import { clientModule, openClient } from '../rig/keymesh.ts'
-import { putBoth, swap } from './client-transactions.ts'
+import { sales, zipfianPairs } from './busy-keys.ts'
+import { putBoth, sell, swap } from './client-transactions.ts'
 import { runClosedLoop, Timed } from './closed-loop.ts'
 import {
+  type BusyKeyLoad,
   filled,
+  isBusyKeyLoad,
   isLockLoad,
   isTransaction,
   type Job,
+  KEY_PREFIX,
   keysOf,
   type LockLoad,
   MIX_PERIOD,
@@ -59,6 +63,7 @@ function lockOf(load: LockLoad): () => Promise<unknown> {
 /** A function that makes the next call of this load. */
 function callOf({ load, keys: pairKeys = keys.length }: Job): () => Promise<unknown> {
   if (isTransaction(load)) return transactionOf(load, pairKeys)
+  if (isBusyKeyLoad(load)) return onBusyKeys(load)
   if (isLockLoad(load)) return lockOf(load)
   const draw = randomIndexes(keys.length, 1)
   const key = (): string => keys[draw()] ?? ''
@@ -78,4 +83,13 @@ function callOf({ load, keys: pairKeys = keys.length }: Job): () => Promise<unkn
 function transactionOf(load: TransactionLoad, pairKeys: number): () => Promise<unknown> {
   const pair = randomPairs(load, { ...settings, keys: pairKeys }, 1)
   return load === 'rmw' ? () => swap(kv, pair()) : () => putBoth(kv, pair(), value)
+}
+
+function onBusyKeys(load: BusyKeyLoad): () => Promise<unknown> {
+  if (load === 'zipfian') {
+    const pair = zipfianPairs(keys)
+    return () => swap(kv, pair())
+  }
+  const sale = sales(load, { prefix: KEY_PREFIX, keys: keys.length })
+  return () => sell(kv, sale(), value)
 }

@@ -1,4 +1,5 @@
 import type { KeyMesh } from 'keymesh'
+import type { Sale } from './busy-keys.ts'
 import type { Pair } from './pairs.ts'
 
 /** Writes `value` to both keys atomically. */
@@ -7,6 +8,15 @@ export function putBoth(kv: KeyMesh<Uint8Array>, keys: Pair, value: Uint8Array):
     { put: keys[0], value },
     { put: keys[1], value }
   ])
+}
+
+export function sell(kv: KeyMesh<Uint8Array>, sale: Sale, value: Uint8Array): Promise<unknown> {
+  return kv.batch(operationsOf(sale, value))
+}
+
+/** The library and HTTP take the same operations. */
+export function operationsOf<V>({ order, increments }: Sale, value: V) {
+  return order === undefined ? increments : [{ put: order, value }, ...increments]
 }
 
 /** Swaps the values of two keys. Returns undefined if one is missing. */

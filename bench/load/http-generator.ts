@@ -6,6 +6,7 @@ import { type HttpCall, httpCall } from './http-calls.ts'
 import { swapLoop, twoPuts } from './http-transactions.ts'
 import {
   filled,
+  isBusyKeyLoad,
   isLockLoad,
   isTransaction,
   type Job,
@@ -57,7 +58,8 @@ function callOf(load: Load, seed: number): (i: number) => HttpCall {
     const pair = randomPairs(load, settings, seed)
     return () => twoPuts(api, pair(), value)
   }
-  if (isLockLoad(load)) throw new Error(`${load} is only available through the client`)
+  if (isLockLoad(load) || isBusyKeyLoad(load))
+    throw new Error(`${load} is only available through the client`)
   const draw = randomIndexes(keys.length, seed)
   return (i) => {
     const kind = load === 'mix' ? (i % MIX_PERIOD === 0 ? 'put' : 'get') : load

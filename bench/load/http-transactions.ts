@@ -1,5 +1,7 @@
 import type { HttpConnection, HttpResponse } from '../../cluster/http-connection.ts'
 import { base64 } from '../rig/etcd.ts'
+import type { Sale } from './busy-keys.ts'
+import { operationsOf } from './client-transactions.ts'
 import { type HttpCall, httpCall } from './http-calls.ts'
 import type { Settings } from './job.ts'
 import type { Pair } from './pairs.ts'
@@ -19,8 +21,8 @@ interface Found {
   readonly revision: number
 }
 
-/** Conflicts are rare among thousands of keys, so this many in a row indicate a bug. */
-const ATTEMPTS_MAX = 1_000
+/** Even on a key that all callers use, this many conflicts in a row indicate a bug. */
+const ATTEMPTS_MAX = 100_000
 
 /** A request that writes `value` to both keys atomically. */
 export function twoPuts(api: Settings['api'], pair: Pair, value: Uint8Array): HttpCall {
@@ -38,20 +40,41 @@ export async function swapLoop(
 ): Promise<void> {
   while (!window.isOver) {
     const began = performance.now()
-    const { code, body } = await swap(connection, api, pair())
+    const { code, body } = await swap(connection, api, pair(), window)
     if (code === '') window.succeeded(performance.now() - began)
     else window.failed(code, body)
   }
 }
 
-/** Reads both keys and swaps their values if neither has changed. Retries on a conflict. */
+/** Sends one sale after another to KeyMesh until `window` is over. */
+export async function saleLoop(
+  connection: HttpConnection,
+  sale: () => Sale,
+  value: Uint8Array,
+  window: Window
+): Promise<void> {
+  const text = Buffer.from(value).toString()
+  while (!window.isOver) {
+    const began = performance.now()
+    const call = post('/v1/txn', { ops: operationsOf(sale(), text) })
+    const { status, body } = await send(connection, call)
+    if (status === 200) window.succeeded(performance.now() - began)
+    else window.failed(String(status), body)
+  }
+}
+
+/**
+ * Reads both keys and swaps their values if neither has changed. Retries on a conflict, until
+ * `window` is over.
+ */
 async function swap(
   connection: HttpConnection,
   api: Settings['api'],
-  pair: Pair
+  pair: Pair,
+  window: Window
 ): Promise<Committed> {
   let answer: HttpResponse = { status: 0, head: '', body: 'no attempt was made', isUnsent: true }
-  for (let attempts = 0; attempts < ATTEMPTS_MAX; attempts++) {
+  for (let attempts = 0; attempts < ATTEMPTS_MAX && !window.isOver; attempts++) {
     const found: Found[] = []
     for (const key of pair) {
       answer = await send(connection, httpCall(api, 'get', key, new Uint8Array(0)))

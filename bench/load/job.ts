@@ -5,6 +5,13 @@ export type TransactionLoad = 'txn' | 'tagged' | 'rmw'
  * lock, and the latency is the time from release to grant.
  */
 export type LockLoad = 'lock' | 'handover'
+/**
+ * Transactions that conflict. `counter` puts a new key and increments a total. `counters` changes
+ * one of many balances, a total and one of three stocks. `zipfian` swaps two keys of that
+ * distribution.
+ */
+export type BusyKeyLoad = (typeof BUSY_KEY_LOADS)[number]
+export const BUSY_KEY_LOADS = ['counter', 'counters', 'zipfian'] as const
 /** Operations on one key. */
 export type KeyLoad = 'put' | 'get' | 'eventual' | 'mix'
 /**
@@ -12,7 +19,7 @@ export type KeyLoad = 'put' | 'get' | 'eventual' | 'mix'
  * puts in two partitions, `tagged` two puts in one, and `rmw` a read-modify-write of two keys in
  * two partitions.
  */
-export type Load = KeyLoad | TransactionLoad | LockLoad
+export type Load = KeyLoad | TransactionLoad | BusyKeyLoad | LockLoad
 export const TRANSACTION_LOADS: readonly TransactionLoad[] = ['txn', 'tagged', 'rmw']
 export const LOCK_LOADS: readonly LockLoad[] = ['lock', 'handover']
 /** Used when `--loads` is not given. */
@@ -72,6 +79,8 @@ export interface Outcome {
   readonly cpuMicros: readonly (number | null)[]
   /** CPU time of the generator itself. */
   readonly ownMicros: number
+  /** Aborted attempts per committed transaction, ramp included, if the generator counts them. */
+  readonly retries?: number
 }
 
 /** What a generator is started with. */
@@ -101,6 +110,10 @@ export function filled(bytes: number): Uint8Array {
 
 export function isTransaction(load: Load): load is TransactionLoad {
   return TRANSACTION_LOADS.some((one) => one === load)
+}
+
+export function isBusyKeyLoad(load: Load): load is BusyKeyLoad {
+  return BUSY_KEY_LOADS.some((one) => one === load)
 }
 
 export function isLockLoad(load: Load): load is LockLoad {

@@ -15,7 +15,10 @@ const LOAD_NAMES = {
   handover: 'hand-over',
   txn: '2 puts',
   tagged: '2 puts, 1 partition',
-  rmw: '2 reads, 2 puts'
+  rmw: '2 reads, 2 puts',
+  counter: '1 counter',
+  counters: '3 counters',
+  zipfian: '2 Zipfian keys'
 }
 const PERCENTILES: readonly (readonly [keyof Percentiles, string])[] = [
   ['p50', 'p50'],

@@ -6,7 +6,9 @@ import { fillKeys, openClient, startKeyMesh } from '../rig/keymesh.ts'
 import { type HttpCall, holdsValue, httpCall } from './http-calls.ts'
 import { isCommitted, twoPuts } from './http-transactions.ts'
 import {
+  type BusyKeyLoad,
   filled,
+  isBusyKeyLoad,
   isLockLoad,
   isTransaction,
   type Job,
@@ -90,8 +92,11 @@ async function openHttp(
   const generator = await Generator.start<Job, Outcome>(sandbox, HTTP, settings)
   const refused = new Map<Load, string>()
   for (const load of loads) {
-    if (isLockLoad(load)) {
-      refused.set(load, 'locks are measured through the client')
+    if (isLockLoad(load) || isBusyKeyLoad(load)) {
+      refused.set(
+        load,
+        `${isLockLoad(load) ? 'locks' : 'busy keys'} are measured through the client`
+      )
       continue
     }
     const answer = await refusal(settings, load)
@@ -102,7 +107,7 @@ async function openHttp(
   return { generator, refused }
 }
 
-type HttpLoad = Exclude<Load, LockLoad>
+type HttpLoad = Exclude<Load, LockLoad | BusyKeyLoad>
 
 /** Sends one request of this load. Returns the error response, or undefined on success. */
 async function refusal(settings: Settings, load: HttpLoad): Promise<string | undefined> {

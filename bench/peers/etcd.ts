@@ -1,7 +1,8 @@
 import { Etcd3, type KVClient } from 'etcd3'
+import type { Sale } from '../load/busy-keys.ts'
 import type { Pair } from '../load/pairs.ts'
 import { etcdVersion, startEtcd } from '../rig/etcd.ts'
-import { HOST, type Peer, roundRobin } from './peer.ts'
+import { type Attempts, HOST, type Peer, roundRobin } from './peer.ts'
 
 /** Default settings, over gRPC. */
 export const etcd: Peer = {
@@ -26,37 +27,76 @@ export const etcd: Peer = {
       ports.map((port) => new Etcd3({ hosts: `${HOST}:${port}`, grpcOptions }).kv)
     )
     await next().range({ key: Buffer.from('ready') })
+    const attempts = { started: 0, aborted: 0 }
     return {
       put: (key, value) => next().put({ key: Buffer.from(key), value }),
       get: async (key) => (await next().range({ key: Buffer.from(key) })).kvs[0]?.value,
       transactions: {
-        putBoth: (keys, value) =>
-          next().txn({ success: keys.map((key) => putOf(Buffer.from(key), value)) }),
-        swap: (keys) => swap(next(), keys)
+        putBoth: (keys, value) => next().txn({ success: keys.map((key) => putOf(key, value)) }),
+        swap: (keys) => compareAndSwap(next(), swapOf(keys), attempts),
+        sell: (sale, value) => compareAndSwap(next(), updateOf(sale, value), attempts),
+        attempts
       }
     }
   }
 }
 
-const putOf = (key: Buffer, value: Buffer) => ({ request_put: { key, value } })
+const putOf = (key: string, value: Buffer) => ({ request_put: { key: Buffer.from(key), value } })
+
+/** Undefined for a missing key. */
+type Values = readonly (Buffer | undefined)[]
+
+interface Update {
+  readonly keys: readonly string[]
+  /** The puts for the current values of `keys`, or undefined to give up. */
+  putsOf(values: Values): ReturnType<typeof putOf>[] | undefined
+}
+
+function swapOf(keys: Pair): Update {
+  return {
+    keys,
+    putsOf: ([first, second]) => first && second && [putOf(keys[0], second), putOf(keys[1], first)]
+  }
+}
+
+/** etcd has no increment, so it must read the counters. */
+function updateOf({ order, increments }: Sale, value: Buffer): Update {
+  return {
+    keys: increments.map(({ increment }) => increment),
+    putsOf: (values) => [
+      ...(order === undefined ? [] : [putOf(order, value)]),
+      ...increments.map(({ increment, by }, i) =>
+        putOf(increment, Buffer.from(String(Number(values[i]?.toString() ?? 0) + by)))
+      )
+    ]
+  }
+}
 
 /** A transaction that fails returns the current values, so a retry takes only one request. */
-async function swap(kv: KVClient, keys: Pair): Promise<true | undefined> {
-  const reads = keys.map((key) => ({ request_range: { key: Buffer.from(key) } }))
+async function compareAndSwap(
+  kv: KVClient,
+  update: Update,
+  attempts: Attempts
+): Promise<true | undefined> {
+  const keys = update.keys.map((key) => Buffer.from(key))
+  const reads = keys.map((key) => ({ request_range: { key } }))
   let result = await kv.txn({ success: reads })
   do {
-    const [first, second] = result.responses.map((response) => response.response_range.kvs[0])
-    if (first === undefined || second === undefined) return undefined
+    const found = result.responses.map((response) => response.response_range.kvs[0])
+    const success = update.putsOf(found.map((one) => one?.value))
+    if (success === undefined) return undefined
     result = await kv.txn({
-      compare: [first, second].map(({ key, mod_revision }) => ({
+      compare: keys.map((key, i) => ({
         key,
-        mod_revision,
+        mod_revision: found[i]?.mod_revision ?? 0,
         target: 'Mod',
         result: 'Equal'
       })),
-      success: [putOf(first.key, second.value), putOf(second.key, first.value)],
+      success,
       failure: reads
     })
+    attempts.started++
+    if (!result.succeeded) attempts.aborted++
   } while (!result.succeeded)
   return true
 }

@@ -1,4 +1,5 @@
 import type { Sandbox } from '../../cluster/sandbox.ts'
+import type { Sale } from '../load/busy-keys.ts'
 import type { Pair } from '../load/pairs.ts'
 
 /** What a system guarantees as it is configured here, in the words of the table. */
@@ -36,7 +37,16 @@ export interface PeerClient {
     putBoth(keys: Pair, value: Buffer): Promise<unknown>
     /** Retries until it has swapped the two values. Resolves to undefined if one is missing. */
     swap(keys: Pair): Promise<unknown>
+    /** Retries until it has committed. */
+    sell(sale: Sale, value: Buffer): Promise<unknown>
+    /** `swap` and `sell` add their attempts. */
+    readonly attempts: Attempts
   }
+}
+
+export interface Attempts {
+  started: number
+  aborted: number
 }
 
 export const HOST = '127.0.0.1'

@@ -4,12 +4,13 @@ import { runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
 import { logProgress, measure, orderOf, RAMP_MS, type Sample, warmUp } from '../compare/measure.ts'
 import { FLAGS, FLAGS_HELP, type Options, optionsOf } from '../compare/options.ts'
 import { conditions, writeJson } from '../compare/report.ts'
+import type { Job, Load } from '../load/job.ts'
 import { whole } from '../rig/figures.ts'
 import { count } from '../rig/flags.ts'
 import { machineOf } from '../rig/machine.ts'
 import { measureFirstSeconds } from './first-seconds.ts'
 import { PEERS, type PeerName } from './peers.ts'
-import { ALL_LOADS, openKeyMesh, openPeer, type System } from './systems.ts'
+import { ALL_LOADS, CONTENDED_LOADS, openKeyMesh, openPeer, type System } from './systems.ts'
 import { ratiosTable, systemsTable } from './tables.ts'
 
 // `npm run bench:peers`: KeyMesh and other stores, alternating in one run. Prints Markdown.
@@ -75,7 +76,7 @@ async function compare(sandbox: Sandbox, options: PeersOptions): Promise<number>
   console.log(`Median (min-max) of ${rounds} rounds of ${seconds} s on warm nodes.
 A new cluster is loaded for ${firstSeconds} s, at once or after a pause of the same length.
 "First puts" are the first ${whole(keys)} of one cluster. HTTP uses ${connections} connections.
-CPU is that of all nodes + that of the client.
+CPU is that of all nodes + that of the client. Retries are aborted attempts per commit.
 ${conditions(machine, options)}`)
   const firstPuts = systems.flatMap(({ first }) => first ?? [])
   writeJson(machine, options, { new: [...early, ...firstPuts], warm })
@@ -102,16 +103,21 @@ async function openWarm(
       const puts = options.warmPuts * system.warmShare
       await warmUp(
         system,
-        system.loads.filter((load) => load !== 'rmw'),
+        system.loads.filter((load) => !CONTENDED_LOADS.includes(load)),
         puts,
         options
       )
-      if (!system.loads.includes('rmw')) continue
-      await measure(system, { load: 'rmw', ...CONTENDED, seconds: 3 * options.seconds, rampMs: 0 })
+      const length = { seconds: 3 * options.seconds, rampMs: 0 }
+      for (const load of system.loads.filter((one) => CONTENDED_LOADS.includes(one)))
+        await measure(system, { load, ...callersOf(load, options.inFlight), ...length })
     }
     systems.push(...opened)
   }
   return systems
+}
+
+function callersOf(load: Load, inFlight: number): Pick<Job, 'inFlight' | 'keys'> {
+  return load === 'rmw' ? CONTENDED : { inFlight }
 }
 
 async function measureWarm(systems: readonly System[], options: PeersOptions): Promise<Sample[]> {
@@ -121,7 +127,7 @@ async function measureWarm(systems: readonly System[], options: PeersOptions): P
     for (const load of ALL_LOADS) {
       for (const system of orderOf(systems, round).filter(({ loads }) => loads.includes(load))) {
         const inFlight = system.api === 'HTTP' ? options.connections : options.inFlight
-        const callers = load === 'rmw' ? CONTENDED : { inFlight }
+        const callers = callersOf(load, inFlight)
         const sample = await measure(system, { load, ...callers, seconds, rampMs: RAMP_MS })
         logProgress(`round ${round + 1} of ${rounds}`, sample)
         samples.push(sample)

@@ -2,7 +2,9 @@ import type { Sandbox } from '../../cluster/sandbox.ts'
 import { startBuild } from '../compare/cluster.ts'
 import { measureCalls, type Sample, type Target } from '../compare/measure.ts'
 import { NODES, type Options } from '../compare/options.ts'
-import type { Job, Load, Outcome } from '../load/job.ts'
+import { readClusterState, retriesOf } from '../growth/cluster-state.ts'
+import type { Endpoints } from '../growth/endpoints.ts'
+import { BUSY_KEY_LOADS, type Job, type Load, type Outcome } from '../load/job.ts'
 import { Generator } from '../rig/generator.ts'
 import { CURRENT_BUILD } from '../rig/keymesh.ts'
 import { etcdHttpGenerator } from './first-seconds.ts'
@@ -22,7 +24,8 @@ export interface System extends Target, Guarantees {
 
 const GENERATOR = new URL('./generator.ts', import.meta.url)
 const KEY_LOADS: readonly Load[] = ['put', 'get']
-export const ALL_LOADS: readonly Load[] = [...KEY_LOADS, 'txn', 'tagged', 'rmw']
+export const CONTENDED_LOADS: readonly Load[] = ['rmw', ...BUSY_KEY_LOADS]
+export const ALL_LOADS: readonly Load[] = [...KEY_LOADS, 'txn', 'tagged', ...CONTENDED_LOADS]
 /** The client has already warmed up the layers below HTTP. */
 const HTTP_WARM_SHARE = 0.15
 const JVM_WARM_SHARE = 0.33
@@ -38,9 +41,22 @@ export async function openKeyMesh(sandbox: Sandbox, options: Options): Promise<S
   const http = await cluster.target('HTTP')
   const common = { version: '', syncsOnMajority: 'yes', reads: 'linearizable' }
   return [
-    { ...client, ...common, loads: ALL_LOADS, warmShare: 1, first },
+    { ...withRetries(client, cluster.processes), ...common, loads: ALL_LOADS, warmShare: 1, first },
     { ...http, ...common, loads: KEY_LOADS, warmShare: HTTP_WARM_SHARE, first: undefined }
   ]
+}
+
+/** Takes the retries of the contended loads from the nodes' metrics. */
+function withRetries(target: Target, endpoints: Endpoints): Target {
+  const run = async (job: Job): Promise<Outcome> => {
+    if (!CONTENDED_LOADS.includes(job.load)) return await target.generator.run(job)
+    const before = await readClusterState(endpoints)
+    const outcome = await target.generator.run(job)
+    const after = await readClusterState(endpoints)
+    const started = after.started - before.started
+    return { ...outcome, retries: retriesOf({ started, aborted: after.aborted - before.aborted }) }
+  }
+  return { ...target, generator: { run } }
 }
 
 export async function openPeer(

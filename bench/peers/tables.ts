@@ -1,7 +1,7 @@
 import type { Sample } from '../compare/measure.ts'
 import { withRange } from '../compare/report.ts'
 import type { Load } from '../load/job.ts'
-import { spread, whole } from '../rig/figures.ts'
+import { digits, spread, whole } from '../rig/figures.ts'
 import { markdown } from '../rig/markdown.ts'
 import { AFTER_PAUSE, AT_ONCE } from './first-seconds.ts'
 import type { System } from './systems.ts'
@@ -17,7 +17,10 @@ const COMPARISONS: readonly Comparison[] = [
   ['client gets', 'get', 'client', 'NATS KV', '`@nats-io/kv`'],
   ['transactions over two partitions of one log', 'txn', 'client', 'etcd', '`etcd3`'],
   ['transactions in one partition', 'tagged', 'client', 'etcd', '`etcd3`'],
-  ['contended transactions', 'rmw', 'client', 'etcd', '`etcd3`']
+  ['contended transactions', 'rmw', 'client', 'etcd', '`etcd3`'],
+  ['transactions with one counter', 'counter', 'client', 'etcd', '`etcd3`'],
+  ['transactions with several counters', 'counters', 'client', 'etcd', '`etcd3`'],
+  ['transactions on Zipfian keys', 'zipfian', 'client', 'etcd', '`etcd3`']
 ]
 
 export function systemsTable(systems: readonly System[], all: readonly Sample[]): string {
@@ -44,13 +47,24 @@ export function ratiosTable(all: readonly Sample[]): string {
       (one, round) => one.perSecond / (theirs[round]?.perSecond ?? Number.NaN)
     )
     const ratio = withRange(ratios, (value) => value.toFixed(2))
-    return [[label, ...cellsOf(ours), peer, ...cellsOf(theirs), ratio]]
+    return [[label, ...detailsOf(ours), peer, ...detailsOf(theirs), ratio]]
   })
-  return markdown(['load', 'KeyMesh calls/s', 'CPU µs', 'peer', 'calls/s', 'CPU µs', 'ratio'], rows)
+  const more = ['p99 ms', 'retries', 'CPU µs']
+  return markdown(['load', 'KeyMesh calls/s', ...more, 'peer', 'calls/s', ...more, 'ratio'], rows)
 }
 
 function select(all: readonly Sample[], name: string, api: string, load: Load): Sample[] {
   return all.filter((one) => one.name === name && one.api === api && one.load === load)
+}
+
+/** Like `cellsOf`, with the medians of p99 and of the retries after the rate. */
+function detailsOf(samples: readonly Sample[]): string[] {
+  const medianOf = (field: 'p99Ms' | 'retries', format: (value: number) => string): string => {
+    const values = samples.map((one) => one[field] ?? Number.NaN).filter(Number.isFinite)
+    return values.length === 0 ? '-' : format(spread(values).median)
+  }
+  const retries = medianOf('retries', (value) => value.toFixed(2))
+  return cellsOf(samples).toSpliced(1, 0, medianOf('p99Ms', digits), retries)
 }
 
 /** The calls per second, and the CPU time per call. */

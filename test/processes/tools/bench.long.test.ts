@@ -9,11 +9,16 @@ import { expect, test } from 'vitest'
 import type { Sample } from '../../../bench/compare/measure.ts'
 import { comparisonTable } from '../../../bench/compare/report.ts'
 import type { Results as FaultResults } from '../../../bench/faults/results.ts'
+import { sales } from '../../../bench/load/busy-keys.ts'
 import { isTransaction } from '../../../bench/load/job.ts'
 import type { Results } from '../../../bench/load/results.ts'
+import { etcd } from '../../../bench/peers/etcd.ts'
+import { ratiosTable } from '../../../bench/peers/tables.ts'
 import type { Sample as YcsbSample } from '../../../bench/ycsb/measure.ts'
+import { Sandbox } from '../../../cluster/sandbox.ts'
 
-// The benchmarks run, report and clean up. The tests use the shortest possible runs.
+// The benchmarks run, report and clean up. The tests use the shortest possible runs. Some
+// need `etcd` in the PATH.
 
 const RUN = fileURLToPath(new URL('../../../bench/load/run.ts', import.meta.url))
 const FAIRNESS = fileURLToPath(new URL('../../../bench/fairness/run.ts', import.meta.url))
@@ -164,6 +169,44 @@ test('a peer that is not installed is named and left out', async () => {
   const [code] = await once(child, 'close')
   expect([code, output()]).toEqual([0, expect.stringContaining('apt-get install nats-server')])
   expect(output()).toMatch(/\| KeyMesh \| client \| yes .*\n\| KeyMesh \| HTTP \| yes .*\n\n/)
+})
+
+test.each(['keymesh', 'etcd'])('the comparison measures busy keys on %s', async (name) => {
+  await using sandbox = new Sandbox()
+  const file = join(sandbox.directory, 'out.json')
+  const small = '--warm-puts 30 --rounds 1 --seconds 0.3 --keys 50 --partitions 4 --in-flight 4'
+  const args = `--only ${name} --parts warm ${small} --json`.split(' ')
+  const { child, output } = start(PEERS, [...args, file])
+  const [code] = await once(child, 'close')
+  expect(code, output()).toBe(0)
+  const { warm } = JSON.parse(readFileSync(file, 'utf8')) as { warm: Sample[] }
+  const contended = warm.filter(({ retries }) => typeof retries === 'number')
+  expect(contended.map(({ load }) => load)).toEqual(['rmw', 'counter', 'counters', 'zipfian'])
+  for (const { p99Ms, retries } of contended) {
+    expect(p99Ms).toBeGreaterThan(0)
+    if (name === 'etcd') expect(retries).toBeGreaterThan(0)
+  }
+})
+
+test('the comparison has p99 and retries beside each rate', () => {
+  const common = { load: 'counter', calls: 1, nodesMicros: 7, clientMicros: 8 } as const
+  const ours = { ...common, name: 'KeyMesh', api: 'client', perSecond: 200, p99Ms: 20 }
+  const theirs = { ...common, name: 'etcd', api: '`etcd3`', perSecond: 100, p99Ms: 300, retries: 4 }
+  expect(ratiosTable([ours, theirs]).split('\n')[2]).toBe(
+    '| transactions with one counter | 200 (200-200) | 20.0 | - | 7 + 8 | ' +
+      'etcd | 100 (100-100) | 300 | 4.00 | 7 + 8 | 2.00 (2.00-2.00) |'
+  )
+})
+
+test('the compare-and-swap loop of etcd loses no increment, and counts its attempts', async () => {
+  await using sandbox = new Sandbox()
+  const client = await etcd.connect((await etcd.start(sandbox, 1)).ports)
+  const all = Array.from({ length: 8 }, sales('counter', { prefix: '', keys: 1 }))
+  await Promise.all(all.map((one) => client.transactions?.sell(one, Buffer.from('x'))))
+  const keys = ['total', ...all.map(({ order }) => order ?? '')]
+  expect((await Promise.all(keys.map(client.get))).join('')).toBe('8xxxxxxxx')
+  const { started = 0, aborted = 0 } = client.transactions?.attempts ?? {}
+  expect([started - aborted, aborted > 0]).toEqual([8, true])
 })
 
 test('the fairness benchmark runs, also on stores that it has written itself', async () => {

@@ -44,6 +44,19 @@ test('emulated clusters are measured by turns and removed', async () => {
   expect(readdirSync(directory)).toEqual(['out.json'])
 })
 
+test('busy keys are reported with p99 and retries', async () => {
+  const loads = '--loads counter,counters,zipfian --in-flight 5'
+  const { stdout } = await run(`--nodes 1 --partitions 4 --set logs=2 --slowdown 2 ${loads}`)
+  const [head = [], , ...rows] = stdout
+    .split('\n')
+    .filter((line) => line.startsWith('|'))
+    .map((line) => line.split(' | '))
+  const column = (name: string): number[] => rows.map((row) => Number(row[head.indexOf(name)]))
+  expect(column('p99 ms').map((ms) => ms > 0)).toEqual(Array(6).fill(true))
+  expect(column('retries').filter(Number.isNaN)).toEqual([])
+  expect(column('retries').at(-1), 'zipfian over HTTP').toBeGreaterThan(0)
+})
+
 test('the check compares an emulated node with a pinned one', async () => {
   const { stdout } = await run('--check --partitions 2 --only client --loads put')
   expect(stdout).toMatch(/\| 1 pinned \|.*\n.*\| 1 emulated \|/)
@@ -66,7 +79,7 @@ test('a running cluster keeps only its own keys, also after an interrupt', async
   const addresses = `--seeds ${seeds.join()} --urls ${urls.join()}`
 
   const { stdout } = await run(addresses, ...args)
-  expect(stdout.match(/\| 1 external \|/g)).toHaveLength(10)
+  expect(stdout.match(/\| 1 external \|/g)).toHaveLength(16)
   expect(await entries()).toEqual(before)
 
   const interrupted = run(`${addresses} --loads tagged --seconds 600`, ...args)

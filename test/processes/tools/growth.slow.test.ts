@@ -3,12 +3,15 @@ import { metricTotal } from '../../../bench/growth/cluster-state.ts'
 import { ScaledClock } from '../../../bench/growth/emulation/scaled-clock.ts'
 import { Throttle } from '../../../bench/growth/emulation/throttle.ts'
 import { allowedCores } from '../../../bench/growth/local-cluster.ts'
-import type { Sample } from '../../../bench/growth/measure.ts'
+import { p99Of, type Sample } from '../../../bench/growth/measure.ts'
 import { parseOptions } from '../../../bench/growth/options.ts'
 import { plot } from '../../../bench/growth/plot.ts'
 import { growthTable, warningsOf } from '../../../bench/growth/report.ts'
 import { cycle, LOADS, pairsByCaller } from '../../../bench/growth/workload.ts'
+import { sales, zipfianPairs } from '../../../bench/load/busy-keys.ts'
+import { isBusyKeyLoad, keysOf } from '../../../bench/load/job.ts'
 import { Window } from '../../../bench/load/window.ts'
+import { Latencies } from '../../../bench/rig/latencies.ts'
 import { realTimers } from '../../../src/base/platform/system.ts'
 
 test('a scaled clock slows down, stops and resumes without a jump', () => {
@@ -53,11 +56,53 @@ describe('a thread that is ten times slower', () => {
   })
 })
 
-test.each(LOADS)('the callers of %s have separate keys under the prefix', (load) => {
+const SEPARATE = LOADS.filter((load) => !isBusyKeyLoad(load))
+
+test.each(SEPARATE)('the callers of %s have separate keys under the prefix', (load) => {
   const keys = pairsByCaller({ prefix: 'own/', keys: 100 }, load, 7).flat(2)
   expect([keys.length, new Set(keys).size]).toEqual([98, 98])
   const pattern = load === 'tagged' ? /^own\/\{\d+\}\/[ab]$/ : /^own\/\d+\/[ab]$/
   for (const key of keys) expect(key).toMatch(pattern)
+})
+
+describe('the loads with busy keys', () => {
+  const space = { prefix: 'own/', keys: 50 }
+
+  test('counter has a new order each time, also in the next job', () => {
+    const all = [1, 2].flatMap(() => Array.from({ length: 5 }, sales('counter', space)))
+    expect(new Set(all.map(({ order }) => order)).size).toBe(10)
+    for (const { order, increments } of all) {
+      expect(order).toMatch(/^own\/order\//)
+      expect(increments).toEqual([{ increment: 'own/total', by: 1 }])
+    }
+  })
+
+  test('counters uses all balances, one total and three stocks', () => {
+    const all = Array.from({ length: 1_000 }, sales('counters', space))
+    const keysAt = (i: number) => new Set(all.map(({ increments }) => increments[i]?.increment))
+    expect([0, 1, 2].map((i) => keysAt(i).size)).toEqual([50, 1, 3])
+  })
+
+  test('zipfian draws two different keys, the first ones most often', () => {
+    const keys = keysOf(1_000)
+    const pairs = Array.from({ length: 10_000 }, zipfianPairs(keys))
+    expect(pairs.filter(([first, second]) => first === second)).toEqual([])
+    const shareOf = (rank: number) => pairs.filter(([key]) => key === keys[rank]).length / 10_000
+    expect([shareOf(0), shareOf(1)]).toEqual([
+      expect.closeTo(0.13, 1.5),
+      expect.closeTo(0.065, 1.5)
+    ])
+    expect(() => zipfianPairs(['only'])).toThrow('needs two keys')
+  })
+})
+
+test('p99 is in emulated time, also if autocannon has measured it', () => {
+  const latencies = new Latencies()
+  latencies.record(2)
+  const outcome = { latencies: latencies.encoded() }
+  expect(p99Of(outcome, { api: 'client', load: 'txn' }, 10)).toBe(2)
+  expect(p99Of(outcome, { api: 'http', load: 'counter' }, 10)).toBe(2)
+  expect(p99Of(outcome, { api: 'http', load: 'txn' }, 10)).toBe(0.2)
 })
 
 test('each caller cycles through its own items', () => {
@@ -100,6 +145,7 @@ describe('the report', () => {
     callers: 10,
     calls: 100,
     perSecond: 100,
+    p99Ms: 20,
     started: 100,
     recovered: 0,
     aborted: 0,
@@ -114,13 +160,14 @@ describe('the report', () => {
     const samples = [
       THREE,
       { ...six, perSecond: 200, recovered: 4 },
-      { ...six, perSecond: 400, aborted: 1, residentBytes: [2 ** 20, 2 ** 22] },
+      { ...six, perSecond: 400, p99Ms: 40, aborted: 40, residentBytes: [2 ** 20, 2 ** 22] },
       { ...THREE, perSecond: 400 }
     ]
     expect(growthTable(samples).split('\n').slice(2)).toEqual([
-      '| txn, client | 3 emulated | 1 | 250 (100-400) | 1 | 0.00% | 0.00% | 50 | 1 | 0% |',
+      '| txn, client | 3 emulated | 1 | 250 (100-400) | 1 | 20.0 | 0.00 | ' +
+        '0.00% | 0.00% | 50 | 1 | 0% |',
       '| txn, client | 6 emulated | 2 | 300 (200-400) | 1.50 (1.00-2.00) | ' +
-        '2.00% | 0.50% | 50 | 4 | 60% |'
+        '30.0 | 0.25 | 2.00% | 20.00% | 50 | 4 | 50% |'
     ])
   })
 
@@ -174,7 +221,7 @@ test.each([
   ['--token-file token', 'needs --seeds'],
   ['--seeds a:1', 'needs --urls'],
   ['--seeds a:1 --urls a:2', 'http://HOST:PORT'],
-  ['--seeds a:1 --urls https://a:2', 'rmw cannot run over HTTPS'],
+  ['--seeds a:1 --urls https://a:2', 'rmw, counter, counters, zipfian cannot run over HTTPS'],
   ['--seeds a:1 --urls http://a:2 --set logs=3', 'cannot be used with --seeds']
 ])('the options %s are rejected', (args, message) => {
   expect(() => parseOptions(args.split(' '))).toThrow(message)
