@@ -1,28 +1,20 @@
 import { KEY_OWNER, REDIS_KEYS, ROWS, TABLES } from '../../../base/protocol/inspection/browsing.ts'
 import { DATABASE_PARAMETER } from './redis.ts'
 import { PAGE_ENTRIES_DEFAULT } from './scans.ts'
-import { json, KEY_QUERY, timeout } from './schemas.ts'
+import { GET, KEY_QUERY, pathParameter, respondsWith, timeout, wholeNumber } from './schemas.ts'
 import type { Endpoint } from './types.ts'
 
-export const TABLE_PARAMETER = {
-  name: 'table',
-  description: 'The name of the table.',
-  in: 'path',
-  required: true,
-  schema: { type: 'string', minLength: 1 }
-} as const
+export const TABLE_PARAMETER = pathParameter('table', 'The name of the table.', {
+  type: 'string',
+  minLength: 1
+})
 
 const text = (title: string, description: string) =>
   ({ type: 'string', title, description }) as const
 
-export const limit = {
-  type: 'integer',
-  minimum: 1,
-  maximum: 1_000,
-  default: PAGE_ENTRIES_DEFAULT,
-  title: 'a whole number from 1 to 1000',
-  description: 'The maximum number of items.'
-} as const
+export const limit = wholeNumber(1, 1_000, 'The maximum number of items.', {
+  default: PAGE_ENTRIES_DEFAULT
+})
 
 const prefix = {
   type: 'string',
@@ -31,7 +23,7 @@ const prefix = {
   description: 'The key prefix of the store; `tables/` by default.'
 } as const
 
-const READ = { method: 'GET', head: true, headers: {}, errors: ['unavailable', 'timeout'] } as const
+const READ = { ...GET, errors: ['unavailable', 'timeout'] } as const
 
 /** Each of these reads keys with the permissions of its caller. */
 export const BROWSING_API = {
@@ -54,7 +46,7 @@ export const BROWSING_API = {
       start: text('a key', 'The inclusive lower bound.'),
       limit
     },
-    responses: { 200: { description: 'One page of keys.', content: json(REDIS_KEYS) } },
+    responses: respondsWith('One page of keys.', REDIS_KEYS),
     errors: [...READ.errors, 'too_few_nodes', 'contention']
   },
   listTables: {
@@ -62,7 +54,7 @@ export const BROWSING_API = {
     path: '/v1/tables',
     summary: 'List tables with their indexes',
     query: { timeout, prefix },
-    responses: { 200: { description: 'The tables, sorted by name.', content: json(TABLES) } },
+    responses: respondsWith('The tables, sorted by name.', TABLES),
     errors: [...READ.errors, 'undecodable']
   },
   listRows: {
@@ -84,7 +76,7 @@ export const BROWSING_API = {
       after: text('a cursor', 'The `next` field of the previous page.'),
       limit
     },
-    responses: { 200: { description: 'One page of rows.', content: json(ROWS) } },
+    responses: respondsWith('One page of rows.', ROWS),
     errors: [...READ.errors, 'not_found', 'contention', 'undecodable']
   },
   findLayer: {
@@ -95,7 +87,7 @@ export const BROWSING_API = {
       'Writing such a key directly can damage the data of its layer. A store is found only if ' +
       'the caller may read its key `.layer`.',
     query: { ...KEY_QUERY, key: text('a key', 'A key or a prefix. It need not exist.') },
-    responses: { 200: { description: 'The layer, if there is one.', content: json(KEY_OWNER) } }
+    responses: respondsWith('The layer, if there is one.', KEY_OWNER)
   }
 } as const satisfies Readonly<Record<string, Endpoint>>
 

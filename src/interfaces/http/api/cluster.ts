@@ -8,24 +8,18 @@ import {
 import { WEIGHT_BOUNDS } from '../../../base/protocol/limits.ts'
 import { WEIGHT_TEXT } from '../../../base/protocol/preferences.ts'
 import { settingRows } from '../../../base/protocol/settings/table.ts'
-import { json, strictObject } from './schemas.ts'
-import type { BodyShape, ResponseShape } from './types.ts'
+import { json, jsonBody, strictObject } from './schemas.ts'
+import type { ResponseShape } from './types.ts'
 
-export const SETTINGS_BODY = {
-  type: 'json',
-  required: true,
-  schema: {
-    type: 'object',
-    additionalProperties: false,
-    minProperties: 1,
-    properties: settingSchemas(settingRows())
-  }
-} as const satisfies BodyShape
+export const SETTINGS_BODY = jsonBody({
+  type: 'object',
+  additionalProperties: false,
+  minProperties: 1,
+  properties: settingSchemas(settingRows())
+})
 
-export const WEIGHT_BODY = {
-  type: 'json',
-  required: true,
-  schema: strictObject(['weight'], {
+export const WEIGHT_BODY = jsonBody(
+  strictObject(['weight'], {
     weight: {
       type: 'number',
       minimum: WEIGHT_BOUNDS[0],
@@ -34,7 +28,7 @@ export const WEIGHT_BODY = {
       description: 'The capacity relative to other nodes, whose weight is 1 by default.'
     }
   })
-} as const satisfies BodyShape
+)
 
 export const CLUSTER_RESPONSE = {
   description: 'The cluster as the responding node sees it.',

@@ -1,22 +1,24 @@
-import { contentEncoding, json, PROBLEM, strictObject, timeout } from './schemas.ts'
+import {
+  contentEncoding,
+  json,
+  PROBLEM,
+  pathParameter,
+  respondsWith,
+  strictObject,
+  timeout,
+  wholeNumber
+} from './schemas.ts'
 import type { Endpoint } from './types.ts'
 
-export const PATH_PARAMETER = {
-  name: 'path',
-  description: 'The path of the file, percent-encoded. A `/` needs no encoding.',
-  in: 'path',
-  required: true,
-  schema: { type: 'string' }
-} as const
+export const PATH_PARAMETER = pathParameter(
+  'path',
+  'The path of the file, percent-encoded. A `/` needs no encoding.',
+  { type: 'string' }
+)
 
-export const LIST_LIMIT = {
-  type: 'integer',
-  minimum: 1,
-  maximum: 10_000,
-  default: 1_000,
-  title: 'a whole number from 1 to 10000',
-  description: 'For a folder: the maximum number of entries.'
-} as const
+export const LIST_LIMIT = wholeNumber(1, 10_000, 'For a folder: the maximum number of entries.', {
+  default: 1_000
+})
 
 const FILE_FIELDS = {
   path: { type: 'string' },
@@ -147,11 +149,9 @@ export const FILE_ENDPOINTS = {
     ...COMMON,
     method: 'DELETE',
     summary: 'Delete a file',
-    responses: {
-      200: {
-        description: 'Whether the file existed.',
-        content: json(strictObject(['existed'], { existed: { type: 'boolean' } }))
-      }
-    }
+    responses: respondsWith(
+      'Whether the file existed.',
+      strictObject(['existed'], { existed: { type: 'boolean' } })
+    )
   }
 } as const satisfies Record<string, Endpoint>

@@ -18,7 +18,16 @@ import { settingRows } from '../../../base/protocol/settings/table.ts'
 import { EVENTS_MAX } from '../../../core/server/recording/events.ts'
 import { SLOW_REQUESTS_MAX } from '../../../core/server/recording/requests.ts'
 import { PAGE_ENTRIES_DEFAULT, RANGE } from './scans.ts'
-import { json, KEY_QUERY, strictObject, timeout } from './schemas.ts'
+import {
+  GET,
+  jsonBody,
+  KEY_QUERY,
+  pathParameter,
+  respondsWith,
+  strictObject,
+  timeout,
+  wholeNumber
+} from './schemas.ts'
 import type { Endpoint } from './types.ts'
 
 export const LISTED_MAX = 1_000
@@ -40,18 +49,10 @@ const TOPICS: readonly (keyof LiveTopics)[] = [
   'changes'
 ]
 
-export const PARTITION_PARAMETER = {
-  name: 'partition',
-  description: 'The number of the partition.',
-  in: 'path',
-  required: true,
-  schema: { type: 'integer', minimum: 0 }
-} as const
-
-function wholeNumber(minimum: number, maximum: number, description: string) {
-  const title = `a whole number from ${minimum} to ${maximum}`
-  return { type: 'integer', minimum, maximum, title, description } as const
-}
+export const PARTITION_PARAMETER = pathParameter('partition', 'The number of the partition.', {
+  type: 'integer',
+  minimum: 0
+})
 
 const limitOf = (maximum: number) => ({
   ...wholeNumber(1, maximum, 'The maximum number of items.'),
@@ -60,10 +61,6 @@ const limitOf = (maximum: number) => ({
 
 const nodeList = (description: string) =>
   ({ type: 'string', title: 'node ids, separated by commas', description }) as const
-
-const respondsWith = (description: string, schema: object) => ({
-  200: { description, content: json(schema) }
-})
 
 const key = { type: 'string', pattern: '[\\s\\S]', title: 'a key' } as const
 
@@ -81,13 +78,7 @@ const LOCK_QUERY = {
   limit: limitOf(LISTED_MAX)
 } as const
 
-const READ = {
-  method: 'GET',
-  head: true,
-  query: { timeout },
-  headers: {},
-  errors: ['too_few_nodes', 'unavailable']
-} as const
+const READ = { ...GET, query: { timeout }, errors: ['too_few_nodes', 'unavailable'] } as const
 
 export const INSPECTION_API = {
   whoami: {
@@ -210,13 +201,11 @@ export const INSPECTION_API = {
       'The request is safe to retry.',
     query: { timeout },
     headers: {},
-    body: {
-      type: 'json',
-      required: true,
-      schema: strictObject(['node'], {
+    body: jsonBody(
+      strictObject(['node'], {
         node: { type: 'string', maxLength: 128, title: 'a node id', description: 'The new leader.' }
       })
-    },
+    ),
     responses: respondsWith('The node leads the partition.', LOCATION),
     errors: [...READ.errors, 'unknown_node', 'unknown_outcome']
   },

@@ -5,8 +5,8 @@ import {
   LOCK_WAIT_MS_MAX,
   SEMAPHORE_LIMIT_MAX
 } from '../../../base/protocol/limits.ts'
-import { json, strictObject } from './schemas.ts'
-import type { BodyShape, ResponseShape } from './types.ts'
+import { json, jsonBody, optionalJsonBody, strictObject, wholeNumber } from './schemas.ts'
+import type { ResponseShape } from './types.ts'
 
 export const token = {
   type: 'integer',
@@ -39,65 +39,49 @@ export const lease = {
     '`{tag}` of that lock.'
 } as const
 
-const limit = {
-  type: 'integer',
-  minimum: 1,
-  maximum: SEMAPHORE_LIMIT_MAX,
-  title: `a whole number from 1 to ${SEMAPHORE_LIMIT_MAX}`,
-  description: 'Makes the lock a semaphore with at most this many holders. All must name the same.'
-} as const
+const limit = wholeNumber(
+  1,
+  SEMAPHORE_LIMIT_MAX,
+  'Makes the lock a semaphore with at most this many holders. All must name the same.'
+)
 
-const ttl = {
-  type: 'integer',
-  minimum: LOCK_TTL_MS_MIN,
-  maximum: LOCK_TTL_MS_MAX,
-  title: `a whole number of milliseconds from ${LOCK_TTL_MS_MIN} to ${LOCK_TTL_MS_MAX}`,
-  description: 'The lock expires this many ms after the request was sent, unless it is renewed.'
-} as const
+const ttl = wholeNumber(
+  LOCK_TTL_MS_MIN,
+  LOCK_TTL_MS_MAX,
+  'The lock expires this many ms after the request was sent, unless it is renewed.',
+  { unit: 'milliseconds' }
+)
 
-export const LOCK_BODY = {
-  type: 'json',
-  required: false,
-  schema: {
-    type: 'object',
-    additionalProperties: false,
-    properties: {
-      ttl: { ...ttl, default: 10_000 },
-      wait: {
-        type: 'integer',
-        minimum: 0,
-        maximum: LOCK_WAIT_MS_MAX,
-        default: 5_000,
-        title: `a whole number of milliseconds from 0 to ${LOCK_WAIT_MS_MAX}`,
-        description:
-          'How long to wait for the lock, in ms, in addition to `timeout`. A client that ' +
-          'disconnects leaves the queue.'
-      },
-      owner: {
-        type: 'string',
-        default: '',
-        title: `text of at most ${LOCK_OWNER_BYTES_MAX} bytes`,
-        description: 'A label for the holder, shown to other clients.'
-      },
-      shared: {
-        type: 'boolean',
-        default: false,
-        title: 'true or false',
-        description: 'Hold the lock together with other shared holders.'
-      },
-      limit
-    }
-  }
-} as const satisfies BodyShape
+export const LOCK_BODY = optionalJsonBody({
+  ttl: { ...ttl, default: 10_000 },
+  wait: wholeNumber(
+    0,
+    LOCK_WAIT_MS_MAX,
+    'How long to wait for the lock, in ms, in addition to `timeout`. A client that ' +
+      'disconnects leaves the queue.',
+    { unit: 'milliseconds', default: 5_000 }
+  ),
+  owner: {
+    type: 'string',
+    default: '',
+    title: `text of at most ${LOCK_OWNER_BYTES_MAX} bytes`,
+    description: 'A label for the holder, shown to other clients.'
+  },
+  shared: {
+    type: 'boolean',
+    default: false,
+    title: 'true or false',
+    description: 'Hold the lock together with other shared holders.'
+  },
+  limit
+})
 
-export const RENEW_BODY = {
-  type: 'json',
-  required: true,
-  schema: strictObject(['token'], {
+export const RENEW_BODY = jsonBody(
+  strictObject(['token'], {
     token,
     ttl: { ...ttl, description: 'The new TTL in ms. By default the lock keeps its TTL.' }
   })
-} as const satisfies BodyShape
+)
 
 const HEADERS = ['keymesh-session'] as const
 

@@ -5,7 +5,7 @@ import { FILE_SCHEMAS, PATH_PARAMETER } from './files.ts'
 import { PARTITION_PARAMETER } from './inspection.ts'
 import { QUEUE_PARAMETER } from './queues.ts'
 import { DATABASE_PARAMETER } from './redis.ts'
-import { PROBLEM, RESPONSE_HEADERS } from './schemas.ts'
+import { PROBLEM, pathParameter, RESPONSE_HEADERS } from './schemas.ts'
 import type { BodyShape, Endpoint, Parameters, ResponseShape } from './types.ts'
 
 type SchemaNames = ReadonlyMap<object, string>
@@ -26,13 +26,10 @@ const KEY_PARAMETER = {
   schema: { type: 'string', minLength: 1 }
 } as const
 
-const ID_PARAMETER = {
-  name: 'id',
-  description: 'The id of the transaction or node.',
-  in: 'path',
-  required: true,
-  schema: { type: 'string', minLength: 1 }
-}
+const ID_PARAMETER = pathParameter('id', 'The id of the transaction or node.', {
+  type: 'string',
+  minLength: 1
+})
 
 /**
  * The trace headers are added only to the OpenAPI document. Headers in an `Endpoint` are validated,

@@ -1,24 +1,26 @@
 import { TTL_MS_MAX, VALUE_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import { bytes } from './scans.ts'
-import { idempotencyKey, json, SESSION_HEADERS, strictObject, timeout } from './schemas.ts'
+import {
+  GET,
+  idempotencyKey,
+  pathParameter,
+  respondsWith,
+  SESSION_HEADERS,
+  strictObject,
+  timeout,
+  wholeNumber
+} from './schemas.ts'
 import type { Endpoint } from './types.ts'
 
-export const QUEUE_PARAMETER = {
-  name: 'queue',
-  description: 'The name of the queue, percent-encoded. It has no braces.',
-  in: 'path',
-  required: true,
-  schema: { type: 'string', minLength: 1 }
-} as const
+export const QUEUE_PARAMETER = pathParameter(
+  'queue',
+  'The name of the queue, percent-encoded. It has no braces.',
+  { type: 'string', minLength: 1 }
+)
 
-export const JOBS_LIMIT = {
-  type: 'integer',
-  minimum: 1,
-  maximum: 1_000,
-  default: 100,
-  title: 'a whole number from 1 to 1000',
-  description: 'The maximum number of jobs in the page.'
-} as const
+export const JOBS_LIMIT = wholeNumber(1, 1_000, 'The maximum number of jobs in the page.', {
+  default: 100
+})
 
 const prefix = {
   type: 'string',
@@ -36,12 +38,7 @@ const PAGE_QUERY = {
   limit: JOBS_LIMIT
 } as const
 
-const READ = {
-  method: 'GET',
-  head: true,
-  headers: {},
-  errors: ['unavailable', 'timeout']
-} as const
+const READ = { ...GET, errors: ['unavailable', 'timeout'] } as const
 
 const WRITE = {
   headers: { ...SESSION_HEADERS, 'idempotency-key': idempotencyKey },
@@ -51,13 +48,11 @@ const WRITE = {
 const REMOVAL = {
   ...WRITE,
   query: { ...QUERY, id: { ...id, description: 'The id of the dead letter. It is required.' } },
-  responses: {
-    200: {
-      description: 'Whether there was such a dead letter.',
-      content: json(strictObject(['existed'], { existed: { type: 'boolean' } })),
-      headers: ['keymesh-session']
-    }
-  }
+  responses: respondsWith(
+    'Whether there was such a dead letter.',
+    strictObject(['existed'], { existed: { type: 'boolean' } }),
+    ['keymesh-session']
+  )
 } as const
 
 export const QUEUE_ENDPOINTS = {
@@ -68,96 +63,78 @@ export const QUEUE_ENDPOINTS = {
     summary: 'Add a job',
     query: {
       ...QUERY,
-      delay: {
-        type: 'integer',
-        minimum: 0,
-        maximum: TTL_MS_MAX,
-        default: 0,
-        title: `a whole number of milliseconds from 0 to ${TTL_MS_MAX}`,
-        description: 'The time until the job is due, in ms.'
-      }
+      delay: wholeNumber(0, TTL_MS_MAX, 'The time until the job is due, in ms.', {
+        unit: 'milliseconds',
+        default: 0
+      })
     },
     body: {
       type: 'bytes',
       description: `Up to ${VALUE_BYTES_MAX} bytes in the codec of the workers, by default JSON.`
     },
-    responses: {
-      200: {
-        description: 'The job is durable.',
-        content: json(strictObject(['id'], { id: { type: 'string' } })),
-        headers: ['keymesh-session']
-      }
-    }
+    responses: respondsWith(
+      'The job is durable.',
+      strictObject(['id'], { id: { type: 'string' } }),
+      ['keymesh-session']
+    )
   },
   pendingJobs: {
     ...READ,
     path: '/v1/queues/{queue}/jobs',
     summary: 'List pending jobs',
     query: PAGE_QUERY,
-    responses: {
-      200: {
-        description: 'A page, in the order of the ids. It may be shorter than `limit`.',
-        content: json(
-          strictObject(['entries'], {
-            entries: {
-              type: 'array',
-              items: strictObject(['id', 'value', 'state', 'attempts'], {
-                id: { type: 'string' },
-                value: bytes,
-                state: { type: 'string', enum: ['waiting', 'delayed', 'blocked', 'running'] },
-                attempts: { ...count, description: 'How many attempts have begun.' },
-                dueIn: { ...count, description: 'The time until a delayed job is due, in ms.' },
-                error: { type: 'string', description: 'Why an earlier attempt failed.' }
-              })
-            },
-            next: { type: 'string', description: 'Absent on the last page.' }
+    responses: respondsWith(
+      'A page, in the order of the ids. It may be shorter than `limit`.',
+      strictObject(['entries'], {
+        entries: {
+          type: 'array',
+          items: strictObject(['id', 'value', 'state', 'attempts'], {
+            id: { type: 'string' },
+            value: bytes,
+            state: { type: 'string', enum: ['waiting', 'delayed', 'blocked', 'running'] },
+            attempts: { ...count, description: 'How many attempts have begun.' },
+            dueIn: { ...count, description: 'The time until a delayed job is due, in ms.' },
+            error: { type: 'string', description: 'Why an earlier attempt failed.' }
           })
-        )
-      }
-    }
+        },
+        next: { type: 'string', description: 'Absent on the last page.' }
+      })
+    )
   },
   countJobs: {
     ...READ,
     path: '/v1/queues/{queue}/counts',
     summary: 'Count jobs',
     query: QUERY,
-    responses: {
-      200: {
-        description: 'The counts, which are not a snapshot.',
-        content: json(
-          strictObject(['pending', 'delayed', 'dead'], {
-            pending: { ...count, description: 'The jobs that are waiting, delayed or running.' },
-            delayed: { ...count, description: 'The pending jobs that are not due yet.' },
-            dead: count
-          })
-        )
-      }
-    }
+    responses: respondsWith(
+      'The counts, which are not a snapshot.',
+      strictObject(['pending', 'delayed', 'dead'], {
+        pending: { ...count, description: 'The jobs that are waiting, delayed or running.' },
+        delayed: { ...count, description: 'The pending jobs that are not due yet.' },
+        dead: count
+      })
+    )
   },
   deadLetters: {
     ...READ,
     path: '/v1/queues/{queue}/dead',
     summary: 'List dead letters',
     query: PAGE_QUERY,
-    responses: {
-      200: {
-        description: 'A page, in the order of the ids. It may be shorter than `limit`.',
-        content: json(
-          strictObject(['entries'], {
-            entries: {
-              type: 'array',
-              items: strictObject(['id', 'value', 'error'], {
-                id: { type: 'string' },
-                value: bytes,
-                error: { type: 'string', description: 'Why the last attempt failed.' },
-                stack: { type: 'string', description: 'The stacks of that error and its causes.' }
-              })
-            },
-            next: { type: 'string', description: 'Absent on the last page.' }
+    responses: respondsWith(
+      'A page, in the order of the ids. It may be shorter than `limit`.',
+      strictObject(['entries'], {
+        entries: {
+          type: 'array',
+          items: strictObject(['id', 'value', 'error'], {
+            id: { type: 'string' },
+            value: bytes,
+            error: { type: 'string', description: 'Why the last attempt failed.' },
+            stack: { type: 'string', description: 'The stacks of that error and its causes.' }
           })
-        )
-      }
-    }
+        },
+        next: { type: 'string', description: 'Absent on the last page.' }
+      })
+    )
   },
   retryJob: {
     ...REMOVAL,

@@ -1,14 +1,12 @@
 import { DATABASES } from '../../../base/protocol/redis/databases.ts'
-import { KEY_QUERY } from './schemas.ts'
+import { GET, KEY_QUERY, pathParameter } from './schemas.ts'
 import type { Endpoint } from './types.ts'
 
-export const DATABASE_PARAMETER = {
-  name: 'database',
-  description: 'The number of the Redis database.',
-  in: 'path',
-  required: true,
-  schema: { type: 'integer', minimum: 0, maximum: DATABASES - 1 }
-} as const
+export const DATABASE_PARAMETER = pathParameter('database', 'The number of the Redis database.', {
+  type: 'integer',
+  minimum: 0,
+  maximum: DATABASES - 1
+})
 
 const cursor = {
   type: 'string',
@@ -18,12 +16,10 @@ const cursor = {
 } as const
 
 export const GET_REDIS_VALUE = {
-  method: 'GET',
+  ...GET,
   path: '/v1/redis/{database}/{key}',
-  head: true,
   summary: 'Read a Redis key of any type',
   query: { ...KEY_QUERY, cursor },
-  headers: {},
   responses: {
     200: {
       description:

@@ -1,5 +1,5 @@
 import { LISTED_ENTRY_FIELDS, LISTING_FIELDS } from '../../../base/protocol/inspection/bodies.ts'
-import { json, revision, strictObject } from './schemas.ts'
+import { json, revision, strictObject, wholeNumber } from './schemas.ts'
 import type { ResponseShape } from './types.ts'
 
 export const PAGE_ENTRIES_DEFAULT = 100
@@ -17,14 +17,12 @@ export const RANGE = {
   end: { ...key, description: 'The upper bound, exclusive. If empty, there is no upper bound.' }
 } as const
 
-export const limit = {
-  type: 'integer',
-  minimum: 1,
-  maximum: PAGE_ENTRIES_MAX,
-  default: PAGE_ENTRIES_DEFAULT,
-  title: `a whole number of entries from 1 to ${PAGE_ENTRIES_MAX}`,
-  description: 'The maximum number of entries in the page.'
-} as const
+export const limit = wholeNumber(
+  1,
+  PAGE_ENTRIES_MAX,
+  'The maximum number of entries in the page.',
+  { unit: 'entries', default: PAGE_ENTRIES_DEFAULT }
+)
 
 export const cursor = {
   type: 'string',

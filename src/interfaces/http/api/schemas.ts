@@ -137,6 +137,9 @@ export const KEY_QUERY = { timeout, encoding } as const satisfies Parameters
 
 export const SESSION_HEADERS = { 'keymesh-session': session } as const satisfies Parameters
 
+/** An endpoint that also serves HEAD. It takes no headers, unless it lists some. */
+export const GET = { method: 'GET', head: true, headers: {} } as const
+
 export const RESPONSE_HEADERS = {
   ETag: {
     description: 'The revision of the key, in double quotes.',
@@ -304,3 +307,28 @@ export function strictObject<const R extends readonly string[], const P extends 
 export function json(schema: object) {
   return ['application/json', schema] as const
 }
+
+export function wholeNumber<const O extends { unit?: string; default?: number }>(
+  minimum: number,
+  maximum: number,
+  description: string,
+  { unit, ...rest }: O = {} as O
+) {
+  const title = `a whole number${unit ? ` of ${unit}` : ''} from ${minimum} to ${maximum}`
+  return { type: 'integer', minimum, maximum, ...rest, title, description } as const
+}
+
+export const pathParameter = <const S>(name: string, description: string, schema: S) =>
+  ({ name, description, in: 'path', required: true, schema }) as const
+
+export const jsonBody = <const S extends object>(schema: S) =>
+  ({ type: 'json', required: true, schema }) as const
+
+export function optionalJsonBody<const P extends object>(properties: P) {
+  const schema = { type: 'object', additionalProperties: false, properties } as const
+  return { type: 'json', required: false, schema } as const
+}
+
+export const respondsWith = (description: string, schema: object, headers: string[] = []) => ({
+  200: { description, content: json(schema), headers }
+})

@@ -41,14 +41,17 @@ import {
   consistency,
   contentEncoding,
   DELETE_RESPONSE,
+  GET,
   GET_RESPONSE,
   INCREMENT_RESPONSE,
   idempotencyKey,
   ifMatch,
   json,
+  jsonBody,
   KEY_QUERY,
   keepTtl,
   LIVENESS_RESPONSES,
+  optionalJsonBody,
   PART_QUERY,
   READINESS_RESPONSES,
   readIfNoneMatch,
@@ -71,14 +74,7 @@ import { WATCH_ENDPOINTS } from './watches.ts'
  * Shared by the health probes. They ignore the query string, because monitoring tools add
  * parameters to bypass caches.
  */
-const PROBE = {
-  method: 'GET',
-  head: true,
-  anonymous: true,
-  query: {},
-  headers: {},
-  errors: []
-} as const
+const PROBE = { ...GET, anonymous: true, query: {}, errors: [] } as const
 
 const WRITE_ERRORS = [
   'conflict',
@@ -99,6 +95,12 @@ const NODE_ENDPOINT = {
   errors: ['unknown_node', 'idempotency_reused', 'unavailable', 'unknown_outcome']
 } as const
 
+const SETTINGS_ENDPOINT = {
+  ...NODE_ENDPOINT,
+  responses: { 200: SETTINGS_RESPONSE },
+  errors: ['too_few_nodes', 'idempotency_reused', 'unavailable', 'unknown_outcome']
+} as const
+
 const KEY_WRITE_HEADERS = {
   ...WRITE_HEADERS,
   'if-match': ifMatch,
@@ -112,9 +114,8 @@ const KEY_WRITE_HEADERS = {
  */
 export const API = {
   get: {
-    method: 'GET',
+    ...GET,
     path: '/v1/kv/{key}',
-    head: true,
     summary: 'Read a value',
     query: {
       ...KEY_QUERY,
@@ -158,15 +159,7 @@ export const API = {
     description: 'The value is stored as decimal text. A missing key counts as 0. The TTL is kept.',
     query: KEY_QUERY,
     headers: { ...KEY_WRITE_HEADERS, 'if-none-match': writeIfNoneMatch },
-    body: {
-      type: 'json',
-      required: false,
-      schema: {
-        type: 'object',
-        additionalProperties: false,
-        properties: COUNTER_FIELDS
-      }
-    },
+    body: optionalJsonBody(COUNTER_FIELDS),
     responses: { 200: INCREMENT_RESPONSE },
     errors: [...WRITE_ERRORS, 'not_a_number', 'out_of_bounds', 'too_few_nodes']
   },
@@ -177,10 +170,8 @@ export const API = {
     description: 'The key keeps its value and gets a new revision.',
     query: KEY_QUERY,
     headers: KEY_WRITE_HEADERS,
-    body: {
-      type: 'json',
-      required: true,
-      schema: strictObject(['ttl'], {
+    body: jsonBody(
+      strictObject(['ttl'], {
         ttl: {
           type: ['integer', 'null'],
           minimum: ttl.minimum,
@@ -189,14 +180,13 @@ export const API = {
           description: 'The new TTL in ms from now, or null to remove the TTL.'
         }
       })
-    },
+    ),
     responses: { 200: WRITE_RESPONSE },
     errors: [...WRITE_ERRORS, 'not_found']
   },
   scan: {
-    method: 'GET',
+    ...GET,
     path: '/v1/kv',
-    head: true,
     summary: 'Scan a range of keys in byte order',
     description:
       'A page is a consistent read of each partition, but not a snapshot across partitions. ' +
@@ -218,13 +208,11 @@ export const API = {
     errors: ['too_few_nodes', 'unavailable', 'timeout']
   },
   count: {
-    method: 'GET',
+    ...GET,
     path: '/v1/count',
-    head: true,
     summary: 'Count the keys of a range',
     description: 'It reads every key of the range, and is not a snapshot.',
     query: { ...KEY_QUERY, ...RANGE },
-    headers: {},
     responses: { 200: COUNT_RESPONSE },
     errors: ['unavailable', 'timeout']
   },
@@ -264,9 +252,8 @@ export const API = {
     ]
   },
   txnState: {
-    method: 'GET',
+    ...GET,
     path: '/v1/txn/{id}',
-    head: true,
     summary: 'Get the state of a transaction',
     query: { timeout },
     headers: SESSION_HEADERS,
@@ -304,9 +291,8 @@ export const API = {
     errors: ['lock_lost', 'idempotency_reused', 'unavailable', 'unknown_outcome']
   },
   lockState: {
-    method: 'GET',
+    ...GET,
     path: '/v1/locks/{key}',
-    head: true,
     summary: 'Get the state of a lock',
     query: KEY_QUERY,
     headers: SESSION_HEADERS,
@@ -318,47 +304,36 @@ export const API = {
   ...BROWSING_API,
   ...FILE_ENDPOINTS,
   cluster: {
-    method: 'GET',
+    ...GET,
     path: '/v1/cluster',
-    head: true,
     summary: 'Get the nodes, settings and partitions',
     query: { timeout },
-    headers: {},
     responses: { 200: CLUSTER_RESPONSE },
     errors: ['unavailable']
   },
   setCluster: {
+    ...SETTINGS_ENDPOINT,
     method: 'PATCH',
     path: '/v1/cluster',
     summary: 'Change cluster settings',
     description: 'The given settings change atomically and start to take effect within a second.',
-    query: { timeout },
-    headers: { 'idempotency-key': idempotencyKey },
-    body: SETTINGS_BODY,
-    responses: { 200: SETTINGS_RESPONSE },
-    errors: ['too_few_nodes', 'idempotency_reused', 'unavailable', 'unknown_outcome']
+    body: SETTINGS_BODY
   },
   regroupCluster: {
+    ...SETTINGS_ENDPOINT,
     method: 'POST',
     path: '/v1/cluster/regroup',
     summary: 'Move the partitions to as few sets of nodes as possible',
-    description: 'Needs the placement `sets`. The replicas move in the background.',
-    query: { timeout },
-    headers: { 'idempotency-key': idempotencyKey },
-    responses: { 200: SETTINGS_RESPONSE },
-    errors: ['too_few_nodes', 'idempotency_reused', 'unavailable', 'unknown_outcome']
+    description: 'Needs the placement `sets`. The replicas move in the background.'
   },
   upgradeCluster: {
+    ...SETTINGS_ENDPOINT,
     method: 'POST',
     path: '/v1/cluster/upgrade',
     summary: 'Raise the cluster version',
     description:
       'Enables the features of the new version after all nodes have been updated. Nodes ' +
-      'cannot be downgraded afterwards.',
-    query: { timeout },
-    headers: { 'idempotency-key': idempotencyKey },
-    responses: { 200: SETTINGS_RESPONSE },
-    errors: ['too_few_nodes', 'idempotency_reused', 'unavailable', 'unknown_outcome']
+      'cannot be downgraded afterwards.'
   },
   drain: {
     ...NODE_ENDPOINT,
@@ -391,24 +366,20 @@ export const API = {
   },
   ...INSPECTION_API,
   openapi: {
-    method: 'GET',
+    ...GET,
     path: '/openapi.json',
-    head: true,
     summary: 'Get the OpenAPI document',
     query: { timeout },
-    headers: {},
     responses: {
       200: { description: 'The document in OpenAPI 3.1.', content: json({}) }
     },
     errors: []
   },
   metrics: {
-    method: 'GET',
+    ...GET,
     path: '/metrics',
-    head: true,
     summary: 'Get the metrics of this node',
     query: {},
-    headers: {},
     responses: {
       200: {
         description: 'The metrics in Prometheus text format 0.0.4.',

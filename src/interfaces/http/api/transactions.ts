@@ -1,6 +1,6 @@
 import { TRANSACTION_OPERATIONS_MAX } from '../../../base/protocol/limits.ts'
-import { COUNTER_FIELDS, json, keepTtl, revision, strictObject, ttl } from './schemas.ts'
-import type { BodyShape, ResponseShape } from './types.ts'
+import { COUNTER_FIELDS, json, jsonBody, keepTtl, revision, strictObject, ttl } from './schemas.ts'
+import type { ResponseShape } from './types.ts'
 
 const BYTES = 'a string or {"base64":"…"}'
 
@@ -86,31 +86,27 @@ const STEP = {
 const listOf = <T extends object>(items: T, title: string, description: string) =>
   ({ type: 'array', title, description, maxItems: TRANSACTION_OPERATIONS_MAX, items }) as const
 
-export const TRANSACTION_BODY = {
-  type: 'json',
-  required: true,
-  schema: {
-    type: 'object',
-    additionalProperties: false,
-    properties: {
-      if: listOf(
-        CONDITION,
-        'a list of conditions',
-        'The conditions that must all hold for `ops` to run.'
-      ),
-      ops: listOf(
-        STEP,
-        'a list of operations',
-        'The operations to run, in order, if all conditions hold.'
-      ),
-      else: listOf(
-        STEP,
-        'a list of operations',
-        'The operations to run instead if a condition fails.'
-      )
-    }
+export const TRANSACTION_BODY = jsonBody({
+  type: 'object',
+  additionalProperties: false,
+  properties: {
+    if: listOf(
+      CONDITION,
+      'a list of conditions',
+      'The conditions that must all hold for `ops` to run.'
+    ),
+    ops: listOf(
+      STEP,
+      'a list of operations',
+      'The operations to run, in order, if all conditions hold.'
+    ),
+    else: listOf(
+      STEP,
+      'a list of operations',
+      'The operations to run instead if a condition fails.'
+    )
   }
-} as const satisfies BodyShape
+})
 
 const expiresIn = {
   type: 'integer',

@@ -1,7 +1,7 @@
 import { KEY_HISTORY } from '../../../base/protocol/inspection/browsing.ts'
 import { limit } from './browsing.ts'
 import { RANGE } from './scans.ts'
-import { json, KEY_QUERY, SESSION_HEADERS } from './schemas.ts'
+import { GET, KEY_QUERY, respondsWith, SESSION_HEADERS } from './schemas.ts'
 import type { Endpoint, ResponseShape } from './types.ts'
 
 const WATCH_QUERY = {
@@ -78,8 +78,7 @@ const before = {
 
 export const WATCH_ENDPOINTS = {
   watch: {
-    method: 'GET',
-    head: true,
+    ...GET,
     path: '/v1/watch',
     summary: 'Watch a key or a prefix for changes',
     description:
@@ -91,8 +90,7 @@ export const WATCH_ENDPOINTS = {
     errors: ['compacted', 'too_few_nodes']
   },
   changes: {
-    method: 'GET',
-    head: true,
+    ...GET,
     path: '/v1/changes',
     summary: 'Follow whole transactions in commit order',
     description: 'Needs history. A client that reconnects with `Last-Event-ID` misses no change.',
@@ -110,8 +108,7 @@ export const WATCH_ENDPOINTS = {
     errors: ['compacted', 'too_few_nodes']
   },
   keyHistory: {
-    method: 'GET',
-    head: true,
+    ...GET,
     path: '/v1/history/{key}',
     summary: 'List the earlier values of a key',
     description:
@@ -122,8 +119,7 @@ export const WATCH_ENDPOINTS = {
       limit: { ...limit, description: 'The number of changes at which the page ends.' },
       before
     },
-    headers: {},
-    responses: { 200: { description: 'The versions, newest first.', content: json(KEY_HISTORY) } },
+    responses: respondsWith('The versions, newest first.', KEY_HISTORY),
     errors: ['compacted', 'too_few_nodes', 'unavailable', 'timeout']
   }
 } as const satisfies Readonly<Record<string, Endpoint>>
