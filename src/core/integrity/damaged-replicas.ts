@@ -9,13 +9,11 @@ import {
 } from '../../base/protocol/ids.ts'
 import type { DamageMarks } from '../mesh/identity/identity.ts'
 import type { LogReplica } from '../replication/log/log-replica.ts'
-import type { Flusher } from '../replication/maintenance/flusher.ts'
-import type { NodeReplicas } from '../replication/node-replicas.ts'
+import type { ReplicaStorage } from '../replication/maintenance/flusher.ts'
 import type { NodeDeps } from '../runtime/ports.ts'
 import { UnusableData } from '../runtime/unusable-data.ts'
 import { StateDamaged } from '../state/rows/damage.ts'
 import { IndexDamaged, StoreDamaged } from '../storage/errors.ts'
-import type { WriteBackCache } from '../storage/write-back-cache.ts'
 import { Findings } from './repair/findings.ts'
 
 /*
@@ -59,10 +57,10 @@ export interface DamageDeps {
   readonly fatal: (fault: Error) => void
 }
 
-interface DamagedReplicasDeps extends DamageDeps, Pick<NodeDeps, 'logger' | 'limits'> {
-  readonly nodeReplicas: NodeReplicas
-  readonly cache: WriteBackCache
-  readonly flusher: Flusher
+interface DamagedReplicasDeps
+  extends DamageDeps,
+    Pick<NodeDeps, 'logger' | 'limits'>,
+    ReplicaStorage {
   readonly startRepairs: () => void
 }
 

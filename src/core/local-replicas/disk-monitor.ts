@@ -1,22 +1,15 @@
 import { type Disk, DiskFault, isOutOfSpace } from '../../base/platform/disk.ts'
-import type { Random } from '../../base/platform/random.ts'
-import type { StateStore } from '../../base/platform/state-store.ts'
 import type { HealthReport } from '../../base/protocol/health/report.ts'
 import type { Shortfall } from '../../base/protocol/health/space.ts'
 import type { LogId, NodeId } from '../../base/protocol/ids.ts'
 import type { DiskLevel } from '../../base/protocol/limits.ts'
 import { type DiskSpace, LOW_EXIT_FACTOR, type Room } from '../replication/writes/disk-space.ts'
 import { marginFor, WriteBudget } from '../replication/writes/write-budget.ts'
-import type { NodeLimits } from '../runtime/limits.ts'
 import type { NodeDeps } from '../runtime/ports.ts'
 import { DiskReserve } from '../storage/disk/disk-reserve.ts'
 
-interface DiskMonitorOptions {
+interface DiskMonitorOptions extends Pick<NodeDeps, 'disk' | 'store' | 'random' | 'limits'> {
   readonly self: NodeId
-  readonly disk: Disk
-  readonly store: StateStore
-  readonly random: Random
-  readonly limits: NodeLimits
   readonly fatal: (fault: Error) => void
   /** Returns undefined for a peer that is unreachable. */
   readonly reportOf: (peer: NodeId) => Pick<HealthReport, 'shortfall' | 'space'> | undefined

@@ -1,18 +1,15 @@
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import { SYSTEM_GROUP } from '../../base/protocol/ids.ts'
-import type { Flusher } from '../replication/maintenance/flusher.ts'
-import type { NodeReplicas } from '../replication/node-replicas.ts'
+import type { ReplicaStorage } from '../replication/maintenance/flusher.ts'
 import type { ReplicaPort } from '../replication/partition/replica-port.ts'
 import { PendingDeletions } from '../replication/sweeping/pending-deletions.ts'
 import { Sweeper } from '../replication/sweeping/sweeper.ts'
 import { ERASED_KEY, readRecord, recordWrite } from '../runtime/node-records.ts'
 import type { NodeDeps } from '../runtime/ports.ts'
-import type { WriteBackCache } from '../storage/write-back-cache.ts'
 
-interface ErasureDeps extends Pick<NodeDeps, 'store' | 'logger' | 'deleteUnusedKeys'> {
-  readonly nodeReplicas: NodeReplicas
-  readonly cache: WriteBackCache
-  readonly flusher: Flusher
+interface ErasureDeps
+  extends Pick<NodeDeps, 'store' | 'logger' | 'deleteUnusedKeys'>,
+    ReplicaStorage {
   readonly map: () => ClusterMap | undefined
   /** Whether replicas are being opened or closed. */
   readonly isBusy: () => boolean

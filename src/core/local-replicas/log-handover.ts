@@ -5,22 +5,17 @@ import type { DamagedReplicas } from '../integrity/damaged-replicas.ts'
 import { decodeConfiguration } from '../raft/codec.ts'
 import type { Index } from '../raft/types.ts'
 import type { LogReplica } from '../replication/log/log-replica.ts'
-import type { Flusher } from '../replication/maintenance/flusher.ts'
-import type { NodeReplicas } from '../replication/node-replicas.ts'
+import type { ReplicaStorage } from '../replication/maintenance/flusher.ts'
 import { INITIAL_POSITION, storedMeta } from '../replication/stored-states.ts'
 import type { LogState } from '../state/log-state.ts'
 import { StateDamaged } from '../state/rows/damage.ts'
 import type { NodeLog } from '../storage/log/log.ts'
-import type { WriteBackCache } from '../storage/write-back-cache.ts'
 import { hasLostSplit, initialLayout } from './lost-splits.ts'
 import { type ReplicaFactoryDeps, splitReplica, startOfSplit } from './open-replicas.ts'
 
-interface HandoverDeps {
+interface HandoverDeps extends ReplicaStorage {
   readonly self: NodeId
-  readonly nodeReplicas: NodeReplicas
   readonly log: NodeLog
-  readonly cache: WriteBackCache
-  readonly flusher: Flusher
   readonly damaged: DamagedReplicas
   readonly factory: () => ReplicaFactoryDeps
   /** Called when a log has been closed for good, or a state may have lost its log. */

@@ -1,6 +1,5 @@
 import { panic } from '../../base/platform/assert.ts'
 import { probe } from '../../base/platform/code-probe.ts'
-import type { Random } from '../../base/platform/random.ts'
 import type { ClusterMap, Placement } from '../../base/protocol/cluster-map.ts'
 import {
   type GroupId,
@@ -25,8 +24,7 @@ import type {
 } from '../raft/types.ts'
 import { LogReplica } from '../replication/log/log-replica.ts'
 import { isPreferred } from '../replication/log/replica-locations.ts'
-import type { Flusher } from '../replication/maintenance/flusher.ts'
-import type { NodeReplicas } from '../replication/node-replicas.ts'
+import type { ReplicaStorage } from '../replication/maintenance/flusher.ts'
 import type { StateDeps } from '../replication/stored-states.ts'
 import {
   INITIAL_POSITION,
@@ -36,7 +34,7 @@ import {
   openGuests,
   openState
 } from '../replication/stored-states.ts'
-import type { NodeLimits } from '../runtime/limits.ts'
+import type { NodeDeps } from '../runtime/ports.ts'
 import { UnusableData } from '../runtime/unusable-data.ts'
 import type { LogLayout } from '../state/log/log-layout.ts'
 import { LogState } from '../state/log-state.ts'
@@ -49,7 +47,6 @@ import { KEEP_DIRECTORY } from '../storage/errors.ts'
 import { coverHoles } from '../storage/log/holes.ts'
 import type { NodeLog, RecoveredGroup } from '../storage/log/log.ts'
 import { NO_HARD_STATE, NO_SNAPSHOT } from '../storage/log/log-records.ts'
-import type { WriteBackCache } from '../storage/write-back-cache.ts'
 
 /** How many logs are opened at once. Each holds up to 1 MiB of its state in memory. */
 const CONCURRENT_OPENS_MAX = 8
@@ -59,16 +56,11 @@ const NO_ROWS: Table = {
   set: () => panic('a damaged replica must not write')
 }
 
-export interface OpenDeps {
-  readonly nodeReplicas: NodeReplicas
+export interface OpenDeps extends ReplicaStorage, Pick<NodeDeps, 'random' | 'limits'> {
   readonly log: NodeLog
-  readonly cache: WriteBackCache
-  readonly flusher: Flusher
   readonly verifier: StateVerifier
   readonly damaged: DamagedReplicas
   readonly losses: Losses
-  readonly random: Random
-  readonly limits: NodeLimits
   readonly stateLimits: Partial<StateLimits> | undefined
   readonly fatal: (fault: Error) => void
   readonly bootstrapMap: () => ClusterMap

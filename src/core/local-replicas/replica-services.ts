@@ -19,7 +19,7 @@ import type { Versions } from '../mesh/membership/versions.ts'
 import type { ClusterClock } from '../mesh/time/cluster-clock.ts'
 import { BackupReads } from '../replication/backup/reads.ts'
 import { ConsistencyCheck } from '../replication/maintenance/consistency-check.ts'
-import { Flusher } from '../replication/maintenance/flusher.ts'
+import { Flusher, type ReplicaStorage } from '../replication/maintenance/flusher.ts'
 import { Scans } from '../replication/multi-key-reads/scans.ts'
 import type { LogListener } from '../replication/node-replicas.ts'
 import {
@@ -57,11 +57,8 @@ import { SpaceKeeper } from './space-keeper.ts'
 
 const SWEEP_JOBS = [EXPIRED_KEYS, UNREFERENCED_PAGES, REWINDS, ENDED_BACKUPS, DATABASE_PASSES]
 
-export interface ReplicaServices {
+export interface ReplicaServices extends ReplicaStorage {
   readonly log: NodeLog
-  readonly cache: WriteBackCache
-  readonly nodeReplicas: NodeReplicas
-  readonly flusher: Flusher
   readonly snapshots: Snapshots
   readonly incoming: IncomingSnapshots
   readonly scans: Scans

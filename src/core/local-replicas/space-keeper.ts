@@ -2,8 +2,7 @@ import type { Logger } from '../../base/platform/logger.ts'
 import type { HistoryLimit, LogFootprint, SpaceReport } from '../../base/protocol/health/space.ts'
 import type { LogId, NodeId } from '../../base/protocol/ids.ts'
 import type { LogReplica } from '../replication/log/log-replica.ts'
-import type { Flusher } from '../replication/maintenance/flusher.ts'
-import type { NodeReplicas } from '../replication/node-replicas.ts'
+import type { ReplicaStorage } from '../replication/maintenance/flusher.ts'
 import type { PeerCopy } from '../replication/snapshots/discard-rule.ts'
 import type { IncomingSnapshots } from '../replication/snapshots/incoming-snapshots.ts'
 import type { Snapshots } from '../replication/snapshots/snapshots.ts'
@@ -12,13 +11,9 @@ import { Footprints } from '../replication/space/footprints.ts'
 import { HistoryDrops } from '../replication/space/history-drops.ts'
 import { Suspensions } from '../replication/space/suspensions.ts'
 import { VoterLimits } from '../replication/space/voter-limits.ts'
-import type { WriteBackCache } from '../storage/write-back-cache.ts'
 
-interface SpaceKeeperDeps {
+interface SpaceKeeperDeps extends ReplicaStorage {
   readonly self: NodeId
-  readonly nodeReplicas: NodeReplicas
-  readonly cache: WriteBackCache
-  readonly flusher: Flusher
   readonly snapshots: Snapshots
   readonly incoming: IncomingSnapshots
   readonly logger: Logger

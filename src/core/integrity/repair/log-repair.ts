@@ -5,8 +5,7 @@ import { type GroupId, groupName, type NodeId } from '../../../base/protocol/ids
 import { keyListFields } from '../../../base/protocol/redaction.ts'
 import type { Index } from '../../raft/types.ts'
 import type { LogReplica } from '../../replication/log/log-replica.ts'
-import type { Flusher } from '../../replication/maintenance/flusher.ts'
-import type { NodeReplicas } from '../../replication/node-replicas.ts'
+import type { ReplicaStorage } from '../../replication/maintenance/flusher.ts'
 import { isSavedRow } from '../../state/backup/rows.ts'
 import { latestCopy } from '../../state/log/log-layout.ts'
 import type { BlockKeys } from '../../state/rows/damage.ts'
@@ -14,7 +13,6 @@ import type { Losses } from '../../state/rows/quarantine.ts'
 import { logPositionOf } from '../../state/saved-state/meta.ts'
 import type { FlushedRows } from '../../storage/cache/flushed-rows.ts'
 import type { FileNumber } from '../../storage/layout/reference.ts'
-import type { WriteBackCache } from '../../storage/write-back-cache.ts'
 import { isOnlyVoter } from '../damaged-replicas.ts'
 import type { Findings } from './findings.ts'
 import { agreeOnHeads } from './loss-agreement.ts'
@@ -26,10 +24,7 @@ import type { Peer } from './peer.ts'
 import type { RowExchange } from './row-exchange.ts'
 import type { RowVersion } from './row-hashes.ts'
 
-export interface LogRepairDeps {
-  readonly nodeReplicas: NodeReplicas
-  readonly cache: WriteBackCache
-  readonly flusher: Flusher
+export interface LogRepairDeps extends ReplicaStorage {
   readonly exchange: RowExchange
   readonly findings: Findings
   readonly logger: Logger

@@ -1,11 +1,9 @@
-import type { Clock } from '../../../base/platform/clock.ts'
-import type { Logger } from '../../../base/platform/logger.ts'
 import type { NodeRecord } from '../../../base/protocol/cluster-map.ts'
 import type { Hello } from '../../../base/protocol/handshake.ts'
 import type { KnownPeer, Status } from '../../../base/protocol/node-messages.ts'
 import { REDIAL_MS, TICK_MS } from '../../../base/protocol/timing.ts'
 import type { PeerId, Transport } from '../../../base/transport/transport.ts'
-import type { FormationOptions } from '../../runtime/ports.ts'
+import type { FormationOptions, NodeDeps } from '../../runtime/ports.ts'
 import type { PeerLinks } from '../links/seed-and-member-links.ts'
 import { type Membership, type NodeLocation, recordOf } from './membership.ts'
 
@@ -25,13 +23,11 @@ export const REMOTE_LISTEN_MS = 2_500
  */
 const STEP_MS_MAX = 2 * TICK_MS
 
-interface FormationDeps {
+interface FormationDeps extends Pick<NodeDeps, 'clock' | 'logger'> {
   readonly options: FormationOptions
   readonly membership: Membership
   readonly peerLinks: PeerLinks
   readonly transport: Pick<Transport, 'hasHandshakeOlderThan'>
-  readonly clock: Clock
-  readonly logger: Logger
 }
 
 interface Blocked {

@@ -1,9 +1,9 @@
 import { probe } from '../../../base/platform/code-probe.ts'
-import type { Disk, RestorableFile } from '../../../base/platform/disk.ts'
-import type { Logger } from '../../../base/platform/logger.ts'
+import type { RestorableFile } from '../../../base/platform/disk.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import type { ClusterId } from '../../../base/protocol/ids.ts'
 import type { PeerId } from '../../../base/transport/transport.ts'
+import type { NodeDeps } from '../../runtime/ports.ts'
 import { UnusableData } from '../../runtime/unusable-data.ts'
 import {
   type Identity,
@@ -21,9 +21,7 @@ import {
 } from './duplicate-cluster.ts'
 import type { Membership } from './membership.ts'
 
-interface MapManagerDeps {
-  readonly disk: Disk
-  readonly logger: Logger
+interface MapManagerDeps extends Pick<NodeDeps, 'disk' | 'logger'> {
   readonly membership: Membership
   readonly localReplicas: () => {
     open(map: ClusterMap, done: () => void): void

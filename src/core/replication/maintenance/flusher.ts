@@ -221,3 +221,10 @@ export class Flusher {
     })
   }
 }
+
+/** The replicas of a node, the cache that holds their rows, and what writes those to the store. */
+export interface ReplicaStorage {
+  readonly nodeReplicas: NodeReplicas
+  readonly cache: WriteBackCache
+  readonly flusher: Flusher
+}

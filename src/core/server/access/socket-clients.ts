@@ -1,4 +1,3 @@
-import type { Clock, Timers } from '../../../base/platform/clock.ts'
 import { Holdings } from '../../../base/protocol/access/holdings.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
 import { frameSince } from '../../../base/protocol/formats.ts'
@@ -21,6 +20,7 @@ import { LOGIN_TIMEOUT_MS } from '../../../client/auth/token-transport.ts'
 import { isVisitorToken } from '../../../client/auth/visitor-token.ts'
 import type { AccessControl } from '../../auth/access-control.ts'
 import type { Caller } from '../../auth/caller.ts'
+import type { NodeDeps } from '../../runtime/ports.ts'
 import { type Shares, usageOf } from '../shares/shares.ts'
 import { publicHello, requestIdOf } from './token-listener.ts'
 
@@ -56,11 +56,9 @@ export interface SocketEvents {
   closed(reason: string): void
 }
 
-interface SocketClientsDeps {
+interface SocketClientsDeps extends Pick<NodeDeps, 'clock' | 'timers'> {
   readonly access: AccessControl
   readonly shares: Shares
-  readonly clock: Clock
-  readonly timers: Timers
   readonly handlers: TransportHandlers
 }
 

@@ -1,5 +1,3 @@
-import type { Clock } from '../../../base/platform/clock.ts'
-import type { Logger } from '../../../base/platform/logger.ts'
 import { Holdings } from '../../../base/protocol/access/holdings.ts'
 import { equalBytes, utf8Text } from '../../../base/protocol/bytes.ts'
 import { CLIENT_HELLO, decodeHello, encodeHello } from '../../../base/protocol/handshake.ts'
@@ -24,7 +22,7 @@ import type { RequestRouter } from '../../../client/routing/request-router.ts'
 import type { AccessControl } from '../../auth/access-control.ts'
 import type { Caller } from '../../auth/caller.ts'
 import { locationOf } from '../../mesh/membership/membership.ts'
-import type { ClientAddress } from '../../runtime/ports.ts'
+import type { ClientAddress, NodeDeps } from '../../runtime/ports.ts'
 import { type Shares, usageOf } from '../shares/shares.ts'
 
 /**
@@ -33,14 +31,12 @@ import { type Shares, usageOf } from '../shares/shares.ts'
  */
 const PEER_PREFIX = 'token/'
 
-interface TokenListenerDeps {
+interface TokenListenerDeps extends Pick<NodeDeps, 'clock' | 'logger'> {
   readonly address: ClientAddress
   readonly access: AccessControl
   readonly shares: Shares
   readonly handlers: TransportHandlers
   readonly call: RequestRouter['call']
-  readonly clock: Clock
-  readonly logger: Logger
 }
 
 interface TokenLink {

@@ -1,4 +1,3 @@
-import type { Clock, Timers } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { ClusterMap, Member } from '../../../base/protocol/cluster-map.ts'
 import type { PlacementChange, PlacementStatus } from '../../../base/protocol/cluster-operation.ts'
@@ -25,6 +24,7 @@ import type { Configuration, Term } from '../../raft/types.ts'
 import type { NodeReplicas } from '../../replication/node-replicas.ts'
 import type { Replica } from '../../replication/replica.ts'
 import { leaderCommand } from '../../replication/replies.ts'
+import type { NodeDeps } from '../../runtime/ports.ts'
 
 /**
  * While moves are pending, the minimum time between placement changes. Each change makes all nodes
@@ -55,11 +55,9 @@ type NodeChecks = Pick<
   | 'snapshotsFrom'
 >
 
-interface PlacementLoopDeps {
+interface PlacementLoopDeps extends Pick<NodeDeps, 'clock' | 'timers'> {
   readonly self: NodeId
   readonly nodeReplicas: NodeReplicas
-  readonly clock: Clock
-  readonly timers: Timers
   readonly localClient: RequestRouter
   readonly moveTracker: MoveTracker
   readonly calendar: Pick<Calendar, 'correctionOf'>

@@ -7,8 +7,7 @@ import { settingOf } from '../../../base/protocol/settings/values.ts'
 import { REPLACED, type SiteRole } from '../../../base/protocol/site-role.ts'
 import { CURSOR_KEY } from '../../../base/protocol/standby.ts'
 import { asksForBlocks } from '../../../base/protocol/watch.ts'
-import type { FailureDetector } from '../../mesh/links/failure-detector.ts'
-import type { Membership } from '../../mesh/membership/membership.ts'
+import type { Mesh } from '../../mesh/mesh.ts'
 import { standbyOf } from '../../placement/status/standby-status.ts'
 import type { NodeReplicas } from '../../replication/node-replicas.ts'
 import type { Replica } from '../../replication/replica.ts'
@@ -17,11 +16,9 @@ import type { Part } from '../../runtime/part.ts'
 import type { LeaderTable } from '../balancing/leader-table.ts'
 import { standbyReportOf } from './standby-report.ts'
 
-interface Node {
-  readonly detector: FailureDetector
+interface Node extends Mesh {
   readonly handshakes: { announce(role: SiteRole | undefined): void }
   readonly leaders: LeaderTable
-  readonly membership: Membership
   readonly nodeReplicas: NodeReplicas
 }
 

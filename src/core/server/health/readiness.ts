@@ -1,25 +1,17 @@
 import type { AccessControl } from '../../auth/access-control.ts'
-import type { LinkLog } from '../../mesh/links/link-log.ts'
-import type { Formation } from '../../mesh/membership/formation.ts'
-import type { MapManager } from '../../mesh/membership/map-manager.ts'
-import { locationOf, type Membership } from '../../mesh/membership/membership.ts'
-import type { ClusterClock } from '../../mesh/time/cluster-clock.ts'
+import { locationOf } from '../../mesh/membership/membership.ts'
+import type { Mesh } from '../../mesh/mesh.ts'
 import type { VersionRaiser } from '../../migration/version-raiser.ts'
 import type { NodeReplicas } from '../../replication/node-replicas.ts'
 import type { Part } from '../../runtime/part.ts'
 import type { NodeDeps } from '../../runtime/ports.ts'
 import { addressReason, leaderlessReason } from './startup.ts'
 
-interface ReadinessDeps {
+interface ReadinessDeps extends Mesh {
   readonly access: AccessControl
   readonly deps: NodeDeps
-  readonly formation: Formation
   readonly nodeReplicas: NodeReplicas
-  readonly linkLog: LinkLog
-  readonly maps: MapManager
-  readonly membership: Membership
   readonly stopping: boolean
-  readonly time: ClusterClock
   readonly versionRaiser: Pick<VersionRaiser, 'reason'>
 }
 

@@ -1,22 +1,15 @@
 import type { ClusterMap, NodeRecord } from '../../../base/protocol/cluster-map.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
 import type { ReplicaServices } from '../../local-replicas/replica-services.ts'
-import type { Formation } from '../../mesh/membership/formation.ts'
-import type { MapManager } from '../../mesh/membership/map-manager.ts'
 import { createBootstrapMap, type NodeLocation } from '../../mesh/membership/membership.ts'
-import type { Versions } from '../../mesh/membership/versions.ts'
-import type { ClusterClock } from '../../mesh/time/cluster-clock.ts'
+import type { Mesh } from '../../mesh/mesh.ts'
 import type { Part } from '../../runtime/part.ts'
 import type { NodeDeps } from '../../runtime/ports.ts'
 import type { MapExchange } from './map-exchange.ts'
 
-interface BootstrappingNode {
+interface BootstrappingNode extends Mesh {
   readonly deps: NodeDeps
-  readonly formation: Formation
   readonly mapExchange: MapExchange
-  readonly maps: MapManager
-  readonly time: ClusterClock
-  readonly versions: Versions
   readonly services: Pick<ReplicaServices, 'flusher' | 'nodeReplicas'>
 }
 

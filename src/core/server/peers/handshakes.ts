@@ -12,21 +12,15 @@ import { REPLY_MS } from '../../../base/protocol/timing.ts'
 import type { DialFailure, Link, PeerId, Transport } from '../../../base/transport/transport.ts'
 import type { ReplicaServices } from '../../local-replicas/replica-services.ts'
 import { otherClusterError } from '../../mesh/identity/identity.ts'
-import type { LinkLog } from '../../mesh/links/link-log.ts'
-import type { Relays } from '../../mesh/links/relays.ts'
-import type { PeerLinks } from '../../mesh/links/seed-and-member-links.ts'
 import { decodeSupersededBy } from '../../mesh/membership/duplicate-cluster.ts'
-import type { Formation } from '../../mesh/membership/formation.ts'
-import type { MapManager } from '../../mesh/membership/map-manager.ts'
 import {
   type LinkRefusal,
   LOST_MEMBER_ADDRESS,
   locationOf,
-  type Membership,
   NOT_ADMITTED,
   type NodeLocation
 } from '../../mesh/membership/membership.ts'
-import type { Versions } from '../../mesh/membership/versions.ts'
+import type { Mesh } from '../../mesh/mesh.ts'
 import type { LocalTransport } from '../../runtime/local-client.ts'
 import type { FrameHandlers, Part, Parts } from '../../runtime/part.ts'
 import type { NodeDeps } from '../../runtime/ports.ts'
@@ -40,24 +34,17 @@ import type { RequestFrames } from '../requests/request-frames.ts'
 const REFUSAL_LINGER_MS = REPLY_MS / 2
 const NOWHERE: NodeLocation = { addresses: [], http: '', zone: '' }
 
-interface HandshakesDeps {
+interface HandshakesDeps extends Mesh {
   readonly bootNonce: number
   readonly clientLinks: Pick<Transport, 'send' | 'close'> & { readonly peers: Iterable<PeerId> }
   readonly deps: NodeDeps
-  readonly formation: Formation
   readonly health: NodeHealth
-  readonly linkLog: LinkLog
   readonly localTransport: LocalTransport
-  readonly maps: MapManager
-  readonly membership: Membership
   readonly parts: Parts
-  readonly peerLinks: PeerLinks
   readonly readiness: { readonly wasReady: boolean }
-  readonly relays: Relays
   readonly requestFrames: RequestFrames
   readonly services: Pick<ReplicaServices, 'log'>
   readonly site: OwnSite
-  readonly versions: Versions
   fail(fault: Error): void
 }
 

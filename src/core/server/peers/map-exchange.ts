@@ -4,22 +4,15 @@ import { type Hello, SERVED_VERSION_MIN } from '../../../base/protocol/handshake
 import { type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { encodeMapPush } from '../../../base/protocol/node-messages.ts'
 import type { Transport } from '../../../base/transport/transport.ts'
-import type { PeerLinks } from '../../mesh/links/seed-and-member-links.ts'
-import type { MapManager } from '../../mesh/membership/map-manager.ts'
-import type { Membership } from '../../mesh/membership/membership.ts'
-import type { ClockQueries } from '../../mesh/time/clock-queries.ts'
+import type { Mesh } from '../../mesh/mesh.ts'
 import type { NodeReplicas } from '../../replication/node-replicas.ts'
 import type { FrameHandlers, Part } from '../../runtime/part.ts'
 import type { NodeHealth } from '../health/node-health.ts'
 
-interface MapExchangeDeps {
+interface MapExchangeDeps extends Mesh {
   readonly clientLinks: Pick<Transport, 'send'>
-  readonly clockQueries: ClockQueries
   readonly health: NodeHealth
   readonly nodeReplicas: NodeReplicas
-  readonly maps: MapManager
-  readonly membership: Membership
-  readonly peerLinks: PeerLinks
 }
 
 /** Sends the cluster map to the nodes that lack it, and adopts the maps that they send. */

@@ -6,14 +6,8 @@ import { decodeHello } from '../../../base/protocol/handshake.ts'
 import { decodeHealth, type Route } from '../../../base/protocol/health/frames.ts'
 import { decodeStatus } from '../../../base/protocol/node-messages.ts'
 import type { Channel, PeerId, Transport } from '../../../base/transport/transport.ts'
-import type { FailureDetector } from '../../mesh/links/failure-detector.ts'
-import type { LinkMonitor } from '../../mesh/links/link-monitor.ts'
-import type { Relays } from '../../mesh/links/relays.ts'
-import type { PeerLinks } from '../../mesh/links/seed-and-member-links.ts'
 import type { BootChecks } from '../../mesh/membership/boot-checks.ts'
-import type { Membership } from '../../mesh/membership/membership.ts'
-import type { Versions } from '../../mesh/membership/versions.ts'
-import type { ClockQueries } from '../../mesh/time/clock-queries.ts'
+import type { Mesh } from '../../mesh/mesh.ts'
 import type { LocalTransport } from '../../runtime/local-client.ts'
 import type { Parts } from '../../runtime/part.ts'
 import type { Forwarder } from '../requests/forwarding.ts'
@@ -33,22 +27,15 @@ const QUORUM_FRAMES: ReadonlySet<number> = new Set([
 /** Frames that mean something only on their own link. */
 const LINK_FRAMES: ReadonlySet<number> = new Set([FRAME.reply, FRAME.map])
 
-interface MessageHandlerDeps {
+interface MessageHandlerDeps extends Mesh {
   readonly bootChecks: BootChecks
   readonly clientLinks: Pick<Transport, 'close'>
-  readonly clockQueries: ClockQueries
-  readonly detector: FailureDetector
   readonly forwarder: Forwarder
   readonly handshakes: Handshakes
-  readonly links: LinkMonitor
   readonly localTransport: LocalTransport
-  readonly membership: Membership
   readonly parts: Parts
-  readonly peerLinks: PeerLinks
-  readonly relays: Relays
   readonly requestFrames: RequestFrames
   readonly statusExchange: StatusExchange
-  readonly versions: Versions
 }
 
 /** Decodes incoming frames, checks that their sender may send them, and passes them to a part. */

@@ -14,19 +14,16 @@ import {
 import { decodeEntryQuery, decodeEntryReply } from '../../integrity/lost-records/entry-frames.ts'
 import type { LocalReplicas } from '../../local-replicas/local-replicas.ts'
 import type { ReplicaServices } from '../../local-replicas/replica-services.ts'
-import type { Relays } from '../../mesh/links/relays.ts'
-import type { Versions } from '../../mesh/membership/versions.ts'
+import type { Mesh } from '../../mesh/mesh.ts'
 import { decodeGroupMessages } from '../../raft/codec.ts'
 import type { Entry } from '../../raft/types.ts'
 import type { FrameHandler, FrameHandlers } from '../../runtime/part.ts'
 import { checkEntry } from '../../state/log/log-entry.ts'
 
-interface ReplicaFramesDeps {
+interface ReplicaFramesDeps extends Mesh {
   readonly bootNonce: number
   readonly localReplicas: LocalReplicas
-  readonly relays: Relays
   readonly services: ReplicaServices
-  readonly versions: Versions
 }
 
 /** Decodes the frames that replicas exchange, and passes them to the replicas of this node. */

@@ -7,15 +7,7 @@ import type { Transport } from '../../../base/transport/transport.ts'
 import type { RequestRouter } from '../../../client/routing/request-router.ts'
 import type { DiskMonitor } from '../../local-replicas/disk-monitor.ts'
 import type { ReplicaServices } from '../../local-replicas/replica-services.ts'
-import type { FailureDetector } from '../../mesh/links/failure-detector.ts'
-import type { LinkLog } from '../../mesh/links/link-log.ts'
-import type { LinkMonitor } from '../../mesh/links/link-monitor.ts'
-import type { Relays } from '../../mesh/links/relays.ts'
-import type { PeerLinks } from '../../mesh/links/seed-and-member-links.ts'
-import type { Formation } from '../../mesh/membership/formation.ts'
-import type { Membership } from '../../mesh/membership/membership.ts'
-import type { ClockQueries } from '../../mesh/time/clock-queries.ts'
-import type { ClusterClock } from '../../mesh/time/cluster-clock.ts'
+import type { Mesh } from '../../mesh/mesh.ts'
 import type { FrameHandlers, Part } from '../../runtime/part.ts'
 import type { LeaderTable } from '../balancing/leader-table.ts'
 import type { MoveTracker, PlacementLoop } from '../balancing/placement-loop.ts'
@@ -24,26 +16,17 @@ import type { Handshakes } from './handshakes.ts'
 import type { MapExchange } from './map-exchange.ts'
 
 /** The components that supply a field of the status, or use one from a peer's status. */
-interface StatusExchangeDeps {
+interface StatusExchangeDeps extends Mesh {
   readonly clientLinks: Pick<Transport, 'self' | 'close'>
-  readonly clockQueries: ClockQueries
-  readonly detector: FailureDetector
   readonly diskMonitor: DiskMonitor
-  readonly formation: Formation
   readonly handshakes: Pick<Handshakes, 'closeRefusedLinks'>
   readonly health: NodeHealth
   readonly leaders: LeaderTable
-  readonly linkLog: LinkLog
-  readonly links: LinkMonitor
   readonly localClient: RequestRouter
   readonly mapExchange: MapExchange
-  readonly membership: Membership
   readonly moveTracker: MoveTracker
-  readonly peerLinks: PeerLinks
   readonly placementLoop: PlacementLoop
-  readonly relays: Relays
   readonly services: Pick<ReplicaServices, 'nodeReplicas' | 'log'>
-  readonly time: ClusterClock
 }
 
 /** Sends this node's status to all others once a second, and receives theirs. */

@@ -1,4 +1,3 @@
-import type { Timers } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { Utilization } from '../../../base/platform/utilization.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
@@ -9,7 +8,7 @@ import type { NodeReplicas } from '../../replication/node-replicas.ts'
 import { SPREAD_MS } from '../../replication/reads/follower-lag.ts'
 import type { Replica } from '../../replication/replica.ts'
 import { decodeOrReject, ok, type ReplyContent, rejected } from '../../replication/replies.ts'
-import type { NodeLimits } from '../../runtime/limits.ts'
+import type { NodeDeps } from '../../runtime/ports.ts'
 import { runUnlessDamaged } from '../../state/rows/damage.ts'
 import type { ActiveRequest } from './active-request.ts'
 import { type AdmissionLimiter, CONCURRENCY_MIN, overloaded } from './admission-control.ts'
@@ -20,10 +19,8 @@ const DEFERRED_READS_MAX = 20_000
 /** For admission, a `get-many` counts as one request per this many keys, or bytes of keys. */
 const PER_REQUEST = { keys: 16, bytes: 1_024 } as const
 
-export interface KeyReadsDeps {
+export interface KeyReadsDeps extends Pick<NodeDeps, 'timers' | 'limits'> {
   readonly nodeReplicas: NodeReplicas
-  readonly timers: Timers
-  readonly limits: NodeLimits
   readonly utilization: Utilization
   map(): ClusterMap | undefined
 }

@@ -7,21 +7,18 @@ import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { mapFor } from '../../../base/protocol/map-downgrade.ts'
 import { STANDBY_SINCE } from '../../../base/protocol/seal.ts'
 import type { PeerId } from '../../../base/transport/transport.ts'
-import type { PeerLinks } from '../../mesh/links/seed-and-member-links.ts'
-import type { Versions } from '../../mesh/membership/versions.ts'
+import type { Mesh } from '../../mesh/mesh.ts'
 import type { NodeReplicas } from '../../replication/node-replicas.ts'
 import { type ClientLinks, withoutPolicy } from '../access/client-links.ts'
 import type { PlacementLoop } from '../balancing/placement-loop.ts'
 import type { NodeHealth } from '../health/node-health.ts'
 import { isForwarded } from './forwarding.ts'
 
-interface Node {
+interface Node extends Mesh {
   readonly clientLinks: ClientLinks
   readonly health: NodeHealth
   readonly nodeReplicas: NodeReplicas
-  readonly peerLinks: PeerLinks
   readonly placementLoop: PlacementLoop
-  readonly versions: Versions
   view(): ClusterView | undefined
 }
 

@@ -32,10 +32,7 @@ import {
 import type { Stamp } from '../../../base/protocol/stamp.ts'
 import { STATUS_MS } from '../../../base/protocol/timing.ts'
 import type { Channel, FrameGate, Link, PeerId } from '../../../base/transport/transport.ts'
-import type { FailureDetector } from '../../mesh/links/failure-detector.ts'
-import type { PeerLinks } from '../../mesh/links/seed-and-member-links.ts'
-import type { Membership } from '../../mesh/membership/membership.ts'
-import type { Versions } from '../../mesh/membership/versions.ts'
+import type { Mesh } from '../../mesh/mesh.ts'
 import type { NodeReplicas } from '../../replication/node-replicas.ts'
 import { ok, type ReplyContent, rejected } from '../../replication/replies.ts'
 import type { ClientLinks } from '../access/client-links.ts'
@@ -45,16 +42,12 @@ import { clientsOf, type ForwardedRequest, type Forwarder, RedirectTracker } fro
 import { type Answer, type Exchange, LinkOutput } from './link-output.ts'
 import { NODES_ONLY, type RequestHandler } from './request-handler.ts'
 
-interface RequestFramesDeps {
+interface RequestFramesDeps extends Mesh {
   readonly clientLinks: ClientLinks
-  readonly detector: FailureDetector
   readonly forwarder: Forwarder
   readonly nodeReplicas: NodeReplicas
-  readonly membership: Membership
   readonly output: OutputBudget
-  readonly peerLinks: PeerLinks
   readonly requestHandler: RequestHandler
-  readonly versions: Versions
 }
 
 const NO_MEMORY = rejected('overloaded', ABORT_MESSAGES.overloaded, OVERLOAD_RETRY)
