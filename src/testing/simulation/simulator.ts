@@ -20,35 +20,6 @@ interface Event {
 }
 
 /**
- * One incarnation of a simulated process. Its events are dropped when it ends, postponed while it
- * is paused, and queued while it is slow.
- */
-export interface Process {
-  readonly name: string
-  readonly alive: boolean
-  readonly paused: boolean
-  /** Whether the process is slow and new events have to queue. */
-  readonly busy: boolean
-  readonly clock: Clock
-  readonly timers: Timers
-  readonly random: Random
-  end(): void
-  /** Whether the pause lasts for more than `ms` from now. */
-  isPausedFor(ms: number): boolean
-  /** Runs no events for `ms`. The clocks keep running. */
-  pause(ms: number): void
-  /** Like `pause`, but timers stop too, as on a suspended machine. */
-  suspend(ms: number): void
-  /** For the next `ms`, each event occupies the process for `costMs`. */
-  slow(costMs: number, ms: number): void
-  /** Counts `share` of the time from now on as busy, without delaying any event. */
-  setUtilization(share: number): void
-  /** The time that `slow` and `setUtilization` have occupied, on the clock of the process. */
-  busyMs(): number
-  shiftWall(ms: number): void
-}
-
-/**
  * More events and frames than this within LIVELOCK_MS indicate a livelock. For comparison, a busy
  * cluster takes a few hundred such steps, and about 12,000 under tenfold overload.
  */
@@ -137,7 +108,7 @@ export class Simulator {
   }
 
   /** Like `schedule`, but the delay does not elapse while the process is suspended. */
-  timer(process: SimulatedProcess, delayMs: number, run: () => void): Cancel {
+  timer(process: Process, delayMs: number, run: () => void): Cancel {
     const event = this.#enqueue(process, delayMs, 'timer', run)
     event.suspendedMs = process.suspendedMs
     return cancelOf(event)
@@ -189,12 +160,12 @@ export class Simulator {
    * timers run at `rate` times virtual time.
    */
   spawn(name: string, rate = 1): Process {
-    return new SimulatedProcess(this, name, rate)
+    return new Process(this, name, rate)
   }
 
   #fire(event: Event): void {
     this.#now = event.at
-    const process = event.process as SimulatedProcess
+    const process = event.process as Process
     if (event.cancelled || !process.alive) return
     if (event.suspendedMs !== undefined && event.suspendedMs < process.suspendedMs) {
       event.at += process.suspendedMs - event.suspendedMs
@@ -216,7 +187,7 @@ export class Simulator {
   }
 
   #run(event: Event): void {
-    const process = event.process as SimulatedProcess
+    const process = event.process as Process
     this.#events++
     this.step(process, event.label)
     this.#hash = mix(mix(this.#hash, Math.round(this.#now * 1_000)), process.nameHash)
@@ -225,7 +196,7 @@ export class Simulator {
     runInProcess(event.run)
   }
 
-  #drain(process: SimulatedProcess): void {
+  #drain(process: Process): void {
     const delayMs = Math.max(0, process.busyUntil - this.#now)
     this.schedule(this.#scheduler, delayMs, `resume ${process.name}`, () => {
       // Queued events must also wait until the process is no longer paused.
@@ -242,7 +213,11 @@ export class Simulator {
 /** Turns take no simulated time, so this short delay puts an event after the current turn. */
 const TURN_MS = 0.01
 
-class SimulatedProcess implements Process {
+/**
+ * One incarnation of a simulated process. Its events are dropped when it ends, postponed while it
+ * is paused, and queued while it is slow.
+ */
+export class Process {
   readonly name: string
   readonly nameHash: number
   readonly clock: Clock
@@ -294,10 +269,12 @@ class SimulatedProcess implements Process {
     return this.pausedUntil > this.#now()
   }
 
+  /** Whether the process is slow and new events have to queue. */
   get busy(): boolean {
     return this.isBusy(this.#now())
   }
 
+  /** Whether the pause lasts for more than `ms` from now. */
   isPausedFor(ms: number): boolean {
     return this.pausedUntil > this.#now() + ms
   }
@@ -306,15 +283,18 @@ class SimulatedProcess implements Process {
     this.#alive = false
   }
 
+  /** Runs no events for `ms`. The clocks keep running. */
   pause(ms: number): void {
     this.pausedUntil = Math.max(this.pausedUntil, this.#now() + ms)
   }
 
+  /** Like `pause`, but timers stop too, as on a suspended machine. */
   suspend(ms: number): void {
     this.pause(ms)
     this.suspendedMs += ms
   }
 
+  /** For the next `ms`, each event occupies the process for `costMs`. */
   slow(costMs: number, ms: number): void {
     this.#costMs = costMs
     this.#slowUntil = this.#now() + ms
@@ -330,11 +310,13 @@ class SimulatedProcess implements Process {
     this.busyUntil = now + this.#costMs
   }
 
+  /** Counts `share` of the time from now on as busy, without delaying any event. */
   setUtilization(share: number): void {
     this.#countBusyTime()
     this.#utilization = share
   }
 
+  /** The time that `slow` and `setUtilization` have occupied, on the clock of the process. */
   busyMs(): number {
     this.#countBusyTime()
     return this.#busyMs * this.#rate

@@ -68,71 +68,6 @@ export type GroupLayout = Readonly<
 > &
   Pick<GroupIndex, 'holes' | 'presentUpTo' | 'termAt' | 'termRuns'>
 
-/** The Raft log of all groups of a node. Changes become durable only through `commit`. */
-export interface NodeLog {
-  /** The last durable record's sequence number. Never decreases; sent to peers on connecting. */
-  readonly durableSequence: number
-  readonly bytes: number
-  /** The bytes written since the log was opened. */
-  readonly bytesWritten: number
-  readonly segmentCount: number
-  readonly newestSegmentBytes: number
-  readonly damage: LogDamage
-  groups(): readonly RecoveredGroup[]
-  group(group: LogId): RecoveredGroup
-  /** Returns undefined if the group has no replica. */
-  layoutOf(group: LogId): GroupLayout | undefined
-  /** The lowest replica id with which the group may be created, now or after a tombstone. */
-  firstUnusedReplica(group: LogId): ReplicaId
-  /** Starts a group's log at an initial configuration or a received snapshot. */
-  create(group: LogId, replica: ReplicaId, snapshot: SnapshotMetadata, hardState: HardState): void
-  /** Appends consecutive entries, replacing any existing entries from the first index on. */
-  append(group: LogId, entries: readonly Entry[]): void
-  /** Stores consecutive entries in place of a hole, or of a part of it. */
-  fill(group: LogId, entries: readonly Entry[]): void
-  setHardState(group: LogId, hardState: HardState): void
-  /** Discards all entries of the group and continues after `snapshot`. */
-  reset(group: LogId, snapshot: SnapshotMetadata): void
-  /** Drops the entries up to `snapshot.index`. The state at that index must be durable. */
-  compact(group: LogId, snapshot: SnapshotMetadata): void
-  /**
-   * Returns, for each group, the highest entry index in the old segments. A segment is old if the
-   * segments after it total at least `bytes`, or if it would take that total far beyond. The newest
-   * segment is never old.
-   */
-  oldEntries(bytes: number): ReadonlyMap<LogId, Index>
-  /**
-   * Copies about `bytesMax` of live entries from the oldest segment in use to the end of the log,
-   * so that the segment can be deleted. Only old segments qualify (see `oldEntries`), and only if
-   * at most half of their bytes are live. Nothing is copied unless all live entries of that segment
-   * fit into `roomBytes`. Returns the size of the records that were replaced.
-   */
-  moveOldest(bytes: number, bytesMax: number, roomBytes?: number): number
-  /** Begins a new segment, so that the newest one can become old. Does nothing amid a batch. */
-  rotate(): void
-  /** Appends a record that changes nothing, so that the next commit raises `durableSequence`. */
-  touch(): void
-  /**
-   * Appends a checkpoint, which shows what the records before it had changed if they get damaged.
-   * Skips it, and returns false, if there is too little news for its size. Call after each flush.
-   */
-  checkpoint(isFinal?: boolean): boolean
-  /** Removes the group permanently. Replica ids below `minReplica` may not return. */
-  tombstone(group: LogId, minReplica: ReplicaId): void
-  /** Calls `done` when all earlier changes are durable. After a fault, every commit fails. */
-  commit(done: (fault: DiskFault | undefined) => void): void
-  /**
-   * Returns the entries [from, to) that fit into `bytesMax`, but at least one, even if not yet
-   * durable. Throws EntriesDamaged.
-   */
-  entries(group: LogId, from: Index, to: Index, bytesMax: number): readonly Entry[]
-  /** The numbers of the oldest and the newest segment. */
-  segmentRange(): readonly [number, number]
-  /** Reads all files again, a part in each step. A step throws LogCorrupt or DiskFault. */
-  verify(): Iterator<undefined>
-  close(done: () => void): void
-}
-
 interface LogOptions {
   /** A new segment starts once the current one reaches this size. Default 64 MiB. */
   readonly segmentBytes?: number
@@ -152,15 +87,16 @@ type Done = (fault: DiskFault | undefined) => void
 export function openLog(disk: Disk, options: LogOptions = {}): NodeLog {
   const recovered = recover(disk, options.syncedSequence ?? 0)
   if (recovered.damage.refusal !== undefined) throw recovered.damage.refusal
-  return new SegmentedLog(recovered, options)
+  return new NodeLog(recovered, options)
 }
 
 /** Opens what is left of a log, and leaves its files unchanged. It must not be committed. */
 export function readLog(disk: Disk, syncedSequence: number): NodeLog {
-  return new SegmentedLog(recover(readOnlyDisk(disk), syncedSequence), {})
+  return new NodeLog(recover(readOnlyDisk(disk), syncedSequence), {})
 }
 
-class SegmentedLog implements NodeLog {
+/** The Raft log of all groups of a node. Changes become durable only through `commit`. */
+export class NodeLog {
   readonly damage: LogDamage
   readonly #disk: Disk
   readonly #segmentBytes: number
@@ -202,6 +138,7 @@ class SegmentedLog implements NodeLog {
     this.#durable = sequence
   }
 
+  /** The last durable record's sequence number. Never decreases; sent to peers on connecting. */
   get durableSequence(): number {
     return this.#durable
   }
@@ -210,6 +147,7 @@ class SegmentedLog implements NodeLog {
     return this.#segments.bytes
   }
 
+  /** The bytes written since the log was opened. */
   get bytesWritten(): number {
     return this.#written
   }
@@ -241,27 +179,32 @@ class SegmentedLog implements NodeLog {
     return { group, replica, minReplica, start }
   }
 
+  /** Returns undefined if the group has no replica. */
   layoutOf(group: LogId): GroupLayout | undefined {
     const index = this.#groups.get(group)
     return index?.alive ? index : undefined
   }
 
+  /** The lowest replica id with which the group may be created, now or after a tombstone. */
   firstUnusedReplica(group: LogId): ReplicaId {
     const { replica = 0, minReplica = 0 } = this.#groups.get(group) ?? {}
     return Math.max(replica + 1, minReplica)
   }
 
+  /** Starts a group's log at an initial configuration or a received snapshot. */
   create(group: LogId, replica: ReplicaId, snapshot: SnapshotMetadata, hardState: HardState): void {
     const creation = { replica, snapshot, hardState }
     this.#write(RecordKind.create, group, CREATION.encode(creation))
     this.#index(group).create(creation)
   }
 
+  /** Appends consecutive entries, replacing any existing entries from the first index on. */
   append(group: LogId, entries: readonly Entry[]): void {
     const index = this.#live(group)
     for (let next = 0; next < entries.length; ) next = this.#appendRecord(index, entries, next)
   }
 
+  /** Stores consecutive entries in place of a hole, or of a part of it. */
   fill(group: LogId, entries: readonly Entry[]): void {
     const index = this.#live(group)
     const first = (entries[0] as Entry).index
@@ -277,12 +220,14 @@ class SegmentedLog implements NodeLog {
     index.hardState = hardState
   }
 
+  /** Discards all entries of the group and continues after `snapshot`. */
   reset(group: LogId, snapshot: SnapshotMetadata): void {
     const index = this.#live(group)
     this.#write(RecordKind.reset, group, encodeSnapshotMetadata(snapshot))
     index.reset(snapshot)
   }
 
+  /** Drops the entries up to `snapshot.index`. The state at that index must be durable. */
   compact(group: LogId, snapshot: SnapshotMetadata): void {
     const index = this.#live(group)
     if (snapshot.index <= index.snapshot.index) return
@@ -290,6 +235,11 @@ class SegmentedLog implements NodeLog {
     index.compact(snapshot)
   }
 
+  /**
+   * Returns, for each group, the highest entry index in the old segments. A segment is old if the
+   * segments after it total at least `bytes`, or if it would take that total far beyond. The newest
+   * segment is never old.
+   */
   oldEntries(bytes: number): ReadonlyMap<LogId, Index> {
     const first = this.#segments.firstOfNewest(bytes, this.#segmentBytes)
     const old = new Map<LogId, Index>()
@@ -301,6 +251,12 @@ class SegmentedLog implements NodeLog {
     return old
   }
 
+  /**
+   * Copies about `bytesMax` of live entries from the oldest segment in use to the end of the log,
+   * so that the segment can be deleted. Only old segments qualify (see `oldEntries`), and only if
+   * at most half of their bytes are live. Nothing is copied unless all live entries of that segment
+   * fit into `roomBytes`. Returns the size of the records that were replaced.
+   */
   moveOldest(bytes: number, bytesMax: number, roomBytes = Number.POSITIVE_INFINITY): number {
     const first = this.#segments.firstOfNewest(bytes, this.#segmentBytes)
     const oldest = this.#segments.segmentToEmpty(first, roomBytes)
@@ -316,11 +272,13 @@ class SegmentedLog implements NodeLog {
     return moved
   }
 
+  /** Begins a new segment, so that the newest one can become old. Does nothing amid a batch. */
   rotate(): void {
     assert(!this.#closed, 'the log is closed')
     if (this.#buffer.length === 0) this.#rotateAt(1)
   }
 
+  /** Appends a record that changes nothing, so that the next commit raises `durableSequence`. */
   touch(): void {
     for (const { alive, group, hardState } of this.#groups.values()) {
       if (!alive) continue
@@ -332,6 +290,10 @@ class SegmentedLog implements NodeLog {
     this.#writeCheckpoint()
   }
 
+  /**
+   * Appends a checkpoint, which shows what the records before it had changed if they get damaged.
+   * Skips it, and returns false, if there is too little news for its size. Call after each flush.
+   */
   checkpoint(isFinal = false): boolean {
     assert(!this.#closed, 'the log is closed')
     if (this.#groups.size === 0 || !this.#checkpoints.isDue(this.#written, isFinal)) return false
@@ -339,11 +301,13 @@ class SegmentedLog implements NodeLog {
     return true
   }
 
+  /** Removes the group permanently. Replica ids below `minReplica` may not return. */
   tombstone(group: LogId, minReplica: ReplicaId): void {
     this.#write(RecordKind.tombstone, group, TOMBSTONE.encode(minReplica))
     this.#index(group).tombstone(minReplica)
   }
 
+  /** Calls `done` when all earlier changes are durable. After a fault, every commit fails. */
   commit(done: Done): void {
     if (this.#fault !== undefined) done(this.#fault)
     else if (this.#buffer.length > 0) {
@@ -353,6 +317,10 @@ class SegmentedLog implements NodeLog {
     else done(undefined)
   }
 
+  /**
+   * Returns the entries [from, to) that fit into `bytesMax`, but at least one, even if not yet
+   * durable. Throws EntriesDamaged.
+   */
   entries(group: LogId, from: Index, to: Index, bytesMax: number): readonly Entry[] {
     const index = this.#live(group)
     assert(
@@ -377,10 +345,12 @@ class SegmentedLog implements NodeLog {
     return out
   }
 
+  /** The numbers of the oldest and the newest segment. */
   segmentRange(): readonly [number, number] {
     return [this.#segments.all[0]?.number ?? 0, this.#segments.newest?.number ?? 0]
   }
 
+  /** Reads all files again, a part in each step. A step throws LogCorrupt or DiskFault. */
   verify(): Iterator<undefined> {
     return verifySegments(this.#disk, this.#segments)
   }

@@ -1,6 +1,3 @@
-import type { Clock } from '../../../base/platform/clock.ts'
-import type { Random } from '../../../base/platform/random.ts'
-import type { MeasureUsage } from '../../../base/platform/resource-usage.ts'
 import { CHUNK, splitIntoChunks } from '../../../base/protocol/redis/chunks.ts'
 import type { StoreChunks } from '../../../base/protocol/redis/operations.ts'
 import { type Call, completed, type Outcome } from '../../../client/redis/call.ts'
@@ -11,7 +8,6 @@ import { errorReply, isArrayReply, isTagged, type Reply } from '../../../client/
 import { leaderCommand } from '../../../core/replication/replies.ts'
 import { lengthOf } from '../engine/rows.ts'
 import type { RunnerDeps } from '../evaluation/call-runner.ts'
-import type { CommandTable } from '../evaluation/commands.ts'
 import { type Changes, NO_CHANGES } from '../evaluation/draft.ts'
 import { Evaluation, INTERNAL_ERROR } from '../evaluation/evaluation.ts'
 import { TimeSequence } from '../evaluation/time-sequence.ts'
@@ -24,12 +20,7 @@ import { type Ask, JobRows } from './job-rows.ts'
 const ENCODED_BYTES_MIN = 64 * 1024
 
 /** What a worker keeps between its jobs. */
-export interface WorkerDeps {
-  readonly clock: Clock
-  readonly random: Random
-  readonly measure: MeasureUsage
-  readonly commands: CommandTable
-}
+export type WorkerDeps = Pick<RunnerDeps, 'clock' | 'random' | 'measure' | 'commands'>
 
 /** Runs in a worker. Once `ask` has thrown, the result is meaningless, or this throws too. */
 export function evaluateJob(job: Job, ask: Ask, worker: WorkerDeps): JobResult {

@@ -14,14 +14,9 @@ import type { ApplyResult, StateMachine } from '../../../core/state/state-machin
 import { Violation } from '../violation.ts'
 import { endedTokens } from './grant-ends.ts'
 
-interface EntryState {
-  readonly ticket: number
-  readonly token: number
-  readonly shared: boolean
-  readonly limit?: number | undefined
-  readonly owner: string
-  readonly renewals: number
-}
+type EntryState = Readonly<
+  Pick<LockEntry, 'ticket' | 'token' | 'shared' | 'limit' | 'owner' | 'renewals'>
+>
 
 interface LockState {
   readonly lock: LockName | undefined

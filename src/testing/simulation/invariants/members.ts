@@ -1,18 +1,21 @@
 import type { Member } from '../../../base/protocol/cluster-map.ts'
 import type { GroupId, NodeId, ReplicaId } from '../../../base/protocol/ids.ts'
 import { decodeConfiguration } from '../../../core/raft/codec.ts'
-import type { Configuration, Entry, Index, Ready, Term } from '../../../core/raft/types.ts'
+import type {
+  Configuration,
+  Entry,
+  Index,
+  Ready,
+  SnapshotMetadata,
+  Term
+} from '../../../core/raft/types.ts'
 import type { LogPort } from '../../../core/replication/partition/replica-port.ts'
 import type { TermList } from '../durable-log.ts'
 import { Violation } from '../violation.ts'
 import type { DurabilityInvariants } from './durability.ts'
 import { halvesOf, hasMajorities } from './majorities.ts'
 
-interface Appended {
-  readonly index: Index
-  readonly term: Term
-  readonly configuration: Configuration
-}
+type Appended = SnapshotMetadata
 
 /**
  * Checks membership changes (Ongaro's thesis, 4.1 to 4.3). Only a leader that has committed in its
