@@ -1,1 +1,7 @@
-export const sum = (values: readonly number[]): number => values.reduce((a, b) => a + b, 0)
+export function sumOf<T>(items: Iterable<T>, amountOf: (item: T) => number): number {
+  let total = 0
+  for (const item of items) total += amountOf(item)
+  return total
+}
+
+export const sum = (values: Iterable<number>): number => sumOf(values, (value) => value)

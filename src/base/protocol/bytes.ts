@@ -44,7 +44,17 @@ export class Malformed extends Error {
   override readonly name = 'Malformed'
 }
 
-const NO_BYTES = new Uint8Array(0)
+/** Returns undefined if `decode` finds its input malformed. */
+export function unlessMalformed<T>(decode: () => T): T | undefined {
+  try {
+    return decode()
+  } catch (error) {
+    if (error instanceof Malformed) return undefined
+    throw error
+  }
+}
+
+export const NO_BYTES: Uint8Array = new Uint8Array(0)
 
 /**
  * The nearest valid varint, and 0 for NaN. Use it for loads, rates, ages, sizes and estimates: a

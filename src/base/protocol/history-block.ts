@@ -1,4 +1,4 @@
-import { ByteReader, Malformed } from './bytes.ts'
+import { ByteReader, Malformed, unlessMalformed } from './bytes.ts'
 import { BOUNDARY, type Boundary } from './history-operation.ts'
 import { HASH_BYTES, type KeyChange } from './key-record.ts'
 import type { Origin } from './origin.ts'
@@ -93,12 +93,7 @@ export function headOfBlock(row: Uint8Array): Pick<HistoryBlock, 'start' | 'clos
 
 /** Returns undefined if the boundary ends beyond these first bytes of a block. */
 export function startOfBlock(head: Uint8Array): Boundary | undefined {
-  try {
-    return BOUNDARY.read(new ByteReader(head.subarray(HASH_BYTES)))
-  } catch (error) {
-    if (error instanceof Malformed) return undefined
-    throw error
-  }
+  return unlessMalformed(() => BOUNDARY.read(new ByteReader(head.subarray(HASH_BYTES))))
 }
 
 /** Throws Malformed. The changes have views into `row`. */

@@ -1,12 +1,11 @@
 import type { Cancel, Timers } from '../platform/clock.ts'
-import { concatBytes, utf8Text } from '../protocol/bytes.ts'
+import { concatBytes, NO_BYTES, utf8Text } from '../protocol/bytes.ts'
 import { readHello } from '../protocol/handshake.ts'
 import { decodeVerdict, SOCKET_LOGIN, SOCKET_PATH } from '../protocol/socket-login.ts'
 import type { DialFailure, Link, PeerId, Transport, TransportHandlers } from './transport.ts'
 
 /** While this much is unsent, `send` returns false. */
 const QUEUED_BYTES_MAX = 4 * 1024 * 1024
-const NO_BYTES = new Uint8Array(0)
 
 export interface WebSocketOptions {
   /** Returns the token to send to `address`. */

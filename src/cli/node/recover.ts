@@ -1,5 +1,6 @@
 import { DiskFault, isDiskDamage } from '../../base/platform/disk.ts'
 import { isError } from '../../base/platform/errors.ts'
+import { sumOf } from '../../base/platform/sum.ts'
 import { formatRoundedDuration } from '../../base/platform/units.ts'
 import { losslessText } from '../../base/protocol/lossless-text.ts'
 import type { AbsentNode } from '../../core/recovery/absent-nodes.ts'
@@ -158,10 +159,7 @@ function formatReport(report: Report, now: number): readonly string[] {
     { header: 'AGE', cell: (row: ReportedPartition) => age(row.lastEntryAt) }
   ]
   const newest = Math.max(...partitions.map(({ lastEntryAt }) => lastEntryAt ?? 0))
-  const uncommitted = partitions.reduce(
-    (sum, { applied, committed }) => sum + applied - committed,
-    0
-  )
+  const uncommitted = sumOf(partitions, ({ applied, committed }) => applied - committed)
   const { committed, aborted, incomplete } = transactions
   return [
     formatTable(columns, partitions),

@@ -54,9 +54,7 @@ export function livePrefix<V>(
       const batches = copy.changes()
       let entries = sorted(Array.from(copy.keys(), (key) => copy.getEntry(key) as Entry<V>))
       const read = (): ReadonlyMap<string, V> => {
-        const values = new Map<string, V>()
-        for (const { key, value } of entries) values.set(key, value)
-        return values
+        return new Map(Array.from(entries, ({ key, value }) => [key, value]))
       }
       show(copy, read)
       for await (const changes of batches) {

@@ -1,7 +1,7 @@
 import type { Coroutine } from '../../base/platform/coroutine.ts'
 import type { Disk, DiskFault } from '../../base/platform/disk.ts'
 import type { StateStore } from '../../base/platform/state-store.ts'
-import { Malformed } from '../../base/protocol/bytes.ts'
+import { unlessMalformed } from '../../base/protocol/bytes.ts'
 import { type ClusterMap, decodeClusterMap } from '../../base/protocol/cluster-map.ts'
 import { type GroupId, type LogId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import { knownLosses } from '../integrity/lost-records/losses.ts'
@@ -131,12 +131,7 @@ function unlessFileDamaged<T>(read: () => T, substitute: () => T | undefined): T
 function mapInState(store: StateStore): ClusterMap | undefined {
   const prefix = statePrefix(SYSTEM_GROUP, currentGeneration(store, SYSTEM_GROUP))
   const row = store.get(stateKey(prefix, CLUSTER_MAP_KEY))
-  try {
-    return row && decodeClusterMap(row)
-  } catch (error) {
-    if (error instanceof Malformed) return undefined
-    throw error
-  }
+  return unlessMalformed(() => row && decodeClusterMap(row))
 }
 
 /** Among several nodes, only the identity tells whose replicas differ or have lost entries. */

@@ -1,4 +1,4 @@
-import { ByteWriter, Malformed } from '../../base/protocol/bytes.ts'
+import { ByteWriter, Malformed, unlessMalformed } from '../../base/protocol/bytes.ts'
 import {
   type Command,
   encodeCommand,
@@ -142,12 +142,7 @@ export function readScan(bytes: Uint8Array, responder: Responder): ScanRequest |
 
 /** Returns undefined if the request is malformed. */
 export function readOutcomeRequest(bytes: Uint8Array): TransactionId | undefined {
-  try {
-    return TRANSACTION_ID.decode(bytes)
-  } catch (error) {
-    if (!(error instanceof Malformed)) throw error
-    return undefined
-  }
+  return unlessMalformed(() => TRANSACTION_ID.decode(bytes))
 }
 
 export function isTwoPhase(command: Command): command is Transact {

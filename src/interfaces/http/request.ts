@@ -156,13 +156,20 @@ export function queryReader<P extends Parameters>(parameters: P): (url: string) 
 
 /** Rejects invalid escapes such as `%zz` or `%ff`, which `URLSearchParams` silently accepts. */
 function checkPercentEncoding(query: string): void {
-  if (!query.includes('%')) return
+  if (query.includes('%')) percentDecode(query, 'query', 'send binary keys with encoding=base64url')
+}
+
+export const decodeParameter = (
+  { parameter }: { readonly parameter: string },
+  what: string
+): string => percentDecode(parameter, what, 'write a literal % as %25')
+
+function percentDecode(text: string, what: string, advice: string): string {
   try {
-    decodeURIComponent(query)
+    return decodeURIComponent(text)
   } catch (error) {
     if (!(error instanceof URIError)) throw error
-    const what = `the query ${quoteValue(query)} is not percent-encoded UTF-8`
-    throw new BadRequest(`${what}; send binary keys with encoding=base64url`)
+    throw new BadRequest(`the ${what} ${quoteValue(text)} is not percent-encoded UTF-8; ${advice}`)
   }
 }
 

@@ -1,4 +1,5 @@
 import { QlobberDedup } from 'qlobber'
+import { getOrCreate } from '../../base/platform/get-or-create.ts'
 import { invalid } from '../../base/protocol/errors.ts'
 import type { Client, Subscription } from './api.ts'
 import { type Broker, type Connection, connectionOf } from './broker.ts'
@@ -136,9 +137,7 @@ export class Grants {
   }
 
   #of(client: Client): ConnectionGrants {
-    const grants = this.#connections.get(client) ?? new ConnectionGrants()
-    this.#connections.set(client, grants)
-    return grants
+    return getOrCreate(this.#connections, client, () => new ConnectionGrants())
   }
 
   #review(client: Client, wanted: Subscription, current: Grant | undefined): void {

@@ -1,4 +1,5 @@
 import { unreachable } from '../../base/platform/assert.ts'
+import { getOrCreate } from '../../base/platform/get-or-create.ts'
 import type { Content } from '../../base/protocol/backup/records.ts'
 import { equalBytes } from '../../base/protocol/bytes.ts'
 import { type GroupId, partitionOfGroup } from '../../base/protocol/ids.ts'
@@ -133,9 +134,7 @@ class Folder {
 
   #setOf(group: GroupId, pageSet: PageSet): SetChanges {
     const name = `${group} ${pageSet}`
-    const set = this.#sets.get(name) ?? { pages: [] }
-    this.#sets.set(name, set)
-    return set
+    return getOrCreate(this.#sets, name, () => ({ pages: [] }))
   }
 }
 

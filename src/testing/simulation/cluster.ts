@@ -354,6 +354,5 @@ export function problemOf({
 }: NodeServer): string | undefined {
   if (notReadyReasons.length > 0) return notReadyReasons[0]
   if (diskMonitor.level !== 'ok') return `its disk is ${diskMonitor.level}`
-  for (const { damage } of nodeReplicas.replicas()) if (damage !== undefined) return damage
-  return undefined
+  return [...nodeReplicas.replicas()].find(({ damage }) => damage !== undefined)?.damage
 }

@@ -7,6 +7,7 @@ import {
   PADDING_BYTE
 } from '../../base/platform/disk.ts'
 import type { Random } from '../../base/platform/random.ts'
+import { sumOf } from '../../base/platform/sum.ts'
 import { PageCache } from './page-cache.ts'
 import { type Process, ProcessKilled, type Simulator } from './simulator.ts'
 
@@ -391,9 +392,7 @@ export class SimulatedDisk implements Disk {
   }
 
   #bytes(): number {
-    let bytes = 0
-    for (const file of this.#files.values()) bytes += file.length
-    return bytes
+    return sumOf(this.#files.values(), (file) => file.length)
   }
 
   #syncNow(label: string): void {

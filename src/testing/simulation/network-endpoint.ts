@@ -1,6 +1,6 @@
 import { assert, panic } from '../../base/platform/assert.ts'
 import type { Cancel } from '../../base/platform/clock.ts'
-import { concatBytes } from '../../base/protocol/bytes.ts'
+import { concatBytes, NO_BYTES } from '../../base/protocol/bytes.ts'
 import { FRAME_BYTES_MAX } from '../../base/protocol/limits.ts'
 import {
   type Channel,
@@ -23,8 +23,6 @@ interface Network extends LinkNetwork {
   isPartitioned(a: PeerId, b: PeerId): boolean
   onKilled(process: Process): void
 }
-
-const NO_BYTES = new Uint8Array(0)
 
 interface PendingDial {
   readonly address: string
@@ -290,10 +288,7 @@ export class SimulatedEndpoint implements Transport, Endpoint {
   }
 
   #outgoing(peer: PeerId): PendingDial | undefined {
-    for (const attempt of this.#attempts.values()) {
-      if (attempt.peer === peer && attempt.helloSent) return attempt
-    }
-    return undefined
+    return [...this.#attempts.values()].find((one) => one.peer === peer && one.helloSent)
   }
 
   #listens(): boolean {

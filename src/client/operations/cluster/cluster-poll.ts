@@ -1,5 +1,5 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
-import { Malformed } from '../../../base/protocol/bytes.ts'
+import { unlessMalformed } from '../../../base/protocol/bytes.ts'
 import {
   type ClusterView,
   decodeClusterView,
@@ -60,12 +60,7 @@ export function pollCluster(
 }
 
 function viewIn(outcome: CallOutcome<'view'>): ClusterView | undefined {
-  try {
-    return outcome.ok ? decodeClusterView(outcome.body) : undefined
-  } catch (error) {
-    if (error instanceof Malformed) return undefined
-    throw error
-  }
+  return unlessMalformed(() => (outcome.ok ? decodeClusterView(outcome.body) : undefined))
 }
 
 export function combineViews(views: Views): PollOutcome {

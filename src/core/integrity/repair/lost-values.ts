@@ -1,5 +1,5 @@
 import type { Coroutine } from '../../../base/platform/coroutine.ts'
-import { Malformed } from '../../../base/protocol/bytes.ts'
+import { NO_BYTES, unlessMalformed } from '../../../base/protocol/bytes.ts'
 import { decodeRecord, HASH_BYTES, type KeyRecord } from '../../../base/protocol/key-record.ts'
 import { encodeRecord } from '../../state/keys/keys.ts'
 import { isPlaceholder, markAsPlaceholder } from '../../state/rows/lost-record.ts'
@@ -8,8 +8,6 @@ import { dataKey, keyText } from '../../state/rows/row-keys.ts'
 import type { FlushedRows } from '../../storage/cache/flushed-rows.ts'
 import { type IndexedFields, visitIndexes } from './key-indexes.ts'
 import { agreedHead } from './loss-agreement.ts'
-
-const NO_BYTES = new Uint8Array(0)
 
 /** Describes the damaged record of `rowKey` as far as it is proven or agreed. */
 export function lostValueAt(rows: FlushedRows, rowKey: Uint8Array): LostValue {
@@ -63,10 +61,5 @@ function revisionsIn(damaged: Uint8Array, counter: number) {
 }
 
 function readableRecord(bytes: Uint8Array): KeyRecord | undefined {
-  try {
-    return isPlaceholder(bytes) ? undefined : decodeRecord(bytes)
-  } catch (error) {
-    if (error instanceof Malformed) return undefined
-    throw error
-  }
+  return unlessMalformed(() => (isPlaceholder(bytes) ? undefined : decodeRecord(bytes)))
 }

@@ -1,4 +1,4 @@
-import { Malformed } from '../../../base/protocol/bytes.ts'
+import { unlessMalformed } from '../../../base/protocol/bytes.ts'
 import type { LogId } from '../../../base/protocol/ids.ts'
 import type { Raft } from '../../raft/raft.ts'
 import type { Guest, LogLayout } from '../../state/log/log-layout.ts'
@@ -57,10 +57,5 @@ export function flushedMeta(rows: FlushedRows): Meta | undefined {
 }
 
 export function readableMeta(bytes: Uint8Array | undefined): Meta | undefined {
-  try {
-    return bytes && decodeMeta(bytes)
-  } catch (error) {
-    if (error instanceof Malformed) return undefined
-    throw error
-  }
+  return unlessMalformed(() => bytes && decodeMeta(bytes))
 }

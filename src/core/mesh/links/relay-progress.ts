@@ -1,4 +1,5 @@
 import { probe } from '../../../base/platform/code-probe.ts'
+import { getOrCreate } from '../../../base/platform/get-or-create.ts'
 import {
   encodeDelayNotice,
   isDelayNotice,
@@ -94,7 +95,5 @@ export class RelayProgress {
 }
 
 function timesOf(routes: RouteTimes, peer: NodeId): Map<NodeId, number> {
-  const times = routes.get(peer) ?? new Map<NodeId, number>()
-  routes.set(peer, times)
-  return times
+  return getOrCreate(routes, peer, () => new Map<NodeId, number>())
 }

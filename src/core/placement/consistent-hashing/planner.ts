@@ -175,12 +175,7 @@ export function planSystem(
 
 /** Converts node ids to indexes. Drops ids without an index: those nodes must not hold replicas. */
 function indexesOf(indexes: ReadonlyMap<NodeId, number>, ids: readonly NodeId[]): number[] {
-  const found = new Set<number>()
-  for (const id of ids) {
-    const index = indexes.get(id)
-    if (index !== undefined) found.add(index)
-  }
-  return [...found]
+  return [...new Set(ids.flatMap((id) => indexes.get(id) ?? []))]
 }
 
 function underloadedNodes(assignment: Assignment): ReadonlySet<number> {

@@ -1,4 +1,5 @@
 import { probe } from '../../../base/platform/code-probe.ts'
+import { getOrCreate } from '../../../base/platform/get-or-create.ts'
 import type { ClusterMap, PendingLogChange, Placement } from '../../../base/protocol/cluster-map.ts'
 import type { LogReport } from '../../../base/protocol/cluster-operation.ts'
 import type { Operation } from '../../../base/protocol/command.ts'
@@ -112,12 +113,11 @@ export class LogChanger {
   #advanceRelease(log: LogReplica, release: Release): void {
     const { nodeReplicas, flusher, self } = this.#deps
     const now = nodeReplicas.clock.monotonic()
-    const progress = this.#releases.get(release) ?? {
+    const progress = getOrCreate(this.#releases, release, () => ({
       seenAt: now,
       isOffered: false,
       isRefused: false
-    }
-    this.#releases.set(release, progress)
+    }))
     const merge = { epoch: log.states.epoch, source: log.group }
     if (!progress.isOffered && flusher.durableIndex(log) >= release.index) {
       this.#change(log, release.target, { step: 'offer', ...merge, node: self }, (result) => {
@@ -174,8 +174,7 @@ export class LogChanger {
 
   /** Starts a command unless one of its kind is in flight. A later call repeats one that failed. */
   #once(log: LogReplica, kind: string, start: (done: () => void) => void): void {
-    const sending = this.#sending.get(log) ?? new Set()
-    this.#sending.set(log, sending)
+    const sending = getOrCreate(this.#sending, log, () => new Set())
     if (sending.has(kind)) return
     sending.add(kind)
     start(() => void sending.delete(kind))

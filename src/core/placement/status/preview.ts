@@ -161,10 +161,8 @@ function twoPhaseOf(map: ClusterMap, outcome: ClusterMap): Pick<ClusterPlan, 'tw
 }
 
 function countReplicas(nodesByGroup: Target, id: NodeId): number {
-  let count = 0
-  for (const [group, nodes] of nodesByGroup)
-    if (group !== SYSTEM_GROUP && nodes.includes(id)) count++
-  return count
+  return [...nodesByGroup].filter(([group, nodes]) => group !== SYSTEM_GROUP && nodes.includes(id))
+    .length
 }
 
 function nodeOf({ node }: { readonly node: NodeId }): NodeId {

@@ -1,3 +1,4 @@
+import { getOrCreate } from '../../../base/platform/get-or-create.ts'
 import { LruMap } from '../../../base/platform/lru-map.ts'
 import { type GroupId, groupName, type NodeId } from '../../../base/protocol/ids.ts'
 import type { DigestClaim } from '../../../base/protocol/node-messages.ts'
@@ -58,11 +59,7 @@ export class ConsistencyCheck {
   }
 
   #claimsAt(group: GroupId, index: Index): Claims {
-    let byIndex = this.#claims.get(group)
-    if (byIndex === undefined) {
-      byIndex = new LruMap(INDEXES_MAX)
-      this.#claims.set(group, byIndex)
-    }
+    const byIndex = getOrCreate(this.#claims, group, () => new LruMap(INDEXES_MAX))
     return byIndex.getOrCreate(index, () => new Map())
   }
 

@@ -1,5 +1,6 @@
 import { unreachable } from '../../../base/platform/assert.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
+import { sumOf } from '../../../base/platform/sum.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
 import type { GroupId, LogId, NodeId } from '../../../base/protocol/ids.ts'
 import type { SnapshotChunk, SnapshotReply } from '../../../base/protocol/node-messages.ts'
@@ -105,9 +106,7 @@ export class IncomingSnapshots {
   }
 
   get #writingBytes(): number {
-    let bytes = 0
-    for (const { receiver } of this.#receiving.values()) bytes += receiver.writingBytes
-    return bytes
+    return sumOf(this.#receiving.values(), ({ receiver }) => receiver.writingBytes)
   }
 
   /** Whether the store should return its garbage as fast as it can. */

@@ -1,15 +1,10 @@
 import { Holdings } from '../../../base/protocol/access/holdings.ts'
-import { Malformed } from '../../../base/protocol/bytes.ts'
+import { Malformed, unlessMalformed } from '../../../base/protocol/bytes.ts'
 import { frameSince } from '../../../base/protocol/formats.ts'
 import { fragmentsOf } from '../../../base/protocol/fragments.ts'
 import { FRAME } from '../../../base/protocol/frame.ts'
 import { readHello } from '../../../base/protocol/handshake.ts'
-import {
-  encodeVerdict,
-  SOCKET_LOGIN,
-  type SocketLogin,
-  type Verdict
-} from '../../../base/protocol/socket-login.ts'
+import { encodeVerdict, SOCKET_LOGIN, type Verdict } from '../../../base/protocol/socket-login.ts'
 import { REPLY_MS } from '../../../base/protocol/timing.ts'
 import {
   type PeerId,
@@ -184,7 +179,7 @@ export class SocketClients {
     const { access } = this.#deps
     const { peer, socket } = client
     client.hasSentLogin = true
-    const login = readLogin(bytes)
+    const login = unlessMalformed(() => SOCKET_LOGIN.decode(bytes))
     const origin = { address: socket.address, via: 'client' } as const
     if (login === undefined) this.close(peer, 'malformed login')
     else if (login.token !== '') {
@@ -223,14 +218,5 @@ export class SocketClients {
   #refuse({ peer }: SocketClient, verdict: Verdict, reason = ''): void {
     this.send(peer, [encodeVerdict(verdict, reason)])
     this.close(peer, verdict)
-  }
-}
-
-function readLogin(bytes: Uint8Array): SocketLogin | undefined {
-  try {
-    return SOCKET_LOGIN.decode(bytes)
-  } catch (error) {
-    if (error instanceof Malformed) return undefined
-    throw error
   }
 }

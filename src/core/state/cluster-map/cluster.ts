@@ -1,5 +1,5 @@
 import { assert, unreachable } from '../../../base/platform/assert.ts'
-import { Malformed } from '../../../base/protocol/bytes.ts'
+import { unlessMalformed } from '../../../base/protocol/bytes.ts'
 import {
   type ClusterMap,
   decodeClusterMap,
@@ -167,12 +167,7 @@ export class ClusterMapState {
 
 /** Returns undefined for an invalid record or an unknown version. */
 function readNode(body: Uint8Array): NodeRecord | undefined {
-  try {
-    return decodeNodeRecord(body)
-  } catch (error) {
-    if (error instanceof Malformed) return undefined
-    throw error
-  }
+  return unlessMalformed(() => decodeNodeRecord(body))
 }
 
 /** A node's state after it registers again. Registering never cancels a drain or a removal. */

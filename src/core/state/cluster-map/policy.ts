@@ -15,7 +15,7 @@ import {
   decodePolicyChange,
   type PolicyChange
 } from '../../../base/protocol/access/policy-change.ts'
-import { equalBytes, Malformed } from '../../../base/protocol/bytes.ts'
+import { equalBytes, unlessMalformed } from '../../../base/protocol/bytes.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 
 // As in cluster.ts, the texts of rejections are part of the data format and must not be reworded.
@@ -34,13 +34,8 @@ interface Named {
 
 /** Returns the changed map (`map` itself for a no-op), or a refusal of the form "code: text". */
 export function applyPolicyChange(map: ClusterMap, encoded: Uint8Array): ClusterMap | string {
-  let change: PolicyChange
-  try {
-    change = decodePolicyChange(encoded)
-  } catch (error) {
-    if (error instanceof Malformed) return 'bad_change: the change of users or roles cannot be read'
-    throw error
-  }
+  const change = unlessMalformed(() => decodePolicyChange(encoded))
+  if (change === undefined) return 'bad_change: the change of users or roles cannot be read'
   const before = policyOf(map)
   const after = changedPolicy(before, change, map)
   if (typeof after === 'string') return after

@@ -1,4 +1,4 @@
-import { ByteWriter } from '../../../base/protocol/bytes.ts'
+import { ByteWriter, NO_BYTES } from '../../../base/protocol/bytes.ts'
 import type { PageDifference, RecordedKey } from '../../../base/protocol/history-block.ts'
 import { decodeBlock, FLAG } from '../../../base/protocol/history-block.ts'
 import { BOUNDARY, type Boundary } from '../../../base/protocol/history-operation.ts'
@@ -13,7 +13,6 @@ import type { PartitionStamps } from '../log/stamps.ts'
  */
 export const BLOCK_BYTES = 8 * 1024
 const BUFFER_BYTES = BLOCK_BYTES + 1024
-const NO_BYTES = new Uint8Array(0)
 
 /** The block to which changes are appended. The bytes of a change are never modified. */
 export class OpenBlock {

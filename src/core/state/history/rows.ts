@@ -1,4 +1,4 @@
-import { ByteReader, ByteWriter, Malformed } from '../../../base/protocol/bytes.ts'
+import { ByteReader, ByteWriter, Malformed, NO_BYTES } from '../../../base/protocol/bytes.ts'
 import type { HistoryVersion } from '../../../base/protocol/cluster-map.ts'
 import { decodeBlock } from '../../../base/protocol/history-block.ts'
 import { BOUNDARY, type Boundary } from '../../../base/protocol/history-operation.ts'
@@ -26,7 +26,6 @@ export interface HistoryHead {
 export const NO_SETTINGS: HistoryVersion = { version: 0, since: 0 }
 const HEAD_VERSION = 1
 const ORIGIN: Boundary = { block: 0, offset: 0, stamp: 0, position: 0, time: 0 }
-const NO_BYTES = new Uint8Array(0)
 
 export const emptyHead = (): HistoryHead => ({
   settings: NO_SETTINGS,

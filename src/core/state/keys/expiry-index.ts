@@ -1,10 +1,8 @@
-import { Malformed } from '../../../base/protocol/bytes.ts'
+import { Malformed, NO_BYTES } from '../../../base/protocol/bytes.ts'
 import { hashItem, type MultisetHash } from '../rows/multiset-hash.ts'
 import { expiryKey, readExpiryKey } from '../rows/row-keys.ts'
 import type { Table } from '../rows/rows.ts'
 import { ExpiredRuns } from './expired-runs.ts'
-
-const NO_BYTES = new Uint8Array(0)
 
 /**
  * Indexes keys by expiry time. Each key with a TTL has an empty row in the table, so the index

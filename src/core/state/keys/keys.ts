@@ -7,7 +7,7 @@ import {
   encodeAttributes,
   integerIn
 } from '../../../base/protocol/attributes.ts'
-import { ByteReader, equalBytes } from '../../../base/protocol/bytes.ts'
+import { ByteReader, equalBytes, NO_BYTES } from '../../../base/protocol/bytes.ts'
 import {
   type DataOperation,
   isWithinBounds,
@@ -71,7 +71,6 @@ export type WriteEffect =
 const SEALED_KINDS = [DATA_PREFIX, PAGE_PREFIX, CHUNK_PREFIX, BACKUP_PREFIX, HISTORY_PREFIX].map(
   ([kind]) => kind
 )
-const NO_BYTES = new Uint8Array(0)
 export const NO_LATER_REVISIONS: LaterRevisions = {}
 const ABSENT = { type: 'absent' } as const
 const VALUE_LOST: KeyResult = {

@@ -1,4 +1,4 @@
-import { ByteReader, equalBytes, Malformed } from '../../../base/protocol/bytes.ts'
+import { ByteReader, equalBytes, Malformed, NO_BYTES } from '../../../base/protocol/bytes.ts'
 import type { PageDifference } from '../../../base/protocol/history-block.ts'
 import { hex } from '../../../base/protocol/ids.ts'
 import { HASH_BYTES } from '../../../base/protocol/key-record.ts'
@@ -20,7 +20,6 @@ import { differenceOf } from './page-difference.ts'
 
 const SET_KEY_BYTES = 17
 const PAGE_KEY_BYTES = SET_KEY_BYTES + 8
-const NO_BYTES = new Uint8Array(0)
 /** The content of the row that marks a page set as unreferenced. */
 const MARKER = [Uint8Array.of(1)]
 

@@ -1,5 +1,5 @@
 import type { PageEntry } from '../../../base/platform/state-store.ts'
-import { Malformed } from '../../../base/protocol/bytes.ts'
+import { Malformed, NO_BYTES } from '../../../base/protocol/bytes.ts'
 import { decodeClusterMap } from '../../../base/protocol/cluster-map.ts'
 import type { SessionId } from '../../../base/protocol/ids.ts'
 import { decodeRecord } from '../../../base/protocol/key-record.ts'
@@ -46,8 +46,6 @@ import {
   TransactionRecords
 } from '../two-phase-commit/transaction-records.ts'
 import { decodeMeta, type Meta } from './meta.ts'
-
-const NO_BYTES = new Uint8Array(0)
 
 /**
  * Verifies that a set of rows is exactly the state of one flush. Call `add` once for each row, in

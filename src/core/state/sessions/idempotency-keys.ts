@@ -1,6 +1,6 @@
 import { assert } from '../../../base/platform/assert.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
-import { equalBytes, Malformed } from '../../../base/protocol/bytes.ts'
+import { equalBytes, Malformed, NO_BYTES } from '../../../base/protocol/bytes.ts'
 import {
   DIGEST_BYTES,
   type IdempotentRequest,
@@ -89,8 +89,6 @@ const RECORD_BASE_BYTES = 256
 const DONE: KeyResult = { type: 'done' }
 
 export type IdempotencyId = Pick<IdempotentRequest, 'key' | 'digest'>
-
-const NO_BYTES = new Uint8Array(0)
 
 /** The eviction queue consists of the slots in [first, next). */
 type QueueBounds = ValueOf<typeof QUEUE_BOUNDS>

@@ -1,7 +1,7 @@
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { Disk } from '../../../base/platform/disk.ts'
 import { VALUE_HEAD_BYTES } from '../../../base/platform/state-store.ts'
-import { concatBytes } from '../../../base/protocol/bytes.ts'
+import { concatBytes, NO_BYTES } from '../../../base/protocol/bytes.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { resultUnlessDamaged } from '../../state/rows/damage.ts'
 import type { BackgroundRoom } from '../values/background-room.ts'
@@ -25,8 +25,6 @@ export const ROW_MEMORY_LIMITS: RowMemoryLimits = {
 /** To offload a shorter row would save no memory. */
 export const offloadedBytesMin = ({ largeValueBytes }: ValueLimits): number =>
   Math.min(512, largeValueBytes)
-
-const NO_BYTES = new Uint8Array(0)
 
 interface RowMemoryDeps {
   readonly bytesMax: number

@@ -1,5 +1,5 @@
 import { type Disk, DiskFault } from '../../../base/platform/disk.ts'
-import { Malformed } from '../../../base/protocol/bytes.ts'
+import { unlessMalformed } from '../../../base/protocol/bytes.ts'
 import type { Index, Term } from '../../raft/types.ts'
 import { CRC_32, isSingleBit, locateFlippedBit } from '../disk/flipped-bit.ts'
 import {
@@ -131,10 +131,5 @@ export function claimedEntries(
   const fits = length >= HEADER_BYTES + ENTRIES_HEAD_BYTES && length <= reader.bytes.length - offset
   if (kind !== RecordKind.entries || !fits) return undefined
   const cursor = new EntryCursor(reader.bytes.subarray(offset + HEADER_BYTES, offset + length))
-  try {
-    return { first: cursor.first, last: [...cursor].at(-1) }
-  } catch (error) {
-    if (!(error instanceof Malformed)) throw error
-    return { first: cursor.first, last: undefined }
-  }
+  return { first: cursor.first, last: unlessMalformed(() => [...cursor].at(-1)) }
 }

@@ -1,6 +1,6 @@
 import { assert } from '../../../base/platform/assert.ts'
 import { crc32 } from '../../../base/platform/crc32.ts'
-import { Malformed } from '../../../base/protocol/bytes.ts'
+import { Malformed, NO_BYTES } from '../../../base/protocol/bytes.ts'
 import type { LogId } from '../../../base/protocol/ids.ts'
 import { type Layout, list, type ValueOf, varint } from '../../../base/protocol/layout/layout.ts'
 import { ifFields, orElse, struct } from '../../../base/protocol/layout/struct.ts'
@@ -237,7 +237,6 @@ export class RecordBuffer {
  */
 const ENTRY_BYTES = 13
 const KINDS: readonly EntryKind[] = ['command', 'configuration', 'empty']
-const EMPTY = new Uint8Array(0)
 
 export function writeEntry(buffer: RecordBuffer, entry: Entry): void {
   buffer.u64(entry.term)
@@ -278,7 +277,7 @@ export class EntryCursor {
     if (kind === undefined || end > this.#bytes.length)
       throw new Malformed('an entry has an invalid kind or length')
     this.#at = end
-    const data = end === at + ENTRY_BYTES ? EMPTY : this.#bytes.subarray(at + ENTRY_BYTES, end)
+    const data = end === at + ENTRY_BYTES ? NO_BYTES : this.#bytes.subarray(at + ENTRY_BYTES, end)
     return { index: this.#next++, term, kind, data }
   }
 

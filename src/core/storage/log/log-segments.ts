@@ -72,10 +72,8 @@ export class Segments implements SegmentUsage {
 
   /** The oldest segment with a live record, or the newest segment if there is none. */
   get oldestNeeded(): number {
-    for (const { number } of this.#list) {
-      if ((this.#needed.get(number)?.records ?? 0) > 0) return number
-    }
-    return this.newest?.number ?? 0
+    const oldest = this.#list.find(({ number }) => (this.#needed.get(number)?.records ?? 0) > 0)
+    return (oldest ?? this.newest)?.number ?? 0
   }
 
   /**

@@ -1,6 +1,7 @@
 import { assert } from '../../../base/platform/assert.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { Disk } from '../../../base/platform/disk.ts'
+import { getOrCreate } from '../../../base/platform/get-or-create.ts'
 import { equalBytes, Malformed } from '../../../base/protocol/bytes.ts'
 import type { LogId } from '../../../base/protocol/ids.ts'
 import { decodeSnapshotMetadata } from '../../raft/codec.ts'
@@ -174,11 +175,6 @@ export class RecordReplay {
   }
 
   #index(group: LogId): GroupIndex {
-    let index = this.groups.get(group)
-    if (index === undefined) {
-      index = new GroupIndex(group, this.#segments)
-      this.groups.set(group, index)
-    }
-    return index
+    return getOrCreate(this.groups, group, () => new GroupIndex(group, this.#segments))
   }
 }

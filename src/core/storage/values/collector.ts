@@ -7,7 +7,7 @@ import {
   type StateStore,
   type StateView
 } from '../../../base/platform/state-store.ts'
-import { sum } from '../../../base/platform/sum.ts'
+import { sum, sumOf } from '../../../base/platform/sum.ts'
 import { StateDamaged } from '../../state/rows/damage.ts'
 import { fetchAll } from '../disk/fetch-all.ts'
 import type { FileNumber } from '../layout/reference.ts'
@@ -159,9 +159,7 @@ export class Collector {
   /** The garbage in the files that have been measured. */
   get garbageBytes(): number {
     const { files, live } = this.#deps
-    let bytes = 0
-    for (const [file, size] of files.sizes) bytes += size - (live.ofFile(file) ?? size)
-    return bytes
+    return sumOf(files.sizes, ([file, size]) => size - (live.ofFile(file) ?? size))
   }
 
   /** Whether long reads keep so many emptied files that they should hurry. */

@@ -1,6 +1,7 @@
 import type { DiskFault } from '../../../base/platform/disk.ts'
 import type { KeyRange, StateStore, StateWrite } from '../../../base/platform/state-store.ts'
 import { isLastPage, readLatestPage } from '../../../base/platform/state-store.ts'
+import { sumOf } from '../../../base/platform/sum.ts'
 import { compareBytes } from '../../../base/protocol/bytes.ts'
 import { decodeReference, type FileNumber } from '../layout/reference.ts'
 import { PREFIX_BYTES, prefixRange } from '../layout/store-keys.ts'
@@ -136,10 +137,7 @@ export class LiveBytes {
 
   /** The bytes of the sections that lie wholly in `range`. */
   within(range: KeyRange): number {
-    let bytes = 0
-    for (const section of this.#sections.values())
-      if (covers(range, section)) bytes += section.bytes
-    return bytes
+    return sumOf(this.#sections.values(), (section) => (covers(range, section) ? section.bytes : 0))
   }
 
   /** Estimates the bytes of the values in `range`, whose references are in `rows`. */

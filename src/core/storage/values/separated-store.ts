@@ -2,7 +2,8 @@ import { probe } from '../../../base/platform/code-probe.ts'
 import type { Disk, DiskFault, DiskSpace } from '../../../base/platform/disk.ts'
 import { Semaphore, type Slot } from '../../../base/platform/semaphore.ts'
 import type { KeyRange, StateStore, StateWrite } from '../../../base/platform/state-store.ts'
-import { equalBytes, startsWith } from '../../../base/protocol/bytes.ts'
+import { sum } from '../../../base/platform/sum.ts'
+import { equalBytes, NO_BYTES, startsWith } from '../../../base/protocol/bytes.ts'
 import { MEDIUM_VALUES_SINCE, VALUE_FILES_SINCE } from '../../../base/protocol/formats.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { DiskLevel } from '../../../base/protocol/limits.ts'
@@ -121,7 +122,6 @@ interface LargeWrite {
 
 /** A batch stores this much of the changed live bytes, and the next batches the rest. */
 const LIVE_RECORD_BYTES_MAX = 16 * 1024
-const NO_BYTES = new Uint8Array(0)
 
 /** A store that keeps its large values in value files, and all else in `rows`. */
 export class SeparatedStore implements StateStore {
@@ -216,9 +216,7 @@ export class SeparatedStore implements StateStore {
 
   /** The size of all value files. */
   get fileBytes(): number {
-    let bytes = 0
-    for (const size of this.#files.sizes.values()) bytes += size
-    return bytes
+    return sum(this.#files.sizes.values())
   }
 
   get locationBytes(): number {

@@ -1,4 +1,5 @@
 import { useRef } from 'preact/hooks'
+import { sumOf } from '../../../base/platform/sum.ts'
 import type { MovePlan } from '../../../base/protocol/inspection/api.ts'
 import { Facts, Problem, Section } from '../components/layout.tsx'
 import { Table } from '../components/table.tsx'
@@ -75,10 +76,7 @@ export function Progress({ plan }: { plan: MovePlan }) {
   const total = useRef(0)
   total.current = Math.max(total.current, plan.moves.length)
   const running = plan.moves.filter((move) => move.running).slice(0, MOVES_SHOWN)
-  const started = running.reduce(
-    (sum, move) => sum + Math.min(1, move.sentBytes / Math.max(1, move.bytes)),
-    0
-  )
+  const started = sumOf(running, (move) => Math.min(1, move.sentBytes / Math.max(1, move.bytes)))
   const moves = plural(plan.moves.length, 'move')
   const isStuck = live.cluster?.delays?.some(({ work, blocked }) => blocked && work === 'move')
   const note = isStuck

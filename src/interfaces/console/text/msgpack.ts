@@ -1,15 +1,12 @@
-import { Malformed } from '../../../base/protocol/bytes.ts'
+import { unlessMalformed } from '../../../base/protocol/bytes.ts'
 import { decodeMsgpack } from '../../../client/codecs/msgpack-decoder.ts'
 import { type ByteString, encodeText, fromArray, toArray } from './bytes.ts'
 
 /** Converts MessagePack to JSON for display. Returns undefined if the bytes are not MessagePack. */
 export function msgpackAsJson(bytes: ByteString): ByteString | undefined {
-  try {
-    return encodeText(JSON.stringify(decodeMsgpack(toArray(bytes)), toJsonValue))
-  } catch (error) {
-    if (!(error instanceof Malformed)) throw error
-    return undefined
-  }
+  return unlessMalformed(() =>
+    encodeText(JSON.stringify(decodeMsgpack(toArray(bytes)), toJsonValue))
+  )
 }
 
 function toJsonValue(_name: string, value: unknown): unknown {

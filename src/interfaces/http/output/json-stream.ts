@@ -1,6 +1,7 @@
 import { isUtf8 } from 'node:buffer'
 import { Readable } from 'node:stream'
 import { setImmediate as nextTurn } from 'node:timers/promises'
+import { sumOf } from '../../../base/platform/sum.ts'
 
 /** A multiple of three, so that base64 needs no padding between slices. */
 const SLICE_BYTES = 48 * 1024
@@ -16,9 +17,7 @@ export function jsonStream(value: unknown): Readable {
 
 /** The size in bytes of what `jsonStream` yields for `value`. */
 export function jsonSizeOf(value: unknown): number {
-  let bytes = 0
-  for (const text of serialize(value)) bytes += Buffer.byteLength(text)
-  return bytes
+  return sumOf(serialize(value), (text) => Buffer.byteLength(text))
 }
 
 async function* piecesOf(value: unknown): AsyncGenerator<string> {

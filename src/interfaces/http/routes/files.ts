@@ -16,14 +16,14 @@ import { clientOf } from '../../backend/client.ts'
 import type { BackendOf } from '../access/http-access.ts'
 import { LIST_LIMIT } from '../api/files.ts'
 import { API } from '../api/table.ts'
-import { BadRequest, quote, quoteValue } from '../bad-request.ts'
+import { BadRequest, quote } from '../bad-request.ts'
 import type { HttpReply, HttpRequest } from '../exchange.ts'
 import { writeConditionOf } from '../files/conditions.ts'
 import { verifyDigests } from '../files/digests.ts'
 import { Stores } from '../files/stores.ts'
 import { discardBody, pickHeaders, Transfers, withListingBudget } from '../files/transfers.ts'
 import { targetOf } from '../output/response-output.ts'
-import { requestReader } from '../request.ts'
+import { decodeParameter, requestReader } from '../request.ts'
 import { RequestInput } from '../request-input.ts'
 import { echoSessionToken, failureOfError, failureResponse, send } from '../response.ts'
 import { traceOf } from '../tracing.ts'
@@ -149,13 +149,4 @@ function withoutDateCondition({ headers, url }: HttpRequest) {
   return { url, headers: { ...headers, 'if-unmodified-since': undefined } }
 }
 
-function pathOf(request: HttpRequest): string {
-  const text = request.parameter
-  try {
-    return decodeURIComponent(text)
-  } catch (error) {
-    if (!(error instanceof URIError)) throw error
-    const problem = `the path ${quoteValue(text)} is not percent-encoded UTF-8`
-    throw new BadRequest(`${problem}; write a literal % as %25`)
-  }
-}
+const pathOf = (request: HttpRequest): string => decodeParameter(request, 'path')

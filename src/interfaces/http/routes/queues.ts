@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto'
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { realClock, realTimers } from '../../../base/platform/system.ts'
-import { concatBytes, utf8 } from '../../../base/protocol/bytes.ts'
+import { concatBytes, NO_BYTES, utf8 } from '../../../base/protocol/bytes.ts'
 import { errorOf, failure, KeyMeshError } from '../../../base/protocol/errors.ts'
 import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import { JOB_KEYS } from '../../../base/protocol/queue.ts'
@@ -18,7 +18,7 @@ import { clientOf } from '../../backend/client.ts'
 import type { BackendOf } from '../access/http-access.ts'
 import { JOBS_LIMIT } from '../api/queues.ts'
 import { API } from '../api/table.ts'
-import { BadRequest, quoteValue } from '../bad-request.ts'
+import { BadRequest } from '../bad-request.ts'
 import type { RequestBodies } from '../body.ts'
 import type { HttpReply } from '../exchange.ts'
 import {
@@ -30,7 +30,7 @@ import {
   transactIdempotent
 } from '../idempotency.ts'
 import { jsonBytes } from '../json-bytes.ts'
-import { requestReader } from '../request.ts'
+import { decodeParameter, requestReader } from '../request.ts'
 import { failureOfError, runCancellable, sendError } from '../response.ts'
 import { type Change, type ChangeOutcome, runChange, serveChange } from '../stored-responses.ts'
 import { parseTraceId, traceOf } from '../tracing.ts'
@@ -47,7 +47,6 @@ const READERS = {
 
 /** A page of jobs ends when its values and errors have reached this size. */
 const PAGE_BYTES = 256 * 1024
-const NO_BYTES = new Uint8Array(0)
 /** No header has a NUL, and a user's own keys continue with hex digits. */
 const JOB_KEY_PREFIX = utf8('\0job ')
 const BUSY = failure(
@@ -290,13 +289,4 @@ function prefixOf(reply: HttpReply, { prefix = '' }: QueueRequest['query']): str
   }
 }
 
-function nameOf({ request }: HttpReply): string {
-  const text = request.parameter
-  try {
-    return decodeURIComponent(text)
-  } catch (error) {
-    if (!(error instanceof URIError)) throw error
-    const problem = `the name ${quoteValue(text)} is not percent-encoded UTF-8`
-    throw new BadRequest(`${problem}; write a literal % as %25`)
-  }
-}
+const nameOf = ({ request }: HttpReply): string => decodeParameter(request, 'name')

@@ -1,4 +1,5 @@
 import { LATENCY_MS } from '../../../base/platform/metrics.ts'
+import { sumOf } from '../../../base/platform/sum.ts'
 import { utf8 } from '../../../base/protocol/bytes.ts'
 import { partitionOfGroup } from '../../../base/protocol/ids.ts'
 import type {
@@ -120,12 +121,7 @@ export function ratesOf(nodes: readonly Counts[]): Rates {
   const buckets: number[] = []
   for (const counts of nodes) addCounts(buckets, counts.slice(FIELD.latency))
   const rate = (field: number): number =>
-    rounded(
-      nodes.reduce(
-        (sum, counts) => sum + (1_000 * (counts[field] ?? 0)) / (counts[FIELD.ms] || 1),
-        0
-      )
-    )
+    rounded(sumOf(nodes, (counts) => (1_000 * (counts[field] ?? 0)) / (counts[FIELD.ms] || 1)))
   return {
     reads: rate(FIELD.reads),
     writes: rate(FIELD.writes),

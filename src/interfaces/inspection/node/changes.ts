@@ -16,11 +16,9 @@ export function reportChanges(
 ): Reports['changes'] {
   const rowPrefix = dataKey(keyBytes(prefix))
   const lists = replicas.map((replica, i) => {
-    const list: KeyChange[] = []
-    for (const { change } of watches.retainedAfter(replica, after[i] ?? replica.position)) {
-      if (startsWith(change.rowKey, rowPrefix)) list.push(change)
-    }
-    return list
+    const retained = watches.retainedAfter(replica, after[i] ?? replica.position)
+    const changes = Array.from(retained, ({ change }) => change)
+    return changes.filter(({ rowKey }) => startsWith(rowKey, rowPrefix))
   })
   const total = lists.reduce((sum, list) => sum + list.length, 0)
   // Take changes from the partitions round-robin, newest first, because there is no order across

@@ -1,3 +1,4 @@
+import { getOrCreate } from '../../../base/platform/get-or-create.ts'
 import { partitionOfGroup } from '../../../base/protocol/ids.ts'
 import type { KeyCount } from '../../../base/protocol/inspection/api.ts'
 import { decodeRecord, type KeyRecord } from '../../../base/protocol/key-record.ts'
@@ -164,9 +165,7 @@ export class Listing {
   }
 
   #endOf(folder: KeyText): Uint8Array {
-    const end = this.#folderEnds.get(folder) ?? rowsBelow(folder)[1]
-    this.#folderEnds.set(folder, end)
-    return end
+    return getOrCreate(this.#folderEnds, folder, () => rowsBelow(folder)[1])
   }
 
   #folderOf(key: KeyText): KeyText | undefined {

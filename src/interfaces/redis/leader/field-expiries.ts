@@ -1,5 +1,5 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
-import { Malformed } from '../../../base/protocol/bytes.ts'
+import { unlessMalformed } from '../../../base/protocol/bytes.ts'
 import type { KeyChange, KeyRecord } from '../../../base/protocol/key-record.ts'
 import { hasExpiryHeader, sectionOfKey } from '../../../base/protocol/redis/databases.ts'
 import { toByteString } from '../../../client/redis/byte-string.ts'
@@ -123,10 +123,5 @@ export class FieldExpiries {
 /** A damaged value has none. Commands report the damage. */
 function headerOf(record: KeyRecord | undefined): ExpiryHeader | undefined {
   if (record?.attributes?.pageSet === undefined || !hasExpiryHeader(record.value)) return undefined
-  try {
-    return splitExpiryHeader(record.value)[0]
-  } catch (error) {
-    if (!(error instanceof Malformed)) throw error
-    return undefined
-  }
+  return unlessMalformed(() => splitExpiryHeader(record.value)[0])
 }

@@ -1,3 +1,4 @@
+import { sumOf } from '../../../base/platform/sum.ts'
 import { integerIn } from '../../../base/protocol/attributes.ts'
 import { operationBytes } from '../../../base/protocol/command.ts'
 import type { DataOperation } from '../../../base/protocol/key-operation.ts'
@@ -172,9 +173,7 @@ const isSame = (owner: Owner, id: Uint8Array): boolean =>
   typeof owner === 'number' ? owner === digestOf(id) : toByteString(owner) === toByteString(id)
 
 function fits(checks: readonly KeyCheck[], writes: readonly DataOperation[]): boolean {
-  let bytes = 0
-  for (const { key } of checks) bytes += key.length + 16
-  for (const write of writes) bytes += operationBytes(write)
+  const bytes = sumOf(checks, ({ key }) => key.length + 16) + sumOf(writes, operationBytes)
   const count = Math.max(checks.length, writes.length)
   return bytes <= TRANSACTION_BYTES_MAX && count <= PART_OPERATIONS_MAX
 }

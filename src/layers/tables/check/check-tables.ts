@@ -1,3 +1,4 @@
+import { getOrCreate } from '../../../base/platform/get-or-create.ts'
 import { equalBytes, utf8 } from '../../../base/protocol/bytes.ts'
 import type { KeyMesh } from '../../../client/api/api.ts'
 import type { CallOptions, Entry } from '../../../client/api/key-api.ts'
@@ -149,11 +150,8 @@ class Checker {
   /** The context reads each catalogue entry once. */
   #contextOf(reader: Pick<Reader, 'getEntry'>) {
     const listings = new Map<string, Promise<Listing>>()
-    const listingOf = (table: string): Promise<Listing> => {
-      const listing = listings.get(table) ?? readListing(reader, table)
-      listings.set(table, listing)
-      return listing
-    }
+    const listingOf = (table: string): Promise<Listing> =>
+      getOrCreate(listings, table, () => readListing(reader, table))
     return { reader, listingOf, unclaimed: this.#unclaimed }
   }
 }

@@ -1,3 +1,4 @@
+import { getOrCreate } from '../../../base/platform/get-or-create.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { Consistency } from '../../../base/protocol/request.ts'
 import type { Index } from '../../../core/raft/types.ts'
@@ -84,11 +85,6 @@ export class AnswerInvariants {
   }
 
   #historyOf(session: string): AppliedHistory {
-    let history = this.#sessions.get(session)
-    if (history === undefined) {
-      history = new AppliedHistory()
-      this.#sessions.set(session, history)
-    }
-    return history
+    return getOrCreate(this.#sessions, session, () => new AppliedHistory())
   }
 }

@@ -1,3 +1,4 @@
+import { getOrCreate } from '../../../base/platform/get-or-create.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { Entry, Index, Ready, Term } from '../../../core/raft/types.ts'
 import type { LogPort } from '../../../core/replication/partition/replica-port.ts'
@@ -54,15 +55,10 @@ export class CommitInvariants {
 
   /** `first` is where the log begins, if this is the first call for it. */
   of(group: GroupId, first: LogPosition = FIRST): Committed {
-    let found = this.#committed.get(group)
-    if (found === undefined) {
-      found = {
-        terms: new TermList(first.index, first.term),
-        commitTerms: new Array(first.index + 1).fill(0)
-      }
-      this.#committed.set(group, found)
-    }
-    return found
+    return getOrCreate(this.#committed, group, () => ({
+      terms: new TermList(first.index, first.term),
+      commitTerms: new Array(first.index + 1).fill(0)
+    }))
   }
 
   onOpened(replica: LogPort): void {

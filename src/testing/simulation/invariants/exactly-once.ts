@@ -1,3 +1,4 @@
+import { getOrCreate } from '../../../base/platform/get-or-create.ts'
 import { integerIn } from '../../../base/protocol/attributes.ts'
 import { utf8Text } from '../../../base/protocol/bytes.ts'
 import { type Command, decodeCommand } from '../../../base/protocol/command.ts'
@@ -67,19 +68,18 @@ export class ExactlyOnceInvariants {
 
   /** Returns the increments of `key` in order, or undefined if other operations changed it too. */
   increments(key: string): readonly number[] | undefined {
-    for (const { counters } of this.#groups.values()) {
-      if (counters.has(key)) return counters.get(key)?.increments
-    }
-    return []
+    const owner = [...this.#groups.values()].find(({ counters }) => counters.has(key))
+    return owner === undefined ? [] : owner.counters.get(key)?.increments
   }
 
   #of(group: GroupId): GroupEffects {
-    let found = this.#groups.get(group)
-    if (found === undefined) {
-      found = { applied: 0, sessions: new Map(), counters: new Map(), copies: new Map(), epoch: 0 }
-      this.#groups.set(group, found)
-    }
-    return found
+    return getOrCreate(this.#groups, group, () => ({
+      applied: 0,
+      sessions: new Map(),
+      counters: new Map(),
+      copies: new Map(),
+      epoch: 0
+    }))
   }
 
   /**
@@ -193,11 +193,7 @@ function takesEffect(
   { session, seq, ackedUpTo, predecessors }: Command,
   answer: ApplyResult | undefined
 ): boolean {
-  let known = sessions.get(session)
-  if (known === undefined) {
-    known = { ackedUpTo: 0, seen: new Set() }
-    sessions.set(session, known)
-  }
+  const known = getOrCreate(sessions, session, () => ({ ackedUpTo: 0, seen: new Set<number>() }))
   if (seq <= known.ackedUpTo || known.seen.has(seq)) return false
   // Do not mark a blocked or shed command as seen: it may be retried with the same sequence number.
   const isRejected = answer?.type === 'rejected'

@@ -1,4 +1,5 @@
 import TinyQueue from 'tinyqueue'
+import { getOrCreate } from '../../../base/platform/get-or-create.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { Violation } from '../violation.ts'
 
@@ -171,10 +172,11 @@ export class KeyHistories {
   }
 
   #expiriesOf(group: GroupId): TinyQueue<Expiry> {
-    const expiries =
-      this.#expiries.get(group) ?? new TinyQueue<Expiry>([], (a, b) => a.time - b.time)
-    this.#expiries.set(group, expiries)
-    return expiries
+    return getOrCreate(
+      this.#expiries,
+      group,
+      () => new TinyQueue<Expiry>([], (a, b) => a.time - b.time)
+    )
   }
 
   #setLease(key: string, lease: KeyChange['lease']): void {
@@ -233,11 +235,6 @@ export class KeyHistories {
   }
 
   #of(key: string): Version[] {
-    let versions = this.#versions.get(key)
-    if (versions === undefined) {
-      versions = [NEVER]
-      this.#versions.set(key, versions)
-    }
-    return versions
+    return getOrCreate(this.#versions, key, () => [NEVER])
   }
 }

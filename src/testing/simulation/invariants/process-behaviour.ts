@@ -60,6 +60,5 @@ function checkDisk({ name, process, server, disk, store }: SimulatedNode): void 
 
 function ledOnHungDisk(nodeReplicas: NodeReplicas): boolean {
   if (nodeReplicas.syncAgeMs < HUNG_MS) return false
-  for (const { isLeader } of nodeReplicas.replicas()) if (isLeader) return true
-  return false
+  return [...nodeReplicas.replicas()].some(({ isLeader }) => isLeader)
 }

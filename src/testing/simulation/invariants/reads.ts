@@ -1,3 +1,4 @@
+import { getOrCreate } from '../../../base/platform/get-or-create.ts'
 import type { ReplicaId } from '../../../base/protocol/ids.ts'
 import type { ConfirmGroup } from '../../../base/protocol/node-messages.ts'
 import type { Configuration, Term } from '../../../core/raft/types.ts'
@@ -77,11 +78,7 @@ export class ReadInvariants {
 
   onConfirm({ group, id }: LogPort, { term }: ConfirmGroup): void {
     const key = `${group}/${term}`
-    let confirmed = this.#confirmed.get(key)
-    if (confirmed === undefined) {
-      confirmed = new Map()
-      this.#confirmed.set(key, confirmed)
-    }
+    const confirmed = getOrCreate(this.#confirmed, key, () => new Map())
     confirmed.set(id, ++this.#moment)
   }
 

@@ -1,3 +1,4 @@
+import { getOrCreate } from '../../../base/platform/get-or-create.ts'
 import type { GroupId, ReplicaId } from '../../../base/protocol/ids.ts'
 import type { Entry, Index, Term } from '../../../core/raft/types.ts'
 import type { LogPort } from '../../../core/replication/partition/replica-port.ts'
@@ -76,12 +77,7 @@ export class TermInvariants {
 }
 
 function ofGroup<V>(map: Map<GroupId, Map<Term, V>>, group: GroupId): Map<Term, V> {
-  let found = map.get(group)
-  if (found === undefined) {
-    found = new Map()
-    map.set(group, found)
-  }
-  return found
+  return getOrCreate(map, group, () => new Map())
 }
 
 function hashOf({ kind, data }: Entry): number {

@@ -1,5 +1,5 @@
 import type { StateWrite } from '../../../../base/platform/state-store.ts'
-import { equalBytes } from '../../../../base/protocol/bytes.ts'
+import { equalBytes, NO_BYTES } from '../../../../base/protocol/bytes.ts'
 
 /*
  * classic-level 3.0.0 never frees its copy of an empty value (`DisposeSliceBuffer`), which leaks 32
@@ -9,7 +9,6 @@ import { equalBytes } from '../../../../base/protocol/bytes.ts'
  * No row equals it: it is too short for a hash, and has neither a version nor a complete varint.
  */
 const MARKER = Uint8Array.of(0xfe, 0xff, 0xfe, 0xff)
-const NO_BYTES = new Uint8Array(0)
 
 export const isEmptyPut = ({ value }: StateWrite): boolean => value?.length === 0
 

@@ -7,7 +7,7 @@ import {
   type StateStore,
   type StateWrite
 } from '../../../../base/platform/state-store.ts'
-import { ByteReader } from '../../../../base/protocol/bytes.ts'
+import { ByteReader, NO_BYTES } from '../../../../base/protocol/bytes.ts'
 import type { GroupId } from '../../../../base/protocol/ids.ts'
 import { decodeReference } from '../../layout/reference.ts'
 import {
@@ -28,7 +28,6 @@ import {
 type RowCounts = Map<Generation, number>
 
 const PAGE_ROWS = 1_024
-const NO_BYTES = new Uint8Array(0)
 
 /**
  * Derives the pointers, the stale markers and the index of the value files from the rows, after a

@@ -3,7 +3,7 @@ import path from 'node:path'
 import { DiskFault } from '../../../../base/platform/disk.ts'
 import { errorCode, errorMessage } from '../../../../base/platform/errors.ts'
 import { type Logger, silentLogger } from '../../../../base/platform/logger.ts'
-import { compareBytes, equalBytes, Malformed } from '../../../../base/protocol/bytes.ts'
+import { compareBytes, equalBytes, Malformed, NO_BYTES } from '../../../../base/protocol/bytes.ts'
 import { syncDirectoryNow } from '../../disk/directory-sync.ts'
 import { isFileError } from '../../disk/file-errors.ts'
 import { ALL_STATES } from '../../layout/store-keys.ts'
@@ -29,7 +29,6 @@ import { withNewIndex, withoutStoreRecords } from './table-rewrite.ts'
 const COUNT_BYTES = 4
 /** Exists from the loss of a table with the store's own records until they are rebuilt. */
 const REBUILD_FILE = 'REBUILD'
-const NO_BYTES = new Uint8Array(0)
 
 interface StoreInspection {
   readonly hasDamagedRows: boolean

@@ -36,7 +36,5 @@ export function textReply(text: string): Reply {
 }
 
 export function fieldsReply(fields: Readonly<Record<string, Reply>>): Reply {
-  const items: Reply[] = []
-  for (const [name, value] of Object.entries(fields)) items.push(name, value)
-  return { kind: 'map', items }
+  return { kind: 'map', items: Object.entries(fields).flat() }
 }
