@@ -19,7 +19,7 @@ export async function printResult(
     if (typeof plain === 'string') await writeStdout(`${plain}\n`)
     else await writeStdout(plainBytes(plain, process.stdout.isTTY === true))
   }
-  return result.exitCode
+  return result.exitCode ?? EXIT.done
 }
 
 /** On a terminal, decodes CBOR and appends a missing newline, so that the prompt starts a line. */

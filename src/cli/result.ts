@@ -21,7 +21,8 @@ export interface CommandResult {
   json(): unknown
   /** Text is printed with a trailing newline; bytes are printed unchanged. */
   plain(): string | Uint8Array
-  readonly exitCode: number
+  /** The default is `EXIT.done`. */
+  readonly exitCode?: number
 }
 
 /** The result of a command that has already printed its output. */
@@ -29,6 +30,8 @@ export interface StreamedResult {
   readonly type: 'streamed'
   readonly exitCode: number
 }
+
+export const STREAMED: StreamedResult = { type: 'streamed', exitCode: EXIT.done }
 
 interface CommandFailure {
   readonly exitCode: number

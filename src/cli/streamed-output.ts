@@ -1,5 +1,5 @@
 import { OutputError, writeStdout } from './output.ts'
-import { EXIT, type StreamedResult, toCommandFailure } from './result.ts'
+import { STREAMED, type StreamedResult, toCommandFailure } from './result.ts'
 
 export interface ListFormat<T> {
   readonly isJson: boolean
@@ -38,7 +38,7 @@ export async function printItems<T>(
       if (text.length < CHUNK_CHARACTERS) continue
       const chunk = text
       text = ''
-      if (!(await writeStdout(chunk))) return { type: 'streamed', exitCode: EXIT.done }
+      if (!(await writeStdout(chunk))) return STREAMED
     }
   } catch (error) {
     const failure = error instanceof OutputError || isFirst ? undefined : toCommandFailure(error)
@@ -51,5 +51,5 @@ export async function printItems<T>(
     throw error
   }
   await writeStdout(text + format.footer)
-  return { type: 'streamed', exitCode: EXIT.done }
+  return STREAMED
 }

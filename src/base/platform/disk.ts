@@ -114,7 +114,7 @@ export interface Disk {
   /** Throws DiskFault. */
   space(): DiskSpace
   /** Makes creations and removals so far durable. */
-  syncDirectory(done: (fault: DiskFault | undefined) => void): void
+  syncDirectory(done: Done): void
 }
 
 export interface AppendFile {
@@ -124,7 +124,7 @@ export interface AppendFile {
    */
   append(bytes: Uint8Array): void
   /** Calls `done` once all earlier appends are durable. Syncs of a file must not overlap. */
-  sync(done: (fault: DiskFault | undefined) => void): void
+  sync(done: Done): void
   close(): void
 }
 
@@ -156,3 +156,6 @@ export interface RestorableFile {
 
 /** Not 0 or 0xff, so that padding differs from the sectors that a disk has erased. */
 export const PADDING_BYTE = 0xa5
+
+/** Gets the fault of a disk operation, or undefined if it has succeeded. */
+export type Done = (fault: DiskFault | undefined) => void

@@ -1,4 +1,4 @@
-import { DiskFault, type DiskSpace } from './disk.ts'
+import { DiskFault, type DiskSpace, type Done } from './disk.ts'
 
 /** An undefined `value` deletes the key. */
 export interface StateWrite {
@@ -74,19 +74,17 @@ export interface StateStore {
    * Applies `batch` atomically and in order, and calls `done` once it is durable. Its bytes must
    * not change until then. Only one write may be in progress at a time.
    */
-  write(batch: readonly StateWrite[], done: (fault: DiskFault | undefined) => void): void
+  write(batch: readonly StateWrite[], done: Done): void
   /**
    * Moves all earlier writes from the write-ahead log to tables, and reclaims the disk space of
    * deleted keys in the range. This can take seconds.
    */
-  compact(first: Uint8Array, last: Uint8Array, done: (fault: DiskFault | undefined) => void): void
+  compact(first: Uint8Array, last: Uint8Array, done: Done): void
   /**
    * Deletes the files that compactions have replaced but left on the disk, if they were there at
    * the previous call too. Absent if the store never leaves any.
    */
-  readonly deleteObsoleteFiles?:
-    | ((done: (fault: DiskFault | undefined) => void) => void)
-    | undefined
+  readonly deleteObsoleteFiles?: ((done: Done) => void) | undefined
   /** Estimates the disk space of the range. The estimate may leave out recent writes. */
   estimateBytes(range: KeyRange, done: (fault: DiskFault | undefined, bytes: number) => void): void
   /** Throws DiskFault. */
@@ -101,7 +99,7 @@ export interface StateStore {
 /** Verifies all rows in the background. `isVerified` is false if the check cannot run now. */
 export type RowCheck = (done: (isVerified: boolean) => void) => void
 
-export type TableCheck = (done: (fault: DiskFault | undefined) => void) => void
+export type TableCheck = (done: Done) => void
 
 /** Remembers across restarts that all rows have been verified. */
 export interface StoreVerification {

@@ -173,6 +173,11 @@ export interface Failure {
   readonly repeatable?: true
 }
 
+/** The outcome of a call: the fields of its success, or its failure. */
+export type OrFailure<T> =
+  | ({ readonly ok: true } & T)
+  | { readonly ok: false; readonly failure: Failure }
+
 export function failure(code: Code, message: string, outcome: Outcome = 'not_applied'): Failure {
   return { code, message, outcome }
 }

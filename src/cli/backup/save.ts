@@ -25,7 +25,7 @@ import { isStandardOutput, type Write, withOutput } from '../data-files/output-f
 import { sinkFor } from '../log-sink.ts'
 import { printMessage } from '../output.ts'
 import { withProgress } from '../progress.ts'
-import { type CommandResult, EXIT, type Invocation, type StreamedResult } from '../result.ts'
+import { type CommandResult, type Invocation, STREAMED, type StreamedResult } from '../result.ts'
 import type { SettingValues } from '../settings.ts'
 import { stampOf } from './moment.ts'
 import { readScope, storePrefixOf } from './names.ts'
@@ -55,7 +55,7 @@ export async function backup(invocation: Invocation): Promise<CommandResult | St
   if (!isStandardOutput(path)) return result
   // Standard output carries the backup, so the report goes to standard error.
   sinkFor(2).write(`${values.get('json') ? JSON.stringify(result.json()) : result.plain()}\n`)
-  return { type: 'streamed', exitCode: EXIT.done }
+  return STREAMED
 }
 
 /**
@@ -77,7 +77,7 @@ export async function saveTo(
   const report = await withOutput(path, (write) => run(job, invocation, write))
   if (isAllKeys(job) && !values.has('at'))
     await recordBackup(invocation, () => report.header.time - (report.header.clockOffsetMs ?? 0))
-  return { json: () => reportJson(report), plain: () => reportLine(report), exitCode: EXIT.done }
+  return { json: () => reportJson(report), plain: () => reportLine(report) }
 }
 
 export function readSelection(values: SettingValues, earlier?: BackupHeader) {

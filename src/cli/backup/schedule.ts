@@ -10,7 +10,13 @@ import { InvalidOptions } from '../../node/options.ts'
 import { withRouter } from '../connection.ts'
 import { STANDARD_STREAM, withDiskFault, withKeepAdvice } from '../data-files/output-file.ts'
 import { printFailure, printMessage, printResult } from '../output.ts'
-import { EXIT, type Invocation, type StreamedResult, toCommandFailure } from '../result.ts'
+import {
+  EXIT,
+  type Invocation,
+  STREAMED,
+  type StreamedResult,
+  toCommandFailure
+} from '../result.ts'
 import { freeSpace, prune, type Retention } from './retention.ts'
 import { readSelection, saveTo } from './save.ts'
 import { targetOf } from './target.ts'
@@ -52,7 +58,7 @@ export async function schedule(invocation: Invocation): Promise<StreamedResult> 
       }
     }
   } catch (error) {
-    if (signal.aborted) return { type: 'streamed', exitCode: EXIT.done }
+    if (signal.aborted) return STREAMED
     throw error
   }
 }

@@ -25,8 +25,7 @@ export async function verify(
     for (const chain of chains) requireComplete(chain)
     return {
       json: () => ({ ok: true, files: reports.map(reportJson) }),
-      plain: () => reports.map((report) => `ok ${reportLine(report)}`).join('\n'),
-      exitCode: EXIT.done
+      plain: () => reports.map((report) => `ok ${reportLine(report)}`).join('\n')
     }
   } catch (error) {
     if (!(error instanceof InvalidBackup)) throw error

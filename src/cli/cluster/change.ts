@@ -159,8 +159,7 @@ export async function upgrade(invocation: Invocation): Promise<CommandResult> {
   const already = clusterVersion === previousVersion ? 'already ' : ''
   return {
     json: () => ({ epoch, settings: settingsStatus(view) }),
-    plain: () => `the cluster is ${already}at version ${clusterVersion}`,
-    exitCode: EXIT.done
+    plain: () => `the cluster is ${already}at version ${clusterVersion}`
   }
 }
 
@@ -170,8 +169,7 @@ export async function regroup(invocation: Invocation): Promise<CommandResult> {
   const verb = invocation.values.get('wait') === true && waiting.length === 0 ? 'are' : 'will be'
   return {
     json: () => ({ epoch: view.map.epoch, sets }),
-    plain: () => `the partitions ${verb} on ${sets} ${sets === 1 ? 'set' : 'sets'} of nodes`,
-    exitCode: EXIT.done
+    plain: () => `the partitions ${verb} on ${sets} ${sets === 1 ? 'set' : 'sets'} of nodes`
   }
 }
 
@@ -182,8 +180,7 @@ function nodeChangeResult(type: NodeChange, id: NodeId, view: ClusterView): Comm
     throw new TypeError(`the changed node ${id} is missing from the cluster status`)
   return {
     json: () => node,
-    plain: () => `${shortNodeNames(status)(id)} ${describeNodeChange(type, node)}`,
-    exitCode: EXIT.done
+    plain: () => `${shortNodeNames(status)(id)} ${describeNodeChange(type, node)}`
   }
 }
 

@@ -23,7 +23,7 @@ import {
 import { InvalidOptions } from '../../node/options.ts'
 import { withRouter } from '../connection.ts'
 import { printMessage } from '../output.ts'
-import { type CommandResult, EXIT, type Invocation } from '../result.ts'
+import type { CommandResult, Invocation } from '../result.ts'
 import type { SettingValues } from '../settings.ts'
 import { type Column, formatTable } from '../table.ts'
 import { formatAdvice } from './advice.ts'
@@ -163,8 +163,7 @@ export function planResult(
         `logs: ${logs.now} now, ${logs.later} later`,
         ...describeTwoPhase(planned),
         formatNodes(planned, name)
-      ].join('\n'),
-    exitCode: EXIT.done
+      ].join('\n')
   }
 }
 

@@ -15,7 +15,7 @@ import { InvalidOptions } from '../../node/options.ts'
 import { setJoining } from '../access/joining.ts'
 import { confirm, DECLINED, isInteractive } from '../confirm.ts'
 import { permittedView, withRouter } from '../connection.ts'
-import { type CommandResult, EXIT, type Invocation } from '../result.ts'
+import type { CommandResult, Invocation } from '../result.ts'
 import { formatTable } from '../table.ts'
 import { applyChange } from './change.ts'
 
@@ -90,7 +90,6 @@ function settingsResult(view: ClusterView): CommandResult {
           { header: 'MEANS', cell: (row) => meaningOf(row, view.map) }
         ],
         rowsOf(settingsOf(view.map))
-      ),
-    exitCode: EXIT.done
+      )
   }
 }

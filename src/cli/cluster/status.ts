@@ -324,8 +324,7 @@ export function nodesResult(status: ClusterStatus): CommandResult {
           { header: 'VERSION', cell: ({ version }) => version ?? '' }
         ],
         status.nodes.filter(({ state }) => state !== 'removed')
-      ),
-    exitCode: EXIT.done
+      )
   }
 }
 
@@ -363,8 +362,7 @@ export function partitionsResult(status: ClusterStatus): CommandResult {
           ...(isShared ? [{ header: 'LOG', cell: ({ log }: Partition) => log }] : [])
         ],
         status.partitions
-      ),
-    exitCode: EXIT.done
+      )
   }
 }
 

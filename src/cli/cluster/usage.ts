@@ -9,7 +9,7 @@ import {
 import { type ClusterUsage, readUsage } from '../../interfaces/inspection/cluster/usage.ts'
 import { keyBytes } from '../../interfaces/inspection/queries.ts'
 import { permittedView, withRouter } from '../connection.ts'
-import { type CommandResult, EXIT, type Invocation } from '../result.ts'
+import type { CommandResult, Invocation } from '../result.ts'
 import { formatCell, formatTable } from '../table.ts'
 
 const ROWS_MAX = 10
@@ -60,8 +60,7 @@ export async function topPartitions({ connection, signal }: Invocation): Promise
     partitions.length === 0 ? 'no partition has data or work' : formatPartitions(partitions)
   return {
     json: () => ({ partitions: partitionsJson(usage), unreachable }),
-    plain: () => [table, ...notCounted(unreachable)].join('\n\n'),
-    exitCode: EXIT.done
+    plain: () => [table, ...notCounted(unreachable)].join('\n\n')
   }
 }
 

@@ -2,7 +2,7 @@ import { isWeight, WEIGHT_TEXT } from '../../base/protocol/preferences.ts'
 import { clusterStatus } from '../../core/placement/status/cluster-status.ts'
 import { candidateNodes } from '../../core/state/cluster-map/cluster.ts'
 import { InvalidOptions } from '../../node/options.ts'
-import { type CommandResult, EXIT, type Invocation } from '../result.ts'
+import type { CommandResult, Invocation } from '../result.ts'
 import { applyChange, resolveNodeName } from './change.ts'
 import { shortNodeNames } from './status.ts'
 
@@ -21,8 +21,7 @@ export async function weight(invocation: Invocation): Promise<CommandResult> {
       : 'spreading replicas over zones and machines comes before weights'
   return {
     json: () => status.nodes.find(({ id }) => id === node),
-    plain: () => `${shortNodeNames(status)(node)} has weight ${value}; ${note}`,
-    exitCode: EXIT.done
+    plain: () => `${shortNodeNames(status)(node)} has weight ${value}; ${note}`
   }
 }
 

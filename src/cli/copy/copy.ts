@@ -13,7 +13,7 @@ import type { ConnectionSettings } from '../client-settings.ts'
 import { withClient } from '../connection.ts'
 import { parseKeyPart } from '../input.ts'
 import { writeStdout } from '../output.ts'
-import { EXIT, type Invocation, type StreamedResult, toCommandFailure } from '../result.ts'
+import { type Invocation, STREAMED, type StreamedResult, toCommandFailure } from '../result.ts'
 import { readCredentials } from '../settings.ts'
 
 const RECONNECT_MS = RETRY_MS
@@ -46,7 +46,7 @@ export async function copyCommand(invocation: Invocation): Promise<StreamedResul
   )
   signal.throwIfAborted()
   await report.flush()
-  return { type: 'streamed', exitCode: EXIT.done }
+  return STREAMED
 }
 
 /** The target never gets the token or the key of the source. */

@@ -4,7 +4,7 @@ import type { Files, FolderEntry } from '../../layers/files/api.ts'
 import { doneWith } from '../access/changes.ts'
 import { writeStdout } from '../output.ts'
 import { formatCount, withProgress } from '../progress.ts'
-import { type CommandResult, EXIT, type Invocation, type StreamedResult } from '../result.ts'
+import { type CommandResult, type Invocation, STREAMED, type StreamedResult } from '../result.ts'
 import { escapeControls, formatBytes } from '../table.ts'
 import { FOLDER_SYNTAX, noSuchFile, textOption, withFiles } from './open.ts'
 
@@ -19,7 +19,7 @@ export function list(invocation: Invocation): Promise<StreamedResult> {
     for await (const entry of entriesAt(files, args[0] ?? '', { recursive, signal })) {
       if (!(await writeStdout(`${format(entry)}\n`))) break
     }
-    return { type: 'streamed', exitCode: EXIT.done }
+    return STREAMED
   })
 }
 

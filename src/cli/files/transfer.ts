@@ -18,7 +18,7 @@ import {
 } from '../data-files/output-file.ts'
 import { writeStdout } from '../output.ts'
 import { formatCount, type Progress, withProgress } from '../progress.ts'
-import { type CommandResult, EXIT, type Invocation, type StreamedResult } from '../result.ts'
+import { type CommandResult, type Invocation, STREAMED, type StreamedResult } from '../result.ts'
 import { escapeControls } from '../table.ts'
 import { FOLDER_SYNTAX, isFolder, noSuchFile, textOption, withFiles } from './open.ts'
 
@@ -75,7 +75,7 @@ export function get(invocation: Invocation): Promise<CommandResult | StreamedRes
       const read = () => counted(file.stream({ signal }), file.size, progress)
       if (isStream) {
         for await (const piece of read()) if (!(await writeStdout(piece))) break
-        return { type: 'streamed', exitCode: EXIT.done } as const
+        return STREAMED
       }
       const local = isDirectory(target) ? join(target, basename(path)) : target
       if (isDirectory(local)) throw new InvalidOptions(`cannot write ${local}: it is a directory`)

@@ -46,8 +46,7 @@ export function getResult(name: string, entry: Entry<Uint8Array>): CommandResult
       const expiry = expiresIn === undefined ? {} : { expiresIn }
       return { key: name, value: jsonBytes(value), revision, ...expiry }
     },
-    plain: () => value,
-    exitCode: EXIT.done
+    plain: () => value
   }
 }
 
@@ -73,8 +72,7 @@ export async function put({
 function putResult({ revision }: Written): CommandResult {
   return {
     json: () => ({ revision }),
-    plain: () => `written at revision ${revision}`,
-    exitCode: EXIT.done
+    plain: () => `written at revision ${revision}`
   }
 }
 

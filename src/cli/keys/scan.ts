@@ -9,7 +9,7 @@ import { InvalidOptions } from '../../node/options.ts'
 import { withClient } from '../connection.ts'
 import { NO_PREFIX, parseKeyPart } from '../input.ts'
 import { momentOption } from '../moment-option.ts'
-import { type CommandResult, EXIT, type Invocation, type StreamedResult } from '../result.ts'
+import type { CommandResult, Invocation, StreamedResult } from '../result.ts'
 import type { SettingValues } from '../settings.ts'
 import { jsonList, type ListFormat, lines, printItems } from '../streamed-output.ts'
 import { formatBytes, formatKey } from '../table.ts'
@@ -64,7 +64,7 @@ async function count(invocation: Invocation, range: ByteRange): Promise<CommandR
   if (values.has('limit') || values.get('reverse') === true || values.get('keysOnly') === true)
     throw new InvalidOptions('--count cannot be combined with --limit, --reverse or --keys-only')
   const total = await withKeys(invocation, range, (keys, options) => keys.count(options))
-  return { json: () => ({ count: total }), plain: () => String(total), exitCode: EXIT.done }
+  return { json: () => ({ count: total }), plain: () => String(total) }
 }
 
 function jsonFormat(isBase64url: boolean): ListFormat<ScanItem> {

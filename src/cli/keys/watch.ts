@@ -4,12 +4,10 @@ import { withClient } from '../connection.ts'
 import { parseKey, parseKeyPart } from '../input.ts'
 import { momentOption } from '../moment-option.ts'
 import { printMessage, writeStdout } from '../output.ts'
-import { EXIT, type Invocation, type StreamedResult } from '../result.ts'
+import { type Invocation, STREAMED, type StreamedResult } from '../result.ts'
 import { formatBatch, formatEvent } from './watch-output.ts'
 
 // Without --until, both commands run until a signal arrives or standard output is closed.
-
-const DONE: StreamedResult = { type: 'streamed', exitCode: EXIT.done }
 
 export async function watch(invocation: Invocation): Promise<StreamedResult> {
   const { values, connection, signal } = invocation
@@ -23,7 +21,7 @@ export async function watch(invocation: Invocation): Promise<StreamedResult> {
     for await (const event of kv.watch({ ...options, ...(since && { since }), previous })) {
       if (!(await writeStdout(formatEvent(event, format)))) break
     }
-    return DONE
+    return STREAMED
   })
 }
 
@@ -47,9 +45,9 @@ export async function changes(invocation: Invocation): Promise<StreamedResult> {
       if (waitingFor !== '' && waitingFor !== reported && !format.isJson)
         printMessage(`the feed waits for these partitions: ${waitingFor}; see "keymesh status"`)
       reported = waitingFor
-      for (const text of formatBatch(batch, format)) if (!(await writeStdout(text))) return DONE
+      for (const text of formatBatch(batch, format)) if (!(await writeStdout(text))) return STREAMED
     }
-    return DONE
+    return STREAMED
   })
 }
 

@@ -38,7 +38,7 @@ export async function add(invocation: Invocation): Promise<CommandResult> {
   const id = await withQueue(invocation, (jobs, call) =>
     jobs.add(value, { ...call, delay, rerun, ...(key !== undefined && { key }) })
   )
-  return { json: () => ({ id }), plain: () => id, exitCode: EXIT.done }
+  return { json: () => ({ id }), plain: () => id }
 }
 
 export async function cancel(invocation: Invocation): Promise<CommandResult> {
@@ -54,13 +54,13 @@ export async function cancel(invocation: Invocation): Promise<CommandResult> {
 export async function retryAll(invocation: Invocation): Promise<CommandResult> {
   const retried = await withQueue(invocation, (jobs, call) => jobs.retryAll(call))
   const plain = `retried ${formatCount(retried, 'dead letter')}`
-  return { json: () => ({ retried }), plain: () => plain, exitCode: EXIT.done }
+  return { json: () => ({ retried }), plain: () => plain }
 }
 
 export async function counts(invocation: Invocation): Promise<CommandResult> {
   const result = await withQueue(invocation, (jobs, call) => jobs.counts(call))
   const plain = `${result.pending} pending (${result.delayed} delayed), ${result.dead} dead`
-  return { json: () => result, plain: () => plain, exitCode: EXIT.done }
+  return { json: () => result, plain: () => plain }
 }
 
 export function dead(invocation: Invocation): Promise<StreamedResult> {

@@ -9,7 +9,7 @@ import { InvalidOptions } from '../../node/options.ts'
 import { withRouter } from '../connection.ts'
 import { parseKey } from '../input.ts'
 import { writeStdout } from '../output.ts'
-import { type CommandResult, EXIT, type Invocation, type StreamedResult } from '../result.ts'
+import { type CommandResult, type Invocation, STREAMED, type StreamedResult } from '../result.ts'
 import { escapeControls } from '../table.ts'
 
 type Result = CommandResult | StreamedResult
@@ -52,8 +52,7 @@ function entryResult(key: string, entry: RedisEntry): CommandResult {
   return {
     json: () => JSON.parse(redisJson({ key, ...entry })),
     plain: () =>
-      entry.type === 'string' ? Buffer.from(entry.value) : escapeControls(redisJson(entry.value)),
-    exitCode: EXIT.done
+      entry.type === 'string' ? Buffer.from(entry.value) : escapeControls(redisJson(entry.value))
   }
 }
 
@@ -65,7 +64,7 @@ async function printPages(
 ): Promise<StreamedResult | undefined> {
   let result: StreamedResult | undefined
   for await (const entry of pages) {
-    result = { type: 'streamed', exitCode: EXIT.done }
+    result = STREAMED
     const output = isJson ? redisJson({ key, ...entry }) : entryResult(key, entry).plain()
     if (!(await writeStdout(typeof output === 'string' ? `${output}\n` : output))) break
   }

@@ -8,7 +8,7 @@ import { partitionsOf } from '../../layers/moments/cluster.ts'
 import { readRole } from '../../layers/moments/seals.ts'
 import { type Promoted, promote } from '../../layers/sealed-cluster/promote.ts'
 import { switchRoles } from '../../layers/standby/switch-roles.ts'
-import { type CommandResult, EXIT, type Invocation } from '../result.ts'
+import type { CommandResult, Invocation } from '../result.ts'
 import { isoTime, nameOf, requireConsent, withBoth, withCluster } from './clusters.ts'
 import { noticesOf } from './report.ts'
 
@@ -36,8 +36,7 @@ export async function promoteCommand(invocation: Invocation): Promise<CommandRes
     plain: () =>
       wasStandby
         ? `promoted: the cluster accepts writes, and has ${describeData(promoted)}`
-        : 'the cluster already accepts writes',
-    exitCode: EXIT.done
+        : 'the cluster already accepts writes'
   }
 }
 
@@ -66,7 +65,7 @@ export function switchCommand(invocation: Invocation): Promise<CommandResult> {
         : 'the old source stays read-only; it has fewer partitions, and cannot follow'
     ]
     const json = () => ({ switched: pausedMs !== undefined, pausedMs, canFollow })
-    return { json, plain: () => lines.join('\n'), exitCode: EXIT.done }
+    return { json, plain: () => lines.join('\n') }
   })
 }
 

@@ -27,7 +27,6 @@ export async function list(invocation: Invocation): Promise<CommandResult> {
   const tables = [...(await withStore(invocation, readCatalogue))]
   const none = `there are no tables with the prefix ${JSON.stringify(prefixOf(invocation))}`
   return {
-    exitCode: EXIT.done,
     plain: () => (tables.length === 0 ? none : formatTable(COLUMNS, tables)),
     json: () => ({ tables: tables.map(([name, descriptor]) => summaryOf(name, descriptor)) })
   }
@@ -62,7 +61,6 @@ export async function drop(invocation: Invocation): Promise<CommandResult> {
     throw errorOf(failure('not_found', `the table ${name} has no index ${index}; it has ${others}`))
   })
   return {
-    exitCode: EXIT.done,
     plain: () => `dropped the index ${index} of the table ${name}`,
     json: () => ({ table: name, dropped: index })
   }

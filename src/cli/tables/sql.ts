@@ -24,7 +24,7 @@ import { tableDropped } from '../../layers/tables/stored-table.ts'
 import { isFence } from '../../layers/tables/tombstones.ts'
 import { momentOption } from '../moment-option.ts'
 import { printMessage, writeStdout } from '../output.ts'
-import { EXIT, type Invocation, type StreamedResult } from '../result.ts'
+import { type Invocation, STREAMED, type StreamedResult } from '../result.ts'
 import { jsonList, printItems } from '../streamed-output.ts'
 import { escapeControls, formatBytes, formatTable } from '../table.ts'
 import {
@@ -76,7 +76,7 @@ export async function sql(invocation: Invocation): Promise<StreamedResult> {
     cell: (cells: Cells) => formatValue(cells[i])
   }))
   await writeStdout(`${formatTable(columns, rows)}\n`)
-  return { type: 'streamed', exitCode: EXIT.done }
+  return STREAMED
 }
 
 export async function copyTables(

@@ -1,5 +1,5 @@
 import { Malformed } from '../../base/protocol/bytes.ts'
-import { type Failure, failure } from '../../base/protocol/errors.ts'
+import { type Failure, failure, type OrFailure } from '../../base/protocol/errors.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import type { Confirmation } from '../../base/protocol/read.ts'
 import { backOff } from '../routing/calls/retry.ts'
@@ -24,9 +24,7 @@ export interface KeyCommands extends RedisKey {
   readonly isWrite: boolean
 }
 
-export type Fallible<T> =
-  | { readonly ok: true; readonly value: T }
-  | { readonly ok: false; readonly failure: Failure }
+export type Fallible<T> = OrFailure<{ readonly value: T }>
 
 type Router = Pick<RequestRouter, 'call' | 'clock' | 'timers' | 'random' | 'view'>
 type Done = (replies: Fallible<readonly Reply[]>) => void

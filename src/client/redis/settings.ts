@@ -1,4 +1,4 @@
-import { type Failure, failure } from '../../base/protocol/errors.ts'
+import { failure, type OrFailure } from '../../base/protocol/errors.ts'
 import { DATABASES } from '../../base/protocol/redis/databases.ts'
 import type { RequestOptions } from '../routing/calls/types.ts'
 import type { RequestRouter } from '../routing/request-router.ts'
@@ -19,15 +19,12 @@ export interface Settings {
   readonly events: string
 }
 
-export type SettingsOutcome =
-  | {
-      readonly ok: true
-      readonly settings: Settings
-      readonly revision: number
-      /** The log index at which the settings were current. */
-      readonly applied: number
-    }
-  | { readonly ok: false; readonly failure: Failure }
+export type SettingsOutcome = OrFailure<{
+  readonly settings: Settings
+  readonly revision: number
+  /** The log index at which the settings were current. */
+  readonly applied: number
+}>
 
 type Caller = Pick<RequestRouter, 'call'>
 

@@ -5,7 +5,7 @@ import { isExpired, type Policy } from '../../base/protocol/access/policy.ts'
 import { issuerOf } from '../../base/protocol/access/principal.ts'
 import { TOKEN_REPLACEMENT } from '../../base/protocol/access/token-replacement.ts'
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
-import { type Failure, failure } from '../../base/protocol/errors.ts'
+import { type Failure, failure, type OrFailure } from '../../base/protocol/errors.ts'
 import type { AccessReport, Safeguards } from '../../base/protocol/health/access.ts'
 import type { KeySpan } from '../../base/protocol/scan.ts'
 import { REQUEST_DELAY_MS_MAX } from '../../base/protocol/timing.ts'
@@ -27,9 +27,7 @@ import { RateLimits } from './rate-limits.ts'
 import { UserCounters } from './user-counters.ts'
 import { type VerifyToken, Visitors } from './visitors.ts'
 
-export type LoginResult =
-  | { readonly ok: true; readonly caller: Caller }
-  | { readonly ok: false; readonly failure: Failure }
+export type LoginResult = OrFailure<{ readonly caller: Caller }>
 
 interface AccessControlDeps {
   readonly clock: Clock

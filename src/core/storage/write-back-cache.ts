@@ -1,6 +1,6 @@
 import { assert } from '../../base/platform/assert.ts'
 import { probe } from '../../base/platform/code-probe.ts'
-import type { Disk, DiskFault } from '../../base/platform/disk.ts'
+import type { Disk, DiskFault, Done } from '../../base/platform/disk.ts'
 import {
   PAGE_BYTES,
   type PageEntry,
@@ -78,8 +78,6 @@ import { SeparatedStore, VALUE_LIMITS, type ValueLimits } from './values/separat
  * generation, and one batch then switches the pointer. A generation that is unfinished or replaced
  * has a marker, by which it is deleted in the background, also after a crash.
  */
-
-type Done = (fault: DiskFault | undefined) => void
 
 export interface WriteBackCacheOptions {
   /** Holds the files of large values, and the spill files. */

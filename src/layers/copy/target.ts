@@ -1,6 +1,6 @@
 import { assert } from '../../base/platform/assert.ts'
 import type { Cancel } from '../../base/platform/clock.ts'
-import { type Failure, failure, invalid } from '../../base/protocol/errors.ts'
+import { type Failure, failure, invalid, type OrFailure } from '../../base/protocol/errors.ts'
 import type { DataOperation } from '../../base/protocol/key-operation.ts'
 import type { Work } from '../../base/protocol/transaction.ts'
 import { toPromise } from '../../client/calls/promises.ts'
@@ -13,9 +13,7 @@ import type { Endpoint } from './endpoint.ts'
 import { quote } from './prefixes.ts'
 import { bytesOf } from './updates.ts'
 
-type CommitOutcome =
-  | { readonly ok: true; readonly revision: number }
-  | { readonly ok: false; readonly failure: Failure }
+type CommitOutcome = OrFailure<{ readonly revision: number }>
 
 const AFTER_PREFIX = Uint8Array.of(0)
 const END_OTHER_COPY = 'stop the other copy and delete its cursor'

@@ -4,6 +4,7 @@ import {
   type Disk,
   DiskFault,
   type DiskSpace,
+  type Done,
   PADDING_BYTE
 } from '../../base/platform/disk.ts'
 import type { Random } from '../../base/platform/random.ts'
@@ -17,8 +18,6 @@ interface SimulatedDiskOptions {
   /** Default: one of its own. */
   readonly pageCache?: PageCache
 }
-
-type Done = (fault: DiskFault | undefined) => void
 
 const NO_BYTES = new Uint8Array(0)
 

@@ -1,6 +1,6 @@
 import { assert } from '../../base/platform/assert.ts'
 import { firstIndex, indexOfFirst } from '../../base/platform/binary-search.ts'
-import { DiskFault, type DiskSpace } from '../../base/platform/disk.ts'
+import { DiskFault, type DiskSpace, type Done } from '../../base/platform/disk.ts'
 import type { Random } from '../../base/platform/random.ts'
 import {
   isLastPage,
@@ -29,7 +29,6 @@ interface SimulatedStoreOptions {
   readonly pageCache?: PageCache
 }
 
-type Done = (fault: DiskFault | undefined) => void
 type Entry = readonly [key: Uint8Array, value: Uint8Array]
 
 /** The store's data. Views share this object, so the first write after a `view` call copies it. */

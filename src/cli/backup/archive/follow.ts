@@ -14,7 +14,7 @@ import { withRouter } from '../../connection.ts'
 import { sinkFor } from '../../log-sink.ts'
 import { printMessage } from '../../output.ts'
 import { formatCount } from '../../progress.ts'
-import { EXIT, type Invocation, type StreamedResult } from '../../result.ts'
+import { type Invocation, STREAMED, type StreamedResult } from '../../result.ts'
 import { kebab } from '../../settings.ts'
 import { recordBackup } from '../record.ts'
 import { reportJson, reportLine } from '../report.ts'
@@ -49,7 +49,7 @@ export async function follow(invocation: Invocation): Promise<StreamedResult> {
       return new ArchiveWriter(source, archive, { ...options, onEvent }).run()
     })
   } catch (error) {
-    if (signal.aborted) return { type: 'streamed', exitCode: EXIT.done }
+    if (signal.aborted) return STREAMED
     throw error
   }
 }

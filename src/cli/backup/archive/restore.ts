@@ -14,7 +14,7 @@ import { withRouter } from '../../connection.ts'
 import { incomplete } from '../../incomplete.ts'
 import { printMessage } from '../../output.ts'
 import { formatCount, withProgress } from '../../progress.ts'
-import { type CommandResult, EXIT, type Invocation } from '../../result.ts'
+import type { CommandResult, Invocation } from '../../result.ts'
 import { kebab } from '../../settings.ts'
 import { restoreUsers } from '../restore.ts'
 import { targetOf } from '../target.ts'
@@ -118,7 +118,6 @@ function resultOf(plan: ArchivePlan, at: At | undefined, hadKeys: boolean): Comm
   const line = `${work}${users ? ', with the users,' : ''} as of ${time}`
   return {
     json: () => ({ keys, changes, users: users !== undefined, time, cursor, exact }),
-    plain: () => (exact ? line : `${line}, the last moment that the archive has before --at`),
-    exitCode: EXIT.done
+    plain: () => (exact ? line : `${line}, the last moment that the archive has before --at`)
   }
 }

@@ -1,6 +1,6 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
 import type { OperatorChange, PlacementStatus } from '../../../base/protocol/cluster-operation.ts'
-import { type Code, type Failure, failure } from '../../../base/protocol/errors.ts'
+import { type Code, type Failure, failure, type OrFailure } from '../../../base/protocol/errors.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { RequestOptions } from '../../routing/calls/types.ts'
 import { type AdminContext, awaitHistorySettings } from './history-status.ts'
@@ -34,9 +34,7 @@ const PUBLIC_CODES: readonly Code[] = [
   'too_large'
 ]
 
-export type PlacementStatusOutcome =
-  | { readonly ok: true; readonly placement: PlacementStatus }
-  | { readonly ok: false; readonly failure: Failure }
+export type PlacementStatusOutcome = OrFailure<{ readonly placement: PlacementStatus }>
 
 /**
  * Applies an operator's change, which is idempotent, and returns the new placement status. An

@@ -6,7 +6,7 @@ import {
   type GroupMove,
   movesBetween
 } from '../../../base/protocol/cluster-view.ts'
-import { CODES, type Failure, failure } from '../../../base/protocol/errors.ts'
+import { CODES, failure, type OrFailure } from '../../../base/protocol/errors.ts'
 import { type HealthReport, NO_PROBLEMS } from '../../../base/protocol/health/report.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
 import type { CallOutcome } from '../../routing/calls/types.ts'
@@ -22,9 +22,7 @@ const NO_ANSWER = failure('unavailable', `no node answered. ${CODES.unavailable.
 type Context = Pick<RequestRouter, 'call' | 'roundTripMs'>
 type Views = ReadonlyMap<NodeId, ClusterView>
 
-export type PollOutcome =
-  | { readonly ok: true; readonly view: ClusterView }
-  | { readonly ok: false; readonly failure: Failure }
+export type PollOutcome = OrFailure<{ readonly view: ClusterView }>
 
 /**
  * Asks `nodes` for their views, and combines what each one says about itself. One node's view can

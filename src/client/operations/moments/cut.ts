@@ -9,7 +9,7 @@ import {
   SNAPSHOT_LEASE_MS
 } from '../../../base/protocol/backup/operation.ts'
 import type { BackupQuery, Cut } from '../../../base/protocol/backup/query.ts'
-import { CODES, type Failure, failure } from '../../../base/protocol/errors.ts'
+import { CODES, type Failure, failure, type OrFailure } from '../../../base/protocol/errors.ts'
 import { type GroupId, hex } from '../../../base/protocol/ids.ts'
 import { MOMENT_DROPPED } from '../../../base/protocol/moment.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
@@ -42,9 +42,7 @@ export interface Moment extends BackupRef, BackupKind {
   readonly roundTripMs: number
 }
 
-export type CutOutcome =
-  | { readonly ok: true; readonly moment: Moment }
-  | { readonly ok: false; readonly failure: Failure }
+export type CutOutcome = OrFailure<{ readonly moment: Moment }>
 
 type Success<Kind extends CallKind> = Extract<CallOutcome<Kind>, { readonly ok: true }>
 

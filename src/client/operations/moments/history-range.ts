@@ -6,7 +6,7 @@ import {
   dateOfMoment,
   dateOfStamp
 } from '../../../base/protocol/dates.ts'
-import { type Failure, failure } from '../../../base/protocol/errors.ts'
+import { type Failure, failure, type OrFailure } from '../../../base/protocol/errors.ts'
 import type { HistoryRange } from '../../../base/protocol/history-range.ts'
 import { type GroupId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { momentAt, timeOfMoment } from '../../../base/protocol/moment.ts'
@@ -29,9 +29,8 @@ interface RangeQuery {
   readonly at?: At | undefined
 }
 
-type Outcome<T> = ({ readonly ok: true } & T) | { readonly ok: false; readonly failure: Failure }
-export type RangeOutcome = Outcome<{ readonly range: HistoryRange }>
-export type MomentOutcome = Outcome<{ readonly range: HistoryRange; readonly stamp: Stamp }>
+export type RangeOutcome = OrFailure<{ readonly range: HistoryRange }>
+export type MomentOutcome = OrFailure<{ readonly range: HistoryRange; readonly stamp: Stamp }>
 
 export const STAMPS_AHEAD = 'ambiguous, because clocks were set back, so use a cursor'
 

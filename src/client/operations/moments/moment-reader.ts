@@ -12,7 +12,7 @@ import {
 } from '../../../base/protocol/backup/query.ts'
 import { definedFields } from '../../../base/protocol/backup/records.ts'
 import { compareBytes } from '../../../base/protocol/bytes.ts'
-import type { Failure } from '../../../base/protocol/errors.ts'
+import type { OrFailure } from '../../../base/protocol/errors.ts'
 import { type GroupId, groupOfPartition, partitionOfGroup } from '../../../base/protocol/ids.ts'
 import { partitionOf } from '../../../base/protocol/partitioning.ts'
 import {
@@ -32,9 +32,7 @@ export interface MomentEntry extends ScanEntry {
   readonly isKnown?: true
 }
 
-export type EntriesOutcome =
-  | { readonly ok: true; readonly entries: readonly (MomentEntry | undefined)[] }
-  | { readonly ok: false; readonly failure: Failure }
+export type EntriesOutcome = OrFailure<{ readonly entries: readonly (MomentEntry | undefined)[] }>
 
 interface ReadOptions {
   readonly timeoutMs: number

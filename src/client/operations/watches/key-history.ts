@@ -1,6 +1,6 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
-import type { Failure } from '../../../base/protocol/errors.ts'
+import type { Failure, OrFailure } from '../../../base/protocol/errors.ts'
 import { type GroupId, groupOfPartition } from '../../../base/protocol/ids.ts'
 import { partitionOf } from '../../../base/protocol/partitioning.ts'
 import { keyAfter } from '../../../base/protocol/scan.ts'
@@ -35,9 +35,7 @@ export interface KeyHistory {
   readonly next: Stamp
 }
 
-export type KeyHistoryOutcome =
-  | ({ readonly ok: true } & KeyHistory)
-  | { readonly ok: false; readonly failure: Failure }
+export type KeyHistoryOutcome = OrFailure<KeyHistory>
 
 type Done = (outcome: KeyHistoryOutcome) => void
 

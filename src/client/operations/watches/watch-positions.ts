@@ -1,7 +1,7 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { Rounds } from '../../../base/platform/rounds.ts'
 import { TurnLimiter } from '../../../base/platform/turn-limiter.ts'
-import { type Failure, failure } from '../../../base/protocol/errors.ts'
+import { failure, type OrFailure } from '../../../base/protocol/errors.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { CallOutcome } from '../../routing/calls/types.ts'
 import type { CallContext } from '../call-context.ts'
@@ -18,9 +18,7 @@ export interface GroupPositions {
   readonly applied: ReadonlyMap<GroupId, number>
 }
 
-export type Positions =
-  | ({ readonly ok: true } & GroupPositions)
-  | { readonly ok: false; readonly failure: Failure }
+export type Positions = OrFailure<GroupPositions>
 
 interface PositionQuery {
   /** One group, or all groups in ascending order. */

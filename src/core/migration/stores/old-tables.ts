@@ -1,13 +1,11 @@
 import fs from 'node:fs'
 import path from 'node:path'
-import { DiskFault } from '../../../base/platform/disk.ts'
+import { DiskFault, type Done } from '../../../base/platform/disk.ts'
 import type { StateStore } from '../../../base/platform/state-store.ts'
 import { compareBytes } from '../../../base/protocol/bytes.ts'
 import { readManifest, type TableFile } from '../../storage/leveldb/formats/file-formats.ts'
 import { currentManifest, fileName } from '../../storage/leveldb/formats/file-names.ts'
 import { IntervalTree } from '../../storage/structures/interval-tree.ts'
-
-type Done = (fault: DiskFault | undefined) => void
 
 /** A smaller table is not worth rewriting. */
 const TABLE_BYTES_MIN = 256 * 1024

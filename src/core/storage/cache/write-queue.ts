@@ -1,8 +1,6 @@
-import type { DiskFault } from '../../../base/platform/disk.ts'
+import type { DiskFault, Done } from '../../../base/platform/disk.ts'
 import type { OnBackgroundWrite } from '../values/background-room.ts'
 import type { RowWrite } from '../values/offloaded-row.ts'
-
-type Done = (fault: DiskFault | undefined) => void
 
 /** Reads what a batch depends on, and passes the batch to `write`. An empty one is not written. */
 type Prepare = (write: (batch: readonly RowWrite[]) => void) => void

@@ -1,5 +1,5 @@
 import { assert, panic } from '../../../base/platform/assert.ts'
-import { type AppendFile, type Disk, DiskFault } from '../../../base/platform/disk.ts'
+import { type AppendFile, type Disk, DiskFault, type Done } from '../../../base/platform/disk.ts'
 import type { LogId, ReplicaId } from '../../../base/protocol/ids.ts'
 import { encodeSnapshotMetadata } from '../../raft/codec.ts'
 import type { Entry, HardState, Index, RaftStart, SnapshotMetadata } from '../../raft/types.ts'
@@ -76,8 +76,6 @@ interface LogOptions {
   /** Gets a fault for which no commit waits, such as one in deleting a segment. */
   readonly onFault?: (fault: DiskFault) => void
 }
-
-type Done = (fault: DiskFault | undefined) => void
 
 /**
  * Opens and recovers the log in `disk`, which may hold other files too. Throws LogCorrupt if the

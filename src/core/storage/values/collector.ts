@@ -1,5 +1,5 @@
 import { probe } from '../../../base/platform/code-probe.ts'
-import type { DiskFault } from '../../../base/platform/disk.ts'
+import type { DiskFault, Done } from '../../../base/platform/disk.ts'
 import {
   isLastPage,
   type KeyRange,
@@ -23,8 +23,6 @@ import type { RowWrite } from './offloaded-row.ts'
 import { attempt, type ValueFiles } from './value-files.ts'
 import type { ValueReader } from './value-reader.ts'
 import type { ValueView } from './value-views.ts'
-
-type Done = (fault: DiskFault | undefined) => void
 
 export interface CollectorDeps {
   readonly rows: StateStore

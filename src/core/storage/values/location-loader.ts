@@ -1,5 +1,5 @@
 import { probe } from '../../../base/platform/code-probe.ts'
-import type { DiskFault } from '../../../base/platform/disk.ts'
+import type { DiskFault, Done } from '../../../base/platform/disk.ts'
 import {
   isLastPage,
   type KeyRange,
@@ -34,10 +34,7 @@ interface LocationLoaderDeps {
   /** A group is loaded after at least this many lookups that a location would have saved. */
   readonly missesMin: number
   /** Runs `work` while nothing writes. */
-  readonly exclusively: (
-    work: (end: () => void) => void,
-    done: (fault: DiskFault | undefined) => void
-  ) => void
+  readonly exclusively: (work: (end: () => void) => void, done: Done) => void
   readonly onLoaded: (key: Uint8Array, row: Uint8Array) => void
   readonly onFault: (fault: DiskFault) => void
 }

@@ -1,5 +1,5 @@
 import { crc32 } from '../../../base/platform/crc32.ts'
-import { type Disk, DiskFault } from '../../../base/platform/disk.ts'
+import { type Disk, DiskFault, type Done } from '../../../base/platform/disk.ts'
 import type { StateStore, StateWrite } from '../../../base/platform/state-store.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { BACKOFF_MS_MAX } from '../../../base/protocol/timing.ts'
@@ -25,8 +25,6 @@ import {
   type ValidPart
 } from './location-file.ts'
 import { attempt } from './value-files.ts'
-
-type Done = (fault: DiskFault | undefined) => void
 
 /** A cache below this share of its limit fills again too soon to be worth saving. */
 const SAVED_SHARE_MIN = 1 / 64

@@ -1,5 +1,5 @@
 import { probe } from '../../../base/platform/code-probe.ts'
-import type { Disk, DiskFault, DiskSpace } from '../../../base/platform/disk.ts'
+import type { Disk, DiskFault, DiskSpace, Done } from '../../../base/platform/disk.ts'
 import { Semaphore, type Slot } from '../../../base/platform/semaphore.ts'
 import type { KeyRange, StateStore, StateWrite } from '../../../base/platform/state-store.ts'
 import { sum } from '../../../base/platform/sum.ts'
@@ -72,8 +72,6 @@ import { ValueView } from './value-views.ts'
  * since a batch would have them all in memory. The store's own records, whose keys begin with a
  * zero byte, always stay in LevelDB.
  */
-
-type Done = (fault: DiskFault | undefined) => void
 
 export interface ValueLimits {
   /** A value of this size or more is stored in a value file. */

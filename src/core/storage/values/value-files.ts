@@ -3,6 +3,7 @@ import {
   type AppendFile,
   type Disk,
   DiskFault,
+  type Done,
   isTemporaryFault,
   isUnwritable
 } from '../../../base/platform/disk.ts'
@@ -22,8 +23,6 @@ import {
 } from '../layout/reference.ts'
 import { groupOfStateKey, subKeyOf } from '../layout/store-keys.ts'
 import { OffloadedRow, type UnflushedRow } from './offloaded-row.ts'
-
-type Done = (fault: DiskFault | undefined) => void
 
 const NAME = /^value-(\d{10})\.data$/
 /** Appends block the event loop, so a large batch waits for a sync after this many bytes. */

@@ -1,5 +1,5 @@
 import fs from 'node:fs'
-import type { DiskFault } from '../../../../base/platform/disk.ts'
+import type { Done } from '../../../../base/platform/disk.ts'
 import { errorCode, isError } from '../../../../base/platform/errors.ts'
 import type { StateStore } from '../../../../base/platform/state-store.ts'
 import { syncDirectoryNow } from '../../disk/directory-sync.ts'
@@ -11,7 +11,6 @@ import type { VerifyRead } from './pages.ts'
 import type { RunLimits } from './tombstone-runs.ts'
 import { Views } from './views.ts'
 
-type Done = (fault: DiskFault | undefined) => void
 /** Wraps a callback so that it is not called after the store is closed. */
 type CallbackFilter = <Args extends unknown[]>(
   done: (...args: Args) => void

@@ -1,6 +1,6 @@
 import fs from 'node:fs'
 import path from 'node:path'
-import { DiskFault } from '../../../../base/platform/disk.ts'
+import { DiskFault, type Done } from '../../../../base/platform/disk.ts'
 import { errorCode, errorMessage } from '../../../../base/platform/errors.ts'
 import { LruMap } from '../../../../base/platform/lru-map.ts'
 import type { TableCheck } from '../../../../base/platform/state-store.ts'
@@ -95,7 +95,7 @@ export class TableVerifier {
   }
 
   /** Verifies one more table, and does not block the event loop while it reads the file. */
-  verifyNext(done: (fault: DiskFault | undefined) => void): void {
+  verifyNext(done: Done): void {
     const [table] = this.#unverified
     if (table === undefined) {
       done(undefined)
