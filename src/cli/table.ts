@@ -4,10 +4,10 @@ import { jsonBytes } from '../interfaces/http/json-bytes.ts'
 import { displayCbor } from '../layers/cbor/display.ts'
 import { displayTuple } from '../layers/tables/tuple-display.ts'
 
-export interface Column<R> {
-  readonly header: string
-  readonly cell: (row: R) => string | number
-}
+type Cell<R> = (row: R) => string | number
+
+/** The cell of each column, by its header. */
+export type Columns<R> = Readonly<Record<string, Cell<R>>>
 
 const GAP = '  '
 
@@ -23,12 +23,19 @@ const CELL_LENGTH_MAX = 60
  * Formats columns without borders or colours, so that `awk` can split them. Numbers are aligned to
  * the right, and empty cells are shown as a dash.
  */
-export function formatTable<R>(columns: readonly Column<R>[], rows: readonly R[]): string {
-  const headers = columns.map(({ header }) => header)
-  const cells = rows.map((row) => columns.map(({ cell }) => cell(row)))
+export function formatTable<R>(rows: readonly R[], columns: Columns<R>): string {
+  const cells = rows.map((row) => Object.values(columns).map((cell) => cell(row)))
+  return formatCells(Object.keys(columns), cells)
+}
+
+/** Like `formatTable`, for headers that may repeat or be numbers. */
+export function formatCells(
+  headers: readonly string[],
+  cells: readonly (string | number)[][]
+): string {
   const lines = [headers, ...cells.flatMap(rowLines)]
-  const isNumber = columns.map((_, i) => typeof cells[0]?.[i] === 'number')
-  const widths = columns.map((_, i) =>
+  const isNumber = headers.map((_, i) => typeof cells[0]?.[i] === 'number')
+  const widths = headers.map((_, i) =>
     lines.reduce((widest, line) => Math.max(widest, widthOf(line[i] ?? '')), 0)
   )
   const pad = (text: string, i: number): string => {

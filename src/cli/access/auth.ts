@@ -62,14 +62,11 @@ const stateText = (isEnabled: boolean): string =>
     : 'authentication is disabled: callers need no token'
 
 function nodeTable(nodes: readonly NodeStatus[]): string {
-  return formatTable(
-    [
-      { header: 'NODE', cell: ({ id }) => id.slice(-SHORT_ID_LENGTH) },
-      { header: 'STATE', cell: ({ state }) => state },
-      { header: 'CLIENT ADDRESS', cell: ({ addresses }) => addresses.join('\n') }
-    ],
-    nodes
-  )
+  return formatTable(nodes, {
+    NODE: ({ id }) => id.slice(-SHORT_ID_LENGTH),
+    STATE: ({ state }) => state,
+    'CLIENT ADDRESS': ({ addresses }) => addresses.join('\n')
+  })
 }
 
 function clientTable(nodes: readonly NodeStatus[]): string {
@@ -77,20 +74,12 @@ function clientTable(nodes: readonly NodeStatus[]): string {
     withoutToken.map((client) => ({ id, ...client }))
   )
   if (rows.length === 0) return 'the reachable nodes have seen no callers without a token'
-  const table = formatTable(
-    [
-      { header: 'ADDRESS', cell: ({ address }) => address },
-      { header: 'USES', cell: ({ via }) => (via === 'client' ? 'cluster-key' : via) },
-      { header: 'NODE', cell: ({ id }) => id.slice(-SHORT_ID_LENGTH) },
-      {
-        header: 'LAST SEEN',
-        cell: ({ connections, idleMs }) =>
-          connections > 0
-            ? `now (${connections} connected)`
-            : `${formatRoundedDuration(idleMs)} ago`
-      }
-    ],
-    rows
-  )
+  const table = formatTable(rows, {
+    ADDRESS: ({ address }) => address,
+    USES: ({ via }) => (via === 'client' ? 'cluster-key' : via),
+    NODE: ({ id }) => id.slice(-SHORT_ID_LENGTH),
+    'LAST SEEN': ({ connections, idleMs }) =>
+      connections > 0 ? `now (${connections} connected)` : `${formatRoundedDuration(idleMs)} ago`
+  })
   return `callers without a token:\n${table}`
 }

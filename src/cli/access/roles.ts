@@ -44,13 +44,10 @@ export async function remove(invocation: Invocation): Promise<CommandResult> {
 
 export async function list(invocation: Invocation): Promise<CommandResult> {
   const { roles } = await fetchPolicy(invocation)
-  const table = formatTable<Role>(
-    [
-      { header: 'ROLE', cell: ({ name }) => name },
-      { header: 'PERMISSIONS', cell: (role) => describeRole(role).join('\n') }
-    ],
-    roles
-  )
+  const table = formatTable(roles, {
+    ROLE: ({ name }) => name,
+    PERMISSIONS: (role) => describeRole(role).join('\n')
+  })
   return doneWith({ roles: roles.map(jsonRole) }, table)
 }
 

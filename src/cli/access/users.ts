@@ -59,21 +59,13 @@ export async function remove(invocation: Invocation): Promise<CommandResult> {
 
 export async function list(invocation: Invocation): Promise<CommandResult> {
   const { users } = await fetchPolicy(invocation)
-  const table = formatTable<User>(
-    [
-      { header: 'USER', cell: ({ name }) => name },
-      { header: 'ROLES', cell: ({ roles }) => roles.join(',') },
-      {
-        header: 'EXPIRES',
-        cell: ({ token }) =>
-          isExpired(token, Date.now()) ? 'expired' : (expiryOf(token) ?? 'never')
-      },
-      ...(users.some(isIssuer)
-        ? [{ header: 'ISSUER', cell: (user: User) => (isIssuer(user) ? 'yes' : 'no') }]
-        : [])
-    ],
-    users
-  )
+  const table = formatTable(users, {
+    USER: ({ name }) => name,
+    ROLES: ({ roles }) => roles.join(','),
+    EXPIRES: ({ token }) =>
+      isExpired(token, Date.now()) ? 'expired' : (expiryOf(token) ?? 'never'),
+    ...(users.some(isIssuer) && { ISSUER: (user: User) => (isIssuer(user) ? 'yes' : 'no') })
+  })
   const json = users.map(({ name, roles, token }) => ({
     name,
     roles,

@@ -25,7 +25,7 @@ import { withRouter } from '../connection.ts'
 import { printMessage } from '../output.ts'
 import type { CommandResult, Invocation } from '../result.ts'
 import type { SettingValues } from '../settings.ts'
-import { type Column, formatTable } from '../table.ts'
+import { type Columns, formatTable } from '../table.ts'
 import { formatAdvice } from './advice.ts'
 import { balanceChange } from './balance.ts'
 import { resolveNodeName } from './change.ts'
@@ -171,27 +171,26 @@ function formatNodes(
   { nodes, leaders, sizes, work }: ClusterPlan,
   name: (id: NodeId) => string
 ): string {
-  const columns: Column<(typeof nodes)[number]>[] = [
-    { header: 'NODE', cell: ({ id }) => name(id) },
-    { header: 'REPLICAS', cell: ({ now }) => now },
-    { header: 'LATER', cell: ({ later }) => later }
-  ]
-  const add = (
+  const nowAndLater = (
     header: string,
     figures: typeof leaders,
     format: (n: number) => string | number
-  ): void => {
-    if (figures === undefined) return
+  ): Columns<{ readonly id: NodeId }> => {
+    if (figures === undefined) return {}
     const byId = new Map(figures.map((it) => [it.id, it]))
-    columns.push(
-      { header, cell: ({ id }) => format(byId.get(id)?.now ?? 0) },
-      { header: `${header} LATER`, cell: ({ id }) => format(byId.get(id)?.later ?? 0) }
-    )
+    return {
+      [header]: ({ id }) => format(byId.get(id)?.now ?? 0),
+      [`${header} LATER`]: ({ id }) => format(byId.get(id)?.later ?? 0)
+    }
   }
-  add('LEADS', leaders, (count) => count)
-  add('DATA', sizes, formatRoundedSize)
-  add('WORK', work, percent)
-  return formatTable(columns, nodes)
+  return formatTable(nodes, {
+    NODE: ({ id }) => name(id),
+    REPLICAS: ({ now }) => now,
+    LATER: ({ later }) => later,
+    ...nowAndLater('LEADS', leaders, (count) => count),
+    ...nowAndLater('DATA', sizes, formatRoundedSize),
+    ...nowAndLater('WORK', work, percent)
+  })
 }
 
 const percent = (share: number): string => `${Math.round(100 * share)}%`

@@ -83,13 +83,10 @@ function settingsResult(view: ClusterView): CommandResult {
   return {
     json: () => ({ epoch: view.map.epoch, settings: settingsStatus(view) }),
     plain: () =>
-      formatTable(
-        [
-          { header: 'SETTING', cell: ({ name }) => name },
-          { header: 'VALUE', cell: ({ type, value }) => type.format(value) || '(all)' },
-          { header: 'MEANS', cell: (row) => meaningOf(row, view.map) }
-        ],
-        rowsOf(settingsOf(view.map))
-      )
+      formatTable(rowsOf(settingsOf(view.map)), {
+        SETTING: ({ name }) => name,
+        VALUE: ({ type, value }) => type.format(value) || '(all)',
+        MEANS: (row) => meaningOf(row, view.map)
+      })
   }
 }

@@ -304,27 +304,24 @@ export async function partitions(invocation: Invocation): Promise<CommandResult>
 }
 
 export function nodesResult(status: ClusterStatus): CommandResult {
-  type Node = ClusterStatus['nodes'][number]
   const name = shortNodeNames(status)
   const hasWeights = status.nodes.some(({ weight }) => weight !== undefined)
+  const members = status.nodes.filter(({ state }) => state !== 'removed')
   return {
     json: () => ({ nodes: status.nodes }),
     plain: () =>
-      formatTable(
-        [
-          { header: 'NODE', cell: ({ id }) => name(id) },
-          { header: 'STATE', cell: (node) => (isSpare(node) ? 'spare' : node.state) },
-          { header: 'DISK', cell: diskStateOf },
-          { header: 'ZONE', cell: ({ zone }) => zone },
-          ...(hasWeights ? [{ header: 'WEIGHT', cell: ({ weight = 1 }: Node) => weight }] : []),
-          { header: 'LEADS', cell: ({ leads }) => leads },
-          { header: 'REPLICAS', cell: ({ replicas }) => replicas },
-          { header: 'HTTP', cell: ({ http }) => http },
-          { header: 'ADDRESS', cell: ({ addresses }) => addresses.map(withoutPeerId).join('\n') },
-          { header: 'VERSION', cell: ({ version }) => version ?? '' }
-        ],
-        status.nodes.filter(({ state }) => state !== 'removed')
-      )
+      formatTable(members, {
+        NODE: ({ id }) => name(id),
+        STATE: (node) => (isSpare(node) ? 'spare' : node.state),
+        DISK: diskStateOf,
+        ZONE: ({ zone }) => zone,
+        ...(hasWeights && { WEIGHT: ({ weight = 1 }) => weight }),
+        LEADS: ({ leads }) => leads,
+        REPLICAS: ({ replicas }) => replicas,
+        HTTP: ({ http }) => http,
+        ADDRESS: ({ addresses }) => addresses.map(withoutPeerId).join('\n'),
+        VERSION: ({ version }) => version ?? ''
+      })
   }
 }
 
@@ -353,16 +350,13 @@ export function partitionsResult(status: ClusterStatus): CommandResult {
   return {
     json: () => ({ partitions: status.partitions }),
     plain: () =>
-      formatTable(
-        [
-          { header: 'PARTITION', cell: ({ partition }) => partition },
-          { header: 'STATE', cell: ({ state }) => state },
-          { header: 'LEADER', cell: ({ leader }) => (leader === null ? '' : name(leader)) },
-          { header: 'REPLICAS', cell: replicasOf },
-          ...(isShared ? [{ header: 'LOG', cell: ({ log }: Partition) => log }] : [])
-        ],
-        status.partitions
-      )
+      formatTable(status.partitions, {
+        PARTITION: ({ partition }) => partition,
+        STATE: ({ state }) => state,
+        LEADER: ({ leader }) => (leader === null ? '' : name(leader)),
+        REPLICAS: replicasOf,
+        ...(isShared && { LOG: ({ log }) => log })
+      })
   }
 }
 

@@ -26,22 +26,16 @@ export function usageJson(usage: ClusterUsage): object {
 }
 
 export function formatUsage({ users, keys, partitions, unreachable }: ClusterUsage): string {
-  const userTable = formatTable(
-    [
-      { header: 'USER', cell: ({ user }) => user },
-      { header: 'REQUESTS', cell: ({ requests }) => requests },
-      { header: 'DENIED', cell: ({ denied }) => denied },
-      { header: 'LIMITED', cell: ({ limited }) => limited }
-    ],
-    users.slice(0, ROWS_MAX)
-  )
-  const keyTable = formatTable(
-    [
-      { header: 'KEY', cell: ({ key }) => formatCell(key) },
-      { header: 'REQUESTS/MIN', cell: ({ perMinute }) => perMinute }
-    ],
-    keys.slice(0, ROWS_MAX)
-  )
+  const userTable = formatTable(users.slice(0, ROWS_MAX), {
+    USER: ({ user }) => user,
+    REQUESTS: ({ requests }) => requests,
+    DENIED: ({ denied }) => denied,
+    LIMITED: ({ limited }) => limited
+  })
+  const keyTable = formatTable(keys.slice(0, ROWS_MAX), {
+    KEY: ({ key }) => formatCell(key),
+    'REQUESTS/MIN': ({ perMinute }) => perMinute
+  })
   return [
     users.length === 0 ? 'no user has made a request' : userTable,
     keys.length === 0 ? 'no key is busy' : keyTable,
@@ -73,15 +67,12 @@ const partitionsJson = ({ partitions }: ClusterUsage): readonly object[] =>
 function formatPartitions(partitions: readonly PartitionUsage[]): string {
   const nameOf = (cause: Cause | undefined): string =>
     cause === undefined ? '' : `${CAUSE_LABELS[cause.kind]} ${formatCell(keyBytes(cause.name))}`
-  return formatTable(
-    [
-      { header: 'PARTITION', cell: ({ partition }) => partition },
-      { header: 'SIZE', cell: ({ bytes }) => (bytes === null ? '' : formatRoundedSize(bytes)) },
-      { header: 'KEYS', cell: ({ keys }) => keys ?? '' },
-      { header: 'MOST DATA', cell: ({ sizeCause }) => nameOf(sizeCause) },
-      { header: 'WORK', cell: ({ workShare }) => `${Math.round(100 * workShare)}%` },
-      { header: 'MOST WORK', cell: ({ workCause }) => nameOf(workCause) }
-    ],
-    partitions.slice(0, ROWS_MAX)
-  )
+  return formatTable(partitions.slice(0, ROWS_MAX), {
+    PARTITION: ({ partition }) => partition,
+    SIZE: ({ bytes }) => (bytes === null ? '' : formatRoundedSize(bytes)),
+    KEYS: ({ keys }) => keys ?? '',
+    'MOST DATA': ({ sizeCause }) => nameOf(sizeCause),
+    WORK: ({ workShare }) => `${Math.round(100 * workShare)}%`,
+    'MOST WORK': ({ workCause }) => nameOf(workCause)
+  })
 }

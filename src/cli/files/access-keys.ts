@@ -1,5 +1,5 @@
 import { errorOf, failure, KeyMeshError } from '../../base/protocol/errors.ts'
-import { type AccessKeyInfo, AccessKeys } from '../../interfaces/s3/access-keys.ts'
+import { AccessKeys } from '../../interfaces/s3/access-keys.ts'
 import { openFiles } from '../../layers/files/files.ts'
 import { PREFIX_DEFAULT } from '../../layers/files/layout.ts'
 import { checkS3MasterKey, InvalidOptions } from '../../node/options.ts'
@@ -8,7 +8,7 @@ import { withClient } from '../connection.ts'
 import { readS3MasterKey } from '../node/start-settings.ts'
 import { printMessage } from '../output.ts'
 import type { CommandResult, Invocation } from '../result.ts'
-import { escapeControls, formatTable } from '../table.ts'
+import { escapeControls, formatCells } from '../table.ts'
 
 export async function add(invocation: Invocation): Promise<CommandResult> {
   const { values, connection, signal } = invocation
@@ -58,11 +58,9 @@ export async function removeKeysOf(user: string, { connection, signal }: Invocat
 
 export async function list({ connection, signal }: Invocation): Promise<CommandResult> {
   const keys = await withClient(connection, signal, (kv, call) => new AccessKeys(kv, call).list())
-  const columns = (['id', 'user', 'prefix', 'created'] as const).map((name) => ({
-    header: name.toUpperCase(),
-    cell: (key: AccessKeyInfo) => escapeControls(key[name] ?? '')
-  }))
-  return doneWith({ keys }, formatTable(columns, keys))
+  const names = ['id', 'user', 'prefix', 'created'] as const
+  const cells = keys.map((key) => names.map((name) => escapeControls(key[name] ?? '')))
+  return doneWith({ keys }, formatCells(['ID', 'USER', 'PREFIX', 'CREATED'], cells))
 }
 
 export async function remove({ args, connection, signal }: Invocation): Promise<CommandResult> {

@@ -92,15 +92,11 @@ function parseTtl(values: SettingValues): { readonly ttl?: number; readonly keep
   throw new InvalidOptions(`--ttl: must be from 1ms to ${TTL_MS_MAX / 86_400_000}d, not ${ttl}ms`)
 }
 
-export async function remove({
-  args,
-  values,
-  connection,
-  signal
-}: Invocation): Promise<CommandResult> {
+export async function remove(invocation: Invocation): Promise<CommandResult> {
+  const { args, values, connection, signal } = invocation
   const [name] = args
   const prefix = values.get('prefix') as string | undefined
-  if (prefix !== undefined) return await removeAll({ args, values, connection, signal }, prefix)
+  if (prefix !== undefined) return await removeAll(invocation, prefix)
   if (name === undefined)
     throw new InvalidOptions('KEY is missing; use --prefix to delete all keys with a prefix')
   const key = parseKey(name, values.get('base64url') === true)

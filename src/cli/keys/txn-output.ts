@@ -9,7 +9,7 @@ import type {
 } from '../../client/operations/transactions/transaction-steps.ts'
 import { jsonOutcome, type TransactionState } from '../../interfaces/http/transaction-json.ts'
 import { type CommandResult, EXIT } from '../result.ts'
-import { type Column, formatCell, formatTable } from '../table.ts'
+import { type Columns, formatCell, formatTable } from '../table.ts'
 
 interface Row {
   readonly step: TransactionStep
@@ -18,12 +18,12 @@ interface Row {
 
 type KeyFormatter = (key: Uint8Array) => string
 
-const columnsWith = (formatKey: KeyFormatter): readonly Column<Row>[] => [
-  { header: 'OPERATION', cell: ({ step }) => step.type },
-  { header: 'KEY', cell: ({ step }) => formatKey(step.key) },
-  { header: 'REVISION', cell: ({ result }) => formatRevision(result) },
-  { header: 'RESULT', cell: ({ result }) => formatResult(result) }
-]
+const columnsWith = (formatKey: KeyFormatter): Columns<Row> => ({
+  OPERATION: ({ step }) => step.type,
+  KEY: ({ step }) => formatKey(step.key),
+  REVISION: ({ result }) => formatRevision(result),
+  RESULT: ({ result }) => formatResult(result)
+})
 
 /** Throws KeyMeshError if a result has a type that no transaction step produces. */
 export function transactionResult(
@@ -94,7 +94,7 @@ function formatSteps(
     const result = results[i]
     return result === undefined ? [] : [{ step, result }]
   })
-  return rows.length === 0 ? [] : [formatTable(columnsWith(formatKey), rows)]
+  return rows.length === 0 ? [] : [formatTable(rows, columnsWith(formatKey))]
 }
 
 function formatCheck(check: Check, formatKey: KeyFormatter): string {

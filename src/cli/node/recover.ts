@@ -3,15 +3,14 @@ import { isError } from '../../base/platform/errors.ts'
 import { sumOf } from '../../base/platform/sum.ts'
 import { formatRoundedDuration } from '../../base/platform/units.ts'
 import { losslessText } from '../../base/protocol/lossless-text.ts'
-import type { AbsentNode } from '../../core/recovery/absent-nodes.ts'
-import type { GivenDisk, RecoveredPartition, Recovery } from '../../core/recovery/recovery.ts'
+import type { RecoveredPartition, Recovery } from '../../core/recovery/recovery.ts'
 import { NODE_DEFAULTS } from '../../core/runtime/limits.ts'
 import { UnusableData } from '../../core/runtime/unusable-data.ts'
 import { LogCorrupt, StoreDamaged, StoreNewer } from '../../core/storage/errors.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { type CommandResult, EXIT } from '../result.ts'
 import type { SettingValues } from '../settings.ts'
-import { formatTable } from '../table.ts'
+import { type Columns, formatTable } from '../table.ts'
 import { readInterruptedReport, resumeRecovery, stageRecovery } from './recovery-files.ts'
 
 /** The output of `keymesh recover --json`. */
@@ -150,19 +149,19 @@ function formatReport(report: Report, now: number): readonly string[] {
   const place = disks.length > 1 ? 'these disks' : 'this disk'
   const age = (at: number | null): string =>
     at === null ? '' : formatRoundedDuration(Math.max(0, now - at))
-  const columns = [
-    { header: 'PARTITION', cell: (row: ReportedPartition) => row.partition },
-    { header: 'STATE', cell: (row: ReportedPartition) => row.state },
-    { header: 'KEYS', cell: (row: ReportedPartition) => row.keys },
-    { header: 'COMMITTED', cell: (row: ReportedPartition) => row.committed },
-    { header: 'APPLIED', cell: (row: ReportedPartition) => row.applied },
-    { header: 'AGE', cell: (row: ReportedPartition) => age(row.lastEntryAt) }
-  ]
+  const columns: Columns<ReportedPartition> = {
+    PARTITION: (row) => row.partition,
+    STATE: (row) => row.state,
+    KEYS: (row) => row.keys,
+    COMMITTED: (row) => row.committed,
+    APPLIED: (row) => row.applied,
+    AGE: (row) => age(row.lastEntryAt)
+  }
   const newest = Math.max(...partitions.map(({ lastEntryAt }) => lastEntryAt ?? 0))
   const uncommitted = sumOf(partitions, ({ applied, committed }) => applied - committed)
   const { committed, aborted, incomplete } = transactions
   return [
-    formatTable(columns, partitions),
+    formatTable(partitions, columns),
     '',
     newest === 0
       ? `There is no log entry of cluster ${oldClusterId} on ${place}.`
@@ -180,23 +179,17 @@ function formatReport(report: Report, now: number): readonly string[] {
 
 /** Says which of the given disks are needed, and which others would help. */
 function formatDisks({ disks = [], absent = [] }: Report): readonly string[] {
-  const given = formatTable<GivenDisk>(
-    [
-      { header: 'DIRECTORY', cell: ({ data }) => data },
-      { header: 'NEEDED', cell: ({ isNeeded }) => (isNeeded ? 'yes' : 'no') },
-      { header: 'PARTITIONS', cell: ({ partitions }) => partitions.length }
-    ],
-    disks
-  )
-  const others = formatTable<AbsentNode>(
-    [
-      { header: 'NODE', cell: ({ node }) => node },
-      { header: 'ADDRESS', cell: ({ addresses }) => addresses[0]?.split('/p2p/')[0] ?? '' },
-      { header: 'MISSING HERE', cell: ({ missing }) => missing.length },
-      { header: 'MAY BE NEWER', cell: ({ mayBeNewer }) => mayBeNewer.length }
-    ],
-    absent
-  )
+  const given = formatTable(disks, {
+    DIRECTORY: ({ data }) => data,
+    NEEDED: ({ isNeeded }) => (isNeeded ? 'yes' : 'no'),
+    PARTITIONS: ({ partitions }) => partitions.length
+  })
+  const others = formatTable(absent, {
+    NODE: ({ node }) => node,
+    ADDRESS: ({ addresses }) => addresses[0]?.split('/p2p/')[0] ?? '',
+    'MISSING HERE': ({ missing }) => missing.length,
+    'MAY BE NEWER': ({ mayBeNewer }) => mayBeNewer.length
+  })
   return [
     ...(disks.length > 1 ? ['', given] : []),
     ...(absent.length > 0 ? ['', ABSENT, others] : []),

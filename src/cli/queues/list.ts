@@ -13,20 +13,20 @@ import { NODE_QUEUE_REPORT, REPORTED_QUEUES_MAX } from '../../interfaces/queues/
 import { permittedView, withRouter } from '../connection.ts'
 import { formatCount } from '../progress.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
-import { type Column, formatBytes, formatTable } from '../table.ts'
+import { type Columns, formatBytes, formatTable } from '../table.ts'
 
 const POLL_MS = 250
 /** A node that has just failed must leave time to ask the new leaders of its partitions. */
 const ROUNDS_MIN = 4
 
-const COLUMNS: readonly Column<ListedQueue>[] = [
-  { header: 'QUEUE', cell: ({ name }) => formatBytes(utf8(name)) },
-  { header: 'PREFIX', cell: ({ prefix }) => formatBytes(utf8(prefix)) || '-' },
-  { header: 'PENDING', cell: ({ pending }) => pending },
-  { header: 'DELAYED', cell: ({ delayed }) => delayed },
-  { header: 'DEAD', cell: ({ dead }) => dead },
-  { header: 'OLDEST', cell: ({ ageMs }) => (ageMs === 0 ? '-' : formatRoundedDuration(ageMs)) }
-]
+const COLUMNS: Columns<ListedQueue> = {
+  QUEUE: ({ name }) => formatBytes(utf8(name)),
+  PREFIX: ({ prefix }) => formatBytes(utf8(prefix)) || '-',
+  PENDING: ({ pending }) => pending,
+  DELAYED: ({ delayed }) => delayed,
+  DEAD: ({ dead }) => dead,
+  OLDEST: ({ ageMs }) => (ageMs === 0 ? '-' : formatRoundedDuration(ageMs))
+}
 
 export async function list({ connection, signal }: Invocation): Promise<CommandResult> {
   const report = await withRouter(connection, signal, async (router) => {
@@ -74,7 +74,7 @@ async function readQueues(
 }
 
 function formatQueues({ queues, total, missingPartitions }: QueueReport): string {
-  const parts = queues.length === 0 ? [] : [formatTable(COLUMNS, queues)]
+  const parts = queues.length === 0 ? [] : [formatTable(queues, COLUMNS)]
   if (total > queues.length) parts.push(`${formatCount(total - queues.length, 'queue')} not shown`)
   if (missingPartitions > 0) {
     const missing = formatCount(missingPartitions, 'partition')

@@ -12,22 +12,22 @@ import { noSuchTable, StoredTable } from '../../layers/tables/stored-table.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { confirm } from '../confirm.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
-import { type Column, escapeControls, formatTable } from '../table.ts'
+import { type Columns, escapeControls, formatTable } from '../table.ts'
 import { prefixOf, withStore } from './store.ts'
 
-const COLUMNS: readonly Column<readonly [string, Descriptor]>[] = [
-  { header: 'TABLE', cell: ([name]) => escapeControls(name) },
-  { header: 'KEY', cell: ([, { key }]) => escapeControls(key.join(',')) },
-  { header: 'SHARD-BY', cell: ([, { shardBy }]) => escapeControls(shardBy.join(',')) },
-  { header: 'SHARDS', cell: ([, { tags }]) => tags.length },
-  { header: 'INDEXES', cell: ([, { indexes }]) => indexes.map(formatIndex).join('\n') }
-]
+const COLUMNS: Columns<readonly [string, Descriptor]> = {
+  TABLE: ([name]) => escapeControls(name),
+  KEY: ([, { key }]) => escapeControls(key.join(',')),
+  'SHARD-BY': ([, { shardBy }]) => escapeControls(shardBy.join(',')),
+  SHARDS: ([, { tags }]) => tags.length,
+  INDEXES: ([, { indexes }]) => indexes.map(formatIndex).join('\n')
+}
 
 export async function list(invocation: Invocation): Promise<CommandResult> {
   const tables = [...(await withStore(invocation, readCatalogue))]
   const none = `there are no tables with the prefix ${JSON.stringify(prefixOf(invocation))}`
   return {
-    plain: () => (tables.length === 0 ? none : formatTable(COLUMNS, tables)),
+    plain: () => (tables.length === 0 ? none : formatTable(tables, COLUMNS)),
     json: () => ({ tables: tables.map(([name, descriptor]) => summaryOf(name, descriptor)) })
   }
 }

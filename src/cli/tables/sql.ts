@@ -26,7 +26,7 @@ import { momentOption } from '../moment-option.ts'
 import { printMessage, writeStdout } from '../output.ts'
 import { type Invocation, STREAMED, type StreamedResult } from '../result.ts'
 import { jsonList, printItems } from '../streamed-output.ts'
-import { escapeControls, formatBytes, formatTable } from '../table.ts'
+import { escapeControls, formatBytes, formatCells } from '../table.ts'
 import {
   COPY_NOTICE,
   checkQuery,
@@ -71,11 +71,8 @@ export async function sql(invocation: Invocation): Promise<StreamedResult> {
   }
   const rows = [...run(statement)]
   printMessage(notice)
-  const columns = names.map((name, i) => ({
-    header: escapeControls(name),
-    cell: (cells: Cells) => formatValue(cells[i])
-  }))
-  await writeStdout(`${formatTable(columns, rows)}\n`)
+  const cells = rows.map((row) => names.map((_, i) => formatValue(row[i])))
+  await writeStdout(`${formatCells(names.map(escapeControls), cells)}\n`)
   return STREAMED
 }
 

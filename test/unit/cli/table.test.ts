@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { type Column, formatKey, formatTable } from '../../../src/cli/table.ts'
+import { type Columns, formatKey, formatTable } from '../../../src/cli/table.ts'
 import { packTuple } from '../../../src/layers/tables/tuple-keys.ts'
 
 interface Row {
@@ -8,19 +8,19 @@ interface Row {
   readonly more: string
 }
 
-const COLUMNS: readonly Column<Row>[] = [
-  { header: 'N', cell: ({ number }) => number },
-  { header: 'TEXT', cell: ({ text }) => text },
-  { header: 'MORE', cell: ({ more }) => more }
-]
+const COLUMNS: Columns<Row> = {
+  N: ({ number }) => number,
+  TEXT: ({ text }) => text,
+  MORE: ({ more }) => more
+}
 
 test('numbers align right, text aligns left, and empty cells show a dash', () => {
-  expect(formatTable(COLUMNS, [])).toBe('N  TEXT  MORE')
+  expect(formatTable([], COLUMNS)).toBe('N  TEXT  MORE')
   const rows = [
     { number: 7, text: '', more: 'last' },
     { number: 123, text: 'longer', more: '' }
   ]
-  expect(`\n${formatTable(COLUMNS, rows)}\n`).toBe(`
+  expect(`\n${formatTable(rows, COLUMNS)}\n`).toBe(`
   N  TEXT    MORE
   7  -       last
 123  longer  -
@@ -32,7 +32,7 @@ test('a multi-line cell makes its row taller', () => {
     { number: 1, text: 'a\nbb\nc', more: 'x\ny' },
     { number: 2, text: 'd', more: 'z' }
   ]
-  expect(`\n${formatTable(COLUMNS, rows)}\n`).toBe(`
+  expect(`\n${formatTable(rows, COLUMNS)}\n`).toBe(`
 N  TEXT  MORE
 1  a     x
    bb    y
@@ -47,14 +47,14 @@ test('wide characters take two columns, and combining marks none', () => {
     text,
     more: '|'
   }))
-  const [, ...lines] = formatTable(COLUMNS, rows).split('\n')
+  const [, ...lines] = formatTable(rows, COLUMNS).split('\n')
   expect(lines).toEqual(['0  東京  |', '1  cafe\u0301  |', '2  🙂    |', '3  é     |'])
 })
 
 test('65,536 rows are formatted within five seconds', () => {
   const rows = Array.from({ length: 65_536 }, (_, number) => ({ number, text: 'on', more: 'a b' }))
   const began = performance.now()
-  const lines = formatTable(COLUMNS, rows).split('\n')
+  const lines = formatTable(rows, COLUMNS).split('\n')
   expect(performance.now() - began).toBeLessThan(5_000)
   expect([lines.length, lines.at(-1)]).toEqual([65_537, '65535  on    a b'])
 })
