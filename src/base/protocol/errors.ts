@@ -43,99 +43,63 @@ interface CodeInfo {
   readonly advice: string
 }
 
+const final = (status: number, advice: string) => ({ status, retryable: false, advice })
+const retryable = (status: number, advice: string) => ({ status, retryable: true, advice })
+
 const TOO_LARGE =
   'The limits are 4 KiB per key, 1 MiB per value, and 8 MiB and 1,024 operations per transaction.'
 
 /** HTTP statuses, retry rules and documentation derive from this table. */
 export const CODES = {
-  invalid_argument: { status: 400, retryable: false, advice: 'Correct the request.' },
-  unauthenticated: { status: 401, retryable: false, advice: 'Send the token or cluster key.' },
-  forbidden: { status: 403, retryable: false, advice: 'The caller lacks permission for this.' },
-  not_found: { status: 404, retryable: false, advice: 'There is no such key.' },
-  unknown_node: {
-    status: 404,
-    retryable: false,
-    advice: 'List the nodes with "keymesh cluster nodes" or GET /v1/cluster.'
-  },
-  unknown_route: { status: 404, retryable: false, advice: 'See /openapi.json for the routes.' },
-  not_a_number: {
-    status: 409,
-    retryable: false,
-    advice:
-      'The stored value must be a safe integer in decimal text, and the result must be a safe ' +
+  invalid_argument: final(400, 'Correct the request.'),
+  unauthenticated: final(401, 'Send the token or cluster key.'),
+  forbidden: final(403, 'The caller lacks permission for this.'),
+  not_found: final(404, 'There is no such key.'),
+  unknown_node: final(404, 'List the nodes with "keymesh cluster nodes" or GET /v1/cluster.'),
+  unknown_route: final(404, 'See /openapi.json for the routes.'),
+  not_a_number: final(
+    409,
+    'The stored value must be a safe integer in decimal text, and the result must be a safe ' +
       'integer too.'
-  },
-  out_of_bounds: {
-    status: 409,
-    retryable: false,
-    advice: 'The counter would cross its min or max. Nothing was written.'
-  },
-  contention: {
-    status: 409,
-    retryable: true,
-    advice: 'Nothing was written. Retry with a longer timeout or fewer keys.'
-  },
-  locked: {
-    status: 409,
-    retryable: true,
-    advice: 'Wait longer for the lock, or retry later.'
-  },
-  lock_lost: {
-    status: 409,
-    retryable: false,
-    advice:
-      'Another client may hold the lock now. Stop the protected work and acquire the lock again.'
-  },
-  too_few_nodes: {
-    status: 409,
-    retryable: false,
-    advice:
-      'Add a node or lower the number of replicas. If the request needs a newer cluster ' +
+  ),
+  out_of_bounds: final(409, 'The counter would cross its min or max. Nothing was written.'),
+  contention: retryable(409, 'Nothing was written. Retry with a longer timeout or fewer keys.'),
+  locked: retryable(409, 'Wait longer for the lock, or retry later.'),
+  lock_lost: final(
+    409,
+    'Another client may hold the lock now. Stop the protected work and acquire the lock again.'
+  ),
+  too_few_nodes: final(
+    409,
+    'Add a node or lower the number of replicas. If the request needs a newer cluster ' +
       'version, update all nodes and run "keymesh cluster upgrade".'
-  },
-  compacted: {
-    status: 410,
-    retryable: false,
-    advice:
-      'The changes since this cursor or time are no longer stored: they are too old, or the ' +
+  ),
+  compacted: final(
+    410,
+    'The changes since this cursor or time are no longer stored: they are too old, or the ' +
       'history was off. Read the keys and start a new watch or feed, or choose a later time.'
-  },
-  conflict: {
-    status: 412,
-    retryable: false,
-    advice: 'Read the key again and retry with its current revision.'
-  },
-  fenced: {
-    status: 412,
-    retryable: false,
-    advice: 'The lock is no longer held with this token. Acquire the lock again.'
-  },
-  too_large: { status: 413, retryable: false, advice: TOO_LARGE },
-  idempotency_reused: {
-    status: 422,
-    retryable: false,
-    advice: 'This Idempotency-Key was used for a different request. Use a new key.'
-  },
-  overloaded: {
-    status: 429,
-    retryable: true,
-    advice: 'Retry later, or send fewer requests at once.'
-  },
-  internal: { status: 500, retryable: false, advice: 'Please report this with the node log.' },
-  unavailable: { status: 503, retryable: true, advice: 'Check "keymesh status", then retry.' },
-  timeout: { status: 504, retryable: true, advice: 'Retry, or use a longer timeout.' },
-  unknown_outcome: {
-    status: 504,
-    retryable: false,
-    advice: 'The write may or may not have been applied; read the key to find out.'
-  },
-  wrong_cluster: {
-    status: 421,
-    retryable: false,
-    advice: 'The cluster that this client connected to has been replaced. Connect again.'
-  },
-  closed: { status: 503, retryable: false, advice: 'This client was closed.' },
-  undecodable: { status: 500, retryable: false, advice: 'The codec cannot read the stored bytes.' }
+  ),
+  conflict: final(412, 'Read the key again and retry with its current revision.'),
+  fenced: final(412, 'The lock is no longer held with this token. Acquire the lock again.'),
+  too_large: final(413, TOO_LARGE),
+  idempotency_reused: final(
+    422,
+    'This Idempotency-Key was used for a different request. Use a new key.'
+  ),
+  overloaded: retryable(429, 'Retry later, or send fewer requests at once.'),
+  internal: final(500, 'Please report this with the node log.'),
+  unavailable: retryable(503, 'Check "keymesh status", then retry.'),
+  timeout: retryable(504, 'Retry, or use a longer timeout.'),
+  unknown_outcome: final(
+    504,
+    'The write may or may not have been applied; read the key to find out.'
+  ),
+  wrong_cluster: final(
+    421,
+    'The cluster that this client connected to has been replaced. Connect again.'
+  ),
+  closed: final(503, 'This client was closed.'),
+  undecodable: final(500, 'The codec cannot read the stored bytes.')
 } as const satisfies Record<Code, CodeInfo>
 
 /** Internal rejections that the router handles; users never see them. Nothing was applied. */
