@@ -1,4 +1,4 @@
-import type { Cancel, Clock, Timers } from '../base/platform/clock.ts'
+import type { Cancel, TimeDeps } from '../base/platform/clock.ts'
 import type { Logger } from '../base/platform/logger.ts'
 import type { StateStore } from '../base/platform/state-store.ts'
 import type { Transport } from '../base/transport/transport.ts'
@@ -17,10 +17,8 @@ export interface NodeResources {
   readonly listeners: ReadonlyMap<string, { stop(graceMs: number): Promise<void> }>
 }
 
-interface LifecycleOptions {
+interface LifecycleOptions extends TimeDeps {
   readonly resources: NodeResources
-  readonly clock: Clock
-  readonly timers: Timers
   readonly logger: Logger
   readonly onFatal: (fault: Error, exitCode: 1 | 2) => void
   readonly data: string

@@ -30,3 +30,8 @@ export interface Timers {
   /** Like `soon`, but in a later turn, so that the output of this turn is sent first. */
   nextTurn(run: () => void): void
 }
+
+export interface TimeDeps {
+  readonly clock: Clock
+  readonly timers: Timers
+}

@@ -1,4 +1,4 @@
-import type { Cancel, Clock, Timers } from '../../base/platform/clock.ts'
+import type { Cancel, TimeDeps } from '../../base/platform/clock.ts'
 import { errorMessage } from '../../base/platform/errors.ts'
 import type { Random } from '../../base/platform/random.ts'
 import { CODES, type Failure, failure } from '../../base/protocol/errors.ts'
@@ -33,12 +33,10 @@ export type RefreshOutcome =
   | { readonly ok: false; readonly failure: Failure }
 type Waiter = (failed?: Failure) => void
 
-interface TokenRefreshDeps {
+interface TokenRefreshDeps extends TimeDeps {
   readonly warn: (message: string, code: string) => void
   /** Resolves with null if nobody is logged in. */
   readonly readToken: (signal: AbortSignal) => Promise<string | null>
-  readonly clock: Clock
-  readonly timers: Timers
   readonly random: Random
 }
 

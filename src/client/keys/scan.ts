@@ -151,7 +151,7 @@ export function fullKeyOf({ prefix, key }: Pick<StreamEntry, 'prefix' | 'key'>):
   return prefix === undefined ? key : concatBytes([prefix.bytes, key])
 }
 
-function checkBoolean(value: unknown, name: string): boolean {
+export function checkBoolean(value: unknown, name: string): boolean {
   if (value === undefined || typeof value === 'boolean') return value ?? false
   throw invalid(`${name} must be true or false`)
 }

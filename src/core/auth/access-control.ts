@@ -1,4 +1,4 @@
-import type { Clock, Timers } from '../../base/platform/clock.ts'
+import type { TimeDeps } from '../../base/platform/clock.ts'
 import { LruMap } from '../../base/platform/lru-map.ts'
 import { TransientMap } from '../../base/platform/transient-map.ts'
 import { isExpired, type Policy } from '../../base/protocol/access/policy.ts'
@@ -29,9 +29,7 @@ import { type VerifyToken, Visitors } from './visitors.ts'
 
 export type LoginResult = OrFailure<{ readonly caller: Caller }>
 
-interface AccessControlDeps {
-  readonly clock: Clock
-  readonly timers: Timers
+interface AccessControlDeps extends TimeDeps {
   /** The date in Unix ms, which decides when tokens expire. It jumps when the clocks are set. */
   readonly time: () => number
   /** The date minus cluster time. */

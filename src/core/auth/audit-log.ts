@@ -1,4 +1,4 @@
-import type { Clock, Timers } from '../../base/platform/clock.ts'
+import type { TimeDeps } from '../../base/platform/clock.ts'
 import { errorCode, errorMessage } from '../../base/platform/errors.ts'
 import type { Logger } from '../../base/platform/logger.ts'
 import { concatBytes, toUint8Array, utf8, utf8Text } from '../../base/protocol/bytes.ts'
@@ -37,11 +37,9 @@ export interface AuditSettings {
   readonly redisNeeds?: (body: Uint8Array, isWrite: boolean) => readonly Need[]
 }
 
-interface AuditDeps extends AuditSettings {
+interface AuditDeps extends AuditSettings, TimeDeps {
   readonly node: NodeId
   readonly output: AuditOutput
-  readonly clock: Clock
-  readonly timers: Timers
   readonly logger: Logger
 }
 

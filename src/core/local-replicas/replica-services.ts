@@ -156,7 +156,8 @@ export function openReplicaServices(
   const parts = { ...core, damaged }
   const snapshots: Snapshots = createSnapshots(parts, () => space, options, deps)
   const transfers = { snapshots, incoming: createIncoming(parts, options, deps) }
-  const space: SpaceKeeper = createSpaceKeeper({ ...parts, ...transfers }, options, deps)
+  const { self } = options.transport
+  const space: SpaceKeeper = new SpaceKeeper({ ...options, ...deps, ...parts, ...transfers, self })
   const checks = createChecks({ ...parts, space, ...transfers }, options, deps)
   const services = {
     ...parts,
@@ -195,14 +196,6 @@ function createTick(
   }
 }
 
-function createSpaceKeeper(
-  parts: Pick<ReplicaServices, 'nodeReplicas' | 'cache' | 'flusher' | 'snapshots' | 'incoming'>,
-  { transport: { self }, logger }: NodeDeps,
-  { copyOn, reportOf }: ReplicaServicesDeps
-): SpaceKeeper {
-  return new SpaceKeeper({ ...parts, self, logger, copyOn, reportOf })
-}
-
 type Checks = Pick<
   ReplicaServices,
   | 'verifier'
@@ -226,10 +219,7 @@ function tickChecks(checks: Checks, now: number): void {
 }
 
 function createChecks(
-  parts: Pick<
-    ReplicaServices,
-    'nodeReplicas' | 'cache' | 'flusher' | 'damaged' | 'space' | 'snapshots' | 'incoming'
-  >,
+  parts: ReplicaStorage & Pick<ReplicaServices, 'damaged' | 'space' | 'snapshots' | 'incoming'>,
   options: NodeDeps,
   deps: ReplicaServicesDeps
 ): Checks {
@@ -331,19 +321,12 @@ function openVerifiedLog(
 }
 
 function createIncoming(
-  {
-    nodeReplicas,
-    cache,
-    flusher,
-    damaged
-  }: Pick<ReplicaServices, 'nodeReplicas' | 'cache' | 'flusher' | 'damaged'>,
+  { damaged, ...storage }: ReplicaStorage & Pick<ReplicaServices, 'damaged'>,
   { stateLimits }: NodeDeps,
   { fatal, relays, isClosed, localReplicas, copyOn }: ReplicaServicesDeps
 ): IncomingSnapshots {
   return new IncomingSnapshots({
-    nodeReplicas,
-    cache,
-    flusher,
+    ...storage,
     owners: localReplicas,
     copyOn,
     markDiscarded: (log) => damaged.markDiscarded(log),
@@ -358,7 +341,7 @@ function createIncoming(
         if (!isClosed()) done()
       }
       const isOver = (): boolean => hasFailed || isClosed()
-      openStates({ cache, stateLimits, fatal: onFault, isClosed: isOver }, group, done)
+      openStates({ ...storage, stateLimits, fatal: onFault, isClosed: isOver }, group, done)
     },
     fatal
   })

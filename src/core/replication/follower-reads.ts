@@ -1,4 +1,4 @@
-import type { Clock, Timers } from '../../base/platform/clock.ts'
+import type { TimeDeps } from '../../base/platform/clock.ts'
 import { probe } from '../../base/platform/code-probe.ts'
 import { groupName } from '../../base/protocol/ids.ts'
 import { encodeRead } from '../../base/protocol/read.ts'
@@ -12,10 +12,8 @@ import type { LocalRead, Replica } from './replica.ts'
 import { ok, type ReplyContent, type Responder, rejected } from './replies.ts'
 import type { TrustedClock } from './time/group-clock.ts'
 
-interface FollowerReadsOptions {
-  readonly clock: Clock
+interface FollowerReadsOptions extends TimeDeps {
   readonly trusted: TrustedClock
-  readonly timers: Timers
   readonly readIndex: ReadIndex
   readonly indexQueries: IndexQueries
   readonly markDirty: (replica: Replica) => void

@@ -1,5 +1,5 @@
 import { assert } from '../../base/platform/assert.ts'
-import type { Clock, Timers } from '../../base/platform/clock.ts'
+import type { Clock, TimeDeps } from '../../base/platform/clock.ts'
 import { probe } from '../../base/platform/code-probe.ts'
 import type { DiskFault } from '../../base/platform/disk.ts'
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
@@ -52,11 +52,9 @@ export interface TransactionDeps
 /** What the node does when partitions change their log. See LogDeps. */
 export type LogListener = Pick<LogDeps, 'onReleased' | 'onAdopted' | 'onSplit'>
 
-export interface NodeReplicasOptions {
+export interface NodeReplicasOptions extends TimeDeps {
   readonly self: NodeId
-  readonly clock: Clock
   readonly trusted: TrustedClock
-  readonly timers: Timers
   readonly log: NodeLog
   readonly diskSpace: DiskSpace
   readonly map: () => ClusterMap | undefined

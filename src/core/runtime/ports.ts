@@ -1,4 +1,4 @@
-import type { Clock, MachineBoot, Timers } from '../../base/platform/clock.ts'
+import type { MachineBoot, TimeDeps } from '../../base/platform/clock.ts'
 import type { Disk, RestorableFile } from '../../base/platform/disk.ts'
 import type { Logger } from '../../base/platform/logger.ts'
 import type { Random } from '../../base/platform/random.ts'
@@ -13,13 +13,11 @@ import type { ReplicaObserver } from '../replication/ports.ts'
 import type { StateLimits } from '../state/state-limits.ts'
 import type { NodeLimits } from './limits.ts'
 
-export interface NodeDeps {
+export interface NodeDeps extends TimeDeps {
   readonly transport: Transport
-  readonly clock: Clock
   readonly boot?: MachineBoot | undefined
   /** Of the thread that runs the node. */
   readonly busyMs: BusyMs
-  readonly timers: Timers
   readonly random: Random
   readonly disk: Disk
   readonly store: StateStore

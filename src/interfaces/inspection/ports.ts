@@ -1,4 +1,4 @@
-import type { Clock, Timers } from '../../base/platform/clock.ts'
+import type { TimeDeps } from '../../base/platform/clock.ts'
 import type { DiskSpace } from '../../base/platform/disk.ts'
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
@@ -15,10 +15,8 @@ import type { TrafficHistory } from '../../core/server/recording/traffic.ts'
 import type { WriteBackCache } from '../../core/storage/write-back-cache.ts'
 
 /** What a node needs to query all nodes of its cluster. */
-export interface ClusterDeps {
+export interface ClusterDeps extends TimeDeps {
   readonly self: NodeId
-  readonly clock: Clock
-  readonly timers: Timers
   readonly call: RequestRouter['call']
   readonly events: EventLog
   readonly traffic: TrafficHistory

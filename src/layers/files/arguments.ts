@@ -102,11 +102,6 @@ export function conditionOf(options: WriteFileOptions): Target['condition'] {
     current !== undefined && ['*', current.etag, `"${current.etag}"`].includes(ifMatch)
 }
 
-export function checkSwitch(value: unknown, name: string): boolean {
-  if (value === undefined || typeof value === 'boolean') return value ?? false
-  throw invalid(`${name} must be true or false`)
-}
-
 function checkSize(name: string, text: string, bytesMax: number): void {
   const size = Buffer.byteLength(text)
   if (size <= bytesMax) return

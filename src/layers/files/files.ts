@@ -9,6 +9,7 @@ import {
 } from '../../client/calls/arguments.ts'
 import { checkVersion } from '../../client/calls/internals.ts'
 import { checkPrefix } from '../../client/keys/claim-prefix.ts'
+import { checkBoolean } from '../../client/keys/scan.ts'
 import type {
   FileCallOptions,
   Files,
@@ -17,14 +18,7 @@ import type {
   ReadFileOptions,
   StoredFile
 } from './api.ts'
-import {
-  checkAttributes,
-  checkFolder,
-  checkNewPath,
-  checkPath,
-  checkSwitch,
-  conditionOf
-} from './arguments.ts'
+import { checkAttributes, checkFolder, checkNewPath, checkPath, conditionOf } from './arguments.ts'
 import { deleteFile, deleteImmediately, writeFile } from './changes.ts'
 import { collect } from './collector.ts'
 import { withContent } from './content.ts'
@@ -78,13 +72,13 @@ function filesOf(base: Store): Files {
     delete: async (name, options = {}) => {
       const store = storeFor(base, options, ['ifMatch', 'immediate'])
       const target = { path: checkPath(name), condition: conditionOf(options) }
-      const remove = checkSwitch(options.immediate, 'immediate') ? deleteImmediately : deleteFile
+      const remove = checkBoolean(options.immediate, 'immediate') ? deleteImmediately : deleteFile
       return { existed: await remove(store, target) }
     },
     list: (folder = '', options = {}) => list(base, folder, options),
     collect: async (options = {}) => {
       const store = storeFor(base, options, ['immediate'])
-      return { chunks: await collect(store, checkSwitch(options.immediate, 'immediate')) }
+      return { chunks: await collect(store, checkBoolean(options.immediate, 'immediate')) }
     }
   }
 }
@@ -96,7 +90,7 @@ function storeFor(base: Store, options: FileCallOptions, names: readonly string[
 
 async function* list(base: Store, folder: string, options: ListFilesOptions) {
   const store = storeFor(base, options, ['recursive', 'after', 'limit'])
-  const recursive = checkSwitch(options.recursive, 'recursive')
+  const recursive = checkBoolean(options.recursive, 'recursive')
   const after = options.after ? checkPath(options.after) : ''
   let remaining = checkInteger(options.limit, 'limit', 1) ?? Number.POSITIVE_INFINITY
   for await (const entry of listFolder(store, checkFolder(folder), { recursive, after })) {

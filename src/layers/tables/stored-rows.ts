@@ -10,7 +10,7 @@ import type { StoredTable } from './stored-table.ts'
 /** Few rows are read at a time, because each may have 1 MiB. */
 const BATCH_ROWS = 16
 
-const ANY_ROW: Schema = {
+export const ANY_ROW: Schema = {
   '~standard': { validate: (value) => ({ value: value as Row }) }
 }
 

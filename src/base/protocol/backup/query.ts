@@ -69,7 +69,6 @@ export const BACKUP_QUERY = union(
 
 export type RowsQuery = Extract<BackupQuery, { type: 'rows' }>
 export type ScanRowsQuery = Extract<BackupQuery, { type: 'scan' }>
-export type KeysQuery = Extract<BackupQuery, { type: 'keys' }>
 
 /** The state of one partition at the moment when a backup began. */
 export type Cut = ValueOf<typeof CUT>

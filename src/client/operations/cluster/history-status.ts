@@ -1,13 +1,11 @@
-import type { Cancel, Clock, Timers } from '../../../base/platform/clock.ts'
+import type { Cancel, TimeDeps } from '../../../base/platform/clock.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import type { HistoryStatus } from '../../../base/protocol/history-status.ts'
 import type { RequestRouter } from '../../routing/request-router.ts'
 import { allGroups, callAll } from '../moments/call-all.ts'
 
-export interface AdminContext {
+export interface AdminContext extends TimeDeps {
   readonly call: RequestRouter['call']
-  readonly clock: Clock
-  readonly timers: Timers
 }
 
 const RETRY_MS = 50

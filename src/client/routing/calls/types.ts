@@ -1,4 +1,4 @@
-import type { Clock, Timers } from '../../../base/platform/clock.ts'
+import type { TimeDeps } from '../../../base/platform/clock.ts'
 import type { Random } from '../../../base/platform/random.ts'
 import type { BackupQuery, BackupReply } from '../../../base/protocol/backup/query.ts'
 import type { BarrierId } from '../../../base/protocol/barrier.ts'
@@ -337,7 +337,7 @@ export interface LocalNode {
   roundTripMs(): number
 }
 
-export interface RouterOptions {
+export interface RouterOptions extends TimeDeps {
   /** The router starts and stops the transport. */
   readonly transport: RouterTransport
   /** If set, a request that is refused as `unauthenticated` waits for a new token. */
@@ -345,8 +345,6 @@ export interface RouterOptions {
   readonly siteEvents?: SiteEvents
   /** Says why the client cannot use a cluster. Calls fail with that until a map passes. */
   readonly checkFirstView?: (view: ClusterView) => Failure | undefined
-  readonly clock: Clock
-  readonly timers: Timers
   /** Generates session ids, which must be unique: use a secure source outside simulations. */
   readonly random: Random
   /** The addresses used to find the cluster. Empty inside a node. */

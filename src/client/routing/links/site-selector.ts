@@ -1,4 +1,4 @@
-import type { Cancel, Clock, Timers } from '../../../base/platform/clock.ts'
+import type { Cancel, TimeDeps } from '../../../base/platform/clock.ts'
 import { type Failure, failure } from '../../../base/protocol/errors.ts'
 import { announcedHello, type Hello, readHello } from '../../../base/protocol/handshake.ts'
 import type { ClusterId } from '../../../base/protocol/ids.ts'
@@ -12,10 +12,8 @@ const PROBE_INTERVAL_MS = 1_000
 /** The client's own cluster has this long to answer, once another is seen to accept writes. */
 const SUCCESSOR_GRACE_MS = 2_000
 
-interface SiteOptions {
+interface SiteOptions extends TimeDeps {
   readonly seeds: readonly string[]
-  readonly clock: Clock
-  readonly timers: Timers
   /** That of `connect`. */
   readonly timeoutMs: number
   /** See `SiteEvents`. */

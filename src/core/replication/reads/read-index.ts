@@ -1,4 +1,4 @@
-import type { Clock, Timers } from '../../../base/platform/clock.ts'
+import type { TimeDeps } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import { Histogram, RecentSpans } from '../../../base/platform/metrics.ts'
 import type { Member } from '../../../base/protocol/cluster-map.ts'
@@ -26,9 +26,7 @@ const LATE_FACTOR = 3
 const LATE_MS_MIN = 5
 const LATE_MS_MAX = 50
 
-interface ReadIndexDeps {
-  readonly clock: Clock
-  readonly timers: Timers
+interface ReadIndexDeps extends TimeDeps {
   readonly links: Pick<LinkTimes, 'isSilent'>
   wrapRead(replica: ReplicaPort, read: PendingRead): PendingRead
   /** Makes sure that `endTurn` is called at the end of this turn. */

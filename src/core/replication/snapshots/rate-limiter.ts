@@ -1,13 +1,11 @@
-import type { Clock, Timers } from '../../../base/platform/clock.ts'
+import type { TimeDeps } from '../../../base/platform/clock.ts'
 
 /** An idle rate limiter saves up at most this many milliseconds' worth of bytes. */
 const BURST_MS = 50
 /** A waiting sender notices a new rate within this time. */
 const WAIT_MS_MAX = 100
 
-interface RateLimiterOptions {
-  readonly clock: Clock
-  readonly timers: Timers
+interface RateLimiterOptions extends TimeDeps {
   readonly bytesPerSecond: () => number
 }
 

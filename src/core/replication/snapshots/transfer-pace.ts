@@ -1,4 +1,4 @@
-import type { Clock, Timers } from '../../../base/platform/clock.ts'
+import type { TimeDeps } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import { MOVE_RATE_AUTO } from '../../../base/protocol/limits.ts'
 import { RECENT_MS, STATUS_MS } from '../../../base/protocol/timing.ts'
@@ -18,9 +18,7 @@ const FACTOR = { slowed: 0.5, careful: 1.1, fast: 1.5 }
 const ROW_BYTES = { auto: 512, fixed: 2_048 }
 const ROWS_PER_SECOND_MIN = 16_384
 
-export interface TransferPaceDeps {
-  readonly clock: Clock
-  readonly timers: Timers
+export interface TransferPaceDeps extends TimeDeps {
   /** The setting `moveBytesPerSecond`. */
   readonly rateSetting: () => number
   /** Whether any node reports that transfers slow its requests. */

@@ -1,4 +1,4 @@
-import type { Clock, Timers } from '../../../base/platform/clock.ts'
+import type { TimeDeps } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import { TurnLimiter } from '../../../base/platform/turn-limiter.ts'
 import type { Failure } from '../../../base/protocol/errors.ts'
@@ -44,10 +44,8 @@ const TURNOVER_MAX = 1 / 4
 const NO_WAITER: CloseWaiter = { isExpired: () => true, onClosed: () => {} }
 const ALL_KEYS: KeySpan = { start: new Uint8Array(0), end: undefined }
 
-interface WatchesOptions {
-  readonly clock: Clock
+interface WatchesOptions extends TimeDeps {
   readonly links: Pick<LinkTimes, 'slowdown'>
-  readonly timers: Timers
   readonly limits: RecentChangesLimits
   /** The memory that the store uses for the locations of values. */
   readonly locationBytes?: () => number

@@ -1,5 +1,6 @@
 import type { ComponentChildren } from 'preact'
 import { useMemo, useState } from 'preact/hooks'
+import { sum } from '../../../base/platform/sum.ts'
 import type { NodeStatus } from '../../../base/protocol/inspection/api.ts'
 import { stateOf } from '../cluster/nodes.ts'
 import { Icon } from '../components/icon.tsx'
@@ -24,8 +25,6 @@ interface RowsProps {
 
 /** A larger cluster has one row per zone, which can be expanded. */
 const NODE_ROWS_MAX = 24
-
-const sum = (values: readonly number[]): number => values.reduce((a, b) => a + b, 0)
 
 export function NodeRows({ nodes, grid }: RowsProps) {
   const zones = [...Map.groupBy(nodes, ({ zone }) => zone)]

@@ -1,4 +1,4 @@
-import type { Cancel, Clock, Timers } from '../../../base/platform/clock.ts'
+import type { Cancel, TimeDeps } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import { toBytes } from '../../../client/redis/byte-string.ts'
 import { ORIGIN_DIGITS, POLL_MS } from '../../../client/redis/messages.ts'
@@ -11,10 +11,7 @@ import type { Queued } from './write-request.ts'
 /** A node that has not answered by then delays the partition's writes no longer. */
 const CONFIRM_MS_MAX = 100
 
-interface BlockedDeps {
-  readonly clock: Clock
-  readonly timers: Timers
-}
+interface BlockedDeps extends TimeDeps {}
 
 interface Confirmation {
   /** For each origin that has yet to answer, the request whose poll has been ended. */

@@ -1,4 +1,4 @@
-import type { Cancel, Clock, Timers } from '../../../base/platform/clock.ts'
+import type { Cancel, TimeDeps } from '../../../base/platform/clock.ts'
 import type { InputBudget } from '../../../base/platform/input-budget.ts'
 import type { Logger } from '../../../base/platform/logger.ts'
 import type { LruMap } from '../../../base/platform/lru-map.ts'
@@ -26,11 +26,9 @@ export interface ProcessStats {
   readonly systemCpuSeconds: number
 }
 
-export interface ServerDeps {
+export interface ServerDeps extends TimeDeps {
   readonly executor: RedisExecutor
   readonly access: AccessControl
-  readonly clock: Clock
-  readonly timers: Timers
   readonly logger: Logger
   readonly input: InputBudget
   readonly output: OutputBudget

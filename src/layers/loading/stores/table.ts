@@ -24,6 +24,7 @@ import { type Address, Layout } from '../../tables/layout.ts'
 import { migrate } from '../../tables/migration.ts'
 import { readerOf } from '../../tables/reader.ts'
 import { describeColumns, type Row } from '../../tables/row.ts'
+import { ANY_ROW } from '../../tables/stored-rows.ts'
 import { hasSameTags, StoredTable } from '../../tables/stored-table.ts'
 import { avoidDropped, type Tombstone } from '../../tables/tombstones.ts'
 import { findDuplicate } from './duplicates.ts'
@@ -69,9 +70,6 @@ const BATCH_ROWS = 256
 const BATCH_BYTES = 1024 * 1024
 /** The codes with which an index build reports a row that the index cannot hold. */
 const VIOLATIONS: readonly string[] = ['conflict', 'invalid_argument', 'too_large']
-const ANY_ROW: Definition['schema'] = {
-  '~standard': { validate: (value) => ({ value: value as Row }) }
-}
 
 /**
  * Restores the rows of one table, and derives their index keys. A table that exists keeps its
