@@ -3,6 +3,7 @@ import { ARCHIVE_MUTANTS } from './archive.ts'
 import { BACKUP_MUTANTS } from './backups.ts'
 import { BLOCK_MUTANTS } from './blocks.ts'
 import { CLIENT_MUTANTS } from './client.ts'
+import { COMMIT_ROUND_MUTANTS } from './commit-rounds.ts'
 import { COPY_MUTANTS } from './copy.ts'
 import { DATE_MUTANTS } from './dates.ts'
 import { EXPIRY_MUTANTS } from './expiry.ts'
@@ -96,6 +97,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...LINK_MUTANTS,
   ...READ_MUTANTS,
   ...ROUND_MUTANTS,
+  ...COMMIT_ROUND_MUTANTS,
   ...STORED_WATCH_MUTANTS,
   ...WATCH_MUTANTS
 ].sort((a, b) => numberOf(a) - numberOf(b))

@@ -89,8 +89,8 @@ export const ROUTING_MUTANTS: readonly Mutant[] = [
     detectedBy: WRITE_ORDER,
     edits: [
       {
-        file: 'src/core/two-phase-commit/coordinator.ts',
-        from: 'this.predecessorWaits.expect(running.id)',
+        file: 'src/core/two-phase-commit/commit-rounds.ts',
+        from: 'waits.expect(command)',
         to: ''
       }
     ]

@@ -166,14 +166,12 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
       {
         file: STATE,
         from: `    const part = this.#prepared.get(id)
-    if (part !== undefined) this.#resolvePart(part, received, context)
-    else probe`,
+    const decision = received`,
         to: `    let part = this.#prepared.get(id)
     for (const other of this.#prepared.all()) {
       if (other.ref.session === id.session) part ??= other
     }
-    if (part !== undefined) this.#resolvePart(part, received, context)
-    else probe`
+    const decision = received`
       }
     ]
   },

@@ -11,9 +11,14 @@ import {
   type ValueOf,
   varint
 } from './layout/layout.ts'
-import { notEncoded, optional, struct } from './layout/struct.ts'
+import { ifTag, notEncoded, optional, struct } from './layout/struct.ts'
 import { type UnionOf, union, variant } from './layout/union.ts'
-import { PART_OPERATIONS_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_GROUPS_MAX } from './limits.ts'
+import {
+  PART_OPERATIONS_MAX,
+  ROUND_MEMBERS_MAX,
+  TRANSACTION_BYTES_MAX,
+  TRANSACTION_GROUPS_MAX
+} from './limits.ts'
 import { LOCK_RESULTS } from './lock.ts'
 import type { Codec } from './operation-codec.ts'
 import type { Stamp } from './stamp.ts'
@@ -225,6 +230,9 @@ const TRANSACTED: Codec<{ readonly type: 'transacted'; readonly votes: readonly 
 
 const ABORTED = 13
 
+export type FailedMember = ValueOf<typeof FAILED_MEMBER>
+const FAILED_MEMBER = struct({ session: HEX_ID, seq: varint, why: ABORT_REASON })
+
 export type TransactionResult = UnionOf<typeof TRANSACTION_RESULTS>
 const TRANSACTION_RESULTS = {
   /** This group's checks passed, and its keys stay locked until the decision. */
@@ -232,7 +240,11 @@ const TRANSACTION_RESULTS = {
   /** The whole transaction is committed. One vote for each part, in the order of the parts. */
   transacted: TRANSACTED,
   /** The transaction changed nothing, and never will under this sequence number. */
-  aborted: variant(ABORTED, { why: ABORT_REASON }),
+  aborted: variant(ABORTED, {
+    why: ABORT_REASON,
+    /** For a round: the members that are the cause, if those are known. */
+    failed: ifTag(26, list(ROUND_MEMBERS_MAX, FAILED_MEMBER))
+  }),
   /** Only whether the transaction committed, without its results or abort reason. */
   ended: variant(14, DECISION),
   pending: variant(15),

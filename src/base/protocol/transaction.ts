@@ -5,6 +5,7 @@ import { type GroupId, HEX_ID } from './ids.ts'
 import { DATA_CODEC, type DataOperation, readKey } from './key-operation.ts'
 import {
   constant,
+  converted,
   layout,
   list,
   type Problem,
@@ -20,6 +21,7 @@ import {
   LOG_NUMBER_MAX,
   LOGGED_LOCKS_MAX,
   PART_OPERATIONS_MAX,
+  ROUND_MEMBERS_MAX,
   TRANSACTION_GROUPS_MAX,
   TRANSACTION_OPERATIONS_MAX,
   VALUE_BYTES_MAX
@@ -108,7 +110,25 @@ export interface Work {
    * proposes the work sets it; see ExpiryHolds.
    */
   readonly expiryTime?: number | undefined
+  /** Only in the PREPARE or DECIDE of a round, whose checks and writes are those of its members. */
+  readonly members?: readonly Member[] | undefined
 }
+
+/** What one transaction of a round does in one group. See Command for the numbers. */
+export interface Member extends TransactionId, Pick<Work, 'checks' | 'writes'> {
+  readonly ackedUpTo: number
+  readonly knownApplied: number
+  /** The `seq` of each of its predecessors in this group. */
+  readonly predecessors: readonly number[]
+  /** At the anchor: its other groups, with the number of its writes in each. */
+  readonly others: readonly { readonly group: GroupId; readonly writes: number }[]
+}
+
+export const workOfMembers = (members: readonly Member[]): Work => ({
+  checks: members.flatMap(({ checks }) => checks),
+  writes: members.flatMap(({ writes }) => writes),
+  members
+})
 
 /** The part of a transaction that runs in `group`. See Command for `knownApplied`. */
 export interface Part extends Work {
@@ -161,6 +181,39 @@ const WORK_OR_NONE = layout<Work>({
   read: (reader) => readWork(reader, true)
 })
 
+const ROUND_WORK = converted(
+  list(
+    ROUND_MEMBERS_MAX,
+    struct(TRANSACTION_ID, WORK_OR_NONE, {
+      ackedUpTo: varint,
+      knownApplied: varint,
+      predecessors: list(2 * TRANSACTION_OPERATIONS_MAX, varint),
+      others: list(OTHERS_MAX, struct({ group: GROUP, writes: varint }))
+    })
+  ),
+  workOfMembers,
+  ({ members = [] }) => members
+)
+
+/** The codec of a step with work. It has its second tag if that is the work of a round. */
+function withWork<Step extends { readonly work: Work }>(
+  tags: readonly [plain: number, ofRound: number],
+  head: Pick<Codec<Step>, 'size' | 'write'>,
+  read: (reader: ByteReader, readWork: (reader: ByteReader) => Work) => Step
+): Codec<Step> {
+  return {
+    tags,
+    tagOf: ({ work }) => tags[work.members ? 1 : 0],
+    size: (step) => head.size(step) + (step.work.members ? ROUND_WORK.size : workSize)(step.work),
+    write(writer, step, tag) {
+      head.write(writer, step, tag)
+      if (step.work.members) ROUND_WORK.write(writer, step.work)
+      else writeWork(writer, step.work)
+    },
+    read: (reader, tag) => read(reader, tag === tags[0] ? readWork : ROUND_WORK.read)
+  }
+}
+
 // The codecs of a usual transaction are written by hand for speed; see bench/micro/layouts.ts.
 
 export const TRANSACT_CODEC: Codec<Transact> = {
@@ -189,18 +242,19 @@ export interface Prepare {
   readonly work: Work
 }
 
-const PREPARE: Codec<Prepare> = {
-  tags: [11],
-  size: ({ work }) => workSize(work),
-  write: (writer, { anchor, anchorKnownApplied, work }) =>
-    writeWork(writer.varint(anchor).varint(anchorKnownApplied), work),
-  read: (reader) => ({
+const PREPARE = withWork<Prepare>(
+  [11, 26],
+  {
+    size: () => 0,
+    write: (writer, step) => writer.varint(step.anchor).varint(step.anchorKnownApplied)
+  },
+  (reader, readWork) => ({
     type: 'prepare',
     anchor: GROUP.read(reader),
     anchorKnownApplied: reader.varint(),
     work: readWork(reader)
   })
-}
+)
 
 export interface Decide {
   readonly type: 'decide'
@@ -208,15 +262,14 @@ export interface Decide {
   readonly work: Work
 }
 
-const DECIDE: Codec<Decide> = {
-  tags: [23],
-  size: ({ votes, work }) => VOTES.size(votes) + workSize(work),
-  write(writer, { votes, work }) {
-    VOTES.write(writer, votes)
-    writeWork(writer, work)
+const DECIDE = withWork<Decide>(
+  [23, 27],
+  {
+    size: ({ votes }) => VOTES.size(votes),
+    write: (writer, { votes }) => VOTES.write(writer, votes)
   },
-  read: (reader) => ({ type: 'decide', votes: VOTES.read(reader), work: readWork(reader) })
-}
+  (reader, readWork) => ({ type: 'decide', votes: VOTES.read(reader), work: readWork(reader) })
+)
 
 const RESOLVE: Codec<Decision & { readonly type: 'resolve' }> = {
   ...DECISION,

@@ -187,7 +187,9 @@ class CallbackRunner {
         await this.#rejectFailedCondition(input, attempt)
       const checked = [...keysOf(readSet), ...keysOf(conditions)]
       const why = await this.#causeOf(commit.why, input)
-      await this.#waitForRetry(why, keyModesOf(checked, keysOf(pending.all())))
+      // If it took more than it has asked for, all later ones would be behind it in turn.
+      const modes = why === 'behind' && firstAttemptModes(readSet, pending)
+      await this.#waitForRetry(why, modes || keyModesOf(checked, keysOf(pending.all())))
     }
   }
 

@@ -40,6 +40,8 @@ export interface Responder {
    * proposed.
    */
   isExpired(now: number): boolean
+  /** On the monotonic clock. */
+  readonly deadline?: number
   /**
    * Call when the request may wait long for another transaction. It then stops counting
    * against the node's admission limits, or is rejected if too many wait, so check `isExpired`.

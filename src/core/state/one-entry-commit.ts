@@ -4,8 +4,8 @@ import type { Part, TransactionId } from '../../base/protocol/transaction.ts'
 import type { CommandContext } from './keys/keys.ts'
 import { isOutOfOrder } from './sessions/predecessors.ts'
 import type { Admission, ApplyResult, StateMachine } from './state-machine.ts'
-import type { Evaluation } from './two-phase-commit/transactions.ts'
-import { BLOCKED, COMMITTED, UNDECIDABLE } from './two-phase-commit/transactions.ts'
+import { BLOCKED, type Evaluation, UNDECIDABLE } from './two-phase-commit/dry-run.ts'
+import { COMMITTED } from './two-phase-commit/transactions.ts'
 
 export const SKIPPED: ApplyResult = { type: 'skipped' }
 

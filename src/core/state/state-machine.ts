@@ -52,12 +52,8 @@ import {
   storedResult
 } from './sessions/sessions.ts'
 import { type StateLimits, VersionedLimits } from './state-limits.ts'
-import {
-  BLOCKED,
-  type Blocked,
-  type Blocker,
-  Transactions
-} from './two-phase-commit/transactions.ts'
+import { BLOCKED } from './two-phase-commit/dry-run.ts'
+import { type Blocked, type Blocker, Transactions } from './two-phase-commit/transactions.ts'
 
 /** Except with `result`, the command did not run and no result is stored. */
 export type ApplyResult =
@@ -182,7 +178,17 @@ export class StateMachine {
     const { locks, leases } = this
     const tables = { keys: this.#keys, sessions: this.#sessions, locks, leases }
     const deps = { ...tables, stamps, idempotencyKeys: this.#idempotencyKeys }
-    this.transactions = new Transactions(options.group, saved.transactions, deps)
+    this.transactions = new Transactions(options.group, saved.transactions, {
+      ...deps,
+      admit: ({ session, seq, ackedUpTo, knownApplied }) => {
+        const admission = this.admit({ session, seq, ackedUpTo, knownApplied })
+        return 'type' in admission ? undefined : admission
+      },
+      beginMember: (id) => {
+        this.history.beginTransaction(id)
+        return this.#nextContext()
+      }
+    })
     this.restores = new Restores(backupRows, {
       ...deps,
       transactions: this.transactions,

@@ -4,7 +4,7 @@ import { type Command, encodeCommand, operationBytes } from '../../base/protocol
 import type { GroupId } from '../../base/protocol/ids.ts'
 import { FORGET_BATCH_MAX, transferMsMax } from '../../base/protocol/limits.ts'
 import type { RangeCheck } from '../../base/protocol/range-check.ts'
-import type { AbortReason, Result, Vote } from '../../base/protocol/result.ts'
+import type { AbortReason, FailedMember, Result, Vote } from '../../base/protocol/result.ts'
 import {
   isRangeCheck,
   type Part,
@@ -15,7 +15,6 @@ import {
 import { TransactionMap } from '../state/two-phase-commit/transaction-map.ts'
 import type { TransactionRecord } from '../state/two-phase-commit/transaction-records.ts'
 import { TransactionCounts } from './counts.ts'
-import { PredecessorWaits } from './predecessor-waits.ts'
 
 /*
  * Two-phase commit with presumed abort, for transactions whose partitions are in several logs. One
@@ -83,6 +82,9 @@ interface ActiveTransaction {
   unresolved: number
   /** The anchor's answer to this attempt's CREATE, DECIDE or DECLINE. */
   anchorOutcome: CommandOutcome | undefined
+  inTurn?: InTurn | undefined
+  /** Only for a round: its members that have failed, and the answers that it still awaits. */
+  readonly round?: { readonly failed: FailedMember[]; unanswered: number } | undefined
 }
 
 export type CommandOutcome =
@@ -100,6 +102,9 @@ export type CommandOutcome =
       readonly applied?: number
     }
   | { readonly type: 'unknown' }
+
+/** Calls `decide` when the DECIDE or DECLINE of a transaction may be proposed. */
+type InTurn = (decide: () => void) => void
 
 /** Called exactly once. */
 export type OutcomeCallback = (outcome: CommandOutcome) => void
@@ -137,7 +142,6 @@ export interface CoordinatorDeps extends StepSender {
 /** Coordinates the transactions whose anchors this node leads. */
 export class Coordinator {
   readonly counts = new TransactionCounts()
-  readonly predecessorWaits = new PredecessorWaits()
   readonly #sender: CoordinatorDeps
   readonly #clock: Clock
   readonly #running = new TransactionMap<ActiveTransaction>(({ id }) => id)
@@ -159,8 +163,32 @@ export class Coordinator {
     return this.#running.size
   }
 
+  isRunning(id: TransactionId): boolean {
+    return this.#running.get(id) !== undefined
+  }
+
   /** Starts a multi-group transaction. `anchor` must be leader and have no stored result for it. */
-  begin(anchor: Anchor, command: Transact, onOutcome: OutcomeCallback): void {
+  begin(anchor: Anchor, command: Transact, onOutcome: OutcomeCallback, inTurn?: InTurn): void {
+    const running = this.#add(anchor, command, onOutcome)
+    if (running === undefined) return
+    running.inTurn = inTurn
+    if (!running.isAnchorLast) this.#create(running, command, command.operation.parts[0] as Part)
+    // Send no PREPARE here if the parts are prepared in order, or if CREATE was already rejected.
+    if (command.operation.inOrder || !this.#isCurrent(running, 'preparing')) return
+    while (running.sent < running.others.length) this.#prepareNext(running, command)
+  }
+
+  /** Like `begin`, for a transaction that is known to fail. */
+  decline(anchor: Anchor, command: Transact, why: AbortReason, onOutcome: OutcomeCallback): void {
+    const running = this.#add(anchor, command, onOutcome)
+    if (running !== undefined) this.#decide(running, command, { type: 'decline', why })
+  }
+
+  #add(
+    anchor: Anchor,
+    command: Transact,
+    onOutcome: OutcomeCallback
+  ): ActiveTransaction | undefined {
     const known = this.#running.get(command)
     if (known !== undefined) {
       probe('two-phase-commit: a retry arrives while the transaction is active')
@@ -168,13 +196,13 @@ export class Coordinator {
       // has no stored result to return.
       if (known.phase === 'resolving') onOutcome({ type: 'unknown' })
       else known.callbacks.push(onOutcome)
-      return
+      return undefined
     }
     const { session, seq, operation } = command
     const [own, ...others] = operation.parts
     if (own?.group !== anchor.group) {
       onOutcome(WRONG_ANCHOR)
-      return
+      return undefined
     }
     const hasRanges = operation.parts.some(({ checks }) => checks.some(isRangeCheck))
     const running: ActiveTransaction = {
@@ -192,16 +220,15 @@ export class Coordinator {
       created: false,
       phase: 'preparing',
       unresolved: others.length,
-      anchorOutcome: undefined
+      anchorOutcome: undefined,
+      inTurn: undefined,
+      round: own.members && { failed: [], unanswered: others.length }
     }
     this.#running.set(running)
-    this.predecessorWaits.expect(running.id)
+    if (running.round) return running
     this.counts.started++
     this.counts.twoPhase++
-    if (!running.isAnchorLast) this.#create(running, command, own)
-    // Send no PREPARE here if the parts are prepared in order, or if CREATE was already rejected.
-    if (operation.inOrder || !this.#isCurrent(running, 'preparing')) return
-    while (running.sent < others.length) this.#prepareNext(running, command)
+    return running
   }
 
   /** The transaction, if this node coordinates it in `group` and has no decision yet. */
@@ -218,7 +245,7 @@ export class Coordinator {
       if (running.anchor.group !== group) continue
       probe('two-phase-commit: a coordinator loses leadership')
       this.#running.delete(running.id)
-      this.#notify(running, { type: 'unknown' })
+      notify(running, { type: 'unknown' })
     }
   }
 
@@ -263,10 +290,13 @@ export class Coordinator {
       if (!this.#isCurrent(running, 'preparing')) return
       const vote =
         outcome.type === 'result' && outcome.result.type === 'prepared' && outcome.result.vote
-      if (vote) {
-        running.votes[index] = vote
-        this.#advance(running, command)
-      } else if (running.isAnchorLast) {
+      const { round } = running
+      if (vote) running.votes[index] = vote
+      else round?.failed.push(...failedMembersOf(part, outcome))
+      // A round awaits all answers, so that one repetition can omit all members that fail.
+      if (round && --round.unanswered > 0) return
+      if (vote && !round?.failed.length) this.#advance(running, command)
+      else if (running.isAnchorLast) {
         this.#decide(running, command, { type: 'decline', why: abortReasonOf(outcome) })
       } else this.#abort(running, abortReasonOf(outcome))
     })
@@ -340,9 +370,11 @@ export class Coordinator {
    */
   #decide(running: ActiveTransaction, command: Transact, operation: TransactionOperation): void {
     running.phase = 'deciding'
-    this.predecessorWaits.run(command, () => {
+    const decide = (): void => {
       if (this.#isCurrent(running, 'deciding')) this.#propose(running, { ...command, operation })
-    })
+    }
+    if (running.inTurn) running.inTurn(decide)
+    else decide()
   }
 
   #propose(running: ActiveTransaction, decision: Command): void {
@@ -388,15 +420,16 @@ export class Coordinator {
     running.phase = 'resolving'
     const decideMs = this.#endPhase(running)
     if (decision === 'committed') this.counts.decidedMs.observe(decideMs)
-    this.counts.recordDecision(decision, outcome.type === 'result' ? outcome.result : undefined)
+    if (!running.round)
+      this.counts.recordDecision(decision, outcome.type === 'result' ? outcome.result : undefined)
     // Send RESOLVE before replying, so that it is ahead of the client's next request for the same
     // keys.
     for (const { group } of running.others) this.#resolve(running, group, decision)
     if (running.others.length === 0) this.#onResolved(running)
     const { anchorOutcome: own } = running
     const isFenced = decision === 'aborted' && own?.type === 'refused' && own.code === 'fenced'
-    if (isFenced) this.#notify(running, own)
-    else this.#notify(running, expiryOf(running, outcome) ?? clientOutcome(outcome))
+    if (isFenced) notify(running, own)
+    else notify(running, expiryOf(running, outcome) ?? clientOutcome(outcome))
   }
 
   /**
@@ -408,12 +441,7 @@ export class Coordinator {
     // Report a rejection only if no group can have prepared the transaction. Otherwise the outcome
     // is unknown.
     const isDefinite = outcome.type === 'refused' && running.sent === 0 && !running.created
-    this.#notify(running, isDefinite ? outcome : { type: 'unknown' })
-  }
-
-  #notify(running: ActiveTransaction, outcome: CommandOutcome): void {
-    for (const onOutcome of running.callbacks.splice(0)) onOutcome(outcome)
-    this.predecessorWaits.release(running.id)
+    notify(running, isDefinite ? outcome : { type: 'unknown' })
   }
 
   #resolve(running: ActiveTransaction, group: GroupId, decision: 'committed' | 'aborted'): void {
@@ -523,8 +551,15 @@ function writtenBytes(parts: readonly Part[]): number {
   return bytes
 }
 
-function workOf({ checks, writes, priority }: Part): Work {
-  return { checks, writes, priority }
+function workOf({ checks, writes, priority, members }: Part): Work {
+  return { checks, writes, priority, members }
+}
+
+/** If the participant has named none of its members, they have all failed. */
+function failedMembersOf({ members = [] }: Part, outcome: CommandOutcome): readonly FailedMember[] {
+  const named =
+    outcome.type === 'result' && outcome.result.type === 'aborted' && outcome.result.failed
+  return named || members.map(({ session, seq }) => ({ session, seq, why: abortReasonOf(outcome) }))
 }
 
 function abortReasonOf(outcome: CommandOutcome): AbortReason {
@@ -553,6 +588,13 @@ function clientOutcome(outcome: CommandOutcome): CommandOutcome {
   if (!outcome.result.committed) return { ...outcome, result: { type: 'aborted', why: 'ended' } }
   // The transaction committed. A retry gets its results, unless the client has acknowledged them.
   return { type: 'unknown' }
+}
+
+function notify({ callbacks, round }: ActiveTransaction, outcome: CommandOutcome): void {
+  const isExplained = outcome.type === 'result' && round?.failed.length
+  const result = { type: 'aborted', why: 'ended', failed: round?.failed } as const
+  for (const onOutcome of callbacks.splice(0))
+    onOutcome(isExplained ? { ...outcome, result } : outcome)
 }
 
 /** Encodes an idempotent command that any node may send. */

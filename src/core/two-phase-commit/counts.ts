@@ -25,6 +25,13 @@ export class TransactionCounts {
     this.recordDecision(result.type === 'transacted' ? 'committed' : 'aborted', result)
   }
 
+  /** Counts a transaction that has committed in a round. The round itself does not count. */
+  recordMember(): void {
+    this.started++
+    this.twoPhase++
+    this.committed++
+  }
+
   recordDecision(decision: 'committed' | 'aborted', result: Result | undefined): void {
     if (decision === 'committed') this.committed++
     else {

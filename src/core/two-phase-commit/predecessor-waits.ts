@@ -1,47 +1,67 @@
 import { probe } from '../../base/platform/code-probe.ts'
 import type { Command } from '../../base/protocol/command.ts'
+import type { SessionId } from '../../base/protocol/ids.ts'
 import type { TransactionId } from '../../base/protocol/transaction.ts'
 import { runUnlessDamaged } from '../state/rows/damage.ts'
 import { TransactionMap } from '../state/two-phase-commit/transaction-map.ts'
 
-interface Unproposed {
+interface Awaited {
   readonly id: TransactionId
   readonly successors: (() => void)[]
+  /** Otherwise it only waits here itself. */
+  isCoordinated: boolean
 }
 
 /**
- * Keeps a command behind those of its predecessors that this node has yet to propose: transactions
- * that await their votes, and the commands that wait here for those. This only avoids aborts; the
- * state machine enforces the order.
+ * Keeps a command behind those of its predecessors that this node coordinates, and behind the
+ * commands that wait here for those. This only avoids aborts; the state machine enforces the order.
  */
 export class PredecessorWaits {
-  readonly #unproposed = new TransactionMap<Unproposed>(({ id }) => id)
+  readonly #awaited = new TransactionMap<Awaited>(({ id }) => id)
   /** One loop runs these, because a chain can be too long for recursion. */
   readonly #resumed: (() => void)[] = []
 
-  /** The successors of `id` wait from now until `run` has proposed it, or until `release`. */
+  /** The successors of `id` wait from now until `release`. */
   expect(id: TransactionId): void {
-    if (!this.#unproposed.get(id)) this.#unproposed.set({ id, successors: [] })
+    this.#entryOf(id).isCoordinated = true
   }
 
-  run(command: Command, propose: () => void): void {
+  has(session: SessionId, seq: number): boolean {
+    return this.#awaited.get({ session, seq }) !== undefined
+  }
+
+  /** Calls `proceed` once no predecessor is awaited, apart from those that it `mayFollow`. */
+  run(command: Command, proceed: () => void, mayFollow?: (id: TransactionId) => boolean): void {
     for (const { seq } of command.predecessors ?? []) {
       // A faulty client could otherwise make commands wait for each other.
-      const earlier = seq < command.seq && this.#unproposed.get({ session: command.session, seq })
-      if (!earlier) continue
+      const earlier = seq < command.seq && this.#awaited.get({ session: command.session, seq })
+      if (!earlier || mayFollow?.(earlier.id)) continue
       probe('two-phase-commit: a command waits for its predecessor to be proposed')
-      this.expect(command)
-      earlier.successors.push(() => this.run(command, propose))
+      this.#entryOf(command)
+      earlier.successors.push(() => this.run(command, proceed, mayFollow))
       return
     }
-    runUnlessDamaged(propose)
-    this.release(command)
+    runUnlessDamaged(proceed)
+    const own = this.#awaited.get(command)
+    if (own?.isCoordinated) this.#resume(own)
+    else this.release(command)
   }
 
   release(id: TransactionId): void {
+    const awaited = this.#awaited.get(id)
+    if (this.#awaited.delete(id)) this.#resume(awaited as Awaited)
+  }
+
+  #entryOf({ session, seq }: TransactionId): Awaited {
+    const id = { session, seq }
+    const awaited = this.#awaited.get(id) ?? { id, successors: [], isCoordinated: false }
+    this.#awaited.set(awaited)
+    return awaited
+  }
+
+  #resume({ successors }: Awaited): void {
     const isResuming = this.#resumed.length > 0
-    for (const resume of this.#unproposed.get(id)?.successors ?? []) this.#resumed.push(resume)
-    this.#unproposed.delete(id)
+    for (const resume of successors.splice(0)) this.#resumed.push(resume)
     if (isResuming) return
     for (const resume of this.#resumed) resume()
     this.#resumed.length = 0

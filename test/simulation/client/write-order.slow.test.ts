@@ -280,6 +280,8 @@ type Call = (kv: KeyMesh, i: number, fence: Lock) => Promise<{ readonly revision
 const ACROSS_LOGS: Record<string, Call> = {
   increments: order,
   puts: (kv, i) => kv.batch([{ put: TOTAL, value: i }, orderOf(i)]).then(first),
+  'increments of two counters': (kv, i) =>
+    kv.batch([{ increment: TOTAL }, { increment: OTHER_TOTAL }, orderOf(i)]).then(first),
   'fenced puts': (kv, i, fence) => kv.put(TOTAL, i, { fence }),
   'batches and single writes': (kv, i) => (i % 3 === 0 ? kv.increment(TOTAL) : order(kv, i)),
   'transactions that read': async (kv, i) => {
@@ -343,8 +345,12 @@ test.each([PREDECESSORS_SINCE - 1, PREDECESSORS_SINCE])(
     await runProgram('turns', { ...THREE_LOGS, version }, async ({ connect, runtime }) => {
       const kv = await connect('hasty', 300)
       const start = runtime.now()
-      const both = [{ increment: TOTAL }, { increment: OTHER_TOTAL }] as const
-      const calls = upTo(200).map((i) => kv.batch([...both, orderOf(i)]).then(first))
+      // They take turns, because each reads a key that the one before has written.
+      const both = [{ increment: TOTAL }, { get: OTHER_TOTAL }, { increment: OTHER_TOTAL }] as const
+      const calls = upTo(200).map(async (i) => {
+        const outcome = await kv.txn({ ops: [...both, orderOf(i)] })
+        return outcome.committed ? outcome.results[0] : { value: 0 }
+      })
       const behindLast = kv.put('order/200', 'last')
       const limited = errorOf(kv.increment(TOTAL, 1, { timeout: 300 }))
       expect((await Promise.all(calls)).map(({ value }) => value)).toEqual(upTo(200))
@@ -381,7 +387,8 @@ test('progress on other keys does not prolong the writes of an unavailable key',
 const BOTH_TOTALS = [{ increment: TOTAL }, { increment: OTHER_TOTAL }] as const
 
 test('writes that wait are not sent when they are aborted with their predecessor', async () => {
-  await runProgram('abort all', THREE_LOGS, async (program) => {
+  const shape = { ...THREE_LOGS, version: PREDECESSORS_SINCE - 1 }
+  await runProgram('abort all', shape, async (program) => {
     const [kv] = program.clients
     await moveAway(program, 20)
     const aborters = upTo(100).map(() => new AbortController())

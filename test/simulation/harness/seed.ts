@@ -29,6 +29,7 @@ import { checkRandomLoss } from '../storage/lost-rows.ts'
 import { checkProgressOnLowDisks } from '../storage/progress.ts'
 import { checkRepairOfAllReplicas } from '../storage/row-damage.ts'
 import { BackupWorkload } from '../workloads/backups.ts'
+import { BusyCounterWorkload } from '../workloads/busy-counters.ts'
 import { ContentionWorkload } from '../workloads/contention.ts'
 import { FollowerReadWorkload } from '../workloads/follower-reads.ts'
 import { HistoryWorkload } from '../workloads/history/workload.ts'
@@ -160,6 +161,7 @@ class SeedScenario {
   readonly #contention: ContentionWorkload | undefined
   readonly #loggedLocks: LoggedLockWorkload | undefined
   readonly #writeOrder: WriteOrderWorkload | undefined
+  readonly #busyCounters: BusyCounterWorkload | undefined
   readonly #historyMode: HistoryMode
   readonly #moments: HistoryWorkload | undefined
   #working = true
@@ -199,6 +201,7 @@ class SeedScenario {
     this.#contention = this.#drawWorkload(ContentionWorkload, 'contention')
     this.#loggedLocks = this.#drawWorkload(LoggedLockWorkload, 'logged locks')
     this.#writeOrder = this.#drawWorkload(WriteOrderWorkload, 'write order')
+    this.#busyCounters = this.#drawWorkload(BusyCounterWorkload, 'busy counters')
     this.#moments =
       mode === 'off' ? undefined : new HistoryWorkload(this.#cluster, this.#shape.partitions)
     this.#keys = Array.from({ length: 1 + this.#random.below(6) }, (_, i) => `key${i}`)
@@ -232,6 +235,7 @@ class SeedScenario {
       this.#followerReads,
       this.#staleReads,
       this.#writeOrder,
+      this.#busyCounters,
       this.#moments
     ].filter((workload) => workload !== undefined)
   }
@@ -287,6 +291,7 @@ class SeedScenario {
     this.#backups?.start()
     this.#staleReads?.start()
     this.#writeOrder?.start()
+    this.#busyCounters?.start()
     this.#moments?.start()
     // The swarm's faults are too short for a disk to count as slow.
     const disks = this.#sim.random.fork('lasting slow disk')
@@ -420,6 +425,7 @@ class SeedScenario {
       throw new Violation(`${unread.length} final reads failed after the faults ended`)
     this.#sets?.check()
     this.#writeOrder?.check()
+    this.#busyCounters?.check()
     this.#locks?.check()
     this.#libraryLocks?.check()
     this.#contention?.check()

@@ -7,6 +7,7 @@ import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import { PREDECESSORS_SINCE } from '../../../base/protocol/command.ts'
 import { CODES, type Failure, failure } from '../../../base/protocol/errors.ts'
 import type { DataOperation } from '../../../base/protocol/key-operation.ts'
+import { fitsRound, weightOf } from '../../../base/protocol/round.ts'
 import { BURST_ADVICE, OUT_OF_ORDER, QUEUED_TOO_LONG } from '../../routing/calls/call.ts'
 import { REMAINING_SHARE_MIN } from '../../routing/calls/deadlines.ts'
 import { CONCURRENCY_MAX } from '../../routing/calls/lanes.ts'
@@ -339,10 +340,16 @@ export class WriteOrder {
     const { if: checks, steps } = request
     if (!commitsAnyway(request, predecessors)) return false
     if (new Set([...checks, ...steps].map(({ key }) => logOfKey(map, key))).size === 1) return true
-    // In two phases, it would meet the intents of its predecessors anywhere but in its anchor.
-    const busyKey = this.#context.busyKeys.busiestOf(writesOf(steps))
+    // Outside its anchor it would meet its predecessors' intents, unless it joins their round.
+    const writes = writesOf(steps)
+    const busyKey = this.#context.busyKeys.busiestOf(writes)
     const anchor = busyKey && groupOf(busyKey, map.settings.partitions)
-    return predecessors.every(({ key }) => groupOf(key, map.settings.partitions) === anchor)
+    const mayJoin = fitsRound(weightOf({ checks, writes }))
+    return predecessors.every(
+      ({ key, ticket }) =>
+        groupOf(key, map.settings.partitions) === anchor ||
+        (mayJoin && ticket?.groups[0] === anchor)
+    )
   }
 
   #waitAgain(write: Write): void {

@@ -4,35 +4,48 @@ import type { DataOperation } from '../../../base/protocol/key-operation.ts'
 import { nameOfKey } from './transaction-steps.ts'
 
 const KEYS_MAX = 1_000
+/** A conflict says as much about a key as this many writes. */
+const CONFLICT_WEIGHT = 8
 
 /**
- * Estimates which key of a transaction others write most often. That key's partition should be the
- * anchor, which takes no intent for them to meet.
+ * Estimates which key of a transaction is written most often. That key's partition should be the
+ * anchor, which takes no intent for others to meet.
  */
 export class BusyKeys {
   /** By key name. An abort names no key, but only a busy key is in many aborted transactions. */
-  readonly #conflicts = new LruMap<string, number>(KEYS_MAX)
+  readonly #scores = new LruMap<string, number>(KEYS_MAX)
 
   onConflict(key: Uint8Array): void {
     const name = nameOfKey(key)
-    this.#conflicts.set(name, (this.#conflicts.get(name) ?? 0) + 1)
+    this.#scores.set(name, (this.#scores.get(name) ?? 0) + CONFLICT_WEIGHT)
+  }
+
+  /** Counts the writes of counters and of known keys, because those in rounds have no conflicts. */
+  onCommit(writes: readonly DataOperation[]): void {
+    for (const { type, key } of writes) {
+      const score = this.#scoreOf(key)
+      if (score > 0 || type === 'increment') this.#scores.set(nameOfKey(key), score + 1)
+    }
   }
 
   /**
-   * The key with the most conflicts, or else an incremented one. The lowest key wins a tie, because
+   * The key with the highest score, or else an incremented one. The lowest key wins a tie, because
    * two transactions that are each anchored at the other's intent would both abort.
    */
   busiestOf(writes: readonly DataOperation[]): Uint8Array | undefined {
     let busiest: Uint8Array | undefined
     let highest = 0
     for (const { type, key } of writes) {
-      const conflicts = this.#conflicts.size > 0 ? (this.#conflicts.get(nameOfKey(key)) ?? 0) : 0
-      const score = 2 * conflicts + Number(type === 'increment')
+      const score = 2 * this.#scoreOf(key) + Number(type === 'increment')
       if (score > highest || (score === highest && busiest && compareBytes(key, busiest) < 0)) {
         busiest = key
         highest = score
       }
     }
     return busiest
+  }
+
+  #scoreOf(key: Uint8Array): number {
+    return this.#scores.size > 0 ? (this.#scores.get(nameOfKey(key)) ?? 0) : 0
   }
 }

@@ -78,6 +78,12 @@ export class IntentWaits {
     } else if (!isTwoPhase(command)) this.onWrite()
   }
 
+  /** Lets the requests that wait for a round go ahead of the next round, which follows at once. */
+  onResolveProposed(command: Command): void {
+    if (this.count > 0 && this.#replica.state.transactions.part(command)?.members)
+      this.#held.release('intent', transactionName(command))
+  }
+
   onWrite(): void {
     this.#commandsInTick++
   }
@@ -142,8 +148,8 @@ export class IntentWaits {
   }
 
   /**
-   * Rejects a command that would put a read intent on a key reserved for a waiting write. The
-   * rejected transaction retries.
+   * Rejects a command that would put a read intent, or the intent of a round, on a key reserved for
+   * a waiting write. The rejected transaction retries.
    */
   rejectionOf(operation: Operation): ReplyContent | undefined {
     const { state } = this.#replica
@@ -152,13 +158,14 @@ export class IntentWaits {
       return rejected('overloaded', message, { applied: state.applied.index })
     }
     if (operation.type !== 'prepare') return undefined
-    const { checks, writes } = operation.work
+    const { checks, writes, members } = operation.work
     for (const queue of this.#blocking.values()) {
       const reserved = this.#reserved.get(queue)
       if (reserved === undefined) continue
       const isReserved = ({ key }: { key: Uint8Array }): boolean => reserved.has(keyText(key))
-      if (checks.some((check) => 'key' in check && isReserved(check)) && !writes.some(isReserved)) {
-        const message = 'a write is waiting for a key that the transaction reads'
+      const isRead = checks.some((check) => 'key' in check && isReserved(check))
+      if (writes.some(isReserved) ? members : isRead) {
+        const message = 'a write is waiting for a key that the transaction uses'
         return rejected('overloaded', message, { applied: state.applied.index })
       }
     }

@@ -61,7 +61,7 @@ export class ActiveRequest implements Responder {
   historyRate: HistoryRate | undefined
   readonly #tracker: RequestTracker
   readonly #isRead: boolean
-  readonly #deadline: number
+  readonly deadline: number
   /** Undefined once the request has finished. */
   #respond: Respond | undefined
   #isCancelled = false
@@ -78,7 +78,7 @@ export class ActiveRequest implements Responder {
     this.#isRead = request.kind !== 'mutate'
     this.bytes = request.body.length
     this.weight = 1 + Math.floor(this.bytes / BYTES_PER_WEIGHT)
-    this.#deadline = now + request.timeoutMs
+    this.deadline = now + request.timeoutMs
     this.#respond = respond
   }
 
@@ -143,7 +143,7 @@ export class ActiveRequest implements Responder {
 
   isExpired(now: number): boolean {
     if (this.#respond === undefined) return true
-    if (!this.#isCancelled && now < this.#deadline) return false
+    if (!this.#isCancelled && now < this.deadline) return false
     this.respond(
       rejected(
         'timeout',

@@ -12,6 +12,7 @@ import { HASH_BYTES, type KeyChange } from '../../../base/protocol/key-record.ts
 import { type Origin, originOf, SINGLE_COMMAND } from '../../../base/protocol/origin.ts'
 import type { Section } from '../../../base/protocol/redis/databases.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
+import type { TransactionId } from '../../../base/protocol/transaction.ts'
 import type { ChangeRecorder } from '../keys/keys.ts'
 import type { EntryBody } from '../log/log-entry.ts'
 import type { PartitionStamps } from '../log/stamps.ts'
@@ -200,6 +201,11 @@ export class PartitionHistory implements ChangeRecorder {
     const commits =
       type === 'transact' || type === 'decide' || type === 'commit' || type === 'resolve'
     this.#origin = commits ? originOf(command) : SINGLE_COMMAND
+  }
+
+  /** For each member of a round, which the history shows as a transaction of its own. */
+  beginTransaction(id: TransactionId): void {
+    if (this.#origin !== undefined && this.isRecording) this.#origin = originOf(id)
   }
 
   recordKey(

@@ -10,3 +10,8 @@ export type Hold =
   | ({ readonly type: 'lock' } & LockName)
   /** `next` is undefined for a delete. */
   | { readonly type: 'write'; readonly key: Uint8Array; readonly next: KeyRecord | undefined }
+
+export type WriteHold = Hold & { readonly type: 'write' }
+
+/** Writes that have not been applied, by the `keyText` of their keys. */
+export type Writes = Map<string, WriteHold>

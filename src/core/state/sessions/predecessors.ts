@@ -17,7 +17,7 @@ export function isOutOfOrder({ predecessors }: Command, group: GroupId, session:
 }
 
 /** A failed condition of a single write counts too, because that write is never repeated. */
-function hasRun(result: Result | undefined): boolean {
+export function hasRun(result: Result | undefined): boolean {
   if (result?.type === 'ended') return result.committed
   return result !== undefined && result.type !== 'aborted' && result.type !== 'refused'
 }

@@ -2,7 +2,7 @@ import { type CopiedPut, isCopiedPut } from '../../../base/protocol/key-operatio
 import type { KeyRecord } from '../../../base/protocol/key-record.ts'
 import type { AbortReason, KeyResult, Result } from '../../../base/protocol/result.ts'
 import type { Part } from '../../../base/protocol/transaction.ts'
-import type { Hold } from '../keys/holds.ts'
+import type { Hold, Writes } from '../keys/holds.ts'
 import {
   type CommandContext,
   evaluateWrite,
@@ -13,31 +13,51 @@ import {
   type WriteEffect
 } from '../keys/keys.ts'
 import { keyText } from '../rows/row-keys.ts'
+import type { PreparedMember } from './intents.ts'
 
 export type Aborted = Result & { readonly type: 'aborted' }
 
 export const aborted = (why: AbortReason): Aborted => ({ type: 'aborted', why })
 
-/** The results of a dry run, and the write that it would make to each key (by `keyText`). */
-interface TentativeWrites {
+export const BLOCKED = aborted('blocked')
+/** The outcome depends on a value that the only voter has lost; see `Keys.dependsOnLoss`. */
+export const UNDECIDABLE = aborted('ended')
+
+/** The outcome of checks and a dry run: the results of the writes, and the holds that they need. */
+export interface Evaluation {
   readonly results: readonly KeyResult[]
-  readonly written: Map<string, Hold & { readonly type: 'write' }>
+  readonly holds: readonly Hold[]
+  readonly expiryTime: number
+  readonly members?: readonly PreparedMember[] | undefined
 }
 
-/** Evaluates `writes` without applying them. Each write sees the effects of the earlier ones. */
+/** The results of a dry run, and the write that it would make to each key. */
+interface TentativeWrites {
+  readonly results: readonly KeyResult[]
+  readonly written: Writes
+}
+
+/** The revision that all writes of a part share, or undefined if the part changes nothing. */
+export function revisionIn({ results }: Pick<Evaluation, 'results'>): number | undefined {
+  for (const result of results) if ('revision' in result) return result.revision
+  return undefined
+}
+
+/** Evaluates `writes` without applying them. Each sees the effects of the others, and `earlier`. */
 export function dryRun(
   { group, writes, expiryTime }: Pick<Part, 'group' | 'writes' | 'expiryTime'>,
   keys: Pick<Keys, 'read' | 'stored'>,
-  context: CommandContext
+  context: CommandContext,
+  earlier?: Writes
 ): TentativeWrites | Aborted {
-  const written = new Map<string, Hold & { readonly type: 'write' }>()
+  const written: Writes = new Map()
   const results: KeyResult[] = []
   const time = expiryTime ?? context.time
   let lastNumber = context.number
   for (const operation of writes) {
     const { key } = operation
     const name = keyText(key)
-    const before = written.get(name)
+    const before = written.get(name) ?? earlier?.get(name)
     const current =
       before === undefined
         ? keys.read(key, time, partNeededBy(operation))
@@ -79,6 +99,6 @@ function evaluateCopy(
 }
 
 /** Hides a record that the same transaction wrote with a TTL of 0, since it expires at once. */
-function visibleRecord(next: KeyRecord | undefined, time: number): KeyRecord | undefined {
+export function visibleRecord(next: KeyRecord | undefined, time: number): KeyRecord | undefined {
   return next === undefined ? undefined : unlessExpired(next, time)
 }

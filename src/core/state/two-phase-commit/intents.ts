@@ -3,7 +3,19 @@ import { TransientMap } from '../../../base/platform/transient-map.ts'
 import { encodeAttributes, readAttributes } from '../../../base/protocol/attributes.ts'
 import { ByteReader, ByteWriter, compareBytes, Malformed } from '../../../base/protocol/bytes.ts'
 import type { KeyRecord } from '../../../base/protocol/key-record.ts'
-import { KEY_BYTES_MAX } from '../../../base/protocol/limits.ts'
+import {
+  bytes,
+  converted,
+  list,
+  type ValueOf,
+  varint
+} from '../../../base/protocol/layout/layout.ts'
+import { struct } from '../../../base/protocol/layout/struct.ts'
+import {
+  KEY_BYTES_MAX,
+  ROUND_MEMBERS_MAX,
+  TRANSACTION_OPERATIONS_MAX
+} from '../../../base/protocol/limits.ts'
 import type { LockName } from '../../../base/protocol/lock.ts'
 import type { PessimisticLock } from '../../../base/protocol/pessimistic-lock.ts'
 import { readPageChanges, writePageChanges } from '../../../base/protocol/redis/pages.ts'
@@ -12,9 +24,13 @@ import type { KeySpan } from '../../../base/protocol/scan.ts'
 import { KEY_SPAN } from '../../../base/protocol/scan.ts'
 import { stateSlab } from '../../../base/protocol/slab.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
-import type { AnchoredTransaction, TransactionId } from '../../../base/protocol/transaction.ts'
+import {
+  type AnchoredTransaction,
+  TRANSACTION_ID,
+  type TransactionId
+} from '../../../base/protocol/transaction.ts'
 import { isWithin } from '../../../base/protocol/watch.ts'
-import type { Hold } from '../keys/holds.ts'
+import type { Hold, WriteHold } from '../keys/holds.ts'
 import type { MultisetHash } from '../rows/multiset-hash.ts'
 import {
   keyText,
@@ -64,16 +80,26 @@ export interface PreparedPart {
   readonly holds: readonly Hold[]
   /** The spans that the transaction scanned. No other transaction may write a key in them. */
   readonly ranges?: readonly KeySpan[] | undefined
+  /** If the transaction is a round. `holds` then has only the last write of each key. */
+  readonly members?: readonly PreparedMember[] | undefined
 }
 
+export type PreparedMember = ValueOf<typeof MEMBERS>[number]
+const MEMBERS = list(
+  ROUND_MEMBERS_MAX,
+  struct(TRANSACTION_ID, {
+    revision: varint,
+    writes: list(
+      TRANSACTION_OPERATIONS_MAX,
+      converted(bytes(), (hold) => decodeHold(hold) as WriteHold, encodeHold)
+    )
+  })
+)
+
 /** The main row of a prepared part. Its `count` holds have separate rows. */
-interface PartHead {
+interface PartHead extends Omit<PreparedPart, 'ref' | 'holds' | 'ranges'> {
   readonly anchor: number
   readonly knownApplied: number
-  readonly time: number
-  readonly stamp: Stamp
-  readonly expiryTime: number
-  readonly vote: Vote
   readonly count: number
 }
 
@@ -214,7 +240,7 @@ export class PreparedParts {
   /** The part's holds must be distinct and must not conflict with other parts. */
   add(part: PreparedPart): void {
     // Copy the keys and values, because views would keep the whole log entry in memory.
-    const { ref, time, stamp, expiryTime, vote, holds, ranges } = part
+    const { ref, time, stamp, expiryTime, vote, holds, ranges, members } = part
     this.#index({
       ref,
       time,
@@ -222,7 +248,8 @@ export class PreparedParts {
       expiryTime,
       vote,
       holds: holds.map(copyHold),
-      ranges: ranges?.map(copySpan)
+      ranges: ranges?.map(copySpan),
+      members: members?.map((one) => ({ ...one, writes: one.writes.map(copyHold) }))
     })
   }
 
@@ -323,13 +350,13 @@ function checkHolds(parts: readonly PreparedPart[]): void {
   }
 }
 
-function holdText(hold: Hold): string {
+export function holdText(hold: Hold): string {
   return hold.type === 'lock' ? lockText(hold) : keyText(hold.key)
 }
 
 /**
  * Layout: version u8 · anchor, knownApplied, time, stamp and expiry time if any, number of holds
- * varints · vote. Written by hand: a layout takes almost twice as long.
+ * varints · vote · the members of a round. Written by hand: a layout takes almost twice as long.
  */
 function encodePartHead(part: PreparedPart): Uint8Array {
   const { ref, time, stamp, expiryTime, vote, holds, ranges = [] } = part
@@ -340,6 +367,7 @@ function encodePartHead(part: PreparedPart): Uint8Array {
   else if (stamp > 0) writer.varint(stamp)
   writer.varint(holds.length + ranges.length)
   VOTE.write(writer, vote)
+  if (part.members) MEMBERS.write(writer, part.members)
   return stateSlab.copy(writer.finish())
 }
 
@@ -355,8 +383,9 @@ function decodePartHead(bytes: Uint8Array): PartHead {
   const expiryTime = version === EXPIRY_VERSION ? reader.varint() : time
   const count = reader.varint()
   const vote = VOTE.read(reader)
+  const members = reader.remaining > 0 ? MEMBERS.read(reader) : undefined
   reader.end()
-  return { anchor, knownApplied, time, stamp, expiryTime, count, vote }
+  return { anchor, knownApplied, time, stamp, expiryTime, count, vote, members }
 }
 
 /**
@@ -405,12 +434,11 @@ function kindOf(hold: Hold): number {
   return hold.type === 'read' ? READ : DELETE
 }
 
-function copyHold(hold: Hold): Hold {
+function copyHold<H extends Hold>(hold: H): H {
   const key = stateSlab.copy(hold.key)
-  if (hold.type !== 'write') return { ...hold, key }
-  const { next } = hold
-  if (next === undefined) return { type: 'write', key, next }
-  return { type: 'write', key, next: { ...next, value: stateSlab.copy(next.value) } }
+  const next = hold.type === 'write' ? hold.next : undefined
+  if (next === undefined) return { ...hold, key }
+  return { type: 'write', key, next: { ...next, value: stateSlab.copy(next.value) } } as H
 }
 
 /** Throws Malformed. The key and the value are views into `bytes`. */

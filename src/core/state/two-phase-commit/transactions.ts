@@ -6,13 +6,8 @@ import { isSatisfied } from '../../../base/protocol/key-checks.ts'
 import type { KeyRecord } from '../../../base/protocol/key-record.ts'
 import type { LockName } from '../../../base/protocol/lock.ts'
 import type { PessimisticLock } from '../../../base/protocol/pessimistic-lock.ts'
-import type {
-  AbortReason,
-  Decision,
-  KeyResult,
-  Result,
-  Vote
-} from '../../../base/protocol/result.ts'
+import type { AbortReason, Decision, Result, Vote } from '../../../base/protocol/result.ts'
+import { votesOfMembers } from '../../../base/protocol/round.ts'
 import type { KeySpan } from '../../../base/protocol/scan.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
 import {
@@ -24,7 +19,7 @@ import {
   type Work,
   type WorkCheck
 } from '../../../base/protocol/transaction.ts'
-import type { Hold } from '../keys/holds.ts'
+import type { Hold, Writes } from '../keys/holds.ts'
 import { type CommandContext, type CommandPosition, type Keys, partNeededBy } from '../keys/keys.ts'
 import type { Leases } from '../locks/leases.ts'
 import type { LockedKey, Locks } from '../locks/locks.ts'
@@ -34,20 +29,23 @@ import { keyText, lockText } from '../rows/row-keys.ts'
 import type { RecordPart, Row, Table } from '../rows/rows.ts'
 import type { IdempotencyKeys } from '../sessions/idempotency-keys.ts'
 import type { Sessions } from '../sessions/sessions.ts'
-import { type Aborted, aborted, dryRun } from './dry-run.ts'
+import {
+  type Aborted,
+  aborted,
+  BLOCKED,
+  dryRun,
+  type Evaluation,
+  revisionIn,
+  UNDECIDABLE,
+  visibleRecord
+} from './dry-run.ts'
 import { type HeldKey, type Intent, type PreparedPart, PreparedParts } from './intents.ts'
+import { evaluateRound, type MemberDeps } from './round-members.ts'
 import {
   IdempotentTransactions,
   type TransactionRecord,
   TransactionRecords
 } from './transaction-records.ts'
-
-/** The outcome of a dry run: the results of the writes, and the holds that they need. */
-export interface Evaluation {
-  readonly results: readonly KeyResult[]
-  readonly holds: readonly Hold[]
-  readonly expiryTime: number
-}
 
 /**
  * This group's part of a transaction. `idempotent` is set only in the group that stores the
@@ -71,9 +69,6 @@ const PENDING: Result = { type: 'pending' }
 /** Per-group limits on records and prepared parts. All replicas and versions must agree on them. */
 const RECORDS_MAX = 10_000
 const PARTS_MAX = 10_000
-export const BLOCKED: Result = { type: 'aborted', why: 'blocked' }
-/** The outcome depends on a value that the only voter has lost; see `Keys.dependsOnLoss`. */
-export const UNDECIDABLE = aborted('ended')
 const LEASE_FULL = { type: 'aborted', why: 'lease_full' } as const
 const OVERLOADED: Result = { type: 'aborted', why: 'overloaded' }
 const SESSIONS_FULL: Result = {
@@ -81,7 +76,7 @@ const SESSIONS_FULL: Result = {
   reason: 'overloaded: the table of sessions is full'
 }
 
-const NONE: readonly LockCheck[] = []
+const NONE: readonly never[] = []
 
 /**
  * One group's side of two-phase commit, as anchor and as participant
@@ -98,6 +93,8 @@ export class Transactions {
   readonly #prepared: PreparedParts
   readonly #records: TransactionRecords
   readonly #idempotent: IdempotentTransactions
+  readonly #members: MemberDeps
+  readonly #beginMember: (id: TransactionId) => CommandContext
 
   /** Throws Malformed if the rows under TRANSACTION_PREFIX are inconsistent. */
   constructor(
@@ -110,6 +107,9 @@ export class Transactions {
       readonly leases: Leases
       readonly stamps: PartitionStamps
       readonly idempotencyKeys: IdempotencyKeys
+      readonly admit: MemberDeps['admit']
+      /** Gives the following changes a position of their own, and `id` as their origin. */
+      readonly beginMember: (id: TransactionId) => CommandContext
     }
   ) {
     this.#group = group
@@ -123,7 +123,16 @@ export class Transactions {
     this.#prepared = new PreparedParts(others)
     this.#idempotent = new IdempotentTransactions(deps.idempotencyKeys, this.#records.all())
     for (const { id } of this.#records.all()) this.#sessions.pin(id.session)
-    for (const { ref } of this.#prepared.all()) this.#sessions.pin(ref.session)
+    for (const part of this.#prepared.all()) this.#pin(part)
+    this.#beginMember = deps.beginMember
+    this.#members = {
+      admit: deps.admit,
+      isInProgress: (id) => Boolean(this.part(id) ?? this.record(id)),
+      evaluate: (member, context, earlier) => {
+        const evaluation = this.evaluate(member, context, earlier)
+        return 'by' in evaluation ? BLOCKED : evaluation
+      }
+    }
   }
 
   get counts(): { readonly parts: number; readonly records: number } {
@@ -305,7 +314,10 @@ export class Transactions {
     this.#sessions.pin(id.session)
     const stamp = this.#stamps.applied
     this.#records.set({ id, term, others, time: context.time, state: 'committed', stamp })
-    return { type: 'transacted', votes: own.votes.concat(votes) }
+    const all = own.votes.concat(votes)
+    for (const [i, votes] of (work.members ? votesOfMembers(work.members, all) : NONE).entries())
+      this.#storeForMember(work.members?.[i] as TransactionId, { type: 'transacted', votes })
+    return { type: 'transacted', votes: all }
   }
 
   /**
@@ -378,12 +390,12 @@ export class Transactions {
   /** Applies the decision at a participant. Idempotent. */
   resolve(id: TransactionId, received: Decision, context: CommandPosition): Result {
     const part = this.#prepared.get(id)
-    if (part !== undefined) this.#resolvePart(part, received, context)
-    else probe('state: a decision finds nothing prepared')
     const decision = received.committed ? COMMITTED : ABORTED
     // Store the decision so that a delayed `prepare` does not run. Failing to store it is safe: the
     // session table is then full, so the `prepare` is rejected anyway.
     this.#sessions.storeDecision(id, decision, context)
+    if (part !== undefined) this.#resolvePart(part, received, context)
+    else probe('state: a decision finds nothing prepared')
     return decision
   }
 
@@ -467,12 +479,23 @@ export class Transactions {
     if ('by' in evaluation) return BLOCKED
     if (this.#prepared.count >= PARTS_MAX) return OVERLOADED
     const vote = this.#vote(evaluation, context)
-    this.#sessions.pin(ref.session)
     const ranges = work.checks.filter(isRangeCheck)
     const stamp = this.#stamps.applied
-    const { holds, expiryTime } = evaluation
-    this.#prepared.add({ ref, time: context.time, stamp, expiryTime, vote, holds, ranges })
+    const { holds, expiryTime, members } = evaluation
+    const part = { ref, time: context.time, stamp, expiryTime, vote, holds, ranges, members }
+    this.#pin(part)
+    this.#prepared.add(part)
     return { type: 'prepared', vote }
+  }
+
+  #pin({ ref, members = NONE }: PreparedPart): void {
+    this.#sessions.pin(ref.session)
+    for (const { session } of members) this.#sessions.pin(session)
+  }
+
+  /** A late PREPARE of the member's own could otherwise apply its part a second time. */
+  #storeForMember(id: TransactionId, result: Result): void {
+    this.#sessions.storeDecision(id, result, this.#beginMember(id))
   }
 
   #resolvePart(part: PreparedPart, decision: Decision, context: CommandPosition): void {
@@ -480,17 +503,25 @@ export class Transactions {
     this.#prepared.remove(part)
     this.#sessions.unpin(part.ref.session)
     if (committed) this.#stamps.applyAt(stamp, () => this.#applyWrites(part, part.vote, context))
+    for (const member of part.members ?? NONE) {
+      if (committed) this.#storeForMember(member, COMMITTED)
+      this.#sessions.unpin(member.session)
+    }
     // A lease may have ended after the commit, so its keys expire with the stamp of this entry.
     if (this.#locks.wasUsed) this.#leases.onResolved(part.holds)
   }
 
   #applyWrites(
-    { holds, expiryTime }: Pick<Evaluation, 'holds' | 'expiryTime'>,
+    { holds, expiryTime: time, members }: Omit<Evaluation, 'results'>,
     vote: Vote,
     context: CommandPosition
   ): void {
-    const prepared = { time: expiryTime, revision: revisionIn(vote) ?? context.number }
-    for (const hold of holds) {
+    for (const { revision, writes, ...id } of members ?? NONE) {
+      const own = this.#beginMember(id)
+      for (const { key, next } of writes) this.#keys.applyIntent(key, next, { time, revision }, own)
+    }
+    const prepared = { time, revision: revisionIn(vote) ?? context.number }
+    for (const hold of members ? NONE : holds) {
       if (hold.type === 'write') this.#keys.applyIntent(hold.key, hold.next, prepared, context)
       else if (hold.type === 'lock' && hold.isInternal)
         this.#locks.releaseAfterCommit(hold, context)
@@ -501,8 +532,9 @@ export class Transactions {
     return { group: this.#group, applied: index, results }
   }
 
-  /** Runs the checks, and a dry run of the writes. */
-  evaluate(work: Work, context: CommandContext): Evaluation | Blocked | Aborted {
+  /** Runs the checks, and a dry run of the writes. Both see the `earlier` writes of a round. */
+  evaluate(work: Work, context: CommandContext, earlier?: Writes): Evaluation | Blocked | Aborted {
+    if (work.members) return evaluateRound(work.members, context.time, this.#members)
     const { checks, writes, expiryTime = context.time } = work
     const required = checks.filter(isLockCheck).filter(({ isInternal }) => !isInternal)
     const keyChecks = checks.filter(isKeyCheck)
@@ -515,16 +547,16 @@ export class Transactions {
     if (by !== undefined) return { by }
     let isUndecidable = false
     for (const check of keyChecks) {
-      const verdict = this.#verdictOf(check, expiryTime)
+      const verdict = this.#verdictOf(check, expiryTime, earlier)
       if (verdict === false) return aborted('moved')
       isUndecidable ||= verdict === undefined
     }
-    const overwritesExpired = writes.some(({ key }) => this.#keys.isExpired(key, expiryTime))
+    const overwritesExpired = writes.some(({ key }) => this.#isExpired(key, expiryTime, earlier))
     // Overwriting an expired key takes two revisions: one for the expiry and one for the write.
     const own = overwritesExpired ? { ...context, number: context.nextNumber() } : context
     if (isUndecidable || this.#keys.anyDependsOnLoss(writes)) return UNDECIDABLE
     // No transaction holds a written key, or it would have blocked this one.
-    const tentative = dryRun({ group: this.#group, writes, expiryTime }, this.#keys, own)
+    const tentative = dryRun({ group: this.#group, writes, expiryTime }, this.#keys, own, earlier)
     if ('why' in tentative) return tentative
     const { results, written } = tentative
     if (checks.length === 0) return { results, holds: [...written.values()], expiryTime }
@@ -541,11 +573,18 @@ export class Transactions {
   }
 
   /** Whether the check is satisfied. Undefined if that depends on a lost value. */
-  #verdictOf(check: KeyCheck, time: number): boolean | undefined {
+  #verdictOf(check: KeyCheck, time: number, earlier: Writes | undefined): boolean | undefined {
+    const write = earlier?.get(keyText(check.key))
+    if (write !== undefined) return isSatisfied(check, visibleRecord(write.next, time))
     if (!this.#keys.dependsOnLoss(check))
       return isSatisfied(check, this.read(check.key, time, partNeededBy(check)))
     const head = this.read(check.key, time, 'head')
     return head !== undefined && this.#keys.compareLost(check, head)
+  }
+
+  #isExpired(key: Uint8Array, time: number, earlier: Writes | undefined): boolean {
+    const write = earlier?.get(keyText(key))
+    return write ? visibleRecord(write.next, time) !== write.next : this.#keys.isExpired(key, time)
   }
 
   /**
@@ -572,12 +611,6 @@ export class Transactions {
     }
     return undefined
   }
-}
-
-/** The revision that all writes of a part share, or undefined if the part changes nothing. */
-function revisionIn({ results }: Vote): number | undefined {
-  for (const result of results) if ('revision' in result) return result.revision
-  return undefined
 }
 
 function decisionOf({ state }: TransactionRecord): Result {

@@ -2,7 +2,7 @@ import type { GroupId } from '../../../base/protocol/ids.ts'
 import { type DataOperation, keepsTtl } from '../../../base/protocol/key-operation.ts'
 import { type Section, sectionOfKey } from '../../../base/protocol/redis/databases.ts'
 import type { KeyResult } from '../../../base/protocol/result.ts'
-import type { Check, Work } from '../../../base/protocol/transaction.ts'
+import type { Check, TransactionId, Work } from '../../../base/protocol/transaction.ts'
 import type { Index } from '../../../core/raft/types.ts'
 import type { Grant, GroupTime, KeyChange } from './key-histories.ts'
 
@@ -19,6 +19,8 @@ export interface Part {
   readonly changes: readonly KeyChange[]
   /** All keys that the part writes, even if the write changes nothing. */
   readonly written: ReadonlySet<string>
+  /** Set if the part belongs to a member of a round. */
+  readonly member?: TransactionId
 }
 
 /** What one partition holds of the transactions that it has seen. */
@@ -32,7 +34,8 @@ export class Parts {
   chunkedRevision = 0
   readonly group: GroupId
   readonly redisKeys = new Map<string, Section>()
-  readonly #open = new Map<string, Part>()
+  /** A round has a part for each member, and any other transaction has one. */
+  readonly #open = new Map<string, readonly Part[]>()
   /** Transactions that this group has rejected or resolved. */
   readonly #finished = new Set<string>()
 
@@ -44,7 +47,7 @@ export class Parts {
     return this.#finished.has(name)
   }
 
-  get(name: string): Part | undefined {
+  get(name: string): readonly Part[] | undefined {
     return this.#open.get(name)
   }
 
@@ -56,24 +59,27 @@ export class Parts {
   }
 
   isHeld(key: string): boolean {
-    return [...this.#open.values()].some((part) => isHeld(part, key))
+    return [...this.#open.values()].flat().some((part) => isHeld(part, key))
   }
 
   /** A flush settles the conditions of the prepared parts on `key`, and discards their writes. */
   onFlushed(key: string, revision: number): void {
-    for (const [name, part] of this.#open) {
-      const settle =
-        ({ holds }: KeyCheck) =>
-        () =>
-          holds(revision)
-      const checks = part.checks.map((one) => (one.key === key ? { key, holds: settle(one) } : one))
-      const changes = part.changes.filter((change) => change.key !== key)
-      this.#open.set(name, { ...part, checks, changes })
+    for (const [name, parts] of this.#open) {
+      let seen = revision
+      const settled = parts.map((part) => {
+        const at = seen
+        const settle = (one: KeyCheck): KeyCheck => ({ key, holds: () => one.holds(at) })
+        const change = part.changes.find((one) => one.key === key)
+        if (change !== undefined) seen = change.exists ? change.revision : 0
+        const checks = part.checks.map((one) => (one.key === key ? settle(one) : one))
+        return { ...part, checks, changes: part.changes.filter((one) => one !== change) }
+      })
+      this.#open.set(name, settled)
     }
   }
 
-  open(name: string, part: Part): void {
-    this.#open.set(name, part)
+  open(name: string, parts: readonly Part[]): void {
+    this.#open.set(name, parts)
   }
 
   end(name: string): void {
@@ -86,10 +92,11 @@ export class Parts {
    * with this part.
    */
   conflictOf(name: string, { checks, written }: Part): string | undefined {
-    for (const [other, held] of this.#open) {
-      if (other === name) continue
-      for (const { key } of checks) if (held.written.has(key)) return other
-      for (const key of written) if (isHeld(held, key)) return other
+    for (const [other, parts] of this.#open) {
+      for (const held of other === name ? [] : parts) {
+        for (const { key } of checks) if (held.written.has(key)) return other
+        for (const key of written) if (isHeld(held, key)) return other
+      }
     }
     return undefined
   }
@@ -100,6 +107,15 @@ const isHeld = ({ checks, written }: Part, key: string): boolean =>
 
 export const keyNameOf = (key: Uint8Array): string =>
   Buffer.prototype.latin1Slice.call(key, 0, key.length)
+
+export function partsOfWork(now: GroupTime, work: Work, results: readonly KeyResult[]): Part[] {
+  const rest = [...results]
+  const ofMembers = work.members?.map((member) => ({
+    ...partOf(now, member, rest.splice(0, member.writes.length)),
+    member
+  }))
+  return ofMembers ?? [partOf(now, work, results)]
+}
 
 export function partOf(
   now: GroupTime,

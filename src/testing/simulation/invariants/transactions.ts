@@ -31,7 +31,7 @@ import type { ApplyResult, StateMachine } from '../../../core/state/state-machin
 import { Violation } from '../violation.ts'
 import { endedTokens } from './grant-ends.ts'
 import { type KeyChange, KeyHistories, type KeyRead } from './key-histories.ts'
-import { changeOf, keyNameOf, type Part, Parts, partOf } from './transaction-parts.ts'
+import { changeOf, keyNameOf, type Part, Parts, partOf, partsOfWork } from './transaction-parts.ts'
 
 /** The limit in docs/contributing/node-behaviour.md, whatever round trips a node has measured. */
 const BLOCKING_MS_MAX = 20_000
@@ -114,6 +114,7 @@ type Of<Type extends TransactionOperation['type']> = Extract<TransactionOperatio
  * - A finished or rejected transaction is not prepared again.
  * - COMMIT requires all parts, RESOLVE matches the decision, and FORGET comes last.
  * - Keys with intents do not change, and all conditions hold at commit.
+ * - The members of a round commit in their order, and each of them only once.
  */
 export class TransactionInvariants {
   readonly keys = new KeyHistories()
@@ -381,9 +382,9 @@ export class TransactionInvariants {
     }
     if (parts.get(name) !== undefined) return
     this.#postponeExpiries(work)
-    const part = partOf(parts, work, vote.results)
-    this.#checkFree(parts, name, part)
-    parts.open(name, part)
+    const all = partsOfWork(parts, work, vote.results)
+    for (const part of all) this.#checkFree(parts, name, part)
+    parts.open(name, all)
   }
 
   #postponeExpiries(work: Work): void {
@@ -401,14 +402,25 @@ export class TransactionInvariants {
       return
     }
     const groups = [parts, ...txn.others.map((group) => this.#partsOf(group))]
-    const all = groups.map((each) => {
+    const all = groups.flatMap((each) => {
       const part = each.get(txn.name)
       return part ?? fail(txn, `is committed without its part in group ${each.group}`)
     })
     txn.decision = 'committed'
     parts.end(txn.name)
-    this.#applyParts(txn, all)
+    for (const own of Map.groupBy(all, ({ member }) => member && this.#of(member)).values()) {
+      const { member } = own[0] as Part
+      if (member !== undefined) this.#onMemberCommitted(step, member)
+      this.#applyParts(txn, own)
+    }
     checkOutcomeStored(step, txn)
+  }
+
+  #onMemberCommitted(step: ExecutedCommand, id: TransactionId): void {
+    const member = this.#of(id)
+    if (member.decision !== undefined) fail(member, `is in a round after it was ${member.decision}`)
+    member.decision = 'committed'
+    checkOutcomeStored(step, member, id)
   }
 
   /** DECIDE must satisfy the rules of both CREATE and COMMIT. */
@@ -452,9 +464,12 @@ export class TransactionInvariants {
       const word = committed ? 'committed' : 'aborted'
       fail(txn, `is resolved in group ${parts.group} as ${word}, but is ${statusOf(txn)}`)
     }
-    if (parts.get(txn.name) !== undefined) {
+    const prepared = parts.get(txn.name)
+    if (prepared !== undefined) {
       parts.end(txn.name)
       checkOutcomeStored(step, txn)
+      for (const { member } of committed ? prepared : [])
+        if (member !== undefined) checkOutcomeStored(step, this.#of(member), member)
     } else if (isOutcomeStored(replica, command)) parts.end(txn.name)
   }
 
@@ -559,9 +574,10 @@ function checkStatus(
  */
 function checkOutcomeStored(
   { replica, command, isFollowed }: ExecutedCommand,
-  txn: TransactionState
+  txn: TransactionState,
+  id: TransactionId = command
 ): void {
-  if (isFollowed || isOutcomeStored(replica, command)) return
+  if (isFollowed || isOutcomeStored(replica, id)) return
   fail(txn, `is ${statusOf(txn)}, but group ${replica.group} did not store the outcome`)
 }
 

@@ -16,11 +16,12 @@ const clock = { monotonic: () => 0, wall: () => 0 }
 const REF = { session: 'a'.repeat(32), seq: 1, anchor: 2, knownApplied: 0 }
 
 function serviceWith(call: RequestRouter['call']): TransactionService {
-  const { timers } = new Simulator('transactions').spawn('node')
+  const { timers, random } = new Simulator('transactions').spawn('node')
   return new TransactionService(
     {
       clock,
       timers,
+      random,
       call,
       links: { slowdown: 1 },
       map: () => undefined,

@@ -1,0 +1,225 @@
+import { expect, test } from 'vitest'
+import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
+import { ROUNDS_SINCE } from '../../../src/base/protocol/round.ts'
+import type { KeyMesh, Tx } from '../../../src/client/api/api.ts'
+import {
+  errorOf,
+  keyIn,
+  LOG_COUNTS,
+  PARTITIONS,
+  type Program,
+  runProgram
+} from '../../support/simulation/program.ts'
+
+// Transactions that share counters in several logs.
+
+const SHAPE = { logs: PARTITIONS, clients: 4 }
+const TOTAL = keyIn(0, 'a-total')
+const STOCKS = [1, 2, 3].map((partition) => keyIn(partition, 'stock'))
+const STOCK = STOCKS[0] as string
+
+type Order = (kv: KeyMesh, i: number) => Promise<unknown>
+
+const upTo = (length: number): number[] => Array.from({ length }, (_, i) => i + 1)
+const stockOf = (i: number): string => STOCKS[i % STOCKS.length] as string
+
+/** Unlike batches, these are not ordered within their client. */
+const withoutReads = (kv: KeyMesh, write: (tx: Tx<unknown>) => void): Promise<void> =>
+  kv.transaction((tx) => Promise.resolve(write(tx)))
+
+const inBatch: Order = (kv, i) =>
+  kv.batch([
+    { increment: TOTAL },
+    { increment: stockOf(i), by: -1 },
+    { put: `order/${i}`, value: i }
+  ])
+
+const inCallback: Order = (kv, i) =>
+  kv.transaction(async (tx) => {
+    if ((await tx.get(`order/${i}`)) !== undefined) return
+    tx.put(`order/${i}`, i)
+    tx.increment(TOTAL)
+    tx.increment(stockOf(i), -1)
+  })
+
+/** Makes `count` orders with 32 callers, checks the counters, and returns the ms that it took. */
+async function shop({ clients, runtime }: Program, count: number, order: Order): Promise<number> {
+  const start = runtime.now()
+  let made = 0
+  const caller = async (n: number): Promise<void> => {
+    while (made < count) await order(clients[n % clients.length] as KeyMesh, made++)
+  }
+  await Promise.all(upTo(32).map(caller))
+  const ms = runtime.now() - start
+  const counters = await clients[0].getMany([TOTAL, ...STOCKS])
+  expect(counters).toEqual([count, ...STOCKS.map(() => -count / STOCKS.length)])
+  return ms
+}
+
+/** Repeats `call` while `main` runs, and returns the longest time that it took. */
+async function slowestBeside(
+  { runtime }: Program,
+  main: Promise<unknown>,
+  call: () => Promise<unknown>
+): Promise<number> {
+  let isOver = false
+  let slowest = 0
+  const ended = main.finally(() => {
+    isOver = true
+  })
+  while (await runtime.sleep(30).then(() => !isOver)) {
+    const start = runtime.now()
+    await call()
+    slowest = Math.max(slowest, runtime.now() - start)
+  }
+  await ended
+  return slowest
+}
+
+test.each([
+  ['batches', inBatch],
+  ['callbacks', inCallback]
+])('%s on busy counters in several logs share their commits', async (_, order) => {
+  await runProgram('shop', SHAPE, async (program) => {
+    expect(await shop(program, 900, order)).toBeLessThan(600)
+  })
+})
+
+test('before the upgrade they commit one by one', async () => {
+  await runProgram('old', { ...SHAPE, version: ROUNDS_SINCE - 1 }, async (program) => {
+    expect(await shop(program, 90, inBatch)).toBeGreaterThan(200)
+  })
+})
+
+test('a watch sees every value of a counter', async () => {
+  await runProgram('watched', SHAPE, async (program) => {
+    const values: unknown[] = []
+    let orders: Promise<number> | undefined
+    for await (const event of program.clients[0].watch({ key: STOCK, initial: true })) {
+      if (event.type === 'synced') orders = shop(program, 300, inBatch)
+      if (event.type === 'put' && values.push(event.value) === 100) break
+    }
+    await orders
+    expect(values).toEqual(upTo(100).map((n) => -n))
+  })
+})
+
+test('exactly the orders beyond the stock are refused, and soon', async () => {
+  await runProgram('sold out', SHAPE, async ({ clients, runtime }) => {
+    await clients[0].increment(STOCK, 50)
+    const start = runtime.now()
+    const outcomes = await Promise.allSettled(
+      upTo(200).map((i) =>
+        withoutReads(clients[i % 4] as KeyMesh, (tx) => {
+          tx.increment(TOTAL)
+          tx.increment(STOCK, -1, { min: 0 })
+        })
+      )
+    )
+    expect(runtime.now() - start).toBeLessThan(200)
+    const errors = outcomes.flatMap((one) => (one.status === 'rejected' ? [one.reason] : []))
+    expect(errors).toMatchObject(upTo(150).map(() => ({ code: 'out_of_bounds', value: 0 })))
+    expect(await clients[0].getMany([TOTAL, STOCK])).toEqual([50, 0])
+  })
+})
+
+test('an order that fails repeats no other in its client', async () => {
+  await runProgram('failures', SHAPE, async (program) => {
+    let runs = 0
+    await shop(program, 300, async (kv, i) => {
+      const buy = (min: number | undefined): Promise<void> =>
+        withoutReads(kv, (tx) => {
+          runs++
+          tx.increment(TOTAL)
+          tx.increment(STOCK, 0)
+          tx.increment(stockOf(i), -1)
+          tx.increment(`balance/${i}`, -1, { min })
+        })
+      if (i % 10 === 0) expect(await errorOf(buy(0))).toMatchObject({ code: 'out_of_bounds' })
+      await buy(undefined)
+    })
+    expect(runs).toBeLessThan(345)
+  })
+})
+
+test('a single write and a read of a busy counter get their turn', async () => {
+  await runProgram('single', SHAPE, async (program) => {
+    const kv = await program.connect('clerk')
+    const both = () => Promise.all([kv.increment(STOCK, 0), kv.get(STOCK)])
+    expect(await slowestBeside(program, shop(program, 900, inBatch), both)).toBeLessThan(25)
+  })
+})
+
+test.each(LOG_COUNTS)('one that reads the counters stops no orders, with %i logs', async (logs) => {
+  await runProgram('reader', { ...SHAPE, logs }, async (program) => {
+    const report = () =>
+      program.clients[0].transaction(async (tx) => {
+        tx.put('report', await tx.getMany([TOTAL, STOCK]).then(JSON.stringify))
+        tx.increment(STOCK, 0)
+      })
+    const orders = shop(program, 1_200, inCallback)
+    expect(await slowestBeside(program, orders, report)).toBeLessThan(300)
+    expect(await orders).toBeLessThan(1_500)
+  })
+})
+
+test('the rounds of two anchors do not keep aborting each other', async () => {
+  await runProgram('crossing', SHAPE, async ({ clients: [a, b], runtime }) => {
+    for (const [kv, own] of [
+      [a, TOTAL],
+      [b, STOCK]
+    ] as const)
+      await Promise.all(upTo(500).map(() => kv.batch([{ increment: own, by: 0 }])))
+    const start = runtime.now()
+    const both = (kv: KeyMesh): Promise<void> =>
+      withoutReads(kv, (tx) => {
+        tx.increment(TOTAL)
+        tx.increment(STOCK)
+      })
+    await Promise.all([a, b].flatMap((kv) => upTo(20).map(() => both(kv))))
+    expect(runtime.now() - start).toBeLessThan(200)
+    expect(await a.getMany([TOTAL, STOCK])).toEqual([40, 40])
+  })
+})
+
+test('each order applies once while leaders change', async () => {
+  await runProgram('failover', SHAPE, async (program) => {
+    const { cluster, runtime } = program
+    let restarted = Promise.resolve()
+    await shop(program, 900, async (kv, i) => {
+      if (i % 300 === 0) await restarted
+      const node = i % 300 === 100 ? cluster.nodes[Math.floor(i / 300)] : undefined
+      node?.kill()
+      if (node !== undefined) restarted = runtime.sleep(100).then(() => node.boot())
+      await inCallback(kv, i)
+    })
+  })
+})
+
+test('a participant that is frozen delays only the rounds that need it', async () => {
+  await runProgram(
+    'down',
+    { ...SHAPE, nodes: 4, replicas: 1 },
+    async ({ cluster, clients: [kv], runtime }) => {
+      const leaderOf = (partition: number) =>
+        cluster.nodes.find(
+          ({ server }) => server?.nodeReplicas.get(groupOfPartition(partition))?.isLeader
+        )
+      const down = [1, 2, 3].find((partition) => leaderOf(partition) !== leaderOf(0)) as number
+      const up = [1, 2, 3].find((partition) => leaderOf(partition) !== leaderOf(down)) as number
+      const buy = (partition: number): Promise<void> =>
+        withoutReads(kv, (tx) => {
+          tx.increment(TOTAL)
+          tx.increment(keyIn(partition, 'stock'))
+        })
+      await buy(down)
+      leaderOf(down)?.process.pause(500)
+      const start = runtime.now()
+      const stuck = upTo(10).map(() => buy(down))
+      await Promise.all(upTo(100).map(() => buy(up)))
+      expect(runtime.now() - start).toBeLessThan(100)
+      await Promise.all(stuck)
+      expect(await kv.get(TOTAL)).toBe(111)
+    }
+  )
+})
