@@ -25,7 +25,11 @@ export interface Layout<T, AllFields = Complete<T>> extends Coding<T> {
   readonly complete?: AllFields
 }
 
-type Complete<T> = T extends Uint8Array | ReadonlyMap<unknown, unknown> | ReadonlySet<unknown>
+/** Unless it is exported, declaration files spell it out, and checking them never ends. */
+export type Complete<T> = T extends
+  | Uint8Array
+  | ReadonlyMap<unknown, unknown>
+  | ReadonlySet<unknown>
   ? unknown
   : // Unlike a mapped array, this is expanded only on demand, so T may contain lists of itself.
     T extends readonly (infer Item)[]
