@@ -57,7 +57,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   }),
   mutant('M1856', 'a watch repeats changes that its scan has shown', MIRROR, {
     file: LOAD,
-    from: 'return revision > (this.#ahead.get(nameOfKey(key))?.revision ?? 0)',
+    from: 'return revision > (this.#ahead.get(nameOfKey(key)) ?? 0)',
     to: 'return true'
   }),
   mutant('M1857', 'a watch drops changes while a page is in flight', MIRROR, {

@@ -53,6 +53,23 @@ test('a watch merges its scan with the changes during it', async () => {
   })
 })
 
+test('a load of more keys than it can remember goes on when the watch has caught up', async () => {
+  await runProgram('many', ONE_NODE, async ({ clients: [kv] }) => {
+    const keys = Array.from({ length: 600 }, (_, i) => `${i}`.padEnd(4_000, '.'))
+    await kv.batch(keys.map((put) => ({ put, value: 1 })))
+    const values = new Map<string, unknown[]>()
+    for await (const event of kv.watch({ initial: true })) {
+      if (event.type === 'synced') break
+      if (event.type !== 'put') continue
+      values.set(event.key, [...(values.get(event.key) ?? []), event.value])
+      if (values.size === 1 && event.value === 1)
+        await kv.batch(keys.map((put) => ({ put, value: 2 })))
+    }
+    expect(values.size).toBe(keys.length)
+    expect(new Set([...values.values()].map(String))).toEqual(new Set(['1,2', '2']))
+  })
+})
+
 test.each(['sendScan', 'sendPoll'] as const)(
   'a watch is synced with whole transactions if the replies to %s are late',
   async (sender) => {

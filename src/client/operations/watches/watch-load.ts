@@ -5,7 +5,7 @@ import { nameOfKey } from '../transactions/transaction-steps.ts'
 import { type LoadHandlers, type LoadSpec, RangeLoader } from './range-loader.ts'
 import { sharedOf, type WatchContext } from './watch-context.ts'
 
-/** The scan waits for the watch once the keys that are ahead of it take this much memory. */
+/** The scan waits for the watch once the keys that may be ahead of it take this much memory. */
 const AHEAD_BYTES_MAX = 1024 * 1024
 const AHEAD_ENTRY_BYTES = 96
 
@@ -24,11 +24,15 @@ export class WatchLoad {
   readonly #spec: LoadSpec
   readonly #handlers: LoadHandlers
   readonly #loader: RangeLoader
-  /** The keys that the scan has shown at a revision that the watch had not reached. */
-  readonly #ahead = new Map<string, { readonly group: GroupId; readonly revision: number }>()
+  /**
+   * The revisions that the scan has shown since the watch last caught up. Any of them may be ahead,
+   * because a transaction gets its revision when it prepares, and its position only later.
+   */
+  readonly #ahead = new Map<string, number>()
+  #aheadBytes = 0
   /** The entries that have not been taken, in reverse order. */
   #entries: WatchedChange[] = []
-  /** The positions of the groups after the last page. */
+  /** The positions of the groups after the latest page. */
   #ends: Positions | undefined
   #isReadingEnds = false
   #stopRead: Cancel = () => {}
@@ -50,12 +54,9 @@ export class WatchLoad {
   }
 
   /** False if the scan has shown the change or a later one, or will. */
-  isNews({ key, revision, position, expired }: WatchedChange): boolean {
+  isNews({ key, revision }: WatchedChange): boolean {
     if (this.#loader.isUnread(key)) return false
-    // A prepared transaction has overwritten an expired key. Its put follows, and has a revision
-    // from before its position, so the scan may have shown that put without `#ahead` knowing.
-    if (expired && revision < position) return false
-    return revision > (this.#ahead.get(nameOfKey(key))?.revision ?? 0)
+    return revision > (this.#ahead.get(nameOfKey(key)) ?? 0)
   }
 
   /**
@@ -63,11 +64,17 @@ export class WatchLoad {
    * Returns true if the load is complete: the reader then has each group as of its position.
    */
   advance(positions: Positions): boolean {
-    if (this.#ends !== undefined)
-      return [...this.#ends].every(([group, end]) => (positions.get(group) ?? 0) >= end)
+    const isScanned = this.#loader.unread.size === 0
+    if (this.#ends !== undefined) {
+      const isCaughtUp = [...this.#ends].every(([group, end]) => (positions.get(group) ?? 0) >= end)
+      if (!isCaughtUp || isScanned) return isCaughtUp
+      this.#ends = undefined
+      this.#ahead.clear()
+      this.#aheadBytes = 0
+    }
     if (this.#isReadingEnds || this.#loader.isPaused) return false
-    if (this.#loader.unread.size === 0) this.#readEnds([...positions.keys()])
-    else if (this.#pruneAhead(positions) < AHEAD_BYTES_MAX) this.#scan(positions)
+    if (isScanned || this.#aheadBytes >= AHEAD_BYTES_MAX) this.#readEnds([...positions.keys()])
+    else this.#scan()
     return false
   }
 
@@ -77,21 +84,12 @@ export class WatchLoad {
     this.#entries = []
   }
 
-  /** Returns the size of what remains. */
-  #pruneAhead(positions: Positions): number {
-    let bytes = 0
-    for (const [name, { group, revision }] of this.#ahead) {
-      if (revision <= (positions.get(group) ?? 0)) this.#ahead.delete(name)
-      else bytes += name.length + AHEAD_ENTRY_BYTES
-    }
-    return bytes
-  }
-
-  #scan(positions: Positions): void {
-    this.#loader.scan((group, entries) => {
-      const position = positions.get(group) ?? 0
-      for (const { key, revision } of entries)
-        if (revision > position) this.#ahead.set(nameOfKey(key), { group, revision })
+  #scan(): void {
+    this.#loader.scan((_, entries) => {
+      for (const { key, revision } of entries) {
+        this.#ahead.set(nameOfKey(key), revision)
+        this.#aheadBytes += key.length + AHEAD_ENTRY_BYTES
+      }
       this.#entries = entries.toReversed().concat(this.#entries)
     })
   }
