@@ -55,9 +55,9 @@ export class CommitRounds {
     this.#deps = deps
   }
 
-  /** Whether the transaction is running or waiting at `anchor`, and later ones can follow it. */
-  has(anchor: GroupId, id: TransactionId): boolean {
-    return this.#queues.get(anchor)?.get(id) !== undefined
+  /** The transaction, if it is running or waiting at `anchor`, and later ones can follow it. */
+  find(anchor: GroupId, id: TransactionId): Transact | undefined {
+    return this.#queues.get(anchor)?.get(id)?.command
   }
 
   /** Whether rounds are better for a transaction that could also commit in one entry. */

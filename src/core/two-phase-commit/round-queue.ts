@@ -1,4 +1,5 @@
 import { TransientMap } from '../../base/platform/transient-map.ts'
+import type { GroupId } from '../../base/protocol/ids.ts'
 import { ROUND_MEMBERS_MAX } from '../../base/protocol/limits.ts'
 import { fitsRound, ROUND_WEIGHT_MAX, weightOf } from '../../base/protocol/round.ts'
 import type { TransactionId, Work } from '../../base/protocol/transaction.ts'
@@ -26,10 +27,10 @@ export interface Queued {
   isRunning: boolean
 }
 
-/** Whether the transaction can be the member of a round. */
-export function mayBeMember({ operation, barrier }: Transact): boolean {
+/** Whether the transaction can be the member of a round of `anchor`. */
+export function mayBeMember({ operation, barrier }: Transact, anchor: GroupId): boolean {
   const { parts, inOrder, idempotent, allowsLowDisk } = operation
-  if (inOrder || idempotent || allowsLowDisk || barrier) return false
+  if (inOrder || idempotent || allowsLowDisk || barrier || parts[0]?.group !== anchor) return false
   return parts.every(({ priority }) => priority === undefined) && fitsRound(weightOfAll(operation))
 }
 

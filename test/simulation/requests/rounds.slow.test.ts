@@ -1,7 +1,11 @@
 import { expect, test } from 'vitest'
+import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { encodeCommand, type Operation } from '../../../src/base/protocol/command.ts'
 import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
 import { ROUNDS_SINCE } from '../../../src/base/protocol/round.ts'
+import { type Work, workOfMembers } from '../../../src/base/protocol/transaction.ts'
 import type { KeyMesh, Tx } from '../../../src/client/api/api.ts'
+import type { RequestRouter } from '../../../src/client/routing/request-router.ts'
 import {
   errorOf,
   keyIn,
@@ -76,6 +80,40 @@ async function slowestBeside(
   return slowest
 }
 
+/** Makes a call that the API does not offer, and resolves with its outcome. */
+const callOfNode = ({ cluster }: Program, call: Parameters<RequestRouter['call']>[0]) =>
+  new Promise((resolve) => cluster.nodes[0]?.server?.call(call, { timeoutMs: 5_000 }, resolve))
+
+const NUMBERS = { seq: 1, ackedUpTo: 0, knownApplied: 1 }
+const idOf = (digit: number) => ({ session: `${digit}`.repeat(32), ...NUMBERS })
+const adding = (key: string): Work => ({
+  checks: [],
+  writes: [{ type: 'increment', key: utf8(key), by: 1 }]
+})
+
+/** The command that increments TOTAL, in its anchor, and STOCK. */
+function orderCommand(digit: number): Uint8Array {
+  const parts = [TOTAL, STOCK].map((key, partition) => ({
+    ...adding(key),
+    group: groupOfPartition(partition),
+    knownApplied: 1
+  }))
+  return encodeCommand({ ...idOf(digit), operation: { type: 'transact', inOrder: false, parts } })
+}
+
+/** A PREPARE in the partition of STOCK that has no coordinator. */
+function prepareStep(digit: number, work: Work) {
+  const anchor = groupOfPartition(0)
+  const operation: Operation = { type: 'prepare', anchor, anchorKnownApplied: 1, work }
+  return { group: groupOfPartition(1), command: encodeCommand({ ...idOf(digit), operation }) }
+}
+
+const roundStep = (digit: number) =>
+  prepareStep(
+    digit,
+    workOfMembers([{ ...idOf(9), ...adding(STOCK), predecessors: [], others: [] }])
+  )
+
 test.each([
   ['batches', inBatch],
   ['callbacks', inCallback]
@@ -101,6 +139,71 @@ test('a watch sees every value of a counter', async () => {
     }
     await orders
     expect(values).toEqual(upTo(100).map((n) => -n))
+  })
+})
+
+test('a watch that loads a busy counter never goes back', async () => {
+  await runProgram('loading', SHAPE, async (program) => {
+    await slowestBeside(program, shop(program, 1_500, inBatch), async () => {
+      const revisions: number[] = []
+      for await (const event of program.clients[0].watch({ key: STOCK, initial: true })) {
+        if (event.type === 'synced') break
+        if (event.type === 'put') revisions.push(event.revision)
+      }
+      expect(revisions).toEqual([...new Set(revisions)].sort((a, b) => a - b))
+    })
+  })
+})
+
+test('a transaction that is sent to the wrong anchor joins no round', async () => {
+  await runProgram('misplaced', SHAPE, async (program) => {
+    const [other, stock] = [groupOfPartition(2), groupOfPartition(1)]
+    const parts = [
+      { ...adding(STOCKS[1] as string), group: other, knownApplied: 1 },
+      { ...adding(STOCK), group: stock, knownApplied: 1 }
+    ]
+    const operation = { type: 'transact', inOrder: false, parts } as const
+    const commands = [
+      orderCommand(1),
+      orderCommand(2),
+      encodeCommand({ ...idOf(3), operation }),
+      orderCommand(4)
+    ]
+    const group = groupOfPartition(0)
+    const calls = commands.map((command) =>
+      callOfNode(program, { kind: 'forward', group, command })
+    )
+    const refused = { ok: false, failure: { code: 'invalid_argument' } }
+    const committed = { ok: true, result: { type: 'transacted' } }
+    expect(await Promise.all(calls)).toMatchObject([committed, committed, refused, committed])
+    expect(await program.clients[0].getMany([TOTAL, STOCK])).toEqual([3, 3])
+  })
+})
+
+test('a transaction that waits for a round is pending', async () => {
+  await runProgram('pending', SHAPE, async (program) => {
+    const group = groupOfPartition(0)
+    await callOfNode(program, { kind: 'forward', ...prepareStep(1, adding(STOCK)) })
+    const orders = [2, 3].map((digit) =>
+      callOfNode(program, { kind: 'forward', group, command: orderCommand(digit) })
+    )
+    await program.runtime.sleep(100)
+    expect(
+      await callOfNode(program, { kind: 'outcome', of: { ...idOf(3), anchor: group } })
+    ).toMatchObject({ result: { type: 'pending' } })
+    await Promise.all(orders)
+  })
+})
+
+test('a round that waits for another does not hold back the votes of its batch', async () => {
+  await runProgram('batched', SHAPE, async (program) => {
+    await callOfNode(program, { kind: 'forward', ...roundStep(2) })
+    const start = program.runtime.now()
+    // At least one of the rounds has a lower hash than the first.
+    const steps = [prepareStep(1, adding(keyIn(1, 'other'))), ...[3, 4, 5, 6, 7].map(roundStep)]
+    const outcome = await callOfNode(program, { kind: 'steps', group: groupOfPartition(1), steps })
+    expect(program.runtime.now() - start).toBeLessThan(200)
+    expect(outcome).toMatchObject({ replies: expect.arrayContaining([undefined]) })
   })
 })
 

@@ -40,7 +40,7 @@ interface UsedKeys {
 const BARRIERS_MAX = 16
 const DONE: Result = { type: 'done' }
 const ABSENT: Result = { type: 'absent' }
-const GUARDED: Result = { type: 'aborted', why: 'guarded' }
+const GUARDED = { type: 'aborted', why: 'guarded' } as const
 const FENCED: Result = { type: 'refused', reason: 'fenced: the write barrier has ended' }
 const NONE = [] as const
 
@@ -111,7 +111,10 @@ export class Barriers {
     }
     if (this.#endIfLapsed(this.#inTheWay(own, used))) return undefined
     probe('state: a barrier stops a command')
-    return stopped(operation)
+    const failed = partsOf(operation)[0]
+      ?.members?.filter((work) => this.#inTheWay(own, keysUsedBy({ work })).length > 0)
+      .map(({ session, seq }) => ({ session, seq, why: GUARDED.why }))
+    return failed ? { ...GUARDED, failed } : stopped(operation)
   }
 
   run({ step, id, prefixes }: BarrierStep, transactions: Transactions): Result | Blocked {

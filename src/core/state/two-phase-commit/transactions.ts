@@ -518,7 +518,10 @@ export class Transactions {
   ): void {
     for (const { revision, writes, ...id } of members ?? NONE) {
       const own = this.#beginMember(id)
-      for (const { key, next } of writes) this.#keys.applyIntent(key, next, { time, revision }, own)
+      // Leave a key that was already absent to the sweep. Its delete has no revision of its own.
+      for (const { key, next } of writes)
+        if (next || (revision > 0 && !this.#keys.isExpired(key, time)))
+          this.#keys.applyIntent(key, next, { time, revision }, own)
     }
     const prepared = { time, revision: revisionIn(vote) ?? context.number }
     for (const hold of members ? NONE : holds) {

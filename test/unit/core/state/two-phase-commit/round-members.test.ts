@@ -8,6 +8,7 @@ import {
   aborted,
   add,
   B,
+  drop,
   ended,
   exists,
   PartitionFixture,
@@ -96,6 +97,27 @@ test('a write over the expired key of an earlier member leaves a revision for th
   ]
   expect(fixture.result(1, round(...members))).toMatchObject({
     vote: { results: [{ revision: 2 }, { revision: 4 }] }
+  })
+})
+
+test('a delete of an expired key takes no higher revision than a later member', () => {
+  const fixture = new PartitionFixture()
+  fixture.run(9, put('k', 'a', 10))
+  fixture.time += 10
+  const revisions: number[] = []
+  fixture.machine.listener = ({ revision }) => revisions.push(revision)
+  fixture.run(1, round(member(1, [drop('k'), add('n')]), member(2, [put('k', 'b')])))
+  fixture.run(1, resolve(true))
+  expect(revisions).toEqual([4, 4, 5])
+})
+
+test('a write barrier names the members that it stops', () => {
+  const fixture = new PartitionFixture()
+  fixture.run(9, { type: 'barrier', step: 'raise', id: B, prefixes: [utf8('k')] })
+  const members = [member(1, [add('n')]), member(2, [add('n'), put('k', 'v')])]
+  expect(fixture.result(1, round(...members))).toEqual({
+    ...failed([2, 'guarded']),
+    why: 'guarded'
   })
 })
 
