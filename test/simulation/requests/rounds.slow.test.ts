@@ -316,7 +316,7 @@ test('a participant that is frozen delays only the rounds that need it', async (
           tx.increment(keyIn(partition, 'stock'))
         })
       await buy(down)
-      leaderOf(down)?.process.pause(500)
+      leaderOf(down)?.process?.pause(500)
       const start = runtime.now()
       const stuck = upTo(10).map(() => buy(down))
       await Promise.all(upTo(100).map(() => buy(up)))
