@@ -17,7 +17,7 @@ export const HELP = `npm run torture -- [options]
   --minutes 10             duration; the last round runs to completion
   --only A,B               faults to inject: ${FAULTS.map(({ name }) => name).join(', ')}
   --seed TEXT              the same seed injects the same faults in the same order
-  --nodes N                3 or 5 (default: random)
+  --nodes N                3 to 6 (default: 3 or 5)
   --network KIND           namespaces (needs root or user namespaces) or proxies (needs Linux)
   --dir DIR                parent of the data directories (default: the temporary directory)
   --help
@@ -42,8 +42,8 @@ export function parseOptions(args: readonly string[]): Options | undefined {
   if (!(minutes > 0 && minutes <= 10_000))
     throw new UserError(`--minutes must be above 0 and at most 10000; got ${values.minutes}`)
   const nodes = Number(values.nodes)
-  if (nodes !== 0 && nodes !== 3 && nodes !== 5)
-    throw new UserError(`--nodes must be 3 or 5; got ${values.nodes}`)
+  if (![0, 3, 4, 5, 6].includes(nodes))
+    throw new UserError(`--nodes must be from 3 to 6; got ${values.nodes}`)
   if (network !== undefined && network !== 'namespaces' && network !== 'proxies') {
     throw new UserError(`--network must be namespaces or proxies; got ${network}`)
   }
