@@ -1,5 +1,5 @@
 import { sha256 } from '@noble/hashes/sha2.js'
-import { ByteWriter } from './bytes.ts'
+import { ByteWriter, NO_BYTES } from './bytes.ts'
 import { constant, raw, type ValueOf, varint, within } from './layout/layout.ts'
 import { struct } from './layout/struct.ts'
 import { KEY_SPAN, type KeySpan, type ScanEntry } from './scan.ts'
@@ -12,8 +12,8 @@ export const SCANNED_KEYS_MAX = 10_000
  */
 export const RANGE_CHECKS_MAX = 4_096
 const DIGEST_BYTES = 32
-/** Most partitions have no key in a short range. */
-const EMPTY_DIGEST = sha256(new Uint8Array(0))
+/** Most partitions have no key in a short range. A page without transactions drops SHA-256. */
+const EMPTY_DIGEST = /* @__PURE__ */ sha256(NO_BYTES)
 
 /**
  * The condition that `group` has the same keys and revisions in the span as when it was scanned.

@@ -1,3 +1,4 @@
+import { panic } from '../../base/platform/assert.ts'
 import { invalid } from '../../base/protocol/errors.ts'
 
 // Replaces the modules that the browser build omits to stay small.
@@ -7,6 +8,11 @@ export const INTERNAL_CODECS = {}
 export const INTERNAL_CALLS = {}
 
 export const readViewHealth = () => ({})
+
+/** Only the omitted operations change a setting, and only nodes encode a cluster map. */
+export const settingsSince = (): never => panic('the browser build has no table of settings')
+export const encodedByName = settingsSince
+export const mapFor = settingsSince
 
 export const openSnapshot = (): Promise<never> =>
   Promise.reject(invalid('the browser build has no snapshots; use getMany() or transaction()'))

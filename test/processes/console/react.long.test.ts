@@ -52,6 +52,7 @@ test.each([
   ['hasCode', /routing/],
   ['connectReader useKey', /tables|lock-manager|transaction-callback|client\/keymesh/],
   ['createReader useKey', /tables|lock-manager|transaction-callback|client\/keymesh/],
+  ['createReader', /settings\/(table|types)/],
   ['connect', /mirror|subscription|layers|client\/(locks\/hold|codecs\/msgpack)\.js/],
   ['connect queue', /cron/]
 ])('a page with %s loads nothing of %s', async (names, unused) => {
