@@ -29,7 +29,7 @@ const CLAIMED = Symbol.for('keymesh.claimedDataDirectories')
 export function checkDataDirectory(directory: string): void {
   const file = path.join(directory, FORMAT_FILE)
   if (!fs.existsSync(file)) return
-  const format = Number(read(file))
+  const format = Number(withDiskFault(`read ${file}`, () => fs.readFileSync(file, 'utf8')))
   if (format > FORMAT) {
     throw new UnusableData(
       `${directory} was written by a newer version of KeyMesh (format ${format}; this version ` +
@@ -83,11 +83,11 @@ export function claimDataDirectory(directory: string): () => void {
   return () => claimed.delete(location)
 }
 
-function read(file: string): string {
+export function withDiskFault<T>(action: string, run: () => T): T {
   try {
-    return fs.readFileSync(file, 'utf8')
+    return run()
   } catch (cause) {
     const reason = errorMessage(cause)
-    throw new DiskFault(`cannot read ${file}: ${reason}`, { cause })
+    throw new DiskFault(`cannot ${action}: ${reason}`, { cause })
   }
 }

@@ -8,7 +8,8 @@ import { readIdentity, readMap } from '../core/mesh/identity/identity.ts'
 import { UnusableData } from '../core/runtime/unusable-data.ts'
 import { syncDirectoryNow } from '../core/storage/disk/directory-sync.ts'
 import { flipBit } from '../core/storage/disk/flipped-bit.ts'
-import { KEY_FILE, withDiskFault } from './open-storage.ts'
+import { withDiskFault } from './data-directory.ts'
+import { KEY_FILE } from './open-storage.ts'
 
 type Check = (bytes: Uint8Array) => boolean
 

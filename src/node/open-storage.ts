@@ -23,7 +23,7 @@ import { openWithinIndexMemory } from '../core/storage/leveldb/repair/index-memo
 import { awaitsTableRepair } from '../core/storage/leveldb/repair/table-repair.ts'
 import { openVerifiedLevel } from '../core/storage/leveldb/verification/verified-store.ts'
 import { extraStorageFiles, openValueFilesMax } from './connection-limits.ts'
-import { claimDataDirectory, hideFromGit } from './data-directory.ts'
+import { claimDataDirectory, hideFromGit, withDiskFault } from './data-directory.ts'
 import { InvalidOptions } from './options.ts'
 import { rollBackDamagedBatch } from './store-rollback.ts'
 
@@ -124,13 +124,4 @@ function writeNodeKey(file: string, key: Uint8Array): void {
     fs.renameSync(`${file}~`, file)
     syncDirectoryNow(path.dirname(file))
   })
-}
-
-export function withDiskFault<T>(action: string, run: () => T): T {
-  try {
-    return run()
-  } catch (cause) {
-    const reason = errorMessage(cause)
-    throw new DiskFault(`cannot ${action}: ${reason}`, { cause })
-  }
 }

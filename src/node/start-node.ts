@@ -30,7 +30,12 @@ import { MEASURED_QUEUES_MAX, QUEUE_METRICS } from '../interfaces/queues/metrics
 import { type LoadRedis, REDIS_DATABASE_METRICS } from '../interfaces/redis/feature.ts'
 import { awaitListening } from './await-listening.ts'
 import { linkSocketLimit } from './connection-limits.ts'
-import { checkDataDirectory, cleanDataPath, markDataDirectory } from './data-directory.ts'
+import {
+  checkDataDirectory,
+  cleanDataPath,
+  markDataDirectory,
+  withDiskFault
+} from './data-directory.ts'
 import { addFeatures, type Features } from './features.ts'
 import { scheduleFileCollection, unusedKeyDeletion } from './file-collection.ts'
 import { correctNodeFiles } from './file-correction.ts'
@@ -59,8 +64,7 @@ import {
   logDirectory,
   nodeKeyFile,
   type OpenedStore,
-  openStore,
-  withDiskFault
+  openStore
 } from './open-storage.ts'
 import {
   type CheckedOptions,

@@ -137,10 +137,10 @@ export interface Failure {
   readonly repeatable?: true
 }
 
+export type Failed = { readonly ok: false; readonly failure: Failure }
+
 /** The outcome of a call: the fields of its success, or its failure. */
-export type OrFailure<T> =
-  | ({ readonly ok: true } & T)
-  | { readonly ok: false; readonly failure: Failure }
+export type OrFailure<T> = ({ readonly ok: true } & T) | Failed
 
 export function failure(code: Code, message: string, outcome: Outcome = 'not_applied'): Failure {
   return { code, message, outcome }

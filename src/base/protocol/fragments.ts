@@ -1,5 +1,5 @@
 import { concatBytes, Malformed } from './bytes.ts'
-import { encodeFrame, FRAME, type Frame } from './frame.ts'
+import { encodeFrame, FRAME, type Frame, type Parts } from './frame.ts'
 import { FRAME_BYTES_MAX } from './limits.ts'
 import { asInteger, asTuple } from './msgpack.ts'
 
@@ -12,8 +12,6 @@ import { asInteger, asTuple } from './msgpack.ts'
 
 /** Takes half a second at 1 Mbit/s. */
 export const FRAGMENT_BYTES = 60 * 1024
-
-type Parts = readonly Uint8Array[]
 
 /** Returns the frames to send in place of `frame`. No data is copied. */
 export function fragmentsOf(frame: Parts): readonly Parts[] {

@@ -64,6 +64,9 @@ export interface Frame {
   readonly body: Uint8Array
 }
 
+/** An encoded frame: the concatenation of its parts. */
+export type Parts = readonly Uint8Array[]
+
 /**
  * Returns the parts of a frame for `Transport.send`; `bodies` are not copied. Layout:
  *

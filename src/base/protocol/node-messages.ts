@@ -1,5 +1,5 @@
 import { ADDRESSES_MAX, checkMembers, MEMBERS_MAX, type Member } from './cluster-map.ts'
-import { encodeFrame, FRAME } from './frame.ts'
+import { encodeFrame, FRAME, type Parts } from './frame.ts'
 import type { LogId } from './ids.ts'
 import {
   arrayOf,
@@ -20,7 +20,6 @@ import { DISK_LEVELS, LOG_NUMBER_MAX } from './limits.ts'
 import { asArray, asBoolean, asInteger, asTuple } from './msgpack.ts'
 import type { Stamp } from './stamp.ts'
 
-type Parts = readonly Uint8Array[]
 type Head = readonly unknown[]
 
 const GROUPS_MAX = 8_192

@@ -1,10 +1,8 @@
 import { GROUPS_MAX } from './cluster-map.ts'
-import { FRAME, type Frame } from './frame.ts'
+import { FRAME, type Frame, type Parts } from './frame.ts'
 import type { GroupId, LogId } from './ids.ts'
 import { fields, frameOf, integer, integerIn, oneOf } from './layout/head.ts'
 import { decodeStatePage, encodeStatePage, type StateEntry } from './node-messages.ts'
-
-type Parts = readonly Uint8Array[]
 
 const QUERY_TYPES = ['values', 'hashes'] as const
 const NO_BYTES = new Uint8Array(0)

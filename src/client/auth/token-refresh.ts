@@ -1,7 +1,7 @@
 import type { Cancel, TimeDeps } from '../../base/platform/clock.ts'
 import { errorMessage } from '../../base/platform/errors.ts'
 import type { Random } from '../../base/platform/random.ts'
-import { CODES, type Failure, failure } from '../../base/protocol/errors.ts'
+import { CODES, type Failure, failure, type OrFailure } from '../../base/protocol/errors.ts'
 import { DIAL_FAILURES } from '../../base/transport/errors.ts'
 import type {
   DialFailure,
@@ -28,9 +28,7 @@ export const LOGGED_OUT = failure(
   'the token function has returned null, so nobody is logged in'
 )
 
-export type RefreshOutcome =
-  | { readonly ok: true }
-  | { readonly ok: false; readonly failure: Failure }
+export type RefreshOutcome = OrFailure<object>
 type Waiter = (failed?: Failure) => void
 
 interface TokenRefreshDeps extends TimeDeps {

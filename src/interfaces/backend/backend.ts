@@ -3,7 +3,7 @@ import { InputBudget } from '../../base/platform/input-budget.ts'
 import { OutputBudget } from '../../base/platform/output-budget.ts'
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
-import { failure } from '../../base/protocol/errors.ts'
+import { type Failed, failure } from '../../base/protocol/errors.ts'
 import type { ClusterId, NodeId } from '../../base/protocol/ids.ts'
 import type { ChangeFeed, FeedItem, FeedSpec } from '../../client/operations/changes/change-feed.ts'
 import type { LockOutcome, LockSpec } from '../../client/operations/locks/lock-renewal.ts'
@@ -114,27 +114,23 @@ const STARTING = failure(
   'this node is still starting; retry shortly or use another node'
 )
 
+function refuse(_request: unknown, _options: unknown, done: (outcome: Failed) => void): Cancel {
+  done({ ok: false, failure: STARTING })
+  return () => {}
+}
+
 /** The backend in use while the node starts. It fails every operation with `unavailable`. */
 export const STARTING_BACKEND: Backend = {
   // Nothing ever waits for an unlimited budget, so it needs no real clock.
   input: new InputBudget(Number.POSITIVE_INFINITY, { soon: () => {} }),
   output: new OutputBudget(Number.POSITIVE_INFINITY, { monotonic: () => 0 }, { soon: () => {} }),
-  call: (_operation, _options, done) => {
-    done({ ok: false, failure: STARTING })
-    return () => {}
-  },
+  call: refuse,
   transact: (_request, _options, done) => {
     done({ ok: false, failure: STARTING, id: undefined })
     return () => {}
   },
-  lock: (_spec, _options, done) => {
-    done({ ok: false, failure: STARTING })
-    return () => {}
-  },
-  writeFenced: (_change, _options, done) => {
-    done({ ok: false, failure: STARTING })
-    return () => {}
-  },
+  lock: refuse,
+  writeFenced: refuse,
   mergeableGroups: () => [],
   watch: () => undefined,
   changes: () => undefined,

@@ -1,5 +1,5 @@
 import type { Cancel } from '../../base/platform/clock.ts'
-import type { Failure } from '../../base/protocol/errors.ts'
+import type { Failed, Failure } from '../../base/protocol/errors.ts'
 import { hex } from '../../base/protocol/ids.ts'
 import { withEnd } from '../../base/protocol/lock.ts'
 import type { TransactionRef } from '../../base/protocol/transaction.ts'
@@ -22,11 +22,6 @@ import {
 import type { Backend, OperationOptions, Source } from './backend.ts'
 
 type Outcome = CallOutcome | TransactionOutcome | LockOutcome | FencedOutcome
-
-interface Refusal {
-  readonly ok: false
-  readonly failure: Failure
-}
 
 /**
  * Returns a backend that does only what `caller` may do. Every member is listed, so that a new
@@ -152,7 +147,7 @@ function runnerFor(caller: Caller) {
     { action, request }: { readonly action: Action; readonly request: object },
     { trace }: OperationOptions,
     start: (finish: (outcome: O) => void) => Cancel,
-    done: (outcome: O | Refusal) => void
+    done: (outcome: O | Failed) => void
   ): Cancel => {
     let refusal = caller.authorize(action, trace)
     if (refusal !== undefined) {

@@ -1,13 +1,11 @@
 import { Buffer } from 'node:buffer'
+import type { WatchedChange } from '../../base/protocol/watch.ts'
 import { jsonBytes } from './json-bytes.ts'
 
 /** A change of a key, as HTTP and the command line print it. */
-export interface PrintedChange {
-  readonly key: Uint8Array
+export interface PrintedChange extends Pick<WatchedChange, 'key' | 'revision' | 'expired'> {
   /** Undefined if the key was deleted or has expired. */
   readonly value: Uint8Array | undefined
-  readonly revision: number
-  readonly expired: boolean
   /** In Unix ms. */
   readonly time: number | undefined
   readonly previous?: { readonly value: Uint8Array; readonly revision: number } | undefined

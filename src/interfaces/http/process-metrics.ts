@@ -31,15 +31,7 @@ const GC_KINDS: Readonly<Record<number, string>> = {
   [constants.NODE_PERFORMANCE_GC_WEAKCB]: 'weakcb'
 }
 
-interface EventLoopDelays {
-  readonly min: number
-  readonly max: number
-  readonly mean: number
-  readonly stddev: number
-  readonly p50: number
-  readonly p90: number
-  readonly p99: number
-}
+type EventLoopDelays = Record<'min' | 'max' | 'mean' | 'stddev' | 'p50' | 'p90' | 'p99', number>
 
 interface DelaySource {
   readonly delays: EventLoopDelays | undefined

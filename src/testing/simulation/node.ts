@@ -5,9 +5,8 @@ import { measureNothing } from '../../base/platform/resource-usage.ts'
 import type { ReplicaObserver } from '../../core/replication/ports.ts'
 import { isPermanentFault } from '../../core/runtime/fault-guard.ts'
 import { NODE_LIMITS, type NodeLimits } from '../../core/runtime/limits.ts'
-import type { AccessDeps, FormationOptions } from '../../core/runtime/ports.ts'
+import type { AccessDeps, NodeDeps } from '../../core/runtime/ports.ts'
 import { NodeServer } from '../../core/server/node.ts'
-import type { StateLimits } from '../../core/state/state-limits.ts'
 import { isValueFile } from '../../core/storage/values/value-files.ts'
 import type { LoadRedis } from '../../interfaces/redis/feature.ts'
 import { RedisService } from '../../interfaces/redis/service.ts'
@@ -21,7 +20,8 @@ import { SimulatedWorkers } from './redis-workers.ts'
 import { type Process, runInProcess, type Simulator } from './simulator.ts'
 import { SimulatedStore } from './state-store.ts'
 
-interface SimulatedNodeOptions {
+interface SimulatedNodeOptions
+  extends Pick<NodeDeps, 'seeds' | 'formation' | 'version' | 'stateLimits'> {
   /** The peer id: letters and digits. */
   readonly name: string
   /** The name from which the listen address is derived. Default: `name`. */
@@ -29,16 +29,12 @@ interface SimulatedNodeOptions {
   readonly zone?: string
   /** The first name of the first node on the same machine. Default: `name`. */
   readonly machine?: string
-  readonly seeds: readonly string[]
   /** The seeds to use after the disk is wiped. Default: `seeds`. */
   readonly replacementSeeds?: readonly string[]
-  readonly formation: FormationOptions
-  readonly version?: number | undefined
   readonly program?: typeof NodeServer | undefined
   /** Keep `seeds` and the bootstrap flag after the disk is wiped. Default: false. */
   readonly keepsFlags?: boolean
   readonly limits: Partial<NodeLimits>
-  readonly stateLimits?: Partial<StateLimits> | undefined
   /** Creates the observer each time the node starts. */
   readonly observer?: ((node: SimulatedNode) => ReplicaObserver) | undefined
   readonly logger?: Logger | undefined

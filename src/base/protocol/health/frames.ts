@@ -1,4 +1,4 @@
-import { encodeFrame, FRAME, type Frame } from '../frame.ts'
+import { encodeFrame, FRAME, type Frame, type Parts } from '../frame.ts'
 import type { Boot } from '../handshake.ts'
 import type { NodeId, StoreId } from '../ids.ts'
 import { fields, flag, frameOf, integer, peerId } from '../layout/head.ts'
@@ -11,8 +11,6 @@ const DIGEST_BYTES = 32
 const NOTICE_NONCE = 2 ** 32
 const SEEN_MAX = 4_096
 const STORE_ID_BYTES = 32
-
-type Parts = readonly Uint8Array[]
 
 export interface HealthMessage {
   /** Whether the sender has recently had a frame from the receiver on their link. */

@@ -1,13 +1,8 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
-import { type Failure, failure } from '../../../base/protocol/errors.ts'
+import { type Failed, failure } from '../../../base/protocol/errors.ts'
 import { type GroupId, groupOfPartition } from '../../../base/protocol/ids.ts'
 import type { CallKind, CallOf, CallOutcome } from '../../routing/calls/types.ts'
 import type { CallContext } from '../call-context.ts'
-
-interface Failed {
-  readonly ok: false
-  readonly failure: Failure
-}
 
 export const allGroups = (partitions: number): readonly GroupId[] =>
   Array.from({ length: partitions }, (_, partition) => groupOfPartition(partition))

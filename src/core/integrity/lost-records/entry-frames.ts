@@ -1,14 +1,12 @@
 import { Malformed } from '../../../base/protocol/bytes.ts'
 import { GROUPS_MAX } from '../../../base/protocol/cluster-map.ts'
-import { encodeFrame, FRAME, type Frame } from '../../../base/protocol/frame.ts'
+import { encodeFrame, FRAME, type Frame, type Parts } from '../../../base/protocol/frame.ts'
 import type { LogId, ReplicaId } from '../../../base/protocol/ids.ts'
 import { FRAME_HEAD_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import { asArray, asBytes, asInteger, asTuple } from '../../../base/protocol/msgpack.ts'
 import { decodeGroupMessages, encodeGroupMessages } from '../../raft/codec.ts'
 import type { Entry } from '../../raft/types.ts'
 import { ANCHORS_MAX, type Anchor, type HoleQuery } from '../../storage/log/holes.ts'
-
-type Parts = readonly Uint8Array[]
 
 /** The replicas are named, because a merge and a split can give a log's id to another log. */
 interface Envelope {

@@ -1,5 +1,5 @@
 import { Malformed } from '../../../base/protocol/bytes.ts'
-import type { Frame } from '../../../base/protocol/frame.ts'
+import type { Frame, Parts } from '../../../base/protocol/frame.ts'
 import {
   decodeEnvelope,
   encodeEnvelope,
@@ -11,8 +11,6 @@ import { type Channel, quickerChannel } from '../../../base/transport/transport.
 import { mayForward } from '../../runtime/local-client.ts'
 import { RelayProgress, type RelayProgressDeps } from './relay-progress.ts'
 import type { PeerLinks } from './seed-and-member-links.ts'
-
-type Parts = readonly Uint8Array[]
 
 interface Node extends RelayProgressDeps {
   readonly linkOutput: { sendBulk(peer: NodeId, parts: readonly Uint8Array[]): boolean }

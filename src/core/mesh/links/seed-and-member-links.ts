@@ -50,6 +50,20 @@ interface SeedState {
   readonly node: PeerId | undefined
 }
 
+interface PeerLinksOptions {
+  readonly seeds: readonly string[]
+  readonly random: Random
+  /** Called when a peer's link has closed and its address refuses connections. */
+  readonly onProcessExit: (peer: PeerId) => void
+  /** Whether the peer is reachable, and its health, clock and disk space allow it to lead. */
+  readonly isEligible: (peer: PeerId) => boolean
+  /**
+   * If true, a seed address counts as reached only after it answers a dial. It is not enough
+   * that a linked node announces the address.
+   */
+  readonly verifiesSeeds: () => boolean
+}
+
 /** The longest back-off for a peer that closes every link immediately. */
 const REFUSED_BACKOFF_MS_MAX = 2_000
 
@@ -59,37 +73,16 @@ const REFUSED_BACKOFF_MS_MAX = 2_000
  */
 export class PeerLinks {
   readonly #transport: Transport
-  readonly #random: Random
-  readonly #onProcessExit: (peer: PeerId) => void
-  readonly #isEligible: (peer: PeerId) => boolean
-  readonly #verifiesSeeds: () => boolean
+  readonly #options: PeerLinksOptions
   readonly #seeds: DialState[]
   readonly #targets = new Map<PeerId, Target>()
   readonly #links = new Map<PeerId, Link>()
   readonly #damagedGroups = new Map<PeerId, ReadonlySet<GroupId>>()
   readonly #discardedLogs = new Map<PeerId, readonly GroupId[]>()
 
-  constructor(
-    transport: Transport,
-    options: {
-      readonly seeds: readonly string[]
-      readonly random: Random
-      /** Called when a peer's link has closed and its address refuses connections. */
-      readonly onProcessExit: (peer: PeerId) => void
-      /** Whether the peer is reachable, and its health, clock and disk space allow it to lead. */
-      readonly isEligible: (peer: PeerId) => boolean
-      /**
-       * If true, a seed address counts as reached only after it answers a dial. It is not enough
-       * that a linked node announces the address.
-       */
-      readonly verifiesSeeds: () => boolean
-    }
-  ) {
+  constructor(transport: Transport, options: PeerLinksOptions) {
     this.#transport = transport
-    this.#random = options.random
-    this.#onProcessExit = options.onProcessExit
-    this.#isEligible = options.isEligible
-    this.#verifiesSeeds = options.verifiesSeeds
+    this.#options = options
     // Also dial without the peer id: a seed node that lost its disk has a new id.
     this.#seeds = [...new Set(options.seeds)].map((address) => {
       return newDialState([...new Set([address, withoutPeer(address)])])
@@ -115,7 +108,7 @@ export class PeerLinks {
   }
 
   mayLead(peer: PeerId, group: GroupId): boolean {
-    return this.#isEligible(peer) && !this.isDamaged(peer, group)
+    return this.#options.isEligible(peer) && !this.isDamaged(peer, group)
   }
 
   hasDiscarded(peer: PeerId, log: GroupId): boolean {
@@ -249,14 +242,14 @@ export class PeerLinks {
       this.#backOff(dial, now, REDIAL_MS)
       if (failure === 'refused' && target.isSuspect && !this.#links.has(peer)) {
         target.isSuspect = false
-        this.#onProcessExit(peer)
+        this.#options.onProcessExit(peer)
       }
     }
   }
 
   tick(now: number): void {
     for (const seed of this.#seeds) {
-      const peer = this.#verifiesSeeds() ? seed.answeredBy : seed.peer
+      const peer = this.#options.verifiesSeeds() ? seed.answeredBy : seed.peer
       const reached = peer !== undefined && this.#isLinkedOrSelf(peer)
       if (!reached && isDue(seed, now)) this.#dialSeed(seed, now)
     }
@@ -298,7 +291,7 @@ export class PeerLinks {
   #backOff(dial: DialState, now: number, backoffMsMax: number): void {
     dial.pending = undefined
     dial.backoffMs = Math.min(dial.backoffMs, backoffMsMax)
-    dial.notBefore = now + dial.backoffMs + this.#random.below(TICK_MS)
+    dial.notBefore = now + dial.backoffMs + this.#options.random.below(TICK_MS)
     dial.backoffMs = Math.min(dial.backoffMs * 2, backoffMsMax)
   }
 }

@@ -1,19 +1,16 @@
 import { Malformed } from '../../../base/protocol/bytes.ts'
 import type { Operation } from '../../../base/protocol/command.ts'
-import type { GroupId } from '../../../base/protocol/ids.ts'
 import { HASH_BYTES } from '../../../base/protocol/key-record.ts'
 import { constant, type ValueOf, varint } from '../../../base/protocol/layout/layout.ts'
 import { struct } from '../../../base/protocol/layout/struct.ts'
 import { CHUNK } from '../../../base/protocol/redis/chunks.ts'
 import type { StoreChunks } from '../../../base/protocol/redis/operations.ts'
 import type { LaterRevisions } from '../../../base/protocol/result.ts'
+import type { HistoryDeps } from '../history/partition-history.ts'
 import { type CommandContext, type Keys, NO_LATER_REVISIONS } from '../keys/keys.ts'
-import type { PartitionStamps } from '../log/stamps.ts'
 import { StateDamaged } from '../rows/damage.ts'
-import type { MultisetHash } from '../rows/multiset-hash.ts'
 import { hasValidHash, recordHash, sealRecord } from '../rows/record-hash.ts'
 import { chunkKey } from '../rows/row-keys.ts'
-import type { Table } from '../rows/rows.ts'
 
 /** The write whose chunks are being applied. */
 export type PendingChunks = ValueOf<typeof STAMPED_CHUNKS>
@@ -30,12 +27,8 @@ const STAMPED_CHUNKS = struct(PENDING_FIELDS, { stamp: varint })
 const UNSTAMPED_CHUNKS = struct(PENDING_FIELDS, { stamp: constant<number>(0) })
 export const pendingChunks = (hasStamp: boolean) => (hasStamp ? STAMPED_CHUNKS : UNSTAMPED_CHUNKS)
 
-interface ChunkTables {
-  readonly group: GroupId
-  readonly table: Table
-  readonly hash: MultisetHash
+interface ChunkTables extends Pick<HistoryDeps, 'group' | 'table' | 'hash' | 'stamps'> {
   readonly keys: Keys
-  readonly stamps: PartitionStamps
 }
 
 /**

@@ -33,7 +33,7 @@ import {
   NO_SETTINGS
 } from './rows.ts'
 
-interface HistoryDeps {
+export interface HistoryDeps {
   readonly group: GroupId
   readonly table: Table
   readonly hash: MultisetHash

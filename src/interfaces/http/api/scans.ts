@@ -1,5 +1,5 @@
 import { LISTED_ENTRY_FIELDS, LISTING_FIELDS } from '../../../base/protocol/inspection/bodies.ts'
-import { json, revision, strictObject, wholeNumber } from './schemas.ts'
+import { json, offByDefault, revision, strictObject, wholeNumber } from './schemas.ts'
 import type { ResponseShape } from './types.ts'
 
 export const PAGE_ENTRIES_DEFAULT = 100
@@ -31,17 +31,9 @@ export const cursor = {
   description: 'The opaque cursor of the previous page. Use the same range and direction.'
 } as const
 
-export const keysOnly = {
-  type: 'boolean',
-  default: false,
-  description: 'Omit the values.'
-} as const
+export const keysOnly = offByDefault('Omit the values.')
 
-export const reverse = {
-  type: 'boolean',
-  default: false,
-  description: 'Return the keys in descending order.'
-} as const
+export const reverse = offByDefault('Return the keys in descending order.')
 
 export const delimiter = {
   type: 'string',

@@ -332,3 +332,6 @@ export function optionalJsonBody<const P extends object>(properties: P) {
 export const respondsWith = (description: string, schema: object, headers: string[] = []) => ({
   200: { description, content: json(schema), headers }
 })
+
+export const offByDefault = (description: string) =>
+  ({ type: 'boolean', default: false, description }) as const

@@ -1,7 +1,7 @@
 import { KEY_HISTORY } from '../../../base/protocol/inspection/browsing.ts'
 import { limit } from './browsing.ts'
 import { RANGE } from './scans.ts'
-import { GET, KEY_QUERY, respondsWith, SESSION_HEADERS } from './schemas.ts'
+import { GET, KEY_QUERY, offByDefault, respondsWith, SESSION_HEADERS } from './schemas.ts'
 import type { Endpoint, ResponseShape } from './types.ts'
 
 const WATCH_QUERY = {
@@ -13,13 +13,10 @@ const WATCH_QUERY = {
     title: 'the id of a watch event',
     description: 'Resume after the event with this id. By default the watch starts now.'
   },
-  initial: {
-    type: 'boolean',
-    default: false,
-    description:
-      'Begin with the events `reset`, a `put` for each key, and `synced`, and repeat them in ' +
+  initial: offByDefault(
+    'Begin with the events `reset`, a `put` for each key, and `synced`, and repeat them in ' +
       'place of `compacted`. Their `id` is empty until `synced`.'
-  },
+  ),
   since: {
     type: 'string',
     title: 'a time',
@@ -27,13 +24,10 @@ const WATCH_QUERY = {
       'Begin in the past: a duration such as `10m`, an ISO 8601 time with its zone, or Unix ms. ' +
       'Needs history.'
   },
-  previous: {
-    type: 'boolean',
-    default: false,
-    description:
-      'Add `previous`, with `value` and `revision`, to each change of an existing key, or ' +
+  previous: offByDefault(
+    'Add `previous`, with `value` and `revision`, to each change of an existing key, or ' +
       '`previousLost` if that value was damaged on disk. Needs history.'
-  }
+  )
 } as const
 
 /** Browsers send this header when they reconnect. It takes precedence over `from` and `since`. */

@@ -131,7 +131,7 @@ export class LiveStreams {
       if (!authorize(stream, subscription)) continue
       const { name } = subscription
       const id = `${name} ${JSON.stringify(TOPICS[name].variant?.(viewer))}`
-      const feed = this.#feeds.get(id) ?? newWatchedPartition()
+      const feed = this.#feeds.get(id) ?? newFeed()
       const isDue =
         feed.event === undefined || (feed.usedAt < this.#ticks && this.#isDue(name, viewer))
       this.#feeds.set(id, feed)
@@ -175,7 +175,7 @@ export class LiveStreams {
   }
 }
 
-function newWatchedPartition(): Feed {
+function newFeed(): Feed {
   return { event: undefined, version: undefined, isReading: false, usedAt: 0, positions: new Map() }
 }
 

@@ -2,6 +2,7 @@ import { equalBytes, utf8Text } from '../../../base/protocol/bytes.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { KeyChange, KeyRecord } from '../../../base/protocol/key-record.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
+import type { WatchedChange } from '../../../base/protocol/watch.ts'
 import type { Index } from '../../../core/raft/types.ts'
 import type { PartitionHistory } from '../../../core/state/history/partition-history.ts'
 import { changedKey, changedRecord } from '../../../core/state/keys/keys.ts'
@@ -15,20 +16,17 @@ import { Violation } from '../violation.ts'
 import type { Shadows } from './shadow-logs.ts'
 import { keyNameOf } from './transaction-parts.ts'
 
-export interface CommittedChange {
+export interface CommittedChange extends Pick<WatchedChange, 'position' | 'revision' | 'expired'> {
   readonly group: GroupId
   /** The partition's index at the entry that made the change. */
   readonly index: Index
   readonly stamp: Stamp
-  readonly position: number
   /** Order among the changes with the same position. */
   readonly ordinal: number
   readonly key: string
-  readonly revision: number
   /** Undefined for a deletion. */
   readonly value: string | undefined
   readonly record: KeyRecord | undefined
-  readonly expired: boolean
   /** The change of the same key before this one. */
   readonly previous: CommittedChange | undefined
 }
