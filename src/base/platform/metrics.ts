@@ -49,39 +49,11 @@ interface Span {
 const SPANS_MAX = 4_096
 
 /** `read` returns undefined while the value is unknown. */
-export function gauge<S>(
-  name: string,
-  help: string,
-  read: (source: S) => number | undefined
-): Metric<S> {
-  return { name, help, type: 'gauge', labels: [], divisor: 1, read: singleSample(read) }
-}
-
-export function counter<S>(name: string, help: string, read: (source: S) => number): Metric<S> {
-  return { name, help, type: 'counter', labels: [], divisor: 1, read: singleSample(read) }
-}
-
-export function histogram<S>(
-  name: string,
-  help: string,
-  read: (source: S) => Histogram
-): Metric<S> {
-  return { name, help, type: 'histogram', labels: [], divisor: 1, read: singleSample(read) }
-}
-
+export const gauge = withoutLabels<number | undefined>('gauge')
+export const counter = withoutLabels<number>('counter')
+export const histogram = withoutLabels<Histogram>('histogram')
 /** A histogram that is recorded in milliseconds and exported in seconds. */
-export function timing<S>(name: string, help: string, read: (source: S) => Histogram): Metric<S> {
-  return { ...histogram(name, help, read), divisor: MS_PER_SECOND }
-}
-
-const withLabels =
-  (type: Metric<unknown>['type'], divisor = 1) =>
-  <S>(
-    name: string,
-    help: string,
-    labels: readonly string[],
-    read: Metric<S>['read']
-  ): Metric<S> => ({ name, help, type, labels, divisor, read })
+export const timing = withoutLabels<Histogram>('histogram', MS_PER_SECOND)
 
 /** Like the functions above, for a metric with one sample for each value of its labels. */
 export const labelled = {
@@ -95,13 +67,20 @@ export function samplesOf(values: Readonly<Record<string, Sample['value']>>): Sa
   return Object.entries(values).map(([label, value]) => ({ labels: [label], value }))
 }
 
-function singleSample<S>(
-  read: (source: S) => number | Histogram | undefined
-): (source: S) => readonly Sample[] {
-  return (source) => {
-    const value = read(source)
-    return value === undefined ? [] : [{ labels: [], value }]
-  }
+function withLabels(type: Metric<unknown>['type'], divisor = 1) {
+  return <S>(name: string, help: string, labels: readonly string[], read: Metric<S>['read']) =>
+    ({ name, help, type, labels, divisor, read }) satisfies Metric<S>
+}
+
+function withoutLabels<V extends Sample['value'] | undefined>(
+  type: Metric<V>['type'],
+  divisor = 1
+) {
+  return <S>(name: string, help: string, read: (source: S) => V): Metric<S> =>
+    withLabels(type, divisor)<S>(name, help, [], (source) => {
+      const value = read(source)
+      return value === undefined ? [] : [{ labels: [], value }]
+    })
 }
 
 /** A histogram with fixed buckets. `observe` takes 7 ns. */
@@ -155,6 +134,18 @@ export class OperationMetrics {
 
   get kinds(): ReadonlyMap<string, OperationStats> {
     return this.#rows
+  }
+
+  /** The labels are `prefix`, the kind and the outcome. */
+  counts(...prefix: string[]): Sample[] {
+    return [...this.#rows].flatMap(([kind, { outcomes }]) =>
+      [...outcomes].map(([outcome, value]) => ({ labels: [...prefix, kind, outcome], value }))
+    )
+  }
+
+  /** The labels are `prefix` and the kind. */
+  durations(...prefix: string[]): Sample[] {
+    return [...this.#rows].map(([kind, row]) => ({ labels: [...prefix, kind], value: row.latency }))
   }
 
   #addRow(kind: string): Row {

@@ -121,11 +121,7 @@ export const HTTP_METRICS: readonly Metric<HttpMetrics>[] = [
     'keymesh_http_request_duration_seconds',
     'Time from receiving the request headers to sending the response.',
     ['call'],
-    ({ requests }) =>
-      [...requests.kinds].map(([endpoint, { latency }]) => ({
-        labels: [endpoint],
-        value: latency
-      }))
+    ({ requests }) => requests.durations()
   ),
   counter(
     'keymesh_http_direct_requests_total',

@@ -3,7 +3,6 @@ import {
   gauge,
   labelled,
   type Metric,
-  type Sample,
   samplesOf,
   timing
 } from '../../../base/platform/metrics.ts'
@@ -11,7 +10,6 @@ import { DISK_LEVELS } from '../../../base/protocol/limits.ts'
 import type { PeerTraffic } from '../../../base/transport/traffic.ts'
 import type { Caller } from '../../mesh/links/seed-and-member-links.ts'
 import type { Replica } from '../../replication/replica.ts'
-import type { RequestLog } from '../recording/request-log.ts'
 import { ACCESS_METRICS } from './access.ts'
 import { HEALTH_METRICS } from './health.ts'
 import { INPUT_METRICS } from './input.ts'
@@ -339,7 +337,7 @@ const REQUEST_METRICS: readonly Metric<MetricsSource>[] = [
     'keymesh_requests_total',
     'Requests that this node answered, by origin (the "door" label), kind and result code.',
     ['door', 'kind', 'code'],
-    ({ server }) => requestCounts(server.requestLog)
+    ({ server }) => CALLERS.flatMap((caller) => server.requestLog.stats[caller].counts(caller))
   ),
   labelled.counter(
     'keymesh_request_results_total',
@@ -352,7 +350,7 @@ const REQUEST_METRICS: readonly Metric<MetricsSource>[] = [
     'keymesh_request_duration_seconds',
     'Time from receiving a request to answering it.',
     ['door', 'kind'],
-    ({ server }) => requestDurations(server.requestLog)
+    ({ server }) => CALLERS.flatMap((caller) => server.requestLog.stats[caller].durations(caller))
   ),
   gauge(
     'keymesh_requests_inside',
@@ -450,23 +448,6 @@ function oldestTransactionMs({ state: { transactions }, clock }: Replica): numbe
   const now = clock.peek()
   const open = [...transactions.records(), ...transactions.parts()]
   return open.reduce((oldest, { time }) => Math.max(oldest, now - time), 0)
-}
-
-function requestCounts({ stats }: RequestLog): Sample[] {
-  return CALLERS.flatMap((caller) =>
-    [...stats[caller].kinds].flatMap(([kind, { outcomes }]) =>
-      [...outcomes].map(([code, value]) => ({ labels: [caller, kind, code], value }))
-    )
-  )
-}
-
-function requestDurations({ stats }: RequestLog): Sample[] {
-  return CALLERS.flatMap((caller) =>
-    [...stats[caller].kinds].map(([kind, { latency }]) => ({
-      labels: [caller, kind],
-      value: latency
-    }))
-  )
 }
 
 function perPeer(

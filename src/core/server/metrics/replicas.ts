@@ -7,6 +7,7 @@ import {
   samplesOf,
   timing
 } from '../../../base/platform/metrics.ts'
+import { sumOf } from '../../../base/platform/sum.ts'
 import { type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { timeOfStamp } from '../../../base/protocol/stamp.ts'
 import type { PeerTraffic } from '../../../base/transport/traffic.ts'
@@ -266,9 +267,7 @@ export const GROUP_METRICS: readonly Metric<MetricsSource>[] = [
  * The sum shrinks when a replica moves away, so it cannot be a counter.
  */
 export function replicaSum(name: string, help: string, read: ReadReplica): Metric<MetricsSource> {
-  return gauge(name, help, ({ server }) =>
-    Array.from(server.nodeReplicas.replicas(), read).reduce((sum, value) => sum + value, 0)
-  )
+  return gauge(name, help, ({ server }) => sumOf(server.nodeReplicas.replicas(), read))
 }
 
 export function replicaMax(name: string, help: string, read: ReadReplica): Metric<MetricsSource> {

@@ -3,7 +3,8 @@ import {
   gauge,
   labelled,
   type Metric,
-  OperationMetrics
+  OperationMetrics,
+  samplesOf
 } from '../../../base/platform/metrics.ts'
 import { decodeError, isTagged, type Reply } from '../../../client/redis/reply.ts'
 import { RecentRate } from './recent-rate.ts'
@@ -64,23 +65,18 @@ export const REDIS_SERVER_METRICS: readonly Metric<ServerStats>[] = [
     'keymesh_redis_disconnects_total',
     'Redis connections that this node closed, by reason.',
     ['reason'],
-    ({ disconnects }) =>
-      Object.entries(disconnects).map(([reason, value]) => ({ labels: [reason], value }))
+    ({ disconnects }) => samplesOf(disconnects)
   ),
   labelled.counter(
     'keymesh_redis_commands_total',
     'Redis commands by name and outcome (ok or error).',
     ['command', 'outcome'],
-    ({ commands }) =>
-      [...commands.kinds].flatMap(([name, { outcomes }]) =>
-        [...outcomes].map(([outcome, value]) => ({ labels: [name, outcome], value }))
-      )
+    ({ commands }) => commands.counts()
   ),
   labelled.timing(
     'keymesh_redis_command_duration_seconds',
     'Time from starting a Redis command to its reply.',
     ['command'],
-    ({ commands }) =>
-      [...commands.kinds].map(([name, { latency }]) => ({ labels: [name], value: latency }))
+    ({ commands }) => commands.durations()
   )
 ]
