@@ -1,13 +1,8 @@
 import { KEY_OWNER, REDIS_KEYS, ROWS, TABLES } from '../../../base/protocol/inspection/browsing.ts'
 import { DATABASE_PARAMETER } from './redis.ts'
 import { PAGE_ENTRIES_DEFAULT } from './scans.ts'
-import { GET, KEY_QUERY, pathParameter, respondsWith, timeout, wholeNumber } from './schemas.ts'
+import { GET, KEY_QUERY, respondsWith, timeout, wholeNumber } from './schemas.ts'
 import type { Endpoint } from './types.ts'
-
-export const TABLE_PARAMETER = pathParameter('table', 'The name of the table.', {
-  type: 'string',
-  minLength: 1
-})
 
 const text = (title: string, description: string) =>
   ({ type: 'string', title, description }) as const

@@ -2,19 +2,12 @@ import {
   contentEncoding,
   json,
   PROBLEM,
-  pathParameter,
   respondsWith,
   strictObject,
   timeout,
   wholeNumber
 } from './schemas.ts'
 import type { Endpoint } from './types.ts'
-
-export const PATH_PARAMETER = pathParameter(
-  'path',
-  'The path of the file, percent-encoded. A `/` needs no encoding.',
-  { type: 'string' }
-)
 
 export const LIST_LIMIT = wholeNumber(1, 10_000, 'For a folder: the maximum number of entries.', {
   default: 1_000

@@ -22,7 +22,6 @@ import {
   GET,
   jsonBody,
   KEY_QUERY,
-  pathParameter,
   respondsWith,
   strictObject,
   timeout,
@@ -48,11 +47,6 @@ const TOPICS: readonly (keyof LiveTopics)[] = [
   'usage',
   'changes'
 ]
-
-export const PARTITION_PARAMETER = pathParameter('partition', 'The number of the partition.', {
-  type: 'integer',
-  minimum: 0
-})
 
 const limitOf = (maximum: number) => ({
   ...wholeNumber(1, maximum, 'The maximum number of items.'),

@@ -1,9 +1,6 @@
 import { CODES, type Code } from '../../../base/protocol/errors.ts'
 import { TRACE_HEADER } from '../tracing.ts'
-import { TABLE_PARAMETER } from './browsing.ts'
-import { FILE_SCHEMAS, PATH_PARAMETER } from './files.ts'
-import { PARTITION_PARAMETER } from './inspection.ts'
-import { QUEUE_PARAMETER } from './queues.ts'
+import { FILE_SCHEMAS } from './files.ts'
 import { DATABASE_PARAMETER } from './redis.ts'
 import { PROBLEM, pathParameter, RESPONSE_HEADERS } from './schemas.ts'
 import type { BodyShape, Endpoint, Parameters, ResponseShape } from './types.ts'
@@ -26,10 +23,20 @@ const KEY_PARAMETER = {
   schema: { type: 'string', minLength: 1 }
 } as const
 
-const ID_PARAMETER = pathParameter('id', 'The id of the transaction or node.', {
-  type: 'string',
-  minLength: 1
-})
+const NAME = { type: 'string', minLength: 1 }
+
+/** In the order in which they appear in a path. */
+const PATH_PARAMETERS = [
+  DATABASE_PARAMETER,
+  pathParameter('table', 'The name of the table.', NAME),
+  KEY_PARAMETER,
+  pathParameter('path', 'The path of the file, percent-encoded. A `/` needs no encoding.', {
+    type: 'string'
+  }),
+  pathParameter('queue', 'The name of the queue, percent-encoded. It has no braces.', NAME),
+  pathParameter('id', 'The id of the transaction or node.', NAME),
+  pathParameter('partition', 'The number of the partition.', { type: 'integer', minimum: 0 })
+]
 
 /**
  * The trace headers are added only to the OpenAPI document. Headers in an `Endpoint` are validated,
@@ -129,13 +136,7 @@ export function errorCodesOf({ anonymous, errors, path }: Endpoint): readonly Co
 function operation(operationId: string, endpoint: Endpoint, names: SchemaNames): object {
   const { summary, description, path, query, headers, body, responses, anonymous } = endpoint
   const parameters = [
-    ...(path.includes('{database}') ? [DATABASE_PARAMETER] : []),
-    ...(path.includes('{table}') ? [TABLE_PARAMETER] : []),
-    ...(path.includes('{key}') ? [KEY_PARAMETER] : []),
-    ...(path.includes('{path}') ? [PATH_PARAMETER] : []),
-    ...(path.includes('{queue}') ? [QUEUE_PARAMETER] : []),
-    ...(path.includes('{id}') ? [ID_PARAMETER] : []),
-    ...(path.includes('{partition}') ? [PARTITION_PARAMETER] : []),
+    ...PATH_PARAMETERS.filter(({ name }) => path.includes(`{${name}}`)),
     ...parametersIn('query', query),
     ...parametersIn('header', headers),
     ...TRACE_PARAMETERS

@@ -3,7 +3,6 @@ import { bytes } from './scans.ts'
 import {
   GET,
   idempotencyKey,
-  pathParameter,
   respondsWith,
   SESSION_HEADERS,
   strictObject,
@@ -11,12 +10,6 @@ import {
   wholeNumber
 } from './schemas.ts'
 import type { Endpoint } from './types.ts'
-
-export const QUEUE_PARAMETER = pathParameter(
-  'queue',
-  'The name of the queue, percent-encoded. It has no braces.',
-  { type: 'string', minLength: 1 }
-)
 
 export const JOBS_LIMIT = wholeNumber(1, 1_000, 'The maximum number of jobs in the page.', {
   default: 100
