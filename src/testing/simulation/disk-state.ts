@@ -53,11 +53,7 @@ export function isMember({ disk }: SimulatedNode): boolean {
 }
 
 export function logEnd(image: DiskImage): number {
-  let last = 0
-  for (const bytes of segmentsOf(image).values()) {
-    for (const [, { sequence }] of records(bytes)) last = sequence
-  }
-  return last
+  return lastHeader(image)?.sequence ?? 0
 }
 
 /**
@@ -71,7 +67,7 @@ export function verifiableRanges(node: SimulatedNode): {
 } {
   const [durable = 0] = readRecord(node.store, LOG_END_KEY, 1) ?? []
   const image = node.disk.image()
-  const newest = newestBatch(image)
+  const newest = lastHeader(image)?.batch ?? 0
   const recorded: FileRange[] = []
   const unrecorded: FileRange[] = []
   for (const [name, bytes] of segmentsOf(image)) {
@@ -99,7 +95,7 @@ export interface StoredRecord {
  */
 export function syncedRecords({ disk }: Pick<SimulatedNode, 'disk'>): readonly StoredRecord[] {
   const durable = new Map(disk.list().map((name) => [name, disk.durable(name)]))
-  const newest = newestBatch(durable)
+  const newest = lastHeader(durable)?.batch ?? 0
   return [...segmentsOf(durable)].flatMap(([name, bytes]) =>
     [...records(bytes)].flatMap(([offset, header]) => {
       const payload = bytes.subarray(offset + HEADER_BYTES, offset + header.length)
@@ -108,13 +104,8 @@ export function syncedRecords({ disk }: Pick<SimulatedNode, 'disk'>): readonly S
   )
 }
 
-function newestBatch(image: DiskImage): number {
-  let newest = 0
-  for (const bytes of segmentsOf(image).values()) {
-    for (const [, { batch }] of records(bytes)) newest = batch
-  }
-  return newest
-}
+const lastHeader = (image: DiskImage): RecordHeader | undefined =>
+  [...segmentsOf(image).values()].flatMap((bytes) => [...records(bytes)]).at(-1)?.[1]
 
 function segmentsOf(image: DiskImage): Map<string, Uint8Array> {
   return new Map([...image].filter(([name]) => SEGMENT.test(name)).sort())

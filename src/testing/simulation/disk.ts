@@ -9,6 +9,7 @@ import {
 } from '../../base/platform/disk.ts'
 import type { Random } from '../../base/platform/random.ts'
 import { sumOf } from '../../base/platform/sum.ts'
+import { pick } from './draws.ts'
 import { PageCache } from './page-cache.ts'
 import { type Process, ProcessKilled, type Simulator } from './simulator.ts'
 
@@ -459,9 +460,7 @@ function resize(file: SimulatedFile, length: number): void {
 export function applyPowerLoss(
   file: SimulatedFile,
   random: Random,
-  outcome: PowerLossOutcome = POWER_LOSS_OUTCOMES[
-    random.below(POWER_LOSS_OUTCOMES.length)
-  ] as PowerLossOutcome
+  outcome: PowerLossOutcome = pick(random, POWER_LOSS_OUTCOMES)
 ): void {
   if (file.length > file.durable) loseUnsynced(file, random, outcome)
   for (const [from, to] of file.holes) file.bytes.fill(0, from, Math.min(to, file.length))

@@ -3,22 +3,20 @@ import { type GroupId, groupName, type NodeId } from '../../../base/protocol/ids
 import { keyListFields } from '../../../base/protocol/redaction.ts'
 import { BACKOFF_MS_MAX, REPLY_MS } from '../../../base/protocol/timing.ts'
 import type { Relays } from '../../mesh/links/relays.ts'
-import type { NodeReplicas } from '../../replication/node-replicas.ts'
+import type { ReplicaStorage } from '../../replication/maintenance/flusher.ts'
 import type { LogPort } from '../../replication/partition/replica-port.ts'
 import type { Replica } from '../../replication/replica.ts'
 import type { SnapshotSpaceDeps } from '../../replication/snapshots/snapshot-space.ts'
 import type { NodeDeps } from '../../runtime/ports.ts'
 import { StateDamaged } from '../../state/rows/damage.ts'
 import type { Quarantine } from '../../state/rows/quarantine.ts'
-import type { WriteBackCache } from '../../storage/write-back-cache.ts'
 import type { DamageDeps, DamagedReplicas } from '../damaged-replicas.ts'
 
 export interface QuarantinesDeps
   extends Pick<DamageDeps, 'marks' | 'saveMarks'>,
     Pick<SnapshotSpaceDeps, 'copyOn'>,
-    Pick<NodeDeps, 'logger' | 'random'> {
-  readonly nodeReplicas: NodeReplicas
-  readonly cache: WriteBackCache
+    Pick<NodeDeps, 'logger' | 'random'>,
+    Pick<ReplicaStorage, 'nodeReplicas' | 'cache'> {
   readonly damaged: DamagedReplicas
   readonly relays: Relays
 }

@@ -12,18 +12,15 @@ import {
 } from '../../../base/protocol/repair-frames.ts'
 import { SLOW_REPLY_MS } from '../../../base/protocol/timing.ts'
 import type { Relays } from '../../mesh/links/relays.ts'
-import type { NodeReplicas } from '../../replication/node-replicas.ts'
+import type { ReplicaStorage } from '../../replication/maintenance/flusher.ts'
 import { unlessDamaged } from '../../state/rows/damage.ts'
 import { isMetaKey } from '../../state/rows/row-keys.ts'
-import type { WriteBackCache } from '../../storage/write-back-cache.ts'
 import { localPeer } from './peer.ts'
 
 /** A node's time limit doubles whenever a reply comes too late, as on a thin link. */
 const REPLY_MS_MAX = 64_000
 
-export interface ExchangeDeps {
-  readonly nodeReplicas: NodeReplicas
-  readonly cache: WriteBackCache
+export interface ExchangeDeps extends Pick<ReplicaStorage, 'nodeReplicas' | 'cache'> {
   readonly timers: Timers
   readonly relays: Pick<Relays, 'sendBulk' | 'isConnected'>
   readonly bootNonce: number
