@@ -133,5 +133,13 @@ export const COMMIT_ROUND_MUTANTS: readonly Mutant[] = [
         to: 'const modes = number < 0 &&'
       }
     ]
+  },
+  {
+    id: 'M7812',
+    description: 'only its round finds that a member follows an aborted transaction',
+    detectedBy: ROUND_TESTS,
+    edits: [
+      { file: ROUNDS, from: 'of queue.takeOutOfOrder())', to: 'of queue.waiting.slice(0, 0))' }
+    ]
   }
 ]

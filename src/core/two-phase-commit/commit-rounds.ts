@@ -80,6 +80,7 @@ export class CommitRounds {
       const queue = this.#queueOf(anchor)
       this.predecessorWaits.expect(command)
       queue.add(command, caller, false)
+      this.predecessorWaits.endTurnsAfter(command)
       this.#schedule(anchor, queue)
     } else return false
     return true
@@ -90,20 +91,13 @@ export class CommitRounds {
     const waits = this.predecessorWaits
     const queue = this.#queueOf(anchor)
     const queued = mayLead && !queue.sharesKey(command) && queue.add(command, caller, true)
-    // A predecessor that arrives later may have to wait for this transaction's keys.
-    const predecessors = command.predecessors?.filter(({ seq }) => waits.has(command.session, seq))
     const done: OutcomeCallback = (outcome) => {
       if (queued) return this.#end(anchor, queue, queued, outcome)
       caller.done(outcome)
       waits.release(command)
     }
     waits.expect(command)
-    this.#coordinator.begin(anchor, command, done, (decide) =>
-      waits.run(predecessors ? { ...command, predecessors } : command, () => {
-        decide()
-        waits.release(command)
-      })
-    )
+    this.#coordinator.begin(anchor, command, done, waits.turnOf(command))
   }
 
   /** Call for each transaction that has parts in other logs than that of its anchor. */
@@ -130,6 +124,7 @@ export class CommitRounds {
     queue.isScheduled = true
     this.#deps.timers.soon(() => {
       queue.isScheduled = false
+      for (const queued of queue.takeOutOfOrder()) this.#decline(anchor, queue, queued, 'blocked')
       for (const members of queue.takeRounds()) this.#run(anchor, queue, members)
     })
   }
@@ -174,7 +169,8 @@ export class CommitRounds {
       else if (fates.has(member)) queue.putBack(member)
     }
     probe('two-phase-commit: a round is repeated')
-    if (others.length === 0) return this.#schedule(anchor, queue)
+    this.#schedule(anchor, queue)
+    if (others.length === 0) return
     this.#deps.timers.soon(() => {
       if (this.#queues.get(anchor.group) === queue) this.#run(anchor, queue, others)
       else for (const member of others) this.#end(anchor, queue, member, UNKNOWN)
@@ -184,13 +180,13 @@ export class CommitRounds {
   /** Only the anchor's log can abort a transaction: another attempt of it may have committed. */
   #decline(anchor: Anchor, queue: RoundQueue, member: Queued, why: AbortReason): void {
     const { command } = member
+    member.mustAbort = true
     queue.releaseKeys(member)
-    this.predecessorWaits.run(command, () => {
-      this.#coordinator.decline(anchor, command, why, (outcome) =>
-        this.#end(anchor, queue, member, outcome)
-      )
-      this.predecessorWaits.release(command)
-    })
+    // It does not wait for its predecessors, which may be queued behind its successors.
+    this.#coordinator.decline(anchor, command, why, (outcome) =>
+      this.#end(anchor, queue, member, outcome)
+    )
+    this.predecessorWaits.release(command)
   }
 
   #end(anchor: Anchor, queue: RoundQueue, queued: Queued, outcome: CommandOutcome): void {
@@ -199,6 +195,7 @@ export class CommitRounds {
   }
 
   #answer(queue: RoundQueue, queued: Queued, outcome: CommandOutcome): void {
+    queued.mustAbort = outcome.type === 'result' && outcome.result.type === 'aborted'
     queue.delete(queued)
     for (const done of queued.callbacks) done(outcome)
     this.predecessorWaits.release(queued.command)

@@ -11,6 +11,8 @@ export interface Caller {
   readonly done: OutcomeCallback
   /** Until when the transaction may be repeated if it finds a key held, on the monotonic clock. */
   readonly repeatsUntil: number
+  /** Whether the anchor has already aborted one of its predecessors. */
+  readonly mustAbort: boolean
 }
 
 export interface Queued {
@@ -25,6 +27,7 @@ export interface Queued {
   /** Whether it runs under its own id. */
   readonly isAlone: boolean
   isRunning: boolean
+  mustAbort: boolean
 }
 
 /** Whether the transaction can be the member of a round of `anchor`. */
@@ -72,12 +75,12 @@ export class RoundQueue {
     return this.sharesKey(command) && !others.some(hasRead)
   }
 
-  add(command: Transact, { done, repeatsUntil }: Caller, isAlone: boolean): Queued {
+  add(command: Transact, { done, repeatsUntil, mustAbort }: Caller, isAlone: boolean): Queued {
     const others = command.operation.parts.slice(1)
     const keys = others.flatMap(({ writes }) => writes.map(({ key }) => keyText(key)))
     const follows = this.#predecessorsOf(command)
     const state = { callbacks: [done], follows, keys, isAlone, isRunning: isAlone }
-    const queued = { command, repeatsUntil, ...state }
+    const queued = { command, repeatsUntil, mustAbort, ...state }
     for (const key of keys) this.#writers.set(key, (this.#writers.get(key) ?? 0) + 1)
     this.#all.set(queued)
     if (!isAlone) this.waitingCount++
@@ -104,6 +107,18 @@ export class RoundQueue {
     this.#all.delete(queued.command)
     queued.follows = []
     if (!queued.isRunning) this.waitingCount--
+  }
+
+  /**
+   * Marks as running the transactions that follow an aborted one. If only their round found that out,
+   * their client would by then have made others follow them, and so on for ever.
+   */
+  takeOutOfOrder(): readonly Queued[] {
+    return this.waiting.filter((queued) => {
+      queued.mustAbort ||= queued.follows.some(({ mustAbort }) => mustAbort)
+      if (queued.mustAbort) this.#start(queued)
+      return queued.mustAbort
+    })
   }
 
   /**
@@ -135,10 +150,14 @@ export class RoundQueue {
       for (const earlier of [...follows, ...keys.flatMap((key) => lastWriters.get(key) ?? [])])
         links.set(lastOf(earlier), queued)
       for (const key of keys) lastWriters.set(key, queued)
-      queued.isRunning = true
-      this.waitingCount--
+      this.#start(queued)
     }
     return [...Map.groupBy([...links.keys()], lastOf).values()]
+  }
+
+  #start(queued: Queued): void {
+    queued.isRunning = true
+    this.waitingCount--
   }
 
   readonly #isWritten = ({ key }: { key: Uint8Array }): boolean => this.#writers.has(keyText(key))

@@ -123,6 +123,17 @@ test.each([
   })
 })
 
+test('the ordered batches of a client recover from an abort', async () => {
+  await runProgram('chains', SHAPE, async (program) => {
+    const order: Order = async (kv, i) => {
+      const overdraft = [{ increment: TOTAL }, { increment: `balance/${i}`, by: -1, min: 0 }]
+      if (i % 200 < 4) await errorOf(kv.batch(overdraft))
+      await inBatch(kv, i)
+    }
+    expect(await shop(program, 900, order)).toBeLessThan(600)
+  })
+})
+
 test('before the upgrade they commit one by one', async () => {
   await runProgram('old', { ...SHAPE, version: ROUNDS_SINCE - 1 }, async (program) => {
     expect(await shop(program, 90, inBatch)).toBeGreaterThan(200)
