@@ -110,8 +110,8 @@ export class RoundQueue {
   }
 
   /**
-   * Marks as running the transactions that follow an aborted one. If only their round found that out,
-   * their client would by then have made others follow them, and so on for ever.
+   * Marks as running the transactions that follow an aborted one. If only their round found that
+   * out, their client would by then have made others follow them, and so on for ever.
    */
   takeOutOfOrder(): readonly Queued[] {
     return this.waiting.filter((queued) => {
