@@ -53,7 +53,7 @@ const variantsOf = (firstTag: number, token: Layout<StoredToken>) => ({
   'user remove': variant(firstTag + 6, { name: NAME }),
   /** Adds the users, roles and identity keys of `policy`, replacing those of the same name. */
   'user import': variant(firstTag + 7, { policy: NESTED_POLICY }),
-  /** `now` (Unix ms) is used to check that an admin has a token that has not expired. */
+  /** An admin must keep a token that has not expired by `now`, in Unix ms. */
   'auth enable': variant(firstTag + 8, { now: varint }),
   'auth disable': variant(firstTag + 9),
   listen: variant(firstTag + 10, { listener: CLIENT_LISTENER }),
