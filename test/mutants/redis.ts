@@ -11,6 +11,8 @@ const PIPELINES = 'test/simulation/redis/pipelines.slow.test.ts'
 const CHUNKS = 'test/simulation/redis/chunked-writes.slow.test.ts'
 const CHUNK_STATE = 'test/unit/core/state/commands/chunked-write.test.ts'
 const MESSAGES = 'test/simulation/redis/message-order.slow.test.ts'
+const BATCHING = 'test/simulation/redis/batching.test.ts'
+const MEMBERS = 'test/unit/core/state/two-phase-commit/round-members.test.ts'
 const READS = 'test/unit/interfaces/redis/read-queue.test.ts'
 
 function mutant(id: string, description: string, detectedBy: string, edit: Edit): Mutant {
@@ -61,6 +63,21 @@ export const REDIS_MUTANTS: readonly Mutant[] = [
   mutant('M408', 'WATCH misses a key that is created and deleted again', COMMANDS, {
     file: 'src/core/state/redis/key-creations.ts',
     from: 'if (this.#byHash.has(hash)) this.#byHash.set(hash, index)',
+    to: ''
+  }),
+  mutant('M7940', 'WATCH misses a key that a transaction creates and deletes', BATCHING, {
+    file: 'src/core/state/keys/keys.ts',
+    from: 'if (!kept && (!stored || isExpired))',
+    to: 'if (!kept && isExpired)'
+  }),
+  mutant('M7941', 'WATCH misses an expired key that a transaction creates and deletes', MEMBERS, {
+    file: 'src/core/state/keys/keys.ts',
+    from: 'if (!kept && (!stored || isExpired))',
+    to: 'if (!kept && !stored)'
+  }),
+  mutant('M7942', 'WATCH misses a key that a member of a round creates and deletes', MEMBERS, {
+    file: 'src/core/state/two-phase-commit/transactions.ts',
+    from: 'else this.#keys.creations.record(key, own.index)',
     to: ''
   }),
   mutant('M409', 'the deletion of a stored key is not flushed', CACHE, {

@@ -23,6 +23,18 @@ test('each TIME is later than the one before, within a call, a batch and a milli
 })
 
 test.each([
+  ['creates and deletes', 'set', null],
+  ['only deletes', 'del', [1]]
+])('WATCH of an absent key that a transaction over several partitions %s', (_, first, reply) => {
+  const [watcher, writer] = [new Connection(cluster), new Connection(cluster)]
+  watcher.database = writer.database = 1
+  watcher.watch('brief')
+  const others = numbered('other', 8).map((key) => `incr ${key}`)
+  writer.exec(`${first} brief 1`, 'del brief', ...others)
+  expect(watcher.exec(`incr after-${first}`)).toEqual(reply)
+})
+
+test.each([
   ['TIME', `(function() ${MICROSECONDS} end)()`],
   ['math.random', 'math.random(1e9)']
 ])('a script over several partitions can name a key after %s', (_, source) => {

@@ -296,12 +296,11 @@ export class Keys {
       : this.#load(key, rowKey, context, 'head')
     const record = stored && decodeRecord(stored)
     const isExpired = hasExpired(stored, prepared.time)
-    this.#replace(
-      key,
-      { rowKey, stored, record, isExpired, deleteRevision: prepared.revision },
-      precedesFlush ? next : this.unlessFlushed(key, next),
-      context
-    )
+    const kept = precedesFlush ? next : this.unlessFlushed(key, next)
+    // As in `applyEvaluated`, the transaction may have created the key that it leaves absent.
+    if (!kept && (!stored || isExpired)) this.creations.record(key, context.index)
+    const previous = { rowKey, stored, record, isExpired, deleteRevision: prepared.revision }
+    this.#replace(key, previous, kept, context)
   }
 
   /**

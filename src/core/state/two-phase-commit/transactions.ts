@@ -522,6 +522,7 @@ export class Transactions {
       for (const { key, next } of writes)
         if (next || (revision > 0 && !this.#keys.isExpired(key, time)))
           this.#keys.applyIntent(key, next, { time, revision }, own)
+        else this.#keys.creations.record(key, own.index)
     }
     const prepared = { time, revision: revisionIn(vote) ?? context.number }
     for (const hold of members ? NONE : holds) {

@@ -54,6 +54,18 @@ test('each member sees the earlier ones, and is a change of its own', () => {
   fixture.restart()
 })
 
+test.each([
+  ['alone', prepare(workOf([drop('absent'), drop('expired')]))],
+  ['in a round', round(member(1, [drop('absent'), drop('expired')]))]
+])('a transaction that deletes an absent key %s may have created it', (_, operation) => {
+  const fixture = new PartitionFixture()
+  fixture.run(1, put('expired', 'v', 10))
+  fixture.time += 10
+  fixture.run(2, operation)
+  fixture.run(2, resolve(true))
+  expect(['absent', 'expired'].map((key) => fixture.machine.absentSince(utf8(key)))).toEqual([3, 3])
+})
+
 test.each([true, false])('only a committed round (%s) ends its members', (committed) => {
   const fixture = new PartitionFixture()
   fixture.run(1, round(member(1, [add('n')])))
