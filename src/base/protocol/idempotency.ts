@@ -4,6 +4,8 @@ import { struct } from './layout/struct.ts'
 import { IDEMPOTENCY_KEY_BYTES_MAX, TRANSACTION_BYTES_MAX } from './limits.ts'
 
 export const DIGEST_BYTES = 32
+/** From this version, locks, cluster changes and transactions for low disks have idempotency keys. */
+export const ONCE_SINCE = 7
 
 /**
  * Identifies a request by its idempotency key. Sessions deduplicate the retries of one sender;

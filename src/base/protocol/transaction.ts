@@ -147,7 +147,7 @@ export interface Transact {
   /** Prepares the groups one at a time, so that one of two conflicting transactions wins. */
   readonly inOrder: boolean
   readonly parts: readonly Part[]
-  /** Whether a low disk accepts its puts. It then has no idempotency key. */
+  /** Whether a low disk accepts its puts. */
   readonly allowsLowDisk?: boolean
   readonly idempotent?: IdempotentTransaction
 }
@@ -160,6 +160,13 @@ const TRANSACT = 9
 /** The tag used when the transaction has an idempotency key, which precedes the other fields. */
 const IDEMPOTENT_TRANSACT = 21
 const LOW_DISK_TRANSACT = 25
+/** The tags, by whether a low disk accepts the transaction (1) and it has an idempotency key (2). */
+const TRANSACT_TAGS: Codec<Transact>['tags'] = [
+  TRANSACT,
+  LOW_DISK_TRANSACT,
+  IDEMPOTENT_TRANSACT,
+  28
+]
 
 const CHECK = { revision: 1, present: 2, absent: 3, value: 4, lock: 5, range: 6, lease: 8 } as const
 /** A priority is encoded like a check with this tag. */
@@ -217,9 +224,9 @@ function withWork<Step extends { readonly work: Work }>(
 // The codecs of a usual transaction are written by hand for speed; see bench/micro/layouts.ts.
 
 export const TRANSACT_CODEC: Codec<Transact> = {
-  tags: [TRANSACT, IDEMPOTENT_TRANSACT, LOW_DISK_TRANSACT],
+  tags: TRANSACT_TAGS,
   tagOf: ({ idempotent, allowsLowDisk }) =>
-    idempotent !== undefined ? IDEMPOTENT_TRANSACT : allowsLowDisk ? LOW_DISK_TRANSACT : TRANSACT,
+    TRANSACT_TAGS[(allowsLowDisk ? 1 : 0) + (idempotent ? 2 : 0)] as number,
   size: ({ parts, idempotent }) =>
     parts.reduce((sum, part) => sum + workSize(part) + 16, idempotentSize(idempotent)),
   write(writer, { idempotent, inOrder, parts }) {
@@ -228,9 +235,12 @@ export const TRANSACT_CODEC: Codec<Transact> = {
     for (const part of parts) writeWork(writer.varint(part.group).varint(part.knownApplied), part)
   },
   read(reader, tag) {
-    const idempotent = tag === IDEMPOTENT_TRANSACT ? IDEMPOTENT_TRANSACTION.read(reader) : undefined
-    const transact = readTransact(reader, idempotent)
-    return tag === LOW_DISK_TRANSACT ? { ...transact, allowsLowDisk: true } : transact
+    const flags = TRANSACT_TAGS.indexOf(tag)
+    const transact = readTransact(
+      reader,
+      flags & 2 ? IDEMPOTENT_TRANSACTION.read(reader) : undefined
+    )
+    return flags & 1 ? { ...transact, allowsLowDisk: true } : transact
   }
 }
 
