@@ -14,6 +14,7 @@ import { HEALTH_MUTANTS } from './health.ts'
 import { HISTORY_CHECK_MUTANTS } from './history-checks.ts'
 import { HISTORY_LIMIT_MUTANTS } from './history-limits.ts'
 import { HTTP_HISTORY_MUTANTS } from './http-history.ts'
+import { IDEMPOTENCY_MUTANTS } from './idempotency.ts'
 import { INSPECTION_MUTANTS } from './inspection.ts'
 import { LEASE_MUTANTS } from './leases.ts'
 import { LINK_MUTANTS } from './links.ts'
@@ -86,6 +87,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...HEALTH_MUTANTS,
   ...HISTORY_CHECK_MUTANTS,
   ...HTTP_HISTORY_MUTANTS,
+  ...IDEMPOTENCY_MUTANTS,
   ...INSPECTION_MUTANTS,
   ...DATE_MUTANTS,
   ...LOCK_MUTANTS,

@@ -1,5 +1,6 @@
 import { BARRIERS_SINCE, type BarrierId } from './barrier.ts'
 import { ByteReader, ByteWriter, Malformed } from './bytes.ts'
+import { IDEMPOTENT_REQUEST, type IdempotentRequest, ONCE_SINCE } from './idempotency.ts'
 import { readSession, SESSION_BYTES, type SessionId, writeSession } from './ids.ts'
 import { INTERNAL_CODECS, type InternalOperation } from './internal-operations.ts'
 import { DATA_CODECS, type DataOperation } from './key-operation.ts'
@@ -27,6 +28,8 @@ export interface Command {
   readonly barrier?: BarrierId | undefined
   /** The command is aborted unless these have run. It needs PREDECESSORS_SINCE. */
   readonly predecessors?: readonly Predecessor[] | undefined
+  /** The idempotency key of one of the ONCE_TYPES. It needs ONCE_SINCE. */
+  readonly once?: IdempotentRequest | undefined
 }
 
 /** An earlier command of the same session, which writes one of the same keys in `group`. */
@@ -67,21 +70,26 @@ const PLAIN_VERSION = 1
 /** The version of a command is PLAIN_VERSION plus these flags. */
 const HAS_BARRIER = 1
 const HAS_PREDECESSORS = 2
+const HAS_ONCE = 4
+/** Writes and transactions have their idempotency key in the operation. */
+const ONCE_TYPES: readonly Operation['type'][] = ['acquire', 'renew', 'release', 'change-cluster']
 
 /**
  * Layout: version u8 · session 16 bytes · seq, ackedUpTo, knownApplied varints · operation ·
- * optional id of a barrier · optional PREDECESSORS. It is written by hand for speed; see
- * bench/micro/layouts.ts.
+ * optional id of a barrier · optional PREDECESSORS · optional IDEMPOTENT_REQUEST. It is written by
+ * hand for speed; see bench/micro/layouts.ts.
  */
 export function encodeCommand(command: Command): Uint8Array {
-  const { operation, barrier, predecessors } = command
+  const { operation, barrier, predecessors, once } = command
   const writer = new ByteWriter(CODEC.size(operation) + 64)
-  writer.u8(PLAIN_VERSION + (barrier ? HAS_BARRIER : 0) + (predecessors ? HAS_PREDECESSORS : 0))
+  const flags = (barrier ? HAS_BARRIER : 0) + (predecessors ? HAS_PREDECESSORS : 0)
+  writer.u8(PLAIN_VERSION + flags + (once ? HAS_ONCE : 0))
   writeSession(writer, command.session)
   writer.varint(command.seq).varint(command.ackedUpTo).varint(command.knownApplied)
   CODEC.write(writer, operation)
   if (barrier !== undefined) writeSession(writer, barrier)
   if (predecessors !== undefined) PREDECESSORS.write(writer, predecessors)
+  if (once !== undefined) IDEMPOTENT_REQUEST.write(writer, once)
   return writer.finish()
 }
 
@@ -93,7 +101,8 @@ export function decodeCommand(bytes: Uint8Array): Command {
     )
   const reader = new ByteReader(bytes)
   const flags = reader.u8() - PLAIN_VERSION
-  if (flags & ~(HAS_BARRIER | HAS_PREDECESSORS)) throw new Malformed('unknown command version')
+  if (flags & ~(HAS_BARRIER | HAS_PREDECESSORS | HAS_ONCE))
+    throw new Malformed('unknown command version')
   const session = readSession(reader)
   const seq = reader.varint()
   const ackedUpTo = reader.varint()
@@ -102,15 +111,21 @@ export function decodeCommand(bytes: Uint8Array): Command {
   let command: Command = { session, seq, ackedUpTo, knownApplied, operation }
   if (flags & HAS_BARRIER) command = { ...command, barrier: readSession(reader) }
   if (flags & HAS_PREDECESSORS) command = { ...command, predecessors: PREDECESSORS.read(reader) }
+  if (flags & HAS_ONCE && !ONCE_TYPES.includes(operation.type))
+    throw new Malformed(`a ${operation.type} command cannot have an idempotency key`)
+  if (flags & HAS_ONCE) command = { ...command, once: IDEMPOTENT_REQUEST.read(reader) }
   reader.end()
   return command
 }
 
 /** The cluster version that the command requires, apart from its operation. */
-export function headerSince({ barrier, predecessors }: Command): number {
+export function headerSince({ barrier, predecessors, once }: Command): number {
+  if (once !== undefined) return ONCE_SINCE
   if (predecessors !== undefined) return PREDECESSORS_SINCE
   return barrier === undefined ? 1 : BARRIERS_SINCE
 }
+
+export const hasOnce = ([version = 0]: Uint8Array): boolean => version >= PLAIN_VERSION + HAS_ONCE
 
 export function sessionOf(bytes: Uint8Array): SessionId | undefined {
   if (bytes.length <= SESSION_BYTES) return undefined

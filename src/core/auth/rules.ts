@@ -52,8 +52,8 @@ export function actionOfRequest({ kind, body }: Pick<Request, 'kind' | 'body'>):
     case 'get-many':
       return getManyAction(KEYS.decode(body))
     case 'mutate': {
-      const { operation, barrier } = decodeCommand(body)
-      const action = actionOfCommand(operation)
+      const { operation, barrier, once } = decodeCommand(body)
+      const action = once === undefined ? actionOfCommand(operation) : NODES_ONLY
       const passesSeal = barrier !== undefined && isSealBarrier(barrier)
       return passesSeal ? { ...action, needs: [...ADMIN, ...action.needs] } : action
     }

@@ -483,8 +483,9 @@ export class StateMachine {
       return this.#endSessions(command.session, operation)
     const admission = this.admit(command)
     if ('type' in admission) return admission
-    const result = barred ?? this.#execute(command, operation, admission)
+    const result = barred ?? this.#executeOnce(command, operation, admission)
     if ('by' in result) return { type: 'blocked', by: result.by }
+    if (command.once && result.type === 'not-run') return this.#rejected('overloaded')
     // Store only final results. A retry of an undecided transaction is recognized by its prepared
     // state instead.
     if (result.type !== 'prepared' && result.type !== 'pending')
@@ -531,6 +532,16 @@ export class StateMachine {
     const before = session === undefined ? undefined : storedResult(session, seq)
     if (before === undefined) return undefined
     return before === 'stale_request' ? this.#rejected(before) : { type: 'result', result: before }
+  }
+
+  #executeOnce(command: Command, operation: SessionOperation, at: Admission): Result | Blocked {
+    if (command.once === undefined) return this.#execute(command, operation, at)
+    const run = (): Result | Blocked => this.#execute(command, operation, at)
+    return this.#idempotencyKeys.runOnce(command.once, at.context.time, run, (earlier) =>
+      operation.type === 'acquire'
+        ? this.locks.takeOver(operation, earlier, at.context)
+        : earlier.type !== 'refused'
+    )
   }
 
   #execute(

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
 import type { Cancel, Clock } from '../../base/platform/clock.ts'
-import { ByteWriter } from '../../base/protocol/bytes.ts'
+import { ByteWriter, concatBytes, utf8 } from '../../base/protocol/bytes.ts'
 import { type Failure, failure } from '../../base/protocol/errors.ts'
 import type { IdempotentRequest } from '../../base/protocol/idempotency.ts'
 import { type DataOperation, encodeOperation } from '../../base/protocol/key-operation.ts'
@@ -43,6 +43,8 @@ export interface IdempotentTransaction {
 const TRANSACTION_TAG = 0xff
 const ENDPOINT_TAG = 0xfe
 const GET_TAG = 0
+/** No header has a NUL, and a user's own keys continue with hex digits. */
+const INNER_KEY_PREFIX = utf8('\0job ')
 
 /**
  * Applies a write at most once per idempotency key, in two steps:
@@ -127,6 +129,12 @@ export function markRepeatable(failed: Failure): Failure {
 /** `text` is the header value, which Node.js decodes as Latin-1. `time` is cluster time in ms. */
 export function idempotencyKeyOf(text: string, time: number): IdempotencyKey {
   return { key: Buffer.from(text, 'latin1'), notAfter: time + IDEMPOTENT_REQUEST_TTL_MS }
+}
+
+/** The key for one step of a request whose own key stores something else. */
+export function withInnerKey<Request extends IdempotencyKey>(request: Request): Request {
+  const hash = createHash('sha256').update(request.key).digest()
+  return { ...request, key: concatBytes([INNER_KEY_PREFIX, hash]) }
 }
 
 /** Throws BadRequest if the header occurs more than once. */

@@ -1,23 +1,30 @@
-import type { Cancel, Clock } from '../../base/platform/clock.ts'
+import type { Cancel } from '../../base/platform/clock.ts'
 import { realClock } from '../../base/platform/system.ts'
 import { utf8, utf8Text } from '../../base/protocol/bytes.ts'
 import { type Failure, failure } from '../../base/protocol/errors.ts'
-import { type IdempotentRequest, idempotencyLockName } from '../../base/protocol/idempotency.ts'
+import {
+  type IdempotentRequest,
+  idempotencyLockName,
+  ONCE_SINCE
+} from '../../base/protocol/idempotency.ts'
 import { constant, converted, list, rest, varint } from '../../base/protocol/layout/layout.ts'
 import { struct } from '../../base/protocol/layout/struct.ts'
 import { IDEMPOTENT_REQUEST_TTL_MS } from '../../base/protocol/limits.ts'
 import { releaseGrant } from '../../client/operations/locks/lock-acquire.ts'
-import type { Grant, LockSpec } from '../../client/operations/locks/lock-renewal.ts'
+import type { LockOutcome, LockSpec } from '../../client/operations/locks/lock-renewal.ts'
 import { notRunFailure } from '../../client/operations/transactions/transaction.ts'
 import type {
+  CallOperation,
   CallOutcome,
   ObservedGroup,
+  OnOutcome,
   RequestOptions
 } from '../../client/routing/calls/types.ts'
 import type { Backend } from '../backend/backend.ts'
 import type { HttpReply } from './exchange.ts'
-import { claimFailure, markRepeatable } from './idempotency.ts'
+import { claimFailure, markRepeatable, withInnerKey } from './idempotency.ts'
 import { advanceSession, readSession, runCancellable, sendError } from './response.ts'
+import { runSequence, type Sequence, type Step, step } from './sequence.ts'
 
 export interface StoredResponse {
   readonly ok: true
@@ -30,14 +37,13 @@ export type ChangeOutcome =
   | StoredResponse
   | { readonly ok: false; readonly failure: Failure; readonly groups?: readonly ObservedGroup[] }
 
-export interface ChangeDeps {
-  readonly backend: Pick<Backend, 'call' | 'lock' | 'time'>
-  readonly clock: Clock
-}
-
 export interface Change {
   readonly idempotency: IdempotentRequest | undefined
-  readonly run: (finish: (outcome: ChangeOutcome) => void) => Cancel
+  /**
+   * A repeat runs this again if the first response was not stored, so the effect must be recorded
+   * with the command that has it: see `onceOf`, `storingResponse` and `withInnerKey`.
+   */
+  readonly run: Step<ChangeOutcome>
 }
 
 /**
@@ -60,136 +66,97 @@ const NOT_STORED: ChangeOutcome = {
 
 /**
  * Runs a change that takes several commands. With an idempotency key, a retry gets the response of
- * the first request. Cancelling has no effect once the response is being stored.
+ * the first request. Failures are not stored.
  */
-export function runChange(
-  deps: ChangeDeps,
+export function* runChange(
+  backend: Backend,
   { idempotency, run }: Change,
-  { timeoutMs, trace = '' }: RequestOptions,
-  done: (outcome: ChangeOutcome) => void
-): Cancel {
-  if (idempotency === undefined) return run(done)
-  const change = new IdempotentChange(deps, { idempotency, run }, { timeoutMs, trace }, done)
-  change.start()
-  return () => change.cancel()
+  { timeoutMs, trace = '' }: RequestOptions
+): Sequence<ChangeOutcome> {
+  if (idempotency === undefined) return yield* step(run)
+  const options = { timeoutMs, trace }
+  const deadline = realClock.monotonic() + timeoutMs
+  const spec = lockSpecOf(idempotency, timeoutMs)
+  const lock = yield* step<LockOutcome>((done) => backend.lock(spec, options, done))
+  if (!lock.ok)
+    return {
+      ok: false,
+      failure: lock.failure.code === 'locked' ? BUSY : claimFailure(lock.failure)
+    }
+  try {
+    const claim = { kind: 'claim', operation: { type: 'claim', idempotency } } as const
+    const claimed = yield* step<CallOutcome<'claim'>>((done) => backend.call(claim, options, done))
+    if (!claimed.ok) return { ok: false, failure: claimFailure(claimed.failure) }
+    if (claimed.result.type === 'known') return RESPONSE.decode(claimed.result.responseData)
+    if (claimed.result.type === 'not-run')
+      return { ok: false, failure: notRunFailure(claimed.result.why) }
+    const outcome = yield* step(run)
+    if (!outcome.ok) return { ...outcome, failure: markRepeatable(outcome.failure) }
+    const storeMs = Math.max(STORE_TIMEOUT_MS_MIN, Math.floor(deadline - realClock.monotonic()))
+    return yield* store(backend, idempotency, outcome, { timeoutMs: storeMs, trace })
+  } finally {
+    releaseGrant(backend, lock.grant, options)
+  }
 }
 
-/**
- * Runs a change under an idempotency key: locks the key, looks for a stored response, runs the
- * change, stores its response, and only then responds. Failures are not stored. If the node crashes
- * before it stores the response, or the change outlasts the lock, a retry runs the change again, so
- * every change must tolerate that.
- */
-class IdempotentChange {
-  readonly #deps: ChangeDeps
-  readonly #change: Change & { readonly idempotency: IdempotentRequest }
-  readonly #options: RequestOptions
-  readonly #onDone: (outcome: ChangeOutcome) => void
-  readonly #startedAt: number
-  #grant: Grant | undefined
-  #steps = 0
-  #cancel: Cancel = () => {}
+/** Returns the response that was stored first. It continues even if the client has disconnected. */
+function* store(
+  backend: Backend,
+  idempotency: IdempotentRequest,
+  response: StoredResponse,
+  options: RequestOptions
+): Sequence<ChangeOutcome> {
+  const idempotent = recordOf(backend, idempotency, response)
+  const empty = { kind: 'transact', checks: [], writes: [], inOrder: false, idempotent } as const
+  const outcome = yield* step<CallOutcome<'transact'>>((done) => {
+    backend.call(empty, options, done)
+    return () => {}
+  })
+  if (!outcome.ok) return NOT_STORED
+  if (outcome.kind === 'transact')
+    return outcome.decision.type === 'committed' ? response : NOT_STORED
+  return outcome.result.type === 'known' ? RESPONSE.decode(outcome.result.responseData) : NOT_STORED
+}
 
-  constructor(
-    deps: ChangeDeps,
-    change: Change & { readonly idempotency: IdempotentRequest },
-    options: RequestOptions,
-    done: (outcome: ChangeOutcome) => void
-  ) {
-    this.#deps = deps
-    this.#change = change
-    this.#options = options
-    this.#onDone = done
-    this.#startedAt = deps.clock.monotonic()
-  }
+const recordOf = (backend: Backend, request: IdempotentRequest, response: StoredResponse) => ({
+  idempotency: renewed(backend, request),
+  responseData: RESPONSE.encode(response)
+})
 
-  start(): void {
-    const { backend } = this.#deps
-    const spec = lockSpecOf(this.#change.idempotency, this.#options.timeoutMs)
-    this.#step(() =>
-      backend.lock(spec, this.#options, (outcome) => {
-        if (outcome.ok) {
-          this.#grant = outcome.grant
-          this.#claim()
-        } else if (outcome.failure.code === 'locked') this.#fail(BUSY)
-        else this.#fail(claimFailure(outcome.failure))
-      })
-    )
-  }
+/** The original deadline may have passed while the request waited for a lock. */
+function renewed(backend: Backend, request: IdempotentRequest): IdempotentRequest {
+  return { ...request, notAfter: backend.time() + IDEMPOTENT_REQUEST_TTL_MS }
+}
 
-  cancel(): void {
-    this.#cancel()
-  }
+const isUpgraded = (backend: Backend): boolean => (backend.map()?.clusterVersion ?? 0) >= ONCE_SINCE
 
-  #claim(): void {
-    const claim = { type: 'claim', idempotency: this.#change.idempotency } as const
-    this.#step(() =>
-      this.#deps.backend.call({ kind: 'claim', operation: claim }, this.#options, (outcome) => {
-        const stored = storedOutcomeOf(outcome)
-        if (!outcome.ok) this.#fail(claimFailure(outcome.failure))
-        else if (stored === undefined) this.#run()
-        else this.#finish(stored)
-      })
-    )
-  }
+/** The option that makes a command on a lock, or a change of the cluster, take effect once. */
+export function onceOf(
+  backend: Backend,
+  idempotency: IdempotentRequest | undefined
+): Pick<RequestOptions, 'once'> {
+  if (idempotency === undefined || !isUpgraded(backend)) return {}
+  return { once: () => renewed(backend, withInnerKey(idempotency)) }
+}
 
-  #run(): void {
-    this.#step(() =>
-      this.#change.run((outcome) => {
-        if (outcome.ok) this.#store(outcome)
-        else this.#finish({ ...outcome, failure: markRepeatable(outcome.failure) })
-      })
-    )
+/** A backend whose transactions store `body` as the response in their commit, if they write. */
+export function storingResponse(
+  backend: Backend,
+  idempotency: IdempotentRequest | undefined,
+  body: object
+): Backend {
+  if (idempotency === undefined || !isUpgraded(backend)) return backend
+  const call = (operation: CallOperation, options: RequestOptions, done: OnOutcome): Cancel => {
+    if (operation.kind !== 'transact' || operation.writes.length === 0)
+      return backend.call(operation, options, done)
+    const idempotent = recordOf(backend, idempotency, { ok: true, body, groups: [] })
+    return backend.call({ ...operation, idempotent }, options, (outcome) => {
+      if (!outcome.ok || outcome.kind !== 'stored') return done(outcome)
+      const { result } = outcome
+      done({ ok: false, failure: result.type === 'known' ? BUSY : notRunFailure(result.why) })
+    })
   }
-
-  /** Stores the response for retries. This continues even if the client has disconnected. */
-  #store(response: StoredResponse): void {
-    const { backend, clock } = this.#deps
-    const { timeoutMs, trace = '' } = this.#options
-    const remainingMs = Math.floor(timeoutMs - (clock.monotonic() - this.#startedAt))
-    // Set a new deadline, since the original may have passed while the request waited for a lock.
-    const idempotency = {
-      ...this.#change.idempotency,
-      notAfter: backend.time() + IDEMPOTENT_REQUEST_TTL_MS
-    }
-    const idempotent = { idempotency, responseData: RESPONSE.encode(response) }
-    const emptyTransaction = {
-      kind: 'transact',
-      checks: [],
-      writes: [],
-      inOrder: false,
-      idempotent
-    } as const
-    this.#step(() => () => {})
-    backend.call(
-      emptyTransaction,
-      { timeoutMs: Math.max(STORE_TIMEOUT_MS_MIN, remainingMs), trace },
-      (outcome) => {
-        const isDone = outcome.ok && outcome.kind === 'transact'
-        if (isDone && outcome.decision.type === 'committed') this.#finish(response)
-        else this.#finish(storedOutcomeOf(outcome) ?? NOT_STORED)
-      }
-    )
-  }
-
-  /**
-   * Runs `begin` and saves the cancel function that it returns. If `begin` synchronously starts the
-   * next step, that step's cancel function is kept instead.
-   */
-  #step(begin: () => Cancel): void {
-    const step = ++this.#steps
-    const cancel = begin()
-    if (step === this.#steps) this.#cancel = cancel
-  }
-
-  #fail(failed: Failure): void {
-    this.#finish({ ok: false, failure: failed })
-  }
-
-  #finish(outcome: ChangeOutcome): void {
-    if (this.#grant !== undefined) releaseGrant(this.#deps.backend, this.#grant, this.#options)
-    this.#onDone(outcome)
-  }
+  return { ...backend, call: call as Backend['call'] }
 }
 
 /**
@@ -199,17 +166,6 @@ class IdempotentChange {
 function lockSpecOf({ key }: IdempotentRequest, waitMs: number): LockSpec {
   const name = idempotencyLockName(key)
   return { key: name, isInternal: true, shared: false, ttlMs: LOCK_TTL_MS, waitMs, owner: '' }
-}
-
-/**
- * Returns the stored response of an earlier request with the same idempotency key, if any. Returns
- * a failure if the key was rejected.
- */
-function storedOutcomeOf(outcome: CallOutcome<'claim' | 'transact'>): ChangeOutcome | undefined {
-  if (!outcome.ok || outcome.kind === 'transact') return undefined
-  const { result } = outcome
-  if (result.type === 'not-run') return { ok: false, failure: notRunFailure(result.why) }
-  return result.type === 'known' ? RESPONSE.decode(result.responseData) : undefined
 }
 
 const RESPONSE = struct({
@@ -231,7 +187,7 @@ export function serveChange(
   const session = readSession(reply, backend)
   runCancellable<ChangeOutcome>(
     reply,
-    (finish) => runChange({ backend, clock: realClock }, change, options, finish),
+    (finish) => runSequence(runChange(backend, change, options), finish),
     (outcome) => {
       advanceSession(reply, session, outcome.groups)
       if (outcome.ok) reply.send(outcome.body)

@@ -1,7 +1,7 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { CODES, type Failure, failure } from '../../../base/protocol/errors.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
-import type { KeySpan } from '../../../base/protocol/scan.ts'
+import type { KeySpan, ScanEntry } from '../../../base/protocol/scan.ts'
 import type { CallOutcome, ObservedGroup } from '../../routing/calls/types.ts'
 import type { CallContext } from '../call-context.ts'
 import { type ScanBatch, ScanStream, type StreamOptions } from './scan.ts'
@@ -16,6 +16,10 @@ export type DeleteRangeOutcome = {
   readonly groups: readonly ObservedGroup[]
 } & ({ readonly ok: true } | { readonly ok: false; readonly failure: Failure })
 
+interface DeleteOptions extends StreamOptions {
+  readonly keeps?: ((entry: ScanEntry) => boolean) | undefined
+}
+
 /**
  * Scans the span and deletes its keys one by one, not atomically. Keys that are written during the
  * call may remain. `timeoutMs` applies to each request. Unless `deadline` is set, it also covers
@@ -24,7 +28,7 @@ export type DeleteRangeOutcome = {
 export function deleteRange(
   context: Pick<CallContext, 'call' | 'clock' | 'timers'>,
   { groups, span }: { readonly groups: readonly GroupId[]; readonly span: KeySpan },
-  options: StreamOptions,
+  options: DeleteOptions,
   done: (outcome: DeleteRangeOutcome) => void
 ): Cancel {
   const { deadline = context.clock.monotonic() + options.timeoutMs } = options
@@ -37,7 +41,7 @@ export function deleteRange(
 
 class Deletion {
   readonly #context: Pick<CallContext, 'call' | 'clock' | 'timers'>
-  readonly #options: StreamOptions & { readonly deadline: number }
+  readonly #options: DeleteOptions & { readonly deadline: number }
   readonly #done: (outcome: DeleteRangeOutcome) => void
   readonly #applied = new Map<GroupId, number>()
   readonly #cancels = new Set<Cancel>()
@@ -54,7 +58,7 @@ class Deletion {
 
   constructor(
     context: Pick<CallContext, 'call' | 'clock' | 'timers'>,
-    options: StreamOptions & { readonly deadline: number },
+    options: DeleteOptions & { readonly deadline: number },
     done: (outcome: DeleteRangeOutcome) => void
   ) {
     this.#context = context
@@ -125,8 +129,9 @@ class Deletion {
         return
       }
       this.#isScanDone = batch.entries.length === 0
+      const entries = batch.entries.filter((entry) => !this.#options.keeps?.(entry))
       // Reversed, because keys are popped from the end.
-      this.#keys = batch.entries.map(({ key }) => key.slice()).reverse()
+      this.#keys = entries.map(({ key }) => key.slice()).reverse()
       this.#advance()
     })
   }

@@ -8,7 +8,10 @@ import type { Operation } from '../../../base/protocol/command.ts'
 import type { Failure } from '../../../base/protocol/errors.ts'
 import type { HistoryRange } from '../../../base/protocol/history-range.ts'
 import type { HistoryStatus } from '../../../base/protocol/history-status.ts'
-import type { IdempotentTransaction } from '../../../base/protocol/idempotency.ts'
+import type {
+  IdempotentRequest,
+  IdempotentTransaction
+} from '../../../base/protocol/idempotency.ts'
 import type { ClusterId, GroupId, NodeId } from '../../../base/protocol/ids.ts'
 import type { DataOperation } from '../../../base/protocol/key-operation.ts'
 import type {
@@ -438,6 +441,8 @@ export interface RequestOptions {
   readonly waiter?: OutcomeWaiter | undefined
   /** The write barrier that a mutation passes. It fails if that barrier has ended. */
   readonly barrier?: BarrierId | undefined
+  /** Returns `Command.once`. A request can wait for long before it sends another command. */
+  readonly once?: (() => IdempotentRequest) | undefined
   /** Numbers a mutation, instead of the router's own session. */
   readonly session?: Session | undefined
   readonly order?: CallOrder | undefined

@@ -3,6 +3,7 @@ import {
   type Command,
   decodeCommand,
   encodeCommand,
+  hasOnce,
   type Operation,
   operationTypeOf,
   sessionOf
@@ -158,14 +159,19 @@ export class RequestShares {
       for (const { state } of written) state.sessions.attribute(command.session, principal)
     })
     const demands = written.flatMap((each) => this.#tablesOf(each).sessionDemands(command))
-    const own = this.#tablesOf(replica).demandOf(command.operation, principal)
-    return this.#grant(active, own === undefined ? demands : [...demands, own])
+    const tables = this.#tablesOf(replica)
+    const once = command.once && tables.keyDemand(command.once.key, 0, principal)
+    const all = [...demands, tables.demandOf(command.operation, principal), once]
+    return this.#grant(
+      active,
+      all.filter((demand) => demand !== undefined)
+    )
   }
 
   #isCounted(body: Uint8Array, { state }: Replica, ownsSession: boolean): boolean {
     const type = operationTypeOf(body)
     if (ALWAYS_COUNTED.has(type) || (type === 'transact' && this.#countsTransactions)) return true
-    if (!ownsSession || type === 'close-session') return false
+    if (!ownsSession || type === 'close-session') return hasOnce(body)
     const { sessions, limits } = state
     if (sessions.resultCount > UNCOUNTED_SHARE * limits.large.resultsMax) return true
     return sessions.find(sessionOf(body) ?? '')?.principal === undefined

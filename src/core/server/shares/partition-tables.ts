@@ -95,11 +95,11 @@ export class PartitionTables {
       }
       case 'claim':
       case 'once':
-        return this.#keyDemand(operation.idempotency.key, 0, principal)
+        return this.keyDemand(operation.idempotency.key, 0, principal)
       case 'transact': {
         if (operation.idempotent === undefined) return undefined
         const { idempotency, responseData } = operation.idempotent
-        return this.#keyDemand(idempotency.key, responseData.length, principal)
+        return this.keyDemand(idempotency.key, responseData.length, principal)
       }
       default:
         return undefined
@@ -126,7 +126,7 @@ export class PartitionTables {
     return limitsOf(this.#replica)
   }
 
-  #keyDemand(key: Uint8Array, bytes: number, principal: string): Demand | undefined {
+  keyDemand(key: Uint8Array, bytes: number, principal: string): Demand | undefined {
     const { state, clock } = this.#replica
     if (state.idempotencyKeys.has(key, clock.peek())) return undefined
     const count = Math.max(1, this.#keysFor(bytes))

@@ -256,6 +256,13 @@ export class Locks {
     return { type: 'renewed', statuses: entries.map((entry) => this.#renew(entry, time)) }
   }
 
+  /** Renews the holder or waiter that an earlier `acquire` has left, if that still exists. */
+  takeOver({ key, isInternal, endsAt }: Acquire, earlier: Result, at: CommandPosition): boolean {
+    if (earlier.type !== 'granted' && earlier.type !== 'waiting') return false
+    const number = earlier.type === 'granted' ? earlier.token : earlier.ticket
+    return this.#renew({ key, isInternal, number, endsAt }, at.time) !== LOST
+  }
+
   /** The caller must ensure that no prepared transaction relies on the lock. */
   release(name: LockName, token: number, { time }: CommandPosition): LockResult {
     const lock = this.#find(name)

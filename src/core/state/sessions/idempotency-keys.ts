@@ -12,7 +12,8 @@ import { versioned } from '../../../base/protocol/layout/union.ts'
 import {
   type KeyResult,
   type NotRunReason,
-  STORED_RESULT,
+  RESULT,
+  type Result,
   type StoredTransactionResult
 } from '../../../base/protocol/result.ts'
 import { stateSlab } from '../../../base/protocol/slab.ts'
@@ -58,7 +59,7 @@ const RECORD_HEAD = {
 }
 const SETTLED_RECORD = struct(RECORD_HEAD, {
   /** Undefined if the key is claimed but the request has not run in this partition. */
-  result: orElse(trailing(STORED_RESULT), undefined)
+  result: orElse(trailing(RESULT), undefined)
 })
 /** A record has `responseData` only while its transaction is pending. */
 type IdempotencyRecord = ValueOf<typeof SETTLED_RECORD> & { readonly responseData?: Uint8Array }
@@ -225,19 +226,23 @@ export class IdempotencyKeys {
     this.#update(name, ({ responseData: _, ...known }) => known)
   }
 
-  /** Returns the stored result of `request`, or calls `run` and stores its result. */
-  runOnce(
+  /**
+   * Returns the stored result of `request` if that `stands`. Otherwise calls `run` and stores its
+   * result, unless it was blocked.
+   */
+  runOnce<Outcome extends Result | { readonly by: unknown }>(
     request: IdempotentRequest,
     time: number,
-    run: () => KeyResult
-  ): KeyResult | StoredTransactionResult {
+    run: () => Outcome,
+    stands: (earlier: Result) => boolean = () => true
+  ): Result | Outcome {
     this.evict(time, EVICTIONS_PER_REQUEST)
     const known = this.#find(request.key, time)
     if (known !== undefined && !equalBytes(known.digest, request.digest)) {
       probe('state: an idempotency key is used by another request')
       return { type: 'not-run', why: 'reused' }
     }
-    if (known?.result !== undefined) {
+    if (known?.result !== undefined && stands(known.result)) {
       probe('state: a retried write gets its stored result')
       if (!this.#isEarly(request, time)) this.#extend(request, known)
       return known.result
@@ -245,7 +250,7 @@ export class IdempotencyKeys {
     const why = this.#rejectionReason(request, time)
     if (why !== undefined) return { type: 'not-run', why }
     const result = run()
-    this.#store(request, result, known?.until)
+    if (!('by' in result)) this.#store(request, result, known?.until)
     return result
   }
 
@@ -274,7 +279,7 @@ export class IdempotencyKeys {
   }
 
   /** Writes the key's record, and adds the key to the eviction queue unless it is there already. */
-  #store(request: IdempotentRequest, result: KeyResult | undefined, minUntil = 0): void {
+  #store(request: IdempotentRequest, result: Result | undefined, minUntil = 0): void {
     const rowKey = idempotencyRowKey(request.key)
     const before = this.#table.get(rowKey)
     const until = Math.max(this.#until(request), minUntil)

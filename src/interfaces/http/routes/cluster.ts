@@ -17,7 +17,8 @@ import { idempotentRequestOf, readIdempotencyKey } from '../idempotency.ts'
 import { JSON_BYTES_MAX, jsonReader } from '../json-body.ts'
 import { requestReader } from '../request.ts'
 import { runCancellable, sendError } from '../response.ts'
-import { type Change, type ChangeOutcome, runChange } from '../stored-responses.ts'
+import { runSequence } from '../sequence.ts'
+import { type Change, type ChangeOutcome, onceOf, runChange } from '../stored-responses.ts'
 import { traceOf } from '../tracing.ts'
 
 const READERS = {
@@ -145,7 +146,7 @@ export class ClusterRoutes {
     const context = { call: backend.call.bind(backend), clock: realClock, timers: realTimers }
     const options = { timeoutMs, trace: traceOf(reply.request) }
     const run: Change['run'] = (finish) =>
-      changeCluster(context, change, options, (outcome) => {
+      changeCluster(context, change, { ...options, ...onceOf(backend, idempotency) }, (outcome) => {
         if (!outcome.ok) {
           finish(outcome)
           return
@@ -157,7 +158,7 @@ export class ClusterRoutes {
       })
     runCancellable<ChangeOutcome>(
       reply,
-      (finish) => runChange({ backend, clock: realClock }, { idempotency, run }, options, finish),
+      (finish) => runSequence(runChange(backend, { idempotency, run }, options), finish),
       (outcome) => {
         if (outcome.ok) reply.send(outcome.body)
         else sendError(reply, outcome.failure)

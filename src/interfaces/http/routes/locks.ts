@@ -1,6 +1,5 @@
 import type { ServerResponse } from 'node:http'
 import type { Cancel } from '../../../base/platform/clock.ts'
-import { realClock } from '../../../base/platform/system.ts'
 import { utf8 } from '../../../base/protocol/bytes.ts'
 import { CODES, type Failure, failure } from '../../../base/protocol/errors.ts'
 import type { IdempotentRequest } from '../../../base/protocol/idempotency.ts'
@@ -25,10 +24,11 @@ import { idempotentRequestOf, readIdempotencyKey } from '../idempotency.ts'
 import { JSON_BYTES_MAX, jsonReader } from '../json-body.ts'
 import { keyRequestReader } from '../request.ts'
 import { advanceSession, readSession, runCancellable, sendError } from '../response.ts'
+import { runSequence, type Sequence, step } from '../sequence.ts'
 import {
   type Change,
-  type ChangeDeps,
   type ChangeOutcome,
+  onceOf,
   runChange,
   type StoredResponse,
   serveChange
@@ -88,7 +88,7 @@ export class LockRoutes {
       const run: Change['run'] = (finish) =>
         idempotency === undefined
           ? acquireWhileConnected(reply, backend, { spec, options }, finish)
-          : acquireIdempotent({ backend, clock: realClock }, { idempotency, spec }, options, finish)
+          : runSequence(acquireIdempotent(backend, idempotency, spec, options), finish)
       serveChange(reply, backend, { idempotency: undefined, run }, options)
     })
   }
@@ -106,8 +106,9 @@ export class LockRoutes {
         ...(ttl === undefined ? {} : { ttlMs: ttl })
       }
       const backend = this.#backend(request)
-      const options = { timeoutMs: remainingMs, trace: traceOf(request) }
       const idempotency = idempotentRequestOf(idempotencyKey, 'keepLock', key, { token, ttl })
+      const once = onceOf(backend, idempotency)
+      const options = { timeoutMs: remainingMs, trace: traceOf(request), ...once }
       const run: Change['run'] = (finish) => renewLock(backend, renewal, options, finish)
       serveChange(reply, backend, { idempotency, run }, options)
     })
@@ -119,9 +120,9 @@ export class LockRoutes {
     if (token === undefined)
       throw new BadRequest('token is missing; add ?token= with the token of the lock')
     const backend = this.#backend(request)
-    const options = { timeoutMs, trace: traceOf(request) }
     const idempotencyKey = readIdempotencyKey(request, headers, () => backend.time())
     const idempotency = idempotentRequestOf(idempotencyKey, 'unlock', key, { token })
+    const options = { timeoutMs, trace: traceOf(request), ...onceOf(backend, idempotency) }
     const run: Change['run'] = (finish) => releaseLock(backend, { key, token }, options, finish)
     serveChange(reply, backend, { idempotency, run }, options)
   }
@@ -208,33 +209,26 @@ function grantResponse({ grant, groups }: LockOutcome & { readonly ok: true }): 
  * will retry. A retry renews the lock before it returns the stored response, so that an expired
  * lock is never reported as held.
  */
-function acquireIdempotent(
-  deps: ChangeDeps & { readonly backend: Backend },
-  { idempotency, spec }: { readonly idempotency: IdempotentRequest; readonly spec: LockSpec },
-  options: RequestOptions,
-  done: OnDone
-): Cancel {
-  const { backend } = deps
+function* acquireIdempotent(
+  backend: Backend,
+  idempotency: IdempotentRequest,
+  spec: LockSpec,
+  options: RequestOptions
+): Sequence<ChangeOutcome> {
   let ownGrant: Grant | undefined
   const run = (finish: OnDone): Cancel =>
-    backend.lock(spec, options, (outcome) => {
+    backend.lock({ ...spec, ...onceOf(backend, idempotency) }, options, (outcome) => {
       if (outcome.ok) ownGrant = outcome.grant
       finish(outcome.ok ? grantResponse(outcome) : outcome)
     })
-  return runChange(deps, { idempotency, run }, options, (outcome) => {
-    const token = outcome.ok && 'token' in outcome.body ? Number(outcome.body.token) : undefined
-    const isOwn = token === ownGrant?.token
-    const isDefinite = outcome.ok || outcome.failure.outcome === 'not_applied'
-    if (ownGrant !== undefined && !isOwn && isDefinite) releaseGrant(backend, ownGrant, options)
-    if (token === undefined || isOwn) {
-      done(outcome)
-      return
-    }
-    const { key, isInternal, ttlMs } = spec
-    renewLock(backend, { key, isInternal, number: token, ttlMs }, options, (renewal) => {
-      done(renewal.ok && outcome.ok ? { ...outcome, body: renewal.body } : renewal)
-    })
-  })
+  const outcome = yield* runChange(backend, { idempotency, run }, options)
+  if (!outcome.ok) return outcome
+  const { token } = outcome.body as Pick<Grant, 'token'>
+  if (token === ownGrant?.token) return outcome
+  if (ownGrant !== undefined) releaseGrant(backend, ownGrant, options)
+  const renewal = { key: spec.key, isInternal: false, number: token, ttlMs: spec.ttlMs }
+  const renewed = yield* step<ChangeOutcome>((done) => renewLock(backend, renewal, options, done))
+  return renewed.ok ? { ...outcome, body: renewed.body } : renewed
 }
 
 function renewLock(

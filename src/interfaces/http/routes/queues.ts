@@ -1,7 +1,6 @@
-import { createHash } from 'node:crypto'
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { realClock, realTimers } from '../../../base/platform/system.ts'
-import { concatBytes, NO_BYTES, utf8 } from '../../../base/protocol/bytes.ts'
+import { NO_BYTES, utf8 } from '../../../base/protocol/bytes.ts'
 import { errorOf, failure, KeyMeshError } from '../../../base/protocol/errors.ts'
 import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import { JOB_KEYS } from '../../../base/protocol/queue.ts'
@@ -27,12 +26,20 @@ import {
   idempotentRequestOf,
   markRepeatable,
   readIdempotencyKey,
-  transactIdempotent
+  transactIdempotent,
+  withInnerKey
 } from '../idempotency.ts'
 import { jsonBytes } from '../json-bytes.ts'
 import { decodeParameter, requestReader } from '../request.ts'
 import { failureOfError, runCancellable, sendError } from '../response.ts'
-import { type Change, type ChangeOutcome, runChange, serveChange } from '../stored-responses.ts'
+import { runSequence, type Sequence, step } from '../sequence.ts'
+import {
+  type Change,
+  type ChangeOutcome,
+  runChange,
+  serveChange,
+  storingResponse
+} from '../stored-responses.ts'
 import { parseTraceId, traceOf } from '../tracing.ts'
 import { ScanSlots } from './scan-slots.ts'
 
@@ -47,8 +54,6 @@ const READERS = {
 
 /** A page of jobs ends when its values and errors have reached this size. */
 const PAGE_BYTES = 256 * 1024
-/** No header has a NUL, and a user's own keys continue with hex digits. */
-const JOB_KEY_PREFIX = utf8('\0job ')
 const BUSY = failure(
   'overloaded',
   'the request timed out waiting for other reads of queues on this node; retry later'
@@ -62,6 +67,7 @@ type Use = (jobs: Queue<Uint8Array>, options: CallOptions) => Promise<object>
 interface QueueRequest {
   readonly query: { readonly prefix?: string }
   readonly timeoutMs: number
+  readonly backend?: Backend
 }
 
 interface NewJob {
@@ -109,7 +115,7 @@ export class QueueRoutes {
         idempotencyKey,
         traceContext: traceContextOf(reply)
       }
-      const run = (finish: Finish) => addJob(backend, job, options, finish)
+      const run = (finish: Finish) => runSequence(addJob(backend, job, options), finish)
       serveChange(reply, backend, { idempotency: undefined, run }, options)
     })
   }
@@ -149,7 +155,8 @@ export class QueueRoutes {
       const use: Use = async (jobs, options) => ({
         existed: await jobs[call](unescapeId(id), options)
       })
-      const stop = this.#start(reply, { query, timeoutMs }, use, finish)
+      const storing = storingResponse(backend, idempotency, { existed: true })
+      const stop = this.#start(reply, { query, timeoutMs, backend: storing }, use, finish)
       return () => stop.abort(errorOf(CANCELLED))
     }
     serveChange(reply, backend, { idempotency, run }, { timeoutMs, trace: traceOf(request) })
@@ -178,11 +185,12 @@ export class QueueRoutes {
   }
 
   /** Runs `use` with the caller's permissions. Aborting the result cancels it. */
-  #start(reply: HttpReply, { query, timeoutMs }: QueueRequest, use: Use, finish: Finish) {
+  #start(reply: HttpReply, parsed: QueueRequest, use: Use, finish: Finish) {
     const { request } = reply
+    const { query, timeoutMs, backend = this.#backend(request) } = parsed
     const stop = new AbortController()
     const run = async (): Promise<object> => {
-      const kv = clientOf(this.#backend(request), traceOf(request)).namespace(query.prefix ?? '')
+      const kv = clientOf(backend, traceOf(request)).namespace(query.prefix ?? '')
       const jobs = queue(kv, nameOf(reply), { codec: bytes })
       return await use(jobs, { signal: stop.signal, timeout: timeoutMs })
     }
@@ -197,15 +205,19 @@ export class QueueRoutes {
   }
 }
 
-function addJob(backend: Backend, job: NewJob, options: OperationOptions, finish: Finish): Cancel {
+function* addJob(
+  backend: Backend,
+  job: NewJob,
+  options: OperationOptions
+): Sequence<ChangeOutcome> {
   const { prefix, delayMs, idempotencyKey } = job
   const { length } = utf8(prefix + JOB_KEYS.pending + job.id)
   if (length > KEY_BYTES_MAX) {
     const message = `the job's key has ${length} bytes; the maximum is ${KEY_BYTES_MAX}`
-    finish({ ok: false, failure: failure('too_large', `${message}. Use a shorter name or prefix`) })
-    return () => {}
+    return { ok: false, failure: failure('too_large', `${message}. Use a shorter name or prefix`) }
   }
-  if (idempotencyKey === undefined) return writeJob(backend, job, options, finish)
+  if (idempotencyKey === undefined)
+    return yield* step((done) => writeJob(backend, job, options, done))
   const idempotency = idempotentRequestOf(idempotencyKey, 'addJob', job.value, { prefix, delayMs })
   const chooseId: Change['run'] = (done) => {
     done({ ok: true, body: { id: job.id }, groups: [] })
@@ -216,28 +228,19 @@ function addJob(backend: Backend, job: NewJob, options: OperationOptions, finish
     ...options,
     timeoutMs: Math.max(1, Math.floor(deadline - realClock.monotonic()))
   })
-  let cancelWrite: Cancel | undefined
-  const deps = { backend, clock: realClock }
-  const cancelChoice = runChange(deps, { idempotency, run: chooseId }, options, (chosen) => {
-    if (!chosen.ok) return finish(chosen)
-    const { id } = chosen.body as { readonly id: string }
-    const key = concatBytes([
-      JOB_KEY_PREFIX,
-      createHash('sha256').update(idempotencyKey.key).digest()
-    ])
-    const write = (): void => {
-      const chosenJob = { ...job, id, idempotencyKey: { ...idempotencyKey, key } }
-      cancelWrite = writeJob(backend, chosenJob, remaining(), finish)
-    }
-    // Every repeat must send the same transaction, so the first stores its trace context before it.
-    const steps = id === job.id ? traceStepsOf(job) : []
-    if (steps.length === 0) return write()
-    cancelWrite = backend.transact({ if: [], steps, otherwise: [] }, remaining(), (stored) => {
-      if (stored.ok) write()
-      else finish({ ok: false, failure: markRepeatable(stored.failure) })
-    })
-  })
-  return () => (cancelWrite ?? cancelChoice)()
+  const chosen = yield* runChange(backend, { idempotency, run: chooseId }, options)
+  if (!chosen.ok) return chosen
+  const { id } = chosen.body as { readonly id: string }
+  // Every repeat must send the same transaction, so the first stores its trace context before it.
+  const trace = { if: [], steps: id === job.id ? traceStepsOf(job) : [], otherwise: [] }
+  if (trace.steps.length > 0) {
+    const put = yield* step<TransactionOutcome>((done) =>
+      backend.transact(trace, remaining(), done)
+    )
+    if (!put.ok) return { ok: false, failure: markRepeatable(put.failure) }
+  }
+  const chosenJob = { ...job, id, idempotencyKey: withInnerKey(idempotencyKey) }
+  return yield* step((done) => writeJob(backend, chosenJob, remaining(), done))
 }
 
 function writeJob(

@@ -3,6 +3,7 @@ import type { Readable } from 'node:stream'
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { realClock, realTimers } from '../../../base/platform/system.ts'
 import { failure } from '../../../base/protocol/errors.ts'
+import type { IdempotentRequest } from '../../../base/protocol/idempotency.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { TIMEOUT_MS_DEFAULT } from '../../../base/protocol/limits.ts'
 import { isKnownExpired } from '../../../base/protocol/read.ts'
@@ -12,7 +13,9 @@ import { type CountOutcome, countRange } from '../../../client/operations/scans/
 import { deleteRange } from '../../../client/operations/scans/delete-range.ts'
 import { PAGES_IN_FLIGHT_MAX, type ScanContext } from '../../../client/operations/scans/scan.ts'
 import { type MergedPage, scanPage } from '../../../client/operations/scans/scan-page.ts'
-import type { CallOutcome, MayHold } from '../../../client/routing/calls/types.ts'
+import { PositionReader } from '../../../client/operations/watches/watch-positions.ts'
+import { groupOf } from '../../../client/routing/calls/transaction-plan.ts'
+import type { CallOutcome, MayHold, RequestOptions } from '../../../client/routing/calls/types.ts'
 import { type GroupsQuery, pagesOfGroups } from '../../../client/routing/merged-scans.ts'
 import { deleteRangeAction } from '../../../core/auth/rules.ts'
 import { type Backend, NO_MAP } from '../../backend/backend.ts'
@@ -22,7 +25,7 @@ import { PAGE_ENTRIES_DEFAULT } from '../api/scans.ts'
 import { API } from '../api/table.ts'
 import { BadRequest } from '../bad-request.ts'
 import type { HttpReply, HttpRequest } from '../exchange.ts'
-import { idempotentRequestOf, readIdempotencyKey } from '../idempotency.ts'
+import { idempotentRequestOf, readIdempotencyKey, withInnerKey } from '../idempotency.ts'
 import { jsonBytes } from '../json-bytes.ts'
 import { BudgetedRead } from '../output/budgeted-read.ts'
 import { jsonSizeOf, jsonStream } from '../output/json-stream.ts'
@@ -30,8 +33,9 @@ import { ResponseOutput, targetOf } from '../output/response-output.ts'
 import { encodeCursor, rangeOf, remainingSpan } from '../ranges.ts'
 import { requestReader } from '../request.ts'
 import { advanceSession, readSession, runCancellable, sendError } from '../response.ts'
+import { runSequence, type Sequence, step } from '../sequence.ts'
 import { scanInSession } from '../session-token.ts'
-import { type Change, serveChange } from '../stored-responses.ts'
+import { type Change, type ChangeOutcome, runChange, serveChange } from '../stored-responses.ts'
 import { traceOf } from '../tracing.ts'
 import type { Encoding } from '../url-keys.ts'
 import { ScanSlots } from './scan-slots.ts'
@@ -180,10 +184,7 @@ export class ScanRoutes {
     }
     const idempotency = idempotentRequestOf(idempotencyKey, 'deleteRange', span.start, {})
     const run: Change['run'] = (finish) =>
-      deleteRange(contextOf(backend), { groups, span }, options, (outcome) => {
-        const { deleted } = outcome
-        finish(outcome.ok ? { ...outcome, body: { deleted } } : outcome)
-      })
+      runSequence(deleteOnce(backend, { groups, span }, idempotency, options), finish)
     serveChange(reply, backend, { idempotency, run }, options)
   }
 
@@ -223,6 +224,43 @@ export class ScanRoutes {
       () => finish({ ok: false, failure: BUSY })
     )
   }
+}
+
+/**
+ * With an idempotency key, it first stores the revision counters of the partitions. A repeat thus
+ * completes the first request, and spares the keys that were written since.
+ */
+function* deleteOnce(
+  backend: Backend,
+  range: Parameters<typeof deleteRange>[1],
+  idempotency: IdempotentRequest | undefined,
+  options: RequestOptions
+): Sequence<ChangeOutcome> {
+  const context = contextOf(backend)
+  const deadline = realClock.monotonic() + options.timeoutMs
+  let keeps: ((entry: ScanEntry) => boolean) | undefined
+  if (idempotency !== undefined) {
+    const run: Change['run'] = (done) => {
+      new PositionReader(context).read({ ...range, ...options }, (read) =>
+        done(read.ok ? { ok: true, body: [...read.byGroup], groups: [] } : read)
+      )
+      return () => {}
+    }
+    const first = yield* runChange(
+      backend,
+      { idempotency: withInnerKey(idempotency), run },
+      options
+    )
+    if (!first.ok) return first
+    const counters = new Map(first.body as [GroupId, number][])
+    const partitions = backend.map()?.settings.partitions ?? 1
+    keeps = ({ key, revision }) => revision > (counters.get(groupOf(key, partitions)) ?? 0)
+  }
+  return yield* step((done) =>
+    deleteRange(context, range, { ...options, deadline, keeps }, (outcome) =>
+      done(outcome.ok ? { ...outcome, body: { deleted: outcome.deleted } } : outcome)
+    )
+  )
 }
 
 function contextOf(backend: Backend, call: Backend['call'] = backend.call.bind(backend)) {

@@ -286,6 +286,8 @@ export class FakeBackend implements Backend {
     this.operations.push(operation)
     const source = { ok: true, group: this.group, applied: this.applied } as const
     if (operation.kind === 'await-map') return { ...source, kind: 'await-map' }
+    if (operation.kind === 'position')
+      return { ...source, kind: 'position', group: operation.group, position: this.#revision }
     if (operation.kind === 'prospect') {
       assert(this.clusterView !== undefined, 'the placement status needs clusterView')
       const placement = { view: this.clusterView, waiting: [], isSettled: true }
@@ -340,7 +342,7 @@ export class FakeBackend implements Backend {
       return this.#idempotencyKeys.claim(operation.idempotency, this.now)
     if (operation.type === 'once') {
       const run = (): KeyResult => asKeyResult(this.#change(operation.operation))
-      return this.#idempotencyKeys.runOnce(operation.idempotency, this.now, run)
+      return this.#idempotencyKeys.runOnce(operation.idempotency, this.now, run) as KeyResult
     }
     if (!isDataOperation(operation)) return { type: 'refused', reason: 'not a data operation' }
     const key = tableKey(operation.key)
@@ -465,12 +467,12 @@ function applyStep(table: Records, step: TransactionStep, next: () => number): S
     return table.delete(key) ? { type: 'deleted', revision: next() } : { type: 'absent' }
   }
   const revision = next()
-  if (step.type === 'put') {
+  if (step.type === 'put' || step.type === 'touch') {
+    const { value } = step.type === 'put' ? step : (found as ReadRecord)
     const ttl = step.ttlMs === undefined ? {} : { expiresInMs: step.ttlMs }
-    table.set(key, { value: step.value, revision, ...ttl })
+    table.set(key, { value, revision, ...ttl })
     return { type: 'written', revision }
   }
-  if (step.type === 'touch') throw new Error('a touch must go through writeFenced')
   const value = Number(Buffer.from(found?.value ?? []).toString()) + step.by
   const expiry = found?.expiresInMs === undefined ? {} : { expiresInMs: found.expiresInMs }
   table.set(key, { value: Buffer.from(String(value)), revision, ...expiry })

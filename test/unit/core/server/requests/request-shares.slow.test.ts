@@ -23,6 +23,12 @@ function claim(tables: Tables, i: number): Content {
   return tables.command({ type: 'claim', idempotency })
 }
 
+function release(tables: Tables, i: number): Content {
+  const notAfter = Math.floor(tables.server.time.now()) + 1_000
+  const once = { key: utf8(`${i}`), digest: new Uint8Array(32), notAfter }
+  return tables.command({ type: 'release', key: utf8('a'), isInternal: false, token: 1 }, { once })
+}
+
 function backup(tables: Tables, i: number, isSnapshot = false): Content {
   return tables.command({
     type: 'backup',
@@ -49,6 +55,7 @@ test.each([
   ['sessions', { sessionsMax: 100 }, 54, (tables: Tables) => tables.command(INCREMENT)],
   ['locks', { lockEntriesMax: 100 }, 60, (tables: Tables, i: number) => tables.command(acquire(i))],
   ['idempotency keys', { idempotencyKeysMax: 100 }, 60, claim],
+  ['idempotency keys', { idempotencyKeysMax: 100 }, 60, release],
   ['queues', {}, 261, (_: Tables, i: number) => awaitJobs(i)],
   ['backups', {}, 20, backup],
   ['snapshots', {}, 10, (tables: Tables, i: number) => backup(tables, i, true)],
