@@ -45,12 +45,12 @@ export const IDEMPOTENCY_MUTANTS: readonly Mutant[] = [
     from: 'transactIdempotent(backend, inner, options,',
     to: 'backend.transact(transaction, options,'
   }),
-  mutant('M7950', 'a client may choose the idempotency key of a command', COMMANDS, {
+  mutant('M7953', 'a client may choose the idempotency key of a command', COMMANDS, {
     file: 'src/core/auth/rules.ts',
     from: 'once === undefined ? actionOfCommand(operation) : NODES_ONLY',
     to: 'actionOfCommand(operation)'
   }),
-  mutant('M7951', 'the idempotency key of a release counts towards no share', SHARES, {
+  mutant('M7954', 'the idempotency key of a release counts towards no share', SHARES, {
     file: 'src/core/server/requests/request-shares.ts',
     from: 'command.once && tables.keyDemand(command.once.key, 0, principal)',
     to: 'undefined'

@@ -4,7 +4,7 @@ import { struct } from './layout/struct.ts'
 import { IDEMPOTENCY_KEY_BYTES_MAX, TRANSACTION_BYTES_MAX } from './limits.ts'
 
 export const DIGEST_BYTES = 32
-/** From this version, locks, cluster changes and transactions for low disks have idempotency keys. */
+/** The first version with idempotency keys for locks, cluster changes and low-disk transactions. */
 export const ONCE_SINCE = 7
 
 /**

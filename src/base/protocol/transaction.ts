@@ -160,7 +160,7 @@ const TRANSACT = 9
 /** The tag used when the transaction has an idempotency key, which precedes the other fields. */
 const IDEMPOTENT_TRANSACT = 21
 const LOW_DISK_TRANSACT = 25
-/** The tags, by whether a low disk accepts the transaction (1) and it has an idempotency key (2). */
+/** Indexed by two flags: a low disk accepts the transaction (1); it has an idempotency key (2). */
 const TRANSACT_TAGS: Codec<Transact>['tags'] = [
   TRANSACT,
   LOW_DISK_TRANSACT,
