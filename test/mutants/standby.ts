@@ -322,5 +322,17 @@ export const STANDBY_MUTANTS: readonly Mutant[] = [
         to: ''
       }
     ]
+  },
+  {
+    id: 'M7970',
+    detectedBy: PROMOTION,
+    description: 'the consent to revert one promotion holds for later ones',
+    edits: [{ file: 'src/cli/standby/clusters.ts', from: '=== promotion', to: '!== undefined' }]
+  },
+  {
+    id: 'M7971',
+    detectedBy: PROMOTION,
+    description: '--yes reverts a promotion that ended a rejoin',
+    edits: [{ file: 'src/layers/standby/rejoin.ts', from: 'beganAt > theirs.stamp', to: 'false' }]
   }
 ]

@@ -54,14 +54,19 @@ function sourceOf({ values, connection }: Invocation): ConnectionSettings {
   return { ...connection, seeds, ...((token ?? clusterKey) !== undefined && { token, clusterKey }) }
 }
 
-/** Rejects unless the user agrees. */
+/**
+ * Rejects unless the user agrees. The consent to revert a `promotion` must name it, because a
+ * supervisor repeats `--yes` after later promotions too.
+ */
 export async function requireConsent(
   { values, signal }: Invocation,
-  effect: string
+  effect: string,
+  promotion?: number
 ): Promise<void> {
-  if (values.get('yes') === true) return
+  if (values.get('yes') === true && (!promotion || values.get('promotion') === promotion)) return
+  const flags = promotion ? `--yes --promotion ${promotion}` : '--yes'
   if (!process.stdin.isTTY)
-    throw new InvalidOptions(`${effect}. Nothing was changed; add --yes to confirm`)
+    throw new InvalidOptions(`${effect}. Nothing was changed; add ${flags} to confirm`)
   if (!(await confirm(`${effect}. Continue?`, signal))) throw refusal('that was not confirmed')
 }
 

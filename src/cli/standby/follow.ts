@@ -46,7 +46,7 @@ export function rejoinHooks(
   const isAfterRehearsal = invocation.values.get('afterRehearsal') === true
   return {
     isAfterRehearsal,
-    async confirm({ since, ownUsers }) {
+    async confirm({ since, ownUsers, promotion }) {
       // An attempt that follows a temporary failure may find the files of the first.
       if (isConfirmed) return
       checkUnsentPath(invocation)
@@ -57,7 +57,8 @@ export function rejoinHooks(
       const effect =
         `this would overwrite ${names}. The first would become read-only, and lose its changes ` +
         `of keys, users and roles since ${time}, which are saved to a file`
-      await requireConsent(invocation, isAfterRehearsal ? effect : `${effect}. ${IF_REHEARSED}`)
+      const question = isAfterRehearsal ? effect : `${effect}. ${IF_REHEARSED}`
+      await requireConsent(invocation, question, promotion)
       isConfirmed = true
       const kept = ownUsers.length === 0 ? '' : `, except for its users ${ownUsers.join(', ')}`
       const cluster = mapOf(target).clusterId

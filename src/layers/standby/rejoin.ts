@@ -17,6 +17,8 @@ export interface Divergence {
   readonly since: Stamp | undefined
   /** See `StandbyCursor`. */
   readonly ownUsers: readonly string[]
+  /** The number of the target's last promotion, if it came after the two clusters had parted. */
+  readonly promotion?: number
 }
 
 export interface RejoinHooks {
@@ -42,7 +44,8 @@ export async function divergenceOf(
     promotion?.source === mapOf(other).clusterId ? promotion : undefined
   const [own, theirs] = [from(source, roles.target), from(target, roles.source)]
   const isPromoted = own !== undefined && own.counter > (theirs?.counter ?? 0)
-  if (isPromoted && isAfterRehearsal) return await rehearsalOf(source, target)
+  const promotion = Math.floor(roles.target.epoch / 2)
+  if (isPromoted && isAfterRehearsal) return { ...(await rehearsalOf(source, target)), promotion }
   // A supervisor may restart the copier after a promotion.
   if (isPromoted)
     throw refusal(
@@ -53,7 +56,11 @@ export async function divergenceOf(
     throw refusal(
       '--after-rehearsal: the cluster of --seed is not a promoted standby of the cluster of --from'
     )
-  return theirs && { since: theirs.stamp, ownUsers: [] }
+  if (theirs === undefined) return undefined
+  // A promotion during an earlier rejoin has no moment of the source, so only the seal shows it.
+  const { epoch, beganAt } = await sealOf(target)
+  const isReopened = !isSealedEpoch(epoch) && beganAt > theirs.stamp
+  return { since: theirs.stamp, ownUsers: [], ...(isReopened && { promotion }) }
 }
 
 async function rehearsalOf(source: Cluster, target: Cluster): Promise<Divergence> {

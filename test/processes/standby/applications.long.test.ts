@@ -199,7 +199,8 @@ test('programs run through a rehearsal, a loss and the way back', {
   await expect(connect({ token, seeds: [east.socket, west.socket] })).rejects.toThrow(
     'two clusters'
   )
-  const copier = await follow(west, east, ` --after-rehearsal --yes --unsent ${file('rehearsal')}`)
+  const flags = ` --after-rehearsal --yes --promotion 1 --unsent ${file('rehearsal')}`
+  const copier = await follow(west, east, flags)
   await expectSource(east, west)
 
   await copier.stop('SIGKILL')

@@ -68,13 +68,31 @@ test('an interrupted switch or promotion says so, and can be repeated', TIMEOUT,
 
   // A list of changes cannot show the Redis value, so it comes back from the backup.
   const unsent = join(west.sandbox.directory, 'unsent.jsonl')
-  const rejoined = standby(`follow --yes --unsent ${unsent}`, west, east)
+  const rejoined = standby(`follow --yes --promotion 1 --unsent ${unsent}`, west, east)
   const list = () => west.withRedis((redis) => redis.lrange('unsent', 0, -1))
   await catchUp(rejoined, east, west)
   expect(await list()).toEqual([])
   await east.start(`restore ${unsent}.backup`).exits()
   await catchUp(rejoined, east, west)
   expect(await list()).toEqual(['element'])
+})
+
+test('a restarted copier leaves a promoted cluster writable', TIMEOUT, async () => {
+  const { east, west } = await startPair()
+  const followUntilPromoted = async (line: string) => {
+    const copier = standby(line, west, east)
+    await catchUp(copier, east, west)
+    await west.start('standby promote --yes --timeout 30s').exits()
+    await copier.exits()
+  }
+  await followUntilPromoted('follow')
+  const rejoin = (file: string) =>
+    `follow --after-rehearsal --yes --unsent ${join(west.sandbox.directory, file)}`
+  expect(await standby(rejoin('a'), west, east).exits(2)).toContain('add --yes --promotion 1')
+  await followUntilPromoted(`${rejoin('a')} --promotion 1`)
+  const restarted = standby(`${rejoin('b')} --promotion 1`, west, east)
+  expect(await restarted.exits(2)).toContain('add --yes --promotion 2')
+  await west.kv.put('a', 2)
 })
 
 test('an undo asks before it reverts writes that were copied late', TIMEOUT, async () => {

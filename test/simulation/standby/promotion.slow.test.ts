@@ -5,6 +5,7 @@ import { errorOf, failure } from '../../../src/base/protocol/errors.ts'
 import type { Invocation } from '../../../src/cli/result.ts'
 import type { SettingValues } from '../../../src/cli/settings.ts'
 import { rejoinHooks } from '../../../src/cli/standby/follow.ts'
+import type { Cluster } from '../../../src/layers/moments/cluster.ts'
 import type { Progress } from '../../../src/layers/sealed-cluster/align.ts'
 import { promote } from '../../../src/layers/sealed-cluster/promote.ts'
 import { follow } from '../../../src/layers/standby/follow.ts'
@@ -75,4 +76,36 @@ test.each(['fails', 'continues'])('a promotion ends a rejoin that then %s', asyn
   }
   expect(await run(follow(target, source, { rejoin }))).toBe('promoted')
   await run(source.kv.put('a', '2'))
+})
+
+/** The hooks of a command with `--yes`. Instead of saving its changes, the target is promoted. */
+function promotedDuringRejoin(source: Cluster, target: Cluster, flags: object) {
+  const values: SettingValues = new Map(Object.entries({ yes: true, ...flags }))
+  const hooks = rejoinHooks({ values } as Invocation, source, target, () => {})
+  return { rejoin: { ...hooks, saveUnsent: async () => void (await promote(target)) } }
+}
+
+test('--yes does not revert the promotion of an old source that had begun to follow', async () => {
+  const { source, target, copy, run } = await startPair('restarted rejoin')
+  await run(source.kv.put('a', '1'))
+  await copy()
+  await run(promote(target))
+  const start = (flags = {}) =>
+    run(follow(target, source, promotedDuringRejoin(target, source, flags)))
+  expect(await start()).toBe('promoted')
+  await expect(start()).rejects.toThrow('add --yes --promotion 1')
+  await run(source.kv.put('a', '2'))
+  expect(await start({ promotion: 1 })).toBe('promoted')
+})
+
+test('the consent to end a rehearsal does not hold for the next promotion', async () => {
+  const { source, target, copy, run } = await startPair('restarted rehearsal')
+  await run(source.kv.put('a', '1'))
+  await copy()
+  await run(promote(target))
+  const flags = { afterRehearsal: true, promotion: 1 }
+  const start = () => run(follow(source, target, promotedDuringRejoin(source, target, flags)))
+  expect(await start()).toBe('promoted')
+  await expect(start()).rejects.toThrow('add --yes --promotion 2')
+  await run(target.kv.put('a', '2'))
 })
