@@ -232,5 +232,49 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     description: 'a resumed HTTP watch reads the history beyond its rate',
     detectedBy: 'test/processes/node/rates.slow.test.ts',
     edits: [{ file: 'src/interfaces/backend/guarded-backend.ts', from: ' || spec.from', to: '' }]
+  },
+  {
+    id: 'M7972',
+    detectedBy: 'test/processes/files/removed-keys.slow.test.ts',
+    description: 'the record of a removed access key works again',
+    edits: [
+      {
+        file: 'src/interfaces/s3/authenticator.ts',
+        from: 'backend.access?.policy.removedKeys',
+        to: '[]'
+      }
+    ]
+  },
+  {
+    id: 'M7973',
+    detectedBy: 'test/simulation/standby/removed-keys.slow.test.ts',
+    description: 'a removal replaces the earlier ones',
+    edits: [
+      { file: 'src/base/protocol/access/policy.ts', from: 'policy.removedKeys ?? []', to: '[]' }
+    ]
+  },
+  {
+    id: 'M7974',
+    detectedBy: 'test/simulation/standby/removed-keys.slow.test.ts',
+    description: 'a standby of version 6 is sent the removed access keys',
+    edits: [
+      {
+        file: 'src/layers/standby/users.ts',
+        from: 'policyFor(target.clusterVersion, theirs)',
+        to: 'theirs'
+      }
+    ]
+  },
+  {
+    id: 'M7975',
+    detectedBy: 'test/simulation/standby/removed-keys.slow.test.ts',
+    description: 'a cluster of version 6 records removed access keys',
+    edits: [
+      {
+        file: 'src/base/protocol/access/policy-change.ts',
+        from: 'FORMAT_SINCE[formatOfTag(tag)]',
+        to: 'Math.min(4, FORMAT_SINCE[formatOfTag(tag)])'
+      }
+    ]
   }
 ]

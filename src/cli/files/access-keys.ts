@@ -1,9 +1,11 @@
+import type { Policy } from '../../base/protocol/access/policy.ts'
 import { errorOf, failure, KeyMeshError } from '../../base/protocol/errors.ts'
-import { AccessKeys } from '../../interfaces/s3/access-keys.ts'
+import { hasCode } from '../../client/calls/promises.ts'
+import { AccessKeys, ID } from '../../interfaces/s3/access-keys.ts'
 import { openFiles } from '../../layers/files/files.ts'
 import { PREFIX_DEFAULT } from '../../layers/files/layout.ts'
 import { checkS3MasterKey, InvalidOptions } from '../../node/options.ts'
-import { checkName, doneWith, fetchPolicy } from '../access/changes.ts'
+import { applyChange, checkName, doneWith, fetchPolicy } from '../access/changes.ts'
 import { withClient } from '../connection.ts'
 import { readS3MasterKey } from '../node/start-settings.ts'
 import { printMessage } from '../output.ts'
@@ -14,10 +16,14 @@ export async function add(invocation: Invocation): Promise<CommandResult> {
   const { values, connection, signal } = invocation
   const masterKeys = checkS3MasterKey(readS3MasterKey(values))
   const prefix = String(values.get('prefix') ?? PREFIX_DEFAULT)
-  const user = await checkUser(invocation)
+  const policy = await fetchPolicy(invocation)
+  const user = checkUser(values.get('user') as string | undefined, policy)
   const { id, secret } = await withClient(connection, signal, async (kv, call) => {
     await openFiles(kv, { prefix, signal })
-    return await new AccessKeys(kv, call).add(masterKeys, { user, prefix })
+    return await new AccessKeys(kv, () => policy.removedKeys, call).add(masterKeys, {
+      user,
+      prefix
+    })
   })
   return doneWith(
     { accessKeyId: id, secretAccessKey: secret, user, prefix },
@@ -25,9 +31,7 @@ export async function add(invocation: Invocation): Promise<CommandResult> {
   )
 }
 
-async function checkUser(invocation: Invocation): Promise<string | null> {
-  const given = invocation.values.get('user') as string | undefined
-  const { users, isEnabled } = await fetchPolicy(invocation)
+function checkUser(given: string | undefined, { users, isEnabled }: Policy): string | null {
   if (given === undefined) {
     if (!isEnabled) return null
     throw new InvalidOptions('--user is required, because authentication is enabled')
@@ -37,15 +41,32 @@ async function checkUser(invocation: Invocation): Promise<string | null> {
   throw new InvalidOptions(`--user: there is no user ${user}; see "keymesh user list"`)
 }
 
-/**
- * Removes the S3 access keys of a removed user, so that a new user of that name cannot inherit
- * them.
- */
-export async function removeKeysOf(user: string, { connection, signal }: Invocation) {
+/** Only admins may read the policy, so others also see removed keys that were written back. */
+async function withKeys<T>(invocation: Invocation, work: (keys: AccessKeys) => Promise<T>) {
+  const policy = await fetchPolicy(invocation).catch((error: unknown): undefined => {
+    if (!hasCode(error, 'forbidden')) throw error
+  })
+  return await withClient(invocation.connection, invocation.signal, (kv, call) =>
+    work(new AccessKeys(kv, () => policy?.removedKeys, call))
+  )
+}
+
+/** Also bars an id without a record, which may be in a backup. Returns whether it had one. */
+async function removeKey(invocation: Invocation, keys: AccessKeys, id: string): Promise<boolean> {
+  if (!ID.test(id)) return false
+  await applyChange(invocation, () => ({ type: 's3 remove-key', id })).catch((error) => {
+    if (!hasCode(error, 'forbidden') && !hasCode(error, 'too_few_nodes')) throw error
+    printMessage(`a restore can bring ${id} back until you remove it again: ${error.message}`)
+  })
+  return await keys.remove(id)
+}
+
+/** A new user with the name of a removed one must not inherit its access keys. */
+export async function removeKeysOf(user: string, invocation: Invocation) {
   try {
-    await withClient(connection, signal, async (kv, call) => {
-      const keys = new AccessKeys(kv, call)
-      for (const key of await keys.list()) if (key.user === user) await keys.remove(key.id)
+    await withKeys(invocation, async (keys) => {
+      for (const key of await keys.list())
+        if (key.user === user) await removeKey(invocation, keys, key.id)
     })
   } catch (error) {
     if (!(error instanceof KeyMeshError)) throw error
@@ -56,17 +77,16 @@ export async function removeKeysOf(user: string, { connection, signal }: Invocat
   }
 }
 
-export async function list({ connection, signal }: Invocation): Promise<CommandResult> {
-  const keys = await withClient(connection, signal, (kv, call) => new AccessKeys(kv, call).list())
+export async function list(invocation: Invocation): Promise<CommandResult> {
+  const keys = await withKeys(invocation, (stored) => stored.list())
   const names = ['id', 'user', 'prefix', 'created'] as const
   const cells = keys.map((key) => names.map((name) => escapeControls(key[name] ?? '')))
   return doneWith({ keys }, formatCells(['ID', 'USER', 'PREFIX', 'CREATED'], cells))
 }
 
-export async function remove({ args, connection, signal }: Invocation): Promise<CommandResult> {
-  const [id = ''] = args
-  if (await withClient(connection, signal, (kv, call) => new AccessKeys(kv, call).remove(id))) {
+export async function remove(invocation: Invocation): Promise<CommandResult> {
+  const [id = ''] = invocation.args
+  if (await withKeys(invocation, (keys) => removeKey(invocation, keys, id)))
     return doneWith({ id, removed: true }, `removed access key ${id}`)
-  }
   throw errorOf(failure('not_found', 'there is no such access key; see "keymesh s3 list-keys"'))
 }

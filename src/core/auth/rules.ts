@@ -372,6 +372,8 @@ function detailsOf(change: PolicyChange): Readonly<Record<string, unknown>> {
     case 'role add':
     case 'role set':
       return { ...change.role }
+    case 's3 remove-key':
+      return { id: change.id }
     case 'user add':
       return { name: change.user.name, roles: change.user.roles, ...issuerDetail(change.user) }
     case 'user set':

@@ -1,4 +1,5 @@
 import { createCipheriv, createDecipheriv, randomBytes } from 'node:crypto'
+import type { Policy } from '../../base/protocol/access/policy.ts'
 import { invalid } from '../../base/protocol/errors.ts'
 import type { KeyMesh } from '../../client/api/api.ts'
 import type { CallOptions } from '../../client/api/key-api.ts'
@@ -28,12 +29,12 @@ export interface StoredKey extends AccessKeyInfo {
 export type MasterKeys = readonly [Uint8Array, ...Uint8Array[]]
 
 /**
- * Access keys are stored outside the file stores, so that the users of a file store cannot remove
- * or restore an access key.
+ * Access keys are stored outside the file stores, whose users must not remove them. A record can be
+ * written back, so it counts only while `Policy.removedKeys` lacks its id.
  */
 const PREFIX = 's3-keys/'
 const ID_START = 'KM'
-const ID = /^KM[0-9A-F]{18}$/
+export const ID = /^KM[0-9A-F]{18}$/
 const CIPHER = 'aes-256-gcm'
 const NONCE_BYTES = 12
 const TAG_BYTES = 16
@@ -42,8 +43,14 @@ export class AccessKeys {
   readonly #keys: KeyMesh<Uint8Array>
   readonly #root: KeyMesh
   readonly #call: CallOptions
+  readonly #removed: () => Policy['removedKeys']
 
-  constructor(kv: Pick<KeyMesh, 'namespace'>, call: CallOptions = {}) {
+  constructor(
+    kv: Pick<KeyMesh, 'namespace'>,
+    removed: () => Policy['removedKeys'],
+    call: CallOptions = {}
+  ) {
+    this.#removed = removed
     this.#root = kv.namespace('')
     this.#keys = kv.namespace(PREFIX, { codec: bytes })
     this.#call = call
@@ -74,7 +81,7 @@ export class AccessKeys {
 
   async find(id: string): Promise<StoredKey | undefined> {
     const record = ID.test(id) ? await this.#keys.get(id, this.#call) : undefined
-    return record && parseKey(id, record)
+    return record && this.#parse(id, record)
   }
 
   async list(): Promise<AccessKeyInfo[]> {
@@ -82,32 +89,30 @@ export class AccessKeys {
   }
 
   async remove(id: string): Promise<boolean> {
-    return ID.test(id) && (await this.#keys.delete(id, this.#call)).existed
+    return (await this.#keys.delete(id, this.#call)).existed
   }
 
   async #all(): Promise<StoredKey[]> {
     const keys: StoredKey[] = []
     const entries = this.#keys.scan({ prefix: ID_START, ...this.#call })
     for await (const { key: id, value } of entries) {
-      const key = parseKey(id, value)
+      const key = this.#parse(id, value)
       if (key !== undefined) keys.push(key)
     }
     return keys
   }
-}
 
-/**
- * Returns undefined if the record is not an access key. Such a record grants nothing, and must not
- * keep an admin from listing and removing the real keys.
- */
-function parseKey(id: string, record: Uint8Array): StoredKey | undefined {
-  try {
-    const key: StoredKey | null = JSON.parse(Buffer.from(record).toString())
-    if (key?.id !== id) return undefined
-    const texts = [key.user ?? '', key.prefix, key.created, key.encrypted]
-    return texts.every((text) => typeof text === 'string') ? key : undefined
-  } catch {
-    return undefined
+  /** A record that is no access key must not keep an admin from listing and removing the keys. */
+  #parse(id: string, record: Uint8Array): StoredKey | undefined {
+    if (this.#removed()?.includes(id)) return undefined
+    try {
+      const key: StoredKey | null = JSON.parse(Buffer.from(record).toString())
+      if (key?.id !== id) return undefined
+      const texts = [key.user ?? '', key.prefix, key.created, key.encrypted]
+      return texts.every((text) => typeof text === 'string') ? key : undefined
+    } catch {
+      return undefined
+    }
   }
 }
 

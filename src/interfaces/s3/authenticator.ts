@@ -44,7 +44,7 @@ export class Authenticator {
   constructor(backend: Backend, masterKeys: MasterKeys) {
     this.#access = backend.access
     this.#backend = backend
-    this.#keys = new AccessKeys(clientOf(backend))
+    this.#keys = new AccessKeys(clientOf(backend), () => backend.access?.policy.removedKeys)
     this.#masterKeys = masterKeys
   }
 

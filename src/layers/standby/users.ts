@@ -1,6 +1,7 @@
 import {
   POLICY,
   type Policy,
+  policyFor,
   policyOf,
   ROLE,
   type Role,
@@ -141,7 +142,7 @@ export function changedUsers(
   const conflicting = conflictingRoles(roles, theirs)
   const isCopied = (role: string): boolean => !conflicting.includes(role)
   const copied = {
-    ...theirs,
+    ...policyFor(target.clusterVersion, theirs),
     roles: theirs.roles.filter(({ name }) => isCopied(name)),
     // The source's users must not gain the permissions of the standby's role.
     users: theirs.users

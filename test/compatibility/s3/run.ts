@@ -73,7 +73,10 @@ async function startNode(sandbox: Sandbox) {
   const node = sandbox.add(new NodeProcess(flags, `${data}.log`))
   await node.ready(READY_MS_MAX)
   const kv = await connect({ seeds: await node.listening(), timeout: READY_MS_MAX })
-  const key = await new AccessKeys(kv).add([masterKey], { user: null, prefix: PREFIX_DEFAULT })
+  const key = await new AccessKeys(kv, () => []).add([masterKey], {
+    user: null,
+    prefix: PREFIX_DEFAULT
+  })
   await kv.close()
   const { port } = new URL(await node.listening('s3'))
   const configuration = [

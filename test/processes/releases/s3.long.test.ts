@@ -5,7 +5,7 @@ import { fixedPorts } from '../../../cluster/process-cluster.ts'
 import { runCommand } from '../../support/processes/command.ts'
 import { NodeSandbox } from '../../support/processes/harness.ts'
 import { CURRENT_BUILD, LATEST_RELEASE, releasedBuild } from '../../support/processes/released.ts'
-import { startS3Cluster } from '../files/s3-node.ts'
+import { fails, startS3Cluster } from '../files/s3-node.ts'
 
 const Bucket = 'documents'
 const Body = 'x'.repeat(9_000)
@@ -28,7 +28,7 @@ test('S3 works during an update, and released programs keep tags', async ({ skip
   const program = (releasedBuild(LATEST_RELEASE) ?? skip()).programUrl
   await using sandbox = new NodeSandbox()
   const options = { partitions: 16, program, portsOf: await fixedPorts(3) }
-  const { cluster, clientOf } = await startS3Cluster(sandbox, options)
+  const { cluster, clientOf, credentials } = await startS3Cluster(sandbox, options)
   await cluster.update(0, CURRENT_BUILD.programUrl)
   const [current, old] = [await clientOf(0), await clientOf(1)]
   await old.createBucket({ Bucket })
@@ -38,6 +38,13 @@ test('S3 works during an update, and released programs keep tags', async ({ skip
   await expectFolders(current)
   const at = { Bucket, Key: 'tagged' }
   await current.putObject({ ...at, Body, Tagging: 'a=1' })
+
+  const removeKey = (id: string) =>
+    runCommand(['s3', 'remove-key', id, '--seed', cluster.seeds.join(), '--timeout', '60s'])
+  const early = await removeKey(
+    JSON.parse(await cluster.run('s3', 'add-key', '--json')).accessKeyId
+  )
+  expect(early).toMatchObject({ code: 0, stderr: expect.stringContaining('a restore can bring') })
 
   for (const i of [1, 2]) await cluster.update(i, CURRENT_BUILD.programUrl)
   const args = ['cluster', 'upgrade', '--seed', cluster.seeds.join(), '--timeout', '60s']
@@ -51,4 +58,9 @@ test('S3 works during an update, and released programs keep tags', async ({ skip
   await cluster.run('restore', backup, '--file', path)
   expect(await cluster.run('files', 'get', path, '-')).toBe(Body)
   expect((await current.getObjectTagging(at)).TagSet).toEqual([{ Key: 'a', Value: '1' }])
+
+  expect(await removeKey(credentials.accessKeyId)).toMatchObject({ code: 0, stderr: '' })
+  await cluster.run('backup', '--with-users', `${backup}-2`)
+  await cluster.run('restore', backup, '--prefix', 's3-keys/')
+  await fails(current.listBuckets(), 'InvalidAccessKeyId')
 }, 240_000)

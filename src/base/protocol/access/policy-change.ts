@@ -14,6 +14,7 @@ import { type UnionOf, union, variant } from '../layout/union.ts'
 import {
   CLIENT_LISTENER,
   FORMAT_1_TOKEN,
+  FORMAT_SINCE,
   NAME,
   POLICY,
   POLICY_BYTES_MAX,
@@ -28,8 +29,9 @@ import {
   userWith
 } from './policy.ts'
 
-/** Added to the tag of a change in format 2, so that older readers reject it. */
+/** Added to the tag of a change in these formats, so that older readers reject it. */
 const FORMAT_2 = 0x80
+const FORMAT_3 = 0xc0
 const MIRROR = 13
 const NESTED_POLICY = converted(
   bytes(POLICY_BYTES_MAX),
@@ -63,7 +65,8 @@ const variantsOf = (firstTag: number, token: Layout<StoredToken>) => ({
    * Like `user import`, but removes all other users and roles. It is refused unless the cluster map
    * has `epoch`, and always raises that, so that no earlier change of this type can follow it.
    */
-  'user mirror': variant(firstTag + MIRROR, { policy: NESTED_POLICY, epoch: varint })
+  'user mirror': variant(firstTag + MIRROR, { policy: NESTED_POLICY, epoch: varint }),
+  's3 remove-key': variant(firstTag + 14, { id: NAME })
 })
 
 const inFormat = (format: PolicyFormat, firstTag: number, token: Layout<StoredToken>) =>
@@ -74,17 +77,19 @@ const inFormat = (format: PolicyFormat, firstTag: number, token: Layout<StoredTo
 
 const FORMATS = {
   1: /* @__PURE__ */ inFormat(1, 0, FORMAT_1_TOKEN),
-  2: /* @__PURE__ */ inFormat(2, FORMAT_2, STORED_TOKEN)
+  2: /* @__PURE__ */ inFormat(2, FORMAT_2, STORED_TOKEN),
+  3: /* @__PURE__ */ inFormat(3, FORMAT_3, STORED_TOKEN)
 }
 
+const formatOfTag = (tag = 0): PolicyFormat => (tag < FORMAT_2 ? 1 : tag < FORMAT_3 ? 2 : 3)
+
 /** The cluster version that an encoded change requires. */
-export function policyChangeSince([tag = 0]: Uint8Array): number {
-  if (tag % FORMAT_2 === MIRROR) return 5
-  return tag < FORMAT_2 ? 2 : 4
-}
+export const policyChangeSince = ([tag = 0]: Uint8Array): number =>
+  tag % FORMAT_2 === MIRROR ? 5 : FORMAT_SINCE[formatOfTag(tag)]
 
 function formatOf(change: PolicyChange): PolicyFormat {
   if (change.type === 'cluster joining' || change.type === 'cluster admit') return 2
+  if (change.type === 's3 remove-key') return 3
   if ('role' in change) return roleFormat(change.role)
   if ('user' in change) return tokenFormat(change.user.token)
   if ('token' in change) return tokenFormat(change.token)
@@ -96,4 +101,4 @@ export const encodePolicyChange = (change: PolicyChange): Uint8Array =>
 
 /** Throws Malformed. */
 export const decodePolicyChange = (encoded: Uint8Array): PolicyChange =>
-  FORMATS[(encoded[0] ?? 0) < FORMAT_2 ? 1 : 2].decode(encoded)
+  FORMATS[formatOfTag(encoded[0])].decode(encoded)

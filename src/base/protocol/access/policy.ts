@@ -75,7 +75,9 @@ export const CLIENT_LISTENER = struct({
 })
 
 /** Who may do what. It is stored in the cluster map, but omitted from the maps of clients. */
-export type Policy = ValueOf<typeof FORMAT_2_POLICY>
+export type Policy = ValueOf<typeof FORMAT_2_POLICY> & {
+  readonly removedKeys?: readonly string[] | undefined
+}
 
 const policyWith = (token: Layout<StoredToken>) =>
   struct({
@@ -96,8 +98,11 @@ const FORMAT_2_POLICY = struct(/* @__PURE__ */ policyWith(STORED_TOKEN), {
   admitted: optional(list(anyCount, text(ID_BYTES_MAX)))
 })
 
-export const POLICY = versioned(
-  { 1: /* @__PURE__ */ policyWith(FORMAT_1_TOKEN), 2: FORMAT_2_POLICY },
+/** The ids of removed S3 access keys stay for good, because their records can be written back. */
+const FORMAT_3_POLICY = struct(FORMAT_2_POLICY, { removedKeys: list(anyCount, NAME) })
+
+export const POLICY = versioned<Policy>(
+  { 1: /* @__PURE__ */ policyWith(FORMAT_1_TOKEN), 2: FORMAT_2_POLICY, 3: FORMAT_3_POLICY },
   policyFormat,
   () => 'the users and roles have an unknown format version',
   'the users and roles are marked with the wrong format'
@@ -111,18 +116,21 @@ export const EMPTY_POLICY: Policy = {
   listeners: []
 }
 
-/** Format 2 needs cluster version 4. It is written only if format 1 cannot hold the data. */
-export type PolicyFormat = 1 | 2
+/** A format is written only if the earlier ones cannot hold the data. */
+export type PolicyFormat = keyof typeof FORMAT_SINCE
+export const FORMAT_SINCE = { 1: 2, 2: 4, 3: 7 } as const
 
-/** The version that is needed to read an encoded policy. */
-export const policySince = ([format]: Uint8Array): number => (format === 1 ? 2 : 4)
+/** Omits the removed keys for an earlier version. That loses none, because no change drops one. */
+export const policyFor = (version: number, policy: Policy): Policy =>
+  version < FORMAT_SINCE[3] ? { ...policy, removedKeys: undefined } : policy
 
 export const tokenFormat = ({ issuerKey }: StoredToken): PolicyFormat =>
   issuerKey === undefined ? 1 : 2
 
 export const roleFormat = ({ rate }: Role): PolicyFormat => (rate === undefined ? 1 : 2)
 
-export function policyFormat({ users, roles, admitted }: Policy): PolicyFormat {
+export function policyFormat({ users, roles, admitted, removedKeys }: Policy): PolicyFormat {
+  if (removedKeys !== undefined) return 3
   const formats = [...users.map(({ token }) => tokenFormat(token)), ...roles.map(roleFormat)]
   return formats.includes(2) || admitted !== undefined ? 2 : 1
 }
@@ -139,11 +147,14 @@ export function policyOf({ policy }: { readonly policy?: Uint8Array | undefined 
   return policy === undefined ? EMPTY_POLICY : POLICY.decode(policy)
 }
 
-/** Adds users, roles and identity keys. They replace those of the same name. */
-export function withImported(policy: Policy, { identityKeys, roles, users }: Policy): Policy {
+/** Adds users, roles, identity keys and removed keys. They replace those of the same name. */
+export function withImported(policy: Policy, imported: Policy): Policy {
+  const { identityKeys, roles, users, removedKeys = [] } = imported
+  const removed = [...new Set([...(policy.removedKeys ?? []), ...removedKeys])]
   const isNew = (key: Uint8Array) => !policy.identityKeys.some((own) => equalBytes(own, key))
   return {
     ...policy,
+    ...(removed.length > 0 && { removedKeys: removed }),
     identityKeys: [...policy.identityKeys, ...identityKeys.filter(isNew)],
     roles: merged(policy.roles, roles),
     users: merged(policy.users, users)

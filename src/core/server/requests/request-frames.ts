@@ -1,7 +1,12 @@
 import { probe } from '../../../base/platform/code-probe.ts'
 import { ABORT_MESSAGES, type InputBudget } from '../../../base/platform/input-budget.ts'
 import type { OutputBudget } from '../../../base/platform/output-budget.ts'
-import { policySince } from '../../../base/protocol/access/policy.ts'
+import {
+  FORMAT_SINCE,
+  POLICY,
+  policyFor,
+  policyFormat
+} from '../../../base/protocol/access/policy.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
 import {
   decodeClusterMap,
@@ -305,8 +310,10 @@ export class RequestFrames {
 function readablePolicy(version: number, answer: Answer): Answer {
   if (answer.outcome !== 'ok' || !isOlderVersion(version)) return answer
   const map = decodeClusterMap(answer.body)
-  if (map.policy === undefined || policySince(map.policy) <= version)
-    return { ...answer, body: encodeClusterMap(mapFor(version, map)) }
+  const policy = map.policy && policyFor(version, POLICY.decode(map.policy))
+  const readable = mapFor(version, policy ? { ...map, policy: POLICY.encode(policy) } : map)
+  if (policy === undefined || FORMAT_SINCE[policyFormat(policy)] <= version)
+    return { ...answer, body: encodeClusterMap(readable) }
   return rejected(
     'invalid_argument',
     `the cluster has issuers, rates or approved joins, which version ${version} cannot read; ` +

@@ -1,5 +1,6 @@
 import { unreachable } from '../../../base/platform/assert.ts'
 import {
+  EMPTY_POLICY,
   IDENTITY_KEYS_MAX,
   isExpired,
   merged,
@@ -76,6 +77,8 @@ function changedPolicy(policy: Policy, change: PolicyChange, map: ClusterMap): P
     case 'user mirror':
       if (change.epoch !== map.epoch) return 'conflict: the cluster map has changed'
       return withImported({ ...policy, roles: [], users: [] }, change.policy)
+    case 's3 remove-key':
+      return withImported(policy, { ...EMPTY_POLICY, removedKeys: [change.id] })
     case 'auth enable':
       return refuseEnabling(policy, map, change.now) ?? { ...policy, isEnabled: true }
     case 'auth disable':
