@@ -99,7 +99,10 @@ you pass --accept-data-loss.`,
   settings: [{ ...DATA, kind: 'texts', help: `${DATA.help}; repeatable` }, JSON_OUTPUT],
   flags: [
     flag('dryRun', 'print the report without changing anything'),
-    flag('acceptDataLoss', 'recover even if some partitions are missing or damaged')
+    flag('acceptDataLoss', 'recover even if some partitions are missing or damaged'),
+    flag('restoredImages', 'only give the cluster a new id, after all disks were restored'),
+    setting('clusterId', 'ID', 'the id that --restored-images printed for the first node'),
+    setting('keepCluster', 'ID', 'only let the node of an accidental second cluster start again')
   ],
   examples: [
     'keymesh recover --data /var/lib/keymesh --dry-run  # show which disks are needed',

@@ -179,5 +179,65 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
         to: ''
       }
     ]
+  },
+  {
+    id: 'M7976',
+    detectedBy: 'test/simulation/storage/restored-images.slow.test.ts',
+    description: 'restored images keep the id of their cluster',
+    edits: [
+      {
+        file: 'src/core/mesh/identity/rollback-detection.ts',
+        from: '  changeClusterId(disk, identity, clusterId)\n',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M7977',
+    detectedBy: 'test/simulation/storage/restored-images.slow.test.ts',
+    description: 'a restored image remembers the later starts of its peers',
+    edits: [
+      {
+        file: 'src/core/mesh/identity/rollback-detection.ts',
+        from: '[BOOTS_FILE, REFUSED_FILE]',
+        to: '[REFUSED_FILE]'
+      }
+    ]
+  },
+  {
+    id: 'M7978',
+    detectedBy: 'test/simulation/storage/restored-images.slow.test.ts',
+    description: 'new maps of restored images have the old cluster id',
+    edits: [
+      {
+        file: 'src/core/server/peers/map-exchange.ts',
+        from: 'this.#node.membership.withOwnId(map)',
+        to: 'map'
+      }
+    ]
+  },
+  {
+    id: 'M7979',
+    detectedBy: 'test/simulation/storage/restored-images.slow.test.ts',
+    description: 'admins read the old cluster id of restored images',
+    edits: [
+      {
+        file: 'src/core/server/requests/map-queries.ts',
+        from: 'node.membership.withOwnId(map)',
+        to: 'map'
+      }
+    ]
+  },
+  {
+    id: 'M7980',
+    detectedBy: 'test/simulation/storage/restored-images.slow.test.ts',
+    description: 'an older build opens a directory with a new cluster id',
+    edits: [
+      {
+        file: 'src/core/mesh/identity/identity.ts',
+        from: 'Math.max(7, currentFormat(disk))',
+        to: 'currentFormat(disk)'
+      }
+    ]
   }
 ]

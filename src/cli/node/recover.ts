@@ -11,6 +11,7 @@ import { InvalidOptions } from '../../node/options.ts'
 import { type CommandResult, EXIT } from '../result.ts'
 import type { SettingValues } from '../settings.ts'
 import { type Columns, formatTable } from '../table.ts'
+import { keepCluster, restoreImages } from './edit-nodes.ts'
 import { readInterruptedReport, resumeRecovery, stageRecovery } from './recovery-files.ts'
 
 /** The output of `keymesh recover --json`. */
@@ -56,7 +57,11 @@ export async function recover(values: SettingValues): Promise<CommandResult> {
   const data = others.pop() ?? NODE_DEFAULTS.data
   const isDryRun = values.get('dryRun') === true
   const acceptsLoss = values.get('acceptDataLoss') === true
+  checkFlags(values)
   try {
+    const [kept, id] = ['keepCluster', 'clusterId'].map((name) => values.get(name)?.toString())
+    if (kept !== undefined) return await keepCluster([...others, data], kept)
+    if (values.has('restoredImages')) return await restoreImages([...others, data], id)
     const interrupted = readInterruptedReport(data)
     if (interrupted !== undefined) {
       const report = JSON.parse(interrupted) as Report
@@ -71,11 +76,21 @@ export async function recover(values: SettingValues): Promise<CommandResult> {
       await draft.discard()
       return recoveryResult({ ...report, recovered: false }, acceptsLoss)
     }
-    const kept = await draft.commit(JSON.stringify(report))
-    return recoveryResult({ ...report, kept }, acceptsLoss)
+    return recoveryResult({ ...report, kept: await draft.commit(JSON.stringify(report)) })
   } catch (error) {
     throw toRecoveryError(data, error)
   }
+}
+
+/** A forgotten flag must not turn a small edit into a new cluster of one node. */
+function checkFlags(values: SettingValues): void {
+  if (values.has('clusterId') && !values.has('restoredImages'))
+    throw new InvalidOptions('--cluster-id needs --restored-images')
+  const isRebuild = values.has('dryRun') || values.has('acceptDataLoss')
+  if (
+    [isRebuild, values.has('restoredImages'), values.has('keepCluster')].filter(Boolean).length > 1
+  )
+    throw new InvalidOptions('--restored-images and --keep-cluster each exclude the other flags')
 }
 
 /**

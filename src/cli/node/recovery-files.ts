@@ -1,13 +1,14 @@
 import fs from 'node:fs'
 import path from 'node:path'
 import process from 'node:process'
+import type { Disk } from '../../base/platform/disk.ts'
 import { isError } from '../../base/platform/errors.ts'
 import type { StateStore } from '../../base/platform/state-store.ts'
 import { systemRandom } from '../../base/platform/system.ts'
 import { removeTemporary } from '../../base/platform/temporary-files.ts'
 import { loadHash } from '../../base/protocol/partitioning.ts'
 import { isKeyPair, peerIdOf } from '../../base/transport/mesh/libp2p-host.ts'
-import { readIdentity } from '../../core/mesh/identity/identity.ts'
+import { type Identity, readIdentity } from '../../core/mesh/identity/identity.ts'
 import { OLD_STORES } from '../../core/migration/stores/old-stores.ts'
 import { type Recovery, recoverCluster } from '../../core/recovery/recovery.ts'
 import type { SurvivingNode } from '../../core/recovery/recovery-source.ts'
@@ -60,15 +61,8 @@ export async function stageRecovery(
   for (const directory of others) checkData(directory, false)
   const nodes = withoutRepeats([data, ...others].flatMap(nodesIn))
   await loadHash()
-  const work = fs.mkdtempSync(path.join(data, WORK_PREFIX))
-  const locks: StateStore[] = []
-  const discard = async (): Promise<void> => {
-    await Promise.all(locks.map(closeStore))
-    removeTemporary(work)
-  }
+  const { work, locks, discard } = await lockNodes(data, nodes)
   try {
-    for (const [i, node] of nodes.entries())
-      locks.push(await lockStateStore(path.join(node, 'state'), directoryOf(work, i + 1), node))
     for (const name of fs.readdirSync(data)) {
       const leftover = path.join(data, name)
       if (name.startsWith(WORK_PREFIX) && leftover !== work) removeTemporary(leftover)
@@ -91,6 +85,45 @@ export async function stageRecovery(
   }
 }
 
+/** `discard` releases the locks, and removes the new directory `work` from `data`. */
+async function lockNodes(data: string, nodes: readonly string[]) {
+  const work = fs.mkdtempSync(path.join(data, WORK_PREFIX))
+  const locks: StateStore[] = []
+  const discard = async (): Promise<void> => {
+    await Promise.all(locks.map(closeStore))
+    removeTemporary(work)
+  }
+  try {
+    for (const [i, node] of nodes.entries())
+      locks.push(await lockStateStore(path.join(node, 'state'), directoryOf(work, i + 1), node))
+    return { work, locks, discard }
+  } catch (error) {
+    await discard()
+    throw error
+  }
+}
+
+/** Calls `edit` for the `log` of each member in `all`. Returns those for which it was true. */
+export async function editNodes(
+  all: readonly string[],
+  edit: (disk: Disk, identity: Identity) => boolean
+): Promise<readonly string[]> {
+  for (const data of all) checkData(data, false)
+  const nodes = withoutRepeats(all.flatMap(processesIn))
+  const { discard } = await lockNodes(all[0] as string, nodes)
+  try {
+    return nodes.filter((node) => {
+      const [log, identity] = [path.join(node, 'log'), identityOf(node)]
+      if (!identity?.clusterId || !edit(openFiles(log), identity)) return false
+      syncDirectoryNow(log)
+      chownTree(log, fs.statSync(log))
+      return true
+    })
+  } finally {
+    await discard()
+  }
+}
+
 /** Returns the report of a recovery that was interrupted during `commit`, if there is one. */
 export function readInterruptedReport(data: string): string | undefined {
   const file = path.join(data, RECOVERED_DIRECTORY, REPORT_FILE)
@@ -110,17 +143,17 @@ function processNames(data: string): string[] {
   return processNumbers(data, 0).map((number) => directoryOf('', number))
 }
 
-/** The directories of process 1, and of the other processes that have joined its cluster. */
-function nodesIn(data: string): string[] {
-  const clusterOf = (number: number): string | undefined => {
-    const directory = directoryOf(data, number)
-    checkDataDirectory(directory)
-    const log = path.join(directory, 'log')
-    return fs.existsSync(log) ? readIdentity(openFiles(log))?.clusterId : undefined
-  }
-  const others = processNumbers(data, 0).filter((number) => clusterOf(number) === clusterOf(1))
-  return [data, ...others.map((number) => directoryOf(data, number))]
+const processesIn = (data: string) => [data, ...processNames(data).map((it) => path.join(data, it))]
+
+function identityOf(node: string): Identity | undefined {
+  checkDataDirectory(node)
+  const log = path.join(node, 'log')
+  return fs.existsSync(log) ? readIdentity(openFiles(log)) : undefined
 }
+
+/** The directories of process 1, and of the other processes that have joined its cluster. */
+const nodesIn = (data: string): string[] =>
+  processesIn(data).filter((node) => identityOf(node)?.clusterId === identityOf(data)?.clusterId)
 
 function refuse(reason: string): never {
   throw new InvalidOptions(`data: ${reason}`)

@@ -7,8 +7,8 @@ import { highestCounter } from './seals.ts'
 import { EMPTY_STEP_MS, readSteps, type StepQuery } from './step-reader.ts'
 import type { Step } from './steps.ts'
 
-// A cluster on older copies of its data directories keeps its id, and its history shows the lost
-// time as idle. New writes soon repeat its revisions, but never its stamps.
+// Unless it gets a new id, a cluster on older copies of its disks shows the lost time as idle in
+// its history. New writes soon repeat its revisions, but never its stamps.
 
 /** What a reader has seen of a cluster. */
 export interface Seen {

@@ -4,6 +4,7 @@ import { setTimeout as wait } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import type { NodeProcess } from '../../../cluster/nodes.ts'
 import { freePorts } from '../../../cluster/ports.ts'
+import { runCommand } from '../../support/processes/command.ts'
 import { get, NodeSandbox, put, READY_MS_MAX } from '../../support/processes/harness.ts'
 
 // Tests cluster bootstrap, including the restart of a node that lost its disk.
@@ -30,13 +31,17 @@ class FixedPortNodes {
 
   start(i: number, flags: readonly string[] = ['--bootstrap', 'auto', ...this.#seeds]) {
     const listen = ['--listen', `/ip4/127.0.0.1/tcp/${this.#ports[i]}`]
-    const data = ['--data', join(this.#sandbox.directory, `machine-${i}`), '--http', '127.0.0.1:0']
+    const data = ['--data', this.dataOf(i), '--http', '127.0.0.1:0']
     const name = `machine-${i}`
     return this.#sandbox.run(name, [...data, ...listen, '--partitions', '4', ...flags])
   }
 
+  dataOf(i: number): string {
+    return join(this.#sandbox.directory, `machine-${i}`)
+  }
+
   loseDisk(i: number): void {
-    rmSync(join(this.#sandbox.directory, `machine-${i}`), { recursive: true })
+    rmSync(this.dataOf(i), { recursive: true })
   }
 }
 
@@ -90,4 +95,13 @@ test('a node that bootstraps a second cluster exits when it finds the first', as
   expect(alone.log).toContain(`the running cluster ${cluster}`)
   expect(restarted.exitStatus).toBeUndefined()
   expect(await hosts.start(0, first).exited()).toBe(2)
+
+  restarted.kill('SIGTERM')
+  await restarted.exited()
+  const [, own = ''] = /keymesh recover --keep-cluster (\w+) --data DIR/.exec(alone.log) ?? []
+  const keep = (id = '') => runCommand(['recover', '--keep-cluster', id, '--data', hosts.dataOf(0)])
+  expect(await keep(cluster)).toMatchObject({ code: 2 })
+  expect(await hosts.start(0, first).exited()).toBe(2)
+  expect(await keep(own)).toMatchObject({ code: 0 })
+  await hosts.start(0, first).ready(READY_MS_MAX)
 })

@@ -2,7 +2,6 @@ import { expect, test } from 'vitest'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { scaled } from '../../scale.ts'
 import { fill, missingKeys, startCluster } from '../../support/simulation/cluster.ts'
-import { statusAt } from '../health/fixture.ts'
 
 // Goal: a member that has seen a node since its directory was copied refuses the copy. Method: the
 // member loses power before keys are written, and is the only node that runs when the copy starts.
@@ -133,33 +132,4 @@ test('a member syncs the boot of a peer in the background, before it counts that
   const isCounted = (): boolean => witness.server?.bootChecks.isPending(victim.name) === false
   expect(cluster.runTo(250, isCounted)).toBe(false)
   expect(cluster.runTo(1_000, isCounted)).toBe(true)
-})
-
-test('snapshots of all nodes, taken at different times, restore as the manual says', () => {
-  const cluster = startCluster('snapshots', 5, 0, { partitions: 4, checksInvariants: false })
-  const images = cluster.nodes.map((node) => {
-    fill(cluster, KEYS)
-    cluster.run(2_000)
-    return { node, disk: node.disk.image(), store: node.store.image() }
-  })
-  for (const { node, disk, store } of images) {
-    node.kill()
-    node.disk.restore(disk)
-    node.store.restore(store)
-    node.markDiskLost('old image')
-  }
-  for (const node of cluster.nodes) node.boot()
-  cluster.run(3_000)
-  expect(cluster.nodes[0]?.fault?.message).toMatch(/If all nodes were restored/)
-  for (const node of cluster.nodes) {
-    node.kill(false)
-    const kept = [...node.disk.image()].filter(([name]) => !['boots', 'refused-by'].includes(name))
-    node.disk.restore(new Map(kept))
-  }
-  for (const node of cluster.nodes.toReversed()) {
-    node.boot()
-    cluster.run(10_000)
-  }
-  expect(statusAt(cluster, 1).health).toBe('healthy')
-  expect(missingKeys(cluster, KEYS)).toEqual([])
 })

@@ -16,7 +16,7 @@ export interface BootRecord extends Boot {
   readonly storeId: StoreId
 }
 
-const FILE = 'boots'
+export const BOOTS_FILE = 'boots'
 const STORE_ID_BYTES = 32
 /** All records have this size, so that a torn one does not hide those after it. */
 const RECORD_BYTES = 64
@@ -26,8 +26,8 @@ const APPENDED_BYTES_MAX = 256 * 1024
 
 /** Returns the intact records in the order in which they were written. Throws DiskFault. */
 export function readBootRecords(disk: Pick<Disk, 'size' | 'read'>): readonly BootRecord[] {
-  const size = disk.size(FILE)
-  const bytes = size > 0 ? disk.read(FILE, 0, size) : new Uint8Array(0)
+  const size = disk.size(BOOTS_FILE)
+  const bytes = size > 0 ? disk.read(BOOTS_FILE, 0, size) : new Uint8Array(0)
   const records: BootRecord[] = []
   for (let at = 0; at + RECORD_BYTES <= bytes.length; at += RECORD_BYTES) {
     const record = decodeRecord(bytes.subarray(at, at + RECORD_BYTES))
@@ -60,8 +60,8 @@ export class BootJournal {
   /** Blocks until all current records are durable. */
   rewrite(): void {
     this.close()
-    this.#disk.replace(FILE, concatBytes(this.#current().map(encodeRecord)))
-    this.#file = this.#disk.open(FILE)
+    this.#disk.replace(BOOTS_FILE, concatBytes(this.#current().map(encodeRecord)))
+    this.#file = this.#disk.open(BOOTS_FILE)
     this.#appendedBytes = 0
     this.#hasUnsynced = false
   }

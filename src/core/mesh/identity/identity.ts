@@ -43,7 +43,7 @@ export interface Identity {
   readonly nodeId: NodeId
   /** A random id of the data directory. It distinguishes a wiped disk from the registered one. */
   readonly storeId: StoreId
-  /** Empty until the node belongs to a cluster; never changes afterwards. */
+  /** Empty until the node belongs to a cluster. Only `changeClusterId` changes it afterwards. */
   readonly clusterId: ClusterId
   /** The number of starts, including the current one. */
   readonly bootCount: number
@@ -120,6 +120,11 @@ export function openIdentity(disk: Disk, nodeId: NodeId, random: Random): Identi
 
 export function saveIdentity(disk: Disk, identity: Identity): Identity {
   return writeIdentity(disk, identity, currentFormat(disk))
+}
+
+/** The stored maps keep the old id, so this locks out the builds before version 7, which use it. */
+export function changeClusterId(disk: Disk, identity: Identity, clusterId: ClusterId): void {
+  writeIdentity(disk, { ...identity, clusterId }, Math.max(7, currentFormat(disk)))
 }
 
 /** Locks out the builds that do not support the cluster version of `map`. */

@@ -3,12 +3,13 @@ import type { Disk } from '../../../base/platform/disk.ts'
 import type { StateStore } from '../../../base/platform/state-store.ts'
 import { utf8, utf8Text } from '../../../base/protocol/bytes.ts'
 import { BOOTS_MAX, type Hello } from '../../../base/protocol/handshake.ts'
-import type { NodeId, StoreId } from '../../../base/protocol/ids.ts'
+import type { ClusterId, NodeId, StoreId } from '../../../base/protocol/ids.ts'
 import { STATUS_MS, TICK_MS } from '../../../base/protocol/timing.ts'
 import { incarnationKey, readRecord } from '../../runtime/node-records.ts'
 import { UnusableData } from '../../runtime/unusable-data.ts'
 import type { NodeLog } from '../../storage/log/log.ts'
-import { BootJournal, type BootRecord, readBootRecords } from './boot-journal.ts'
+import { BOOTS_FILE, BootJournal, type BootRecord, readBootRecords } from './boot-journal.ts'
+import { changeClusterId, type Identity } from './identity.ts'
 
 /** Contains the id of the node that refused this one. The node does not start while it exists. */
 const REFUSED_FILE = 'refused-by'
@@ -200,6 +201,15 @@ export class RollbackDetector {
   }
 }
 
+/**
+ * Lets a stopped node forget what it has seen of its peers, whose images may be older than its own.
+ * That is safe only under a new cluster id, which the nodes that were not restored refuse.
+ */
+export function acceptRestoredImage(disk: Disk, identity: Identity, clusterId: ClusterId): void {
+  for (const name of [BOOTS_FILE, REFUSED_FILE]) if (disk.size(name) >= 0) disk.remove(name)
+  changeClusterId(disk, identity, clusterId)
+}
+
 function contradicts(peer: Incarnation, seen: BootRecord): boolean {
   // A history has gaps where an older version ran, and may have lost its beginning. The hello
   // comes last in any case; its log position is an upper bound for the start of its boot.
@@ -216,7 +226,8 @@ function refusedError(peer: NodeId): UnusableData {
     `node ${peer} refuses this node because its data directory is an older copy, or a copy ` +
       'of it runs elsewhere. Replace the whole directory with the latest copy, or start with an ' +
       'empty data directory to rejoin as a new node. If all nodes were restored from disk ' +
-      'snapshots, see "Restoring disk snapshots" in docs/repairing-a-cluster.md',
+      'images, stop them all, and run "keymesh recover --restored-images --data DIR" for one; ' +
+      'see "Restoring disk snapshots" in docs/repairing-a-cluster.md',
     { refusal: 'stale_disk' }
   )
 }

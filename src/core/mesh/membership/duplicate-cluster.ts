@@ -12,7 +12,7 @@ import { UnusableData } from '../../runtime/unusable-data.ts'
  */
 
 /** Contains the id of the older cluster. The node does not start while this file exists. */
-const FILE = 'superseded-by'
+export const SUPERSEDED_FILE = 'superseded-by'
 
 const SUPERSEDED_BY = 'superseded_by '
 
@@ -57,13 +57,13 @@ export function isDuplicateOf(other: ClusterId, claim: Claim): boolean {
 }
 
 export function markSuperseded(disk: Disk, other: ClusterId): void {
-  disk.replace(FILE, utf8(other))
+  disk.replace(SUPERSEDED_FILE, utf8(other))
 }
 
 export function checkSuperseded(disk: Disk, own: ClusterId): void {
-  const size = disk.size(FILE)
+  const size = disk.size(SUPERSEDED_FILE)
   if (size < 0) return
-  throw supersededError(own, utf8Text(disk.read(FILE, 0, size)) ?? 'unknown')
+  throw supersededError(own, utf8Text(disk.read(SUPERSEDED_FILE, 0, size)) ?? 'unknown')
 }
 
 export function supersededError(own: ClusterId, other: ClusterId): UnusableData {
@@ -71,6 +71,6 @@ export function supersededError(own: ClusterId, other: ClusterId): UnusableData 
     `the data directory belongs to cluster ${own}, which was formed at the address of a missing ` +
       `member of the running cluster ${other}. A disk may be lost or not mounted. To join ` +
       `${other}, start the node with that disk or with an empty data directory. To keep ${own}, ` +
-      `stop the nodes of ${other} and delete log/${FILE} in the data directory`
+      `stop the nodes of ${other}, and run "keymesh recover --keep-cluster ${own} --data DIR"`
   )
 }

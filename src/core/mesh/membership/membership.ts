@@ -112,8 +112,8 @@ export class Membership {
   ) {
     this.#identity = identity
     // Ignore the stored map if the node crashed while joining, before it saved the cluster id.
-    this.#map = identity.clusterId === '' ? undefined : deps.map
-    if (this.#map !== deps.map) probe('mesh: restarts after an incomplete join')
+    this.#map = this.isMember ? deps.map && this.withOwnId(deps.map) : undefined
+    if (deps.map && !this.isMember) probe('mesh: restarts after an incomplete join')
     this.#admitted = policyOf(this.#map ?? {}).admitted
     this.#formation = deps.formation
     this.rollbackDetector = deps.rollbackDetector
@@ -154,6 +154,11 @@ export class Membership {
     return this.#map?.nodes
       .filter(({ id, state }) => id !== this.#identity.nodeId && state !== 'removed')
       .map(({ id }) => id)
+  }
+
+  /** For the maps on this member's disk, which keep their id when `changeClusterId` replaces it. */
+  withOwnId(map: ClusterMap): ClusterMap {
+    return { ...map, clusterId: this.#identity.clusterId }
   }
 
   hello(peer: PeerId): Hello | undefined {

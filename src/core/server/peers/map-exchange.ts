@@ -59,7 +59,7 @@ export class MapExchange implements Part {
   publishApplied(): void {
     const map = this.#node.nodeReplicas.get(SYSTEM_GROUP)?.state.clusterMap()
     if (map !== undefined && map.epoch >= this.#epoch && map.epoch > this.#publishedEpoch)
-      this.publish(map)
+      this.publish(this.#node.membership.withOwnId(map))
   }
 
   /** Adopts `map` and sends it to all peers. They do not relay it, which would take n² messages. */
@@ -84,10 +84,10 @@ export class MapExchange implements Part {
    */
   #send(peer: NodeId, hello: Hello, push = this.#push()): void {
     if (push === undefined) return
-    const { maps, clientLinks } = this.#node
+    const { maps, membership, clientLinks } = this.#node
     const bootstrapMap = hello.clusterId === '' ? maps.bootstrapMap : undefined
     if (bootstrapMap?.nodes.some(({ id }) => id === peer))
-      clientLinks.send(peer, this.#encode(bootstrapMap))
+      clientLinks.send(peer, this.#encode(membership.withOwnId(bootstrapMap)))
     clientLinks.send(peer, push)
   }
 

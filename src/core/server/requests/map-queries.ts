@@ -40,7 +40,7 @@ export function mapQueries(node: Node, publishMap: () => void): MapQueries {
     publishMap()
     const map = node.nodeReplicas.get(SYSTEM_GROUP)?.state.clusterMap()
     assert(map !== undefined, 'the system group has no cluster map')
-    return map
+    return node.membership.withOwnId(map)
   }
   return {
     latestMap: (from) => {

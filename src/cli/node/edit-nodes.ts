@@ -1,0 +1,38 @@
+import { randomBytes } from 'node:crypto'
+import { acceptRestoredImage } from '../../core/mesh/identity/rollback-detection.ts'
+import { SUPERSEDED_FILE } from '../../core/mesh/membership/duplicate-cluster.ts'
+import { InvalidOptions } from '../../node/options.ts'
+import { doneWith } from '../access/changes.ts'
+import type { CommandResult } from '../result.ts'
+import { editNodes } from './recovery-files.ts'
+
+/** The id is random, so that it also tells two restores of the same images apart. */
+export async function restoreImages(all: string[], given?: string): Promise<CommandResult> {
+  const clusterId = given ?? randomBytes(16).toString('hex')
+  if (!/^[0-9a-f]{32}$/.test(clusterId))
+    throw new InvalidOptions('--cluster-id: must be the 32 hex digits printed for the first node')
+  const data = await editNodes(all, (disk, identity) => {
+    if (identity.clusterId !== clusterId) acceptRestoredImage(disk, identity, clusterId)
+    return identity.clusterId !== clusterId
+  })
+  if (data.length === 0)
+    throw new InvalidOptions(`data: the node already belongs to cluster ${clusterId}, or to none`)
+  return doneWith(
+    { clusterId, data },
+    `Now in cluster ${clusterId}: ${data.join(', ')}. For each remaining node, run:\n` +
+      `  keymesh recover --restored-images --cluster-id ${clusterId} --data DIR\n` +
+      'Then start the nodes ten seconds apart, beginning with the latest image.\n' +
+      'Restart your programs, and set up backups, standbys and copies anew.'
+  )
+}
+
+export async function keepCluster(all: string[], clusterId: string): Promise<CommandResult> {
+  const data = await editNodes(all, (disk, identity) => {
+    if (identity.clusterId !== clusterId) return false
+    if (disk.size(SUPERSEDED_FILE) >= 0) disk.remove(SUPERSEDED_FILE)
+    return true
+  })
+  if (data.length === 0)
+    throw new InvalidOptions('--keep-cluster: the data directory does not belong to that cluster')
+  return doneWith({ clusterId, data }, `These can start again: ${data.join(', ')}.`)
+}

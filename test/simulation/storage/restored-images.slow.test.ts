@@ -1,0 +1,71 @@
+import { expect, test } from 'vitest'
+import { decodeClusterMap } from '../../../src/base/protocol/cluster-map.ts'
+import { type Identity, readIdentity } from '../../../src/core/mesh/identity/identity.ts'
+import { acceptRestoredImage } from '../../../src/core/mesh/identity/rollback-detection.ts'
+import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
+import type { Simulator } from '../../../src/testing/simulation/simulator.ts'
+import {
+  awaitResult,
+  fill,
+  missingKeys,
+  requestChange,
+  startCluster
+} from '../../support/simulation/cluster.ts'
+import { statusAt } from '../health/fixture.ts'
+
+const KEYS = 10
+const NEW_ID = 'ab'.repeat(16)
+
+function accept(sim: Simulator, { disk, name }: SimulatedNode): void {
+  disk.attach(sim.spawn(`recover ${name}`))
+  acceptRestoredImage(disk, readIdentity(disk) as Identity, NEW_ID)
+}
+
+test('images of all nodes, taken at different times, restore as the manual says', () => {
+  const cluster = startCluster('snapshots', 5, 0, { partitions: 4, checksInvariants: false })
+  const images = cluster.nodes.map((node) => {
+    fill(cluster, KEYS)
+    cluster.run(2_000)
+    return { node, disk: node.disk.image(), store: node.store.image() }
+  })
+  for (const { node, disk, store } of images) {
+    node.kill()
+    node.disk.restore(disk)
+    node.store.restore(store)
+    node.markDiskLost('old image')
+  }
+  for (const node of cluster.nodes) node.boot()
+  cluster.run(3_000)
+  expect(cluster.nodes[0]?.fault?.message).toMatch('keymesh recover --restored-images')
+  for (const node of cluster.nodes) {
+    node.kill(false)
+    accept(cluster.sim, node)
+  }
+  for (const node of cluster.nodes.toReversed()) {
+    node.boot()
+    cluster.run(10_000)
+  }
+  expect(statusAt(cluster, 1).health).toBe('healthy')
+  cluster.clients[0]?.restart()
+  expect(missingKeys(cluster, KEYS)).toEqual([])
+
+  expect(requestChange(cluster, { type: 'set', settings: { movesMax: 3 } })).toBe('')
+  cluster.run(1_000)
+  const latest = awaitResult<Uint8Array | undefined>(cluster, (done) =>
+    cluster.clients[0]?.call({ kind: 'policy' }, 5_000, (it) => done(it.ok ? it.body : undefined))
+  )
+  const maps = cluster.nodes.map(({ server }) => server?.membership.map)
+  for (const map of [latest && decodeClusterMap(latest), ...maps])
+    expect(map).toMatchObject({ clusterId: NEW_ID, settings: { movesMax: 3 } })
+})
+
+test('a build of version 6 refuses a directory with a new cluster id', () => {
+  const { sim, nodes } = startCluster('older', 3, 0, { version: 6 })
+  const node = nodes[0] as SimulatedNode
+  node.kill(false)
+  const format = () =>
+    JSON.parse(Buffer.from(node.disk.read('identity.json', 0, 4_096)).toString()).format
+  expect(format()).toBe(6)
+  accept(sim, node)
+  expect(format()).toBe(7)
+})
