@@ -235,7 +235,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M7972',
-    detectedBy: 'test/processes/files/removed-keys.slow.test.ts',
+    detectedBy: 'test/processes/files/removed-record.slow.test.ts',
     description: 'the record of a removed access key works again',
     edits: [
       {
