@@ -2,7 +2,7 @@ import process from 'node:process'
 import { createInterface } from 'node:readline'
 import { InvalidOptions } from '../node/options.ts'
 import { sinkFor } from './log-sink.ts'
-import { type CommandResult, EXIT, type Invocation } from './result.ts'
+import { type CommandResult, doneWith, type Invocation } from './result.ts'
 import type { SettingValues } from './settings.ts'
 import { escapeControls } from './table.ts'
 
@@ -37,8 +37,4 @@ export function isInteractive(values: SettingValues): boolean {
 }
 
 /** The result if the answer is no. */
-export const DECLINED: CommandResult = {
-  json: () => ({}),
-  plain: () => 'nothing was changed',
-  exitCode: EXIT.no
-}
+export const DECLINED: CommandResult = doneWith({}, 'nothing was changed', false)

@@ -25,6 +25,11 @@ export interface CommandResult {
   readonly exitCode?: number
 }
 
+/** A result whose two forms are cheap to build. */
+export function doneWith(json: unknown, plain: string, isYes = true): CommandResult {
+  return { json: () => json, plain: () => plain, ...(!isYes && { exitCode: EXIT.no }) }
+}
+
 /** The result of a command that has already printed its output. */
 export interface StreamedResult {
   readonly type: 'streamed'

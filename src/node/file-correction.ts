@@ -6,7 +6,7 @@ import { utf8Text } from '../base/protocol/bytes.ts'
 import { isKeyPair } from '../base/transport/mesh/libp2p-host.ts'
 import { readIdentity, readMap } from '../core/mesh/identity/identity.ts'
 import { UnusableData } from '../core/runtime/unusable-data.ts'
-import { syncDirectoryNow } from '../core/storage/disk/directory-sync.ts'
+import { replaceFile } from '../core/storage/disk/files.ts'
 import { flipBit } from '../core/storage/disk/flipped-bit.ts'
 import { withDiskFault } from './data-directory.ts'
 import { KEY_FILE } from './open-storage.ts'
@@ -35,11 +35,7 @@ export function correctNodeFiles(data: string, logger: Logger): void {
     if (!fs.existsSync(file)) continue
     const bytes = withDiskFault(`read ${file}`, () => fs.readFileSync(file))
     if (isIntact(bytes) || !flipUntil(bytes, () => isIntact(bytes) && isConfirmed(bytes))) continue
-    withDiskFault(`write ${file}`, () => {
-      fs.writeFileSync(`${file}~`, bytes, { mode: fs.statSync(file).mode, flush: true })
-      fs.renameSync(`${file}~`, file)
-      syncDirectoryNow(path.dirname(file))
-    })
+    withDiskFault(`write ${file}`, () => replaceFile(file, bytes, fs.statSync(file).mode))
     logger.log('error', 'flipped bit corrected', { file })
   }
 }

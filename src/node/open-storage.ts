@@ -14,9 +14,9 @@ import { generateIdentity, isKeyPair } from '../base/transport/mesh/libp2p-host.
 import { fileDamaged } from '../core/mesh/identity/identity.ts'
 import { OLD_STORES } from '../core/migration/stores/old-stores.ts'
 import type { NodeLimits } from '../core/runtime/limits.ts'
-import { makeDirectory, syncDirectoryNow } from '../core/storage/disk/directory-sync.ts'
+import { makeDirectory } from '../core/storage/disk/directory-sync.ts'
 import { releaseAll, releaseToStart } from '../core/storage/disk/disk-reserve.ts'
-import { openFiles } from '../core/storage/disk/files.ts'
+import { openFiles, replaceFile } from '../core/storage/disk/files.ts'
 import { EntriesDamaged, StoreDamaged, StoreNeedsRestart } from '../core/storage/errors.ts'
 import { MAPPED_TABLES } from '../core/storage/leveldb/database/table-options.ts'
 import { openWithinIndexMemory } from '../core/storage/leveldb/repair/index-memory.ts'
@@ -119,9 +119,5 @@ export function nodeKeyFile(data: string, key: Uint8Array): RestorableFile {
 }
 
 function writeNodeKey(file: string, key: Uint8Array): void {
-  withDiskFault(`write ${file}`, () => {
-    fs.writeFileSync(`${file}~`, key, { mode: 0o600, flush: true })
-    fs.renameSync(`${file}~`, file)
-    syncDirectoryNow(path.dirname(file))
-  })
+  withDiskFault(`write ${file}`, () => replaceFile(file, key, 0o600))
 }

@@ -159,3 +159,9 @@ export const PADDING_BYTE = 0xa5
 
 /** Gets the fault of a disk operation, or undefined if it has succeeded. */
 export type Done = (fault: DiskFault | undefined) => void
+
+/** Returns undefined if the file does not exist. Throws DiskFault. */
+export function readFile(disk: Pick<Disk, 'size' | 'read'>, name: string): Uint8Array | undefined {
+  const size = disk.size(name)
+  return size < 0 ? undefined : disk.read(name, 0, size)
+}

@@ -1,5 +1,5 @@
 import { utf8 } from './bytes.ts'
-import { rest, text, type ValueOf } from './layout/layout.ts'
+import { rest, text } from './layout/layout.ts'
 import { struct, versionByte } from './layout/struct.ts'
 
 /*
@@ -22,7 +22,6 @@ const VERDICTS = ['accepted', 'wrong-token', 'no-token'] as const
 
 export type Verdict = (typeof VERDICTS)[number]
 
-export type SocketLogin = ValueOf<typeof SOCKET_LOGIN>
 export const SOCKET_LOGIN = struct(
   versionByte(1, () => 'unknown login version'),
   { token: text(SOCKET_TOKEN_BYTES_MAX), hello: rest }

@@ -3,9 +3,9 @@ import type { TokenlessClient } from '../../base/protocol/access/client-report.t
 import type { NodeId } from '../../base/protocol/ids.ts'
 import { fetchClientReport, fetchFullMap } from '../../client/auth/administration.ts'
 import { withRouter } from '../connection.ts'
-import type { CommandResult, Invocation } from '../result.ts'
+import { type CommandResult, doneWith, type Invocation } from '../result.ts'
 import { formatTable } from '../table.ts'
-import { applyChange, currentPolicyOf, doneWith, hostAndPort, membersOf } from './changes.ts'
+import { applyChange, currentPolicyOf, hostAndPort, membersOf } from './changes.ts'
 import { JOINING } from './joining.ts'
 
 interface NodeStatus {

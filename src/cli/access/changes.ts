@@ -16,7 +16,7 @@ import { InvalidOptions } from '../../node/options.ts'
 import type { ConnectionSettings } from '../client-settings.ts'
 import { withRouter } from '../connection.ts'
 import { printMessage } from '../output.ts'
-import type { CommandResult, Invocation } from '../result.ts'
+import type { Invocation } from '../result.ts'
 
 /**
  * How long a command waits until the nodes enforce its change. A slower node only causes a warning.
@@ -127,7 +127,3 @@ export const membersOf = ({ nodes }: ClusterMap): readonly NodeRecord[] =>
 /** Shortens a multiaddr to the HOST:PORT form that `--seed` also accepts. */
 export const hostAndPort = (address: string): string =>
   address.replace(/^\/(?:ip4|dns[46]?)\/([^/]+)\/tcp\/(\d+)$/, '$1:$2')
-
-export function doneWith(json: unknown, plain: string): CommandResult {
-  return { json: () => json, plain: () => plain }
-}

@@ -1,6 +1,6 @@
 import { InvalidOptions } from '../../node/options.ts'
-import type { CommandResult, Invocation } from '../result.ts'
-import { applyChange, doneWith } from './changes.ts'
+import { type CommandResult, doneWith, type Invocation } from '../result.ts'
+import { applyChange } from './changes.ts'
 
 /** The peer id of an Ed25519 key, in base58. */
 const NODE_ID = /^12D3KooW[1-9A-HJ-NP-Za-km-z]{44}$/

@@ -8,9 +8,9 @@ import { KEY_BYTES_MAX } from '../../base/protocol/limits.ts'
 import { jsonBytes } from '../../interfaces/http/json-bytes.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { printMessage } from '../output.ts'
-import type { CommandResult, Invocation } from '../result.ts'
+import { type CommandResult, doneWith, type Invocation } from '../result.ts'
 import { formatBytes, formatTable } from '../table.ts'
-import { applyChange, checkName, doneWith, fetchPolicy } from './changes.ts'
+import { applyChange, checkName, fetchPolicy } from './changes.ts'
 
 export async function put(
   type: 'role add' | 'role set',

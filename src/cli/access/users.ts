@@ -13,9 +13,9 @@ import { OPEN_CLUSTER } from '../../core/placement/status/advice.ts'
 import { issuerKeysOf } from '../../layers/tokens/issuer-keys.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { printMessage } from '../output.ts'
-import type { CommandResult, Invocation } from '../result.ts'
+import { type CommandResult, doneWith, type Invocation } from '../result.ts'
 import { formatTable } from '../table.ts'
-import { applyChange, checkName, doneWith, fetchPolicy, hostAndPort } from './changes.ts'
+import { applyChange, checkName, fetchPolicy, hostAndPort } from './changes.ts'
 
 const EXPIRES_DAYS_MAX = 36_500
 const DAY_MS = 86_400_000

@@ -25,7 +25,7 @@ import { layoutOf, targetOf } from '../../core/placement/target.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { withRouter } from '../connection.ts'
 import { printMessage, writeStdout } from '../output.ts'
-import { type CommandResult, EXIT, type Invocation } from '../result.ts'
+import { type CommandResult, doneWith, EXIT, type Invocation } from '../result.ts'
 import { MoveEstimate } from './move-estimate.ts'
 import { pause } from './poll.ts'
 import { LOGS_CHANGING, shortNames, shortNodeNames } from './status.ts'
@@ -178,10 +178,7 @@ function nodeChangeResult(type: NodeChange, id: NodeId, view: ClusterView): Comm
   const node = status.nodes.find((candidate) => candidate.id === id)
   if (node === undefined)
     throw new TypeError(`the changed node ${id} is missing from the cluster status`)
-  return {
-    json: () => node,
-    plain: () => `${shortNodeNames(status)(id)} ${describeNodeChange(type, node)}`
-  }
+  return doneWith(node, `${shortNodeNames(status)(id)} ${describeNodeChange(type, node)}`)
 }
 
 function describeNodeChange(type: NodeChange, { state, replicas }: NodeStatus): string {

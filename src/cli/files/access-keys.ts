@@ -5,11 +5,11 @@ import { AccessKeys, ID } from '../../interfaces/s3/access-keys.ts'
 import { openFiles } from '../../layers/files/files.ts'
 import { PREFIX_DEFAULT } from '../../layers/files/layout.ts'
 import { checkS3MasterKey, InvalidOptions } from '../../node/options.ts'
-import { applyChange, checkName, doneWith, fetchPolicy } from '../access/changes.ts'
+import { applyChange, checkName, fetchPolicy } from '../access/changes.ts'
 import { withClient } from '../connection.ts'
 import { readS3MasterKey } from '../node/start-settings.ts'
 import { printMessage } from '../output.ts'
-import type { CommandResult, Invocation } from '../result.ts'
+import { type CommandResult, doneWith, type Invocation } from '../result.ts'
 import { escapeControls, formatCells } from '../table.ts'
 
 export async function add(invocation: Invocation): Promise<CommandResult> {

@@ -1,10 +1,15 @@
 import { basename } from 'node:path/posix'
 import { utf8 } from '../../base/protocol/bytes.ts'
 import type { Files, FolderEntry } from '../../layers/files/api.ts'
-import { doneWith } from '../access/changes.ts'
 import { writeStdout } from '../output.ts'
 import { formatCount, withProgress } from '../progress.ts'
-import { type CommandResult, type Invocation, STREAMED, type StreamedResult } from '../result.ts'
+import {
+  type CommandResult,
+  doneWith,
+  type Invocation,
+  STREAMED,
+  type StreamedResult
+} from '../result.ts'
 import { escapeControls, formatBytes } from '../table.ts'
 import { FOLDER_SYNTAX, noSuchFile, textOption, withFiles } from './open.ts'
 

@@ -9,7 +9,6 @@ import type { Files } from '../../layers/files/api.ts'
 import { checkNewPath } from '../../layers/files/arguments.ts'
 import { CHUNK_BYTES } from '../../layers/files/layout.ts'
 import { InvalidOptions } from '../../node/options.ts'
-import { doneWith } from '../access/changes.ts'
 import {
   isStandardOutput,
   STANDARD_STREAM,
@@ -18,7 +17,13 @@ import {
 } from '../data-files/output-file.ts'
 import { writeStdout } from '../output.ts'
 import { formatCount, type Progress, withProgress } from '../progress.ts'
-import { type CommandResult, type Invocation, STREAMED, type StreamedResult } from '../result.ts'
+import {
+  type CommandResult,
+  doneWith,
+  type Invocation,
+  STREAMED,
+  type StreamedResult
+} from '../result.ts'
 import { escapeControls } from '../table.ts'
 import { FOLDER_SYNTAX, isFolder, noSuchFile, textOption, withFiles } from './open.ts'
 

@@ -13,7 +13,7 @@ import { confirm, DECLINED, isInteractive } from '../confirm.ts'
 import { withClient, withRouter } from '../connection.ts'
 import { argumentBytes, NO_PREFIX, parseKey, parseKeyPart, readStdinValue } from '../input.ts'
 import { momentOption } from '../moment-option.ts'
-import { type CommandResult, EXIT, type Invocation } from '../result.ts'
+import { type CommandResult, doneWith, EXIT, type Invocation } from '../result.ts'
 import type { SettingValues } from '../settings.ts'
 import { describeExistingKeys } from './existing-keys.ts'
 
@@ -70,10 +70,7 @@ export async function put({
 }
 
 function putResult({ revision }: Written): CommandResult {
-  return {
-    json: () => ({ revision }),
-    plain: () => `written at revision ${revision}`
-  }
+  return doneWith({ revision }, `written at revision ${revision}`)
 }
 
 function parseCondition(values: SettingValues): { readonly ifRevision?: number } {
@@ -130,11 +127,7 @@ async function removeAll(call: Invocation, prefix: string): Promise<CommandResul
       deleteRange(router, request, limits, done)
     )
   })
-  return {
-    json: () => ({ deleted: count }),
-    plain: () => `deleted ${count} ${count === 1 ? 'key' : 'keys'}`,
-    exitCode: count > 0 ? EXIT.done : EXIT.no
-  }
+  return doneWith({ deleted: count }, `deleted ${count} ${count === 1 ? 'key' : 'keys'}`, count > 0)
 }
 
 export function deleteResult(name: string, deletion: Deleted): CommandResult {

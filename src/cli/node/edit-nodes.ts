@@ -2,8 +2,7 @@ import { randomBytes } from 'node:crypto'
 import { acceptRestoredImage } from '../../core/mesh/identity/rollback-detection.ts'
 import { SUPERSEDED_FILE } from '../../core/mesh/membership/duplicate-cluster.ts'
 import { InvalidOptions } from '../../node/options.ts'
-import { doneWith } from '../access/changes.ts'
-import type { CommandResult } from '../result.ts'
+import { type CommandResult, doneWith } from '../result.ts'
 import { editNodes } from './recovery-files.ts'
 
 /** The id is random, so that it also tells two restores of the same images apart. */

@@ -7,7 +7,7 @@ import type { RejoinHooks } from '../../layers/standby/rejoin.ts'
 import { changedUsers } from '../../layers/standby/users.ts'
 import { sinkFor } from '../log-sink.ts'
 import { printMessage } from '../output.ts'
-import type { CommandResult, Invocation } from '../result.ts'
+import { type CommandResult, doneWith, type Invocation } from '../result.ts'
 import { isoTime, nameOf, requireConsent, withBoth } from './clusters.ts'
 import { CopierReport } from './report.ts'
 import { checkUnsentPath, describeUnsent, saveUnsent, saveUsers, unsentPathOf } from './unsent.ts'
@@ -30,10 +30,7 @@ export async function followCommand(invocation: Invocation): Promise<CommandResu
     const rejoin = rejoinHooks(invocation, source, target, print)
     await follow(source, target, { shiftFieldExpiries, onEvent, rejoin })
   })
-  return {
-    json: () => ({ type: 'promoted' }),
-    plain: () => 'the standby was promoted'
-  }
+  return doneWith({ type: 'promoted' }, 'the standby was promoted')
 }
 
 export function rejoinHooks(

@@ -29,7 +29,7 @@ import { encodeConfiguration } from '../raft/codec.ts'
 import type { Index, Term } from '../raft/types.ts'
 import { INITIAL_POSITION, openState } from '../replication/stored-states.ts'
 import { FaultGuard } from '../runtime/fault-guard.ts'
-import { incarnationKey, LOG_END_KEY, recordWrite } from '../runtime/node-records.ts'
+import { LOG_END_KEY, recordWrite } from '../runtime/node-records.ts'
 import { UnusableData } from '../runtime/unusable-data.ts'
 import { StateDamaged } from '../state/rows/damage.ts'
 import type { StateLimits } from '../state/state-limits.ts'
@@ -405,21 +405,10 @@ class ClusterRecovery {
       log.close(() => closeAll(this.#sources, done))
     }
     log.commit((fault) => {
-      if (fault === undefined) this.#flush(onFlushed, this.#nodeRecords(log.durableSequence))
+      const logEnd = recordWrite(LOG_END_KEY, [log.durableSequence])
+      if (fault === undefined) this.#flush(onFlushed, [logEnd])
       else this.#fatal(fault)
     })
-  }
-
-  /**
-   * The writes that store the end of the new log and delete the old members' rollback-detection
-   * records.
-   */
-  #nodeRecords(logEnd: number): readonly StateWrite[] {
-    const incarnations = this.#map.nodes.map(({ storeId }) => ({
-      key: incarnationKey(storeId),
-      value: undefined
-    }))
-    return [recordWrite(LOG_END_KEY, [logEnd]), ...incarnations]
   }
 
   #flush(done: () => void, records: readonly StateWrite[] = []): void {

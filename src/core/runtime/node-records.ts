@@ -1,6 +1,5 @@
 import type { StateStore, StateWrite } from '../../base/platform/state-store.ts'
-import { ByteReader, ByteWriter, concatBytes, Malformed, utf8 } from '../../base/protocol/bytes.ts'
-import type { StoreId } from '../../base/protocol/ids.ts'
+import { ByteReader, ByteWriter, concatBytes, Malformed } from '../../base/protocol/bytes.ts'
 import { StoreDamaged } from '../storage/errors.ts'
 import { checksum } from '../storage/log/log-records.ts'
 
@@ -10,8 +9,7 @@ import { checksum } from '../storage/log/log-records.ts'
  * - `00 'd'`: the durable sequence number of the log at the time of the flush
  * - `00 'c'`: cluster time, wall clock, boot id and uptime
  * - `00 'e'`: the version of the history's settings up to which deleted values are erased
- * - `00 'n' storeId`: the last boot count, boot nonce and durable sequence seen from a peer. Only
- *   older versions write this record; see RollbackDetector.
+ * - `00 'n' storeId`: unused; release 0.1.0 kept the boots of its peers here
  *
  * A value consists of varints followed by the CRC-32 (u32) of the key and the varints.
  */
@@ -19,9 +17,6 @@ export const LOG_END_KEY: Uint8Array = Uint8Array.of(0x00, 0x64)
 export const CLOCK_KEY: Uint8Array = Uint8Array.of(0x00, 0x63)
 export const ERASED_KEY: Uint8Array = Uint8Array.of(0x00, 0x65)
 const CRC_BYTES = 4
-
-export const incarnationKey = (storeId: StoreId): Uint8Array =>
-  concatBytes([Uint8Array.of(0x00, 0x6e), utf8(storeId)])
 
 export function recordWrite(key: Uint8Array, numbers: readonly number[]): StateWrite {
   const writer = new ByteWriter()

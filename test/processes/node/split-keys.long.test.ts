@@ -4,12 +4,12 @@ import { seededRandom } from '../../../src/base/platform/random.ts'
 import type { StateStore, StateWrite } from '../../../src/base/platform/state-store.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { OLD_STORES } from '../../../src/core/migration/stores/old-stores.ts'
-import { splitKeysIn } from '../../../src/core/migration/stores/split-keys.ts'
 import { openLevel } from '../../../src/core/storage/leveldb/database/open-level.ts'
 import { openVerifiedLevel } from '../../../src/core/storage/leveldb/verification/verified-store.ts'
 import { closeStore } from '../../../src/node/lifecycle.ts'
 import { releasedBuild } from '../../support/processes/released.ts'
 import { compact, fail, temporaryDirectory } from '../../support/storage/layouts.ts'
+import { splitKeysIn } from '../../support/storage/split-keys-in.ts'
 
 const released = releasedBuild(2)
 const KEYS = Array.from({ length: 3_000 }, (_, i) => `key ${1_000 + i}`)

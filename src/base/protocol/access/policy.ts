@@ -66,7 +66,6 @@ export const userWith = (token: Layout<StoredToken>) =>
   struct({ name: NAME, roles: list(anyCount, NAME), token })
 
 /** The addresses at which a node accepts clients that have a token. */
-export type ClientListener = ValueOf<typeof CLIENT_LISTENER>
 export const CLIENT_LISTENER = struct({
   node: text(ID_BYTES_MAX),
   addresses: list(ADDRESSES_MAX, text(ADDRESS_BYTES_MAX)),

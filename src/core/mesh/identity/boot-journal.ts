@@ -1,5 +1,5 @@
 import { assert } from '../../../base/platform/assert.ts'
-import type { AppendFile, Disk } from '../../../base/platform/disk.ts'
+import { type AppendFile, type Disk, readFile } from '../../../base/platform/disk.ts'
 import {
   ByteReader,
   ByteWriter,
@@ -26,8 +26,7 @@ const APPENDED_BYTES_MAX = 256 * 1024
 
 /** Returns the intact records in the order in which they were written. Throws DiskFault. */
 export function readBootRecords(disk: Pick<Disk, 'size' | 'read'>): readonly BootRecord[] {
-  const size = disk.size(BOOTS_FILE)
-  const bytes = size > 0 ? disk.read(BOOTS_FILE, 0, size) : new Uint8Array(0)
+  const bytes = readFile(disk, BOOTS_FILE) ?? new Uint8Array(0)
   const records: BootRecord[] = []
   for (let at = 0; at + RECORD_BYTES <= bytes.length; at += RECORD_BYTES) {
     const record = decodeRecord(bytes.subarray(at, at + RECORD_BYTES))

@@ -1,4 +1,4 @@
-import type { Disk, RestorableFile } from '../../../base/platform/disk.ts'
+import { type Disk, type RestorableFile, readFile } from '../../../base/platform/disk.ts'
 import type { Random } from '../../../base/platform/random.ts'
 import { ByteReader, ByteWriter, Malformed, utf8, utf8Text } from '../../../base/protocol/bytes.ts'
 import {
@@ -143,11 +143,13 @@ function currentFormat(disk: Disk): number {
 const hasChecksum = (format: unknown): format is number =>
   typeof format === 'number' && format >= IDENTITY_FORMAT && format <= PROTOCOL_VERSION
 
-function identityFields(
-  disk: Pick<Disk, 'size' | 'read'>
-): Readonly<Record<string, unknown>> | undefined {
-  const size = disk.size(IDENTITY_FILE)
-  return size < 0 ? undefined : parse(utf8Text(disk.read(IDENTITY_FILE, 0, size)) ?? '')
+function identityFields(disk: Pick<Disk, 'size' | 'read'>): Record<string, unknown> | undefined {
+  const bytes = readFile(disk, IDENTITY_FILE)
+  try {
+    return bytes && { ...JSON.parse(utf8Text(bytes) ?? '') }
+  } catch {
+    return {}
+  }
 }
 
 function writeIdentity(disk: Disk, identity: Identity, format: number): Identity {
@@ -221,15 +223,6 @@ function isLosses(value: unknown): value is readonly SavedLoss[] {
   return Array.isArray(value) && value.every((item) => isNumbers(item) && item.length >= 4)
 }
 
-function parse(text: string): Readonly<Record<string, unknown>> {
-  try {
-    const value: unknown = JSON.parse(text)
-    return typeof value === 'object' && value !== null ? (value as Record<string, unknown>) : {}
-  } catch {
-    return {}
-  }
-}
-
 export function readMap(disk: Pick<Disk, 'size' | 'read'>): ClusterMap | undefined {
   return readMapFile(disk, MAP_FILE)
 }
@@ -238,15 +231,13 @@ export function readBootstrapMap(disk: Disk): ClusterMap | undefined {
   return readMapFile(disk, BOOTSTRAP_MAP_FILE)
 }
 
-export function saveMap(disk: Disk, map: ClusterMap): void {
+export function saveMap(disk: Disk, map: ClusterMap, name = MAP_FILE): void {
   markClusterVersion(disk, map)
-  disk.replace(MAP_FILE, addChecksum(encodeClusterMap(map)))
+  disk.replace(name, addChecksum(encodeClusterMap(map)))
 }
 
-export function saveBootstrapMap(disk: Disk, map: ClusterMap): void {
-  markClusterVersion(disk, map)
-  disk.replace(BOOTSTRAP_MAP_FILE, addChecksum(encodeClusterMap(map)))
-}
+export const saveBootstrapMap = (disk: Disk, map: ClusterMap): void =>
+  saveMap(disk, map, BOOTSTRAP_MAP_FILE)
 
 interface MemberFiles {
   readonly identity: Identity
@@ -260,24 +251,20 @@ export function restorableFiles(
   { identity, map, bootstrapMap }: MemberFiles
 ): readonly RestorableFile[] {
   const format = Math.max(IDENTITY_FORMAT, Math.min(map.clusterVersion, PROTOCOL_VERSION))
-  const files: RestorableFile[] = [
+  const mapFile = (name: string, saved: ClusterMap): RestorableFile => ({
+    name,
+    isIntact: () => readMapFile(disk, name) !== undefined,
+    restore: () => saveMap(disk, saved, name)
+  })
+  return [
     {
       name: IDENTITY_FILE,
       isIntact: () => readIdentity(disk) !== undefined,
       restore: () => writeIdentity(disk, identity, format)
     },
-    {
-      name: MAP_FILE,
-      isIntact: () => readMap(disk) !== undefined,
-      restore: () => saveMap(disk, map)
-    }
+    mapFile(MAP_FILE, map),
+    ...(bootstrapMap ? [mapFile(BOOTSTRAP_MAP_FILE, bootstrapMap)] : [])
   ]
-  if (bootstrapMap === undefined) return files
-  return files.concat({
-    name: BOOTSTRAP_MAP_FILE,
-    isIntact: () => readBootstrapMap(disk) !== undefined,
-    restore: () => saveBootstrapMap(disk, bootstrapMap)
-  })
 }
 
 /** Prepends the format and a checksum, so that a flipped bit cannot change the members. */
@@ -299,10 +286,9 @@ function verifyChecksum(bytes: Uint8Array): Uint8Array {
 }
 
 function readMapFile(disk: Pick<Disk, 'size' | 'read'>, name: string): ClusterMap | undefined {
-  const size = disk.size(name)
-  if (size < 0) return undefined
+  const bytes = readFile(disk, name)
   try {
-    return decodeClusterMap(verifyChecksum(disk.read(name, 0, size)))
+    return bytes && decodeClusterMap(verifyChecksum(bytes))
   } catch (error) {
     if (!(error instanceof Malformed)) throw error
     const problem = `${name} in the data directory cannot be read (${error.message})`

@@ -1,11 +1,9 @@
 import type { Clock } from '../../../base/platform/clock.ts'
-import type { Disk } from '../../../base/platform/disk.ts'
-import type { StateStore } from '../../../base/platform/state-store.ts'
+import { type Disk, readFile } from '../../../base/platform/disk.ts'
 import { utf8, utf8Text } from '../../../base/protocol/bytes.ts'
 import { BOOTS_MAX, type Hello } from '../../../base/protocol/handshake.ts'
 import type { ClusterId, NodeId, StoreId } from '../../../base/protocol/ids.ts'
 import { STATUS_MS, TICK_MS } from '../../../base/protocol/timing.ts'
-import { incarnationKey, readRecord } from '../../runtime/node-records.ts'
 import { UnusableData } from '../../runtime/unusable-data.ts'
 import type { NodeLog } from '../../storage/log/log.ts'
 import { BOOTS_FILE, BootJournal, type BootRecord, readBootRecords } from './boot-journal.ts'
@@ -20,12 +18,6 @@ const TOUCH_SHARE_MAX = 1 / 8
 const SYNC_MS = STATUS_MS / 2
 
 type Incarnation = BootRecord & Pick<Hello, 'boots'>
-
-interface DetectorDeps {
-  readonly disk: Disk
-  readonly store: Pick<StateStore, 'get'>
-  readonly clock: Clock
-}
 
 interface RunningNode {
   readonly storeId: StoreId
@@ -51,11 +43,8 @@ interface RunningNode {
 export class RollbackDetector {
   readonly #clock: Clock
   readonly #disk: Disk
-  readonly #store: Pick<StateStore, 'get'>
   readonly #journal: BootJournal
   readonly #seen = new Map<StoreId, BootRecord>()
-  /** The store ids for which the record of an older version has been looked up. */
-  readonly #migrated = new Set<StoreId>()
   /** The boots of this node, oldest first, each with the log position at its start. */
   #boots: readonly BootRecord[] = []
   #node: RunningNode | undefined
@@ -66,13 +55,12 @@ export class RollbackDetector {
   #syncAt = 0
 
   /** Throws UnusableData if a peer has refused this directory. */
-  constructor({ disk, store, clock }: DetectorDeps) {
+  constructor({ disk, clock }: { readonly disk: Disk; readonly clock: Clock }) {
     this.#clock = clock
     this.#disk = disk
-    this.#store = store
     this.#journal = new BootJournal(disk, () => [...this.#boots, ...this.#seen.values()])
-    const size = disk.size(REFUSED_FILE)
-    if (size >= 0) throw refusedError(utf8Text(disk.read(REFUSED_FILE, 0, size)) ?? 'unknown')
+    const refusal = readFile(disk, REFUSED_FILE)
+    if (refusal) throw refusedError(utf8Text(refusal) ?? 'unknown')
   }
 
   get boots(): readonly BootRecord[] {
@@ -153,16 +141,9 @@ export class RollbackDetector {
 
   forget(storeId: StoreId): void {
     this.#seen.delete(storeId)
-    this.#migrated.delete(storeId)
   }
 
   lastSeen(storeId: StoreId): BootRecord | undefined {
-    if (!this.#migrated.has(storeId)) {
-      const [bootCount = 0, bootNonce = 0, durableSequence = 0] =
-        readRecord(this.#store, incarnationKey(storeId), 3) ?? []
-      if (bootCount > 0) this.#keepIfNewer({ storeId, bootCount, bootNonce, durableSequence })
-      if (this.#seen.has(storeId)) this.#migrated.add(storeId)
-    }
     return this.#seen.get(storeId)
   }
 

@@ -1,4 +1,4 @@
-import type { Disk } from '../../../base/platform/disk.ts'
+import { type Disk, readFile } from '../../../base/platform/disk.ts'
 import { utf8, utf8Text } from '../../../base/protocol/bytes.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import { type ClusterId, isYounger } from '../../../base/protocol/ids.ts'
@@ -61,9 +61,8 @@ export function markSuperseded(disk: Disk, other: ClusterId): void {
 }
 
 export function checkSuperseded(disk: Disk, own: ClusterId): void {
-  const size = disk.size(SUPERSEDED_FILE)
-  if (size < 0) return
-  throw supersededError(own, utf8Text(disk.read(SUPERSEDED_FILE, 0, size)) ?? 'unknown')
+  const other = readFile(disk, SUPERSEDED_FILE)
+  if (other) throw supersededError(own, utf8Text(other) ?? 'unknown')
 }
 
 export function supersededError(own: ClusterId, other: ClusterId): UnusableData {

@@ -1,14 +1,10 @@
-import fs from 'node:fs'
-import path from 'node:path'
 import { compareBytes, equalBytes } from '../../../base/protocol/bytes.ts'
 import {
   KEY_SUFFIX_BYTES,
   type Manifest,
-  readManifest,
   type TableFile,
   withoutSuffix
 } from '../../storage/leveldb/formats/file-formats.ts'
-import { currentManifest } from '../../storage/leveldb/formats/file-names.ts'
 
 /**
  * A key whose versions lie in two tables of one level. LevelDB 1.20 may compact the first table
@@ -29,11 +25,6 @@ export function splitKeys(manifest: Manifest): SplitKey[] {
       return isSplit ? [{ key, table }] : []
     })
   )
-}
-
-/** The split keys of the store in `directory`, which may be open. */
-export function splitKeysIn(directory: string): SplitKey[] {
-  return splitKeys(readManifest(fs.readFileSync(path.join(directory, currentManifest(directory)))))
 }
 
 /**

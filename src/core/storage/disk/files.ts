@@ -89,8 +89,8 @@ function listFiles(directory: string): string[] {
   return names.filter((name) => NAME.test(name) && isFile(path.join(directory, name))).sort()
 }
 
-function replaceFile(file: string, bytes: Uint8Array): void {
-  fs.writeFileSync(file + TEMPORARY_SUFFIX, bytes, { flush: true })
+export function replaceFile(file: string, bytes: Uint8Array, mode = 0o666): void {
+  fs.writeFileSync(file + TEMPORARY_SUFFIX, bytes, { mode, flush: true })
   fs.renameSync(file + TEMPORARY_SUFFIX, file)
   syncDirectoryNow(path.dirname(file))
 }

@@ -4,16 +4,14 @@ import { ClockRecord } from '../../../../src/core/local-replicas/records/clock-r
 import { NodeRecords } from '../../../../src/core/local-replicas/records/node-record-source.ts'
 import { ClusterClock } from '../../../../src/core/mesh/time/cluster-clock.ts'
 import {
-  incarnationKey,
+  CLOCK_KEY,
   LOG_END_KEY,
   readRecord,
   recordWrite
 } from '../../../../src/core/runtime/node-records.ts'
 
-const STORE = '0123456789abcdef0123456789abcdef'
-
 test('a corrupted record is reported as damage', () => {
-  const key = incarnationKey(STORE)
+  const key = CLOCK_KEY
   const { value } = recordWrite(key, [3, 30, 100]) as { value: Uint8Array }
   for (let bit = 0; bit < value.length * 8; bit++) {
     const corrupted = value.slice()

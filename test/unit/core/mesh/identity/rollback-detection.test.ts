@@ -3,7 +3,6 @@ import { DiskFault } from '../../../../../src/base/platform/disk.ts'
 import { seededRandom } from '../../../../../src/base/platform/random.ts'
 import { BOOTS_MAX } from '../../../../../src/base/protocol/handshake.ts'
 import { RollbackDetector } from '../../../../../src/core/mesh/identity/rollback-detection.ts'
-import { incarnationKey, recordWrite } from '../../../../../src/core/runtime/node-records.ts'
 import { SimulatedDisk } from '../../../../../src/testing/simulation/disk.ts'
 import { Simulator } from '../../../../../src/testing/simulation/simulator.ts'
 
@@ -20,15 +19,14 @@ const boot = ([bootCount, bootNonce, durableSequence]: Numbers) => ({
 })
 const hello = (own: Numbers, ...history: Numbers[]) => ({ ...boot(own), boots: history.map(boot) })
 
-function machine(oldRecord?: Numbers) {
+function machine() {
   const sim = new Simulator('rollback detection')
   const disk = new SimulatedDisk(sim, 'disk')
-  const store = { get: () => oldRecord && recordWrite(incarnationKey(PEER), oldRecord).value }
   let bootCount = 0
   const start = (isRelevant = true): RollbackDetector => {
     const process = sim.spawn(`boot ${++bootCount}`)
     disk.attach(process)
-    const detector = new RollbackDetector({ disk, store, clock: process.clock })
+    const detector = new RollbackDetector({ disk, clock: process.clock })
     const log = { durableSequence: 10 * bootCount, touch: () => {}, commit: () => {} }
     const own = { storeId: OWN, bootCount, bootNonce: bootCount, log }
     detector.start({ ...own, isActive: () => true, isRelevant: () => isRelevant })
@@ -116,14 +114,6 @@ test('the history has the latest boots with the log position at each start', () 
   const { boots } = start()
   expect(boots).toHaveLength(BOOTS_MAX)
   expect(boots[0]).toMatchObject({ bootCount: 2, bootNonce: 2, durableSequence: 20 })
-})
-
-test('the record of an older version counts, if it is the later one', () => {
-  const { start } = machine([3, 30, 100])
-  const detector = start()
-  expect(detector.isStale(hello([4, 40, 99]))).toBe(true)
-  detector.observe(hello([4, 40, 100]))
-  expect(start().lastSeen(PEER)?.bootCount).toBe(4)
 })
 
 test('nodes that have left are forgotten', () => {

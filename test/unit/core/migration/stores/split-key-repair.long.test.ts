@@ -6,7 +6,6 @@ import type { Logger } from '../../../../../src/base/platform/logger.ts'
 import { type Random, seededRandom } from '../../../../../src/base/platform/random.ts'
 import { utf8, utf8Text } from '../../../../../src/base/protocol/bytes.ts'
 import { OLD_STORES } from '../../../../../src/core/migration/stores/old-stores.ts'
-import { splitKeysIn } from '../../../../../src/core/migration/stores/split-keys.ts'
 import { StoreLocked } from '../../../../../src/core/storage/errors.ts'
 import { openLevel } from '../../../../../src/core/storage/leveldb/database/open-level.ts'
 import {
@@ -31,6 +30,7 @@ import {
   valueAt,
   wrongKeys
 } from '../../../../support/storage/layouts.ts'
+import { splitKeysIn } from '../../../../support/storage/split-keys-in.ts'
 import { crashingFiles } from './crashes.ts'
 
 /** Reads versions such as `a1 b-2`. */

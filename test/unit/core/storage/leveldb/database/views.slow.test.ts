@@ -16,7 +16,6 @@ import {
   type StateWrite,
   ViewExpired
 } from '../../../../../../src/base/platform/state-store.ts'
-import { splitKeysIn } from '../../../../../../src/core/migration/stores/split-keys.ts'
 import { rangeAfter } from '../../../../../../src/core/storage/layout/store-keys.ts'
 import {
   type LevelOptions,
@@ -24,6 +23,7 @@ import {
 } from '../../../../../../src/core/storage/leveldb/database/open-level.ts'
 import { closeStore } from '../../../../../../src/node/lifecycle.ts'
 import { scaled } from '../../../../../scale.ts'
+import { splitKeysIn } from '../../../../../support/storage/split-keys-in.ts'
 
 type Entries = readonly PageEntry[]
 
