@@ -12,6 +12,7 @@ import { FEED_MUTANTS } from './feed.ts'
 import { FILE_MUTANTS } from './files.ts'
 import { HEALTH_MUTANTS } from './health.ts'
 import { HISTORY_CHECK_MUTANTS } from './history-checks.ts'
+import { HISTORY_COPY_MUTANTS } from './history-copies.ts'
 import { HISTORY_LIMIT_MUTANTS } from './history-limits.ts'
 import { HTTP_HISTORY_MUTANTS } from './http-history.ts'
 import { IDEMPOTENCY_MUTANTS } from './idempotency.ts'
@@ -58,6 +59,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...VALUE_MUTANTS,
   ...SPACE_MUTANTS,
   ...REPAIR_MUTANTS,
+  ...HISTORY_COPY_MUTANTS,
   ...HISTORY_LIMIT_MUTANTS,
   ...STAMP_MUTANTS,
   ...STATE_MUTANTS,

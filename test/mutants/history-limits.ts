@@ -5,7 +5,6 @@ const REWIND = 'test/unit/core/state/history/rewind.test.ts'
 const DAMAGE = 'test/simulation/storage/history.long.test.ts'
 const MEMORY = 'test/simulation/storage/history-memory.long.test.ts'
 const APPLIED = 'test/simulation/storage/applied-memory.long.test.ts'
-const OFFLOADING = 'test/unit/core/storage/cache/row-memory.slow.test.ts'
 
 export const HISTORY_LIMIT_MUTANTS: readonly Mutant[] = [
   {
@@ -95,32 +94,8 @@ export const HISTORY_LIMIT_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/storage/cache/group-cache.ts',
-        from: 'this.#rowMemory.offloadIfFull(this.group, value)',
+        from: 'this.#rowMemory.offloadIfFull(value)',
         to: 'value'
-      }
-    ]
-  },
-  {
-    id: 'M4101',
-    description: 'an offloaded row refers to one that an earlier flush deletes',
-    detectedBy: OFFLOADING,
-    edits: [
-      {
-        file: 'src/core/storage/cache/group-cache.ts',
-        from: 'this.#rowMemory.forgetLastRead()\n    this.#dirty = []',
-        to: 'this.#dirty = []'
-      }
-    ]
-  },
-  {
-    id: 'M4102',
-    description: 'an offloaded row refers to a row of another group',
-    detectedBy: OFFLOADING,
-    edits: [
-      {
-        file: 'src/core/storage/cache/row-memory.ts',
-        from: 'this.#lastRead?.group !== group',
-        to: 'this.#lastRead === undefined'
       }
     ]
   },

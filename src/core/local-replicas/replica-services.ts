@@ -181,7 +181,8 @@ function createTick(
   const trimJob = new HistoryTrimming(map, space, (replica) => erasure.holds(replica))
   const trimming = new Sweeper(trimJob, nodeReplicas)
   return (now) => {
-    diskMonitor.unflushedBytes = flusher.unflushedBytes
+    diskMonitor.unflushedBytes = flusher.unflushedBytes - flusher.copyingBytes
+    diskMonitor.budget.copyingBytes = flusher.copyingBytes
     diskMonitor.garbageBytes = cache.values.garbageBytes + cache.compactions.stale.bytes
     diskMonitor.budget.tick(flusher.count, (log) => nodeReplicas.getLog(log.group) === log)
     const { level } = diskMonitor

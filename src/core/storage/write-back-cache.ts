@@ -220,6 +220,11 @@ export class WriteBackCache {
     return this.#sumOfDirty((group) => group.dirtyBytes)
   }
 
+  /** The part of `dirtyBytes` that copies unread records. */
+  get unreadBytes(): number {
+    return this.#sumOfDirty((group) => group.unreadBytes)
+  }
+
   /** The part of `dirtyBytes` that is in blocks of the history. */
   get dirtyBlockBytes(): number {
     return this.#sumOfDirty((group) => group.dirtyBlockBytes)

@@ -45,6 +45,8 @@ export class Flusher {
   bytes = 0
   /** How many flushes have begun, including empty ones. */
   count = 0
+  /** What the running flush copies of unread records. It takes no memory, and holds up no write. */
+  copyingBytes = 0
   readonly truncator: LogTruncator
   readonly #nodeReplicas: NodeReplicas
   readonly #cache: WriteBackCache
@@ -172,6 +174,7 @@ export class Flusher {
     const nodeRecords = withNodeRecords || flushed.size > 0 ? this.#options.nodeRecords.take() : []
     const startedAt = this.#options.clock.monotonic()
     this.#writingBytes = this.#cache.dirtyBytes
+    this.copyingBytes = this.#cache.unreadBytes
     this.bytes += this.#writingBytes
     this.count++
     const onWritten = (fault: DiskFault | undefined): void => {
@@ -180,7 +183,7 @@ export class Flusher {
         return
       }
       this.#busy = false
-      this.#writingBytes = 0
+      this.#writingBytes = this.copyingBytes = 0
       const endedAt = this.#options.clock.monotonic()
       this.latency.observe(endedAt - startedAt)
       this.spans.record(startedAt, endedAt)

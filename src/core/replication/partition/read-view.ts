@@ -5,7 +5,7 @@ import { sectionOfKey } from '../../../base/protocol/redis/databases.ts'
 import type { PageSet } from '../../../base/protocol/redis/pages.ts'
 import type { Index } from '../../raft/types.ts'
 import { resultUnlessDamaged, StateDamaged } from '../../state/rows/damage.ts'
-import { DATA_PREFIX, userKeyOf } from '../../state/rows/row-keys.ts'
+import { DATA_PREFIX, dataLookup, userKeyOf } from '../../state/rows/row-keys.ts'
 import type { UsedRow } from '../../state/rows/rows.ts'
 import type { StateMachine } from '../../state/state-machine.ts'
 import type { Intent } from '../../state/two-phase-commit/intents.ts'
@@ -41,6 +41,8 @@ export interface PeekView {
    * For a hint: like `peek`, but the value is incomplete, and a row in quarantine does not throw.
    */
   peekHead(key: Uint8Array, time?: number): KeyRecord | undefined
+  /** The size of the stored record, or 0. It reads no large value. */
+  storedBytes(key: Uint8Array): number
   /** Ask before an answer relies on `peek`, which may miss a key whose name is damaged. */
   lossOf(key: Uint8Array): Lost | undefined
   /** The time of a write to `key` that may have committed, but that `peek` may not show. */
@@ -141,6 +143,11 @@ export class PartitionView implements ReadView {
     const { transactions, quarantine } = this.#replica.state
     if (quarantine === undefined) return transactions.read(key, time, 'head')
     return resultUnlessDamaged(() => transactions.read(key, time, 'head'))
+  }
+
+  storedBytes(key: Uint8Array): number {
+    const table = this.#deps.cache.table(this.#replica.group)
+    return resultUnlessDamaged(() => table.lengthOf?.(dataLookup(key))) ?? 0
   }
 
   lossOf(key: Uint8Array): Lost | undefined {

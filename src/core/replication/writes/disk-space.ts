@@ -4,7 +4,7 @@ import { equalBytes } from '../../../base/protocol/bytes.ts'
 import { type Operation, operationTypeOf } from '../../../base/protocol/command.ts'
 import type { Shortfall } from '../../../base/protocol/health/space.ts'
 import { type GroupId, type LogId, type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
-import type { DiskLevel } from '../../../base/protocol/limits.ts'
+import { type DiskLevel, VALUE_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import { partsOf, type Space, singleWriteOf, spaceOf } from '../../../base/protocol/operations.ts'
 import { isSealBarrier } from '../../../base/protocol/seal.ts'
 import { TICK_MS } from '../../../base/protocol/timing.ts'
@@ -19,6 +19,7 @@ import { costOf, type Purpose, type WriteBudget } from './write-budget.ts'
 import {
   copiesTwice,
   type LocalPartitions,
+  recordedBytes,
   removesMore,
   rewrittenByEntry,
   rewrittenBytes,
@@ -28,6 +29,9 @@ import {
 
 /** Enough for the address and the metadata of a service. */
 const REGISTRATION_BYTES_MAX = 4_096
+
+/** On a `low` disk, one write may copy this share of the threshold of `full` into the history. */
+const COPIED_SHARE_MAX = 1 / 4
 
 /** A disk stops being `low` at this multiple of `lowBytes`, which prevents flapping. */
 export const LOW_EXIT_FACTOR = 1.25
@@ -113,6 +117,23 @@ export function spaceProblem(deps: SpaceDeps, group: GroupId, space: Space): str
   return problemOf(configuration, (node) => !hasSpace(node), space)
 }
 
+/** Says why `partitions` cannot take a write for which the history copies `bytes`. */
+export function copyProblem(
+  deps: SpaceDeps,
+  partitions: readonly { readonly group: GroupId }[],
+  bytes: number
+): string | undefined {
+  const { level, fullBytes } = deps.diskSpace
+  const bytesMax = Math.max(2 * VALUE_BYTES_MAX, COPIED_SHARE_MAX * fullBytes)
+  const isLow = level !== 'ok' || partitions.some(({ group }) => spaceProblem(deps, group, 'grows'))
+  if (!isLow || bytes <= bytesMax) return undefined
+  return (
+    `the disks are almost full, and the history would copy ${formatRoundedSize(bytes)} of old ` +
+    `values; the maximum is ${formatRoundedSize(bytesMax)}. Nothing was changed: divide the ` +
+    'write, or free disk space'
+  )
+}
+
 function problemOf(
   { members }: Configuration,
   lacks: (node: NodeId) => boolean,
@@ -151,6 +172,11 @@ export function diskSpaceRejection(
   const rejection = isLow ? levelRejection(replica, operation, rank, deps) : undefined
   // A CREATE directly follows its `transact`, which was charged.
   if (rejection !== undefined || operation.type === 'create') return rejection
+  if (isLow && (operation.type === 'transact' || operation.type === 'prepare')) {
+    const copiedBytes = recordedBytes(replica, operation, deps)
+    const problem = copyProblem(deps, partitionsOf(replica, operation), copiedBytes)
+    if (problem !== undefined) return rejected('unavailable', problem)
+  }
   const isCopiedTwice = isLow && rank === 'frees' && copiesTwice(replica, operation, deps)
   const purpose = rank === 'frees' && !isCopiedTwice ? 'removes' : 'stores'
   const cost = costOf(bytes.length + rewrittenBytes(replica, operation, deps, isLow))

@@ -72,6 +72,8 @@ interface Charges {
 export class WriteBudget {
   /** Set while writes wait or would wait for the next flush, which ends the pending charges. */
   wantsFlush = false
+  /** See `Flusher.copyingBytes`. `unflushedBytes` omits them. */
+  copyingBytes = 0
   readonly #disk: BudgetedDisk
   readonly #charges = new Map<LogPort, Charges>()
   /** The logs that have stored no entry since they dropped an append, and where they stand. */
@@ -100,7 +102,8 @@ export class WriteBudget {
     const { usableBytes, unflushedBytes, garbageBytes, fullBytes } = this.#disk
     const marginBytes = purpose === 'follows' ? 0 : this.#disk.marginBytes
     // Locks, sessions and intents become rows only in a flush, so only their charges show them.
-    const pendingBytes = Math.max(COPIES * unflushedBytes, this.#appliedBytes) + this.#chargedBytes
+    const rowBytes = Math.max(COPIES * unflushedBytes, this.#appliedBytes)
+    const pendingBytes = rowBytes + this.copyingBytes + this.#chargedBytes
     const spareBytes = usableBytes - FLOORS[purpose] * fullBytes - marginBytes - bytes
     if (spareBytes >= pendingBytes) return undefined
     if (purpose === 'removes') return this.#holdsUpRemovals(pendingBytes) ? 'passing' : undefined

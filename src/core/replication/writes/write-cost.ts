@@ -5,7 +5,6 @@ import { partsOf, spaceOf } from '../../../base/protocol/operations.ts'
 import type { Entry } from '../../raft/types.ts'
 import { decodeBody, keepCommands, takeCommands } from '../../state/log/log-entry.ts'
 import { pageSpan } from '../../state/redis/pages.ts'
-import { resultUnlessDamaged } from '../../state/rows/damage.ts'
 import { dataLookup } from '../../state/rows/row-keys.ts'
 import { keyCopyBytes } from '../../storage/cache/group-cache.ts'
 import type { PeekView } from '../partition/read-view.ts'
@@ -42,6 +41,19 @@ export function rewrittenBytes(
       bytes += write.value.length
     const count = write?.type === 'touch' ? 1 + 2 * copies : copies
     if (count > 0) bytes += count * storedBytes(owner, key)
+  })
+  return bytes
+}
+
+/** What the histories copy of the values that a transaction replaces. */
+export function recordedBytes(
+  replica: WrittenPartition,
+  operation: Operation,
+  local: LocalPartitions
+): number {
+  let bytes = 0
+  visitKeys(replica, operation, local, (key, owner) => {
+    if (owner?.state.history.isRecording) bytes += storedBytes(owner, key)
   })
   return bytes
 }
@@ -133,6 +145,6 @@ function visitKeys(
   }
 }
 
-/** The size of a key's value, even if it has expired. */
+/** The size of a key's record, even if it has expired. */
 export const storedBytes = (replica: WrittenPartition, key: Uint8Array): number =>
-  resultUnlessDamaged(() => replica.tryPeek()?.peek(key, 0))?.value.length ?? 0
+  replica.tryPeek()?.storedBytes(key) ?? 0

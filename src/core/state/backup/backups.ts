@@ -36,6 +36,7 @@ import {
   userKeyOf
 } from '../rows/row-keys.ts'
 import type { RecordPart, Table } from '../rows/rows.ts'
+import { UNREAD_RECORDS } from '../rows/unread-record.ts'
 import type { Intent } from '../two-phase-commit/intents.ts'
 import type { Transactions } from '../two-phase-commit/transactions.ts'
 import { canRewind, RewindStep } from './rewind.ts'
@@ -335,7 +336,9 @@ export class Backups implements Table {
     const at = savedKey(position, rowKey)
     if (this.#table.get(at, 'head') !== undefined) return
     const part = this.#entry.copiedPart()
-    this.#rows.add(at, encodeSavedRow(at, { stored: this.#table.get(rowKey, part), intent }, part))
+    const stored = this.#table.get(rowKey, part)
+    const content = encodeSavedRow(at, { stored, intent }, part)
+    this.#rows.add(at, content, stored && UNREAD_RECORDS.get(stored))
   }
 
   #isLeased({ expiresAt }: OpenBackup): boolean {

@@ -33,6 +33,8 @@ import { hashItem, type ItemHash, type MultisetHash } from '../rows/multiset-has
 import { hasValidHash, recordHash, sealRecord } from '../rows/record-hash.ts'
 import { BACKUP_PREFIX, DATA_PREFIX } from '../rows/row-keys.ts'
 import type { RecordPart, Table } from '../rows/rows.ts'
+import { UNREAD_RECORDS, type UnreadRecord } from '../rows/unread-record.ts'
+import { varintLength } from '../rows/varints.ts'
 
 export interface OpenBackup extends BackupRef, BackupKind {
   /** The group's revision counter when the backup began. Also part of the key of each saved row. */
@@ -87,6 +89,8 @@ export const FLUSHED_ROW = Uint8Array.of(0x64)
 const SAVED_HEAD_BYTES = 9
 /** Takes the place of the flags in a saved row that begins with a second hash. */
 const HAS_OWN_HASH = 0x80
+/** In such a row, the length of the record follows both hashes, that mark and the flags. */
+const LARGE_COPY_AT = 2 * HASH_BYTES + 2
 
 const BACKUP = struct(BACKUP_REF, { position: varint, unchangedUpTo: varint, expiresAt: varint })
 const PLAIN_BACKUPS = list(anyCount, struct(BACKUP, { rewoundTo: constant(0) }))
@@ -136,12 +140,13 @@ export class BackupRows {
     this.add(BACKUP_PREFIX, REGISTRY.encode(stored))
   }
 
-  /** Requires: the row does not exist. */
-  add(rowKey: Uint8Array, content: Uint8Array): void {
+  /** Requires: the row does not exist. `unread` is the record that `content` leaves out. */
+  add(rowKey: Uint8Array, content: Uint8Array, unread?: UnreadRecord): void {
     const row = stateSlab.allocate(HASH_BYTES + content.length)
     row.set(content, HASH_BYTES)
     this.#hash.add(hashOfBackupRow(rowKey, sealRecord(rowKey, row)))
-    this.#table.set(rowKey, row)
+    if (unread === undefined) this.#table.set(rowKey, row)
+    else unread.copyTo(rowKey, { bytes: row, at: LARGE_COPY_AT + varintLength(unread.length) })
   }
 
   replace(rowKey: Uint8Array, content: Uint8Array): void {
@@ -171,12 +176,14 @@ export const originalKey = (saved: Uint8Array): Uint8Array => saved.subarray(SAV
  * [the row that it writes]].
  *
  * A large record that was read as a `copy` may be a placeholder on some replicas. The flags then
- * follow HAS_OWN_HASH and a hash that omits the value, which counts for the partition instead.
+ * follow HAS_OWN_HASH and a hash that omits the value, which counts for the partition instead. An
+ * unread record is left out, except for its length.
  */
 export function encodeSavedRow(rowKey: Uint8Array, row: SavedRow, part: RecordPart): Uint8Array {
   const { stored, intent } = row
   const writer = new ByteWriter((stored?.length ?? 0) + (intent?.next?.length ?? 0) + 64)
-  if (part === 'copy' && isSavedKey(rowKey) && stored !== undefined && isLargeCopy(stored)) {
+  const unread = stored && UNREAD_RECORDS.get(stored)
+  if (part === 'copy' && isSavedKey(rowKey) && stored && isLargeCopy(unread ?? stored)) {
     const rest = encodeSavedRow(rowKey, { stored: stored.subarray(0, HASH_BYTES), intent }, part)
     const [a, b] = hashItem(rowKey, rest, 0)
     writer
@@ -184,7 +191,9 @@ export function encodeSavedRow(rowKey: Uint8Array, row: SavedRow, part: RecordPa
       .u32(a >>> 0)
       .u32(b >>> 0)
   }
-  writeVersions(writer, row, (_, version) => writer.bytes(version))
+  writeVersions(writer, row, (_, version) =>
+    unread && version === stored ? writer.varint(unread.length) : writer.bytes(version)
+  )
   return writer.finish()
 }
 

@@ -69,19 +69,24 @@ export class OpenBlock {
 const presence = (before: unknown, after: unknown): number =>
   (before === undefined ? 0 : FLAG.before) | (after === undefined ? 0 : FLAG.after)
 
+/** Returns where the previous record ends, or where it belongs if it is unread. */
 export function writeKey(
   writer: ByteWriter,
   { position, revision, rowKey, record, expired }: KeyChange,
-  recorded: Pick<RecordedKey, 'ordinal' | 'previous' | 'wasFlushed' | 'isHidden' | 'origin'>
-): void {
+  recorded: Pick<RecordedKey, 'ordinal' | 'previous' | 'wasFlushed' | 'isHidden' | 'origin'>,
+  unread?: { readonly length: number }
+): number {
   const { ordinal, previous, wasFlushed, isHidden, origin } = recorded
   const cause =
     (expired ? FLAG.expired : 0) | (wasFlushed ? FLAG.flushed : 0) | (isHidden ? FLAG.hidden : 0)
   writer.u8(presence(previous, record) | cause | (origin === undefined ? 0 : FLAG.origin))
   writer.varint(position).varint(ordinal).varint(revision).bytes(rowKey)
-  if (previous !== undefined) writer.bytes(previous)
+  if (unread !== undefined) writer.varint(unread.length)
+  else if (previous !== undefined) writer.bytes(previous)
+  const at = writer.length
   if (record !== undefined) writer.bytes(record)
   if (origin !== undefined) writer.varint(origin)
+  return at
 }
 
 export function writePage(

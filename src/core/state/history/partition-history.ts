@@ -22,6 +22,7 @@ import { hashItem, type ItemHash, MultisetHash } from '../rows/multiset-hash.ts'
 import { recordHash, sealRecord } from '../rows/record-hash.ts'
 import { blockKey, HISTORY_PREFIX } from '../rows/row-keys.ts'
 import type { RecordPart, Table } from '../rows/rows.ts'
+import { UNREAD_RECORDS, type UnreadRecord } from '../rows/unread-record.ts'
 import { BLOCK_BYTES, OpenBlock, writeFlush, writeKey, writePage } from './blocks.ts'
 import { Outlines } from './outlines.ts'
 import {
@@ -222,12 +223,15 @@ export class PartitionHistory implements ChangeRecorder {
     const origin = this.#origin
     // Like the origin, this flag needs an entry of cluster version 5.
     const isHidden = isFlushed && origin !== undefined
-    writeKey(writer, change, { ordinal: head.ordinal, previous, wasFlushed, isHidden, origin })
-    if (this.copiedPart !== 'copy' || !previous || !isLargeCopy(previous)) return this.#endChange()
+    const recorded = { ordinal: head.ordinal, previous, wasFlushed, isHidden, origin }
+    const unread = previous && UNREAD_RECORDS.get(previous)
+    const at = writeKey(writer, change, recorded, unread)
+    if (this.copiedPart !== 'copy' || !previous || !isLargeCopy(unread ?? previous))
+      return this.#endChange()
     // Hash only the first bytes of the large old value. A replica that has lost the value records a
     // placeholder, which begins with the same bytes, and both must get the same hash.
     const earlier = head.open.bytes.subarray(0, start)
-    this.seal(hashItem(previous.subarray(0, HASH_BYTES), earlier, HASH_BYTES))
+    this.seal(hashItem(previous.subarray(0, HASH_BYTES), earlier, HASH_BYTES), unread, at)
   }
 
   recordPage(difference: PageDifference): void {
@@ -250,18 +254,20 @@ export class PartitionHistory implements ChangeRecorder {
 
   /**
    * Ends the open block. Only a command may do so, or the replicas would differ. `hash` replaces
-   * the block's own in the checksum of the history.
+   * the block's own in the checksum of the history. `unread` belongs `at` there in the block.
    */
-  seal(hash?: ItemHash): void {
+  seal(hash?: ItemHash, unread?: UnreadRecord, at = 0): void {
     const { open, checksum } = this.#head
     if (open.length === 0) return
     const rowKey = blockKey(open.start.block)
     const row = sealRecord(rowKey, open.bytes)
     checksum.add(hash ?? recordHash(row))
     this.#deps.hash.add(hashOfBlock(rowKey))
-    this.#deps.table.set(rowKey, row)
+    if (unread === undefined) this.#deps.table.set(rowKey, row)
+    else unread.copyTo(rowKey, { bytes: row, at })
     this.#remember(headOfBlock(row))
-    this.#head.open = new OpenBlock(open.end)
+    const { end } = open
+    this.#head.open = new OpenBlock({ ...end, offset: end.offset + (unread?.length ?? 0) })
     this.#isFlushed = false
   }
 

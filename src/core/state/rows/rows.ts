@@ -2,7 +2,7 @@ import type { GroupId } from '../../../base/protocol/ids.ts'
 import { hashItem, type ItemHash, MultisetHash } from './multiset-hash.ts'
 import type { Quarantine } from './quarantine.ts'
 
-/** A `copy` is the whole record, or a placeholder if its value is lost (lost-record.ts). */
+/** A `copy` is the whole record, a placeholder (lost-record.ts), or a head (unread-record.ts). */
 export type RecordPart = 'whole' | 'head' | 'copy'
 
 /**
@@ -22,6 +22,8 @@ export interface Table {
    * later, and must not be views into a large buffer such as a frame.
    */
   set(key: Uint8Array, value: Uint8Array | undefined): void
+  /** The length of a row, or 0, for an estimate. */
+  lengthOf?(key: Uint8Array): number
   /** Puts the record that was just `set` in quarantine, because it is only a placeholder. */
   onLost?(key: Uint8Array, placeholder: Uint8Array): void
 }

@@ -3,10 +3,11 @@ import type { StateWrite } from '../../../base/platform/state-store.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { hasWholeHeader } from '../../state/keys/keys.ts'
 import { StateDamaged } from '../../state/rows/damage.ts'
-import { substituteFor } from '../../state/rows/lost-record.ts'
+import { isLargeCopy, substituteFor } from '../../state/rows/lost-record.ts'
 import { Quarantine } from '../../state/rows/quarantine.ts'
 import { DATA_PREFIX, isBlockKey, isHistoryKey } from '../../state/rows/row-keys.ts'
 import type { RecordPart, Table, UsedRow } from '../../state/rows/rows.ts'
+import { UNREAD_RECORDS } from '../../state/rows/unread-record.ts'
 import type { LargeRowSizes } from '../compaction/stale-data.ts'
 import {
   type Generation,
@@ -17,7 +18,7 @@ import {
   statePrefix
 } from '../layout/store-keys.ts'
 import type { ValueHead } from '../values/head-cache.ts'
-import { OffloadedRow, type RowWrite } from '../values/offloaded-row.ts'
+import { OffloadedRow, type RowWrite, type UnflushedRow } from '../values/offloaded-row.ts'
 import type { SeparatedStore } from '../values/separated-store.ts'
 import type { PrefetchBudget } from '../values/value-reader.ts'
 import { ChangeOrder } from './change-order.ts'
@@ -103,6 +104,8 @@ export class GroupCache implements Table {
   #isAbandoned = false
   #isRepairable = false
   receiving = false
+  /** The part of `dirtyBytes` that copies unread records. */
+  unreadBytes = 0
   /** Ends when all its rows are overwritten, or the state is replaced, dropped or reverted. */
   quarantine: Quarantine | undefined
 
@@ -183,13 +186,16 @@ export class GroupCache implements Table {
     if (!this.#storedKeys.mayContain(this.#records.lastHash)) return undefined
     const storeKey = stateKey(this.#prefix, key)
     const { reader, heads } = this.#store
+    const unread =
+      part === 'copy' && this.#rowMemory.defersCopies && this.#leaveUnread(key, storeKey)
+    if (unread) return unread
     const known = part === 'head' ? heads.find(storeKey) : undefined
     if (known !== undefined) {
       this.#onUncached(key, known)
       return known.head
     }
     const located = reader.atCachedLocation(storeKey, part !== 'head')
-    if (located !== undefined) return this.#onLocated(key, storeKey, located)
+    if (located !== undefined) return this.#onLocated(key, located)
     const isEnough = key[0] === DATA_PREFIX[0] ? hasWholeHeader : ANY_HEAD
     const stored = part === 'head' ? reader.getHead(storeKey, isEnough) : reader.lookUp(storeKey)
     if (stored === undefined) {
@@ -200,18 +206,39 @@ export class GroupCache implements Table {
       return undefined
     }
     const isWhole = stored instanceof Uint8Array
-    if (isWhole) {
-      this.#rowMemory.onRead(this.group, storeKey, stored)
-      if (!this.#isIntact(key, stored)) throw this.reportBadRow(key)
-    }
+    if (isWhole && !this.#isIntact(key, stored)) throw this.reportBadRow(key)
     if (isWhole && isCacheable(stored)) this.#records.addClean(key, stored)
     else this.#onUncached(key, stored)
     return isWhole ? stored : stored.head
   }
 
+  /** The length of a key's record, or 0 if there is none. It reads no large value. */
+  lengthOf(key: Uint8Array): number {
+    const slot = this.#records.find(key)
+    if (slot !== undefined) return slot.value?.length ?? 0
+    if (this.quarantine?.covers(key)) return this.quarantine.valueAt(key)?.length ?? 0
+    if (!this.#storedKeys.mayContain(this.#records.lastHash)) return 0
+    return this.#store.reader.getHead(stateKey(this.#prefix, key), ANY_HEAD)?.length ?? 0
+  }
+
+  /**
+   * Returns the head of a large record in a value file; see unread-record.ts. The record has no
+   * unflushed change, so it stays in the store until the flush of its copies.
+   */
+  #leaveUnread(key: Uint8Array, storeKey: Uint8Array): Uint8Array | undefined {
+    const found = key[0] === DATA_PREFIX[0] && this.#store.reader.getHead(storeKey, hasWholeHeader)
+    if (!found || found instanceof Uint8Array || !isLargeCopy(found)) return undefined
+    const [{ head, length }, ownKey] = [found, storeKey.slice()]
+    this.#onUncached(key, found)
+    UNREAD_RECORDS.set(head, {
+      length,
+      copyTo: (to, draft) => this.set(to, this.#rowMemory.copyUnread(ownKey, length, to, draft))
+    })
+    return head
+  }
+
   /** While the page cache has it, reading such a record again costs little more than caching it. */
-  #onLocated(key: Uint8Array, storeKey: Uint8Array, record: Uint8Array): Uint8Array {
-    this.#rowMemory.onRead(this.group, storeKey, record)
+  #onLocated(key: Uint8Array, record: Uint8Array): Uint8Array {
     const isAdmitted = isCacheable(record) && (this.#cache.admitsCheapRecord() || this.isCold)
     if (isAdmitted) this.#records.addClean(key, record)
     else this.#onUncached(key, record)
@@ -252,16 +279,9 @@ export class GroupCache implements Table {
   }
 
   #getUncached(key: Uint8Array, mustExist: boolean): Uint8Array | undefined {
-    const stored = this.#readStored(key)
+    const stored = this.#store.get(stateKey(this.#prefix, key))
     if (stored === undefined ? mustExist : !this.#isIntact(key, stored))
       throw this.reportBadRow(key)
-    return stored
-  }
-
-  #readStored(key: Uint8Array): Uint8Array | undefined {
-    const storeKey = stateKey(this.#prefix, key)
-    const stored = this.#store.get(storeKey)
-    if (stored !== undefined) this.#rowMemory.onRead(this.group, storeKey, stored)
     return stored
   }
 
@@ -273,17 +293,18 @@ export class GroupCache implements Table {
   }
 
   /** Throws DiskFault. */
-  set(key: Uint8Array, value: Uint8Array | undefined): void {
+  set(key: Uint8Array, value: UnflushedRow | undefined): void {
     if (this.#switching) panic(`group ${this.group} was changed while its state is being replaced`)
     if (this.#dirty.length === 0) this.#onDirty()
     this.keyOrder.onChange(key, value)
     this.quarantine?.onWritten(key)
     const slot = this.#records.find(key)
     const before = slot?.value?.length
-    const keepsValue =
-      value !== undefined && this.#store.keptValues.isLikely(key, slot?.value, value)
+    const isBytes = value instanceof Uint8Array
+    if (value instanceof OffloadedRow) this.unreadBytes += value.length
+    const keepsValue = isBytes && this.#store.keptValues.isLikely(key, slot?.value, value)
     if (slot?.flush === this.#flushNumber && slot.value) this.#dirtyRows.delete(slot.value)
-    const row = value && this.#rowMemory.offloadIfFull(this.group, value)
+    const row = isBytes ? this.#rowMemory.offloadIfFull(value) : value
     if (row !== undefined) this.#dirtyRows.add(row)
     const added = this.#records.set(key, row, this.#flushNumber)
     if (keepsValue) this.#keepingValues.add(added ?? (slot as Slot))
@@ -318,10 +339,10 @@ export class GroupCache implements Table {
     const emptyRows = this.#flushingRows
     this.#flushingRows = this.#dirtyRows
     this.#dirtyRows = emptyRows
-    this.#rowMemory.forgetLastRead()
     this.#dirty = []
     this.#dirtyBytes = 0
     this.#dirtyBlockBytes = 0
+    this.unreadBytes = 0
     this.#keyCopyBytes = 0
     this.#memoryOnlyBytes = 0
     this.#flushNumber++
@@ -415,6 +436,7 @@ export class GroupCache implements Table {
     this.#dirty = []
     this.#dirtyBytes = 0
     this.#dirtyBlockBytes = 0
+    this.unreadBytes = 0
     this.#keyCopyBytes = 0
     this.#memoryOnlyBytes = 0
     this.#flushing = undefined
@@ -429,7 +451,6 @@ export class GroupCache implements Table {
     this.#switching = false
     this.#isAbandoned = false
     this.quarantine = undefined
-    this.#rowMemory.forgetLastRead()
     this.#dirtyRows.clear()
   }
 

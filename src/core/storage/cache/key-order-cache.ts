@@ -121,7 +121,7 @@ export class KeyOrderCache {
   }
 
   /** Call for every change of the group's rows. */
-  onChange(rowKey: Uint8Array, value: Uint8Array | undefined): void {
+  onChange(rowKey: Uint8Array, value: { readonly length: number } | undefined): void {
     if (this.#fills.size === 0 && !this.#hasRunsOfKind(rowKey)) return
     const key = keyText(rowKey)
     const kind = value === undefined ? 'delete' : isCacheable(value) ? 'put' : 'largePut'

@@ -1,9 +1,9 @@
-import { probe } from '../../../base/platform/code-probe.ts'
 import type { Disk } from '../../../base/platform/disk.ts'
-import { VALUE_HEAD_BYTES } from '../../../base/platform/state-store.ts'
 import { concatBytes, NO_BYTES } from '../../../base/protocol/bytes.ts'
-import type { GroupId } from '../../../base/protocol/ids.ts'
+import { VALUE_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import { resultUnlessDamaged } from '../../state/rows/damage.ts'
+import { sealRecord } from '../../state/rows/record-hash.ts'
+import type { Draft } from '../../state/rows/unread-record.ts'
 import type { BackgroundRoom } from '../values/background-room.ts'
 import { OffloadedRow, type RowLocation, type UnflushedRow } from '../values/offloaded-row.ts'
 import type { ValueLimits } from '../values/separated-store.ts'
@@ -22,6 +22,9 @@ export const ROW_MEMORY_LIMITS: RowMemoryLimits = {
   diskFullBytes: 0
 }
 
+/** To read and copy this much blocks a node for about 50 ms. */
+const READ_COPIES_BYTES_MAX = 32 * 1024 * 1024
+
 /** To offload a shorter row would save no memory. */
 export const offloadedBytesMin = ({ largeValueBytes }: ValueLimits): number =>
   Math.min(512, largeValueBytes)
@@ -35,19 +38,12 @@ interface RowMemoryDeps {
   readonly readStored: (storeKey: Uint8Array) => Uint8Array
 }
 
-/** A row that was read from the store, and has no unflushed change from before that read. */
-interface StoredRow {
-  readonly group: GroupId
-  readonly storeKey: Uint8Array
-  readonly bytes: Uint8Array
-}
-
 /**
  * Bounds the memory of a node's unflushed rows. The limit on the size of an entry cannot do that: a
  * delete of a few bytes copies its old value into the history and into every open snapshot, and no
  * flush can run until the whole entry is applied. So beyond the limit, a row is offloaded:
  *
- * - If it contains the stored row that was read last, it refers to that row. This takes no disk
+ * - The copy of a large record refers to the stored one (unread-record.ts). This takes no disk
  *   space, so keys can be deleted from a disk that is almost full.
  * - Anything else goes to a spill file, or stays in memory if the disk has no room.
  *
@@ -57,42 +53,36 @@ export class RowMemory {
   /** The memory that the values of unflushed rows take. Only HeldRows changes it. */
   bytes = 0
   readonly #deps: RowMemoryDeps
-  #lastRead: StoredRow | undefined
 
   constructor(deps: RowMemoryDeps) {
     this.#deps = deps
   }
 
-  onRead(group: GroupId, storeKey: Uint8Array, bytes: Uint8Array): void {
-    if (bytes.length >= this.#deps.rowBytesMin) this.#lastRead = { group, storeKey, bytes }
-  }
-
-  /**
-   * Call when a flush begins or a state is replaced. A row may refer only to one that stays in the
-   * store until the row's own flush.
-   */
-  forgetLastRead(): void {
-    this.#lastRead = undefined
+  /** Whether a large record should be copied without being read. */
+  get defersCopies(): boolean {
+    return this.bytes + VALUE_BYTES_MAX > Math.min(this.#deps.bytesMax, READ_COPIES_BYTES_MAX)
   }
 
   /** Returns `row` itself if it can stay in memory, or has to. Throws DiskFault. */
-  offloadIfFull(group: GroupId, row: Uint8Array): UnflushedRow {
-    const { bytesMax, rowBytesMin, spillFiles } = this.#deps
-    if (row.length < rowBytesMin || this.bytes + row.length <= bytesMax) return row
-    const location = this.#referToLastRead(group, row) ?? spillFiles.write(row)
-    return location === undefined ? row : new OffloadedRow(row, location)
+  offloadIfFull(row: Uint8Array): UnflushedRow {
+    const location = this.bytes + row.length > this.#deps.bytesMax && this.#spill(row)
+    return location ? new OffloadedRow(row.length, location, row) : row
   }
 
-  #referToLastRead(group: GroupId, row: Uint8Array): RowLocation | undefined {
-    const { rowBytesMin, spillFiles, readStored } = this.#deps
-    if (this.#lastRead?.group !== group) return undefined
-    const { storeKey, bytes } = this.#lastRead
-    const at = offsetIn(row, bytes)
-    if (at === undefined) return undefined
-    probe('storage: an unflushed row refers to a stored one')
-    const rest = concatBytes([row.subarray(0, at), row.subarray(at + bytes.length)])
-    const spilled = rest.length >= rowBytesMin ? spillFiles.write(rest) : undefined
-    return withInsertion(spilled ?? inMemory(rest), at, storeKey.slice(), readStored)
+  /** Like `UnreadRecord.copyTo`, but returns the row. If the record is damaged, so is the row. */
+  copyUnread(storeKey: Uint8Array, length: number, rowKey: Uint8Array, draft: Draft): OffloadedRow {
+    const { at } = draft
+    const rest = this.#spill(draft.bytes) ?? inMemory(draft.bytes)
+    const read = (): Uint8Array => {
+      const bytes = rest.read()
+      const record = this.#deps.readStored(storeKey)
+      return sealRecord(rowKey, concatBytes([bytes.subarray(0, at), record, bytes.subarray(at)]))
+    }
+    return new OffloadedRow(draft.bytes.length + length, { ...rest, read })
+  }
+
+  #spill(row: Uint8Array): RowLocation | undefined {
+    return row.length < this.#deps.rowBytesMin ? undefined : this.#deps.spillFiles.write(row)
   }
 }
 
@@ -156,31 +146,8 @@ export class HeldRows {
   }
 }
 
-/**
- * The offset of `part` in `row`. It tries only the first place that has the head of `part`, which
- * is enough because that head begins with a hash.
- */
-function offsetIn(row: Uint8Array, part: Uint8Array): number | undefined {
-  const buffer = Buffer.from(row.buffer, row.byteOffset, row.length)
-  const at = buffer.indexOf(part.subarray(0, VALUE_HEAD_BYTES))
-  return at >= 0 && buffer.subarray(at, at + part.length).equals(part) ? at : undefined
-}
-
-// These are not methods, so that their closures cannot keep the whole row in memory.
-
-function inMemory(bytes: Uint8Array): RowLocation {
+/** It copies `row`, which may be a view of a larger buffer. */
+function inMemory(row: Uint8Array): RowLocation {
+  const bytes = row.slice()
   return { memoryBytes: bytes.length, read: () => bytes, release: () => {} }
-}
-
-function withInsertion(
-  rest: RowLocation,
-  at: number,
-  storeKey: Uint8Array,
-  readStored: RowMemoryDeps['readStored']
-): RowLocation {
-  const read = (): Uint8Array => {
-    const bytes = rest.read()
-    return concatBytes([bytes.subarray(0, at), readStored(storeKey), bytes.subarray(at)])
-  }
-  return { ...rest, read }
 }

@@ -15,22 +15,31 @@ export interface RowLocation {
 /** An unflushed row whose bytes are on disk instead of in memory. */
 export class OffloadedRow {
   readonly length: number
-  readonly head: Uint8Array
-  readonly checksum: number
   readonly location: RowLocation
+  /** Of the bytes that were given, or else of those that were read first. */
+  #summary: { readonly head: Uint8Array; readonly checksum: number } | undefined
   #readCopy: (() => Uint8Array) | undefined
 
-  constructor(row: Uint8Array, location: RowLocation) {
-    this.length = row.length
-    this.head = stateSlab.copy(row.subarray(0, VALUE_HEAD_BYTES))
-    this.checksum = crc32(row)
+  constructor(length: number, location: RowLocation, row?: Uint8Array) {
+    this.length = length
     this.location = location
+    this.#summary = row && summaryOf(row)
+  }
+
+  get head(): Uint8Array {
+    return (this.#summary ?? summaryOf(this.location.read())).head
+  }
+
+  get checksum(): number {
+    return (this.#summary ?? summaryOf(this.location.read())).checksum
   }
 
   /** Returns undefined if the row is damaged. Throws DiskFault. */
   read(): Uint8Array | undefined {
     const row = this.#readCopy?.() ?? this.location.read()
-    return row.length === this.length && crc32(row) === this.checksum ? row : undefined
+    const isIntact = this.#summary === undefined || crc32(row) === this.#summary.checksum
+    this.#summary ??= summaryOf(row)
+    return isIntact && row.length === this.length ? row : undefined
   }
 
   /**
@@ -41,6 +50,11 @@ export class OffloadedRow {
     this.#readCopy = read
   }
 }
+
+const summaryOf = (row: Uint8Array) => ({
+  head: stateSlab.copy(row.subarray(0, VALUE_HEAD_BYTES)),
+  checksum: crc32(row)
+})
 
 export type UnflushedRow = Uint8Array | OffloadedRow
 

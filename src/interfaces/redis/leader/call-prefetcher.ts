@@ -10,6 +10,7 @@ import type { ByteString } from '../../../client/redis/reply.ts'
 import type { ReadView } from '../../../core/replication/partition/read-view.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
 import type { Responder } from '../../../core/replication/replies.ts'
+import type { SpaceDeps } from '../../../core/replication/writes/disk-space.ts'
 import { pageKey } from '../../../core/state/redis/pages.ts'
 import { resultUnlessDamaged, runUnlessDamaged } from '../../../core/state/rows/damage.ts'
 import { dataLookup } from '../../../core/state/rows/row-keys.ts'
@@ -25,7 +26,7 @@ import { storedKeysOf } from './call-keys.ts'
 import { LocalRows } from './local-rows.ts'
 
 export interface PrefetchDeps extends LongCallDeps {
-  readonly nodeReplicas: {
+  readonly nodeReplicas: Omit<SpaceDeps, 'get'> & {
     readonly isStopped: boolean
     get(group: GroupId): Replica | undefined
     readonly cache: Pick<WriteBackCache, 'isCold' | 'hasInMemory' | 'prefetch'>

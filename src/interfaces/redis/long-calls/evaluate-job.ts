@@ -102,6 +102,7 @@ function resultOf(
     isWaiting: outcome.type === 'waiting',
     changes: leaderCommand(chunked ?? { type: 'store-batch', ...batch }).slice(),
     changeBytes,
+    replacedBytes: all.written.reduce((sum, key) => sum + bytesOf(key), 0),
     omitsReads
   }
 }
@@ -115,8 +116,7 @@ function chunkedChanges(
   { chunkRowsMax: rowsMax, time }: Job
 ): StoreChunks | undefined {
   if (rowsMax === undefined) return undefined
-  const replacedBytes = written.map(({ head }) => (head === undefined ? 0 : lengthOf(head)))
-  const parts = splitIntoChunks(writes, (at) => replacedBytes[at] ?? 0, rowsMax)
+  const parts = splitIntoChunks(writes, (at) => bytesOf(written[at]), rowsMax)
   const hasTtl = written.some(({ head }) => head?.expiresAtMs !== undefined)
   if (parts.length < 2 && !hasTtl) return undefined
   const chunks = parts.map(CHUNK.encode)
@@ -137,5 +137,8 @@ function withEncodedReply(outcome: Outcome, call: Call, isResp3: boolean | undef
   const isTransaction = call.watched !== undefined && isArrayReply(reply)
   return { ...outcome, reply: isTransaction ? reply.map(encode) : encode(reply) }
 }
+
+const bytesOf = (key: Changes['written'][number] | undefined): number =>
+  key?.head ? lengthOf(key.head) : 0
 
 const isError = (reply: Reply): boolean => isTagged(reply) && reply.kind === 'error'

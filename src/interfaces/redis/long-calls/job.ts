@@ -62,6 +62,8 @@ export interface JobResult {
   readonly changes: Uint8Array
   /** See `Changes.bytes`. */
   readonly changeBytes: number
+  /** The size of the values that the changes replace. */
+  readonly replacedBytes: number
   readonly omitsReads: boolean
   /** Why the call failed unexpectedly, for the log. */
   readonly problem: string | undefined

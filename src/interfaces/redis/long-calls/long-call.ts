@@ -55,7 +55,8 @@ export interface LongCall
   readonly rows: AsyncRows
 }
 
-export interface LongResult extends Pick<JobResult, 'outcome' | 'isWaiting' | 'omitsReads'> {
+export interface LongResult
+  extends Pick<JobResult, 'outcome' | 'isWaiting' | 'omitsReads' | 'replacedBytes'> {
   /** With `chunked`, the lists of keys are empty. */
   readonly changes: Omit<Changes, 'readBytes'> & { readonly chunked?: StoreChunks }
 }
@@ -64,6 +65,7 @@ export const withoutChanges = (outcome: Outcome): LongResult => ({
   outcome: encodeOutcomes([[outcome]]),
   isWaiting: false,
   omitsReads: false,
+  replacedBytes: 0,
   changes: NO_CHANGES
 })
 

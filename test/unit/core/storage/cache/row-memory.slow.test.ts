@@ -1,7 +1,11 @@
 import { expect, test } from 'vitest'
 import { PAGE_BYTES } from '../../../../../src/base/platform/state-store.ts'
 import { concatBytes, equalBytes, utf8 } from '../../../../../src/base/protocol/bytes.ts'
+import { encodeRecord } from '../../../../../src/core/state/keys/keys.ts'
 import { StateDamaged } from '../../../../../src/core/state/rows/damage.ts'
+import { sealRecord } from '../../../../../src/core/state/rows/record-hash.ts'
+import { dataKey } from '../../../../../src/core/state/rows/row-keys.ts'
+import { UNREAD_RECORDS } from '../../../../../src/core/state/rows/unread-record.ts'
 import type { RangePage } from '../../../../../src/core/storage/cache/range-read.ts'
 import { isSpillFile } from '../../../../../src/core/storage/cache/spill-files.ts'
 import { CacheHarness } from './cache-harness.ts'
@@ -29,13 +33,6 @@ function put({ cache, sim }: CacheHarness, key: string, row = sim.random.bytes(R
   return row
 }
 
-/** Deletes a row and writes one that contains it, as the history does. */
-function move(harness: CacheHarness, from: string, to: string): Uint8Array {
-  const copy = concatBytes([utf8('before'), read(harness, from) as Uint8Array, utf8('after')])
-  harness.set(GROUP, from, undefined)
-  return put(harness, to, copy)
-}
-
 test('rows beyond the limit are spilled until their flush', () => {
   const harness = open('spill', 2 * ROW_BYTES)
   for (let round = 0; round < 2; round++) {
@@ -49,11 +46,21 @@ test('rows beyond the limit are spilled until their flush', () => {
   }
 })
 
-test('a copy of a stored row takes no disk space, and is readable throughout its flush', () => {
+test('a copy of a stored record takes no disk space, and is readable throughout its flush', () => {
   const harness = open('reference')
-  put(harness, 'old')
+  const table = harness.cache.table(GROUP)
+  const key = dataKey(utf8('old'))
+  const value = harness.sim.random.bytes(ROW_BYTES)
+  const record = encodeRecord(key, { value, revision: 1, created: 1 })
+  table.set(key, record)
   harness.flush()
-  const copy = move(harness, 'old', 'copy')
+  const draft = { bytes: utf8('the hash, before, after'), at: 17 }
+  UNREAD_RECORDS.get(table.get(key, 'copy') as Uint8Array)?.copyTo(utf8('copy'), draft)
+  table.set(key, undefined)
+  const copy = sealRecord(
+    utf8('copy'),
+    concatBytes([utf8('the hash, before,'), record, utf8(' after')])
+  )
   expect(spillFiles(harness)).toEqual([])
   let isFlushed = false
   harness.cache.flush(() => (isFlushed = true))
@@ -62,28 +69,10 @@ test('a copy of a stored row takes no disk space, and is readable throughout its
     return isFlushed
   })
   harness.crash()
-  expect([read(harness, 'old'), has(harness, 'copy', copy)]).toEqual([undefined, true])
-})
-
-test('a copy does not refer to a row that an earlier flush deletes', () => {
-  const harness = open('earlier flush')
-  const row = put(harness, 'old')
-  harness.flush()
-  read(harness, 'old')
-  harness.set(GROUP, 'old', undefined)
-  harness.flush()
-  put(harness, 'copy', row)
-  harness.flush()
-  expect(has(harness, 'copy', row)).toBe(true)
-})
-
-test('a copy does not refer to a row of another group', () => {
-  const harness = open('other group')
-  const row = put(harness, 'old')
-  harness.flush()
-  read(harness, 'old')
-  harness.cache.table(2).set(utf8('copy'), row)
-  expect(spillFiles(harness)).toHaveLength(1)
+  expect([harness.cache.table(GROUP).get(key), has(harness, 'copy', copy)]).toEqual([
+    undefined,
+    true
+  ])
 })
 
 test('a row that is overwritten during its flush is still written', () => {
