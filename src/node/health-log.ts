@@ -8,7 +8,7 @@ import type { NodeServer } from '../core/server/node.ts'
 export const HEALTH_CHECK_MS = 1_000
 /** A tick that is this late means that the process was paused. */
 const PAUSE_MS = 500
-/** A longer sync is logged as slow. Leaders step down at twice this time (`syncStallMs`). */
+/** A longer sync is logged as slow. */
 const SLOW_SYNC_MS = 500
 const SLOW_FLUSH_MS = 2_000
 /** A group is reported as leaderless after this time. A normal election takes up to 2 s. */

@@ -1,5 +1,6 @@
 import { ACCESS_MUTANTS } from './access.ts'
 import { ARCHIVE_MUTANTS } from './archive.ts'
+import { AVAILABILITY_MUTANTS } from './availability.ts'
 import { BACKUP_MUTANTS } from './backups.ts'
 import { BLOCK_MUTANTS } from './blocks.ts'
 import { CLIENT_MUTANTS } from './client.ts'
@@ -87,6 +88,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...MIGRATION_MUTANTS,
   ...MQTT_MUTANTS,
   ...HEALTH_MUTANTS,
+  ...AVAILABILITY_MUTANTS,
   ...HISTORY_CHECK_MUTANTS,
   ...HTTP_HISTORY_MUTANTS,
   ...IDEMPOTENCY_MUTANTS,

@@ -269,8 +269,8 @@ export const LINK_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/replication/node-replicas.ts',
-        from: 'stalled = this.#isSyncStalled',
-        to: 'stalled = this.syncAgeMs > this.#options.syncStallMs'
+        from: '      log.tick(isHeartbeatTick)',
+        to: '      if (isSyncLate) log.stepDown()\n      log.tick(isHeartbeatTick)'
       }
     ]
   },

@@ -76,9 +76,9 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     description: 'a leader keeps leading while its disk is stalled',
     edits: [
       {
-        file: 'src/core/replication/node-replicas.ts',
-        from: 'const stalled = this.#isSyncStalled',
-        to: 'const stalled = this.syncAgeMs < 0'
+        file: 'src/core/raft/leader.ts',
+        from: 'if (isOutpaced(core, leaderState))',
+        to: 'if (false)'
       }
     ]
   },

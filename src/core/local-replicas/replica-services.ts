@@ -303,8 +303,7 @@ function createNodeReplicas(
     checkOperation: (operation) =>
       deps.versions.rejectionReason(operation) ??
       (operation.type === 'change-cluster' ? deps.checkChange(operation.change) : undefined),
-    clusterVersion: () => deps.versions.cluster,
-    syncStallMs: limits.syncStallMs
+    clusterVersion: () => deps.versions.cluster
   })
 }
 

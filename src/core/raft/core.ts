@@ -44,6 +44,10 @@ export interface LeaderState {
   wasBusy: boolean
   /** Whether `announceCommit` has sent an empty append during the current tick. */
   commitAnnounced: boolean
+  /** Since its disk last stored an entry: the ticks in which a quorum was ahead of that disk. */
+  outpacedTicks: number
+  /** The latest entry that was appended only to compare the disks. */
+  comparedIndex: Index
   /** A scratch array for `advanceCommit`, so that handling a reply does not allocate. */
   readonly matches: Index[]
 }
@@ -80,6 +84,8 @@ export interface Core {
   delayedAt: number
   /** Whether this candidate campaigns because the leader has asked it to. */
   isTransferee: boolean
+  /** A candidate waits this long for the votes of reachable replicas. */
+  voteTicksMax: number
   /** The number of remaining campaigns that use a short timeout; see `handleLeaderGone`. */
   fastCampaignsLeft: number
   readonly votes: Map<ReplicaId, boolean>
@@ -117,6 +123,7 @@ export function newCore(options: RaftOptions, start: RaftStart): Core {
     electionTimeout: 0,
     delayedAt: 0,
     isTransferee: false,
+    voteTicksMax: 0,
     fastCampaignsLeft: 0,
     votes: new Map(),
     leaderState: undefined,

@@ -17,8 +17,10 @@ import type { HardState, Message } from './types.ts'
 type VoteRequest = Extract<Message, { type: 'vote' | 'pre-vote' }>
 type VoteReply = Extract<Message, { type: 'vote-reply' | 'pre-vote-reply' }>
 
-/** A transferee waits for delayed votes for at most this many election timeouts. */
-const TRANSFER_TIMEOUTS_MAX = 15
+/** A candidate waits for delayed votes for at most this many election timeouts. */
+const VOTE_TIMEOUTS_MAX = 15
+/** After a rejection, the other votes may take this many times as long as that has taken. */
+const REJECTION_FACTOR = 3
 
 export function tickElection(core: Core): void {
   const elapsed = ++core.electionElapsed
@@ -30,8 +32,8 @@ export function tickElection(core: Core): void {
     const isDue = core.delayedAt === 0 || elapsed % core.options.heartbeatTicks === 0
     core.delayedAt = elapsed
     if (isDue) answerDelayedHeartbeat(core, leader)
-  } else if (awaitsTransferVotes(core)) {
-    if (elapsed % (2 * core.options.heartbeatTicks) === 0) requestVotes(core, 'vote', true)
+  } else if (awaitsVotes(core)) {
+    if (elapsed % (2 * core.options.heartbeatTicks) === 0) requestVotes(core, 'vote')
   } else if (!core.isPassive && hasTimedOut(core)) campaign(core)
 }
 
@@ -42,14 +44,13 @@ function expectedLeader({ leader, role, vote, self, fastCampaignsLeft }: Core): 
 }
 
 /**
- * A transferee has no rival, so votes that reachable replicas still owe it are only delayed or
- * lost. It repeats its requests instead of starting over, which also keeps its voters from
+ * A vote that a reachable replica still owes is only lost, or delayed by its link or its disk. So a
+ * candidate repeats its requests instead of starting over, which also keeps its voters from
  * campaigning.
  */
-function awaitsTransferVotes(core: Core): boolean {
-  const { isTransferee, electionElapsed, options, votes, links, log, self } = core
-  if (!isTransferee || electionElapsed >= TRANSFER_TIMEOUTS_MAX * options.electionTicks)
-    return false
+function awaitsVotes(core: Core): boolean {
+  const { role, electionElapsed, voteTicksMax, votes, links, log, self } = core
+  if (role !== 'candidate' || electionElapsed >= voteTicksMax) return false
   const mayGrant = (voter: ReplicaId): boolean =>
     votes.get(voter) ?? (voter === self || links?.slowdownOf(voter) !== undefined)
   return isQuorum(log.configurations.voterSets, mayGrant)
@@ -82,7 +83,7 @@ export function campaign(core: Core): void {
   if (core.fastCampaignsLeft > 0) core.fastCampaignsLeft--
   changeRole(core, 'pre-candidate', core.term)
   core.votes.set(core.self, mayVoteForItself(core))
-  requestVotes(core, 'pre-vote', false)
+  requestVotes(core, 'pre-vote')
   tallyVotes(core)
 }
 
@@ -95,8 +96,9 @@ export function startElection(core: Core, transfer: boolean): void {
   changeRole(core, 'candidate', core.term + 1)
   core.vote = core.self
   core.isTransferee = transfer
+  core.voteTicksMax = VOTE_TIMEOUTS_MAX * core.options.electionTicks
   // The candidate's own vote counts only once it is durable; see `countOwnVote`.
-  requestVotes(core, 'vote', transfer)
+  requestVotes(core, 'vote')
 }
 
 /** Counts the candidate's own vote once a crash can no longer undo it (nebula#3415). */
@@ -153,23 +155,21 @@ export function handleVoteReply(core: Core, reply: VoteReply): void {
     const expectedTerm = reply.rejected ? core.term : core.term + 1
     if (core.role !== 'pre-candidate' || reply.term !== expectedTerm) return
   }
-  if (!core.votes.has(reply.from)) core.votes.set(reply.from, !reply.rejected)
+  if (core.votes.has(reply.from)) return
+  core.votes.set(reply.from, !reply.rejected)
+  if (reply.rejected && core.role === 'candidate') {
+    // There may be a rival, and the deciding vote may be on a disk that hangs.
+    core.voteTicksMax = Math.min(core.voteTicksMax, REJECTION_FACTOR * core.electionElapsed)
+    core.electionElapsed = 0
+  }
   tallyVotes(core)
 }
 
-function requestVotes(core: Core, type: 'vote' | 'pre-vote', transfer: boolean): void {
+function requestVotes(core: Core, type: 'vote' | 'pre-vote'): void {
+  const { self: from, isTransferee: transfer, log } = core
   const term = type === 'vote' ? core.term : core.term + 1
-  for (const to of core.log.configurations.voters) {
-    if (to !== core.self) requestVote(core, { type, to, term, transfer })
-  }
-}
-
-function requestVote(
-  core: Core,
-  request: Pick<VoteRequest, 'type' | 'term' | 'transfer'> & { readonly to: ReplicaId }
-): void {
-  const { log } = core
-  send(core, { ...request, from: core.self, lastIndex: log.last, lastTerm: log.lastTerm })
+  const request = { type, from, term, transfer, lastIndex: log.last, lastTerm: log.lastTerm }
+  for (const to of log.configurations.voters) if (to !== from) send(core, { ...request, to })
 }
 
 function tallyVotes(core: Core): void {

@@ -27,6 +27,8 @@ import type { EntryKind, Index, Message } from './types.ts'
 type AppendReply = Extract<Message, { type: 'append-reply' }>
 
 const NO_DATA = new Uint8Array(0)
+/** A disk that is as fast as the others ends its sync before they end this many in a row. */
+const COMPARED_SYNCS = 3
 
 /** Appends an empty entry so that entries of earlier terms can commit (paper 5.4.2 and 8). */
 export function becomeLeader(core: Core): void {
@@ -43,6 +45,8 @@ export function becomeLeader(core: Core): void {
     busy: false,
     wasBusy: false,
     commitAnnounced: false,
+    outpacedTicks: 0,
+    comparedIndex: 0,
     matches: []
   }
   syncProgress(core, core.leaderState, { next: core.log.last + 1, recentActive: false })
@@ -93,8 +97,11 @@ export function tickLeader(core: Core, sendsHeartbeats: boolean): void {
   if (sendsHeartbeats) core.electionElapsed -= core.electionElapsed % core.options.heartbeatTicks
   if (core.electionElapsed >= core.options.electionTicks && !checkQuorum(core, leaderState)) {
     probe('raft: a leader fails the quorum check')
-    becomeFollower(core, core.term, 0)
-    return
+    return becomeFollower(core, core.term, 0)
+  }
+  if (isOutpaced(core, leaderState)) {
+    probe('raft: a leader steps down for followers with faster disks')
+    return becomeFollower(core, core.term, 0)
   }
   leaderState.heartbeatElapsed++
   const due = sendsHeartbeats || leaderState.heartbeatElapsed >= core.options.heartbeatTicks
@@ -123,6 +130,20 @@ function checkQuorum(core: Core, leaderState: LeaderState): boolean {
   core.electionElapsed = 0
   for (const progress of leaderState.progress.values()) progress.recentActive = false
   return true
+}
+
+/**
+ * Whether a quorum has been ahead of the leader's disk for an election timeout, so that another
+ * leader would commit what this one cannot (hashicorp/raft#503). Each of the last ticks counts only
+ * after they have stored a new entry, because their disks may have paused too, or be just as slow.
+ */
+function isOutpaced(core: Core, leaderState: LeaderState): boolean {
+  const stored = storedByQuorum(core, leaderState)
+  if (stored <= core.log.persisted || stored < leaderState.comparedIndex) return false
+  const ticksLeft = core.options.electionTicks - ++leaderState.outpacedTicks
+  if (ticksLeft > 0 && ticksLeft <= COMPARED_SYNCS && leaderState.transferTo === 0)
+    leaderState.comparedIndex = appendEntry(core, 'empty', NO_DATA)
+  return ticksLeft <= 0
 }
 
 export function handleAppendReply(core: Core, reply: AppendReply): void {
@@ -166,15 +187,13 @@ export function handleHeartbeatReply(core: Core, from: ReplicaId): void {
 
 /**
  * Commits the highest index that is durable on a quorum. Only entries of the current term are
- * committed by counting; earlier ones are committed with them (paper 5.4.2).
+ * committed by counting; earlier ones are committed with them (paper 5.4.2). The leader's disk must
+ * have them too: it cannot apply them sooner, and reads wait until it has applied all commits.
  */
 export function advanceCommit(core: Core): void {
   const leaderState = leaderStateOf(core)
   const { log } = core
-  let index = log.last
-  for (const voters of log.configurations.voterSets) {
-    index = Math.min(index, majorityMatch(core, leaderState, voters))
-  }
+  const index = Math.min(storedByQuorum(core, leaderState), log.persisted)
   if (index <= log.commit) return
   if (log.term(index) !== core.term) {
     probe('raft: a majority has only entries of earlier terms')
@@ -189,15 +208,16 @@ export function advanceCommit(core: Core): void {
   maybeLeaveJoint(core, leaderState)
 }
 
-function majorityMatch(core: Core, leaderState: LeaderState, voters: readonly ReplicaId[]): Index {
-  const { matches, progress } = leaderState
-  if (matches.length !== voters.length) matches.length = voters.length
-  let count = 0
-  for (const voter of voters) {
-    const match = voter === core.self ? core.log.persisted : progress.get(voter)?.match
-    matches[count++] = match ?? 0
+function storedByQuorum({ self, log }: Core, { matches, progress }: LeaderState): Index {
+  let index = log.last
+  for (const voters of log.configurations.voterSets) {
+    if (matches.length !== voters.length) matches.length = voters.length
+    let count = 0
+    for (const voter of voters)
+      matches[count++] = voter === self ? log.persisted : (progress.get(voter)?.match ?? 0)
+    index = Math.min(index, majorityIndex(matches))
   }
-  return majorityIndex(matches)
+  return index
 }
 
 /**

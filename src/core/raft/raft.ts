@@ -348,7 +348,9 @@ export class Raft {
     const advanced = core.log.persist(index, term)
     if (core.loss !== undefined && hasMadeUpForLoss(core)) core.loss = undefined
     if (hardState !== undefined) countOwnVote(core, hardState)
-    if (advanced && core.role === 'leader') advanceCommit(core)
+    if (!advanced || core.leaderState === undefined) return
+    core.leaderState.outpacedTicks = 0
+    advanceCommit(core)
   }
 
   #takeHardState(): HardState | undefined {

@@ -175,7 +175,7 @@ export type Input =
   | { readonly type: 'leader-gone' }
   /** Transfers leadership once `to` has caught up. Aborted after one election timeout. */
   | { readonly type: 'transfer'; readonly to: ReplicaId }
-  /** Gives up leadership, for example because the disk hangs or the process was paused. */
+  /** Gives up leadership, for example because the state is damaged. */
   | { readonly type: 'step-down' }
   | {
       readonly type: 'snapshot-sent'

@@ -8,6 +8,7 @@ import { groupName } from '../../base/protocol/ids.ts'
 import { logOf, placementOf } from '../../base/protocol/log-placement.ts'
 import type { ConfirmGroup, IndexQuery, IndexReply } from '../../base/protocol/node-messages.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
+import { ELECTION_MS } from '../../base/protocol/timing.ts'
 import type { Configuration, Entry, Message } from '../raft/types.ts'
 import type { LogState } from '../state/log-state.ts'
 import type { NodeLog } from '../storage/log/log.ts'
@@ -26,11 +27,6 @@ import { StampCloser } from './time/stamp-closer.ts'
 import type { RecentChangesLimits } from './watches/recent-changes-budget.ts'
 import { Watches } from './watches/watches.ts'
 import type { DiskSpace } from './writes/disk-space.ts'
-
-/**
- * A sync that waits for an earlier one needs several turns of the event loop, however fast it is.
- */
-const SYNC_TICKS_MIN = 4
 
 /** Batches outgoing messages per peer. */
 export interface Outbox {
@@ -78,8 +74,6 @@ export interface NodeReplicasOptions extends TimeDeps {
     Readonly<
       Record<'busyEntriesPerTick' | 'heartbeatTicks' | 'tickMs' | 'unflushedBytesMax', number>
     >
-  /** Leaders step down if a sync takes longer than this (one election timeout). */
-  readonly syncStallMs: number
 }
 
 /** All replicas of a node. Batches their work per event-loop turn into one log write and sync. */
@@ -110,7 +104,7 @@ export class NodeReplicas implements LogDeps {
   #dirty: LogReplica[] = []
   #batches: { readonly log: LogReplica; readonly batch: PersistBatch }[] = []
   /** When each unfinished log sync was requested, oldest first. */
-  readonly #syncStarts: { readonly at: number; readonly tick: number }[] = []
+  readonly #syncStarts: number[] = []
   #lastTick = { entries: 0, reads: 0 }
   #ticks = 0
   #turnDue = false
@@ -293,40 +287,23 @@ export class NodeReplicas implements LogDeps {
   /** The age of the oldest unfinished sync, or 0 if there is none. */
   get syncAgeMs(): number {
     const oldest = this.#syncStarts[0]
-    return oldest === undefined ? 0 : this.clock.monotonic() - oldest.at
-  }
-
-  /**
-   * Whether a sync has taken too long. It counts ticks as well as time, because a busy or paused
-   * process cannot see that its sync has ended. If ticks are rare, twice the time limit decides.
-   */
-  get #isSyncStalled(): boolean {
-    const { syncStallMs } = this.#options
-    const { syncAgeMs } = this
-    const ticks = this.#ticks - (this.#syncStarts[0]?.tick ?? this.#ticks)
-    if (syncAgeMs <= syncStallMs || ticks < SYNC_TICKS_MIN) return false
-    return ticks * this.tickMs >= syncStallMs || syncAgeMs > 2 * syncStallMs
+    return oldest === undefined ? 0 : this.clock.monotonic() - oldest
   }
 
   tick(): void {
     this.#ticks++
     // All leaders send their heartbeats at the same tick, so that each peer gets them in one frame.
     const isHeartbeatTick = this.#ticks % this.#options.limits.heartbeatTicks === 0
-    const stalled = this.#isSyncStalled
     const now = this.clock.monotonic()
+    const isSyncLate = this.syncAgeMs > ELECTION_MS
     const appliesInBatches = this.#shouldApplyInBatches()
     for (const replica of this.#replicas.values()) replica.tick()
     for (const log of this.#logs.values()) {
       log.raft.deliverInBatches(appliesInBatches, log.states.size)
       log.waits.dropExpired(now)
-      // While the disk hangs, leaders step down, or they would block their groups
-      // (hashicorp/raft#503). Followers get no ticks and so do not campaign, because they could not
-      // persist their own vote.
-      if (!stalled) log.tick(isHeartbeatTick)
-      else if (log.raft.isLeader) {
-        probe('replication: a leader steps down because its disk hangs')
-        log.stepDown()
-      }
+      // An idle leader needs an entry to find out whether its followers have faster disks.
+      if (isSyncLate && log.raft.commit === log.raft.status.lastIndex) log.proposeEmpty()
+      log.tick(isHeartbeatTick)
     }
     this.readIndex.tick(now)
     this.indexQueries.tick(now, isHeartbeatTick)
@@ -474,7 +451,7 @@ export class NodeReplicas implements LogDeps {
     const batches = this.#batches
     this.#batches = []
     const startedAt = this.clock.monotonic()
-    this.#syncStarts.push({ at: startedAt, tick: this.#ticks })
+    this.#syncStarts.push(startedAt)
     this.log.commit((fault: DiskFault | undefined) => {
       if (this.#stopped) return
       if (fault !== undefined) {

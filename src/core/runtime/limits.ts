@@ -1,6 +1,5 @@
 import { SETTINGS } from '../../base/protocol/settings/table.ts'
 import {
-  ELECTION_MS,
   ELECTION_TICKS,
   FAILOVER_MS,
   HEARTBEAT_TICKS,
@@ -32,8 +31,6 @@ export interface NodeLimits extends ValueLimits, RowMemoryLimits {
   /** Election timeouts are drawn from `electionTicks + 1` to `2 * electionTicks` ticks. */
   readonly electionTicks: number
   readonly heartbeatTicks: number
-  /** The leaders on this node step down if a disk sync takes longer than this. */
-  readonly syncStallMs: number
   /** The longest interval between flushes of changed state. */
   readonly flushMs: number
   /**
@@ -127,7 +124,6 @@ export const NODE_LIMITS: NodeLimits = {
   redisThreadsMax: 4,
   electionTicks: ELECTION_TICKS,
   heartbeatTicks: HEARTBEAT_TICKS,
-  syncStallMs: ELECTION_MS,
   flushMs: 1_000,
   flushBytes: 2 * MIB,
   unflushedBytesMax: 96 * MIB,

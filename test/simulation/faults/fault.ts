@@ -31,3 +31,10 @@ export function failuresWith(
   ]
   return shuffled(random, [[node], ...sets.filter(({ length }) => length > 1)])
 }
+
+/** One of the items, all of them, or any other subset that is not empty. */
+export function drawSubset<T>(random: Random, items: readonly T[]): readonly T[] {
+  const one = pick(random, items)
+  const percent = pick(random, [0, 50, 100])
+  return items.filter((item) => item === one || random.below(100) < percent)
+}

@@ -4,8 +4,9 @@ import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.t
 import { between, pick } from '../../../src/testing/simulation/draws.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import type { Process } from '../../../src/testing/simulation/simulator.ts'
+import { setSyncMs } from '../health/slow-disks.ts'
 import { DiskFaults } from './disk.ts'
-import type { DurationRange, FaultContext } from './fault.ts'
+import { type DurationRange, drawSubset, type FaultContext } from './fault.ts'
 import { HistoryFaults, type HistoryMode } from './history.ts'
 import { injectLeaderFault, LEADER_FAULTS, type LeaderFault } from './leader.ts'
 import { LogFaults } from './logs.ts'
@@ -249,21 +250,22 @@ export class Swarm {
   }
 }
 
-/** Slows, hangs or fails a node's I/O. If the node exits, it is restarted when the fault ends. */
+/** Slows or hangs some disks, or fails a node's I/O. If the node exits, it is restarted when the fault ends. */
 function injectIoFault(context: FaultContext, fault: IoFault): void {
   const { cluster, random } = context
-  const node = pick(random, cluster.nodes)
+  const nodes = drawSubset(random, cluster.nodes)
+  const node = pick(random, nodes)
   const { disk, store } = node
   switch (fault) {
     case 'slow-disk':
-      disk.syncDelayMs = store.delayMs = random.below(3_000)
-      context.later(IO_FAULT_MS, fault, () => {
-        disk.syncDelayMs = store.delayMs = 0
-      })
+      setSyncMs(nodes, random.below(3_000))
+      context.later(IO_FAULT_MS, fault, () => setSyncMs(nodes, 0))
       return
     case 'hang-disk':
-      disk.hangSyncs()
-      context.later(IO_FAULT_MS, fault, () => disk.resumeSyncs())
+      for (const { disk } of nodes) disk.hangSyncs()
+      context.later(IO_FAULT_MS, fault, () => {
+        for (const { disk } of nodes) disk.resumeSyncs()
+      })
       return
     case 'fail-append':
       disk.failNextAppend()

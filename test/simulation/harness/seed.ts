@@ -4,7 +4,6 @@ import type { CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import { NODE_LIMITS } from '../../../src/core/runtime/limits.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import { type PlacementName, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
-import { pick } from '../../../src/testing/simulation/draws.ts'
 import { type Process, Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
 import {
@@ -14,6 +13,7 @@ import {
 } from '../../support/checkers/register/follower-reads.ts'
 import { checkLinearizable, type Operation } from '../../support/checkers/register/linearizable.ts'
 import type { Call } from '../../support/checkers/register/register.ts'
+import { drawSubset } from '../faults/fault.ts'
 import { drawHistory, type HistoryMode } from '../faults/history.ts'
 import { breakLinks } from '../faults/network.ts'
 import { Swarm } from '../faults/swarm.ts'
@@ -307,7 +307,7 @@ class SeedScenario {
       if (hasRaces) this.#cluster.run(RACES_MS)
       this.#swarm.start()
     }
-    const slow = hasSlowDisk ? [pick(disks, this.#cluster.nodes)] : []
+    const slow = hasSlowDisk ? drawSubset(disks, this.#cluster.nodes) : []
     setSyncMs(slow, drawSyncMs(disks, this.#shape.limits))
     this.#cluster.run(ms)
     setSyncMs(slow, 0)

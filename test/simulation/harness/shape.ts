@@ -68,7 +68,7 @@ export function drawShape(random: Random, placement?: PlacementName): Shape {
   const possible = REPLICAS.filter(([replicas]) => replicas <= nodes)
   const isTiny = random.below(2) === 0
   // Faster ticks give more elections per run.
-  const elections = random.below(4) === 0 ? { tickMs: 25, syncStallMs: 250 } : {}
+  const elections = random.below(4) === 0 ? { tickMs: 25 } : {}
   const timing =
     random.below(2) === 0 ? { ...elections, ...drawTransactionTimeouts(random) } : elections
   const scrubs = drawScrubs(random.fork('scrubs'))

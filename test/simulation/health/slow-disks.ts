@@ -1,14 +1,16 @@
 import type { Random } from '../../../src/base/platform/random.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
+import { FAILOVER_MS, REPLY_MS } from '../../../src/base/protocol/timing.ts'
 import type { LogReplica } from '../../../src/core/replication/log/log-replica.ts'
 import { NODE_LIMITS, type NodeLimits } from '../../../src/core/runtime/limits.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { between, pick } from '../../../src/testing/simulation/draws.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
+import { drawSubset } from '../faults/fault.ts'
 import { settle } from '../harness/liveness.ts'
-import { newestMap } from '../invariants/placement.ts'
+import { checkLiveness } from '../invariants/liveness.ts'
 import { awaitStableLeaders } from '../links/progress.ts'
 
 export const HANDOVER_MS_MAX = 30_000
@@ -31,9 +33,9 @@ export const ledBy = ({ server }: SimulatedNode): readonly LogReplica[] =>
 export const slowNodes = ({ intactNodes }: SimulatedCluster): readonly string[] =>
   intactNodes.flatMap(({ name, server }) => (server?.health.isSlow(name) ? [name] : []))
 
-/** A time that is too short to make a leader step down, even after a sync in progress. */
+/** Up to one and a half election timeouts. */
 export const drawSyncMs = (random: Random, limits: Partial<NodeLimits>): number =>
-  between(random, [60, 0.4 * (limits.syncStallMs ?? NODE_LIMITS.syncStallMs)])
+  between(random, [60, pick(random, [4, 15]) * (limits.tickMs ?? NODE_LIMITS.tickMs)])
 
 /** After the faults, no disk may go on counting as slow. */
 export function checkDisksRecover(cluster: SimulatedCluster): void {
@@ -45,8 +47,9 @@ export function checkDisksRecover(cluster: SimulatedCluster): void {
 }
 
 /**
- * Slows either one leader's disk, which must then lose its logs for good, or all disks, which must
- * change no leader. A put must succeed in both cases.
+ * Slows any subset of the disks. Calls must succeed meanwhile. If all disks are slow, or pause
+ * together, no leader may change. Otherwise the leaders must settle, and a lone slow disk must lose
+ * its logs for good.
  */
 export function checkProgressOnSlowDisks(
   cluster: SimulatedCluster,
@@ -54,39 +57,57 @@ export function checkProgressOnSlowDisks(
   syncMs: number
 ): void {
   cluster.network.resetLatency()
-  const leaderChanges = awaitStableLeaders(cluster)
-  const leaders = cluster.intactNodes.filter((node) => canHandOver(cluster, node))
-  if (leaders.length === 0 || random.below(3) === 0) checkEqualDisks(cluster, syncMs, leaderChanges)
-  else {
-    const node = pick(random, leaders)
-    const problem = `${node.name} leads on a disk of ${syncMs} ms`
-    setSyncMs([node], syncMs)
-    settle(cluster, HANDOVER_MS_MAX, () => (canHandOver(cluster, node) ? problem : undefined))
-    if (cluster.runTo(OBSERVED_MS / 2, () => canHandOver(cluster, node)))
-      throw new Violation(`${problem} again`)
-  }
-  timePut(cluster, pick(random, cluster.intactNodes), 'slow disks')
+  awaitStableLeaders(cluster)
+  const slow = drawSubset(random, cluster.intactNodes)
+  if (slow.length < cluster.intactNodes.length) checkUnequalDisks(cluster, slow, syncMs)
+  else if (random.below(2) === 0) checkEqualDisks(cluster, syncMs)
+  else checkPausingDisks(cluster, 2 * syncMs)
   setSyncMs(cluster.nodes, 0)
   checkDisksRecover(cluster)
 }
 
-/** Partitions may still move for the size of earlier writes. The check is then repeated once. */
-function checkEqualDisks(
+export function checkUnequalDisks(
   cluster: SimulatedCluster,
-  syncMs: number,
-  leaderChanges: () => number,
-  isRepeated = false
+  slow: readonly SimulatedNode[],
+  syncMs: number
 ): void {
-  const placements = (): string => JSON.stringify(newestMap(cluster)?.placements)
-  const before = placements()
+  const fault = `syncs of ${syncMs} ms on ${slow.map(({ name }) => name)}`
+  const isInTheWay = (): boolean => slow.length === 1 && slow.some((it) => canHandOver(cluster, it))
+  // A leader's sync is half over, and then its successor needs votes and an entry of its own.
+  const callMsMax = 2 * FAILOVER_MS + 10 * syncMs
+  const limits = { fault, putMsMax: callMsMax, getMsMax: callMsMax }
+  setSyncMs(slow, syncMs)
+  checkLiveness(cluster, { ...limits, forMs: HANDOVER_MS_MAX })
+  checkLiveness(cluster, { ...limits, forMs: OBSERVED_MS / 2, keepsLeaders: true })
+  if (isInTheWay()) throw new Violation(`with ${fault}, that node still leads`)
+}
+
+/** A put waits for the entry before it, and each entry for the sync before its own. */
+const equalLimits = (syncMs: number) =>
+  ({ forMs: OBSERVED_MS, keepsLeaders: true, putMsMax: REPLY_MS + 6 * syncMs }) as const
+
+export function checkEqualDisks(cluster: SimulatedCluster, syncMs: number): void {
   setSyncMs(cluster.nodes, syncMs)
-  cluster.run(OBSERVED_MS)
-  if (leaderChanges() === 0) return
-  if (isRepeated || placements() === before)
-    throw new Violation(`leaders changed on equal disks of ${syncMs} ms`)
-  setSyncMs(cluster.nodes, 0)
-  cluster.run(OBSERVED_MS)
-  checkEqualDisks(cluster, syncMs, awaitStableLeaders(cluster), true)
+  const fault = `syncs of ${syncMs} ms on all nodes`
+  checkLiveness(cluster, { ...equalLimits(syncMs), fault, getMsMax: REPLY_MS })
+}
+
+/** All disks hang for `pauseMs`, again and again. */
+export function checkPausingDisks(cluster: SimulatedCluster, pauseMs: number): void {
+  const process = cluster.sim.spawn('pausing disks')
+  const disks = cluster.intactNodes.map(({ disk }) => disk)
+  const resume = (): void => {
+    for (const disk of disks) disk.resumeSyncs()
+    cluster.sim.schedule(process, 333, 'pause', () => {
+      for (const disk of disks) disk.hangSyncs()
+      cluster.sim.schedule(process, pauseMs, 'resume', resume)
+    })
+  }
+  resume()
+  const fault = `pauses of ${pauseMs} ms on all disks`
+  checkLiveness(cluster, { ...equalLimits(pauseMs / 2), fault, getMsMax: REPLY_MS })
+  process.end()
+  for (const disk of disks) disk.resumeSyncs()
 }
 
 function canHandOver({ intactNodes }: SimulatedCluster, node: SimulatedNode): boolean {

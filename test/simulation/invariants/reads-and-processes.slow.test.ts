@@ -117,12 +117,8 @@ test('detects a strong read by a deposed leader', () => {
 
 test('detects a leader that ignores a hung disk', () => {
   const { cluster, leader } = startCluster('hung')
-  const nodeReplicas = leader.server?.nodeReplicas
-  if (nodeReplicas === undefined) throw new Error('no host')
   leader.disk.hangSyncs()
-  nodeReplicas.tick = () => {
-    for (const log of nodeReplicas.logs()) log.tick()
-  }
+  for (const node of cluster.nodes) logOf(node).tick = () => {}
   const operation = { type: 'put', key: utf8('key'), value: utf8('value') } as const
   cluster.clients[0]?.call({ kind: 'mutate', operation }, 1_000, () => {})
   expect(() => cluster.run(6_000)).toThrow(/still leads although its disk has hung/)

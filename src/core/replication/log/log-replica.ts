@@ -623,18 +623,18 @@ export class LogReplica implements ReplicaLog {
       this.#deps.onAdopted(this, source)
     }
     for (const states of created) this.#deps.onSplit(this, states)
-    this.#announceCommit()
+    this.proposeEmpty()
   }
 
   #onReleased(): void {
     this.#leaderChangeAt = this.#deps.clock.monotonic()
     for (const replica of this.#replicas.values()) replica.moves++
     this.#deps.onReleased(this)
-    this.#announceCommit()
+    this.proposeEmpty()
   }
 
-  /** A split or merge waits for the followers, so an empty entry tells them of its commit now. */
-  #announceCommit(): void {
+  /** Tells the followers of the latest commit at once, which a split or merge waits for. */
+  proposeEmpty(): void {
     if (this.isLeader) this.raft.propose(new Uint8Array(0), 'empty')
   }
 

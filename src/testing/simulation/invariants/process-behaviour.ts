@@ -1,12 +1,11 @@
 import type { NodeId, StoreId } from '../../../base/protocol/ids.ts'
+import { holdsForMajority } from '../../../core/raft/quorum.ts'
 import type { NodeReplicas } from '../../../core/replication/node-replicas.ts'
 import type { SimulatedNode } from '../node.ts'
 import { Violation } from '../violation.ts'
 
-/** A sync counts as hung after this time, which is twice the node's `syncStallMs`. */
+/** How long a node may lead a log whose last entry only its own disk keeps from committing. */
 const HUNG_MS = 2_000
-/** How long a node may still lead after its disk counts as hung. */
-const STEP_DOWN_MS_MAX = 500
 
 /** Checks how a node reacts to disk failures, and that its map epoch never decreases. */
 export class ProcessInvariants {
@@ -21,7 +20,7 @@ export class ProcessInvariants {
     this.#checkMap(node)
   }
 
-  /** Checks that a leader with a hung disk steps down (hashicorp/raft#503). */
+  /** Checks that a leader with a hung disk gives way to better ones (hashicorp/raft#503). */
   #checkHungDisk({ name, process, server }: SimulatedNode, now: number): void {
     const isAwake = process !== undefined && !process.paused && !process.busy
     const leads = isAwake && server !== undefined && ledOnHungDisk(server.nodeReplicas)
@@ -31,7 +30,7 @@ export class ProcessInvariants {
     }
     const since = this.#hung.get(name)
     if (since === undefined) this.#hung.set(name, now)
-    else if (now - since > STEP_DOWN_MS_MAX) {
+    else if (now - since > HUNG_MS) {
       throw new Violation(`${name} still leads although its disk has hung for ${HUNG_MS} ms`)
     }
   }
@@ -59,6 +58,12 @@ function checkDisk({ name, process, server, disk, store }: SimulatedNode): void 
 }
 
 function ledOnHungDisk(nodeReplicas: NodeReplicas): boolean {
-  if (nodeReplicas.syncAgeMs < HUNG_MS) return false
-  return [...nodeReplicas.replicas()].some(({ isLeader }) => isLeader)
+  if (nodeReplicas.syncAgeMs < HUNG_MS / 4) return false
+  return [...nodeReplicas.logs()].some(({ raft, id }) => {
+    const { commit, lastIndex, configuration } = raft.status
+    const others = configuration.members.filter(({ replica }) => replica !== id)
+    const hasAll = (node: NodeId): boolean =>
+      others.some((it) => it.node === node && raft.progress(it.replica)?.match === lastIndex)
+    return commit < lastIndex && holdsForMajority(configuration, hasAll)
+  })
 }

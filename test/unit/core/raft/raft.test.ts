@@ -48,7 +48,7 @@ test('a committed entry is delivered once, after it is locally durable', () => {
   solo.acknowledge(2, 3)
   solo.acknowledge(3, 3)
   solo.drain()
-  expect(solo.raft.status.commit).toBe(3)
+  expect(solo.raft.status.commit).toBe(2)
   expect(solo.committed.map((it) => it.index)).toEqual([2])
   solo.sync()
   expect(solo.committed.map((it) => it.index)).toEqual([2, 3])
