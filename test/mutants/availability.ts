@@ -1,6 +1,7 @@
 import type { Mutant } from './mutant.ts'
 
 const SLOW_DISKS = 'test/simulation/health/slow-disks.slow.test.ts'
+const SILENCE = 'test/simulation/links/silence.slow.test.ts'
 
 export const AVAILABILITY_MUTANTS: readonly Mutant[] = [
   {
@@ -98,5 +99,32 @@ export const AVAILABILITY_MUTANTS: readonly Mutant[] = [
         to: '0 * REJECTION_FACTOR'
       }
     ]
-  }
+  },
+  {
+ id: 'M7910', detectedBy: SILENCE, description: "a call asks only once a second who leads", edits: [{
+ file: 'src/client/routing/dispatch.ts', from: "now + FIND_LEADER_MS", to: "now + HEDGE_MS" }] },
+  {
+ id: 'M7911', detectedBy: SILENCE, description: "a call waits a second before it first asks who leads", edits: [{
+ file: 'src/client/routing/dispatch.ts', from: "Math.max(FIND_LEADER_MS, 2 * usualMs)", to: "HEDGE_MS + usualMs" }] },
+  {
+ id: 'M7912', detectedBy: SILENCE, description: "a usual reply time counts as overdue", edits: [{
+ file: 'src/client/routing/dispatch.ts', from: "2 * usualMs", to: "0 * usualMs" }] },
+  {
+ id: 'M7913', detectedBy: SILENCE, description: "a client asks the silent leader who leads", edits: [{
+ file: 'src/client/routing/map-refresh.ts', from: "it !== route.leader && isLinked(it)", to: "it === route.leader && isLinked(it)" }] },
+  {
+ id: 'M7914', detectedBy: SILENCE, description: "a fetch waits a second for a silent node", edits: [{
+ file: 'src/client/routing/map-refresh.ts', from: "now + FETCH_HEDGE_MS", to: "now + FETCH_TIMEOUT_MS" }] },
+  {
+ id: 'M7915', detectedBy: SILENCE, description: "frames stay on a silent link", edits: [{
+ file: 'src/core/mesh/links/relays.ts', from: "isSent && this.#node.detector.detourTo(to) === undefined", to: "isSent" }] },
+  {
+ id: 'M7916', detectedBy: SILENCE, description: "a request stays on a silent link", edits: [{
+ file: 'src/client/routing/replica-selection.ts', from: " && it.link === link", to: "" }] },
+  {
+ id: 'M7917', detectedBy: SILENCE, description: "frames stay on a link on which the peer hears nothing", edits: [{
+ file: 'src/core/mesh/links/failure-detector.ts', from: "isHeard && ", to: "" }] },
+  {
+ id: 'M7918', detectedBy: SILENCE, description: "a new leader tells the other nodes only with its next status", edits: [{
+ file: 'src/core/server/node.ts', from: "transport.self)\n        this.statusExchange.hasten()", to: "transport.self)" }] }
 ]

@@ -135,8 +135,8 @@ export const LINK_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/client/routing/dispatch.ts',
-        from: 'holdsCopy(call, route.leader), now)',
-        to: 'false, now)'
+        from: 'restartTimeout(call, isAtLeader, now)',
+        to: 'restartTimeout(call, false, now)'
       }
     ]
   },

@@ -38,6 +38,8 @@ export const STATUS_MS = 1_000
 export const CHECK_MS = STATUS_MS
 /** After a start or a new link, the nodes have each other's reports within this time. */
 export const SETTLE_MS = 3 * STATUS_MS
+/** After this silence, a link has missed a status, and its frames also go through a relay. */
+export const DETOUR_MS = STATUS_MS + 2 * TICK_MS
 /** A peer that is silent for this long is unreachable. */
 export const UNREACHABLE_MS = 2.5 * STATUS_MS
 /** After this silence, its link is closed if a relay still reports that it reaches the peer. */

@@ -49,12 +49,6 @@ export class ReplicaSelector {
     return undefined
   }
 
-  /** Returns a reachable replica to which the call has no request in flight. */
-  selectHedge(call: Call, route: GroupRoute, now: number): NodeId | undefined {
-    if (!call.needsLeader) return this.#selectReplica(call, route, now)
-    return this.#reachableWithoutCopy(call, this.#rotatedMembers(route), now)[0]
-  }
-
   hasReplica(call: Call, route: GroupRoute, now: number): boolean {
     return this.#candidates(call, route, now).length > 0
   }
@@ -66,7 +60,7 @@ export class ReplicaSelector {
     }
     const { leader } = route
     if (leader !== undefined) {
-      if (holdsCopy(call, leader) && !this.#mayBypassRelay(call, leader)) return undefined
+      if (holdsCopy(call, leader) && !this.#hasNewPath(call, leader, now)) return undefined
       const reachability = this.#connect(leader, now)
       if (reachability === 'linked' || reachability === 'relayed')
         return { node: leader, isProbe: false }
@@ -83,18 +77,15 @@ export class ReplicaSelector {
     if (route.probe !== undefined || call.rule.hedgeMs === Number.POSITIVE_INFINITY)
       return undefined
     // On thin links, copies of a large write would hold up the votes that it is waiting for.
-    if (loadOf(call) === 'large') {
-      this.#connectAll(route, now)
-      return 'unknown'
-    }
+    if (loadOf(call) === 'large') return 'unknown'
     const node = this.#selectProbe(call, route, now)
     return node === undefined ? undefined : { node, isProbe: true }
   }
 
-  /** A request may be stuck behind its relay, although `node` has a direct link by now. */
-  #mayBypassRelay(call: Call, node: NodeId): boolean {
-    const isSentDirectly = call.copies.some((copy) => copy.node === node && copy.link === node)
-    return !isSentDirectly && loadOf(call) !== 'large' && this.#deps.connections.isLinked(node)
+  /** A request may be stuck on a silent link, or behind a relay that is no longer needed. */
+  #hasNewPath(call: Call, node: NodeId, now: number): boolean {
+    const link = this.#deps.connections.linkTo(node, now)
+    return loadOf(call) !== 'large' && !call.copies.some((it) => it.node === node && it.link === link)
   }
 
   /**
@@ -158,7 +149,8 @@ export class ReplicaSelector {
     const { rejectedBy } = call
     const untried =
       rejectedBy.length === 0 ? members : members.filter((it) => !rejectedBy.includes(it))
-    return this.#reachableWithoutCopy(call, untried, now)
+    const free = call.copies.length === 0 ? untried : untried.filter((it) => !holdsCopy(call, it))
+    return this.#deps.connections.reachable(free, now)
   }
 
   /** Filters out overloaded nodes, unless that would leave none. */
@@ -180,12 +172,6 @@ export class ReplicaSelector {
     if (members.length === 0) return members
     const first = route.cursor % members.length
     return [...members.slice(first), ...members.slice(0, first)]
-  }
-
-  #reachableWithoutCopy(call: Call, nodes: readonly NodeId[], now: number): readonly NodeId[] {
-    const { connections } = this.#deps
-    const free = call.copies.length === 0 ? nodes : nodes.filter((node) => !holdsCopy(call, node))
-    return connections.reachable(free, now)
   }
 
   /**

@@ -80,6 +80,8 @@ export class ReplyHandler {
     this.#selector.followers.onReply(call, sent, reply, now)
     const isOfFollower = sent === call.followerCopy
     const context = { call, route, node, reply, isForLeader: call.needsLeader && !isOfFollower }
+    if (context.isForLeader && reply.outcome === 'ok')
+      this.#dispatcher.leaderReplyMs[call.operation.kind] = now - sent.sentAt
     const { leader } = route
     if (reply.outcome === 'ok') this.#onAccepted(context, now)
     else if (isOfFollower && !isDenial(reply)) this.#askLeader(context, now)

@@ -23,7 +23,7 @@ import {
   drawSyncMs,
   setSyncMs
 } from '../health/slow-disks.ts'
-import { checkProgressOnPoorLinks } from '../links/progress.ts'
+import { checkProgressBesideSilence, checkProgressOnPoorLinks } from '../links/progress.ts'
 import { checkRepairOfAllLogs, checkRepairOfLogEnd } from '../storage/log-damage.ts'
 import { checkRandomLoss } from '../storage/lost-rows.ts'
 import { checkProgressOnLowDisks } from '../storage/progress.ts'
@@ -384,6 +384,10 @@ class SeedScenario {
     const records = this.#sim.random.fork('damaged records')
     if (records.below(2) === 0) checkRepairOfAllLogs(cluster, records)
     else checkRepairOfLogEnd(cluster, records)
+    awaitIdleSessions()
+    const silence = this.#sim.random.fork('silence')
+    if (silence.below(2) === 0) checkProgressBesideSilence(cluster, silence)
+    awaitRecovery(cluster, limits)
   }
 
   get #unanswered(): string | undefined {

@@ -1,14 +1,17 @@
 import type { Random } from '../../../src/base/platform/random.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type { CallOperation } from '../../../src/client/routing/calls/types.ts'
+import { FAILOVER_MS } from '../../../src/base/protocol/timing.ts'
+import { clusterStatus } from '../../../src/core/placement/status/cluster-status.ts'
 import { NODE_LIMITS } from '../../../src/core/runtime/limits.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
-import { pick } from '../../../src/testing/simulation/draws.ts'
+import { pick, shuffled } from '../../../src/testing/simulation/draws.ts'
 import type { LinkShape } from '../../../src/testing/simulation/network-bottleneck.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
 import { drawLinkShape } from '../faults/network.ts'
 import { settle } from '../harness/liveness.ts'
+import { checkLiveness } from '../invariants/liveness.ts'
 import { countLeaderChanges, countUnplannedElections, shapeNodes } from './shapes.ts'
 
 /** Longer than a leader waits before it hands over to the preferred one. */
@@ -17,6 +20,7 @@ const QUIET_WAITS_MAX = 5
 const TIMEOUT_MS = 30_000
 /** Takes longer than an election timeout on the thinner links. */
 const VALUE_BYTES = 300_000
+const SILENT_MS = 7_000
 const LARGE_KEY = utf8('large')
 
 /**
@@ -106,4 +110,24 @@ export function awaitStableLeaders(cluster: SimulatedCluster): () => number {
     if (leaderChanges() === 0) return leaderChanges
   }
   throw new Violation('the leaders of an idle cluster keep changing')
+}
+
+/**
+ * Freezes a node, or silences a link, in a cluster that can do without either. Calls must succeed
+ * within the time of two elections, because the first may split the vote.
+ */
+export function checkProgressBesideSilence(cluster: SimulatedCluster, random: Random): void {
+  const { intactNodes, network } = cluster
+  const view = intactNodes[0]?.server?.view()
+  const isWhole = view !== undefined && clusterStatus(view).health === 'healthy'
+  if (!isWhole || view.map.placements.some(({ members }) => members.length < 3)) return
+  network.resetLatency()
+  const [node, other] = shuffled(random, intactNodes) as [SimulatedNode, SimulatedNode]
+  const isFrozen = random.below(2) === 0
+  if (isFrozen) node.process?.pause(SILENT_MS)
+  const heal = network.partition([node.name], isFrozen ? [] : [other.name])
+  const fault = isFrozen ? `${node.name} frozen` : `${node.name} and ${other.name} cut off`
+  const msMax = 2 * FAILOVER_MS
+  checkLiveness(cluster, { fault, forMs: SILENT_MS, putMsMax: msMax, getMsMax: msMax })
+  heal()
 }

@@ -8,10 +8,7 @@ import { ELECTION_MS } from '../../../base/protocol/timing.ts'
 import type { GroupRoute } from './call.ts'
 import type { CallKind } from './types.ts'
 
-/**
- * No call to a leader is hedged sooner. It matches the election timeout, not the link: a hedge that
- * comes too early costs only a small request, and the first one stays valid.
- */
+/** The longest wait before a call first looks for another node. Its request stays valid. */
 export const HEDGE_MS = ELECTION_MS
 /** For long polls, and for calls that name their node. */
 export const NEVER = Number.POSITIVE_INFINITY

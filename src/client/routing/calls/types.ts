@@ -334,7 +334,7 @@ export interface LocalNode {
   /** Must not call `onReply` synchronously, or modify the body of the reply afterwards. */
   request(request: Request, onReply: (reply: Reply) => void): void
   cancel(id: number): void
-  /** A linked node that has a link to `node`, if there is one. */
+  /** A linked node that has a link to `node`, if the direct link is missing or silent. */
   relayFor(node: NodeId): NodeId | undefined
   /** The longest round trip to another node. */
   roundTripMs(): number

@@ -117,7 +117,7 @@ export class Connections {
   }
 
   linkTo(node: NodeId, now: number): NodeId {
-    return this.#links.has(node) ? node : (this.#relaySource.relayFor(node, now) ?? node)
+    return this.#relaySource.relayFor(node, now) ?? node
   }
 
   /** The linked ones of `nodes`, or if there are none, the relayed ones. */

@@ -75,6 +75,7 @@ export class RelayPicker {
   }
 
   relayFor(node: NodeId, now: number): NodeId | undefined {
+    if (this.#linked.includes(node)) return undefined
     if (!this.#canDial && !this.#unlinked.has(node)) this.onDial(node, now)
     const state = this.#unlinked.get(node)
     if (state === undefined || this.#linked.length === 0 || now < state.pausedUntil)

@@ -2,7 +2,7 @@ import type { Clock } from '../../../base/platform/clock.ts'
 import type { HealthMessage } from '../../../base/protocol/health/frames.ts'
 import { type HealthReport, NO_PROBLEMS } from '../../../base/protocol/health/report.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
-import { UNREACHABLE_MS } from '../../../base/protocol/timing.ts'
+import { DETOUR_MS, UNREACHABLE_MS } from '../../../base/protocol/timing.ts'
 
 interface LinkedPeer {
   receivedAt: number
@@ -133,6 +133,13 @@ export class FailureDetector {
       if (this.hasLink(peer) && !report.isStopping) return peer
     }
     return undefined
+  }
+
+  /** The relay for `node`, if its link is missing, or silent in either direction. */
+  detourTo(node: NodeId): NodeId | undefined {
+    const isHeard = this.#linked.get(node)?.message?.isReceiving !== false
+    const isDirect = node === this.#self || (isHeard && this.silenceMs(node) <= DETOUR_MS)
+    return isDirect ? undefined : this.relayFor(node)
   }
 
   /** The latest report of another node; undefined if that node is unreachable. */

@@ -18,8 +18,8 @@ interface Node extends RelayProgressDeps {
 }
 
 /**
- * Sends frames to other nodes: on their link, or else in an envelope through a third node that has
- * links to both. Relayed frames can be lost or reordered, as when a link is replaced.
+ * Sends frames to other nodes: on their link, and if that is missing or silent, in an envelope
+ * through a third node that has links to both. So frames can be lost, repeated or reordered.
  */
 export class Relays {
   readonly progress: RelayProgress
@@ -42,8 +42,9 @@ export class Relays {
   /** Like `Transport.send`. Without a `channel`, the frame may overtake earlier ones. */
   send(to: NodeId, frame: Parts, channel?: Channel): boolean {
     const { transport } = this.#node.deps
-    if (transport.send(to, frame, channel ?? quickerChannel(transport, to))) return true
-    return this.#relay(to, frame, (relay, envelope) => transport.send(relay, envelope, channel))
+    const isSent = transport.send(to, frame, channel ?? quickerChannel(transport, to))
+    if (isSent && this.#node.detector.detourTo(to) === undefined) return true
+    return this.#relay(to, frame, (relay, parts) => transport.send(relay, parts, channel)) || isSent
   }
 
   /** Like `LinkOutput.sendBulk`. */

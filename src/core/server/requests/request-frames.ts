@@ -218,14 +218,13 @@ export class RequestFrames {
     if (request === undefined) return
     const isFromNode = this.#node.peerLinks.link(peer) !== undefined
     const from = isFromNode ? clientsOf(peer) : peer
-    const { clientLinks, requestHandler, peerLinks, detector } = this.#node
+    const { clientLinks, requestHandler, detector } = this.#node
     this.#serve(peer, request, (attempt, respond) => {
       if (!this.#isAuthorized(from, request)) respond(rejected('forbidden', NODES_ONLY))
       else if (node === clientLinks.self) requestHandler.handle(from, attempt, respond)
       else if (isNodeOnly(request)) respond(rejected('invalid_argument', NODES_ONLY))
       else {
-        const needsRelay = !isFromNode && peerLinks.link(node) === undefined
-        const relay = needsRelay ? detector.relayFor(node) : undefined
+        const relay = isFromNode ? undefined : detector.detourTo(node)
         this.#forward({ from: peer, node, relay, request: attempt, respond })
       }
     })

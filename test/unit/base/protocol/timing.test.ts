@@ -44,6 +44,7 @@ const RELATIONS: readonly (readonly [string, number, number])[] = [
     TIMEOUT_MS_DEFAULT
   ],
   ['a cheap retry follows the reply', t.ROUND_TRIP_MS + t.TICK_MS, t.QUICK_RETRY_MS],
+  ['a punctual status causes no detour', STATUS_GAP_MS + t.TICK_MS, t.DETOUR_MS],
   ['one lost status leaves a node reachable', 2 * STATUS_GAP_MS, t.UNREACHABLE_MS],
   ['one lost sign of life leaves the link of a client open', 2 * STATUS_GAP_MS, SILENCE_MS],
   [

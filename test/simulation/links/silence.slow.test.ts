@@ -1,0 +1,138 @@
+import { expect, test } from 'vitest'
+import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { DETOUR_MS, TICK_MS } from '../../../src/base/protocol/timing.ts'
+import type { RequestRouter } from '../../../src/client/routing/request-router.ts'
+import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
+import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
+import { awaitResult } from '../../support/simulation/cluster.ts'
+import { ledBy, setSyncMs } from '../health/slow-disks.ts'
+import { checkLiveness } from '../invariants/liveness.ts'
+import { serverOf } from '../logs/fixture.ts'
+import { startSettled } from './fixture.ts'
+
+// Goal: no call waits more than half a second beyond the election that a silent machine causes.
+
+const BEYOND_MS_MAX = 500
+
+function start(seed = 'silence', nodes = 3) {
+  const cluster = startSettled(nodes, { clients: 1, placement: 'sets' }, seed)
+  const leader = cluster.nodes.find((node) => ledBy(node).length > 0) as SimulatedNode
+  const others = cluster.nodes.filter((node) => node !== leader)
+  const { router } = cluster.clients[0] as SimulatedClient
+  return { cluster, leader, others: others as [SimulatedNode, SimulatedNode], router }
+}
+
+/** Returns when the put has succeeded. */
+function put(cluster: SimulatedCluster, router: RequestRouter, bytes = 1, key = 'key'): number {
+  const operation = { type: 'put', key: utf8(key), value: new Uint8Array(bytes) } as const
+  return awaitResult<number>(cluster, (done) =>
+    router.call({ kind: 'mutate', operation }, { timeoutMs: 10_000 }, ({ ok }) =>
+      done(ok ? cluster.sim.now : Number.POSITIVE_INFINITY)
+    )
+  )
+}
+
+/** Freezes the leader. The result has the time of its successor's first commit, once there is one. */
+function freeze({ cluster, leader, others }: ReturnType<typeof start>): { at: number } {
+  const elected = { at: 0 }
+  const watcher = cluster.sim.spawn('watcher')
+  const watch = (): void => {
+    const logs = others.flatMap(ledBy)
+    if (logs.some(({ raft }) => raft.committedInTerm)) elected.at = cluster.sim.now
+    else cluster.sim.schedule(watcher, 5, 'watch', watch)
+  }
+  leader.process?.pause(60_000)
+  watch()
+  return elected
+}
+
+test.each([
+  ['a', 1, 0],
+  ['b', 1, 0],
+  ['c', 1, 900],
+  ['d', 500_000, 0]
+])('in run %s, a put of %i bytes, %i ms after a freeze, follows the election', (seed, bytes, ms) => {
+  const started = start(seed)
+  const { cluster, router } = started
+  put(cluster, router)
+  const elected = freeze(started)
+  cluster.run(ms)
+  expect(put(cluster, router, bytes) - elected.at).toBeLessThan(BEYOND_MS_MAX)
+})
+
+test.each(['a', 'b'])('in run %s, so does a put through each other node of five', (seed) => {
+  const started = start(seed, 5)
+  const { cluster, others } = started
+  const routers = others.map((node) => serverOf(node).localClient)
+  for (const router of routers) put(cluster, router)
+  const elected = freeze(started)
+  const times = routers.map((router) => put(cluster, router))
+  expect(Math.max(...times) - elected.at).toBeLessThan(BEYOND_MS_MAX)
+})
+
+test('every node learns of a new leader at once', () => {
+  const started = start('news', 5)
+  const elected = freeze(started)
+  started.cluster.runTo(3_000, () => elected.at > 0)
+  started.cluster.run(1.5 * TICK_MS)
+  const leaders = started.others.map((node) => serverOf(node).view()?.leaders[1])
+  expect([new Set(leaders).size, leaders.includes(started.leader.name)]).toEqual([1, false])
+})
+
+test('a client that has not written yet finds the successor of a frozen leader', () => {
+  const started = start()
+  const { cluster, router } = started
+  const elected = freeze(started)
+  cluster.runTo(3_000, () => elected.at > 0)
+  expect(put(cluster, router) - elected.at).toBeLessThan(BEYOND_MS_MAX)
+})
+
+test('a client does not look for another leader while all replies are slow', () => {
+  const { cluster, others, router } = start()
+  setSyncMs(cluster.nodes, 300)
+  put(cluster, router)
+  const served = () => others.map((node) => serverOf(node).requestLog.finished)
+  put(cluster, router)
+  const before = served()
+  for (let i = 0; i < 5; i++) {
+    cluster.run(700)
+    put(cluster, router)
+  }
+  expect(served()).toEqual(before)
+})
+
+test.each([false, true])('calls go around a silent link; the third node is down: %s', (isDown) => {
+  const { cluster, leader, others } = start('link', isDown ? 5 : 3)
+  const members = ledBy(leader)[0]?.raft.configuration.members.map(({ node }) => node)
+  const [follower, third] = others.filter(({ name }) => members?.includes(name))
+  if (isDown) third?.kill()
+  cluster.run(3_000)
+  cluster.network.knobs.linkTimeoutMs = [60_000, 60_000]
+  cluster.network.partition([leader.name], [follower?.name ?? ''])
+  // The leader may lose its majority just before the detour begins.
+  const msMax = isDown ? 3_000 : DETOUR_MS + BEYOND_MS_MAX
+  const limits = { forMs: 6_000, putMsMax: msMax, getMsMax: msMax, keepsLeaders: !isDown }
+  const routers = [leader, follower].map((node) => serverOf(node as SimulatedNode).localClient)
+  checkLiveness(cluster, { ...limits, routers, fault: 'a silent link' })
+})
+
+test('a link that is silent for a moment is used again', () => {
+  const { cluster, leader, others } = start()
+  cluster.network.knobs.linkTimeoutMs = [60_000, 60_000]
+  const heal = cluster.network.partition([leader.name], [others[0].name])
+  const relay = () => serverOf(leader).detector.detourTo(others[0].name)
+  cluster.run(1_500)
+  expect(relay()).toBe(others[1].name)
+  heal()
+  cluster.run(500)
+  expect(relay()).toBeUndefined()
+})
+
+test('a leader goes around a link on which its follower hears nothing', () => {
+  const { cluster, leader, others } = start()
+  cluster.network.knobs.linkTimeoutMs = [60_000, 60_000]
+  cluster.network.partition([leader.name], [others[0].name], 'one')
+  cluster.run(3_200)
+  expect(serverOf(others[0]).nodeReplicas.get(1)?.leaderNode).toBe(leader.name)
+})
