@@ -14,7 +14,12 @@ import { type Libp2pTransport, openLibp2p } from '../base/transport/mesh/libp2p.
 import { isDialable } from '../base/transport/mesh/libp2p-host.ts'
 import { InvalidCertificate } from '../base/transport/tls/certificate-files.ts'
 import { Certificates } from '../base/transport/tls/certificates.ts'
-import { limitsForDisk, limitsForMemory, type NodeLimits } from '../core/runtime/limits.ts'
+import {
+  DISK_BYTES_MIN,
+  limitsForDisk,
+  limitsForMemory,
+  type NodeLimits
+} from '../core/runtime/limits.ts'
 import type { FormationOptions } from '../core/runtime/ports.ts'
 import { NODE_METRICS } from '../core/server/metrics/node.ts'
 import { NodeServer } from '../core/server/node.ts'
@@ -123,7 +128,12 @@ export async function startNode(
 async function openNode(options: NodeOptions, checked: CheckedOptions, internal: InternalOptions) {
   const { formation, machine, machineMetrics } = internal
   const { logger = silentLogger, onFatal = () => {} } = options
-  const platform = { clock: realClock, timers: realTimers, logger, limits: limitsOf(checked) }
+  const platform = {
+    clock: realClock,
+    timers: realTimers,
+    logger,
+    limits: limitsOf(checked, logger)
+  }
   const resources = await openResources(checked, platform.limits, logger)
   const { transport, listeners, store } = resources
   const lifecycle = new Lifecycle({ ...platform, resources, onFatal, data: checked.data })
@@ -170,8 +180,11 @@ async function openNode(options: NodeOptions, checked: CheckedOptions, internal:
   return handleOf(server, backend, resources, lifecycle)
 }
 
-function limitsOf({ data, redisScriptMs, scrubMs }: CheckedOptions): NodeLimits {
-  const limits = limitsForDisk(spaceUnder(data).totalBytes, limitsForMemory(memoryLimit()))
+function limitsOf({ data, redisScriptMs, scrubMs }: CheckedOptions, logger: Logger): NodeLimits {
+  const { totalBytes } = spaceUnder(data)
+  if (totalBytes < DISK_BYTES_MIN)
+    logger.log('warn', 'disk is smaller than supported', { totalBytes, minBytes: DISK_BYTES_MIN })
+  const limits = limitsForDisk(totalBytes, limitsForMemory(memoryLimit()))
   return { ...limits, redisScriptMsMax: redisScriptMs, scrubMs }
 }
 

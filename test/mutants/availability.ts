@@ -2,6 +2,10 @@ import type { Mutant } from './mutant.ts'
 
 const SLOW_DISKS = 'test/simulation/health/slow-disks.slow.test.ts'
 const SILENCE = 'test/simulation/links/silence.slow.test.ts'
+const RESERVE = 'test/unit/core/storage/disk/disk-reserve.test.ts'
+const MONITOR = 'test/unit/core/local-replicas/disk-monitor.test.ts'
+const VALUES = 'test/unit/core/storage/values/separated-store.slow.test.ts'
+const RETURNING_SPACE = 'test/simulation/storage/returning-space.slow.test.ts'
 
 export const AVAILABILITY_MUTANTS: readonly Mutant[] = [
   {
@@ -101,30 +105,135 @@ export const AVAILABILITY_MUTANTS: readonly Mutant[] = [
     ]
   },
   {
- id: 'M7910', detectedBy: SILENCE, description: "a call asks only once a second who leads", edits: [{
- file: 'src/client/routing/dispatch.ts', from: "now + FIND_LEADER_MS", to: "now + HEDGE_MS" }] },
+    id: 'M7910',
+    detectedBy: SILENCE,
+    description: 'a call asks only once a second who leads',
+    edits: [
+      {
+        file: 'src/client/routing/dispatch.ts',
+        from: 'now + FIND_LEADER_MS',
+        to: 'now + HEDGE_MS'
+      }
+    ]
+  },
   {
- id: 'M7911', detectedBy: SILENCE, description: "a call waits a second before it first asks who leads", edits: [{
- file: 'src/client/routing/dispatch.ts', from: "Math.max(FIND_LEADER_MS, 2 * usualMs)", to: "HEDGE_MS + usualMs" }] },
+    id: 'M7911',
+    detectedBy: SILENCE,
+    description: 'a call waits a second before it first asks who leads',
+    edits: [
+      {
+        file: 'src/client/routing/dispatch.ts',
+        from: 'Math.max(FIND_LEADER_MS, 2 * usualMs)',
+        to: 'HEDGE_MS + usualMs'
+      }
+    ]
+  },
   {
- id: 'M7912', detectedBy: SILENCE, description: "a usual reply time counts as overdue", edits: [{
- file: 'src/client/routing/dispatch.ts', from: "2 * usualMs", to: "0 * usualMs" }] },
+    id: 'M7912',
+    detectedBy: SILENCE,
+    description: 'a usual reply time counts as overdue',
+    edits: [
+      {
+        file: 'src/client/routing/dispatch.ts',
+        from: '2 * usualMs',
+        to: '0 * usualMs'
+      }
+    ]
+  },
   {
- id: 'M7913', detectedBy: SILENCE, description: "a client asks the silent leader who leads", edits: [{
- file: 'src/client/routing/map-refresh.ts', from: "it !== route.leader && isLinked(it)", to: "it === route.leader && isLinked(it)" }] },
+    id: 'M7913',
+    detectedBy: SILENCE,
+    description: 'a client asks the silent leader who leads',
+    edits: [
+      {
+        file: 'src/client/routing/map-refresh.ts',
+        from: 'it !== route.leader && isLinked(it)',
+        to: 'it === route.leader && isLinked(it)'
+      }
+    ]
+  },
   {
- id: 'M7914', detectedBy: SILENCE, description: "a fetch waits a second for a silent node", edits: [{
- file: 'src/client/routing/map-refresh.ts', from: "now + FETCH_HEDGE_MS", to: "now + FETCH_TIMEOUT_MS" }] },
+    id: 'M7914',
+    detectedBy: SILENCE,
+    description: 'a fetch waits a second for a silent node',
+    edits: [
+      {
+        file: 'src/client/routing/map-refresh.ts',
+        from: 'now + FETCH_HEDGE_MS',
+        to: 'now + FETCH_TIMEOUT_MS'
+      }
+    ]
+  },
   {
- id: 'M7915', detectedBy: SILENCE, description: "frames stay on a silent link", edits: [{
- file: 'src/core/mesh/links/relays.ts', from: "isSent && this.#node.detector.detourTo(to) === undefined", to: "isSent" }] },
+    id: 'M7915',
+    detectedBy: SILENCE,
+    description: 'frames stay on a silent link',
+    edits: [
+      {
+        file: 'src/core/mesh/links/relays.ts',
+        from: 'isSent && this.#node.detector.detourTo(to) === undefined',
+        to: 'isSent'
+      }
+    ]
+  },
   {
- id: 'M7916', detectedBy: SILENCE, description: "a request stays on a silent link", edits: [{
- file: 'src/client/routing/replica-selection.ts', from: " && it.link === link", to: "" }] },
+    id: 'M7916',
+    detectedBy: SILENCE,
+    description: 'a request stays on a silent link',
+    edits: [
+      {
+        file: 'src/client/routing/replica-selection.ts',
+        from: ' && it.link === link',
+        to: ''
+      }
+    ]
+  },
   {
- id: 'M7917', detectedBy: SILENCE, description: "frames stay on a link on which the peer hears nothing", edits: [{
- file: 'src/core/mesh/links/failure-detector.ts', from: "isHeard && ", to: "" }] },
+    id: 'M7917',
+    detectedBy: SILENCE,
+    description: 'frames stay on a link on which the peer hears nothing',
+    edits: [
+      {
+        file: 'src/core/mesh/links/failure-detector.ts',
+        from: 'isHeard && ',
+        to: ''
+      }
+    ]
+  },
   {
- id: 'M7918', detectedBy: SILENCE, description: "a new leader tells the other nodes only with its next status", edits: [{
- file: 'src/core/server/node.ts', from: "transport.self)\n        this.statusExchange.hasten()", to: "transport.self)" }] }
+    id: 'M7918',
+    detectedBy: SILENCE,
+    description: 'a new leader tells the other nodes only with its next status',
+    edits: [
+      {
+        file: 'src/core/server/node.ts',
+        from: 'transport.self)\n        this.statusExchange.hasten()',
+        to: 'transport.self)'
+      }
+    ]
+  },
+  {
+ id: 'M7920', detectedBy: RETURNING_SPACE, description: "missing space is never tried again", edits: [{
+ file: 'src/core/local-replicas/disk-monitor.ts', from: "reserve.missingBytes > 0 && ++", to: "reserve.missingBytes < 0 && ++" }] },
+  {
+ id: 'M7921', detectedBy: RESERVE, description: "a trial writes no more than the reserve", edits: [{
+ file: 'src/core/storage/disk/disk-reserve.ts', from: "2 * PIECES * this.#pieceBytes", to: "PIECES * this.#pieceBytes" }] },
+  {
+ id: 'M7922', detectedBy: RESERVE, description: "a failed trial keeps the space that it has taken", edits: [{
+ file: 'src/core/storage/disk/disk-reserve.ts', from: "fits ? this.bytesMax : before", to: "this.bytesMax" }] },
+  {
+ id: 'M7923', detectedBy: RESERVE, description: "a trial fills a disk that reports no room for it", edits: [{
+ file: 'src/core/storage/disk/disk-reserve.ts', from: "freeBytes < trialBytes - before", to: "freeBytes < 0" }] },
+  {
+ id: 'M7924', detectedBy: MONITOR, description: "the reserve makes no room for a compaction", edits: [{
+ file: 'src/core/local-replicas/disk-monitor.ts', from: "needed + (space.compactionBytes ?? 0)", to: "needed" }] },
+  {
+ id: 'M7925', detectedBy: RETURNING_SPACE, description: "a view expires whenever a low disk empties a file", edits: [{
+ file: 'src/core/storage/values/collector.ts', from: "if (this.#deps.room.isNearlyFull)", to: "if (this.#isLow)" }] },
+  {
+ id: 'M7926', detectedBy: VALUES, description: "a low disk moves values out of the files that a view keeps", edits: [{
+ file: 'src/core/storage/values/collector.ts', from: "file <= lastFile", to: "file < 0 * lastFile" }] },
+  {
+ id: 'M7927', detectedBy: VALUES, description: "a long read does not hurry on a low disk", edits: [{
+ file: 'src/core/storage/values/collector.ts', from: "this.#isLow ? this.garbageBytes : this.#emptiedBytes", to: "this.#emptiedBytes" }] }
 ]

@@ -1,7 +1,12 @@
 import process from 'node:process'
 import { setTimeout as pause } from 'node:timers/promises'
 import { isatty } from 'node:tty'
-import { isDiskDamage, isTemporaryFault, isUnwritable } from '../../base/platform/disk.ts'
+import {
+  isDiskDamage,
+  isOutOfSpace,
+  isTemporaryFault,
+  isUnwritable
+} from '../../base/platform/disk.ts'
 import { errorMessage, isError } from '../../base/platform/errors.ts'
 import type { Logger, LogLevel } from '../../base/platform/logger.ts'
 import { memoryLimit } from '../../base/platform/memory-limit.ts'
@@ -37,7 +42,7 @@ interface StartOptions<N> {
   readonly warmsUp: boolean
   /** Starts the node. `stopping` is aborted as soon as the process receives a stop signal. */
   readonly open: (options: NodeOptions, stopping: AbortSignal) => Promise<N>
-  /** Whether `open` is called again if the node has closed itself to repair its store. */
+  /** Whether `open` is called again if the node has closed itself, to repair its store or for lack of space. */
   readonly reopens?: boolean
   /** Replaces the default `ready: …` line. */
   readonly printReady?: (node: N, options: NodeOptions) => void
@@ -52,6 +57,8 @@ interface RetryOptions {
   readonly signal: AbortSignal
   /** A time on the `performance.now()` clock. */
   readonly deadline: number
+  /** Whether a full disk is waited for, even beyond the deadline. */
+  readonly awaitsSpace: boolean
 }
 
 /** `keymesh start`: runs a node until a signal or a fault ends the process. */
@@ -63,7 +70,7 @@ export async function start<N extends StartedNode>(startOptions: StartOptions<N>
     logWarnings(logger)
     const stopping = new AbortController()
     const { signal } = stopping
-    const wait = { logger, signal, deadline: performance.now() + timeoutMs }
+    const wait = { logger, signal, deadline: performance.now() + timeoutMs, awaitsSpace: false }
     const openNode = async (): Promise<N> => {
       const options = { ...(await reading), logger, onFatal }
       const node = await retryWhileTemporary(() => open(options, signal), wait)
@@ -71,11 +78,13 @@ export async function start<N extends StartedNode>(startOptions: StartOptions<N>
       return node
     }
     const onFatal = (fault: Error, exitCode: 1 | 2): void => {
-      const mayReopen = reopens && fault instanceof StoreNeedsRestart && !signal.aborted
-      if (!mayReopen) exitOnFatal(fault, exitCode)
+      // LevelDB refuses all writes once a compaction has run out of space, until it is reopened.
+      const needsReopen = fault instanceof StoreNeedsRestart || isOutOfSpace(fault)
+      if (!reopens || !needsReopen || signal.aborted) exitOnFatal(fault, exitCode)
       if (isDiskDamage(fault)) logger.log('warn', 'restarting to repair the store')
       else logger.log('warn', 'restarting to reopen the store')
       wait.deadline = performance.now() + timeoutMs
+      wait.awaitsSpace = true
       starting = openNode()
       starting.catch((error) => exitWithError(error, json))
     }
@@ -229,16 +238,16 @@ function isTemporary(error: unknown): boolean {
 
 async function retryWhileTemporary<T>(
   attempt: () => T | Promise<T>,
-  { logger, signal, deadline }: RetryOptions
+  { logger, signal, deadline, awaitsSpace }: RetryOptions
 ): Promise<T> {
   let lastMessage = ''
   for (;;) {
     try {
       return await attempt()
     } catch (error) {
-      const leftMs = Math.round(deadline - performance.now())
-      if (!isError(error) || !isTemporary(error) || leftMs <= 0) throw error
-      const { message } = error
+      const leftMs = Math.max(0, Math.round(deadline - performance.now()))
+      if (!(isTemporary(error) && leftMs > 0) && !(awaitsSpace && isOutOfSpace(error))) throw error
+      const message = errorMessage(error)
       if (message !== lastMessage)
         logger.log('warn', 'start is delayed', { reason: message, leftMs })
       lastMessage = message

@@ -85,7 +85,9 @@ export class ReplicaSelector {
   /** A request may be stuck on a silent link, or behind a relay that is no longer needed. */
   #hasNewPath(call: Call, node: NodeId, now: number): boolean {
     const link = this.#deps.connections.linkTo(node, now)
-    return loadOf(call) !== 'large' && !call.copies.some((it) => it.node === node && it.link === link)
+    return (
+      loadOf(call) !== 'large' && !call.copies.some((it) => it.node === node && it.link === link)
+    )
   }
 
   /**

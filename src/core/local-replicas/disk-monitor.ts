@@ -19,11 +19,8 @@ interface DiskMonitorOptions extends Pick<NodeDeps, 'disk' | 'store' | 'random' 
 const FULL_EXIT_FACTOR = 1.25
 /** A snapshot stays this far above the threshold of `full`, which leaves room for compactions. */
 const CATCH_UP_FACTOR = 1.5
-/**
- * Ticks between attempts to refill the disk reserve after a write has exceeded a quota. The
- * reported free space ignores quotas, so only a trial write can detect that the quota was raised.
- */
-const RETRY_TICKS = 600
+/** Ticks between the trials of space that was reported as free, but refused. */
+const RETRY_TICKS = 100
 /**
  * A disk also stops being `full` after this many ticks above that threshold. Otherwise a brief dip
  * would leave it `full` for good, because it refuses the deletes that could free more space.
@@ -52,7 +49,7 @@ export class DiskMonitor implements DiskSpace {
   readonly #options: DiskMonitorOptions
   /** The disk levels of the peers that are short of space. */
   readonly #peerLevels = new Map<NodeId, DiskLevel>()
-  #ticksSinceRetry = 0
+  #ticksWithMissing = 0
   #ticksAboveFull = 0
   #reportedLevel: DiskLevel = 'ok'
   #reportedShortfall: Shortfall | undefined
@@ -150,10 +147,13 @@ export class DiskMonitor implements DiskSpace {
     else this.#peerLevels.set(node, level)
   }
 
+  /** Also frees the room for a compaction, which LevelDB may begin after any write. */
   fits(bytes: number): boolean {
     const needed = 2 * bytes + this.#options.limits.flushOverheadBytes
-    if (this.#storeFreeBytes() >= needed) return true
-    this.reserve.ensureFree(needed)
+    const space = this.#options.store.space()
+    const wanted = needed + (space.compactionBytes ?? 0)
+    if (this.#storeFreeBytes(space) >= wanted) return true
+    this.reserve.ensureFree(wanted)
     return this.#storeFreeBytes() >= needed
   }
 
@@ -164,12 +164,10 @@ export class DiskMonitor implements DiskSpace {
       this.measure()
       const { diskLowBytes } = this.#options.limits
       const hasSpace = this.usableBytes >= diskLowBytes * LOW_EXIT_FACTOR
-      const { reservedBytes, bytesMax, missingBytes, ranOutOfSpace } = this.reserve
-      const isRetry = missingBytes > 0 && !ranOutOfSpace && ++this.#ticksSinceRetry >= RETRY_TICKS
-      if ((hasSpace || isRetry) && reservedBytes < bytesMax) this.reserve.fill()
-      // If the retry did not grow the reserve, wait another RETRY_TICKS. After a successful retry,
-      // the next tick keeps filling the reserve.
-      if (isRetry && this.reserve.reservedBytes === reservedBytes) this.#ticksSinceRetry = 0
+      const { reserve } = this
+      if (reserve.missingBytes > 0 && ++this.#ticksWithMissing % RETRY_TICKS === 0)
+        reserve.retryMissing()
+      else if (hasSpace) reserve.fill()
     } catch (error) {
       if (!(error instanceof DiskFault)) throw error
       this.#options.fatal(error)

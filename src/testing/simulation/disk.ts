@@ -421,7 +421,7 @@ export class SimulatedDisk implements Disk {
   }
 }
 
-const outOfSpace = (what: string): DiskFault =>
+export const outOfSpace = (what: string): DiskFault =>
   new DiskFault(`cannot ${what}: no space left on device`, { condition: 'out-of-space' })
 
 export function emptyFile(): SimulatedFile {

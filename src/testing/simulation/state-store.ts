@@ -9,9 +9,11 @@ import {
   type StateStore,
   type StateView,
   type StateWrite,
+  type StoreSpace,
   type StoreVerification
 } from '../../base/platform/state-store.ts'
 import { DamagedBlocks } from './damaged-blocks.ts'
+import { outOfSpace } from './disk.ts'
 import { batchBytes, survivingBatches, type WalDamage, walBytes } from './leveldb-wal.ts'
 import { PageCache } from './page-cache.ts'
 import type { Process, Simulator } from './simulator.ts'
@@ -50,13 +52,8 @@ type TableDamage = (typeof TABLE_DAMAGE)[number]
 
 export type StoreImage = ReadonlyMap<string, Uint8Array>
 
-/** The time needed to convert a full write-ahead log into a table file. */
+/** The time needed to convert a full write-ahead log into a table file, and to compact that. */
 const TABLE_MS = 20
-
-const UNLIMITED: DiskSpace = {
-  freeBytes: Number.POSITIVE_INFINITY,
-  totalBytes: Number.POSITIVE_INFINITY
-}
 
 /**
  * The state store of a simulated node. The store survives restarts: `attach` binds it to a process
@@ -70,6 +67,8 @@ export class SimulatedStore implements StateStore {
   delayMs = 0
   /** Capacity. A write fails unless the whole batch fits beside the existing data. */
   bytesMax = Number.POSITIVE_INFINITY
+  /** The space that each compaction takes. After one that lacks it, all writes fail. */
+  compactionBytes = 0
   /** A disk on the same file system, whose free space also limits that of the store. */
   sharedDisk: { space(): DiskSpace } | undefined
   readonly pageCache: PageCache
@@ -95,6 +94,8 @@ export class SimulatedStore implements StateStore {
   #unreadable = new Set<string>()
   #unopenable: string | undefined
   #failWrites = 0
+  #compactingUntil = 0
+  #hasRunOut = false
   #failed: Process | undefined
 
   constructor(sim: Simulator, name: string, options: SimulatedStoreOptions = {}) {
@@ -114,7 +115,7 @@ export class SimulatedStore implements StateStore {
   attach(process: Process): void {
     if (this.#unopenable !== undefined) throw new DiskFault(this.#unopenable, { isDamage: true })
     this.#process = process
-    this.#isClosed = false
+    this.#isClosed = this.#hasRunOut = false
     this.#wals = [[]]
     this.blocks.reset()
   }
@@ -307,11 +308,15 @@ export class SimulatedStore implements StateStore {
     }))
     this.#writing = copy
     this.#later(this.#delay() + this.delayMs, 'write state', () => {
-      const isFull = this.space().freeBytes < batchBytes(copy)
+      const isFull = this.#hasRunOut || this.space().freeBytes < batchBytes(copy)
       if (this.#failWrites > 0 || isFull) {
         this.#failWrites = Math.max(0, this.#failWrites - 1)
         this.#failed = this.#process
-        if (!this.#isClosed) done(new DiskFault('cannot write to the state store: simulated fault'))
+        const action = 'write to the state store'
+        const fault = isFull
+          ? outOfSpace(action)
+          : new DiskFault(`cannot ${action}: simulated fault`)
+        if (!this.#isClosed) done(fault)
         return
       }
       this.#writing = undefined
@@ -349,14 +354,14 @@ export class SimulatedStore implements StateStore {
     return bytes
   }
 
-  space(): DiskSpace {
-    if (this.bytesMax === Number.POSITIVE_INFINITY) return this.sharedDisk?.space() ?? UNLIMITED
-    const bytes = this.usedBytes
-    const freeBytes = Math.min(
-      this.bytesMax - bytes,
-      this.sharedDisk?.space().freeBytes ?? Infinity
-    )
-    return { freeBytes: Math.max(0, freeBytes), totalBytes: this.bytesMax }
+  space(): StoreSpace {
+    const { bytesMax, compactionBytes } = this
+    const ownBytes = Number.isFinite(bytesMax) ? bytesMax - this.usedBytes : bytesMax
+    const shared = this.sharedDisk?.space()
+    const takenBytes = this.#sim.now < this.#compactingUntil ? compactionBytes : 0
+    const freeBytes = Math.max(0, Math.min(ownBytes, shared?.freeBytes ?? ownBytes) - takenBytes)
+    const totalBytes = Number.isFinite(bytesMax) ? bytesMax : (shared?.totalBytes ?? bytesMax)
+    return { freeBytes, totalBytes, compactionBytes }
   }
 
   /** Like LevelDB, waits for pending operations. */
@@ -371,6 +376,8 @@ export class SimulatedStore implements StateStore {
     const full = walBytes(sizesOf(log ?? []), this.#blockBytes) >= this.#walBytesMax
     if (full && next === undefined) {
       this.#wals.push([])
+      this.#hasRunOut = this.space().freeBytes < this.compactionBytes
+      this.#compactingUntil = this.#sim.now + TABLE_MS
       // A write may end while the store closes, which then keeps both logs.
       if (!this.#isClosed) this.#later(TABLE_MS, 'write table', () => this.#wals.shift())
     }

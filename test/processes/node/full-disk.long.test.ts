@@ -137,3 +137,35 @@ test('deleted keys are compacted when another program fills the disk', async ({ 
   await until('the disk has enough free space', async () => (await levels([url]))[0] === 0)
   expect(node.exitStatus).toBeUndefined()
 }, 120_000)
+
+test('a node on a small disk warns, and outlasts a disk without any space', async ({ skip }) => {
+  const fixture = openSandbox(64)
+  if (typeof fixture === 'string') return skip(fixture)
+  const { disk, sandbox } = fixture
+  const node = sandbox.start('node', ['--bootstrap', '--partitions', '2', '--start-timeout', '1s'])
+  const url = await node.ready(READY_MS_MAX)
+  expect(node.log).toContain('disk is smaller than supported')
+  expect((await request(url, '/v1/kv/key', { method: 'PUT', body: 'v' })).status).toBe(200)
+  // The other program also takes whatever the node releases.
+  const removals: (() => void)[] = []
+  const fill = setInterval(() => removals.push(disk.fill()), 5)
+  try {
+    await until('the node waits for space', async () => {
+      const body = randomBytes(50_000).toString('hex')
+      await Promise.allSettled([fetch(`${url}/v1/kv/large`, { method: 'PUT', body })])
+      return node.log.includes('restarting to reopen the store')
+    })
+    await until('the start timeout has passed', async () => /"leftMs":0\b/.test(node.log))
+  } finally {
+    clearInterval(fill)
+    for (const remove of removals) remove()
+  }
+  const newUrl = (): string => [...node.log.matchAll(/"http":"(http:[^"]+)"/g)].at(-1)?.[1] ?? url
+  await until('the node accepts a put', async () => {
+    const put = fetch(new URL('/v1/kv/next', newUrl()), { method: 'PUT', body: 'v' })
+    const [reply] = await Promise.allSettled([put])
+    return reply.status === 'fulfilled' && reply.value.ok
+  })
+  expect((await request(new URL(newUrl()).origin, '/v1/kv/key')).status).toBe(200)
+  expect(node.exitStatus).toBeUndefined()
+}, 120_000)

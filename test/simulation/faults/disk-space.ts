@@ -36,3 +36,20 @@ export function limitStoreAndLog(node: SimulatedNode, freeBytes: number): () => 
     node.disk.bytesMax = node.store.bytesMax = Number.POSITIVE_INFINITY
   }
 }
+
+/**
+ * Makes the disk refuse writes, as a quota or a lack of inodes does, while it reports ample space.
+ * Returns a function that gives it that space.
+ */
+export function refuseWrites(node: SimulatedNode): () => void {
+  const { disk } = node
+  const ampleBytes = 64 * lowBytesOf(node)
+  disk.bytesMax = Number.POSITIVE_INFINITY
+  // Less than any record of the log, but enough for the note that the node leaves at its exit.
+  disk.bytesMax = usedBy(disk) + 15
+  disk.overreportedBytes = ampleBytes
+  return () => {
+    disk.bytesMax += disk.overreportedBytes
+    disk.overreportedBytes = 0
+  }
+}

@@ -8,13 +8,14 @@ import { between, pick } from '../../../src/testing/simulation/draws.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import type { Process } from '../../../src/testing/simulation/simulator.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
+import { refuseWrites } from './disk-space.ts'
 import type { DurationRange } from './fault.ts'
 import { flipCorrectableBit, spoilCoveredSector } from './log-records.ts'
 import { OldImage } from './old-image.ts'
 import { restartIfDown } from './process.ts'
 import type { Redundancy } from './redundancy.ts'
 
-const TRANSIENT = ['full-disk', 'flip-logs', 'spoil-logs'] as const
+const TRANSIENT = ['full-disk', 'quota', 'flip-logs', 'spoil-logs'] as const
 /** Faults from which a node may not recover. They affect at most a minority of each group. */
 const PERMANENT = [
   'rot-log',
@@ -120,6 +121,7 @@ export class DiskFaults {
   #inject(name: DiskFaultName): boolean {
     const node = pick(this.#random, this.#cluster.intactNodes)
     if (name === 'full-disk') return this.#fill(node)
+    if (name === 'quota') return this.#refuseWrites(node)
     if (name === 'flip-logs') return this.#damageLogs(flipCorrectableBit)
     if (name === 'spoil-logs') return this.#damageLogs(spoilCoveredSector)
     if (!this.#redundancy.canLose([node])) return false
@@ -181,6 +183,16 @@ export class DiskFaults {
     this.#later(FULL_MS, () => {
       disk.bytesMax = Number.POSITIVE_INFINITY
       store.sharedDisk = undefined
+      restartIfDown(node)
+    })
+    return true
+  }
+
+  #refuseWrites(node: SimulatedNode): boolean {
+    const lift = refuseWrites(node)
+    this.#later(FULL_MS, () => {
+      lift()
+      node.disk.bytesMax = Number.POSITIVE_INFINITY
       restartIfDown(node)
     })
     return true

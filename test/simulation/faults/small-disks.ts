@@ -51,11 +51,14 @@ export function injectSmallDisks(context: FaultContext): void {
       ? ([1.5 * FULL_BYTES, LOW_BYTES] as const)
       : ([LOW_BYTES, 1.25 * LOW_BYTES] as const)
     const restores = nodes.map((node) => limitStoreAndLog(node, between(random, free)))
+    // On a supported disk, no compaction exceeds the threshold of `full`.
+    for (const { store } of nodes) store.compactionBytes = random.below(FULL_BYTES)
     const kinds = [pick(random, WRITES), ...WRITES.filter(() => random.below(2) === 0)]
     let isOver = false
     later(LOAD_MS, 'small disks', () => {
       isOver = true
       for (const restore of restores) restore()
+      for (const { store } of nodes) store.compactionBytes = 0
     })
     const burst = (): void => {
       if (isOver) return

@@ -26,7 +26,7 @@ import {
 import { checkProgressBesideSilence, checkProgressOnPoorLinks } from '../links/progress.ts'
 import { checkRepairOfAllLogs, checkRepairOfLogEnd } from '../storage/log-damage.ts'
 import { checkRandomLoss } from '../storage/lost-rows.ts'
-import { checkProgressOnLowDisks } from '../storage/progress.ts'
+import { checkProgressOnLowDisks, checkRecoveryFromRefusedWrites } from '../storage/progress.ts'
 import { checkRepairOfAllReplicas } from '../storage/row-damage.ts'
 import { BackupWorkload } from '../workloads/backups.ts'
 import { BusyCounterWorkload } from '../workloads/busy-counters.ts'
@@ -388,6 +388,10 @@ class SeedScenario {
     const silence = this.#sim.random.fork('silence')
     if (silence.below(2) === 0) checkProgressBesideSilence(cluster, silence)
     awaitRecovery(cluster, limits)
+    awaitIdleSessions()
+    const quotas = this.#sim.random.fork('quotas')
+    if (quotas.below(3) === 0)
+      checkRecoveryFromRefusedWrites(cluster, drawSubset(quotas, cluster.intactNodes))
   }
 
   get #unanswered(): string | undefined {

@@ -47,6 +47,14 @@ test('a leader stays and serves reads if the other disks pause just after its ow
   checkLiveness(cluster, { ...limits, fault: 'paused disks' })
 })
 
+test('a leader whose disk is only a little behind does not step down', () => {
+  const { cluster, leader } = start()
+  const leaderChanges = countLeaderChanges(cluster)
+  setSyncMs([leader], 300)
+  writeFor(cluster, leader, 5_000)
+  expect(leaderChanges()).toBe(0)
+})
+
 test('a leader whose disk hangs stays while the others are no majority without it', () => {
   const { cluster, leader, others } = start()
   others[0].kill()

@@ -1,7 +1,7 @@
 import type { Random } from '../../../src/base/platform/random.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import type { CallOperation } from '../../../src/client/routing/calls/types.ts'
 import { FAILOVER_MS } from '../../../src/base/protocol/timing.ts'
+import type { CallOperation } from '../../../src/client/routing/calls/types.ts'
 import { clusterStatus } from '../../../src/core/placement/status/cluster-status.ts'
 import { NODE_LIMITS } from '../../../src/core/runtime/limits.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'

@@ -52,14 +52,17 @@ test.each([
   ['b', 1, 0],
   ['c', 1, 900],
   ['d', 500_000, 0]
-])('in run %s, a put of %i bytes, %i ms after a freeze, follows the election', (seed, bytes, ms) => {
-  const started = start(seed)
-  const { cluster, router } = started
-  put(cluster, router)
-  const elected = freeze(started)
-  cluster.run(ms)
-  expect(put(cluster, router, bytes) - elected.at).toBeLessThan(BEYOND_MS_MAX)
-})
+])(
+  'in run %s, a put of %i bytes, %i ms after a freeze, follows the election',
+  (seed, bytes, ms) => {
+    const started = start(seed)
+    const { cluster, router } = started
+    put(cluster, router)
+    const elected = freeze(started)
+    cluster.run(ms)
+    expect(put(cluster, router, bytes) - elected.at).toBeLessThan(BEYOND_MS_MAX)
+  }
+)
 
 test.each(['a', 'b'])('in run %s, so does a put through each other node of five', (seed) => {
   const started = start(seed, 5)

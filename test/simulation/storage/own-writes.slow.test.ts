@@ -542,13 +542,12 @@ test('writes leave the room that the store needs for a compaction', async () => 
   await runChecked('margin', { ...SMALL, ...ONE_NODE }, async (program) => {
     const [node] = program.cluster.nodes as [SimulatedNode]
     const compactionBytes = 1.75 * FULL_BYTES
-    const space = node.store.space.bind(node.store)
-    node.store.space = () => ({ ...space(), compactionBytes })
+    node.store.compactionBytes = compactionBytes
     await fill(program)
     limitStore(node, 0.9 * LOW_BYTES)
     expect(await flood(program, WRITES['cleanups that add keys'] as Write, 1)).toBeGreaterThan(0)
     await program.runtime.sleep(2_000)
-    expect(space().freeBytes).toBeGreaterThan(FULL_BYTES + compactionBytes)
+    expect(node.store.space().freeBytes).toBeGreaterThan(FULL_BYTES + compactionBytes)
     await expectDeletesFreeSpace(program)
   })
 })

@@ -4,6 +4,7 @@ import type { ClusterMap } from '../../../src/base/protocol/cluster-map.ts'
 import { type NodeId, SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
 import type { DiskLevel } from '../../../src/base/protocol/limits.ts'
+import { FAILOVER_MS } from '../../../src/base/protocol/timing.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import { delaysOf } from '../../../src/core/placement/status/advice.ts'
 import { linksThatNeed } from '../../../src/core/placement/status/last-relays.ts'
@@ -15,9 +16,11 @@ import { pick } from '../../../src/testing/simulation/draws.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
 import { legalReceivers } from '../../support/simulation/receivers.ts'
-import { limitStore, lowBytesOf, usedBy } from '../faults/disk-space.ts'
-import { settle } from '../harness/liveness.ts'
+import { limitStore, lowBytesOf, refuseWrites, usedBy } from '../faults/disk-space.ts'
+import { restartIfDown } from '../faults/process.ts'
+import { awaitRecovery, settle } from '../harness/liveness.ts'
 import type { Shape } from '../harness/shape.ts'
+import { checkLiveness } from '../invariants/liveness.ts'
 import { newestMap } from '../invariants/placement.ts'
 import { checkRebuildWithoutRoom } from './rebuild-room.ts'
 
@@ -25,6 +28,7 @@ const TIMEOUT_MS = 30_000
 const COPIED_MS_MAX = 120_000
 /** Longer than tiny limits keep entries for a node that is down. */
 const DOWNTIME_MS = 6_000
+const REFUSED_MS = 3_000
 const KEYS = Array.from({ length: 40 }, (_, i) => utf8(`${i}`.padEnd(200, '.')))
 const VALUE = new Uint8Array(300)
 
@@ -58,6 +62,22 @@ export function checkProgressOnLowDisks(
       checkRebuildWithoutRoom(cluster, dispensable, { random, call: (one) => call(cluster, one) })
   }
   checkCleanup(cluster, nodes)
+}
+
+/** After some disks have refused writes for a while, their nodes need nothing but a start. */
+export function checkRecoveryFromRefusedWrites(
+  cluster: SimulatedCluster,
+  nodes: readonly SimulatedNode[]
+): void {
+  const lifts = nodes.map(refuseWrites)
+  cluster.run(REFUSED_MS)
+  for (const lift of lifts) lift()
+  for (const node of nodes) restartIfDown(node)
+  settle(cluster, TIMEOUT_MS, () => levelProblem(nodes, 'ok'))
+  awaitRecovery(cluster, cluster.limits)
+  const limits = { forMs: 1_000, putMsMax: 2 * FAILOVER_MS, getMsMax: 2 * FAILOVER_MS }
+  checkLiveness(cluster, { ...limits, fault: 'space that has returned' })
+  for (const { disk } of nodes) disk.bytesMax = Number.POSITIVE_INFINITY
 }
 
 const makeLow = (node: SimulatedNode): (() => void) => limitStore(node, 0.9 * lowBytesOf(node))

@@ -1,4 +1,10 @@
-import { type Disk, DiskFault, isOutOfSpace, overrideDisk } from '../../../base/platform/disk.ts'
+import {
+  type AppendFile,
+  type Disk,
+  DiskFault,
+  isOutOfSpace,
+  overrideDisk
+} from '../../../base/platform/disk.ts'
 import { utf8, utf8Text } from '../../../base/protocol/bytes.ts'
 
 interface ReserveOptions {
@@ -33,21 +39,18 @@ export class DiskReserve {
   /** The free space at the last measurement, which each tick makes, less the later appends. */
   #knownFreeBytes = 0
   #wasFull = false
-  /** Whether the previous process exited for lack of disk space. */
-  ranOutOfSpace = false
 
   constructor(disk: Disk, { bytesMax, randomBytes }: ReserveOptions) {
     this.#disk = disk
     this.bytesMax = bytesMax
     this.#randomBytes = randomBytes
-    this.#pieceBytes = Math.ceil(bytesMax / PIECES)
+    this.#pieceBytes = Math.max(1, Math.ceil(bytesMax / PIECES))
     for (const name of disk.list()) {
       if (NAME.test(name)) this.#addPiece(name, disk.size(name))
     }
-    while (this.#reservedBytes > bytesMax) this.#releasePiece()
+    this.#shrinkTo(bytesMax)
     const size = disk.size(MISSING_SPACE_FILE)
     const missing = size > 0 ? Number(utf8Text(disk.read(MISSING_SPACE_FILE, 0, size))) : 0
-    this.ranOutOfSpace = missing > 0
     if (missing > 0) this.#missingBytes = Math.min(missing, disk.space().freeBytes)
   }
 
@@ -61,37 +64,54 @@ export class DiskReserve {
   }
 
   /**
-   * Adds at least one file to the reserve, which must not be full, if there is space. Throws
+   * Adds at least one file to the reserve, unless it is whole or space is lacking. Throws
    * DiskFault. A new reserve grows twice as fast as the log, so that the node can restart on a full
    * disk: when LevelDB opens, it needs space to copy the recent writes from its write-ahead log
    * into tables.
    */
   fill(): void {
     const target = this.#wasFull ? 0 : Math.min(this.bytesMax, 2 * this.#appendedBytes)
-    let isWritten = this.#writePiece()
-    while (isWritten && this.#reservedBytes < target) isWritten = this.#writePiece()
+    this.#growTo(Math.min(this.bytesMax, Math.max(target, this.#reservedBytes + this.#pieceBytes)))
   }
 
-  #writePiece(): boolean {
-    const length = Math.min(this.#pieceBytes, this.bytesMax - this.#reservedBytes)
-    let number = 0
-    while (this.#pieces.has(nameOf(number))) number++
-    const name = nameOf(number)
-    const file = this.#disk.open(name)
+  /**
+   * Trusts the reported free space again if twice the reserve fits. Only a write can show that a
+   * quota was raised, and the reserve alone would fit into the space that it has just given up.
+   * Throws DiskFault.
+   */
+  retryMissing(): void {
+    const [before, trialBytes] = [this.#reservedBytes, 2 * PIECES * this.#pieceBytes]
+    if (this.#disk.space().freeBytes < trialBytes - before) return
+    const fits = this.#growTo(trialBytes)
+    this.#shrinkTo(fits ? this.bytesMax : before)
+    if (!fits) return
+    this.#missingBytes = 0
+    tryRemove(this.#disk, MISSING_SPACE_FILE)
+  }
+
+  #growTo(bytes: number): boolean {
+    for (let number = 0; this.#reservedBytes < bytes; number++) {
+      const name = `reserve-${String(number).padStart(2, '0')}`
+      const length = Math.min(this.#pieceBytes, bytes - this.#reservedBytes)
+      if (!this.#pieces.has(name) && !this.#writePiece(name, length)) return false
+    }
+    return true
+  }
+
+  #writePiece(name: string, length: number): boolean {
+    let file: AppendFile | undefined
     try {
+      file = this.#disk.open(name)
       file.append(this.#randomBytes(length))
     } catch (error) {
       if (!isOutOfSpace(error)) throw error
-      file.close()
+      file?.close()
       tryRemove(this.#disk, name)
       this.#missingBytes = this.#disk.space().freeBytes
       return false
     }
     file.close()
     this.#addPiece(name, length)
-    // Once the whole reserve fits again, trust the free space that the disk reports: the quota may
-    // have been raised.
-    if (this.#reservedBytes >= this.bytesMax) this.#clearMissing()
     return true
   }
 
@@ -101,14 +121,8 @@ export class DiskReserve {
    */
   releaseForRestart(): void {
     this.#missingBytes = this.#disk.space().freeBytes
-    while (this.#reservedBytes > 0) this.#releasePiece()
+    this.#shrinkTo(0)
     this.#disk.replace(MISSING_SPACE_FILE, utf8(String(this.#missingBytes)))
-  }
-
-  #clearMissing(): void {
-    this.#missingBytes = 0
-    this.ranOutOfSpace = false
-    if (this.#disk.size(MISSING_SPACE_FILE) >= 0) tryRemove(this.#disk, MISSING_SPACE_FILE)
   }
 
   /**
@@ -118,7 +132,7 @@ export class DiskReserve {
   ensureFree(bytes: number): void {
     const needed = bytes + this.#pieceBytes
     if (this.#reservedBytes === 0 || this.#freeBytes() >= needed) return
-    do this.#releasePiece()
+    do this.#shrinkTo(this.#reservedBytes - 1)
     while (this.#reservedBytes > 0 && this.#freeBytes() < needed)
     this.onRelease()
   }
@@ -140,7 +154,7 @@ export class DiskReserve {
       } catch (error) {
         if (!isOutOfSpace(error) || this.#reservedBytes === 0) throw error
         this.#missingBytes = this.#disk.space().freeBytes
-        this.#releasePiece()
+        this.#shrinkTo(this.#reservedBytes - 1)
         this.onRelease()
       }
     }
@@ -177,17 +191,15 @@ export class DiskReserve {
     this.#wasFull ||= this.#reservedBytes >= this.bytesMax
   }
 
-  #releasePiece(): void {
+  #shrinkTo(bytesMax: number): void {
     for (const [name, bytes] of this.#pieces) {
-      if (this.#disk.list().includes(name)) tryRemove(this.#disk, name)
+      if (this.#reservedBytes <= bytesMax) return
+      tryRemove(this.#disk, name)
       this.#pieces.delete(name)
       this.#reservedBytes -= bytes
-      return
     }
   }
 }
-
-const nameOf = (number: number): string => `reserve-${String(number).padStart(2, '0')}`
 
 /** Frees space for opening the store and the log, in case the disk filled up during downtime. */
 export function releaseToStart(disk: Disk, bytesMax: number): void {
@@ -204,7 +216,7 @@ export function releaseAll(disk: Disk): boolean {
 }
 
 /**
- * A file that cannot be removed, for example because a virus scanner has it open, only keeps its
+ * A file may be gone already. One that cannot be removed, for example because a virus scanner has it open, only keeps its
  * space. The next piece is released instead.
  */
 function tryRemove(disk: Disk, name: string): boolean {

@@ -1,6 +1,5 @@
 import type { DiskFault } from '../../../base/platform/disk.ts'
-import type { StoreSpace } from '../../../base/platform/state-store.ts'
-import type { DiskLevel } from '../../../base/protocol/limits.ts'
+import { type DiskLevel, NEARLY_FULL_FACTOR } from '../../../base/protocol/limits.ts'
 import { REFERENCE_BYTES } from '../layout/reference.ts'
 import type { RowWrite } from './offloaded-row.ts'
 
@@ -58,6 +57,11 @@ export class BackgroundRoom {
     return this.level === 'full' ? 0 : Math.max(0, usableBytes() - fullBytes)
   }
 
+  get isNearlyFull(): boolean {
+    const { usableBytes, fullBytes } = this.#space
+    return this.level === 'full' || usableBytes() < NEARLY_FULL_FACTOR * fullBytes
+  }
+
   get expectedBytes(): number {
     return this.#space.expectedBytes?.() ?? 0
   }
@@ -91,12 +95,6 @@ export class BackgroundRoom {
     if (neededBytes >= roomBytes) return false
     if (neededBytes > 0 && this.isNeededByFlush(neededBytes)) return false
     return neededBytes < this.bytes || (this.#space.reserve?.releaseFor(neededBytes) ?? true)
-  }
-
-  /** Draws on the reserve if deletes or another program have taken the room for a compaction. */
-  prepareCompaction({ compactionBytes }: StoreSpace): void {
-    // `releaseFor` expects that each byte is written twice.
-    if (compactionBytes) this.#space.reserve?.releaseFor(compactionBytes / 2)
   }
 
   /** Whether the flush in progress could fail if other work took `bytes` now. */

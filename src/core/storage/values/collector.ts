@@ -160,10 +160,11 @@ export class Collector {
     return sumOf(files.sizes, ([file, size]) => size - (live.ofFile(file) ?? size))
   }
 
-  /** Whether long reads keep so many emptied files that they should hurry. */
+  /** Whether long reads keep so much space, or such scarce space, that they should hurry. */
   get isHeldUp(): boolean {
     const { live, awaitsRepair } = this.#deps
-    return this.#emptiedBytes > HELD_RATIO_MAX * live.total && !awaitsRepair()
+    const heldBytes = this.#isLow ? this.garbageBytes : this.#emptiedBytes
+    return heldBytes > HELD_RATIO_MAX * live.total && !awaitsRepair()
   }
 
   get #emptiedBytes(): number {
@@ -268,7 +269,7 @@ export class Collector {
     for (const [file, earlier] of this.#emptied) {
       if (!isFull && !this.#settled.has(file)) continue
       const readers = earlier.filter((view) => views.has(view))
-      if (this.#isLow) for (const view of readers) view.expire()
+      if (this.#deps.room.isNearlyFull) for (const view of readers) view.expire()
       if (readers.some((view) => views.has(view))) continue
       probe('storage: a value file is deleted')
       files.remove(file)
@@ -311,7 +312,9 @@ export class Collector {
   }
 
   #fileToCollect(movableBytes: number): FileNumber | undefined {
-    const { files, live } = this.#deps
+    const { files, live, room, views } = this.#deps
+    // Moves out of a file that a view keeps would only take space.
+    const readers = this.#isLow && !room.isNearlyFull ? [...views] : []
     let garbageBytes = 0
     let best: { readonly file: FileNumber; readonly share: number } | undefined
     for (const [file, size] of files.sizes) {
@@ -319,6 +322,7 @@ export class Collector {
       if (bytes === undefined || this.#emptied.has(file)) continue
       if (this.#blocked.get(file) === bytes) continue
       if (bytes === 0 && !files.isOpen(file)) return file
+      if (readers.some(({ lastFile }) => file <= lastFile)) continue
       garbageBytes += size - bytes
       const share = bytes / size
       if (bytes > movableBytes) continue

@@ -311,8 +311,7 @@ export class SeparatedStore implements StateStore {
 
   /** Compacts only the rows. Values are collected by `tick`. */
   compact(first: Uint8Array, last: Uint8Array, done: Done): void {
-    if (attempt(() => this.room.prepareCompaction(this.#rows.space()), done))
-      this.#rows.compact(first, last, done)
+    this.#rows.compact(first, last, done)
   }
 
   estimateBytes(

@@ -109,6 +109,27 @@ test('a flush that does not fit releases the reserve', () => {
   expect(monitor.fits(MIB)).toBe(true)
 })
 
+test('the reserve makes room for a compaction, which a flush does not need', () => {
+  const { disk, store, setFreeMib, monitor } = openMonitor()
+  for (let i = 0; i < 40; i++) setFreeMib(12)
+  store.sharedDisk = disk
+  store.compactionBytes = 0.75 * MIB
+  setFreeMib(1.1)
+  expect(monitor.fits(0)).toBe(true)
+  expect(store.space().freeBytes).toBeGreaterThanOrEqual(1.75 * MIB)
+})
+
+test('one refused write makes the disk full only until the next trial', () => {
+  const { disk, setFreeMib, monitor } = openMonitor()
+  for (let i = 0; i < 40; i++) setFreeMib(12)
+  disk.bytesMax = MIB
+  disk.overreportedBytes = 12 * MIB
+  monitor.disk.open('log').append(new Uint8Array(10))
+  disk.overreportedBytes = 0
+  const levels = Array.from({ length: 101 }, () => setFreeMib(12))
+  expect([levels[0], levels[100], monitor.reserve.reservedBytes]).toEqual(['full', 'ok', MIB])
+})
+
 test('remembers the last level that each peer reported', () => {
   const { monitor } = openMonitor(0)
   expect([monitor.levelOf('me'), monitor.levelOf('other')]).toEqual(['ok', 'ok'])

@@ -2,6 +2,7 @@ import fs from 'node:fs'
 import type { Done } from '../../../../base/platform/disk.ts'
 import { errorCode, isError } from '../../../../base/platform/errors.ts'
 import type { StateStore } from '../../../../base/platform/state-store.ts'
+import { NEARLY_FULL_FACTOR } from '../../../../base/protocol/limits.ts'
 import { syncDirectoryNow } from '../../disk/directory-sync.ts'
 import { isCold } from '../../disk/disk-waits.ts'
 import { StoreLocked, StoreUnsupported } from '../../errors.ts'
@@ -21,7 +22,7 @@ const WRITE_BUFFER_BYTES = 16 * 1024 * 1024
 export interface LevelOptions {
   /** LevelDB's memtable size. Default 16 MiB, which holds several flushes of 2 MiB. */
   readonly writeBufferBytes?: number
-  /** Views expire rather than leave less than twice this much disk space. Default 0. */
+  /** Views expire before the free disk space comes close to this. Default 0. */
   readonly diskFullBytes?: number
   /** Beyond this many tables, a read must open one and parse its index. Default 1,000. */
   readonly openTablesMax?: number
@@ -44,7 +45,8 @@ export async function openLevel(
   const database = await Database.open(directory, options).catch((error: unknown) =>
     Promise.reject(toOpenError(directory, error))
   )
-  return storeOf(database, new Views(database, { directory, freeBytesMin: 2 * diskFullBytes }))
+  const freeBytesMin = NEARLY_FULL_FACTOR * diskFullBytes
+  return storeOf(database, new Views(database, { directory, freeBytesMin }))
 }
 
 function storeOf(database: Database, views: Views): StateStore {

@@ -162,8 +162,27 @@ test('filling stops if the disk has less space than it reports', () => {
   expect([reserve.reservedBytes, disk.list().length]).toEqual([2 * PIECE, 2])
   expect(reserve.missingBytes).toBe(1e9 + PIECE / 2)
   disk.bytesMax = 2 * WHOLE
-  expect(fill(reserve)).toBe(30)
-  expect(reserve.missingBytes).toBe(0)
+  reserve.retryMissing()
+  expect([reserve.missingBytes, reserve.reservedBytes]).toEqual([0, WHOLE])
+})
+
+test('a trial for which no file can be created leaves the space missing', () => {
+  const { disk, reserve } = setUp()
+  disk.bytesMax = 10 * WHOLE
+  reserve.releaseForRestart()
+  disk.open = () => {
+    throw new DiskFault('no inode is left', { condition: 'out-of-space' })
+  }
+  reserve.retryMissing()
+  expect(reserve.missingBytes).toBeGreaterThan(9 * WHOLE)
+})
+
+test('a disk that reports no room for a trial is not filled by one', () => {
+  const { disk, reserve } = setUp()
+  disk.bytesMax = 1.5 * WHOLE
+  reserve.releaseForRestart()
+  disk.failNextAppend()
+  expect(() => reserve.retryMissing()).not.toThrow()
 })
 
 test('the next process learns of an exit for lack of space', () => {
@@ -173,15 +192,15 @@ test('the next process learns of an exit for lack of space', () => {
   disk.overreportedBytes = 1e9
   reserve.releaseForRestart()
   const next = new DiskReserve(disk, { bytesMax: WHOLE, randomBytes })
-  expect([next.reservedBytes, next.ranOutOfSpace, next.missingBytes]).toEqual([0, true, 1e9])
+  expect([next.reservedBytes, next.missingBytes]).toEqual([0, 1e9])
   expect(next.wrapDisk().space().freeBytes).toBeLessThan(WHOLE)
+  // The quota leaves room for the reserve, and for little else.
+  disk.bytesMax = 1.5 * WHOLE
+  next.retryMissing()
+  expect([next.reservedBytes, next.missingBytes >= 1e9]).toEqual([0, true])
   disk.bytesMax = 10 * WHOLE
-  fill(next)
-  expect([next.ranOutOfSpace, next.missingBytes, disk.size('missing-space')]).toEqual([
-    false,
-    0,
-    -1
-  ])
+  next.retryMissing()
+  expect([next.missingBytes, disk.size('missing-space')]).toEqual([0, -1])
 })
 
 test('releaseAll deletes all reserve files and nothing else', () => {

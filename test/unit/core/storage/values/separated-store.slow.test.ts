@@ -273,11 +273,25 @@ describe('garbage', () => {
     expect(harness.content(late)).toEqual({ a: filled('a') })
   })
 
-  test('on a low disk, a view that waits between pages expires instead', () => {
+  test('on a low disk, a view keeps its files, and no value is moved out of them', () => {
+    const harness = withGarbage('kept')
+    const view = harness.store.view(ALL_STATES)
+    const { diskBytes } = harness
+    harness.level = 'low'
+    harness.collect()
+    expect([harness.diskBytes, harness.store.isHeldUp]).toEqual([diskBytes, true])
+    harness.set({ a: filled('b') })
+    harness.collect()
+    expect(harness.content(view)).toEqual({ a: filled('a') })
+    harness.collect()
+    expect(harness.diskBytes).toBe(1_000)
+  })
+
+  test('on a full disk, a view that waits between pages expires instead', () => {
     const harness = withGarbage('expiry')
     const view = harness.store.view(ALL_STATES)
     harness.collect()
-    harness.level = 'low'
+    harness.level = 'full'
     harness.rows.delayMs = 500
     let result: unknown = 'pending'
     view.page(ALL_STATES, 1, (fault) => {
