@@ -71,7 +71,7 @@ export async function failover(sandbox: Sandbox, options: Options): Promise<Fail
 }
 
 /** The first node that leads a partition, counting from `start`. With one log, only one does. */
-async function leaderFrom(cluster: ProcessCluster, start: number): Promise<number> {
+export async function leaderFrom(cluster: ProcessCluster, start: number): Promise<number> {
   const { length } = cluster.nodes
   for (let i = start; i < start + length; i++)
     if ((await cluster.ledBy(i % length)).length > 0) return i % length

@@ -1,6 +1,6 @@
 import { parseChoices, parseFlags, UserError } from '../../cluster/arguments.ts'
 
-export type Experiment = 'failover' | 'coordinator' | 'stop' | 'overload'
+export type Experiment = 'failover' | 'frozen' | 'silent-link' | 'coordinator' | 'stop' | 'overload'
 
 export interface Options {
   readonly only: readonly Experiment[]
@@ -16,9 +16,9 @@ export interface Options {
 }
 
 export const HELP = `npm run bench -- faults [options]
-  --only failover,coordinator,stop,overload
+  --only failover,frozen,silent-link,coordinator,stop,overload
   --nodes 3  --partitions 64
-  --kills 12               SIGKILLs, sent to each node in turn
+  --kills 12               SIGKILLs, sent to each node in turn; as many freezes and silent links
   --overload-seconds 60    --in-flight 5000 calls at a time, half of them over HTTP
   --pause 20               ms before a rejected caller retries; Retry-After asks for 1000
   --dir DIR                parent of the data directories (default: the temporary directory)
@@ -27,7 +27,14 @@ export const HELP = `npm run bench -- faults [options]
   --help
 Exit code 1: a target was missed, or nothing could be measured.`
 
-const EXPERIMENTS: readonly Experiment[] = ['failover', 'coordinator', 'stop', 'overload']
+const EXPERIMENTS: readonly Experiment[] = [
+  'failover',
+  'frozen',
+  'silent-link',
+  'coordinator',
+  'stop',
+  'overload'
+]
 
 const FLAGS = {
   only: { type: 'string', default: EXPERIMENTS.join(',') },

@@ -4,6 +4,7 @@ import type { Coordinator } from './coordinator.ts'
 import type { Failover } from './failover.ts'
 import type { Options } from './options.ts'
 import type { Overload } from './overload.ts'
+import type { Silences } from './silence.ts'
 import type { Stop } from './stopping.ts'
 
 /** The result file of one run. bench/results/README.md describes its fields. */
@@ -16,6 +17,8 @@ export interface Results {
   /** The longest event-loop stall of the measuring process. Times of this order are noise. */
   readonly stalledMs: number
   readonly failover: Failover | null
+  readonly frozen: Silences | null
+  readonly silentLink: Silences | null
   readonly coordinator: Coordinator | null
   readonly stops: readonly Stop[] | null
   readonly overload: Overload | null

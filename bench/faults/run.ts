@@ -12,6 +12,7 @@ import { failover, failoverVerdicts } from './failover.ts'
 import { HELP, type Options, parseOptions } from './options.ts'
 import { type Overload, overload, overloadVerdicts } from './overload.ts'
 import type { Results } from './results.ts'
+import { frozenLeader, silenceVerdicts, silentLink } from './silence.ts'
 import { stopping, stoppingVerdicts } from './stopping.ts'
 
 await loadHash()
@@ -39,11 +40,15 @@ async function measure(sandbox: Sandbox, options: Options): Promise<Results> {
   const delay = monitorEventLoopDelay({ resolution: 10 })
   delay.enable()
   const failed = only.includes('failover') ? await failover(sandbox, options) : null
+  const frozen = only.includes('frozen') ? await frozenLeader(sandbox, options) : null
+  const silent = only.includes('silent-link') ? await silentLink(sandbox, options) : null
   const coordinated = only.includes('coordinator') ? await coordinator(sandbox, options) : null
   const stops = only.includes('stop') ? await stopping(sandbox, options) : null
   const loaded = only.includes('overload') ? await overload(sandbox, options) : null
   const verdicts = [
     ...(failed === null ? [] : failoverVerdicts(failed)),
+    ...(frozen === null ? [] : silenceVerdicts('frozen leader', frozen)),
+    ...(silent === null ? [] : silenceVerdicts('silent link', silent)),
     ...(coordinated === null ? [] : coordinatorVerdicts(coordinated)),
     ...(stops === null ? [] : stoppingVerdicts(stops)),
     ...(loaded === null ? [] : overloadVerdicts(loaded))
@@ -56,6 +61,8 @@ async function measure(sandbox: Sandbox, options: Options): Promise<Results> {
     settings,
     stalledMs: rounded(delay.max / 1e6),
     failover: failed,
+    frozen,
+    silentLink: silent,
     coordinator: coordinated,
     stops,
     overload: loaded,

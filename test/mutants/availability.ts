@@ -213,27 +213,99 @@ export const AVAILABILITY_MUTANTS: readonly Mutant[] = [
     ]
   },
   {
- id: 'M7920', detectedBy: RETURNING_SPACE, description: "missing space is never tried again", edits: [{
- file: 'src/core/local-replicas/disk-monitor.ts', from: "reserve.missingBytes > 0 && ++", to: "reserve.missingBytes < 0 && ++" }] },
+    id: 'M7920',
+    detectedBy: RETURNING_SPACE,
+    description: 'missing space is never tried again',
+    edits: [
+      {
+        file: 'src/core/local-replicas/disk-monitor.ts',
+        from: 'reserve.missingBytes > 0 && ++',
+        to: 'reserve.missingBytes < 0 && ++'
+      }
+    ]
+  },
   {
- id: 'M7921', detectedBy: RESERVE, description: "a trial writes no more than the reserve", edits: [{
- file: 'src/core/storage/disk/disk-reserve.ts', from: "2 * PIECES * this.#pieceBytes", to: "PIECES * this.#pieceBytes" }] },
+    id: 'M7921',
+    detectedBy: RESERVE,
+    description: 'a trial writes no more than the reserve',
+    edits: [
+      {
+        file: 'src/core/storage/disk/disk-reserve.ts',
+        from: '2 * PIECES * this.#pieceBytes',
+        to: 'PIECES * this.#pieceBytes'
+      }
+    ]
+  },
   {
- id: 'M7922', detectedBy: RESERVE, description: "a failed trial keeps the space that it has taken", edits: [{
- file: 'src/core/storage/disk/disk-reserve.ts', from: "fits ? this.bytesMax : before", to: "this.bytesMax" }] },
+    id: 'M7922',
+    detectedBy: RESERVE,
+    description: 'a failed trial keeps the space that it has taken',
+    edits: [
+      {
+        file: 'src/core/storage/disk/disk-reserve.ts',
+        from: 'fits ? this.bytesMax : before',
+        to: 'this.bytesMax'
+      }
+    ]
+  },
   {
- id: 'M7923', detectedBy: RESERVE, description: "a trial fills a disk that reports no room for it", edits: [{
- file: 'src/core/storage/disk/disk-reserve.ts', from: "freeBytes < trialBytes - before", to: "freeBytes < 0" }] },
+    id: 'M7923',
+    detectedBy: RESERVE,
+    description: 'a trial fills a disk that reports no room for it',
+    edits: [
+      {
+        file: 'src/core/storage/disk/disk-reserve.ts',
+        from: 'freeBytes < trialBytes - before',
+        to: 'freeBytes < 0'
+      }
+    ]
+  },
   {
- id: 'M7924', detectedBy: MONITOR, description: "the reserve makes no room for a compaction", edits: [{
- file: 'src/core/local-replicas/disk-monitor.ts', from: "needed + (space.compactionBytes ?? 0)", to: "needed" }] },
+    id: 'M7924',
+    detectedBy: MONITOR,
+    description: 'the reserve makes no room for a compaction',
+    edits: [
+      {
+        file: 'src/core/local-replicas/disk-monitor.ts',
+        from: 'needed + (space.compactionBytes ?? 0)',
+        to: 'needed'
+      }
+    ]
+  },
   {
- id: 'M7925', detectedBy: RETURNING_SPACE, description: "a view expires whenever a low disk empties a file", edits: [{
- file: 'src/core/storage/values/collector.ts', from: "if (this.#deps.room.isNearlyFull)", to: "if (this.#isLow)" }] },
+    id: 'M7925',
+    detectedBy: RETURNING_SPACE,
+    description: 'a view expires whenever a low disk empties a file',
+    edits: [
+      {
+        file: 'src/core/storage/values/collector.ts',
+        from: 'if (this.#deps.room.isNearlyFull)',
+        to: 'if (this.#isLow)'
+      }
+    ]
+  },
   {
- id: 'M7926', detectedBy: VALUES, description: "a low disk moves values out of the files that a view keeps", edits: [{
- file: 'src/core/storage/values/collector.ts', from: "file <= lastFile", to: "file < 0 * lastFile" }] },
+    id: 'M7926',
+    detectedBy: VALUES,
+    description: 'a low disk moves values out of the files that a view keeps',
+    edits: [
+      {
+        file: 'src/core/storage/values/collector.ts',
+        from: 'file <= lastFile',
+        to: 'file < 0 * lastFile'
+      }
+    ]
+  },
   {
- id: 'M7927', detectedBy: VALUES, description: "a long read does not hurry on a low disk", edits: [{
- file: 'src/core/storage/values/collector.ts', from: "this.#isLow ? this.garbageBytes : this.#emptiedBytes", to: "this.#emptiedBytes" }] }
+    id: 'M7927',
+    detectedBy: VALUES,
+    description: 'a long read does not hurry on a low disk',
+    edits: [
+      {
+        file: 'src/core/storage/values/collector.ts',
+        from: 'this.#isLow ? this.garbageBytes : this.#emptiedBytes',
+        to: 'this.#emptiedBytes'
+      }
+    ]
+  }
 ]

@@ -1,10 +1,10 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as wait } from 'node:timers/promises'
+import type { Endpoints, Network } from '../../cluster/network.ts'
 import { type ExitStatus, NodeProcess } from '../../cluster/nodes.ts'
 import type { Sandbox } from '../../cluster/sandbox.ts'
 import type { ClusterStatus } from '../../src/base/protocol/inspection/api.ts'
-import type { Endpoints, Network } from './network.ts'
 
 export interface Topology {
   readonly nodes: number

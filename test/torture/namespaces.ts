@@ -1,6 +1,6 @@
 import { execFileSync } from 'node:child_process'
 import { mkdirSync } from 'node:fs'
-import { CALLERS, type Endpoint, type Network } from './network.ts'
+import { CALLERS, type Endpoint, type Network } from '../../cluster/network.ts'
 
 const BRIDGE = 'hub'
 const P2P_PORT = 7101

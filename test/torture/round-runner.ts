@@ -2,6 +2,7 @@ import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import type * as ClientModule from 'keymesh'
 import { UserError } from '../../cluster/arguments.ts'
+import { Proxies } from '../../cluster/proxies.ts'
 import type { Sandbox } from '../../cluster/sandbox.ts'
 import type { Random } from '../../src/base/platform/random.ts'
 import { type Build, CURRENT_BUILD } from '../support/processes/released.ts'
@@ -9,7 +10,6 @@ import { type Caller, ClientCaller, HttpCaller, sendUntilOk } from './callers.ts
 import { HTTP_HEADERS, type Topology, TortureCluster } from './cluster.ts'
 import type { Fault } from './faults/fault.ts'
 import { Namespaces } from './namespaces.ts'
-import { Proxies } from './proxies.ts'
 import { type RoundReport, runRound } from './round.ts'
 
 const HTTP_CALLERS = 6

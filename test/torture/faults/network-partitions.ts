@@ -1,8 +1,8 @@
 import { setTimeout as wait } from 'node:timers/promises'
+import { CALLERS } from '../../../cluster/network.ts'
 import type { Random } from '../../../src/base/platform/random.ts'
 import { pick, shuffled } from '../../../src/testing/simulation/draws.ts'
 import type { TortureCluster } from '../cluster.ts'
-import { CALLERS } from '../network.ts'
 import {
   ALWAYS_SUPPORTED,
   type Fault,

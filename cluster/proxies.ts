@@ -2,8 +2,9 @@ import { once } from 'node:events'
 import { existsSync, readdirSync, readFileSync, readlinkSync } from 'node:fs'
 import { connect, createServer, type Server, type Socket } from 'node:net'
 import { join } from 'node:path'
-import { freePorts } from '../../cluster/ports.ts'
 import { CALLERS, type Endpoint, type Network } from './network.ts'
+import { freePorts } from './ports.ts'
+import type { Ports } from './process-cluster.ts'
 
 /** The two sockets of a proxied connection that `from` opened to `to`. */
 interface Pair {
@@ -54,6 +55,13 @@ export class Proxies implements Network {
     const http = `127.0.0.1:${this.#port(node, 2)}`
     return { listen: multiaddr(0), announce: multiaddr(1), http, launcher: [] }
   }
+
+  /** For `ClusterOptions.portsOf`. */
+  readonly portsOf = (node: number): Ports => ({
+    p2p: this.#port(node, 0),
+    announced: this.#port(node, 1),
+    http: this.#port(node, 2)
+  })
 
   block(from: number, to: number): void {
     this.#blocked.add(`${from} ${to}`)
