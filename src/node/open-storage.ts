@@ -15,7 +15,7 @@ import { fileDamaged } from '../core/mesh/identity/identity.ts'
 import { OLD_STORES } from '../core/migration/stores/old-stores.ts'
 import type { NodeLimits } from '../core/runtime/limits.ts'
 import { makeDirectory } from '../core/storage/disk/directory-sync.ts'
-import { releaseAll, releaseToStart } from '../core/storage/disk/disk-reserve.ts'
+import { releaseToStart } from '../core/storage/disk/disk-reserve.ts'
 import { openFiles, replaceFile } from '../core/storage/disk/files.ts'
 import { EntriesDamaged, StoreDamaged, StoreNeedsRestart } from '../core/storage/errors.ts'
 import { MAPPED_TABLES } from '../core/storage/leveldb/database/table-options.ts'
@@ -87,7 +87,8 @@ async function openWithReserve(data: string, limits: StoreOptions): Promise<Stat
   try {
     return await open()
   } catch (error) {
-    if (!isOutOfSpace(error) || !releaseAll(files)) throw error
+    if (!isOutOfSpace(error)) throw error
+    releaseToStart(files, 0)
     return open()
   }
 }

@@ -14,12 +14,7 @@ import { type Libp2pTransport, openLibp2p } from '../base/transport/mesh/libp2p.
 import { isDialable } from '../base/transport/mesh/libp2p-host.ts'
 import { InvalidCertificate } from '../base/transport/tls/certificate-files.ts'
 import { Certificates } from '../base/transport/tls/certificates.ts'
-import {
-  DISK_BYTES_MIN,
-  limitsForDisk,
-  limitsForMemory,
-  type NodeLimits
-} from '../core/runtime/limits.ts'
+import { limitsForDisk, limitsForMemory, type NodeLimits } from '../core/runtime/limits.ts'
 import type { FormationOptions } from '../core/runtime/ports.ts'
 import { NODE_METRICS } from '../core/server/metrics/node.ts'
 import { NodeServer } from '../core/server/node.ts'
@@ -80,6 +75,9 @@ import {
   TemporaryFailure
 } from './options.ts'
 
+/** The smallest supported disk. From this size on, the reserve covers the largest compaction. */
+const DISK_BYTES_MIN = 10 ** 9
+
 export interface RunningNode {
   readonly server: NodeServer
   readonly urls: PerListener<URL>
@@ -128,13 +126,9 @@ export async function startNode(
 async function openNode(options: NodeOptions, checked: CheckedOptions, internal: InternalOptions) {
   const { formation, machine, machineMetrics } = internal
   const { logger = silentLogger, onFatal = () => {} } = options
-  const platform = {
-    clock: realClock,
-    timers: realTimers,
-    logger,
-    limits: limitsOf(checked, logger)
-  }
-  const resources = await openResources(checked, platform.limits, logger)
+  const limits = limitsOf(checked, logger)
+  const platform = { clock: realClock, timers: realTimers, logger, limits }
+  const resources = await openResources(checked, limits, logger)
   const { transport, listeners, store } = resources
   const lifecycle = new Lifecycle({ ...platform, resources, onFatal, data: checked.data })
   const disk = new DiskCounts()

@@ -207,8 +207,8 @@ export const AVAILABILITY_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/server/node.ts',
-        from: 'transport.self)\n        this.statusExchange.hasten()',
-        to: 'transport.self)'
+        from: 'this.leaders.leaderOf(group, undefined) !== undefined',
+        to: 'false'
       }
     ]
   },

@@ -84,7 +84,7 @@ export const transferMsMax = (bytes: number): number => Math.floor(bytes / BYTES
  * - `full`: the node writes only what safety requires and what frees space.
  */
 export type DiskLevel = (typeof DISK_LEVELS)[number]
-/** Below this multiple of the threshold of `full`, where puts have long stopped, long reads fail. */
+/** Below this multiple of the threshold of `full`, where puts have stopped, long reads fail. */
 export const NEARLY_FULL_FACTOR = 1.25
 
 export const DISK_LEVELS = ['ok', 'low', 'full'] as const

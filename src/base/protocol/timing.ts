@@ -18,7 +18,7 @@ export const RETRY_MS = ELECTION_MS
 export const QUICK_RETRY_MS = RETRY_MS / 2
 /** The longest pause before an address that does not answer is dialled again. */
 export const REDIAL_MS = 4 * TICK_MS
-/** How long a node holds a request back. A client tries another node after ELECTION_MS. */
+/** How long a node holds a request back. Released clients try another node after ELECTION_MS. */
 export const REQUEST_HOLD_MS = ELECTION_MS / 2
 
 /** Time limits suit round trips up to this. `LinkTimes.slowdown` extends them on longer links. */

@@ -42,7 +42,7 @@ interface StartOptions<N> {
   readonly warmsUp: boolean
   /** Starts the node. `stopping` is aborted as soon as the process receives a stop signal. */
   readonly open: (options: NodeOptions, stopping: AbortSignal) => Promise<N>
-  /** Whether `open` is called again if the node has closed itself, to repair its store or for lack of space. */
+  /** Whether `open` is called again if the node has closed itself to reopen its store. */
   readonly reopens?: boolean
   /** Replaces the default `ready: …` line. */
   readonly printReady?: (node: N, options: NodeOptions) => void
@@ -57,8 +57,6 @@ interface RetryOptions {
   readonly signal: AbortSignal
   /** A time on the `performance.now()` clock. */
   readonly deadline: number
-  /** Whether a full disk is waited for, even beyond the deadline. */
-  readonly awaitsSpace: boolean
 }
 
 /** `keymesh start`: runs a node until a signal or a fault ends the process. */
@@ -70,7 +68,7 @@ export async function start<N extends StartedNode>(startOptions: StartOptions<N>
     logWarnings(logger)
     const stopping = new AbortController()
     const { signal } = stopping
-    const wait = { logger, signal, deadline: performance.now() + timeoutMs, awaitsSpace: false }
+    const wait = { logger, signal, deadline: performance.now() + timeoutMs }
     const openNode = async (): Promise<N> => {
       const options = { ...(await reading), logger, onFatal }
       const node = await retryWhileTemporary(() => open(options, signal), wait)
@@ -83,8 +81,7 @@ export async function start<N extends StartedNode>(startOptions: StartOptions<N>
       if (!reopens || !needsReopen || signal.aborted) exitOnFatal(fault, exitCode)
       if (isDiskDamage(fault)) logger.log('warn', 'restarting to repair the store')
       else logger.log('warn', 'restarting to reopen the store')
-      wait.deadline = performance.now() + timeoutMs
-      wait.awaitsSpace = true
+      wait.deadline = performance.now() + (isOutOfSpace(fault) ? Infinity : timeoutMs)
       starting = openNode()
       starting.catch((error) => exitWithError(error, json))
     }
@@ -228,26 +225,26 @@ class StartInterrupted extends Error {
 }
 
 /**
- * Whether the start may succeed later with the same settings: an address, port or file is not
- * available yet, or the previous process still holds the data directory.
+ * Whether the start may succeed later with the same settings: an address, port, file or disk space
+ * is not available yet, or the previous process still holds the data directory.
  */
 function isTemporary(error: unknown): boolean {
-  if (isTemporaryFault(error) || isMissingFile(error)) return true
+  if (isTemporaryFault(error) || isOutOfSpace(error) || isMissingFile(error)) return true
   return error instanceof TemporaryFailure || error instanceof StoreLocked
 }
 
 async function retryWhileTemporary<T>(
   attempt: () => T | Promise<T>,
-  { logger, signal, deadline, awaitsSpace }: RetryOptions
+  { logger, signal, deadline }: RetryOptions
 ): Promise<T> {
   let lastMessage = ''
   for (;;) {
     try {
       return await attempt()
     } catch (error) {
-      const leftMs = Math.max(0, Math.round(deadline - performance.now()))
-      if (!(isTemporary(error) && leftMs > 0) && !(awaitsSpace && isOutOfSpace(error))) throw error
-      const message = errorMessage(error)
+      const leftMs = Math.round(deadline - performance.now())
+      if (!isError(error) || !isTemporary(error) || leftMs <= 0) throw error
+      const { message } = error
       if (message !== lastMessage)
         logger.log('warn', 'start is delayed', { reason: message, leftMs })
       lastMessage = message

@@ -168,8 +168,7 @@ export class LeaderCache {
    */
   onNotLeader(route: GroupRoute, reply: Reply, node: NodeId, now: number): void {
     const hint = reply.leader === node ? '' : reply.leader
-    const stale = route.leader !== undefined && route.leader !== node
-    if (stale && (!route.isSuspect || hint === route.leader)) return
+    if (route.leader !== undefined && route.leader !== node) return
     route.leader = hint === '' ? undefined : hint
     route.isSuspect = false
     if (hint === '') route.cursor++

@@ -97,7 +97,9 @@ export class ReplicaSelector {
   #selectProbe(call: Call, route: GroupRoute, now: number): NodeId | undefined {
     let dialling = false
     let relayed: NodeId | undefined
-    for (const node of this.#rotatedMembers(route)) {
+    const members = this.#deps.leaders.members(route)
+    for (let i = 0; i < members.length; i++) {
+      const node = members[(route.cursor + i) % members.length] as NodeId
       const reachability = this.#connect(node, now)
       if (reachability === 'linked' && !holdsCopy(call, node)) return node
       if (reachability === 'relayed' && !holdsCopy(call, node)) relayed ??= node
@@ -167,13 +169,6 @@ export class ReplicaSelector {
     if (now - route.dialledAt < DIAL_INTERVAL_MS) return
     route.dialledAt = now
     for (const node of this.#deps.leaders.members(route)) this.#connect(node, now)
-  }
-
-  #rotatedMembers(route: GroupRoute): readonly NodeId[] {
-    const members = this.#deps.leaders.members(route)
-    if (members.length === 0) return members
-    const first = route.cursor % members.length
-    return [...members.slice(first), ...members.slice(0, first)]
   }
 
   /**

@@ -162,12 +162,10 @@ export class DiskMonitor implements DiskSpace {
     try {
       this.#ticksAboveFull++
       this.measure()
-      const { diskLowBytes } = this.#options.limits
-      const hasSpace = this.usableBytes >= diskLowBytes * LOW_EXIT_FACTOR
       const { reserve } = this
       if (reserve.missingBytes > 0 && ++this.#ticksWithMissing % RETRY_TICKS === 0)
         reserve.retryMissing()
-      else if (hasSpace) reserve.fill()
+      else if (this.usableBytes >= this.lowBytes * LOW_EXIT_FACTOR) reserve.fill()
     } catch (error) {
       if (!(error instanceof DiskFault)) throw error
       this.#options.fatal(error)

@@ -54,12 +54,12 @@ export class FaultGuard {
     }
   }
 
-  timers(timers: Timers): Timers {
+  timers(timers: Timers, guard = (run: () => void): void => this.run(run)): Timers {
     return {
-      after: (delayMs, run) => timers.after(delayMs, () => this.run(run)),
-      soon: (run) => timers.soon(() => this.run(run)),
-      afterOutput: (run) => timers.afterOutput(() => this.run(run)),
-      nextTurn: (run) => timers.nextTurn(() => this.run(run))
+      after: (delayMs, run) => timers.after(delayMs, () => guard(run)),
+      soon: (run) => timers.soon(() => guard(run)),
+      afterOutput: (run) => timers.afterOutput(() => guard(run)),
+      nextTurn: (run) => timers.nextTurn(() => guard(run))
     }
   }
 
@@ -68,12 +68,7 @@ export class FaultGuard {
    * and its locks are reported as lost.
    */
   clientTimers(timers: Timers): Timers {
-    return {
-      after: (delayMs, run) => timers.after(delayMs, () => this.#attempt(run)),
-      soon: (run) => timers.soon(() => this.#attempt(run)),
-      afterOutput: (run) => timers.afterOutput(() => this.#attempt(run)),
-      nextTurn: (run) => timers.nextTurn(() => this.#attempt(run))
-    }
+    return this.timers(timers, (run) => this.#attempt(run))
   }
 
   handlers(handlers: TransportHandlers): TransportHandlers {

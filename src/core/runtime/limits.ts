@@ -168,8 +168,6 @@ export const NODE_LIMITS: NodeLimits = {
   tableIndexBytes: 4096 * MIB
 }
 
-/** The smallest supported disk. From this size on, the reserve covers the largest compaction. */
-export const DISK_BYTES_MIN = 10 ** 9
 /** Even a small disk needs this much free space for a LevelDB compaction. */
 const LOW_BYTES_MIN = 32 * MIB
 /** One compaction rewrites up to twelve write buffers, and all tables that they overlap. */

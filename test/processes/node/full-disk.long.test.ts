@@ -1,4 +1,5 @@
 import { randomBytes } from 'node:crypto'
+import { globSync, rmSync } from 'node:fs'
 import { setTimeout as wait } from 'node:timers/promises'
 import { afterAll, expect, test } from 'vitest'
 import { parseMetrics, total } from '../../support/http/metrics-parser.ts'
@@ -138,7 +139,7 @@ test('deleted keys are compacted when another program fills the disk', async ({ 
   expect(node.exitStatus).toBeUndefined()
 }, 120_000)
 
-test('a node on a small disk warns, and outlasts a disk without any space', async ({ skip }) => {
+test('a node on a small disk warns, and outlasts a lack of inodes', async ({ skip }) => {
   const fixture = openSandbox(64)
   if (typeof fixture === 'string') return skip(fixture)
   const { disk, sandbox } = fixture
@@ -146,20 +147,19 @@ test('a node on a small disk warns, and outlasts a disk without any space', asyn
   const url = await node.ready(READY_MS_MAX)
   expect(node.log).toContain('disk is smaller than supported')
   expect((await request(url, '/v1/kv/key', { method: 'PUT', body: 'v' })).status).toBe(200)
-  // The other program also takes whatever the node releases.
-  const removals: (() => void)[] = []
-  const fill = setInterval(() => removals.push(disk.fill()), 5)
-  try {
-    await until('the node waits for space', async () => {
-      const body = randomBytes(50_000).toString('hex')
-      await Promise.allSettled([fetch(`${url}/v1/kv/large`, { method: 'PUT', body })])
-      return node.log.includes('restarting to reopen the store')
-    })
-    await until('the start timeout has passed', async () => /"leftMs":0\b/.test(node.log))
-  } finally {
-    clearInterval(fill)
-    for (const remove of removals) remove()
-  }
+  // Without its reserve, the node cannot free what it needs to open its store again.
+  const reserve = () => globSync(`${disk.directory}/**/reserve-*`)
+  await until('the reserve is whole', async () => reserve().length === 32)
+  for (const file of reserve()) rmSync(file)
+  const returnInodes = disk.useUpInodes()
+  await until('the node waits for space', async () => {
+    const body = randomBytes(50_000).toString('hex')
+    await Promise.allSettled([fetch(`${url}/v1/kv/large`, { method: 'PUT', body })])
+    return node.log.includes('start is delayed')
+  })
+  // It must outlast its start timeout.
+  await wait(3_000)
+  returnInodes()
   const newUrl = (): string => [...node.log.matchAll(/"http":"(http:[^"]+)"/g)].at(-1)?.[1] ?? url
   await until('the node accepts a put', async () => {
     const put = fetch(new URL('/v1/kv/next', newUrl()), { method: 'PUT', body: 'v' })

@@ -1,4 +1,4 @@
-import { spawnSync } from 'node:child_process'
+import { execFileSync, spawnSync } from 'node:child_process'
 import { closeSync, mkdtempSync, openSync, rmdirSync, rmSync, statfsSync, writeSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -42,6 +42,15 @@ export class SmallDisk implements Disposable {
     }
     closeSync(fd)
     return () => rmSync(file)
+  }
+
+  /** Lets no further file be created. Returns a function that ends this. */
+  useUpInodes(): () => void {
+    const { files, ffree } = statfsSync(this.directory)
+    const limit = (count: number): void =>
+      void execFileSync('mount', ['-o', `remount,nr_inodes=${count}`, this.directory])
+    limit(files - ffree)
+    return () => limit(files)
   }
 
   [Symbol.dispose](): void {

@@ -122,6 +122,19 @@ test('a failover is timed for each partition the killed node led', async () => {
   rmSync(directory, { recursive: true })
 })
 
+test('a frozen leader and a silent link are timed', async () => {
+  const directory = mkdtempSync(join(tmpdir(), 'keymesh-bench-test-'))
+  const file = join(directory, 'out.json')
+  const small = ['--only', 'frozen,silent-link', '--kills', '1', '--partitions', '8']
+  const { child, output } = start(FAULTS, [...small, '--dir', directory, '--json', file])
+  const [code] = await once(child, 'close')
+  expect([code, output()]).toEqual([expect.toBeOneOf([0, 1]), expect.stringContaining('written:')])
+  const { frozen, silentLink } = JSON.parse(readFileSync(file, 'utf8')) as FaultResults
+  // A quicker reply would mean that the fault has missed the put.
+  expect(Math.min(frozen?.worstMs ?? 0, silentLink?.worstMs ?? 0)).toBeGreaterThan(500)
+  rmSync(directory, { recursive: true })
+})
+
 test('a killed coordinator is timed separately from plain failover', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'keymesh-bench-test-'))
   const file = join(directory, 'out.json')

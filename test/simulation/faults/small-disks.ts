@@ -2,6 +2,7 @@ import type { Random } from '../../../src/base/platform/random.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type { CallOperation } from '../../../src/client/routing/calls/types.ts'
 import { between, pick } from '../../../src/testing/simulation/draws.ts'
+import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { limitStoreAndLog } from './disk-space.ts'
 import type { DurationRange, FaultContext } from './fault.ts'
 
@@ -50,7 +51,9 @@ export function injectSmallDisks(context: FaultContext): void {
     const free = isLow
       ? ([1.5 * FULL_BYTES, LOW_BYTES] as const)
       : ([LOW_BYTES, 1.25 * LOW_BYTES] as const)
-    const restores = nodes.map((node) => limitStoreAndLog(node, between(random, free)))
+    const restores = nodes.map((node) =>
+      limitStoreAndLog(node, between(random, free) + flushingBytesOf(node))
+    )
     // On a supported disk, no compaction exceeds the threshold of `full`.
     for (const { store } of nodes) store.compactionBytes = random.below(FULL_BYTES)
     const kinds = [pick(random, WRITES), ...WRITES.filter(() => random.below(2) === 0)]
@@ -68,6 +71,12 @@ export function injectSmallDisks(context: FaultContext): void {
     }
     burst()
   })
+}
+
+/** A flush has checked the free space when it began, which on a slow disk may be long ago. */
+function flushingBytesOf({ server }: SimulatedNode): number {
+  const flusher = server?.services.flusher
+  return flusher?.busy ? flusher.unflushedBytes : 0
 }
 
 function writeOf(

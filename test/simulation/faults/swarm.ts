@@ -250,7 +250,7 @@ export class Swarm {
   }
 }
 
-/** Slows or hangs some disks, or fails a node's I/O. If the node exits, it is restarted when the fault ends. */
+/** Slows or hangs some disks, or fails a node's I/O. A node that exits is restarted at the end. */
 function injectIoFault(context: FaultContext, fault: IoFault): void {
   const { cluster, random } = context
   const nodes = drawSubset(random, cluster.nodes)

@@ -386,7 +386,7 @@ class SeedScenario {
     else checkRepairOfLogEnd(cluster, records)
     awaitIdleSessions()
     const silence = this.#sim.random.fork('silence')
-    if (silence.below(2) === 0) checkProgressBesideSilence(cluster, silence)
+    checkProgressBesideSilence(cluster, silence)
     awaitRecovery(cluster, limits)
     awaitIdleSessions()
     const quotas = this.#sim.random.fork('quotas')

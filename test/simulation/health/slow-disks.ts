@@ -95,7 +95,7 @@ export function checkEqualDisks(cluster: SimulatedCluster, syncMs: number): void
 /** All disks hang for `pauseMs`, again and again. */
 export function checkPausingDisks(cluster: SimulatedCluster, pauseMs: number): void {
   const process = cluster.sim.spawn('pausing disks')
-  const disks = cluster.intactNodes.map(({ disk }) => disk)
+  const disks = cluster.nodes.map(({ disk }) => disk)
   const resume = (): void => {
     for (const disk of disks) disk.resumeSyncs()
     cluster.sim.schedule(process, 333, 'pause', () => {

@@ -5,6 +5,7 @@ import type { Replica } from '../../../src/core/replication/replica.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
+import { checkLiveness } from './liveness.ts'
 
 // Goal: each read and process invariant detects its violation. Method: as in consensus.test.ts.
 
@@ -119,9 +120,8 @@ test('detects a leader that ignores a hung disk', () => {
   const { cluster, leader } = startCluster('hung')
   leader.disk.hangSyncs()
   for (const node of cluster.nodes) logOf(node).tick = () => {}
-  const operation = { type: 'put', key: utf8('key'), value: utf8('value') } as const
-  cluster.clients[0]?.call({ kind: 'mutate', operation }, 1_000, () => {})
-  expect(() => cluster.run(6_000)).toThrow(/still leads although its disk has hung/)
+  const limits = { forMs: 1_000, putMsMax: 6_000, getMsMax: 6_000 }
+  expect(() => checkLiveness(cluster, { ...limits, fault: 'a hung disk' })).toThrow(/mutate failed/)
 })
 
 test('detects a node that goes back to an older map', () => {

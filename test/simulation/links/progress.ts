@@ -113,8 +113,8 @@ export function awaitStableLeaders(cluster: SimulatedCluster): () => number {
 }
 
 /**
- * Freezes a node, or silences a link, in a cluster that can do without either. Calls must succeed
- * within the time of two elections, because the first may split the vote.
+ * Freezes a node or its disk, or silences a link, if the cluster can do without it. Calls must
+ * succeed within the time of two elections, because the first may split the vote.
  */
 export function checkProgressBesideSilence(cluster: SimulatedCluster, random: Random): void {
   const { intactNodes, network } = cluster
@@ -123,11 +123,13 @@ export function checkProgressBesideSilence(cluster: SimulatedCluster, random: Ra
   if (!isWhole || view.map.placements.some(({ members }) => members.length < 3)) return
   network.resetLatency()
   const [node, other] = shuffled(random, intactNodes) as [SimulatedNode, SimulatedNode]
-  const isFrozen = random.below(2) === 0
-  if (isFrozen) node.process?.pause(SILENT_MS)
-  const heal = network.partition([node.name], isFrozen ? [] : [other.name])
-  const fault = isFrozen ? `${node.name} frozen` : `${node.name} and ${other.name} cut off`
+  const kind = pick(random, ['process', 'disk', 'link'] as const)
+  if (kind === 'process') node.process?.pause(SILENT_MS)
+  if (kind === 'disk') node.disk.hangSyncs()
+  const heal = network.partition([node.name], kind === 'link' ? [other.name] : [])
+  const fault = `a silent ${kind} of ${node.name}`
   const msMax = 2 * FAILOVER_MS
   checkLiveness(cluster, { fault, forMs: SILENT_MS, putMsMax: msMax, getMsMax: msMax })
   heal()
+  node.disk.resumeSyncs()
 }

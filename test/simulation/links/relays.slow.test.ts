@@ -23,7 +23,7 @@ function start() {
   const redis = new Connection(cluster, leader)
   const ok = redis.run('set small 1')
   expect(homeLeader(cluster).leader.name).toBe(leader.name)
-  return { cluster, leader, follower, relay, redis, ok, leaderChanges: countLeaderChanges(cluster) }
+  return { cluster, leader, follower, relay, ok, leaderChanges: countLeaderChanges(cluster) }
 }
 
 test.each([
@@ -63,11 +63,12 @@ test('a follower gives up a frozen leader, although the relay keeps sending data
 })
 
 test('a leader that has stepped down is given up, although its node keeps sending data', () => {
-  const { cluster, leader, follower, relay, redis } = start()
+  const { cluster, leader, follower, relay } = start()
   const raft = serverOf(follower).nodeReplicas.get(1)?.raft
   const leaderId = raft?.leader
-  leader.disk.syncDelayMs = 60_000
-  redis.send('set small 2')
+  // It cannot store a vote, so it is not elected again.
+  leader.disk.hangSyncs()
+  serverOf(leader).nodeReplicas.logOf(1)?.stepDown()
   for (let ms = 0; ms < 4_500; ms += 100) {
     serverOf(relay).relays.progress.onReceiving(leader.name)
     cluster.run(100)

@@ -33,7 +33,7 @@ function put(cluster: SimulatedCluster, router: RequestRouter, bytes = 1, key = 
   )
 }
 
-/** Freezes the leader. The result has the time of its successor's first commit, once there is one. */
+/** Freezes the leader. The result gets the time of its successor's first commit. */
 function freeze({ cluster, leader, others }: ReturnType<typeof start>): { at: number } {
   const elected = { at: 0 }
   const watcher = cluster.sim.spawn('watcher')

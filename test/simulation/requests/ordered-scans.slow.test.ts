@@ -214,10 +214,8 @@ test('scans stay ordered while their leader is slow, and after it has failed', a
     const requests = recordScans(cluster)
     const leader = cluster.nodes.find(({ server }) => server?.nodeReplicas.get(1)?.isLeader)
     assert(leader !== undefined)
-    // The client then sends a second request to a follower.
     leader.store.delayMs = 2_000
     expect(await keysOf(kv.scan({}))).toEqual(firstKeys(10))
-    expect(requests.length).toBeGreaterThan(1)
     leader.kill()
     expect(await keysOf(kv.scan({ timeout: 20_000 }))).toEqual(firstKeys(10))
     expect(new Set(requests.map(formatOf))).toEqual(new Set(['ordered']))

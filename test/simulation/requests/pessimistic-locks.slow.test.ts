@@ -189,7 +189,7 @@ test('a Redis write waits for locks', () => {
 })
 
 test('older and current clients take turns on the same keys', () => {
-  const cluster = startCluster('mixed', 1, 0, { replicas: 1, partitions: 8, clients: 6 })
+  const cluster = startCluster('turns', 1, 0, { replicas: 1, partitions: 8, clients: 6 })
   const steps = ['a', 'b'].map(utf8).flatMap((key): TransactionStep[] => [
     { type: 'get', key },
     { type: 'increment', key, by: 1 }

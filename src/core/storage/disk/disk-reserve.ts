@@ -45,9 +45,7 @@ export class DiskReserve {
     this.bytesMax = bytesMax
     this.#randomBytes = randomBytes
     this.#pieceBytes = Math.max(1, Math.ceil(bytesMax / PIECES))
-    for (const name of disk.list()) {
-      if (NAME.test(name)) this.#addPiece(name, disk.size(name))
-    }
+    for (const name of disk.list()) if (NAME.test(name)) this.#addPiece(name, disk.size(name))
     this.#shrinkTo(bytesMax)
     const size = disk.size(MISSING_SPACE_FILE)
     const missing = size > 0 ? Number(utf8Text(disk.read(MISSING_SPACE_FILE, 0, size))) : 0
@@ -92,26 +90,22 @@ export class DiskReserve {
   #growTo(bytes: number): boolean {
     for (let number = 0; this.#reservedBytes < bytes; number++) {
       const name = `reserve-${String(number).padStart(2, '0')}`
+      if (this.#pieces.has(name)) continue
       const length = Math.min(this.#pieceBytes, bytes - this.#reservedBytes)
-      if (!this.#pieces.has(name) && !this.#writePiece(name, length)) return false
+      let file: AppendFile | undefined
+      try {
+        file = this.#disk.open(name)
+        file.append(this.#randomBytes(length))
+      } catch (error) {
+        if (!isOutOfSpace(error)) throw error
+        file?.close()
+        tryRemove(this.#disk, name)
+        this.#missingBytes = this.#disk.space().freeBytes
+        return false
+      }
+      file.close()
+      this.#addPiece(name, length)
     }
-    return true
-  }
-
-  #writePiece(name: string, length: number): boolean {
-    let file: AppendFile | undefined
-    try {
-      file = this.#disk.open(name)
-      file.append(this.#randomBytes(length))
-    } catch (error) {
-      if (!isOutOfSpace(error)) throw error
-      file?.close()
-      tryRemove(this.#disk, name)
-      this.#missingBytes = this.#disk.space().freeBytes
-      return false
-    }
-    file.close()
-    this.#addPiece(name, length)
     return true
   }
 
@@ -201,30 +195,16 @@ export class DiskReserve {
   }
 }
 
-/** Frees space for opening the store and the log, in case the disk filled up during downtime. */
+/** Frees space for a start, in case the disk filled up meanwhile. A size of 0 frees all pieces. */
 export function releaseToStart(disk: Disk, bytesMax: number): void {
   new DiskReserve(disk, { bytesMax, randomBytes: () => new Uint8Array(0) }).ensureFree(bytesMax)
 }
 
-/**
- * Deletes all reserve files, and returns whether any was deleted. Called if the node runs out of
- * disk space during startup.
- */
-export function releaseAll(disk: Disk): boolean {
-  const pieces = disk.list().filter((name) => NAME.test(name))
-  return pieces.filter((name) => tryRemove(disk, name)).length > 0
-}
-
-/**
- * A file may be gone already. One that cannot be removed, for example because a virus scanner has it open, only keeps its
- * space. The next piece is released instead.
- */
-function tryRemove(disk: Disk, name: string): boolean {
+/** A file may be gone already. One that a virus scanner has open only keeps its space. */
+function tryRemove(disk: Disk, name: string): void {
   try {
     disk.remove(name)
-    return true
   } catch (error) {
     if (!(error instanceof DiskFault)) throw error
-    return false
   }
 }

@@ -178,7 +178,7 @@ export class Invariants {
   check(nodes: readonly SimulatedNode[], now: number): void {
     this.#space.check(nodes, now)
     for (const node of nodes) {
-      this.#behaviour.check(node, now)
+      this.#behaviour.check(node)
       // A start or a flush also adds rows, for which a limited disk may have no spill file.
       if (Number.isFinite(node.disk.bytesMax)) this.#memory.onExecuted(node)
     }

@@ -151,11 +151,12 @@ test('a damaged value in a run is named', () => {
   )
 })
 
-test('a view that holds references back expires when a low disk needs their files', () => {
+test('a view that holds references back expires when a full disk needs their files', () => {
   const { harness, view, written } = scattered(6, 40_000)
   nextPage(harness, view, 5)
   harness.write(written.map(({ key }) => ({ key, value: undefined })))
-  harness.level = 'low'
+  harness.collect(60_000)
+  harness.level = 'full'
   harness.collect(60_000)
   expect(() => readAll(harness, view, 5)).toThrow(ViewExpired)
 })

@@ -1,10 +1,6 @@
 import { expect, test } from 'vitest'
 import { DiskFault } from '../../../../../src/base/platform/disk.ts'
-import {
-  DiskReserve,
-  releaseAll,
-  releaseToStart
-} from '../../../../../src/core/storage/disk/disk-reserve.ts'
+import { DiskReserve, releaseToStart } from '../../../../../src/core/storage/disk/disk-reserve.ts'
 import { SimulatedDisk } from '../../../../../src/testing/simulation/disk.ts'
 import { Simulator } from '../../../../../src/testing/simulation/simulator.ts'
 
@@ -203,13 +199,12 @@ test('the next process learns of an exit for lack of space', () => {
   expect([next.missingBytes, disk.size('missing-space')]).toEqual([0, -1])
 })
 
-test('releaseAll deletes all reserve files and nothing else', () => {
+test('a size of 0 deletes all reserve files and nothing else', () => {
   const { disk, reserve } = setUp()
   fill(reserve)
   disk.open('log')
-  expect(releaseAll(disk)).toBe(true)
+  releaseToStart(disk, 0)
   expect(disk.list()).toEqual(['log'])
-  expect(releaseAll(disk)).toBe(false)
 })
 
 test('if a piece cannot be removed, the next one is released', () => {
@@ -224,7 +219,7 @@ test('if a piece cannot be removed, the next one is released', () => {
   }
   reserve.ensureFree(PIECE)
   expect(disk.space().freeBytes).toBe(2 * PIECE)
-  expect(releaseAll(disk)).toBe(true)
+  releaseToStart(disk, 0)
   expect(disk.list()).toEqual(['reserve-00'])
 })
 
