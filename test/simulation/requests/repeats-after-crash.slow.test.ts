@@ -11,6 +11,7 @@ import type { ClusterOptions, SimulatedCluster } from '../../../src/testing/simu
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { codeOf, sendRequest } from '../../support/http/http-client.ts'
 import { startCluster } from '../../support/simulation/cluster.ts'
+import { lowBytesOf, setFreeBytes } from '../faults/disk-space.ts'
 
 // A node crashes after a request with an idempotency key has taken effect, and before its response
 // is stored. The caller then repeats the request on another node.
@@ -182,6 +183,15 @@ test.each(['POST /v1/queues/mail/retry?id=a', 'DELETE /v1/queues/mail/dead?id=a'
     expect(await send(`GET ${DEAD}`)).toBe(2)
   }
 )
+
+test('a low disk accepts the retry of a job with an idempotency key', async () => {
+  start()
+  await put(DEAD, 1)
+  for (const node of cluster.nodes) setFreeBytes(node, lowBytesOf(node) / 2)
+  cluster.run(3_000)
+  expect(await put('/v1/kv/a', 1)).toBe('unavailable')
+  expect(await send('POST /v1/queues/mail/retry?id=a', 'one')).toEqual({ existed: true })
+})
 
 describe.each([ONCE_SINCE - 1, ONCE_SINCE])('in cluster version %i', (version) => {
   test('a repeated delete by prefix spares the keys that were written since', async () => {
