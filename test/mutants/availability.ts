@@ -274,7 +274,7 @@ export const AVAILABILITY_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M7925',
-    detectedBy: RETURNING_SPACE,
+    detectedBy: VALUES,
     description: 'a view expires whenever a low disk empties a file',
     edits: [
       {
@@ -305,6 +305,18 @@ export const AVAILABILITY_MUTANTS: readonly Mutant[] = [
         file: 'src/core/storage/values/collector.ts',
         from: 'this.#isLow ? this.garbageBytes : this.#emptiedBytes',
         to: 'this.#emptiedBytes'
+      }
+    ]
+  },
+  {
+    id: 'M7928',
+    detectedBy: RETURNING_SPACE,
+    description: 'a low disk treats the view of a transfer as a nearly full one does',
+    edits: [
+      {
+        file: 'src/core/storage/values/background-room.ts',
+        from: "this.level === 'full' || usableBytes() < NEARLY",
+        to: "this.level !== 'ok' || usableBytes() < NEARLY"
       }
     ]
   }

@@ -49,10 +49,10 @@ export function checkLiveness(cluster: SimulatedCluster, liveness: Liveness): vo
       })
     })
   }
-  for (const router of routers) {
-    repeat(router, putMsMax, putOf)
-    repeat(router, getMsMax, getOf)
-  }
+  // Several writers could fill a tiny session table, which then rightly refuses the next.
+  const writers = cluster.stateLimits?.sessionsMax === undefined ? routers : routers.slice(0, 1)
+  for (const router of writers) repeat(router, putMsMax, putOf)
+  for (const router of routers) repeat(router, getMsMax, getOf)
   const msMax = forMs + 2 * Math.max(putMsMax, getMsMax)
   settle(cluster, msMax, () => (callers > 0 ? `with ${fault}, calls have no answer` : undefined))
   if (keepsLeaders && leaderChanges() > 0 && newestMap(cluster)?.epoch === epoch)

@@ -3,6 +3,7 @@ import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { serverOf } from '../logs/fixture.ts'
 import { Connection, homeLeader, spread } from '../redis/connection.ts'
 import { startSettled } from './fixture.ts'
+import { awaitStableLeaders } from './progress.ts'
 import { countLeaderChanges, link, shapeNodes } from './shapes.ts'
 
 // Goal: long and thin links depose no leader and fail no read, and a real failure is still noticed.
@@ -103,8 +104,9 @@ test('a small write on a long, thin link does not wait for all large ones', () =
 test.each([450, 1_500, 4_000])('a strong read takes one round trip of %i ms', (ms) => {
   const { cluster, leader, follower } = start()
   shapeNodes(cluster, link(ms, 10))
-  cluster.run(15 * ms)
-  const leaderChanges = countLeaderChanges(cluster)
+  // So sudden a change can cause an election, and later a transfer.
+  cluster.run(30 * ms)
+  const leaderChanges = awaitStableLeaders(cluster)
   const results: boolean[] = []
   const get = { kind: 'get', key: Uint8Array.of(1), consistency: 'strong' } as const
   for (const node of [leader, follower])

@@ -74,8 +74,8 @@ test.each(['a', 'b'])('in run %s, so does a put through each other node of five'
   expect(Math.max(...times) - elected.at).toBeLessThan(BEYOND_MS_MAX)
 })
 
-test('every node learns of a new leader at once', () => {
-  const started = start('news', 5)
+test.each(['a', 'b', 'c'])('in run %s, every node learns of a new leader at once', (seed) => {
+  const started = start(seed, 5)
   const elected = freeze(started)
   started.cluster.runTo(3_000, () => elected.at > 0)
   started.cluster.run(1.5 * TICK_MS)
@@ -89,6 +89,18 @@ test('a client that has not written yet finds the successor of a frozen leader',
   const elected = freeze(started)
   cluster.runTo(3_000, () => elected.at > 0)
   expect(put(cluster, router) - elected.at).toBeLessThan(BEYOND_MS_MAX)
+})
+
+test('a client asks the followers who leads, and not the leader that is late', () => {
+  const { cluster, leader, others, router } = start()
+  put(cluster, router)
+  setSyncMs(cluster.nodes, 900)
+  const servedBy = (node: SimulatedNode): number => serverOf(node).requestLog.finished
+  const served = () => [servedBy(leader), servedBy(others[0]) + servedBy(others[1])] as const
+  const [byLeader, byFollowers] = served()
+  put(cluster, router)
+  expect(served()[0] - byLeader).toBe(1)
+  expect(served()[1] - byFollowers).toBeGreaterThan(2)
 })
 
 test('a client does not look for another leader while all replies are slow', () => {
