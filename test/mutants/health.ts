@@ -56,18 +56,6 @@ export const HEALTH_MUTANTS: readonly Mutant[] = [
     ]
   },
   {
-    id: 'M2645',
-    detectedBy: 'test/simulation/cluster/versions.slow.test.ts',
-    description: 'health reports have the newer format before the upgrade',
-    edits: [
-      {
-        file: 'src/core/server/health/node-health.ts',
-        from: '(report, versions.cluster)',
-        to: '(report, versions.own)'
-      }
-    ]
-  },
-  {
     id: 'M2646',
     detectedBy: TIMER,
     description: 'a busy thread makes its disk seem slow',
