@@ -3,9 +3,13 @@ import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { LOG_NUMBER_MAX, VALUE_BYTES_MAX } from '../../../src/base/protocol/limits.ts'
 import type { PessimisticLock, Priority } from '../../../src/base/protocol/pessimistic-lock.ts'
 import { spanOfPrefix } from '../../../src/base/protocol/scan.ts'
+import type { Check } from '../../../src/base/protocol/transaction.ts'
 import type { CallContext } from '../../../src/client/operations/call-context.ts'
 import { runTransaction } from '../../../src/client/operations/transactions/transaction.ts'
-import type { TransactionStep } from '../../../src/client/operations/transactions/transaction-steps.ts'
+import {
+  type TransactionStep,
+  writesOf
+} from '../../../src/client/operations/transactions/transaction-steps.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import {
   PARKED_BYTES_MAX,
@@ -189,8 +193,9 @@ test('a Redis write waits for locks', () => {
 })
 
 test('older and current clients take turns on the same keys', () => {
-  const cluster = startCluster('turns', 1, 0, { replicas: 1, partitions: 8, clients: 6 })
-  const steps = ['a', 'b'].map(utf8).flatMap((key): TransactionStep[] => [
+  const cluster = startCluster('mixed', 1, 0, { replicas: 1, partitions: 8, clients: 6 })
+  const keys = ['a', 'b'].map(utf8)
+  const steps = keys.flatMap((key): TransactionStep[] => [
     { type: 'get', key },
     { type: 'increment', key, by: 1 }
   ])
@@ -202,10 +207,33 @@ test('older and current clients take turns on the same keys', () => {
       work(context, i)
     })
   }
-  cluster.clients.forEach(({ router }: SimulatedClient, i) => {
-    // Without a view, a context locks keys through the log, as older clients do.
-    work(i % 2 === 0 ? routerContext(router) : { ...routerContext(router), view: undefined }, i)
-  })
+  /** Locks one key after the other through the log, as older clients do, and then commits. */
+  const workAsOlder = (context: CallContext, i: number, checks: readonly Check[] = []): void => {
+    const options = { timeoutMs: 5_000 }
+    const key = keys[checks.length]
+    if (key === undefined) {
+      const writes = writesOf(steps)
+      context.call({ kind: 'transact', checks, writes, inOrder: true }, options, (outcome) => {
+        const isCommitted = 'decision' in outcome && outcome.decision.type === 'committed'
+        if (isCommitted) commits[i] = (commits[i] ?? 0) + 1
+        workAsOlder(context, i, isCommitted ? [] : checks)
+      })
+      return
+    }
+    const name = { key, isInternal: true }
+    const onAnswer = (outcome: CallOutcome<'mutate-lock' | 'await-grant'>): void => {
+      const result = outcome.ok ? outcome.result : undefined
+      if (result?.type === 'waiting')
+        context.call({ kind: 'await-grant', ...name, number: result.ticket }, options, onAnswer)
+      else if (result?.type === 'granted')
+        workAsOlder(context, i, [...checks, { type: 'lock', ...name, token: result.token }])
+    }
+    const terms = { shared: false, wait: true, ttlMs: 5_000, owner: '' }
+    const operation = { type: 'acquire', ...name, ...terms } as const
+    context.call({ kind: 'mutate-lock', operation }, options, onAnswer)
+  }
+  for (const [i, { router }] of cluster.clients.entries())
+    (i % 2 === 0 ? work : workAsOlder)(routerContext(router), i)
   const hasServedAll = cluster.runTo(1_500, () => commits.every((count) => count >= 8))
   expect(hasServedAll, String(commits)).toBe(true)
 })
