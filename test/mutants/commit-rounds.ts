@@ -1,53 +1,54 @@
 import type { Mutant } from './mutant.ts'
 
 const STATE = 'src/core/state/two-phase-commit/transactions.ts'
-const MEMBERS = 'src/core/state/two-phase-commit/round-members.ts'
+const CHAINS = 'src/core/state/round-chains.ts'
+const STEPS = 'src/core/state/round-steps.ts'
+const WRITES = 'src/core/replication/writes/round-writes.ts'
 const ROUNDS = 'src/core/two-phase-commit/commit-rounds.ts'
-const MEMBER_TESTS = 'test/unit/core/state/two-phase-commit/round-members.test.ts'
+const ROUND = 'src/core/two-phase-commit/round.ts'
+const QUEUE = 'src/core/two-phase-commit/round-queue.ts'
+const RECOVERY = 'src/core/two-phase-commit/recovery.ts'
+const STEP_TESTS = 'test/unit/core/state/round-steps.test.ts'
+const RECOVERY_TESTS = 'test/unit/core/two-phase-commit/round-recovery.test.ts'
 const ROUND_TESTS = 'test/simulation/requests/rounds.slow.test.ts'
 
 export const COMMIT_ROUND_MUTANTS: readonly Mutant[] = [
   {
     id: 'M7801',
-    description: 'a participant stores no decision for the members of a round',
-    detectedBy: MEMBER_TESTS,
-    edits: [{ file: STATE, from: 'if (committed) this.#storeForMember(member, COMMITTED)', to: '' }]
+    description: 'a PREPARE of version 6 runs after a round',
+    detectedBy: STEP_TESTS,
+    edits: [{ file: STATE, from: "if (this.hasRounds) return aborted('ended')", to: '' }]
   },
   {
     id: 'M7802',
-    description: 'an aborted round ends its members',
-    detectedBy: MEMBER_TESTS,
+    description: 'a copy of a PREPARE prepares its chains again',
+    detectedBy: STEP_TESTS,
     edits: [
       {
-        file: STATE,
-        from: 'if (committed) this.#storeForMember(member, COMMITTED)',
-        to: 'this.#storeForMember(member, decision)'
+        file: STEPS,
+        from: 'target.storeResult(admission, command.seq, isPrepare ? DONE : DECIDED)',
+        to: 'if (!isPrepare) target.storeResult(admission, command.seq, DECIDED)'
       }
     ]
   },
   {
     id: 'M7803',
     description: 'a member is refused because of the writes of an earlier one',
-    detectedBy: MEMBER_TESTS,
+    detectedBy: STEP_TESTS,
     edits: [
       {
-        file: MEMBERS,
-        from: `  probe('state: a member of a round fails after an earlier one')
-  return BLOCKED`,
-        to: '  return own'
+        file: CHAINS,
+        from: '!dependsOn(part, evaluation.why, earlier)',
+        to: 'dependsOn.length > 0'
       }
     ]
   },
   {
     id: 'M7804',
     description: 'a member overtakes its predecessor',
-    detectedBy: MEMBER_TESTS,
+    detectedBy: STEP_TESTS,
     edits: [
-      {
-        file: MEMBERS,
-        from: 'own !== BLOCKED && !member.predecessors.every(precedes)',
-        to: '!precedes'
-      }
+      { file: CHAINS, from: '!predecessors.every((one) => precedes(member, one))', to: '!precedes' }
     ]
   },
   {
@@ -56,47 +57,41 @@ export const COMMIT_ROUND_MUTANTS: readonly Mutant[] = [
     detectedBy: ROUND_TESTS,
     edits: [
       {
-        file: MEMBERS,
-        from: 'deps.evaluate(member, context, written)',
-        to: 'deps.evaluate(member, context, new Map())'
+        file: CHAINS,
+        from: 'evaluate(member, command, enter, written)',
+        to: 'evaluate(member, command, enter, new Map())'
       }
     ]
   },
   {
     id: 'M7806',
-    description: 'a round applies only the last write of each key',
+    description: 'a chain applies only the last write of each key',
     detectedBy: ROUND_TESTS,
     edits: [
       {
-        file: MEMBERS,
-        from: 'holds: [...holds.values()], expiryTime: time, members: [...passed.values()]',
-        to: 'holds: [...holds.values()], expiryTime: time'
+        file: STATE,
+        from: 'members !== undefined && members.length > 1',
+        to: 'members !== undefined && members.length < 0'
       }
     ]
   },
   {
     id: 'M7807',
-    description: 'an aborted round aborts all its members',
+    description: 'an aborted chain aborts all its members',
     detectedBy: ROUND_TESTS,
     edits: [
       {
         file: ROUNDS,
-        from: 'const why = failed ? reasons.get(transactionName(member.command)) : common',
-        to: 'const why = reasons.get(transactionName(member.command)) ?? common'
+        from: 'why !== undefined && follows.length === 0\n',
+        to: 'follows.length === 0\n'
       }
     ]
   },
   {
     id: 'M7808',
-    description: 'unrelated transactions share a round',
+    description: 'transactions with different participants share a round',
     detectedBy: ROUND_TESTS,
-    edits: [
-      {
-        file: 'src/core/two-phase-commit/round-queue.ts',
-        from: 'keys.some((key) => taken.has(key)) ||',
-        to: 'taken.size > 0 ||'
-      }
-    ]
+    edits: [{ file: QUEUE, from: 'keys.some((key) => taken.has(key))', to: 'taken.size > 0' }]
   },
   {
     id: 'M7809',
@@ -112,15 +107,9 @@ export const COMMIT_ROUND_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M7810',
-    description: 'two rounds always abort each other',
+    description: 'two chains always abort each other',
     detectedBy: ROUND_TESTS,
-    edits: [
-      {
-        file: 'src/core/replication/partition/obstacles.ts',
-        from: 'rankOf(id) < rankOf(ref)',
-        to: 'rankOf(id) < -Infinity'
-      }
-    ]
+    edits: [{ file: WRITES, from: 'rankOf(id) < rankOf(other)', to: 'rankOf(id) < -Infinity' }]
   },
   {
     id: 'M7811',
@@ -138,8 +127,88 @@ export const COMMIT_ROUND_MUTANTS: readonly Mutant[] = [
     id: 'M7812',
     description: 'only its round finds that a member follows an aborted transaction',
     detectedBy: ROUND_TESTS,
+    edits: [{ file: ROUNDS, from: 'of queue.outOfOrder())', to: 'of queue.all.slice(0, 0))' }]
+  },
+  {
+    id: 'M7813',
+    description: 'DECIDE commits a chain that a participant has aborted',
+    detectedBy: STEP_TESTS,
+    edits: [{ file: STEPS, from: 'target.lookup(session, chain.seq) ?', to: 'chain.seq < 0 ?' }]
+  },
+  {
+    id: 'M7814',
+    description: 'a chain whose record is deleted counts as aborted',
+    detectedBy: STEP_TESTS,
     edits: [
-      { file: ROUNDS, from: 'of queue.takeOutOfOrder())', to: 'of queue.waiting.slice(0, 0))' }
+      { file: STATE, from: "if (this.#decision(roundOf(id)).type === 'voted') return true", to: '' }
+    ]
+  },
+  {
+    id: 'M7815',
+    description: 'a chain commits two requests with one idempotency key',
+    detectedBy: STEP_TESTS,
+    edits: [{ file: STEPS, from: 'first !== member ||', to: 'first === undefined ||' }]
+  },
+  {
+    id: 'M7816',
+    description: 'a declined retry does not get the result of its idempotency key',
+    detectedBy: STEP_TESTS,
+    edits: [
+      {
+        file: STATE,
+        from: "before === undefined || 'by' in before ? { type: 'aborted', why } : before",
+        to: "{ type: 'aborted', why }"
+      }
+    ]
+  },
+  {
+    id: 'M7817',
+    description: 'a round commits a transaction whose record of version 6 is pending',
+    detectedBy: STEP_TESTS,
+    edits: [
+      { file: STEPS, from: 'if (transactions.record(member) !== undefined) return BLOCKED', to: '' }
+    ]
+  },
+  {
+    id: 'M7818',
+    description: 'RESOLVE does not report a partition that has left the log',
+    detectedBy: STEP_TESTS,
+    edits: [{ file: STEPS, from: "if (state === undefined) result = { type: 'absent' }", to: '' }]
+  },
+  {
+    id: 'M7819',
+    description: 'a recovery does not notice that a participant lacks a chain',
+    detectedBy: RECOVERY_TESTS,
+    edits: [{ file: RECOVERY, from: '?? 0) < applied', to: '?? 0) < 0' }]
+  },
+  {
+    id: 'M7820',
+    description: 'a round waits for the intent that one of its chains has met',
+    detectedBy: ROUND_TESTS,
+    edits: [
+      {
+        file: WRITES,
+        from: ': operation.chains.length === 1\n\nfunction vote',
+        to: ': true\n\nfunction vote'
+      }
+    ]
+  },
+  {
+    id: 'M7821',
+    description: 'a chain is aborted although its DECIDE may still commit',
+    detectedBy: ROUND_TESTS,
+    edits: [{ file: ROUND, from: "if (outcome === 'unknown') continue", to: '' }]
+  },
+  {
+    id: 'M7822',
+    description: 'a transaction that finds a key held goes back to its client',
+    detectedBy: ROUND_TESTS,
+    edits: [
+      {
+        file: ROUNDS,
+        from: 'clock.monotonic() >= queued.repeatsUntil',
+        to: 'clock.monotonic() >= 0'
+      }
     ]
   }
 ]

@@ -222,9 +222,7 @@ export const LINK_MUTANTS: readonly Mutant[] = [
     id: 'M2520',
     detectedBy: FEATURES,
     description: 'the timeout of a PREPARE ignores its size',
-    edits: [
-      { file: 'src/core/two-phase-commit/coordinator.ts', from: ' + running.transferMs', to: '' }
-    ]
+    edits: [{ file: 'src/core/two-phase-commit/round.ts', from: ' + transferMsMax(bytes)', to: '' }]
   },
   {
     id: 'M2521',

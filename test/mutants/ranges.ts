@@ -23,7 +23,7 @@ export const RANGE_MUTANTS: readonly Mutant[] = [
     description: 'a transaction commits without verifying its ranges',
     edits: [
       {
-        file: 'src/core/two-phase-commit/coordinator.ts',
+        file: 'src/core/two-phase-commit/round.ts',
         from: 'if (ranges.length === 0)',
         to: 'if (ranges.length >= 0)'
       }

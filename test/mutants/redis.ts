@@ -12,7 +12,7 @@ const CHUNKS = 'test/simulation/redis/chunked-writes.slow.test.ts'
 const CHUNK_STATE = 'test/unit/core/state/commands/chunked-write.test.ts'
 const MESSAGES = 'test/simulation/redis/message-order.slow.test.ts'
 const BATCHING = 'test/simulation/redis/batching.test.ts'
-const MEMBERS = 'test/unit/core/state/two-phase-commit/round-members.test.ts'
+const MEMBERS = 'test/unit/core/state/round-steps.test.ts'
 const READS = 'test/unit/interfaces/redis/read-queue.test.ts'
 
 function mutant(id: string, description: string, detectedBy: string, edit: Edit): Mutant {
@@ -77,7 +77,7 @@ export const REDIS_MUTANTS: readonly Mutant[] = [
   }),
   mutant('M7942', 'WATCH misses a key that a member of a round creates and deletes', MEMBERS, {
     file: 'src/core/state/two-phase-commit/transactions.ts',
-    from: 'else this.#keys.creations.record(key, own.index)',
+    from: 'else this.#keys.creations.record(key, context.index)',
     to: ''
   }),
   mutant('M409', 'the deletion of a stored key is not flushed', CACHE, {

@@ -90,7 +90,7 @@ export const ROUTING_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/two-phase-commit/commit-rounds.ts',
-        from: 'waits.expect(command)',
+        from: 'this.predecessorWaits.expect(command)',
         to: ''
       }
     ]
@@ -102,7 +102,7 @@ export const ROUTING_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/replication/replica.ts',
-        from: 'transactions.submitInOrder(write)',
+        from: 'transactions.submitInOrder(this, write)',
         to: 'write.submit(write)'
       }
     ]

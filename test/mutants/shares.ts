@@ -103,7 +103,7 @@ export const SHARE_MUTANTS: readonly Mutant[] = [
     description: 'a transaction after an eviction has an unknown outcome',
     edits: [
       {
-        file: 'src/core/two-phase-commit/coordinator.ts',
+        file: 'src/core/two-phase-commit/version-6/coordinator.ts',
         from: 'expiryOf(running, outcome) ?? ',
         to: ''
       }

@@ -69,7 +69,7 @@ export const STAMP_MUTANTS: readonly Mutant[] = [
     to: '0'
   }),
   mutant('M3112', "a coordinator's RESOLVE has no stamp", NODES, {
-    file: 'src/core/two-phase-commit/coordinator.ts',
+    file: 'src/core/two-phase-commit/record-finisher.ts',
     from: 'committed, stamp }',
     to: 'committed }'
   }),

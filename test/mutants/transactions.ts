@@ -2,7 +2,8 @@ import type { Mutant } from './mutant.ts'
 import { JOIN_BEGUN_ROUND } from './rounds.ts'
 
 const STATE = 'src/core/state/two-phase-commit/transactions.ts'
-const COORDINATOR = 'src/core/two-phase-commit/coordinator.ts'
+const COORDINATOR = 'src/core/two-phase-commit/version-6/coordinator.ts'
+const ROUND = 'src/core/two-phase-commit/round.ts'
 
 export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   {
@@ -94,14 +95,9 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
         to: "record?.state !== 'pending' || part === undefined || term < 0"
       },
       {
-        file: COORDINATOR,
-        from: "if (state === 'pending') this.#abort(running, 'ended')",
-        to: `if (state === 'pending') {
-      running.phase = 'deciding'
-      const votes = others.map(({ group }) => ({ group, applied: 0, results: [] }))
-      const commit = decisionCommand(id, { type: 'commit', term: running.term, votes })
-      anchor.propose(commit, (outcome) => this.#onDecided(running, outcome))
-    }`
+        file: 'src/core/two-phase-commit/record-finisher.ts',
+        from: "{ type: 'abort', why: 'ended', knownApplied: 0 }",
+        to: "{ type: 'commit', term: anchor.term, votes: [] }"
       }
     ]
   },
@@ -149,12 +145,10 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     description: 'a record is forgotten before all participants have the decision',
     edits: [
       {
-        file: COORDINATOR,
-        from: ` ?? clientOutcome(outcome))
-`,
-        to: ` ?? clientOutcome(outcome))
-    const first = decisionCommand(running.id, { type: 'forget', transactions: [running.id] })
-    running.anchor.propose(first, () => {})
+        file: ROUND,
+        from: '    this.#listener.onDecided()\n',
+        to: `    this.#listener.onDecided()
+    this.#deps.finisher.onResolved(anchorOf(this.anchor), this.id)
 `
       }
     ]
@@ -166,12 +160,10 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
       {
         file: STATE,
         from: `    const part = this.#prepared.get(id)
-    const decision = received`,
+    if (part !== undefined) this.#resolvePart(part, decision, context)`,
         to: `    let part = this.#prepared.get(id)
-    for (const other of this.#prepared.all()) {
-      if (other.ref.session === id.session) part ??= other
-    }
-    const decision = received`
+    for (const other of this.#prepared.all()) if (other.ref.session === id.session) part ??= other
+    if (part !== undefined) this.#resolvePart(part, decision, context)`
       }
     ]
   },
@@ -225,9 +217,9 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     description: 'the anchor commits without the vote of the last participant',
     edits: [
       {
-        file: COORDINATOR,
-        from: 'if (votes.length < running.others.length) return',
-        to: 'if (votes.length < running.others.length - 1) return'
+        file: ROUND,
+        from: 'this.#awaited += logs.length',
+        to: 'this.#awaited += Math.min(1, logs.length)'
       }
     ]
   },
@@ -276,16 +268,8 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/two-phase-commit/resolver.ts',
-        from: `      if (decision === undefined || ref.anchor === group) {
-        done()
-        return
-      }
-`,
-        to: `      if (ref.anchor === group) {
-        done()
-        return
-      }
-`
+        from: 'if (decision === undefined) {',
+        to: 'if (group < 0) {'
       }
     ]
   },

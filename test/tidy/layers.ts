@@ -132,7 +132,7 @@ export const PURE_FILES: ReadonlySet<string> = new Set([
     (name) => `src/core/placement/sets/${name}.ts`
   ),
   'src/client/routing/request-router.ts',
-  'src/core/two-phase-commit/coordinator.ts'
+  'src/core/two-phase-commit/version-6/coordinator.ts'
 ])
 
 /** The files that the package exports, runs as a process, or substitutes in the browser build. */

@@ -106,7 +106,13 @@ const PLANTED: readonly (readonly [string, Rule, string, string, string])[] = [
   ],
   ['sorted', pureFindings, 'src/base/protocol/x.ts', 'a.toSorted()', 'a.toSorted(byName)'],
   ['inexact', pureFindings, 'src/core/state/x.ts', 'Math.pow(2, 3)', 'Math.imul(2, 3)'],
-  ['pure file', pureFindings, 'src/core/two-phase-commit/coordinator.ts', 'await f()', 'f()'],
+  [
+    'pure file',
+    pureFindings,
+    'src/core/two-phase-commit/version-6/coordinator.ts',
+    'await f()',
+    'f()'
+  ],
   ['only', testFindings, 'test/x.test.ts', 'test.only("a", f)', 'test("a", f)'],
   ['skip', testFindings, 'test/x.test.ts', 'describe.skip("a", f)', 'describe("a", f)'],
   ['mock', testFindings, 'test/x.test.ts', 'vi.fn()', 'vitest.fn()'],

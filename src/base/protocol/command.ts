@@ -4,12 +4,15 @@ import { IDEMPOTENT_REQUEST, type IdempotentRequest, ONCE_SINCE } from './idempo
 import { readSession, SESSION_BYTES, type SessionId, writeSession } from './ids.ts'
 import { INTERNAL_CODECS, type InternalOperation } from './internal-operations.ts'
 import { DATA_CODECS, type DataOperation } from './key-operation.ts'
-import { list, type ValueOf, varint } from './layout/layout.ts'
-import { struct } from './layout/struct.ts'
 import { type Union, union, variant } from './layout/union.ts'
-import { COMMAND_BYTES_MAX, TRANSACTION_OPERATIONS_MAX } from './limits.ts'
+import { COMMAND_BYTES_MAX } from './limits.ts'
 import { LOCK_CODECS, type LockOperation } from './lock.ts'
-import { TRANSACT_CODEC, type TransactionOperation } from './transaction.ts'
+import {
+  PREDECESSORS,
+  type Predecessor,
+  TRANSACT_CODEC,
+  type TransactionOperation
+} from './transaction.ts'
 
 /**
  * An operation with the numbers that make it apply exactly once:
@@ -32,13 +35,7 @@ export interface Command {
   readonly once?: IdempotentRequest | undefined
 }
 
-/** An earlier command of the same session, which writes one of the same keys in `group`. */
-export type Predecessor = ValueOf<typeof PREDECESSOR>
-const PREDECESSOR = struct({ group: varint, seq: varint })
-
 export const PREDECESSORS_SINCE = 7
-/** At most one for each key in both branches of a transaction. */
-const PREDECESSORS = list(2 * TRANSACTION_OPERATIONS_MAX, PREDECESSOR)
 
 export type Operation =
   | DataOperation
@@ -52,7 +49,7 @@ export interface CloseSession {
   readonly type: 'close-session'
 }
 
-export type DecisionType = 'commit' | 'abort' | 'resolve' | 'forget'
+export type DecisionType = 'commit' | 'abort' | 'resolve' | 'resolve-round' | 'forget'
 
 const CODECS = {
   ...DATA_CODECS,
@@ -145,8 +142,12 @@ export function operationTypeOf(bytes: Uint8Array): Operation['type'] | undefine
  * `seq` identify the transaction, not the sender.
  */
 export function isDecisionType(type: Operation['type'] | undefined): type is DecisionType {
-  return type === 'commit' || type === 'abort' || type === 'resolve' || type === 'forget'
+  if (type === 'resolve' || type === 'resolve-round') return true
+  return type === 'commit' || type === 'abort' || type === 'forget'
 }
+
+export const isPrepareType = (type: string | undefined): boolean =>
+  type === 'prepare' || type === 'prepare-round'
 
 /** The approximate size of the encoded operation. */
 export const operationBytes = (operation: Operation): number => CODEC.size(operation)

@@ -1,8 +1,11 @@
 import { BARRIERS_SINCE } from './barrier.ts'
 import { type Operation, operationTypeOf } from './command.ts'
+import type { GroupId } from './ids.ts'
 import { type DataOperation, isDataOperation, WRITES } from './key-operation.ts'
 import type { LockName } from './lock.ts'
 import { REQUESTS, type Request, type Sender } from './request.ts'
+import { ROUNDS_SINCE } from './round.ts'
+import type { Chain } from './round-steps.ts'
 import type { Work } from './transaction.ts'
 
 /**
@@ -12,6 +15,8 @@ import type { Work } from './transaction.ts'
  * One that `ends` a lock is accepted at every level too, but is paced like one that frees space.
  */
 export type Space = 'grows' | 'keeps' | 'frees' | 'ends' | 'always'
+
+type LocatedWork = Work & { readonly group?: GroupId }
 
 /** What the code outside the state machine must know about one type of operation. */
 interface OperationRule<O> {
@@ -27,8 +32,8 @@ interface OperationRule<O> {
   readonly unlocks: boolean
   /** A key that selects its group, or undefined if the sender names the group. */
   readonly key: (operation: O) => Uint8Array | undefined
-  /** The checks and writes that a client asked for, by group. The receiving group is first. */
-  readonly parts: (operation: O) => readonly Work[]
+  /** The checks and writes that a client asked for. Without `group`, in the receiving group. */
+  readonly parts: (operation: O) => readonly LocatedWork[]
 }
 
 const NONE = [] as const
@@ -36,6 +41,8 @@ const ownKey = ({ key }: { readonly key: Uint8Array }): Uint8Array => key
 /** All locks of one command are in the same group. */
 const firstKey = ({ entries }: { readonly entries: readonly LockName[] }) => entries[0]?.key
 const ownWork = ({ work }: { readonly work: Work }): readonly Work[] => [work]
+const partsOfRound = ({ chains }: { readonly chains: readonly Chain[] }): readonly Work[] =>
+  chains.flatMap(({ members }) => members.flatMap(({ parts }) => parts))
 const asWork = (write: DataOperation): readonly Work[] => [{ checks: NONE, writes: [write] }]
 const spaceOfWork = (parts: readonly Work[]): Space =>
   parts.some(({ writes }) => writes.some(({ type }) => WRITES[type].createsKey)) ? 'grows' : 'keeps'
@@ -103,6 +110,9 @@ export const OPERATIONS = {
   abort: { ...DECISION, since: 1 },
   resolve: { ...DECISION, since: 1, unlocks: true },
   forget: { ...DECISION, since: 1 },
+  'prepare-round': { ...ADMITTED, since: ROUNDS_SINCE, parts: partsOfRound },
+  'decide-round': { ...ADMITTED, since: ROUNDS_SINCE, parts: partsOfRound },
+  'resolve-round': { ...DECISION, since: ROUNDS_SINCE },
 
   // A lock is small and expires. Workers need one for each job that they remove from a queue.
   acquire: { ...CLIENT, since: 1, space: 'keeps', traffic: 'writes', key: ownKey },
@@ -163,7 +173,14 @@ const ruleOf = ({ type }: Operation) => OPERATIONS[type] as OperationRule<Operat
 export const keyOf = (operation: Operation): Uint8Array | undefined =>
   ruleOf(operation).key(operation)
 
-export const partsOf = (operation: Operation): readonly Work[] => ruleOf(operation).parts(operation)
+export const partsOf = (operation: Operation): readonly LocatedWork[] =>
+  ruleOf(operation).parts(operation)
+
+/** The partitions that an operation names, which are all that it concerns if there are several. */
+export const groupsOf = (operation: Operation): readonly GroupId[] =>
+  (operation.type === 'resolve-round' ? operation.parts : partsOf(operation)).flatMap(
+    ({ group }) => group ?? []
+  )
 
 export function spaceOf(operation: Operation): Space {
   const { space } = ruleOf(operation)

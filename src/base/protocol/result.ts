@@ -6,12 +6,13 @@ import {
   constant,
   layout,
   list,
+  maybe,
   signed,
   text,
   type ValueOf,
   varint
 } from './layout/layout.ts'
-import { ifTag, notEncoded, optional, struct } from './layout/struct.ts'
+import { notEncoded, optional, struct } from './layout/struct.ts'
 import { type UnionOf, union, variant } from './layout/union.ts'
 import {
   PART_OPERATIONS_MAX,
@@ -230,8 +231,23 @@ const TRANSACTED: Codec<{ readonly type: 'transacted'; readonly votes: readonly 
 
 const ABORTED = 13
 
-export type FailedMember = ValueOf<typeof FAILED_MEMBER>
-const FAILED_MEMBER = struct({ session: HEX_ID, seq: varint, why: ABORT_REASON })
+/**
+ * What a step of a round has done with a member: its votes if its chain has passed, or why it has
+ * failed. Undefined if only other members of its chain have failed.
+ */
+export type Ballot = readonly Vote[] | AbortReason | undefined
+
+export const isYes = (ballot: Ballot): ballot is readonly Vote[] => Array.isArray(ballot)
+
+const FAILURE = maybe(ABORT_REASON)
+const BALLOT = layout<Ballot>({
+  size: (ballot) => 1 + (isYes(ballot) ? VOTES.size(ballot) : FAILURE.size(ballot)),
+  write(writer, ballot) {
+    if (isYes(ballot)) VOTES.write(writer.u8(1), ballot)
+    else FAILURE.write(writer.u8(0), ballot)
+  },
+  read: (reader) => (reader.boolean() ? VOTES : FAILURE).read(reader)
+})
 
 export type TransactionResult = UnionOf<typeof TRANSACTION_RESULTS>
 const TRANSACTION_RESULTS = {
@@ -240,11 +256,9 @@ const TRANSACTION_RESULTS = {
   /** The whole transaction is committed. One vote for each part, in the order of the parts. */
   transacted: TRANSACTED,
   /** The transaction changed nothing, and never will under this sequence number. */
-  aborted: variant(ABORTED, {
-    why: ABORT_REASON,
-    /** For a round: the members that are the cause, if those are known. */
-    failed: ifTag(26, list(ROUND_MEMBERS_MAX, FAILED_MEMBER))
-  }),
+  aborted: variant(ABORTED, { why: ABORT_REASON }),
+  /** One ballot for each member of a round's PREPARE or DECIDE. Its session stores none of them. */
+  voted: variant(26, { ballots: list(ROUND_MEMBERS_MAX, BALLOT) }),
   /** Only whether the transaction committed, without its results or abort reason. */
   ended: variant(14, DECISION),
   pending: variant(15),

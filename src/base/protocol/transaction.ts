@@ -5,7 +5,6 @@ import { type GroupId, HEX_ID } from './ids.ts'
 import { DATA_CODEC, type DataOperation, readKey } from './key-operation.ts'
 import {
   constant,
-  converted,
   layout,
   list,
   type Problem,
@@ -21,7 +20,6 @@ import {
   LOG_NUMBER_MAX,
   LOGGED_LOCKS_MAX,
   PART_OPERATIONS_MAX,
-  ROUND_MEMBERS_MAX,
   TRANSACTION_GROUPS_MAX,
   TRANSACTION_OPERATIONS_MAX,
   VALUE_BYTES_MAX
@@ -56,6 +54,12 @@ export interface AnchoredTransaction extends TransactionRef {
    */
   readonly knownApplied: number
 }
+
+/** An earlier command of the same session, which must have run in `group`. */
+export type Predecessor = ValueOf<typeof PREDECESSOR>
+const PREDECESSOR = struct({ group: varint, seq: varint })
+/** At most one for each key in both branches of a transaction. */
+export const PREDECESSORS = list(2 * TRANSACTION_OPERATIONS_MAX, PREDECESSOR)
 
 /** A condition that must hold at commit. Revision 0 means that the key does not exist. */
 export type Check = KeyCheck | LockCheck
@@ -110,25 +114,7 @@ export interface Work {
    * proposes the work sets it; see ExpiryHolds.
    */
   readonly expiryTime?: number | undefined
-  /** Only in the PREPARE or DECIDE of a round, whose checks and writes are those of its members. */
-  readonly members?: readonly Member[] | undefined
 }
-
-/** What one transaction of a round does in one group. See Command for the numbers. */
-export interface Member extends TransactionId, Pick<Work, 'checks' | 'writes'> {
-  readonly ackedUpTo: number
-  readonly knownApplied: number
-  /** The `seq` of each of its predecessors in this group. */
-  readonly predecessors: readonly number[]
-  /** At the anchor: its other groups, with the number of its writes in each. */
-  readonly others: readonly { readonly group: GroupId; readonly writes: number }[]
-}
-
-export const workOfMembers = (members: readonly Member[]): Work => ({
-  checks: members.flatMap(({ checks }) => checks),
-  writes: members.flatMap(({ writes }) => writes),
-  members
-})
 
 /** The part of a transaction that runs in `group`. See Command for `knownApplied`. */
 export interface Part extends Work {
@@ -188,51 +174,25 @@ const WORK_OR_NONE = layout<Work>({
   read: (reader) => readWork(reader, true)
 })
 
-const ROUND_WORK = converted(
-  list(
-    ROUND_MEMBERS_MAX,
-    struct(TRANSACTION_ID, WORK_OR_NONE, {
-      ackedUpTo: varint,
-      knownApplied: varint,
-      predecessors: list(2 * TRANSACTION_OPERATIONS_MAX, varint),
-      others: list(OTHERS_MAX, struct({ group: GROUP, writes: varint }))
-    })
-  ),
-  workOfMembers,
-  ({ members = [] }) => members
-)
-
-/** The codec of a step with work. It has its second tag if that is the work of a round. */
-function withWork<Step extends { readonly work: Work }>(
-  tags: readonly [plain: number, ofRound: number],
-  head: Pick<Codec<Step>, 'size' | 'write'>,
-  read: (reader: ByteReader, readWork: (reader: ByteReader) => Work) => Step
-): Codec<Step> {
-  return {
-    tags,
-    tagOf: ({ work }) => tags[work.members ? 1 : 0],
-    size: (step) => head.size(step) + (step.work.members ? ROUND_WORK.size : workSize)(step.work),
-    write(writer, step, tag) {
-      head.write(writer, step, tag)
-      if (step.work.members) ROUND_WORK.write(writer, step.work)
-      else writeWork(writer, step.work)
-    },
-    read: (reader, tag) => read(reader, tag === tags[0] ? readWork : ROUND_WORK.read)
-  }
-}
-
 // The codecs of a usual transaction are written by hand for speed; see bench/micro/layouts.ts.
+
+/** It is empty if its partition only stores the idempotency key. */
+export const PART = layout<Part>({
+  size: (part) => workSize(part) + 16,
+  write: (writer, part) => writeWork(writer.varint(part.group).varint(part.knownApplied), part),
+  read: (reader) => readPart(reader, true)
+})
 
 export const TRANSACT_CODEC: Codec<Transact> = {
   tags: TRANSACT_TAGS,
   tagOf: ({ idempotent, allowsLowDisk }) =>
     TRANSACT_TAGS[(allowsLowDisk ? 1 : 0) + (idempotent ? 2 : 0)] as number,
   size: ({ parts, idempotent }) =>
-    parts.reduce((sum, part) => sum + workSize(part) + 16, idempotentSize(idempotent)),
+    parts.reduce((sum, part) => sum + PART.size(part), idempotentSize(idempotent)),
   write(writer, { idempotent, inOrder, parts }) {
     if (idempotent !== undefined) IDEMPOTENT_TRANSACTION.write(writer, idempotent)
     writer.u8(inOrder ? 1 : 0).varint(parts.length)
-    for (const part of parts) writeWork(writer.varint(part.group).varint(part.knownApplied), part)
+    for (const part of parts) PART.write(writer, part)
   },
   read(reader, tag) {
     const flags = TRANSACT_TAGS.indexOf(tag)
@@ -252,19 +212,18 @@ export interface Prepare {
   readonly work: Work
 }
 
-const PREPARE = withWork<Prepare>(
-  [11, 26],
-  {
-    size: () => 0,
-    write: (writer, step) => writer.varint(step.anchor).varint(step.anchorKnownApplied)
-  },
-  (reader, readWork) => ({
+const PREPARE: Codec<Prepare> = {
+  tags: [11],
+  size: ({ work }) => workSize(work),
+  write: (writer, { anchor, anchorKnownApplied, work }) =>
+    writeWork(writer.varint(anchor).varint(anchorKnownApplied), work),
+  read: (reader) => ({
     type: 'prepare',
     anchor: GROUP.read(reader),
     anchorKnownApplied: reader.varint(),
     work: readWork(reader)
   })
-)
+}
 
 export interface Decide {
   readonly type: 'decide'
@@ -272,14 +231,15 @@ export interface Decide {
   readonly work: Work
 }
 
-const DECIDE = withWork<Decide>(
-  [23, 27],
-  {
-    size: ({ votes }) => VOTES.size(votes),
-    write: (writer, { votes }) => VOTES.write(writer, votes)
+const DECIDE: Codec<Decide> = {
+  tags: [23],
+  size: ({ votes, work }) => VOTES.size(votes) + workSize(work),
+  write(writer, { votes, work }) {
+    VOTES.write(writer, votes)
+    writeWork(writer, work)
   },
-  (reader, readWork) => ({ type: 'decide', votes: VOTES.read(reader), work: readWork(reader) })
-)
+  read: (reader) => ({ type: 'decide', votes: VOTES.read(reader), work: readWork(reader) })
+}
 
 const RESOLVE: Codec<Decision & { readonly type: 'resolve' }> = {
   ...DECISION,
@@ -321,9 +281,10 @@ export const COMMIT_STEP_CODECS = {
   decide: DECIDE,
   /**
    * Sent instead of `decide` if a participant did not prepare. Unlike `abort`, it runs in the
-   * client's session, so it also discards the results that the client has acknowledged.
+   * client's session, so it also discards the results that the client has acknowledged. With
+   * an idempotency key, a result that is stored under that key prevails.
    */
-  decline: variant(24, { why: ABORT_REASON }),
+  decline: variant(24, { why: ABORT_REASON, idempotent: ifTag(29, IDEMPOTENT_TRANSACTION) }),
   /** At the anchor: aborts a pending transaction. A `create` that arrives later is rejected. */
   abort: variant(13, {
     why: ABORT_REASON,
@@ -340,13 +301,9 @@ function readTransact(reader: ByteReader, idempotent: IdempotentTransaction | un
   const inOrder = reader.boolean()
   let mayBeEmpty = idempotent !== undefined
   const parts = reader.list(TRANSACTION_GROUPS_MAX, (): Part => {
-    const group = GROUP.read(reader)
-    const knownApplied = reader.varint()
-    const work = readWork(reader, mayBeEmpty)
+    const part = readPart(reader, mayBeEmpty)
     mayBeEmpty = false
-    // Spreading would take as long as reading the work.
-    if (work.priority !== undefined) return { group, knownApplied, ...work }
-    return { group, knownApplied, checks: work.checks, writes: work.writes }
+    return part
   })
   const [first] = parts
   if (first === undefined) throw new Malformed('the transaction has no parts')
@@ -361,6 +318,15 @@ function readTransact(reader: ByteReader, idempotent: IdempotentTransaction | un
   checkRanges(parts)
   const transact = { type: 'transact', inOrder, parts } as const
   return idempotent === undefined ? transact : { ...transact, idempotent }
+}
+
+function readPart(reader: ByteReader, mayBeEmpty: boolean): Part {
+  const group = GROUP.read(reader)
+  const knownApplied = reader.varint()
+  const work = readWork(reader, mayBeEmpty)
+  // Spreading would take as long as reading the work.
+  if (work.priority !== undefined) return { group, knownApplied, ...work }
+  return { group, knownApplied, checks: work.checks, writes: work.writes }
 }
 
 /** Throws Malformed if a range check is in the wrong part, or if there is too much to scan. */

@@ -266,6 +266,7 @@ export class ReplyHandler {
         // A forwarded command belongs to another client's session, so it cannot be retried in a new
         // one.
         if (call.operation.kind === 'forward') {
+          this.#deps.leaders.raiseKnownApplied(context.route, reply.applied)
           this.#stop(call, reply, now)
           return
         }

@@ -2,6 +2,7 @@ import { panic } from '../../base/platform/assert.ts'
 import { Malformed } from '../../base/protocol/bytes.ts'
 import { decodeCommand, operationTypeOf } from '../../base/protocol/command.ts'
 import { type GroupId, groupName, type LogId } from '../../base/protocol/ids.ts'
+import { groupsOf } from '../../base/protocol/operations.ts'
 import { termAt } from '../local-replicas/open-replicas.ts'
 import { encodeConfiguration } from '../raft/codec.ts'
 import type { Entry, Index } from '../raft/types.ts'
@@ -16,6 +17,8 @@ import { StateMachine } from '../state/state-machine.ts'
 import type { RecoveredGroup } from '../storage/log/log.ts'
 import { Decisions, type SurvivingGroups } from '../two-phase-commit/recovery.ts'
 import { bootstrapMapOn, type StoredReplica } from './recovery-source.ts'
+
+const SPANS_PARTITIONS = new Set<unknown>(['transact', 'prepare-round', 'decide-round'])
 
 const READ_BYTES = 1024 * 1024
 const NO_ROWS: Table = { get: () => undefined, set: () => panic('a lost host was written') }
@@ -117,14 +120,13 @@ export class LogReplay {
   }
 
   #countSkipped(commands: readonly Uint8Array[], log: LogState): void {
-    for (const bytes of commands.filter((one) => operationTypeOf(one) === 'transact')) {
-      const { operation } = decodeCommand(bytes)
-      const parts = operation.type === 'transact' ? operation.parts : []
-      const kept = parts.filter(({ group }) => this.states.has(group)).length
-      if (kept > 0 && kept < parts.length) this.skippedTransactions++
-      else if (parts.some(({ group }) => !log.writes(group))) {
+    for (const bytes of commands.filter((one) => SPANS_PARTITIONS.has(operationTypeOf(one)))) {
+      const groups = groupsOf(decodeCommand(bytes).operation)
+      const kept = groups.filter((group) => this.states.has(group)).length
+      if (kept > 0 && kept < groups.length) this.skippedTransactions++
+      else if (groups.some((group) => !log.writes(group))) {
         // The other partitions come from another disk, which may have applied the transaction.
-        for (const { group } of parts) if (log.writes(group)) this.outdated.add(group)
+        for (const group of groups) if (log.writes(group)) this.outdated.add(group)
       }
     }
   }

@@ -4,6 +4,7 @@ import type { Command, Operation } from '../../base/protocol/command.ts'
 import type { GroupId, LogId, NodeId } from '../../base/protocol/ids.ts'
 import { groupName, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import type { LogChange, NewLog } from '../../base/protocol/log-change.ts'
+import { isRoundStep } from '../../base/protocol/round-steps.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
 import { isRangeCheck, type Part } from '../../base/protocol/transaction.ts'
 import { decodeConfiguration, encodeConfiguration } from '../raft/codec.ts'
@@ -15,6 +16,7 @@ import type { Guest, LogLayout, LogPosition, Release } from './log/log-layout.ts
 import { newLayout } from './log/log-layout.ts'
 import { entryStamp } from './log/stamps.ts'
 import { commitInOneEntry, SKIPPED } from './one-entry-commit.ts'
+import { runRoundStep } from './round-steps.ts'
 import { StateDamaged } from './rows/damage.ts'
 import type { ApplyResult, StateMachine } from './state-machine.ts'
 
@@ -266,6 +268,11 @@ export class LogState {
 
   #execute(state: StateMachine, command: Command, step: Step): ApplyResult {
     const { operation } = command
+    if (isRoundStep(operation)) {
+      const enter = (group: GroupId) =>
+        this.get(group)?.chunks.pending ? undefined : this.#enter(group, step)
+      return runRoundStep(command, operation, state, enter)
+    }
     const isShared = step.body.groups !== undefined
     if (!isShared || operation.type !== 'transact' || operation.parts.length < 2)
       return state.run(command)

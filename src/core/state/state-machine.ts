@@ -7,6 +7,7 @@ import { isDataOperation } from '../../base/protocol/key-operation.ts'
 import type { KeyRecord } from '../../base/protocol/key-record.ts'
 import { type EvaluationOperation, isEvaluation } from '../../base/protocol/redis/operations.ts'
 import type { KeyResult, Result } from '../../base/protocol/result.ts'
+import { isRoundStep } from '../../base/protocol/round-steps.ts'
 import type { KeySpan } from '../../base/protocol/scan.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
 import type { Index, Term } from '../raft/types.ts'
@@ -172,7 +173,7 @@ export class StateMachine {
     this.leases = new Leases({
       keys: this.#keys,
       isHeld: (key) => this.transactions.holderOf(key) !== undefined,
-      nextPosition: () => this.#nextContext()
+      nextPosition: () => this.nextContext()
     })
     this.locks = new Locks(limits, saved.locks, this.#nextNumber, this.leases)
     const { locks, leases } = this
@@ -180,15 +181,12 @@ export class StateMachine {
     const deps = { ...tables, stamps, idempotencyKeys: this.#idempotencyKeys }
     this.transactions = new Transactions(options.group, saved.transactions, {
       ...deps,
-      admit: ({ session, seq, ackedUpTo, knownApplied }) => {
-        const admission = this.admit({ session, seq, ackedUpTo, knownApplied })
-        return 'type' in admission ? undefined : admission
-      },
       beginMember: (id) => {
-        this.history.beginTransaction(id)
-        return this.#nextContext()
+        this.history.beginMember(id)
+        return this.nextContext()
       }
     })
+    this.transactions.hasRounds = meta?.hasRounds ?? false
     this.restores = new Restores(backupRows, {
       ...deps,
       transactions: this.transactions,
@@ -303,7 +301,7 @@ export class StateMachine {
 
   /** Applies the pending chunks without entries. Only for a recovery, before `restart`. */
   completeChunks(): void {
-    while (this.chunks.pending) this.chunks.applyNext(this.#nextContext())
+    while (this.chunks.pending) this.chunks.applyNext(this.nextContext())
   }
 
   /** Applies the configuration entry at `index`; call `skip` afterwards. `bytes` is not copied. */
@@ -425,6 +423,7 @@ export class StateMachine {
       role: this.#role,
       databases: this.databases.saved,
       chunks: this.chunks.pending,
+      hasRounds: this.transactions.hasRounds,
       copy
     })
     this.#table.set(META_KEY, meta)
@@ -452,7 +451,8 @@ export class StateMachine {
     this.#flushed = false
   }
 
-  #nextContext(): CommandContext {
+  /** Takes the next value of the counter. */
+  nextContext(): CommandContext {
     return {
       index: this.#applied.index,
       time: this.#time,
@@ -465,15 +465,16 @@ export class StateMachine {
   run(command: Command): ApplyResult {
     const { operation } = command
     if (this.chunks.pending && !runsBesideChunks(operation)) return { type: 'skipped' }
+    assert(!isRoundStep(operation), 'a step of a round needs the state of its log')
     this.history.beginCommand(command)
     if (isDecision(operation))
-      return { type: 'result', result: runDecision(this, command, operation, this.#nextContext()) }
+      return { type: 'result', result: runDecision(this, command, operation, this.nextContext()) }
     if (isExpiry(operation))
-      return { type: 'result', result: runExpiry(this.#parts, operation, this.#nextContext()) }
+      return { type: 'result', result: runExpiry(this.#parts, operation, this.nextContext()) }
     const barred = this.barriers.admit(command, this.transactions)
     if (barred === 'waits') return { type: 'skipped' }
     if (barred !== undefined && isEvaluation(operation)) return { type: 'result', result: barred }
-    if (isEvaluation(operation)) return this.#runEvaluation(operation, this.#nextContext())
+    if (isEvaluation(operation)) return this.#runEvaluation(operation, this.nextContext())
     if (operation.type === 'change-log') return { type: 'skipped' }
     if (operation.type === 'history') {
       this.history.run(operation, this.#counter)
@@ -495,7 +496,7 @@ export class StateMachine {
 
   /** Admits a command to its session, unless it is a duplicate or is rejected. */
   admit(command: Omit<Command, 'operation'>): Admission | FinalResult {
-    const context = this.#nextContext()
+    const context = this.nextContext()
     const known = this.#sessions.find(command.session)
     const before = this.#storedResult(known, command.seq)
     if (before !== undefined) {

@@ -1,231 +1,355 @@
-import type { Clock, Timers } from '../../base/platform/clock.ts'
+import type { Cancel, Timers } from '../../base/platform/clock.ts'
 import { probe } from '../../base/platform/code-probe.ts'
+import { getOrCreate } from '../../base/platform/get-or-create.ts'
 import type { Random } from '../../base/platform/random.ts'
-import { type GroupId, hex, SESSION_BYTES } from '../../base/protocol/ids.ts'
-import type { AbortReason, Result } from '../../base/protocol/result.ts'
-import { votesOfMembers } from '../../base/protocol/round.ts'
+import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
+import type { Command } from '../../base/protocol/command.ts'
+import { hex, type LogId, SESSION_BYTES } from '../../base/protocol/ids.ts'
+import { ROUND_MEMBERS_MAX } from '../../base/protocol/limits.ts'
+import { changingLogs, logOf } from '../../base/protocol/log-placement.ts'
+import type { AbortReason } from '../../base/protocol/result.ts'
+import { ROUND_SEQS, ROUND_WEIGHT_MAX, roundOf } from '../../base/protocol/round.ts'
+import { resultOf } from '../../base/protocol/round-steps.ts'
+import { LOCAL_COMMIT_MS } from '../../base/protocol/timing.ts'
 import {
-  type Member,
+  isRangeCheck,
+  needsTwoPhases,
   type Part,
-  type TransactionId,
-  workOfMembers
+  type TransactionId
 } from '../../base/protocol/transaction.ts'
-import { transactionName } from '../state/rows/row-keys.ts'
-import type {
-  Anchor,
-  CommandOutcome,
-  Coordinator,
-  OutcomeCallback,
-  Transact
-} from './coordinator.ts'
+import type { Replica } from '../replication/replica.ts'
+import type { Transact } from '../replication/replies.ts'
+import { TransactionMap } from '../state/two-phase-commit/transaction-map.ts'
 import { PredecessorWaits } from './predecessor-waits.ts'
-import { type Caller, type Queued, RoundQueue } from './round-queue.ts'
+import {
+  type Attempt,
+  type PlannedChain,
+  Round,
+  type RoundDeps,
+  type RunningChain
+} from './round.ts'
+import { type Arrival, hasLocks, isUndecided, type Queued, RoundQueue } from './round-queue.ts'
+import { type CommandOutcome, clientOutcome, type OutcomeCallback, submitAt } from './steps.ts'
 
 /*
- * Transactions with the same anchor would abort each other if they wrote the same key in another
- * partition. So the later ones wait here, and then commit together, as the members of a round. To
- * the Coordinator and the participants a round is one transaction, with an id of its own.
- *
- * A round commits all its members or none. After an abort, the members that were not its cause form
- * the next round. Nothing is stored under the id of a member until its round commits, so a member
- * can be repeated without its client. test/model/commit-rounds.ts checks these rules.
+ * Puts the transactions that need two phases into rounds, and repeats those that have met another
+ * transaction. Nothing is stored under the id of a transaction until it commits or is declined, so
+ * it can be repeated without its client.
  */
 
-/** A transaction within the anchor's log joins a round only this soon after one across logs. */
-const ACROSS_LOGS_MS = 100
-const UNKNOWN: CommandOutcome = { type: 'unknown' }
-
-export interface RoundDeps {
-  readonly clock: Clock
-  readonly timers: Timers
-  readonly random: Random
+/** The rounds of one log that have the same participants. A slow one thus delays no other round. */
+interface Stream {
+  readonly name: string
+  readonly queue: RoundQueue
+  readonly logs: readonly LogId[]
+  readonly session: Session
+  /** The ids of its undecided rounds, ascending. */
+  readonly undecided: number[]
+  readonly pending: PlannedChain[]
+  /** Set while `pending` waits for the votes of the last round. */
+  stopWaiting: Cancel | undefined
 }
 
-/** Runs the transactions that need two phases, alone or in rounds. */
+/** `seq` is the id of its last round. */
+type Session = { readonly id: string; seq: number }
+
+export interface CommitRoundsDeps extends RoundDeps {
+  readonly timers: Timers
+  readonly random: Random
+  map(): ClusterMap | undefined
+}
+
+const UNKNOWN: CommandOutcome = { type: 'unknown' }
+
 export class CommitRounds {
   readonly predecessorWaits = new PredecessorWaits()
-  readonly #coordinator: Coordinator
-  readonly #deps: RoundDeps
-  readonly #queues = new Map<GroupId, RoundQueue>()
-  /** The last id of each session that has no round in flight. So no round delays another's ack. */
-  readonly #freeIds: TransactionId[] = []
+  readonly #deps: CommitRoundsDeps
+  readonly #queues = new Map<LogId, RoundQueue>()
+  readonly #streams = new Map<string, Stream>()
+  readonly #rounds = new TransactionMap<Round>(({ id }) => id)
+  /** The sessions that no stream has. */
+  readonly #freeSessions: Session[] = []
+  #logs: { readonly map: ClusterMap | undefined; readonly ofGroup: readonly LogId[] } | undefined
 
-  constructor(coordinator: Coordinator, deps: RoundDeps) {
-    this.#coordinator = coordinator
+  constructor(deps: CommitRoundsDeps) {
     this.#deps = deps
   }
 
-  /** The transaction, if it is running or waiting at `anchor`, and later ones can follow it. */
-  find(anchor: GroupId, id: TransactionId): Transact | undefined {
-    return this.#queues.get(anchor)?.get(id)?.command
+  /** The number of transactions that have no answer yet. */
+  get size(): number {
+    return [...this.#queues.values()].reduce((sum, { size }) => sum + size, 0)
   }
 
-  /** Whether rounds are better for a transaction that could also commit in one entry. */
-  isActive(anchor: GroupId): boolean {
-    const queue = this.#queues.get(anchor)
-    return queue !== undefined && this.#deps.clock.monotonic() - queue.usedAt < ACROSS_LOGS_MS
+  has(anchor: Replica, id: TransactionId): boolean {
+    return this.#find(anchor, id) !== undefined
   }
 
-  /** Whether a transaction that `mayBeMember` should be one. */
-  needsRound(anchor: Anchor, command: Transact): boolean {
-    return this.#queueOf(anchor).mustWait(command) && !this.#coordinator.isRunning(command)
+  #find({ log }: Replica, id: TransactionId): Queued | undefined {
+    return this.#queues.get(log.group)?.get(id)
   }
 
-  /** Takes the transaction if it is known here, or if it `mayWait` and needs a round. */
-  join(anchor: Anchor, command: Transact, mayWait: boolean, caller: Caller): boolean {
-    const known = this.#queues.get(anchor.group)?.get(command)
-    if (known !== undefined) known.callbacks.push(caller.done)
-    else if (mayWait && this.needsRound(anchor, command)) {
-      probe('two-phase-commit: a transaction waits for a round')
-      const queue = this.#queueOf(anchor)
-      this.predecessorWaits.expect(command)
-      queue.add(command, caller, false)
-      this.predecessorWaits.endTurnsAfter(command)
-      this.#schedule(anchor, queue)
-    } else return false
-    return true
+  /** Whether the command is here already, or has a predecessor whose DECIDE is not yet proposed. */
+  mustJoin({ log }: Replica, command: Command): boolean {
+    const queue = this.#queues.get(log.group)
+    if (queue === undefined || queue.size === 0) return false
+    return queue.get(command) !== undefined || queue.predecessorsOf(command).some(isUndecided)
   }
 
-  /** Runs the transaction under its own id. With `mayLead`, later ones can wait for it. */
-  begin(anchor: Anchor, command: Transact, mayLead: boolean, caller: Caller): void {
-    const waits = this.predecessorWaits
-    const queue = this.#queueOf(anchor)
-    const queued = mayLead && !queue.sharesKey(command) && queue.add(command, caller, true)
-    const done: OutcomeCallback = (outcome) => {
-      if (queued) return this.#end(anchor, queue, queued, outcome)
-      caller.done(outcome)
-      waits.release(command)
+  /** Whether the round with this id has not finished its RESOLVEs. */
+  isRunning(id: TransactionId): boolean {
+    return this.#rounds.get(id) !== undefined
+  }
+
+  /** For a chain or a transaction that is undecided at `anchor`: an index from before it began. */
+  awaitingDecision(anchor: Replica, id: TransactionId): number | undefined {
+    const round = this.#rounds.get(roundOf(id))
+    if (round?.anchor === anchor && !round.isDecided) return round.knownApplied
+    const queued = this.#find(anchor, id)
+    return queued?.anchor === anchor ? queued.command.knownApplied : undefined
+  }
+
+  /** `anchor` must lead, and have no stored result for the command. */
+  add(arrival: Arrival, done: OutcomeCallback): void {
+    const { anchor, command } = arrival
+    const queue = getOrCreate(this.#queues, anchor.log.group, () => new RoundQueue())
+    const known = queue.get(command)
+    if (known !== undefined) {
+      probe('two-phase-commit: a retry arrives while the transaction is active')
+      return void known.callbacks.push(done)
     }
-    waits.expect(command)
-    this.#coordinator.begin(anchor, command, done, waits.turnOf(command))
+    const { parts } = command.operation
+    const prepared = preparedParts(anchor, command)
+    // It gains nothing by waiting for the writer, because its check would then fail.
+    const isOutdated = queue.isOutdated(prepared) && !hasLocks(command)
+    const queued = queue.add(arrival, prepared)
+    queued.callbacks.push(done)
+    queued.mustAbort = isOutdated || followsAbort(anchor, command)
+    if (needsTwoPhases(parts)) this.#deps.counts.started++
+    if (prepared.length > 0) this.#deps.counts.twoPhase++
+    this.predecessorWaits.expect(command)
+    this.#schedule(queue)
   }
 
-  /** Call for each transaction that has parts in other logs than that of its anchor. */
-  onAcrossLogs(anchor: Anchor): void {
-    this.#queueOf(anchor).usedAt = this.#deps.clock.monotonic()
-  }
-
-  /** Call before the Coordinator abandons the running transactions of `group`. */
-  onLeadershipChanged(group: GroupId): void {
-    const queue = this.#queues.get(group)
-    this.#queues.delete(group)
-    for (const queued of queue?.waiting ?? []) this.#answer(queue as RoundQueue, queued, UNKNOWN)
-  }
-
-  #queueOf({ group }: Anchor): RoundQueue {
-    const queue = this.#queues.get(group) ?? new RoundQueue()
-    this.#queues.set(group, queue)
-    return queue
+  /** Gives up the transactions of `anchor`. Their clients send them to its next leader. */
+  onLeadershipChanged(anchor: Replica): void {
+    for (const queue of this.#queues.values()) {
+      for (const queued of queue.all) {
+        if (queued.anchor !== anchor) continue
+        probe('two-phase-commit: a coordinator loses leadership')
+        this.#end(queue, queued, UNKNOWN)
+      }
+    }
   }
 
   /** The RESOLVEs of this turn are sent first, and its other transactions can join. */
-  #schedule(anchor: Anchor, queue: RoundQueue): void {
+  #schedule(queue: RoundQueue): void {
     if (queue.isScheduled || queue.waitingCount === 0) return
     queue.isScheduled = true
     this.#deps.timers.soon(() => {
       queue.isScheduled = false
-      for (const queued of queue.takeOutOfOrder()) this.#decline(anchor, queue, queued, 'blocked')
-      for (const members of queue.takeRounds()) this.#run(anchor, queue, members)
+      for (const queued of queue.outOfOrder()) this.#decline(queue, queued, 'blocked')
+      this.#start(queue, queue.takeChains())
     })
   }
 
-  #run(anchor: Anchor, queue: RoundQueue, members: readonly Queued[]): void {
-    const { session, seq: ackedUpTo } = this.#freeIds.pop() ?? this.#newSession()
-    const id = { session, seq: ackedUpTo + 1 }
-    const parts = partsOfRound(members.map(({ command }) => command))
-    const { knownApplied, members: atAnchor = [] } = parts[0] as Part
-    const operation = { type: 'transact', inOrder: false, parts } as const
-    this.#coordinator.begin(anchor, { ...id, ackedUpTo, knownApplied, operation }, (outcome) => {
-      this.#freeIds.push(id)
-      if (outcome.type === 'result' && outcome.result.type === 'transacted') {
-        for (const [i, votes] of votesOfMembers(atAnchor, outcome.result.votes).entries()) {
-          this.#coordinator.counts.recordMember()
-          const result = { type: 'transacted', votes } as const
-          this.#end(anchor, queue, members[i] as Queued, { ...outcome, result })
-        }
-      } else if (outcome.type === 'unknown' || this.#queues.get(anchor.group) !== queue)
-        for (const member of members) this.#end(anchor, queue, member, UNKNOWN)
-      else this.#repeat(anchor, queue, members, 'result' in outcome ? outcome.result : undefined)
-    })
-  }
-
-  /** Sorts the members of an aborted round. Those that follow a failed one share its fate. */
-  #repeat(anchor: Anchor, queue: RoundQueue, members: readonly Queued[], result?: Result): void {
-    const { why: common = 'ended', failed } = result?.type === 'aborted' ? result : {}
-    const reasons = new Map(failed?.map((one) => [transactionName(one), one.why]))
-    const now = this.#deps.clock.monotonic()
-    const fates = new Map<Queued, 'waits' | 'aborts'>()
-    const others: Queued[] = []
-    for (const member of members) {
-      const why = failed ? reasons.get(transactionName(member.command)) : common
-      const before = member.follows.map((one) => fates.get(one))
-      const isHeld = why === 'blocked' || why === 'guarded'
-      if (before.includes('aborts') || (why && !before.includes('waits') && !isHeld)) {
-        fates.set(member, 'aborts')
-      } else if (isHeld && now >= member.repeatsUntil) fates.set(member, 'aborts')
-      else if (isHeld || before.includes('waits')) fates.set(member, 'waits')
-      else others.push(member)
-      if (fates.get(member) === 'aborts') this.#decline(anchor, queue, member, why ?? 'blocked')
-      else if (fates.has(member)) queue.putBack(member)
+  #start(queue: RoundQueue, chains: readonly (readonly Queued[])[]): void {
+    const streams = new Set<Stream>()
+    for (const members of chains) {
+      const attempts = members.map((queued) => this.#plan(queued))
+      const chain = { attempts, weight: members.reduce((sum, { weight }) => sum + weight, 0) }
+      const stream = this.#streamOf(queue, attempts)
+      const isAlone = chain.weight === Infinity || members.some(({ repeats }) => repeats > 0)
+      if (isAlone) this.#run(stream, [chain])
+      else {
+        stream.pending.push(chain)
+        streams.add(stream)
+      }
     }
-    probe('two-phase-commit: a round is repeated')
-    this.#schedule(anchor, queue)
-    if (others.length === 0) return
-    this.#deps.timers.soon(() => {
-      if (this.#queues.get(anchor.group) === queue) this.#run(anchor, queue, others)
-      else for (const member of others) this.#end(anchor, queue, member, UNKNOWN)
+    for (const stream of streams) if (stream.stopWaiting === undefined) this.#flush(stream)
+  }
+
+  #plan(queued: Queued): Attempt {
+    const { anchor, command } = queued
+    const parts = preparedParts(anchor, command)
+    const local = command.operation.parts.filter((part) => !parts.includes(part))
+    const ofGroup = this.#logsOfGroups()
+    const prepared = [...Map.groupBy(parts, ({ group }) => ofGroup[group] ?? group)]
+    return { queued, local, prepared, votes: [], why: undefined }
+  }
+
+  /** While logs split or merge, the map does not tell which of their partitions share one. */
+  #logsOfGroups(): readonly LogId[] {
+    const map = this.#deps.map()
+    if (this.#logs !== undefined && this.#logs.map === map) return this.#logs.ofGroup
+    const ofGroup: LogId[] = []
+    const changing = map && changingLogs(map)
+    for (const placement of map?.placements ?? [])
+      if (!changing?.has(logOf(placement))) ofGroup[placement.group] = logOf(placement)
+    this.#logs = { map, ofGroup }
+    return ofGroup
+  }
+
+  #streamOf(queue: RoundQueue, attempts: readonly Attempt[]): Stream {
+    const logs: LogId[] = []
+    for (const { prepared } of attempts)
+      for (const [log] of prepared) if (!logs.includes(log)) logs.push(log)
+    const name = `${attempts[0]?.queued.anchor.log.group}:${logs.sort((a, b) => a - b)}`
+    return getOrCreate(this.#streams, name, () => {
+      const { random } = this.#deps
+      // Sessions whose numbers differ are faster to tell apart; see TransactionMap.
+      const session = this.#freeSessions.pop() ?? {
+        id: hex(random.bytes(SESSION_BYTES)),
+        seq: random.below(2 ** 16) * ROUND_SEQS
+      }
+      return { name, queue, logs, session, undecided: [], pending: [], stopWaiting: undefined }
     })
   }
 
-  /** Only the anchor's log can abort a transaction: another attempt of it may have committed. */
-  #decline(anchor: Anchor, queue: RoundQueue, member: Queued, why: AbortReason): void {
-    const { command } = member
-    member.mustAbort = true
-    queue.releaseKeys(member)
-    // It does not wait for its predecessors, which may be queued behind its successors.
-    this.#coordinator.decline(anchor, command, why, (outcome) =>
-      this.#end(anchor, queue, member, outcome)
+  /** Runs the pending chains in as few rounds as their size allows. */
+  #flush(stream: Stream): void {
+    while (stream.pending.length > 0) {
+      let [size, weight] = [0, 0]
+      const end = stream.pending.findIndex((chain) => {
+        size += chain.attempts.length
+        weight += chain.weight
+        return size > ROUND_MEMBERS_MAX || weight > ROUND_WEIGHT_MAX
+      })
+      this.#run(stream, stream.pending.splice(0, end < 0 ? Infinity : end))
+    }
+  }
+
+  #run(stream: Stream, chains: readonly PlannedChain[]): void {
+    const { queue, session, undecided } = stream
+    session.seq += ROUND_SEQS
+    const { seq } = session
+    undecided.push(seq)
+    const id = { session: session.id, seq, ackedUpTo: (undecided[0] as number) - 1 }
+    const resume = chains.length > 1 ? this.#pause(stream) : undefined
+    const round: Round = new Round(id, chains, this.#deps, {
+      onDeciding: (deciding) => {
+        for (const { attempts } of deciding)
+          for (const { queued } of attempts) this.#onDeciding(queue, queued)
+        resume?.()
+        this.#schedule(queue)
+      },
+      onDecided: () => {
+        undecided.splice(undecided.indexOf(seq), 1)
+        for (const chain of round.chains) this.#onOutcome(queue, chain)
+        this.#closeIfIdle(stream)
+      },
+      onEnded: () => this.#rounds.delete(round.id)
+    })
+    this.#rounds.set(round)
+    round.start(stream.logs)
+  }
+
+  /** Under load, the next chains wait for the votes of a round, so that more share their own. */
+  #pause(stream: Stream): () => void {
+    stream.stopWaiting?.()
+    const resume = (): void => {
+      if (stream.stopWaiting !== stop) return
+      stop()
+      stream.stopWaiting = undefined
+      this.#flush(stream)
+    }
+    const stop = this.#deps.timers.after(LOCAL_COMMIT_MS, resume)
+    stream.stopWaiting = stop
+    return resume
+  }
+
+  #closeIfIdle({ name, undecided, pending, session }: Stream): void {
+    if (undecided.length + pending.length > 0) return
+    this.#streams.delete(name)
+    this.#freeSessions.push(session)
+  }
+
+  #onDeciding(queue: RoundQueue, queued: Queued): void {
+    if (queued.state === 'ended') return
+    queue.setState(queued, 'deciding')
+    this.predecessorWaits.release(queued.command)
+  }
+
+  #onOutcome(queue: RoundQueue, { attempts, outcome }: RunningChain): void {
+    if (outcome === 'aborted') return this.#repeat(queue, attempts)
+    for (const { queued, votes } of attempts) {
+      const result = resultOf(votes, queued.singleWrite !== undefined)
+      const { index: applied } = queued.anchor.state.applied
+      this.#end(
+        queue,
+        queued,
+        outcome === 'committed' ? { type: 'result', result, applied } : UNKNOWN
+      )
+    }
+  }
+
+  /** Sorts the members of an aborted chain. Those that follow a failed one share its fate. */
+  #repeat(queue: RoundQueue, attempts: readonly Attempt[]): void {
+    const { clock, timers } = this.#deps
+    const others: Queued[] = []
+    for (const { queued, why } of attempts) {
+      if (queued.state === 'ended') continue
+      const follows = queued.follows.filter((one) => isUndecided(one) && !others.includes(one))
+      const isLate = clock.monotonic() >= queued.repeatsUntil
+      const hasFailed = why === 'blocked' ? isLate : why !== undefined && follows.length === 0
+      if (hasFailed || queued.follows.some(({ mustAbort }) => mustAbort)) {
+        // After that much time, the client should take pessimistic locks at once.
+        const isStarved = hasFailed && why === 'blocked' && queued.repeats > 0
+        this.#decline(queue, queued, isStarved ? 'guarded' : (why ?? 'blocked'))
+        continue
+      }
+      this.predecessorWaits.expect(queued.command)
+      if (why === undefined && follows.length === 0) {
+        queue.setState(queued, 'preparing')
+        others.push(queued)
+      } else if (why === 'blocked' && ++queued.repeats > 1) {
+        queue.setState(queued, 'pausing')
+        timers.after(Math.min(2 ** (queued.repeats - 2), LOCAL_COMMIT_MS), () => {
+          if (queued.state === 'pausing') queue.setState(queued, 'waiting')
+          this.#schedule(queue)
+        })
+      } else queue.setState(queued, 'waiting')
+      probe('two-phase-commit: a transaction is repeated')
+    }
+    this.#schedule(queue)
+    if (others.length > 0) this.#start(queue, [others])
+  }
+
+  /**
+   * Only the anchor's log can abort a transaction: another attempt of it may have committed. A
+   * single write runs by itself instead, because it has other results, and may wait for its key.
+   */
+  #decline(queue: RoundQueue, queued: Queued, why: AbortReason): void {
+    const { anchor, command, singleWrite } = queued
+    const operation = { type: 'decline', why, idempotent: command.operation.idempotent } as const
+    queued.mustAbort = true
+    queue.releaseKeys(queued)
+    queue.setState(queued, 'deciding')
+    submitAt(anchor, singleWrite ?? { ...command, operation }, (outcome) =>
+      this.#end(queue, queued, clientOutcome(outcome))
     )
     this.predecessorWaits.release(command)
   }
 
-  #end(anchor: Anchor, queue: RoundQueue, queued: Queued, outcome: CommandOutcome): void {
-    this.#answer(queue, queued, outcome)
-    this.#schedule(anchor, queue)
-  }
-
-  #answer(queue: RoundQueue, queued: Queued, outcome: CommandOutcome): void {
-    queued.mustAbort = outcome.type === 'result' && outcome.result.type === 'aborted'
-    queue.delete(queued)
+  #end(queue: RoundQueue, queued: Queued, outcome: CommandOutcome): void {
+    if (queued.state === 'ended') return
+    const result = outcome.type === 'result' ? outcome.result : undefined
+    queued.mustAbort = result?.type === 'aborted'
+    if (result && needsTwoPhases(queued.command.operation.parts))
+      this.#deps.counts.recordDecision(result)
+    queue.setState(queued, 'ended')
     for (const done of queued.callbacks) done(outcome)
     this.predecessorWaits.release(queued.command)
-  }
-
-  #newSession(): TransactionId {
-    return { session: hex(this.#deps.random.bytes(SESSION_BYTES)), seq: 0 }
+    this.#schedule(queue)
   }
 }
 
-/** The anchor's part comes first, and the others are ordered by group. */
-function partsOfRound(commands: readonly Transact[]): readonly Part[] {
-  const byGroup = new Map<GroupId, Member[]>()
-  for (const command of commands) {
-    const { session, seq, ackedUpTo, operation } = command
-    const rest = operation.parts
-      .slice(1)
-      .map(({ group, writes }) => ({ group, writes: writes.length }))
-    for (const [i, { group, checks, writes, ...part }] of operation.parts.entries()) {
-      const { knownApplied } = i === 0 ? command : part
-      const own = command.predecessors?.filter((one) => one.group === group) ?? []
-      const [predecessors, others] = [own.map((one) => one.seq), i === 0 ? rest : []]
-      const members = byGroup.get(group) ?? []
-      members.push({ session, seq, ackedUpTo, knownApplied, predecessors, others, checks, writes })
-      byGroup.set(group, members)
-    }
-  }
-  const [anchor, ...others] = Array.from(byGroup, ([group, members]): Part => {
-    const knownApplied = Math.max(...members.map((member) => member.knownApplied))
-    return { group, knownApplied, ...workOfMembers(members) }
-  })
-  return [anchor as Part, ...others.sort((a, b) => a.group - b.group)]
+/** DECIDE runs the other parts. Ranges are verified while all parts hold their intents. */
+function preparedParts({ log }: Replica, { operation: { parts } }: Transact): readonly Part[] {
+  const hasRanges = parts.some(({ checks }) => checks.some(isRangeCheck))
+  return hasRanges ? parts : parts.filter(({ group }) => !log.states.writes(group))
+}
+
+function followsAbort({ state }: Replica, { session, predecessors }: Transact): boolean {
+  const results = predecessors && state.sessions.find(session)?.results
+  return predecessors?.some(({ seq }) => results?.get(seq)?.type === 'aborted') ?? false
 }

@@ -1,6 +1,7 @@
 import { Histogram } from '../../base/platform/metrics.ts'
 import type { Result } from '../../base/protocol/result.ts'
 import { ABORT_REASONS, abortCodeOf } from '../../base/protocol/result.ts'
+import { decisionOf } from './steps.ts'
 
 /** Counters since the node started. */
 export class TransactionCounts {
@@ -22,20 +23,13 @@ export class TransactionCounts {
   recordOneEntry(result: Result): void {
     this.started++
     if (result.type === 'transacted') this.oneEntry++
-    this.recordDecision(result.type === 'transacted' ? 'committed' : 'aborted', result)
+    this.recordDecision(result)
   }
 
-  /** Counts a transaction that has committed in a round. The round itself does not count. */
-  recordMember(): void {
-    this.started++
-    this.twoPhase++
-    this.committed++
-  }
-
-  recordDecision(decision: 'committed' | 'aborted', result: Result | undefined): void {
-    if (decision === 'committed') this.committed++
+  recordDecision(result: Result): void {
+    if (decisionOf(result) === 'committed') this.committed++
     else {
-      const why = result?.type === 'aborted' ? abortCodeOf(result.why) : 'ended'
+      const why = result.type === 'aborted' ? abortCodeOf(result.why) : 'ended'
       this.aborted.set(why, (this.aborted.get(why) ?? 0) + 1)
     }
   }

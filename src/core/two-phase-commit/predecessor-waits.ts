@@ -11,58 +11,18 @@ interface Awaited {
   isCoordinated: boolean
 }
 
-interface Turn {
-  readonly command: Command
-  isDue: boolean
-  /** Set from the last vote until it is called. */
-  decide: (() => void) | undefined
-}
-
 /**
  * Keeps a command behind those of its predecessors that this node coordinates, and behind the
  * commands that wait here for those. This only avoids aborts; the state machine enforces the order.
  */
 export class PredecessorWaits {
   readonly #awaited = new TransactionMap<Awaited>(({ id }) => id)
-  readonly #turns = new TransactionMap<Turn>(({ command }) => command)
   /** One loop runs these, because a chain can be too long for recursion. */
   readonly #resumed: (() => void)[] = []
 
   /** The successors of `id` wait from now until `release`. */
   expect(id: TransactionId): void {
     this.#entryOf(id).isCoordinated = true
-  }
-
-  /**
-   * For a transaction that prepares at once, and whose decision follows its predecessors. Its
-   * successors wait until that is proposed.
-   */
-  turnOf(command: Command): (decide: () => void) => void {
-    const turn: Turn = { command, isDue: false, decide: undefined }
-    if (command.predecessors && !this.#turns.get(command)) this.#turns.set(turn)
-    return (decide) => {
-      turn.decide = decide
-      if (turn.isDue) this.#take(turn)
-      else this.run(command, () => this.#take(turn))
-    }
-  }
-
-  /**
-   * Call when a transaction begins to wait for the keys of others. Those could belong to later ones
-   * of its client, so these must no longer wait for it. The state machine aborts them instead.
-   */
-  endTurnsAfter({ session, seq }: TransactionId): void {
-    for (const turn of this.#turns.size > 0 ? this.#turns.values() : [])
-      if (turn.command.session === session && turn.command.seq > seq) this.#take(turn)
-  }
-
-  #take(turn: Turn): void {
-    const { command, decide } = turn
-    turn.isDue = true
-    turn.decide = undefined
-    if (decide === undefined) return
-    decide()
-    this.release(command)
   }
 
   /** Calls `proceed` once no predecessor is awaited, apart from those that it `mayFollow`. */
@@ -84,7 +44,6 @@ export class PredecessorWaits {
 
   release(id: TransactionId): void {
     const awaited = this.#awaited.get(id)
-    this.#turns.delete(id)
     if (this.#awaited.delete(id)) this.#resume(awaited as Awaited)
   }
 

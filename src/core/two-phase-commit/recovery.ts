@@ -7,13 +7,14 @@ import {
 } from '../../base/protocol/command.ts'
 import type { GroupId, LogId } from '../../base/protocol/ids.ts'
 import type { Vote } from '../../base/protocol/result.ts'
+import { roundOf } from '../../base/protocol/round.ts'
 import type { AnchoredTransaction, TransactionId } from '../../base/protocol/transaction.ts'
 import { commandsByGroup, decodeBody, encodeBody } from '../state/log/log-entry.ts'
 import { transactionName } from '../state/rows/row-keys.ts'
 import type { StateMachine } from '../state/state-machine.ts'
 import type { PreparedPart } from '../state/two-phase-commit/intents.ts'
-import type { TransactionRecord } from '../state/two-phase-commit/transaction-records.ts'
-import { decisionCommand, decisionOf } from './coordinator.ts'
+import { idsOf, type TransactionRecord } from '../state/two-phase-commit/transaction-records.ts'
+import { decisionCommand, decisionOf } from './steps.ts'
 
 /** The state of each group on the disk from which a cluster is recovered. */
 export type SurvivingGroups = ReadonlyMap<GroupId, StateMachine>
@@ -174,9 +175,30 @@ function* commandsIn<Type extends Operation['type']>(
   types: readonly Type[]
 ): Iterable<CommandOf<Type>> {
   for (const bytes of commands) {
-    if (types.includes(operationTypeOf(bytes) as Type))
-      yield decodeCommand(bytes) as CommandOf<Type>
+    const type = operationTypeOf(bytes)
+    const own = type === 'decide-round' ? 'decide' : type === 'resolve-round' ? 'resolve' : type
+    if (types.includes(own as Type)) yield* forEachChain(decodeCommand(bytes)) as CommandOf<Type>[]
   }
+}
+
+/** A step of a round counts as a DECIDE or RESOLVE for each of its chains. */
+function forEachChain(command: Command): readonly Command[] {
+  const { operation: step } = command
+  if (step.type === 'resolve-round')
+    return step.parts.map(({ seq, committed }) => ({
+      ...command,
+      seq,
+      operation: { type: 'resolve', committed }
+    }))
+  if (step.type !== 'decide-round') return [command]
+  return step.chains.map(({ seq, members }) => {
+    const votes = members.flatMap((member) => member.votes)
+    return {
+      ...command,
+      seq,
+      operation: { type: 'decide', votes, work: { checks: [], writes: [] } }
+    }
+  })
 }
 
 /**
@@ -228,7 +250,7 @@ function findUnresolved(groups: SurvivingGroups): readonly UnresolvedTransaction
   }
   for (const [group, { transactions }] of groups) {
     for (const record of transactions.records())
-      entryFor({ ...record.id, anchor: group }).record = record
+      for (const id of idsOf(record)) entryFor({ ...id, anchor: group }).record = record
     for (const part of transactions.parts()) entryFor(part.ref).parts.set(group, part)
   }
   return [...all.values()]
@@ -255,6 +277,13 @@ function isIncomplete(
   { id, anchor, record, parts }: UnresolvedTransaction,
   groups: SurvivingGroups
 ): boolean {
+  const chain = record?.chains?.find(({ seq }) => seq === id.seq)
+  // The participants of a round store no commit, but their votes say how far they had come.
+  if (chain !== undefined)
+    return chain.votes.some(
+      ({ group, applied }) => (groups.get(group)?.applied.index ?? 0) < applied
+    )
+  if (groups.get(anchor)?.transactions.outcome(roundOf(id)).type === 'voted') return false
   const participants = record === undefined ? [anchor] : record.others
   return participants.some((group) => {
     const memo = groups.get(group)?.lookup(id.session, id.seq)
@@ -268,8 +297,9 @@ function resolve(
   groups: SurvivingGroups,
   committed: boolean
 ): void {
-  for (const group of parts.keys()) {
-    if (group !== anchor) applyDecision(groups.get(group), id, { type: 'resolve', committed })
+  for (const [group, { members }] of parts) {
+    if (group !== anchor || members)
+      applyDecision(groups.get(group), id, { type: 'resolve', committed })
   }
   if (record?.state === 'pending') {
     const { term, others } = record

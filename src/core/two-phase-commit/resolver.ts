@@ -3,12 +3,7 @@ import { Rounds } from '../../base/platform/rounds.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import type { AnchoredTransaction, TransactionRef } from '../../base/protocol/transaction.ts'
 import { transactionName } from '../state/rows/row-keys.ts'
-import {
-  decisionCommand,
-  decisionOf,
-  type OutcomeCallback,
-  type StepSender
-} from './coordinator.ts'
+import { decisionCommand, decisionOf, type OutcomeCallback, type StepSender } from './steps.ts'
 
 export interface OutcomeSource {
   outcome(ref: TransactionRef, onOutcome: OutcomeCallback): void
@@ -60,7 +55,7 @@ export class Resolver {
     this.#sender.send(ref.anchor, abort, this.#sender.stepMs(), (outcome) => {
       const result = outcome.type === 'result' ? outcome.result : undefined
       const decision = result && decisionOf(result)
-      if (decision === undefined || ref.anchor === group) {
+      if (decision === undefined) {
         done()
         return
       }

@@ -1,96 +1,110 @@
 import { TransientMap } from '../../base/platform/transient-map.ts'
-import type { GroupId } from '../../base/protocol/ids.ts'
+import type { Command } from '../../base/protocol/command.ts'
 import { ROUND_MEMBERS_MAX } from '../../base/protocol/limits.ts'
 import { fitsRound, ROUND_WEIGHT_MAX, weightOf } from '../../base/protocol/round.ts'
-import type { TransactionId, Work } from '../../base/protocol/transaction.ts'
+import type { Part, TransactionId } from '../../base/protocol/transaction.ts'
+import type { Replica } from '../replication/replica.ts'
+import type { Transact } from '../replication/replies.ts'
 import { keyText } from '../state/rows/row-keys.ts'
 import { TransactionMap } from '../state/two-phase-commit/transaction-map.ts'
-import type { OutcomeCallback, Transact } from './coordinator.ts'
+import { isLockCheck } from '../state/two-phase-commit/transactions.ts'
+import type { OutcomeCallback } from './steps.ts'
 
-export interface Caller {
-  readonly done: OutcomeCallback
-  /** Until when the transaction may be repeated if it finds a key held, on the monotonic clock. */
-  readonly repeatsUntil: number
-  /** Whether the anchor has already aborted one of its predecessors. */
-  readonly mustAbort: boolean
-}
-
+/** A transaction from its arrival at the coordinator until its answer. */
 export interface Queued {
   readonly command: Transact
-  readonly repeatsUntil: number
+  readonly anchor: Replica
+  /** Set if the client has sent this write, which `command` has as its only step. */
+  readonly singleWrite: Command | undefined
   /** Of the caller, and of its retries. */
   readonly callbacks: OutcomeCallback[]
+  /** Until when it is repeated if it finds a key held, on the monotonic clock. */
+  readonly repeatsUntil: number
+  /** Infinite if it needs a round of its own. */
+  readonly weight: number
   /** Those of its predecessors that were in the queue before it. Emptied when it leaves. */
   follows: readonly Queued[]
   /** The keys on which it takes a write intent, by `keyText`. */
   keys: readonly string[]
-  /** Whether it runs under its own id. */
-  readonly isAlone: boolean
-  isRunning: boolean
+  /** It is `pausing` before a repetition, and `deciding` once DECIDE or DECLINE is proposed. */
+  state: 'waiting' | 'preparing' | 'deciding' | 'pausing' | 'ended'
+  /** How often it has been the cause of an aborted chain. */
+  repeats: number
   mustAbort: boolean
 }
 
-/** Whether the transaction can be the member of a round of `anchor`. */
-export function mayBeMember({ operation, barrier }: Transact, anchor: GroupId): boolean {
-  const { parts, inOrder, idempotent, allowsLowDisk } = operation
-  if (inOrder || idempotent || allowsLowDisk || barrier || parts[0]?.group !== anchor) return false
-  return parts.every(({ priority }) => priority === undefined) && fitsRound(weightOfAll(operation))
-}
+export type Arrival = Pick<Queued, 'anchor' | 'command' | 'singleWrite' | 'repeatsUntil'>
 
-const weightOfAll = ({ parts }: Transact['operation']): number =>
-  parts.reduce((sum, part) => sum + weightOf(part), 0)
+const NONE = [] as const
 
 /**
- * The running and waiting transactions of one anchor, in the order of their arrival. A transaction
- * waits only for earlier ones, or for a round that runs, so they cannot deadlock.
+ * The transactions that one log coordinates, in the order of their arrival. A transaction waits
+ * only for earlier ones, or for a chain that runs, so they cannot deadlock.
  */
 export class RoundQueue {
   isScheduled = false
-  usedAt = Number.NEGATIVE_INFINITY
   waitingCount = 0
   readonly #all = new TransactionMap<Queued>(({ command }) => command)
   /** For each of their `keys`, how many of them have it. */
   readonly #writers = new TransientMap<string, number>()
 
-  get waiting(): readonly Queued[] {
-    return this.#all.values().filter(({ isRunning }) => !isRunning)
+  get size(): number {
+    return this.#all.size
+  }
+
+  get all(): readonly Queued[] {
+    return this.#all.values()
   }
 
   get(id: TransactionId): Queued | undefined {
     return this.#all.get(id)
   }
 
-  /** Whether the transaction would meet the write intent of one in the queue. */
-  sharesKey({ operation: { parts } }: Transact): boolean {
-    return parts.some(({ writes }, i) => i > 0 && writes.some(this.#isWritten))
+  predecessorsOf({ session, predecessors }: Command): readonly Queued[] {
+    return predecessors?.flatMap(({ seq }) => this.get({ session, seq }) ?? []) ?? NONE
   }
 
-  mustWait(command: Transact): boolean {
-    const [anchor, ...others] = command.operation.parts
-    if (command.predecessors?.some(({ group }) => group !== anchor?.group)) return true
-    if (this.#predecessorsOf(command).some(({ isAlone }) => !isAlone)) return true
-    // One that has read such a key gains nothing by waiting, because its check would then fail.
-    const hasRead = ({ checks }: Work): boolean =>
-      checks.some((check) => check.type === 'revision' && this.#isWritten(check))
-    return this.sharesKey(command) && !others.some(hasRead)
+  /** Whether one of the parts has read a key that a transaction in the queue will write. */
+  isOutdated(parts: readonly Part[]): boolean {
+    return parts.some(({ checks }) =>
+      checks.some(({ type, ...check }) => type === 'revision' && this.#isWritten(check))
+    )
   }
 
-  add(command: Transact, { done, repeatsUntil, mustAbort }: Caller, isAlone: boolean): Queued {
-    const others = command.operation.parts.slice(1)
-    const keys = others.flatMap(({ writes }) => writes.map(({ key }) => keyText(key)))
-    const follows = this.#predecessorsOf(command)
-    const state = { callbacks: [done], follows, keys, isAlone, isRunning: isAlone }
-    const queued = { command, repeatsUntil, mustAbort, ...state }
+  /** `prepared` are the parts of the transaction that take intents. */
+  add({ anchor, command, singleWrite, repeatsUntil }: Arrival, prepared: readonly Part[]): Queued {
+    const { parts } = command.operation
+    const keys: string[] = []
+    for (const { writes } of hasLocks(command) ? NONE : prepared)
+      for (const { key } of writes) keys.push(keyText(key))
+    const weight = parts.reduce((sum, part) => sum + weightOf(part), 0)
+    const queued: Queued = {
+      command,
+      anchor,
+      singleWrite,
+      callbacks: [],
+      repeatsUntil,
+      weight: fitsRound(weight) && command.barrier === undefined ? weight : Infinity,
+      follows: this.predecessorsOf(command),
+      keys,
+      state: 'waiting',
+      repeats: 0,
+      mustAbort: false
+    }
     for (const key of keys) this.#writers.set(key, (this.#writers.get(key) ?? 0) + 1)
     this.#all.set(queued)
-    if (!isAlone) this.waitingCount++
+    this.waitingCount++
     return queued
   }
 
-  /** Lets a member of an aborted round wait again, in its old place. */
-  putBack(queued: Queued): void {
-    queued.isRunning = false
-    this.waitingCount++
+  /** A transaction that waits again has its old place. */
+  setState(queued: Queued, state: Queued['state']): void {
+    this.waitingCount += Number(state === 'waiting') - Number(queued.state === 'waiting')
+    queued.state = state
+    if (state !== 'ended') return
+    this.releaseKeys(queued)
+    this.#all.delete(queued.command)
+    queued.follows = NONE
   }
 
   releaseKeys(queued: Queued): void {
@@ -99,70 +113,99 @@ export class RoundQueue {
       if (count > 1) this.#writers.set(key, count - 1)
       else this.#writers.delete(key)
     }
-    queued.keys = []
-  }
-
-  delete(queued: Queued): void {
-    this.releaseKeys(queued)
-    this.#all.delete(queued.command)
-    queued.follows = []
-    if (!queued.isRunning) this.waitingCount--
+    queued.keys = NONE
   }
 
   /**
-   * Marks as running the transactions that follow an aborted one. If only their round found that
-   * out, their client would by then have made others follow them, and so on for ever.
+   * The waiting transactions that follow an aborted one. If only their round found that out, their
+   * client would by then have made others follow them, and so on for ever.
    */
-  takeOutOfOrder(): readonly Queued[] {
-    return this.waiting.filter((queued) => {
+  outOfOrder(): readonly Queued[] {
+    return this.all.filter((queued) => {
+      if (queued.state !== 'waiting') return false
       queued.mustAbort ||= queued.follows.some(({ mustAbort }) => mustAbort)
-      if (queued.mustAbort) this.#start(queued)
       return queued.mustAbort
     })
   }
 
   /**
-   * Marks as running the transactions that can start. Those that are connected by a key or by their
-   * client's order form one round, and no others do, so that a slow participant delays few.
+   * Starts the transactions that need not wait. Those that are connected by a key or by their
+   * client's order form one chain, and no others do, so that a failure or a slow participant
+   * affects few.
    */
-  takeRounds(): readonly (readonly Queued[])[] {
-    const taken = new Set(this.#all.values().flatMap((one) => (one.isRunning ? one.keys : [])))
+  takeChains(): readonly (readonly Queued[])[] {
+    const { all } = this
+    const taken = new Set<string>()
+    const isShared = (key: string): boolean => (this.#writers.get(key) ?? 0) > 1
+    for (const { state, keys } of all)
+      if (state === 'preparing' || state === 'deciding')
+        for (const key of keys) if (isShared(key)) taken.add(key)
+    // A chain that began during its predecessor's DECIDE would end before the first member that
+    // needs one of those keys. The next would do the same, and all chains would stay short.
+    const isAwaited = taken.size === 0 ? isUndecided : ({ state }: Queued) => state !== 'ended'
     const lastWriters = new Map<string, Queued>()
-    /** Leads from each transaction that starts to a later one of its round, or to itself. */
-    const links = new Map<Queued, Queued>()
-    const lastOf = (queued: Queued): Queued => {
-      let last = queued
-      while (links.get(last) !== last) last = links.get(last) as Queued
-      links.set(queued, last)
-      return last
-    }
-    let weight = 0
-    for (const queued of this.waiting) {
-      const { keys, command } = queued
-      const follows = queued.follows.filter((one) => this.get(one.command) === one)
-      if (keys.some((key) => taken.has(key)) || !follows.every((one) => links.has(one))) {
-        for (const key of keys) taken.add(key)
-        continue
+    const chains = new Map<Queued, FormingChain>()
+    for (const queued of all) {
+      if (queued.state !== 'waiting') continue
+      const keys = queued.keys.filter(isShared)
+      const follows = queued.follows.filter(isAwaited)
+      const earlier = [...follows, ...keys.flatMap((key) => lastWriters.get(key) ?? [])]
+      const chain = keys.some((key) => taken.has(key)) ? undefined : joined(queued, earlier, chains)
+      if (chain === undefined) for (const key of keys) taken.add(key)
+      else {
+        for (const key of keys) lastWriters.set(key, queued)
+        this.setState(queued, 'preparing')
       }
-      weight += weightOfAll(command.operation)
-      if (weight > ROUND_WEIGHT_MAX || links.size === ROUND_MEMBERS_MAX) break
-      links.set(queued, queued)
-      for (const earlier of [...follows, ...keys.flatMap((key) => lastWriters.get(key) ?? [])])
-        links.set(lastOf(earlier), queued)
-      for (const key of keys) lastWriters.set(key, queued)
-      this.#start(queued)
     }
-    return [...Map.groupBy([...links.keys()], lastOf).values()]
+    const started = [...chains.keys()]
+    return [
+      ...Map.groupBy(started, (queued) => rootOf(chains.get(queued) as FormingChain)).values()
+    ]
   }
 
-  #start(queued: Queued): void {
-    queued.isRunning = true
-    this.waitingCount--
+  #isWritten(check: object): boolean {
+    return 'key' in check && this.#writers.has(keyText(check.key as Uint8Array))
   }
+}
 
-  readonly #isWritten = ({ key }: { key: Uint8Array }): boolean => this.#writers.has(keyText(key))
+/**
+ * Whether the transaction holds pessimistic locks. Others in the queue may be waiting for those, so
+ * it must not give way to them. It is not repeated, because its first attempt ends the locks.
+ */
+export const hasLocks = ({ operation: { parts } }: Transact): boolean =>
+  parts.some(
+    ({ priority, checks }) => priority || checks.some((one) => isLockCheck(one) && one.isInternal)
+  )
 
-  #predecessorsOf({ session, predecessors = [] }: Transact): readonly Queued[] {
-    return predecessors.flatMap(({ seq }) => this.get({ session, seq }) ?? [])
-  }
+/** Whether a successor of the transaction can be decided only in the same chain, or later. */
+export const isUndecided = ({ state }: Queued): boolean => state !== 'deciding' && state !== 'ended'
+
+/** A set of a union-find structure. Only the size and the weight of a root count. */
+interface FormingChain {
+  parent: FormingChain | undefined
+  size: number
+  weight: number
+}
+
+function rootOf(chain: FormingChain): FormingChain {
+  let root = chain
+  while (root.parent !== undefined) root = root.parent
+  return root
+}
+
+/** Puts `queued` into one chain with `earlier`, unless one of those waits or it gets too large. */
+function joined(
+  queued: Queued,
+  earlier: readonly Queued[],
+  chains: Map<Queued, FormingChain>
+): FormingChain | undefined {
+  if (!earlier.every((one) => chains.has(one))) return undefined
+  const roots = [...new Set(earlier.map((one) => rootOf(chains.get(one) as FormingChain)))]
+  const size = roots.reduce((sum, root) => sum + root.size, 1)
+  const weight = roots.reduce((sum, root) => sum + root.weight, queued.weight)
+  if (size > 1 && (size > ROUND_MEMBERS_MAX || weight > ROUND_WEIGHT_MAX)) return undefined
+  const [chain = { parent: undefined, size, weight }, ...others] = roots
+  for (const other of others) other.parent = chain
+  chains.set(queued, Object.assign(chain, { size, weight }))
+  return chain
 }

@@ -32,7 +32,9 @@ const REPLAYABLE_FRAMES: ReadonlySet<number> = new Set([
  */
 const REPLAYABLE_OPERATIONS: ReadonlySet<string | undefined> = new Set([
   'prepare',
+  'prepare-round',
   'resolve',
+  'resolve-round',
   'abort'
 ])
 /** The least retransmission timeout of TCP on Linux. It doubles with each further loss. */

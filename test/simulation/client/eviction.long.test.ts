@@ -45,7 +45,7 @@ test.each([false, true])('an evicted commit never runs again (in order: %s)', (i
   )
   const sendAll = () => commits.flatMap((commit) => tables.send('', commit))
   expect(sendAll()).toEqual(commits.map(() => 'ok'))
-  expect(tables.server.transactions.coordinator.counts.twoPhase).toBe(12)
+  expect(tables.server.transactions.counts.twoPhase).toBe(12)
   tables.leader.kill()
   cluster.run(2 * CLOSED_MS_MIN)
   expect(sendAll()).toEqual(commits.map((_, i) => (i < 9 ? 'ok' : 'session_expired')))

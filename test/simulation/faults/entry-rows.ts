@@ -1,5 +1,6 @@
 import { type Command, decodeCommand, type Operation } from '../../../src/base/protocol/command.ts'
 import type { GroupId } from '../../../src/base/protocol/ids.ts'
+import { partsOf } from '../../../src/base/protocol/operations.ts'
 import { keysOfWork, type Work } from '../../../src/base/protocol/transaction.ts'
 import type { Entry } from '../../../src/core/raft/types.ts'
 import type { LogPort } from '../../../src/core/replication/partition/replica-port.ts'
@@ -31,6 +32,7 @@ type Rows = { readonly group: GroupId } & (
 interface Applying {
   readonly command: Command
   readonly state: StateMachine
+  readonly states: LogPort['states']
 }
 
 const records = (group: GroupId, keys: readonly Uint8Array[]): Rows[] =>
@@ -49,6 +51,9 @@ const ownKeys = ({ keys }: { readonly keys: readonly Uint8Array[] }, { state }: 
 
 const ownWork = ({ work }: { readonly work: Work }, { state }: Applying): Rows[] =>
   records(state.group, keysOfWork(work))
+
+const keysOfParts = (operation: Operation): Rows[] =>
+  partsOf(operation).flatMap((part) => records(part.group as GroupId, keysOfWork(part)))
 
 const heldKeys = (_: unknown, { command, state }: Applying): Rows[] =>
   records(state.group, state.transactions.part(command)?.holds.map(({ key }) => key) ?? [])
@@ -78,7 +83,7 @@ const ROWS_OF = {
   'change-cluster': NO_ROWS,
   'change-log': NO_ROWS,
   history: under(HISTORY_PREFIX),
-  transact: ({ parts }) => parts.flatMap((part) => records(part.group, keysOfWork(part))),
+  transact: keysOfParts,
   create: ownWork,
   prepare: ownWork,
   decide: ownWork,
@@ -87,6 +92,16 @@ const ROWS_OF = {
   abort: heldKeys,
   resolve: heldKeys,
   forget: NO_ROWS,
+  'prepare-round': keysOfParts,
+  'decide-round': keysOfParts,
+  'resolve-round': ({ parts }, { command: { session }, states }) =>
+    parts.flatMap(({ group, seq }) => {
+      const holds = states.get(group)?.transactions.part({ session, seq })?.holds ?? []
+      return records(
+        group,
+        holds.map(({ key }) => key)
+      )
+    }),
   acquire: NO_ROWS,
   renew: under(LEASE_PREFIX),
   release: leasedKeys,
@@ -140,7 +155,7 @@ export function storedRowsOf(
       const rowsOf = ROWS_OF[operation.type] as
         | ((of: Operation, at: Applying) => Rows[])
         | undefined
-      return rowsOf?.(operation, { command, state }) ?? []
+      return rowsOf?.(operation, { command, state, states }) ?? []
     })
   )
   return rows

@@ -118,7 +118,7 @@ function isolateWithHungDisk({ cluster, random, later }: FaultContext, node: Sim
 const namesOf = (all: readonly { readonly name: string }[]): string[] => all.map(({ name }) => name)
 
 function coordinatorTargets(node: SimulatedNode): Target[] {
-  const { coordinator } = node.server?.transactions ?? {}
+  const coordinator = node.server?.transactions
   if (coordinator === undefined || coordinator.running === 0) return []
   return [{ node, id: `${node.process?.name} ${coordinator.counts.started}` }]
 }

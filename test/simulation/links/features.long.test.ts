@@ -104,9 +104,7 @@ test('the largest transaction commits in two phases at its first attempt', async
   await runProgram(cluster, async (kv) => {
     await kv.batch(KEYS.map((put) => ({ put, value: MEGABYTE.slice(500_000) })))
   })
-  const attempts = cluster.nodes.map(
-    ({ server }) => server?.transactions.coordinator.counts.twoPhase
-  )
+  const attempts = cluster.nodes.map(({ server }) => server?.transactions.counts.twoPhase)
   expect([attempts.filter(Boolean), leaderChanges()]).toEqual([[1], 0])
 })
 

@@ -54,7 +54,7 @@ test('a transaction is one entry, and a late PREPARE of it applies nothing', () 
   const { lastIndex } = raft.status
   expect(send(fixture, 1, 1, transact()).result?.type).toBe('transacted')
   expect(raft.status.lastIndex).toBe(lastIndex + 1)
-  const { counts } = serverOf(fixture.leaderOf(1)).transactions.coordinator
+  const { counts } = serverOf(fixture.leaderOf(1)).transactions
   expect(counts).toMatchObject({ started: 1, committed: 1, oneEntry: 1 })
   fixture.setLogs(4)
   fixture.expectLogs(4)

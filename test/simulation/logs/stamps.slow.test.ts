@@ -137,7 +137,7 @@ test.each(['coordinator', 'resolver'])(
   'a %s that takes over uses the stamp of the commit',
   (who) => {
     const fixture = new Fixture()
-    const { coordinator } = fixture.server(1).transactions
+    const coordinator = fixture.server(1).transactions
     const { vote } = fixture.run(2, prepareIn(2, 1)) as Extract<Result, { type: 'prepared' }>
     fixture.jump(1, 1_000)
     fixture.run(1, { type: 'decide', work: workIn(1), votes: [vote] })

@@ -185,7 +185,7 @@ const OBSTACLES = {
 } satisfies Record<(Obstacle | ReadObstacle)['type'], (fixture: Fixture) => void>
 
 function commitInLog(f: Fixture, keys: readonly [Uint8Array, Uint8Array]): string {
-  const { counts } = f.server.transactions.coordinator
+  const { counts } = f.server.transactions
   const parts = keys.map(partOn)
   const wait = f.send({ type: 'transact', inOrder: false, parts }, parts[0]?.group)
   return counts.started > 0 ? 'two-phase' : reactionOf(wait)

@@ -3,6 +3,7 @@ import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import { encodeCommand, type Operation } from '../../../src/base/protocol/command.ts'
 import type { GroupId } from '../../../src/base/protocol/ids.ts'
 import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
+import { ROUND_SEQS } from '../../../src/base/protocol/round.ts'
 import type { Replica } from '../../../src/core/replication/replica.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { startCluster } from '../../support/simulation/cluster.ts'
@@ -55,8 +56,13 @@ test('parts without a coordinator are aborted early, also behind a slow transact
   const parts = [1, 2, 4].map((group) => ({ group, knownApplied: 1, ...workIn(group, 0) }))
   send(1, { type: 'transact', inOrder: false, parts })
   fixture.cluster.run(50)
+  const chainOf = (i: number) => {
+    const parts = [{ group: 2, knownApplied: 1, ...workIn(2, i) }]
+    const member = { session: 'c'.repeat(32), seq: i, parts, predecessors: [], refusal: undefined }
+    return { seq: i * ROUND_SEQS + 1, members: [member] }
+  }
   for (let i = 1; i <= COUNT; i++)
-    send(2, { type: 'prepare', anchor: 3, anchorKnownApplied: 1, work: workIn(2, i) })
+    send(2, { type: 'prepare-round', anchor: 3, anchorKnownApplied: 1, chains: [chainOf(i)] })
   const { transactions } = leaderOf(2).state
   fixture.cluster.run(100)
   expect(transactions.counts.parts).toBe(1 + COUNT)

@@ -2,8 +2,8 @@ import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { encodeCommand, type Operation } from '../../../src/base/protocol/command.ts'
 import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
-import { ROUNDS_SINCE } from '../../../src/base/protocol/round.ts'
-import { type Work, workOfMembers } from '../../../src/base/protocol/transaction.ts'
+import { ROUND_SEQS, ROUNDS_SINCE } from '../../../src/base/protocol/round.ts'
+import type { Work } from '../../../src/base/protocol/transaction.ts'
 import type { KeyMesh, Tx } from '../../../src/client/api/api.ts'
 import type { RequestRouter } from '../../../src/client/routing/request-router.ts'
 import {
@@ -101,18 +101,21 @@ function orderCommand(digit: number): Uint8Array {
   return encodeCommand({ ...idOf(digit), operation: { type: 'transact', inOrder: false, parts } })
 }
 
-/** A PREPARE in the partition of STOCK that has no coordinator. */
-function prepareStep(digit: number, work: Work) {
+/** The PREPARE of a round that has no coordinator. Each key is a chain, in STOCK's partition. */
+function prepareStep(digit: number, keys: readonly string[]) {
+  const group = groupOfPartition(1)
+  const chains = keys.map((key, i) => {
+    const parts = [{ ...adding(key), group, knownApplied: 1 }]
+    return {
+      seq: ROUND_SEQS + 1 + i,
+      members: [{ ...idOf(9), parts, predecessors: [], refusal: undefined }]
+    }
+  })
   const anchor = groupOfPartition(0)
-  const operation: Operation = { type: 'prepare', anchor, anchorKnownApplied: 1, work }
-  return { group: groupOfPartition(1), command: encodeCommand({ ...idOf(digit), operation }) }
+  const operation: Operation = { type: 'prepare-round', anchor, anchorKnownApplied: 1, chains }
+  const command = encodeCommand({ ...idOf(digit), seq: 2 * ROUND_SEQS - 1, operation })
+  return { kind: 'forward', group, command } as const
 }
-
-const roundStep = (digit: number) =>
-  prepareStep(
-    digit,
-    workOfMembers([{ ...idOf(9), ...adding(STOCK), predecessors: [], others: [] }])
-  )
 
 test.each([
   ['batches', inBatch],
@@ -194,7 +197,7 @@ test('a transaction that is sent to the wrong anchor joins no round', async () =
 test('a transaction that waits for a round is pending', async () => {
   await runProgram('pending', SHAPE, async (program) => {
     const group = groupOfPartition(0)
-    await callOfNode(program, { kind: 'forward', ...prepareStep(1, adding(STOCK)) })
+    await callOfNode(program, prepareStep(1, [STOCK]))
     const orders = [2, 3].map((digit) =>
       callOfNode(program, { kind: 'forward', group, command: orderCommand(digit) })
     )
@@ -206,15 +209,16 @@ test('a transaction that waits for a round is pending', async () => {
   })
 })
 
-test('a round that waits for another does not hold back the votes of its batch', async () => {
-  await runProgram('batched', SHAPE, async (program) => {
-    await callOfNode(program, { kind: 'forward', ...roundStep(2) })
+test('a chain that meets an intent does not hold back the votes of its round', async () => {
+  await runProgram('shared', SHAPE, async (program) => {
+    await callOfNode(program, prepareStep(2, [STOCK]))
     const start = program.runtime.now()
-    // At least one of the rounds has a lower hash than the first.
-    const steps = [prepareStep(1, adding(keyIn(1, 'other'))), ...[3, 4, 5, 6, 7].map(roundStep)]
-    const outcome = await callOfNode(program, { kind: 'steps', group: groupOfPartition(1), steps })
+    // At least one of the chains has a lower hash than the first, and would wait if it were alone.
+    for (const digit of [3, 4, 5, 6, 7]) {
+      const outcome = await callOfNode(program, prepareStep(digit, [STOCK, keyIn(1, `k${digit}`)]))
+      expect(outcome).toMatchObject({ result: { ballots: ['blocked', [{ results: [{}] }]] } })
+    }
     expect(program.runtime.now() - start).toBeLessThan(200)
-    expect(outcome).toMatchObject({ replies: expect.arrayContaining([undefined]) })
   })
 })
 

@@ -36,6 +36,7 @@ export interface LossOptions {
 
 interface Case {
   readonly logs?: number
+  readonly version?: number
   readonly needsHistory?: true
   /** Whether the entry needs no value, so that no key may fail afterwards. */
   readonly isBlind?: true
@@ -85,6 +86,7 @@ const REPLACES: Case = {
 }
 const TRANSACTIONS = [ADDS, COMPARES, MISMATCHES, REPLACES]
 const inTwoPhases = (cases: readonly Case[]) => cases.map((one) => ({ ...one, logs: PARTITIONS }))
+const inVersion6 = (one: Case): Case => ({ ...one, version: 6 })
 const withRecord = (one: Case): Case => ({
   ...one,
   logs: PARTITIONS,
@@ -162,12 +164,15 @@ export const CASES: { readonly [Type in TypeWithRows]: readonly Case[] } = {
   ],
   history: NO_VALUES,
   transact: TRANSACTIONS,
-  create: TRANSACTIONS.map(withRecord),
-  prepare: inTwoPhases([ADDS, REPLACES]),
-  decide: inTwoPhases([ADDS, REPLACES]),
-  commit: [ADDS, REPLACES].map(withRecord),
+  create: TRANSACTIONS.map(withRecord).map(inVersion6),
+  prepare: inTwoPhases([ADDS, REPLACES]).map(inVersion6),
+  decide: inTwoPhases([ADDS, REPLACES]).map(inVersion6),
+  commit: [ADDS, REPLACES].map(withRecord).map(inVersion6),
   abort: NO_VALUES,
-  resolve: inTwoPhases([ADDS, REPLACES]),
+  resolve: inTwoPhases([ADDS, REPLACES]).map(inVersion6),
+  'prepare-round': inTwoPhases([ADDS, REPLACES]),
+  'decide-round': [...inTwoPhases([ADDS, REPLACES]), ...[ADDS, REPLACES].map(withRecord)],
+  'resolve-round': inTwoPhases([ADDS, REPLACES]),
   renew: NO_VALUES,
   release: [leased(600_000, (run) => run.release('a'))],
   expire: [leased(6_000, (run) => run.wait(12_000))],
@@ -262,6 +267,7 @@ class LossRun {
       replicas: 1,
       partitions: PARTITIONS,
       logs: one.logs ?? 1,
+      ...(one.version && { version: one.version }),
       clients: 1,
       history: options.hasHistory || one.needsHistory ? { historyMs: 3_600_000 } : undefined,
       limits: { ...inFiles, ...inChunks }

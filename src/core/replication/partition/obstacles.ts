@@ -1,11 +1,6 @@
 import type { BarrierId } from '../../../base/protocol/barrier.ts'
 import type { Operation } from '../../../base/protocol/command.ts'
-import { originOf } from '../../../base/protocol/origin.ts'
-import type {
-  AnchoredTransaction,
-  TransactionId,
-  Work
-} from '../../../base/protocol/transaction.ts'
+import type { AnchoredTransaction, Work } from '../../../base/protocol/transaction.ts'
 import type { KeyAccess } from '../../state/backup/barriers.ts'
 import { runsBesideChunks } from '../../state/commands/chunked-write.ts'
 import type { StateMachine } from '../../state/state-machine.ts'
@@ -43,7 +38,7 @@ export interface Access extends KeyAccess {
    * Identifies a write that has waited before, and so keeps its place among the pessimistic locks.
    */
   readonly responder?: Responder
-  readonly id?: TransactionId
+  readonly isOfRound?: boolean
 }
 
 /** The members of Replica that can stand in the way of a write. */
@@ -87,21 +82,17 @@ export function obstacleOf(replica: ObstacleSources, access: Access): Obstacle |
 
 /**
  * A transaction over several partitions does not wait for another, because the two could deadlock.
- * The state machine aborts it instead. But two rounds would then abort each other again and again,
- * so the one with the lower hash of its id waits.
+ * The state machine aborts it instead. Rounds have a rule of their own (round-writes.ts).
  */
 function awaitedTransaction(
   { transactions }: StateMachine,
-  { operation, work, id }: Access
+  { operation, work, isOfRound }: Access
 ): AnchoredTransaction | undefined {
   if (operation?.type === 'release') return transactions.blockerOfLock(operation)
-  if (work === undefined) return undefined
-  if (!operation || !spansPartitions(operation)) return transactions.blockerOfWork(work)
-  const ref = work.members && transactions.blockerOfWork(work)
-  return ref && id && transactions.part(ref)?.members && rankOf(id) < rankOf(ref) ? ref : undefined
+  if (work === undefined || (operation && spansPartitions(operation) && !isOfRound))
+    return undefined
+  return transactions.blockerOfWork(work)
 }
-
-const rankOf = (id: TransactionId): number => Math.imul(originOf(id), 0x9e37_79b1)
 
 const spansPartitions = (operation: Operation): boolean =>
   'work' in operation || (operation.type === 'transact' && operation.parts.length > 1)

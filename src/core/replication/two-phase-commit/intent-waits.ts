@@ -88,9 +88,13 @@ export class IntentWaits {
     this.#commandsInTick++
   }
 
-  /** Whether a RESOLVE should wait for another command, with which it can share a log entry. */
-  get defersResolves(): boolean {
-    return this.#isBusy && this.count === 0 && !this.#replica.state.locks.hasLoggedLocks
+  /** Whether a RESOLVE would probably find another command, with which it can share an entry. */
+  get isBusy(): boolean {
+    return this.#isBusy
+  }
+
+  get mayDeferResolves(): boolean {
+    return this.count === 0 && !this.#replica.state.locks.hasLoggedLocks
   }
 
   /**
@@ -151,20 +155,20 @@ export class IntentWaits {
    * Rejects a command that would put a read intent, or the intent of a round, on a key reserved for
    * a waiting write. The rejected transaction retries.
    */
-  rejectionOf(operation: Operation): ReplyContent | undefined {
+  rejectionOf(operation: Operation, isOfRound = false): ReplyContent | undefined {
     const { state } = this.#replica
     if (this.#ranges.mustRefuse(state, operation, this.#reservedKeys)) {
       const message = 'a write is waiting for a range that the transaction has scanned'
       return rejected('overloaded', message, { applied: state.applied.index })
     }
     if (operation.type !== 'prepare') return undefined
-    const { checks, writes, members } = operation.work
+    const { checks, writes } = operation.work
     for (const queue of this.#blocking.values()) {
       const reserved = this.#reserved.get(queue)
       if (reserved === undefined) continue
       const isReserved = ({ key }: { key: Uint8Array }): boolean => reserved.has(keyText(key))
       const isRead = checks.some((check) => 'key' in check && isReserved(check))
-      if (writes.some(isReserved) ? members : isRead) {
+      if (writes.some(isReserved) ? isOfRound : isRead) {
         const message = 'a write is waiting for a key that the transaction uses'
         return rejected('overloaded', message, { applied: state.applied.index })
       }

@@ -3,6 +3,7 @@ import { Malformed } from '../../../base/protocol/bytes.ts'
 import {
   type Command,
   decodeCommand,
+  isPrepareType,
   type Operation,
   operationTypeOf
 } from '../../../base/protocol/command.ts'
@@ -110,7 +111,7 @@ export class PessimisticLocks {
   isOfHolder(bytes: Uint8Array): boolean {
     if (this.#sets.length === 0) return false
     const type = operationTypeOf(bytes)
-    if (type !== 'transact' && type !== 'prepare') return false
+    if (type !== 'transact' && !isPrepareType(type)) return false
     try {
       const id = partsOf(decodeCommand(bytes).operation)[0]?.priority?.id
       return this.#sets.some(({ priority, state }) => priority.id === id && state === 'granted')

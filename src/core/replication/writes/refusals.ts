@@ -1,4 +1,4 @@
-import { headerSince, type Operation } from '../../../base/protocol/command.ts'
+import { type Command, headerSince, type Operation } from '../../../base/protocol/command.ts'
 import { upgradeRequiredMessage } from '../../../base/protocol/formats.ts'
 import { SEALED_RETRY_MS } from '../../../base/protocol/rejection-reason.ts'
 import { type GuardedReplica, lostRowRefusal } from '../partition/lost-rows.ts'
@@ -33,17 +33,14 @@ export const SEALED = rejected(
  */
 export function refusalOf(
   replica: RefusingReplica,
-  write: Write,
+  write: Pick<Write, 'command' | 'bytes'>,
   deps: RefusalDeps
 ): ReplyContent | undefined {
   const { command } = write
   const { operation } = command
   const { log, writes } = replica
-  const problem = deps.checkOperation(operation)
-  if (problem !== undefined) return rejected('too_few_nodes', problem)
-  const since = headerSince(command)
-  if (since > 1 && since > deps.clusterVersion())
-    return rejected('too_few_nodes', upgradeRequiredMessage(since, deps.clusterVersion()))
+  const outdated = versionRefusal(command, deps)
+  if (outdated !== undefined) return outdated
   // A step of two-phase commit is aborted by the state machine, which knows a repeated one.
   if (replica.state.barriers.isSealedAgainst(command) && !('work' in operation)) return SEALED
   return (
@@ -51,4 +48,13 @@ export function refusalOf(
     touchRejection(replica, command, log) ??
     diskSpaceRejection(replica, write, deps)
   )
+}
+
+export function versionRefusal(command: Command, deps: RefusalDeps): ReplyContent | undefined {
+  const problem = deps.checkOperation(command.operation)
+  if (problem !== undefined) return rejected('too_few_nodes', problem)
+  const since = headerSince(command)
+  if (since > 1 && since > deps.clusterVersion())
+    return rejected('too_few_nodes', upgradeRequiredMessage(since, deps.clusterVersion()))
+  return undefined
 }

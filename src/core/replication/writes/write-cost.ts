@@ -136,12 +136,11 @@ function visitKeys(
 ): void {
   if (operation.type === 'sweep' || operation.type === 'sweep-sections')
     for (const key of operation.keys) visit(key, replica)
-  else if (operation.type === 'transact') {
-    for (const { group, writes } of operation.parts)
-      for (const write of writes) visit(write.key, local.get(group), write)
-  } else {
-    const work = operation.type === 'store-batch' ? operation : partsOf(operation)[0]
-    for (const write of work?.writes ?? []) visit(write.key, replica, write)
+  else if (operation.type === 'store-batch')
+    for (const write of operation.writes) visit(write.key, replica, write)
+  else {
+    for (const { group, writes } of partsOf(operation))
+      for (const write of writes) visit(write.key, group ? local.get(group) : replica, write)
   }
 }
 

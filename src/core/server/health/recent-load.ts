@@ -53,7 +53,7 @@ export function loadTotals(node: LoadSources): NodeLoad {
       if (field === FIELD.transactions) transactions += served
     }
   }
-  const twoPhaseCommits = node.transactions.coordinator.counts.twoPhase
+  const twoPhaseCommits = node.transactions.counts.twoPhase
   return { busy: node.deps.busyMs() / 1_000, requests, transactions, twoPhaseCommits }
 }
 

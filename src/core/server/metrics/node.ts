@@ -157,33 +157,33 @@ const TRANSACTION_METRICS: readonly Metric<MetricsSource>[] = [
   counter(
     'keymesh_transactions_started_total',
     'Multi-partition transactions that this node started, in one entry or two phases.',
-    ({ server }) => server.transactions.coordinator.counts.started
+    ({ server }) => server.transactions.counts.started
   ),
   counter(
     'keymesh_transactions_two_phase_total',
     'Two-phase commits that this node started.',
-    ({ server }) => server.transactions.coordinator.counts.twoPhase
+    ({ server }) => server.transactions.counts.twoPhase
   ),
   counter(
     'keymesh_transactions_committed_total',
     'Multi-partition transactions that this node committed.',
-    ({ server }) => server.transactions.coordinator.counts.committed
+    ({ server }) => server.transactions.counts.committed
   ),
   counter(
     'keymesh_transactions_one_entry_total',
     'Multi-partition transactions that this node committed without two-phase commit.',
-    ({ server }) => server.transactions.coordinator.counts.oneEntry
+    ({ server }) => server.transactions.counts.oneEntry
   ),
   labelled.counter(
     'keymesh_transactions_aborted_total',
     'Multi-partition transactions that this node aborted, by reason.',
     ['reason'],
-    ({ server }) => samplesOf(Object.fromEntries(server.transactions.coordinator.counts.aborted))
+    ({ server }) => samplesOf(Object.fromEntries(server.transactions.counts.aborted))
   ),
   counter(
     'keymesh_transactions_recovered_total',
     'Unfinished transactions that this node took over from a previous leader.',
-    ({ server }) => server.transactions.coordinator.counts.recovered
+    ({ server }) => server.transactions.counts.recovered
   ),
   counter(
     'keymesh_transactions_pushed_total',
@@ -193,14 +193,14 @@ const TRANSACTION_METRICS: readonly Metric<MetricsSource>[] = [
   gauge(
     'keymesh_transactions_running',
     'Two-phase commits that this node is coordinating.',
-    ({ server }) => server.transactions.coordinator.running
+    ({ server }) => server.transactions.running
   ),
   labelled.timing(
     'keymesh_transaction_duration_seconds',
     'Duration of the prepare, decide and resolve steps of two-phase commits.',
     ['phase'],
     ({ server }) => {
-      const { preparedMs, decidedMs, resolvedMs } = server.transactions.coordinator.counts
+      const { preparedMs, decidedMs, resolvedMs } = server.transactions.counts
       return samplesOf({ prepare: preparedMs, decide: decidedMs, resolve: resolvedMs })
     }
   ),

@@ -2,7 +2,7 @@ import type { Clock } from '../../../base/platform/clock.ts'
 import type { Logger, LogLevel } from '../../../base/platform/logger.ts'
 import { OperationMetrics } from '../../../base/platform/metrics.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
-import { decodeCommand, operationTypeOf } from '../../../base/protocol/command.ts'
+import { decodeCommand, isPrepareType, operationTypeOf } from '../../../base/protocol/command.ts'
 import { CODES } from '../../../base/protocol/errors.ts'
 import { KEYS } from '../../../base/protocol/get-many.ts'
 import { partitionOfGroup, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
@@ -104,7 +104,7 @@ export class RequestLog {
     // Such a request covers many groups, and names only one of them.
     if (!isScanOfMany(request.kind)) this.records.load?.count(request.group, kind, result)
     // The coordinator of a transaction counts the keys of all its parts.
-    if (this.records.keys.isDue() && result === 'ok' && kind !== 'prepare')
+    if (this.records.keys.isDue() && result === 'ok' && !isPrepareType(kind))
       this.#sample(request, now)
     this.finished++
     if (result === 'overloaded') this.shed++

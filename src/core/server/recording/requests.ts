@@ -1,3 +1,4 @@
+import { isPrepareType } from '../../../base/protocol/command.ts'
 import { type GroupId, partitionOfGroup, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { SlowRequest } from '../../../base/protocol/inspection/api.ts'
 import { causeOfKey } from '../../../base/protocol/inspection/causes.ts'
@@ -69,7 +70,7 @@ export class GroupLoad {
   }
 
   count(group: GroupId, kind: string, result: string): void {
-    if (result !== 'ok' || !(COUNTED_KINDS.has(kind) || kind === 'prepare')) return
+    if (result !== 'ok' || !(COUNTED_KINDS.has(kind) || isPrepareType(kind))) return
     this.counts.set(group, (this.counts.get(group) ?? 0) + 1)
   }
 }

@@ -14,7 +14,7 @@ import {
   encodeClusterMap
 } from '../../../base/protocol/cluster-map.ts'
 import { isOperatorChange } from '../../../base/protocol/cluster-operation.ts'
-import { decodeCommand, operationTypeOf } from '../../../base/protocol/command.ts'
+import { decodeCommand, isPrepareType, operationTypeOf } from '../../../base/protocol/command.ts'
 import {
   downgradeBody,
   HISTORY_SINCE,
@@ -292,7 +292,7 @@ export class RequestFrames {
   /** A vote always has a stamp, because history may be turned on before its transaction ends. */
   #stampFor({ kind, body }: Request): Stamp {
     const { stamps } = this.#node.nodeReplicas
-    const hasVote = kind === 'steps' || (kind === 'mutate' && operationTypeOf(body) === 'prepare')
+    const hasVote = kind === 'steps' || (kind === 'mutate' && isPrepareType(operationTypeOf(body)))
     return hasVote ? stamps.highest : stamps.outgoing
   }
 

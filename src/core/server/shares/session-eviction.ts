@@ -1,6 +1,11 @@
 import { LruMap } from '../../../base/platform/lru-map.ts'
 import { issuerOf } from '../../../base/protocol/access/principal.ts'
-import { isDecisionType, operationTypeOf, sessionOf } from '../../../base/protocol/command.ts'
+import {
+  isDecisionType,
+  isPrepareType,
+  operationTypeOf,
+  sessionOf
+} from '../../../base/protocol/command.ts'
 import type { SessionId } from '../../../base/protocol/ids.ts'
 import { EVICTION_BATCH_MAX } from '../../../base/protocol/limits.ts'
 import type { Request } from '../../../base/protocol/request.ts'
@@ -46,7 +51,8 @@ export class SessionEviction {
     const [id, type] = [sessionOf(body), operationTypeOf(body)]
     const { retriesUntil } = this.#leaderships.get(replica) ?? {}
     // The steps of a transaction carry its client's session, whose retries go to the anchor.
-    if (id === undefined || type === undefined || type === 'prepare' || isDecisionType(type)) return
+    if (id === undefined || type === undefined || isPrepareType(type) || isDecisionType(type))
+      return
     const keptMs = sender === 'client' ? timeoutMs : replica.state.limits.large.unusedMsMin
     retriesUntil?.set(id, Math.max(retriesUntil.get(id) ?? 0, replica.clock.peek() + keptMs))
   }

@@ -38,6 +38,7 @@ import {
 import type { RecordPart, Table } from '../rows/rows.ts'
 import { UNREAD_RECORDS } from '../rows/unread-record.ts'
 import type { Intent } from '../two-phase-commit/intents.ts'
+import { idsOf } from '../two-phase-commit/transaction-records.ts'
 import type { Transactions } from '../two-phase-commit/transactions.ts'
 import { canRewind, RewindStep } from './rewind.ts'
 import {
@@ -304,7 +305,8 @@ export class Backups implements Table {
     // Sort the list, because the order of the transaction records differs between replicas.
     const committed = (mayIncludeIntents ? [...parts.transactions.records()] : [])
       .filter(({ state }) => state === 'committed')
-      .map((record) => tagOf(record.id))
+      .flatMap(idsOf)
+      .map(tagOf)
       .sort((a, b) => (a < b ? -1 : 1))
     const keys = prefix.length === 0 ? parts.keys.count : 0
     const cut = BACKUP_REPLY.encode({ type: 'cut', position, settledUpTo, time, keys, committed })

@@ -10,6 +10,7 @@ import { partsOf } from '../../../base/protocol/operations.ts'
 import { CHUNK } from '../../../base/protocol/redis/chunks.ts'
 import { prefixOfSection } from '../../../base/protocol/redis/databases.ts'
 import type { Result } from '../../../base/protocol/result.ts'
+import { isRoundStep } from '../../../base/protocol/round-steps.ts'
 import { type KeySpan, spanOfPrefix } from '../../../base/protocol/scan.ts'
 import {
   barrierOfSeal,
@@ -111,10 +112,7 @@ export class Barriers {
     }
     if (this.#endIfLapsed(this.#inTheWay(own, used))) return undefined
     probe('state: a barrier stops a command')
-    const failed = partsOf(operation)[0]
-      ?.members?.filter((work) => this.#inTheWay(own, keysUsedBy({ work })).length > 0)
-      .map(({ session, seq }) => ({ session, seq, why: GUARDED.why }))
-    return failed ? { ...GUARDED, failed } : stopped(operation)
+    return stopped(operation)
   }
 
   run({ step, id, prefixes }: BarrierStep, transactions: Transactions): Result | Blocked {
@@ -170,7 +168,7 @@ export class Barriers {
  */
 export function waitsAtBarrier(operation: Operation): boolean {
   const isBatch = operation.type === 'store-batch' || operation.type === 'store-chunks'
-  return !isBatch && !('work' in operation)
+  return !isBatch && !('work' in operation) && !isRoundStep(operation)
 }
 
 const stopped = (operation: Operation): Result | 'waits' =>

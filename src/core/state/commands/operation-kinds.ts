@@ -8,6 +8,7 @@ import type { HistoryOperation } from '../../../base/protocol/history-operation.
 import type { EvictSessions } from '../../../base/protocol/internal-operations.ts'
 import type { LogOperation } from '../../../base/protocol/log-change.ts'
 import type { EvaluationOperation } from '../../../base/protocol/redis/operations.ts'
+import type { RoundStep } from '../../../base/protocol/round-steps.ts'
 import type { TransactionOperation } from '../../../base/protocol/transaction.ts'
 import type { ExpiryOperation } from './partition-commands.ts'
 
@@ -23,6 +24,7 @@ export type SessionOperation = Exclude<
   | EvaluationOperation
   | HistoryOperation
   | LogOperation
+  | RoundStep
   | SessionEnd
 >
 

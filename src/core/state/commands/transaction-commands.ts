@@ -65,7 +65,7 @@ export function runTransaction(
     case 'decide':
       return transactions.decide(id, operation, term, context)
     case 'decline':
-      return transactions.decline(id, operation.why)
+      return transactions.decline(id, operation, context)
     default:
       return unreachable(operation)
   }

@@ -204,9 +204,10 @@ export class PartitionHistory implements ChangeRecorder {
     this.#origin = commits ? originOf(command) : SINGLE_COMMAND
   }
 
-  /** For each member of a round, which the history shows as a transaction of its own. */
-  beginTransaction(id: TransactionId): void {
-    if (this.#origin !== undefined && this.isRecording) this.#origin = originOf(id)
+  /** A member of a round appears as a transaction of its own, or without `id` as a single write. */
+  beginMember(id: TransactionId | undefined): void {
+    if (this.#origin !== undefined && this.isRecording)
+      this.#origin = id ? originOf(id) : SINGLE_COMMAND
   }
 
   recordKey(

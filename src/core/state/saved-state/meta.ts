@@ -35,6 +35,8 @@ export interface Meta {
   readonly role?: LogRole
   readonly databases?: SavedDatabases | undefined
   readonly chunks?: PendingChunks | undefined
+  /** See Transactions.hasRounds. */
+  readonly hasRounds?: boolean
   /** Stored only for a guest. */
   readonly copy?: LayoutCopy | undefined
 }
@@ -69,6 +71,8 @@ const FULL_META_VERSION = 5
 const HAS_CHUNKS = 0x80
 /** This one marks a record with stamps. It needs cluster version 4. */
 const HAS_STAMPS = 0x40
+/** This one needs cluster version 7. */
+const HAS_ROUNDS = 0x20
 
 /**
  * Layout: version u8 · index, term, counter, time, configurationIndex varints · configuration with
@@ -84,7 +88,7 @@ export function encodeMeta(meta: Meta): Uint8Array {
   const { stamp = 0 } = meta
   const flags = (meta.chunks ? HAS_CHUNKS : 0) | (stamp > 0 ? HAS_STAMPS : 0)
   writer
-    .u8(versions[meta.role === undefined ? 0 : 1] | flags)
+    .u8(versions[meta.role === undefined ? 0 : 1] | flags | (meta.hasRounds ? HAS_ROUNDS : 0))
     .varint(meta.index)
     .varint(meta.term)
     .varint(meta.counter)
@@ -104,7 +108,7 @@ export function encodeMeta(meta: Meta): Uint8Array {
 export function decodeMeta(bytes: Uint8Array): Meta {
   const reader = new ByteReader(bytes)
   const first = reader.u8()
-  const version = first & ~(HAS_CHUNKS | HAS_STAMPS)
+  const version = first & ~(HAS_CHUNKS | HAS_STAMPS | HAS_ROUNDS)
   const hasStamps = (first & HAS_STAMPS) !== 0
   if (version < META_VERSION || version > FULL_META_VERSION)
     throw new Malformed('unknown meta version')
@@ -121,6 +125,7 @@ export function decodeMeta(bytes: Uint8Array): Meta {
     minKnownApplied: reader.varint(),
     dataHash: MULTISET_HASH.read(reader),
     sessionHash: MULTISET_HASH.read(reader),
+    ...((first & HAS_ROUNDS) !== 0 && { hasRounds: true }),
     ...(hasRole && LOG_ROLE.read(reader)),
     ...(version >= DATABASES_META_VERSION && { databases: SAVED_DATABASES.read(reader) }),
     ...(hasStamps && { stamp: reader.varint() }),

@@ -80,7 +80,10 @@ export interface PreparedPart {
   readonly holds: readonly Hold[]
   /** The spans that the transaction scanned. No other transaction may write a key in them. */
   readonly ranges?: readonly KeySpan[] | undefined
-  /** If the transaction is a round. `holds` then has only the last write of each key. */
+  /**
+   * If the transaction is a chain of a round. Several members each list their writes, and `holds`
+   * has only the last write of each key.
+   */
   readonly members?: readonly PreparedMember[] | undefined
 }
 

@@ -2,8 +2,15 @@ import { probe } from '../../../base/platform/code-probe.ts'
 import { ByteReader, ByteWriter, Malformed } from '../../../base/protocol/bytes.ts'
 import { DIGEST_BYTES, type IdempotentTransaction } from '../../../base/protocol/idempotency.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
-import { IDEMPOTENCY_KEY_BYTES_MAX, TRANSACTION_GROUPS_MAX } from '../../../base/protocol/limits.ts'
+import { list, type ValueOf, varint } from '../../../base/protocol/layout/layout.ts'
+import { struct } from '../../../base/protocol/layout/struct.ts'
+import {
+  IDEMPOTENCY_KEY_BYTES_MAX,
+  ROUND_MEMBERS_MAX,
+  TRANSACTION_GROUPS_MAX
+} from '../../../base/protocol/limits.ts'
 import type { KeyResult, StoredTransactionResult, Vote } from '../../../base/protocol/result.ts'
+import { roundOf } from '../../../base/protocol/round.ts'
 import { stateSlab } from '../../../base/protocol/slab.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
 import type { TransactionId } from '../../../base/protocol/transaction.ts'
@@ -32,7 +39,23 @@ export interface TransactionRecord {
   /** The stamp of the entry that committed the transaction. All its changes get it. */
   readonly stamp?: Stamp
   readonly idempotent?: IdempotencyId
+  /** Only for a round, which has no `others`. A chain that is not listed counts as aborted. */
+  readonly chains?: readonly RecordedChain[] | undefined
 }
+
+/** A committed chain, with the partitions that have prepared it, and their indexes at that time. */
+export type RecordedChain = ValueOf<typeof CHAINS>[number]
+const CHAINS = list(
+  ROUND_MEMBERS_MAX,
+  struct({
+    seq: varint,
+    votes: list(TRANSACTION_GROUPS_MAX, struct({ group: varint, applied: varint }))
+  })
+)
+
+/** The ids under which the participants know the transactions of a record. */
+export const idsOf = ({ id, chains }: TransactionRecord): readonly TransactionId[] =>
+  chains?.map(({ seq }) => ({ session: id.session, seq })) ?? [id]
 
 const VERSION = 1
 const IDEMPOTENT_VERSION = 2
@@ -66,8 +89,12 @@ export class TransactionRecords {
     return this.#records.values()
   }
 
+  /** The record of a transaction or a round, or of the round that has committed a chain. */
   get(id: TransactionId): TransactionRecord | undefined {
-    return this.#records.get(id)
+    const own = this.#records.get(id)
+    if (own !== undefined) return own
+    const round = this.#records.get(roundOf(id))
+    return round?.chains?.some(({ seq }) => seq === id.seq) ? round : undefined
   }
 
   set(record: TransactionRecord): void {
@@ -161,7 +188,7 @@ function rowOf(record: TransactionRecord): Row {
 
 /**
  * Layout: version u8 · term, time varints · state u8 · count, groups varints. With an idempotency
- * key, the key with its length and the digest follow, and then any stamp.
+ * key, the key with its length and the digest follow, and then any stamp and chains.
  */
 function encodeTransactionRecord(record: TransactionRecord): Uint8Array {
   const { term, time, state, others, idempotent, stamp } = record
@@ -174,6 +201,7 @@ function encodeTransactionRecord(record: TransactionRecord): Uint8Array {
   for (const group of others) writer.varint(group)
   if (idempotent !== undefined) writer.bytes(idempotent.key).raw(idempotent.digest)
   if (stamp) writer.varint(stamp)
+  if (record.chains) CHAINS.write(writer, record.chains)
   return stateSlab.copy(writer.finish())
 }
 
@@ -196,9 +224,10 @@ export function decodeTransactionRecord(key: Uint8Array, value: Uint8Array): Tra
   for (let i = 0; i < count; i++) others.push(reader.varint())
   const idempotent = version === IDEMPOTENT_VERSION ? { idempotent: readIdempotencyId(reader) } : {}
   const stamp = first & HAS_STAMP ? { stamp: reader.varint() } : {}
+  const chains = reader.remaining > 0 ? { chains: CHAINS.read(reader) } : {}
   reader.end()
   const id = { session, seq }
-  return { id, term, time, state, others, ...idempotent, ...stamp }
+  return { id, term, time, state, others, ...idempotent, ...stamp, ...chains }
 }
 
 function readIdempotencyId(reader: ByteReader): IdempotencyId {

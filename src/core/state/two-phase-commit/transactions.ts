@@ -7,7 +7,7 @@ import type { KeyRecord } from '../../../base/protocol/key-record.ts'
 import type { LockName } from '../../../base/protocol/lock.ts'
 import type { PessimisticLock } from '../../../base/protocol/pessimistic-lock.ts'
 import type { AbortReason, Decision, Result, Vote } from '../../../base/protocol/result.ts'
-import { votesOfMembers } from '../../../base/protocol/round.ts'
+import { roundOf } from '../../../base/protocol/round.ts'
 import type { KeySpan } from '../../../base/protocol/scan.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
 import {
@@ -39,10 +39,16 @@ import {
   UNDECIDABLE,
   visibleRecord
 } from './dry-run.ts'
-import { type HeldKey, type Intent, type PreparedPart, PreparedParts } from './intents.ts'
-import { evaluateRound, type MemberDeps } from './round-members.ts'
+import {
+  type HeldKey,
+  type Intent,
+  type PreparedMember,
+  type PreparedPart,
+  PreparedParts
+} from './intents.ts'
 import {
   IdempotentTransactions,
+  type RecordedChain,
   type TransactionRecord,
   TransactionRecords
 } from './transaction-records.ts'
@@ -84,6 +90,11 @@ const NONE: readonly never[] = []
  * table.
  */
 export class Transactions {
+  /**
+   * Whether a round has reached this partition. Its members leave no result here, so a late PREPARE
+   * under a member's own id could apply its part a second time. All such PREPAREs are refused.
+   */
+  hasRounds = false
   readonly #group: GroupId
   readonly #keys: Keys
   readonly #sessions: Sessions
@@ -93,7 +104,6 @@ export class Transactions {
   readonly #prepared: PreparedParts
   readonly #records: TransactionRecords
   readonly #idempotent: IdempotentTransactions
-  readonly #members: MemberDeps
   readonly #beginMember: (id: TransactionId) => CommandContext
 
   /** Throws Malformed if the rows under TRANSACTION_PREFIX are inconsistent. */
@@ -107,7 +117,6 @@ export class Transactions {
       readonly leases: Leases
       readonly stamps: PartitionStamps
       readonly idempotencyKeys: IdempotencyKeys
-      readonly admit: MemberDeps['admit']
       /** Gives the following changes a position of their own, and `id` as their origin. */
       readonly beginMember: (id: TransactionId) => CommandContext
     }
@@ -123,16 +132,9 @@ export class Transactions {
     this.#prepared = new PreparedParts(others)
     this.#idempotent = new IdempotentTransactions(deps.idempotencyKeys, this.#records.all())
     for (const { id } of this.#records.all()) this.#sessions.pin(id.session)
-    for (const part of this.#prepared.all()) this.#pin(part)
+    for (const { ref, members } of this.#prepared.all())
+      if (members === undefined) this.#sessions.pin(ref.session)
     this.#beginMember = deps.beginMember
-    this.#members = {
-      admit: deps.admit,
-      isInProgress: (id) => Boolean(this.part(id) ?? this.record(id)),
-      evaluate: (member, context, earlier) => {
-        const evaluation = this.evaluate(member, context, earlier)
-        return 'by' in evaluation ? BLOCKED : evaluation
-      }
-    }
   }
 
   get counts(): { readonly parts: number; readonly records: number } {
@@ -274,7 +276,7 @@ export class Transactions {
         ? { type: 'prepared', vote: part.vote }
         : this.#decision(id)
     }
-    if (this.#records.count >= RECORDS_MAX) return OVERLOADED
+    if (this.isFull('records')) return OVERLOADED
     const before = idempotent === undefined ? undefined : this.claim(idempotent, at.context)
     if (before !== undefined) return 'by' in before ? BLOCKED : before
     const { session, seq } = id
@@ -306,7 +308,7 @@ export class Transactions {
     context: CommandContext
   ): Result {
     if (this.#records.get(id) !== undefined) return this.#decision(id)
-    if (this.#records.count >= RECORDS_MAX) return OVERLOADED
+    if (this.isFull('records')) return OVERLOADED
     const own = this.transact(id, { work }, context)
     if ('by' in own) return BLOCKED
     if (own.type !== 'transacted') return own
@@ -314,18 +316,28 @@ export class Transactions {
     this.#sessions.pin(id.session)
     const stamp = this.#stamps.applied
     this.#records.set({ id, term, others, time: context.time, state: 'committed', stamp })
-    const all = own.votes.concat(votes)
-    for (const [i, votes] of (work.members ? votesOfMembers(work.members, all) : NONE).entries())
-      this.#storeForMember(work.members?.[i] as TransactionId, { type: 'transacted', votes })
-    return { type: 'transacted', votes: all }
+    return { type: 'transacted', votes: own.votes.concat(votes) }
+  }
+
+  /** Stores the record of a round, which lists those of its committed chains that have intents. */
+  recordRound(id: TransactionId, chains: readonly RecordedChain[], time: number): void {
+    this.#sessions.pin(id.session)
+    const stamp = this.#stamps.applied
+    this.#records.set({ id, term: 0, others: NONE, time, state: 'committed', stamp, chains })
   }
 
   /**
    * Aborts the transaction. If another coordinator has already created a record for it, returns the
    * transaction's status instead.
    */
-  decline(id: TransactionId, why: AbortReason): Result {
-    return this.#records.get(id) === undefined ? { type: 'aborted', why } : this.#decision(id)
+  decline(
+    id: TransactionId,
+    { why, idempotent }: Pick<LocalWork, 'idempotent'> & { readonly why: AbortReason },
+    context: CommandPosition
+  ): Result {
+    if (this.#records.get(id) !== undefined) return this.#decision(id)
+    const before = idempotent && this.claim(idempotent, context)
+    return before === undefined || 'by' in before ? { type: 'aborted', why } : before
   }
 
   prepare(ref: AnchoredTransaction, work: Work, context: CommandContext): Result {
@@ -333,6 +345,26 @@ export class Transactions {
     if (part === undefined) return this.#preparePart(ref, work, context)
     probe('state: a part is prepared twice')
     return { type: 'prepared', vote: part.vote }
+  }
+
+  /** Whether the partition can store no further prepared part, or no further record. */
+  isFull(what: 'parts' | 'records'): boolean {
+    return what === 'parts' ? this.#prepared.count >= PARTS_MAX : this.#records.count >= RECORDS_MAX
+  }
+
+  /** Stores what `evaluate` has just returned as a prepared part. */
+  hold(
+    ref: AnchoredTransaction,
+    { checks }: Pick<Work, 'checks'>,
+    evaluation: Evaluation,
+    context: CommandPosition
+  ): Vote {
+    const vote = this.#vote(evaluation, context)
+    const ranges = checks.filter(isRangeCheck)
+    const stamp = this.#stamps.applied
+    const { holds, expiryTime, members } = evaluation
+    this.#prepared.add({ ref, time: context.time, stamp, expiryTime, vote, holds, ranges, members })
+    return vote
   }
 
   /**
@@ -376,10 +408,9 @@ export class Transactions {
     // A participant that resolves its own part needs the stamp, which only the record has.
     if (record?.stamp) return { ...COMMITTED, stamp: record.stamp }
     const decision = this.#decision(id)
-    if (decision !== GONE || this.#sessions.isAcknowledged(id)) return decision
-    // Do not record an abort if the session may have been evicted: the transaction may have
-    // committed before the eviction.
-    if (this.#sessions.mayBeEvicted(id, { knownApplied, index: context.index })) return decision
+    // Do not record the abort of a transaction that may have committed.
+    if (decision !== GONE || this.mayHaveForgotten(id, { knownApplied, index: context.index }))
+      return decision
     // Store the abort although the transaction is unknown, so that a delayed `create` does not run.
     probe('state: a transaction is aborted before it is known')
     return this.#sessions.storeDecision(id, { type: 'aborted', why }, context)
@@ -389,14 +420,18 @@ export class Transactions {
 
   /** Applies the decision at a participant. Idempotent. */
   resolve(id: TransactionId, received: Decision, context: CommandPosition): Result {
-    const part = this.#prepared.get(id)
     const decision = received.committed ? COMMITTED : ABORTED
     // Store the decision so that a delayed `prepare` does not run. Failing to store it is safe: the
     // session table is then full, so the `prepare` is rejected anyway.
     this.#sessions.storeDecision(id, decision, context)
-    if (part !== undefined) this.#resolvePart(part, received, context)
-    else probe('state: a decision finds nothing prepared')
+    this.resolveIfPrepared(id, received, context)
     return decision
+  }
+
+  resolveIfPrepared(id: TransactionId, decision: Decision, context: CommandPosition): void {
+    const part = this.#prepared.get(id)
+    if (part !== undefined) this.#resolvePart(part, decision, context)
+    else probe('state: a decision finds nothing prepared')
   }
 
   forget(transactions: readonly TransactionId[]): Result {
@@ -413,6 +448,7 @@ export class Transactions {
    * Removes all transaction records. Requires: no transaction is pending or prepared in this group.
    */
   clear(): void {
+    this.hasRounds = false
     assert(this.#prepared.count === 0, 'a part of a transaction is not resolved')
     for (const record of [...this.#records.all()]) {
       assert(record.state !== 'pending', 'expected a decided transaction, but it is still pending')
@@ -445,6 +481,8 @@ export class Transactions {
     id: TransactionId,
     at: { readonly knownApplied: number; readonly index: number }
   ): boolean {
+    // A decided chain has no result of its own, and its record is deleted soon.
+    if (this.#decision(roundOf(id)).type === 'voted') return true
     return this.#sessions.isAcknowledged(id) || this.#sessions.mayBeEvicted(id, at)
   }
 
@@ -473,40 +511,21 @@ export class Transactions {
   }
 
   #preparePart(ref: AnchoredTransaction, work: Work, context: CommandContext): Result {
+    if (this.hasRounds) return aborted('ended')
     const evaluation = this.evaluate(work, context)
     if (evaluation === UNDECIDABLE) this.loseWrites(work, context)
     if ('why' in evaluation) return evaluation
     if ('by' in evaluation) return BLOCKED
-    if (this.#prepared.count >= PARTS_MAX) return OVERLOADED
-    const vote = this.#vote(evaluation, context)
-    const ranges = work.checks.filter(isRangeCheck)
-    const stamp = this.#stamps.applied
-    const { holds, expiryTime, members } = evaluation
-    const part = { ref, time: context.time, stamp, expiryTime, vote, holds, ranges, members }
-    this.#pin(part)
-    this.#prepared.add(part)
-    return { type: 'prepared', vote }
-  }
-
-  #pin({ ref, members = NONE }: PreparedPart): void {
+    if (this.isFull('parts')) return OVERLOADED
     this.#sessions.pin(ref.session)
-    for (const { session } of members) this.#sessions.pin(session)
-  }
-
-  /** A late PREPARE of the member's own could otherwise apply its part a second time. */
-  #storeForMember(id: TransactionId, result: Result): void {
-    this.#sessions.storeDecision(id, result, this.#beginMember(id))
+    return { type: 'prepared', vote: this.hold(ref, work, evaluation, context) }
   }
 
   #resolvePart(part: PreparedPart, decision: Decision, context: CommandPosition): void {
     const { committed, stamp = 0 } = decision
     this.#prepared.remove(part)
-    this.#sessions.unpin(part.ref.session)
+    if (part.members === undefined) this.#sessions.unpin(part.ref.session)
     if (committed) this.#stamps.applyAt(stamp, () => this.#applyWrites(part, part.vote, context))
-    for (const member of part.members ?? NONE) {
-      if (committed) this.#storeForMember(member, COMMITTED)
-      this.#sessions.unpin(member.session)
-    }
     // A lease may have ended after the commit, so its keys expire with the stamp of this entry.
     if (this.#locks.wasUsed) this.#leases.onResolved(part.holds)
   }
@@ -514,21 +533,27 @@ export class Transactions {
   #applyWrites(
     { holds, expiryTime: time, members }: Omit<Evaluation, 'results'>,
     vote: Vote,
-    context: CommandPosition
+    ofCommand: CommandPosition
   ): void {
-    for (const { revision, writes, ...id } of members ?? NONE) {
-      const own = this.#beginMember(id)
-      // Leave a key that was already absent to the sweep. Its delete has no revision of its own.
-      for (const { key, next } of writes)
-        if (next || (revision > 0 && !this.#keys.isExpired(key, time)))
-          this.#keys.applyIntent(key, next, { time, revision }, own)
-        else this.#keys.creations.record(key, own.index)
-    }
+    if (members !== undefined && members.length > 1) return this.#applyMembers(members, time)
+    const context = members ? this.#beginMember(members[0] as PreparedMember) : ofCommand
     const prepared = { time, revision: revisionIn(vote) ?? context.number }
-    for (const hold of members ? NONE : holds) {
+    for (const hold of holds) {
       if (hold.type === 'write') this.#keys.applyIntent(hold.key, hold.next, prepared, context)
       else if (hold.type === 'lock' && hold.isInternal)
         this.#locks.releaseAfterCommit(hold, context)
+    }
+  }
+
+  #applyMembers(members: readonly PreparedMember[], time: number): void {
+    for (const member of members) {
+      const { revision, writes } = member
+      const context = this.#beginMember(member)
+      // Leave a key that was already absent to the sweep. Its delete has no revision of its own.
+      for (const { key, next } of writes)
+        if (next || (revision > 0 && !this.#keys.isExpired(key, time)))
+          this.#keys.applyIntent(key, next, { time, revision }, context)
+        else this.#keys.creations.record(key, context.index)
     }
   }
 
@@ -536,9 +561,8 @@ export class Transactions {
     return { group: this.#group, applied: index, results }
   }
 
-  /** Runs the checks, and a dry run of the writes. Both see the `earlier` writes of a round. */
+  /** Runs the checks, and a dry run of the writes. Both see the `earlier` writes of a chain. */
   evaluate(work: Work, context: CommandContext, earlier?: Writes): Evaluation | Blocked | Aborted {
-    if (work.members) return evaluateRound(work.members, context.time, this.#members)
     const { checks, writes, expiryTime = context.time } = work
     const required = checks.filter(isLockCheck).filter(({ isInternal }) => !isInternal)
     const keyChecks = checks.filter(isKeyCheck)

@@ -3,6 +3,7 @@ import { partitionOfGroup } from '../../../base/protocol/ids.ts'
 import { formatTransactionId } from '../../../base/protocol/transaction.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
 import { keyText } from '../../../core/state/rows/row-keys.ts'
+import { idsOf } from '../../../core/state/two-phase-commit/transaction-records.ts'
 import type { Reports, TransactionRow } from '../queries.ts'
 
 export const LISTED_KEYS_MAX = 16
@@ -27,11 +28,12 @@ export function reportTransactions(
       Array.from(state.transactions.records(), (record) => ({ group, record }))
     )
     .sort((a, b) => a.record.time - b.record.time)
-    .slice(0, DECISIONS_MAX)
-    .map(
-      ({ group, record }) =>
-        [formatTransactionId({ ...record.id, anchor: group }), record.state] as const
+    .flatMap(({ group, record }) =>
+      idsOf(record).map(
+        (id) => [formatTransactionId({ ...id, anchor: group }), record.state] as const
+      )
     )
+    .slice(0, DECISIONS_MAX)
   return { parts: [...byId.values()].slice(0, limit).flat(), decisions }
 }
 

@@ -4,6 +4,7 @@ import { Malformed } from '../../../base/protocol/bytes.ts'
 import { decodeCommand, operationTypeOf } from '../../../base/protocol/command.ts'
 import { type GroupId, groupName, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { KeyChange } from '../../../base/protocol/key-record.ts'
+import { groupsOf } from '../../../base/protocol/operations.ts'
 import type { Request } from '../../../base/protocol/request.ts'
 import { toByteString } from '../../../client/redis/byte-string.ts'
 import { type Call, newCall } from '../../../client/redis/call.ts'
@@ -154,10 +155,11 @@ export class LeaderService {
     return this.#readLayout
   }
 
-  /** A transaction within a log reaches its other partitions without a command of their own. */
+  /** A transaction or round reaches its other partitions without a command of their own. */
   postpones(replica: Replica, command: Uint8Array, write: PostponedWrite): boolean {
     if (this.#partitions.get(replica)?.writes.postpones(write)) return true
-    if (operationTypeOf(command) !== 'transact') return false
+    const type = operationTypeOf(command)
+    if (type !== 'transact' && type !== 'prepare-round' && type !== 'resolve-round') return false
     for (const [{ log, group }, { writes }] of this.#partitions) {
       if (writes.isPostponing && log === replica.log && hasPart(command, group))
         return writes.postpones(write)
@@ -358,8 +360,7 @@ function withoutRenumbering(responder: Responder): Responder {
 /** False for a malformed command, which the request handler rejects. */
 function hasPart(command: Uint8Array, group: GroupId): boolean {
   try {
-    const { operation } = decodeCommand(command)
-    return operation.type === 'transact' && operation.parts.some((part) => part.group === group)
+    return groupsOf(decodeCommand(command).operation).includes(group)
   } catch (error) {
     if (error instanceof Malformed) return false
     throw error

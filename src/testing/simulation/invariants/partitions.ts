@@ -1,11 +1,20 @@
-import { decodeCommand, encodeCommand, operationTypeOf } from '../../../base/protocol/command.ts'
+import {
+  type Command,
+  decodeCommand,
+  encodeCommand,
+  type Operation,
+  operationTypeOf
+} from '../../../base/protocol/command.ts'
 import type { GroupId, ReplicaId } from '../../../base/protocol/ids.ts'
+import type { Result, Vote } from '../../../base/protocol/result.ts'
+import type { Part, TransactionId } from '../../../base/protocol/transaction.ts'
 import type { Entry, Index, Term } from '../../../core/raft/types.ts'
 import type { LogPort } from '../../../core/replication/partition/replica-port.ts'
 import { decodeBody, encodeBody } from '../../../core/state/log/log-entry.ts'
 import type { AppliedEntry } from '../../../core/state/log-state.ts'
 import type { ApplyResult, StateMachine } from '../../../core/state/state-machine.ts'
 import { Violation } from '../violation.ts'
+import { votedChains } from './passed-chains.ts'
 
 /** A partition's share of an entry, as if it had a log of its own. */
 export interface PartitionEntry {
@@ -19,8 +28,8 @@ export interface PartitionEntry {
 }
 
 /**
- * Divides an entry among the partitions that it advanced. A transaction within the log appears in
- * each as a transaction of that one part.
+ * Divides an entry among the partitions that it advanced. A transaction within the log, or a step
+ * of a round, appears in each as a command for that one part.
  */
 export function partitionEntries(
   { group: host, id }: LogPort,
@@ -42,24 +51,13 @@ export function partitionEntries(
     const answer = results[i] as ApplyResult
     const type = operationTypeOf(bytes)
     if (bytes.length === 0 || answer.type === 'skipped' || type === 'change-log') continue
-    const command =
-      type === 'transact' && body?.groups !== undefined ? decodeCommand(bytes) : undefined
+    const isDivided =
+      type?.endsWith('-round') || (type === 'transact' && body?.groups !== undefined)
     const result = answer.type === 'result' ? answer.result : undefined
-    if (command?.operation.type !== 'transact' || result?.type !== 'transacted')
-      add(body?.groups?.[i] ?? host, bytes, answer)
-    else {
-      for (const [at, part] of command.operation.parts.entries()) {
-        if (part.checks.length + part.writes.length === 0) continue
-        const own = encodeCommand({
-          ...command,
-          operation: { type: 'transact', inOrder: false, parts: [part] }
-        })
-        add(part.group, own, {
-          type: 'result',
-          result: { type: 'transacted', votes: result.votes.slice(at, at + 1) }
-        })
-      }
-    }
+    const parts = isDivided && result ? divided(decodeCommand(bytes), result) : undefined
+    if (parts === undefined) add(body?.groups?.[i] ?? host, bytes, answer)
+    for (const [group, command, result] of parts ?? [])
+      add(group, encodeCommand(command), { type: 'result', result })
   }
   return touched.map((state) => {
     const { commands = [], answers = [] } = shares.get(state.group) ?? {}
@@ -70,6 +68,57 @@ export function partitionEntries(
       answers
     }
   })
+}
+
+type Share = readonly [GroupId, Command, Result]
+
+/** The commands by which single partitions would have done the same, if there are several. */
+function divided(command: Command, result: Result): readonly Share[] | undefined {
+  const { operation } = command
+  const as = ({ session, seq }: TransactionId, step: Operation): Command => {
+    const { barrier } = command
+    return { session, seq, ackedUpTo: 0, knownApplied: 0, barrier, operation: step }
+  }
+  const transacted = (of: (step: Operation) => Command, part: Part, vote: Vote): Share[] => {
+    const own = of({ type: 'transact', inOrder: false, parts: [part] })
+    const isEmpty = part.checks.length + part.writes.length === 0
+    return isEmpty ? [] : [[part.group, own, { type: 'transacted', votes: [vote] }]]
+  }
+  const resolved = (group: GroupId, id: TransactionId, committed: boolean): Share => [
+    group,
+    as(id, { type: 'resolve', committed }),
+    { type: 'ended', committed }
+  ]
+  switch (operation.type) {
+    case 'prepare-round':
+      return votedChains(command, operation.chains, result).flatMap(({ id, members = [] }) =>
+        members
+          .flatMap(({ voted }) => voted)
+          .filter(([{ checks, writes }]) => checks.length + writes.length > 0)
+          .map(([work, vote]): Share => {
+            const step = { ...operation, type: 'prepare', work } as const
+            return [work.group, as(id, step), { type: 'prepared', vote }]
+          })
+      )
+    case 'decide-round':
+      return votedChains(command, operation.chains, result).flatMap(({ id, members = [] }) =>
+        members.flatMap((member) => [
+          ...member.voted.flatMap(([part, vote]) =>
+            transacted((step) => as(member, step), part, vote)
+          ),
+          ...member.votes.map(({ group }) => resolved(group, id, true))
+        ])
+      )
+    case 'resolve-round':
+      return operation.parts.map(({ group, seq, committed }) =>
+        resolved(group, { session: command.session, seq }, committed)
+      )
+    default:
+      if (operation.type !== 'transact' || result.type !== 'transacted') return undefined
+      return operation.parts.flatMap((part, i) =>
+        transacted((step) => ({ ...command, operation: step }), part, result.votes[i] as Vote)
+      )
+  }
 }
 
 interface Version {

@@ -34,7 +34,7 @@ export class Parts {
   chunkedRevision = 0
   readonly group: GroupId
   readonly redisKeys = new Map<string, Section>()
-  /** A round has a part for each member, and any other transaction has one. */
+  /** A chain of a round has a part for each member, and any other transaction has one. */
   readonly #open = new Map<string, readonly Part[]>()
   /** Transactions that this group has rejected or resolved. */
   readonly #finished = new Set<string>()
@@ -107,15 +107,6 @@ const isHeld = ({ checks, written }: Part, key: string): boolean =>
 
 export const keyNameOf = (key: Uint8Array): string =>
   Buffer.prototype.latin1Slice.call(key, 0, key.length)
-
-export function partsOfWork(now: GroupTime, work: Work, results: readonly KeyResult[]): Part[] {
-  const rest = [...results]
-  const ofMembers = work.members?.map((member) => ({
-    ...partOf(now, member, rest.splice(0, member.writes.length)),
-    member
-  }))
-  return ofMembers ?? [partOf(now, work, results)]
-}
 
 export function partOf(
   now: GroupTime,

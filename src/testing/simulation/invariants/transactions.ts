@@ -12,9 +12,11 @@ import {
   type StoreChunks
 } from '../../../base/protocol/redis/operations.ts'
 import type { KeyResult, Result, Vote } from '../../../base/protocol/result.ts'
+import type { DecidedMember, RoundStepOf } from '../../../base/protocol/round-steps.ts'
 import { isSealBarrier } from '../../../base/protocol/seal.ts'
 import {
   type Check,
+  type Part as GroupWork,
   keysOfWork,
   type TransactionId,
   type TransactionOperation,
@@ -31,7 +33,8 @@ import type { ApplyResult, StateMachine } from '../../../core/state/state-machin
 import { Violation } from '../violation.ts'
 import { endedTokens } from './grant-ends.ts'
 import { type KeyChange, KeyHistories, type KeyRead } from './key-histories.ts'
-import { changeOf, keyNameOf, type Part, Parts, partOf, partsOfWork } from './transaction-parts.ts'
+import { votedChains } from './passed-chains.ts'
+import { changeOf, keyNameOf, type Part, Parts, partOf } from './transaction-parts.ts'
 
 /** The limit in docs/contributing/node-behaviour.md, whatever round trips a node has measured. */
 const BLOCKING_MS_MAX = 20_000
@@ -65,9 +68,14 @@ interface TransactionState {
   isGone: boolean
   anchor: GroupId | undefined
   others: readonly GroupId[]
+  /** Nobody retries the id of a chain, so only its abort at the anchor needs a stored outcome. */
+  isChain?: true
 }
 
-type State = Pick<StateMachine, 'group' | 'applied' | 'counter' | 'time' | 'lookup' | 'locks'>
+type State = Pick<
+  StateMachine,
+  'group' | 'applied' | 'counter' | 'time' | 'lookup' | 'locks' | 'transactions'
+>
 
 interface ReplicaState {
   readonly group: GroupId
@@ -114,7 +122,7 @@ type Of<Type extends TransactionOperation['type']> = Extract<TransactionOperatio
  * - A finished or rejected transaction is not prepared again.
  * - COMMIT requires all parts, RESOLVE matches the decision, and FORGET comes last.
  * - Keys with intents do not change, and all conditions hold at commit.
- * - The members of a round commit in their order, and each of them only once.
+ * - The members of a chain commit together and in their order, and each of them only once.
  */
 export class TransactionInvariants {
   readonly keys = new KeyHistories()
@@ -251,6 +259,12 @@ export class TransactionInvariants {
         return this.#onAbort(step)
       case 'resolve':
         return this.#onResolve(step, operation)
+      case 'prepare-round':
+        return this.#onPrepareRound(step, operation)
+      case 'decide-round':
+        return this.#onDecideRound(step, operation)
+      case 'resolve-round':
+        return this.#onResolveRound(step, operation)
       case 'sweep':
         for (const key of operation.keys) this.keys.onSwept(keyNameOf(key))
         return
@@ -382,9 +396,9 @@ export class TransactionInvariants {
     }
     if (parts.get(name) !== undefined) return
     this.#postponeExpiries(work)
-    const all = partsOfWork(parts, work, vote.results)
-    for (const part of all) this.#checkFree(parts, name, part)
-    parts.open(name, all)
+    const part = partOf(parts, work, vote.results)
+    this.#checkFree(parts, name, part)
+    parts.open(name, [part])
   }
 
   #postponeExpiries(work: Work): void {
@@ -408,19 +422,98 @@ export class TransactionInvariants {
     })
     txn.decision = 'committed'
     parts.end(txn.name)
-    for (const own of Map.groupBy(all, ({ member }) => member && this.#of(member)).values()) {
-      const { member } = own[0] as Part
-      if (member !== undefined) this.#onMemberCommitted(step, member)
-      this.#applyParts(txn, own)
-    }
+    this.#applyParts(txn, all)
     checkOutcomeStored(step, txn)
   }
 
-  #onMemberCommitted(step: ExecutedCommand, id: TransactionId): void {
-    const member = this.#of(id)
-    if (member.decision !== undefined) fail(member, `is in a round after it was ${member.decision}`)
-    member.decision = 'committed'
-    checkOutcomeStored(step, member, id)
+  #onPrepareRound({ command, result }: ExecutedCommand, { chains }: RoundStepOf<'prepare-round'>) {
+    for (const { id, members = [] } of votedChains(command, chains, result)) {
+      const txn = this.#of(id)
+      txn.isChain = true
+      for (const member of members) {
+        for (const [work, { results }] of member.voted) {
+          const parts = this.#partsOf(work.group)
+          const earlier = parts.get(txn.name) ?? []
+          const isRepeated = earlier.some((one) => this.#of(one.member ?? id) === this.#of(member))
+          if (isRepeated || txn.decision === 'committed')
+            fail(txn, `was prepared twice in group ${work.group}`)
+          this.#postponeExpiries(work)
+          const part = { ...partOf(parts, work, results), member }
+          this.#checkFree(parts, txn.name, part)
+          parts.open(txn.name, [...earlier, part])
+        }
+      }
+    }
+  }
+
+  #onDecideRound(step: ExecutedCommand, { chains }: RoundStepOf<'decide-round'>): void {
+    for (const { id, members } of votedChains(step.command, chains, step.result)) {
+      const txn = this.#of(id)
+      if (members && (txn.decision !== undefined || txn.isGone))
+        fail(txn, `was committed after it was ${statusOf(txn)}`)
+      txn.decision ??= members ? 'committed' : 'aborted'
+      if (members === undefined) continue
+      txn.others = members.flatMap(({ votes }) => votes.map(({ group }) => group))
+      const applied = members.flatMap((member) => this.#onMemberCommitted(step, txn, member))
+      for (const [group, parts] of this.#groups) {
+        if (parts.get(txn.name)?.some((part) => !applied.includes(part)))
+          fail(txn, `is decided without the vote of group ${group}`)
+        this.#endIfResolved(step, id, group)
+      }
+    }
+  }
+
+  /** Returns the prepared parts of the member. */
+  #onMemberCommitted(
+    step: ExecutedCommand,
+    chain: TransactionState,
+    member: DecidedMember & { readonly voted: readonly (readonly [GroupWork, Vote])[] }
+  ): readonly Part[] {
+    const txn = this.#of(member)
+    if (txn.decision !== undefined) fail(txn, `is in a round after it was ${txn.decision}`)
+    txn.decision = 'committed'
+    const shareOf = (group: GroupId) =>
+      step.shareOf(group) ?? fail(txn, `is committed without group ${group}`)
+    const local = member.voted.map(([work, { results }]) => {
+      const parts = this.#partsOf(work.group)
+      const part = partOf(parts, work, results)
+      if (hasOldRevision(step.command, work.writes, part, shareOf(work.group).before))
+        fail(txn, `has reused a revision of group ${work.group}`)
+      this.#postponeExpiries(work)
+      this.#checkFree(parts, txn.name, part)
+      return part
+    })
+    const prepared = member.votes.map(({ group }) => {
+      const all = this.#partsOf(group).get(chain.name)
+      const own = all?.find((part) => part.member && this.#of(part.member) === txn)
+      return own ?? fail(txn, `is committed without its part in group ${group}`)
+    })
+    this.#applyParts(txn, [...local, ...prepared])
+    for (const { group } of member.parts) this.#expire(this.#partsOf(group))
+    checkOutcomeStored({ ...step, replica: shareOf(member.anchor).replica }, txn, member)
+    return prepared
+  }
+
+  /** The coordinator aborts a chain by leaving it out of DECIDE, so none may commit it later. */
+  #onResolveRound(step: ExecutedCommand, { parts }: RoundStepOf<'resolve-round'>): void {
+    for (const { group, seq, committed } of parts) {
+      const id = { session: step.command.session, seq }
+      const txn = this.#of(id)
+      if (!committed) txn.decision ??= 'aborted'
+      if (committed !== (txn.decision === 'committed'))
+        fail(txn, `is resolved in group ${group} against its decision, ${statusOf(txn)}`)
+      this.#endIfResolved(step, id, group)
+    }
+  }
+
+  /** A step of a round passes over a partition that has left the log, or has pending chunks. */
+  #endIfResolved({ shareOf }: ExecutedCommand, id: TransactionId, group: GroupId): void {
+    const state = shareOf(group)?.replica.state
+    const parts = this.#partsOf(group)
+    if (state === undefined || state.transactions.part(id) !== undefined) return
+    if (parts.get(transactionName(id)) === undefined) return
+    parts.end(transactionName(id))
+    this.#expire(parts)
   }
 
   /** DECIDE must satisfy the rules of both CREATE and COMMIT. */
@@ -446,7 +539,9 @@ export class TransactionInvariants {
     const txn = this.#of(command)
     this.#onAnchorResult(txn, result)
     if (result.type === 'gone') txn.isGone = true
-    else if (decisionIn(result) !== undefined && !parts.isFinished(txn.name)) {
+    else if (txn.isChain) {
+      if (decisionIn(result) === 'aborted') checkOutcomeStored(step, txn)
+    } else if (decisionIn(result) !== undefined && !parts.isFinished(txn.name)) {
       parts.end(txn.name)
       checkOutcomeStored(step, txn)
     }
@@ -464,12 +559,9 @@ export class TransactionInvariants {
       const word = committed ? 'committed' : 'aborted'
       fail(txn, `is resolved in group ${parts.group} as ${word}, but is ${statusOf(txn)}`)
     }
-    const prepared = parts.get(txn.name)
-    if (prepared !== undefined) {
+    if (parts.get(txn.name) !== undefined) {
       parts.end(txn.name)
-      checkOutcomeStored(step, txn)
-      for (const { member } of committed ? prepared : [])
-        if (member !== undefined) checkOutcomeStored(step, this.#of(member), member)
+      if (!txn.isChain) checkOutcomeStored(step, txn)
     } else if (isOutcomeStored(replica, command)) parts.end(txn.name)
   }
 

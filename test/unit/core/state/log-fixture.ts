@@ -1,5 +1,9 @@
 import { utf8, utf8Text } from '../../../../src/base/protocol/bytes.ts'
-import { encodeCommand, type Operation } from '../../../../src/base/protocol/command.ts'
+import {
+  type Command,
+  encodeCommand,
+  type Operation
+} from '../../../../src/base/protocol/command.ts'
 import type { GroupId } from '../../../../src/base/protocol/ids.ts'
 import type { LogChange } from '../../../../src/base/protocol/log-change.ts'
 import { beginStates } from '../../../../src/core/replication/stored-states.ts'
@@ -18,6 +22,8 @@ export class LogFixture {
   head: EntryHead = { time: 1_000, stamp: 0, clusterVersion: 3 }
   /** The log that an adoption finds on the same node. */
   source: LogFixture | undefined
+  /** The data of all its entries. */
+  readonly entries: Uint8Array[] = []
   readonly #tables = new Map<GroupId, MapTable>()
 
   constructor(...groups: readonly GroupId[]) {
@@ -34,8 +40,8 @@ export class LogFixture {
   }
 
   /** Applies the command in its own entry, and unwraps the result. */
-  run(group: GroupId, seq: number, operation: Operation): unknown {
-    const [answer] = this.#apply(group, seq, operation).results
+  run(group: GroupId, seq: number, operation: Operation, more?: Partial<Command>): unknown {
+    const [answer] = this.#apply(group, seq, operation, more).results
     return answer?.type === 'result' ? answer.result : answer
   }
 
@@ -60,15 +66,17 @@ export class LogFixture {
     return new LogState(host as StateMachine, guests)
   }
 
-  #apply(group: GroupId, seq: number, operation: Operation): AppliedEntry {
+  #apply(group: GroupId, seq: number, operation: Operation, more?: Partial<Command>): AppliedEntry {
     const command = encodeCommand({
       session: SESSION,
       seq,
       ackedUpTo: 0,
       knownApplied: 1,
-      operation
+      operation,
+      ...more
     })
     const data = encodeSharedBody(this.head, [group], [command])
+    this.entries.push(data)
     const entry = { index: this.log.applied.index + 1, term: this.term, data }
     return this.log.apply({ ...entry, kind: 'command' }, () => this.source?.log)
   }

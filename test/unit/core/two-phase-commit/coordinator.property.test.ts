@@ -2,7 +2,8 @@ import assert from 'node:assert/strict'
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import type { GroupId } from '../../../../src/base/protocol/ids.ts'
-import type { CommandOutcome, Transact } from '../../../../src/core/two-phase-commit/coordinator.ts'
+import type { Transact } from '../../../../src/core/replication/replies.ts'
+import type { CommandOutcome } from '../../../../src/core/two-phase-commit/steps.ts'
 import { Harness, idempotentTransfer, SESSION, type SentCommand, transfer } from './harness.ts'
 
 // Under lost, duplicate and late commands, leader changes and retries, a transaction applies once

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../src/base/protocol/bytes.ts'
-import type { CommandOutcome } from '../../../../src/core/two-phase-commit/coordinator.ts'
+import type { CommandOutcome } from '../../../../src/core/two-phase-commit/steps.ts'
 import { Harness, idempotentTransfer, refused, SESSION, transfer } from './harness.ts'
 
 // A coordinator decides once, reports only decided outcomes and cleans up, even if commands are
@@ -16,7 +16,7 @@ function expectSettled(harness: Harness, value: string | undefined): void {
     expect(state.transactions.counts, `group ${group}`).toEqual({ parts: 0, records: 0 })
     expect(harness.value(group), `group ${group}`).toBe(value)
   }
-  expect(harness.coordinator.running).toBe(0)
+  expect(harness.coordinator.running + harness.finisher.size).toBe(0)
 }
 
 /** Ticks until nothing more happens. */
@@ -50,7 +50,7 @@ test('a transaction is prepared, committed, resolved and forgotten', () => {
   expect(harness.inFlight).toEqual(['forget@1'])
   harness.deliverAll()
   expectSettled(harness, '1')
-  const { counts } = harness.coordinator
+  const { counts } = harness
   expect([counts.started, counts.committed, counts.recovered]).toEqual([1, 1, 0])
 })
 
@@ -69,7 +69,7 @@ test('a failed part aborts the transaction, and the reason is reported once', ()
     expect(results(outcomes)).toEqual([{ type: 'aborted', why: 'moved' }])
     settle(harness)
     expectSettled(harness, undefined)
-    const { aborted } = harness.coordinator.counts
+    const { aborted } = harness.counts
     expect([...aborted].filter(([, count]) => count > 0)).toEqual([['moved', 1]])
     expect(harness.begin(command)).toMatchObject([{ result: { type: 'aborted', why: 'moved' } }])
   }
@@ -139,15 +139,6 @@ test('no PREPARE is sent after a synchronous rejection', () => {
   const outcomes = harness.begin(idempotentTransfer(1, [1, 2, 3]))
   harness.immediateOutcome = undefined
   expect(outcomes).toEqual([refused('overloaded')])
-  expect(harness.inFlight).toEqual([])
-  expectSettled(harness, undefined)
-})
-
-test('a group that is not the anchor rejects the transaction', () => {
-  const harness = new Harness()
-  const outcomes: CommandOutcome[] = []
-  harness.coordinator.begin(harness.anchor(3), transfer(1, [1, 2]), (one) => outcomes.push(one))
-  expect(outcomes).toMatchObject([{ type: 'refused', code: 'invalid_argument' }])
   expect(harness.inFlight).toEqual([])
   expectSettled(harness, undefined)
 })
@@ -226,7 +217,7 @@ test('a deposed leader reports unknown, and the next leader aborts', () => {
   for (const late of sent) late.deliver()
   settle(harness)
   expectSettled(harness, undefined)
-  expect(harness.coordinator.counts.recovered).toBe(1)
+  expect(harness.counts.recovered).toBe(1)
 })
 
 test('the next leader finishes a committed transaction and answers a retry', () => {

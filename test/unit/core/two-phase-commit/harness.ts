@@ -6,20 +6,26 @@ import {
 } from '../../../../src/base/protocol/command.ts'
 import { DIGEST_BYTES } from '../../../../src/base/protocol/idempotency.ts'
 import type { GroupId } from '../../../../src/base/protocol/ids.ts'
-import type { Check, Part, TransactionRef } from '../../../../src/base/protocol/transaction.ts'
-import { lookupResult } from '../../../../src/core/replication/replies.ts'
+import type {
+  Check,
+  Part,
+  TransactionId,
+  TransactionRef
+} from '../../../../src/base/protocol/transaction.ts'
+import { lookupResult, type Transact } from '../../../../src/core/replication/replies.ts'
 import { encodeBody } from '../../../../src/core/state/log/log-entry.ts'
 import { loadSavedState, NO_ROWS } from '../../../../src/core/state/saved-state/meta.ts'
 import { StateMachine } from '../../../../src/core/state/state-machine.ts'
-import {
-  type Anchor,
-  type CommandOutcome,
-  Coordinator,
-  type CoordinatorDeps,
-  type OutcomeCallback,
-  type Transact
-} from '../../../../src/core/two-phase-commit/coordinator.ts'
+import { TransactionCounts } from '../../../../src/core/two-phase-commit/counts.ts'
+import { RecordFinisher } from '../../../../src/core/two-phase-commit/record-finisher.ts'
 import { Resolver } from '../../../../src/core/two-phase-commit/resolver.ts'
+import type {
+  Anchor,
+  CommandOutcome,
+  OutcomeCallback,
+  StepDeps
+} from '../../../../src/core/two-phase-commit/steps.ts'
+import { Coordinator } from '../../../../src/core/two-phase-commit/version-6/coordinator.ts'
 import { MapTable } from '../../../support/state/fixture.ts'
 
 export const SESSION = 'a'.repeat(32)
@@ -78,7 +84,7 @@ export const refused = (code: string): CommandOutcome => ({
   waitMs: 100
 })
 
-/** A coordinator and a resolver on real state machines, without Raft. */
+/** A coordinator of version 6, a finisher and a resolver on real state machines, without Raft. */
 export class Harness {
   now = 0
   /** All anchors share this term. */
@@ -91,17 +97,22 @@ export class Harness {
   /** Lets a test answer a command synchronously. */
   immediateOutcome: ((command: Command) => CommandOutcome | undefined) | undefined
   coordinator: Coordinator
+  finisher!: RecordFinisher
+  counts = new TransactionCounts()
   readonly resolver: Resolver
-  readonly #sender: CoordinatorDeps
+  readonly #sender: StepDeps
   #isChangingLeader = false
 
   constructor(groups = 3) {
     const ids = Array.from({ length: groups }, (_, i) => i + 1)
     this.groups = new Map(ids.map((group) => [group, this.#open(group)]))
+    const send: StepDeps['send'] = (group, bytes, _, onOutcome) =>
+      this.#send({ group, isOwn: false }, bytes, onOutcome)
     this.#sender = {
       stepMs: () => 4_000,
       verifyRanges: (_, done) => done('ended'),
-      send: (group, bytes, _, onOutcome) => this.#send({ group, isOwn: false }, bytes, onOutcome)
+      send,
+      unthrottled: { send }
     }
     this.coordinator = this.#newCoordinator()
     this.resolver = new Resolver(this.#sender, {
@@ -168,7 +179,7 @@ export class Harness {
   tick(ms: number): void {
     this.now += ms
     const led = [...this.groups.keys()].map((group) => this.anchor(group))
-    this.coordinator.tick(led)
+    this.finisher.tick(led)
   }
 
   /** Moves all anchors to a new leader. The old leader's proposals get an unknown outcome. */
@@ -203,7 +214,13 @@ export class Harness {
   }
 
   #newCoordinator(): Coordinator {
-    return new Coordinator(this.#sender, { monotonic: () => this.now, wall: () => this.now }, 1_000)
+    const clock = { monotonic: () => this.now, wall: () => this.now }
+    this.counts = new TransactionCounts()
+    const deps = { ...this.#sender, clock, counts: this.counts }
+    const isCoordinated = (id: TransactionId): boolean => coordinator.isRunning(id)
+    this.finisher = new RecordFinisher({ ...deps, forgetMs: 1_000, isCoordinated })
+    const coordinator = new Coordinator({ ...deps, finisher: this.finisher })
+    return coordinator
   }
 
   #open(group: GroupId): StateMachine {

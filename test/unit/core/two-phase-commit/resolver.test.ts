@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import type { AnchoredTransaction } from '../../../../src/base/protocol/transaction.ts'
-import type { CommandOutcome } from '../../../../src/core/two-phase-commit/coordinator.ts'
+import type { CommandOutcome } from '../../../../src/core/two-phase-commit/steps.ts'
 import { Harness, idempotentTransfer, SESSION } from './harness.ts'
 
 // A query returns an outcome read after the call, and only the anchor's decision resolves a part.

@@ -5,6 +5,7 @@ import type { Result } from '../../../../src/base/protocol/result.ts'
 import type { CallOutcome, OnOutcome } from '../../../../src/client/routing/calls/types.ts'
 import type { RequestRouter } from '../../../../src/client/routing/request-router.ts'
 import type { TransactionStatus } from '../../../../src/core/replication/partition/intent-resolver.ts'
+import type { Replica } from '../../../../src/core/replication/replica.ts'
 import { NODE_LIMITS } from '../../../../src/core/runtime/limits.ts'
 import { TransactionService } from '../../../../src/core/two-phase-commit/transaction-service.ts'
 import { Simulator } from '../../../../src/testing/simulation/simulator.ts'
@@ -25,7 +26,7 @@ function serviceWith(call: RequestRouter['call']): TransactionService {
       call,
       links: { slowdown: 1 },
       map: () => undefined,
-      router: () => ({ mergeableGroups: () => [] })
+      router: () => ({ mergeableGroups: () => [], knownAppliedOf: () => 0 })
     },
     NODE_LIMITS
   )
@@ -66,10 +67,20 @@ test('a failed status query means unknown', () => {
 test('a late copy of a forgotten transaction is not reported as pending', () => {
   const harness = new Harness()
   const node = serviceWith(() => () => {})
-  const anchor = { group: 1, state: harness.group(1) }
+  const writes = { admits: () => true, commitsInOneEntry: () => false }
+  const anchor = {
+    group: 1,
+    state: harness.group(1),
+    log: { group: 1 },
+    raft: {},
+    writes
+  } as unknown as Replica
   const command = transfer(1, [1, 2])
   expect(node.outcome(anchor, command)).toEqual({ type: 'gone' })
-  node.coordinator.begin(harness.anchor(1), command, () => {})
+  node.commit(anchor, command, encodeCommand(command), {
+    respond: () => {},
+    isExpired: () => false
+  })
   expect(node.outcome(anchor, command)).toEqual({ type: 'pending' })
   // Another coordinator commits the transaction, and the client acknowledges the result.
   harness.begin(command)

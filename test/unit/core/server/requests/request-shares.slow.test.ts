@@ -119,8 +119,8 @@ test('the first commands of one client need only one session', () => {
   expect(tables.admitted('ada', 20, write)).toBe(20)
 })
 
-test('a transaction counts its session in all its partitions', () => {
-  const tables = new Tables({ partitions: 4 })
+test('a transaction within a log counts its session in all its partitions', () => {
+  const tables = new Tables({ partitions: 4, logs: 1 })
   const parts = [GROUP, GROUP + 1].map((group) => {
     const writes = [{ type: 'delete', key: utf8(keyIn(group - 1, 'k')) }] as const
     return { group, knownApplied: 0, checks: [], writes }

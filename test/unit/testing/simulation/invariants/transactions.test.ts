@@ -68,6 +68,7 @@ function run(
     group,
     applied: entry,
     counter: number + draws,
+    transactions: undefined as never,
     lookup: lookup as never
   }
   invariants.onExecuted(group, entry, { touched: [state], results: [kept], isIntact: true })
@@ -259,6 +260,7 @@ test('ignores the results of a corrupted replica', () => {
     group: ANCHOR,
     applied: { index: 1, term: 1 },
     counter: 1,
+    transactions: undefined as never,
     lookup: () => undefined
   }
   const data = encodeBody(0, [])

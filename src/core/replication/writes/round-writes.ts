@@ -1,0 +1,185 @@
+import { probe } from '../../../base/platform/code-probe.ts'
+import { type Command, encodeCommand, operationBytes } from '../../../base/protocol/command.ts'
+import { originOf } from '../../../base/protocol/origin.ts'
+import type { AbortReason } from '../../../base/protocol/result.ts'
+import type { Chain, Member, RoundStep, RoundStepOf } from '../../../base/protocol/round-steps.ts'
+import type {
+  AnchoredTransaction,
+  Part,
+  TransactionId
+} from '../../../base/protocol/transaction.ts'
+import { BLOCKED } from '../../state/two-phase-commit/dry-run.ts'
+import { type Obstacle, obstacleOf } from '../partition/obstacles.ts'
+import type { Write } from '../partition/write.ts'
+import { commandReply, lookupResult, resultReply } from '../replies.ts'
+import type { WrittenReplica } from './leader-writes.ts'
+
+// Proposes the commands of a round. Each part is checked by the leader of its own partition, as if
+// it were a command there. A round with several chains never waits for one of them: that chain
+// fails instead, and its coordinator repeats it in a round of its own.
+
+type Voting = RoundStepOf<'prepare-round' | 'decide-round'>
+
+/** One part of a round, as a command of its partition. */
+interface Step {
+  readonly replica: WrittenReplica
+  readonly command: Command
+}
+
+/** The round waits, or has been answered. */
+const STOPPED = Symbol()
+const NONE = [] as const
+
+/** `target` is the partition that the command was sent to. */
+export function submitRoundStep(target: WrittenReplica, write: Write): void {
+  const { command, responder } = write
+  const operation = command.operation as RoundStep
+  if (!target.mayServe) return responder.respond(target.notLeader())
+  const stored = lookupResult(target.state, command)
+  const reply = stored
+    ? commandReply(target.state.applied.index, stored)
+    : target.writes.versionRefusal(command)
+  if (reply !== undefined) return responder.respond(reply)
+  const pause = obstacleOf(target, { operation })
+  if (pause?.type === 'backup' || (pause?.type === 'chunks' && mayWait(operation)))
+    return target.held.hold(pause, write)
+  if (pause?.type === 'chunks')
+    return responder.respond(resultReply(target.state.applied.index, BLOCKED))
+  if (operation.type === 'resolve-round') resolve(target, write, operation)
+  else vote(target, write, operation)
+}
+
+const mayWait = (operation: RoundStep): boolean =>
+  operation.type === 'resolve-round'
+    ? operation.parts.every(({ group }) => group === operation.parts[0]?.group)
+    : operation.chains.length === 1
+
+function vote(target: WrittenReplica, write: Write, operation: Voting): void {
+  const steps: Step[] = []
+  const refusals = new Map<Member, AbortReason>()
+  let hasPriority = false
+  for (const { seq, members } of operation.chains) {
+    for (const member of members) {
+      for (const work of member.parts) {
+        const replica = target.log.get(work.group)
+        const step = replica && { replica, command: commandOf(write.command, seq, work) }
+        const refusal = step ? refusalOf(step, work, write) : 'blocked'
+        if (refusal === STOPPED) return
+        if (refusal === undefined) steps.push(step as Step)
+        else refusals.set(member, refusal)
+        hasPriority ||= work.priority !== undefined
+      }
+    }
+  }
+  const isRewritten = hasPriority || refusals.size > 0
+  const checked = isRewritten ? rewritten(target, write, refusals) : write
+  const proposal = target.log.add(target.writes, write.responder, checked)
+  for (const { replica, command } of steps) replica.writes.onProposed(command, proposal)
+}
+
+function commandOf({ session, barrier, operation }: Command, seq: number, work: Part): Command {
+  const step =
+    operation.type === 'prepare-round'
+      ? ({ type: 'prepare', anchor: operation.anchor, anchorKnownApplied: 0, work } as const)
+      : ({ type: 'decide', votes: NONE, work } as const)
+  return { session, seq, ackedUpTo: 0, knownApplied: 0, operation: step, barrier }
+}
+
+function refusalOf(
+  { replica, command }: Step,
+  work: Part,
+  write: Write
+): AbortReason | typeof STOPPED | undefined {
+  const { chains } = write.command.operation as Voting
+  const { operation, barrier } = command
+  const { responder } = write
+  const isAlone = chains.length === 1
+  replica.intentWaits.onWrite()
+  const bytes = write.bytes.subarray(0, operationBytes(operation))
+  const reply = replica.writes.refusalOf({ command, bytes }, true)
+  if (reply?.code === 'not_leader' || (reply && isAlone && chains[0]?.members.length === 1)) {
+    responder.respond(reply)
+    return STOPPED
+  }
+  if (reply !== undefined)
+    return !isAlone ? 'blocked' : reply.code === 'overloaded' ? reply.code : 'ended'
+  const obstacle = obstacleOf(replica, { operation, work, barrier, isOfRound: true })
+  if (obstacle?.type === 'pessimistic-lock') {
+    probe('replication: a pessimistic lock stops a member of a round')
+    // A repetition is of no use if the lock's holder will write a key that the member has read.
+    return replica.pessimisticLocks.blockerOf({ ...work, writes: NONE }) ? 'guarded' : 'blocked'
+  }
+  if (obstacle === undefined || !waitsFor(obstacle, replica, command, write))
+    return obstacle?.type === 'chunks' ? 'blocked' : undefined
+  if (obstacle.type === 'intent') replica.intentWaits.waitToWrite(obstacle.ref, write)
+  else replica.held.hold(obstacle, write)
+  return STOPPED
+}
+
+/** The state machine aborts a part that meets any other obstacle. */
+function waitsFor(
+  obstacle: Obstacle,
+  replica: WrittenReplica,
+  chain: TransactionId,
+  { command, responder }: Write
+): boolean {
+  if (obstacle.type === 'backup') return true
+  if (!mayWait(command.operation as Voting)) return false
+  if (obstacle.type !== 'intent') return obstacle.type === 'chunks'
+  const { ref } = obstacle
+  return outranks(chain, ref, replica) && !replica.intentWaits.canFollow(ref, responder)
+}
+
+/**
+ * Two chains that meet each other's intents would be aborted again and again. So the one with the
+ * lower hash of its id waits, which cannot deadlock.
+ */
+const outranks = (id: TransactionId, other: AnchoredTransaction, { state }: WrittenReplica) =>
+  state.transactions.part(other)?.members !== undefined && rankOf(id) < rankOf(other)
+
+const rankOf = (id: TransactionId): number => Math.imul(originOf(id), 0x9e37_79b1)
+
+/** Adds the refusals, and expiry times, which hold only for the entry that is proposed now. */
+function rewritten(
+  { log }: WrittenReplica,
+  write: Write,
+  refusals: ReadonlyMap<Member, AbortReason>
+): Write {
+  const timed = (part: Part): Part =>
+    part.priority ? { ...part, expiryTime: log.get(part.group)?.expiryHolds.timeFor(part) } : part
+  const chains = (write.command.operation as Voting).chains.map(
+    ({ seq, members }): Chain => ({
+      seq,
+      members: members.map((member) => ({
+        ...member,
+        parts: member.parts.map(timed),
+        refusal: refusals.get(member)
+      }))
+    })
+  )
+  const command = { ...write.command, operation: { ...write.command.operation, chains } } as Command
+  return { ...write, command, bytes: encodeCommand(command) }
+}
+
+function resolve(target: WrittenReplica, write: Write, operation: RoundStepOf<'resolve-round'>) {
+  const { log } = target
+  const { session } = write.command
+  const { stamp } = operation
+  const steps: Step[] = []
+  for (const { group, seq, committed } of operation.parts) {
+    const replica = log.get(group)
+    if (replica === undefined) continue
+    const step = { type: 'resolve', committed, stamp } as const
+    const command = { session, seq, ackedUpTo: 0, knownApplied: 0, operation: step }
+    replica.writes.onArrival(command)
+    steps.push({ replica, command })
+  }
+  for (const { replica } of steps)
+    if (replica.writePause.stops(operation)) return replica.held.hold({ type: 'backup' }, write)
+  const isDeferred =
+    steps.some(({ replica }) => replica.intentWaits.isBusy) &&
+    steps.every(({ replica }) => replica.intentWaits.mayDeferResolves)
+  if (isDeferred) log.defer(target.writes, write)
+  else log.add(target.writes, write.responder, write)
+  for (const { replica, command } of steps) replica.writes.onProposed(command)
+}

@@ -1,0 +1,328 @@
+import type { Clock } from '../../base/platform/clock.ts'
+import { getOrCreate } from '../../base/platform/get-or-create.ts'
+import {
+  type Command,
+  encodeCommand,
+  type Operation,
+  operationBytes
+} from '../../base/protocol/command.ts'
+import type { GroupId, LogId } from '../../base/protocol/ids.ts'
+import { transferMsMax } from '../../base/protocol/limits.ts'
+import { type AbortReason, type Ballot, isYes, type Vote } from '../../base/protocol/result.ts'
+import { ROUND_SEQS } from '../../base/protocol/round.ts'
+import type { Chain, DecidedMember, Member, RoundStepOf } from '../../base/protocol/round-steps.ts'
+import { isRangeCheck, type Part, type TransactionId } from '../../base/protocol/transaction.ts'
+import type { Replica } from '../replication/replica.ts'
+import type { TransactionCounts } from './counts.ts'
+import type { RecordFinisher } from './record-finisher.ts'
+import type { Queued } from './round-queue.ts'
+import { abortReasonOf, anchorOf, type CommandOutcome, type StepDeps, submitAt } from './steps.ts'
+
+/*
+ * One round of two-phase commit with presumed abort (docs/contributing/internals.md).
+ *
+ * 1. PREPARE goes to each other log. It checks the conditions there, stores the writes as intents,
+ *    and votes for each chain.
+ * 2. DECIDE runs the parts in the coordinator's log, and stores the round's record. Replying once
+ *    all parts are prepared would save a round trip. But a new leader would then need every
+ *    participant to learn the outcome, so one lost participant could block the others' keys.
+ * 3. RESOLVE applies or discards the intents.
+ *
+ * Only this object can propose the round's DECIDE, so a chain that it leaves out is aborted.
+ * Nothing here has to survive: the anchor's next leader resolves a record (record-finisher.ts), and
+ * participants find the chains that have neither a record nor a coordinator (orphan-checks.ts).
+ *
+ * test/model/commit-rounds.ts checks the protocol. Change the model first.
+ */
+
+/** One try of a transaction. */
+export interface Attempt {
+  readonly queued: Queued
+  /** The parts that DECIDE runs. */
+  readonly local: readonly Part[]
+  /** The other parts, by their log. */
+  readonly prepared: readonly (readonly [LogId, readonly Part[]])[]
+  votes: readonly Vote[]
+  /** Set if it is a cause of its chain's abort. */
+  why: AbortReason | undefined
+}
+
+export interface PlannedChain {
+  readonly attempts: readonly Attempt[]
+  readonly weight: number
+}
+
+export interface RunningChain extends PlannedChain {
+  readonly seq: number
+  outcome: 'committed' | 'aborted' | 'unknown' | undefined
+}
+
+export interface RoundDeps extends StepDeps {
+  readonly clock: Clock
+  readonly counts: TransactionCounts
+  readonly finisher: Pick<RecordFinisher, 'onResolved' | 'onDeciding'>
+  /** An index that the partition is known to have applied, or 0. */
+  knownAppliedOf(group: GroupId): number
+}
+
+export interface RoundListener {
+  /** All votes are in, and DECIDE is proposed for these chains. */
+  onDeciding(chains: readonly RunningChain[]): void
+  /** Every chain has its outcome, and the RESOLVEs are sent. */
+  onDecided(): void
+  /** The round needs its coordinator no longer. */
+  onEnded(): void
+}
+
+type Resolution = RoundStepOf<'resolve-round'>['parts']
+
+const NONE = [] as const
+
+export class Round {
+  readonly id: TransactionId
+  readonly chains: readonly RunningChain[]
+  /** The partition that stores the record. */
+  readonly anchor: Replica
+  /** An index of the anchor from before the round. */
+  readonly knownApplied: number
+  isDecided = false
+  readonly #first: Queued
+  readonly #ackedUpTo: number
+  readonly #deps: RoundDeps
+  readonly #listener: RoundListener
+  /** Whether a participant has not confirmed a commit. */
+  #isUnresolved = false
+  #awaited = 1
+  #phaseStartedAt: number
+
+  /** All rounds of the session up to `ackedUpTo` must be decided. */
+  constructor(
+    { ackedUpTo, ...id }: TransactionId & { readonly ackedUpTo: number },
+    chains: readonly PlannedChain[],
+    deps: RoundDeps,
+    listener: RoundListener
+  ) {
+    this.id = id
+    this.chains = chains.map(({ attempts, weight }, i) => ({
+      attempts,
+      weight,
+      seq: id.seq + 1 + i,
+      outcome: undefined
+    }))
+    this.#first = chains[0]?.attempts[0]?.queued as Queued
+    this.anchor = this.#first.anchor
+    this.knownApplied = this.anchor.state.applied.index
+    this.#ackedUpTo = ackedUpTo
+    this.#deps = deps
+    this.#listener = listener
+    this.#phaseStartedAt = deps.clock.monotonic()
+  }
+
+  /** `logs` are those in which the chains have prepared parts. */
+  start(logs: readonly LogId[]): void {
+    this.#awaited += logs.length
+    let bytes = 0
+    const prepares = logs.map((log) => this.#prepareOf(log))
+    for (const { operation } of prepares) bytes += operationBytes(operation)
+    // Each PREPARE may wait behind all the others.
+    const timeoutMs = this.#deps.stepMs() + transferMsMax(bytes)
+    for (const { operation, attempts } of prepares) {
+      const first = operation.chains[0]?.members[0]?.parts[0]
+      const { group, knownApplied, priority } = first as Part
+      const known = Math.max(knownApplied, this.#deps.knownAppliedOf(group))
+      const command = this.#command(this.id.seq + ROUND_SEQS - 1, known, operation)
+      const sender = priority ? this.#deps.unthrottled : this.#deps
+      sender.send(group, encodeCommand(command), timeoutMs, (outcome) => {
+        this.#count(attempts, outcome)
+        this.#onVoted()
+      })
+    }
+    this.#onVoted()
+  }
+
+  #prepareOf(log: LogId) {
+    const chains: Chain[] = []
+    const voters: [RunningChain, Attempt][] = []
+    for (const chain of this.chains) {
+      const members: Member[] = []
+      for (const attempt of chain.attempts) {
+        const parts = attempt.prepared.find(([other]) => other === log)?.[1]
+        if (parts === undefined) continue
+        const { session, seq, predecessors: all } = attempt.queued.command
+        const predecessors = all?.filter(({ group }) => hasPartIn(parts, group)) ?? NONE
+        members.push({ session, seq, parts, predecessors, refusal: undefined })
+        voters.push([chain, attempt])
+      }
+      if (members.length > 0) chains.push({ seq: chain.seq, members })
+    }
+    const { anchor, knownApplied: anchorKnownApplied } = this
+    const type = 'prepare-round'
+    const operation = { type, anchor: anchor.group, anchorKnownApplied, chains } as const
+    return { operation, attempts: voters }
+  }
+
+  #command(seq: number, knownApplied: number, operation: Operation): Command {
+    const { barrier } = this.#first.command
+    const { session } = this.id
+    return { session, seq, ackedUpTo: this.#ackedUpTo, knownApplied, operation, barrier }
+  }
+
+  /** Notes the ballots in the answer to a PREPARE or DECIDE. */
+  #count(voters: readonly (readonly [RunningChain, Attempt])[], outcome: CommandOutcome): void {
+    const result = outcome.type === 'result' ? outcome.result : undefined
+    const ballots = result?.type === 'voted' ? result.ballots : undefined
+    for (const [i, [chain, attempt]] of voters.entries()) {
+      const ballot: Ballot = ballots ? ballots[i] : this.#reasonFor(outcome)
+      if (isYes(ballot))
+        attempt.votes = attempt.votes.length ? attempt.votes.concat(ballot) : ballot
+      else chain.outcome = 'aborted'
+      // Prefer a reason that a repetition cannot remove.
+      if (ballot && !isYes(ballot) && (attempt.why ?? 'blocked') === 'blocked') attempt.why = ballot
+    }
+  }
+
+  /**
+   * A result without ballots says that a first copy has run, or that the partition is busy. A
+   * refusal of a shared round may concern only one chain, so each is repeated by itself.
+   */
+  #reasonFor(outcome: CommandOutcome): AbortReason {
+    if (outcome.type === 'unknown') return 'ended'
+    if (outcome.type === 'result' || outcome.code === 'session_expired') return 'blocked'
+    return this.chains.length > 1 && outcome.code === 'overloaded'
+      ? 'blocked'
+      : abortReasonOf(outcome)
+  }
+
+  #onVoted(): void {
+    if (--this.#awaited > 0) return
+    this.#deps.counts.preparedMs.observe(this.#endPhase())
+    const [chain] = this.chains as [RunningChain]
+    const [attempt] = chain.attempts as [Attempt]
+    const isAlone = chain.weight === Infinity && chain.outcome === undefined
+    const { parts } = attempt.queued.command.operation
+    const ranges = isAlone ? parts.flatMap(({ checks }) => checks.filter(isRangeCheck)) : NONE
+    if (ranges.length === 0) return this.#decide()
+    // Every range has its intent now, so what a scan finds stays true until the decision.
+    this.#deps.verifyRanges(ranges, (why) => {
+      attempt.why = why
+      if (why !== undefined) chain.outcome = 'aborted'
+      this.#decide()
+    })
+  }
+
+  #decide(): void {
+    for (const chain of this.chains)
+      if (chain.attempts.some(({ queued }) => queued.state === 'ended')) chain.outcome = 'aborted'
+    const running = this.chains.filter(({ outcome }) => outcome === undefined)
+    if (running.length === 0) {
+      this.#listener.onDeciding(running)
+      return this.#resolve()
+    }
+    const chains = running.map(({ seq, attempts }) => ({
+      seq,
+      members: attempts.map(decidedMember)
+    }))
+    const command = this.#command(this.id.seq, this.knownApplied, { type: 'decide-round', chains })
+    let isProposed = false
+    const announce = (): void => {
+      if (!isProposed) this.#listener.onDeciding(running)
+      isProposed = true
+    }
+    submitAt(this.anchor, command, (outcome) => {
+      announce()
+      this.#onDecided(running, outcome)
+    })
+    announce()
+    this.#deps.finisher.onDeciding(anchorOf(this.anchor))
+  }
+
+  #onDecided(running: readonly RunningChain[], outcome: CommandOutcome): void {
+    const voters = running.flatMap((chain) => chain.attempts.map((one) => [chain, one] as const))
+    for (const [, attempt] of voters) attempt.votes = NONE
+    if (outcome.type !== 'unknown') this.#count(voters, outcome)
+    for (const chain of running)
+      chain.outcome ??= outcome.type === 'unknown' ? 'unknown' : 'committed'
+    this.#deps.counts.decidedMs.observe(this.#endPhase())
+    this.#resolve()
+  }
+
+  /** Sends RESOLVE before any reply, so that it is ahead of a next request for the same keys. */
+  #resolve(): void {
+    this.isDecided = true
+    const record = this.anchor.state.transactions.record(this.id)
+    const byLog = new Map<LogId, Resolution[number][]>()
+    for (const { seq, attempts, outcome } of this.chains) {
+      if (outcome === 'unknown') continue
+      const committed = outcome === 'committed'
+      // DECIDE has resolved the parts that its record does not list.
+      const open = committed
+        ? (record?.chains?.find((one) => one.seq === seq)?.votes ?? NONE)
+        : undefined
+      const seen = new Set<GroupId>()
+      for (const [log, parts] of attempts.flatMap(({ prepared }) => prepared)) {
+        for (const { group } of parts) {
+          if (seen.has(group) || (open && !hasPartIn(open, group))) continue
+          seen.add(group)
+          getOrCreate(byLog, log, () => []).push({ group, seq, committed })
+        }
+      }
+    }
+    this.#awaited = 1
+    for (const parts of byLog.values()) this.#sendResolve(parts, record?.stamp ?? 0)
+    this.#listener.onDecided()
+    this.#onResolved()
+  }
+
+  #sendResolve(parts: Resolution, stamp: number): void {
+    this.#awaited++
+    const { group } = parts[0] as Resolution[number]
+    const command = this.#command(this.id.seq, 0, { type: 'resolve-round', stamp, parts })
+    this.#deps.send(group, encodeCommand(command), this.#deps.stepMs(), (outcome) => {
+      const isDone = outcome.type === 'result' && outcome.result.type === 'done'
+      const byGroup = isDone ? undefined : Map.groupBy(parts, (part) => part.group)
+      // The partitions may no longer share a log, or one of them is busy.
+      if (outcome.type === 'result' && byGroup && byGroup.size > 1)
+        for (const own of byGroup.values()) this.#sendResolve(own, stamp)
+      // An abort needs no confirmation, because a chain without a record counts as aborted.
+      else if (!isDone && parts.some(({ committed }) => committed)) this.#isUnresolved = true
+      this.#onResolved()
+    })
+  }
+
+  #onResolved(): void {
+    if (--this.#awaited > 0) return
+    this.#deps.counts.resolvedMs.observe(this.#endPhase())
+    const isKnown = this.chains.every(({ outcome }) => outcome !== 'unknown')
+    // Otherwise the finisher finds the record, and sends RESOLVE again.
+    if (isKnown && !this.#isUnresolved)
+      this.#deps.finisher.onResolved(anchorOf(this.anchor), this.id)
+    this.#listener.onEnded()
+  }
+
+  /** Returns the duration of the phase in ms, and starts timing the next one. */
+  #endPhase(): number {
+    const startedAt = this.#phaseStartedAt
+    this.#phaseStartedAt = this.#deps.clock.monotonic()
+    return this.#phaseStartedAt - startedAt
+  }
+}
+
+const hasPartIn = (parts: readonly { readonly group: GroupId }[], group: GroupId): boolean =>
+  parts.some((part) => part.group === group)
+
+function decidedMember({ queued, local: parts, votes }: Attempt): DecidedMember {
+  const { session, seq, ackedUpTo, knownApplied, operation, predecessors } = queued.command
+  return {
+    session,
+    seq,
+    parts,
+    predecessors: predecessors?.filter(({ group }) => hasPartIn(parts, group)) ?? NONE,
+    refusal: undefined,
+    anchor: queued.anchor.group,
+    ackedUpTo,
+    knownApplied,
+    idempotent: operation.idempotent,
+    isSingleWrite: queued.singleWrite !== undefined,
+    votes
+  }
+}

@@ -1,0 +1,173 @@
+import { ByteReader } from '../../base/protocol/bytes.ts'
+import {
+  type Command,
+  type DecisionType,
+  decodeCommand,
+  encodeCommand,
+  type Operation
+} from '../../base/protocol/command.ts'
+import type { GroupId } from '../../base/protocol/ids.ts'
+import type { RangeCheck } from '../../base/protocol/range-check.ts'
+import { type AbortReason, RESULT, type Result } from '../../base/protocol/result.ts'
+import type { TransactionId } from '../../base/protocol/transaction.ts'
+import type { Replica } from '../replication/replica.ts'
+import type { ReplyContent, Responder } from '../replication/replies.ts'
+import type { TransactionRecord } from '../state/two-phase-commit/transaction-records.ts'
+
+// How the steps of two-phase commit are sent, and what their answers mean.
+
+export type CommandOutcome =
+  | { readonly type: 'result'; readonly result: Result; readonly applied: number }
+  /** The command had no effect and never will. `waitMs` is the retry delay after overload. */
+  | {
+      readonly type: 'refused'
+      readonly code: string
+      readonly message: string
+      readonly waitMs: number
+      /**
+       * The group's applied index. If set, `overloaded` makes the client throttle only this group,
+       * not the whole node.
+       */
+      readonly applied?: number
+    }
+  | { readonly type: 'unknown' }
+
+/** Called exactly once. */
+export type OutcomeCallback = (outcome: CommandOutcome) => void
+
+/** The local leader of the group that holds a transaction's record. */
+export interface Anchor {
+  readonly group: GroupId
+  /** The current term if the replica leads, otherwise 0. */
+  readonly term: number
+  record(id: TransactionRecord['id']): TransactionRecord | undefined
+  records(): Iterable<TransactionRecord>
+  propose(command: Uint8Array, onOutcome: OutcomeCallback): void
+}
+
+/** Sends a command to a group's leader, with retries, keeping the command's `session` and `seq`. */
+export interface CommandSender {
+  send(group: GroupId, command: Uint8Array, timeoutMs: number, onOutcome: OutcomeCallback): void
+}
+
+export interface StepSender extends CommandSender {
+  /** The timeout of one step. A transaction aborts if a participant does not vote within it. */
+  stepMs(): number
+}
+
+export interface StepDeps extends StepSender {
+  /**
+   * Sends the PREPAREs of transactions that hold pessimistic locks. They must not be throttled,
+   * because the requests that cause the overload may be waiting for their commit.
+   */
+  readonly unthrottled: CommandSender
+  /** Scans the ranges. Calls `done` with a reason unless all of them satisfy their checks. */
+  verifyRanges(checks: readonly RangeCheck[], done: (why?: AbortReason) => void): void
+}
+
+class ReplicaAnchor implements Anchor {
+  readonly replica: Replica
+
+  constructor(replica: Replica) {
+    this.replica = replica
+  }
+
+  get group(): GroupId {
+    return this.replica.group
+  }
+
+  get term(): number {
+    return this.replica.raft.isLeader ? this.replica.term : 0
+  }
+
+  record(id: Parameters<Anchor['record']>[0]): ReturnType<Anchor['record']> {
+    return this.replica.state.transactions.record(id)
+  }
+
+  records(): ReturnType<Anchor['records']> {
+    return this.replica.state.transactions.records()
+  }
+
+  propose(command: Uint8Array, done: OutcomeCallback): void {
+    submitAt(this.replica, decodeCommand(command), done, command)
+  }
+}
+
+/** Proposes a command of the coordinator, without waiting for any predecessors that it names. */
+export function submitAt(
+  replica: Replica,
+  command: Command,
+  done: OutcomeCallback,
+  bytes = encodeCommand(command)
+): void {
+  let isAnswered = false
+  let result: Result | undefined
+  const responder: Responder = {
+    respond: (answer) => {
+      if (isAnswered) return
+      isAnswered = true
+      done(outcomeOfReply(answer, result))
+    },
+    // Ignore the client's timeout: the participants need the decision even if the client has left.
+    isExpired: () => isAnswered
+  }
+  const onResult = (own: Result): void => {
+    result = own
+  }
+  const submit = replica.submitterOf(command)
+  submit({ bytes, command, responder, submit, onResult })
+}
+
+export const anchorOf = (replica: Replica): Anchor => new ReplicaAnchor(replica)
+
+function outcomeOfReply(reply: ReplyContent, result: Result | undefined): CommandOutcome {
+  const { outcome, code, message, waitMs, body, applied } = reply
+  if (outcome === 'unknown') return { type: 'unknown' }
+  if (outcome === 'rejected') return { type: 'refused', code, message, waitMs, applied }
+  return { type: 'result', result: result ?? RESULT.read(new ByteReader(body)), applied }
+}
+
+export function abortReasonOf(outcome: CommandOutcome): AbortReason {
+  if (outcome.type === 'result')
+    return outcome.result.type === 'aborted' ? outcome.result.why : 'ended'
+  return outcome.type === 'refused' && outcome.code === 'overloaded' ? 'overloaded' : 'ended'
+}
+
+export function clientOutcome(outcome: CommandOutcome): CommandOutcome {
+  // `gone` means that this is a late retry, and the anchor has forgotten the original outcome.
+  const type = outcome.type === 'result' && outcome.result.type
+  if (type === 'gone' || type === 'pending') return { type: 'unknown' }
+  if (outcome.type !== 'result' || outcome.result.type !== 'ended') return outcome
+  if (!outcome.result.committed) return { ...outcome, result: { type: 'aborted', why: 'ended' } }
+  // The transaction committed. A retry gets its results, unless the client has acknowledged them.
+  return { type: 'unknown' }
+}
+
+/** Encodes an idempotent command that any node may send. */
+export function decisionCommand(
+  { session, seq }: TransactionId,
+  operation: Extract<Operation, { type: DecisionType }>
+): Uint8Array {
+  return encodeCommand({ session, seq, ackedUpTo: 0, knownApplied: 0, operation })
+}
+
+/**
+ * The decision implied by an anchor's result, if any. `gone` counts as aborted: the client has
+ * already acknowledged the outcome, so any remaining part is a late duplicate. `known` and
+ * `not-run` count as aborted because the idempotency key prevented this attempt from running.
+ */
+export function decisionOf(result: Result): 'committed' | 'aborted' | undefined {
+  switch (result.type) {
+    case 'transacted':
+      return 'committed'
+    case 'ended':
+      return result.committed ? 'committed' : 'aborted'
+    case 'aborted':
+    case 'gone':
+    case 'known':
+    case 'not-run':
+      return 'aborted'
+    default:
+      return undefined
+  }
+}
