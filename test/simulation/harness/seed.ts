@@ -1,3 +1,4 @@
+import type { Logger } from '../../../src/base/platform/logger.ts'
 import type { Random } from '../../../src/base/platform/random.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type { CallOutcome } from '../../../src/client/routing/calls/types.ts'
@@ -179,7 +180,13 @@ class SeedScenario {
     this.#keepsAllNodes = sim.random.fork('ending').below(2) === 0
     const { mode, history } = drawHistory(sim, choices.history)
     this.#historyMode = mode
-    this.#cluster = new SimulatedCluster(sim, { ...this.#shape, history })
+    const log: Logger['log'] = (_, event, fields) => {
+      if (event !== 'replica damaged' || this.#cluster.invariants.hasDamage) return
+      sim.schedule(this.#process, 0, 'false damage', () => {
+        throw new Violation(`no disk is damaged, but ${fields?.reason}`)
+      })
+    }
+    this.#cluster = new SimulatedCluster(sim, { ...this.#shape, history, logger: { log } })
     this.#firewalls = new Firewalls(this.#cluster)
     this.#swarm = new Swarm(this.#cluster, mode)
     this.#impatientEvery = draw(0, 0, 2, 10)

@@ -199,7 +199,10 @@ export class IntegrityCheck {
 
   #checkTransactions(): void {
     const { records, others } = TransactionRecords.split(this.#transactions)
-    const ids: TransactionId[] = loadParts(others).map(({ ref }) => ref)
+    // The parts of a round need no session.
+    const ids: TransactionId[] = loadParts(others).flatMap(({ ref, members }) =>
+      members ? [] : ref
+    )
     for (const [key, value] of records) ids.push(decodeTransactionRecord(key, value).id)
     for (const { session } of ids) {
       if (!this.#sessionIds.has(session)) throw new Malformed('a transaction has no session')

@@ -53,6 +53,8 @@ export class Invariants {
   readonly #behaviour = new ProcessInvariants()
   readonly #memory = new MemoryInvariants()
   readonly #space = new DiskSpaceInvariants()
+  /** Whether the test has ever damaged or replaced a disk. */
+  hasDamage = false
   readonly #corrupted = new Set<NodeId>()
   #nextDurabilityCheck = 0
   readonly #listeners: ReplicaObserver['onApplied'][] = []
@@ -162,11 +164,13 @@ export class Invariants {
   /** Excludes the state of `node` from comparisons, because a test corrupts it on purpose. */
   markCorrupted(node: NodeId): void {
     this.#corrupted.add(node)
+    this.hasDamage = true
   }
 
   /** Call when `node` has lost durable data through disk damage or replacement. */
   markDiskLost(node: NodeId, extent?: LossExtent): void {
     this.#durability.markDiskLost(node, extent)
+    this.hasDamage = true
   }
 
   /** Call when a test has changed the files of `node`. */

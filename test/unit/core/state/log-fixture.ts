@@ -9,6 +9,7 @@ import type { LogChange } from '../../../../src/base/protocol/log-change.ts'
 import { beginStates } from '../../../../src/core/replication/stored-states.ts'
 import { type EntryHead, encodeSharedBody } from '../../../../src/core/state/log/log-entry.ts'
 import { type AppliedEntry, LogState } from '../../../../src/core/state/log-state.ts'
+import { IntegrityCheck } from '../../../../src/core/state/saved-state/integrity-check.ts'
 import { loadSavedState, NO_ROWS } from '../../../../src/core/state/saved-state/meta.ts'
 import { StateMachine } from '../../../../src/core/state/state-machine.ts'
 import { MapTable, SESSION } from '../../../support/state/fixture.ts'
@@ -54,10 +55,13 @@ export class LogFixture {
     return record && utf8Text(record.value)
   }
 
-  /** The partition as a restart finds it after a flush. */
+  /** The partition as a restart finds and verifies it after a flush. */
   reopen(group: GroupId): StateMachine {
     this.log.prepareFlush()
     const table = (this.#tables.get(group) as MapTable).copy()
+    const check = new IntegrityCheck()
+    for (const [key, value] of table.records.values()) check.add(key, value)
+    check.finish()
     return new StateMachine({ group, table }, table.saved())
   }
 
