@@ -326,13 +326,21 @@ export const STANDBY_MUTANTS: readonly Mutant[] = [
   {
     id: 'M7970',
     detectedBy: PROMOTION,
-    description: 'the consent to revert one promotion holds for later ones',
-    edits: [{ file: 'src/cli/standby/clusters.ts', from: '=== promotion', to: '!== undefined' }]
+    description: 'a promotion forgets the consent to end a rehearsal',
+    edits: [
+      { file: 'src/layers/sealed-cluster/promote.ts', from: 'consent.isAfterRehearsal || ', to: '' }
+    ]
   },
   {
     id: 'M7971',
     detectedBy: PROMOTION,
     description: '--yes reverts a promotion that ended a rejoin',
-    edits: [{ file: 'src/layers/standby/rejoin.ts', from: 'beganAt > theirs.stamp', to: 'false' }]
+    edits: [
+      {
+        file: 'src/layers/sealed-cluster/promote.ts',
+        from: 'isAfterRehearsal || stamp === 0',
+        to: 'isAfterRehearsal'
+      }
+    ]
   }
 ]

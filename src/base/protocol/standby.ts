@@ -4,7 +4,10 @@ import type { ClusterId } from './ids.ts'
 import { isSealedEpoch, type StoredSeal } from './seal.ts'
 import type { Stamp } from './stamp.ts'
 
-/** Only a standby has this key. Its tag puts it into partition 0, which decides every step. */
+/**
+ * A standby has this key, and a promoted one may keep a `Consent` in it. Its tag puts it into
+ * partition 0, which decides every step.
+ */
 export const CURSOR_KEY: Uint8Array = utf8('.standby/{139070}cursor')
 
 /**
@@ -35,6 +38,16 @@ export interface Loaded {
   readonly pieces: number
 }
 
+/**
+ * The flags of a copier that overwrites a cluster without asking. A supervisor repeats them, so
+ * they do not hold after the promotion that has ended this copier.
+ */
+export interface Consent {
+  /** The file for the overwritten changes, or '' for the default. */
+  readonly unsent: string
+  readonly isAfterRehearsal: boolean
+}
+
 /** The last whole moment of a standby. Every write of a copier checks and replaces it. */
 export interface StandbyCursor extends SourceMoment {
   /** The standby's id before any recovery. */
@@ -59,6 +72,8 @@ export interface StandbyCursor extends SourceMoment {
   readonly shiftMs: number
   /** The users that the standby had before it followed. They stay. */
   readonly ownUsers: readonly string[]
+  /** That of the copier that started last. */
+  readonly consent?: Consent | undefined
   /** Random, so that a copier recognizes a write whose reply it has lost. */
   readonly writeId: string
 }
@@ -100,6 +115,10 @@ export function decodeCursor(value: Uint8Array | undefined): StandbyCursor | und
     Array.isArray(cursor.ownUsers)
   return isValid ? cursor : undefined
 }
+
+/** Of a cursor, or of the value `{ consent }` that a promotion leaves in its place. */
+export const decodeConsent = (value: Uint8Array | undefined): Consent | undefined =>
+  value && (parseJson(utf8Text(value) ?? '') as Partial<StandbyCursor> | null)?.consent
 
 function parseJson(text: string): unknown {
   try {

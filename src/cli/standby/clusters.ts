@@ -54,19 +54,14 @@ function sourceOf({ values, connection }: Invocation): ConnectionSettings {
   return { ...connection, seeds, ...((token ?? clusterKey) !== undefined && { token, clusterKey }) }
 }
 
-/**
- * Rejects unless the user agrees. The consent to revert a `promotion` must name it, because a
- * supervisor repeats `--yes` after later promotions too.
- */
+/** Rejects unless the user agrees. */
 export async function requireConsent(
   { values, signal }: Invocation,
-  effect: string,
-  promotion?: number
+  effect: string
 ): Promise<void> {
-  if (values.get('yes') === true && (!promotion || values.get('promotion') === promotion)) return
-  const flags = promotion ? `--yes --promotion ${promotion}` : '--yes'
+  if (values.get('yes') === true) return
   if (!process.stdin.isTTY)
-    throw new InvalidOptions(`${effect}. Nothing was changed; add ${flags} to confirm`)
+    throw new InvalidOptions(`${effect}. Nothing was changed; add --yes to confirm`)
   if (!(await confirm(`${effect}. Continue?`, signal))) throw refusal('that was not confirmed')
 }
 

@@ -1,7 +1,7 @@
 import { policyOf } from '../../base/protocol/access/policy.ts'
 import { dateOfMoment } from '../../base/protocol/dates.ts'
 import { shiftFieldExpiries } from '../../interfaces/redis/engine/values/expiry-header.ts'
-import { type Cluster, fullMapOf, mapOf } from '../../layers/moments/cluster.ts'
+import { type Cluster, fullMapOf, mapOf, refusal } from '../../layers/moments/cluster.ts'
 import { follow } from '../../layers/standby/follow.ts'
 import type { RejoinHooks } from '../../layers/standby/rejoin.ts'
 import { changedUsers } from '../../layers/standby/users.ts'
@@ -15,6 +15,9 @@ import { describeDifferences, userDifferences } from './unsent-users.ts'
 
 const IF_REHEARSED =
   'If the promotion was only a rehearsal, swap the addresses and add --after-rehearsal'
+const RESTARTED =
+  'the target was promoted after this command last ran, so a supervisor may have restarted it. ' +
+  'To overwrite it nevertheless, name another file with --unsent, or omit --yes to be asked'
 
 export async function followCommand(invocation: Invocation): Promise<CommandResult> {
   const isJson = invocation.values.get('json') === true
@@ -41,11 +44,15 @@ export function rejoinHooks(
 ): RejoinHooks {
   let isConfirmed = false
   const isAfterRehearsal = invocation.values.get('afterRehearsal') === true
+  const unsent = String(invocation.values.get('unsent') ?? '')
+  const consent = invocation.values.get('yes') === true ? { unsent, isAfterRehearsal } : undefined
   return {
     isAfterRehearsal,
-    async confirm({ since, ownUsers, promotion }) {
+    consent,
+    async confirm({ since, ownUsers }, spent) {
       // An attempt that follows a temporary failure may find the files of the first.
       if (isConfirmed) return
+      if (consent && spent?.unsent === unsent) throw refusal(RESTARTED)
       checkUnsentPath(invocation)
       const overwritten = nameOf(invocation, 'seed', target)
       const names = `${overwritten} with ${nameOf(invocation, 'from', source)}`
@@ -54,8 +61,7 @@ export function rejoinHooks(
       const effect =
         `this would overwrite ${names}. The first would become read-only, and lose its changes ` +
         `of keys, users and roles since ${time}, which are saved to a file`
-      const question = isAfterRehearsal ? effect : `${effect}. ${IF_REHEARSED}`
-      await requireConsent(invocation, question, promotion)
+      await requireConsent(invocation, isAfterRehearsal ? effect : `${effect}. ${IF_REHEARSED}`)
       isConfirmed = true
       const kept = ownUsers.length === 0 ? '' : `, except for its users ${ownUsers.join(', ')}`
       const cluster = mapOf(target).clusterId

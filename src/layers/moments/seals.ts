@@ -2,7 +2,9 @@ import { errorOf, failure } from '../../base/protocol/errors.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import { isSealedEpoch, type Seal } from '../../base/protocol/seal.ts'
 import {
+  type Consent,
   CURSOR_KEY,
+  decodeConsent,
   decodeCursor,
   isAuthentic,
   type StandbyCursor
@@ -14,6 +16,7 @@ import { sealOf } from './read-seal.ts'
 export interface ClusterRole extends Seal {
   /** A sealed cluster has none before its first copy, and a promoted one may have its last. */
   readonly cursor: StandbyCursor | undefined
+  readonly consent?: Consent | undefined
   /** That of the cursor's key, or 0. */
   readonly revision: number
 }
@@ -35,6 +38,7 @@ export async function readRole(cluster: Cluster): Promise<ClusterRole> {
     epoch,
     promotion,
     cursor: isCurrent && isAuthentic(cursor, revision, seal) ? cursor : undefined,
+    consent: decodeConsent(record?.value),
     revision
   }
 }

@@ -1,7 +1,9 @@
+import { utf8 } from '../../base/protocol/bytes.ts'
 import { isSealedEpoch, type Promotion } from '../../base/protocol/seal.ts'
-import { CURSOR_KEY, isIncomplete } from '../../base/protocol/standby.ts'
+import { CURSOR_KEY, isIncomplete, type StandbyCursor } from '../../base/protocol/standby.ts'
 import { hasCode } from '../../client/calls/promises.ts'
-import { type Cluster, call, infoOf, partitionsOf, refusal } from '../moments/cluster.ts'
+import { bytesClient } from '../moments/bytes-client.ts'
+import { type Cluster, infoOf, partitionsOf, refusal } from '../moments/cluster.ts'
 import { hasLostPartitions } from '../moments/read-seal.ts'
 import { type ClusterRole, readRole, unsealAll, wasRecovered } from '../moments/seals.ts'
 import { align, type OnProgress } from './align.ts'
@@ -39,7 +41,8 @@ export async function promote(target: Cluster, options: PromoteOptions = {}): Pr
   for (;;) {
     const role = await readRole(target)
     if (role.epoch !== epoch || !isSealedEpoch(epoch)) {
-      if (role.cursor && !isSealedEpoch(role.epoch)) await deleteCursor(target, role.revision)
+      if (role.cursor && !isSealedEpoch(role.epoch))
+        await endCursor(target, role.cursor, role.revision)
       return { promotion: role.promotion, time: role.cursor?.time, wasStandby: false }
     }
     try {
@@ -61,7 +64,13 @@ async function promoteFrom(
   role: ClusterRole,
   { onProgress, force = false }: PromoteOptions
 ): Promise<Promoted> {
-  const cursor = role.cursor ?? { ...newCursor(target, role.epoch, infoOf(target)), pieces: 0 }
+  // Without a cursor, a rejoin may be saving the unsent changes. Its own file is then in use.
+  const consent = { unsent: '', isAfterRehearsal: false }
+  const cursor = role.cursor ?? {
+    ...newCursor(target, role.epoch, infoOf(target)),
+    pieces: 0,
+    consent
+  }
   const standby = new Standby(target, cursor, role.revision)
   const loss = cursor.isForced
     ? undefined
@@ -135,12 +144,21 @@ async function open(
   promotion: Promotion | undefined
 ): Promise<void> {
   await unsealAll(cluster, { epoch: cursor.epoch, promotion })
-  await deleteCursor(cluster, revision)
+  await endCursor(cluster, cursor, revision)
 }
 
-async function deleteCursor(cluster: Cluster, ifRevision: number): Promise<void> {
-  await call<'mutate'>(cluster, {
-    kind: 'mutate',
-    operation: { type: 'delete', key: CURSOR_KEY, ifRevision }
-  })
+/** Keeps a consent that could revert this promotion. After a whole copy, `--yes` alone cannot. */
+async function endCursor(
+  { context, timeoutMs, signal }: Cluster,
+  { consent, stamp }: StandbyCursor,
+  revision: number
+): Promise<void> {
+  const write =
+    consent && (consent.isAfterRehearsal || stamp === 0)
+      ? { put: CURSOR_KEY, value: utf8(JSON.stringify({ consent })) }
+      : { delete: CURSOR_KEY }
+  await bytesClient(context, timeoutMs).txn(
+    { if: [{ key: CURSOR_KEY, revision }], ops: [write] },
+    { allowLowDisk: true, ...(signal && { signal }) }
+  )
 }

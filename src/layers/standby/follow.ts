@@ -185,7 +185,9 @@ class Copier {
     if (await this.#isLeftToOther(role)) return this.#emit({ type: 'waiting' })
     const standby = await this.#open(role)
     this.#epoch = standby.cursor.epoch
-    const { until } = this.#options
+    const { until, rejoin: hooks } = this.#options
+    if (hooks && !this.#standby && (hooks.consent || standby.cursor.consent))
+      await standby.update({ consent: hooks.consent })
     const checkedAt = until?.isChecked
       ? until.stamp
       : await checkNoRollback(this.#source, seenBy(standby), (all) => this.#onWaiting(standby, all))

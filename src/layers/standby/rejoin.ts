@@ -1,7 +1,7 @@
 import { policyOf } from '../../base/protocol/access/policy.ts'
 import { isSealedEpoch } from '../../base/protocol/seal.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
-import { CURSOR_KEY, decodeCursor } from '../../base/protocol/standby.ts'
+import { type Consent, CURSOR_KEY, decodeCursor } from '../../base/protocol/standby.ts'
 import { hasCode } from '../../client/calls/promises.ts'
 import { type Cluster, fullMapOf, inAllGroups, infoOf, mapOf, refusal } from '../moments/cluster.ts'
 import { readRecordAt } from '../moments/key-at-moment.ts'
@@ -17,15 +17,15 @@ export interface Divergence {
   readonly since: Stamp | undefined
   /** See `StandbyCursor`. */
   readonly ownUsers: readonly string[]
-  /** The number of the target's last promotion, if it came after the two clusters had parted. */
-  readonly promotion?: number
 }
 
 export interface RejoinHooks {
   /** The target must be the promoted cluster. Otherwise it must be the one that was replaced. */
   readonly isAfterRehearsal?: boolean
-  /** Rejects to leave the cluster as it is. */
-  confirm(divergence: Divergence): Promise<void>
+  /** Set if `confirm` does not ask. */
+  readonly consent?: Consent | undefined
+  /** Rejects to leave the cluster as it is. `spent` is the consent that a promotion has ended. */
+  confirm(divergence: Divergence, spent?: Consent): Promise<void>
   /** Must make the target's own changes durable. The cluster is sealed by then. */
   saveUnsent(divergence: Divergence): Promise<void>
 }
@@ -44,8 +44,7 @@ export async function divergenceOf(
     promotion?.source === mapOf(other).clusterId ? promotion : undefined
   const [own, theirs] = [from(source, roles.target), from(target, roles.source)]
   const isPromoted = own !== undefined && own.counter > (theirs?.counter ?? 0)
-  const promotion = Math.floor(roles.target.epoch / 2)
-  if (isPromoted && isAfterRehearsal) return { ...(await rehearsalOf(source, target)), promotion }
+  if (isPromoted && isAfterRehearsal) return await rehearsalOf(source, target)
   // A supervisor may restart the copier after a promotion.
   if (isPromoted)
     throw refusal(
@@ -56,11 +55,7 @@ export async function divergenceOf(
     throw refusal(
       '--after-rehearsal: the cluster of --seed is not a promoted standby of the cluster of --from'
     )
-  if (theirs === undefined) return undefined
-  // A promotion during an earlier rejoin has no moment of the source, so only the seal shows it.
-  const { epoch, beganAt } = await sealOf(target)
-  const isReopened = !isSealedEpoch(epoch) && beganAt > theirs.stamp
-  return { since: theirs.stamp, ownUsers: [], ...(isReopened && { promotion }) }
+  return theirs && { since: theirs.stamp, ownUsers: [] }
 }
 
 async function rehearsalOf(source: Cluster, target: Cluster): Promise<Divergence> {
@@ -95,12 +90,13 @@ export async function rejoin(
   { role, ...divergence }: Divergence & { readonly role: ClusterRole },
   { hooks, ...options }: StandbyOptions & { readonly hooks: RejoinHooks }
 ): Promise<Standby> {
-  await hooks.confirm(divergence)
+  await hooks.confirm(divergence, isSealedEpoch(role.epoch) ? undefined : role.consent)
   const epoch = sealedEpochOf(role)
   await sealAll(target, epoch)
   await hooks.saveUnsent(divergence)
   await ensureHistory(target)
-  const cursor = { ...newCursor(target, epoch, infoOf(source)), ownUsers: divergence.ownUsers }
+  const [{ ownUsers }, { consent }] = [divergence, hooks]
+  const cursor = { ...newCursor(target, epoch, infoOf(source)), ownUsers, consent }
   const standby = new Standby(target, cursor, role.revision, options)
   await standby.update(await holdMoment(target, cursor, role.revision))
   return standby

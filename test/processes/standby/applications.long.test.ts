@@ -199,8 +199,7 @@ test('programs run through a rehearsal, a loss and the way back', {
   await expect(connect({ token, seeds: [east.socket, west.socket] })).rejects.toThrow(
     'two clusters'
   )
-  const flags = ` --after-rehearsal --yes --promotion 1 --unsent ${file('rehearsal')}`
-  const copier = await follow(west, east, flags)
+  const copier = await follow(west, east, ` --after-rehearsal --yes --unsent ${file('rehearsal')}`)
   await expectSource(east, west)
 
   await copier.stop('SIGKILL')

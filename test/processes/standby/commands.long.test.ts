@@ -1,4 +1,4 @@
-import { writeFileSync } from 'node:fs'
+import { rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { openLink } from '../../../bench/standby/link.ts'
@@ -68,7 +68,7 @@ test('an interrupted switch or promotion says so, and can be repeated', TIMEOUT,
 
   // A list of changes cannot show the Redis value, so it comes back from the backup.
   const unsent = join(west.sandbox.directory, 'unsent.jsonl')
-  const rejoined = standby(`follow --yes --promotion 1 --unsent ${unsent}`, west, east)
+  const rejoined = standby(`follow --yes --unsent ${unsent}`, west, east)
   const list = () => west.withRedis((redis) => redis.lrange('unsent', 0, -1))
   await catchUp(rejoined, east, west)
   expect(await list()).toEqual([])
@@ -86,12 +86,11 @@ test('a restarted copier leaves a promoted cluster writable', TIMEOUT, async () 
     await copier.exits()
   }
   await followUntilPromoted('follow')
-  const rejoin = (file: string) =>
-    `follow --after-rehearsal --yes --unsent ${join(west.sandbox.directory, file)}`
-  expect(await standby(rejoin('a'), west, east).exits(2)).toContain('add --yes --promotion 1')
-  await followUntilPromoted(`${rejoin('a')} --promotion 1`)
-  const restarted = standby(`${rejoin('b')} --promotion 1`, west, east)
-  expect(await restarted.exits(2)).toContain('add --yes --promotion 2')
+  const unsent = join(west.sandbox.directory, 'unsent.jsonl')
+  const rejoin = `follow --after-rehearsal --yes --unsent ${unsent}`
+  await followUntilPromoted(rejoin)
+  rmSync(unsent)
+  expect(await standby(rejoin, west, east).exits(1)).toContain('a supervisor may have restarted it')
   await west.kv.put('a', 2)
 })
 

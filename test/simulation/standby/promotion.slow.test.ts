@@ -2,6 +2,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { errorOf, failure } from '../../../src/base/protocol/errors.ts'
+import { CURSOR_KEY } from '../../../src/base/protocol/standby.ts'
 import type { Invocation } from '../../../src/cli/result.ts'
 import type { SettingValues } from '../../../src/cli/settings.ts'
 import { rejoinHooks } from '../../../src/cli/standby/follow.ts'
@@ -78,34 +79,77 @@ test.each(['fails', 'continues'])('a promotion ends a rejoin that then %s', asyn
   await run(source.kv.put('a', '2'))
 })
 
-/** The hooks of a command with `--yes`. Instead of saving its changes, the target is promoted. */
-function promotedDuringRejoin(source: Cluster, target: Cluster, flags: object) {
+/** Runs a command with `--yes`. The target is promoted once the copier has reached that point. */
+function followUntil(
+  point: 'sealed' | 'aligning' | 'moment',
+  from: Cluster,
+  to: Cluster,
+  flags = {}
+) {
   const values: SettingValues = new Map(Object.entries({ yes: true, ...flags }))
-  const hooks = rejoinHooks({ values } as Invocation, source, target, () => {})
-  return { rejoin: { ...hooks, saveUnsent: async () => void (await promote(target)) } }
+  const hooks = rejoinHooks({ values } as Invocation, from, to, () => {})
+  let promoting: Promise<unknown> | undefined
+  const reach = (type: string) => {
+    if (type === point) promoting ??= promote(to)
+    return promoting
+  }
+  const rejoin = { ...hooks, saveUnsent: async () => void (await reach('sealed')) }
+  return follow(from, to, { rejoin, onEvent: ({ type }) => void reach(type) }).then(() => promoting)
 }
 
-test('--yes does not revert the promotion of an old source that had begun to follow', async () => {
-  const { source, target, copy, run } = await startPair('restarted rejoin')
-  await run(source.kv.put('a', '1'))
-  await copy()
-  await run(promote(target))
-  const start = (flags = {}) =>
-    run(follow(target, source, promotedDuringRejoin(target, source, flags)))
-  expect(await start()).toBe('promoted')
-  await expect(start()).rejects.toThrow('add --yes --promotion 1')
-  await run(source.kv.put('a', '2'))
-  expect(await start({ promotion: 1 })).toBe('promoted')
-})
+const RESTARTED = 'a supervisor may have restarted it'
 
-test('the consent to end a rehearsal does not hold for the next promotion', async () => {
+test.each(['sealed', 'aligning'] as const)(
+  'a restart does not revert the promotion of an old source that was %s',
+  async (point) => {
+    const { source, target, copy, run } = await startPair('restarted rejoin')
+    await run(source.kv.put('a', '1'))
+    await copy()
+    await run(promote(target))
+    await run(followUntil(point, target, source))
+    await expect(run(followUntil(point, target, source))).rejects.toThrow(RESTARTED)
+    await run(source.kv.put('a', '2'))
+    await run(followUntil('moment', target, source, { unsent: 'another' }))
+    expect(await run(source.kv.get('a'))).toBe('1')
+    expect(await run(source.kv.get(CURSOR_KEY))).toBeUndefined()
+  }
+)
+
+test('--yes ends a rehearsal, unless the promotion has ended the same command', async () => {
   const { source, target, copy, run } = await startPair('restarted rehearsal')
   await run(source.kv.put('a', '1'))
   await copy()
   await run(promote(target))
-  const flags = { afterRehearsal: true, promotion: 1 }
-  const start = () => run(follow(source, target, promotedDuringRejoin(source, target, flags)))
-  expect(await start()).toBe('promoted')
-  await expect(start()).rejects.toThrow('add --yes --promotion 2')
+  const start = (flags = {}) =>
+    run(followUntil('moment', source, target, { afterRehearsal: true, ...flags }))
+  await start()
+  await run(promote(target))
+  await expect(start()).rejects.toThrow(RESTARTED)
   await run(target.kv.put('a', '2'))
+  await start({ unsent: 'another' })
+  await expect(start({ unsent: 'another' })).rejects.toThrow(RESTARTED)
+})
+
+test('only the consent of the copier that started last is spent', async () => {
+  const { source, target, copy, run } = await startPair('replaced copier')
+  await run(source.kv.put('a', '1'))
+  await copy()
+  const flags = { afterRehearsal: true }
+  await run(followUntil('moment', source, target, flags))
+  await expect(run(followUntil('moment', source, target, flags))).rejects.toThrow(RESTARTED)
+
+  const ended = new AbortController()
+  const values: SettingValues = new Map(Object.entries({ ...flags, yes: true, unsent: 'another' }))
+  const hooks = rejoinHooks({ values } as Invocation, source, target, () => {})
+  const byHand = follow(
+    source,
+    { ...target, signal: ended.signal },
+    {
+      rejoin: { ...hooks, saveUnsent: async () => {} },
+      onEvent: ({ type }) => type === 'moment' && ended.abort(new Error('Ctrl-C'))
+    }
+  )
+  await expect(run(byHand)).rejects.toThrow('Ctrl-C')
+  await run(followUntil('moment', source, target, { yes: false }))
+  await run(followUntil('moment', source, target, { ...flags, unsent: 'another' }))
 })
