@@ -41,32 +41,34 @@ function checkUser(given: string | undefined, { users, isEnabled }: Policy): str
   throw new InvalidOptions(`--user: there is no user ${user}; see "keymesh user list"`)
 }
 
-/** Only admins may read the policy, so others also see removed keys that were written back. */
-async function withKeys<T>(invocation: Invocation, work: (keys: AccessKeys) => Promise<T>) {
-  const policy = await fetchPolicy(invocation).catch((error: unknown): undefined => {
-    if (!hasCode(error, 'forbidden')) throw error
-  })
-  return await withClient(invocation.connection, invocation.signal, (kv, call) =>
+const withKeys = <T>(
+  { connection, signal }: Invocation,
+  work: (keys: AccessKeys) => Promise<T>,
+  policy?: Policy
+): Promise<T> =>
+  withClient(connection, signal, (kv, call) =>
     work(new AccessKeys(kv, () => policy?.removedKeys, call))
   )
-}
 
-/** Also bars an id without a record, which may be in a backup. Returns whether it had one. */
-async function removeKey(invocation: Invocation, keys: AccessKeys, id: string): Promise<boolean> {
-  if (!ID.test(id)) return false
-  await applyChange(invocation, () => ({ type: 's3 remove-key', id })).catch((error) => {
-    if (!hasCode(error, 'forbidden') && !hasCode(error, 'too_few_nodes')) throw error
+/** Keeps a deleted key from returning, if it can. The deletion alone has revoked the key. */
+async function recordRemoval(invocation: Invocation, id: string): Promise<boolean> {
+  try {
+    await applyChange(invocation, () => ({ type: 's3 remove-key', id }))
+    return true
+  } catch (error) {
+    if (!(error instanceof KeyMeshError)) throw error
     printMessage(`a restore can bring ${id} back until you remove it again: ${error.message}`)
-  })
-  return await keys.remove(id)
+    return false
+  }
 }
 
 /** A new user with the name of a removed one must not inherit its access keys. */
 export async function removeKeysOf(user: string, invocation: Invocation) {
   try {
     await withKeys(invocation, async (keys) => {
-      for (const key of await keys.list())
-        if (key.user === user) await removeKey(invocation, keys, key.id)
+      const ids = (await keys.list()).filter((key) => key.user === user).map(({ id }) => id)
+      for (const id of ids) await keys.remove(id)
+      for (const id of ids) await recordRemoval(invocation, id)
     })
   } catch (error) {
     if (!(error instanceof KeyMeshError)) throw error
@@ -78,7 +80,11 @@ export async function removeKeysOf(user: string, invocation: Invocation) {
 }
 
 export async function list(invocation: Invocation): Promise<CommandResult> {
-  const keys = await withKeys(invocation, (stored) => stored.list())
+  // Only admins may read the policy, so others also see removed keys that were written back.
+  const policy = await fetchPolicy(invocation).catch((error: unknown): undefined => {
+    if (!hasCode(error, 'forbidden')) throw error
+  })
+  const keys = await withKeys(invocation, (stored) => stored.list(), policy)
   const names = ['id', 'user', 'prefix', 'created'] as const
   const cells = keys.map((key) => names.map((name) => escapeControls(key[name] ?? '')))
   return doneWith({ keys }, formatCells(['ID', 'USER', 'PREFIX', 'CREATED'], cells))
@@ -86,7 +92,12 @@ export async function list(invocation: Invocation): Promise<CommandResult> {
 
 export async function remove(invocation: Invocation): Promise<CommandResult> {
   const [id = ''] = invocation.args
-  if (await withKeys(invocation, (keys) => removeKey(invocation, keys, id)))
-    return doneWith({ id, removed: true }, `removed access key ${id}`)
-  throw errorOf(failure('not_found', 'there is no such access key; see "keymesh s3 list-keys"'))
+  const existed = ID.test(id) && (await withKeys(invocation, (keys) => keys.remove(id)))
+  // An id without a record may be in a backup.
+  const isRecorded = ID.test(id) && (await recordRemoval(invocation, id))
+  if (existed) return doneWith({ id, removed: true }, `removed access key ${id}`)
+  const hint = isRecorded ? ', and no restore can bring it back now' : ''
+  throw errorOf(
+    failure('not_found', `there is no such access key${hint}; see "keymesh s3 list-keys"`)
+  )
 }
