@@ -10,12 +10,13 @@ export async function restoreImages(all: string[], given?: string): Promise<Comm
   const clusterId = given ?? randomBytes(16).toString('hex')
   if (!/^[0-9a-f]{32}$/.test(clusterId))
     throw new InvalidOptions('--cluster-id: must be the 32 hex digits printed for the first node')
-  const data = await editNodes(all, (disk, identity) => {
-    if (identity.clusterId !== clusterId) acceptRestoredImage(disk, identity, clusterId)
-    return identity.clusterId !== clusterId
-  })
+  const data = await editNodes(all, (disk, identity) =>
+    acceptRestoredImage(disk, identity, clusterId)
+  )
   if (data.length === 0)
-    throw new InvalidOptions(`data: the node already belongs to cluster ${clusterId}, or to none`)
+    throw new InvalidOptions(
+      `data: the node has already run in cluster ${clusterId}, or belongs to none`
+    )
   return doneWith(
     { clusterId, data },
     `Now in cluster ${clusterId}: ${data.join(', ')}. For each remaining node, run:\n` +

@@ -44,8 +44,7 @@ test('backups, standbys and copies notice restored images', { timeout: 400_000 }
     await recover(line, first, 2)
   const printed = await recover('--restored-images', first)
   const [, line = '', id = ''] = /keymesh recover (.* (\w+)) --data DIR/.exec(printed) ?? []
-  for (const data of others) await recover(line, data)
-  expect(await recover(line, first, 2)).toContain('already belongs')
+  for (const data of [...others, first]) await recover(line, data)
   await cluster.restartExited()
   await cluster.add()
   await cluster.nodes[3]?.ready(60_000)
@@ -56,4 +55,6 @@ test('backups, standbys and copies notice restored images', { timeout: 400_000 }
   expect(await east.start(copy).exits(2)).toContain(id)
   const next = east.start(`backup --since ${file('full')} ${file('next')}`)
   expect(await next.exits()).toMatch(/next: full backup/)
+  await cluster.stop()
+  expect(await recover(line, first, 2)).toContain('has already run')
 })

@@ -185,10 +185,13 @@ export class RollbackDetector {
 /**
  * Lets a stopped node forget what it has seen of its peers, whose images may be older than its own.
  * That is safe only under a new cluster id, which the nodes that were not restored refuse.
+ * Returns false if the node has run under that id.
  */
-export function acceptRestoredImage(disk: Disk, identity: Identity, clusterId: ClusterId): void {
+export function acceptRestoredImage(disk: Disk, identity: Identity, clusterId: ClusterId): boolean {
+  if (identity.clusterId === clusterId) return disk.size(BOOTS_FILE) < 0
   for (const name of [BOOTS_FILE, REFUSED_FILE]) if (disk.size(name) >= 0) disk.remove(name)
   changeClusterId(disk, identity, clusterId)
+  return true
 }
 
 function contradicts(peer: Incarnation, seen: BootRecord): boolean {
