@@ -64,17 +64,17 @@ export function runIdempotent(
   const timeoutMs = Math.min(request.timeoutMs, IDEMPOTENT_REQUEST_TTL_MS)
   const startedAt = clock.monotonic()
   let cancelWrite: Cancel | undefined
-  const sendWrite = (): void => {
+  const claim = { kind: 'claim', operation: { type: 'claim', idempotency } } as const
+  const cancelClaim = backend.call(claim, { timeoutMs, trace }, (claimed) => {
+    if (!claimed.ok) return done({ ok: false, failure: claimFailure(claimed.failure) })
+    // Only a transaction stores such a result, so the key was used for another request.
+    if (claimed.kind === 'stored') return done({ ok: false, failure: notRunFailure('reused') })
+    if (claimed.result.type !== 'done') return done(claimed)
     const remainingMs = Math.max(1, timeoutMs - Math.floor(clock.monotonic() - startedAt))
     const write = { kind: 'mutate', operation: { type: 'once', idempotency, operation } } as const
     cancelWrite = backend.call(write, { timeoutMs: remainingMs, trace }, (outcome) =>
-      done(writeOutcome(outcome))
+      done(outcome.ok ? outcome : { ok: false, failure: markRepeatable(outcome.failure) })
     )
-  }
-  const claim = { kind: 'claim', operation: { type: 'claim', idempotency } } as const
-  const cancelClaim = backend.call(claim, { timeoutMs, trace }, (outcome) => {
-    if (isClaimed(outcome)) sendWrite()
-    else done(claimOutcome(outcome))
   })
   return () => (cancelWrite ?? cancelClaim)()
 }
@@ -96,16 +96,6 @@ export function transactIdempotent(
   })
 }
 
-function isClaimed(outcome: CallOutcome<'claim'>): boolean {
-  return outcome.ok && outcome.result.type === 'done'
-}
-
-function claimOutcome(outcome: CallOutcome<'claim'>): CallOutcome<'mutate'> {
-  if (!outcome.ok) return { ok: false, failure: claimFailure(outcome.failure) }
-  // Only a transaction stores such a result, so the key was used for another request.
-  return outcome.kind === 'stored' ? { ok: false, failure: notRunFailure('reused') } : outcome
-}
-
 /** Reports a failure to claim the idempotency key as `not_applied`: the write was never sent. */
 export function claimFailure(failed: Failure): Failure {
   if (failed.outcome === 'not_applied') return failed
@@ -113,10 +103,6 @@ export function claimFailure(failed: Failure): Failure {
     'the Idempotency-Key could not be reserved, so the write was not ' +
     'attempted; retry the request'
   return failure('unavailable', message)
-}
-
-function writeOutcome(outcome: CallOutcome<'mutate'>): CallOutcome<'mutate'> {
-  return outcome.ok ? outcome : { ok: false, failure: markRepeatable(outcome.failure) }
 }
 
 /** Marks a write with an unknown outcome as safe to retry, since it has an idempotency key. */

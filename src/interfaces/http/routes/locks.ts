@@ -1,10 +1,10 @@
 import type { ServerResponse } from 'node:http'
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { utf8 } from '../../../base/protocol/bytes.ts'
-import { CODES, type Failure, failure } from '../../../base/protocol/errors.ts'
+import { CODES, failure } from '../../../base/protocol/errors.ts'
 import type { IdempotentRequest } from '../../../base/protocol/idempotency.ts'
 import { LOCK_OWNER_BYTES_MAX } from '../../../base/protocol/limits.ts'
-import type { LockResult, Renewal } from '../../../base/protocol/lock.ts'
+import type { Renewal } from '../../../base/protocol/lock.ts'
 import {
   LOCK_TTL_MS_DEFAULT,
   LOCK_WAIT_MS_DEFAULT,
@@ -53,8 +53,6 @@ const UNEXPECTED_RESULT = failure(
   'the partition returned an unexpected result for a lock request',
   'unknown'
 )
-
-type LockReply = { readonly body: object } | Failure
 
 export class LockRoutes {
   readonly #backend: BackendOf
@@ -137,9 +135,9 @@ export class LockRoutes {
       reply,
       (finish) => backend.call(operation, options, finish),
       (outcome) => {
-        if (outcome.ok) advanceSession(reply, session, [outcome])
-        if (!outcome.ok) sendError(reply, outcome.failure)
-        else reply.send(lockStatusOf(outcome.view))
+        if (!outcome.ok) return sendError(reply, outcome.failure)
+        advanceSession(reply, session, [outcome])
+        reply.send(lockStatusOf(outcome.view))
       }
     )
   }
@@ -162,10 +160,7 @@ function acquireWhileConnected(
     else sendInterim(raw)
   })
   return backend.lock(spec, options, (outcome) => {
-    if (!outcome.ok) {
-      finish(outcome)
-      return
-    }
+    if (!outcome.ok) return finish(outcome)
     const respond = (): void => {
       finish(grantResponse(outcome))
       onUndelivered(raw, () => releaseGrant(backend, outcome.grant, options))
@@ -240,13 +235,12 @@ function renewLock(
   const { number: token } = renewal
   const operation = { type: 'renew', entries: [renewal] } as const
   return backend.call({ kind: 'mutate-lock', operation }, options, (outcome) => {
-    respond(outcome, finish, (result) => {
-      if (result.type !== 'renewed') return UNEXPECTED_RESULT
-      const [status] = result.statuses
-      if (status?.type !== 'held') return LOST
-      const ttl = status.ttlMs ?? renewal.ttlMs
-      return { body: ttl === undefined ? { token } : { token, ttl } }
-    })
+    if (!outcome.ok) return finish(outcome)
+    const [{ result }, groups] = [outcome, [outcome]]
+    if (result.type !== 'renewed') return finish({ ok: false, groups, failure: UNEXPECTED_RESULT })
+    const [status] = result.statuses
+    if (status?.type !== 'held') return finish({ ok: false, groups, failure: LOST })
+    finish({ ok: true, groups, body: { token, ttl: status.ttlMs ?? renewal.ttlMs } })
   })
 }
 
@@ -258,24 +252,9 @@ function releaseLock(
 ): Cancel {
   const operation = { type: 'release', isInternal: false, ...lock } as const
   return backend.call({ kind: 'mutate-lock', operation }, options, (outcome) => {
-    respond(outcome, finish, ({ type }) => {
-      if (type === 'released') return { body: { released: true } }
-      return type === 'lost' ? LOST : UNEXPECTED_RESULT
-    })
+    if (!outcome.ok) return finish(outcome)
+    const [{ type }, groups] = [outcome.result, [outcome]]
+    if (type === 'released') return finish({ ok: true, groups, body: { released: true } })
+    finish({ ok: false, groups, failure: type === 'lost' ? LOST : UNEXPECTED_RESULT })
   })
-}
-
-function respond(
-  outcome: CallOutcome<'mutate-lock'>,
-  finish: OnDone,
-  toReply: (result: LockResult) => LockReply
-): void {
-  if (!outcome.ok) {
-    finish(outcome)
-    return
-  }
-  const groups = [outcome]
-  const reply = toReply(outcome.result)
-  if ('body' in reply) finish({ ok: true, groups, ...reply })
-  else finish({ ok: false, groups, failure: reply })
 }
