@@ -219,7 +219,7 @@ export const STANDBY_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M7190',
-    detectedBy: STEPS,
+    detectedBy: 'test/unit/core/state/two-phase-commit/transactions.test.ts',
     description: 'a refusal at the anchor decides nothing',
     edits: [
       {

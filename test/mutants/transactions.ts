@@ -8,6 +8,7 @@ const ROUND = 'src/core/two-phase-commit/round.ts'
 export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   {
     id: 'M15',
+    detectedBy: 'test/unit/core/state/two-phase-commit/transactions.test.ts',
     description: 'a participant does not store the decision in the session',
     edits: [
       {
@@ -20,6 +21,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M15b',
+    detectedBy: 'test/unit/core/state/two-phase-commit/transactions.test.ts',
     description: 'the anchor does not store the result of a committed transaction',
     edits: [
       {
@@ -66,6 +68,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M19',
+    detectedBy: 'test/unit/core/state/two-phase-commit/transactions.test.ts',
     description: 'a commit ignores the state of the record',
     edits: [
       {
@@ -87,6 +90,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M19b',
+    detectedBy: 'test/unit/core/two-phase-commit/coordinator.test.ts',
     description: 'a coordinator commits a pending record of an earlier term',
     edits: [
       {

@@ -3,18 +3,20 @@ import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import type { KeyMesh } from '../../../src/client/api/api.ts'
 import { CLOSED_MS_MIN } from '../../../src/core/state/sessions/sessions.ts'
 import { GROUP, Tables } from '../../support/server/tables-fixture.ts'
-import { keyIn, LOG_COUNTS, runProgram } from '../../support/simulation/program.ts'
+import { keyIn, LOG_COUNTS, PARTITIONS, runProgram } from '../../support/simulation/program.ts'
 
 const TABS = 24
 
-test.each(LOG_COUNTS)('clients go on after their sessions are evicted (%i logs)', async (logs) => {
-  const options = { logs, stateLimits: { sessionsMax: 20 } }
+const SHAPES = [...LOG_COUNTS.map((logs) => ({ logs })), { logs: PARTITIONS, version: 6 }]
+
+test.each(SHAPES)('clients go on after their sessions are evicted, with %o', async (shape) => {
+  const options = { ...shape, stateLimits: { sessionsMax: 20 } }
   await runProgram('eviction', options, async ({ clients: [kv], connect, runtime }) => {
     const keys = [keyIn(0, 'n'), keyIn(1, 'n')]
     const increments = keys.map((increment) => ({ increment, by: 1 }))
     const lock = await kv.lock(keyIn(0, 'lock'), { ttl: 60_000 })
     const tabs = await Promise.all(Array.from({ length: TABS }, (_, i) => connect(`tab${i}`)))
-    // With a range, the anchor prepares its part first instead of last.
+    // With a range, the anchor prepares its part too.
     const scanAndWrite = (tab: KeyMesh) =>
       tab.transaction(async (tx) => {
         for await (const { key } of tx.scan({ prefix: 'none/' })) tx.delete(key)
@@ -30,8 +32,13 @@ test.each(LOG_COUNTS)('clients go on after their sessions are evicted (%i logs)'
   })
 })
 
-test.each([false, true])('an evicted commit never runs again (in order: %s)', (inOrder) => {
-  const shape = { nodes: 6, replicas: 3, partitions: 4, logs: 4 }
+// The session of the rounds takes the place of one client's.
+test.each([
+  { version: 7, inOrder: false, kept: 8 },
+  { version: 6, inOrder: false, kept: 9 },
+  { version: 6, inOrder: true, kept: 9 }
+])('an evicted commit never runs again, with %o', ({ version, inOrder, kept }) => {
+  const shape = { nodes: 6, replicas: 3, partitions: 4, logs: 4, version }
   const tables = new Tables({ ...shape, stateLimits: { sessionsMax: 20 } }, false)
   const { cluster } = tables
   const groups = [GROUP, GROUP + 1]
@@ -48,7 +55,7 @@ test.each([false, true])('an evicted commit never runs again (in order: %s)', (i
   expect(tables.server.transactions.counts.twoPhase).toBe(12)
   tables.leader.kill()
   cluster.run(2 * CLOSED_MS_MIN)
-  expect(sendAll()).toEqual(commits.map((_, i) => (i < 9 ? 'ok' : 'session_expired')))
+  expect(sendAll()).toEqual(commits.map((_, i) => (i < kept ? 'ok' : 'session_expired')))
   cluster.run(2_000)
   for (const group of groups) {
     for (const { state } of cluster.nodes.flatMap(

@@ -96,8 +96,8 @@ test('a transaction gets keys that another client keeps writing', async () => {
   })
 })
 
-test('the largest transaction commits in two phases at its first attempt', async () => {
-  const cluster = start()
+test.each([6, 7])('the largest transaction needs one attempt in version %i', async (version) => {
+  const cluster = start({ version })
   // As if other traffic took half of each link.
   shapeNodes(cluster, link(600, 5))
   const leaderChanges = countLeaderChanges(cluster)

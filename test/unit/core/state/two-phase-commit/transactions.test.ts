@@ -313,3 +313,10 @@ test('a session with an unfinished transaction is never evicted', () => {
     })
   }
 })
+
+test('a transaction that its anchor has refused counts as aborted', () => {
+  const fixture = new PartitionFixture()
+  const step = create(workOf([put('k', 'v')]))
+  expect(fixture.result(1, step, { barrier: 'c'.repeat(32) })).toMatchObject({ type: 'refused' })
+  expect(fixture.result(1, ABORT)).toEqual(ended(false))
+})
