@@ -300,6 +300,17 @@ test.each(Object.entries(ACROSS_LOGS))('2,000 %s across logs are pipelined', asy
   })
 })
 
+test('a touch waits at the anchor for the batch before it, so no later batch is repeated', async () => {
+  await runProgram('touches', THREE_LOGS, async ({ clients: [kv], cluster }) => {
+    const batch = (i: number) =>
+      kv.batch([{ increment: TOTAL }, { put: keyIn(1, `${i}`), value: i }])
+    await Promise.all(upTo(20).map(batch))
+    await Promise.all(upTo(20).flatMap((i) => [batch(i), kv.touch(TOTAL, 60_000)]))
+    const started = cluster.nodes.map(({ server }) => server?.transactions.counts.started ?? 0)
+    expect(started.reduce((sum, count) => sum + count)).toBe(40)
+  })
+})
+
 test('the pipeline resumes after each transaction whose condition fails', async () => {
   await runProgram('conditions', THREE_LOGS, async ({ clients: [kv], runtime }) => {
     const start = runtime.now()

@@ -122,6 +122,7 @@ export class StoreDamage {
 
   #onInjected(node: SimulatedNode, name: StoreDamageName): void {
     this.count++
+    this.#cluster.invariants.hasDamage = true
     this.#cluster.sim.trace(`${name} ${node.name}`)
   }
 
