@@ -50,7 +50,7 @@ test.each([
   expect(clusterStatus(poll(cluster)).health).toBe('healthy')
 })
 
-test.each([['one link', 0], ...Array.from({ length: 12 }, (_, seed) => ['all links', seed])])(
+test.each([['one link', 0], ...Array.from({ length: 12 }, (_, i) => ['all links', 12 + i])])(
   'loss on %s blames no node, with seed %i',
   (links, seed) => {
     const { cluster, leader, others } = start(3, `loss ${seed}`)

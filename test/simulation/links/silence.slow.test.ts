@@ -1,12 +1,14 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
+import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
 import { DETOUR_MS, TICK_MS } from '../../../src/base/protocol/timing.ts'
 import type { RequestRouter } from '../../../src/client/routing/request-router.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { awaitResult } from '../../support/simulation/cluster.ts'
-import { ledBy, setSyncMs } from '../health/slow-disks.ts'
+import { setSyncMs } from '../health/slow-disks.ts'
 import { checkLiveness } from '../invariants/liveness.ts'
 import { serverOf } from '../logs/fixture.ts'
 import { startSettled } from './fixture.ts'
@@ -15,9 +17,12 @@ import { startSettled } from './fixture.ts'
 
 const BEYOND_MS_MAX = 500
 
+const groupOfKey = (): number => groupOfPartition(partitionOf(utf8('key'), 4))
+const replicaOn = ({ server }: SimulatedNode) => server?.nodeReplicas.get(groupOfKey())
+
 function start(seed = 'silence', nodes = 3) {
   const cluster = startSettled(nodes, { clients: 1, placement: 'sets' }, seed)
-  const leader = cluster.nodes.find((node) => ledBy(node).length > 0) as SimulatedNode
+  const leader = cluster.nodes.find((node) => replicaOn(node)?.isLeader) as SimulatedNode
   const others = cluster.nodes.filter((node) => node !== leader)
   const { router } = cluster.clients[0] as SimulatedClient
   return { cluster, leader, others: others as [SimulatedNode, SimulatedNode], router }
@@ -38,8 +43,7 @@ function freeze({ cluster, leader, others }: ReturnType<typeof start>): { at: nu
   const elected = { at: 0 }
   const watcher = cluster.sim.spawn('watcher')
   const watch = (): void => {
-    const logs = others.flatMap(ledBy)
-    if (logs.some(({ raft }) => raft.committedInTerm)) elected.at = cluster.sim.now
+    if (others.some((node) => replicaOn(node)?.raft.committedInTerm)) elected.at = cluster.sim.now
     else cluster.sim.schedule(watcher, 5, 'watch', watch)
   }
   leader.process?.pause(60_000)
@@ -75,11 +79,11 @@ test.each(['a', 'b'])('in run %s, so does a put through each other node of five'
 })
 
 test.each(['a', 'b', 'c'])('in run %s, every node learns of a new leader at once', (seed) => {
-  const started = start(seed, 5)
+  const started = start(seed, 7)
   const elected = freeze(started)
   started.cluster.runTo(3_000, () => elected.at > 0)
   started.cluster.run(1.5 * TICK_MS)
-  const leaders = started.others.map((node) => serverOf(node).view()?.leaders[1])
+  const leaders = started.others.map((node) => serverOf(node).view()?.leaders[groupOfKey()])
   expect([new Set(leaders).size, leaders.includes(started.leader.name)]).toEqual([1, false])
 })
 
@@ -119,7 +123,7 @@ test('a client does not look for another leader while all replies are slow', () 
 
 test.each([false, true])('calls go around a silent link; the third node is down: %s', (isDown) => {
   const { cluster, leader, others } = start('link', isDown ? 5 : 3)
-  const members = ledBy(leader)[0]?.raft.configuration.members.map(({ node }) => node)
+  const members = replicaOn(leader)?.raft.configuration.members.map(({ node }) => node)
   const [follower, third] = others.filter(({ name }) => members?.includes(name))
   if (isDown) third?.kill()
   cluster.run(3_000)
