@@ -127,7 +127,9 @@ export const COMMIT_ROUND_MUTANTS: readonly Mutant[] = [
     id: 'M7812',
     description: 'only its round finds that a member follows an aborted transaction',
     detectedBy: ROUND_TESTS,
-    edits: [{ file: ROUNDS, from: 'of queue.outOfOrder())', to: 'of queue.all.slice(0, 0))' }]
+    edits: [
+      { file: ROUNDS, from: 'of queue.hopeless(now))', to: 'of queue.all.slice(0, 0 * now))' }
+    ]
   },
   {
     id: 'M7813',

@@ -266,7 +266,10 @@ export class StateMachine {
     return this.#sessions
   }
 
-  get idempotencyKeys(): Pick<IdempotencyKeys, 'count' | 'bytes' | 'has' | 'hasExpired'> {
+  get idempotencyKeys(): Pick<
+    IdempotencyKeys,
+    'count' | 'bytes' | 'has' | 'hasAnswer' | 'hasExpired'
+  > {
     return this.#idempotencyKeys
   }
 

@@ -4,11 +4,11 @@ import { getOrCreate } from '../../base/platform/get-or-create.ts'
 import type { Random } from '../../base/platform/random.ts'
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import type { Command } from '../../base/protocol/command.ts'
-import { hex, type LogId, SESSION_BYTES } from '../../base/protocol/ids.ts'
+import type { LogId } from '../../base/protocol/ids.ts'
 import { ROUND_MEMBERS_MAX } from '../../base/protocol/limits.ts'
 import { changingLogs, logOf } from '../../base/protocol/log-placement.ts'
 import type { AbortReason } from '../../base/protocol/result.ts'
-import { ROUND_SEQS, ROUND_WEIGHT_MAX, roundOf } from '../../base/protocol/round.ts'
+import { ROUND_WEIGHT_MAX, roundOf } from '../../base/protocol/round.ts'
 import { resultOf } from '../../base/protocol/round-steps.ts'
 import { LOCAL_COMMIT_MS } from '../../base/protocol/timing.ts'
 import {
@@ -28,7 +28,15 @@ import {
   type RoundDeps,
   type RunningChain
 } from './round.ts'
-import { type Arrival, hasLocks, isUndecided, type Queued, RoundQueue } from './round-queue.ts'
+import { RoundIds } from './round-ids.ts'
+import {
+  type Arrival,
+  hasLocks,
+  isUndecided,
+  type Queued,
+  RoundQueue,
+  slowAmong
+} from './round-queue.ts'
 import { type CommandOutcome, clientOutcome, type OutcomeCallback, submitAt } from './steps.ts'
 
 /*
@@ -42,23 +50,21 @@ interface Stream {
   readonly name: string
   readonly queue: RoundQueue
   readonly logs: readonly LogId[]
-  readonly session: Session
-  /** The ids of its undecided rounds, ascending. */
-  readonly undecided: number[]
   readonly pending: PlannedChain[]
   /** Set while `pending` waits for the votes of the last round. */
   stopWaiting: Cancel | undefined
 }
 
-/** `seq` is the id of its last round. */
-type Session = { readonly id: string; seq: number }
-
 export interface CommitRoundsDeps extends RoundDeps {
   readonly timers: Timers
   readonly random: Random
   map(): ClusterMap | undefined
+  /** For how long a transaction may keep others from their keys. */
+  pushAfterMs(): number
 }
 
+/** A log counts as slow if it has not voted within this share of `pushAfterMs`. */
+const SLOW_SHARE = 1 / 8
 const UNKNOWN: CommandOutcome = { type: 'unknown' }
 
 export class CommitRounds {
@@ -67,12 +73,14 @@ export class CommitRounds {
   readonly #queues = new Map<LogId, RoundQueue>()
   readonly #streams = new Map<string, Stream>()
   readonly #rounds = new TransactionMap<Round>(({ id }) => id)
-  /** The sessions that no stream has. */
-  readonly #freeSessions: Session[] = []
+  readonly #ids: RoundIds
+  /** Until when each log counts as slow. */
+  readonly #slowLogs = new Map<LogId, number>()
   #logs: { readonly map: ClusterMap | undefined; readonly ofGroup: readonly LogId[] } | undefined
 
   constructor(deps: CommitRoundsDeps) {
     this.#deps = deps
+    this.#ids = new RoundIds(deps.random)
   }
 
   /** The number of transactions that have no answer yet. */
@@ -123,12 +131,42 @@ export class CommitRounds {
     const isOutdated = queue.isOutdated(prepared) && !hasLocks(command)
     const queued = queue.add(arrival, prepared)
     queued.callbacks.push(done)
-    queued.mustAbort = isOutdated || followsAbort(anchor, command)
+    queued.mustAbort = isOutdated || followsAbort(anchor, command) || isSettled(anchor, command)
     if (needsTwoPhases(parts)) this.#deps.counts.started++
     if (prepared.length > 0) this.#deps.counts.twoPhase++
     this.predecessorWaits.expect(command)
     this.#schedule(queue)
   }
+
+  /** Keeps a slow participant from delaying the transactions that do not need it. */
+  tick(): void {
+    const now = this.#deps.clock.monotonic()
+    const pushAfterMs = this.#deps.pushAfterMs()
+    for (const [log, until] of this.#slowLogs) if (now >= until) this.#slowLogs.delete(log)
+    for (const round of this.#rounds.values()) {
+      const { lateLogs, anchor, chains } = round
+      const lateMs = now - round.startedAt
+      // If the coordinator's own log is slow too, all of them may be.
+      if (
+        lateLogs.length === 0 ||
+        lateMs < Math.max(SLOW_SHARE * pushAfterMs, 4 * anchor.log.commitMs)
+      )
+        continue
+      for (const log of lateLogs) this.#slowLogs.set(log, now + pushAfterMs)
+      const members = chains.map(({ attempts }) => attempts.map(({ queued }) => queued))
+      const isMixed = (chain: readonly Queued[]) =>
+        slowAmong(chain, this.#usesSlowLog).size < chain.length
+      if (members.some(isMixed)) round.giveUp('blocked')
+      else if (
+        lateMs > pushAfterMs &&
+        this.#queues.get(anchor.log.group)?.isAwaited(members.flat())
+      )
+        round.giveUp('ended')
+    }
+  }
+
+  readonly #usesSlowLog = (queued: Queued): boolean =>
+    this.#plan(queued).prepared.some(([log]) => this.#slowLogs.has(log))
 
   /** Gives up the transactions of `anchor`. Their clients send them to its next leader. */
   onLeadershipChanged(anchor: Replica): void {
@@ -147,8 +185,9 @@ export class CommitRounds {
     queue.isScheduled = true
     this.#deps.timers.soon(() => {
       queue.isScheduled = false
-      for (const queued of queue.outOfOrder()) this.#decline(queue, queued, 'blocked')
-      this.#start(queue, queue.takeChains())
+      const now = this.#deps.clock.monotonic()
+      for (const queued of queue.hopeless(now)) this.#decline(queue, queued, 'blocked')
+      this.#start(queue, queue.takeChains(this.#slowLogs.size > 0 ? this.#usesSlowLog : undefined))
     })
   }
 
@@ -159,11 +198,9 @@ export class CommitRounds {
       const chain = { attempts, weight: members.reduce((sum, { weight }) => sum + weight, 0) }
       const stream = this.#streamOf(queue, attempts)
       const isAlone = chain.weight === Infinity || members.some(({ repeats }) => repeats > 0)
+      streams.add(stream)
       if (isAlone) this.#run(stream, [chain])
-      else {
-        stream.pending.push(chain)
-        streams.add(stream)
-      }
+      else stream.pending.push(chain)
     }
     for (const stream of streams) if (stream.stopWaiting === undefined) this.#flush(stream)
   }
@@ -194,15 +231,13 @@ export class CommitRounds {
     for (const { prepared } of attempts)
       for (const [log] of prepared) if (!logs.includes(log)) logs.push(log)
     const name = `${attempts[0]?.queued.anchor.log.group}:${logs.sort((a, b) => a - b)}`
-    return getOrCreate(this.#streams, name, () => {
-      const { random } = this.#deps
-      // Sessions whose numbers differ are faster to tell apart; see TransactionMap.
-      const session = this.#freeSessions.pop() ?? {
-        id: hex(random.bytes(SESSION_BYTES)),
-        seq: random.below(2 ** 16) * ROUND_SEQS
-      }
-      return { name, queue, logs, session, undecided: [], pending: [], stopWaiting: undefined }
-    })
+    return getOrCreate(this.#streams, name, () => ({
+      name,
+      queue,
+      logs,
+      pending: [],
+      stopWaiting: undefined
+    }))
   }
 
   /** Runs the pending chains in as few rounds as their size allows. */
@@ -216,14 +251,12 @@ export class CommitRounds {
       })
       this.#run(stream, stream.pending.splice(0, end < 0 ? Infinity : end))
     }
+    if (stream.stopWaiting === undefined) this.#streams.delete(stream.name)
   }
 
   #run(stream: Stream, chains: readonly PlannedChain[]): void {
-    const { queue, session, undecided } = stream
-    session.seq += ROUND_SEQS
-    const { seq } = session
-    undecided.push(seq)
-    const id = { session: session.id, seq, ackedUpTo: (undecided[0] as number) - 1 }
+    const { queue } = stream
+    const { id, onDecided } = this.#ids.take()
     const resume = chains.length > 1 ? this.#pause(stream) : undefined
     const round: Round = new Round(id, chains, this.#deps, {
       onDeciding: (deciding) => {
@@ -233,9 +266,8 @@ export class CommitRounds {
         this.#schedule(queue)
       },
       onDecided: () => {
-        undecided.splice(undecided.indexOf(seq), 1)
+        onDecided()
         for (const chain of round.chains) this.#onOutcome(queue, chain)
-        this.#closeIfIdle(stream)
       },
       onEnded: () => this.#rounds.delete(round.id)
     })
@@ -255,12 +287,6 @@ export class CommitRounds {
     const stop = this.#deps.timers.after(LOCAL_COMMIT_MS, resume)
     stream.stopWaiting = stop
     return resume
-  }
-
-  #closeIfIdle({ name, undecided, pending, session }: Stream): void {
-    if (undecided.length + pending.length > 0) return
-    this.#streams.delete(name)
-    this.#freeSessions.push(session)
   }
 
   #onDeciding(queue: RoundQueue, queued: Queued): void {
@@ -347,6 +373,13 @@ export class CommitRounds {
 function preparedParts({ log }: Replica, { operation: { parts } }: Transact): readonly Part[] {
   const hasRanges = parts.some(({ checks }) => checks.some(isRangeCheck))
   return hasRanges ? parts : parts.filter(({ group }) => !log.states.writes(group))
+}
+
+/** Whether the idempotency key has the answer, which a DECLINE returns without any participant. */
+function isSettled({ state }: Replica, { operation: { idempotent } }: Transact): boolean {
+  return (
+    idempotent !== undefined && state.idempotencyKeys.hasAnswer(idempotent.idempotency, state.time)
+  )
 }
 
 function followsAbort({ state }: Replica, { session, predecessors }: Transact): boolean {

@@ -20,6 +20,8 @@ export interface Queued {
   readonly callbacks: OutcomeCallback[]
   /** Until when it is repeated if it finds a key held, on the monotonic clock. */
   readonly repeatsUntil: number
+  /** When its caller stops waiting. */
+  readonly deadline: number
   /** Infinite if it needs a round of its own. */
   readonly weight: number
   /** Those of its predecessors that were in the queue before it. Emptied when it leaves. */
@@ -33,7 +35,10 @@ export interface Queued {
   mustAbort: boolean
 }
 
-export type Arrival = Pick<Queued, 'anchor' | 'command' | 'singleWrite' | 'repeatsUntil'>
+export type Arrival = Pick<
+  Queued,
+  'anchor' | 'command' | 'singleWrite' | 'repeatsUntil' | 'deadline'
+>
 
 const NONE = [] as const
 
@@ -67,23 +72,28 @@ export class RoundQueue {
   /** Whether one of the parts has read a key that a transaction in the queue will write. */
   isOutdated(parts: readonly Part[]): boolean {
     return parts.some(({ checks }) =>
-      checks.some(({ type, ...check }) => type === 'revision' && this.#isWritten(check))
+      checks.some((check) => check.type === 'revision' && this.#writers.has(keyText(check.key)))
     )
   }
 
   /** `prepared` are the parts of the transaction that take intents. */
-  add({ anchor, command, singleWrite, repeatsUntil }: Arrival, prepared: readonly Part[]): Queued {
-    const { parts } = command.operation
+  add(arrival: Arrival, prepared: readonly Part[]): Queued {
+    const { anchor, command, singleWrite, repeatsUntil, deadline } = arrival
+    const { parts, idempotent } = command.operation
     const keys: string[] = []
     for (const { writes } of hasLocks(command) ? NONE : prepared)
       for (const { key } of writes) keys.push(keyText(key))
-    const weight = parts.reduce((sum, part) => sum + weightOf(part), 0)
+    const weight = parts.reduce(
+      (sum, part) => sum + weightOf(part),
+      idempotent?.responseData.length ?? 0
+    )
     const queued: Queued = {
       command,
       anchor,
       singleWrite,
       callbacks: [],
       repeatsUntil,
+      deadline,
       weight: fitsRound(weight) && command.barrier === undefined ? weight : Infinity,
       follows: this.predecessorsOf(command),
       keys,
@@ -116,25 +126,38 @@ export class RoundQueue {
     queued.keys = NONE
   }
 
+  /** Whether a waiting transaction needs a key of `members`, without following one of them. */
+  isAwaited(members: readonly Queued[]): boolean {
+    const keys = new Set(members.flatMap((member) => member.keys))
+    return this.all.some(
+      (one) =>
+        one.state === 'waiting' &&
+        !one.follows.some(isUndecided) &&
+        one.keys.some((key) => keys.has(key))
+    )
+  }
+
   /**
-   * The waiting transactions that follow an aborted one. If only their round found that out, their
-   * client would by then have made others follow them, and so on for ever.
+   * The waiting transactions whose caller has gone, or that follow an aborted one. If only their
+   * round found that out, their client would by then have made others follow them, for ever.
    */
-  outOfOrder(): readonly Queued[] {
+  hopeless(now: number): readonly Queued[] {
     return this.all.filter((queued) => {
       if (queued.state !== 'waiting') return false
-      queued.mustAbort ||= queued.follows.some(({ mustAbort }) => mustAbort)
+      queued.mustAbort ||=
+        now > queued.deadline || queued.follows.some(({ mustAbort }) => mustAbort)
       return queued.mustAbort
     })
   }
 
   /**
    * Starts the transactions that need not wait. Those that are connected by a key or by their
-   * client's order form one chain, and no others do, so that a failure or a slow participant
-   * affects few.
+   * client's order form one chain, and no others do, so that a failure affects few. One that need
+   * not wait for a slow log shares no chain with one that must.
    */
-  takeChains(): readonly (readonly Queued[])[] {
+  takeChains(usesSlowLog?: (queued: Queued) => boolean): readonly (readonly Queued[])[] {
     const { all } = this
+    const slow = usesSlowLog && slowAmong(all, usesSlowLog)
     const taken = new Set<string>()
     const isShared = (key: string): boolean => (this.#writers.get(key) ?? 0) > 1
     for (const { state, keys } of all)
@@ -150,7 +173,9 @@ export class RoundQueue {
       const keys = queued.keys.filter(isShared)
       const follows = queued.follows.filter(isAwaited)
       const earlier = [...follows, ...keys.flatMap((key) => lastWriters.get(key) ?? [])]
-      const chain = keys.some((key) => taken.has(key)) ? undefined : joined(queued, earlier, chains)
+      const isMixed = slow && earlier.some((one) => slow.has(one) !== slow.has(queued))
+      const mustWait = isMixed || keys.some((key) => taken.has(key))
+      const chain = mustWait ? undefined : joined(queued, earlier, chains)
       if (chain === undefined) for (const key of keys) taken.add(key)
       else {
         for (const key of keys) lastWriters.set(key, queued)
@@ -161,10 +186,6 @@ export class RoundQueue {
     return [
       ...Map.groupBy(started, (queued) => rootOf(chains.get(queued) as FormingChain)).values()
     ]
-  }
-
-  #isWritten(check: object): boolean {
-    return 'key' in check && this.#writers.has(keyText(check.key as Uint8Array))
   }
 }
 
@@ -179,6 +200,14 @@ export const hasLocks = ({ operation: { parts } }: Transact): boolean =>
 
 /** Whether a successor of the transaction can be decided only in the same chain, or later. */
 export const isUndecided = ({ state }: Queued): boolean => state !== 'deciding' && state !== 'ended'
+
+/** The transactions that use a slow log, and their successors. */
+export function slowAmong(all: readonly Queued[], usesSlowLog: (queued: Queued) => boolean) {
+  const slow = new Set<Queued>()
+  for (const queued of all)
+    if (queued.follows.some((one) => slow.has(one)) || usesSlowLog(queued)) slow.add(queued)
+  return slow
+}
 
 /** A set of a union-find structure. Only the size and the weight of a root count. */
 interface FormingChain {

@@ -1,4 +1,5 @@
 import type { Clock } from '../../base/platform/clock.ts'
+import { probe } from '../../base/platform/code-probe.ts'
 import { getOrCreate } from '../../base/platform/get-or-create.ts'
 import {
   type Command,
@@ -15,6 +16,7 @@ import { isRangeCheck, type Part, type TransactionId } from '../../base/protocol
 import type { Replica } from '../replication/replica.ts'
 import type { TransactionCounts } from './counts.ts'
 import type { RecordFinisher } from './record-finisher.ts'
+import type { RoundId } from './round-ids.ts'
 import type { Queued } from './round-queue.ts'
 import { abortReasonOf, anchorOf, type CommandOutcome, type StepDeps, submitAt } from './steps.ts'
 
@@ -74,6 +76,7 @@ export interface RoundListener {
   onEnded(): void
 }
 
+type Voters = readonly (readonly [RunningChain, Attempt])[]
 type Resolution = RoundStepOf<'resolve-round'>['parts']
 
 const NONE = [] as const
@@ -85,6 +88,7 @@ export class Round {
   readonly anchor: Replica
   /** An index of the anchor from before the round. */
   readonly knownApplied: number
+  readonly startedAt: number
   isDecided = false
   readonly #first: Queued
   readonly #ackedUpTo: number
@@ -92,12 +96,13 @@ export class Round {
   readonly #listener: RoundListener
   /** Whether a participant has not confirmed a commit. */
   #isUnresolved = false
+  /** The members in each PREPARE that has no answer yet. */
+  readonly #unanswered = new Map<LogId, Voters>()
   #awaited = 1
   #phaseStartedAt: number
 
-  /** All rounds of the session up to `ackedUpTo` must be decided. */
   constructor(
-    { ackedUpTo, ...id }: TransactionId & { readonly ackedUpTo: number },
+    { ackedUpTo, ...id }: RoundId,
     chains: readonly PlannedChain[],
     deps: RoundDeps,
     listener: RoundListener
@@ -115,7 +120,17 @@ export class Round {
     this.#ackedUpTo = ackedUpTo
     this.#deps = deps
     this.#listener = listener
-    this.#phaseStartedAt = deps.clock.monotonic()
+    this.startedAt = this.#phaseStartedAt = deps.clock.monotonic()
+  }
+
+  get lateLogs(): readonly LogId[] {
+    return [...this.#unanswered.keys()]
+  }
+
+  /** Counts the missing votes as failures. */
+  giveUp(why: AbortReason): void {
+    probe('two-phase-commit: a round gives up a slow participant')
+    for (const log of this.lateLogs) this.#onAnswer(log, () => why)
   }
 
   /** `logs` are those in which the chains have prepared parts. */
@@ -126,17 +141,23 @@ export class Round {
     for (const { operation } of prepares) bytes += operationBytes(operation)
     // Each PREPARE may wait behind all the others.
     const timeoutMs = this.#deps.stepMs() + transferMsMax(bytes)
-    for (const { operation, attempts } of prepares) {
+    for (const { log, operation } of prepares) {
       const first = operation.chains[0]?.members[0]?.parts[0]
       const { group, knownApplied, priority } = first as Part
       const known = Math.max(knownApplied, this.#deps.knownAppliedOf(group))
       const command = this.#command(this.id.seq + ROUND_SEQS - 1, known, operation)
       const sender = priority ? this.#deps.unthrottled : this.#deps
-      sender.send(group, encodeCommand(command), timeoutMs, (outcome) => {
-        this.#count(attempts, outcome)
-        this.#onVoted()
-      })
+      sender.send(group, encodeCommand(command), timeoutMs, (outcome) =>
+        this.#onAnswer(log, this.#ballotsIn(outcome))
+      )
     }
+    this.#onVoted()
+  }
+
+  #onAnswer(log: LogId, ballotAt: (index: number) => Ballot): void {
+    const voters = this.#unanswered.get(log)
+    if (!this.#unanswered.delete(log)) return
+    count(voters as Voters, ballotAt)
     this.#onVoted()
   }
 
@@ -158,7 +179,8 @@ export class Round {
     const { anchor, knownApplied: anchorKnownApplied } = this
     const type = 'prepare-round'
     const operation = { type, anchor: anchor.group, anchorKnownApplied, chains } as const
-    return { operation, attempts: voters }
+    this.#unanswered.set(log, voters)
+    return { log, operation }
   }
 
   #command(seq: number, knownApplied: number, operation: Operation): Command {
@@ -167,18 +189,9 @@ export class Round {
     return { session, seq, ackedUpTo: this.#ackedUpTo, knownApplied, operation, barrier }
   }
 
-  /** Notes the ballots in the answer to a PREPARE or DECIDE. */
-  #count(voters: readonly (readonly [RunningChain, Attempt])[], outcome: CommandOutcome): void {
+  #ballotsIn(outcome: CommandOutcome): (index: number) => Ballot {
     const result = outcome.type === 'result' ? outcome.result : undefined
-    const ballots = result?.type === 'voted' ? result.ballots : undefined
-    for (const [i, [chain, attempt]] of voters.entries()) {
-      const ballot: Ballot = ballots ? ballots[i] : this.#reasonFor(outcome)
-      if (isYes(ballot))
-        attempt.votes = attempt.votes.length ? attempt.votes.concat(ballot) : ballot
-      else chain.outcome = 'aborted'
-      // Prefer a reason that a repetition cannot remove.
-      if (ballot && !isYes(ballot) && (attempt.why ?? 'blocked') === 'blocked') attempt.why = ballot
-    }
+    return (i) => (result?.type === 'voted' ? result.ballots[i] : this.#reasonFor(outcome))
   }
 
   /**
@@ -239,7 +252,7 @@ export class Round {
   #onDecided(running: readonly RunningChain[], outcome: CommandOutcome): void {
     const voters = running.flatMap((chain) => chain.attempts.map((one) => [chain, one] as const))
     for (const [, attempt] of voters) attempt.votes = NONE
-    if (outcome.type !== 'unknown') this.#count(voters, outcome)
+    if (outcome.type !== 'unknown') count(voters, this.#ballotsIn(outcome))
     for (const chain of running)
       chain.outcome ??= outcome.type === 'unknown' ? 'unknown' : 'committed'
     this.#deps.counts.decidedMs.observe(this.#endPhase())
@@ -304,6 +317,17 @@ export class Round {
     const startedAt = this.#phaseStartedAt
     this.#phaseStartedAt = this.#deps.clock.monotonic()
     return this.#phaseStartedAt - startedAt
+  }
+}
+
+/** Notes the ballots in the answer to a PREPARE or DECIDE. */
+function count(voters: Voters, ballotAt: (index: number) => Ballot): void {
+  for (const [i, [chain, attempt]] of voters.entries()) {
+    const ballot = ballotAt(i)
+    if (isYes(ballot)) attempt.votes = attempt.votes.length ? attempt.votes.concat(ballot) : ballot
+    else chain.outcome = 'aborted'
+    // Prefer a reason that a repetition cannot remove.
+    if (ballot && !isYes(ballot) && (attempt.why ?? 'blocked') === 'blocked') attempt.why = ballot
   }
 }
 

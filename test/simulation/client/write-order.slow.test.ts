@@ -300,7 +300,7 @@ test.each(Object.entries(ACROSS_LOGS))('2,000 %s across logs are pipelined', asy
   })
 })
 
-test('a touch waits at the anchor for the batch before it, so no later batch is repeated', async () => {
+test('a touch waits at the anchor for the batch before it, and aborts no later one', async () => {
   await runProgram('touches', THREE_LOGS, async ({ clients: [kv], cluster }) => {
     const batch = (i: number) =>
       kv.batch([{ increment: TOTAL }, { put: keyIn(1, `${i}`), value: i }])

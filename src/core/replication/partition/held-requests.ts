@@ -24,6 +24,8 @@ type Reason = Cause['type']
 /** A write is submitted again when its wait ends. Any other request has its own way to go on. */
 export type HeldRequest = Write | { readonly responder: Responder; resume(): void }
 
+type Filter = (request: HeldRequest) => boolean
+
 interface Queue<R extends Reason> {
   readonly cause: Extract<Cause, { readonly type: R }>
   readonly since: number
@@ -116,18 +118,21 @@ export class HeldRequests {
     this.#counts[cause.type]++
   }
 
-  /** Removes a queue and returns its requests, in the order of their arrival. */
-  take(reason: Reason, name: string): readonly HeldRequest[] {
-    const waiting = this.#queues[reason].get(name)?.waiting ?? []
-    this.#queues[reason].delete(name)
-    this.#counts[reason] -= waiting.length
-    return waiting
+  /** Removes the requests of a queue, or those that match, and returns them in their order. */
+  take(reason: Reason, name: string, matches?: Filter): readonly HeldRequest[] {
+    const queue = this.#queues[reason].get(name)
+    if (queue === undefined) return []
+    const taken = matches ? queue.waiting.filter(matches) : queue.waiting
+    if (taken.length === queue.waiting.length) this.#queues[reason].delete(name)
+    else queue.waiting = queue.waiting.filter((request) => !matches?.(request))
+    this.#counts[reason] -= taken.length
+    return taken
   }
 
-  /** Removes a queue and lets its requests go on. */
-  release(reason: Reason, name = ''): void {
+  /** Like `take`, but lets the requests go on. */
+  release(reason: Reason, name = '', matches?: Filter): void {
     if (this.#counts[reason] === 0) return
-    for (const request of this.take(reason, name)) {
+    for (const request of this.take(reason, name, matches)) {
       if ('resume' in request) request.resume()
       else request.submit(request)
     }

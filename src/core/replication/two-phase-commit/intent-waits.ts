@@ -2,6 +2,7 @@ import { probe } from '../../../base/platform/code-probe.ts'
 import type { Command, Operation } from '../../../base/protocol/command.ts'
 import type { KeyRecord } from '../../../base/protocol/key-record.ts'
 import { partsOf } from '../../../base/protocol/operations.ts'
+import { isRoundStep } from '../../../base/protocol/round-steps.ts'
 import type { AnchoredTransaction } from '../../../base/protocol/transaction.ts'
 import { keyText, transactionName } from '../../state/rows/row-keys.ts'
 import type { Intent, PreparedPart } from '../../state/two-phase-commit/intents.ts'
@@ -29,8 +30,12 @@ const BUSY_COMMANDS_MIN = 3
  */
 const STARVED_AFTER_WAITS = 8
 
+/** A round waits only for a chain that is younger than this share of the time before a push. */
+const YOUNG_SHARE = 1 / 16
+
 interface IntentReplica extends Pick<ReplicaPort, 'group' | 'isLeader' | 'state' | 'held'> {
   readonly log: { proposeDeferred(): void }
+  readonly clock: { peek(): number }
 }
 
 /**
@@ -108,6 +113,14 @@ export class IntentWaits {
     return part !== undefined && this.#decisions.has(part)
   }
 
+  /** Whether a round may wait for the transaction. Its callers could not wait for a stuck one. */
+  isYoungChain(ref: AnchoredTransaction): boolean {
+    const { state, clock } = this.#replica
+    const part = state.transactions.part(ref)
+    if (part?.members === undefined) return false
+    return clock.peek() - part.time < YOUNG_SHARE * this.#resolver.pushAfterMs
+  }
+
   /** Whether the part's RESOLVE has arrived, and so precedes all later commands in the log. */
   isDecided(part: PreparedPart): boolean {
     return this.#decisions.has(part)
@@ -155,7 +168,7 @@ export class IntentWaits {
    * Rejects a command that would put a read intent, or the intent of a round, on a key reserved for
    * a waiting write. The rejected transaction retries.
    */
-  rejectionOf(operation: Operation, isOfRound = false): ReplyContent | undefined {
+  rejectionOf(operation: Operation, isRound = false): ReplyContent | undefined {
     const { state } = this.#replica
     if (this.#ranges.mustRefuse(state, operation, this.#reservedKeys)) {
       const message = 'a write is waiting for a range that the transaction has scanned'
@@ -168,7 +181,7 @@ export class IntentWaits {
       if (reserved === undefined) continue
       const isReserved = ({ key }: { key: Uint8Array }): boolean => reserved.has(keyText(key))
       const isRead = checks.some((check) => 'key' in check && isReserved(check))
-      if (writes.some(isReserved) ? isOfRound : isRead) {
+      if (writes.some(isReserved) ? isRound : isRead) {
         const message = 'a write is waiting for a key that the transaction uses'
         return rejected('overloaded', message, { applied: state.applied.index })
       }
@@ -254,10 +267,14 @@ export class IntentWaits {
   tick(): void {
     this.#isBusy = this.#commandsInTick >= BUSY_COMMANDS_MIN
     this.#commandsInTick = 0
-    for (const { cause, since } of this.#blocking.values()) {
+    for (const [name, { cause, since }] of this.#blocking) {
+      if (!this.isYoungChain(cause.ref)) this.#held.release('intent', name, isOfRound)
       if (this.#now() - since < this.#resolver.pushAfterMs) continue
       probe('replication: a blocking transaction is pushed')
       this.#resolver.push(cause.ref, this.#replica.group)
     }
   }
 }
+
+const isOfRound = (request: HeldRequest): boolean =>
+  'command' in request && isRoundStep(request.command.operation)

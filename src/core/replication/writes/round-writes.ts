@@ -3,11 +3,7 @@ import { type Command, encodeCommand, operationBytes } from '../../../base/proto
 import { originOf } from '../../../base/protocol/origin.ts'
 import type { AbortReason } from '../../../base/protocol/result.ts'
 import type { Chain, Member, RoundStep, RoundStepOf } from '../../../base/protocol/round-steps.ts'
-import type {
-  AnchoredTransaction,
-  Part,
-  TransactionId
-} from '../../../base/protocol/transaction.ts'
+import type { Part, TransactionId } from '../../../base/protocol/transaction.ts'
 import { BLOCKED } from '../../state/two-phase-commit/dry-run.ts'
 import { type Obstacle, obstacleOf } from '../partition/obstacles.ts'
 import type { Write } from '../partition/write.ts'
@@ -127,15 +123,17 @@ function waitsFor(
   if (!mayWait(command.operation as Voting)) return false
   if (obstacle.type !== 'intent') return obstacle.type === 'chunks'
   const { ref } = obstacle
-  return outranks(chain, ref, replica) && !replica.intentWaits.canFollow(ref, responder)
+  const { intentWaits } = replica
+  return (
+    outranks(chain, ref) && intentWaits.isYoungChain(ref) && !intentWaits.canFollow(ref, responder)
+  )
 }
 
 /**
  * Two chains that meet each other's intents would be aborted again and again. So the one with the
  * lower hash of its id waits, which cannot deadlock.
  */
-const outranks = (id: TransactionId, other: AnchoredTransaction, { state }: WrittenReplica) =>
-  state.transactions.part(other)?.members !== undefined && rankOf(id) < rankOf(other)
+const outranks = (id: TransactionId, other: TransactionId): boolean => rankOf(id) < rankOf(other)
 
 const rankOf = (id: TransactionId): number => Math.imul(originOf(id), 0x9e37_79b1)
 

@@ -151,6 +151,14 @@ export class IdempotencyKeys {
     return this.#find(key, time) !== undefined
   }
 
+  /** Whether a claim would not let the request run, because the key is used up. */
+  hasAnswer({ key, digest }: IdempotencyId, time: number): boolean {
+    const known = this.#find(key, time)
+    return (
+      known !== undefined && (known.result?.type === 'known' || !equalBytes(known.digest, digest))
+    )
+  }
+
   hasExpired(time: number): boolean {
     return time > this.#due
   }

@@ -35,6 +35,7 @@ class Fixture {
     isLeader: true,
     state: this.state,
     held: this.held,
+    clock: { peek: () => 0 },
     log: { proposeDeferred() {} }
   }
   readonly intentWaits = new IntentWaits(
