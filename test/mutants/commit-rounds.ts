@@ -208,8 +208,8 @@ export const COMMIT_ROUND_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: ROUNDS,
-        from: 'clock.monotonic() >= queued.repeatsUntil',
-        to: 'clock.monotonic() >= 0'
+        from: 'now >= queued.repeatsUntil',
+        to: 'now >= 0'
       }
     ]
   }

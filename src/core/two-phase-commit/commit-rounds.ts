@@ -29,14 +29,7 @@ import {
   type RunningChain
 } from './round.ts'
 import { RoundIds } from './round-ids.ts'
-import {
-  type Arrival,
-  hasLocks,
-  isUndecided,
-  type Queued,
-  RoundQueue,
-  slowAmong
-} from './round-queue.ts'
+import { type Arrival, isUndecided, type Queued, RoundQueue, slowAmong } from './round-queue.ts'
 import { type CommandOutcome, clientOutcome, type OutcomeCallback, submitAt } from './steps.ts'
 
 /*
@@ -49,7 +42,6 @@ import { type CommandOutcome, clientOutcome, type OutcomeCallback, submitAt } fr
 interface Stream {
   readonly name: string
   readonly queue: RoundQueue
-  readonly logs: readonly LogId[]
   readonly pending: PlannedChain[]
   /** Set while `pending` waits for the votes of the last round. */
   stopWaiting: Cancel | undefined
@@ -128,7 +120,7 @@ export class CommitRounds {
     const { parts } = command.operation
     const prepared = preparedParts(anchor, command)
     // It gains nothing by waiting for the writer, because its check would then fail.
-    const isOutdated = queue.isOutdated(prepared) && !hasLocks(command)
+    const isOutdated = !arrival.hasLocks && queue.isOutdated(prepared)
     const queued = queue.add(arrival, prepared)
     queued.callbacks.push(done)
     queued.mustAbort = isOutdated || followsAbort(anchor, command) || isSettled(anchor, command)
@@ -197,7 +189,8 @@ export class CommitRounds {
       const attempts = members.map((queued) => this.#plan(queued))
       const chain = { attempts, weight: members.reduce((sum, { weight }) => sum + weight, 0) }
       const stream = this.#streamOf(queue, attempts)
-      const isAlone = chain.weight === Infinity || members.some(({ repeats }) => repeats > 0)
+      const isAlone =
+        chain.weight === Infinity || members.some((one) => one.blockedSince !== undefined)
       streams.add(stream)
       if (isAlone) this.#run(stream, [chain])
       else stream.pending.push(chain)
@@ -227,14 +220,13 @@ export class CommitRounds {
   }
 
   #streamOf(queue: RoundQueue, attempts: readonly Attempt[]): Stream {
-    const logs: LogId[] = []
-    for (const { prepared } of attempts)
-      for (const [log] of prepared) if (!logs.includes(log)) logs.push(log)
-    const name = `${attempts[0]?.queued.anchor.log.group}:${logs.sort((a, b) => a - b)}`
+    const logs = logsOf(attempts)
+    // A slow log would delay some members of such a chain anyway, until `tick` notices it.
+    const isMixed = attempts.length > 1 && logs.length > 1 && this.#slowLogs.size === 0
+    const name = `${attempts[0]?.queued.anchor.log.group}:${isMixed ? 'mixed' : logs}`
     return getOrCreate(this.#streams, name, () => ({
       name,
       queue,
-      logs,
       pending: [],
       stopWaiting: undefined
     }))
@@ -257,7 +249,8 @@ export class CommitRounds {
   #run(stream: Stream, chains: readonly PlannedChain[]): void {
     const { queue } = stream
     const { id, onDecided } = this.#ids.take()
-    const resume = chains.length > 1 ? this.#pause(stream) : undefined
+    const isShared = chains.length > 1 || (chains[0]?.attempts.length ?? 0) > 1
+    const resume = isShared ? this.#pause(stream) : undefined
     const round: Round = new Round(id, chains, this.#deps, {
       onDeciding: (deciding) => {
         for (const { attempts } of deciding)
@@ -272,7 +265,7 @@ export class CommitRounds {
       onEnded: () => this.#rounds.delete(round.id)
     })
     this.#rounds.set(round)
-    round.start(stream.logs)
+    round.start(logsOf(chains.flatMap(({ attempts }) => attempts)))
   }
 
   /** Under load, the next chains wait for the votes of a round, so that more share their own. */
@@ -311,25 +304,29 @@ export class CommitRounds {
   /** Sorts the members of an aborted chain. Those that follow a failed one share its fate. */
   #repeat(queue: RoundQueue, attempts: readonly Attempt[]): void {
     const { clock, timers } = this.#deps
+    const now = clock.monotonic()
+    // A pause would let newcomers overtake it, so only a key that stays held leads to one.
+    const eagerMs = SLOW_SHARE * this.#deps.pushAfterMs()
     const others: Queued[] = []
     for (const { queued, why } of attempts) {
       if (queued.state === 'ended') continue
       const follows = queued.follows.filter((one) => isUndecided(one) && !others.includes(one))
-      const isLate = clock.monotonic() >= queued.repeatsUntil
+      const isLate = now >= queued.repeatsUntil
       const hasFailed = why === 'blocked' ? isLate : why !== undefined && follows.length === 0
       if (hasFailed || queued.follows.some(({ mustAbort }) => mustAbort)) {
         // After that much time, the client should take pessimistic locks at once.
-        const isStarved = hasFailed && why === 'blocked' && queued.repeats > 0
+        const isStarved = hasFailed && why === 'blocked' && queued.blockedSince !== undefined
         this.#decline(queue, queued, isStarved ? 'guarded' : (why ?? 'blocked'))
         continue
       }
       this.predecessorWaits.expect(queued.command)
+      if (why === 'blocked') queued.blockedSince ??= now
       if (why === undefined && follows.length === 0) {
         queue.setState(queued, 'preparing')
         others.push(queued)
-      } else if (why === 'blocked' && ++queued.repeats > 1) {
+      } else if (why === 'blocked' && now - (queued.blockedSince as number) > eagerMs) {
         queue.setState(queued, 'pausing')
-        timers.after(Math.min(2 ** (queued.repeats - 2), LOCAL_COMMIT_MS), () => {
+        timers.after(LOCAL_COMMIT_MS, () => {
           if (queued.state === 'pausing') queue.setState(queued, 'waiting')
           this.#schedule(queue)
         })
@@ -367,6 +364,14 @@ export class CommitRounds {
     this.predecessorWaits.release(queued.command)
     this.#schedule(queue)
   }
+}
+
+/** The logs in which the attempts prepare, ascending. */
+function logsOf(attempts: readonly Attempt[]): readonly LogId[] {
+  const logs: LogId[] = []
+  for (const { prepared } of attempts)
+    for (const [log] of prepared) if (!logs.includes(log)) logs.push(log)
+  return logs.sort((a, b) => a - b)
 }
 
 /** DECIDE runs the other parts. Ranges are verified while all parts hold their intents. */

@@ -7,7 +7,6 @@ import type { Replica } from '../replication/replica.ts'
 import type { Transact } from '../replication/replies.ts'
 import { keyText } from '../state/rows/row-keys.ts'
 import { TransactionMap } from '../state/two-phase-commit/transaction-map.ts'
-import { isLockCheck } from '../state/two-phase-commit/transactions.ts'
 import type { OutcomeCallback } from './steps.ts'
 
 /** A transaction from its arrival at the coordinator until its answer. */
@@ -30,15 +29,16 @@ export interface Queued {
   keys: readonly string[]
   /** It is `pausing` before a repetition, and `deciding` once DECIDE or DECLINE is proposed. */
   state: 'waiting' | 'preparing' | 'deciding' | 'pausing' | 'ended'
-  /** How often it has been the cause of an aborted chain. */
-  repeats: number
+  /** When it first found a key held. */
+  blockedSince: number | undefined
   mustAbort: boolean
 }
 
-export type Arrival = Pick<
-  Queued,
-  'anchor' | 'command' | 'singleWrite' | 'repeatsUntil' | 'deadline'
->
+export interface Arrival
+  extends Pick<Queued, 'anchor' | 'command' | 'singleWrite' | 'repeatsUntil' | 'deadline'> {
+  /** Others may wait for its pessimistic locks, so it must not wait for them in the queue. */
+  readonly hasLocks: boolean
+}
 
 const NONE = [] as const
 
@@ -81,7 +81,7 @@ export class RoundQueue {
     const { anchor, command, singleWrite, repeatsUntil, deadline } = arrival
     const { parts, idempotent } = command.operation
     const keys: string[] = []
-    for (const { writes } of hasLocks(command) ? NONE : prepared)
+    for (const { writes } of arrival.hasLocks ? NONE : prepared)
       for (const { key } of writes) keys.push(keyText(key))
     const weight = parts.reduce(
       (sum, part) => sum + weightOf(part),
@@ -98,7 +98,7 @@ export class RoundQueue {
       follows: this.predecessorsOf(command),
       keys,
       state: 'waiting',
-      repeats: 0,
+      blockedSince: undefined,
       mustAbort: false
     }
     for (const key of keys) this.#writers.set(key, (this.#writers.get(key) ?? 0) + 1)
@@ -188,15 +188,6 @@ export class RoundQueue {
     ]
   }
 }
-
-/**
- * Whether the transaction holds pessimistic locks. Others in the queue may be waiting for those, so
- * it must not give way to them. It is not repeated, because its first attempt ends the locks.
- */
-export const hasLocks = ({ operation: { parts } }: Transact): boolean =>
-  parts.some(
-    ({ priority, checks }) => priority || checks.some((one) => isLockCheck(one) && one.isInternal)
-  )
 
 /** Whether a successor of the transaction can be decided only in the same chain, or later. */
 export const isUndecided = ({ state }: Queued): boolean => state !== 'deciding' && state !== 'ended'

@@ -6,6 +6,7 @@ import { nameOfKey } from './transaction-steps.ts'
 const KEYS_MAX = 1_000
 /** A conflict says as much about a key as this many writes. */
 const CONFLICT_WEIGHT = 8
+const NEAR_SHARE = 2 / 3
 
 /**
  * Estimates which key of a transaction is written most often. That key's partition should be the
@@ -29,19 +30,18 @@ export class BusyKeys {
   }
 
   /**
-   * The key with the highest score, or else an incremented one. The lowest key wins a tie, because
-   * two transactions that are each anchored at the other's intent would both abort.
+   * The lowest of the keys whose score is near the highest, or else of the incremented ones. Two
+   * transactions that are each anchored at the other's intent would abort each other.
    */
   busiestOf(writes: readonly DataOperation[]): Uint8Array | undefined {
+    const scores = writes.map(
+      ({ type, key }) => 2 * this.#scoreOf(key) + Number(type === 'increment')
+    )
+    const least = NEAR_SHARE * scores.reduce((a, b) => Math.max(a, b), 0)
     let busiest: Uint8Array | undefined
-    let highest = 0
-    for (const { type, key } of writes) {
-      const score = 2 * this.#scoreOf(key) + Number(type === 'increment')
-      if (score > highest || (score === highest && busiest && compareBytes(key, busiest) < 0)) {
+    for (const [i, { key }] of writes.entries())
+      if ((scores[i] as number) > least && (!busiest || compareBytes(key, busiest) < 0))
         busiest = key
-        highest = score
-      }
-    }
     return busiest
   }
 

@@ -121,6 +121,10 @@ export class PessimisticLocks {
     }
   }
 
+  hasDelayed(responder: Responder): boolean {
+    return this.#writes.has(responder)
+  }
+
   find({ priority: { id }, number }: PessimisticLockAcquire): HeldSet | undefined {
     return this.#sets.find((set) => set.priority.id === id && set.request.number === number)
   }
