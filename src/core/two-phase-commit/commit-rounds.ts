@@ -38,12 +38,17 @@ import { type CommandOutcome, clientOutcome, type OutcomeCallback, submitAt } fr
  * it can be repeated without its client.
  */
 
-/** The rounds of one log that have the same participants. A slow one thus delays no other round. */
+/** The chains of one log that have the same participants. A slow one thus delays no other chain. */
 interface Stream {
   readonly name: string
   readonly queue: RoundQueue
+  /**
+   * The chains on busy keys share one stream, whatever their participants, until one of those is
+   * slow. They are few, and each would otherwise take entries of its own in every log.
+   */
+  readonly isMixed: boolean
   readonly pending: PlannedChain[]
-  /** Set while `pending` waits for the votes of the last round. */
+  /** Set while `pending` waits for the last round. */
   stopWaiting: Cancel | undefined
 }
 
@@ -220,13 +225,14 @@ export class CommitRounds {
   }
 
   #streamOf(queue: RoundQueue, attempts: readonly Attempt[]): Stream {
-    const logs = logsOf(attempts)
-    // A slow log would delay some members of such a chain anyway, until `tick` notices it.
-    const isMixed = attempts.length > 1 && logs.length > 1 && this.#slowLogs.size === 0
-    const name = `${attempts[0]?.queued.anchor.log.group}:${isMixed ? 'mixed' : logs}`
+    const { anchor, command } = (attempts[0] as Attempt).queued
+    const isBusy = attempts.length > 1 || command.predecessors !== undefined
+    const isMixed = isBusy && this.#slowLogs.size === 0
+    const name = `${anchor.log.group}:${isMixed ? 'mixed' : logsOf(attempts)}`
     return getOrCreate(this.#streams, name, () => ({
       name,
       queue,
+      isMixed,
       pending: [],
       stopWaiting: undefined
     }))
@@ -255,12 +261,14 @@ export class CommitRounds {
       onDeciding: (deciding) => {
         for (const { attempts } of deciding)
           for (const { queued } of attempts) this.#onDeciding(queue, queued)
-        resume?.()
+        if (!stream.isMixed) resume?.()
         this.#schedule(queue)
       },
       onDecided: () => {
         onDecided()
         for (const chain of round.chains) this.#onOutcome(queue, chain)
+        // The next PREPAREs then share their entries with this round's RESOLVEs.
+        if (resume && stream.isMixed) this.#deps.timers.soon(resume)
       },
       onEnded: () => this.#rounds.delete(round.id)
     })
@@ -268,7 +276,7 @@ export class CommitRounds {
     round.start(logsOf(chains.flatMap(({ attempts }) => attempts)))
   }
 
-  /** Under load, the next chains wait for the votes of a round, so that more share their own. */
+  /** Under load, the next chains wait for a round, so that more share their own. */
   #pause(stream: Stream): () => void {
     stream.stopWaiting?.()
     const resume = (): void => {

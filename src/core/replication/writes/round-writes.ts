@@ -59,7 +59,7 @@ function vote(target: WrittenReplica, write: Write, operation: Voting): void {
       for (const work of member.parts) {
         const replica = target.log.get(work.group)
         const step = replica && { replica, command: commandOf(write.command, seq, work) }
-        const refusal = step ? refusalOf(step, work, write) : 'blocked'
+        const refusal = step ? refusalOf(step, work, member, write) : 'blocked'
         if (refusal === STOPPED) return
         if (refusal === undefined) steps.push(step as Step)
         else refusals.set(member, refusal)
@@ -84,6 +84,7 @@ function commandOf({ session, barrier, operation }: Command, seq: number, work: 
 function refusalOf(
   { replica, command }: Step,
   work: Part,
+  member: Member,
   write: Write
 ): AbortReason | typeof STOPPED | undefined {
   const { chains } = write.command.operation as Voting
@@ -105,8 +106,13 @@ function refusalOf(
     // A repetition is of no use if the lock's holder will write a key that the member has read.
     return replica.pessimisticLocks.blockerOf({ ...work, writes: NONE }) ? 'guarded' : 'blocked'
   }
-  if (obstacle === undefined || !waitsFor(obstacle, replica, command, write))
-    return obstacle?.type === 'chunks' ? 'blocked' : undefined
+  if (obstacle === undefined) return undefined
+  if (!waitsFor(obstacle, replica, command, write)) {
+    if (obstacle.type === 'chunks') return 'blocked'
+    const isStarved =
+      obstacle.type === 'intent' && replica.intentWaits.starvesAmongReaders(member, work)
+    return isStarved ? 'guarded' : undefined
+  }
   if (obstacle.type === 'intent') replica.intentWaits.waitToWrite(obstacle.ref, write)
   else replica.held.hold(obstacle, write)
   return STOPPED
