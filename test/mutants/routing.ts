@@ -169,13 +169,13 @@ export const ROUTING_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M7706',
-    description: 'a transaction that prepares in order is anchored at its busy key',
+    description: 'the third attempt of a transaction leaves its busy key',
     detectedBy: 'test/unit/client/operations/transactions/transaction.test.ts',
     edits: [
       {
         file: 'src/client/operations/transactions/transaction-retries.ts',
-        from: 'inOrder ? undefined : busyKeys',
-        to: 'busyKeys'
+        from: 'const busyKey = busyKeys',
+        to: 'const busyKey = inOrder ? undefined : busyKeys'
       }
     ]
   }

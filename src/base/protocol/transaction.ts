@@ -130,7 +130,7 @@ export interface Part extends Work {
  */
 export interface Transact {
   readonly type: 'transact'
-  /** Prepares the groups one at a time, so that one of two conflicting transactions wins. */
+  /** Before version 7: prepares the groups in turn, so that one of two transactions wins. */
   readonly inOrder: boolean
   readonly parts: readonly Part[]
   /** Whether a low disk accepts its puts. */

@@ -314,6 +314,17 @@ test('each order applies once while leaders change', async () => {
   })
 })
 
+test('an order is whole if its coordinator steps down during DECIDE', async () => {
+  await runProgram('stepping down', SHAPE, async ({ cluster, clients: [kv] }) => {
+    const disarm = cluster.steps.subscribe('decide-round', ({ server, process }) => {
+      disarm()
+      process?.timers.soon(() => server?.nodeReplicas.logOf(groupOfPartition(0))?.stepDown())
+    })
+    await kv.batch([{ increment: TOTAL }, { increment: STOCK }])
+    expect(await kv.getMany([TOTAL, STOCK])).toEqual([1, 1])
+  })
+})
+
 test('a participant that is frozen delays only the rounds that need it', async () => {
   await runProgram(
     'down',

@@ -30,18 +30,17 @@ export class BusyKeys {
   }
 
   /**
-   * The lowest of the keys whose score is near the highest, or else of the incremented ones. Two
-   * transactions that are each anchored at the other's intent would abort each other.
+   * Of the keys whose score is near the highest: the lowest incremented one, or else the lowest.
+   * Two transactions that are each anchored at the other's intent would abort each other.
    */
   busiestOf(writes: readonly DataOperation[]): Uint8Array | undefined {
-    const scores = writes.map(
-      ({ type, key }) => 2 * this.#scoreOf(key) + Number(type === 'increment')
-    )
+    const scores = writes.map(({ type, key }) => this.#scoreOf(key) + Number(type === 'increment'))
     const least = NEAR_SHARE * scores.reduce((a, b) => Math.max(a, b), 0)
+    const near = writes.filter((_, i) => (scores[i] as number) > least)
+    const counters = near.filter(({ type }) => type === 'increment')
     let busiest: Uint8Array | undefined
-    for (const [i, { key }] of writes.entries())
-      if ((scores[i] as number) > least && (!busiest || compareBytes(key, busiest) < 0))
-        busiest = key
+    for (const { key } of counters.length > 0 ? counters : near)
+      if (busiest === undefined || compareBytes(key, busiest) < 0) busiest = key
     return busiest
   }
 

@@ -1,14 +1,10 @@
 import { probe } from '../../../base/platform/code-probe.ts'
+import { getOrCreate } from '../../../base/platform/get-or-create.ts'
 import type { Command, Operation } from '../../../base/protocol/command.ts'
 import type { KeyRecord } from '../../../base/protocol/key-record.ts'
 import { partsOf } from '../../../base/protocol/operations.ts'
 import { isRoundStep } from '../../../base/protocol/round-steps.ts'
-import {
-  type AnchoredTransaction,
-  keysOfWork,
-  type TransactionId,
-  type Work
-} from '../../../base/protocol/transaction.ts'
+import type { AnchoredTransaction, TransactionId } from '../../../base/protocol/transaction.ts'
 import { keyText, transactionName } from '../../state/rows/row-keys.ts'
 import type { Intent, PreparedPart } from '../../state/two-phase-commit/intents.ts'
 import type { Blockage, HeldRequest, HeldRequests } from '../partition/held-requests.ts'
@@ -60,8 +56,8 @@ export class IntentWaits {
   readonly #waitCounts = new WeakMap<Responder, number>()
   /** For each queue of held requests, the keys of its writes that have waited too often. */
   readonly #reserved = new WeakMap<object, Set<string>>()
-  /** How often each member of a round has met readers in this tick, by `transactionName`. */
-  readonly #readersMet = new Map<string, number>()
+  /** When each member of a round first met readers or locks here, by `transactionName`. */
+  readonly #metSince = new Map<string, number>()
   #commandsInTick = 0
   #isBusy = false
 
@@ -129,16 +125,12 @@ export class IntentWaits {
   }
 
   /**
-   * Call when a member of a round is blocked. Readers can overlap for ever, so one that keeps
-   * meeting them needs a pessimistic lock.
+   * Call when a member of a round meets readers or a pessimistic lock. Those can follow each other
+   * for ever, so one that keeps meeting them needs a lock of its own.
    */
-  starvesAmongReaders(member: TransactionId, work: Work): boolean {
-    const { transactions } = this.#replica.state
-    if (keysOfWork(work).some((key) => transactions.intentOn(key))) return false
-    const name = transactionName(member)
-    const count = (this.#readersMet.get(name) ?? 0) + 1
-    this.#readersMet.set(name, count)
-    return count > STARVED_AFTER_WAITS
+  isStarving(member: TransactionId): boolean {
+    const since = getOrCreate(this.#metSince, transactionName(member), this.#now)
+    return this.#now() - since > YOUNG_SHARE * this.#resolver.pushAfterMs
   }
 
   /** Whether the part's RESOLVE has arrived, and so precedes all later commands in the log. */
@@ -287,7 +279,8 @@ export class IntentWaits {
   tick(): void {
     this.#isBusy = this.#commandsInTick >= BUSY_COMMANDS_MIN
     this.#commandsInTick = 0
-    if (this.#readersMet.size > 0) this.#readersMet.clear()
+    for (const [name, since] of this.#metSince)
+      if (this.#now() - since > this.#resolver.pushAfterMs) this.#metSince.delete(name)
     for (const [name, { cause, since }] of this.#blocking) {
       if (!this.isYoungChain(cause.ref)) this.#held.release('intent', name, isOfRound)
       if (this.#now() - since < this.#resolver.pushAfterMs) continue

@@ -3,7 +3,7 @@ import { type Command, encodeCommand, operationBytes } from '../../../base/proto
 import { originOf } from '../../../base/protocol/origin.ts'
 import type { AbortReason } from '../../../base/protocol/result.ts'
 import type { Chain, Member, RoundStep, RoundStepOf } from '../../../base/protocol/round-steps.ts'
-import type { Part, TransactionId } from '../../../base/protocol/transaction.ts'
+import { keysOfWork, type Part, type TransactionId } from '../../../base/protocol/transaction.ts'
 import { BLOCKED } from '../../state/two-phase-commit/dry-run.ts'
 import { type Obstacle, obstacleOf } from '../partition/obstacles.ts'
 import type { Write } from '../partition/write.ts'
@@ -104,14 +104,16 @@ function refusalOf(
   if (obstacle?.type === 'pessimistic-lock') {
     probe('replication: a pessimistic lock stops a member of a round')
     // A repetition is of no use if the lock's holder will write a key that the member has read.
-    return replica.pessimisticLocks.blockerOf({ ...work, writes: NONE }) ? 'guarded' : 'blocked'
+    const isFutile = replica.pessimisticLocks.blockerOf({ ...work, writes: NONE }) !== undefined
+    return isFutile || replica.intentWaits.isStarving(member) ? 'guarded' : 'blocked'
   }
   if (obstacle === undefined) return undefined
   if (!waitsFor(obstacle, replica, command, write)) {
     if (obstacle.type === 'chunks') return 'blocked'
-    const isStarved =
-      obstacle.type === 'intent' && replica.intentWaits.starvesAmongReaders(member, work)
-    return isStarved ? 'guarded' : undefined
+    const { transactions } = replica.state
+    const meetsReaders =
+      obstacle.type === 'intent' && !keysOfWork(work).some((key) => transactions.intentOn(key))
+    return meetsReaders && replica.intentWaits.isStarving(member) ? 'guarded' : undefined
   }
   if (obstacle.type === 'intent') replica.intentWaits.waitToWrite(obstacle.ref, write)
   else replica.held.hold(obstacle, write)

@@ -110,7 +110,7 @@ test('a read-only transaction leaves no record', () => {
   expect(store.transactions).toEqual([])
 })
 
-test('an attempt that prepares in order leaves the anchor at the lowest partition', () => {
+test('every attempt is anchored at the busy key', () => {
   const store = new ModelStore('anchor')
   store.faultRates = { abort: 100, unknown: 0, fail: 0 }
   run(store, { steps: [put('a', '1'), add('total', 1)] })
@@ -118,7 +118,7 @@ test('an attempt that prepares in order leaves the anchor at the lowest partitio
   expect(anchors).toEqual([
     [false, utf8('total')],
     [false, utf8('total')],
-    [true, undefined]
+    [true, utf8('total')]
   ])
 })
 
