@@ -70,6 +70,7 @@ export function checkRepairOfAllReplicas(cluster: SimulatedCluster, random: Rand
   for (const key of keys) calls.put(key, 'x'.repeat(pick(random, [1, 100])))
   calls.finish()
   const victims = chooseVictims(cluster, keys, map.settings.partitions)
+  cluster.invariants.hasDamage = true
   for (const node of nodes) {
     // A running node cannot tell a lost row from an absent key.
     const isAtRest = random.below(2) === 0
