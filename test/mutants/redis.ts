@@ -7,6 +7,7 @@ const DATABASES = 'test/unit/core/state/redis/databases.test.ts'
 const FIELDS = 'test/simulation/redis/field-expiry.test.ts'
 const CACHE = 'test/unit/core/storage/cache/write-back-cache.test.ts'
 const ROUND_TRIPS = 'test/simulation/redis/round-trips.slow.test.ts'
+const COLD_READS = 'test/simulation/storage/cold-reads.slow.test.ts'
 const PIPELINES = 'test/simulation/redis/pipelines.slow.test.ts'
 const CHUNKS = 'test/simulation/redis/chunked-writes.slow.test.ts'
 const CHUNK_STATE = 'test/unit/core/state/commands/chunked-write.test.ts'
@@ -121,7 +122,7 @@ export const REDIS_MUTANTS: readonly Mutant[] = [
     from: 'raft.committedInTerm &&',
     to: ''
   }),
-  mutant('M423', 'a confirmed read ignores unapplied entries', ROUND_TRIPS, {
+  mutant('M423', 'a confirmed read ignores unapplied entries', COLD_READS, {
     file: 'src/core/replication/reads/read-index.ts',
     from: 'states.applied.index >= raft.commit',
     to: 'true'

@@ -48,12 +48,14 @@ test('a sender confirms neither a deposed leader nor one that has not committed 
   expect([replica.isLeader, confirms(voter, replica)]).toEqual([true, false])
 })
 
-test('a read waits for a committed write that the leader has not applied', () => {
-  const { cluster, leader, replica, remote, local } = start()
+test("a read does not wait for a write that the leader's disk has yet to sync", () => {
+  const { cluster, leader, replica, followers, remote, local } = start()
   leader.disk.hangSyncs()
-  local.send('set k new')
-  expect(cluster.runTo(200, () => replica.raft.commit > replica.state.applied.index)).toBe(true)
-  expect(remote.run('get k')).toBe('new')
+  const write = local.send('set k new')
+  const { lastIndex } = replica.raft.status
+  const hasWrite = ({ id }: Replica): boolean => (replica.raft.progress(id)?.match ?? 0) > lastIndex
+  expect(cluster.runTo(200, () => followers.every(hasWrite))).toBe(true)
+  expect([remote.run('get k'), write.reply, replica.isLeader]).toEqual(['old', undefined, true])
 })
 
 test('replies are sent before the leader evaluates a large backlog', () => {

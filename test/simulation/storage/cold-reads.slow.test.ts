@@ -4,6 +4,7 @@ import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
 import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
+import { isConfirmedBy } from '../../../src/core/replication/reads/read-index.ts'
 import { NODE_LIMITS, type NodeLimits } from '../../../src/core/runtime/limits.ts'
 import { isPageRow } from '../../../src/core/state/redis/pages.ts'
 import { isUserKey, subKeyOf } from '../../../src/core/storage/layout/store-keys.ts'
@@ -14,7 +15,7 @@ import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { longTest } from '../../long-test.ts'
 import { awaitResult } from '../../support/simulation/cluster.ts'
 import { setFreeBytes } from '../faults/disk-space.ts'
-import { Connection, keysApart, numbered } from '../redis/connection.ts'
+import { Connection, homeLeader, keysApart, numbered } from '../redis/connection.ts'
 import { CheckedCalls } from './row-damage.ts'
 
 // Goal: no request makes a node wait for its disk. Method: restart the nodes with a slow disk, and
@@ -115,6 +116,21 @@ test('a get of a cached key does not wait for gets that need the disk', () => {
   expect(call(cluster, cached).ok).toBe(true)
   expect(cluster.sim.now - startedAt).toBeLessThan(30)
   calls.finish()
+})
+
+test('no sender confirms a leader that has yet to apply a committed entry', () => {
+  const { cluster, calls } = startCold('unapplied', 1_000, 'sets')
+  const { replica, others } = homeLeader(cluster)
+  const sender = others[0]?.server?.nodeReplicas.get(replica.group)
+  assert(sender !== undefined, 'the partition has no follower')
+  const isConfirmed = (): boolean =>
+    isConfirmedBy(replica, { replica: sender.id, term: sender.raft.currentTerm })
+  expect(isConfirmed()).toBe(true)
+  for (let i = 0; i < 30; i++) calls.put(nameOf(i), 'changed')
+  expect(cluster.runTo(500, () => replica.raft.commit > replica.state.applied.index)).toBe(true)
+  expect(isConfirmed()).toBe(false)
+  calls.finish()
+  expect(cluster.runTo(500, isConfirmed)).toBe(true)
 })
 
 test('a new leader goes on fetching the rows of earlier entries, and then serves them', () => {
