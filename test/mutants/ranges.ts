@@ -147,7 +147,7 @@ export const RANGE_MUTANTS: readonly Mutant[] = [
   },
   readOnly('M10100', 'a merged second scan ignores a key that was created and deleted', {
     file: VERIFICATION,
-    from: 'applied > (check.readAt ?? -1)',
+    from: 'applied > (check.noCreationAfter ?? Infinity)',
     to: 'applied < 0'
   }),
   readOnly(
@@ -155,8 +155,8 @@ export const RANGE_MUTANTS: readonly Mutant[] = [
     'the second scan of one partition ignores a key that was created and deleted',
     {
       file: VERIFICATION,
-      from: 'outcome.applied > readAt',
-      to: 'outcome.applied < readAt - 1e9'
+      from: 'outcome.applied > (noCreationAfter ?? Infinity)',
+      to: 'outcome.applied < 0'
     }
   ),
   readOnly('M10102', 'creations count only from the last page of the first scan', {

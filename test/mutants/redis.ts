@@ -14,6 +14,7 @@ const CHUNK_STATE = 'test/unit/core/state/commands/chunked-write.test.ts'
 const MESSAGES = 'test/simulation/redis/message-order.slow.test.ts'
 const BATCHING = 'test/simulation/redis/batching.test.ts'
 const MEMBERS = 'test/unit/core/state/round-steps.test.ts'
+const WATCH_RACE = 'test/simulation/redis/watch-race.slow.test.ts'
 const READS = 'test/unit/interfaces/redis/read-queue.test.ts'
 
 function mutant(id: string, description: string, detectedBy: string, edit: Edit): Mutant {
@@ -182,6 +183,16 @@ export const REDIS_MUTANTS: readonly Mutant[] = [
       to: 'else if (!this.rows.hasChanged)'
     }
   ),
+  mutant('M8370', 'EXEC commits behind writes that its leader has not applied', WATCH_RACE, {
+    file: 'src/interfaces/redis/leader/local-rows.ts',
+    from: 'writes.last?.isDone === false',
+    to: 'writes.last === null'
+  }),
+  mutant('M8371', 'EXEC across partitions misses a key that was created and deleted', WATCH_RACE, {
+    file: 'src/interfaces/redis/executor/distributed-call.ts',
+    from: 'noCreationAfter: applied',
+    to: 'noCreationAfter: 2 ** 40'
+  }),
   mutant('M853', 'a pipelined command overtakes one for the same partition', PIPELINES, {
     file: 'src/interfaces/redis/executor/pipeline.ts',
     from: 'const run = isSent ? null : runs.get(group)',

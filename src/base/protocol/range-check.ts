@@ -20,7 +20,10 @@ const EMPTY_DIGEST = /* @__PURE__ */ sha256(NO_BYTES)
  * The state machine cannot read ranges, so it only stores a range intent. The transaction
  * coordinator then scans the span again and compares the result with `count` and `digest`.
  */
-export type RangeCheck = ValueOf<typeof RANGE_CHECK>
+export type RangeCheck = ValueOf<typeof RANGE_CHECK> & {
+  /** From SCAN_CREATIONS_SINCE: an index after which no key may have been created in the span. */
+  readonly noCreationAfter?: number
+}
 export const RANGE_CHECK = struct({ type: constant('range') }, KEY_SPAN, {
   group: varint,
   count: within(varint, [0, SCANNED_KEYS_MAX], (n) => `too many keys in a range check: ${n}`),

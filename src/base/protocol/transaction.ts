@@ -159,6 +159,8 @@ const CHECK = { revision: 1, present: 2, absent: 3, value: 4, lock: 5, range: 6,
 const PRIORITY = 7
 /** So is an expiry time, directly after the priority. */
 const EXPIRY_TIME = 9
+/** A range check, followed by its `noCreationAfter`. */
+const RANGE_SINCE = 10
 
 /** The public form of a transaction id: SESSION-SEQ-ANCHOR. */
 const TRANSACTION_ID_PATTERN = /^([0-9a-f]{32})-([1-9]\d{0,15})-([1-9]\d{0,9})$/
@@ -378,7 +380,11 @@ function writeWork(writer: ByteWriter, { checks, writes, priority, expiryTime }:
 export function writeCheck(writer: ByteWriter, check: WorkCheck): void {
   switch (check.type) {
     case 'range':
-      RANGE_CHECK.write(writer.u8(CHECK.range), check)
+      RANGE_CHECK.write(
+        writer.u8(check.noCreationAfter === undefined ? CHECK.range : RANGE_SINCE),
+        check
+      )
+      if (check.noCreationAfter !== undefined) writer.varint(check.noCreationAfter)
       return
     case 'revision':
       writer.u8(CHECK.revision).bytes(check.key).varint(check.revision)
@@ -430,6 +436,7 @@ function readWork(reader: ByteReader, mayBeEmpty = false): Work {
 
 function readCheck(reader: ByteReader, kind: number): WorkCheck {
   if (kind === CHECK.range) return RANGE_CHECK.read(reader)
+  if (kind === RANGE_SINCE) return { ...RANGE_CHECK.read(reader), noCreationAfter: reader.varint() }
   if (kind === CHECK.lock) return LOCK_CHECK.read(reader)
   if (kind === CHECK.lease) return readLeaseCheck(reader)
   const key = readKey(reader)

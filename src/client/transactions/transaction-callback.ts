@@ -31,7 +31,7 @@ import {
   toReadSet
 } from '../operations/transactions/consistent-get.ts'
 import type { AccessMode, KeyModes } from '../operations/transactions/key-queues.ts'
-import { verifyRanges } from '../operations/transactions/range-verification.ts'
+import { type ScannedRange, verifyRanges } from '../operations/transactions/range-verification.ts'
 import { permanentFailureOf, rejectionOf } from '../operations/transactions/transaction.ts'
 import { type OnReady, TransactionRetries } from '../operations/transactions/transaction-retries.ts'
 import {
@@ -355,9 +355,14 @@ class CallbackRunner {
     const deadline = clock.monotonic() + this.#retryLoop.remainingMs
     const { holder } = this.#retryLoop
     const { mergeableGroups } = merging ?? {}
-    const verification = { call, clock, deadline, holder, mergeableGroups, asksForCreation }
+    const verification = { call, clock, deadline, holder, mergeableGroups }
+    const checks = scanned
+      .filter(isRangeCheck)
+      .map((it: ScannedRange) =>
+        asksForCreation ? { ...it, noCreationAfter: it.readAt ?? -1 } : it
+      )
     return new Promise<AbortReason | undefined>((resolve) => {
-      verifyRanges(verification, scanned.filter(isRangeCheck), resolve)
+      verifyRanges(verification, checks, resolve)
     })
   }
 

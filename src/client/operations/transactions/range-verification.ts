@@ -25,8 +25,6 @@ interface Verification extends Pick<BaseContext, 'call' | 'clock'> {
   readonly deadline: number
   /** See `Request.holder`. */
   readonly holder?: number | undefined
-  /** Reports `ended` if a key may have been created and deleted again since `readAt`. */
-  readonly asksForCreation?: boolean
   /** Lets one request verify a short range in many groups. */
   readonly mergeableGroups?: RequestRouter['mergeableGroups'] | undefined
 }
@@ -35,21 +33,21 @@ interface Verification extends Pick<BaseContext, 'call' | 'clock'> {
 interface MergedChecks {
   readonly set: MergedSet
   readonly span: KeySpan
-  readonly checks: ReadonlyMap<GroupId, ScannedRange>
+  readonly checks: ReadonlyMap<GroupId, RangeCheck>
 }
 
-type Task = ScannedRange | MergedChecks
+type Task = RangeCheck | MergedChecks
 
 const KEYS_ONLY = { reverse: false, keysOnly: true, bytesMax: SCAN_BYTES_MAX } as const
 
 /**
  * Scans the ranges that a transaction has read again, to check that they are unchanged. Calls
  * `done` once, with a reason if a range has changed or cannot be read. The scans do not see the
- * transaction's own pending writes.
+ * transaction's own pending writes. A possible creation after `noCreationAfter` gives `ended`.
  */
 export function verifyRanges(
   verification: Verification,
-  checks: readonly ScannedRange[],
+  checks: readonly RangeCheck[],
   done: Done
 ): void {
   const tasks = tasksOf(verification, checks).reverse()
@@ -76,15 +74,15 @@ export function verifyRanges(
   advance()
 }
 
-function tasksOf({ mergeableGroups }: Verification, checks: readonly ScannedRange[]): Task[] {
+function tasksOf({ mergeableGroups }: Verification, checks: readonly RangeCheck[]): Task[] {
   const alone = new Set(checks)
   const merged: MergedChecks[] = []
   for (const ofSpan of Map.groupBy(checks, nameOfSpan).values()) {
     const byGroup = new Map(ofSpan.map((check) => [check.group, check]))
-    const { start, end } = ofSpan[0] as ScannedRange
+    const { start, end } = ofSpan[0] as RangeCheck
     for (const set of mergeableGroups?.({ groups: [...byGroup.keys()], consistency: 'strong' }) ??
       []) {
-      const own = set.groups.map(({ group }) => byGroup.get(group) as ScannedRange)
+      const own = set.groups.map(({ group }) => byGroup.get(group) as RangeCheck)
       const count = own.reduce((sum, check) => sum + check.count, 0)
       if (count >= MERGED_LIMIT_MAX) continue
       merged.push({ set, span: { start, end }, checks: byGroup })
@@ -101,22 +99,24 @@ const nameOfSpan = ({ start, end }: KeySpan): string =>
 function verifyMerged(
   verification: Verification,
   { set, span, checks }: MergedChecks,
-  defer: (check: ScannedRange) => void,
+  defer: (check: RangeCheck) => void,
   done: Done
 ): void {
-  const { asksForCreation } = verification
+  const asksForCreation = [...checks.values()].some(
+    ({ noCreationAfter }) => noCreationAfter !== undefined
+  )
   const scan = { ...span, ...KEYS_ONLY, asksForCreation, entriesMax: MERGED_LIMIT_MAX }
   const share = entriesFor(MERGED_LIMIT_MAX, set.groups.length)
   const read = { consistency: 'strong', holder: verification.holder } as const
   const operation = { kind: 'merged-scan', ...set, scan, share, ...read } as const
   verification.call(operation, optionsOf(verification), (outcome) => {
     if (!outcome.ok) return done(reasonOf(outcome))
-    for (const group of outcome.unserved) defer(checks.get(group) as ScannedRange)
+    for (const group of outcome.unserved) defer(checks.get(group) as RangeCheck)
     for (const { group, page, applied } of pagesOfGroups(outcome)) {
-      const check = checks.get(group) as ScannedRange
+      const check = checks.get(group) as RangeCheck
       if (page.next !== undefined) defer(check)
       else if (!matches(check, page.entries)) return done('moved')
-      else if (asksForCreation && applied > (check.readAt ?? -1)) return done('ended')
+      else if (applied > (check.noCreationAfter ?? Infinity)) return done('ended')
     }
     done()
   })
@@ -130,12 +130,13 @@ const optionsOf = ({ clock, deadline }: Verification): RequestOptions => ({
 const reasonOf = ({ failure }: CallOutcome & { readonly ok: false }): AbortReason =>
   failure.code === 'overloaded' ? 'overloaded' : 'ended'
 
-const matches = ({ count, digest }: ScannedRange, found: readonly KeyRevision[]): boolean =>
+const matches = ({ count, digest }: RangeCheck, found: readonly KeyRevision[]): boolean =>
   found.length === count && equalBytes(rangeDigest(found), digest)
 
-function verifyRange(verification: Verification, check: ScannedRange, done: Done): void {
-  const { call, clock, deadline, holder, asksForCreation } = verification
-  const { group, end, count, readAt = -1 } = check
+function verifyRange(verification: Verification, check: RangeCheck, done: Done): void {
+  const { call, clock, deadline, holder } = verification
+  const { group, end, count, noCreationAfter } = check
+  const asksForCreation = noCreationAfter !== undefined
   const found: KeyRevision[] = []
   const readFrom = (start: Uint8Array, pageSize: number): void => {
     const entriesMax = Math.min(SCAN_ENTRIES_MAX, pageSize)
@@ -148,7 +149,7 @@ function verifyRange(verification: Verification, check: ScannedRange, done: Done
         const { entries, next } = outcome.page
         found.push(...entries)
         if (next === undefined ? !matches(check, found) : found.length > count) done('moved')
-        else if (asksForCreation && outcome.applied > readAt) done('ended')
+        else if (outcome.applied > (noCreationAfter ?? Infinity)) done('ended')
         else if (next === undefined) done()
         else if (clock.monotonic() >= deadline) done('ended')
         // Request a larger page each time, because deleted and expired keys can fill a whole page.

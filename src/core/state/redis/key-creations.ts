@@ -47,6 +47,7 @@ export class KeyCreations {
   /** The bound for all keys of a span. */
   boundIn({ start, end }: KeySpan): Index {
     const [from, to] = [keyText(start), end && keyText(end)]
+    if (to === `${from}\0`) return this.boundOf(start)
     const last = this.#recent.findLast(
       ({ text }) => text >= from && (to === undefined || text < to)
     )

@@ -155,6 +155,10 @@ export class RemoteRows implements RowSource, AsyncRows {
     return interrupt(ELSEWHERE)
   }
 
+  fetched(storedKey: ByteString): RemoteKey | undefined {
+    return this.#keys.get(storedKey)
+  }
+
   /** Saves fetching the key. The result of an evaluation then counts only if it is committed. */
   assumeAbsent(storedKey: ByteString): void {
     this.#keys.set(storedKey, absentKey(storedKey))

@@ -70,7 +70,9 @@ export class LocalRows implements RowSource {
     return this.#view.page(pageSet, page)
   }
 
+  /** A batch would not notice if the commands ahead of it created the key and deleted it again. */
   absentSince({ key }: CommittedKey): number {
+    if (!this.#isReadOnly && this.#replica.writes.last?.isDone === false) interrupt(ELSEWHERE)
     return this.#view.absentSince(key)
   }
 

@@ -133,7 +133,7 @@ export class LongWriteRows implements AsyncRows {
       const { revision, head, pageSet } = committed
       this.#loaded.set(storedKey, pageSet)
       this.#firstExpiryAt = Math.min(this.#firstExpiryAt, head?.expiresAtMs ?? Infinity)
-      const absentSince = revision === 0 ? this.#rows.absentSince(committed) : 0
+      const absentSince = revision === 0 ? this.#view.absentSince(committed.key) : 0
       return { revision, head, pageSet, absentSince }
     } catch (error) {
       if (!(error instanceof Interruption)) throw error
