@@ -327,8 +327,14 @@ export const STANDBY_MUTANTS: readonly Mutant[] = [
     id: 'M7970',
     detectedBy: PROMOTION,
     description: 'a promotion forgets the consent to end a rehearsal',
+    edits: [{ file: 'src/layers/sealed-cluster/promote.ts', from: 'revertsPromotions || ', to: '' }]
+  },
+  {
+    id: 'M8372',
+    detectedBy: PROMOTION,
+    description: 'a new copier hides a spare that would revert a promotion',
     edits: [
-      { file: 'src/layers/sealed-cluster/promote.ts', from: 'consent.isAfterRehearsal || ', to: '' }
+      { file: 'src/layers/standby/follow.ts', from: '(revertsPromotions || !this', to: '(!this' }
     ]
   },
   {
@@ -338,8 +344,8 @@ export const STANDBY_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/layers/sealed-cluster/promote.ts',
-        from: 'isAfterRehearsal || stamp === 0',
-        to: 'isAfterRehearsal'
+        from: 'isRejoin && stamp === 0',
+        to: 'false'
       }
     ]
   }

@@ -5,10 +5,13 @@ import { isSealedEpoch, type StoredSeal } from './seal.ts'
 import type { Stamp } from './stamp.ts'
 
 /**
- * A standby has this key, and a promoted one may keep a `Consent` in it. Its tag puts it into
+ * A standby has this key, and a promoted one may keep `GUARD` in it. Its tag puts it into
  * partition 0, which decides every step.
  */
 export const CURSOR_KEY: Uint8Array = utf8('.standby/{139070}cursor')
+
+/** Replaces the cursor if a restart of the copier that a promotion has ended could revert that. */
+export const GUARD: Uint8Array = utf8('{"isGuarded":true}')
 
 /**
  * - `following`: copiers write to the cluster.
@@ -38,16 +41,6 @@ export interface Loaded {
   readonly pieces: number
 }
 
-/**
- * The flags of a copier that overwrites a cluster without asking. A supervisor repeats them, so
- * they do not hold after the promotion that has ended this copier.
- */
-export interface Consent {
-  /** The file for the overwritten changes, or '' for the default. */
-  readonly unsent: string
-  readonly isAfterRehearsal: boolean
-}
-
 /** The last whole moment of a standby. Every write of a copier checks and replaces it. */
 export interface StandbyCursor extends SourceMoment {
   /** The standby's id before any recovery. */
@@ -72,8 +65,10 @@ export interface StandbyCursor extends SourceMoment {
   readonly shiftMs: number
   /** The users that the standby had before it followed. They stay. */
   readonly ownUsers: readonly string[]
-  /** That of the copier that started last. */
-  readonly consent?: Consent | undefined
+  /** The cluster had data of its own, to which a promotion returns while `stamp` is 0. */
+  readonly isRejoin?: true
+  /** See `RejoinHooks`. A copier without it clears this when it starts. */
+  readonly revertsPromotions?: true | undefined
   /** Random, so that a copier recognizes a write whose reply it has lost. */
   readonly writeId: string
 }
@@ -115,10 +110,6 @@ export function decodeCursor(value: Uint8Array | undefined): StandbyCursor | und
     Array.isArray(cursor.ownUsers)
   return isValid ? cursor : undefined
 }
-
-/** Of a cursor, or of the value `{ consent }` that a promotion leaves in its place. */
-export const decodeConsent = (value: Uint8Array | undefined): Consent | undefined =>
-  value && (parseJson(utf8Text(value) ?? '') as Partial<StandbyCursor> | null)?.consent
 
 function parseJson(text: string): unknown {
   try {

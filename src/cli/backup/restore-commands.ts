@@ -1,10 +1,7 @@
-import process from 'node:process'
 import { formatDuration } from '../../base/platform/units.ts'
-import { utf8 } from '../../base/protocol/bytes.ts'
-import { toByteString } from '../../client/redis/byte-string.ts'
 import { CLIENT_SETTINGS } from '../client-settings.ts'
 import { kebab, type SettingValues } from '../settings.ts'
-import { escapeControls } from '../table.ts'
+import { quoteWord } from '../shell-words.ts'
 import { readScope, renamedScope } from './names.ts'
 
 const REPEATED = [
@@ -44,13 +41,3 @@ export function undoCommand(values: SettingValues, cursor: string, copies: boole
   for (const name of ['to', 'toPrefix', 'deleteOthers']) target.delete(name)
   return repeatCommand(target, cursor)
 }
-
-function quoteWord(word: string): string {
-  if (/^[\w./:-]+$/.test(word)) return word
-  if (process.platform === 'win32') return `"${word.replaceAll('"', '""')}"`
-  if (escapeControls(word) === word) return `'${word.replaceAll("'", String.raw`'\''`)}'`
-  // Messages rewrite control characters, so that the command would select other keys.
-  return `$'${toByteString(utf8(word)).replace(/[^\w ./:-]/g, octalEscape)}'`
-}
-
-const octalEscape = (byte: string): string => `\\${byte.charCodeAt(0).toString(8).padStart(3, '0')}`

@@ -1,6 +1,6 @@
 import { YES } from '../client-settings.ts'
 import type { CliCommand } from '../command-spec.ts'
-import { flag, list, path } from '../settings.ts'
+import { count, flag, list, path } from '../settings.ts'
 
 const SOURCE = [
   list('from', 'ADDRESS', 'node of the source, as HOST:PORT, multiaddr or URL'),
@@ -28,6 +28,7 @@ export const STANDBY_COMMANDS: readonly CliCommand[] = [
     flags: [
       ...SOURCE,
       flag('afterRehearsal', 'overwrite a promoted standby, whose source has stayed in use'),
+      count('promotion', 'N', 'the promotion to revert, if the command refuses --yes without it'),
       path('unsent', 'FILE', 'where to save the overwritten changes (default unsent-TIME.jsonl)'),
       YES
     ],

@@ -1,3 +1,4 @@
+import process from 'node:process'
 import { policyOf } from '../../base/protocol/access/policy.ts'
 import { dateOfMoment } from '../../base/protocol/dates.ts'
 import { shiftFieldExpiries } from '../../interfaces/redis/engine/values/expiry-header.ts'
@@ -8,6 +9,7 @@ import { changedUsers } from '../../layers/standby/users.ts'
 import { sinkFor } from '../log-sink.ts'
 import { printMessage } from '../output.ts'
 import { type CommandResult, doneWith, type Invocation } from '../result.ts'
+import { quoteWord } from '../shell-words.ts'
 import { isoTime, nameOf, requireConsent, withBoth } from './clusters.ts'
 import { CopierReport } from './report.ts'
 import { checkUnsentPath, describeUnsent, saveUnsent, saveUsers, unsentPathOf } from './unsent.ts'
@@ -15,9 +17,6 @@ import { describeDifferences, userDifferences } from './unsent-users.ts'
 
 const IF_REHEARSED =
   'If the promotion was only a rehearsal, swap the addresses and add --after-rehearsal'
-const RESTARTED =
-  'the target was promoted after this command last ran, so a supervisor may have restarted it. ' +
-  'To overwrite it nevertheless, name another file with --unsent, or omit --yes to be asked'
 
 export async function followCommand(invocation: Invocation): Promise<CommandResult> {
   const isJson = invocation.values.get('json') === true
@@ -44,16 +43,16 @@ export function rejoinHooks(
 ): RejoinHooks {
   let isConfirmed = false
   const isAfterRehearsal = invocation.values.get('afterRehearsal') === true
-  const unsent = String(invocation.values.get('unsent') ?? '')
-  const consent = invocation.values.get('yes') === true ? { unsent, isAfterRehearsal } : undefined
+  const isUnasked = invocation.values.get('yes') === true
   return {
     isAfterRehearsal,
-    consent,
-    async confirm({ since, ownUsers }, spent) {
+    revertsPromotions: (isUnasked && isAfterRehearsal) || undefined,
+    async confirm({ since, ownUsers }, guarded) {
       // An attempt that follows a temporary failure may find the files of the first.
       if (isConfirmed) return
-      if (consent && spent?.unsent === unsent) throw refusal(RESTARTED)
       checkUnsentPath(invocation)
+      if (isUnasked && guarded && invocation.values.get('promotion') !== guarded)
+        throw refuseRestart(guarded)
       const overwritten = nameOf(invocation, 'seed', target)
       const names = `${overwritten} with ${nameOf(invocation, 'from', source)}`
       const time =
@@ -80,4 +79,17 @@ export function rejoinHooks(
       print(`${describeDifferences(differences)}; saved the details to ${file}`, fields)
     }
   }
+}
+
+/** The number holds for one promotion, so a supervisor cannot repeat it after the next. */
+function refuseRestart(promotion: number): Error {
+  const line = process.argv
+    .slice(2)
+    .map(quoteWord)
+    .join(' ')
+    .replace(/ '?--promotion[ =]\S+/g, '')
+  return refusal(
+    'the promotion of the target ended a command like this one, so a supervisor may have ' +
+      `restarted it. To overwrite the target, run "keymesh ${line} --promotion ${promotion}"`
+  )
 }

@@ -1,11 +1,11 @@
+import { equalBytes } from '../../base/protocol/bytes.ts'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import { isSealedEpoch, type Seal } from '../../base/protocol/seal.ts'
 import {
-  type Consent,
   CURSOR_KEY,
-  decodeConsent,
   decodeCursor,
+  GUARD,
   isAuthentic,
   type StandbyCursor
 } from '../../base/protocol/standby.ts'
@@ -16,7 +16,8 @@ import { sealOf } from './read-seal.ts'
 export interface ClusterRole extends Seal {
   /** A sealed cluster has none before its first copy, and a promoted one may have its last. */
   readonly cursor: StandbyCursor | undefined
-  readonly consent?: Consent | undefined
+  /** See `GUARD`. */
+  readonly isGuarded: boolean
   /** That of the cursor's key, or 0. */
   readonly revision: number
 }
@@ -38,7 +39,7 @@ export async function readRole(cluster: Cluster): Promise<ClusterRole> {
     epoch,
     promotion,
     cursor: isCurrent && isAuthentic(cursor, revision, seal) ? cursor : undefined,
-    consent: decodeConsent(record?.value),
+    isGuarded: !isSealedEpoch(epoch) && record !== undefined && equalBytes(record.value, GUARD),
     revision
   }
 }

@@ -1,6 +1,5 @@
-import { utf8 } from '../../base/protocol/bytes.ts'
 import { isSealedEpoch, type Promotion } from '../../base/protocol/seal.ts'
-import { CURSOR_KEY, isIncomplete, type StandbyCursor } from '../../base/protocol/standby.ts'
+import { CURSOR_KEY, GUARD, isIncomplete, type StandbyCursor } from '../../base/protocol/standby.ts'
 import { hasCode } from '../../client/calls/promises.ts'
 import { bytesClient } from '../moments/bytes-client.ts'
 import { type Cluster, infoOf, partitionsOf, refusal } from '../moments/cluster.ts'
@@ -64,12 +63,11 @@ async function promoteFrom(
   role: ClusterRole,
   { onProgress, force = false }: PromoteOptions
 ): Promise<Promoted> {
-  // Without a cursor, a rejoin may be saving the unsent changes. Its own file is then in use.
-  const consent = { unsent: '', isAfterRehearsal: false }
+  // Without a cursor, a rejoin may be saving the unsent changes.
   const cursor = role.cursor ?? {
     ...newCursor(target, role.epoch, infoOf(target)),
     pieces: 0,
-    consent
+    isRejoin: true
   }
   const standby = new Standby(target, cursor, role.revision)
   const loss = cursor.isForced
@@ -147,16 +145,14 @@ async function open(
   await endCursor(cluster, cursor, revision)
 }
 
-/** Keeps a consent that could revert this promotion. After a whole copy, `--yes` alone cannot. */
+/** After a whole copy, only a copier that ends rehearsals could revert the promotion. */
 async function endCursor(
   { context, timeoutMs, signal }: Cluster,
-  { consent, stamp }: StandbyCursor,
+  { revertsPromotions, isRejoin, stamp }: StandbyCursor,
   revision: number
 ): Promise<void> {
-  const write =
-    consent && (consent.isAfterRehearsal || stamp === 0)
-      ? { put: CURSOR_KEY, value: utf8(JSON.stringify({ consent })) }
-      : { delete: CURSOR_KEY }
+  const needsGuard = revertsPromotions || (isRejoin && stamp === 0)
+  const write = needsGuard ? { put: CURSOR_KEY, value: GUARD } : { delete: CURSOR_KEY }
   await bytesClient(context, timeoutMs).txn(
     { if: [{ key: CURSOR_KEY, revision }], ops: [write] },
     { allowLowDisk: true, ...(signal && { signal }) }

@@ -130,6 +130,7 @@ class Copier {
   /** That of the first seal which this copier has seen, or has tried to set for a rejoin. */
   #firstEpoch: number | undefined
   #standby: Standby | undefined
+  #hasNotedConsent = false
   #lostRaces = 0
   #failures = 0
   #counterDueAt = -Infinity
@@ -182,12 +183,11 @@ class Copier {
   async #copy(role: ClusterRole): Promise<void> {
     checkPair(this.#target, infoOf(this.#source), role)
     this.#epoch ??= role.cursor?.epoch
+    if (await this.#noteConsent(role)) return
     if (await this.#isLeftToOther(role)) return this.#emit({ type: 'waiting' })
     const standby = await this.#open(role)
     this.#epoch = standby.cursor.epoch
-    const { until, rejoin: hooks } = this.#options
-    if (hooks && !this.#standby && (hooks.consent || standby.cursor.consent))
-      await standby.update({ consent: hooks.consent })
+    const { until } = this.#options
     const checkedAt = until?.isChecked
       ? until.stamp
       : await checkNoRollback(this.#source, seenBy(standby), (all) => this.#onWaiting(standby, all))
@@ -208,6 +208,19 @@ class Copier {
     // Not earlier, because a history would store the first copy twice.
     await ensureHistory(this.#target)
     if (!this.#hasReached(standby.cursor)) await this.#writeSteps(standby, checkedAt)
+  }
+
+  /**
+   * A new copier takes the place of those before it, but a spare that still runs puts its consent
+   * back. Returns whether the cursor was changed.
+   */
+  async #noteConsent({ cursor, revision }: ClusterRole): Promise<boolean> {
+    const { revertsPromotions } = this.#options.rejoin ?? {}
+    const isDue = cursor?.phase === 'following' && cursor.revertsPromotions !== revertsPromotions
+    const writes = isDue && (revertsPromotions || !this.#hasNotedConsent)
+    if (writes) await new Standby(this.#target, cursor, revision).update({ revertsPromotions })
+    this.#hasNotedConsent = true
+    return writes === true
   }
 
   /** Two copiers that kept interrupting each other would never complete the standby. */

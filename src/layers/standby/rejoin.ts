@@ -1,7 +1,7 @@
 import { policyOf } from '../../base/protocol/access/policy.ts'
 import { isSealedEpoch } from '../../base/protocol/seal.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
-import { type Consent, CURSOR_KEY, decodeCursor } from '../../base/protocol/standby.ts'
+import { CURSOR_KEY, decodeCursor } from '../../base/protocol/standby.ts'
 import { hasCode } from '../../client/calls/promises.ts'
 import { type Cluster, fullMapOf, inAllGroups, infoOf, mapOf, refusal } from '../moments/cluster.ts'
 import { readRecordAt } from '../moments/key-at-moment.ts'
@@ -22,10 +22,10 @@ export interface Divergence {
 export interface RejoinHooks {
   /** The target must be the promoted cluster. Otherwise it must be the one that was replaced. */
   readonly isAfterRehearsal?: boolean
-  /** Set if `confirm` does not ask. */
-  readonly consent?: Consent | undefined
-  /** Rejects to leave the cluster as it is. `spent` is the consent that a promotion has ended. */
-  confirm(divergence: Divergence, spent?: Consent): Promise<void>
+  /** Set if the same command would also overwrite the target after a promotion, without asking. */
+  readonly revertsPromotions?: true | undefined
+  /** Rejects to leave the cluster as it is. `guarded` is the number of a promotion with `GUARD`. */
+  confirm(divergence: Divergence, guarded?: number): Promise<void>
   /** Must make the target's own changes durable. The cluster is sealed by then. */
   saveUnsent(divergence: Divergence): Promise<void>
 }
@@ -90,13 +90,17 @@ export async function rejoin(
   { role, ...divergence }: Divergence & { readonly role: ClusterRole },
   { hooks, ...options }: StandbyOptions & { readonly hooks: RejoinHooks }
 ): Promise<Standby> {
-  await hooks.confirm(divergence, isSealedEpoch(role.epoch) ? undefined : role.consent)
+  await hooks.confirm(divergence, role.isGuarded ? role.epoch / 2 : undefined)
   const epoch = sealedEpochOf(role)
   await sealAll(target, epoch)
   await hooks.saveUnsent(divergence)
   await ensureHistory(target)
-  const [{ ownUsers }, { consent }] = [divergence, hooks]
-  const cursor = { ...newCursor(target, epoch, infoOf(source)), ownUsers, consent }
+  const cursor = {
+    ...newCursor(target, epoch, infoOf(source)),
+    ownUsers: divergence.ownUsers,
+    isRejoin: true,
+    revertsPromotions: hooks.revertsPromotions
+  } as const
   const standby = new Standby(target, cursor, role.revision, options)
   await standby.update(await holdMoment(target, cursor, role.revision))
   return standby

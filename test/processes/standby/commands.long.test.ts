@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { openLink } from '../../../bench/standby/link.ts'
 import { CURSOR_KEY } from '../../../src/base/protocol/standby.ts'
-import { catchUp, type Site, startSite } from './site.ts'
+import { Command, catchUp, type Site, startSite } from './site.ts'
 
 const TIMEOUT = { timeout: 300_000 }
 
@@ -90,8 +90,10 @@ test('a restarted copier leaves a promoted cluster writable', TIMEOUT, async () 
   const rejoin = `follow --after-rehearsal --yes --unsent ${unsent}`
   await followUntilPromoted(rejoin)
   rmSync(unsent)
-  expect(await standby(rejoin, west, east).exits(1)).toContain('a supervisor may have restarted it')
+  const refusal = await standby(rejoin, west, east).exits(1)
   await west.kv.put('a', 2)
+  const printed = /run "keymesh (.* --promotion 2)"/.exec(refusal)?.[1]
+  await catchUp(new Command(`${printed}`, {}), east, west)
 })
 
 test('an undo asks before it reverts writes that were copied late', TIMEOUT, async () => {

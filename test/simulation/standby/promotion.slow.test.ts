@@ -97,8 +97,6 @@ function followUntil(
   return follow(from, to, { rejoin, onEvent: ({ type }) => void reach(type) }).then(() => promoting)
 }
 
-const RESTARTED = 'a supervisor may have restarted it'
-
 test.each(['sealed', 'aligning'] as const)(
   'a restart does not revert the promotion of an old source that was %s',
   async (point) => {
@@ -107,9 +105,10 @@ test.each(['sealed', 'aligning'] as const)(
     await copy()
     await run(promote(target))
     await run(followUntil(point, target, source))
-    await expect(run(followUntil(point, target, source))).rejects.toThrow(RESTARTED)
+    const restarted = followUntil(point, target, source, { unsent: 'another' })
+    await expect(run(restarted)).rejects.toThrow('--promotion 1"')
     await run(source.kv.put('a', '2'))
-    await run(followUntil('moment', target, source, { unsent: 'another' }))
+    await run(followUntil('moment', target, source, { promotion: 1 }))
     expect(await run(source.kv.get('a'))).toBe('1')
     expect(await run(source.kv.get(CURSOR_KEY))).toBeUndefined()
   }
@@ -124,32 +123,30 @@ test('--yes ends a rehearsal, unless the promotion has ended the same command', 
     run(followUntil('moment', source, target, { afterRehearsal: true, ...flags }))
   await start()
   await run(promote(target))
-  await expect(start()).rejects.toThrow(RESTARTED)
+  await expect(start({ unsent: 'another' })).rejects.toThrow('--promotion 2"')
   await run(target.kv.put('a', '2'))
-  await start({ unsent: 'another' })
-  await expect(start({ unsent: 'another' })).rejects.toThrow(RESTARTED)
+  await start({ promotion: 2 })
+  await expect(start({ promotion: 2 })).rejects.toThrow('--promotion 3"')
 })
 
-test('only the consent of the copier that started last is spent', async () => {
-  const { source, target, copy, run } = await startPair('replaced copier')
-  await run(source.kv.put('a', '1'))
-  await copy()
-  const flags = { afterRehearsal: true }
-  await run(followUntil('moment', source, target, flags))
-  await expect(run(followUntil('moment', source, target, flags))).rejects.toThrow(RESTARTED)
-
-  const ended = new AbortController()
-  const values: SettingValues = new Map(Object.entries({ ...flags, yes: true, unsent: 'another' }))
-  const hooks = rejoinHooks({ values } as Invocation, source, target, () => {})
-  const byHand = follow(
-    source,
-    { ...target, signal: ended.signal },
-    {
-      rejoin: { ...hooks, saveUnsent: async () => {} },
-      onEvent: ({ type }) => type === 'moment' && ended.abort(new Error('Ctrl-C'))
-    }
-  )
-  await expect(run(byHand)).rejects.toThrow('Ctrl-C')
-  await run(followUntil('moment', source, target, { yes: false }))
-  await run(followUntil('moment', source, target, { ...flags, unsent: 'another' }))
-})
+test.each(['has ended', 'still runs'])(
+  'a copier without --yes starts after one with it that %s',
+  async (state) => {
+    const { source, target, copy, run, world } = await startPair('replaced copier')
+    await run(source.kv.put('a', '1'))
+    await copy()
+    const flags = { afterRehearsal: true }
+    const values: SettingValues = new Map(Object.entries({ ...flags, yes: true }))
+    const rejoin = rejoinHooks({ values } as Invocation, source, target, () => {})
+    const ended = new AbortController()
+    const first = follow(source, { ...target, signal: ended.signal }, { rejoin }).catch(String)
+    await world.run(3_000)
+    if (state === 'has ended') ended.abort(new Error('Ctrl-C'))
+    const second = follow(source, target)
+    await world.run(10_000)
+    await run(Promise.all([promote(target), first, second]))
+    const restarted = run(followUntil('moment', source, target, flags))
+    if (state === 'has ended') await restarted
+    else await expect(restarted).rejects.toThrow('--promotion 1"')
+  }
+)
