@@ -1,6 +1,7 @@
 import { readFileSync } from 'node:fs'
 import process from 'node:process'
 import { CommanderError } from 'commander'
+import { isMissingFile } from '../node/options.ts'
 import { readConnectionSettings } from './client-settings.ts'
 import { type CliCommand, optionsOf } from './command-spec.ts'
 import { COMMANDS, GROUPS, SECTIONS } from './commands.ts'
@@ -8,7 +9,7 @@ import { ignoresHangUp } from './hang-up.ts'
 import { ignoreOutputErrors, printFailure, printMessage, printResult } from './output.ts'
 import { buildProgram } from './program.ts'
 import { EXIT } from './result.ts'
-import { isMissingFile, resolveSettings, type Sources } from './settings.ts'
+import { resolveSettings, type Sources } from './settings.ts'
 
 /** 128 plus the signal number, as in shells. */
 const SIGNAL_EXIT_CODES = { SIGHUP: 129, SIGINT: 130, SIGTERM: 143 } as const

@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs'
 import { errorCode, errorMessage } from '../base/platform/errors.ts'
 import { parseDuration } from '../base/platform/units.ts'
-import { InvalidOptions } from '../node/options.ts'
+import { InvalidOptions, MissingFile } from '../node/options.ts'
 import { cleanPath, unquote } from '../node/setting-text.ts'
 import { decodeTextFile, parseJson, readSmallFile } from './text-files.ts'
 
@@ -230,17 +230,6 @@ export function readSecretSetting(
   const file = values.get(fileSetting) as string | undefined
   return file === undefined ? undefined : unquote(readSecret(kebab(fileSetting), file))
 }
-
-/**
- * Marks an InvalidOptions error as caused by a missing or empty file. Such an error may be
- * temporary, since the file may be written later.
- */
-class MissingFile extends Error {
-  override readonly name = 'MissingFile'
-}
-
-export const isMissingFile = (error: unknown): boolean =>
-  error instanceof InvalidOptions && error.cause instanceof MissingFile
 
 /** Returns the trimmed content of the file. Throws InvalidOptions. */
 export function readSecret(name: string, file: string): string {

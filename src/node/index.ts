@@ -12,7 +12,8 @@ import { createLocalContext } from '../core/runtime/local-client.ts'
 import { STOPPING } from '../interfaces/backend/node-backend.ts'
 import type { PerListener } from './listener-urls.ts'
 import type { NodeOptions } from './options.ts'
-import { startNode } from './start-node.ts'
+import { startReopening } from './reopening.ts'
+import { type RunningNode, startNode } from './start-node.ts'
 
 export type { NodeOptions }
 
@@ -46,19 +47,23 @@ export interface Node<V = unknown> extends AsyncDisposable, PerListener<URL> {
 export async function createNode<V = unknown>(
   options: NodeOptions & { readonly codec?: Codec<V> | undefined }
 ): Promise<Node<V>> {
-  const { server, urls, p2p, ready, stop } = await startNode(options)
+  // A port of 0 stands for another one after the node has reopened its store.
+  const onReopened = ({ urls, p2p }: RunningNode): void => void Object.assign(handle, urls, { p2p })
+  const node = await startReopening(options, startNode, onReopened)
   // Give `kv` its own locks and transaction queues, so that closing `kv` does not affect the HTTP
   // API.
-  const context = createLocalContext(server)
+  const context = createLocalContext(() => node.server)
   context.warn = emitWarning
-  const close = (done: () => void): void => void stop().then(done)
+  const close = (done: () => void): void => void node.stop().then(done)
   const defaults = { timeoutMs: TIMEOUT_MS_DEFAULT, consistency: 'strong' } as const
   const kv = openKeyMesh({ context, close }, defaults, options.codec ?? jsonOrText<V>())
   const { pending } = internalsOf(kv, 'createNode')
   const stopAll = async (): Promise<void> => {
     const backend = { close: (done: () => void) => done() }
     await closeGracefully({ context, backend, pending, locks: context.locks }, STOPPING)
-    await stop()
+    await node.stop()
   }
-  return { kv, ...urls, p2p, ready, stop: stopAll, [Symbol.asyncDispose]: stopAll }
+  const { urls, p2p, ready } = node
+  const handle = { kv, ...urls, p2p, ready, stop: stopAll, [Symbol.asyncDispose]: stopAll }
+  return handle
 }

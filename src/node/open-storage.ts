@@ -29,7 +29,7 @@ import { rollBackDamagedBatch } from './store-rollback.ts'
 
 export const KEY_FILE = 'node.key'
 
-export const logDirectory = (data: string): string => path.join(data, 'log')
+const logDirectory = (data: string): string => path.join(data, 'log')
 
 const stateDirectory = (data: string): string => path.join(data, 'state')
 
@@ -48,23 +48,24 @@ export function createDataDirectory(directory: string): void {
   }
 }
 
-export type OpenedStore = StateStore & { readonly valueDisk: Disk }
+export type OpenedStore = StateStore & { readonly logDisk: Disk; readonly valueDisk: Disk }
 
 export async function openStore(data: string, limits: StoreOptions): Promise<OpenedStore> {
   const release = claimDataDirectory(data)
   try {
     // A mapped table needs no file descriptor.
     const openTablesMax = Math.min(limits.openTablesMax, MAPPED_TABLES + extraStorageFiles())
-    const store = await openWithReserve(data, { ...limits, openTablesMax })
+    const logDisk = openFiles(logDirectory(data))
+    const store = await openWithReserve(data, logDisk, { ...limits, openTablesMax })
     const valueDisk = openFiles(stateDirectory(data), openValueFilesMax())
     const close = (done: () => void): void => {
       store.close(() => {
-        valueDisk.closeReaders()
+        for (const disk of [logDisk, valueDisk]) disk.close()
         release()
         done()
       })
     }
-    return { ...store, valueDisk, close }
+    return { ...store, logDisk, valueDisk, close }
   } catch (error) {
     release()
     throw error
@@ -74,8 +75,11 @@ export async function openStore(data: string, limits: StoreOptions): Promise<Ope
 /**
  * Opens LevelDB. If the disk is full, frees all of the node's reserved disk space and retries once.
  */
-async function openWithReserve(data: string, limits: StoreOptions): Promise<StateStore> {
-  const files = openFiles(logDirectory(data))
+async function openWithReserve(
+  data: string,
+  files: Disk,
+  limits: StoreOptions
+): Promise<StateStore> {
   releaseToStart(files, limits.diskReserveBytes)
   const directory = stateDirectory(data)
   const repairLogs = () => rollBackDamagedBatch(directory, files, limits.logger)

@@ -561,3 +561,13 @@ function refuse(message: string): never {
 export class TemporaryFailure extends Error {
   override readonly name = 'TemporaryFailure'
 }
+/**
+ * Marks an InvalidOptions error as caused by a missing or empty file. Such an error may be
+ * temporary, since the file may be written later.
+ */
+export class MissingFile extends Error {
+  override readonly name = 'MissingFile'
+}
+
+export const isMissingFile = (error: unknown): boolean =>
+  error instanceof InvalidOptions && error.cause instanceof MissingFile

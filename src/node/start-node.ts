@@ -19,7 +19,7 @@ import type { FormationOptions } from '../core/runtime/ports.ts'
 import { NODE_METRICS } from '../core/server/metrics/node.ts'
 import { NodeServer } from '../core/server/node.ts'
 import { DiskCounts, meteredDisk } from '../core/storage/disk/disk-metrics.ts'
-import { openFiles, spaceUnder } from '../core/storage/disk/files.ts'
+import { spaceUnder } from '../core/storage/disk/files.ts'
 import { StoreDamaged, StoreNeedsRestart } from '../core/storage/errors.ts'
 import { loadLevel } from '../core/storage/leveldb/database/addon.ts'
 import type { Backend } from '../interfaces/backend/backend.ts'
@@ -61,7 +61,6 @@ import {
   createDataDirectory,
   diagnose,
   loadNodeKey,
-  logDirectory,
   nodeKeyFile,
   type OpenedStore,
   openStore
@@ -140,7 +139,7 @@ async function openNode(options: NodeOptions, checked: CheckedOptions, internal:
       transport,
       store,
       valueDisk: store.valueDisk,
-      disk: meteredDisk(openFiles(logDirectory(checked.data)), realClock, disk),
+      disk: meteredDisk(store.logDisk, realClock, disk),
       keyFile: nodeKeyFile(checked.data, resources.privateKey),
       boot: machineBoot(),
       busyMs: eventLoopBusyMs,

@@ -62,7 +62,7 @@ async function* rowsOf(store: Level, partition: number): AsyncGenerator<Row, und
     if (equalBytes(subKeyOf(key), META_KEY)) hasMeta = true
     else yield [subKeyOf(key), value]
   }
-  values.closeReaders()
+  values.close()
   if (!hasMeta) throw new Anomaly(`${store.location} has no meta row of partition ${partition}`)
 }
 

@@ -5,9 +5,11 @@ import { awaitHistorySettings } from '../../client/operations/cluster/history-st
 import { Majorities } from '../../core/placement/status/majorities.ts'
 import { StoreLocked } from '../../core/storage/errors.ts'
 import type { NodeOptions } from '../../node/options.ts'
+import { startReopening } from '../../node/reopening.ts'
 import { type RunningNode, startNode } from '../../node/start-node.ts'
 import { sinkFor } from '../log-sink.ts'
 import { printMessage } from '../output.ts'
+import { quoteWord } from '../shell-words.ts'
 import { escapeControls } from '../table.ts'
 import { type DevNode, type DevProcess, logFileOf, seedsOf, startArguments } from './dev-process.ts'
 import { consoleHint, killCommand, usageExamples } from './next-steps.ts'
@@ -45,7 +47,7 @@ export async function runDev({
   const { data, listen, http, redis, allowOrigins } = nodes[0] as DevNode
   const seeds = seedsOf(nodes, 1)
   const cluster = new DevCluster(nodes, others, json)
-  await start({
+  await start<RunningNode>({
     readNode: () => ({
       data,
       listen,
@@ -61,9 +63,7 @@ export async function runDev({
     timeoutMs: 0,
     warmsUp,
     json,
-    // Opening also starts the other nodes, which can happen only once.
-    reopens: others.length === 0,
-    open: (options, stopping) => cluster.open(options, stopping),
+    open: (options, stopping, onReopened) => cluster.open(options, stopping, onReopened),
     printReady: (first) => {
       sinkFor(1).write(json ? cluster.json(first) : cluster.text(first))
       if (!json && nodes.length >= FAILOVER_NODES_MIN) cluster.printFailoverHint(first)
@@ -88,9 +88,13 @@ class DevCluster {
    * Starts all nodes and returns a handle for node 1. The handle's `ready` waits for all nodes, and
    * its `stop` stops them all.
    */
-  async open(options: NodeOptions, stopping: AbortSignal): Promise<RunningNode> {
+  async open(
+    options: NodeOptions,
+    stopping: AbortSignal,
+    onReopened: (node: RunningNode) => void
+  ): Promise<RunningNode> {
     this.#stopping = stopping
-    const first = await this.#openFirst(options)
+    const first = await startReopening(options, (it) => this.#openFirst(it), onReopened)
     const others = this.#others.map((other) => {
       void other.exited.then((reason) => this.#onExit(first, other, reason))
       return other.start()
@@ -214,13 +218,11 @@ class DevCluster {
     const consequence = serves
       ? 'the others keep serving'
       : 'some or all keys are unavailable, because too few nodes run'
-    const restartArguments = startArguments(node, this.#nodes).map(quoteArgument).join(' ')
+    const restartArguments = startArguments(node, this.#nodes).map(quoteWord).join(' ')
     printMessage(`node ${node.number} exited: ${cause}; ${consequence}`)
     printMessage(`to start it again: npx keymesh start ${restartArguments}`)
   }
 }
-
-const quoteArgument = (word: string): string => (/^[\w./:-]+$/.test(word) ? word : `'${word}'`)
 
 function isReplicated({ server }: RunningNode): boolean {
   const view = server.view()

@@ -1,6 +1,7 @@
 import { NODE_DEFAULTS } from '../../core/runtime/limits.ts'
-import { checkOptions, type NodeOptions } from '../../node/options.ts'
-import { isMissingFile, type SettingValues, type Sources } from '../settings.ts'
+import { checkOptions, isMissingFile, type NodeOptions } from '../../node/options.ts'
+import type { SettingValues, Sources } from '../settings.ts'
+import type { StartedNode } from './next-steps.ts'
 import { parseProcessCount, processNumbers, WORKER_VARIABLE } from './processes/layout.ts'
 import { processSettings, startSettings } from './start-settings.ts'
 
@@ -25,7 +26,11 @@ export async function startCommand(values: SettingValues, sources: Sources): Pro
   const { start } = await import('./start.ts')
   if (processNumbers(data, count).length === 1) {
     const { startNode } = await import('../../node/start-node.ts')
-    return start({ ...common, reopens: true, open: (options) => startNode(options) })
+    const { startReopening } = await import('../../node/reopening.ts')
+    return start<StartedNode>({
+      ...common,
+      open: (options, _, onReopened) => startReopening(options, startNode, onReopened)
+    })
   }
   const { Supervisor } = await import('./processes/supervisor.ts')
   await start({

@@ -1,19 +1,11 @@
 import process from 'node:process'
-import { setTimeout as pause } from 'node:timers/promises'
 import { isatty } from 'node:tty'
-import {
-  isDiskDamage,
-  isOutOfSpace,
-  isTemporaryFault,
-  isUnwritable
-} from '../../base/platform/disk.ts'
-import { errorMessage, isError } from '../../base/platform/errors.ts'
+import { errorMessage } from '../../base/platform/errors.ts'
 import type { Logger, LogLevel } from '../../base/platform/logger.ts'
 import { memoryLimit } from '../../base/platform/memory-limit.ts'
-import { isPermanentFault } from '../../core/runtime/fault-guard.ts'
-import { StoreLocked, StoreNeedsRestart } from '../../core/storage/errors.ts'
 import { mapListeners, urlText } from '../../node/listener-urls.ts'
-import { InvalidOptions, type NodeOptions, TemporaryFailure } from '../../node/options.ts'
+import type { NodeOptions } from '../../node/options.ts'
+import { needsOperator, retryWhileTemporary, StartInterrupted } from '../../node/start-retries.ts'
 import { nodeIgnoresHangUp } from '../hang-up.ts'
 import {
   disablePretenuring,
@@ -24,7 +16,6 @@ import {
 } from '../heap.ts'
 import { sinkFor } from '../log-sink.ts'
 import { printMessage } from '../output.ts'
-import { isMissingFile } from '../settings.ts'
 import { stderrLogger } from './logger.ts'
 import { consoleHint, joinHint, readyHint, type StartedNode } from './next-steps.ts'
 
@@ -40,28 +31,24 @@ interface StartOptions<N> {
   /** How long to retry a start that fails for a temporary reason. */
   readonly timeoutMs: number
   readonly warmsUp: boolean
-  /** Starts the node. `stopping` is aborted as soon as the process receives a stop signal. */
-  readonly open: (options: NodeOptions, stopping: AbortSignal) => Promise<N>
-  /** Whether `open` is called again if the node has closed itself to reopen its store. */
-  readonly reopens?: boolean
+  /**
+   * Starts the node. `stopping` is aborted as soon as the process receives a stop signal. See
+   * `startReopening` for `onReopened`.
+   */
+  readonly open: (
+    options: NodeOptions,
+    stopping: AbortSignal,
+    onReopened: (node: N) => void
+  ) => Promise<N>
   /** Replaces the default `ready: …` line. */
   readonly printReady?: (node: N, options: NodeOptions) => void
   /** Whether a start-up error is printed as JSON on standard output. */
   readonly json?: boolean
 }
 
-const RETRY_MS = 1_000
-
-interface RetryOptions {
-  readonly logger: Logger
-  readonly signal: AbortSignal
-  /** A time on the `performance.now()` clock. */
-  readonly deadline: number
-}
-
 /** `keymesh start`: runs a node until a signal or a fault ends the process. */
 export async function start<N extends StartedNode>(startOptions: StartOptions<N>): Promise<void> {
-  const { readNode, logLevel, timeoutMs, open, reopens = false, json = false } = startOptions
+  const { readNode, logLevel, timeoutMs, open, json = false } = startOptions
   try {
     const logger = stderrLogger(logLevel, startOptions.logFields)
     exitOnUncaughtException(logger)
@@ -70,26 +57,19 @@ export async function start<N extends StartedNode>(startOptions: StartOptions<N>
     const { signal } = stopping
     const wait = { logger, signal, deadline: performance.now() + timeoutMs }
     const openNode = async (): Promise<N> => {
-      const options = { ...(await reading), logger, onFatal }
-      const node = await retryWhileTemporary(() => open(options, signal), wait)
-      announce(node, options, startOptions.printReady)
+      const options = {
+        ...(await retryWhileTemporary(readNode, wait)),
+        logger,
+        onFatal: exitOnFatal
+      }
+      const onOpened = (node: N): void => announce(node, options, startOptions.printReady)
+      const node = await retryWhileTemporary(() => open(options, signal, onOpened), wait)
+      onOpened(node)
       return node
     }
-    const onFatal = (fault: Error, exitCode: 1 | 2): void => {
-      // LevelDB refuses all writes once a compaction has run out of space, until it is reopened.
-      const needsReopen = fault instanceof StoreNeedsRestart || isOutOfSpace(fault)
-      if (!reopens || !needsReopen || signal.aborted) exitOnFatal(fault, exitCode)
-      if (isDiskDamage(fault)) logger.log('warn', 'restarting to repair the store')
-      else logger.log('warn', 'restarting to reopen the store')
-      wait.deadline = performance.now() + (isOutOfSpace(fault) ? Infinity : timeoutMs)
-      starting = openNode()
-      starting.catch((error) => exitWithError(error, json))
-    }
-    // Start in a microtask, so that `stopOnSignals` below installs its handlers first. Do not
-    // reread the options for each `open`: a secret from a pipe can be read only once.
-    const reading = Promise.resolve().then(() => retryWhileTemporary(readNode, wait))
-    let starting = openNode()
-    stopOnSignals(() => starting, stopping, logger)
+    // Start in a microtask, so that `stopOnSignals` installs its handlers first.
+    const starting = Promise.resolve().then(openNode)
+    stopOnSignals(starting, stopping, logger)
     limitYoungGeneration()
     const node = await starting
     letHeapGrow(memoryLimit())
@@ -156,11 +136,6 @@ export function exitWithError(error: unknown, json = false): never {
   process.exit(retryable ? 1 : 2)
 }
 
-/** Whether every restart would fail in the same way until an operator intervenes. */
-function needsOperator(error: unknown): boolean {
-  if (!isError(error) || isTemporary(error)) return false
-  return error instanceof InvalidOptions || isPermanentFault(error) || isUnwritable(error)
-}
 /**
  * Exits after a fault that the node has already logged. With exit code 2, also prints the fault,
  * because an operator must act.
@@ -188,7 +163,7 @@ function logWarnings(logger: Logger): void {
 
 /** Stops the node on a signal. If the node is still opening, waits for that to finish first. */
 function stopOnSignals(
-  starting: () => Promise<StartedNode>,
+  starting: Promise<StartedNode>,
   waiting: AbortController,
   logger: Logger
 ): void {
@@ -203,7 +178,7 @@ function stopOnSignals(
       logger.log('error', 'shutdown timed out', { afterMs: STOP_MS_MAX })
       process.exit(1)
     }, STOP_MS_MAX)
-    const stopped = starting().then((node) => node.stop())
+    const stopped = starting.then((node) => node.stop())
     stopped.then(() => {
       clearTimeout(stopTimer)
       logger.log('info', 'stopped')
@@ -216,40 +191,5 @@ function stopOnSignals(
     const earlyListeners = process.listeners(signal as 'SIGTERM')
     process.on(signal, stop)
     for (const listener of earlyListeners) process.off(signal, listener)
-  }
-}
-
-/** A signal arrived while the start was being retried. */
-class StartInterrupted extends Error {
-  override readonly name = 'StartInterrupted'
-}
-
-/**
- * Whether the start may succeed later with the same settings: an address, port, file or disk space
- * is not available yet, or the previous process still holds the data directory.
- */
-function isTemporary(error: unknown): boolean {
-  if (isTemporaryFault(error) || isOutOfSpace(error) || isMissingFile(error)) return true
-  return error instanceof TemporaryFailure || error instanceof StoreLocked
-}
-
-async function retryWhileTemporary<T>(
-  attempt: () => T | Promise<T>,
-  { logger, signal, deadline }: RetryOptions
-): Promise<T> {
-  let lastMessage = ''
-  for (;;) {
-    try {
-      return await attempt()
-    } catch (error) {
-      const leftMs = Math.round(deadline - performance.now())
-      if (!isError(error) || !isTemporary(error) || leftMs <= 0) throw error
-      const { message } = error
-      if (message !== lastMessage)
-        logger.log('warn', 'start is delayed', { reason: message, leftMs })
-      lastMessage = message
-    }
-    await pause(RETRY_MS, undefined, { signal }).catch(() => undefined)
-    if (signal.aborted) throw new StartInterrupted('a signal arrived before the node had started')
   }
 }

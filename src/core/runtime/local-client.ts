@@ -214,23 +214,25 @@ export function openLocalClient(
 }
 
 /** Creates a call context for the local client, with its own transaction queues and locks. */
-export function createLocalContext(server: {
-  readonly localClient: RequestRouter
-  readonly call: RequestRouter['call']
-  view(): ClusterView | undefined
-}): CallContext {
-  const { clock, timers, random } = server.localClient
+export function createLocalContext(
+  server: () => {
+    readonly localClient: RequestRouter
+    readonly call: RequestRouter['call']
+    view(): ClusterView | undefined
+  }
+): CallContext {
+  const { clock, timers, random } = server().localClient
   return createCallContext({
-    call: server.call,
-    mergeableGroups: (query) => server.localClient.mergeableGroups(query),
+    call: (operation, options, done) => server().call(operation, options, done),
+    mergeableGroups: (query) => server().localClient.mergeableGroups(query),
     clock,
     timers,
     random,
     get view() {
-      return server.view()
+      return server().view()
     },
     get map() {
-      return server.localClient.view?.map
+      return server().localClient.view?.map
     }
   })
 }

@@ -20,7 +20,7 @@ export interface NodeBackend extends Backend {
 
 /** The backend that calls `server`, without its metrics and inspection. */
 export function createBackend(server: NodeServer): NodeBackend {
-  const context = createLocalContext(server)
+  const context = createLocalContext(() => server)
   const { locks } = context
   return {
     access: server.access,

@@ -2,6 +2,7 @@ import { randomBytes } from 'node:crypto'
 import { globSync, rmSync } from 'node:fs'
 import { setTimeout as wait } from 'node:timers/promises'
 import { afterAll, expect, test } from 'vitest'
+import { createNode } from '../../../src/node/index.ts'
 import { parseMetrics, total } from '../../support/http/metrics-parser.ts'
 import { NodeSandbox, READY_MS_MAX, type TextResponse } from '../../support/processes/harness.ts'
 import { SmallDisk } from './small-disk.ts'
@@ -168,4 +169,40 @@ test('a node on a small disk warns, and outlasts a lack of inodes', async ({ ski
   })
   expect((await request(new URL(newUrl()).origin, '/v1/kv/key')).status).toBe(200)
   expect(node.exitStatus).toBeUndefined()
+}, 120_000)
+
+test('an embedded node and its client outlast a store without space', async ({ skip }) => {
+  const fixture = openSandbox(64)
+  if (typeof fixture === 'string') return skip(fixture)
+  const { disk, sandbox } = fixture
+  const events: string[] = []
+  await using node = await createNode({
+    data: sandbox.directory,
+    bootstrap: true,
+    partitions: 2,
+    listen: '127.0.0.1:0',
+    http: '127.0.0.1:0',
+    logger: { log: (_, event) => void events.push(event) },
+    onFatal: () => events.push('onFatal')
+  })
+  await node.kv.put('key', 'v', { timeout: READY_MS_MAX })
+  const watch = node.kv.watch({ prefix: 'next', initial: true })[Symbol.asyncIterator]()
+  const reserve = () => globSync(`${disk.directory}/**/reserve-*`)
+  await until('the reserve is whole', async () => reserve().length === 32)
+  await watch.next()
+  for (const file of reserve()) rmSync(file)
+  const returnInodes = disk.useUpInodes()
+  await until('the node waits for space', async () => {
+    const value = randomBytes(50_000).toString('hex')
+    await Promise.allSettled([node.kv.put('large', value, { timeout: 500 })])
+    return events.includes('start is delayed')
+  })
+  returnInodes()
+  await until('the node accepts a put', async () => {
+    const [put] = await Promise.allSettled([node.kv.put('next', 'v', { timeout: 500 })])
+    return put.status === 'fulfilled'
+  })
+  expect((await watch.next()).value).toMatchObject({ type: 'put', key: 'next' })
+  expect((await request(`${node.http?.origin}`, '/v1/kv/key')).status).toBe(200)
+  expect(events).not.toContain('onFatal')
 }, 120_000)

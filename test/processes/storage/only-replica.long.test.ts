@@ -28,7 +28,7 @@ const VALUES = new Map(
 const FIELDS = Object.fromEntries([...VALUES].slice(1).map(([key, text]) => [key, `in ${text}`]))
 
 /** Runs `use` on a node in this process. Rejects with the fault that ends the node. */
-async function withNode<T>(data: string, use: (node: Node) => Promise<T>) {
+async function withNode<T>(data: string, use: (node: Node) => Promise<T>, events: string[] = []) {
   const failure = Promise.withResolvers<never>()
   await using node = await createNode({
     data,
@@ -38,6 +38,7 @@ async function withNode<T>(data: string, use: (node: Node) => Promise<T>) {
     listen: ['/ip4/127.0.0.1/tcp/0'],
     http: '127.0.0.1:0',
     redis: '127.0.0.1:0',
+    logger: { log: (_, event) => void events.push(event) },
     onFatal: failure.reject
   })
   const ready = node.ready.catch(() => failure.promise)
@@ -123,12 +124,16 @@ test.each(FILES)('a flipped bit in %s costs nothing', async (pattern, count) => 
 
 test('a bit that flips in a table of a running node is corrected by a restart', async () => {
   const data = copyOf()
-  const running = withNode(data, () => {
+  const events: string[] = []
+  const check = async (node: Node) => {
     flipBitInTable(data)
-    return new Promise(() => {})
-  })
-  await expect(running).rejects.toThrow('Start the node again with the same directory')
-  expect(await withNode(data, missingKeys)).toEqual([])
+    const opened = () => events.filter((event) => event === 'data directory opened')
+    await expect.poll(opened, { timeout: 30_000 }).toHaveLength(2)
+    expect(events).toContain('restarting to repair the store')
+    expect(await missingKeys(node)).toEqual([])
+    expect(await hashOf(node)).toEqual(FIELDS)
+  }
+  await withNode(data, check, events)
 })
 
 function flipBitInTable(data: string): void {

@@ -74,7 +74,11 @@ test('the log of slow requests shows how long the round has taken', () => {
 test('a node does not build its cluster view for a snapshot', () => {
   const fixture = new ReadFixture(1)
   const { localClient, call } = serverOf(fixture.leaderOf('k'))
-  const context = createLocalContext({ localClient, call, view: () => expect.unreachable() })
+  const context = createLocalContext(() => ({
+    localClient,
+    call,
+    view: () => expect.unreachable()
+  }))
   const outcome = awaitResult(fixture.cluster, (done) =>
     readSnapshot(context, KEYS.map(utf8), { timeoutMs: 5_000 }, done)
   )

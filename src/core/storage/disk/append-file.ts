@@ -1,18 +1,15 @@
 import fs from 'node:fs'
 import { assert } from '../../../base/platform/assert.ts'
 import { type AppendFile, isOutOfSpace, PADDING_BYTE } from '../../../base/platform/disk.ts'
-import { attempt, toDiskFault } from './file-errors.ts'
+import { attempt, ignoringFileErrors, toDiskFault } from './file-errors.ts'
 
 const PADDING = new Uint8Array(256 * 1024).fill(PADDING_BYTE)
 /** For larger appends, writing the padding costs more than the syncs save. */
 const PADDED_APPEND_BYTES_MAX = 16 * 1024
 
-/** Opens a file of the real file system for appending; see `Disk.open`. Throws DiskFault. */
-export function openAppendFile(path: string, isPadded: boolean): AppendFile {
-  return attempt(`open ${path}`, () => new RealAppendFile(path, isPadded))
-}
-
-class RealAppendFile implements AppendFile {
+/** A file of the real file system that is open for appending; see `Disk.open`. */
+export class RealAppendFile implements AppendFile {
+  readonly #open: Set<RealAppendFile>
   readonly #path: string
   readonly #isPadded: boolean
   readonly #fd: number
@@ -23,14 +20,17 @@ class RealAppendFile implements AppendFile {
   #isSyncing = false
   #hasFailedSync = false
 
-  constructor(path: string, isPadded: boolean) {
+  /** The file is in `open` until it is closed or abandoned. */
+  constructor(path: string, isPadded: boolean, open: Set<RealAppendFile>) {
     this.#path = path
     this.#isPadded = isPadded
     this.#fd = fs.openSync(path, fs.constants.O_WRONLY | fs.constants.O_CREAT)
     this.#end = this.#size = fs.fstatSync(this.#fd).size
+    this.#open = open.add(this)
   }
 
   append(bytes: Uint8Array): void {
+    if (!this.#open.has(this)) return
     this.#write(bytes)
     this.#end += bytes.length
     if (this.#end < this.#size) return
@@ -40,15 +40,24 @@ class RealAppendFile implements AppendFile {
 
   sync(done: Parameters<AppendFile['sync']>[0]): void {
     assert(!this.#isSyncing, `${this.#path} is already being synced`)
+    if (!this.#open.has(this)) return
     this.#isSyncing = true
     fs.fdatasync(this.#fd, (error) => {
       this.#isSyncing = false
+      if (!this.#open.has(this)) return ignoringFileErrors(() => fs.closeSync(this.#fd))
       this.#hasFailedSync ||= error !== null
       done(error === null ? undefined : toDiskFault(`sync ${this.#path}`, error))
     })
   }
 
+  /** Closes the file as a crash would. Later calls do nothing, and no sync ends. */
+  abandon(): void {
+    this.#open.delete(this)
+    if (!this.#isSyncing) ignoringFileErrors(() => fs.closeSync(this.#fd))
+  }
+
   close(): void {
+    if (!this.#open.delete(this)) return
     assert(!this.#isSyncing, `${this.#path} was closed during a sync`)
     attempt(`close ${this.#path}`, () => {
       try {

@@ -3,7 +3,7 @@ import fs from 'node:fs'
 import path from 'node:path'
 import { assert } from '../../../base/platform/assert.ts'
 import type { Disk, DiskSpace } from '../../../base/platform/disk.ts'
-import { openAppendFile } from './append-file.ts'
+import { RealAppendFile } from './append-file.ts'
 import { syncDirectory, syncDirectoryNow } from './directory-sync.ts'
 import { attempt, ignoringFileErrors, toDiskFault } from './file-errors.ts'
 import { FileReaders, readFully } from './file-readers.ts'
@@ -26,26 +26,31 @@ const AMPLE_FREE_BYTES = 1024 ** 3
 
 /**
  * Opens a directory of the real file system as a Disk, creating it if necessary. Up to `readersMax`
- * files stay open for reading.
+ * files stay open for reading. `close` also abandons the files that a failed node has left open.
  */
 export function openFiles(
   directory: string,
   readersMax = READERS_DEFAULT
-): Disk & { closeReaders(): void } {
+): Disk & { close(): void } {
   attempt(`create ${directory}`, () => fs.mkdirSync(directory, { recursive: true }))
   const at = (name: string): string => {
     assert(NAME.test(name), `not a file name: ${name}`)
     return path.join(directory, name)
   }
   const readers = new FileReaders(at, readersMax, () => performance.now())
+  const open = new Set<RealAppendFile>()
   return {
     list: () => listFiles(directory),
-    closeReaders: () => readers.closeAll(),
+    close: () => {
+      readers.closeAll()
+      for (const file of open) file.abandon()
+    },
     size: (name) =>
       attempt(`stat ${name}`, () => fs.statSync(at(name), { throwIfNoEntry: false })?.size ?? -1),
     read: readWith(readers),
     prefetch: (name, offset, length, done) => readers.prefetch(name, offset, length, done),
-    open: (name, mode) => openAppendFile(at(name), mode === 'padded'),
+    open: (name, mode) =>
+      attempt(`open ${at(name)}`, () => new RealAppendFile(at(name), mode === 'padded', open)),
     truncate: (name, size) => {
       attempt(`truncate ${name}`, () => {
         fs.truncateSync(at(name), size)

@@ -49,7 +49,7 @@ function dataWithMaps(listed: readonly number[], save = saveMap): string {
       damaged: []
     })
     if (map.nodes.length > 0) save(disk, map)
-    disk.closeReaders()
+    disk.close()
   }
   return data
 }
