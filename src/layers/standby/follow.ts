@@ -125,10 +125,8 @@ class Copier {
   readonly #source: Cluster
   readonly #target: Cluster
   readonly #options: FollowOptions
-  /** That of the standby's seal, once this copier has seen its cursor. */
-  #epoch: number | undefined
   /** That of the first seal which this copier has seen, or has tried to set for a rejoin. */
-  #firstEpoch: number | undefined
+  #epoch: number | undefined
   #standby: Standby | undefined
   #hasNotedConsent = false
   #lostRaces = 0
@@ -148,11 +146,10 @@ class Copier {
     for (;;) {
       try {
         const role = await readRole(this.#target)
-        // A promotion can also precede the first cursor, and a rejoin must not seal again then.
-        if (isSealedEpoch(role.epoch)) this.#firstEpoch ??= role.epoch
-        if (role.epoch > (this.#firstEpoch ?? Infinity)) return 'promoted'
-        const isOver = role.epoch !== this.#epoch || role.cursor?.phase === 'promoting'
+        const isOver = role.epoch > (this.#epoch ?? 0) || role.cursor?.phase === 'promoting'
         if (this.#epoch !== undefined && isOver) return 'promoted'
+        // A promotion can also precede the first cursor, and a rejoin must not seal again then.
+        if (isSealedEpoch(role.epoch)) this.#epoch ??= role.epoch
         if (role.cursor && this.#hasReached(role.cursor)) return 'reached'
         await this.#copy(role)
       } catch (error) {
@@ -182,11 +179,10 @@ class Copier {
 
   async #copy(role: ClusterRole): Promise<void> {
     checkPair(this.#target, infoOf(this.#source), role)
-    this.#epoch ??= role.cursor?.epoch
     if (await this.#noteConsent(role)) return
     if (await this.#isLeftToOther(role)) return this.#emit({ type: 'waiting' })
     const standby = await this.#open(role)
-    this.#epoch = standby.cursor.epoch
+    this.#epoch ??= standby.cursor.epoch
     const { until } = this.#options
     const checkedAt = until?.isChecked
       ? until.stamp
@@ -248,7 +244,7 @@ class Copier {
     const roles = { source: await this.#checkSource(undefined), target: role }
     const divergence = await divergenceOf(source, target, roles, hooks?.isAfterRehearsal)
     if (divergence && hooks) {
-      this.#firstEpoch ??= sealedEpochOf(role)
+      this.#epoch ??= sealedEpochOf(role)
       return await rejoin(source, target, { ...divergence, role }, { ...options, hooks })
     }
     return await beginStandby(target, infoOf(source), {
@@ -265,10 +261,7 @@ class Copier {
     if (role.cursor && role.cursor.phase !== 'promoting' && !isSwitching) {
       // Another copier may have begun the standby meanwhile, and a switch may have followed.
       if (!cursor && (await readRole(this.#target)).cursor) throw new CursorMoved()
-      const { source: id, phase } = role.cursor
-      const isLate = phase === 'handed-over' && id === infoOf(this.#target).id
-      const hint = isLate ? ': the target was promoted by a switch, so swap the addresses' : ''
-      throw refusal(`the source is itself a standby, of cluster ${id}${hint}`)
+      throw refusal(`the source is itself a standby, of cluster ${role.cursor.source}`)
     }
     if (settingOf(map, 'historyMs') > 0) return role
     const cause = 'the source has no history; run "keymesh cluster set history 24h" there'

@@ -7,7 +7,6 @@ import { type Cluster, fullMapOf, inAllGroups, infoOf, mapOf, refusal } from '..
 import { readRecordAt } from '../moments/key-at-moment.ts'
 import { sealOf } from '../moments/read-seal.ts'
 import { type ClusterRole, sealAll, sealedEpochOf } from '../moments/seals.ts'
-import { ensureHistory } from '../sealed-cluster/begin.ts'
 import { holdMoment } from '../sealed-cluster/held-moment.ts'
 import { newCursor, Standby, type StandbyOptions } from '../sealed-cluster/standby.ts'
 
@@ -94,7 +93,6 @@ export async function rejoin(
   const epoch = sealedEpochOf(role)
   await sealAll(target, epoch)
   await hooks.saveUnsent(divergence)
-  await ensureHistory(target)
   const cursor = {
     ...newCursor(target, epoch, infoOf(source)),
     ownUsers: divergence.ownUsers,
