@@ -151,7 +151,6 @@ const MEMBER: Elements<Member> = fields({ replica: integerIn(1), node: peerId, v
 const MEMBERS = arrayOf(MEMBERS_MAX, MEMBER, 'the member list of a move is truncated')
 const GROUP_MOVE = tuple(fields({ group: integer, sentBytes: integer, members: MEMBERS }))
 
-/** The fields of version 1. */
 const STATUS_FIELDS = fields({
   epoch: integer,
   /** The sender's wall clock, in Unix ms. */
@@ -174,30 +173,24 @@ const STATUS_FIELDS = fields({
 
 /** Each node sends its status once a second and on every new link. */
 export interface Status extends ValueOf<typeof STATUS_FIELDS> {
-  /** Undefined in protocol version 1. */
-  readonly time: ReportedTime | undefined
+  readonly time: ReportedTime
   /** The `ineligible` logs whose state the sender has deleted to make room for a snapshot. */
   readonly discarded?: readonly LogId[]
 }
 
-/**
- * Head: [kind, STATUS_FIELDS]. From version 2 on, time and isKnown (0, 1) follow, and from version
- * 4 on the discarded logs, if there are any.
- */
+/** Head: [kind, STATUS_FIELDS, time, isKnown (0, 1)], and the discarded logs, if there are any. */
 export function encodeStatus(status: Status): Parts {
   const head: unknown[] = [FRAME.status]
   STATUS_FIELDS.append(head, status)
-  if (status.time !== undefined) head.push(status.time.time, status.time.isKnown ? 1 : 0)
+  head.push(status.time.time, status.time.isKnown ? 1 : 0)
   if (status.discarded?.length) head.push(status.discarded)
   return encodeFrame(head)
 }
 
 export function decodeStatus(head: Head): Status {
   const end = 1 + STATUS_FIELDS.width
-  const hasTime = head.length === end + 2 || head.length === end + 3
-  const status = STATUS_FIELDS.read(hasTime ? head : asTuple(head, end), 1)
+  const status = STATUS_FIELDS.read(asTuple(head, head.length > end + 2 ? end + 3 : end + 2), 1)
   for (const { members } of status.moves) checkMembers(members)
-  if (!hasTime) return { ...status, time: undefined }
   const time = { time: asInteger(head[end]), isKnown: asInteger(head[end + 1]) === 1 }
   const discarded = head.length > end + 2 && { discarded: GROUPS.read(head, end + 2) }
   return { ...status, time, ...discarded }

@@ -94,7 +94,7 @@ export interface HealthReport {
   readonly access?: AccessReport | undefined
 }
 
-/** The report that is assumed for a linked node of an older version. */
+/** The report that is assumed for a linked node that sends none yet. */
 export const NO_PROBLEMS: HealthReport = {
   isStalled: false,
   isStopping: false,

@@ -7,7 +7,7 @@ import {
   movesBetween
 } from '../../../base/protocol/cluster-view.ts'
 import { CODES, failure, type OrFailure } from '../../../base/protocol/errors.ts'
-import { type HealthReport, NO_PROBLEMS } from '../../../base/protocol/health/report.ts'
+import { NO_PROBLEMS } from '../../../base/protocol/health/report.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
 import type { CallOutcome } from '../../routing/calls/types.ts'
 import type { RequestRouter } from '../../routing/request-router.ts'
@@ -26,8 +26,7 @@ export type PollOutcome = OrFailure<{ readonly view: ClusterView }>
 
 /**
  * Asks `nodes` for their views, and combines what each one says about itself. One node's view can
- * be seconds old, but this one shows a failure that has just happened. It needs no majority, and
- * works with nodes of every version.
+ * be seconds old, but this one shows a failure that has just happened. It needs no majority.
  */
 export function pollCluster(
   context: Context,
@@ -86,7 +85,9 @@ export function combineViews(views: Views): PollOutcome {
     ),
     waiting: (views.get(leaders[0] ?? '') ?? newest).waiting,
     versions: new Map([...views.keys()].map((node) => [node, versionOf(node, all)])),
-    reports: new Map([...views].map(([node, each]) => [node, ownReport(node, each)])),
+    reports: new Map(
+      [...views].map(([node, each]) => [node, each.reports?.get(node) ?? NO_PROBLEMS])
+    ),
     unrecordedOffsetMs: all.find(
       (one) => one.map.epoch === map.epoch && one.unrecordedOffsetMs !== undefined
     )?.unrecordedOffsetMs,
@@ -103,16 +104,3 @@ function movesIn({ map, moving }: ClusterView, newest: ClusterView): readonly Gr
 
 const versionOf = (node: NodeId, views: readonly ClusterView[]): number =>
   Math.max(...views.map(({ versions }) => versions?.get(node) ?? 1))
-
-/** An older node has no report, but its view shows its links and whether it knows its leaders. */
-function ownReport(node: NodeId, view: ClusterView): HealthReport {
-  const { map, leaders, versions, unreachable, reports } = view
-  const isLinked = (id: NodeId): boolean => versions?.has(id) ?? !unreachable.includes(id)
-  return (
-    reports?.get(node) ?? {
-      ...NO_PROBLEMS,
-      unlinked: map.nodes.map(({ id }) => id).filter((id) => !isLinked(id)),
-      lagging: map.placements.map(({ group }) => group).filter((group) => leaders[group] === '')
-    }
-  )
-}

@@ -119,7 +119,6 @@ export class BootChecks implements Part {
   }
 
   #onQuery(peer: NodeId, head: Frame['head']): void {
-    this.#node.health.initialLinks.onBootQuery()
     const query = decodeBootQuery(head)
     const reply = { ...query, seen: recordsFor(this.#node.membership, query.filter) }
     this.#node.relays.send(peer, encodeBootReply(reply))

@@ -3,7 +3,6 @@ import { REDIAL_MS, SETTLE_MS, TICK_MS } from '../../../base/protocol/timing.ts'
 import type { FailureDetector } from '../links/failure-detector.ts'
 import type { MapManager } from './map-manager.ts'
 import type { Membership } from './membership.ts'
-import type { Versions } from './versions.ts'
 
 /** Without progress for this long, a missing link counts as broken. It allows for a redial. */
 const LINK_WAIT_MS = REDIAL_MS + TICK_MS
@@ -16,7 +15,6 @@ interface Node {
   readonly detector: FailureDetector
   readonly maps: Pick<MapManager, 'initialPeers'>
   readonly membership: Pick<Membership, 'others'>
-  readonly versions: Pick<Versions, 'cluster'>
 }
 
 /**
@@ -70,14 +68,6 @@ export class InitialLinks {
       this.#node.maps.initialPeers.has(to) &&
       this.#node.detector.directReportOf(from)?.unlinked.includes(to) === false
     return reports(a, b) && reports(b, a)
-  }
-
-  /**
-   * Below version 4, a node that checks a boot awaits only the members from which it has a report.
-   * A restarted node keeps waiting, or one early node would end the wait of all others.
-   */
-  onBootQuery(): void {
-    if (this.isLinking && !this.isRestarting) this.#phase = 'reporting'
   }
 
   tick(now: number): void {

@@ -88,7 +88,7 @@ export class Calendar {
   }
 
   onStatus(peer: NodeId, { wall, time }: Pick<Status, 'wall' | 'time'>): void {
-    if (!time?.isKnown) return
+    if (!time.isKnown) return
     const before = this.#readings.get(peer)
     const offsetMs = wall - time.time
     this.#readings.set(peer, { offsetMs, tick: this.#ticks })
