@@ -18,13 +18,15 @@ export async function confirm(question: string, signal: AbortSignal): Promise<bo
   return /^y(es)?$/i.test(answer.trim())
 }
 
-/** For a command with `--dry-run`. Rejects with InvalidOptions if it cannot ask. */
-export async function confirmChanges({ values, signal }: Invocation, effect: string) {
+/** Asks unless `--yes` is given. Rejects with InvalidOptions if it cannot ask. */
+export async function confirmChanges(
+  { values, signal }: Invocation,
+  effect: string,
+  remedy = 'add --dry-run to list the changes, or --yes to confirm'
+): Promise<boolean> {
   if (values.get('yes') === true) return true
   if (process.stdin.isTTY) return await confirm(`${effect}. Continue?`, signal)
-  throw new InvalidOptions(
-    `${effect}. Nothing was changed; add --dry-run to list the changes, or --yes to confirm`
-  )
+  throw new InvalidOptions(`${effect}. Nothing was changed; ${remedy}`)
 }
 
 /**

@@ -26,19 +26,6 @@ const LOGGED_GROUPS_MAX = 16
 /** How long a check must pass before the recovery is logged. */
 const RECOVERY_MS = 3_000
 
-interface HealthChecks {
-  readonly leaderless: HealthCheck
-  readonly sync: HealthCheck
-  readonly slowDisk: HealthCheck
-  readonly packetLoss: HealthCheck
-  readonly flush: HealthCheck
-  readonly diskSpace: HealthCheck
-  readonly shedding: HealthCheck
-  readonly clock: HealthCheck
-  readonly sessions: HealthCheck
-  readonly relays: HealthCheck
-}
-
 interface HealthCheckOptions {
   readonly warning: string
   readonly recovery: string
@@ -51,7 +38,7 @@ export class HealthLog {
   readonly #server: NodeServer
   readonly #logger: Logger
   readonly #clock: Clock
-  readonly #checks: HealthChecks
+  readonly #checks: ReturnType<typeof createChecks>
   #lastTick: number
   #led = new Set<GroupId>()
   #epoch = 0
@@ -183,7 +170,7 @@ export class HealthLog {
   }
 }
 
-function createChecks(logger: Logger): HealthChecks {
+function createChecks(logger: Logger) {
   const check = (warning: string, recovery: string, afterMs = 0): HealthCheck =>
     new HealthCheck(logger, { warning, recovery, afterMs })
   return {

@@ -32,9 +32,8 @@ export class Lifecycle {
   readonly #faultReported = Promise.withResolvers<void>()
   #server: NodeServer | undefined
   #healthLog: HealthLog | undefined
-  #cancelHealthCheck: Cancel = () => {}
   readonly #stopping = new AbortController()
-  #closeThreads: Cancel = () => {}
+  readonly #ended = new AbortController()
   #hasFailed = false
   #released: Promise<void> | undefined
   #stopped: Promise<void> | undefined
@@ -54,9 +53,11 @@ export class Lifecycle {
     const { logger, clock, timers } = this.#options
     const healthLog = new HealthLog(server, logger, clock)
     this.#healthLog = healthLog
+    let cancel: Cancel
+    this.onEnded(() => cancel())
     const checkHealth = (): void => {
       healthLog.tick()
-      this.#cancelHealthCheck = timers.after(HEALTH_CHECK_MS, checkHealth)
+      cancel = timers.after(HEALTH_CHECK_MS, checkHealth)
     }
     checkHealth()
   }
@@ -68,7 +69,7 @@ export class Lifecycle {
 
   /** Calls `close` when the node has stopped or failed. */
   onEnded(close: Cancel): void {
-    this.#closeThreads = close
+    this.#ended.signal.addEventListener('abort', close)
   }
 
   /** If the node fails before or during the stop, this resolves after `onFatal` was called. */
@@ -116,8 +117,7 @@ export class Lifecycle {
   }
 
   async #release(): Promise<void> {
-    this.#cancelHealthCheck()
-    this.#closeThreads()
+    this.#ended.abort()
     const { transport, store } = this.#options.resources
     await this.#stopListeners(0)
     await stopTransport(transport)
@@ -129,8 +129,7 @@ export class Lifecycle {
     if (!this.#hasFailed) await this.#stopListeners(GRACE_MS)
     if (!this.#hasFailed) await Promise.race([this.#stopServer(), this.#faultReported.promise])
     if (this.#hasFailed) await this.#faultReported.promise
-    this.#cancelHealthCheck()
-    this.#closeThreads()
+    this.#ended.abort()
   }
 
   async #stopListeners(graceMs: number): Promise<void> {

@@ -4,7 +4,7 @@ import {
   type Disk,
   DiskFault,
   isOutOfSpace,
-  isTemporaryFault,
+  mayPass,
   type RestorableFile
 } from '../base/platform/disk.ts'
 import { errorMessage } from '../base/platform/errors.ts'
@@ -43,7 +43,7 @@ export function createDataDirectory(directory: string): void {
     const reason = errorMessage(cause)
     const message = `data: cannot create ${directory}: ${reason}`
     const fault = new DiskFault(message, { cause })
-    if (isTemporaryFault(fault) || isOutOfSpace(fault)) throw fault
+    if (mayPass(fault)) throw fault
     throw new InvalidOptions(message, { cause })
   }
 }

@@ -1,5 +1,5 @@
 import { setTimeout as pause } from 'node:timers/promises'
-import { isOutOfSpace, isTemporaryFault, isUnwritable } from '../base/platform/disk.ts'
+import { isUnwritable, mayPass } from '../base/platform/disk.ts'
 import { isError } from '../base/platform/errors.ts'
 import type { Logger } from '../base/platform/logger.ts'
 import { isPermanentFault } from '../core/runtime/fault-guard.ts'
@@ -31,7 +31,7 @@ export class StartInterrupted extends Error {
  * is not available yet, or the previous process still holds the data directory.
  */
 function isTemporary(error: unknown): boolean {
-  if (isTemporaryFault(error) || isOutOfSpace(error) || isMissingFile(error)) return true
+  if (mayPass(error) || isMissingFile(error)) return true
   return error instanceof TemporaryFailure || error instanceof StoreLocked
 }
 

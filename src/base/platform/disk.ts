@@ -64,6 +64,9 @@ export const isUnwritable = (error: unknown): error is DiskFault =>
 export const isTemporaryFault = (error: unknown): error is DiskFault =>
   error instanceof DiskFault && !error.isDamage && error.condition === 'temporary'
 
+/** Another attempt may succeed without a change of the settings. */
+export const mayPass = (error: unknown): boolean => isOutOfSpace(error) || isTemporaryFault(error)
+
 /** Both sizes are Infinity if the file system has no known limit. */
 export interface DiskSpace {
   readonly freeBytes: number

@@ -224,7 +224,7 @@ async function waitForMoves(
       (isPlacementSettled(placement) ? describeUnderReplicated(placement) : '')
     if (showsProgress && line !== previousLine && line !== '') await writeStdout(`${line}\n`)
     previousLine = line
-    await pause(router.timers, POLL_INTERVAL_MS, signal)
+    await pause(POLL_INTERVAL_MS, signal)
     const outcome = await toPromise<PlacementStatusOutcome>(signal, (done) =>
       fetchPlacementStatus(router, { timeoutMs: POLL_TIMEOUT_MS }, done)
     )

@@ -1,5 +1,5 @@
-import type { Timers } from '../../base/platform/clock.ts'
-import { realClock, realTimers } from '../../base/platform/system.ts'
+import { setTimeout as delay } from 'node:timers/promises'
+import { realClock } from '../../base/platform/system.ts'
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import { KeyMeshError } from '../../base/protocol/errors.ts'
 import type { NodeId } from '../../base/protocol/ids.ts'
@@ -46,7 +46,7 @@ export async function pollUntil(
   const wait = async (router: RequestRouter): Promise<ClusterView> => {
     let view = await pollSettled(router, await permittedView(router, connection), signal)
     while (goesOn(obstacleOf(view))) {
-      await pause(router.timers, WAIT_INTERVAL_MS, signal)
+      await pause(WAIT_INTERVAL_MS, signal)
       view = await pollSettled(router, view, signal)
     }
     return view
@@ -62,7 +62,7 @@ export async function pollUntil(
     } catch (error) {
       const isOutage = error instanceof KeyMeshError && error.code === 'unavailable'
       if (!isOutage || !connection.waits || !goesOn('no node responds')) throw error
-      await pause(realTimers, WAIT_INTERVAL_MS, signal)
+      await pause(WAIT_INTERVAL_MS, signal)
     }
   }
 }
@@ -80,7 +80,7 @@ async function pollSettled(
   const askable = ({ map }: ClusterView): readonly NodeId[] =>
     map.nodes.filter(({ id, state }) => state !== 'removed' && !silent.has(id)).map(({ id }) => id)
   let until: number | undefined
-  for (let nodes = askable(known); ; await pause(router.timers, REPEAT_MS, signal)) {
+  for (let nodes = askable(known); ; await pause(REPEAT_MS, signal)) {
     const { view } = await toPromise<PollOutcome>(signal, (done) =>
       pollCluster(router, nodes, done)
     )
@@ -100,17 +100,5 @@ function isElecting(view: ClusterView): boolean {
   })
 }
 
-export function pause(timers: Timers, ms: number, signal: AbortSignal): Promise<void> {
-  return new Promise((resolve, reject) => {
-    const onAbort = (): void => {
-      cancel()
-      reject(signal.reason)
-    }
-    const cancel = timers.after(ms, () => {
-      signal.removeEventListener('abort', onAbort)
-      resolve()
-    })
-    if (signal.aborted) onAbort()
-    else signal.addEventListener('abort', onAbort, { once: true })
-  })
-}
+export const pause = (ms: number, signal: AbortSignal): Promise<void> =>
+  delay(ms, undefined, { signal }).finally(() => signal.throwIfAborted())

@@ -3,7 +3,7 @@ import { existsSync, realpathSync, statSync } from 'node:fs'
 import { link, open, opendir, rename } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import process from 'node:process'
-import { DiskFault, isOutOfSpace, isTemporaryFault } from '../../base/platform/disk.ts'
+import { DiskFault, mayPass } from '../../base/platform/disk.ts'
 import { errorCode, errorMessage, openErrorMessage } from '../../base/platform/errors.ts'
 import { removeTemporary } from '../../base/platform/temporary-files.ts'
 import { syncParentNow } from '../../core/storage/disk/directory-sync.ts'
@@ -87,7 +87,7 @@ export async function createOutput(
 export function refuseOutput(action: string, cause: unknown): never {
   const message = `cannot ${action}: ${openErrorMessage(cause)}`
   const fault = new DiskFault(message, { cause })
-  if (isOutOfSpace(fault) || isTemporaryFault(fault)) throw fault
+  if (mayPass(fault)) throw fault
   throw new InvalidOptions(message, { cause })
 }
 

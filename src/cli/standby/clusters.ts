@@ -3,7 +3,7 @@ import { createCallContext } from '../../client/operations/call-context.ts'
 import { type Cluster, fullMapOf, mapOf, refusal } from '../../layers/moments/cluster.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import type { ConnectionSettings } from '../client-settings.ts'
-import { confirm } from '../confirm.ts'
+import { confirmChanges } from '../confirm.ts'
 import { withRouter } from '../connection.ts'
 import type { Invocation } from '../result.ts'
 import { readCredentials } from '../settings.ts'
@@ -55,14 +55,9 @@ function sourceOf({ values, connection }: Invocation): ConnectionSettings {
 }
 
 /** Rejects unless the user agrees. */
-export async function requireConsent(
-  { values, signal }: Invocation,
-  effect: string
-): Promise<void> {
-  if (values.get('yes') === true) return
-  if (!process.stdin.isTTY)
-    throw new InvalidOptions(`${effect}. Nothing was changed; add --yes to confirm`)
-  if (!(await confirm(`${effect}. Continue?`, signal))) throw refusal('that was not confirmed')
+export async function requireConsent(invocation: Invocation, effect: string): Promise<void> {
+  if (!(await confirmChanges(invocation, effect, 'add --yes to confirm')))
+    throw refusal('that was not confirmed')
 }
 
 export const isoTime = (time: number): string => new Date(time).toISOString()

@@ -1,4 +1,4 @@
-import { DiskFault, isOutOfSpace, isTemporaryFault } from '../../../../base/platform/disk.ts'
+import { DiskFault, mayPass } from '../../../../base/platform/disk.ts'
 import { isError } from '../../../../base/platform/errors.ts'
 import {
   CONSECUTIVE_PAGES_MAX,
@@ -91,7 +91,7 @@ export class Views {
       const fault = toDiskFault('keep old values for a long read', cause)
       const isDamage = fault instanceof StateDamaged
       if (fault instanceof ViewExpired) view.expire(fault)
-      else if (isOutOfSpace(fault) || isTemporaryFault(fault) || isDamage) {
+      else if (mayPass(fault) || isDamage) {
         view.expire(new ViewExpired(fault.message, { cause }))
       } else throw fault
     }
