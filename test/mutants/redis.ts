@@ -193,6 +193,16 @@ export const REDIS_MUTANTS: readonly Mutant[] = [
     from: 'noCreationAfter: applied',
     to: 'noCreationAfter: 2 ** 40'
   }),
+  mutant(
+    'M8373',
+    'a slow EXEC misses a key that one transaction has created and deleted',
+    'test/simulation/redis/long-calls.slow.test.ts',
+    {
+      file: 'src/interfaces/redis/leader/long-write.ts',
+      from: 'revision === 0',
+      to: 'revision < 0'
+    }
+  ),
   mutant('M853', 'a pipelined command overtakes one for the same partition', PIPELINES, {
     file: 'src/interfaces/redis/executor/pipeline.ts',
     from: 'const run = isSent ? null : runs.get(group)',

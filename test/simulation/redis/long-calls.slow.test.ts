@@ -66,6 +66,27 @@ test.each([100, 1_500])('other interfaces go on beside a script with %i keys', (
   expect(redis.run('mget copy runs')).toEqual(['changed', '1'])
 })
 
+test.each([
+  ['brief', null],
+  ['unrelated', [0]]
+])('a slow EXEC that watches an absent key, while %s is created and deleted', (name, reply) => {
+  const [cluster, redis] = start(`watched ${name}`)
+  redis.watch('brief')
+  const pending = redis.sendExec(copying(100))
+  cluster.run(80)
+  const key = utf8(`{redis:0}${name}`)
+  const writes = [
+    { type: 'put', key, value: key },
+    { type: 'delete', key }
+  ] as const
+  const transaction = { kind: 'transact', checks: [], writes, inOrder: false } as const
+  awaitResult(cluster, (done) =>
+    cluster.nodes[0]?.server?.call(transaction, { timeoutMs: 5_000 }, done)
+  )
+  expect(pending.reply).toBeUndefined()
+  expect(pending.wait()).toEqual(reply)
+})
+
 test('a script with many keys commits among constant writes, and sees the keys it guessed', () => {
   const [cluster, redis] = start('guesses')
   redis.run('mset k300 x k1499 x')

@@ -2,8 +2,8 @@ import { probe } from '../../../base/platform/code-probe.ts'
 import type { DataOperation } from '../../../base/protocol/key-operation.ts'
 import type { KeyChange } from '../../../base/protocol/key-record.ts'
 import { CHUNK } from '../../../base/protocol/redis/chunks.ts'
-import { toByteString } from '../../../client/redis/byte-string.ts'
-import type { Outcome } from '../../../client/redis/call.ts'
+import { toByteString, toBytes } from '../../../client/redis/byte-string.ts'
+import type { Outcome, WatchedKey } from '../../../client/redis/call.ts'
 import type { KeyLayout } from '../../../client/redis/key-layout.ts'
 import type { ByteString } from '../../../client/redis/reply.ts'
 import type { ReadView } from '../../../core/replication/partition/read-view.ts'
@@ -85,6 +85,11 @@ export class LongWriteRows implements AsyncRows {
     return (
       chunked?.chunks.every((one) => CHUNK.decode(one).writes.every(isFree)) ?? writes.every(isFree)
     )
+  }
+
+  /** A transaction that creates a key and deletes it again reports no change. */
+  wasCreated({ database, key }: WatchedKey): boolean {
+    return this.#view.absentSince(toBytes(this.#layout.storedKey(database, key))) > this.applied
   }
 
   loadKeys(...[storedKeys, done]: Parameters<AsyncRows['loadKeys']>): void {
