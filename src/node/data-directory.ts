@@ -1,10 +1,9 @@
 import fs from 'node:fs'
 import path from 'node:path'
-import { DiskFault } from '../base/platform/disk.ts'
-import { errorMessage } from '../base/platform/errors.ts'
 import type { Logger } from '../base/platform/logger.ts'
 import { UnusableData } from '../core/runtime/unusable-data.ts'
 import { syncDirectoryNow, syncParentNow } from '../core/storage/disk/directory-sync.ts'
+import { attempt } from '../core/storage/disk/file-errors.ts'
 import { StoreLocked } from '../core/storage/errors.ts'
 import { cleanPath } from './setting-text.ts'
 
@@ -29,7 +28,7 @@ const CLAIMED = Symbol.for('keymesh.claimedDataDirectories')
 export function checkDataDirectory(directory: string): void {
   const file = path.join(directory, FORMAT_FILE)
   if (!fs.existsSync(file)) return
-  const format = Number(withDiskFault(`read ${file}`, () => fs.readFileSync(file, 'utf8')))
+  const format = Number(attempt(`read ${file}`, () => fs.readFileSync(file, 'utf8')))
   if (format > FORMAT) {
     throw new UnusableData(
       `${directory} was written by a newer version of KeyMesh (format ${format}; this version ` +
@@ -81,13 +80,4 @@ export function claimDataDirectory(directory: string): () => void {
   }
   claimed.add(location)
   return () => claimed.delete(location)
-}
-
-export function withDiskFault<T>(action: string, run: () => T): T {
-  try {
-    return run()
-  } catch (cause) {
-    const reason = errorMessage(cause)
-    throw new DiskFault(`cannot ${action}: ${reason}`, { cause })
-  }
 }

@@ -6,9 +6,9 @@ import { utf8Text } from '../base/protocol/bytes.ts'
 import { isKeyPair } from '../base/transport/mesh/libp2p-host.ts'
 import { readIdentity, readMap } from '../core/mesh/identity/identity.ts'
 import { UnusableData } from '../core/runtime/unusable-data.ts'
+import { attempt } from '../core/storage/disk/file-errors.ts'
 import { replaceFile } from '../core/storage/disk/files.ts'
 import { flipBit } from '../core/storage/disk/flipped-bit.ts'
-import { withDiskFault } from './data-directory.ts'
 import { KEY_FILE } from './open-storage.ts'
 
 type Check = (bytes: Uint8Array) => boolean
@@ -33,9 +33,9 @@ export function correctNodeFiles(data: string, logger: Logger): void {
   for (const [name, isIntact, isConfirmed = () => true] of FILES) {
     const file = path.join(data, name)
     if (!fs.existsSync(file)) continue
-    const bytes = withDiskFault(`read ${file}`, () => fs.readFileSync(file))
+    const bytes = attempt(`read ${file}`, () => fs.readFileSync(file))
     if (isIntact(bytes) || !flipUntil(bytes, () => isIntact(bytes) && isConfirmed(bytes))) continue
-    withDiskFault(`write ${file}`, () => replaceFile(file, bytes, fs.statSync(file).mode))
+    attempt(`write ${file}`, () => replaceFile(file, bytes, fs.statSync(file).mode))
     logger.log('error', 'flipped bit corrected', { file })
   }
 }

@@ -16,6 +16,7 @@ import { OLD_STORES } from '../core/migration/stores/old-stores.ts'
 import type { NodeLimits } from '../core/runtime/limits.ts'
 import { makeDirectory } from '../core/storage/disk/directory-sync.ts'
 import { releaseToStart } from '../core/storage/disk/disk-reserve.ts'
+import { attempt } from '../core/storage/disk/file-errors.ts'
 import { openFiles, replaceFile } from '../core/storage/disk/files.ts'
 import { EntriesDamaged, StoreDamaged, StoreNeedsRestart } from '../core/storage/errors.ts'
 import { MAPPED_TABLES } from '../core/storage/leveldb/database/table-options.ts'
@@ -23,7 +24,7 @@ import { openWithinIndexMemory } from '../core/storage/leveldb/repair/index-memo
 import { awaitsTableRepair } from '../core/storage/leveldb/repair/table-repair.ts'
 import { openVerifiedLevel } from '../core/storage/leveldb/verification/verified-store.ts'
 import { extraStorageFiles, openValueFilesMax } from './connection-limits.ts'
-import { claimDataDirectory, hideFromGit, withDiskFault } from './data-directory.ts'
+import { claimDataDirectory, hideFromGit } from './data-directory.ts'
 import { InvalidOptions } from './options.ts'
 import { rollBackDamagedBatch } from './store-rollback.ts'
 
@@ -108,7 +109,7 @@ export function diagnose<T>(data: string, fault: T): T | StoreNeedsRestart {
 export async function loadNodeKey(data: string): Promise<Uint8Array> {
   const file = path.join(data, KEY_FILE)
   if (!fs.existsSync(file)) writeNodeKey(file, await generateIdentity())
-  const key = withDiskFault(`read ${file}`, () => fs.readFileSync(file))
+  const key = attempt(`read ${file}`, () => fs.readFileSync(file))
   if (!isKeyPair(key)) throw fileDamaged(`${file} is damaged`)
   return key
 }
@@ -118,11 +119,11 @@ export function nodeKeyFile(data: string, key: Uint8Array): RestorableFile {
   const file = path.join(data, KEY_FILE)
   return {
     name: KEY_FILE,
-    isIntact: () => withDiskFault(`read ${file}`, () => fs.readFileSync(file).equals(key)),
+    isIntact: () => attempt(`read ${file}`, () => fs.readFileSync(file).equals(key)),
     restore: () => writeNodeKey(file, key)
   }
 }
 
 function writeNodeKey(file: string, key: Uint8Array): void {
-  withDiskFault(`write ${file}`, () => replaceFile(file, key, 0o600))
+  attempt(`write ${file}`, () => replaceFile(file, key, 0o600))
 }

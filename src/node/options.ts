@@ -213,25 +213,14 @@ export function checkOptions(options: NodeOptions): CheckedOptions {
   const keys = checkClusterKeys(options.clusterKey)
   const httpToken = checkToken(options.httpToken)
   const listen = checkAddresses('listen', options.listen ?? NODE_DEFAULTS.listen, 0)
-  const http = checkHostPort('http', options.http ?? NODE_DEFAULTS.http)
+  const http = checkTokenAddress('http', options.http ?? NODE_DEFAULTS.http, options)
   if (listen.length === 0) refuse('listen: give at least one address')
   const announce = checkAddresses('announce', options.announce ?? [], 1)
   const seeds = checkAddresses('seed', options.seeds ?? [], 1)
-  if (options.insecure !== true) {
-    const exposed = listen.find((address) => !isLoopback(hostOf(address)))
-    if (exposed !== undefined && keys.clusterKey === undefined) {
-      refuse(
-        `listen: ${exposed} is reachable from other machines: set a cluster key, or pass ` +
-          '--insecure'
-      )
-    }
-    if (http !== undefined && !isLoopback(http.host) && httpToken === undefined) {
-      refuse(
-        `http: ${http.host} is reachable from other machines: set an HTTP token, or pass ` +
-          '--insecure'
-      )
-    }
-  }
+  const exposed = listen.find((address) => !isLoopback(hostOf(address)))
+  if (exposed && !keys.clusterKey && !options.insecure)
+    refuseExposed('listen', exposed, 'a cluster key')
+  const scriptMs = options.redisScriptMs ?? NODE_LIMITS.redisScriptMsMax
   return {
     data: options.data,
     listen,
@@ -242,13 +231,19 @@ export function checkOptions(options: NodeOptions): CheckedOptions {
     httpToken,
     ui: options.ui ?? true,
     allowOrigins: [options.allowOrigins ?? []].flat().map(checkOrigin),
-    redis: checkRedis(options),
+    redis: checkTokenAddress('redis', options.redis ?? 'off', options),
     s3: checkS3(options),
     monitor: checkMonitor(options),
     zone: checkZone(options.zone ?? ''),
-    slowMs: checkSlowMs(options.slowMs ?? NODE_DEFAULTS.slowMs),
-    redisScriptMs: checkScriptMs(options.redisScriptMs ?? NODE_LIMITS.redisScriptMsMax),
-    scrubMs: checkScrubInterval(options.scrubInterval ?? NODE_LIMITS.scrubMs),
+    slowMs: checkCount('slow-ms', options.slowMs ?? NODE_DEFAULTS.slowMs, TIMEOUT_MS_MAX, 0),
+    // A call may take twice as long as its script.
+    redisScriptMs: checkCount('redis-script-ms', scriptMs, TIMEOUT_MS_MAX / 2),
+    scrubMs: checkCount(
+      'scrub-interval',
+      options.scrubInterval ?? NODE_LIMITS.scrubMs,
+      Infinity,
+      0
+    ),
     tls: checkTls(options),
     audit: checkAudit(options),
     ...checkClientAddresses(options, listen, announce),
@@ -341,31 +336,11 @@ function hasEphemeralAddress({ listen, announce, seeds }: Addresses): boolean {
   return usesFreePorts && announce.length === 0 && seeds.length === 0
 }
 
-const describeNumber = (value: unknown): string =>
-  typeof value === 'string' ? `the string ${JSON.stringify(value)}` : String(value)
-
-function checkScriptMs(ms: number): number {
-  // A call may take twice as long.
-  const msMax = TIMEOUT_MS_MAX / 2
-  if (Number.isSafeInteger(ms) && ms >= 1 && ms <= msMax) return ms
-  refuse(`redis-script-ms: must be a whole number from 1 to ${msMax}, not ${describeNumber(ms)}`)
-}
-
-function checkSlowMs(ms: number): number {
-  if (Number.isSafeInteger(ms) && ms >= 0 && ms <= TIMEOUT_MS_MAX) return ms
-  refuse(`slow-ms: must be a whole number up to ${TIMEOUT_MS_MAX}, not ${describeNumber(ms)}`)
-}
-
-function checkScrubInterval(ms: number): number {
-  if (Number.isSafeInteger(ms) && ms >= 0) return ms
-  refuse(`scrub-interval: must be a whole number of milliseconds, not ${describeNumber(ms)}`)
-}
-
-function checkCount(name: string, value: number, max: number): number {
-  if (!Number.isSafeInteger(value) || value < 1 || value > max) {
-    refuse(`${name}: must be a whole number from 1 to ${max}, not ${describeNumber(value)}`)
-  }
-  return value
+function checkCount(name: string, value: number, max: number, min = 1): number {
+  if (Number.isSafeInteger(value) && value >= min && value <= max) return value
+  const range = max === Infinity ? 'of milliseconds' : `from ${min} to ${max}`
+  const given = typeof value === 'string' ? `the string ${JSON.stringify(value)}` : String(value)
+  refuse(`${name}: must be a whole number ${range}, not ${given}`)
 }
 
 /** Accepts one address or a list, as multiaddrs or `HOST:PORT`, and returns multiaddrs. */
@@ -393,12 +368,15 @@ export function invalidAddressMessage(name: string, address: string): string {
   return `${name}: ${rule}, not ${JSON.stringify(address)}`
 }
 
-function checkRedis({ redis = 'off', httpToken, insecure }: NodeOptions): HttpAddress | undefined {
-  const address = checkHostPort('redis', redis)
-  if (address === undefined || isLoopback(address.host) || httpToken !== undefined || insecure)
-    return address
-  const advice = 'set an HTTP token (Redis clients send it as their password), or pass --insecure'
-  refuse(`redis: ${address.host} is reachable from other machines: ${advice}`)
+function checkTokenAddress(name: 'http' | 'redis', value: string | number, options: NodeOptions) {
+  const address = checkHostPort(name, value)
+  if (!address || isLoopback(address.host) || options.httpToken || options.insecure) return address
+  const use = name === 'redis' ? ' (Redis clients send it as their password)' : ''
+  refuseExposed(name, address.host, `an HTTP token${use}`)
+}
+
+function refuseExposed(name: string, address: string, secret: string): never {
+  refuse(`${name}: ${address} is reachable from other machines: set ${secret}, or pass --insecure`)
 }
 
 function checkS3({ s3 = 'off', s3MasterKey, s3Domains = [] }: NodeOptions): CheckedOptions['s3'] {
@@ -561,6 +539,7 @@ function refuse(message: string): never {
 export class TemporaryFailure extends Error {
   override readonly name = 'TemporaryFailure'
 }
+
 /**
  * Marks an InvalidOptions error as caused by a missing or empty file. Such an error may be
  * temporary, since the file may be written later.

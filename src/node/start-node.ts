@@ -19,6 +19,7 @@ import type { FormationOptions } from '../core/runtime/ports.ts'
 import { NODE_METRICS } from '../core/server/metrics/node.ts'
 import { NodeServer } from '../core/server/node.ts'
 import { DiskCounts, meteredDisk } from '../core/storage/disk/disk-metrics.ts'
+import { attempt } from '../core/storage/disk/file-errors.ts'
 import { spaceUnder } from '../core/storage/disk/files.ts'
 import { StoreDamaged, StoreNeedsRestart } from '../core/storage/errors.ts'
 import { loadLevel } from '../core/storage/leveldb/database/addon.ts'
@@ -30,12 +31,7 @@ import { MEASURED_QUEUES_MAX, QUEUE_METRICS } from '../interfaces/queues/metrics
 import { type LoadRedis, REDIS_DATABASE_METRICS } from '../interfaces/redis/feature.ts'
 import { awaitListening } from './await-listening.ts'
 import { linkSocketLimit } from './connection-limits.ts'
-import {
-  checkDataDirectory,
-  cleanDataPath,
-  markDataDirectory,
-  withDiskFault
-} from './data-directory.ts'
+import { checkDataDirectory, cleanDataPath, markDataDirectory } from './data-directory.ts'
 import { addFeatures, type Features } from './features.ts'
 import { scheduleFileCollection, unusedKeyDeletion } from './file-collection.ts'
 import { correctNodeFiles } from './file-correction.ts'
@@ -155,7 +151,7 @@ async function openNode(options: NodeOptions, checked: CheckedOptions, internal:
       onRemoved: (reason) => lifecycle.stopAfterRemoval(reason),
       fatal: (fault, exitCode) => lifecycle.fail(fault, exitCode)
     })
-    withDiskFault(`initialize ${checked.data}`, () => markDataDirectory(checked.data))
+    attempt(`initialize ${checked.data}`, () => markDataDirectory(checked.data))
     features = addFeatures(server, redisLoader(server, lifecycle), processOf(resources))
     server.start()
   } catch (error) {
