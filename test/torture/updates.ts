@@ -15,9 +15,10 @@ import {
   LATEST_RELEASE,
   releasedBuild
 } from '../support/processes/released.ts'
+import { OrderLoad } from './order-load.ts'
 
-// `npm test -- rolling-update` updates three released nodes one by one under load from a released
-// client, rolls them back, and finally upgrades the cluster and turns history on. No call may fail.
+// `npm test -- rolling-update` updates five released nodes one by one under load from a released
+// and a current client, rolls them back, and finally upgrades the cluster and turns history on. No call may fail.
 
 const HELP = `npm test -- rolling-update [options]
   --rounds 2     number of updates with a rollback before the final update
@@ -32,6 +33,8 @@ interface Options {
 
 const CURRENT = CURRENT_BUILD.module('client/index.js')
 const PARTITIONS = 16
+/** Three nodes have one log, and thus no two-phase commit. */
+const NODES = 5
 
 const options = parseCommandLine(parseOptions, HELP)
 if (options !== undefined) await runInSandbox(() => withSandbox((sandbox) => run(sandbox, options)))
@@ -66,18 +69,19 @@ async function run(sandbox: NodeSandbox, { rounds, calls }: Options): Promise<nu
   if (released === undefined) return 1
   const programs = { released: released.program, current: BIN }
   const cluster = await sandbox
-    .cluster({ partitions: PARTITIONS, program: released.program })
+    .cluster({ nodes: NODES, partitions: PARTITIONS, program: released.program })
     .start()
-  const load = await ClientLoad.start(released.module('client/index.js'), cluster.seeds)
+  const clients = [released.module('client/index.js'), CURRENT] as const
+  const load = await ClientLoad.start(clients[0], cluster.seeds)
+  const orders = await OrderLoad.start(clients, cluster.seeds)
   const startedAt = performance.now()
   const log = (message: string): void => {
     const seconds = ((performance.now() - startedAt) / 1_000).toFixed(1)
-    console.log(
-      `${seconds.padStart(7)} s  ${message}: ${load.calls} calls, ${load.failures.length} failed`
-    )
+    const counts = `${orders.count} orders, ${load.calls} calls, ${load.failures.length} failed`
+    console.log(`${seconds.padStart(7)} s  ${message}: ${counts}`)
   }
   const replaceAll = async (build: keyof typeof programs): Promise<void> => {
-    for (const i of [0, 1, 2]) {
+    for (let i = 0; i < NODES; i++) {
       await load.waitForCalls(calls)
       await cluster.update(i, programs[build])
       log(`node ${i + 1} runs the ${build} build`)
@@ -90,15 +94,16 @@ async function run(sandbox: NodeSandbox, { rounds, calls }: Options): Promise<nu
   await replaceAll('current')
   const problems = await upgrade(cluster)
   log('the cluster is upgraded')
+  await load.waitForCalls(calls)
+  problems.push(...(await orders.finish()))
+  log('the orders were counted')
   problems.push(...(await checkHistory(cluster, () => load.waitForCalls(calls))))
   log('a snapshot was compared with the feed')
   problems.push(...(await checkRejection(sandbox, cluster.seeds[0] ?? '', released)))
   await load.waitForCalls(calls)
   await load.stop()
   const { seeds } = cluster
-  for (const client of [released.module('client/index.js'), CURRENT]) {
-    problems.push(...(await load.lost(client, seeds)))
-  }
+  for (const client of clients) problems.push(...(await load.lost(client, seeds)))
   problems.push(...load.failures.map(String))
   console.log(problems.length === 0 ? 'no call failed and no write was lost' : problems.join('\n'))
   console.log(`slowest call: ${load.slowestMs.toFixed(0)} ms`)
