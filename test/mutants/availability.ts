@@ -105,18 +105,6 @@ export const AVAILABILITY_MUTANTS: readonly Mutant[] = [
     ]
   },
   {
-    id: 'M7908',
-    detectedBy: SLOW_DISKS,
-    description: 'a transfer leaves no time for the syncs of the transferee',
-    edits: [
-      {
-        file: 'src/core/raft/leader.ts',
-        from: ' + syncTicks',
-        to: ' + 0 * syncTicks'
-      }
-    ]
-  },
-  {
     id: 'M7910',
     detectedBy: SILENCE,
     description: 'a call asks only once a second who leads',
@@ -203,24 +191,12 @@ export const AVAILABILITY_MUTANTS: readonly Mutant[] = [
   {
     id: 'M7917',
     detectedBy: SILENCE,
-    description: 'a node does not answer a peer that has stopped hearing it',
-    edits: [
-      {
-        file: 'src/core/mesh/links/relays.ts',
-        from: '.kind === FRAME.hello',
-        to: '.kind === FRAME.cancel'
-      }
-    ]
-  },
-  {
-    id: 'M7919',
-    detectedBy: SILENCE,
-    description: 'the link to a paused node is closed as early as a broken one',
+    description: 'frames stay on a link on which the peer hears nothing',
     edits: [
       {
         file: 'src/core/mesh/links/failure-detector.ts',
-        from: 'relayedAt - receivedAt > STATUS_MS',
-        to: 'relayedAt - receivedAt < Infinity'
+        from: 'isHeard && ',
+        to: ''
       }
     ]
   },

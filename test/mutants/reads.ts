@@ -2,6 +2,7 @@ import type { Mutant } from './mutant.ts'
 
 const STRONG = 'test/simulation/requests/strong-reads.slow.test.ts'
 const MANY = 'test/simulation/requests/get-many.slow.test.ts'
+const SCANS = 'test/simulation/requests/follower-scans.slow.test.ts'
 const RAFT = 'test/unit/core/raft/raft.test.ts'
 
 export const READ_MUTANTS: readonly Mutant[] = [
@@ -95,7 +96,7 @@ export const READ_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/replication/follower-reads.ts',
-        from: ' || view.pendingSince(key) !== undefined',
+        from: 'view.pendingSince(key) !== undefined || ',
         to: ''
       }
     ]
@@ -107,7 +108,7 @@ export const READ_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/replication/follower-reads.ts',
-        from: 'now + marginMs >= record.expiresAt',
+        from: 'record.expiresAt <= clock.upperBound()',
         to: 'false'
       }
     ]
@@ -125,8 +126,8 @@ export const READ_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/replication/multi-key-reads/get-many.ts',
-        from: 'view?.get(key)',
-        to: 'view?.peek(key)'
+        from: 'view.get(key)',
+        to: 'view.peek(key)'
       }
     ]
   },
@@ -139,6 +140,42 @@ export const READ_MUTANTS: readonly Mutant[] = [
         file: 'src/core/replication/multi-key-reads/get-many.ts',
         from: 'record.expiresAt <= now',
         to: 'false'
+      }
+    ]
+  },
+  {
+    id: 'M2410',
+    detectedBy: SCANS,
+    description: 'a follower merges a scan without asking for the commit index',
+    edits: [
+      {
+        file: 'src/core/replication/multi-key-reads/merged-scan.ts',
+        from: 'followerReads.confirm(replica, read)',
+        to: 'read.run()'
+      }
+    ]
+  },
+  {
+    id: 'M2411',
+    detectedBy: SCANS,
+    description: 'a scan at a follower decides about an expiry',
+    edits: [
+      {
+        file: 'src/core/replication/multi-key-reads/visibility.ts',
+        from: 'expiresAt <= undecidedUntil',
+        to: 'false'
+      }
+    ]
+  },
+  {
+    id: 'M2412',
+    detectedBy: SCANS,
+    description: 'a follower reads several keys like a leader',
+    edits: [
+      {
+        file: 'src/core/replication/multi-key-reads/get-many.ts',
+        from: 'isFollower ? readAtFollower(replica, view, key) : view.get(key)',
+        to: 'view.get(key)'
       }
     ]
   }

@@ -117,7 +117,7 @@ export interface Request {
   readonly timeoutMs: number
   /** Used only by `get` and the scans. */
   readonly consistency: Consistency
-  /** With a strong `get`: a follower may serve it, so `ok` does not mean that the node leads. */
+  /** With a strong read: a follower may serve it, so `ok` does not mean that the node leads. */
   readonly allowsFollower?: true | undefined
   /**
    * With a strong `get` or scan: the `Priority.id` of the transaction that reads. It still sees the
@@ -271,6 +271,15 @@ function headOf(request: Request, stamp: Stamp | undefined): readonly unknown[] 
   return head
 }
 
+/** The cluster version from which a request of each kind may have `allowsFollower`. */
+export const FOLLOWER_READS_SINCE: { readonly [Kind in RequestKind]?: number } = {
+  get: 4,
+  'get-many': 7,
+  scan: 7,
+  scans: 7,
+  'merged-scan': 7
+}
+
 function consistencyTagOf({ holder, allowsFollower, consistency }: Request): number {
   if (holder !== undefined) return STRONG_AS_HOLDER
   return allowsFollower ? STRONG_AT_FOLLOWER : CONSISTENCIES.indexOf(consistency)
@@ -281,11 +290,12 @@ export function decodeRequest(head: readonly unknown[], body: Uint8Array): Reque
   const fields = asArray(head, REQUEST_FIELDS + 1, REQUEST_FIELDS)
   if (fields[0] !== FRAME.request) throw new Malformed('expected a request frame')
   const clusterId = fields[3]
-  const allowsFollower = fields[7] === STRONG_AT_FOLLOWER && fields[2] === REQUESTS.get.tag
+  const kind = asKind(fields[2])
+  const allowsFollower = fields[7] === STRONG_AT_FOLLOWER && kind in FOLLOWER_READS_SINCE
   const hasHolder = fields[7] === STRONG_AS_HOLDER
   return {
     id: asInteger(fields[1]),
-    kind: asKind(fields[2]),
+    kind,
     clusterId: clusterId === '' ? '' : asHexId(clusterId),
     group: asInteger(fields[4], 0, GROUP_MAX),
     epoch: asInteger(fields[5]),

@@ -1,24 +1,24 @@
 import type { NodeId } from '../../base/protocol/ids.ts'
-import type { Reply } from '../../base/protocol/request.ts'
+import { FOLLOWER_READS_SINCE, type Reply } from '../../base/protocol/request.ts'
 import type { Call, GroupRoute, SentRequest } from './calls/call.ts'
 import { LatencyTracker } from './links/latency.ts'
 import type { RouterDeps } from './map-refresh.ts'
 
 /** These latencies include the load of the leader, which changes quickly. */
 const LATENCIES = { staleMs: 1_000, nearFactor: 3 }
-/** After a follower has rejected a strong get, it gets no more of that group for this long. */
+/** After a follower has rejected a strong read, it gets no more of that group for this long. */
 const AVOID_MS = 250
 
 /**
- * Decides which strong gets go to a follower. A node always uses its own replica, which saves a
- * round trip. Other followers are used only while the leader says that it is busy, because
- * otherwise they would just make the batches smaller.
+ * Decides which strong reads go to a follower. A node always sends a get to its own replica, which
+ * saves a round trip. Otherwise followers are used only while the leader says that it is busy,
+ * because they would just make the batches smaller.
  */
 export class FollowerSelector {
   readonly #deps: RouterDeps
   readonly #self: NodeId | undefined
   readonly #connectAll: (route: GroupRoute, now: number) => void
-  readonly #latencies = new LatencyTracker(LATENCIES)
+  readonly #latencies = { get: new LatencyTracker(LATENCIES), other: new LatencyTracker(LATENCIES) }
   readonly #busyUntil = new Map<NodeId, number>()
 
   constructor(
@@ -36,21 +36,37 @@ export class FollowerSelector {
     const { leaders } = this.#deps
     const { leader } = route
     const self = this.#self
-    if (!isStrongGet(call) || leader === undefined || leader === self) return undefined
+    if (!isSpread(call) || leader === undefined || leader === self) return undefined
+    const isBusy = this.#isBusy(leader, now)
+    if (call.operation.kind !== 'get' && !(isBusy && this.#mayServeAll(call, route)))
+      return undefined
     if (self !== undefined && leaders.members(route).includes(self))
       return isAvoided(route, self, now) ? undefined : self
-    const node = this.#isBusy(leader, now) ? this.#leastLoaded(route, now) : leader
+    const node = isBusy ? this.#leastLoaded(call, route, now) : leader
     return node === leader ? undefined : node
   }
 
+  #mayServeAll({ operation, rule }: Call, route: GroupRoute): boolean {
+    const { leaders } = this.#deps
+    if ((leaders.map?.clusterVersion ?? 0) < (FOLLOWER_READS_SINCE[rule.request] as number))
+      return false
+    if (operation.kind !== 'merged-scan') return true
+    const name = leaders.membersName(route.group)
+    return operation.groups.every(({ group }) => leaders.membersName(group) === name)
+  }
+
+  #latenciesOf({ operation }: Call): LatencyTracker {
+    return operation.kind === 'get' ? this.#latencies.get : this.#latencies.other
+  }
+
   /** A follower that is the busy leader of another log has no time to spare. */
-  #leastLoaded(route: GroupRoute, now: number): NodeId | undefined {
+  #leastLoaded(call: Call, route: GroupRoute, now: number): NodeId | undefined {
     const { leaders, connections, requests, random } = this.#deps
     this.#connectAll(route, now)
     const isUsable = (node: NodeId): boolean =>
       node === route.leader ||
       (connections.isLinked(node) && !this.#isBusy(node, now) && !isAvoided(route, node, now))
-    return this.#latencies.pick(leaders.members(route).filter(isUsable), now, {
+    return this.#latenciesOf(call).pick(leaders.members(route).filter(isUsable), now, {
       randomOffset: random.below(0x1_0000),
       preferred: undefined,
       inFlightTo: (node) => requests.countFor(node)
@@ -58,20 +74,22 @@ export class FollowerSelector {
   }
 
   onReply(call: Call, sent: SentRequest, { outcome, waitMs }: Reply, now: number): void {
-    if (!isStrongGet(call)) return
+    if (!isSpread(call)) return
     const route = call.route as GroupRoute
     if (outcome !== 'ok') {
       if (sent === call.followerCopy) route.avoidedUntil.set(sent.node, now + AVOID_MS)
       return
     }
-    route.strongGetMs = now - sent.sentAt
+    const replyMs = now - sent.sentAt
+    if (call.operation.kind === 'get') route.strongGetMs = replyMs
     if (waitMs > 0) this.#busyUntil.set(sent.node, now + waitMs)
     if (this.#isBusy(route.leader ?? sent.node, now))
-      this.#latencies.record(sent.node, route.strongGetMs, now)
+      this.#latenciesOf(call).record(sent.node, replyMs, now)
   }
 
   onSilence({ node, sentAt }: SentRequest, now: number): void {
-    this.#latencies.recordSilence(node, now - sentAt, now)
+    for (const latencies of Object.values(this.#latencies))
+      latencies.recordSilence(node, now - sentAt, now)
   }
 
   #isBusy(node: NodeId, now: number): boolean {
@@ -80,7 +98,7 @@ export class FollowerSelector {
 }
 
 /**
- * How long a strong get waits for a follower before it also goes to the leader. With a fixed delay,
+ * How long a strong read waits for a follower before it also goes to the leader. With a fixed delay,
  * every read would run twice over a long link or on an overloaded node.
  */
 export const followerHedgeMs = ({ rule, hedgeMs }: Call, { strongGetMs }: GroupRoute): number =>
@@ -89,5 +107,11 @@ export const followerHedgeMs = ({ rule, hedgeMs }: Call, { strongGetMs }: GroupR
 const isAvoided = ({ avoidedUntil }: GroupRoute, node: NodeId, now: number): boolean =>
   now < (avoidedUntil.get(node) ?? now)
 
-const isStrongGet = ({ operation, needsLeader }: Call): boolean =>
-  needsLeader && operation.kind === 'get' && operation.holder === undefined
+/** Only the leader knows the locks of a `holder`, and since when no key was created. */
+function isSpread({ operation, needsLeader }: Call): boolean {
+  if (!needsLeader) return false
+  if (operation.kind === 'get') return operation.holder === undefined
+  if (operation.kind !== 'scan' && operation.kind !== 'merged-scan')
+    return operation.kind === 'get-many'
+  return operation.holder === undefined && !operation.scan.asksForCreation && !operation.scan.isRaw
+}

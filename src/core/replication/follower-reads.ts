@@ -1,9 +1,11 @@
 import type { TimeDeps } from '../../base/platform/clock.ts'
 import { probe } from '../../base/platform/code-probe.ts'
 import { groupName } from '../../base/protocol/ids.ts'
+import type { KeyRecord } from '../../base/protocol/key-record.ts'
 import { encodeRead } from '../../base/protocol/read.ts'
 import { SKEW_MS_MAX } from '../../base/protocol/timing.ts'
 import type { Index } from '../raft/types.ts'
+import type { PendingRead } from './partition/apply-waits.ts'
 import { lossRejection } from './partition/lost-rows.ts'
 import { isObstacle, type ReadView } from './partition/read-view.ts'
 import type { IndexQueries } from './reads/index-queries.ts'
@@ -41,36 +43,22 @@ export class FollowerReads {
     this.#options = options
   }
 
-  /** Calls `run` once a follower's state is current, or redirects the read to the leader. */
-  confirm(replica: Replica, responder: Responder, run: () => void): void {
+  /** Runs a strong read once the replica is current. The replica may be a follower. */
+  confirm(replica: Replica, read: PendingRead): void {
+    if (replica.isLeader) return this.#options.readIndex.request(replica, read)
     this.count++
-    this.#options.indexQueries.request(replica, {
-      run,
-      fail: () => this.#redirectStrong(replica, responder),
-      isExpired: (now) => responder.isExpired(now)
-    })
+    this.#options.indexQueries.request(replica, read)
   }
 
-  /** Serves a strong read after `confirm`. Only the leader decides about intents and expiry. */
+  /** Serves a strong `get` after `confirm`. */
   serveStrong(replica: Replica, key: Uint8Array, responder: Responder): void {
     const view = replica.tryRead()
-    if (view === undefined || view.pendingSince(key) !== undefined || view.lossOf(key))
-      return this.#redirectStrong(replica, responder)
-    // Time 0 also finds an expired record, which is still valid if the leader has paused expiry.
-    const record = view.peek(key, 0)
-    const now = record?.expiresAt === undefined ? 0 : replica.clock.peek()
-    const marginMs = this.#options.trusted.isKnown ? SKEW_MS_MAX : Number.POSITIVE_INFINITY
-    if (record?.expiresAt !== undefined && now + marginMs >= record.expiresAt)
-      return this.#redirectStrong(replica, responder)
+    const record = view && readAtFollower(replica, view, key)
+    if (view === undefined || record === 'leader') return responder.respond(replica.notLeader())
     probe('replication: a follower serves a strong read')
-    this.strong.served++
+    const now = record?.expiresAt === undefined ? 0 : replica.clock.peek()
     const absentSince = record === undefined ? view.absentSince(key) : 0
     responder.respond(ok(view.applied, encodeRead(record, now, absentSince)))
-  }
-
-  #redirectStrong(replica: Replica, responder: Responder): void {
-    this.strong.redirected++
-    responder.respond(replica.notLeader())
   }
 
   /** Replies immediately. The reply's `waitMs` carries the staleness. */
@@ -189,6 +177,29 @@ export class FollowerReads {
     // applied entry.
     return this.msSince(state.time)
   }
+}
+
+/**
+ * Whether a strong read must be left to the leader if it meets an intent or an expiry. A new leader
+ * counts as a follower until it has applied what its predecessor has committed.
+ */
+export const isAtFollower = (
+  { log }: Replica,
+  { allowsFollower }: Pick<Responder, 'allowsFollower'>
+): boolean => allowsFollower === true && !log.isCurrent
+
+/** The record for a strong read, or `leader` if only the leader can tell whether it is valid. */
+export function readAtFollower(
+  { clock }: Replica,
+  view: ReadView,
+  key: Uint8Array
+): KeyRecord | undefined | 'leader' {
+  if (view.pendingSince(key) !== undefined || view.lossOf(key)) return 'leader'
+  // Time 0 also finds an expired record, which is still valid if the leader has paused expiry.
+  const record = view.peek(key, 0)
+  return record?.expiresAt !== undefined && record.expiresAt <= clock.upperBound()
+    ? 'leader'
+    : record
 }
 
 function serve({ replica, responder, run }: LocalRead): void {

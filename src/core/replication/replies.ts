@@ -50,6 +50,8 @@ export interface Responder {
   park?(options?: ParkOptions): void
   /** See `Request.holder`. */
   readonly holder?: number | undefined
+  /** See `Request.allowsFollower`. */
+  readonly allowsFollower?: true | undefined
   /** Set for the poll of a caller with a rate. */
   readonly historyRate?: HistoryRate | undefined
 }
@@ -78,6 +80,7 @@ export function withoutLongWaits(responder: Responder): Responder {
   return {
     respond,
     holder: responder.holder,
+    allowsFollower: responder.allowsFollower,
     isExpired: (now) => isAnswered || responder.isExpired(now),
     park: () => respond(rejected('overloaded', 'the partition waits for another write'))
   }

@@ -1,6 +1,6 @@
 import type { Cancel } from '../../../src/base/platform/clock.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
+import { type GroupId, groupOfPartition } from '../../../src/base/protocol/ids.ts'
 import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
 import type { KeySpan } from '../../../src/base/protocol/scan.ts'
 import {
@@ -14,6 +14,7 @@ import type {
   CallOutcome,
   CallResults,
   MergedSet,
+  ObservedGroup,
   OnOutcome,
   RequestOptions
 } from '../../../src/client/routing/calls/types.ts'
@@ -42,12 +43,14 @@ export const RANGED: readonly string[] = Array.from({ length: KEYS }, (_, i) => 
 /**
  * Goal: each page is a snapshot of its group, and a scan merges pages in order and without gaps,
  * despite concurrent writes, transactions, expiries and leader changes. Method: compare each page
- * with a model of its group at the page's applied index.
+ * with a model of its group at the page's applied index. That of a strong page must not be old.
  */
 export class ScanWorkload implements Workload {
   readonly #workers: Workers
   readonly #partitions: number
   readonly #model: KeyModel
+  /** For each group, the highest index that a write or a strong page has returned. */
+  readonly #returned = new Map<GroupId, number>()
   #drawn = 0
 
   constructor(cluster: SimulatedCluster, deps: WorkloadDeps & { readonly shape: Shape }) {
@@ -95,7 +98,13 @@ export class ScanWorkload implements Workload {
       count === 1
         ? { kind: 'mutate', operation: write }
         : { kind: 'transact', checks: [], writes, inOrder: this.#workers.random.below(2) === 0 }
-    this.#workers.call(caller, { operation, timeoutMs: TIMEOUT_MS }, () => {})
+    this.#workers.call(caller, { operation, timeoutMs: TIMEOUT_MS }, (outcome) => {
+      if (outcome.ok && outcome.kind === 'mutate') this.#onReturned(outcome)
+    })
+  }
+
+  #onReturned({ group, applied }: ObservedGroup): void {
+    this.#returned.set(group, Math.max(applied, this.#returned.get(group) ?? 0))
   }
 
   #write(key: Uint8Array): DataOperation {
@@ -153,8 +162,20 @@ export class ScanWorkload implements Workload {
   /** Returns a context that checks every page and adds it to `pages`. */
   #context(caller: Caller, pages: SeenPage[]): ScanContext {
     const { clock, timers } = this.#workers.process
-    const check = (query: PageQuery, outcome: CallResults['scan']): void => {
+    const check = (
+      query: PageQuery,
+      outcome: CallResults['scan'],
+      returned: ReadonlyMap<GroupId, number>
+    ): void => {
       const page = seenPage(query, outcome)
+      if (page.consistency === 'strong') {
+        const { group, applied } = page
+        if (applied < (returned.get(group) ?? 0))
+          throw new Violation(
+            `a strong page of group ${group} is at index ${applied}, but index ${returned.get(group)} was returned before it was requested`
+          )
+        this.#onReturned(page)
+      }
       const [violation] = checkPage(onlyRanged(page), this.#model.at(page.group, page.applied))
       if (violation !== undefined) throw new Violation(violation)
       pages.push(page)
@@ -165,10 +186,11 @@ export class ScanWorkload implements Workload {
       done: OnOutcome<Kind>
     ): Cancel => {
       const request = { operation: this.#smaller(operation), timeoutMs }
+      const returned = new Map(this.#returned)
       return this.#workers.call(caller, request, (outcome) => {
-        if (outcome.ok && outcome.kind === 'scan') check(operation, outcome)
+        if (outcome.ok && outcome.kind === 'scan') check(operation, outcome, returned)
         if (outcome.ok && outcome.kind === 'merged-scan') {
-          for (const page of pagesOfGroups(outcome)) check(operation, page)
+          for (const page of pagesOfGroups(outcome)) check(operation, page, returned)
         }
         done(outcome as CallOutcome<Kind>)
       })

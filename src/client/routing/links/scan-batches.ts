@@ -46,7 +46,7 @@ export class ScanBatches {
 
   /** Returns false if the request must be sent alone. */
   add(sent: SentRequest, request: Request): boolean {
-    const batch = batchOf(sent)
+    const batch = batchOf(sent, request)
     if (batch === undefined) return false
     if (this.#queued.size === 0) this.#deps.soon(() => this.#flush())
     const pages = this.#queued.get(batch) ?? []
@@ -69,8 +69,9 @@ export class ScanBatches {
     const parts = splitReply(reply, pages.length)
     for (const [i, page] of pages.entries()) {
       const part = parts[i]
+      const waitMs = part?.waitMs || reply.waitMs
       if (part === undefined) this.#deps.soon(() => this.#send(node, [page]))
-      else this.#deps.onReply(node, { ...reply, ...part, id: page.sent.id })
+      else this.#deps.onReply(node, { ...reply, ...part, waitMs, id: page.sent.id })
     }
   }
 
@@ -97,9 +98,9 @@ export class ScanBatches {
     const queued = this.#queued
     this.#queued = new Map()
     for (const all of queued.values()) {
-      for (const [node, pages] of Map.groupBy(all, ({ sent }) => sent.node)) {
-        while (pages.length > 0) this.#send(node, pages.splice(0, BATCH_PAGES_MAX))
-      }
+      for (const alike of Map.groupBy(all, ({ request }) => request.allowsFollower).values())
+        for (const [node, pages] of Map.groupBy(alike, ({ sent }) => sent.node))
+          while (pages.length > 0) this.#send(node, pages.splice(0, BATCH_PAGES_MAX))
     }
   }
 
@@ -128,10 +129,13 @@ export class ScanBatches {
  * Returns the batch that the request may join, if any. Retries and requests that search for a
  * leader are sent alone, because they would delay the whole batch.
  */
-function batchOf({ owner, node, link }: SentRequest): object | undefined {
+function batchOf(
+  { owner, node, link }: SentRequest,
+  { allowsFollower }: Request
+): object | undefined {
   if (owner.type !== 'call' || owner.operation.kind !== 'scan' || node !== link) return undefined
   const isRetry = owner.attempt > 0 || owner.copies.length > 1
-  const isProbe = owner.needsLeader && owner.route?.leader !== node
+  const isProbe = owner.needsLeader && !allowsFollower && owner.route?.leader !== node
   return isRetry || isProbe ? undefined : owner.operation.batch
 }
 

@@ -2,6 +2,7 @@ import { type EncodedRead, MANY_READ_BYTES_MAX } from '../../../base/protocol/ge
 import { groupOfPartition } from '../../../base/protocol/ids.ts'
 import { partitionOf } from '../../../base/protocol/partitioning.ts'
 import { encodeRead } from '../../../base/protocol/read.ts'
+import { readAtFollower } from '../follower-reads.ts'
 import { isObstacle } from '../partition/read-view.ts'
 import type { ReplicaLog } from '../replica.ts'
 
@@ -15,19 +16,20 @@ import type { ReplicaLog } from '../replica.ts'
 export function readAtOneIndex(
   log: ReplicaLog,
   keys: readonly Uint8Array[],
-  partitions: number
+  { partitions, isFollower }: { readonly partitions: number; readonly isFollower: boolean }
 ): readonly EncodedRead[] {
   const reads: EncodedRead[] = []
-  if (!log.mayServe) return reads
-  const now = log.clock.now()
+  if (!isFollower && !log.mayServe) return reads
+  const now = isFollower ? log.clock.peek() : log.clock.now()
   let bytes = 0
   for (const key of keys) {
     const group = groupOfPartition(partitionOf(key, partitions))
     const replica = log.get(group)
     if (replica === undefined) break
     const view = replica.tryRead()
-    const record = view?.get(key)
-    if (view === undefined || isObstacle(record) || bytes >= MANY_READ_BYTES_MAX) break
+    if (view === undefined || bytes >= MANY_READ_BYTES_MAX) break
+    const record = isFollower ? readAtFollower(replica, view, key) : view.get(key)
+    if (record === 'leader' || isObstacle(record)) break
     if (record?.expiresAt !== undefined && record.expiresAt <= now) break
     const read = encodeRead(record, now)
     bytes += read.length

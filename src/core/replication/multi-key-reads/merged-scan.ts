@@ -19,7 +19,7 @@ import type { Index } from '../../raft/types.ts'
 import { dataSpan } from '../../state/rows/row-keys.ts'
 import type { RangePage } from '../../storage/cache/range-read.ts'
 import type { WriteBackCache } from '../../storage/write-back-cache.ts'
-import { redirectToLeader } from '../follower-reads.ts'
+import { isAtFollower, redirectToLeader } from '../follower-reads.ts'
 import type { NodeReplicas } from '../node-replicas.ts'
 import type { Replica, ReplicaLog } from '../replica.ts'
 import { ok, type ReplyContent, type Responder, rejected, withoutLongWaits } from '../replies.ts'
@@ -30,6 +30,7 @@ import { replyIndexOf } from './visibility.ts'
 export const REPLY_BYTES_MAX = 4 * 1024 * 1024
 const INDEX_ENTRIES_MAX = 1_024
 const NO_REPLICA = rejected('not_leader', 'this node serves none of the partitions of the scan')
+const FOR_LEADER = rejected('not_leader', 'only the leader can serve this scan')
 
 export interface ServedPage {
   readonly page: ScanPage
@@ -149,11 +150,11 @@ export class MergedScan {
         if (!isConfirmed || part.replica?.moves !== moves[i]) part.replica = undefined
       done()
     }
-    this.#deps.nodeReplicas.readIndex.request(parts[0]?.replica as Replica, {
-      run: () => end(true),
-      fail: () => end(false),
-      isExpired: this.#isExpired
-    })
+    const { readIndex, followerReads } = this.#deps.nodeReplicas
+    const replica = parts[0]?.replica as Replica
+    const read = { run: () => end(true), fail: () => end(false), isExpired: this.#isExpired }
+    if (this.#responder.allowsFollower) followerReads.confirm(replica, read)
+    else readIndex.request(replica, read)
   }
 
   /** `part` must still be served. */
@@ -218,8 +219,17 @@ export class MergedScan {
       const replicas = new Map<GroupId, Replica>()
       for (const { group, replica } of this.#parts)
         if (replica?.tryRead()) replicas.set(group, replica)
-      const reader = { consistency: this.#consistency, holder: this.#responder.holder }
-      this.#readSeparate(query, keys && readIndexedPage(keys, replicas, { scan, reader }), done)
+      const { holder, allowsFollower } = this.#responder
+      const reader = { consistency: this.#consistency, holder, allowsFollower }
+      const indexed = keys && readIndexedPage(keys, replicas, { scan, reader })
+      // Only the leader reads a group by itself, and knows why it does not serve one.
+      const isPlain = indexed?.separate.size === 0 && replicas.size === this.#parts.length
+      const needsLeader =
+        allowsFollower &&
+        !isPlain &&
+        [...replicas.values()].some((one) => isAtFollower(one, reader))
+      if (needsLeader) this.#responder.respond(FOR_LEADER)
+      else this.#readSeparate(query, indexed, done)
     })
   }
 

@@ -31,7 +31,7 @@ import {
 } from '../../state/rows/row-keys.ts'
 import type { HeldKey } from '../../state/two-phase-commit/intents.ts'
 import type { RangeOptions, RangePage } from '../../storage/cache/range-read.ts'
-import { redirectToLeader } from '../follower-reads.ts'
+import { isAtFollower, redirectToLeader } from '../follower-reads.ts'
 import type { NodeReplicas } from '../node-replicas.ts'
 import { type Lost, lossRejection } from '../partition/lost-rows.ts'
 import type { ReadView } from '../partition/read-view.ts'
@@ -154,6 +154,7 @@ export class Scans {
     const pages = decodeOrReject(body, PAGE_REQUESTS.decode, batch) ?? []
     const replies = pages.map((): PageReply => undefined)
     const unanswered = new Set(pages.keys())
+    const { holder, allowsFollower } = batch
     let bytes = 0
     for (const [i, page] of pages.entries()) {
       const respond = (reply?: ReplyContent): void => {
@@ -165,7 +166,7 @@ export class Scans {
         batch.respond(ok(0, encodePageReplies(replies)))
       }
       const isExpired = (now: number): boolean => batch.isExpired(now)
-      const responder = withoutLongWaits({ respond, isExpired, holder: batch.holder })
+      const responder = withoutLongWaits({ respond, isExpired, holder, allowsFollower })
       const replica = this.#nodeReplicas.get(page.group)
       const request = readScan(page.body, responder)
       // A partition that would have to wait must not delay the others.
@@ -267,7 +268,9 @@ export class Scans {
       .filter(({ key, intent }) => intent !== undefined && isWithin(key, span))
       .sort((a, b) => (request.reverse ? -1 : 1) * compareBytes(a.key, b.key))
     const [first] = conflicts
-    if (first === undefined) this.#respond(scan, point, page)
+    if (point.undecidedUntil !== undefined && (first !== undefined || page.meetsExpiry))
+      reject(scan)
+    else if (first === undefined) this.#respond(scan, point, page)
     else if (consistency === 'session') {
       this.#respond(scan, point, truncateBefore(page, first.key, request))
     } else {
@@ -376,8 +379,9 @@ function rangeOptionsOf(request: ScanRequest, { now }: ReadPoint, limit: number)
 }
 
 /** Undefined if the scan must see every row, or the replica cannot tell what stays expired. */
-function runsOf({ replica, request, rows }: Scan): ExpiredRuns | undefined {
+function runsOf({ replica, request, rows, responder }: Scan): ExpiredRuns | undefined {
   const { state, isLeader, log } = replica
+  if (isAtFollower(replica, responder)) return undefined
   if (state.quarantine !== undefined) state.expiries.runs.clear()
   else if (!request.isRaw && rows === undefined && (!isLeader || log.isCurrent))
     return state.expiries.runs
@@ -404,7 +408,8 @@ function readPointOf(scan: Scan, view: ReadView): ReadPoint {
   const { transactions } = replica.state
   const held = transactions.holdsAny && !request.isRaw ? transactions.heldIn(request) : []
   const heldKeys = new Map(held.map((one) => [keyText(one.key), one]))
-  const time = readTimeOf(replica, view, request, { consistency, holder: responder.holder })
+  const { holder, allowsFollower } = responder
+  const time = readTimeOf(replica, view, request, { consistency, holder, allowsFollower })
   const applied = replyIndexOf(replica, request, view.applied)
   return { ...time, askedAt: scan.askedAt, applied, heldKeys }
 }

@@ -3,9 +3,11 @@ import { ANY_HOLDER } from '../../../base/protocol/pessimistic-lock.ts'
 import type { Consistency } from '../../../base/protocol/request.ts'
 import type { ScanEntry, ScanRequest } from '../../../base/protocol/scan.ts'
 import { FlushedKeys } from '../../state/redis/databases.ts'
+import { isAtFollower } from '../follower-reads.ts'
 import { type ExpiryHold, heldExpiryOf } from '../partition/expiry-holds.ts'
 import type { ReadView } from '../partition/read-view.ts'
 import type { Replica } from '../replica.ts'
+import type { Responder } from '../replies.ts'
 
 /** What decides whether a scan shows a stored record of a group. */
 export interface ReadTime {
@@ -16,14 +18,14 @@ export interface ReadTime {
   readonly flushed: FlushedKeys
   /** If the scan has waited: a time since its arrival. Keys that were alive then may be shown. */
   readonly askedAt?: number | undefined
+  /** At a follower: only the leader can tell whether a key that expires by this time is alive. */
+  readonly undecidedUntil?: number | undefined
   readonly holds?: readonly ExpiryHold[]
   readonly holder?: number | undefined
 }
 
-/** Who reads: see `Request.holder`. */
-export interface ScanReader {
+export interface ScanReader extends Pick<Responder, 'holder' | 'allowsFollower'> {
   readonly consistency: Consistency
-  readonly holder?: number | undefined
 }
 
 /**
@@ -40,14 +42,17 @@ const NOTHING_HIDDEN: ReadTime = { time: 0, now: 0, flushed: new FlushedKeys() }
 const NO_VALUE = new Uint8Array(0)
 
 export function readTimeOf(
-  { state, clock, expiryHolds }: Replica,
-  view: ReadView,
+  replica: Replica,
+  { time }: ReadView,
   { isRaw }: ScanRequest,
-  { consistency, holder }: ScanReader
+  reader: ScanReader
 ): ReadTime {
   if (isRaw) return NOTHING_HIDDEN
-  const now = consistency === 'strong' ? clock.now() : clock.peek()
-  return { time: view.time, now, flushed: state.databases.flushed, holds: expiryHolds.all, holder }
+  const { state, clock, expiryHolds } = replica
+  const undecidedUntil = isAtFollower(replica, reader) ? clock.upperBound() : undefined
+  const now = reader.consistency === 'strong' && !undecidedUntil ? clock.now() : clock.peek()
+  const { flushed } = state.databases
+  return { time, now, undecidedUntil, flushed, holds: expiryHolds.all, holder: reader.holder }
 }
 
 /** Like `readTimeOf`, for a record without a TTL. It saves reading the clocks. */
@@ -59,11 +64,12 @@ export function readTimeWithoutTtl({ state }: Replica, { isRaw }: ScanRequest): 
 export function visibilityOf(
   key: Uint8Array,
   { revision, expiresAt }: KeyRecord,
-  { time, now, askedAt = now, flushed, holds, holder }: ReadTime,
+  { time, now, askedAt = now, undecidedUntil = 0, flushed, holds, holder }: ReadTime,
   heldSince?: number
 ): Visibility {
   if (flushed.has(key, revision)) return 'hidden'
   if (expiresAt === undefined) return 'shown'
+  if (expiresAt <= undecidedUntil) return 'expiring'
   const isPast = (heldSince ?? time) >= expiresAt
   if (!isPast && askedAt < expiresAt) return 'shown'
   const held = holds?.length ? heldExpiryOf(holds, key, expiresAt, holder) : undefined

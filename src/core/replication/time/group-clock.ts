@@ -1,4 +1,5 @@
 import type { Clock } from '../../../base/platform/clock.ts'
+import { SKEW_MS_MAX } from '../../../base/protocol/timing.ts'
 
 /** This node's copy of cluster time; see ClusterClock. */
 export interface TrustedClock {
@@ -52,6 +53,11 @@ export class GroupClock {
   peek(): number {
     this.#advance()
     return Math.floor(this.#latest())
+  }
+
+  /** The latest time that the clock of the group's leader may show. */
+  upperBound(): number {
+    return this.#trusted.isKnown ? this.peek() + SKEW_MS_MAX : Number.POSITIVE_INFINITY
   }
 
   #latest(): number {

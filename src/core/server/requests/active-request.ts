@@ -86,6 +86,10 @@ export class ActiveRequest implements Responder {
     return this.request.holder
   }
 
+  get allowsFollower(): true | undefined {
+    return this.request.allowsFollower
+  }
+
   get isCancelled(): boolean {
     return this.#isCancelled
   }

@@ -3,6 +3,8 @@ import type { Utilization } from '../../../base/platform/utilization.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import { encodeReads, KEYS, keyCountOf } from '../../../base/protocol/get-many.ts'
 import { KEY_BYTES_MAX } from '../../../base/protocol/limits.ts'
+import { FOLLOWER_READS_SINCE } from '../../../base/protocol/request.ts'
+import { isAtFollower } from '../../replication/follower-reads.ts'
 import { readAtOneIndex } from '../../replication/multi-key-reads/get-many.ts'
 import type { NodeReplicas } from '../../replication/node-replicas.ts'
 import { SPREAD_MS } from '../../replication/reads/follower-lag.ts'
@@ -52,21 +54,27 @@ export class KeyReads {
   }
 
   #get(replica: Replica, active: ActiveRequest): void {
-    const { body: key, consistency, minApplied, allowsFollower } = active.request
+    const { body: key, consistency, minApplied } = active.request
     const { followerReads } = this.#deps.nodeReplicas
     if (consistency === 'eventual') {
       this.#pace(active, () => followerReads.readEventual(replica, key, active))
     } else if (consistency === 'session') {
       const read = { key, index: minApplied }
       this.#pace(active, () => followerReads.readSession(replica, read, active))
-    } else if (allowsFollower && !replica.isLeader) {
-      const serve = (): void => followerReads.serveStrong(replica, key, active)
-      followerReads.confirm(replica, active, () => this.#pace(active, serve))
     } else {
-      if (this.#isBusy) active.spreadMs = SPREAD_MS
-      const serve = (): void => replica.leaderReads.serve(key, active)
+      const serve = (): void =>
+        isAtFollower(replica, active)
+          ? followerReads.serveStrong(replica, key, active)
+          : replica.leaderReads.serve(key, active)
       replica.read('strong', active, () => this.#pace(active, serve))
     }
+  }
+
+  /** Lets the reply to a strong read say that the leader is busy, so that followers get the next. */
+  spreadIfBusy(active: ActiveRequest): void {
+    const { kind, consistency, group } = active.request
+    if (consistency !== 'strong' || !(kind in FOLLOWER_READS_SINCE) || !this.#isBusy) return
+    if (this.#deps.nodeReplicas.get(group)?.isLeader) active.spreadMs = SPREAD_MS
   }
 
   /** The number of reads shows a burst at once, and the utilization only after a tick. */
@@ -90,18 +98,24 @@ export class KeyReads {
       // Only this log is confirmed, even if the partition moves while the read is deferred.
       const { log } = replica
       const serve = (): void => {
-        const reads = readAtOneIndex(log, keys, partitions)
+        const isFollower = isAtFollower(replica, active)
+        const reads = readAtOneIndex(log, keys, { partitions, isFollower })
         this.#pacer.onReadMany(keys, reads)
         const isComplete = reads.length === keys.length
         if (isComplete) probe('server: reads several keys at one index')
+        else if (isFollower) return active.respond(replica.notLeader())
         active.respond(ok(applied, encodeReads(isComplete ? reads : [])))
       }
       this.#pace(active, serve, keys)
     })
   }
 
-  onFinished({ request }: ActiveRequest, { body }: ReplyContent): void {
+  onFinished({ request }: ActiveRequest, { body, code }: ReplyContent): void {
     if (request.kind === 'get') this.#pacer.onRead(request.body, body.length)
+    const { nodeReplicas } = this.#deps
+    if (!request.allowsFollower || nodeReplicas.get(request.group)?.isLeader) return
+    if (code === '') nodeReplicas.followerReads.strong.served++
+    else if (code === 'not_leader') nodeReplicas.followerReads.strong.redirected++
   }
 
   /**

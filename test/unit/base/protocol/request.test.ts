@@ -61,10 +61,10 @@ test('a request round-trips for each kind and consistency', () => {
   expect(roundTrip(encodeRequest(first), decodeRequest)).toEqual(first)
 })
 
-test('only a get may allow a follower', () => {
+test('only reads of keys may allow a follower', () => {
   const get: Request = { ...REQUEST, kind: 'get', consistency: 'strong', allowsFollower: true }
   expect(roundTrip(encodeRequest(get), decodeRequest)).toEqual(get)
-  expect(() => roundTrip(encodeRequest({ ...get, kind: 'scan' }), decodeRequest)).toThrow(Malformed)
+  expect(() => roundTrip(encodeRequest({ ...get, kind: 'lock' }), decodeRequest)).toThrow(Malformed)
 })
 
 test('a reply round-trips for each outcome', () => {
