@@ -71,6 +71,7 @@ const STANDBY = [
   ...HISTORY,
   ...src('layers/standby', 'layers/sealed-cluster', 'cli/standby', 'core/state', 'client/routing')
 ]
+const SIMULATION_SUPPORT = 'test/support/simulation/'
 const PACKAGE = ['package.json', 'package-lock.json', 'scripts/', 'bin/']
 
 /** Every folder of test/processes. Each is also about its own files. */
@@ -191,7 +192,7 @@ function simulations(): Part[] {
   const rest = readdirSync(new URL('simulation', import.meta.url))
     .filter((name) => !SIMULATIONS.some(({ folders }) => folders.includes(name)))
     .map((name) => `test/simulation/${name}`)
-  const paths = [...src('testing', 'client', 'core', 'layers/copy'), ...rest]
+  const paths = [...src('testing', 'client', 'core', 'layers/copy'), SIMULATION_SUPPORT, ...rest]
   return [...grouped, { ...vitest('simulation:other', ['simulation'], ...rest), paths }]
 }
 
@@ -200,7 +201,8 @@ function seedPart(shard: number): Part {
   const tests = ['harness', 'faults', 'workloads', 'checkers'].map(
     (name) => `test/simulation/${name}/`
   )
-  const paths = [...src('core', 'client', 'testing/simulation'), ...tests, 'test/support/checkers/']
+  const support = ['test/support/checkers/', SIMULATION_SUPPORT]
+  const paths = [...src('core', 'client', 'testing/simulation'), ...tests, ...support]
   const flags = shard === 1 ? ['--all-probes'] : []
   return { ...seeds(first, SEEDS_PER_PART, ...flags), name: `seeds:${shard}`, paths }
 }

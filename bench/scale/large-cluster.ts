@@ -2,8 +2,8 @@ import { assert } from '../../src/base/platform/assert.ts'
 import { utf8 } from '../../src/base/protocol/bytes.ts'
 import type { OperatorChange } from '../../src/base/protocol/cluster-operation.ts'
 import { SYSTEM_GROUP } from '../../src/base/protocol/ids.ts'
-import { SimulatedCluster } from '../../src/testing/simulation/cluster.ts'
 import { Simulator } from '../../src/testing/simulation/simulator.ts'
+import { SimulatedCluster } from '../../test/support/simulation/simulated-cluster.ts'
 import { rounded } from '../rig/figures.ts'
 
 /** What one node sends per second. Frames to one peer in one event-loop turn share a write. */

@@ -8,7 +8,7 @@ import { createCallContext } from '../client/operations/call-context.ts'
 import type { TestCluster, TestNode } from './api.ts'
 import type { Scheduler } from './scheduler.ts'
 import { SimulatedClient } from './simulation/client.ts'
-import type { SimulatedCluster } from './simulation/cluster.ts'
+import type { ClusterNodes } from './simulation/cluster-nodes.ts'
 import { addressOf, type SimulatedNode } from './simulation/node.ts'
 
 const POLL_MS = 10
@@ -30,7 +30,10 @@ interface Supervised {
 }
 
 interface ControlDeps {
-  readonly cluster: SimulatedCluster
+  readonly cluster: Pick<
+    ClusterNodes,
+    'sim' | 'network' | 'nodes' | 'isHealthy' | 'leadershipProblem'
+  >
   readonly scheduler: Scheduler
   readonly runtime: Runtime
   readonly timeoutMs: number

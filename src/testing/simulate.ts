@@ -9,7 +9,8 @@ import { SimulationError } from './errors.ts'
 import { RandomFaults } from './faults.ts'
 import { checkSettings, type Settings } from './options.ts'
 import { Scheduler } from './scheduler.ts'
-import { SimulatedCluster } from './simulation/cluster.ts'
+import { ClusterNodes } from './simulation/cluster-nodes.ts'
+import { SimulatedNetwork } from './simulation/network.ts'
 import { Simulator } from './simulation/simulator.ts'
 
 /** Captured now, because the fake timers of a test runner may replace the function later. */
@@ -81,12 +82,13 @@ class Run {
     const sim = this.#sim
     const scheduler = this.#scheduler
     const { seed, nodes, replicas, partitions, logs, history, timeout, timeLimit } = this.#settings
-    const shape = { nodes, replicas, partitions, clients: 0, limits: {}, checksInvariants: false }
-    const simulated = new SimulatedCluster(sim, {
-      ...shape,
+    const simulated = new ClusterNodes(sim, new SimulatedNetwork(sim, { retransmits: true }), {
+      nodes,
+      replicas,
+      partitions,
       logs,
       history: history > 0 ? { historyMs: history } : undefined,
-      knobs: { retransmits: true }
+      limits: {}
     })
     const main = sim.spawn('program')
     const injector = sim.spawn('faults')

@@ -6,7 +6,6 @@ import { homePrefix, spreadPrefix } from '../../src/client/redis/key-layout.ts'
 import { groupOf } from '../../src/client/routing/calls/transaction-plan.ts'
 import type { CallOperation, CallOutcome } from '../../src/client/routing/calls/types.ts'
 import { dataKey } from '../../src/core/state/rows/row-keys.ts'
-import type { SimulatedCluster } from '../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../src/testing/simulation/node.ts'
 import { longTest } from '../long-test.ts'
 import { IS_LONG, scaled } from '../scale.ts'
@@ -18,6 +17,7 @@ import {
   replicaCounts,
   requestChange
 } from '../support/simulation/cluster.ts'
+import type { SimulatedCluster } from '../support/simulation/simulated-cluster.ts'
 import { awaitIntactStores } from './harness/liveness.ts'
 import {
   count,

@@ -5,10 +5,10 @@ import { DIGEST_BYTES } from '../../src/base/protocol/idempotency.ts'
 import type { CallOperation, CallOutcome } from '../../src/client/routing/calls/types.ts'
 import type { ReplyContent } from '../../src/core/replication/replies.ts'
 import { CLOCK_KEY } from '../../src/core/runtime/node-records.ts'
-import { type ClusterOptions, SimulatedCluster } from '../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../src/testing/simulation/node.ts'
 import { Simulator, UNIX_START } from '../../src/testing/simulation/simulator.ts'
 import { scaled } from '../scale.ts'
+import { type ClusterOptions, SimulatedCluster } from '../support/simulation/simulated-cluster.ts'
 
 // Goal: a key expires after its TTL, whatever the wall clocks of the nodes show.
 

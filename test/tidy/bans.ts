@@ -93,7 +93,7 @@ export function pureFindings(source: Source): Finding[] {
 
 /** Finds sleeps, unseeded randomness, mocks and disabled tests. */
 export function testFindings(source: Source): Finding[] {
-  const hasVirtualTime = source.text.includes('/src/testing/')
+  const hasVirtualTime = /\/src\/testing\/|\/simulated-cluster\.ts'/.test(source.text)
   const found: Finding[] = []
   walk(source.tree, (node, parent) => {
     const member = memberName(node)

@@ -7,8 +7,7 @@ import { lineOf, type Source, type Syntax, walk } from './source.ts'
 const EXEMPT = [
   /^src\/core\/(state|storage|replication\/snapshots|recovery)\//,
   /^src\/core\/two-phase-commit\/recovery\.ts$/,
-  /^src\/core\/replication\/partition\/read-view\.ts$/,
-  /^src\/testing\/simulation\/invariants\//
+  /^src\/core\/replication\/partition\/read-view\.ts$/
 ]
 const OBSTACLES = /^src\/core\/replication\/partition\/obstacles\.ts$/
 const LONG_WRITE =

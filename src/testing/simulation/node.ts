@@ -13,14 +13,16 @@ import { RedisService } from '../../interfaces/redis/service.ts'
 import { addFeatures, type Features } from '../../node/features.ts'
 import { ClockObserver } from './clock-observer.ts'
 import { SimulatedDisk } from './disk.ts'
-import type { LossExtent } from './invariants/durability.ts'
 import type { SimulatedNetwork } from './network.ts'
 import { PageCache } from './page-cache.ts'
 import { SimulatedWorkers } from './redis-workers.ts'
 import { type Process, runInProcess, type Simulator } from './simulator.ts'
 import { SimulatedStore } from './state-store.ts'
 
-interface SimulatedNodeOptions
+/** Whether a fault may have changed any file of a node, or only rows of its store. */
+export type LossExtent = 'disk' | 'store'
+
+export interface SimulatedNodeOptions
   extends Pick<NodeDeps, 'seeds' | 'formation' | 'version' | 'stateLimits'> {
   /** The peer id: letters and digits. */
   readonly name: string

@@ -10,12 +10,15 @@ import type { CallOperation, CallOutcome } from '../../../src/client/routing/cal
 import { RequestRouter } from '../../../src/client/routing/request-router.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
-import { type ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { SimulatedNetwork } from '../../../src/testing/simulation/network.ts'
 import { addressOf, type SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { tokenOf, USERS } from '../../support/server/users.ts'
 import { awaitResult } from '../../support/simulation/cluster.ts'
+import {
+  type ClusterOptions,
+  SimulatedCluster
+} from '../../support/simulation/simulated-cluster.ts'
 
 export const HTTP_TOKEN = 'the-http-token'
 

@@ -1,6 +1,6 @@
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 
 export const routerOf = ({ clients }: SimulatedCluster) => (clients[0] as SimulatedClient).router
 

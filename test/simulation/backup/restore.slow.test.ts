@@ -10,7 +10,6 @@ import { Restorer } from '../../../src/layers/backup/restore.ts'
 import { createBackup } from '../../../src/layers/backup-files/create.ts'
 import { type BackupReader, readChain } from '../../../src/layers/backup-files/file-reader.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { capture, collect, readerOf } from '../../support/backup/fixture.ts'
 import {
   awaitResult,
@@ -19,6 +18,7 @@ import {
   requestChange,
   startCluster
 } from '../../support/simulation/cluster.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { add, drop, put, touch } from '../../support/state/partition-fixture.ts'
 import { finish, routerOf } from './cluster-fixture.ts'
 

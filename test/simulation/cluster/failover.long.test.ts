@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { scaled } from '../../scale.ts'
+import { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 
 // Goal: after a node is killed or stopped, its groups have new leaders in less than an election
 // timeout (at least 1,100 ms). Method: measure the failover time with the latency of a busy machine

@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
-import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { scaled } from '../../scale.ts'
+import { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { clusterOf, FormationFixture, reasons } from '../harness/formation-fixture.ts'
 
 // Goal: the bytes that form a cluster grow at most with the square of its size, and boots are still

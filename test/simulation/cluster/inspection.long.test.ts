@@ -23,7 +23,6 @@ import { readPlan, transferLeader } from '../../../src/interfaces/inspection/clu
 import { Survey } from '../../../src/interfaces/inspection/cluster/survey.ts'
 import type { ClusterDeps } from '../../../src/interfaces/inspection/ports.ts'
 import { decodeJson, type Reports } from '../../../src/interfaces/inspection/queries.ts'
-import type { ClusterOptions } from '../../../src/testing/simulation/cluster.ts'
 import { longTest } from '../../long-test.ts'
 import {
   awaitResult,
@@ -32,6 +31,7 @@ import {
   requestChange,
   startCluster
 } from '../../support/simulation/cluster.ts'
+import type { ClusterOptions } from '../../support/simulation/simulated-cluster.ts'
 import { Connection } from '../redis/connection.ts'
 
 const DISPLAY = { format: (key: string) => key, mayRead: () => true }

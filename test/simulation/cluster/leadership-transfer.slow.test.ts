@@ -3,9 +3,9 @@ import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type { CallOperation } from '../../../src/client/routing/calls/types.ts'
 import type { LogReplica } from '../../../src/core/replication/log/log-replica.ts'
 import type { ReplyContent } from '../../../src/core/replication/replies.ts'
-import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
+import { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 
 // Goal: a leadership transfer delays a call by the election and one redirect, without a back-off.
 // Method: call steadily with a constant network latency and slow syncs, and measure each call.

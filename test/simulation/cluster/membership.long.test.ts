@@ -1,6 +1,5 @@
 import { expect, test } from 'vitest'
 import { groupOfPartition, type NodeId } from '../../../src/base/protocol/ids.ts'
-import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { scaled } from '../../scale.ts'
@@ -12,6 +11,7 @@ import {
   requestChange,
   startCluster
 } from '../../support/simulation/cluster.ts'
+import { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 
 // Goal: no write is lost when nodes join, leave or die and their replicas move.
 

@@ -4,7 +4,6 @@ import type { CallOperation } from '../../../src/client/routing/calls/types.ts'
 import { NODE_METRICS } from '../../../src/core/server/metrics/node.ts'
 import { DiskCounts } from '../../../src/core/storage/disk/disk-metrics.ts'
 import { metricsText } from '../../../src/interfaces/http/metrics.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import {
   decreasedSeries,
   parseMetrics,
@@ -18,6 +17,7 @@ import {
   requestChange,
   startCluster
 } from '../../support/simulation/cluster.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 
 // Goal: no counter decreases while the process runs, even when replicas move. Prometheus treats a
 // decrease as a reset and would count the whole value again.

@@ -10,7 +10,6 @@ import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import { mapFor } from '../../../src/base/protocol/map-downgrade.ts'
 import { computePlan } from '../../../src/core/placement/status/preview.ts'
 import { NODE_LIMITS } from '../../../src/core/runtime/limits.ts'
-import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { pick } from '../../../src/testing/simulation/draws.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
@@ -23,6 +22,7 @@ import {
   requestChange,
   startCluster
 } from '../../support/simulation/cluster.ts'
+import { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { NOTHING_KNOWN } from '../../support/state/cluster-maps.ts'
 import { Swarm } from '../faults/swarm.ts'
 import { awaitQuiescence, awaitRecovery, settle } from '../harness/liveness.ts'

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
-import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
+import { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 
 // Goal: a node is ready when it can serve some partition. Failures elsewhere or rejection by a
 // minority must not take it out of a load balancer.

@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { scaled } from '../../scale.ts'
 import { startCluster } from '../../support/simulation/cluster.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { nodeOf } from '../health/fixture.ts'
 import { link } from '../links/shapes.ts'
 

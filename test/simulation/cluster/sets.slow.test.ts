@@ -7,7 +7,6 @@ import { countCopies, type Layout } from '../../../src/core/placement/consistent
 import { logsOf } from '../../../src/core/placement/logs.ts'
 import { currentTarget, layoutOf, spareNodes } from '../../../src/core/placement/target.ts'
 import { SimulatedClient } from '../../../src/testing/simulation/client.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { pick } from '../../../src/testing/simulation/draws.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { longTest } from '../../long-test.ts'
@@ -19,6 +18,7 @@ import {
   requestChange,
   startCluster
 } from '../../support/simulation/cluster.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { settle } from '../harness/liveness.ts'
 import { newestMap, placementProblem } from '../invariants/placement.ts'
 import { logsOn } from '../logs/fixture.ts'

@@ -14,7 +14,6 @@ import {
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import type { RequestRouter } from '../../../src/client/routing/request-router.ts'
 import { encodeBody } from '../../../src/core/state/log/log-entry.ts'
-import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { SimulatedNetwork } from '../../../src/testing/simulation/network.ts'
 import { addressOf, SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
@@ -26,6 +25,7 @@ import {
   requestChange,
   startCluster
 } from '../../support/simulation/cluster.ts'
+import { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 
 // Goal: nodes and clients of different versions work together as far as
 // docs/contributing/wire-format.md says.

@@ -9,8 +9,11 @@ import {
 import { ClusterControl } from '../../../src/testing/cluster.ts'
 import { FAULTS, RandomFaults } from '../../../src/testing/faults.ts'
 import { Scheduler } from '../../../src/testing/scheduler.ts'
-import { type ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
+import {
+  type ClusterOptions,
+  SimulatedCluster
+} from '../../support/simulation/simulated-cluster.ts'
 
 const HISTORY_MS = 3_600_000
 const PROGRAM_MS_MAX = 600_000

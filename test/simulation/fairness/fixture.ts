@@ -1,9 +1,9 @@
 import { expect } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { awaitResult } from '../../support/simulation/cluster.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 
 const BATCH_KEYS = 250
 

@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { longTest } from '../../long-test.ts'
 import { hasNoMoves, replicaCounts, startCluster } from '../../support/simulation/cluster.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { fillInBatches } from './fixture.ts'
 
 // Goal: small moves are quick, and no move delays requests for long.

@@ -6,9 +6,9 @@ import { Watcher } from '../../../src/client/operations/watches/watcher.ts'
 import type { NodeLimits } from '../../../src/core/runtime/limits.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { startCluster } from '../../support/simulation/cluster.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { call } from './fixture.ts'
 
 // Goal: many watches of one client cost few requests and little work per turn, and lose nothing.

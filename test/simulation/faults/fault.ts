@@ -1,7 +1,7 @@
 import type { Random } from '../../../src/base/platform/random.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { pick, shuffled } from '../../../src/testing/simulation/draws.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 
 /** A range of durations in virtual milliseconds. */
 export type DurationRange = readonly [shortest: number, longest: number]

@@ -4,9 +4,12 @@ import { PROTOCOL_VERSION } from '../../../src/base/protocol/handshake.ts'
 import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import { settingOf } from '../../../src/base/protocol/settings/values.ts'
 import { stampAt } from '../../../src/base/protocol/stamp.ts'
-import type { ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { between, pick } from '../../../src/testing/simulation/draws.ts'
 import type { Process, Simulator } from '../../../src/testing/simulation/simulator.ts'
+import type {
+  ClusterOptions,
+  SimulatedCluster
+} from '../../support/simulation/simulated-cluster.ts'
 import { newestMap } from '../invariants/placement.ts'
 import type { DurationRange } from './fault.ts'
 import { startsOutdated, type Upgrades } from './upgrades.ts'

@@ -2,10 +2,10 @@ import type { Random } from '../../../src/base/platform/random.ts'
 import { logPositionOf } from '../../../src/core/state/saved-state/meta.ts'
 import { CORRECTABLE_BYTES } from '../../../src/core/storage/log/damaged-records.ts'
 import { CHECKPOINT, RecordKind } from '../../../src/core/storage/log/log-records.ts'
-import { type StoredRecord, syncedRecords } from '../../../src/testing/simulation/disk-state.ts'
 import { pick } from '../../../src/testing/simulation/draws.ts'
-import { DurableStates } from '../../../src/testing/simulation/durable-states.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
+import { type StoredRecord, syncedRecords } from '../../support/simulation/disk-state.ts'
+import { DurableStates } from '../../support/simulation/durable-states.ts'
 
 // Damage that costs a node nothing, so that any number of nodes may get it, and no invariant
 // exempts them. The node must be down. Each function returns whether it has found a record to

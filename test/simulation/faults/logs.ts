@@ -1,9 +1,9 @@
 import type { Random } from '../../../src/base/platform/random.ts'
 import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import { settingOf } from '../../../src/base/protocol/settings/values.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { between, pick } from '../../../src/testing/simulation/draws.ts'
 import type { Process } from '../../../src/testing/simulation/simulator.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { newestMap } from '../invariants/placement.ts'
 import type { DurationRange } from './fault.ts'
 

@@ -1,9 +1,9 @@
 import { unreachable } from '../../../src/base/platform/assert.ts'
 import type { Random } from '../../../src/base/platform/random.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { between, pick, shuffled } from '../../../src/testing/simulation/draws.ts'
 import type { LinkShape } from '../../../src/testing/simulation/network-bottleneck.ts'
 import { DISTRIBUTIONS } from '../../../src/testing/simulation/network-knobs.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { newestMap } from '../invariants/placement.ts'
 import type { DurationRange, FaultContext } from './fault.ts'
 

@@ -1,13 +1,13 @@
 import type { Random } from '../../../src/base/platform/random.ts'
 import { UnusableData } from '../../../src/core/runtime/unusable-data.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { DiskImage } from '../../../src/testing/simulation/disk.ts'
-import { identityOf, logEnd } from '../../../src/testing/simulation/disk-state.ts'
 import { between, pick } from '../../../src/testing/simulation/draws.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import type { Process } from '../../../src/testing/simulation/simulator.ts'
 import type { StoreImage } from '../../../src/testing/simulation/state-store.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
+import { identityOf, logEnd } from '../../support/simulation/disk-state.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 
 const POLL_MS = 20
 /** A member that has had no witness to ask for this long may accept the copy. */

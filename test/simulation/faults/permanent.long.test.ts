@@ -1,9 +1,12 @@
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../src/base/platform/random.ts'
-import { type ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { ABSENCES } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { scaled } from '../../scale.ts'
+import {
+  type ClusterOptions,
+  SimulatedCluster
+} from '../../support/simulation/simulated-cluster.ts'
 import { injectPermanentFaults } from './process.ts'
 import { Redundancy } from './redundancy.ts'
 

@@ -1,13 +1,13 @@
 import { unreachable } from '../../../src/base/platform/assert.ts'
 import type { Random } from '../../../src/base/platform/random.ts'
 import { SKEW_MS_MAX } from '../../../src/base/protocol/timing.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { between, pick, shuffled } from '../../../src/testing/simulation/draws.ts'
 import {
   ABSENCES,
   type PermanentFault,
   type SimulatedNode
 } from '../../../src/testing/simulation/node.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { type DurationRange, type FaultContext, failuresWith } from './fault.ts'
 import type { Redundancy } from './redundancy.ts'
 

@@ -2,7 +2,7 @@ import { unreachable } from '../../../src/base/platform/assert.ts'
 import { ROUNDS_SINCE } from '../../../src/base/protocol/round.ts'
 import { between, pick } from '../../../src/testing/simulation/draws.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
-import type { ProtocolStep } from '../../../src/testing/simulation/protocol-steps.ts'
+import type { ProtocolStep } from '../../support/simulation/protocol-steps.ts'
 import type { DurationRange, FaultContext } from './fault.ts'
 import { restartIfDown } from './process.ts'
 

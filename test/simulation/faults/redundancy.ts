@@ -1,10 +1,10 @@
 import type { ClusterMap, NodeRecord } from '../../../src/base/protocol/cluster-map.ts'
 import { type NodeId, SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import { candidateNodes } from '../../../src/core/state/cluster-map/cluster.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
-import { isMember } from '../../../src/testing/simulation/disk-state.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import type { Process } from '../../../src/testing/simulation/simulator.ts'
+import { isMember } from '../../support/simulation/disk-state.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { newestMap } from '../invariants/placement.ts'
 
 const POLL_MS = 100

@@ -16,11 +16,11 @@ import {
   subKeyOf
 } from '../../../src/core/storage/layout/store-keys.ts'
 import { isValueFile, valueFileName } from '../../../src/core/storage/values/value-files.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { between, pick, shuffled } from '../../../src/testing/simulation/draws.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import type { Process } from '../../../src/testing/simulation/simulator.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { damageRow, storeKeyOf } from '../storage/row-damage.ts'
 import { storedRowsOf, TYPES_WITH_ROWS } from './entry-rows.ts'
 import type { DurationRange, FaultContext } from './fault.ts'

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { PROTOCOL_VERSION } from '../../../src/base/protocol/handshake.ts'
-import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
+import { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { Upgrades } from './upgrades.ts'
 
 const SHAPE = { nodes: 2, replicas: 1, partitions: 1, clients: 1, limits: {} }

@@ -1,9 +1,9 @@
 import type { Random } from '../../../src/base/platform/random.ts'
 import { PROTOCOL_VERSION } from '../../../src/base/protocol/handshake.ts'
 import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { between, pick } from '../../../src/testing/simulation/draws.ts'
 import type { Process, Simulator } from '../../../src/testing/simulation/simulator.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import type { DurationRange } from './fault.ts'
 
 const PAUSE_MS: DurationRange = [100, 4_000]

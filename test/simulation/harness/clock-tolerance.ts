@@ -1,6 +1,6 @@
 import { SKEW_MS_MAX } from '../../../src/base/protocol/timing.ts'
 import { SLEW_RATE } from '../../../src/core/mesh/time/cluster-clock.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import type { ClockTolerance } from '../checkers/expiry.ts'
 
 /** A node that misses a member corrects its time only every few seconds. */

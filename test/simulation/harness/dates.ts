@@ -7,12 +7,12 @@ import {
 } from '../../../src/client/operations/moments/history-range.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { pick, shuffled } from '../../../src/testing/simulation/draws.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { UNIX_START } from '../../../src/testing/simulation/simulator.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
 import { awaitResult } from '../../support/simulation/cluster.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { findNodeProblem, settle } from './liveness.ts'
 
 const YEAR_MS = 365 * 86_400_000

@@ -1,6 +1,6 @@
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { pick } from '../../../src/testing/simulation/draws.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { newestMap } from '../invariants/placement.ts'
 
 const CHECK_MS = 500

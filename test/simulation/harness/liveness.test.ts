@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
+import { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { awaitQuiescence, awaitRecovery, electionTimeoutMs } from './liveness.ts'
 
 const shape = { nodes: 3, replicas: 3, partitions: 2, clients: 1, limits: {} }

@@ -1,6 +1,7 @@
 import { NODE_LIMITS, type NodeLimits } from '../../../src/core/runtime/limits.ts'
-import { problemOf, type SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { problemOf } from '../../../src/testing/simulation/cluster-nodes.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { placementProblem } from '../invariants/placement.ts'
 import { clockDivergence } from './clock-tolerance.ts'
 

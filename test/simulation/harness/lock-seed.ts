@@ -1,7 +1,7 @@
 import { NODE_LIMITS } from '../../../src/core/runtime/limits.ts'
-import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
+import { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { Swarm } from '../faults/swarm.ts'
 import { BURST_MS_MAX, ContentionWorkload } from '../workloads/contention.ts'
 import { LockWorkload } from '../workloads/locks.ts'

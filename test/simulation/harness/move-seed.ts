@@ -1,7 +1,7 @@
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { NODE_LIMITS } from '../../../src/core/runtime/limits.ts'
-import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
+import { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { breakLinks } from '../faults/network.ts'
 import { Swarm } from '../faults/swarm.ts'
 import { awaitQuiescence, awaitRecovery } from './liveness.ts'

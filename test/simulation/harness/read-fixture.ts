@@ -5,9 +5,12 @@ import { groupOf } from '../../../src/client/routing/calls/transaction-plan.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import type { RequestRouter } from '../../../src/client/routing/request-router.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
-import type { ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { startCluster } from '../../support/simulation/cluster.ts'
+import type {
+  ClusterOptions,
+  SimulatedCluster
+} from '../../support/simulation/simulated-cluster.ts'
 import { routerContext } from './callers.ts'
 
 export const PARTITIONS = 8

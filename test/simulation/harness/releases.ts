@@ -6,11 +6,14 @@ import type { ReplicaObserver } from '../../../src/core/replication/ports.ts'
 import type { NodeDeps } from '../../../src/core/runtime/ports.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
 import type { ApplyResult, StateMachine } from '../../../src/core/state/state-machine.ts'
-import type { ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { addressOf, type SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { IS_LONG } from '../../scale.ts'
 import { releasedBuild, withReleasedSource } from '../../support/processes/released.ts'
 import { awaitResult, startCluster } from '../../support/simulation/cluster.ts'
+import type {
+  ClusterOptions,
+  SimulatedCluster
+} from '../../support/simulation/simulated-cluster.ts'
 
 // Loads the nodes and clients of the releases, so that they run in simulated clusters.
 

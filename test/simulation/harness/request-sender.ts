@@ -4,9 +4,9 @@ import type { Request } from '../../../src/base/protocol/request.ts'
 import type { Replica } from '../../../src/core/replication/replica.ts'
 import type { ReplyContent } from '../../../src/core/replication/replies.ts'
 import type { NodeLimits } from '../../../src/core/runtime/limits.ts'
-import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
+import { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 
 const GROUP = 1
 /** The key of all requests. */

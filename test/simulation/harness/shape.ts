@@ -2,7 +2,7 @@ import type { Random } from '../../../src/base/platform/random.ts'
 import type { NodeLimits } from '../../../src/core/runtime/limits.ts'
 import type { FormationOptions } from '../../../src/core/runtime/ports.ts'
 import type { StateLimits } from '../../../src/core/state/state-limits.ts'
-import type { PlacementName } from '../../../src/testing/simulation/cluster.ts'
+import type { PlacementName } from '../../../src/testing/simulation/cluster-nodes.ts'
 import { pick } from '../../../src/testing/simulation/draws.ts'
 import { SMALL_LOG_LIMITS } from '../faults/small-disks.ts'
 

@@ -1,8 +1,8 @@
 import type { Cancel } from '../../../src/base/platform/clock.ts'
 import type { Random } from '../../../src/base/platform/random.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { Process } from '../../../src/testing/simulation/simulator.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { type Caller, clientCaller, HttpCaller, KILLED, withChecks } from './callers.ts'
 import type { Shape } from './shape.ts'
 

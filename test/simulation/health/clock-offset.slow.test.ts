@@ -9,9 +9,9 @@ import {
   type MomentOutcome,
   resolveMoment
 } from '../../../src/client/operations/moments/history-range.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { UNIX_START } from '../../../src/testing/simulation/simulator.ts'
 import { awaitResult } from '../../support/simulation/cluster.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { routerOf } from '../backup/cluster-fixture.ts'
 import { checkDatesFollowClocks } from '../harness/dates.ts'
 import { nodeOf, poll, serverOf, startHealthy, statusAt } from './fixture.ts'

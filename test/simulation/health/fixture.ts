@@ -9,9 +9,12 @@ import { clusterStatus } from '../../../src/core/placement/status/cluster-status
 import { Majorities } from '../../../src/core/placement/status/majorities.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
-import type { ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { awaitResult, startCluster } from '../../support/simulation/cluster.ts'
+import type {
+  ClusterOptions,
+  SimulatedCluster
+} from '../../support/simulation/simulated-cluster.ts'
 
 export const nodeOf = ({ nodes }: SimulatedCluster, number: number): SimulatedNode =>
   nodes[number - 1] as SimulatedNode

@@ -2,8 +2,8 @@ import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { decodeClusterView, encodeClusterView } from '../../../src/base/protocol/cluster-view.ts'
 import { summarizeLoad } from '../../../src/cli/cluster/load.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { requestChange } from '../../support/simulation/cluster.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { nodeOf, poll, startHealthy } from './fixture.ts'
 
 // Goal: the status shows the true load, and never takes an unknown one for zero. Method: run a

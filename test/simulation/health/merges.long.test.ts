@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
-import type { ClusterOptions } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { requestChange } from '../../support/simulation/cluster.ts'
+import type { ClusterOptions } from '../../support/simulation/simulated-cluster.ts'
 import { startSettled } from '../links/fixture.ts'
 import { link } from '../links/shapes.ts'
 import { logsOn } from '../logs/fixture.ts'

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { clusterStatus } from '../../../src/core/placement/status/cluster-status.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { startSettled } from '../links/fixture.ts'
 import { poll } from './fixture.ts'
 import { ledBy, slowNodes, writeFor } from './slow-disks.ts'

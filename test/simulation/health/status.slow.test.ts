@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
 import { clusterStatus } from '../../../src/core/placement/status/cluster-status.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { scaled } from '../../scale.ts'
 import { fill, missingKeys, replicaCounts } from '../../support/simulation/cluster.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { placementProblem } from '../invariants/placement.ts'
 import { awaitHealthy, nodeOf, poll, startHealthy, statusAt, stoppable } from './fixture.ts'
 

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
+import { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { advanceStamps, FULL_HISTORY } from '../faults/history.ts'
 import { settle } from '../harness/liveness.ts'
 import { RedisWorkload } from '../redis/workload.ts'

@@ -1,5 +1,5 @@
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { pick } from '../../../src/testing/simulation/draws.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 
 /** Sends each script to a random node. It awaits no reply, because the node may be killed. */
 export function scriptSender(cluster: SimulatedCluster) {

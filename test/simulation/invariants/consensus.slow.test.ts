@@ -7,10 +7,10 @@ import type { Entry, Message, Ready } from '../../../src/core/raft/types.ts'
 import type { LogReplica } from '../../../src/core/replication/log/log-replica.ts'
 import { decodeBody, encodeBody } from '../../../src/core/state/log/log-entry.ts'
 import { segmentName } from '../../../src/core/storage/log/log-segments.ts'
-import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { SimulatedDisk } from '../../../src/testing/simulation/disk.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
+import { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { awaitRepairedLogs } from '../storage/log-damage.ts'
 
 // Goal: each invariant detects its violation. Method: break one guarantee in a working cluster, at

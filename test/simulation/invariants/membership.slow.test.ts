@@ -3,9 +3,9 @@ import type { Member } from '../../../src/base/protocol/cluster-map.ts'
 import { encodeConfiguration } from '../../../src/core/raft/codec.ts'
 import { enterJoint, votersOf } from '../../../src/core/raft/configuration.ts'
 import type { LogReplica } from '../../../src/core/replication/log/log-replica.ts'
-import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
+import { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 
 // Goal: each membership invariant detects its violation. Method: report steps that a correct
 // replica never takes.

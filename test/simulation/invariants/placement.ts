@@ -16,8 +16,8 @@ import { planLogs } from '../../../src/core/placement/log-changes/log-planner.ts
 import { IMBALANCE_BYTES_MIN } from '../../../src/core/placement/sizes/costs.ts'
 import { currentTarget, layoutOf, targetOf } from '../../../src/core/placement/target.ts'
 import { candidateNodes } from '../../../src/core/state/cluster-map/cluster.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 
 /**
  * Maximum replica count of a node relative to the average; see

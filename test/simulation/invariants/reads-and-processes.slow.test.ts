@@ -2,9 +2,9 @@ import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type { LogReplica } from '../../../src/core/replication/log/log-replica.ts'
 import type { Replica } from '../../../src/core/replication/replica.ts'
-import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
+import { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { checkLiveness } from './liveness.ts'
 
 // Goal: each read and process invariant detects its violation. Method: as in consensus.test.ts.

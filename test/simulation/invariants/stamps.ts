@@ -2,13 +2,13 @@ import { type GroupId, SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import type { Stamp } from '../../../src/base/protocol/stamp.ts'
 import type { LogPort } from '../../../src/core/replication/partition/replica-port.ts'
 import type { StateMachine } from '../../../src/core/state/state-machine.ts'
-import type { Invariants } from '../../../src/testing/simulation/invariants/all.ts'
+import { Violation } from '../../../src/testing/simulation/violation.ts'
+import type { Invariants } from '../../support/simulation/invariants/all.ts'
 import type {
   ChangeInvariants,
   CommittedChange
-} from '../../../src/testing/simulation/invariants/changes.ts'
-import type { Commit } from '../../../src/testing/simulation/invariants/transactions.ts'
-import { Violation } from '../../../src/testing/simulation/violation.ts'
+} from '../../support/simulation/invariants/changes.ts'
+import type { Commit } from '../../support/simulation/invariants/transactions.ts'
 
 /**
  * Checks the rules of stamps (docs/contributing/internals.md):

@@ -1,8 +1,11 @@
 import { expect, test } from 'vitest'
-import { type ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { toArray } from '../../support/files/workload.ts'
 import { requestChange } from '../../support/simulation/cluster.ts'
+import {
+  type ClusterOptions,
+  SimulatedCluster
+} from '../../support/simulation/simulated-cluster.ts'
 import { settle } from '../harness/liveness.ts'
 import { nodeOf, serverOf, statusAt } from '../health/fixture.ts'
 import { placementProblem } from '../invariants/placement.ts'

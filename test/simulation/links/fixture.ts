@@ -2,8 +2,11 @@ import type { KeyMesh, Runtime } from '../../../src/client/api/api.ts'
 import { runtimeOf } from '../../../src/client/calls/runtime.ts'
 import { ClusterControl } from '../../../src/testing/cluster.ts'
 import { Scheduler } from '../../../src/testing/scheduler.ts'
-import type { ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { startCluster } from '../../support/simulation/cluster.ts'
+import type {
+  ClusterOptions,
+  SimulatedCluster
+} from '../../support/simulation/simulated-cluster.ts'
 
 /** Starts a cluster on a fast network, and waits until its leaders are where they belong. */
 export function startSettled(

@@ -1,6 +1,6 @@
 import type { ReplicaCounts } from '../../../src/core/replication/ports.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { LinkShape } from '../../../src/testing/simulation/network-bottleneck.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 
 export function link(
   roundTripMs: number,

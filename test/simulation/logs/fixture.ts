@@ -8,9 +8,12 @@ import { changingLogs, groupsByLog } from '../../../src/base/protocol/log-placem
 import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
 import type { LogReplica } from '../../../src/core/replication/log/log-replica.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
-import type { ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { awaitResult, fill, missingKeys, startCluster } from '../../support/simulation/cluster.ts'
+import type {
+  ClusterOptions,
+  SimulatedCluster
+} from '../../support/simulation/simulated-cluster.ts'
 
 const PARTITIONS = 4
 const ATTEMPTS_MAX = 20

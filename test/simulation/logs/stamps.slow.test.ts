@@ -9,7 +9,6 @@ import type { RequestRouter } from '../../../src/client/routing/request-router.t
 import type { Replica } from '../../../src/core/replication/replica.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
 import { SimulatedClient } from '../../../src/testing/simulation/client.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { addressOf } from '../../../src/testing/simulation/node.ts'
 import {
   awaitResult,
@@ -17,6 +16,7 @@ import {
   requestChange,
   startCluster
 } from '../../support/simulation/cluster.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { RecoveryFixture } from '../harness/recovery-fixture.ts'
 import { Connection, homeLeader } from '../redis/connection.ts'
 import { keyIn, LogsFixture, releasedOn, serverOf } from './fixture.ts'

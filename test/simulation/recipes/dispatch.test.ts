@@ -8,9 +8,9 @@ import type {
 } from '../../../src/client/routing/calls/types.ts'
 import type { ReplyContent } from '../../../src/core/replication/replies.ts'
 import { Dispatcher } from '../../../src/interfaces/queues/dispatcher.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { scaled } from '../../scale.ts'
 import { awaitResult, startCluster } from '../../support/simulation/cluster.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 
 const PREFIX = 'queue/{q}/'
 const POLL = { kind: 'await-jobs', prefix: utf8(PREFIX), countMax: 100 } as const

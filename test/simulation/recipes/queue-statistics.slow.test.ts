@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { JobCounter, parseCountedKey } from '../../../src/interfaces/queues/job-counter.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { longTest } from '../../long-test.ts'
 import { awaitResult, startCluster } from '../../support/simulation/cluster.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 
 const idAt = (time: number): string =>
   Math.floor(time).toString(16).padStart(12, '0').padEnd(32, '0')

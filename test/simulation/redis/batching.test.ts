@@ -1,6 +1,6 @@
 import { beforeAll, expect, test } from 'vitest'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { startCluster } from '../../support/simulation/cluster.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { Connection, numbered, spread } from './connection.ts'
 
 // Calls that share a batch, or that are evaluated several times, behave as if they ran alone.

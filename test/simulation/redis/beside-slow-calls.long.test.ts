@@ -3,8 +3,8 @@ import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
 import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { awaitResult, startCluster } from '../../support/simulation/cluster.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { Connection, homeLeader, numbered, type Pending, spread } from './connection.ts'
 
 // A call that reads a key with the value LARGE is too slow for the event loop. Each row that it

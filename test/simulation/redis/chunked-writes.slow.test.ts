@@ -10,11 +10,11 @@ import type { RecentChangesCopy } from '../../../src/core/replication/watches/re
 import type { NodeServer } from '../../../src/core/server/node.ts'
 import { reportChanges } from '../../../src/interfaces/inspection/node/changes.ts'
 import { CachedListing } from '../../../src/interfaces/inspection/node/listing-cache.ts'
-import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { longTest } from '../../long-test.ts'
 import { awaitResult, requestChange, startCluster } from '../../support/simulation/cluster.ts'
+import { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { setFreeBytes } from '../faults/disk-space.ts'
 import { Connection, homeLeader, numbered, type Pending } from './connection.ts'
 

@@ -4,8 +4,8 @@ import { RemoteRedis } from '../../../src/client/redis/remote-call.ts'
 import { errorReply } from '../../../src/client/redis/reply.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { awaitResult, startCluster } from '../../support/simulation/cluster.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { Connection, homeLeader, numbered, spread } from './connection.ts'
 
 const SPREAD = 1

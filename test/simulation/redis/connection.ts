@@ -9,10 +9,10 @@ import {
 import type { Replica } from '../../../src/core/replication/replica.ts'
 import type { OnReply, RedisSession } from '../../../src/interfaces/redis/executor/api.ts'
 import type { RedisService } from '../../../src/interfaces/redis/service.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { type PlainReply, plainReply } from '../../support/redis/plain-reply.ts'
 import { awaitResult } from '../../support/simulation/cluster.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 
 /** A command as its arguments, or as one text with spaces between them. */
 type CommandText = string | Argv

@@ -2,7 +2,6 @@ import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import type { KeyspaceStats } from '../../../src/interfaces/redis/executor/key-counts.ts'
-import type { ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { longTest } from '../../long-test.ts'
 import {
   awaitResult,
@@ -12,6 +11,10 @@ import {
   restartUpdated,
   startCluster
 } from '../../support/simulation/cluster.ts'
+import type {
+  ClusterOptions,
+  SimulatedCluster
+} from '../../support/simulation/simulated-cluster.ts'
 import { Connection, homeLeader, numbered } from './connection.ts'
 
 const NO_BYTES = new Uint8Array(0)

@@ -6,9 +6,12 @@ import { newCall } from '../../../src/client/redis/call.ts'
 import { decodeOutcomes, encodeProgram } from '../../../src/client/redis/messages.ts'
 import { DEFAULT_SETTINGS, withPlacement } from '../../../src/client/redis/settings.ts'
 import { leaderCommand, type ReplyContent } from '../../../src/core/replication/replies.ts'
-import type { ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { awaitResult, startCluster } from '../../support/simulation/cluster.ts'
+import type {
+  ClusterOptions,
+  SimulatedCluster
+} from '../../support/simulation/simulated-cluster.ts'
 import { Connection, homeLeader, numbered } from './connection.ts'
 
 const ID = { session: 'ab'.repeat(16), seq: 1, ackedUpTo: 0, knownApplied: 1 }

@@ -1,8 +1,8 @@
 import type { Random } from '../../../src/base/platform/random.ts'
 import { DATABASES } from '../../../src/base/protocol/redis/databases.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
 import type { PlainReply } from '../../support/redis/plain-reply.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { Connection, homeLeader, numbered } from './connection.ts'
 
 // These checks need a cluster that has recovered from its faults.

@@ -8,8 +8,8 @@ import {
   ConnectionOutput
 } from '../../../src/interfaces/redis/server/connection-output.ts'
 import { encodeReply } from '../../../src/interfaces/redis/server/reply-encoder.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { startCluster } from '../../support/simulation/cluster.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { Connection, numbered, type Pending, spread } from './connection.ts'
 
 const MIB = 1024 * 1024

@@ -1,7 +1,7 @@
 import { expect } from 'vitest'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { plainReply } from '../../support/redis/plain-reply.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { Connection, numbered } from './connection.ts'
 
 export interface JobLoadOptions {

@@ -5,10 +5,10 @@ import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
 import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
 import type { CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { longTest } from '../../long-test.ts'
 import type { PlainReply } from '../../support/redis/plain-reply.ts'
 import { awaitResult, startCluster } from '../../support/simulation/cluster.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { Connection, homeLeader, numbered, type Pending } from './connection.ts'
 
 // A call that reads the key `large` is too slow for the event loop.

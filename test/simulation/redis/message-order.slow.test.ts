@@ -1,10 +1,10 @@
 import { expect, test } from 'vitest'
 import type { Argv } from '../../../src/client/redis/reply.ts'
 import { GAP_WAIT_MS } from '../../../src/interfaces/redis/executor/message-order.ts'
-import type { ClusterOptions } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { longTest } from '../../long-test.ts'
 import { startCluster } from '../../support/simulation/cluster.ts'
+import type { ClusterOptions } from '../../support/simulation/simulated-cluster.ts'
 import { Connection, homeLeader } from './connection.ts'
 
 const SCRIPT =

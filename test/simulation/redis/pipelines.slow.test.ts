@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
 import { KeyLayout } from '../../../src/client/redis/key-layout.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { startCluster } from '../../support/simulation/cluster.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { Connection, numbered, spread } from './connection.ts'
 
 const PARTITIONS = 8

@@ -1,6 +1,5 @@
 import { describe, expect, test } from 'vitest'
 import { errorReply } from '../../../src/client/redis/reply.ts'
-import type { ClusterOptions } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import {
   hasNoMoves,
@@ -8,6 +7,7 @@ import {
   requestChange,
   startCluster
 } from '../../support/simulation/cluster.ts'
+import type { ClusterOptions } from '../../support/simulation/simulated-cluster.ts'
 import { Connection, homeLeader, keysApart, numbered } from './connection.ts'
 import { JobLoad } from './job-load.ts'
 

@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
 import { isConfirmedBy } from '../../../src/core/replication/reads/read-index.ts'
 import type { Replica } from '../../../src/core/replication/replica.ts'
-import type { ClusterOptions } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { startCluster } from '../../support/simulation/cluster.ts'
+import type { ClusterOptions } from '../../support/simulation/simulated-cluster.ts'
 import { Connection, homeLeader } from './connection.ts'
 
 /** `remote` is connected to a follower of the home partition, and `local` to its leader. */

@@ -12,9 +12,9 @@ import { KeyLayout, NO_PLACEMENTS } from '../../../src/client/redis/key-layout.t
 import { createBackend } from '../../../src/interfaces/backend/node-backend.ts'
 import { queue } from '../../../src/layers/queue/index.ts'
 import { defineTable, openTables, within } from '../../../src/layers/tables/index.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { startCluster } from '../../support/simulation/cluster.ts'
 import { keyIn, ONE_NODE, PARTITIONS, runProgram } from '../../support/simulation/program.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { Connection, keysApart, spread } from '../redis/connection.ts'
 
 const TOTAL = keyIn(PARTITIONS - 1, 'total')

@@ -4,10 +4,10 @@ import type { Check } from '../../../src/base/protocol/transaction.ts'
 import { groupOf } from '../../../src/client/routing/calls/transaction-plan.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import type { Replica } from '../../../src/core/replication/replica.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { startCluster } from '../../support/simulation/cluster.ts'
 import { runProgram } from '../../support/simulation/program.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 
 // Goal: a transaction takes one entry per partition, and the work that is saved or deferred for
 // that holds nobody up. Method: count entries and measure virtual time in a quiet cluster.

@@ -4,8 +4,8 @@ import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
 import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
 import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
 import type { CallOperation } from '../../../src/client/routing/calls/types.ts'
-import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
+import { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 
 // Goal: a transaction over several partitions waits for two sequential log syncs, and one within a
 // partition for a single sync, like a put. Method: slow the syncs and measure the added latency.

@@ -8,9 +8,9 @@ import type {
 } from '../../../src/client/operations/transactions/transaction-steps.ts'
 import type { CallOperation } from '../../../src/client/routing/calls/types.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
-import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { scaled } from '../../scale.ts'
+import { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { routerContext } from '../harness/callers.ts'
 
 // Goal: transactions and writes on contended keys do not starve. Method: many clients on a cluster

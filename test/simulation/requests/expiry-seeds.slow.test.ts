@@ -1,7 +1,6 @@
 import { expect, test } from 'vitest'
 import { KeyMeshError } from '../../../src/base/protocol/errors.ts'
 import type { KeyMesh } from '../../../src/client/api/api.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { scaled, seeds } from '../../scale.ts'
 import { toArray } from '../../support/files/workload.ts'
@@ -11,6 +10,7 @@ import {
   type Program,
   runProgram
 } from '../../support/simulation/program.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { Swarm } from '../faults/swarm.ts'
 import { drawShape } from '../harness/shape.ts'
 

@@ -6,10 +6,10 @@ import type { CallOperation, CallOutcome } from '../../../src/client/routing/cal
 import type { ReplyContent } from '../../../src/core/replication/replies.ts'
 import type { GroupClock } from '../../../src/core/replication/time/group-clock.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
-import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { IS_LONG } from '../../scale.ts'
+import { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { type Caller, clientCaller, HttpCaller } from '../harness/callers.ts'
 
 // Goal: replicas answer `session` and `eventual` reads correctly and never understate staleness.

@@ -7,8 +7,8 @@ import {
   ScanStream
 } from '../../../src/client/operations/scans/scan.ts'
 import type { RequestRouter } from '../../../src/client/routing/request-router.ts'
-import type { ClusterOptions } from '../../../src/testing/simulation/cluster.ts'
 import { awaitResult } from '../../support/simulation/cluster.ts'
+import type { ClusterOptions } from '../../support/simulation/simulated-cluster.ts'
 import { routerContext } from '../harness/callers.ts'
 import { PARTITIONS, ReadFixture, serverOf } from '../harness/read-fixture.ts'
 

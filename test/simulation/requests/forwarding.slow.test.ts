@@ -14,9 +14,9 @@ import { Watcher, type WatchItem } from '../../../src/client/operations/watches/
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import { RequestRouter } from '../../../src/client/routing/request-router.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
-import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { addressOf } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
+import { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { routerContext } from '../harness/callers.ts'
 
 // Goal: every operation works for a client that can reach only one node.

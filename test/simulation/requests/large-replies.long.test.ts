@@ -5,9 +5,9 @@ import type { Consistency } from '../../../src/base/protocol/request.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import type { RequestRouter } from '../../../src/client/routing/request-router.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { awaitResult, startCluster } from '../../support/simulation/cluster.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 
 // Goal: however many large replies are due, none is lost and the node holds a bounded amount.
 

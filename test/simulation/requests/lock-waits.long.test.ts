@@ -8,9 +8,9 @@ import type { CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import type { RequestRouter } from '../../../src/client/routing/request-router.ts'
 import { WAITING_MAX } from '../../../src/core/replication/partition/held-requests.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
-import type { ClusterOptions } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { awaitResult, startCluster } from '../../support/simulation/cluster.ts'
+import type { ClusterOptions } from '../../support/simulation/simulated-cluster.ts'
 import { SecuredCluster } from '../access/secured-cluster.ts'
 
 // Goal: a client with thousands of waits learns of each grant at once, and is otherwise silent.

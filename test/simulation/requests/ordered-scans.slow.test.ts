@@ -6,9 +6,9 @@ import type { KeyMesh } from '../../../src/client/api/api.ts'
 import { partitionOf } from '../../../src/client/keys/placement.ts'
 import { mirror } from '../../../src/client/watches/mirror.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { scaled } from '../../scale.ts'
 import { ONE_NODE, type Program, runProgram } from '../../support/simulation/program.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 
 // Goal: a short scan is one request to each leader, and returns what a sorted map would.
 

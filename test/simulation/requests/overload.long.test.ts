@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type { CallOutcome } from '../../../src/client/routing/calls/types.ts'
-import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { scaled } from '../../scale.ts'
+import { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 
 // Goal: under overload, excess requests are rejected at once, admitted ones meet their deadline, no
 // acknowledged write is lost, and the cluster recovers quickly. Method: slow disks, and callers

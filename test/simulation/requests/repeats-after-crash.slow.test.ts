@@ -7,10 +7,13 @@ import type { Backend } from '../../../src/interfaces/backend/backend.ts'
 import { createBackend } from '../../../src/interfaces/backend/node-backend.ts'
 import { type HttpServer, startHttpServer } from '../../../src/interfaces/http/server.ts'
 import { onceOf } from '../../../src/interfaces/http/stored-responses.ts'
-import type { ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { codeOf, sendRequest } from '../../support/http/http-client.ts'
 import { startCluster } from '../../support/simulation/cluster.ts'
+import type {
+  ClusterOptions,
+  SimulatedCluster
+} from '../../support/simulation/simulated-cluster.ts'
 import { lowBytesOf, setFreeBytes } from '../faults/disk-space.ts'
 
 // A node crashes after a request with an idempotency key has taken effect, and before its response

@@ -11,8 +11,8 @@ import { type MergedPage, scanPage } from '../../../src/client/operations/scans/
 import type { CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import type { RequestRouter } from '../../../src/client/routing/request-router.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { awaitResult, fill, startCluster } from '../../support/simulation/cluster.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { SecuredCluster } from '../access/secured-cluster.ts'
 import { routerContext } from '../harness/callers.ts'
 

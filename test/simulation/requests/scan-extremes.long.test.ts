@@ -6,8 +6,8 @@ import type { ScanOptions } from '../../../src/client/api/api.ts'
 import type { Entry } from '../../../src/client/api/key-api.ts'
 import { bytes } from '../../../src/client/codecs/codecs.ts'
 import { mirror } from '../../../src/client/watches/mirror.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { ONE_NODE, runProgram } from '../../support/simulation/program.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 
 // Goal: scans match a sorted map even if pages end at unusual keys. Method: the keys consist of the
 // bytes that the key index escapes or that bound a range, and large values end the pages early.

@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
 import type { KeyMesh } from '../../../src/client/api/api.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { IS_LONG } from '../../scale.ts'
 import { toArray } from '../../support/files/workload.ts'
 import { startCluster } from '../../support/simulation/cluster.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { type Environment, runProgram } from '../links/fixture.ts'
 
 // Goal: only the caller's timeout limits how slow the link of a client may be.

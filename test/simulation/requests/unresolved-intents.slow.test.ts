@@ -4,8 +4,8 @@ import { type GroupId, groupOfPartition } from '../../../src/base/protocol/ids.t
 import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import type { ReplyContent } from '../../../src/core/replication/replies.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { awaitResult, startCluster } from '../../support/simulation/cluster.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 
 // Goal: reads keep their guarantees after a commit is acknowledged and before its intents are
 // resolved. Method: slow log syncs delay the resolution. A single replica never lags, so any

@@ -11,9 +11,9 @@ import {
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import type { NodeLimits } from '../../../src/core/runtime/limits.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
-import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
+import { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 
 // Goal: a watch keeps each guarantee in docs/guarantees.md, despite leader failures and missing or
 // short histories.

@@ -7,11 +7,11 @@ import { isPageRow, pageOfRow, pageSetOfRow } from '../../../src/core/state/redi
 import { shiftFieldExpiries } from '../../../src/interfaces/redis/engine/values/expiry-header.ts'
 import { FIRST_GROUP } from '../../../src/layers/moments/cluster.ts'
 import { shiftedContent } from '../../../src/layers/moments/contents.ts'
+import { Violation } from '../../../src/testing/simulation/violation.ts'
 import type {
   ChangeInvariants,
   CommittedChange
-} from '../../../src/testing/simulation/invariants/changes.ts'
-import { Violation } from '../../../src/testing/simulation/violation.ts'
+} from '../../support/simulation/invariants/changes.ts'
 import { CURSOR_NAME, parseCursor, type Site } from './sites.ts'
 
 /** Keys with this prefix must have the same order of revisions in both clusters. */

@@ -9,14 +9,17 @@ import { bytesClient } from '../../../src/layers/moments/bytes-client.ts'
 import { type Cluster, FIRST_GROUP } from '../../../src/layers/moments/cluster.ts'
 import { type FollowEvent, type FollowOptions, follow } from '../../../src/layers/standby/follow.ts'
 import { SimulatedClient } from '../../../src/testing/simulation/client.ts'
-import { type ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
-import type {
-  ChangeInvariants,
-  CommittedChange
-} from '../../../src/testing/simulation/invariants/changes.ts'
 import { addressOf } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
+import type {
+  ChangeInvariants,
+  CommittedChange
+} from '../../support/simulation/invariants/changes.ts'
+import {
+  type ClusterOptions,
+  SimulatedCluster
+} from '../../support/simulation/simulated-cluster.ts'
 
 const TIMEOUT_MS = 5_000
 const SLICE_MS = 4

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import type { KeyMesh } from '../../../src/client/api/api.ts'
-import { heldRowBytes } from '../../../src/testing/simulation/invariants/memory.ts'
+import { heldRowBytes } from '../../support/simulation/invariants/memory.ts'
 import {
   keyIn,
   ONE_NODE,

@@ -3,9 +3,12 @@ import { recordProbes } from '../../../src/base/platform/code-probe.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { SERVED_VERSION_MIN } from '../../../src/base/protocol/handshake.ts'
 import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
-import type { ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { awaitResult, requestChange, startCluster } from '../../support/simulation/cluster.ts'
+import type {
+  ClusterOptions,
+  SimulatedCluster
+} from '../../support/simulation/simulated-cluster.ts'
 import { limitStore } from '../faults/disk-space.ts'
 import { statusAt } from '../health/fixture.ts'
 import { placementProblem } from '../invariants/placement.ts'

@@ -2,8 +2,8 @@ import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { decodeCommand, encodeCommand } from '../../../src/base/protocol/command.ts'
 import { decodeBody, encodeBody } from '../../../src/core/state/log/log-entry.ts'
-import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
+import { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 
 // Goal: a replica with a diverged state stops serving and is rebuilt while the others continue.
 // Method: make one state machine apply different values.

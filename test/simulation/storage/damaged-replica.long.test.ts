@@ -6,7 +6,6 @@ import type { CallOperation, CallOutcome } from '../../../src/client/routing/cal
 import { CLUSTER_MAP_KEY, dataKey } from '../../../src/core/state/rows/row-keys.ts'
 import { groupOfStateKey, subKeyOf } from '../../../src/core/storage/layout/store-keys.ts'
 import { isValueFile } from '../../../src/core/storage/values/value-files.ts'
-import type { ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { scaled } from '../../scale.ts'
 import {
@@ -16,6 +15,10 @@ import {
   requestChange,
   startCluster
 } from '../../support/simulation/cluster.ts'
+import type {
+  ClusterOptions,
+  SimulatedCluster
+} from '../../support/simulation/simulated-cluster.ts'
 import { Connection } from '../redis/connection.ts'
 
 // Goal: a node rebuilds a damaged replica from the others, and no caller notices.

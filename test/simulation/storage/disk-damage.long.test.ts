@@ -4,11 +4,11 @@ import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import { DATA_PREFIX } from '../../../src/core/state/rows/row-keys.ts'
 import { groupOfStateKey, subKeyOf } from '../../../src/core/storage/layout/store-keys.ts'
 import { RecordReader } from '../../../src/core/storage/log/log-records.ts'
-import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
-import { verifiableRanges } from '../../../src/testing/simulation/disk-state.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { IS_LONG } from '../../scale.ts'
+import { verifiableRanges } from '../../support/simulation/disk-state.ts'
+import { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { awaitRepairedLogs } from './log-damage.ts'
 
 // Goal: a node that lost durable data reports the loss and stops, and the cluster continues.

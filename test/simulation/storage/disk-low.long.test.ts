@@ -4,9 +4,9 @@ import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import type { DiskLevel } from '../../../src/base/protocol/limits.ts'
 import type { CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
-import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
+import { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { setFreeBytes, usedBy } from '../faults/disk-space.ts'
 
 // Goal: a full disk affects only writes. Nodes keep running, reading and voting, and shrink their

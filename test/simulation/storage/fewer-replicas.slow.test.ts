@@ -2,9 +2,9 @@ import { expect, test } from 'vitest'
 import { seededRandom } from '../../../src/base/platform/random.ts'
 import { DATA_PREFIX } from '../../../src/core/state/rows/row-keys.ts'
 import { subKeyOf } from '../../../src/core/storage/layout/store-keys.ts'
-import { verifiableRanges } from '../../../src/testing/simulation/disk-state.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { fill, missingKeys, requestChange, startCluster } from '../../support/simulation/cluster.ts'
+import { verifiableRanges } from '../../support/simulation/disk-state.ts'
 import { placementProblem } from '../invariants/placement.ts'
 
 // Goal: lowering `replicas` keeps an intact copy, although no node has noticed the damage.

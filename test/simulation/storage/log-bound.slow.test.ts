@@ -3,7 +3,6 @@ import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { encodeCommand } from '../../../src/base/protocol/command.ts'
 import { encodeBody } from '../../../src/core/state/log/log-entry.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
-import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { longTest } from '../../long-test.ts'
@@ -12,6 +11,7 @@ import {
   awaitResult,
   startCluster as startHealthyCluster
 } from '../../support/simulation/cluster.ts'
+import { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 
 // Goal: no single group can make the log of a node exceed its limit. Method: continuous writes with
 // tiny segments and a tiny limit.

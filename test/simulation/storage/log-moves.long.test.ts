@@ -1,10 +1,10 @@
 import { expect, test } from 'vitest'
 import type { Random } from '../../../src/base/platform/random.ts'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
-import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { type Process, Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { scaled } from '../../scale.ts'
+import { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 
 // Goal: entries moved out of old segments survive any crash. Method: move entries continuously and
 // kill nodes after random file changes, with and without power loss.

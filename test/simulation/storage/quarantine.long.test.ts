@@ -4,9 +4,9 @@ import { spanOfPrefix } from '../../../src/base/protocol/scan.ts'
 import type { CallOperation } from '../../../src/client/routing/calls/types.ts'
 import { delaysOf } from '../../../src/core/placement/status/advice.ts'
 import { StateDamaged } from '../../../src/core/state/rows/damage.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { requestChange } from '../../support/simulation/cluster.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { serverOf } from '../logs/fixture.ts'
 import {
   damage,

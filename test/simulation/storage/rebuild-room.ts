@@ -8,9 +8,9 @@ import {
   groupOfStateKey,
   groupRange
 } from '../../../src/core/storage/layout/store-keys.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { limitStore, lowBytesOf } from '../faults/disk-space.ts'
 import { settle } from '../harness/liveness.ts'
 import { placementProblem } from '../invariants/placement.ts'

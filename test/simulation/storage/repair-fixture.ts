@@ -3,9 +3,12 @@ import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
 import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
 import { dataKey } from '../../../src/core/state/rows/row-keys.ts'
-import type { ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { startCluster } from '../../support/simulation/cluster.ts'
+import type {
+  ClusterOptions,
+  SimulatedCluster
+} from '../../support/simulation/simulated-cluster.ts'
 import { awaitIntactStores } from '../harness/liveness.ts'
 import { serverOf } from '../logs/fixture.ts'
 import { CheckedCalls, damageRow, type RowDamage, storeKeyOf } from './row-damage.ts'

@@ -1,11 +1,14 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
-import { type ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { scaled } from '../../scale.ts'
 import { replicaCounts, requestChange } from '../../support/simulation/cluster.ts'
+import {
+  type ClusterOptions,
+  SimulatedCluster
+} from '../../support/simulation/simulated-cluster.ts'
 
 // Goal: a state store that is slower than the log only reduces write throughput.
 

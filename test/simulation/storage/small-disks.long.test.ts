@@ -4,10 +4,13 @@ import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { SERVED_VERSION_MIN } from '../../../src/base/protocol/handshake.ts'
 import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import { statusResult, summarizeView } from '../../../src/cli/cluster/status.ts'
-import type { ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { awaitResult, requestChange, startCluster } from '../../support/simulation/cluster.ts'
 import { ONE_NODE } from '../../support/simulation/program.ts'
+import type {
+  ClusterOptions,
+  SimulatedCluster
+} from '../../support/simulation/simulated-cluster.ts'
 import { limitStore, usedBy } from '../faults/disk-space.ts'
 import { poll } from '../health/fixture.ts'
 import { logsOn, serverOf } from '../logs/fixture.ts'

@@ -4,7 +4,6 @@ import { encodeFrame } from '../../../src/base/protocol/frame.ts'
 import { ABSENT_MS, MEASURE_MS } from '../../../src/base/protocol/timing.ts'
 import { DISCONNECTED_MS_MAX } from '../../../src/core/replication/snapshots/snapshot-sender.ts'
 import type { NodeLimits } from '../../../src/core/runtime/limits.ts'
-import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { longTest } from '../../long-test.ts'
 import {
@@ -14,6 +13,7 @@ import {
   requestChange,
   startCluster
 } from '../../support/simulation/cluster.ts'
+import { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 
 // Goal: a long snapshot transfer respects its rate limit and completes despite interruptions.
 

@@ -13,9 +13,12 @@ import {
 import type { WatchContext } from '../../../src/client/operations/watches/watch-context.ts'
 import type { Replica } from '../../../src/core/replication/replica.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
-import type { ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { awaitResult, startCluster } from '../../support/simulation/cluster.ts'
+import type {
+  ClusterOptions,
+  SimulatedCluster
+} from '../../support/simulation/simulated-cluster.ts'
 import { keyIn, serverOf } from '../logs/fixture.ts'
 
 export const HISTORY = { history: { historyMs: 3_600_000 } }

@@ -10,9 +10,9 @@ import {
   MomentReader
 } from '../../../src/client/operations/moments/moment-reader.ts'
 import type { CallOperation, OnOutcome } from '../../../src/client/routing/calls/types.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
-import { keyNameOf } from '../../../src/testing/simulation/invariants/transaction-parts.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
+import { keyNameOf } from '../../support/simulation/invariants/transaction-parts.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { callersOf, Workers, type Workload, type WorkloadDeps } from '../harness/workers.ts'
 
 const TIMEOUT_MS = 4_000

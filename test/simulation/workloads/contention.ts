@@ -12,10 +12,10 @@ import {
   type StepResult,
   type TransactionStep
 } from '../../../src/client/operations/transactions/transaction-steps.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { Process } from '../../../src/testing/simulation/simulator.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
 import { checkCounter, type Increment } from '../../support/checkers/counter.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { routerContext } from '../harness/callers.ts'
 import type { Workload, WorkloadDeps } from '../harness/workers.ts'
 

@@ -6,8 +6,8 @@ import type {
   TransactionRequest,
   TransactionStep
 } from '../../../src/client/operations/transactions/transaction-steps.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { type Caller, contextOf } from '../harness/callers.ts'
 import type { WorkloadDeps } from '../harness/workers.ts'
 import { isKnown, type RetriedRequest, Retrier, UNSENT } from './retrier.ts'

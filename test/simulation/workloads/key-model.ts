@@ -5,7 +5,7 @@ import type { Table } from '../../../src/core/state/rows/rows.ts'
 import { loadSavedState, NO_ROWS } from '../../../src/core/state/saved-state/meta.ts'
 import type { StateLimits } from '../../../src/core/state/state-limits.ts'
 import { StateMachine } from '../../../src/core/state/state-machine.ts'
-import type { Shadows } from '../../../src/testing/simulation/invariants/shadow-logs.ts'
+import type { Shadows } from '../../support/simulation/invariants/shadow-logs.ts'
 import { type ExpectedKey, textOf } from '../checkers/scans.ts'
 
 /** The state of a key from `index` on. */

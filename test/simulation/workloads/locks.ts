@@ -2,11 +2,11 @@ import type { Random } from '../../../src/base/platform/random.ts'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import type { LockOperation, LockResult, RenewalStatus } from '../../../src/base/protocol/lock.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { between, pick } from '../../../src/testing/simulation/draws.ts'
-import { UNIQUE_OWNER_PREFIX } from '../../../src/testing/simulation/invariants/locks.ts'
 import type { Process } from '../../../src/testing/simulation/simulator.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
+import { UNIQUE_OWNER_PREFIX } from '../../support/simulation/invariants/locks.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import {
   type Append,
   checkFencedList,

@@ -1,6 +1,6 @@
 import { IDEMPOTENT_REQUEST_TTL_MS } from '../../../src/base/protocol/limits.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import type { Caller } from '../harness/callers.ts'
 import { callersOf, Workers, type WorkloadDeps } from '../harness/workers.ts'
 

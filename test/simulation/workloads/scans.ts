@@ -19,8 +19,8 @@ import type {
   RequestOptions
 } from '../../../src/client/routing/calls/types.ts'
 import { type GroupsQuery, pagesOfGroups } from '../../../src/client/routing/merged-scans.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { checkPage, checkScan, type SeenPage, spanText, textOf } from '../checkers/scans.ts'
 import type { Caller } from '../harness/callers.ts'
 import type { Shape } from '../harness/shape.ts'

@@ -1,9 +1,9 @@
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
 import { type Add, checkSet, type SetRead, violationsOf } from '../../support/checkers/set/set.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import type { Caller } from '../harness/callers.ts'
 import { callersOf, Workers, type Workload, type WorkloadDeps } from '../harness/workers.ts'
 

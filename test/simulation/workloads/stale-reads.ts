@@ -1,6 +1,6 @@
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type { CallOperation } from '../../../src/client/routing/calls/types.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { clientCaller, HttpCaller, withChecks } from '../harness/callers.ts'
 import { Workers, type Workload, type WorkloadDeps } from '../harness/workers.ts'
 

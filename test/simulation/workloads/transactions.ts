@@ -7,12 +7,12 @@ import type {
   CallOutcome,
   Decision
 } from '../../../src/client/routing/calls/types.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { Process } from '../../../src/testing/simulation/simulator.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
 import { type BankRead, checkBank, type Transfer } from '../../support/checkers/bank/bank.ts'
 import { checkListAppend } from '../../support/checkers/list-append/list-append.ts'
 import type { Step, Transaction } from '../../support/checkers/list-append/transactions.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { type Caller, clientCaller, HttpCaller, KILLED, withChecks } from '../harness/callers.ts'
 import type { Shape } from '../harness/shape.ts'
 import type { Workload, WorkloadDeps } from '../harness/workers.ts'

@@ -1,7 +1,7 @@
 import type { Random } from '../../../src/base/platform/random.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { Process } from '../../../src/testing/simulation/simulator.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 
 /** The prefix of the few keys that a narrow watch follows. */
 export const STATUS_PREFIX = 'status'

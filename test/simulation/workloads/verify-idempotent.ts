@@ -1,7 +1,7 @@
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type { CallOutcome } from '../../../src/client/routing/calls/types.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import type { Caller } from '../harness/callers.ts'
 import { settle } from '../harness/liveness.ts'
 

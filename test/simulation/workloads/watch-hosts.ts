@@ -1,6 +1,6 @@
 import type { Random } from '../../../src/base/platform/random.ts'
 import type { WatchContext } from '../../../src/client/operations/watches/watch-context.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 
 /** The remote or local client that runs a watch or a feed. */
 export interface Host {

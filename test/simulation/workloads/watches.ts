@@ -13,11 +13,11 @@ import {
   type WatchItem,
   type WatchSpec
 } from '../../../src/client/operations/watches/watcher.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
-import type { ChangeInvariants } from '../../../src/testing/simulation/invariants/changes.ts'
-import { keyNameOf } from '../../../src/testing/simulation/invariants/transaction-parts.ts'
 import type { Process } from '../../../src/testing/simulation/simulator.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
+import type { ChangeInvariants } from '../../support/simulation/invariants/changes.ts'
+import { keyNameOf } from '../../support/simulation/invariants/transaction-parts.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { checkWatch, type SeenChange, type WatchRun } from '../checkers/watch.ts'
 import type { Shape } from '../harness/shape.ts'
 import { STATUS_PREFIX, UnwatchedWrites } from './unwatched-writes.ts'

@@ -6,8 +6,8 @@ import { readSnapshot } from '../../../src/client/operations/transactions/consis
 import { runTransaction } from '../../../src/client/operations/transactions/transaction.ts'
 import type { TransactionStep } from '../../../src/client/operations/transactions/transaction-steps.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { routerContext } from '../harness/callers.ts'
 import { settle } from '../harness/liveness.ts'
 

@@ -4,7 +4,7 @@ import type { Member } from '../../../src/base/protocol/cluster-map.ts'
 import type { ReplicaId } from '../../../src/base/protocol/ids.ts'
 import { decodeConfiguration } from '../../../src/core/raft/codec.ts'
 import type { Entry, HardState, Message, Term } from '../../../src/core/raft/types.ts'
-import { hasMajorities } from '../../../src/testing/simulation/invariants/majorities.ts'
+import { hasMajorities } from '../simulation/invariants/majorities.ts'
 import type { Group, Node, Observer } from './group.ts'
 
 /**

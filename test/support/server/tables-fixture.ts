@@ -8,9 +8,9 @@ import type { CallOperation } from '../../../src/client/routing/calls/types.ts'
 import { clusterStatus } from '../../../src/core/placement/status/cluster-status.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
 import type { StateMachine } from '../../../src/core/state/state-machine.ts'
-import { type ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
+import { type ClusterOptions, SimulatedCluster } from '../simulation/simulated-cluster.ts'
 import { USERS } from './users.ts'
 
 export const GROUP = 1

@@ -4,9 +4,9 @@ import { partitionOf } from '../../../src/client/keys/placement.ts'
 import { openClient } from '../../../src/testing/cluster.ts'
 import { Scheduler } from '../../../src/testing/scheduler.ts'
 import { SimulatedClient } from '../../../src/testing/simulation/client.ts'
-import { type ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { addressOf } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
+import { type ClusterOptions, SimulatedCluster } from './simulated-cluster.ts'
 
 const HEALTHY_MS_MAX = 120_000
 /** Ends a program that waits for something that never comes. */

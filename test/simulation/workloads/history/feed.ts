@@ -7,9 +7,9 @@ import { ChangeFeed, type FeedItem } from '../../../../src/client/operations/cha
 import { allGroups } from '../../../../src/client/operations/moments/call-all.ts'
 import { formatMomentCursor } from '../../../../src/client/operations/moments/moment-cursor.ts'
 import { pick } from '../../../../src/testing/simulation/draws.ts'
-import type { CommittedChange } from '../../../../src/testing/simulation/invariants/changes.ts'
-import { keyNameOf } from '../../../../src/testing/simulation/invariants/transaction-parts.ts'
 import { Violation } from '../../../../src/testing/simulation/violation.ts'
+import type { CommittedChange } from '../../../support/simulation/invariants/changes.ts'
+import { keyNameOf } from '../../../support/simulation/invariants/transaction-parts.ts'
 import { drawHost, type Host } from '../watch-hosts.ts'
 import { checkEqual, describeVersion, type Reference } from './reference.ts'
 

@@ -1,10 +1,10 @@
 import type { ClusterMap } from '../../../../src/base/protocol/cluster-map.ts'
 import type { Failure } from '../../../../src/base/protocol/errors.ts'
 import type { Stamp } from '../../../../src/base/protocol/stamp.ts'
-import type { SimulatedCluster } from '../../../../src/testing/simulation/cluster.ts'
-import type { ChangeInvariants } from '../../../../src/testing/simulation/invariants/changes.ts'
-import { keyNameOf } from '../../../../src/testing/simulation/invariants/transaction-parts.ts'
 import { Violation } from '../../../../src/testing/simulation/violation.ts'
+import type { ChangeInvariants } from '../../../support/simulation/invariants/changes.ts'
+import { keyNameOf } from '../../../support/simulation/invariants/transaction-parts.ts'
+import type { SimulatedCluster } from '../../../support/simulation/simulated-cluster.ts'
 import { StampInvariants } from '../../invariants/stamps.ts'
 
 interface Version {

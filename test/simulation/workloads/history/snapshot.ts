@@ -15,9 +15,9 @@ import { formatMomentCursor } from '../../../../src/client/operations/moments/mo
 import { MomentReader } from '../../../../src/client/operations/moments/moment-reader.ts'
 import type { ScanStream } from '../../../../src/client/operations/scans/scan.ts'
 import { pageSpan } from '../../../../src/core/state/redis/pages.ts'
-import type { CommittedChange } from '../../../../src/testing/simulation/invariants/changes.ts'
-import { keyNameOf } from '../../../../src/testing/simulation/invariants/transaction-parts.ts'
 import { Violation } from '../../../../src/testing/simulation/violation.ts'
+import type { CommittedChange } from '../../../support/simulation/invariants/changes.ts'
+import { keyNameOf } from '../../../support/simulation/invariants/transaction-parts.ts'
 import { checkEqual, describeVersion, type Reference } from './reference.ts'
 
 interface SnapshotSpec {

@@ -1,6 +1,6 @@
 import type { Stamp } from '../../../../src/base/protocol/stamp.ts'
-import type { SimulatedCluster } from '../../../../src/testing/simulation/cluster.ts'
 import { Violation } from '../../../../src/testing/simulation/violation.ts'
+import type { SimulatedCluster } from '../../../support/simulation/simulated-cluster.ts'
 import { requestChange, stepToHistory } from '../../faults/history.ts'
 import { clientCaller, contextOf, withChecks } from '../../harness/callers.ts'
 import { settle } from '../../harness/liveness.ts'

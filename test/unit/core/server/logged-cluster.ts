@@ -1,8 +1,8 @@
 import { expect } from 'vitest'
 import { utf8 } from '../../../../src/base/protocol/bytes.ts'
-import { SimulatedCluster } from '../../../../src/testing/simulation/cluster.ts'
 import { Simulator } from '../../../../src/testing/simulation/simulator.ts'
 import { RecordingLogger } from '../../../support/server/recording-logger.ts'
+import { SimulatedCluster } from '../../../support/simulation/simulated-cluster.ts'
 
 export interface LoggedClusterOptions {
   readonly slowMs: number

@@ -8,9 +8,9 @@ import { HTTP_METRICS, metricsText } from '../../../../src/interfaces/http/metri
 import { QUEUE_METRICS } from '../../../../src/interfaces/queues/metrics.ts'
 import { REDIS_DATABASE_METRICS } from '../../../../src/interfaces/redis/feature.ts'
 import { REDIS_SERVER_METRICS } from '../../../../src/interfaces/redis/server/metrics.ts'
-import { SimulatedCluster } from '../../../../src/testing/simulation/cluster.ts'
 import { Simulator } from '../../../../src/testing/simulation/simulator.ts'
 import { parseMetrics, type Scrape, total } from '../../../support/http/metrics-parser.ts'
+import { SimulatedCluster } from '../../../support/simulation/simulated-cluster.ts'
 
 const ALL: readonly Pick<Metric<never>, 'name' | 'type' | 'labels' | 'help'>[] = [
   ...HTTP_METRICS,

@@ -3,8 +3,8 @@ import type { LogReplica } from '../../../../../src/core/replication/log/log-rep
 import { RateLimiter } from '../../../../../src/core/replication/snapshots/rate-limiter.ts'
 import { SnapshotSender } from '../../../../../src/core/replication/snapshots/snapshot-sender.ts'
 import type { StateEntry } from '../../../../../src/core/storage/cache/group-view.ts'
-import { SimulatedCluster } from '../../../../../src/testing/simulation/cluster.ts'
 import { Simulator } from '../../../../../src/testing/simulation/simulator.ts'
+import { SimulatedCluster } from '../../../../support/simulation/simulated-cluster.ts'
 import { Runner } from '../../../../support/state/fixture.ts'
 
 const LIMITS = { snapshotWindowBytes: 100, snapshotChunkBytes: 50, snapshotPageEntries: 10 }

@@ -3,10 +3,10 @@ import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import { groupOfPartition } from '../../../../../src/base/protocol/ids.ts'
 import { partitionOf } from '../../../../../src/base/protocol/partitioning.ts'
 import { LeaderTable } from '../../../../../src/core/server/balancing/leader-table.ts'
-import { SimulatedCluster } from '../../../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../../../src/testing/simulation/simulator.ts'
 import { RecordingLogger } from '../../../../support/server/recording-logger.ts'
+import { SimulatedCluster } from '../../../../support/simulation/simulated-cluster.ts'
 
 // Goal: the local client uses the leaders that its node knows, instead of trying nodes that may
 // hang.

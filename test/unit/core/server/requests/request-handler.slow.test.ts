@@ -4,9 +4,9 @@ import { encodeCommand, type Operation } from '../../../../../src/base/protocol/
 import type { Request } from '../../../../../src/base/protocol/request.ts'
 import type { ReplyContent } from '../../../../../src/core/replication/replies.ts'
 import type { StateLimits } from '../../../../../src/core/state/state-limits.ts'
-import { SimulatedCluster } from '../../../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../../../src/testing/simulation/simulator.ts'
+import { SimulatedCluster } from '../../../../support/simulation/simulated-cluster.ts'
 
 // Goal: only nodes may send internal commands. Otherwise a client could decide the transactions of
 // other clients or expire their locks.

@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import { CLOSED_MS_MIN } from '../../../../../src/core/state/sessions/sessions.ts'
-import type { ClusterOptions } from '../../../../../src/testing/simulation/cluster.ts'
 import { INCREMENT, Tables } from '../../../../support/server/tables-fixture.ts'
+import type { ClusterOptions } from '../../../../support/simulation/simulated-cluster.ts'
 
 const stateLimits = { sessionsMax: 100 }
 

@@ -11,11 +11,8 @@ import {
 } from '../../../../../src/core/storage/log/holes.ts'
 import { type NodeLog, openLog, readLog } from '../../../../../src/core/storage/log/log.ts'
 import { RecordKind } from '../../../../../src/core/storage/log/log-records.ts'
-import {
-  type StoredRecord,
-  syncedRecords
-} from '../../../../../src/testing/simulation/disk-state.ts'
 import { scaled } from '../../../../scale.ts'
+import { type StoredRecord, syncedRecords } from '../../../../support/simulation/disk-state.ts'
 import {
   entries,
   entry,

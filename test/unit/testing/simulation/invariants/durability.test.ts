@@ -6,10 +6,10 @@ import { type NodeLog, openLog } from '../../../../../src/core/storage/log/log.t
 import { segmentName } from '../../../../../src/core/storage/log/log-segments.ts'
 import { valueFileName } from '../../../../../src/core/storage/values/value-files.ts'
 import { SimulatedDisk } from '../../../../../src/testing/simulation/disk.ts'
-import { DurabilityInvariants } from '../../../../../src/testing/simulation/invariants/durability.ts'
-import { MembershipInvariants } from '../../../../../src/testing/simulation/invariants/members.ts'
 import { Simulator } from '../../../../../src/testing/simulation/simulator.ts'
 import { SimulatedStore } from '../../../../../src/testing/simulation/state-store.ts'
+import { DurabilityInvariants } from '../../../../support/simulation/invariants/durability.ts'
+import { MembershipInvariants } from '../../../../support/simulation/invariants/members.ts'
 
 // Goal: the invariant treats exactly the synced data as durable. Method: use the real log on a
 // simulated disk, and send messages before and after its syncs.

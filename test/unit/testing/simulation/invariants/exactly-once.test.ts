@@ -5,7 +5,7 @@ import type { DataOperation } from '../../../../../src/base/protocol/key-operati
 import type { Result } from '../../../../../src/base/protocol/result.ts'
 import { barrierOfSeal } from '../../../../../src/base/protocol/seal.ts'
 import { encodeBody } from '../../../../../src/core/state/log/log-entry.ts'
-import { ExactlyOnceInvariants } from '../../../../../src/testing/simulation/invariants/exactly-once.ts'
+import { ExactlyOnceInvariants } from '../../../../support/simulation/invariants/exactly-once.ts'
 
 // Goal: a counter is still checked after a standby's copier has written it. Method: report the
 // commands of one partition, and let its state hold a right or a wrong sum.

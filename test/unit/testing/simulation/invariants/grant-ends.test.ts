@@ -3,8 +3,8 @@ import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import { encodeCommand, type Operation } from '../../../../../src/base/protocol/command.ts'
 import { encodeBody } from '../../../../../src/core/state/log/log-entry.ts'
 import type { ApplyResult } from '../../../../../src/core/state/state-machine.ts'
-import { LockInvariants } from '../../../../../src/testing/simulation/invariants/locks.ts'
-import { TransactionInvariants } from '../../../../../src/testing/simulation/invariants/transactions.ts'
+import { LockInvariants } from '../../../../support/simulation/invariants/locks.ts'
+import { TransactionInvariants } from '../../../../support/simulation/invariants/transactions.ts'
 import {
   A,
   add,

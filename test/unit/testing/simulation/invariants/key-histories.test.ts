@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import {
   type KeyChange,
   KeyHistories
-} from '../../../../../src/testing/simulation/invariants/key-histories.ts'
+} from '../../../../support/simulation/invariants/key-histories.ts'
 
 // Goal: KeyHistories accepts a read exactly if its values coexisted at a moment after its start.
 

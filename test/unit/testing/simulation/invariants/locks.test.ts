@@ -4,7 +4,7 @@ import { encodeCommand, type Operation } from '../../../../../src/base/protocol/
 import type { Work } from '../../../../../src/base/protocol/transaction.ts'
 import type { LockEntry } from '../../../../../src/core/state/locks/locks.ts'
 import { encodeBody } from '../../../../../src/core/state/log/log-entry.ts'
-import { LockInvariants } from '../../../../../src/testing/simulation/invariants/locks.ts'
+import { LockInvariants } from '../../../../support/simulation/invariants/locks.ts'
 import { A, PartitionFixture } from '../../../../support/state/partition-fixture.ts'
 
 // Goal: the lock invariants detect each violation at the entry that causes it. Method: run commands

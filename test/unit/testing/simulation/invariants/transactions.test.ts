@@ -8,7 +8,7 @@ import type { KeyResult, Result } from '../../../../../src/base/protocol/result.
 import type { Check } from '../../../../../src/base/protocol/transaction.ts'
 import { encodeBody } from '../../../../../src/core/state/log/log-entry.ts'
 import type { ApplyResult } from '../../../../../src/core/state/state-machine.ts'
-import { TransactionInvariants } from '../../../../../src/testing/simulation/invariants/transactions.ts'
+import { TransactionInvariants } from '../../../../support/simulation/invariants/transactions.ts'
 
 // Goal: each violation of the commit protocol is detected at the step that causes it. Method:
 // report the steps of two groups one by one, with at most one wrong step.
