@@ -11,7 +11,7 @@ import { DiskReserve } from '../storage/disk/disk-reserve.ts'
 interface DiskMonitorOptions extends Pick<NodeDeps, 'disk' | 'store' | 'random' | 'limits'> {
   readonly self: NodeId
   readonly fatal: (fault: Error) => void
-  /** Returns undefined for a peer that is unreachable. */
+  /** Returns undefined for this node, and for a peer that is unreachable. */
   readonly reportOf: (peer: NodeId) => Pick<HealthReport, 'shortfall' | 'space'> | undefined
 }
 
@@ -132,7 +132,6 @@ export class DiskMonitor implements DiskSpace {
   }
 
   hasDiscarded(peer: NodeId, log: LogId): boolean {
-    if (peer === this.#options.self) return false
     return this.#options.reportOf(peer)?.space?.discarded.includes(log) === true
   }
 

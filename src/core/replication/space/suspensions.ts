@@ -52,7 +52,7 @@ export class Suspensions {
     }
     const lacksRoom = this.#lacksRoom
     // Do not resume on the space that a discarded state has freed; its snapshot needs that.
-    if (!lacksRoom && this.#logs.size > 0 && nodeReplicas.discardedLogs.length === 0)
+    if (!lacksRoom && nodeReplicas.discardedLogs.length === 0)
       for (const log of this.#logs.keys()) this.#resume(log)
     if (lacksRoom) for (const log of nodeReplicas.logs()) this.#suspendIfLagging(log)
     for (const [log, suspended] of this.#logs) log.suspension = this.#scopeOf(log, suspended, now)

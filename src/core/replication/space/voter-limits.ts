@@ -97,8 +97,7 @@ export class VoterLimits {
       }
       next.set(node, applied)
     }
-    if (next.size > 0) this.#applied.set(log, next)
-    else this.#applied.delete(log)
+    this.#applied.set(log, next)
   }
 
   #apply(log: LogPort, node: NodeId, limit: HistoryLimit): Applied {

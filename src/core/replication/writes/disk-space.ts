@@ -167,8 +167,7 @@ export function diskSpaceRejection(
     if (level === 'full') return undefined
     return chargeOrReject(budget, replica.log, costOf(bytes.length), 'removes')
   }
-  const isRemoval = space === 'frees' || (isLow && removesMore(replica, operation, deps))
-  const rank = isRemoval && space !== 'grows' ? 'frees' : space
+  const rank = space === 'keeps' && isLow && removesMore(replica, operation, deps) ? 'frees' : space
   const rejection = isLow ? levelRejection(replica, operation, rank, deps) : undefined
   // A CREATE directly follows its `transact`, which was charged.
   if (rejection !== undefined || operation.type === 'create') return rejection
@@ -296,16 +295,12 @@ function isRenewal(replica: WrittenPartition, operation: Operation): boolean {
  * as far as a snapshot for it must reach.
  */
 export function mustDropAppend(log: FollowingLog, message: Message, diskSpace: DiskSpace): boolean {
-  if (
-    log.isDiscarded &&
-    message.type === 'append' &&
-    message.commit + 1 >= log.raft.status.firstIndex
-  )
-    return true
+  if (message.type !== 'append') return false
+  if (log.isDiscarded && message.commit + 1 >= log.raft.status.firstIndex) return true
   // Entries that wait for a flush to be applied must not take the space that the flush needs.
   const isOutrun =
     diskSpace.level === 'low' && diskSpace.isBehind && log.states.host.history.isRecording
-  if (message.type !== 'append' || log.group === SYSTEM_GROUP) return false
+  if (log.group === SYSTEM_GROUP) return false
   const isStopped = log.suspension === 'all' || log.isFull
   const isLow = diskSpace.level === 'full' || diskSpace.isBacklogged || isOutrun || isStopped
   if (!isLow && takesBudget(log, message.entries, diskSpace)) return false
@@ -333,13 +328,11 @@ const bytesOf = (entries: readonly Entry[]): number =>
 function takesBudget(log: FollowingLog, entries: readonly Entry[], diskSpace: DiskSpace): boolean {
   const bytes = bytesOf(entries)
   if (bytes === 0) return true
-  // This comes first, because the copies can be counted only by reading their values.
-  if (!mayFollow(log, entries, 0, diskSpace)) return false
   // A touch or a delete is short in the log, but the history and backups copy its value.
   let copiedBytes = 0
   if (diskSpace.level !== 'ok')
     for (const entry of entries) copiedBytes += rewrittenByEntry(log, entry)
-  if (copiedBytes > 0 && !mayFollow(log, entries, copiedBytes, diskSpace)) return false
+  if (!mayFollow(log, entries, copiedBytes, diskSpace)) return false
   diskSpace.budget.charge(log, costOf(bytes + copiedBytes))
   return true
 }

@@ -129,8 +129,8 @@ export class LeaderBalancer implements Part {
     // Match by node id, because the map and the Raft configuration may have different replica ids
     // for the same node.
     const preferred = raft.configuration.members.find(({ node }) => node === successor)
-    if (preferred === undefined || preferred.replica === replica.id) return false
-    if (!this.#peerLinks.mayLead(preferred.node, replica.group)) return false
+    if (preferred === undefined || !this.#peerLinks.mayLead(preferred.node, replica.group))
+      return false
     const since = this.#linkedSince.get(preferred.node)
     if (since === undefined || now - since < SETTLE_MS) return false
     const followedAt = this.#followedAt.get(replica)?.get(successor)
