@@ -143,7 +143,7 @@ export class Lifecycle {
   }
 
   #pollReady(): void {
-    if (this.#hasFailed || this.#stopped !== undefined || this.#released !== undefined) return
+    if (this.stopping.aborted) return
     if (this.#server?.notReadyReasons.length === 0) {
       this.#healthLog?.checkGroups()
       this.#settleReady.resolve()

@@ -167,11 +167,9 @@ function stopOnSignals(
   waiting: AbortController,
   logger: Logger
 ): void {
-  let stopping = false
   const stop = (signal: string): void => {
     // Ignore repeats. SIGINT may come both from the terminal and from the parent process.
-    if (stopping) return
-    stopping = true
+    if (waiting.signal.aborted) return
     logger.log('info', 'stopping', { signal })
     waiting.abort()
     const stopTimer = setTimeout(() => {
