@@ -72,7 +72,7 @@ interface BootRound {
 }
 
 interface BootQuery extends BootRound {
-  readonly filter?: BootFilter | undefined
+  readonly filter: BootFilter
 }
 
 interface BootReply extends BootRound {
@@ -80,17 +80,19 @@ interface BootReply extends BootRound {
   readonly seen: readonly (Boot & { readonly storeId: StoreId })[]
 }
 
-/** Head: [kind, sender's boot nonce, round], and optionally a list of store ids or a digest. */
+/** Head: [kind, sender's boot nonce, round, a list of store ids or a digest] */
 export function encodeBootQuery({ nonce, round, filter }: BootQuery): Parts {
-  const head = [FRAME.bootQuery, nonce, round] as const
-  if (filter === undefined) return encodeFrame(head)
-  return encodeFrame([...head, 'stores' in filter ? filter.stores : filter.digest])
+  return encodeFrame([
+    FRAME.bootQuery,
+    nonce,
+    round,
+    'stores' in filter ? filter.stores : filter.digest
+  ])
 }
 
 export function decodeBootQuery(head: Frame['head']): BootQuery {
-  const [, nonce, round, filter] = asTuple(head, head.length > 3 ? 4 : 3)
-  const query = { nonce: asInteger(nonce), round: asInteger(round) }
-  return filter === undefined ? query : { ...query, filter: asBootFilter(filter) }
+  const [, nonce, round, filter] = asTuple(head, 4)
+  return { nonce: asInteger(nonce), round: asInteger(round), filter: asBootFilter(filter) }
 }
 
 function asBootFilter(value: unknown): BootFilter {
@@ -105,10 +107,11 @@ export function encodeBootReply({ nonce, round, seen }: BootReply): Parts {
 }
 
 export function decodeBootReply(head: Frame['head']): BootReply {
-  const seen = asArray(asTuple(head, 4)[3], SEEN_MAX).map((row) => {
+  const [, nonce, round, rows] = asTuple(head, 4)
+  const seen = asArray(rows, SEEN_MAX).map((row) => {
     const [storeId, ...numbers] = asTuple(row, 4)
     const [bootCount = 0, bootNonce = 0, durableSequence = 0] = numbers.map((it) => asInteger(it))
     return { storeId: asText(storeId, STORE_ID_BYTES), bootCount, bootNonce, durableSequence }
   })
-  return { ...decodeBootQuery(head.slice(0, 3)), seen }
+  return { nonce: asInteger(nonce), round: asInteger(round), seen }
 }

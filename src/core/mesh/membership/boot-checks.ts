@@ -17,7 +17,6 @@ import type { Relays } from '../links/relays.ts'
 import { bootFilterFor, recordsFor } from './boot-filters.ts'
 import type { InitialLinks } from './initial-links.ts'
 import type { Membership } from './membership.ts'
-import type { Versions } from './versions.ts'
 
 /** A member that has not answered is asked again at this interval. */
 const RESEND_MS = 200
@@ -33,7 +32,6 @@ interface Node {
   readonly links: Pick<LinkTimes, 'slowdown'>
   readonly membership: Membership
   readonly relays: Relays
-  readonly versions: Versions
 }
 
 interface Check {

@@ -15,9 +15,8 @@ export function bootFilterFor(membership: Membership, checked: readonly BootReco
 }
 
 /** The records with which this node answers a boot query. */
-export function recordsFor(membership: Membership, filter?: BootFilter): readonly BootRecord[] {
+export function recordsFor(membership: Membership, filter: BootFilter): readonly BootRecord[] {
   const { rollbackDetector } = membership
-  if (filter === undefined) return rollbackDetector.seen
   if ('stores' in filter) return filter.stores.flatMap((id) => rollbackDetector.lastSeen(id) ?? [])
   return equalBytes(filter.digest, digestOf(runningBoots(membership))) ? [] : rollbackDetector.seen
 }

@@ -5,7 +5,6 @@ import { type ClusterView, encodeClusterView } from '../../../base/protocol/clus
 import { SETS_SINCE } from '../../../base/protocol/formats.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { mapFor } from '../../../base/protocol/map-downgrade.ts'
-import { STANDBY_SINCE } from '../../../base/protocol/seal.ts'
 import type { PeerId } from '../../../base/transport/transport.ts'
 import type { Mesh } from '../../mesh/mesh.ts'
 import type { NodeReplicas } from '../../replication/node-replicas.ts'
@@ -46,8 +45,7 @@ export function mapQueries(node: Node, publishMap: () => void): MapQueries {
     latestMap: (from) => {
       const map = latestMap()
       // An older node that forwards this request would not downgrade the reply for its client.
-      const isDowngraded = isForwarded(from) && map.clusterVersion >= STANDBY_SINCE
-      const version = isDowngraded ? map.clusterVersion : node.versions.of(from)
+      const version = isForwarded(from) ? map.clusterVersion : node.versions.of(from)
       return encodeClusterMap(mapFor(version ?? 1, map))
     },
     view: (from, principal) => {
