@@ -191,12 +191,24 @@ export const AVAILABILITY_MUTANTS: readonly Mutant[] = [
   {
     id: 'M7917',
     detectedBy: SILENCE,
-    description: 'frames stay on a link on which the peer hears nothing',
+    description: 'a node does not answer a peer that has stopped hearing it',
+    edits: [
+      {
+        file: 'src/core/mesh/links/relays.ts',
+        from: '.kind === FRAME.hello',
+        to: '.kind === FRAME.cancel'
+      }
+    ]
+  },
+  {
+    id: 'M7919',
+    detectedBy: SILENCE,
+    description: 'the link to a paused node is closed as early as a broken one',
     edits: [
       {
         file: 'src/core/mesh/links/failure-detector.ts',
-        from: 'isHeard && ',
-        to: ''
+        from: 'relayedAt - receivedAt > STATUS_MS',
+        to: 'relayedAt - receivedAt < Infinity'
       }
     ]
   },

@@ -40,10 +40,10 @@ export const CHECK_MS = STATUS_MS
 export const SETTLE_MS = 3 * STATUS_MS
 /** After this silence, a link has missed a status, and its frames also go through a relay. */
 export const DETOUR_MS = STATUS_MS + 2 * TICK_MS
+/** After this silence, which outlasts a lost packet, a link is closed if the relay works. */
+export const BYPASS_MS = DETOUR_MS + ROUND_TRIP_MS
 /** A peer that is silent for this long is unreachable. */
 export const UNREACHABLE_MS = 2.5 * STATUS_MS
-/** After this silence, its link is closed if a relay still reports that it reaches the peer. */
-export const BYPASS_MS = UNREACHABLE_MS + STATUS_MS + 2 * TICK_MS
 /** After this silence, its link is closed in any case. */
 export const DEAD_LINK_MS = 5 * STATUS_MS
 /** After this silence, work stops waiting for the peer, because a new link would be up by now. */

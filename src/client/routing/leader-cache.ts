@@ -16,6 +16,8 @@ const INDEX_AGE_MS_MAX = 8 * 60_000
 const AGE_CHECK_MS = 60_000
 
 export class LeaderCache {
+  /** The leaders whose reply is overdue. A frozen node loses all its groups, not just one. */
+  readonly suspects = new Set<NodeId>()
   readonly #random: Random
   readonly #routes = new Map<GroupId, GroupRoute>()
   readonly #members = new Map<GroupId, readonly NodeId[]>()
@@ -54,7 +56,7 @@ export class LeaderCache {
       const leader = view.leaders[group] ?? ''
       if (leader === '') continue
       const route = this.of(group)
-      if (route.leader === undefined || route.isSuspect || isLocal) this.setLeader(route, leader)
+      if (isLocal || !route.leader || this.suspects.has(route.leader)) route.leader = leader
     }
     return true
   }
@@ -149,15 +151,10 @@ export class LeaderCache {
     return this.#addresses.keys()
   }
 
-  setLeader(route: GroupRoute, node: NodeId): void {
-    if (route.leader !== node) route.isSuspect = false
-    route.leader = node
-  }
-
   /** Records that `node` itself has confirmed that it is the leader. */
   confirmLeader(route: GroupRoute, node: NodeId): void {
     route.leader = node
-    route.isSuspect = false
+    this.suspects.delete(node)
     route.redirects = 0
     route.notBefore = 0
   }
@@ -170,7 +167,6 @@ export class LeaderCache {
     const hint = reply.leader === node ? '' : reply.leader
     if (route.leader !== undefined && route.leader !== node) return
     route.leader = hint === '' ? undefined : hint
-    route.isSuspect = false
     if (hint === '') route.cursor++
     route.redirects++
     const excess = route.redirects - IMMEDIATE_REDIRECTS - 1
@@ -210,7 +206,6 @@ function newRoute(group: GroupId): GroupRoute {
     slot: -1,
     group,
     leader: undefined,
-    isSuspect: false,
     probe: undefined,
     redirects: 0,
     notBefore: 0,

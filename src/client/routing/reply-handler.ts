@@ -290,8 +290,7 @@ export class ReplyHandler {
     const { call, route, node, reply } = context
     const { leaders } = this.#deps
     if (call.needsLeader) leaders.onNotLeader(route, reply, node, now)
-    else if (route.leader === undefined && reply.leader !== '')
-      leaders.setLeader(route, reply.leader)
+    else if (route.leader === undefined && reply.leader !== '') route.leader = reply.leader
     if (route.leader === undefined) this.#fetcher.refreshMap(now)
     if (!call.needsLeader) {
       call.rejectedBy = [...call.rejectedBy, node]

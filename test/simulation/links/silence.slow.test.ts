@@ -2,11 +2,12 @@ import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
 import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
-import { DETOUR_MS, TICK_MS } from '../../../src/base/protocol/timing.ts'
+import { BYPASS_MS, DETOUR_MS, TICK_MS } from '../../../src/base/protocol/timing.ts'
 import type { RequestRouter } from '../../../src/client/routing/request-router.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { awaitResult } from '../../support/simulation/cluster.ts'
+import { keyIn } from '../../support/simulation/program.ts'
 import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { setSyncMs } from '../health/slow-disks.ts'
 import { checkLiveness } from '../invariants/liveness.ts'
@@ -95,6 +96,16 @@ test('a client that has not written yet finds the successor of a frozen leader',
   expect(put(cluster, router) - elected.at).toBeLessThan(BEYOND_MS_MAX)
 })
 
+test('a client that has found the successor uses it for the other partitions too', () => {
+  const started = start()
+  const { cluster, router } = started
+  const keys = [0, 1, 2, 3].map((partition) => keyIn(partition, 'key'))
+  for (const key of keys) put(cluster, router, 1, key)
+  const elected = freeze(started)
+  const times = keys.map((key) => put(cluster, router, 1, key))
+  expect(Math.max(...times) - elected.at).toBeLessThan(BEYOND_MS_MAX)
+})
+
 test('a client asks the followers who leads, and not the leader that is late', () => {
   const { cluster, leader, others, router } = start()
   put(cluster, router)
@@ -136,12 +147,45 @@ test.each([false, true])('calls go around a silent link; the third node is down:
   checkLiveness(cluster, { ...limits, routers, fault: 'a silent link' })
 })
 
+test.each(['both ways', 'to the leader', 'from the leader'])(
+  'a large put goes around a link that is silent %s',
+  (way) => {
+    const { cluster, leader, others } = start(way)
+    const router = serverOf(others[0]).localClient
+    const [from, to] = way === 'to the leader' ? [others[0], leader] : [leader, others[0]]
+    put(cluster, router)
+    cluster.network.knobs.linkTimeoutMs = [60_000, 60_000]
+    cluster.network.partition([from.name], [to.name], way === 'both ways' ? 'both' : 'one')
+    const detourAt = cluster.sim.now + DETOUR_MS
+    expect(put(cluster, router, 900_000) - detourAt).toBeLessThan(BEYOND_MS_MAX)
+  }
+)
+
+test('a link that carries only statuses is given up as soon', () => {
+  const { cluster, others } = start()
+  cluster.network.knobs.linkTimeoutMs = [60_000, 60_000]
+  cluster.network.partition([others[0].name], [others[1].name], 'one')
+  const isClosed = () => serverOf(others[1]).peerLinks.link(others[0].name) === undefined
+  const { detector } = serverOf(others[1])
+  const msMax = BYPASS_MS + TICK_MS - detector.silenceMs(others[0].name)
+  expect(cluster.runTo(msMax + 1, isClosed)).toBe(true)
+})
+
+test.each([1_400, 2_000, 4_000])('a node that pauses for %i ms keeps its links', (ms) => {
+  const { cluster, leader, others } = start()
+  const links = () => [leader, others[1]].map((it) => serverOf(it).peerLinks.link(others[0].name))
+  const before = links()
+  others[0].process?.pause(ms)
+  cluster.run(ms + 2_000)
+  expect(links().map((link, i) => link !== undefined && link === before[i])).toEqual([true, true])
+})
+
 test('a link that is silent for a moment is used again', () => {
   const { cluster, leader, others } = start()
   cluster.network.knobs.linkTimeoutMs = [60_000, 60_000]
   const heal = cluster.network.partition([leader.name], [others[0].name])
   const relay = () => serverOf(leader).detector.detourTo(others[0].name)
-  cluster.run(1_500)
+  cluster.runTo(DETOUR_MS + 1, () => relay() !== undefined)
   expect(relay()).toBe(others[1].name)
   heal()
   cluster.run(500)

@@ -113,8 +113,6 @@ export interface GroupRoute extends TimerEntry {
   readonly type: 'route'
   readonly group: GroupId
   leader: NodeId | undefined
-  /** The cached leader is not responding, so a leader named by another node may be used instead. */
-  isSuspect: boolean
   /** While the leader is unknown, only this request is sent; other calls wait for its reply. */
   probe: SentRequest | undefined
   /** Consecutive failures to find the leader. */

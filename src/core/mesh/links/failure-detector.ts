@@ -2,10 +2,12 @@ import type { Clock } from '../../../base/platform/clock.ts'
 import type { HealthMessage } from '../../../base/protocol/health/frames.ts'
 import { type HealthReport, NO_PROBLEMS } from '../../../base/protocol/health/report.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
-import { DETOUR_MS, UNREACHABLE_MS } from '../../../base/protocol/timing.ts'
+import { BYPASS_MS, DETOUR_MS, STATUS_MS, UNREACHABLE_MS } from '../../../base/protocol/timing.ts'
 
 interface LinkedPeer {
   receivedAt: number
+  /** When the last envelope of the peer arrived through a relay. */
+  relayedAt?: number
   /** Whether the peer has sent a status on this link, which it does not if it refuses the link. */
   isAccepted: boolean
   /** Undefined until the first report of a peer that sends reports. */
@@ -47,6 +49,11 @@ export class FailureDetector {
   onFrame(peer: NodeId): void {
     const linked = this.#linked.get(peer)
     if (linked !== undefined) linked.receivedAt = this.#clock.monotonic()
+  }
+
+  onEnvelope(from: NodeId): void {
+    const linked = this.#linked.get(from)
+    if (linked !== undefined) linked.relayedAt = this.#clock.monotonic()
   }
 
   /** After a pause of this process, the peers may have sent frames that it has not read yet. */
@@ -135,11 +142,16 @@ export class FailureDetector {
     return undefined
   }
 
-  /** The relay for `node`, if its link is missing, or silent in either direction. */
+  /** The relay for `node`, if its link is missing or silent. */
   detourTo(node: NodeId): NodeId | undefined {
-    const isHeard = this.#linked.get(node)?.message?.isReceiving !== false
-    const isDirect = node === this.#self || (isHeard && this.silenceMs(node) <= DETOUR_MS)
+    const isDirect = node === this.#self || this.silenceMs(node) <= DETOUR_MS
     return isDirect ? undefined : this.relayFor(node)
+  }
+
+  /** Whether the link to `peer` stays silent although the peer runs, as its envelopes show. */
+  isBypassed(peer: NodeId): boolean {
+    const { receivedAt = 0, relayedAt = receivedAt } = this.#linked.get(peer) ?? {}
+    return relayedAt - receivedAt > STATUS_MS && this.silenceMs(peer) > BYPASS_MS
   }
 
   /** The latest report of another node; undefined if that node is unreachable. */

@@ -1,7 +1,8 @@
 import { Malformed } from '../../../base/protocol/bytes.ts'
-import type { Frame, Parts } from '../../../base/protocol/frame.ts'
+import { decodeFrame, FRAME, type Frame, type Parts } from '../../../base/protocol/frame.ts'
 import {
   decodeEnvelope,
+  encodeDelayNotice,
   encodeEnvelope,
   isDelayNotice
 } from '../../../base/protocol/health/frames.ts'
@@ -60,16 +61,29 @@ export class Relays {
     return deps.transport.fill(peerLinks.link(to) ? to : (detector.relayFor(to) ?? to))
   }
 
+  /** Closing a link moves all that waits on it to the relay: transfers, large writes and polls. */
+  closeBypassedLinks(): void {
+    const { deps, detector, peerLinks } = this.#node
+    for (const { peer } of peerLinks.links()) {
+      if (detector.isBypassed(peer)) deps.transport.close(peer, 'silent')
+      else if (detector.detourTo(peer) !== undefined) this.#greet(peer)
+    }
+  }
+
   /**
    * Returns the contents of an envelope for this node, and passes any other on. It is dropped if
    * it would delay this node's own Raft messages; its sender then repeats it. Throws Malformed.
    */
   onEnvelope(peer: NodeId, frame: Frame, bytes: Uint8Array, channel: Channel) {
-    const { deps, linkOutput, peerLinks } = this.#node
+    const { deps, detector, linkOutput, peerLinks } = this.#node
     const envelope = decodeEnvelope(frame)
     const { from, to } = envelope
     if (to === deps.transport.self) {
       this.progress.onArrived(peer, envelope)
+      detector.onEnvelope(from)
+      // The link may be silent in one direction only, which this node cannot notice.
+      if (peerLinks.link(from) && decodeFrame(envelope.bytes).kind === FRAME.hello)
+        deps.transport.send(peer, encodeDelayNotice(to, from))
       return isDelayNotice(envelope) ? undefined : envelope
     }
     if (from !== peer) throw new Malformed('a frame can be relayed only once')
@@ -81,17 +95,20 @@ export class Relays {
   }
 
   #relay(to: NodeId, frame: Parts, write: (relay: NodeId, envelope: Parts) => boolean): boolean {
-    const { transport, clock } = this.#node.deps
     const relay = this.#node.detector.relayFor(to)
     if (relay === undefined) return false
-    const route = { from: transport.self, to, bootNonce: this.#bootNonce }
-    // No handshake shows that a relayed node has restarted, so the hello is repeated.
-    if (clock.monotonic() >= (this.#helloAt.get(to) ?? Number.NEGATIVE_INFINITY) + QUICK_RETRY_MS) {
-      this.#helloAt.set(to, clock.monotonic())
-      const hello = encodeEnvelope(route, this.#hello())
-      if (hello !== undefined) transport.send(relay, hello)
-    }
+    this.#greet(to)
+    const route = { from: this.#node.deps.transport.self, to, bootNonce: this.#bootNonce }
     const envelope = encodeEnvelope(route, frame)
     return envelope !== undefined && write(relay, envelope)
+  }
+
+  /** No handshake shows that a relayed node has restarted, so the hello is repeated. */
+  #greet(to: NodeId): void {
+    const { transport, clock } = this.#node.deps
+    const now = clock.monotonic()
+    if (now < (this.#helloAt.get(to) ?? Number.NEGATIVE_INFINITY) + QUICK_RETRY_MS) return
+    this.#helloAt.set(to, now)
+    this.#relay(to, this.#hello(), (relay, envelope) => transport.send(relay, envelope))
   }
 }

@@ -47,11 +47,7 @@ const RELATIONS: readonly (readonly [string, number, number])[] = [
   ['a punctual status causes no detour', STATUS_GAP_MS + t.TICK_MS, t.DETOUR_MS],
   ['one lost status leaves a node reachable', 2 * STATUS_GAP_MS, t.UNREACHABLE_MS],
   ['one lost sign of life leaves the link of a client open', 2 * STATUS_GAP_MS, SILENCE_MS],
-  [
-    'a relay reports a failed peer before the link to that peer is bypassed',
-    t.UNREACHABLE_MS + STATUS_GAP_MS,
-    t.BYPASS_MS
-  ],
+  ['a relay answers before the link is bypassed', t.DETOUR_MS + 2 * t.TICK_MS, t.BYPASS_MS],
   ['a call outlasts a silent link that has a relay', t.BYPASS_MS + t.REPLY_MS, TIMEOUT_MS_DEFAULT],
   ['a link is bypassed before it is dead', t.BYPASS_MS + t.TICK_MS, t.DEAD_LINK_MS],
   [
