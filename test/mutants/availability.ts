@@ -105,6 +105,18 @@ export const AVAILABILITY_MUTANTS: readonly Mutant[] = [
     ]
   },
   {
+    id: 'M7908',
+    detectedBy: SLOW_DISKS,
+    description: 'a transfer leaves no time for the syncs of the transferee',
+    edits: [
+      {
+        file: 'src/core/raft/leader.ts',
+        from: ' + syncTicks',
+        to: ' + 0 * syncTicks'
+      }
+    ]
+  },
+  {
     id: 'M7910',
     detectedBy: SILENCE,
     description: 'a call asks only once a second who leads',

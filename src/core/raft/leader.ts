@@ -255,16 +255,16 @@ export function transferLeadership(core: Core, to: ReplicaId): void {
   maybeSendTimeoutNow(core, leaderState, to)
 }
 
-function tickTransfer(core: Core, leaderState: LeaderState): void {
-  if (leaderState.transferTo === 0) return
-  leaderState.transferElapsed++
-  // Abort the transfer after an election timeout, so that proposals are accepted again.
-  const slowdown = core.links?.slowdownOf(leaderState.transferTo) ?? 1
-  if (leaderState.transferElapsed < core.options.electionTicks * slowdown) return
-  // The transferee may be campaigning already. Another entry would cost it this
-  // vote, and the log its leader.
-  const { transferTo, transferElapsed, hasSentTimeoutNow } = leaderState
-  if (hasSentTimeoutNow && core.links?.mayBeDelayed(transferTo, transferElapsed)) return
+/** Aborts the transfer after an election timeout, so that proposals are accepted again. */
+function tickTransfer({ links, options }: Core, leaderState: LeaderState): void {
+  const { transferTo: to, hasSentTimeoutNow } = leaderState
+  if (to === 0) return
+  const elapsed = ++leaderState.transferElapsed
+  // The transferee may be campaigning already. Another entry would cost it this vote, and the log
+  // its leader. Each of its answers needs a sync, which may wait for an earlier one.
+  const syncTicks = 2 * (links?.syncTicksOf(to) ?? 0)
+  if (elapsed < options.electionTicks * (links?.slowdownOf(to) ?? 1) + syncTicks) return
+  if (hasSentTimeoutNow && links?.mayBeDelayed(to, elapsed)) return
   probe('raft: a leadership transfer times out')
   leaderState.transferTo = 0
 }

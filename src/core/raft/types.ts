@@ -141,6 +141,8 @@ export type Message = Envelope &
 export interface ReplicaLinks {
   /** By what factor, at least 1, to extend a wait for `replica`. Undefined if it is unreachable. */
   slowdownOf(replica: ReplicaId): number | undefined
+  /** How long a sync of its disk usually takes. */
+  syncTicksOf(replica: ReplicaId): number
   /** Whether `replica` may have been silent for `ticks` only because other data is ahead. */
   mayBeDelayed(replica: ReplicaId, ticks: number): boolean
 }

@@ -98,6 +98,23 @@ test.each([
   expect(termOf()).toBe(term + 1)
 })
 
+test.each([700, 1_500])('a leader waits for a transferee whose syncs take %i ms', (ms) => {
+  const { cluster, leader, others } = start()
+  const [from, to] = [leader, others[0]].map(({ server }) => server?.nodeReplicas.logOf(1))
+  setSyncMs(cluster.nodes, ms)
+  const writer = cluster.sim.spawn('writer')
+  const write = (): void => {
+    if (from?.mayServe) from.proposeEmpty()
+    cluster.sim.schedule(writer, 100, 'write', write)
+  }
+  write()
+  cluster.run(20_000)
+  const term = from?.raft.currentTerm ?? 0
+  from?.transfer(to?.id ?? 0)
+  cluster.runTo(10 * ms, () => to?.isLeader === true)
+  expect([to?.isLeader, to?.raft.currentTerm]).toEqual([true, term + 1])
+})
+
 /** Makes two of three replicas campaign at the same moment, after the third has stepped down. */
 function splitVote({ leader, others }: ReturnType<typeof start>): () => boolean {
   const logs = [leader, ...others].flatMap(({ server }) => server?.nodeReplicas.get(1)?.log ?? [])

@@ -82,6 +82,10 @@ export class LinkMonitor implements LinkTimes {
     return samples.length > 0 && this.#detector.isReachable(node) ? Math.min(...samples) : undefined
   }
 
+  syncMs(node: NodeId): number {
+    return this.#detector.reportOf(node)?.syncTime?.mostMs ?? 0
+  }
+
   /**
    * Statuses are sent a second apart, and wait behind the same data as heartbeats. Once two have
    * arrived with no heartbeat between them, none was sent, however busy the link is.

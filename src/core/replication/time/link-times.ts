@@ -8,6 +8,8 @@ export interface LinkTimes {
   /** The same factor for one node. Like the round trip, it is undefined for a silent node. */
   slowdownOf(node: NodeId): number | undefined
   roundTripMs(node: NodeId): number | undefined
+  /** The time of a sync that `node` reports, or 0. */
+  syncMs(node: NodeId): number
   /** Whether what `node` has sent in the last `ms` may still be waiting behind other data. */
   mayDelay(node: NodeId, ms: number): boolean
   /** Whether no data at all has come from `node` in the last `ms`. */
@@ -21,6 +23,7 @@ export function replicaLinks(
 ): ReplicaLinks {
   return {
     slowdownOf: (replica) => links.slowdownOf(log.nodeOf(replica) ?? ''),
+    syncTicksOf: (replica) => links.syncMs(log.nodeOf(replica) ?? '') / tickMs,
     mayBeDelayed: (replica, ticks) => links.mayDelay(log.nodeOf(replica) ?? '', ticks * tickMs)
   }
 }

@@ -183,7 +183,7 @@ test('a follower replies at once to delayed heartbeats, and then at their interv
   solo.receive(2, { type: 'heartbeat', term: 1, commit: 1 })
   solo.tick(4)
   solo.drain()
-  const links = { slowdownOf: () => 1, mayBeDelayed: () => true }
+  const links = { slowdownOf: () => 1, syncTicksOf: () => 0, mayBeDelayed: () => true }
   const replies = Array.from({ length: 4 }, () => {
     solo.raft.step({ type: 'tick', links })
     return solo.drain()?.messages.length ?? 0
