@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { encodeFrame } from '../../../src/base/protocol/frame.ts'
-import { ABSENT_MS, MEASURE_MS } from '../../../src/base/protocol/timing.ts'
+import { ABSENT_MS, BYPASS_MS, MEASURE_MS, RETRY_MS } from '../../../src/base/protocol/timing.ts'
 import { DISCONNECTED_MS_MAX } from '../../../src/core/replication/snapshots/snapshot-sender.ts'
 import type { NodeLimits } from '../../../src/core/runtime/limits.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
@@ -202,6 +202,19 @@ longTest('the leader takes over from a follower that dies', () => {
   cluster.run(ABSENT_MS + 3_000)
   expect(rolesIn(cluster).sender?.name).toBe(leader?.name)
   expect(cluster.runTo(WHOLE_MS, () => receiving(cluster) === 0)).toBe(true)
+})
+
+test('a transfer soon goes around a silent link', () => {
+  const cluster = slowlyMoving('silent')
+  const sender = cluster.nodes.find(({ server }) => server?.services.snapshots.sending)
+  cluster.network.knobs.linkTimeoutMs = [60_000, 60_000]
+  cluster.network.partition([sender?.name ?? ''], ['node4'])
+  const cutAt = cluster.sim.now
+  const rate = { type: 'set', settings: { moveBytesPerSecond: 1_000 * RATE } } as const
+  expect(requestChange(cluster, rate)).toBe('')
+  cluster.runTo(WHOLE_MS, () => receiving(cluster) === 0)
+  expect(cluster.sim.now - cutAt).toBeLessThan(BYPASS_MS + RETRY_MS)
+  expect(sent(cluster).failed).toBe(0)
 })
 
 test('a transfer starts over when the receiver restarts', () => {
