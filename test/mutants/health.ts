@@ -13,7 +13,7 @@ export const HEALTH_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/server/balancing/leadership-transfer.ts',
-        from: 'if (this.#health.isSlow(leaderNode))',
+        from: 'if (this.#node.health.isSlow(leaderNode))',
         to: 'if (false)'
       }
     ]
@@ -24,7 +24,7 @@ export const HEALTH_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/server/balancing/leadership-transfer.ts',
-        from: 'if (this.#health.isSlow(successor))',
+        from: 'if (this.#node.health.isSlow(successor))',
         to: 'if (false)'
       }
     ]
@@ -50,7 +50,7 @@ export const HEALTH_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/server/balancing/leadership-transfer.ts',
-        from: 'this.#health.isSlow(node)',
+        from: 'this.#node.health.isSlow(node)',
         to: 'false'
       }
     ]

@@ -52,40 +52,29 @@ export class LeaderBalancer implements Part {
    */
   readonly everyMs = 1_100
   readonly onlyWhileServing = true
-  readonly #detector: FailureDetector
-  readonly #health: TransferDeps['health']
-  readonly #nodeReplicas: NodeReplicas
-  readonly #peerLinks: PeerLinks
-  readonly #membership: BalancerDeps['membership']
+  readonly #node: BalancerDeps
   readonly #clock: Clock
   readonly #linkedSince = new Map<string, number>()
   /** When each replica was last seen to follow each node. */
   readonly #followedAt = new WeakMap<LogReplica, Map<NodeId, number>>()
   #siblings: { readonly map: ClusterMap; readonly first: ReadonlyMap<LogId, LogId> } | undefined
 
-  constructor(
-    { detector, health, nodeReplicas, peerLinks, membership }: BalancerDeps,
-    clock: Clock
-  ) {
-    this.#membership = membership
-    this.#detector = detector
-    this.#health = health
-    this.#nodeReplicas = nodeReplicas
-    this.#peerLinks = peerLinks
+  constructor(node: BalancerDeps, clock: Clock) {
+    this.#node = node
     this.#clock = clock
   }
 
   tick(): void {
     const now = this.#clock.monotonic()
-    const linked = new Set(this.#detector.relayedNodes)
-    for (const { peer } of this.#peerLinks.links()) linked.add(peer)
+    const linked = new Set(this.#node.detector.relayedNodes)
+    for (const { peer } of this.#node.peerLinks.links()) linked.add(peer)
     for (const peer of this.#linkedSince.keys())
       if (!linked.has(peer)) this.#linkedSince.delete(peer)
     for (const peer of linked) if (!this.#linkedSince.has(peer)) this.#linkedSince.set(peer, now)
-    const { map } = this.#membership
+    const { map } = this.#node.membership
     const inLeaderZones = map === undefined ? new Set<NodeId>() : nodesInLeaderZones(map)
     let remaining = TRANSFERS_MAX
-    for (const replica of this.#nodeReplicas.logs()) {
+    for (const replica of this.#node.nodeReplicas.logs()) {
       const { isLeader, leaderNode = '' } = replica
       if (!isLeader) this.#onFollowing(replica, leaderNode, now)
       else if (remaining > 0) {
@@ -100,7 +89,7 @@ export class LeaderBalancer implements Part {
     const { leaderNode = '', locations, group } = replica
     const [preferred = '', ...others] = locations.placement.members.map(({ node }) => node)
     const inZones = others.filter((node) => inLeaderZones.has(node))
-    if (this.#health.isSlow(leaderNode)) return [preferred, ...inZones, ...others]
+    if (this.#node.health.isSlow(leaderNode)) return [preferred, ...inZones, ...others]
     if (leaderNode === preferred) return []
     const sibling = this.#leaderOfSibling(group)
     return inZones.includes(leaderNode)
@@ -109,11 +98,11 @@ export class LeaderBalancer implements Part {
   }
 
   #leaderOfSibling(log: LogId): NodeId | undefined {
-    const { map } = this.#membership
+    const { map } = this.#node.membership
     if (map === undefined) return undefined
     if (this.#siblings?.map !== map) this.#siblings = { map, first: firstSiblings(map) }
     const first = this.#siblings.first.get(log)
-    return first === undefined ? undefined : this.#nodeReplicas.getLog(first)?.leaderNode
+    return first === undefined ? undefined : this.#node.nodeReplicas.getLog(first)?.leaderNode
   }
 
   #onFollowing(replica: LogReplica, leader: NodeId, now: number): void {
@@ -123,14 +112,14 @@ export class LeaderBalancer implements Part {
 
   #transferTo(successor: NodeId, replica: LogReplica, now: number): boolean {
     const { raft, leaderNode = '' } = replica
-    if (this.#health.isSlow(successor)) return false
+    if (this.#node.health.isSlow(successor)) return false
     const shouldStay = replica.pinnedTerm === raft.currentTerm || isSendingSnapshot(replica)
-    if (shouldStay && !this.#health.isSlow(leaderNode)) return false
+    if (shouldStay && !this.#node.health.isSlow(leaderNode)) return false
     // Match by node id, because the map and the Raft configuration may have different replica ids
     // for the same node.
     const preferred = raft.configuration.members.find(({ node }) => node === successor)
-    if (preferred === undefined || !this.#peerLinks.mayLead(preferred.node, replica.group))
-      return false
+    if (preferred === undefined) return false
+    if (!this.#node.peerLinks.mayLead(preferred.node, replica.group)) return false
     const since = this.#linkedSince.get(preferred.node)
     if (since === undefined || now - since < SETTLE_MS) return false
     const followedAt = this.#followedAt.get(replica)?.get(successor)
@@ -170,27 +159,18 @@ function isAboutToLeave({ raft, locations }: LogReplica, voter: NodeId): boolean
 /** Moves all leaders off this node before it stops or while its disk space is low. */
 export class LeaderEvictor implements Part {
   readonly onlyWhileServing = true
-  readonly #disk: EvictorDeps['diskMonitor']
-  readonly #health: TransferDeps['health']
-  readonly #nodeReplicas: NodeReplicas
-  readonly #peerLinks: PeerLinks
+  readonly #node: EvictorDeps
   readonly #clock: Clock
   readonly #timers: Timers
 
-  constructor(
-    { diskMonitor, health, nodeReplicas, peerLinks }: EvictorDeps,
-    { clock, timers }: { readonly clock: Clock; readonly timers: Timers }
-  ) {
-    this.#health = health
-    this.#nodeReplicas = nodeReplicas
-    this.#peerLinks = peerLinks
+  constructor(node: EvictorDeps, { clock, timers }: { clock: Clock; timers: Timers }) {
+    this.#node = node
     this.#clock = clock
     this.#timers = timers
-    this.#disk = diskMonitor
   }
 
   tick(): void {
-    if (this.#disk.level !== 'ok') this.transferAll()
+    if (this.#node.diskMonitor.level !== 'ok') this.transferAll()
   }
 
   /** Transfers leadership where possible. Calls `done` when finished, or after at most 2 s. */
@@ -208,7 +188,7 @@ export class LeaderEvictor implements Part {
   /** Returns whether any transfer is in progress. */
   transferAll({ isStopping } = { isStopping: false }): boolean {
     let isPending = false
-    for (const replica of this.#nodeReplicas.logs()) {
+    for (const replica of this.#node.nodeReplicas.logs()) {
       isPending ||= replica.awaitsNewLeader
       if (!replica.isLeader) continue
       const transferee = this.#chooseTransferee(replica, isStopping)
@@ -222,13 +202,14 @@ export class LeaderEvictor implements Part {
   #chooseTransferee(replica: LogReplica, isStopping: boolean): ReplicaId | undefined {
     let best: { readonly id: ReplicaId; readonly match: number } | undefined
     for (const { replica: id, node, voter } of replica.raft.status.configuration.members) {
-      if (!voter || id === replica.id || !this.#peerLinks.mayLead(node, replica.group)) continue
+      if (!voter || id === replica.id || !this.#node.peerLinks.mayLead(node, replica.group))
+        continue
       if (!isStopping && isAboutToLeave(replica, node)) continue
       const stored = replica.raft.progress(id)?.match ?? 0
       // Writes wait during each attempt, and attempts with a lagging voter could fail for ever.
       if (!isStopping && stored < replica.raft.commit) continue
       // A slow disk is the last choice.
-      const match = this.#health.isSlow(node) ? -1 : stored
+      const match = this.#node.health.isSlow(node) ? -1 : stored
       if (best === undefined || match > best.match) best = { id, match }
     }
     return best?.id

@@ -6,22 +6,12 @@ import { sealedRow } from '../rows/record-hash.ts'
 type OptionalRow = Uint8Array | undefined
 
 /** Reverses a change, given the row that it has left. */
-export const pageBefore = (change: PageDifference, rowAfter: OptionalRow): OptionalRow =>
-  rebuild(change, change.before, rowAfter)
-
-/** Repeats a change, given the row that it has found. */
-export const pageAfter = (change: PageDifference, rowBefore: OptionalRow): OptionalRow =>
-  rebuild(change, change.after, rowBefore)
-
-function rebuild(
-  { rowKey, kept }: PageDifference,
-  own: OptionalRow,
-  other: OptionalRow
-): OptionalRow {
-  if (own === undefined) return undefined
-  if (kept === undefined) return sealedRow(rowKey, [own])
+export function pageBefore(change: PageDifference, rowAfter: OptionalRow): OptionalRow {
+  const { rowKey, before, kept } = change
+  if (before === undefined) return undefined
+  if (kept === undefined) return sealedRow(rowKey, [before])
   // Without the other version, the page was dropped as damaged.
-  return other && sealedRow(rowKey, splicedParts(other.subarray(HASH_BYTES), own, kept))
+  return rowAfter && sealedRow(rowKey, splicedParts(rowAfter.subarray(HASH_BYTES), before, kept))
 }
 
 /** `kept` comes from the command that has changed the row, which saves comparing the two. */

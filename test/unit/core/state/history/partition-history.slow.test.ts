@@ -14,7 +14,7 @@ import { sectionOf } from '../../../../../src/base/protocol/redis/databases.ts'
 import { type PageChange, pageDifference } from '../../../../../src/base/protocol/redis/pages.ts'
 import { stampAt } from '../../../../../src/base/protocol/stamp.ts'
 import { TRIM_ROWS_MAX } from '../../../../../src/core/state/history/partition-history.ts'
-import { pageAfter, pageBefore } from '../../../../../src/core/state/redis/page-difference.ts'
+import { pageBefore } from '../../../../../src/core/state/redis/page-difference.ts'
 import {
   blockKey,
   DATA_PREFIX,
@@ -123,11 +123,14 @@ function imageOf({ partition: { table, machine } }: HistoryFixture): Image {
 
 function moveTo(side: 'before' | 'after', image: Image, change: Change): void {
   const name = change.type === 'flush' ? change.section : hex(change.rowKey)
-  const rebuild = side === 'before' ? pageBefore : pageAfter
   let value: Uint8Array | number | undefined
   if (change.type === 'flush') value = change[side]
   else if (change.type === 'key') value = side === 'before' ? change.previous : change.record
-  else value = rebuild(change, image.get(name) as Uint8Array | undefined)
+  else
+    value = pageBefore(
+      { ...change, before: change[side] },
+      image.get(name) as Uint8Array | undefined
+    )
   if (value === undefined) image.delete(name)
   else image.set(name, value)
 }
