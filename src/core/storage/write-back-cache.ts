@@ -363,7 +363,7 @@ export class WriteBackCache {
       return
     }
     this.#flushing = true
-    this.#store.room.flushBytes = 2 * flushSpaceBytes
+    this.#store.room.flushBytes = 2 * flushSpaceBytes + (this.#store.space().compactionBytes ?? 0)
     this.#write(batch, (fault) => {
       this.#flushing = false
       this.#store.room.flushBytes = 0

@@ -44,7 +44,9 @@ export interface CollectionRoom {
 export class BackgroundRoom {
   /** The level at the latest tick. It can stay `full` for a while above that threshold. */
   level: DiskLevel = 'ok'
-  /** The space that the flush in progress was found to have, and may not have used yet. */
+  /**
+   * The space that the flush in progress needs, also if any write begins a compaction meanwhile.
+   */
   flushBytes = 0
   readonly #space: StateSpace
 

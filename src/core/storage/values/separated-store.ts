@@ -1,7 +1,12 @@
 import { probe } from '../../../base/platform/code-probe.ts'
-import type { Disk, DiskFault, DiskSpace, Done } from '../../../base/platform/disk.ts'
+import type { Disk, DiskFault, Done } from '../../../base/platform/disk.ts'
 import { Semaphore, type Slot } from '../../../base/platform/semaphore.ts'
-import type { KeyRange, StateStore, StateWrite } from '../../../base/platform/state-store.ts'
+import type {
+  KeyRange,
+  StateStore,
+  StateWrite,
+  StoreSpace
+} from '../../../base/platform/state-store.ts'
 import { sum } from '../../../base/platform/sum.ts'
 import { equalBytes, NO_BYTES, startsWith } from '../../../base/protocol/bytes.ts'
 import { MEDIUM_VALUES_SINCE, VALUE_FILES_SINCE } from '../../../base/protocol/formats.ts'
@@ -324,7 +329,7 @@ export class SeparatedStore implements StateStore {
     })
   }
 
-  space(): DiskSpace {
+  space(): StoreSpace {
     return this.#rows.space()
   }
 

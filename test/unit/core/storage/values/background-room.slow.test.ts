@@ -182,3 +182,16 @@ test('background work leaves a flush in progress its space', () => {
   expect([0, 7_000, 9_000].map(fitsBeside)).toEqual([true, true, false])
   expect(room.fits([{ key: keyAt(1), value: undefined }])).toBe(true)
 })
+
+test.each([
+  [0, true],
+  [FULL_BYTES, false]
+])('beside a flush and a compaction of %i bytes, a move fits: %s', (compactionBytes, fits) => {
+  const node = new SmallDisk('compaction', 7, 10)
+  const { cache, store } = node.base
+  node.leaveFree(1.5 * FULL_BYTES)
+  store.compactionBytes = compactionBytes
+  for (let i = 10; i < 13; i++) cache.table(1).set(keyAt(i), recordAt(i))
+  cache.flush(() => {})
+  expect(cache.values.room.fits([{ key: keyAt(0), value: recordAt(0, 6_000) }])).toBe(fits)
+})
