@@ -210,6 +210,19 @@ export class KeyHistories {
     )
   }
 
+  /**
+   * Checks a read under a pessimistic lock, which shows a key that has expired since the grant. The
+   * result of the whole snapshot or transaction is checked as usual.
+   */
+  checkHeldRead(read: KeyRead, startedAt: number): void {
+    const [key, revision] = read
+    const versions = this.#of(key)
+    const i = versions.findLastIndex(({ at }) => at < startedAt)
+    const [written, ended] = [versions[i - 1], versions[i]]
+    const hasExpired = written?.expiry !== undefined && ended?.revision === written.revision
+    if (!hasExpired || written.revision !== revision) this.checkRead([read], startedAt)
+  }
+
   /** Returns the intervals since `startedAt` in which the key had `revision`. */
   #spansOf([key, revision]: KeyRead, startedAt: number): (readonly [from: number, to: number])[] {
     const versions = this.#of(key)

@@ -188,8 +188,12 @@ export class TransactionInvariants {
     return this.keys.now()
   }
 
-  checkRead(reads: Parameters<KeyHistories['checkRead']>[0], startedAt: number): void {
+  checkRead(reads: readonly KeyRead[], startedAt: number): void {
     if (!this.#isDisabled) this.keys.checkRead(reads, startedAt)
+  }
+
+  checkHeldRead(read: KeyRead, startedAt: number): void {
+    if (!this.#isDisabled) this.keys.checkHeldRead(read, startedAt)
   }
 
   onOutcome(id: TransactionId, decision: Decision): void {

@@ -346,6 +346,15 @@ test('a key that a transaction holds expires when the transaction is resolved', 
   expect(read('k', 1)).toThrow('was stale')
 })
 
+test('a read under a pessimistic lock may miss an expiry, but no write', () => {
+  const readHeld = () => invariants.checkHeldRead(['k', 1], invariants.beginRead())
+  putWithTtl('k', 100)
+  advanceTo(100)
+  readHeld()
+  plainPut(OTHER, 'k')
+  expect(readHeld).toThrow('was stale')
+})
+
 test('detects a transaction that may block requests for over 20 s', () => {
   const resolver = { pushAfterMs: 20_000, push: () => {}, queryStatus: () => {} }
   const checked = invariants.wrapResolver(resolver)
