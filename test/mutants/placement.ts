@@ -272,7 +272,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
   {
     id: 'M911',
     detectedBy: 'test/simulation/storage/damaged-replica.long.test.ts',
-    description: 'a damaged replica drops the entries that follow its incoming snapshot',
+    description: 'a damaged replica has no room for the entries that follow its incoming snapshot',
     edits: [
       {
         file: 'src/core/replication/snapshots/incoming-snapshots.ts',

@@ -334,9 +334,13 @@ test('a partition survives the loss of its leader while another replica is rebui
 
 test('a rebuilt replica applies the writes that it stored during the copy', () => {
   const limits = { logBytesMax: 20_000, segmentBytes: 4_096, logEntriesKept: 0 }
-  const { cluster, damaged } = startSlowRepair('writes', { limits })
-  for (let i = 0; i < 30; i++) call(cluster, put(utf8(`later${i}`), 'x'.repeat(1_000)))
+  const { cluster, leader, damaged } = startSlowRepair('writes', { limits })
+  for (let i = 0; i < 30; i++) {
+    call(cluster, put(utf8(`later${i}`), 'x'.repeat(2_000)))
+    cluster.run(20)
+  }
   expect(replicaOn(damaged)?.damage).toBeDefined()
+  expect(replicaOn(damaged)?.raft.status.lastIndex).toBe(replicaOn(leader)?.raft.status.lastIndex)
   expectRebuilt(cluster, [damaged])
   expect(leaderOf(cluster).server?.services.snapshots.counts).toMatchObject({ sent: 1, failed: 0 })
 })
