@@ -4,7 +4,8 @@ import { join } from 'node:path'
 import process from 'node:process'
 import { promisify } from 'node:util'
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import type { ClusterStatus } from '../../../src/base/protocol/inspection/api.ts'
+import type { ClusterStatus, NodeStatus } from '../../../src/base/protocol/inspection/api.ts'
+import { MERGE_SYNC_MS_MAX } from '../../../src/core/placement/log-changes/merge-trial.ts'
 import { runCommand } from '../../support/processes/command.ts'
 import { NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
 import { releasedBuilds } from '../../support/processes/released.ts'
@@ -28,10 +29,12 @@ async function keymesh(line: string): Promise<string> {
   return `${code} ${stdout}`
 }
 
-async function leadsOf(node: number): Promise<number | undefined> {
-  const { nodes } = (await (await fetch(`${urls[node]}/v1/cluster`)).json()) as ClusterStatus
-  return nodes.find(({ id }) => id.endsWith(ids[node] ?? ''))?.leads
+async function statusOf(node: number, url = urls[node]): Promise<NodeStatus | undefined> {
+  const { nodes } = (await (await fetch(`${url}/v1/cluster`)).json()) as ClusterStatus
+  return nodes.find(({ id }) => id.endsWith(ids[node] ?? ''))
 }
+
+const leadsOf = async (node: number) => (await statusOf(node))?.leads
 
 /** The value of a series on each node. */
 function metric(series: string): Promise<number[]> {
@@ -73,6 +76,11 @@ test('a slow disk is named, leads nothing, and blocks merges but no wait', async
   writeFileSync(fileOf('a2'), '')
   await expect.poll(() => leadsOf(1), SOON).toBe(0)
   await expect.poll(() => metric('disk_slow'), SOON).toEqual([0, 1, 0, 0, 0, 0])
+  // The first report can include fast syncs, and takes a moment to reach all nodes.
+  for (const url of urls) {
+    const syncMs = async () => (await statusOf(1, url))?.slowSyncMs ?? 0
+    await expect.poll(syncMs, SOON).toBeGreaterThan(MERGE_SYNC_MS_MAX)
+  }
   await keymesh('cluster set logs 1')
   const status = await keymesh('status --wait --timeout 45s')
   expect(status).toMatch(/^0 healthy: .*; 2 problems need attention\n/)
