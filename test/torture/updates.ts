@@ -18,7 +18,8 @@ import {
 import { OrderLoad } from './order-load.ts'
 
 // `npm test -- rolling-update` updates five released nodes one by one under load from a released
-// and a current client, rolls them back, and finally upgrades the cluster and turns history on. No call may fail.
+// and a current client, rolls them back, and finally upgrades the cluster and turns history on. No
+// call may fail.
 
 const HELP = `npm test -- rolling-update [options]
   --rounds 2     number of updates with a rollback before the final update

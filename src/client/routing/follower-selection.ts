@@ -98,8 +98,8 @@ export class FollowerSelector {
 }
 
 /**
- * How long a strong read waits for a follower before it also goes to the leader. With a fixed delay,
- * every read would run twice over a long link or on an overloaded node.
+ * How long a strong read waits for a follower before it also goes to the leader. With a fixed
+ * delay, every read would run twice over a long link or on an overloaded node.
  */
 export const followerHedgeMs = ({ rule, hedgeMs }: Call, { strongGetMs }: GroupRoute): number =>
   Math.min(hedgeMs, Math.max(rule.hedgeMs, 2 * strongGetMs))

@@ -172,7 +172,8 @@ export class ScanWorkload implements Workload {
         const { group, applied } = page
         if (applied < (returned.get(group) ?? 0))
           throw new Violation(
-            `a strong page of group ${group} is at index ${applied}, but index ${returned.get(group)} was returned before it was requested`
+            `a strong page of group ${group} is at index ${applied}, but index ` +
+              `${returned.get(group)} was returned before it was requested`
           )
         this.#onReturned(page)
       }

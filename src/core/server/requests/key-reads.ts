@@ -70,7 +70,7 @@ export class KeyReads {
     }
   }
 
-  /** Lets the reply to a strong read say that the leader is busy, so that followers get the next. */
+  /** Lets a busy leader say so in its reply to a strong read, so that followers get the next. */
   spreadIfBusy(active: ActiveRequest): void {
     const { kind, consistency, group } = active.request
     if (consistency !== 'strong' || !(kind in FOLLOWER_READS_SINCE) || !this.#isBusy) return
