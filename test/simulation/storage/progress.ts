@@ -73,7 +73,11 @@ export function checkRecoveryFromRefusedWrites(
   cluster.run(REFUSED_MS)
   for (const lift of lifts) lift()
   for (const node of nodes) restartIfDown(node)
-  settle(cluster, TIMEOUT_MS, () => levelProblem(nodes, 'ok'))
+  const isLinked = ({ server }: SimulatedNode): boolean =>
+    server !== undefined &&
+    nodes.every(({ name }) => server.diskMonitor.roomOf(name, SYSTEM_GROUP) !== 'unknown')
+  const observers = () => [...nodes, ...cluster.intactNodes.filter(isLinked)]
+  settle(cluster, TIMEOUT_MS, () => levelProblem(nodes, 'ok', observers()))
   awaitRecovery(cluster, cluster.limits)
   const limits = { forMs: 1_000, putMsMax: 2 * FAILOVER_MS, getMsMax: 2 * FAILOVER_MS }
   checkLiveness(cluster, { ...limits, fault: 'space that has returned' })
@@ -161,10 +165,14 @@ function checkCleanup(cluster: SimulatedCluster, nodes: readonly SimulatedNode[]
   for (const restore of restores) restore()
 }
 
-function levelProblem(nodes: readonly SimulatedNode[], level: DiskLevel): string | undefined {
+function levelProblem(
+  nodes: readonly SimulatedNode[],
+  level: DiskLevel,
+  observers = nodes
+): string | undefined {
   const knows = ({ server }: SimulatedNode): boolean =>
     nodes.every(({ name }) => server?.diskMonitor.levelOf(name) === level)
-  return nodes.every(knows) ? undefined : `a disk is not reported as ${level}`
+  return observers.every(knows) ? undefined : `a disk is not reported as ${level}`
 }
 
 /** `limitsForDisk` lets a node hold two fifths of the threshold unflushed. */
