@@ -153,7 +153,9 @@ function identityOf(node: string): Identity | undefined {
 
 /** The directories of process 1, and of the other processes that have joined its cluster. */
 const nodesIn = (data: string): string[] =>
-  processesIn(data).filter((node) => identityOf(node)?.clusterId === identityOf(data)?.clusterId)
+  processesIn(data).filter(
+    (node) => node === data || identityOf(node)?.clusterId === identityOf(data)?.clusterId
+  )
 
 function refuse(reason: string): never {
   throw new InvalidOptions(`data: ${reason}`)
