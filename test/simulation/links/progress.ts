@@ -124,12 +124,16 @@ export function checkProgressBesideSilence(cluster: SimulatedCluster, random: Ra
   network.resetLatency()
   const [node, other] = shuffled(random, intactNodes) as [SimulatedNode, SimulatedNode]
   const kind = pick(random, ['process', 'disk', 'link'] as const)
+  const awake = intactNodes.filter((one) => kind !== 'process' || one !== node)
+  const routers = awake.flatMap(({ server }) => server?.localClient ?? [])
+  const calls = { routers, putMsMax: 2 * FAILOVER_MS, getMsMax: 2 * FAILOVER_MS }
+  // This does for all keys what `refreshAppliedIndex` does for one.
+  if (cluster.stateLimits?.sessionsMax !== undefined)
+    checkLiveness(cluster, { ...calls, fault: 'no fault', forMs: 1_000 })
   if (kind === 'process') node.process?.pause(SILENT_MS)
   if (kind === 'disk') node.disk.hangSyncs()
   const heal = network.partition([node.name], kind === 'link' ? [other.name] : [])
-  const fault = `a silent ${kind} of ${node.name}`
-  const msMax = 2 * FAILOVER_MS
-  checkLiveness(cluster, { fault, forMs: SILENT_MS, putMsMax: msMax, getMsMax: msMax })
+  checkLiveness(cluster, { ...calls, fault: `a silent ${kind} of ${node.name}`, forMs: SILENT_MS })
   heal()
   node.disk.resumeSyncs()
 }
