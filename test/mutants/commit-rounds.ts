@@ -212,5 +212,11 @@ export const COMMIT_ROUND_MUTANTS: readonly Mutant[] = [
         to: 'now >= 0'
       }
     ]
+  },
+  {
+    id: 'M7823',
+    description: 'an anchor stores the presumed abort of a chain that has committed',
+    detectedBy: STEP_TESTS,
+    edits: [{ file: STATE, from: 'decision === COMMITTED || !this.hasRounds', to: 'true' }]
   }
 ]

@@ -13,9 +13,8 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: STATE,
-        from: `    this.#sessions.storeDecision(id, decision, context)
-`,
-        to: ''
+        from: 'if (decision === COMMITTED || !this.hasRounds)',
+        to: 'if (false)'
       }
     ]
   },

@@ -422,8 +422,10 @@ export class Transactions {
   resolve(id: TransactionId, received: Decision, context: CommandPosition): Result {
     const decision = received.committed ? COMMITTED : ABORTED
     // Store the decision so that a delayed `prepare` does not run. Failing to store it is safe: the
-    // session table is then full, so the `prepare` is rejected anyway.
-    this.#sessions.storeDecision(id, decision, context)
+    // session table is then full, so the `prepare` is rejected anyway. A chain needs no such abort,
+    // and may have committed before its abort was presumed. An anchor would tell that to readers.
+    if (decision === COMMITTED || !this.hasRounds)
+      this.#sessions.storeDecision(id, decision, context)
     this.resolveIfPrepared(id, received, context)
     return decision
   }

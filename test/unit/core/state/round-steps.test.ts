@@ -230,3 +230,14 @@ test('an idempotency key commits once, and a declined retry gets its result', ()
   expect(log.run(1, 2, decline, OF_CLIENT)).toMatchObject({ type: 'known', seq: 1 })
   expect(log.text(1, 'n')).toBe('1')
 })
+
+test('a late push by the anchor itself does not make a committed chain seem aborted', () => {
+  const log = new RoundFixture(1)
+  const [votes] = log.prepare(1, [member(1, [part(1, [add('n')])])]) as [DecidedMember['votes']]
+  expect(log.decide(1, [member(1, [], { votes })])).toEqual([YES])
+  const id = chainId(1)
+  expect(log.run(1, id.seq, ABORT)).toEqual({ type: 'gone' })
+  log.run(1, id.seq, { type: 'resolve', committed: false })
+  expect(log.text(1, 'n')).toBe('1')
+  expect(log.state(1).transactions.outcome(id)).toEqual({ type: 'gone' })
+})
