@@ -177,7 +177,7 @@ test('a standby collects only after its promotion, and does not warn', async () 
   )
   await expect.poll(() => calls).toBeGreaterThan(50)
   await promote(cluster)
-  await expect.poll(() => kv.count()).toBe(1)
+  await expect.poll(() => kv.count({ prefix: 'files/' })).toBe(1)
   expect(events).toEqual([])
 })
 
