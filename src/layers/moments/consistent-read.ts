@@ -67,8 +67,8 @@ const TOO_LARGE = failure('too_large', 'the keys do not fit into a transaction')
 
 /**
  * Reads keys as of one moment, in the way that disturbs writers least: from the history, else in a
- * transaction, else after the pause of a backup. Each way writes to the log. If none is possible,
- * as on a full disk, the data must still be readable, so the view is `live`. An incomplete
+ * transaction, else after the pause of a backup. If none is possible, as for many keys
+ * on a full disk, the data must still be readable, so the view is `live`. An incomplete
  * standby is refused.
  */
 export function readConsistently<L, R>(

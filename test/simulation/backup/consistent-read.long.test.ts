@@ -69,13 +69,17 @@ test.each([
   })
 })
 
-test.each([0, HOUR_MS])('a full disk can be read, with a history of %d ms', async (historyMs) => {
+test.each([
+  { keys: 10, historyMs: 0, type: 'transaction' },
+  { keys: 10, historyMs: HOUR_MS, type: 'transaction' },
+  { keys: TRANSACTION_KEYS_MAX + 1, historyMs: 0, type: 'live' }
+])('a full disk can be read: %o', async ({ keys, historyMs, type }) => {
   const cluster = startCluster('full', 3, 0, { partitions })
   expect(requestChange(cluster, { type: 'set', settings: { historyMs } })).toBe('')
-  fill(cluster, 10)
+  fill(cluster, keys)
   for (const node of cluster.nodes) setFreeBytes(node, 1_000_000)
   cluster.run(5_000)
   const defaults = { timeoutMs: 5_000, consistency: 'strong', retryOverloaded: true } as const
   const kv = openKeyMesh(backendOf(routerOf(cluster)), defaults, bytes)
-  expect(await finish(cluster, read(kv, ['k']))).toMatchObject({ keys: 10, type: 'live' })
+  expect(await finish(cluster, read(kv, ['k']))).toMatchObject({ keys, type })
 })
