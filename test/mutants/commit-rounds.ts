@@ -217,6 +217,8 @@ export const COMMIT_ROUND_MUTANTS: readonly Mutant[] = [
     id: 'M7823',
     description: 'an anchor stores the presumed abort of a chain that has committed',
     detectedBy: STEP_TESTS,
-    edits: [{ file: STATE, from: 'decision === COMMITTED || !this.hasRounds', to: 'true' }]
+    edits: [
+      { file: STATE, from: 'this.#prepared.get(id) !== undefined || !this.hasRounds', to: 'true' }
+    ]
   }
 ]

@@ -13,7 +13,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: STATE,
-        from: 'if (decision === COMMITTED || !this.hasRounds)',
+        from: 'if (this.#prepared.get(id) !== undefined || !this.hasRounds)',
         to: 'if (false)'
       }
     ]

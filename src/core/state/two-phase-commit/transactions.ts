@@ -422,9 +422,9 @@ export class Transactions {
   resolve(id: TransactionId, received: Decision, context: CommandPosition): Result {
     const decision = received.committed ? COMMITTED : ABORTED
     // Store the decision so that a delayed `prepare` does not run. Failing to store it is safe: the
-    // session table is then full, so the `prepare` is rejected anyway. A chain needs no such abort,
-    // and may have committed before its abort was presumed. An anchor would tell that to readers.
-    if (decision === COMMITTED || !this.hasRounds)
+    // session table is then full, so the `prepare` is rejected anyway. Without a part, the abort of
+    // a chain may be presumed after its commit, and its anchor must not tell that to readers.
+    if (this.#prepared.get(id) !== undefined || !this.hasRounds)
       this.#sessions.storeDecision(id, decision, context)
     this.resolveIfPrepared(id, received, context)
     return decision
