@@ -119,11 +119,20 @@ export function stepToHistory(cluster: SimulatedCluster): OperatorChange | undef
 }
 
 /** Sends the change through a random client. A fault may lose it. */
+/** When the latest request to shorten or end the history of a cluster times out. */
+const shortenedUntil = new WeakMap<SimulatedCluster, number>()
+
+export const mayBeShortened = (cluster: SimulatedCluster): boolean =>
+  cluster.sim.now < (shortenedUntil.get(cluster) ?? 0)
+
 export function requestChange(
-  { sim, clients }: SimulatedCluster,
+  cluster: SimulatedCluster,
   random: Random,
   change: OperatorChange
 ): void {
+  const { sim, clients } = cluster
+  if (change.type === 'set' && change.settings !== FULL_HISTORY)
+    shortenedUntil.set(cluster, sim.now + TIMEOUT_MS)
   const operation = { type: 'change-cluster', change } as const
   sim.trace(JSON.stringify(change))
   pick(random, clients).call(

@@ -1,7 +1,7 @@
 import type { Stamp } from '../../../../src/base/protocol/stamp.ts'
 import { Violation } from '../../../../src/testing/simulation/violation.ts'
 import type { SimulatedCluster } from '../../../support/simulation/simulated-cluster.ts'
-import { requestChange, stepToHistory } from '../../faults/history.ts'
+import { mayBeShortened, requestChange, stepToHistory } from '../../faults/history.ts'
 import { clientCaller, contextOf, withChecks } from '../../harness/callers.ts'
 import { settle } from '../../harness/liveness.ts'
 import { Workers, type Workload } from '../../harness/workers.ts'
@@ -92,6 +92,7 @@ export class HistoryWorkload implements Workload {
     this.#repeat('the history does not begin', () => {
       const change = stepToHistory(cluster)
       if (change !== undefined) requestChange(cluster, random, change)
+      if (mayBeShortened(cluster)) return false
       return change === undefined && this.#reference.trackCoverage(() => Infinity)()
     })
     this.#demand('changes of feeds', () => this.#order.step(first, () => {}))
