@@ -563,6 +563,8 @@ export class TransactionInvariants {
       const word = committed ? 'committed' : 'aborted'
       fail(txn, `is resolved in group ${parts.group} as ${word}, but is ${statusOf(txn)}`)
     }
+    // A chain that is gone without a decision may never commit.
+    if (isUnknown && txn.isChain) txn.decision = 'aborted'
     if (parts.get(txn.name) !== undefined) {
       parts.end(txn.name)
       if (!txn.isChain) checkOutcomeStored(step, txn)
