@@ -1,8 +1,9 @@
+import { WORKER_VARIABLE } from '../../base/platform/memory-limit.ts'
 import { NODE_DEFAULTS } from '../../core/runtime/limits.ts'
 import { checkOptions, isMissingFile, type NodeOptions } from '../../node/options.ts'
 import type { SettingValues, Sources } from '../settings.ts'
 import type { StartedNode } from './next-steps.ts'
-import { parseProcessCount, processNumbers, WORKER_VARIABLE } from './processes/layout.ts'
+import { parseProcessCount, processNumbers } from './processes/layout.ts'
 import { processSettings, startSettings } from './start-settings.ts'
 
 /**
@@ -10,7 +11,7 @@ import { processSettings, startSettings } from './start-settings.ts'
  * after the settings are checked, so that a mistake is reported quickly.
  */
 export async function startCommand(values: SettingValues, sources: Sources): Promise<void> {
-  if (sources.environment[WORKER_VARIABLE] === '1') {
+  if (Number(sources.environment[WORKER_VARIABLE]) > 0) {
     return (await import('./processes/worker.ts')).runWorker()
   }
   const readNode = (): NodeOptions => {

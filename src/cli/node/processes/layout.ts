@@ -8,8 +8,6 @@ import { checkOptions, InvalidOptions, type NodeOptions } from '../../../node/op
 // uses the configured ones unchanged.
 
 const PROCESSES_MAX = 64
-/** The supervisor sets this environment variable for its worker processes. */
-export const WORKER_VARIABLE = 'KEYMESH_SUPERVISED'
 
 /** Throws InvalidOptions. */
 export function parseProcessCount(value: number | 'auto' = 1): number {
