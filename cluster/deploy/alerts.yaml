@@ -15,6 +15,17 @@ groups:
           runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshnodedown'
           summary: "Prometheus cannot scrape {{ $labels.instance }}"
 
+      - alert: KeyMeshClusterMissing
+        # Service discovery drops the targets of deleted pods, so `up` ends instead of becoming 0.
+        expr: >-
+          count by (job, cluster) (max_over_time(up{job=~"keymesh.*"}[1d]))
+          unless count by (job, cluster) (up{job=~"keymesh.*"})
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshclustermissing'
+          summary: "Prometheus no longer finds any node of the job {{ $labels.job }}"
+
       - alert: KeyMeshNodeMissing
         # With --processes, one target reports several nodes.
         expr: >-
@@ -86,6 +97,14 @@ groups:
         annotations:
           runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshoverloaded'
           summary: "{{ $labels.instance }} is overloaded and rejects requests"
+
+      - alert: KeyMeshDiskFilling
+        expr: predict_linear(keymesh_disk_room_bytes[1h], 6 * 3600) < 0 and keymesh_disk_level == 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshdiskfilling'
+          summary: "the disk of {{ $labels.instance }} will be almost full within six hours"
 
       - alert: KeyMeshDiskLow
         expr: keymesh_disk_level > 0

@@ -103,6 +103,12 @@ const CASES: Readonly<Record<string, Case>> = {
     summary: 'Prometheus cannot scrape a',
     at: '3m'
   },
+  KeyMeshClusterMissing: {
+    series: { [`up{${OF}}`]: '1x5 stale', 'up{job="keymesh-west",instance="b"}': '1x260' },
+    labels: { job: 'keymesh' },
+    summary: 'Prometheus no longer finds any node of the job keymesh',
+    at: '62m'
+  },
   KeyMeshNodeMissing: {
     series: {
       // The machine b is scraped and runs one process. A fourth node joins, and is not scraped.
@@ -164,6 +170,16 @@ const CASES: Readonly<Record<string, Case>> = {
     labels: NODE,
     summary: 'a is overloaded and rejects requests',
     at: '2m'
+  },
+  KeyMeshDiskFilling: {
+    // The room lasts for four hours.
+    series: {
+      [`keymesh_disk_room_bytes{${OF}}`]: '960x5 959-1x260',
+      [`keymesh_disk_level{${OF}}`]: '0x260'
+    },
+    labels: NODE,
+    summary: 'the disk of a will be almost full within six hours',
+    at: '40m'
   },
   KeyMeshDiskLow: {
     series: gauge('keymesh_disk_level', 1),

@@ -86,6 +86,11 @@ const STORAGE_METRICS: readonly Metric<MetricsSource>[] = [
     Math.max(0, server.diskMonitor.usableBytes)
   ),
   gauge(
+    'keymesh_disk_room_bytes',
+    'How much more the disk can take before it is low.',
+    ({ server }) => server.diskMonitor.roomBytes
+  ),
+  gauge(
     'keymesh_disk_level',
     'Disk space level: 0 ok, 1 low (writes other than deletes are rejected), 2 full.',
     ({ server }) => DISK_LEVELS.indexOf(server.diskMonitor.level)
