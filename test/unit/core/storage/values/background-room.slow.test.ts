@@ -193,5 +193,6 @@ test.each([
   store.compactionBytes = compactionBytes
   for (let i = 10; i < 13; i++) cache.table(1).set(keyAt(i), recordAt(i))
   cache.flush(() => {})
-  expect(cache.values.room.fits([{ key: keyAt(0), value: recordAt(0, 6_000) }])).toBe(fits)
+  const { room } = cache.values as SeparatedStore
+  expect(room.fits([{ key: keyAt(0), value: recordAt(0, 6_000) }])).toBe(fits)
 })
