@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process'
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
-import { expect, onTestFinished, test, vi } from 'vitest'
+import { expect, onTestFinished, test } from 'vitest'
 import {
   cgroupLimit,
   memoryLimit,
@@ -11,20 +11,19 @@ import {
 } from '../../../../src/base/platform/memory-limit.ts'
 
 const MODULE = new URL('../../../../src/base/platform/memory-limit.ts', import.meta.url)
+const PROGRAM = `process.stdout.write(String((await import('${MODULE}')).memoryLimit()))`
 
 test.runIf(process.platform === 'linux')('`ulimit -d` lowers the memory limit', () => {
-  const program = `process.stdout.write(String((await import('${MODULE}')).memoryLimit()))`
   const kib = 512 * 1024 + reservedCodeBytes() / 1024
   const script = `ulimit -d ${kib} && exec "$0" --no-warnings --input-type=module -e "$1"`
-  const output = execFileSync('sh', ['-c', script, process.execPath, program])
+  const output = execFileSync('sh', ['-c', script, process.execPath, PROGRAM])
   expect(Number(output) / 1024 ** 2).toBeCloseTo(512, -1)
 })
 
 test('the workers of a supervisor share the memory', () => {
-  const whole = memoryLimit()
-  vi.stubEnv(WORKER_VARIABLE, '4')
-  onTestFinished(() => void vi.unstubAllEnvs())
-  expect(memoryLimit()).toBe(Math.floor(whole / 4))
+  const env = { ...process.env, [WORKER_VARIABLE]: '4' }
+  const args = ['--no-warnings', '--input-type=module', '-e', PROGRAM]
+  expect(Number(execFileSync(process.execPath, args, { env }))).toBe(Math.floor(memoryLimit() / 4))
 })
 
 test.each([
