@@ -5,7 +5,8 @@ import { constants, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import type { ExitStatus, NodeProcess } from '../../../cluster/nodes.ts'
+import type { ExitStatus } from '../../../cluster/nodes.ts'
+import { freePorts } from '../../../cluster/ports.ts'
 import { parseMetrics, total } from '../../support/http/metrics-parser.ts'
 import { get, NodeSandbox, put, READY_MS_MAX } from '../../support/processes/harness.ts'
 import { SmallDisk } from './small-disk.ts'
@@ -82,23 +83,20 @@ test('a node restarts on a disk that has less free space than it reports', async
   if (typeof disk === 'string') return skip(disk)
   const sandbox = new NodeSandbox(disk.directory)
   try {
-    const start = (): NodeProcess =>
-      sandbox.start('node', ONE, { LD_PRELOAD: library, MISSING_MIB: '20000' })
+    const [port] = await freePorts(1)
+    const args = ['--data', join(sandbox.directory, 'node'), '--listen', '127.0.0.1:0', ...ONE]
+    const environment = { LD_PRELOAD: library, MISSING_MIB: '20000' }
+    const node = sandbox.run('node', [...args, '--http', `127.0.0.1:${port}`], { environment })
+    const url = await node.ready(READY_MS_MAX)
     const acknowledged = new Map<string, string>()
-    let node = start()
-    let url = await node.ready(READY_MS_MAX)
-    const readAll = () => Promise.all([...acknowledged.keys()].map((key) => get(url, key)))
-    const hasExited = await writeUntilFull(url, acknowledged)
-    let responses = hasExited ? undefined : await readAll().catch(() => undefined)
-    // If LevelDB hits the full disk, the node exits, even after it began to reject writes.
-    if (responses === undefined) {
-      expect(await node.exited()).toBe(1)
-      node = start()
-      url = await node.ready(READY_MS_MAX)
-      responses = await readAll()
-    }
+    await writeUntilFull(url, acknowledged)
     expect(acknowledged.size).toBeGreaterThan(20)
-    expect(responses).toEqual([...acknowledged.values()].map((text) => ({ status: 200, text })))
+    // If LevelDB hits the full disk, the node reopens it, even after it began to reject writes.
+    const isReadable = async ([key, value]: [string, string]): Promise<boolean> => {
+      const { status, text } = await get(url, key)
+      return status === 200 && text === value
+    }
+    await expect.poll(() => Promise.all([...acknowledged].map(isReadable))).not.toContain(false)
     expect(node.exitStatus).toBeUndefined()
   } finally {
     await sandbox[Symbol.asyncDispose]()
@@ -106,16 +104,16 @@ test('a node restarts on a disk that has less free space than it reports', async
   }
 }, 120_000)
 
-/** Writes until a write is rejected (false) or the node exits (true). */
-async function writeUntilFull(url: string, acknowledged: Map<string, string>): Promise<boolean> {
+/** Writes until a write is rejected or the node closes its connections. */
+async function writeUntilFull(url: string, acknowledged: Map<string, string>): Promise<void> {
   for (let i = acknowledged.size; i < 1_000; i++) {
     const value = randomBytes(150_000).toString('hex')
     try {
       const { status } = await put(url, `k${i}`, value)
-      if (status === 503) return false
+      if (status === 503) return
       if (status === 200) acknowledged.set(`k${i}`, value)
     } catch {
-      return true
+      return
     }
   }
   throw new Error('a 96 MiB disk accepted 1,000 values of 300 KB')
