@@ -43,11 +43,11 @@ export function startKeyMesh(
 export async function startRestartable(
   sandbox: Sandbox,
   name: string,
-  shape: { readonly nodes: number; readonly partitions: number; readonly logs?: number }
+  shape: { readonly nodes: number } & Pick<ClusterOptions, 'partitions' | 'logs' | 'launcher'>
 ): Promise<ProcessCluster> {
-  const { nodes, partitions, logs } = shape
+  const { nodes, partitions, logs, launcher = [] } = shape
   const portsOf = await fixedPorts(nodes)
-  const options = { name, nodes, partitions, portsOf, ...(logs !== undefined && { logs }) }
+  const options = { name, nodes, partitions, portsOf, launcher, ...(logs && { logs }) }
   const cluster = await new ProcessCluster(sandbox, options).start()
   if (await cluster.waitUntilBalanced(0)) return cluster
   throw new UserError('the leaders did not become balanced')

@@ -8,6 +8,7 @@ import { digits, whole } from '../rig/figures.ts'
 import { PARTITIONS_FLAG, readNumberFlags, secondsFlag } from '../rig/flags.ts'
 import { CURRENT_BUILD, startRestartable } from '../rig/keymesh.ts'
 import { machineLine, machineOf } from '../rig/machine.ts'
+import { memoryLimitedLauncher } from '../rig/memory-cgroup.ts'
 import { atLeast, atMost, isMet, type Verdict, verdictTable } from '../rig/verdicts.ts'
 import { keyAt } from './keys.ts'
 import { measure, type Sample, type Turn, type Written } from './measure.ts'
@@ -24,11 +25,13 @@ const WRITERS = 512
 const SAMPLE_MS = 500
 const MIB = 2 ** 20
 
-const { records, overwrites, seconds, dir } = readNumberFlags('ycsb:limits', {
+const flags = readNumberFlags('ycsb:limits', {
   records: { default: 5_000_000, about: 'records of 1,000 bytes', min: 1_000 },
   overwrites: { default: 3, about: 'how often every record is overwritten' },
-  seconds: { ...secondsFlag(10), min: 1 }
+  seconds: { ...secondsFlag(10), min: 1 },
+  'memory-mib': { default: 0, about: "the node's memory limit (needs root), or 0 for none", min: 0 }
 })
+const { records, overwrites, seconds, 'memory-mib': memoryMibMax } = flags
 const EACH_RECORD: Pace = { type: 'counted', callers: WRITERS, calls: records }
 
 /** One node, and the peaks of its memory and its state during all loads. */
@@ -46,7 +49,9 @@ class MeasuredNode {
   async run(workload: Turn['workload'], mix: Mix, pace: Pace): Promise<Sample> {
     const nodes = nodesOf(this.#cluster, 'log')
     const subject = { name: 'KeyMesh', nodes, replicas: 1, generator: this.#generator }
-    const turn = { workload, job: { mix, keys: 'uniform', pace } } as const
+    // Pages that this process reads would stay cached outside the node's limit.
+    const followsLoad = memoryMibMax > 0
+    const turn = { workload, job: { mix, keys: 'uniform', pace }, followsLoad } as const
     const sampler = setInterval(() => this.#sample(), SAMPLE_MS)
     const options = { seconds, valueBytes: VALUE_BYTES }
     const sample = await measure(subject, [], turn, options).finally(() => clearInterval(sampler))
@@ -108,7 +113,8 @@ async function verdictsOf(node: MeasuredNode): Promise<Verdict[]> {
 
 async function run(sandbox: Sandbox): Promise<number> {
   console.log(machineLine(await machineOf(sandbox.directory)))
-  const shape = { nodes: 1, partitions: PARTITIONS_FLAG.default }
+  const launcher = memoryMibMax > 0 ? memoryLimitedLauncher(memoryMibMax) : []
+  const shape = { nodes: 1, partitions: PARTITIONS_FLAG.default, launcher }
   const cluster = await startRestartable(sandbox, 'KeyMesh', shape)
   const endpoint = { type: 'keymesh', seeds: cluster.seeds, client: CURRENT_BUILD.client } as const
   const data = { records, valueBytes: VALUE_BYTES, values: 'random' } as const
@@ -118,4 +124,4 @@ async function run(sandbox: Sandbox): Promise<number> {
   return verdicts.every(isMet) ? 0 : 1
 }
 
-await runInSandbox(run, dir)
+await runInSandbox(run, flags.dir)
