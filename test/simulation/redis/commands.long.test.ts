@@ -333,3 +333,18 @@ test('a blocked command outlasts the expiry of its session', () => {
   expect(popped.wait()).toEqual(['queue', '1'])
   expect(producer.run('lrange queue 0 -1')).toEqual(['2'])
 })
+
+test('a blocked command fails at once if its session expires after a failed poll', () => {
+  const stateLimits = { indexWindow: 5, unusedMsMin: 50 }
+  const small = startCluster('expired wait in doubt', 3, 0, { partitions: 1, stateLimits })
+  const { leader, others } = homeLeader(small)
+  const producer = new Connection(small, leader)
+  const popped = new Connection(small, others[0]).block('blpop queue 0')
+  others[0]?.process?.pause(3_500)
+  small.run(3_500)
+  for (let i = 0; i < 20; i++) producer.run('incr counter')
+  producer.run('rpush queue 1')
+  small.run(1_000)
+  expect(popped.reply).toMatch(/^-ERR unknown_outcome/)
+  expect(producer.run('lrange queue 0 -1')).toEqual(['1'])
+})

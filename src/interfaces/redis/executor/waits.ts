@@ -91,16 +91,17 @@ export class LeaderWait implements Wait {
     })
   }
 
-  #onPollFailed({ isSessionExpired }: CallFailure): void {
-    if (isSessionExpired && !this.#isInDoubt) {
-      probe('redis: a blocked call begins again because its session has expired')
-      this.#isPolling = false
-      this.#lease.release()
-      this.#done(undefined)
+  #onPollFailed(failed: CallFailure): void {
+    if (!failed.isSessionExpired) {
+      this.#isInDoubt = true
+      this.#deps.context.timers.after(POLL_RETRY_MS, () => this.#poll())
       return
     }
-    this.#isInDoubt = true
-    this.#deps.context.timers.after(POLL_RETRY_MS, () => this.#poll())
+    if (this.#isInDoubt) return this.#finish(failed)
+    probe('redis: a blocked call begins again because its session has expired')
+    this.#isPolling = false
+    this.#lease.release()
+    this.#done(undefined)
   }
 
   #query(runs: readonly (readonly Call[])[]): Query {
