@@ -139,6 +139,17 @@ export function diskContract(open: () => DiskHarness): void {
     expect(text(reopen(), 'identity.json')).toBe('second')
   })
 
+  test('replace with a callback is not disturbed by a blocking one', async () => {
+    const { disk, reopen, wait } = open()
+    await wait((done) => {
+      disk.replace('map', utf8('later'), done)
+      disk.replace('map', utf8('at once'))
+      expect(text(disk, 'map')).toBe('at once')
+    })
+    expect([disk.list(), text(disk, 'map')]).toEqual([['map'], 'later'])
+    expect(text(reopen(), 'map')).toBe('later')
+  })
+
   test('space reports the free and total bytes', () => {
     const { disk } = open()
     const { freeBytes, totalBytes } = disk.space()

@@ -7,8 +7,8 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/mesh/membership/map-manager.ts',
-        from: 'if (map.epoch < known || (map.epoch === known && membership.isMember)) return',
-        to: 'if (map.epoch === known && membership.isMember) return'
+        from: 'if (received.map.epoch <= (known?.epoch ?? 0)) return',
+        to: 'if (received.map.epoch === known?.epoch) return'
       }
     ]
   },

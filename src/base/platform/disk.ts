@@ -112,8 +112,11 @@ export interface Disk {
   settle(name: string, from: number): void
   /** Durable after `syncDirectory`. */
   remove(name: string): void
-  /** Replaces the whole content of `name`, atomically and durably, before it returns. */
-  replace(name: string, bytes: Uint8Array): void
+  /**
+   * Replaces the whole content of `name`, atomically and durably. It blocks unless `done` is given;
+   * such calls for one file must not overlap. A lack of space is thrown in both cases.
+   */
+  replace(name: string, bytes: Uint8Array, done?: Done): void
   /** Throws DiskFault. */
   space(): DiskSpace
   /** Makes creations and removals so far durable. */
@@ -142,7 +145,7 @@ export function overrideDisk(disk: Disk, overrides: Partial<Disk>): Disk {
     truncate: (name, size) => disk.truncate(name, size),
     settle: (name, from) => disk.settle(name, from),
     remove: (name) => disk.remove(name),
-    replace: (name, bytes) => disk.replace(name, bytes),
+    replace: (name, bytes, done) => disk.replace(name, bytes, done),
     space: () => disk.space(),
     syncDirectory: (done) => disk.syncDirectory(done),
     ...overrides

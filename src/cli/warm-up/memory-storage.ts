@@ -46,7 +46,10 @@ export function memoryDisk(): Disk {
     },
     settle: () => {},
     remove: (name) => void files.delete(name),
-    replace: (name, bytes) => void files.set(name, new MemoryFile().append(bytes)),
+    replace: (name, bytes, done) => {
+      files.set(name, new MemoryFile().append(bytes))
+      if (done !== undefined) succeedLater(done)
+    },
     space: () => SPACE,
     syncDirectory: succeedLater
   }

@@ -173,6 +173,7 @@ export class AccessControl {
   /** Must be called before anything is served under `map`. */
   onMap(map: ClusterMap): void {
     const before = this.#map
+    if (before !== undefined && map.epoch < before.epoch) return
     this.#map = map
     this.isActive = map.policy !== undefined || this.audit !== undefined
     if (before !== undefined && this.audit !== undefined) this.#recordNodeChanges(before, map)

@@ -97,6 +97,8 @@ export class FaultGuard {
       },
       prefetch: (name, offset, length, done) =>
         disk.prefetch(name, offset, length, () => this.run(done)),
+      replace: (name, bytes, done) =>
+        disk.replace(name, bytes, done && ((fault) => this.run(() => done(fault)))),
       syncDirectory: (done) => disk.syncDirectory((fault) => this.run(() => done(fault)))
     })
   }

@@ -90,7 +90,7 @@ export interface Backend {
   /** Cheaper than `view().map`. */
   map(): ClusterMap | undefined
   /** Adopts `map` if it is newer than the node's own. */
-  updateMap(map: ClusterMap): void
+  updateMap(map: ClusterMap, done: () => void): void
   /** Empty until the node has a cluster map. */
   clusterId(): ClusterId
   /** The cluster time in ms since the Unix epoch. */

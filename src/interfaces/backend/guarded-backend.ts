@@ -127,7 +127,7 @@ function uncheckedMethodsOf(backend: Backend) {
     mergeableGroups: (query) => backend.mergeableGroups(query),
     view: () => backend.view(),
     map: () => backend.map(),
-    updateMap: (map) => backend.updateMap(map),
+    updateMap: (map, done) => backend.updateMap(map, done),
     clusterId: () => backend.clusterId(),
     time: () => backend.time(),
     date: () => backend.date(),

@@ -50,7 +50,10 @@ export function createBackend(server: NodeServer): NodeBackend {
     mergeableGroups: (query) => server.localClient.mergeableGroups(query),
     view: () => server.view(),
     map: () => server.membership.map,
-    updateMap: (map) => server.maps.learn(map),
+    updateMap: (map, done) => {
+      server.maps.learn(map)
+      server.maps.whenAdopted(done)
+    },
     clusterId: () => server.membership.map?.clusterId ?? '',
     time: () => server.time.now(),
     date: () => server.calendar.now(),

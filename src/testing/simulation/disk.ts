@@ -335,8 +335,9 @@ export class SimulatedDisk implements Disk {
     this.#countChange()
   }
 
-  replace(name: string, bytes: Uint8Array): void {
+  replace(name: string, bytes: Uint8Array, done?: Done): void {
     if (this.#freeBytes() < bytes.length) throw outOfSpace(`replace ${name}`)
+    if (done !== undefined) return this.#replaceLater(name, bytes, done)
     this.#setEntry(name, durableFile(bytes))
     // The directory is not synced yet, so a crash here may undo the rename.
     this.#countChange()
@@ -344,6 +345,18 @@ export class SimulatedDisk implements Disk {
     // The directory sync also makes all earlier directory changes durable.
     this.#directoryDurable(this.#files, this.#directoryVersion)
     this.#countChange()
+  }
+
+  #replaceLater(name: string, bytes: Uint8Array, done: Done): void {
+    const rename: Done = (fault) => {
+      if (fault !== undefined) return done(fault)
+      this.#setEntry(name, durableFile(bytes))
+      this.#countChange()
+      this.syncDirectory(done)
+    }
+    this.#sync(`replace ${name}`, rename, (failed) => {
+      if (failed) this.#failed = this.#process
+    })
   }
 
   space(): DiskSpace {

@@ -1,6 +1,9 @@
 import { expect, test } from 'vitest'
 import { FAILOVER_MS } from '../../../src/base/protocol/timing.ts'
+import { changeCluster } from '../../../src/client/operations/cluster/cluster-admin.ts'
+import type { RequestRouter } from '../../../src/client/routing/request-router.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
+import { awaitResult } from '../../support/simulation/cluster.ts'
 import { checkLiveness } from '../invariants/liveness.ts'
 import { startSettled } from '../links/fixture.ts'
 import { countLeaderChanges } from '../links/shapes.ts'
@@ -28,6 +31,22 @@ test.each([
   [5, 1_500]
 ])('%i disks with syncs of %i ms keep their leaders and serve reads', (nodes, ms) => {
   checkEqualDisks(start(nodes).cluster, ms)
+})
+
+test('a change of the cluster map costs no leader on slow disks', () => {
+  const { cluster } = start()
+  const leaderChanges = countLeaderChanges(cluster)
+  setSyncMs(cluster.nodes, 2_500)
+  const router = cluster.nodes[0]?.server?.localClient as RequestRouter
+  const change = { type: 'set', settings: { replaceAfterMs: 3_600_000 } } as const
+  const outcome = awaitResult(cluster, (done) =>
+    changeCluster(router, change, { timeoutMs: 30_000 }, done)
+  )
+  expect(outcome).toMatchObject({ ok: true })
+  const settingOn = ({ server }: SimulatedNode) => server?.membership.map?.settings.replaceAfterMs
+  const isEverywhere = () => cluster.nodes.every((node) => settingOn(node) === 3_600_000)
+  expect(cluster.runTo(10_000, isEverywhere)).toBe(true)
+  expect(leaderChanges()).toBe(0)
 })
 
 test('disks that pause together keep their leaders and serve reads', () => {

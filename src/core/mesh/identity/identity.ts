@@ -1,4 +1,4 @@
-import { type Disk, type RestorableFile, readFile } from '../../../base/platform/disk.ts'
+import { type Disk, type Done, type RestorableFile, readFile } from '../../../base/platform/disk.ts'
 import type { Random } from '../../../base/platform/random.ts'
 import { ByteReader, ByteWriter, Malformed, utf8, utf8Text } from '../../../base/protocol/bytes.ts'
 import {
@@ -30,7 +30,7 @@ const IDENTITY_FORMAT = 2
 const VERSIONED_FORMAT_MIN = 3
 
 /** The latest known map, from which the node finds its peers after a restart. */
-const MAP_FILE = 'cluster-map'
+export const MAP_FILE = 'cluster-map'
 /** The first map of the cluster. Only the initial members have this file. */
 const BOOTSTRAP_MAP_FILE = 'founding-map'
 
@@ -231,9 +231,10 @@ export function readBootstrapMap(disk: Disk): ClusterMap | undefined {
   return readMapFile(disk, BOOTSTRAP_MAP_FILE)
 }
 
-export function saveMap(disk: Disk, map: ClusterMap, name = MAP_FILE): void {
+/** Blocks, unless `done` is given. */
+export function saveMap(disk: Disk, map: ClusterMap, name = MAP_FILE, done?: Done): void {
   markClusterVersion(disk, map)
-  disk.replace(name, addChecksum(encodeClusterMap(map)))
+  disk.replace(name, addChecksum(encodeClusterMap(map)), done)
 }
 
 export const saveBootstrapMap = (disk: Disk, map: ClusterMap): void =>

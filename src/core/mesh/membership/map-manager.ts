@@ -7,6 +7,7 @@ import type { NodeDeps } from '../../runtime/ports.ts'
 import { UnusableData } from '../../runtime/unusable-data.ts'
 import {
   type Identity,
+  MAP_FILE,
   readBootstrapMap,
   restorableFiles,
   saveBootstrapMap,
@@ -27,10 +28,18 @@ interface MapManagerDeps extends Pick<NodeDeps, 'disk' | 'logger'> {
     open(map: ClusterMap, done: () => void): void
     applyMap(map: ClusterMap): void
   }
+  /** Called before the map is durable, so that a slow disk delays no revocation. */
+  readonly onMapReceived: (map: ClusterMap) => void
   readonly onMapChange: (map: ClusterMap) => void
+  readonly isClosed: () => boolean
   readonly broadcastRefusal: (reason: string) => void
   readonly fatal: (fault: Error) => void
   readonly onRemoved: (reason: Error) => void
+}
+
+interface ReceivedMap {
+  readonly map: ClusterMap
+  readonly from: PeerId | undefined
 }
 
 /** Adopts and persists new cluster maps, and joins the cluster once a map lists this node. */
@@ -43,6 +52,9 @@ export class MapManager {
   #bootstrapMap: ClusterMap | undefined
   #joining: ClusterId | undefined
   #initialPeers: ReadonlySet<PeerId> = new Set()
+  /** The newest map that is not durable yet. A save is in progress while there is one. */
+  #unsaved: ReceivedMap | undefined
+  #waiters: { readonly epoch: number; readonly done: () => void }[] = []
 
   constructor(deps: MapManagerDeps) {
     this.#deps = deps
@@ -75,20 +87,60 @@ export class MapManager {
     this.#isFormedByThisProcess = true
   }
 
-  /** Adopts `map` if it is newer than the current one. `from` is the node that sent it. */
+  /**
+   * Adopts `map` if it is newer than the current one. It is saved first, so that a crash never
+   * returns the node to an older map. `from` is the node that sent it.
+   */
   learn(map: ClusterMap, from?: PeerId): void {
-    const { membership, disk, logger, localReplicas, onMapChange, fatal } = this.#deps
+    const { membership, logger, fatal } = this.#deps
     const reason = membership.mapRejectionReason(map)
-    if (reason !== undefined) {
-      if (!membership.isMember) fatal(new UnusableData(reason))
-      else logger.log('warn', 'cluster map rejected', { reason })
-      return
-    }
-    if (!membership.isMember && !this.#checkJoiningCluster(map)) return
-    const known = membership.map?.epoch ?? 0
-    if (map.epoch < known || (map.epoch === known && membership.isMember)) return
+    if (!membership.isMember) {
+      if (reason !== undefined) fatal(new UnusableData(reason))
+      else if (this.#checkJoiningCluster(map)) this.#learnAsNewcomer(map, from)
+    } else if (reason !== undefined) logger.log('warn', 'cluster map rejected', { reason })
+    else this.#receive({ map, from })
+  }
+
+  /** Calls `done` once the maps that `learn` has accepted so far are in effect. */
+  whenAdopted(done: () => void): void {
+    if (this.#unsaved === undefined) done()
+    else this.#waiters.push({ epoch: this.#unsaved.map.epoch, done })
+  }
+
+  #receive(received: ReceivedMap): void {
+    const earlier = this.#unsaved
+    const known = earlier?.map ?? this.#deps.membership.map
+    if (received.map.epoch <= (known?.epoch ?? 0)) return
+    this.#unsaved = received
+    this.#deps.onMapReceived(received.map)
+    if (earlier === undefined) this.#save(received)
+  }
+
+  /** Does not block, because a leader that is silent during a slow sync would lose its logs. */
+  #save({ map, from }: ReceivedMap): void {
+    const { membership, disk, localReplicas, onMapChange, isClosed, fatal } = this.#deps
+    saveMap(disk, map, MAP_FILE, (fault) => {
+      if (isClosed()) return
+      if (fault !== undefined) return fatal(fault)
+      membership.setMap(map, from)
+      if (membership.record?.state === 'removed') this.onRemoved()
+      else {
+        localReplicas().applyMap(map)
+        onMapChange(map)
+      }
+      if (this.#unsaved?.map === map) this.#unsaved = undefined
+      else this.#save(this.#unsaved as ReceivedMap)
+      const served = this.#waiters.filter(({ epoch }) => epoch <= map.epoch)
+      this.#waiters = this.#waiters.filter(({ epoch }) => epoch > map.epoch)
+      for (const { done } of served) done()
+    })
+  }
+
+  #learnAsNewcomer(map: ClusterMap, from: PeerId | undefined): void {
+    const { membership, disk, logger, onMapChange } = this.#deps
+    if (map.epoch < (membership.map?.epoch ?? 0)) return
     const { nodeId } = membership.identity
-    const joins = !membership.isMember && map.nodes.some((node) => node.id === nodeId)
+    const joins = map.nodes.some((node) => node.id === nodeId)
     const isInitialMember = map.placements.some(({ members }) =>
       members.some(({ node, replica }) => node === nodeId && replica <= map.firstReplicas)
     )
@@ -96,7 +148,7 @@ export class MapManager {
     // ignores later maps until it has that one.
     if (joins && isInitialMember && map.epoch !== 1) return
     if (joins && isInitialMember && this.bootstrapMap === undefined) saveBootstrapMap(disk, map)
-    if (joins || membership.isMember) saveMap(disk, map)
+    if (joins) saveMap(disk, map)
     membership.setMap(map, from)
     if (membership.record?.state === 'removed') {
       this.onRemoved()
@@ -108,7 +160,7 @@ export class MapManager {
       if (map.epoch === 1) this.#initialPeers = new Set(membership.others)
       logger.log('info', 'joined the cluster', { clusterId, nodes: map.nodes.length })
       this.open(map, () => {})
-    } else if (membership.isMember) localReplicas().applyMap(map)
+    }
     onMapChange(map)
   }
 

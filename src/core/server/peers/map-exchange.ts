@@ -67,11 +67,13 @@ export class MapExchange implements Part {
     const { maps, peerLinks, membership } = this.#node
     this.#publishedEpoch = map.epoch
     maps.learn(map)
-    const push = this.#push()
-    for (const { peer } of peerLinks.links()) {
-      const hello = membership.hello(peer)
-      if (hello !== undefined) this.#send(peer, hello, push)
-    }
+    maps.whenAdopted(() => {
+      const push = this.#push()
+      for (const { peer } of peerLinks.links()) {
+        const hello = membership.hello(peer)
+        if (hello !== undefined) this.#send(peer, hello, push)
+      }
+    })
   }
 
   get #epoch(): number {

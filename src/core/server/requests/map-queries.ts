@@ -31,12 +31,9 @@ export interface MapQueries {
 }
 
 /** Answers the requests for the cluster map, with what their sender may see of it. */
-export function mapQueries(node: Node, publishMap: () => void): MapQueries {
+export function mapQueries(node: Node): MapQueries {
   const isClient = (from: PeerId): boolean => node.peerLinks.callerOf(from) === 'client'
   const latestMap = (): ClusterMap => {
-    // Send the latest map to all nodes without waiting for the next tick, because the requester may
-    // rely on it at any node once it has this reply.
-    publishMap()
     const map = node.nodeReplicas.get(SYSTEM_GROUP)?.state.clusterMap()
     assert(map !== undefined, 'the system group has no cluster map')
     return node.membership.withOwnId(map)

@@ -171,9 +171,9 @@ export class DiskReserve {
           close: () => file.close()
         }
       },
-      replace: (name, bytes) => {
+      replace: (name, bytes, done) => {
         this.ensureFree(bytes.length)
-        this.#retryWithReserve(() => disk.replace(name, bytes))
+        this.#retryWithReserve(() => disk.replace(name, bytes, done))
       },
       space: () => ({ ...disk.space(), freeBytes: this.#freeBytes() })
     })

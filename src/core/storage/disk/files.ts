@@ -2,7 +2,7 @@ import { spawnSync } from 'node:child_process'
 import fs from 'node:fs'
 import path from 'node:path'
 import { assert } from '../../../base/platform/assert.ts'
-import type { Disk, DiskSpace } from '../../../base/platform/disk.ts'
+import type { Disk, DiskSpace, Done } from '../../../base/platform/disk.ts'
 import { RealAppendFile } from './append-file.ts'
 import { syncDirectory, syncDirectoryNow } from './directory-sync.ts'
 import { attempt, ignoringFileErrors, toDiskFault } from './file-errors.ts'
@@ -39,9 +39,11 @@ export function openFiles(
   }
   const readers = new FileReaders(at, readersMax, () => performance.now())
   const open = new Set<RealAppendFile>()
+  let isClosed = false
   return {
     list: () => listFiles(directory),
     close: () => {
+      isClosed = true
       readers.closeAll()
       for (const file of open) file.abandon()
     },
@@ -67,9 +69,14 @@ export function openFiles(
       readers.close(name)
       attempt(`remove ${name}`, () => removeFile(at(name)))
     },
-    replace: (name, bytes) => {
+    replace: (name, bytes, done) => {
       readers.close(name)
-      attempt(`replace ${name}`, () => replaceFile(at(name), bytes))
+      if (done === undefined) return attempt(`replace ${name}`, () => replaceFile(at(name), bytes))
+      const mayRename = (): boolean => {
+        readers.close(name)
+        return !isClosed
+      }
+      replaceLater(at(name), bytes, mayRename, done)
     },
     space: () => spaceUnder(directory),
     syncDirectory: (done) => {
@@ -98,6 +105,27 @@ export function replaceFile(file: string, bytes: Uint8Array, mode = 0o666): void
   fs.writeFileSync(file + TEMPORARY_SUFFIX, bytes, { mode, flush: true })
   fs.renameSync(file + TEMPORARY_SUFFIX, file)
   syncDirectoryNow(path.dirname(file))
+}
+
+/** Like `replaceFile`, but leaves the syncs to the thread pool. Throws DiskFault. */
+function replaceLater(file: string, bytes: Uint8Array, mayRename: () => boolean, done: Done): void {
+  const action = `replace ${path.basename(file)}`
+  // Not the temporary file of `replaceFile`, which may run meanwhile.
+  const next = `${file}.next${TEMPORARY_SUFFIX}`
+  const end = (error: unknown): void => done(error ? toDiskFault(action, error) : undefined)
+  attempt(action, () => fs.writeFileSync(next, bytes))
+  const fd = attempt(action, () => fs.openSync(next, 'r+'))
+  fs.fsync(fd, (error) => {
+    try {
+      fs.closeSync(fd)
+      if (!mayRename()) return
+      if (error !== null) throw error
+      fs.renameSync(next, file)
+    } catch (cause) {
+      return end(cause)
+    }
+    syncDirectory(path.dirname(file), end)
+  })
 }
 
 function isFile(file: string): boolean {

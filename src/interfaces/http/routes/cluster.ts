@@ -153,8 +153,7 @@ export class ClusterRoutes {
         }
         const { view } = outcome.placement
         // Adopt the new map before responding, so that the client's next request sees its change.
-        backend.updateMap(view.map)
-        finish({ ok: true, body: bodyOf(view), groups: [] })
+        backend.updateMap(view.map, () => finish({ ok: true, body: bodyOf(view), groups: [] }))
       })
     runCancellable<ChangeOutcome>(
       reply,

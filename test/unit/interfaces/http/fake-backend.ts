@@ -268,8 +268,9 @@ export class FakeBackend implements Backend {
 
   readonly receivedMaps: ClusterMap[] = []
 
-  updateMap(map: ClusterMap): void {
+  updateMap(map: ClusterMap, done: () => void): void {
     this.receivedMaps.push(map)
+    done()
   }
 
   #changeCluster(change: ClusterChange): KeyResult {
