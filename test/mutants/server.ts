@@ -13,6 +13,18 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
     ]
   },
   {
+    id: 'M7830',
+    description: 'a node blocks while it saves a cluster map',
+    detectedBy: 'test/simulation/health/slow-disks.slow.test.ts',
+    edits: [
+      {
+        file: 'src/core/mesh/identity/identity.ts',
+        from: 'disk.replace(name, addChecksum(encodeClusterMap(map)), done)',
+        to: 'disk.replace(name, addChecksum(encodeClusterMap(map)))\n  done?.(undefined)'
+      }
+    ]
+  },
+  {
     id: 'M166',
     detectedBy: 'test/unit/core/mesh/time/cluster-clock.test.ts',
     description: 'the cluster time follows a step of the wall clock',

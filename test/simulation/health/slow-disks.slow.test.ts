@@ -1,9 +1,8 @@
 import { expect, test } from 'vitest'
 import { FAILOVER_MS } from '../../../src/base/protocol/timing.ts'
 import { changeCluster } from '../../../src/client/operations/cluster/cluster-admin.ts'
-import type { RequestRouter } from '../../../src/client/routing/request-router.ts'
+import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
-import { awaitResult } from '../../support/simulation/cluster.ts'
 import { checkLiveness } from '../invariants/liveness.ts'
 import { startSettled } from '../links/fixture.ts'
 import { countLeaderChanges } from '../links/shapes.ts'
@@ -33,20 +32,18 @@ test.each([
   checkEqualDisks(start(nodes).cluster, ms)
 })
 
-test('a change of the cluster map costs no leader on slow disks', () => {
-  const { cluster } = start()
-  const leaderChanges = countLeaderChanges(cluster)
-  setSyncMs(cluster.nodes, 2_500)
-  const router = cluster.nodes[0]?.server?.localClient as RequestRouter
+test('a change of the cluster map stops no reads on slow disks', () => {
+  const cluster = startSettled(3, { clients: 1, checksInvariants: true }, 'map on slow disks')
+  setSyncMs(cluster.nodes, 1_500)
+  const { router } = cluster.clients[0] as SimulatedClient
   const change = { type: 'set', settings: { replaceAfterMs: 3_600_000 } } as const
-  const outcome = awaitResult(cluster, (done) =>
-    changeCluster(router, change, { timeoutMs: 30_000 }, done)
-  )
-  expect(outcome).toMatchObject({ ok: true })
-  const settingOn = ({ server }: SimulatedNode) => server?.membership.map?.settings.replaceAfterMs
-  const isEverywhere = () => cluster.nodes.every((node) => settingOn(node) === 3_600_000)
-  expect(cluster.runTo(10_000, isEverywhere)).toBe(true)
-  expect(leaderChanges()).toBe(0)
+  const outcomes: boolean[] = []
+  changeCluster(router, change, { timeoutMs: 30_000 }, ({ ok }) => outcomes.push(ok))
+  const limits = { forMs: 15_000, putMsMax: 10_000, getMsMax: 500, keepsLeaders: true }
+  checkLiveness(cluster, { ...limits, fault: 'slow disks', routers: [router] })
+  expect(outcomes).toEqual([true])
+  for (const { server } of cluster.nodes)
+    expect(server?.membership.map?.settings).toMatchObject(change.settings)
 })
 
 test('disks that pause together keep their leaders and serve reads', () => {
