@@ -116,7 +116,7 @@ test('after a disk failure, calls reject in time and the process survives', asyn
   const lock = await node.kv.lock('job', { ttl: 1_000 })
   const lost = once(lock.signal, 'abort')
   // Block the temporary file to which the next cluster map is written.
-  mkdirSync(join(sandbox.directory, 'log', 'cluster-map~'))
+  mkdirSync(join(sandbox.directory, 'log', 'cluster-map.next~'))
   const change = { method: 'PATCH', body: '{"replicas":2}' }
   const changed = fetch(new URL('/v1/cluster', node.http), change).catch(() => undefined)
   expect(await failed.promise).toMatch(/cluster-map/)

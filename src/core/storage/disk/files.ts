@@ -2,7 +2,7 @@ import { spawnSync } from 'node:child_process'
 import fs from 'node:fs'
 import path from 'node:path'
 import { assert } from '../../../base/platform/assert.ts'
-import type { Disk, DiskSpace, Done } from '../../../base/platform/disk.ts'
+import type { Disk, DiskSpace } from '../../../base/platform/disk.ts'
 import { RealAppendFile } from './append-file.ts'
 import { syncDirectory, syncDirectoryNow } from './directory-sync.ts'
 import { attempt, ignoringFileErrors, toDiskFault } from './file-errors.ts'
@@ -53,12 +53,11 @@ export function openFiles(
     prefetch: (name, offset, length, done) => readers.prefetch(name, offset, length, done),
     open: (name, mode) =>
       attempt(`open ${at(name)}`, () => new RealAppendFile(at(name), mode === 'padded', open)),
-    truncate: (name, size) => {
+    truncate: (name, size) =>
       attempt(`truncate ${name}`, () => {
         fs.truncateSync(at(name), size)
         syncFile(at(name))
-      })
-    },
+      }),
     settle: (name, from) => {
       attempt(`rewrite and sync ${name}`, () => {
         rewrite(at(name), from)
@@ -69,19 +68,10 @@ export function openFiles(
       readers.close(name)
       attempt(`remove ${name}`, () => removeFile(at(name)))
     },
-    replace: (name, bytes, done) => {
-      readers.close(name)
-      if (done === undefined) return attempt(`replace ${name}`, () => replaceFile(at(name), bytes))
-      const mayRename = (): boolean => {
-        readers.close(name)
-        return !isClosed
-      }
-      replaceLater(at(name), bytes, mayRename, done)
-    },
+    replace: replaceWith(at, readers, () => isClosed),
     space: () => spaceUnder(directory),
-    syncDirectory: (done) => {
+    syncDirectory: (done) =>
       syncDirectory(directory, (error) => done(error && toDiskFault(`sync ${directory}`, error)))
-    }
   }
 }
 
@@ -107,25 +97,34 @@ export function replaceFile(file: string, bytes: Uint8Array, mode = 0o666): void
   syncDirectoryNow(path.dirname(file))
 }
 
-/** Like `replaceFile`, but leaves the syncs to the thread pool. Throws DiskFault. */
-function replaceLater(file: string, bytes: Uint8Array, mayRename: () => boolean, done: Done): void {
-  const action = `replace ${path.basename(file)}`
-  // Not the temporary file of `replaceFile`, which may run meanwhile.
-  const next = `${file}.next${TEMPORARY_SUFFIX}`
-  const end = (error: unknown): void => done(error ? toDiskFault(action, error) : undefined)
-  attempt(action, () => fs.writeFileSync(next, bytes))
-  const fd = attempt(action, () => fs.openSync(next, 'r+'))
-  fs.fsync(fd, (error) => {
-    try {
-      fs.closeSync(fd)
-      if (!mayRename()) return
-      if (error !== null) throw error
-      fs.renameSync(next, file)
-    } catch (cause) {
-      return end(cause)
-    }
-    syncDirectory(path.dirname(file), end)
-  })
+/** With `done`, the syncs are left to the thread pool. */
+function replaceWith(
+  at: (name: string) => string,
+  readers: FileReaders,
+  isClosed: () => boolean
+): Disk['replace'] {
+  return (name, bytes, done) => {
+    const [file, action] = [at(name), `replace ${name}`]
+    readers.close(name)
+    if (done === undefined) return attempt(action, () => replaceFile(file, bytes))
+    // Not the temporary file of `replaceFile`, which may run meanwhile.
+    const next = `${file}.next${TEMPORARY_SUFFIX}`
+    const end = (error: unknown): void => done(error ? toDiskFault(action, error) : undefined)
+    attempt(action, () => fs.writeFileSync(next, bytes))
+    const fd = attempt(action, () => fs.openSync(next, 'r+'))
+    fs.fsync(fd, (error) => {
+      try {
+        fs.closeSync(fd)
+        if (isClosed()) return
+        if (error !== null) throw error
+        readers.close(name)
+        fs.renameSync(next, file)
+      } catch (cause) {
+        return end(cause)
+      }
+      syncDirectory(path.dirname(file), end)
+    })
+  }
 }
 
 function isFile(file: string): boolean {
