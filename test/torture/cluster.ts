@@ -5,6 +5,7 @@ import type { Endpoints, Network } from '../../cluster/network.ts'
 import { type ExitStatus, NodeProcess } from '../../cluster/nodes.ts'
 import type { Sandbox } from '../../cluster/sandbox.ts'
 import type { ClusterStatus } from '../../src/base/protocol/inspection/api.ts'
+import type { NewSettings } from '../../src/base/protocol/settings/table.ts'
 
 export interface Topology {
   readonly nodes: number
@@ -59,6 +60,8 @@ interface Incarnation {
 
 export class TortureCluster<N extends Endpoints = Network> {
   readonly options: TortureClusterOptions<N>
+  /** The nodes that `killOne` and `ExtraNode` leave running. */
+  readonly spared = new Set<number>()
   #forgotten = 0
   readonly #corruptedLogs = new Set<string>()
   readonly #incarnations: Incarnation[] = []
@@ -88,6 +91,10 @@ export class TortureCluster<N extends Endpoints = Network> {
   get all(): number[] {
     const length = Math.max(this.options.nodes - this.#forgotten, this.#current.length)
     return Array.from({ length }, (_, node) => node)
+  }
+
+  get killable(): number[] {
+    return this.all.filter((node) => !this.spared.has(node))
   }
 
   /** The nodes whose process is running. */
@@ -231,11 +238,11 @@ export class TortureCluster<N extends Endpoints = Network> {
     this.#forgotten++
   }
 
-  /** Requests at least `logs` logs. Returns false if that may not have been stored. */
-  async setLogs(logs: number): Promise<boolean> {
+  /** Returns false if the settings may not have been stored. */
+  async changeSettings(settings: NewSettings): Promise<boolean> {
     const [node = 0] = this.alive
     try {
-      const answer = await this.#request(node, '/v1/cluster', 'PATCH', { logs })
+      const answer = await this.#request(node, '/v1/cluster', 'PATCH', settings)
       await answer.text()
       return answer.ok
     } catch {

@@ -1,6 +1,7 @@
 import { parseFlags, UserError } from '../../cluster/arguments.ts'
 import { FAULTS } from './faults/all.ts'
 import type { Fault } from './faults/fault.ts'
+import { JepsenFile } from './jepsen.ts'
 
 export interface Options {
   readonly minutes: number
@@ -11,6 +12,9 @@ export interface Options {
   /** Undefined selects namespaces if they are available. */
   readonly network: 'namespaces' | 'proxies' | undefined
   readonly directory: string | undefined
+  readonly jepsen: JepsenFile | undefined
+  /** The file for the plot of a soak test. */
+  readonly soak: string | undefined
 }
 
 export const HELP = `npm run torture -- [options]
@@ -20,6 +24,8 @@ export const HELP = `npm run torture -- [options]
   --nodes N                3 to 6 (default: 3 or 5)
   --network KIND           namespaces (needs root or user namespaces) or proxies (needs Linux)
   --dir DIR                parent of the data directories (default: the temporary directory)
+  --jepsen FILE            also write the list-append history in Jepsen's format, for Elle
+  --soak FILE.svg          keep one cluster of five nodes, and plot its use of resources
   --help
 Exit code 1 means that an anomaly was found. Data, logs and histories are then preserved.`
 
@@ -30,6 +36,8 @@ const FLAGS = {
   nodes: { type: 'string', default: '0' },
   network: { type: 'string' },
   dir: { type: 'string' },
+  jepsen: { type: 'string' },
+  soak: { type: 'string' },
   help: { type: 'boolean', default: false }
 } as const
 
@@ -47,8 +55,11 @@ export function parseOptions(args: readonly string[]): Options | undefined {
   if (network !== undefined && network !== 'namespaces' && network !== 'proxies') {
     throw new UserError(`--network must be namespaces or proxies; got ${network}`)
   }
-  const { only, seed, dir: directory } = values
-  return { minutes, only: parseFaults(only), seed, nodes, network, directory }
+  const { only, seed, dir: directory, soak } = values
+  if (soak !== undefined && (only !== undefined || nodes !== 0))
+    throw new UserError('--soak has its own faults and five nodes; omit --only and --nodes')
+  const jepsen = values.jepsen === undefined ? undefined : new JepsenFile(values.jepsen)
+  return { minutes, only: parseFaults(only), seed, nodes, network, directory, jepsen, soak }
 }
 
 function parseFaults(text: string | undefined): readonly Fault[] {

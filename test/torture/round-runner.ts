@@ -9,6 +9,7 @@ import { type Build, CURRENT_BUILD } from '../support/processes/released.ts'
 import { type Caller, ClientCaller, HttpCaller, sendUntilOk } from './callers.ts'
 import { HTTP_HEADERS, type Topology, TortureCluster } from './cluster.ts'
 import type { Fault } from './faults/fault.ts'
+import type { JepsenFile } from './jepsen.ts'
 import { Namespaces } from './namespaces.ts'
 import { type RoundReport, runRound } from './round.ts'
 
@@ -31,6 +32,7 @@ export interface RoundRunnerOptions {
   readonly usesNamespaces: boolean
   /** Upper bound for the random durations of a fault. */
   readonly msMax?: number
+  readonly jepsen?: JepsenFile | undefined
   readonly log: (message: string) => void
 }
 
@@ -94,7 +96,8 @@ export class RoundRunner {
     const { cluster } = this
     const callers = this.#callers
     const { log, msMax = Number.POSITIVE_INFINITY, keepsLogsSetting = false } = this.#options
-    return await runRound({ name, cluster, callers, random, msMax, keepsLogsSetting, log }, fault)
+    const settings = { msMax, keepsLogsSetting, log, jepsen: this.#options.jepsen }
+    return await runRound({ name, cluster, callers, random, ...settings }, fault)
   }
 
   /** Reads the acknowledged writes of earlier rounds and describes the lost ones. */

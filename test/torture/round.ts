@@ -7,6 +7,7 @@ import type { Caller } from './callers.ts'
 import type { TortureCluster } from './cluster.ts'
 import type { Fault } from './faults/fault.ts'
 import { withLogChanges } from './faults/logs.ts'
+import type { JepsenFile } from './jepsen.ts'
 import { waitForCleanup } from './transaction-cleanup.ts'
 import type { State } from './transactors.ts'
 import { type History, Workload } from './workloads/workload.ts'
@@ -20,6 +21,7 @@ export interface Round {
   readonly msMax: number
   /** If false, the round may also change `logs` at random. */
   readonly keepsLogsSetting: boolean
+  readonly jepsen: JepsenFile | undefined
   readonly log: (message: string) => void
 }
 
@@ -81,6 +83,7 @@ export async function runRound(round: Round, fault: Fault): Promise<RoundReport>
   const violations = problem === undefined ? checkHistory(history) : checkRegisters(history)
   anomalies.push(...violations, ...cluster.unexpectedExits(), ...cluster.loggedErrors())
   if (anomalies.length > 0) saveHistory(round, history)
+  round.jepsen?.append(history.transactions.lists)
   const acknowledged = history.elements.acknowledged
   const counts = countsOf(history)
   const { counts: transactions, queryResults } = history.transactions

@@ -1,8 +1,9 @@
 import process from 'node:process'
 import { parseCommandLine } from '../../cluster/arguments.ts'
-import { runInSandbox } from '../../cluster/sandbox.ts'
+import { runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
 import { findUnshareFlags, isIsolated, runIsolated, setUpIsolation } from './isolation.ts'
 import { HELP, type Options, parseOptions } from './options.ts'
+import { soak } from './soak/soak.ts'
 import { torture } from './torture.ts'
 
 // `npm run torture` injects faults into real processes and checks the client histories.
@@ -20,5 +21,7 @@ async function enter(options: Options): Promise<void> {
   else if (flags !== undefined) {
     process.exit(await runIsolated(flags, new URL(import.meta.url), process.argv.slice(2)))
   }
-  await runInSandbox((sandbox) => torture(sandbox, options), options.directory)
+  const run = (sandbox: Sandbox): Promise<number> =>
+    options.soak === undefined ? torture(sandbox, options) : soak(sandbox, options, options.soak)
+  await runInSandbox(run, options.directory)
 }

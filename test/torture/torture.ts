@@ -45,6 +45,7 @@ async function runCluster(run: Run, sandbox: Sandbox, random: Random, name: stri
     name,
     topology,
     usesNamespaces: run.usesNamespaces,
+    jepsen: run.options.jepsen,
     log
   })
   console.log(`${name}: ${topology.nodes} nodes, ${topology.partitions} partitions`)

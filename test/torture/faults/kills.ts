@@ -15,8 +15,8 @@ export const killOne: Fault = {
   skipReason: ALWAYS_SUPPORTED,
   inject: async (context) => {
     const { cluster, random } = context
-    const victim =
-      random.below(2) === 0 ? await findBusiestNode(cluster) : pick(random, cluster.all)
+    const busiest = random.below(2) === 0 ? await findBusiestNode(cluster) : -1
+    const victim = cluster.killable.includes(busiest) ? busiest : pick(random, cluster.killable)
     await killFor(context, [victim], randomDuration(context, 20, 8_000))
     return []
   }

@@ -23,7 +23,7 @@ export async function withLogChanges<T>(
   if (partitions === 1 || own.random.below(3) === 0) return await inject()
   const change = async (): Promise<void> => {
     const logs = drawLogs(own.random, partitions)
-    if (await cluster.setLogs(logs)) log(`set logs to ${logs}`)
+    if (await cluster.changeSettings({ logs })) log(`set logs to ${logs}`)
     await wait(randomDuration(own, 300, 3_000))
   }
   await change()

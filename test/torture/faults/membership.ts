@@ -86,7 +86,7 @@ export class ExtraNode {
   async #killRandomNode(): Promise<void> {
     const { cluster, random, log } = this.#context
     await wait(randomDuration(this.#context, 20, 2_000))
-    const victim = pick(random, [...cluster.all, -1])
+    const victim = pick(random, [...cluster.killable, -1])
     log(`kill -9 ${victim < 0 ? 'the extra node' : victim} while partitions move`)
     if (victim >= 0) {
       await cluster.kill(victim)
