@@ -126,6 +126,10 @@ const PROCESS_FOLDERS: Readonly<Record<string, ProcessFolder>> = {
   releases: { paths: [...FORMATS, ...src('client', 'cli', 'interfaces/http', 'layers/queue')] },
   standby: { paths: STANDBY, condaPackages: ['seaweedfs'], shards: 2 },
   storage: { paths: STORAGE, shards: 3 },
+  systemd: {
+    paths: [...PACKAGE, 'cluster/deploy/', 'docs/deployment.md', 'docs/updating-a-cluster.md'],
+    packages: ['debootstrap', 'iproute2', 'systemd-container']
+  },
   tables: { paths: src('layers/tables', 'cli/tables') },
   tools: { paths: ['bench/', 'cluster/'], condaPackages: ['etcd'] },
   torture: { paths: [...CLUSTER, ...STORAGE, 'test/torture/'] }

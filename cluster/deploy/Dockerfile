@@ -1,22 +1,22 @@
 # docker build -f cluster/deploy/Dockerfile -t keymesh .
 
-FROM node:24-bookworm-slim AS build
-WORKDIR /keymesh
-COPY package.json package-lock.json .npmrc ./
-COPY scripts scripts
-# Native addons are prebuilt, so no install scripts are needed.
-RUN npm ci --ignore-scripts
-COPY tsconfig.json tsconfig.build.json ./
-COPY src src
-RUN npm run build && npm prune --omit=dev --ignore-scripts
+FROM node:24-bookworm-slim AS archive
+WORKDIR /source
+COPY . .
+# In a clone, this builds the release archive. An unpacked archive is taken as it is.
+RUN if [ -e bin/keymesh ]; then cp -a /source /archive; else \
+  npm ci --ignore-scripts && npm run archive && mkdir /archive \
+  && tar -xzf keymesh-*.tar.gz -C /archive --strip-components=1; fi
 
-FROM node:24-bookworm-slim
+FROM debian:bookworm-slim
 WORKDIR /keymesh
-COPY --from=build /keymesh/node_modules node_modules
-COPY --from=build /keymesh/dist dist
-COPY bin bin
-COPY package.json LICENSE ./
-RUN ln -s /keymesh/bin/keymesh.js /usr/local/bin/keymesh \
+# Not cluster/deploy, which may have secrets.
+COPY --from=archive /archive/libexec libexec
+COPY --from=archive /archive/node_modules node_modules
+COPY --from=archive /archive/dist dist
+COPY --from=archive /archive/bin bin
+COPY --from=archive /archive/package.json /archive/LICENSE ./
+RUN ln -s /keymesh/bin/keymesh /usr/local/bin/keymesh && useradd --uid 1000 --create-home node \
   && install --directory --owner=node --group=node --mode=0700 /var/lib/keymesh /var/backups/keymesh
 
 USER node

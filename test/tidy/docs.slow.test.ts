@@ -53,7 +53,7 @@ test('the scripts and files that the manual names exist', () => {
   expect(findAll(/npm run (?:--silent )?([\w:-]*\w)/g).filter((name) => !scripts[name])).toEqual([])
   const files = findAll(/(cluster\/deploy\/(?!secrets)[\w.]*\w)/g)
   expect(files.filter((path) => !existsSync(path))).toEqual([])
-  expect(new Set(findAll(/keymesh-([\d.]+)\.tgz/g))).toEqual(new Set([version]))
+  expect(new Set(findAll(/keymesh-([\d.]+)(?:\.tgz|-linux)/g))).toEqual(new Set([version]))
 })
 
 test('the manual runs no build script that is only a module', () => {

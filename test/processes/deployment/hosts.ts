@@ -71,7 +71,12 @@ export class Hosts implements AsyncDisposable {
 
   /** Returns the command prefix that runs a program on the host `name`. */
   launcher(name: string): readonly string[] {
-    return [...this.#nsenter(), 'ip', 'netns', 'exec', name]
+    return [...this.nsenter(), 'ip', 'netns', 'exec', name]
+  }
+
+  /** Returns the command prefix that runs a program where `/run/netns` lists the hosts. */
+  nsenter(): readonly string[] {
+    return ['nsenter', '--target', String(this.#holder.pid), '--net', '--mount']
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -79,12 +84,8 @@ export class Hosts implements AsyncDisposable {
     if (this.#holder.exitCode === null) await once(this.#holder, 'exit')
   }
 
-  #nsenter(): readonly string[] {
-    return ['nsenter', '--target', String(this.#holder.pid), '--net', '--mount']
-  }
-
   #run(...command: readonly string[]): void {
-    const [program = '', ...args] = [...this.#nsenter(), ...command]
+    const [program = '', ...args] = [...this.nsenter(), ...command]
     execFileSync(program, args, { stdio: ['ignore', 'ignore', 'pipe'] })
   }
 }

@@ -1,5 +1,5 @@
 import { spawnSync } from 'node:child_process'
-import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
 import process from 'node:process'
@@ -93,18 +93,6 @@ test('Kubernetes: a pod announces its DNS name, and has three seeds', (context) 
     clientAnnounce: ['/dns/keymesh-0.keymesh-nodes.default.svc/tcp/7201'],
     seeds: [0, 1, 2].map((i) => `/dns/keymesh-${i}.keymesh-nodes/tcp/7101`)
   })
-})
-
-test('the files that the Dockerfile copies exist and pass .dockerignore', () => {
-  const copies = readFileSync(`${SOURCE}/Dockerfile`, 'utf8').matchAll(
-    /^COPY (?!--from)(.+) \S+$/gm
-  )
-  const sources = [...copies].flatMap(([, names = '']) => names.split(' '))
-  const included = readFileSync('.dockerignore', 'utf8').match(/(?<=^!).+/gm) ?? []
-  expect(sources.filter((name) => !existsSync(name))).toEqual([])
-  // `npm run build` runs a file in this folder.
-  expect(sources).toContain('scripts')
-  expect([...new Set(sources)].sort()).toEqual([...included].sort())
 })
 
 test('systemd: the units and their settings are valid', (context) => {

@@ -1,0 +1,73 @@
+// `npm run archive`: builds keymesh-VERSION-linux-ARCH.tar.gz and its checksum, for the processor
+// of this machine. An argument names another directory for the two files.
+import { execFileSync } from 'node:child_process'
+import { createHash } from 'node:crypto'
+import { cpSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { basename, join, relative, resolve } from 'node:path'
+
+const PLATFORM = `linux-${process.arch}`
+const NODE = join('node_modules', `node-${PLATFORM}`)
+/** Resolves links, so that a running node keeps the files of its release when the link changes. */
+const LAUNCHER = `#!/bin/sh
+bin=$(dirname "$(readlink -f "$0")")
+exec "$bin/../libexec/node" "$bin/keymesh.js" "$@"
+`
+/** Equal sources give equal archives. */
+const TAR_FLAGS = [
+  '--sort=name',
+  '--mtime=2000-01-01Z',
+  '--owner=0',
+  '--group=0',
+  '--numeric-owner'
+]
+
+const readJson = (file) => JSON.parse(readFileSync(file, 'utf8'))
+
+const npm = (...args) => execFileSync('npm', args, { encoding: 'utf8' })
+
+function packageFiles() {
+  const [{ files }] = JSON.parse(npm('pack', '--dry-run', '--json', '--ignore-scripts'))
+  return files.map(({ path }) => path)
+}
+
+function dependencies() {
+  const [root, ...paths] = npm('ls', '--omit=dev', '--all', '--parseable').trim().split('\n')
+  return paths.map((path) => relative(root, path))
+}
+
+/** Leaves out the addons for other systems, and the sources of LevelDB except for the licences. */
+function isShipped(path) {
+  const [name, folder, child] = relative('node_modules', path).split('/')
+  if (name !== 'classic-level' || child === undefined) return true
+  if (folder === 'prebuilds') return child === PLATFORM
+  return (
+    folder !== 'deps' || statSync(path).isDirectory() || /^(LICENSE|COPYING)/.test(basename(path))
+  )
+}
+
+function assemble(root) {
+  for (const path of [...packageFiles(), ...dependencies()])
+    cpSync(path, join(root, path), { recursive: true, filter: isShipped })
+  cpSync(join(NODE, 'bin', 'node'), join(root, 'libexec', 'node'))
+  cpSync(join(NODE, 'LICENSE'), join(root, 'libexec', 'LICENSE'))
+  writeFileSync(join(root, 'bin', 'keymesh'), LAUNCHER, { mode: 0o755 })
+}
+
+if (process.platform !== 'linux') {
+  console.error(`the archive is built on Linux, and this is ${process.platform}`)
+  process.exit(1)
+}
+const name = `keymesh-${readJson('package.json').version}-${PLATFORM}`
+const archive = resolve(process.argv[2] ?? '.', `${name}.tar.gz`)
+const staging = mkdtempSync(join(tmpdir(), 'keymesh-archive-'))
+try {
+  assemble(join(staging, name))
+  const args = [...TAR_FLAGS, '--mode=u=rwX,go=rX', '-czf', archive, '-C', staging, name]
+  execFileSync('tar', args, { stdio: 'inherit' })
+} finally {
+  rmSync(staging, { recursive: true, force: true })
+}
+const checksum = createHash('sha256').update(readFileSync(archive)).digest('hex')
+writeFileSync(`${archive}.sha256`, `${checksum}  ${basename(archive)}\n`)
+console.log(archive)
