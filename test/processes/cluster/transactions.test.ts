@@ -223,7 +223,8 @@ test.each([
   async (event, code, output) => {
     const program = fileURLToPath(new URL('./forgetful-payer.ts', import.meta.url))
     const seeds = await Promise.all(cluster.nodes.map((node) => node.listening()))
-    const run = await runCommand([seeds.join(','), event], { program })
+    const execArguments = ['--experimental-strip-types']
+    const run = await runCommand([seeds.join(','), event], { program, execArguments })
     expect([run.code, run.stdout.toString()], run.stderr).toEqual([code, output])
     expect((await fetch(`${cluster.urls[0]}/v1/kv/forgetful`)).status).toBe(404)
   }
