@@ -1,8 +1,10 @@
 import { setImmediate as nextTurn } from 'node:timers/promises'
+import { LruMap } from '../../../../base/platform/lru-map.ts'
 import { Semaphore } from '../../../../base/platform/semaphore.ts'
 import type { KeyRange, StateWrite, StoreSpace } from '../../../../base/platform/state-store.ts'
 import { equalBytes } from '../../../../base/protocol/bytes.ts'
 import { EMPTY_MARKER_SINCE } from '../../../../base/protocol/formats.ts'
+import { keyAfter } from '../../../../base/protocol/scan.ts'
 import {
   awaitInReadThread,
   awaitInSlot,
@@ -12,12 +14,20 @@ import {
 } from '../../disk/disk-waits.ts'
 import { spaceUnder } from '../../disk/files.ts'
 import { VERSION_KEY } from '../../layout/store-keys.ts'
+import { keyText } from '../../structures/key-text.ts'
 import { loadLevel } from './addon.ts'
 import { awaitRoomForBacklog, awaitSmallBacklog } from './backlog.ts'
 import { isEmptyPut, withMarker, withoutMarker } from './empty-values.ts'
 import { toDiskFault } from './faults.ts'
 import { deleteObsoleteTables } from './obsolete-tables.ts'
-import { type Entry, type Level, readVerifiedPage, toUint8Array, type VerifyRead } from './pages.ts'
+import {
+  type Entry,
+  type Level,
+  readRow,
+  readVerifiedPage,
+  toUint8Array,
+  type VerifyRead
+} from './pages.ts'
 import type { LevelReader } from './run-finder.ts'
 import { compactInSteps, stepBytes } from './small-compactions.ts'
 import { tableOptions } from './table-options.ts'
@@ -33,6 +43,9 @@ const FEW_LARGE_VALUES = { countMax: 4_096, meanBytesMin: 2_048 } as const
 const TABLE_BYTES = { min: 1024 * 1024, max: 2 * 1024 * 1024 } as const
 /** With this much free space, the size of a compaction does not matter. */
 const AMPLE_FREE_BYTES = 1024 ** 3
+const PREFETCHED_BYTES_MAX = 4 * 1024 * 1024
+/** The memory of a prefetched row besides its key and value. */
+const PREFETCHED_ROW_BYTES = 512
 
 interface DatabaseOptions {
   readonly writeBufferBytes: number
@@ -83,6 +96,11 @@ export class Database {
   readonly #runs: TombstoneRuns
   /** Limits the gets for which a batch waits. */
   readonly #gets = createReadSlots()
+  /** The values that `getInThread` has read; null for no row. A batch removes its keys. */
+  readonly #prefetched = new LruMap<string, Uint8Array | null>(
+    PREFETCHED_BYTES_MAX,
+    (key, value) => PREFETCHED_ROW_BYTES + key.length + (value?.length ?? 0)
+  )
   #readCount = 0
   #usesMarkers = false
   #tableListing = ''
@@ -135,6 +153,8 @@ export class Database {
 
   /** Throws DiskFault. */
   get(key: Uint8Array): Uint8Array | undefined {
+    const prefetched = this.#prefetched.size > 0 ? this.#prefetched.get(keyText(key)) : undefined
+    if (prefetched !== undefined) return prefetched?.slice()
     try {
       const startedAt = performance.now()
       const value = this.#level.getSync(key)
@@ -145,12 +165,19 @@ export class Database {
     }
   }
 
-  /** Reads `key` in the thread pool. That takes a snapshot, so it runs between two batches. */
+  /**
+   * Reads `key` in the thread pool, and keeps the row for `get`. It uses an iterator, because about
+   * 100 of LevelDB's own gets that pass a table cause its compaction. Gets of random keys thus
+   * rewrite the store again and again, which evicts it from a small page cache.
+   */
   async getInThread(key: Uint8Array): Promise<Uint8Array | undefined> {
     // The thread comes second, because a batch may wait for a page that needs one.
-    const get = () => this.read(() => awaitInReadThread(() => this.#level.get(key)))
-    const value = await awaitInSlot(this.#gets, get)
-    return value && withoutMarker(toUint8Array(value))
+    const read = (one: KeyRange) => awaitInReadThread(() => readRow(this.#level, one))
+    const get = async () => {
+      const [row] = await this.#runs.page({ gte: key, lt: keyAfter(key) }, 1, read)
+      return this.#prefetched.set(keyText(key), row?.[1] ?? null)?.slice()
+    }
+    return await awaitInSlot(this.#gets, () => this.read(get))
   }
 
   /** Runs `work` between two batches. It must await every page that it requests. */
@@ -179,6 +206,8 @@ export class Database {
       hooks?.onWaiting()
       if (this.#readCount > 0) await this.#readsEnded()
       await hooks?.beforeBatch(this.#readPage)
+      if (!isCold()) this.#prefetched.clear()
+      else for (const { key } of batch) this.#prefetched.delete(keyText(key))
       await this.#runs.write(batch, commit)
     } finally {
       this.#waitingReads = undefined

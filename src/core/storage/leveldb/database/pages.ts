@@ -65,6 +65,14 @@ export async function readVerifiedPage(
   return page
 }
 
+/**
+ * Reads a range of one key. Without a limit, the iterator reaches its end and checks its status.
+ */
+export async function readRow(level: Level, { gte, lt }: KeyRange): Promise<Entry[]> {
+  const [value] = await level.values({ gte, lt }).all()
+  return value === undefined ? [] : [[gte, withoutMarker(toUint8Array(value))]]
+}
+
 /** Reads a page as `StateView.page` defines it. */
 export async function readPage(level: Level, range: KeyRange, limit: number): Promise<Entry[]> {
   const { gte, lt, reverse = false, skip } = range

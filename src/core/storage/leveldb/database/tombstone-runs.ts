@@ -82,8 +82,8 @@ export class TombstoneRuns {
     this.#finder = new RunFinder(level, this.#deletes, options.tombstonesMin)
   }
 
-  /** Reads a page as `StateView.page` defines it. */
-  async page(range: KeyRange, limit: number): Promise<Entry[]> {
+  /** Reads a page as `StateView.page` defines it. `read` opens the iterators. */
+  async page(range: KeyRange, limit: number, read = this.#level.page): Promise<Entry[]> {
     const entries: Entry[] = []
     let bytes = 0
     let rest: KeyRange | undefined = range
@@ -91,7 +91,7 @@ export class TombstoneRuns {
       const section: Section<Run> = firstSection(this.#runs, rest)
       const found = section.gap
         ? this.#readBounds(section.gap, section.range)
-        : await this.#iterate(section.range, limit - entries.length)
+        : await this.#iterate(section.range, limit - entries.length, read)
       for (const entry of found) {
         entries.push(entry)
         bytes += entry[0].length + entry[1].length
@@ -147,10 +147,10 @@ export class TombstoneRuns {
   }
 
   /** LevelDB does not count an iterator's steps, so pages are sampled by the time they take. */
-  async #iterate(range: KeyRange, limit: number): Promise<Entry[]> {
+  async #iterate(range: KeyRange, limit: number, read: LevelReader['page']): Promise<Entry[]> {
     const { now, readMsPerSearch } = this.#options
     const [runs, startedAt] = [this.#runs, now()]
-    const page = await this.#level.page(range, limit)
+    const page = await read(range, limit)
     // If runs were added meanwhile, a search might step over them again.
     if (this.#search !== undefined || runs !== this.#runs) return page
     this.#readMs += now() - startedAt

@@ -42,3 +42,52 @@ test('a brief view that waits between its pages expires, and keeps no old values
   expect(fs.readdirSync(directory).filter(isOldValuesDirectory)).toEqual([])
   expect(await page()).toBeInstanceOf(ViewExpired)
 })
+
+const prefetched = (store: StateStore, one: Uint8Array): Promise<unknown> =>
+  new Promise((resolve) => store.prefetch(one, resolve))
+
+test('a get after a prefetch has its own bytes, and sees every batch', async () => {
+  const { store } = await open()
+  const absent = utf8('absent')
+  await Promise.all([prefetched(store, key), prefetched(store, absent)])
+  store.get(key)?.fill(0)
+  expect([store.get(key), store.get(absent)]).toEqual([utf8('old'), undefined])
+  const batch = [
+    { key, value: undefined },
+    { key: absent, value: utf8('new') }
+  ]
+  await new Promise((resolve) => store.write(batch, resolve))
+  expect([store.get(key), store.get(absent)]).toEqual([undefined, utf8('new')])
+})
+
+/** Writes each batch to a table of its own, so that the later tables lie above the earlier. */
+async function writeTables(store: StateStore, ...batches: readonly string[][]): Promise<void> {
+  for (const [i, keys] of batches.entries()) {
+    const batch = keys.map((one) => ({ key: utf8(one), value: utf8(`${i}`.repeat(200)) }))
+    await new Promise((resolve) => store.write(batch, resolve))
+    await new Promise((resolve) => store.compact(utf8('~'), utf8('~'), resolve))
+  }
+}
+
+test('prefetched gets cause no compaction, unlike plain ones', async () => {
+  const { store, directory } = await open()
+  await writeTables(store, ['a', 'z'], ['a', 'z'])
+  const log = (): string => fs.readFileSync(path.join(directory, 'LOG'), 'utf8')
+  for (let i = 0; i < 300; i++) {
+    await prefetched(store, key)
+    expect(store.get(key)).toEqual(utf8('old'))
+  }
+  expect(log()).not.toMatch(/Compacting/)
+  for (let i = 0; i < 300; i++) store.get(utf8('l'))
+  await expect.poll(log).toMatch(/Compacting/)
+})
+
+test('a prefetch does not replace an unreadable row by an older one', async () => {
+  const { store, directory } = await open()
+  await writeTables(store, ['key'], ['key'])
+  const tables = fs.readdirSync(directory).filter((name) => name.endsWith('.ldb'))
+  // This changes the uncompressed length of the first block.
+  fs.writeFileSync(path.join(directory, tables.sort().at(-1) ?? ''), '\x01', { flag: 'r+' })
+  expect(await prefetched(store, key)).toBeUndefined()
+  expect(() => store.get(key)).toThrow(/Corruption/)
+})
