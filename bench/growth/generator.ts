@@ -8,6 +8,7 @@ import { serve, settingsOf } from '../rig/generator.ts'
 import { clientModule, fillKeys } from '../rig/keymesh.ts'
 import { connectTo } from './endpoints.ts'
 import { runOverHttp } from './http-load.ts'
+import { Records } from './records.ts'
 import type { GeneratorSettings, GrowthJob } from './subject.ts'
 import { cycle, type GrowthLoad, pairsByCaller, storedKeys, VALUE_BYTES } from './workload.ts'
 
@@ -26,6 +27,8 @@ const clients = await Promise.all(
   )
 )
 await fillKeys(clientOf(0), storedKeys(settings), value)
+const records = new Records(settings)
+if (settings.hasRecords) await records.fill(clientOf(0))
 serve(run)
 
 async function run(job: GrowthJob): Promise<Outcome> {
@@ -46,6 +49,8 @@ function callOf(load: GrowthLoad, pairs: readonly Pair[][]): (caller: number) =>
       return (caller) => clientOf(caller).put(nextKey(caller), value)
     case 'get':
       return (caller) => clientOf(caller).get(nextKey(caller))
+    case 'scan':
+      return (caller) => records.scanOrInsert(clientOf(caller))
     case 'tagged':
     case 'txn':
       return (caller) => putBoth(clientOf(caller), nextPair(caller), value)

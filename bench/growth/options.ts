@@ -8,6 +8,7 @@ import type { Endpoints } from './endpoints.ts'
 import {
   APIS,
   type Api,
+  DEFAULT_LOADS,
   type GrowthLoad,
   KEYS_PER_CALLER_MIN,
   LOADS,
@@ -53,7 +54,7 @@ export const IN_FLIGHT = 128
 export const HELP = `npm run bench -- growth [options]
   --only client,http       the client library, autocannon or both
   --loads LIST             any of ${LOADS.join(', ')}
-                           (default: all)
+                           (default: all but scan)
   --in-flight ${IN_FLIGHT}          concurrent calls per node
   --keys 5000              keys per node
   --warm-calls 24000       warm-up calls of txn per node; other loads get a third,
@@ -100,7 +101,7 @@ const FLAGS = {
   ...LOCAL_FLAGS,
   ...EXTERNAL_FLAGS,
   only: { type: 'string', default: APIS.join() },
-  loads: { type: 'string', default: LOADS.join() },
+  loads: { type: 'string', default: DEFAULT_LOADS.join() },
   'in-flight': { type: 'string', default: String(IN_FLIGHT) },
   keys: { type: 'string', default: '5000' },
   'warm-calls': { type: 'string', default: '24000' },
@@ -133,6 +134,8 @@ export function parseOptions(args: readonly string[]): Options | undefined {
     directory: values.dir,
     json: values.json
   }
+  if (options.loads.includes('scan') && options.apis.includes('http'))
+    throw new UserError('--loads scan needs --only client')
   checkCombination(options)
   return options
 }

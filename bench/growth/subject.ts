@@ -18,6 +18,8 @@ export interface GeneratorSettings extends KeySpace {
   /** The URL of the client module. */
   readonly client: string
   readonly callers: number
+  /** Whether the load `scan` needs its records. */
+  readonly hasRecords: boolean
   /** The URL of a module to import before the client. */
   readonly preload?: string
 }
@@ -53,10 +55,11 @@ export function buildOf(commit: string | undefined): Build {
 /** The callers and the keys grow with the cluster. */
 export function startGenerator(
   sandbox: Sandbox,
-  target: Omit<GeneratorSettings, 'callers' | 'keys'>,
-  { inFlight, keys }: Options
+  target: Omit<GeneratorSettings, 'callers' | 'keys' | 'hasRecords'>,
+  { inFlight, keys, loads }: Options
 ): Promise<Subject['generator']> {
   const nodes = target.endpoints.urls.length
-  const settings: GeneratorSettings = { ...target, callers: nodes * inFlight, keys: nodes * keys }
+  const size = { callers: nodes * inFlight, keys: nodes * keys }
+  const settings: GeneratorSettings = { ...target, ...size, hasRecords: loads.includes('scan') }
   return Generator.start(sandbox, new URL('./generator.ts', import.meta.url), settings)
 }

@@ -2,7 +2,8 @@ import { BUSY_KEY_LOADS, isBusyKeyLoad } from '../load/job.ts'
 import type { Pair } from '../load/pairs.ts'
 
 export const APIS = ['client', 'http'] as const
-export const LOADS = ['put', 'get', 'tagged', 'txn', 'rmw', ...BUSY_KEY_LOADS] as const
+export const DEFAULT_LOADS = ['put', 'get', 'tagged', 'txn', 'rmw', ...BUSY_KEY_LOADS] as const
+export const LOADS = [...DEFAULT_LOADS, 'scan'] as const
 export type Api = (typeof APIS)[number]
 export type GrowthLoad = (typeof LOADS)[number]
 
