@@ -33,9 +33,10 @@ export class Records {
     if (call % CALLS_PER_INSERT === 0) return await kv.put(this.#keyOf(this.#count + call), RECORD)
     const start = this.#keyOf(this.#rankOf(this.#draw() / DRAWS))
     const limit = 1 + (this.#draw() % SCAN_RECORDS_MAX)
-    const entries = await Array.fromAsync(kv.scan({ start, end: `${this.#prefix}v`, limit }))
-    if (entries[0]?.key !== start) throw new Error(`a scan from ${start} missed that key`)
-    return entries
+    const keys: string[] = []
+    for await (const { key } of kv.scan({ start, end: `${this.#prefix}v`, limit })) keys.push(key)
+    if (keys[0] !== start) throw new Error(`a scan from ${start} missed that key`)
+    return keys
   }
 
   #keyOf(number: number): string {

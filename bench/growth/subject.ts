@@ -8,7 +8,7 @@ import type { Endpoints } from './endpoints.ts'
 import type { Options } from './options.ts'
 import type { Api, GrowthLoad, KeySpace } from './workload.ts'
 
-export interface GrowthJob extends Job {
+export interface GrowthJob extends Omit<Job, 'load'> {
   readonly api: Api
   readonly load: GrowthLoad
 }

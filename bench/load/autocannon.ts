@@ -17,7 +17,7 @@ const FAILED_MAX = 10_000
 
 /** Sends `traffic` until `measure` has ended, and reports each response to `window`. */
 export async function withAutocannon(
-  job: Job,
+  job: Omit<Job, 'load'>,
   { urls, headers = {}, requestsOf }: Traffic,
   window: Window,
   measure: (clients: readonly autocannon.Client[]) => Promise<Outcome>

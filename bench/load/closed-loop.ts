@@ -26,7 +26,7 @@ function pacer(perSecond: number): () => Promise<void> {
  * counts as a missing key. `codeOf` classifies an error, or rethrows it to end the run.
  */
 export async function runClosedLoop(
-  job: Job,
+  job: Omit<Job, 'load'>,
   call: (caller: number) => Promise<unknown>,
   codeOf: (error: unknown) => string
 ): Promise<Outcome> {

@@ -112,7 +112,7 @@ export function isTransaction(load: Load): load is TransactionLoad {
   return TRANSACTION_LOADS.some((one) => one === load)
 }
 
-export function isBusyKeyLoad(load: Load): load is BusyKeyLoad {
+export function isBusyKeyLoad(load: string): load is BusyKeyLoad {
   return BUSY_KEY_LOADS.some((one) => one === load)
 }
 

@@ -36,7 +36,7 @@ export class Window {
   }
 
   /** Waits for the ramp, then measures. The load must already be running. */
-  async measure(job: Job): Promise<Outcome> {
+  async measure(job: Omit<Job, 'load'>): Promise<Outcome> {
     this.#calls = job.calls
     if (job.rampMs > 0) await wait(job.rampMs)
     if (job.isAligned) await this.#untilCallEnds()
