@@ -201,7 +201,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/replication/multi-key-reads/merged-scan.ts',
-        from: ' || part.replica?.moves !== moves[i]',
+        from: ' || part.replica?.moves !== part.moves',
         to: ''
       }
     ]

@@ -87,13 +87,13 @@ export class LeaderCache {
   }
 
   /** Records an applied index from a reply, as the minimum for later session reads. */
-  observeApplied(group: GroupId, applied: number, node: NodeId | undefined): void {
-    if (applied === 0) return
+  observeApplied(group: GroupId, applied: number, node: NodeId | undefined): GroupRoute {
     const route = this.of(group)
-    this.raiseKnownApplied(route, applied)
-    if (applied <= route.minApplied) return
+    if (applied > 0) this.raiseKnownApplied(route, applied)
+    if (applied <= route.minApplied) return route
     route.minApplied = applied
     route.minAppliedNode = node
+    return route
   }
 
   raiseKnownApplied(route: GroupRoute, applied: number): void {

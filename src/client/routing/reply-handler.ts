@@ -169,8 +169,7 @@ export class ReplyHandler {
   #onScanned(groups: readonly ScannedGroup[], { node, isForLeader }: ReplyContext): void {
     const { leaders } = this.#deps
     for (const { group, applied, observedExpiry } of groups) {
-      leaders.observeApplied(group, applied, node)
-      const route = leaders.of(group)
+      const route = leaders.observeApplied(group, applied, node)
       if (isForLeader) leaders.confirmLeader(route, node)
       if (observedExpiry !== undefined)
         route.observedExpiry = mergeExpiries(route.observedExpiry, observedExpiry)

@@ -413,7 +413,8 @@ export class WriteBackCache {
       prefetch: (rows: readonly UsedRow[], end: () => void) => this.prefetch(rows, end, PAGE_BYTES),
       onFault: this.#onFault
     }
-    const caches = new Map(Array.from(groups, (group) => [group, this.#group(group)]))
+    const caches = new Map<GroupId, GroupCache>()
+    for (const group of groups) caches.set(group, this.#group(group))
     new FirstKeysRead(deps, caches, query, done).start()
   }
 

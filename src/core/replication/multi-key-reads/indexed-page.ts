@@ -59,10 +59,10 @@ interface StoredRows {
  */
 export function readIndexedPage(
   keys: FirstKeys,
-  replicas: ReadonlyMap<GroupId, Replica>,
+  replicas: readonly Replica[],
   { scan, reader }: Omit<PageQuery, 'bytesMax'>
 ): IndexedPage | undefined {
-  const bytesMax = Math.min(PAGE_BYTES, scan.bytesMax * replicas.size)
+  const bytesMax = Math.min(PAGE_BYTES, scan.bytesMax * replicas.length)
   const page = readPage(keys, replicas, { scan, reader, bytesMax })
   if (page === undefined || page.separate.size === 0) return page
   if (Math.min(page.bytes, bytesMax) <= WAITING_PAGE_BYTES) return page
@@ -71,7 +71,7 @@ export function readIndexedPage(
 
 function readPage(
   keys: FirstKeys,
-  replicas: ReadonlyMap<GroupId, Replica>,
+  replicas: readonly Replica[],
   query: PageQuery
 ): IndexedPage | undefined {
   const { scan } = query
@@ -83,7 +83,7 @@ function readPage(
     ? { ...scan, start: next ?? scan.start }
     : { ...scan, end: next ?? scan.end }
   const separate = new Map<GroupId, RangePage | undefined>()
-  for (const replica of replicas.values()) {
+  for (const replica of replicas) {
     const { group } = replica
     if (replica.state.quarantine !== undefined) separate.set(group, undefined)
     else if (stored.expiring.has(group) || hasHolds(replica, covered)) {
@@ -101,17 +101,19 @@ export function hasHolds({ state: { transactions } }: Replica, span: ScanRequest
 
 function readRows(
   keys: FirstKeys,
-  replicas: ReadonlyMap<GroupId, Replica>,
+  replicas: readonly Replica[],
   { scan, reader, bytesMax }: PageQuery,
   stored: StoredRows
 ): void {
+  const byGroup: Replica[] = []
+  for (const replica of replicas) byGroup[replica.group] = replica
   for (const used of keys.rows) {
     const { group, key: rowKey } = used
     if (stored.entries.length === scan.entriesMax || stored.bytes > bytesMax) {
       stored.bound = scan.reverse ? keyAfter(rowKey) : rowKey
       return
     }
-    const replica = replicas.get(group)
+    const replica = byGroup[group]
     const view = replica?.state.quarantine === undefined ? replica?.tryRead() : undefined
     const row = view?.row(used)
     if (replica === undefined || view === undefined || row === undefined) continue

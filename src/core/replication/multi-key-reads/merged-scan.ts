@@ -82,6 +82,9 @@ interface Part {
   readonly index: Index
   /** Undefined if the group is not served. */
   replica: Replica | undefined
+  /** The log of the replica, and how often it had moved, when the scan arrived. */
+  readonly log: ReplicaLog | undefined
+  readonly moves: number | undefined
   served: ServedGroup | undefined
   /** Only for a group that is read by itself. */
   page: ScanPage | undefined
@@ -115,7 +118,18 @@ export class MergedScan {
     this.#parts = request.groups.map(({ group, applied: index }) => {
       const found = deps.nodeReplicas.get(group)
       const replica = found?.tryRead() && found
-      return { group, index, replica, served: undefined, page: undefined, entriesMax: 0 }
+      const log = replica?.log
+      const moves = replica?.moves
+      return {
+        group,
+        index,
+        replica,
+        log,
+        moves,
+        served: undefined,
+        page: undefined,
+        entriesMax: 0
+      }
     })
   }
 
@@ -129,12 +143,14 @@ export class MergedScan {
       if (first?.isLeader || this.#parts.some(({ replica }) => replica !== undefined)) run()
       else this.#responder.respond(first ? redirectToLeader(first) : NO_REPLICA)
     }
-    const parts = this.#parts.filter(({ replica }) => replica !== undefined)
     if (this.#consistency === 'strong') {
-      const byLog = Map.groupBy(parts, ({ replica }) => replica?.log as ReplicaLog)
-      forEachThen(byLog.values(), (ofLog, end) => this.#confirmLog(ofLog, end), done)
+      const onePerLog: Replica[] = []
+      for (const { replica, log } of this.#parts)
+        if (replica && !onePerLog.some((one) => one.log === log)) onePerLog.push(replica)
+      forEachThen(onePerLog, (replica, end) => this.#confirmLog(replica, end), done)
       return
     }
+    const parts = this.#parts.filter(({ replica }) => replica !== undefined)
     const wait = (part: Part, end: () => void): void => {
       const { replica, consistency, responder, index } = this.#scanOf(part, this.#request.scan, end)
       replica.read(consistency, responder, end, index)
@@ -143,15 +159,16 @@ export class MergedScan {
   }
 
   /** One ReadIndex request covers the partitions of a log, except those that leave it meanwhile. */
-  #confirmLog(parts: readonly Part[], done: () => void): void {
-    const moves = parts.map(({ replica }) => replica?.moves)
+  #confirmLog(replica: Replica, done: () => void): void {
+    const { log } = replica
     const end = (isConfirmed: boolean): void => {
-      for (const [i, part] of parts.entries())
-        if (!isConfirmed || part.replica?.moves !== moves[i]) part.replica = undefined
+      for (const part of this.#parts) {
+        if (part.log !== log) continue
+        if (!isConfirmed || part.replica?.moves !== part.moves) part.replica = undefined
+      }
       done()
     }
     const { readIndex, followerReads } = this.#deps.nodeReplicas
-    const replica = parts[0]?.replica as Replica
     const read = { run: () => end(true), fail: () => end(false), isExpired: this.#isExpired }
     if (this.#responder.allowsFollower) followerReads.confirm(replica, read)
     else readIndex.request(replica, read)
@@ -216,18 +233,15 @@ export class MergedScan {
     const range = { gte, lt, reverse: scan.reverse }
     cache.readFirstKeys(groups, { range, limit, part }, (keys) => {
       if (nodeReplicas.isStopped) return
-      const replicas = new Map<GroupId, Replica>()
-      for (const { group, replica } of this.#parts)
-        if (replica?.tryRead()) replicas.set(group, replica)
+      const replicas: Replica[] = []
+      for (const { replica } of this.#parts) if (replica?.tryRead()) replicas.push(replica)
       const { holder, allowsFollower } = this.#responder
       const reader = { consistency: this.#consistency, holder, allowsFollower }
       const indexed = keys && readIndexedPage(keys, replicas, { scan, reader })
       // Only the leader reads a group by itself, and knows why it does not serve one.
-      const isPlain = indexed?.separate.size === 0 && replicas.size === this.#parts.length
+      const isPlain = indexed?.separate.size === 0 && replicas.length === this.#parts.length
       const needsLeader =
-        allowsFollower &&
-        !isPlain &&
-        [...replicas.values()].some((one) => isAtFollower(one, reader))
+        allowsFollower && !isPlain && replicas.some((one) => isAtFollower(one, reader))
       if (needsLeader) this.#responder.respond(FOR_LEADER)
       else this.#readSeparate(query, indexed, done)
     })

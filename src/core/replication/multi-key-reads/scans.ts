@@ -1,7 +1,7 @@
 import { probe } from '../../../base/platform/code-probe.ts'
 import { compareBytes, equalBytes, Malformed } from '../../../base/protocol/bytes.ts'
 import { decodeRecord } from '../../../base/protocol/key-record.ts'
-import { decodeMergedScan } from '../../../base/protocol/merged-scan.ts'
+import { decodeMergedScan, type MergedScanRequest } from '../../../base/protocol/merged-scan.ts'
 import { decodeRead, mergeExpiries, type ObservedExpiry } from '../../../base/protocol/read.ts'
 import type { Consistency, Request } from '../../../base/protocol/request.ts'
 import {
@@ -106,6 +106,7 @@ export class Scans {
   readonly #cache: IndexedKeys
   #waiting: Scan[] = []
   #readCost = 0
+  #lastMerged: { readonly body: Uint8Array; readonly request: MergedScanRequest } | undefined
 
   constructor(nodeReplicas: NodeReplicas, cache: IndexedKeys) {
     this.#nodeReplicas = nodeReplicas
@@ -115,7 +116,7 @@ export class Scans {
   /** How many pages of one group an encoded `merged-scan` counts as in admission. */
   costOfMerged(body: Uint8Array): number {
     try {
-      const { groups, scan } = decodeMergedScan(body)
+      const { groups, scan } = this.#decodeMerged(body)
       const hasIndex = this.#cache.keyIndex.isComplete
       return hasIndex ? Math.ceil(scan.entriesMax / INDEXED_ENTRIES_PER_PAGE) : groups.length
     } catch (error) {
@@ -125,12 +126,19 @@ export class Scans {
     }
   }
 
+  /** A request that is admitted at once is decoded only once. Throws Malformed. */
+  readonly #decodeMerged = (body: Uint8Array): MergedScanRequest => {
+    if (this.#lastMerged?.body !== body)
+      this.#lastMerged = { body, request: decodeMergedScan(body) }
+    return this.#lastMerged.request
+  }
+
   answer(scan: Scan): void {
     scan.replica.read(scan.consistency, scan.responder, () => this.#admit(scan), scan.index)
   }
 
   answerMerged({ body, consistency }: Request, responder: Responder): void {
-    const request = decodeOrReject(body, decodeMergedScan, responder)
+    const request = decodeOrReject(body, this.#decodeMerged, responder)
     if (request === undefined) return
     const deps = {
       nodeReplicas: this.#nodeReplicas,
