@@ -22,6 +22,7 @@ import { toDiskFault } from './faults.ts'
 import { deleteObsoleteTables } from './obsolete-tables.ts'
 import {
   type Entry,
+  isAbsenceCertain,
   type Level,
   readRow,
   readVerifiedPage,
@@ -171,10 +172,17 @@ export class Database {
    * rewrite the store again and again, which evicts it from a small page cache.
    */
   async getInThread(key: Uint8Array): Promise<Uint8Array | undefined> {
+    let isCertain = true
     // The thread comes second, because a batch may wait for a page that needs one.
-    const read = (one: KeyRange) => awaitInReadThread(() => readRow(this.#level, one))
+    const read = (one: KeyRange) =>
+      awaitInReadThread(async () => {
+        const rows = await readRow(this.#level, one)
+        isCertain = rows.length > 0 || (await isAbsenceCertain(this.#level, key))
+        return rows
+      })
     const get = async () => {
       const [row] = await this.#runs.page({ gte: key, lt: keyAfter(key) }, 1, read)
+      if (!isCertain) return undefined
       return this.#prefetched.set(keyText(key), row?.[1] ?? null)?.slice()
     }
     return await awaitInSlot(this.#gets, () => this.read(get))

@@ -73,6 +73,14 @@ export async function readRow(level: Level, { gte, lt }: KeyRange): Promise<Entr
   return value === undefined ? [] : [[gte, withoutMarker(toUint8Array(value))]]
 }
 
+/**
+ * Whether an empty `readRow` proves that `key` has no row. An iterator also ends at a damaged key
+ * below its range, which hides the rows of all tables. It then finds no later row either.
+ */
+export async function isAbsenceCertain(level: Level, key: Uint8Array): Promise<boolean> {
+  return (await level.keys({ gte: key, limit: 1 }).all()).length > 0
+}
+
 /** Reads a page as `StateView.page` defines it. */
 export async function readPage(level: Level, range: KeyRange, limit: number): Promise<Entry[]> {
   const { gte, lt, reverse = false, skip } = range

@@ -91,3 +91,20 @@ test('a prefetch does not replace an unreadable row by an older one', async () =
   expect(await prefetched(store, key)).toBeUndefined()
   expect(() => store.get(key)).toThrow(/Corruption/)
 })
+
+test('a damaged key in a table of other rows does not hide a prefetched row', async () => {
+  const { store, directory } = await open()
+  // The first key fills a block. The row lies between that key and the block's separator, "b".
+  await writeTables(store, ['key'], ['a'.repeat(5_000), 'zebra'])
+  const row = { key: utf8('ab'), value: utf8('intact') }
+  await new Promise((resolve) => store.write([row], resolve))
+  const tables = fs.readdirSync(directory).filter((name) => name.endsWith('.ldb'))
+  const file = path.join(directory, tables.sort().at(-1) ?? '')
+  const descriptor = fs.openSync(file, 'r+')
+  // One wrong bit makes the first key of the next block sort before the row.
+  fs.writeSync(descriptor, ':', fs.readFileSync(file).indexOf('zeb'))
+  fs.closeSync(descriptor)
+  expect(store.get(row.key)).toEqual(row.value)
+  await prefetched(store, row.key)
+  expect(store.get(row.key)).toEqual(row.value)
+})
