@@ -1,13 +1,18 @@
 import { realClock, realTimers } from '../../../base/platform/system.ts'
 import { utf8 } from '../../../base/protocol/bytes.ts'
+import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import type { OperatorChange } from '../../../base/protocol/cluster-operation.ts'
 import type { ClusterView } from '../../../base/protocol/cluster-view.ts'
+import { failure } from '../../../base/protocol/errors.ts'
 import { PROTOCOL_VERSION } from '../../../base/protocol/handshake.ts'
 import type { IdempotentRequest } from '../../../base/protocol/idempotency.ts'
 import { isWeight, WEIGHT_TEXT, zonesProblem } from '../../../base/protocol/preferences.ts'
-import { changeCluster } from '../../../client/operations/cluster/cluster-admin.ts'
+import {
+  changeCluster,
+  type PlacementStatusOutcome
+} from '../../../client/operations/cluster/cluster-admin.ts'
 import { clusterStatus, settingsStatus } from '../../../core/placement/status/cluster-status.ts'
-import { NO_MAP } from '../../backend/backend.ts'
+import { type Backend, NO_MAP } from '../../backend/backend.ts'
 import type { BackendOf } from '../access/http-access.ts'
 import { API } from '../api/table.ts'
 import { BadRequest } from '../bad-request.ts'
@@ -17,7 +22,7 @@ import { idempotentRequestOf, readIdempotencyKey } from '../idempotency.ts'
 import { JSON_BYTES_MAX, jsonReader } from '../json-body.ts'
 import { requestReader } from '../request.ts'
 import { runCancellable, sendError } from '../response.ts'
-import { runSequence } from '../sequence.ts'
+import { runSequence, type Sequence, type Step, step } from '../sequence.ts'
 import { type Change, type ChangeOutcome, onceOf, runChange } from '../stored-responses.ts'
 import { traceOf } from '../tracing.ts'
 
@@ -43,6 +48,18 @@ const FIXED_CHANGES = {
   regroupCluster: { type: 'regroup' },
   upgradeCluster: { type: 'upgrade', version: PROTOCOL_VERSION }
 } as const
+
+const MAP_UNSAVED: ChangeOutcome = {
+  ok: false,
+  failure: {
+    ...failure(
+      'unknown_outcome',
+      'the change was applied, but this node has not saved it yet; check its disk',
+      'unknown'
+    ),
+    repeatable: true
+  }
+}
 
 const NO_KEY = new Uint8Array(0)
 
@@ -145,16 +162,18 @@ export class ClusterRoutes {
     const backend = this.#backend(reply.request)
     const context = { call: backend.call.bind(backend), clock: realClock, timers: realTimers }
     const options = { timeoutMs, trace: traceOf(reply.request) }
-    const run: Change['run'] = (finish) =>
-      changeCluster(context, change, { ...options, ...onceOf(backend, idempotency) }, (outcome) => {
-        if (!outcome.ok) {
-          finish(outcome)
-          return
-        }
-        const { view } = outcome.placement
-        // Adopt the new map before responding, so that the client's next request sees its change.
-        backend.updateMap(view.map, () => finish({ ok: true, body: bodyOf(view), groups: [] }))
-      })
+    const deadline = realClock.monotonic() + timeoutMs
+    function* apply(): Sequence<ChangeOutcome> {
+      const outcome = yield* step<PlacementStatusOutcome>((done) =>
+        changeCluster(context, change, { ...options, ...onceOf(backend, idempotency) }, done)
+      )
+      if (!outcome.ok) return outcome
+      const { view } = outcome.placement
+      // Adopt the new map before responding, so that the client's next request sees its change.
+      const isAdopted = yield* step(adoptMap(backend, view.map, deadline))
+      return isAdopted ? { ok: true, body: bodyOf(view), groups: [] } : MAP_UNSAVED
+    }
+    const run: Change['run'] = (finish) => runSequence(apply(), finish)
     runCancellable<ChangeOutcome>(
       reply,
       (finish) => runSequence(runChange(backend, { idempotency, run }, options), finish),
@@ -163,5 +182,25 @@ export class ClusterRoutes {
         else sendError(reply, outcome.failure)
       }
     )
+  }
+}
+
+/** Ends with false at `deadline`, because a hung disk never saves the map. */
+function adoptMap(backend: Backend, map: ClusterMap, deadline: number): Step<boolean> {
+  return (done) => {
+    let isWaiting = true
+    const cancel = (): void => {
+      isWaiting = false
+      cancelTimer()
+    }
+    const end = (isAdopted: boolean): void => {
+      if (!isWaiting) return
+      cancel()
+      done(isAdopted)
+    }
+    const waitMs = Math.max(0, deadline - realClock.monotonic())
+    const cancelTimer = realTimers.after(waitMs, () => end(false))
+    backend.updateMap(map, () => end(true))
+    return cancel
   }
 }

@@ -267,10 +267,12 @@ export class FakeBackend implements Backend {
   }
 
   readonly receivedMaps: ClusterMap[] = []
+  /** A node with a hung disk never adopts a map. */
+  isDiskHung = false
 
   updateMap(map: ClusterMap, done: () => void): void {
     this.receivedMaps.push(map)
-    done()
+    if (!this.isDiskHung) done()
   }
 
   #changeCluster(change: ClusterChange): KeyResult {

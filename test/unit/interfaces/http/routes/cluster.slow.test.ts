@@ -45,6 +45,15 @@ test('settings change atomically and the response lists all of them', async () =
   expect(backend.receivedMaps.map(({ epoch }) => epoch)).toEqual([2, 2])
 })
 
+test('a change is answered at its timeout if the node cannot save the new map', async () => {
+  backend.isDiskHung = true
+  const response = await send('PATCH /v1/cluster?timeout=50', { body: '{"movesMax":4}' })
+  expect(JSON.parse(response.text).error).toMatchObject({
+    code: 'unknown_outcome',
+    retryable: true
+  })
+})
+
 test('an upgrade is offered when possible and raises the version once', async () => {
   const versions = new Map(['a', 'b', 'c', 'd'].map((id) => [id, 7]))
   const view = backend.clusterView as ClusterView
