@@ -67,13 +67,13 @@ export class MapExchange implements Part {
     const { maps, peerLinks, membership } = this.#node
     this.#publishedEpoch = map.epoch
     maps.learn(map)
-    maps.whenAdopted(() => {
-      const push = this.#push()
-      for (const { peer } of peerLinks.links()) {
-        const hello = membership.hello(peer)
-        if (hello !== undefined) this.#send(peer, hello, push)
-      }
-    })
+    if (!membership.isMember) return
+    // The map is committed, so the peers can save it while this node does.
+    const push = this.#encode(map)
+    for (const { peer } of peerLinks.links()) {
+      const hello = membership.hello(peer)
+      if (hello !== undefined) this.#send(peer, hello, push)
+    }
   }
 
   get #epoch(): number {
