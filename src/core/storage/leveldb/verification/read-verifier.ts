@@ -98,7 +98,8 @@ export class ReadVerifier {
       const [from, to] = layout.blocksOf(first, last)
       if (!this.#areIntact(name, layout, Math.max(from, checked), to)) {
         const index = new TableIndex(table.bytes, read)
-        index.checkBlocks(read, first, last, (block) => this.#confine(table, block))
+        const upTo = to < 2 ? last : withoutSuffix(index.separator(to - 2))
+        index.checkBlocks(read, first, upTo, (block) => this.#confine(table, block))
       } else checked = to
     }
   }
@@ -193,12 +194,16 @@ class TableLayout {
     return true
   }
 
-  /** The blocks from `from` up to `to` have all keys from `first` to `last`. */
+  /**
+   * The blocks from `from` up to `to` have all keys from `first` to `last`. They include the next
+   * block, because an iterator ends too early if damage has lowered the first key there.
+   */
   blocksOf(first: Uint8Array, last: Uint8Array): readonly [from: number, to: number] {
     const count = this.#separatorEnds.length - 1
     const firstRun = firstIndex(count, (run) => this.#compare(run, first) >= 0)
     const lastRun = firstIndex(count, (run) => this.#compare(run, last) > 0)
-    return [this.#runEnds[firstRun] as number, this.#runEnds[lastRun + 1] as number]
+    const to = Math.min((this.#runEnds[lastRun + 1] as number) + 1, this.offsets.length - 1)
+    return [this.#runEnds[firstRun] as number, to]
   }
 
   /** Compares the separator of `run` with `key`. A view of it would cost more than that. */

@@ -165,3 +165,32 @@ test.each(Object.keys(SHAPES) as (keyof typeof SHAPES)[])(
   },
   120_000
 )
+
+test('a page notices a lowered key at the start of the block after its range', async () => {
+  const directory = fs.mkdtempSync(path.join(root, 'lowered-'))
+  const keyOf = (text: string): Uint8Array => concatBytes([statePrefix(1, 0), utf8(text)])
+  const write = (store: StateStore, ...texts: string[]) =>
+    new Promise((done) =>
+      store.write(
+        texts.map((one) => ({ key: keyOf(one), value: utf8('v') })),
+        done
+      )
+    )
+  const first = await open(directory)
+  // The first key fills a block, whose separator is "b".
+  await write(first, 'a'.repeat(5_000), 'zebra')
+  await closeStore(first)
+  const store = await open(directory)
+  await write(store, 'ab')
+  const file = path.join(
+    directory,
+    fs.readdirSync(directory).find((it) => it.endsWith('.ldb')) ?? ''
+  )
+  const descriptor = fs.openSync(file, 'r+')
+  fs.writeSync(descriptor, ':', fs.readFileSync(file).indexOf('zeb'))
+  fs.closeSync(descriptor)
+  const range = { gte: keyOf('ab'), lt: keyOf('ac') }
+  const fault = await new Promise((done) => readLatestPage(store, range, 9, done))
+  await closeStore(store)
+  expect(String(fault)).toMatch(/checksum/)
+})

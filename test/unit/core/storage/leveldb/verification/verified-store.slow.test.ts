@@ -104,7 +104,7 @@ test('every read that depends on a damaged block fails, also for an absent key',
     [{ ...all, reverse: true }, 35]
   ] as const) {
     const store = await open(withDamagedB())
-    expect(await pageFault(store, range, upToDamage - 2)).toBeUndefined()
+    expect(await pageFault(store, range, upToDamage - 3)).toBeUndefined()
     expect(await pageFault(store, range, upToDamage)).toMatchObject({ isDamage: true })
     expect(await pageFault(store, range, 100)).toMatchObject({ isDamage: true })
     await closeStore(store)
