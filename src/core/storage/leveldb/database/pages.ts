@@ -69,8 +69,17 @@ export async function readVerifiedPage(
  * Reads a range of one key. Without a limit, the iterator reaches its end and checks its status.
  */
 export async function readRow(level: Level, { gte, lt }: KeyRange): Promise<Entry[]> {
-  const [value] = await level.values({ gte, lt }).all()
-  return value === undefined ? [] : [[gte, withoutMarker(toUint8Array(value))]]
+  const iterator = level.values({ gte, lt })
+  try {
+    // `all` would reserve native memory for 1,000 rows, which only a full collection frees.
+    const [value] = await iterator.nextv(2)
+    if (value === undefined) return []
+    // A large value has ended the first read. Otherwise this one returns at once.
+    await iterator.nextv(1)
+    return [[gte, withoutMarker(toUint8Array(value))]]
+  } finally {
+    await iterator.close()
+  }
 }
 
 /**
