@@ -82,8 +82,8 @@ export class TombstoneRuns {
     this.#finder = new RunFinder(level, this.#deletes, options.tombstonesMin)
   }
 
-  /** Reads a page as `StateView.page` defines it. `read` opens the iterators. */
-  async page(range: KeyRange, limit: number, read = this.#level.page): Promise<Entry[]> {
+  /** Reads a page as `StateView.page` defines it. `read` replaces the usual iterators. */
+  async page(range: KeyRange, limit: number, read?: LevelReader['page']): Promise<Entry[]> {
     const entries: Entry[] = []
     let bytes = 0
     let rest: KeyRange | undefined = range
@@ -147,10 +147,10 @@ export class TombstoneRuns {
   }
 
   /** LevelDB does not count an iterator's steps, so pages are sampled by the time they take. */
-  async #iterate(range: KeyRange, limit: number, read: LevelReader['page']): Promise<Entry[]> {
+  async #iterate(range: KeyRange, limit: number, read?: LevelReader['page']): Promise<Entry[]> {
     const { now, readMsPerSearch } = this.#options
     const [runs, startedAt] = [this.#runs, now()]
-    const page = await read(range, limit)
+    const page = await (read ? read(range, limit) : this.#level.page(range, limit))
     // If runs were added meanwhile, a search might step over them again.
     if (this.#search !== undefined || runs !== this.#runs) return page
     this.#readMs += now() - startedAt
