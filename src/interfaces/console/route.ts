@@ -18,6 +18,8 @@ const VIEW_NAMES = [
   'query'
 ] as const
 
+const FRAGMENT = /^#\/?(\w*)\??(.*)/
+
 /** The default key prefixes of the layers. */
 export const STORES = { tables: 'tables/', files: 'files/' } as const
 
@@ -62,10 +64,13 @@ export function viewsFor(
 export function useRoute(identity: Identity | undefined): Route {
   const [hash, setHash] = useState(location.hash)
   useLayoutEffect(() => addEventListener('hashchange', () => setHash(location.hash)), [])
-  const [, name, query] = /^#\/?(\w*)\??(.*)/.exec(hash) ?? []
+  const [, name] = FRAGMENT.exec(hash) ?? []
   return {
     view:
       VIEW_NAMES.find((view) => view === name) ?? (identity && viewsFor(identity)[0]) ?? 'overview',
-    parameters: Object.fromEntries(new URLSearchParams(query))
+    parameters: parametersOf(hash)
   }
 }
+
+export const parametersOf = (hash: string): Parameters =>
+  Object.fromEntries(new URLSearchParams(FRAGMENT.exec(hash)?.[2]))

@@ -131,6 +131,9 @@ export function Search({
 }: Parent & Pick<FieldProps, 'label' | 'value' | 'onValue'>) {
   const input = useRef<HTMLInputElement>(null)
   const reported = useRef<string | undefined>(undefined)
+  // The user may change something else during the pause, which an older callback would undo.
+  const report = useRef(onValue)
+  report.current = onValue
   const [text, setText] = useState(value)
   useLayoutEffect(() => {
     // A value that this field has reported must not replace what the user has typed since.
@@ -141,7 +144,7 @@ export function Search({
     const timer = setTimeout(() => {
       if (text === value) return
       reported.current = text
-      onValue(text)
+      report.current(text)
     }, TYPING_PAUSE_MS)
     return () => clearTimeout(timer)
   }, [text, value])

@@ -7,7 +7,7 @@ import { Pager } from '../components/pager.tsx'
 import { UserText } from '../components/user-text.tsx'
 import { useLoad } from '../connection/session.ts'
 import { Value } from '../keys/value.tsx'
-import { linkTo, type Parameters } from '../route.ts'
+import { linkTo, type Parameters, parametersOf } from '../route.ts'
 import { encodeText } from '../text/bytes.ts'
 import { plural } from '../text/format.ts'
 import { cellOf, cellText, columnsOf, type Row, type TableSummary } from './cells.ts'
@@ -34,8 +34,9 @@ export function Rows({ table, parameters, version }: RowsProps) {
   )
   const { value: page, error, isLoading } = loaded
   const [column] = table.indexes.find(({ name }) => name === index)?.on ?? table.key
+  // The filter and the order can both change before the next render.
   const select = (change: Parameters): void =>
-    location.replace(linkTo('tables', { ...parameters, after: '', ...change }))
+    location.replace(linkTo('tables', { ...parametersOf(location.hash), after: '', ...change }))
   const controls = (
     <>
       <Search
