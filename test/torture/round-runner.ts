@@ -11,7 +11,7 @@ import { HTTP_HEADERS, type Topology, TortureCluster } from './cluster.ts'
 import type { Fault } from './faults/fault.ts'
 import type { JepsenFile } from './jepsen.ts'
 import { Namespaces } from './namespaces.ts'
-import { type RoundReport, runRound } from './round.ts'
+import { type Round, type RoundReport, runRound } from './round.ts'
 
 const HTTP_CALLERS = 6
 const CALLERS_PER_CLIENT = 3
@@ -39,6 +39,7 @@ export interface RoundRunnerOptions {
 /** One cluster with its callers. */
 export class RoundRunner {
   readonly cluster: TortureCluster
+  otherLoad: Round['otherLoad']
   readonly #clients: ClientModule.KeyMesh<string>[] = []
   readonly #callers: Caller[] = []
 
@@ -93,10 +94,10 @@ export class RoundRunner {
 
   /** Runs one round. `name` is the prefix of the round's keys. */
   async run(name: string, fault: Fault, random: Random): Promise<RoundReport> {
-    const { cluster } = this
+    const { cluster, otherLoad } = this
     const callers = this.#callers
     const { log, msMax = Number.POSITIVE_INFINITY, keepsLogsSetting = false } = this.#options
-    const settings = { msMax, keepsLogsSetting, log, jepsen: this.#options.jepsen }
+    const settings = { msMax, keepsLogsSetting, log, otherLoad, jepsen: this.#options.jepsen }
     return await runRound({ name, cluster, callers, random, ...settings }, fault)
   }
 

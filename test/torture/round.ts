@@ -22,6 +22,8 @@ export interface Round {
   /** If false, the round may also change `logs` at random. */
   readonly keepsLogsSetting: boolean
   readonly jepsen: JepsenFile | undefined
+  /** A load beside the round's own. It must pause until no transaction is open. */
+  readonly otherLoad: { isPaused: boolean } | undefined
   readonly log: (message: string) => void
 }
 
@@ -97,10 +99,13 @@ async function finish(
   round: Round,
   workload: Workload
 ): Promise<{ readonly problems: readonly string[]; readonly cleanupMs: number }> {
+  const { otherLoad = { isPaused: false } } = round
+  otherLoad.isPaused = true
   const [unread, { tookMs, leftovers }] = await Promise.all([
     workload.finish(findHttpCaller(round)),
     waitForCleanup(round.cluster)
   ])
+  otherLoad.isPaused = false
   return { problems: [...unread, ...leftovers], cleanupMs: tookMs }
 }
 

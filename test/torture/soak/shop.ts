@@ -23,6 +23,7 @@ export class Shop {
   readonly counts = { orders: 0, unknownOrders: 0, turns: 0, snapshots: 0 }
   /** Of the orders. Replace it to begin a measurement. */
   latencies = new Latencies()
+  isPaused = false
   readonly #kv: KeyMesh
   readonly #writing = new AbortController()
   readonly #reading = new AbortController()
@@ -67,11 +68,12 @@ export class Shop {
 
   /** A call may fail during a fault. */
   #repeat(step: () => Promise<void>, pauseMs: number): void {
+    const record = (error: unknown): void => {
+      if (!(error instanceof KeyMeshError)) this.anomalies.push(String(error))
+    }
     const loop = async (): Promise<void> => {
       while (!this.#writing.signal.aborted) {
-        await step().catch((error) => {
-          if (!(error instanceof KeyMeshError)) this.anomalies.push(String(error))
-        })
+        if (!this.isPaused) await step().catch(record)
         await wait(pauseMs)
       }
     }

@@ -44,6 +44,7 @@ export async function soak(sandbox: Sandbox, options: Options, plot: string): Pr
   if (!(await cluster.changeSettings({ historyMs: HISTORY_MS }))) throw new Error('no history')
   await using kv = await connect({ seeds: cluster.seeds, clusterKey: TortureCluster.clusterKey })
   const shop = new Shop(kv)
+  runner.otherLoad = shop
   await shop.start()
   const startedAt = performance.now()
   const { anomalies } = shop
