@@ -102,6 +102,7 @@ export class Database {
     PREFETCHED_BYTES_MAX,
     (key, value) => PREFETCHED_ROW_BYTES + key.length + (value?.length ?? 0)
   )
+  #hasPrefetchedSinceBatch = false
   #readCount = 0
   #usesMarkers = false
   #tableListing = ''
@@ -183,6 +184,7 @@ export class Database {
     const get = async () => {
       const [row] = await this.#runs.page({ gte: key, lt: keyAfter(key) }, 1, read)
       if (!isCertain) return undefined
+      this.#hasPrefetchedSinceBatch = true
       return this.#prefetched.set(keyText(key), row?.[1] ?? null)?.slice()
     }
     return await awaitInSlot(this.#gets, () => this.read(get))
@@ -214,14 +216,20 @@ export class Database {
       hooks?.onWaiting()
       if (this.#readCount > 0) await this.#readsEnded()
       await hooks?.beforeBatch(this.#readPage)
-      if (!isCold()) this.#prefetched.clear()
-      else for (const { key } of batch) this.#prefetched.delete(keyText(key))
+      this.#forgetPrefetched(batch)
       await this.#runs.write(batch, commit)
     } finally {
       this.#waitingReads = undefined
       this.#readCount += waiting.length
       for (const start of waiting) start()
     }
+  }
+
+  /** Forgets all rows once prefetches have stopped, so that gets and batches need no lookup. */
+  #forgetPrefetched(batch: readonly StateWrite[]): void {
+    if (!this.#hasPrefetchedSinceBatch) this.#prefetched.clear()
+    else for (const { key } of batch) this.#prefetched.delete(keyText(key))
+    this.#hasPrefetchedSinceBatch = false
   }
 
   async compact(first: Uint8Array, last: Uint8Array): Promise<void> {

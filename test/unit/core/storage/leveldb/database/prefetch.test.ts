@@ -60,6 +60,14 @@ test('a get after a prefetch has its own bytes, and sees every batch', async () 
   expect([store.get(key), store.get(absent)]).toEqual([undefined, utf8('new')])
 })
 
+test('a prefetched row that has outlasted one batch does not hide the next', async () => {
+  const { store } = await open()
+  await prefetched(store, key)
+  await new Promise((resolve) => store.write([{ key: utf8('other'), value: key }], resolve))
+  await put(store, 'new')
+  expect(store.get(key)).toEqual(utf8('new'))
+})
+
 /** Writes each batch to a table of its own, so that the later tables lie above the earlier. */
 async function writeTables(store: StateStore, ...batches: readonly string[][]): Promise<void> {
   for (const [i, keys] of batches.entries()) {
