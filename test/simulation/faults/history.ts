@@ -118,13 +118,13 @@ export function stepToHistory(cluster: SimulatedCluster): OperatorChange | undef
   return isFull ? undefined : { type: 'set', settings: FULL_HISTORY }
 }
 
-/** Sends the change through a random client. A fault may lose it. */
 /** When the latest request to shorten or end the history of a cluster times out. */
 const shortenedUntil = new WeakMap<SimulatedCluster, number>()
 
 export const mayBeShortened = (cluster: SimulatedCluster): boolean =>
   cluster.sim.now < (shortenedUntil.get(cluster) ?? 0)
 
+/** Sends the change through a random client. A fault may lose it. */
 export function requestChange(
   cluster: SimulatedCluster,
   random: Random,
