@@ -270,6 +270,18 @@ export const SPACE_MUTANTS: readonly Mutant[] = [
     ]
   },
   {
+    id: 'M7831',
+    detectedBy: OWN_WRITES,
+    description: 'the charges of a follower end before its entries are on the disk',
+    edits: [
+      {
+        file: 'src/core/replication/writes/write-budget.ts',
+        from: 'raft.persisted >= Math.min(index, raft.status.lastIndex)',
+        to: 'raft.persisted >= 0'
+      }
+    ]
+  },
+  {
     id: 'M8964',
     detectedBy: OWN_WRITES,
     description: 'a follower counts renewals of locks as new data',

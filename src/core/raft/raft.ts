@@ -270,6 +270,11 @@ export class Raft {
     return this.#core.log.commit
   }
 
+  /** The last entry that is durable on this node. */
+  get persisted(): Index {
+    return this.#core.log.persisted
+  }
+
   /** What the replica still lacks of `RaftStart.loss`. */
   get loss(): Loss | undefined {
     return this.#core.loss

@@ -567,3 +567,22 @@ test('a disk that was full for a moment takes deletes again', async () => {
     expect(await clients[0].count()).toBe(KEYS.length - 1)
   })
 })
+
+test('a follower whose sync hangs accepts no more entries than its disk has room for', async () => {
+  await runChecked('unwritten', { limits: SMALL_LOG_LIMITS, logs: 4 }, async (program) => {
+    const { clients, runtime } = program
+    await clients[0].put('first', 'value')
+    const [small] = followersOf(program) as [SimulatedNode]
+    limitStoreAndLog(small, 0.9 * LOW_BYTES)
+    await runtime.sleep(3_000)
+    small.disk.hangSyncs()
+    for (const key of KEYS) {
+      await clients[0].put(key, newValue())
+      await runtime.sleep(100)
+    }
+    small.disk.resumeSyncs()
+    await runtime.sleep(50)
+    expect(small.fault).toBeUndefined()
+    expect(freeBytesOf(small.disk)).toBeGreaterThan(FULL_BYTES)
+  })
+})

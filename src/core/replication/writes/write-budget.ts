@@ -65,9 +65,18 @@ export interface BudgetedDisk {
 interface Charges {
   sinceTickBytes: number
   earlierBytes: number
-  /** The earlier charges end when the log has applied this entry. */
+  /** The earlier charges end when the log has reached this entry. */
   index: number
 }
+
+/**
+ * A follower may never apply its entries, so its charges end once the entries are on its disk, or
+ * have been replaced.
+ */
+const hasReached = ({ isLeader, states, raft }: LogPort, index: number): boolean =>
+  isLeader
+    ? states.applied.index >= index
+    : raft.persisted >= Math.min(index, raft.status.lastIndex)
 
 export class WriteBudget {
   /** Set while writes wait or would wait for the next flush, which ends the pending charges. */
@@ -157,9 +166,7 @@ export class WriteBudget {
     }
     this.#chargedBytes = 0
     for (const [log, charges] of this.#charges) {
-      // A follower may never apply its entries, and has to store no more than the leader allows.
-      const isPending = log.isLeader && isOpen(log) && log.states.applied.index < charges.index
-      if (!isPending) {
+      if (!isOpen(log) || hasReached(log, charges.index)) {
         this.#appliedBytes += charges.earlierBytes
         charges.earlierBytes = charges.sinceTickBytes
         charges.sinceTickBytes = 0
