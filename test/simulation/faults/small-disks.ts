@@ -52,7 +52,7 @@ export function injectSmallDisks(context: FaultContext): void {
       ? ([1.5 * FULL_BYTES, LOW_BYTES] as const)
       : ([LOW_BYTES, 1.25 * LOW_BYTES] as const)
     const restores = nodes.map((node) =>
-      limitStoreAndLog(node, between(random, free) + flushingBytesOf(node))
+      limitStoreAndLog(node, between(random, free) + promisedBytesOf(node))
     )
     // On a supported disk, no compaction exceeds the threshold of `full`.
     for (const { store } of nodes) store.compactionBytes = random.below(FULL_BYTES)
@@ -73,10 +73,14 @@ export function injectSmallDisks(context: FaultContext): void {
   })
 }
 
-/** A flush has checked the free space when it began, which on a slow disk may be long ago. */
-function flushingBytesOf({ server }: SimulatedNode): number {
-  const flusher = server?.services.flusher
-  return flusher?.busy ? flusher.unflushedBytes : 0
+/**
+ * A flush checks the free space when it begins, and the log when it accepts an entry. On a slow
+ * disk that may be long ago.
+ */
+function promisedBytesOf({ server, program }: SimulatedNode): number {
+  if (server === undefined) return 0
+  const { flusher, log } = server.services
+  return (flusher.busy ? flusher.unflushedBytes : 0) + (program ? 0 : log.bufferedBytes)
 }
 
 function writeOf(

@@ -145,6 +145,11 @@ export class NodeLog {
     return this.#segments.bytes
   }
 
+  /** The records that wait in memory until the sync in progress has ended. */
+  get bufferedBytes(): number {
+    return this.#buffer.length
+  }
+
   /** The bytes written since the log was opened. */
   get bytesWritten(): number {
     return this.#written
