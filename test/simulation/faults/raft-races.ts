@@ -11,16 +11,21 @@ import { forceElection } from './replica.ts'
 
 /**
  * Each of these faults arranges two steps of Raft that random faults seldom bring together. They
- * only delay or drop messages, delay syncs, and start what could start at any time.
+ * only delay or drop messages, delay the disk, and start what could start at any time.
  */
-export type RaceFault = 'race-election' | 'race-install' | 'depose-slow-leader'
+export type RaceFault =
+  | 'race-election'
+  | 'race-install'
+  | 'depose-slow-leader'
+  | 'depose-cold-leader'
 
 /** An installation has three outcomes, so it gets more turns. */
 export const RACE_FAULTS: readonly RaceFault[] = [
   'race-election',
   'race-install',
   'race-install',
-  'depose-slow-leader'
+  'depose-slow-leader',
+  'depose-cold-leader'
 ]
 
 const SYNC_MS: DurationRange = [300, 600]
@@ -29,6 +34,9 @@ const SLOW_MS: DurationRange = [600, 1_200]
 const HELD_MS: DurationRange = [1_000, 1_500]
 const STEP_MS: DurationRange = [10, 80]
 const MUTE_MS: DurationRange = [200, 800]
+const COLD_READ_MS = 400
+/** Enough that one is likely to be in the leader's log. */
+const COLD_WRITES = 8
 const CALL_TIMEOUT_MS = 1_000
 const LOCK = { key: utf8('lock/race'), isInternal: false, shared: false, ttlMs: 3_000 } as const
 
@@ -52,7 +60,7 @@ export function injectRaceFault(context: FaultContext, fault: RaceFault): void {
   if (pairs.length === 0) return
   const awaited = pairs.filter(({ leader }) => pollsOf(leader).length > 0)
   if (awaited.length === 0) addLockWaiter(context)
-  const prefersWaiters = fault === 'depose-slow-leader' && awaited.length > 0
+  const prefersWaiters = fault === 'depose-cold-leader' && awaited.length > 0
   const race = { ...context, ...pick(context.random, prefersWaiters ? awaited : pairs) }
   switch (fault) {
     case 'race-election':
@@ -61,6 +69,8 @@ export function injectRaceFault(context: FaultContext, fault: RaceFault): void {
       return raceInstall(race)
     case 'depose-slow-leader':
       return deposeSlowLeader(race)
+    case 'depose-cold-leader':
+      return deposeColdLeader(race)
     default:
       unreachable(fault)
   }
@@ -179,18 +189,13 @@ function sendSnapshotOfNextEntry(race: Race): void {
 }
 
 /**
- * A node's followers commit faster than its own disk syncs, so the polls of its locks' waiters are
- * held. Then it steps down, and the followers elect others without hearing it. Their entries
- * replace those that it is still syncing.
+ * A node with a slow disk steps down, and its followers elect others without hearing it. Their
+ * entries replace those that it is still syncing.
  */
 function deposeSlowLeader(race: Race): void {
   const { cluster, later } = race
   const { node } = race.leader
   const led = runningCopies(race).filter((copy) => copy.node === node && copy.log.isLeader)
-  const poll = (): void => {
-    for (const call of led.filter(isRunning).flatMap(pollsOf))
-      node.server?.localClient.call(call, { timeoutMs: CALL_TIMEOUT_MS }, () => {})
-  }
   const mute = (): void => {
     const all = cluster.nodes.map(({ name }) => name)
     later(MUTE_MS, 'mute leader', cluster.network.partition([node.name], all, 'one'))
@@ -202,7 +207,38 @@ function deposeSlowLeader(race: Race): void {
     for (const { log } of led.filter(isRunning)) log.stepDown()
   }
   slowDown(race, node)
-  inSteps(race, [() => led.forEach(proposeEntry), poll, poll, mute, alarm])
+  inSteps(race, [() => led.forEach(proposeEntry), mute, alarm])
+}
+
+/**
+ * A leader has committed a write, and waits for the disk to read its row. The polls of its locks'
+ * waiters are confirmed meanwhile, but run only after it has stepped down.
+ */
+function deposeColdLeader(race: Race): void {
+  const { leader, random, later } = race
+  const { node, log } = leader
+  const { pageCache } = node.store
+  const { readMs } = pageCache
+  if (readMs === COLD_READ_MS) return
+  pageCache.readMs = COLD_READ_MS
+  later(SLOW_MS, 'cold reads', () => {
+    pageCache.readMs = readMs
+  })
+  const send = (call: CallOperation): void => {
+    if (isRunning(leader))
+      node.server?.localClient.call(call, { timeoutMs: CALL_TIMEOUT_MS }, () => {})
+  }
+  const write = (): void => {
+    for (let i = 0; i < COLD_WRITES; i++) {
+      const key = utf8(`cold/${random.below(1e9)}`)
+      send({ kind: 'mutate', operation: { type: 'delete', key } })
+    }
+  }
+  const poll = (): void => (isRunning(leader) ? pollsOf(leader) : []).forEach(send)
+  const stepDown = (): void => {
+    if (isRunning(leader) && log.isLeader) log.stepDown()
+  }
+  inSteps(race, [write, poll, poll, stepDown])
 }
 
 /** The calls with which the waiters for the locks of a log ask whether it is their turn. */
