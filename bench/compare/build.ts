@@ -9,10 +9,11 @@ import {
   readFileSync,
   renameSync,
   rmSync,
-  symlinkSync
+  symlinkSync,
+  writeFileSync
 } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 
 const ROOT = fileURLToPath(new URL('../..', import.meta.url))
@@ -45,11 +46,10 @@ function build(hash: string, directory: string): void {
   try {
     const archive = execFileSync('git', ['archive', hash], { cwd: ROOT, maxBuffer: 2 ** 28 })
     execFileSync('tar', ['-x'], { cwd, input: archive })
-    const sharesPackages = sharePackages(cwd, partial)
-    if (!sharesPackages) execFileSync('npm', ['ci'], { cwd, stdio: ['ignore', 2, 2] })
+    providePackages(cwd, partial)
     const withoutTypeCheck = ['run', '--silent', 'build', '--', '--noCheck']
     execFileSync('npm', withoutTypeCheck, { cwd, stdio: ['ignore', 2, 2] })
-    for (const name of sharesPackages ? SHIPPED : [...SHIPPED, 'node_modules']) {
+    for (const name of SHIPPED) {
       cpSync(join(cwd, name), join(partial, name), { recursive: true, verbatimSymlinks: true })
     }
     // A concurrent run may have finished first.
@@ -61,39 +61,69 @@ function build(hash: string, directory: string): void {
 }
 
 /**
- * Links the packages of this checkout into `cwd`, which is much faster than `npm ci`. Those that
- * this checkout has dropped are installed in `output`. Returns false if the versions differ.
+ * Gives `cwd` the packages of its lock file. Those that this checkout has too are linked, which is
+ * much faster than `npm ci`. The others are installed in `output`.
  */
-function sharePackages(cwd: string, output: string): boolean {
-  const ours = lockedPackages(ROOT)
-  const missing = lockedPackages(cwd).filter((one) => !ours.includes(one))
-  const scopeOrName = (one: string) => /^node_modules\/(@?[^/@]+)/.exec(one)?.[1]
-  const taken = new Set(ours.map(scopeOrName))
-  if (missing.some((one) => taken.has(scopeOrName(one)))) return false
+function providePackages(cwd: string, output: string): void {
+  const dependencies = differingDependencies(cwd)
   mkdirSync(join(output, 'node_modules'))
-  if (missing.length > 0) {
-    const specs = missing.map((one) => one.replace(/^.*node_modules\//, ''))
-    const flags = ['--prefix', output, '--no-save', '--ignore-scripts', '--prefer-offline']
-    execFileSync('npm', ['install', ...flags, ...specs], { cwd, stdio: ['ignore', 2, 2] })
+  if (Object.keys(dependencies).length > 0) {
+    writeFileSync(join(output, 'package.json'), JSON.stringify({ dependencies }))
+    cpSync(join(cwd, 'package-lock.json'), join(output, 'package-lock.json'))
+    const args = ['ci', '--prefix', output, '--ignore-scripts', '--prefer-offline', '--no-audit']
+    execFileSync('npm', args, { cwd: output, stdio: ['ignore', 2, 2] })
   }
-  mkdirSync(join(cwd, 'node_modules'))
-  for (const modules of [join(output, 'node_modules'), join(ROOT, 'node_modules')]) {
-    for (const name of readdirSync(modules)) {
+  for (const modules of [join(ROOT, 'node_modules'), join(output, 'node_modules')]) {
+    const names = readdirSync(modules).flatMap((name) =>
+      name.startsWith('@') ? readdirSync(join(modules, name)).map((one) => join(name, one)) : name
+    )
+    for (const name of names) {
       const link = join(cwd, 'node_modules', name)
-      if (!existsSync(link)) symlinkSync(join(modules, name), link)
+      // The commands of the build tools are this checkout's.
+      if (name.startsWith('.') && existsSync(link)) continue
+      mkdirSync(dirname(link), { recursive: true })
+      rmSync(link, { force: true })
+      symlinkSync(join(modules, name), link)
     }
   }
-  return true
+}
+
+/** The direct dependencies in `cwd` that need any package in a version which this checkout lacks. */
+function differingDependencies(cwd: string): Record<string, string> {
+  const [ours, theirs] = [lockOf(ROOT), lockOf(cwd)]
+  const packages = Object.entries(theirs).filter(([path]) => isShared(path))
+  const nameOf = (path: string): string => path.replace(/^.*node_modules\//, '')
+  const differing = new Set<string>()
+  for (let before = -1; differing.size > before; ) {
+    before = differing.size
+    for (const [path, { version, dependencies = {} }] of packages) {
+      const needsOne = Object.keys(dependencies).some((name) => differing.has(name))
+      if (needsOne || version !== ours[path]?.version) differing.add(nameOf(path))
+    }
+  }
+  const direct = { ...theirs['']?.dependencies, ...theirs['']?.devDependencies }
+  return Object.fromEntries(Object.entries(direct).filter(([name]) => differing.has(name)))
 }
 
 const NODE_JS = /^node_modules\/(keymesh-node|node|node-(bin|darwin|linux|win)-.*)$/
 
-/** `PATH@VERSION` of every dependency in the lock file. All builds run on the same Node.js. */
+/** All builds run on the same Node.js. */
+const isShared = (path: string): boolean => path.startsWith('node_modules/') && !NODE_JS.test(path)
+
+interface LockedPackage {
+  readonly version?: string
+  readonly dependencies?: Readonly<Record<string, string>>
+  readonly devDependencies?: Readonly<Record<string, string>>
+}
+
+/** The packages of the lock file by their paths. The path of the project itself is empty. */
+function lockOf(directory: string): Readonly<Record<string, LockedPackage>> {
+  return JSON.parse(readFileSync(join(directory, 'package-lock.json'), 'utf8')).packages
+}
+
+/** `PATH@VERSION` of every dependency in the lock file. */
 function lockedPackages(directory: string): string[] {
-  const { packages } = JSON.parse(readFileSync(join(directory, 'package-lock.json'), 'utf8')) as {
-    readonly packages: Readonly<Record<string, { readonly version?: string }>>
-  }
-  return Object.entries(packages)
-    .filter(([path]) => path.startsWith('node_modules/') && !NODE_JS.test(path))
+  return Object.entries(lockOf(directory))
+    .filter(([path]) => isShared(path))
     .map(([path, { version }]) => `${path}@${version}`)
 }
