@@ -211,16 +211,18 @@ export class KeyHistories {
   }
 
   /**
-   * Checks a read under a pessimistic lock, which shows a key that has expired since the grant. The
-   * result of the whole snapshot or transaction is checked as usual.
+   * Checks a read under a pessimistic lock, which shows a key that has expired since the grant. No
+   * grant precedes `lockingSince`. The result of the whole snapshot or transaction is checked as
+   * usual.
    */
-  checkHeldRead(read: KeyRead, startedAt: number): void {
+  checkHeldRead(read: KeyRead, startedAt: number, lockingSince: number): void {
     const [key, revision] = read
     const versions = this.#of(key)
     const i = versions.findLastIndex(({ at }) => at < startedAt)
     const [written, ended] = [versions[i - 1], versions[i]]
     const hasExpired = written?.expiry !== undefined && ended?.revision === written.revision
-    if (!hasExpired || written.revision !== revision) this.checkRead([read], startedAt)
+    const isHeld = hasExpired && written.revision === revision && ended.at >= lockingSince
+    if (!isHeld) this.checkRead([read], startedAt)
   }
 
   /** Returns the intervals since `startedAt` in which the key had `revision`. */

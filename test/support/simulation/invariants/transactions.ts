@@ -134,6 +134,7 @@ export class TransactionInvariants {
    * replica's results may be wrong.
    */
   #isDisabled = false
+  readonly #lockingSince = new Map<number, number>()
 
   /** Checks an entry's commands. `isIntact` is false if the replica was corrupted on purpose. */
   onExecuted(log: GroupId, { kind, data }: Entry, { touched, results, isIntact }: Execution): void {
@@ -192,8 +193,14 @@ export class TransactionInvariants {
     if (!this.#isDisabled) this.keys.checkRead(reads, startedAt)
   }
 
-  checkHeldRead(read: KeyRead, startedAt: number): void {
-    if (!this.#isDisabled) this.keys.checkHeldRead(read, startedAt)
+  /** Call when the transaction `holder` asks for a pessimistic lock. */
+  onLockRequest(holder: number): void {
+    if (!this.#lockingSince.has(holder)) this.#lockingSince.set(holder, this.keys.now())
+  }
+
+  checkHeldRead(read: KeyRead, startedAt: number, holder: number): void {
+    const lockingSince = this.#lockingSince.get(holder) ?? startedAt
+    if (!this.#isDisabled) this.keys.checkHeldRead(read, startedAt, lockingSince)
   }
 
   onOutcome(id: TransactionId, decision: Decision): void {

@@ -346,13 +346,17 @@ test('a key that a transaction holds expires when the transaction is resolved', 
   expect(read('k', 1)).toThrow('was stale')
 })
 
-test('a read under a pessimistic lock may miss an expiry, but no write', () => {
-  const readHeld = () => invariants.checkHeldRead(['k', 1], invariants.beginRead())
+test('a read under a pessimistic lock may miss a later expiry, but no write', () => {
+  const readHeld = (holder: number) =>
+    invariants.checkHeldRead(['k', 1], invariants.beginRead(), holder)
   putWithTtl('k', 100)
+  invariants.onLockRequest(1)
   advanceTo(100)
-  readHeld()
+  invariants.onLockRequest(2)
+  readHeld(1)
+  expect(() => readHeld(2)).toThrow('was stale')
   plainPut(OTHER, 'k')
-  expect(readHeld).toThrow('was stale')
+  expect(() => readHeld(1)).toThrow('was stale')
 })
 
 test('detects a transaction that may block requests for over 20 s', () => {
