@@ -88,7 +88,7 @@ function providePackages(cwd: string, output: string): void {
   }
 }
 
-/** The direct dependencies in `cwd` that need any package in a version which this checkout lacks. */
+/** The direct dependencies in `cwd` that need a package in a version which this checkout lacks. */
 function differingDependencies(cwd: string): Record<string, string> {
   const [ours, theirs] = [lockOf(ROOT), lockOf(cwd)]
   const packages = Object.entries(theirs).filter(([path]) => isShared(path))
