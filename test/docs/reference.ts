@@ -74,14 +74,16 @@ const PAGES: Readonly<Record<string, string>> = {
 const CAUSES: Readonly<Partial<Record<Code, string>>> = {
   invalid_argument: 'An argument is invalid.',
   unauthenticated: 'A credential is missing, wrong or expired.',
-  forbidden: 'A [role](security.md#permissions) or [origin](security.md#browsers) was refused.',
+  forbidden:
+    "The user's [roles](security.md#permissions) or the web page's " +
+    '[origin](security.md#browsers) do not allow the request.',
   unknown_node: 'The node does not exist.',
   unknown_route: 'The API has no such path and method.',
   not_a_number: 'An increment failed.',
-  contention: 'A transaction [conflicted](transactions.md#contention) until its timeout.',
+  contention: 'A transaction kept [conflicting](transactions.md#contention) until its timeout.',
   locked: 'The lock was still held when the wait ended.',
   lock_lost: 'The lock has expired or was released.',
-  too_few_nodes: 'Too few nodes would remain, or one is too old.',
+  too_few_nodes: "The change would leave too few nodes, or a node's release is too old.",
   conflict: 'The key is not at the expected revision.',
   overloaded:
     'The node is [overloaded](troubleshooting.md#keymeshoverloaded), or a quota is used up.',
