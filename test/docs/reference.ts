@@ -74,16 +74,11 @@ const PAGES: Readonly<Record<string, string>> = {
 const CAUSES: Readonly<Partial<Record<Code, string>>> = {
   invalid_argument: 'An argument is invalid.',
   unauthenticated: 'A credential is missing, wrong or expired.',
-  forbidden:
-    "The user's [roles](security.md#permissions) or the web page's " +
-    '[origin](security.md#browsers) do not allow the request.',
   unknown_node: 'The node does not exist.',
   unknown_route: 'The API has no such path and method.',
-  not_a_number: 'An increment failed.',
   contention: 'A transaction kept [conflicting](transactions.md#contention) until its timeout.',
   locked: 'The lock was still held when the wait ended.',
   lock_lost: 'The lock has expired or was released.',
-  too_few_nodes: "The change would leave too few nodes, or a node's release is too old.",
   conflict: 'The key is not at the expected revision.',
   overloaded:
     'The node is [overloaded](troubleshooting.md#keymeshoverloaded), or a quota is used up.',
@@ -95,6 +90,23 @@ const CAUSES: Readonly<Partial<Record<Code, string>>> = {
   unknown_outcome: 'A write was sent but not confirmed.',
   closed: 'Client library only.',
   undecodable: 'Client library only.'
+}
+
+/** Replaces both cause and advice, where the advice is unclear without the error's message. */
+const EXPLANATIONS: Readonly<Partial<Record<Code, string>>> = {
+  forbidden:
+    'The user lacks a [permission](security.md#permissions), or a browser sent the request ' +
+    'from an [origin](security.md#browsers) that is not allowed.',
+  not_a_number:
+    'An increment failed. The stored value and the result must both be safe decimal integers.',
+  too_few_nodes:
+    'A change to the cluster would leave too few nodes. Add a node or lower the number of ' +
+    'replicas. The code can also mean that a node is too old for the request. In that case, ' +
+    'update all nodes and run `keymesh cluster upgrade`.',
+  compacted:
+    'The requested changes are too old, or were made while history was off. If a watch or feed ' +
+    'failed, reread the keys and start a new one. If you asked for a past state, choose a later ' +
+    'time.'
 }
 
 export const GENERATORS: Readonly<Record<string, () => string>> = {
@@ -113,7 +125,8 @@ export const GENERATORS: Readonly<Record<string, () => string>> = {
         code(name),
         String(status),
         retryable ? 'yes' : 'no',
-        `${CAUSES[name as Code] ?? ''} ${advice.replaceAll('"', '`')}`.trim()
+        EXPLANATIONS[name as Code] ??
+          `${CAUSES[name as Code] ?? ''} ${advice.replaceAll('"', '`')}`.trim()
       ])
     ),
   metrics: formatMetrics,
