@@ -73,7 +73,6 @@ const PAGES: Readonly<Record<string, string>> = {
 /** Precedes the advice of a code, unless that already states the cause. */
 const CAUSES: Readonly<Partial<Record<Code, string>>> = {
   invalid_argument: 'An argument is invalid.',
-  unauthenticated: 'A credential is missing, wrong or expired.',
   unknown_node: 'The node does not exist.',
   unknown_route: 'The API has no such path and method.',
   contention: 'A transaction kept [conflicting](transactions.md#contention) until its timeout.',
@@ -94,6 +93,9 @@ const CAUSES: Readonly<Partial<Record<Code, string>>> = {
 
 /** Replaces both cause and advice, where the advice is unclear without the error's message. */
 const EXPLANATIONS: Readonly<Partial<Record<Code, string>>> = {
+  unauthenticated:
+    'The [user token](security.md#sending-a-token) or the ' +
+    '[cluster key](security.md) is missing, wrong or expired.',
   forbidden:
     'The user lacks a [permission](security.md#permissions), or a browser sent the request ' +
     'from an [origin](security.md#browsers) that is not allowed.',
