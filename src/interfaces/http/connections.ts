@@ -115,6 +115,11 @@ export class Connections {
     clearTimeout(timer)
   }
 
+  /** Includes WebSockets. */
+  get count(): number {
+    return this.#accepted.size
+  }
+
   get upgradedMax(): number {
     return Math.floor(this.#server.maxConnections * UPGRADED_SHARE_MAX)
   }

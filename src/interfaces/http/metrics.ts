@@ -43,6 +43,7 @@ export class HttpMetrics {
   readonly requests = new OperationMetrics()
   inFlight = 0
   direct = 0
+  connections: { readonly count: number; readonly upgradedMax: number } | undefined
   readonly #verbose: boolean
 
   constructor(logger: Logger) {
@@ -127,6 +128,16 @@ export const HTTP_METRICS: readonly Metric<HttpMetrics>[] = [
     'keymesh_http_direct_requests_total',
     'HTTP requests that took the direct path, which costs less CPU.',
     (metrics) => metrics.direct
+  ),
+  gauge(
+    'keymesh_http_connections',
+    'Open HTTP connections, including WebSockets.',
+    ({ connections }) => connections?.count
+  ),
+  gauge(
+    'keymesh_http_connections_limit',
+    'Beyond this number, idle HTTP connections are closed, and new ones may be refused.',
+    ({ connections }) => connections?.upgradedMax
   ),
   gauge('keymesh_http_requests_inside', 'HTTP requests in progress.', (metrics) => metrics.inFlight)
 ]

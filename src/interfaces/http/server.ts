@@ -103,6 +103,7 @@ export async function startHttpServer(options: HttpOptions): Promise<HttpServer>
   const server = openServer(certificates, requestListener({ ...checks, handlers, ui }))
   answerMalformed(server, pipeline, logger)
   const connections = new Connections(server, pipeline)
+  metrics.connections = connections
   const routes = new DirectRoutes(access.known.bind(access), logger)
   const parts = { server, pipeline, connections }
   serveDirectly({ ...parts, routes, bodies, metrics })

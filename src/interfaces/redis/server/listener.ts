@@ -96,6 +96,7 @@ export class RedisListener {
   serve(deps: Omit<ServerDeps, 'port' | 'runId' | 'clientsMax' | 'processStats'>): void {
     if (this.#closed !== undefined) return
     const clientsMax = Math.min(CLIENTS_MAX, Math.floor(this.#options.socketsMax * CLIENT_SHARE))
+    this.stats.clientsMax = clientsMax
     this.#server = new RedisServer(
       {
         ...deps,

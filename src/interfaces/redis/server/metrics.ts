@@ -32,6 +32,7 @@ export class ServerStats {
     killed: 0
   }
   openConnections = 0
+  clientsMax: number | undefined
   acceptedConnections = 0
   /** The number of error replies by their code, for `INFO`. */
   readonly errors = new Map<string, number>()
@@ -56,6 +57,11 @@ export type DisconnectReason = keyof ServerStats['disconnects']
 
 export const REDIS_SERVER_METRICS: readonly Metric<ServerStats>[] = [
   gauge('keymesh_redis_connections', 'Open Redis connections.', (stats) => stats.openConnections),
+  gauge(
+    'keymesh_redis_connections_limit',
+    'Redis connections beyond this number are refused.',
+    (stats) => stats.clientsMax
+  ),
   counter(
     'keymesh_redis_connections_accepted_total',
     'Accepted Redis connections.',
