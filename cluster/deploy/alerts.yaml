@@ -99,8 +99,13 @@ groups:
           summary: "{{ $labels.instance }} is overloaded and rejects requests"
 
       - alert: KeyMeshDiskFilling
-        expr: predict_linear(keymesh_disk_room_bytes[1h], 6 * 3600) < 0 and keymesh_disk_level == 0
-        for: 30m
+        # A slow trend must last for half an hour. A disk that fills within the hour cannot wait.
+        expr: >-
+          (predict_linear(keymesh_disk_room_bytes[1h], 6 * 3600) < 0
+          and predict_linear(keymesh_disk_room_bytes[1h] offset 25m, 6 * 3600) < 0
+          or predict_linear(keymesh_disk_room_bytes[10m], 3600) < 0)
+          and keymesh_disk_level == 0
+        for: 5m
         labels: { severity: warning }
         annotations:
           runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshdiskfilling'
@@ -174,7 +179,8 @@ groups:
           summary: "The clock of the cluster is off by {{ $value | humanizeDuration }}, so dates are refused; see keymesh status"
 
       - alert: KeyMeshLongPauses
-        expr: nodejs_eventloop_lag_max_seconds{job=~"keymesh.*"} > 0.5
+        # Only one scrape shows a pause, and rules may be evaluated less often than that.
+        expr: max_over_time(nodejs_eventloop_lag_max_seconds{job=~"keymesh.*"}[5m]) > 0.5
         labels: { severity: warning }
         annotations:
           runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshlongpauses'
@@ -270,12 +276,20 @@ groups:
           summary: "A {{ $labels.work }} is blocked; keymesh status names the cause"
 
       - alert: KeyMeshFileDescriptors
-        expr: process_open_fds{job=~"keymesh.*"} / process_max_fds > 0.8
+        # Each listener refuses connections at its own limit, long before the descriptors run out.
+        expr: >-
+          process_open_fds{job=~"keymesh.*"} / process_max_fds > 0.8
+          or label_replace(keymesh_http_connections / keymesh_http_connections_limit > 0.8,
+          "limit", "HTTP connections", "", "")
+          or label_replace(keymesh_redis_connections / keymesh_redis_connections_limit > 0.8,
+          "limit", "Redis connections", "", "")
         for: 1m
         labels: { severity: warning }
         annotations:
           runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshfiledescriptors'
-          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors"
+          summary: >-
+            {{ $labels.instance }} uses {{ $value | humanizePercentage }} of its
+            {{ or $labels.limit "file descriptors" }}
 
       - alert: KeyMeshBackupAge
         expr: time() - max by (job, cluster) (keymesh_last_backup_timestamp_seconds) > 25 * 3600

@@ -10,6 +10,7 @@ import { noResults } from '../../../src/core/server/recording/request-log.ts'
 import { HTTP_METRICS, HttpMetrics, metricsText } from '../../../src/interfaces/http/metrics.ts'
 import { PROCESS_METRICS } from '../../../src/interfaces/http/process-metrics.ts'
 import { REDIS_DATABASE_METRICS } from '../../../src/interfaces/redis/feature.ts'
+import { REDIS_SERVER_METRICS } from '../../../src/interfaces/redis/server/metrics.ts'
 import { parseMetrics } from '../../support/http/metrics-parser.ts'
 
 // Each shipped alert must fire on the first occurrence of its problem, and not otherwise. Without
@@ -22,8 +23,9 @@ const RESULTS = 'keymesh_request_results_total'
 const runbookOf = (name: string, base = 'docs'): string =>
   `${base}/troubleshooting.md#${name.toLowerCase()}`
 
+const REDIS_METRICS = [...REDIS_DATABASE_METRICS, ...REDIS_SERVER_METRICS]
 const METRICS = new Map(
-  [...HTTP_METRICS, ...NODE_METRICS, ...REDIS_DATABASE_METRICS, ...PROCESS_METRICS].map(
+  [...HTTP_METRICS, ...NODE_METRICS, ...REDIS_METRICS, ...PROCESS_METRICS].map(
     (metric): [string, Pick<Metric<never>, 'type' | 'labels'>] => [metric.name, metric]
   )
 )
@@ -369,6 +371,16 @@ const EXPIRING_CLIENT_CA: Case = {
   at: '2m'
 }
 
+const MANY_REDIS_CONNECTIONS: Case = {
+  series: {
+    ...gauge('keymesh_redis_connections', 9_000),
+    [`keymesh_redis_connections_limit{${OF}}`]: '10000x80'
+  },
+  labels: { ...NODE, limit: 'Redis connections' },
+  summary: 'a uses 90% of its Redis connections',
+  at: '3m'
+}
+
 /** A node of a second cluster, whose job has a longer name. */
 const DOWN_IN_SECOND_CLUSTER: Case = {
   series: { [`up{${OF}}`]: '1x80', 'up{job="keymesh-west",instance="b"}': '1x5 0x80' },
@@ -438,6 +450,7 @@ test('each problem fires its own alert and no other', (context) => {
   const healthy = { series: machine('2x80'), labels: {}, summary: '', at: '15m' }
   tests.push(ruleTest('no alert for a healthy machine with two processes', healthy))
   tests.push(ruleTest('KeyMeshCertificateExpiry', EXPIRING_CLIENT_CA))
+  tests.push(ruleTest('KeyMeshFileDescriptors', MANY_REDIS_CONNECTIONS))
   tests.push(ruleTest('KeyMeshNodeDown', DOWN_IN_SECOND_CLUSTER))
   tests.push(ruleTest('KeyMeshNodeDown', ONE_OF_THREE_DEAD))
   tests.push(ruleTest('KeyMeshElections', electionsWithPlanned(50)))
