@@ -27,6 +27,8 @@ interface ProcessFolder extends Pick<Part, 'paths' | 'packages' | 'condaPackages
   /** The number of parts that share the folder's files. */
   readonly shards?: number
   readonly args?: readonly string[]
+  /** Whether the part also runs the folder of the same name in test/simulation. */
+  readonly hasSimulations?: true
 }
 
 /** CI plans this much time for a part on two cores. The runner reports one that takes longer. */
@@ -76,6 +78,15 @@ const PACKAGE = ['package.json', 'package-lock.json', 'scripts/', 'bin/']
 
 /** Every folder of test/processes. Each is also about its own files. */
 const PROCESS_FOLDERS: Readonly<Record<string, ProcessFolder>> = {
+  alerts: {
+    paths: [
+      ...src('core/server', 'interfaces/http', 'node'),
+      'cluster/deploy/alerts.yaml',
+      'test/support/alerts/'
+    ],
+    packages: ['prometheus'],
+    hasSimulations: true
+  },
   archive: { paths: ARCHIVE, condaPackages: ['seaweedfs'] },
   backup: { paths: BACKUP },
   cli: { paths: src('cli') },
@@ -195,6 +206,7 @@ function simulations(): Part[] {
   }))
   const rest = readdirSync(new URL('simulation', import.meta.url))
     .filter((name) => !SIMULATIONS.some(({ folders }) => folders.includes(name)))
+    .filter((name) => !PROCESS_FOLDERS[name]?.hasSimulations)
     .map((name) => `test/simulation/${name}`)
   const paths = [...src('testing', 'client', 'core', 'layers/copy'), SIMULATION_SUPPORT, ...rest]
   return [...grouped, { ...vitest('simulation:other', ['simulation'], ...rest), paths }]
@@ -221,14 +233,16 @@ function seededParts({ name, file, count, paths }: (typeof SEEDED_FILES)[number]
 }
 
 function processTests(folder: string): Part[] {
-  const path = `test/processes/${folder}/`
   const entry = PROCESS_FOLDERS[folder]
-  if (entry === undefined) throw new Error(`${path} is in no part; add it to test/long-parts.ts`)
+  if (entry === undefined)
+    throw new Error(`test/processes/${folder}/ is in no part; add it to test/long-parts.ts`)
+  const suites = entry.hasSimulations ? ['processes', 'simulation'] : ['processes']
+  const own = suites.map((suite) => `test/${suite}/${folder}/`)
   const { paths, packages = [], condaPackages = [], shards = 1, args = [] } = entry
   return Array.from({ length: shards }, (_, i) => {
     const name = shards === 1 ? folder : `${folder}:${i + 1}`
-    const step = vitest(name, ['processes'], path, `--shard=${i + 1}/${shards}`, ...args)
-    return { ...step, paths: [...paths, path], packages, condaPackages }
+    const step = vitest(name, suites, ...own, `--shard=${i + 1}/${shards}`, ...args)
+    return { ...step, paths: [...paths, ...own], packages, condaPackages }
   })
 }
 

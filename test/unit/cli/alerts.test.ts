@@ -12,6 +12,7 @@ import { PROCESS_METRICS } from '../../../src/interfaces/http/process-metrics.ts
 import { REDIS_DATABASE_METRICS } from '../../../src/interfaces/redis/feature.ts'
 import { REDIS_SERVER_METRICS } from '../../../src/interfaces/redis/server/metrics.ts'
 import { parseMetrics } from '../../support/http/metrics-parser.ts'
+import { testFiles } from '../../test-files.ts'
 
 // Each shipped alert must fire on the first occurrence of its problem, and not otherwise. Without
 // promtool, the rules are only checked against the metric definitions.
@@ -37,6 +38,13 @@ test('each alert links to its own section of the troubleshooting page', () => {
   const links = NAMES.map((name) => `'${runbookOf(name, base)}'`)
   expect(TEXT.match(/(?<=runbook_url: ).+/g)).toEqual(links)
   expect(NAMES).toContain('KeyMeshNodeDown')
+})
+
+test('the long part `alerts` causes the fault of each alert, and checks its timing', () => {
+  const files = testFiles('long').filter((file) => /^test\/\w+\/alerts\//.test(file))
+  const code = files.map((file) => readFileSync(file, 'utf8')).join('')
+  const checked = code.match(/(?<=^ +\w+\.expect(Within|Before)\(')\w+/gm)
+  expect([...new Set(checked)].sort()).toEqual(NAMES.toSorted())
 })
 
 test('the rules use only series that a node exports from its start', () => {
