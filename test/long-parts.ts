@@ -170,7 +170,7 @@ const SEEDED_FILES = [
   { name: 'textbook', file: 'testing/textbook.slow.test.ts', count: 250, paths: src('testing') }
 ]
 
-/** The parts of `npm run test:long`, which run with KEYMESH_LONG=1. */
+/** The parts of `npm run test:long`, which run with TEST_LONG=1. */
 export function longParts(): Part[] {
   const modules = ['unit', 'scenario', 'contract', 'fuzz']
   const moduleTests = [...modules, 'compatibility'].map((suite) => `test/${suite}/`)

@@ -162,7 +162,7 @@ async function main({ steps, parts, omitted }: Options): Promise<number> {
   )
   const results = [
     ...(await Promise.all([building, ...lanes])).flat(),
-    ...(await runSteps(parts, { directory, env: { ...env, KEYMESH_LONG: '1' } }))
+    ...(await runSteps(parts, { directory, env: { ...env, TEST_LONG: '1' } }))
   ]
   printSlowFiles(steps, directory)
   const facts = sumFacts(factsFile)

@@ -11,7 +11,7 @@ import { readdirSync } from 'node:fs'
 export type Length = 'short' | 'slow' | 'long'
 
 /** Names the lengths that vitest runs, separated by commas. */
-export const LENGTHS_VARIABLE = 'KEYMESH_TEST_LENGTHS'
+export const LENGTHS_VARIABLE = 'TEST_LENGTHS'
 
 export function lengthOf(file: string): Length {
   if (file.endsWith('.long.test.ts')) return 'long'

@@ -16,7 +16,7 @@ export interface Facts {
   readonly omitted?: readonly string[]
 }
 
-export const FACTS_FILE = 'KEYMESH_TEST_FACTS'
+export const FACTS_FILE = 'TEST_FACTS'
 
 /** Adds to the totals of this run. Does nothing unless test/run.ts started the test. */
 export function reportFacts(facts: Facts): void {

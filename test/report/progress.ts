@@ -3,7 +3,7 @@ import { relative } from 'node:path'
 import type { Reporter, TestModule, TestSpecification } from 'vitest/node'
 
 /** test/run.ts sets this to the name of the step that runs vitest. */
-export const STEP_VARIABLE = 'KEYMESH_TEST_STEP'
+export const STEP_VARIABLE = 'TEST_STEP'
 /** test/run.ts collects the output of a step, and passes its own as this file descriptor. */
 export const RUNNER_OUTPUT = 3
 const PAUSE_MS_MIN = 10_000

@@ -9,7 +9,7 @@ import { fileURLToPath } from 'node:url'
 const NAMESPACE_FLAGS = ['--net', '--mount', '--pid', '--fork', '--kill-child', '--mount-proc']
 /** Lets an unprivileged user act as root in a user namespace, if the system allows that. */
 const AS_ROOT = ['--user', '--map-root-user']
-const ISOLATED = 'KEYMESH_TORTURE_INSIDE'
+const ISOLATED = 'TORTURE_INSIDE'
 
 /** True in the process that `runIsolated` starts. */
 export const isIsolated = process.env[ISOLATED] !== undefined

@@ -9,7 +9,7 @@ test.runIf(IS_LONG)('the recipes are correct under random faults', OPTIONS, asyn
   let splitAndMerged = 0
   for (const seed of SEEDS) {
     const { writes, completed, splits, merges } = await runRecipeSeed(seed).catch((cause) => {
-      const variables = `KEYMESH_LONG=1 TEST_FIRST_SEED=${seed} TEST_SEEDS=1`
+      const variables = `TEST_LONG=1 TEST_FIRST_SEED=${seed} TEST_SEEDS=1`
       throw new Error(`repeat this failure with ${variables}`, { cause })
     })
     expect(Math.min(writes, completed), `seed ${seed}`).toBeGreaterThan(0)
