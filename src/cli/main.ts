@@ -9,7 +9,7 @@ import { ignoresHangUp } from './hang-up.ts'
 import { ignoreOutputErrors, printFailure, printMessage, printResult } from './output.ts'
 import { buildProgram } from './program.ts'
 import { EXIT } from './result.ts'
-import { resolveSettings, type Sources } from './settings.ts'
+import { resolveSettings, type Sources, warnOfUnknownVariables } from './settings.ts'
 
 /** 128 plus the signal number, as in shells. */
 const SIGNAL_EXIT_CODES = { SIGHUP: 129, SIGINT: 130, SIGTERM: 143 } as const
@@ -57,7 +57,9 @@ async function run(
 ): Promise<void> {
   state.isNode = command.kind === 'node'
   const sources: Sources = { flags, environment: process.env, warn: printMessage }
-  const values = resolveSettings(sources, optionsOf(command))
+  const spec = optionsOf(command)
+  if (state.isNode) warnOfUnknownVariables(sources, [...spec.settings, ...spec.fileSettings])
+  const values = resolveSettings(sources, spec)
   state.json = values.get('json') === true
   if (command.kind === 'node') {
     await command.run(values, sources)

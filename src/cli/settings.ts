@@ -2,12 +2,24 @@ import { existsSync } from 'node:fs'
 import { errorCode, errorMessage } from '../base/platform/errors.ts'
 import { parseDuration } from '../base/platform/units.ts'
 import { InvalidOptions, MissingFile } from '../node/options.ts'
-import { cleanPath, unquote } from '../node/setting-text.ts'
+import { cleanPath, firstLine, unquote } from '../node/setting-text.ts'
 import { decodeTextFile, parseJson, readSmallFile } from './text-files.ts'
 
 const CONFIG_BYTES_MAX = 1024 * 1024
 /** The size limit of a key or token file. A bearer token must fit into an HTTP header. */
 const SECRET_BYTES_MAX = 16 * 1024
+/** Variables that the configuration file does not have. */
+const VARIABLE_ONLY = [
+  'config',
+  'clusterKey',
+  'token',
+  'supervised',
+  'lockKey',
+  'lockToken',
+  'testSeed'
+]
+/** Kubernetes sets these for each service whose name begins with `keymesh`. */
+const FOREIGN_VARIABLE = /_(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT(_\d+_\w+)?)$/
 
 export const CONFIG = path(
   'config',
@@ -86,6 +98,18 @@ export function resolveSettings(sources: Sources, spec: OptionSpec): SettingValu
   return values
 }
 
+/** Warns of each `KEYMESH_*` variable that no command reads, because it may be a typo. */
+export function warnOfUnknownVariables(
+  { environment, warn }: Sources,
+  settings: readonly Setting[]
+): void {
+  const known = new Set([...settings.map(({ name }) => name), ...VARIABLE_ONLY].map(variableOf))
+  for (const [name, value] of Object.entries(environment)) {
+    if (value && name.startsWith('KEYMESH_') && !known.has(name) && !FOREIGN_VARIABLE.test(name))
+      warn?.(`${name} is not a setting, and is ignored; "keymesh start --help" lists the settings`)
+  }
+}
+
 /**
  * A value of only white space and quotes counts as unset, unless it is the name of an existing
  * file.
@@ -103,7 +127,8 @@ function trimSetting(
 ): string {
   if (isPath) return cleanPath(source, text, existsSync, warn)
   const clean = unquote(kind === 'list' ? text.replace(/\s*,\s*/g, ',') : text)
-  if (/\p{Cc}/u.test(clean)) fail(`${source}: has a control character: ${JSON.stringify(clean)}`)
+  if (/\p{Cc}/u.test(clean)) fail(`${source}: has a control character: ${firstLine(clean)}`)
+  if (/\s#/.test(clean)) warn(`${source}: seems to end with a comment, which is part of the value`)
   return clean
 }
 

@@ -18,6 +18,12 @@ export function unquote(text: string): string {
 }
 
 /**
+ * Quotes `text` for a message, up to its first line break. After an unclosed quote in an env file,
+ * the value includes the following lines, which may hold secrets.
+ */
+export const firstLine = (text: string): string => JSON.stringify(text.replace(/(?<=\n).+/s, '…'))
+
+/**
  * Unquotes a path and checks it for likely typos. A suspicious path causes a warning if it exists,
  * and InvalidOptions if it does not. `source` names the setting in messages.
  */
@@ -39,7 +45,7 @@ export function cleanPath(
       ? PATH_PROBLEMS.find(([pattern]) => pattern.test(rest))?.[1]
       : 'begins or ends with white space'
   if (problem === undefined) return path
-  const subject = `${source}: ${JSON.stringify(path)}`
+  const subject = `${source}: ${firstLine(path)}`
   if (!exists(path)) {
     throw new InvalidOptions(`${subject} ${problem}; correct the path, or create it first`)
   }

@@ -40,7 +40,7 @@ export class DiskFault extends Error {
 }
 
 /** Node.js gives the code of a system error. LevelDB gives only its description, after the path. */
-function conditionOf(error: unknown): DiskCondition | undefined {
+export function conditionOf(error: unknown): DiskCondition | undefined {
   if (error instanceof DiskFault) return error.condition
   if (!isError(error)) return undefined
   const [, description = ''] = /^IO error: .*: (.*)$/s.exec(error.message) ?? []

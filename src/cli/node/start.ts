@@ -1,5 +1,6 @@
 import process from 'node:process'
 import { isatty } from 'node:tty'
+import { conditionOf } from '../../base/platform/disk.ts'
 import { errorMessage } from '../../base/platform/errors.ts'
 import type { Logger, LogLevel } from '../../base/platform/logger.ts'
 import { memoryLimit } from '../../base/platform/memory-limit.ts'
@@ -126,7 +127,7 @@ function printReady(node: StartedNode, options: NodeOptions): void {
 /** Prints the error without a stack. Exits with 1 if a restart may help, otherwise with 2. */
 export function exitWithError(error: unknown, json = false): never {
   if (error instanceof StartInterrupted) process.exit(0)
-  const message = errorMessage(error)
+  const message = errorMessage(error) + (conditionOf(error) === 'unwritable' ? accessAdvice() : '')
   const retryable = !needsOperator(error)
   if (json) {
     const code = retryable ? 'unavailable' : 'invalid_argument'
@@ -134,6 +135,14 @@ export function exitWithError(error: unknown, json = false): never {
     sinkFor(1).write(`${JSON.stringify(failure)}\n`)
   } else printMessage(message)
   process.exit(retryable ? 1 : 2)
+}
+
+function accessAdvice(): string {
+  const user = process.getuid === undefined ? "the node's user" : `user ${process.getuid()}`
+  const advice = `; check that ${user} has access to this path and the directories above it`
+  // systemd sets this variable.
+  if (process.env.INVOCATION_ID === undefined) return advice
+  return `${advice}. The unit can write only to its state directory and its ReadWritePaths`
 }
 
 /**

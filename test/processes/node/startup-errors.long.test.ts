@@ -127,7 +127,7 @@ test('an unwritable data directory exits with 2', async () => {
     const launcher = ['setpriv', '--reuid', '65534', '--clear-groups']
     const run = await runCommand(args, { launcher })
     expect({ mode, ...run }).toMatchObject({ code: 2 })
-    expect(run.stderr).toMatch(/permission denied/i)
+    expect(run.stderr).toMatch(/permission denied.*; check that user 65534 has access/i)
   }
 })
 
@@ -202,4 +202,11 @@ test('a node cannot join without the cluster key', async () => {
   for (const node of unauthorized) expect(node.exitStatus).toBeUndefined()
   const cluster = await fetch(`${url}/v1/cluster`)
   expect(await cluster.json()).toMatchObject({ nodes: { length: 2 } })
+})
+
+test('a node starts despite a misspelled variable, and names only that one', async () => {
+  await using sandbox = new NodeSandbox()
+  const node = sandbox.start('node', [], { KEYMESH_SSL_CERT: 'tls.crt', KEYMESH_ZONE: 'west' })
+  await node.listening()
+  expect(plainLines(node)).toEqual([expect.stringContaining('KEYMESH_SSL_CERT is not a setting')])
 })

@@ -11,7 +11,8 @@ import {
   path,
   resolveSettings,
   setting,
-  variableOf
+  variableOf,
+  warnOfUnknownVariables
 } from '../../../src/cli/settings.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'keymesh-settings-'))
@@ -124,4 +125,30 @@ test('the largest safe integer is a valid revision', () => {
   expect(resolve({ ifRevision: '9007199254740991' })).toEqual({
     ifRevision: Number.MAX_SAFE_INTEGER
   })
+})
+
+test('a misspelled variable causes a warning, unlike a secret or a variable of Kubernetes', () => {
+  const names = [
+    ...['KEYMESH_DATA', 'KEYMESH_DATTA', 'KEYMESH_CLUSTER_KEY', 'KEYMESH_SSL_CERT', 'HOME'],
+    ...['KEYMESH_SERVICE_PORT_HTTP', 'KEYMESH_PORT', 'KEYMESH_PEERS_PORT_7101_TCP_ADDR']
+  ]
+  const environment = Object.fromEntries(names.map((name) => [name, 'x']))
+  const warned: unknown[] = []
+  const warn = (message: string) => warned.push(message.split(' ')[0])
+  warnOfUnknownVariables({ flags: {}, environment, warn }, fileSettings)
+  expect(warned).toEqual(['KEYMESH_DATTA', 'KEYMESH_SSL_CERT'])
+})
+
+test('a comment after a value causes a warning', () => {
+  const warnings: string[] = []
+  const environment = { KEYMESH_ZONE: 'rack-1 # top' }
+  const spec = { settings: [setting('zone', 'NAME', '')], flags: [], fileSettings }
+  resolveSettings({ flags: {}, environment, warn: (message) => warnings.push(message) }, spec)
+  expect(warnings).toEqual([expect.stringMatching(/^KEYMESH_ZONE: seems to end with a comment/)])
+})
+
+test.each([setting, path])('a message omits the lines after an unclosed quote', (define) => {
+  const environment = { KEYMESH_PLACE: 'here\nKEYMESH_TOKEN=secret' }
+  const spec = { settings: [define('place', 'NAME', '')], flags: [], fileSettings }
+  expect(() => resolveSettings({ flags: {}, environment }, spec)).toThrow('"here\\n…"')
 })
