@@ -13,7 +13,10 @@ import { verifyToken } from './verify-token.ts'
 /** Rejects with InvalidOptions if the audit log cannot be opened. */
 export async function openAccess(
   options: CheckedOptions,
-  privateKey: Uint8Array
+  {
+    privateKey,
+    certificates
+  }: { readonly privateKey: Uint8Array } & Pick<AccessDeps, 'certificates'>
 ): Promise<AccessDeps> {
   const { clientListen: listen, clientAnnounce: announce, audit } = options
   const clientAddress: ClientAddress = {
@@ -33,6 +36,7 @@ export async function openAccess(
     verifyToken,
     adminToken: options.httpToken,
     safeguards: safeguardsOf(options),
+    certificates,
     audit: audit && {
       ...audit,
       redisNeeds: (await import('../interfaces/redis/request-needs.ts')).redisNeeds,

@@ -146,7 +146,7 @@ async function openNode(options: NodeOptions, checked: CheckedOptions, internal:
       zone: checked.zone,
       machine,
       slowMs: checked.slowMs,
-      access: await openAccess(checked, resources.privateKey),
+      access: await openAccess(checked, resources),
       deleteUnusedKeys: unusedKeyDeletion(() => createBackend(server), logger, lifecycle.stopping),
       onRemoved: (reason) => lifecycle.stopAfterRemoval(reason),
       fatal: (fault, exitCode) => lifecycle.fail(fault, exitCode)

@@ -38,6 +38,7 @@ interface AccessControlDeps extends TimeDeps {
   readonly adminToken?: string | readonly string[] | undefined
   readonly audit?: AuditLog | undefined
   readonly safeguards?: Safeguards | undefined
+  readonly certificates?: { readonly hasReloadFailed: boolean } | undefined
   readonly verifyToken?: VerifyToken | undefined
 }
 
@@ -77,8 +78,8 @@ const THROTTLED: Failure = {
 }
 const TOKEN_ADVICE: Readonly<Partial<Record<Origin['via'], string>>> = {
   client:
-    '; set KEYMESH_TOKEN or the token option, and connect to the client address of a node ' +
-    '(port 7201 by default). Clients cannot log in with the cluster key',
+    '; set KEYMESH_TOKEN, KEYMESH_TOKEN_FILE or the token option, and connect to the client ' +
+    'address of a node (port 7201 by default). Clients cannot log in with the cluster key',
   http: '; send "Authorization: Bearer TOKEN"'
 }
 
@@ -141,6 +142,10 @@ export class AccessControl {
     if (safeguards === undefined) return undefined
     if (isEnabled) return { ...safeguards, token: undefined, hasIssuerWithoutAuth: false }
     return { ...safeguards, hasIssuerWithoutAuth: users.some(({ token }) => token.issuerKey) }
+  }
+
+  get hasUnusableTlsFiles(): boolean {
+    return this.#deps.certificates?.hasReloadFailed === true
   }
 
   /** The epoch of the cluster map that `policy` comes from. */

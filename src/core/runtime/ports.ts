@@ -78,6 +78,7 @@ export interface AccessDeps {
   /** The HTTP tokens, which have the admin permission. */
   readonly adminToken?: string | readonly string[] | undefined
   readonly safeguards?: Safeguards | undefined
+  readonly certificates?: { readonly hasReloadFailed: boolean } | undefined
   readonly verifyToken?: VerifyToken | undefined
   readonly audit?: (AuditSettings & { readonly output: AuditOutput }) | undefined
 }

@@ -98,6 +98,7 @@ longTest('new files are loaded while connections stay open, and broken ones are 
   writeFileSync(first.certFile, first.cert.slice(0, 200))
   await expect.poll(() => metric('reload_failed'), POLL).toBe(1)
   expect(events).toContain('cannot reload the TLS certificate')
+  await expect.poll(() => send(node, '/v1/cluster', { agent }), POLL).toContain('"tls-files"')
   expect(await send(node, '/livez', { ca: first.cert })).toBe('{"live":true}')
 
   const second = createCertificate(sandbox.directory, 'node', 90)

@@ -92,6 +92,8 @@ export interface HealthReport {
   /** Present if it has a sealed replica of partition 0. */
   readonly standby?: StandbyReport | undefined
   readonly access?: AccessReport | undefined
+  /** Whether it serves an earlier certificate, and could not start with its current files. */
+  readonly hasUnusableTlsFiles?: boolean
 }
 
 /** The report that is assumed for a linked node that sends none yet. */
@@ -121,7 +123,8 @@ const SECTION_TAGS = {
   standby: 5,
   missingRoom: 6,
   shortfall: 7,
-  access: 8
+  access: 8,
+  unusableTlsFiles: 9
 } as const
 const MISSING_ROOM = mapOf(ITEMS_MAX, NODE_ID, figure)
 
@@ -192,6 +195,7 @@ function writeSections(writer: ByteWriter, report: HealthReport): void {
   if (missingRoom?.size) section(SECTION_TAGS.missingRoom, MISSING_ROOM.encode(missingRoom))
   if (shortfall) section(SECTION_TAGS.shortfall, u8.encode(SHORTFALLS.indexOf(shortfall)))
   if (access) section(SECTION_TAGS.access, ACCESS_REPORT.encode(access))
+  if (report.hasUnusableTlsFiles) section(SECTION_TAGS.unusableTlsFiles, new Uint8Array(0))
 }
 
 function readSections(reader: ByteReader, report: HealthReport): Partial<HealthReport> {
@@ -213,6 +217,7 @@ function readSections(reader: ByteReader, report: HealthReport): Partial<HealthR
     ...(standby && { standby: STANDBY_REPORT.read(standby) }),
     ...(missingRoom && { missingRoom: MISSING_ROOM.read(missingRoom) }),
     ...(access && { access: ACCESS_REPORT.read(access) }),
+    ...(sections.has(SECTION_TAGS.unusableTlsFiles) && { hasUnusableTlsFiles: true }),
     ...(shortfall && { shortfall: SHORTFALLS[shortfall.u8()] })
   }
 }

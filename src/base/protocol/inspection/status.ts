@@ -150,7 +150,9 @@ const warning = object(
       'large-partition',
       'standby-lag',
       'open-cluster',
-      'open-node'
+      'open-node',
+      'tls-files',
+      'loopback-node'
     ]),
     ...advice
   },

@@ -149,6 +149,7 @@ export class Certificates {
   }
 
   #onFailedHandshake(error: NodeJS.ErrnoException, socket: TLSSocket): void {
+    const address = socket.remoteAddress
     // After a timeout, `tls.Server` leaves the connection open.
     socket.destroy()
     this.#failedHandshakes++
@@ -161,7 +162,7 @@ export class Certificates {
     const advice = refusal && {
       advice: 'the caller needs a valid certificate of a CA in --tls-client-ca'
     }
-    this.#logger.log('warn', 'TLS handshake failed', { reason, ...advice })
+    this.#logger.log('warn', 'TLS handshake failed', { reason, address, ...advice })
   }
 
   #poll(): void {

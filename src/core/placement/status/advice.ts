@@ -19,6 +19,7 @@ import { standbyOf } from './standby-status.ts'
 const SPREAD_MIN = 3
 /** Elections in either cluster delay a copier by much less. */
 const STANDBY_LAG_MS_MAX = 60_000
+const LOOPBACK = /^\/(ip4\/127\.|ip6\/::1\/)/
 const SLOW_DISK_REMEDY = 'check the disk and what else uses it, or replace the node'
 
 /** A reason follows the name of the node, if the delay has one. */
@@ -112,6 +113,8 @@ export function warningsOf(view: ClusterView, nodes: readonly NodeStatus[]): rea
   )
   return [
     ...accessWarnings(view),
+    ...tlsWarnings(view),
+    ...loopbackWarnings(nodes),
     ...standbyWarnings(view),
     ...nodes.flatMap(slowDiskWarning),
     ...zoneWarnings(view),
@@ -135,6 +138,26 @@ function accessWarnings({ reports }: ClusterView): readonly Warning[] {
       })
   })
   return nodes.some((one) => one.hasIssuerWithoutAuth) ? [OPEN_CLUSTER, ...openNodes] : openNodes
+}
+
+function tlsWarnings({ reports }: ClusterView): readonly Warning[] {
+  const remedy = 'correct the files before you restart it; its log names the problem'
+  return [...(reports ?? [])].flatMap(([node, { hasUnusableTlsFiles }]) => {
+    const reason = `node ${node} cannot use its TLS files, and still serves its earlier certificate`
+    return hasUnusableTlsFiles ? { type: 'tls-files', node, reason, remedy } : []
+  })
+}
+
+/** Such a node still works, because it dials the others. Two on different machines cannot link. */
+function loopbackWarnings(nodes: readonly NodeStatus[]): readonly Warning[] {
+  const members = nodes.filter(({ state, addresses }) => state === 'up' && addresses.length > 0)
+  const hidden = members.filter(({ addresses }) => addresses.every((one) => LOOPBACK.test(one)))
+  if (hidden.length === members.length) return []
+  const remedy = 'restart it with --listen and an address of its machine'
+  return hidden.map(({ id }) => {
+    const reason = `node ${id} has only a loopback address, so other machines cannot connect to it`
+    return { type: 'loopback-node', node: id, reason, remedy }
+  })
 }
 
 function standbyWarnings(view: ClusterView): readonly Warning[] {

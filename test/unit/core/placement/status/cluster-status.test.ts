@@ -78,3 +78,19 @@ test('an issuer without authentication causes one warning', () => {
   const open = { hasIssuerWithoutAuth: true }
   expect(accessWarnings(open, open)).toMatchObject([{ type: 'open-cluster' }])
 })
+
+test('a warning names a node that could not restart with its TLS files', () => {
+  const report = encodeHealthReport({ ...NO_PROBLEMS, hasUnusableTlsFiles: true }, 7)
+  const reports = new Map([['b', decodeHealthReport(report)]])
+  const { warnings } = clusterStatus({ ...view(), reports })
+  expect(warnings).toMatchObject([{ type: 'tls-files', node: 'b' }])
+})
+
+test('a warning names a node that alone has only a loopback address', () => {
+  const local = view()
+  const addresses = ['/ip4/127.0.0.1/tcp/1', '/dns/host/tcp/1']
+  const nodes = local.map.nodes.map((node) => (node.id === 'b' ? node : { ...node, addresses }))
+  const { warnings } = clusterStatus({ ...local, map: { ...local.map, nodes } })
+  expect(warnings).toMatchObject([{ type: 'loopback-node', node: 'b' }])
+  expect(clusterStatus(local).warnings).toBeUndefined()
+})
