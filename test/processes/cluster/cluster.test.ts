@@ -197,6 +197,8 @@ test('requests fail in time without a majority and succeed when it returns', asy
       nodes: ['down', 'down', 'up'],
       partitions: ['unavailable']
     })
+  const failedRead = async () => (await get(url, 'quorum?timeout=300')).text
+  await expect.poll(failedRead, { timeout: 20_000 }).toContain('needs a majority')
   await Promise.all([cluster.restart(1), cluster.restart(2)])
   const { status, text } = await get(cluster.urls[1] as string, 'quorum?timeout=30000')
   expect([status, ['kept', 'lost or not'].includes(text)]).toEqual([200, true])
