@@ -26,6 +26,7 @@ async function run() {
   const exit = () => process.exit(0)
   if (isNode) process.on('SIGTERM', exit).on('SIGINT', exit)
   if (isNode) enlargeThreadPool()
+  if (isNode) nameProcess()
   // Node.js resets the SIGHUP disposition that `nohup` has set.
   const { ignoresHangUp, nodeIgnoresHangUp } = await import(new URL('hang-up.js', main).href)
   if (isNode ? nodeIgnoresHangUp() : ignoresHangUp()) process.on('SIGHUP', () => {})
@@ -49,6 +50,14 @@ function enlargeThreadPool() {
   fs.access(__filename, () => {})
   // A preloaded module has started the pool with its default size.
   if (threadCount() - before < 8) delete process.env.UV_THREADPOOL_SIZE
+}
+
+// Node.js 24 names its process `MainThread`. Setting `process.title` would also hide the arguments
+// from `ps`. The name is only for display, so a /proc that refuses the write is no error.
+function nameProcess() {
+  fs.readFile('/proc/self/comm', 'utf8', (_, name = '') => {
+    if (name.includes('MainThread')) fs.writeFile('/proc/self/comm', 'keymesh', () => {})
+  })
 }
 
 function fail(reason) {

@@ -59,8 +59,8 @@ export class OutputError extends Error {
   override readonly name = 'Unwritable'
 }
 
-export function printMessage(message: string): void {
-  sinkFor(2).write(`keymesh: ${escapeControls(message.replace(/\s*\n\s*/g, ' '))}\n`)
+export function printMessage(message: string, prefix = ''): void {
+  sinkFor(2).write(`${prefix}keymesh: ${escapeControls(message.replace(/\s*\n\s*/g, ' '))}\n`)
 }
 
 /**

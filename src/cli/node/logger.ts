@@ -1,6 +1,7 @@
 import { isatty } from 'node:tty'
 import { pino } from 'pino'
 import type { Logger, LogLevel } from '../../base/platform/logger.ts'
+import { journalPrefix } from '../journal.ts'
 import { formatLogEntry } from '../log-format.ts'
 import { type LogSink, sinkFor } from '../log-sink.ts'
 import { LOG_LEVELS } from './start-settings.ts'
@@ -12,9 +13,13 @@ export function stderrLogger(level: LogLevel, base: object | null = null): Logge
 
 function jsonLogger(level: LogLevel, lines: LogSink, base: object | null): Logger {
   const formatters = { level: (label: string) => ({ level: label }) }
-  const out = pino({ level, base, formatters }, lines)
+  let prefix = ''
+  const out = pino({ level, base, formatters }, { write: (line) => lines.write(prefix + line) })
   return {
-    log: (entryLevel, event, fields) => out[entryLevel](fields ?? {}, event),
+    log: (entryLevel, event, fields) => {
+      prefix = journalPrefix(entryLevel)
+      out[entryLevel](fields ?? {}, event)
+    },
     isEnabled: (entryLevel) => out.isLevelEnabled(entryLevel),
     get linesDropped() {
       return lines.dropped

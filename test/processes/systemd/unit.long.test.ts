@@ -87,6 +87,15 @@ describe('a cluster from the archive', { timeout: TIMEOUT_MS }, () => {
       ls node_modules/classic-level/deps/*/*/{LICENSE,COPYING}`)
   })
 
+  test('has its name in the process list, and its log levels in the journal', async () => {
+    const pid = await property(first, 'MainPID')
+    expect(await first.shell(`cat /proc/${pid}/comm`)).toBe('keymesh\n')
+    const journal = (range: string) => first.shell(`journalctl -u keymesh -o cat -p ${range}`)
+    await first.shell(`systemctl restart keymesh && ${STATUS}`)
+    expect(await journal('info..info')).toMatch(/^\{"level":"info"/m)
+    expect(await journal('info..info')).not.toMatch(/"level":"(warn|error)"/)
+  })
+
   test('starts after any number of restarts', async () => {
     for (let i = 0; i < STARTS; i++) await first.shell('systemctl restart keymesh')
     expect(await first.shell(STATUS)).toMatch(/^nodes +3 of 3 up$/m)
@@ -106,7 +115,7 @@ describe('a cluster from the archive', { timeout: TIMEOUT_MS }, () => {
     await first.shell(`echo KEYMESH_PARTITIONS=many >> ${settings} && systemctl restart keymesh`)
     await expect.poll(() => property(first, 'ActiveState')).toBe('failed')
     expect(await property(first, 'ExecMainStatus')).toBe('2')
-    await expect.poll(() => first.shell('journalctl -u keymesh -n 9')).toMatch(/PARTITIONS.*many/)
+    await expect.poll(() => first.shell('journalctl -u keymesh -p err')).toMatch(/PARTITIONS.*many/)
     await first.shell(`sed -i /PARTITIONS/d ${settings} && systemctl start keymesh\n${STATUS}`)
   })
 
