@@ -17,9 +17,13 @@ const TLS_ADVICE: readonly (readonly [code: RegExp, advice: string])[] = [
   [/^ERR_SSL_.*ALERT/, CLIENT_CERTIFICATE_ADVICE]
 ]
 
-/** Returns advice for a TLS error code. That is `withoutTls` if the server does not speak TLS. */
-export function tlsAdvice(code: string, withoutTls: string): string | undefined {
+/** Returns advice for a TLS error. That is `withoutTls` if the server does not speak TLS. */
+export function tlsAdvice(error: unknown, withoutTls: string): string | undefined {
+  const code = codeOf(error)
   const [, advice] = TLS_ADVICE.find(([pattern]) => pattern.test(code)) ?? []
+  // Only the error for a wrong host name has the certificate.
+  const names: string | undefined = Object(error).cert?.subjectaltname
+  if (advice !== undefined && names !== undefined) return `${advice}: ${names}`
   return advice ?? (/^EPROTO$|^ERR_SSL_/.test(code) ? withoutTls : undefined)
 }
 

@@ -61,7 +61,7 @@ async function lookUp(
       if (cause instanceof KeyMeshError) throw cause
       if (options.signal.aborted) break
       const code = codeOf(cause)
-      const advice = tlsAdvice(code, 'use http:// for a node without --tls-cert')
+      const advice = tlsAdvice(cause, 'use http:// for a node without --tls-cert')
       if (advice !== undefined) throw invalid(`TLS to ${url.origin} failed (${code}); ${advice}`)
       // A reset may mean that the node refused the client certificate, as it sends no TLS alert for
       // that.

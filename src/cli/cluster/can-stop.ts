@@ -45,14 +45,18 @@ function subjectOf({ args: [name], values }: Invocation): Subject {
 
 export function canStopResult(view: ClusterView, subject: Subject): CommandResult {
   const verdict = verdictOf(view, subject)
-  const ids = verdict.nodes.map(shortNodeNames(clusterStatus(view))).join(', ')
+  const nameOf = shortNodeNames(clusterStatus(view))
+  const ids = verdict.nodes.map(nameOf).join(', ')
   const names = verdict.zone === undefined ? ids : `zone ${verdict.zone} (${ids})`
   const obstacle = obstacleOf(view, verdict)
+  const warnings = verdict.nodes
+    .filter((id) => view.reports?.get(id)?.tlsProblem === 'files')
+    .map((id) => `\nwarning: ${nameOf(id)} may not start again: it cannot use its TLS files`)
   return {
     json: () => verdict,
     plain: () =>
       obstacle === undefined
-        ? `yes: ${names} can stop; every partition keeps a majority`
+        ? `yes: ${names} can stop; every partition keeps a majority${warnings.join('')}`
         : `no: ${names} cannot stop; ${obstacle}`,
     exitCode: verdict.canStop ? EXIT.done : EXIT.no
   }

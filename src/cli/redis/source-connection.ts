@@ -120,7 +120,7 @@ export class SourceConnection implements Disposable {
 
   #onSocketError(error: Error): never {
     const code = codeOf(error)
-    const advice = tlsAdvice(code, 'use redis:// for a server without TLS')
+    const advice = tlsAdvice(error, 'use redis:// for a server without TLS')
     if (advice !== undefined) {
       throw new InvalidOptions(`TLS to ${this.name} failed (${code}); ${advice}`)
     }

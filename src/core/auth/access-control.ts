@@ -7,6 +7,7 @@ import { TOKEN_REPLACEMENT } from '../../base/protocol/access/token-replacement.
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import { type Failure, failure, type OrFailure } from '../../base/protocol/errors.ts'
 import type { AccessReport, Safeguards } from '../../base/protocol/health/access.ts'
+import type { TlsProblem } from '../../base/protocol/health/report.ts'
 import type { KeySpan } from '../../base/protocol/scan.ts'
 import { REQUEST_DELAY_MS_MAX } from '../../base/protocol/timing.ts'
 import { isSameHash, sha256 } from '../../client/auth/cryptography.ts'
@@ -38,7 +39,7 @@ interface AccessControlDeps extends TimeDeps {
   readonly adminToken?: string | readonly string[] | undefined
   readonly audit?: AuditLog | undefined
   readonly safeguards?: Safeguards | undefined
-  readonly certificates?: { readonly hasReloadFailed: boolean } | undefined
+  readonly certificates?: { readonly problem: TlsProblem | undefined } | undefined
   readonly verifyToken?: VerifyToken | undefined
 }
 
@@ -144,8 +145,8 @@ export class AccessControl {
     return { ...safeguards, hasIssuerWithoutAuth: users.some(({ token }) => token.issuerKey) }
   }
 
-  get hasUnusableTlsFiles(): boolean {
-    return this.#deps.certificates?.hasReloadFailed === true
+  get tlsProblem(): TlsProblem | undefined {
+    return this.#deps.certificates?.problem
   }
 
   /** The epoch of the cluster map that `policy` comes from. */

@@ -6,6 +6,7 @@ import type { StateStore } from '../../base/platform/state-store.ts'
 import type { BusyMs } from '../../base/platform/utilization.ts'
 import type { ClusterSettings } from '../../base/protocol/cluster-map.ts'
 import type { Safeguards } from '../../base/protocol/health/access.ts'
+import type { TlsProblem } from '../../base/protocol/health/report.ts'
 import type { Transport } from '../../base/transport/transport.ts'
 import type { AuditOutput, AuditSettings } from '../auth/audit-log.ts'
 import type { VerifyToken } from '../auth/visitors.ts'
@@ -78,7 +79,7 @@ export interface AccessDeps {
   /** The HTTP tokens, which have the admin permission. */
   readonly adminToken?: string | readonly string[] | undefined
   readonly safeguards?: Safeguards | undefined
-  readonly certificates?: { readonly hasReloadFailed: boolean } | undefined
+  readonly certificates?: { readonly problem: TlsProblem | undefined } | undefined
   readonly verifyToken?: VerifyToken | undefined
   readonly audit?: (AuditSettings & { readonly output: AuditOutput }) | undefined
 }

@@ -136,7 +136,7 @@ test('the command line connects through an https:// seed', async () => {
   await terminal.run('! keymesh get greeting --ca node.pem', /holds no certificate/)
   await terminal.run('! keymesh get greeting --seed http://127.0.0.1:8101', /use https:/)
   await terminal.run('export KEYMESH_CA=ca.crt')
-  await terminal.run('! keymesh get greeting --seed https://localhost:8101', /certificate lists/)
+  await terminal.run('! keymesh get greeting --seed https://localhost:8101', /lists: .*127\.0/)
   await follow(terminal, 'users')
   await terminal.run('keymesh get greeting --token-file root.token', /hello/)
   await terminal.run('keymesh auth enable')

@@ -92,9 +92,15 @@ export interface HealthReport {
   /** Present if it has a sealed replica of partition 0. */
   readonly standby?: StandbyReport | undefined
   readonly access?: AccessReport | undefined
-  /** Whether it serves an earlier certificate, and could not start with its current files. */
-  readonly hasUnusableTlsFiles?: boolean
+  readonly tlsProblem?: TlsProblem | undefined
 }
+
+/**
+ * `files`: the node cannot use its current files, and serves an earlier certificate.
+ * `expiry`: its certificate or a client CA expires soon, or has expired.
+ */
+export type TlsProblem = (typeof TLS_PROBLEMS)[number]
+const TLS_PROBLEMS = ['files', 'expiry'] as const
 
 /** The report that is assumed for a linked node that sends none yet. */
 export const NO_PROBLEMS: HealthReport = {
@@ -124,7 +130,7 @@ const SECTION_TAGS = {
   missingRoom: 6,
   shortfall: 7,
   access: 8,
-  unusableTlsFiles: 9
+  tlsProblem: 9
 } as const
 const MISSING_ROOM = mapOf(ITEMS_MAX, NODE_ID, figure)
 
@@ -184,7 +190,7 @@ export function encodeHealthReport(report: HealthReport, reader: number): Uint8A
 /** Layout of each section: tag u8 · content with its length. Readers skip unknown tags. */
 function writeSections(writer: ByteWriter, report: HealthReport): void {
   const { space, loss, roomBytes, snapshots, isSlowedByTransfers, standby, shortfall } = report
-  const { missingRoom, access } = report
+  const { missingRoom, access, tlsProblem } = report
   const section = (tag: number, content: Uint8Array) => writer.u8(tag).bytes(content)
   if (space) section(SECTION_TAGS.space, SPACE_REPORT.encode(space))
   if (loss) section(SECTION_TAGS.loss, LOSS_REPORT.encode(loss))
@@ -195,7 +201,7 @@ function writeSections(writer: ByteWriter, report: HealthReport): void {
   if (missingRoom?.size) section(SECTION_TAGS.missingRoom, MISSING_ROOM.encode(missingRoom))
   if (shortfall) section(SECTION_TAGS.shortfall, u8.encode(SHORTFALLS.indexOf(shortfall)))
   if (access) section(SECTION_TAGS.access, ACCESS_REPORT.encode(access))
-  if (report.hasUnusableTlsFiles) section(SECTION_TAGS.unusableTlsFiles, new Uint8Array(0))
+  if (tlsProblem) section(SECTION_TAGS.tlsProblem, u8.encode(TLS_PROBLEMS.indexOf(tlsProblem)))
 }
 
 function readSections(reader: ByteReader, report: HealthReport): Partial<HealthReport> {
@@ -209,6 +215,7 @@ function readSections(reader: ByteReader, report: HealthReport): Partial<HealthR
   const missingRoom = sections.get(SECTION_TAGS.missingRoom)
   const access = sections.get(SECTION_TAGS.access)
   const shortfall = sections.get(SECTION_TAGS.shortfall)
+  const tlsProblem = sections.get(SECTION_TAGS.tlsProblem)
   return {
     ...(space && { space: SPACE_REPORT.read(space) }),
     ...(loss && { loss: LOSS_REPORT.read(loss) }),
@@ -217,7 +224,7 @@ function readSections(reader: ByteReader, report: HealthReport): Partial<HealthR
     ...(standby && { standby: STANDBY_REPORT.read(standby) }),
     ...(missingRoom && { missingRoom: MISSING_ROOM.read(missingRoom) }),
     ...(access && { access: ACCESS_REPORT.read(access) }),
-    ...(sections.has(SECTION_TAGS.unusableTlsFiles) && { hasUnusableTlsFiles: true }),
+    ...(tlsProblem && { tlsProblem: TLS_PROBLEMS[tlsProblem.u8()] }),
     ...(shortfall && { shortfall: SHORTFALLS[shortfall.u8()] })
   }
 }

@@ -152,6 +152,7 @@ const warning = object(
       'open-cluster',
       'open-node',
       'tls-files',
+      'tls-expiry',
       'loopback-node'
     ]),
     ...advice

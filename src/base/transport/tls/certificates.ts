@@ -3,6 +3,7 @@ import type { Socket } from 'node:net'
 import type { Server, TLSSocket, TlsOptions } from 'node:tls'
 import { isDeepStrictEqual } from 'node:util'
 import type { Logger } from '../../platform/logger.ts'
+import type { TlsProblem } from '../../protocol/health/report.ts'
 import {
   asClientAnchors,
   type Chain,
@@ -19,6 +20,8 @@ const POLL_MS = 1_000
 /** No round trip is known yet, and TLS needs at most three. */
 const HANDSHAKE_TIMEOUT_MS = 10_000
 const MS_PER_DAY = 86_400_000
+/** As in the alert KeyMeshCertificateExpiry. */
+const EXPIRY_WARNING_MS_MAX = 14 * MS_PER_DAY
 /** Anyone can cause failed handshakes, so each reason is logged at most this often. */
 const FAILURE_LOG_MS = 60_000
 /** The first byte of every TLS connection (RFC 8446, 5.1). */
@@ -105,6 +108,13 @@ export class Certificates {
   /** Whether the files are unusable, so that the node serves an earlier certificate. */
   get hasReloadFailed(): boolean {
     return this.#loggedProblem !== undefined
+  }
+
+  get problem(): TlsProblem | undefined {
+    if (this.hasReloadFailed) return 'files'
+    const expiresSoon = ({ expiresAt, lifetimeMs }: Pick<this, 'expiresAt' | 'lifetimeMs'>) =>
+      expiresAt - this.#now() < Math.min(lifetimeMs / 4, EXPIRY_WARNING_MS_MAX)
+    return [this, this.clientCa ?? this].some(expiresSoon) ? 'expiry' : undefined
   }
 
   /**

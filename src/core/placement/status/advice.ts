@@ -20,6 +20,16 @@ const SPREAD_MIN = 3
 /** Elections in either cluster delay a copier by much less. */
 const STANDBY_LAG_MS_MAX = 60_000
 const LOOPBACK = /^\/(ip4\/127\.|ip6\/::1\/)/
+const TLS_ADVICE = {
+  files: [
+    'cannot use its TLS files, and still serves its earlier certificate',
+    'correct the files before you restart it; its log names the problem'
+  ],
+  expiry: [
+    'has a TLS certificate or client CA that expires soon or has expired',
+    'replace the files; the node loads them without a restart'
+  ]
+} as const
 const SLOW_DISK_REMEDY = 'check the disk and what else uses it, or replace the node'
 
 /** A reason follows the name of the node, if the delay has one. */
@@ -141,10 +151,10 @@ function accessWarnings({ reports }: ClusterView): readonly Warning[] {
 }
 
 function tlsWarnings({ reports }: ClusterView): readonly Warning[] {
-  const remedy = 'correct the files before you restart it; its log names the problem'
-  return [...(reports ?? [])].flatMap(([node, { hasUnusableTlsFiles }]) => {
-    const reason = `node ${node} cannot use its TLS files, and still serves its earlier certificate`
-    return hasUnusableTlsFiles ? { type: 'tls-files', node, reason, remedy } : []
+  return [...(reports ?? [])].flatMap(([node, { tlsProblem }]) => {
+    if (tlsProblem === undefined) return []
+    const [reason, remedy] = TLS_ADVICE[tlsProblem]
+    return { type: `tls-${tlsProblem}`, node, reason: `node ${node} ${reason}`, remedy } as const
   })
 }
 

@@ -286,6 +286,13 @@ test('the nodes of a zone stop together', () => {
   expect(() => canStopResult(zoned, { zone: 'north' })).toThrow(InvalidOptions)
 })
 
+test('can-stop warns if the node could not start with its TLS files', () => {
+  const reports = new Map([[C, { ...NO_PROBLEMS, tlsProblem: 'files' as const }]])
+  const broken = { ...inZones('a', 'b', 'c'), reports }
+  expect(canStopResult(broken, C).plain()).toMatch(/^yes: .*\nwarning: CCCC3333 may not start/)
+  expect(canStopResult(broken, A).plain()).not.toContain('warning')
+})
+
 const canStopText = (clusterView: ClusterView, name: string): string => {
   const result = canStopResult(clusterView, name)
   return `${result.exitCode} ${result.plain()}`

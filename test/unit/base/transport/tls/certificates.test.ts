@@ -8,7 +8,7 @@ import tls from 'node:tls'
 import { afterAll, expect, onTestFinished, test } from 'vitest'
 import { Certificates } from '../../../../../src/base/transport/tls/certificates.ts'
 import type { ConnectionSettings } from '../../../../../src/cli/client-settings.ts'
-import { readTlsOptions } from '../../../../../src/cli/client-tls.ts'
+import { readTlsOptions, tlsAdvice } from '../../../../../src/cli/client-tls.ts'
 import { createCertificate } from '../../../../support/transport/certificates.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'keymesh-tls-'))
@@ -65,6 +65,26 @@ test('--ca may be an intermediate', async () => {
 test('the expiry is that of the first certificate of the chain to expire', async () => {
   const { daysLeft, lifetimeMs } = (await serve()).certificates
   expect([daysLeft, lifetimeMs / 86_400_000].map(Math.round)).toEqual([3, 3])
+})
+
+test('an expiry is a problem from the last quarter of the lifetime on', async () => {
+  onTestFinished(() => {
+    clockAheadMs = 0
+  })
+  const chain = await serve()
+  const clientCa = await serve(issuer.certFile, own.certFile)
+  const problemsAfter = (days: number) => {
+    clockAheadMs = days * 86_400_000
+    return [chain, clientCa].map(({ certificates }) => certificates.problem)
+  }
+  expect(problemsAfter(2)).toEqual([undefined, undefined])
+  for (const days of [2.5, 4]) expect(problemsAfter(days)).toEqual(['expiry', 'expiry'])
+})
+
+test('the advice for a wrong host name lists the right ones', async () => {
+  const { call } = await serve()
+  const error = await call({ ca: root.cert, servername: 'other' }).catch((cause) => cause)
+  expect(tlsAdvice(error, '')).toMatch(/certificate lists: .*127\.0\.0\.1/)
 })
 
 test('a handshake that times out is closed, also by a server without HTTP', async () => {

@@ -79,11 +79,11 @@ test('an issuer without authentication causes one warning', () => {
   expect(accessWarnings(open, open)).toMatchObject([{ type: 'open-cluster' }])
 })
 
-test('a warning names a node that could not restart with its TLS files', () => {
-  const report = encodeHealthReport({ ...NO_PROBLEMS, hasUnusableTlsFiles: true }, 7)
+test.each(['files', 'expiry'] as const)('a warning names the TLS problem %s', (tlsProblem) => {
+  const report = encodeHealthReport({ ...NO_PROBLEMS, tlsProblem }, 7)
   const reports = new Map([['b', decodeHealthReport(report)]])
   const { warnings } = clusterStatus({ ...view(), reports })
-  expect(warnings).toMatchObject([{ type: 'tls-files', node: 'b' }])
+  expect(warnings).toMatchObject([{ type: `tls-${tlsProblem}`, node: 'b' }])
 })
 
 test('a warning names a node that alone has only a loopback address', () => {
