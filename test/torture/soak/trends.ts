@@ -18,7 +18,7 @@ const RISE_MAX = 1.05
 /**
  * Describes the measures that keep rising. The first quarter of the run is left out, because
  * caches, logs and the history fill then. A measure rises if the medians of the other three do, by
- * over a tenth in all.
+ * over 5% in all.
  */
 export function risingMeasures(samples: readonly Sample[]): string[] {
   const minutes = samples.at(-1)?.minute ?? 0
