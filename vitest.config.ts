@@ -65,8 +65,8 @@ export default defineConfig({
       suite('scenario', 20_000),
       suite('model', scaled(60_000, 300_000)),
       suite('contract', 30_000),
-      // KEYMESH_FUZZ multiplies the number of runs.
-      suite('fuzz', 60_000 * Number(process.env.KEYMESH_FUZZ ?? 1)),
+      // TEST_FUZZ multiplies the number of runs.
+      suite('fuzz', 60_000 * Number(process.env.TEST_FUZZ ?? 1)),
       suite('simulation', 300_000),
       { test: { ...suite('processes', 120_000).test, expect: { poll: POLL } } }
     ]

@@ -1,23 +1,23 @@
 import fc from 'fast-check'
 import { expect } from 'vitest'
 
-// KEYMESH_FUZZ=50 multiplies the number of runs by 50 and uses a random seed. KEYMESH_FUZZ_SEED and
-// KEYMESH_FUZZ_PATH replay a reported failure.
-const { KEYMESH_FUZZ, KEYMESH_FUZZ_PATH } = process.env
+// TEST_FUZZ=50 multiplies the number of runs by 50 and uses a random seed. TEST_FUZZ_SEED and
+// TEST_FUZZ_PATH replay a reported failure.
+const { TEST_FUZZ, TEST_FUZZ_PATH } = process.env
 
 /**
  * True when a failure is replayed. Assertions about the distribution of cases then do not apply.
  */
-export const isReplay = KEYMESH_FUZZ_PATH !== undefined
+export const isReplay = TEST_FUZZ_PATH !== undefined
 
 function parameters(runs: number): fc.Parameters<unknown> {
   return {
-    numRuns: Math.ceil(runs * Number(KEYMESH_FUZZ ?? 1)),
-    ...(KEYMESH_FUZZ_PATH === undefined ? {} : { path: KEYMESH_FUZZ_PATH }),
+    numRuns: Math.ceil(runs * Number(TEST_FUZZ ?? 1)),
+    ...(TEST_FUZZ_PATH === undefined ? {} : { path: TEST_FUZZ_PATH }),
     // A case that hangs must fail, instead of using up the time limit below and passing.
     timeout: 20_000,
     // Stop before the test times out, so that a failure is reported even if shrinking is slow.
-    interruptAfterTimeLimit: 40_000 * Number(KEYMESH_FUZZ ?? 1),
+    interruptAfterTimeLimit: 40_000 * Number(TEST_FUZZ ?? 1),
     markInterruptAsFailure: false
   }
 }
@@ -28,7 +28,7 @@ export async function fuzz<T>(runs: number, property: fc.IRawProperty<T>): Promi
   if (!details.failed) return
   const { testPath = '', currentTestName = '' } = expect.getState()
   const replay = [
-    `KEYMESH_FUZZ_SEED=${details.seed} KEYMESH_FUZZ_PATH=${details.counterexamplePath ?? ''}`,
+    `TEST_FUZZ_SEED=${details.seed} TEST_FUZZ_PATH=${details.counterexamplePath ?? ''}`,
     `npx vitest run --project fuzz ${testPath.split('/').at(-1)} -t '${currentTestName}'`
   ].join(' ')
   const message = (await fc.asyncDefaultReportMessage(details)) ?? ''
