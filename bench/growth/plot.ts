@@ -7,7 +7,6 @@ import { clusterName } from './subject.ts'
 
 /** The part of the file of `--json` that is plotted. */
 export interface Results {
-  readonly commit: string
   readonly samples: readonly Sample[]
 }
 
@@ -19,7 +18,7 @@ const PANELS = [
 const MAIN_SERIES = 'KeyMesh'
 
 /** Plots the rate of the first API against the number of emulated nodes, as SVG. */
-export async function plot({ commit, samples }: Results): Promise<string> {
+export async function plot({ samples }: Results): Promise<string> {
   const api = samples[0]?.api
   const shown = samples.filter((one) => one.kind === 'emulated' && one.api === api)
   const panels = PANELS.flatMap((panel) => {
@@ -29,7 +28,7 @@ export async function plot({ commit, samples }: Results): Promise<string> {
   if (panels.length === 0)
     throw new UserError('the results have no put, get or txn on emulated machines')
   const through = api === 'http' ? 'HTTP' : 'the client library'
-  const subtitle = `Through ${through}; median and range of the rounds; commit ${commit}`
+  const subtitle = `Through ${through}; median and range of the rounds`
   const style = readmeStyle('Calls per second on emulated machines', subtitle)
   return await toSvg({ ...style, hconcat: panels })
 }

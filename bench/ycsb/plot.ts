@@ -9,14 +9,12 @@ import { WORKLOADS } from './workloads.ts'
 
 /** The part of the file of `ycsb --json` that is plotted. */
 export interface Results {
-  readonly commit: string
   readonly settings: Pick<Options, 'records' | 'values' | 'valueBytes' | 'nodes'>
   readonly samples: readonly Rate[]
 }
 
 /** The same for `peers --json`. */
 export interface PeersResults {
-  readonly commit: string
   readonly settings: { readonly valueBytes: number; readonly firstSeconds: number }
   readonly new: readonly Pick<PeersSample, 'name' | 'api' | 'perSecond'>[]
 }
@@ -46,10 +44,8 @@ export async function plot(
   )
   const panels = [main, ...rest]
   const subjects = [...new Set(panels.flatMap(({ bars }) => bars.map(({ subject }) => subject)))]
-  const commits = new Set([first, ...others].map(({ commit }) => commit))
-  const subtitle = `Each panel has its own scale; commit ${[...commits].join(', ')}`
   return await toSvg({
-    ...readmeStyle('Calls per second in the YCSB workloads', subtitle),
+    ...readmeStyle('Calls per second in the YCSB workloads', 'Each panel has its own scale'),
     vconcat: panels.map((panel) => chartOf(panel, subjects))
   })
 }

@@ -174,14 +174,14 @@ describe('the report', () => {
   test('keeps a variant apart from the cluster of the same size', async () => {
     const samples = [THREE, { ...THREE, variant: 'logs=3', perSecond: 50 }]
     expect(growthTable(samples)).toMatch(/\| 3 emulated \(logs=3\) \| 1 \| 50[^|]*\| 0.50/)
-    const svg = await plot({ commit: 'abc', samples })
+    const svg = await plot({ samples })
     expect(svg).toContain('on emulated machines')
     expect(svg).toContain('nodes: 3; median: 50; series: logs=3')
   })
 
   test('does not plot a real cluster as emulated', async () => {
     const samples = [{ ...THREE, kind: 'external' } as const]
-    await expect(plot({ commit: 'abc', samples })).rejects.toThrow('no put, get or txn')
+    await expect(plot({ samples })).rejects.toThrow('no put, get or txn')
   })
 
   test.each([

@@ -103,13 +103,12 @@ test('the table and the plot compare the median rates with the last subject', as
     '| C-cold | 100 | 400 | 0.25 |'
   ])
   const settings = { records: 1_000, values: 'json', valueBytes: 100, nodes: 3 } as const
-  const svg = await plot({ commit: 'abc', settings, samples })
+  const svg = await plot({ settings, samples })
   expect(svg).toMatch(/^<svg .*>C: reads, cold<.*>100 \(0\.25×\)</s)
 })
 
 test('the plot has a panel for each run, and one for a new cluster', async () => {
   const runOf = (valueBytes: number, perSecond: number): Results => ({
-    commit: 'abc',
     settings: { records: 1_000, values: 'random', valueBytes, nodes: 3 },
     samples: [
       { workload: 'load', subject: 'KeyMesh', perSecond, offeredPerSecond: undefined },
@@ -121,7 +120,7 @@ test('the plot has a panel for each run, and one for a new cluster', async () =>
     { name: 'KeyMesh', api: AFTER_PAUSE, perSecond: 60 },
     { name: 'etcd', api: AT_ONCE, perSecond: 50 }
   ]
-  const peers = { commit: 'abc', settings: { valueBytes: 100, firstSeconds: 10 }, new: rounds }
+  const peers = { settings: { valueBytes: 100, firstSeconds: 10 }, new: rounds }
   const svg = await plot(runOf(1_000, 130), runOf(64_000, 70), peers)
   expect(svg.match(/(?<=>)\d+ \([\d.]+×\)(?=<)/g)?.join()).toBe(
     '130 (1.30×),70 (0.70×),40 (0.80×),60 (1.20×)'
