@@ -47,7 +47,7 @@ const final = (status: number, advice: string) => ({ status, retryable: false, a
 const retryable = (status: number, advice: string) => ({ status, retryable: true, advice })
 
 const TOO_LARGE =
-  'The limits are 4 KiB per key, 1 MiB per value, and 8 MiB and 1,024 operations per transaction.'
+  'A key can have 4 KiB, and a value 1 MiB. A transaction can have 8 MiB and 1,024 operations.'
 
 /** HTTP statuses, retry rules and documentation derive from this table. */
 export const CODES = {
