@@ -1,6 +1,8 @@
 import process from 'node:process'
 import { isError } from '../base/platform/errors.ts'
+import type { LogLevel } from '../base/platform/logger.ts'
 import { concatBytes, utf8 } from '../base/protocol/bytes.ts'
+import { journalPrefix } from './journal.ts'
 import { sinkFor } from './log-sink.ts'
 import { type CommandResult, EXIT, type StreamedResult, toCommandFailure } from './result.ts'
 import { escapeControls, formatCbor } from './table.ts'
@@ -33,17 +35,18 @@ export function plainBytes(value: Uint8Array, isTerminal: boolean): Uint8Array {
 /** Returns the exit code. */
 export async function printFailure(error: unknown, json: boolean): Promise<number> {
   if (error instanceof OutputError) {
-    printMessage(error.message)
+    printMessage(error.message, 'error')
     return EXIT.fault
   }
   const failure = toCommandFailure(error)
   if (failure === undefined) {
     const detail = isError(error) ? error.stack : String(error)
-    sinkFor(2).write(`keymesh: internal error; please report it\n${detail}\n`)
+    printMessage('internal error; please report it', 'error')
+    sinkFor(2).write(`${detail}\n`)
     return EXIT.fault
   }
   if (!json) {
-    printMessage(failure.message)
+    printMessage(failure.message, 'error')
     return failure.exitCode
   }
   try {
@@ -59,7 +62,9 @@ export class OutputError extends Error {
   override readonly name = 'Unwritable'
 }
 
-export function printMessage(message: string, prefix = ''): void {
+/** `level` is the message's priority in systemd's journal. */
+export function printMessage(message: string, level?: LogLevel): void {
+  const prefix = level === undefined ? '' : journalPrefix(level)
   sinkFor(2).write(`${prefix}keymesh: ${escapeControls(message.replace(/\s*\n\s*/g, ' '))}\n`)
 }
 

@@ -15,7 +15,6 @@ import {
   limitYoungGeneration,
   postponeTurboFan
 } from '../heap.ts'
-import { journalPrefix } from '../journal.ts'
 import { sinkFor } from '../log-sink.ts'
 import { printMessage } from '../output.ts'
 import { stderrLogger } from './logger.ts'
@@ -134,7 +133,7 @@ export function exitWithError(error: unknown, json = false): never {
     const code = retryable ? 'unavailable' : 'invalid_argument'
     const failure = { error: { code, message, outcome: 'not_applied', retryable } }
     sinkFor(1).write(`${JSON.stringify(failure)}\n`)
-  } else printMessage(message, journalPrefix('fatal'))
+  } else printMessage(message, 'fatal')
   process.exit(retryable ? 1 : 2)
 }
 
@@ -151,7 +150,7 @@ function accessAdvice(): string {
  * because an operator must act.
  */
 function exitOnFatal(fault: Error, exitCode: 1 | 2): never {
-  if (exitCode === 2) printMessage(fault.message, journalPrefix('fatal'))
+  if (exitCode === 2) printMessage(fault.message, 'fatal')
   process.exit(exitCode)
 }
 
