@@ -27,7 +27,8 @@ const HELP = `npm test -- s3 --source DIR [--python PROGRAM] [--only PATTERN] [-
 Runs the tests of ceph/s3-tests for the supported features against a new KeyMesh node.
 Fails if a test fails for no known reason, or if less than ${PERCENT_MIN} % of the tests pass.
   --source DIR       a checkout of https://github.com/ceph/s3-tests
-  --python PROGRAM   default: python3. It needs ${MODULES.join(', ')}
+  --python PROGRAM   default: python3. It needs ${MODULES.join(', ')}.
+                     boto3 1.43 works; that of Debian 12 is too old
   --only PATTERN     run only the tests whose names match this regular expression
   --verbose          print the output of pytest, and name each test that is left out`
 
