@@ -455,13 +455,17 @@ function oldestTransactionMs({ state: { transactions }, clock }: Replica): numbe
   return open.reduce((oldest, { time }) => Math.max(oldest, now - time), 0)
 }
 
+/** The series of a node end when it has left the cluster and has no link. */
 function perPeer(
   type: 'gauge' | 'counter',
   name: string,
   help: string,
   read: (traffic: PeerTraffic) => number
 ): Metric<MetricsSource> {
-  return labelled[type](name, help, ['peer'], ({ traffic }) =>
-    traffic.map((entry) => ({ labels: [entry.peer || CLIENTS_LABEL], value: read(entry) }))
-  )
+  return labelled[type](name, help, ['peer'], ({ server, traffic }) => {
+    const members = new Set(server.membership.map?.nodes.map(({ id }) => id))
+    return traffic
+      .filter(({ peer, links }) => peer === '' || links > 0 || members.has(peer))
+      .map((entry) => ({ labels: [entry.peer || CLIENTS_LABEL], value: read(entry) }))
+  })
 }

@@ -2,6 +2,7 @@ import { readFileSync } from 'node:fs'
 import { expect, test } from 'vitest'
 import type { Metric } from '../../../../src/base/platform/metrics.ts'
 import { utf8 } from '../../../../src/base/protocol/bytes.ts'
+import { TrafficStats } from '../../../../src/base/transport/traffic.ts'
 import { NODE_METRICS } from '../../../../src/core/server/metrics/node.ts'
 import { DiskCounts } from '../../../../src/core/storage/disk/disk-metrics.ts'
 import { HTTP_METRICS, metricsText } from '../../../../src/interfaces/http/metrics.ts'
@@ -69,6 +70,23 @@ function scrapes(puts: number, gets: number): Scrape[] {
     return parseMetrics(metricsText(NODE_METRICS, source))
   })
 }
+
+test('a node that has left the cluster has no series', () => {
+  const shape = { nodes: 3, replicas: 3, partitions: 1, clients: 0, limits: {} }
+  const cluster = new SimulatedCluster(new Simulator('metrics'), shape)
+  cluster.boot()
+  expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
+  const server = cluster.nodes[0]?.server
+  const member = server?.membership.map?.nodes[1]?.id
+  if (server === undefined || member === undefined) throw new Error('the cluster has not formed')
+  const stats = new TrafficStats()
+  for (const peer of [member, 'joining', 'removed']) stats.countersFor(peer, 'node')
+  stats.countersFor('a client', 'client')
+  const traffic = stats.snapshot([{ peer: 'joining', role: 'node', queuedBytes: 0 }])
+  const source = { server, traffic, logLinesDropped: 0, disk: new DiskCounts() }
+  const peers = metricsText(NODE_METRICS, source).match(/(?<=^keymesh_peer_\w+\{peer=")[^"]+/gm)
+  expect([...new Set(peers)]).toEqual([member, 'joining', 'clients'])
+})
 
 test('metric values match the workload', () => {
   const all = scrapes(20, 7)
