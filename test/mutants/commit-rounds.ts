@@ -220,5 +220,11 @@ export const COMMIT_ROUND_MUTANTS: readonly Mutant[] = [
     edits: [
       { file: STATE, from: 'this.#prepared.get(id) !== undefined || !this.hasRounds', to: 'true' }
     ]
+  },
+  {
+    id: 'M7824',
+    description: 'a round on busy keys begins before the callers of the last one are back',
+    detectedBy: ROUND_TESTS,
+    edits: [{ file: ROUNDS, from: 'Math.min(queue.size, ROUND_MEMBERS_MAX / 2)', to: '0' }]
   }
 ]

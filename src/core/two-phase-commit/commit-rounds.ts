@@ -48,8 +48,14 @@ interface Stream {
    */
   readonly isMixed: boolean
   readonly pending: PlannedChain[]
-  /** Set while `pending` waits for the last round. */
-  stopWaiting: Cancel | undefined
+  /** Set while the next round waits. */
+  pause: Pause | undefined
+}
+
+interface Pause {
+  readonly cancel: Cancel
+  /** It ends early when the queue has this size. */
+  readonly awaitedSize: number
 }
 
 export interface CommitRoundsDeps extends RoundDeps {
@@ -62,6 +68,12 @@ export interface CommitRoundsDeps extends RoundDeps {
 
 /** A log counts as slow if it has not voted within this share of `pushAfterMs`. */
 const SLOW_SHARE = 1 / 8
+/**
+ * Callers on a busy key usually call again at once, and would miss a round that began before. They
+ * would then form two groups that wait for each other. So the next round waits for them, for at
+ * most this share of the last one's duration, and only while it is less than half full.
+ */
+const RETURN_SHARE = 1 / 2
 const UNKNOWN: CommandOutcome = { type: 'unknown' }
 
 export class CommitRounds {
@@ -116,7 +128,8 @@ export class CommitRounds {
   /** `anchor` must lead, and have no stored result for the command. */
   add(arrival: Arrival, done: OutcomeCallback): void {
     const { anchor, command } = arrival
-    const queue = getOrCreate(this.#queues, anchor.log.group, () => new RoundQueue())
+    const { group: log } = anchor.log
+    const queue = getOrCreate(this.#queues, log, () => new RoundQueue(log))
     const known = queue.get(command)
     if (known !== undefined) {
       probe('two-phase-commit: a retry arrives while the transaction is active')
@@ -182,10 +195,28 @@ export class CommitRounds {
     queue.isScheduled = true
     this.#deps.timers.soon(() => {
       queue.isScheduled = false
-      const now = this.#deps.clock.monotonic()
-      for (const queued of queue.hopeless(now)) this.#decline(queue, queued, 'blocked')
-      this.#start(queue, queue.takeChains(this.#slowLogs.size > 0 ? this.#usesSlowLog : undefined))
+      const mixed = this.#streams.get(`${queue.log}:mixed`)
+      if (mixed?.pause && queue.size >= mixed.pause.awaitedSize) this.#resume(mixed)
+      else this.#startWaiting(queue)
     })
+  }
+
+  #startWaiting(queue: RoundQueue): void {
+    const now = this.#deps.clock.monotonic()
+    for (const queued of queue.hopeless(now)) this.#decline(queue, queued, 'blocked')
+    const chains = queue.takeChains(this.#slowLogs.size > 0 ? this.#usesSlowLog : undefined)
+    const isPaused = this.#streams.get(`${queue.log}:mixed`)?.pause !== undefined
+    const { later = [], atOnce = [] } = Object.groupBy(chains, (members) =>
+      isPaused && this.#isMixed(members) && !members.some(needsOwnRound) ? 'later' : 'atOnce'
+    )
+    // These chains are formed again, so that new members can join them.
+    for (const queued of later.flat()) queue.setState(queued, 'waiting')
+    this.#start(queue, atOnce)
+  }
+
+  #isMixed(members: readonly Queued[]): boolean {
+    const isBusy = members.length > 1 || members[0]?.command.predecessors !== undefined
+    return isBusy && this.#slowLogs.size === 0
   }
 
   #start(queue: RoundQueue, chains: readonly (readonly Queued[])[]): void {
@@ -193,14 +224,12 @@ export class CommitRounds {
     for (const members of chains) {
       const attempts = members.map((queued) => this.#plan(queued))
       const chain = { attempts, weight: members.reduce((sum, { weight }) => sum + weight, 0) }
-      const stream = this.#streamOf(queue, attempts)
-      const isAlone =
-        chain.weight === Infinity || members.some((one) => one.blockedSince !== undefined)
+      const stream = this.#streamOf(queue, attempts, this.#isMixed(members))
       streams.add(stream)
-      if (isAlone) this.#run(stream, [chain])
+      if (members.some(needsOwnRound)) this.#run(stream, [chain])
       else stream.pending.push(chain)
     }
-    for (const stream of streams) if (stream.stopWaiting === undefined) this.#flush(stream)
+    for (const stream of streams) if (stream.pause === undefined) this.#flush(stream)
   }
 
   #plan(queued: Queued): Attempt {
@@ -224,17 +253,14 @@ export class CommitRounds {
     return ofGroup
   }
 
-  #streamOf(queue: RoundQueue, attempts: readonly Attempt[]): Stream {
-    const { anchor, command } = (attempts[0] as Attempt).queued
-    const isBusy = attempts.length > 1 || command.predecessors !== undefined
-    const isMixed = isBusy && this.#slowLogs.size === 0
-    const name = `${anchor.log.group}:${isMixed ? 'mixed' : logsOf(attempts)}`
+  #streamOf(queue: RoundQueue, attempts: readonly Attempt[], isMixed: boolean): Stream {
+    const name = `${queue.log}:${isMixed ? 'mixed' : logsOf(attempts)}`
     return getOrCreate(this.#streams, name, () => ({
       name,
       queue,
       isMixed,
       pending: [],
-      stopWaiting: undefined
+      pause: undefined
     }))
   }
 
@@ -249,26 +275,30 @@ export class CommitRounds {
       })
       this.#run(stream, stream.pending.splice(0, end < 0 ? Infinity : end))
     }
-    if (stream.stopWaiting === undefined) this.#streams.delete(stream.name)
+    if (stream.pause === undefined) this.#streams.delete(stream.name)
   }
 
   #run(stream: Stream, chains: readonly PlannedChain[]): void {
     const { queue } = stream
     const { id, onDecided } = this.#ids.take()
     const isShared = chains.length > 1 || (chains[0]?.attempts.length ?? 0) > 1
-    const resume = isShared ? this.#pause(stream) : undefined
+    const pause = isShared ? this.#pause(stream, LOCAL_COMMIT_MS, Infinity) : undefined
+    const isLast = (): boolean => isShared && stream.pause === pause
     const round: Round = new Round(id, chains, this.#deps, {
       onDeciding: (deciding) => {
         for (const { attempts } of deciding)
           for (const { queued } of attempts) this.#onDeciding(queue, queued)
-        if (!stream.isMixed) resume?.()
+        if (!stream.isMixed && isLast()) this.#resume(stream)
         this.#schedule(queue)
       },
       onDecided: () => {
         onDecided()
+        // The next PREPAREs share their entries with this round's RESOLVEs.
+        if (stream.isMixed && isLast()) {
+          const ms = RETURN_SHARE * (this.#deps.clock.monotonic() - round.startedAt)
+          this.#pause(stream, ms, Math.min(queue.size, ROUND_MEMBERS_MAX / 2))
+        }
         for (const chain of round.chains) this.#onOutcome(queue, chain)
-        // The next PREPAREs then share their entries with this round's RESOLVEs.
-        if (resume && stream.isMixed) this.#deps.timers.soon(resume)
       },
       onEnded: () => this.#rounds.delete(round.id)
     })
@@ -277,17 +307,17 @@ export class CommitRounds {
   }
 
   /** Under load, the next chains wait for a round, so that more share their own. */
-  #pause(stream: Stream): () => void {
-    stream.stopWaiting?.()
-    const resume = (): void => {
-      if (stream.stopWaiting !== stop) return
-      stop()
-      stream.stopWaiting = undefined
-      this.#flush(stream)
-    }
-    const stop = this.#deps.timers.after(LOCAL_COMMIT_MS, resume)
-    stream.stopWaiting = stop
-    return resume
+  #pause(stream: Stream, ms: number, awaitedSize: number): Pause {
+    stream.pause?.cancel()
+    stream.pause = { cancel: this.#deps.timers.after(ms, () => this.#resume(stream)), awaitedSize }
+    return stream.pause
+  }
+
+  #resume(stream: Stream): void {
+    stream.pause?.cancel()
+    stream.pause = undefined
+    if (stream.isMixed) this.#startWaiting(stream.queue)
+    if (stream.pause === undefined) this.#flush(stream)
   }
 
   #onDeciding(queue: RoundQueue, queued: Queued): void {
@@ -373,6 +403,9 @@ export class CommitRounds {
     this.#schedule(queue)
   }
 }
+
+const needsOwnRound = ({ weight, blockedSince }: Queued): boolean =>
+  weight === Infinity || blockedSince !== undefined
 
 /** The logs in which the attempts prepare, ascending. */
 function logsOf(attempts: readonly Attempt[]): readonly LogId[] {

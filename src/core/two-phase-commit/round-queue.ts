@@ -1,5 +1,6 @@
 import { TransientMap } from '../../base/platform/transient-map.ts'
 import type { Command } from '../../base/protocol/command.ts'
+import type { LogId } from '../../base/protocol/ids.ts'
 import { ROUND_MEMBERS_MAX } from '../../base/protocol/limits.ts'
 import { fitsRound, ROUND_WEIGHT_MAX, weightOf } from '../../base/protocol/round.ts'
 import type { Part, TransactionId } from '../../base/protocol/transaction.ts'
@@ -47,11 +48,16 @@ const NONE = [] as const
  * only for earlier ones, or for a chain that runs, so they cannot deadlock.
  */
 export class RoundQueue {
+  readonly log: LogId
   isScheduled = false
   waitingCount = 0
   readonly #all = new TransactionMap<Queued>(({ command }) => command)
   /** For each of their `keys`, how many of them have it. */
   readonly #writers = new TransientMap<string, number>()
+
+  constructor(log: LogId) {
+    this.log = log
+  }
 
   get size(): number {
     return this.#all.size

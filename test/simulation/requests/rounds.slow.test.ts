@@ -126,6 +126,16 @@ test.each([
   })
 })
 
+test('callers that call again at once stay in one round', async () => {
+  await runProgram('together', { ...SHAPE, nodes: 5 }, async (program) => {
+    await shop(program, 32 * 30, inBatch)
+    const rounds = program.cluster.nodes.map(
+      ({ server }) => server?.transactions.counts.decidedMs.count ?? 0
+    )
+    expect(rounds.reduce((sum, count) => sum + count)).toSatisfy((all) => all >= 30 && all < 40)
+  })
+})
+
 test('the ordered batches of a client recover from an abort', async () => {
   await runProgram('chains', SHAPE, async (program) => {
     const order: Order = async (kv, i) => {
