@@ -225,6 +225,18 @@ export const COMMIT_ROUND_MUTANTS: readonly Mutant[] = [
     id: 'M7824',
     description: 'a round on busy keys begins before the callers of the last one are back',
     detectedBy: ROUND_TESTS,
-    edits: [{ file: ROUNDS, from: 'Math.min(queue.size, ROUND_MEMBERS_MAX / 2)', to: '0' }]
+    edits: [{ file: ROUNDS, from: 'Math.min(sizeBefore, ROUND_MEMBERS_MAX / 2)', to: '0' }]
+  },
+  {
+    id: 'M7825',
+    description: 'rounds keep waiting for callers that come too late',
+    detectedBy: ROUND_TESTS,
+    edits: [{ file: ROUNDS, from: 'WITHOUT_WAIT = 16', to: 'WITHOUT_WAIT = 0' }]
+  },
+  {
+    id: 'M7826',
+    description: 'a suspension of the machine lengthens the wait for callers',
+    detectedBy: ROUND_TESTS,
+    edits: [{ file: ROUNDS, from: 'startedAt, LOCAL_COMMIT_MS)', to: 'startedAt)' }]
   }
 ]

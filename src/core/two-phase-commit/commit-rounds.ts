@@ -68,12 +68,8 @@ export interface CommitRoundsDeps extends RoundDeps {
 
 /** A log counts as slow if it has not voted within this share of `pushAfterMs`. */
 const SLOW_SHARE = 1 / 8
-/**
- * Callers on a busy key usually call again at once, and would miss a round that began before. They
- * would then form two groups that wait for each other. So the next round waits for them, for at
- * most this share of the last one's duration, and only while it is less than half full.
- */
-const RETURN_SHARE = 1 / 2
+/** If the callers of a round do not call again in time, this many rounds do not wait for theirs. */
+const ROUNDS_WITHOUT_WAIT = 16
 const UNKNOWN: CommandOutcome = { type: 'unknown' }
 
 export class CommitRounds {
@@ -293,12 +289,9 @@ export class CommitRounds {
       },
       onDecided: () => {
         onDecided()
-        // The next PREPAREs share their entries with this round's RESOLVEs.
-        if (stream.isMixed && isLast()) {
-          const ms = RETURN_SHARE * (this.#deps.clock.monotonic() - round.startedAt)
-          this.#pause(stream, ms, Math.min(queue.size, ROUND_MEMBERS_MAX / 2))
-        }
+        const { size } = queue
         for (const chain of round.chains) this.#onOutcome(queue, chain)
+        if (stream.isMixed && isLast()) this.#awaitCallers(stream, round, size)
       },
       onEnded: () => this.#rounds.delete(round.id)
     })
@@ -307,10 +300,35 @@ export class CommitRounds {
   }
 
   /** Under load, the next chains wait for a round, so that more share their own. */
-  #pause(stream: Stream, ms: number, awaitedSize: number): Pause {
+  #pause(stream: Stream, ms: number, awaitedSize: number, onTimeout?: () => void): Pause {
     stream.pause?.cancel()
-    stream.pause = { cancel: this.#deps.timers.after(ms, () => this.#resume(stream)), awaitedSize }
+    const cancel = this.#deps.timers.after(ms, () => {
+      onTimeout?.()
+      this.#resume(stream)
+    })
+    stream.pause = { cancel, awaitedSize }
     return stream.pause
+  }
+
+  /**
+   * Callers on a busy key often call again at once. If they missed the next round, they would form
+   * two groups that wait for each other. So it waits for them, unless it is half full already.
+   */
+  #awaitCallers(stream: Stream, round: Round, sizeBefore: number): void {
+    const { queue, pause } = stream
+    const { clock, timers } = this.#deps
+    const awaitedSize = Math.min(sizeBefore, ROUND_MEMBERS_MAX / 2)
+    const hasCommitted = round.chains.every(({ outcome }) => outcome === 'committed')
+    if (queue.roundsWithoutWait-- > 0 || !hasCommitted || queue.size >= awaitedSize) {
+      // The next PREPAREs then share their entries with this round's RESOLVEs.
+      return timers.soon(() => stream.pause === pause && this.#resume(stream))
+    }
+    const usefulSize = (queue.size + awaitedSize) / 2
+    // The clock also counts the time for which the machine was suspended.
+    const roundMs = Math.min(clock.monotonic() - round.startedAt, LOCAL_COMMIT_MS)
+    this.#pause(stream, roundMs / 2, awaitedSize, () => {
+      if (queue.size < usefulSize) queue.roundsWithoutWait = ROUNDS_WITHOUT_WAIT
+    })
   }
 
   #resume(stream: Stream): void {

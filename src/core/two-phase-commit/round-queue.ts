@@ -51,6 +51,8 @@ export class RoundQueue {
   readonly log: LogId
   isScheduled = false
   waitingCount = 0
+  /** So many more rounds do not wait for the callers of the round before. */
+  roundsWithoutWait = 0
   readonly #all = new TransactionMap<Queued>(({ command }) => command)
   /** For each of their `keys`, how many of them have it. */
   readonly #writers = new TransientMap<string, number>()

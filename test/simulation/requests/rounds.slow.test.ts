@@ -10,6 +10,7 @@ import {
   errorOf,
   keyIn,
   LOG_COUNTS,
+  ONE_NODE,
   PARTITIONS,
   type Program,
   runProgram
@@ -133,6 +134,30 @@ test('callers that call again at once stay in one round', async () => {
       ({ server }) => server?.transactions.counts.decidedMs.count ?? 0
     )
     expect(rounds.reduce((sum, count) => sum + count)).toSatisfy((all) => all >= 30 && all < 40)
+  })
+})
+
+test('rounds stop waiting for callers that do other work first', async () => {
+  await runProgram('apart', { ...SHAPE, nodes: 5 }, async (program) => {
+    const order: Order = (kv, i) => inBatch(kv, i).then(() => kv.put(`log/${i}`, i))
+    expect(await shop(program, 32 * 30, order)).toBeLessThan(460)
+  })
+})
+
+test('a round during which its node was suspended does not delay the next', async () => {
+  await runProgram('suspended', { ...SHAPE, ...ONE_NODE }, async (program) => {
+    const { cluster, clients, runtime } = program
+    const burst = (kv: KeyMesh, size: number) =>
+      Promise.all(upTo(size).map(() => kv.batch([{ increment: TOTAL }, { increment: STOCK }])))
+    await burst(clients[0], 1)
+    const stop = cluster.steps.subscribe('decide-round', ({ process }) => {
+      stop()
+      process?.timers.soon(() => process.suspend(2_000))
+    })
+    await burst(clients[0], 20)
+    const start = runtime.now()
+    for (const _ of upTo(3)) await burst(clients[1], 3)
+    expect(runtime.now() - start).toBeLessThan(50)
   })
 })
 
