@@ -81,6 +81,12 @@ async function slowestBeside(
   return slowest
 }
 
+const roundsOf = ({ cluster }: Program): number =>
+  cluster.nodes.reduce(
+    (sum, { server }) => sum + (server?.transactions.counts.decidedMs.count ?? 0),
+    0
+  )
+
 /** Makes a call that the API does not offer, and resolves with its outcome. */
 const callOfNode = ({ cluster }: Program, call: Parameters<RequestRouter['call']>[0]) =>
   new Promise((resolve) => cluster.nodes[0]?.server?.call(call, { timeoutMs: 5_000 }, resolve))
@@ -130,10 +136,7 @@ test.each([
 test('callers that call again at once stay in one round', async () => {
   await runProgram('together', { ...SHAPE, nodes: 5 }, async (program) => {
     await shop(program, 32 * 30, inBatch)
-    const rounds = program.cluster.nodes.map(
-      ({ server }) => server?.transactions.counts.decidedMs.count ?? 0
-    )
-    expect(rounds.reduce((sum, count) => sum + count)).toSatisfy((all) => all >= 30 && all < 40)
+    expect(roundsOf(program)).toSatisfy((rounds) => rounds >= 30 && rounds < 40)
   })
 })
 
@@ -169,6 +172,22 @@ test('the ordered batches of a client recover from an abort', async () => {
       await inBatch(kv, i)
     }
     expect(await shop(program, 900, order)).toBeLessThan(600)
+  })
+})
+
+test('the batches that follow an aborted one waste no rounds', async () => {
+  await runProgram('followers', SHAPE, async (program) => {
+    const [kv] = program.clients
+    await inBatch(kv, 0)
+    const overdraft = [{ increment: TOTAL }, { increment: keyIn(2, 'balance'), by: -1, min: 0 }]
+    const calls: Promise<unknown>[] = [errorOf(kv.batch(overdraft))]
+    for (const i of upTo(40)) {
+      calls.push(inBatch(kv, i))
+      await program.runtime.sleep(1)
+    }
+    await Promise.all(calls)
+    expect(await kv.get(TOTAL)).toBe(41)
+    expect(roundsOf(program)).toBeLessThan(9)
   })
 })
 
