@@ -463,7 +463,7 @@ function perPeer(
   read: (traffic: PeerTraffic) => number
 ): Metric<MetricsSource> {
   return labelled[type](name, help, ['peer'], ({ server, traffic }) => {
-    const members = new Set(server.membership.map?.nodes.map(({ id }) => id))
+    const members = new Set(server.membership.others)
     return traffic
       .filter(({ peer, links }) => peer === '' || links > 0 || members.has(peer))
       .map((entry) => ({ labels: [entry.peer || CLIENTS_LABEL], value: read(entry) }))

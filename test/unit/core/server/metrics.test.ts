@@ -11,6 +11,7 @@ import { REDIS_DATABASE_METRICS } from '../../../../src/interfaces/redis/feature
 import { REDIS_SERVER_METRICS } from '../../../../src/interfaces/redis/server/metrics.ts'
 import { Simulator } from '../../../../src/testing/simulation/simulator.ts'
 import { parseMetrics, type Scrape, total } from '../../../support/http/metrics-parser.ts'
+import { requestChange } from '../../../support/simulation/cluster.ts'
 import { SimulatedCluster } from '../../../support/simulation/simulated-cluster.ts'
 
 const ALL: readonly Pick<Metric<never>, 'name' | 'type' | 'labels' | 'help'>[] = [
@@ -72,20 +73,22 @@ function scrapes(puts: number, gets: number): Scrape[] {
 }
 
 test('a node that has left the cluster has no series', () => {
-  const shape = { nodes: 3, replicas: 3, partitions: 1, clients: 0, limits: {} }
+  const shape = { nodes: 4, replicas: 3, partitions: 1, clients: 1, limits: {} }
   const cluster = new SimulatedCluster(new Simulator('metrics'), shape)
   cluster.boot()
   expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
   const server = cluster.nodes[0]?.server
-  const member = server?.membership.map?.nodes[1]?.id
-  if (server === undefined || member === undefined) throw new Error('the cluster has not formed')
+  if (server === undefined) throw new Error('the first node does not run')
+  expect(requestChange(cluster, { type: 'remove', node: 'node2' })).toBe('')
+  const isRemoved = () => server.membership.map?.nodes.some(({ state }) => state === 'removed')
+  expect(cluster.runTo(60_000, () => isRemoved() === true)).toBe(true)
   const stats = new TrafficStats()
-  for (const peer of [member, 'joining', 'removed']) stats.countersFor(peer, 'node')
+  for (const peer of ['node2', 'node3', 'joining', 'refused']) stats.countersFor(peer, 'node')
   stats.countersFor('a client', 'client')
   const traffic = stats.snapshot([{ peer: 'joining', role: 'node', queuedBytes: 0 }])
   const source = { server, traffic, logLinesDropped: 0, disk: new DiskCounts() }
   const peers = metricsText(NODE_METRICS, source).match(/(?<=^keymesh_peer_\w+\{peer=")[^"]+/gm)
-  expect([...new Set(peers)]).toEqual([member, 'joining', 'clients'])
+  expect([...new Set(peers)]).toEqual(['node3', 'joining', 'clients'])
 })
 
 test('metric values match the workload', () => {
