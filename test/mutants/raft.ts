@@ -71,6 +71,18 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     ]
   },
   {
+    id: 'M7832',
+    detectedBy: 'test/simulation/cluster/leadership-transfer.slow.test.ts',
+    description: 'a leader refuses strong reads while it transfers its leadership',
+    edits: [
+      {
+        file: 'src/core/replication/reads/read-index.ts',
+        from: '!log.mayRead',
+        to: '!log.mayServe'
+      }
+    ]
+  },
+  {
     id: 'M32',
     detectedBy: 'test/simulation/cluster/leadership-transfer.slow.test.ts',
     description: 'a leader keeps leading while its disk is stalled',

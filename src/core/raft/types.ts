@@ -231,7 +231,7 @@ export interface Status {
   readonly configuration: Configuration
   /** The leader has committed an entry in its term, so its commit index is up to date. */
   readonly committedInTerm: boolean
-  /** A leadership transfer is in progress; proposals and reads are refused. */
+  /** A leadership transfer is in progress; proposals are refused. */
   readonly transferring: boolean
 }
 

@@ -1,5 +1,7 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { KEYS } from '../../../src/base/protocol/get-many.ts'
+import type { Request } from '../../../src/base/protocol/request.ts'
 import type { CallOperation } from '../../../src/client/routing/calls/types.ts'
 import type { LogReplica } from '../../../src/core/replication/log/log-replica.ts'
 import type { ReplyContent } from '../../../src/core/replication/replies.ts'
@@ -51,12 +53,16 @@ function slowestOf(cluster: SimulatedCluster, call: CallOperation, count: number
 }
 
 /** Sends a strong read straight to the node, and waits for the reply. */
-function readAt(cluster: SimulatedCluster, { server }: SimulatedNode): ReplyContent | undefined {
+function readAt(
+  cluster: SimulatedCluster,
+  { server }: SimulatedNode,
+  fields: Partial<Request> = {}
+): ReplyContent | undefined {
   const { clusterId = '', epoch = 0 } = server?.membership.map ?? {}
   const envelope = { id: 1, clusterId, epoch, group: GROUP, principal: '', trace: '' }
   const request = { ...envelope, ...CALLS.get, timeoutMs: 5_000, minApplied: 0, body: KEY }
   let reply: ReplyContent | undefined
-  server?.requestHandler.handle('caller', request, (content) => {
+  server?.requestHandler.handle('caller', { ...request, ...fields }, (content) => {
     reply = content
   })
   cluster.runTo(5_000, () => reply !== undefined)
@@ -70,14 +76,26 @@ test('a request that arrives during a transfer is redirected to the new leader',
   expect(readAt(cluster, leader)).toMatchObject({ code: 'not_leader', leader: nodeId })
 })
 
-test('a request does not wait long for a transfer that is stuck', () => {
+test.for([
+  ['get', 'leader'],
+  ['get-many', 'leader'],
+  ['get', 'follower']
+] as const)('a strong %s at the %s does not wait for the end of a stuck transfer', ([kind, at]) => {
   const { cluster, leader, follower } = startCluster()
   const { id } = replicaOn(follower)
+  const other = cluster.nodes.find((node) => node !== leader && node !== follower) as SimulatedNode
   follower.kill()
   replicaOn(leader).transfer(id)
   const startedAt = cluster.sim.now
-  expect(readAt(cluster, leader)).toMatchObject({ code: 'not_leader', leader: '' })
+  const body = kind === 'get' ? KEY : KEYS.encode([KEY])
+  const allowsFollower = at === 'follower' || undefined
+  const reply = readAt(cluster, allowsFollower ? other : leader, { kind, body, allowsFollower })
+  expect(reply).toMatchObject({ outcome: 'ok' })
+  expect(Buffer.from(reply?.outcome === 'ok' ? reply.body : []).includes(Buffer.from(KEY))).toBe(
+    true
+  )
   expect(cluster.sim.now - startedAt).toBeLessThan(700)
+  expect(replicaOn(leader).raft.transferring).toBe(true)
 })
 
 test.for(['put', 'get'] as const)('a %s does not back off while its leader stops', (kind) => {

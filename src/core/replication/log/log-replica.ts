@@ -306,8 +306,11 @@ export class LogReplica implements ReplicaLog {
   }
 
   get mayServe(): boolean {
-    const { isLeader, transferring } = this.raft
-    if (!isLeader || transferring || this.#damage !== undefined) return false
+    return this.mayRead && !this.raft.transferring
+  }
+
+  get mayRead(): boolean {
+    if (!this.raft.isLeader || this.#damage !== undefined) return false
     return !this.#deps.trusted.isWaiting && this.states.release === undefined
   }
 

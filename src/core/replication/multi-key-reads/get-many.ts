@@ -19,7 +19,7 @@ export function readAtOneIndex(
   { partitions, isFollower }: { readonly partitions: number; readonly isFollower: boolean }
 ): readonly EncodedRead[] {
   const reads: EncodedRead[] = []
-  if (!isFollower && !log.mayServe) return reads
+  if (!isFollower && !log.mayRead) return reads
   const now = isFollower ? log.clock.peek() : log.clock.now()
   let bytes = 0
   for (const key of keys) {

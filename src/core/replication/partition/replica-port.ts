@@ -21,8 +21,10 @@ export interface LogPort {
   readonly isLeader: boolean
   /** Whether this leader has applied all that earlier leaders have committed. */
   readonly isCurrent: boolean
-  /** Whether the replica accepts writes and strong reads. */
+  /** Whether the replica accepts writes. */
   readonly mayServe: boolean
+  /** Whether it accepts strong reads. It does during a transfer too, since they use no lease. */
+  readonly mayRead: boolean
   /** Whether the state was deleted to make room for a snapshot. The replica counts as damaged. */
   readonly isDiscarded: boolean
   /** Whether a damaged replica must store no more entries, because it cannot drop any. */

@@ -174,7 +174,7 @@ export class IndexQueries {
   answer(query: IndexQuery, reply: Reply, isIdle = false): void {
     const { readIndex, observer } = this.#deps
     const host = this.#deps.hostOf(query.group)
-    if (!host?.mayServe || !isAddressedInTerm(host.log, query)) return reply(0)
+    if (!host?.log.mayRead || !isAddressedInTerm(host.log, query)) return reply(0)
     const { raft } = host.log
     if (!raft.committedInTerm) return reply(0)
     const { commit } = raft

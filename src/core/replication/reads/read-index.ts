@@ -117,7 +117,7 @@ export class ReadIndex {
   request(replica: ReplicaPort, request: PendingRead): void {
     const { log } = replica
     const read = new IndexedRead(replica, this.#deps.wrapRead(replica, request))
-    if (!log.mayServe) read.fail()
+    if (!log.mayRead) read.fail()
     else if (log.raft.committedInTerm) this.#enqueue(log, read)
     else {
       log.waits.untilCommitted({

@@ -42,7 +42,7 @@ class Log {
         return isQuorum(this.halves ?? [all], (replica) => replica === 1 || acks(replica))
       }
     }
-    const log = { group, id: 1, raft, mayServe: true, states: { applied: { index: 7 } } }
+    const log = { group, id: 1, raft, mayRead: true, states: { applied: { index: 7 } } }
     // The fake has only the members that ReadIndex uses.
     this.replica = { group, moves: 0, log } as unknown as ReplicaPort
   }
