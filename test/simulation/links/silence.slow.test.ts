@@ -147,6 +147,18 @@ test.each([false, true])('calls go around a silent link; the third node is down:
   checkLiveness(cluster, { ...limits, routers, fault: 'a silent link' })
 })
 
+test('a put that waits on a silent link takes the detour before that link is closed', () => {
+  const { cluster, leader, others } = start()
+  const { localClient, peerLinks } = serverOf(others[0])
+  put(cluster, localClient)
+  const link = peerLinks.link(leader.name)
+  cluster.network.knobs.linkTimeoutMs = [60_000, 60_000]
+  cluster.network.partition([leader.name], [others[0].name])
+  const cutAt = cluster.sim.now
+  expect(put(cluster, localClient) - cutAt).toBeLessThan(BYPASS_MS)
+  expect(link !== undefined && peerLinks.link(leader.name) === link).toBe(true)
+})
+
 test.each(['both ways', 'to the leader', 'from the leader'])(
   'a large put goes around a link that is silent %s',
   (way) => {
