@@ -1,3 +1,4 @@
+import { sumOf } from '../../../base/platform/sum.ts'
 import type { ClusterMap, Member, Placement } from '../../../base/protocol/cluster-map.ts'
 import type { Merge, PlacementTarget, Split } from '../../../base/protocol/cluster-operation.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
@@ -9,7 +10,7 @@ import {
 import { settingOf, splitSizeOf } from '../../../base/protocol/settings/values.ts'
 import { withMembersOfHosts } from '../../state/cluster-map/cluster-logs.ts'
 import { keyOf } from '../consistent-hashing/layout.ts'
-import { apportion, distribute, type Log, logsOf } from '../logs.ts'
+import { apportion, countPartitions, distribute, type Log, logsOf } from '../logs.ts'
 import { currentTarget, type Target } from '../target.ts'
 import { choosesLeaders, withSpreadLeaders } from './log-leaders.ts'
 
@@ -70,14 +71,22 @@ function entersLeaderZones(map: ClusterMap, { group, nodes }: PlacementTarget): 
 }
 
 /**
- * Halves the logs that are too large, and creates `missing` more from those with most partitions.
+ * Halves the logs that are too large, and creates `missing` more. Those go to the sets of nodes by
+ * their partitions, so that it does not matter which set has split first.
  */
 function splitsFor(map: ClusterMap, logs: readonly Log[], missing: number): readonly Split[] {
-  const isTooLarge = ({ size, partitions }: Log): boolean =>
-    size >= splitSizeOf(map) && partitions.length > 1
-  const counts = logs.map((log) => (isTooLarge(log) ? 2 : 1))
+  const leastOf = ({ size, partitions }: Log): number =>
+    size >= splitSizeOf(map) && partitions.length > 1 ? 2 : 1
+  const sets = [...Map.groupBy(logs, ({ nodes }) => keyOf(nodes)).values()]
+  const totals = sets.map((own) => sumOf(own, leastOf))
+  const lengths = sets.map(countPartitions)
+  distribute(totals, lengths, lengths, logs.length + missing)
+  return sets.flatMap((own, i) => splitInto(own, own.map(leastOf), totals[i] as number))
+}
+
+function splitInto(logs: readonly Log[], counts: number[], total: number): readonly Split[] {
   const lengths = logs.map(({ partitions }) => partitions.length)
-  distribute(counts, lengths, lengths, logs.length + missing)
+  distribute(counts, lengths, lengths, total)
   return logs.flatMap(({ group, partitions }, i) => {
     const count = counts[i] as number
     // Alternate, because the lowest partition of a transaction usually coordinates it.

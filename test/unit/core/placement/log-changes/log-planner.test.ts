@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { ClusterMap } from '../../../../../src/base/protocol/cluster-map.ts'
+import type { ClusterMap, Member } from '../../../../../src/base/protocol/cluster-map.ts'
 import { groupsByLog } from '../../../../../src/base/protocol/log-placement.ts'
 import { SPLIT_SIZE_DEFAULT } from '../../../../../src/base/protocol/settings/values.ts'
 import {
@@ -89,6 +89,21 @@ test('a log is halved for the setting, and at its size limit', () => {
   expect(plan(withSize(map, 1, SPLIT_SIZE_DEFAULT))).toEqual(halved)
   expect(plan(withSize(map, 1, SPLIT_SIZE_DEFAULT - 1))).toEqual(NOTHING)
   expect(plan(withSize(mapOf(['abc'], 1), 1, 2 * SPLIT_SIZE_DEFAULT))).toEqual(NOTHING)
+})
+
+test('sets of nodes get equally many logs, also if one of them has split first', () => {
+  const sets = ['abc', 'abd'].flatMap((nodes) => new Array<string>(4).fill(nodes))
+  const map = mapOf(sets, 6)
+  const hosts = [undefined, undefined, undefined, undefined, 1, undefined, 5, 5, 5]
+  const placements = map.placements.map((one) => ({ ...one, log: hosts[one.group] }))
+  // Splits wait for the moves that spread the leaders.
+  const { moves } = plan({ ...map, placements })
+  const ordered = placements.map((one) => {
+    const nodes = moves.find(({ group }) => group === one.group)?.nodes ?? []
+    const rankOf = ({ node }: Member): number => nodes.indexOf(node)
+    return { ...one, members: one.members.toSorted((a, b) => rankOf(a) - rankOf(b)) }
+  })
+  expect(plan({ ...map, placements: ordered }).splits).toEqual([{ log: 5, parts: [[6], [7]] }])
 })
 
 test('a merge may reach only half of the size limit', () => {
