@@ -133,6 +133,26 @@ test('a group does not shrink to voters whose disks hang', () => {
   expectToServe(cluster)
 })
 
+test('a learner whose disk hangs just after it has caught up does not become a voter', () => {
+  const cluster = startCluster('hangs', 2, 0, { replicas: 1, partitions: 1 })
+  fill(cluster, KEYS)
+  const [from] = nodesOf(cluster, PARTITION)
+  const to = cluster.nodes.find((node) => node !== from)
+  expect(requestChange(cluster, { type: 'drain', node: from?.name ?? '' })).toBe('')
+  const { raft } = leaderOf(cluster, PARTITION) as LogReplica
+  runToConfiguration(cluster, PARTITION, ({ members }) =>
+    members.some(
+      ({ voter, replica }) => !voter && raft.progress(replica)?.match === raft.status.lastIndex
+    )
+  )
+  to?.markAbsent('hung-disk')
+  to?.disk.hangSyncs()
+  cluster.run(3_000)
+  expect(raft.configuration.joint).toBeUndefined()
+  expect(missingKeys(cluster, KEYS)).toEqual([])
+  fill(cluster, 1)
+})
+
 test('a joint configuration is left after all nodes have restarted', () => {
   const cluster = startCluster('restarts', 2, 0, { replicas: 1, partitions: 1 })
   fill(cluster, KEYS)

@@ -159,6 +159,19 @@ test('a put that waits on a silent link takes the detour before that link is clo
   expect(link !== undefined && peerLinks.link(leader.name) === link).toBe(true)
 })
 
+test('entries take the detour before a silent link is closed', () => {
+  const { cluster, leader, others, router } = start()
+  const linkOfLeader = () => serverOf(leader).peerLinks.link(others[0].name)
+  const link = linkOfLeader()
+  cluster.network.knobs.linkTimeoutMs = [60_000, 60_000]
+  cluster.network.partition([leader.name], [others[0].name])
+  put(cluster, router)
+  const commitOn = (node: SimulatedNode) => replicaOn(node)?.raft.commit
+  expect(commitOn(others[0])).not.toBe(commitOn(leader))
+  expect(cluster.runTo(BYPASS_MS, () => commitOn(others[0]) === commitOn(leader))).toBe(true)
+  expect(link !== undefined && linkOfLeader() === link).toBe(true)
+})
+
 test.each(['both ways', 'to the leader', 'from the leader'])(
   'a large put goes around a link that is silent %s',
   (way) => {
