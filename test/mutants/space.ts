@@ -270,6 +270,35 @@ export const SPACE_MUTANTS: readonly Mutant[] = [
     ]
   },
   {
+    id: 'M7833',
+    detectedBy: 'test/unit/core/storage/cache/row-memory.slow.test.ts',
+    description: 'spill files keep their space until their flush has ended',
+    edits: [
+      {
+        file: 'src/core/storage/values/offloaded-row.ts',
+        from: '    this.release()\n',
+        to: ''
+      },
+      {
+        file: 'src/core/storage/values/offloaded-row.ts',
+        from: 'if (this.#readCopy === undefined) this.location',
+        to: 'this.location'
+      }
+    ]
+  },
+  {
+    id: 'M7834',
+    detectedBy: 'test/unit/core/storage/cache/row-memory.slow.test.ts',
+    description: 'a row that a flush has copied releases its spill file twice',
+    edits: [
+      {
+        file: 'src/core/storage/values/offloaded-row.ts',
+        from: 'if (this.#readCopy === undefined) this.location',
+        to: 'this.location'
+      }
+    ]
+  },
+  {
     id: 'M7831',
     detectedBy: OWN_WRITES,
     description: 'the charges of a follower end before its entries are on the disk',

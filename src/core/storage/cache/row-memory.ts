@@ -127,7 +127,7 @@ export class HeldRows {
   /** Throws DiskFault. */
   delete(row: UnflushedRow): void {
     this.#count(row, -1)
-    if (row instanceof OffloadedRow && this.#offloaded.delete(row)) row.location.release()
+    if (row instanceof OffloadedRow && this.#offloaded.delete(row)) row.release()
   }
 
   /** Throws DiskFault. */

@@ -44,10 +44,17 @@ export class OffloadedRow {
 
   /**
    * Makes later reads use the copy that a flush has written. The flush must call this before its
-   * batch, which may delete the stored row to which `location` refers.
+   * batch, which may delete the stored row to which `location` refers, and may begin a compaction
+   * that needs the space of the spill files. Throws DiskFault.
    */
   onCopied(read: () => Uint8Array): void {
+    this.release()
     this.#readCopy = read
+  }
+
+  /** Throws DiskFault. */
+  release(): void {
+    if (this.#readCopy === undefined) this.location.release()
   }
 }
 

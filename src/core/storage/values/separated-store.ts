@@ -406,7 +406,7 @@ export class SeparatedStore implements StateStore {
     this.#files.append(separated.map(newValueOf), (fault, references) => {
       if (fault !== undefined) return done(fault)
       const smallCount = rows.length
-      this.#place(separated, references)
+      if (!attempt(() => this.#place(separated, references), done)) return
       this.#addRowsOf(writes, rows, isMove)
       if (!attempt(() => this.#saved.addRecord(rows), done)) return
       this.#rows.write(rows, (failed) => {

@@ -1,4 +1,4 @@
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
 import { PAGE_BYTES } from '../../../../../src/base/platform/state-store.ts'
 import { concatBytes, equalBytes, utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import { encodeRecord } from '../../../../../src/core/state/keys/keys.ts'
@@ -106,6 +106,31 @@ test.each([0, 1e9])('a row stays in memory on a full disk that reports %d bytes'
   harness.disk.overreportedBytes = reported
   const row = put(harness, 'a')
   expect([spillFiles(harness), has(harness, 'a', row)]).toEqual([[], true])
+})
+
+test('spill files are gone when their flush writes the batch, which may begin a compaction', () => {
+  const harness = open('copies')
+  const rows = ['a', 'b', 'c'].map((key) => [key, put(harness, key)] as const)
+  expect(spillFiles(harness)).toHaveLength(1)
+  const write = harness.store.write.bind(harness.store)
+  const spied = vi.spyOn(harness.store, 'write').mockImplementation((batch, done) => {
+    expect(spillFiles(harness)).toEqual([])
+    expect(rows.every(([key, row]) => has(harness, key, row))).toBe(true)
+    write(batch, done)
+  })
+  expect(harness.flush()).toBeUndefined()
+  expect(spied).toHaveBeenCalledOnce()
+})
+
+test('a flush keeps the spill file of the rows that were written meanwhile', () => {
+  const harness = open('shared file')
+  put(harness, 'a')
+  const later = harness.sim.random.bytes(ROW_BYTES)
+  harness.wait((done) => {
+    harness.cache.flush(done)
+    put(harness, 'b', later)
+  })
+  expect([spillFiles(harness).length, has(harness, 'b', later)]).toEqual([1, true])
 })
 
 test('a damaged spill file costs only that row, before and after the flush', () => {
