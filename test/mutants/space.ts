@@ -299,6 +299,18 @@ export const SPACE_MUTANTS: readonly Mutant[] = [
     ]
   },
   {
+    id: 'M7835',
+    detectedBy: 'test/unit/core/storage/cache/row-memory.slow.test.ts',
+    description: 'a flush does not report that it failed to delete a spill file',
+    edits: [
+      {
+        file: 'src/core/storage/values/separated-store.ts',
+        from: 'if (!attempt(() => this.#place(separated, references), done)) return',
+        to: 'this.#place(separated, references)'
+      }
+    ]
+  },
+  {
     id: 'M7831',
     detectedBy: OWN_WRITES,
     description: 'the charges of a follower end before its entries are on the disk',

@@ -1,4 +1,5 @@
 import { expect, test, vi } from 'vitest'
+import { DiskFault } from '../../../../../src/base/platform/disk.ts'
 import { PAGE_BYTES } from '../../../../../src/base/platform/state-store.ts'
 import { concatBytes, equalBytes, utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import { encodeRecord } from '../../../../../src/core/state/keys/keys.ts'
@@ -120,6 +121,18 @@ test('spill files are gone when their flush writes the batch, which may begin a 
   })
   expect(harness.flush()).toBeUndefined()
   expect(spied).toHaveBeenCalledOnce()
+})
+
+test('a flush fails without a batch if it cannot delete a spill file', () => {
+  const harness = open('undeletable')
+  put(harness, 'a')
+  const fault = new DiskFault('cannot delete')
+  vi.spyOn(harness.disk, 'remove').mockImplementation(() => {
+    throw fault
+  })
+  const write = vi.spyOn(harness.store, 'write')
+  expect(harness.flush()).toBe(fault)
+  expect(write).not.toHaveBeenCalled()
 })
 
 test('a flush keeps the spill file of the rows that were written meanwhile', () => {
