@@ -1,4 +1,4 @@
-import { expect, test, vi } from 'vitest'
+import { expect, test } from 'vitest'
 import { DiskFault } from '../../../../../src/base/platform/disk.ts'
 import { PAGE_BYTES } from '../../../../../src/base/platform/state-store.ts'
 import { concatBytes, equalBytes, utf8 } from '../../../../../src/base/protocol/bytes.ts'
@@ -113,26 +113,28 @@ test('spill files are gone when their flush writes the batch, which may begin a 
   const harness = open('copies')
   const rows = ['a', 'b', 'c'].map((key) => [key, put(harness, key)] as const)
   expect(spillFiles(harness)).toHaveLength(1)
-  const write = harness.store.write.bind(harness.store)
-  const spied = vi.spyOn(harness.store, 'write').mockImplementation((batch, done) => {
-    expect(spillFiles(harness)).toEqual([])
-    expect(rows.every(([key, row]) => has(harness, key, row))).toBe(true)
-    write(batch, done)
-  })
-  expect(harness.flush()).toBeUndefined()
-  expect(spied).toHaveBeenCalledOnce()
+  harness.store.delayMs = 1_000
+  const results: unknown[] = []
+  harness.cache.flush((fault) => results.push(fault))
+  harness.run(500)
+  expect([results, spillFiles(harness)]).toEqual([[], []])
+  expect(rows.every(([key, row]) => has(harness, key, row))).toBe(true)
+  harness.run(1_000)
+  expect(results).toEqual([undefined])
 })
 
 test('a flush fails without a batch if it cannot delete a spill file', () => {
   const harness = open('undeletable')
+  put(harness, 'earlier')
+  harness.flush()
   put(harness, 'a')
-  const fault = new DiskFault('cannot delete')
-  vi.spyOn(harness.disk, 'remove').mockImplementation(() => {
-    throw fault
+  const keys = harness.keys()
+  const fault = harness.wait((done) => {
+    harness.cache.flush(done)
+    for (const name of spillFiles(harness)) harness.disk.remove(name)
   })
-  const write = vi.spyOn(harness.store, 'write')
-  expect(harness.flush()).toBe(fault)
-  expect(write).not.toHaveBeenCalled()
+  expect(fault).toBeInstanceOf(DiskFault)
+  expect(harness.keys()).toEqual(keys)
 })
 
 test('a flush keeps the spill file of the rows that were written meanwhile', () => {
@@ -161,7 +163,7 @@ test('a range read loads one page of offloaded rows at a time', () => {
   const harness = open('range')
   for (const key of 'abcde') put(harness, key, harness.sim.random.bytes(PAGE_BYTES / 2))
   const lengths: number[] = []
-  for (let gte: Uint8Array | undefined = utf8('a'); gte !== undefined; ) {
+  for (let gte: Uint8Array | undefined = utf8('a'); gte !== undefined;) {
     const options = { range: { gte, lt: utf8('z') }, limit: 100 }
     const page: RangePage = harness.wait((done) =>
       harness.cache.readRange(GROUP, options, (_, found) => done(found))
