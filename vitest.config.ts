@@ -15,7 +15,7 @@ const WITH_PROPERTIES = ['unit', 'fuzz']
 
 /**
  * Node.js loads these files itself, which takes much less CPU time than Vite's transform, also when
- * the code runs. Test files and the command are left to Vite, so that Node.js 22 can run them.
+ * the code runs. Test files and the command are left to Vite.
  */
 const UNTRANSFORMED =
   /^(?!.*\/(node_modules|cli|docs)\/|.*\.test\.ts$).*\/(src|test|bench|cluster|dist)\//

@@ -1,14 +1,13 @@
 #!/usr/bin/env node
 // Plain JavaScript without recent syntax, so that an old Node.js can print the version error. It is
-// CommonJS, because Node.js 22.12 starts the thread pool to load a module (see enlargeThreadPool).
+// CommonJS, because loading a module can start the thread pool (see enlargeThreadPool).
 
 const fs = require('node:fs')
 const { pathToFileURL } = require('node:url')
 
 const main = new URL('../dist/cli/run-bundle.js', pathToFileURL(__filename))
-const [major, minor] = process.versions.node.split('.').map(Number)
-if (major < 22 || (major === 22 && minor < 12)) {
-  fail(`keymesh needs Node.js 22.12 or newer; this is ${process.versions.node}`)
+if (Number.parseInt(process.versions.node, 10) < 26) {
+  fail(`keymesh needs Node.js 26 or newer; this is ${process.versions.node}`)
 } else if (!fs.existsSync(main)) {
   fail('keymesh is not built yet: run `npm run build`')
 } else {
@@ -52,7 +51,7 @@ function enlargeThreadPool() {
   if (threadCount() - before < 8) delete process.env.UV_THREADPOOL_SIZE
 }
 
-// Node.js 24 names its process `MainThread`. Setting `process.title` would also hide the arguments
+// Node.js names its process `MainThread`. Setting `process.title` would also hide the arguments
 // from `ps`. The name is only for display, so a /proc that refuses the write is no error.
 function nameProcess() {
   fs.readFile('/proc/self/comm', 'utf8', (_, name = '') => {

@@ -6,9 +6,8 @@ import process from 'node:process'
 import { setTimeout as wait } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 
-const { TEST_NODE } = process.env
-/** A test may choose another Node.js. The oldest needs a flag to run TypeScript. */
-const NODE = TEST_NODE ? [TEST_NODE, '--experimental-strip-types'] : [process.execPath]
+/** A test may choose another Node.js. */
+const NODE = process.env.TEST_NODE ?? process.execPath
 const MEMBER = fileURLToPath(new URL('./member.ts', import.meta.url))
 const POLL_MS = 25
 
@@ -39,7 +38,7 @@ export class NodeProcess {
     this.#logOffset = existsSync(logFile) ? readFileSync(logFile).length : 0
     const log = openSync(logFile, 'a')
     const { environment = {}, launcher = [] } = options
-    const argv = [...launcher, ...NODE, '--no-warnings', MEMBER, 'start', ...args]
+    const argv = [...launcher, NODE, '--no-warnings', MEMBER, 'start', ...args]
     this.#child = spawn(argv[0] as string, argv.slice(1), {
       stdio: ['ignore', 'pipe', log, 'ipc'],
       // Tests and benchmarks should not share the CPU with a warm-up that they did not ask for.

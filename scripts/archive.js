@@ -2,15 +2,30 @@
 // of this machine. An argument names another directory for the two files.
 import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
-import { cpSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import {
+  cpSync,
+  globSync,
+  mkdtempSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  writeFileSync
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import { basename, join, relative, resolve } from 'node:path'
+import { ARCHIVE_NODE, download } from './download.ts'
 
 const PLATFORM = `linux-${process.arch}`
-const NODE = join('node_modules', `node-${PLATFORM}`)
+/** Where Debian, Fedora and Arch Linux keep the licence of GCC's libatomic. */
+const LIBATOMIC_LICENSES = [
+  '/usr/share/doc/libatomic1/copyright',
+  '/usr/share/common-licenses/GPL-3',
+  '/usr/share/licenses/{libatomic,libgcc,gcc-libs}/*'
+]
 /** Resolves links, so that a running node keeps the files of its release when the link changes. */
-const LAUNCHER = `#!/bin/sh
+const launcher = (libatomic) => `#!/bin/sh
 bin=$(dirname "$(readlink -f "$0")")
+[ -e ${libatomic} ] || export LD_LIBRARY_PATH="\${LD_LIBRARY_PATH:+$LD_LIBRARY_PATH:}$bin/../libexec/lib"
 exec "$bin/../libexec/node" "$bin/keymesh.js" "$@"
 `
 /** Equal sources give equal archives. */
@@ -46,12 +61,25 @@ function isShipped(path) {
   )
 }
 
-function assemble(root) {
+/** Node.js needs libatomic, which a plain Debian lacks. Returns its path on this machine. */
+function copyLibatomic(node, directory) {
+  const libraries = execFileSync('ldd', [node], { encoding: 'utf8' })
+  const library = /libatomic\.so\.1 => (\/\S+)/.exec(libraries)?.[1]
+  const licenses = globSync(LIBATOMIC_LICENSES)
+  if (library === undefined || licenses.length === 0)
+    throw new Error('the archive needs libatomic and its licence. On Debian, install libatomic1')
+  for (const file of [library, ...licenses])
+    cpSync(file, join(directory, basename(file)), { dereference: true })
+  return library
+}
+
+function assemble(root, node) {
   for (const path of [...packageFiles(), ...dependencies()])
     cpSync(path, join(root, path), { recursive: true, filter: isShipped })
-  cpSync(join(NODE, 'bin', 'node'), join(root, 'libexec', 'node'))
-  cpSync(join(NODE, 'LICENSE'), join(root, 'libexec', 'LICENSE'))
-  writeFileSync(join(root, 'bin', 'keymesh'), LAUNCHER, { mode: 0o755 })
+  cpSync(join(node, 'bin', 'node'), join(root, 'libexec', 'node'))
+  cpSync(join(node, 'LICENSE'), join(root, 'libexec', 'LICENSE'))
+  const libatomic = copyLibatomic(join(node, 'bin', 'node'), join(root, 'libexec', 'lib'))
+  writeFileSync(join(root, 'bin', 'keymesh'), launcher(libatomic), { mode: 0o755 })
 }
 
 if (process.platform !== 'linux') {
@@ -62,7 +90,7 @@ const name = `keymesh-${readJson('package.json').version}-${PLATFORM}`
 const archive = resolve(process.argv[2] ?? '.', `${name}.tar.gz`)
 const staging = mkdtempSync(join(tmpdir(), 'keymesh-archive-'))
 try {
-  assemble(join(staging, name))
+  assemble(join(staging, name), await download(`node-${PLATFORM}@${ARCHIVE_NODE}`))
   const args = [...TAR_FLAGS, '--mode=u=rwX,go=rX', '-czf', archive, '-C', staging, name]
   execFileSync('tar', args, { stdio: 'inherit' })
 } finally {

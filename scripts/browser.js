@@ -74,6 +74,10 @@ export async function buildForBrowsers(library) {
     entryPoints: Object.keys(metafile.inputs).filter((file) => file.startsWith('src/')),
     plugins: [browserModules(asSeparateFile), pureLayouts]
   })
+  for (const file of Object.keys(result.metafile.outputs)) {
+    if (readFileSync(file, 'utf8').includes('.getOrInsert'))
+      throw new Error(`${file} uses Map's getOrInsert methods, which many browsers lack`)
+  }
   writeFileSync(join(options.outdir, 'package.json'), JSON.stringify(MANIFEST))
   return result
 }

@@ -1,5 +1,5 @@
 // `npm run build`. npm also runs this after `npm ci`, before `npm pack` and for an installation
-// from git. It is plain JavaScript, because the installing Node.js may not support TypeScript.
+// from git. It is plain JavaScript, so that an old Node.js can print the version error.
 import { execFileSync } from 'node:child_process'
 import {
   cpSync,
@@ -24,7 +24,7 @@ const BUILD_TOOLS = [
   '@types/ws'
 ]
 const INSTALL_FLAGS = ['--ignore-scripts', '--prefer-offline', '--no-audit', '--no-fund']
-const NODE_MAJOR = 24
+const NODE_MAJOR = 26
 const COMPILER = join('node_modules', 'typescript', 'bin', 'tsc')
 /** Replaces `dist` only when it is complete, so that an interrupted build keeps the old one. */
 const STAGING = '.dist'
@@ -80,25 +80,10 @@ function run(program, args, cwd, shell = false) {
   execFileSync(program, args, { cwd, env, shell, stdio: ['ignore', 2, 2] })
 }
 
-/** Makes sure that the scripts get the Node.js of scripts/node, or one that is as new. */
-function linkNode() {
-  if (existsSync(join('node_modules', '.bin', 'node'))) return
-  const manifest = JSON.parse(readFileSync(join('scripts', 'node', 'package.json'), 'utf8'))
-  const names = Object.keys(manifest.optionalDependencies)
-  const installed = names.find((name) => existsSync(join('node_modules', name)))
-  // npm 10 deletes the link when it skips the other platforms, whose command has the same name.
-  if (installed !== undefined) return npm(['rebuild', installed, '--ignore-scripts'], '.')
-  if (Number.parseInt(process.versions.node, 10) >= NODE_MAJOR) return
-  // npm silently omits an optional package that it cannot download or verify.
-  console.error(
-    `the scripts need Node.js ${NODE_MAJOR}, and this is ${process.versions.node}. npm has not ` +
-      `installed it: the download failed, its checksum is wrong, or there is none for ` +
-      `${process.platform} on ${process.arch}. Run npm ci again, or install it yourself`
-  )
+if (Number.parseInt(process.versions.node, 10) < NODE_MAJOR) {
+  console.error(`KeyMesh needs Node.js ${NODE_MAJOR} or newer; this is ${process.versions.node}`)
   process.exit(1)
 }
-
-if (existsSync(COMPILER)) linkNode()
 rmSync(STAGING, { recursive: true, force: true })
 if (existsSync(COMPILER)) compile('.')
 else buildInTempDirectory()

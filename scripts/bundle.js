@@ -31,7 +31,7 @@ const SCRIPTS = [
 const COMMON = {
   bundle: true,
   platform: 'node',
-  target: 'node22',
+  target: 'node26',
   // These packages stay in node_modules. All others are bundled, so that users run
   // the versions that were tested.
   external: [...Object.keys({ ...dependencies, ...optionalDependencies }), ...PEERS],
@@ -47,6 +47,8 @@ const LIBRARY = {
   ...COMMON,
   format: 'esm',
   splitting: true,
+  // The bundlers of many applications cannot parse it yet.
+  supported: { using: false },
   chunkNames: 'chunks/[name]-[hash]',
   inject: ['scripts/real-timers.js']
 }

@@ -1,4 +1,5 @@
 import { readdirSync } from 'node:fs'
+import { OLDEST_NODE } from '../scripts/download.ts'
 import { MUTANTS } from './mutants/all.ts'
 import type { Mutant } from './mutants/mutant.ts'
 import {
@@ -11,7 +12,6 @@ import {
   TENANTS,
   vitest
 } from './steps.ts'
-import { OTHER_NODE_VERSIONS } from './support/processes/node-versions.ts'
 
 /** A step of `npm run test:long`. Parts named `GROUP:NAME` can be selected together as `GROUP`. */
 export interface Part extends Step {
@@ -100,7 +100,7 @@ const PROCESS_FOLDERS: Readonly<Record<string, ProcessFolder>> = {
     ],
     packages: ['chromium']
   },
-  deployment: { paths: [...PACKAGE, 'cluster/deploy/'], packages: ['libatomic1', 'prometheus'] },
+  deployment: { paths: [...PACKAGE, 'cluster/deploy/'], packages: ['prometheus'] },
   docs: { paths: ['README.md', 'docs/', 'test/docs/'], packages: ['chromium'] },
   files: {
     paths: src('layers/files', 'interfaces/s3', 'cli/files'),
@@ -183,7 +183,7 @@ export function longParts(): Part[] {
     ...readdirSync(new URL('processes', import.meta.url), { withFileTypes: true })
       .filter((entry) => entry.isDirectory())
       .flatMap(({ name }) => processTests(name)),
-    ...OTHER_NODE_VERSIONS.map(runtimePart),
+    runtimePart(),
     {
       name: 'rolling-update',
       command: ROLLING_UPDATE,
@@ -246,14 +246,13 @@ function processTests(folder: string): Part[] {
   })
 }
 
-/** Checks the promises of the README with nodes on another version of Node.js. */
-function runtimePart(version: string): Part {
-  const step = vitest(`runtime:${Number.parseInt(version, 10)}`, ['processes'])
+/** Checks the promises of the README with nodes on the oldest Node.js that is supported. */
+function runtimePart(): Part {
+  const step = vitest('runtime', ['processes'])
   return {
     ...step,
-    command: ['node', 'test/with-node.ts', version, ...step.command],
+    command: ['node', 'test/with-node.ts', OLDEST_NODE, ...step.command],
     lengths: ['short'],
-    packages: ['libatomic1'],
     paths: [...PACKAGE, ...src('base/platform', 'base/transport', 'interfaces/http', 'node')]
   }
 }

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 
 // Vitest runs this before each file of the unit and fuzz suites. TEST_FUZZ selects random seeds,
 // and TEST_FUZZ_SEED replays a reported one.

@@ -1,6 +1,6 @@
 import { spawnSync } from 'node:child_process'
+import { installNode } from '../scripts/download.ts'
 import { RUNNER_OUTPUT, STEP_VARIABLE } from './report/progress.ts'
-import { installNode } from './support/processes/node-versions.ts'
 
 // `node test/with-node.ts VERSION COMMAND...` runs tests whose nodes and `keymesh` commands use
 // that version of Node.js.

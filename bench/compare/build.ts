@@ -94,7 +94,7 @@ function differingDependencies(cwd: string): Record<string, string> {
   const packages = Object.entries(theirs).filter(([path]) => isShared(path))
   const nameOf = (path: string): string => path.replace(/^.*node_modules\//, '')
   const differing = new Set<string>()
-  for (let before = -1; differing.size > before; ) {
+  for (let before = -1; differing.size > before;) {
     before = differing.size
     for (const [path, { version, dependencies = {} }] of packages) {
       const needsOne = Object.keys(dependencies).some((name) => differing.has(name))

@@ -116,7 +116,7 @@ async function measureCpu(
     })
   )
   const reading = readers.map(async (reader) => {
-    for (let isDone = false; !isDone; ) isDone = (await reader.read()).done
+    for (let isDone = false; !isDone;) isDone = (await reader.read()).done
   })
   await delay(SETTLE_MS)
   const before = nodes.map(({ pid }) => cpuMs(pid))

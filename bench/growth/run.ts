@@ -46,8 +46,8 @@ async function* startSubjects(setup: Setup, machine: Machine): AsyncGenerator<Su
   const { mode } = setup.options
   if (mode.type === 'external') {
     yield await openExternal(setup, mode.endpoints)
-  } else if (process.platform !== 'linux' || typeof process.threadCpuUsage !== 'function') {
-    throw new UserError('emulated machines need Linux and Node.js 22.19 or newer')
+  } else if (process.platform !== 'linux') {
+    throw new UserError('emulated machines need Linux')
   } else if (mode.type === 'check') {
     yield await startPinned(setup, mode.cluster)
     yield await startEmulated(setup, mode.cluster, machine.fdatasyncMs.p50)

@@ -109,7 +109,7 @@ class Group {
   }
 
   #run(): void {
-    for (let isBusy = true; isBusy; ) {
+    for (let isBusy = true; isBusy;) {
       isBusy = false
       for (const replica of this.#replicas) if (replica.turn()) isBusy = true
       const delivered = this.#network

@@ -1,11 +1,5 @@
 export type Operation =
-  | 'read'
-  | 'update'
-  | 'updateNext'
-  | 'readAndUpdate'
-  | 'insert'
-  | 'readLatest'
-  | 'scan'
+  'read' | 'update' | 'updateNext' | 'readAndUpdate' | 'insert' | 'readLatest' | 'scan'
 
 /** The percentage of each operation. */
 export type Mix = Readonly<Partial<Record<Operation, number>>>

@@ -1,6 +1,6 @@
 # docker build -f cluster/deploy/Dockerfile -t keymesh .
 
-FROM node:24-bookworm-slim AS archive
+FROM node:26-bookworm-slim AS archive
 WORKDIR /source
 COPY . .
 # In a clone, this builds the release archive. An unpacked archive is taken as it is.

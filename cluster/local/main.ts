@@ -159,7 +159,7 @@ async function printUsage(nodes: readonly NodeProcess[], urls: readonly string[]
   console.error(`\n  Console: ${url}/ui/`)
   console.log(`
   curl -X PUT ${url}/v1/kv/hello -d world && curl ${url}/v1/kv/hello
-  npx node --input-type=module -e "import { connect } from 'keymesh'; ${clientLine(seed)}"
+  node --input-type=module -e "import { connect } from 'keymesh'; ${clientLine(seed)}"
   npx autocannon -c 50 -d 10 -m PUT -b world ${url}/v1/kv/hello
 
   Redis clients connect to any of ${redisUrls.join(' ')}

@@ -9,8 +9,6 @@ const SWEEPING_FLAG = 'concurrent-array-buffer-sweeping'
 const SEMI_SPACE_BYTES_MAX = 16 * 1024 ** 2
 const TURBOFAN_FLAG = 'invocation-count-for-turbofan'
 const TURBOFAN_CALLS = 40_000
-const NODE_MAJOR = Number.parseInt(process.versions.node, 10)
-const MAGLEV_NODE_MIN = 24
 const SMALL_MEMORY_BYTES = 768 * 1024 ** 2
 /** With less memory, V8's own limit is kept. A limit of 512 MiB can be reported a little lower. */
 const MEMORY_BYTES_MIN = 500 * 1024 ** 2
@@ -89,7 +87,7 @@ export function keepHeapSmall(memoryBytes: number): void {
 }
 
 /**
- * Keeps the young generation at its size in Node.js 22. Later versions let it grow further, which
+ * Keeps the young generation within 32 MiB. V8 would let it grow further, which
  * takes more memory. Its maximum is fixed at the start, so this stops its growth instead. That
  * happens between turns of the event loop, so a very long turn can overshoot.
  */
@@ -116,12 +114,10 @@ export function disablePretenuring(): void {
 
 /**
  * Leaves functions to Maglev, the cheap optimizer, until they are very hot. With its default of
- * 3,000 calls, TurboFan takes a quarter of the CPU time of a new node under load. Node.js 22 has no
- * Maglev.
+ * 3,000 calls, TurboFan takes a quarter of the CPU time of a new node under load.
  */
 export function postponeTurboFan(): void {
-  if (NODE_MAJOR >= MAGLEV_NODE_MIN && !isChosen(TURBOFAN_FLAG))
-    setFlagsFromString(`--${TURBOFAN_FLAG}=${TURBOFAN_CALLS}`)
+  if (!isChosen(TURBOFAN_FLAG)) setFlagsFromString(`--${TURBOFAN_FLAG}=${TURBOFAN_CALLS}`)
 }
 
 function isChosen(name: string): boolean {

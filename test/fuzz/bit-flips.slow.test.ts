@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { utf8 } from '../../src/base/protocol/bytes.ts'
 import { scaled } from '../scale.ts'
@@ -56,7 +56,7 @@ test('a flipped bit affects only its own connection', async () => {
     offset: fc.integer({ min: 0, max: 1_600 })
   })
   await fc.assert(
-    fc.asyncProperty(cases, async ({ role, direction, offset }) => {
+    fc.property(cases, async ({ role, direction, offset }) => {
       const bounds = { helloTimeoutMs: 300, upgradeTimeoutMs: 300 }
       const peer = new Recorder(await fixture.openWith({ role, bounds }), role)
       damage = { direction, offset }

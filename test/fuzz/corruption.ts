@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { concatBytes, Malformed } from '../../src/base/protocol/bytes.ts'
 import { decodeFrame } from '../../src/base/protocol/frame.ts'
 import { packAfter } from '../../src/base/protocol/msgpack.ts'

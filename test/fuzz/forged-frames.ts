@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { ByteWriter, concatBytes } from '../../src/base/protocol/bytes.ts'
 import type { ClusterMap, Member } from '../../src/base/protocol/cluster-map.ts'
 import {

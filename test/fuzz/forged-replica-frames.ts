@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { concatBytes } from '../../src/base/protocol/bytes.ts'
 import type { Member } from '../../src/base/protocol/cluster-map.ts'
 import type { ClusterView } from '../../src/base/protocol/cluster-view.ts'

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { compareBytes, concatBytes, utf8 } from '../../src/base/protocol/bytes.ts'
 import type { StateEntry } from '../../src/base/protocol/node-messages.ts'
 import { encodeConfiguration } from '../../src/core/raft/codec.ts'

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { API, type EndpointName } from '../../src/interfaces/http/api/table.ts'
 import type { Endpoint } from '../../src/interfaces/http/api/types.ts'
 import { edgeInteger } from './corruption.ts'

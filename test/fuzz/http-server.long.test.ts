@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { connect } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type { Logger } from '../../src/base/platform/logger.ts'
 import { concatBytes, utf8 } from '../../src/base/protocol/bytes.ts'
@@ -115,7 +115,7 @@ test('almost valid requests cause no internal error', async () => {
   const counts = new Map<number, number>()
   await fuzz(
     scaled(10, 150),
-    fc.asyncProperty(fc.array(fuzzedRequest, { minLength: 1, maxLength: 20 }), async (requests) => {
+    fc.property(fc.array(fuzzedRequest, { minLength: 1, maxLength: 20 }), async (requests) => {
       const statuses = await Promise.all(requests.map(statusOf))
       for (const status of statuses) counts.set(status, (counts.get(status) ?? 0) + 1)
       expect(statuses).not.toContain(500)
@@ -154,7 +154,7 @@ test('corrupted request bytes cause no internal error', async () => {
   })
   await fuzz(
     scaled(10, 150),
-    fc.asyncProperty(fc.array(corrupted, { minLength: 1, maxLength: 10 }), async (requests) => {
+    fc.property(fc.array(corrupted, { minLength: 1, maxLength: 10 }), async (requests) => {
       const responses = await Promise.all(requests.map(sendRaw))
       for (const text of responses) expect(text).not.toContain('HTTP/1.1 500')
       await expectServing()

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { concatBytes } from '../../src/base/protocol/bytes.ts'
 import { LogCorrupt } from '../../src/core/storage/errors.ts'
@@ -54,7 +54,7 @@ const FILES: ReadonlyMap<string, Records> = new Map(
   [...validLog().disk.image()].map(([name, bytes]) => {
     const reader = new RecordReader(bytes)
     const records: Uint8Array[] = []
-    for (let at = 0; at < bytes.length; ) {
+    for (let at = 0; at < bytes.length;) {
       const length = reader.at(at)?.length ?? 0
       records.push(bytes.slice(at, at + length))
       at += length

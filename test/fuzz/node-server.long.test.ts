@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { beforeAll, expect, test } from 'vitest'
 import type { ClusterView } from '../../src/base/protocol/cluster-view.ts'
 import { decodeFrame, FRAME } from '../../src/base/protocol/frame.ts'

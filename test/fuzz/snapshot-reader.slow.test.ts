@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { Malformed, utf8 } from '../../src/base/protocol/bytes.ts'
 import { encodeCommand } from '../../src/base/protocol/command.ts'

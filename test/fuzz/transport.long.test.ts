@@ -4,7 +4,7 @@ import { yamux } from '@chainsafe/libp2p-yamux'
 import type { Connection, Stream } from '@libp2p/interface'
 import { tcp } from '@libp2p/tcp'
 import { multiaddr } from '@multiformats/multiaddr'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { createLibp2p, type Libp2p, type Libp2pOptions } from 'libp2p'
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from 'vitest'
 import { utf8 } from '../../src/base/protocol/bytes.ts'
@@ -111,7 +111,7 @@ async function linkAs(protocol: 'client' | 'node'): Promise<Stream> {
 
 test('random bytes instead of a hello close the connection', async () => {
   await fc.assert(
-    fc.asyncProperty(fc.uint8Array({ minLength: 5, maxLength: 200 }), async (bytes) => {
+    fc.property(fc.uint8Array({ minLength: 5, maxLength: 200 }), async (bytes) => {
       const [stream] = await open(PROTOCOL.client)
       stream.send(bytes)
       await waitForDisconnect()
@@ -243,7 +243,7 @@ test('a frame truncated by the end of the connection is not delivered', async ()
 
 test('random bytes after the hello affect only their own link', async () => {
   await fc.assert(
-    fc.asyncProperty(fc.uint8Array({ minLength: 1, maxLength: 300 }), async (bytes) => {
+    fc.property(fc.uint8Array({ minLength: 1, maxLength: 300 }), async (bytes) => {
       const stream = await linkAs('client')
       stream.send(bytes)
       await stream.close()
@@ -322,7 +322,7 @@ test('invalid or unexpected yamux frames affect only their own link', async () =
     data: fc.uint8Array({ maxLength: 40 })
   })
   await fc.assert(
-    fc.asyncProperty(fc.array(frame, { minLength: 1, maxLength: 6 }), async (frames) => {
+    fc.property(fc.array(frame, { minLength: 1, maxLength: 6 }), async (frames) => {
       await linkAs('client')
       const { muxer } = layersOf()
       for (const { version, type, flags, stream, length, data } of frames) {

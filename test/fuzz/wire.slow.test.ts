@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { concatBytes, Malformed } from '../../src/base/protocol/bytes.ts'
 import { decodeFrame, encodeFrame } from '../../src/base/protocol/frame.ts'
@@ -39,8 +39,8 @@ const tokens = fc.array(
   { maxLength: 64 }
 )
 
-test('unpacking arbitrary bytes throws only Malformed', () => {
-  fc.assert(
+test('unpacking arbitrary bytes throws only Malformed', async () => {
+  await fc.assert(
     fc.property(tokens, (bytes) =>
       expectOnlyMalformed(() => unpack(Uint8Array.from(bytes), 1_024))
     ),
@@ -48,8 +48,8 @@ test('unpacking arbitrary bytes throws only Malformed', () => {
   )
 })
 
-test('every unpacked value survives a round trip', () => {
-  fc.assert(
+test('every unpacked value survives a round trip', async () => {
+  await fc.assert(
     fc.property(tokens, (bytes) => {
       let value: unknown
       try {
@@ -63,7 +63,7 @@ test('every unpacked value survives a round trip', () => {
   )
 })
 
-test('every supported value survives a round trip', () => {
+test('every supported value survives a round trip', async () => {
   const { value } = fc.letrec((tie) => ({
     value: fc.oneof(
       { maxDepth: 8 },
@@ -77,21 +77,21 @@ test('every supported value survives a round trip', () => {
       fc.array(tie('value'), { maxLength: 20 })
     )
   }))
-  fc.assert(
+  await fc.assert(
     fc.property(value, (it) => {
       expect(unpack(pack(it), 1 << 24)).toEqual(it)
     })
   )
 })
 
-test('decoding arbitrary bytes as a frame throws only Malformed', () => {
-  fc.assert(
+test('decoding arbitrary bytes as a frame throws only Malformed', async () => {
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 200 }), (bytes) =>
       expectOnlyMalformed(() => decodeAll(bytes))
     ),
     RUNS
   )
-  fc.assert(
+  await fc.assert(
     fc.property(tokens, fc.uint8Array(), (head, body) => {
       const prefix = Uint8Array.of(0, 0, 0, head.length)
       expectOnlyMalformed(() => decodeAll(concatBytes([prefix, Uint8Array.from(head), body])))
@@ -100,7 +100,7 @@ test('decoding arbitrary bytes as a frame throws only Malformed', () => {
   )
 })
 
-test('decoding an arbitrary frame head throws only Malformed', () => {
+test('decoding an arbitrary frame head throws only Malformed', async () => {
   const field = fc.oneof(
     fc.integer({ min: -2, max: 12 }),
     fc.maxSafeInteger(),
@@ -111,7 +111,7 @@ test('decoding an arbitrary frame head throws only Malformed', () => {
     fc.array(fc.anything(), { maxLength: 3 })
   )
   const head = fc.tuple(fc.integer({ min: 1, max: 4 }), fc.array(field, { maxLength: 12 }))
-  fc.assert(
+  await fc.assert(
     fc.property(head, fc.uint8Array({ maxLength: 20 }), ([kind, fields], body) => {
       for (const decode of [decodeRequest, decodeReply, decodeCancel]) {
         expectOnlyMalformed(() => decode([kind, ...fields], body))
@@ -121,7 +121,7 @@ test('decoding an arbitrary frame head throws only Malformed', () => {
   )
 })
 
-test('decoding a corrupted message throws only Malformed', () => {
+test('decoding a corrupted message throws only Malformed', async () => {
   const request = concatBytes(
     encodeRequest({
       id: 77,
@@ -155,7 +155,7 @@ test('decoding a corrupted message throws only Malformed', () => {
   )
   const change = fc.tuple(fc.nat(200), fc.integer({ min: 0, max: 255 }))
   const changes = fc.array(change, { minLength: 1, maxLength: 4 })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.constantFrom(request, reply), changes, fc.nat(100), (frame, edits, cut) => {
       const bytes = frame.slice(0, frame.length - (cut < 80 ? 0 : cut % frame.length))
       for (const [at, value] of edits) if (bytes.length > 0) bytes[at % bytes.length] = value

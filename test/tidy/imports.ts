@@ -178,7 +178,7 @@ function adaptersOf(sources: readonly Source[], usesGlobals: ReadonlySet<string>
         !matches(COMPOSERS, target) &&
         adapterLayerOf(target) === adapterLayerOf(source.path)
     )
-  for (let before = -1; before < adapters.size; ) {
+  for (let before = -1; before < adapters.size;) {
     before = adapters.size
     for (const source of sources) {
       if (!matches(COMPOSERS, source.path) && importsAdapter(source)) adapters.add(source.path)

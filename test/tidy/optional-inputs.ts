@@ -8,7 +8,7 @@ import {
   SymbolFlags,
   type Type,
   TypeFlags
-} from 'typescript/unstable/sync'
+} from 'typescript/sync'
 
 /** An optional field of an object that a program passes to the package. */
 export interface OptionalInput {
@@ -27,7 +27,7 @@ export function optionalInputs(): readonly OptionalInput[] {
   )
   const api = new API({ cwd: resolve('.') })
   try {
-    const snapshot = api.updateSnapshot({ openProjects: [resolve('tsconfig.build.json')] })
+    const snapshot = api.createSnapshot({ openProjects: [resolve('tsconfig.build.json')] })
     const [project] = snapshot.getProjects()
     if (project === undefined) throw new Error('the compiler did not open the project')
     const walk = new TypeWalk(project.checker)

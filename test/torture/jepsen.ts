@@ -1,5 +1,4 @@
 import { appendFileSync, writeFileSync } from 'node:fs'
-import { getOrCreate } from '../../src/base/platform/get-or-create.ts'
 import type { Step, Transaction } from '../support/checkers/list-append/transactions.ts'
 
 const TYPES = { ok: ':ok', failed: ':fail', unknown: ':info' } as const
@@ -31,15 +30,16 @@ export class JepsenFile {
     const processes = new Map<Transaction, number>()
     const keys = new Map<string, number>()
     const elements = new Map<string, number>()
-    const elementOf = (element: string) => getOrCreate(elements, element, () => elements.size + 1)
+    const elementOf = (element: string) =>
+      elements.getOrInsertComputed(element, () => elements.size + 1)
     const format = (step: Step, isKnown: boolean): string => {
-      const key = getOrCreate(keys, step.key, () => this.#keyCount++)
+      const key = keys.getOrInsertComputed(step.key, () => this.#keyCount++)
       if (step.type === 'append') return `[:append ${key} ${elementOf(step.element)}]`
       return `[:r ${key} ${isKnown ? `[${step.elements.map(elementOf).join(' ')}]` : 'nil'}]`
     }
     const lines = eventsOf(history).map(({ at, transaction, isInvocation }) => {
       const { outcome, steps } = transaction
-      const process = getOrCreate(processes, transaction, () => this.#takeProcess())
+      const process = processes.getOrInsertComputed(transaction, () => this.#takeProcess())
       if (!isInvocation && outcome !== 'unknown') this.#idleProcesses.push(process)
       const type = isInvocation ? ':invoke' : TYPES[outcome]
       const value = steps.map((step) => format(step, type === ':ok')).join(' ')

@@ -1,12 +1,10 @@
-import process from 'node:process'
 import { setFlagsFromString } from 'node:v8'
 import zlib from 'node:zlib'
 
-const FAST_CALLS_NODE_MIN = 24
-let hasFastCalls = Number.parseInt(process.versions.node, 10) >= FAST_CALLS_NODE_MIN
+let hasFastCalls = true
 
 /**
- * From Node.js 24 on, optimized code calls `zlib.crc32` directly. Node.js 26.15 then aborts if a
+ * Optimized code calls `zlib.crc32` directly. Node.js 26.15 then aborts if a
  * garbage collection discards that code during the call: "Lazy deopt after a fast API call". So the
  * first use turns such calls off. Doing that on import would void the code cache of short commands.
  */

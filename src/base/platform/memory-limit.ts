@@ -44,7 +44,7 @@ export function cgroupLimit(own = textOf(OWN_CGROUPS), root = CGROUP_ROOT): numb
 }
 
 /**
- * Node.js 26 maps 512 MiB for compiled code as writable, and more for each thread. That takes no
+ * Node.js maps 512 MiB for compiled code as writable, and more for each thread. That takes no
  * memory, but `ulimit -d` counts it. Needs Linux.
  */
 export function reservedCodeBytes(): number {

@@ -32,9 +32,7 @@ export function coreWaitMs(): number {
 
 export const residentBytes = (): number | undefined => ifAvailable(process.memoryUsage.rss)
 
-/** Before Node.js 22.19, this includes the other threads. */
 function threadCpuMs(): number {
-  if (typeof process.threadCpuUsage !== 'function') return cpuMs()
   const { user, system } = process.threadCpuUsage()
   return (user + system) / 1_000
 }

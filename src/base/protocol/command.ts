@@ -38,11 +38,7 @@ export interface Command {
 export const PREDECESSORS_SINCE = 7
 
 export type Operation =
-  | DataOperation
-  | CloseSession
-  | TransactionOperation
-  | LockOperation
-  | InternalOperation
+  DataOperation | CloseSession | TransactionOperation | LockOperation | InternalOperation
 
 /** The sender has ended. Its session may soon be evicted, if the group needs the space. */
 export interface CloseSession {

@@ -44,7 +44,7 @@ export function findJsonError(text: string): string | undefined {
   /** The previous token opened an object or array, so a closing bracket may follow. */
   let isEmpty = false
   const at = (offset: number): string => `at ${lineAndColumn(text, offset)}`
-  for (let offset = 0; offset <= text.length; ) {
+  for (let offset = 0; offset <= text.length;) {
     const end = text[offset] === '"' ? stringEnd(text, offset) : matchEnd(PLAIN, text, offset)
     if (typeof end === 'string') return `is not JSON: ${end} ${at(offset)}`
     const token = text.slice(offset, end)

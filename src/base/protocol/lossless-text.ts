@@ -18,7 +18,7 @@ export function losslessText(bytes: Uint8Array): string {
   if (!plain.includes('\ufffd')) return plain
   let text = ''
   const codes: number[] = []
-  for (let at = 0; at < bytes.length; ) {
+  for (let at = 0; at < bytes.length;) {
     const first = bytes[at] as number
     const length = first < 0x80 ? 1 : first < 0xe0 ? 2 : first < 0xf0 ? 3 : 4
     const code = length === 1 ? first : sequenceAt(bytes, at, length)

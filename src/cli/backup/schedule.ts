@@ -44,7 +44,7 @@ export async function schedule(invocation: Invocation): Promise<StreamedResult> 
   const { signal } = invocation
   const plan = await prepare(invocation)
   try {
-    for (let previous: Previous | undefined; ; ) {
+    for (let previous: Previous | undefined; ;) {
       const startedAt = performance.now()
       const base = usableBase(plan, previous, startedAt)
       const path = await saveOnce(plan, invocation, {

@@ -62,7 +62,7 @@ async function whenReachable(
   { signal, onProgress }: Observer,
   work: (kv: KeyMesh<Uint8Array>) => Promise<void>
 ): Promise<void> {
-  for (let isConnected = false; ; ) {
+  for (let isConnected = false; ;) {
     try {
       return await withClient({ ...connection, isQuiet: true }, signal, (kv) => {
         isConnected = true

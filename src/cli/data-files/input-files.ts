@@ -79,7 +79,7 @@ export class InputFiles implements AsyncDisposable {
 
   async #chainOf(newest: BackupFile, given: readonly BackupFile[]): Promise<Chain> {
     const files = [newest]
-    for (let file = newest; file.header.base !== undefined; ) {
+    for (let file = newest; file.header.base !== undefined;) {
       const { id, path } = file.header.base
       const base =
         given.find(({ header }) => header.id === id) ??

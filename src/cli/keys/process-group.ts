@@ -143,7 +143,7 @@ export class ProcessGroup {
       ({ pid, session }) => session === this.#identity.session && pid !== process.pid
     )
     if (this.#hasOwnSession) return candidates
-    for (let before = -1; before !== this.#knownPids.size; ) {
+    for (let before = -1; before !== this.#knownPids.size;) {
       before = this.#knownPids.size
       for (const { pid, parent } of candidates) {
         if (this.#knownPids.has(pid)) continue

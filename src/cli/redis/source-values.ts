@@ -142,7 +142,7 @@ function scanReader(command: string, toWrites: (items: ByteString[]) => Write[])
 async function* byId<Row extends readonly [string, ...SourceReply[]]>(
   readFrom: (firstId: string) => Promise<Row[]>
 ): AsyncGenerator<Row> {
-  for (let firstId = 0n; firstId <= ID_MAX; ) {
+  for (let firstId = 0n; firstId <= ID_MAX;) {
     const rows = await readFrom(formatId(firstId))
     yield* rows
     const last = rows[PAGE_ELEMENTS - 1]

@@ -143,11 +143,8 @@ function toSqlValue(value: unknown): SQLInputValue {
 }
 
 function openDatabase(): DatabaseSync {
-  const sqlite: typeof import('node:sqlite') | undefined = process.getBuiltinModule('node:sqlite')
-  if (sqlite?.StatementSync.prototype.setReturnArrays === undefined) {
-    throw invalid(`keymesh sql needs Node.js 22.16, or 24 or later; this is ${process.version}`)
-  }
-  return new sqlite.DatabaseSync('')
+  // Only this command needs the module, so the others do not load it.
+  return new (process.getBuiltinModule('node:sqlite').DatabaseSync)('')
 }
 
 /** SQLite names a missing table only in its message. */

@@ -29,7 +29,7 @@ export async function* redisParts(
     nowMs: view.type === 'cut' ? view.time : clusterTimeOf(map, Date.now()),
     page: (number) => spool.get(number)
   })
-  for (let cursor: string | undefined = FIRST_CURSOR; cursor !== undefined; ) {
+  for (let cursor: string | undefined = FIRST_CURSOR; cursor !== undefined;) {
     const request: RedisKey & { cursor: string } = { ...key, cursor }
     const { value: part } = await toPromise<ValueOutcome>(signal, (done) => {
       readValue(engine, request, { timeoutMs: 0 }, done)

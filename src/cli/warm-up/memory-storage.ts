@@ -1,5 +1,4 @@
 import type { Disk, DiskSpace } from '../../base/platform/disk.ts'
-import { getOrCreate } from '../../base/platform/get-or-create.ts'
 import type { StateStore } from '../../base/platform/state-store.ts'
 
 type Row = readonly [key: Uint8Array, value: Uint8Array]
@@ -31,7 +30,8 @@ class MemoryFile {
 
 export function memoryDisk(): Disk {
   const files = new Map<string, MemoryFile>()
-  const fileOf = (name: string): MemoryFile => getOrCreate(files, name, () => new MemoryFile())
+  const fileOf = (name: string): MemoryFile =>
+    files.getOrInsertComputed(name, () => new MemoryFile())
   return {
     list: () => [...files.keys()].sort(),
     size: (name) => files.get(name)?.size ?? -1,

@@ -45,7 +45,7 @@ export class ScratchLoad {
   #connect({ hostname, port }: URL): Socket {
     const socket = connect({ host: hostname, port: Number(port), noDelay: true })
     return socket
-      .on('data', (chunk) => this.#onResponse(socket, chunk))
+      .on('data', (chunk: Buffer) => this.#onResponse(socket, chunk))
       .on('error', (error) => this.#fail(error))
       .on('close', () => this.#fail(new Error('a connection to the scratch cluster closed')))
   }

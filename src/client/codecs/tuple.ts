@@ -59,7 +59,7 @@ export function decodeTuple(tuple: Uint8Array): (TuplePart | undefined)[] {
 /** Splits a tuple into its encoded values. */
 export function splitTuple(tuple: Uint8Array): Uint8Array[] {
   const parts: Uint8Array[] = []
-  for (let start = 0; start < tuple.length; ) {
+  for (let start = 0; start < tuple.length;) {
     const length = LENGTHS[tuple[start] as number]
     const end = length === undefined ? tuple.indexOf(0, start) + 1 || tuple.length : start + length
     parts.push(tuple.subarray(start, end))

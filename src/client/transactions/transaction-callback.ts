@@ -89,7 +89,7 @@ export async function runCallback<V, R>(
   options: CallbackOptions
 ): Promise<R> {
   const { signal, timeoutMs: timeout } = options
-  for (let versions: ReadonlySet<string> | undefined; ; ) {
+  for (let versions: ReadonlySet<string> | undefined; ;) {
     signal?.throwIfAborted()
     const callback = new CallbackRunner(context, options)
     let conflict: unknown

@@ -1,5 +1,4 @@
 import type { Cancel } from '../../base/platform/clock.ts'
-import { getOrCreate } from '../../base/platform/get-or-create.ts'
 import { CODES, errorOf, failure } from '../../base/protocol/errors.ts'
 import type { ConnectionState, Subscribable } from '../api/live-api.ts'
 import type { ClientLinks, ReaderInternals } from '../calls/internals.ts'
@@ -15,7 +14,9 @@ export type MonitoredClient = Omit<ReaderInternals<unknown>, 'namespace'>
 const monitors = new WeakMap<ClientLinks, ConnectionMonitor>()
 
 export function monitorOf(client: MonitoredClient): ConnectionMonitor {
-  return getOrCreate(monitors, client.links, () => new ConnectionMonitor(client))
+  const monitor = monitors.get(client.links) ?? new ConnectionMonitor(client)
+  monitors.set(client.links, monitor)
+  return monitor
 }
 
 /**

@@ -88,7 +88,7 @@ export class Permissions {
     const { rows, issuer } = this.#further
     const span = spanOf(need)
     // A range may continue in the next prefix, as those of consecutive integers are adjacent.
-    for (let key: Uint8Array | undefined = span.start; key !== undefined; ) {
+    for (let key: Uint8Array | undefined = span.start; key !== undefined;) {
       const own: KeySpan | undefined = spanAt(this.#spans.read, key) ?? rows.spanAt(key)
       if (own && endsWithin(span.end, own)) return issuer.allows({ permission: 'read', span })
       key = own?.end

@@ -90,7 +90,7 @@ export class Scrubber {
     const { nodeReplicas, verifier, truncator, logger } = this.#deps
     const pause = verifier.createPause(urgency)
     try {
-      for (const steps = nodeReplicas.log.verify(); !steps.next().done; ) yield* suspend(pause)
+      for (const steps = nodeReplicas.log.verify(); !steps.next().done;) yield* suspend(pause)
       return true
     } catch (error) {
       if (!isDamage(error)) throw error

@@ -173,7 +173,7 @@ function* entriesAfter(
   { stable, lastIndex }: RecoveredGroup['start'],
   index: Index
 ): Generator<Entry, undefined> {
-  for (let next = index + 1; next <= lastIndex; ) {
+  for (let next = index + 1; next <= lastIndex;) {
     const entries = stable.entries(next, lastIndex + 1, READ_BYTES)
     yield* entries
     next += entries.length

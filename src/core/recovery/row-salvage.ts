@@ -135,7 +135,7 @@ function* rewriteRows(
   rows: FlushedRows,
   change: (row: FlushedRow) => StateWrite | undefined
 ): Coroutine {
-  for (let page = yield* rows.page(new Uint8Array(0)); page.length > 0; ) {
+  for (let page = yield* rows.page(new Uint8Array(0)); page.length > 0;) {
     yield* rows.write(page.flatMap((row) => (!isMetaKey(row.key) && change(row)) || []))
     page = yield* rows.page(keyAfter((page.at(-1) as FlushedRow).key))
   }

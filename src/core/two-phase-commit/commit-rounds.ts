@@ -1,6 +1,5 @@
 import type { Cancel, Timers } from '../../base/platform/clock.ts'
 import { probe } from '../../base/platform/code-probe.ts'
-import { getOrCreate } from '../../base/platform/get-or-create.ts'
 import type { Random } from '../../base/platform/random.ts'
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import type { Command } from '../../base/protocol/command.ts'
@@ -125,7 +124,7 @@ export class CommitRounds {
   add(arrival: Arrival, done: OutcomeCallback): void {
     const { anchor, command } = arrival
     const { group: log } = anchor.log
-    const queue = getOrCreate(this.#queues, log, () => new RoundQueue(log))
+    const queue = this.#queues.getOrInsertComputed(log, () => new RoundQueue(log))
     const known = queue.get(command)
     if (known !== undefined) {
       probe('two-phase-commit: a retry arrives while the transaction is active')
@@ -251,7 +250,7 @@ export class CommitRounds {
 
   #streamOf(queue: RoundQueue, attempts: readonly Attempt[], isMixed: boolean): Stream {
     const name = `${queue.log}:${isMixed ? 'mixed' : logsOf(attempts)}`
-    return getOrCreate(this.#streams, name, () => ({
+    return this.#streams.getOrInsertComputed(name, () => ({
       name,
       queue,
       isMixed,

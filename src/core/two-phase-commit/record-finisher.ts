@@ -1,6 +1,5 @@
 import type { Clock } from '../../base/platform/clock.ts'
 import { probe } from '../../base/platform/code-probe.ts'
-import { getOrCreate } from '../../base/platform/get-or-create.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import { FORGET_BATCH_MAX } from '../../base/protocol/limits.ts'
 import type { TransactionId } from '../../base/protocol/transaction.ts'
@@ -61,7 +60,9 @@ export class RecordFinisher {
     // FORGET after its DECIDE as proof that it committed.
     const record = anchor.record(id)
     if (record === undefined) return
-    getOrCreate(this.#resolved, anchor.group, () => new TransactionMap(({ id }) => id)).set(record)
+    this.#resolved
+      .getOrInsertComputed(anchor.group, () => new TransactionMap(({ id }) => id))
+      .set(record)
   }
 
   /** Call after proposing a DECIDE. */

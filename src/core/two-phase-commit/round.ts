@@ -1,6 +1,5 @@
 import type { Clock } from '../../base/platform/clock.ts'
 import { probe } from '../../base/platform/code-probe.ts'
-import { getOrCreate } from '../../base/platform/get-or-create.ts'
 import {
   type Command,
   encodeCommand,
@@ -276,7 +275,7 @@ export class Round {
         for (const { group } of parts) {
           if (seen.has(group) || (open && !hasPartIn(open, group))) continue
           seen.add(group)
-          getOrCreate(byLog, log, () => []).push({ group, seq, committed })
+          byLog.getOrInsertComputed(log, () => []).push({ group, seq, committed })
         }
       }
     }

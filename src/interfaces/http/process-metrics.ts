@@ -1,7 +1,7 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import {
   constants,
-  type IntervalHistogram,
+  type ELDHistogram,
   monitorEventLoopDelay,
   PerformanceObserver
 } from 'node:perf_hooks'
@@ -65,7 +65,7 @@ function delayGauge(name: keyof EventLoopDelays, help: string): Metric<DelaySour
  * histogram reports meaningless values.
  */
 export function takeDelays(
-  histogram: IntervalHistogram,
+  histogram: ELDHistogram,
   previous: EventLoopDelays | undefined
 ): EventLoopDelays | undefined {
   if (histogram.count === 0) return previous

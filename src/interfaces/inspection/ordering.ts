@@ -21,7 +21,7 @@ export class FirstItems<T> {
     const { items, bound } = this
     if (bound !== undefined && this.#compare(item, bound) > 0) return undefined
     let low = 0
-    for (let high = items.length; low < high; ) {
+    for (let high = items.length; low < high;) {
       const middle = (low + high) >>> 1
       const order = this.#compare(items[middle] as T, item)
       if (order === 0) return items[middle]

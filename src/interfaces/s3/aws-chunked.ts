@@ -36,7 +36,7 @@ async function* readChunks(reader: BodyReader, signatures: Signatures | undefine
     if (digits === undefined) throw incomplete('a chunk does not begin with its size')
     const size = Number.parseInt(digits, 16)
     const hash = signatures && createHash('sha256')
-    for (let remaining = size; remaining > 0; ) {
+    for (let remaining = size; remaining > 0;) {
       const piece = await reader.bytes(remaining)
       remaining -= piece.length
       hash?.update(piece)

@@ -1,5 +1,4 @@
 import { QlobberDedup } from 'qlobber'
-import { getOrCreate } from '../../base/platform/get-or-create.ts'
 import { invalid } from '../../base/protocol/errors.ts'
 import type { Client, Subscription } from './api.ts'
 import { type Broker, type Connection, connectionOf } from './broker.ts'
@@ -137,7 +136,7 @@ export class Grants {
   }
 
   #of(client: Client): ConnectionGrants {
-    return getOrCreate(this.#connections, client, () => new ConnectionGrants())
+    return this.#connections.getOrInsertComputed(client, () => new ConnectionGrants())
   }
 
   #review(client: Client, wanted: Subscription, current: Grant | undefined): void {

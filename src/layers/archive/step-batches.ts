@@ -82,7 +82,7 @@ class Collector {
    */
   async *#blocks(encoder: StepEncoder, last: Step): AsyncGenerator<Uint8Array> {
     yield* encoder.take()
-    for (let step: Step | undefined = last; step.isPartial; ) {
+    for (let step: Step | undefined = last; step.isPartial;) {
       step = await this.#next()
       if (step === undefined) throw this.failure?.error
       encoder.add(step)

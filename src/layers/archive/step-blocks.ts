@@ -96,7 +96,7 @@ class StepDecoder {
     this.#bytes += block.length
     if (this.#bytes > STEP_BYTES_MAX) throw new Malformed(`a step exceeds ${STEP_BYTES_MAX} bytes`)
     const steps: Step[] = []
-    for (const reader = new ByteReader(block); reader.remaining > 0; ) {
+    for (const reader = new ByteReader(block); reader.remaining > 0;) {
       const entry = ENTRY.read(reader)
       this.isAtMoment = false
       if (entry.type === 'write') {

@@ -207,7 +207,7 @@ export class ArchiveWriter {
     everyMs = POLL_MS
   ): Promise<void> {
     const { context, signal } = this.#source
-    for (let failures = 0, pauseMs = 0; !signal?.aborted; ) {
+    for (let failures = 0, pauseMs = 0; !signal?.aborted;) {
       try {
         await sleep(this.#source, pauseMs)
         await task()

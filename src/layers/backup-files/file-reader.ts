@@ -154,7 +154,7 @@ function recordReaderOf(kind: number): (reader: ByteReader) => RevisedRecord {
 
 function readToEnd<T>(content: Uint8Array, read: (reader: ByteReader) => T): T[] {
   const items: T[] = []
-  for (const reader = new ByteReader(content); reader.remaining > 0; ) items.push(read(reader))
+  for (const reader = new ByteReader(content); reader.remaining > 0;) items.push(read(reader))
   return items
 }
 

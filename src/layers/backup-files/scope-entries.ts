@@ -57,7 +57,7 @@ export async function* sortedExtents(
 ): AsyncGenerator<Extent> {
   const first = (all: Map<string, number>): Extent[] =>
     [...all].sort(([a], [b]) => (a < b ? -1 : 1)).slice(0, countMax)
-  for (let after: string | undefined = ''; after !== undefined; ) {
+  for (let after: string | undefined = ''; after !== undefined;) {
     let sizes = new Map<string, number>()
     for await (const [id, size] of read()) {
       if (id > after) sizes.set(id, size)

@@ -51,7 +51,7 @@ export async function* stepsOf(source: Endpoint, query: StepQuery): AsyncGenerat
   signal.addEventListener('abort', onEvent)
   try {
     feed.start()
-    for (let step: Step | undefined; ; ) {
+    for (let step: Step | undefined; ;) {
       signal.throwIfAborted()
       if (query.hurriesTo) feed.reaches(query.hurriesTo())
       const item = feed.take()

@@ -71,7 +71,7 @@ function* slicesOf(
   let offset = 0
   for (const [id, size] of extents) {
     const end = Math.min(size, range.end - offset)
-    for (let at = Math.max(0, range.start - offset); at < end; ) {
+    for (let at = Math.max(0, range.start - offset); at < end;) {
       const index = Math.floor(at / CHUNK_BYTES)
       const first = index * CHUNK_BYTES
       yield { key: chunkKey(id, index), start: at - first, end: end - first }

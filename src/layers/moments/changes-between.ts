@@ -42,7 +42,7 @@ export async function* changesBetween(
   signal?.addEventListener('abort', onEvent)
   try {
     merger.start()
-    for (let advancedAt = context.clock.monotonic(); merger.stamp < upTo; ) {
+    for (let advancedAt = context.clock.monotonic(); merger.stamp < upTo;) {
       signal?.throwIfAborted()
       const changes = merger.take()
       if (changes.length > 0) {

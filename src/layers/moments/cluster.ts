@@ -122,7 +122,7 @@ export async function* storedKeys(
   // A raw scan ignores intents, and this request waits for those that have committed.
   await call<'position'>(cluster, { kind: 'position', group })
   const shape = { reverse: false, keysOnly: true, isRaw: true, bytesMax: SCAN_BYTES_MAX }
-  for (let start: Uint8Array | undefined = span.start; start !== undefined; ) {
+  for (let start: Uint8Array | undefined = span.start; start !== undefined;) {
     const scan: ScanRequest = { ...shape, start, end: span.end, entriesMax }
     const { page } = await call<'scan'>(cluster, {
       kind: 'scan',

@@ -1,5 +1,4 @@
 import { unreachable } from '../../base/platform/assert.ts'
-import { getOrCreate } from '../../base/platform/get-or-create.ts'
 import type { Content } from '../../base/protocol/backup/records.ts'
 import { equalBytes } from '../../base/protocol/bytes.ts'
 import { type GroupId, partitionOfGroup } from '../../base/protocol/ids.ts'
@@ -134,7 +133,7 @@ class Folder {
 
   #setOf(group: GroupId, pageSet: PageSet): SetChanges {
     const name = `${group} ${pageSet}`
-    return getOrCreate(this.#sets, name, () => ({ pages: [] }))
+    return this.#sets.getOrInsertComputed(name, () => ({ pages: [] }))
   }
 }
 

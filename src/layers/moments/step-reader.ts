@@ -167,7 +167,7 @@ class ChangeReader {
   /** The batches of the merger never divide a stamp. */
   #take(): readonly SourceChange[] {
     const changes: SourceChange[] = []
-    for (let bytes = 0; ; ) {
+    for (let bytes = 0; ;) {
       if (this.#rest.length === 0) this.#rest = this.#merger.take() as SourceChange[]
       const batch = this.#withinTimeOf(changes[0] ?? this.#rest[0])
       for (const change of batch) bytes += bytesOfChange(change)

@@ -122,7 +122,7 @@ class JobQueue<T, V> implements Queue<T, V> {
     }
     const [last] = await idsIn({ reverse: true, limit: 1 })
     if (last === undefined) return 0
-    for (let count = 0, start = ''; ; ) {
+    for (let count = 0, start = ''; ;) {
       const ids = await idsIn({ start, end: `${last}\0`, limit: RETRIES_AT_ONCE })
       const retries = ids.map((id) => this.#removeDeadLetter(id, true, options))
       // None may continue after the call has failed.

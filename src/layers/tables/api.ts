@@ -10,8 +10,7 @@ export interface Schema<Input = unknown, Output = object> {
 }
 
 export type Validation<Output> =
-  | { readonly value: Output; readonly issues?: undefined }
-  | { readonly issues: readonly Issue[] }
+  { readonly value: Output; readonly issues?: undefined } | { readonly issues: readonly Issue[] }
 
 /** One reason why a validator rejected a row. */
 export interface Issue {
@@ -24,8 +23,7 @@ export type Column<Row> = keyof Row & string
 export type Columns<Name extends string> = Name | readonly Name[]
 
 export type IndexOptions<Name extends string> =
-  | Columns<Name>
-  | { readonly on: Columns<Name>; readonly unique?: boolean | undefined }
+  Columns<Name> | { readonly on: Columns<Name>; readonly unique?: boolean | undefined }
 
 /** The argument of `defineTable`. */
 export interface TableOptions<Input, Row, Key extends string, Indexes> {

@@ -36,7 +36,7 @@ export async function* readEntries(
   const reads = keys.map((key): Read => ({ key: namespace.fullKey(key), isDone: false }))
   const longest = Math.max(...reads.map(({ key }) => key.length))
   const sizeMax = Math.min(REQUEST_KEYS_MAX, Math.floor(MANY_KEY_BYTES_MAX / longest))
-  for (let size = sizeMax; reads.length > 0; ) {
+  for (let size = sizeMax; reads.length > 0;) {
     client.checkOpen()
     const round = reads.slice(0, size * ROUND_REQUESTS).filter(({ isDone }) => !isDone)
     const requests = divide(client, round, size)

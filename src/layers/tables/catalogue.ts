@@ -77,7 +77,7 @@ export async function checkSections(
   for await (const { key, value } of store.scan({ ...options, prefix: CATALOGUE })) {
     if (!isDescriptor(value)) throw foreignKey(prefix, key, LAYOUT)
   }
-  for (let skipped: string | undefined = CATALOGUE; skipped !== undefined; ) {
+  for (let skipped: string | undefined = CATALOGUE; skipped !== undefined;) {
     const start = spanOfPrefix(utf8(skipped)).end as Uint8Array
     skipped = undefined
     const page = store.scan({ ...options, start, limit: PAGE_KEYS, keysOnly: true })

@@ -44,7 +44,7 @@ export class Publisher {
   #publish(): void {
     this.#isScheduled = false
     const ready = new Set([...this.#drafts].filter(({ isReady }) => isReady))
-    for (let held = [...this.#drafts].filter((draft) => !ready.has(draft)); held.length > 0; ) {
+    for (let held = [...this.#drafts].filter((draft) => !ready.has(draft)); held.length > 0;) {
       const rows = new Set(held.flatMap(({ movedRows }) => [...movedRows]))
       held = [...ready].filter(
         ({ movedRows, delayMs }) =>

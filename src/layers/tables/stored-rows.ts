@@ -35,7 +35,7 @@ export async function* readStoredRows(
     upgrade: undefined
   })
   const source = { table, schema, reader: readerOf(table.store, options) }
-  for (let { after } = query, hasMore = true; hasMore; ) {
+  for (let { after } = query, hasMore = true; hasMore;) {
     const executor = await Executor.prepare(source, checkQuery({ ...query, after }))
     const matches = await executor.take(BATCH_ROWS)
     for (const match of matches) {

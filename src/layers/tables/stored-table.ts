@@ -83,7 +83,7 @@ export class StoredTable {
     options: CallOptions
   ): Promise<void> {
     const reader = readerOf(this.store, options)
-    for (let isStored = false; ; ) {
+    for (let isStored = false; ;) {
       await this.reload(reader)
       const edited = isStored ? undefined : edit(this.#descriptor)
       if (edited === undefined) return

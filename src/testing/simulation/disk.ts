@@ -518,7 +518,7 @@ function corruptSectors(
   random: Random,
   corrupt: (from: number, to: number) => void
 ): void {
-  for (let at = file.durable; at < file.length; ) {
+  for (let at = file.durable; at < file.length;) {
     const end = Math.min(file.length, at - (at % SECTOR_BYTES) + SECTOR_BYTES)
     if (random.below(2) === 0) corrupt(at, end)
     at = end

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { compile, generate } from '../../../src/interfaces/redis/lua/compiler.ts'
 import { parse } from '../../../src/interfaces/redis/lua/parser.ts'

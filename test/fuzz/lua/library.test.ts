@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { test } from 'vitest'
 import { ReplyError } from '../../../src/client/redis/reply.ts'
 import { scaled } from '../../scale.ts'

@@ -21,7 +21,7 @@ async function scrapeCalm(url: string): Promise<string> {
     const startedAt = performance.now()
     await scrape(url)
     // A node repeats the delays of the previous scrape until it has measured another one.
-    for (const end = performance.now() + 50; performance.now() < end; ) await get(url, 'key')
+    for (const end = performance.now() + 50; performance.now() < end;) await get(url, 'key')
     await get(url, 'key')
     text = await scrape(url)
     return performance.now() - startedAt

@@ -56,7 +56,7 @@ async function putMany(url: string): Promise<void> {
 async function readAll(pipe: number): Promise<string> {
   const bytes = new Uint8Array(65_536)
   let text = ''
-  for (let idle = 0; idle < 10; ) {
+  for (let idle = 0; idle < 10;) {
     try {
       text += new TextDecoder().decode(bytes.subarray(0, readSync(pipe, bytes)))
       idle = 0

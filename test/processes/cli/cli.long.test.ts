@@ -376,10 +376,10 @@ test('the code cache is reused, and replaced if it is damaged or not private', a
 
 test('an unsupported Node.js version is reported in one line', async () => {
   const execArguments = preloaded(`
-    const versions = { ...process.versions, node: '22.11.0' }
+    const versions = { ...process.versions, node: '24.18.1' }
     Object.defineProperty(process, 'versions', { value: versions })`)
   expect(await keymesh(['get', 'a'], { execArguments })).toEqual(
-    output(2, '', 'keymesh needs Node.js 22.12 or newer; this is 22.11.0\n')
+    output(2, '', 'keymesh needs Node.js 26 or newer; this is 24.18.1\n')
   )
 })
 

@@ -71,7 +71,7 @@ async function get<T>(path: string, user?: string) {
 
 async function idsByPage(query: string): Promise<unknown[][]> {
   const pages: unknown[][] = []
-  for (let after: string | undefined = ''; after !== undefined; ) {
+  for (let after: string | undefined = ''; after !== undefined;) {
     const page: RowPage = await get(`tables/orders/rows?${query}&after=${after}`)
     pages.push(page.rows.map(({ id }) => id))
     after = page.next

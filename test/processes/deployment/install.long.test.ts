@@ -3,17 +3,16 @@ import { cpSync, existsSync, writeFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { promisify } from 'node:util'
 import { afterAll, beforeAll, expect, test } from 'vitest'
+import { installNode, OLDEST_NODE } from '../../../scripts/download.ts'
 import { NodeSandbox } from '../../support/processes/harness.ts'
-import { installNode, OTHER_NODE_VERSIONS } from '../../support/processes/node-versions.ts'
 import { Consumer } from '../consumer.ts'
 
 // The package builds from a clone without node_modules, as in `npm install git+…` and `npm pack`,
-// and runs on every supported major version of Node.js.
+// and runs on the oldest Node.js that it allows.
 
 const run = promisify(execFile)
 const ROOT = resolve(import.meta.dirname, '../../..')
 const SOURCES = ['package.json', 'package-lock.json', 'tsconfig.json', 'tsconfig.build.json']
-const NODE_VERSIONS = [...OTHER_NODE_VERSIONS, process.versions.node]
 
 const sandbox = new NodeSandbox()
 const consumer = new Consumer()
@@ -38,7 +37,7 @@ test('a clone without node_modules builds the complete package', async () => {
   expect(existsSync(join(clone, 'node_modules'))).toBe(false)
 })
 
-test.each(NODE_VERSIONS)('a node and a client run on Node.js %s', async (version) => {
+test('a node and a client run on the oldest Node.js', async () => {
   writeFileSync(
     join(consumer.directory, 'both.mjs'),
     `import { connect } from 'keymesh'
@@ -53,7 +52,7 @@ test.each(NODE_VERSIONS)('a node and a client run on Node.js %s', async (version
     await kv.close()
     await node.stop()`
   )
-  const args = [join(consumer.directory, 'both.mjs'), join(sandbox.directory, version)]
-  const { stdout } = await run(await installNode(version), args, { timeout: 60_000 })
-  expect(stdout).toBe(`${version} [ 1, 2 ]\n`)
+  const args = [join(consumer.directory, 'both.mjs'), join(sandbox.directory, 'data')]
+  const { stdout } = await run(await installNode(OLDEST_NODE), args, { timeout: 60_000 })
+  expect(stdout).toBe(`${OLDEST_NODE} [ 1, 2 ]\n`)
 })

@@ -147,7 +147,7 @@ test('a node collects the default store although nobody writes', async () => {
   const backend = createBackend(server)
   onTestFinished(scheduleFileCollection(backend, silentLogger, 100))
   const kv = clientOf(backend)
-  await (await openFiles(kv)).write('a', new Blob([body]))
+  await (await openFiles(kv)).write('a', new Blob([new Uint8Array(body)]))
   await (await openFiles(kv, { grace: 1_000 })).delete('a')
   const keys = async () => (await toArray(kv.scan({ keysOnly: true }))).map(({ key }) => key)
   await expect.poll(keys).toEqual(['files/.layer'])
@@ -160,7 +160,7 @@ test('a standby collects only after its promotion, and does not warn', async () 
   await ready
   const backend = createBackend(server)
   const [kv, cluster] = [clientOf(backend), { context: contextOf(backend), timeoutMs: 5_000 }]
-  await (await openFiles(kv)).write('a', new Blob([body]))
+  await (await openFiles(kv)).write('a', new Blob([new Uint8Array(body)]))
   await (await openFiles(kv, { grace: 1_000 })).delete('a')
   await sealAll(cluster, 1)
   const leases = async () =>

@@ -146,7 +146,7 @@ test('a request for encryption is told what to do', async () => {
 
 /** Yields the ids and folders of each page. */
 async function* uploadPages(query: Partial<ListMultipartUploadsRequest>) {
-  for (let markers: object | undefined = {}; markers !== undefined; ) {
+  for (let markers: object | undefined = {}; markers !== undefined;) {
     const request: ListMultipartUploadsRequest = { ...query, ...markers, Bucket }
     const { Uploads = [], CommonPrefixes = [], ...page } = await s3().listMultipartUploads(request)
     yield [

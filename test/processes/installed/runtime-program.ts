@@ -97,7 +97,7 @@ export async function useDuringFault(options: ConnectOptions, disturb: () => Pro
   const kv = client.namespace('ada/fault/')
   await using lock = await kv.lock('lock', { ttl: 60_000 })
   const watch = kv.watch({ prefix: 'count', initial: true })
-  for (let event = await watch.next(); event.value.type !== 'synced'; ) event = await watch.next()
+  for (let event = await watch.next(); event.value.type !== 'synced';) event = await watch.next()
   const counted: number[] = []
   let transfers = 0
   let isDisturbed = false

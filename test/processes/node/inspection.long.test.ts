@@ -74,7 +74,7 @@ async function listAll(prefix: string, limit: number): Promise<string[]> {
   const encoded = Buffer.from(prefix, 'latin1').toString('base64url')
   const query = `delimiter=:/&encoding=base64url&prefix=${encoded}`
   const names: string[] = []
-  for (let cursor: string | undefined = ''; cursor !== undefined; ) {
+  for (let cursor: string | undefined = ''; cursor !== undefined;) {
     const page: KeyListing = await get(`/v1/kv?${query}&limit=${limit}&cursor=${cursor}`)
     const folders = page.folders.map((folder) => `${decode(folder.prefix)}${folder.keys}`)
     names.push(...[...folders, ...page.entries.map(({ key }) => decode(key))].sort())

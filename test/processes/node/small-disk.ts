@@ -36,7 +36,7 @@ export class SmallDisk implements Disposable {
     const file = join(mkdtempSync(join(this.directory, 'other-')), 'file')
     const fd = openSync(file, 'w')
     try {
-      for (let bytes = 0; bytes < bytesMax; ) bytes += writeSync(fd, PIECE)
+      for (let bytes = 0; bytes < bytesMax;) bytes += writeSync(fd, PIECE)
     } catch (error) {
       if (!(error instanceof Error && 'code' in error && error.code === 'ENOSPC')) throw error
     }

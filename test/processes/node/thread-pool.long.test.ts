@@ -3,8 +3,8 @@ import { cpSync, mkdirSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import process from 'node:process'
 import { expect, test } from 'vitest'
+import { installNode, OLDEST_NODE } from '../../../scripts/download.ts'
 import { BIN } from '../../support/processes/command.ts'
-import { installNode, OTHER_NODE_VERSIONS } from '../../support/processes/node-versions.ts'
 import { temporaryDirectory } from '../../support/storage/layouts.ts'
 
 // Goal: `keymesh start` has as many threads as its node assumes. Only Linux shows them.
@@ -29,7 +29,7 @@ function launch(node: string, flags: readonly string[], size?: string): unknown 
 }
 
 linuxTest('the oldest Node.js and this one get 16 threads', async () => {
-  for (const node of [await installNode(OTHER_NODE_VERSIONS[0]), process.execPath])
+  for (const node of [await installNode(OLDEST_NODE), process.execPath])
     expect(launch(node, [])).toEqual(launch(node, [], '16'))
 })
 

@@ -14,10 +14,10 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { afterAll, expect, onTestFinished, test } from 'vitest'
+import { ARCHIVE_NODE, download, installNode } from '../../../scripts/download.ts'
 import { outputPattern, parseCommands, parseExamples } from '../../docs/examples.ts'
-import { download, installNode } from '../../support/processes/node-versions.ts'
 
-// Follows the README in a fresh Debian 12 that has only Node.js 20, its npm, git and curl. It needs
+// Follows the README in a fresh Debian 12 that has only Node.js 26, its npm, git and curl. It needs
 // root, and the ports of `npm run cluster`.
 
 const run = promisify(execFile)
@@ -46,11 +46,12 @@ function inlineCommand(pattern: RegExp): string {
 
 /** Installs the system, and copies the files of this checkout that a clone would have. */
 async function bootstrap(): Promise<void> {
-  const system = ['--variant=minbase', '--include=git,curl,ca-certificates', 'bookworm', root]
+  // Node.js needs libatomic1.
+  const packages = '--include=git,curl,ca-certificates,libatomic1'
   const [node, npm] = await Promise.all([
-    installNode('20.20.2'),
-    download('npm@10.8.2'),
-    run('debootstrap', system)
+    installNode(ARCHIVE_NODE),
+    download('npm@11.21.3'),
+    run('debootstrap', ['--variant=minbase', packages, 'bookworm', root])
   ])
   cpSync(node, join(root, 'usr/local/bin/node'))
   cpSync(npm, join(root, 'usr/local/lib/node_modules/npm'), { recursive: true })
@@ -117,7 +118,7 @@ test(
     await bootstrap()
     const { stdout: packages } = await shell('', 'dpkg --get-selections | cut -f1 | cut -d: -f1')
     expect(packages).toMatch(/^git$/m)
-    expect(packages).not.toMatch(/^(libatomic1|gcc|g\+\+|make|python3.*)$/m)
+    expect(packages).not.toMatch(/^(gcc|g\+\+|make|python3.*)$/m)
     await startCluster()
 
     for (const { line, output } of parseCommands(exampleWith('curl -X PUT')))
@@ -127,7 +128,7 @@ test(
 
     await shell('keymesh', inlineCommand(/^npm pack$/))
     await shell('project', inlineCommand(/^npm install .*\.tgz$/))
-    const program = await shell('project', inlineCommand(/\.bin\/node transfer\.mts$/))
+    const program = await shell('project', inlineCommand(/^node transfer\.mts$/))
     expect(program.stdout).toBe(exampleWith("from 'keymesh'").output)
 
     const { stderr } = await shell('keymesh', exampleWith('npx autocannon').code)

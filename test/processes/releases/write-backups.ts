@@ -26,7 +26,7 @@ function startArchive(program: string, seed: string) {
   const closed = once(child, 'close')
   return {
     async reach(): Promise<void> {
-      for (const now = Date.now(); ; ) {
+      for (const now = Date.now(); ;) {
         const line = await lines.next()
         ok(!line.done, 'the archive has ended')
         const event = JSON.parse(line.value)

@@ -19,7 +19,7 @@ test.each([
     await using cluster = await new LimitedCluster().start(nodes, listen)
     await using kv = await connect({ seeds: cluster.seed, timeout: 60_000 })
     const value = 'v'.repeat(600)
-    for (let next = 0; next < count; ) {
+    for (let next = 0; next < count;) {
       const put = (): string => PREFIX + String(next++).padStart(8, '0')
       await kv.batch(Array.from({ length: BATCH_KEYS }, () => ({ put: put(), value })))
     }

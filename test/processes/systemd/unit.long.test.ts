@@ -81,9 +81,10 @@ describe('a cluster from the archive', { timeout: TIMEOUT_MS }, () => {
 
   test('needs nothing else, and brings the licences', async () => {
     expect(await first.shell('type -P node npm keymesh || true')).toBe('/usr/local/bin/keymesh\n')
+    expect(await first.shell('/sbin/ldconfig -p')).not.toContain('libatomic')
     expect(await first.shell(STATUS)).toMatch(/^healthy/)
     await first.shell(`cd /opt/keymesh-*
-      ls LICENSE libexec/LICENSE dist/licenses.txt
+      ls LICENSE libexec/LICENSE libexec/lib/{copyright,GPL-3} dist/licenses.txt
       ls node_modules/classic-level/deps/*/*/{LICENSE,COPYING}`)
   })
 

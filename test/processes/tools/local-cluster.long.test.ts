@@ -47,7 +47,7 @@ test('the cluster serves, stops with its parent, and keeps its topology', async 
   const first = local(...topology)
   const text = await output(first, /^ready: 3 nodes$/m)
   expect(text).toMatch(/ready: 3 nodes\n$/)
-  expect(text).toMatch(/curl .*\n +npx node .*connect.*\n +npx autocannon/)
+  expect(text).toMatch(/curl .*\n +node .*connect.*\n +npx autocannon/)
   const urls = [...text.matchAll(/node \d +(http:\S+)/g)].map((match) => match[1] as string)
   const pids = [...text.matchAll(/pid (\d+)/g)].map((match) => Number(match[1]))
   expect([urls.length, pids.length]).toEqual([3, 3])

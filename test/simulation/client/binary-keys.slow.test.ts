@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { z } from 'zod'
 import { compareBytes, concatBytes, utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
@@ -45,7 +45,7 @@ const pairsOf = (all: Iterable<readonly [Key, number]>): Pair[] =>
   Array.from(all, ([key, value]) => [keyPart(key), value])
 const sorted = (pairs: Pair[]) => pairs.sort(([a], [b]) => compareBytes(a, b))
 
-test('bytes and their text correspond one to one', () => {
+test('bytes and their text correspond one to one', async () => {
   const roundTrip = fc.property(anyKey, (bytes) => {
     expect(losslessBytes(losslessText(bytes))).toEqual(bytes)
     const id = `${losslessText(bytes)}daff`
@@ -53,7 +53,7 @@ test('bytes and their text correspond one to one', () => {
     const text = utf8Text(bytes)
     if (text) expect(losslessText(Uint8Array.of(0xff, ...bytes))).toBe(`\udaff${text}`)
   })
-  fc.assert(roundTrip, { numRuns: 1_000, examples: [[new Uint8Array(9_000).fill(0xff)]] })
+  await fc.assert(roundTrip, { numRuns: 1_000, examples: [[new Uint8Array(9_000).fill(0xff)]] })
   for (const text of ['\ud800', '\uda41', '\udac3\udaa9'])
     expect(losslessBytes(text)).toBe(undefined)
   expect(unpackTuple(losslessText(packTuple(['ada', 1001])))).toEqual(['ada', 1001])
@@ -137,7 +137,7 @@ async function follow(kv: Keys, keys: Uint8Array[], loops: Promise<unknown>[]) {
 }
 
 test('every way to read keeps binary keys apart and in order', async () => {
-  const property = fc.asyncProperty(fc.array(anyKey), piece, async (drawn, prefix) => {
+  const property = fc.property(fc.array(anyKey), piece, async (drawn, prefix) => {
     const unique = new Map([...TRAPS, ...drawn].map((key) => [key.join(), key]))
     const keys = [...unique.values()].sort(compareBytes)
     await simulate({ ...SMALL, partitions: 2, history: 3_600_000 }, async (sim) => {

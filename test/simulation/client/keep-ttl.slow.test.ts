@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import type { KeyMesh, Op, Tx } from '../../../src/client/api/api.ts'
 import {
@@ -158,7 +158,9 @@ async function outcomeOf(kv: KeyMesh, ttl: number | undefined, run: () => Promis
 
 test('any writes to a key read and commit in a transaction as they do one by one', async () => {
   const sequences = WRITES.flatMap((a) => WRITES.map((b) => [a, b, WRITES[2] as Op<number>]))
-  sequences.push(...fc.sample(fc.array(fc.constantFrom(...WRITES), { minLength: 1 }), 50))
+  sequences.push(
+    ...(await fc.sample(fc.array(fc.constantFrom(...WRITES), { minLength: 1 }), { numRuns: 50 }))
+  )
   await runProgram('sequences', ONE_NODE, async ({ clients: [kv] }) => {
     for (const ops of sequences) {
       const inCallback = (read: (tx: Tx) => Promise<unknown>) => () =>

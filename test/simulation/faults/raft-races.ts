@@ -14,10 +14,7 @@ import { forceElection } from './replica.ts'
  * only delay or drop messages, delay the disk, and start what could start at any time.
  */
 export type RaceFault =
-  | 'race-election'
-  | 'race-install'
-  | 'depose-slow-leader'
-  | 'depose-cold-leader'
+  'race-election' | 'race-install' | 'depose-slow-leader' | 'depose-cold-leader'
 
 /** An installation has three outcomes, so it gets more turns. */
 export const RACE_FAULTS: readonly RaceFault[] = [

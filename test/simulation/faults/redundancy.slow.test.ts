@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { plan, planSystem } from '../../../src/core/placement/consistent-hashing/planner.ts'
 import { scaled } from '../../scale.ts'
@@ -34,8 +34,8 @@ const ids = fc.uniqueArray(
   { minLength: 3, maxLength: 10 }
 )
 
-test('the planner survives every loss that the layout tolerates, also in the system group', () => {
-  fc.assert(
+test('the planner survives each tolerable loss, also in the system group', async () => {
+  await fc.assert(
     fc.property(ids, ids, fc.constantFrom(3, 3, 4, 5, 5, 7), (earlier, later, replicas) => {
       const settings = { partitions: 8, replicas }
       const nodes = nodesOf([...new Set([...earlier.slice(2), ...later])])

@@ -64,7 +64,7 @@ export function runBalanceSeed(seed: number): SimulatedCluster {
   // Each move takes a new replica id.
   const moves = () => newestMap(cluster)?.nextReplica
   awaitQuiescence(cluster, logBytesMax + segmentBytes)
-  for (const end = sim.now + MOVING_MS_MAX; sim.now < end; ) {
+  for (const end = sim.now + MOVING_MS_MAX; sim.now < end;) {
     const before = moves()
     if (!cluster.runTo(CALM_MS, () => moves() !== before)) return cluster
     awaitQuiescence(cluster, logBytesMax + segmentBytes)

@@ -100,7 +100,7 @@ export class Sender {
   }
 
   runWithLag(cluster: SimulatedCluster, ms: number): void {
-    for (const until = cluster.sim.now + ms; cluster.sim.now < until; ) {
+    for (const until = cluster.sim.now + ms; cluster.sim.now < until;) {
       this.reportLag()
       cluster.run(50)
     }

@@ -78,7 +78,7 @@ test.for([600, 1_500])('transactions, scans, locks and watches work at %i ms', a
         await lock.release()
       })
     )
-    for (let puts = 0; puts < 4 * KEYS.length; )
+    for (let puts = 0; puts < 4 * KEYS.length;)
       if ((await watch.next()).value.type === 'put') puts++
     await watch.return?.()
   })

@@ -110,7 +110,7 @@ class RecipeRun {
     const { random, sleep, monotonic } = this.#runtime
     const names = nodes.map(({ name }) => name)
     const faults: Promise<void>[] = []
-    for (const end = monotonic() + CHAOS_MS; monotonic() < end; ) {
+    for (const end = monotonic() + CHAOS_MS; monotonic() < end;) {
       await sleep(random() * 2_500)
       const index = Math.floor(random() * APPLICATIONS)
       const { client } = this.#applications[index] as Application

@@ -128,7 +128,7 @@ test('a watch shows the changes of all partitions at once', () => {
     Array.from({ length: partitions }, (_, i) => groupOfPartition(i))
   const request = { span: spanOfPrefix(utf8('key')), groupsOf, timeoutMs: TIMEOUT_MS }
   const watcher = new Watcher(client.router, request, () => {
-    for (let item: WatchItem | undefined; ; ) {
+    for (let item: WatchItem | undefined; ;) {
       item = watcher.take()
       if (item === undefined) break
       if (item.type === 'change') shown.push(nameOf(item.change.key))

@@ -160,7 +160,7 @@ test.each([false, true])(
     const requests = recordRequests(cluster)
     const context = routerContext(cluster.clients[0]?.router as RequestRouter)
     const keys: unknown[] = []
-    for (let span: KeySpan | undefined = QUERY.span; span !== undefined; ) {
+    for (let span: KeySpan | undefined = QUERY.span; span !== undefined;) {
       const query = { ...QUERY, span, reverse, limit: 10 }
       const page: MergedPage = awaitResult(cluster, (done) =>
         scanPage(context, query, { timeoutMs: 9_000 }, done)

@@ -45,7 +45,7 @@ test.for([1_100, 6_000])('every kind of call works over a round trip of %i ms', 
     const lock = await kv.lock('lock', { ttl: 60_000 })
     await kv.put('d', 4, { fence: lock })
     await lock.release()
-    for (let changes = 0; changes < KEYS.length + 3; ) {
+    for (let changes = 0; changes < KEYS.length + 3;) {
       if ((await watch.next()).value.type === 'put') changes++
     }
     await watch.return?.()

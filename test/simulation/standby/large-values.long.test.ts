@@ -12,7 +12,7 @@ test('a copier reads each large value once, although one per partition would not
   const since = await run(presentOf(source))
   for (let i = 0; i < VALUES; i++) await run(source.kv.put(`large/${i}`, VALUE))
   const steps = readSteps(source, { since })
-  for (let count = 0; count < VALUES; ) count += (await run(steps.next())).value.writes.length
+  for (let count = 0; count < VALUES;) count += (await run(steps.next())).value.writes.length
   await steps.return(undefined)
   const sent = east.cluster.nodes[0]?.server?.nodeReplicas.watches.counts.blockBytes ?? 0
   expect(sent / VALUE.length).toBeCloseTo(VALUES, 0)

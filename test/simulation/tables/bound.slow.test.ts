@@ -153,7 +153,7 @@ scenario('writes during a restore leave all rows indexed', async ({ backend, db,
   await own.count()
   await drop()
   const restored = restore(backend, backup, { prefix: 'tables/' })
-  for (let id = 1_000; id < 1_010; )
+  for (let id = 1_000; id < 1_010;)
     await own.insert(rowOf(id)).then(
       () => id++,
       (error) => expect(error).toMatchObject(GONE)

@@ -139,7 +139,7 @@ scenario('a repair frees a table that an older program has created again', async
 
 /** Runs `step` in one client after another, each of which is killed at a random moment. */
 async function runUntilKilled(sim: Simulation, step: (kv: KeyMesh) => Promise<unknown>) {
-  for (const end = sim.monotonic() + scaled(4_000, 10_000); sim.monotonic() < end; ) {
+  for (const end = sim.monotonic() + scaled(4_000, 10_000); sim.monotonic() < end;) {
     const kv = await tolerate(sim.clients[0], sim.cluster.connect())
     if (kv === undefined) continue
     const repeat = async (): Promise<never> => {

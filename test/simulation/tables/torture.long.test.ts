@@ -24,7 +24,7 @@ async function runUntilKilled(
   sim: Simulation,
   step: (kv: KeyMesh, db: Bank) => Promise<void>
 ): Promise<void> {
-  for (const end = sim.monotonic() + DURATION_MS; sim.monotonic() < end; ) {
+  for (const end = sim.monotonic() + DURATION_MS; sim.monotonic() < end;) {
     const kv = await tolerate(sim.clients[0], sim.cluster.connect())
     if (kv === undefined) continue
     const db = await openBank(kv)

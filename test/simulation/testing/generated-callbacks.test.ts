@@ -1,5 +1,5 @@
 import { isDeepStrictEqual } from 'node:util'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import type { KeyMesh, Tx } from '../../../src/client/api/api.ts'
 import type { Simulation } from '../../../src/testing/api.ts'
@@ -182,7 +182,7 @@ test.each([
 ] as const)('generated callbacks have a serial order, with %s', async (_, options) => {
   const counts = { returned: 0, threw: 0 }
   for (let seed = 1; seed <= scaled(1, 40); seed++) {
-    const rounds = fc.sample(fc.array(callbacks, { minLength: 6, maxLength: 6 }), {
+    const rounds = await fc.sample(fc.array(callbacks, { minLength: 6, maxLength: 6 }), {
       seed,
       numRuns: 25
     })

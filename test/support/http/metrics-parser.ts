@@ -86,7 +86,7 @@ function sampleOf(line: string): ParsedSample {
   const [, name, pairs = '', value = ''] = SAMPLE.exec(line) ?? []
   if (name === undefined) throw new Error(`not a sample: ${line}`)
   const labels: Record<string, string> = {}
-  for (let rest = pairs; rest !== ''; ) {
+  for (let rest = pairs; rest !== '';) {
     const [whole, label, escaped, end] = PAIR.exec(rest) ?? []
     if (whole === undefined || label === undefined || label in labels) throw new Error(line)
     labels[label] = (escaped ?? '').replace(/\\(.)/g, (_, c: string) => (c === 'n' ? '\n' : c))

@@ -115,7 +115,7 @@ function segmentsOf(image: DiskImage): Map<string, Uint8Array> {
 function* records(bytes: Uint8Array): Generator<readonly [number, RecordHeader]> {
   const reader = new RecordReader(bytes)
   let last = 0
-  for (let at = 0; at < bytes.length; ) {
+  for (let at = 0; at < bytes.length;) {
     let header = reader.at(at)
     if (header === undefined || (last > 0 && header.sequence !== last + 1)) {
       const later = [...recordsAfter(reader, at, [last + 1, Number.POSITIVE_INFINITY])]

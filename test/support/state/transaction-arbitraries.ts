@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
 import { LOG_NUMBER_MAX } from '../../../src/base/protocol/limits.ts'
 import type { KeyResult, TransactionResult, Vote } from '../../../src/base/protocol/result.ts'

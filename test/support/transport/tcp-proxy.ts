@@ -28,8 +28,8 @@ export async function tcpProxy(
     const [to, from] = createTransforms()
     open.add(downstream)
     upstreams.set(downstream, upstream)
-    downstream.on('data', (bytes) => upstream.write(to(bytes)))
-    upstream.on('data', (bytes) => downstream.write(from(bytes)))
+    downstream.on('data', (bytes: Buffer) => upstream.write(to(bytes)))
+    upstream.on('data', (bytes: Buffer) => downstream.write(from(bytes)))
     downstream.on('close', () => {
       open.delete(downstream)
       upstream.destroy()

@@ -44,9 +44,9 @@ test('pretenuring is disabled, unless the user has asked for it', () => {
   expect(changesFlags('disablePretenuring()', ['--allocation-site-pretenuring'])).toBe(false)
 })
 
-test('the flags for the optimizer of newer versions are set only there', () => {
-  const isNewer = Number.parseInt(process.versions.node, 10) >= 24
-  expect(changesFlags('postponeTurboFan()')).toBe(isNewer)
+test('TurboFan is postponed, unless the user has chosen when it starts', () => {
+  expect(changesFlags('postponeTurboFan()')).toBe(true)
+  expect(changesFlags('postponeTurboFan()', ['--invocation-count-for-turbofan=9'])).toBe(false)
 })
 
 test('the young generation stays within 32 MiB although many objects survive', () => {

@@ -1,7 +1,7 @@
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { afterAll, expect, test } from 'vitest'
 import type { Invocation } from '../../../src/cli/result.ts'
 import { CSV } from '../../../src/cli/transfer/csv.ts'
@@ -44,7 +44,7 @@ const anyBytes = fc
   .map((value) => Buffer.from(value))
 
 test.each(['jsonl', 'csv'] as const)('%s returns exactly the exported bytes', async (name) => {
-  const pairs = fc.sample(fc.tuple(anyBytes, anyBytes), { seed: 1, numRuns: 1_000 })
+  const pairs = await fc.sample(fc.tuple(anyBytes, anyBytes), { seed: 1, numRuns: 1_000 })
   const { header, write } = name === 'csv' ? CSV : JSON_LINES
   const lines = pairs.map(([key, value]) => write(fieldsOf({ key, value, revision: 1 })))
   const expected = pairs.map((pair) => pair.map((bytes) => bytes.toString('hex')).join('='))

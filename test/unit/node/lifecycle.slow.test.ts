@@ -79,7 +79,7 @@ class SingleNode {
 
   /** Alternates between running the simulator and settling promises. */
   async run(ms: number): Promise<void> {
-    for (const end = this.sim.now + ms; this.sim.now < end; ) {
+    for (const end = this.sim.now + ms; this.sim.now < end;) {
       this.sim.runUntil(this.sim.now + 10)
       for (let turns = 0; turns < 10; turns++) await Promise.resolve()
     }

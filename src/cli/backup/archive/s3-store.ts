@@ -55,7 +55,7 @@ export class S3Store implements ArchiveStore {
     let isComplete = false
     try {
       await produce(async (bytes) => {
-        for (let at = 0; at < bytes.length; ) {
+        for (let at = 0; at < bytes.length;) {
           if (size === part.length) {
             upload ??= await this.#begin(key)
             await this.#addPart(upload, part)

@@ -30,8 +30,7 @@ export interface Listening {
  * of all workers.
  */
 type MetricsMessage =
-  | { readonly type: 'scrape' }
-  | { readonly type: 'metrics'; readonly text: string }
+  { readonly type: 'scrape' } | { readonly type: 'metrics'; readonly text: string }
 
 export interface Readiness {
   readonly type: 'readiness'

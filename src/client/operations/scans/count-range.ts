@@ -9,8 +9,7 @@ import {
 } from './scan.ts'
 
 export type CountOutcome =
-  | { readonly ok: true; readonly count: number }
-  | { readonly ok: false; readonly failure: Failure }
+  { readonly ok: true; readonly count: number } | { readonly ok: false; readonly failure: Failure }
 
 /** Counts the keys that a scan finds. `done` is called once, also after cancellation. */
 export function countRange(

@@ -148,8 +148,7 @@ interface MergeSource {
  * - `stuck`: not known yet, because a reverse scan without an end key awaits its first pages.
  */
 type Frontier =
-  | { readonly type: 'end' | 'stuck' }
-  | { readonly type: 'at'; readonly bound: Uint8Array }
+  { readonly type: 'end' | 'stuck' } | { readonly type: 'at'; readonly bound: Uint8Array }
 
 type ScanKind = 'scan' | 'merged-scan'
 

@@ -275,8 +275,7 @@ export class PessimisticLocker {
 }
 
 type Item =
-  | GroupSpan
-  | { readonly group: GroupId; readonly key: Uint8Array; readonly mode: AccessMode }
+  GroupSpan | { readonly group: GroupId; readonly key: Uint8Array; readonly mode: AccessMode }
 
 function pessimisticLockOf(items: readonly Item[]): PessimisticLock {
   const keysIn = (mode: AccessMode): readonly Uint8Array[] =>

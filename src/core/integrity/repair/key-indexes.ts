@@ -40,7 +40,7 @@ function* visitRows(
   visit: (row: FlushedRow) => void
 ): Coroutine {
   const isHeadEnough = (key: Uint8Array): boolean => key[0] !== LEASE_PREFIX[0] && !isOwnerRow(key)
-  for (let from = prefix; ; ) {
+  for (let from = prefix; ;) {
     const page = yield* rows.page(from, isHeadEnough)
     for (const row of page) if (row.key[0] === prefix[0]) visit(row)
     const last = page.at(-1)

@@ -141,7 +141,7 @@ export class PartitionRepair {
   /** Deletes from `wanted` what it has stored. */
   *#fetchFrom(peer: Peer, wanted: Map<string, RowVersion>): Coroutine {
     const all = Array.from(wanted.values(), ({ key }) => key)
-    for (let at = 0; at < all.length; ) {
+    for (let at = 0; at < all.length;) {
       const keys = all.slice(at, at + KEYS_PER_QUERY)
       const reply = yield* peer('values', keys)
       if (reply === undefined) return

@@ -44,7 +44,7 @@ export function* surveyRows(rows: FlushedRows): Coroutine<Survey> {
   const invalid: RowVersion[] = []
   let sum = ZERO
   let hasOtherDamage = false
-  for (let page = yield* rows.page(FIRST_KEY); page.length > 0; ) {
+  for (let page = yield* rows.page(FIRST_KEY); page.length > 0;) {
     for (const { key, value, condition } of page) {
       const isValid = condition === 'whole' && check.addPage([[key, value]]) === undefined
       if (!isValid && !(invalid.length < ROWS_MAX && countInvalid(check, key, value)))
@@ -106,7 +106,7 @@ function* joinRows(
 ): Coroutine<boolean> {
   let own = yield* rows.page(FIRST_KEY, isSealedRow)
   let others = yield* peer('hashes', [FIRST_KEY])
-  for (let [i, j] = [0, 0]; others !== undefined; ) {
+  for (let [i, j] = [0, 0]; others !== undefined;) {
     const [row, other] = [own[i], others[j]]
     const order = row && other ? compareBytes(row.key, other[0]) : row ? -1 : 1
     const key = order <= 0 ? row?.key : other?.[0]

@@ -64,7 +64,7 @@ export class SavedRecentChanges {
     const size = disk.size(FILE)
     if (size < 0) return
     try {
-      for (let at = 0; at < size; ) at = this.#restoreSection(at)
+      for (let at = 0; at < size;) at = this.#restoreSection(at)
     } catch (error) {
       if (!(error instanceof Malformed || error instanceof DiskFault)) throw error
       logger.log('warn', 'watch history lost', { reason: error.message })

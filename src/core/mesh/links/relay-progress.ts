@@ -1,5 +1,4 @@
 import { probe } from '../../../base/platform/code-probe.ts'
-import { getOrCreate } from '../../../base/platform/get-or-create.ts'
 import {
   encodeDelayNotice,
   isDelayNotice,
@@ -95,5 +94,5 @@ export class RelayProgress {
 }
 
 function timesOf(routes: RouteTimes, peer: NodeId): Map<NodeId, number> {
-  return getOrCreate(routes, peer, () => new Map<NodeId, number>())
+  return routes.getOrInsertComputed(peer, () => new Map<NodeId, number>())
 }

@@ -1,5 +1,4 @@
 import { probe } from '../../../base/platform/code-probe.ts'
-import { getOrCreate } from '../../../base/platform/get-or-create.ts'
 import type { ClusterMap, PendingLogChange, Placement } from '../../../base/protocol/cluster-map.ts'
 import type { LogReport } from '../../../base/protocol/cluster-operation.ts'
 import type { Operation } from '../../../base/protocol/command.ts'
@@ -113,7 +112,7 @@ export class LogChanger {
   #advanceRelease(log: LogReplica, release: Release): void {
     const { nodeReplicas, flusher, self } = this.#deps
     const now = nodeReplicas.clock.monotonic()
-    const progress = getOrCreate(this.#releases, release, () => ({
+    const progress = this.#releases.getOrInsertComputed(release, () => ({
       seenAt: now,
       isOffered: false,
       isRefused: false
@@ -174,7 +173,7 @@ export class LogChanger {
 
   /** Starts a command unless one of its kind is in flight. A later call repeats one that failed. */
   #once(log: LogReplica, kind: string, start: (done: () => void) => void): void {
-    const sending = getOrCreate(this.#sending, log, () => new Set())
+    const sending = this.#sending.getOrInsertComputed(log, () => new Set())
     if (sending.has(kind)) return
     sending.add(kind)
     start(() => void sending.delete(kind))

@@ -1,4 +1,3 @@
-import { getOrCreate } from '../../../base/platform/get-or-create.ts'
 import { LruMap } from '../../../base/platform/lru-map.ts'
 import { type GroupId, groupName, type NodeId } from '../../../base/protocol/ids.ts'
 import type { DigestClaim } from '../../../base/protocol/node-messages.ts'
@@ -59,7 +58,7 @@ export class ConsistencyCheck {
   }
 
   #claimsAt(group: GroupId, index: Index): Claims {
-    const byIndex = getOrCreate(this.#claims, group, () => new LruMap(INDEXES_MAX))
+    const byIndex = this.#claims.getOrInsertComputed(group, () => new LruMap(INDEXES_MAX))
     return byIndex.getOrCreate(index, () => new Map())
   }
 

@@ -1,5 +1,4 @@
 import { probe } from '../../../base/platform/code-probe.ts'
-import { getOrCreate } from '../../../base/platform/get-or-create.ts'
 import type { Command, Operation } from '../../../base/protocol/command.ts'
 import type { KeyRecord } from '../../../base/protocol/key-record.ts'
 import { partsOf } from '../../../base/protocol/operations.ts'
@@ -129,7 +128,7 @@ export class IntentWaits {
    * for ever, so one that keeps meeting them needs a lock of its own.
    */
   isStarving(member: TransactionId): boolean {
-    const since = getOrCreate(this.#metSince, transactionName(member), this.#now)
+    const since = this.#metSince.getOrInsertComputed(transactionName(member), this.#now)
     return this.#now() - since > YOUNG_SHARE * this.#resolver.pushAfterMs
   }
 

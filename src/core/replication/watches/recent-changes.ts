@@ -257,7 +257,7 @@ export class RecentChanges {
   #evictCommand(position: number): void {
     this.#compactedUpTo = Math.max(this.#compactedUpTo, position)
     this.#evictedUpTo = position
-    for (let block = this.#blocks[0]; block?.positionAt(this.#first) === position; ) {
+    for (let block = this.#blocks[0]; block?.positionAt(this.#first) === position;) {
       this.#count--
       this.#bytes -= block.evict(this.#first)
       this.#first = block.next(this.#first)

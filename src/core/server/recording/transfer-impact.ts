@@ -55,7 +55,7 @@ export class TransferImpact {
   #takeP99Ms(): number | undefined {
     const { counts, count } = this.#latencies
     let bucket = counts.length
-    for (let slower = 0; slower <= Math.ceil(count / 100) && bucket > 0; )
+    for (let slower = 0; slower <= Math.ceil(count / 100) && bucket > 0;)
       slower += counts[--bucket] as number
     counts.fill(0)
     return count < REQUESTS_MIN ? undefined : (BOUNDS_MS[bucket] ?? BOUNDS_MS.at(-1))

@@ -118,7 +118,7 @@ export class FlushedRows {
 
   /** Whether all values that the group has in `file` match their checksums. */
   *isIntactIn(file: FileNumber): Coroutine<boolean> {
-    for (let range = prefixRange(valueIndexKey(file, this.#prefix)); ; ) {
+    for (let range = prefixRange(valueIndexKey(file, this.#prefix)); ;) {
       const entries = yield* this.#read(range)
       if (entries.length === 0) return true
       let bytes = 0

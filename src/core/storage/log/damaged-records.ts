@@ -86,7 +86,7 @@ export function* recordsAfter(
   offset: number,
   [after, upTo]: readonly [number, number]
 ): Generator<readonly [offset: number, header: RecordHeader], void> {
-  for (let at = offset + 1; at + HEADER_BYTES <= reader.bytes.length; ) {
+  for (let at = offset + 1; at + HEADER_BYTES <= reader.bytes.length;) {
     const header = reader.isPlausible(at, after, upTo) ? reader.at(at) : undefined
     if (header !== undefined) yield [at, header]
     at += header?.length ?? 1

@@ -145,7 +145,7 @@ class SegmentScan {
     }
     const { bytes, unreadableEnd } = readAroundFaults(this.#disk, this.#file, size)
     const reader = new RecordReader(bytes)
-    for (let offset = 0; offset < size; ) {
+    for (let offset = 0; offset < size;) {
       const header = reader.at(offset)
       if (header !== undefined && !this.#isStale(header)) {
         this.#add(header, reader, { segment: number, offset, length: header.length })

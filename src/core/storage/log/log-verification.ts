@@ -12,7 +12,7 @@ const STEP_BYTES = 1024 * 1024
 export function* verifySegments(disk: Disk, segments: Segments): Generator<undefined, undefined> {
   for (const { number, bytes } of segments.all.map((segment) => ({ ...segment }))) {
     const isKept = (): boolean => segments.all.some((segment) => segment.number === number)
-    for (let offset = 0; offset < bytes && isKept(); ) {
+    for (let offset = 0; offset < bytes && isKept();) {
       offset += verifyRecords(disk, segmentName(number), offset, bytes - offset)
       yield
     }

@@ -204,7 +204,7 @@ export class NodeLog {
   /** Appends consecutive entries, replacing any existing entries from the first index on. */
   append(group: LogId, entries: readonly Entry[]): void {
     const index = this.#live(group)
-    for (let next = 0; next < entries.length; ) next = this.#appendRecord(index, entries, next)
+    for (let next = 0; next < entries.length;) next = this.#appendRecord(index, entries, next)
   }
 
   /** Stores consecutive entries in place of a hole, or of a part of it. */
@@ -332,7 +332,7 @@ export class NodeLog {
     )
     const out: Entry[] = []
     let bytes = 0
-    for (let at = from; at < to; ) {
+    for (let at = from; at < to;) {
       const run = index.locate(at)
       const cursor = this.#read(run, group, at)
       const end = Math.min(to, run.end)

@@ -1,7 +1,6 @@
 import { assert } from '../../../base/platform/assert.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { Disk } from '../../../base/platform/disk.ts'
-import { getOrCreate } from '../../../base/platform/get-or-create.ts'
 import { equalBytes, Malformed } from '../../../base/protocol/bytes.ts'
 import type { LogId } from '../../../base/protocol/ids.ts'
 import { decodeSnapshotMetadata } from '../../raft/codec.ts'
@@ -175,6 +174,6 @@ export class RecordReplay {
   }
 
   #index(group: LogId): GroupIndex {
-    return getOrCreate(this.groups, group, () => new GroupIndex(group, this.#segments))
+    return this.groups.getOrInsertComputed(group, () => new GroupIndex(group, this.#segments))
   }
 }

@@ -94,7 +94,7 @@ export async function readStart(
   const headers = isRanged ? { range: `bytes=0-${bytesMax - 1}` } : {}
   const reader = (await openFile(api, file, signal, headers)).body?.getReader()
   const pieces: Uint8Array<ArrayBuffer>[] = []
-  for (let length = 0; reader !== undefined && length < bytesMax; ) {
+  for (let length = 0; reader !== undefined && length < bytesMax;) {
     const { value } = await reader.read()
     if (value === undefined) break
     pieces.push(value)

@@ -59,7 +59,7 @@ export async function findKeys(
   show: (partial: KeyPage) => void
 ): Promise<KeyPage> {
   let keys: readonly RedisKey[] = []
-  for (let { start } = selection; ; ) {
+  for (let { start } = selection; ;) {
     const page = await list(api, { ...selection, start }, PAGE_KEYS - keys.length, signal)
     keys = [...keys, ...page.keys]
     if (page.next === undefined || keys.length === PAGE_KEYS)

@@ -49,7 +49,7 @@ export class MessageFilter {
   push(chunk: Buffer): void {
     const bytes = this.#rest.length === 0 ? chunk : Buffer.concat([this.#rest, chunk])
     this.#rest = EMPTY
-    for (let at = 0; at < bytes.length && !this.#isClosed; ) {
+    for (let at = 0; at < bytes.length && !this.#isClosed;) {
       let start = at
       if (this.#missingBytes === 0) {
         at += headerBytesOf(bytes[at + 1] ?? 0)

@@ -34,7 +34,7 @@ interface UpgradeDeps {
 export const NOT_AN_UPGRADE = failure(
   'invalid_argument',
   `${SOCKET_PATH} accepts only the WebSocket of a client, without a query. A proxy must pass the ` +
-    'Upgrade header on, and the node must run on Node.js 22.21, 24.9 or newer'
+    'Upgrade header on'
 )
 
 /** Accepts the WebSockets of clients, and passes them on to the node. */
@@ -56,9 +56,9 @@ export class SocketUpgrades {
     this.#checkAnonymous = createAccessCheck(address.host, undefined, this.#origins)
     // Without this callback, a listener would also get requests that merely offer an upgrade to
     // h2c.
-    if (!('shouldUpgradeCallback' in server)) return
-    server.shouldUpgradeCallback = ({ url, headers }: IncomingMessage) =>
+    const shouldUpgradeCallback = ({ url, headers }: IncomingMessage): boolean =>
       url === SOCKET_PATH && headers.upgrade?.toLowerCase() === 'websocket'
+    Object.assign(server, { shouldUpgradeCallback })
     server.on('upgrade', (request, socket: Socket, head) => {
       // Handle errors here, because Node.js has removed its own listeners from this socket.
       socket.on('error', () => socket.destroy())

@@ -1,4 +1,3 @@
-import { getOrCreate } from '../../../base/platform/get-or-create.ts'
 import { partitionOfGroup } from '../../../base/protocol/ids.ts'
 import type { KeyCount } from '../../../base/protocol/inspection/api.ts'
 import { decodeRecord, type KeyRecord } from '../../../base/protocol/key-record.ts'
@@ -165,7 +164,7 @@ export class Listing {
   }
 
   #endOf(folder: KeyText): Uint8Array {
-    return getOrCreate(this.#folderEnds, folder, () => rowsBelow(folder)[1])
+    return this.#folderEnds.getOrInsertComputed(folder, () => rowsBelow(folder)[1])
   }
 
   #folderOf(key: KeyText): KeyText | undefined {

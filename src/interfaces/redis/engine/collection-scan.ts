@@ -25,7 +25,7 @@ export function scanCommand<T>(
     let pattern = '*'
     let count = 10
     let omitsValues = false
-    for (const reader = new ArgumentReader(args, 3); reader.remaining > 0; ) {
+    for (const reader = new ArgumentReader(args, 3); reader.remaining > 0;) {
       if (reader.accept('match')) pattern = reader.next()
       else if (reader.accept('count')) count = integer(reader.next())
       else if (commandName(args) === 'hscan' && reader.accept('novalues')) omitsValues = true

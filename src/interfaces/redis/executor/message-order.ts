@@ -136,7 +136,7 @@ export class MessageOrder {
   }
 
   #releaseDue(): void {
-    for (let before = 0; this.#held.size !== before; ) {
+    for (let before = 0; this.#held.size !== before;) {
       before = this.#held.size
       for (const queue of this.#queues.values())
         while (queue[0] !== undefined && this.#isDue(queue[0])) this.#release(queue[0])

@@ -154,7 +154,7 @@ export class JobRows implements RowSource {
   /** Returns whether all keys are absent. */
   #askKeys(all: readonly ByteString[]): boolean {
     let areAbsent = true
-    for (let done = 0; done < all.length; ) {
+    for (let done = 0; done < all.length;) {
       const storedKeys = all.slice(done, done + ITEMS_PER_QUESTION_MAX)
       const answer = this.#ask({ type: 'keys', storedKeys })
       for (const [at, key] of rowsOf(answer).keys.entries()) {
@@ -186,7 +186,7 @@ export class JobRows implements RowSource {
   /** Returns whether all accesses are permitted. */
   #askDenials(all: readonly PermissionCheck[]): boolean {
     let arePermitted = true
-    for (let done = 0; done < all.length; ) {
+    for (let done = 0; done < all.length;) {
       const checks = all.slice(done, done + ITEMS_PER_QUESTION_MAX)
       for (const denial of this.#ask({ type: 'denials', checks }).texts ?? []) {
         const [permission, storedKey] = all[done++] as PermissionCheck

@@ -109,7 +109,7 @@ export class Lexer {
 
   #quoted(quote: string): string {
     let text = ''
-    for (this.#at++; ; ) {
+    for (this.#at++; ;) {
       text += this.#match(PLAIN_TEXT) ?? ''
       const character = this.#source[this.#at++]
       if (character === quote) return text

@@ -9,7 +9,7 @@ const CONTROLS: Readonly<Record<string, string>> = { a: '\x07', b: '\b', n: '\n'
 /** Splits a command as it is typed into telnet. Returns undefined if its quotes do not match. */
 export function splitInline(line: string): string[] | undefined {
   const words: string[] = []
-  for (WORD.lastIndex = 0; WORD.lastIndex < line.length; ) {
+  for (WORD.lastIndex = 0; WORD.lastIndex < line.length;) {
     const [, plain, double, single] = WORD.exec(line) ?? []
     if (plain === undefined) return undefined
     const quoted = double?.replace(ESCAPE, decodeEscape) ?? single?.replaceAll("\\'", "'")

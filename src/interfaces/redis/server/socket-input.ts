@@ -1,8 +1,8 @@
-import { Socket } from 'node:net'
+import { type BoundSocket, Socket } from 'node:net'
 
 /** The native part of a socket. It is not a documented property. */
 interface HandleOwner {
-  _handle?: { readonly useUserBuffer?: unknown } | null
+  _handle?: (BoundSocket & { readonly useUserBuffer?: unknown }) | null
 }
 
 const sharedBuffer = Buffer.allocUnsafeSlow(64 * 1024)

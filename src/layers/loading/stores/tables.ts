@@ -175,7 +175,7 @@ const descriptorOf = (value: Uint8Array | undefined): Descriptor | undefined =>
 async function tableNames(firstKey: FirstKey): Promise<string[]> {
   const names: string[] = []
   for (const section of ['c/', 'r/']) {
-    for (let key = await firstKey(section, utf8(section)); key !== undefined; ) {
+    for (let key = await firstKey(section, utf8(section)); key !== undefined;) {
       const slash = key.indexOf(0x2f, section.length)
       names.push(utf8Text(key.subarray(section.length, slash < 0 ? undefined : slash)) ?? '')
       // The byte after the slash is `0`, which sorts after all rows of the table.

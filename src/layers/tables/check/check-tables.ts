@@ -1,4 +1,3 @@
-import { getOrCreate } from '../../../base/platform/get-or-create.ts'
 import { equalBytes, utf8 } from '../../../base/protocol/bytes.ts'
 import type { KeyMesh } from '../../../client/api/api.ts'
 import type { CallOptions, Entry } from '../../../client/api/key-api.ts'
@@ -151,7 +150,7 @@ class Checker {
   #contextOf(reader: Pick<Reader, 'getEntry'>) {
     const listings = new Map<string, Promise<Listing>>()
     const listingOf = (table: string): Promise<Listing> =>
-      getOrCreate(listings, table, () => readListing(reader, table))
+      listings.getOrInsertComputed(table, () => readListing(reader, table))
     return { reader, listingOf, unclaimed: this.#unclaimed }
   }
 }

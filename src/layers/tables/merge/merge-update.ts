@@ -21,7 +21,7 @@ export async function mergeUpdate(
   // To learn which of the omitted fields the validator knows, validate the input with them.
   const rejected = new Set<string>()
   let probe: unknown
-  for (let known = -1; hasOmitted(input) && rejected.size > known; ) {
+  for (let known = -1; hasOmitted(input) && rejected.size > known;) {
     known = rejected.size
     const result = await validate(withOmitted(input, rejected) as Row)
     if (result.issues === undefined) probe = result.value

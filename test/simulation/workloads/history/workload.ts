@@ -121,7 +121,7 @@ export class HistoryWorkload implements Workload {
 
   #repeat(problem: string, step: () => boolean): void {
     const { cluster } = this.#reference
-    for (const end = cluster.sim.now + FINISHED_MS_MAX; !step(); ) {
+    for (const end = cluster.sim.now + FINISHED_MS_MAX; !step();) {
       if (cluster.sim.now > end) throw new Violation(`after the faults, ${problem}`)
       for (let ms = 0; ms < RETRY_MS; ms += POLL_MS) {
         this.#feed.poll(false)

@@ -39,12 +39,7 @@ export interface Bank {
  * - `undecided`: the search reached its limit. This is a failure, because nothing was proved.
  */
 export type BankFaultKind =
-  | 'accounts'
-  | 'total'
-  | 'overdrawn'
-  | 'impossible'
-  | 'closing'
-  | 'undecided'
+  'accounts' | 'total' | 'overdrawn' | 'impossible' | 'closing' | 'undecided'
 
 export interface BankFault {
   readonly kind: BankFaultKind

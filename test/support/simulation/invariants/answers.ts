@@ -1,4 +1,3 @@
-import { getOrCreate } from '../../../../src/base/platform/get-or-create.ts'
 import type { GroupId } from '../../../../src/base/protocol/ids.ts'
 import type { Consistency } from '../../../../src/base/protocol/request.ts'
 import type { Index } from '../../../../src/core/raft/types.ts'
@@ -85,6 +84,6 @@ export class AnswerInvariants {
   }
 
   #historyOf(session: string): AppliedHistory {
-    return getOrCreate(this.#sessions, session, () => new AppliedHistory())
+    return this.#sessions.getOrInsertComputed(session, () => new AppliedHistory())
   }
 }

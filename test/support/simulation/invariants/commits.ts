@@ -1,4 +1,3 @@
-import { getOrCreate } from '../../../../src/base/platform/get-or-create.ts'
 import type { GroupId } from '../../../../src/base/protocol/ids.ts'
 import type { Entry, Index, Ready, Term } from '../../../../src/core/raft/types.ts'
 import type { LogPort } from '../../../../src/core/replication/partition/replica-port.ts'
@@ -55,7 +54,7 @@ export class CommitInvariants {
 
   /** `first` is where the log begins, if this is the first call for it. */
   of(group: GroupId, first: LogPosition = FIRST): Committed {
-    return getOrCreate(this.#committed, group, () => ({
+    return this.#committed.getOrInsertComputed(group, () => ({
       terms: new TermList(first.index, first.term),
       commitTerms: new Array(first.index + 1).fill(0)
     }))

@@ -1,4 +1,3 @@
-import { getOrCreate } from '../../../../src/base/platform/get-or-create.ts'
 import { integerIn } from '../../../../src/base/protocol/attributes.ts'
 import { utf8Text } from '../../../../src/base/protocol/bytes.ts'
 import { type Command, decodeCommand } from '../../../../src/base/protocol/command.ts'
@@ -73,7 +72,7 @@ export class ExactlyOnceInvariants {
   }
 
   #of(group: GroupId): GroupEffects {
-    return getOrCreate(this.#groups, group, () => ({
+    return this.#groups.getOrInsertComputed(group, () => ({
       applied: 0,
       sessions: new Map(),
       counters: new Map(),
@@ -193,7 +192,10 @@ function takesEffect(
   { session, seq, ackedUpTo, predecessors }: Command,
   answer: ApplyResult | undefined
 ): boolean {
-  const known = getOrCreate(sessions, session, () => ({ ackedUpTo: 0, seen: new Set<number>() }))
+  const known = sessions.getOrInsertComputed(session, () => ({
+    ackedUpTo: 0,
+    seen: new Set<number>()
+  }))
   if (seq <= known.ackedUpTo || known.seen.has(seq)) return false
   // Do not mark a blocked or shed command as seen: it may be retried with the same sequence number.
   const isRejected = answer?.type === 'rejected'

@@ -1,5 +1,4 @@
 import TinyQueue from 'tinyqueue'
-import { getOrCreate } from '../../../../src/base/platform/get-or-create.ts'
 import type { GroupId } from '../../../../src/base/protocol/ids.ts'
 import { Violation } from '../../../../src/testing/simulation/violation.ts'
 
@@ -172,8 +171,7 @@ export class KeyHistories {
   }
 
   #expiriesOf(group: GroupId): TinyQueue<Expiry> {
-    return getOrCreate(
-      this.#expiries,
+    return this.#expiries.getOrInsertComputed(
       group,
       () => new TinyQueue<Expiry>([], (a, b) => a.time - b.time)
     )
@@ -250,6 +248,6 @@ export class KeyHistories {
   }
 
   #of(key: string): Version[] {
-    return getOrCreate(this.#versions, key, () => [NEVER])
+    return this.#versions.getOrInsertComputed(key, () => [NEVER])
   }
 }

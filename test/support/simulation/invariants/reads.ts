@@ -1,4 +1,3 @@
-import { getOrCreate } from '../../../../src/base/platform/get-or-create.ts'
 import type { ReplicaId } from '../../../../src/base/protocol/ids.ts'
 import type { ConfirmGroup } from '../../../../src/base/protocol/node-messages.ts'
 import type { Configuration, Term } from '../../../../src/core/raft/types.ts'
@@ -78,7 +77,7 @@ export class ReadInvariants {
 
   onConfirm({ group, id }: LogPort, { term }: ConfirmGroup): void {
     const key = `${group}/${term}`
-    const confirmed = getOrCreate(this.#confirmed, key, () => new Map())
+    const confirmed = this.#confirmed.getOrInsertComputed(key, () => new Map())
     confirmed.set(id, ++this.#moment)
   }
 

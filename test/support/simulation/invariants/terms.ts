@@ -1,4 +1,3 @@
-import { getOrCreate } from '../../../../src/base/platform/get-or-create.ts'
 import type { GroupId, ReplicaId } from '../../../../src/base/protocol/ids.ts'
 import type { Entry, Index, Term } from '../../../../src/core/raft/types.ts'
 import type { LogPort } from '../../../../src/core/replication/partition/replica-port.ts'
@@ -77,7 +76,7 @@ export class TermInvariants {
 }
 
 function ofGroup<V>(map: Map<GroupId, Map<Term, V>>, group: GroupId): Map<Term, V> {
-  return getOrCreate(map, group, () => new Map())
+  return map.getOrInsertComputed(group, () => new Map())
 }
 
 function hashOf({ kind, data }: Entry): number {

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import {
   type AbortReason,
@@ -75,9 +75,9 @@ test('the overdraft goes to the longest waiter', () => {
   expect([budget.usedBytes, budget.waits]).toEqual([21 * MIB, 3])
 })
 
-test('requests that grow in steps all finish, within the budget and one overdraft', () => {
+test('requests that grow in steps all finish, within the budget and one overdraft', async () => {
   const steps = fc.array(fc.integer({ min: 1, max: MIB }), { maxLength: 8 })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(steps, { minLength: 10, maxLength: 40 }), (requests) => {
       const { budget, run, send } = setUp(2)
       const open = new Map(requests.map((sizes) => [send(0), [...sizes]]))

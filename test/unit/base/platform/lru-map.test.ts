@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { LruMap } from '../../../../src/base/platform/lru-map.ts'
 
@@ -10,7 +10,7 @@ const step = fc.record({
   weight: fc.integer({ min: 1, max: CAPACITY + 1 })
 })
 
-test('the map keeps the most recently used entries that fit', () => {
+test('the map keeps the most recently used entries that fit', async () => {
   const property = fc.property(fc.array(step, { size: 'medium' }), (steps) => {
     const map = new LruMap<number, number>(CAPACITY, (_, weight) => weight)
     /** Least recently used first. */
@@ -33,7 +33,7 @@ test('the map keeps the most recently used entries that fit', () => {
       expect(map.entries().sort()).toEqual(model.toSorted())
     }
   })
-  fc.assert(property)
+  await fc.assert(property)
 })
 
 test('getOrCreate creates a value only while the key is absent', () => {

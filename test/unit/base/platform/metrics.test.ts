@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import {
   BATCH_SIZES,
@@ -8,8 +8,8 @@ import {
   RecentSpans
 } from '../../../../src/base/platform/metrics.ts'
 
-test('each value is in the first bucket that it does not exceed', () => {
-  fc.assert(
+test('each value is in the first bucket that it does not exceed', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.double({ min: 0, max: 20_000, noNaN: true })), (values) => {
       const histogram = new Histogram()
       for (const value of values) histogram.observe(value)

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import {
   GUARANTEED_BYTES,
@@ -124,9 +124,9 @@ test('a connection at its own limit closes nobody', () => {
   expect(link.peer.isClosed).toBe(false)
 })
 
-test('every request is granted, and at most one overdraws the budget', () => {
+test('every request is granted, and at most one overdraws the budget', async () => {
   const requests = fc.array(fc.tuple(fc.nat(5), fc.integer({ min: 1, max: 20 * MIB })))
-  fc.assert(
+  await fc.assert(
     fc.property(requests, (list) => {
       const { budget, run, connect } = setUp(16)
       const connections = Array.from({ length: 6 }, (_, i) => connect(i < 3 ? 4 * MIB : undefined))

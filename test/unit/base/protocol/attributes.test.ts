@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { type Attributes, COUNTER } from '../../../../src/base/protocol/attributes.ts'
 import { Malformed, utf8 } from '../../../../src/base/protocol/bytes.ts'
@@ -33,8 +33,8 @@ function withoutAttributes<T extends { readonly attributes?: Attributes }>(recor
   return rest
 }
 
-test('reads, scans and watches carry attributes, except for version 1', () => {
-  fc.assert(
+test('reads, scans and watches carry attributes, except for version 1', async () => {
+  await fc.assert(
     fc.property(fc.array(anyRecord, { minLength: 1, maxLength: 5 }), (records) => {
       const [record] = records as [(typeof records)[number]]
       const read = encodeRead(record, 1_000)

@@ -1,9 +1,9 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { ByteReader, ByteWriter } from '../../../../src/base/protocol/bytes.ts'
 
-test('a signed integer round-trips', () => {
-  fc.assert(
+test('a signed integer round-trips', async () => {
+  await fc.assert(
     fc.property(fc.maxSafeInteger(), (value) => {
       expect(new ByteReader(new ByteWriter().signed(value).finish()).signed()).toBe(value)
     })

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { ByteWriter, Malformed } from '../../../../src/base/protocol/bytes.ts'
 import {
@@ -75,25 +75,25 @@ const anyMap: fc.Arbitrary<ClusterMap> = fc
     return { ...rest, nodes: sorted, placements }
   })
 
-test('a node record round-trips', () => {
-  fc.assert(
+test('a node record round-trips', async () => {
+  await fc.assert(
     fc.property(anyNode, (node) => {
       expect(decodeNodeRecord(encodeNodeRecord(node))).toEqual(node)
     })
   )
 })
 
-test('a map round-trips', () => {
-  fc.assert(
+test('a map round-trips', async () => {
+  await fc.assert(
     fc.property(anyMap, (map) => {
       expect(decodeClusterMap(encodeClusterMap(map))).toEqual(map)
     })
   )
 })
 
-test('a view round-trips, except for nodes that are not in the map', () => {
+test('a view round-trips, except for nodes that are not in the map', async () => {
   const unknownNode = 'a node id that is not in the map'
-  fc.assert(
+  await fc.assert(
     fc.property(anyMap, fc.array(fc.nat(), { maxLength: 8 }), fc.nat(), (map, picks, gone) => {
       const nodes = map.nodes.map(({ id }) => id)
       const ids = ['', ...nodes]
@@ -124,10 +124,10 @@ test('a view round-trips, except for nodes that are not in the map', () => {
   )
 })
 
-test('truncated or corrupted input decodes or throws Malformed', () => {
+test('truncated or corrupted input decodes or throws Malformed', async () => {
   const decoders = [decodeClusterMap, decodeClusterView, decodeNodeRecord]
   const garble = fc.array(fc.tuple(fc.nat(), fc.nat(255)), { maxLength: 4 })
-  fc.assert(
+  await fc.assert(
     fc.property(anyMap, garble, fc.nat(), (map, changes, cut) => {
       for (const bytes of [
         encodeClusterMap(map),

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { ByteReader, ByteWriter, Malformed } from '../../../../src/base/protocol/bytes.ts'
 import {
@@ -104,8 +104,8 @@ function bytesOf(original: Result): Uint8Array {
   return writer.finish()
 }
 
-test('a command round-trips', () => {
-  fc.assert(
+test('a command round-trips', async () => {
+  await fc.assert(
     fc.property(command, (original) => {
       expect(decodeCommand(encodeCommand(original))).toEqual(original)
     }),
@@ -113,8 +113,8 @@ test('a command round-trips', () => {
   )
 })
 
-test('a result round-trips', () => {
-  fc.assert(
+test('a result round-trips', async () => {
+  await fc.assert(
     fc.property(result, (original) => {
       const reader = new ByteReader(bytesOf(original))
       expect(RESULT.read(reader)).toEqual(original)
@@ -124,10 +124,10 @@ test('a result round-trips', () => {
   )
 })
 
-test('a truncated or corrupted command decodes or throws Malformed', () => {
+test('a truncated or corrupted command decodes or throws Malformed', async () => {
   const edit = fc.tuple(fc.nat(), fc.integer({ min: 0, max: 255 }))
   const edits = fc.array(edit, { minLength: 1, maxLength: 3 })
-  fc.assert(
+  await fc.assert(
     fc.property(command, edits, fc.nat(60), (original, changes, cut) => {
       const whole = encodeCommand(original)
       const bytes = whole.slice(0, whole.length - (cut < 40 ? 0 : cut % whole.length))
@@ -143,8 +143,8 @@ test('a truncated or corrupted command decodes or throws Malformed', () => {
   )
 })
 
-test('random bytes decode as a result or throw Malformed', () => {
-  fc.assert(
+test('random bytes decode as a result or throw Malformed', async () => {
+  await fc.assert(
     fc.property(fc.uint8Array({ minLength: 1, maxLength: 30 }), (bytes) => {
       bytes[0] = (bytes[0] as number) % 26
       try {
@@ -158,13 +158,15 @@ test('random bytes decode as a result or throw Malformed', () => {
   )
 })
 
-test('operationTypeOf reads the type without decoding the command', () => {
-  fc.assert(
+test('operationTypeOf reads the type without decoding the command', async () => {
+  await fc.assert(
     fc.property(command, (one) => {
       expect(operationTypeOf(encodeCommand(one))).toBe(one.operation.type)
     })
   )
-  fc.assert(fc.property(fc.uint8Array({ maxLength: 60 }), (bytes) => void operationTypeOf(bytes)))
+  await fc.assert(
+    fc.property(fc.uint8Array({ maxLength: 60 }), (bytes) => void operationTypeOf(bytes))
+  )
   expect(operationTypeOf(new Uint8Array(0))).toBeUndefined()
   expect(operationTypeOf(new Uint8Array(40).fill(0xff))).toBeUndefined()
 })

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { ByteWriter, Malformed } from '../../../../src/base/protocol/bytes.ts'
 import {
@@ -27,15 +27,15 @@ const hello: fc.Arbitrary<Hello> = fc.record({
   zone: fc.string({ maxLength: 40 })
 })
 
-test('a hello round-trips', () => {
+test('a hello round-trips', async () => {
   const same = (sent: Hello): void => {
     expect(decodeHello(encodeHello(sent))).toEqual(sent)
   }
-  fc.assert(fc.property(hello, same))
+  await fc.assert(fc.property(hello, same))
   expect(decodeHello(encodeHello(CLIENT_HELLO))).toEqual(CLIENT_HELLO)
 })
 
-test('random or corrupted bytes decode or throw Malformed', () => {
+test('random or corrupted bytes decode or throw Malformed', async () => {
   const check = (bytes: Uint8Array): void => {
     try {
       decodeHello(bytes)
@@ -43,14 +43,14 @@ test('random or corrupted bytes decode or throw Malformed', () => {
       expect(error).toBeInstanceOf(Malformed)
     }
   }
-  fc.assert(fc.property(fc.uint8Array({ maxLength: 300 }), check))
+  await fc.assert(fc.property(fc.uint8Array({ maxLength: 300 }), check))
   const flipped = fc.tuple(hello, fc.nat(), fc.nat(255))
   const flip = ([sent, at, value]: [Hello, number, number]): void => {
     const bytes = encodeHello(sent).slice()
     bytes[at % bytes.length] = value
     check(bytes)
   }
-  fc.assert(fc.property(flipped, flip))
+  await fc.assert(fc.property(flipped, flip))
 })
 
 test('a truncated hello is rejected at every length', () => {

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import {
   clusterTagOf,
@@ -11,8 +11,8 @@ const random = fc.uint8Array({ minLength: 16, maxLength: 16 })
 const time = fc.integer({ min: 0, max: 4_102_444_799_999 })
 const version = fc.constantFrom(4, 5)
 
-test('a cluster id is 32 hex digits that say when the cluster was formed', () => {
-  fc.assert(
+test('a cluster id is 32 hex digits that say when the cluster was formed', async () => {
+  await fc.assert(
     fc.property(time, random, (ms, bytes) => {
       const [old, id] = [newClusterId(ms, bytes, 4), newClusterId(ms, bytes, 5)]
       expect(old).toMatch(/^[0-9a-f]{12}7[0-9a-f]{3}[89ab][0-9a-f]{15}$/)
@@ -22,8 +22,8 @@ test('a cluster id is 32 hex digits that say when the cluster was formed', () =>
   )
 })
 
-test('cluster ids with a time are totally ordered by age', () => {
-  fc.assert(
+test('cluster ids with a time are totally ordered by age', async () => {
+  await fc.assert(
     fc.property(fc.tuple(time, time), random, random, version, ([a, b], one, other, formedIn) => {
       const [first, second] = [newClusterId(a, one, formedIn), newClusterId(b, other, 5)]
       fc.pre(first !== second)

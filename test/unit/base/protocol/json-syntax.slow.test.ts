@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { findJsonError } from '../../../../src/base/protocol/json-syntax.ts'
 
@@ -11,7 +11,7 @@ const isJson = (text: string): boolean => {
   }
 }
 
-test('a syntax error is reported exactly when JSON.parse fails', () => {
+test('a syntax error is reported exactly when JSON.parse fails', async () => {
   const parts = ['{', '}', '[', ']', ',', ':', '"a"', '"b"', '1', '-0.5e1', '01', 'null', ' ', '\n']
   const odd = ['"', '\\', "'a'", '//', '\u00a0', '\ufeff', '\t', '\u0001', '-', '1.', '"\\x"', '+1']
   const pieces = fc.array(fc.constantFrom(...parts, ...odd), { maxLength: 12 })
@@ -26,7 +26,7 @@ test('a syntax error is reported exactly when JSON.parse fails', () => {
     corrupted,
     fc.json()
   )
-  fc.assert(
+  await fc.assert(
     fc.property(texts, (text) => {
       const fault = findJsonError(text)
       if (fault === undefined || fault.includes(' twice: ')) expect(isJson(text)).toBe(true)

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { LOCK_TTL_MS_MAX, LOCK_TTL_MS_MIN } from '../../../../src/base/protocol/limits.ts'
 import type {
   LockExpiry,

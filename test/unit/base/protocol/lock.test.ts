@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { ByteReader, ByteWriter, Malformed, utf8 } from '../../../../src/base/protocol/bytes.ts'
 import {
@@ -22,8 +22,8 @@ const count = fc.maxSafeNat()
 const key = fc.uint8Array({ minLength: 1, maxLength: 40 })
 const views = lockViews({ count } as Arbitraries)
 
-test('lock names and entry ids round-trip', () => {
-  fc.assert(
+test('lock names and entry ids round-trip', async () => {
+  await fc.assert(
     fc.property(lockNames({ key }), count, (name, number) => {
       const writer = new ByteWriter()
       LOCK_NAME.write(writer, name)
@@ -36,16 +36,16 @@ test('lock names and entry ids round-trip', () => {
   )
 })
 
-test('a lock view round-trips', () => {
-  fc.assert(
+test('a lock view round-trips', async () => {
+  await fc.assert(
     fc.property(views, (view) => {
       expect(LOCK_VIEW.decode(LOCK_VIEW.encode(view))).toEqual(view)
     })
   )
 })
 
-test('random bytes decode as a lock view or throw Malformed', () => {
-  fc.assert(
+test('random bytes decode as a lock view or throw Malformed', async () => {
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 30 }), (bytes) => {
       try {
         const view = LOCK_VIEW.decode(bytes)

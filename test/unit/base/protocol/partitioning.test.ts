@@ -1,6 +1,6 @@
 import { randomBytes } from 'node:crypto'
 import { readFileSync } from 'node:fs'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../../src/base/protocol/bytes.ts'
 import {
@@ -40,8 +40,8 @@ test('empty and binary input have the reference hashes', () => {
   expect(partitionOf(Uint8Array.of(0xff, 0xfe), 64)).toBe(7)
 })
 
-test('doubling the number of partitions splits each in two', () => {
-  fc.assert(
+test('doubling the number of partitions splits each in two', async () => {
+  await fc.assert(
     fc.property(fc.uint8Array({ minLength: 1 }), fc.nat(16), (key, bits) => {
       const coarse = partitionOf(key, 2 ** bits)
       expect(coarse).toBeLessThan(2 ** bits)

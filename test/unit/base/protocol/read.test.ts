@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { Malformed } from '../../../../src/base/protocol/bytes.ts'
 import {
@@ -17,8 +17,8 @@ const observedExpiry: fc.Arbitrary<ObservedExpiry> = fc.record({
   expiresAt: number
 })
 
-test('a read returns the remaining TTL, or an observed expiry', () => {
-  fc.assert(
+test('a read returns the remaining TTL, or an observed expiry', async () => {
+  await fc.assert(
     fc.property(
       value,
       number,
@@ -39,16 +39,16 @@ test('a read returns the remaining TTL, or an observed expiry', () => {
   expect(decodeRead(encodeRead(undefined, 7))).toEqual({})
 })
 
-test('absentSince round-trips', () => {
-  fc.assert(
+test('absentSince round-trips', async () => {
+  await fc.assert(
     fc.property(fc.nat(), (index) => {
       expect(decodeRead(encodeRead(undefined, 7, index))).toEqual({ absentSince: index })
     })
   )
 })
 
-test('random bytes decode or throw Malformed', () => {
-  fc.assert(
+test('random bytes decode or throw Malformed', async () => {
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 20 }), (bytes) => {
       try {
         decodeRead(bytes)
@@ -62,10 +62,10 @@ test('random bytes decode or throw Malformed', () => {
   }
 })
 
-test('a merged expiry covers both inputs, but no key without a TTL', () => {
+test('a merged expiry covers both inputs, but no key without a TTL', async () => {
   const small = fc.integer({ min: 1, max: 5 })
   const few = fc.record({ revision: small, expiresAt: small })
-  fc.assert(
+  await fc.assert(
     fc.property(few, few, few, observedExpiry, (a, b, key, any) => {
       const record: ReadRecord = { value: new Uint8Array(0), ...key, expiresInMs: 1 }
       const both = mergeExpiries(a, b)

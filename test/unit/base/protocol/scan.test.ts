@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { compareBytes, Malformed, utf8 } from '../../../../src/base/protocol/bytes.ts'
 import { SCAN_BYTES_MAX, SCAN_ENTRIES_MAX } from '../../../../src/base/protocol/limits.ts'
@@ -33,8 +33,8 @@ const page = fc.record({
   observedExpiry: fc.option(fc.record({ revision: number, expiresAt: number }), { nil: undefined })
 })
 
-test('a request and a page round-trip', () => {
-  fc.assert(
+test('a request and a page round-trip', async () => {
+  await fc.assert(
     fc.property(request, page, (scan, one) => {
       expect(SCAN_REQUEST.decode(SCAN_REQUEST.encode(scan))).toEqual(scan)
       expect(SCAN_PAGE.decode(SCAN_PAGE.encode(one))).toEqual(one)
@@ -42,12 +42,12 @@ test('a request and a page round-trip', () => {
   )
 })
 
-test('corrupted bytes decode or throw Malformed', () => {
+test('corrupted bytes decode or throw Malformed', async () => {
   const invalid = fc.tuple(
     fc.oneof(request.map(SCAN_REQUEST.encode), page.map(SCAN_PAGE.encode)),
     bytes
   )
-  fc.assert(
+  await fc.assert(
     fc.property(invalid, fc.nat(), ([valid, noise], at) => {
       const corrupted = valid.slice()
       corrupted.set(noise.subarray(0, valid.length), at % Math.max(1, valid.length - noise.length))
@@ -74,9 +74,9 @@ test('a page size of 0 or above the maximum is rejected', () => {
   }
 })
 
-test('the span of a prefix contains exactly the keys with that prefix', () => {
+test('the span of a prefix contains exactly the keys with that prefix', async () => {
   const short = fc.uint8Array({ maxLength: 4 }).map((all) => all.map((one) => one | 0xfc))
-  fc.assert(
+  await fc.assert(
     fc.property(short, short, (prefix, one) => {
       const { start, end } = spanOfPrefix(prefix)
       const begins = prefix.every((byte, i) => one[i] === byte)

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { LOG_NUMBER_MAX } from '../../../../src/base/protocol/limits.ts'
 import {
@@ -8,13 +8,13 @@ import {
 
 const SESSION = '000102030405060708090a0b0c0d0e0f'
 
-test('a transaction id round-trips through its text form', () => {
+test('a transaction id round-trips through its text form', async () => {
   const ref = fc.record({
     session: fc.stringMatching(/^[0-9a-f]{32}$/),
     seq: fc.integer({ min: 1, max: LOG_NUMBER_MAX }),
     anchor: fc.integer({ min: 1, max: 0xffff_ffff })
   })
-  fc.assert(
+  await fc.assert(
     fc.property(ref, (one) => {
       expect(parseTransactionId(formatTransactionId(one))).toEqual(one)
     })

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { compareBytes, Malformed, utf8 } from '../../../../src/base/protocol/bytes.ts'
 import { keyAfter, spanOfPrefix } from '../../../../src/base/protocol/scan.ts'
@@ -16,7 +16,7 @@ import {
 const key = fc.uint8Array({ minLength: 1, maxLength: 6 })
 const small = fc.nat(1_000_000)
 
-test('a query round-trips', () => {
+test('a query round-trips', async () => {
   const span = fc.record({ start: key, end: fc.option(key, { nil: undefined }) })
   const positions = fc.array(fc.record({ group: fc.nat(5_000), after: fc.maxSafeNat() }))
   const plain = { span, bytesMax: small, holdMs: small, positions }
@@ -27,7 +27,7 @@ test('a query round-trips', () => {
     history: fc.record({ since: fc.maxSafeNat(), previous: fc.boolean(), closeUpTo: small })
   }
   const query = fc.oneof(fc.record(plain), fc.record(stamped), fc.record(stored))
-  fc.assert(
+  await fc.assert(
     fc.property(query, (one) => {
       expect(decodeWatchQuery(encodeWatchQuery(one))).toEqual(one)
     })
@@ -85,20 +85,20 @@ test.each([
   expect(() => decodeWatchResponse(answer)).toThrow(Malformed)
 })
 
-test('a prefix holds the keys that begin with it', () => {
+test('a prefix holds the keys that begin with it', async () => {
   const begins = (whole: Uint8Array, prefix: Uint8Array): boolean =>
     compareBytes(whole.subarray(0, prefix.length), prefix) === 0
   const prefix = fc.uint8Array({ maxLength: 4 })
   const ff = fc.uint8Array({ maxLength: 3, min: 0xfe, max: 0xff })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.oneof(prefix, ff), fc.oneof(key, ff), (one, other) => {
       expect(isWithin(other, spanOfPrefix(one))).toBe(begins(other, one))
     })
   )
 })
 
-test('the span of a key holds that key alone', () => {
-  fc.assert(
+test('the span of a key holds that key alone', async () => {
+  await fc.assert(
     fc.property(key, key, (one, other) => {
       expect(isWithin(other, { start: one, end: keyAfter(one) })).toBe(
         compareBytes(one, other) === 0

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { utf8 } from '../../../../src/base/protocol/bytes.ts'
 import { parseTransaction } from '../../../../src/cli/keys/txn.ts'
@@ -78,9 +78,9 @@ get k`)
     expect(read("put a ''").steps).toEqual([{ type: 'put', key: utf8('a'), value: utf8('') }])
   })
 
-  test('any text can be quoted as a key or value', () => {
+  test('any text can be quoted as a key or value', async () => {
     const text = fc.string({ unit: 'binary', minLength: 1, maxLength: 20 })
-    fc.assert(
+    await fc.assert(
       fc.property(text, text, (key, value) => {
         const line = `put ${JSON.stringify(key)} ${JSON.stringify(value)}`
         // Unicode line separators inside quotes do not end the line.

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { packAfter } from '../../../../src/base/protocol/msgpack.ts'
 import { hash64 } from '../../../../src/base/protocol/partitioning.ts'
@@ -7,8 +7,8 @@ import { sliceToByteString, toBytes } from '../../../../src/client/browser/byte-
 import { Packr, RESERVE_START_SPACE } from '../../../../src/client/browser/msgpack-writer.ts'
 import { msgpack } from '../../../../src/client/codecs/msgpack.ts'
 
-test('a browser hashes keys as the nodes do', () => {
-  fc.assert(
+test('a browser hashes keys as the nodes do', async () => {
+  await fc.assert(
     fc.property(fc.uint8Array({ minLength: 131, maxLength: 131 }), (bytes) => {
       for (let start = 0; start <= bytes.length; start++) {
         const key = bytes.subarray(start)
@@ -26,9 +26,11 @@ test('a browser converts every byte to a character and back, as Buffer does', ()
   expect(toBytes(text)).toEqual(bytes.slice(3, 9_000))
 })
 
-test('a browser writes the same MessagePack as other clients', () => {
+test('a browser writes the same MessagePack as other clients', async () => {
   const sizes = [0, 15, 16, 31, 32, 127, 128, 255, 256, 32_768, 65_535, 65_536]
-  const numbers = [...sizes, 2 ** 31, 2 ** 32 - 1, 2 ** 32, 0.5].flatMap((n) => [n, -n, -n - 1])
+  const numbers = [...sizes, 2 ** 31, 2 ** 32 - 1, 2 ** 32, 2 ** 34 - 1, 2 ** 34, 0.5].flatMap(
+    (n) => [n, -n, -n - 1]
+  )
   const edges = [
     numbers,
     numbers.flatMap((n) => [new Date(n), new Date(n * 1_000 + 1), new Date(Math.trunc(n) * 1_000)]),
@@ -40,7 +42,7 @@ test('a browser writes the same MessagePack as other clients', () => {
     expect(Buffer.compare(new Packr().pack([value]), msgpack().encode([value]))).toBe(0)
   }
   for (const value of edges) expectSame(value)
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.oneof(fc.jsonValue({ stringUnit: 'grapheme' }), fc.date({ noInvalidDate: true })),
       expectSame

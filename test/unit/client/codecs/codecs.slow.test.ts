@@ -1,5 +1,5 @@
 import { runInNewContext } from 'node:vm'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { bytes, json, jsonOrText, text } from '../../../../src/client/codecs/codecs.ts'
 
@@ -11,12 +11,12 @@ function unsigned(value: unknown): unknown {
   return Object.fromEntries(Object.entries(value).map(([name, part]) => [name, unsigned(part)]))
 }
 
-test('json round-trips every JSON value', () => {
+test('json round-trips every JSON value', async () => {
   const codec = json()
   const same = (value: unknown): void => {
     expect(codec.decode(codec.encode(value))).toEqual(unsigned(value))
   }
-  fc.assert(fc.property(fc.jsonValue({ noUnicodeString: false }), same))
+  await fc.assert(fc.property(fc.jsonValue({ stringUnit: 'binary' }), same))
   expect(codec.decode(codec.encode({ ['__proto__']: 1 }))).toEqual({ ['__proto__']: 1 })
 })
 
@@ -66,13 +66,13 @@ test('undefined parts are stored as JSON.stringify stores them', () => {
   expect(() => json().encode(undefined)).toThrow('the value is undefined')
 })
 
-test('an integer is decoded exactly or rejected', () => {
+test('an integer is decoded exactly or rejected', async () => {
   const decode = (source: string): unknown => json().decode(Buffer.from(source))
   for (const source of ['9007199254740993', '{"id":[-9007199254740993]}', '12345678901234567890']) {
     expect(() => decode(source)).toThrow('would be rounded')
     expect(() => jsonOrText().decode(Buffer.from(source))).toThrow('would be rounded')
   }
-  fc.assert(
+  await fc.assert(
     fc.property(fc.double({ noNaN: true, noDefaultInfinity: true }), (value) => {
       const whole = Math.trunc(value)
       expect(json().decode(json().encode(whole))).toBe(whole + 0)
@@ -105,11 +105,11 @@ test('the default codec reads text that is not JSON as a string', () => {
   expect(() => json().decode(Buffer.from('hello'))).toThrow(SyntaxError)
 })
 
-test('text and bytes round-trip their own type and reject others', () => {
+test('text and bytes round-trip their own type and reject others', async () => {
   const same = (value: string): void => {
     expect(text.decode(text.encode(value))).toBe(value)
   }
-  fc.assert(fc.property(fc.string({ unit: 'grapheme' }), same))
+  await fc.assert(fc.property(fc.string({ unit: 'grapheme' }), same))
   same('\ufeffbyte order mark')
   expect(() => text.encode('\udc00')).toThrow('surrogate')
   expect(() => text.encode(Uint8Array.of(1) as unknown as string)).toThrow('a Uint8Array')

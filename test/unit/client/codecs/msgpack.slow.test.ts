@@ -1,6 +1,6 @@
 import { isDeepStrictEqual } from 'node:util'
 import { runInNewContext } from 'node:vm'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { Packr } from 'msgpackr/pack'
 import { expect, test } from 'vitest'
 import { canonicalInteger } from '../../../../src/base/protocol/attributes.ts'
@@ -42,8 +42,8 @@ const { value: anything } = fc.letrec((tie) => ({
 const roundTrips = (value: unknown): boolean =>
   isDeepStrictEqual(codec.decode(codec.encode(value)), unsigned(value))
 
-test('every value of the supported types round-trips', () => {
-  fc.assert(fc.property(anything, roundTrips))
+test('every value of the supported types round-trips', async () => {
+  await fc.assert(fc.property(anything, roundTrips))
 })
 
 test('values at the size boundaries of the format round-trip', () => {
@@ -114,7 +114,7 @@ test('encoding and decoding have the same nesting limit', () => {
   expect(() => codec.decode(new Uint8Array(1_048_576).fill(0x91))).toThrow('nested deeper')
 })
 
-test('random or corrupt bytes decode to an encodable value or throw Malformed', () => {
+test('random or corrupt bytes decode to an encodable value or throw Malformed', async () => {
   let read = 0
   const tryRead = (bytes: Uint8Array): void => {
     let value: unknown
@@ -127,14 +127,14 @@ test('random or corrupt bytes decode to an encodable value or throw Malformed', 
     read++
     expect(roundTrips(value)).toBe(true)
   }
-  fc.assert(fc.property(fc.uint8Array({ maxLength: 40 }), tryRead), { numRuns: 1_000 })
+  await fc.assert(fc.property(fc.uint8Array({ maxLength: 40 }), tryRead), { numRuns: 1_000 })
   const changed = fc.tuple(anything, fc.nat(), fc.integer({ min: 0, max: 255 }))
   const corrupt = ([value, at, byte]: [unknown, number, number]): void => {
     const bytes = codec.encode(value).slice()
     bytes[at % bytes.length] = byte
     tryRead(bytes)
   }
-  fc.assert(fc.property(changed, corrupt), { numRuns: 300 })
+  await fc.assert(fc.property(changed, corrupt), { numRuns: 300 })
   expect(read).toBeGreaterThan(50)
 })
 

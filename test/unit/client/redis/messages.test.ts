@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { concatBytes, Malformed } from '../../../../src/base/protocol/bytes.ts'
 import { pageDifference, splicedParts } from '../../../../src/base/protocol/redis/pages.ts'
@@ -32,9 +32,9 @@ const { reply } = fc.letrec<{ reply: Reply }>((tie) => ({
   )
 }))
 
-test('a reply survives encoding, and its size is not underestimated', () => {
+test('a reply survives encoding, and its size is not underestimated', async () => {
   const emptyBytes = encodeOutcomes([[]]).length
-  fc.assert(
+  await fc.assert(
     fc.property(reply.map(completed), (outcome) => {
       const bytes = encodeOutcomes([[outcome]])
       expect(decodeOutcomes(bytes)).toEqual([[outcome]])
@@ -74,9 +74,9 @@ test('a damaged query is decoded or reported as malformed', () => {
   }
 })
 
-test('a page is restored from its difference, which omits what both pages share', () => {
+test('a page is restored from its difference, which omits what both pages share', async () => {
   const part = fc.uint8Array({ max: 1, maxLength: 40, size: 'max' })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.tuple(part, part, part, part), ([start, removed, added, end]) => {
       const stored = concatBytes([start, removed, end])
       const next = concatBytes([start, added, end])

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { decodeCommand } from '../../../../src/base/protocol/command.ts'
 import { hex } from '../../../../src/base/protocol/ids.ts'
@@ -107,7 +107,7 @@ function disturb(cluster: ModelCluster, event: Event): void {
 
 const isAbort = ({ type }: Decision): boolean => type === 'aborted'
 
-test('under any faults, each call completes once with a truthful outcome', () => {
+test('under any faults, each call completes once with a truthful outcome', async () => {
   const property = fc.property(fc.nat(), faults, schedule, (seed, mix, events) => {
     const cluster = new ModelCluster(`${seed}`)
     cluster.faults = mix
@@ -121,10 +121,10 @@ test('under any faults, each call completes once with a truthful outcome', () =>
       else if (outcome.failure.outcome === 'not_applied') expect(applied).toBe(0)
     }
   })
-  fc.assert(property, { numRuns: scaled(200, 400) })
+  await fc.assert(property, { numRuns: scaled(200, 400) })
 })
 
-test('retries are byte-identical and never acknowledge a live mutation', () => {
+test('retries are byte-identical and never acknowledge a live mutation', async () => {
   const property = fc.property(fc.nat(), faults, schedule, (seed, mix, events) => {
     const cluster = new ModelCluster(`${seed}`)
     cluster.faults = mix
@@ -158,7 +158,7 @@ test('retries are byte-identical and never acknowledge a live mutation', () => {
     }
     run(cluster, events)
   })
-  fc.assert(property, { numRuns: scaled(75, 150) })
+  await fc.assert(property, { numRuns: scaled(75, 150) })
 })
 
 function latest(callOf: ReadonlyMap<string, number>, call: number): string {
@@ -167,7 +167,7 @@ function latest(callOf: ReadonlyMap<string, number>, call: number): string {
   return last
 }
 
-test('after the faults end, every call succeeds and the router goes idle', () => {
+test('after the faults end, every call succeeds and the router goes idle', async () => {
   const property = fc.property(fc.nat(), faults, schedule, (seed, mix, events) => {
     const cluster = new ModelCluster(`${seed}`)
     cluster.faults = mix
@@ -190,10 +190,10 @@ test('after the faults end, every call succeeds and the router goes idle', () =>
     expect(cluster.wakes - wakes).toBe(0)
     expect(cluster.sent.length - sent).toBe(0)
   })
-  fc.assert(property, { numRuns: scaled(75, 150) })
+  await fc.assert(property, { numRuns: scaled(75, 150) })
 })
 
-test('no fault causes a busy loop', () => {
+test('no fault causes a busy loop', async () => {
   const property = fc.property(fc.nat(), faults, schedule, (seed, mix, events) => {
     const cluster = new ModelCluster(`${seed}`)
     cluster.faults = mix
@@ -204,5 +204,5 @@ test('no fault causes a busy loop', () => {
     expect(cluster.sent.length).toBeLessThan(calls * 60 + seconds * 30 + 20)
     expect(cluster.dialled.length).toBeLessThan(seconds * 40 + 20)
   })
-  fc.assert(property, { numRuns: scaled(50, 100) })
+  await fc.assert(property, { numRuns: scaled(50, 100) })
 })

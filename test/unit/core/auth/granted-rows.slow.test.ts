@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { decodeJwt } from 'jose'
 import { expect, test } from 'vitest'
 import { POLICY } from '../../../../src/base/protocol/access/policy.ts'
@@ -121,14 +121,14 @@ const anyTable = fc.record({
 })
 const few = <T>(item: fc.Arbitrary<T>, maxLength = 3) => fc.array(item, { minLength: 1, maxLength })
 
-test('compact grants allow exactly what their prefixes allow, within those of the issuer', () =>
-  fc.assert(
-    fc.asyncProperty(
+test('compact grants allow exactly what their prefixes allow, within their issuer', async () =>
+  await fc.assert(
+    fc.property(
       few(anyTable),
       few(few(anyValue), 4),
-      fc.infiniteStream(fc.noBias(fc.nat())),
+      fc.iterator(fc.noBias(fc.nat()), { minLength: Infinity }),
       async (tables, tuples, numbers) => {
-        const below = (limit: number): number => numbers.next().value % limit
+        const below = (limit: number): number => (numbers.next().value as number) % limit
         const all = tables.flatMap((table) => tuples.map((values) => grantOf(table, values)))
         const read = all.flatMap((one) => (below(3) ? one.read : [])).filter(() => below(40))
         const near = all.flatMap(({ rows }) => [
@@ -163,9 +163,9 @@ test('compact grants allow exactly what their prefixes allow, within those of th
     { numRuns: scaled(100, 2_000) }
   ))
 
-test('a grant covers the keys that a table stores for its rows, and those of no other row', () =>
-  fc.assert(
-    fc.asyncProperty(anyTable, few(anyValue), async (table, values) => {
+test('a grant covers the keys that a table stores for its rows, and no other keys', async () =>
+  await fc.assert(
+    fc.property(anyTable, few(anyValue), async (table, values) => {
       const permissions = await logIn(compactOf(grantOf(table, values).read))
       const allows = (key: Uint8Array) =>
         permissions.allows({ permission: 'read', key: concatBytes([utf8(table.store), key]) })
@@ -285,8 +285,8 @@ test.each([
   expect(describeNeed({ permission: 'read', span })).toBe(`the read permission on ${text}`)
 })
 
-test('any key of a table can be described, and a Redis key is never taken for one', () => {
-  fc.assert(
+test('any key of a table can be described, and a Redis key is never taken for one', async () => {
+  await fc.assert(
     fc.property(fc.nat(8), fc.uint8Array({ maxLength: 12 }), (type, rest) => {
       const key = Buffer.concat([utf8(ROWS), Uint8Array.of(type), rest])
       expect(describeNeed({ permission: 'read', key })).toContain('the table ü')

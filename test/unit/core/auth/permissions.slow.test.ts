@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { compareBytes, utf8 } from '../../../../src/base/protocol/bytes.ts'
 import type { DataOperation } from '../../../../src/base/protocol/key-operation.ts'
@@ -23,9 +23,9 @@ for (const key of KEYS) {
   if (key.length < 3) KEYS.push(...[0, 1, 2, 254, 255].map((byte) => Uint8Array.of(...key, byte)))
 }
 
-test('a key needs one of the prefixes, and a range needs that for each of its keys', () => {
+test('a key needs one of the prefixes, and a range needs that for each of its keys', async () => {
   const ends = fc.option(bytes, { nil: undefined })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(bytes, { maxLength: 5 }), bytes, ends, (read, start, end) => {
       fc.pre(end === undefined || compareBytes(start, end) < 0)
       const permissions = new Permissions([roleOf('r', { read })])

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { decodeNodeRecord, encodeNodeRecord } from '../../../../src/base/protocol/cluster-map.ts'
 import type { PlannedNode } from '../../../../src/core/placement/consistent-hashing/balancing.ts'
@@ -27,8 +27,8 @@ function nodesOf(machines: readonly { zone: string; processes: number }[]): Plan
 const machineOf = (id: string): number => Number.parseInt(id, 10)
 const distinct = (values: readonly unknown[]): number => new Set(values).size
 
-test('replicas are spread over zones, then over machines, from any earlier placement', () => {
-  fc.assert(
+test('replicas are spread over zones, then over machines, from any earlier placement', async () => {
+  await fc.assert(
     fc.property(anyMachines, anyMachines, fc.constantFrom(1, 3, 5), (before, after, replicas) => {
       const settings = { partitions: 16, replicas }
       const current = plan({ nodes: nodesOf(before), settings, current: [] }).desired

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { assert } from '../../../../src/base/platform/assert.ts'
 import { LOG_NUMBER_MAX } from '../../../../src/base/protocol/limits.ts'
@@ -65,8 +65,8 @@ function act(
   solo.drain()
 }
 
-test('arbitrary well-formed messages preserve the local invariants', () => {
-  fc.assert(
+test('arbitrary well-formed messages preserve the local invariants', async () => {
+  await fc.assert(
     fc.property(fc.array(event, { maxLength: 60 }), (steps) => {
       const solo = new SingleReplica({ members: voters(3) })
       let { term, commit } = solo.raft.status

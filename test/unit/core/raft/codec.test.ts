@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { concatBytes, Malformed } from '../../../../src/base/protocol/bytes.ts'
 import { LOG_NUMBER_MAX } from '../../../../src/base/protocol/limits.ts'
@@ -116,8 +116,8 @@ function expectOnlyMalformed(decode: () => unknown): void {
   }
 }
 
-test('a batch of messages round-trips', () => {
-  fc.assert(
+test('a batch of messages round-trips', async () => {
+  await fc.assert(
     fc.property(batch, (sent) => {
       const { head, bodies } = encodeGroupMessages(sent)
       const body = bodies.length === 0 ? new Uint8Array() : concatBytes(bodies)
@@ -151,8 +151,8 @@ test('encoding and decoding do not copy entry data', () => {
   expect(decoded?.type === 'append' && decoded.entries[0]?.data.buffer).toBe(body.buffer)
 })
 
-test('corrupted, truncated or extended input throws only Malformed', () => {
-  fc.assert(
+test('corrupted, truncated or extended input throws only Malformed', async () => {
+  await fc.assert(
     fc.property(batch, fc.nat(), fc.integer({ min: 1, max: 255 }), (sent, at, flip) => {
       const { head, bodies } = encodeGroupMessages(sent)
       const body = bodies.length === 0 ? new Uint8Array() : concatBytes(bodies)
@@ -167,8 +167,8 @@ test('corrupted, truncated or extended input throws only Malformed', () => {
   )
 })
 
-test('random bytes throw only Malformed', () => {
-  fc.assert(
+test('random bytes throw only Malformed', async () => {
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 60 }), fc.uint8Array({ maxLength: 9 }), (head, body) => {
       expectOnlyMalformed(() => decodeGroupMessages(head, body))
       expectOnlyMalformed(() => decodeConfiguration(head))
@@ -197,8 +197,8 @@ test('an append with entries from a higher term is rejected', () => {
   expect(() => decodeGroupMessages(head, new Uint8Array())).toThrow(Malformed)
 })
 
-test('configurations and snapshot metadata round-trip', () => {
-  fc.assert(
+test('configurations and snapshot metadata round-trip', async () => {
+  await fc.assert(
     fc.property(configuration, number, number, (members, index, term) => {
       expect(decodeConfiguration(encodeConfiguration(members))).toEqual(members)
       const snapshot = { index, term, configuration: members }

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { AssertionError } from '../../../../src/base/platform/assert.ts'
 import { RaftLog } from '../../../../src/core/raft/log.ts'
@@ -112,8 +112,8 @@ function check({ log, ...fixture }: LogFixture, term: (index: Index) => Term): v
   }
 }
 
-test('terms, ends and hints agree with an array of all entries', () => {
-  fc.assert(
+test('terms, ends and hints agree with an array of all entries', async () => {
+  await fc.assert(
     fc.property(actions, fc.constantFrom(0, 60, 1_000), (list, tailBytesMax) => {
       const fixture = new LogFixture(tailBytesMax)
       for (const action of list) act(fixture, action)

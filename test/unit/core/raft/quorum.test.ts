@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import {
   isMajority,
@@ -18,8 +18,8 @@ test('a majority is more than half', () => {
   }
 })
 
-test('majorityIndex is the highest index that more than half have reached', () => {
-  fc.assert(
+test('majorityIndex is the highest index that more than half have reached', async () => {
+  await fc.assert(
     fc.property(matches, (list) => {
       let expected = 0
       for (let index = 0; index <= 8; index++) {
@@ -30,9 +30,9 @@ test('majorityIndex is the highest index that more than half have reached', () =
   )
 })
 
-test('a vote is won by more than half, lost once that is out of reach', () => {
+test('a vote is won by more than half, lost once that is out of reach', async () => {
   const answers = fc.array(fc.constantFrom(true, false, undefined), { minLength: 1, maxLength: 9 })
-  fc.assert(
+  await fc.assert(
     fc.property(answers, (list) => {
       const voters = list.map((_, i) => i + 1)
       const votes = new Map<number, boolean>([[99, true]])

@@ -8,8 +8,7 @@ import type { ApplyResult } from '../../../../src/core/state/state-machine.ts'
 
 /** Omits the identity of the blocker, which is not part of the state. */
 export type ModelAnswer =
-  | Exclude<ApplyResult, { readonly type: 'blocked' }>
-  | { readonly type: 'blocked' }
+  Exclude<ApplyResult, { readonly type: 'blocked' }> | { readonly type: 'blocked' }
 
 interface ModelDeps {
   read(key: Uint8Array): KeyRecord | undefined

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../src/base/protocol/bytes.ts'
 import {
@@ -337,7 +337,7 @@ class Run {
   }
 }
 
-test('replicas match the model under duplicates, reordering and restarts', () => {
+test('replicas match the model under duplicates, reordering and restarts', async () => {
   let ran = 0
   let duplicates = 0
   let expired = 0
@@ -346,7 +346,7 @@ test('replicas match the model under duplicates, reordering and restarts', () =>
   let blocked = 0
   let transacted = 0
   let ended = 0
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { minLength: 20, maxLength: 150, size: 'max' }), (steps) => {
       const run = new Run()
       for (const next of steps) run.step(next)

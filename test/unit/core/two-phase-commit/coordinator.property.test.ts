@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import type { GroupId } from '../../../../src/base/protocol/ids.ts'
 import type { Transact } from '../../../../src/core/replication/replies.ts'
@@ -190,11 +190,11 @@ const PROTOCOLS: Readonly<Record<string, typeof transfer>> = {
 
 test.each(Object.entries(PROTOCOLS))(
   'a transaction applies once or nowhere: %s',
-  (_, commandOf) => {
+  async (_, commandOf) => {
     let committed = 0
     let aborted = 0
     let unknown = 0
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(act, { minLength: 20, maxLength: 120, size: 'max' }), (actions) => {
         const run = new Run(commandOf)
         for (const next of actions) run.act(next)

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import {
   decodeText,
@@ -17,7 +17,7 @@ const indent = (json: string): string =>
     .map(({ text }) => text)
     .join('')
 
-test('any bytes survive escaping, which leaves no hidden character', () => {
+test('any bytes survive escaping, which leaves no hidden character', async () => {
   const part = fc.oneof(
     fc.uint8Array().map(fromArray),
     fc.string({ unit: 'binary' }).map(encodeText),
@@ -28,7 +28,7 @@ test('any bytes survive escaping, which leaves no hidden character', () => {
     expect(text).not.toMatch(HIDDEN)
     expect(unescapeBytes(text)).toBe(parts.join(''))
   })
-  fc.assert(survives, RUNS)
+  await fc.assert(survives, RUNS)
 })
 
 test('ordinary text is not escaped', () => {
@@ -36,8 +36,8 @@ test('ordinary text is not escaped', () => {
   expect(decodeText('\xff').isWellFormed()).toBe(false)
 })
 
-test('JSON is indented without changing numbers or the order of names', () => {
-  fc.assert(
+test('JSON is indented without changing numbers or the order of names', async () => {
+  await fc.assert(
     fc.property(
       fc.jsonValue(),
       (value) => indent(JSON.stringify(value)) === JSON.stringify(value, null, 2)

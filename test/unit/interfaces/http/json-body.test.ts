@@ -1,5 +1,5 @@
 import { gzipSync } from 'node:zlib'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../src/base/protocol/bytes.ts'
 import { API } from '../../../../src/interfaces/http/api/table.ts'
@@ -68,9 +68,9 @@ test('errors name the field and its path', () => {
   expect(() => read(utf8('{"all":[{"key":"a","b":1}]}'))).toThrow('unknown field "b" in all.0')
 })
 
-test('any body is either parsed or rejected with BadRequest', () => {
+test('any body is either parsed or rejected with BadRequest', async () => {
   const bytes = fc.oneof(fc.uint8Array(), fc.json().map(utf8))
-  fc.assert(
+  await fc.assert(
     fc.property(bytes, (body) => {
       try {
         increment(body)
@@ -81,8 +81,8 @@ test('any body is either parsed or rejected with BadRequest', () => {
   )
 })
 
-test('the text and the parsed value have the same number of fields', () => {
-  fc.assert(
+test('the text and the parsed value have the same number of fields', async () => {
+  await fc.assert(
     fc.property(fc.json({ maxDepth: 5 }), fc.boolean(), (text, spaced) => {
       const value: unknown = JSON.parse(text)
       const written = JSON.stringify(value, null, spaced ? 2 : undefined)

@@ -1,4 +1,4 @@
-import { createHistogram, type IntervalHistogram } from 'node:perf_hooks'
+import { createHistogram, type ELDHistogram } from 'node:perf_hooks'
 import { expect, test } from 'vitest'
 import { metricsText } from '../../../../src/interfaces/http/metrics.ts'
 import {
@@ -11,7 +11,7 @@ import { parseMetrics } from '../../../support/http/metrics-parser.ts'
 const DELAYS = ['min', 'max', 'mean', 'stddev', 'p50', 'p90', 'p99']
 
 /** An event-loop histogram without the timer that records samples. */
-const histogram = (): IntervalHistogram => createHistogram() as unknown as IntervalHistogram
+const histogram = (): ELDHistogram => createHistogram() as unknown as ELDHistogram
 
 test('no event-loop delay is reported before the first sample', () => {
   const delays = takeDelays(histogram(), undefined)
@@ -25,11 +25,11 @@ test('a scrape reports the new delays, or else the previous ones', () => {
   const measured = createHistogram()
   for (let i = 0; i < 99; i++) measured.record(10_000_000)
   measured.record(2_000_000_000)
-  const delays = takeDelays(measured as unknown as IntervalHistogram, undefined)
+  const delays = takeDelays(measured as unknown as ELDHistogram, undefined)
   expect(delays?.max).toBeCloseTo(2, 1)
   expect(delays?.p50).toBeCloseTo(0.01, 3)
   expect(measured.count).toBe(0)
-  expect(takeDelays(measured as unknown as IntervalHistogram, delays)).toEqual(delays)
+  expect(takeDelays(measured as unknown as ELDHistogram, delays)).toEqual(delays)
 })
 
 test('back-to-back scrapes report finite values and no duplicates', () => {

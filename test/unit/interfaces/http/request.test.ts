@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { BadRequest } from '../../../../src/interfaces/http/bad-request.ts'
 import { headerReader, queryReader } from '../../../../src/interfaces/http/request.ts'
@@ -44,8 +44,8 @@ test.each(['-1', '1.5', '1e0', '', '0x1', ' 1', '99999999999999999999'])(
   }
 )
 
-test('any query is either parsed or rejected with BadRequest', () => {
-  fc.assert(
+test('any query is either parsed or rejected with BadRequest', async () => {
+  await fc.assert(
     fc.property(fc.string(), (text) => {
       try {
         read(`/a?${text}`)

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest'
 import { failure } from '../../../../src/base/protocol/errors.ts'
 import { VALUE_BYTES_MAX } from '../../../../src/base/protocol/limits.ts'
@@ -39,8 +39,8 @@ const seen = fc.record({
   observedExpiry: fc.option(fc.record({ revision: number, expiresAt: number }), { nil: undefined })
 })
 
-test('a token keeps the highest index observed for each group', () => {
-  fc.assert(
+test('a token keeps the highest index observed for each group', async () => {
+  await fc.assert(
     fc.property(fc.array(seen, { minLength: 1, maxLength: 50 }), (responses) => {
       let token: string | undefined
       const expected = new Map<number, MinApplied>()
@@ -119,9 +119,9 @@ test.each([
   expect(() => minAppliedOf(text, CLUSTER_ID)).toThrow(/keymesh-session/)
 })
 
-test('every accepted token is in canonical form', () => {
+test('every accepted token is in canonical form', async () => {
   const text = fc.stringMatching(/^1\.0123456789abcdef\.[0-9a-z_-]{1,30}$/)
-  fc.assert(
+  await fc.assert(
     fc.property(text, (token) => {
       try {
         minAppliedOf(token, CLUSTER_ID)
@@ -154,8 +154,8 @@ const step = fc.record({
   behind: fc.nat({ max: 50 })
 })
 
-test('with 1,000 partitions, tokens stay short and session reads monotonic', () => {
-  fc.assert(
+test('with 1,000 partitions, tokens stay short and session reads monotonic', async () => {
+  await fc.assert(
     fc.property(fc.array(step, { minLength: 500, maxLength: 800 }), (steps) => {
       const committed = new Map<number, number>()
       const seenOf = new Map<number, number>()

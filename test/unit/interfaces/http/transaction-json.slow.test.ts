@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { utf8 } from '../../../../src/base/protocol/bytes.ts'
 import type { TransactionRequest } from '../../../../src/client/operations/transactions/transaction-steps.ts'
@@ -89,8 +89,8 @@ describe('valid transactions', () => {
     )
   })
 
-  test('arbitrary bytes survive a round trip', () => {
-    fc.assert(
+  test('arbitrary bytes survive a round trip', async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ minLength: 1, maxLength: 64 }), (bytes) => {
         const json = jsonBytes(bytes)
         const { steps } = read({ ops: [{ put: json, value: json }] })

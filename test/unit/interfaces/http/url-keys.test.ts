@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../src/base/protocol/bytes.ts'
 import { BadRequest } from '../../../../src/interfaces/http/bad-request.ts'
@@ -6,14 +6,14 @@ import { decodeUrlKey } from '../../../../src/interfaces/http/url-keys.ts'
 
 const nonEmpty = fc.string({ unit: 'binary', minLength: 1, maxLength: 200 })
 
-test('text survives percent-encoding and bytes survive base64url', () => {
-  fc.assert(
+test('text survives percent-encoding and bytes survive base64url', async () => {
+  await fc.assert(
     fc.property(nonEmpty, (text) => {
       fc.pre(text !== '.' && text !== '..')
       expect(decodeUrlKey(encodeURIComponent(text), undefined)).toEqual(utf8(text))
     })
   )
-  fc.assert(
+  await fc.assert(
     fc.property(fc.uint8Array({ minLength: 1, maxLength: 300 }), (bytes) => {
       const text = Buffer.from(bytes).toString('base64url')
       expect(decodeUrlKey(text, 'base64url')).toEqual(bytes)
@@ -24,8 +24,8 @@ test('text survives percent-encoding and bytes survive base64url', () => {
   )
 })
 
-test('any path is either decoded or rejected with BadRequest', () => {
-  fc.assert(
+test('any path is either decoded or rejected with BadRequest', async () => {
+  await fc.assert(
     fc.property(fc.string(), fc.constantFrom(undefined, 'base64url' as const), (text, encoding) => {
       try {
         expect(decodeUrlKey(text, encoding).length).toBeGreaterThan(0)

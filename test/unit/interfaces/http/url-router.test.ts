@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { API } from '../../../../src/interfaces/http/api/table.ts'
 import { authorityOf, createRouter } from '../../../../src/interfaces/http/url-router.ts'
@@ -45,8 +45,8 @@ test.each([
   expect(route(method, url)).toBeUndefined()
 })
 
-test('any request line routes to a known endpoint or to none', () => {
-  fc.assert(
+test('any request line routes to a known endpoint or to none', async () => {
+  await fc.assert(
     fc.property(fc.constantFrom('GET', 'POST', 'x'), fc.string(), (method, text) => {
       for (const url of [text, `/v1/kv/${text}`]) {
         const target = route(method, url)

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import type { BackupRecord } from '../../../../src/base/protocol/backup/records.ts'
 import { concatBytes, utf8 } from '../../../../src/base/protocol/bytes.ts'
@@ -78,7 +78,7 @@ test('a merge takes all items of a key from one side, wherever the batches end',
   const items = (numbers: number[], side: string) =>
     numbers.map((number) => ({ key: Uint8Array.of(number), number, side }))
   await fc.assert(
-    fc.asyncProperty(keys, keys, size, size, async (a, b, sizeA, sizeB) => {
+    fc.property(keys, keys, size, size, async (a, b, sizeA, sizeB) => {
       const merged = mergeByKey(inBatches(items(a, 'a'), sizeA), inBatches(items(b, 'b'), sizeB))
       const expected = [...items(a, 'a'), ...items(b, 'b').filter((one) => !a.includes(one.number))]
       expect(await collect(merged)).toEqual(expected.sort((x, y) => x.number - y.number))

@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { runInNewContext } from 'node:vm'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { Malformed, utf8, utf8Text } from '../../../../src/base/protocol/bytes.ts'
 import { hex } from '../../../../src/base/protocol/ids.ts'
@@ -35,13 +35,13 @@ test.each<[string, string, unknown]>([
   expect(displayCbor(stored(digits), 'line')).toBe(text)
 })
 
-test('any value reads back unchanged', () => {
+test('any value reads back unchanged', async () => {
   const kinds = { withBigInt: true, withDate: true, withMap: true, withSet: true }
   const anything = fc.anything({ ...kinds, withTypedArray: true, stringUnit: 'binary' })
   const property = fc.property(fc.tuple(anything, fc.date(), fc.double(), fc.float()), (value) => {
     expect(decode(encode(value))).toEqual(value)
   })
-  fc.assert(property, { seed: 1, numRuns: 100 })
+  await fc.assert(property, { seed: 1, numRuns: 100 })
   const foreign = runInNewContext('new Map([[{}, [new Date(1), Uint8Array.of(1)]]])')
   expect(decode(encode(foreign))).toEqual(new Map([[{}, [new Date(1), Uint8Array.of(1)]]]))
 })

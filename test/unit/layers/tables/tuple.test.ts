@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { encodeTuple, encodeValue, splitTuple } from '../../../../src/client/codecs/tuple.ts'
 import { packTuple, unpackTuple } from '../../../../src/layers/tables/tuple-keys.ts'
@@ -11,7 +11,7 @@ test.each<[string, fc.Arbitrary<number | bigint | string | Date>]>([
   ['bigints', fc.bigInt({ min: -(2n ** 63n), max: 2n ** 64n - 1n })],
   ['dates', fc.date({ noInvalidDate: true })],
   ['strings', fc.string({ unit: fc.constantFrom('\0', '\x01', '\x02', 'ü'), maxLength: 3 })]
-])('pairs of %s sort like their values, and can be split', (_, value) => {
+])('pairs of %s sort like their values, and can be split', async (_, value) => {
   const property = fc.property(value, value, value, value, (a, b, c, d) => {
     const expected = Number(a > c) - Number(a < c) || Number(b > d) - Number(b < d)
     expect(Buffer.compare(encode(a, b), encode(c, d))).toBe(expected)
@@ -20,7 +20,7 @@ test.each<[string, fc.Arbitrary<number | bigint | string | Date>]>([
     expect(packTuple(parts)).toEqual(encode(...parts))
     expect(unpackTuple(packTuple(parts))).toEqual(parts)
   })
-  fc.assert(property, { seed: 1 })
+  await fc.assert(property, { seed: 1 })
 })
 
 test('the stored encoding does not change', () => {

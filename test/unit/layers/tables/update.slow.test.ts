@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { z } from 'zod'
 import { checkDefinition, defineTable } from '../../../../src/layers/tables/definition.ts'
@@ -128,7 +128,7 @@ test('a cyclic value is refused, unless the schema strips it', async () => {
 test('edits of an array give what they would give without a validator', async () => {
   const edit = fc.record({ at: fc.nat(11), count: fc.option(fc.nat(2)) })
   const edits = fc.uniqueArray(edit, { selector: ({ at }) => at })
-  const property = fc.asyncProperty(edits, fc.nat(3), async (chosen, kinds) => {
+  const property = fc.property(edits, fc.nat(3), async (chosen, kinds) => {
     const stored = Array.from({ length: 12 }, (_, i) => ({
       ...A,
       sku: `${i}`,

@@ -48,7 +48,7 @@ export class OldValues {
   async save(writes: readonly StateWrite[], reserve: (bytes: number) => void): Promise<void> {
     const saved = await this.#opening
     const keys = writes.map(({ key }) => key).filter((key) => !this.gaps.contains(key))
-    for (let next = 0; next < keys.length; ) {
+    for (let next = 0; next < keys.length;) {
       const batch: StateWrite[] = []
       const end = Math.min(next + KEYS_PER_TURN, keys.length)
       let bytes = 0

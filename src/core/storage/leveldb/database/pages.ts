@@ -267,7 +267,7 @@ async function readSkipping(
 ): Promise<number> {
   let bytes = 0
   let next: Uint8Array | undefined
-  for (let count = PROBE_ROWS; entries.length < limit && bytes < PAGE_BYTES; ) {
+  for (let count = PROBE_ROWS; entries.length < limit && bytes < PAGE_BYTES;) {
     const rows = await iterator.nextv(Math.min(count, limit - entries.length))
     if (rows.length === 0) break
     let isSkipping = false

@@ -191,7 +191,7 @@ export function checkWriteAheadLogs(files: readonly Uint8Array[]): void {
 function* logRecords(file: Uint8Array, offset = 0): Generator<LogRecord, void> {
   const view = viewOf(file)
   let fragments: Uint8Array[] = []
-  for (let at = 0; at + FRAGMENT_HEADER_BYTES <= file.length; ) {
+  for (let at = 0; at + FRAGMENT_HEADER_BYTES <= file.length;) {
     const blockEnd = at - ((offset + at) % LOG_BLOCK_BYTES) + LOG_BLOCK_BYTES
     const start = at + FRAGMENT_HEADER_BYTES
     const end = start + view.getUint16(at + 4, true)

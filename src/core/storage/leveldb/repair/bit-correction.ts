@@ -49,7 +49,7 @@ export function correctedRecords(original: Uint8Array): Uint8Array | undefined {
   let isCorrected = false
   /** The start of a corrected fragment that a power cut may have torn instead. */
   let doubtfulAt: number | undefined
-  for (let at = 0; at + FRAGMENT_HEADER_BYTES <= file.length; ) {
+  for (let at = 0; at + FRAGMENT_HEADER_BYTES <= file.length;) {
     const blockEnd = at - (at % LOG_BLOCK_BYTES) + LOG_BLOCK_BYTES
     const rest = file.subarray(at, blockEnd)
     const isIntact = isIntactFragment(rest)

@@ -202,7 +202,7 @@ export function isSafeToRead(
     const reader = new BlockReader().reset(contents)
     let previous = first
     let restarts = 0
-    for (let offset = 0; offset < contents.length - 4 * (count + 1); ) {
+    for (let offset = 0; offset < contents.length - 4 * (count + 1);) {
       // An entry begins with the number of bytes that it shares with the previous key.
       const sharedBytes = new ByteReader(contents.subarray(offset)).varint()
       const isRestart = offset === restartAt(restarts)

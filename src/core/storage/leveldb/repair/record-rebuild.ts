@@ -95,7 +95,7 @@ function* visit(
   range: KeyRange,
   writesFor: (entry: PageEntry) => readonly StateWrite[]
 ): Coroutine {
-  for (let rest = range; ; ) {
+  for (let rest = range; ;) {
     const [fault, entries] = yield* suspend<[DiskFault | undefined, readonly PageEntry[]]>((done) =>
       readLatestPage(store, rest, PAGE_ROWS, (...result) => done(result))
     )

@@ -21,7 +21,7 @@ export function findSkippedBatch(directory: string): SkippedBatch | undefined {
   let damage: SkippedBatch | undefined
   for (const [i, name] of names.entries()) {
     const file = read(name)
-    for (let offset = 0; offset + FRAGMENT_HEADER_BYTES <= file.length; ) {
+    for (let offset = 0; offset + FRAGMENT_HEADER_BYTES <= file.length;) {
       const blockEnd = offset - (offset % LOG_BLOCK_BYTES) + LOG_BLOCK_BYTES
       const rest = file.subarray(offset, blockEnd)
       const isIntact = isIntactFragment(rest)

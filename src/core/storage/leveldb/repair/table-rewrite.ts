@@ -69,7 +69,7 @@ function indexedBlocks(file: Uint8Array, tableBytes: number): DataBlock[] | unde
 
 function scannedBlocks(file: Uint8Array, { largest }: TableFile): DataBlock[] {
   const blocks: DataBlock[] = []
-  for (let offset = 0; ; ) {
+  for (let offset = 0; ;) {
     const block = blockAt(file, offset)
     if (block === undefined) return blocks
     blocks.push(block)

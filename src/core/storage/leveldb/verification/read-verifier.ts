@@ -118,7 +118,7 @@ export class ReadVerifier {
   /** Reads consecutive blocks together. */
   #areIntact(name: string, { offsets }: TableLayout, from: number, to: number): boolean {
     const offsetOf = (block: number): number => offsets[block] as number
-    for (let block = from; block < to; ) {
+    for (let block = from; block < to;) {
       const start = offsetOf(block)
       let end = block + 1
       while (end < to && offsetOf(end + 1) - start <= BUFFER_BYTES) end++

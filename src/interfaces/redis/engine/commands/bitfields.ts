@@ -31,7 +31,7 @@ interface Operation {
 function parseOperations(args: Args): Operation[] {
   const operations: Operation[] = []
   let overflow: Operation['overflow'] = 'wrap'
-  for (const reader = new ArgumentReader(args, 2); reader.remaining > 0; ) {
+  for (const reader = new ArgumentReader(args, 2); reader.remaining > 0;) {
     if (reader.accept('overflow')) {
       overflow = oneOf(
         reader.next(),

@@ -91,7 +91,7 @@ export function recordActivity(
 
 function parseGroupOptions(args: Args, allowsMkstream: boolean) {
   const options = { createsStream: false, entriesRead: UNKNOWN }
-  for (const reader = new ArgumentReader(args, 5); reader.remaining > 0; ) {
+  for (const reader = new ArgumentReader(args, 5); reader.remaining > 0;) {
     if (allowsMkstream && reader.accept('mkstream')) options.createsStream = true
     else if (reader.accept('entriesread', 1)) options.entriesRead = integer(reader.next())
     else failSubcommandSyntax(args)
@@ -281,7 +281,7 @@ function xautoclaim(db: Keyspace, args: Args): Reply {
   const firstId = parseFirstId(args[5])
   const countError = 'ERR COUNT must be > 0'
   let count = 100
-  for (const reader = new ArgumentReader(args, 6); reader.remaining > 0; ) {
+  for (const reader = new ArgumentReader(args, 6); reader.remaining > 0;) {
     if (reader.accept('count')) count = integerAtLeast(reader.next(), 1, countError)
     else if (reader.accept('justid')) claim.returnsIds = true
     else reader.end()

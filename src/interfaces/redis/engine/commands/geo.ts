@@ -79,7 +79,7 @@ export const GEO_COMMANDS: readonly Definition[] = [
 
 function sourceAndTarget(argv: Argv): ByteString[] {
   const keys = argv.slice(1, 2)
-  for (const reader = new ArgumentReader(argv, 5); reader.remaining > 1; ) {
+  for (const reader = new ArgumentReader(argv, 5); reader.remaining > 1;) {
     if (reader.acceptAny(['store', 'storedist'])) keys[1] = reader.next()
     else reader.next()
   }

@@ -73,7 +73,7 @@ function hset(db: Keyspace, args: Args): Reply {
   const [, key] = args
   const hash = openOrCreateHash(db, key)
   let added = 0
-  for (const reader = new ArgumentReader(args, 2); reader.remaining > 0; ) {
+  for (const reader = new ArgumentReader(args, 2); reader.remaining > 0;) {
     if (hash.set(reader.next(), reader.next())) added++
   }
   db.changed(key, 'hash', 'hset')

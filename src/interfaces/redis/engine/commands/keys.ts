@@ -95,7 +95,7 @@ function copy(db: Keyspace, args: Args): Reply {
   const [, source, target] = args
   let { database } = db
   let replaces = false
-  for (const reader = new ArgumentReader(args, 3); reader.remaining > 0; ) {
+  for (const reader = new ArgumentReader(args, 3); reader.remaining > 0;) {
     if (reader.accept('replace')) replaces = true
     else if (reader.accept('db')) database = parseDatabase(reader.next())
     else reader.end()

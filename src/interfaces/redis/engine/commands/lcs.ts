@@ -27,7 +27,7 @@ function lcs(db: Keyspace, args: Args): Reply {
   })
   const flags = new Set<string>()
   let lengthMin = 0
-  for (const reader = new ArgumentReader(args, 3); reader.remaining > 0; ) {
+  for (const reader = new ArgumentReader(args, 3); reader.remaining > 0;) {
     const flag = reader.acceptAny(['idx', 'len', 'withmatchlen'])
     if (flag !== undefined) flags.add(flag)
     else if (reader.accept('minmatchlen')) lengthMin = integer(reader.next())
@@ -70,7 +70,7 @@ function findMatches(db: Keyspace, a: ByteString, b: ByteString): Match[] {
     }
   }
   const matches: Match[] = []
-  for (let i = a.length, j = b.length; i > 0 && j > 0; ) {
+  for (let i = a.length, j = b.length; i > 0 && j > 0;) {
     let length = 0
     for (; i > 0 && a[i - 1] === b[j - 1]; i--, j--) length++
     if (length > 0) matches.push({ inA: i, inB: j, length })

@@ -33,7 +33,7 @@ interface Options {
 
 function sourceAndTarget(argv: Argv): ByteString[] {
   const keys = argv.slice(1, 2)
-  for (const reader = new ArgumentReader(argv, 2); reader.remaining > 1; ) {
+  for (const reader = new ArgumentReader(argv, 2); reader.remaining > 1;) {
     const option = reader.acceptAny(['store', 'by', 'get'])
     const value = reader.next()
     if (option === 'store') keys[1] = value
@@ -49,7 +49,7 @@ function parseOptions(args: Args, mayStore: boolean): Options {
     end: Infinity,
     gets: []
   }
-  for (const reader = new ArgumentReader(args, 2); reader.remaining > 0; ) {
+  for (const reader = new ArgumentReader(args, 2); reader.remaining > 0;) {
     if (reader.accept('asc')) options.isDescending = false
     else if (reader.accept('desc')) options.isDescending = true
     else if (reader.accept('alpha')) options.isAlphabetic = true

@@ -35,7 +35,7 @@ interface Delivery extends Read {
 }
 
 function streamKeys(argv: Argv): ByteString[] {
-  for (const reader = new ArgumentReader(argv, 1); reader.remaining > 0; ) {
+  for (const reader = new ArgumentReader(argv, 1); reader.remaining > 0;) {
     if (reader.accept('streams')) return reader.take(Math.floor(reader.remaining / 2))
     reader.take(reader.accept('group', 2) ? 2 : 1)
   }

@@ -163,7 +163,7 @@ function xadd(db: Keyspace, args: Args): Reply {
 
 function xtrim(db: Keyspace, args: Args): Reply {
   const options: TrimOptions = {}
-  for (const reader = new ArgumentReader(args, 2); reader.remaining > 0; ) {
+  for (const reader = new ArgumentReader(args, 2); reader.remaining > 0;) {
     if (!readTrimOption(reader, options)) reader.end()
   }
   checkTrimOptions(options)
@@ -187,7 +187,7 @@ function xsetid(db: Keyspace, args: Args): Reply {
   }
   let entriesAdded: number | undefined
   let maxDeletedId = 0n
-  for (const reader = new ArgumentReader(args, 3); reader.remaining > 0; ) {
+  for (const reader = new ArgumentReader(args, 3); reader.remaining > 0;) {
     if (reader.accept('entriesadded')) entriesAdded = parseCounter(reader.next())
     else if (reader.accept('maxdeletedid')) maxDeletedId = parseId(reader.next())
     else reader.end()

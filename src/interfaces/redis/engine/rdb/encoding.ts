@@ -100,7 +100,7 @@ export class RdbReader {
 
   list<T>(readItem: () => T): T[] {
     const items: T[] = []
-    for (const length = Number(this.length()); items.length < length; ) items.push(readItem())
+    for (const length = Number(this.length()); items.length < length;) items.push(readItem())
     return items
   }
 

@@ -102,7 +102,7 @@ export class ConsumerGroup {
   /** Returns the number of pending entries that are dropped with the consumer. */
   deleteConsumer(name: Name): number {
     const [start, end] = spanOf(this.#owners, [this.name, name])
-    for (let at = start; at < end; ) at += this.#discardPending(at, end)
+    for (let at = start; at < end;) at += this.#discardPending(at, end)
     this.#owners.discard(start, end)
     this.#consumers.delete([this.name, name])
     return end - start

@@ -47,7 +47,7 @@ export class PagedString {
 
   write(start: number, text: ByteString): void {
     const end = start + text.length
-    for (let at = start; at < end; ) {
+    for (let at = start; at < end;) {
       const offset = at - (at % CHUNK_BYTES)
       const part = text.slice(at - start, offset + CHUNK_BYTES - start)
       const old = this.#chunks.get([offset])?.[1] ?? ''

@@ -93,7 +93,7 @@ export class Tree<T extends Tuple> {
 
   /** Iterates from `start`, backwards if `step` is -1. The tree must not change meanwhile. */
   *from(start: number, step: 1 | -1 = 1): Generator<T> {
-    for (let position = start, { size } = this; position >= 0 && position < size; ) {
+    for (let position = start, { size } = this; position >= 0 && position < size;) {
       const { leaf, index } = this.#seekPosition(position)
       this.#chargeFor(leaf)
       for (let at = index; at >= 0 && at < leaf.items.length; at += step, position += step) {
@@ -106,7 +106,7 @@ export class Tree<T extends Tuple> {
    * Searches linearly for the first item whose `field` is `wanted`. Returns -1 if there is none.
    */
   indexOf(field: number, wanted: Field): number {
-    for (let position = 0, { size } = this; position < size; ) {
+    for (let position = 0, { size } = this; position < size;) {
       const { items } = this.#seekPosition(position).leaf
       for (let i = 0; i < items.length; i++)
         if ((items[i] as T)[field] === wanted) return position + i
@@ -144,7 +144,7 @@ export class Tree<T extends Tuple> {
   /** Removes and returns the items from `start` up to, but not including, `end`. */
   remove(start: number, end: number): T[] {
     const removed: T[] = []
-    for (const count = Math.min(end, this.size) - start; removed.length < count; ) {
+    for (const count = Math.min(end, this.size) - start; removed.length < count;) {
       removed.push(...this.#splice(this.#seekPosition(start), count - removed.length))
     }
     return removed
@@ -174,7 +174,7 @@ export class Tree<T extends Tuple> {
 
   /** Like `remove`, but reads only the branches and the leaves near both ends of the range. */
   discard(start: number, end: number): void {
-    for (let left = Math.min(end, this.size) - start; left > 0; ) {
+    for (let left = Math.min(end, this.size) - start; left > 0;) {
       const cursor = this.#seekPosition(start)
       const path = this.#pathToCovered(start, left)
       left -=
@@ -191,7 +191,7 @@ export class Tree<T extends Tuple> {
   #pathToCovered(start: number, count: number): Step[] | undefined {
     const path: Step[] = []
     let rest = start
-    for (let page = this.#root; page.kind === 'branch'; ) {
+    for (let page = this.#root; page.kind === 'branch';) {
       let index = 0
       while (rest >= childAt(page, index).count) rest -= childAt(page, index++).count
       const covered = rest === 0 ? index : index + 1
@@ -256,7 +256,7 @@ export class Tree<T extends Tuple> {
     const length = Math.min(key.length, this.#keyLength)
     const bound = skipsEqual ? 1 : 0
     const path: Step[] = []
-    for (let page = this.#root; ; ) {
+    for (let page = this.#root; ;) {
       let low = page.kind === 'leaf' ? 0 : 1
       let high = entryCount(page)
       while (low < high) {

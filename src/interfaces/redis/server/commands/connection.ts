@@ -75,7 +75,7 @@ async function hello(client: Client, argv: Argv): Promise<Reply> {
   if (proto !== 2 && proto !== 3) fail('NOPROTO unsupported protocol version')
   let token: string | undefined
   let name: string | undefined
-  for (const options = new ArgumentReader(argv, 2); options.remaining > 0; ) {
+  for (const options = new ArgumentReader(argv, 2); options.remaining > 0;) {
     if (options.accept('auth', 2)) token = options.take(2)[1]
     else if (options.accept('setname', 1)) name = options.next()
     else fail('ERR Syntax error in HELLO option; expected AUTH user token or SETNAME name')

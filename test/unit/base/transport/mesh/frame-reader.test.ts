@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../../../src/base/platform/random.ts'
 import { Malformed } from '../../../../../src/base/protocol/bytes.ts'
@@ -26,9 +26,9 @@ const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex')
 const texts = (frames: readonly Uint8Array[]): string[] =>
   frames.map((frame) => Buffer.from(frame).toString())
 
-test('frames are reassembled however the stream is split', () => {
+test('frames are reassembled however the stream is split', async () => {
   const frame = fc.uint8Array({ maxLength: 300 })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(frame, { maxLength: 20 }), fc.array(fc.nat(40)), (frames, cuts) => {
       const stream = framed(...frames)
       const chunks: Uint8Array[] = []
@@ -114,11 +114,11 @@ test.each([1_000, 30_000])('a gate admits or skips large frames in pieces of %i 
   expect(events).toEqual(['16384 of 0', '5000 of 1', 'released', '80000 of 2', 'released'])
 })
 
-test('owned chunks are all freed, and no frame loses its bytes', () => {
+test('owned chunks are all freed, and no frame loses its bytes', async () => {
   const random = seededRandom('owned chunks')
   const size = fc.oneof(fc.nat(8), fc.nat(30_000))
   const cut = fc.tuple(fc.oneof(fc.nat(5), fc.nat(40_000)), fc.boolean())
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(size, { maxLength: 6 }), fc.array(cut), (sizes, cuts) => {
       const sent = sizes.map((length) => random.bytes(length))
       let rest: Uint8Array = framed(...sent)

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { Malformed, utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import {
@@ -27,11 +27,11 @@ test('the longest hello passes, a longer one does not', () => {
   expect(() => GREETING.decode(longer)).toThrow(Malformed)
 })
 
-test('invalid greetings throw only Malformed', () => {
+test('invalid greetings throw only Malformed', async () => {
   for (const bytes of [[], [0], [3], [2, 0], [1], [1, 1, 2, 3]]) {
     expect(() => GREETING.decode(Uint8Array.from(bytes))).toThrow(Malformed)
   }
-  fc.assert(
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 40 }), (bytes) => {
       try {
         GREETING.decode(bytes)

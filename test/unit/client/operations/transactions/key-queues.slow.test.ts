@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import {
   type AccessMode,
@@ -131,7 +131,7 @@ function check(queues: KeyQueues, waiters: readonly Waiter[]): void {
   expect(queues.size).toBe(new Set(active.flatMap((waiter) => [...waiter.modes.keys()])).size)
 }
 
-test('a waiter is granted exactly when no earlier waiter conflicts with it', () => {
+test('a waiter is granted exactly when no earlier waiter conflicts with it', async () => {
   const property = fc.property(events, (list) => {
     const queues = new KeyQueues()
     const waiters: Waiter[] = []
@@ -144,7 +144,7 @@ test('a waiter is granted exactly when no earlier waiter conflicts with it', () 
     for (const waiter of waiters) if (!waiter.isReleased) release(waiter)
     expect(queues.size).toBe(0)
   })
-  fc.assert(property, { numRuns: 500 })
+  await fc.assert(property, { numRuns: 500 })
 })
 
 test.each([

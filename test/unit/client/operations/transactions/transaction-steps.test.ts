@@ -1,14 +1,14 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { KEY_BYTES_MAX } from '../../../../../src/base/protocol/limits.ts'
 import { nameOfKey } from '../../../../../src/client/operations/transactions/transaction-steps.ts'
 
-test('key names are equal if and only if the keys are equal', () => {
+test('key names are equal if and only if the keys are equal', async () => {
   const key = fc.uint8Array({ minLength: 1, maxLength: 3 })
   const property = fc.property(key, key, (a, b) => {
     expect(nameOfKey(a) === nameOfKey(b)).toBe(a.join() === b.join())
   })
-  fc.assert(property)
+  await fc.assert(property)
   const all = Array.from({ length: 256 }, (_, byte) => nameOfKey(Uint8Array.of(byte)))
   expect(new Set(all).size).toBe(256)
 })

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import type { DataOperation } from '../../../../../src/base/protocol/key-operation.ts'
@@ -140,7 +140,7 @@ function play(store: ModelStore, events: readonly (readonly [number, Transaction
   return runs
 }
 
-test('concurrent transactions return the results of a serial execution', () => {
+test('concurrent transactions return the results of a serial execution', async () => {
   const property = fc.property(fc.nat(), faults, schedule, (seed, mix, events) => {
     const store = new ModelStore(`${seed}`)
     store.faultRates = mix
@@ -150,10 +150,10 @@ test('concurrent transactions return the results of a serial execution', () => {
     const reported = runs.map(({ outcome }) => outcome?.id?.seq)
     for (const { id } of store.versions.slice(1)) expect(reported).toContain(id?.seq)
   })
-  fc.assert(property, { numRuns: scaled(200, 400) })
+  await fc.assert(property, { numRuns: scaled(200, 400) })
 })
 
-test('without faults, the only failures are not_a_number and contention', () => {
+test('without faults, the only failures are not_a_number and contention', async () => {
   const property = fc.property(fc.nat(), schedule, (seed, events) => {
     const store = new ModelStore(`${seed}`)
     for (const { outcome } of play(store, events)) {
@@ -161,5 +161,5 @@ test('without faults, the only failures are not_a_number and contention', () => 
       expect(['not_a_number', 'contention']).toContain(outcome.failure.code)
     }
   })
-  fc.assert(property, { numRuns: scaled(50, 100) })
+  await fc.assert(property, { numRuns: scaled(50, 100) })
 })

@@ -1,9 +1,9 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../../../src/base/platform/random.ts'
 import { Session, type Ticket } from '../../../../../src/client/routing/calls/session.ts'
 
-test('both session invariants hold for any order of begin and end', () => {
+test('both session invariants hold for any order of begin and end', async () => {
   const groups = fc.uniqueArray(fc.nat(3), { minLength: 1 })
   const step = fc.tuple(fc.boolean(), groups, fc.nat(9))
   const property = fc.property(fc.array(step, { maxLength: 60 }), (steps) => {
@@ -43,7 +43,7 @@ test('both session invariants hold for any order of begin and end', () => {
       }
     }
   })
-  fc.assert(property)
+  await fc.assert(property)
 })
 
 test('without live tickets, knownApplied is the latest index', () => {

@@ -1,10 +1,10 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { type TimerEntry, TimerQueue } from '../../../../../src/client/routing/calls/timer-queue.ts'
 
 const SIZE = 20
 
-test('items are taken once and in time order after any sets and removals', () => {
+test('items are taken once and in time order after any sets and removals', async () => {
   const step = fc.tuple(fc.constantFrom('set', 'remove', 'take'), fc.nat(SIZE - 1), fc.nat(50))
   const property = fc.property(fc.array(step, { maxLength: 200 }), (steps) => {
     const items: TimerEntry[] = Array.from({ length: SIZE }, () => ({ at: 0, slot: -1 }))
@@ -29,5 +29,5 @@ test('items are taken once and in time order after any sets and removals', () =>
       expect(timerQueue.next).toBe(Math.min(...expected.values()))
     }
   })
-  fc.assert(property)
+  await fc.assert(property)
 })

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import { groupOfPartition } from '../../../../../src/base/protocol/ids.ts'
@@ -15,7 +15,7 @@ function workOn(checked: readonly number[], written: readonly number[]) {
   }
 }
 
-test('checks and writes are split by group and keep their order', () => {
+test('checks and writes are split by group and keep their order', async () => {
   const property = fc.property(keys, keys, (checked, written) => {
     fc.pre(checked.length + written.length > 0)
     const work = workOn(checked, written)
@@ -30,10 +30,10 @@ test('checks and writes are split by group and keep their order', () => {
       expect(checks.length + writes.length).toBeGreaterThan(0)
     }
   })
-  fc.assert(property)
+  await fc.assert(property)
 })
 
-test('votes map to results in write order; mismatched votes are detected', () => {
+test('votes map to results in write order; mismatched votes are detected', async () => {
   const property = fc.property(keys, keys, (checked, written) => {
     fc.pre(checked.length + written.length > 0)
     const plan = planOf(workOn(checked, written), PARTITIONS)
@@ -59,5 +59,5 @@ test('votes map to results in write order; mismatched votes are detected', () =>
     })
     expect(resultsOf(plan, more)).toBeUndefined()
   })
-  fc.assert(property)
+  await fc.assert(property)
 })

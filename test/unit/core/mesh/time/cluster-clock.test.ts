@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { ClusterClock, type InitialTime } from '../../../../../src/core/mesh/time/cluster-clock.ts'
 
@@ -120,8 +120,8 @@ test('of two times the earlier wins, but not before the third node had time to r
 
 const delays = fc.tuple(fc.nat(700), fc.nat(700))
 
-test('no delay disturbs correct clocks', () => {
-  fc.assert(
+test('no delay disturbs correct clocks', async () => {
+  await fc.assert(
     fc.property(fc.array(delays, { maxLength: 10 }), (rounds) => {
       const fixture = new Fixture([0, 0, 0], [NEW])
       for (const delaysMs of rounds) {
@@ -133,10 +133,10 @@ test('no delay disturbs correct clocks', () => {
   )
 })
 
-test('any times converge to within a round trip, and stay between the extremes', () => {
+test('any times converge to within a round trip, and stay between the extremes', async () => {
   const error = fc.oneof(fc.integer({ min: -6_000, max: 6_000 }), fc.integer())
   const errors = fc.array(error, { minLength: 2, maxLength: 7 })
-  fc.assert(
+  await fc.assert(
     fc.property(errors, fc.tuple(fc.nat(20), fc.nat(20)), (initial, delaysMs) => {
       const fixture = new Fixture(initial)
       fixture.wallErrors.fill(YEAR_MS)

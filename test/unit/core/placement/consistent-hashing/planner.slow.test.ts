@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import {
   type PlannedNode,
@@ -104,8 +104,8 @@ function replay(
   return { nodes, result, replicas }
 }
 
-test('every plan respects load bounds and spreads zones and leaders', () => {
-  fc.assert(
+test('every plan respects load bounds and spreads zones and leaders', async () => {
+  await fc.assert(
     fc.property(anyCluster, anyHistory, (start, history) => {
       replay(start, history, check)
     }),
@@ -113,8 +113,8 @@ test('every plan respects load bounds and spreads zones and leaders', () => {
   )
 })
 
-test('the plan does not depend on the order of the nodes', () => {
-  fc.assert(
+test('the plan does not depend on the order of the nodes', async () => {
+  await fc.assert(
     fc.property(anyCluster, anyHistory, (start, history) => {
       const { nodes, result, replicas } = replay(start, history, () => undefined)
       const settings = { partitions: start.partitions, replicas }
@@ -126,8 +126,8 @@ test('the plan does not depend on the order of the nodes', () => {
   )
 })
 
-test('replanning an executed plan yields no moves', () => {
-  fc.assert(
+test('replanning an executed plan yields no moves', async () => {
+  await fc.assert(
     fc.property(anyCluster, (start) => {
       const { nodes, result, replicas } = replay(start, [], () => undefined)
       const settings = { partitions: start.partitions, replicas }
@@ -151,8 +151,8 @@ const evenCluster = fc
     return { zones: Array.from({ length: perZone }, () => names).flat(), partitions, replicas }
   })
 
-test('a join moves at most 1.2 times the ideal share, and only to the joiner', () => {
-  fc.assert(
+test('a join moves at most 1.2 times the ideal share, and only to the joiner', async () => {
+  await fc.assert(
     fc.property(evenCluster, fc.nat(), (start, pick) => {
       const { partitions, replicas, zones } = start
       const settings = { partitions, replicas }
@@ -170,8 +170,8 @@ test('a join moves at most 1.2 times the ideal share, and only to the joiner', (
   )
 })
 
-test('removing a node moves only its own replicas', () => {
-  fc.assert(
+test('removing a node moves only its own replicas', async () => {
+  await fc.assert(
     fc.property(evenCluster, fc.nat(), (start, pick) => {
       const { partitions, replicas } = start
       const settings = { partitions, replicas }

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { test } from 'vitest'
 import { assert } from '../../../../../src/base/platform/assert.ts'
 import { MovingGroup, NODES } from './moving-group.ts'
@@ -56,8 +56,8 @@ function settle(group: MovingGroup, count: number): void {
   assert(false, `the group never settles: ${JSON.stringify(group.members)}`)
 }
 
-test('a group reaches any placement safely and without cycles', () => {
-  fc.assert(
+test('a group reaches any placement safely and without cycles', async () => {
+  await fc.assert(
     fc.property(
       nodes,
       fc.array(action, { maxLength: 40 }),

@@ -85,7 +85,7 @@ class Transfer {
   }
 
   advance(ms: number): void {
-    for (const end = this.now + ms; this.now < end; ) {
+    for (const end = this.now + ms; this.now < end;) {
       this.now += 100
       this.sender.tick()
     }

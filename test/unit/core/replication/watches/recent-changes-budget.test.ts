@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { RecentChanges } from '../../../../../src/core/replication/watches/recent-changes.ts'
 import { RecentChangesBudget } from '../../../../../src/core/replication/watches/recent-changes-budget.ts'
@@ -34,9 +34,9 @@ function start(count: number, position = 0) {
   return { budget, histories, write }
 }
 
-test('the limit holds, and the latest changes that fill half of it are all kept', () => {
+test('the limit holds, and the latest changes that fill half of it are all kept', async () => {
   const writes = fc.array(fc.tuple(fc.nat(7), fc.nat(15_000)), { minLength: 40, maxLength: 80 })
-  fc.assert(
+  await fc.assert(
     fc.property(writes, (drawn) => {
       const { budget, histories, write } = start(8)
       const written = drawn.map(([index, bytes]) => write(index, bytes))

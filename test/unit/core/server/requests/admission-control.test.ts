@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { COMMAND_BYTES_MAX } from '../../../../../src/base/protocol/limits.ts'
 import {
@@ -56,7 +56,7 @@ test('admits 1,024 requests before the first measurement', () => {
   expect(limiter.inFlight).toBe(1_024)
 })
 
-test('keeps latency low and throughput high under tenfold overload', () => {
+test('keeps latency low and throughput high under tenfold overload', async () => {
   const property = fc.property(fc.integer({ min: 2_000, max: 15_000 }), (perSecond) => {
     const server = new Server()
     const load = { perSecond, arrivals: Math.ceil(perSecond / 100) }
@@ -68,7 +68,7 @@ test('keeps latency low and throughput high under tenfold overload', () => {
     expect(worst(server.latencies)).toBeLessThan(800)
     expect(server.refused).toBeGreaterThan(0)
   })
-  fc.assert(property, { numRuns: 20 })
+  await fc.assert(property, { numRuns: 20 })
 })
 
 test('lowers the limit when the node slows down', () => {
@@ -149,7 +149,7 @@ test('requests that fail do not count for the completion rate', () => {
   expect(limiter.limit).toBe(256)
 })
 
-test('never admits above the limit, and the limit stays within its bounds', () => {
+test('never admits above the limit, and the limit stays within its bounds', async () => {
   const step = fc.oneof(
     { weight: 4, arbitrary: fc.constant('admit' as const) },
     { weight: 3, arbitrary: fc.constant('left' as const) },
@@ -180,5 +180,5 @@ test('never admits above the limit, and the limit stays within its bounds', () =
       expect(limiter.limit).toBeLessThanOrEqual(10_000)
     }
   })
-  fc.assert(property, { numRuns: scaled(10, 50) })
+  await fc.assert(property, { numRuns: scaled(10, 50) })
 })

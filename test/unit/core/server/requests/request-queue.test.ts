@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import {
   CONCURRENCY_MIN,
@@ -122,7 +122,7 @@ test('requests that finish synchronously use no capacity', () => {
   expect(queue.waiting).toBe(0)
 })
 
-test('every request runs exactly once and in order', () => {
+test('every request runs exactly once and in order', async () => {
   const step = fc.oneof(
     fc.record({ type: fc.constant('enter' as const), count: fc.nat(400), weight: fc.nat(50) }),
     fc.record({ type: fc.constant('leave' as const), count: fc.nat(400) }),
@@ -159,5 +159,5 @@ test('every request runs exactly once and in order', () => {
     expect(finished).toBe(last + 1)
     expect(fixture.queue.waiting).toBe(0)
   })
-  fc.assert(property, { numRuns: 60 })
+  await fc.assert(property, { numRuns: 60 })
 })

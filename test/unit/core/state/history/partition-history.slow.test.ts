@@ -1,5 +1,5 @@
 import { deepStrictEqual } from 'node:assert'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { Malformed, utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import type { Operation } from '../../../../../src/base/protocol/command.ts'
@@ -140,7 +140,7 @@ const keyChanges = ({ changes }: HistoryFixture) =>
 const storedBlocks = ({ partition }: HistoryFixture): number =>
   [...partition.table.records.values()].filter(([key]) => isBlockKey(key)).length
 
-test('the changes of each command lead from one state to the next, and back', () => {
+test('the changes of each command lead from one state to the next, and back', async () => {
   const property = fc.property(fc.array(STEP, { minLength: 20 }), (steps) => {
     const fixture = new HistoryFixture()
     for (const step of steps) {
@@ -154,10 +154,10 @@ test('the changes of each command lead from one state to the next, and back', ()
       deepStrictEqual(image, before)
     }
   })
-  fc.assert(property, { numRuns: 40 })
+  await fc.assert(property, { numRuns: 40 })
 })
 
-test('restarts do not change the blocks, which have the events of watches', () => {
+test('restarts do not change the blocks, which have the events of watches', async () => {
   const property = fc.property(fc.array(STEP, { minLength: 20 }), (steps) => {
     const [steady, restarting] = [new HistoryFixture(), new HistoryFixture()]
     const events: (KeyChange & { ordinal: number })[] = []
@@ -181,7 +181,7 @@ test('restarts do not change the blocks, which have the events of watches', () =
       events
     )
   })
-  fc.assert(property, { numRuns: 15 })
+  await fc.assert(property, { numRuns: 15 })
 })
 
 test('a write in chunks counts its changes across blocks and restarts', () => {

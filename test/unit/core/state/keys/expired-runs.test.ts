@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { isWithin } from '../../../../../src/base/protocol/watch.ts'
 import { ExpiredRuns } from '../../../../../src/core/state/keys/expired-runs.ts'
@@ -16,9 +16,9 @@ test('a scan skips adjacent runs at once, in both directions', () => {
   expect(runs.rest({ start: key(1), end: key(5) }, false)).toBeUndefined()
 })
 
-test('no scan skips a key that was written during or after the read of a run', () => {
+test('no scan skips a key that was written during or after the read of a run', async () => {
   const anyRead = fc.record({ run: anySpan, during: fc.array(anyKey), after: fc.array(anyKey) })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(anyRead), anySpan, fc.boolean(), (reads, span, reverse) => {
       const runs = new ExpiredRuns()
       let live: Uint8Array[] = []

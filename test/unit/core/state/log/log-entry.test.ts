@@ -1,12 +1,12 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { Malformed } from '../../../../../src/base/protocol/bytes.ts'
 import { decodeBody, encodeBody } from '../../../../../src/core/state/log/log-entry.ts'
 import { Runner } from '../../../../support/state/fixture.ts'
 
-test('an entry body round-trips', () => {
+test('an entry body round-trips', async () => {
   const commands = fc.array(fc.uint8Array({ maxLength: 300 }), { maxLength: 20 })
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.maxSafeNat(),
       commands,
@@ -30,8 +30,8 @@ test('an entry body round-trips', () => {
   )
 })
 
-test('an invalid body throws Malformed', () => {
-  fc.assert(
+test('an invalid body throws Malformed', async () => {
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 60 }), (bytes) => {
       try {
         decodeBody(bytes)

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import { encodeCommand, type Operation } from '../../../../../src/base/protocol/command.ts'
@@ -196,9 +196,9 @@ function idempotencyOf({ key, variant, notAfter }: SentRequest) {
   return { key: utf8(`key ${key}`), digest: new Uint8Array(32).fill(variant), notAfter }
 }
 
-test('within ten minutes one key has one effect and one answer', () => {
+test('within ten minutes one key has one effect and one answer', async () => {
   const counts = new Map<string, number>()
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { minLength: 20, maxLength: 120, size: 'max' }), (steps) => {
       const run = new Run()
       for (const next of steps) run.step(next)

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import type { TransactionId } from '../../../../../src/base/protocol/transaction.ts'
 import { transactionName } from '../../../../../src/core/state/rows/row-keys.ts'
@@ -7,8 +7,8 @@ import { TransactionMap } from '../../../../../src/core/state/two-phase-commit/t
 const IDS = ['a', 'b', 'c'].flatMap((session) => [1, 2].map((seq) => ({ session, seq })))
 const steps = fc.array(fc.tuple(fc.boolean(), fc.constantFrom(...IDS)), { minLength: 30 })
 
-test('it behaves like a map by name, although sessions share sequence numbers', () => {
-  fc.assert(
+test('it behaves like a map by name, although sessions share sequence numbers', async () => {
+  await fc.assert(
     fc.property(steps, (all) => {
       const map = new TransactionMap<{ id: TransactionId; step: number }>(({ id }) => id)
       const model = new Map<string, unknown>()

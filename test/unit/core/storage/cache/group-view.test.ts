@@ -55,7 +55,7 @@ function nextPage({ sim }: SeparatedHarness, view: GroupView, limit: number): re
 /** The rows of each group, in the order of the view. */
 function readAll(harness: SeparatedHarness, view: GroupView, limit: number, between = () => {}) {
   const groups: string[][] = [[]]
-  for (let page = nextPage(harness, view, limit); page.length > 0; ) {
+  for (let page = nextPage(harness, view, limit); page.length > 0;) {
     for (const [key, value] of page) {
       if (key.length === 0) groups.push([])
       else groups.at(-1)?.push(textOf(key, value))

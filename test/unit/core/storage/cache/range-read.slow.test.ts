@@ -127,7 +127,7 @@ test('a page takes a bounded number of unflushed changes, and the next pages tak
   const harness = new CacheHarness('bounded')
   for (let n = 0; n < 3_000; n++) harness.set(1, jobKey(n), n < 2_988 ? undefined : 'job')
   const lengths: number[] = []
-  for (let gte: Uint8Array | undefined = JOBS.gte; gte !== undefined; ) {
+  for (let gte: Uint8Array | undefined = JOBS.gte; gte !== undefined;) {
     const options: RangeOptions = { range: { ...JOBS, gte }, limit: 5 }
     const page = harness.wait<RangePage>((done) =>
       harness.cache.readRange(1, options, (_, found) => done(found))

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import { stateSlab } from '../../../../../src/base/protocol/slab.ts'
@@ -80,10 +80,10 @@ const step = fc.record({
   length: fc.oneof(fc.nat({ max: 900 }), fc.constant(5_000))
 })
 
-test('reads return the last write, and clean records stay within the limit', () => {
+test('reads return the last write, and clean records stay within the limit', async () => {
   let hits = 0
   let full = 0
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { minLength: 20, maxLength: 150 }), (steps) => {
       const cache = new RecordCache(BYTES_MAX)
       const groups = [0, 1, 2].map(() => new Group(cache))

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import type { SnapshotWriter } from '../../../../../src/core/storage/write-back-cache.ts'
 import { scaled } from '../../../../scale.ts'
@@ -196,8 +196,8 @@ class Run {
 const sorted = (content: Content): [string, string][] =>
   Object.entries(content).sort(([a], [b]) => (a < b ? -1 : 1))
 
-test('tables behave like maps, and a power cut never tears a write', () => {
-  fc.assert(
+test('tables behave like maps, and a power cut never tears a write', async () => {
+  await fc.assert(
     fc.property(fc.nat(), fc.array(step, { minLength: 5, maxLength: 100 }), (seed, steps) => {
       const run = new Run(seed)
       for (const each of steps) {

@@ -1,5 +1,5 @@
 import { isAscii } from 'node:buffer'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { compareBytes } from '../../../../../src/base/protocol/bytes.ts'
 import { dataKey } from '../../../../../src/core/state/rows/row-keys.ts'
@@ -17,9 +17,9 @@ const ROW_KEYS = EDGES.flatMap((a) => [[a], ...EDGES.map((b) => [a, b])]).map((b
   dataKey(Uint8Array.from(bytes))
 )
 
-test('an entry has only ASCII bytes, and names its record', () => {
+test('an entry has only ASCII bytes, and names its record', async () => {
   const key = fc.uint8Array({ minLength: 1, size: 'medium' })
-  fc.assert(
+  await fc.assert(
     fc.property(key, fc.nat(), fc.nat(), (userKey, group, generation) => {
       const rowKey = dataKey(userKey)
       const entryKey = entryKeyOf(stateKey(statePrefix(group, generation), rowKey))

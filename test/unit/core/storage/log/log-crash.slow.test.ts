@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { LogCorrupt } from '../../../../../src/core/storage/errors.ts'
 import { readLog } from '../../../../../src/core/storage/log/log.ts'
@@ -129,8 +129,8 @@ class Run {
   }
 }
 
-test('a power cut keeps all committed records and a prefix of the rest', () => {
-  fc.assert(
+test('a power cut keeps all committed records and a prefix of the rest', async () => {
+  await fc.assert(
     fc.property(fc.nat(), fc.array(step, { minLength: 10, maxLength: 120 }), (seed, steps) => {
       const run = new Run(seed)
       for (const each of steps) run.step(each)
@@ -182,7 +182,7 @@ function layout(harness: LogHarness): RecordAt[] {
     const bytes = harness.disk.read(file, 0, harness.disk.size(file))
     const reader = new RecordReader(bytes)
     const records: RecordAt[] = []
-    for (let offset = 0; offset < bytes.length; ) {
+    for (let offset = 0; offset < bytes.length;) {
       const header = reader.at(offset)
       if (header === undefined) throw new Error(`no record at ${offset} of ${file}`)
       records.push({ file, offset, length: header.length, batch: header.batch })

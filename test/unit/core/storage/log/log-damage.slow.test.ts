@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../../../src/base/platform/random.ts'
 import { covers, UNKNOWN_INDEX, UNKNOWN_LOSS } from '../../../../../src/core/raft/loss.ts'
@@ -124,7 +124,7 @@ function expectTruthful(damaged: NodeLog, original: NodeLog): void {
   }
 }
 
-test('a log with damaged ranges claims nothing false, and knows what it may have lost', () => {
+test('a damaged log claims nothing false, and knows what it may have lost', async () => {
   const range = fc.record({ at: fc.nat(), length: fc.constantFrom(2, 9, 40, 150, 512) })
   const counts = { holes: 0, lostTerms: 0 }
   const ranges = fc.array(range, { minLength: 1, maxLength: 3 })
@@ -156,7 +156,7 @@ test('a log with damaged ranges claims nothing false, and knows what it may have
     harness.commit()
     expect(readLog(harness.disk, 0).damage.refusal).toBeUndefined()
   })
-  fc.assert(property, { numRuns: scaled(300, 5_000) })
+  await fc.assert(property, { numRuns: scaled(300, 5_000) })
   expect(Math.min(counts.holes, counts.lostTerms)).toBeGreaterThan(20)
 })
 

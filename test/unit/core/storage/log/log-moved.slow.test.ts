@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { encodeConfiguration } from '../../../../../src/core/raft/codec.ts'
 import { LogCorrupt } from '../../../../../src/core/storage/errors.ts'
@@ -48,7 +48,7 @@ function kindsIn(harness: LogHarness): number[] {
   return harness.disk.list().flatMap((file) => {
     const reader = new RecordReader(harness.disk.read(file, 0, harness.disk.size(file)))
     const kinds: number[] = []
-    for (let at = 0; at < reader.bytes.length; ) {
+    for (let at = 0; at < reader.bytes.length;) {
       const header = reader.at(at)
       if (header === undefined) throw new Error(`no record at ${at} of ${file}`)
       kinds.push(header.kind)
@@ -159,7 +159,7 @@ test('one call moves about bytesMax', () => {
   }
   const before = describeLog(harness.log)
   const calls: number[] = []
-  for (let moved = harness.log.moveOldest(0, 100_000); moved > 0; ) {
+  for (let moved = harness.log.moveOldest(0, 100_000); moved > 0;) {
     calls.push(moved)
     harness.commit()
     moved = harness.log.moveOldest(0, 100_000)
@@ -336,9 +336,9 @@ class Model {
   }
 }
 
-test('power cuts between moves lose and change nothing', () => {
+test('power cuts between moves lose and change nothing', async () => {
   let moved = 0
-  fc.assert(
+  await fc.assert(
     fc.property(fc.nat(), fc.array(work, { minLength: 20, maxLength: 120 }), (seed, works) => {
       const model = new Model(seed)
       for (const one of works) model.do(one)

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import {
@@ -18,8 +18,8 @@ const hashes = fc.array(fc.constantFrom(-3, -2, -1, 1, 2, 7, 8, 15, 16, 1 << 20)
   maxLength: KEYS
 })
 
-test('a table behaves like a Map, however the hashes collide', () => {
-  fc.assert(
+test('a table behaves like a Map, however the hashes collide', async () => {
+  await fc.assert(
     fc.property(hashes, fc.array(step, { minLength: 50, maxLength: 200 }), (all, steps) => {
       const items = all.map((hash, number): Keyed => ({ key: utf8(`key ${number}`), hash }))
       const table = new KeyTable<Keyed>()

@@ -131,7 +131,7 @@ export class SeparatedHarness {
   /** Reads `view` to its end, and releases it. */
   content(view: StateView = this.store.view(ALL_STATES), limit = 7): Record<string, string> {
     const content: Record<string, string> = {}
-    for (let rest = ALL_STATES; ; ) {
+    for (let rest = ALL_STATES; ;) {
       const entries = this.page(view, rest, limit)
       for (const [key, value] of entries) content[nameOf(key)] = utf8Text(value) ?? ''
       if (isLastPage(entries, limit)) break

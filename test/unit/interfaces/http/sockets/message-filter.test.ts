@@ -1,5 +1,5 @@
 import type { Writable } from 'node:stream'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import * as ws from 'ws'
 import { GUARANTEED_BYTES } from '../../../../../src/base/platform/output-budget.ts'
@@ -29,7 +29,7 @@ function* framesOf(sizes: readonly number[]): Generator<Buffer> {
   }
 }
 
-test('only refused messages are truncated, however they are fragmented and read', () => {
+test('only refused messages are truncated, however they are fragmented and read', async () => {
   const size = fc.constantFrom(0, 1, 126, GUARANTEED_BYTES - 1, GUARANTEED_BYTES, 70_000, 90_000)
   const fragments = fc.array(size, { minLength: 1, maxLength: 4 })
   const property = fc.property(fc.array(fragments), fc.nat(20), (messages, cut) => {
@@ -56,5 +56,5 @@ test('only refused messages are truncated, however they are fragmented and read'
     expect(received).toEqual(totals.map((bytes) => (bytes > ADMITTED_BYTES ? 'truncated' : bytes)))
     expect(pings).toBe(messages.flat().length)
   })
-  fc.assert(property, { numRuns: 50 })
+  await fc.assert(property, { numRuns: 50 })
 })

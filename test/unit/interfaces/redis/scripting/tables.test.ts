@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { Table, type Value } from '../../../../../src/interfaces/redis/lua/values.ts'
 
@@ -21,8 +21,8 @@ const KEYS: readonly Value[] = [
 ]
 const change = fc.tuple(fc.constantFrom(...KEYS), fc.option(fc.nat(), { nil: undefined, freq: 3 }))
 
-test('a Lua table behaves like a Map, and can be emptied during a traversal', () => {
-  fc.assert(
+test('a Lua table behaves like a Map, and can be emptied during a traversal', async () => {
+  await fc.assert(
     fc.property(fc.array(change, { maxLength: 150, size: 'max' }), (changes) => {
       const table = new Table()
       const model = new Map<Value, Value>()

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import type { Argv } from '../../../../../src/client/redis/reply.ts'
 import { encodeReply } from '../../../../../src/interfaces/redis/server/reply-encoder.ts'
@@ -16,10 +16,10 @@ function parse(input: string, chunkBytes = 65_536, parser = new RequestParser())
   return commands
 }
 
-test('commands are the same however the input is split', () => {
+test('commands are the same however the input is split', async () => {
   const argument = fc.string({ unit: fc.constantFrom(...'\r\n$*1\0\xff') })
   const pipelines = fc.array(fc.array(argument, { minLength: 1 }))
-  fc.assert(
+  await fc.assert(
     fc.property(pipelines, fc.integer({ min: 1, max: 50 }), (commands, chunkBytes) => {
       const input = commands.map((argv) => encodeReply(argv, false)).join('')
       expect(parse(input, chunkBytes)).toEqual(commands)

@@ -1,7 +1,7 @@
 import fs from 'node:fs'
 import os from 'node:os'
 import path from 'node:path'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { usedBytes } from '../../../../../../cluster/disk-usage.ts'
 import type { DiskFault } from '../../../../../../src/base/platform/disk.ts'
@@ -66,7 +66,7 @@ const describeEntry = ([key, value]: Entries[number]): string =>
 
 async function readAll(view: StateView, range: KeyRange, limit: number): Promise<string[]> {
   const found: string[] = []
-  for (let rest = range; ; ) {
+  for (let rest = range; ;) {
     const entries = await page(view, rest, limit)
     expect(entries.length).toBeLessThanOrEqual(limit)
     found.push(...entries.map(describeEntry))
@@ -132,7 +132,7 @@ const stepOf = (lengths: readonly number[]) =>
 async function checkViews(lengths: readonly number[]): Promise<void> {
   const model = new Map<number, Uint8Array>()
   let version = 0
-  const property = fc.asyncProperty(fc.array(stepOf(lengths), { maxLength: 8 }), async (steps) => {
+  const property = fc.property(fc.array(stepOf(lengths), { maxLength: 8 }), async (steps) => {
     const written = steps.map(() => Promise.withResolvers<void>())
     const checks: Promise<unknown>[] = []
     for (const [i, { changes, reader }] of steps.entries()) {

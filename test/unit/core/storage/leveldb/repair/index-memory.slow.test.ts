@@ -42,7 +42,7 @@ async function fill(
   to: number,
   { keyOf = longKey, value = VALUE } = {}
 ) {
-  for (let next = from; next < to; ) {
+  for (let next = from; next < to;) {
     const batch = Array.from({ length: BATCH_KEYS }, () => ({ key: keyOf(next++), value }))
     const fault = await new Promise<DiskFault | undefined>((done) => store.write(batch, done))
     if (fault !== undefined) return { fault, next }

@@ -105,7 +105,7 @@ function structureOf(block: Uint8Array): string {
     const contents = strictlyUncompressed(block)
     const restarts = contents.subarray(-4 * (fixed32At(contents, contents.length - 4) + 1))
     lengths.push(...restarts)
-    for (const reader = new BlockReader().reset(contents); reader.next(); )
+    for (const reader = new BlockReader().reset(contents); reader.next();)
       lengths.push(reader.key.length)
   } catch (error) {
     if (!(error instanceof Malformed)) throw error
