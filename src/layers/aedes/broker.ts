@@ -4,7 +4,12 @@ import type { Client, Listener, Packet, Subscription } from './api.ts'
 // This file declares the parts of aedes that `keymesh/aedes` uses beyond the persistence interface.
 // Most properties of `Broker` are optional, because test suites and tools pass plain objects.
 
-export type Done = (error?: unknown) => void
+const UNKNOWN_PROTOCOL_VERSION = 255
+
+/** If a publication fails and `keepsReceipt` is not set, aedes 2 deletes its QoS 2 receipt. */
+export type Done = (error?: unknown, keepsReceipt?: boolean) => void
+
+type Admit = (error: unknown, isAdmitted?: boolean) => void
 
 export interface Broker {
   readonly id: string
@@ -20,6 +25,7 @@ export interface Broker {
   on?(event: 'unsubscribe', listener: (filters: string[], client: Connection) => void): void
   unsubscribe?(filter: string, listener: Listener): void
   publish?(packet: Packet, client?: Client | Done | null, done?: Done): void
+  preConnect?(client: Client, packet: { protocolVersion: number }, done: Admit): void
   authorizePublish?(client: Client | null, packet: Packet, done: Done): void
   authorizeSubscribe?(
     client: Client,
@@ -43,6 +49,10 @@ export interface Connection extends Client {
   readonly _authorized: boolean
   /** The next packet identifier. */
   _nextId: number
+  /** Since aedes 1.3, what `maxSubscriptions` limits. */
+  _subscriptionCount?: number
+  /** Since aedes 2.2, the QoS 2 packets whose PUBREC the persistence is not told of. */
+  readonly _unstoredQoS2?: Set<number>
   once(event: 'connected', listener: () => void): void
   emit(event: 'error', error: unknown): void
   close(): void
@@ -50,6 +60,25 @@ export interface Connection extends Client {
 
 export function connectionOf(client: Client): Connection | undefined {
   return 'conn' in client ? (client as Connection) : undefined
+}
+
+/**
+ * Makes aedes 2 refuse MQTT 5 as aedes 1 does. Its timers for session expiry and delayed wills run
+ * in one broker, so they would delete a session that has continued at another. aedes has no option
+ * for this, but refuses a version that it does not know. Programs may assign the hook at any time.
+ */
+export function refuseMqtt5(broker: Broker): void {
+  if (broker.preConnect === undefined) return
+  let latest: Broker['preConnect']
+  const set = (hook: NonNullable<Broker['preConnect']>): void => {
+    latest = (client, packet, done) =>
+      hook.call(broker, client, packet, (error, isAdmitted) => {
+        if (packet.protocolVersion === 5) packet.protocolVersion = UNKNOWN_PROTOCOL_VERSION
+        done(error, isAdmitted)
+      })
+  }
+  set(broker.preConnect)
+  Object.defineProperty(broker, 'preConnect', { get: () => latest, set })
 }
 
 /** Asks the broker's hook, with a copy of the will because a hook may change it. */

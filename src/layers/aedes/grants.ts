@@ -60,12 +60,15 @@ export class Grants {
     })
   }
 
-  /**
-   * aedes calls this once for each granted filter, each time with all that the client asked for.
-   */
+  /** aedes calls this once for each granted filter; before 1.3, with all that were asked for. */
   add(client: Client, wanted: readonly Subscription[]): Promise<void> {
     const answer = this.#answer
     return this.#subscriptions.add(client.id, answer?.client === client ? [answer.grant] : wanted)
+  }
+
+  /** Since 1.3, aedes removes a filter that is refused at a reconnect. Leave that to `settle`. */
+  async remove(client: Client, filters: readonly string[]): Promise<void> {
+    if (!this.#reviews.has(client)) await this.#subscriptions.remove(client.id, filters)
   }
 
   /** The subscriptions as the client asked for them, so that the hook decides on them again. */
@@ -97,6 +100,11 @@ export class Grants {
   }
 
   #ask(broker: Broker, hook: Authorize, [client, wanted, done]: Parameters<Authorize>): void {
+    // At a reconnect, aedes 2.2 asks again about a rewritten filter, to store it in place of the
+    // one that the client asked for. After an error, it keeps both the grant and the stored filter.
+    if (this.#answer?.client === client && this.#reviews.has(client)) {
+      return done(invalid('the filter is already granted'))
+    }
     const asked = { topic: wanted.topic, qos: wanted.qos }
     hook.call(broker, client, wanted, (error, granted) => {
       if (error) return done(error)
@@ -136,7 +144,10 @@ export class Grants {
   }
 
   #of(client: Client): ConnectionGrants {
-    return this.#connections.getOrInsertComputed(client, () => new ConnectionGrants())
+    return this.#connections.getOrInsertComputed(
+      client,
+      () => new ConnectionGrants(connectionOf(client))
+    )
   }
 
   #review(client: Client, wanted: Subscription, current: Grant | undefined): void {

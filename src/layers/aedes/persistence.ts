@@ -20,6 +20,7 @@ import {
   type Connection,
   connectionOf,
   mayPublishWill,
+  refuseMqtt5,
   skipDelivery
 } from './broker.ts'
 import { Deliveries } from './deliveries.ts'
@@ -94,6 +95,7 @@ export class ClusterPersistence implements Persistence {
     const { runtime } = this.#store.kv
     this.#publications = new Publications(broker, runtime, (one) => this.#incoming.finish(one))
     this.#grants.attach(broker)
+    refuseMqtt5(broker)
     if (broker.mq instanceof ClusterEmitter) await this.#attach(broker.mq)
     else await this.#store.claim()
     if (broker.opts?.id !== undefined) {
@@ -139,7 +141,7 @@ export class ClusterPersistence implements Persistence {
   }
 
   removeSubscriptions(client: Client, filters: readonly string[]): Promise<void> {
-    return this.#subscriptions.remove(client.id, filters)
+    return this.#grants.remove(client, filters)
   }
 
   subscriptionsByClient(client: Client): Promise<Subscription[]> {
@@ -236,7 +238,10 @@ export class ClusterPersistence implements Persistence {
     const current = this.broker.clients?.[client.id]
     // Keep the stored will if it belongs to a new connection of the client to this broker.
     if (client.brokerId === this.broker.id && current?.will && !current.closed) return undefined
-    return await deleteWill(this.#store, client.id, client.brokerId)
+    const deleted = deleteWill(this.#store, client.id, client.brokerId)
+    // A will that stays stored is at worst published again. aedes 2 would emit `error`, and so end
+    // a program that has closed its KeyMesh client after the broker.
+    return await (client.brokerId === this.broker.id ? deleted.catch(() => undefined) : deleted)
   }
 
   streamWill(liveBrokers: Readonly<Record<string, unknown>> = {}): Readable {
@@ -297,6 +302,8 @@ export class ClusterPersistence implements Persistence {
    */
   async #onConnect(connection: Connection): Promise<undefined> {
     this.#emitter?.subscribers.add(connection, Object.keys(connection.subscriptions))
+    // `Deliveries` must see the PUBREC of a retained message too, to repeat a lost PUBREL.
+    if (connection._unstoredQoS2) connection._unstoredQoS2.add = () => new Set()
     // Remove the will for now: it must not be published if the connection is refused
     // [MQTT-3.1.2-8].
     const { will } = connection

@@ -73,6 +73,10 @@ export class Publications {
         packet.payload = Buffer.from(packet.payload ?? '')
         this.#willPayloads.add(packet.payload)
       }
+      // aedes passes no client with the will of a dead broker.
+      if (isWill && typeof client === 'function') {
+        return this.#publishWill((then) => publish(packet, then), client)
+      }
       const connection = client && typeof client === 'object' ? connectionOf(client) : undefined
       if (!connection || done === undefined) return publish(packet, client, done)
       const result = this.#results.get(packet)
@@ -88,7 +92,8 @@ export class Publications {
       run((error) => {
         this.#running.delete(counter)
         this.#onEnd(publication)
-        done(error)
+        // A receipt exists only if the packet is queued, so a retransmission must find it.
+        done(error, true)
       })
     }
   }

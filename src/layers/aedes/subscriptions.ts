@@ -99,10 +99,16 @@ export class Subscriptions {
     return subscriptions
   }
 
-  /** Includes every subscription that any broker acknowledged before the call. */
+  /**
+   * Includes every subscription that any broker acknowledged before the call. The highest QoS comes
+   * first, because aedes 2 passes on only the first subscription of each client.
+   */
   async match(topic: string): Promise<ClientSubscription[]> {
     await this.#sync()
-    return [...this.#matcher.match(topic)].filter((one) => !isHiddenFrom(one.topic, topic))
+    const matching = [...this.#matcher.match(topic)].filter(
+      (one) => !isHiddenFrom(one.topic, topic)
+    )
+    return matching.sort((a, b) => b.qos - a.qos)
   }
 
   async all(): Promise<ClientSubscription[]> {
