@@ -1,6 +1,7 @@
 import type { Edit, Mutant } from './mutant.ts'
 
 const BROKERS = 'test/simulation/mqtt/brokers.slow.test.ts'
+const ACKNOWLEDGEMENTS = 'test/simulation/mqtt/acknowledgements.long.test.ts'
 const PROTOCOL = 'test/simulation/mqtt/protocol.slow.test.ts'
 
 function mutant(id: string, description: string, edit: Edit, detectedBy = BROKERS): Mutant {
@@ -69,6 +70,28 @@ export const MQTT_MUTANTS: readonly Mutant[] = [
     'M649',
     'a refused subscription is stored',
     { file: 'src/layers/aedes/grants.ts', from: '[answer.grant]', to: 'wanted' },
+    PROTOCOL
+  ),
+  mutant(
+    'M7840',
+    'aedes 2 deletes the receipt of a queued QoS 2 message',
+    { file: 'src/layers/aedes/publications.ts', from: 'done(error, true)', to: 'done(error)' },
+    ACKNOWLEDGEMENTS
+  ),
+  mutant(
+    'M7841',
+    'aedes 2 replaces a rewritten filter at a reconnect',
+    {
+      file: 'src/layers/aedes/grants.ts',
+      from: 'client && this.#reviews.has(client)',
+      to: 'client && false'
+    },
+    PROTOCOL
+  ),
+  mutant(
+    'M7842',
+    'a stand-in for a rewritten filter raises the QoS of a message',
+    { file: 'src/layers/aedes/connection-grants.ts', from: '? -1 : 2', to: '? 2 : 2' },
     PROTOCOL
   )
 ]

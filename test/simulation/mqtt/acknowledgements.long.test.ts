@@ -1,16 +1,15 @@
-import { once } from 'node:events'
-import type { Aedes } from 'aedes'
+import { type EventEmitter, once } from 'node:events'
 import { expect } from 'vitest'
 import { errorOf, failure } from '../../../src/base/protocol/errors.ts'
 import type { KeyMesh } from '../../../src/client/api/api.ts'
 import { emitter, persistence } from '../../../src/layers/aedes/index.ts'
 import { scaled } from '../../scale.ts'
 import { Device } from '../../support/mqtt/device.ts'
-import { closeBroker, startBroker } from '../../support/mqtt/traffic.ts'
+import { closeBroker, type StartBroker } from '../../support/mqtt/traffic.ts'
 import { scenario, storeOf, subscriber } from './scenario.ts'
 
 /** Starts a broker whose writes fail if `fails` accepts one of the keys that they put. */
-function startFailing(kv: KeyMesh, fails: (key: string) => boolean): Promise<Aedes> {
+function startFailing(start: StartBroker, kv: KeyMesh, fails: (key: string) => boolean) {
   const refuse = () => Promise.reject(errorOf(failure('overloaded', 'the write was refused')))
   const namespace: KeyMesh['namespace'] = (prefix, options) => {
     const view = kv.namespace(prefix, options)
@@ -23,7 +22,7 @@ function startFailing(kv: KeyMesh, fails: (key: string) => boolean): Promise<Aed
     return Object.assign(view.namespace(''), { put, txn })
   }
   const failing = Object.assign(kv.namespace(''), { namespace })
-  return startBroker(kv, 'c', { mq: emitter(failing), persistence: persistence(failing) })
+  return start(kv, 'c', { mq: emitter(failing), persistence: persistence(failing) })
 }
 
 /**
@@ -58,10 +57,11 @@ const FAILURES = [
 ] as const
 
 for (const [qos, part] of FAILURES) {
-  scenario(`QoS ${qos} is sent again if the write to ${part} fails`, async ({ kv, b, sensor }) => {
+  scenario(`QoS ${qos} is sent again if the write to ${part} fails`, async (fixture) => {
+    const { kv, b, sensor, start } = fixture
     const display = await subscriber(b, 't')
     let isFailing = false
-    const broker = await startFailing(kv, (key) => isFailing && key.includes(part))
+    const broker = await startFailing(start, kv, (key) => isFailing && key.includes(part))
     const device = await new Device('x').connect(broker)
     isFailing = true
     const published = device.publish('t', 'first', qos, true)
@@ -77,12 +77,12 @@ for (const [qos, part] of FAILURES) {
   })
 }
 
-scenario('a broker that dies at any moment loses no message', async ({ sim, b, sensor }) => {
+scenario('a broker that dies at any moment loses no message', async ({ sim, b, sensor, start }) => {
   const display = await subscriber(b, 't')
   const sent: string[] = []
   for (let delay = 0; delay < 24; delay += scaled(3, 0.5)) {
     const kv = await sim.cluster.connect()
-    const broker = await startBroker(kv, 'c')
+    const broker = await start(kv, 'c')
     const device = await new Device('x').connect(broker)
     const published = ([1, 2] as const).map((qos) => {
       sent.push(`${qos} ${delay}`)
@@ -101,11 +101,12 @@ scenario('a broker that dies at any moment loses no message', async ({ sim, b, s
   expect(exactlyOnce(payloads)).toEqual(exactlyOnce(sent))
 })
 
-scenario('a QoS 2 message for many sessions continues where it failed', async ({ kv, b }) => {
+scenario('a QoS 2 message for many sessions continues where it failed', async (fixture) => {
+  const { kv, b, start } = fixture
   const ids = Array.from({ length: 1_100 }, (_, i) => `${1_000 + i}`)
   const filters = () => [{ topic: 't', qos: 2 }]
   await Promise.all(ids.map((id) => storeOf(b).addSubscriptions({ id }, filters())))
-  const broker = await startFailing(kv, (key) => key.startsWith('c/{1600}'))
+  const broker = await startFailing(start, kv, (key) => key.startsWith('c/{1600}'))
   const device = await new Device('x').connect(broker)
   const published = device.publish('t', 'once', 2)
   expect(await outcomeOf(device, published)).toBe('disconnected')
@@ -149,14 +150,64 @@ scenario('a listener may publish a QoS 2 packet again', async ({ a, b, sensor })
   expect(await (await display.connect(b)).through('one')).toEqual(['one'])
 })
 
-scenario('a will is published although the first attempt fails', async ({ kv, b }) => {
+scenario('a will is published although the first attempt fails', async ({ kv, b, start }) => {
   const display = await subscriber(b, 't')
   let failures = 0
-  const broker = await startFailing(kv, (key) => key.includes('out/queued/') && failures++ === 0)
+  const broker = await startFailing(
+    start,
+    kv,
+    (key) => key.includes('out/queued/') && failures++ === 0
+  )
   const will = { topic: 't', payload: Buffer.from('gone'), qos: 1 } as const
   const device = await new Device('x', { will }).connect(broker)
   device.drop()
   await once(broker, 'clientDisconnect')
   expect([await display.through('gone'), failures]).toEqual([['gone'], 2])
   await closeBroker(broker)
+})
+
+scenario('QoS 2 is queued once if the write to other brokers fails', async ({ kv, b, start }) => {
+  const display = await subscriber(b, 't')
+  display.drop()
+  let isFailing = false
+  const broker = await startFailing(start, kv, (key) => isFailing && key.includes('mqtt.messages'))
+  const device = await new Device('x').connect(broker)
+  isFailing = true
+  const published = device.publish('t', 'once', 2)
+  expect(await outcomeOf(device, published)).toBe('disconnected')
+  isFailing = false
+  await Promise.all([device.connect(b), published])
+  await device.publish('t', 'last', 2)
+  expect(await (await display.connect(b)).through('last')).toEqual(['once', 'last'])
+  await closeBroker(broker)
+})
+
+scenario("a dead broker's will is tried again before it is deleted", async ({ kv, b, start }) => {
+  const display = await subscriber(b, 't')
+  let failures = 0
+  const fails = (key: string) => key.includes('out/queued/') && failures++ === 0
+  const broker = await startFailing(start, kv, fails)
+  await new Device('x', { will: { topic: 't', payload: Buffer.from('gone'), qos: 1 } }).connect(b)
+  // aedes does this when the heartbeats of `b` have stopped. Version 2 then deletes the will.
+  const [will] = await storeOf(broker).streamWill({}).toArray()
+  expect(await new Promise((done) => broker.publish(will, done))).toBeFalsy()
+  expect([await display.through('gone'), failures]).toEqual([['gone'], 2])
+  await closeBroker(broker)
+})
+
+scenario('a will that cannot be deleted does not end the broker', async ({ sim, start }) => {
+  const kv = await sim.cluster.connect()
+  const broker = await start(kv, 'c')
+  const errors: Error[] = []
+  const events: EventEmitter = broker
+  events.on('error', (error) => errors.push(error))
+  const published = Promise.withResolvers<() => void>()
+  broker.published = ({ topic }, _, done) => (topic === 't' ? published.resolve(done) : done())
+  await new Device('x', { will: { topic: 't', payload: Buffer.from('gone') } }).connect(broker)
+  await closeBroker(broker)
+  await kv.close()
+  const finishHook = await published.promise
+  finishHook()
+  await sim.sleep(100)
+  expect(errors).toEqual([])
 })

@@ -4,7 +4,7 @@ import type { Packet } from '../../../src/layers/aedes/api.ts'
 import { emitter, persistence } from '../../../src/layers/aedes/index.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 import { Device } from '../../support/mqtt/device.ts'
-import { closeBroker, startBroker } from '../../support/mqtt/traffic.ts'
+import { closeBroker } from '../../support/mqtt/traffic.ts'
 import { scenario, storeOf, subscriber } from './scenario.ts'
 
 scenario('messages keep their order although only some are stored', async ({ a, b }) => {
@@ -94,11 +94,11 @@ scenario('a clean session discards the stored one', async ({ kv, a, b, sensor })
   for await (const { key } of kv.scan({ keysOnly: true })) expect(key).not.toContain('{x}')
 })
 
-scenario('a restarted broker does not overwrite queued messages', async ({ kv, b }) => {
+scenario('a restarted broker does not overwrite queued messages', async ({ kv, b, start }) => {
   const device = await subscriber(b, 't')
   device.drop()
   for (const payload of ['one', 'two']) {
-    const broker = await startBroker(kv, 'fixed')
+    const broker = await start(kv, 'fixed')
     await (await new Device('x').connect(broker)).publish('t', payload, 2)
     await closeBroker(broker)
   }
@@ -120,9 +120,9 @@ scenario('a broker catches up after the cluster restarts', async ({ sim, b, sens
 
 scenario(
   'a broker that missed expired messages makes sessions reconnect',
-  async ({ sim, kv, b }) => {
+  async ({ sim, kv, b, start }) => {
     const device = await subscriber(b, 't')
-    const broker = await startBroker(kv, 'c', { mq: emitter(kv, { retention: 1_000 }) })
+    const broker = await start(kv, 'c', { mq: emitter(kv, { retention: 1_000 }) })
     const sensor = await new Device('x').connect(broker)
     await sensor.publish('t', 'one', 2)
     await device.through('one')
@@ -138,10 +138,10 @@ scenario(
   }
 )
 
-scenario('queued messages expire after queueTtl', async ({ sim, kv, b, sensor }) => {
+scenario('queued messages expire after queueTtl', async ({ sim, kv, b, sensor, start }) => {
   const device = await subscriber(b, 't')
   device.drop()
-  const broker = await startBroker(kv, 'c', { persistence: persistence(kv, { queueTtl: 500 }) })
+  const broker = await start(kv, 'c', { persistence: persistence(kv, { queueTtl: 500 }) })
   await (await new Device('x').connect(broker)).publish('t', 'old', 2)
   await sim.sleep(600)
   await sensor.publish('t', 'new', 2)
@@ -203,15 +203,15 @@ scenario('oversized input disconnects only its client', async ({ a, b, sensor })
   await device.through(long.repeat(320))
 })
 
-scenario('wrong options and foreign keys are refused', async ({ kv }) => {
+scenario('wrong options and foreign keys are refused', async ({ kv, start }) => {
   expect(() => emitter(Promise.resolve(kv) as never)).toThrow('must be a KeyMesh client')
   expect(() => emitter(kv, { retention: 5 })).toThrow('retention must be an integer from 1000')
   expect(() => persistence(kv, { ttl: 5 } as never)).toThrow('ttl')
   await kv.put('used/key', 1)
   const mq = emitter(kv, { prefix: 'used/' })
-  await expect(startBroker(kv, 'c', { mq })).rejects.toThrow('but the emitter has "used/"')
+  await expect(start(kv, 'c', { mq })).rejects.toThrow('but the emitter has "used/"')
   const options = { mq, persistence: persistence(kv, { prefix: 'used/' }) }
-  await expect(startBroker(kv, 'c', options)).rejects.toThrow('holds the key "used/key"')
+  await expect(start(kv, 'c', options)).rejects.toThrow('holds the key "used/key"')
 })
 
 test('a message reaches other emitters without waiting for a tick of the cluster', async () => {

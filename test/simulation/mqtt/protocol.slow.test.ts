@@ -5,7 +5,7 @@ import type { KeyMesh } from '../../../src/client/api/api.ts'
 import type { WatchOptions } from '../../../src/client/api/watch-api.ts'
 import type { Packet } from '../../../src/layers/aedes/api.ts'
 import { Device } from '../../support/mqtt/device.ts'
-import { closeBroker, startBroker } from '../../support/mqtt/traffic.ts'
+import { closeBroker } from '../../support/mqtt/traffic.ts'
 import { scenario, storeOf, subscriber } from './scenario.ts'
 
 // Rules of MQTT that aedes keeps only if its emitter and persistence respond at once.
@@ -14,6 +14,8 @@ function publish(broker: Aedes, topic: string, payload: string, retain = false):
   const packet = { cmd: 'publish', topic, payload, qos: 0, retain, dup: false } as const
   return new Promise((done) => broker.publish(packet, done))
 }
+
+const isAedes1 = (broker: Aedes): boolean => Reflect.get(broker, 'version').startsWith('1.')
 
 const withWill = (topic: string): Device =>
   new Device(`will ${topic}`, { will: { topic, payload: Buffer.from('gone') } })
@@ -51,9 +53,10 @@ function withDelayedWatches(kv: KeyMesh, resumed: Promise<void>): KeyMesh {
   return Object.assign(kv.namespace(''), { namespace })
 }
 
-scenario('a broker that lags keeps the newer connection of a client', async ({ sim, kv, a }) => {
+scenario('a broker that lags keeps the newer connection of a client', async (fixture) => {
+  const { sim, kv, a, start } = fixture
   const resumed = Promise.withResolvers<void>()
-  const lagging = await startBroker(withDelayedWatches(kv, resumed.promise), 'c')
+  const lagging = await start(withDelayedWatches(kv, resumed.promise), 'c')
   const older = await subscriber(a, 't', true)
   await sim.sleep(100)
   const newer = await subscriber(lagging, 't', true)
@@ -147,8 +150,11 @@ scenario('a retained message does not follow its successor', async ({ a }) => {
 
 scenario('a will with a wildcard is neither accepted nor published', async ({ a, sensor }) => {
   const observer = await subscriber(a, '#', true)
-  const [[, error]] = await Promise.all([once(a, 'clientError'), withWill('t/#').connect(a)])
-  expect(error.message).toContain('the topic of a will must not')
+  // aedes 2 checks the topic itself, before the connection has a client id.
+  const refused = Promise.race([once(a, 'clientError'), once(a, 'connectionError')])
+  const [[, error], device] = await Promise.all([refused, withWill('t/#').connect(a)])
+  expect(error.message).toMatch(/the topic of a will must not|# is not allowed in will/)
+  expect([device.returnCode, device.isClosed]).toEqual([undefined, true])
   await sensor.publish('t', 'last', 2)
   expect(await observer.through('last')).toEqual(['last'])
 })
@@ -159,9 +165,10 @@ scenario('a refused will of a dead broker is deleted', async ({ a, b }) => {
   expect(await storeOf(a).getWill({ id: 'will $SYS/x' })).toBeUndefined()
 })
 
-scenario('wills are due after their broker restarts with the same id', async ({ kv, a, b }) => {
+scenario('wills are due after their broker restarts with the same id', async (fixture) => {
+  const { kv, a, b, start } = fixture
   await Promise.all([withWill('alive').connect(a), withWill('before').connect(b)])
-  const restarted = await startBroker(kv, 'b')
+  const restarted = await start(kv, 'b')
   await withWill('after').connect(restarted)
   expect(await dueWills(a, { a: 1, b: 1 })).toEqual(['before'])
   await closeBroker(restarted)
@@ -206,4 +213,110 @@ scenario('a grant ends with UNSUBSCRIBE, or with the next answer', async ({ b, s
   for (const device of devices) expect(await device.through('shared/a')).toEqual(topics.slice(3))
   const stored = await Promise.all(topics.map((one) => storeOf(b).subscriptionsByTopic(one)))
   expect(stored.map(({ length }) => length)).toEqual([0, 0, 0, 1, 1])
+})
+
+scenario('a rewritten grant lasts through reconnects until UNSUBSCRIBE', async ({ b, sensor }) => {
+  // The hook would refuse the first granted filter, and grant the second one as it is.
+  const answers: Record<string, string> = { x: 'ours/x', y: 'ours/y', 'ours/y': 'ours/y', z: 'z' }
+  b.authorizeSubscribe = (_, wanted, done) => {
+    const topic = answers[wanted.topic]
+    done(null, topic === undefined ? null : { ...wanted, topic })
+  }
+  const device = await (await new Device('x').connect(b)).subscribe(['x', 'y', 'z'], 2)
+  for (const topic of ['ours/x', 'ours/y']) {
+    await device.connect(b)
+    await sensor.publish(topic, topic, 2)
+    await device.through(topic)
+  }
+  for (const filter of ['x', 'y']) await device.unsubscribe(filter)
+  for (const topic of ['ours/x', 'ours/y', 'z']) await sensor.publish(topic, topic, 2)
+  expect(await device.through('z')).toEqual(['ours/x', 'ours/y', 'z'])
+  expect(await storeOf(b).subscriptionsByClient({ id: 'x' })).toEqual([{ topic: 'z', qos: 2 }])
+})
+
+scenario('a rewritten filter does not change the QoS of its own topic', async ({ b, sensor }) => {
+  b.authorizeSubscribe = (_, wanted, done) =>
+    done(null, { ...wanted, topic: wanted.topic === 't' ? 'ours/t' : wanted.topic })
+  const device = await (await new Device('x').connect(b)).subscribe(['t', '+'], 1)
+  await sensor.publish('t', 'one', 1)
+  await device.through('one')
+  await sensor.publish('t', 'two', 2)
+  await device.through('two')
+  // Only aedes 2 lowers the QoS to that of a filter with a wildcard.
+  expect(device.received.map(({ qos }) => qos)).toEqual([1, isAedes1(b) ? 2 : 1])
+})
+
+scenario('a withdrawn grant does not count towards maxSubscriptions', async (fixture) => {
+  const { kv, start, sensor } = fixture
+  const broker = await start(kv, 'c', { maxSubscriptions: 2 })
+  let answers = 0
+  broker.authorizeSubscribe = (_, wanted, done) => done(null, { ...wanted, topic: `${++answers}` })
+  const device = await new Device('x').connect(broker)
+  for (const filter of ['t', 't', 't', 'u']) await device.subscribe(filter, 1)
+  for (const topic of '1234') await sensor.publish(topic, topic, 1)
+  expect(await device.through('4')).toEqual(['3', '4'])
+  await closeBroker(broker)
+})
+
+scenario('a refused filter stays stored until its queue is dropped', async ({ a, b, sensor }) => {
+  const device = await (await new Device('x').connect(b)).subscribe(['refused', 'kept'], 1)
+  device.drop()
+  for (const topic of ['refused', 'kept']) await sensor.publish(topic, topic, 2)
+  // The first connection breaks while the hook is deciding.
+  b.authorizeSubscribe = (client, wanted, done) => {
+    if (wanted.topic !== 'refused') return
+    done(null, null)
+    client.close()
+  }
+  await device.connect(b)
+  await sensor.publish('refused', 'later', 2)
+  a.authorizeSubscribe = (_, wanted, done) => done(null, wanted.topic === 'kept' ? wanted : null)
+  expect(await (await device.connect(a)).through('kept')).toEqual(['kept'])
+})
+
+scenario('a message is queued with the highest QoS that matches', async ({ b, sensor }) => {
+  const device = await (await new Device('x').connect(b)).subscribe(['a/#', 'b/+'], 1)
+  await device.subscribe(['a/+', 'b/#'], 2)
+  device.drop()
+  for (const topic of ['a/1', 'b/1']) await sensor.publish(topic, topic, 2)
+  await (await device.connect(b)).through('b/1')
+  expect(device.received.map(({ qos }) => qos)).toEqual([2, 2])
+})
+
+scenario('a retained message is released after a reconnect', async ({ sim, a, b, sensor }) => {
+  await sensor.publish('t', 'retained', 2, true)
+  const device = await new Device('x').connect(b)
+  device.getsReleases = false
+  await (await device.subscribe('t', 2)).through('retained')
+  await sim.sleep(200)
+  device.getsReleases = true
+  await device.connect(a)
+  // The client drops a message whose identifier it still holds.
+  for (const payload of ['one', 'two']) await sensor.publish('t', payload, 2)
+  expect(await device.through('two')).toEqual(['retained', 'one', 'two'])
+})
+
+scenario('a message that authorizeForward refuses takes no other along', async (fixture) => {
+  const { sim, a, b, sensor } = fixture
+  b.authorizeForward = (_, packet) => (`${packet.payload}` === 'refused' ? null : packet)
+  const device = await subscriber(b, 't')
+  device.acknowledges = false
+  for (const payload of ['one', 'refused', 'two']) await sensor.publish('t', payload, 1)
+  expect(await device.through('two')).toEqual(['one', 'two'])
+  await sim.sleep(200)
+  device.received.length = 0
+  const queued = isAedes1(b) ? ['one', 'refused', 'two'] : ['one', 'two']
+  expect(await (await device.connect(a)).through('two')).toEqual(queued)
+})
+
+scenario('MQTT 5 is refused, also after the program assigns preConnect', async ({ a, b }) => {
+  b.preConnect = (_client, _packet, done) => done(null, true)
+  for (const broker of [a, b]) {
+    const refused = once(broker, 'connectionError')
+    const device = await new Device('x', { protocolVersion: 5 }).connect(broker)
+    expect([device.returnCode, device.isClosed]).toEqual([1, true])
+    expect((await refused)[1].message).toBe('unacceptable protocol version')
+    const older = new Device('x', { protocolId: 'MQIsdp', protocolVersion: 3 })
+    expect((await older.connect(broker)).returnCode).toBe(0)
+  }
 })

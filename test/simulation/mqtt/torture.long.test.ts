@@ -6,7 +6,7 @@ import { type KeyMesh, KeyMeshError } from '../../../src/client/index.ts'
 import { copy } from '../../../src/layers/copy/index.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 import { scaled, seeds } from '../../scale.ts'
-import { checkTraffic, closeBroker, startBroker } from '../../support/mqtt/traffic.ts'
+import { checkTraffic, closeBroker, STARTERS, startBroker } from '../../support/mqtt/traffic.ts'
 
 const SEEDS = seeds(scaled(1, 6))
 const ROUNDS = scaled(2, 6)
@@ -15,12 +15,16 @@ const OPTIONS = {
   timeLimit: 180_000
 } as const
 
-test.each(SEEDS)('brokers deliver each QoS 2 reading once under faults, seed %i', async (seed) => {
+/** With version 1, the brokers mix both versions of aedes, as they do during an update. */
+const RUNS = SEEDS.flatMap((seed) => ([1, 2] as const).map((version) => ({ seed, version })))
+
+test.each(RUNS)('brokers deliver each QoS 2 reading once under faults, %o', async (run) => {
+  const { seed, version } = run
   const { value } = await simulate({ ...OPTIONS, seed, timeout: 60_000 }, async (sim) => {
     const { clients, cluster } = sim
     const brokers: [Aedes, Aedes, ...Aedes[]] = [
       await startBroker(clients[0], 'a'),
-      await startBroker(clients[1], 'b')
+      await STARTERS[version](clients[1], 'b')
     ]
     const count = await checkTraffic(sim, brokers, async () => {
       for (let round = 0; round < ROUNDS; round++) {

@@ -17,6 +17,10 @@ export class Device {
   /** The number of packets that arrived before CONNACK, which MQTT forbids. */
   earlyPackets = 0
   acknowledges = true
+  /** If false, every PUBREL is lost on its way to this client. */
+  getsReleases = true
+  /** The return code of the latest CONNACK. */
+  returnCode: number | undefined
   isConnected = false
   readonly #options: IConnectPacket
   readonly #events = new EventEmitter().setMaxListeners(0)
@@ -112,6 +116,7 @@ export class Device {
     const { cmd, messageId = 0 } = packet
     if (cmd !== 'connack' && !this.isConnected) this.earlyPackets++
     if (cmd === 'connack') {
+      this.returnCode = packet.returnCode
       this.isConnected = packet.returnCode === 0
       for (const earlier of this.#unacknowledged.values()) this.#send(earlier)
     } else if (cmd === 'publish') this.#receive(packet, messageId)
@@ -119,6 +124,7 @@ export class Device {
       this.#unacknowledged.set(messageId, { cmd: 'pubrel', messageId })
       this.#send({ cmd: 'pubrel', messageId })
     } else if (cmd === 'pubrel') {
+      if (!this.getsReleases) return
       this.#unreleased.delete(messageId)
       this.#send({ cmd: 'pubcomp', messageId })
     } else {

@@ -1,4 +1,5 @@
 import { Aedes, type AedesOptions } from 'aedes'
+import { Aedes as Aedes1 } from 'aedes-1'
 import { expect } from 'vitest'
 import type { KeyMesh, Runtime } from '../../../src/client/api/api.ts'
 import { emitter, persistence } from '../../../src/layers/aedes/index.ts'
@@ -8,22 +9,30 @@ const HOUR_MS = 3_600_000
 const STEP_MS = 200
 const BURST = 3
 
+export type StartBroker = (kv: KeyMesh, id: string, options?: AedesOptions) => Promise<Aedes>
+
 /** aedes uses real timers and random ids, which would make a simulation differ between runs. */
-export async function startBroker(kv: KeyMesh, id: string, options: AedesOptions = {}) {
-  return await Aedes.createBroker({
-    id,
-    heartbeatInterval: HOUR_MS,
-    connectTimeout: HOUR_MS,
-    drainTimeout: 0,
-    preConnect: (client, _, done) => {
-      Object.assign(client, { _nextId: 1 })
-      done(null, true)
-    },
-    mq: options.mq ?? emitter(kv),
-    persistence: persistence(kv),
-    ...options
-  })
+function starterOf(version: typeof Aedes): StartBroker {
+  return (kv, id, options = {}) =>
+    version.createBroker({
+      id,
+      heartbeatInterval: HOUR_MS,
+      connectTimeout: HOUR_MS,
+      drainTimeout: 0,
+      preConnect: (client, _, done) => {
+        Object.assign(client, { _nextId: 1 })
+        done(null, true)
+      },
+      mq: options.mq ?? emitter(kv),
+      persistence: persistence(kv),
+      ...options
+    })
 }
+
+export const startBroker = starterOf(Aedes)
+
+/** By the major version of aedes. The tests use only what both versions have. */
+export const STARTERS = { 1: starterOf(Aedes1 as unknown as typeof Aedes), 2: startBroker } as const
 
 export const closeBroker = (broker: Aedes) => new Promise<void>((done) => broker.close(done))
 
