@@ -181,8 +181,10 @@ function collectFlags(command: Command): Sources['flags'] {
 function usageErrorHandler(command: Command): (error: CommanderError) => never {
   return (error) => {
     if (error.exitCode === 0 || error.code === 'commander.help') throw error
+    // Commander lists surplus arguments, which may be secrets.
+    const message = error.message.replace(/^(error: too many arguments.*? but got \d+):.*/s, '$1')
     const problem =
-      suggestSynonym(command, error) ?? error.message.replace(/^error: /, '').replace(/\.?\s*$/, '')
+      suggestSynonym(command, error) ?? message.replace(/^error: /, '').replace(/\.?\s*$/, '')
     const dashes =
       error.code === 'commander.unknownOption' && command.registeredArguments.length > 0
         ? 'write "--" before an argument that begins with "-", or '

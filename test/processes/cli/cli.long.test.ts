@@ -151,7 +151,10 @@ test('invalid usage prints a one-line message and exits with 2', async () => {
     [['user', 'del', 'a'], /Did you mean remove\?/],
     [['gte', 'a'], /^keymesh: unknown command 'gte' \(Did you mean get\?\); see keymesh --help\n$/],
     [['get'], /^keymesh: missing required argument 'KEY'; see keymesh get --help\n$/],
-    [['get', 'a', 'b'], /^keymesh: too many arguments for 'get'.*see keymesh get --help\n$/],
+    [
+      ['get', 'a', 'secret'],
+      /^keymesh: too many arguments .* but got 2; see keymesh get --help\n$/
+    ],
     [
       ['put', 'a', '-x'],
       /^keymesh: unknown option '-x'; write "--" before an argument that begins with "-",.*\n$/
@@ -348,7 +351,7 @@ test('a client command loads no server modules', async () => {
     ).toEqual([])
   }
   const { stderr: usageModules } = await keymesh(['get', '--nonsense'], { execArguments })
-  expect(usageModules).toMatch(/unknown option.*commander/s)
+  expect(usageModules).toMatch(/unknown option.*node_modules/s)
   expect(usageModules).not.toContain('libp2p')
 })
 
