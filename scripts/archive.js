@@ -42,7 +42,9 @@ const readJson = (file) => JSON.parse(readFileSync(file, 'utf8'))
 const npm = (...args) => execFileSync('npm', args, { encoding: 'utf8' })
 
 function packageFiles() {
-  const [{ files }] = JSON.parse(npm('pack', '--dry-run', '--json', '--ignore-scripts'))
+  // npm 11 prints an array, and npm 12 an object.
+  const packed = JSON.parse(npm('pack', '--dry-run', '--json', '--ignore-scripts'))
+  const [{ files }] = Object.values(packed)
   return files.map(({ path }) => path)
 }
 
