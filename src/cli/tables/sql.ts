@@ -46,8 +46,6 @@ interface Copied {
 }
 
 export async function sql(invocation: Invocation): Promise<StreamedResult> {
-  // Node.js would warn that its SQLite module is experimental, which a user cannot act on.
-  process.removeAllListeners('warning')
   const query = checkQuery(invocation.args[0] ?? '')
   const copied = await withStore(invocation, async (store, options) =>
     copyTables(store, query, await momentOption(store, invocation, 'at'), options)

@@ -223,8 +223,7 @@ test.each([
   async (event, code, output) => {
     const program = fileURLToPath(new URL('./forgetful-payer.ts', import.meta.url))
     const seeds = await Promise.all(cluster.nodes.map((node) => node.listening()))
-    const execArguments = ['--experimental-strip-types']
-    const run = await runCommand([seeds.join(','), event], { program, execArguments })
+    const run = await runCommand([seeds.join(','), event], { program })
     expect([run.code, run.stdout.toString()], run.stderr).toEqual([code, output])
     expect((await fetch(`${cluster.urls[0]}/v1/kv/forgetful`)).status).toBe(404)
   }

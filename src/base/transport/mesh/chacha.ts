@@ -1,10 +1,4 @@
-import {
-  createCipheriv,
-  createDecipheriv,
-  createSecretKey,
-  getCiphers,
-  type KeyObject
-} from 'node:crypto'
+import { createCipheriv, createDecipheriv, getCiphers } from 'node:crypto'
 import { free } from '../../platform/large-buffers.ts'
 import { boundMethod, type NoiseFactory } from './libp2p-patches.ts'
 
@@ -18,8 +12,6 @@ const BYTES_MIN = 384
 const BYTES_END = 1_200
 const ALGORITHM = 'chacha20-poly1305'
 const TAG_BYTES = 16
-/** Noise never changes the bytes of a key. */
-const keyObjects = new WeakMap<Uint8Array, KeyObject>()
 
 /** A Uint8Array or a Uint8ArrayList. */
 interface Bytes {
@@ -56,15 +48,8 @@ export function preferOpenSsl(encrypter: object): void {
   }
 }
 
-/** Node.js 24.18 takes four times as long to seal a small record if its key is an array. */
-function keyObjectOf(key: Uint8Array): KeyObject {
-  const object = keyObjects.get(key) ?? createSecretKey(key)
-  keyObjects.set(key, object)
-  return object
-}
-
 function encrypt(...[input, nonce, data, key]: Arguments): Uint8Array {
-  const cipher = createCipheriv(ALGORITHM, keyObjectOf(key), nonce, { authTagLength: TAG_BYTES })
+  const cipher = createCipheriv(ALGORITHM, key, nonce, { authTagLength: TAG_BYTES })
   cipher.setAAD(data, { plaintextLength: input.byteLength })
   const ciphertext = cipher.update(input.subarray())
   const sealed = Buffer.concat([ciphertext, cipher.final(), cipher.getAuthTag()])
@@ -76,7 +61,7 @@ function encrypt(...[input, nonce, data, key]: Arguments): Uint8Array {
 function decrypt(...[input, nonce, data, key]: Arguments): Uint8Array {
   const sealed = input.subarray()
   const plaintextLength = sealed.length - TAG_BYTES
-  const decipher = createDecipheriv(ALGORITHM, keyObjectOf(key), nonce, {
+  const decipher = createDecipheriv(ALGORITHM, key, nonce, {
     authTagLength: TAG_BYTES
   })
   decipher.setAAD(data, { plaintextLength })
