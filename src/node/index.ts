@@ -2,6 +2,7 @@
 
 import { emitWarning } from '../base/platform/warnings.ts'
 import { TIMEOUT_MS_DEFAULT } from '../base/protocol/limits.ts'
+import { checkNodeVersion } from '../base/protocol/node-version.ts'
 import type { KeyMesh } from '../client/api/api.ts'
 import type { Codec } from '../client/api/key-api.ts'
 import { internalsOf } from '../client/calls/internals.ts'
@@ -47,6 +48,7 @@ export interface Node<V = unknown> extends AsyncDisposable, PerListener<URL> {
 export async function createNode<V = unknown>(
   options: NodeOptions & { readonly codec?: Codec<V> | undefined }
 ): Promise<Node<V>> {
+  checkNodeVersion(process.versions)
   // A port of 0 stands for another one after the node has reopened its store.
   const onReopened = ({ urls, p2p }: RunningNode): void => void Object.assign(handle, urls, { p2p })
   const node = await startReopening(options, startNode, onReopened)

@@ -1,6 +1,7 @@
 import { randomInt } from 'node:crypto'
 import { setImmediate } from 'node:timers'
 import { invalid } from '../base/protocol/errors.ts'
+import { checkNodeVersion } from '../base/protocol/node-version.ts'
 import { loadHash } from '../base/protocol/partitioning.ts'
 import { runtimeOf } from '../client/calls/runtime.ts'
 import type { SimulateOptions, Simulation, SimulationReport, SimulationResult } from './api.ts'
@@ -29,6 +30,7 @@ export async function simulate<R>(
   options: SimulateOptions,
   program: (simulation: Simulation) => R | Promise<R>
 ): Promise<SimulationResult<R>> {
+  checkNodeVersion(process.versions)
   if (typeof program !== 'function') throw invalid('simulate() needs options and a function')
   const settings = checkSettings(options, process.env.KEYMESH_TEST_SEED || String(randomInt(1e9)))
   await loadHash()

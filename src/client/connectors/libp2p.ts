@@ -3,6 +3,7 @@ import { realClock, realTimers } from '../../base/platform/system.ts'
 import { TaskQueues } from '../../base/platform/task-queues.ts'
 import { emitWarning } from '../../base/platform/warnings.ts'
 import { errorOf, failure, invalid } from '../../base/protocol/errors.ts'
+import { checkNodeVersion } from '../../base/protocol/node-version.ts'
 import { openLibp2p } from '../../base/transport/mesh/libp2p.ts'
 import { isDialable, verifySignature } from '../../base/transport/mesh/libp2p-host.ts'
 import {
@@ -38,6 +39,7 @@ const connecting = new TaskQueues(8, realClock)
 
 /** Links to each node that the client needs. */
 export function libp2pConnector({ seeds: given, token, clusterKey }: ConnectorOptions): Connector {
+  checkNodeVersion(process.versions)
   const seeds = (given ?? [token === undefined ? SEED_DEFAULT : TOKEN_SEED_DEFAULT]).map(checkSeed)
   const keys = parseClusterKeys(clusterKey)
   if (keys === undefined) throw invalid('clusterKey must be 64 hex digits or 32 bytes')

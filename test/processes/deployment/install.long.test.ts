@@ -56,3 +56,26 @@ test('a node and a client run on the oldest Node.js', async () => {
   const { stdout } = await run(await installNode(OLDEST_NODE), args, { timeout: 60_000 })
   expect(stdout).toBe(`${OLDEST_NODE} [ 1, 2 ]\n`)
 })
+
+test('each way to begin names the cause on an older Node.js', async () => {
+  const program = join(consumer.directory, 'old.mjs')
+  const data = join(sandbox.directory, 'untouched')
+  writeFileSync(
+    program,
+    `import { connect, createClient } from 'keymesh'
+    import { createNode } from 'keymesh/node'
+    import { simulate } from 'keymesh/testing'
+    const seeds = '127.0.0.1:1'
+    for (const begin of [
+      () => connect({ seeds }),
+      async () => createClient({ seeds }),
+      () => createNode({ data: process.argv[2], listen: ['127.0.0.1:0'], http: 'off' }),
+      () => simulate({}, () => {})
+    ]) await begin().catch(({ code, message }) => console.log(code, message))`
+  )
+  const { stdout } = await run(await installNode('24.18.1'), [program, data], { timeout: 60_000 })
+  expect(stdout).toBe(
+    'invalid_argument KeyMesh needs Node.js 26 or newer; this is 24.18.1\n'.repeat(4)
+  )
+  expect(existsSync(data)).toBe(false)
+})

@@ -99,12 +99,8 @@ function noiseWith(prologueBytes: Uint8Array): NoiseFactory {
   return withHandshakeErrors(containedNoise(countedNoise(noise)))
 }
 
-/** Rejects old Node.js versions, and jsdom, where libp2p loads but every handshake fails. */
+/** Rejects jsdom, where libp2p loads but every handshake fails. */
 function checkRuntime(): void {
-  const { node = '', bun, deno } = globalThis.process?.versions ?? {}
-  // Bun and Deno report the version of Node.js that they imitate.
-  if ((bun ?? deno) === undefined && Number.parseInt(node, 10) < 26)
-    throw new Error(`KeyMesh needs Node.js 26 or newer; this is ${node}`)
   // libp2p sends corrupt data if a Buffer is not an instance of the global Uint8Array.
   if (globalThis.Buffer === undefined || Buffer.alloc(0) instanceof Uint8Array) return
   throw new Error(
