@@ -198,7 +198,7 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
     description: 'restored images keep the id of their cluster',
     edits: [
       {
-        file: 'src/core/mesh/identity/rollback-detection.ts',
+        file: 'src/core/mesh/identity/restored-image.ts',
         from: '  changeClusterId(disk, identity, clusterId)\n',
         to: ''
       }
@@ -210,9 +210,29 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
     description: 'a restored image remembers the later starts of its peers',
     edits: [
       {
-        file: 'src/core/mesh/identity/rollback-detection.ts',
+        file: 'src/core/mesh/identity/restored-image.ts',
         from: '[BOOTS_FILE, REFUSED_FILE]',
         to: '[REFUSED_FILE]'
+      }
+    ]
+  },
+  {
+    id: 'M7843',
+    detectedBy: 'test/simulation/storage/restored-images.slow.test.ts',
+    description: 'older images elect a leader before the latest has started',
+    edits: [
+      { file: 'src/core/raft/election.ts', from: 'core.options.needsAllVotes?.()', to: 'false' }
+    ]
+  },
+  {
+    id: 'M7844',
+    detectedBy: 'test/simulation/storage/restored-images.slow.test.ts',
+    description: 'a restored node needs all votes again after each restart',
+    edits: [
+      {
+        file: 'src/core/mesh/identity/restored-image.ts',
+        from: 'this.#disk.remove(RESTORED_FILE)',
+        to: 'return'
       }
     ]
   },

@@ -1,5 +1,5 @@
 import { randomBytes } from 'node:crypto'
-import { acceptRestoredImage } from '../../core/mesh/identity/rollback-detection.ts'
+import { acceptRestoredImage } from '../../core/mesh/identity/restored-image.ts'
 import { SUPERSEDED_FILE } from '../../core/mesh/membership/duplicate-cluster.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { type CommandResult, doneWith } from '../result.ts'
@@ -21,7 +21,7 @@ export async function restoreImages(all: string[], given?: string): Promise<Comm
     { clusterId, data },
     `Now in cluster ${clusterId}: ${data.join(', ')}. For each remaining node, run:\n` +
       `  keymesh recover --restored-images --cluster-id ${clusterId} --data DIR\n` +
-      'Then start the nodes ten seconds apart, beginning with the latest image.\n' +
+      'Then start all nodes within ten minutes, in any order.\n' +
       'Restart your programs, and set up backups, standbys and copies anew.'
   )
 }

@@ -65,11 +65,12 @@ export interface OpenDeps extends ReplicaStorage, Pick<NodeDeps, 'random' | 'lim
   readonly fatal: (fault: Error) => void
   readonly bootstrapMap: () => ClusterMap
   readonly isOnlyNode: boolean
+  readonly needsAllVotes: () => boolean
 }
 
 export type ReplicaFactoryDeps = Pick<
   OpenDeps,
-  'nodeReplicas' | 'log' | 'losses' | 'random' | 'limits' | 'isOnlyNode'
+  'nodeReplicas' | 'log' | 'losses' | 'random' | 'limits' | 'isOnlyNode' | 'needsAllVotes'
 >
 
 interface ReplicaParts {
@@ -349,7 +350,8 @@ function createReplica(deps: ReplicaFactoryDeps, { start, ...parts }: ReplicaPar
     uncommittedBytesMax: limits.uncommittedBytesMax,
     tailBytesMax: limits.tailBytesMax,
     preferred: isPreferred(placement, id),
-    isOnlyNode: deps.isOnlyNode
+    isOnlyNode: deps.isOnlyNode,
+    needsAllVotes: deps.needsAllVotes
   }
   const loss = parts.parent === undefined ? deps.losses.of(placement.group, start) : undefined
   return new LogReplica({ ...parts, raft: new Raft(options, { ...start, loss }) }, nodeReplicas)

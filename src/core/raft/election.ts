@@ -173,7 +173,14 @@ function requestVotes(core: Core, type: 'vote' | 'pre-vote'): void {
 }
 
 function tallyVotes(core: Core): void {
-  const outcome = voteOutcome(core.log.configurations.voterSets, core.votes)
+  const { configurations } = core.log
+  // As a voter set of its own, each voter is a majority that the candidate needs.
+  const outcome = core.options.needsAllVotes?.()
+    ? voteOutcome(
+        configurations.voters.map((voter) => [voter]),
+        core.votes
+      )
+    : voteOutcome(configurations.voterSets, core.votes)
   if (outcome === 'lost') {
     probe('raft: loses an election')
     becomeFollower(core, core.term, 0)

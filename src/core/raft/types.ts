@@ -93,6 +93,8 @@ export interface RaftOptions {
   readonly preferred: boolean
   /** True in a single-node cluster, where the only voter campaigns on its first tick. */
   readonly isOnlyNode?: boolean
+  /** While this holds, a candidate wins only with the votes of all voters. */
+  readonly needsAllVotes?: () => boolean
 }
 
 interface Envelope {

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { decodeClusterMap } from '../../../src/base/protocol/cluster-map.ts'
 import { type Identity, readIdentity } from '../../../src/core/mesh/identity/identity.ts'
-import { acceptRestoredImage } from '../../../src/core/mesh/identity/rollback-detection.ts'
+import { acceptRestoredImage } from '../../../src/core/mesh/identity/restored-image.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import type { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import {
@@ -41,7 +41,7 @@ test('images of all nodes, taken at different times, restore as the manual says'
     node.kill(false)
     accept(cluster.sim, node)
   }
-  for (const node of cluster.nodes.toReversed()) {
+  for (const node of cluster.nodes) {
     node.boot()
     cluster.run(10_000)
   }
@@ -57,6 +57,60 @@ test('images of all nodes, taken at different times, restore as the manual says'
   const maps = cluster.nodes.map(({ server }) => server?.membership.map)
   for (const map of [latest && decodeClusterMap(latest), ...maps])
     expect(map).toMatchObject({ clusterId: NEW_ID, settings: { movesMax: 3 } })
+})
+
+/** Only the image of the last node has the keys. No node runs. */
+function restoredCluster(seed: string) {
+  const cluster = startCluster(seed, 3, 0, { partitions: 4, checksInvariants: false })
+  const images = cluster.nodes.map((node, i) => {
+    if (i === 2) fill(cluster, KEYS)
+    cluster.run(2_000)
+    return { node, disk: node.disk.image(), store: node.store.image() }
+  })
+  for (const { node, disk, store } of images) {
+    node.kill()
+    node.disk.restore(disk)
+    node.store.restore(store)
+    node.markDiskLost('old image')
+    accept(cluster.sim, node)
+  }
+  const [first, second, latest] = cluster.nodes as [SimulatedNode, SimulatedNode, SimulatedNode]
+  const leaderCount = (): number =>
+    cluster.nodes
+      .flatMap(({ server }) => [...(server?.nodeReplicas.logs() ?? [])])
+      .filter(({ isLeader }) => isLeader).length
+  return { cluster, first, second, latest, leaderCount }
+}
+
+test('older images wait for the latest, also after a restart, and then a majority suffices', () => {
+  const { cluster, first, second, latest, leaderCount } = restoredCluster('order')
+  for (let start = 0; start < 2; start++) {
+    for (const node of [first, second]) {
+      node.kill()
+      node.boot()
+    }
+    cluster.run(30_000)
+    expect(leaderCount()).toBe(0)
+  }
+  expect(first.server?.readiness.reasons.join()).toContain('wait for all nodes to start')
+  latest.boot()
+  cluster.run(15_000)
+  expect(statusAt(cluster, 1).health).toBe('healthy')
+  for (const node of cluster.nodes) node.kill()
+  for (const node of [first, second]) node.boot()
+  cluster.run(15_000)
+  cluster.clients[0]?.restart()
+  expect(missingKeys(cluster, KEYS)).toEqual([])
+})
+
+test('after ten minutes, a majority of the images serves without the others', () => {
+  const { cluster, second, latest, leaderCount } = restoredCluster('lost')
+  for (const node of [second, latest]) node.boot()
+  cluster.run(595_000)
+  expect(leaderCount()).toBe(0)
+  cluster.run(20_000)
+  cluster.clients[0]?.restart()
+  expect(missingKeys(cluster, KEYS)).toEqual([])
 })
 
 test('a build of version 6 refuses a directory with a new cluster id', () => {

@@ -2,15 +2,14 @@ import type { Clock } from '../../../base/platform/clock.ts'
 import { type Disk, readFile } from '../../../base/platform/disk.ts'
 import { utf8, utf8Text } from '../../../base/protocol/bytes.ts'
 import { BOOTS_MAX, type Hello } from '../../../base/protocol/handshake.ts'
-import type { ClusterId, NodeId, StoreId } from '../../../base/protocol/ids.ts'
+import type { NodeId, StoreId } from '../../../base/protocol/ids.ts'
 import { STATUS_MS, TICK_MS } from '../../../base/protocol/timing.ts'
 import { UnusableData } from '../../runtime/unusable-data.ts'
 import type { NodeLog } from '../../storage/log/log.ts'
-import { BOOTS_FILE, BootJournal, type BootRecord, readBootRecords } from './boot-journal.ts'
-import { changeClusterId, type Identity } from './identity.ts'
+import { BootJournal, type BootRecord, readBootRecords } from './boot-journal.ts'
 
 /** Contains the id of the node that refused this one. The node does not start while it exists. */
-const REFUSED_FILE = 'refused-by'
+export const REFUSED_FILE = 'refused-by'
 /** The log is touched this long before each status, so that the status reports the new record. */
 const TOUCH_LEAD_MS = 3 * TICK_MS
 /** Writes wait for the sync of a touch, so on a slow disk it gets only this share of the time. */
@@ -180,18 +179,6 @@ export class RollbackDetector {
     const lead = record.bootCount - bootCount || record.durableSequence - durableSequence
     if (lead > 0) this.#seen.set(record.storeId, record)
   }
-}
-
-/**
- * Lets a stopped node forget what it has seen of its peers, whose images may be older than its own.
- * That is safe only under a new cluster id, which the nodes that were not restored refuse.
- * Returns false if the node has run under that id.
- */
-export function acceptRestoredImage(disk: Disk, identity: Identity, clusterId: ClusterId): boolean {
-  if (identity.clusterId === clusterId) return disk.size(BOOTS_FILE) < 0
-  for (const name of [BOOTS_FILE, REFUSED_FILE]) if (disk.size(name) >= 0) disk.remove(name)
-  changeClusterId(disk, identity, clusterId)
-  return true
 }
 
 function contradicts(peer: Incarnation, seen: BootRecord): boolean {

@@ -1,4 +1,5 @@
 import type { AccessControl } from '../../auth/access-control.ts'
+import type { RestoreWait } from '../../mesh/identity/restored-image.ts'
 import { locationOf } from '../../mesh/membership/membership.ts'
 import type { Mesh } from '../../mesh/mesh.ts'
 import type { VersionRaiser } from '../../migration/version-raiser.ts'
@@ -11,6 +12,7 @@ interface ReadinessDeps extends Mesh {
   readonly access: AccessControl
   readonly deps: NodeDeps
   readonly nodeReplicas: NodeReplicas
+  readonly restoreWait: RestoreWait
   readonly stopping: boolean
   readonly versionRaiser: Pick<VersionRaiser, 'reason'>
 }
@@ -32,7 +34,9 @@ export class Readiness implements Part {
   }
 
   tick(now: number): void {
-    if (this.#node.maps.isOpen) this.#openAt = Math.min(this.#openAt, now)
+    const { maps, nodeReplicas, restoreWait } = this.#node
+    if (maps.isOpen) this.#openAt = Math.min(this.#openAt, now)
+    restoreWait.tick(now, () => maps.isOpen && !leaderlessReason(nodeReplicas.logs(), 0))
     this.wasReady ||= this.reasons.length === 0
   }
 
@@ -47,6 +51,8 @@ export class Readiness implements Part {
     }
     if (membership.isMember && !maps.isOpen)
       reasons.push('the replicas of this node are being opened')
+    if (this.#node.restoreWait.needsAllVotes)
+      reasons.push('after a restore of disk images, elections wait for all nodes to start')
     if (this.#isRefused) reasons.push(...linkLog.reasons)
     else if (time.isWaiting) reasons.push('this node waits for the cluster time')
     const openMs = deps.clock.monotonic() - this.#openAt

@@ -1,0 +1,47 @@
+import type { Clock } from '../../../base/platform/clock.ts'
+import type { Disk } from '../../../base/platform/disk.ts'
+import type { ClusterId } from '../../../base/protocol/ids.ts'
+import { BOOTS_FILE } from './boot-journal.ts'
+import { changeClusterId, type Identity } from './identity.ts'
+import { REFUSED_FILE } from './rollback-detection.ts'
+
+/** Exists from the acceptance of an image until its replicas have had a leader. */
+const RESTORED_FILE = 'restored'
+/** After this long, a node that has not started counts as lost. */
+const WAIT_MS_MAX = 10 * 60_000
+
+/**
+ * Lets a stopped node forget what it has seen of its peers, whose images may be older than its own.
+ * That is safe only under a new cluster id, which the nodes that were not restored refuse.
+ * Returns false if the node has run under that id.
+ */
+export function acceptRestoredImage(disk: Disk, identity: Identity, clusterId: ClusterId): boolean {
+  if (identity.clusterId === clusterId) return disk.size(BOOTS_FILE) < 0
+  for (const name of [BOOTS_FILE, REFUSED_FILE]) if (disk.size(name) >= 0) disk.remove(name)
+  disk.replace(RESTORED_FILE, new Uint8Array(0))
+  changeClusterId(disk, identity, clusterId)
+  return true
+}
+
+/**
+ * The latest image may have committed entries that all others lack. It could never follow a leader
+ * without them, so the first elections after a restore need the votes of all voters.
+ */
+export class RestoreWait {
+  needsAllVotes: boolean
+  readonly #disk: Disk
+  readonly #endsAt: number
+
+  constructor({ disk, clock }: { readonly disk: Disk; readonly clock: Clock }) {
+    this.#disk = disk
+    this.needsAllVotes = disk.size(RESTORED_FILE) >= 0
+    this.#endsAt = clock.monotonic() + WAIT_MS_MAX
+  }
+
+  /** Throws DiskFault. */
+  tick(now: number, hasAllLeaders: () => boolean): void {
+    if (!this.needsAllVotes || (now < this.#endsAt && !hasAllLeaders())) return
+    this.needsAllVotes = false
+    if (this.#disk.size(RESTORED_FILE) >= 0) this.#disk.remove(RESTORED_FILE)
+  }
+}
