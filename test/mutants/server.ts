@@ -237,6 +237,18 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
     ]
   },
   {
+    id: 'M7845',
+    detectedBy: 'test/simulation/storage/restored-images.slow.test.ts',
+    description: 'an older image stops waiting as soon as it knows a leader',
+    edits: [
+      {
+        file: 'src/core/server/health/startup.ts',
+        from: ' && raft.term(raft.persisted) === raft.currentTerm',
+        to: ''
+      }
+    ]
+  },
+  {
     id: 'M7978',
     detectedBy: 'test/simulation/storage/restored-images.slow.test.ts',
     description: 'new maps of restored images have the old cluster id',

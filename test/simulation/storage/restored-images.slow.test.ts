@@ -1,4 +1,5 @@
 import { expect, test } from 'vitest'
+import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { decodeClusterMap } from '../../../src/base/protocol/cluster-map.ts'
 import { type Identity, readIdentity } from '../../../src/core/mesh/identity/identity.ts'
 import { acceptRestoredImage } from '../../../src/core/mesh/identity/restored-image.ts'
@@ -59,11 +60,27 @@ test('images of all nodes, taken at different times, restore as the manual says'
     expect(map).toMatchObject({ clusterId: NEW_ID, settings: { movesMax: 3 } })
 })
 
-/** Only the image of the last node has the keys. No node runs. */
-function restoredCluster(seed: string) {
-  const cluster = startCluster(seed, 3, 0, { partitions: 4, checksInvariants: false })
+function putLargeValues(cluster: ReturnType<typeof startCluster>, count: number): void {
+  for (let i = 0; i < count; i++) {
+    const operation = {
+      type: 'put',
+      key: utf8(`large${i}`),
+      value: new Uint8Array(100_000)
+    } as const
+    const isStored = awaitResult<boolean>(cluster, (done) =>
+      cluster.clients[0]?.call({ kind: 'mutate', operation }, 10_000, ({ ok }) => done(ok))
+    )
+    expect(isStored).toBe(true)
+  }
+}
+
+/** Only the image of the last node has the keys and the large values. No node runs. */
+function restoredCluster(seed: string, largeValues = 0) {
+  const limits = { logEntriesKept: 10, flushMs: 100, segmentBytes: 2 ** 16, logBytesMax: 2 ** 18 }
+  const cluster = startCluster(seed, 3, 0, { partitions: 4, checksInvariants: false, limits })
   const images = cluster.nodes.map((node, i) => {
     if (i === 2) fill(cluster, KEYS)
+    if (i === 2) putLargeValues(cluster, largeValues)
     cluster.run(2_000)
     return { node, disk: node.disk.image(), store: node.store.image() }
   })
@@ -92,13 +109,26 @@ test('older images wait for the latest, also after a restart, and then a majorit
     cluster.run(30_000)
     expect(leaderCount()).toBe(0)
   }
-  expect(first.server?.readiness.reasons.join()).toContain('wait for all nodes to start')
+  expect(first.server?.readiness.reasons.join()).toContain('wait up to ten minutes for all nodes')
   latest.boot()
   cluster.run(15_000)
   expect(statusAt(cluster, 1).health).toBe('healthy')
   for (const node of cluster.nodes) node.kill()
   for (const node of [first, second]) node.boot()
   cluster.run(15_000)
+  cluster.clients[0]?.restart()
+  expect(missingKeys(cluster, KEYS)).toEqual([])
+})
+
+test('older images that know a leader still wait until they have its entries', () => {
+  const { cluster, first, second, latest } = restoredCluster('catch-up', 100)
+  for (const node of [first, second, latest]) node.boot()
+  const waits = ({ server }: SimulatedNode): boolean => server?.restoreWait.needsAllVotes !== false
+  cluster.runTo(20_000, () => !waits(first) && !waits(second))
+  latest.kill(false)
+  cluster.run(5_000)
+  latest.boot()
+  cluster.run(30_000)
   cluster.clients[0]?.restart()
   expect(missingKeys(cluster, KEYS)).toEqual([])
 })

@@ -5,7 +5,7 @@ import { BOOTS_FILE } from './boot-journal.ts'
 import { changeClusterId, type Identity } from './identity.ts'
 import { REFUSED_FILE } from './rollback-detection.ts'
 
-/** Exists from the acceptance of an image until its replicas have had a leader. */
+/** Exists from the acceptance of an image until its replicas have caught up with a leader. */
 const RESTORED_FILE = 'restored'
 /** After this long, a node that has not started counts as lost. */
 const WAIT_MS_MAX = 10 * 60_000
@@ -39,8 +39,8 @@ export class RestoreWait {
   }
 
   /** Throws DiskFault. */
-  tick(now: number, hasAllLeaders: () => boolean): void {
-    if (!this.needsAllVotes || (now < this.#endsAt && !hasAllLeaders())) return
+  tick(now: number, hasCaughtUp: () => boolean): void {
+    if (!this.needsAllVotes || (now < this.#endsAt && !hasCaughtUp())) return
     this.needsAllVotes = false
     if (this.#disk.size(RESTORED_FILE) >= 0) this.#disk.remove(RESTORED_FILE)
   }

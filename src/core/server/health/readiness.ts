@@ -6,7 +6,7 @@ import type { VersionRaiser } from '../../migration/version-raiser.ts'
 import type { NodeReplicas } from '../../replication/node-replicas.ts'
 import type { Part } from '../../runtime/part.ts'
 import type { NodeDeps } from '../../runtime/ports.ts'
-import { addressReason, leaderlessReason } from './startup.ts'
+import { addressReason, hasCaughtUp, leaderlessReason } from './startup.ts'
 
 interface ReadinessDeps extends Mesh {
   readonly access: AccessControl
@@ -36,7 +36,7 @@ export class Readiness implements Part {
   tick(now: number): void {
     const { maps, nodeReplicas, restoreWait } = this.#node
     if (maps.isOpen) this.#openAt = Math.min(this.#openAt, now)
-    restoreWait.tick(now, () => maps.isOpen && !leaderlessReason(nodeReplicas.logs(), 0))
+    restoreWait.tick(now, () => maps.isOpen && [...nodeReplicas.logs()].every(hasCaughtUp))
     this.wasReady ||= this.reasons.length === 0
   }
 
@@ -51,12 +51,12 @@ export class Readiness implements Part {
     }
     if (membership.isMember && !maps.isOpen)
       reasons.push('the replicas of this node are being opened')
-    if (this.#node.restoreWait.needsAllVotes)
-      reasons.push('after a restore of disk images, elections wait for all nodes to start')
     if (this.#isRefused) reasons.push(...linkLog.reasons)
     else if (time.isWaiting) reasons.push('this node waits for the cluster time')
     const openMs = deps.clock.monotonic() - this.#openAt
     let reason = this.#node.versionRaiser.reason ?? leaderlessReason(nodeReplicas.logs(), openMs)
+    if (reason !== undefined && this.#node.restoreWait.needsAllVotes)
+      reason += '; after a restore of disk images, elections wait up to ten minutes for all nodes'
     if (!this.wasReady) reason ??= addressReason(membership.record, locationOf(deps), openMs)
     return reason === undefined ? reasons : [...reasons, reason]
   }

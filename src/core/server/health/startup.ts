@@ -23,6 +23,12 @@ export function leaderlessReason(logs: Iterable<LogReplica>, openMs: number): st
   return `${leaderless} partitions are waiting for their first leader`
 }
 
+/** Whether it has durably stored all that preceded its leader's term, or cannot campaign anyway. */
+export function hasCaughtUp({ raft, damage, isDormant }: LogReplica): boolean {
+  if (damage !== undefined || isDormant) return true
+  return raft.leader !== 0 && raft.term(raft.persisted) === raft.currentTerm
+}
+
 /**
  * Clients find a node through the map. If a rolling restart went on before that has the node's new
  * address, they could be left with old addresses only.
