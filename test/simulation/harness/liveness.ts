@@ -35,6 +35,22 @@ export function electionTimeoutMs(cluster: SimulatedCluster, limits: Partial<Nod
   return (2 * electionTicks * tickMs) / slowest
 }
 
+/** Moves change leaders, so the groups need not all have one at the same moment. */
+function awaitLeaders(cluster: SimulatedCluster, msMax: number): void {
+  let neverLed: { group?: number; problem: string }[] | undefined
+  const haveLeaders = (): boolean => {
+    const problems = [...cluster.leadershipProblems()]
+    if (problems.every(({ group }) => group !== undefined))
+      neverLed = problems.filter(
+        (now) => neverLed?.some(({ group }) => group === now.group) ?? true
+      )
+    return problems.length === 0
+  }
+  if (cluster.runTo(msMax, haveLeaders) || neverLed?.length === 0) return
+  const problem = neverLed?.[0]?.problem ?? cluster.leadershipProblem
+  throw new Violation(`not resolved after ${msMax} ms: ${problem}`)
+}
+
 /** After the faults end, every group must elect a leader and every intact node become ready. */
 export function awaitRecovery(cluster: SimulatedCluster, limits: Partial<NodeLimits>): void {
   const problem = (find: Parameters<typeof findNodeProblem>[1]) => (): string | undefined =>
@@ -50,7 +66,7 @@ export function awaitRecovery(cluster: SimulatedCluster, limits: Partial<NodeLim
     problem(({ process }) => (process?.paused || process?.busy ? 'is paused' : undefined))
   )
   const timeoutMs = electionTimeoutMs(cluster, limits)
-  settle(cluster, ELECTION_TIMEOUTS_MAX * timeoutMs, () => cluster.leadershipProblem)
+  awaitLeaders(cluster, ELECTION_TIMEOUTS_MAX * timeoutMs)
   settle(
     cluster,
     READY_MS_MAX,
