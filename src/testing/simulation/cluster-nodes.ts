@@ -112,11 +112,6 @@ export class ClusterNodes {
 
   /** Describes a healthy replica that does not follow its group's leader, if there is one. */
   get leadershipProblem(): string | undefined {
-    return this.leadershipProblems().next().value?.problem
-  }
-
-  /** A node that is down ends the list, with a problem that has no group. */
-  *leadershipProblems(): Generator<{ group?: GroupId; problem: string }, undefined> {
     const leaders = new Map<GroupId, Replica>()
     // Also look for leaders on nodes with damaged disks: such a node may lead until it detects the
     // damage.
@@ -127,20 +122,18 @@ export class ClusterNodes {
       }
     }
     for (const { name, server, process } of this.intactNodes) {
-      if (server === undefined || process?.paused)
-        return void (yield { problem: `${name} is down` })
+      if (server === undefined || process?.paused) return `${name} is down`
       for (const { group, id, leaderNode } of server.nodeReplicas.replicas()) {
         const leader = leaders.get(group)
         // A replica outside the leader's configuration receives no heartbeats.
         const { members = [] } = leader?.raft.configuration ?? {}
         if (leader !== undefined && !members.some(({ replica }) => replica === id)) continue
-        if (leaderNode !== undefined && leader?.leaderNode === leaderNode) continue
-        const view = leaderNode
-          ? `follows ${leaderNode}, not ${leader?.leaderNode}`
-          : 'knows no leader'
-        yield { group, problem: `group ${group}: ${name} ${view}` }
+        if (leaderNode === undefined) return `group ${group}: ${name} knows no leader`
+        if (leader?.leaderNode === leaderNode) continue
+        return `group ${group}: ${name} follows ${leaderNode}, not ${leader?.leaderNode}`
       }
     }
+    return undefined
   }
 
   get isHealthy(): boolean {

@@ -1,3 +1,4 @@
+import { REPLY_MS, UNREACHABLE_MS } from '../../../src/base/protocol/timing.ts'
 import { NODE_LIMITS, type NodeLimits } from '../../../src/core/runtime/limits.ts'
 import { problemOf } from '../../../src/testing/simulation/cluster-nodes.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
@@ -11,6 +12,8 @@ const FORMED_MS_MAX = 20_000
 const PAUSE_MS_MAX = 6_000
 /** Every group must elect a leader within this many election timeouts. */
 const ELECTION_TIMEOUTS_MAX = 10
+/** A restarted node may not vote while its peers wait for a member that has just fallen silent. */
+const BOOT_CHECK_MS_MAX = UNREACHABLE_MS + REPLY_MS
 const READY_MS_MAX = 20_000
 /** A receiver waits ten seconds for the rest of a snapshot from a dead sender. */
 const DRAIN_MS_MAX = 15_000
@@ -35,20 +38,20 @@ export function electionTimeoutMs(cluster: SimulatedCluster, limits: Partial<Nod
   return (2 * electionTicks * tickMs) / slowest
 }
 
-/** Moves change leaders, so the groups need not all have one at the same moment. */
+/** All groups must have a leader at once, within `msMax` of the end of the boot checks. */
 function awaitLeaders(cluster: SimulatedCluster, msMax: number): void {
-  let neverLed: { group?: number; problem: string }[] | undefined
+  const { sim } = cluster
+  const startedAt = sim.now
+  let checkedMs = 0
   const haveLeaders = (): boolean => {
-    const problems = [...cluster.leadershipProblems()]
-    if (problems.every(({ group }) => group !== undefined))
-      neverLed = problems.filter(
-        (now) => neverLed?.some(({ group }) => group === now.group) ?? true
-      )
-    return problems.length === 0
+    const nodes = cluster.intactNodes
+    if (nodes.some(({ server }) => nodes.some(({ name }) => server?.bootChecks.isPending(name))))
+      checkedMs = Math.min(BOOT_CHECK_MS_MAX, sim.now - startedAt)
+    return cluster.leadershipProblem === undefined
   }
-  if (cluster.runTo(msMax, haveLeaders) || neverLed?.length === 0) return
-  const problem = neverLed?.[0]?.problem ?? cluster.leadershipProblem
-  throw new Violation(`not resolved after ${msMax} ms: ${problem}`)
+  if (cluster.runTo(msMax, haveLeaders)) return
+  if (cluster.runTo(checkedMs, () => cluster.leadershipProblem === undefined)) return
+  throw new Violation(`not resolved after ${msMax + checkedMs} ms: ${cluster.leadershipProblem}`)
 }
 
 /** After the faults end, every group must elect a leader and every intact node become ready. */

@@ -121,10 +121,6 @@ export class SimulatedCluster {
     return this.#all.leadershipProblem
   }
 
-  leadershipProblems() {
-    return this.#all.leadershipProblems()
-  }
-
   get isHealthy(): boolean {
     return this.#all.isHealthy
   }
