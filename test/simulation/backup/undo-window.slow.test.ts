@@ -13,7 +13,8 @@ import type { Simulation } from '../../../src/testing/api.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 import { HOUR_MS } from '../../support/backup/snapshot-fixture.ts'
 import { toArray } from '../../support/files/workload.ts'
-import { LOG_COUNTS } from '../../support/simulation/program.ts'
+import { LOG_COUNTS, ONE_NODE, PARTITIONS, runProgram } from '../../support/simulation/program.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { restoreToMoment } from './moment-fixture.ts'
 import { type UndoOptions, undoWindow, windowOf } from './undo-fixture.ts'
 
@@ -76,25 +77,35 @@ scenario('a later write keeps its transaction, and all that it builds on', async
   expect(await valuesOf(kv)).toEqual({ a: 1, b: 2, c: 2, d: 0, e: 0, gone: 0, later: 2 })
 })
 
-for (const logs of LOG_COUNTS) {
-  const run = async (kv: KeyMesh): Promise<void> => {
-    const names = ['1', '2', '3', '4', '5', '6']
-    const window = await windowOf(kv, () =>
-      Promise.all([
-        ...names.map((name) => set(kv, 1, `in/${name}a`, `in/${name}b`)),
-        ...names.map((name) => kv.put(`out/${name}`, 1)),
-        set(kv, 1, 'in/half', 'out/half')
-      ])
-    )
-    await kv.put('in/1b', 2)
-    await expectUndo(kv, { ...window, prefix: 'in/' }, [
-      ...['in/1a,in/1b: changed in/1b', 'in/half: outside out/half'],
-      ...names.slice(1).map((name) => `in/${name}a,in/${name}b: reverted`)
+async function undoOneInstant(kv: KeyMesh): Promise<void> {
+  const names = ['1', '2', '3', '4', '5', '6']
+  const window = await windowOf(kv, () =>
+    Promise.all([
+      ...names.map((name) => set(kv, 1, `in/${name}a`, `in/${name}b`)),
+      ...names.map((name) => kv.put(`out/${name}`, 1)),
+      set(kv, 1, 'in/half', 'out/half')
     ])
-    expect(await valuesOf(kv.namespace('in/'))).toEqual({ '1a': 1, '1b': 2, half: 1 })
-  }
-  scenario(`transactions of one instant are told apart, in ${logs} logs`, run, logs)
+  )
+  await kv.put('in/1b', 2)
+  await expectUndo(kv, { ...window, prefix: 'in/' }, [
+    ...['in/1a,in/1b: changed in/1b', 'in/half: outside out/half'],
+    ...names.slice(1).map((name) => `in/${name}a,in/${name}b: reverted`)
+  ])
+  expect(await valuesOf(kv.namespace('in/'))).toEqual({ '1a': 1, '1b': 2, half: 1 })
 }
+
+for (const logs of LOG_COUNTS)
+  scenario(`transactions of one instant are told apart, in ${logs} logs`, undoOneInstant, logs)
+
+test('transactions that the protocol of version 6 commits are told apart too', async () => {
+  const options = { ...ONE_NODE, logs: PARTITIONS, history: { historyMs: HOUR_MS } }
+  const beforeBoot = ({ nodes }: SimulatedCluster): void => {
+    for (const node of nodes) node.initialClusterVersion = 6
+  }
+  await runProgram('version 6', { ...options, beforeBoot }, ({ clients: [kv] }) =>
+    undoOneInstant(kv)
+  )
+})
 
 scenario('an interrupted undo goes on, although values recur', async (kv) => {
   await set(kv, 0, 'a', 'b', 'c')
